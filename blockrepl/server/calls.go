@@ -8,8 +8,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 )
 
-// The commands that a server sends by itself, as steps of its own work. Package admin serves them with the functions
-// behind the operator's commands. Unlike those they are not forwarded, so the caller chooses the server.
+// These routes carry the commands that a server sends on its own initiative, as steps of its own work. Package admin
+// serves them with the same functions as the operator's commands. Unlike the operator's commands they are not
+// forwarded, so the caller chooses the server.
 var (
 	SetRoute      = relay.Route[client.SetRequest, client.SetReport]{Path: "/v1/volumes/{name}/set", Long: true}
 	SnapshotRoute = relay.Route[client.BookmarkRequest, client.BookmarkReport]{Path: "/v1/volumes/{name}/bookmark", Long: true}
@@ -17,7 +18,7 @@ var (
 	RemoveRoute   = relay.Route[client.RemoveRequest, client.RemoveReport]{Path: "/v1/volumes/{name}/remove", Long: true}
 )
 
-// The queries that a server answers by itself.
+// These routes carry the queries of peers that this package answers itself, without package admin.
 var (
 	exportsRoute = relay.Route[relay.None, []string]{Path: "GET /v1/exports"}
 	eventsRoute  = relay.Route[url.Values, client.EventLog]{Path: "GET /v1/events/log?here"}

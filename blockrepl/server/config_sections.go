@@ -19,14 +19,15 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the configuration's [[volume]] tables, at startup and at a reload. Does: starts the volumes that they
-// have yet to create, and finds those that they have created. Goes to: the server's volume set; a volume is created
-// once all its servers have it.
+// Comes from: the configuration's [[volume]] sections, at startup and at a reload. Does: starts the volumes that the
+// sections have yet to create, and finds those that they have created. Goes to: the server's volume set; a volume is
+// created once all its servers have started it.
 //
-// After that a table only says where this server's image is.
+// Once the volume exists, its section only says where this server's image is. Log messages call a section a table.
 
-// joinSections sets the volumes to open: those of the catalog, those that the journal has by name, and those that tables
-// may create. If lost is set, a catalog entry is damaged, and any table without a volume might refer to it.
+// joinSections sets s.opt.Volumes to the volumes to open: those of the catalog (living), those that the journal has by
+// name, and those that [[volume]] sections may create. lost means that a catalog entry is damaged. A section without a
+// volume then creates nothing, because it might refer to that entry.
 func (s *Server) joinSections(list []datadir.Entry, living []volume.Options, lost bool) error {
 	made := s.madeBySections()
 	var all, fresh []volume.Options
@@ -64,8 +65,8 @@ func (s *Server) joinSections(list []datadir.Entry, living []volume.Options, los
 	return nil
 }
 
-// withinLimit leaves out the last of the volumes that tables have yet to create, as far as the server would have too
-// many. It never leaves out one that exists.
+// withinLimit returns all, cut down to the server's limit of volumes. It leaves out the last ones of fresh, which are
+// the volumes that [[volume]] sections have yet to create. It never leaves out a volume that exists.
 func (s *Server) withinLimit(all, fresh []volume.Options) []volume.Options {
 	excess := min(len(fresh), max(0, len(all)-datadir.VolumesMax))
 	for _, t := range fresh[len(fresh)-excess:] {
@@ -75,10 +76,10 @@ func (s *Server) withinLimit(all, fresh []volume.Options) []volume.Options {
 	return all
 }
 
-// madeBySections returns the states of the volumes that are in the journal but not in the catalog, by name. That of a
-// damaged one is nil.
+// madeBySections returns the saved states of the volumes that are in the journal but not in the catalog, by name.
+// [[volume]] sections have created these volumes. The state of a damaged volume is nil.
 func (s *Server) madeBySections() map[string]*wire.State {
-	logs, _ := datadir.NamedLogs(s.host.Journal) // FindLogs reports the error
+	logs, _ := datadir.NamedLogs(s.host.Journal) // the error is ignored here, because FindLogs reports it
 	logs = slices.DeleteFunc(logs, func(n datadir.NamedLog) bool { return s.lifecycle.Has(n.Log.Volume()) })
 	made := map[string]*wire.State{}
 	for _, n := range logs {
@@ -87,8 +88,9 @@ func (s *Server) madeBySections() map[string]*wire.State {
 	return made
 }
 
-// withoutSections returns the options of those volumes of which this server is a member. No table lists it as one,
-// but an outdated file must not take a copy out of service.
+// withoutSections returns the options of the volumes in made of which this server is a member, although no [[volume]]
+// section lists it as one. They are opened anyway, because an outdated configuration file must not take a copy out of
+// service.
 func (s *Server) withoutSections(made map[string]*wire.State) (list []volume.Options) {
 	for _, name := range slices.Sorted(maps.Keys(made)) {
 		st := made[name]
@@ -102,7 +104,8 @@ func (s *Server) withoutSections(made map[string]*wire.State) (list []volume.Opt
 	return list
 }
 
-// imageInSection returns the image that a table of one of these names gives, or "".
+// imageInSection returns the image path that a [[volume]] section with one of these names sets, or "" if none sets a
+// path other than the default.
 func (s *Server) imageInSection(names ...string) string {
 	for _, t := range s.sections.Load().all() {
 		if slices.Contains(names, t.Name) && t.Image != datadir.ImageFile(s.opt.DataDir, t.Name) {
@@ -112,22 +115,24 @@ func (s *Server) imageInSection(names ...string) string {
 	return ""
 }
 
-// useSection applies a table to the volume of its name in the catalog, unless it may be meant for an earlier one.
+// useSection applies a [[volume]] section to o, the catalog's volume of the same name. It does nothing if the section
+// may be meant for an earlier volume that had this name.
 func (s *Server) useSection(list []datadir.Entry, o, section *volume.Options) error {
 	if _, earlier := s.directory.Metadata().Former(o.Name); earlier && !o.FromSection {
 		return nil
 	}
 	if o.FromSection {
-		o.History = section.History // the first start may have ended before it began
+		o.History = section.History // The server's first run may have ended before the volume's history began.
 	}
 	return s.placeImage(list, o, section.Image)
 }
 
-// placeImage adopts the image path of a table if the image was moved there or the old one is gone. A volume that only
-// its table has described so far takes any path, as that of a new disk.
+// placeImage makes volume o use path, the image that its [[volume]] section names, if the image was moved there or the
+// old image is gone. A volume that only its section has described so far accepts any path, for example one on a new
+// disk.
 func (s *Server) placeImage(list []datadir.Entry, o *volume.Options, path string) error {
 	i := slices.IndexFunc(list, func(e datadir.Entry) bool { return e.UUID == o.UUID })
-	usual := path == datadir.ImageFile(s.opt.DataDir, o.Name) // the table names no image
+	usual := path == datadir.ImageFile(s.opt.DataDir, o.Name) // path is the default, so the section names no image
 	gone := !s.lifecycle.IsThere(o.Image) && !s.lifecycle.IsThere(list[i].Aside(o.Image))
 	switch {
 	case path == o.Image || usual && !gone:
@@ -142,7 +147,8 @@ func (s *Server) placeImage(list []datadir.Entry, o *volume.Options, path string
 	return nil
 }
 
-// isIn reports whether the image at path matches the volume's last checkpoint.
+// isIn reports whether the image at path holds the volume o. It compares the image with the samples that were saved at
+// the volume's last checkpoint.
 func (s *Server) isIn(o *volume.Options, path string) bool {
 	log, err := s.host.Journal.Log(o.UUID)
 	if err != nil {
@@ -156,7 +162,7 @@ func (s *Server) isIn(o *volume.Options, path string) bool {
 	if err != nil {
 		return false
 	}
-	defer img.Close() // nothing was written
+	defer img.Close() // the image was only read, so an error does not matter
 	return apply.NewSampler(img, s.opt.Logger).Unlike(expect.Samples, start.Hard.Checkpoint) == ""
 }
 
@@ -169,15 +175,15 @@ func usesImage(volumes []volume.Options, path string) *volume.Options {
 	return nil
 }
 
-// hasImage reports whether path belongs to a volume other than id. Removed volumes count, because a device
-// keeps their data.
+// hasImage reports whether path is the image of a volume other than id. Removed volumes count too, because a device
+// still holds their data.
 func (s *Server) hasImage(list []datadir.Entry, id record.VolumeID, path string) bool {
 	return slices.ContainsFunc(list, func(e datadir.Entry) bool {
 		return e.UUID != id && e.State != datadir.EntryGone && e.Path(s.opt.DataDir) == path
 	})
 }
 
-// outside returns the cluster's servers that the volume's table does not list.
+// outside returns the cluster's other servers that the volume's [[volume]] section does not list.
 func (s *Server) outside(o *volume.Options) (ids []record.ServerID) {
 	for _, a := range s.membership.Addresses() {
 		ids = append(ids, a.ID)
@@ -199,15 +205,15 @@ func SavedState(logs []datadir.NamedLog, name string) *wire.State {
 	return nil
 }
 
-// sections holds the [[volume]] tables of the current configuration.
+// sections holds the [[volume]] sections of the current configuration.
 type sections struct {
 	own      []volume.Options
-	unlisted []volume.Options // those that do not list this server
+	unlisted []volume.Options // the sections that do not list this server
 }
 
 func (t *sections) all() []volume.Options { return slices.Concat(t.own, t.unlisted) }
 
-// UseSections applies the [[volume]] tables of a reloaded configuration; unlisted are those that do not list
+// UseSections applies the [[volume]] sections of a reloaded configuration; unlisted are the sections that do not list
 // this server. It returns the names of the volumes it added, and an error for each that it could not add.
 func (s *Server) UseSections(ctx context.Context, volumes, unlisted []volume.Options) (added []string, problems []error) {
 	volumes = s.opt.withDefaults(volumes)
@@ -218,7 +224,7 @@ func (s *Server) UseSections(ctx context.Context, volumes, unlisted []volume.Opt
 			continue
 		}
 		err := s.lifecycle.Locked(ctx, was.Name, func() error {
-			s.storage.GiveWay(was.Name) // only if the table has not created it yet
+			s.storage.GiveWay(was.Name) // The section is gone, so stop its volume, but only if that has not been created yet.
 			return nil
 		})
 		if err != nil {
@@ -239,8 +245,8 @@ func (s *Server) UseSections(ctx context.Context, volumes, unlisted []volume.Opt
 	return added, problems
 }
 
-// createPlaced creates the volumes of the tables that name no servers. Each job retries until it succeeds or the
-// configuration is reloaded.
+// createPlaced starts a job for each [[volume]] section that names no servers. The job creates the volume on servers
+// that the cluster chooses, and retries until it succeeds or the configuration is reloaded.
 func (s *Server) createPlaced() {
 	current := s.sections.Load()
 	for _, o := range current.unlisted {
@@ -258,7 +264,9 @@ func (s *Server) createPlaced() {
 				return nil
 			}
 			failures := job.State().Failures + 1
-			job.Pause(retry.After(failures) + time.Duration(s.opt.Rand()%uint64(retry.Min))) // servers that try together refuse each other
+			// The pause is partly random, because servers that try to create the volume at the same time refuse each
+			// other.
+			job.Pause(retry.After(failures) + time.Duration(s.opt.Rand()%uint64(retry.Min)))
 			if failures == 3 {
 				s.opt.Logger.Warn("a volume of the configuration cannot be created yet; retrying", "volume", o.Name, "err", err)
 			}
@@ -279,7 +287,7 @@ func (s *Server) addSection(o volume.Options) error {
 	if other := s.host.ByTag(o.Tag()); other != nil {
 		return fmt.Errorf("its name clashes with that of volume %s in messages between servers: choose another name", other.Name())
 	}
-	logs, err := s.host.FindLogs(slog.New(slog.DiscardHandler)) // already logged at startup
+	logs, err := s.host.FindLogs(slog.New(slog.DiscardHandler)) // discard the warnings, which were logged at startup
 	if err != nil {
 		return err
 	}

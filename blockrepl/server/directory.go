@@ -14,13 +14,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package directory, and packages trust and membership, which keep their entries in it. Does: gives them
-// the links. Goes to: the same packages on the peers.
+// Comes from: package directory, and packages trust and membership, which keep their entries in the cluster's
+// directory. Does: connects those packages to the server's links. Goes to: the same packages on the peers.
 
 // Directory returns this server's copy of the cluster's directory. The server must have been started.
 func (s *Server) Directory() *dirsync.Directory { return s.directory }
 
-// openDirectory reads the directory. It needs neither volumes nor links before it is started.
+// openDirectory loads this server's copy of the cluster's directory. The directory needs neither volumes nor links
+// until it is started, so it can be opened before them.
 func (s *Server) openDirectory() (err error) {
 	o := &s.opt
 	s.directory, err = dirsync.Open(dirsync.Options{
@@ -66,11 +67,12 @@ func (h directoryHost) Ask(ctx context.Context, to record.ServerID, q *dirsync.R
 // Trust returns the guard that decides which certificates this server accepts. The server must have been started.
 func (s *Server) Trust() *trust.Guard { return s.trust }
 
-// Clocks returns the comparison of the servers' clocks.
+// Clocks returns the component that compares this server's clock with those of its peers, and provides the cluster's
+// time.
 func (s *Server) Clocks() *trust.Clocks { return s.clocks }
 
-// followClusterTime replaces the host's clock in the options with the cluster's time. It needs the relay, and must
-// precede every other use of that clock.
+// followClusterTime replaces Options.Wall, the host's clock, with the cluster's time. It needs s.Relay, and must be
+// called before anything else uses Options.Wall.
 func (s *Server) followClusterTime(runner *jobs.Runner) {
 	o := &s.opt
 	s.clocks = trust.NewClocks(trust.ClockOptions{ID: o.ID, Jobs: runner, Relay: s.Relay, Wall: o.Wall, Emit: s.Emit,
@@ -78,7 +80,8 @@ func (s *Server) followClusterTime(runner *jobs.Runner) {
 	o.Wall = s.clocks.Now
 }
 
-// admitPeer implements relay.Config.Admit.
+// admitPeer decides from a peer's certificate whether the peer may call the route path. It implements
+// relay.Config.Admit.
 func (s *Server) admitPeer(ctx context.Context, l *peer.Link, path string) error {
 	return s.trust.Vouch(ctx, l.Peer(), l.Certificate(), path)
 }

@@ -5,7 +5,7 @@
 //
 //	server.go, options.go   startup and shutdown
 //	server_catalog.go       the volumes of the catalog, at startup
-//	config_sections.go        volumes defined by [[volume]] tables
+//	config_sections.go      volumes defined by [[volume]] sections
 //	finish.go               options that a new volume gets once it runs
 //	calls.go                the commands that a server sends by itself
 //	status.go, events.go    reports to the operator; also jobs.go

@@ -13,7 +13,8 @@ import (
 // Comes from: the volumes, startup, shutdown and commands. Does: adds their events to this server's event log
 // (package events), and reads it together with those of the peers. Goes to: package admin.
 
-// Emit adds an event of the program's own to the log of a running server.
+// Emit adds an event to the event log of a running server. It is for events that arise outside the server, in the
+// program that runs it.
 func (s *Server) Emit(e client.StateChange) { s.host.Emit(e) }
 
 func (s *Server) emitStart() {
@@ -27,7 +28,7 @@ func (s *Server) emitStart() {
 
 // Events returns the notes in this server's event log, oldest first.
 func (s *Server) Events() []client.StateChange {
-	if s.host.Events == nil { // before Start
+	if s.host.Events == nil { // the event log is not open before Start
 		return nil
 	}
 	return s.host.Events.Notes()

@@ -9,12 +9,13 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package door. Does: lists the volumes that clients can open, and opens tunnels to the servers that have them.
+// Comes from: package door, the gateway through which clients reach volumes on other servers. Does: lists the volumes
+// that clients can open, and opens tunnels to the servers that have them.
 
-// CheckTunnel returns why a peer cannot serve this server's clients now, or nil.
+// CheckTunnel returns why this server cannot tunnel its clients' connections to the peer now, or nil if it can.
 func (s *Server) CheckTunnel(to record.ServerID) error { return s.host.Links.CheckTunnel(to) }
 
-// DialTunnel opens a connection to a peer's Options.Tunnel.
+// DialTunnel opens a tunnel for a client's connection to a peer, which serves it with its Options.Tunnel.
 func (s *Server) DialTunnel(ctx context.Context, to record.ServerID) (net.Conn, error) {
 	return s.host.Links.DialTunnel(ctx, to)
 }

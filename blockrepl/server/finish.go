@@ -13,12 +13,13 @@ import (
 )
 
 const (
-	// finishWait bounds Finish, and finishPause separates its rounds.
+	// finishWait is the timeout of Finish. finishPause is how long Finish waits before it tries all servers again.
 	finishWait  = 30 * time.Second
 	finishPause = 100 * time.Millisecond
 )
 
-// Finish sets options of a volume that has just been created or filled, through the first of its servers that can.
+// Finish sets options of a volume that has just been created or populated. It tries the volume's servers in turn, until
+// one of them accepts the command.
 func (s *Server) Finish(ctx context.Context, name string, id record.VolumeID, servers []record.ServerID, values option.Values) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, finishWait)
 	defer cancel()

@@ -14,10 +14,11 @@ import (
 
 // Comes from: the operator, and Stop. Does: lists the jobs of this server and of its peers.
 
-// jobsTimeout is how long Stop waits for a job after it has given up the disks that hang.
+// jobsTimeout is how much longer Stop waits for a background job, after it has closed the disks to release the calls
+// that hang on them.
 const jobsTimeout = 2 * time.Second
 
-// jobsRoute returns a server's jobs. The request asks for the routines too.
+// jobsRoute returns a server's background jobs. If the request is true, the list includes the routine jobs too.
 var jobsRoute = relay.Route[bool, []client.Job]{Path: "/peer/jobs"}
 
 // Jobs returns the jobs of this server and, unless here is set, those of its peers. all is as in client.Client.Jobs.
@@ -32,7 +33,8 @@ func (s *Server) Jobs(ctx context.Context, all, here bool) (list client.JobList)
 	return list
 }
 
-// awaitClosing returns the result of closeAll. When late fires it gives up, provided that a job is in the way.
+// awaitClosing waits for the result of closeAll on closed. If a background job has been running for jobsTimeout when
+// late fires, it stops waiting and returns an error that names the job.
 func (s *Server) awaitClosing(closed <-chan error, late <-chan time.Time) error {
 	select {
 	case err := <-closed:

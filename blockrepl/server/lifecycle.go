@@ -12,8 +12,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package lifecycle, which creates, renames and removes volumes. Does: shows it the running volumes. Goes
-// to: volume.Host, and package storage for their images.
+// Comes from: package lifecycle, which creates, renames and removes volumes. Does: gives that package access to the
+// running volumes. Goes to: volume.Host, and package storage for their images.
 
 // Lifecycle returns the manager that creates, renames and removes volumes.
 func (s *Server) Lifecycle() *lifecycle.Volumes { return s.lifecycle }
@@ -23,7 +23,8 @@ func (s *Server) RenameVolume(ctx context.Context, name, to string) (old []strin
 	return s.lifecycle.Rename(ctx, name, record.VolumeID{}, client.RenameRequest{To: to})
 }
 
-// onUnknownVolume implements peer.Config.Unknown.
+// onUnknownVolume handles a peer's status message about a volume that this server does not run, and lets package
+// lifecycle decide whether to join that volume. It implements peer.Config.Unknown.
 func (s *Server) onUnknownVolume(tag uint64, g *wire.StatusMessage) (comes bool, why string) {
 	if g.UUID.IsZero() {
 		return false, ""

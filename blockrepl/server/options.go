@@ -31,10 +31,10 @@ import (
 // Defaults of Options.
 const (
 	DefaultPeerTimeout = 2 * time.Second
-	DefaultSilence     = 500 * time.Millisecond // for a configuration without peer_timeout
+	DefaultSilence     = 500 * time.Millisecond // for Options.Silence, if the configuration sets no peer_timeout
 	DefaultIOTimeout   = 60 * time.Second
-	// ringBytes is the budget of recent records in memory for all volumes together; those that are not applied yet
-	// may take as many again. Older ones are read from the journal.
+	// ringBytes is the default memory budget for the recent records of all volumes together. Records that are not
+	// applied yet may take as much again. Older records are read from the journal.
 	ringBytes = 32 << 20
 )
 
@@ -46,36 +46,38 @@ type Options struct {
 	DataDir string
 	// JournalDir is a directory for the journal alone; "": the journal is in DataDir.
 	JournalDir string
-	// WriteTwice makes images copy large writes even where they could clone them from the journal.
+	// WriteTwice makes the server write large writes to both the journal and the image, even where the image could
+	// reflink them from the journal.
 	WriteTwice bool
-	// Pool is the thin pool for new images; zero: they are files in DataDir.
+	// Pool is the LVM thin pool for new images. If it is zero, images are files in DataDir.
 	Pool lvm.Name
-	// Disks, if there are any, take the new images instead.
+	// Disks lists the disks for new images. If there are any, they are used instead of Pool or DataDir.
 	Disks []disks.Config
 
 	Peers   string            // address to listen on for other servers; "" with a single server
-	Servers []ServerAddr      // seed the directory; itself included
-	Doors   []record.ServerID // those of them that are known to be doors
-	// Untabled lists further servers that Volumes may name: they joined by command, or were retired.
+	Servers []ServerAddr      // the servers that the directory starts with, including this one
+	Doors   []record.ServerID // the Servers that are known to be doors (gateways without volumes)
+	// Untabled lists the servers without a [[server]] section that Volumes may still name, because they joined by
+	// command or were retired.
 	Untabled []record.ServerID
 	Volumes  []volume.Options
-	// Unlisted are the tables that do not list this server. One may name its image. One that names no servers is placed
-	// by the cluster.
+	// Unlisted holds the [[volume]] sections that do not list this server. Such a section may still name this server's
+	// image. If it names no servers at all, the cluster chooses them.
 	Unlisted []volume.Options
 
 	PeerTimeout time.Duration // silence after which a peer is down; 0: DefaultPeerTimeout
-	// Silence is the shorter time after which a peer is down if its whole host is silent, and a majority agrees. It
-	// grows with the delays of each link. 0: PeerTimeout.
+	// Silence is a shorter timeout than PeerTimeout. It applies if a peer's whole host is silent, and a majority agrees
+	// that the peer is down. It grows with the delays of each link. 0 means PeerTimeout.
 	Silence   time.Duration
 	IOTimeout time.Duration // how long a client's request may wait; 0: DefaultIOTimeout
 	RingBytes int64         // memory for recent records of all volumes; 0: 32 MiB
 
 	TLS      *tls.Config // between servers, mutual; nil: plain TCP
-	Insecure bool        // plain TCP is allowed off loopback
+	Insecure bool        // allows plain TCP on addresses other than loopback
 	// Guest, if not nil, receives connections to Peers that negotiate a TLS protocol other than the servers'
 	// own; remote admins use this. It must not block.
 	Guest func(net.Conn)
-	// Door makes the server refuse every volume, so that it only serves the clients of its host.
+	// Door makes the server a pure gateway: it refuses to hold any volume, and only serves the clients on its host.
 	Door bool
 	// Tunnel, if not nil, serves the connections that peers open with Server.DialTunnel.
 	Tunnel peer.TunnelFunc
@@ -95,8 +97,9 @@ type Options struct {
 	Net         Net
 	OpenJournal func(journal.Options) (*journal.Journal, error)
 	OpenImage   func(image.Options) (*image.Image, error)
-	DiskHost    disks.Host // for Disks, and the links to them
-	// QuiescentSweeps is how many resting volumes are swept each second; 0: twenty. Simulators lower it.
+	DiskHost    disks.Host // the host's operations on Disks and on the links to them
+	// QuiescentSweeps is how many quiescent (unused) volumes the periodic sweep visits each second; 0 means twenty.
+	// Simulators lower it.
 	QuiescentSweeps int
 	// AfterStep, if not nil, inspects a volume's state machine after each event. Simulators check its invariants.
 	AfterStep func(*replica.Replica)

@@ -71,7 +71,7 @@ type Server struct {
 
 	mu       sync.Mutex
 	started  bool
-	ended    bool          // closed for good
+	ended    bool          // set by Stop or a failed Start; the server cannot start again
 	stopped  chan struct{} // closed when Stop has done everything
 	stopping atomic.Bool   // Stop was called
 	stopErr  error
@@ -215,8 +215,8 @@ func (s *Server) Linked() (ids []record.ServerID) {
 	return ids
 }
 
-// CheckReach returns an error if this server has no address for id, which therefore cannot become a member of
-// a volume.
+// CheckReach returns an error if this server has no address for server id. Such a server cannot become a member of a
+// volume.
 func (s *Server) CheckReach(id record.ServerID) error {
 	switch {
 	case s.host.Links.Knows(id):
@@ -232,7 +232,7 @@ func (s *Server) CheckReach(id record.ServerID) error {
 // directory or an image outside Options.Disks hangs; ctx can only shorten that. If a job hangs there, Stop names it in
 // an error soon afterwards, and leaves the files open until the job returns. Later calls wait for the first.
 func (s *Server) Stop(ctx context.Context, handover bool) error {
-	if s.stopping.Swap(true) { // not a sync.Once: virtual time stands still while a goroutine waits for a mutex
+	if s.stopping.Swap(true) { // This is not a sync.Once, because the virtual time of tests stands still while a goroutine waits for a mutex.
 		<-s.stopped
 		return s.stopErr
 	}
@@ -245,7 +245,8 @@ func (s *Server) Stop(ctx context.Context, handover bool) error {
 	}
 	s.host.StopOpening()
 	s.opt.Logger.Info("server stops", "server", s.opt.ID.String(), "handover", handover)
-	defer time.AfterFunc(volume.StopTimeout, s.host.Disks.Close).Stop() // releases the calls that hang
+	// If stopping takes too long, close the disks, which releases the calls that hang on them.
+	defer time.AfterFunc(volume.StopTimeout, s.host.Disks.Close).Stop()
 	var late <-chan time.Time
 	if ctx.Err() == nil {
 		late = time.After(volume.StopTimeout + jobsTimeout)
@@ -312,13 +313,15 @@ func (s *Server) Wall() time.Time { return s.opt.Wall() }
 // Disks returns the server's disks. The server must have been started.
 func (s *Server) Disks() *disks.Set { return s.host.Disks }
 
-// UseDisks applies the [[disk]] tables of a reloaded configuration.
+// UseDisks applies the [[disk]] sections of a reloaded configuration.
 func (s *Server) UseDisks(list []disks.Config) error { return s.host.Disks.Configure(list) }
 
-// Healer returns the server's part in healing. The server must have been started.
+// Healer returns the controller that replaces absent members of volumes with new ones. The server must have been
+// started.
 func (s *Server) Healer() *heal.Healer { return s.healer }
 
-// Follower returns the server's part in following writers. The server must have been started.
+// Follower returns the controller that moves a volume's master role to the server of its writing client. The server
+// must have been started.
 func (s *Server) Follower() *follow.Follower { return s.follower }
 
 // newLinks prepares this server's links.
@@ -333,7 +336,8 @@ func (s *Server) newLinks() *peer.Links {
 	})
 }
 
-// sweepSums removes the sums and the records of changes of volumes that the journal no longer has, after a crash or `journal remove`.
+// sweepSums deletes the checksums and the records of changed blocks of volumes that the journal no longer has. A crash
+// or `journal remove` leaves those behind.
 func (s *Server) sweepSums() {
 	ids, err := s.host.Journal.Volumes()
 	if err == nil {

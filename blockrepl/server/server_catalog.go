@@ -16,7 +16,8 @@ import (
 // Comes from: the data directory's catalog and the journal. Does: merges volumes created or removed by command
 // with the configured ones. Goes to: Server.Start.
 
-// openCatalog merges the catalog with the configuration's tables. Damaged entries are logged and left untouched.
+// openCatalog loads the catalog, which lists this server's volumes, and merges it with the configuration's [[volume]]
+// sections. Damaged entries are logged and left untouched.
 func (s *Server) openCatalog() error {
 	list, damaged, err := s.host.Data.Catalog.Load()
 	if err != nil {
@@ -79,8 +80,8 @@ func (s *Server) renameDuplicates(list []datadir.Entry) error {
 	return nil
 }
 
-// finishInterrupted finishes a removal or restoration interrupted by a crash. It runs once the live volumes are known, so
-// that it never moves their images aside.
+// finishInterrupted finishes the removal of volume e, or the undoing of its removal, if a crash interrupted that. It
+// runs once the live volumes are known, so that it never moves one of their images aside.
 func (s *Server) finishInterrupted(e *datadir.Entry) error {
 	path := e.Path(s.opt.DataDir)
 	aside := e.Aside(path)
@@ -99,11 +100,12 @@ func (s *Server) finishInterrupted(e *datadir.Entry) error {
 	return nil
 }
 
-// markDamaged registers a damaged catalog entry. It reserves the volume's name if that is known and no other volume
-// uses it.
+// markDamaged notes that the catalog entry of volume id is damaged, and keeps the volume from being opened. It reserves
+// the volume's name if the name is known and no other volume uses it.
 func (s *Server) markDamaged(id record.VolumeID, why error, living []volume.Options) {
 	listed, _ := s.directory.Metadata().Volume(id)
-	name := cmp.Or(listed.Name, s.host.SavedState(id).Name) // the journal has only the first name
+	// Prefer the directory's name, because the journal has only the name with which the volume was created.
+	name := cmp.Or(listed.Name, s.host.SavedState(id).Name)
 	taken := slices.ContainsFunc(living, func(o volume.Options) bool { return o.Name == name })
 	for _, other := range s.lifecycle.Lost() {
 		taken = taken || other.Name == name
@@ -116,8 +118,9 @@ func (s *Server) markDamaged(id record.VolumeID, why error, living []volume.Opti
 	s.opt.Logger.Error("a volume takes no part: copy its file from another of its servers, and restart this one", "volume", name, "err", why)
 }
 
-// separateWitnesses gives a witness another image path if it shares one in the data directory, which 0.2.0
-// allowed after a rename. Its resync would overwrite the other volume's copy, and its removal move that away.
+// separateWitnesses gives a new image path to each volume of which this server is a witness, if another volume uses the
+// same path in the data directory. Release 0.2.0 allowed that after a rename. Otherwise a resync of the witness would
+// overwrite the other volume's image, and its removal would move that image away.
 func (s *Server) separateWitnesses(list []datadir.Entry) error {
 	users := map[string]int{}
 	for i := range s.opt.Volumes {
@@ -148,7 +151,7 @@ func (s *Server) separateWitnesses(list []datadir.Entry) error {
 func (s *Server) isBareWitness(o *volume.Options) bool {
 	log, err := s.host.Journal.Log(o.UUID)
 	if err != nil {
-		return false // the volume reports it when it opens
+		return false // the volume reports the error when it is opened
 	}
 	start, _, err := datadir.LoadSaved(log)
 	self, _ := start.Hard.State.Member(s.opt.ID)

@@ -34,7 +34,8 @@ func (s *Server) OpenArchive(p client.ArchivePlace) (store archive.Store, key ar
 	return archive.WithRetries(store, archive.CommandPatience, nil), key, nil
 }
 
-// BorrowSnapshot is Timeline.BorrowSnapshot for a volume that this server need not have.
+// BorrowSnapshot opens snapshot b for reading, like pointintime.Service.BorrowSnapshot. If this server does not have
+// the volume, it reads the snapshot from another server.
 func (s *Server) BorrowSnapshot(ctx context.Context, volume string, id record.VolumeID, b client.Bookmark) (*pointintime.Reader, error) {
 	if v := s.VolumeByID(id); v != nil {
 		return v.PointInTime().BorrowSnapshot(ctx, b)

@@ -43,11 +43,11 @@ func (s *Server) Links() []client.LinkStatus {
 // Usage is the resource usage of all volumes of a server.
 type Usage struct {
 	Up          time.Duration // since the server's start
-	DataFree    int64         // in the data directory's file system; 0 if unknown
+	DataFree    int64         // free bytes in the data directory's file system; 0 if unknown
 	RingBytes   int64         // memory for recent records
 	JournalFree int64         // bytes that the journal can still accept
 	JournalDisk int64
-	LinkFlaps   map[record.ServerID]uint64 // links that broke soon after they were up, by the other server
+	LinkFlaps   map[record.ServerID]uint64 // counts the links that broke soon after they came up, by peer
 }
 
 // Usage returns the current usage. The server must have been started.

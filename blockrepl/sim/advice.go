@@ -7,25 +7,25 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 )
 
-// The operators of both simulators follow status advice as data, just as a person would follow the sentence
-// that package explain renders from it.
+// The simulated operators of this package and of package bubble follow the advice in a volume's status. They read it as
+// data, just as a person would follow the sentence that package explain renders from it.
 
 // Commands returns the advised commands that change something.
 func Commands(next []health.Advice) []health.Advice {
 	return slices.DeleteFunc(slices.Clone(next), func(a health.Advice) bool { return !a.Command() })
 }
 
-// Here returns the advised commands that run on the advising server.
+// Here returns the advised commands that must be typed on the server that gave the advice.
 func Here(next []health.Advice) []health.Advice {
 	return slices.DeleteFunc(Commands(next), func(a health.Advice) bool { return len(a.At) > 0 || a.Highest })
 }
 
-// Advises reports whether one of these is advised.
+// Advises reports whether the advice in next includes any of the actions in do.
 func Advises(next []health.Advice, do ...health.Do) bool {
 	return slices.ContainsFunc(next, func(a health.Advice) bool { return slices.Contains(do, a.Do) })
 }
 
-// Restarts reports whether v advises restarting its own server.
+// Restarts reports whether status v advises restarting the server that reported it.
 func Restarts(v *replica.Status) bool {
 	return slices.ContainsFunc(v.Next, func(a health.Advice) bool {
 		switch a.Do {

@@ -21,15 +21,16 @@ type damaged struct {
 	err error
 }
 
-// flipsMax is how many bits of a frame are flipped at most. CRC-32C finds any
-// three of a frame's bits (Hamming distance 4 beyond any length that is allowed).
+// flipsMax is the most bits that are flipped in one frame. CRC-32C is sure to detect up to three flipped bits, because
+// its Hamming distance is 4 at every frame length that is allowed.
 const flipsMax = 3
 
-// readers are as large as a link's, so that wire.NewReader reuses them. A new one per frame would be a third
-// of all allocations.
+// readers pools buffered readers of the size that a real link uses, so that wire.NewReader takes them as they are. A
+// new reader per frame would cause a third of all allocations.
 var readers = sync.Pool{New: func() any { return bufio.NewReaderSize(nil, 256<<10) }}
 
-// carry returns msg as it arrives, usually unchanged.
+// carry returns msg as the receiver will get it. Usually that is msg itself. Sometimes carry encodes and decodes the
+// message, and may flip bits in between; the result is then of type damaged.
 func (s *Sim) carry(n *node, msg wire.Message) wire.Message {
 	r := s.dice.bits
 	p := &s.prof
@@ -51,14 +52,14 @@ func (s *Sim) carry(n *node, msg wire.Message) wire.Message {
 			s.frame[bit/8] ^= 1 << (bit % 8)
 		}
 	}
-	// A corrupted length makes the reader run into the next frame.
+	// Append more bytes, because a corrupted length makes the reader run into the next frame.
 	in := readers.Get().(*bufio.Reader)
 	in.Reset(io.MultiReader(bytes.NewReader(s.frame), s.noise()))
 	f, err := wire.NewReader(in).Next()
 	readers.Put(in)
 	switch {
 	case flip && err == nil && bytes.Equal(s.frame, w.AppendTo(nil)):
-		return f.Message // two flips of one bit
+		return f.Message // the same bit was flipped twice, so the frame is intact
 	case flip && err == nil:
 		s.fail("bad bytes are refused", "a damaged %T from %v is taken for %+v", msg, n.id, f.Message)
 	case flip:
@@ -81,7 +82,7 @@ func (zeroes) Read(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// broken ends a link over which a damaged frame came.
+// broken closes the link over which n has received a corrupted frame, and tells n's state machine.
 func (s *Sim) broken(n *node, l *link, from record.ServerID, d damaged) {
 	s.logf(n.i, "a damaged frame from %v ends the link: %v", from, d.err)
 	s.closeSession(n, l.session)

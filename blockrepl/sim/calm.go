@@ -13,26 +13,27 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// The calm is a schedule's last phase. Faults stop, and the operator follows status advice until every server
-// is healthy or the liveness deadline passes.
+// The calm is the last phase of a simulated run (a schedule). Faults stop, and the operator follows the advice in the
+// servers' status until every server is healthy or the liveness deadline passes.
 
-// act checks status during the calm and follows advice that has been stable for a while.
+// act is the simulated operator's periodic step after the faults have stopped. It restarts failed servers, and follows
+// a server's advice once the advice has stayed the same for a few checks.
 func (o *operator) act(s *Sim) {
 	s.at(int64(operatorLook), event{what: evOperator})
-	for _, n := range s.nodes { // try a repair before any exclusion
+	for _, n := range s.nodes { // Restart failed servers first, so that a repair is tried before any exclusion.
 		if n.up && n.rep.Status(n.now()).State == health.FailedHere {
 			n.failed++
 			if n.needsRecord() && n.failed > 2 && o.instead(s, n) {
-				return // restarting it does not help
+				return // Another server is promoted, because a restart cannot bring back the record that n needs.
 			}
 			if s.prof.policy == roster.Majority && n.failed > 4 && s.hopeless(n) {
-				// It took over automatically and only then hit the damaged record. Status advises
-				// --accept-loss; the model finds a backup of the disk instead.
+				// The server took over automatically, and only then found that a record is damaged. Its status advises
+				// --accept-loss, but the model repairs the record instead, as if from a backup of the disk.
 				s.logf(n.i, "its records are found on a copy of the disk")
 				n.journal.rot = nil
 			}
 			if n.failed > 2 && n.failed%2 == 0 {
-				continue // give the other servers a turn
+				continue // skip this restart, so that the other servers get attention too
 			}
 			s.crash(n, false)
 			s.at(0, event{what: evStart, n: n.i})
@@ -42,7 +43,7 @@ func (o *operator) act(s *Sim) {
 	if o.restore(s) {
 		return
 	}
-	for i := range s.nodes { // round robin
+	for i := range s.nodes { // Check the servers' status round robin.
 		n := s.nodes[(o.turn+i)%len(s.nodes)]
 		if !n.up {
 			continue
@@ -63,12 +64,13 @@ func (o *operator) act(s *Sim) {
 		*d = advised{}
 		o.turn = int(n.i) + 1
 		o.obey(s, n, &v)
-		return // one thing at a time
+		return // follow only one piece of advice per step
 	}
 }
 
-// takeBack follows advice to cut a probation short: sometimes, or always if the server was excluded as slow,
-// since with the model's short timeouts it may never pass.
+// takeBack follows the advice to readmit an excluded server at once, without the probation in which it must show that
+// it keeps up. It reports whether it did. It does so at random, but always if the operator excluded the server as slow,
+// because with the model's short timeouts such a server may never pass.
 func (o *operator) takeBack(s *Sim, n *node, v *replica.Status) bool {
 	if !Advises(v.Next, health.DoTakeBack) {
 		return false
@@ -86,7 +88,8 @@ func (o *operator) takeBack(s *Sim, n *node, v *replica.Status) bool {
 	return true
 }
 
-// obey follows the advice in v.
+// obey makes the operator follow the advice in v, the status of server n: it repairs a server, or issues the first
+// advised command.
 func (o *operator) obey(s *Sim, n *node, v *replica.Status) {
 	why, next := explain.Status(v, nil)
 	s.logf(n.i, "status: %v, %s; next: %s", v.State, why, next)
@@ -149,8 +152,9 @@ func (o *operator) obey(s *Sim, n *node, v *replica.Status) {
 	}
 }
 
-// retryForced repeats a refused forget with --force, unless another server leads. In the calm the operator
-// sees all servers, and only the operator promotes.
+// retryForced repeats an advised exclusion (forget) with Force if it was refused for lack of that flag, unless another
+// server leads. That is safe after the faults have stopped, because the operator then sees all servers, and only the
+// operator promotes.
 func (o *operator) retryForced(s *Sim, n *node, r *replica.Result) {
 	if !s.calm || o.asked.ID != r.ID || !errors.Is(r.Err, replica.ErrNeedsFlag) || s.deciding() || s.leads(n) {
 		return
@@ -161,8 +165,8 @@ func (o *operator) retryForced(s *Sim, n *node, r *replica.Result) {
 	n.post(o.asked)
 }
 
-// where returns the server on which to follow n's advice, or nil if none is up. Several candidates take
-// turns.
+// where returns the server on which to follow n's advice a, or nil if none is up. If the advice allows several servers,
+// turn rotates the choice among them.
 func (s *Sim) where(n *node, a *health.Advice, turn int) *node {
 	if a.Highest {
 		last := record.Seq(0)
@@ -206,7 +210,8 @@ func (s *Sim) ailing(v *replica.Status) *node {
 	return nil
 }
 
-// instead stops n and promotes another server that has everything.
+// instead stops n, keeps it down, and promotes another server that holds every committed record. It reports whether it
+// did.
 func (o *operator) instead(s *Sim, n *node) bool {
 	if o.promote != 0 {
 		return false
@@ -240,8 +245,8 @@ func (s *Sim) takesOver(n *node) bool {
 	})
 }
 
-// deciding reports whether the servers may still recover automatically. The operator forces nothing until
-// then.
+// deciding reports whether the servers may still recover by a majority vote, because the faults stopped only recently.
+// The operator forces nothing during that time.
 func (s *Sim) deciding() bool {
 	return s.prof.policy == roster.Majority && s.now < s.calmAt+int64(decidingMost)
 }
@@ -257,7 +262,7 @@ func (s *Sim) unharmed() bool {
 	return s.prof.sick == 0 && s.prof.swap == 0 && s.prof.differ == 0 && !s.prof.init
 }
 
-// noMaster reports whether the master of the newest state no longer leads.
+// noMaster reports whether the master that the newest roster names is down or no longer leads.
 func (s *Sim) noMaster() bool {
 	st, _ := s.newest()
 	m := s.nodes[index(st.Master())]
@@ -269,7 +274,8 @@ func (s *Sim) leads(n *node) bool {
 	return slices.ContainsFunc(s.nodes, func(m *node) bool { return m != n && m.up && m.rep.Status(m.now()).Role == wire.RoleMaster })
 }
 
-// better reports whether n is not in sync and another server is, with everything.
+// better reports whether another server is a better choice for promotion than n: n is not in sync, and the other is in
+// sync and holds every committed record.
 func (s *Sim) better(n *node) bool {
 	return !s.member(n) && slices.ContainsFunc(s.nodes, func(m *node) bool { return m != n && s.member(m) && s.complete(m) && !m.needsRecord() })
 }
@@ -284,7 +290,7 @@ func (s *Sim) complete(n *node) bool {
 		return last == 0
 	}
 	if d := &n.journal.durable; d.hard.Checkpoint >= last && last < d.first && last <= d.last.Seq {
-		return true // in its image, and trimmed
+		return true // the last committed record is in n's image, and was trimmed from its journal
 	}
 	rec := n.journal.durable.get(last)
 	top := s.truth.top()
@@ -316,16 +322,18 @@ func (s *Sim) healthy() bool {
 	return true
 }
 
-// done reports whether the schedule is over.
+// done reports whether the simulated run is over, because the faults have stopped and all servers are healthy. It fails
+// the run if they are not healthy by the liveness deadline.
 func (s *Sim) done() bool {
 	if !s.calm || s.now < s.calmAt+int64(s.prof.wind) {
 		return false
 	}
-	if (s.events%64 == 0 || len(s.nodes) == 1 && s.nodes[0].up && s.nodes[0].rep.Quiescent()) && s.healthy() { // one at rest makes no events
+	// Check the health every 64 events, and at once for a lone quiescent server, because that causes no further events.
+	if (s.events%64 == 0 || len(s.nodes) == 1 && s.nodes[0].up && s.nodes[0].rep.Quiescent()) && s.healthy() {
 		if s.wellAt == 0 {
 			s.wellAt = s.now
 		}
-		// Frames for requests that clients abandoned may still be in flight.
+		// Give the queues time to drain, because frames for requests that clients abandoned may still be in flight.
 		return s.now > s.wellAt+int64(drainMost) || !slices.ContainsFunc(s.nodes, func(n *node) bool { return s.left(n) != "" })
 	}
 	if s.now > s.calmAt+int64(s.calmMost()) {
@@ -354,7 +362,7 @@ func (s *Sim) done() bool {
 	return false
 }
 
-// calmMost returns this schedule's liveness deadline.
+// calmMost returns how long after the last fault every server must be healthy in this run.
 func (s *Sim) calmMost() time.Duration {
 	if s.prof.careless {
 		return carelessMax
@@ -369,7 +377,8 @@ func (s *Sim) calmMost() time.Duration {
 	return most
 }
 
-// final checks the promises at the end of a schedule.
+// final checks each server at the end of a run: its image and journal must match the committed records, and its queues
+// must be empty.
 func (s *Sim) final() {
 	for _, n := range s.nodes {
 		if n.witness() {

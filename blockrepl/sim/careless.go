@@ -15,7 +15,8 @@ import (
 // that the forced master lacks; of those that responding peers hold, only the range in the report; and
 // nothing on the kept side of a split brain.
 
-// careless issues the command of fault f on n.
+// careless issues the careless operator's command that fault f stands for, on n or on a server that lacks committed
+// records.
 func (o *operator) careless(s *Sim, f fault, n *node) {
 	if f == fWildLoss || f == fWildDead {
 		o.another(s)
@@ -53,7 +54,8 @@ func (o *operator) lie(s *Sim, n *node) {
 	n.post(replica.Promote{ID: o.next, OldMasterDead: true})
 }
 
-// leave sometimes makes n miss commits: it is isolated and excluded, and fault f later promotes it anyway.
+// leave sometimes prepares a promotion that loses data. It isolates n and excludes it, so that n misses commits, and
+// schedules the careless promotion f of n. It reports whether it did.
 func (o *operator) leave(s *Sim, f fault, n *node) bool {
 	r := s.dice.oper
 	st, _ := s.newest()
@@ -71,7 +73,8 @@ func (o *operator) leave(s *Sim, f fault, n *node) bool {
 	return true
 }
 
-// left promotes the server that leave isolated.
+// left promotes n, which was isolated and excluded in order to miss commits. f selects the flag: --old-master-dead or
+// --accept-loss.
 func (o *operator) left(s *Sim, f fault, n *node) {
 	if s.calm || n.broken() {
 		return
@@ -87,8 +90,8 @@ func (o *operator) left(s *Sim, f fault, n *node) {
 	o.acceptLoss(s, n)
 }
 
-// behind prefers a server that lacks committed records, since promoting it loses data. Otherwise it returns
-// n.
+// behind picks the server for a careless promotion. It prefers one that lacks committed records, because promoting such
+// a server loses data. Otherwise it returns n.
 func (s *Sim) behind(n *node) *node {
 	r := s.dice.oper
 	from := r.IntN(len(s.nodes))
@@ -101,8 +104,8 @@ func (s *Sim) behind(n *node) *node {
 	return n
 }
 
-// keep resolves a split brain in favour of n's side. With loss it does so even if that side may have excluded
-// n.
+// keep resolves a split brain in favour of n's side. If loss is set it passes --accept-loss, so that the command
+// succeeds even if that side may have excluded n.
 func (o *operator) keep(s *Sim, n *node, loss bool) {
 	if n.rep.Status(n.now()).State == health.SplitBrain {
 		s.coverage.note(ntSplit)
@@ -116,8 +119,9 @@ func (o *operator) keep(s *Sim, n *node, loss bool) {
 	n.post(replica.Resolve{ID: o.next, AcceptLoss: loss})
 }
 
-// another records that a promotion ignores others in progress. An assertion about the old master does not
-// cover a new one, whose commits may be lost.
+// another notes that a careless promotion begins without regard to other promotions. If one with --old-master-dead is
+// in progress, the oracle excuses its losses, because that flag says nothing about a new master, whose commits may be
+// lost.
 func (o *operator) another(s *Sim) {
 	o.rash = s.now + 6*int64(peerTimeout)
 	if o.promote != 0 && o.dead != nil {
@@ -125,12 +129,14 @@ func (o *operator) another(s *Sim) {
 	}
 }
 
-// wildly blames the operator for any loss caused by the next command.
+// wildly marks the next command as careless, with the reason why. The oracle then accepts the loss of committed records
+// that the command causes.
 func (o *operator) wildly(why string) {
 	o.wild[o.next] = why
 }
 
-// barring returns "barred" if a warning names n, and why otherwise.
+// barring returns the reason to record for a careless promotion of n: "barred" if the operator was warned not to
+// promote n, and why otherwise.
 func (o *operator) barring(s *Sim, n *node, why string) string {
 	if n.warned && !o.clear(s, n) {
 		return "barred"
@@ -138,7 +144,8 @@ func (o *operator) barring(s *Sim, n *node, why string) string {
 	return why
 }
 
-// heedless reports whether the operator promotes n although a warning names it.
+// heedless decides at random whether a careless operator promotes n despite a warning not to. If so, it marks the
+// command as careless.
 func (o *operator) heedless(s *Sim, n *node) bool {
 	if !s.prof.careless || s.dice.oper.IntN(2) == 0 {
 		return false
@@ -147,7 +154,8 @@ func (o *operator) heedless(s *Sim, n *node) bool {
 	return true
 }
 
-// answered judges the answer to a promotion or to resolve.
+// answered handles the result of a promotion or a resolve. It notes the new epoch if the command was careless, and
+// checks that no more was lost than the command announced.
 func (o *operator) answered(s *Sim, n *node, r *replica.Result) {
 	why := o.wild[r.ID]
 	delete(o.wild, r.ID)
@@ -164,26 +172,26 @@ func (o *operator) answered(s *Sim, n *node, r *replica.Result) {
 	case why == "resolve":
 		s.coverage.note(ntResolved)
 		s.truth.wild[rep.Epoch] = why
-		// A server that believes itself in sync may have been excluded, as its master warned.
+		// Skip the check if n believes that it is in sync but may have been excluded, as its master warned.
 		if n.out || !n.warned && s.prof.suspends() {
 			s.keeps(n)
 		}
 		return
-	case why == "barred" || why != "" && rep.Needs != "": // a flag that is not needed asserts nothing
+	case why == "barred" || why != "" && rep.Needs != "": // A flag that the promotion did not need excuses no loss.
 		s.truth.wild[rep.Epoch] = why
 	}
 	s.announced(n, rep, why)
 }
 
-// inherits extends the blame for a careless epoch that committed nothing to epoch e, if n builds e on its
-// roster.
+// inherits marks n's new epoch e as careless if e builds on the roster of an epoch that a careless command began and
+// that committed nothing. The oracle then excuses the losses of e too.
 func (s *Sim) inherits(n *node, e record.Epoch) {
 	t := &s.truth
 	for _, m := range s.nodes {
 		h := &m.journal.os.hard
 		base := h.State.Epoch
-		// If n holds that epoch's first record, givenUp finds it. An epoch list may also name an epoch whose
-		// record never arrived.
+		// If n holds the first record of the careless epoch, e needs no mark, because givenUp finds that record. The
+		// check compares numbers, because an epoch list may also name an epoch whose record never arrived.
 		begun := slices.ContainsFunc(n.journal.os.hard.Epochs, func(b wire.EpochStart) bool {
 			return b.Epoch == base && b.First.Seq <= n.journal.os.last.Seq
 		})
@@ -199,7 +207,7 @@ func (n *node) before() []wire.EpochStart {
 	return h[:max(0, len(h)-1)]
 }
 
-// keeps checks that the side of a split brain that is kept is kept whole.
+// keeps checks that n, in whose favour a split brain was resolved, holds every record that its side has committed.
 func (s *Sim) keeps(n *node) {
 	h := n.before()
 	for _, l := range s.truth.timelines {
@@ -209,11 +217,11 @@ func (s *Sim) keeps(n *node) {
 	}
 }
 
-// common returns the last number at which n's journal agrees with l.
+// common returns the last sequence number at which n's journal agrees with timeline l.
 func (s *Sim) common(n *node, l *timeline) record.Seq {
 	for q := min(l.last(), n.rep.Status(n.now()).Last); q > 0; q-- {
 		rec := n.find(q)
-		if rec == nil { // trimmed, and therefore committed
+		if rec == nil { // The record was trimmed, so it was committed.
 			return q
 		}
 		if l.holds(q, rec.Sum) {
@@ -229,7 +237,7 @@ func (s *Sim) announced(n *node, rep *promotion.Report, why string) {
 	if why == "barred" {
 		s.coverage.note(ntBarred)
 		if rep.Needs == "" {
-			return // the warning announced this loss
+			return // the warning not to promote n has announced this loss
 		}
 	}
 	var before, loss record.Epoch // n's previous epoch, and its last epoch that accepted a loss
@@ -241,17 +249,17 @@ func (s *Sim) announced(n *node, rep *promotion.Report, why string) {
 	}
 	for _, l := range s.truth.timelines {
 		if l.epoch.Less(before) {
-			continue // given up when that began, if at all
+			continue // this timeline was abandoned, if at all, when n's previous epoch began
 		}
 		if rep.Needs == "" && l.epoch != before {
-			continue // an election within one side loses nothing on another
+			continue // an election within one side of a split brain loses nothing on another
 		}
 		if l.epoch.Counter >= rep.Epoch.Counter {
-			continue // this line began after the survey, or n would have chosen a higher epoch
+			continue // This timeline began after n polled the servers, because otherwise n would have chosen a higher epoch.
 		}
 		for q := s.common(n, l) + 1; q <= l.last(); q++ {
 			if l.recs[q-1].Epoch.Less(loss) {
-				continue // likewise, though the line continued since
+				continue // An earlier accepted loss abandoned this record, although its timeline has continued since.
 			}
 			lost = true
 			if rep.MissingFirst != 0 && rep.MissingFirst <= q && q <= rep.MissingLast {
@@ -279,7 +287,8 @@ func (s *Sim) announced(n *node, rep *promotion.Report, why string) {
 	}
 }
 
-// reconcile follows status advice in the calm after careless commands, adding flags as they become necessary.
+// reconcile follows the advice to promote or resolve after the faults have stopped, in a run with a careless operator.
+// It adds the flags that force the command only after attempts without them have failed.
 func (o *operator) reconcile(s *Sim, n *node, do health.Do) {
 	switch do {
 	case health.DoPromote:

@@ -7,13 +7,13 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 )
 
-// server returns the node's current incarnation.
+// server returns the node's identity as a roster lists it: its id, and the incarnation of its current data directory.
 func (n *node) server() roster.Server {
 	return roster.Server{ID: n.id, Incarnation: n.journal.os.hard.Incarnation(n.incarnation)}
 }
 
-// changing checks a roster that its master considers in force: a majority of the voters and every in-sync
-// server must have stored it, the latter with a complete image.
+// changing checks each new roster (the volume's membership) that master n considers in force. A majority of the voters
+// and every in-sync server must have stored the roster, and a newly admitted server must have a complete image.
 func (s *Sim) changing(n *node) {
 	st, ok := n.rep.InForce()
 	if !ok || st.Compare(&n.roster.Roster) == 0 {
@@ -28,9 +28,9 @@ func (s *Sim) changing(n *node) {
 	for _, m := range s.nodes {
 		d := &m.journal.durable.hard
 		if was, ok := st.Member(m.id); ok && m.damaged {
-			accepted = append(accepted, was.Server) // before it lost that
+			accepted = append(accepted, was.Server) // m counts as having accepted the roster before a fault destroyed its data
 		} else if d.State.Compare(&st.Roster) >= 0 {
-			accepted = append(accepted, m.server(), was.Server) // possibly in an earlier incarnation, which no longer votes
+			accepted = append(accepted, m.server(), was.Server) // m may have accepted the roster in an earlier incarnation, which no longer votes.
 		} else if inState(st, m.id) {
 			s.fail("a roster is accepted first", "%v puts roster %d of %v into force; %v, which is in sync, has not accepted it", n.id, st.Number, st.Epoch, m.id)
 			return
@@ -47,7 +47,8 @@ func (s *Sim) changing(n *node) {
 	}
 }
 
-// accepted reports whether a roster may be in force, judging by the disks.
+// accepted reports whether roster st may be in force, because every in-sync server and a majority of the voters have
+// durably stored it or a newer one.
 func (s *Sim) accepted(st *wire.State) bool {
 	var list []roster.Server
 	for _, n := range s.nodes {

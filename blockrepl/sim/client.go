@@ -28,22 +28,22 @@ func (k reqKind) String() string {
 	return [...]string{"", "write", "zero", "trim", "read", "stale read"}[k]
 }
 
-// request is one request of a client; its number is the value it writes.
+// request is one request of a simulated client. A write stores the request's id in each of its sectors.
 type request struct {
 	id     uint64
 	kind   reqKind
 	client int8
 	lo, n  int
-	inv    int64 // sent first
-	res    int64 // answered; math.MaxInt64 before
+	inv    int64 // when the client first sent it
+	res    int64 // when the client got the answer; math.MaxInt64 until then
 	copies int
 	failed bool // answered with an error
 
-	seq      record.Seq   // lowest number that a copy got on the first line, 0: none
-	afterSeq record.Seq   // for a no-op trim: the number it was ordered after
-	timeline *timeline    // on which it was done
-	floors   []record.Seq // reads: for each line, every write answered before has a number up to here
-	before   []int64      // reads: for each sector, when the newest write answered before began
+	seq      record.Seq   // its lowest sequence number on the first timeline; 0: none
+	afterSeq record.Seq   // for a no-op trim: the sequence number that it was ordered after
+	timeline *timeline    // the timeline on which it was completed
+	floors   []record.Seq // For a read, floors has for each timeline the highest sequence number of the writes answered before the read began.
+	before   []int64      // For a read, before has for each sector the start time of the newest write answered before the read began.
 	value    []uint64     // reads: the result
 	mixed    int
 }
@@ -57,7 +57,7 @@ type conn struct {
 	node   int8
 	run    uint32
 	token  uint64
-	open   bool // the server knows it
+	open   bool // the server has accepted the connection
 	closed bool // by the client, or lost
 	gone   bool // the server knows that it is closed
 }
@@ -69,11 +69,11 @@ type client struct {
 	i        int8
 	identity string
 	takeover bool
-	bare     bool // it has no token, so its connections are indistinguishable
+	bare     bool // it sends no token, so servers cannot tell which of its connections is newer
 	conn     *conn
 	token    uint64
 	pending  []*request
-	since    int64 // connected
+	since    int64 // when it last connected
 	patience int64
 }
 
@@ -89,7 +89,7 @@ func (c *client) act() {
 	s := c.s
 	r := c.s.dice.client
 	if s.calm && s.now > s.calmAt+int64(s.prof.wind) && len(c.pending) == 0 {
-		return // quiet at the end
+		return // the client stops at the end of the run
 	}
 	s.at(exp(r, s.prof.think), event{what: evClient, n: c.i})
 	c.patient()
@@ -114,7 +114,7 @@ func (c *client) connect() {
 		return
 	}
 	if c.takeover && s.calm && s.now > s.calmAt+int64(s.prof.wind) {
-		// Clients that take the volume from each other would do so forever.
+		// Give up the requests, because clients that take the volume over from each other would do so forever.
 		for _, q := range c.pending {
 			s.truth.open(q)
 		}
@@ -211,7 +211,7 @@ func (s *Sim) opArrives(ev *event) {
 		return
 	}
 	if !k.open {
-		n.after(100_000, *ev) // after the connection has opened
+		n.after(100_000, *ev) // deliver it again once the connection has opened
 		return
 	}
 	if n.paused {
@@ -230,11 +230,12 @@ func (s *Sim) opArrives(ev *event) {
 type arrival struct {
 	q      *request
 	k      *conn
-	zeroAt record.Seq // replica.Op.ZeroAt, looked for when it came
+	zeroAt record.Seq // replica.Op.ZeroAt, determined when the request arrived
 	mixed  int
 }
 
-// arrive checks the image for zeroes, as the shell does in the connection's goroutine.
+// arrive notes that change q has reached n over connection k. For a trim it checks whether the image already holds
+// zeroes there, as the real server does in the connection's goroutine.
 func (n *node) arrive(q *request, k *conn) arrival {
 	a := arrival{q: q, k: k, mixed: n.mixed}
 	zero := !slices.ContainsFunc(n.image.val[q.lo:q.lo+q.n], func(v uint64) bool { return v != 0 })
@@ -244,7 +245,7 @@ func (n *node) arrive(q *request, k *conn) arrival {
 	return a
 }
 
-// admit submits operations to the state machine, except those of connections known to be closed.
+// admit submits the clients' changes to n's state machine, except those of connections that n knows to be closed.
 func (n *node) admit(now replica.Time, ops []arrival) {
 	if len(ops) == 0 {
 		return
@@ -292,7 +293,7 @@ func recordOf(q *request) *record.Record {
 func putValue(b []byte, v uint64) { binary.LittleEndian.PutUint64(b, v) }
 func getValue(b []byte) uint64    { return binary.LittleEndian.Uint64(b) }
 
-// complete answers a change.
+// complete has the oracle check a change that n's state machine has finished, and sends the reply to the client.
 func (n *node) complete(done *replica.Completion) {
 	s := n.s
 	if done.Op.Conn == 0 {
@@ -321,7 +322,7 @@ func (n *node) complete(done *replica.Completion) {
 	s.at(s.latency(), event{what: evReply, n: n.i, p: k.client, a: q.id, b: k.id<<1 | bad})
 }
 
-// reply reaches the client, if it still has the connection.
+// reply delivers a server's reply to the client, if the client still uses that connection.
 func (s *Sim) reply(ev *event) {
 	q := s.reqs[ev.a]
 	c := s.clients[ev.p]
@@ -379,7 +380,8 @@ func (s *Sim) dropConns(n *node) {
 	}
 }
 
-// read takes the shell's fast path if it can, and otherwise waits for a round.
+// read serves a client's read at once if the real server could. Otherwise it queues the read until the state machine
+// grants the next round of reads.
 func (n *node) read(q *request) {
 	q.mixed = n.mixed
 	if q.kind == reqStale {
@@ -387,7 +389,7 @@ func (n *node) read(q *request) {
 			n.see(q)
 			return
 		}
-		if k := n.connOf(q); k != 0 { // otherwise the client resends it
+		if k := n.connOf(q); k != 0 { // Retry later. If the client has no connection, it resends the read itself.
 			n.after(int64(50*time.Millisecond), event{what: evOp, a: q.id, b: k})
 		}
 		return
@@ -407,7 +409,8 @@ func (n *node) connOf(q *request) uint64 {
 	return 0
 }
 
-// grant releases a round's reads, each after a scheduling delay.
+// grant schedules the reads of a round that the state machine has allowed. Each reads the image after a short random
+// delay.
 func (n *node) grant(round uint64) {
 	for _, id := range n.rounds[round] {
 		n.after(n.s.dice.client.Int64N(int64(300*time.Microsecond)), event{what: evLook, a: id, b: uint64(n.mixed)})
@@ -431,7 +434,7 @@ func (n *node) look(ev *event) {
 
 func (m *image) look(q *request) []uint64 { return slices.Clone(m.val[q.lo : q.lo+q.n]) }
 
-// see reads the image and answers.
+// see serves read q from n's image, has the oracle check the result, and replies to the client.
 func (n *node) see(q *request) {
 	if q.res != math.MaxInt64 {
 		return
@@ -440,7 +443,7 @@ func (n *node) see(q *request) {
 	if c.conn == nil || c.conn.node != n.i || c.conn.run != n.run {
 		return
 	}
-	if n.app.torn { // retry later
+	if n.app.torn { // The image holds a partly applied batch, so retry the read later.
 		if k := n.connOf(q); k != 0 {
 			n.after(int64(peerTimeout/8), event{what: evOp, a: q.id, b: k})
 		}

@@ -9,12 +9,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a start, in some schedules. Does: misconfigures one server at a time until its next start, with
-// a different creator or a missing member, but never in the calm. Goes to: the state machine's Config, which
-// matters while a server is blank.
+// Comes from: a server's start, in some schedules. Does: misconfigures one server at a time until its next start, with
+// a different creator of the volume or a missing member, but never after the faults have stopped. Goes to: the state
+// machine's Config, which matters only while a server has never had the volume.
 //
-// The member list never shrinks to one server, which would create its own volume. Nor does it shrink in
-// schedules with init, which would create the volume without the missing member.
+// The member list never shrinks to one server, because that server would create its own volume. Nor does it shrink in
+// schedules with init, because init would create the volume without the missing member.
 
 // config returns the replica's configuration.
 func (n *node) config() replica.Config {
@@ -29,7 +29,7 @@ func (n *node) config() replica.Config {
 		members[p.nodes-1].Role = roster.Witness
 	}
 	var absent []roster.Server
-	if n.run == 1 { // a restart forgets them
+	if n.run == 1 { // A server knows the absent members only in its first run.
 		absent = n.s.absent
 	}
 	return replica.Config{
@@ -42,8 +42,8 @@ func (n *node) config() replica.Config {
 	}
 }
 
-// drawAbsent chooses the members that the volume is created without, and that start late. The creator knows the
-// incarnation of some.
+// drawAbsent chooses the members that are absent when the volume is created, and that start late. The creating server
+// knows the incarnation of some of them.
 func (s *Sim) drawAbsent(opt Options) {
 	if !opt.Absent || s.prof.init {
 		return
@@ -67,7 +67,8 @@ func (n *node) drawTimeout() {
 	}
 }
 
-// misconfigure changes n's configuration for this run, or leaves it as it is.
+// misconfigure sometimes changes c, the configuration with which n starts, so that it differs from those of the other
+// servers.
 func (s *Sim) misconfigure(n *node, c *replica.Config) {
 	if s.odd == n {
 		s.odd = nil
@@ -93,7 +94,7 @@ func (s *Sim) misconfigure(n *node, c *replica.Config) {
 	s.logf(n.i, "is configured with %v, which %v creates", c.Create.MemberIDs(), c.First)
 }
 
-// configure makes the configurations equal.
+// configure restarts the misconfigured server, if there is one, so that all configurations are equal again.
 func (s *Sim) configure() {
 	if n := s.odd; n != nil && n.up {
 		s.crash(n, false)

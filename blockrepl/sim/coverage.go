@@ -16,7 +16,7 @@ const (
 	stBlank
 	stLost      // a slave without a master
 	stRedo      // a slave whose image is not readable yet
-	stFollowing // a slave
+	stFollowing // a slave that follows its master
 	stCatchUp
 	stResync
 	stCandidate
@@ -35,7 +35,7 @@ var stateNames = [states]string{"down", "blank", "lost", "redo", "following", "c
 // Coverage counts faults by server state, to show a run's coverage and not only that it passed.
 type Coverage struct {
 	count  [faults][states]int
-	frames [faults]int // for faults too frequent to count by state
+	frames [faults]int // counts the faults that are too frequent to count by state
 	things [notables]int
 }
 
@@ -43,21 +43,21 @@ type Coverage struct {
 type notable uint8
 
 const (
-	ntFork        notable = iota // two lines of committed records
+	ntFork        notable = iota // the committed records forked into two timelines
 	ntLoss                       // committed records were abandoned by --accept-loss
 	ntDeadLie                    // committed records were abandoned by a wrong --old-master-dead
-	ntBarred                     // a server was promoted that must not be
-	ntSplit                      // status names split brain
+	ntBarred                     // a server was promoted despite a warning not to
+	ntSplit                      // a server's status reported a split brain
 	ntResolved                   // split brain was resolved
 	ntRefused                    // resolve was refused
-	ntAside                      // committed records of the abandoned line were quarantined
+	ntAside                      // committed records of an abandoned timeline were quarantined
 	ntInit                       // a volume was created by init
 	ntInitRefused                // init was refused
 	ntInitCrash                  // the server crashed in the middle of init
-	ntMended                     // a record was fetched again from another server
+	ntMended                     // a damaged record was fetched again from another server
 	ntUnreadable                 // no server had a record that was to be sent
 	ntFailedRead                 // no server had a record that was to be applied
-	ntSecond                     // the second of two promotions at once was carried out
+	ntSecond                     // the second of two concurrent promotions succeeded
 	ntHungCalm                   // a disk hung until it was repaired
 	ntRepaired                   // the operator repaired a disk on status advice
 	ntImageSync                  // an fsync of an image failed
@@ -70,16 +70,16 @@ const (
 	ntDiffer                     // a server started with a configuration unlike its peers'
 	ntTakenOver                  // a server took over by itself
 	ntLeftOut                    // a majority continued without a server by itself
-	ntObeyed                     // a stranded operator followed status advice
+	ntObeyed                     // an isolated operator followed status advice
 	ntAided                      // the operator had to help a volume under the majority policy
 	ntFullOut                    // a majority continued without a full server
 	ntFullOver                   // a full master asked another server to take over
 	ntShed                       // kept records were dropped to free space
-	ntStarved                    // a full slave refused records
+	ntStarved                    // a slave with a full disk refused records
 	ntIdle                       // a trim was answered without a record
-	ntUndone                     // the operator cut a long probation short
-	ntUnquiesced                 // a silent link ended a rest
-	ntKnown                      // a resync from a known state received a sector
+	ntUndone                     // the operator readmitted an excluded server early
+	ntUnquiesced                 // a silent link woke a quiescent volume
+	ntKnown                      // a resync that knew the image's last state received a sector
 	ntHangHeard                  // a link carried news about a hung journal
 	notables
 )
@@ -96,8 +96,8 @@ func (m *Coverage) note(t notable) { m.things[t]++ }
 
 func (m *Coverage) hit(f fault, st state) { m.count[f][st]++ }
 
-// must lists the combinations that any large run must cover: every machine fault in every server state, and
-// every other fault at least once.
+// must marks the combinations of fault and server state that any large run must cover: every machine fault in every
+// server state, and every other fault at least once.
 var must = func() (list [faults][states]bool) {
 	for _, f := range []fault{fCrash, fPower, fPause, fIsolate} {
 		for st := stBlank; st < stFailed; st++ {
@@ -146,7 +146,7 @@ var must = func() (list [faults][states]bool) {
 	return list
 }()
 
-// missing returns the required combinations that did not occur.
+// missing returns the required faults, rare outcomes and combinations of fault and server state that did not occur.
 func (m *Coverage) missing() []string {
 	var out []string
 	for f := range faults {

@@ -6,9 +6,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 )
 
-// Comes from: faults.go. Does: destroys acknowledged data on one server, in cases that the product must
-// survive: another server has everything, and some server can detect the loss. Goes to: a restart on the
-// remains.
+// Comes from: faults.go. Does: destroys acknowledged data on one server, in cases that the product must survive:
+// another server has every committed record, and some server can detect the loss. Goes to: a restart of the server with
+// the data that is left.
 
 // loseData destroys acknowledged data on n, provided that another in-sync server has everything.
 func (s *Sim) loseData(f fault, n *node) {
@@ -28,25 +28,27 @@ func (s *Sim) loseData(f fault, n *node) {
 	hurt := func(m *node) bool { return m.damaged }
 	blackout := f == fLoseTail && r.IntN(2) == 0 && !slices.ContainsFunc(s.nodes, hurt) && !slices.ContainsFunc(s.nodes, (*node).noting)
 	if blackout {
-		// All servers lose power, and one disk loses fsynced records. No peer remembers them, but the longest
-		// tail is still adopted unless its server is excluded by force first.
+		// In a blackout all servers lose power, and n's disk also loses fsynced records. No peer remembers that n had
+		// them. The longest journal is still adopted, unless its server is excluded by force first, so hold back other
+		// faults.
 		s.quiet = s.now + 6*int64(peerTimeout)
 		for _, m := range s.nodes {
 			m.spared = s.quiet
 		}
 	} else if f != fReplace {
-		// The peers' memory of n becomes durable a little later. One of them must stay up until then, or the
-		// loss is undetectable.
+		// The peers store what n has acknowledged only a little later. One of them must stay up until then, because
+		// otherwise the loss is undetectable.
 		m := s.witness(n)
 		if m == nil {
 			return
 		}
 		if f == fOldCopy && !inState(&n.copyOf.journal.durable.hard.State, m.id) {
-			return // the copy could lead without asking m, undetectably
+			return // Skip the fault, because n could lead from its old copy without asking m, and nobody would detect the loss.
 		}
 		m.spared = s.now + 3*int64(peerTimeout)
 		if n.highWaterFile.durable.Seq < s.truth.last() || f == fOldCopy {
-			// Its own high-water marks do not reveal the loss, so its peers must stay reachable: hold back other faults.
+			// n's own high-water marks do not reveal the loss, so its peers must stay reachable. Hold back other
+			// faults.
 			if !s.sound(n) {
 				return
 			}
@@ -78,18 +80,19 @@ func (s *Sim) loseData(f fault, n *node) {
 	s.at(exp(r, peerTimeout), event{what: evStart, n: n.i})
 }
 
-// noting reports whether n is storing a roster, so that a power cut could change the in-sync set.
+// noting reports whether n has written a roster that is not durable yet, so that a power cut could change the in-sync
+// set.
 func (n *node) noting() bool {
 	os := &n.journal.os.hard
 	durable := &n.journal.durable.hard
 	return os.State.Epoch != durable.State.Epoch || os.State.Number != durable.State.Number
 }
 
-// unnoticed reports whether n has lost fsynced data, possibly undetected. Promoting it without its peers
-// would hide the loss for good.
+// unnoticed reports whether n has lost fsynced records, and may not know it. Promoting n without its peers would hide
+// the loss for good.
 func (s *Sim) unnoticed(n *node) bool { return n.damaged && !s.complete(n) }
 
-// sound reports whether all servers but n are running and fully connected.
+// sound reports whether all servers but n are running and fully connected, and no promotion may be in progress.
 func (s *Sim) sound(n *node) bool {
 	for _, m := range s.nodes {
 		if m != n && (!m.up || m.paused || m.unwell()) {
@@ -104,8 +107,8 @@ func (s *Sim) sound(n *node) bool {
 	return s.oper.promote == 0 && s.now >= s.oper.until
 }
 
-// witness returns another running member that knows of every commit. A paused one does not qualify: it may
-// have missed an acknowledgement, and cannot report it.
+// witness returns another running member that knows of every commit, and so could detect that n has lost data, or nil.
+// A paused server does not qualify, because it may have missed an acknowledgement and cannot report it.
 func (s *Sim) witness(n *node) *node {
 	for _, m := range s.nodes {
 		if m != n && s.member(m) && m.up && !m.paused && !m.unwell() && m.rep.Commit() >= s.truth.last() {
@@ -136,11 +139,11 @@ func (n *node) restore(b *backup) {
 	n.highWaterFile = b.highWater
 	n.image.init(b.size)
 	n.image.val, n.image.durable, n.image.disk = b.image, b.image, b.disk
-	n.aside = nil // it may be that disk, as it was later
+	n.aside = nil // Forget the swapped-out image, because it may be a later state of the disk that was just restored.
 }
 
-// newest returns the newest roster in force, judging by the disks, and any newer one that a server has
-// accepted.
+// newest returns the newest roster that is in force according to the servers' disks. proposed is a newer roster that
+// some server has accepted, or nil.
 func (s *Sim) newest() (st, proposed *wire.State) {
 	for _, n := range s.nodes {
 		for _, c := range []*wire.State{&n.journal.os.hard.State, &n.journal.durable.hard.State} {
@@ -165,8 +168,8 @@ func newerState(a, b *wire.State) bool {
 	return a.Number > b.Number
 }
 
-// member reports whether n is a true member of the in-sync set now, however the
-// changes under way end.
+// member reports whether n is in the in-sync set and has lost no data, whether or not a proposed change of the roster
+// takes effect.
 func (s *Sim) member(n *node) bool {
 	st, proposed := s.newest()
 	in := func(st *wire.State) bool {
@@ -180,8 +183,8 @@ func (s *Sim) member(n *node) bool {
 	return in(st) && (proposed == nil || in(proposed)) && !n.damaged
 }
 
-// spare reports whether another server holds everything n acknowledged and knows itself in sync. An admission
-// stored only on n's disk would be lost with it.
+// spare reports whether n's data may be destroyed, because another server holds every committed record and its own disk
+// says that it is in sync. A roster that only n has stored does not count, because it would be lost with n's data.
 func (s *Sim) spare(n *node) bool {
 	for _, m := range s.nodes {
 		if m != n && s.member(m) && m.up && !m.unwell() && inState(&m.journal.durable.hard.State, m.id) && s.complete(m) {

@@ -10,7 +10,7 @@
 // # Shape
 //
 //	Sim       the event heap, the random streams and the recent trace (sim.go)
-//	node      one server: the state machine and a model of its shell (node.go)
+//	node      one server: the state machine and a model of the code around it (node.go)
 //	journal   delayed durability, and the effect of a crash (journal.go)
 //	image     page cache, fsync, torn sectors (image.go)
 //	frames    real encoding of some frames, and bit flips (bits.go)
@@ -32,7 +32,7 @@
 //	calm      follows status advice after the faults, until all is healthy (calm.go)
 //	init      volumes created by command from an image's content (init.go)
 //	careless  an operator who ignores warnings, and the loss allowed then (careless.go)
-//	line      one order of committed records; an accepted loss forks another (timeline.go)
+//	timeline  one order of committed records; an accepted loss forks another (timeline.go)
 //	change    checks that enough servers accepted each roster in force (change.go)
 //	oracle    the promises, during a run and at its end (oracle.go); bounded
 //	          memory (held.go); the state machine's invariants after each step (node.go)
@@ -44,7 +44,7 @@
 //	go test ./blockrepl/sim -run TestSchedules -schedules 1000000 -timeout 0 -failures /tmp/failures
 //	go test ./blockrepl/sim -run TestSeed -v -seed N [-restless] [-off crash,lose] [-faults-for 1s]
 //
-// To prove that a change preserves behaviour, first write a sum of each schedule's effects and statuses to a
+// To prove that a change preserves behaviour, first write a hash of each schedule's effects and statuses to a
 // file, and compare them after the change:
 //
 //	go test ./blockrepl/sim -run TestTrace -schedules 3000 -write /tmp/sums [-from SEED]

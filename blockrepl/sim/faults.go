@@ -8,7 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 )
 
-// fault is the kind of a fault or of an operator's act.
+// fault is a kind of injected fault, or of operator's command that the simulator issues at random.
 type fault uint8
 
 const (
@@ -24,23 +24,23 @@ const (
 	fOldCopy                       // the data directory is an older copy of itself
 	fLoseTail                      // the journal silently loses its last records
 	fNoSpace                       // the journal runs out of space for a while
-	fPromote                       // promote, without a flag
+	fPromote                       // the operator promotes a server, without a flag
 	fOldDead                       // promote --old-master-dead, while the master is dead
-	fForget                        // forget a server
+	fForget                        // the operator excludes a server, so that writes no longer wait for it
 	fStop                          // a graceful stop with handover
 	fResize                        // the volume grows
 	fUsurp                         // the master is cut off or sleeps, and a slave is promoted
 	fLose                          // a frame is lost
 	fDouble                        // a frame arrives twice
-	fOvertake                      // a frame is overtaken
-	fMove                          // a client moves to another server and sends again
+	fOvertake                      // a frame arrives after later ones
+	fMove                          // a client moves to another server and resends its requests
 	fCorrupt                       // bits of a frame are flipped
-	fBare                          // a client without a token sends again
+	fBare                          // a client without a token resends its requests
 	fWildLoss                      // careless: promote --accept-loss
 	fWildDead                      // careless: promote --old-master-dead, even if the master is alive
 	fWildForget                    // careless: forget --force, ignoring its warning
-	fResolve                       // resolve
-	fInit                          // init
+	fResolve                       // the operator resolves a split brain
+	fInit                          // the operator creates the volume with init
 	fSet                           // on_degraded and keep are changed
 	fHungDisk                      // fsyncs hang for a while, but the process responds
 	fUneven                        // a server starts with another peer_timeout
@@ -49,14 +49,14 @@ const (
 	fSickImage                     // an image fsync, write or read fails, or its disk is full
 	fSwapImage                     // a server starts with the wrong image
 	fDiffer                        // a server's configuration differs from its peers'
-	fMajority                      // on_degraded = majority
+	fMajority                      // the volume runs with on_degraded = majority
 	fIsolatedOperator              // a server is cut off together with an operator who follows its advice
 	fPartition                     // the servers are partitioned into two groups
 	fFullDisk                      // a server's disks fill up, and are emptied later
-	fFlap                          // a link flaps
-	fChoke                         // a link stalls at the first record
+	fFlap                          // a link goes down and up again and again
+	fChoke                         // a link stalls at the first frame that carries a record
 	fWitness                       // the last server is a witness
-	fMember                        // a server becomes an asynchronous copy, is removed, or a copy again
+	fMember                        // a server becomes an asynchronous copy, is removed, or becomes a full copy again
 	faults
 )
 
@@ -74,7 +74,7 @@ func (f fault) commanded() bool {
 	return f >= fPromote && f <= fUsurp || f >= fWildLoss && f <= fSet || f == fTwo || f == fMember
 }
 
-// hit notes that a fault met a server in its present state.
+// hit counts, for the coverage report, that fault f has struck n in its current state.
 func (s *Sim) hit(f fault, n *node) {
 	if f.often() {
 		s.coverage.frames[f]++
@@ -83,7 +83,7 @@ func (s *Sim) hit(f fault, n *node) {
 	s.coverage.hit(f, n.state())
 }
 
-// strike injects the next fault.
+// strike injects a random fault on a random server, and schedules the next fault.
 func (s *Sim) strike() {
 	if s.calm {
 		return
@@ -136,7 +136,7 @@ func (s *Sim) inflict(f fault, n *node) {
 			s.logf(n.i, "link to %v is cut", m.id)
 			s.at(short, event{what: evLinkDown, n: n.i, run: n.run, a: l.session})
 			s.at(pick(r, 0, short), event{what: evLinkDown, n: m.i, run: m.run, a: l.session})
-			if r.IntN(4) == 0 { // a firewall refuses in its name
+			if r.IntN(4) == 0 { // Sometimes a firewall refuses connections to m, so n wrongly concludes that m has exited.
 				s.at(pick(r, 0, 2*short), event{what: evPeerExited, n: n.i, p: m.i, run: n.run})
 			}
 		}
@@ -176,7 +176,7 @@ func (s *Sim) inflict(f fault, n *node) {
 		s.hit(f, n)
 		if k := r.IntN(1 << 10); k%2 == 0 {
 			n.post(replica.Space{Free: int64(k)})
-		} else { // the image has little space, and is not measured again
+		} else { // only the image's disk is nearly full, and is not measured again
 			n.post(replica.Space{Free: s.prof.free, Image: wire.ImageSpace{Bytes: replica.SpaceReserve + int64(k), At: n.app.applied}})
 		}
 		s.at(long, event{what: evUndo, n: n.i, a: uint64(f), b: uint64(n.run)})
@@ -208,7 +208,7 @@ func (s *Sim) part(mask uint64, blocked bool) {
 	}
 }
 
-// undo ends a fault.
+// undo ends the temporary fault that ev names.
 func (s *Sim) undo(ev *event) {
 	n := s.nodes[ev.n]
 	switch fault(ev.a) {
@@ -274,8 +274,9 @@ func (s *Sim) crash(n *node, power bool) {
 	s.oper.crashed(n)
 }
 
-// becalm ends the faults. All servers run and can connect, but disks may still hang, and the rest is up to
-// the operator. A master asserted to be dead stays down until that command returns, as the flag requires.
+// becalm ends the faults and begins the run's last phase, the calm. All servers run and can connect, but disks may
+// still hang, and the operator must repair everything else. A master that --old-master-dead has declared dead stays
+// down until that command returns, as the flag requires.
 func (s *Sim) becalm() {
 	s.calm = true
 	s.calmAt = s.now
@@ -288,7 +289,7 @@ func (s *Sim) becalm() {
 	}
 	for _, n := range s.nodes {
 		if n.hungTo > s.now && s.dice.rot.IntN(2) == 0 {
-			n.hungTo = math.MaxInt64 // until the operator repairs it
+			n.hungTo = math.MaxInt64 // the disk hangs until the operator repairs it
 			s.coverage.note(ntHungCalm)
 			s.logf(n.i, "disk continues hanging")
 		} else {
@@ -299,7 +300,7 @@ func (s *Sim) becalm() {
 		n.recover()
 		n.journal.heal(func(p *spot) bool { return p.hard && p.Seq > n.journal.durable.hard.Checkpoint })
 		if n.paused {
-			s.unwellAt = max(s.unwellAt, n.pausedTo) // its queued events arrive then
+			s.unwellAt = max(s.unwellAt, n.pausedTo) // the events queued for the paused server arrive only at pausedTo
 			n.pausedTo = s.now
 			n.kick()
 		}

@@ -14,7 +14,7 @@ import (
 // drops large packets. Checks how long and how often writes block on a server that is out of sync or just
 // readmitted. Goes to: net.go.
 
-// upset begins such a fault between n and another server.
+// upset makes the link between n and a random other server flap (fFlap) or stall on records (fChoke) for a long time.
 func (s *Sim) upset(f fault, n *node) {
 	r := s.dice.fault
 	m := s.nodes[r.IntN(len(s.nodes))]
@@ -37,7 +37,7 @@ func (s *Sim) upset(f fault, n *node) {
 // settle ends a link fault, or toggles a flapping link.
 func (s *Sim) settle(ev *event) {
 	if s.calm {
-		return // which has ended it
+		return // the end of the faults has repaired the link already
 	}
 	n := ev.n
 	m := ev.p
@@ -54,16 +54,17 @@ func (s *Sim) settle(ev *event) {
 	}
 }
 
-// stops tracks a master's write stalls and exclusions.
+// stops tracks how long a master's writes have stalled, and how often the master has excluded each server.
 type stops struct {
-	epoch  uint64 // the counter of its mastership
+	epoch  uint64 // the counter of the epoch in which the server is the master
 	commit record.Seq
-	since  int64           // since when writes have blocked although all in-sync servers have them; 0: they do not
+	since  int64           // when writes began to block although all in-sync servers have them; 0: none blocks
 	lefts  [nodesMax]int   // automatic exclusions per server
-	leftAt [nodesMax]int64 // time of the last one
+	leftAt [nodesMax]int64 // when each server was last excluded
 }
 
-// stopping checks that no write waits long for an out-of-sync server, which must pass probation first.
+// stopping checks that master n blocks no write for long on a server that is out of sync. Writes may wait for such a
+// server only after it has shown that it keeps up (probation).
 func (s *Sim) stopping(n *node, v *replica.Status) {
 	a := &n.stopped
 	if !v.Serving || v.Committed == v.Last || !s.lacksNothing(n, v) {
@@ -79,9 +80,10 @@ func (s *Sim) stopping(n *node, v *replica.Status) {
 	}
 }
 
-// lacksNothing reports whether all that are in sync have acknowledged the next number.
+// lacksNothing reports whether master n could commit its next record, because every in-sync server has acknowledged
+// that record and the in-sync set is not changing.
 func (s *Sim) lacksNothing(n *node, v *replica.Status) bool {
-	stored := &n.journal.durable.hard.State // a set is in force when it is durable there
+	stored := &n.journal.durable.hard.State // an in-sync set is in force once the master has stored it durably
 	if v.Changing || stored.Epoch != v.Config.Epoch || stored.Number != v.Config.Number || v.Durable <= v.Committed || n.slowTo > s.now || n.hungTo > s.now {
 		return false
 	}
@@ -93,11 +95,12 @@ func (s *Sim) lacksNothing(n *node, v *replica.Status) bool {
 	return true
 }
 
-// departs checks that a gracefully stopping server has stored either its exclusion or a vow. Under the
-// majority policy its peers' knowledge suffices.
+// departs checks that a gracefully stopping slave has durably stored either its exclusion from the in-sync set, or a
+// vow: the promise that it will not be promoted before it rejoins. Under the majority policy it is enough that its
+// peers know.
 func (s *Sim) departs(n *node) {
 	for _, m := range s.nodes {
-		m.stopped.lefts[n.i] = 0 // a graceful stop clears the penalty
+		m.stopped.lefts[n.i] = 0 // a graceful stop resets the count of n's exclusions
 	}
 	v := n.rep.Status(n.now())
 	h := &n.journal.durable.hard

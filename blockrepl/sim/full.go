@@ -9,8 +9,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the heap. Does: fills a server's disks, nearly or completely and across restarts, and checks
-// that the master then numbers nothing that takes space. Goes to: the state machine, as Space and
+// Comes from: the event heap. Does: fills a server's disks, nearly or completely and across restarts, and checks that
+// the master then gives no sequence number to a record that takes space. Goes to: the state machine, as Space and
 // saved.Start.Free.
 //
 // Like sick.go, it has its own timers and random stream.
@@ -43,7 +43,7 @@ func (s *Sim) fillUp() {
 	s.at(long, event{what: evUndo, n: n.i, a: uint64(fFullDisk)})
 }
 
-// emptied frees the disks again.
+// emptied ends the fault that filled n's disks, and reports the free space to its state machine.
 func (n *node) emptied() {
 	if n.full != 0 && n.up {
 		n.post(replica.Space{Free: n.s.prof.free})
@@ -51,15 +51,15 @@ func (n *node) emptied() {
 	n.full = 0
 }
 
-// checkSpace checks that a full master numbers nothing that takes space (rule M11). A Space event applies only
-// to later steps.
+// checkSpace checks that a master with a full disk gives no sequence number to a record that takes space (rule M11). A
+// Space event applies only to later steps.
 func (s *Sim) checkSpace(n *node, ev replica.Event, stores []saved.Store) {
 	if sp, ok := ev.(replica.Space); ok {
 		n.knownFree = sp.Free
 		return
 	}
 	if len(stores) == 0 || n.knownFree == 0 || n.knownFree >= replica.SpaceReserve || n.rep.Status(n.now()).Role != wire.RoleMaster {
-		return // a candidate may fetch records that its journal lost
+		return // Only a master is checked, because a candidate may fetch records that its journal lost.
 	}
 	for i := range stores {
 		for _, rec := range stores[i].Records {

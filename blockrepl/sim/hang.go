@@ -7,10 +7,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 )
 
-// Comes from: a hung disk, in schedules with Options.Quiescing. Does: reports it as a server does whose other volumes keep the
-// journal busy, so the news also reaches a volume that rests. Goes to: replica.Hung, on that server and on its peers.
+// Comes from: a hung disk, in schedules with Options.Quiescing. Does: reports the hang as a real server does when its
+// other volumes keep the journal busy, so that a quiescent volume learns of it too. Goes to: replica.Hung, on that
+// server and on its peers.
 
-// stall is what one run of a server knows about its journal.
+// stall records whether a server's journal hangs, and what its state machine was last told about that. A restart resets
+// it.
 type stall struct {
 	since    int64         // when the server first found the journal hanging; 0: it works
 	reported time.Duration // the last replica.Hung.For
@@ -38,7 +40,7 @@ func (n *node) watchJournal() {
 	}
 }
 
-// hearOfHang gives n the news about m's journal that comes with a heartbeat of their link.
+// hearOfHang tells n when m's journal has begun or ceased to hang, as the heartbeat of their link l would.
 func (s *Sim) hearOfHang(n, m *node, l *link) {
 	k := l.end(n.i)
 	if l.hangsFor[k] == m.stall.reported {

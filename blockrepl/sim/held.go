@@ -2,10 +2,11 @@ package sim
 
 import "fmt"
 
-// These checks prove that memory is bounded. A state machine's queues stay within the limits of package
-// replica or of the shell's work in flight, and are empty at the end.
+// These checks prove that memory is bounded. A state machine's queues stay within the limits of package replica, or
+// within the work that its server has in flight, and are empty at the end of a run.
 
-// holding checks n's queue lengths periodically.
+// holding fails the run if a queue of n's state machine exceeds its bound. It checks once in heldEvery rounds of n's
+// loop.
 func (s *Sim) holding(n *node) {
 	n.looks++
 	if n.looks%heldEvery != 0 || n.broken() {
@@ -23,7 +24,7 @@ func (s *Sim) holding(n *node) {
 		{"reads", h.Reads, len(n.rounds)},
 		{"stores", h.Storing, len(n.journal.pending)},
 		{"connections", h.Conns, n.opened + len(n.in.events)},
-		{"changes without a number", h.Pending + h.Sent - h.Found, heldOpsMax}, // Overfull bounds the others
+		{"changes without a number", h.Pending + h.Sent - h.Found, heldOpsMax}, // Overfull bounds the changes that Found counts
 		{"lookups", h.Lookups, heldLookupsMax * len(s.nodes)},
 		{"links to strangers", h.NonMembers, len(s.nodes)},
 		{"samples of its length", h.Kept, heldSamplesMax},
@@ -35,12 +36,12 @@ func (s *Sim) holding(n *node) {
 	}
 }
 
-// left describes n's leftover queue entries, or returns "". It tolerates reads of clients that moved away,
-// and forwards stranded by a lost or reordered frame: a real connection does neither, and only the next
-// Forward or the link's end reveals it.
+// left describes the entries that remain in the queues of n's state machine, or returns "" if there are none. It
+// tolerates reads of clients that moved away. It also tolerates forwarded writes that wait because a frame was lost or
+// reordered: a real connection does neither, and only the next Forward or the link's end would reveal it.
 func (s *Sim) left(n *node) string {
 	if n.in.applied > 0 || n.in.stored > 0 {
-		return "" // its loop has yet to handle those
+		return "" // n's loop has yet to handle finished disk operations
 	}
 	h := n.rep.InFlight()
 	if s.prof.lose > 0 || s.prof.overtake > 0 {

@@ -5,14 +5,16 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// highWaterMark models the high-water file (rule M10), a second record of how far the journal was durable.
+// highWaterMark models the high-water file (rule M10). That file notes, outside the journal, how far the journal was
+// durable, so that a server can detect that it has lost records.
 type highWaterMark struct {
 	durable   record.Pos
 	following record.Epoch
 	promised  record.Epoch
 }
 
-// forgot compares the high-water marks with the journal, as the shell does at a start.
+// forgot compares the high-water marks with the journal, as a real server does at startup. It returns the reason if the
+// journal has lost data, and otherwise "".
 func (k *highWaterMark) forgot(saved *saved.Start, j *journal) string {
 	h := &saved.Hard
 	switch {

@@ -9,20 +9,21 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// image models the backing file: the page cache, the fsynced content, and each sector's values since, any of
-// which may survive a power cut.
+// image models a volume's backing file. val is the page cache, and durable the fsynced content. since has the values
+// that each sector has had since the last fsync, any of which may survive a power cut.
 type image struct {
-	size    int // sectors
+	size    int // in sectors
 	val     [sectorsMax]uint64
 	durable [sectorsMax]uint64
 	since   [sectorsMax][]uint64
 	disk    uint64     // identifies the disk
 	seq     record.Seq // the last record applied
-	sum     uint64     // that record's header sum
+	sum     uint64     // the header checksum of the last record applied
 	clean   uint64     // bitmap of sectors whose writeback failed, so val will never become durable
 	bad     uint64     // bitmap of sectors that are unreadable until rewritten
 
-	// An fsync under way.
+	// While an fsync is running, snap is the content that it will make durable, and snapped counts the values of since
+	// that it covers.
 	snap    [sectorsMax]uint64
 	snapped [sectorsMax]int
 }
@@ -47,7 +48,7 @@ func value(rec *record.Record, k int) uint64 {
 	return binary.LittleEndian.Uint64(rec.Raw[record.HeaderSize+k*sectorBytes:])
 }
 
-// apply writes the first part sectors of a record, all of them when part < 0.
+// apply writes a record to the image. If part is not negative, it writes only that many sectors, like a torn write.
 func (m *image) apply(rec *record.Record, part int) {
 	if rec.Kind == record.KindResize {
 		m.size = int(rec.Length / sectorBytes)
@@ -99,13 +100,13 @@ func (m *image) powerCut(r *rand.Rand) {
 	}
 }
 
-// applier takes committed records to the image, a few at a time.
+// applier models the goroutine that applies committed records to the image, a few at a time.
 type applier struct {
 	target, applied record.Seq
 	busy            bool
-	from, to        record.Seq   // the batch under way
-	early           bool         // it is already in the image, but not yet reported
-	stuck           bool         // at a record that cannot be read
+	from, to        record.Seq   // the sequence numbers of the batch being applied
+	early           bool         // the batch is already in the image, but not yet reported as applied
+	stuck           bool         // it waits for the repair of a record that cannot be read
 	torn            bool         // the batch ran out of space, and is retried; the image is not read meanwhile
 	missed          []record.Seq // records that were unreadable at startup
 	gen             uint64
@@ -115,7 +116,7 @@ func (a *applier) reset(seq record.Seq) {
 	*a = applier{target: seq, applied: seq, gen: a.gen + 1}
 }
 
-// syncing is the checkpointer.
+// syncing is the state of a node's checkpoints, each of which fsyncs the image.
 type syncing struct {
 	busy, armed bool
 	want        record.Seq
@@ -203,7 +204,8 @@ func (n *node) applyEnd(gen uint64) {
 	n.applyMore()
 }
 
-// checkpoint begins an fsync of the image: periodically, or on request.
+// checkpoint begins an fsync of the image. asked is false for a periodic checkpoint. If it is true, the fsync begins
+// only if the state machine has requested one, and the image has reached the requested record.
 func (n *node) checkpoint(asked bool) {
 	y := &n.sync
 	if asked && (y.want == 0 || n.app.applied < y.want) {

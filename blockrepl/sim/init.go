@@ -12,22 +12,22 @@ import (
 // exists. The volume's initial state must be that image's content when the command returned. The operator may
 // also start and cancel an init on another server, which writes that image even if the volume exists by then.
 
-// initKind selects the initial content.
+// initKind selects the content with which the init command creates the volume.
 type initKind uint8
 
 const (
-	initKeep initKind = iota // the image's own
+	initKeep initKind = iota // keep the image's content
 	initZero
-	initFrom // a file's
+	initFrom // copy the content of a file
 )
 
-// initRun models the shell's side of an init in progress.
+// initRun models the server's work on an init command in progress, outside the state machine.
 type initRun struct {
 	kind     initKind
 	step     int    // number of sectors written
-	id       uint64 // of the command: InitStart, then Init
+	id       uint64 // the id of the pending command: first InitStart, then Init
 	written  bool
-	canceled bool // it will be canceled
+	canceled bool // the operator will cancel this init after the image is written
 }
 
 // seedImages writes content to some images and schedules the init.
@@ -48,7 +48,7 @@ func (s *Sim) seedImages() {
 	s.at(r.Int64N(int64(2*peerTimeout)), event{what: evInit, n: s.oper.creator.i})
 }
 
-// foreign returns a value that no client wrote.
+// foreign returns a new value for a sector that no client wrote. It registers a dummy request for that value.
 func (s *Sim) foreign(sector int) uint64 {
 	q := &request{id: uint64(len(s.reqs)), lo: sector, n: 1}
 	s.reqs = append(s.reqs, q)
@@ -91,8 +91,8 @@ func (n *node) beginInit(kind initKind, canceled bool) {
 	n.post(replica.InitStart{ID: o.next})
 }
 
-// beingCreated reports whether a real init is running. Concurrent inits on servers that cannot reach each
-// other are out of scope.
+// beingCreated reports whether any server runs an init that will not be canceled. The simulator then starts no second
+// one, because concurrent inits on servers that cannot reach each other are out of scope.
 func (s *Sim) beingCreated() bool {
 	return slices.ContainsFunc(s.nodes, func(n *node) bool { return n.initRun != nil && !n.initRun.canceled })
 }
@@ -151,7 +151,7 @@ func (s *Sim) initialized(n *node, err error) {
 		return
 	}
 	for i := range l.vers {
-		for _, v := range l.vers[i] { // of a creation that a power cut undid
+		for _, v := range l.vers[i] { // Discard the initial content of an earlier creation that a power cut undid.
 			s.reqs[v.val].kind = 0
 		}
 		l.vers[i] = nil

@@ -14,17 +14,18 @@ import (
 // servers continue with their own operator. No outcome is excused: two masters or a lost write mean that the
 // advice was wrong.
 
-// isolatedOperator is that operator.
+// isolatedOperator is a simulated operator who is cut off together with one server, and follows that server's advice.
 type isolatedOperator struct {
-	n     *node // the only reachable server; nil: no operator is stranded
+	n     *node // the only server that the operator can reach; nil: no operator is isolated
 	group uint64
-	blank int64 // when the status did not advise an init
+	blank int64 // the last time at which the status did not advise an init
 	until int64
-	next  string // the last advice
+	next  string // the advice seen at the last check
 	turn  int    // index of the next advised command to try
 }
 
-// isolate cuts n off, mostly alone, for long enough that the others choose another master.
+// isolate cuts off a server, usually the master and usually alone, for long enough that the others choose another
+// master. It gives that server an isolated operator.
 func (o *operator) isolate(s *Sim, n *node) {
 	r := s.dice.here
 	if st, _ := s.newest(); !st.Epoch.IsZero() && r.IntN(3) > 0 {
@@ -51,7 +52,8 @@ func (o *operator) isolate(s *Sim, n *node) {
 	s.at(int64(isolatedOperatorLook), event{what: evIsolatedOperator, n: n.i})
 }
 
-// look checks the status again.
+// look is the isolated operator's periodic step. It checks the server's status, and follows advice that it has seen
+// twice in a row. It ends the isolation when the time is up.
 func (h *isolatedOperator) look(s *Sim) {
 	n := h.n
 	if s.calm || s.now > h.until {
@@ -81,7 +83,8 @@ func (h *isolatedOperator) look(s *Sim) {
 	h.obey(s, &v)
 }
 
-// obey performs one locally possible action, a different one on each call.
+// obey performs one of the actions that status v advises and that are possible on the isolated server. Each call tries
+// the next action.
 func (h *isolatedOperator) obey(s *Sim, v *replica.Status) {
 	n := h.n
 	o := &s.oper
@@ -89,7 +92,7 @@ func (h *isolatedOperator) obey(s *Sim, v *replica.Status) {
 	h.turn++
 	if k := h.turn % (len(list) + 1); k == len(list) {
 		if Advises(v.Next, health.DoStop) {
-			s.crash(n, false) // it stays down: the operator cannot see when another server leads
+			s.crash(n, false) // The server stays down, because the operator cannot see when another server leads.
 		} else if Restarts(v) {
 			s.crash(n, false)
 			s.at(0, event{what: evStart, n: n.i})
@@ -99,14 +102,14 @@ func (h *isolatedOperator) obey(s *Sim, v *replica.Status) {
 		list = list[k:]
 	}
 	if o.dead != nil || len(o.asserts) > 0 || n.broken() {
-		return // the other operator has just asserted that no such command runs
+		return // The main operator has just forced a command, and so has asserted that no such command runs.
 	}
 	a := &list[0]
 	if a.Do == health.DoPromote && n.warned && !o.clear(s, n) {
 		return // a forced promotion warned against promoting this server
 	}
 	if a.Do == health.DoPromote && s.unnoticed(n) {
-		return // its disk lost data in a blackout, which is undetectable until the others return
+		return // The server's disk lost data in a blackout, which is undetectable until the other servers return.
 	}
 	o.next++
 	s.logf(n.i, "obeyed: %v %v %v", a.Do, a.Servers, a.Flags)
@@ -121,7 +124,8 @@ func (h *isolatedOperator) obey(s *Sim, v *replica.Status) {
 		}
 		n.post(replica.Forget{ID: o.next, Server: m.id, Force: slices.Contains(a.Flags, "--force")})
 	case health.DoInit:
-		// The others may have begun to create the volume since the last contact.
+		// Wait until the advice has stood for a while, because the other servers may have begun to create the volume
+		// since the last contact.
 		if n.initRun == nil && s.now > h.blank+3*int64(peerTimeout) {
 			n.beginInit(initKeep, false)
 		}

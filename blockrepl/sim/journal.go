@@ -13,18 +13,18 @@ import (
 
 var errDisk = errors.New("the model disk fails")
 
-// content is one view of a journal.
+// content is the content of a model journal: either all that was written, or only the durable part.
 type content struct {
-	first     record.Seq // lowest number kept; last.Seq+1 when none is
+	first     record.Seq // the lowest sequence number kept; last.Seq+1 if there are no records
 	last      record.Pos
-	recs      []*record.Record // first..last
+	recs      []*record.Record // the records from first through last
 	hard      saved.Hard
 	clientMap writers.ClientMap
 	memory    []wire.Memory
 }
 
-// journal has two views: os holds everything written, and durable the part sure to survive a crash. pending
-// is the difference, in order.
+// journal models a server's write-ahead log. os holds everything that was written, and durable the part that is sure to
+// survive a crash. pending lists the stores that are not durable yet, in order.
 type journal struct {
 	os, durable content
 	pending     []saved.Store
@@ -37,7 +37,7 @@ func newJournal() journal {
 	return journal{os: content{first: 1}, durable: content{first: 1}}
 }
 
-// get returns a kept record, or nil.
+// get returns the record with sequence number q, or nil if the journal does not hold it.
 func (c *content) get(q record.Seq) *record.Record {
 	if q < c.first || q > c.last.Seq {
 		return nil
@@ -45,7 +45,7 @@ func (c *content) get(q record.Seq) *record.Record {
 	return c.recs[q-c.first]
 }
 
-// sumAt returns a record's header sum, or zero if it is unknown.
+// sumAt returns the header checksum of record q, or zero if it is unknown.
 func (c *content) sumAt(q record.Seq) uint64 {
 	if q == c.last.Seq {
 		return c.last.Sum
@@ -59,7 +59,8 @@ func (c *content) sumAt(q record.Seq) uint64 {
 	return 0
 }
 
-// lookUp is like sumAt, but returns zero if damage hides the sum.
+// lookUp returns the header checksum of record q, like sumAt. It returns zero if both q and the next record, which
+// repeats that checksum, are unreadable.
 func (j *journal) lookUp(q record.Seq) uint64 {
 	if j.spotAt(q) != nil && j.spotAt(q+1) != nil {
 		return 0
@@ -161,8 +162,8 @@ func (j *journal) crash(r *rand.Rand) {
 	j.os = j.durable.clone()
 }
 
-// loseTail drops the last records, as a flipped bit near the end of a live
-// log does: they look like a torn tail.
+// loseTail drops the last k records, and returns the sequence number of the first one dropped, or 0. A flipped bit near
+// the end of a live log has that effect, because the records then look like a torn write.
 func (j *journal) loseTail(k int) record.Seq {
 	c := &j.durable
 	k = min(k, len(c.recs))
@@ -188,14 +189,14 @@ func (j *journal) saved() saved.Start {
 	}
 	s.ClientMap.Entries = slices.Clone(c.clientMap.Entries)
 	from := max(c.first, min(c.clientMap.AsOf, c.hard.Checkpoint)+1)
-	hole := false // the number before cannot be read
+	hole := false // the previous record cannot be read
 	for q := from; q <= c.last.Seq; q++ {
 		rec := c.get(q)
 		if j.spotAt(q) != nil {
 			if hole {
 				s.Sums = s.Sums[:0]
 			}
-			// the next record's Prev supplies it
+			// Append a placeholder for the unreadable record's checksum. The next record's Prev supplies the value.
 			s.Sums = append(s.Sums, 0)
 			hole = true
 			if q > c.clientMap.AsOf {

@@ -6,10 +6,11 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 )
 
-// In some schedules the last server is a witness, and the operator makes servers asynchronous or removes them
-// under load. In the calm every server but the witness becomes a copy again.
+// In some schedules the last server is a witness, and the operator makes servers asynchronous copies or removes them
+// under load. After the faults have stopped, every server but the witness becomes a full copy again.
 
-// drawMembers makes those choices from its own random stream.
+// drawMembers decides whether this schedule has a witness, and whether the operator changes the members' roles. It uses
+// its own random stream.
 func (s *Sim) drawMembers(opt Options) {
 	r := s.dice.member
 	p := &s.prof
@@ -20,7 +21,7 @@ func (s *Sim) drawMembers(opt Options) {
 	}
 }
 
-// witness reports whether n is to hold no data.
+// witness reports whether n is configured as a witness, which votes but holds no data.
 func (n *node) witness() bool { return n.s.prof.witness && int(n.i) == n.s.prof.nodes-1 }
 
 // hasImage reports whether n believes it holds an image of the volume. Clients connect only to such servers.
@@ -45,7 +46,7 @@ func (o *operator) members(s *Sim) {
 	role := pick(r, roster.Copy, roster.Copy, roster.Async, 0)
 	s.hit(fMember, n)
 	if _, member := st.Member(m.id); (!member || st.Move.To == m.id) && chance(r, 0.7) {
-		ev := replica.Move{ID: o.next, Epoch: st.Epoch, Number: st.Number} // cancels
+		ev := replica.Move{ID: o.next, Epoch: st.Epoch, Number: st.Number} // without Start, the command cancels the current move
 		if from := pick(r, st.Members...); !member && from.Role == roster.Copy {
 			ev.Start = roster.Move{From: from.ID, To: m.id, Cause: roster.Heal}
 		}
@@ -57,7 +58,8 @@ func (o *operator) members(s *Sim) {
 	n.post(replica.SetMember{ID: o.next, Server: m.id, Role: role, OneCopy: true})
 }
 
-// restore makes one server a copy again in the calm, and reports whether it did.
+// restore makes one removed, asynchronous or moving server a full copy again, after the faults have stopped. It reports
+// whether it issued a command.
 func (o *operator) restore(s *Sim) bool {
 	st, proposed := s.newest()
 	if s.prof.weight[fMember] == 0 || st.IsZero() || proposed != nil {
@@ -67,7 +69,7 @@ func (o *operator) restore(s *Sim) bool {
 	if !n.up {
 		return false
 	}
-	if v := n.rep.Status(n.now()); !v.Serving || v.State == health.Suspended { // the operator fixes that first
+	if v := n.rep.Status(n.now()); !v.Serving || v.State == health.Suspended { // The operator first gets the master to serve again.
 		return false
 	}
 	for _, m := range s.nodes {

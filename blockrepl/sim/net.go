@@ -9,21 +9,21 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// link is one session between two servers: frames arrive in order until it is
-// cut, and each end learns of the cut in its own time. Only the frames that
-// package wire calls safe are lost, doubled or overtaken.
+// link models one connection (a session) between two servers. Frames arrive in order until the link is cut, and each
+// end learns of the cut at its own time. Only the frames that package wire calls safe are lost, duplicated or
+// reordered. Each array has one element per end.
 type link struct {
 	session  uint64
 	ends     [2]int8
 	runs     [2]uint32
 	up       [2]bool // between LinkUp and LinkDown
 	closed   [2]bool
-	last     [2]int64 // when the newest ordered frame of this end arrives
+	last     [2]int64 // when the last in-order frame that this end has sent arrives
 	received [2]int64
 	held     [2][]wire.Message // sent by this end, waiting for the network
 	stuck    [2]bool           // nothing more that this end sends arrives
 	beat     [2]int64          // when this end last heard the link's heartbeat
-	silent   [2]bool           // this end has reported its absence
+	silent   [2]bool           // this end has reported that the heartbeat is missing
 
 	hangsFor [2]time.Duration // what this end last heard about the journal of the other
 }
@@ -37,7 +37,8 @@ func (l *link) end(i int8) int {
 
 func (s *Sim) link(session uint64) *link { return s.links[session-1] }
 
-// dial opens a link when n has none to m, and closes one that is silent.
+// dial is n's periodic check of its link to m. It opens a link if there is none, and closes one that has been silent
+// for too long.
 func (s *Sim) dial(n, m *node) {
 	s.at(int64(20*time.Millisecond)+s.dice.net.Int64N(int64(60*time.Millisecond)), event{what: evDial, n: n.i, p: m.i})
 	if !n.up || n.paused {
@@ -46,7 +47,8 @@ func (s *Sim) dial(n, m *node) {
 	n.watchJournal()
 	if l := s.linkOf[n.i][m.i]; l != nil {
 		k := l.end(n.i)
-		dumb := s.blocked[m.i][n.i] || l.stuck[1-k] || l.closed[1-k] || m.run != l.runs[1-k] || !m.up // otherwise the shell's own frames keep it alive
+		// Dumb means that nothing from m can arrive. Otherwise a real link's own frames would keep it alive.
+		dumb := s.blocked[m.i][n.i] || l.stuck[1-k] || l.closed[1-k] || m.run != l.runs[1-k] || !m.up
 		s.listen(n, m, l, dumb)
 		if dumb && s.now-max(l.received[k], l.beat[k]) > 4*int64(peerTimeout) {
 			s.closeSession(n, l.session)
@@ -74,7 +76,7 @@ func (s *Sim) connect(n, m *node) {
 		return
 	}
 	if l := s.opening[n.i][m.i]; l != nil && l.runs[l.end(n.i)] == n.run && l.runs[l.end(m.i)] == m.run && l.closed == [2]bool{} && l.up != [2]bool{true, true} {
-		return // the two ends could disagree about which link is newer
+		return // Wait for the link that is being opened, because the two ends could disagree about which of two links is newer.
 	}
 	s.session++
 	l := &link{session: s.session, ends: [2]int8{n.i, m.i}, runs: [2]uint32{n.run, m.run}}
@@ -108,19 +110,19 @@ func (s *Sim) linkUp(n *node, ev *event) {
 	}
 }
 
-// release delivers the frames held for end k.
+// release delivers to n, which is end k of link l, the frames that the network has held back.
 func (s *Sim) release(n *node, l *link, k int) {
 	held := l.held[1-k]
 	l.held[1-k] = nil
 	for _, msg := range held {
 		if l.closed[k] {
-			return // one of them was damaged
+			return // a damaged frame has closed the link
 		}
 		s.deliver(n, l, k, msg)
 	}
 }
 
-// closeSession ends a session at n's side; the other learns of it.
+// closeSession closes n's end of a link. The other end learns of it after a delay, unless the network is blocked.
 func (s *Sim) closeSession(n *node, session uint64) {
 	l := s.link(session)
 	k := l.end(n.i)
@@ -149,8 +151,8 @@ func (s *Sim) linkDown(n *node, ev *event) {
 	n.post(replica.LinkDown{Peer: serverIDs[l.ends[1-k]], Session: l.session, Reason: "cut"})
 }
 
-// cutLinks ends n's sessions: its process is gone. The others learn of it soon,
-// or, after a power cut, when they miss it.
+// cutLinks closes n's end of all its links, because its process is gone. The peers learn of it soon. If silent is set,
+// as after a power cut, they notice only when they time out.
 func (s *Sim) cutLinks(n *node, silent bool) {
 	for j := range s.nodes {
 		l := s.linkOf[n.i][j]
@@ -168,12 +170,12 @@ func (s *Sim) cutLinks(n *node, silent bool) {
 	}
 }
 
-// ended reports to node i that node j's address refuses connections. The report may be wrong or late.
+// ended tells node i that node j has exited, as a refused connection would. The report may be wrong or late.
 func (s *Sim) ended(i, j int8, run uint32) {
 	s.at(2*s.latency(), event{what: evPeerExited, n: i, p: j, run: run})
 }
 
-// safe reports whether a frame may be lost, doubled and overtaken.
+// safe reports whether the protocol tolerates that frame m is lost, duplicated or reordered.
 func safe(m wire.Message) bool {
 	switch m.(type) {
 	case damaged:
@@ -184,7 +186,7 @@ func safe(m wire.Message) bool {
 	return false
 }
 
-// send puts a frame on its way.
+// send schedules the arrival of msg at the other end of n's link. It may lose, duplicate, reorder or corrupt the frame.
 func (s *Sim) send(n *node, session uint64, msg wire.Message) {
 	l := s.link(session)
 	k := l.end(n.i)
@@ -225,7 +227,8 @@ func (s *Sim) send(n *node, session uint64, msg wire.Message) {
 	s.at(at-s.now, ev)
 }
 
-// copyForward copies the records, because the master seals them in place.
+// copyForward returns a deep copy of a slave's forwarded writes, because the master modifies the records in place when
+// it numbers them.
 func copyForward(f *wire.Forward) *wire.Forward {
 	c := &wire.Forward{Epoch: f.Epoch, Index: f.Index, Records: make([]*record.Record, len(f.Records))}
 	for i, rec := range f.Records {
@@ -234,7 +237,8 @@ func copyForward(f *wire.Forward) *wire.Forward {
 	return c
 }
 
-// arrive hands a frame to its receiver, or holds it while the network does.
+// arrive delivers a frame to its receiver n, or holds the frame back while the network is blocked or the link is not up
+// yet.
 func (s *Sim) arrive(n *node, ev *event) {
 	l := s.link(ev.a)
 	k := l.end(n.i)
@@ -267,7 +271,8 @@ func (s *Sim) deliver(n *node, l *link, k int, msg wire.Message) {
 	}
 }
 
-// block holds the frames i → j, or releases them in order.
+// block makes the network hold back the frames from node i to node j. If on is false, it delivers the held frames in
+// order.
 func (s *Sim) block(i, j int8, on bool) {
 	if s.blocked[i][j] == on {
 		return

@@ -10,10 +10,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// node is one server: its disks, which outlive a crash, and one run of its process.
+// node is one simulated server: its disks, which outlive a crash, and one run of its process.
 //
-// The process models the shell's volume loop. Events wait in the inbox while the loop is busy, and are
-// handled in the shell's order, disks first.
+// The process models the event loop of package volume, the shell around the state machine. Events wait in the inbox
+// while the loop is busy, and are handled in the same order as there, those of the disks first.
 type node struct {
 	s             *Sim
 	i             int8
@@ -26,14 +26,14 @@ type node struct {
 	highWater     highWaterMark // in memory
 	highWaterFile highWaterMark // on disk
 
-	// One run.
+	// These fields belong to one run of the process, from a start to the next crash.
 	up        bool
 	run       uint32
 	rep       *replica.Replica
 	eff       replica.Effects
 	in        inbox
-	taken     []replica.Event // of the last round, for reuse
-	queued    bool            // in Sim.ready
+	taken     []replica.Event // the events of the last round, whose slice is reused
+	queued    bool            // the node is in Sim.ready
 	scheduled bool            // an evRound is on the heap
 	busyUntil int64
 	paused    bool
@@ -42,45 +42,45 @@ type node struct {
 	tickAt    int64    // the earliest evTick on the heap
 	sickDisk  bool     // the next fsync fails
 	dead      bool     // the journal failed
-	sick      sickness // of the image's disk
+	sick      sickness // how the image's disk currently misbehaves
 	ill       bool     // the image failed
 	full      int64    // free bytes on its disks; 0: ample
 	knownFree int64    // the free space last reported to its state machine
 	slowTo    int64    // the disk is slow until then
-	hungTo    int64    // no fsync ends before
+	hungTo    int64    // the disk hangs, and no fsync ends before this time
 	stall     stall
 	app       applier
 	sync      syncing
 	copying   copying
 	initRun   *initRun   // an init under way
-	ring      record.Seq // records from it on are in memory, too
+	ring      record.Seq // the records from this sequence number on are also in memory
 	mends     []*mending
 	mendID    uint64
 	cursors   [nodesMax]cursor
-	rounds    map[uint64][]uint64 // read rounds: requests
+	rounds    map[uint64][]uint64 // the ids of the read requests that wait, by round
 	roundID   uint64
 	mixed     int // incremented whenever the image becomes inconsistent
 	stops     map[uint64]bool
 
-	// Published at the end of a round, as the shell does for readers and senders.
+	// The loop publishes these values at the end of each round, as the real server does for its readers and senders.
 	commit, floor record.Seq
 	lease         replica.Time
 	stale         bool
 	epoch         record.Epoch
 
-	// State of the oracle and the operator.
-	timeline *timeline    // the line of its commits
+	// The oracle and the simulated operator keep this state about the node.
+	timeline *timeline    // the timeline that its committed records belong to
 	roster   wire.State   // the last roster it considered in force as master
-	seen     record.Seq   // commit number looked at
+	seen     record.Seq   // the last commit number that the oracle has checked
 	damaged  bool         // a fault destroyed data that it had acknowledged
 	warned   bool         // the operator was warned not to promote it
 	leftBy   record.Epoch // the promotion that caused the warning, if any
 	without  wire.State   // the automatic exclusion that caused the warning, if any
 	out      bool         // it knew itself out of sync when resolve ran on it
-	rash     uint64       // its pending careless forget --force; 0: none
+	rash     uint64       // the id of its pending careless forget --force; 0: none
 	held     bool         // the operator keeps it down
-	doubt    wire.State   // the newest state when forget last named it
-	looks    int          // rounds, for holding
+	doubt    wire.State   // the newest roster at the time of the last command to exclude it
+	looks    int          // counts the loop's rounds, to space out the memory checks
 	aware    aware
 	stopped  stops
 	downAt   int64
@@ -88,24 +88,24 @@ type node struct {
 	ailed    int  // how often status has blamed its disk
 	failed   int  // how often it had failed when the operator looked
 	tidy     bool // stopping gracefully
-	ends     bool // its Stop was answered
+	ends     bool // its Stop was answered, so it exits at the end of this round
 	copyOf   *backup
 	aside    *image // the correct image, while it is swapped out
-	spared   int64  // must not crash before then: it alone can detect a peer's loss
+	spared   int64  // It must not crash before this time, because it alone can detect that a peer has lost data.
 }
 
 // inbox holds the loop's pending input.
 type inbox struct {
 	stored  uint64
 	applied record.Seq
-	missed  []*record.Record // with applied
+	missed  []*record.Record // applied records that were unreadable at startup
 	synced  record.Seq
 	events  []replica.Event
 	ops     []arrival
 	reads   []uint64
 }
 
-// clock is a node's boot-time clock: its own zero and its own rate.
+// clock is a node's boot-time clock. Each has its own offset from the simulation's time, and its own drift in ppm.
 type clock struct {
 	zero int64
 	ppm  int64
@@ -145,7 +145,7 @@ func (n *node) newData() {
 
 func (n *node) now() replica.Time { return n.clock.at(n.s.now) }
 
-// after schedules an event of this run.
+// after schedules ev for n after d nanoseconds. The event is dropped if n crashes first.
 func (n *node) after(d int64, ev event) {
 	ev.n = n.i
 	ev.run = n.run
@@ -220,7 +220,7 @@ func (n *node) start() {
 	n.s.connectAll(n)
 }
 
-// kick schedules a round for when the loop is free.
+// kick schedules a round of n's event loop, for as soon as the loop is neither busy nor paused.
 func (n *node) kick() {
 	if !n.up {
 		return
@@ -250,7 +250,8 @@ func (n *node) post(ev replica.Event) {
 	n.kick()
 }
 
-// round handles all pending input, in the shell's order.
+// round runs n's event loop once. It feeds all pending input to the state machine in the real server's order, and
+// carries out the effects.
 func (n *node) round() {
 	if !n.up || n.paused && n.s.now < n.pausedTo {
 		return
@@ -311,12 +312,12 @@ func (n *node) armTick() {
 	}
 }
 
-// step feeds one event to the state machine. A cut or reset of the journal is carried out at once, because
-// numbers name different records afterwards.
+// step feeds one event to the state machine, and checks its invariants. A truncation (cut) or reset of the journal is
+// carried out at once, because the same sequence numbers name different records afterwards.
 func (n *node) step(now replica.Time, ev replica.Event) {
 	if m, ok := ev.(replica.Received); ok && n.up {
 		if _, join := m.Msg.(*wire.Join); join {
-			n.finish() // which may stop it
+			n.finish() // Carry out the pending effects before a Join is handled. That may stop the node.
 		}
 	}
 	if !n.up {
@@ -338,14 +339,14 @@ func (n *node) step(now replica.Time, ev replica.Event) {
 	}
 }
 
-// publish exposes the volume's position to readers and senders.
+// publish copies the commit number, lease and epoch from the state machine to the fields that readers and senders use.
 func (n *node) publish() {
 	n.commit, n.lease, n.floor = n.rep.Commit(), n.rep.Lease(), n.rep.Floor()
 	n.stale = n.rep.StaleReadable()
 	n.epoch = n.rep.Epoch()
 }
 
-// finish publishes and carries out.
+// finish publishes the state machine's position, and carries out and clears its pending effects.
 func (n *node) finish() {
 	n.publish()
 	if n.s.onEffects != nil {
@@ -358,7 +359,7 @@ func (n *node) finish() {
 	n.eff.Reset()
 }
 
-// carryOut executes the effects in the order of effect.go.
+// carryOut executes the state machine's effects, in the order that effect.go in package replica prescribes.
 func (n *node) carryOut(e *replica.Effects) {
 	s := n.s
 	for i := range e.Stores {
@@ -468,7 +469,7 @@ func (n *node) fsync() {
 	n.after(n.diskTime(), event{what: evFsynced, a: j.pending[len(j.pending)-1].ID})
 }
 
-// diskTime draws how long a disk takes.
+// diskTime returns a random duration for one fsync, in nanoseconds.
 func (n *node) diskTime() int64 {
 	mean := n.s.prof.disk
 	if n.slowTo > n.s.now {
@@ -479,7 +480,7 @@ func (n *node) diskTime() int64 {
 
 func (n *node) fsynced(store uint64) {
 	j := &n.journal
-	if n.hungTo > n.s.now { // check again later: the calm or the operator ends the hang
+	if n.hungTo > n.s.now { // The disk hangs. Check again soon, because the end of the faults or the operator may end the hang early.
 		n.after(min(n.hungTo-n.s.now, int64(peerTimeout)/4), event{what: evFsynced, a: store})
 		return
 	}

@@ -24,22 +24,22 @@ import (
 //
 // In the calm the operator only follows status advice.
 type operator struct {
-	asserts []forced // forced forgets that are not answered yet
+	asserts []forced // the forced exclusions that are not answered yet
 	next    uint64
-	promote uint64 // the promotion under way; 0: none
+	promote uint64 // the id of the promotion in progress; 0: none
 	node    *node  // the server being promoted
-	dead    *node  // kept down for it
+	dead    *node  // the old master, which is kept down until the promotion ends
 	rash    int64  // a careless promotion may be under way until then
-	until   int64  // no --old-master-dead before: a stop may have asked a slave to take over
+	until   int64  // --old-master-dead is not used before this time, because a stopping master may have asked a slave to take over.
 	advised [nodesMax]advised
-	beside  uint64        // the second of two promotions at once
-	turn    int           // whose status is looked at first
-	tried   [nodesMax]int // promotions in the calm
-	kept    [nodesMax]int // sides of a split brain, likewise
-	creator *node         // where the volume is created, when by command
+	beside  uint64        // the id of the second of two concurrent promotions
+	turn    int           // the index of the server whose status is checked first
+	tried   [nodesMax]int // counts the attempts to promote each server after the faults
+	kept    [nodesMax]int // counts the attempts to resolve a split brain for each server
+	creator *node         // the server on which init creates the volume
 	here    isolatedOperator
-	asked   replica.Forget    // the last advised forget in the calm
-	wild    map[uint64]string // commands of a careless operator, and why
+	asked   replica.Forget    // the last exclusion issued on advice, after the faults
+	wild    map[uint64]string // the careless commands by id, each with the reason why it is careless
 }
 
 // advised tracks how long a node's status has given the same advice.
@@ -119,8 +119,8 @@ func (o *operator) set(s *Sim, n *node) {
 	n.post(replica.SetOptions{ID: o.next, OnDegraded: policy, Keep: keep})
 }
 
-// two promotes n while a second, unaware operator issues a command on another server within a round trip.
-// Neither asserts anything.
+// two promotes n while a second operator, unaware of the first, issues a command on another server within a round trip.
+// Neither uses a flag that forces the command.
 func (o *operator) two(s *Sim, n *node) {
 	r := s.dice.oper
 	if len(s.nodes) == 1 || o.dead != nil || len(o.asserts) > 0 || s.unnoticed(n) || n.warned && !o.clear(s, n) {
@@ -141,7 +141,8 @@ func (o *operator) two(s *Sim, n *node) {
 	n.post(replica.Promote{ID: o.next})
 }
 
-// second is the other operator's command.
+// second issues the command of a second operator during a promotion: another promotion, a resolve, an exclusion, a
+// change of options or a resize.
 func (o *operator) second(s *Sim, n *node) {
 	r := s.dice.oper
 	if s.calm || n.broken() {
@@ -172,8 +173,9 @@ func (o *operator) second(s *Sim, n *node) {
 	}
 }
 
-// forced is a pending forget --force. Its assertion binds the operator from the moment it is issued, however
-// late the server executes it.
+// forced is a pending forced exclusion (forget --force). With that flag the operator asserts that the excluded servers
+// will not be promoted. The assertion binds the operator from the moment the command is issued, however late the server
+// executes it.
 type forced struct {
 	id   uint64
 	at   *node
@@ -186,11 +188,12 @@ func (f *forced) bar(m *node) {
 	f.bars = append(f.bars, m)
 }
 
-// settled forgets about forced forgets that are answered, or will never be.
+// settled drops the pending forced exclusions for which done returns true, because they are answered or never will be.
 func (o *operator) settled(done func(forced) bool) { o.asserts = slices.DeleteFunc(o.asserts, done) }
 
-// noted reads a server's log, mainly for exclusions under on_degraded = continue. Such a roster may surface
-// even after its master has died.
+// noted examines a log message of server n, and counts it for coverage. If n excludes servers under on_degraded =
+// continue, the operator takes that as a warning not to promote them, because the new roster may surface even after n
+// has died.
 func (o *operator) noted(s *Sim, n *node, t *replica.Note) {
 	switch t.Text {
 	case replica.NoteTakesOver:
@@ -228,7 +231,7 @@ func (s *Sim) builtOn(st *wire.State, e record.Epoch) bool {
 	return true
 }
 
-// clear withdraws a warning once the server is in sync again.
+// clear withdraws the warning not to promote n if n is in sync again. It reports whether n may be promoted.
 func (o *operator) clear(s *Sim, n *node) bool {
 	open := slices.ContainsFunc(o.asserts, func(f forced) bool { return slices.Contains(f.bars, n) })
 	if st, _ := s.newest(); s.member(n) && !open && newerState(st, &n.without) && s.builtOn(st, n.leftBy) {
@@ -254,7 +257,7 @@ func (o *operator) usurp(s *Sim, n *node) {
 		s.inflict(fPause, m)
 	} else {
 		s.inflict(fIsolate, m)
-		if r.IntN(2) == 0 { // the others notice, it does not
+		if r.IntN(2) == 0 { // Sometimes the other servers notice the cut at once, while the master does not.
 			for _, k := range s.nodes {
 				if l := s.linkOf[k.i][m.i]; k != m && l != nil {
 					s.at(0, event{what: evLinkDown, n: k.i, run: k.run, a: l.session})
@@ -265,13 +268,14 @@ func (o *operator) usurp(s *Sim, n *node) {
 	s.at(exp(r, peerTimeout/2), event{what: evUsurp, n: n.i, run: n.run})
 }
 
-// usurped issues the promotion, sometimes with a crash in the middle.
+// usurped promotes n after usurp has isolated or paused the master. Sometimes it crashes another server during the
+// promotion.
 func (o *operator) usurped(s *Sim, n *node) {
 	if o.promote != 0 || s.calm || s.now < s.quiet || s.unnoticed(n) {
 		return
 	}
 	if n.warned && !s.prof.careless && !o.clear(s, n) {
-		return // the warning came since
+		return // a warning not to promote n has come meanwhile
 	}
 	o.next++
 	if n.warned && s.prof.careless {
@@ -293,10 +297,10 @@ func (o *operator) oldDead(s *Sim, n *node) {
 		return
 	}
 	if !n.doubt.Epoch.IsZero() && !newerState(st, &n.doubt) {
-		return // its exclusion may still take effect
+		return // an earlier command to exclude n may still take effect
 	}
 	if s.hopeless(n) {
-		return // this would exclude the only complete images
+		return // promoting n would exclude the only complete images
 	}
 	m := s.nodes[index(st.Master())]
 	if m == n || m.up || n.warned && !o.clear(s, n) && !o.heedless(s, n) {
@@ -336,7 +340,7 @@ func (o *operator) forget(s *Sim, n *node, wild bool) {
 			return
 		}
 		f := forced{id: o.next, at: n}
-		for _, k := range s.nodes { // n leads alone if it loses its majority
+		for _, k := range s.nodes { // Bar all other servers from promotion, because n leads alone if it loses its majority.
 			if k != n {
 				f.bar(k)
 			}
@@ -346,7 +350,7 @@ func (o *operator) forget(s *Sim, n *node, wild bool) {
 	if wild {
 		s.hit(fWildForget, n)
 		s.truth.alone[n.rep.Epoch()] = true
-		n.rash = o.next // it may begin an epoch alone for that
+		n.rash = o.next // n may begin a new epoch alone to carry out the command
 	} else {
 		s.hit(fForget, n)
 	}
@@ -389,7 +393,7 @@ func (o *operator) result(s *Sim, n *node, r *replica.Result) {
 	}
 	if n.stops[r.ID] {
 		s.departs(n)
-		n.ends = true // after the remaining effects of this round
+		n.ends = true // n exits after the remaining effects of this round
 	}
 }
 
@@ -416,8 +420,9 @@ func (o *operator) end(s *Sim, n *node) {
 	s.at(exp(s.dice.oper, peerTimeout), event{what: evStart, n: n.i})
 }
 
-// leftOut checks that a promotion names every server it excluded. The operator heeds the warning only after a
-// forced promotion. Otherwise it tests that the rules alone keep those servers from being promoted.
+// leftOut checks that the result of a promotion warns about every server that it excluded. The operator heeds the
+// warning only after a forced promotion. Otherwise it ignores the warning, to test that the rules alone keep those
+// servers from being promoted.
 func (o *operator) leftOut(s *Sim, n *node, r *replica.Result) {
 	rep := r.Report
 	out := func(id record.ServerID) bool { return !slices.Contains(rep.InSync, id) }
@@ -430,7 +435,7 @@ func (o *operator) leftOut(s *Sim, n *node, r *replica.Result) {
 			s.fail("an excluded server is named", "%v is promoted to %v without %v, which the report has in sync; the result says %v", n.id, rep.Epoch, line.Server, r.Why)
 		}
 	}
-	forced := len(st.Voters()) == 1 || st.Epoch != rep.Epoch // it may follow another one already
+	forced := len(st.Voters()) == 1 || st.Epoch != rep.Epoch // n may already follow a later epoch
 	for _, m := range s.nodes {
 		if forced && len(r.Why) > 0 && out(m.id) {
 			m.warned = true

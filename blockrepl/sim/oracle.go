@@ -20,12 +20,13 @@ import (
 type truth struct {
 	s         *Sim
 	timelines []*timeline
-	wild      map[record.Epoch]string    // epochs begun by an act that the operator was warned of
-	alone     map[record.Epoch]bool      // epochs in which a server was forgotten by force without a look
-	of        map[record.Epoch]*timeline // where a mastership committed last
+	wild      map[record.Epoch]string    // the epochs that a careless command began, with the reason
+	alone     map[record.Epoch]bool      // the epochs in which a careless operator excluded a server by force
+	of        map[record.Epoch]*timeline // the timeline on which each epoch's master last committed
 
-	// For each sector: when the newest answered write began; when the last zero was
-	// answered (zeroes look alike). Of one line only.
+	// For each sector, newest is when the newest answered write began. zeroed is when the last zero or trim was
+	// answered, which is tracked because a read cannot tell zeroes apart. Both are valid only while there is one
+	// timeline.
 	newest [sectorsMax]int64
 	zeroed [sectorsMax]int64
 }
@@ -63,7 +64,7 @@ func (s *Sim) watch(n *node) {
 	s.truth.commit(n, from, c)
 }
 
-// checkSlaveCommit verifies a slave's commit number.
+// checkSlaveCommit checks that record c, which slave n considers committed, was really committed by a master.
 func (s *Sim) checkSlaveCommit(n *node, c record.Seq) {
 	t := &s.truth
 	rec := n.find(c)
@@ -81,7 +82,8 @@ func (s *Sim) checkSlaveCommit(n *node, c record.Seq) {
 	s.fail("one order", "slave %v takes %d for committed; the last committed number is %d", n.id, c, t.last())
 }
 
-// find returns a node's record, even if its Store is still among the effects.
+// find returns n's record with sequence number q, or nil. It also finds a record that the state machine has asked to
+// store, but that is not in the journal yet.
 func (n *node) find(q record.Seq) *record.Record {
 	for i := len(n.eff.Stores) - 1; i >= 0; i-- {
 		st := &n.eff.Stores[i]
@@ -109,8 +111,9 @@ func (t *truth) commit(n *node, from, c record.Seq) {
 			}
 			continue
 		}
-		// A later master's line may be the only one with this record, adopted while its fate was unknown.
-		// This master was paused when it was declared dead, and does not belong to that line.
+		// The record is committed already if a timeline holds it, but skip a timeline that a later master began. That
+		// master may have adopted the record while its fate was unknown. Master n was paused when it was declared dead,
+		// and does not belong to that timeline.
 		if l := t.holding(n, q, rec.Sum); l != nil && !n.rep.Epoch().Less(l.led) {
 			n.timeline = l
 			continue
@@ -129,7 +132,7 @@ func (t *truth) commit(n *node, from, c record.Seq) {
 			return
 		}
 		if e := n.rep.Epoch(); l.led != e && (t.wild[e] != "" || len(t.alone) > 0) {
-			l = t.part(l, q-1) // others may not know of it
+			l = t.part(l, q-1) // Begin a new timeline, because other servers may not know of this careless epoch.
 			l.led = e
 			n.timeline = l
 		}
@@ -141,7 +144,7 @@ func (t *truth) commit(n *node, from, c record.Seq) {
 	}
 }
 
-// ending returns the line that rec extends.
+// ending returns the timeline whose last record directly precedes rec, or nil.
 func (t *truth) ending(n *node, rec *record.Record) *timeline {
 	if n.timeline.last() == rec.Seq-1 && n.timeline.end().Sum == rec.Prev {
 		return n.timeline
@@ -154,7 +157,7 @@ func (t *truth) ending(n *node, rec *record.Record) *timeline {
 	return nil
 }
 
-// durable checks that a committed record is fsynced on the whole in-sync set in force.
+// durable checks that rec, which master n has committed, is fsynced on every server of the in-sync set in force.
 func (t *truth) durable(n *node, rec *record.Record) {
 	st, _ := n.rep.InForce()
 	for i := range st.InSync {
@@ -164,7 +167,7 @@ func (t *truth) durable(n *node, rec *record.Record) {
 		}
 		d := &m.journal.durable
 		if rec.Epoch.Less(d.hard.Promised) && (len(t.wild) > 0 || t.s.nodes[index(d.hard.Promised.Server)].holds(rec)) {
-			continue // after acknowledging, it was forced off this line or will receive the record again
+			continue // After m acknowledged the record, it was forced off this timeline, or it will receive the record again.
 		}
 		if !m.holds(rec) {
 			t.s.fail("durable everywhere", "master %v commits %d (epoch %v) with %v in sync (state %d of %v), whose journal durably ends at %v", n.id, rec.Seq, rec.Epoch, m.id, st.Number, st.Epoch, d.last)
@@ -173,14 +176,15 @@ func (t *truth) durable(n *node, rec *record.Record) {
 	}
 }
 
-// holds reports whether n has rec durably, in its journal or trimmed from it.
+// holds reports whether rec is durable on n: it is in n's journal, or has been trimmed from there.
 func (n *node) holds(rec *record.Record) bool {
 	d := &n.journal.durable
 	got := d.get(rec.Seq)
 	return got != nil && got.Sum == rec.Sum || rec.Seq < d.first && d.hard.Resync == nil && d.last.Seq >= rec.Seq
 }
 
-// conflict: a master commits another record under a committed number.
+// conflict fails the run, because master n has committed rec under sequence number q, which another committed record
+// has.
 func (s *Sim) conflict(n *node, q record.Seq, rec *record.Record) {
 	was := n.timeline.recs[min(q, n.timeline.last())-1]
 	s.fail("nothing is lost", "master %v of epoch %v commits %d as %016x; committed before was %016x of epoch %v", n.id, n.rep.Epoch(), q, rec.Sum, was.Sum, was.Epoch)
@@ -203,7 +207,8 @@ func (s *Sim) applying(n *node, q record.Seq, rec *record.Record) bool {
 	return false
 }
 
-// storing checks a node's Stores: dense numbers, an unbroken chain, and monotonic epochs.
+// storing checks a write to n's journal: sequence numbers must have no gaps, each record must name its predecessor's
+// checksum, and epochs must never decrease.
 func (s *Sim) storing(n *node, st *saved.Store) {
 	last := n.journal.os.last
 	if st.Cut != nil {
@@ -255,7 +260,8 @@ func (s *Sim) storing(n *node, st *saved.Store) {
 	case h.Checkpoint > n.app.applied && h.Resync == nil && st.Reset == nil:
 		s.fail("checkpoint below applied", "%v stores checkpoint %d, applied is %d", n.id, h.Checkpoint, n.app.applied)
 	}
-	// Skip the check during a redo, or while a partly applied batch waits for space.
+	// Check the image at the end of a resync, but not while records are being reapplied, or while a partly applied
+	// batch waits for space.
 	if h.Resync == nil && old.Resync != nil && n.stale && !n.app.torn {
 		s.whole(n, "at the end of a resync")
 	}
@@ -271,9 +277,9 @@ func (s *Sim) yielding(n *node, st *saved.Store) {
 	}
 }
 
-// goesOver checks that no voter follows a forced master if it knows that its own side excluded that master
-// and committed more. Its side may need its vote, and clients would end up on the other side without their
-// writes.
+// goesOver checks the roster next that n is about to store. A voter must not follow a master that was promoted by force
+// if it knows that its own side of the split brain excluded that master and committed more. Its own side may need its
+// vote, and clients would end up on the other side without their writes.
 func (s *Sim) goesOver(n *node, next *wire.State) {
 	own := &n.journal.os.hard.State
 	m, _ := own.Member(n.id)
@@ -282,7 +288,7 @@ func (s *Sim) goesOver(n *node, next *wire.State) {
 	}
 	fork := next.Forks[len(own.Forks)]
 	if own.Compare(&roster.Roster{Epoch: fork.Epoch, Number: fork.Number}) < 0 {
-		return // its roster is older than the one in which the forced server was in sync again
+		return // n's roster is older than the one in which the forced server was in sync again
 	}
 	forced := fork.Server
 	l := s.truth.of[own.Epoch]
@@ -293,8 +299,8 @@ func (s *Sim) goesOver(n *node, next *wire.State) {
 	s.fail("no voter leaves its side by itself", "%v goes over from %v, which has committed %d, to %v, which has that up to %d", n.id, own.Epoch, l.last(), next.Epoch, s.common(to, l))
 }
 
-// dropping checks that a journal reset does not silently discard records committed on another line. They must
-// be quarantined first.
+// dropping checks that a reset of n's journal does not silently discard records that were committed on another
+// timeline. Such records must be quarantined first.
 func (s *Sim) dropping(n *node, last, base record.Pos) {
 	t := &s.truth
 	was := t.holding(n, last.Seq, last.Sum)
@@ -306,14 +312,14 @@ func (s *Sim) dropping(n *node, last, base record.Pos) {
 	}
 }
 
-// trimmed checks that nothing is trimmed which the image does not durably hold.
+// trimmed checks that n trims no record from its journal that its image does not durably hold.
 func (s *Sim) trimmed(n *node, through record.Seq) {
 	if c := n.journal.os.hard.Checkpoint; through > c {
 		s.fail("the floor", "%v trims through %d, its checkpoint is %d", n.id, through, c)
 	}
 }
 
-// completed checks a change that a server reports as done.
+// completed checks that a change which server n reports as done is committed, and that later reads on n will see it.
 func (t *truth) completed(n *node, q *request) {
 	l := t.shown(n)
 	seq := l.seqOf(q)
@@ -321,16 +327,16 @@ func (t *truth) completed(n *node, q *request) {
 		t.s.fail("completed is committed", "%v completes request %d, of which nothing is committed", n.id, q.id)
 		return
 	}
-	// A master replies before it applies the change. Its reads wait until the image reaches the published
-	// commit number.
+	// The image need not hold the change yet, because a master replies before it applies it. Reads on the master wait
+	// until the image reaches the published commit number.
 	if n.image.seq < seq && n.commit < seq {
 		t.s.fail("completed is visible", "%v completes request %d, number %d; its image holds %d", n.id, q.id, seq, n.image.seq)
 	}
 	q.timeline = l
 }
 
-// idle checks a no-op trim ordered after number p. The extent must be zero at p, and p must be a number that
-// a read could have seen.
+// idle checks a trim that n answered without writing a record, and ordered after sequence number p. The extent must be
+// zero at p, and p must be a number that a read could have seen.
 func (t *truth) idle(n *node, q *request, p record.Seq) {
 	s := t.s
 	l := t.shown(n)
@@ -349,7 +355,8 @@ func (t *truth) idle(n *node, q *request, p record.Seq) {
 	q.afterSeq = p
 }
 
-// place returns a completed change's number, or for a no-op the number it follows.
+// place returns the sequence number of a completed change. For a trim that needed no record, it returns the number that
+// the trim was ordered after.
 func (q *request) place() record.Seq {
 	if seq := q.timeline.seqOf(q); seq != 0 {
 		return seq
@@ -357,13 +364,13 @@ func (q *request) place() record.Seq {
 	return q.afterSeq
 }
 
-// answered: a client knows the outcome.
+// answered checks the reply that a client has got to request q, and records what later reads must therefore see.
 func (t *truth) answered(q *request) {
 	if q.failed {
 		if q.copies == 1 && q.seq != 0 && len(t.timelines) == 1 {
 			t.s.fail("refused is not done", "request %d was refused, and is number %d", q.id, q.seq)
 		}
-		t.open(q) // an earlier copy may still come
+		t.open(q) // an earlier copy of the refused request may still be committed
 		return
 	}
 	if q.changes() {
@@ -420,12 +427,13 @@ func (t *truth) saw(n *node, q *request) {
 	}
 }
 
-// late reports whether an earlier copy of a change may still be numbered after the reply. Generations prevent
-// that, except for a client without a token: its previous server may attach the old connection late, while it
-// still believes it open.
+// late reports whether an earlier copy of the resent change q may still be committed after the client got its reply.
+// Servers normally discard the requests of a client's older connections. That fails for a client without a token,
+// because its previous server may attach the old connection late, while it still believes it open.
 func (s *Sim) late(q *request) bool { return q.copies > 1 && s.clients[q.client].bare }
 
-// open notes that the outcome of a change will never be known.
+// open notes that the client will never know whether change q took effect. If q is a zero or a trim, its sectors may
+// read as zero at any later time.
 func (t *truth) open(q *request) {
 	if q.kind == reqZero || q.kind == reqTrim {
 		for i := q.lo; i < q.lo+q.n; i++ {
@@ -434,15 +442,17 @@ func (t *truth) open(q *request) {
 	}
 }
 
-// over returns when the write of a value completed, as seen by clients.
+// over returns the time at which a client saw the write of value v to the sector complete. It returns math.MaxInt64 if
+// that write may still take effect.
 func (t *truth) over(sector int, v uint64) int64 {
 	if v != 0 {
 		if q := t.s.reqs[v]; !q.failed && !t.s.late(q) {
 			return q.res
 		}
-		return math.MaxInt64 // an earlier copy than the refused one was numbered, or may be
+		return math.MaxInt64 // an earlier copy of the request was committed, or still may be
 	}
-	// Zeroes look alike: over only if no zeroing request is open.
+	// A read cannot tell zeroes apart, so the write of a zero is complete only if no zero or trim of this sector is
+	// pending.
 	for _, c := range t.s.clients {
 		for _, q := range c.pending {
 			if (q.kind == reqZero || q.kind == reqTrim) && q.lo <= sector && sector < q.lo+q.n {
@@ -453,7 +463,8 @@ func (t *truth) over(sector int, v uint64) int64 {
 	return t.zeroed[sector]
 }
 
-// shown returns the line of n's image. At a fork point it prefers the line of n's master.
+// shown returns the timeline that n's image belongs to. If several timelines contain the image's last record, it
+// prefers that of n's master.
 func (t *truth) shown(n *node) *timeline {
 	if l := t.of[n.rep.Epoch()]; l != nil && l.holds(n.image.seq, n.image.sum) {
 		return l
@@ -464,7 +475,8 @@ func (t *truth) shown(n *node) *timeline {
 	return n.timeline
 }
 
-// whole checks a whole image against the replay of its prefix.
+// whole checks that each sector of n's image has the value that the committed records give it, through the last record
+// that n has applied.
 func (s *Sim) whole(n *node, when string) {
 	l := s.truth.shown(n)
 	for i := range l.size {

@@ -11,18 +11,18 @@ import (
 // Options constrain the schedule that a seed generates.
 type Options struct {
 	Off       []string      // names of faults that never strike
-	Length    time.Duration // of the time of faults; 0: drawn
-	Restless  bool          // masterships change hands all the time
+	Length    time.Duration // how long faults strike; 0: the seed decides
+	Restless  bool          // the master changes all the time
 	Absent    bool          // the volume is created without a minority of its members
-	Quiescing bool          // links report silence, and the volume rests between bursts of requests
-	Coverage  *Coverage     // counts fault × state; may be nil
+	Quiescing bool          // links report silence, and the volume quiesces between bursts of requests
+	Coverage  *Coverage     // counts the faults by server state; may be nil
 
 	// Prompt turns replica.Config.Linger off, as it was when the saved seeds were found.
 	Prompt bool
 
-	// KeepCache makes a resync compare the page cache for sectors whose writeback failed (failSync), since
-	// the kernel keeps them across a process restart. Equal bytes are then not copied and never reach the
-	// disk, a known gap (seed 1672). By default a resync sees the disk's content.
+	// KeepCache makes a resync compare the page cache for sectors whose writeback failed (failSync), because the kernel
+	// keeps those pages across a restart of the process. Equal bytes are then not copied and never reach the disk,
+	// which is a known gap (seed 1672). By default a resync sees the disk's content.
 	KeepCache bool
 }
 
@@ -41,30 +41,30 @@ type profile struct {
 	reads, move             float64
 	lose, double, overtake  float64
 	first, length, wind     time.Duration
-	every                   time.Duration // between faults
+	every                   time.Duration // the mean time between faults
 	weight                  [faults]float64
 	total                   float64
 
-	// Drawn by drawHarsh.
-	corrupt, encode float64 // of frames: bits are flipped, really encoded
-	bare            float64 // of clients: without a token
+	// drawHarsh chooses these fields, except witness.
+	corrupt, encode float64 // probabilities that a frame gets flipped bits, or is really encoded
+	bare            float64 // the probability that a client has no token
 	patient         bool    // clients never time out
 	careless        bool    // the operator issues commands that lose writes
 	init            bool    // images start with content, and the operator creates the volume
-	uneven          bool    // each start draws its server's peer_timeout
+	uneven          bool    // each start of a server picks a random peer_timeout
 	witness         bool    // the last server is a witness
 
-	sick   time.Duration // between failures of images; 0: none (drawSick)
-	full   time.Duration // between disks that fill up; 0: none (drawFull)
-	swap   time.Duration // between starts on another image; 0: none (drawSwap)
-	differ float64       // of starts: the configuration differs from the others'
+	sick   time.Duration // mean time between failures of images; 0: none (drawSick)
+	full   time.Duration // mean time between disks filling up; 0: none (drawFull)
+	swap   time.Duration // mean time between starts with a wrong image; 0: none (drawSwap)
+	differ float64       // the probability that a server starts with a different configuration
 	linger time.Duration // replica.Config.Linger
 	blunt  bool          // servers stop gracefully but without handing over
 
-	// Drawn by drawQuiescing.
+	// drawQuiescing chooses these fields.
 	quiesceAfter time.Duration // replica.Config.QuiesceAfter; 0: links have no heartbeat either
-	silence      time.Duration // after which a link reports its peer
-	alarms       float64       // of a link's looks: it reports a peer that is alive
+	silence      time.Duration // how long a peer must be silent before its link reports that
+	alarms       float64       // the probability that a link's check reports a live peer as silent
 }
 
 func (o *Options) off(f fault) bool { return slices.Contains(o.Off, f.String()) }
@@ -161,14 +161,14 @@ func (p *profile) drawHarsh(r *rand.Rand, opt Options) {
 	}
 }
 
-// suspends reports whether the volume never continues without a server that was not
-// forgotten.
+// suspends reports whether, throughout this schedule, writes wait for every in-sync server until the operator excludes
+// it.
 func (p *profile) suspends() bool {
 	return p.policy == roster.Suspend && p.weight[fSet] == 0 && p.weight[fTwo] == 0
 }
 
-// drawMajority may select on_degraded = majority. The operator then asserts nothing, since a takeover may be
-// in progress.
+// drawMajority may select on_degraded = majority. The operator then never uses --old-master-dead, because an automatic
+// takeover may be in progress.
 func (p *profile) drawMajority(r *rand.Rand, opt Options) {
 	if p.nodes < 3 || p.policy != roster.Suspend || !chance(r, 0.3) || opt.off(fMajority) {
 		return
@@ -180,7 +180,7 @@ func (p *profile) drawMajority(r *rand.Rand, opt Options) {
 	}
 }
 
-// drawParted may enable partitions.
+// drawParted decides at random whether this schedule has network partitions.
 func (p *profile) drawParted(r *rand.Rand, opt Options) {
 	if p.nodes > 2 && chance(r, 0.25) && !opt.off(fPartition) {
 		p.weight[fPartition] = 4
@@ -188,8 +188,8 @@ func (p *profile) drawParted(r *rand.Rand, opt Options) {
 	}
 }
 
-// drawIsolatedOperator may enable a stranded operator, but not together with a careless one, whose excused losses
-// would mask bad advice.
+// drawIsolatedOperator may enable an operator who is cut off together with one server. It never combines that with a
+// careless operator, whose excused losses would mask bad advice.
 func (p *profile) drawIsolatedOperator(r *rand.Rand, opt Options) {
 	if p.nodes > 1 && !p.careless && chance(r, 0.3) && !opt.off(fIsolatedOperator) {
 		p.weight[fIsolatedOperator] = 4
@@ -214,9 +214,8 @@ func (p *profile) drawFlaps(r *rand.Rand, opt Options) {
 	}
 }
 
-// drawRestless makes masterships change hands more often than a seed would by itself:
-// more servers, an operator who never rests, careless in every other schedule, and
-// masters that continue alone.
+// drawRestless makes the master change more often than a seed would by itself. It chooses more servers, more frequent
+// commands, a careless operator in every other schedule, and masters that continue alone.
 func (p *profile) drawRestless(r *rand.Rand, opt Options) {
 	p.nodes, p.policy = pick(r, 2, 3, 3, 4, 4, 5, 5), pick(r, roster.Suspend, roster.Continue, roster.Continue)
 	p.every = pick(r, 30*time.Millisecond, 60*time.Millisecond)
@@ -232,8 +231,8 @@ func (p *profile) drawRestless(r *rand.Rand, opt Options) {
 	}
 }
 
-// drawCareless enables the commands that lose writes and disables the faults that do. The limits on
-// undetected disk loss assume an operator who follows the rules.
+// drawCareless enables the operator's commands that lose writes, and disables the disk faults that lose writes. The two
+// are not combined, because the limits on undetected disk loss assume an operator who follows the rules.
 func (p *profile) drawCareless(r *rand.Rand, opt Options) {
 	for _, f := range []fault{fOldCopy, fLoseTail} {
 		p.total -= p.weight[f]

@@ -11,13 +11,13 @@ import (
 type copying struct {
 	task   replica.ResyncTask
 	active bool
-	ask    uint64 // the query under way
+	ask    uint64 // the id of the current query to the master
 	offset int64
 	high   record.Seq
-	saving bool // an image fsync for the progress is wanted or under way
-	synced bool // it began after the last window was written
+	saving bool // an fsync of the image, to save the progress, is wanted or running
+	synced bool // that fsync began after the last window was written
 	done   bool
-	since  int // windows since the last progress
+	since  int // counts the windows since the last report of progress
 }
 
 const copyWindow = 4 * sectorBytes
@@ -34,7 +34,7 @@ func (n *node) submitResync(o *replica.ResyncTask) {
 	n.mixed++
 	n.image.size = int(o.Size / sectorBytes)
 	for i := n.image.size; i < sectorsMax; i++ {
-		n.image.set(i, 0) // of an abandoned line, on which the volume was larger
+		n.image.set(i, 0) // Clear the sectors left from an abandoned timeline, on which the volume was larger.
 	}
 	n.copying = copying{task: *o, active: true, ask: ask, offset: o.From, high: o.High}
 	n.s.logf(n.i, "copies extents from %v at %d", o.To, o.From)
@@ -46,7 +46,8 @@ func (n *node) copyNext() {
 	n.after(exp(n.s.dice.disk, n.s.prof.copy), event{what: evCopy, a: n.copying.ask})
 }
 
-// copyStep asks for the next window, or ends.
+// copyStep sends the master the hashes of the resync's next window of sectors. After every few windows, and at the end,
+// it fsyncs the image instead.
 func (n *node) copyStep(ev *event) {
 	c := &n.copying
 	if !c.active || ev.a != c.ask || c.saving || n.ill {
@@ -73,17 +74,18 @@ func (n *node) copyStep(ev *event) {
 		q.Hashes = append(q.Hashes, n.image.val[c.offset/sectorBytes+i])
 	}
 	n.s.send(n, c.task.Session, q)
-	n.after(int64(2*peerTimeout), event{what: evCopy, a: c.ask}) // asks again
+	n.after(int64(2*peerTimeout), event{what: evCopy, a: c.ask}) // ask again if no answer comes
 }
 
-// answer compares a window on the master. The applied number is read after the data.
+// answer handles a resyncing server's query on the master. It replies with the sectors of the window that differ from
+// the master's image. The applied sequence number in the reply is read after the data.
 func (n *node) answer(from int8, session uint64, q *wire.HashQuery) {
 	if n.epoch != q.Epoch || q.Epoch.Server != n.id || n.paused || n.ill || n.app.torn {
 		return
 	}
 	if n.image.blind(int(q.Offset/sectorBytes), len(q.Hashes)) {
 		n.s.coverage.note(ntBlind)
-		return // it comes again
+		return // the resyncing server will repeat the query
 	}
 	d := &wire.ExtentData{Epoch: q.Epoch, ID: q.ID, Offset: q.Offset, Length: q.Length, Applied: n.image.seq}
 	for i, h := range q.Hashes {
@@ -102,7 +104,8 @@ func (n *node) answer(from int8, session uint64, q *wire.HashQuery) {
 	n.s.send(n, session, d)
 }
 
-// copied takes the master's answer.
+// copied writes the sectors in the master's answer to the image of the resyncing server n, and moves on to the next
+// window.
 func (n *node) copied(session uint64, d *wire.ExtentData) {
 	c := &n.copying
 	if !c.active || session != c.task.Session || d.Epoch != c.task.Epoch || d.ID != c.ask || d.Offset != c.offset || c.saving || n.ill {
@@ -117,7 +120,7 @@ func (n *node) copied(session uint64, d *wire.ExtentData) {
 		}
 		if n.refuses(!k.Zero) && n.sick == sickFull {
 			n.s.coverage.note(ntImageFull)
-			return // it asks again
+			return // the query is repeated after its timeout
 		}
 		if n.refuses(!k.Zero) {
 			n.writeFails()
@@ -131,9 +134,10 @@ func (n *node) copied(session uint64, d *wire.ExtentData) {
 	n.copyNext()
 }
 
-// checkKnown is the oracle for a sector that differs from the master's. The model compares every sector, but a real
-// resync with a known state copies only those that the master's history has changed since. A swapped image is for the
-// shell to detect.
+// checkKnown checks a sector that a resync has found to differ from the master's. If the resync knows the image's last
+// state (its known state), the sector must have been written since that state. The model compares every sector, but a
+// real resync would copy only those. Schedules that swap images are skipped, because the real server detects a swapped
+// image outside the state machine.
 func (n *node) checkKnown(sector int) {
 	known := n.copying.task.Known
 	l := n.s.truth.of[n.copying.task.Epoch]
@@ -153,7 +157,7 @@ func (n *node) copySync() {
 		return
 	}
 	if y.busy {
-		return // copySaved begins it when the one under way ends
+		return // copySaved begins the fsync when the running one ends
 	}
 	y.busy = true
 	n.copying.synced = true

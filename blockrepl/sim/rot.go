@@ -10,14 +10,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: faults.go, and any reader of an unreadable record. Does: models the shell's repair, which asks
-// each peer in turn for the record and accepts it if it fits the chain of sums. Goes to: stream.go and
-// image.go on success; otherwise Unreadable, or Failed if the record was to be applied.
+// Comes from: faults.go, and any reader of an unreadable record. Does: models the real server's repair, which asks each
+// peer in turn for the record and accepts it if it fits the chain of checksums. Goes to: stream.go and image.go on
+// success; otherwise Unreadable, or Failed if the record was to be applied.
 //
-// A record's header stays readable, and the last record of a journal is not spoiled: a
-// start takes that for a torn tail, which is lose-tail.
+// A record's header stays readable. The last record of a journal is never damaged here, because a start would take that
+// for a torn write, which the fault lose-tail covers.
 
-// The shell's retry limits for a repair, scaled to peerTimeout.
+// These are the real server's retry limits for the repair of a record, scaled to peerTimeout.
 const (
 	mendTries = 10
 	mendAgain = peerTimeout / 4
@@ -32,7 +32,7 @@ type spot struct {
 	hard bool // an I/O error that no repair can fix while it lasts
 }
 
-// spotAt finds the spot of number q, nil when it can be read.
+// spotAt returns the damage of the record with sequence number q, or nil if the record can be read.
 func (j *journal) spotAt(q record.Seq) *spot {
 	for i := range j.rot {
 		if p := &j.rot[i]; p.Seq == q {
@@ -44,7 +44,7 @@ func (j *journal) spotAt(q record.Seq) *spot {
 	return nil
 }
 
-// heal forgets the spots that f names.
+// heal makes the damaged records for which f returns true readable again.
 func (j *journal) heal(f func(*spot) bool) {
 	if len(j.rot) > 0 {
 		j.rot = slices.DeleteFunc(j.rot, func(p spot) bool { return f(&p) })
@@ -72,8 +72,8 @@ func (n *node) needsRecord() bool {
 	})
 }
 
-// hopeless reports whether no peer still has such a record. Peers keep only records that n has not
-// acknowledged, and n's image may lag behind that.
+// hopeless reports whether n's image needs a damaged record that no peer can supply. That can happen because peers keep
+// only the records that n has not acknowledged, and n's image may lag behind its acknowledgements.
 func (s *Sim) hopeless(n *node) bool {
 	d := &n.journal.durable
 	return slices.ContainsFunc(n.journal.rot, func(p spot) bool {
@@ -84,7 +84,8 @@ func (s *Sim) hopeless(n *node) bool {
 	})
 }
 
-// othersNeedRecord reports whether a server other than n has lost a record, which n may hold.
+// othersNeedRecord reports whether a server other than n has a damaged record that its image needs. n may hold the only
+// good copy of that record.
 func (s *Sim) othersNeedRecord(n *node) bool {
 	return slices.ContainsFunc(s.nodes, func(m *node) bool { return m != n && m.needsRecord() })
 }
@@ -97,9 +98,9 @@ func (s *Sim) lacking(n *node, q record.Seq) bool {
 	})
 }
 
-// spoil makes some of n's records unreadable: ones that are checkpointed and that no peer needs, or ones that
-// a peer holds. That peer is then protected (spare), so only one disk at a time loses more than its image can
-// replace.
+// spoil makes some of n's journal records unreadable. It picks records that are checkpointed and that no peer needs, or
+// records that a peer holds. Other faults then leave that peer's data alone (see spare), so that only one disk at a
+// time loses more than its image can replace.
 func (s *Sim) spoil(n *node) {
 	r := s.dice.rot
 	d := &n.journal.durable
@@ -127,7 +128,7 @@ func (s *Sim) spoil(n *node) {
 	s.hit(fRot, n)
 	n.journal.rot = append(n.journal.rot, list...)
 	if r.IntN(2) == 0 {
-		n.ring = n.journal.os.last.Seq + 1 // evicted from memory too
+		n.ring = n.journal.os.last.Seq + 1 // drop the records from memory too, so that they must be read from disk
 	}
 	s.logf(n.i, "records from %v to %v cannot be read (hard %v), memory from %v", list[0].Seq, list[len(list)-1].Seq, hard, n.ring)
 	if hard {
@@ -148,25 +149,27 @@ func (s *Sim) elsewhere(n *node, rec *record.Record) bool {
 type reader uint8
 
 const (
-	forPeer   reader = iota // it is to be sent
-	forImage                // it is to be applied
-	forLookup               // its sum is wanted
+	forPeer   reader = iota // the record is to be sent to a peer
+	forImage                // the record is to be applied to the image
+	forLookup               // the state machine wants the record's checksum
 )
 
-// mending is the repair in progress of a record and any damaged successors.
+// mending is a repair in progress, which fetches a damaged record, and any damaged records that directly follow it,
+// from a peer.
 type mending struct {
 	id    uint64
-	seq   record.Seq // the record
+	seq   record.Seq // the record that the reader needs
 	at    record.Seq // the record being fetched; each one verifies its predecessor
 	peer  int        // the peer being asked
 	tries int
 	what  reader
-	gen   uint64 // of the applier
-	hard  bool   // nothing to be replaced
+	gen   uint64 // applier.gen when the repair began
+	hard  bool   // the cause is an I/O error, which fetching the record cannot fix
 	began int64
 }
 
-// mend starts a repair, unless one is running for this reader.
+// mend starts to fetch the damaged record seq from the peers, unless a repair of that record for the same purpose is
+// running.
 func (n *node) mend(p *spot, seq record.Seq, what reader) {
 	for _, m := range n.mends {
 		if m.seq == seq && m.what == what {
@@ -195,7 +198,8 @@ func (n *node) mendLater(m *mending, d int64) {
 	n.after(d, event{what: evMend, a: m.id, b: uint64(m.tries)<<8 | uint64(m.peer+1)})
 }
 
-// mendTimer ends a wait.
+// mendTimer continues the repair of a damaged record after a peer has not answered in time, or after the pause between
+// two attempts.
 func (n *node) mendTimer(ev *event) {
 	i := slices.IndexFunc(n.mends, func(m *mending) bool { return m.id == ev.a })
 	if i < 0 {
@@ -203,7 +207,7 @@ func (n *node) mendTimer(ev *event) {
 	}
 	m := n.mends[i]
 	if ev.b != uint64(m.tries)<<8|uint64(m.peer+1) {
-		return // it was answered
+		return // the timer is stale, because the peer has answered
 	}
 	if n.paused {
 		n.after(n.wakes(), *ev)
@@ -216,7 +220,8 @@ func (n *node) mendTimer(ev *event) {
 	n.mendNext(m)
 }
 
-// mendNext asks the next server; after the last one it pauses and starts over.
+// mendNext asks the next linked peer for the damaged record. After the last peer it pauses and starts over, up to
+// mendTries times.
 func (n *node) mendNext(m *mending) {
 	for m.peer++; m.peer < len(n.s.nodes); m.peer++ {
 		if n.s.linkOf[n.i][m.peer] == nil {
@@ -247,7 +252,7 @@ func (n *node) fetch(m *mending) {
 	n.mendLater(m, int64(mendWait))
 }
 
-// lend answers another server's Fetch.
+// lend answers a peer's request for a journal record. The answer is empty if n cannot read the record.
 func (n *node) lend(session uint64, f *wire.Fetch) {
 	if n.paused {
 		return
@@ -259,7 +264,8 @@ func (n *node) lend(session uint64, f *wire.Fetch) {
 	n.s.send(n, session, out)
 }
 
-// fetched takes an answer: the exact record that the chain expects, or none.
+// fetched handles a peer's answer to the request for a damaged record. It accepts only the record with the expected
+// checksum, and otherwise asks the next peer.
 func (n *node) fetched(from int8, f *wire.Fetched) {
 	for _, m := range slices.Clone(n.mends) {
 		if m.hard || m.at != f.Seq || m.peer != int(from) {
@@ -280,7 +286,8 @@ func (n *node) fetched(from int8, f *wire.Fetched) {
 	}
 }
 
-// mendEnd resumes the reader that waited for the repair.
+// mendEnd ends the repair of a record. It resumes the reader that waited for the record, or reports the failure to the
+// state machine.
 func (n *node) mendEnd(m *mending, mended bool) {
 	n.mends = slices.DeleteFunc(n.mends, func(o *mending) bool { return o == m })
 	n.s.logf(n.i, "record %v is mended: %v, after %v", m.seq, mended, time.Duration(n.s.now-m.began))
@@ -311,7 +318,8 @@ func (n *node) mendEnd(m *mending, mended bool) {
 	}
 }
 
-// failRead fails n and schedules a restart, by which time a peer may have the record.
+// failRead fails n because it cannot read a journal record. It schedules a restart, by which time a peer may have the
+// record.
 func (n *node) failRead(err error) {
 	n.s.coverage.note(ntFailedRead)
 	n.dead = true

@@ -9,9 +9,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the heap. Does: fails an image's fsync, write or read, or fills its disk, and models the
-// shell's response. A full disk makes it wait. Other errors fail the server until a later restart, except
-// that a read no other server can serve returns an error, and a read for a peer's resync goes unanswered.
+// Comes from: the event heap. Does: fails an image's fsync, write or read, or fills its disk, and models the real
+// server's response. On a full disk the server waits. Other errors fail the server until a later restart, with two
+// exceptions: a read that no other server can serve returns an error, and a read for a peer's resync goes unanswered.
 // Goes to: the state machine, as Failed.
 //
 // It has its own timers and random stream, so it does not perturb other faults.
@@ -56,7 +56,7 @@ func (s *Sim) sicken() {
 	n.sick = kind
 	switch kind {
 	case sickFull:
-		if r.IntN(2) == 0 { // otherwise the shell has not noticed yet
+		if r.IntN(2) == 0 { // In half of the cases the server has not yet noticed that the disk is full.
 			n.post(replica.Space{Free: s.prof.free, Image: n.imageSpace()})
 		}
 	case sickRead:
@@ -69,7 +69,7 @@ func (s *Sim) sicken() {
 	s.at(long, event{what: evUndo, n: n.i, a: uint64(fSickImage)})
 }
 
-// recover heals the disk. A server that has failed still needs a restart.
+// recover ends the fault of the disk that holds n's image. A server that has failed still needs a restart.
 func (n *node) recover() {
 	if n.sick == sickFull && n.up {
 		n.post(replica.Space{Free: n.s.prof.free})
@@ -78,16 +78,16 @@ func (n *node) recover() {
 	n.image.bad = 0
 }
 
-// imageSpace returns the image space that the shell reports for a full file system.
+// imageSpace returns the free space that a server reports for an image whose file system is full.
 func (n *node) imageSpace() wire.ImageSpace { return wire.ImageSpace{Bytes: 1, At: n.app.applied} }
 
-// broken reports whether n has failed or is about to.
+// broken reports whether n's journal or image has failed. Its state machine may not know that yet.
 func (n *node) broken() bool { return n.dead || n.ill }
 
 // unwell reports whether n is broken or may soon be.
 func (n *node) unwell() bool { return n.broken() || n.sickDisk || n.sick != sickNone }
 
-// failImage ends n's part until a restart.
+// failImage marks n's image as failed, which keeps n out of the volume, and schedules a restart.
 func (n *node) failImage(t notable) {
 	n.ill = true
 	n.app.busy = false
@@ -129,7 +129,7 @@ func takesSpace(rec *record.Record) bool {
 	return rec.Kind.ChangesImage() && rec.Kind != record.KindTrim
 }
 
-// blind reports whether some of k sectors at lo cannot be read.
+// blind reports whether any of the k sectors from sector lo on is unreadable.
 func (m *image) blind(lo, k int) bool {
 	return m.bad != 0 && m.bad>>lo&(1<<k-1) != 0
 }
@@ -160,7 +160,7 @@ func (m *image) failSync(n *node) {
 	}
 }
 
-// evict drops some or all such clean sectors from the page cache, exposing the disk's values.
+// evict drops from the page cache some or all sectors whose writeback failed, so that reads see the values on the disk.
 func (m *image) evict(n *node, all bool) {
 	for i := 0; m.clean != 0 && i < sectorsMax; i++ {
 		if m.clean>>i&1 != 0 && (all || n.s.dice.sick.IntN(2) == 0) {
@@ -170,7 +170,8 @@ func (m *image) evict(n *node, all bool) {
 	}
 }
 
-// cannotSee handles a read of bad sectors. The last in-sync server returns an error, and any other fails.
+// cannotSee handles a client's read of unreadable sectors. If n is the only in-sync server, it returns an error to the
+// client. Otherwise n fails.
 func (n *node) cannotSee(q *request, c *client) bool {
 	if !n.rep.Alone() {
 		n.failImage(ntImageRead)

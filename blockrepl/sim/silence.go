@@ -6,10 +6,11 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 )
 
-// Comes from: the link's own heartbeat, in schedules with Options.Quiescing. Does: reports a silent peer, rightly or
-// not, and gives the clients pauses in which the volume rests. Goes to: replica.Silent.
+// Comes from: the link's own heartbeat, in schedules with Options.Quiescing. Does: reports a peer as silent, rightly or
+// not, and gives the clients pauses in which the volume quiesces. Goes to: replica.Silent.
 
-// drawQuiescing makes faults rare enough for the volume to heal and rest between them.
+// drawQuiescing chooses the parameters of a schedule with Options.Quiescing. It makes faults rare enough for the volume
+// to recover and quiesce between them.
 func (s *Sim) drawQuiescing(opt Options) {
 	if !opt.Quiescing {
 		return
@@ -25,7 +26,7 @@ func (s *Sim) drawQuiescing(opt Options) {
 	}
 }
 
-// clientsAreIdle reports whether the clients send nothing new for now.
+// clientsAreIdle reports whether the clients are in one of the random pauses that let the volume quiesce.
 func (s *Sim) clientsAreIdle() bool {
 	if s.prof.quiesceAfter == 0 || s.calm {
 		return false
@@ -37,7 +38,8 @@ func (s *Sim) clientsAreIdle() bool {
 	return s.now < s.idleEnd
 }
 
-// listen tells n when its link to m falls silent, and when that ends. dumb means that nothing of m arrives.
+// listen tells n's state machine when its link to m falls silent, and when the silence ends. dumb means that nothing
+// that m sends arrives.
 func (s *Sim) listen(n, m *node, l *link, dumb bool) {
 	k := l.end(n.i)
 	if s.prof.quiesceAfter == 0 || !l.up[k] {
@@ -48,7 +50,7 @@ func (s *Sim) listen(n, m *node, l *link, dumb bool) {
 		s.hearOfHang(n, m, l)
 	}
 	quiet := time.Duration(s.now - max(l.beat[k], l.received[k]))
-	if !s.calm && chance(s.dice.quiesce, s.prof.alarms) { // the network has stalled
+	if !s.calm && chance(s.dice.quiesce, s.prof.alarms) { // Raise a false alarm, as if the network had stalled.
 		quiet = s.prof.silence
 	}
 	if quiet < s.prof.silence {

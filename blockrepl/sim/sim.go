@@ -19,21 +19,21 @@ type what uint8
 const (
 	evRound            what = iota + 1 // a node's loop is free again
 	evTick                             // a node's timer
-	evFsynced                          // journal: everything through store a is durable
-	evApplied                          // image: the batch under way is in it
-	evCheck                            // image: time for a checkpoint
-	evImgSync                          // image: the fsync under way ended
+	evFsynced                          // the journal is durable through the store with id a
+	evApplied                          // the current batch of records has been applied to the image
+	evCheck                            // it is time for a periodic checkpoint of the image
+	evImgSync                          // the running fsync of the image has ended
 	evHighWater                        // the high-water file is written
 	evLinkUp                           // a session opens at node n
 	evLinkDown                         // a session ends at node n
 	evPeerExited                       // node n finds that p's address refuses connections
 	evFrame                            // msg arrives at node n from node p over session a
-	evPump                             // a stream's cursor may send
-	evDial                             // node n looks for a link to p
+	evPump                             // node n may send its next records to node p
+	evDial                             // node n checks its link to node p, and dials if it has none
 	evCopy                             // a resync's next step
 	evConn                             // a client's connection reaches its server
 	evOp                               // request a reaches the server of connection b
-	evLook                             // a granted read looks at the image
+	evLook                             // a granted read reads the image
 	evReply                            // the answer to request a reaches its client
 	evGone                             // the server learns that connection a is closed
 	evLost                             // a client learns that connection a is closed
@@ -42,39 +42,39 @@ const (
 	evUndo                             // the end of a fault
 	evStart                            // node n starts
 	evOperator                         // the operator acts
-	evCalm                             // faults stop
+	evCalm                             // the faults stop, and the run's last phase begins
 	evUsurp                            // node n is promoted without the master's knowledge
 	evCrash                            // node n crashes
-	evQuit                             // node n waited for the answer to its stop a
+	evQuit                             // node n's graceful stop, command a, has timed out
 	evInit                             // the operator creates the volume at node n
 	evInitStep                         // node n's init continues
 	evLeft                             // node n, which has missed commits, is promoted
 	evSecond                           // a second operator issues a command on node n
-	evMend                             // node n waited for a record that it asked for
+	evMend                             // node n's wait in the repair of a damaged record is over
 	evSick                             // an image's disk fails
 	evSwap                             // a server starts with the wrong image
 	evFull                             // a server's disks fill up
-	evIsolatedOperator                 // the stranded operator checks node n's status
+	evIsolatedOperator                 // the isolated operator checks node n's status
 )
 
-// event is one entry of the heap. n, p, a, b and msg depend on what.
+// event is one entry of the simulator's event heap. The meaning of n, p, a, b and msg depends on the kind, what.
 type event struct {
-	at   int64 // virtual ns
+	at   int64 // when it happens, in virtual nanoseconds
 	ord  uint64
 	what what
 	n, p int8
-	run  uint32 // of node n when it was scheduled; an older run's is dropped. 0: any
+	run  uint32 // run is the run of node n's process that the event is for. The event is dropped if that run has ended. 0 means any run.
 	a, b uint64
 	msg  any
 }
 
-// dice are the streams of random numbers, one for each part, so that a fault
-// switched off changes the others as little as possible.
+// dice holds the streams of random numbers. Each part of the model has its own, so that switching one fault off changes
+// the others as little as possible.
 type dice struct {
 	net, disk, client, fault, oper, node, bits, time, rot, sick, swap, conf, full, here, member, absent, quiesce *rand.Rand
 }
 
-// Sim is one schedule under way.
+// Sim is one simulated run of a cluster. Its seed determines the schedule: all events and faults, and their order.
 type Sim struct {
 	Seed      uint64
 	prof      profile
@@ -86,41 +86,41 @@ type Sim struct {
 	nodes     []*node
 	ready     []*node
 	session   uint64
-	blocked   [nodesMax][nodesMax]bool  // frames n → p are held
-	blockedAt [nodesMax][nodesMax]int64 // since when
+	blocked   [nodesMax][nodesMax]bool  // the network holds back the frames from node n to node p
+	blockedAt [nodesMax][nodesMax]int64 // when each block began
 	choked    [nodesMax][nodesMax]bool  // the link n → p stalls at its first record
 	links     []*link
-	linkOf    [nodesMax][nodesMax]*link // the newest of node n to p, nil when it knows none
-	opening   [nodesMax][nodesMax]*link // that was opened last between the two
+	linkOf    [nodesMax][nodesMax]*link // node n's current link to node p; nil if it knows none
+	opening   [nodesMax][nodesMax]*link // the link that was opened last between two nodes
 	conns     []*conn
 	reqs      []*request
 	clients   []*client
 	oper      operator
 	truth     truth
 	coverage  *Coverage
-	absent    []roster.Server // the volume is created without them
-	odd       *node           // whose configuration differs
-	disks     uint64          // how many images there were beside the first ones
+	absent    []roster.Server // the members that are absent when the volume is created
+	odd       *node           // the server whose configuration differs from the others', or nil
+	disks     uint64          // counts the images so far, to give each an id
 	cached    bool            // Options.KeepCache
 	calm      bool            // faults have stopped
 	calmAt    int64
 	unwellAt  int64 // when a server last reported a state other than healthy
-	wellAt    int64 // when all servers were first healthy after that
-	quiet     int64 // no fault strikes before
+	wellAt    int64 // when all servers were first healthy after the faults
+	quiet     int64 // no fault strikes before this time
 	idleEnd   int64 // the clients pause until then
-	idleNext  int64 // and again from then
+	idleNext  int64 // when the clients' next pause begins
 	failure   *Failure
 	trace     [traceMax]trace
 	traced    int
-	writer    wire.Writer // frames as bytes
+	writer    wire.Writer // encodes the frames that are sent as bytes
 	frame     []byte
-	Log       func(string) // every line of the trace as it happens; nil: none
+	Log       func(string) // if not nil, is called with each line of the trace as it happens
 	onEffects func(*node)  // called with a node's effects pending, before they are carried out; may be nil
 }
 
 const nodesMax = 5
 
-// Failure is a broken rule.
+// Failure describes the rule that a simulated run has broken, with its seed and the end of its trace.
 type Failure struct {
 	Seed  uint64
 	Rule  string
@@ -173,7 +173,7 @@ func (s *Sim) fail(rule, format string, args ...any) {
 	s.failure = f
 }
 
-// New makes the schedule of a seed. Faults named in off never strike.
+// New prepares the simulated run for a seed. Faults named in opt.Off never strike.
 func New(seed uint64, opt Options) *Sim {
 	s := &Sim{Seed: seed, coverage: opt.Coverage, cached: opt.KeepCache}
 	if s.coverage == nil {
@@ -195,7 +195,7 @@ func New(seed uint64, opt Options) *Sim {
 	}
 	s.drawQuiescing(opt)
 	s.drawMembers(opt)
-	s.reqs = append(s.reqs, nil) // request 0 is none
+	s.reqs = append(s.reqs, nil) // ids begin at 1, so that 0 can mean no request
 	s.conns = append(s.conns, nil)
 	s.truth.init(s)
 	s.oper.wild = map[uint64]string{}
@@ -236,7 +236,7 @@ func New(seed uint64, opt Options) *Sim {
 	return s
 }
 
-// Run plays the schedule to its end; nil when no rule was broken.
+// Run plays the schedule to its end. It returns the first rule that was broken, or nil.
 func (s *Sim) Run() (broken *Failure) {
 	defer func() {
 		if x := recover(); x != nil {
@@ -273,7 +273,7 @@ func (s *Sim) Run() (broken *Failure) {
 // Events is how many events were played.
 func (s *Sim) Events() int { return s.events }
 
-// at schedules ev after d.
+// at schedules ev to happen d nanoseconds of virtual time from now.
 func (s *Sim) at(d int64, ev event) {
 	s.ord++
 	ev.at = s.now + max(d, 0)

@@ -11,11 +11,11 @@ import (
 // These checks prove that status is truthful. No server reports healthy while a peer has long been silent or
 // records have long been uncommitted, and the reported numbers are consistent.
 
-// aware tracks the conditions that a server should have noticed by now.
+// aware tracks how long a node has been in the conditions that its status must reflect after a grace period.
 type aware struct {
-	commit record.Seq // of its mastership
-	at     int64      // since when records above it have waited while status was healthy
-	awake  int64      // since when it was not paused
+	commit record.Seq // the commit number at the last check
+	at     int64      // since when records above commit have waited while the status was healthy
+	awake  int64      // when the server last started, or woke from a pause
 	looked int64
 	serves int64 // since when it has served as the master; 0: it does not
 }
@@ -46,7 +46,7 @@ func (s *Sim) checkStatus(n *node) {
 	if v.State != health.Healthy || gap > 2*int64(statusEvery) {
 		s.unwellAt = max(s.unwellAt, s.now)
 	}
-	grace := statusLate*int64(n.timeout) + int64(time.Second/2) // it counts whole seconds
+	grace := statusLate*int64(n.timeout) + int64(time.Second/2) // the status counts whole seconds, so allow for rounding
 	if v.State != health.Healthy || s.now-a.awake < grace {
 		return
 	}
@@ -71,12 +71,15 @@ func (c *client) patient() {
 	if c.conn == nil || len(c.pending) == 0 {
 		return
 	}
-	if s.prof.lose > 0 && !s.calm { // a question is asked again after half a second, and may be lost again
+	// Skip the check while frames may be lost, because a request is repeated only after half a second, and may be lost
+	// again.
+	if s.prof.lose > 0 && !s.calm {
 		s.unwellAt = s.now
 		return
 	}
 	for _, n := range s.nodes {
-		// A full image is reported by the shell's status, not the state machine's.
+		// A full image counts as unhealthy here, because the real server's status reports it although the state
+		// machine's does not.
 		if !n.up || n.paused || n.broken() || n.sick == sickFull || n.slowTo > s.now || n.hungTo > s.now {
 			s.unwellAt = max(s.unwellAt, s.now)
 			return
@@ -88,7 +91,8 @@ func (c *client) patient() {
 	}
 }
 
-// usurps checks that no server takes over automatically from a reachable master.
+// usurps is called when n takes over automatically. It fails the run if the faults are over and another master has been
+// serving for a while.
 func (s *Sim) usurps(n *node) {
 	st, _ := s.newest()
 	m := s.nodes[index(st.Master())]

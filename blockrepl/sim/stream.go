@@ -12,12 +12,13 @@ import (
 type cursor struct {
 	session uint64
 	epoch   record.Epoch
-	next    record.Seq // the first one not sent; 0: no cursor
+	next    record.Seq // the first record that is not sent yet; 0: no cursor
 	end     record.Seq
 	armed   bool // an evPump is on the heap
 }
 
-// stream moves a cursor, as the sender does.
+// stream carries out the state machine's request to send records to a peer. It moves that peer's cursor, as the real
+// sender does.
 func (n *node) stream(st *replica.Stream) {
 	l := n.s.link(st.Session)
 	if l.closed[l.end(n.i)] {
@@ -46,7 +47,7 @@ func (n *node) armPump(j int8) {
 	}
 }
 
-// pump sends one Append.
+// pump sends a peer the next few journal records from its cursor, in one Append message.
 func (n *node) pump(ev *event) {
 	c := &n.cursors[ev.p]
 	if c.session != ev.a || !c.armed {
@@ -76,7 +77,7 @@ func (n *node) pump(ev *event) {
 				seq = c.next
 			}
 			n.mend(p, seq, forPeer)
-			return // resumes after the repair, unless the link closes
+			return // sending resumes after the repair, unless the link closes
 		}
 		a.Records = append(a.Records, rec)
 	}

@@ -7,9 +7,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 )
 
-// Comes from: the heap. Does: restarts a server with the wrong image, as if its disk were not mounted or a
-// copy had been restored, and puts the right one back later. In the calm it may stay away if another server
-// has everything. Goes to: a start, as saved.Start.ImageMismatch.
+// Comes from: the event heap. Does: restarts a server with the wrong image, as if its disk were not mounted or a copy
+// had been restored, and puts the right image back later. After the faults have stopped, the wrong image may stay if
+// another server has every committed record. Goes to: the server's start, as saved.Start.ImageMismatch.
 //
 // Like sick.go, it has its own timers and random stream.
 
@@ -32,20 +32,20 @@ func (s *Sim) swap() {
 	s.at(exp(r, s.prof.swap), event{what: evSwap})
 	n, long := s.nodes[r.IntN(len(s.nodes))], exp(r, 6*peerTimeout)
 	if s.now < s.quiet || !n.up || n.unwell() || n.spared > s.now || n.damaged || n.aside != nil || s.othersNeedRecord(n) {
-		return // a resync would delete a record that another server needs
+		return // No swap now. For example, n's resync could delete a record that another server needs.
 	}
 	st := n.state()
 	s.crash(n, true)
 	s.at(exp(r, peerTimeout), event{what: evStart, n: n.i})
 	if h := &n.journal.os.hard; len(h.Image) == 0 && (h.Resync == nil || h.Resync.Target != 0) {
-		return // none was sampled yet
+		return // the server has no samples of its image yet, so it could not detect a swap
 	}
 	s.coverage.hit(fSwapImage, st)
 	right := n.image
 	n.aside = &right
 	s.disks++
 	n.image.disk = s.disks
-	for i := range n.image.size { // part of it is unchanged
+	for i := range n.image.size { // The wrong image differs from the right one in only some sectors.
 		if r.IntN(2) == 0 {
 			n.image.val[i] = pick(r, 0, s.foreign(i))
 		}
@@ -55,8 +55,8 @@ func (s *Sim) swap() {
 	s.at(long, event{what: evUndo, n: n.i, a: uint64(fSwapImage)})
 }
 
-// putBack restarts n with the image that was set aside. If n has since been resynced onto the other, the two
-// are swapped again later.
+// putBack restarts n with the image that swap set aside. If n has meanwhile been resynced onto the other image, the
+// returned image is now the wrong one, and the two are swapped again later.
 func (n *node) putBack() {
 	if n.aside == nil {
 		return
@@ -73,7 +73,8 @@ func (n *node) putBack() {
 	n.s.at(0, event{what: evStart, n: n.i})
 }
 
-// samples models the image samples of a checkpoint by the disk's ID.
+// samples returns the samples of the image that a checkpoint stores in order to recognize the image later. The model
+// uses the disk's id as the only sample.
 func (n *node) samples() []saved.Sample {
 	if n.s.prof.swap == 0 {
 		return nil
@@ -81,7 +82,7 @@ func (n *node) samples() []saved.Sample {
 	return []saved.Sample{{Len: sectorBytes, Sum: n.image.disk}}
 }
 
-// mistaken returns a reason if the image is not the sampled one, or "".
+// mistaken returns a reason if n's image is not the one whose samples its journal has stored, and otherwise "".
 func (n *node) mistaken() string {
 	h := &n.journal.os.hard
 	if n.s.prof.swap == 0 || len(h.Image) == 0 || h.Resync != nil && h.Resync.Target == 0 || h.Image[0].Sum == n.image.disk {
@@ -90,7 +91,8 @@ func (n *node) mistaken() string {
 	return "the image is not what it was"
 }
 
-// endSwaps restores the images in the calm, except some that a resync can replace.
+// endSwaps puts the right images back when the faults stop. It leaves some wrong images in place if a resync can
+// replace them.
 func (s *Sim) endSwaps() {
 	for _, n := range s.nodes {
 		others := slices.ContainsFunc(s.nodes, func(m *node) bool { return m != n && s.member(m) && s.complete(m) && !m.needsRecord() })

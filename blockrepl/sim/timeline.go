@@ -8,26 +8,26 @@ import (
 // timeline is one order of committed records as observed by the oracle, with the replies to clients. Normally
 // there is one. Another may fork off only if the operator accepted an announced loss.
 type timeline struct {
-	index  int          // in truth.timelines
-	parent *timeline    // the line that it forked from; nil for the first
-	fork   record.Seq   // it equals parent through this number
-	led    record.Epoch // the mastership that began it
+	index  int          // its index in truth.timelines
+	parent *timeline    // the timeline that it forked from; nil for the first
+	fork   record.Seq   // it equals parent through this sequence number
+	led    record.Epoch // the epoch of the master that began it
 	recs   []*record.Record
 	ops    map[opKey]record.Seq
-	seqs   map[uint64]record.Seq // lowest number of each request; nil: request.seq
+	seqs   map[uint64]record.Seq // the lowest sequence number of each request; if nil, request.seq has it
 	vers   [sectorsMax][]version
 	size   int
-	epoch  record.Epoch // of the newest record
-	done   record.Seq   // every write answered so far has a number up to here
+	epoch  record.Epoch // the epoch of the newest record
+	done   record.Seq   // the highest sequence number of any write answered so far
 }
 
-// opKey identifies a client operation, which must be numbered at most once (rule M8).
+// opKey identifies a client operation, which must get at most one sequence number (rule M8).
 type opKey struct {
 	origin                record.ServerID
 	attachment, operation uint64
 }
 
-// version is a sector's value from a number on.
+// version is the value that a sector has from sequence number seq on.
 type version struct {
 	seq record.Seq
 	val uint64
@@ -43,12 +43,12 @@ func (l *timeline) end() record.Pos {
 	return l.recs[len(l.recs)-1].Pos()
 }
 
-// holds reports whether number q with header sum sum is of this line.
+// holds reports whether this timeline's record with sequence number q has the header checksum sum.
 func (l *timeline) holds(q record.Seq, sum uint64) bool {
 	return q == 0 || q <= l.last() && l.recs[q-1].Sum == sum
 }
 
-// at returns a sector's value after number q.
+// at returns the value that a sector has on this timeline after record q.
 func (l *timeline) at(sector int, q record.Seq) uint64 {
 	v := l.vers[sector]
 	for i := len(v) - 1; i >= 0; i-- {
@@ -59,7 +59,8 @@ func (l *timeline) at(sector int, q record.Seq) uint64 {
 	return 0
 }
 
-// seqOf returns the lowest number of any copy of q, or zero.
+// seqOf returns the sequence number of request q on this timeline, or zero. If a resent request was committed several
+// times, it returns the lowest.
 func (l *timeline) seqOf(q *request) record.Seq {
 	if l.seqs == nil {
 		return q.seq
@@ -100,7 +101,7 @@ func (l *timeline) add(s *Sim, rec *record.Record) {
 	}
 }
 
-// branch returns a new line that equals l through number p.
+// branch returns a new timeline that equals l through sequence number p.
 func (l *timeline) branch(s *Sim, p record.Seq) *timeline {
 	b := &timeline{parent: l, fork: p, ops: map[opKey]record.Seq{}, seqs: map[uint64]record.Seq{}, size: s.prof.sectors}
 	for i := range l.vers {
@@ -115,7 +116,7 @@ func (l *timeline) branch(s *Sim, p record.Seq) *timeline {
 	return b
 }
 
-// holding returns the line that contains a record, preferring n's own.
+// holding returns a timeline whose record q has the header checksum sum, or nil. It prefers n's own timeline.
 func (t *truth) holding(n *node, q record.Seq, sum uint64) *timeline {
 	if n.timeline.holds(q, sum) {
 		return n.timeline
@@ -128,8 +129,8 @@ func (t *truth) holding(n *node, q record.Seq, sum uint64) *timeline {
 	return nil
 }
 
-// lost reports whether n quarantines a committed record, through number last, that differs from its new
-// master's.
+// lost reports whether the truncation in st makes n quarantine a committed record that differs from its new master's.
+// It considers the records through sequence number last.
 func (t *truth) lost(n *node, st *saved.Store, last record.Seq) bool {
 	if len(t.timelines) == 1 || st.Hard == nil || index(st.Hard.Following.Server) < 0 {
 		return false
@@ -144,8 +145,7 @@ func (t *truth) lost(n *node, st *saved.Store, last record.Seq) bool {
 	return false
 }
 
-// timelineOf finds the line of a server that starts: that of the last record of its
-// journal which is committed.
+// timelineOf returns the timeline of a server that starts: the one that holds the last committed record of its journal.
 func (t *truth) timelineOf(n *node) *timeline {
 	j := &n.journal.os
 	for q := j.last.Seq; q+1 >= j.first && q > 0; q-- {
@@ -156,7 +156,7 @@ func (t *truth) timelineOf(n *node) *timeline {
 	return n.timeline
 }
 
-// top is the line with the newest epoch.
+// top returns the timeline with the newest epoch.
 func (t *truth) top() *timeline {
 	top := t.timelines[0]
 	for _, l := range t.timelines[1:] {
@@ -169,10 +169,10 @@ func (t *truth) top() *timeline {
 
 func (t *truth) last() record.Seq { return t.top().last() }
 
-// forked starts a new line because master n commits rec under a number already taken. It returns nil if the
-// operator never accepted that loss.
+// forked starts a new timeline, because master n commits rec under a sequence number that is taken already. It returns
+// nil if the operator never accepted that loss.
 func (t *truth) forked(n *node, rec *record.Record, c record.Seq) *timeline {
-	// Find where they diverge.
+	// Find the last record that n's journal shares with an existing timeline.
 	from := n.timeline
 	p := rec.Seq - 1
 	prev := rec.Prev
@@ -211,7 +211,7 @@ func (t *truth) forked(n *node, rec *record.Record, c record.Seq) *timeline {
 	return b
 }
 
-// part begins a new line that equals l through number p.
+// part adds a new timeline that equals l through sequence number p, and returns it.
 func (t *truth) part(l *timeline, p record.Seq) *timeline {
 	b := l.branch(t.s, p)
 	b.index = len(t.timelines)
@@ -219,7 +219,8 @@ func (t *truth) part(l *timeline, p record.Seq) *timeline {
 	return b
 }
 
-// givenUp reports whether any epoch in recs began or continued by a command whose loss was announced.
+// givenUp reports whether the operator has accepted the loss of records in a fork that involves recs. That is so if one
+// of their epochs was begun or continued by a command that warned of the loss.
 func (t *truth) givenUp(recs []*record.Record) bool {
 	for _, rec := range recs {
 		if rec.Kind == record.KindEpoch && t.wild[rec.Epoch] != "" || t.alone[rec.Epoch] {
@@ -229,7 +230,8 @@ func (t *truth) givenUp(recs []*record.Record) bool {
 	return false
 }
 
-// begin records the writes that a read must see.
+// begin is called when request q is first sent. It notes in q which writes were answered by then, because a read must
+// see those.
 func (t *truth) begin(q *request) {
 	for _, l := range t.timelines {
 		q.floors = append(q.floors, l.done)
@@ -237,11 +239,11 @@ func (t *truth) begin(q *request) {
 	q.before = append(q.before, t.newest[q.lo:q.lo+q.n]...)
 }
 
-// floor returns the lowest number that read q may see on l: that of the last write completed there before q
-// began.
+// floor returns the lowest sequence number whose state the read q may show on timeline l. That is the number of the
+// last write completed on l before q began.
 func (q *request) floor(l *timeline) record.Seq {
 	if l.index < len(q.floors) {
 		return q.floors[l.index]
 	}
-	return min(q.floor(l.parent), l.fork) // it forked later
+	return min(q.floor(l.parent), l.fork) // l forked after the read began
 }

@@ -3,7 +3,8 @@ package snapshot
 import "math/bits"
 
 const (
-	// blockBytes is the granularity of saved contents. A smaller change costs a whole block.
+	// blockBytes is the size of the blocks whose old contents are saved for snapshots. A smaller change saves a whole
+	// block.
 	blockBytes = 4 << 10
 	// pageBlocks is the number of blocks per 4 KiB bitmap page. A TiB that is touched every 128 MiB needs 32
 	// MiB.
@@ -12,10 +13,11 @@ const (
 
 type page [pageBlocks / 64]uint64
 
-// whole stands for every page of which all blocks were added at once, as by a trim of the volume.
+// whole is a sentinel for a bitmap page whose blocks were all added at once, as by a trim of the volume. Such pages
+// need no memory of their own.
 var whole page
 
-// blocks is a set of the image's blocks, by their number.
+// blocks is a set of block numbers, stored as a sparse bitmap.
 type blocks struct{ pages map[int64]*page }
 
 func (b *blocks) empty() bool { return len(b.pages) == 0 }
@@ -46,7 +48,8 @@ func (b *blocks) add(lo, hi int64) {
 	}
 }
 
-// next returns the first block of [lo, hi) whose membership equals in, or hi.
+// next returns the first block in [lo, hi) that is in the set if in is true, or not in the set if in is false. It
+// returns hi if there is none.
 func (b *blocks) next(lo, hi int64, in bool) int64 {
 	for lo < hi {
 		i := lo / pageBlocks

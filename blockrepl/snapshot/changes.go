@@ -34,14 +34,15 @@ func (v *View) ChangesFrom(lo int64, until *Snapshot, limit int) (list []record.
 		return false
 	}
 	if until != nil && skips(v.layers, until.Seq) {
-		add(record.Extent{Lo: lo, Hi: size}) // see layer.Compared
+		// Report all the rest as changed, because a layer that was found by comparing does not know the state at until.
+		add(record.Extent{Lo: lo, Hi: size})
 		return list, 0, v.checkGone()
 	}
 	for e, err := range ascending(&v.where, lo) {
 		if err != nil {
 			return nil, 0, v.goneOr(err)
 		}
-		// A byte's first saved content marks its first change.
+		// Skip the bytes that first changed after until. A byte's first saved content shows when it first changed.
 		if until != nil && !v.precedes(e, until) {
 			continue
 		}
@@ -50,7 +51,7 @@ func (v *View) ChangesFrom(lo int64, until *Snapshot, limit int) (list []record.
 		}
 	}
 	add(record.Extent{Lo: max(v.Size, lo), Hi: size})
-	return list, next, v.checkGone() // an ended view may have missed changes
+	return list, next, v.checkGone() // check last, because a view that has ended may have missed changes
 }
 
 // ChangedWithin yields the extents of x that were written since the view's state, in ascending order. Their data may be

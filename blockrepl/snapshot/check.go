@@ -15,8 +15,9 @@ import (
 // checkBytes is about how much one call of Check reads.
 const checkBytes = 1 << 20
 
-// Check reads some old contents, beginning with the first at or above number from, and notes those that are damaged.
-// It returns the number to continue with, or 0 at the end.
+// Check reads about checkBytes of the old contents that are saved for snapshots, beginning with the first record at or
+// above from. It marks the snapshots that need a damaged record. It returns the record number to continue with, or 0 at
+// the end.
 func (p *Store) Check(from record.Seq) (next record.Seq, err error) {
 	log, from := p.nextToCheck(from)
 	if log == nil {
@@ -37,11 +38,12 @@ func (p *Store) Check(from record.Seq) (next record.Seq, err error) {
 	switch {
 	case isDamage(err):
 		p.suspect(next, err)
-		p.changeLock <- struct{}{} // at once, since the list of suspects is short
+		p.changeLock <- struct{}{} // Mark the damaged snapshots now, because the list of suspect records holds only a few.
 		defer p.leave()
 		p.markDamaged()
 		return next + 1, nil
-	case errors.Is(err, journal.ErrTrimmed), errors.Is(err, journal.ErrNotYet): // their snapshot was removed meanwhile
+	// The records are gone, because their snapshot was removed meanwhile.
+	case errors.Is(err, journal.ErrTrimmed), errors.Is(err, journal.ErrNotYet):
 		return max(next, from+1), nil
 	case err != nil:
 		return next, fmt.Errorf("read old content %d: %w", next, err)
@@ -49,8 +51,9 @@ func (p *Store) Check(from record.Seq) (next record.Seq, err error) {
 	return next, nil
 }
 
-// firstNeeded returns the number of the first of these unreadable contents that a snapshot may need, or 0. Most are
-// harmless: a redo saves a block again while that is ahead of its sum, and the first entry wins.
+// firstNeeded returns the record number of the first of blanks that a snapshot may need, or 0. blanks are the old
+// contents that could not be read when they were saved. Most are harmless: the redo after a crash saves a block again
+// while the block is newer than its checksum, and snapshots read only the first saved content.
 func (p *Store) firstNeeded(blanks []content) record.Seq {
 	views := map[record.Seq]*View{}
 	defer func() {
@@ -67,11 +70,12 @@ func (p *Store) firstNeeded(blanks []content) record.Seq {
 			if views[b.Seq] == nil {
 				v, err := p.LookAt(b, b.Seq)
 				if err != nil {
-					continue // it is gone, or the attempt has noted the damage
+					continue // the snapshot is gone, or LookAt has noted the damage
 				}
 				views[b.Seq] = v
 			}
-			parts, _ := views[b.Seq].replaced(nil, c.Extent) // likewise
+			// An error is ignored, because it means that the snapshot is gone or the damage is noted.
+			parts, _ := views[b.Seq].replaced(nil, c.Extent)
 			if slices.ContainsFunc(parts, func(e piece) bool { return e.Seq == c.Seq }) {
 				return c.Seq
 			}
@@ -80,8 +84,9 @@ func (p *Store) firstNeeded(blanks []content) record.Seq {
 	return 0
 }
 
-// readers returns the snapshots that decide whether any reads c. An older one has all that hides c from the newest
-// one without a layer.
+// readers returns the snapshots that must be checked to learn whether any snapshot reads the old content c. It goes
+// from newer to older ones, and stops at the first without a layer: whatever hides c from that snapshot also hides c
+// from all older ones.
 func readers(list []Snapshot, c content) (found []Snapshot) {
 	for _, b := range slices.Backward(list) {
 		if b.After < c.Seq && b.Seq < c.From {

@@ -13,16 +13,17 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a timer, after snapshots have gone. Does: frees the old contents that only a removed snapshot needed,
-// when an older one keeps the log from being trimmed. It stores the remaining snapshots again as layers, as if they
-// came from another server. Goes to: incoming.go.
+// Comes from: a timer, after snapshots were removed. Does: frees the old contents that only a removed snapshot needed,
+// when an older snapshot keeps the log from being trimmed. It stores the remaining snapshots again as layers, as if
+// they came from another server. Goes to: incoming.go.
 //
-// Without it, one old snapshot would retain the contents of every hourly or automatic snapshot taken since.
+// Without compaction, one old snapshot would retain the contents of every hourly or automatic snapshot taken since.
 
-// compactStep is the content of one step, in bytes.
+// compactStep is how many bytes of old contents a compaction copies in one step.
 const compactStep = 2 << 20
 
-// present stands for the image in a result of compactable.
+// present is a pseudo-snapshot that stands for the volume's current image, as the last element of the list that
+// compactable returns.
 var present = Snapshot{Seq: math.MaxUint64}
 
 // Thinned reports whether Compact may have work: snapshots have changed, or a compaction that was put off is due.
@@ -31,8 +32,10 @@ func (p *Store) Thinned() bool {
 	return due || p.thinned.Load()
 }
 
-// compactable returns the snapshots that a compaction stores again, followed by the state that they then rest on. That
-// is the oldest automatic one, since history frees itself, or else the present. It returns nil if now is no time for it.
+// compactable returns the snapshots that a compaction would store again as layers, followed by the state that the
+// layers then build on. That state is the oldest automatic snapshot, because automatic snapshots free their space as
+// they expire, or else present. It returns nil if there is nothing to compact, a rollback or a fetch is running, or a
+// snapshot is damaged.
 func (s *snapshots) compactable() []Snapshot {
 	_, goes := s.back()
 	if goes || s.fetches() || slices.ContainsFunc(s.List, func(b Snapshot) bool { return b.Damaged }) {
@@ -44,7 +47,7 @@ func (s *snapshots) compactable() []Snapshot {
 	}
 	for i, b := range s.List {
 		if b.Layer != 0 {
-			base = max(base, i+1) // or its layer would keep the log of layers from being trimmed
+			base = max(base, i+1) // Include b, because otherwise its old layer would keep the log of layers from being trimmed.
 		}
 	}
 	if base == 0 {
@@ -53,16 +56,16 @@ func (s *snapshots) compactable() []Snapshot {
 	return append(slices.Clone(s.List), present)[:base+1]
 }
 
-// fetches reports whether a snapshot is arriving from another server.
+// fetches reports whether a snapshot is being fetched from another server.
 func (s *snapshots) fetches() bool { return s.Incoming != nil && !s.Incoming.Local }
 
-// Compact frees the contents of removed snapshots if that is worth it, and returns their size. It may take long. A
-// snapshot that starts to arrive from another server interrupts it.
+// Compact frees the old contents that only removed snapshots needed, if the gain is worth the copying, and returns the
+// bytes freed. It may take long. It is interrupted if a fetch of a snapshot from another server begins.
 func (p *Store) Compact(ctx context.Context) (freed int64, err error) {
 	var list []Snapshot
 	p.change(func() {
 		list = p.snapshots.compactable()
-		p.thinned.Store(p.snapshots.fetches()) // the end of a fetch does not set it
+		p.thinned.Store(p.snapshots.fetches()) // Keep thinned set during a fetch, because the end of the fetch does not set it.
 	})
 	var putOff *waste
 	defer func() { p.putOff.Store(putOff) }()
@@ -89,7 +92,8 @@ func (p *Store) Compact(ctx context.Context) (freed int64, err error) {
 	return w.gain(), nil
 }
 
-// storeAllAgain stores the result of compactable again, newest first.
+// storeAllAgain stores each snapshot of list again as a layer, newest first. list comes from compactable, so its last
+// element is only the state that the layers build on.
 func (p *Store) storeAllAgain(ctx context.Context, list []Snapshot) error {
 	p.compacting.Store(true)
 	defer p.compacting.Store(false)
@@ -102,7 +106,8 @@ func (p *Store) storeAllAgain(ctx context.Context, list []Snapshot) error {
 	return p.Sync()
 }
 
-// storeAgain makes b a new layer over the next snapshot, or over the present. The old contents stay until it is complete.
+// storeAgain copies the old contents of snapshot b into a new layer over the next snapshot, or over the current image.
+// The previous copy stays until the layer is complete.
 func (p *Store) storeAgain(ctx context.Context, b Snapshot) error {
 	a, there, err := p.beginLocal(b)
 	if err != nil || !there {
@@ -122,7 +127,7 @@ func (p *Store) storeAgain(ctx context.Context, b Snapshot) error {
 	}
 	gate := p.o.Pacer.NewGate(pacer.Scrub)
 	for done := false; !done && err == nil; done = a.Next >= b.Size {
-		if p.spareSpace() < 0 { // clients need the space more than the time
+		if p.spareSpace() < 0 { // Space is short, so skip the pacer: clients need the freed space more than the disk's time.
 			err = step()
 		} else {
 			err = gate.Do(ctx, compactStep, step)
@@ -131,7 +136,8 @@ func (p *Store) storeAgain(ctx context.Context, b Snapshot) error {
 	return err
 }
 
-// beginLocal starts an arrival of b from this server. there is false if b has been removed.
+// beginLocal registers b as the incoming snapshot of a compaction, which copies it from this server's own logs. there
+// is false if b has been removed.
 func (p *Store) beginLocal(b Snapshot) (a Incoming, there bool, err error) {
 	p.changeLock <- struct{}{}
 	defer p.leave()
@@ -144,11 +150,11 @@ func (p *Store) beginLocal(b Snapshot) (a Incoming, there bool, err error) {
 	}
 	chain := p.snapshots.chain(p.snapshots.List[i].Layer)
 	mayRestOn := func(o Snapshot) bool { return !o.Damaged && !skips(chain, o.Seq) }
-	through := b.Seq // the layer also gets all blocks that were written since
+	through := b.Seq // The new layer reaches at least as far as b's present layers, and also gets all blocks that were written since.
 	for _, l := range chain {
 		through = max(through, l.Through)
 	}
-	saved := p.since // these blocks go into the layer, so they need not be saved again
+	saved := p.since // Keep the set of saved blocks, which begin may clear. These blocks go into the layer, so they need not be saved again.
 	a, err = p.begin(b, mayRestOn, func() (record.Seq, bool) { return through, i == len(p.snapshots.List)-1 })
 	p.setSince(saved)
 	a.Local = true

@@ -15,19 +15,22 @@ import (
 // ErrUnlisted means that this server does not know which blocks were written since a snapshot.
 var ErrUnlisted = errors.New("the changes since the snapshot are not recorded here")
 
-// Delta is a snapshot's content in the blocks that were written before a later state.
+// Delta reads a snapshot's content in only those blocks that were overwritten between the snapshot and a later state. A
+// server that has the later state needs no other blocks.
 type Delta struct {
 	v *View
-	// Until is the number of the snapshot at which it ends, or 0 for the present.
+	// Until is the sequence number of the later snapshot at which the delta ends, or 0 if it ends at the current image.
 	Until record.Seq
-	// Bytes estimates the space that it takes, at most.
+	// Bytes is an upper estimate of the space that the delta takes when it is stored.
 	Bytes int64
-	// stored is the size of the records that it draws on, and likely its own size if it compresses as well as they do.
+	// stored is the size of the records that the delta reads from. likely is the delta's own size if it compresses as
+	// well as those records do.
 	stored, likely int64
-	compared       bool // see layer.Compared
+	compared       bool // some of its blocks were found by comparing; see layer.Compared
 }
 
-// DeltaEnd returns the number of the first snapshot at or above through, or 0.
+// DeltaEnd returns the sequence number of the first snapshot at or above through, or 0 if there is none. A Delta
+// through that record ends at this snapshot.
 func (p *Store) DeltaEnd(through record.Seq) record.Seq {
 	if b := p.deltaEnd(through); b != nil {
 		return b.Seq
@@ -44,8 +47,9 @@ func (p *Store) deltaEnd(through record.Seq) *Snapshot {
 	return nil
 }
 
-// Delta opens the blocks of b that were written through that number, which must be applied. It includes later ones up
-// to the next snapshot. Its cost follows these blocks, however many snapshots come after.
+// Delta opens the content of snapshot b in the blocks that were overwritten between b and record through, which must
+// have been applied. It also includes the blocks that were overwritten later, up to the next snapshot. Its cost depends
+// only on these blocks, however many snapshots come after.
 func (p *Store) Delta(b Snapshot, through record.Seq) (*Delta, error) {
 	d, err := p.localDelta(b, through)
 	if err == nil && d.compared {
@@ -55,8 +59,8 @@ func (p *Store) Delta(b Snapshot, through record.Seq) (*Delta, error) {
 	return d, err
 }
 
-// localDelta is like Delta, but also opens contents that were found by comparing. They hold only for the snapshots
-// of this server.
+// localDelta is like Delta, but also accepts layers whose blocks were found by comparing contents (layer.Compared).
+// Such a delta is valid only against this server's own snapshots.
 func (p *Store) localDelta(b Snapshot, through record.Seq) (*Delta, error) {
 	until := p.deltaEnd(max(through, b.Seq+1))
 	v, err := p.lookAlone(p.current(b), until)
@@ -83,7 +87,7 @@ func (p *Store) localDelta(b Snapshot, through record.Seq) (*Delta, error) {
 
 // plainBytes returns the space that a piece takes in a log without compression.
 func (e piece) plainBytes() int64 {
-	if e.Len() > pieceBytes { // a hole
+	if e.Len() > pieceBytes { // Only a hole is longer than pieceBytes, and it has no data.
 		return record.HeaderSize + contentBytes
 	}
 	return record.HeaderSize + contentBytes + e.Len()
@@ -92,11 +96,11 @@ func (e piece) plainBytes() int64 {
 // Close releases the delta.
 func (d *Delta) Close() { d.v.Close() }
 
-// Read returns unnumbered records with about limit bytes of content, ascending from off, and the offset to continue
-// from. At the end that is the snapshot's size.
+// Read returns about limit bytes of the delta, ascending from offset off, as records without sequence numbers. next is
+// the offset to continue from, or the snapshot's size at the end.
 func (d *Delta) Read(off, limit int64) (recs []*record.Record, next int64, err error) {
 	v := d.v
-	var runs []record.Extent // of data; a hole is longer than pieceBytes
+	var runs []record.Extent // the extents to return; only a hole is longer than pieceBytes
 	next = v.Size
 	for e, err := range ascending(&v.where, off) {
 		if err != nil {
@@ -150,8 +154,8 @@ func (v *View) records(recs []*record.Record, x record.Extent, step int64) (_ []
 	return recs, nil
 }
 
-// lookAlone opens a view that is not shared. With until, it knows only the blocks that were written before that
-// snapshot, and must not read others.
+// lookAlone opens a view of b that is not shared with other readers. If until is not nil, the view knows only the
+// blocks that were overwritten before that later snapshot, and the caller must not read other blocks.
 func (p *Store) lookAlone(b Snapshot, until *Snapshot) (*View, error) {
 	v := p.newView(b, b.Seq)
 	v.alone = true
@@ -164,11 +168,12 @@ func (p *Store) lookAlone(b Snapshot, until *Snapshot) (*View, error) {
 	return v, nil
 }
 
-// errPassed ends addSaved early. Once v.until has been stored again, its After lies beyond later snapshots.
+// errPassed stops addSaved at the first content that was saved after snapshot v.until. v.until.After alone is no exact
+// bound, because it lies beyond later snapshots once v.until has been stored again.
 var errPassed = errors.New("the contents are those of a later snapshot")
 
-// addSaved adds the contents that were saved before v.until. It reads the journal's index, because the lists can only
-// be walked from the newest.
+// addSaved adds to the view the old contents that were saved between its snapshot and v.until. It reads the journal's
+// index instead of the log's lists of contents, because those lists can only be walked from the newest.
 func (v *View) addSaved() error {
 	if v.until.After <= v.below.After {
 		return nil
@@ -191,7 +196,8 @@ func (v *View) addSaved() error {
 	return nil
 }
 
-// storedBytes returns the size of the records that the view draws on. It is too high if one is damaged.
+// storedBytes returns the size of the records that the view reads from. The result is too high if one of those records
+// is damaged.
 func (v *View) storedBytes() (n int64) {
 	between := func(log *journal.Log, after, last record.Seq) int64 {
 		lo, err1 := log.BytesThrough(after)

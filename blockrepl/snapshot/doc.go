@@ -17,17 +17,17 @@
 //	blocks     bitmap of the blocks saved since the newest snapshot  blocks.go
 //	pieces     maps byte ranges to records of the log                pieces.go
 //	snapshots  the list of snapshots: taking, replay, eviction       snapshots.go
-//	Past       saves old contents and drops snapshots                store.go, keep.go
+//	Store      saves old contents and drops snapshots                store.go, keep.go
 //	View       reads the volume as it was                            view.go, reading.go
 //	extentMap  like pieces, but spills to files                      extent_map.go, index.go
 //	layout     old contents sorted by offset, for bulk reads         layout.go, layout_builder.go
 //	Inventory  the named snapshots, also those that are missing here  missing.go
 //	Delta      the blocks of a snapshot, for another server          delta.go
-//	Arrival    stores the blocks that come from another server       incoming.go, layers.go
+//	Incoming   stores the blocks that come from another server       incoming.go, layers.go
 //	Check      reads all old contents after a scrub                  check.go
 //	Offers     what may go when the server needs space               space.go, hold.go
 //	Compact    frees the contents of removed snapshots               compact.go, waste.go, overlap.go
-//	Part       cuts a large trim, so that it needs no net space      erase.go
+//	Part       splits a large trim, so that it needs no net space      erase.go
 //
 // blocks, pieces and snapshots are pure.
 //
@@ -39,7 +39,7 @@
 // with content that is too new. That is harmless, because the first entry wins.
 //
 // A snapshot that comes from another server is a layer in a second log: its content in every block that was
-// written before the next newer snapshot here, or before the present. Its other blocks are read as that one's.
+// written before the next newer snapshot here, or before the present. Its other blocks are read from that newer state.
 //
 // # Format
 //
@@ -55,7 +55,7 @@
 //
 // The log's meta value "past" is JSON with the version, the snapshots, the number of the newest list, the
 // highest number of any snapshot taken, the retention of automatic snapshots, and the snapshots that are missing
-// or have ended. The version is 1, or 2 if it also describes layers or an arrival. The optional "overlaps" only
+// or have ended. The version is 1, or 2 if it also describes layers or an incoming snapshot. The optional "overlaps" only
 // guides compactions.
 //
 // The log of layers has the same kinds of records, numbered from 2^62+1. Each layer has its own chain of lists.

@@ -16,9 +16,9 @@ import (
 const (
 	// spillPieces is the number of pieces kept in memory before they spill to a file: 6 MiB.
 	spillPieces = 1 << 18
-	// mergeFiles is the number of files of one tier that are merged into one.
+	// mergeFiles is how many index files of one tier are merged into one file of the next tier.
 	mergeFiles = 8
-	// stepBytes is the range of the volume that a full scan looks up at a time.
+	// stepBytes is how many bytes of the volume a full scan of the map looks up at a time.
 	stepBytes = 16 << 20
 )
 
@@ -26,7 +26,8 @@ const (
 type source interface {
 	// within appends the pieces that overlap x to list. They are ascending and disjoint.
 	within(list []piece, x record.Extent) ([]piece, error)
-	// find returns the first piece that overlaps x. Its part beyond x may be superseded.
+	// find returns the first piece that overlaps x. The part of that piece outside x may be wrong, because another
+	// piece may override it there.
 	find(x record.Extent) (e piece, ok bool, err error)
 }
 
@@ -55,7 +56,7 @@ func (l layers) find(x record.Extent) (e piece, ok bool, err error) {
 			return e, false, err
 		}
 		if ok {
-			all.add(e) // an older layer may truncate it; the remainder does not matter here
+			all.add(e) // An older source may cut e short. The rest of e does not matter, because only the first piece is returned.
 		}
 	}
 	e, ok = all.find(x)
@@ -97,7 +98,7 @@ func ascending(s source, lo int64) iter.Seq2[piece, error] {
 				}
 			}
 			for i, e := range list {
-				if i > 0 && e.Hi > end { // another source may supersede its part beyond end
+				if i > 0 && e.Hi > end { // Look the piece up again in the next step, because another source may override its part beyond end.
 					break
 				}
 				e.Lo = max(e.Lo, lo)
@@ -112,21 +113,22 @@ func ascending(s source, lo int64) iter.Seq2[piece, error] {
 
 // extentMap maps byte ranges to the records of one log. Where pieces overlap, the first one added wins.
 type extentMap struct {
-	scratch func() (Scratch, error) // nil: all stays in memory
+	scratch func() (Scratch, error) // creates a file to spill to; if nil, all pieces stay in memory
 
-	mu     sync.Mutex // no I/O under it
+	mu     sync.Mutex // guards the fields below; never held during I/O
 	most   int        // spill threshold, in pieces
 	newest pieces
-	moving pieces    // on their way to a file; older than newest
-	busy   bool      // a move is running
+	moving pieces    // the pieces that are being written to a file; older than newest
+	busy   bool      // move is spilling pieces to a file
 	files  []*index  // oldest first, all older than the pieces in memory; copy-on-write
-	opened []Scratch // every file so far, since readers may still use merged ones
+	opened []Scratch // Every file created so far stays open until close, because readers may still use files that were merged.
 	closed bool
 }
 
 var errMapClosed = errors.New("the snapshot's view is closed")
 
-// add adds pieces, oldest first, and reports whether the caller should call move.
+// add adds pieces to the map, oldest first. It reports whether so many are in memory that the caller should call move
+// to spill them to a file.
 func (a *extentMap) add(list ...piece) (long bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -235,7 +237,8 @@ func (a *extentMap) move() error {
 	return err
 }
 
-// merge merges the newest files while mergeFiles of them are in the same tier.
+// merge replaces the newest mergeFiles index files with one file of the next tier, for as long as they are all of the
+// same tier.
 func (a *extentMap) merge(files []*index) ([]*index, error) {
 	for {
 		last := len(files) - mergeFiles
@@ -274,13 +277,13 @@ func (a *extentMap) file(s source) (*index, error) {
 		err = errMapClosed
 	}
 	if err != nil {
-		_ = f.Close() // scratch data
+		_ = f.Close() // the file is temporary, so an error does not matter
 		return nil, err
 	}
 	return x, nil
 }
 
-// keeps registers a file for close. It returns false if the map is already closed.
+// keeps registers f, so that closing the map closes the file. It returns false if the map is closed already.
 func (a *extentMap) keeps(f Scratch) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -301,6 +304,6 @@ func (a *extentMap) close() {
 	a.opened = nil
 	a.mu.Unlock()
 	for _, f := range opened {
-		_ = f.Close() // scratch data
+		_ = f.Close() // the file is temporary, so an error does not matter
 	}
 }

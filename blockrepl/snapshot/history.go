@@ -8,20 +8,22 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: automatic snapshots, which one of the volume's servers takes periodically. Does: tracks their
-// retention, and retains the volume's records since the oldest, so that every moment in between can be shown.
-// Goes to: Store.Trim. When space is short, space.go offers the oldest records, then the oldest snapshots.
+// Comes from: automatic snapshots, which one of the volume's servers takes periodically. Does: tracks their retention,
+// and retains the volume's records since the oldest of them, so that the volume can be read at every point in time
+// since then (its history). Goes to: Store.Trim. When space is short, space.go offers to drop the oldest records, then
+// the oldest snapshots.
 //
-// The history setting needs no storage of its own. Each automatic snapshot carries the retention and is a
-// record, so all servers learn it at the same number. A resynced server learns it from the next one.
+// The history setting needs no storage of its own. Each automatic snapshot carries the retention and is a record, so
+// all servers learn the setting at the same sequence number. A resynced server learns it from the next automatic
+// snapshot.
 
 const (
 	autoPrefix = "auto-"
 	autoForm   = "20060102-150405"
 )
 
-// NoHistory is a reserved name. Removing it removes all automatic snapshots and disables history. It is not a
-// valid name for an operator's snapshot.
+// NoHistory is a reserved snapshot name. A record that removes this name removes all automatic snapshots and disables
+// history. It is not a valid name for an operator's snapshot.
 const NoHistory = "all automatic"
 
 // AutomaticName returns the name of an automatic snapshot taken at t.
@@ -54,7 +56,8 @@ func (s *snapshots) setRetention(b *Snapshot) {
 	s.History = b.Left
 }
 
-// disableHistory removes all automatic snapshots, as ordered by record seq.
+// disableHistory removes all automatic snapshots, as record seq commands. It returns false and does nothing if that
+// record is a replay.
 func (s *snapshots) disableHistory(seq record.Seq) bool {
 	if seq <= s.Passed {
 		return false
@@ -75,7 +78,7 @@ func (s *snapshots) automatic(seq record.Seq) (Snapshot, bool) {
 	return Snapshot{}, false
 }
 
-// Forgo removes all automatic snapshots and disables history, as ordered by record seq.
+// Forgo removes all automatic snapshots and disables history, as record seq commands.
 func (p *Store) Forgo(seq record.Seq) error {
 	p.changeLock <- struct{}{}
 	defer p.leave()
@@ -87,13 +90,15 @@ func (p *Store) Forgo(seq record.Seq) error {
 
 // History describes the automatic snapshots.
 type History struct {
-	// Wanted is their retention. It is 0 if there never was one, and negative if the operator disabled them.
+	// Wanted is how long automatic snapshots are kept. It is 0 if there never was one, and negative if the operator
+	// disabled them.
 	Wanted time.Duration
-	// Newest is the number of the latest, even if this server could not keep it. Taken is when it arrived
-	// here, on the monotonic clock.
+	// Newest is the sequence number of the latest automatic snapshot, even if this server could not keep it. Taken is
+	// when its record was applied here, on the monotonic clock.
 	Newest record.Seq
 	Taken  time.Time
-	// Oldest is the oldest one kept. Every moment after Exact can be shown. An empty name means none.
+	// Oldest is the oldest automatic snapshot that is kept. Exact is the one after which the volume can be read at
+	// every point in time, because all records since are kept. An empty name means that there is none.
 	Oldest, Exact Snapshot
 }
 
@@ -109,7 +114,8 @@ func (p *Store) History() History {
 	return h
 }
 
-// noteAutomatic records the arrival of an automatic snapshot. The caller holds mu.
+// noteAutomatic remembers the sequence number of b and the current time, if b is a new automatic snapshot. The caller
+// holds mu.
 func (p *Store) noteAutomatic(b *Snapshot) {
 	if !b.Automatic() || b.Seq <= p.auto.seq {
 		return
@@ -132,8 +138,8 @@ func (p *Store) loadHistory() {
 	}
 }
 
-// advanceExact moves exact up to a snapshot that still exists, which releases the records below it. The
-// caller holds mu.
+// advanceExact moves p.exact, the start of the retained records, up to the next automatic snapshot that still exists.
+// The volume's records below that snapshot may then be trimmed. The caller holds mu.
 func (p *Store) advanceExact() {
 	if p.exact != 0 {
 		b, _ := p.snapshots.automatic(p.exact)
@@ -141,8 +147,9 @@ func (p *Store) advanceExact() {
 	}
 }
 
-// shorten releases the oldest records retained for history or views, up to the next automatic snapshot. It
-// returns false if no records are retained for those alone.
+// shorten frees space by releasing the oldest of the volume's records that are retained for history or views, up to the
+// next automatic snapshot. It ends the views that need those records. It returns false if no records are retained only
+// for history or views, or if a rollback is running.
 func (p *Store) shorten() bool {
 	log := p.o.Records()
 	p.mu.Lock()
@@ -165,7 +172,7 @@ func (p *Store) shorten() bool {
 	}
 	p.change(func() { p.exact = next.Seq })
 	lo, _ := log.BytesThrough(max(from, log.First()-1))
-	if hi, err := log.BytesThrough(upto); err == nil { // otherwise the next space check shows the gain
+	if hi, err := log.BytesThrough(upto); err == nil { // After an error, the next measurement of the disk shows the freed space instead.
 		p.o.Space.Freed(hi - lo)
 	}
 	p.release()

@@ -7,14 +7,15 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Only a command that names it removes a held snapshot. It is not dropped to free space (rule B3), does not expire,
-// and gives way neither to the schedule nor to a snapshot of the same name.
+// A held snapshot is removed only by a command that names it. It is not dropped to free space (rule B3), and does not
+// expire. Neither the snapshot schedule nor a new snapshot of the same name removes it.
 
 // NamedMax is the number of named snapshots that a volume may have.
 const NamedMax = snapshotsMax
 
-// snapshotPrefixes begin the names of the snapshots of the CSI driver and the Proxmox plugin. The rule goes by
-// name, so that it covers the snapshots that exist, and those of plugins that know nothing of holds.
+// snapshotPrefixes are the prefixes of the snapshot names that the CSI driver and the Proxmox plugin use. Such
+// snapshots are always held. The rule goes by name, so that it covers existing snapshots, and those of plugins that
+// know nothing of holds.
 var snapshotPrefixes = []string{"csi-", "csig-", "pve-"}
 
 // AlwaysHeld reports whether a snapshot of that name is held without a command, and cannot be released.
@@ -22,16 +23,17 @@ func AlwaysHeld(name string) bool {
 	return slices.ContainsFunc(snapshotPrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 }
 
-// Held reports whether b stays even if the disk fills up. One that has not arrived yet does not.
+// Held reports whether b is held, so that it stays even if the disk fills up. The entry of a snapshot that is still
+// being fetched is not held.
 func (b Snapshot) Held() bool { return !b.Partial && (b.Hold || AlwaysHeld(b.Name)) }
 
-// holds reports whether the snapshot of that name is held, whether it is here or missing.
+// holds reports whether the snapshot of that name is held, even if its content is missing on this server.
 func (s *snapshots) holds(name string) bool {
 	b, _ := s.named(name)
 	return b.Held()
 }
 
-// named returns the snapshot of that name, whether it is here or missing.
+// named returns the snapshot of that name, even if its content is missing on this server.
 func (s *snapshots) named(name string) (Snapshot, bool) {
 	for _, list := range [][]Snapshot{s.List, s.Missing} {
 		if i := slices.IndexFunc(list, func(b Snapshot) bool { return b.Name == name && !b.Partial }); i >= 0 {
@@ -41,15 +43,16 @@ func (s *snapshots) named(name string) (Snapshot, bool) {
 	return Snapshot{}, false
 }
 
-// Remove removes a snapshot, held or not, as ordered by record seq.
+// Remove removes the named snapshot, held or not, as record seq commands.
 func (p *Store) Remove(name string, seq record.Seq) error {
 	return p.removeIf(name, seq, func(Snapshot) bool { return true })
 }
 
-// RemoveUnlessHeld is Remove for a record that spares a held snapshot. The check is made here, in the order of the
-// records, because a hold may arrive after the sender's check.
+// RemoveUnlessHeld is like Remove, but leaves a held snapshot alone. The hold is checked here, in the order of the
+// records, because a hold may be set after the sender of the record has checked.
 func (p *Store) RemoveUnlessHeld(name string, seq record.Seq) error {
-	// A later change of the hold means that this record is a replay, and has spared the snapshot before.
+	// If a later record has changed the hold, this record is a replay. It spared the snapshot the first time, and must
+	// do so again.
 	return p.removeIf(name, seq, func(b Snapshot) bool { return !b.Held() && b.HoldSeq < seq })
 }
 
@@ -67,14 +70,16 @@ func (p *Store) removeIf(name string, seq record.Seq, mayGo func(Snapshot) bool)
 	return err
 }
 
-// SetHold holds or releases a snapshot, as ordered by record seq. A replay does not undo a later order.
+// SetHold holds or releases the named snapshot, as record seq commands. A replayed record does not undo a later change
+// of the hold.
 func (p *Store) SetHold(name string, hold bool, seq record.Seq) error {
 	return p.update(func() bool {
 		return p.snapshots.setHold(hold, seq, func(b Snapshot) bool { return b.Name == name && max(b.Seq, b.HoldSeq) < seq })
 	})
 }
 
-// setHold changes the snapshot that matches, whether it is here or missing, and reports whether there is one.
+// setHold sets or clears the hold of the first snapshot that matches, even if its content is missing on this server. It
+// reports whether a snapshot matched.
 func (s *snapshots) setHold(hold bool, seq record.Seq, matches func(Snapshot) bool) bool {
 	for _, list := range []*[]Snapshot{&s.List, &s.Missing} {
 		if i := slices.IndexFunc(*list, func(b Snapshot) bool { return !b.Partial && matches(b) }); i >= 0 {
@@ -87,10 +92,11 @@ func (s *snapshots) setHold(hold bool, seq record.Seq, matches func(Snapshot) bo
 	return false
 }
 
-// newerHolds returns the snapshots of another server whose holds this one has missed, as it does while it runs 0.2.0.
+// newerHolds returns the snapshots in theirs, another server's list, whose hold has changed without this server's
+// knowledge. A server misses such changes while it runs release 0.2.0.
 func (s *snapshots) newerHolds(theirs []Snapshot) []Snapshot {
 	own := map[record.Seq]Snapshot{}
-	for _, b := range slices.Concat(s.List, s.Missing) { // a missing one replaces its hidden entry
+	for _, b := range slices.Concat(s.List, s.Missing) { // A snapshot that is being fetched is in both lists, and its entry in Missing wins.
 		own[b.Seq] = b
 	}
 	return slices.DeleteFunc(slices.Clone(theirs), func(b Snapshot) bool {

@@ -12,28 +12,31 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package transfer, with a missing or damaged snapshot and its blocks from another server. Does: stores
-// them as a layer over a newer snapshot, or over the present. Goes to: the list of snapshots, once all are durable.
+// Comes from: package transfer, with a missing or damaged snapshot and its blocks from another server. Does: stores the
+// blocks as a layer, which holds the snapshot's differences from a newer snapshot or from the current image. Goes to:
+// the list of snapshots, once all blocks are durable.
 
 // ErrNoSpace means that a snapshot does not fit in the space that old contents may use. Nothing is evicted for it.
 var ErrNoSpace = errors.New("too little free space for old contents")
 
-// layersMax bounds the layers, so that the state fits in a meta value. Those of removed snapshots count while an
-// older one rests on them.
+// layersMax bounds the layers, so that the list of snapshots and layers fits in one meta value of the journal. The
+// layer of a removed snapshot counts for as long as an older snapshot builds on it.
 const layersMax = 2 * snapshotsMax
 
 // Incoming is the progress of the one snapshot that is being fetched.
 type Incoming struct {
 	layer
-	After record.Seq `json:"after"` // Snapshot.After, once it is complete
-	// BaseTime is the time of snapshot Through, or 0 if the arrival rests on the present of that number.
+	After record.Seq `json:"after"` // the value that Snapshot.After gets once the snapshot is complete
+	// BaseTime is the time of the snapshot at Through, which the incoming snapshot builds on. It is 0 if the incoming
+	// snapshot builds on the image as it was at that sequence number.
 	BaseTime int64 `json:"base_time,omitempty"`
 	Next     int64 `json:"next,omitempty"`    // all blocks below this offset are durable
-	Damaged  bool  `json:"damaged,omitempty"` // it will be incomplete
+	Damaged  bool  `json:"damaged,omitempty"` // some of its blocks will be unreadable
 	Local    bool  `json:"local,omitempty"`   // a compaction, not a fetch
 }
 
-// Incoming returns the snapshot in progress, which may be that of an earlier run.
+// Incoming returns the progress of the snapshot that is being fetched from another server, or false if there is none.
+// The fetch may have begun before the last restart.
 func (p *Store) Incoming() (Incoming, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -43,9 +46,10 @@ func (p *Store) Incoming() (Incoming, bool) {
 	return *p.snapshots.Incoming, true
 }
 
-// Begin starts to fetch a missing or damaged snapshot, and abandons any other. If no newer snapshot is here, it
-// starts to save old contents and calls present. That must return a number above which the image has no change, or
-// false if the image is inconsistent. With flawed it may rest on a damaged snapshot, and is then damaged too.
+// Begin starts to fetch a missing or damaged snapshot, and abandons any other fetch. The snapshot builds on the next
+// newer one. If this server has none, Begin starts to save old contents and calls present. present must return a
+// sequence number above which the image has no change, or false if the image is inconsistent. If damaged is set, the
+// snapshot may build on a damaged snapshot, and is then damaged too.
 func (p *Store) Begin(b Snapshot, damaged bool, present func() (record.Seq, bool)) (Incoming, error) {
 	p.changeLock <- struct{}{}
 	defer p.leave()
@@ -75,7 +79,9 @@ func (p *Store) begin(b Snapshot, mayRestOn func(Snapshot) bool, present func() 
 		a.After = base.After
 		a.Damaged = base.Damaged
 	} else {
-		p.idle.Store(false) // a batch that has passed Keep is then covered by present
+		// Make Keep save old contents before calling present. The number from present then covers every batch that Keep
+		// has skipped.
+		p.idle.Store(false)
 		p.setSince(blocks{})
 		ok := false
 		a.Through, ok = present()
@@ -89,7 +95,8 @@ func (p *Store) begin(b Snapshot, mayRestOn func(Snapshot) bool, present func() 
 	return a, nil
 }
 
-// begin registers an arrival. A missing snapshot gets a hidden entry, which makes Keep save what it needs.
+// begin registers a as the incoming snapshot. A missing snapshot also gets a hidden entry in the list, so that Keep
+// saves the old contents that it needs.
 func (s *snapshots) begin(b Snapshot, missing bool, a *Incoming) {
 	s.Incoming = a
 	if !missing {
@@ -121,7 +128,7 @@ func (p *Store) makeFetched() error {
 	return nil
 }
 
-// Abandon gives up the arrival, if there is one, and frees its space.
+// Abandon gives up the fetch of a snapshot, if one is in progress, and frees its space.
 func (p *Store) Abandon() error {
 	p.changeLock <- struct{}{}
 	defer p.leave()
@@ -142,13 +149,14 @@ func (p *Store) abandon() error {
 	return p.settle()
 }
 
-// Put stores the arrival's blocks between a.Next and next, and returns once they are durable. recs are ascending
-// and unnumbered; a trim stands for content that no server can read. If next is the snapshot's size, the snapshot is
-// complete. Put returns ErrGone if a is no longer the arrival. Only one goroutine may call Begin and Put.
+// Put stores the incoming snapshot's blocks between the offsets a.Next and next, and returns once they are durable.
+// recs ascend by offset and have no sequence numbers; a trim stands for content that no server can read. If next is the
+// snapshot's size, the snapshot is complete. Put returns ErrGone if a is no longer the incoming snapshot. Only one
+// goroutine may call Begin and Put.
 func (p *Store) Put(a Incoming, recs []*record.Record, next int64, compared bool) (Incoming, error) {
 	to, w, err := p.putRecords(a, recs, next)
 	if err == nil && w != nil {
-		err = w.Wait() // without the turn, which client writes need
+		err = w.Wait() // Wait without changeLock, because client writes need that lock.
 	}
 	if err != nil {
 		return a, err
@@ -179,7 +187,8 @@ func (p *Store) Put(a Incoming, recs []*record.Record, next int64, compared bool
 	return to, p.storeAndForget()
 }
 
-// putRecords hands recs and their list to the journal, and returns the arrival as it is once they are durable.
+// putRecords writes recs, and a list that indexes them, to the log of layers without waiting. It returns the progress
+// that the incoming snapshot will have once they are durable.
 func (p *Store) putRecords(a Incoming, recs []*record.Record, next int64) (Incoming, *journal.Pending, error) {
 	p.changeLock <- struct{}{}
 	defer p.leave()
@@ -221,7 +230,8 @@ func (p *Store) putRecords(a Incoming, recs []*record.Record, next int64) (Incom
 	return a, w, err
 }
 
-// incomingEntry returns the entry of the snapshot that a fetches.
+// incomingEntry returns the list's entry for the snapshot that a fetches. It returns ErrGone if a is no longer the
+// current fetch.
 func (s *snapshots) incomingEntry(a Incoming) (Snapshot, error) {
 	i := slices.IndexFunc(s.List, func(b Snapshot) bool { return b.Seq == a.Seq })
 	if now := s.Incoming; i < 0 || now == nil || now.layer != a.layer || now.Next != a.Next || now.Local != a.Local {
@@ -230,14 +240,14 @@ func (s *snapshots) incomingEntry(a Incoming) (Snapshot, error) {
 	return s.List[i], nil
 }
 
-// complete makes the arrival's snapshot readable.
+// complete makes the incoming snapshot readable: it adds the layer, and removes the snapshot from the missing ones.
 func (s *snapshots) complete(a *Incoming) {
 	s.List = slices.Clone(s.List)
 	s.Layers = append(slices.Clone(s.Layers), a.layer)
 	s.Incoming = nil
 	b := &s.List[slices.IndexFunc(s.List, func(b Snapshot) bool { return b.Seq == a.Seq })]
 	if i := slices.IndexFunc(s.Missing, b.Same); i >= 0 {
-		*b = s.Missing[i].bare() // with its present retention and hold
+		*b = s.Missing[i].bare() // this entry has the snapshot's current retention and hold
 		s.Missing = slices.Delete(s.Missing, i, i+1)
 	}
 	b.After = a.After
@@ -245,13 +255,13 @@ func (s *snapshots) complete(a *Incoming) {
 	b.Damaged = a.Damaged
 }
 
-// Sync returns once every snapshot that Inventory has shown is durable. Put leaves that to Sync and Tidy, because
-// the state of a thousand snapshots is too large to be written for each.
+// Sync returns once every snapshot that Inventory has shown is durable. Put leaves storing the list of snapshots to
+// Sync and Tidy, because a list of a thousand snapshots is too large to be written after each fetch.
 func (p *Store) Sync() error {
 	return p.SyncWithin(context.Background())
 }
 
-// SyncWithin is Sync, but waits for other users of the disk only until ctx ends.
+// SyncWithin is like Sync, but waits for the store's lock, which others hold during disk I/O, only until ctx ends.
 func (p *Store) SyncWithin(ctx context.Context) error {
 	if !p.unsynced.Load() {
 		return nil
@@ -266,8 +276,8 @@ func (p *Store) SyncWithin(ctx context.Context) error {
 	return err
 }
 
-// LookBelow opens the state that the arrival rests on. The checkpoint must have reached a.Through: a redo would
-// pass through other states.
+// LookBelow opens a view of the state that the incoming snapshot a builds on. The image's checkpoint must have reached
+// a.Through, because otherwise the redo after a crash would take the image through other states.
 func (p *Store) LookBelow(a Incoming) (*View, error) {
 	p.mu.Lock()
 	b, err := p.snapshots.incomingEntry(a)

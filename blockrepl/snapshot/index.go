@@ -13,15 +13,16 @@ import (
 // Goes to: readers.
 
 const (
-	// filedBytes is the size of a piece in the file: u64 lo, u64 hi, u64 number, u64 place, little-endian.
+	// filedBytes is the size of one entry of an index file: u64 lo, u64 hi, u64 record number, u64 offset in the
+	// layout's file, little-endian.
 	filedBytes = 32
-	// indexPage is the number of pieces per read: one kernel page.
+	// indexPage is how many entries of an index file are read at once. They fill one kernel page.
 	indexPage = 4096 / filedBytes
-	// indexStep is how much is written at once, in bytes.
+	// indexStep is how many bytes of an index file are written at once.
 	indexStep = 256 << 10
 )
 
-// filed is a piece in an index.
+// filed is one entry of an index file: a piece, and where a layout keeps its data.
 type filed struct {
 	piece
 	at int64 // offset in the layout's file
@@ -31,9 +32,9 @@ type filed struct {
 // add and flush, and is immutable afterwards.
 type index struct {
 	file  Scratch
-	first []int64 // the first offset of each page
+	first []int64 // for each page of the file, the volume offset of its first piece
 	count int
-	buf   []byte // not yet written
+	buf   []byte // the encoded entries that are not written yet
 	tier  int    // number of merges that its pieces went through
 }
 
@@ -71,7 +72,7 @@ func (x *index) write() error {
 type pages struct {
 	*index
 	b []byte
-	n int // the cached page, or -1
+	n int // the number of the page that b holds, or -1
 }
 
 func (x *index) pages() pages { return pages{x, record.Alloc(indexPage * filedBytes), -1} }
@@ -111,7 +112,7 @@ func (p *pages) from(lo int64) iter.Seq2[filed, error] {
 	}
 }
 
-// from is pages.from for a single lookup.
+// from yields the pieces that end after lo, like pages.from, but caches no page between calls.
 func (x *index) from(lo int64) iter.Seq2[filed, error] {
 	return func(yield func(filed, error) bool) {
 		p := x.pages()

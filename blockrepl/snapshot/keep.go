@@ -13,26 +13,28 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the applier, before each batch of changes. Does: saves the blocks that change for the first
-// time since the newest snapshot. Goes to: the past's log; the applier continues once that is durable.
+// Comes from: the applier, before each batch of changes. Does: saves the blocks that change for the first time since
+// the newest snapshot. Goes to: the log of old contents; the applier continues once they are durable there.
 
 const (
 	// pieceBytes bounds the content of one record, because even a 4 KiB read decompresses all of it.
 	pieceBytes = 256 << 10
-	// batchBytes bounds the memory used for a large change.
+	// batchBytes is how many bytes of old contents are collected before they are written to the journal. It bounds the
+	// memory used for a large change.
 	batchBytes = 4 << 20
 	// yieldEvery is the number of extents that are read before other goroutines get the CPU.
 	yieldEvery = 32
-	// listMax and listBytes bound the contents between two lists. A start reads the index of those after the
-	// newest list.
+	// listMax and listBytes bound the count and the size of the old contents between two lists. A list is a record that
+	// indexes the contents before it. At startup, the contents after the newest list must be looked up in the journal's
+	// index.
 	listMax   = 4096
 	listBytes = 16 << 20
 )
 
-// content is an extent that a record of the log keeps.
+// content describes one saved extent of old data, and the record in the log of old contents that holds it.
 type content struct {
 	piece
-	From record.Seq // the volume's first record that replaced it
+	From record.Seq // the sequence number of the volume's first record that overwrote it
 }
 
 // weight estimates the size of the content's record, in bytes.
@@ -51,7 +53,7 @@ func (p *Store) Keep(from record.Seq, changes []image.Change) error {
 	p.batch = nil
 	p.bytes = 0
 	if err != nil {
-		p.setSince(blocks{}) // saving a block twice is harmless
+		p.setSince(blocks{}) // Forget which blocks are saved, because some may not be. Saving a block twice is harmless.
 	}
 	return err
 }
@@ -79,7 +81,8 @@ func (p *Store) keep(from record.Seq, changes []image.Change) error {
 			runtime.Gosched() // on a single CPU this loop would delay client writes
 		}
 		if err := p.read(x, func(rec *record.Record) error {
-			// A redo finds blocks ahead of their sums. They were saved before; if not, a reader finds the damage.
+			// During the redo after a crash, a block may be unreadable only because it is newer than its checksum. It
+			// is not reported, because it was saved before the crash; if not, a reader finds the damage.
 			kept = append(kept, content{piece{rec.Extent(), 0}, from})
 			if rec.Kind == record.KindTrim && !p.o.Image.Redoing() {
 				p.suspect(at+record.Seq(len(kept)), ErrLost)
@@ -120,7 +123,7 @@ func (p *Store) WillSave(x record.Extent) bool {
 	return hasSnapshot && p.since.next(x.Lo/blockBytes, end, false) < end
 }
 
-// setSince replaces the set of saved blocks. The caller has the turn.
+// setSince replaces the set of blocks that were saved since the newest snapshot. The caller holds changeLock.
 func (p *Store) setSince(saved blocks) {
 	p.sinceMu.Lock()
 	defer p.sinceMu.Unlock()
@@ -215,8 +218,9 @@ func (p *Store) read(x record.Extent, fn func(*record.Record) error) error {
 	return nil
 }
 
-// readPiece reads at most pieceBytes. After a read error it retries block by block and records unreadable
-// blocks as lost. The pending write then heals the image.
+// readPiece reads x, which has at most pieceBytes, from the image, and passes it to fn as a record. After a read error
+// it retries block by block, and passes each unreadable block as a trim, which marks it as lost. The pending write then
+// repairs that block of the image.
 func (p *Store) readPiece(x record.Extent, fn func(*record.Record) error) error {
 	b := record.Alloc(int(x.Len()))
 	err := p.o.Image.ReadBefore(b, x.Lo)
@@ -228,7 +232,7 @@ func (p *Store) readPiece(x record.Extent, fn func(*record.Record) error) error 
 		return err
 	}
 	if x.Len() <= blockBytes {
-		if !p.o.Image.Redoing() { // a block that is ahead of its sum was saved before the restart
+		if !p.o.Image.Redoing() { // A redo does not warn, because a block that is newer than its checksum was saved before the restart.
 			p.o.Logger.Warn("old content cannot be read, and is missing from the snapshots", "err", err)
 		}
 		return fn(record.NewTrim(x.Lo, x.Len()))
@@ -243,7 +247,8 @@ func (p *Store) readPiece(x record.Extent, fn func(*record.Record) error) error 
 	return nil
 }
 
-// add puts a record into the batch.
+// add adds a record of old contents to the batch, and writes the batch to the journal once it is large. from is the
+// volume's first record that overwrites those contents.
 func (p *Store) add(rec *record.Record, from record.Seq) error {
 	record.Free(rec.TakePlain())
 	rec.Attachment = uint64(from)
@@ -255,8 +260,9 @@ func (p *Store) add(rec *record.Record, from record.Seq) error {
 	return p.flush()
 }
 
-// flush writes the batch to the journal. If that is full, the change waits for named snapshots. Automatic ones
-// are dropped, and the batch with the last of them.
+// flush writes the batch of old contents to the journal. If the journal is full, it drops history and automatic
+// snapshots to make space, and discards the batch if no snapshot is left. It never drops a named snapshot, but returns
+// ErrWaits, so that the change waits for space.
 func (p *Store) flush() error {
 	recs := p.batch
 	p.batch = nil
@@ -282,7 +288,7 @@ func (p *Store) flush() error {
 	}
 }
 
-// sealIn makes the records the next ones of a log.
+// sealIn gives recs the sequence numbers and checksums that make them the next records of log.
 func (p *Store) sealIn(log *journal.Log, recs []*record.Record) {
 	last := log.Last()
 	now := p.o.Wall().UnixNano()
@@ -311,7 +317,8 @@ func (p *Store) publish(kept []content) error {
 	return p.makeList()
 }
 
-// makeList writes an index of the newest contents, so that they can be located without reading them.
+// makeList writes a list: a record that indexes the old contents saved since the previous list, so that they can be
+// located without reading them.
 func (p *Store) makeList() error {
 	for len(p.tail) > 0 && len(p.snapshots.List) > 0 {
 		n := min(len(p.tail), record.MaxState/contentBytes-1)
@@ -328,13 +335,15 @@ func (p *Store) makeList() error {
 	if len(p.snapshots.List) == 0 {
 		return nil
 	}
-	return p.store(nil) // durable with the next write; until then a restart rereads the tail
+	// This becomes durable with the next write. Until then, a restart reads the newest contents from the journal's
+	// index again.
+	return p.store(nil)
 }
 
-// contentBytes is the size of a list entry.
+// contentBytes is the size of one entry in a list of old contents.
 const contentBytes = 32
 
-// encodeList makes the payload of a list.
+// encodeList returns the payload of a record that lists old contents. before is the record number of the previous list.
 func encodeList(before record.Seq, list []content) []byte {
 	le := binary.LittleEndian
 	b := make([]byte, 0, 8+len(list)*contentBytes)
@@ -365,7 +374,8 @@ func decodeList(b []byte) (before record.Seq, list []content, err error) {
 	return before, list, nil
 }
 
-// loadTail finds the contents after the newest list.
+// loadTail fills p.tail at startup with the old contents that were saved after the newest list, and that no list
+// indexes yet.
 func (p *Store) loadTail() error {
 	log := p.log.Load()
 	from := max(log.First(), p.snapshots.Lists+1)

@@ -10,32 +10,37 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: incoming.go. Does: keeps the contents that came from other servers, in a log of their own, and tracks
-// which snapshots rest on damaged records. Goes to: the views.
+// Comes from: incoming.go. Does: keeps the layers, which are the contents of snapshots that came from other servers, in
+// a log of their own. It also tracks which snapshots depend on damaged records. Goes to: the views.
 //
-// Snapshots arrive newest first and are dropped oldest first, so this log frees space at its end, where the log of
-// old contents frees it at its start.
+// Snapshots are fetched newest first and are dropped oldest first. So this log frees space at its end, whereas the log
+// of old contents frees it at its start.
 
-// fetchedBase is the number after which the log of fetched contents begins. A piece's number thus names its log.
+// fetchedBase is the record number after which the log of fetched contents begins. A record number therefore shows
+// which of the store's two logs holds the record.
 const fetchedBase record.Seq = 1 << 62
 
-// damageMax bounds the damaged records that wait for Tidy. A further one is found again by the next read.
+// damageMax bounds the list of damaged records that waits for Tidy to mark their snapshots. A record that does not fit
+// is found again by the next read.
 const damageMax = 64
 
 // layer holds a fetched snapshot's content wherever that may differ from the state at number Through.
 type layer struct {
-	Seq     record.Seq `json:"seq"` // of the snapshot
+	Seq     record.Seq `json:"seq"` // the sequence number of the snapshot
 	Through record.Seq `json:"through"`
-	// First and Last bound its records. Last is a list. First also names the layer.
+	// First and Last are the numbers of the layer's first and last record. The last record is a list of contents. First
+	// also serves as the layer's id.
 	First record.Seq `json:"first,omitempty"`
 	Last  record.Seq `json:"last,omitempty"`
-	Base  record.Seq `json:"base,omitempty"` // the layer that it rests on; 0: none
-	// Compared is set if the blocks were found by their content. It then lacks those that changed and changed
-	// back, and says nothing about the states between Seq and Through.
+	Base  record.Seq `json:"base,omitempty"` // the id of the layer that this one builds on; 0: none
+	// Compared is set if the layer's blocks were found by comparing the two states, and not from a record of the
+	// writes. The layer then lacks the blocks that changed and changed back, and says nothing about the states between
+	// Seq and Through.
 	Compared bool `json:"compared,omitempty"`
 }
 
-// skips reports whether one of the layers says nothing about the state at seq; see layer.Compared.
+// skips reports whether the state at seq lies within a layer that was found by comparing. Such a layer does not know
+// which blocks had changed by then; see layer.Compared.
 func skips(list []layer, seq record.Seq) bool {
 	return slices.ContainsFunc(list, func(l layer) bool { return l.Compared && l.Seq < seq && seq < l.Through })
 }
@@ -46,10 +51,11 @@ func layerOf(ascending []layer, seq record.Seq) (int, bool) {
 	return i, i < len(ascending) && ascending[i].First <= seq
 }
 
-// chain returns a layer and all that it rests on, the oldest snapshot's first.
+// chain returns the layer with id first, followed by all the layers that it builds on. The oldest snapshot's layer
+// comes first.
 func (s *snapshots) chain(first record.Seq) []layer { return s.chainBefore(first, present.Seq) }
 
-// chainBefore is chain for the layers of the snapshots below that number.
+// chainBefore is like chain, but stops before the first layer whose snapshot is at or above sequence number until.
 func (s *snapshots) chainBefore(first, until record.Seq) (list []layer) {
 	for first != 0 {
 		i, ok := layerOf(s.Layers, first)
@@ -62,7 +68,7 @@ func (s *snapshots) chainBefore(first, until record.Seq) (list []layer) {
 	return list
 }
 
-// prune drops what no snapshot needs: an arrival that is no longer wanted, and unused layers.
+// prune drops what no snapshot needs: an incoming snapshot that is no longer wanted, and unused layers.
 func (s *snapshots) prune() {
 	if a := s.Incoming; a != nil {
 		i := slices.IndexFunc(s.List, func(b Snapshot) bool { return b.Seq == a.Seq })
@@ -91,7 +97,8 @@ func (s *snapshots) prune() {
 
 func isPartial(b Snapshot) bool { return b.Partial }
 
-// fetchedRange returns the first and the last record that the layers and the arrival need, or zeroes.
+// fetchedRange returns the first and the last record in the log of fetched contents that the layers and the incoming
+// snapshot need, or zeroes.
 func (s *snapshots) fetchedRange() (first, last record.Seq) {
 	if n := len(s.Layers); n > 0 {
 		first = s.Layers[0].First
@@ -104,7 +111,7 @@ func (s *snapshots) fetchedRange() (first, last record.Seq) {
 	return first, last
 }
 
-// logOf returns the log that holds an old content.
+// logOf returns the log that holds record seq: that of fetched contents, or that of old contents saved here.
 func (p *Store) logOf(seq record.Seq) *journal.Log {
 	if seq > fetchedBase {
 		return p.fetched.Load()
@@ -141,7 +148,8 @@ func (p *Store) loadFetched() error {
 	return p.store(nil)
 }
 
-// freeFetched frees the records before the first layer and after the last. The snapshots must have been stored.
+// freeFetched frees the records in the log of fetched contents that lie before the first layer or after the last. The
+// list of snapshots must have been stored first.
 func (p *Store) freeFetched() {
 	log := p.fetched.Load()
 	if log == nil || log.Bytes() == 0 || p.snapshots.Incoming != nil {
@@ -173,7 +181,8 @@ func (p *Store) cutFetched(log *journal.Log, last record.Seq) error {
 	return err
 }
 
-// addLayers adds the fetched contents of the view's snapshot. They take precedence over those saved here.
+// addLayers adds the contents of the layers in chain to the view's map. They take precedence over the old contents that
+// were saved on this server.
 func (v *View) addLayers(chain []layer) error {
 	for _, l := range chain {
 		if v.until != nil && l.Seq >= v.until.Seq {
@@ -200,7 +209,7 @@ func (v *View) addLayers(chain []layer) error {
 	return nil
 }
 
-// precedes reports whether the block of a piece first changed before snapshot b, or may have.
+// precedes reports whether the bytes of piece e were first overwritten before snapshot b was taken, or may have been.
 func (v *View) precedes(e piece, b *Snapshot) bool {
 	if i, ok := layerOf(v.layers, e.Seq); ok {
 		return v.layers[i].Seq < b.Seq
@@ -214,7 +223,8 @@ func isDamage(err error) bool {
 	return corrupt || errors.Is(err, ErrLost) || errors.Is(err, record.ErrCorrupt)
 }
 
-// suspect notes that record seq is damaged if err says so. It takes no turn, because readers call it.
+// suspect notes that record seq of the old contents is damaged, if err means damage. markDamaged later marks the
+// snapshots that need the record. suspect does not take changeLock, because readers call it.
 func (p *Store) suspect(seq record.Seq, err error) {
 	if !isDamage(err) {
 		return
@@ -239,7 +249,8 @@ func (p *Store) markDamageOfStart() {
 	}
 }
 
-// markDamaged marks the snapshots that may need a suspect record, so that they are fetched again.
+// markDamaged marks as damaged the snapshots that may need a record noted by suspect, so that they are fetched again
+// from another server.
 func (p *Store) markDamaged() {
 	p.change(func() {
 		for _, seq := range p.damage {
@@ -249,7 +260,7 @@ func (p *Store) markDamaged() {
 	})
 }
 
-// damage marks the snapshots that may need record seq, and reports whether that is news.
+// damage marks as damaged the snapshots that may need record seq, and reports whether any was not marked before.
 func (s *snapshots) damage(seq record.Seq) (changed bool) {
 	hit := map[record.Seq]bool{}
 	for _, l := range s.Layers {

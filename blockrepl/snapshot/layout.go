@@ -13,12 +13,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a View whose readers have made many or slow lookups. Does: keeps the log data that the view
-// needs in an unnamed file, sorted by offset (layout_builder.go). Goes to: the readers.
+// Comes from: a View whose readers have made many or slow lookups. Does: keeps a layout, which is a copy of the log
+// data that the view needs, sorted by offset, in an unnamed file (layout_builder.go). Goes to: the readers.
 //
-// Blocks overwritten at random are scattered over the log, so each costs a read. On a disk that seeks or has
-// limited IOPS, backing up a TiB with a twentieth overwritten would take days; with a layout it takes hours.
-// On an SSD the layout saves CPU time and doubles the backup rate.
+// Blocks overwritten at random are scattered over the log, so each costs a read. On a disk that seeks or has limited
+// IOPS, backing up a TiB with a twentieth overwritten would take days; with a layout it takes hours. On an SSD the
+// layout saves CPU time and doubles the backup rate.
 
 const (
 	// A layout is built after at least layLeast lookups that amount to 1/layShare of the view's pieces, so
@@ -34,12 +34,13 @@ const (
 	// layAhead is the read-ahead for sequential readers, in bytes. Without it the disk seeks between image
 	// and layout for each read.
 	layAhead = 4 << 20
-	// layGap bounds the run of unneeded records that is read through rather than skipped.
+	// layGap bounds the run of unneeded records that the builder of a layout reads through instead of skipping it.
 	layGap = 8
 	// layJoined bounds a coalesced read or write, in bytes.
 	layJoined = 1 << 20
-	// While a layout is built, a reader sleeps layYield times as long as its lookup took. layYieldMax caps
-	// that, or a large request would take minutes on a disk that seeks.
+	// While a layout is being built, a reader sleeps layYield times as long as its lookup took, to leave the disk to
+	// the builder. layYieldMax caps that sleep, because otherwise a large request would take minutes on a disk that
+	// seeks.
 	layYield    = 8
 	layYieldMax = time.Millisecond
 )
@@ -59,23 +60,24 @@ type Scratch interface {
 // layout is a copy, sorted by offset, of the data that a view needs from one log.
 type layout struct {
 	looked   atomic.Int64 // number of lookups in the log
-	spent    atomic.Int64 // their total duration, in ns
+	spent    atomic.Int64 // the total duration of those lookups, in ns
 	begun    atomic.Bool  // a build is attempted only once
 	building atomic.Bool
 	lock     chan struct{} // serializes lookups during the build
 
-	// through is the last record whose data is in the file, or 0 if the file is unusable. file, index and
-	// files are set before it and never change.
+	// through is the last record whose data is in the layout's file, or 0 if the file is unusable. The fields file,
+	// index and files are set before through, and never change afterwards.
 	through atomic.Uint64
 	file    Scratch
 	index   *index    // locates pieces in file
 	files   []Scratch // the data file and the index file
 
 	bytes atomic.Int64 // bytes written to the file
-	ahead atomic.Int64 // end of the read-ahead
+	ahead atomic.Int64 // the file offset at which the read-ahead ends
 }
 
-// read serves ascending parts of one log from the layout, and returns those that it cannot.
+// read fills the buffers of parts from the layout's file, and returns the parts that it cannot serve. The parts ascend
+// by offset, and all come from one log.
 func (l *layout) read(parts []part) (rest []part) {
 	through := record.Seq(l.through.Load())
 	if through == 0 || len(parts) == 0 {
@@ -92,7 +94,8 @@ func (l *layout) read(parts []part) (rest []part) {
 				break
 			}
 		}
-		if at < 0 || l.readJoined(parts[:n], at) != nil { // it was closed meanwhile, or the disk fails
+		// The caller reads these parts from the log if the layout lacks them, was closed meanwhile, or its disk fails.
+		if at < 0 || l.readJoined(parts[:n], at) != nil {
 			rest = append(rest, parts[:n]...)
 		} else {
 			l.readAhead(at)
@@ -102,7 +105,8 @@ func (l *layout) read(parts []part) (rest []part) {
 	return rest
 }
 
-// locate sets the file offset of each part whose record is at or below through.
+// locate sets the field at of each part to its offset in the layout's file. The offset is negative if the file lacks
+// the part, as it does for records above through.
 func (l *layout) locate(parts []part, through record.Seq) {
 	for i := range parts {
 		parts[i].at = math.MinInt64
@@ -126,7 +130,7 @@ func (l *layout) readJoined(parts []part, at int64) error {
 	for _, p := range parts {
 		size += len(p.b)
 	}
-	if int64(size) == last.off-first.off+int64(len(last.b)) { // they are neighbours in the reader's buffer, too
+	if int64(size) == last.off-first.off+int64(len(last.b)) { // The parts are adjacent in the reader's buffer too, so read straight into it.
 		_, err := l.file.ReadAt(first.b[:size], at)
 		return err
 	}
@@ -145,16 +149,17 @@ func (l *layout) readJoined(parts []part, at int64) error {
 // readAhead prefetches the data after at for a sequential reader.
 func (l *layout) readAhead(at int64) {
 	switch ahead := l.ahead.Load(); {
-	case at > ahead || at < ahead-2*layAhead: // not sequential
+	case at > ahead || at < ahead-2*layAhead: // The read is not sequential, so only note its position.
 		l.ahead.CompareAndSwap(ahead, at)
 	case at > ahead-layAhead && l.ahead.CompareAndSwap(ahead, ahead+layAhead):
 		l.file.Ahead(ahead, layAhead)
 	}
 }
 
-// lookUp calls readRun, and starts building a layout once lookups have cost enough.
+// lookUp reads parts from their records in the log. Once such lookups have cost enough, it starts to build a layout,
+// which is a sorted copy that makes later reads cheaper.
 func (v *View) lookUp(parts []part) error {
-	if parts[0].seq > fetchedBase { // a layer is sorted by offset already
+	if parts[0].seq > fetchedBase { // A layer needs no layout, because it is sorted by offset already.
 		return v.readRun(parts)
 	}
 	own := parts[0].own
@@ -183,8 +188,8 @@ func (v *View) lookUp(parts []part) error {
 	return err
 }
 
-// lookUpMeanwhile is lookUp while the layout is being built. The build benefits all readers, so they take
-// turns and then sleep, to leave it the disk and CPU.
+// lookUpMeanwhile reads parts from the log while layout l is being built. Readers go one at a time and then sleep, to
+// leave the disk and CPU to the build, because the layout benefits them all.
 func (v *View) lookUpMeanwhile(l *layout, parts []part) error {
 	l.lock <- struct{}{}
 	defer func() { <-l.lock }()
@@ -203,7 +208,7 @@ func (v *View) lookUpMeanwhile(l *layout, parts []part) error {
 	return err
 }
 
-// extentMap returns the view's map for the volume's log if own is set, or else for the past's.
+// extentMap returns the view's map for the volume's own log if own is set, or else its map for the log of old contents.
 func (v *View) extentMap(own bool) *extentMap {
 	if own {
 		return &v.written
@@ -224,7 +229,8 @@ func (v *View) layOut(own bool) {
 	v.keepLayout(l, err)
 }
 
-// keepLayout closes a layout's files once it is dropped, or at once if the build failed.
+// keepLayout waits until the view drops layout l, and then closes the layout's files. If the build has failed with err,
+// it closes them at once.
 func (v *View) keepLayout(l *layout, err error) {
 	if err == nil {
 		<-v.wanted.Done()
@@ -233,6 +239,6 @@ func (v *View) keepLayout(l *layout, err error) {
 	}
 	l.through.Store(0)
 	for _, f := range l.files {
-		_ = f.Close() // scratch data
+		_ = f.Close() // the file is temporary, so an error does not matter
 	}
 }

@@ -12,10 +12,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: View.layOut. Does: reads the records that a view needs in one sequential pass over a log, and
-// sorts each stretch by offset while the next is read. Goes to: the layout's file.
+// Comes from: View.layOut. Does: reads the records that a view needs in one sequential pass over a log, and sorts each
+// batch by offset while the next batch is read. Goes to: the layout's file.
 
-// layoutBuilder writes a layout's file.
+// layoutBuilder writes a layout: a file with the log data that a view needs, sorted by offset. One goroutine reads the
+// log, and another writes the file.
 type layoutBuilder struct {
 	v   *View
 	l   *layout
@@ -24,11 +25,11 @@ type layoutBuilder struct {
 	need blocks // numbers of the records to copy
 	last record.Seq
 
-	read writeBatch      // the stretch being read
-	full chan writeBatch // passes stretches to the writer
-	ctx  context.Context // ends when a stretch could not be written
+	read writeBatch      // the batch that is being read
+	full chan writeBatch // passes full batches to the writing goroutine
+	ctx  context.Context // ends when a batch could not be written
 
-	// Owned by the writer.
+	// Only the goroutine that writes the layout's file uses these fields.
 	index pages
 	batch []placed
 	buf   []byte
@@ -67,7 +68,7 @@ func (f *layoutBuilder) build() error {
 		defer f.index.free()
 		gate := f.v.p.o.Pacer.NewGate(pacer.Restore)
 		for {
-			end, err := gate.Step(f.v.wanted, layStep) // it includes the wait for the reader
+			end, err := gate.Step(f.v.wanted, layStep) // the paced step includes the wait for the reading goroutine
 			if err != nil {
 				return errNoLayout
 			}
@@ -84,7 +85,7 @@ func (f *layoutBuilder) build() error {
 	return both.Wait()
 }
 
-// readLog reads the records in need.
+// readLog reads the records whose numbers are in f.need from log, and passes them in batches to the writing goroutine.
 func (f *layoutBuilder) readLog(log *journal.Log) error {
 	end := int64(f.last) + 1
 	for at := f.need.next(0, end, true); at < end; at = f.need.next(at, end, true) {
@@ -114,14 +115,15 @@ func (f *layoutBuilder) plan() (err error) {
 	}
 	f.l.file = f.l.files[0]
 	f.l.index = &index{file: f.l.files[1]}
-	// the file's size, and the image block at its end
+	// size is the size of the layout's file so far, and last is the image block that the file ends with.
 	size := int64(0)
 	last := int64(-1)
 	for e, err := range ascending(f.v.extentMap(f.own), 0) {
 		if err != nil {
 			return f.v.goneOr(err)
 		}
-		if e.Seq == 0 || !f.own && e.Len() > pieceBytes || e.Seq > fetchedBase { // zeroes, or sorted already
+		// Skip zeroes, which have no data, and layers, which are sorted already.
+		if e.Seq == 0 || !f.own && e.Len() > pieceBytes || e.Seq > fetchedBase {
 			continue
 		}
 		if f.l.index.count%pageBlocks == 0 && f.v.wanted.Err() != nil {
@@ -130,7 +132,7 @@ func (f *layoutBuilder) plan() (err error) {
 		f.last = max(f.last, e.Seq)
 		f.need.add(int64(e.Seq), int64(e.Seq)+1)
 		first := e.Lo / blockBytes
-		if first == last { // the volume's records may share a block
+		if first == last { // Two pieces of the volume's own records may lie in one block, and then share its place in the file.
 			size -= blockBytes
 		}
 		if err := f.l.index.add(e, size+e.Lo%blockBytes); err != nil {
@@ -148,14 +150,14 @@ func (f *layoutBuilder) plan() (err error) {
 	return f.l.file.Truncate(size) // unwritten parts read as zeroes
 }
 
-// take adds a record to the stretch if it is needed.
+// take adds rec to the current batch if the layout needs it, and passes a full batch to the writing goroutine.
 func (f *layoutBuilder) take(rec *record.Record) error {
 	if seq := int64(rec.Seq); f.need.next(seq, seq+1, true) != seq || rec.Kind == record.KindZero {
 		rec.Free()
 		return nil
 	}
 	if rec.Kind == record.KindTrim {
-		return ErrLost // readers must get the error, not zeroes
+		return ErrLost // Fail the build, because readers of lost content must get an error, and the layout would give them zeroes.
 	}
 	data, err := rec.Payload(nil)
 	if err != nil {
@@ -169,7 +171,7 @@ func (f *layoutBuilder) take(rec *record.Record) error {
 	return f.hand(rec.Seq)
 }
 
-// hand passes the stretch, which ends at record through, to the writer.
+// hand passes the current batch, which ends at record through, to the writing goroutine.
 func (f *layoutBuilder) hand(through record.Seq) error {
 	f.read.through = through
 	select {
@@ -181,7 +183,7 @@ func (f *layoutBuilder) hand(through record.Seq) error {
 	}
 }
 
-// write writes a stretch and makes it visible to readers.
+// write writes a batch of records to the layout's file, and makes it visible to readers.
 func (f *layoutBuilder) write(s writeBatch) error {
 	p := f.v.p
 	if f.v.wanted.Err() != nil || p.spareSpace() < 2*layStep {

@@ -15,19 +15,21 @@ import (
 type Inventory struct {
 	Have    []Snapshot `json:"have,omitempty"`
 	Missing []Snapshot `json:"missing,omitempty"`
-	// Ended lists the numbers of those that ended without a record, by their retention or the limit on their
-	// count. A server that was away meanwhile still has them.
+	// Ended lists the sequence numbers of the snapshots that this server dropped without a record that removes them,
+	// because they expired or the volume had too many. A server that was away meanwhile still has those snapshots.
 	Ended []record.Seq `json:"ended,omitempty"`
-	// Edits counts the changes of the list of names since the start; see Adopt.
+	// Edits counts the records and resets that may have changed the list of snapshots since the server started. Adopt
+	// uses it to detect a concurrent change.
 	Edits uint64 `json:"-"`
 }
 
-// Same reports whether b and o are one snapshot. After a split brain a number alone may name two.
+// Same reports whether b and o are the same snapshot. It compares more than the sequence number, because after a split
+// brain two snapshots may have one number.
 func (b Snapshot) Same(o Snapshot) bool {
 	return b.Seq == o.Seq && b.Time == o.Time && b.Name == o.Name
 }
 
-// bare returns b without the fields that concern only the server that has it.
+// bare returns b without the fields that describe how one server stores it.
 func (b Snapshot) bare() Snapshot {
 	b.After = 0
 	b.Layer = 0
@@ -55,9 +57,10 @@ func (p *Store) Lacks() bool {
 	return len(p.snapshots.Missing) > 0 || slices.ContainsFunc(p.snapshots.List, func(b Snapshot) bool { return b.Damaged && !b.Automatic() })
 }
 
-// Adopt notes the unknown ones among another server's snapshots as missing, takes over newer holds, and drops those
-// that have ended there. That server must have applied every record that this one had when Inventory returned edits.
-// Adopt returns false if a record has changed the list since, because it may have removed one of them.
+// Adopt merges another server's inventory into this one's. It notes the unknown snapshots in named as missing, takes
+// over newer holds, and drops the snapshots in ended. The other server must have applied every record that this server
+// had applied when Inventory returned edits. Adopt changes nothing and returns false if a record has changed the list
+// since, because that record may have removed one of the snapshots in named.
 func (p *Store) Adopt(named []Snapshot, ended []record.Seq, edits uint64) (bool, error) {
 	p.changeLock <- struct{}{}
 	defer p.leave()
@@ -75,7 +78,7 @@ func (p *Store) Adopt(named []Snapshot, ended []record.Seq, edits uint64) (bool,
 		if !current {
 			return
 		}
-		p.idle.Store(false) // before the next removal looks at it
+		p.idle.Store(false) // Clear idle now, because the next removal of a snapshot is skipped while the store is idle.
 		p.snapshots.List = slices.DeleteFunc(slices.Clone(p.snapshots.List), func(b Snapshot) bool { return slices.ContainsFunc(over, b.Same) })
 		for _, b := range news {
 			p.snapshots.miss(b)
@@ -109,8 +112,9 @@ func (p *Store) NoteLost(b Snapshot, lost bool) (changed bool) {
 	return true
 }
 
-// news returns the snapshots of another server that are unknown here, and the known ones that have ended there.
-// A hold outranks an end: a server may have expired the snapshot before it applied the hold, or may run 0.3.0.
+// news returns the snapshots of another server that are unknown here, and the known snapshots that have expired or were
+// evicted there. A held snapshot never counts as expired, because a server may have expired it before it applied the
+// hold, or may run release 0.3.0.
 func (s *snapshots) news(named []Snapshot, ended []record.Seq) (news, over []Snapshot) {
 	names := map[string]bool{}
 	theirs := setOf(ended)
@@ -139,27 +143,28 @@ func setOf(list []record.Seq) map[record.Seq]bool {
 	return set
 }
 
-// miss notes that the content of b is not here.
+// miss adds b to the missing snapshots, whose content this server lacks.
 func (s *snapshots) miss(b Snapshot) {
 	s.Missing = insert(slices.DeleteFunc(s.Missing, func(o Snapshot) bool { return o.Name == b.Name }), b.bare())
 	s.Missing = s.Missing[max(0, len(s.Missing)-snapshotsMax):]
 }
 
-// end notes that b has ended without a record.
+// end notes that b has expired or was evicted, without a record that removes it. See Inventory.Ended.
 func (s *snapshots) end(b Snapshot) {
 	s.Missing = slices.DeleteFunc(s.Missing, b.Same)
 	s.Ended = append(s.Ended[max(0, len(s.Ended)+1-snapshotsMax):], b.Seq)
 }
 
-// insert returns a copy of list with b at its place.
+// insert returns a copy of list, which ascends by sequence number, with b inserted in order.
 func insert(list []Snapshot, b Snapshot) []Snapshot {
 	i, _ := slices.BinarySearchFunc(list, b.Seq, func(o Snapshot, seq record.Seq) int { return cmp.Compare(o.Seq, seq) })
 	return slices.Insert(slices.Clone(list), i, b)
 }
 
-// takeMixed notes a snapshot that is taken while the image is being copied from another server.
+// takeMixed handles a snapshot that is taken while the image is inconsistent, because it is being copied from another
+// server. A named snapshot is noted as missing, so that it is fetched later. An automatic one is reported as gone.
 func (p *Store) takeMixed(b Snapshot) error {
-	p.setSince(blocks{}) // as in Take
+	p.setSince(blocks{}) // as in Take, blocks must be saved again after any snapshot
 	if b.Automatic() {
 		p.reportGone([]Snapshot{b}, "the image was being copied from another server when the snapshot was taken")
 	} else if b.Seq > p.snapshots.Passed {
@@ -174,8 +179,8 @@ func (p *Store) takeMixed(b Snapshot) error {
 	return p.settle()
 }
 
-// reportGone reports snapshots that were dropped without a command, and notes the named ones as ended or missing.
-// The caller stores that.
+// reportGone reports snapshots that were dropped without a command. It notes each named one as ended if it expired or
+// exceeded the limit, and as missing otherwise. The caller must store the list of snapshots afterwards.
 func (p *Store) reportGone(gone []Snapshot, why string) {
 	p.change(func() {
 		for _, b := range gone {
@@ -191,8 +196,8 @@ func (p *Store) reportGone(gone []Snapshot, why string) {
 	p.tellGone(gone, why)
 }
 
-// tellGone calls Options.Gone. Automatic snapshots expire routinely, so it reports only the first of a series that
-// is dropped early.
+// tellGone calls Options.Gone for the dropped snapshots. It skips automatic snapshots that have expired, which is
+// routine. Of a series of automatic snapshots that are dropped early, it reports only the first.
 func (p *Store) tellGone(gone []Snapshot, why string) {
 	for i := range gone {
 		if gone[i].Partial {

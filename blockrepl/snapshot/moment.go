@@ -10,8 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a request to view a number between two snapshots. Does: maps the extents that the volume's
-// records wrote between the lower snapshot and that number. Goes to: View.
+// Comes from: a request to view the volume at a sequence number between two snapshots. Does: maps the extents that the
+// volume's records wrote between the earlier snapshot and that number. Goes to: View.
 
 // writtenStep is how many headers of records are in memory at once.
 const writtenStep = 16 << 10
@@ -39,7 +39,7 @@ func (p *Store) current(b Snapshot) Snapshot {
 func (p *Store) lookAt(b Snapshot, seq record.Seq) (*View, error) {
 	v, found := p.join(b, seq)
 	if found {
-		<-v.opened // wait until its lists are read
+		<-v.opened // another caller opens the shared view, so wait until it has finished
 	} else {
 		v.err = v.open()
 		if v.err == nil && seq != b.Seq {
@@ -56,8 +56,8 @@ func (p *Store) lookAt(b Snapshot, seq record.Seq) (*View, error) {
 	return v, nil
 }
 
-// findWritten reads the record headers newest first, so that only the last write to each byte is mapped and
-// uses memory.
+// findWritten fills v.written with the extents that the volume's records wrote between the base snapshot and v.Seq. It
+// reads the record headers newest first, so that only the last write to each byte is mapped and uses memory.
 func (v *View) findWritten() error {
 	log := v.p.o.Records()
 	if v.p.mayBeTrimmed(v.below.Seq) || log == nil {
@@ -100,8 +100,8 @@ func (v *View) findWritten() error {
 		}
 		hi = lo - 1
 	}
-	// Space added since the snapshot is zero unless these records wrote it. That includes the rest of a
-	// partial last block, which was not saved.
+	// Space that a resize has added since the snapshot reads as zero, unless a record has written it. That includes the
+	// rest of a partial last block, which was not saved.
 	v.written.add(piece{record.Extent{Lo: v.below.Size, Hi: v.Size}, 0})
 	return nil
 }
@@ -120,7 +120,8 @@ func (p *Store) Trim(upto record.Seq) record.Seq {
 	return upto
 }
 
-// Spared returns the last argument of Trim.
+// Spared returns the sequence number through which only this store still needs the volume's records. It is the argument
+// of the last call of Trim.
 func (p *Store) Spared() record.Seq {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -155,7 +156,8 @@ func (p *Store) mayBeTrimmed(seq record.Seq) bool {
 	return p.trimmedTo > seq
 }
 
-// release asks the volume to trim its journal if records are no longer retained.
+// release asks the volume to trim its journal if records that were retained for history, views or a rollback are no
+// longer needed.
 func (p *Store) release() {
 	p.mu.Lock()
 	more := min(p.spared, p.retained()) > p.trimmedTo

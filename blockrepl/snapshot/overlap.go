@@ -8,18 +8,20 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the estimate of a compaction (waste.go). Does: knows which snapshots may have saved a block more than once,
-// and how much of their contents they need. Goes to: the estimate, which reads the index only of those snapshots.
+// Comes from: the estimate of a compaction (waste.go). Does: tracks which snapshots may have saved a block more than
+// once, and how much of their contents they need. Goes to: the estimate, which reads the index only of those snapshots.
 //
-// The contents between a snapshot and the next normally have each block once, so the snapshot needs them all. They
-// overlap only if a snapshot in between was removed, or the set of saved blocks was lost, as in a restart.
+// The contents saved between a snapshot and the next normally have each block once, so the snapshot needs them all.
+// They overlap only if a snapshot in between was removed, or the set of saved blocks was lost, as in a restart.
 
-// remeasureParts says when a measure is out of date: once the contents have grown by one in that many parts.
+// remeasureParts sets when a snapshot's overlap is measured again: once its old contents have grown by more than
+// 1/remeasureParts.
 const remeasureParts = 2 * partsMost
 
-// overlap is the last measure of a snapshot whose contents may overlap, in bytes. It is zero until they are measured.
+// overlap is the last measurement of a snapshot whose old contents may hold a block more than once. Stored, Needed and
+// Most are in bytes, as in waste. It is zero until the contents are measured.
 type overlap struct {
-	// After and Layer are the snapshot's at that time.
+	// After and Layer are the snapshot's fields at the time of the measurement, which is out of date once they change.
 	After  record.Seq `json:"after,omitempty"`
 	Layer  record.Seq `json:"layer,omitempty"`
 	Stored int64      `json:"stored,omitempty"`
@@ -27,15 +29,16 @@ type overlap struct {
 	Most   int64      `json:"most,omitempty"`
 }
 
-// wasteAt returns the waste of b, whose contents now have stored bytes, or false if they must be measured again. What was
-// added since the measure counts as needed.
+// wasteAt estimates from the measurement o how much a compaction of snapshot b would free, now that b's old contents
+// take stored bytes. Contents that were added since the measurement count as needed. It returns false if b must be
+// measured again.
 func (o overlap) wasteAt(b Snapshot, stored int64) (waste, bool) {
 	added := stored - o.Stored
 	valid := o.After == b.After && o.Layer == b.Layer && added >= 0 && added <= o.Stored/remeasureParts
 	return waste{stored, o.Needed + added, o.Most + added}, valid
 }
 
-// setOverlap stores the measure of the snapshot with that number.
+// setOverlap stores the measurement o for the snapshot with sequence number seq.
 func (s *snapshots) setOverlap(seq record.Seq, o overlap) {
 	if s.Overlaps == nil {
 		s.Overlaps = map[record.Seq]overlap{}
@@ -43,11 +46,12 @@ func (s *snapshots) setOverlap(seq record.Seq, o overlap) {
 	s.Overlaps[seq] = o
 }
 
-// noteOverlap notes that the contents of the snapshot with that number may overlap. An earlier measure stays.
+// noteOverlap notes that the old contents of the snapshot at seq may hold a block more than once. It keeps an earlier
+// measurement.
 func (s *snapshots) noteOverlap(seq record.Seq) { s.setOverlap(seq, s.Overlaps[seq]) }
 
-// noteRemovals compares the list with an earlier one. The contents of each snapshot that has gone since then now
-// belong to the snapshot before it.
+// noteRemovals finds the snapshots of the list earlier that have been removed since. The old contents of each now
+// belong to the snapshot before it, so it notes that this snapshot may hold a block more than once.
 func (s *snapshots) noteRemovals(earlier []Snapshot) {
 	there := make(map[record.Seq]bool, len(s.List))
 	for _, b := range s.List {
@@ -64,8 +68,8 @@ func (s *snapshots) noteRemovals(earlier []Snapshot) {
 	maps.DeleteFunc(s.Overlaps, func(seq record.Seq, _ overlap) bool { return !there[seq] })
 }
 
-// noteSavingAgain is called before blocks are saved. If the newest snapshot has contents of which the set of saved
-// blocks knows nothing, some of those blocks may be saved again.
+// noteSavingAgain notes that the newest snapshot may hold a block more than once, if it has old contents but the set of
+// saved blocks is empty, as after a restart. Keep calls it before it saves blocks.
 func (p *Store) noteSavingAgain() {
 	newest := p.snapshots.List[len(p.snapshots.List)-1]
 	if _, noted := p.snapshots.Overlaps[newest.Seq]; noted || !p.since.empty() || p.log.Load().Last().Seq <= newest.After {
@@ -82,7 +86,8 @@ func (p *Store) mayWaste() bool {
 	return len(p.snapshots.Overlaps)+len(p.snapshots.Layers) > 0
 }
 
-// wasteOf returns the waste in the contents between a snapshot and the next.
+// wasteOf estimates how much a compaction would copy and free of the old contents that were saved between snapshot b
+// and snapshot next.
 func (p *Store) wasteOf(b, next Snapshot) (waste, error) {
 	p.mu.Lock()
 	known, noted := p.snapshots.Overlaps[b.Seq]
@@ -112,7 +117,8 @@ func (p *Store) wasteOf(b, next Snapshot) (waste, error) {
 	return p.measureOverlap(b, next)
 }
 
-// measureOverlap reads the index of the contents between a snapshot and the next, and remembers their waste.
+// measureOverlap reads the index of the old contents between snapshot b and snapshot next, to estimate how much of them
+// b needs. It remembers the result for later estimates.
 func (p *Store) measureOverlap(b, next Snapshot) (waste, error) {
 	delta, err := p.localDelta(b, next.Seq)
 	if err != nil {
@@ -129,7 +135,8 @@ func (p *Store) measureOverlap(b, next Snapshot) (waste, error) {
 	return w, nil
 }
 
-// spanBytes returns the size of the records in s. It reads nothing if the last call of measure has met that span.
+// spanBytes returns the size of the records of log in s. It reads nothing if the last call of measure has cached the
+// size of that span.
 func (p *Store) spanBytes(log *journal.Log, s span) (int64, error) {
 	p.mu.Lock()
 	n, known := p.usage.spans[s]

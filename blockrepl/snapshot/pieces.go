@@ -7,11 +7,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// piece is an extent of the image whose old content, or a part of it, is in one record of the
-// past's log.
+// piece is an extent of the image whose old content is in one record of the log of old contents. The record may hold
+// more than this extent.
 type piece struct {
 	record.Extent
-	Seq record.Seq // of that record
+	Seq record.Seq // the number of the record that holds the content
 }
 
 // pieces maps byte ranges to records. Where pieces overlap, the first one added wins.
@@ -20,7 +20,7 @@ type piece struct {
 // are few runs and a piece rarely moves.
 type pieces struct{ runs [][]piece }
 
-// runLeast is the length up to which pieces are inserted into the last run.
+// runLeast is the length at which the last sorted run is full. Until then, new pieces are inserted into that run.
 const runLeast = 512
 
 // find returns the first piece that overlaps x.

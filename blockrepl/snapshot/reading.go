@@ -18,12 +18,13 @@ import (
 // reader's buffer.
 
 const (
-	// readersMax bounds the runs read in parallel for one request. Random writes are scattered over the
-	// journal, and serial reads would each wait for the disk.
+	// readersMax bounds the runs of records that are read in parallel for one request. The old contents of random
+	// writes are scattered over the journal, and serial reads would each wait for the disk.
 	readersMax = 8
 	// runBytes bounds the data read from one run of consecutive records.
 	runBytes = 128 << 10
-	// recentBytes and recentMax bound the records that a view keeps unpacked. One larger record is kept alone.
+	// recentBytes and recentMax bound the size and the count of the decompressed records that a view caches. A record
+	// larger than recentBytes is cached alone.
 	recentBytes = 4 << 20
 	recentMax   = 32
 	// imageGap is the largest overwritten range that an image read passes over, because a second read would
@@ -31,14 +32,15 @@ const (
 	imageGap = 16 << 10
 )
 
-// part is the range that a read needs from one record.
+// part is the range that a read of a view needs from one record. b is the slice of the reader's buffer that receives
+// it.
 type part struct {
 	b    []byte
 	off  int64
 	from *journal.Log
-	own  bool // from is the volume's log, not the past's
+	own  bool // from is the volume's own log, and not a log of old contents
 	seq  record.Seq
-	at   int64 // offset in the layout, or negative
+	at   int64 // its offset in the layout's file, or negative if it is not there
 }
 
 // ReadAt reads the view's content at off into b. It returns ErrGone if the snapshot was dropped, and ErrLost
@@ -73,7 +75,8 @@ func (v *View) ReadAt(b []byte, off int64) error {
 	return v.readParts(append(v.laid[0].read(old), v.laid[1].read(own)...))
 }
 
-// layout returns the view's layout for the volume's log if own is set, or else for the past's.
+// layout returns the view's layout for the volume's own log if own is set, or else its layout for the log of old
+// contents.
 func (v *View) layout(own bool) *layout {
 	if own {
 		return &v.laid[1]
@@ -81,8 +84,8 @@ func (v *View) layout(own bool) *layout {
 	return &v.laid[0]
 }
 
-// readBelow reads the content at the base snapshot. It reads unchanged ranges from the image and appends the
-// others to parts.
+// readBelow reads the content that the view's base snapshot has at off into b. It reads the unchanged ranges from the
+// image. It appends the overwritten ranges to parts, for the caller to read from their records.
 func (v *View) readBelow(b []byte, off int64, parts *[]part) error {
 	if len(b) == 0 {
 		return nil
@@ -93,14 +96,15 @@ func (v *View) readBelow(b []byte, off int64, parts *[]part) error {
 	if err != nil {
 		return err
 	}
-	if err = v.readImage(b, off, list, imageGap); err != nil && len(list) > 0 { // the error may be in a range that is not needed
+	// Retry without reading across overwritten ranges, because the error may lie in such a range, which is not needed.
+	if err = v.readImage(b, off, list, imageGap); err != nil && len(list) > 0 {
 		err = v.readImage(b, off, list, 0)
 	}
 	if err != nil {
 		return err
 	}
-	// changes is incremented before the image is overwritten. If it has not moved, the bytes just read are
-	// the old ones.
+	// v.changes is incremented before the image is overwritten. If it is unchanged, the bytes just read are still those
+	// of the snapshot. Otherwise look up the overwritten ranges again.
 	if v.changes.Load() != changes {
 		if list, err = v.replaced(list[:0], x); err != nil {
 			return err
@@ -109,7 +113,7 @@ func (v *View) readBelow(b []byte, off int64, parts *[]part) error {
 	for _, e := range list {
 		lo := max(e.Lo, off)
 		hi := min(e.Hi, x.Hi)
-		if e.Len() > pieceBytes { // only a hole is kept in one piece of that length
+		if e.Len() > pieceBytes { // Only a hole is saved as a piece longer than pieceBytes, so this range is zero.
 			clear(b[lo-off : hi-off])
 		} else {
 			*parts = append(*parts, part{b: b[lo-off : hi-off], off: lo, from: v.p.logOf(e.Seq), seq: e.Seq})
@@ -118,7 +122,8 @@ func (v *View) readBelow(b []byte, off int64, parts *[]part) error {
 	return nil
 }
 
-// fromImage reads one range. Long reads come from copiers, which would otherwise read the holes around each block.
+// fromImage reads one range of the image into b. A long read skips the image's holes, because it comes from a program
+// that copies the volume, which would otherwise read the holes around each block.
 func (v *View) fromImage(b []byte, off int64) error {
 	if len(b) >= pieceBytes {
 		return v.p.o.Image.ReadSparse(b, off)
@@ -157,7 +162,8 @@ func (v *View) readImage(b []byte, off int64, list []piece, gap int64) error {
 	return v.fromImage(b[run.Lo-off:run.Hi-off], run.Lo)
 }
 
-// readParts reads from records of the past's log, and of the volume's.
+// readParts fills the buffers of parts from their records, which are in the logs of old contents or in the volume's own
+// log.
 func (v *View) readParts(parts []part) error {
 	parts = v.recent.serve(parts)
 	if len(parts) == 0 {
@@ -173,13 +179,14 @@ func (v *View) readParts(parts []part) error {
 		return -1
 	})
 	err := atOnce(runs(parts), v.lookUp)
-	if gone := v.checkGone(); gone != nil { // its records were trimmed with it
+	if gone := v.checkGone(); gone != nil { // Prefer ErrGone to a read error, because the records of a dropped snapshot are trimmed.
 		return gone
 	}
 	return err
 }
 
-// runs splits sorted parts into runs that are each read in one call.
+// runs splits parts, which are sorted by record number, into runs of consecutive records that can each be read in one
+// call.
 func runs(parts []part) (list [][]part) {
 	for len(parts) > 0 {
 		n := 1
@@ -230,7 +237,8 @@ func (v *View) readRun(parts []part) error {
 			return err
 		})
 	}
-	// Fetch singly if one record is left, or after an error, which may concern an unneeded record.
+	// Read the remaining records one by one. Either only one is left, or the bulk read has failed, perhaps at a record
+	// that is not needed.
 	for len(parts) > 0 {
 		rec, err := from.Get(parts[0].seq)
 		if err == nil {
@@ -284,21 +292,21 @@ func (v *View) take(parts []part, rec *record.Record) (rest []part, err error) {
 	return rest, nil
 }
 
-// unpacked is the content of a record.
+// unpacked is the decompressed data of a record, and where it belongs in the volume.
 type unpacked struct {
 	from *journal.Log
 	seq  record.Seq
 	off  int64
 	data []byte
-	rec  *record.Record // data may alias it
+	rec  *record.Record // the record, whose memory data may share
 }
 
-// recent caches partly read records, which a sequential reader with small requests needs again. To keep
-// random reads out, it admits a record only if its start was read or on the second access.
+// recent caches partly read records, which a sequential reader with small requests needs again. To keep random reads
+// out, it admits a record only if the read began at the record's start, or if the record is read a second time.
 type recent struct {
-	mu   sync.Mutex // no I/O under it
+	mu   sync.Mutex // guards list and size; never held during I/O
 	list []unpacked // newest last; an entry without data was accessed once
-	size int        // of all data, in bytes
+	size int        // the bytes of data in list
 }
 
 // serve serves parts from the cache and returns the misses.
@@ -330,7 +338,7 @@ func (r *recent) add(u unpacked, begins bool) bool {
 	met := slices.IndexFunc(r.list, (&part{from: u.from, seq: u.seq}).in)
 	switch {
 	case met >= 0 && r.list[met].data != nil:
-		return false // another reader was faster
+		return false // another reader has cached the record meanwhile
 	case met < 0 && !begins:
 		u.data = nil
 	}

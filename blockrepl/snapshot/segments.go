@@ -11,11 +11,12 @@ import (
 // segmentsMax bounds the runs that one call of Segments examines.
 const segmentsMax = 1 << 14
 
-// dataRunMax bounds a run of the image's data, in bytes, because finding its end looks up the sum of each block.
+// dataRunMax bounds the length of a run of data that is looked up in the image, in bytes, because finding the run's end
+// looks up the checksum of each block.
 const dataRunMax = 8 << 20
 
-// Segments returns up to limit alternating runs of data and zeroes, from off to at most end. It merges
-// overwritten blocks with the data around them, or a client would read each separately.
+// Segments returns up to limit alternating runs of data and zeroes, from off to at most end. It merges overwritten
+// blocks with the data around them, because otherwise a client would read each block separately.
 func (v *View) Segments(off, end int64, limit int) (list []image.Segment, err error) {
 	data := off
 	for n := 0; off < end && n < segmentsMax; n++ {
@@ -63,7 +64,7 @@ func (v *View) segment(off, end int64, data *int64) (to int64, zero bool, err er
 		return 0, false, err
 	}
 	if ok && e.Lo <= off {
-		return min(e.Hi, end), e.Len() > pieceBytes, nil // only a hole is kept in one piece of that length
+		return min(e.Hi, end), e.Len() > pieceBytes, nil // Only a hole is saved as a piece longer than pieceBytes, so such a piece is zero.
 	}
 	if ok {
 		end = e.Lo

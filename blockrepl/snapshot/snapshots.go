@@ -9,97 +9,108 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Snapshot names the volume's state at a record number.
+// Snapshot gives a name to the volume's state after the record with sequence number Seq.
 type Snapshot struct {
 	Name string     `json:"name"`
-	Seq  record.Seq `json:"seq"`  // the image held everything through it, and nothing else
+	Seq  record.Seq `json:"seq"`  // the image held all records through Seq, and no later one
 	Time int64      `json:"time"` // when it was taken, in ns since 1970; informational
-	Size int64      `json:"size"` // of the volume then, in bytes
-	// Left is the remaining retention. It counts uptime, so that a wrong clock cannot expire it. 0 keeps the
-	// snapshot until it is removed or space runs out. That of a held one stops at 1 until its release.
+	Size int64      `json:"size"` // the volume's size at the snapshot, in bytes
+	// Left is the time until the snapshot expires. It counts the server's uptime, so that a wrong clock cannot expire
+	// the snapshot. 0 keeps the snapshot until it is removed or space runs out. For a held snapshot, Left stops at 1
+	// until the hold is released.
 	Left time.Duration `json:"left,omitempty"`
-	// After is the end of the past's log when the snapshot was taken. Its old contents follow that number.
+	// After is the number of the last record in the log of old contents when the snapshot was taken. The snapshot's old
+	// contents follow that record.
 	After record.Seq `json:"after"`
-	// Layer names the contents that came from another server, or is 0. They take precedence over those after After.
+	// Layer is the id of the layer that holds the snapshot's contents if they came from another server or were
+	// compacted, or 0. The layer takes precedence over the old contents that follow record After.
 	Layer record.Seq `json:"layer,omitempty"`
 	// Partial marks the hidden entry of a missing snapshot while it is being fetched.
 	Partial bool `json:"partial,omitempty"`
 	// Damaged is set if some of its old contents may be unreadable here.
 	Damaged bool `json:"damaged,omitempty"`
-	// Lost is set on a missing snapshot once this server has reported that no other has it.
+	// Lost is set on a missing snapshot once this server has reported that no other server has it either.
 	Lost bool `json:"lost,omitempty"`
-	// Back is the target number while a rollback from this snapshot runs, and the volume holds a mix of both
-	// states. Data that the rollback needs is not evicted meanwhile.
+	// Back is the sequence number that a running rollback returns to, if the rollback started at this snapshot, and
+	// otherwise 0. During the rollback the volume holds a mix of both states, and data that the rollback needs is not
+	// evicted.
 	Back record.Seq `json:"back,omitempty"`
-	// Hold is set by a command; see Held. HoldSeq is the record that last changed it, or 0.
+	// Hold is set by a command, and keeps the snapshot from expiring or being evicted; see Held. HoldSeq is the record
+	// that last changed Hold, or 0.
 	Hold    bool       `json:"hold,omitempty"`
 	HoldSeq record.Seq `json:"hold_seq,omitempty"`
-	// Source is the number of the snapshot that a standby has copied, or 0. Time is then that snapshot's too.
+	// Source is set if a standby volume has copied this snapshot from the volume that it follows. It is the sequence
+	// number of the original snapshot, and Time is then the original's too.
 	Source record.Seq `json:"source,omitempty"`
 }
 
-// storedAs reports whether b and o are one snapshot with the same contents.
+// storedAs reports whether b and o are the same snapshot, with its old contents in the same place. A compaction or a
+// new fetch moves them.
 func (b Snapshot) storedAs(o Snapshot) bool {
 	return b.Seq == o.Seq && b.After == o.After && b.Layer == o.Layer
 }
 
-// snapshotsMax bounds a volume's snapshots. Commands refuse a further named one; for records, see least.
+// snapshotsMax bounds a volume's snapshots. At the limit, commands refuse to take another named snapshot. If a record
+// takes one anyway, least chooses the snapshot to evict.
 const snapshotsMax = 1024
 
-// The format versions of the meta value "past". The first is written while no content came from another server,
-// so that 0.2.0 keeps the snapshots that it can read.
+// These are the format versions of the stored list of snapshots, the meta value "past". plainVersion is written while
+// there are no layers and no incoming snapshot, so that release 0.2.0 keeps the snapshots that it can read.
 const (
 	plainVersion = 1
 	stateVersion = 2
 )
 
-// snapshots is the persistent state other than the old contents.
+// snapshots is the store's persistent state, apart from the old contents themselves. It is stored as JSON in the meta
+// value "past".
 type snapshots struct {
 	Version int        `json:"version"`
 	List    []Snapshot `json:"bookmarks"` // ascending by Seq; no two of one name
-	// Passed is the highest number of any snapshot taken. It keeps the redo after a crash from recreating
+	// Passed is the highest sequence number of any snapshot taken. It keeps the redo after a crash from recreating
 	// snapshots that have since been dropped.
 	Passed record.Seq `json:"passed"`
-	Lists  record.Seq `json:"lists"` // the newest list of contents in the log; 0: none
+	Lists  record.Seq `json:"lists"` // the record number of the newest list of old contents; 0: none
 	// History is the retention of automatic snapshots, as set by the newest. It is 0 if there never was one,
 	// and negative if the operator disabled them.
 	History time.Duration `json:"history,omitempty"`
-	// Missing lists the named snapshots whose content is not here, ascending by Seq. For Ended, see Inventory.
+	// Missing lists the named snapshots whose content this server lacks, ascending by Seq. For Ended, see Inventory.
 	Missing  []Snapshot   `json:"missing,omitempty"`
 	Ended    []record.Seq `json:"ended,omitempty"`
-	Layers   []layer      `json:"layers,omitempty"` // ascending by First; each rests on an earlier one
+	Layers   []layer      `json:"layers,omitempty"` // ascending by First; a layer builds only on earlier ones
 	Incoming *Incoming    `json:"arrival,omitempty"`
-	// Overlaps has the snapshots whose contents may hold a block more than once, by their numbers.
+	// Overlaps has an entry for each snapshot whose old contents may hold a block more than once, by the snapshot's
+	// sequence number.
 	Overlaps map[record.Seq]overlap `json:"overlaps,omitempty"`
 }
 
-// take adds a snapshot, replacing any of the same name, and returns those evicted to free space. taken is
-// false if the snapshot is a replay.
+// take adds snapshot b, and replaces an unheld snapshot of the same name. It returns the snapshot that it evicted if
+// the list grew beyond snapshotsMax. taken is false if b comes from a replayed record.
 func (s *snapshots) take(b Snapshot) (gone []Snapshot, taken bool) {
 	if b.Seq <= s.Passed {
 		return nil, false
 	}
 	s.Passed = b.Seq
-	if s.holds(b.Name) && b.Back == 0 { // two commands have raced for the name
+	if s.holds(b.Name) && b.Back == 0 { // Two commands have raced for the name, and the held snapshot keeps it.
 		return nil, true
 	}
 	s.List = slices.DeleteFunc(slices.Clone(s.List), func(o Snapshot) bool { return o.Name == b.Name })
 	s.Missing = slices.DeleteFunc(s.Missing, func(o Snapshot) bool { return o.Name == b.Name })
-	if b.Back != 0 { // supersedes an earlier rollback
+	if b.Back != 0 { // A new rollback supersedes any earlier one.
 		for i := range s.List {
 			s.List[i].Back = 0
 		}
 	}
 	s.List = append(s.List, b)
-	if i := s.least(); len(s.List) > snapshotsMax && s.List[i].Back == 0 { // a rollback needs its snapshot
+	// Evict one snapshot if there are too many, but never the one at which a running rollback started.
+	if i := s.least(); len(s.List) > snapshotsMax && s.List[i].Back == 0 {
 		gone = []Snapshot{s.List[i]}
 		s.List = slices.Delete(s.List, i, i+1)
 	}
 	return gone, true
 }
 
-// least returns the index of the snapshot to evict: the oldest automatic one that no rollback needs, or else the
-// newest. So a further snapshot never costs a named one.
+// least returns the index of the snapshot to evict when there are too many: the oldest automatic one that no rollback
+// needs, or else the newest snapshot. So a new snapshot never displaces an existing named one.
 func (s *snapshots) least() int {
 	back, goes := s.back()
 	to, _ := s.newest(back.Back)
@@ -128,7 +139,8 @@ func (s *snapshots) back() (Snapshot, bool) {
 	return Snapshot{}, false
 }
 
-// arrived marks the rollback as finished by record seq.
+// arrived ends the rollback that started at the named snapshot, as record seq commands. It reports whether such a
+// rollback was running.
 func (s *snapshots) arrived(name string, seq record.Seq) bool {
 	list := slices.Clone(s.List)
 	for i := range list {
@@ -151,8 +163,9 @@ func (s *snapshots) newest(seq record.Seq) (Snapshot, bool) {
 	return Snapshot{}, false
 }
 
-// spend deducts d from each retention, and removes and returns the expired snapshots. Held ones stay, and so does the
-// newest expired automatic one, so that history covers its full length.
+// spend deducts the elapsed time d from each snapshot's remaining retention, and removes and returns the expired
+// snapshots. Held snapshots stay. So does the newest expired automatic one, so that history covers its full length.
+// Nothing expires during a rollback.
 func (s *snapshots) spend(d time.Duration) (over []Snapshot) {
 	if _, goes := s.back(); goes {
 		return nil
@@ -192,7 +205,8 @@ func (s *snapshots) spend(d time.Duration) (over []Snapshot) {
 // below reports whether a snapshot precedes record seq, and so needs the data that it overwrites.
 func (s *snapshots) below(seq record.Seq) bool { return len(s.List) > 0 && s.List[0].Seq < seq }
 
-// needs returns the number through which the past's log can be trimmed.
+// needs returns the record number through which the log of old contents can be trimmed, because no snapshot needs those
+// records. last is the end of that log.
 func (s *snapshots) needs(last record.Seq) record.Seq {
 	for _, b := range s.List {
 		last = min(last, b.After)

@@ -12,26 +12,30 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package reclaim, which frees the space of the whole server, and Keep, before it saves much at once.
-// Does: measures what the snapshots take, offers what may go, and gives it up. Goes to: the journal.
+// Comes from: package reclaim, which frees the space of the whole server, and Keep, before it saves much at once. Does:
+// measures the space that the snapshots take, offers the history and snapshots that may be dropped, and drops them on
+// request. Goes to: the journal.
 
 // ErrWaits means that a change cannot be applied, because its old contents do not fit and a snapshot needs them.
 var ErrWaits = fmt.Errorf("%w for the old contents of snapshots: free some on the journal's disk, or remove a snapshot", image.ErrNoSpace)
 
 const (
-	// largeSave is the size from which Keep makes space first. Smaller saves fit in the space at which clients stop.
+	// largeSave is the size of old contents from which Keep frees space before it saves them. Smaller saves fit in the
+	// space that is still free when client writes are stopped.
 	largeSave = 16 << 20
-	// giveWait is how long package reclaim waits for the turn. The volume's image may hang.
+	// giveWait is how long package reclaim waits for changeLock. The wait is bounded, because the lock's holder may
+	// hang on the volume's image.
 	giveWait = 2 * time.Second
 )
 
-// span is the records of a log after the first number, through the second.
+// span is a range of records in a log: those after span[0], through span[1].
 type span [2]record.Seq
 
-// usage is the result of measure. Its maps are never modified.
+// usage holds the sizes of old contents that Store.measure has found. Its maps are replaced as a whole, and never
+// modified.
 type usage struct {
-	bytes map[record.Seq]int64 // by snapshot
-	spans map[span]int64       // so that the next call reads only those that are new
+	bytes map[record.Seq]int64 // the size of each snapshot's old contents, by its sequence number
+	spans map[span]int64       // caches the size of each span, so that measure reads only new spans
 }
 
 // measure finds the size of the old contents that were saved between each snapshot and the next.
@@ -41,7 +45,7 @@ func (p *Store) measure() {
 	size := func(log *journal.Log, s span) int64 {
 		n, err := p.spanBytes(log, s)
 		if err != nil {
-			return 0 // until the snapshot is fetched again
+			return 0 // the size is unknown until the damaged snapshot is fetched again
 		}
 		now.spans[s] = n
 		return n
@@ -54,7 +58,7 @@ func (p *Store) measure() {
 		now.bytes[b.Seq] = size(p.log.Load(), span{b.After, end})
 	}
 	for _, l := range p.snapshots.Layers {
-		if b, ok := p.snapshots.newest(l.Seq); ok { // that of a removed snapshot serves the one before
+		if b, ok := p.snapshots.newest(l.Seq); ok { // The layer of a removed snapshot counts toward the snapshot before it, which still needs it.
 			now.bytes[b.Seq] += size(p.fetched.Load(), span{l.First - 1, l.Last})
 		}
 	}
@@ -69,7 +73,8 @@ func (p *Store) BytesOf(b Snapshot) int64 {
 	return p.usage.bytes[b.Seq]
 }
 
-// Offers implements reclaim.Source.
+// Offers lists the history and snapshots that the store could drop to free space on the journal's disk. It implements
+// reclaim.Source.
 func (p *Store) Offers() (list []reclaim.Offer) {
 	if p.idle.Load() {
 		return nil
@@ -102,8 +107,8 @@ func (p *Store) Offers() (list []reclaim.Offer) {
 
 func notHeld(b Snapshot) bool { return !b.Held() }
 
-// leading returns the oldest snapshots, up to the first that may not go or that a rollback needs. Only these free
-// their space at once, since the log is trimmed at its start.
+// leading returns the oldest snapshots, up to the first that mayGo rejects or that a rollback needs. Only dropping
+// these frees space at once, because the log of old contents is trimmed at its start.
 func (s *snapshots) leading(mayGo func(Snapshot) bool) []Snapshot {
 	back, goes := s.back()
 	target, _ := s.newest(back.Back)
@@ -120,8 +125,8 @@ func (s *snapshots) missingIsHeld(b Snapshot) bool {
 	return slices.ContainsFunc(s.Missing, func(o Snapshot) bool { return o.Same(b) && o.Held() })
 }
 
-// enclosed returns the automatic snapshots between an older named one and the newest of all. Compact frees their
-// space once they are gone.
+// enclosed returns the automatic snapshots that lie between an older named snapshot and the newest snapshot. Dropping
+// them frees no space at once, but Compact can free it afterwards.
 func (s *snapshots) enclosed() []Snapshot {
 	first := len(s.leading(Snapshot.Automatic))
 	if _, goes := s.back(); goes || first == len(s.List) {
@@ -130,7 +135,8 @@ func (s *snapshots) enclosed() []Snapshot {
 	return slices.DeleteFunc(slices.Clone(s.List[first:len(s.List)-1]), func(b Snapshot) bool { return !b.Automatic() })
 }
 
-// give runs f with the turn, unless the turn takes too long.
+// give runs f, which drops data to free space, under changeLock. It returns false if f dropped nothing, or if the lock
+// is not free within giveWait.
 func (p *Store) give(f func() bool) bool {
 	late := time.NewTimer(giveWait)
 	defer late.Stop()
@@ -148,7 +154,8 @@ func (p *Store) give(f func() bool) bool {
 	return true
 }
 
-// evict drops the oldest snapshot if it may go.
+// evict drops the oldest snapshot to free space, if mayGo accepts it and no rollback needs it. It reports whether it
+// did.
 func (p *Store) evict(mayGo func(Snapshot) bool) bool {
 	oldest := p.snapshots.leading(mayGo)
 	return p.dropForSpace(oldest[:min(1, len(oldest))])
@@ -209,25 +216,29 @@ func (p *Store) dropLayouts() bool {
 	return true
 }
 
-// FreeSpace returns how many more bytes named snapshots may use. History goes to provide them.
+// FreeSpace returns how many more bytes the old contents of named snapshots may use. History is dropped as necessary to
+// keep that space available.
 func (p *Store) FreeSpace() int64 {
 	d := p.o.Space.Disk()
 	return d.Free - d.Scarce()
 }
 
-// Fits reports whether a named snapshot of that size fits, if need be in the place of history.
+// Fits reports whether the journal's disk has space for a named snapshot of that size. It drops history and automatic
+// snapshots if that is needed to make the space.
 func (p *Store) Fits(bytes int64) bool {
 	return bytes <= p.FreeSpace() || p.o.Space.MakeSpace(bytes, reclaim.Automatic)
 }
 
-// spareSpace returns how many bytes a layout may use without costing any history.
+// spareSpace returns how many bytes can be used on the journal's disk, for example by a layout, before any history must
+// be dropped.
 func (p *Store) spareSpace() int64 {
 	d := p.o.Space.Disk()
 	return d.Free - d.Ample()
 }
 
-// makeSpace prepares a large save, as for a trim of the whole volume. The volume that causes it pays first: other
-// volumes lose a named snapshot only for a held one or a rollback. It gives up the turn meanwhile.
+// makeSpace frees space before Keep saves a large amount of old contents, as for a trim of the whole volume. This
+// volume's named snapshots are dropped before those of other volumes, which are dropped only for the sake of a held
+// snapshot or a rollback. It releases changeLock while package reclaim works.
 func (p *Store) makeSpace(bytes int64) error {
 	others := func(last reclaim.Class) bool {
 		p.leave()

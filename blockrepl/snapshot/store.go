@@ -21,32 +21,34 @@ import (
 // Comes from: the applier, with pending changes and snapshots; the volume, when its image is discarded. Does:
 // maintains the list of snapshots and the log of old contents. Goes to: the journal and the views.
 
-// MetaKey is the meta key that marks a journal log as a past.
+// MetaKey is the meta key that marks a journal log as one of a snapshot store. In the log of old contents, its value is
+// the list of snapshots.
 const MetaKey = "past"
 
-// keyMarked is a meta key of that log. It shows that Options.Reached has been called for this very log. 0.3.0 can
-// delete a log and begin another without updating the caller's mark.
+// keyMarked is a meta key of the log of old contents. It shows that Options.Reached has been called for this log, and
+// not only for an earlier one. Release 0.3.0 can delete the log and begin another without updating the position that
+// the caller has saved.
 const keyMarked = "marked"
 
 // Options configures a Store.
 type Options struct {
 	Image *image.Image
 	Self  record.ServerID
-	Log   func() (*journal.Log, error) // opens the past's own log, or makes it
-	// Fetched does the same for the contents that come from other servers.
+	Log   func() (*journal.Log, error) // opens or creates the log of old contents
+	// Fetched opens or creates the log for the contents of snapshots that come from other servers.
 	Fetched func() (*journal.Log, error)
-	// Reached, if not nil, is called with the durable end of the past's own log. It must not block.
+	// Reached, if not nil, is called with the durable end of the log of old contents. It must not block.
 	Reached func(record.Pos)
 	// Records returns the volume's own log, or nil until it exists.
 	Records func() *journal.Log
-	// Trim asks the volume to trim that log again, as far as Store.Trim allows. It must not block.
+	// Trim asks the volume to trim its own log again, as far as Store.Trim allows. It must not block.
 	Trim func()
 	Wall func() time.Time
-	// Space frees the journal's disk. The Store is one of its sources until Close.
+	// Space frees space on the journal's disk. Until Close, it may ask the Store to drop history or snapshots.
 	Space *reclaim.Reclaimer
-	// FileSystem is the journal's; see image.SpaceNeed.
+	// FileSystem identifies the file system that holds the journal; see image.SpaceNeed.
 	FileSystem uint64
-	// Mixed returns the number through which the image is inconsistent, as during a resync, or 0.
+	// Mixed returns the sequence number through which the image is inconsistent, as during a resync, or 0.
 	Mixed func() record.Seq
 	// Scratch creates a temporary file for views on the journal's disk. If it is nil, views use none.
 	Scratch func() (Scratch, error)
@@ -63,33 +65,36 @@ type Options struct {
 // Remove; the other methods are safe from any goroutine.
 type Store struct {
 	o    Options
-	idle atomic.Bool                 // no snapshots, and no writes awaiting durability
-	log  atomic.Pointer[journal.Log] // set under turn; nil until the log exists
-	// fetched is the log of the layers. It is set under turn, before there is one.
+	idle atomic.Bool                 // set while there are no snapshots, and no writes await durability
+	log  atomic.Pointer[journal.Log] // the log of old contents, or nil; set under changeLock
+	// fetched is the log of the layers, which hold fetched or compacted snapshots. It is set under changeLock, before
+	// the first layer is begun.
 	fetched atomic.Pointer[journal.Log]
-	// unsynced is set under turn from the arrival of a snapshot until Sync.
+	// unsynced is set from the completion of an incoming snapshot until Sync has stored the list of snapshots. It is
+	// set under changeLock.
 	unsynced atomic.Bool
-	// thinned is set when Compact may have work, and compacting while it copies.
+	// thinned is set when Compact may have work, because snapshots have changed. compacting is set while Compact copies
+	// old contents.
 	thinned, compacting atomic.Bool
 	pinned              atomic.Bool // a view reads contents that a compaction has replaced
 	// putOff is the estimate of a compaction that waits for space or for a better gain, or nil.
 	putOff      atomic.Pointer[waste]
-	pausesUntil atomic.Pointer[time.Time] // after a compaction; see waste.worthwhile
-	// freeingUntil is the time by which the disk shows the space of the last trim.
+	pausesUntil atomic.Pointer[time.Time] // when the pause after the last compaction ends; see waste.worthwhile
+	// freeingUntil is the time by which the file system will show the space that the last large trim has freed.
 	freeingUntil atomic.Pointer[time.Time]
 
 	// changeLock is the lock for changing the snapshots or the log, and guards the fields below. It is held across
 	// disk I/O. It is a channel because synctest time does not advance while a goroutine waits for a mutex.
 	changeLock chan struct{}
 	pending    []*journal.Pending
-	owed       bool // the stored snapshots are stale, because the update found the disk full
-	// unstored is set by changes of the snapshots that may wait for the next Tidy.
+	owed       bool // the list of snapshots must be stored again, because the disk was full
+	// unstored is set when the list of snapshots has a change that need not be stored before the next Tidy.
 	unstored bool
-	stored   []Snapshot    // the list at the last call of store
+	stored   []Snapshot    // the list of snapshots at the last call of store
 	warned   bool          // the early loss of an automatic snapshot was reported
-	spent    time.Duration // not stored yet
+	spent    time.Duration // the time deducted from retentions since the list was last stored
 	batch    []*record.Record
-	bytes    int64 // of batch
+	bytes    int64 // the size of the records in batch
 	habit    record.Habit
 	// Limits that tests lower; see the constants of the same names.
 	listMax     int
@@ -98,38 +103,42 @@ type Store struct {
 	laySlow     time.Duration
 	layStep     int
 
-	// since holds the blocks that were saved since the newest snapshot. Its writers hold both turn and sinceMu.
+	// since holds the blocks that were saved since the newest snapshot. Its writers hold both changeLock and sinceMu.
 	since   blocks
-	sinceMu sync.Mutex // never held during I/O
+	sinceMu sync.Mutex // guards since; never held during I/O
 
-	mu        sync.Mutex // guards the fields below, whose writers also hold turn; never held during I/O
+	// mu guards the fields below, and is never held during I/O. The writers of snapshots, tail and usage also hold
+	// changeLock.
+	mu        sync.Mutex
 	snapshots snapshots
-	tail      []content // contents after the newest list
-	tailBytes int64     // bytes of their records
+	tail      []content // the old contents that no list record indexes yet
+	tailBytes int64     // the estimated size of the records of tail
 	usage     usage
 	views     map[*View]struct{}
-	edits     uint64       // Inventory.Edits; changed without turn
-	damage    []record.Seq // records that readers found damaged; changed without turn
-	// closed prevents new layouts.
+	edits     uint64       // Inventory.Edits; changed without changeLock
+	damage    []record.Seq // records that readers found damaged; changed without changeLock
+	// closed is set by Close, and keeps views from starting to build new layouts.
 	closed bool
-	// In the volume's own log, only the past needs the records through spared, and those through trimmedTo
-	// may be gone.
+	// spared and trimmedTo are sequence numbers in the volume's own log. Only this store still needs the records
+	// through spared. The records through trimmedTo may have been trimmed.
 	spared, trimmedTo record.Seq
-	// exact is the automatic snapshot above which records are retained for history, or 0.
+	// exact is the sequence number of the automatic snapshot above which the volume's records are retained for history,
+	// or 0.
 	exact record.Seq
 	auto  struct { // the newest automatic snapshot seen
 		seq record.Seq
 		at  time.Time
 	}
 
-	layouts sync.WaitGroup // their goroutines
+	layouts sync.WaitGroup // counts the goroutines that build layouts or spill maps to files
 	laying  chan struct{}  // a lock: one layout is built at a time
 }
 
-// spentMax bounds the elapsed retention that is not stored yet, and so how much a crash can extend it.
+// spentMax bounds the time that Tidy deducts from the snapshots' retention before it stores the list. A crash can
+// therefore delay an expiry by at most this much.
 const spentMax = 10 * time.Minute
 
-// New makes a past without snapshots.
+// New returns a Store without snapshots.
 func New(o Options) *Store {
 	p := &Store{o: o, changeLock: make(chan struct{}, 1), laying: make(chan struct{}, 1), views: map[*View]struct{}{}, listMax: listMax, spillPieces: spillPieces, layLeast: layLeast, laySlow: laySlow, layStep: layStep}
 	p.idle.Store(true)
@@ -137,10 +146,10 @@ func New(o Options) *Store {
 	return p
 }
 
-// Load restores the last run's state, and must precede any apply. A non-empty broken explains that the image
-// changed without saving old contents, possibly for all records through last; Load then drops the snapshots.
-// It also drops them if log ends below reached, the last end that was passed to Options.Reached. The image may be
-// ahead of such a log, and the redo would save new contents as old ones.
+// Load restores the last run's state from log, and must be called before any record is applied. A non-empty broken
+// explains that the image changed without saving old contents, possibly for all records through last; Load then drops
+// the snapshots. It also drops them if log ends below reached, the last end that was passed to Options.Reached. The
+// image may be ahead of such a log, and the redo after a crash would save new contents as old ones.
 func (p *Store) Load(log *journal.Log, last, reached record.Seq, broken string) error {
 	value, ok, err := log.Meta(MetaKey)
 	if err != nil || !ok && reached == 0 {
@@ -173,7 +182,7 @@ func (p *Store) Load(log *journal.Log, last, reached record.Seq, broken string) 
 		return p.drop(broken, snapshots{Passed: last, History: p.snapshots.History, Missing: p.snapshots.Missing, Ended: p.snapshots.Ended})
 	}
 	if a := p.snapshots.Incoming; a != nil && a.Local {
-		p.change(func() { p.snapshots.Incoming = nil }) // the next compaction starts over
+		p.change(func() { p.snapshots.Incoming = nil }) // drop the interrupted compaction; the next one starts over
 		p.report(p.store(nil))
 	}
 	p.change(p.loadHistory)
@@ -183,7 +192,7 @@ func (p *Store) Load(log *journal.Log, last, reached record.Seq, broken string) 
 	return nil
 }
 
-// leave releases turn.
+// leave updates p.idle and releases changeLock.
 func (p *Store) leave() {
 	p.idle.Store(len(p.snapshots.List)+len(p.snapshots.Missing) == 0 && len(p.pending) == 0 && !p.owed)
 	<-p.changeLock
@@ -228,7 +237,9 @@ func (p *Store) Take(b Snapshot) error {
 			p.exact = b.Seq
 		}
 	})
-	p.setSince(blocks{}) // also on a replay, when the bitmap may wrongly show blocks as saved
+	// Clear the set of saved blocks even if the record is a replay, because the set may then wrongly show blocks as
+	// saved.
+	p.setSince(blocks{})
 	if taken {
 		if p.FreeSpace() < 0 && b.Back == 0 && !p.snapshots.holds(b.Name) {
 			p.change(func() { p.snapshots.remove(b.Name, b.Seq+1) })
@@ -265,7 +276,7 @@ func (p *Store) Back() (Snapshot, bool) {
 	return p.snapshots.back()
 }
 
-// Arrived marks the rollback from the named snapshot as finished by record seq.
+// Arrived ends the rollback that started at the named snapshot, as record seq commands.
 func (p *Store) Arrived(name string, seq record.Seq) error {
 	return p.update(func() bool { return p.snapshots.arrived(name, seq) })
 }
@@ -280,7 +291,8 @@ func (p *Store) update(do func() (changed bool)) error {
 	return p.edit(do)
 }
 
-// edit runs do under mu, and returns once its change of the snapshots is durable. The caller has the turn.
+// edit runs do under mu. If do reports that it has changed the list of snapshots, edit returns once the list is
+// durable. The caller holds changeLock.
 func (p *Store) edit(do func() (changed bool)) error {
 	changed := false
 	p.change(func() { changed = do() })
@@ -292,8 +304,9 @@ func (p *Store) edit(do func() (changed bool)) error {
 	return p.settle()
 }
 
-// Drop removes all snapshots, before the journal is reset and the image is changed other than by records. It
-// does not wait for the disk, because later journal writes become durable only after it.
+// Drop removes all snapshots. It is called before the volume's journal is reset and the image is changed other than by
+// records, as in a resync. It does not wait for the disk, because later journal writes become durable only after its
+// own write.
 func (p *Store) Drop(why string) {
 	p.change(func() {
 		p.spared = 0
@@ -306,11 +319,12 @@ func (p *Store) Drop(why string) {
 	p.changeLock <- struct{}{}
 	defer p.leave()
 	p.tellGone(p.snapshots.List, why)
-	p.change(func() { p.snapshots.List = nil }) // none is missing: the records that this server skips may remove it
+	// Do not note the snapshots as missing, because the records that this server skips may remove them.
+	p.change(func() { p.snapshots.List = nil })
 	p.report(p.drop(why, snapshots{}))
 }
 
-// drop replaces the state with now, and reports the old snapshots as gone.
+// drop replaces the store's persistent state with now, and reports the previous snapshots as gone for the reason why.
 func (p *Store) drop(why string, now snapshots) error {
 	gone := p.snapshots.List
 	now.Lists = p.snapshots.Lists
@@ -319,10 +333,11 @@ func (p *Store) drop(why string, now snapshots) error {
 	return p.storeAndForget()
 }
 
-// Idle reports whether there is nothing to tidy.
+// Idle reports whether the store has no snapshots and no pending writes, so that Tidy has nothing to do.
 func (p *Store) Idle() bool { return p.idle.Load() }
 
-// Tidy expires snapshots and measures the others. It is called periodically and may block on the disk.
+// Tidy deducts the time passed from the snapshots' retention, drops those that have expired, and measures the space of
+// the others. It is called periodically and may block on the disk.
 func (p *Store) Tidy(passed time.Duration) {
 	p.changeLock <- struct{}{}
 	defer p.leave()
@@ -377,7 +392,8 @@ const (
 	tooMany  = "a volume has at most 1024 snapshots"
 )
 
-// storeAndForget stores the snapshots, and then calls forget. The contents stay until the list is stored.
+// storeAndForget writes the list of snapshots to the journal, and then trims the old contents that no snapshot needs.
+// If the list cannot be written, the contents stay.
 func (p *Store) storeAndForget() error {
 	if err := p.store(nil); err != nil {
 		return err
@@ -433,9 +449,11 @@ func (p *Store) watchers() []*View {
 	return slices.Collect(maps.Keys(p.views))
 }
 
-// store writes recs to the journal or, if recs is nil, the snapshots. Call settle to make them durable.
+// store writes recs to the log of old contents or, if recs is nil, the list of snapshots. Call settle to wait until the
+// write is durable.
 func (p *Store) store(recs []*record.Record) error {
-	b := journal.Batch{Records: recs, Pack: true, Urgent: true} // the changes are committed, and reads wait for them
+	// The write is urgent, because the changes that wait for it are committed, and reads wait for those changes.
+	b := journal.Batch{Records: recs, Pack: true, Urgent: true}
 	if recs == nil {
 		p.change(func() {
 			p.snapshots.prune()
@@ -458,11 +476,12 @@ func (p *Store) store(recs []*record.Record) error {
 	return nil
 }
 
-// settle waits until all that was handed to the journal is durable.
+// settle waits until all of the store's writes to the journal are durable. It first stores the list of snapshots if
+// that is still owed.
 func (p *Store) settle() error {
 	if p.owed {
 		if err := p.store(nil); errors.Is(err, journal.ErrNoSpace) {
-			return fmt.Errorf("%w: %w", image.ErrNoSpace, err) // the image must wait
+			return fmt.Errorf("%w: %w", image.ErrNoSpace, err) // the applier must wait for space before it changes the image
 		} else if err != nil {
 			return err
 		}

@@ -12,8 +12,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a request to open a past state. Does: resolves each byte to the record that wrote it since the
-// base snapshot, or else its first saved content, or else the image. Goes to: the reader.
+// Comes from: a request to open an earlier state of the volume. Does: resolves each byte to the record that wrote it
+// since the base snapshot, or else its first saved content, or else the image. Goes to: the reader.
 
 // ErrGone means that the snapshot is no longer available.
 var ErrGone = errors.New("the snapshot is gone")
@@ -26,36 +26,41 @@ var ErrLost = errors.New("this content could not be read when it was replaced")
 // or 12 while spilling (extent_map.go), and its record cache up to 4 MiB (reading.go). Heavy reading adds 20
 // MiB, and as much space on the journal's disk as was overwritten (layout.go).
 type View struct {
-	Snapshot          // the state shown; between snapshots its name is the number
-	below    Snapshot // the base: the newest snapshot at or below it
+	Snapshot          // the state shown; between snapshots, its name is the sequence number
+	below    Snapshot // the base snapshot: the newest one at or below the state shown
 	p        *Store
-	where    extentMap // old contents in the past's log
-	written  extentMap // last writes since below, in the volume's log; Seq 0 means zeroes; immutable
-	layers   []layer   // those that where draws on, ascending by First; immutable
-	alone    bool      // it is not shared
-	until    *Snapshot // if not nil, where ends at this snapshot
+	where    extentMap // maps overwritten ranges to the records of their old contents
+	// Written maps the ranges written since the base snapshot to the last of the volume's records that wrote them. Seq
+	// 0 means zeroes. It is immutable once the view is open.
+	written extentMap
+	layers  []layer   // the layers whose records where refers to, ascending by First; immutable
+	alone   bool      // the view is not shared with other readers
+	until   *Snapshot // if not nil, the view knows only the blocks overwritten before this snapshot
 
-	// plainBytes sums up all pieces that were added to where, including those that an older one covers.
+	// plainBytes is the uncompressed size of all pieces that were added to v.where, including those that an older piece
+	// covers.
 	plainBytes atomic.Int64
 
-	users  int           // guarded by the past's mu
+	users  int           // counts the references to the view; guarded by Store.mu
 	opened chan struct{} // closed once the view is open or err is set
 	err    error
 
-	// changes is incremented when where or gone changes, always before the image is overwritten.
+	// changes is incremented whenever v.where or v.gone changes, always before the image is overwritten. A reader uses
+	// it to detect that the image may have changed during its read.
 	changes atomic.Int64
-	mu      sync.Mutex // no I/O under it
+	mu      sync.Mutex // guards gone, queued and built; never held during I/O
 	gone    string     // why the view has ended, or ""
-	queued  []content  // contents saved while the lists are being read; nil afterwards
+	queued  []content  // old contents saved while the view is being opened; nil afterwards
 	built   bool
 
 	recent recent
-	laid   [2]layout          // of the past's log, and of the volume's
+	laid   [2]layout          // the layouts of the log of old contents, and of the volume's own log
 	wanted context.Context    // ends when the layouts are dropped
 	drop   context.CancelFunc // discards the layouts, so that reads use the logs again
 }
 
-// join returns the existing view of seq, which may still be opening, or registers a new one.
+// join returns the shared view at sequence number seq, which may still be opening, and adds a reference to it. If there
+// is none, it registers a new view, which the caller must open.
 func (p *Store) join(b Snapshot, seq record.Seq) (v *View, found bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -91,7 +96,8 @@ func (v *View) open() error {
 	p := v.p
 	b := v.below
 	p.mu.Lock()
-	// A snapshot that was fetched again has other contents than the caller's copy of it names.
+	// Compare where the contents are stored too, because b is out of date if the snapshot was fetched again since the
+	// caller got it.
 	there := slices.ContainsFunc(p.snapshots.List, b.storedAs)
 	if a := p.snapshots.Incoming; v.alone && a != nil && a.Seq == b.Seq && a.After == b.After && a.Base == b.Layer {
 		there = true
@@ -122,8 +128,9 @@ func (v *View) open() error {
 	return nil
 }
 
-// addLists adds the lists from the snapshot through newest. It reads each twice, because they are linked
-// backwards, must be added oldest first, and may not all fit in memory.
+// addLists adds to the view the old contents that the list records index, from the base snapshot through list newest.
+// It reads each list twice, because the lists are linked backwards, must be added oldest first, and may not all fit in
+// memory.
 func (v *View) addLists(newest record.Seq) error {
 	var all []record.Seq
 	for newest > v.below.After {
@@ -163,7 +170,8 @@ func (p *Store) list(seq record.Seq) (before record.Seq, list []content, err err
 	return before, list, err
 }
 
-// add adds contents, oldest first, and reports whether the map should spill.
+// add adds to v.where those of the old contents in list that were saved after the base snapshot. list is oldest first.
+// add reports whether the map should spill to a file.
 func (v *View) add(list []content) (long bool) {
 	found := make([]piece, 0, len(list))
 	for _, c := range list {
@@ -175,14 +183,15 @@ func (v *View) add(list []content) (long bool) {
 	return v.where.add(found...)
 }
 
-// move spills a to a file and logs a failure.
+// move spills the pieces that map a has in memory to a file, and logs a failure.
 func (v *View) move(a *extentMap) {
 	if err := a.move(); err != nil {
 		v.p.o.Logger.Warn("cannot write the index of a snapshot's blocks to disk, so the index stays in memory", "err", err)
 	}
 }
 
-// onSaved adds contents that are about to be overwritten in the image. The caller holds the past's mu.
+// onSaved adds newly saved old contents to the view, just before their blocks are overwritten in the image. The caller
+// holds Store.mu.
 func (v *View) onSaved(list []content) {
 	if v.until != nil {
 		return
@@ -245,7 +254,8 @@ func (v *View) goneOr(err error) error {
 	return err
 }
 
-// replaced appends the saved pieces that overlap x to list, in ascending order.
+// replaced appends to list the pieces that overlap x and that were overwritten since the base snapshot, in ascending
+// order.
 func (v *View) replaced(list []piece, x record.Extent) ([]piece, error) {
 	list, err := v.where.within(list, x)
 	return list, v.goneOr(err)

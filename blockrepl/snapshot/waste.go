@@ -9,11 +9,13 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 )
 
-// Comes from: Compact. Does: estimates what a compaction would copy and free, and decides whether that is worth it.
-// Goes to: Compact, and package reclaim, which drops no named snapshot while such space is on its way.
+// Comes from: Compact. Does: estimates what a compaction would copy and free, and decides whether the gain is worth the
+// copying. Goes to: Compact, and package reclaim, which drops no named snapshot while a compaction is about to free
+// space.
 
 const (
-	// pauseLeast and pausePerMiB set the rest after a compaction, during which only a large gain starts another.
+	// pauseLeast and pausePerMiB set the pause after a compaction: its minimum, and its length per MiB copied. During
+	// the pause, only a large gain or a lack of space starts another compaction.
 	pauseLeast  = 10 * time.Second
 	pausePerMiB = time.Second
 	// layerBytes is about the size of an empty layer.
@@ -22,9 +24,9 @@ const (
 
 // waste is the estimate for one compaction, in bytes.
 type waste struct {
-	stored int64 // by the snapshots now
-	needed int64 // by them afterwards, if all their contents compress equally well
-	most   int64 // bounds the true value of needed
+	stored int64 // the space that the snapshots take now
+	needed int64 // the space that they take afterwards, if all contents compress equally well
+	most   int64 // an upper bound on the space that they take afterwards
 }
 
 func (w waste) plus(o waste) waste {
@@ -33,16 +35,18 @@ func (w waste) plus(o waste) waste {
 
 func (w waste) gain() int64 { return w.stored - w.needed }
 
-// gains reports whether the compaction frees more than one part of what it copies, and more than a trifle.
+// gains reports whether the compaction frees more than 1/parts of the bytes that it copies, and more than a negligible
+// amount.
 func (w waste) gains(d reclaim.Disk, parts int64) bool {
 	return w.gain() > max(w.needed/parts, d.Reserve/64, blockBytes)
 }
 
-// partsMost is the largest argument of gains: a compaction never copies more than that many times its gain.
+// partsMost limits the cost of a compaction: it never copies more than partsMost times the bytes that it frees. It is
+// the largest argument of gains.
 const partsMost = 8
 
-// worthwhile reports whether to compact now. A gain that is smaller than the copy is taken if space is short, or if
-// the volume has rested and the copy costs no history.
+// worthwhile reports whether to compact now. A compaction that copies more than it frees is accepted only if space is
+// short, or if the pause after the last compaction is over and the copy displaces no history.
 func (w waste) worthwhile(d reclaim.Disk, pauseIsOver bool) bool {
 	switch {
 	case d.Free < d.Ample():
@@ -53,7 +57,8 @@ func (w waste) worthwhile(d reclaim.Disk, pauseIsOver bool) bool {
 	return w.gains(d, 1)
 }
 
-// fits reports whether the disk has the space for the copy. On a scarce one, a good chance is enough.
+// fits reports whether the disk has space for the compaction's copy. If space is scarce, the likely size of the copy
+// must fit; otherwise its upper bound must.
 func (w waste) fits(d reclaim.Disk) bool {
 	if d.Free < d.Scarce() {
 		return w.needed <= compactSpace(d)
@@ -61,8 +66,9 @@ func (w waste) fits(d reclaim.Disk) bool {
 	return w.most <= compactSpace(d)
 }
 
-// compactSpace returns how many bytes a compaction may write. It does not make space scarce, which would cost named
-// snapshots. Once space is scarce it may use all but the reserve, or removing a snapshot could never end that.
+// compactSpace returns how many bytes a compaction may write. A compaction must not make space scarce, because named
+// snapshots would then be dropped. If space is scarce already, it may use all but the reserve, because otherwise
+// removing a snapshot could never end the shortage.
 func compactSpace(d reclaim.Disk) int64 {
 	if d.Free < d.Scarce() {
 		return d.Free - d.Reserve
@@ -70,8 +76,9 @@ func compactSpace(d reclaim.Disk) int64 {
 	return d.Free - d.Scarce()
 }
 
-// estimate measures a result of compactable. It leaves the newest snapshot as it is if copying that one gains too little
-// or does not fit, and returns the list that remains. It stops early if no compaction can be worthwhile.
+// estimate returns how much a compaction of list, a result of compactable, would copy and free. It leaves out the
+// newest snapshot if copying that one gains too little or does not fit, and returns the list that remains. It stops
+// early if no compaction can be worthwhile.
 func (p *Store) estimate(ctx context.Context, list []Snapshot, d reclaim.Disk) (_ []Snapshot, w waste, err error) {
 	log := p.log.Load()
 	last := len(list) - 1
@@ -86,7 +93,7 @@ func (p *Store) estimate(ctx context.Context, list []Snapshot, d reclaim.Disk) (
 		return nil, w, err
 	}
 	w.stored += p.fetchedBytes()
-	if list[last].Layer != 0 { // fetchedBytes has counted its layers
+	if list[last].Layer != 0 { // w.stored includes the newest snapshot's layers already, through fetchedBytes, so do not count them twice.
 		newest.stored = log.Bytes() + p.fetchedBytes() - w.stored
 	}
 	for i := 0; i < last && (w.gains(d, partsMost) || w.plus(newest).gains(d, partsMost)); i++ {
@@ -111,7 +118,7 @@ func (p *Store) fetchedBytes() int64 {
 	return 0
 }
 
-// pauseIsOver reports whether the last compaction was long enough ago.
+// pauseIsOver reports whether the pause after the last compaction has ended.
 func (p *Store) pauseIsOver() bool {
 	until := p.pausesUntil.Load()
 	return until == nil || !time.Now().Before(*until)

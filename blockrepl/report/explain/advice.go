@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// commands maps advice to the command to type.
+// commands maps each kind of advice that is a command to the command line that the operator should type.
 var commands = map[health.Do]string{
 	health.DoStatus:    "blockrepl status {volume}",
 	health.DoPromote:   "blockrepl volume promote {volume}",
@@ -21,7 +21,7 @@ var commands = map[health.Do]string{
 	health.DoAddMember: "blockrepl volume member add {volume} {id}",
 }
 
-// acts maps advice that is not a command to its text.
+// acts maps each kind of advice that is not a command to the text that the operator reads.
 var acts = map[health.Do]string{
 	health.DoWait:         "wait for a minute",
 	health.DoStopClients:  "stop the clients of {volume} and compare both sides",
@@ -51,7 +51,7 @@ func (s Speaker) Advice(list []health.Advice) string {
 	var b strings.Builder
 	for i := range list {
 		if i > 0 && list[i].Then && list[i-1].Do == health.DoStop {
-			s.Passes = nil // a stopped server forwards nothing
+			s.Passes = nil // The previous step stops this server, so it cannot forward the commands of later steps.
 		}
 		text := s.advice(&list[i])
 		switch {
@@ -68,7 +68,7 @@ func (s Speaker) Advice(list []health.Advice) string {
 	return b.String()
 }
 
-// advice formats one step.
+// advice formats one step of a list of advice for the operator.
 func (s Speaker) advice(a *health.Advice) string {
 	text := cmp.Or(acts[a.Do], string(a.Do))
 	if command, ok := commands[a.Do]; ok {
@@ -97,7 +97,8 @@ func (s Speaker) advice(a *health.Advice) string {
 	).Replace(s.template(text))
 }
 
-// start advises bringing absent servers back. The cluster's status has the remedy for each refusal.
+// start returns the advice for bringing the absent servers ids back: to start those that are off, and to repair the
+// links of those that are refused. For a refused link it points to the cluster's status, which has the remedy.
 func (s Speaker) start(ids []record.ServerID) string {
 	var off, refused []record.ServerID
 	for _, id := range ids {
@@ -118,7 +119,8 @@ func (s Speaker) start(ids []record.ServerID) string {
 	return start + ", and " + admit
 }
 
-// place returns where to run a command: as text, or as flags if this server can forward it.
+// place says on which server the operator must run the advised command. It returns words such as "on b", or a --server
+// flag if this server can forward the command. Both are empty if the place needs no mention.
 func (s Speaker) place(a *health.Advice) (where string, flags []string) {
 	passes := func(id record.ServerID) bool { return s.Passes != nil && s.Passes(id) }
 	by := slices.IndexFunc(a.At, passes)
@@ -135,9 +137,11 @@ func (s Speaker) place(a *health.Advice) (where string, flags []string) {
 		return "", nil
 	case by >= 0:
 		return "", []string{"--server", a.At[by].String()}
-	case s.Away && a.Highest && a.At[0] == s.Self: // the reader's own server may be blank
+	// The operator is on another server, which may never have had the volume, so the command names this one.
+	case s.Away && a.Highest && a.At[0] == s.Self:
 		return "", []string{"--server", s.Self.String()}
-	case s.Away && a.Do == health.DoPromote && len(a.At) == 0 && (len(a.Off) > 0 || !a.Lost.IsZero()): // the condition replaces "here"
+	// The command's condition takes the place of "to take over here", so the text must name the server.
+	case s.Away && a.Do == health.DoPromote && len(a.At) == 0 && (len(a.Off) > 0 || !a.Lost.IsZero()):
 		return "on " + s.Self.String(), nil
 	case len(a.At) == 0:
 		return "", nil
@@ -147,7 +151,8 @@ func (s Speaker) place(a *health.Advice) (where string, flags []string) {
 	return "on " + s.list(a.At, "or"), nil
 }
 
-// condition returns when or why to run a command, or "".
+// condition returns the clause that precedes an advised command and says when or why to run it, or "". off names the
+// servers of a.Off.
 func condition(a *health.Advice, off string) string {
 	switch what := purpose(a); {
 	case len(a.Off) == 1:

@@ -25,7 +25,7 @@ var details = map[health.Why]string{
 	health.WhyManyEpochs:    "it claims to know {0} masters",
 	health.WhyBothContinued: "split brain: epoch {0} there and epoch {1} here both continued",
 
-	// Why a mastership or a candidacy ended.
+	// Why a server stopped being the master, or a candidate for master.
 	health.WhyKnowsEpoch:   "server {0} knows a newer master",
 	health.WhyTakesEpoch:   "server {0} is taking over",
 	health.WhyLeadsEpoch:   "server {0} leads",
@@ -42,7 +42,7 @@ var details = map[health.Why]string{
 	health.WhyRefuses:      "server {0} refuses: {1}",
 	health.WhyOutBy:        "the servers in sync are now {2}",
 
-	// Why a promise or a handover is refused.
+	// Why a server refuses its vote (a promise) to a candidate, or a master refuses to hand over.
 	health.WhyNoPromise:     "it refuses its vote: {0}",
 	health.WhyNotItsEpoch:   "it takes itself for {1}",
 	health.WhyIsPromised:    "it has promised to follow another server already",
@@ -57,7 +57,7 @@ var details = map[health.Why]string{
 	health.WhyHandsOverTo:   "it hands over to {0} already",
 	health.WhyNotSynced:     "{0} is not in the in-sync set ({1})",
 
-	// Why a server does not follow, or needs a resync.
+	// Why a server does not follow the master, or needs a resync.
 	health.WhyDoesNotJoin:   "it does not join: {0}",
 	health.WhyCopying:       "its image is still being copied",
 	health.WhyBeingCopied:   "its image is being copied",
@@ -109,7 +109,7 @@ var details = map[health.Why]string{
 	health.WhyShrinks:       "the volume has {0} bytes; shrinking would cut off data",
 	health.WhyGoesBack:      "the volume is going back to an earlier state",
 
-	// Why a command's record is refused.
+	// Why the master refuses to write the record of an operator's command.
 	health.WhyNotNow:          "nothing was changed, because the volume accepts no changes now: {cause}",
 	health.WhyUnconfirmed:     "nothing was changed, because the volume accepts no changes now: {cause}",
 	health.WhyNoMasterAnswers: "server {0} reaches no master",

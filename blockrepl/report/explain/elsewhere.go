@@ -12,9 +12,9 @@ var (
 	thisCopy   = regexp.MustCompile(`\bthis asynchronous copy\b`)
 )
 
-// template adapts a template to the reader's location. For a reader on another server it replaces "this
-// server" and "here" with the server's name. Templates with neither start with {at} or {on}, which expand to
-// the name there and to nothing locally. Values substituted later are not rewritten.
+// template adapts a message template to the server on which the operator reads it. If s.Away is set, it replaces "this
+// server" and "here" with the name of s.Self. A template with neither phrase starts with {at} or {on}, which expand to
+// that name if s.Away is set, and to nothing otherwise. Values that are substituted later are not rewritten.
 func (s Speaker) template(text string) string {
 	at := ""
 	on := ""
@@ -29,7 +29,8 @@ func (s Speaker) template(text string) string {
 	return strings.ReplaceAll(strings.ReplaceAll(text, "{at}", at), "{on}", on)
 }
 
-// Text formats the caller's template with the same adaptation to the reader's location as this package's own.
+// Text is like fmt.Sprintf. If s.Away is set, it first replaces "this server" and "here" in format with the server's
+// name, as in this package's own messages.
 func (s Speaker) Text(format string, args ...any) string {
 	return fmt.Sprintf(s.template(format), args...)
 }

@@ -17,18 +17,19 @@ import (
 // Speaker formats messages about one volume from one server's point of view.
 type Speaker struct {
 	Volume string
-	Self   record.ServerID // if zero, the text names every server and can be read anywhere
+	Self   record.ServerID // Self is the server that speaks. If it is zero, the text names every server and can be read anywhere.
 	// Passes reports whether this server can forward commands to a peer. If nil, it forwards none.
 	Passes func(record.ServerID) bool
-	// Refused reports whether a peer has no link because one side refuses it, so that starting it would not help. It
-	// may be nil.
+	// Refused reports whether a peer has no link because one side refuses the link, so that starting the peer would not
+	// help. It may be nil.
 	Refused func(record.ServerID) bool
-	// Away is set if the text will be read on another server.
+	// Away is set if the text will be read on a server other than Self. The text then names Self instead of saying
+	// "this server".
 	Away bool
 }
 
-// Status returns the reason for a volume's state and the advice; either may be "". For passes, see
-// Speaker.Passes.
+// Status returns the reason for a volume's state and the advice for the operator; either may be "". passes reports
+// whether this server can forward commands to a peer; see Speaker.Passes.
 func Status(v *replica.Status, passes func(record.ServerID) bool) (reason, next string) {
 	s := Speaker{Volume: v.Name, Self: v.Self, Passes: passes}
 	return s.Reasons(v.Reasons), s.Advice(v.Next)
@@ -64,7 +65,7 @@ func (s Speaker) name(id record.ServerID) string {
 	return id.String()
 }
 
-// list names servers: "a, b and c" where last is "and".
+// list joins the names of servers with commas and the conjunction last, as in "a, b and c".
 func (s Speaker) list(ids []record.ServerID, last string) string {
 	words := make([]string, len(ids))
 	for i, id := range ids {

@@ -14,10 +14,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// reasons holds the templates. {server} is the first server, {servers} all of them, and {others} all but the
-// first. {because} is the cause in parentheses, if any.
+// reasons maps each reason for a volume's state, or for a command's result, to its message template. {server} is the
+// first of Reason.Servers, {servers} all of them, and {others} all but the first. {because} is the cause in
+// parentheses, if there is one.
 var reasons = map[health.Why]string{
-	// Why this server cannot take part.
+	// Why this server cannot take part in the volume.
 	health.WhyFailed:      "{at}{text}",
 	health.WhySplit:       "this server and {server} each continued without the other",
 	health.WhyKeptOff:     "{text} must wait on this server, because of earlier writes on the side of {server} in the split brain",
@@ -57,7 +58,7 @@ var reasons = map[health.Why]string{
 	health.WhyNoSpace:        "{server} has no space for more records{usage}",
 	health.WhyImageHangs:     "writes are blocked: the image of {server} has taken nothing above number {number} for {time}, and pending writes might fill it",
 
-	// Why a candidate does not lead yet.
+	// Why a candidate has not become the master yet.
 	health.WhyForeign:  "it needs {server}, but {text}",
 	health.WhyLostData: "it needs {server}, which has lost data",
 	health.WhyTail:     "it waits for the records above number {number} from {server}",
@@ -78,7 +79,7 @@ var reasons = map[health.Why]string{
 	health.WhySlowed:      "writes are slowed down until it has caught up",
 	health.WhySlow:        "{server} is slow: each write waits {wait} for it, and {least} for the others",
 
-	// A slave's view.
+	// Why the volume is not healthy, as a slave sees it.
 	health.WhyBehind:     "this server has reached number {number} of {of}",
 	health.WhyAsyncAt:    "this asynchronous copy has reached number {number} of {of}",
 	health.WhyNotYet:     "this server has reached number {number}, and is not in sync yet",
@@ -124,7 +125,7 @@ var reasons = map[health.Why]string{
 	health.WhyLedAlone:      "{server} has led this volume by itself; if nobody needs what was written there, stop {server} and type there: blockrepl journal remove DATA {volume}",
 	health.WhyMayCreate:     "{server} may just be creating the volume; look at the status, then try again",
 
-	// Arguments for and against a promotion.
+	// Facts that speak for or against promoting this server to master.
 	health.WhyLeads:        "this server is the master already",
 	health.WhyStepsDown:    "the master, {server}, answers, and steps down for this server",
 	health.WhyMasterSilent: "the master, {server}, does not answer",
@@ -161,7 +162,7 @@ func (s Speaker) Refusal(res *replica.Result) error {
 	return fmt.Errorf("%w: %s", res.Err, s.Reasons(res.Why))
 }
 
-// Reasons puts the facts about a volume into one line.
+// Reasons formats the reasons for a volume's state as one line, separated by semicolons.
 func (s Speaker) Reasons(list []health.Reason) string {
 	parts := make([]string, len(list))
 	for i := range list {
@@ -211,7 +212,7 @@ func diskUsage(d *wire.Disk) string {
 	if d.Need == 0 {
 		return ""
 	}
-	if d.Free == 0 { // df may show free space all the same
+	if d.Free == 0 { // The message also mentions quotas, because df may show free space although writes fail.
 		return fmt.Sprintf(": %s is full, or refuses writes as under a quota", d.Path)
 	}
 	return fmt.Sprintf(": %d MiB are free in %s, %d MiB are needed", d.Free/mib, d.Path, (d.Need+mib-1)/mib)
@@ -240,7 +241,8 @@ func peer(state health.PeerState, why string) string {
 	return cmp.Or(why, "it does not answer")
 }
 
-// state returns the suffix that describes an out-of-sync peer, or "" if it adds nothing.
+// state returns the suffix, such as ": it is catching up", for the message that a peer is not in sync. It returns "" if
+// there is nothing to add.
 func state(is health.PeerState, why string) string {
 	if is == 0 || is == health.Live && why == "" {
 		return ""
@@ -257,7 +259,7 @@ func long(d time.Duration) string {
 	return units.Short(d.Round(step))
 }
 
-// fine formats a write latency.
+// fine formats a write latency, rounded to 0.1 ms below 10 ms, and to 1 ms otherwise.
 func fine(d time.Duration) string {
 	if d < 10*time.Millisecond {
 		return d.Round(100 * time.Microsecond).String()

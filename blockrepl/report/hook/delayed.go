@@ -12,25 +12,26 @@ const (
 	// delayLeast is the minimum delay of an event, so that the same event for other volumes can be merged into
 	// it.
 	delayLeast = time.Second
-	// delayMost is the maximum delay, for a kind that keeps recurring.
+	// delayMost is the maximum delay of an event. The delay grows toward it while events of one kind keep recurring.
 	delayMost = time.Minute
 )
 
-// delayed delays events, so that the program runs once for an event that affects many volumes.
+// delayed holds events back for a while and merges them, so that the hook program runs only once for an event that
+// affects many volumes.
 type delayed struct {
 	events client.Gathering
 	due    time.Time // when the events are released
 	last   map[client.EventKind]lastDelay
 }
 
-// lastDelay is the last delay for a kind of event, and when it ended.
+// lastDelay records how long events of one kind were last held back, and when they were released.
 type lastDelay struct {
 	delay    time.Duration
 	released time.Time
 }
 
-// delay returns how long to delay an event of this kind. It doubles while the kind keeps recurring, so volumes
-// that get back in sync one by one cause few runs.
+// delay returns how long to hold back an event of this kind. The delay doubles while the kind keeps recurring, so that
+// volumes that get back in sync one by one cause few runs of the hook program.
 func (h *delayed) delay(now time.Time, kind client.EventKind) time.Duration {
 	last, ok := h.last[kind]
 	if !ok || now.Sub(last.released) > 2*delayMost {

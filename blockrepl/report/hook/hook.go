@@ -37,11 +37,11 @@ const (
 	queueMax = 1024
 	// outputMax bounds the program output kept for logging a failure, in bytes.
 	outputMax = 4 << 10
-	// pipeWait is how long to wait for output after the process group was killed.
+	// pipeWait is how long to wait for the rest of the hook program's output after its process group was killed.
 	pipeWait = 500 * time.Millisecond
 )
 
-// Options selects the program and its events.
+// Options selects the hook program, and the kinds of events for which it runs.
 type Options struct {
 	Command []string           // the program's path and its arguments; empty: none
 	Events  []client.EventKind // nil: all
@@ -53,19 +53,19 @@ type Runner struct {
 	log   *slog.Logger
 	clock *clock.Clock
 	lines loglimit.Lines // limits failure logs
-	wake  chan struct{}  // capacity 1
+	wake  chan struct{}  // wakes the Runner's goroutine; capacity 1
 	done  chan struct{}
 	kill  context.CancelFunc
 
-	mu      sync.Mutex // never held while blocking
+	mu      sync.Mutex // guards the fields below; never held while blocking
 	options Options
 	delayed delayed
-	queue   []client.StateChange     // due
-	out     map[client.EventKind]int // events dropped since the last warning
+	queue   []client.StateChange     // events whose delay is over, waiting for the program
+	out     map[client.EventKind]int // counts the events dropped since the last warning, by kind
 	ended   bool                     // set by Close; queued events still run
 }
 
-// New makes a Runner that runs nothing yet.
+// New returns a Runner and starts its goroutine. It runs no program until Set names one.
 func New(log *slog.Logger) *Runner {
 	ctx, kill := context.WithCancel(context.Background())
 	r := &Runner{log: log, clock: clock.New(), wake: make(chan struct{}, 1), done: make(chan struct{}), kill: kill,
@@ -101,7 +101,8 @@ func (r *Runner) Enqueue(e client.StateChange) {
 	clock.Signal(r.wake)
 }
 
-// Close runs the queued events until ctx ends, then kills the program.
+// Close runs the hook program for the queued events until none is left or ctx ends. Then it kills the program, if that
+// still runs.
 func (r *Runner) Close(ctx context.Context) {
 	r.mu.Lock()
 	r.ended = true
@@ -116,7 +117,7 @@ func (r *Runner) Close(ctx context.Context) {
 
 func (r *Runner) run(ctx context.Context) {
 	for {
-		ended := r.hasEnded() // before next, which releases the delayed events only after the end
+		ended := r.hasEnded() // Check for Close before calling next, because next releases the delayed events early only once it sees Close.
 		e, o, ok, due := r.next()
 		if ok && ctx.Err() == nil {
 			r.once(ctx, &o, &e)
@@ -138,8 +139,9 @@ func (r *Runner) hasEnded() bool {
 	return r.ended
 }
 
-// next dequeues an event, and logs the dropped ones once the queue has space again. If the queue is empty, due
-// fires when delayed events are ready, or is nil if there are none.
+// next removes the oldest event from the queue and returns it with the current options. It also logs how many events
+// were dropped, once the queue has space again. If the queue is empty, ok is false, and due fires when the delayed
+// events are ready; due is nil if there are none.
 func (r *Runner) next() (e client.StateChange, o Options, ok bool, due <-chan time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -167,10 +169,10 @@ func (r *Runner) next() (e client.StateChange, o Options, ok bool, due <-chan ti
 	return e, r.options, true, nil
 }
 
-// once runs the program and logs a failure.
+// once runs the hook program for one event, and logs a failure.
 func (r *Runner) once(ctx context.Context, o *Options, e *client.StateChange) {
 	if len(o.Command) == 0 {
-		return // a reload removed the hook
+		return // a reload of the configuration has removed the hook
 	}
 	err := runProgram(ctx, o, e)
 	if err == nil {
@@ -207,9 +209,9 @@ func runProgram(ctx context.Context, o *Options, e *client.StateChange) error {
 	}
 	pid := cmd.Process.Pid
 	// The hook must not inherit the server's protection from the OOM killer.
-	_ = os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte("0"), 0) // it may have exited, or have a higher score
+	_ = os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte("0"), 0) // An error is ignored, because the program may have exited, or may have a higher score already.
 	ended := make(chan struct{})
-	go func() { // ends with the program
+	go func() { // This goroutine ends when the program exits.
 		defer close(ended)
 		for errors.Is(unix.Waitid(unix.P_PID, pid, nil, unix.WEXITED|unix.WNOWAIT, nil), unix.EINTR) {
 		}
@@ -230,7 +232,8 @@ func runProgram(ctx context.Context, o *Options, e *client.StateChange) error {
 	switch {
 	case killed != nil:
 		err = killed
-	case errors.Is(err, exec.ErrWaitDelay): // a child that left the group still holds the pipe
+	// A child that left the process group still holds the output pipe, which is no failure of the hook.
+	case errors.Is(err, exec.ErrWaitDelay):
 		err = nil
 	}
 	if line := output.line(); err != nil && line != "" {

@@ -7,21 +7,23 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Following is one server's view of a volume's writers.
+// Following is what one server reports about the clients that write to a volume. The status uses it to say whether the
+// master's role follows the writing client to its server, or should.
 type Following struct {
-	Setting  string `json:"setting"`            // master, copy or off
+	Setting  string `json:"setting"`            // the volume's option follow: master, copy or off
 	Promoted bool   `json:"promoted,omitempty"` // the operator has chosen the master
 	Writers  int    `json:"writers,omitempty"`  // the connected clients that have written here
-	// Tunneled is set if the first of them comes through another server's door, and Settled if it has stayed long
-	// enough for the master to follow.
+	// Tunneled is set if the first of the Writers connects through another server's door (gateway). Settled is set if
+	// that client has stayed long enough for the master's role to move to this server.
 	Tunneled bool `json:"tunneled,omitempty"`
 	Settled  bool `json:"settled,omitempty"`
-	Unfit    bool `json:"unfit,omitempty"` // this server should not lead
+	Unfit    bool `json:"unfit,omitempty"` // this server should not become the master
 }
 
-// following returns v's MasterStays and Hint.
+// following returns the values of v.MasterStays and v.Hint: why the master's role should stay on its server, and the
+// advice to set follow=master if the only writing client is connected to a slave.
 func following(v *client.ClusterVolume, all []statement) (stays, hint string) {
-	var at *statement // the server to which the master would go
+	var at *statement // the in-sync server with a writing client, which would become the master
 	writers := 0
 	for i := range all {
 		w := &all[i]
@@ -37,7 +39,8 @@ func following(v *client.ClusterVolume, all []statement) (stays, hint string) {
 	case writers != 1 || at == nil:
 	case own.Setting != "off":
 		stays = "its master follows its writer"
-	case slices.ContainsFunc(all, func(w statement) bool { return w.Follow.Setting == "" }): // set would refuse
+	// No hint is given, because `volume set` would refuse follow=master while a server does not report that option.
+	case slices.ContainsFunc(all, func(w statement) bool { return w.Follow.Setting == "" }):
 	case v.State == client.StateHealthy && v.Reason == "" && at.by != v.Master && at.Follow.Settled && !at.Follow.Unfit:
 		hint = fmt.Sprintf("its writer is at the slave %s, and would be faster at the master: blockrepl volume set %s follow=master", at.by, v.Name)
 	}

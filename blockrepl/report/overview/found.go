@@ -9,7 +9,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// foundListed bounds the images that a server's reason names.
+// foundListed is the maximum number of found images that the reason in a server's status lists. A found image is one
+// that another data directory has left on a disk.
 const foundListed = 3
 
 func foundIn(servers []client.ServerStatus, uuid string) (list []client.FoundImage) {
@@ -23,7 +24,7 @@ func foundIn(servers []client.ServerStatus, uuid string) (list []client.FoundIma
 	return list
 }
 
-// lastImages says where a volume's found images are.
+// lastImages returns the status text that lists the path, server and disk of each found image of a volume.
 func lastImages(list []client.FoundImage) string {
 	var parts []string
 	for _, f := range list {
@@ -32,8 +33,9 @@ func lastImages(list []client.FoundImage) string {
 	return "its last image may be " + strings.Join(parts, " or ")
 }
 
-// AddFound names the found images that may be the last of their volumes, and the way to use them. A volume that only
-// such an image knows is added as unreachable. It must follow AddUnreachable.
+// AddFound adds the found images to the cluster's status, with the command that recovers a volume from them. A found
+// image was left on a disk by another data directory, and may be the last copy of its volume. A volume that is known
+// only from such an image is added as unreachable. Call AddFound after AddUnreachable.
 func AddFound(s *client.ClusterStatus) {
 	for i := range s.ClusterVolumes {
 		v := &s.ClusterVolumes[i]
@@ -59,8 +61,9 @@ func AddFound(s *client.ClusterStatus) {
 	slices.SortFunc(s.ClusterVolumes, byName)
 }
 
-// addForgotten lists the volume of an image if the directory has lost it, and no other volume has its name. It reports
-// whether the volume is listed.
+// addForgotten adds the volume of the found image f to s as unreachable, if the cluster's directory has lost the volume
+// and no other volume has its name. It reports whether the image is accounted for, because its volume is now listed or
+// was removed.
 func addForgotten(s *client.ClusterStatus, f *client.FoundImage) bool {
 	if f.Fate != client.FateUnknown || f.Cluster != "" {
 		return false
@@ -77,7 +80,8 @@ func addForgotten(s *client.ClusterStatus, f *client.FoundImage) bool {
 	switch at := slices.IndexFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return v.Name == name }); {
 	case at < 0:
 		s.ClusterVolumes = append(s.ClusterVolumes, v)
-	case withoutEpoch(&s.ClusterVolumes[at]) && s.ClusterVolumes[at].State != client.StateFailed: // a table waits to create it anew
+	// The listed namesake is only a [[volume]] section that waits to create the volume again, so replace it.
+	case withoutEpoch(&s.ClusterVolumes[at]) && s.ClusterVolumes[at].State != client.StateFailed:
 		s.ClusterVolumes[at] = v
 	default:
 		return false
@@ -89,7 +93,8 @@ func recoverAdvice(name string) string {
 	return "if the data directories are lost: blockrepl volume recover " + name
 }
 
-// nameOrphans adds to a server's reason the images that belong to no listed volume.
+// nameOrphans adds the found images that belong to no listed volume to the reason in a server's status, and advises the
+// command that recovers the first one.
 func nameOrphans(s *client.ClusterStatus, server *client.ServerStatus, orphans []client.FoundImage) {
 	if len(orphans) == 0 {
 		return

@@ -47,7 +47,8 @@ func IfGone(s *client.ClusterStatus, server string) string {
 	return "if it is gone for good: " + heal
 }
 
-// Away returns the servers with a vote that do not run, and whether the others lack a majority.
+// Away returns the voting servers that are not running, and whether the running ones lack a majority. Doors (gateways)
+// have no vote.
 func Away(s *client.ClusterStatus) (away []string, lacksMajority bool) {
 	running := 0
 	for i := range s.Servers {
@@ -60,8 +61,8 @@ func Away(s *client.ClusterStatus) (away []string, lacksMajority bool) {
 	return away, len(away) > 0 && (len(away) >= running || s.Incomplete != "")
 }
 
-// Abandon returns the commands that take the servers of Away out of v, so that they can be retired. If no copy is left,
-// the one command removes it, and survives is false.
+// Abandon returns the commands that remove the absent servers (see Away) from volume v, so that those servers can be
+// retired. If no copy of v would be left, the only command removes the volume, and survives is false.
 func Abandon(s *client.ClusterStatus, v *client.ClusterVolume) (steps []string, survives bool) {
 	away, _ := Away(s)
 	add := func(format string, args ...any) {
@@ -83,7 +84,9 @@ func Abandon(s *client.ClusterStatus, v *client.ClusterVolume) (steps []string, 
 	switch {
 	case len(lost) == 0:
 	case slices.Contains(copies, v.Master):
-		if 2*votesLeft < votes { // the master then leads alone, which excludes all at once
+		// Without a majority, the first exclusion makes the master lead alone, which excludes all absent servers at
+		// once.
+		if 2*votesLeft < votes {
 			awaited = awaited[:min(1, len(awaited))]
 		}
 		for _, id := range awaited {
@@ -110,7 +113,7 @@ func Abandon(s *client.ClusterStatus, v *client.ClusterVolume) (steps []string, 
 		}
 		fullCopies -= count(m.Role == client.RoleCopy)
 		if m.Role == client.RoleCopy && fullCopies <= 1 {
-			add("member remove %s %s --yes", v.Name, m.Server) // it leaves a single full copy
+			add("member remove %s %s --yes", v.Name, m.Server) // --yes confirms that at most one full copy is left
 		} else {
 			add("member remove %s %s", v.Name, m.Server)
 		}
@@ -132,7 +135,8 @@ func count(ok bool) int {
 	return 0
 }
 
-// BeforeRetiring returns how to take a server out of its volumes, of which v is one.
+// BeforeRetiring returns the advice for removing a server from its volumes, which must happen before it is retired. v
+// is one of those volumes.
 func BeforeRetiring(s *client.ClusterStatus, server string, v *client.ClusterVolume) string {
 	drain := "blockrepl server drain " + server
 	switch {
@@ -144,12 +148,12 @@ func BeforeRetiring(s *client.ClusterStatus, server string, v *client.ClusterVol
 	return fmt.Sprintf("type `%s` first", drain)
 }
 
-// hasSpare reports whether a server that is no member of v could become one.
+// hasSpare reports whether a server that is not a member of volume v, and is not draining, could become a member.
 func hasSpare(s *client.ClusterStatus, v *client.ClusterVolume) bool {
 	return slices.ContainsFunc(s.Servers, func(o client.ServerStatus) bool { return !o.Draining && couldJoin(&o, v) })
 }
 
-// couldReplace reports whether o could join every volume of a server.
+// couldReplace reports whether server o could join every volume of which the named server is a member.
 func couldReplace(s *client.ClusterStatus, o *client.ServerStatus, server string) bool {
 	return !slices.ContainsFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return isMember(&v, server) && !couldJoin(o, &v) })
 }
@@ -158,7 +162,8 @@ func isMember(v *client.ClusterVolume, server string) bool {
 	return slices.ContainsFunc(v.Roster, func(m client.MemberStatus) bool { return m.Server == server })
 }
 
-// couldJoin reports whether o is open, and no member of v yet. It ignores drains, space and rules of placement.
+// couldJoin reports whether server o could get a copy of volume v: o answers, is not a door, is neither cordoned nor in
+// maintenance, and is not a member yet. It ignores drains, free space and placement rules.
 func couldJoin(o *client.ServerStatus, v *client.ClusterVolume) bool {
 	return o.Answers && !o.Door && !o.Closed() && !isMember(v, o.Server)
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// statement is a Word together with the server that reported it.
+// statement is one server's view of a volume (a Word), with the id of that server and the parsed epoch.
 type statement struct {
 	*Word
 	by    string
@@ -21,8 +21,8 @@ type statement struct {
 // Volumes merges the servers' reports into one entry per volume, sorted by name. asked is the server that the
 // operator queried; its report wins ties.
 func Volumes(asked string, reports []Report) []client.ClusterVolume {
-	words := map[string][]statement{} // by uuid
-	uuids := map[string]string{}      // by name
+	words := map[string][]statement{} // the servers' statements, by the volume's uuid
+	uuids := map[string]string{}      // the volumes' uuids, by name
 	var without []statement           // statements without an epoch: the server lacks the volume so far, or cannot report it
 	for i := range reports {
 		r := &reports[i]
@@ -34,7 +34,7 @@ func Volumes(asked string, reports []Report) []client.ClusterVolume {
 				without = append(without, s)
 				continue
 			}
-			// A volume that is being renamed has two names for a moment.
+			// Group the statements by uuid, because a volume that is being renamed has two names for a moment.
 			words[w.UUID] = append(words[w.UUID], s)
 			uuids[w.Name] = w.UUID
 		}
@@ -42,7 +42,7 @@ func Volumes(asked string, reports []Report) []client.ClusterVolume {
 	for _, s := range without {
 		uuid, ok := uuids[s.Name]
 		if !ok {
-			uuid = s.Name // cannot collide with a uuid
+			uuid = s.Name // the name serves as the key, and cannot collide with a uuid
 		}
 		words[uuid] = append(words[uuid], s)
 	}
@@ -55,9 +55,9 @@ func Volumes(asked string, reports []Report) []client.ClusterVolume {
 	return list
 }
 
-// compareAuthority is positive if a's statement outranks b's. After a reported split brain, the newest epoch ranks
-// first, because a partitioned old master does not know that it was replaced. Next comes that epoch's master,
-// which alone knows the lags, then in-sync servers, then other copies.
+// compareAuthority is positive if statement a about a volume is more reliable than b. A report of a split brain ranks
+// first. Next comes the newest epoch, because a partitioned old master does not know that it was replaced. Next comes
+// that epoch's master, which alone knows the lags, then in-sync servers, then other copies.
 func compareAuthority(asked string, a, b statement) int {
 	truth := func(f func(statement) bool) int {
 		switch x, y := f(a), f(b); {
@@ -80,7 +80,7 @@ func compareAuthority(asked string, a, b statement) int {
 	)
 }
 
-// member returns the reporting server's role, or "" if it is not a member.
+// member returns the reporting server's role in the volume, or "" if it is not a member.
 func (s *statement) member() string {
 	for i := range s.Roster {
 		if s.Roster[i].Server == s.by {
@@ -90,7 +90,8 @@ func (s *statement) member() string {
 	return ""
 }
 
-// merge combines the statements of one volume. all[0] is the authoritative one.
+// merge combines the servers' statements about one volume into its entry in the cluster's status. all[0] is the most
+// reliable statement.
 func merge(all []statement) client.ClusterVolume {
 	first := all[0]
 	v := client.ClusterVolume{
@@ -114,7 +115,7 @@ func merge(all []statement) client.ClusterVolume {
 	}
 	for i := range all {
 		w := &all[i]
-		v.SizeBytes = max(v.SizeBytes, w.SizeBytes) // a witness reports 0
+		v.SizeBytes = max(v.SizeBytes, w.SizeBytes) // a witness holds no data, and reports size 0
 		if slices.Contains(first.InSync, w.by) {
 			v.Label = cmp.Or(v.Label, w.Label)
 		}
@@ -152,7 +153,7 @@ func merge(all []statement) client.ClusterVolume {
 	return v
 }
 
-// leader returns the active master according to w, or "" if w only remembers a past one.
+// leader returns the volume's active master according to w, or "" if w only remembers a former master.
 func leader(w *statement) string {
 	switch {
 	case w.Role == "master":
@@ -163,9 +164,9 @@ func leader(w *statement) string {
 	return ""
 }
 
-// rival returns a second master that accepts writes independently of the first, or nil. A master that waits
-// for the first or counts it as in sync is no rival: it cannot commit, and will soon learn that it was
-// replaced.
+// rival detects a split brain. It returns the statement of a second master that accepts writes independently of the
+// master all[0], or nil. A master that waits for all[0], or counts it as in sync, is no rival, because it cannot commit
+// and will soon learn that it was replaced.
 func rival(all []statement) *statement {
 	leads := func(w *statement) bool {
 		return w.Role == "master" && (w.State == client.StateHealthy || w.State == client.StateDegraded)
@@ -181,8 +182,9 @@ func rival(all []statement) *statement {
 	return nil
 }
 
-// add appends the problems that only w's server knows: those of its disks and clients, or that it is not a
-// member. For links and lags the master's view is better.
+// add adds to words the problems that only w's server knows: those of its disks and clients, or that it is not a
+// member. Such a problem can make v degraded. Problems of links and lags are left out, because the master's view of
+// them is better.
 func add(v *client.ClusterVolume, words *Words, w *statement) {
 	own := w.words()
 	nonMember := w.member() == "" && w.State != client.StateHealthy
@@ -203,7 +205,7 @@ func add(v *client.ClusterVolume, words *Words, w *statement) {
 	}
 }
 
-// words returns the server's explanation for a reader elsewhere.
+// words returns a copy of the reasons and advice that the server has worded for a reader on another server.
 func (s *statement) words() Words {
 	if s.Away == nil {
 		return Words{}
@@ -211,7 +213,8 @@ func (s *statement) words() Words {
 	return Words{slices.Clone(s.Away.Seen), slices.Clone(s.Away.Local), s.Away.Next, maps.Clone(s.Away.Parts)}
 }
 
-// addWaits adds the effect of the limits on one server to sum. Either may be nil.
+// addWaits adds to sum how much the volume's IOPS and bandwidth limits have delayed requests on one server. Either
+// argument may be nil.
 func addWaits(sum, one *client.LimitStatus) {
 	if sum == nil || one == nil {
 		return

@@ -6,8 +6,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// AccountsFor reports whether a survey of some servers leaves no doubt about the volumes with these names or uuids: the
-// master of each has answered and serves it, and all its members were asked.
+// AccountsFor reports whether s, which was polled from only some servers, has the full status of the volumes whose
+// names or uuids are in keys. That is so if the master of each volume has answered and serves it, and all its members
+// were asked.
 func AccountsFor(s *client.ClusterStatus, keys []string) bool {
 	asked := map[string]bool{}
 	for i := range s.Servers {
@@ -26,7 +27,8 @@ func AccountsFor(s *client.ClusterStatus, keys []string) bool {
 	return !slices.ContainsFunc(keys, func(key string) bool { return !found[key] })
 }
 
-// IsMissed reports whether a volume is unreachable without the server. IfGone then needs to know no other volume.
+// IsMissed reports whether the server is a member of a volume that is unreachable. If so, the advice of IfGone does not
+// depend on any other volume.
 func IsMissed(s *client.ClusterStatus, server string) bool {
 	return slices.ContainsFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return v.State == client.StateUnreachable && isMember(&v, server) })
 }

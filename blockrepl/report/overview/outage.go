@@ -11,12 +11,13 @@ import (
 type Outage struct {
 	Volume string
 	Why    string
-	// Missing lists its other members that count as stopped.
+	// Missing lists the volume's other voting or in-sync members that cannot be relied on, because they are stopped or
+	// in maintenance.
 	Missing []string
 }
 
-// Outages returns the volumes that cannot serve without the running servers among leaving. It counts on no server
-// that is in maintenance, because that may stop at any moment.
+// Outages returns the volumes whose writes would block if the running servers in leaving stopped. It treats a server in
+// maintenance as stopped, because such a server may stop at any moment.
 func Outages(s *client.ClusterStatus, leaving []string) (list []Outage) {
 	leaves := map[string]bool{}
 	stays := map[string]bool{}
@@ -33,7 +34,8 @@ func Outages(s *client.ClusterStatus, leaving []string) (list []Outage) {
 	return list
 }
 
-// outageOf leaves Why empty if the volume can do without the servers that leave.
+// outageOf says why writes to v would block if the servers in leaves stopped and only those in stays kept running. Why
+// is empty if the volume would continue.
 func outageOf(v *client.ClusterVolume, leaves, stays map[string]bool) Outage {
 	o := Outage{Volume: v.Name}
 	var votes, votesLeft, copiesLeft int

@@ -3,10 +3,10 @@
 // in, data out.
 //
 //	overview.go Report: the view of one server, built from its status
-//	merge.go    Volumes: one entry a volume
+//	merge.go    Volumes: one entry per volume
 //	servers.go  Servers: which are there, and which links are missing between them
 //	gone.go     IfGone: what to do about servers that never return
-//	narrow.go   what a survey of only some volumes shows
+//	narrow.go   what a poll of only some servers shows
 //	unreachable.go what the directory knows and no server reports
 package overview
 
@@ -21,9 +21,11 @@ import (
 type Report struct {
 	Server  client.ServerStatus `json:"server"`
 	Volumes []Word              `json:"volumes"`
-	// KnowsCordons is always true, or a server of 0.4.0 warns that cordons are ignored.
+	// KnowsCordons is always true. Without it, a server of release 0.4.0 would warn that the reporting server ignores
+	// cordons.
 	KnowsCordons bool `json:"knows_cordons,omitempty"`
-	// CordonAtStart is the version of the server's cordon when it started. A server of 0.4.0 leaves it 0.
+	// CordonAtStart is the version number that the server's cordon setting had when the server started. A server of
+	// release 0.4.0 leaves it 0.
 	CordonAtStart uint64 `json:"cordon_at_start,omitempty"`
 }
 
@@ -36,7 +38,8 @@ type Word struct {
 	State     client.VolumeState `json:"state"`
 	Reason    string             `json:"reason,omitempty"`
 	Next      string             `json:"next,omitempty"`
-	// Away is the explanation worded for a reader on another server.
+	// Away holds the reasons and advice, worded for a reader on another server: they name the server instead of saying
+	// "this server".
 	Away        *Words                    `json:"away,omitempty"`
 	Epoch       string                    `json:"epoch"`
 	Master      string                    `json:"master,omitempty"`
@@ -50,7 +53,7 @@ type Word struct {
 	Resync      *client.ResyncStatus      `json:"resync,omitempty"`
 	Scrub       *client.ScrubStatus       `json:"scrub,omitempty"`
 	Quarantines []client.QuarantineStatus `json:"quarantines,omitempty"`
-	Archive     *client.ArchiveStatus     `json:"archive,omitempty"` // see ofSender
+	Archive     *client.ArchiveStatus     `json:"archive,omitempty"` // nil unless this server speaks for the archive; see ofSender
 	ArchiveLate bool                      `json:"archive_late,omitempty"`
 	Standby     *client.StandbyStatus     `json:"standby,omitempty"`
 	Limits      *client.LimitStatus       `json:"limits,omitempty"`
@@ -65,13 +68,15 @@ type Word struct {
 // Words explains a volume's state and advises the operator.
 type Words struct {
 	Seen  []string `json:"seen,omitempty"`  // reasons that any server may know
-	Local []string `json:"local,omitempty"` // reasons in one server's own disks and clients
+	Local []string `json:"local,omitempty"` // reasons that concern one server's own disks and clients
 	Next  string   `json:"next,omitempty"`
-	// Parts has the typed parts of some texts of Seen and Local. A server of 0.4.0 sends none.
+	// Parts maps some texts of Seen and Local to the same reasons in machine-readable form. A server of release 0.4.0
+	// sends none.
 	Parts map[string][]client.Reason `json:"parts,omitempty"`
 }
 
-// SetParts records the parts of a text of Seen or Local, if one of them has a kind.
+// SetParts stores parts as the machine-readable form of a text of Seen or Local. It does nothing unless one of the
+// parts has a Kind.
 func (w *Words) SetParts(text string, parts ...client.Reason) {
 	if !slices.ContainsFunc(parts, hasKind) {
 		return
@@ -84,7 +89,8 @@ func (w *Words) SetParts(text string, parts ...client.Reason) {
 
 func hasKind(r client.Reason) bool { return r.Kind != "" }
 
-// reasons returns the value of client.ClusterVolume.Reasons.
+// reasons returns Seen and Local in machine-readable form, for client.ClusterVolume.Reasons. It returns nil if none of
+// them has a Kind.
 func (w *Words) reasons() (list []client.Reason) {
 	for _, text := range slices.Concat(w.Seen, w.Local) {
 		if parts, typed := w.Parts[text]; typed {
@@ -126,8 +132,9 @@ func word(v *client.VolumeStatus, server string) Word {
 	}
 }
 
-// ofSender drops the report of a standby. A volume that was never written, or is left out, has no sender, so any
-// copy speaks for it.
+// ofSender returns the archive status a if the reporting server is the one that sends the volume to the archive, and
+// otherwise nil. A volume that was never written, or is not archived, has no sender, so the status from any server is
+// kept.
 func ofSender(a *client.ArchiveStatus) *client.ArchiveStatus {
 	if a == nil || !a.Sends && !a.Unused && a.LeftOut == "" {
 		return nil

@@ -7,8 +7,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Servers lists the reporting servers and those in away, sorted by id. A missing link between two responding
-// servers is reported once.
+// Servers returns the status of the servers that sent reports and of the absent servers in away, sorted by id. A
+// missing link between two responding servers is reported only for the first of the two.
 func Servers(reports []Report, away []client.ServerStatus) []client.ServerStatus {
 	list := slices.Clone(away)
 	answers := map[string]bool{}
@@ -35,11 +35,11 @@ func Servers(reports []Report, away []client.ServerStatus) []client.ServerStatus
 	return list
 }
 
-// linksListed is the number of links up to which a report lists the healthy ones too.
+// linksListed is the most links that a server may have for its report to list the healthy links too.
 const linksListed = 6
 
-// SetLinks stores the server's links. A large cluster reports only the troubled ones, or its status would grow
-// with the square of its size.
+// SetLinks stores the server's links in the report. In a large cluster it keeps only the unhealthy links, because
+// otherwise the cluster's status would grow with the square of the number of servers.
 func (r *Report) SetLinks(links []client.LinkStatus) {
 	r.Server.Links = links
 	if len(links) > linksListed {
@@ -48,7 +48,7 @@ func (r *Report) SetLinks(links []client.LinkStatus) {
 	}
 }
 
-// Reaches reports whether the server has a link to another one.
+// Reaches reports whether the reporting server has an open link to the named server.
 func (r *Report) Reaches(server string) bool {
 	if i := slices.IndexFunc(r.Server.Links, func(l client.LinkStatus) bool { return l.Server == server }); i >= 0 {
 		return r.Server.Links[i].Up

@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Known is a living volume, as the directory has it.
+// Known is a volume that the cluster's directory lists and that has not been removed.
 type Known struct {
 	Name, UUID string
 	SizeBytes  int64
@@ -18,7 +18,7 @@ type Known struct {
 	Refused    []string // members whose link is refused, so that starting them would not help
 }
 
-// Line returns k as an unreachable volume in a list.
+// Line returns the entry for k in a list of volumes, with the state unreachable.
 func (k *Known) Line() client.VolumeLine {
 	l := client.VolumeLine{Name: k.Name, UUID: k.UUID, SizeBytes: k.SizeBytes, State: client.StateUnreachable, InSync: []string{}, Members: []string{}}
 	for _, m := range k.Members {
@@ -27,14 +27,15 @@ func (k *Known) Line() client.VolumeLine {
 	return l
 }
 
-// withoutEpoch reports whether v has failed or awaits its creation. Its uuid is then missing, or only a proposal.
+// withoutEpoch reports whether v has never had a master as far as its servers can tell, because it has failed or awaits
+// its creation. Its uuid is then missing, or only a proposal.
 func withoutEpoch(v *client.ClusterVolume) bool {
 	epoch, _ := record.ParseEpoch(v.Epoch) // an invalid epoch counts as none
 	return epoch.IsZero() && v.State != client.StateUnreachable
 }
 
-// AddUnreachable adds the known volumes that no server has reported (rule N5). Such a volume takes the place of
-// a namesake that only awaits its creation.
+// AddUnreachable adds to s, as unreachable, the volumes that the directory lists but no server has reported (rule N5).
+// Such a volume replaces a listed volume of the same name that only awaits its creation.
 func AddUnreachable(s *client.ClusterStatus, known []Known) {
 	reported := map[string]bool{}
 	for i := range s.ClusterVolumes {
@@ -48,7 +49,7 @@ func AddUnreachable(s *client.ClusterStatus, known []Known) {
 		switch at := slices.IndexFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return v.Name == k.Name && withoutEpoch(&v) }); {
 		case at < 0:
 			s.ClusterVolumes = append(s.ClusterVolumes, unreachable(k, s.Servers))
-		case s.ClusterVolumes[at].State == client.StateFailed: // its server says what is wrong
+		case s.ClusterVolumes[at].State == client.StateFailed: // Keep the failed entry, because its server says what is wrong.
 			s.ClusterVolumes[at].UUID = k.UUID
 		default:
 			s.ClusterVolumes[at] = unreachable(k, s.Servers)
@@ -61,7 +62,7 @@ func byName(a, b client.ClusterVolume) int {
 	return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(a.UUID, b.UUID))
 }
 
-// notAsked reports whether a server runs, but takes no requests over its link.
+// notAsked reports whether a server is running and linked, but has not answered the request for its status.
 func notAsked(servers []client.ServerStatus, id string) bool {
 	return slices.ContainsFunc(servers, func(s client.ServerStatus) bool { return s.Server == id && s.Linked && !s.Answers })
 }
@@ -107,10 +108,11 @@ func unreachable(k *Known, servers []client.ServerStatus) client.ClusterVolume {
 
 func join(ids []string) string { return strings.Join(ids, ", ") }
 
-// namesListed bounds the volumes that a server's reason names.
+// namesListed is the maximum number of lost volumes that the reason in a server's status lists.
 const namesListed = 8
 
-// CameBackEmpty records that a server has returned with another data directory, and still lacks these volumes.
+// CameBackEmpty notes in a server's status that it has returned with another data directory, and still lacks the
+// volumes in lost.
 func CameBackEmpty(s *client.ServerStatus, lost []string) {
 	if len(lost) == 0 {
 		return

@@ -1,5 +1,5 @@
-// Package restores starts a restore job, watches it, and words its report. The commands of blockrepl and of the CSI
-// driver share it, so that both print the same and end alike. It needs only the admin API.
+// Package restores starts a restore job, watches it, and formats its report. The commands of blockrepl and of the CSI
+// driver share it, so that both print the same report and end with the same errors. It needs only the admin API.
 //
 //	watch.go  starts the job, and asks about it until it ends
 //	words.go  the lines of the report, and the error with which a command ends; pure
@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	// pollMin and pollMax bound the pause between two questions about a job.
+	// pollMin and pollMax bound the pause between two requests for a restore job's state.
 	pollMin, pollMax = 20 * time.Millisecond, time.Second
-	// pollWait bounds one question.
+	// pollWait is the timeout of one request for a restore job's state.
 	pollWait = 20 * time.Second
 	// silenceMax is how long the server may fail to report on the job, for example because it restarts.
 	silenceMax = time.Minute
@@ -34,17 +34,17 @@ type Watcher struct {
 	Request client.RestoreJobRequest
 	// Out gets the report, and Warnings the warnings.
 	Out, Warnings io.Writer
-	// Cancel is the command that cancels a job, without the job's id.
+	// Cancel is the command line that the messages suggest for canceling a job, without the job's id.
 	Cancel string
 	// Seen, if not nil, is called with each state of the running job, before its new lines are printed.
 	Seen func(*client.RestoreJob)
 
-	printed map[int]bool // by the index of the volume
+	printed map[int]bool // the volumes whose outcome was printed, by index in the job
 }
 
-// Run starts the job, or joins the running one of the same request, and prints each volume when it has an outcome.
-// It returns the job's last known state, and an error unless every chosen volume is there. If ctx ends, the job
-// continues. The state is nil if the start has failed.
+// Run starts the restore job, or joins a running job with the same request, and prints each volume's outcome as it
+// becomes known. It returns the job's last known state, and an error unless every chosen volume is restored or exists
+// already. If ctx ends, the job continues on the servers. The state is nil if the job could not be started.
 func (w *Watcher) Run(ctx context.Context) (*client.RestoreJob, error) {
 	job, err := w.Admin.StartRestoreJob(ctx, w.Request)
 	if err != nil && ctx.Err() != nil && !w.Request.DryRun && !client.IsRefusal(err) {
@@ -71,14 +71,15 @@ func (w *Watcher) Run(ctx context.Context) (*client.RestoreJob, error) {
 		return &job, &client.CommandError{Code: client.CodeTimeout, Text: "backup restore: interrupted", Next: goesOn}
 	}
 	if e, ok := errors.AsType[*client.NoAnswerError](lost); ok {
-		lost = errors.New(e.Err.Error()) // the job has started, even if this request has not reached the server
+		lost = errors.New(e.Err.Error()) // Drop the error's type, because the job has started even if this request has not reached the server.
 		return &job, &client.NoAnswerError{Addr: e.Addr, Command: true, Err: lost, Next: goesOn}
 	}
 	return &job, &client.CommandError{Code: client.CodeTimeout, Text: "backup restore: the outcome is unknown: " + lost.Error(),
 		Next: "see blockrepl jobs; the same command watches the job again, or restores what is missing"}
 }
 
-// watch updates job until it ends, or ctx does. It returns the last error if the server stops reporting on the job.
+// watch polls the server and updates job, until the job or ctx ends. It returns the last error if the server stops
+// reporting on the job.
 func (w *Watcher) watch(ctx context.Context, job *client.RestoreJob) error {
 	heard := time.Now()
 	pause := time.Duration(0)
@@ -120,7 +121,8 @@ func (w *Watcher) printOutcomes(job *client.RestoreJob) {
 	}
 }
 
-// Work returns the progress of a job, from the list of the servers' jobs. It returns nil if no server runs the job now.
+// Work finds the restore job in the list of all servers' background jobs, whose entry shows its progress. It returns
+// nil if no server runs the job now.
 func Work(list *client.JobList, job *client.RestoreJob) *client.Job {
 	i := slices.IndexFunc(list.Jobs, func(j client.Job) bool {
 		return j.Kind == client.RestoreJobKind && j.Server == job.Server && strings.HasPrefix(j.Detail, "job "+job.ID)

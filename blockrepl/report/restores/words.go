@@ -12,7 +12,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Comes from: watch.go. Does: words the state of a restore job, and decides how the command ends. Goes to: the operator.
+// Comes from: watch.go. Does: formats the state of a restore job, and decides with which error the command ends. Goes
+// to: the operator.
 
 // ArchiveFlags returns the flags that name an archive, each with a leading space, as a shell reads them.
 func ArchiveFlags(p client.ArchivePlace) (flags string) {
@@ -25,7 +26,8 @@ func ArchiveFlags(p client.ArchivePlace) (flags string) {
 	return flags
 }
 
-// AtFlag returns the flag for a moment, with a leading space, or "" for the newest state.
+// AtFlag returns the --at flag for a point in time, with a leading space. It returns "" if at is empty, which means the
+// newest state.
 func AtFlag(at string) string {
 	if at == "" {
 		return ""
@@ -33,13 +35,14 @@ func AtFlag(at string) string {
 	return " --at " + at
 }
 
-// SnapshotsStay says how to get at the snapshots of a restored volume.
+// SnapshotsStay returns the message that a restored volume's snapshots stay in the archive, with the command that
+// restores the last one.
 func SnapshotsStay(volume string, snapshots []string, p client.ArchivePlace) string {
 	return fmt.Sprintf("snapshots stay in the archive, where `blockrepl backup list` shows them; to restore one: blockrepl backup restore NEW --source %s@%s%s",
 		volume, snapshots[len(snapshots)-1], ArchiveFlags(p))
 }
 
-// NotAllInSync is the remark about a restored volume that is degraded.
+// NotAllInSync returns the note that is printed for a restored volume that is degraded.
 func NotAllInSync(volume string) string {
 	return "not all of its copies are in sync yet; see: blockrepl status " + volume
 }
@@ -110,7 +113,8 @@ func printVolume(w io.Writer, v *client.RestoreJobVolume) {
 	}
 }
 
-// printSummary counts the outcomes, and says how to get what stays in the archive.
+// printSummary prints how many volumes had each outcome, and how to restore the volumes and snapshots that the job has
+// left in the archive.
 func (w *Watcher) printSummary(job *client.RestoreJob) {
 	back := withOutcome(job, client.RestoreRestored, client.RestorePlanned)
 	counts := []string{fmt.Sprint(len(back), " restored")}
@@ -138,8 +142,9 @@ func (w *Watcher) printSummary(job *client.RestoreJob) {
 	}
 }
 
-// failureOf returns the error of a command whose job is over, or nil if every chosen volume is there. If nothing was
-// changed or restored, volumes that were refused alike give the error its code.
+// failureOf returns the error with which the command ends once its job is over, or nil if every chosen volume is
+// restored or exists already. If nothing was changed or restored, and all failed volumes have the same error code, the
+// error has that code too.
 func failureOf(job *client.RestoreJob, q *client.RestoreJobRequest) error {
 	if job.Refusal != nil {
 		return job.Refusal
@@ -180,7 +185,8 @@ func failedLine(failed []client.RestoreJobVolume) string {
 	return fmt.Sprintf("backup restore: %s: %s", verdict, units.Some(slices.Compact(names), 10))
 }
 
-// codeOfFailure returns the code for a job that has not restored everything, or "" for an error of no special kind.
+// codeOfFailure returns the error code for a job that has not restored every volume, or "" for an error of no special
+// kind.
 func codeOfFailure(job *client.RestoreJob, failed []client.RestoreJobVolume) string {
 	codes := map[string]bool{}
 	for _, v := range failed {

@@ -15,17 +15,17 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Times holds the measurements of one volume on this server. Numbered, Stored, Received and
-// Committed belong to the volume's loop; the other methods are safe for concurrent use.
+// Times holds the latency histograms and request counters of one volume on this server. Only the goroutine of the
+// volume's event loop may call Numbered, Stored, Received and Committed. The other methods are safe for concurrent use.
 type Times struct {
-	histograms []prometheus.Collector // all those behind the fields below
+	histograms []prometheus.Collector // all histograms that the fields below use, for Collect
 
-	requests                      [Zero + 1]series // of local clients, by Kind
+	requests                      [Zero + 1]series // latency of local clients' requests, by Kind
 	commit, journal, image, apply series
-	acks                          *prometheus.HistogramVec // by server
+	acks                          *prometheus.HistogramVec // latency of acknowledgements, by server
 
-	reads, writes atomic.Uint64 // requests of local clients
-	read, written atomic.Uint64 // their bytes
+	reads, writes atomic.Uint64 // count the answered requests of local clients
+	read, written atomic.Uint64 // count the bytes that local clients have read and written
 
 	batches batches
 }
@@ -88,16 +88,17 @@ func (t *Times) Answered(kind Kind, bytes int64, took time.Duration) {
 	}
 }
 
-// batches tracks the uncommitted batches that this server numbered as master. It is owned by the loop.
+// batches tracks the uncommitted batches of records to which this server, as master, has given sequence numbers. The
+// volume's event loop owns it.
 //
-// Invariant: last, id and at ascend.
+// Invariant: the fields last, id and at ascend along list.
 type batches struct {
 	list  []batch
 	epoch record.Epoch
 	acked map[record.ServerID]record.Seq
 }
 
-// batch is the records of one Store.
+// batch describes the records that one saved.Store writes to the journal, and when they got their sequence numbers.
 type batch struct {
 	id    uint64
 	first record.Seq
@@ -113,10 +114,11 @@ func (b batch) observe(h prometheus.Observer, now replica.Time) {
 	}
 }
 
-// batchesMax bounds the tracked batches; further ones are not measured.
+// batchesMax bounds the uncommitted batches that are tracked. The latency of further batches is not measured.
 const batchesMax = 1024
 
-// Numbered notes a batch that self has numbered in epoch.
+// Numbered starts to measure the latency of the records in s, if this server (self) has given them their sequence
+// numbers as the master of epoch.
 func (t *Times) Numbered(self record.ServerID, epoch record.Epoch, s *saved.Store, now replica.Time) {
 	b := &t.batches
 	if epoch != b.epoch {
@@ -127,7 +129,8 @@ func (t *Times) Numbered(self record.ServerID, epoch record.Epoch, s *saved.Stor
 	}
 }
 
-// Stored notes that this server's journal has the batches through id.
+// Stored records this server's own acknowledgement latency, now that its journal has made the batches through id
+// durable.
 func (t *Times) Stored(self record.ServerID, id uint64, now replica.Time) {
 	for _, b := range t.batches.list {
 		if b.id > id {
@@ -137,7 +140,8 @@ func (t *Times) Stored(self record.ServerID, id uint64, now replica.Time) {
 	}
 }
 
-// Received records a peer's acknowledgement.
+// Received records a peer's acknowledgement latency if m is an acknowledgement in the current epoch. It ignores other
+// messages.
 func (t *Times) Received(m replica.Received, now replica.Time) {
 	if ack, ok := m.Msg.(*wire.Ack); ok && ack.Epoch == t.batches.epoch {
 		t.acknowledged(m.Peer, ack.Durable.Seq, now)
@@ -181,7 +185,7 @@ func (t *Times) ImageSynced(took time.Duration) { t.image.observe(took) }
 // Applied records a write to the image.
 func (t *Times) Applied(took time.Duration) { t.apply.observe(took) }
 
-// Requests returns the number of answered reads and changes.
+// Requests returns how many reads and how many changes (writes, trims and zeroes) were answered.
 func (t *Times) Requests() (reads, writes uint64) { return t.reads.Load(), t.writes.Load() }
 
 // Bytes returns the bytes of the answered reads and writes.

@@ -16,14 +16,14 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Samples carry no time. A timer takes them, so "the last day" is the last 24 hours for which the server has run, and
-// neither a restart nor a wall clock that jumps can stretch or shrink it.
+// A timer samples each disk's used space, and the samples carry no timestamp. So "the last day" is the last 24 hours
+// for which the server has run, and neither a restart nor a jump of the wall clock can stretch or shrink it.
 
 const (
 	sampleEvery = 10 * time.Minute
-	// samplesMax makes the oldest sample a day older than the newest.
+	// samplesMax is how many samples are kept per disk. It makes the oldest sample a day older than the newest.
 	samplesMax = int(24*time.Hour/sampleEvery) + 1
-	// samplesMin is the number from which a growth is reported.
+	// samplesMin is how many samples a disk needs before its growth is reported.
 	samplesMin = int(6*time.Hour/sampleEvery) + 1
 
 	growthFile    = "growth.json"
@@ -31,14 +31,15 @@ const (
 	growthFileMax = 1 << 20 // bytes; enough for 300 disks
 )
 
-// series holds the used bytes of a disk, oldest first.
+// series holds the periodic samples of a disk's used bytes, oldest first.
 type series []int64
 
 func (s series) with(used int64) series {
 	return append(slices.Clone(s[max(0, len(s)+1-samplesMax):]), used)
 }
 
-// growth returns the change over the series. Less than a day is not extrapolated, so a burst counts only once.
+// growth returns by how many bytes the disk's use has grown from the first sample to the last, or 0 if there are too
+// few samples. A series of less than a day is not extrapolated, so that a burst of writes counts only once.
 func (s series) growth() int64 {
 	if len(s) < samplesMin {
 		return 0
@@ -52,8 +53,8 @@ type stored struct {
 	Disks   map[string]series `json:"disks"`
 }
 
-// FollowGrowth adds the job that samples the disks. The samples are only advice, so a file that cannot be read or
-// written costs a line in the log.
+// FollowGrowth loads the saved samples, and adds the background job that samples the disks' used space. A failure to
+// read or write the samples is only logged, because they serve only as advice.
 func (m *Meter) FollowGrowth() {
 	if err := m.load(); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		m.Logger.Warn("the growth of the disks is measured anew", "err", err)
@@ -69,7 +70,7 @@ func (m *Meter) sample(ctx context.Context) error {
 	}
 	m.mu.Lock()
 	for _, d := range disks {
-		if d.State != client.DiskFailed { // a failed one may return as another disk
+		if d.State != client.DiskFailed { // Forget the samples of a failed disk, because another disk may take its place.
 			next[d.Name] = m.samples[d.Name].with(d.UsedBytes())
 		}
 	}
@@ -88,7 +89,7 @@ func (m *Meter) load() error {
 	if err != nil {
 		return err
 	}
-	defer f.Close() // nothing was written
+	defer f.Close() // the file was only read, so an error does not matter
 	var s stored
 	if err := json.NewDecoder(io.NewSectionReader(f, 0, growthFileMax)).Decode(&s); err != nil {
 		return fmt.Errorf("read %s: %w", path, err)

@@ -26,7 +26,7 @@ import (
 )
 
 const (
-	// measureWait bounds the wait for a measurement. After it, the previous one is used.
+	// measureWait bounds the wait for the measurement of a disk. If it takes longer, the previous result is used.
 	measureWait = 700 * time.Millisecond
 	// hangsAfter is the age at which an unfinished measurement makes its disk count as failed.
 	hangsAfter = 10 * time.Second
@@ -36,10 +36,10 @@ var errHangs = errors.New("it does not answer")
 
 // Server is the server whose disks a Meter measures. Only Measure may block.
 type Server interface {
-	// Disks returns the disks for images, without their figures.
+	// Disks returns the disks that hold images. Their sizes and usage are not filled in.
 	Disks() []client.DiskStatus
 	Copies() []Copy
-	// Measure examines one of Disks, or the journal's.
+	// Measure measures the space of one of Disks, or of the journal's disk.
 	Measure(client.DiskStatus) (Reading, error)
 }
 
@@ -74,8 +74,8 @@ type Meter struct {
 	Options
 
 	mu      sync.Mutex        // never held during I/O
-	gauges  map[place]*gauge  // of the disks that the server had at the last call
-	samples map[string]series // by the disk's name
+	gauges  map[place]*gauge  // one for each disk that the server had at the last call of Disks
+	samples map[string]series // the samples of used space, by the disk's name
 }
 
 type place struct {
@@ -83,19 +83,19 @@ type place struct {
 	journal bool
 }
 
-// gauge holds the measurements of one disk.
+// gauge holds the last measurement of one disk, and tracks the measurement that is running.
 type gauge struct {
 	last    Reading
 	err     error
-	began   time.Duration // of the measurement that is running
-	running chan struct{} // closed at its end; nil if there is none
+	began   time.Duration // when the running measurement began, by Options.Clock
+	running chan struct{} // closed when the measurement ends; nil if none is running
 }
 
-// New returns a Meter. FollowGrowth makes it follow the disks' growth.
+// New returns a Meter. It reports no growth of the disks until FollowGrowth is called.
 func New(o Options) *Meter { return &Meter{Options: o, samples: map[string]series{}} }
 
-// Disks returns the figures of all disks. The journal counts toward the disk whose file system it shares, or else has
-// an entry of its own.
+// Disks returns the size, usage and growth of all disks. The journal counts toward the disk whose file system it
+// shares, or else has an entry of its own.
 func (m *Meter) Disks(ctx context.Context) []client.DiskStatus {
 	disks := m.Server.Disks()
 	if len(disks) == 0 {
@@ -137,7 +137,7 @@ func journalName(disks []client.DiskStatus) string {
 func mergeJournal(disks []client.DiskStatus) []client.DiskStatus {
 	others := disks[:len(disks)-1]
 	journal := &disks[len(disks)-1]
-	if journal.State == client.DiskFailed { // the volumes report that
+	if journal.State == client.DiskFailed { // Leave out a failed journal disk, because the volumes' status reports that failure.
 		return others
 	}
 	for i := range others {
@@ -150,7 +150,8 @@ func mergeJournal(disks []client.DiskStatus) []client.DiskStatus {
 	return disks
 }
 
-// measure enters a reading in each disk that has not failed, and returns the readings.
+// measure measures the disks that have not failed, fills in their space, and returns the readings. It marks a disk as
+// failed if its measurement fails or hangs.
 func (m *Meter) measure(ctx context.Context, disks []client.DiskStatus) []Reading {
 	gauges, pending := m.start(disks)
 	ctx, cancel := context.WithTimeout(ctx, measureWait)
@@ -185,7 +186,8 @@ func (m *Meter) measure(ctx context.Context, disks []client.DiskStatus) []Readin
 	return readings
 }
 
-// start begins the measurements that are not running yet, and returns those that are worth waiting for.
+// start begins to measure each working disk that is not being measured already. It returns each disk's gauge, and the
+// channels of the measurements that began recently enough to be worth waiting for.
 func (m *Meter) start(disks []client.DiskStatus) (gauges []*gauge, pending []chan struct{}) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -211,8 +213,9 @@ func (m *Meter) start(disks []client.DiskStatus) (gauges []*gauge, pending []cha
 	return gauges, pending
 }
 
-// goRead starts a measurement. The server waits only for that of the journal, which must not outlast the journal
-// itself. A disk that hangs must not keep the server from stopping.
+// goRead measures disk d in a new goroutine, and reports whether that has started. A stopping server waits only for the
+// measurement of the journal's disk, which must not outlast the journal itself. It waits for no other disk, because a
+// disk that hangs must not keep the server from stopping.
 func (m *Meter) goRead(g *gauge, d client.DiskStatus) bool {
 	if d.State == client.DiskJournal {
 		return m.Jobs.Go(func(context.Context) { m.read(g, d) })

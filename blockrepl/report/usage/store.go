@@ -9,7 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Store is a file system or thin pool. It is zero if that cannot be examined.
+// Store identifies the file system or LVM thin pool behind a disk, and gives its size. It is zero if the file system
+// cannot be examined.
 type Store struct {
 	ID      string // see client.DiskStatus.Store
 	Total   int64  // bytes
@@ -25,9 +26,10 @@ func FileSystemOf(dir string) Store {
 	}
 	s := Store{ID: storeID("device", st.Dev), Total: int64(fs.Blocks) * int64(fs.Frsize)}
 	switch uint32(fs.Type) {
-	case unix.BTRFS_SUPER_MAGIC: // each subvolume has a device number, and only the second half of the id differs
+	// Each btrfs subvolume has its own device number, so use the first half of the file system id, which they share.
+	case unix.BTRFS_SUPER_MAGIC:
 		s.ID = storeID("btrfs", fs.Fsid.Val[0])
-	case unix.XFS_SUPER_MAGIC: // a directory with a project quota has a size of its own
+	case unix.XFS_SUPER_MAGIC: // An XFS directory with a project quota has its own size, so the size is part of the id.
 		s.ID = storeID("device", st.Dev, fs.Blocks)
 	case unix.EXT4_SUPER_MAGIC:
 		s.FileMax = int64(fs.Bsize)<<32 - 1<<20
@@ -38,12 +40,13 @@ func FileSystemOf(dir string) Store {
 // PoolOf returns the Store for a thin pool of that name, without its size.
 func PoolOf(name string) Store { return Store{ID: storeID("pool", name)} }
 
-// bootID is the same for all processes and containers that share a kernel, and with it its device numbers.
+// bootID returns an id that is the same for all processes and containers that share a kernel, and so share its device
+// numbers.
 var bootID = sync.OnceValue(func() string {
 	if id, err := os.ReadFile("/proc/sys/kernel/random/boot_id"); err == nil {
 		return string(id)
 	}
-	host, _ := os.Hostname() // it still tells most hosts apart
+	host, _ := os.Hostname() // without a boot id, the host name still tells most hosts apart
 	return host
 })
 

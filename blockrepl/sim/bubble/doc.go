@@ -39,7 +39,7 @@
 //	plan      the cluster and its actions, also as a script plan_test.go, testdata/*.plan
 //	trial     performs the actions                          trial_test.go
 //	front     NBD and the command line, as users meet them  front_test.go
-//	order     the commands, and what each should change     order*_test.go
+//	commands  the commands, and what each should change     order*_test.go
 //	override  --dry-run, and flags such as --no-majority    override_test.go
 //	census    is every command of the program typed?        census_test.go
 //	strike    faults that end without a trace               strike_test.go, cut_in_test.go

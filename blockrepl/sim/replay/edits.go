@@ -2,7 +2,7 @@ package main
 
 import _ "embed"
 
-// The files that the overlay adds.
+// These variables hold the source files that the overlay adds to the standard library and to package bubble.
 var (
 	//go:embed runtime.go.txt
 	runtimeSource string
@@ -12,7 +12,7 @@ var (
 	bubbleSource string
 )
 
-// An edit replaces a text in a file of the standard library, where it must stand so many times.
+// An edit replaces the text old with new in a file of the standard library. old must occur exactly times times.
 type edit struct {
 	file     string
 	times    int
@@ -24,12 +24,12 @@ const (
 	hash   = "replayHash(typ, "
 )
 
-// edits call the code of the added files. They fit Go 1.26.
+// edits make the standard library call the deterministic code in the files that the overlay adds. They fit Go 1.26.
 var edits = []edit{
 	{"runtime/runtime2.go", 1, "\tbubble  *synctestBubble\n", "\tbubble  *synctestBubble\n\treplay replayG\n"},
 	{"runtime/synctest.go", 1, "type synctestBubble struct {\n", "type synctestBubble struct {\n\treplay replayBubble\n"},
 
-	// Turns.
+	// These edits run the goroutines of a synctest bubble one at a time, in a repeatable order.
 	{"runtime/synctest.go", 1, "\tgp.bubble = bubble\n", "\tgp.bubble = bubble\n\treplayBegin(gp)\n"},
 	{"runtime/synctest.go", 1, "runqput(pp, bubble.main, true)", "replayPut(pp, bubble.main, true)"},
 	{"runtime/proc.go", 1, "runqput(pp, newg, true)", "replayPut(pp, newg, true)"},
@@ -39,12 +39,14 @@ var edits = []edit{
 	{"runtime/proc.go", 1, "\tcheckTimeouts()\n\tmcall(gosched_m)", "\tcheckTimeouts()\n\tmcall(replayYield)"},
 	{"internal/sync/mutex.go", 1, "starvationThresholdNs = 1e6", "starvationThresholdNs = 1 << 62"},
 
-	// Generators.
+	// These edits give each goroutine its own seeded random generator.
 	{"runtime/proc.go", 1, "\t\tnewg.bubble = callergp.bubble\n", "\t\tnewg.bubble = callergp.bubble\n\t\treplayInherit(newg, callergp, parked)\n"},
 	{"runtime/select.go", 1, "cheaprandn(uint32(norder + 1))", "uint32(replayRand() % uint64(norder+1))"},
-	// A timer draws when it is made, since a select arms its timers in the order of their addresses.
+	// A timer draws the random number that breaks ties when the timer is made, because a select arms its timers in the
+	// order of their addresses.
 	{"runtime/time.go", 2, "t.isFake = true\n", "t.isFake, t.rand = true, uint32(replayRand())\n"},
-	// It draws no more when it returns to the heap: whether a stopped timer has left that depends on the garbage collector.
+	// A timer draws no new random number when it returns to the heap, because the garbage collector decides whether a
+	// stopped timer has left the heap.
 	{"runtime/time.go", 1, "t.rand = cheaprand()", ""},
 	{"runtime/time.go", 1, "tw.timer.rand < other.timer.rand", "replayRank(tw) < replayRank(other)"},
 	{"runtime/time.go", 1, "\t\tgp.bubble = bubble\n", "\t\tgp.bubble = bubble\n\t\tgp.replay.rand = uint64(t.rand) ^ uint64(now)\n"},
@@ -53,10 +55,11 @@ var edits = []edit{
 	{"crypto/internal/sysrand/rand.go", 1, "func Read(b []byte) {\n", "func Read(b []byte) {\n\tif replayRead(b) {\n\t\treturn\n\t}\n"},
 	{"crypto/internal/sysrand/rand.go", 1, "func fatal(string)\n", "func fatal(string)\n\n//go:linkname replayRead runtime.replayRead\n//go:noescape\nfunc replayRead([]byte) bool\n"},
 
-	// Pools. A miss may make a timer or draw a number, so they are emptied when a bubble begins, and not by the collector.
+	// Each sync.Pool is emptied when a bubble begins, and not by the garbage collector, because a miss in a pool may
+	// make a timer or draw a random number.
 	{"runtime/mgc.go", 1, "\tif poolcleanup != nil {\n", "\tif poolcleanup != nil && !replayOwnsPools {\n"},
 
-	// Maps.
+	// These edits make the iteration order of maps follow from the seed.
 	{"runtime/alg.go", 2, "bootstrapRand()", "replayMix(uint64(i) + 1)"},
 	{"runtime/rand.go", 1, "func maps_rand() uint64 {\n\treturn rand()", "func maps_rand() uint64 {\n\treturn replayMapRand()"},
 	{"internal/runtime/maps/map.go", 5, hasher, hash},

@@ -56,7 +56,7 @@ func run(args []string) error {
 	if err != nil {
 		return err
 	}
-	if len(args) > 1 && args[0] == "-overlay" { // go takes only one
+	if len(args) > 1 && args[0] == "-overlay" { // Merge the caller's overlay with ours, because go takes only one -overlay flag.
 		if err := include(files, args[1]); err != nil {
 			return err
 		}
@@ -77,7 +77,7 @@ func run(args []string) error {
 	return cmd.Run()
 }
 
-// places names the installed Go and this module.
+// places holds the version and source directory of the installed Go, and the root directory of this module.
 type places struct {
 	version string
 	std     string // the sources of the standard library

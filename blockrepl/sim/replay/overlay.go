@@ -38,8 +38,8 @@ func misfit(at places, err error) error {
 	return fmt.Errorf("%s does not take the edits: %w; adapt blockrepl/sim/replay/edits.go to it", at.version, err)
 }
 
-// apply refuses a text in which old does not stand exactly as often as expected: an edit that
-// misses would give runs that differ now and then.
+// apply returns text with the edit made. It fails unless e.old occurs exactly as often as expected, because an edit
+// that misses would make runs differ now and then.
 func (e edit) apply(text string) (string, error) {
 	if n := strings.Count(text, e.old); n != e.times {
 		return "", fmt.Errorf("%s has %q %d times, not %d", e.file, e.old, n, e.times)

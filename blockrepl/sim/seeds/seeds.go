@@ -10,16 +10,17 @@ import (
 	"testing"
 )
 
-// Variable may hold any text. Each leads to other seeds.
+// Variable is the environment variable that selects the tests' seeds. It may hold any text, and each text gives
+// different seeds.
 const Variable = "BLOCKREPL_SEED"
 
 var (
 	mu    sync.Mutex
-	drawn = map[string]int{} // by test
+	drawn = map[string]int{} // counts the seeds handed out, by test name
 )
 
-// Next returns a test's next seed, which is never zero. It does not depend on the other tests that run. With -count,
-// each run of a test gets further ones.
+// Next returns a test's next seed, which is never zero. The seed does not depend on which other tests run. With -count,
+// each run of a test gets new seeds.
 func Next(t testing.TB) uint64 {
 	mu.Lock()
 	defer mu.Unlock()

@@ -18,7 +18,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// inMemory makes a server's options those of a bubble.
+// inMemory changes a server's options for a testing/synctest bubble: files and network are in memory, the clock is
+// virtual, and random numbers are seeded.
 func inMemory(o *server.Options, fs vfs.FS, n *peertest.Net, seed uint64) {
 	files := datadirtest.Files{FS: fs}
 	r := rand.New(rand.NewPCG(seed, uint64(o.ID[0])))
@@ -39,14 +40,13 @@ func inMemory(o *server.Options, fs vfs.FS, n *peertest.Net, seed uint64) {
 	}
 	o.OpenImage = func(i image.Options) (*image.Image, error) {
 		i.OpenFile = func() (image.File, error) { return files.Image(i.Path) }
-		i.Size = max(i.Size, 512) // a real file reports its own size
+		i.Size = max(i.Size, 512) // The size must be given here, whereas a real file would report its own.
 		return image.Open(i)
 	}
 }
 
-// InBubble calls f with a cluster of n servers, none of them started, in a bubble of its
-// own: time passes there only when everybody waits, so that no stall of the machine crosses
-// a short timeout.
+// InBubble calls f with a cluster of n servers, none of them started, in a new testing/synctest bubble. Time passes
+// there only when all goroutines are blocked, so a stall of the machine cannot trip a short timeout.
 func InBubble(t *testing.T, n int, change func(*server.Options), f func(t *testing.T, c *Cluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := clusterOn(t, n, change, vfs.NewMem)
@@ -59,7 +59,7 @@ func InBubble(t *testing.T, n int, change func(*server.Options), f func(t *testi
 	})
 }
 
-// NewMemCluster is NewCluster for a test in a bubble.
+// NewMemCluster is like NewCluster, for a test in a testing/synctest bubble. The files and the network are in memory.
 func NewMemCluster(t *testing.T, n int, change func(*server.Options)) *Cluster {
 	c, _ := clusterOn(t, n, change, vfs.NewMem)
 	c.Volume.Size = VolumeSize
@@ -71,8 +71,8 @@ func NewMemCluster(t *testing.T, n int, change func(*server.Options)) *Cluster {
 	return c
 }
 
-// NewDiskCluster is NewMemCluster with real files, for a test that spoils or exchanges them. Real
-// calls of the disk take no time in a bubble.
+// NewDiskCluster is like NewMemCluster, but uses real files, for a test that corrupts or swaps them. Real disk I/O
+// takes no virtual time in a testing/synctest bubble.
 func NewDiskCluster(t *testing.T, n int, change func(*server.Options)) *Cluster {
 	c := NewMemCluster(t, n, change)
 	c.Dir = t.TempDir()
@@ -84,11 +84,11 @@ func NewDiskCluster(t *testing.T, n int, change func(*server.Options)) *Cluster 
 	return c
 }
 
-// virtualClock is for Options.Clock in a bubble.
+// virtualClock is the Options.Clock for a testing/synctest bubble, in which time.Now returns virtual time.
 func virtualClock() replica.Time { return replica.Time(time.Now().UnixNano()) }
 
-// MemCluster is a cluster for a bubble, and the disks of its servers. They can lose their power, which makes
-// them slow: each fsync copies the whole file.
+// MemCluster returns a cluster for a testing/synctest bubble, and the in-memory disks of its servers. The disks can
+// simulate a power cut, which makes them slow, because each fsync copies the whole file.
 func MemCluster(t *testing.T, n int, change func(*server.Options)) (*Cluster, []*vfs.MemFS) {
 	return clusterOn(t, n, change, vfs.NewCrashableMem)
 }

@@ -30,7 +30,7 @@ import (
 	"go.uber.org/goleak"
 )
 
-// Cluster is some servers of one process, over loopback, with real journals and
+// Cluster is a test cluster whose servers run in one process and connect over loopback. They have real journals and
 // images in temporary directories.
 type Cluster struct {
 	T       *testing.T
@@ -39,16 +39,16 @@ type Cluster struct {
 	Volume  volume.Options        // configured on every server
 	Servers []*server.Server      // nil: not running
 	Change  func(*server.Options) // adjusts the options at each start; may be nil
-	memory  func(*server.Options) // before Change, in a bubble (bubble.go)
-	// Hasty makes Start return at once in a bubble, while the links are still coming up.
+	memory  func(*server.Options) // adjusts the options for a synctest bubble, before Change; else nil
+	// Hasty makes Start return at once in a synctest bubble, while the links are still coming up.
 	Hasty bool
 }
 
 const (
 	// VolumeSize is the default size of the volume, in bytes.
 	VolumeSize = 16 << 20
-	// Timeout ends a hung test. It is less than the io timeout, and more than anything takes
-	// on a machine that has little time for a test.
+	// Timeout ends a hung test. It is shorter than the servers' I/O timeout, and longer than any step takes on a
+	// heavily loaded machine.
 	Timeout = 45 * time.Second
 )
 
@@ -73,8 +73,8 @@ func NewCluster(t *testing.T, n int, change func(*server.Options)) *Cluster {
 	return c
 }
 
-// noneLeft waits until the goroutines of a test have ended. goleak itself gives the last
-// ones less than half a second for that.
+// noneLeft waits until the goroutines of a test have ended, and fails the test if some leak. It retries until Timeout,
+// because goleak itself waits less than half a second.
 func noneLeft(t *testing.T) {
 	t.Helper()
 	idle := []goleak.Option{goleak.IgnoreTopFunction("net/http.(*persistConn).readLoop"), goleak.IgnoreTopFunction("net/http.(*persistConn).writeLoop")}
@@ -154,7 +154,7 @@ func (c *Cluster) Start(which ...int) {
 		APIOf(s)
 		c.Servers[i] = s
 		if c.memory != nil && !c.Hasty {
-			synctest.Wait() // otherwise a command could find a link missing, or replaced by the peer's own dial
+			synctest.Wait() // Wait until the links have settled. Otherwise a command could find a link missing, or replaced by the peer's own dial.
 		}
 	}
 }
@@ -200,7 +200,8 @@ func StatusOf(v *volume.Volume) client.VolumeStatus {
 	return client.VolumeStatus{}
 }
 
-// statusAt asks again if the loop does not answer in time, as on a stalled machine.
+// statusAt returns the status of volume v on server s. It asks again if the volume's event loop does not answer in
+// time, as on a stalled machine.
 func statusAt(s *server.Server, v *volume.Volume) client.VolumeStatus {
 	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
@@ -241,7 +242,7 @@ func (c *Cluster) AwaitHealthy(which ...int) {
 	}
 }
 
-// Conn is a client of a test: its calls wait for the outcome.
+// Conn is a test's client connection to a volume. Its methods, except Begin, wait for the outcome of the request.
 type Conn struct {
 	*volume.Conn
 	Cluster *Cluster
@@ -272,7 +273,7 @@ func (c *Cluster) ConnectAs(i int, info volume.ClientInfo) *Conn {
 	return tc
 }
 
-// Begin submits one change; its end comes over the channel.
+// Begin submits one write, zero or trim without waiting. The returned channel delivers its result.
 func (tc *Conn) Begin(kind volume.OpKind, off int64, data []byte, n int64) <-chan error {
 	done := make(chan error, 1)
 	w := &volume.Write{Kind: kind, Off: off, Len: n, Done: func(err error) { done <- err }}
@@ -285,7 +286,7 @@ func (tc *Conn) Begin(kind volume.OpKind, off int64, data []byte, n int64) <-cha
 	return done
 }
 
-// Change submits one change and waits for its end.
+// Change submits one write, zero or trim, and waits for its result.
 func (tc *Conn) Change(kind volume.OpKind, off int64, data []byte, n int64) error {
 	select {
 	case err := <-tc.Begin(kind, off, data, n):
@@ -332,14 +333,15 @@ func Noise(r *rand.Rand, n int) []byte {
 	return p[:n:n]
 }
 
-// Seeded gives a generator whose seed the test's log names.
+// Seeded returns a random generator with a random seed, and logs the seed.
 func Seeded(t *testing.T) *rand.Rand {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	return rand.New(rand.NewPCG(seed, seed))
 }
 
-// EqualImages waits until the servers have applied the same, then compares.
+// EqualImages waits until the given servers have applied all committed records, and fails the test if their images
+// differ.
 func (c *Cluster) EqualImages(which ...int) {
 	c.T.Helper()
 	st := c.Status(which[0])

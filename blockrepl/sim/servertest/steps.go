@@ -20,7 +20,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// AwaitArchive waits until the archive has a base and all committed records.
+// AwaitArchive waits until server i reports that the archive has a base (full backup) and all committed records.
 func (c *Cluster) AwaitArchive(i int) *client.ArchiveStatus {
 	c.T.Helper()
 	var st *client.ArchiveStatus
@@ -44,8 +44,8 @@ func (c *Cluster) Promote(i int, p replica.Promote) (client.PromoteReport, error
 	return rep, err
 }
 
-// Forget excludes a server that is stopped: where server i has not noticed that yet, it would count as a
-// slow one, and stay out for long.
+// Forget makes server i exclude the named server, so that writes no longer wait for it. If that server is stopped,
+// Forget first waits until server i has noticed. Otherwise the server would count as slow, and stay excluded for long.
 func (c *Cluster) Forget(i int, name string, force bool) error {
 	if gone := slices.IndexFunc(c.Addrs, func(a server.ServerAddr) bool { return a.ID == mustID(name) }); gone >= 0 && c.Servers[gone] == nil {
 		c.Await(i, "know that "+name+" is down", func(s client.VolumeStatus) bool {
@@ -93,7 +93,7 @@ func (c *Cluster) Operator(i int) *client.Client {
 	return client.NewWithTransport("test", apiTransport{APIOf(c.Servers[i])})
 }
 
-// Hide makes server i lack the routes whose path ends in route, until it restarts.
+// Hide makes server i answer "unsupported" to its peers' calls whose path ends in route, until it restarts.
 func (c *Cluster) Hide(i int, route string) {
 	s := c.Servers[i]
 	s.Intercept(func(_ context.Context, call relay.Call, serve func() error) error {
@@ -104,12 +104,13 @@ func (c *Cluster) Hide(i int, route string) {
 	})
 }
 
-// calls reports whether the path of a call ends in a step.
+// calls reports whether step is the last part of the path of a call between servers.
 func calls(call relay.Call, step string) bool {
 	return strings.HasSuffix(call.Path, "/"+strings.TrimPrefix(step, "/"))
 }
 
-// Before runs do once, before the first call whose path ends in step. The servers lack the routes that end in hidden.
+// Before runs do once, just before any server serves the first call from a peer whose path ends in step. The test fails
+// if no such call comes. The servers also answer "unsupported" to calls whose path ends in one of hidden.
 func (c *Cluster) Before(step string, do func(), hidden ...string) {
 	var done atomic.Bool
 	c.T.Cleanup(func() {
@@ -130,7 +131,7 @@ func (c *Cluster) Before(step string, do func(), hidden ...string) {
 	}
 }
 
-// Must reports a call's error.
+// Must takes the two results of a call, and marks the test as failed if the error is not nil.
 func (c *Cluster) Must(_ any, err error) {
 	c.T.Helper()
 	if err != nil {
@@ -138,7 +139,7 @@ func (c *Cluster) Must(_ any, err error) {
 	}
 }
 
-// PutDay writes a day's name into a volume, and takes a snapshot.
+// PutDay writes the text day, such as a weekday's name, at the start of a volume, and then takes a snapshot.
 func (c *Cluster) PutDay(volume, day, snapshot string) {
 	cl := c.ConnectTo(0, volume)
 	cl.Write(0, []byte(day))
@@ -147,7 +148,7 @@ func (c *Cluster) PutDay(volume, day, snapshot string) {
 	c.Must(c.Operator(0).Bookmark(c.T.Context(), volume, client.BookmarkRequest{Name: snapshot}))
 }
 
-// WantDay checks on server i what PutDay wrote.
+// WantDay fails the test unless the volume on server i begins with the text day, as PutDay writes it.
 func (c *Cluster) WantDay(i int, volume, day string) {
 	c.T.Helper()
 	cl := c.ConnectTo(i, volume)
@@ -165,7 +166,8 @@ func (c *Cluster) PassName(name string, servers ...string) {
 	c.Must(c.Operator(0).Create(ctx, name, client.CreateRequest{SizeBytes: c.Volume.Size, Servers: servers}))
 }
 
-// WantVolume compares the volume's content on all servers.
+// WantVolume fails the test unless the volume begins with want on each of the given servers, and their images are
+// equal.
 func (c *Cluster) WantVolume(want []byte, which ...int) {
 	c.T.Helper()
 	for _, i := range which {
@@ -178,8 +180,8 @@ func (c *Cluster) WantVolume(want []byte, which ...int) {
 	c.EqualImages(which...)
 }
 
-// AwaitLinks waits until each server has a link to each other one: also slaves, which
-// need none to be healthy.
+// AwaitLinks waits until each of the given servers has a link to every other server. A healthy volume does not imply
+// that, because slaves need no links to each other.
 func (c *Cluster) AwaitLinks(which ...int) {
 	c.T.Helper()
 	for _, i := range which {
