@@ -137,7 +137,7 @@ func (s *Server) placeImage(list []datadir.Entry, o *volume.Options, path string
 	switch {
 	case path == o.Image || usual && !gone:
 		return nil
-	case !s.hasImage(list, o.UUID, path) && (!usual && (gone || o.FromSection && list[i].Change == 0) || s.lifecycle.IsThere(path) && s.isIn(o, path)):
+	case !s.hasImage(list, o.UUID, path) && (!usual && (gone || o.FromSection && list[i].Change == 0) || s.lifecycle.IsThere(path) && s.imageMatches(o, path)):
 		o.Image = path
 		list[i].Image = path
 		return s.lifecycle.Keep(list[i])
@@ -147,9 +147,9 @@ func (s *Server) placeImage(list []datadir.Entry, o *volume.Options, path string
 	return nil
 }
 
-// isIn reports whether the image at path holds the volume o. It compares the image with the samples that were saved at
+// imageMatches reports whether the image at path holds the volume o. It compares the image with the samples that were saved at
 // the volume's last checkpoint.
-func (s *Server) isIn(o *volume.Options, path string) bool {
+func (s *Server) imageMatches(o *volume.Options, path string) bool {
 	log, err := s.host.Journal.Log(o.UUID)
 	if err != nil {
 		return false

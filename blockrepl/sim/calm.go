@@ -23,7 +23,7 @@ func (o *operator) act(s *Sim) {
 	for _, n := range s.nodes { // Restart failed servers first, so that a repair is tried before any exclusion.
 		if n.up && n.rep.Status(n.now()).State == health.FailedHere {
 			n.failed++
-			if n.needsRecord() && n.failed > 2 && o.instead(s, n) {
+			if n.needsRecord() && n.failed > 2 && o.promoteInstead(s, n) {
 				return // Another server is promoted, because a restart cannot bring back the record that n needs.
 			}
 			if s.prof.policy == roster.Majority && n.failed > 4 && s.hopeless(n) {
@@ -96,7 +96,7 @@ func (o *operator) obey(s *Sim, n *node, v *replica.Status) {
 	o.next++
 	list := Commands(v.Next)
 	stop := Advises(v.Next, health.DoStop)
-	if stop && o.instead(s, n) {
+	if stop && o.promoteInstead(s, n) {
 		return
 	}
 	m := s.ailing(v)
@@ -141,7 +141,7 @@ func (o *operator) obey(s *Sim, n *node, v *replica.Status) {
 		// the oracle knows that nothing is lost.
 		o.tried[n.i]++
 		dead := s.noMaster() && !s.deciding()
-		n.post(replica.Promote{ID: o.next, OldMasterDead: dead && s.complete(n), AcceptLoss: dead && s.complete(n) && !s.better(n) && o.tried[n.i] > 2})
+		n.post(replica.Promote{ID: o.next, OldMasterDead: dead && s.complete(n), AcceptLoss: dead && s.complete(n) && !s.hasBetterCandidate(n) && o.tried[n.i] > 2})
 	case health.DoForget:
 		if at := s.where(n, a, 0); at != nil {
 			o.asked = replica.Forget{ID: o.next, Server: a.Servers[0]}
@@ -210,14 +210,14 @@ func (s *Sim) ailing(v *replica.Status) *node {
 	return nil
 }
 
-// instead stops n, keeps it down, and promotes another server that holds every committed record. It reports whether it
+// promoteInstead stops n, keeps it down, and promotes another server that holds every committed record. It reports whether it
 // did.
-func (o *operator) instead(s *Sim, n *node) bool {
+func (o *operator) promoteInstead(s *Sim, n *node) bool {
 	if o.promote != 0 {
 		return false
 	}
 	for _, m := range s.nodes {
-		if m == n || !m.up || m.broken() || !s.complete(m) || m.needsRecord() || s.better(m) || !s.member(m) && s.takesOver(n) {
+		if m == n || !m.up || m.broken() || !s.complete(m) || m.needsRecord() || s.hasBetterCandidate(m) || !s.member(m) && s.takesOver(n) {
 			continue
 		}
 		s.crash(n, false)
@@ -228,7 +228,7 @@ func (o *operator) instead(s *Sim, n *node) bool {
 		o.node = m
 		o.dead = n
 		if s.prof.careless {
-			o.wildly(o.barring(s, m, "calm"))
+			o.markCareless(o.barring(s, m, "calm"))
 		}
 		s.logf(m.i, "promote instead of %v", n.id)
 		m.post(replica.Promote{ID: o.next, OldMasterDead: !s.deciding(), AcceptLoss: !s.member(m)})
@@ -274,16 +274,16 @@ func (s *Sim) leads(n *node) bool {
 	return slices.ContainsFunc(s.nodes, func(m *node) bool { return m != n && m.up && m.rep.Status(m.now()).Role == wire.RoleMaster })
 }
 
-// better reports whether another server is a better choice for promotion than n: n is not in sync, and the other is in
+// hasBetterCandidate reports whether another server is a better choice for promotion than n: n is not in sync, and the other is in
 // sync and holds every committed record.
-func (s *Sim) better(n *node) bool {
+func (s *Sim) hasBetterCandidate(n *node) bool {
 	return !s.member(n) && slices.ContainsFunc(s.nodes, func(m *node) bool { return m != n && s.member(m) && s.complete(m) && !m.needsRecord() })
 }
 
 // complete reports whether n holds everything that was committed.
 func (s *Sim) complete(n *node) bool {
 	last := s.truth.last()
-	if n.mistaken() != "" {
+	if n.imageMismatch() != "" {
 		return false
 	}
 	if n.journal.durable.hard.Resync != nil || last == 0 {

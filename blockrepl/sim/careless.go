@@ -28,10 +28,10 @@ func (o *operator) careless(s *Sim, f fault, n *node) {
 	switch f {
 	case fWildLoss:
 		s.hit(f, n)
-		o.wildly(o.barring(s, n, "accept-loss"))
+		o.markCareless(o.barring(s, n, "accept-loss"))
 		o.acceptLoss(s, n)
 	case fWildDead:
-		o.lie(s, n)
+		o.promoteUnchecked(s, n)
 	case fWildForget:
 		o.forget(s, n, true)
 	case fResolve:
@@ -46,10 +46,10 @@ func (o *operator) acceptLoss(s *Sim, n *node) {
 	n.post(replica.Promote{ID: o.next, AcceptLoss: true, OldMasterDead: s.dice.oper.IntN(2) == 0})
 }
 
-// lie issues promote --old-master-dead without checking.
-func (o *operator) lie(s *Sim, n *node) {
+// promoteUnchecked issues promote --old-master-dead without checking.
+func (o *operator) promoteUnchecked(s *Sim, n *node) {
 	s.hit(fWildDead, n)
-	o.wildly(o.barring(s, n, "old-master-dead"))
+	o.markCareless(o.barring(s, n, "old-master-dead"))
 	s.logf(n.i, "promote --old-master-dead, without a look")
 	n.post(replica.Promote{ID: o.next, OldMasterDead: true})
 }
@@ -82,11 +82,11 @@ func (o *operator) left(s *Sim, f fault, n *node) {
 	o.next++
 	o.another(s)
 	if f == fWildDead {
-		o.lie(s, n)
+		o.promoteUnchecked(s, n)
 		return
 	}
 	s.hit(fWildLoss, n)
-	o.wildly(o.barring(s, n, "accept-loss"))
+	o.markCareless(o.barring(s, n, "accept-loss"))
 	o.acceptLoss(s, n)
 }
 
@@ -110,9 +110,9 @@ func (o *operator) keep(s *Sim, n *node, loss bool) {
 	if n.rep.Status(n.now()).State == health.SplitBrain {
 		s.coverage.note(ntSplit)
 	}
-	o.wildly("resolve")
+	o.markCareless("resolve")
 	if loss {
-		o.wildly("resolve with a loss")
+		o.markCareless("resolve with a loss")
 	}
 	n.out = !inState(&n.journal.os.hard.State, n.id)
 	s.logf(n.i, "resolve --keep %v, accept loss %v", n.id, loss)
@@ -129,9 +129,9 @@ func (o *operator) another(s *Sim) {
 	}
 }
 
-// wildly marks the next command as careless, with the reason why. The oracle then accepts the loss of committed records
+// markCareless marks the next command as careless, with the reason why. The oracle then accepts the loss of committed records
 // that the command causes.
-func (o *operator) wildly(why string) {
+func (o *operator) markCareless(why string) {
 	o.wild[o.next] = why
 }
 
@@ -150,7 +150,7 @@ func (o *operator) heedless(s *Sim, n *node) bool {
 	if !s.prof.careless || s.dice.oper.IntN(2) == 0 {
 		return false
 	}
-	o.wildly("barred")
+	o.markCareless("barred")
 	return true
 }
 
@@ -174,7 +174,7 @@ func (o *operator) answered(s *Sim, n *node, r *replica.Result) {
 		s.truth.wild[rep.Epoch] = why
 		// Skip the check if n believes that it is in sync but may have been excluded, as its master warned.
 		if n.out || !n.warned && s.prof.suspends() {
-			s.keeps(n)
+			s.checkKeptSide(n)
 		}
 		return
 	case why == "barred" || why != "" && rep.Needs != "": // A flag that the promotion did not need excuses no loss.
@@ -207,8 +207,8 @@ func (n *node) before() []wire.EpochStart {
 	return h[:max(0, len(h)-1)]
 }
 
-// keeps checks that n, in whose favour a split brain was resolved, holds every record that its side has committed.
-func (s *Sim) keeps(n *node) {
+// checkKeptSide checks that n, in whose favour a split brain was resolved, holds every record that its side has committed.
+func (s *Sim) checkKeptSide(n *node) {
 	h := n.before()
 	for _, l := range s.truth.timelines {
 		if len(h) > 0 && h[len(h)-1].Epoch == l.epoch && s.common(n, l) < l.last() {
@@ -299,7 +299,7 @@ func (o *operator) reconcile(s *Sim, n *node, do health.Do) {
 			return
 		}
 		if barred || tried > 1 {
-			o.wildly(o.barring(s, n, "calm"))
+			o.markCareless(o.barring(s, n, "calm"))
 		}
 		s.logf(n.i, "promote, time %d", tried)
 		n.post(replica.Promote{ID: o.next, OldMasterDead: tried > 1, AcceptLoss: tried > 2})

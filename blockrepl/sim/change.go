@@ -22,7 +22,7 @@ func (s *Sim) changing(n *node) {
 	old := n.roster
 	n.roster = *st
 	if old.Epoch == st.Epoch {
-		s.leaving(n, &old, st)
+		s.checkReadmission(n, &old, st)
 	}
 	var accepted []roster.Server
 	for _, m := range s.nodes {

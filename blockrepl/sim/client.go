@@ -449,7 +449,7 @@ func (n *node) see(q *request) {
 		}
 		return
 	}
-	if n.ill || n.image.blind(q.lo, q.n) && n.cannotSee(q, c) {
+	if n.ill || n.image.hasBadSector(q.lo, q.n) && n.failClientRead(q, c) {
 		return
 	}
 	q.value = n.image.look(q)

@@ -70,11 +70,11 @@ func (n *node) drawTimeout() {
 // misconfigure sometimes changes c, the configuration with which n starts, so that it differs from those of the other
 // servers.
 func (s *Sim) misconfigure(n *node, c *replica.Config) {
-	if s.odd == n {
-		s.odd = nil
+	if s.misconfigured == n {
+		s.misconfigured = nil
 	}
 	r := s.dice.conf
-	if s.prof.differ == 0 || s.calm || s.odd != nil || !chance(r, s.prof.differ) {
+	if s.prof.differ == 0 || s.calm || s.misconfigured != nil || !chance(r, s.prof.differ) {
 		return
 	}
 	members := c.Create.Members
@@ -89,14 +89,14 @@ func (s *Sim) misconfigure(n *node, c *replica.Config) {
 	default:
 		return
 	}
-	s.odd = n
+	s.misconfigured = n
 	s.coverage.note(ntDiffer)
 	s.logf(n.i, "is configured with %v, which %v creates", c.Create.MemberIDs(), c.First)
 }
 
 // configure restarts the misconfigured server, if there is one, so that all configurations are equal again.
 func (s *Sim) configure() {
-	if n := s.odd; n != nil && n.up {
+	if n := s.misconfigured; n != nil && n.up {
 		s.crash(n, false)
 		s.at(0, event{what: evStart, n: n.i})
 	}

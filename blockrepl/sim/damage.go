@@ -16,7 +16,7 @@ func (s *Sim) loseData(f fault, n *node) {
 	if n.spared > s.now || s.truth.last() == 0 {
 		return
 	}
-	if !s.spare(n) || f == fOldCopy && n.copyOf == nil {
+	if !s.mayLoseData(n) || f == fOldCopy && n.copyOf == nil {
 		if f == fOldCopy {
 			s.hit(f, n)
 			s.crash(n, true)
@@ -26,7 +26,7 @@ func (s *Sim) loseData(f fault, n *node) {
 		return
 	}
 	hurt := func(m *node) bool { return m.damaged }
-	blackout := f == fLoseTail && r.IntN(2) == 0 && !slices.ContainsFunc(s.nodes, hurt) && !slices.ContainsFunc(s.nodes, (*node).noting)
+	blackout := f == fLoseTail && r.IntN(2) == 0 && !slices.ContainsFunc(s.nodes, hurt) && !slices.ContainsFunc(s.nodes, (*node).isStoringRoster)
 	if blackout {
 		// In a blackout all servers lose power, and n's disk also loses fsynced records. No peer remembers that n had
 		// them. The longest journal is still adopted, unless its server is excluded by force first, so hold back other
@@ -49,7 +49,7 @@ func (s *Sim) loseData(f fault, n *node) {
 		if n.highWaterFile.durable.Seq < s.truth.last() || f == fOldCopy {
 			// n's own high-water marks do not reveal the loss, so its peers must stay reachable. Hold back other
 			// faults.
-			if !s.sound(n) {
+			if !s.othersAreSound(n) {
 				return
 			}
 			s.quiet = m.spared
@@ -80,9 +80,9 @@ func (s *Sim) loseData(f fault, n *node) {
 	s.at(exp(r, peerTimeout), event{what: evStart, n: n.i})
 }
 
-// noting reports whether n has written a roster that is not durable yet, so that a power cut could change the in-sync
+// isStoringRoster reports whether n has written a roster that is not durable yet, so that a power cut could change the in-sync
 // set.
-func (n *node) noting() bool {
+func (n *node) isStoringRoster() bool {
 	os := &n.journal.os.hard
 	durable := &n.journal.durable.hard
 	return os.State.Epoch != durable.State.Epoch || os.State.Number != durable.State.Number
@@ -92,8 +92,8 @@ func (n *node) noting() bool {
 // the loss for good.
 func (s *Sim) unnoticed(n *node) bool { return n.damaged && !s.complete(n) }
 
-// sound reports whether all servers but n are running and fully connected, and no promotion may be in progress.
-func (s *Sim) sound(n *node) bool {
+// othersAreSound reports whether all servers but n are running and fully connected, and no promotion may be in progress.
+func (s *Sim) othersAreSound(n *node) bool {
 	for _, m := range s.nodes {
 		if m != n && (!m.up || m.paused || m.unwell()) {
 			return false
@@ -183,9 +183,9 @@ func (s *Sim) member(n *node) bool {
 	return in(st) && (proposed == nil || in(proposed)) && !n.damaged
 }
 
-// spare reports whether n's data may be destroyed, because another server holds every committed record and its own disk
+// mayLoseData reports whether n's data may be destroyed, because another server holds every committed record and its own disk
 // says that it is in sync. A roster that only n has stored does not count, because it would be lost with n's data.
-func (s *Sim) spare(n *node) bool {
+func (s *Sim) mayLoseData(n *node) bool {
 	for _, m := range s.nodes {
 		if m != n && s.member(m) && m.up && !m.unwell() && inState(&m.journal.durable.hard.State, m.id) && s.complete(m) {
 			return !s.othersNeedRecord(n)

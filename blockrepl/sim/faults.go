@@ -189,7 +189,7 @@ func (s *Sim) inflict(f fault, n *node) {
 		s.part(mask, true)
 		s.at(long, event{what: evUndo, n: n.i, a: uint64(f), b: mask})
 	case fFlap, fChoke:
-		s.upset(f, n)
+		s.disturbLink(f, n)
 	case fReplace, fOldCopy, fLoseTail:
 		s.loseData(f, n)
 	case fRot:
@@ -274,10 +274,10 @@ func (s *Sim) crash(n *node, power bool) {
 	s.oper.crashed(n)
 }
 
-// becalm ends the faults and begins the run's last phase, the calm. All servers run and can connect, but disks may
+// endFaults ends the faults and begins the run's last phase, the calm. All servers run and can connect, but disks may
 // still hang, and the operator must repair everything else. A master that --old-master-dead has declared dead stays
 // down until that command returns, as the flag requires.
-func (s *Sim) becalm() {
+func (s *Sim) endFaults() {
 	s.calm = true
 	s.calmAt = s.now
 	s.logf(-1, "the faults stop; last committed is %d", s.truth.last())

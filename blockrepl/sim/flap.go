@@ -14,8 +14,8 @@ import (
 // drops large packets. Checks how long and how often writes block on a server that is out of sync or just
 // readmitted. Goes to: net.go.
 
-// upset makes the link between n and a random other server flap (fFlap) or stall on records (fChoke) for a long time.
-func (s *Sim) upset(f fault, n *node) {
+// disturbLink makes the link between n and a random other server flap (fFlap) or stall on records (fChoke) for a long time.
+func (s *Sim) disturbLink(f fault, n *node) {
 	r := s.dice.fault
 	m := s.nodes[r.IntN(len(s.nodes))]
 	if m == n {
@@ -63,9 +63,9 @@ type stops struct {
 	leftAt [nodesMax]int64 // when each server was last excluded
 }
 
-// stopping checks that master n blocks no write for long on a server that is out of sync. Writes may wait for such a
+// checkStalls checks that master n blocks no write for long on a server that is out of sync. Writes may wait for such a
 // server only after it has shown that it keeps up (probation).
-func (s *Sim) stopping(n *node, v *replica.Status) {
+func (s *Sim) checkStalls(n *node, v *replica.Status) {
 	a := &n.stopped
 	if !v.Serving || v.Committed == v.Last || !s.lacksNothing(n, v) {
 		a.since = 0
@@ -95,10 +95,10 @@ func (s *Sim) lacksNothing(n *node, v *replica.Status) bool {
 	return true
 }
 
-// departs checks that a gracefully stopping slave has durably stored either its exclusion from the in-sync set, or a
+// checkGracefulStop checks that a gracefully stopping slave has durably stored either its exclusion from the in-sync set, or a
 // vow: the promise that it will not be promoted before it rejoins. Under the majority policy it is enough that its
 // peers know.
-func (s *Sim) departs(n *node) {
+func (s *Sim) checkGracefulStop(n *node) {
 	for _, m := range s.nodes {
 		m.stopped.lefts[n.i] = 0 // a graceful stop resets the count of n's exclusions
 	}
@@ -113,9 +113,9 @@ func (s *Sim) departs(n *node) {
 	}
 }
 
-// leaving checks that a flapping server is readmitted later each time: after its third exclusion it stays out
+// checkReadmission checks that a flapping server is readmitted later each time: after its third exclusion it stays out
 // for at least four times peer_timeout.
-func (s *Sim) leaving(n *node, old, st *wire.State) {
+func (s *Sim) checkReadmission(n *node, old, st *wire.State) {
 	a := &n.stopped
 	if a.epoch != st.Epoch.Counter {
 		*a = stops{epoch: st.Epoch.Counter}

@@ -48,9 +48,9 @@ func (s *Sim) dial(n, m *node) {
 	if l := s.linkOf[n.i][m.i]; l != nil {
 		k := l.end(n.i)
 		// Dumb means that nothing from m can arrive. Otherwise a real link's own frames would keep it alive.
-		dumb := s.blocked[m.i][n.i] || l.stuck[1-k] || l.closed[1-k] || m.run != l.runs[1-k] || !m.up
-		s.listen(n, m, l, dumb)
-		if dumb && s.now-max(l.received[k], l.beat[k]) > 4*int64(peerTimeout) {
+		unheard := s.blocked[m.i][n.i] || l.stuck[1-k] || l.closed[1-k] || m.run != l.runs[1-k] || !m.up
+		s.listen(n, m, l, unheard)
+		if unheard && s.now-max(l.received[k], l.beat[k]) > 4*int64(peerTimeout) {
 			s.closeSession(n, l.session)
 			n.post(replica.LinkDown{Peer: m.id, Session: l.session, Reason: "silent"})
 		}
@@ -263,7 +263,7 @@ func (s *Sim) deliver(n *node, l *link, k int, msg wire.Message) {
 	case *wire.ExtentData:
 		n.copied(l.session, m)
 	case *wire.Fetch:
-		n.lend(l.session, m)
+		n.serveFetch(l.session, m)
 	case *wire.Fetched:
 		n.fetched(from, m)
 	default:

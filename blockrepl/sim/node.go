@@ -193,7 +193,7 @@ func (n *node) start() {
 		saved.ImageMismatch = "the image has content, and the journal knows nothing of it"
 	}
 	if saved.DistrustReason == "" && saved.ImageMismatch == "" {
-		saved.ImageMismatch = n.mistaken()
+		saved.ImageMismatch = n.imageMismatch()
 	}
 	n.image.evict(n, false)
 	if n.sick == sickFull {

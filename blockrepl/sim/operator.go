@@ -198,7 +198,7 @@ func (o *operator) noted(s *Sim, n *node, t *replica.Note) {
 	switch t.Text {
 	case replica.NoteTakesOver:
 		s.coverage.note(ntTakenOver)
-		s.usurps(n)
+		s.checkTakeover(n)
 	case replica.NoteWithout:
 		s.coverage.note(ntLeftOut)
 		if t.Args[3].([]health.Reason)[0].Why == health.WhyNoSpace {
@@ -279,7 +279,7 @@ func (o *operator) usurped(s *Sim, n *node) {
 	}
 	o.next++
 	if n.warned && s.prof.careless {
-		o.wildly("barred")
+		o.markCareless("barred")
 	}
 	o.promote = o.next
 	o.node = n
@@ -312,7 +312,7 @@ func (o *operator) oldDead(s *Sim, n *node) {
 	o.dead = m
 	m.held = true
 	if s.now < o.rash {
-		o.wildly("two at once")
+		o.markCareless("two at once")
 	}
 	s.logf(n.i, "promote --old-master-dead (%v)", m.id)
 	n.post(replica.Promote{ID: o.next, OldMasterDead: true})
@@ -392,7 +392,7 @@ func (o *operator) result(s *Sim, n *node, r *replica.Result) {
 		o.ended(s)
 	}
 	if n.stops[r.ID] {
-		s.departs(n)
+		s.checkGracefulStop(n)
 		n.ends = true // n exits after the remaining effects of this round
 	}
 }

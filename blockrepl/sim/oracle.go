@@ -224,10 +224,10 @@ func (s *Sim) storing(n *node, st *saved.Store) {
 		s.coverage.note(ntAside)
 	}
 	if st.Cut != nil && s.truth.lost(n, st, n.image.seq) {
-		s.yielding(n, st)
+		s.checkAbandon(n, st)
 	}
 	if st.Reset != nil {
-		s.dropping(n, last, *st.Reset)
+		s.checkReset(n, last, *st.Reset)
 		last = *st.Reset
 	}
 	for _, rec := range st.Records {
@@ -249,7 +249,7 @@ func (s *Sim) storing(n *node, st *saved.Store) {
 		return
 	}
 	old := &n.journal.os.hard
-	s.goesOver(n, &h.State)
+	s.checkSideChange(n, &h.State)
 	switch {
 	case h.Promised.Less(old.Promised):
 		s.fail("epochs monotone", "%v stores the promise of %v after %v", n.id, h.Promised, old.Promised)
@@ -267,9 +267,9 @@ func (s *Sim) storing(n *node, st *saved.Store) {
 	}
 }
 
-// yielding checks that a server abandons applied records only after the operator has chosen the other side,
+// checkAbandon checks that a server abandons applied records only after the operator has chosen the other side,
 // by --accept-loss or resolve.
-func (s *Sim) yielding(n *node, st *saved.Store) {
+func (s *Sim) checkAbandon(n *node, st *saved.Store) {
 	old := n.journal.os.hard.Following
 	chosen := func(h wire.EpochStart) bool { return h.Loss && old.Less(h.Epoch) }
 	if st.Hard != nil && !slices.ContainsFunc(st.Hard.Epochs, chosen) {
@@ -277,10 +277,10 @@ func (s *Sim) yielding(n *node, st *saved.Store) {
 	}
 }
 
-// goesOver checks the roster next that n is about to store. A voter must not follow a master that was promoted by force
+// checkSideChange checks the roster next that n is about to store. A voter must not follow a master that was promoted by force
 // if it knows that its own side of the split brain excluded that master and committed more. Its own side may need its
 // vote, and clients would end up on the other side without their writes.
-func (s *Sim) goesOver(n *node, next *wire.State) {
+func (s *Sim) checkSideChange(n *node, next *wire.State) {
 	own := &n.journal.os.hard.State
 	m, _ := own.Member(n.id)
 	if len(next.Forks) <= len(own.Forks) || !m.Votes || !next.Overruled.Less(own.Epoch) || next.Master() == n.id {
@@ -299,9 +299,9 @@ func (s *Sim) goesOver(n *node, next *wire.State) {
 	s.fail("no voter leaves its side by itself", "%v goes over from %v, which has committed %d, to %v, which has that up to %d", n.id, own.Epoch, l.last(), next.Epoch, s.common(to, l))
 }
 
-// dropping checks that a reset of n's journal does not silently discard records that were committed on another
+// checkReset checks that a reset of n's journal does not silently discard records that were committed on another
 // timeline. Such records must be quarantined first.
-func (s *Sim) dropping(n *node, last, base record.Pos) {
+func (s *Sim) checkReset(n *node, last, base record.Pos) {
 	t := &s.truth
 	was := t.holding(n, last.Seq, last.Sum)
 	if l := t.holding(n, base.Seq, base.Sum); l != nil {

@@ -66,7 +66,7 @@ func (n *node) copyStep(ev *event) {
 		return
 	}
 	q := &wire.HashQuery{Epoch: c.task.Epoch, ID: c.ask, Offset: c.offset, Block: sectorBytes, Length: min(copyWindow, c.task.Size-c.offset)}
-	if n.image.blind(int(q.Offset/sectorBytes), int(q.Length/sectorBytes)) {
+	if n.image.hasBadSector(int(q.Offset/sectorBytes), int(q.Length/sectorBytes)) {
 		n.failImage(ntImageRead)
 		return
 	}
@@ -83,7 +83,7 @@ func (n *node) answer(from int8, session uint64, q *wire.HashQuery) {
 	if n.epoch != q.Epoch || q.Epoch.Server != n.id || n.paused || n.ill || n.app.torn {
 		return
 	}
-	if n.image.blind(int(q.Offset/sectorBytes), len(q.Hashes)) {
+	if n.image.hasBadSector(int(q.Offset/sectorBytes), len(q.Hashes)) {
 		n.s.coverage.note(ntBlind)
 		return // the resyncing server will repeat the query
 	}

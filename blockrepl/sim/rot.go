@@ -99,7 +99,7 @@ func (s *Sim) lacking(n *node, q record.Seq) bool {
 }
 
 // spoil makes some of n's journal records unreadable. It picks records that are checkpointed and that no peer needs, or
-// records that a peer holds. Other faults then leave that peer's data alone (see spare), so that only one disk at a
+// records that a peer holds. Other faults then leave that peer's data alone (see mayLoseData), so that only one disk at a
 // time loses more than its image can replace.
 func (s *Sim) spoil(n *node) {
 	r := s.dice.rot
@@ -252,8 +252,8 @@ func (n *node) fetch(m *mending) {
 	n.mendLater(m, int64(mendWait))
 }
 
-// lend answers a peer's request for a journal record. The answer is empty if n cannot read the record.
-func (n *node) lend(session uint64, f *wire.Fetch) {
+// serveFetch answers a peer's request for a journal record. The answer is empty if n cannot read the record.
+func (n *node) serveFetch(session uint64, f *wire.Fetch) {
 	if n.paused {
 		return
 	}

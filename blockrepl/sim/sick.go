@@ -129,8 +129,8 @@ func takesSpace(rec *record.Record) bool {
 	return rec.Kind.ChangesImage() && rec.Kind != record.KindTrim
 }
 
-// blind reports whether any of the k sectors from sector lo on is unreadable.
-func (m *image) blind(lo, k int) bool {
+// hasBadSector reports whether any of the k sectors from sector lo on is unreadable.
+func (m *image) hasBadSector(lo, k int) bool {
 	return m.bad != 0 && m.bad>>lo&(1<<k-1) != 0
 }
 
@@ -170,9 +170,9 @@ func (m *image) evict(n *node, all bool) {
 	}
 }
 
-// cannotSee handles a client's read of unreadable sectors. If n is the only in-sync server, it returns an error to the
+// failClientRead handles a client's read of unreadable sectors. If n is the only in-sync server, it returns an error to the
 // client. Otherwise n fails.
-func (n *node) cannotSee(q *request, c *client) bool {
+func (n *node) failClientRead(q *request, c *client) bool {
 	if !n.rep.Alone() {
 		n.failImage(ntImageRead)
 		return true

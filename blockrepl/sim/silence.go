@@ -38,14 +38,14 @@ func (s *Sim) clientsAreIdle() bool {
 	return s.now < s.idleEnd
 }
 
-// listen tells n's state machine when its link to m falls silent, and when the silence ends. dumb means that nothing
+// listen tells n's state machine when its link to m falls silent, and when the silence ends. unheard means that nothing
 // that m sends arrives.
-func (s *Sim) listen(n, m *node, l *link, dumb bool) {
+func (s *Sim) listen(n, m *node, l *link, unheard bool) {
 	k := l.end(n.i)
 	if s.prof.quiesceAfter == 0 || !l.up[k] {
 		return
 	}
-	if !dumb && (!m.paused || s.now >= m.pausedTo) {
+	if !unheard && (!m.paused || s.now >= m.pausedTo) {
 		l.beat[k] = s.now
 		s.hearOfHang(n, m, l)
 	}

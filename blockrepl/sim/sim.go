@@ -76,46 +76,46 @@ type dice struct {
 
 // Sim is one simulated run of a cluster. Its seed determines the schedule: all events and faults, and their order.
 type Sim struct {
-	Seed      uint64
-	prof      profile
-	now       int64
-	ord       uint64
-	heap      []event
-	events    int
-	dice      dice
-	nodes     []*node
-	ready     []*node
-	session   uint64
-	blocked   [nodesMax][nodesMax]bool  // the network holds back the frames from node n to node p
-	blockedAt [nodesMax][nodesMax]int64 // when each block began
-	choked    [nodesMax][nodesMax]bool  // the link n → p stalls at its first record
-	links     []*link
-	linkOf    [nodesMax][nodesMax]*link // node n's current link to node p; nil if it knows none
-	opening   [nodesMax][nodesMax]*link // the link that was opened last between two nodes
-	conns     []*conn
-	reqs      []*request
-	clients   []*client
-	oper      operator
-	truth     truth
-	coverage  *Coverage
-	absent    []roster.Server // the members that are absent when the volume is created
-	odd       *node           // the server whose configuration differs from the others', or nil
-	disks     uint64          // counts the images so far, to give each an id
-	cached    bool            // Options.KeepCache
-	calm      bool            // faults have stopped
-	calmAt    int64
-	unwellAt  int64 // when a server last reported a state other than healthy
-	wellAt    int64 // when all servers were first healthy after the faults
-	quiet     int64 // no fault strikes before this time
-	idleEnd   int64 // the clients pause until then
-	idleNext  int64 // when the clients' next pause begins
-	failure   *Failure
-	trace     [traceMax]trace
-	traced    int
-	writer    wire.Writer // encodes the frames that are sent as bytes
-	frame     []byte
-	Log       func(string) // if not nil, is called with each line of the trace as it happens
-	onEffects func(*node)  // called with a node's effects pending, before they are carried out; may be nil
+	Seed          uint64
+	prof          profile
+	now           int64
+	ord           uint64
+	heap          []event
+	events        int
+	dice          dice
+	nodes         []*node
+	ready         []*node
+	session       uint64
+	blocked       [nodesMax][nodesMax]bool  // the network holds back the frames from node n to node p
+	blockedAt     [nodesMax][nodesMax]int64 // when each block began
+	choked        [nodesMax][nodesMax]bool  // the link n → p stalls at its first record
+	links         []*link
+	linkOf        [nodesMax][nodesMax]*link // node n's current link to node p; nil if it knows none
+	opening       [nodesMax][nodesMax]*link // the link that was opened last between two nodes
+	conns         []*conn
+	reqs          []*request
+	clients       []*client
+	oper          operator
+	truth         truth
+	coverage      *Coverage
+	absent        []roster.Server // the members that are absent when the volume is created
+	misconfigured *node           // the server whose configuration differs from the others', or nil
+	disks         uint64          // counts the images so far, to give each an id
+	cached        bool            // Options.KeepCache
+	calm          bool            // faults have stopped
+	calmAt        int64
+	unwellAt      int64 // when a server last reported a state other than healthy
+	wellAt        int64 // when all servers were first healthy after the faults
+	quiet         int64 // no fault strikes before this time
+	idleEnd       int64 // the clients pause until then
+	idleNext      int64 // when the clients' next pause begins
+	failure       *Failure
+	trace         [traceMax]trace
+	traced        int
+	writer        wire.Writer // encodes the frames that are sent as bytes
+	frame         []byte
+	Log           func(string) // if not nil, is called with each line of the trace as it happens
+	onEffects     func(*node)  // called with a node's effects pending, before they are carried out; may be nil
 }
 
 const nodesMax = 5
@@ -390,7 +390,7 @@ func (s *Sim) dispatch(ev *event) {
 	case evOperator:
 		s.oper.act(s)
 	case evCalm:
-		s.becalm()
+		s.endFaults()
 	case evUsurp:
 		s.oper.usurped(s, n)
 	case evLeft:

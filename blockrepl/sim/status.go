@@ -29,7 +29,7 @@ func (s *Sim) checkStatus(n *node) {
 	}
 	a.looked = s.now
 	v := n.rep.Status(n.now())
-	s.stopping(n, &v)
+	s.checkStalls(n, &v)
 	if !v.Serving {
 		a.serves = 0
 	} else if a.serves == 0 {
@@ -91,9 +91,9 @@ func (c *client) patient() {
 	}
 }
 
-// usurps is called when n takes over automatically. It fails the run if the faults are over and another master has been
+// checkTakeover is called when n takes over automatically. It fails the run if the faults are over and another master has been
 // serving for a while.
-func (s *Sim) usurps(n *node) {
+func (s *Sim) checkTakeover(n *node) {
 	st, _ := s.newest()
 	m := s.nodes[index(st.Master())]
 	if s.calm && s.now > s.calmAt+int64(leadingMost) && m != n && m.up && m.aware.serves != 0 && s.now > m.aware.serves+int64(leadingMost) {

@@ -63,7 +63,7 @@ func (n *node) putBack() {
 	}
 	n.s.crash(n, true)
 	n.image, *n.aside = *n.aside, n.image
-	why := n.mistaken()
+	why := n.imageMismatch()
 	n.s.logf(n.i, "its image is put back; %s", why)
 	if why == "" {
 		n.aside = nil
@@ -82,8 +82,8 @@ func (n *node) samples() []saved.Sample {
 	return []saved.Sample{{Len: sectorBytes, Sum: n.image.disk}}
 }
 
-// mistaken returns a reason if n's image is not the one whose samples its journal has stored, and otherwise "".
-func (n *node) mistaken() string {
+// imageMismatch returns a reason if n's image is not the one whose samples its journal has stored, and otherwise "".
+func (n *node) imageMismatch() string {
 	h := &n.journal.os.hard
 	if n.s.prof.swap == 0 || len(h.Image) == 0 || h.Resync != nil && h.Resync.Target == 0 || h.Image[0].Sum == n.image.disk {
 		return ""
@@ -96,7 +96,7 @@ func (n *node) mistaken() string {
 func (s *Sim) endSwaps() {
 	for _, n := range s.nodes {
 		others := slices.ContainsFunc(s.nodes, func(m *node) bool { return m != n && s.member(m) && s.complete(m) && !m.needsRecord() })
-		if n.aside != nil && n.mistaken() != "" && (!others || s.dice.swap.IntN(2) == 0) {
+		if n.aside != nil && n.imageMismatch() != "" && (!others || s.dice.swap.IntN(2) == 0) {
 			n.putBack()
 		}
 		n.aside = nil

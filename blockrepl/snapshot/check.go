@@ -39,7 +39,7 @@ func (p *Store) Check(from record.Seq) (next record.Seq, err error) {
 	case isDamage(err):
 		p.suspect(next, err)
 		p.changeLock <- struct{}{} // Mark the damaged snapshots now, because the list of suspect records holds only a few.
-		defer p.leave()
+		defer p.unlockChanges()
 		p.markDamaged()
 		return next + 1, nil
 	// The records are gone, because their snapshot was removed meanwhile.

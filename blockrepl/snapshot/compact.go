@@ -29,7 +29,7 @@ var present = Snapshot{Seq: math.MaxUint64}
 // Thinned reports whether Compact may have work: snapshots have changed, or a compaction that was put off is due.
 func (p *Store) Thinned() bool {
 	_, due := p.due()
-	return due || p.thinned.Load()
+	return due || p.mayCompact.Load()
 }
 
 // compactable returns the snapshots that a compaction would store again as layers, followed by the state that the
@@ -65,7 +65,7 @@ func (p *Store) Compact(ctx context.Context) (freed int64, err error) {
 	var list []Snapshot
 	p.change(func() {
 		list = p.snapshots.compactable()
-		p.thinned.Store(p.snapshots.fetches()) // Keep thinned set during a fetch, because the end of the fetch does not set it.
+		p.mayCompact.Store(p.snapshots.fetches()) // stays set during a fetch, because the end of a fetch does not set it
 	})
 	var putOff *waste
 	defer func() { p.putOff.Store(putOff) }()
@@ -82,7 +82,7 @@ func (p *Store) Compact(ctx context.Context) (freed int64, err error) {
 		return 0, nil
 	case !w.fits(d):
 		putOff = &w
-		p.thinned.Store(true)
+		p.mayCompact.Store(true)
 		return 0, ErrNoSpace
 	}
 	if err := p.storeAllAgain(ctx, list); err != nil {
@@ -99,7 +99,7 @@ func (p *Store) storeAllAgain(ctx context.Context, list []Snapshot) error {
 	defer p.compacting.Store(false)
 	for _, b := range slices.Backward(list[:len(list)-1]) {
 		if err := p.storeAgain(ctx, b); err != nil {
-			p.thinned.Store(true)
+			p.mayCompact.Store(true)
 			return errors.Join(fmt.Errorf("compact snapshot %s: %w", b.Name, err), p.abandonLocal())
 		}
 	}
@@ -140,7 +140,7 @@ func (p *Store) storeAgain(ctx context.Context, b Snapshot) error {
 // is false if b has been removed.
 func (p *Store) beginLocal(b Snapshot) (a Incoming, there bool, err error) {
 	p.changeLock <- struct{}{}
-	defer p.leave()
+	defer p.unlockChanges()
 	if p.snapshots.fetches() || p.closed {
 		return a, false, ErrGone
 	}
@@ -166,7 +166,7 @@ func (p *Store) beginLocal(b Snapshot) (a Incoming, there bool, err error) {
 
 func (p *Store) abandonLocal() error {
 	p.changeLock <- struct{}{}
-	defer p.leave()
+	defer p.unlockChanges()
 	if a := p.snapshots.Incoming; a == nil || !a.Local || p.closed {
 		return nil
 	}

@@ -81,7 +81,7 @@ func (s *snapshots) automatic(seq record.Seq) (Snapshot, bool) {
 // Forgo removes all automatic snapshots and disables history, as record seq commands.
 func (p *Store) Forgo(seq record.Seq) error {
 	p.changeLock <- struct{}{}
-	defer p.leave()
+	defer p.unlockChanges()
 	if err := p.makeLog(); err != nil {
 		return err
 	}
@@ -147,10 +147,10 @@ func (p *Store) advanceExact() {
 	}
 }
 
-// shorten frees space by releasing the oldest of the volume's records that are retained for history or views, up to the
+// shortenHistory frees space by releasing the oldest of the volume's records that are retained for history or views, up to the
 // next automatic snapshot. It ends the views that need those records. It returns false if no records are retained only
 // for history or views, or if a rollback is running.
-func (p *Store) shorten() bool {
+func (p *Store) shortenHistory() bool {
 	log := p.o.Records()
 	p.mu.Lock()
 	from := p.retained()
@@ -164,7 +164,7 @@ func (p *Store) shorten() bool {
 	if more {
 		upto = min(upto, next.Seq)
 	}
-	for _, v := range p.watchers() {
+	for _, v := range p.openViews() {
 		if v.Seq > v.below.Seq && v.below.Seq < upto {
 			v.end(noSpace)
 			p.change(func() { delete(p.views, v) })

@@ -54,11 +54,11 @@ func TestHeldSnapshotOutlivesItsRetentionUntilItIsReleased(t *testing.T) {
 		List:    []Snapshot{{Name: "here", Seq: 1, Left: time.Second, Hold: true}, {Name: "fetched", Seq: 2, Partial: true}},
 		Missing: []Snapshot{{Name: "fetched", Seq: 2, Left: time.Second, Hold: true}},
 	}
-	if over := s.spend(time.Hour); len(over) > 0 {
+	if over := s.deductRetention(time.Hour); len(over) > 0 {
 		t.Errorf("%+v expired", over)
 	}
 	s.setHold(false, 3, func(b Snapshot) bool { return b.Name == "here" })
-	if over := s.spend(time.Second); len(over) != 1 || over[0].Name != "here" {
+	if over := s.deductRetention(time.Second); len(over) != 1 || over[0].Name != "here" {
 		t.Errorf("after the release, %+v expired", over)
 	}
 }

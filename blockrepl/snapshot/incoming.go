@@ -52,7 +52,7 @@ func (p *Store) Incoming() (Incoming, bool) {
 // snapshot may build on a damaged snapshot, and is then damaged too.
 func (p *Store) Begin(b Snapshot, damaged bool, present func() (record.Seq, bool)) (Incoming, error) {
 	p.changeLock <- struct{}{}
-	defer p.leave()
+	defer p.unlockChanges()
 	return p.begin(b, func(o Snapshot) bool { return damaged || !o.Damaged }, present)
 }
 
@@ -64,7 +64,7 @@ func (p *Store) begin(b Snapshot, mayRestOn func(Snapshot) bool, present func() 
 	switch {
 	case !missing && !slices.ContainsFunc(p.snapshots.List, b.Same):
 		return Incoming{}, fmt.Errorf("%w: %s", ErrGone, b.Name)
-	case len(p.snapshots.Layers) >= layersMax, missing && len(p.snapshots.List) >= snapshotsMax && !p.snapshots.List[p.snapshots.least()].Automatic():
+	case len(p.snapshots.Layers) >= layersMax, missing && len(p.snapshots.List) >= snapshotsMax && !p.snapshots.List[p.snapshots.nextToEvict()].Automatic():
 		return Incoming{}, fmt.Errorf("this server has too many snapshots of the volume: the limit is %d", snapshotsMax)
 	}
 	if err := p.makeFetched(); err != nil {
@@ -103,7 +103,7 @@ func (s *snapshots) begin(b Snapshot, missing bool, a *Incoming) {
 		return
 	}
 	if len(s.List) >= snapshotsMax {
-		i := s.least()
+		i := s.nextToEvict()
 		s.List = slices.Delete(slices.Clone(s.List), i, i+1)
 	}
 	s.List = insert(s.List, Snapshot{Name: b.Name, Seq: b.Seq, Time: b.Time, Size: b.Size, After: a.After, Layer: a.Base, Partial: true})
@@ -131,7 +131,7 @@ func (p *Store) makeFetched() error {
 // Abandon gives up the fetch of a snapshot, if one is in progress, and frees its space.
 func (p *Store) Abandon() error {
 	p.changeLock <- struct{}{}
-	defer p.leave()
+	defer p.unlockChanges()
 	if a := p.snapshots.Incoming; a != nil && a.Local {
 		return nil
 	}
@@ -143,10 +143,10 @@ func (p *Store) abandon() error {
 		return nil
 	}
 	p.change(func() { p.snapshots.Incoming = nil })
-	if err := p.storeAndForget(); err != nil {
+	if err := p.storeAndTrim(); err != nil {
 		return err
 	}
-	return p.settle()
+	return p.awaitDurable()
 }
 
 // Put stores the incoming snapshot's blocks between the offsets a.Next and next, and returns once they are durable.
@@ -162,7 +162,7 @@ func (p *Store) Put(a Incoming, recs []*record.Record, next int64, compared bool
 		return a, err
 	}
 	p.changeLock <- struct{}{}
-	defer p.leave()
+	defer p.unlockChanges()
 	b, err := p.snapshots.incomingEntry(a)
 	if err != nil {
 		return a, err
@@ -179,19 +179,19 @@ func (p *Store) Put(a Incoming, recs []*record.Record, next int64, compared bool
 	if b.Partial {
 		return to, nil
 	}
-	for _, v := range p.watchers() {
+	for _, v := range p.openViews() {
 		if v.below.Seq == b.Seq && !a.Local {
 			v.end("snapshot " + b.Name + " was fetched again")
 		}
 	}
-	return to, p.storeAndForget()
+	return to, p.storeAndTrim()
 }
 
 // putRecords writes recs, and a list that indexes them, to the log of layers without waiting. It returns the progress
 // that the incoming snapshot will have once they are durable.
 func (p *Store) putRecords(a Incoming, recs []*record.Record, next int64) (Incoming, *journal.Pending, error) {
 	p.changeLock <- struct{}{}
-	defer p.leave()
+	defer p.unlockChanges()
 	b, err := p.snapshots.incomingEntry(a)
 	if err != nil {
 		return a, nil, err
@@ -269,9 +269,9 @@ func (p *Store) SyncWithin(ctx context.Context) error {
 	if err := clock.Take(ctx, p.changeLock); err != nil {
 		return fmt.Errorf("store the list of snapshots: %w", err)
 	}
-	defer p.leave()
+	defer p.unlockChanges()
 	p.owed = p.owed || p.unstored
-	err := p.settle()
+	err := p.awaitDurable()
 	p.unsynced.Store(err != nil)
 	return err
 }

@@ -13,17 +13,17 @@ import (
 // Goes to: readers.
 
 const (
-	// filedBytes is the size of one entry of an index file: u64 lo, u64 hi, u64 record number, u64 offset in the
+	// indexEntryBytes is the size of one entry of an index file: u64 lo, u64 hi, u64 record number, u64 offset in the
 	// layout's file, little-endian.
-	filedBytes = 32
+	indexEntryBytes = 32
 	// indexPage is how many entries of an index file are read at once. They fill one kernel page.
-	indexPage = 4096 / filedBytes
+	indexPage = 4096 / indexEntryBytes
 	// indexStep is how many bytes of an index file are written at once.
 	indexStep = 256 << 10
 )
 
-// filed is one entry of an index file: a piece, and where a layout keeps its data.
-type filed struct {
+// indexEntry is one entry of an index file: a piece, and where a layout keeps its data.
+type indexEntry struct {
 	piece
 	at int64 // offset in the layout's file
 }
@@ -60,7 +60,7 @@ func (x *index) flush() error {
 }
 
 func (x *index) write() error {
-	_, err := x.file.WriteAt(x.buf, int64(x.count*filedBytes-len(x.buf)))
+	_, err := x.file.WriteAt(x.buf, int64(x.count*indexEntryBytes-len(x.buf)))
 	x.buf = x.buf[:0]
 	if err != nil {
 		return fmt.Errorf("note where old contents are: %w", err)
@@ -75,12 +75,12 @@ type pages struct {
 	n int // the number of the page that b holds, or -1
 }
 
-func (x *index) pages() pages { return pages{x, record.Alloc(indexPage * filedBytes), -1} }
+func (x *index) pages() pages { return pages{x, record.Alloc(indexPage * indexEntryBytes), -1} }
 
 func (p *pages) free() { record.Free(p.b) }
 
 func (p *pages) read(n int) ([]byte, error) {
-	page := p.b[:min(indexPage, p.count-n*indexPage)*filedBytes]
+	page := p.b[:min(indexPage, p.count-n*indexPage)*indexEntryBytes]
 	if p.n == n {
 		return page, nil
 	}
@@ -93,18 +93,18 @@ func (p *pages) read(n int) ([]byte, error) {
 }
 
 // from yields the pieces that end after lo, in ascending order, and stops after an error.
-func (p *pages) from(lo int64) iter.Seq2[filed, error] {
-	return func(yield func(filed, error) bool) {
+func (p *pages) from(lo int64) iter.Seq2[indexEntry, error] {
+	return func(yield func(indexEntry, error) bool) {
 		n := sort.Search(len(p.first), func(n int) bool { return p.first[n] > lo })
 		for n = max(0, n-1); n < len(p.first); n++ {
 			page, err := p.read(n)
 			if err != nil {
-				yield(filed{}, err)
+				yield(indexEntry{}, err)
 				return
 			}
-			i := sort.Search(len(page)/filedBytes, func(i int) bool { return decodeFiled(page[i*filedBytes:]).Hi > lo })
-			for page = page[i*filedBytes:]; len(page) > 0; page = page[filedBytes:] {
-				if !yield(decodeFiled(page), nil) {
+			i := sort.Search(len(page)/indexEntryBytes, func(i int) bool { return decodeIndexEntry(page[i*indexEntryBytes:]).Hi > lo })
+			for page = page[i*indexEntryBytes:]; len(page) > 0; page = page[indexEntryBytes:] {
+				if !yield(decodeIndexEntry(page), nil) {
 					return
 				}
 			}
@@ -113,18 +113,18 @@ func (p *pages) from(lo int64) iter.Seq2[filed, error] {
 }
 
 // from yields the pieces that end after lo, like pages.from, but caches no page between calls.
-func (x *index) from(lo int64) iter.Seq2[filed, error] {
-	return func(yield func(filed, error) bool) {
+func (x *index) from(lo int64) iter.Seq2[indexEntry, error] {
+	return func(yield func(indexEntry, error) bool) {
 		p := x.pages()
 		defer p.free()
 		p.from(lo)(yield)
 	}
 }
 
-func decodeFiled(b []byte) filed {
+func decodeIndexEntry(b []byte) indexEntry {
 	le := binary.LittleEndian
 	x := record.Extent{Lo: int64(le.Uint64(b)), Hi: int64(le.Uint64(b[8:]))}
-	return filed{piece{x, record.Seq(le.Uint64(b[16:]))}, int64(le.Uint64(b[24:]))}
+	return indexEntry{piece{x, record.Seq(le.Uint64(b[16:]))}, int64(le.Uint64(b[24:]))}
 }
 
 // within appends the pieces that overlap in to list, in ascending order.

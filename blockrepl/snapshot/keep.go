@@ -48,7 +48,7 @@ func (p *Store) Keep(from record.Seq, changes []image.Change) error {
 		return nil
 	}
 	p.changeLock <- struct{}{}
-	defer p.leave()
+	defer p.unlockChanges()
 	err := p.keep(from, changes)
 	p.batch = nil
 	p.bytes = 0
@@ -60,19 +60,19 @@ func (p *Store) Keep(from record.Seq, changes []image.Change) error {
 
 func (p *Store) keep(from record.Seq, changes []image.Change) error {
 	if !p.snapshots.below(from) {
-		return p.settle()
+		return p.awaitDurable()
 	}
 	p.noteSavingAgain()
 	fresh := p.fresh(changes)
 	if len(fresh) == 0 {
-		return p.settle()
+		return p.awaitDurable()
 	}
 	bytes, err := p.dataBytes(fresh)
 	if err == nil {
 		err = p.makeSpace(bytes)
 	}
 	if err != nil || !p.snapshots.below(from) {
-		return errors.Join(err, p.settle())
+		return errors.Join(err, p.awaitDurable())
 	}
 	at := p.log.Load().Last().Seq
 	kept := make([]content, 0, len(fresh))
@@ -95,7 +95,7 @@ func (p *Store) keep(from record.Seq, changes []image.Change) error {
 	if err := p.flush(); err != nil {
 		return err
 	}
-	if err := p.settle(); err != nil || len(p.snapshots.List) == 0 {
+	if err := p.awaitDurable(); err != nil || len(p.snapshots.List) == 0 {
 		return err
 	}
 	if bytes > 0 {
@@ -279,7 +279,7 @@ func (p *Store) flush() error {
 			}
 			return err
 		}
-		if !p.shorten() && !p.evict(Snapshot.Automatic) {
+		if !p.shortenHistory() && !p.evict(Snapshot.Automatic) {
 			return ErrWaits
 		}
 		if len(p.snapshots.List) == 0 {

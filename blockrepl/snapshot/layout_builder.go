@@ -101,7 +101,7 @@ func (f *layoutBuilder) readLog(log *journal.Log) error {
 			at = int64(next)
 		}
 	}
-	return f.hand(f.last)
+	return f.sendBatch(f.last)
 }
 
 // plan finds the needed records and assigns their blocks consecutive places in the file.
@@ -168,11 +168,11 @@ func (f *layoutBuilder) take(rec *record.Record) error {
 	if f.read.bytes < f.v.p.layStep {
 		return nil
 	}
-	return f.hand(rec.Seq)
+	return f.sendBatch(rec.Seq)
 }
 
-// hand passes the current batch, which ends at record through, to the writing goroutine.
-func (f *layoutBuilder) hand(through record.Seq) error {
+// sendBatch passes the current batch, which ends at record through, to the writing goroutine.
+func (f *layoutBuilder) sendBatch(through record.Seq) error {
 	f.read.through = through
 	select {
 	case f.full <- f.read:

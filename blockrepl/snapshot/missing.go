@@ -63,7 +63,7 @@ func (p *Store) Lacks() bool {
 // since, because that record may have removed one of the snapshots in named.
 func (p *Store) Adopt(named []Snapshot, ended []record.Seq, edits uint64) (bool, error) {
 	p.changeLock <- struct{}{}
-	defer p.leave()
+	defer p.unlockChanges()
 	news, over := p.snapshots.news(named, ended)
 	holds := p.snapshots.newerHolds(named)
 	if len(news)+len(over)+len(holds) == 0 {
@@ -91,16 +91,16 @@ func (p *Store) Adopt(named []Snapshot, ended []record.Seq, edits uint64) (bool,
 		return false, nil
 	}
 	p.reportGone(over, timeOver)
-	if err := p.storeAndForget(); err != nil {
+	if err := p.storeAndTrim(); err != nil {
 		return false, err
 	}
-	return true, p.settle()
+	return true, p.awaitDurable()
 }
 
 // NoteLost records whether the loss of a missing snapshot has been reported, and returns whether that is a change.
 func (p *Store) NoteLost(b Snapshot, lost bool) (changed bool) {
 	p.changeLock <- struct{}{}
-	defer p.leave()
+	defer p.unlockChanges()
 	i := slices.IndexFunc(p.snapshots.Missing, b.Same)
 	if i < 0 || p.snapshots.Missing[i].Lost == lost {
 		return false
@@ -176,7 +176,7 @@ func (p *Store) takeMixed(b Snapshot) error {
 		})
 		p.owed = true
 	}
-	return p.settle()
+	return p.awaitDurable()
 }
 
 // reportGone reports snapshots that were dropped without a command. It notes each named one as ended if it expired or

@@ -127,7 +127,7 @@ func (p *Store) measureOverlap(b, next Snapshot) (waste, error) {
 	delta.Close()
 	w := waste{delta.stored, delta.likely + layerBytes, delta.Bytes + layerBytes}
 	p.changeLock <- struct{}{}
-	defer p.leave()
+	defer p.unlockChanges()
 	if slices.ContainsFunc(p.snapshots.List, b.storedAs) {
 		p.change(func() { p.snapshots.setOverlap(b.Seq, overlap{b.After, b.Layer, w.stored, w.needed, w.most}) })
 		p.unstored = true

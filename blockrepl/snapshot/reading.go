@@ -178,7 +178,7 @@ func (v *View) readParts(parts []part) error {
 		}
 		return -1
 	})
-	err := atOnce(runs(parts), v.lookUp)
+	err := readInParallel(runs(parts), v.lookUp)
 	if gone := v.checkGone(); gone != nil { // Prefer ErrGone to a read error, because the records of a dropped snapshot are trimmed.
 		return gone
 	}
@@ -201,8 +201,8 @@ func runs(parts []part) (list [][]part) {
 	return list
 }
 
-// atOnce calls read for all runs, for at most readersMax at a time.
-func atOnce(runs [][]part, read func([]part) error) error {
+// readInParallel calls read for all runs, for at most readersMax at a time.
+func readInParallel(runs [][]part, read func([]part) error) error {
 	if len(runs) == 1 {
 		return read(runs[0])
 	}

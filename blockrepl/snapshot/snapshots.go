@@ -51,7 +51,7 @@ func (b Snapshot) storedAs(o Snapshot) bool {
 }
 
 // snapshotsMax bounds a volume's snapshots. At the limit, commands refuse to take another named snapshot. If a record
-// takes one anyway, least chooses the snapshot to evict.
+// takes one anyway, nextToEvict chooses the snapshot to evict.
 const snapshotsMax = 1024
 
 // These are the format versions of the stored list of snapshots, the meta value "past". plainVersion is written while
@@ -102,16 +102,16 @@ func (s *snapshots) take(b Snapshot) (gone []Snapshot, taken bool) {
 	}
 	s.List = append(s.List, b)
 	// Evict one snapshot if there are too many, but never the one at which a running rollback started.
-	if i := s.least(); len(s.List) > snapshotsMax && s.List[i].Back == 0 {
+	if i := s.nextToEvict(); len(s.List) > snapshotsMax && s.List[i].Back == 0 {
 		gone = []Snapshot{s.List[i]}
 		s.List = slices.Delete(s.List, i, i+1)
 	}
 	return gone, true
 }
 
-// least returns the index of the snapshot to evict when there are too many: the oldest automatic one that no rollback
+// nextToEvict returns the index of the snapshot to evict when there are too many: the oldest automatic one that no rollback
 // needs, or else the newest snapshot. So a new snapshot never displaces an existing named one.
-func (s *snapshots) least() int {
+func (s *snapshots) nextToEvict() int {
 	back, goes := s.back()
 	to, _ := s.newest(back.Back)
 	free := func(b Snapshot) bool { return !goes || b.Seq != back.Seq && b.Seq != to.Seq }
@@ -139,9 +139,9 @@ func (s *snapshots) back() (Snapshot, bool) {
 	return Snapshot{}, false
 }
 
-// arrived ends the rollback that started at the named snapshot, as record seq commands. It reports whether such a
+// endRollback ends the rollback that started at the named snapshot, as record seq commands. It reports whether such a
 // rollback was running.
-func (s *snapshots) arrived(name string, seq record.Seq) bool {
+func (s *snapshots) endRollback(name string, seq record.Seq) bool {
 	list := slices.Clone(s.List)
 	for i := range list {
 		if b := &list[i]; b.Name == name && b.Seq < seq && b.Back != 0 {
@@ -163,10 +163,10 @@ func (s *snapshots) newest(seq record.Seq) (Snapshot, bool) {
 	return Snapshot{}, false
 }
 
-// spend deducts the elapsed time d from each snapshot's remaining retention, and removes and returns the expired
+// deductRetention deducts the elapsed time d from each snapshot's remaining retention, and removes and returns the expired
 // snapshots. Held snapshots stay. So does the newest expired automatic one, so that history covers its full length.
 // Nothing expires during a rollback.
-func (s *snapshots) spend(d time.Duration) (over []Snapshot) {
+func (s *snapshots) deductRetention(d time.Duration) (over []Snapshot) {
 	if _, goes := s.back(); goes {
 		return nil
 	}

@@ -87,7 +87,7 @@ func (p *Store) Offers() (list []reclaim.Offer) {
 	if _, due := p.due(); due || p.compacting.Load() || p.freeing() {
 		list = append(list, reclaim.Offer{Class: reclaim.Coming})
 	}
-	offer(reclaim.History, p.historyBytes()+p.layoutBytes(), func() bool { return p.dropLayouts() || p.shorten() })
+	offer(reclaim.History, p.historyBytes()+p.layoutBytes(), func() bool { return p.dropLayouts() || p.shortenHistory() })
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	sum := func(list []Snapshot) (n int64) {
@@ -96,9 +96,9 @@ func (p *Store) Offers() (list []reclaim.Offer) {
 		}
 		return n
 	}
-	offer(reclaim.Automatic, sum(p.snapshots.leading(Snapshot.Automatic)), func() bool { return p.evict(Snapshot.Automatic) })
+	offer(reclaim.Automatic, sum(p.snapshots.oldestDroppable(Snapshot.Automatic)), func() bool { return p.evict(Snapshot.Automatic) })
 	offer(reclaim.Automatic, sum(p.snapshots.enclosed()), p.evictEnclosed)
-	unheld := p.snapshots.leading(notHeld)
+	unheld := p.snapshots.oldestDroppable(notHeld)
 	if !p.compacting.Load() && slices.ContainsFunc(unheld, func(b Snapshot) bool { return !b.Automatic() }) {
 		offer(reclaim.Named, sum(unheld), func() bool { return p.evict(notHeld) })
 	}
@@ -107,9 +107,9 @@ func (p *Store) Offers() (list []reclaim.Offer) {
 
 func notHeld(b Snapshot) bool { return !b.Held() }
 
-// leading returns the oldest snapshots, up to the first that mayGo rejects or that a rollback needs. Only dropping
+// oldestDroppable returns the oldest snapshots, up to the first that mayGo rejects or that a rollback needs. Only dropping
 // these frees space at once, because the log of old contents is trimmed at its start.
-func (s *snapshots) leading(mayGo func(Snapshot) bool) []Snapshot {
+func (s *snapshots) oldestDroppable(mayGo func(Snapshot) bool) []Snapshot {
 	back, goes := s.back()
 	target, _ := s.newest(back.Back)
 	n := slices.IndexFunc(s.List, func(b Snapshot) bool {
@@ -128,7 +128,7 @@ func (s *snapshots) missingIsHeld(b Snapshot) bool {
 // enclosed returns the automatic snapshots that lie between an older named snapshot and the newest snapshot. Dropping
 // them frees no space at once, but Compact can free it afterwards.
 func (s *snapshots) enclosed() []Snapshot {
-	first := len(s.leading(Snapshot.Automatic))
+	first := len(s.oldestDroppable(Snapshot.Automatic))
 	if _, goes := s.back(); goes || first == len(s.List) {
 		return nil
 	}
@@ -145,11 +145,11 @@ func (p *Store) give(f func() bool) bool {
 	case <-late.C:
 		return false
 	}
-	defer p.leave()
+	defer p.unlockChanges()
 	if p.closed || !f() {
 		return false
 	}
-	p.report(p.settle())
+	p.report(p.awaitDurable())
 	p.measure()
 	return true
 }
@@ -157,7 +157,7 @@ func (p *Store) give(f func() bool) bool {
 // evict drops the oldest snapshot to free space, if mayGo accepts it and no rollback needs it. It reports whether it
 // did.
 func (p *Store) evict(mayGo func(Snapshot) bool) bool {
-	oldest := p.snapshots.leading(mayGo)
+	oldest := p.snapshots.oldestDroppable(mayGo)
 	return p.dropForSpace(oldest[:min(1, len(oldest))])
 }
 
@@ -171,7 +171,7 @@ func (p *Store) dropForSpace(gone []Snapshot) bool {
 		p.snapshots.List = slices.DeleteFunc(slices.Clone(p.snapshots.List), func(b Snapshot) bool { return slices.ContainsFunc(gone, b.Same) })
 	})
 	p.reportGone(gone, noSpace)
-	err := p.storeAndForget()
+	err := p.storeAndTrim()
 	p.report(err)
 	return err == nil
 }
@@ -196,7 +196,7 @@ func (p *Store) historyBytes() int64 {
 }
 
 func (p *Store) layoutBytes() (n int64) {
-	for _, v := range p.watchers() {
+	for _, v := range p.openViews() {
 		if v.wanted.Err() == nil {
 			n += v.laid[0].bytes.Load() + v.laid[1].bytes.Load()
 		}
@@ -209,7 +209,7 @@ func (p *Store) dropLayouts() bool {
 	if n == 0 {
 		return false
 	}
-	for _, v := range p.watchers() {
+	for _, v := range p.openViews() {
 		v.drop()
 	}
 	p.o.Space.Freed(n)
@@ -241,14 +241,14 @@ func (p *Store) spareSpace() int64 {
 // snapshot or a rollback. It releases changeLock while package reclaim works.
 func (p *Store) makeSpace(bytes int64) error {
 	others := func(last reclaim.Class) bool {
-		p.leave()
+		p.unlockChanges()
 		defer func() { p.changeLock <- struct{}{} }()
 		return p.o.Space.MakeSpace(bytes, last)
 	}
 	if bytes < largeSave || bytes <= p.FreeSpace() || others(reclaim.Automatic) {
 		return nil
 	}
-	if len(p.snapshots.leading(notHeld)) == len(p.snapshots.List) {
+	if len(p.snapshots.oldestDroppable(notHeld)) == len(p.snapshots.List) {
 		for bytes > p.FreeSpace() && p.evict(notHeld) {
 		}
 		return nil

@@ -73,10 +73,10 @@ type Store struct {
 	// unsynced is set from the completion of an incoming snapshot until Sync has stored the list of snapshots. It is
 	// set under changeLock.
 	unsynced atomic.Bool
-	// thinned is set when Compact may have work, because snapshots have changed. compacting is set while Compact copies
+	// mayCompact is set when Compact may have work, because snapshots have changed. compacting is set while Compact copies
 	// old contents.
-	thinned, compacting atomic.Bool
-	pinned              atomic.Bool // a view reads contents that a compaction has replaced
+	mayCompact, compacting atomic.Bool
+	pinned                 atomic.Bool // a view reads contents that a compaction has replaced
 	// putOff is the estimate of a compaction that waits for space or for a better gain, or nil.
 	putOff      atomic.Pointer[waste]
 	pausesUntil atomic.Pointer[time.Time] // when the pause after the last compaction ends; see waste.worthwhile
@@ -163,7 +163,7 @@ func (p *Store) Load(log *journal.Log, last, reached record.Seq, broken string) 
 		broken = cmp.Or(broken, "the journal has lost old contents that it had stored")
 	}
 	p.changeLock <- struct{}{}
-	defer p.leave()
+	defer p.unlockChanges()
 	p.log.Store(log)
 	if ok {
 		err = p.snapshots.decode(value)
@@ -188,12 +188,12 @@ func (p *Store) Load(log *journal.Log, last, reached record.Seq, broken string) 
 	p.change(p.loadHistory)
 	p.markDamageOfStart()
 	p.freeFetched()
-	p.thinned.Store(true)
+	p.mayCompact.Store(true)
 	return nil
 }
 
-// leave updates p.idle and releases changeLock.
-func (p *Store) leave() {
+// unlockChanges updates p.idle and releases changeLock.
+func (p *Store) unlockChanges() {
 	p.idle.Store(len(p.snapshots.List)+len(p.snapshots.Missing) == 0 && len(p.pending) == 0 && !p.owed)
 	<-p.changeLock
 }
@@ -219,7 +219,7 @@ func (p *Store) Bytes() (n int64) {
 // sets Size and After itself.
 func (p *Store) Take(b Snapshot) error {
 	p.changeLock <- struct{}{}
-	defer p.leave()
+	defer p.unlockChanges()
 	p.change(func() { p.noteAutomatic(&b) })
 	if err := p.makeLog(); err != nil {
 		return err
@@ -246,11 +246,11 @@ func (p *Store) Take(b Snapshot) error {
 			p.reportGone([]Snapshot{b}, noSpace)
 		}
 		p.reportGone(gone, tooMany)
-		if err := p.storeAndForget(); err != nil {
+		if err := p.storeAndTrim(); err != nil {
 			return err
 		}
 	}
-	return p.settle()
+	return p.awaitDurable()
 }
 
 // makeLog opens the log of old contents unless it is open.
@@ -278,7 +278,7 @@ func (p *Store) Back() (Snapshot, bool) {
 
 // Arrived ends the rollback that started at the named snapshot, as record seq commands.
 func (p *Store) Arrived(name string, seq record.Seq) error {
-	return p.update(func() bool { return p.snapshots.arrived(name, seq) })
+	return p.update(func() bool { return p.snapshots.endRollback(name, seq) })
 }
 
 func (p *Store) update(do func() (changed bool)) error {
@@ -287,7 +287,7 @@ func (p *Store) update(do func() (changed bool)) error {
 		return nil
 	}
 	p.changeLock <- struct{}{}
-	defer p.leave()
+	defer p.unlockChanges()
 	return p.edit(do)
 }
 
@@ -297,11 +297,11 @@ func (p *Store) edit(do func() (changed bool)) error {
 	changed := false
 	p.change(func() { changed = do() })
 	if changed {
-		if err := p.storeAndForget(); err != nil {
+		if err := p.storeAndTrim(); err != nil {
 			return err
 		}
 	}
-	return p.settle()
+	return p.awaitDurable()
 }
 
 // Drop removes all snapshots. It is called before the volume's journal is reset and the image is changed other than by
@@ -317,7 +317,7 @@ func (p *Store) Drop(why string) {
 		return
 	}
 	p.changeLock <- struct{}{}
-	defer p.leave()
+	defer p.unlockChanges()
 	p.tellGone(p.snapshots.List, why)
 	// Do not note the snapshots as missing, because the records that this server skips may remove them.
 	p.change(func() { p.snapshots.List = nil })
@@ -330,7 +330,7 @@ func (p *Store) drop(why string, now snapshots) error {
 	now.Lists = p.snapshots.Lists
 	p.change(func() { p.snapshots = now })
 	p.reportGone(gone, why)
-	return p.storeAndForget()
+	return p.storeAndTrim()
 }
 
 // Idle reports whether the store has no snapshots and no pending writes, so that Tidy has nothing to do.
@@ -340,9 +340,9 @@ func (p *Store) Idle() bool { return p.idle.Load() }
 // the others. It is called periodically and may block on the disk.
 func (p *Store) Tidy(passed time.Duration) {
 	p.changeLock <- struct{}{}
-	defer p.leave()
+	defer p.unlockChanges()
 	var over []Snapshot
-	p.change(func() { over = p.snapshots.spend(passed) })
+	p.change(func() { over = p.snapshots.deductRetention(passed) })
 	p.reportGone(over, timeOver)
 	p.markDamaged()
 	p.spent += passed
@@ -350,9 +350,9 @@ func (p *Store) Tidy(passed time.Duration) {
 		p.report(p.store(nil))
 	}
 	if len(over) > 0 || p.pinned.Load() {
-		p.forget()
+		p.trimUnneeded()
 	}
-	p.report(p.settle())
+	p.report(p.awaitDurable())
 	p.measure()
 }
 
@@ -366,13 +366,13 @@ func (p *Store) report(err error) {
 func (p *Store) Close() {
 	p.o.Space.Remove(p)
 	p.changeLock <- struct{}{}
-	defer p.leave()
+	defer p.unlockChanges()
 	p.owed = p.owed || p.unstored
-	if err := p.settle(); err != nil {
+	if err := p.awaitDurable(); err != nil {
 		p.o.Logger.Debug("past not closed gracefully", "err", err)
 	}
 	p.change(func() { p.closed = true })
-	for _, v := range p.watchers() {
+	for _, v := range p.openViews() {
 		v.end("the server stops")
 	}
 	p.layouts.Wait()
@@ -392,18 +392,18 @@ const (
 	tooMany  = "a volume has at most 1024 snapshots"
 )
 
-// storeAndForget writes the list of snapshots to the journal, and then trims the old contents that no snapshot needs.
+// storeAndTrim writes the list of snapshots to the journal, and then trims the old contents that no snapshot needs.
 // If the list cannot be written, the contents stay.
-func (p *Store) storeAndForget() error {
+func (p *Store) storeAndTrim() error {
 	if err := p.store(nil); err != nil {
 		return err
 	}
-	p.forget()
+	p.trimUnneeded()
 	return nil
 }
 
-// forget trims the contents that no snapshot needs, and ends the views of dropped snapshots.
-func (p *Store) forget() {
+// trimUnneeded trims the contents that no snapshot needs, and ends the views of dropped snapshots.
+func (p *Store) trimUnneeded() {
 	there := map[record.Seq]bool{}
 	for _, b := range p.snapshots.List {
 		there[b.Seq] = true
@@ -411,7 +411,7 @@ func (p *Store) forget() {
 	log := p.log.Load()
 	upto := p.snapshots.needs(log.Last().Seq)
 	pinned := false
-	for _, v := range p.watchers() {
+	for _, v := range p.openViews() {
 		if !there[v.below.Seq] {
 			v.end("snapshot " + v.below.Name + " is gone")
 		} else if !v.Gone() && !slices.ContainsFunc(p.snapshots.List, v.below.storedAs) {
@@ -425,7 +425,7 @@ func (p *Store) forget() {
 	if !pinned {
 		p.freeFetched()
 	}
-	p.thinned.Store(true)
+	p.mayCompact.Store(true)
 	before := log.Bytes()
 	if err := log.Trim(upto); err != nil {
 		p.o.Logger.Warn("unused old contents of snapshots are not freed yet", "err", err)
@@ -443,14 +443,14 @@ func (p *Store) forget() {
 	})
 }
 
-func (p *Store) watchers() []*View {
+func (p *Store) openViews() []*View {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Collect(maps.Keys(p.views))
 }
 
-// store writes recs to the log of old contents or, if recs is nil, the list of snapshots. Call settle to wait until the
-// write is durable.
+// store writes recs to the log of old contents or, if recs is nil, the list of snapshots. Call awaitDurable to wait until
+// the write is durable.
 func (p *Store) store(recs []*record.Record) error {
 	// The write is urgent, because the changes that wait for it are committed, and reads wait for those changes.
 	b := journal.Batch{Records: recs, Pack: true, Urgent: true}
@@ -476,9 +476,9 @@ func (p *Store) store(recs []*record.Record) error {
 	return nil
 }
 
-// settle waits until all of the store's writes to the journal are durable. It first stores the list of snapshots if
+// awaitDurable waits until all of the store's writes to the journal are durable. It first stores the list of snapshots if
 // that is still owed.
-func (p *Store) settle() error {
+func (p *Store) awaitDurable() error {
 	if p.owed {
 		if err := p.store(nil); errors.Is(err, journal.ErrNoSpace) {
 			return fmt.Errorf("%w: %w", image.ErrNoSpace, err) // the applier must wait for space before it changes the image
