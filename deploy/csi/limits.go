@@ -29,7 +29,7 @@ const (
 	// answerEarly is how long before its deadline a caller receives the progress of an unfinished job.
 	answerEarly = 500 * time.Millisecond
 
-	// callTimeout bounds a call that has no deadline.
+	// callTimeout bounds every gRPC call, even one with a later deadline, and each round of background work.
 	callTimeout = 10 * time.Minute
 	// stopWait is how long running calls may take to finish at shutdown.
 	stopWait = 10 * time.Second
