@@ -1,12 +1,12 @@
-// Package changes is the record of changes: it says which 4 KiB blocks of a volume have changed since a number, after
-// a crash too, and long after the journal has dropped the records.
+// Package changes keeps each volume's record of changes (changed-block tracking). It says which 4 KiB blocks have changed
+// since a given journal record number, even after a crash, and long after the journal has dropped the records.
 //
-// A [Record] may name too many blocks, but never too few. If it cannot vouch for a number, because that is older than
-// the record or because a file is damaged, it returns [ErrUnknown]. The package knows only numbers. Whether a number
-// belongs to this copy's history is for the caller to check.
+// A [Record] may list too many blocks, but never too few. If it cannot answer for a number, because tracking began
+// later or because a file is damaged, it returns [ErrUnknown]. The package knows only numbers. The caller must check
+// that a number belongs to this copy's history.
 //
 // An [Entry] holds an extent and the number of the last record that changed it, like a block's birth time in ZFS. So
-// one record serves any number of readers, and nobody ever clears it.
+// one Record serves any number of readers, and nobody ever clears it.
 //
 //	Note ──► entries in memory ──► log, appended by Sync ──► sorted runs ──► Merge
 //

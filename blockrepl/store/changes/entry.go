@@ -11,13 +11,14 @@ import (
 
 // Comes from: the rest of the package. Does: encodes entries, and lays streams of them over each other, without I/O.
 
-// Entry says that no record after Seq has changed an extent of whole blocks, as far as the entry knows.
+// Entry describes a changed extent of whole blocks. Seq is the number of the last journal record that changed the
+// extent, unless another entry has a higher number for the same blocks.
 type Entry struct {
 	record.Extent
 	Seq record.Seq
 }
 
-// entryOf widens x to whole blocks.
+// entryOf returns the entry for a change of x by record seq. It widens x to whole blocks.
 func entryOf(x record.Extent, seq record.Seq) Entry {
 	return Entry{record.Extent{Lo: x.Lo &^ (BlockBytes - 1), Hi: (x.Hi + BlockBytes - 1) &^ (BlockBytes - 1)}, seq}
 }
@@ -62,10 +63,11 @@ func Unpack(list []Entry, b []byte) ([]Entry, error) {
 	return list, nil
 }
 
-// stream returns entries that ascend and do not overlap, and then empty ones.
+// stream is an iterator: each call returns the next entry. The entries ascend by offset and do not overlap. An empty
+// entry marks the end.
 type stream func() Entry
 
-// overlay returns the blocks of both streams. A block that is in both gets the higher number.
+// overlay merges two streams into one. A block that is in both streams gets the higher record number.
 func overlay(a, b stream) stream {
 	x := a()
 	y := b()
@@ -85,7 +87,8 @@ func overlay(a, b stream) stream {
 	}
 }
 
-// firstOf returns the first entry of the overlay of x and y.
+// firstOf returns the entry that a merge of x and y begins with: the one at the lower offset, shortened to where a
+// newer entry may begin.
 func firstOf(x, y Entry) Entry {
 	if y.Lo < x.Lo || y.Lo == x.Lo && y.Seq > x.Seq {
 		x, y = y, x
@@ -98,7 +101,8 @@ func firstOf(x, y Entry) Entry {
 	return x
 }
 
-// above returns the part of e from off on, or the next entry if there is no such part.
+// above returns the part of e at offset off and beyond. If e ends at or before off, it returns the next entry of the
+// stream.
 func above(e Entry, off int64, next stream) Entry {
 	if e.Len() > 0 && e.Hi <= off {
 		return next()
@@ -109,7 +113,8 @@ func above(e Entry, off int64, next stream) Entry {
 	return e
 }
 
-// joined joins the neighbours that have the same number, which overlay may have split.
+// joined returns a stream that coalesces adjacent entries with the same record number, because overlay may have split
+// them.
 func joined(s stream) stream {
 	next := s()
 	return func() Entry {
@@ -132,7 +137,8 @@ func streamOf(list []Entry) stream {
 	}
 }
 
-// sorted lays entries in any order over each other. It reorders list.
+// sorted returns the entries of list in ascending order and without overlaps. Where entries overlap, the higher record
+// number wins. It reorders list.
 func sorted(list []Entry) []Entry {
 	slices.SortFunc(list, func(a, b Entry) int { return cmp.Compare(a.Lo, b.Lo) })
 	out := make([]Entry, 0, len(list))
@@ -147,7 +153,8 @@ func sorted(list []Entry) []Entry {
 	return out
 }
 
-// flattened lays a group of overlapping entries over each other, as a merge sort would.
+// flattened removes the overlaps within a group of entries, so that each block keeps its highest record number. It
+// merges halves, as a merge sort would.
 func flattened(group []Entry) (out []Entry) {
 	if len(group) == 1 {
 		return group
@@ -160,7 +167,8 @@ func flattened(group []Entry) (out []Entry) {
 	return out
 }
 
-// coarse returns at most n entries that cover those of list.
+// coarse shrinks list to at most n entries by joining neighbours, together with the gaps between them. The result
+// covers every block of list, and possibly more.
 func coarse(list []Entry, n int) []Entry {
 	list = sorted(list)
 	for len(list) > n {

@@ -29,11 +29,11 @@ var (
 	le         = binary.LittleEndian
 	castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-	// errDamaged marks the failures that a retry would not mend.
+	// errDamaged marks an error as damage to a file, which a retry would not fix.
 	errDamaged = errors.New("damaged")
 )
 
-// logEnd is the end of a log's last frame, and that frame's checksum.
+// logEnd is the offset at which a log's last frame ends, and that frame's checksum. The next frame continues from both.
 type logEnd struct {
 	bytes int64
 	sum   uint32
@@ -51,7 +51,7 @@ func startOf(id record.VolumeID) logEnd {
 	return logEnd{int64(len(logStart)), crc32.Checksum(append(id[:], logStart...), castagnoli)}
 }
 
-// appendFrame appends to b the frame that follows end, and moves end behind it.
+// appendFrame encodes the log's next frame, appends it to b, and advances end past the new frame.
 func (end *logEnd) appendFrame(b []byte, s span, content []byte) []byte {
 	frame := le.AppendUint32(make([]byte, 4, frameHead+len(content)), uint32(frameHead-8+len(content)))
 	frame = le.AppendUint64(le.AppendUint64(frame, uint64(s.origin)), uint64(s.through))
@@ -62,7 +62,7 @@ func (end *logEnd) appendFrame(b []byte, s span, content []byte) []byte {
 	return append(b, frame...)
 }
 
-// parseLog returns the frames of b, up to the first that fails.
+// parseLog decodes the log file b. It stops at the first frame that is incomplete or has a wrong checksum.
 func parseLog(id record.VolumeID, b []byte) (c logContent, err error) {
 	if !bytes.HasPrefix(b, []byte(logStart)) {
 		return c, errors.New("it does not begin like a log of version 1")
@@ -91,7 +91,7 @@ func parseLog(id record.VolumeID, b []byte) (c logContent, err error) {
 	return c, err
 }
 
-// readLog reads at most n bytes of the log.
+// readLog reads and decodes at most the first n bytes of the log file.
 func (r *Record) readLog(n int64) (c logContent, err error) {
 	file, err := r.store.files.Open(filepath.Join(r.dir(), logName))
 	if err != nil {
@@ -108,7 +108,8 @@ func (r *Record) readLog(n int64) (c logContent, err error) {
 	return c, nil
 }
 
-// missingIsDamage wraps the error of opening a file. Other errors than its absence may pass, such as a lack of descriptors.
+// missingIsDamage wraps err in errDamaged if err says that a file does not exist. It returns other errors unchanged,
+// because they may be temporary, such as a lack of file descriptors.
 func missingIsDamage(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%w: %w", errDamaged, err)
@@ -116,7 +117,8 @@ func missingIsDamage(err error) error {
 	return err
 }
 
-// loggedLocked returns the entries of the log. The log must be exactly what was written.
+// loggedLocked reads the entries of the log file. It reports damage unless the file ends with the last frame that was
+// written.
 func (r *Record) loggedLocked() ([]Entry, error) {
 	if r.log.bytes == 0 {
 		return nil, nil
@@ -128,7 +130,7 @@ func (r *Record) loggedLocked() ([]Entry, error) {
 	return c.entries, err
 }
 
-// appendLocked durably adds a frame with entries.
+// appendLocked appends a frame with the packed entries to the log file, and fsyncs it.
 func (r *Record) appendLocked(now span, packed []byte) error {
 	file, err := r.store.files.Open(filepath.Join(r.dir(), logName))
 	if err != nil {
@@ -142,7 +144,7 @@ func (r *Record) appendLocked(now span, packed []byte) error {
 	if err := file.Sync(); err != nil {
 		return err
 	}
-	if !r.named { // a process that was killed may have left the name in the page cache
+	if !r.named { // a killed process may have left the log's directory entry unsynced
 		if err := r.store.files.SyncDir(r.dir()); err != nil {
 			return err
 		}
@@ -153,7 +155,8 @@ func (r *Record) appendLocked(now span, packed []byte) error {
 	return nil
 }
 
-// replaceLogLocked writes a new log, with the entries of the old one and these. If they are many, they go to a new run.
+// replaceLogLocked replaces the log file by a new one, which has the old log's entries and the given ones. If they
+// would fill more than half of the log, they go to a new run instead.
 func (r *Record) replaceLogLocked(now span, entries []Entry) error {
 	logged, err := r.loggedLocked()
 	if errors.Is(err, errDamaged) {
@@ -178,7 +181,8 @@ func (r *Record) replaceLogLocked(now span, entries []Entry) error {
 		packed = nil
 	}
 	end := startOf(r.o.ID())
-	content := end.appendFrame([]byte(logStart), span{now.origin, now.origin}, packRuns(runs)) // by itself it vouches for nothing
+	// The first frame has an empty span, since it lacks the entries.
+	content := end.appendFrame([]byte(logStart), span{now.origin, now.origin}, packRuns(runs))
 	content = end.appendFrame(content, now, packed)
 	if err = atomicfile.Write(r.store.files, filepath.Join(r.dir(), logName), content); err == nil {
 		r.named = true
@@ -186,7 +190,7 @@ func (r *Record) replaceLogLocked(now span, entries []Entry) error {
 		r.saved = now
 		r.runs = runs
 	}
-	if err == nil || len(packed) == 0 && len(entries) > 0 { // a full disk must not collect a run at each try
+	if err == nil || len(packed) == 0 && len(entries) > 0 { // also after a failure, or each retry on a full disk would leave a run
 		r.removeUnusedLocked()
 	}
 	if err == nil && r.o.Due != nil && r.toMergeLocked() != nil {
@@ -195,7 +199,8 @@ func (r *Record) replaceLogLocked(now span, entries []Entry) error {
 	return err
 }
 
-// forgetOldestLocked raises the origin above the runs that exceed the limit, and returns the origin.
+// forgetOldestLocked enforces Limits.Runs: it raises the origin (the lowest number that queries may ask about) until
+// the oldest runs are obsolete. It returns the origin.
 func (r *Record) forgetOldestLocked() record.Seq {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -205,12 +210,12 @@ func (r *Record) forgetOldestLocked() record.Seq {
 	return r.origin
 }
 
-// newerThan deletes the entries of list that are not above seq.
+// newerThan filters list in place, and returns the entries whose record number is above seq.
 func newerThan(seq record.Seq, list []Entry) []Entry {
 	return slices.DeleteFunc(list, func(e Entry) bool { return e.Seq <= seq })
 }
 
-// removeUnusedLocked deletes the runs that are neither listed nor being built.
+// removeUnusedLocked deletes the run files that are neither in r.runs nor being written.
 func (r *Record) removeUnusedLocked() {
 	wanted := maps.Clone(r.building)
 	wanted[logName] = true

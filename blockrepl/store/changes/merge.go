@@ -12,7 +12,8 @@ import (
 
 // Comes from: a background job. Does: merges neighbouring runs, beside notes, syncs and queries. Goes to: run.go.
 
-// toMerge returns two neighbours that are due, or nil. Any two that have smallPages together are due.
+// toMerge returns two adjacent runs that should be merged, or nil. A pair qualifies if it has at most smallPages pages,
+// or at most twice as many pages as all newer runs together.
 func toMerge(runs []run, smallPages int64) []run {
 	newer := int64(0)
 	for i := len(runs) - 2; i >= 0; i-- {
@@ -26,7 +27,8 @@ func toMerge(runs []run, smallPages int64) []run {
 
 func (r *Record) toMergeLocked() []run { return toMerge(r.runs, 2*r.store.Limits.LogBytes/pageBytes) }
 
-// Merge merges runs until none are due. Calls must not overlap. gate may be nil.
+// Merge merges the record's runs (sorted files) in pairs, until no pair qualifies. Calls must not overlap. gate paces
+// the writes, and may be nil.
 func (r *Record) Merge(ctx context.Context, gate *pacer.Gate) error {
 	for ctx.Err() == nil {
 		pair, w, err := r.openPair()
@@ -63,14 +65,15 @@ func (r *Record) merge(ctx context.Context, gate *pacer.Gate, pair []run, w *Vie
 		return fmt.Errorf("merge the record of changes in %s: %w", r.dir(), err)
 	}
 	return r.build(ctx, w.Entries(0, record.MaxSize), gate, func(merged []run) {
-		if i := slices.Index(r.runs, pair[0]); i >= 0 && i+1 < len(r.runs) && r.runs[i+1] == pair[1] { // or the record has begun anew
+		// Otherwise the runs were discarded meanwhile.
+		if i := slices.Index(r.runs, pair[0]); i >= 0 && i+1 < len(r.runs) && r.runs[i+1] == pair[1] {
 			r.runs = slices.Concat(r.runs[:i], merged, r.runs[i+2:])
 		}
 	})
 }
 
-// build writes entries to a new run, without holding a lock. Then it calls install under filing, with that run or with
-// none if there were no entries, and stores the list of runs.
+// build writes entries to a new run file, without holding a lock. Then it locks r.filing and calls install with the new
+// run, or with no run if there were no entries. Finally it stores the list of runs in the log.
 func (r *Record) build(ctx context.Context, entries iter.Seq2[Entry, error], gate *pacer.Gate, install func([]run)) error {
 	r.filing.Lock()
 	x := r.nextRunLocked()

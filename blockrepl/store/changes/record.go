@@ -13,25 +13,28 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the applier, a checkpoint, a scrub and the end of a resync. Does: collects the entries of one volume,
-// and knows for which numbers they are complete. Goes to: log.go.
+// Comes from: the applier, a checkpoint, a scrub and the end of a resync. Does: collects the changed extents of one
+// volume, and tracks the range of record numbers for which that list is complete. Goes to: log.go.
 
-// Options selects the record to open.
+// Options tells Store.Open which volume's record of changes to open.
 type Options struct {
 	// ID returns the volume's id. The id must not change after the first Note.
 	ID func() record.VolumeID
-	// Applied is the number after which the applier begins, and Last the journal's end. The files count only if they end
-	// between the two. Otherwise the record begins anew, at Applied.
+	// Applied is the number of the last journal record that the image has, and Last that of the journal's last record.
+	// The stored changes are used only if they end between these two numbers. Otherwise tracking starts afresh at
+	// Applied.
 	Applied, Last record.Seq
 	// Due is called when Merge has work. It must not block, and may be nil.
 	Due    func()
 	Logger *slog.Logger // may be nil
 }
 
-// span says that a record has all changes of the records after origin, up to through.
+// span is a range of journal record numbers: all changes by the records after origin, up to and including through, are
+// known.
 type span struct{ origin, through record.Seq }
 
-// Record is the record of changes of one copy. It is safe for concurrent use, and needs no Close.
+// Record tracks which blocks of one copy of a volume have changed, and when. It is safe for concurrent use, and needs
+// no Close.
 type Record struct {
 	store *Store
 	o     Options
@@ -39,20 +42,21 @@ type Record struct {
 	// mu guards span and pending. It is never held over I/O, because the applier needs it.
 	mu sync.Mutex
 	span
-	pending []Entry // not in the files yet, in any order
+	pending []Entry // entries that are not on disk yet, in any order
 
 	// filing guards the fields below, and is held over their I/O. It is taken before mu.
 	filing   sync.Mutex
-	saved    span   // of the log's last frame
+	saved    span   // the span in the log's last frame
 	log      logEnd // zero if there is no valid log
 	runs     []run  // the oldest first
-	lastRun  uint64 // the highest number that a run has got
+	lastRun  uint64 // the highest file number given to a run so far
 	building map[string]bool
-	named    bool // the log's name is known to be durable
+	named    bool // the log's directory entry is known to be durable
 	failed   bool // the last Sync has failed, so the next one replaces the log
 }
 
-// Open opens a volume's record, or begins one. It writes nothing. The caller must not have the record open already.
+// Open opens a volume's record of changes, or starts an empty one. It writes nothing. The caller must not have the same
+// record open already.
 func (s *Store) Open(o Options) *Record {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -80,8 +84,9 @@ func (s *Store) Open(o Options) *Record {
 	return r
 }
 
-// Note adds the changes of consecutive records, before the image gets them. size is the volume's size before the
-// records, or more. If records were skipped since the last call, the record vouches for no number before them.
+// Note adds the extents that the consecutive journal records recs change. Call it before they are applied to the image.
+// size is at least the volume's size before recs. If records were skipped since the last call, queries for changes
+// since before the gap fail from now on.
 func (r *Record) Note(recs []*record.Record, size int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -94,7 +99,7 @@ func (r *Record) Note(recs []*record.Record, size int64) {
 		case rec.Kind.ChangesImage() && rec.Length > 0:
 			r.addLocked(entryOf(rec.Extent(), rec.Seq))
 		case rec.Kind == record.KindResize:
-			if rec.Length < size { // if the volume grows again, it has zeroes there
+			if rec.Length < size { // the cut-off blocks are zeroes if the volume grows again
 				r.addLocked(entryOf(record.Extent{Lo: rec.Length, Hi: record.MaxSize}, rec.Seq))
 			}
 			size = rec.Length
@@ -109,7 +114,8 @@ func (r *Record) addLocked(entries ...Entry) {
 	}
 }
 
-// Alter durably adds a change that no record makes, before the image gets it. It counts as a change by the next record.
+// Alter durably adds a change of extent x that no journal record makes. Call it before the image changes. The change is
+// attributed to the next journal record.
 func (r *Record) Alter(x record.Extent) error {
 	r.mu.Lock()
 	r.addLocked(entryOf(x, r.through+1))
@@ -117,15 +123,17 @@ func (r *Record) Alter(x record.Extent) error {
 	return r.Sync()
 }
 
-// Sync makes all that was noted before the call durable. After an error the record still answers from memory, and the
-// next Sync tries again. A checkpoint may go ahead even so, because Open discards files that end below it.
+// Sync makes all changes that were noted before the call durable. After an error, queries are still answered from
+// memory, and the next Sync tries again. A checkpoint may go ahead despite an error, because Open discards files that
+// end below the checkpoint.
 func (r *Record) Sync() error {
 	r.filing.Lock()
 	defer r.filing.Unlock()
 	return r.syncLocked(false)
 }
 
-// syncLocked appends to the log. It replaces the log if that is full or in doubt, or if the runs have changed.
+// syncLocked appends the pending entries to the log file. It rewrites the log instead if the log is full or missing, if
+// the last attempt failed, or if the list of runs has changed.
 func (r *Record) syncLocked(runsChanged bool) error {
 	r.mu.Lock()
 	now := r.span
@@ -176,16 +184,19 @@ func (r *Record) resetLocked(to span) {
 	r.pending = nil
 }
 
-// Inheritance is another copy's record, for an image that is being replaced by that copy's state at number Through.
+// Inheritance holds the changes that another copy has tracked. It is for an image that is being replaced by that copy's
+// state at record number Through.
 type Inheritance struct {
-	// Entries ascend, do not overlap, and hold all changes after Since, up to Through at least.
+	// Entries ascend, do not overlap, and hold all changes after record Since, at least up to record Through.
 	Entries        iter.Seq2[Entry, error]
 	Since, Through record.Seq
-	// Continues says that the image was that of the same history at Since, so that its own entries stay valid.
+	// Continues is set if the local image had the same history as the other copy at record Since. The local entries
+	// then stay valid.
 	Continues bool
 }
 
-// Inherit durably takes over another copy's entries. After an error the caller must call it again, or Restart.
+// Inherit durably adopts the changes that another copy has tracked. After an error the caller must call Inherit again,
+// or Restart.
 func (r *Record) Inherit(ctx context.Context, from Inheritance) error {
 	return r.build(ctx, from.Entries, nil, func(inherited []run) {
 		r.mu.Lock()
@@ -199,14 +210,15 @@ func (r *Record) Inherit(ctx context.Context, from Inheritance) error {
 	})
 }
 
-// loseLocked gives up the files, because one is damaged. It returns the first number that the record still vouches for.
+// loseLocked abandons the log and all runs, because one of these files is damaged. It returns the new origin: the
+// lowest record number that queries may still ask about.
 func (r *Record) loseLocked(why error) record.Seq {
 	r.o.Logger.Warn("the record of changes is damaged, and begins anew; a copy that is absent now will be compared whole", "dir", r.dir(), "err", why)
 	r.log = logEnd{}
 	r.runs = nil
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.origin = max(r.origin, r.through+1) // Alter has used that number
+	r.origin = max(r.origin, r.through+1) // Alter may have used through+1
 	return r.origin
 }
 

@@ -14,17 +14,18 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a full log, a merge, or another copy. Does: writes a run, and reads one from any offset on.
+// Comes from: a full log, a merge, or another copy. Does: writes a run (a sorted file of entries), and reads a run from
+// any offset of the volume on.
 
 const (
-	runBytes = 32 // in the log's list
+	runBytes = 32 // size of a run's description in the log
 	pageHead = 6
 )
 
 // run describes a file of entries that ascend and do not overlap. The file never changes.
 type run struct {
 	number uint64
-	salt   uint64 // tells it from a run with the same number in an earlier record
+	salt   uint64 // distinguishes it from an earlier run with the same file number
 	pages  int64
 	newest record.Seq
 }
@@ -56,7 +57,7 @@ func (x run) pageSum(id record.VolumeID, index int64, page []byte) uint32 {
 	return crc32.Update(crc32.Checksum(place, castagnoli), castagnoli, page[4:])
 }
 
-// nextRunLocked names a new run.
+// nextRunLocked returns a new, empty run with the next file number.
 func (r *Record) nextRunLocked() run {
 	r.lastRun++
 	r.mu.Lock()
@@ -69,12 +70,13 @@ type runWriter struct {
 	run
 	id     record.VolumeID
 	file   sums.File
-	full   []byte // the pages that are not written yet
-	page   []byte // the entries of the next page
-	before Entry  // the last one in page
+	full   []byte // finished pages that are not written yet
+	page   []byte // the encoded entries of the unfinished page
+	before Entry  // the last entry in page, from which the next is delta-encoded
 }
 
-// writeRun durably writes the file of x, and returns x completed. gate may be nil.
+// writeRun durably writes entries to the file of run x. It returns x with pages and newest filled in. gate paces the
+// writes, and may be nil.
 func (r *Record) writeRun(ctx context.Context, x run, entries iter.Seq2[Entry, error], gate *pacer.Gate) (_ run, err error) {
 	files, path := r.store.files, filepath.Join(r.dir(), x.name())
 	w := &runWriter{run: x, id: r.o.ID()}
@@ -83,7 +85,7 @@ func (r *Record) writeRun(ctx context.Context, x run, entries iter.Seq2[Entry, e
 	}
 	defer func() {
 		if err = errors.Join(err, w.file.Close()); err != nil {
-			_ = files.Remove(path) // otherwise the next log removes it
+			_ = files.Remove(path) // if this fails, the next rewrite of the log removes the file
 		}
 	}()
 	for e, err := range entries {
@@ -140,14 +142,14 @@ func (w *runWriter) flush() error {
 	return err
 }
 
-// openRun is a run that can be read even after its file has been removed.
+// openRun is a run whose file is open, so that it can be read even after a merge has removed the file.
 type openRun struct {
 	run
 	id   record.VolumeID
 	file sums.File
 }
 
-// read appends the entries of n pages to list.
+// read decodes n pages of the run, starting at page first, and appends their entries to list.
 func (x *openRun) read(list []Entry, first, n int64) ([]Entry, error) {
 	b := make([]byte, n*pageBytes)
 	if got, err := x.file.ReadAt(b, first*pageBytes); got < len(b) {
@@ -166,7 +168,8 @@ func (x *openRun) read(list []Entry, first, n int64) ([]Entry, error) {
 	return list, nil
 }
 
-// pageOf returns the first page that may have an entry at off or later.
+// pageOf returns the index of the first page with an entry that ends after volume offset off. If a page cannot be read,
+// it sets *failed.
 func (x *openRun) pageOf(off int64, failed *error) int64 {
 	if off == 0 {
 		return 0
@@ -181,7 +184,8 @@ func (x *openRun) pageOf(off int64, failed *error) int64 {
 	}))
 }
 
-// stream returns the entries above since that overlap within. If a page cannot be read, it sets *failed and ends.
+// stream returns the run's entries that are newer than record since and overlap the extent within. If a page cannot be
+// read, the stream sets *failed and ends.
 func (x *openRun) stream(since record.Seq, within record.Extent, failed *error) stream {
 	page := x.pageOf(within.Lo, failed)
 	var list, rest []Entry
@@ -206,7 +210,8 @@ func (x *openRun) stream(since record.Seq, within record.Extent, failed *error) 
 	}
 }
 
-// entriesOf yields a stream. Once *failed is set it yields that error instead, since the stream then lacks entries.
+// entriesOf turns a stream into a Go iterator. Once *failed is set, the iterator yields that error and ends, because
+// the stream then lacks entries.
 func entriesOf(next stream, failed *error) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		for {

@@ -11,9 +11,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Store is the directory with the records of a server's volumes.
+// Store is the directory that holds a record of changes for each of a server's volumes.
 type Store struct {
-	// Limits may be lowered before the first Open, so that small tests meet them.
+	// Limits may be lowered before the first Open, so that small tests reach them.
 	Limits Limits
 
 	files sums.Files
@@ -29,10 +29,10 @@ func (s *Store) dirOf(id record.VolumeID) string {
 	return filepath.Join(s.dir, hex.EncodeToString(id[:]))
 }
 
-// spareBeside returns the free space that a run of so many bytes must leave.
+// spareBeside returns how many bytes must stay free on the disk when a run file of the given size is written.
 func spareBeside(bytes int64) int64 { return min(max(spareTimes*bytes, spareLeast), spareMost) }
 
-// checkFree returns an error if the disk is known to have fewer bytes free.
+// checkFree returns an error if the disk has fewer than need bytes free. It returns nil if the free space is unknown.
 func (s *Store) checkFree(need int64) error {
 	if free, err := s.files.Free(s.dir); err == nil && free < need {
 		return fmt.Errorf("%d bytes are free, and %d are needed", free, need)
@@ -40,18 +40,18 @@ func (s *Store) checkFree(need int64) error {
 	return nil
 }
 
-// Remove durably deletes a volume's record.
+// Remove durably deletes a volume's record of changes.
 func (s *Store) Remove(id record.VolumeID) error {
 	dir := s.dirOf(id)
 	if err := s.removeLog(dir); err != nil {
 		return err
 	}
 	s.removeOthers(dir, nil)
-	_ = s.files.Remove(dir) // without its log the directory is no record
+	_ = s.files.Remove(dir) // a leftover directory is ignored, since its log is gone
 	return nil
 }
 
-// removeLog makes the files in dir invalid.
+// removeLog durably deletes the log file in dir. That invalidates the runs in dir too, because only the log lists them.
 func (s *Store) removeLog(dir string) error {
 	err := s.files.Remove(filepath.Join(dir, logName))
 	if err == nil || errors.Is(err, fs.ErrNotExist) { // an earlier removal may not be durable
@@ -73,7 +73,7 @@ func (s *Store) removeOthers(dir string, wanted map[string]bool) {
 	}
 }
 
-// Sweep deletes the records of all volumes for which keep is false.
+// Sweep deletes the record of changes of every volume for which keep returns false.
 func (s *Store) Sweep(keep func(record.VolumeID) bool) error {
 	names, err := s.files.List(s.dir)
 	if errors.Is(err, fs.ErrNotExist) {

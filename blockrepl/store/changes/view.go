@@ -11,28 +11,30 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a resync, a base, or another reader. Does: lists the changes since a number, from the runs, the log and
-// memory.
+// Comes from: a resync, a base (full backup), or another reader. Does: lists the blocks that have changed since a
+// record number, from the runs, the log and memory.
 
-// ErrUnknown means that the record cannot say what has changed. Any block may have.
+// ErrUnknown means that the changed blocks are not known. The caller must assume that any block has changed.
 var ErrUnknown = errors.New("the record of changes cannot say which blocks have changed since that number")
 
-// View holds the changes since a number, as they were when it was opened. It may be read many times, also concurrently.
+// View holds the blocks that had changed since a given record number when the view was opened. It may be read many
+// times, also concurrently.
 type View struct {
 	record         *Record
 	since, through record.Seq
 	runs           []*openRun
-	recent         []Entry // of the log and of memory; they ascend
+	recent         []Entry // the entries from the log and from memory, ascending
 }
 
-// Origin returns the lowest number that the record vouches for.
+// Origin returns the lowest record number that Since accepts. Earlier changes are unknown.
 func (r *Record) Origin() record.Seq {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.origin
 }
 
-// Since opens the changes of the records after seq. Every error is an ErrUnknown. The caller closes the view.
+// Since returns a view of the blocks that the journal records after seq have changed. Every error is an ErrUnknown. The
+// caller closes the view.
 func (r *Record) Since(seq record.Seq) (*View, error) {
 	w, err := r.open(seq)
 	if err != nil {
@@ -64,7 +66,7 @@ func (r *Record) open(seq record.Seq) (*View, error) {
 	return w, nil
 }
 
-// openLocked opens the runs that have entries for the view, or none.
+// openLocked opens the files of the runs that have entries newer than w.since. After an error, no file stays open.
 func (w *View) openLocked(runs []run) error {
 	r := w.record
 	for _, x := range runs {
@@ -81,7 +83,8 @@ func (w *View) openLocked(runs []run) error {
 	return nil
 }
 
-// unreadableLocked turns the failure of a read into an ErrUnknown. After damage the record begins anew.
+// unreadableLocked wraps a read error in ErrUnknown. If a file is damaged, it also discards the stored changes, and
+// tracking starts afresh.
 func (r *Record) unreadableLocked(err error) error {
 	if errors.Is(err, errDamaged) {
 		r.loseLocked(err)
@@ -89,7 +92,7 @@ func (r *Record) unreadableLocked(err error) error {
 	return fmt.Errorf("%w: %w", ErrUnknown, err)
 }
 
-// Through returns the last record whose changes the view has.
+// Through returns the number of the last journal record whose changes are in the view.
 func (w *View) Through() record.Seq { return w.through }
 
 // Entries yields the entries that overlap [lo, hi), cut to the blocks of that range. They ascend and do not overlap.
@@ -102,7 +105,7 @@ func (w *View) Entries(lo, hi int64) iter.Seq2[Entry, error] {
 		within := entryOf(record.Extent{Lo: lo, Hi: min(hi, record.MaxSize)}, 0).Extent
 		var failed error
 		next := streamOf(w.recent[sort.Search(len(w.recent), func(i int) bool { return w.recent[i].Hi > within.Lo }):])
-		for _, x := range slices.Backward(w.runs) { // the entries of the largest run pass the fewest overlays
+		for _, x := range slices.Backward(w.runs) { // oldest and largest run last, so its entries pass the fewest merges
 			next = overlay(x.stream(w.since, within, &failed), next)
 		}
 		for e, err := range entriesOf(joined(next), &failed) {
@@ -164,7 +167,7 @@ func (w *View) Bytes(size int64) (n int64, err error) {
 // Close releases the view's files.
 func (w *View) Close() {
 	for _, x := range w.runs {
-		_ = x.file.Close() // it was only read
+		_ = x.file.Close() // the file was only read
 	}
 	w.runs = nil
 }

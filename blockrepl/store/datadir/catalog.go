@@ -29,7 +29,8 @@ type Entry struct {
 	Version int             `json:"version"`
 	Name    string          `json:"name"`
 	UUID    record.VolumeID `json:"uuid"`
-	// The options at creation. Later the volume's own state holds them, except for Image.
+	// Size and the next fields are the volume's options at its creation. Later changes go to the volume's state in the
+	// journal, except for Image.
 	Size       int64             `json:"size"`
 	Servers    []record.ServerID `json:"servers"`
 	Witnesses  []record.ServerID `json:"witnesses,omitempty"`
@@ -38,7 +39,8 @@ type Entry struct {
 	Keep       int64             `json:"keep"`
 	Shared     bool              `json:"shared,omitempty"`
 	Image      string            `json:"image,omitempty"` // absolute, or relative to DATA/images; "" means NAME.img
-	// Placement is kept only while the entry is new, because versions before 0.2.0 could not verify its sum.
+	// Placement is kept only in the state EntryNew, because releases before 0.2.0 could not verify the checksum of an
+	// entry with this field.
 	Placement roster.Placement `json:"placement,omitzero"`
 	// Absent lists the members that the volume is created without. It is neither stored nor sent with the entry;
 	// see replica.Config.Absent.
@@ -47,17 +49,17 @@ type Entry struct {
 	Template Template `json:"-"`
 	// OwnImage is set if the image was created for the volume, and so is deleted with it.
 	OwnImage bool `json:"own_image,omitempty"`
-	// FromSection is set if a table in the configuration created the volume. Servers identify such volumes by name,
-	// and others by uuid.
+	// FromSection is set if a [[volume]] section of the configuration created the volume. Servers identify such volumes
+	// by name, and others by uuid.
 	FromSection bool `json:"table,omitempty"`
-	// Shadows is set if a table created the volume, and it was removed. The entry then stays, because 0.3.0 relies on
-	// it to keep that table from creating another.
+	// Shadows is set if a [[volume]] section of the configuration created the volume, and the volume was removed. The
+	// entry is then kept, because release 0.3.0 relies on it to stop that section from creating the volume again.
 	Shadows bool       `json:"shadows,omitempty"`
 	State   EntryState `json:"state"`
-	// Removed is the time of removal, for display and for finding the latest.
+	// Removed is when the volume was removed. It is only displayed, and used to find the most recently removed volume.
 	Removed time.Time `json:"removed,omitzero"`
-	// Left is the remaining retention of a removed volume. It counts uptime, so that a wrong clock cannot
-	// expire it.
+	// Left is the remaining retention of a removed volume. It decreases with the server's uptime, so that a wrong clock
+	// cannot expire the volume.
 	Left time.Duration `json:"left,omitempty"`
 	// Change counts removals, restores and renames. The entry with the higher count wins.
 	Change uint64 `json:"change,omitempty"`
@@ -66,21 +68,23 @@ type Entry struct {
 	Former []string `json:"former,omitempty"`
 	// Also lists the former names under which clients can still attach.
 	Also []string `json:"also,omitempty"`
-	// Members lists the volume's servers at the last change.
+	// Members lists the volume's servers at the last removal, restore or rename.
 	Members []record.ServerID `json:"members,omitempty"`
-	// Unacked lists the members that had not acknowledged that change. Only releases up to 0.3.0 write it.
+	// Unacked lists the members that had not acknowledged the last removal, restore or rename. Only releases up to
+	// 0.3.0 write it.
 	Unacked []record.ServerID `json:"tell,omitempty"`
 	Sum     string            `json:"sum"` // XXH3-64 of the JSON with an empty sum
 }
 
 // Template is what a new volume starts with, beyond the options of an Entry.
 type Template struct {
-	Source   record.VolumeID `json:"source,omitzero"` // of a clone, if the servers copy it locally
+	Source   record.VolumeID `json:"source,omitzero"` // a clone's source volume, if the servers copy it locally
 	Settings roster.Settings `json:"settings,omitempty"`
-	// DataBytes, unless it is 0, is the data that a restore or a standby will write. It replaces the volume's size as
-	// the free space that each copy must find. Servers of 0.4.0 ignore it.
+	// DataBytes, unless it is 0, is how much data a restore or a standby will write. Each copy then needs that much
+	// free space, instead of the volume's size. Servers of 0.4.0 ignore it.
 	DataBytes int64 `json:"data_bytes,omitempty"`
-	// Recovered is set if the volume begins with a found image of its first server.
+	// Recovered is set if the volume's content is a found image: one that another data directory left on a disk of the
+	// volume's first server.
 	Recovered bool `json:"recovered,omitempty"`
 	// Began says where the content of a clone or a recovered volume comes from. The directory records it.
 	Began terms.Event `json:"-"`
@@ -93,14 +97,14 @@ type EntryState string
 const (
 	EntryNew     EntryState = "new"     // being created; removed again unless the creation commits
 	EntryLiving  EntryState = "living"  // the creation has committed
-	EntryRemoved EntryState = "removed" // image and records are kept aside
+	EntryRemoved EntryState = "removed" // the image and the journal's records are kept, under Aside names
 	EntryGone    EntryState = "gone"    // deleted; see Entry.Shadows
 )
 
 const (
 	entryVersion = 1
 	entrySuffix  = ".json"
-	// formerMax bounds Entry.Former. Beyond it the second oldest name is dropped.
+	// formerMax bounds Entry.Former. Beyond it the second oldest name is dropped, because the oldest is still in use.
 	formerMax = 16
 	// EntriesMax bounds the volumes of a catalog, removed ones included. Package lifecycle refuses a further creation.
 	// Load accepts any number, because healing may add more, and releases up to 0.4.0 refused none.
@@ -124,8 +128,8 @@ func OpenCatalog(data string, files Files) *Catalog {
 // IsRemoved reports whether the volume has been removed.
 func (e *Entry) IsRemoved() bool { return e.State == EntryRemoved || e.State == EntryGone }
 
-// Aside returns the name that a volume or its file has while it is removed but restorable. It is never a
-// valid name for a live volume.
+// Aside returns name with a suffix from the volume's uuid. A removed volume and its file have such a name while they
+// can be restored. It is never a valid name for a live volume.
 func (e *Entry) Aside(name string) string { return name + "~" + e.UUID.String()[:8] }
 
 // Path returns the path of the volume's image, given the server's data directory.
@@ -154,7 +158,7 @@ func (e *Entry) Rename(to string) {
 	e.Name = to
 }
 
-// Names returns the volume's former and current names. A table may use any of them.
+// Names returns the volume's former and current names. A [[volume]] section of the configuration may use any of them.
 func (e *Entry) Names() []string { return append(slices.Clone(e.Former), e.Name) }
 
 func (e *Entry) sum() string {
@@ -251,8 +255,9 @@ func (c *Catalog) read(id record.VolumeID) (e Entry, err error) {
 	return e, nil
 }
 
-// ResolveNames updates logs to the volumes' current names. Removed volumes get their Aside names, since a live
-// volume may have reused theirs. It drops no log, and returns all uuids in the catalog.
+// ResolveNames sets the Name of each element of logs to its volume's current name in the catalog. Removed volumes get
+// their Aside names, because a live volume may have reused the plain name. It drops no log, and returns all uuids in
+// the catalog.
 func (c *Catalog) ResolveNames(logs []NamedLog) (known map[record.VolumeID]bool, err error) {
 	list, damaged, err := c.Load()
 	known = map[record.VolumeID]bool{}
@@ -273,5 +278,6 @@ func (c *Catalog) ResolveNames(logs []NamedLog) (known map[record.VolumeID]bool,
 	return known, err
 }
 
-// IsFormerCopy reports whether a removed entry is only the leftover of a server that had left the volume.
+// IsFormerCopy reports whether the entry describes the stale data that this server kept when it left the volume, rather
+// than a volume that was removed.
 func (e *Entry) IsFormerCopy() bool { return e.State == EntryRemoved && len(e.Members) == 0 }

@@ -44,7 +44,7 @@ type Options struct {
 	Files   Files
 	Logger  *slog.Logger
 	Wall    func() time.Time
-	// Draw returns the incarnation for a new directory.
+	// Draw returns a random id, such as the incarnation of a new data directory.
 	Draw func() record.Incarnation
 }
 
@@ -84,8 +84,8 @@ func Open(o *Options) (*Dir, error) {
 	return d, nil
 }
 
-// lockJournal locks the journal's own directory, if there is one, and opens its place. A wrong directory is
-// refused first, so that it gets no lock file.
+// lockJournal locks the journal's own directory, if one is configured, and pairs it with the data directory (see
+// openPlace). It checks the directory first, so that a wrong one gets no lock file.
 func (d *Dir) lockJournal(o *Options) error {
 	dir := OwnJournalDir(o.Dir, o.Journal)
 	if _, err := checkPlace(o.Files, o.Dir, dir); err != nil || dir == "" {
@@ -118,7 +118,8 @@ func (d *Dir) Close() error {
 	return err
 }
 
-// JournalDir returns the path of a data directory's journal, unless that has a directory of its own.
+// JournalDir returns the default path of the journal, inside the data directory. See RecordsDir for a journal that is
+// configured elsewhere.
 func JournalDir(data string) string { return filepath.Join(data, "journal") }
 
 // LockFile is the file that a running server holds locked.

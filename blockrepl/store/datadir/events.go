@@ -34,8 +34,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 type EventFile struct {
 	path  string
 	files Files
-	file  File  // nil: to be opened
-	end   int64 // where the next line goes; 0: into a new file
+	file  File  // nil until the next write opens the file
+	end   int64 // offset of the next line; 0 means that a new file is created
 }
 
 // OpenEventFile opens the files and returns their lines, oldest first. f is usable even if err reports an
@@ -60,7 +60,7 @@ func (f *EventFile) old() string { return f.path + ".old" }
 func eventLines(text []byte) (lines [][]byte, end int64) {
 	rest, ok := bytes.CutPrefix(text, []byte(eventsHeader))
 	if !ok {
-		return nil, 0 // none, or of another version
+		return nil, 0 // no file, or a file of another version
 	}
 	end = int64(len(eventsHeader))
 	at := end

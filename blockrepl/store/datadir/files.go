@@ -31,7 +31,7 @@ type Files interface {
 	// Lock locks path until it is closed or the process dies. It returns ErrInUse if another process holds
 	// the lock.
 	Lock(path string) (io.Closer, error)
-	// Create makes or empties a file, Open opens one that exists (fs.ErrNotExist).
+	// Create creates a file, or empties an existing one. Open opens an existing file, or returns fs.ErrNotExist.
 	Create(path string) (File, error)
 	Open(path string) (File, error)
 	Rename(from, to string) error
@@ -46,7 +46,7 @@ type Files interface {
 // OSFiles implements Files on the host's file system.
 type OSFiles struct{ atomicfile.Host }
 
-// MkdirAll syncs each parent that got a new entry, from the top.
+// MkdirAll creates dir and its missing parents, from the top down, and fsyncs the parent of each new directory.
 func (f OSFiles) MkdirAll(dir string) error {
 	if _, err := os.Stat(dir); err == nil {
 		return nil
@@ -102,7 +102,7 @@ func (OSFiles) Free(path string) (int64, error) {
 	return int64(st.Bavail) * st.Bsize, nil
 }
 
-// CompactJSON encodes a value of the program's own, which cannot fail.
+// CompactJSON returns v as JSON. It panics on an error, so v must be of a type that can always be encoded.
 func CompactJSON(v any) []byte {
 	b, err := json.Marshal(v)
 	if err != nil {
@@ -111,10 +111,10 @@ func CompactJSON(v any) []byte {
 	return b
 }
 
-// SumOfJSON returns the checksum that the small files of a data directory carry.
+// SumOfJSON returns the XXH3-64 of v's JSON, in hexadecimal. The small files of a data directory carry this checksum.
 func SumOfJSON(v any) string { return fmt.Sprintf("%016x", xxh3.Hash(CompactJSON(v))) }
 
-// WriteJSON durably replaces a small file by v, indented.
+// WriteJSON durably replaces the file at path with v as indented JSON.
 func WriteJSON(files Files, path string, v any) error {
 	b, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
@@ -126,7 +126,8 @@ func WriteJSON(files Files, path string, v any) error {
 // smallFileMax bounds the small files, in bytes. A larger one is not written, and counts as damaged when it is read.
 const smallFileMax = 1 << 20
 
-// writeFile durably replaces a small file, unless the next start could not read the new content.
+// writeFile durably replaces the file at path with b. It refuses more than smallFileMax bytes, because the next start
+// could not read them.
 func writeFile(files Files, path string, b []byte) error {
 	if len(b) > smallFileMax {
 		return fmt.Errorf("write %s: it would have %d bytes, at most %d are allowed", path, len(b), smallFileMax)
@@ -134,7 +135,7 @@ func writeFile(files Files, path string, b []byte) error {
 	return atomicfile.Write(files, path, b)
 }
 
-// readFile reads a small file whole.
+// readFile returns the content of a file. It fails if the file is larger than smallFileMax.
 func readFile(files Files, path string) ([]byte, error) {
 	f, err := files.Open(path)
 	if err != nil {

@@ -10,7 +10,8 @@ import (
 // encoded like the values of persist.go, and package heal defines its content.
 const fleetFile = "fleet"
 
-// LoadFleet reads the file into v. A missing file leaves v unchanged.
+// LoadFleet decodes DATA/fleet (this server's drain state and its peers' absences) into v. A missing file leaves v
+// unchanged.
 func LoadFleet(data string, files Files, v any) error {
 	path := filepath.Join(data, fleetFile)
 	b, err := readFile(files, path)
@@ -23,7 +24,7 @@ func LoadFleet(data string, files Files, v any) error {
 	return decodeMeta(path, b, v)
 }
 
-// KeepFleet replaces the file, durably.
+// KeepFleet durably replaces DATA/fleet with v; see LoadFleet.
 func KeepFleet(data string, files Files, v any) error {
 	return writeFile(files, filepath.Join(data, fleetFile), encodeMeta(fleetFile, v))
 }

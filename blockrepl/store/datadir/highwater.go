@@ -51,44 +51,48 @@ const (
 	highWaterPage  = 4 << 10
 	highWaterHead  = 16
 	highWaterSize  = 64
-	// highWaterRefresh is the number of writes after which both slots are written whole, in case a page has rotted.
+	// highWaterRefresh is the number of writes after which both slots of the file are rewritten in full, in case an
+	// unchanged page was corrupted on disk.
 	highWaterRefresh = 1024
 	// HighWaterEvery is the minimum interval between writes of the file.
 	HighWaterEvery = 200 * time.Millisecond
 )
 
-// VolumesMax bounds the volumes of one server: the high-water file has space for them. A further
-// one is refused when it is created, added or undeleted.
+// VolumesMax bounds the volumes of one server, because the high-water file has space for that many. A further volume is
+// refused when it is created, added or undeleted.
 const VolumesMax = 1000
 
-// HighWaterMark is one volume's high-water mark. All of it was durable in the journal when it was set.
+// HighWaterMark records how far one volume's journal had reached. All its fields were durable in the journal when the
+// mark was set.
 type HighWaterMark struct {
 	Durable   record.Pos
 	Following record.Epoch
 	Promised  record.Epoch
 }
 
-// HighWaterFile owns the file DATA/marks. Only Run writes it after open.
+// HighWaterFile owns the file DATA/marks, which holds the high-water mark of each volume's journal. Changes stay in
+// memory until Write stores them.
 type HighWaterFile struct {
 	file File
 	log  *slog.Logger
-	// slots holds what Write has stored in each slot, or nil if that is unknown. spare is a buffer for the next.
+	// slots holds what Write has stored in each of the file's two slots, or nil if that is unknown. spare is the buffer
+	// for the next Write.
 	slots [2][]byte
 	spare []byte
 
 	mu    sync.Mutex
 	byVol map[record.VolumeID]HighWaterMark
 	order []record.VolumeID // the keys of byVol, in the order of the file
-	// used orders volumes by their last Get or Set. 0 means none since startup, so the server no longer has
-	// the volume. The marks of old contents stay at usedBySnapshotLog.
+	// used ranks the volumes by their last Get or Set, for eviction. 0 means no use since startup, so the server no
+	// longer has the volume. The marks of snapshot logs always have the rank usedBySnapshotLog.
 	used  map[record.VolumeID]uint64
 	uses  uint64
 	dirty bool
 	gen   uint64
-	wake  func() // see Watch
+	wake  func() // called when the marks need a Write; see Watch
 }
 
-// openHighWater reads the high-water marks or makes the file.
+// openHighWater reads the high-water marks from DATA/marks, or creates that file.
 func openHighWater(o *Options) (*HighWaterFile, error) {
 	path := filepath.Join(o.Dir, "marks")
 	m := &HighWaterFile{log: o.Logger, byVol: map[record.VolumeID]HighWaterMark{}, used: map[record.VolumeID]uint64{}, wake: func() {}}
@@ -118,8 +122,8 @@ func openHighWater(o *Options) (*HighWaterFile, error) {
 	}
 	m.order = sortedVolumes(m.byVol)
 	if valid == 0 {
-		// Missing high-water marks are no reason to reject the journal, since the peers remember too. But a single crash
-		// cannot damage both slots, so warn.
+		// Missing high-water marks are no reason to reject the journal, because the peers also remember how far this
+		// server was. But a single crash cannot damage both slots, so warn.
 		o.Logger.Warn("marks file is damaged; only the other servers can now tell whether this server has lost records", "file", path)
 	}
 	return m, nil
@@ -155,10 +159,12 @@ func (m *HighWaterFile) useLocked(v record.VolumeID) {
 	m.used[v] = usedBySnapshotLog + m.uses
 }
 
-// usedBySnapshotLog ranks the marks of old contents below those of the server's volumes.
+// usedBySnapshotLog is the eviction rank of a snapshot log's high-water mark. It is lower than that of any volume in
+// use, so a full file drops these marks before a volume's.
 const usedBySnapshotLog = 1
 
-// SnapshotLog returns the number that the log of a volume's old contents has reached, or 0.
+// SnapshotLog returns the high-water mark of volume v's snapshot log (its old contents), as a record number, or 0 if
+// there is none.
 func (m *HighWaterFile) SnapshotLog(v record.VolumeID) record.Seq {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -166,7 +172,7 @@ func (m *HighWaterFile) SnapshotLog(v record.VolumeID) record.Seq {
 	return m.byVol[SnapshotLogID(v)].Durable.Seq
 }
 
-// SetSnapshotLog records the durable end of that log, without I/O.
+// SetSnapshotLog sets the high-water mark of volume v's snapshot log to the log's durable end. It does no I/O.
 func (m *HighWaterFile) SetSnapshotLog(v record.VolumeID, end record.Pos) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -178,9 +184,9 @@ func (m *HighWaterFile) SetSnapshotLog(v record.VolumeID, end record.Pos) {
 	}
 }
 
-// Set records the journal's durable position, without I/O. Within an epoch the mark moves back only with
-// lower, which the server passes if it knows that it lost data or is being resynced. Otherwise a truncated
-// journal would erase the evidence with its first fsync.
+// Set updates volume v's high-water mark in memory. Within an epoch, the durable position moves back only if lower is
+// true. The server passes that if it knows that it lost data or is being resynced. Otherwise the first fsync of a
+// truncated journal would erase the evidence of the loss.
 func (m *HighWaterFile) Set(v record.VolumeID, k HighWaterMark, lower bool) {
 	m.mu.Lock()
 	m.useLocked(v)
@@ -212,7 +218,8 @@ func (m *HighWaterFile) putLocked(v record.VolumeID, k HighWaterMark) {
 	m.touchLocked()
 }
 
-// dropLocked gives a mark's place in the file to the last one, so that no other moves.
+// dropLocked deletes volume v's high-water mark. The last mark in the file takes its place, so that the other marks
+// need not be rewritten.
 func (m *HighWaterFile) dropLocked(v record.VolumeID) {
 	if at := slices.Index(m.order, v); at >= 0 {
 		last := len(m.order) - 1
@@ -230,7 +237,8 @@ func (m *HighWaterFile) touchLocked() {
 	}
 }
 
-// Watch has wake called whenever the marks need a Write. It must not block.
+// Watch registers wake, which is called whenever the high-water marks have changed and need a Write. wake must not
+// block.
 func (m *HighWaterFile) Watch(wake func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -240,7 +248,8 @@ func (m *HighWaterFile) Watch(wake func()) {
 	}
 }
 
-// Write stores the marks if they have changed. Calls must not overlap, and a failed one must be repeated.
+// Write stores the high-water marks if they have changed. Calls must not overlap, and the caller must retry after an
+// error.
 func (m *HighWaterFile) Write() error {
 	m.mu.Lock()
 	if !m.dirty && m.gen > 0 {
@@ -268,7 +277,8 @@ func (m *HighWaterFile) Write() error {
 	m.spare = m.slots[slot]
 	m.slots[slot] = b
 	if err != nil {
-		// The slot may be torn: the next write goes there again, never to the other, and covers all of it.
+		// The slot may be torn. Reset the generation, so that the next write replaces all of this slot and leaves the
+		// intact one alone.
 		m.slots[slot] = nil
 		m.mu.Lock()
 		m.gen = gen - 1
@@ -279,7 +289,8 @@ func (m *HighWaterFile) Write() error {
 	return nil
 }
 
-// writeDiffering turns the slot at an offset, which holds was, into now.
+// writeDiffering updates the slot at offset from the content was to the content now. It writes only the pages that
+// differ.
 func (m *HighWaterFile) writeDiffering(offset int64, was, now []byte) error {
 	differs := func(at int) bool {
 		end := min(at+highWaterPage, len(now))
@@ -300,8 +311,8 @@ func (m *HighWaterFile) writeDiffering(offset int64, was, now []byte) error {
 	return nil
 }
 
-// evictLocked evicts the least recently used high-water marks that do not fit the file. It returns them, except those
-// of old contents.
+// evictLocked evicts the least recently used high-water marks that do not fit the file. It returns their volumes' ids,
+// but omits snapshot logs.
 func (m *HighWaterFile) evictLocked() (gone []record.VolumeID) {
 	if len(m.byVol) <= VolumesMax {
 		return nil
@@ -324,7 +335,8 @@ func sortedVolumes(byVol map[record.VolumeID]HighWaterMark) []record.VolumeID {
 	return slices.SortedFunc(maps.Keys(byVol), func(a, b record.VolumeID) int { return bytes.Compare(a[:], b[:]) })
 }
 
-// appendHighWater encodes a slot into the empty buffer b. vols has the keys of byVol.
+// appendHighWater encodes one slot of the high-water file into the empty buffer b. vols lists the keys of byVol, in the
+// order to write them.
 func appendHighWater(b []byte, gen uint64, vols []record.VolumeID, byVol map[record.VolumeID]HighWaterMark) []byte {
 	le := binary.LittleEndian
 	b = le.AppendUint32(b, highWaterMagic)
@@ -343,7 +355,7 @@ func appendHighWater(b []byte, gen uint64, vols []record.VolumeID, byVol map[rec
 	return le.AppendUint64(b, xxh3.Hash(b))
 }
 
-// decodeHighWater decodes one slot; anything wrong makes it invalid.
+// decodeHighWater decodes one slot of the high-water file. ok is false if the slot is damaged in any way.
 func decodeHighWater(b []byte) (gen uint64, byVol map[record.VolumeID]HighWaterMark, ok bool) {
 	le := binary.LittleEndian
 	if len(b) < highWaterHead+8 || le.Uint32(b) != highWaterMagic || le.Uint32(b[4:]) > VolumesMax {
@@ -367,12 +379,12 @@ func decodeHighWater(b []byte) (gen uint64, byVol map[record.VolumeID]HighWaterM
 	return le.Uint64(b[8:]), byVol, true
 }
 
-// forgot compares a high-water mark with the journal and describes the loss, or returns "". sumAt returns a kept
-// record's header sum.
+// forgot compares a high-water mark with the journal's state h and its last record. It describes what the journal has
+// lost, or returns "". sumAt returns the header checksum of a record that the journal still has.
 //
-// A journal is cut only in a batch that also moves it to a newer epoch. So it may be shorter than the mark if
-// it follows a newer epoch, but not if it follows the same. If it follows or has promised an older epoch, it
-// has lost a batch.
+// A journal is truncated only in a batch that also moves it to a newer epoch. So it may be shorter than the mark if it
+// follows a newer epoch, but not if it follows the same. If it follows or has promised an older epoch, it has lost a
+// batch.
 func (k HighWaterMark) forgot(h *saved.Hard, last record.Pos, sumAt func(record.Seq) (uint64, bool)) string {
 	switch {
 	case k == HighWaterMark{}:
@@ -392,8 +404,8 @@ func (k HighWaterMark) forgot(h *saved.Hard, last record.Pos, sumAt func(record.
 	return ""
 }
 
-// Forgotten describes the loss in a volume's journal since its high-water mark was set, or returns "". It also
-// protects the mark from eviction.
+// Forgotten describes what a volume's journal has lost since its high-water mark was set, or returns "" if nothing is
+// lost. The call counts as a use, which protects the mark from eviction.
 func (m *HighWaterFile) Forgotten(l *journal.Log, s *saved.Start) string {
 	k := m.Get(s.Hard.State.UUID)
 	return k.forgot(&s.Hard, s.Last, func(seq record.Seq) (uint64, bool) {

@@ -39,7 +39,7 @@ func CheckIdentity(dir, cluster string, id record.ServerID) error {
 
 func identityPath(dir string) string { return filepath.Join(dir, "identity") }
 
-// loadIdentity reads the identity or makes it.
+// loadIdentity reads and checks DATA/identity, or creates the file if it is missing.
 func loadIdentity(o *Options) (Identity, error) {
 	id, err := readIdentity(o)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -48,7 +48,8 @@ func loadIdentity(o *Options) (Identity, error) {
 	return id, err
 }
 
-// decodeIdentity reads the identity, whichever server it names.
+// decodeIdentity reads DATA/identity and verifies its checksum. It does not check which server or cluster the file
+// names.
 func decodeIdentity(files Files, dir string) (Identity, error) {
 	path := identityPath(dir)
 	b, err := readFile(files, path)
@@ -81,8 +82,8 @@ func readIdentity(o *Options) (Identity, error) {
 	return id, nil
 }
 
-// mismatchAdvice returns the advice for a directory with another identity, which a start with a misspelt name
-// may have created.
+// mismatchAdvice tells the operator what to do if the data directory's identity differs from the configuration. An
+// earlier start with a misspelt name may have created that identity.
 func mismatchAdvice(dir string) string {
 	return fmt.Sprintf("correct the configuration; or, if `blockrepl journal list %s` names no volume, move the directory away", dir)
 }

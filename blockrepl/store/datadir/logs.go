@@ -40,7 +40,7 @@ func Salvage(j *journal.Journal, wall func() time.Time, logr *slog.Logger) error
 		}
 		h, _, err := LoadHard(l)
 		if err != nil {
-			continue // the loss cannot be recorded; FindLogs reports it
+			continue // the loss cannot be stored; FindLogs reports the damage
 		}
 		part := "end"
 		if damage.Seq == 0 {
@@ -51,7 +51,7 @@ func Salvage(j *journal.Journal, wall func() time.Time, logr *slog.Logger) error
 			Quarantine: QuarantineID(wall(), damage.Seq), Reason: "damaged " + part + " of the journal", Time: wall().UnixNano(),
 		}, MetaOps(&saved.Store{Hard: &h}))
 		if errors.As(err, &damage) {
-			continue // FindLogs reports it
+			continue // FindLogs reports the damage
 		}
 		if err != nil {
 			return fmt.Errorf("volume %q: %w", h.State.Name, err)
@@ -89,7 +89,7 @@ func NamedLogs(j *journal.Journal) ([]NamedLog, error) {
 		n := NamedLog{Name: h.State.Name, Log: l, Err: errors.Join(err, metaErr)}
 		if n.Name == "" {
 			if n.Err == nil {
-				continue // a promise for a volume that was never created
+				continue // the log holds only an epoch promise for a volume that was never created
 			}
 			n.Name = id.String()
 		}
@@ -99,8 +99,9 @@ func NamedLogs(j *journal.Journal) ([]NamedLog, error) {
 	return logs, listErr
 }
 
-// RemoveVolume deletes a volume from a stopped server's journal, which frees its name. It first deletes the
-// state stored under the name before creation, and last the log by which the volume is found.
+// RemoveVolume deletes a volume from a stopped server's journal, which frees its name. It first deletes the state that
+// was stored under the name before the volume had a uuid (see NameID). It deletes the volume's own log last, because
+// the volume is found through that log.
 func RemoveVolume(j *journal.Journal, name string, uuid record.VolumeID) error {
 	if err := j.DropVolume(NameID(name)); err != nil {
 		return err
@@ -108,7 +109,8 @@ func RemoveVolume(j *journal.Journal, name string, uuid record.VolumeID) error {
 	return DropRecords(j, uuid)
 }
 
-// DropRecords removes a volume's records and its past.
+// DropRecords deletes a volume's logs from the journal: first those of its snapshot store, then the one with its
+// records.
 func DropRecords(j *journal.Journal, uuid record.VolumeID) error {
 	for _, id := range []record.VolumeID{SnapshotLogID(uuid), FetchedID(uuid)} {
 		if err := j.DropVolume(id); err != nil {
@@ -118,11 +120,12 @@ func DropRecords(j *journal.Journal, uuid record.VolumeID) error {
 	return j.DropVolume(uuid)
 }
 
-// FoundLogs indexes a journal's logs by name, for the volumes that tables have created.
+// FoundLogs indexes a journal's logs by volume name. It covers the volumes that [[volume]] sections of the
+// configuration have created.
 type FoundLogs struct {
 	Whole    map[string]*journal.Log
 	Damaged  map[string]error
-	nameless []error // damage of logs whose volumes are not known
+	nameless []error // the errors of logs that are too damaged to tell their volume's name
 }
 
 // FindLogs indexes the logs at startup. Damage affects only its own volume. It skips volumes in the catalog,
@@ -136,7 +139,7 @@ func FindLogs(j *journal.Journal, volumes []Volume, inCatalog func(record.Volume
 	} else if err != nil {
 		return nil, err
 	}
-	promises := map[record.VolumeID]bool{} // logs that the volumes look up themselves, by NameID
+	promises := map[record.VolumeID]bool{} // the logs with a NameID, which the volumes open themselves
 	for _, v := range volumes {
 		promises[NameID(v.Name)] = true
 	}
@@ -160,8 +163,8 @@ func FindLogs(j *journal.Journal, volumes []Volume, inCatalog func(record.Volume
 	return f, nil
 }
 
-// Of returns a volume's log, or nil if it has none. If some log has a damaged name, it returns an error
-// instead of nil, because the volume must not be mistaken for a new one.
+// Of returns the log of the named volume, or nil if it has none. If any log's name is unreadable, it returns an error
+// instead of nil, because that log may be this volume's, and the volume must not be mistaken for a new one.
 func (f *FoundLogs) Of(name string) (*journal.Log, error) {
 	if err := f.Damaged[name]; err != nil {
 		return nil, err
@@ -173,26 +176,27 @@ func (f *FoundLogs) Of(name string) (*journal.Log, error) {
 	return log, nil
 }
 
-// NameID returns the journal id for a volume's state before it has a uuid: the promise to the server that
-// creates it.
+// NameID returns the journal id under which a volume's state is stored before the volume has a uuid. That state is the
+// epoch promised to the server that creates the volume.
 func NameID(name string) record.VolumeID {
 	h := xxh3.HashString128("blockrepl volume " + name)
 	return record.VolumeID(h.Bytes())
 }
 
-// SnapshotLogID returns the journal id for a volume's old contents (package snapshot).
+// SnapshotLogID returns the journal id of a volume's snapshot log, in which package snapshot keeps the old contents of
+// overwritten blocks.
 func SnapshotLogID(uuid record.VolumeID) record.VolumeID {
 	h := xxh3.HashString128("blockrepl past " + uuid.String())
 	return record.VolumeID(h.Bytes())
 }
 
-// FetchedID returns the journal id for the old contents that came from other servers.
+// FetchedID returns the journal id of the log with a volume's snapshot blocks that were fetched from other servers.
 func FetchedID(uuid record.VolumeID) record.VolumeID {
 	h := xxh3.HashString128("blockrepl fetched past " + uuid.String())
 	return record.VolumeID(h.Bytes())
 }
 
-// QuarantineID builds a quarantine's name from the time and its last number.
+// QuarantineID returns the name for a quarantine (records that are set aside), made of the time and a record number.
 func QuarantineID(now time.Time, last record.Seq) string {
 	return fmt.Sprintf("%s-%d", now.UTC().Format("20060102T150405.000"), last)
 }

@@ -8,11 +8,12 @@ import (
 	"slices"
 )
 
-// Comes from: the server's regular look at its files. Does: finds those that were deleted or moved while it runs.
-// Goes to: the status.
+// Comes from: the server's periodic check of its files. Does: finds the files that were deleted or moved while the
+// server runs. Goes to: the status.
 
-// Missing returns the files that the data directory should have, and lacks. Without those in state the next start loses
-// volumes, while sums only cost a scrub. A file that is just being removed on purpose may be among them.
+// Missing returns the paths of files that the data directory should have but lacks. Without the files in state, the
+// next start loses volumes. The checksum files in sums only cost a scrub. The result may include a file that is just
+// being removed on purpose.
 func (d *Dir) Missing(o *Options, entries []Entry) (state, sums []string) {
 	want := []string{identityPath(o.Dir)}
 	if own := OwnJournalDir(o.Dir, o.Journal); own != "" {
@@ -22,7 +23,7 @@ func (d *Dir) Missing(o *Options, entries []Entry) (state, sums []string) {
 		want = append(want, d.Catalog.path(entries[i].UUID))
 	}
 	state = absent(o.Files, want)
-	if displaced(d.locks[0]) && displaced(d.HighWater.file) { // a copy of the directory would have all the names
+	if displaced(d.locks[0]) && displaced(d.HighWater.file) { // the whole directory was moved, or replaced by a copy
 		state = []string{o.Dir}
 	}
 	return state, absent(o.Files, d.Sums.Files())
@@ -45,7 +46,7 @@ func absent(files Files, paths []string) []string {
 	})
 }
 
-// displaced reports whether an open file of the host is no longer the one at its path.
+// displaced reports whether file is an *os.File whose path now leads to another file, or to none.
 func displaced(file any) bool {
 	f, ok := file.(*os.File)
 	if !ok {

@@ -28,8 +28,8 @@ const (
 type Move struct {
 	Files Files
 	Data  string
-	To    string             // the value of the configuration key journal
-	ID    record.Incarnation // random
+	To    string             // the destination, as a value of the configuration key "journal"
+	ID    record.Incarnation // a random id for the new placeFile
 	// DryRun makes Run check the destination, and return the bytes that it would copy.
 	DryRun bool
 }
@@ -74,7 +74,8 @@ func (m *Move) Run() (copied int64, err error) {
 	return copied, nil
 }
 
-// plan makes the checks of out, and adds up the journal's files.
+// plan is the dry run of a move. It checks the destination as Move.out does, and returns the bytes that would be
+// copied.
 func (m *Move) plan(from, to string, old *placeFile, mover record.Incarnation) (bytes int64, err error) {
 	if from == RecordsDir(m.Data, to) {
 		return 0, nil
@@ -106,7 +107,8 @@ func (m *Move) plan(from, to string, old *placeFile, mover record.Incarnation) (
 	return bytes, nil
 }
 
-// isLeftOver reports whether dir holds the copy of an earlier move. It fails if dir is the journal's present place.
+// isLeftOver reports whether dir holds the copy that an earlier, interrupted move has left. It fails if dir is the
+// journal's present directory.
 func (m *Move) isLeftOver(dir string, old *placeFile, mover record.Incarnation) (bool, error) {
 	owner, err := readPlace(m.Files, filepath.Join(dir, ownerName))
 	if err == nil && owner != nil && old != nil && owner.ID == old.ID {
@@ -165,9 +167,10 @@ func (m *Move) back(from string) (int64, error) {
 	return copied, m.removeDir(placePath(m.Data))
 }
 
-// tidy removes the journal's former copies. old is nil unless the journal has just left such a place.
+// tidy removes the copies of the journal that a move has left behind. old is the separate directory that the journal
+// has just left, or nil.
 func (m *Move) tidy(old *placeFile, to string) error {
-	if err := m.Files.SyncDir(m.Data); err != nil { // the switch of a move that was killed may not be durable
+	if err := m.Files.SyncDir(m.Data); err != nil { // a killed move may not have fsynced its change of journal.place
 		return err
 	}
 	paths := []string{JournalDir(m.Data) + ".copy"}
@@ -232,8 +235,9 @@ func (m *Move) copyFile(from, to string, buf []byte) (int64, error) {
 	return n, errors.Join(err, dst.Close())
 }
 
-// startOfData returns where the copy of a file must begin. A packed file begins with a hole of up to 64 MiB once its
-// oldest records are trimmed, and the new disk may have no space for those zeroes.
+// startOfData returns the offset at which copying src should begin, to skip its leading zeroes. A packed file of the
+// journal begins with a hole of up to 64 MiB once its oldest records are trimmed, and the new disk may have no space
+// for those zeroes.
 func startOfData(src io.ReaderAt) int64 {
 	buf := make([]byte, holeStep)
 	for off := int64(0); ; off += holeStep {
@@ -241,7 +245,7 @@ func startOfData(src io.ReaderAt) int64 {
 		if !record.IsZero(buf[:n]) {
 			return off
 		}
-		if err != nil { // the file has only zeroes, which give the copy its size, or the copy will meet the error too
+		if err != nil { // only zeroes, which are copied to keep the size; or an error that the copy will report
 			return 0
 		}
 	}
@@ -253,7 +257,7 @@ func (m *Move) removeDir(path string) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if errors.Is(err, fs.ErrExist) { // not empty
+	if errors.Is(err, fs.ErrExist) { // the directory is not empty
 		var names []string
 		names, err = m.Files.List(path)
 		for _, name := range names {

@@ -30,17 +30,17 @@ const (
 	keyHard      = "hard"
 	keyClientMap = "table"
 	keyMemory    = "memory"
-	keyVerify    = "verify"  // the finding of a verify of 0.2.0
+	keyVerify    = "verify"  // what a verify (scrub) of release 0.2.0 found
 	keyScrub     = "scrub"   // the state of scrubbing; unknown to the state machine
-	keySeal      = "seal"    // the sum of "hard" as this program wrote it (Sealed)
-	keySummed    = "summed"  // the same, but unknown to 0.2.0 (Summed)
-	keyTracked   = "tracked" // the same, but unknown to 0.4.0 (Tracked)
+	keySeal      = "seal"    // the checksum of "hard" as this program wrote it; see Sealed
+	keySummed    = "summed"  // like keySeal, but 0.2.0 does not update it; see Summed
+	keyTracked   = "tracked" // like keySeal, but 0.4.0 does not update it; see Tracked
 )
 
 const (
 	metaHead = 9
-	// SamplesMax bounds the samples of an image in a volume's state: it must fit a value of
-	// the journal.
+	// SamplesMax bounds how many samples of its image a volume's saved state holds, because that state must fit in one
+	// metadata value of the journal.
 	SamplesMax = 16
 )
 
@@ -81,7 +81,7 @@ func decodeMeta(key string, b []byte, v any) error {
 	return nil
 }
 
-// MetaOps returns the metadata operations of a Store.
+// MetaOps returns the journal operations that write the state which s holds.
 func MetaOps(s *saved.Store) []journal.MetaOp {
 	var ops []journal.MetaOp
 	if s.Hard != nil {
@@ -104,11 +104,13 @@ func hardOps(h *saved.Hard) []journal.MetaOp {
 
 func sealOf(hard []byte) []byte { return binary.LittleEndian.AppendUint64(nil, xxh3.Hash(hard)) }
 
-// Sealed reports whether the volume's state was last stored by a version that supports snapshots. Release 0.1 writes no
-// seal, and changes the image without saving its old contents.
+// Sealed reports whether the volume's state was last stored by a release that supports snapshots. Such a release stores
+// a seal (a checksum) beside the state. Release 0.1 writes no seal, and changes the image without saving its old
+// contents.
 func Sealed(l *journal.Log) (bool, error) { return sealedUnder(l, keySeal) }
 
-// sealedUnder reports whether the seal under key matches the stored state.
+// sealedUnder reports whether the checksum stored under key matches the volume's stored state. It does not if a release
+// that lacks the key wrote the state last.
 func sealedUnder(l *journal.Log, key string) (bool, error) {
 	hard, _, err := l.Meta(keyHard)
 	if err != nil {
@@ -118,7 +120,8 @@ func sealedUnder(l *journal.Log, key string) (bool, error) {
 	return bytes.Equal(seal, sealOf(hard)), err
 }
 
-// loadMeta reads one value; v stays as it is when there is none.
+// loadMeta decodes the log's metadata value with that key into v. If there is none, it returns false and leaves v
+// unchanged.
 func loadMeta(l *journal.Log, key string, v any) (bool, error) {
 	b, ok, err := l.Meta(key)
 	if err != nil || !ok {
@@ -135,13 +138,14 @@ func LoadHard(l *journal.Log) (saved.Hard, bool, error) {
 	return h, ok, err
 }
 
-// LoadFinding reads the finding of a verify of 0.2.0 into v. It returns false if there is none.
+// LoadFinding reads into v what a verify (scrub) of release 0.2.0 has found. It returns false if nothing is stored.
 func LoadFinding(l *journal.Log, v any) (bool, error) { return loadMeta(l, keyVerify, v) }
 
 // LoadScrub reads the state of scrubbing into v. It returns false if there is none.
 func LoadScrub(l *journal.Log, v any) (bool, error) { return loadMeta(l, keyScrub, v) }
 
-// ScrubOps returns the operations that store the state of scrubbing, which replaces any finding of 0.2.0.
+// ScrubOps returns the journal operations that store v as the state of scrubbing. They also delete any result that
+// release 0.2.0 has stored.
 func ScrubOps(v any) []journal.MetaOp {
 	return []journal.MetaOp{{Key: keyScrub, Value: encodeMeta(keyScrub, v)}, {Key: keyVerify}}
 }
@@ -149,18 +153,18 @@ func ScrubOps(v any) []journal.MetaOp {
 // Image describes the image that a volume's journal expects.
 type Image struct {
 	Size    int64          // bytes; 0: the volume does not exist yet
-	Grow    bool           // its file may be shorter, after a crash
+	Grow    bool           // a crash may have left the file shorter than Size
 	Samples []saved.Sample // the checkpoint's samples that no later record touches
 }
 
-// LoadSaved reads a volume's startup state from the journal. It reads only the records after the checkpoint
-// or the table, so startup time depends on recent writes and not on the journal's size.
+// LoadSaved reads a volume's startup state from the journal. It reads only the records after the checkpoint or the
+// stored client map, so startup time depends on recent writes and not on the journal's size.
 //
-// Damaged state is never recreated; the volume stays offline instead. The table cannot be rebuilt, because
-// its records are trimmed soon after it is stored, and an empty table would shrink a grown volume to its
-// initial size. A resync would restore it, but an operator who accepts a loss might promote this server first
-// and lose the end of the volume. The memory is in no record either, and a server without it would vouch for
-// a member that was restored from an old copy (rule M10). A server that starts blank vouches for no one.
+// Damaged state is never recreated; the volume stays offline instead. The client map cannot be rebuilt, because its
+// records are trimmed soon after it is stored, and an empty map would shrink a grown volume to its initial size. A
+// resync would restore the map, but an operator who accepts a loss might promote this server first and lose the end of
+// the volume. Start.Memory is in no record either, and a server without it would vouch for a member that was restored
+// from an old copy (rule M10). A server that starts blank vouches for no one.
 func LoadSaved(l *journal.Log) (s saved.Start, img Image, err error) {
 	hard, _, err := LoadHard(l)
 	if err != nil {
@@ -186,15 +190,15 @@ func LoadSaved(l *journal.Log) (s saved.Start, img Image, err error) {
 	if m := hard.Resync; m != nil {
 		img.Grow = true
 		if m.Target == 0 {
-			img.Samples = nil // it is being copied
+			img.Samples = nil // the resync is still overwriting the image
 		}
 	}
 	return s, img, nil
 }
 
-// loadRecords reads the sums and marks after the checkpoint and the table. A damaged record does not stop the
-// server: its successor holds its sum, and package resync fetches it from a peer before it is applied. That
-// also reveals whether it was a mark or a resize.
+// loadRecords fills s.Sums and s.Marks (checksums and control records) from the records after the checkpoint or the
+// stored client map, whichever is older. A damaged record does not stop the server: the next record holds its checksum,
+// and package resync fetches it from a peer before it is applied. That also reveals whether it was a mark or a resize.
 func loadRecords(l *journal.Log, s *saved.Start) (img Image, err error) {
 	img.Samples = slices.Clone(s.Hard.Image)
 	from := max(s.First, min(s.ClientMap.AsOf, s.Hard.Checkpoint)+1)
@@ -203,7 +207,7 @@ func loadRecords(l *journal.Log, s *saved.Start) (img Image, err error) {
 	for next := from; next <= s.Last.Seq; {
 		err := ReadRecords(l, next, s.Last.Seq, func(rec *record.Record) error {
 			if first {
-				s.Sums = append(s.Sums, rec.Prev) // number from-1 may be trimmed, and a slave may end there
+				s.Sums = append(s.Sums, rec.Prev) // record from-1 may be trimmed, but a slave's journal may end with it
 			}
 			if hole {
 				s.Sums[len(s.Sums)-1] = rec.Prev
@@ -216,7 +220,8 @@ func loadRecords(l *journal.Log, s *saved.Start) (img Image, err error) {
 			}
 			if rec.Seq > s.Hard.Checkpoint {
 				img.Samples = untouched(img.Samples, rec)
-				// The table reflects applied records, the checkpoint only fsynced ones.
+				// A crash may have undone a resize that the client map has, because the map reflects applied records
+				// and the checkpoint only fsynced ones.
 				img.Grow = img.Grow || rec.Kind == record.KindResize && rec.Seq <= s.ClientMap.AsOf
 			}
 			next = rec.Seq + 1
@@ -233,12 +238,12 @@ func loadRecords(l *journal.Log, s *saved.Start) (img Image, err error) {
 			s.Missed = append(s.Missed, c.Seq)
 		}
 		if c.Seq > s.Hard.Checkpoint {
-			img.Samples = nil // its extent is unknown
+			img.Samples = nil // the damaged record may have changed any sample
 		}
-		if hole { // two in a row: the first one's sum is unknown
+		if hole { // two damaged records in a row: the first one's checksum is unknown
 			s.Sums = s.Sums[:0]
 		}
-		s.Sums = append(s.Sums, 0) // set from the next record or the journal's end
+		s.Sums = append(s.Sums, 0) // a placeholder, filled in from the next record or the journal's end
 		first = false
 		hole = true
 		next = c.Seq + 1
@@ -249,7 +254,7 @@ func loadRecords(l *journal.Log, s *saved.Start) (img Image, err error) {
 	return img, nil
 }
 
-// untouched returns the samples that rec does not affect.
+// untouched filters the image's samples in place, and returns those whose bytes rec does not change.
 func untouched(samples []saved.Sample, rec *record.Record) []saved.Sample {
 	return slices.DeleteFunc(samples, func(x saved.Sample) bool {
 		switch {
@@ -265,7 +270,8 @@ func untouched(samples []saved.Sample, rec *record.Record) []saved.Sample {
 // readBytes bounds the bytes read through one iterator, because an open iterator pins trimmed data on disk.
 const readBytes = 8 << 20
 
-// ReadRecords calls fn for the records from..to, however many bytes they are.
+// ReadRecords calls fn for each record with a number in [from, to]. It reads in batches, so the range may be of any
+// size.
 func ReadRecords(l *journal.Log, from, to record.Seq, fn func(*record.Record) error) error {
 	for from <= to {
 		next, err := l.Read(from, to, readBytes, fn)
@@ -277,7 +283,7 @@ func ReadRecords(l *journal.Log, from, to record.Seq, fn func(*record.Record) er
 	return nil
 }
 
-// sumOf returns the header sum of record seq, if s has it.
+// sumOf returns the header checksum of record seq, if s.Sums has it.
 func sumOf(s *saved.Start, seq record.Seq) (uint64, bool) {
 	i := int64(seq) - int64(s.Last.Seq) + int64(len(s.Sums)) - 1
 	if i < 0 || i >= int64(len(s.Sums)) {

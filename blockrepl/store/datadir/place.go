@@ -27,20 +27,21 @@ import (
 // ErrJournalPlace means that a directory does not hold the data directory's journal, or cannot take it.
 var ErrJournalPlace = errors.New("the journal is not where it should be")
 
-// placeError is an ErrJournalPlace whose text stands by itself.
+// placeError is an error that matches ErrJournalPlace, without that error's text in its message.
 type placeError struct{ error }
 
 func (placeError) Is(target error) bool { return target == ErrJournalPlace }
 
 func misplaced(format string, args ...any) error { return placeError{fmt.Errorf(format, args...)} }
 
-// placeFile is the content of journal.place and of owner, as JSON.
+// placeFile says which directory holds the journal. It is stored as JSON in DATA/journal.place, and in the file "owner"
+// of that directory.
 type placeFile struct {
 	Version int                `json:"version"`
-	ID      record.Incarnation `json:"id"`  // drawn at the creation and at each move
+	ID      record.Incarnation `json:"id"`  // random; new at the creation and at each move
 	Dir     string             `json:"dir"` // where the journal was last seen
-	// Mover is the incarnation of the data directory whose move made this place, or zero. It lets the move
-	// recognize its own unfinished copy. The first start clears it in owner.
+	// Mover is the incarnation of the data directory that moved its journal here, or zero. It lets a repeated move
+	// recognize its own unfinished copy. The server's first start clears it in the file "owner".
 	Mover record.Incarnation `json:"mover,omitzero"`
 	Sum   string             `json:"sum"` // XXH3-64 of the JSON with an empty sum
 }
@@ -53,7 +54,8 @@ const (
 
 func placePath(data string) string { return filepath.Join(data, "journal.place") }
 
-// OwnJournalDir returns the key journal as a clean path, or "" if it selects the data directory.
+// OwnJournalDir returns the journal's separate directory as a clean path, given the value of the configuration key
+// "journal". It returns "" if the journal is in the data directory.
 func OwnJournalDir(data, key string) string {
 	if key == "" || filepath.Clean(key) == JournalDir(data) {
 		return ""
@@ -61,7 +63,8 @@ func OwnJournalDir(data, key string) string {
 	return filepath.Clean(key)
 }
 
-// RecordsDir returns the directory of package journal for the keys data and journal.
+// RecordsDir returns the directory that package journal opens, given the values of the configuration keys "data" and
+// "journal".
 func RecordsDir(data, key string) string {
 	if dir := OwnJournalDir(data, key); dir != "" {
 		return filepath.Join(dir, recordsName)
@@ -69,7 +72,8 @@ func RecordsDir(data, key string) string {
 	return JournalDir(data)
 }
 
-// FindJournal returns the directory of package journal for a stopped server, wherever that keeps it.
+// FindJournal returns the directory that package journal opens for a stopped server. It follows DATA/journal.place, so
+// it needs no configuration.
 func FindJournal(files Files, data string) (string, error) {
 	p, err := readPlace(files, placePath(data))
 	if err != nil || p == nil {
@@ -78,14 +82,15 @@ func FindJournal(files Files, data string) (string, error) {
 	return RecordsDir(data, p.Dir), p.checkOwner(files, data, p.Dir)
 }
 
-// CheckJournal returns ErrJournalPlace if a start with the keys data and journal would. It changes nothing.
+// CheckJournal returns the ErrJournalPlace that a start would fail with, given the values of the configuration keys
+// "data" and "journal". It changes nothing.
 func CheckJournal(data, key string) error {
 	_, err := checkPlace(OSFiles{}, data, OwnJournalDir(data, key))
 	return err
 }
 
-// checkPlace compares dir, which is "" for the data directory, with the recorded place. It returns that
-// place, or nil if there is none.
+// checkPlace returns an error unless the configured journal directory dir agrees with DATA/journal.place. dir is "" for
+// a journal in the data directory. It returns the content of journal.place, or nil if there is no such file.
 func checkPlace(files Files, data, dir string) (*placeFile, error) {
 	p, err := readPlace(files, placePath(data))
 	switch {
@@ -121,7 +126,8 @@ func checkNew(files Files, data, dir string) error {
 
 const ifLost = "If the journal is lost, start with an empty data directory and an empty journal directory"
 
-// checkVacant returns an error unless dir exists and holds no more than an interrupted creation leaves.
+// checkVacant returns an error unless dir exists and is empty, apart from the files that an interrupted creation of a
+// journal leaves.
 func checkVacant(files Files, dir string) error {
 	names, err := files.List(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -144,7 +150,7 @@ func checkVacant(files Files, dir string) error {
 	return nil
 }
 
-// checkOwner returns an error unless dir holds the journal of place p.
+// checkOwner returns an error unless dir holds a journal, and its file "owner" has the same id as p.
 func (p *placeFile) checkOwner(files Files, data, dir string) error {
 	owner, err := readPlace(files, filepath.Join(dir, ownerName))
 	if err != nil {
@@ -166,8 +172,8 @@ func (p *placeFile) checkOwner(files Files, data, dir string) error {
 	return misplaced("%s holds %s: mount the disk with the journal of %s. %s", dir, has, data, ifLost)
 }
 
-// openPlace checks the place of the journal, and pairs a new data directory with dir. It must precede the
-// creation of the identity, which marks the data directory as used.
+// openPlace checks that dir is the data directory's journal directory, or pairs the two if both are new. It must run
+// before the identity file is created, because that file marks the data directory as used.
 func openPlace(o *Options, dir string) error {
 	p, err := checkPlace(o.Files, o.Dir, dir)
 	if err == nil && p != nil {
@@ -191,8 +197,9 @@ func openPlace(o *Options, dir string) error {
 	return barDefault(o.Files, o.Dir)
 }
 
-// markUsed keeps later moves from taking the journal in dir for an unfinished copy. A backup of the data
-// directory from before the move has the same incarnation, and its move would delete the newer journal.
+// markUsed clears Mover in the file "owner" of dir, so that no later move mistakes this journal for an unfinished copy.
+// A backup of the data directory from before the move has the same incarnation, so a move from that backup would
+// otherwise delete the newer journal.
 func markUsed(files Files, dir string) error {
 	path := filepath.Join(dir, ownerName)
 	owner, err := readPlace(files, path)
@@ -203,7 +210,7 @@ func markUsed(files Files, dir string) error {
 	return owner.write(files, path)
 }
 
-// prepare readies the place's directory for a journal.
+// prepare writes the file "owner" in p.Dir, and durably creates the subdirectory for the journal's records.
 func (p *placeFile) prepare(files Files) error {
 	if err := p.write(files, filepath.Join(p.Dir, ownerName)); err != nil {
 		return err
@@ -211,10 +218,11 @@ func (p *placeFile) prepare(files Files) error {
 	if err := files.MkdirAll(filepath.Join(p.Dir, recordsName)); err != nil {
 		return fmt.Errorf("make journal directory: %w", err)
 	}
-	return files.SyncDir(p.Dir) // a killed process may have created it without an fsync
+	return files.SyncDir(p.Dir) // a killed process may have created the subdirectory without an fsync
 }
 
-// barDefault creates a text file at the path DATA/journal, unless it exists.
+// barDefault puts a text file at DATA/journal, unless it is there already. The file keeps programs that do not know the
+// journal's own directory from creating a journal at the default path.
 func barDefault(files Files, data string) error {
 	if f, err := files.Open(JournalDir(data)); err == nil {
 		return f.Close()
@@ -222,7 +230,7 @@ func barDefault(files Files, data string) error {
 	return atomicfile.Write(files, JournalDir(data), []byte("This server's journal has a directory of its own: see journal.place.\n"))
 }
 
-// readPlace returns nil if there is no such file.
+// readPlace reads and verifies the placeFile at path. It returns nil if there is no such file.
 func readPlace(files Files, path string) (*placeFile, error) {
 	b, err := readFile(files, path)
 	if errors.Is(err, fs.ErrNotExist) {

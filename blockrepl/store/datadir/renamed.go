@@ -19,11 +19,11 @@ import (
 type Volume struct {
 	Name    string
 	Size    int64             // bytes
-	Servers []record.ServerID // all that take part, in any order
+	Servers []record.ServerID // all of the volume's members, in any order
 }
 
-// Renamed returns a warning if v looks like a renamed volume, or "". That is the case if v has no log, while
-// a log with the same size and servers is no longer configured.
+// Renamed returns a warning if v looks like a volume that was renamed in the configuration, and "" otherwise. That is
+// the case if v has no log, while a volume that is no longer configured has a log with the same size and servers.
 func Renamed(v *Volume, configured []Volume, logs map[string]*journal.Log) string {
 	if logs[v.Name] != nil {
 		return ""

@@ -17,7 +17,7 @@ import (
 // All servers of a volume are upgraded together, in whatever state they are, and must derive the same roster
 // from the same state. So the conversion uses nothing that only one server knew.
 
-// state1 is a volume's state in version 1.
+// state1 is a volume's replicated state in format version 1, which releases before 0.2.0 wrote.
 type state1 struct {
 	Number     uint64
 	Epoch      record.Epoch
@@ -29,11 +29,12 @@ type state1 struct {
 	Keep       int64
 	UUID       record.VolumeID
 	Name       string
-	Forced     bool // changed without a majority
+	Forced     bool // the state was changed without a majority
 	Overruled  record.Epoch
 }
 
-// hard1 holds the fields of version 1 that are still relevant.
+// hard1 is saved.Hard in format version 1, which releases before 0.2.0 wrote. It has only the fields that are still
+// relevant.
 type hard1 struct {
 	State     state1
 	Promised  record.Epoch
@@ -62,20 +63,20 @@ func hardOfVersion1(b []byte) (saved.Hard, error) {
 	}
 	st := &old.State
 	if p := old.Proposed; p != nil && p.Epoch == st.Epoch && p.Number > st.Number {
-		st = p // every commit waited for both sets
+		st = p // every commit waited for both the old and the proposed in-sync set
 	}
 	h := saved.Hard{
 		State: st.convert(), Promised: old.Promised, Following: old.Following, Checkpoint: old.Checkpoint,
 		Resync: old.Resync, Match: old.Match, Vow: old.Vow, Lease: old.Lease, Image: old.Image, DistrustReason: old.Forgot, KeptOut: old.Held,
 	}
-	for _, e := range old.Rivals { // any of them may have begun
+	for _, e := range old.Rivals { // any of these rival epochs may have begun, so promise the highest
 		if h.Promised.Less(e) {
 			h.Promised = e
 		}
 	}
 	for _, l := range old.History {
 		if l.First.Sum == 0 && l.First.Seq > 0 && l.Epoch != st.Epoch {
-			continue // its record never came
+			continue // the epoch's first record never arrived
 		}
 		h.Epochs = append(h.Epochs, wire.EpochStart{Epoch: l.Epoch, First: l.First, Forced: l.Loss, Loss: l.Loss})
 		if l.Loss && len(h.Epochs) > 1 && h.State.Overruled.Less(h.Epochs[len(h.Epochs)-2].Epoch) {
@@ -85,9 +86,9 @@ func hardOfVersion1(b []byte) (saved.Hard, error) {
 	return h, nil
 }
 
-// convert returns the equivalent roster. Version 1 did not store the incarnation of an out-of-sync server, so
-// it votes with any. If an operator forced the in-sync servers to continue without a majority, only they
-// vote.
+// convert returns the version 1 state as a current state with a roster. Version 1 did not store the incarnation of an
+// out-of-sync server, so such a server votes whatever its incarnation is. If an operator forced the in-sync servers to
+// continue without a majority, only they vote.
 func (s *state1) convert() wire.State {
 	st := wire.State{UUID: s.UUID, Name: s.Name, Size: s.Size, Shared: s.Shared}
 	if s.Epoch.IsZero() {

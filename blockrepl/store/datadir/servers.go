@@ -10,13 +10,13 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a server of 0.2.0, which kept the joins and retirements in one small file. Does: reads it. Goes to:
-// the directory.
+// Comes from: a server of release 0.2.0, which listed the servers that joined or retired in one small file. Does: reads
+// that file. Goes to: the cluster's directory.
 
 // Joined is a server that joined or left the cluster by command.
 type Joined struct {
 	ID   record.ServerID `json:"id"`
-	Addr string          `json:"addr"` // host:port, at which it listens for the others
+	Addr string          `json:"addr"` // the host:port at which the server listens for its peers
 	// Change counts the updates of this entry. The higher count wins.
 	Change uint64 `json:"change"`
 	Left   bool   `json:"left,omitempty"`
@@ -25,16 +25,16 @@ type Joined struct {
 // joinedFile is DATA/servers.
 type joinedFile struct {
 	Version int      `json:"version"`
-	Servers []Joined `json:"servers"` // by id
+	Servers []Joined `json:"servers"` // sorted by id
 	Sum     string   `json:"sum"`     // XXH3-64 of the JSON with an empty sum
 }
 
 const joinedVersion = 1
 
-// ErrJoined means that the file is damaged. The peers have its content.
+// ErrJoined means that the file DATA/servers is damaged. The other servers have the same list.
 var ErrJoined = errors.New("the list of servers that joined is damaged")
 
-// JoinedFile returns the path of the list.
+// JoinedFile returns the path of the file in which release 0.2.0 listed the servers that joined or left.
 func JoinedFile(data string) string { return filepath.Join(data, "servers") }
 
 func (f joinedFile) sum() string {
@@ -42,7 +42,8 @@ func (f joinedFile) sum() string {
 	return SumOfJSON(f)
 }
 
-// LoadJoined reads the list. A missing file yields an empty list.
+// LoadJoined reads the servers that joined or left under release 0.2.0 from DATA/servers. A missing file yields an
+// empty list.
 func LoadJoined(data string, files Files) ([]Joined, error) {
 	path := JoinedFile(data)
 	b, err := readFile(files, path)

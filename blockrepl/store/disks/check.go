@@ -30,10 +30,11 @@ func CheckRemoval(o Options, list []Config) (problems []error) {
 	return problems
 }
 
-// Check returns the problems of the disks that a server would not use, and notes on the others.
+// Check inspects the disks in list without changing them. It returns a problem for each disk that a server would refuse
+// to use, and notes for the operator about the other disks.
 func Check(o Options, list []Config) (problems []error, notes []string) {
 	s := newSet(o)
-	known, _ := readMemory(o.Host, o.DataDir) // CheckRemoval reports it
+	known, _ := readMemory(o.Host, o.DataDir) // CheckRemoval reports this error
 	for _, c := range list {
 		d := s.newDisk(c)
 		if i := slices.IndexFunc(known, func(r remembered) bool { return r.Name == c.Name }); i >= 0 {
@@ -44,11 +45,11 @@ func Check(o Options, list []Config) (problems []error, notes []string) {
 	answers := make([]chan inspection, len(list))
 	for i, d := range s.disks {
 		answers[i] = make(chan inspection, 1)
-		go func() { answers[i] <- s.inspect(d) }() // it is left behind if the disk hangs
+		go func() { answers[i] <- s.inspect(d) }() // the goroutine is abandoned if the disk hangs
 	}
 	end := time.Now().Add(checkWait)
 	data := inspection{}
-	data.Space, _ = o.Host.Space(o.DataDir) // it may not exist yet
+	data.Space, _ = o.Host.Space(o.DataDir) // the data directory may not exist yet
 	on := map[uint64]string{s.fileSystemOf("/"): "the operating system"}
 	on[data.FileSystem] = "the data directory"
 	for i, d := range s.disks {
@@ -79,8 +80,8 @@ func Check(o Options, list []Config) (problems []error, notes []string) {
 type inspection struct {
 	Condition
 	Space
-	strays []string // images without a link, as after the loss of a data directory
-	hint   string   // about a pool's images of another server
+	strays []string // images that the data directory has no link to, as after its loss
+	hint   string   // a note for the operator if the pool has another server's images
 }
 
 func (s *Set) inspect(d *disk) (found inspection) {
@@ -104,7 +105,7 @@ func (s *Set) inspect(d *disk) (found inspection) {
 	case v.State != "":
 		return inspection{Condition: v.Condition}
 	}
-	found.Space, _ = s.o.Host.Space(d.Path) // only for a note
+	found.Space, _ = s.o.Host.Space(d.Path) // the result is only used for a note
 	names, _ := s.o.Host.List(imageDirOf(d.Path, v.id))
 	linked := map[string]bool{}
 	for path, l := range s.scan() {
@@ -118,7 +119,8 @@ func (s *Set) inspect(d *disk) (found inspection) {
 	return found
 }
 
-// Describe returns the disks that a data directory remembers and its links, one a line. It touches no disk.
+// Describe lists the disks that a data directory remembers and its links to images, one per line. It reads only the
+// data directory.
 func Describe(host Host, data string) (string, error) {
 	known, err := readMemory(host, data)
 	var lines, links []string
@@ -134,7 +136,8 @@ func Describe(host Host, data string) (string, error) {
 	return strings.Join(append(lines, links...), ""), err
 }
 
-// NameIn returns the name by which commands know the volume with that handle, given the catalog's entries.
+// NameIn returns the name, as used in commands, of the volume whose handle (its path in DATA/images) is given. list
+// holds the catalog's entries.
 func NameIn(list []datadir.Entry, data, handle string) string {
 	for _, e := range list {
 		switch path := e.Path(data); {

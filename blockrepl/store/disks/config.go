@@ -10,7 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 )
 
-// Data is the name of the disk that every server has: its data directory, or the thin pool of the key images.
+// Data is the name of the disk that every server has: its data directory, or the thin pool that the configuration key
+// "images" names.
 const Data = placement.DefaultDisk
 
 // Max bounds the disks of a server.

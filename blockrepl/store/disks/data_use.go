@@ -2,12 +2,12 @@ package disks
 
 import "time"
 
-// Comes from: each list of the disks. Does: finds out whether Data holds an image although it takes no new ones. Goes to:
-// that list, which otherwise omits Data.
+// Comes from: each listing of the disks. Does: finds out whether the disk Data still holds an image, although it takes
+// no new ones. Goes to: that listing, which otherwise omits Data.
 
 const (
-	// The answer needs every link to be read. Among more than manyHandles links it is kept for dataUseKept, because
-	// every creation lists the disks several times.
+	// dataHoldsImage must read every link in DATA/images. With more than manyHandles links, it caches its answer for
+	// dataUseKept, because every creation of a volume lists the disks several times.
 	manyHandles = 64
 	dataUseKept = 10 * time.Second
 )

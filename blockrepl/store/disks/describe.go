@@ -15,20 +15,21 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a volume whose name, size, options or standing have changed. Does: stores that beside its image, where it
-// outlives the data directory. Goes to: found.go, on the server that has the disk next.
+// Comes from: a volume whose name, size, options or standing have changed. Does: stores these facts beside the volume's
+// image, where they outlive the data directory. Goes to: found.go, on the server that has the disk next.
 
-// descriptionSuffix is added to the name of an image's file.
+// descriptionSuffix turns the path of an image into the path of the file with its Description.
 const descriptionSuffix = ".json"
 
 // ErrUndescribed means that an image has no description, or a damaged one.
 var ErrUndescribed = errors.New("it has no description")
 
-// Description says what an image is.
+// Description identifies the volume that an image belongs to, and the copy's last known state. It is stored beside the
+// image, so that it survives the loss of the data directory.
 type Description struct {
 	Cluster string          `json:"cluster"`
 	Server  record.ServerID `json:"server,omitzero"`
-	// Incarnation is that of the data directory whose journal belongs to the image. It is zero once there is an RecoveredAs.
+	// Incarnation identifies the data directory whose journal belongs to the image. It is zero once RecoveredAs is set.
 	Incarnation record.Incarnation `json:"incarnation,omitzero"`
 	Volume      record.VolumeID    `json:"volume,omitzero"`
 	Name        string             `json:"name"`
@@ -37,26 +38,29 @@ type Description struct {
 	// Epoch and Roster are the version of the roster that the copy knew last.
 	Epoch  record.Epoch `json:"epoch,omitzero"`
 	Roster uint64       `json:"roster,omitempty"`
-	// Ahead is set if the copy was in sync and another was not. Fork is the id of the roster's last fork. After a further
-	// one, the image may have writes that the volume lacks.
+	// Ahead is set if this copy was in sync and another was not. Fork is the id of the roster's last fork (a server
+	// forced to lead alone). If the volume has forked again since, the image may have writes that the volume lacks.
 	Ahead   bool              `json:"ahead,omitempty"`
 	Fork    uint64            `json:"fork,omitempty"`
 	Removed bool              `json:"removed,omitempty"`
 	Options map[string]string `json:"options,omitempty"` // as in package option, with the members
-	Since   time.Time         `json:"since"`             // the last change of any other field
-	// RecoveredAs is the volume that `volume recover` makes in the place of Volume. The image is meant for it.
+	Since   time.Time         `json:"since"`             // when any other field last changed
+	// RecoveredAs is the new volume that `volume recover` makes in the place of Volume. The image is reserved for the
+	// new volume.
 	RecoveredAs record.VolumeID `json:"heir,omitzero"`
 }
 
-// shelf reaches an image on a disk or in the thin pool of Data.
+// shelf reads and writes the Description of one image, which is on a disk or in the thin pool of the disk Data.
 type shelf struct {
 	host Host
 	run  func(func()) error
-	lvm  *lvm.Store // nil for a file
+	lvm  *lvm.Store // nil if the image is a file
 	path string
 }
 
-// shelfOf returns nil for an image that goes with the data directory, or that the operator has placed.
+// shelfOf returns the access to the Description of the image that l points to. It returns nil for an image that has
+// none, because it is a file in the data directory or at a path that the operator chose. It returns an error if the
+// image's disk cannot be used.
 func (s *Set) shelfOf(l link) (*shelf, error) {
 	at, d, g := s.locate(l)
 	if d != nil {
@@ -116,7 +120,7 @@ func (sh *shelf) write(d *Description) error {
 	return err
 }
 
-// removeAll durably removes files of one directory, as far as they exist.
+// removeAll durably removes files that are all in the same directory. A missing file is no error.
 func removeAll(host Host, paths ...string) error {
 	for _, path := range paths {
 		if err := host.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -126,10 +130,12 @@ func removeAll(host Host, paths ...string) error {
 	return host.SyncDir(filepath.Dir(paths[0]))
 }
 
-// Outlives reports whether the image with that handle would outlive the data directory, and so has a description.
+// Outlives reports whether the image with that handle would survive the loss of the data directory. Only such images
+// have a Description.
 func (s *Set) Outlives(handle string) bool { return s.read(handle).outlives() }
 
-// Foreign returns the description of an image that another data directory has used since this one.
+// Foreign reads the Description of the image with that handle. foreign is true if another data directory has used the
+// image since this one did.
 func (s *Set) Foreign(handle string) (d Description, foreign bool, err error) {
 	sh, err := s.shelfOf(s.read(handle))
 	if sh == nil {
@@ -141,15 +147,16 @@ func (s *Set) Foreign(handle string) (d Description, foreign bool, err error) {
 	return d, err == nil && d.Incarnation != s.o.Incarnation, err
 }
 
-// Describe durably stores d with an image that this data directory uses, which is then no longer a found one. If a
-// description that calls the image whole cannot be replaced by a partial one, as on a full disk, it is removed.
+// Describe durably stores d beside the image with that handle. The image then belongs to this data directory, and no
+// longer counts as a found image. If d says that the image is partial but cannot be written, as on a full disk, the old
+// description is removed, because it may call the image complete.
 func (s *Set) Describe(handle string, d Description) error {
 	l := s.read(handle)
 	sh, err := s.shelfOf(l)
 	if sh == nil {
 		return err
 	}
-	was, _ := sh.read() // it is replaced anyway
+	was, _ := sh.read() // an unreadable description is simply replaced
 	d.Cluster = s.o.Cluster
 	d.Server = record.MustServerID(s.o.Server)
 	d.Incarnation = s.o.Incarnation

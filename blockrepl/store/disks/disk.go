@@ -12,7 +12,7 @@ var ErrUnknown = errors.New("no such disk")
 // State says whether a disk can be used.
 type State string
 
-// The states.
+// The states of a disk.
 const (
 	OK      State = "ok"
 	Missing State = "missing" // its directory or pool is absent, or is an empty mount point
@@ -32,7 +32,7 @@ type Disk struct {
 	Config
 	Condition
 	Space // as last measured
-	// Closed says why a disk that works takes no new copies, or is "".
+	// Closed is the reason why the disk takes no new copies although it works, or "".
 	Closed   string
 	Draining bool
 }
@@ -56,7 +56,7 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("disk %s %s: %s", e.Disk, is, e.Why)
 }
 
-// Unfit returns why the disk takes no new copies, apart from draining and space, or "".
+// Unfit returns the reason why the disk takes no new copies, or "". It does not consider draining or free space.
 func (d *Disk) Unfit() string {
 	return cmp.Or(map[State]string{Missing: "missing disk", Wrong: "wrong disk", Failed: "failed disk", Hung: "hung disk"}[d.State], d.Closed)
 }

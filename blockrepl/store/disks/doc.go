@@ -2,9 +2,10 @@
 //
 // # Promise
 //
-// It writes to a directory, or deletes from it, only while that holds the disk which the data directory remembers.
-// No method waits for a disk for longer than it takes to give that disk up, and those that shared goroutines call
-// wait only for a moment. A copy is rebuilt only while a master continues without it.
+// The package writes to a directory, or deletes from it, only while the directory's label names the disk that the data
+// directory remembers. A disk that fails or hangs is "given up": calls to it return an error. No method waits for a disk
+// for longer than it takes to give that disk up, and the methods that shared goroutines call wait only for a moment.
+// A copy is rebuilt only while a master continues without it.
 //
 // # Files
 //
@@ -30,7 +31,7 @@
 //	        └─ gate   all other calls to the disk, until it is given up; a disk that returns gets a new one
 //	Rescuer            takes the copies of such a disk out of service, and brings them back or rebuilds them
 //
-//	config.go    Config: a [[disk]] table
+//	config.go    Config: a [[disk]] section
 //	disk.go      Disk: one disk and its state
 //	set.go       Set: the list of disks, a reload, draining
 //	identity.go  the label, DATA/disks, and the verdict on a directory

@@ -17,13 +17,14 @@ import (
 // and RAID. Goes to: a drain, which is meant to empty a drive.
 
 const (
-	// drivesKept is how long a disk's drives are remembered. pvmove changes them under a running server.
+	// drivesKept is how long the list of a disk's physical drives is cached. It must expire, because pvmove can change
+	// the drives while the server runs.
 	drivesKept = time.Minute
-	// layersMax bounds the devices that are stacked on each other.
+	// layersMax bounds how many stacked block devices (partitions, device mapper, RAID) are followed down to a drive.
 	layersMax = 16
 )
 
-// drives is the last look below a disk. It outlasts the disk's failure.
+// drives caches the names of the physical drives that a disk is on. It is kept when the disk fails.
 type drives struct {
 	names      []string
 	fileSystem uint64
@@ -61,7 +62,7 @@ func (s *Set) drivesOfDisk(name string) []string {
 	return nil
 }
 
-// Beside returns the other disks that share a drive with a disk. It touches no disk but Data.
+// Beside returns the other disks that share a physical drive with the named disk. It does no I/O on any disk but Data.
 func (s *Set) Beside(name string) (others []Disk) {
 	own := s.drivesOfDisk(name)
 	for _, d := range s.Known() {
@@ -72,14 +73,16 @@ func (s *Set) Beside(name string) (others []Disk) {
 	return others
 }
 
-// Carries reports whether a file, directory or device shares a drive with a disk. It may wait for that path.
+// Carries reports whether the file, directory or device at path shares a physical drive with the named disk. It blocks
+// if path hangs.
 func (s *Set) Carries(disk, path string) bool { return overlap(s.drivesOfDisk(disk), drivesOf(path)) }
 
 func overlap(a, b []string) bool {
 	return slices.ContainsFunc(a, func(name string) bool { return slices.Contains(b, name) })
 }
 
-// drivesOfPool looks below the pool's data and metadata. Each has a device while the pool is active.
+// drivesOfPool returns the physical drives that hold a thin pool's data and metadata. Both have a mapped device while
+// the pool is active.
 func drivesOfPool(pool lvm.Name) (names []string) {
 	mapped := "/dev/mapper/" + strings.ReplaceAll(pool.VG, "-", "--") + "-" + strings.ReplaceAll(pool.LV, "-", "--")
 	return slices.Concat(drivesOf(mapped+"_tdata"), drivesOf(mapped+"_tmeta"))
@@ -100,12 +103,13 @@ func drivesOf(path string) []string {
 		return leaves("/sys/dev/block/"+numberOf(dev), layersMax)
 	}
 	real, _ := filepath.EvalSymlinks(path)
-	table, _ := os.ReadFile("/proc/self/mountinfo") // without it, only the device's number counts
+	table, _ := os.ReadFile("/proc/self/mountinfo") // without mountinfo, the device number names the drive
 	switch kind, source := mountOf(string(table), real); {
 	case kind == "zfs":
 		pool, _, _ := strings.Cut(source, "/")
 		return []string{"zfs " + pool}
-	case kind == "btrfs" && unix.Stat(source, &st) == nil && st.Mode&unix.S_IFMT == unix.S_IFBLK: // each subvolume has a number
+	// Each subvolume has its own device number, so use the source's.
+	case kind == "btrfs" && unix.Stat(source, &st) == nil && st.Mode&unix.S_IFMT == unix.S_IFBLK:
 		return leaves("/sys/dev/block/"+numberOf(st.Rdev), layersMax)
 	case kind == "btrfs":
 		return []string{source}
@@ -115,7 +119,8 @@ func drivesOf(path string) []string {
 
 func numberOf(dev uint64) string { return fmt.Sprintf("%d:%d", unix.Major(dev), unix.Minor(dev)) }
 
-// leaves returns the whole drives below a device's directory in sysfs.
+// leaves returns the physical drives below the block device whose sysfs directory is dir. It descends through at most
+// that many layers.
 func leaves(dir string, layers int) (names []string) {
 	real, err := filepath.EvalSymlinks(dir)
 	if err != nil || layers == 0 {
@@ -124,7 +129,7 @@ func leaves(dir string, layers int) (names []string) {
 	if _, err := os.Stat(filepath.Join(real, "partition")); err == nil {
 		return leaves(filepath.Dir(real), layers-1)
 	}
-	below, _ := os.ReadDir(filepath.Join(real, "slaves")) // a drive has none
+	below, _ := os.ReadDir(filepath.Join(real, "slaves")) // a physical drive has no underlying devices
 	for _, e := range below {
 		names = append(names, leaves(filepath.Join(real, "slaves", e.Name()), layers-1)...)
 	}

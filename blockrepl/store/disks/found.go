@@ -16,22 +16,24 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a disk that begins to work. Does: finds the images to which the data directory has no link, gives each
-// one, and reads their descriptions. Goes to: a new copy that adopts one; package leftover, which lets the others go.
+// Comes from: a disk that begins to work. Does: finds the images to which the data directory has no link, gives each a
+// ".found-" link, and reads their descriptions. Goes to: a new copy that adopts such an image; package leftover, which
+// decides when to delete the others.
 //
-// A found image keeps that link until its copy describes it, and no sweep deletes it meanwhile. So a copy that is
-// undone, or a crash, leaves it as it was found.
+// A found image keeps that link until the adopting copy describes the image, and no sweep deletes it meanwhile. So if
+// the copy is undone, or the server crashes, the image remains a found one.
 
 const (
 	foundPrefix = ".found-"
-	// foundSuffix ends the note of deletion of a found image.
+	// foundSuffix ends the name of the ".deleted-" link of a found image, so that the sweep deletes the image although
+	// another data directory has used it.
 	foundSuffix = "=found"
 )
 
-// Found is an image that the data directory did not make.
+// Found is a found image: one that another data directory has left on a disk of this server.
 type Found struct {
 	Location
-	Handle    string // the link that keeps it
+	Handle    string // the path of its ".found-" link
 	Path      string
 	Length    int64 // of the file or logical volume
 	UsedBytes int64
@@ -43,7 +45,7 @@ func (s *Set) foundHandle(l link) string { return filepath.Join(s.dir, foundPref
 
 func isFound(path string) bool { return strings.HasPrefix(filepath.Base(path), foundPrefix) }
 
-// Found lists the found images by their links. It touches no disk.
+// Found lists the images that other data directories have left on the disks, sorted by Handle. It does no disk I/O.
 func (s *Set) Found() (list []Found) {
 	s.mu.Lock()
 	found := maps.Clone(s.found)
@@ -58,10 +60,11 @@ func (s *Set) Found() (list []Found) {
 	return list
 }
 
-// HeadStart returns the found image with which a new copy of a volume may begin, or false.
+// HeadStart returns a found image (one that another data directory has left) from which a new copy of the volume may
+// start, or false.
 func (s *Set) HeadStart(volume record.VolumeID) (Found, bool) { return s.o.HeadStart(volume) }
 
-// Adopted returns the found image to which handle leads, or false.
+// Adopted returns the found image that handle links to, or false if it links to none.
 func (s *Set) Adopted(handle string) (Found, bool) {
 	own := s.foundHandle(s.read(handle))
 	s.mu.Lock()
@@ -70,10 +73,12 @@ func (s *Set) Adopted(handle string) (Found, bool) {
 	return f, ok
 }
 
-// stock is the images of one disk, by the targets of their links, with their lengths where the list has them.
+// stock maps the path of each image on one disk to its length. The length is 0 for files, because a directory listing
+// lacks it.
 type stock map[string]int64
 
-// listDir lists the images of a disk's directory, and removes the descriptions that 0.3.0 has left without theirs.
+// listDir lists the images in a disk's directory. It also removes the description files that release 0.3.0 left behind
+// when it deleted their images.
 func (s *Set) listDir(dir string) (stock, error) {
 	names, err := s.o.Host.List(dir)
 	images := stock{}
@@ -86,15 +91,15 @@ func (s *Set) listDir(dir string) (stock, error) {
 		path, describes := strings.CutSuffix(filepath.Join(dir, name), descriptionSuffix)
 		if _, there := images[path]; describes && !there && strings.HasSuffix(path, ".img") {
 			if _, _, err := s.o.Host.Stat(path); errors.Is(err, fs.ErrNotExist) {
-				_ = s.o.Host.Remove(path + descriptionSuffix) // it takes little space
+				_ = s.o.Host.Remove(path + descriptionSuffix) // a leftover description takes little space
 			}
 		}
 	}
 	return images, err
 }
 
-// listPool lists the images in the pool of the disk with that id, which is "" for Data. An unused one whose name has
-// another id gets this one.
+// listPool lists the images in the thin pool of the disk with that id, which is "" for Data. An image that has no link,
+// and has another disk's id in its name, is renamed to this id.
 func (s *Set) listPool(store *lvm.Store, id string) (stock, error) {
 	list, _, err := store.Images()
 	images := stock{}
@@ -118,9 +123,10 @@ func (s *Set) linkedFiles() map[string]bool {
 	return linked
 }
 
-// scanFound updates the found images of a disk, or of the pool of Data if d is nil. It runs on the disk, without its gate.
-// It looks for new ones only once after the disk has begun to work: later, an image without a link may be open, and
-// have lost that to a clean-up.
+// scanFound updates the list of found images on disk d, or in the thin pool of Data if d is nil. It accesses the disk
+// directly, not through the gate, and so may hang. It searches for new found images only once after the disk has begun
+// to work, because later an image without a link may be one of ours that is open, and whose link a clean-up has
+// deleted.
 func (s *Set) scanFound(d *disk) (err error) {
 	store := s.o.LVM
 	id := ""
@@ -174,7 +180,7 @@ func (s *Set) idOf(d *disk) string {
 
 // foundLinks returns the links to the found images of the disk with that id.
 func (s *Set) foundLinks(id string) map[string]link {
-	names, _ := s.o.Host.List(s.dir) // the next survey tries again
+	names, _ := s.o.Host.List(s.dir) // the next scan tries again
 	links := map[string]link{}
 	for _, name := range slices.DeleteFunc(names, func(name string) bool { return !isFound(name) }) {
 		if handle := filepath.Join(s.dir, name); s.read(handle).id == id {
@@ -184,7 +190,7 @@ func (s *Set) foundLinks(id string) map[string]link {
 	return links
 }
 
-// linkFound gives a link to each of the images that has none.
+// linkFound creates a ".found-" link for each of the images that the data directory has no link to.
 func (s *Set) linkFound(images stock) error {
 	s.changing.Lock()
 	defer s.changing.Unlock()
@@ -200,23 +206,23 @@ func (s *Set) linkFound(images stock) error {
 	return nil
 }
 
-// examine reads a found image's description and size, unless it has them.
+// examine reads a found image's description and size into s.found, unless they are already known.
 func (s *Set) examine(f Found, sh *shelf) {
 	if was, ok := s.Adopted(f.Handle); ok && was.Path == f.Path && was.Undescribed == nil {
 		return
 	}
 	f.Description, f.Undescribed = sh.read()
 	if lv, thin := lvm.Target(f.Path); !thin {
-		f.Length, f.UsedBytes, _ = s.o.Host.Stat(f.Path) // only for the book and the operator
+		f.Length, f.UsedBytes, _ = s.o.Host.Stat(f.Path) // only informs the reservation ledger and the operator
 	} else if used, err := sh.lvm.Allocated(lv); err == nil {
 		f.UsedBytes = used
-	} else { // it is inactive
+	} else { // the logical volume is inactive, so assume that it is full
 		f.UsedBytes = f.Length
 	}
 	s.noteFound(f)
 }
 
-// noteFound stores f, unless its link has gone meanwhile.
+// noteFound adds f to the list of found images, unless its link was removed meanwhile.
 func (s *Set) noteFound(f Found) {
 	s.changing.Lock()
 	defer s.changing.Unlock()
@@ -227,7 +233,8 @@ func (s *Set) noteFound(f Found) {
 	}
 }
 
-// forgetFound removes the link that makes an image a found one, if there is one.
+// forgetFound removes the ".found-" link of the image that l points to, if there is one, and drops the image from the
+// list of found images.
 func (s *Set) forgetFound(l link) {
 	handle := s.foundHandle(l)
 	if s.read(handle).target == "" {
@@ -241,7 +248,8 @@ func (s *Set) forgetFound(l link) {
 	delete(s.found, handle)
 }
 
-// Adopt durably makes a vacant handle a second link to a found image. The caller must not believe its content.
+// Adopt durably makes a vacant handle a second link to the found image f. The caller must not trust the image's
+// content.
 func (s *Set) Adopt(handle string, f Found) error {
 	s.changing.Lock()
 	defer s.changing.Unlock()
@@ -255,7 +263,8 @@ func (s *Set) Adopt(handle string, f Found) error {
 	return cmp.Or(s.o.Host.SyncDir(s.dir), s.replace(handle, temp, "")) // the found link must be durable first
 }
 
-// Bequeath durably replaces the description of a found image by d, which names an RecoveredAs.
+// Bequeath durably replaces the description of the found image f by d, whose RecoveredAs names the volume that will
+// take the image over.
 func (s *Set) Bequeath(f Found, d Description) error {
 	sh, err := s.shelfOf(s.read(f.Handle))
 	if sh == nil {
@@ -291,8 +300,8 @@ func (s *Set) DiscardFound(handle string) error {
 	return err
 }
 
-// spares reports whether an image must outlast its note of deletion, because another data directory has used it
-// since. It then becomes a found one.
+// spares reports whether the image behind a ".deleted-" link (note) must be kept, because another data directory has
+// used the image since. It then turns the link into a ".found-" link.
 func (s *Set) spares(note string) (bool, error) {
 	if strings.HasSuffix(note, foundSuffix) {
 		return false, nil

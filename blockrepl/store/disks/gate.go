@@ -9,28 +9,29 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 )
 
-// moment is how long Try waits.
+// moment is how long gate.Try waits for a disk, before it returns errBusy.
 const moment = 100 * time.Millisecond
 
 var errBusy = errors.New("the disk does not answer at once")
 
-// gate runs the calls to a disk until that is given up. It implements image.Guard.
+// gate runs the calls to one disk, so that callers can be released if the disk hangs or fails ("is given up"). It
+// implements image.Guard.
 //
-// Each call has a goroutine. Their number is bounded by that of the callers, since Run starts none after the
-// disk was given up, and Try none while an earlier one is late.
+// Each call has a goroutine. There are no more goroutines than callers, because Run starts none after the disk was
+// given up, and Try starts none while an earlier call is overdue.
 type gate struct {
 	shut chan struct{}
-	err  error // set before shut is closed
+	err  error // why the disk was given up; set before shut is closed
 	once sync.Once
 
 	running atomic.Int64
-	late    atomic.Int64 // the calls of Try that have outlasted their callers
+	late    atomic.Int64 // calls that still run although Try has timed out on them
 	syncs   atomic.Int64
 }
 
 func newGate() *gate { return &gate{shut: make(chan struct{})} }
 
-// giveUp releases all callers, and refuses further ones.
+// giveUp makes all callers that wait for the disk return the error why, and refuses further calls with it.
 func (g *gate) giveUp(why error) {
 	g.once.Do(func() {
 		g.err = why
@@ -81,7 +82,7 @@ func (g *gate) Try(f func()) error {
 	if g.late.Load() > 0 {
 		return errBusy
 	}
-	var settled atomic.Bool // by the first of f's end and the timer
+	var settled atomic.Bool // set by whichever comes first: the end of f, or the timeout
 	done := g.start(func() {
 		f()
 		if settled.Swap(true) {
@@ -102,7 +103,8 @@ func (g *gate) Try(f func()) error {
 	return errBusy
 }
 
-// ask returns the result of f, which run calls.
+// ask calls f through run, such as gate.Run or gate.Try, and returns f's results. If run gives up on f, ask returns
+// run's error.
 func ask[T any](run func(func()) error, f func() (T, error)) (T, error) {
 	var answer, none T
 	var err error

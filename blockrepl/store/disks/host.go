@@ -31,7 +31,7 @@ type Space struct {
 	FileSystem uint64
 }
 
-// OS implements Host with system calls, except for those that its fields provide.
+// OS implements Host with system calls. Its fields supply the small files and the opening of images.
 type OS struct {
 	datadir.Files
 	Image func(image.Options) (*image.Image, error)
@@ -76,7 +76,8 @@ func (OS) Stat(path string) (length, allocated int64, err error) {
 	return st.Size, st.Blocks * 512, nil
 }
 
-// syncData is f.Sync without the file's times.
+// syncData flushes f's data with fdatasync, which skips the timestamps. For a file that is not an *os.File it calls
+// f.Sync.
 func syncData(f datadir.File) error {
 	if real, ok := f.(*os.File); ok {
 		if err := unix.Fdatasync(int(real.Fd())); err != nil {

@@ -21,14 +21,16 @@ import (
 const (
 	formatVersion = 1
 	labelName     = "blockrepl-disk.json"
-	// markerName is the file by which the operator says that an empty disk replaces the one of that place.
+	// markerName is the file that the operator creates on a disk, to confirm that it replaces the disk that was mounted
+	// at the same path.
 	markerName = "blockrepl-replace"
-	// adoptName is the file by which the operator hands the disk of another server to this one, with its images.
+	// adoptName is the file that the operator creates on another server's disk, to hand the disk and its images over to
+	// this server.
 	adoptName = "blockrepl-adopt"
 	dirPrefix = "blockrepl-"
-	// fileMax bounds a label, a description and the list, in bytes.
+	// fileMax bounds the size of a label, of a description and of DATA/disks, in bytes.
 	fileMax = 1 << 20
-	// formerMax bounds the ids that are remembered of a disk's predecessors.
+	// formerMax bounds how many ids of replaced disks are remembered under one disk name.
 	formerMax = 8
 )
 
@@ -37,7 +39,7 @@ var (
 	errDamaged = errors.New("is damaged")
 )
 
-// label is the file DIR/blockrepl-disk.json.
+// label is the content of DIR/blockrepl-disk.json, which identifies the disk that is mounted at DIR.
 type label struct {
 	Cluster string `json:"cluster"`
 	Server  string `json:"server"`
@@ -45,12 +47,12 @@ type label struct {
 	ID      string `json:"id"`
 }
 
-// memory is the file DATA/disks.
+// memory is the content of DATA/disks: the disks that the data directory knows.
 type memory struct {
 	Disks []remembered `json:"disks"`
 }
 
-// remembered is one disk in memory. The disk Data is listed only while it is draining.
+// remembered is one disk's entry in the file DATA/disks. The disk Data has an entry only while it is draining.
 type remembered struct {
 	Name     string   `json:"name"`
 	ID       string   `json:"id,omitempty"` // "" until the disk has been seen
@@ -59,7 +61,8 @@ type remembered struct {
 	Former   []string `json:"former,omitempty"` // the ids of the disks that it has replaced
 }
 
-// sealed is the form of these files, and of a Description.
+// sealed wraps content with a format version and a checksum. Labels, descriptions and DATA/disks are stored in this
+// form.
 type sealed[T any] struct {
 	Version int    `json:"version"`
 	Content T      `json:"content"`
@@ -74,7 +77,8 @@ func writeSealed[T any](files datadir.Files, path string, content T) error {
 	return datadir.WriteJSON(files, path, seal(content))
 }
 
-// readSealed returns nil if there is no such file.
+// readSealed reads a JSON file that writeSealed wrote, and verifies its checksum. It returns nil if there is no such
+// file.
 func readSealed[T any](files datadir.Files, path string) (*T, error) {
 	f, err := files.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -91,7 +95,7 @@ func readSealed[T any](files datadir.Files, path string) (*T, error) {
 	return unseal[T](b, path)
 }
 
-// unseal decodes the content of the file at path.
+// unseal decodes b, and verifies its version and checksum. path is only used in errors.
 func unseal[T any](b []byte, path string) (*T, error) {
 	var s sealed[T]
 	switch err := json.Unmarshal(b, &s); {
@@ -118,7 +122,7 @@ func readMemory(files datadir.Files, data string) ([]remembered, error) {
 
 func imageDirOf(path, id string) string { return filepath.Join(path, dirPrefix+id) }
 
-// sight is the content of a disk's directory.
+// sight is what a look at a disk's directory has found: its file names and its label.
 type sight struct {
 	absent  bool // there is no such directory
 	names   []string
@@ -143,7 +147,8 @@ func look(files datadir.Files, dir string) (s sight, err error) {
 
 func (s *sight) has(name string) bool { return slices.Contains(s.names, name) }
 
-// soleID returns the id of the one directory of images, or "".
+// soleID returns the disk id in the name of the subdirectory for images (blockrepl-ID). It returns "" unless there is
+// exactly one such subdirectory.
 func (s *sight) soleID() (id string) {
 	for _, name := range s.names {
 		if next, ok := strings.CutPrefix(name, dirPrefix); ok && validID.MatchString(next) {
@@ -159,12 +164,12 @@ func (s *sight) soleID() (id string) {
 // verdict says whether a directory may be used as a disk.
 type verdict struct {
 	Condition
-	id      string // that the disk has; "": it needs a new one
+	id      string // the disk's id; "" if it needs a new one
 	relabel bool
 }
 
-// judge compares a directory with the disk that it should hold. want.ID is empty for a disk that was never seen.
-// others has the places of the server's other disks, by name.
+// judge decides whether dir, whose content is s, holds the disk with the label want. want.ID is empty for a disk that
+// was never seen. others has the paths or pools of the server's other disks, by name.
 func judge(want label, dir string, s *sight, others map[string]string) verdict {
 	refuse := func(state State, next, format string, args ...any) verdict {
 		return verdict{Condition: Condition{state, fmt.Sprintf(format, args...), next}}
@@ -184,7 +189,7 @@ func judge(want label, dir string, s *sight, others map[string]string) verdict {
 	case l == nil && want.ID != "" && !replaces:
 		return refuse(Missing, mount+"; "+ifReplaced(dir), "%s has no label, like an empty mount point", dir)
 	case l == nil:
-		return verdict{id: s.soleID(), relabel: true} // images that have lost only their label are found again
+		return verdict{id: s.soleID(), relabel: true} // reuse the id of images whose disk has lost only its label
 	case (l.Cluster != want.Cluster || l.Server != want.Server) && s.has(adoptName):
 		return verdict{id: l.ID, relabel: true}
 	case l.Cluster != want.Cluster || l.Server != want.Server:

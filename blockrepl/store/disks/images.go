@@ -15,8 +15,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a server that opens, moves or deletes an image. Does: follows and changes the link that is its handle.
-// Goes to: the disk's gate.
+// Comes from: a server that opens, moves or deletes an image. Does: follows and changes the image's handle, a symbolic
+// link in DATA/images. Goes to: the disk's gate.
 
 const (
 	deletedPrefix  = ".deleted-"
@@ -27,10 +27,10 @@ const (
 	sweepTimeouts = 30
 )
 
-// link is the content of a handle.
+// link is the parsed target of a handle: a symbolic link in DATA/images that points to an image.
 type link struct {
 	target string
-	id     string // of the disk; "": it is no link to a disk
+	id     string // the disk's id; "" if the target is on none of the added disks
 	thin   bool   // the target is a logical volume
 }
 
@@ -49,7 +49,8 @@ func (l link) outlives() bool { return l.id != "" || l.thin }
 
 func (l link) file() string { return filepath.Base(l.target) }
 
-// Linked returns the path of the image, if handle is a link to one of a server's disks. It does not touch the disk.
+// Linked returns the path of the image that handle points to. ok is false unless handle is a symbolic link to one of a
+// server's disks. It does no I/O on that disk.
 func Linked(handle string) (target string, ok bool) {
 	target, _ = os.Readlink(handle)
 	return target, parseLink(target).id != ""
@@ -69,7 +70,7 @@ func (s *Set) Linked(handle string) bool { return s.read(handle).id != "" }
 // Location says where an image is.
 type Location struct {
 	Disk  string // "" if the image is not in the data directory, or its disk is unknown
-	Place string // of the disk, unless that is Data
+	Place string // the disk's directory or thin pool; "" for Data
 	Lost  bool   // its disk was replaced, or is unknown
 	Err   error  // why the image cannot be used, or nil
 }
@@ -83,10 +84,11 @@ func (s *Set) Locate(handle string) Location {
 	return at
 }
 
-// Of returns Locate(handle).Disk.
+// Of returns the name of the disk that holds the image with that handle; see Location.Disk.
 func (s *Set) Of(handle string) string { return s.Locate(handle).Disk }
 
-// locate also returns the disk and its gate, if the image can be used.
+// locate returns the location of the image that l points to. If the image is on a working disk other than Data, it also
+// returns that disk and its gate.
 func (s *Set) locate(l link) (Location, *disk, *gate) {
 	if l.id == "" {
 		return Location{Disk: Data}, nil, nil
@@ -108,7 +110,8 @@ func (s *Set) locate(l link) (Location, *disk, *gate) {
 	return Location{Lost: !unseen, Err: fmt.Errorf("%s is on a disk that this server does not know: %s", l.target, pod.Reload("add its [[disk]] table"))}, nil, nil
 }
 
-// pathOf returns where an image is now. Its disk may be mounted elsewhere since the link was made.
+// pathOf returns the current path of the image that l points to. That differs from l.target if disk d has been mounted
+// elsewhere since the link was made.
 func (s *Set) pathOf(d *disk, l link) string {
 	if d.lvm != nil {
 		return l.target
@@ -117,7 +120,8 @@ func (s *Set) pathOf(d *disk, l link) string {
 	return filepath.Join(imageDirOf(now.Path, l.id), l.file())
 }
 
-// scan returns the content of the directory of handles, by path.
+// scan reads all entries of DATA/images, and returns their links by path. An entry that is no symbolic link has the
+// zero link.
 func (s *Set) scan() map[string]link {
 	names, _ := s.o.Host.List(s.dir) // the server reports an unreadable data directory
 	all := make(map[string]link, len(names))
@@ -139,7 +143,8 @@ func (s *Set) handlesOn(ids ...string) (list []string) {
 	return list
 }
 
-// Handles returns the sorted handles of the images on a disk: copies, removed volumes, drafts and spares.
+// Handles returns the sorted handles (paths in DATA/images) of the images on a disk: copies, removed volumes, staging
+// images and spares.
 func (s *Set) Handles(disk string) (list []string) {
 	for path, l := range s.scan() {
 		if at, _, _ := s.locate(l); isHandle(path) && at.Disk == disk {
@@ -175,8 +180,8 @@ func (s *Set) Allocated(handle string) (bytes int64, ok bool) {
 	return bytes, ok
 }
 
-// Vacant reports whether a new image could have that handle. It may be an empty file, by which the operator asks
-// for a new one.
+// Vacant reports whether the path handle is free for a new image: nothing is there, or an empty file. empty reports the
+// second case, by which the operator asks for a new image.
 func (s *Set) Vacant(handle string) (vacant, empty bool) {
 	if filepath.Dir(handle) != s.dir || s.read(handle).target != "" {
 		return false, false
@@ -185,10 +190,11 @@ func (s *Set) Vacant(handle string) (vacant, empty bool) {
 	return errors.Is(err, fs.ErrNotExist) || err == nil && length == 0, err == nil
 }
 
-// Spare returns a second handle for a copy, under which its next image can be filled. A start deletes that image.
+// Spare returns a second handle for a copy, under which the image that will replace the current one can be filled. A
+// start of the server deletes any image under such a handle.
 func Spare(handle string) string { return handle + spareSuffix }
 
-// IsSpare reports whether a handle is one of Spare.
+// IsSpare reports whether handle is a name that Spare returns.
 func IsSpare(handle string) bool { return strings.HasSuffix(handle, spareSuffix) }
 
 // Place makes a vacant handle a link to a new image on a disk. Open with Create then creates the image. For Data,
@@ -202,8 +208,8 @@ func (s *Set) Place(handle, disk string) error {
 	return s.place(handle, disk, "")
 }
 
-// Rebuild is Place for a handle that is in use. The old image stays until DiscardOld. The caller must have recorded
-// durably that the copy is distrusted.
+// Rebuild points a handle that is in use to a new image on disk, as Place does for a vacant one. The old image stays
+// until DiscardOld. The caller must have recorded durably that the copy is distrusted.
 func (s *Set) Rebuild(handle, disk string, volume record.VolumeID) error {
 	s.changing.Lock()
 	defer s.changing.Unlock()
@@ -236,7 +242,8 @@ func (s *Set) place(handle, disk, keepFor string) error {
 	return s.replace(handle, temp, keepFor)
 }
 
-// symlink makes a link whose name belongs to this package.
+// symlink creates a link to target at path, and replaces whatever is there. So path must be one of this package's own
+// names.
 func (s *Set) symlink(target, path string) error {
 	if err := s.o.Host.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -251,7 +258,7 @@ func (s *Set) replace(handle, from, keepFor string) error {
 	kept := ""
 	if old.outlives() {
 		kept = filepath.Join(s.dir, deletedPrefix+old.file())
-		if keepFor != "" { // by id, since a removal or a restore renames the handle
+		if keepFor != "" { // named by the volume's id, because a removal or a restore renames the handle
 			kept = filepath.Join(s.dir, replacedPrefix+old.file()+"="+keepFor)
 		}
 		if err := s.symlink(old.target, kept); err != nil {
@@ -263,7 +270,7 @@ func (s *Set) replace(handle, from, keepFor string) error {
 		err = s.o.Host.Rename(from, handle)
 	}
 	if err != nil && kept != "" {
-		_ = s.o.Host.Remove(kept) // a sweep never deletes an image that has a handle
+		_ = s.o.Host.Remove(kept) // harmless if it fails: a sweep never deletes an image that has a handle
 	}
 	if err != nil {
 		return fmt.Errorf("switch image %s: %w", handle, err)
@@ -271,8 +278,8 @@ func (s *Set) replace(handle, from, keepFor string) error {
 	return s.o.Host.SyncDir(s.dir)
 }
 
-// Switch atomically and durably makes the image of spare that of handle, and deletes the old image. Either may be on
-// Data, and either may be open. After an error, Of tells which of the two the handle has.
+// Switch atomically and durably points handle to the image of spare, and deletes handle's old image. Either image may
+// be on Data, and either may be open. After an error, Set.Of tells which of the two images the handle has.
 func (s *Set) Switch(handle, spare string) error {
 	s.changing.Lock()
 	old := s.read(handle)
@@ -286,8 +293,8 @@ func (s *Set) Switch(handle, spare string) error {
 	return err
 }
 
-// Open is image.Open for a linked handle. It also returns the image's thin pool, or zero. The image fails once its
-// disk is given up.
+// Open is image.Open for an o.Path that links to a disk. It also returns the image's thin pool, or zero. The image's
+// calls fail once its disk is given up as failed or hung.
 func (s *Set) Open(o image.Options) (*image.Image, lvm.Name, error) {
 	handle := o.Path
 	l := s.read(handle)
@@ -301,7 +308,9 @@ func (s *Set) Open(o image.Options) (*image.Image, lvm.Name, error) {
 			s.repoint(handle, l, path)
 		}
 	}
-	// The caller may leave before the disk answers. Its callback must not run then, and the image must be closed.
+	// If the disk is given up, Open returns while the goroutine below still runs. The caller's OnCreate must not run
+	// after that, and an image that opens late must be closed. The channel here is a lock whose value says whether the
+	// caller still waits.
 	here := make(chan bool, 1)
 	onCreate := o.OnCreate
 	here <- true
@@ -345,7 +354,8 @@ func (s *Set) Open(o image.Options) (*image.Image, lvm.Name, error) {
 	return img, pool, err
 }
 
-// repoint corrects a link for the operator's tools. The server goes by the disk's id.
+// repoint updates the link handle to the image's current path, after the disk was mounted elsewhere. Only the
+// operator's tools need that, because the server finds the disk by its id.
 func (s *Set) repoint(handle string, l link, path string) {
 	s.changing.Lock()
 	defer s.changing.Unlock()
@@ -354,7 +364,8 @@ func (s *Set) repoint(handle string, l link, path string) {
 	}
 }
 
-// Shares reports whether a new image on the disk of a linked image could share that one's blocks.
+// Shares reports whether a new image on the same disk could share blocks with the image of handle, by reflink or by a
+// thin snapshot.
 func (s *Set) Shares(handle string) bool {
 	l := s.read(handle)
 	_, d, g := s.locate(l)
@@ -366,13 +377,14 @@ func (s *Set) Shares(handle string) bool {
 	return shares
 }
 
-// CanThinCopy reports whether a logical volume is in the pool where handle was placed.
+// CanThinCopy reports whether the image at from is a logical volume in the thin pool where handle was placed, so that
+// ThinCopy can snapshot it.
 func (s *Set) CanThinCopy(from, handle string) bool {
 	id := s.read(from).id
 	return id == s.read(handle).id && (id != "" || s.o.LVM.CanThinCopy(from))
 }
 
-// ThinCopy creates the image of such a handle as a thin snapshot.
+// ThinCopy creates the image of handle as a thin snapshot of the image at from; see CanThinCopy.
 func (s *Set) ThinCopy(from, handle string) error {
 	at, d, g := s.locate(s.read(handle))
 	switch {

@@ -16,12 +16,13 @@ import (
 // MountTables names the files that say what should be mounted, and what is. The zero value names none.
 type MountTables struct{ Wanted, Present string }
 
-// HostMounts are the tables of this host.
+// HostMounts names this host's fstab and its table of current mounts.
 var HostMounts = MountTables{"/etc/fstab", "/proc/self/mountinfo"}
 
-// unmounted returns a mount point at or above dir that should have a file system and has none, or "".
+// unmounted returns a mount point at or above dir that fstab lists, but at which nothing is mounted. It returns "" if
+// there is none.
 func (m MountTables) unmounted(dir string) string {
-	wanted, _ := os.ReadFile(m.Wanted) // a container has none
+	wanted, _ := os.ReadFile(m.Wanted) // a container has no fstab
 	present, err := os.ReadFile(m.Present)
 	if err != nil {
 		return ""
@@ -29,7 +30,7 @@ func (m MountTables) unmounted(dir string) string {
 	mounted := mountPoints(string(present), 4)
 	for _, point := range mountPoints(string(wanted), 1) {
 		if point == "/" || !strings.HasPrefix(dir+"/", point+"/") {
-			continue // before the next call, which would wait for any disk that hangs
+			continue // skip it before EvalSymlinks, which would block on an unrelated disk that hangs
 		}
 		if real, err := filepath.EvalSymlinks(point); err == nil && !slices.Contains(mounted, real) {
 			return point
@@ -48,11 +49,12 @@ func mountPoints(table string, column int) (paths []string) {
 	return paths
 }
 
-// judgeWithMounts is judge, but also considers what is mounted.
+// judgeWithMounts decides like judge whether dir holds the wanted disk. In addition it detects a mount that is missing,
+// or that hides the disk's images.
 func (s *Set) judgeWithMounts(want label, dir string, seen *sight, others map[string]string) verdict {
 	v := judge(want, dir, seen, others)
 	switch {
-	case v.relabel && v.id == "": // it would become a new, empty disk
+	case v.relabel && v.id == "": // dir would be labeled as a new, empty disk
 		if point := s.o.Mounts.unmounted(dir); point != "" {
 			return verdict{Condition: Condition{Missing, fmt.Sprintf("%s has a line for %s, but nothing is mounted there", s.o.Mounts.Wanted, point),
 				fmt.Sprintf("mount %s, or remove that line", point)}}
@@ -68,13 +70,15 @@ func (s *Set) judgeWithMounts(want label, dir string, seen *sight, others map[st
 	return v
 }
 
-// fileSystemOf returns 0 if the directory does not exist, or its file system is unknown.
+// fileSystemOf returns the id of the file system that holds dir. It returns 0 if dir does not exist, or the id is
+// unknown.
 func (s *Set) fileSystemOf(dir string) uint64 {
 	space, _ := s.o.Host.Space(dir)
 	return space.FileSystem
 }
 
-// sharedWith names what else lies on a file system, or returns "" unless that is the data directory or the system.
+// sharedWith returns "the data directory" or "the operating system" if that lies on the given file system, and
+// otherwise "".
 func (s *Set) sharedWith(fileSystem uint64) string {
 	switch fileSystem {
 	case 0:
@@ -87,8 +91,8 @@ func (s *Set) sharedWith(fileSystem uint64) string {
 	return ""
 }
 
-// coveringMount returns the mount point of the file system that holds dir, or would hold it. It returns "" if that file
-// system is also that of the data directory or the system.
+// coveringMount returns the mount point of the file system that holds dir, or would hold dir if it existed. It returns
+// "" if that file system also holds the data directory or the operating system.
 func (s *Set) coveringMount(dir string) string {
 	for dir != "/" && s.fileSystemOf(dir) == 0 {
 		dir = filepath.Dir(dir)
@@ -110,7 +114,8 @@ type bareMemory struct {
 
 func (s *Set) barePath() string { return filepath.Join(s.o.DataDir, "bare-disks") }
 
-// readBare returns nothing if the file is unreadable, because only advice depends on it.
+// readBare returns the ids of the disks that had no file system of their own when they last worked. It returns nil if
+// DATA/bare-disks is unreadable, because only advice to the operator depends on the file.
 func (s *Set) readBare() []string {
 	if m, _ := readSealed[bareMemory](s.o.Host, s.barePath()); m != nil {
 		return m.IDs

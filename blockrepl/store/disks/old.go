@@ -13,21 +13,22 @@ import (
 )
 
 // Comes from: package leftover. Does: lists and reads the images that rebuilds have replaced. Goes to: sweep.go, once
-// that package lets one go.
+// package leftover discards such an image.
 
 // OldImage is the image that a copy had before its rebuild.
 type OldImage struct {
 	Location
-	Handle string // the link that keeps it
+	Handle string // the path of its ".replaced-" link
 	Path   string
 	Volume record.VolumeID
-	// Of is the copy's handle. It stands in for Volume if 0.3.0 made the link.
+	// Of is the handle of the rebuilt copy. It is set instead of Volume if release 0.3.0 made the link.
 	Of string
 	// Absent is set if the disk works and lacks the image. The disk may have just been unmounted, so that proves nothing.
 	Absent bool
 }
 
-// OldImages lists the old images. It waits a moment at most for each disk.
+// OldImages lists the images that rebuilds have replaced, and that are still kept. It waits only briefly for a disk
+// that does not answer.
 func (s *Set) OldImages() (list []OldImage) {
 	names, _ := s.o.Host.List(s.dir) // the next call tries again
 	for _, name := range names {
@@ -66,8 +67,8 @@ func (s *Set) DiscardOld(handle string) error {
 	return err
 }
 
-// ReadUnused returns n bytes of an image that is not open, unchecked. A file is not locked, so that its volume can
-// return to it meanwhile.
+// ReadUnused returns n bytes at off of an image that is not open, without verifying checksums. It does not lock an
+// image file, so that its volume can open the file again meanwhile.
 func (s *Set) ReadUnused(handle string, off, n int64) ([]byte, error) {
 	l := s.read(handle)
 	at, d, g := s.locate(l)
@@ -95,7 +96,7 @@ func (s *Set) readFile(path string, off, n int64) ([]byte, error) {
 	return p, err
 }
 
-// readThin activates the logical volume if necessary.
+// readThin returns n bytes at off of an image in a thin pool. It activates the logical volume if necessary.
 func readThin(store *lvm.Store, handle string, off, n int64) ([]byte, error) {
 	img, _, err := store.Open(image.Options{Path: handle})
 	if err != nil {
@@ -106,7 +107,7 @@ func readThin(store *lvm.Store, handle string, off, n int64) ([]byte, error) {
 	return p, img.ReadUnchecked(p, off)
 }
 
-// PutBack says how to return to the disk that an empty one has replaced.
+// PutBack returns instructions for the operator on how to bring back a disk that was replaced by an empty one.
 func PutBack(at Location) string {
 	return fmt.Sprintf("mount it at %s again, and type: touch %s", at.Place, filepath.Join(at.Place, markerName))
 }

@@ -16,7 +16,7 @@ import (
 // A pool has no label. The names of its logical volumes hold the disk's id, and DATA/pools holds the pool's UUID, which
 // also identifies an empty one. Unlike a directory it needs no marker: nobody creates a pool by forgetting to mount one.
 
-// poolMemory is the file DATA/pools.
+// poolMemory is the content of DATA/pools, which holds the UUID of each disk that is a thin pool.
 type poolMemory struct {
 	UUIDs map[string]string `json:"uuids"` // by the id of the disk
 }
@@ -48,16 +48,17 @@ func (s *Set) probePool(d *disk, c *Config) (Condition, error) {
 	return Condition{State: OK}, s.identifyPool(d, d.lvm)
 }
 
-// poolSight holds the facts that decide a pool's id.
+// poolSight holds the facts from which judgePool decides which disk id a thin pool has.
 type poolSight struct {
 	want       string // the disk's id; "" if it was never seen
-	uuid, knew string // of the pool now, and when it got that id; knew is "" if it was not recorded
+	uuid, knew string // the pool's UUID now, and the one recorded for want ("" if none)
 	inGroup    []string
-	inPool     []string // the ids in the names of this server's logical volumes
-	linked     []string // the ids that handles refer to, without those of other disks
+	inPool     []string // the disk ids in the names of this server's logical volumes
+	linked     []string // the disk ids that handles refer to, except those of other disks
 }
 
-// judgePool returns the id that a pool has, or "" if it needs a new one. The images under any other id are lost.
+// judgePool returns the disk id that a thin pool has, or "" if it needs a new one. The disk's images under any other id
+// count as lost.
 func judgePool(p poolSight) string {
 	if p.want != "" && (p.uuid == p.knew || slices.Contains(p.inGroup, p.want)) { // images also work in a renamed pool
 		return p.want
@@ -67,7 +68,7 @@ func judgePool(p poolSight) string {
 			return id
 		}
 	}
-	if p.want == "" && len(p.inPool) > 0 { // the data directory is new; its predecessor may return, and knows this id
+	if p.want == "" && len(p.inPool) > 0 { // a new data directory reuses the id, because the old one may return and expect it
 		return p.inPool[0]
 	}
 	if p.knew == "" && !slices.Contains(p.linked, p.want) {
@@ -76,7 +77,8 @@ func judgePool(p poolSight) string {
 	return ""
 }
 
-// identifyPool gives the disk a new id if its pool was replaced. It runs lvm only if the pool's UUID is new to it.
+// identifyPool gives disk d a new id if its thin pool was replaced. It runs lvm only if the pool's UUID differs from
+// the recorded one.
 func (s *Set) identifyPool(d *disk, pool thinPool) (err error) {
 	var p poolSight
 	if p.uuid, err = pool.UUID(); err != nil || p.uuid == d.poolUUID {
@@ -112,7 +114,8 @@ func (s *Set) identifyPool(d *disk, pool thinPool) (err error) {
 	return nil
 }
 
-// readPools returns no UUIDs if the file cannot be read. The logical volumes then decide alone.
+// readPools returns the thin pools' UUIDs by disk id, from DATA/pools. It returns nil if the file cannot be read; a
+// pool is then identified only by the names of its logical volumes.
 func (s *Set) readPools() map[string]string {
 	if m, _ := readSealed[poolMemory](s.o.Host, s.poolsPath()); m != nil {
 		return m.UUIDs

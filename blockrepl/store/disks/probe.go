@@ -21,10 +21,10 @@ import (
 
 // Times in multiples of peer_timeout.
 const (
-	firstProbeTimeouts = 2  // a start or a reload waits for a new disk
-	hangTimeouts       = 5  // a probe may take; the master waits as long for a journal that hangs
-	slowTimeouts       = 30 // a probe may take while the disk completes the fsyncs of images
-	poolTimeouts       = 5  // between the probes of a pool that cannot be used, since they run lvm
+	firstProbeTimeouts = 2  // how long a start or a reload waits for a new disk's first probe
+	hangTimeouts       = 5  // after which a probe counts as hung; the master waits as long for a hung journal
+	slowTimeouts       = 30 // the same, while fsyncs of images on the disk still complete
+	poolTimeouts       = 5  // between probes of an unusable thin pool, since each runs lvm
 )
 
 const (
@@ -58,8 +58,9 @@ func (s *Set) runProbes(ctx context.Context, d *disk) {
 	}
 }
 
-// awaitProbe runs a probe, and gives the disk up meanwhile if it hangs. It counts ticks, so that a pause of the whole
-// process does not count.
+// awaitProbe runs one probe of the disk, and waits for its result. If the probe takes too long, it marks the disk as
+// hung and keeps waiting. It counts ticks instead of reading the clock, so that a pause of the whole process is not
+// taken for a hang.
 func (s *Set) awaitProbe(ctx context.Context, d *disk) (finding, bool) {
 	now, g := s.current(d)
 	done := make(chan finding, 1)
@@ -90,8 +91,8 @@ func repair(server string, c *Config) string {
 	return fmt.Sprintf("look for the cause in the kernel's log; the server uses the disk again once it works. To give it up: blockrepl disk drain %s/%s", server, c.Name)
 }
 
-// note records a finding. A disk is not used again before its abandoned calls have ended, since one of them may
-// still write.
+// note sets the disk's condition to a probe's result. A disk that works again is not used before its abandoned calls
+// have ended, because one of them may still write.
 func (s *Set) note(ctx context.Context, d *disk, f finding) {
 	s.mu.Lock()
 	was := d.Condition
@@ -142,7 +143,7 @@ func (s *Set) probe(ctx context.Context, d *disk, c *Config) (f finding) {
 		return f
 	}
 	s.findDrives(d, c, f.FileSystem)
-	if was, _ := s.current(d); was.State != OK { // before any copy gets a new image there
+	if was, _ := s.current(d); was.State != OK { // the disk begins to work: search it before any copy gets a new image there
 		d.searched.Store(false)
 		s.noteMount(d, c, f.FileSystem)
 	}
@@ -155,7 +156,7 @@ func (s *Set) probe(ctx context.Context, d *disk, c *Config) (f finding) {
 func (s *Set) failure(c *Config, err error) Condition {
 	next := repair(s.o.Server, c)
 	switch {
-	case errors.Is(err, fs.ErrPermission) && pod.Inside(): // the chart's user has no name
+	case errors.Is(err, fs.ErrPermission) && pod.Inside(): // the Helm chart's user has only a uid
 		next = fmt.Sprintf("give %s and its content to the server's user, as in: chown -R 65532 %[1]s", c.Path)
 	case errors.Is(err, fs.ErrPermission):
 		next = fmt.Sprintf("give %s and its content to the server's user, as in: chown -R blockrepl %[1]s", c.Path)
@@ -187,7 +188,7 @@ func (s *Set) probeDir(ctx context.Context, d *disk, c *Config) (Condition, erro
 			return Condition{}, err
 		}
 	}
-	if seen.has(markerName) || seen.has(adoptName) { // otherwise it would admit the next disk or server too
+	if seen.has(markerName) || seen.has(adoptName) { // a marker that stayed would also admit the next disk or server
 		if err := removeAll(s.o.Host, filepath.Join(c.Path, markerName), filepath.Join(c.Path, adoptName)); err != nil {
 			return Condition{}, err
 		}
@@ -214,7 +215,8 @@ func (s *Set) expected(d *disk) (want label, others map[string]string) {
 
 func (s *Set) drawID() string { return fmt.Sprintf("%012x", s.o.Rand()>>16) }
 
-// writeLabel judges the directory again under a lock, since another name or another server may lead to it too.
+// writeLabel writes the disk's label file into dir. It first judges dir again under a file lock, because another disk
+// name or another server may be configured with the same directory.
 func (s *Set) writeLabel(want label, dir string, others map[string]string) (verdict, error) {
 	lock, err := s.o.Host.Lock(filepath.Join(dir, labelName+".lock"))
 	if errors.Is(err, datadir.ErrInUse) {
@@ -242,7 +244,7 @@ func (s *Set) writeLabel(want label, dir string, others map[string]string) (verd
 	return v, err
 }
 
-// identify durably gives a disk its id. The images under an earlier one are lost.
+// identify durably records id as the id of disk d. The images under the disk's previous id count as lost from then on.
 func (s *Set) identify(d *disk, id string) error {
 	s.changing.Lock()
 	defer s.changing.Unlock()
@@ -263,7 +265,7 @@ func (s *Set) identify(d *disk, id string) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if d.State == OK { // it was exchanged between two probes
+	if d.State == OK { // the disk was exchanged between two probes
 		d.gate.giveUp(&Error{d.Name, Condition{State: Missing, Why: "it was replaced"}})
 		d.gate = newGate()
 	}
@@ -274,8 +276,8 @@ func (s *Set) identify(d *disk, id string) error {
 	return nil
 }
 
-// writeProbe overwrites one block in place, which needs no commit of the file system's journal. A full disk is
-// the business of package space.
+// writeProbe tests a disk by overwriting and syncing one block in place, which needs no commit of the file system's
+// journal. A full disk is no error here, because package space handles that.
 func (s *Set) writeProbe(path string) error {
 	f, err := s.o.Host.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {

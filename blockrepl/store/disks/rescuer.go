@@ -24,14 +24,15 @@ import (
 // Package heal replaces the whole member if neither happens.
 
 const (
-	// graceMax caps the wait for a disk. It is half of the time that a master waits for a failed member, so that
-	// a rebuild has begun before the master would move the copy to another server.
+	// graceMax caps how long a copy waits for its failed disk before it is rebuilt on another. It is half of the time
+	// that a master waits for a failed member, so that a rebuild has begun before the master would move the copy to
+	// another server.
 	graceMax = 150 * time.Second
 	// triesMax is how often a copy may fail on a disk that seems to work before it is rebuilt elsewhere.
 	triesMax = 3
 	// Times in multiples of peer_timeout.
 	retryTimeouts = 5  // the longest pause between attempts
-	wellTimeouts  = 30 // a copy must work before its failures are forgotten
+	wellTimeouts  = 30 // how long a copy must work before its failures are forgotten
 )
 
 // Copy is a volume on this server, as the Rescuer sees it. Its methods may be called after the volume was removed.
@@ -41,18 +42,20 @@ type Copy interface {
 	Handle() string
 	// Health does not block. It fails the volume if the disk of its image has been given up.
 	Health() Health
-	// Close replaces a failed volume by one without an image.
+	// Close closes the image of a failed copy. The volume stays on the server, without an image.
 	Close()
-	// Reopen replaces that by one with its image. If disk is not "", the copy is distrusted, and gets a new image there.
+	// Reopen opens the copy's image again after Close. If disk is not "", the copy is marked as distrusted, and gets a
+	// new image on that disk.
 	Reopen(ctx context.Context, disk string) error
-	// Case asks the other members.
+	// Case polls the volume's other members, so that Judge can decide whether the copy may be rebuilt.
 	Case(ctx context.Context) leftover.Case
 }
 
 // Health is the condition of a copy's image.
 type Health struct{ Failed, Open bool }
 
-// VolumeNeeds is a master's description of its volume.
+// VolumeNeeds is what a rebuild must know from the volume's master: how long to wait, and the space and tags that the
+// new image needs.
 type VolumeNeeds struct {
 	HealAfter time.Duration // 0: off
 	Need      placement.Request
@@ -61,10 +64,10 @@ type VolumeNeeds struct {
 // Rescuer brings back the copies of disks that have failed.
 type Rescuer struct {
 	set          *Set
-	copies       func() []Copy // of the server
+	copies       func() []Copy // lists the server's copies
 	reservations *reservation.Ledger
-	look         *jobs.Job // finds the copies that are due
-	lookedAt     time.Time // owned by look
+	look         *jobs.Job // the job that finds the failed copies
+	lookedAt     time.Time // when that job last ran; only it uses the field
 
 	mu       sync.Mutex          // guards troubles and their fields
 	troubles map[string]*trouble // by handle
@@ -72,12 +75,12 @@ type Rescuer struct {
 
 // trouble is the history of a copy that has failed.
 type trouble struct {
-	down, well time.Duration // how long it has been out of service in total, and in service since
-	tries      int           // to open it again
-	obstacle   error         // to a rebuild
+	down, well time.Duration // its total time out of service, and its time in service since the last failure
+	tries      int           // attempts to reopen the copy
+	obstacle   error         // why the last attempt to rebuild the copy failed
 }
 
-// NewRescuer returns a Rescuer, and adds its jobs.
+// NewRescuer returns a Rescuer. It adds jobs to runner that recover failed copies and delete discarded images.
 func NewRescuer(set *Set, b *reservation.Ledger, runner *jobs.Runner, copies func() []Copy) *Rescuer {
 	k := &Rescuer{set: set, copies: copies, reservations: b, troubles: map[string]*trouble{}, lookedAt: time.Now()}
 	every := set.o.PeerTimeout / 4
@@ -91,7 +94,8 @@ func NewRescuer(set *Set, b *reservation.Ledger, runner *jobs.Runner, copies fun
 	return k
 }
 
-// due returns the failed copies. A change in the state of a copy's disk cuts the pause before its next attempt short.
+// due returns a recovery step for each failed copy. When the state of a copy's disk changes, the step runs without
+// waiting out its backoff.
 func (k *Rescuer) due() (due []jobs.Due) {
 	passed := min(time.Since(k.lookedAt), k.set.o.PeerTimeout/4)
 	k.lookedAt = time.Now()
@@ -114,14 +118,15 @@ func (k *Rescuer) due() (due []jobs.Due) {
 	return due
 }
 
-// count adds the time that has passed to a copy's history, and reports whether the copy needs an attempt.
+// count adds the elapsed time to a copy's time in or out of service. It reports whether the copy has failed and needs a
+// recovery attempt.
 func (k *Rescuer) count(c Copy, passed time.Duration) bool {
 	failed := c.Health().Failed
 	linked := failed && k.set.Linked(c.Handle())
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	switch t := k.troubles[c.Handle()]; {
-	case t == nil && !linked: // later the operator may replace the link by an empty file
+	case t == nil && !linked: // only for untracked copies: the operator may replace a tracked copy's link by an empty file
 		return false
 	case t == nil:
 		k.troubles[c.Handle()] = &trouble{}
@@ -154,7 +159,8 @@ func (k *Rescuer) update(handle string, change func(*trouble)) (now trouble) {
 	return now
 }
 
-// attempt takes the next step for a failed copy.
+// attempt takes the next step to recover a failed copy: it closes the image, rebuilds the copy on another disk, or
+// reopens the image.
 func (k *Rescuer) attempt(ctx context.Context, j *jobs.Job, c Copy) error {
 	handle := c.Handle()
 	retry := backoff.Between(k.set.o.PeerTimeout/4, retryTimeouts*k.set.o.PeerTimeout)
@@ -172,7 +178,7 @@ func (k *Rescuer) attempt(ctx context.Context, j *jobs.Job, c Copy) error {
 		}
 		k.update(handle, func(t *trouble) { t.obstacle = err })
 		if at.Err != nil {
-			k.update(handle, func(t *trouble) { t.tries = 0 }) // the disk explains its failures
+			k.update(handle, func(t *trouble) { t.tries = 0 }) // the failures were the disk's, so they do not count against the copy
 			j.Pause(pause)
 			return fmt.Errorf("%w; %w", at.Err, err)
 		}
@@ -185,7 +191,8 @@ func (k *Rescuer) attempt(ctx context.Context, j *jobs.Job, c Copy) error {
 	return err
 }
 
-// wait returns how much longer a copy waits for its disk, or false if it waits indefinitely.
+// wait returns how much longer a copy waits for its failed disk before it is rebuilt. ends is false if the copy waits
+// indefinitely, because heal_after is off.
 func wait(down, healAfter time.Duration, givenUp bool) (left time.Duration, ends bool) {
 	if givenUp {
 		return 0, true
@@ -193,7 +200,8 @@ func wait(down, healAfter time.Duration, givenUp bool) (left time.Duration, ends
 	return max(0, min(healAfter/2, graceMax)-down), healAfter != 0
 }
 
-// rebuild gives the copy a new image if that is due and safe. Otherwise it returns the obstacle, and when to try again.
+// rebuild gives a failed copy a new image on a working disk, if the copy has waited long enough and that is safe.
+// Otherwise it returns how long to pause before the next try, and an error that says why not.
 func (k *Rescuer) rebuild(ctx context.Context, c Copy, at Location, down time.Duration) (pause time.Duration, err error) {
 	timeout := k.set.o.PeerTimeout
 	needs, err := Judge(c.Case(ctx), at.Lost)
@@ -228,7 +236,8 @@ func (k *Rescuer) rebuild(ctx context.Context, c Copy, at Location, down time.Du
 	return 0, nil
 }
 
-// spaceRequestOf asks for the disk of a rebuild: the one that has replaced its own, or else another.
+// spaceRequestOf returns the space request for a rebuilt image. It prefers the empty disk that has replaced the copy's
+// lost one. It excludes Data, and the copy's disk unless that was replaced.
 func spaceRequestOf(volume record.VolumeID, q placement.Request, from Location) reservation.SpaceRequest {
 	q.Heal = true
 	q.NearDisk = from.Disk
@@ -242,8 +251,9 @@ func spaceRequestOf(volume record.VolumeID, q placement.Request, from Location) 
 // Obstacle returns why the copy with that handle has not been rebuilt, or nil.
 func (k *Rescuer) Obstacle(handle string) error { return k.update(handle, func(*trouble) {}).obstacle }
 
-// Judge returns an error unless a failed copy may be rebuilt: a master serves without it, and leftover.MayGo agrees.
-// If its disk is lost, the copy has nothing left that the volume could lack.
+// Judge returns an error unless a failed copy may be rebuilt: a master must serve the volume without the copy, and
+// leftover.MayGo must agree. If the copy's disk is lost, MayGo is ignored, because the copy has nothing left that the
+// volume could lack.
 func Judge(c leftover.Case, lost bool) (VolumeNeeds, error) {
 	for _, m := range c.Reports {
 		if m.Role == "master" && slices.Contains(m.InSync, c.Holder) {

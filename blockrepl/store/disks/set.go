@@ -29,7 +29,7 @@ type Options struct {
 	Cluster, Server string
 	Incarnation     record.Incarnation // of the data directory
 	DataDir         string
-	Pool            lvm.Name   // of the disk Data; zero: its images are files
+	Pool            lvm.Name   // the thin pool of the disk Data; zero if its images are files
 	LVM             *lvm.Store // of the disk Data
 	Host            Host
 	Mounts          MountTables
@@ -41,7 +41,7 @@ type Options struct {
 	Changed func(Disk)
 	// NameOf returns the name by which the operator knows the volume with that handle.
 	NameOf func(handle string) string
-	// HeadStart implements Set.HeadStart.
+	// HeadStart returns a found image from which a new copy of the volume may start. Set.HeadStart calls it.
 	HeadStart func(record.VolumeID) (Found, bool)
 	// HoldsDeleted, if not nil, reports whether an open image of the disk has been deleted. It may wait for that disk.
 	HoldsDeleted func(disk string) bool
@@ -50,36 +50,36 @@ type Options struct {
 // Set is the disks of a server. It is safe for concurrent use.
 type Set struct {
 	o        Options
-	dir      string // of the handles
+	dir      string // DATA/images, which holds the handles
 	watchers sync.WaitGroup
-	rescuer  atomic.Pointer[jobs.Job] // of the Rescuer; nil before there is one
-	// dataSearched is disk.searched for the pool of Data.
+	rescuer  atomic.Pointer[jobs.Job] // the Rescuer's job that finds failed copies; nil until NewRescuer
+	// dataSearched is set once the thin pool of the disk Data has been searched for found images.
 	dataSearched atomic.Bool
-	dataUse      atomic.Pointer[dataUse] // see dataHoldsImage
+	dataUse      atomic.Pointer[dataUse] // the cached answer of dataHoldsImage
 
 	// changing is held while links or DATA/disks change, and never across a call to a disk.
 	changing sync.Mutex
 
 	mu           sync.Mutex // guards the fields below, and the marked fields of each disk
-	disks        []*disk    // without Data; changed under changing too
+	disks        []*disk    // all disks but Data; a change also needs the lock changing
 	dataDraining bool
-	found        map[string]Found // by Handle; changed under changing too
+	found        map[string]Found // the found images by Handle; a change also needs the lock changing
 }
 
-// disk is a disk other than Data.
+// disk is the running state of one configured disk. The data directory (the disk Data) has none.
 type disk struct {
 	stop   context.CancelFunc
 	probed chan struct{} // closed after the first probe
-	wake   chan struct{} // the probe
+	wake   chan struct{} // starts the next probe early
 	sweeps chan chan struct{}
 	lvm    *lvm.Store // nil for a directory
 
-	poolUUID string      // of the pool that has the id; owned by the probe
-	searched atomic.Bool // for found images, since it has begun to work
+	poolUUID string      // the UUID of the thin pool that id belongs to; only the probe uses it
+	searched atomic.Bool // the disk was searched for found images since it began to work
 
 	// Guarded by Set.mu.
 	Disk
-	reported  State // by Options.Changed
+	reported  State // the state last passed to Options.Changed
 	id        string
 	former    []string
 	gate      *gate // shut unless State is OK
@@ -87,7 +87,8 @@ type disk struct {
 	drives    drives
 }
 
-// closedUnlisted is Disk.Closed of a disk that holds images although its table was removed.
+// closedUnlisted is the value of Disk.Closed for a disk that still holds images although its [[disk]] section was
+// removed from the configuration.
 const closedUnlisted = "no [[disk]] table"
 
 // Open starts to watch the disks, and waits briefly for their first probes. A disk that cannot be used is no error.
@@ -122,7 +123,8 @@ func (s *Set) wakeRescuer() {
 	}
 }
 
-// recall applies an entry of DATA/disks at the start. A disk stays in use for as long as it holds images.
+// recall restores a disk's id and drain state from its entry in DATA/disks, at the start. A disk that holds images
+// stays in use even if the configuration no longer has it.
 func (s *Set) recall(r remembered) {
 	if r.Name == Data {
 		s.dataDraining = r.Draining
@@ -188,7 +190,7 @@ func (s *Set) watchAll(list []*disk) {
 	}
 }
 
-// find returns a disk, or nil. The caller holds one of the locks.
+// find returns the disk with that name, or nil. The caller holds s.mu or s.changing.
 func (s *Set) find(name string) *disk {
 	if i := slices.IndexFunc(s.disks, func(d *disk) bool { return d.Name == name }); i >= 0 {
 		return s.disks[i]
@@ -202,7 +204,7 @@ func (s *Set) all() []*disk {
 	return s.disks
 }
 
-// remember writes DATA/disks, unless that would equal was. The caller holds changing.
+// remember writes the disks in list to DATA/disks, unless their entries equal was. The caller holds s.changing.
 func (s *Set) remember(list []*disk, was []remembered) error {
 	if now := s.memoryOf(list); !reflect.DeepEqual(now, was) {
 		return s.write(now)
@@ -226,7 +228,8 @@ func (s *Set) memoryOf(list []*disk) (all []remembered) {
 	return all
 }
 
-// mayChange returns an error if list drops a disk that holds images.
+// mayChange returns an error if the new configuration list drops the disk r, or changes its thin pool, while r holds
+// images.
 func (s *Set) mayChange(r remembered, list []Config) error {
 	if slices.ContainsFunc(list, func(c Config) bool { return c.Name == r.Name && c.Pool == r.config().Pool }) {
 		return nil
@@ -252,8 +255,8 @@ func (s *Set) mayChange(r remembered, list []Config) error {
 // namesMax bounds the volumes that an error names.
 const namesMax = 10
 
-// Configure applies the tables of a reloaded configuration. It refuses to drop a disk that holds images. After an
-// error nothing has changed. Calls must not overlap with each other or with Close.
+// Configure applies the [[disk]] sections of a reloaded configuration. It refuses to drop a disk that holds images.
+// After an error nothing has changed. Calls must not overlap with each other or with Close.
 func (s *Set) Configure(list []Config) error {
 	added, dropped, err := s.exchange(list)
 	for _, d := range dropped {
@@ -333,7 +336,7 @@ func (s *Set) SetDraining(name string, on bool) error {
 	return err
 }
 
-// Draining returns the names of the disks that are being drained. It does not touch them.
+// Draining returns the names of the disks that are being drained. It does no disk I/O.
 func (s *Set) Draining() (names []string) {
 	for _, r := range s.memoryOf(s.all()) {
 		if r.Draining {
@@ -343,7 +346,7 @@ func (s *Set) Draining() (names []string) {
 	return names
 }
 
-// Tags returns the sorted tags of all disks. It does not touch them.
+// Tags returns the sorted tags of all disks. It does no disk I/O.
 func (s *Set) Tags() (tags []string) {
 	for _, d := range s.all() {
 		now, _ := s.current(d)
@@ -368,7 +371,8 @@ func (s *Set) List() (list []Disk) {
 	return list
 }
 
-// Known is List without measuring: the spaces may be old or zero. It touches no disk but Data.
+// Known returns the disks like List, but without measuring them, so their Space may be stale or zero. It does no I/O on
+// any disk but Data.
 func (s *Set) Known() (list []Disk) {
 	for _, d := range s.all() {
 		now, _ := s.current(d)
@@ -380,7 +384,7 @@ func (s *Set) Known() (list []Disk) {
 	return list
 }
 
-// Get is List for one disk.
+// Get measures and returns the named disk, or false if there is none.
 func (s *Set) Get(name string) (Disk, bool) {
 	s.mu.Lock()
 	d := s.find(name)
@@ -394,7 +398,7 @@ func (s *Set) Get(name string) (Disk, bool) {
 	return Disk{}, false
 }
 
-// At is Get for the disk with that Place, other than Data.
+// At measures and returns the disk whose directory or thin pool is place (see Config.Place). It does not consider Data.
 func (s *Set) At(place string) (Disk, bool) {
 	for _, d := range s.all() {
 		if now, _ := s.current(d); now.Place() == place {
@@ -422,7 +426,8 @@ func (s *Set) measure(d *disk) Disk {
 	return now
 }
 
-// spaceOf measures the directory of the images, which an empty mount point lacks.
+// spaceOf returns a disk's free and total space. It measures the images' subdirectory, so that it fails on an empty
+// mount point instead of measuring the file system below.
 func (s *Set) spaceOf(d *disk, c *Config) (space Space, err error) {
 	if d.lvm != nil {
 		space.FreeBytes, space.TotalBytes, err = d.lvm.Space(c.Pool)
@@ -431,7 +436,7 @@ func (s *Set) spaceOf(d *disk, c *Config) (space Space, err error) {
 	return s.o.Host.Space(imageDirOf(c.Path, s.idOf(d)))
 }
 
-// data describes the disk Data, which is not probed: the server cannot work without it.
+// data measures and returns the disk Data. That disk is never probed, because the server cannot work without it anyway.
 func (s *Set) data() Disk {
 	d := s.unmeasuredData()
 	var err error
@@ -460,7 +465,7 @@ func (s *Set) unmeasuredData() Disk {
 	return d
 }
 
-// Troubles describes the disks that need the operator. It touches no disk.
+// Troubles returns, for each disk that needs the operator, the problem and the next step. It does no disk I/O.
 func (s *Set) Troubles() (why, next []string) {
 	for _, d := range s.all() {
 		switch now, _ := s.current(d); {
@@ -485,7 +490,7 @@ func (s *Set) end(d *disk, why error) {
 	g.giveUp(why)
 }
 
-// Close ends the probes. It leaves the calls to a hung disk behind.
+// Close stops the probes and sweeps. It does not wait for calls that are stuck on a hung disk.
 func (s *Set) Close() {
 	for _, d := range s.all() {
 		s.end(d, errors.New("the server stops"))

@@ -6,7 +6,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 )
 
-// Shared is image.SharedOf for a linked image. It returns 0 if the disk does not answer at once.
+// Shared returns the fraction of a linked image's blocks that it shares with other files; see image.SharedOf. It
+// returns 0 if the disk does not answer at once.
 func (s *Set) Shared(handle string) float64 {
 	l := s.read(handle)
 	_, d, g := s.locate(l)

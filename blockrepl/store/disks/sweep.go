@@ -10,11 +10,13 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 )
 
-// Comes from: a volume that is deleted, moved or rebuilt. Does: turns its handle into a note of deletion, and deletes
-// the image once its disk answers. No image is deleted without such a note. Goes to: the disk's gate.
+// Comes from: a volume that is deleted, moved or rebuilt. Does: renames its handle to a ".deleted-" link (a note of
+// deletion), and deletes the image once its disk answers. No image is deleted without such a link. Goes to: the disk's
+// gate.
 
-// Discard deletes the image behind a link, and leaves any other file to the caller. If its disk does not answer soon,
-// the handle is gone at once, and the image when the disk returns.
+// Discard deletes the image that the link handle points to. If handle is no such link, the caller must delete it. If
+// the image's disk does not answer soon, the handle is still gone at once, and the image is deleted when the disk
+// returns.
 func (s *Set) Discard(handle string) error {
 	l := s.read(handle)
 	if l.id == "" {
@@ -32,11 +34,11 @@ func (s *Set) Discard(handle string) error {
 	return err
 }
 
-// spareFile matches the spare of a move to Data, whose name holds a part of the volume's id. Any other file with that
-// suffix is the operator's.
+// spareFile matches the name of the temporary image of a move to the disk Data, which includes a part of the volume's
+// id. Any other file that ends in ".spare" is the operator's.
 var spareFile = regexp.MustCompile(`\.[0-9a-f]{8}\.spare$`)
 
-// tidy runs at the start. It discards the spares of moves that did not finish.
+// tidy runs at the start. It discards the half-filled images (see Spare) of moves between disks that did not finish.
 func (s *Set) tidy() {
 	for path, l := range s.scan() {
 		var err error
@@ -53,8 +55,8 @@ func (s *Set) tidy() {
 	}
 }
 
-// deleted returns the links of the images that are to be deleted, by path. It drops those whose image has a handle,
-// as after a crash in replace, or is a found one.
+// deleted returns the ".deleted-" links, by path. It removes such a link instead if its image still has a handle, as
+// after a crash in replace, or is a found image.
 func (s *Set) deleted() map[string]link {
 	names, _ := s.o.Host.List(s.dir) // the next sweep tries again
 	if !slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, deletedPrefix) }) {
@@ -62,7 +64,7 @@ func (s *Set) deleted() map[string]link {
 	}
 	s.changing.Lock()
 	defer s.changing.Unlock()
-	if s.o.Host.SyncDir(s.dir) != nil { // after a switch whose fsync has failed, a crash may bring the old handle back
+	if s.o.Host.SyncDir(s.dir) != nil { // delete nothing: if a Switch is not durable, a crash may bring the old handle back
 		return nil
 	}
 	all := s.scan()
@@ -83,7 +85,8 @@ func (s *Set) deleted() map[string]link {
 	return list
 }
 
-// Sweep deletes the discarded images of Data and forgets those of lost disks. The other disks do that by themselves.
+// Sweep deletes the discarded images on the disk Data, and removes the ".deleted-" links into lost disks. For the other
+// disks it only wakes their own goroutines.
 func (s *Set) Sweep() {
 	for path, l := range s.deleted() {
 		switch at, d, _ := s.locate(l); {
@@ -97,7 +100,7 @@ func (s *Set) Sweep() {
 	}
 }
 
-// Resurvey notices the found images that the operator has deleted, and forgets those of lost disks.
+// Resurvey refreshes the list of found images. It drops those that the operator has deleted, and those on lost disks.
 func (s *Set) Resurvey() {
 	s.scanData()
 	names, _ := s.o.Host.List(s.dir) // the next call tries again
@@ -117,7 +120,8 @@ func (s *Set) scanData() {
 	}
 }
 
-// delete carries out a note of deletion, with remove for the image itself.
+// delete deletes an image by calling remove, and then deletes its ".deleted-" link, note. It keeps an image that
+// another data directory has used since.
 func (s *Set) delete(note string, remove func() error) error {
 	if spared, err := s.spares(note); spared || err != nil {
 		return err
@@ -135,7 +139,8 @@ func (s *Set) requestSweep(d *disk) {
 	}
 }
 
-// awaitSweep waits briefly for a sweep, so that a command usually returns with the space free.
+// awaitSweep requests the deletion of a disk's discarded images and waits briefly for it, so that the space is usually
+// free when a command returns.
 func (s *Set) awaitSweep(d *disk, g *gate) {
 	ctx, cancel := context.WithTimeout(context.Background(), s.o.PeerTimeout/2)
 	defer cancel()
@@ -143,7 +148,7 @@ func (s *Set) awaitSweep(d *disk, g *gate) {
 	select {
 	case d.sweeps <- done:
 	case <-ctx.Done():
-		return // the request that is waiting covers this image
+		return // a sweep is already queued, and will delete this image too
 	}
 	select {
 	case <-done:
@@ -188,7 +193,8 @@ func (s *Set) sweep(d *disk) {
 	}
 }
 
-// remove durably deletes an image. On a disk that has just been unmounted, the fsync fails.
+// remove durably deletes an image and its description. If the disk has just been unmounted, the directory's fsync
+// fails, so the image is not taken for deleted.
 func (s *Set) remove(d *disk, handle, path string) error {
 	if d.lvm != nil {
 		return d.lvm.Discard(handle)

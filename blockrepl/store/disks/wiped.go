@@ -9,8 +9,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 )
 
-// Comes from: a clean-up that has deleted links or a disk's directory under a running server. Does: makes them again.
-// Goes to: the server, which saves the images that it has open.
+// Comes from: a clean-up that has deleted links or a disk's directory under a running server. Does: recreates the links
+// and the directory. Goes to: the server, which saves the images that it has open.
 
 // PathOf returns where an image is now, given the path under which it was opened. It returns false unless that lies on
 // a disk that works. It does not touch the disk.
@@ -39,11 +39,12 @@ func (s *Set) LeadsTo(handle, target string) bool {
 	return l.id == want.id && l.file() == want.file()
 }
 
-// Relink durably makes handle a link to target again. aside is the new name of a file that was in the way, or "".
+// Relink durably makes handle a link to target again. If another file was at handle, Relink renames that file and
+// returns its new name as aside.
 func (s *Set) Relink(handle, target string) (aside string, err error) {
 	s.changing.Lock()
 	defer s.changing.Unlock()
-	if names, _ := s.o.Host.List(s.o.DataDir); len(names) == 0 { // it was moved or unmounted, and may come back
+	if names, _ := s.o.Host.List(s.o.DataDir); len(names) == 0 { // the data directory was moved or unmounted, and may come back
 		return "", fmt.Errorf("the data directory %s is gone", s.o.DataDir)
 	}
 	if err := s.o.Host.MkdirAll(s.dir); err != nil {
@@ -58,8 +59,8 @@ func (s *Set) Relink(handle, target string) (aside string, err error) {
 	return aside, s.o.Host.SyncDir(s.dir)
 }
 
-// wiped reports whether a disk that looks like an empty mount point is still mounted, and holds deleted images that
-// are open. Giving it up would close them, which destroys them.
+// wiped reports whether a disk that looks like an empty mount point is in fact still mounted, and holds images that
+// were deleted while open. Such a disk must not be given up, because closing those images would destroy them.
 func (s *Set) wiped(d *disk, c *Config) bool {
 	was, _ := s.current(d)
 	if was.State != OK || was.FileSystem == 0 || s.o.HoldsDeleted == nil {
@@ -74,10 +75,11 @@ func (s *Set) wiped(d *disk, c *Config) bool {
 	return now.FileSystem == was.FileSystem && s.o.HoldsDeleted(d.Name)
 }
 
-// refurnish creates the directory of a wiped disk's images. The next probe recognizes the disk by it, and labels it.
+// refurnish recreates the directory for images on a disk whose files were all deleted, and returns the disk's previous
+// condition. The next probe recognizes the disk by that directory, and writes its label again.
 func (s *Set) refurnish(d *disk, c *Config) finding {
 	was, _ := s.current(d)
 	want, _ := s.expected(d)
-	_ = s.o.Host.MkdirAll(imageDirOf(c.Path, want.ID)) // otherwise the volumes report that they cannot be saved
+	_ = s.o.Host.MkdirAll(imageDirOf(c.Path, want.ID)) // if this fails, the volumes report that their images cannot be saved
 	return finding{was.Condition, was.Space}
 }

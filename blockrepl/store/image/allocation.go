@@ -7,49 +7,54 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Comes from: Open, and the periodic look at an image's space. Does: tells a file that the operator has preallocated
-// from a thin one that clients have written everywhere. Goes to: KeepBlocks, since only the first may keep trimmed
-// blocks on a disk that is nearly full.
+// Comes from: Open, and the periodic check of an image's space. Does: tells a file that the operator has preallocated
+// from a sparse one that clients have written everywhere. Goes to: KeepBlocks, because only a preallocated file may
+// keep trimmed blocks on a disk that is nearly full.
 //
-// Once both have been written, the file system shows no difference. The verdict is therefore reached when the last
-// hole disappears, and is kept in an extended attribute. Where that fails, a restart takes a fully written file for thin.
+// Once both kinds have been written, the file system shows no difference. The verdict is therefore reached when the
+// last hole disappears, and is kept in an extended attribute. Where that fails, a restart takes a fully written file
+// for sparse.
 
-// allocationAttr is the attribute. A file with holes has none.
+// allocationAttr is the extended attribute that records whether an image file was preallocated or filled by writes. A
+// file with holes does not have it.
 const allocationAttr = "user.blockrepl.allocation"
 
-// filledBy says what has allocated the last blocks of a file.
+// filledBy says who allocated an image file's last holes: clients by writing, or the operator by preallocating.
 type filledBy int32
 
 const (
-	nothing filledBy = iota // it has holes
+	nothing filledBy = iota // the file still has holes
 	clients
 	operator
 )
 
-// allocationValues are the values of the attribute.
+// allocationValues maps each filledBy to its value in the extended attribute allocationAttr.
 var allocationValues = [...]string{clients: "written", operator: "preallocated"}
 
 const (
-	// fallocateLeast is the smallest growth, in bytes, that is taken for a preallocation. The file system's own blocks
-	// count as the file's too.
+	// fallocateLeast is the smallest growth of a file's allocation, in bytes, that is taken for a preallocation. Less
+	// may be the file system's own metadata blocks, which count as the file's too.
 	fallocateLeast = 1 << 20
-	// unwrittenRunsMax bounds the search for unwritten blocks at Open.
+	// unwrittenRunsMax bounds how many runs of data or holes Open examines to find out whether a file was preallocated.
 	unwrittenRunsMax = 1024
 )
 
-// allocation is the state of one file.
+// allocation tracks whether an image file has holes, was preallocated by the operator, or was filled by clients'
+// writes.
 type allocation struct {
-	by, stored atomic.Int32 // filledBy: now, and in the attribute
+	by, stored atomic.Int32 // each a filledBy: the current one, and the one in the extended attribute
 
-	// As of the last call of observe. Image.changing guards them.
+	// left is how many bytes of the file were unallocated at the last call of observe, and changed is how many bytes
+	// the image had changed by then. Image.changing guards both.
 	left    int64
 	changed int64 // negative if it is not known
 }
 
 func (a *allocation) preallocated() bool { return filledBy(a.by.Load()) == operator }
 
-// observe notes how many bytes of the file are unallocated, and how many the image has changed so far. No change may be
-// under way.
+// observe takes a measurement: left bytes of the file are unallocated, and the image has changed that many bytes so
+// far. If the last holes have vanished much faster than writes explain, it concludes that the operator preallocated the
+// file. No change may be under way.
 func (a *allocation) observe(left, changed int64) {
 	switch {
 	case left > 0:
@@ -64,7 +69,8 @@ func (a *allocation) observe(left, changed int64) {
 	a.changed = changed
 }
 
-// store updates the attribute. It is not retried, because not every file system has attributes.
+// store writes the verdict to the file's extended attribute, if it has changed. A failure is not retried, because not
+// every file system has extended attributes.
 func (a *allocation) store(fd int) {
 	switch by := a.by.Load(); {
 	case a.stored.Swap(by) == by:
@@ -75,7 +81,8 @@ func (a *allocation) store(fd int) {
 	}
 }
 
-// loadAllocation finds the state of a file that has just been opened.
+// loadAllocation finds out whether a file that has just been opened has holes, was preallocated, or was filled by
+// writes.
 func (d *file) loadAllocation() {
 	need, err := d.spaceNeed()
 	if err != nil {
@@ -102,8 +109,8 @@ func (d *file) loadAllocation() {
 	a.by.Store(int32(by))
 }
 
-// hasUnwritten reports whether a sixteenth of a fully allocated file has never been written, and so reads as a hole.
-// The zeroes of a client's mkfs look the same, but are fewer.
+// hasUnwritten reports whether more than a sixteenth of a fully allocated file has never been written, and so reads as
+// a hole. That is a sign of preallocation. The ranges that a client's mkfs has zeroed look the same, but are smaller.
 func (d *file) hasUnwritten() bool {
 	var off, unwritten int64
 	for runs := 0; off < d.size && runs < unwrittenRunsMax; runs++ {

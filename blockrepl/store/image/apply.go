@@ -16,8 +16,8 @@ import (
 type Change struct {
 	Kind     record.Kind // KindWrite, KindZero or KindTrim
 	Off, Len int64       // bytes, within the volume
-	Data     []byte      // of a write, uncompressed: Len bytes; not kept
-	From     *Origin     // of a write: a file that holds Data too, to be reflinked; may be nil; not kept
+	Data     []byte      // a write's Len bytes, uncompressed; Apply does not retain them
+	From     *Origin     // optional: a file from which a write's Data can be reflinked; not retained
 }
 
 func (c *Change) extent() record.Extent { return record.Extent{Lo: c.Off, Hi: c.Off + c.Len} }
@@ -82,7 +82,7 @@ func (im *Image) writeBack(group []Change) {
 	}
 }
 
-// admit checks one change against the volume.
+// admit returns an error unless the change lies within the volume. It panics if the change is malformed.
 func (im *Image) admit(c *Change) error {
 	if err := im.check("apply", c.Off, c.Len); err != nil {
 		return err
@@ -93,7 +93,8 @@ func (im *Image) admit(c *Change) error {
 	return nil
 }
 
-// mend counts reapplied changes, and allows reads again once all torn ones are done.
+// mend counts n changes as applied again after a full disk interrupted Apply. Once all interrupted changes are done, it
+// allows reads again.
 func (im *Image) mend(n int) {
 	if im.torn.left == 0 {
 		return
@@ -114,7 +115,7 @@ func (im *Image) cheapZero() bool {
 	return ok && d.punches && !(d.keeps.Load() && d.noZero)
 }
 
-// ForgetTorn allows reads again without reapplying the changes that ErrNoSpace tore. It is for an image that
+// ForgetTorn allows reads again, without reapplying the changes that ErrNoSpace left half done. It is for an image that
 // is about to be overwritten.
 func (im *Image) ForgetTorn() {
 	im.changing.Lock()
@@ -126,8 +127,8 @@ func (im *Image) ForgetTorn() {
 	im.mend(im.torn.left)
 }
 
-// groupLen returns how many changes are applied under one acquisition of the stripes, at least one. Zeroes count
-// as writes if the disk may have to write them.
+// groupLen returns how many of the first changes form a group, which is applied under one acquisition of the stripe
+// locks. It is at least one. Zeroed bytes count towards the group's size if the disk may have to write them.
 func groupLen(changes []Change, cheapZero bool) int {
 	bytes := int64(0)
 	for i := range changes {
@@ -141,7 +142,8 @@ func groupLen(changes []Change, cheapZero bool) int {
 	return len(changes)
 }
 
-// applyGroup writes one group. Readers of its stripes wait until all of it is written.
+// applyGroup writes a group of changes under the stripe locks of their ranges, so that readers see all of the group or
+// none of it.
 func (im *Image) applyGroup(group []Change) error {
 	var s stripeSet
 	for i := range group {
@@ -169,7 +171,7 @@ func (im *Image) applyGroup(group []Change) error {
 	for i := range group {
 		im.changed(group[i].Off, group[i].Len)
 	}
-	switch { // still under the stripes, so that no read sees a partial group
+	switch { // the stripes are still locked, so no read sees a partial group
 	case err == nil:
 		return nil
 	case isNoSpace(err):
@@ -178,8 +180,8 @@ func (im *Image) applyGroup(group []Change) error {
 	return im.fail("apply", r.extent(), err)
 }
 
-// writeAll writes the runs of the plan. It stops at an error, and returns the run that failed. If their order does not
-// matter, trims go first, because on a full disk the writes may need that space.
+// writeAll writes all runs (contiguous ranges) of a group of changes. It stops at an error, and returns the run that
+// failed. If the runs do not overlap, trims go first, because on a full disk the writes may need that space.
 func (im *Image) writeAll(runs []run) (*run, error) {
 	if err := im.finishEdges(); err != nil {
 		return &runs[0], err
@@ -214,7 +216,8 @@ func (im *Image) writeEach(runs []run, onlyTrims bool) (*run, error) {
 	return nil, nil
 }
 
-// tear refuses reads until the changes are reapplied. A Sync that failed meanwhile stays final.
+// tear makes reads fail with err until the interrupted changes are applied again. If a Sync has failed for good
+// meanwhile, tear keeps and returns that error instead.
 func (im *Image) tear(err error) error {
 	for {
 		h := im.halt.Load()

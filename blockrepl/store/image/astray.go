@@ -16,29 +16,29 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 )
 
-// Comes from: the server's regular look at each image. Does: finds out whether the open file is still the one at its
-// path, and gives it that path again. Goes to: the file system, through the image's Guard.
+// Comes from: the server's periodic check of each image. Does: finds out whether the open file was moved or deleted,
+// and restores it to its path. Goes to: the file system, through the image's Guard.
 //
 // A deleted file works for as long as it is open, so nothing else notices that the next start will lack it.
 
-// twinSuffix ends the name of a file that is about to take an image's path. That name also begins with a dot.
+// twinSuffix ends the temporary name, ".NAME.saving", of a file that is about to be renamed to an image's path.
 const twinSuffix = ".saving"
 
 func twinOf(path string) string {
 	return filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+twinSuffix)
 }
 
-// Standing says how an open file relates to its path.
+// Standing says whether an image's open file is still at its path, or was moved or deleted.
 type Standing uint8
 
-// The standings.
+// The values of Standing.
 const (
-	InPlace Standing = iota // also of a device, and of a File
+	InPlace Standing = iota // the file is at its path, or the image is not a regular file
 	Moved                   // the path leads elsewhere or nowhere, but the file has another name
-	Deleted                 // the file has no name, and ends when it is closed
+	Deleted                 // the file has no name, and is lost when it is closed
 )
 
-// regular returns the image's file, or nil unless it is a regular one that works.
+// regular returns the image's open file. It returns nil if that is not a regular file, or if the image has failed.
 func (im *Image) regular() *os.File {
 	if d := im.regularFile(); d != nil && im.failed() == nil {
 		return d.f
@@ -46,8 +46,8 @@ func (im *Image) regular() *os.File {
 	return nil
 }
 
-// FileName returns the path under which the image's file was opened, or "" unless it is a regular one that works.
-// Unlike Path it follows a Mirror's switch.
+// FileName returns the path under which the image's file was opened. It returns "" if that is not a regular file, or if
+// the image has failed. Unlike Path, it names the new file after a Mirror has switched to one.
 func (im *Image) FileName() string {
 	f := im.regular()
 	if f == nil {
@@ -60,7 +60,8 @@ func (im *Image) FileName() string {
 	return f.Name()
 }
 
-// Standing compares the open file with the one at path. It may wait for the disk.
+// Standing reports whether the image's open file is still the one at path, or was moved or deleted. It may wait for the
+// disk.
 func (im *Image) Standing(path string) (Standing, error) {
 	f := im.regular()
 	if f == nil {
@@ -90,11 +91,12 @@ func (im *Image) WithFile(f func()) {
 	f()
 }
 
-// Moving reports whether the image has a Mirror.
+// Moving reports whether the image is being moved to another backing store by a Mirror.
 func (im *Image) Moving() bool { return im.mirror.Load() != nil }
 
-// LinkBack durably makes path a name of a file that was Moved. That fails if path is on another file system, as
-// below a mount point that is now empty. aside is the new name of a file that was in the way, or "".
+// LinkBack durably hard-links the image's open file to path, after the file was Moved. That fails if path is on another
+// file system, as below a mount point that is now empty. If another file was at path, it is renamed, and aside is its
+// new name.
 func (im *Image) LinkBack(path string) (aside string, err error) {
 	f := im.regular()
 	if f == nil {
@@ -106,7 +108,7 @@ func (im *Image) LinkBack(path string) (aside string, err error) {
 		if err != nil {
 			return "", err
 		}
-		_ = os.Remove(twinOf(path)) // a crash may have left it; otherwise the link fails
+		_ = os.Remove(twinOf(path)) // a temporary file left by a crash would make the link fail
 		closed := raw.Control(func(fd uintptr) {
 			err = unix.Linkat(unix.AT_FDCWD, "/proc/self/fd/"+strconv.Itoa(int(fd)), unix.AT_FDCWD, twinOf(path), unix.AT_SYMLINK_FOLLOW)
 		})
@@ -118,16 +120,18 @@ func (im *Image) LinkBack(path string) (aside string, err error) {
 	})
 }
 
-// Twin is a blank image beside the path of one that was Deleted. A Mirror fills it.
+// Twin is a new, empty image that will replace an image whose file was deleted while open. It has a temporary name
+// beside that image's path, and a Mirror fills it.
 type Twin struct {
 	*Image
 	of   *Image
 	path string
-	// Aside is the new name of a file that was in the way, or "".
+	// Aside is the new name of a file that Commit found at the image's path and renamed, or "".
 	Aside string
 }
 
-// Twin creates the file that is to take path. With makeDir it also creates a directory that is missing.
+// Twin creates an empty image under a temporary name beside path, to replace im's deleted file. With makeDir it also
+// creates the directory if that is missing.
 func (im *Image) Twin(path, reflinkFrom string, makeDir bool) (*Twin, error) {
 	o := Options{Size: im.Size(), Create: true, ReflinkFrom: reflinkFrom}
 	t, err := ask(im, func() (t *Twin, err error) {
@@ -138,7 +142,7 @@ func (im *Image) Twin(path, reflinkFrom string, makeDir bool) (*Twin, error) {
 			}
 		}
 		o.Path = twinOf(t.path)
-		_ = os.Remove(o.Path) // a crash may have left it; otherwise the Mirror refuses it
+		_ = os.Remove(o.Path) // a temporary file left by a crash would make the Mirror refuse
 		t.Image, err = Open(o)
 		return t, err
 	})
@@ -151,7 +155,7 @@ func (im *Image) Twin(path, reflinkFrom string, makeDir bool) (*Twin, error) {
 	return t, nil
 }
 
-// Commit is the argument of Mirror.Switch.
+// Commit durably renames the filled twin to the deleted image's path. Pass it to Mirror.Switch.
 func (t *Twin) Commit() (moved bool, err error) {
 	if standing, err := t.of.Standing(t.path); standing != Deleted {
 		return false, errors.Join(errors.New("the image has moved to another disk meanwhile"), err)
@@ -168,13 +172,15 @@ func (t *Twin) Commit() (moved bool, err error) {
 	return got.moved, err
 }
 
-// Discard closes the file that the image does not use, and deletes the twin unless it has taken the path.
+// Discard closes whichever of the two files the image does not use. It deletes the twin's file unless Commit has
+// renamed it.
 func (t *Twin) Discard() {
 	_ = t.Close()                                                     // its content is no longer needed
 	_ = t.of.await(func() error { return os.Remove(twinOf(t.path)) }) // the next attempt tries again
 }
 
-// takePath durably renames the twin of path to path. A file that is there may matter to its owner, so it stays.
+// takePath durably renames the temporary file twinOf(path) to path. A file that is already at path is set aside and not
+// overwritten, because it may matter to its owner.
 func takePath(path string) (aside string, moved bool, err error) {
 	if aside, err = SetAside(path); err != nil {
 		return "", false, err
@@ -197,7 +203,8 @@ func SetAside(path string) (aside string, err error) {
 // linksMax bounds a chain of symbolic links, as the kernel does.
 const linksMax = 40
 
-// behindLinks follows the symbolic links at the end of path, even to a missing file.
+// behindLinks returns the path that path finally points to, if its last element is a symbolic link. Unlike
+// filepath.EvalSymlinks, it works if the target is missing.
 func behindLinks(path string) string {
 	for range linksMax {
 		to, err := os.Readlink(path)

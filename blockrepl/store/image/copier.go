@@ -14,23 +14,24 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a clone that is made on the server of its source. Does: gives an empty image the blocks and sums of
-// one that is in use, a short range at a time. Goes to: the file system.
+// Comes from: a clone that is made on the server of its source. Does: gives an empty image the blocks and sums
+// (checksums) of an image that is in use, a short range at a time. Goes to: the file system.
 //
 // The copy gets the source's sums, so damage shows there too. A plain copy repairs the source first, if it can.
 
 const (
 	// shareMax bounds the range of one reflink, in bytes, and so the dirty pages that it may have to write.
 	shareMax = 256 << 20
-	// A reflink locks the source for a time that grows with its extents, about 20 µs each on XFS. Their number
-	// is adjusted between these bounds so that a call takes about shareTime.
+	// A reflink locks the source file for a time that grows with the number of extents, about 20 µs each on XFS. The
+	// extents per call are adjusted between these bounds, so that a call takes about shareTime.
 	extentsLeast = 16
 	extentsMost  = 1024
 	shareTime    = 10 * time.Millisecond
-	// CopyStep is the most data of one plain copy, in bytes. At most two are in flight, which bounds the delay for the
-	// fsyncs of journals on the same disk.
+	// CopyStep is the default for how many bytes Copier.Next copies when it cannot reflink. At most two such steps are
+	// in flight, which bounds the delay for the fsyncs of journals on the same disk.
 	CopyStep = 4 << 20
-	// copyLeast is what a short extent counts for in a plain copy, in bytes, because it costs the disk a seek.
+	// copyLeast is the least that one extent is charged against Copier.Step, in bytes, because even a short extent
+	// costs the disk a seek.
 	copyLeast = 32 << 10
 	// readStep is how much of the source is locked for one read, in bytes.
 	readStep = 1 << 20
@@ -39,20 +40,21 @@ const (
 // Copier copies an image that is in use. A block that changes meanwhile is undefined in the copy, and so is its
 // sum, until the caller writes it. A Copier is not safe for concurrent use.
 type Copier struct {
-	// Step is the data of one plain copy, a multiple of BlockBytes. It may change between two calls of Next.
+	// Step is how many bytes of data Next copies when it cannot reflink. It is a multiple of BlockBytes, and may change
+	// between two calls of Next.
 	Step int64
 
 	to, from *Image
-	// source is a second descriptor of a plain file, or nil. The kernel reports a lost write to each descriptor
-	// once, and the source's own fsync must still see it.
+	// source is a second descriptor for the source image's regular file, or nil. The Copier needs its own, because the
+	// kernel reports a lost write once per descriptor, and the source image's fsync must still see that error.
 	source   *os.File
 	sourceOf disk
-	thin     bool // the bytes are there already
+	thin     bool // to is an LVM snapshot that has the bytes already, and lacks only the checksums
 	shares   bool
 	extents  int
-	locked   time.Duration // by the last call of Next
+	locked   time.Duration // how long the last call of Next locked the source file
 	buf      []byte
-	writing  record.Extent // copied, and perhaps not yet on the disk
+	writing  record.Extent // the range copied last, which may not be on the disk yet
 }
 
 // NewCopier returns a Copier. With thin, to is an LVM snapshot of from, and lacks only the sums.
@@ -79,8 +81,8 @@ func (c *Copier) Close() {
 // Locked returns how long the last call of Next kept the whole source locked.
 func (c *Copier) Locked() time.Duration { return c.locked }
 
-// Next copies a range that begins at off, and returns its end, at most end. Both must be multiples of BlockBytes.
-// It returns ErrRedo while the source is being redone.
+// Next copies a range that begins at off, and returns its end, at most end. off and end must be multiples of
+// BlockBytes. It returns ErrRedo while the source is replaying its journal after a crash.
 func (c *Copier) Next(off, end int64) (to int64, err error) {
 	c.locked = 0
 	if c.from.Redoing() {
@@ -105,8 +107,8 @@ func (c *Copier) Next(off, end int64) (to int64, err error) {
 	return to, c.takeSums(off, to)
 }
 
-// shareNext reflinks the range that begins with the next data, and returns its end. If reflinks turn out not to work, it
-// copies from then on.
+// shareNext reflinks the next range of data at or after off, and returns its end. If the reflink fails, except for lack
+// of space, the Copier falls back to plain copies for good.
 func (c *Copier) shareNext(off, end int64) (int64, error) {
 	for x, err := range c.from.Data(record.Extent{Lo: off, Hi: end}, BlockBytes) {
 		if err != nil {
@@ -122,8 +124,8 @@ func (c *Copier) shareNext(off, end int64) (int64, error) {
 	return end, nil
 }
 
-// share reflinks a range that has few extents. It writes the dirty pages first, since the reflink would do that
-// with the source locked.
+// share reflinks at most c.extents extents of [off, end), and returns where it stopped. It writes the source's dirty
+// pages first, because the reflink would otherwise do that with the source locked.
 func (c *Copier) share(off, end int64) (to int64, err error) {
 	fd := int(c.source.Fd())
 	extents := c.extents
@@ -132,7 +134,7 @@ func (c *Copier) share(off, end int64) (to int64, err error) {
 			err = writeOut(fd, record.Extent{Lo: off, Hi: to})
 		}
 		if err == nil {
-			to, err = extentsEnd(fd, off, to, extents) // the writeback may have split them
+			to, err = extentsEnd(fd, off, to, extents) // the writeback may have split the extents
 		}
 		return to, err
 	})
@@ -183,7 +185,7 @@ func (c *Copier) copy(list []record.Extent) error {
 	}
 	off := list[0].Lo
 	end := list[len(list)-1].Hi
-	_ = c.from.looking("read", off, 0, func() error { // the reads below meet the same error
+	_ = c.from.looking("read", off, 0, func() error { // prefetch; the reads below report any error
 		c.from.request(list)
 		return nil
 	})
@@ -201,16 +203,17 @@ func (c *Copier) copy(list []record.Extent) error {
 	if d := c.to.osFile(); d != nil {
 		c.writing = record.Extent{Lo: off, Hi: end}
 		return c.to.await(func() error {
-			_ = unix.SyncFileRange(d.fd, off, end-off, unix.SYNC_FILE_RANGE_WRITE) // the wait reports its failure
+			_ = unix.SyncFileRange(d.fd, off, end-off, unix.SYNC_FILE_RANGE_WRITE) // the next call waits for this range, and reports a failure
 			return writeOut(d.fd, before)
 		})
 	}
 	return nil
 }
 
-// takeSums copies the sums of a range. It does not take the source's stripes, which its clients need.
+// takeSums copies the checksums of a range from the source image. It does not take the source's stripe locks, so that
+// the source's clients are not blocked.
 func (c *Copier) takeSums(off, end int64) error {
-	c.from.syncing.Lock() // keeps its table open
+	c.from.syncing.Lock() // keeps the source's checksum table open
 	defer c.from.syncing.Unlock()
 	if err := c.from.failed(); err != nil {
 		return err

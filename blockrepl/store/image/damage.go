@@ -14,7 +14,7 @@ import (
 // does:       reads whole blocks, and compares them with their sums
 // goes to:    the reader, as bytes or as a DamageError
 
-// BlockBytes is the size of the blocks that have a sum each.
+// BlockBytes is the size of the blocks that have a sum (checksum) each.
 const BlockBytes = sums.BlockBytes
 
 // DamageError names blocks whose content is lost on this copy. It is wrapped in an [*Error], and does not fail the
@@ -25,7 +25,7 @@ type DamageError struct {
 	Cause      error // of the first unreadable block
 }
 
-// Error names the first extent.
+// Error describes the first damaged extent, and counts the others.
 func (e *DamageError) Error() string {
 	all := e.Extents()
 	more := ""
@@ -51,7 +51,8 @@ func (e *DamageError) Extents() (all []record.Extent) {
 	return all
 }
 
-// with adds the damage of later to e, which may be nil. Each list of later must lie after that of e.
+// with adds the damaged extents of later to e, and returns the result. Either may be nil. The extents in each list of
+// later must follow those in the same list of e.
 func (e *DamageError) with(later *DamageError) *DamageError {
 	if e == nil || later == nil {
 		return cmp.Or(e, later)
@@ -88,7 +89,8 @@ func (im *Image) extentOf(lo, hi int64) record.Extent {
 	return record.Extent{Lo: lo * BlockBytes, Hi: min(hi*BlockBytes, im.Size())}
 }
 
-// read fills p and checks it. The caller holds the stripes. After a DamageError, p is valid outside the damaged blocks.
+// read fills p from offset off, and verifies the checksums. The caller holds the stripe locks. After a DamageError, p
+// is valid outside the damaged blocks.
 func (im *Image) read(p []byte, off int64) error {
 	if im.sums == nil {
 		return im.disk.readAt(p, off)
@@ -117,7 +119,8 @@ func (im *Image) read(p []byte, off int64) error {
 // fetcher reads whole blocks, and returns those that are unreadable: Image.fetch or uncached.fetch.
 type fetcher func(p []byte, off int64) *DamageError
 
-// readBlocks reads whole blocks with fetch, and checks them.
+// readBlocks reads whole blocks with fetch, and verifies their checksums. It returns the unreadable and the wrong
+// blocks, or nil.
 func (im *Image) readBlocks(p []byte, off int64, fetch fetcher) *DamageError {
 	damage := fetch(p, off)
 	if damage == nil {
@@ -131,7 +134,8 @@ func (im *Image) readBlocks(p []byte, off int64, fetch fetcher) *DamageError {
 	return damage
 }
 
-// compare checks whole blocks against their sums. Without wait, it returns false if those are not in memory.
+// compare verifies the whole blocks in p against their checksums, and returns the wrong ones. Without wait, ok is false
+// if the checksums are not in memory.
 func (im *Image) compare(p []byte, off int64, wait bool) (wrong *DamageError, ok bool) {
 	var few [32]sums.Sum
 	for b, end := blocksOf(off, int64(len(p))); b < end; {
@@ -153,7 +157,8 @@ func (im *Image) compare(p []byte, off int64, wait bool) (wrong *DamageError, ok
 	return wrong, true
 }
 
-// readNow is read without blocking. It leaves damage to the blocking read.
+// readNow fills p and verifies it, if that is possible without blocking. It returns false otherwise, and also for
+// damaged blocks, so that a blocking read reports them.
 func (im *Image) readNow(p []byte, off int64) (bool, error) {
 	if im.sums == nil || len(p) == 0 {
 		return im.disk.readNow(p, off)
@@ -161,7 +166,7 @@ func (im *Image) readNow(p []byte, off int64) (bool, error) {
 	x := im.extentOf(blocksOf(off, int64(len(p))))
 	whole := p
 	if im.bad.near(x) {
-		return false, nil // it would start a readahead over the bad blocks
+		return false, nil // the read would start a readahead over the unreadable blocks
 	}
 	if x.Len() != int64(len(p)) {
 		whole = record.Alloc(int(x.Len()))
@@ -177,7 +182,8 @@ func (im *Image) readNow(p []byte, off int64) (bool, error) {
 	return ok && wrong == nil, nil
 }
 
-// segment is disk.segment, except that a hole which should hold data counts as data, so that a read detects the damage.
+// segment returns the end of the run of data or hole that begins at off, like disk.segment. But a hole whose checksums
+// say that it should hold data counts as data, so that a read detects the damage.
 func (im *Image) segment(off, end int64) (to int64, hole bool, err error) {
 	to, hole, err = im.disk.segment(off, end)
 	if err != nil || !hole || im.sums == nil {

@@ -11,12 +11,14 @@ import (
 // regionBlocks is the number of blocks that one bitmap of a dirtySet covers: 128 MiB in 4 KiB of memory.
 const regionBlocks = 1 << 15
 
-// dirtySet is a set of blocks. It takes at most 32 MiB for each TiB, and next to nothing for a large trim.
+// dirtySet holds the blocks that have changed since a Mirror copied them. It takes at most 32 MiB of memory for each
+// TiB, and next to nothing for a large trim.
 type dirtySet struct {
-	regions map[int64]*[regionBlocks / 64]uint64 // nil: all blocks of the region
+	regions map[int64]*[regionBlocks / 64]uint64 // a bitmap per region; a nil bitmap means that all its blocks are dirty
 	blocks  int64
 
-	// The pass in progress: the regions that it has yet to visit, and the next word of the first.
+	// These fields describe the current pass of take over the set: order lists the regions that it has yet to visit,
+	// and word is the next word in the bitmap of the first.
 	passing bool
 	order   []int64
 	word    int
@@ -51,9 +53,9 @@ func (s *dirtySet) add(lo, hi int64) {
 	}
 }
 
-// take removes the next run of the pass and returns its bytes. At the end of the pass it returns an empty extent.
-// Blocks added in a range that the pass has already visited wait for the next pass, so a pass ends however fast they
-// are added.
+// take removes the next run of dirty blocks in the current pass, and returns its byte range. At the end of the pass it
+// returns an empty extent. Blocks added in a range that the pass has already visited wait for the next pass, so a pass
+// ends however fast they are added.
 func (s *dirtySet) take() record.Extent {
 	if !s.passing {
 		s.order = slices.Sorted(maps.Keys(s.regions))

@@ -22,7 +22,7 @@
 //
 // # Sums
 //
-// After UseSums, each 4 KiB block has a checksum in a [sums.Table]. Apply computes it from the change's bytes.
+// After UseSums, each 4 KiB block has a sum (checksum) in a [sums.Table]. Apply computes it from the change's bytes.
 // Every read checks whole blocks: ReadAt, ReadUnlessHole, ReadBefore, HashBlocks and IsZero return a
 // [*DamageError] within an [*Error] for wrong and unreadable blocks, and the image keeps working. ReadNow returns
 // false, so that ReadAt reports it. A hole that should hold data counts as data. A block is in one of three states:
@@ -45,8 +45,8 @@
 // The image remembers unreadable blocks, and reads around them past the page cache (unreadable.go). A write that fails
 // because of such a block nearby is repeated, on ZFS after giving up the block's record (overwrite.go).
 //
-// Sync covers the sums. After a crash they agree with the image only when the redo is complete: see BeginRedo. A
-// failure of the table's files is never an error of the image: the blocks lose their sums.
+// Sync covers the sums. After a crash they agree with the image only when the redo (the replay of the journal)
+// is complete: see BeginRedo. A failure of the table's files is never an error of the image: the blocks lose their sums.
 //
 // # Holes
 //

@@ -22,8 +22,8 @@ var (
 	ErrClosed = errors.New("image is closed")
 	// ErrSize means that the file or device is smaller than the volume.
 	ErrSize = errors.New("image is too small")
-	// ErrRedo means that sums cannot be judged yet, because the changes since the last checkpoint are being
-	// applied again. Try later.
+	// ErrRedo means that checksums cannot be verified yet, because the changes since the last checkpoint are being
+	// applied again after a restart. Try later.
 	ErrRedo = errors.New("image is catching up after a restart")
 	// ErrRange means that an extent is not within the volume. Nothing was changed.
 	ErrRange = errors.New("extent outside of the volume")
@@ -37,7 +37,7 @@ type Error struct {
 	Err    error
 }
 
-// Error returns "apply image /p, [0,512): why".
+// Error returns a message such as "apply image /p, [0,512): cause".
 func (e *Error) Error() string {
 	if e.Extent.Len() == 0 {
 		return fmt.Sprintf("%s image %s: %v", e.Op, e.Path, e.Err)

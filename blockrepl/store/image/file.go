@@ -12,37 +12,37 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// file is a regular file or a block device as a disk. It uses the raw descriptor, which is safe because Image
-// makes no call during Close.
+// file implements the interface disk for a regular file or a block device. It uses the raw descriptor, which is safe
+// because Image makes no call during Close.
 type file struct {
 	f      *os.File
 	fd     int
 	device bool
-	size   int64 // of the volume; for segment and zero
+	size   int64 // the volume's size in bytes
 	block  int64 // the alignment of a device's zero-out; 1 for a file
 	step   int   // the most bytes that one call writes
 	memory bool  // the file is on tmpfs
 
 	holes *holeMap // nil unless the file is on ZFS
 
-	// SEEK_HOLE walks to the end of the data, however far away that is. Its last answer is therefore kept until blocks
-	// are freed, or a pass over a full image would take quadratic time.
+	// lastRun caches the last answer of SEEK_HOLE until blocks are freed. SEEK_HOLE walks to the end of the data,
+	// however far away that is, so without the cache a pass over a full image would take quadratic time.
 	lastRun atomic.Pointer[dataRun]
-	freed   atomic.Int64 // counts the calls that may have made a hole, after each has ended
+	freed   atomic.Int64 // counts the finished calls that may have made a hole; invalidates lastRun
 
-	keeps      atomic.Bool // zero must not deallocate blocks
+	keeps      atomic.Bool // set if zeroing must not deallocate blocks; see KeepBlocks
 	allocation allocation
 	fileSystem uint64 // see SpaceNeed.FileSystem
 
 	// Features that the kernel has rejected are not tried again.
-	punches  bool // asked once, when it is opened
+	punches  bool // the file system can punch holes; probed once, at Open
 	noNowait atomic.Bool
 	noPunch  bool
 	noZero   bool
 	noSeek   atomic.Bool
 }
 
-// dataRun is a range of a file without a hole, as of a value of file.freed.
+// dataRun is a byte range of a file that has no hole. It is valid while file.freed equals freed.
 type dataRun struct {
 	lo, hi, freed int64
 }
@@ -91,8 +91,8 @@ func (d *file) readNow(p []byte, off int64) (bool, error) {
 	return false, nil
 }
 
-// adapt sets step and memory for the file system. XFS and tmpfs keep no list of a folio's blocks, so large folios
-// cost them nothing later.
+// adapt sets d.step (the size of a write call) and d.memory for the file's file system. XFS and tmpfs get larger
+// writes: they keep no list of a folio's blocks, so large folios do not slow later small writes.
 func (d *file) adapt() {
 	d.step = writeMax
 	var fs unix.Statfs_t
@@ -129,7 +129,7 @@ func (d *file) writev(bufs [][]byte, off int64) error {
 			done -= len(bufs[0])
 			bufs = bufs[1:]
 		}
-		if done > 0 { // stopped within a buffer, as on a full disk
+		if done > 0 { // the write stopped within a buffer, as on a full disk
 			if err := d.write(bufs[0][done:], off); err != nil {
 				return err
 			}
@@ -173,13 +173,14 @@ func (d *file) segment(off, end int64) (int64, bool, error) {
 	return to, hole, nil
 }
 
-// onZFS reports whether the file needs a holeMap.
+// onZFS reports whether the file is on ZFS, where its holes must be tracked in a holeMap.
 func (d *file) onZFS() bool {
 	var fs unix.Statfs_t
 	return unix.Fstatfs(d.fd, &fs) == nil && fs.Type == zfsMagic
 }
 
-// seek is segment by SEEK_DATA and SEEK_HOLE. A device, or a file on a file system without holes, is all data.
+// seek returns the end of the run of data or hole that begins at off, using SEEK_DATA and SEEK_HOLE; see disk.segment.
+// A device, or a file on a file system without holes, is all data.
 func (d *file) seek(off, end int64) (int64, bool, error) {
 	if d.device || d.noSeek.Load() {
 		return end, false, nil

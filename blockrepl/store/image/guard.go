@@ -16,7 +16,8 @@ import (
 // buffer of their own. An abandoned write may store anything within its extent. That is harmless, since its record
 // lies above the checkpoint, and the file stays locked until the call has ended.
 
-// Guard runs the calls to one disk, until the disk is given up. Its methods must be safe for concurrent use.
+// Guard runs the blocking calls to one disk, and releases their callers once the disk is given up because it hangs or
+// has failed. Its methods must be safe for concurrent use.
 type Guard interface {
 	// Run calls f in another goroutine and waits for it. After an error, f may be running or may never run.
 	Run(f func()) error
@@ -52,7 +53,7 @@ func (im *Image) GivenUp() error {
 	return nil
 }
 
-// bare returns the disk without its guard.
+// bare returns the image's backing store without the wrapper that UseGuard adds.
 func (im *Image) bare() disk {
 	store := im.backing()
 	if d, ok := store.(*guarded); ok {
@@ -61,8 +62,8 @@ func (im *Image) bare() disk {
 	return store
 }
 
-// failed returns the error of an image that has halted for good, or nil. If it is not nil, a failed read does not
-// indicate damage.
+// failed returns the error of an image that has failed for good or is closed, or nil. While it returns an error, a
+// failed read does not indicate damaged blocks.
 func (im *Image) failed() error {
 	if h := im.halt.Load(); h != nil && h.final {
 		return h.err
@@ -70,7 +71,7 @@ func (im *Image) failed() error {
 	return nil
 }
 
-// guarded is a disk behind a Guard.
+// guarded wraps a backing store so that its blocking calls run through a Guard, and can be abandoned if the disk hangs.
 type guarded struct {
 	bare  disk
 	im    *Image
@@ -78,12 +79,12 @@ type guarded struct {
 	users atomic.Int64 // the running calls, plus one until close; the last one closes the bare disk
 }
 
-// use calls f unless the bare disk is closed.
+// use calls f and keeps the backing store open meanwhile. It does nothing if the store is already closed.
 func (d *guarded) use(f func()) {
 	for n := d.users.Load(); n > 0; n = d.users.Load() {
 		if d.users.CompareAndSwap(n, n+1) {
 			f()
-			_ = d.release() // the caller of close has stopped waiting
+			_ = d.release() // may close the store, but the caller of close no longer waits for the error
 			return
 		}
 	}
@@ -96,7 +97,8 @@ func (d *guarded) release() error {
 	return nil
 }
 
-// ask runs f, which may block on the image's disk.
+// ask calls f, which may block on the image's disk, through the image's Guard if there is one. If the Guard gives the
+// disk up, ask stops waiting for f, and fails the image for good.
 func ask[T any](im *Image, f func() (T, error)) (T, error) {
 	d, ok := im.backing().(*guarded)
 	if !ok {
@@ -112,7 +114,8 @@ func ask[T any](im *Image, f func() (T, error)) (T, error) {
 	return answer, err
 }
 
-// haltUnlessFinal returns the halt that a failure may replace.
+// haltUnlessFinal returns the image's current halt if it is temporary, and otherwise nil. As the old value of a
+// CompareAndSwap, it keeps a final halt from being replaced.
 func (im *Image) haltUnlessFinal() *halt {
 	if h := im.halt.Load(); h != nil && !h.final {
 		return h
@@ -120,7 +123,7 @@ func (im *Image) haltUnlessFinal() *halt {
 	return nil
 }
 
-// await is ask for a call without a result.
+// await calls f through the image's Guard, like ask, for a function that returns only an error.
 func (im *Image) await(f func() error) error {
 	_, err := ask(im, func() (struct{}, error) { return struct{}{}, f() })
 	return err
@@ -135,7 +138,8 @@ func (im *Image) readAside(p, buf []byte, off int64, readAt func([]byte, int64) 
 	return err
 }
 
-// scatter is file.scatter through the guard, if there is one.
+// scatter writes the small runs in batches with file.scatter, through the image's Guard if there is one. The Guard gets
+// a copy of runs, because an abandoned call may still change them.
 func (im *Image) scatter(d *file, runs []run) (*run, error) {
 	if !im.Guarded() || !d.worthScattering(runs) {
 		return d.scatter(runs)
@@ -226,7 +230,7 @@ func (d *guarded) sync() error {
 
 func (d *guarded) usage() (Usage, error) { return ask(d.im, d.bare.usage) }
 
-// spaceNeed does not wait, since one goroutine watches the space of all disks.
+// spaceNeed waits only briefly for the disk, because one goroutine watches the space of all disks.
 func (d *guarded) spaceNeed() (SpaceNeed, error) {
 	var need SpaceNeed
 	err := ErrClosed
@@ -241,7 +245,7 @@ func (d *guarded) keepBlocks(keep bool) { d.bare.keepBlocks(keep) }
 func (d *guarded) close() error {
 	var err error
 	if d.guard.Finish(func() { err = d.release() }) != nil {
-		return nil // it is closed when the disk answers
+		return nil // the disk was given up; the file is closed once the disk answers
 	}
 	return err
 }

@@ -20,17 +20,18 @@ const zfsMagic = 0x2fc12fc1
 // The file system is therefore asked only at Open, before there are writers. The map errs on one side only: a
 // chunk that it calls a hole reads as zeroes, and a chunk with data may be mostly holes.
 type holeMap struct {
-	mu   sync.RWMutex // stripes do not suffice, because a word spans all of them
+	mu   sync.RWMutex // the stripe locks do not suffice, because one word of data spans all stripes
 	data chunkSet     // each holeChunk that may hold data; all others are holes
 }
 
-// loadHoleMap maps the holes of d. After an error, or after patience, it counts the rest as data.
+// loadHoleMap asks the file system for the holes of d. After an error, or once the time patience has passed, it counts
+// the rest of the file as data.
 func loadHoleMap(d *file, patience time.Duration) *holeMap {
 	m := &holeMap{}
 	var deadline time.Time
 	for off := int64(0); off < d.size; {
 		to, hole, err := d.seek(off, d.size)
-		if off == 0 { // only the first seek can wait for the pool
+		if off == 0 { // start the clock after the first seek, the only one that can wait for the ZFS pool
 			deadline = time.Now().Add(patience)
 		}
 		if err != nil || !time.Now().Before(deadline) {
@@ -49,8 +50,8 @@ func loadHoleMap(d *file, patience time.Duration) *holeMap {
 // chunksIn returns the number of chunks that n bytes need.
 func chunksIn(n int64) int64 { return (n + holeChunk - 1) / holeChunk }
 
-// record notes a group of changes to a volume of size bytes. If the group has not completed, any part of it
-// may have reached the file, so only its writes count. A nil map does nothing.
+// record updates the map after a group of changes to a volume of size bytes. If the group has not completed, any part
+// of it may have reached the file, so its writes count but its trims do not. A nil map does nothing.
 func (m *holeMap) record(group []Change, size int64, completed bool) {
 	if m == nil {
 		return
@@ -71,7 +72,7 @@ func (m *holeMap) record(group []Change, size int64, completed bool) {
 	}
 }
 
-// segment is disk.segment.
+// segment returns the end of the run of data or hole that begins at off, at most end, and whether it is a hole.
 func (m *holeMap) segment(off, end int64) (to int64, hole bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()

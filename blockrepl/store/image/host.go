@@ -56,7 +56,7 @@ func CheckFileSize(path string, size int64) error {
 	if err := unix.Ftruncate(fd, size); !errors.Is(err, unix.EFBIG) {
 		return nil
 	}
-	// the largest possible size is in [least, most)
+	// Find by binary search the largest possible file size, which is in [least, most).
 	least := int64(0)
 	most := size
 	for most-least > 1<<28 {
@@ -70,8 +70,8 @@ func CheckFileSize(path string, size int64) error {
 	return fmt.Errorf("the file system of %s holds no file of %d GiB, only up to %d GiB: use another file system, or a block device", path, size>>30, least>>30)
 }
 
-// DirThere returns fs.ErrNotExist if the directory for a new file is missing, which may mean an unmounted
-// disk.
+// DirThere returns fs.ErrNotExist if the directory in which path would be created is missing, which may mean an
+// unmounted disk. It also returns the errors of MayCreate.
 func DirThere(path string) error {
 	if err := MayCreate(path); err != nil {
 		return err

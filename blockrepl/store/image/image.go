@@ -30,7 +30,7 @@ type File interface {
 // concurrent use.
 type Image struct {
 	path    string
-	disk    disk // Mirror.Switch replaces it, under changing, syncing, all stripes and switching
+	disk    disk // Mirror.Switch replaces it while holding changing, syncing, all stripes and switching
 	created bool
 	blank   bool
 
@@ -39,21 +39,21 @@ type Image struct {
 	mirror    atomic.Pointer[Mirror] // nil unless the image is being moved
 	switching sync.Mutex
 
-	sums     *sums.Table // nil without UseSums; a block's sum changes under its stripe
+	sums     *sums.Table // the blocks' checksums; nil without UseSums; each changes under its block's stripe lock
 	redoing  atomic.Bool
 	onDamage func(*DamageError, bool) // may be nil
 	repair   func(*DamageError) bool  // Options.Mend; may be nil
 
 	bad badBlocks
 
-	changedBytes atomic.Int64                  // of all changes since Open, and a block more for each
-	withheld     atomic.Pointer[record.Extent] // see Withhold
+	changedBytes atomic.Int64                  // bytes changed since Open, plus one block for each change
+	withheld     atomic.Pointer[record.Extent] // the extent whose reads are refused, or nil; see Withhold
 
 	locks stripeLocks
-	size  atomic.Int64 // changes under all stripes
+	size  atomic.Int64 // changes only while all stripes are locked
 
-	// halt is nil while the image works. Otherwise it says why reads are refused: the image has failed, is torn or is
-	// closed. Check it under a stripe, so that nothing touches disk after Close.
+	// halt is nil while the image works. Otherwise it says why reads are refused: the image has failed, is closed, or
+	// has half-applied changes (see torn). Check it under a stripe lock, so that nothing touches disk after Close.
 	halt atomic.Pointer[halt]
 
 	// changing guards the fields below, and is held through Apply, Resize and ZeroAll.
@@ -64,21 +64,23 @@ type Image struct {
 
 	// syncing is held through Sync, so that Close does not close the file under it.
 	syncing sync.Mutex
-	// loading is held for reading through LoadSums, so that Close does not close the table under it.
+	// loading is held for reading through LoadSums, so that Close does not close the checksum table under it.
 	loading sync.RWMutex
-	// flushing is held through each fsync, since the kernel reports a lost write to only one of them.
+	// flushing is held through each fsync, because the kernel reports a lost write to only one of several concurrent
+	// fsyncs.
 	flushing sync.Mutex
 }
 
 // halt is the reason why an image refuses calls.
 type halt struct {
 	err   error
-	final bool // false: until the torn changes are applied again
+	final bool // if false, the halt ends once the half-applied changes are applied again
 }
 
-// torn remembers a group that stopped halfway for lack of space.
+// torn remembers the changes that Apply left half done because the disk was full. Reads are refused until they are
+// applied again.
 type torn struct {
-	first Change // without its Data; Len is 0 once it has been reapplied
+	first Change // the change that the retry must begin with, without Data; Len is 0 once it is reapplied
 	left  int    // changes to reapply before reads are allowed; 0: not torn
 }
 
@@ -90,7 +92,8 @@ type disk interface {
 	readNow(p []byte, off int64) (bool, error)
 	// writev writes bufs consecutively.
 	writev(bufs [][]byte, off int64) error
-	// reflink makes the n bytes at off share the blocks of from. After an error their content is undefined.
+	// reflink makes the n bytes at off share the blocks of from. After an error the content of these bytes is
+	// undefined.
 	reflink(from *Origin, off, n int64) error
 	// reflinksFrom returns nil if reflink can work for files in dir, and otherwise the reason.
 	reflinksFrom(dir string) error
@@ -172,7 +175,7 @@ func (im *Image) Sync() error {
 	return nil
 }
 
-// flush syncs the image without its sums. The caller holds syncing or changing.
+// flush fsyncs the image's data, but not its checksums. The caller holds im.syncing or im.changing.
 func (im *Image) flush() error {
 	im.flushing.Lock()
 	defer im.flushing.Unlock()
@@ -201,15 +204,16 @@ func (im *Image) Resize(size int64, progress func(done, total int64)) error {
 	}
 	old := im.size.Load()
 	if cut := min(old-size, -size&(BlockBytes-1)); cut > 0 && im.sums != nil {
-		// The sum of a short last block assumes that it is padded with zeroes.
+		// Zero the cut-off part of the new last block, because the checksum of a short block assumes that it is padded
+		// with zeroes.
 		if err := im.applyLocked([]Change{{Kind: record.KindZero, Off: size, Len: cut}}); err != nil {
 			return err
 		}
 	}
 	wrote, err := im.disk.prepare(size, progress)
 	if wrote && err == nil {
-		// Sync first: after a power cut the journal may already have the new size, and the redo would then zero
-		// nothing.
+		// Make the zeroes durable before the size changes. After a power cut the journal may already have the new size,
+		// and replaying the resize would then zero nothing.
 		if err := im.Sync(); err != nil {
 			return err
 		}
@@ -235,7 +239,7 @@ func (im *Image) Resize(size int64, progress func(done, total int64)) error {
 	return im.fail("resize", x, err)
 }
 
-// resizeSums sets the sums of the blocks between two sizes to Zero.
+// resizeSums gives the blocks between the old and the new size the checksum of zeroes.
 func (im *Image) resizeSums(old, size int64) {
 	_, lo := blocksOf(0, min(old, size))
 	_, hi := blocksOf(0, max(old, size))
@@ -291,7 +295,7 @@ func (im *Image) wrap(op string, x record.Extent, err error) error {
 func (im *Image) fail(op string, x record.Extent, err error) error {
 	switch {
 	case errors.Is(err, ErrFailed): // its Guard has given the disk up
-	case im.Guarded(): // the server opens it again by itself
+	case im.Guarded(): // no advice to restart, because the server reopens a guarded image by itself
 		err = fmt.Errorf("%w: %w", ErrFailed, err)
 	default:
 		err = fmt.Errorf("%w: %w; restart the server once the disk is well", ErrFailed, err)

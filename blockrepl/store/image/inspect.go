@@ -8,18 +8,19 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// comes from: self-repair and the vote of a scrub
-// does:       returns blocks together with their condition, and writes back those that match their sums
+// comes from: self-repair, and a scrub that compares the copies of a block
+// does:       returns blocks together with their condition, and writes back those that match their sums (checksums)
 // goes to:    package scrub
 
 const (
 	// mendsMax bounds the repairs within one read; after that the read returns the DamageError.
 	mendsMax = 3
-	// unsummedStep is how many bytes Unsummed looks up while changes wait.
+	// unsummedStep is how many bytes of the image Unsummed examines under one lock, during which writes to them wait.
 	unsummedStep = 1 << 30
 )
 
-// mending calls read, and retries it after each repair of the damage that it found.
+// mending calls read. If that finds damaged blocks, it has Options.Mend repair them and reads again, up to mendsMax
+// times.
 func (im *Image) mending(read func() error) error {
 	for try := 0; ; try++ {
 		err := read()
@@ -71,8 +72,9 @@ func (im *Image) Inspect(p []byte, off int64, fromDisk bool) (found Findings, er
 	return found, err
 }
 
-// readFromDisk reads the extents into p, which lies at off, past the page cache, and checks them. Nothing reads ahead
-// there, so it has several reads in flight. The caller holds the stripes.
+// readFromDisk reads the extents in list into p, which holds the image from offset off, and verifies their checksums.
+// It bypasses the page cache and so gets no readahead, which is why it issues several reads in parallel. The caller
+// holds the stripe locks.
 func (im *Image) readFromDisk(p []byte, off int64, list []record.Extent) (all *DamageError) {
 	damages := make([]*DamageError, len(list))
 	readers := min(len(list), inspectorsMax)
@@ -102,7 +104,7 @@ func (im *Image) readFromDisk(p []byte, off int64, list []record.Extent) (all *D
 	return all
 }
 
-// Unsummed returns the blocks without a sum among the n bytes at off. After about countMax extents, a final extent
+// Unsummed returns the blocks without a checksum among the n bytes at off. After about countMax extents, a final extent
 // covers the rest of the range.
 func (im *Image) Unsummed(off, n int64, countMax int) (list []record.Extent, err error) {
 	for end := off + n; off < end && err == nil; off += unsummedStep {
@@ -120,14 +122,15 @@ func (im *Image) Unsummed(off, n int64, countMax int) (list []record.Extent, err
 	return list, err
 }
 
-// HasSum reports whether the block at off has a real sum: neither None nor Bad.
+// HasSum reports whether the block at off has a real checksum: neither sums.None nor sums.Bad. It also returns true if
+// the lookup fails.
 func (im *Image) HasSum(off int64) bool {
 	list, err := im.Sums(nil, off, 1)
 	return err != nil || list[0] != sums.None && list[0] != sums.Bad
 }
 
-// Restore writes the block at off if p matches its sum, and reports whether it did. Since the sum stays, that is safe
-// concurrently with Apply. It is durable with the next Sync.
+// Restore writes p to the block at off if p matches the block's stored checksum, and reports whether it did. Because
+// the checksum does not change, that is safe concurrently with Apply. The write is durable with the next Sync.
 func (im *Image) Restore(p []byte, off int64) (done bool, err error) {
 	err = im.altering("restore", off, int64(len(p)), func(lo, hi int64) error {
 		x := im.extentOf(lo, hi)
@@ -141,8 +144,8 @@ func (im *Image) Restore(p []byte, off int64) (done bool, err error) {
 	return done, err
 }
 
-// Vouch sets the missing sums of whole blocks that are known to hold p. The caller must ensure that Apply does not
-// change them. It is durable with the next Sync.
+// Vouch stores the checksums of p for the whole blocks at off, which lack checksums and are known to hold p. The caller
+// must ensure that Apply does not change these blocks. The checksums are durable with the next Sync.
 func (im *Image) Vouch(p []byte, off int64) error {
 	return im.altering("adopt", off, int64(len(p)), func(lo, hi int64) error {
 		im.setSums(sums.Update{Lo: lo, Hi: hi, Sums: sumsOf(lo, p)})

@@ -94,7 +94,8 @@ func mountedAt(number string) string {
 	return ""
 }
 
-// processWith finds a process with a matching descriptor, ignoring this process's descriptor own.
+// processWith describes, for an error message, a process that has a file open for which match returns true. It ignores
+// the descriptor number own of this process.
 func processWith(match func(*syscall.Stat_t) bool, own int) string {
 	pids, _ := filepath.Glob("/proc/[0-9]*")
 	self := fmt.Sprint(os.Getpid())

@@ -26,8 +26,9 @@ const (
 	// writeWide replaces writeMax on file systems without that cost.
 	writeWide = 1 << 20
 
-	// scatterLeast is the minimum number of runs that is worth an io_submit, and scatterMax the maximum for one call.
-	// queuesMax bounds the images that make such a call at the same time; the others write run by run.
+	// scatterLeast is the fewest small writes for which one io_submit call is worthwhile, and scatterMax the most that
+	// one call takes. queuesMax bounds the images that make such a call at the same time; the others use a system call
+	// per write.
 	scatterLeast = 4
 	scatterMax   = 128
 	queuesMax    = 4
@@ -55,7 +56,8 @@ const (
 	// scanBuffer is how much HashBlocks and IsZero read at once, in bytes, and thus how long they hold a stripe.
 	scanBuffer = 1 << 20
 
-	// extentMax bounds an extent of a walk, in bytes, and thus the sums that are looked up under a stripe.
+	// extentMax bounds the length of an extent that Data or Stored yields, in bytes, and thus how many checksums are
+	// looked up under one stripe lock.
 	extentMax = 256 << 20
 
 	// inspectorsMax bounds the reads that one Inspect has in flight at the disk.
@@ -68,14 +70,15 @@ const (
 	// error message.
 	holdersMax = 20000
 
-	// reflinkSpare is SpaceNeed.Spare where a file may share blocks by reflink, in bytes. It covers the numbered
-	// records not yet applied.
+	// reflinkSpare is the free space, in bytes, that overwrites may need (SpaceNeed.Spare) where a file may share
+	// blocks by reflink. It covers the records that are in the journal but not yet applied.
 	reflinkSpare = 64 << 20
 
 	// reflinkBlock is the alignment of the offsets and lengths of reflinks, in bytes.
 	reflinkBlock = 4096
 
-	// unknownSpare is SpaceNeed.Spare where writes may take any amount, in bytes.
+	// unknownSpare is the value of SpaceNeed.Spare where overwrites may need any amount of free space, as on a
+	// copy-on-write file system.
 	unknownSpare = 1 << 60
 
 	// holeChunk is the resolution of a holeMap, in bytes. The map takes 128 KiB of memory per TiB.
@@ -84,31 +87,33 @@ const (
 	// holeMapPatience bounds the time that Open spends on a holeMap. The unmapped rest counts as data.
 	holeMapPatience = 2 * time.Second
 
-	// unreadableMax is how many adjacent blocks fail one by one before only every such block is tried. Those between
-	// count as unreadable, since a dead disk may take half a minute for each.
+	// unreadableMax is how many adjacent blocks may fail to read before only one block in every unreadableMax is tried.
+	// The skipped blocks count as unreadable, because a dead disk may take half a minute for each.
 	unreadableMax = 16
 
 	// folioMax is the most that the page cache reads or fails as a whole, in bytes.
 	folioMax = 2 << 20
 
-	// badKept is how long after the last failed read the bad blocks are left out of reads. Only a scrub or a repair asks
-	// the disk for them meanwhile. Beyond badExtentsMax the known ones are forgotten.
+	// badKept is how long unreadable blocks are remembered after the last failed read. Meanwhile reads skip them, and
+	// only a scrub or a repair asks the disk for them. If there are badExtentsMax such extents, all are forgotten.
 	badKept       = 5 * time.Minute
 	badExtentsMax = 256
 
-	// recordMax is the largest record of ZFS, and searchMax the longest failed write in all of which the cause is
-	// sought, in bytes.
+	// recordMax is the largest record size of ZFS, in bytes. After a failed write of up to searchMax bytes, its whole
+	// range is searched for unreadable blocks; of a longer one, only the ends.
 	recordMax = 16 << 20
 	searchMax = 64 << 20
 
-	// rewritesMax bounds the tries of a write beside a bad block, before that is overwritten. A concurrent readahead may
-	// put the unreadable folio back.
+	// rewritesMax bounds the retries of a write that failed because of an unreadable block nearby, before that block is
+	// overwritten. One retry may not suffice, because a concurrent readahead may put the unreadable folio back into the
+	// page cache.
 	rewritesMax = 2
 
-	// edgesMax bounds the partly written blocks without a valid sum that are kept in memory, 4 KiB each.
+	// edgesMax bounds the partly written blocks without a valid checksum that are kept in memory, 4 KiB each.
 	edgesMax = 16
 
-	// suspectsMax bounds the blocks that are checked again at the end of a redo.
+	// suspectsMax bounds how many blocks with a mismatching checksum are remembered during crash recovery (a redo), to
+	// be checked again at its end.
 	suspectsMax = 1 << 16
 
 	// sector is the alignment of sizes, in bytes.

@@ -12,16 +12,17 @@ import (
 )
 
 // Comes from: the move of a copy to another disk of its server. Does: copies the bytes of an image that is in use,
-// tracks the blocks that change meanwhile, and finally swaps the Image's backing store. Goes to: the
-// new file or device.
+// tracks the blocks that change meanwhile, and finally swaps the Image's backing store. Goes to: the new file or
+// device.
 //
-// The Image keeps its table of sums, and no sum is computed from copied bytes. A block that was wrong before the
-// move, or that the move has damaged, is therefore wrong afterwards. The move deletes its source, so it walks over
-// Stored, and keeps even the bytes that should be zeroes.
+// The Image keeps its table of sums (checksums), and no sum is computed from copied bytes. A block that was wrong
+// before the move, or that the move has damaged, is therefore detected as wrong afterwards. The move deletes its
+// source, so it copies all that Image.Stored yields, and keeps even the bytes that should be zeroes.
 //
 // The target is never touched under a lock of the source, so a target that hangs cannot stop the volume.
 
-// mirrorWindow is how much of the image the first pass takes at a time, in bytes, after the hole at its start.
+// mirrorWindow is how many bytes of the image a Mirror's first pass takes on at a time, not counting a hole at their
+// start.
 const mirrorWindow = 256 << 20
 
 // NoLimit turns Mirror.Throttle off.
@@ -34,22 +35,23 @@ type Mirror struct {
 
 	buf    []byte
 	unread unread
-	fresh  bool // the target has never been written within run
+	fresh  bool // run belongs to the first pass, so the target has no data there yet
 
-	relatives []*Image // see ShareWith
-	theirs    []byte   // scratch for their bytes
+	relatives []*Image // images on the target's disk to reflink equal blocks from; see ShareWith
+	theirs    []byte   // a buffer for reading the relatives
 
 	mu       sync.Mutex    // never held over I/O
-	run      record.Extent // taken, and not yet copied
-	cursor   int64         // the first pass has taken everything below; MaxInt64 once it has ended
-	dirty    dirtySet      // changed since they were taken
+	run      record.Extent // the range that is being copied, without the part that is done
+	cursor   int64         // how far the first pass has come, including run; MaxInt64 once it has ended
+	dirty    dirtySet      // blocks that have changed since their copying began
 	limit    int64         // Apply waits while at least so many bytes are dirty
-	patience time.Duration // but no longer than this
-	eased    chan struct{} // closed to wake that Apply; nil if none waits
+	patience time.Duration // the longest that Apply waits for limit
+	eased    chan struct{} // closed to wake a throttled Apply; nil if none waits
 	closed   bool
 }
 
-// Mirror starts to track the image's changes. to must be blank and have no sums. An image has one Mirror at most.
+// Mirror returns a Mirror that copies the image to the image to, and starts to track changes. to must be blank and have
+// no checksum table. An image has one Mirror at most.
 func (im *Image) Mirror(to *Image) (*Mirror, error) {
 	if !to.Blank() || to.sums != nil {
 		return nil, to.wrap("move to", record.Extent{}, errors.New("it is not empty"))
@@ -70,7 +72,8 @@ func (m *Mirror) Close() {
 	m.easeLocked()
 }
 
-// changed must be called after the bytes have changed, or may have: a later copy then sees the change.
+// changed records that the n bytes at off have changed, or may have. It counts them, forgets unreadable blocks there,
+// and marks them dirty for a Mirror. Call it after the change, so that the Mirror's next copy sees the new bytes.
 func (im *Image) changed(off, n int64) {
 	im.changedBytes.Add(n + BlockBytes)
 	im.bad.replace(record.Extent{Lo: off, Hi: off + n}, nil)
@@ -83,8 +86,8 @@ func (im *Image) changed(off, n int64) {
 	}
 }
 
-// Throttle makes each Apply wait while at least limit bytes have changed since they were copied, but no longer than
-// patience. With a limit of 0 all of them wait.
+// Throttle slows the source image's writes, so that the copy can catch up. Each Apply waits while at least limit bytes
+// have changed since they were copied, but no longer than patience. With a limit of 0, every Apply waits.
 func (m *Mirror) Throttle(limit int64, patience time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -102,7 +105,7 @@ func (m *Mirror) easeLocked() {
 	}
 }
 
-// admit waits as Throttle requires. The caller holds no lock.
+// admit delays a call of Apply while too many bytes are dirty; see Throttle. The caller holds no lock.
 func (m *Mirror) admit() {
 	m.mu.Lock()
 	if m.admitsLocked() {
@@ -131,9 +134,9 @@ func (m *Mirror) Left() int64 {
 
 // Step is the work of one call of Mirror.Next. It is zero at the end of a pass.
 type Step struct {
-	Bytes   int64 // of the volume, including holes
-	Written int64 // of data
-	Shared  int64 // the part of Written that was reflinked from a relative
+	Bytes   int64 // bytes of the volume that were covered, including holes
+	Written int64 // bytes of data that the target received
+	Shared  int64 // the part of Written that was reflinked from another image; see ShareWith
 }
 
 // Next copies at most a MiB of data. The first pass covers the whole image, and each later one the blocks that have
@@ -142,7 +145,7 @@ func (m *Mirror) Next() (step Step, err error) {
 	for step.Bytes == 0 {
 		run := m.next(m.nextData())
 		if size := m.from.Size(); size != m.to.Size() {
-			clear(m.unread) // the resize may cut or pad them
+			clear(m.unread) // the resize may cut or pad the blocks that await reading back
 			if err := m.to.Resize(size, nil); err != nil {
 				return step, err
 			}
@@ -151,7 +154,7 @@ func (m *Mirror) Next() (step Step, err error) {
 			return step, nil
 		}
 		if x := (record.Extent{Lo: run.Lo, Hi: min(run.Hi, m.to.Size())}); x.Lo >= x.Hi {
-			step.Bytes = run.Len() // a resize that brings them back marks them again
+			step.Bytes = run.Len() // the volume has shrunk; growing again would mark the range dirty
 		} else if step, err = m.copy(x); err != nil && (!errors.Is(err, ErrRange) || m.from.Size() >= x.Hi) {
 			return step, err
 		}
@@ -162,8 +165,8 @@ func (m *Mirror) Next() (step Step, err error) {
 	return step, nil
 }
 
-// nextData returns where the first pass expects its next data, so that one window spans a hole of any length. It is
-// only a hint, because the window is mapped again once its changes are tracked.
+// nextData returns the offset at which the first pass expects the next data, so that the pass can skip a hole of any
+// length in one step. That is only a hint: the range is examined again once its changes are tracked.
 func (m *Mirror) nextData() int64 {
 	m.mu.Lock()
 	rest := record.Extent{Lo: m.cursor, Hi: m.from.Size()}
@@ -178,7 +181,8 @@ func (m *Mirror) nextData() int64 {
 	return rest.Hi &^ (BlockBytes - 1)
 }
 
-// next returns the range to copy next. A change to it from now on makes it dirty.
+// next returns the range to copy next: the unfinished one, the next window of the first pass, or a run of dirty blocks.
+// From now on, a change to that range marks it dirty.
 func (m *Mirror) next(dataAt int64) record.Extent {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -230,9 +234,9 @@ func (m *Mirror) copy(x record.Extent) (Step, error) {
 	return step, nil
 }
 
-// read reads the source, even while it is torn: a full disk is a good reason to move. It first tries to get any damage
-// repaired. Blocks that remain wrong are copied as they are. Unreadable ones are an error unless they are known bad,
-// since a later read may succeed.
+// read fills p from the source image, even while a full disk has left changes half applied, because a full disk is a
+// good reason to move. It first tries to get any damage repaired. Blocks that remain wrong are copied as they are.
+// Unreadable blocks are an error unless they are marked as bad, because a later read may succeed.
 func (m *Mirror) read(p []byte, off int64) (err error) {
 	if len(p) == 0 {
 		return nil
@@ -245,7 +249,7 @@ func (m *Mirror) read(p []byte, off int64) (err error) {
 			return err
 		})
 	}
-	if im.Redoing() || im.halt.Load() != nil { // the sums may be ahead of the bytes
+	if im.Redoing() || im.halt.Load() != nil { // no repair, because the checksums may be newer than the bytes
 		err = read()
 	} else {
 		err = im.mending(read)
@@ -265,7 +269,8 @@ func (m *Mirror) read(p []byte, off int64) (err error) {
 	return nil
 }
 
-// Sync makes the copied bytes durable, and reads them back. Call it every few MiB, since it needs memory until then.
+// Sync makes the copied bytes durable, and verifies them by reading them back. Call it every few MiB, because the
+// Mirror keeps a hash of each copied block until then.
 func (m *Mirror) Sync() error {
 	if err := m.to.Sync(); err != nil {
 		return err
@@ -282,13 +287,14 @@ func (m *Mirror) Sync() error {
 func (m *Mirror) Switch(commit func() (moved bool, err error)) (done bool, err error) {
 	im := m.from
 	to := m.to
-	// The source's fsync reports whether the kernel has lost a write, whose old bytes the passes may have read.
+	// Sync the source too: its fsync reports whether the kernel has lost a write, in which case the Mirror may have
+	// copied stale bytes.
 	if err := errors.Join(to.Sync(), im.Sync()); err != nil {
 		return false, err
 	}
 	im.changing.Lock()
 	defer im.changing.Unlock()
-	im.syncing.Lock() // no checkpoint may rest on the old store from now on
+	im.syncing.Lock() // no checkpoint may rely on a Sync of the old store from now on
 	defer im.syncing.Unlock()
 	switch {
 	case im.failed() != nil:

@@ -44,16 +44,16 @@ type Options struct {
 	ReflinkFrom string
 	// OnReflinkRefused, when set, is called once if the file system turns out to refuse reflinks after all.
 	OnReflinkRefused func(error)
-	// OnDamage, when set, reports damage that no reader sees. The caller of Apply calls it, without the image's
-	// locks. If waiting is true, ReadBefore has found the damage: the function may Repair it before it returns, and the
-	// read is then retried once. Otherwise a partial write has left blocks known bad, and the function should return at
-	// once.
+	// OnDamage, when set, reports damaged blocks that are found while changes are applied, which no reader would
+	// report. It runs in the goroutine that calls Apply, without the image's locks. If waiting is true, ReadBefore has
+	// found the damage: the function may Repair it before it returns, and the read is then retried once. Otherwise a
+	// partial write has left blocks marked as bad, and the function should return at once.
 	OnDamage func(damage *DamageError, waiting bool)
-	// Mend, when set, is called by a ReadAt or ReadUnlessHole that has found damage, without the image's locks. If it
-	// returns true, the read is tried again.
+	// Mend, when set, is called to repair the damaged blocks that ReadAt or ReadUnlessHole has found. It runs without
+	// the image's locks. If it returns true, the read is tried again.
 	Mend func(damage *DamageError) bool
 
-	asOnZFS bool // for tests
+	asOnZFS bool // makes tests track holes in a holeMap, as on ZFS
 }
 
 // Open opens an image for this process alone. It returns ErrInUse, naming the current user; ErrSize if the image
@@ -124,13 +124,13 @@ func MayCreate(path string) error {
 	if err != nil {
 		return err
 	}
-	if to, err := os.Readlink(path); err == nil { // a dangling link; a link loop is never reported as missing
+	if to, err := os.Readlink(path); err == nil { // follow a dangling link; this ends, because a link loop is never reported as missing
 		if !filepath.IsAbs(to) {
 			to = filepath.Join(dir, to)
 		}
 		return MayCreate(to)
 	}
-	for { // the missing directory may belong to the device mapper
+	for { // find the nearest existing directory, since /dev/VG may be missing too
 		real, err := filepath.EvalSymlinks(dir)
 		if err == nil {
 			dir = real
@@ -183,7 +183,7 @@ func tooSmall(what string, have, size int64) error {
 	return fmt.Errorf("%w: the %s has %d bytes, the volume %d", ErrSize, what, have, size)
 }
 
-// createFile makes the file under its lock and removes it if that fails halfway.
+// createFile creates and locks a new image file. It removes the file if a later step fails.
 func (im *Image) createFile(o *Options) (err error) {
 	if err := DirThere(o.Path); err != nil {
 		return err
@@ -200,7 +200,7 @@ func (im *Image) createFile(o *Options) (err error) {
 		if err == nil {
 			return
 		}
-		if locked { // otherwise another process owns it by now
+		if locked { // without the lock, the file belongs to another process by now
 			err = errors.Join(err, os.Remove(o.Path))
 		}
 		err = errors.Join(err, f.Close())
@@ -219,7 +219,7 @@ func (o *Options) onCreate(empty bool) error {
 	return o.OnCreate(empty)
 }
 
-// useNew durably sets an empty file's size and uses it.
+// useNew durably extends the empty file f to the volume's size, and makes it the image's backing store.
 func (im *Image) useNew(f *os.File, o *Options) error {
 	if err := f.Truncate(o.Size); err != nil {
 		return fmt.Errorf("make it %d bytes long: %w", o.Size, err)
@@ -295,8 +295,8 @@ func (im *Image) openRegular(o *Options) (err error) {
 	return nil
 }
 
-// openDevice opens it exclusively: O_EXCL fails while it is mounted, part of another device, or held by
-// another process.
+// openDevice opens a block device exclusively: O_EXCL fails while the device is mounted, part of another device, or
+// held by another process.
 func (im *Image) openDevice(o *Options) (err error) {
 	f, err := os.OpenFile(o.Path, os.O_RDWR|unix.O_EXCL, 0)
 	if errors.Is(err, unix.EBUSY) {

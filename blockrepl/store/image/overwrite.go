@@ -16,12 +16,14 @@ import (
 // A bad sector nearby then fails the write although the disk works. Any other failure stays final: a file system may
 // report a lost write only once, so the success of a second try would prove nothing.
 
-// writing calls write, which changes x and may be repeated. The caller holds changing and the stripes of x.
+// writing calls write, which changes the extent x. If unreadable blocks nearby make that fail, it clears them out of
+// the way and calls write again. The caller holds im.changing and the stripe locks of x.
 func (im *Image) writing(x record.Extent, write func() error) error {
 	return im.rewrite(x, write(), write)
 }
 
-// rewrite is writing after a first try, which has returned err.
+// rewrite retries a write of x that has returned err, if unreadable blocks nearby explain the failure. It first evicts
+// them from the page cache, and as a last resort overwrites them with zeroes. For any other failure it returns err.
 func (im *Image) rewrite(x record.Extent, err error, write func() error) error {
 	hindered := func() bool { return err != nil && !isNoSpace(err) && im.sums != nil && im.failed() == nil }
 	if !hindered() {
@@ -39,7 +41,7 @@ func (im *Image) rewrite(x record.Extent, err error, write func() error) error {
 	if !hindered() {
 		return err
 	}
-	im.bad.replace(repair.Set(places).Span(), nil) // only the disk's present answer may justify the loss of a block
+	im.bad.replace(repair.Set(places).Span(), nil) // read them again: only a fresh failure justifies overwriting a block
 	records := im.recordsIn(im.searchAll(places), x, unit)
 	if len(records) == 0 {
 		return err
@@ -57,7 +59,7 @@ func (im *Image) recordBytes() int64 {
 	var n int64
 	switch d := im.bare().(type) {
 	case *file:
-		n, _ = ask(im, func() (int64, error) { // after an error, the block must do
+		n, _ = ask(im, func() (int64, error) { // after an error n is 0, and one block is assumed
 			var st unix.Stat_t
 			err := unix.Fstat(d.fd, &st)
 			return int64(st.Blksize), err
@@ -70,8 +72,8 @@ func (im *Image) recordBytes() int64 {
 	return widened(record.Extent{Hi: min(max(n, 1), recordMax)}, BlockBytes).Hi
 }
 
-// reachOf returns the bytes that a write of x may have to read. A longer change than any write is a hole or a range of
-// zeroes, of which the file system reads only the ends.
+// reachOf returns the ranges that the file system may have to read in order to write x. An x longer than searchMax is a
+// trim or a zeroing, of which the file system reads only the ends.
 func (im *Image) reachOf(x record.Extent, unit int64) []record.Extent {
 	if x.Len() <= searchMax {
 		return []record.Extent{im.around(x, unit)}
@@ -89,17 +91,18 @@ func (im *Image) searchAll(places []record.Extent) (unreadable *DamageError) {
 	return unreadable
 }
 
-// evict drops the clean folios from the page cache, among them those that could not be read. The next write gets one of
-// its own size.
+// evict drops the clean folios around places from the page cache, including those that could not be read. The next
+// write then gets a folio of its own size, which excludes the unreadable neighbours.
 func (im *Image) evict(places []record.Extent) {
 	d := im.osFile()
 	for i := 0; d != nil && i < len(places); i++ {
 		x := widened(places[i], folioMax)
-		_ = im.await(func() error { return unix.Fadvise(d.fd, x.Lo, x.Len(), unix.FADV_DONTNEED) }) // the write shows the result
+		_ = im.await(func() error { return unix.Fadvise(d.fd, x.Lo, x.Len(), unix.FADV_DONTNEED) }) // a failure shows when the write is retried
 	}
 }
 
-// recordsIn returns the records that x touches and of which no block can be read. damage may be nil.
+// recordsIn returns the file system's records (aligned ranges of unit bytes) that overlap x and are entirely unreadable
+// according to damage, which may be nil.
 func (im *Image) recordsIn(damage *DamageError, x record.Extent, unit int64) (records []record.Extent) {
 	if damage == nil {
 		return nil
@@ -114,8 +117,9 @@ func (im *Image) recordsIn(damage *DamageError, x record.Extent, unit int64) (re
 	return records
 }
 
-// giveUp replaces an unreadable record with zeroes. Its blocks keep their sums, so reads still fail until a repair has
-// restored them. Blocks without a sum durably become known bad first, or the zeroes would pass for their content.
+// giveUp overwrites x, an unreadable record of the file system, with zeroes. Its blocks keep their checksums, so reads
+// still fail until a repair has restored them. Blocks without a checksum are first durably marked as bad, or the zeroes
+// would pass for their content.
 func (im *Image) giveUp(x record.Extent, cause error) error {
 	if unsummed := im.unsummed(x); len(unsummed) > 0 {
 		for _, r := range unsummed {
@@ -133,13 +137,14 @@ func (im *Image) giveUp(x record.Extent, cause error) error {
 	im.summer.note(x, cause)
 	p := make([]byte, x.Len())
 	if d, ok := im.bare().(*file); ok {
-		whole := &file{fd: d.fd, step: len(p)} // in one call, or the file system would read the rest
+		whole := &file{fd: d.fd, step: len(p)} // write in one call, or the file system would read the rest of its record
 		return im.await(func() error { return whole.write(p, x.Lo) })
 	}
 	return im.disk.writev([][]byte{p}, x.Lo)
 }
 
-// put writes whole blocks outside of Apply. Any error but a full disk is final. The caller is within altering.
+// put writes whole blocks outside of Apply. Any error but a full disk fails the image for good. The caller runs inside
+// Image.altering, which holds the locks.
 func (im *Image) put(op string, p []byte, off int64) error {
 	x := extentAt(p, off)
 	err := im.writing(x, func() error { return im.disk.writev([][]byte{p}, off) })

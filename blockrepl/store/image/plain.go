@@ -9,16 +9,16 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// plain is a File as a disk. It supports neither holes nor vectored writes; the range beyond the file's end
-// reads as zeroes, and stays unwritten when it is zeroed.
+// plain implements the interface disk for a custom File, as tests and the simulator use. It supports neither holes nor
+// vectored writes. The range beyond the file's end reads as zeroes, and stays unwritten when it is zeroed.
 type plain struct {
 	f    File
 	size int64
 	end  int64 // the file's end as far as known; bytes from here are zero
 }
 
-// openPlain finds the file's end by binary search, since File has no size method. After a crash it may lie
-// beyond the volume's end.
+// openPlain wraps f as a backing store. It finds the file's end by binary search, because File has no size method.
+// After a crash that end may lie beyond the volume's end.
 func openPlain(f File, size int64) (*plain, error) {
 	var failed error
 	end := sort.Search(record.MaxSize, func(at int) bool {
@@ -77,8 +77,8 @@ func (d *plain) zero(off, n int64, _ bool) error {
 	return nil
 }
 
-// segment reports only data. The range after d.end is a hole, but writes to other stripes may move d.end
-// concurrently.
+// segment reports every range as data. The range after d.end is a hole, but segment cannot rely on that, because writes
+// to other stripes may move d.end concurrently.
 func (d *plain) segment(_, end int64) (int64, bool, error) { return end, false, nil }
 
 // prepare clears any data that a crash left beyond the volume's end, like file.prepare.

@@ -15,14 +15,15 @@ import (
 type run struct {
 	kind    record.Kind
 	lo, hi  int64
-	bufs    [][]byte // of a write
-	from    *Origin  // of a write that may be reflinked; it is a run of its own
+	bufs    [][]byte // the data, if the run is a write
+	from    *Origin  // where a write may be reflinked from; such a write is never merged with others
 	written bool     // writeAll has written it
 }
 
 func (r *run) extent() record.Extent { return record.Extent{Lo: r.lo, Hi: r.hi} }
 
-// plan turns a group into runs; it keeps its memory from group to group.
+// plan reduces a group of changes to runs, each of which takes one call to the disk. It reuses its slices from group to
+// group.
 type plan struct {
 	order []placed
 	runs  []run
@@ -36,9 +37,9 @@ type placed struct {
 	turn int
 }
 
-// runsOf returns the runs of a group. Readers see only its result, so it leaves out each change that a later one
-// covers. If the others do not overlap, it sorts them and merges all neighbours. Otherwise it keeps their order
-// and merges only consecutive changes.
+// runsOf returns the runs (contiguous writes, zeroings or trims) that have the same effect as a group of changes.
+// Readers see only the group's result, so it leaves out each change that a later one covers. If the others do not
+// overlap, it sorts them and merges all neighbours. Otherwise it keeps their order and merges only consecutive changes.
 func (p *plan) runsOf(group []Change) []run {
 	p.order = p.order[:0]
 	for i := range group {

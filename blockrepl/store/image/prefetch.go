@@ -14,9 +14,11 @@ import (
 // late or needless costs a read, and never changes what anybody sees. Errors are left to the read that follows.
 
 const (
-	// adviceBytes bounds one request to the kernel, which cuts a longer one to the device's readahead.
+	// adviceBytes bounds one readahead request (fadvise), because the kernel cuts a longer one to the device's
+	// readahead size.
 	adviceBytes = 128 << 10
-	// sumsStride is the distance at which the sums of a long extent are probed, in blocks. It is less than a page of sums covers.
+	// sumsStride is the distance, in blocks, between the checksums that are looked up to load those of a long extent.
+	// It is less than one page of the checksum table covers, so no page is missed.
 	sumsStride = 256
 )
 
@@ -25,7 +27,8 @@ type Prefetcher interface {
 	Prefetch(off, n int64)
 }
 
-// PartlyChanged appends to dst the blocks that a change of x replaces only in part. Apply reads those.
+// PartlyChanged appends to dst the blocks that a change of x replaces only in part. Apply must read those blocks to
+// compute their new checksums.
 func PartlyChanged(dst []record.Extent, x record.Extent) []record.Extent {
 	if x.Len() == 0 {
 		return dst
@@ -41,15 +44,16 @@ func PartlyChanged(dst []record.Extent, x record.Extent) []record.Extent {
 	return dst
 }
 
-// Prefetch asks the disk for the blocks of x, and does not wait for them. It reports whether their sums are in memory;
-// if not, LoadSums gets them. It ignores the part of x beyond the volume's end.
+// Prefetch starts to read the blocks of x into the page cache, and does not wait for them. It reports whether their
+// checksums are in memory; if not, LoadSums gets them. It ignores the part of x beyond the volume's end.
 func (im *Image) Prefetch(x record.Extent) (hasSums bool) {
 	hasSums = true
 	x = im.around(x, BlockBytes)
 	if x.Len() <= 0 {
 		return hasSums
 	}
-	// The stripes keep the request from overtaking the discard of a device, which bypasses the page cache.
+	// Hold the stripe locks, so that the readahead cannot overtake a discard of the device, which bypasses the page
+	// cache.
 	_ = im.before(x.Lo, x.Len(), func() error {
 		var sum [1]sums.Sum
 		for _, block := range probedBlocks(x) {
@@ -63,7 +67,7 @@ func (im *Image) Prefetch(x record.Extent) (hasSums bool) {
 	return hasSums
 }
 
-// advise passes the request on to the store. The caller holds the stripes.
+// advise asks the backing store to read x ahead. The caller holds the stripe locks.
 func (im *Image) advise(x record.Extent) error {
 	if custom, ok := im.bare().(*plain); ok {
 		if f, ok := custom.f.(Prefetcher); ok {
@@ -77,7 +81,7 @@ func (im *Image) advise(x record.Extent) error {
 	}
 	return im.await(func() error {
 		for off := x.Lo; off < x.Hi; off += adviceBytes {
-			if x.Len() > adviceBytes { // a trim of a thin volume must not fill the cache with zeroes
+			if x.Len() > adviceBytes { // skip holes, or a large trim would fill the page cache with zeroes
 				if _, hole, _ := d.segment(off, off+1); hole {
 					continue
 				}
@@ -90,7 +94,8 @@ func (im *Image) advise(x record.Extent) error {
 	})
 }
 
-// LoadSums brings the sums of x into memory. It waits for their disk, but keeps no reader or writer waiting.
+// LoadSums loads the checksums of x into memory. It waits for the disk that holds them, but keeps no reader or writer
+// waiting.
 func (im *Image) LoadSums(x record.Extent) {
 	im.loading.RLock()
 	defer im.loading.RUnlock()
@@ -102,7 +107,8 @@ func (im *Image) LoadSums(x record.Extent) {
 	}
 }
 
-// probedBlocks returns a block of x for each page of sums that x touches, and perhaps more.
+// probedBlocks returns numbers of blocks in x, at least one for each page of the checksum table that x touches. Looking
+// these up loads all those pages.
 func probedBlocks(x record.Extent) (blocks []int64) {
 	lo, hi := blocksOf(x.Lo, x.Len())
 	for block := lo; block < hi; block = (block/sumsStride + 1) * sumsStride {

@@ -32,7 +32,8 @@ func (im *Image) ReadUnlessHole(p []byte, off int64) (hole bool, err error) {
 	return hole, err
 }
 
-// ReadSparse is ReadAt for a copier: it zeroes the parts of p that are holes, and does not read them.
+// ReadSparse fills p like ReadAt, but zeroes the parts of p that are holes instead of reading them. It is for callers
+// that copy an image.
 func (im *Image) ReadSparse(p []byte, off int64) error {
 	hole, err := im.ReadUnlessHole(p, off)
 	if hole {
@@ -63,9 +64,9 @@ func (im *Image) ReadNow(p []byte, off int64) (bool, error) {
 	return ok, nil
 }
 
-// ReadBefore is ReadAt for the caller of Apply, to read data that it is about to overwrite. It works even
-// while torn changes block other reads. It passes damage to Options.OnDamage first, unless the blocks may merely be
-// ahead of their sums.
+// ReadBefore is ReadAt for the caller of Apply, to read data that it is about to overwrite. It works even while changes
+// that a full disk left half applied block other reads. It first passes damage to Options.OnDamage and reads again,
+// except during a redo or after such changes, when intact blocks may differ from their checksums.
 func (im *Image) ReadBefore(p []byte, off int64) error {
 	err := im.readBefore(p, off)
 	if err == nil || im.onDamage == nil || im.Redoing() || im.halt.Load() != nil {
@@ -78,8 +79,9 @@ func (im *Image) ReadBefore(p []byte, off int64) error {
 	return err
 }
 
-// readBefore fails the image if a block is unreadable and a sync fails too. The caller gives unreadable content up,
-// which is right for a bad sector, but a disk that has failed may come back.
+// readBefore does the read of ReadBefore. If a block is unreadable, it tests the disk with an fsync, and fails the
+// image if that fails too. The caller would otherwise treat the block as lost, which is right for a bad sector, but a
+// disk that has failed as a whole may come back.
 func (im *Image) readBefore(p []byte, off int64) error {
 	err := im.before(off, int64(len(p)), func() error { return im.read(p, off) })
 	if damage, ok := errors.AsType[*DamageError](err); !ok || len(damage.Unreadable) == 0 {
@@ -90,8 +92,8 @@ func (im *Image) readBefore(p []byte, off int64) error {
 	return cmp.Or(im.flush(), err)
 }
 
-// SegmentBefore returns the run of data or the hole that starts at off, up to end. Like ReadBefore, it
-// ignores torn changes.
+// SegmentBefore returns the end of the run of data or the hole that starts at off, at most end. Like ReadBefore, it
+// works even while half-applied changes block other reads.
 func (im *Image) SegmentBefore(off, end int64) (to int64, hole bool, err error) {
 	err = im.before(off, end-off, func() (err error) {
 		to, hole, err = im.segment(off, end)
@@ -116,7 +118,8 @@ func (im *Image) before(off, n int64, look func() error) error {
 	return nil
 }
 
-// reading runs look while the extent cannot change, if it may be read.
+// reading calls look under the read locks of the n bytes at off, so that they cannot change. It returns an error
+// instead if they may not be read; see readable.
 func (im *Image) reading(op string, off, n int64, look func() error) error {
 	s := stripesOf(off, max(n, 1))
 	im.locks.rlock(s)
@@ -130,7 +133,8 @@ func (im *Image) reading(op string, off, n int64, look func() error) error {
 	return nil
 }
 
-// readable must be called under the stripes, or Close could intervene.
+// readable returns an error if the image has halted, or if the n bytes at off are withheld or outside the volume. The
+// caller must hold their stripe locks, or Close could intervene.
 func (im *Image) readable(op string, off, n int64) error {
 	if h := im.halt.Load(); h != nil {
 		return h.err

@@ -8,11 +8,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a Mirror that has synced its target. Does: reads back from the disk what it wrote since the last time.
-// Goes to: the end of the move, if that differs.
+// Comes from: a Mirror that has synced its target. Does: reads back from the disk what the Mirror wrote since its
+// previous sync. Goes to: the move, which fails if the bytes differ.
 //
-// The switch deletes the old image, which may be the volume's only one. The sums would show a new disk that damages
-// what it is given, but only after that.
+// Mirror.Switch leads to the deletion of the old image, which may be the volume's only one. The checksums would also
+// reveal a new disk that corrupts writes, but only after that deletion.
 
 // ErrNotKept means that the target of a Mirror returns other bytes than it was given.
 var ErrNotKept = errors.New("the new disk returns other bytes than were written")
@@ -20,7 +20,8 @@ var ErrNotKept = errors.New("the new disk returns other bytes than were written"
 // unread holds the hashes of the blocks that were written and not yet read back, by offset.
 type unread map[int64]uint64
 
-// note records changes, which consist of whole blocks.
+// note records the hash of each block that changes write, and forgets the blocks that they trim. The changes consist of
+// whole blocks.
 func (u unread) note(changes []Change) {
 	for _, c := range changes {
 		if c.Kind != record.KindWrite {
@@ -35,7 +36,8 @@ func (u unread) note(changes []Change) {
 	}
 }
 
-// check reads the blocks past the page cache, and forgets them.
+// check reads the noted blocks from im, bypassing the page cache, and returns ErrNotKept if a hash differs. It then
+// empties u.
 func (u unread) check(im *Image) error {
 	defer clear(u)
 	r := uncached{im: im}

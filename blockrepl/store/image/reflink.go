@@ -15,7 +15,8 @@ import (
 // Comes from: Apply, with a write whose bytes are durable in another file. Does: makes the image share those
 // blocks (FICLONERANGE). Goes to: the file system; or back to Apply, which copies if that fails.
 
-// Origin is an offset in another file. The bytes there must not change while Apply runs.
+// Origin is the place in another file from which a write's bytes can be reflinked. The bytes there must not change
+// while Apply runs.
 type Origin struct {
 	File interface {
 		io.ReaderAt
@@ -33,10 +34,10 @@ type Reflinker interface {
 type reflinks struct {
 	on      atomic.Bool
 	bytes   atomic.Int64
-	refused func(error) // may be nil
+	refused func(error) // Options.OnReflinkRefused; may be nil
 }
 
-// Reflinks reports whether Apply makes use of Change.From.
+// Reflinks reports whether Apply reflinks the writes that have a Change.From, instead of copying their data.
 func (im *Image) Reflinks() bool { return im.reflinks.on.Load() }
 
 // Reflinked returns the bytes that were reflinked since Open.
@@ -82,8 +83,9 @@ func (d *file) reflinksFrom(dir string) error {
 	return probeReflink(d.fd, dir)
 }
 
-// probeReflink reflinks an empty file in dir into fd. That passes all checks of the kernel and changes nothing.
-// Other file systems with reflinks, such as ZFS, have not been through the crash tests.
+// probeReflink returns nil if the file fd can reflink from files in dir. It tests that by reflinking an empty file,
+// which passes all checks of the kernel and changes nothing. It accepts only XFS and btrfs, because other file systems
+// with reflinks, such as ZFS, have not been through the crash tests.
 func probeReflink(fd int, dir string) error {
 	var on unix.Statfs_t
 	if err := unix.Fstatfs(fd, &on); err != nil {

@@ -12,13 +12,15 @@ import (
 //
 // It compares the bytes themselves while the relative cannot change, so it needs no knowledge of their history.
 
-// ShareWith names images on the target's file system, the most similar first. Call it before Next.
+// ShareWith names related images on the target's file system, such as clones, the most similar first. The Mirror
+// reflinks equal blocks from them instead of writing these blocks. Call it before Next.
 func (m *Mirror) ShareWith(relatives []*Image) {
 	m.relatives = relatives
 	m.theirs = make([]byte, readStep)
 }
 
-// share reflinks the blocks of changes that a relative has, and returns the changes that are left to apply.
+// share reflinks into the target those blocks of changes that a related image has too; see ShareWith. It returns the
+// changes that are left to apply.
 func (m *Mirror) share(changes []Change) (left []Change, sharedBytes int64) {
 	for i := 0; i < len(m.relatives) && m.fresh; i++ {
 		left = nil
@@ -44,8 +46,8 @@ func appendPart(list []Change, write *Change, lo, hi int64) []Change {
 	return append(list, Change{Kind: record.KindWrite, Off: lo, Len: hi - lo, Data: write.Data[lo-write.Off : hi-write.Off]})
 }
 
-// reflinkEqual gives the target the whole blocks of a write that the relative has too, and returns them. It hides any
-// error, because the caller then writes the rest.
+// reflinkEqual reflinks into the target the whole blocks of write that the image relative has at the same offsets, and
+// returns them. It ignores errors, because the caller writes all other blocks anyway.
 func (m *Mirror) reflinkEqual(relative *Image, write *Change) (shared []record.Extent) {
 	theirs := m.theirs[:min(write.Len, max(0, relative.Size()-write.Off))&^(BlockBytes-1)]
 	if len(theirs) == 0 {
@@ -73,7 +75,8 @@ func (m *Mirror) reflinkEqual(relative *Image, write *Change) (shared []record.E
 	return shared
 }
 
-// equalBlocks returns the runs of blocks of a that b has too. Both lie at off, and b is not shorter.
+// equalBlocks returns the extents of whole blocks in which a and b are equal. Both buffers begin at image offset off,
+// and b is at least as long as a.
 func equalBlocks(a, b []byte, off int64) (list []record.Extent) {
 	for at := int64(0); at < int64(len(a)); at += BlockBytes {
 		if bytes.Equal(a[at:at+BlockBytes], b[at:at+BlockBytes]) {

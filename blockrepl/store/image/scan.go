@@ -13,8 +13,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Segment is a run of the image. A hole reads as zeroes and takes no space; any
-// other run may read as anything.
+// Segment is a range of the image that is either a hole or data. A hole reads as zeroes and takes no space; data may
+// read as anything.
 type Segment struct {
 	record.Extent
 	Hole bool // not allocated
@@ -57,7 +57,8 @@ func (im *Image) IsHole(off, n int64) (hole bool, err error) {
 	return hole, err
 }
 
-// isHole maps one byte first, because the search for the end of data may walk all extents of the file.
+// isHole reports whether the n bytes at off are all a hole. It checks the first byte by itself, because finding the end
+// of a run of data may walk all extents of the file.
 func (im *Image) isHole(off, n int64) (bool, error) {
 	if _, hole, err := im.segment(off, off+min(n, 1)); !hole || err != nil {
 		return false, err
@@ -80,16 +81,18 @@ func (im *Image) HashBlocks(dst []uint64, off, n, block int64) ([]uint64, error)
 	return im.hashBlocks(dst, off, n, block, false)
 }
 
-// HashAndSum is HashBlocks for the target of a resync, which nothing else changes. It also gives sums to the blocks that
-// have none, since the resync either confirms or replaces them. off and block must be multiples of BlockBytes.
+// HashAndSum is HashBlocks for the target of a resync, which nothing else changes. It also stores checksums for the
+// blocks that have none, which is safe because the resync either confirms or replaces these blocks. off and block must
+// be multiples of BlockBytes.
 func (im *Image) HashAndSum(off, n, block int64) ([]uint64, error) {
 	return im.hashBlocks(nil, off, n, block, im.sums != nil)
 }
 
-// sumPiece sets the missing sums of the blocks at off from their content p, which is undefined for a hole.
+// sumPiece stores checksums for those blocks at off that have none, computed from their content p. For a hole, only the
+// length of p is used.
 func (im *Image) sumPiece(off int64, p []byte, hole bool) {
 	x := record.Extent{Lo: off, Hi: off + int64(len(p))}
-	_ = im.altering("sum", off, x.Len(), func(_, _ int64) error { // after an error they have no sums
+	_ = im.altering("sum", off, x.Len(), func(_, _ int64) error { // after an error the blocks stay without checksums
 		for _, r := range im.unsummed(x) {
 			lo, hi := blocksOf(r.Lo, r.Len())
 			u := sums.Update{Lo: lo, Hi: hi, Fill: sums.Zero}
@@ -161,8 +164,8 @@ func (im *Image) IsZero(off, n int64) (bool, error) {
 	return true, nil
 }
 
-// scan calls see for the extent, in pieces of len(buf), each read by readPiece. It passes damaged pieces too, and returns
-// their damage at the end.
+// scan reads the n bytes at off in pieces of len(buf), and calls see with each piece and its extents that are not
+// holes. It passes damaged pieces too, and returns all their damage at the end.
 func (im *Image) scan(op string, off, n int64, buf []byte, see func(p []byte, off int64, stored []record.Extent)) error {
 	if err := im.check(op, off, n); err != nil {
 		return err
@@ -186,8 +189,8 @@ func (im *Image) scan(op string, off, n int64, buf []byte, see func(p []byte, of
 	return nil
 }
 
-// readPiece fills p, and returns the extents of Stored within it. It reads only those. If there are none, it leaves p
-// untouched.
+// readPiece fills p from off, and returns the extents in that range that Image.Stored would yield. It reads only these,
+// and zeroes the rest of p. If there are none, it leaves p untouched.
 func (im *Image) readPiece(op string, p []byte, off int64) (stored []record.Extent, err error) {
 	err = im.reading(op, off, int64(len(p)), func() (err error) {
 		stored, err = im.readExtents(p, off, true)
@@ -225,7 +228,7 @@ func (im *Image) ZeroAll(ctx context.Context, progress func(done, size int64)) e
 			progress(off, size)
 		}
 	}
-	err := im.altering("zero", 0, size, func(lo, hi int64) error { // the holes may have had no sums
+	err := im.altering("zero", 0, size, func(lo, hi int64) error { // the skipped holes may have no checksums yet
 		im.setSums(sums.Update{Lo: lo, Hi: hi, Fill: sums.Zero})
 		return nil
 	})
@@ -235,7 +238,7 @@ func (im *Image) ZeroAll(ctx context.Context, progress func(done, size int64)) e
 	return im.Sync()
 }
 
-// segmentLocked is segment under the stripes.
+// segmentLocked takes the stripe locks itself, and returns the end of the run of data or hole that begins at off.
 func (im *Image) segmentLocked(off, end int64) (to int64, hole bool, err error) {
 	err = im.reading("map", off, end-off, func() (err error) {
 		to, hole, err = im.segment(off, end)

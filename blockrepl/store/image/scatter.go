@@ -16,9 +16,9 @@ import (
 // Through the page cache that call is not asynchronous: it makes the same copies as pwrite, one after the other.
 // It only saves system calls. io_uring would hand such writes to other threads on ext4.
 
-// scatter writes the small runs and marks them as written. It leaves out a run that was written only in part,
-// and all runs if the kernel refuses the calls. After an error it starts no further call, and returns the run
-// that failed.
+// scatter writes the small runs in batches, with one io_submit call for each batch, and marks them as written. It
+// leaves a run unmarked if it was written only in part, and all runs if the kernel refuses the calls. After an error it
+// starts no further call, and returns the run that failed.
 func (d *file) scatter(runs []run) (*run, error) {
 	if !d.worthScattering(runs) {
 		return nil, nil
@@ -48,7 +48,7 @@ func (d *file) small(r *run) bool {
 	return r.kind == record.KindWrite && r.from == nil && len(r.bufs) == 1 && len(r.bufs[0]) <= d.step
 }
 
-// worthScattering reports whether enough runs are small.
+// worthScattering reports whether runs has enough small writes that batching them with io_submit pays.
 func (d *file) worthScattering(runs []run) bool {
 	n := 0
 	for i := range runs {
@@ -59,8 +59,9 @@ func (d *file) worthScattering(runs []run) bool {
 	return n >= scatterLeast
 }
 
-// settle marks the runs that were written whole, and returns the most serious error. It must not rely on a retry to see
-// an error again, since some file systems report each error only once.
+// settle evaluates the outcomes of an io_submit: it marks the runs that were written in full, and returns the most
+// serious error. It must not drop an error in the hope that a retry reports it again, because some file systems report
+// each error only once.
 func settle(runs []run, outcomes []outcome) (failed *run, err error) {
 	for _, o := range outcomes {
 		r := &runs[o.index]
@@ -99,7 +100,7 @@ const opPwrite = 1 // IOCB_CMD_PWRITE
 
 // queue is a context of Linux's asynchronous I/O, with the memory for one call.
 type queue struct {
-	id       uintptr // 0: broken
+	id       uintptr // the kernel's aio_context_t; 0 once it was destroyed after an error
 	requests [scatterMax]request
 	list     [scatterMax]*request
 	outcomes [scatterMax]outcome
@@ -113,7 +114,7 @@ func (q *queue) set(n, fd, index int, r *run) {
 	q.list[n] = &q.requests[n]
 }
 
-// submit makes the first n requests, or as many as the kernel takes, and returns their outcomes. No write is under
+// submit submits the first n requests, or as many as the kernel takes, and waits for their outcomes. No write is under
 // way when it returns. If it cannot collect the outcomes, it reports an I/O error.
 func (q *queue) submit(n int) []outcome {
 	if n == 0 {
@@ -133,7 +134,8 @@ func (q *queue) submit(n int) []outcome {
 		default:
 			_, _, _ = unix.Syscall(unix.SYS_IO_DESTROY, q.id, 0, 0) // waits for the writes
 			q.id = 0
-			// The outcomes of the other writes are lost, and one may have been an error.
+			// Report EIO, because the outcomes of the remaining writes are lost, and one of them may have been an
+			// error.
 			q.outcomes[done] = outcome{index: q.requests[done].index, result: -int64(unix.EIO)}
 			return q.outcomes[:done+1]
 		}
@@ -141,17 +143,18 @@ func (q *queue) submit(n int) []outcome {
 	return q.outcomes[:taken]
 }
 
-// queuePool lends queues to all images of the process, because the kernel limits their total size on a host
-// (fs.aio-max-nr). They last until the process ends.
+// queuePool shares a few contexts for asynchronous I/O among all images of the process, because the kernel limits their
+// total size on a host (fs.aio-max-nr). The contexts last until the process ends.
 type queuePool struct {
 	mu   sync.Mutex
 	idle []*queue
-	made int // attempts to make one, including those that failed
+	made int // attempts to create a queue, including those that failed
 }
 
 var queues queuePool
 
-// take returns a queue, or nil if none is free. It does not wait, since the others may be held by hung disks.
+// take returns a free queue for asynchronous I/O, or nil if there is none. It does not wait, because the busy queues
+// may be stuck on hung disks.
 func (p *queuePool) take() *queue {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -13,7 +13,8 @@ import (
 // XFS from setting space aside for them. Goes to: the file system.
 
 const (
-	// sharedWindows and sharedExtents bound the work of one measurement: it looks at the first extents of each window.
+	// SharedOf samples a file: it divides the file into sharedWindows parts, and looks at the first sharedExtents
+	// extents of each.
 	sharedWindows = 16
 	sharedExtents = 128
 
@@ -35,7 +36,7 @@ func SharedOf(path string) float64 {
 	return shared(int(f.Fd()), record.Extent{Hi: st.Size()})
 }
 
-// Shared is SharedOf for an extent of the image.
+// Shared estimates the fraction of the image's blocks in x that another file uses too; see SharedOf.
 func (im *Image) Shared(x record.Extent) (fraction float64) {
 	_ = im.before(x.Lo, x.Len(), func() (err error) { // the next change reports a failed image
 		if d := im.regularFile(); d != nil {
@@ -46,7 +47,8 @@ func (im *Image) Shared(x record.Extent) (fraction float64) {
 	return fraction
 }
 
-// regularFile returns the file below an image, or nil for a device and a File.
+// regularFile returns the image's backing store if that is a regular file. It returns nil for a device or a custom
+// File.
 func (im *Image) regularFile() *file {
 	if d, ok := im.bare().(*file); ok && !d.device {
 		return d
@@ -63,7 +65,7 @@ func shared(fd int, x record.Extent) float64 {
 			return 0
 		}
 		weight := 1.0
-		if last := &m.extents[sharedExtents-1]; m.mapped == sharedExtents { // they stand for the rest of the window
+		if last := &m.extents[sharedExtents-1]; m.mapped == sharedExtents { // the window may have more extents, so extrapolate from these
 			weight = max(1, float64(hi-lo)/float64(int64(last.logical+last.length)-lo))
 		}
 		for _, e := range m.extents[:m.mapped] {
@@ -98,9 +100,9 @@ const (
 	xfsEOFBlocksFormat = 1
 )
 
-// limitCopyOnWrite makes XFS allocate only the blocks that a write changes. By default it sets 128 KiB aside for each
-// write to a shared block, and counts them as used while the file is open. A size that the operator has chosen stays.
-// If the call fails, as without reflinks, ReleaseSetAside remains.
+// limitCopyOnWrite makes XFS allocate only the blocks that a write changes. By default XFS sets 128 KiB aside for each
+// write to a shared block, and counts them as used while the file is open. A size that the operator has chosen stays. A
+// failure, as on XFS without reflinks, is ignored, because ReleaseSetAside can still free that space.
 func limitCopyOnWrite(fd int) {
 	var on unix.Statfs_t
 	var attr fsxattr
@@ -133,7 +135,7 @@ func ReleaseSetAside(dir string) {
 	}
 	defer unix.Close(fd)
 	if int64(on.Bavail)*int64(on.Bsize) < syncBelow {
-		_ = unix.Syncfs(fd) // each file's own fsync still reports a lost write
+		_ = unix.Syncfs(fd) // an error can be ignored: each file's own fsync still reports a lost write
 	}
 	if on.Type == unix.XFS_SUPER_MAGIC {
 		_ = ioctl(fd, xfsIocFreeEOF, unsafe.Pointer(&eofBlocks{version: xfsEOFBlocksFormat, flags: xfsEOFBlocksSync}))

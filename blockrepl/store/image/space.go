@@ -21,8 +21,8 @@ type SpaceNeed struct {
 	Total int64
 }
 
-// SpaceNeed returns the image's SpaceNeed without blocking. It returns false during an apply or if the image has
-// halted. It also notices that the image has been preallocated.
+// SpaceNeed returns how much space the image may still need, without blocking. It returns false during an apply or if
+// the image has halted. As a side effect it detects that the operator has preallocated the file.
 func (im *Image) SpaceNeed() (SpaceNeed, bool) {
 	quiet := im.changing.TryLock()
 	if quiet {
@@ -48,8 +48,8 @@ func (im *Image) KeepBlocks(keep bool) { im.backing().keepBlocks(keep) }
 
 func (d *file) keepBlocks(keep bool) { d.keeps.Store(keep && d.allocation.preallocated()) }
 
-// CanFree reports whether a trim in the place of a change of that kind would give space to a file system. Zeroes never
-// take the blocks of a preallocated image.
+// CanFree reports whether applying a trim in place of a change of that kind would free space on the given file system.
+// For a preallocated image that holds only if the change is a trim itself, because zeroing must keep its blocks.
 func (im *Image) CanFree(kind record.Kind, fileSystem uint64) bool {
 	d := im.regularFile()
 	return d != nil && d.fileSystem == fileSystem && d.punches && !d.keeps.Load() && (kind == record.KindTrim || !d.allocation.preallocated())

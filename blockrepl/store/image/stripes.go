@@ -5,7 +5,7 @@ import (
 	"sync"
 )
 
-// stripeSet is a set of stripes, one bit each.
+// stripeSet selects some of an image's 64 stripe locks, one bit each. Each MiB of the image belongs to one stripe.
 type stripeSet uint64
 
 // stripesOf returns the stripes of n bytes at off; none for n = 0.
@@ -46,7 +46,8 @@ func (l *stripeLocks) rlock(s stripeSet) {
 	}
 }
 
-// tryRLock takes all or none, without waiting.
+// tryRLock takes the read locks of all stripes in s without waiting. If one is unavailable, it takes none and returns
+// false.
 func (l *stripeLocks) tryRLock(s stripeSet) bool {
 	for left := s; left != 0; left &= left - 1 {
 		if !l[bits.TrailingZeros64(uint64(left))].TryRLock() {

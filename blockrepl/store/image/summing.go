@@ -19,33 +19,34 @@ import (
 // durable before the block changes. If the stored sum does not match, the redo keeps it and replays the partial writes.
 // The block matches again after the last write whose sum was stored, unless the rest of it is damaged.
 
-// summer is the state of summing. Image.changing guards it.
+// summer holds the state for computing the sums (checksums) of the blocks that Apply changes. Image.changing guards it.
 type summer struct {
 	updates []sums.Update
 	values  []sums.Sum
-	// edges are the blocks that the group changes in part. A few that have no valid sum are kept, because later groups
-	// may overwrite the rest of them.
+	// edges holds the blocks that the current group of changes overwrites only in part, by block number. A few that
+	// have no valid checksum are kept for later groups, which may overwrite the rest of them.
 	edges   map[int64]*edge
-	partial bool // the group has such a change
-	used    bool // some group was summed
+	partial bool // the current group changes some block only in part
+	used    bool // checksums were computed for some change since Open
 
-	suspects map[int64]struct{} // blocks that did not match during a redo
-	flushed  bool               // the image was synced since the redo began
-	found    *DamageError       // for Options.OnDamage, when the locks are released
+	suspects map[int64]struct{} // blocks that did not match their checksums during a redo
+	flushed  bool               // the image was fsynced since the redo began
+	found    *DamageError       // damage to report to Options.OnDamage once the locks are released
 }
 
-// edge is a block that is changed in part.
+// edge is a block that a change overwrites only in part. Its whole content is needed to compute its new checksum.
 type edge struct {
 	bytes      [BlockBytes]byte
-	right      bool     // all of bytes
-	stored     sums.Sum // the block's stored sum, until right is set
-	unread     sums.Sum // the stored sum of an unreadable block, before it was marked as bad
+	right      bool     // all of bytes is known to be correct
+	stored     sums.Sum // the block's stored checksum, which stays in force until right is set
+	unread     sums.Sum // the stored checksum of an unreadable block, before it was marked as bad
 	covered    uint8    // a bit for each sector that has been overwritten, and so is valid
-	damaged    bool     // this group found the damage
+	damaged    bool     // the current group found the block to be damaged
 	unreadable error
 }
 
-// sumGroup fills summer.updates. It reads without the stripes, since only its caller changes the image.
+// sumGroup computes the new checksums of the blocks that group changes, into summer.updates. It reads the image without
+// the stripe locks, because only its caller changes the image.
 func (im *Image) sumGroup(group []Change) {
 	s := &im.summer
 	s.updates = s.updates[:0]
@@ -69,8 +70,8 @@ func (im *Image) sumGroup(group []Change) {
 	}
 }
 
-// covers reports whether c replaces all of a block. It is never true for a short last block, since the volume may have
-// grown by the time of a redo.
+// covers reports whether c replaces all of a block. It is never true for a short last block, because the volume may
+// have grown by the time that c is replayed after a crash.
 func (c *Change) covers(block int64) bool {
 	return c.Off <= block*BlockBytes && (block+1)*BlockBytes <= c.Off+c.Len
 }
@@ -96,7 +97,8 @@ func (s *summer) dropEdges(lo, hi int64) {
 	}
 }
 
-// sumEdge sums a block that c changes in part. earlier are the changes of the group before c.
+// sumEdge computes the new checksum of a block that c changes only in part. If the rest of the block is not known to be
+// correct, the block gets no new checksum. earlier are the changes of the group before c.
 func (im *Image) sumEdge(block int64, c *Change, earlier []Change) {
 	s := &im.summer
 	e := s.edges[block]
@@ -114,7 +116,7 @@ func (im *Image) sumEdge(block int64, c *Change, earlier []Change) {
 	s.partial = true
 }
 
-// overlay applies the part of c that lies in the block.
+// overlay applies to e.bytes the part of c that lies in the block, and notes which sectors c overwrites.
 func (e *edge) overlay(block int64, c *Change) {
 	start := block * BlockBytes
 	lo := max(c.Off-start, 0)
@@ -129,8 +131,8 @@ func (e *edge) overlay(block int64, c *Change) {
 	}
 }
 
-// loadEdge returns a block's content after the earlier changes. The last of them that touches the block, if any, must
-// cover all of it.
+// loadEdge returns a block's content after the changes in earlier, and verifies it if it comes from the disk. The last
+// of these changes that touches the block, if any, must cover all of the block.
 func (im *Image) loadEdge(block int64, earlier []Change) *edge {
 	e := new(edge)
 	for i := len(earlier) - 1; i >= 0; i-- {
@@ -141,7 +143,7 @@ func (im *Image) loadEdge(block int64, earlier []Change) *edge {
 		}
 	}
 	x := im.extentOf(block, block+1)
-	e.covered = uint8(0xff << (x.Len() / sector)) // the padding of a short block
+	e.covered = uint8(0xff << (x.Len() / sector)) // the zero padding of a short last block counts as valid
 	p := e.bytes[:x.Len()]
 	e.unreadable = im.readEdge(p, x.Lo)
 	e.stored = im.sumOf(block)
@@ -155,7 +157,7 @@ func (im *Image) loadEdge(block int64, earlier []Change) *edge {
 	case e.stored == sums.Of(block, e.bytes[:]):
 		e.right = true
 	case e.stored != sums.Bad && im.unsettled():
-		if len(im.summer.suspects) < suspectsMax { // the others stay wrong without being marked
+		if len(im.summer.suspects) < suspectsMax { // beyond the limit, a damaged block is not marked as bad, but still fails its checksum
 			im.summer.suspects[block] = struct{}{}
 		}
 	default:
@@ -165,7 +167,8 @@ func (im *Image) loadEdge(block int64, earlier []Change) *edge {
 	return e
 }
 
-// readEdge reads one block. A failure costs the block, so the disk gets another try.
+// readEdge reads one block that is about to be changed in part. After a failure it tries again past the page cache,
+// because a block that stays unreadable is lost.
 func (im *Image) readEdge(p []byte, off int64) error {
 	if im.fetch(p, off) == nil {
 		return nil
@@ -186,14 +189,17 @@ func (im *Image) sumOf(block int64) sums.Sum {
 	return s[0]
 }
 
-// unsettled reports whether sums may be ahead of the image or behind it. The caller holds changing.
+// unsettled reports whether intact blocks may differ from their checksums: during a redo, or while a full disk has left
+// changes half applied. The caller holds im.changing.
 func (im *Image) unsettled() bool { return im.redoing.Load() || im.torn.left > 0 }
 
-// storeSums sets the sums of the group that is about to be written. The caller holds its stripes.
+// storeSums stores the checksums of the group of changes that is about to be written. If the group changes a block in
+// part, it makes them durable first. The caller holds the group's stripe locks.
 func (im *Image) storeSums() error {
 	s := &im.summer
 	if s.partial && im.redoing.Load() && !s.flushed {
-		// The new sums cover bytes that a killed process may have left in the page cache.
+		// Sync the image first, because the new checksums cover bytes that a killed process may have left only in the
+		// page cache.
 		if err := im.flush(); err != nil {
 			return err
 		}
@@ -206,8 +212,8 @@ func (im *Image) storeSums() error {
 	return nil
 }
 
-// finishEdges notes the damage that the group leaves, and overwrites its unreadable blocks with zeroes: the kernel
-// would have to read them to change a part. The caller holds the stripes.
+// finishEdges records which partly changed blocks of the group are damaged. It overwrites the unreadable ones with
+// zeroes, because the kernel would have to read them to change a part. The caller holds the stripe locks.
 func (im *Image) finishEdges() (err error) {
 	s := &im.summer
 	if !s.partial {
@@ -219,7 +225,7 @@ func (im *Image) finishEdges() (err error) {
 			err = im.writing(x, func() error { return im.disk.writev([][]byte{zeroes[:x.Len()]}, x.Lo) })
 			im.changed(x.Lo, x.Len())
 		}
-		if e.unreadable != nil && err != nil { // the whole disk may have failed, and return with the block intact
+		if e.unreadable != nil && err != nil { // restore the checksum: the whole disk may have failed, and return with the block intact
 			im.sums.Set(sums.Update{Lo: b, Hi: b + 1, Fill: e.unread})
 			im.sums.Sync()
 		}
@@ -238,7 +244,8 @@ func (im *Image) finishEdges() (err error) {
 	return err
 }
 
-// note adds a block to found. Groups come in any order, so finishChange sorts them.
+// note adds the damaged extent x to s.found, as unreadable if that error is not nil, and otherwise as wrong. Extents
+// come in any order, so finishChange sorts them.
 func (s *summer) note(x record.Extent, unreadable error) {
 	if s.found == nil {
 		s.found = &DamageError{}
@@ -251,7 +258,8 @@ func (s *summer) note(x record.Extent, unreadable error) {
 	}
 }
 
-// settle marks the suspects that still do not match as bad, once everything has been applied again.
+// settle checks again the blocks that did not match their checksums during a redo, once all changes have been applied
+// again. It marks those that still do not match as bad.
 func (im *Image) settle() {
 	s := &im.summer
 	if len(s.suspects) == 0 || im.unsettled() || im.halt.Load() != nil {
@@ -271,7 +279,7 @@ func (im *Image) settle() {
 	clear(s.suspects)
 }
 
-// finishChange releases changing, and then reports the damage that was found under it.
+// finishChange unlocks im.changing, and then passes the damage that was found under that lock to Options.OnDamage.
 func (im *Image) finishChange() {
 	var found *DamageError
 	if im.sums != nil && im.failed() == nil {
@@ -288,17 +296,20 @@ func (im *Image) finishChange() {
 	}
 }
 
-// BeginRedo declares that the image may hold changes that are about to be applied again. Call it after Open.
+// BeginRedo starts crash recovery: it declares that the image may already hold changes that are about to be applied
+// again. Call it after Open.
 func (im *Image) BeginRedo() { im.redoing.Store(true) }
 
-// EndRedo declares that every change that the image may have held at Open has been applied again.
+// EndRedo ends crash recovery: it declares that every change that the image may have held at Open has been applied
+// again.
 func (im *Image) EndRedo() {
 	im.changing.Lock()
 	defer im.finishChange()
 	im.redoing.Store(false)
 }
 
-// AbandonRedo ends a redo halfway, for an image that is about to be compared with another and overwritten.
+// AbandonRedo ends crash recovery (see BeginRedo) before it is complete. It is for an image that is about to be
+// compared with another and overwritten.
 func (im *Image) AbandonRedo() {
 	im.changing.Lock()
 	defer im.changing.Unlock()
@@ -306,6 +317,6 @@ func (im *Image) AbandonRedo() {
 	clear(im.summer.suspects)
 }
 
-// Redoing reports whether the image is between BeginRedo and its end. Blocks may then differ from their sums
-// without being damaged.
+// Redoing reports whether crash recovery is under way: BeginRedo was called, but not yet EndRedo or AbandonRedo. Blocks
+// may then differ from their checksums without being damaged.
 func (im *Image) Redoing() bool { return im.redoing.Load() }

@@ -22,7 +22,8 @@ import (
 type Thin interface {
 	// Chunk returns the pool's unit of allocation, in bytes.
 	Chunk() int64
-	// Reserve sets aside n bytes of the pool, or returns false. With crowded, the caller should sync soon.
+	// Reserve sets aside n bytes of the pool, or returns false. If crowded is true, the caller should sync soon, which
+	// releases its reservations.
 	Reserve(n int64) (ok, crowded bool)
 	// Release returns reserved bytes whose writes have reached the device.
 	Release(n int64)
@@ -41,10 +42,11 @@ type ThinSpace struct {
 	Pool        uint64 // the pool's device number
 }
 
-// settleLeast is the smallest reservation, in bytes, for which an image syncs early because its pool is crowded.
+// settleLeast is how many bytes an image must have reserved before it syncs early, to release them to a thin pool that
+// is short of space.
 const settleLeast = 4 << 20
 
-// thin is a device of a thin pool as a disk.
+// thin implements the interface disk for a device in a thin pool.
 type thin struct {
 	*file
 	direct  *file // the same device, read with O_DIRECT
@@ -52,13 +54,14 @@ type thin struct {
 	chunk   int64
 	discard func(off, n int64) error
 
-	// Invariant: a chunk outside the set used reads as zeroes on the device itself. The image's writer owns it.
+	// used holds the pool's chunks that may have data. Invariant: any other chunk reads as zeroes on the device itself.
+	// Only the image's writer uses the set.
 	used    chunkSet
-	dataEnd atomic.Int64 // of the last chunk that used has ever held, in bytes
+	dataEnd atomic.Int64 // the end offset of the highest chunk that was ever in used
 
 	mu       sync.Mutex // guards touched and reserved; held over a write, so that no sync releases its reservation early
 	touched  map[int64]struct{}
-	reserved int64 // bytes; more than the chunks in touched after a discard
+	reserved int64 // bytes reserved in the pool; after a discard, more than touched accounts for
 
 	// syncing serializes syncs and guards failed. The kernel reports a lost write to only one sync, which may be one
 	// that a write started instead of the checkpoint's.
@@ -66,10 +69,11 @@ type thin struct {
 	failed  error
 }
 
-// useThin wraps the device that openDevice has opened. It takes over direct, even after an error.
+// useThin makes the thin device d the image's backing store. direct is the same device, opened with O_DIRECT. useThin
+// owns direct from now on, and closes it after an error.
 func (im *Image) useThin(d, direct *file, o *Options) error {
 	t := &thin{file: d, direct: direct, pool: o.Thin, chunk: o.Thin.Chunk(), discard: d.blkDiscard, touched: map[int64]struct{}{}}
-	if err := t.sync(); err != nil { // so that the pool has counted everything
+	if err := t.sync(); err != nil { // sync first, so that the pool has allocated the chunks of all cached writes
 		return errors.Join(err, direct.close())
 	}
 	allocated, end, err := o.Thin.Allocation()
@@ -115,13 +119,14 @@ func (t *thin) writev(bufs [][]byte, off int64) error {
 		case settled || reserved == 0:
 			return fmt.Errorf("its thin pool is full: %w", unix.ENOSPC)
 		}
-		if err := t.sync(); err != nil { // much of the reservation may be for chunks that were allocated before
+		if err := t.sync(); err != nil { // release the reservations and retry: many may be for chunks that were already allocated
 			return err
 		}
 	}
 }
 
-// reserve reserves the chunks of an extent that no write has touched since the last sync. The caller holds mu.
+// reserve reserves space in the thin pool for those chunks of [off, end) that no write has touched since the last sync.
+// The caller holds t.mu.
 func (t *thin) reserve(off, end int64) (ok, crowded bool) {
 	var n int64
 	for i := off / t.chunk; i*t.chunk < end; i++ {
@@ -162,8 +167,8 @@ func (t *thin) sync() error {
 	return t.failed
 }
 
-// prepare grows the device. A failure counts as lack of space, so that the volume waits and retries: the
-// resize has its number, and would fail every server that has the same problem.
+// prepare grows the thin device for a resize. It reports a failure as lack of space, so that the volume waits and
+// retries. The resize is already in the journal, so a final error would fail every server that has the same problem.
 func (t *thin) prepare(size int64, _ func(done, total int64)) (wrote bool, err error) {
 	if size <= t.size {
 		return false, nil
@@ -174,15 +179,16 @@ func (t *thin) prepare(size int64, _ func(done, total int64)) (wrote bool, err e
 	return true, t.zero(t.size, size-t.size, true)
 }
 
-// segment reports only the hole after the last chunk, because the kernel reveals no others. It asks the pool as well,
-// so that a comparison of copies sees what another program has written there.
+// segment reports only the range after the device's last allocated chunk as a hole, because the kernel reveals no other
+// holes. It checks that range with the pool as well, so that a comparison of copies sees what another program has
+// written there.
 func (t *thin) segment(off, end int64) (int64, bool, error) {
 	if data := t.dataEnd.Load(); off < data {
 		return min(data, end), false, nil
 	}
 	switch _, data, err := t.pool.Allocation(); {
 	case err != nil:
-		return end, false, nil // reading it is always right
+		return end, false, nil // reporting data is always safe, since the caller then reads it
 	case off < data:
 		return min(data, end), false, nil
 	}
@@ -204,13 +210,14 @@ func (t *thin) spaceNeed() (SpaceNeed, error) {
 	return SpaceNeed{Left: max(0, t.size-s.Allocated), Spare: unknownSpare, FileSystem: s.Pool, Total: s.Total}, err
 }
 
-// close releases the reservations. The last close of a device writes its cache back.
+// close closes the device and releases its reservations in the pool. No sync is needed, because the last close of a
+// device writes its cache back.
 func (t *thin) close() error {
 	defer t.pool.Release(t.reserved)
 	return errors.Join(t.direct.close(), t.file.close())
 }
 
-// osFile returns the file or device below an image, or nil for a File.
+// osFile returns the file or block device that backs the image, or nil for a custom File.
 func (im *Image) osFile() *file {
 	if t, ok := im.bare().(*thin); ok {
 		return t.file

@@ -14,7 +14,8 @@ import (
 // it inside a chunk, and the pool then ignores both halves. So each chunk that may have held data is read back, and is
 // overwritten with zeroes if it still does.
 
-// zero discards first, because on a full pool the writes may need that space.
+// zero makes the n bytes at off read as zeroes. It discards the whole chunks before it overwrites the partial ones at
+// the ends, because on a full pool the writes may need the freed space.
 func (t *thin) zero(off, n int64, _ bool) error {
 	lo := (off + t.chunk - 1) / t.chunk * t.chunk
 	hi := (off + n) / t.chunk * t.chunk
@@ -56,7 +57,8 @@ func (t *thin) readBack(first, end int64) error {
 		if lo == hi {
 			return nil
 		}
-		// A chunk that is overwritten returns to the set: the next discard may drop its zeroes from the cache.
+		// A chunk that overwrite has to zero returns to t.used, because the next discard may drop those zeroes from the
+		// page cache.
 		t.used.remove(lo, hi)
 		if err := t.overwrite(t.direct, lo*t.chunk, hi*t.chunk); err != nil {
 			t.used.add(lo, hi)
@@ -66,7 +68,8 @@ func (t *thin) readBack(first, end int64) error {
 	}
 }
 
-// overwrite writes zeroes over the parts of an extent that hold data in from, and so allocates no new chunk.
+// overwrite reads [off, end) through from, and writes zeroes over the parts that are not zero yet. So it allocates no
+// new chunk in the pool.
 func (t *thin) overwrite(from *file, off, end int64) error {
 	buf := pageAligned(min(end-off, scanBuffer))
 	for off < end {
@@ -75,7 +78,7 @@ func (t *thin) overwrite(from *file, off, end int64) error {
 			return err
 		}
 		for len(p) > 0 {
-			n := min(int64(len(p)), writeMax-off%writeMax) // chunks are multiples of writeMax
+			n := min(int64(len(p)), writeMax-off%writeMax) // a piece never spans two chunks, whose size is a multiple of writeMax
 			if !record.IsZero(p[:n]) {
 				if err := t.writev([][]byte{zeroes[:n]}, off); err != nil {
 					return err
@@ -100,7 +103,8 @@ func (d *file) blkDiscard(off, n int64) error {
 	if err := ioctl(d.fd, unix.BLKDISCARD, unsafe.Pointer(&extent)); err != nil {
 		return err
 	}
-	// Older kernels allow a readahead to cache the old content while the discard runs.
+	// Drop the range from the page cache, because older kernels allow a readahead to cache the old content while the
+	// discard runs.
 	return unix.Fadvise(d.fd, off, n, unix.FADV_DONTNEED)
 }
 
@@ -130,7 +134,7 @@ func (s chunkSet) remove(lo, hi int64) {
 // bitsFrom returns the mask of n bits of a bitmap, from bit first on. They must lie in one word.
 func bitsFrom(first, n int64) uint64 { return ^uint64(0) >> (64 - n) << (first % 64) }
 
-// nextRun returns the first run of members within [first, end), or an empty range.
+// nextRun returns the first range [lo, hi) of consecutive chunks in the set within [first, end), or an empty range.
 func (s chunkSet) nextRun(first, end int64) (lo, hi int64) {
 	end = min(end, int64(len(s))*64)
 	has := func(i int64) bool { return s[i/64]&(1<<(i%64)) != 0 }

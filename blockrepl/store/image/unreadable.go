@@ -26,18 +26,20 @@ type badBlocks struct {
 	known atomic.Pointer[knownBad] // nil if there are none
 	mu    sync.Mutex               // serializes the changes of known
 
-	// searching is held from a failed read until its bad blocks are known, so that concurrent readers search once.
+	// searching is held from a failed read until its unreadable blocks are identified, so that concurrent readers do
+	// not each repeat that slow search.
 	searching sync.Mutex
 }
 
-// knownBad is immutable.
+// knownBad is an immutable set of unreadable blocks, which is remembered until a deadline.
 type knownBad struct {
 	blocks repair.Set
 	cause  error // of the latest failure
 	until  time.Time
 }
 
-// current returns the zero value once the failures are too old.
+// current returns the blocks that are known to be unreadable. It returns none once the last failure is older than
+// badKept.
 func (b *badBlocks) current() knownBad {
 	if k := b.known.Load(); k != nil && time.Now().Before(k.until) {
 		return *k
@@ -45,12 +47,12 @@ func (b *badBlocks) current() knownBad {
 	return knownBad{}
 }
 
-// near reports whether the page cache may read a known bad block along with x.
+// near reports whether x is so close to a known unreadable block that the page cache may read that block along with x.
 func (b *badBlocks) near(x record.Extent) bool {
 	return b.current().blocks.Overlaps(widened(x, folioMax))
 }
 
-// replace forgets the blocks that x touches, and then adds those that were found unreadable. found may be nil.
+// replace forgets the unreadable blocks that x touches, and then remembers those in found.Unreadable. found may be nil.
 func (b *badBlocks) replace(x record.Extent, found *DamageError) {
 	if found == nil && b.known.Load() == nil {
 		return
@@ -75,12 +77,12 @@ func (b *badBlocks) replace(x record.Extent, found *DamageError) {
 	}
 }
 
-// widened returns the least extent of whole units that covers x.
+// widened rounds the start of x down, and its end up, to multiples of unit.
 func widened(x record.Extent, unit int64) record.Extent {
 	return record.Extent{Lo: x.Lo / unit * unit, Hi: (x.Hi + unit - 1) / unit * unit}
 }
 
-// around is widened within the volume.
+// around rounds x outwards to multiples of unit, but not beyond the volume's end.
 func (im *Image) around(x record.Extent, unit int64) record.Extent {
 	x = widened(x, unit)
 	return record.Extent{Lo: x.Lo, Hi: min(x.Hi, im.Size())}
@@ -90,8 +92,8 @@ func extentAt(p []byte, off int64) record.Extent {
 	return record.Extent{Lo: off, Hi: off + int64(len(p))}
 }
 
-// fetch reads whole blocks, from the page cache if it can. It returns the unreadable ones, which it fills with zeroes.
-// The caller holds a stripe or changing.
+// fetch reads whole blocks into p, through the page cache unless unreadable blocks are near. It returns the unreadable
+// blocks, and fills them with zeroes in p. The caller holds a stripe lock or im.changing.
 func (im *Image) fetch(p []byte, off int64) *DamageError {
 	x := extentAt(p, off)
 	if im.bad.near(x) {
@@ -104,13 +106,14 @@ func (im *Image) fetch(p []byte, off int64) *DamageError {
 	defer im.bad.searching.Unlock()
 	unreadable := im.fetchAside(p, off, !im.bad.near(x))
 	if !im.bad.near(x) && im.osFile() != nil {
-		im.search(im.around(x, folioMax)) // a neighbour may have failed the read, and would fail the next one too
+		im.search(im.around(x, folioMax)) // an unreadable neighbour may have failed the read, and would fail the next one too
 	}
 	im.evict([]record.Extent{x})
 	return unreadable
 }
 
-// fetchAside is fetch past the page cache. failed means that a read of all of p has just failed.
+// fetchAside reads whole blocks like fetch, but bypasses the page cache. failed means that a read of all of p has just
+// failed, so that p is read block by block.
 func (im *Image) fetchAside(p []byte, off int64, failed bool) *DamageError {
 	u := uncached{im: im}
 	buf := pageAligned(int64(len(p)))
@@ -119,8 +122,8 @@ func (im *Image) fetchAside(p []byte, off int64, failed bool) *DamageError {
 	return u.salvage(buf, off, failed, im.readCached)
 }
 
-// readCached reads a block if the page cache has it, and may thus hold its last good bytes. It looks first, since even
-// a read that does not wait starts a readahead.
+// readCached reads a block only if it is in the page cache, which may still hold the last good bytes of an unreadable
+// block. It checks with mincore first, because even a non-blocking read starts a readahead.
 func (im *Image) readCached(p []byte, off int64) bool {
 	d := im.osFile()
 	page := unix.Getpagesize()
@@ -137,11 +140,12 @@ func (im *Image) readCached(p []byte, off int64) bool {
 	if errno != 0 || resident&1 == 0 {
 		return false
 	}
-	done, _ := im.disk.readNow(p, off) // the block stays unreadable
+	done, _ := im.disk.readNow(p, off) // after an error, the block still counts as unreadable
 	return done
 }
 
-// search returns the unreadable blocks of x. It does not ask the disk for those that are known.
+// search reads x past the page cache, and returns its unreadable blocks. It does not ask the disk again for blocks that
+// are known to be unreadable.
 func (im *Image) search(x record.Extent) (unreadable *DamageError) {
 	u := uncached{im: im}
 	buf := pageAligned(min(x.Len(), scanBuffer))
@@ -152,12 +156,14 @@ func (im *Image) search(x record.Extent) (unreadable *DamageError) {
 	return unreadable
 }
 
-// fetch is Image.fetch from the disk itself. It asks once for each known bad block too, since a failure may pass. p must
-// be aligned to a page.
+// fetch reads whole blocks like Image.fetch, but always from the disk itself. It also tries each known unreadable block
+// once more, because a failure may be temporary. p must be aligned to a page.
 func (u *uncached) fetch(p []byte, off int64) *DamageError { return u.salvage(p, off, false, nil) }
 
-// salvage reads the known bad blocks one by one, and each run between them at once. A run that fails is read block by
-// block, and so is all of p if failed is set. instead, unless it is nil, replaces the disk for the known bad blocks.
+// salvage reads as much of p as the disk allows, and returns the unreadable blocks, which it zeroes. It reads known
+// unreadable blocks one by one, and each range between them in one call. A range that fails is read block by block, and
+// so is all of p if failed is set. If instead is not nil, it is asked for the known unreadable blocks in place of the
+// disk.
 func (u *uncached) salvage(p []byte, off int64, failed bool, instead func(b []byte, at int64) bool) (unreadable *DamageError) {
 	x := extentAt(p, off)
 	bad := &u.im.bad
@@ -201,7 +207,8 @@ func (u *uncached) salvage(p []byte, off int64, failed bool, instead func(b []by
 	return unreadable
 }
 
-// run returns the end of the blocks from off on, up to end, that are all known to be bad or all not.
+// run reports whether the block at off is known to be unreadable, and returns the offset at which that changes, at most
+// end.
 func (k knownBad) run(off, end int64) (to int64, bad bool) {
 	switch next := k.blocks.Within(record.Extent{Lo: off, Hi: end}); {
 	case len(next) == 0:

@@ -19,14 +19,15 @@ import (
 //
 // Every range here is widened to whole blocks, unless the method says otherwise.
 
-// UseSums makes the image keep and check sums in t, and Close then closes t. Call it before any other use. Otherwise no
-// block ever has a sum.
+// UseSums makes the image keep and verify its sums (checksums) in t. Close then closes t. Call UseSums before any other
+// use of the image. Without it, no block ever has a checksum.
 func (im *Image) UseSums(t *sums.Table) {
 	im.sums = t
 	im.summer = summer{edges: map[int64]*edge{}, suspects: map[int64]struct{}{}}
 }
 
-// SumsStamp returns the stamp of the sums as of the last Sync or later. It is 0 without UseSums.
+// SumsStamp returns the stamp (see sums.Stamp) of the image's checksum table, as of the last Sync or later. It is 0
+// without UseSums.
 func (im *Image) SumsStamp() sums.Stamp {
 	if im.sums == nil {
 		return 0
@@ -34,7 +35,7 @@ func (im *Image) SumsStamp() sums.Stamp {
 	return im.sums.Stamp()
 }
 
-// SumsLosses grows whenever blocks turn out to have lost their sums.
+// SumsLosses returns a counter that grows whenever blocks turn out to have lost their checksums.
 func (im *Image) SumsLosses() int64 {
 	if im.sums == nil {
 		return 0
@@ -42,7 +43,7 @@ func (im *Image) SumsLosses() int64 {
 	return im.sums.Losses()
 }
 
-// RenameSums renames the files of the sums once a new volume has its id.
+// RenameSums renames the image's checksum files after the volume id, once a new volume has got one.
 func (im *Image) RenameSums(id record.VolumeID) {
 	im.syncing.Lock()
 	defer im.syncing.Unlock()
@@ -51,10 +52,10 @@ func (im *Image) RenameSums(id record.VolumeID) {
 	}
 }
 
-// KnownBlank declares that the whole image was read and holds only zeroes. If nothing has been written since Open, its
-// blocks get the sum of zeroes.
+// KnownBlank declares that the whole image was read and holds only zeroes. If no block has a checksum and nothing has
+// been written since Open, all blocks get the checksum of zeroes.
 func (im *Image) KnownBlank() {
-	_ = im.altering("sum", 0, im.Size(), func(lo, hi int64) error { // after an error they have no sums
+	_ = im.altering("sum", 0, im.Size(), func(lo, hi int64) error { // after an error the blocks stay without checksums
 		if im.sums != nil && im.sums.Digest(lo, hi).None == hi-lo && !im.summer.used {
 			im.sums.Set(sums.Update{Lo: lo, Hi: hi, Fill: sums.Zero})
 		}
@@ -62,17 +63,19 @@ func (im *Image) KnownBlank() {
 	})
 }
 
-// ReadUnchecked is ReadAt without the check, for a caller that judges the bytes itself.
+// ReadUnchecked is like ReadAt, but does not verify checksums. It is for a caller that judges the bytes itself.
 func (im *Image) ReadUnchecked(p []byte, off int64) error {
 	return im.looking("read", off, int64(len(p)), func() error { return im.disk.readAt(p, off) })
 }
 
-// looking is reading, but also reports a failure of the image that happened meanwhile.
+// looking calls look under the read locks of the n bytes at off, like reading. It also returns an error if the image
+// has failed meanwhile.
 func (im *Image) looking(op string, off, n int64, look func() error) error {
 	return cmp.Or(im.reading(op, off, n, look), im.failed())
 }
 
-// altering runs alter between two groups of Apply, while reads of the extent are blocked.
+// altering calls alter with exclusive access to the n bytes at off: no Apply runs, and reads of these bytes wait. alter
+// receives their block numbers [lo, hi).
 func (im *Image) altering(op string, off, n int64, alter func(lo, hi int64) error) error {
 	im.changing.Lock()
 	defer im.finishChange()
@@ -87,14 +90,14 @@ func (im *Image) altering(op string, off, n int64, alter func(lo, hi int64) erro
 	return alter(lo, hi)
 }
 
-// setSums does nothing for an image without sums.
+// setSums applies updates to the image's checksum table. It does nothing if the image has none.
 func (im *Image) setSums(updates ...sums.Update) {
 	if im.sums != nil {
 		im.sums.Set(updates...)
 	}
 }
 
-// Sums appends the stored sum of each block of the n bytes at off to dst. It does not read the image.
+// Sums appends the stored checksum of each block of the n bytes at off to dst. It does not read the image.
 func (im *Image) Sums(dst []sums.Sum, off, n int64) ([]sums.Sum, error) {
 	err := im.looking("look up", off, n, func() error {
 		lo, hi := blocksOf(off, n)
@@ -110,8 +113,8 @@ func (im *Image) Sums(dst []sums.Sum, off, n int64) ([]sums.Sum, error) {
 	return dst, err
 }
 
-// Digest returns the digest of the stored sums of the n bytes at off, at one instant. It does not read the image,
-// and holes take no time. Changes to the range wait, so ask for a few GiB of data at most.
+// Digest returns one digest of the stored checksums of the n bytes at off, all taken at the same instant. It does not
+// read the image, and holes take no time. Changes to the range wait, so ask for a few GiB of data at most.
 func (im *Image) Digest(off, n int64) (d sums.Digest, err error) {
 	err = im.looking("look up", off, n, func() error {
 		lo, hi := blocksOf(off, n)
@@ -124,9 +127,9 @@ func (im *Image) Digest(off, n int64) (d sums.Digest, err error) {
 	return d, err
 }
 
-// Adopt computes the missing sums in the n bytes at off from the blocks' current content. That is durable
-// with the next Sync. Unreadable blocks stay without a sum, and are returned as a DamageError at the end. During a
-// redo it returns ErrRedo.
+// Adopt computes the missing checksums in the n bytes at off from the blocks' current content. They are durable with
+// the next Sync. Unreadable blocks stay without a checksum, and are returned as a DamageError at the end. During crash
+// recovery (see BeginRedo) it returns ErrRedo.
 func (im *Image) Adopt(off, n int64) error {
 	var damage *DamageError
 	exclusive := func(op string, off, n int64, do func() error) error {
@@ -167,7 +170,7 @@ func sumsOf(first int64, p []byte) (list []sums.Sum) {
 	return list
 }
 
-// unsummed returns the parts of x that have no sum.
+// unsummed returns the parts of x whose blocks have no checksum.
 func (im *Image) unsummed(x record.Extent) (list []record.Extent) {
 	if im.sums == nil {
 		return []record.Extent{x}
@@ -180,8 +183,8 @@ func (im *Image) unsummed(x record.Extent) (list []record.Extent) {
 	return list
 }
 
-// walk calls visit for each piece of whole blocks, within guard. visit gets a buffer of the piece's size for data, and
-// nil for a hole.
+// walk divides the n bytes at off into pieces of whole blocks, and calls visit for each, inside guard, which takes the
+// locks. For data, visit gets an unfilled buffer of the piece's size; for a hole, it gets nil.
 func (im *Image) walk(op string, off, n int64, guard func(op string, off, n int64, do func() error) error,
 	visit func(x record.Extent, p []byte, disk *uncached) error) error {
 	if err := im.check(op, off, n); err != nil {
@@ -194,7 +197,8 @@ func (im *Image) walk(op string, off, n int64, guard func(op string, off, n int6
 	defer r.close()
 	var buf []byte
 	for rest := im.extentOf(blocksOf(off, n)); rest.Lo < rest.Hi; {
-		// The first pass only chooses the piece, so that reading data locks few stripes and a hole takes one step.
+		// Choose the piece before guard locks it, so that data locks only a few stripes, and a hole of any length takes
+		// one step.
 		x := record.Extent{Lo: rest.Lo, Hi: min(rest.Hi, rest.Lo+scanBuffer)}
 		if to, hole, err := im.segmentLocked(x.Lo, x.Hi); err != nil {
 			return err
@@ -233,13 +237,14 @@ func (im *Image) walk(op string, off, n int64, guard func(op string, off, n int6
 type uncached struct {
 	im     *Image
 	direct *file
-	of     *file // the store that direct was opened for
+	of     *file // the backing store that direct was opened for
 }
 
-// readAt must be called under a stripe or changing, so that the image is open.
+// readAt reads p from off, bypassing the page cache if it can. The caller must hold a stripe lock or im.changing, so
+// that the image stays open.
 func (u *uncached) readAt(p []byte, off int64) error {
 	d := u.im.osFile()
-	if d != u.of { // at first, and after a move
+	if d != u.of { // the first call, or the image has moved to another disk
 		u.close()
 		u.direct = nil
 	}
@@ -264,7 +269,7 @@ func (u *uncached) readDirect(p []byte, off int64) error {
 	direct := u.direct
 	read := func(p []byte, off int64) error {
 		for i := 0; i < len(p); i += BlockBytes {
-			p[i] = 0 // btrfs reads through the page cache into memory that is not mapped yet
+			p[i] = 0 // touch each page, or btrfs would read through the page cache into the unmapped memory
 		}
 		return direct.readAt(p, off)
 	}
@@ -285,7 +290,7 @@ func (im *Image) reopen(d *file, flags int) (*os.File, error) {
 	return ask(im, func() (*os.File, error) { return os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", d.fd), flags, 0) })
 }
 
-// closeSecond closes a descriptor that was only read.
+// closeSecond closes a read-only descriptor from reopen. It does not wait for a disk that has been given up.
 func (im *Image) closeSecond(f *os.File) {
 	if d, ok := im.backing().(*guarded); ok {
 		_ = d.guard.Finish(func() { f.Close() })
@@ -294,9 +299,9 @@ func (im *Image) closeSecond(f *os.File) {
 	f.Close()
 }
 
-// Repair durably replaces whole blocks and their sums. data must be their content after the last applied change,
-// so the caller must ensure that Apply does not change them. It may end at the volume's end. After ErrNoSpace the
-// blocks may still be damaged, but the image works.
+// Repair durably replaces whole blocks and their checksums. data must be their content after the last applied change,
+// so the caller must ensure that Apply does not change them. data may end in a short block at the volume's end. After
+// ErrNoSpace the blocks may still be damaged, but the image works.
 func (im *Image) Repair(off int64, data []byte) error {
 	x := record.Extent{Lo: off, Hi: off + int64(len(data))}
 	err := im.altering("repair", off, x.Len(), func(lo, hi int64) error {
@@ -306,7 +311,7 @@ func (im *Image) Repair(off int64, data []byte) error {
 		if err := im.put("repair", data, off); err != nil {
 			return err
 		}
-		if err := im.flush(); err != nil { // sync the bytes first: no redo would repair them if their sum were ahead
+		if err := im.flush(); err != nil { // sync the data before its checksum, because no journal record could redo a lost repair
 			return err
 		}
 		im.setSums(sums.Update{Lo: lo, Hi: hi, Sums: sumsOf(lo, data)})
@@ -321,7 +326,7 @@ func (im *Image) Repair(off int64, data []byte) error {
 // MarkBad durably marks the blocks of the n bytes at off as known bad: reads fail until they are written again.
 func (im *Image) MarkBad(off, n int64) error { return im.fillSums("mark", off, n, sums.Bad) }
 
-// Forget durably removes the sums of the blocks of the n bytes at off, for content that was changed on purpose.
+// Forget durably removes the checksums of the blocks of the n bytes at off, for content that was changed on purpose.
 func (im *Image) Forget(off, n int64) error { return im.fillSums("forget", off, n, sums.None) }
 
 func (im *Image) fillSums(op string, off, n int64, s sums.Sum) error {
@@ -335,7 +340,7 @@ func (im *Image) fillSums(op string, off, n int64, s sums.Sum) error {
 	return im.syncSums()
 }
 
-// syncSums syncs the sums without the image.
+// syncSums makes the checksum table durable, without syncing the image's data.
 func (im *Image) syncSums() error {
 	im.changing.Lock()
 	defer im.changing.Unlock()

@@ -7,12 +7,13 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a large trim. Does: finds out where a trim would change or free anything. Goes to: the walk, and the file
-// system's map of extents.
+// Comes from: a large trim. Does: finds out where a trim would change or free anything. Goes to: Image.Stored, and the
+// file system's map of extents.
 //
-// A hole of the walk may still take space: a file system keeps the blocks of a range that was zeroed or preallocated.
+// A range that Stored skips as a hole may still take space, because a file system keeps the blocks of a range that was
+// zeroed or preallocated.
 
-// Allocated returns the parts of x that hold data or take space. It may name too much: after extentsMost extents, the
+// Allocated returns the parts of x that hold data or take space. It may return too much: after extentsMost extents, the
 // last one reaches to the end of x.
 func (im *Image) Allocated(x record.Extent) (repair.Set, error) {
 	var list []record.Extent
@@ -50,7 +51,8 @@ func (im *Image) IsVacant(off, n int64) (vacant bool, err error) {
 	return vacant && err == nil, err
 }
 
-// mappedFile returns the image's file if holes may take space there. On tmpfs and ZFS, zeroing a range frees it.
+// mappedFile returns the image's regular file if ranges that read as holes may still take space in it, and otherwise
+// nil. On tmpfs and ZFS they cannot, because zeroing a range frees it.
 func (im *Image) mappedFile() *file {
 	if d := im.regularFile(); d != nil && !d.memory && d.holes == nil {
 		return d
@@ -58,7 +60,8 @@ func (im *Image) mappedFile() *file {
 	return nil
 }
 
-// keptBlocks returns the extents that the file system has allocated in x. Whatever it does not tell counts as allocated.
+// keptBlocks returns the extents that the file system has allocated in x. If the file system cannot list them all, the
+// rest of x counts as allocated.
 func (d *file) keptBlocks(x record.Extent) (list []record.Extent) {
 	m := new(fiemap)
 	if m.read(d.fd, x.Lo, x.Hi, extentsMost) != nil {
@@ -73,7 +76,8 @@ func (d *file) keptBlocks(x record.Extent) (list []record.Extent) {
 	return list
 }
 
-// keepsNoBlock is a cheaper keptBlocks, which has the file system only count the extents.
+// keepsNoBlock reports whether the file system has allocated nothing for the n bytes at off. It is cheaper than
+// keptBlocks, because it only asks for the number of extents.
 func (d *file) keepsNoBlock(off, n int64) bool {
 	m := &fiemapHeader{start: uint64(off), length: uint64(n)}
 	return ioctl(d.fd, fsIocFiemap, unsafe.Pointer(m)) == nil && m.mapped == 0

@@ -32,8 +32,8 @@ func (im *Image) Data(x record.Extent, longest int64) iter.Seq2[record.Extent, e
 	return im.extents(x, longest, false)
 }
 
-// Stored is Data for a caller that looks for damage. It also yields the blocks that should be zeroes, unless the store
-// has a hole there. So it yields all of a device.
+// Stored yields the extents of x like Data, for a caller that looks for damage. It also yields the blocks that should
+// be zeroes, unless the backing store has a hole there. So it yields all of a device.
 func (im *Image) Stored(x record.Extent, longest int64) iter.Seq2[record.Extent, error] {
 	return im.extents(x, longest, true)
 }
@@ -45,7 +45,8 @@ func (im *Image) extents(x record.Extent, longest int64, withZeroes bool) iter.S
 	return func(yield func(record.Extent, error) bool) {
 		for rest := x; rest.Len() > 0; {
 			var found record.Extent
-			// One stripe keeps the image open, and its size as it is. More would stall writes behind a search.
+			// Lock only one stripe, which keeps the image open and its size fixed. Locking more would stall writes
+			// during the search.
 			err := im.before(rest.Lo, 1, func() (err error) {
 				if rest.Hi > im.Size() {
 					return ErrRange
@@ -65,11 +66,13 @@ func (im *Image) extents(x record.Extent, longest int64, withZeroes bool) iter.S
 	}
 }
 
-// firstExtent returns the first extent of the walk over x, or an empty one. The caller holds a stripe.
+// firstExtent returns the first extent in x that Data would yield, or Stored if withZeroes is set. It returns an empty
+// extent if there is none. The caller holds a stripe lock.
 func (im *Image) firstExtent(x record.Extent, longest int64, withZeroes bool) (found record.Extent, err error) {
-	// During a redo, and after a torn change, a sum may be older or newer than its block.
+	// Do not trust the checksum of zeroes during a redo or after a half-applied change, because a checksum may then be
+	// older or newer than its block.
 	withZeroes = withZeroes || im.Redoing() || im.halt.Load() != nil
-	var mapped Segment // the store's last answer
+	var mapped Segment // the last hole or run of data that the backing store reported
 	for run := range im.sumRuns(x) {
 		end := min(run.Hi*BlockBytes, x.Hi)
 		for off := max(run.Lo*BlockBytes, x.Lo); off < end; {
@@ -101,7 +104,8 @@ func (im *Image) firstExtent(x record.Extent, longest int64, withZeroes bool) (f
 	return found, nil
 }
 
-// sumRuns yields the sums of the blocks that x touches, also for an image without a table.
+// sumRuns yields the checksums of the blocks that x touches, in runs. For an image without a checksum table, it yields
+// one run of sums.None.
 func (im *Image) sumRuns(x record.Extent) iter.Seq[sums.Run] {
 	lo, hi := blocksOf(x.Lo, x.Len())
 	if im.sums == nil {
@@ -110,7 +114,8 @@ func (im *Image) sumRuns(x record.Extent) iter.Seq[sums.Run] {
 	return im.sums.Runs(lo, hi)
 }
 
-// mapBlocks is disk.segment in whole blocks. A block that is only partly a hole counts as data.
+// mapBlocks returns the hole or run of data that begins at off, rounded to whole blocks. A block that is only partly a
+// hole counts as data.
 func (im *Image) mapBlocks(off, end int64) (Segment, error) {
 	to, hole, err := im.disk.segment(off, end)
 	if hole && to < end {
@@ -123,7 +128,8 @@ func (im *Image) mapBlocks(off, end int64) (Segment, error) {
 	return Segment{Extent: record.Extent{Lo: off, Hi: to}, Hole: hole, Zero: hole}, err
 }
 
-// extentsIn returns the whole walk over a short range. The caller holds its stripes.
+// extentsIn returns, for a short range x, all extents that Data would yield, or Stored if withZeroes is set. The caller
+// holds the stripe locks of x.
 func (im *Image) extentsIn(x record.Extent, withZeroes bool) (list []record.Extent, err error) {
 	for x.Len() > 0 {
 		found, err := im.firstExtent(x, extentMax, withZeroes)
@@ -136,8 +142,9 @@ func (im *Image) extentsIn(x record.Extent, withZeroes bool) (list []record.Exte
 	return list, nil
 }
 
-// ReadData is ReadAt for the extents of Data within p, and returns them. It does not touch the rest of p. After a
-// DamageError the list is complete too, and p is valid outside the damaged blocks.
+// ReadData is like ReadAt, but reads only the extents that may hold non-zero bytes (see Data), and returns them. It
+// does not touch the rest of p. After a DamageError the list is still complete, and p is valid outside the damaged
+// blocks.
 func (im *Image) ReadData(p []byte, off int64) (list []record.Extent, err error) {
 	err = im.mending(func() error {
 		list = nil
@@ -149,7 +156,8 @@ func (im *Image) ReadData(p []byte, off int64) (list []record.Extent, err error)
 	return list, err
 }
 
-// readExtents fills the parts of p that the walk yields, and returns them. The caller holds the stripes.
+// readExtents reads into p the extents that Data would yield, or Stored if withZeroes is set, and returns them. The
+// caller holds the stripe locks.
 func (im *Image) readExtents(p []byte, off int64, withZeroes bool) ([]record.Extent, error) {
 	list, err := im.extentsIn(extentAt(p, off), withZeroes)
 	if err != nil {
@@ -171,15 +179,15 @@ func (im *Image) readExtents(p []byte, off int64, withZeroes bool) ([]record.Ext
 	return list, nil
 }
 
-// request asks the disk for several extents at once, so that reading them one by one does not wait for each. The
-// caller holds a stripe.
+// request starts a readahead of all extents in list, so that reading them one by one does not wait for each. The caller
+// holds a stripe lock.
 func (im *Image) request(list []record.Extent) {
 	d := im.osFile()
 	if d == nil || d.memory || len(list) < 2 {
 		return
 	}
 	list = slices.DeleteFunc(slices.Clone(list), im.bad.near)
-	_ = im.await(func() error { // the reads report a disk that fails
+	_ = im.await(func() error { // the reads that follow report a failing disk
 		for _, x := range list {
 			_ = unix.Fadvise(d.fd, x.Lo, x.Len(), unix.FADV_WILLNEED) // only advice
 		}
@@ -187,7 +195,7 @@ func (im *Image) request(list []record.Extent) {
 	})
 }
 
-// clearBetween zeroes the bytes of p, which lies at off, that are in none of the ascending extents.
+// clearBetween zeroes the bytes of p that lie outside the ascending extents in list. p begins at image offset off.
 func clearBetween(p []byte, off int64, list []record.Extent) {
 	from := int64(0)
 	for _, x := range list {
@@ -197,7 +205,8 @@ func clearBetween(p []byte, off int64, list []record.Extent) {
 	clear(p[from:])
 }
 
-// Writes returns the changes that put p at off. Blocks of zeroes become trims, or are left out.
+// Writes returns the changes that store p at off. Blocks of zeroes become trims if trims is set, and are left out
+// otherwise.
 func Writes(p []byte, off int64, trims bool) (list []Change) {
 	blockAt := func(at int) []byte { return p[at:min(at+BlockBytes-int((off+int64(at))%BlockBytes), len(p))] }
 	for lo := 0; lo < len(p); {

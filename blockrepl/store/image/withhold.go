@@ -11,8 +11,9 @@ import (
 // ErrWithheld means that a trim of the extent is under way; see Withhold. It also matches ErrNoSpace.
 var ErrWithheld = fmt.Errorf("a trim is being applied in parts: %w", unix.ENOSPC)
 
-// Withhold refuses reads of x with ErrWithheld, so that they wait as for a torn change. The caller of Apply uses it for a
-// record that it applies in parts. It replaces the previous extent; an empty one allows all reads again.
+// Withhold refuses reads of x with ErrWithheld, so that readers wait and retry as they do after ErrNoSpace. The caller
+// of Apply uses it while it applies one record in several parts. x replaces the previously withheld extent; an empty x
+// allows all reads again.
 func (im *Image) Withhold(x record.Extent) {
 	if x.Len() == 0 {
 		im.withheld.Store(nil)
@@ -21,7 +22,8 @@ func (im *Image) Withhold(x record.Extent) {
 	}
 }
 
-// checkWithheld must be called under the stripes of the extent.
+// checkWithheld returns ErrWithheld if x overlaps the extent given to Withhold. The caller must hold the stripe locks
+// of x.
 func (im *Image) checkWithheld(op string, x record.Extent) error {
 	if withheld := im.withheld.Load(); withheld != nil && withheld.Overlaps(x) {
 		return im.wrap(op, x, ErrWithheld)

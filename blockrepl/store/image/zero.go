@@ -30,7 +30,8 @@ func (d *file) zero(off, n int64, hole bool) error {
 	}
 	if (keeps || !hole) && !d.noZero {
 		err := d.fallocate(unix.FALLOC_FL_ZERO_RANGE, off, n)
-		// If there is no space for that, punch a hole instead, or write into the blocks that are kept.
+		// If ZERO_RANGE is unsupported or lacks space, fall through: punch a hole instead, or write zeroes if the
+		// blocks must stay allocated.
 		if err == nil || !unsupported(err) && !isNoSpace(err) {
 			return err
 		}
@@ -46,7 +47,8 @@ func (d *file) zero(off, n int64, hole bool) error {
 	return d.writeZeroes(off, n)
 }
 
-// zeroDevice writes the partial blocks at both ends, because zero-out accepts only whole blocks.
+// zeroDevice zeroes n bytes at off of a block device. It writes the partial blocks at both ends itself, because the
+// kernel's zero-out accepts only whole blocks.
 func (d *file) zeroDevice(off, n int64, hole bool) error {
 	lo := (off + d.block - 1) / d.block * d.block
 	hi := (off + n) / d.block * d.block
@@ -122,8 +124,8 @@ func (im *Image) FastZero() bool {
 	return ok && d.punches || discards
 }
 
-// probe tests hole punching beyond the file's end, where it changes nothing. The file may be longer than the
-// volume.
+// probe sets d.punches if the file system can punch holes. It tries that beyond the file's end, where it changes
+// nothing. The file may be longer than the volume.
 func (d *file) probe() {
 	st, err := d.f.Stat()
 	d.punches = err == nil && !d.device && d.fallocate(unix.FALLOC_FL_PUNCH_HOLE, max(st.Size(), d.size), 4096) == nil

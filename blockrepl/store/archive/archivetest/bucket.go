@@ -24,7 +24,7 @@ type Faults struct {
 	NoReply  int           // the call takes effect, but fails
 	Hang     int           // the call times out; half of such writes take effect minutes later
 	Repeat   int           // the write takes effect again minutes later
-	NoChunks bool          // chunks are refused, so no base completes
+	NoChunks bool          // writes of chunks are refused, so no base (full backup) completes
 }
 
 type Object struct {
@@ -52,13 +52,14 @@ type Bucket struct {
 	losses  int       // objects that were lost or damaged
 }
 
-// DelayMax bounds how long after its call a write can take effect.
+// DelayMax bounds the time between a call and a delayed or repeated effect of its write.
 const DelayMax = 2 * time.Minute
 
-// At returns the connection of the server with that index.
+// At returns the Store through which the server with that index reaches the bucket.
 func (b *Bucket) At(server int) Store { return Store{b, server} }
 
-// Copy returns a faultless store with the current objects, and the number of losses so far.
+// Copy returns a new store that has the bucket's current objects and no faults. It also returns how many objects the
+// bucket has lost so far.
 func (b *Bucket) Copy() (Store, int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -74,7 +75,8 @@ func (b *Bucket) SetFaults(f Faults, servers ...int) {
 	}
 }
 
-// Lose deletes the objects that pick selects from the sorted names containing dir.
+// Lose simulates lost objects. It passes the sorted names that contain dir to pick, and deletes the objects that pick
+// returns.
 func (b *Bucket) Lose(dir string, pick func(names []string) []string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -95,7 +97,8 @@ type Store struct {
 	server int
 }
 
-// call runs op under the bucket's lock, subject to the server's faults. write names a call that changes the bucket.
+// call runs op under the bucket's lock, subject to the server's faults. write describes a call that changes the bucket,
+// such as "put NAME", and is empty for a read.
 func (s Store) call(ctx context.Context, write string, op func() error) error {
 	s.mu.Lock()
 	f := s.faults[s.server]
@@ -112,7 +115,8 @@ func (s Store) call(ctx context.Context, write string, op func() error) error {
 		defer s.mu.Unlock()
 		before := len(s.Objects)
 		err := op()
-		if delayed && len(s.Objects) < before && strings.Contains(write, "chunks/") { // a newer base may rely on it
+		// A late delete is a loss, because a newer backup may use the chunk.
+		if delayed && len(s.Objects) < before && strings.Contains(write, "chunks/") {
 			s.losses++
 		}
 		if write != "" && err == nil && !strings.Contains(write, "locks/") {

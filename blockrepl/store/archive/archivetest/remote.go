@@ -10,12 +10,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 )
 
-// remoteStore is a directory store with faults that affect all servers alike.
+// remoteStore is an archive store in a local directory, with faults that affect all servers alike.
 type remoteStore struct {
 	archive.Store
 	Away atomic.Bool
-	Full atomic.Bool // rejects chunks
-	Hung atomic.Bool // reads of the head hang
+	Full atomic.Bool // Put fails for chunks
+	Hung atomic.Bool // Load, which reads the manifest, hangs
 }
 
 // NewRemoteStore returns an empty store in a temporary directory.

@@ -36,7 +36,7 @@ func (f Files) Create(path string) (datadir.File, error) { return f.FS.Create(pa
 
 func (f Files) Open(path string) (datadir.File, error) {
 	if _, err := f.FS.Stat(path); err != nil {
-		return nil, err // OpenReadWrite would make it
+		return nil, err // OpenReadWrite would create a missing file
 	}
 	return f.FS.OpenReadWrite(path, "test")
 }

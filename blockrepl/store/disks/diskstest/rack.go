@@ -28,11 +28,11 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 )
 
-// Rack is the mount points of one machine.
+// Rack simulates the mount points of one machine.
 type Rack struct {
 	mu     sync.Mutex
-	mounts map[string]*Drive // the drive that each shows
-	bare   map[string]*Drive // the directory below each
+	mounts map[string]*Drive // the drive that is visible at each mount point
+	bare   map[string]*Drive // the underlying directory of each mount point, visible while nothing is mounted
 }
 
 // NewRack returns a Rack without mount points.
@@ -58,7 +58,8 @@ func (r *Rack) Mount(dir string, d *Drive) {
 	}
 }
 
-// At returns the drive that dir shows. For an empty mount point, it stands for the directory itself.
+// At returns the drive that is mounted at dir. For an empty mount point, it returns a Drive that stands for the
+// underlying directory.
 func (r *Rack) At(dir string) *Drive {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -72,16 +73,16 @@ func (r *Rack) Swap(a, b string) {
 	r.mounts[a], r.mounts[b] = r.mounts[b], r.mounts[a]
 }
 
-// Drive is a file system.
+// Drive is a simulated disk with an in-memory file system.
 type Drive struct {
 	size int64
 
 	mu       sync.Mutex
 	mem      *vfs.MemFS
 	failed   bool
-	hung     chan struct{} // closed by Repair; nil: it answers
+	hung     chan struct{} // calls block until Repair closes it; nil unless the drive hangs
 	hungData bool
-	filled   int64 // bytes that others have taken
+	filled   int64 // bytes that Fill has taken
 	changes  int
 }
 
@@ -94,7 +95,8 @@ func (d *Drive) Crashable() *Drive {
 	return d
 }
 
-// CutPower keeps that percentage of the data that was not synced. Open files no longer reach the drive.
+// CutPower simulates a power cut, which keep percent of the unsynced data survive. Files that were open no longer reach
+// the drive.
 func (d *Drive) CutPower(keep int, rng *rand.Rand) {
 	d.set(func() { d.mem = d.mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: keep, RNG: rng}) })
 }
@@ -117,14 +119,15 @@ func (d *Drive) Hang() {
 	})
 }
 
-// HangImages is Hang for all calls. Those of an image hold its locks, and a bubble's time stands still while
-// another goroutine waits for one of them. So it suits only tests that use the image from one side.
+// HangImages is like Hang, but also blocks the I/O of open images. That I/O holds the image's locks, and the clock of a
+// synctest bubble stops while another goroutine waits for such a lock. So it suits only tests that do not use an image
+// concurrently.
 func (d *Drive) HangImages() {
 	d.Hang()
 	d.set(func() { d.hungData = true })
 }
 
-// Fill takes all but that many free bytes.
+// Fill takes up space on the drive, so that only free bytes remain.
 func (d *Drive) Fill(free int64) {
 	used := d.used()
 	d.set(func() { d.filled = d.size - used - free })
@@ -188,7 +191,8 @@ func (d *Drive) free() (bytes int64) {
 	return bytes
 }
 
-// enter begins a call.
+// enter applies the drive's faults at the start of a call: it blocks while the drive hangs, and returns EIO if it has
+// failed. It counts the call if changes is set.
 func (d *Drive) enter(changes, ofImage bool) (err error) {
 	var hung chan struct{}
 	d.set(func() {
@@ -240,7 +244,8 @@ func (f file) Sync() error {
 	return f.File.Sync()
 }
 
-// Host returns the rack with a server's data directory. A link there is a small file.
+// Host returns a disks.Host with the rack's drives, which passes all other paths to data. It simulates a symbolic link
+// by a small file in data.
 func (r *Rack) Host(data datadir.Files) disks.Host { return host{data, r} }
 
 type host struct {
@@ -248,7 +253,8 @@ type host struct {
 	rack *Rack
 }
 
-// on returns the drive of a path and the path on it, or nil and the path itself.
+// on returns the drive that holds path, and the path relative to its mount point. If no drive does, it returns nil and
+// path.
 func (h host) on(path string) (*Drive, string) {
 	h.rack.mu.Lock()
 	defer h.rack.mu.Unlock()
