@@ -16,10 +16,10 @@ var foundImages = area{"blockrepl", []mutation{
 	}},
 	{"delete a found image with the copy that has adopted it", test("TestFoundImageOutlastsACopyThatIsUndone"), edits{
 		{"isHandle(path) || isFound(path)", "isHandle(path)"},
-		{"if spared, err := s.spares(note); spared || err != nil {", "if _, err := s.o.Host.Readlink(note); err != nil {"},
+		{"if spared, err := s.keepIfForeign(note); spared || err != nil {", "if _, err := s.o.Host.Readlink(note); err != nil {"},
 	}},
 	{"delete an image that another data directory has used", test("TestOnlyImageStaysUntilItIsRecovered"), edits{
-		{"if spared, err := s.spares(note); spared || err != nil {", "if _, err := s.o.Host.Readlink(note); err != nil {"},
+		{"if spared, err := s.keepIfForeign(note); spared || err != nil {", "if _, err := s.o.Host.Readlink(note); err != nil {"},
 	}},
 	{"overwrite a found image that is newer than its volume", test("TestImageThatIsNewerThanAPromotedCopyIsKeptAndNamed"), edits{
 		{"if ahead && c.Master() == nil {", "if ahead && c.Master() == nil && false {"},

@@ -21,7 +21,7 @@ var image = area{"blockrepl/store/image", []mutation{
 		{"overlaps = overlaps || c.Off < end", "overlaps = false"},
 	}},
 	{"drop a change that an earlier one covers", test("TestMergedRunsEqualTheirChanges"), edits{
-		{"if c.Off+c.Len <= end && c.turn < far.turn {", "if c.Off+c.Len <= end && far.Len > 0 {"},
+		{"if c.Off+c.Len <= end && c.groupIndex < far.groupIndex {", "if c.Off+c.Len <= end && far.Len > 0 {"},
 	}},
 	{"change the image beside its readers", test("TestReadsSeeSomePrefixWhileChangesAreApplied"), edits{
 		{"im.locks.lock(s)\n\tdefer im.locks.unlock(s)\n\tif err := im.failed(); err != nil {", "_ = s\nif err := im.failed(); err != nil {"},

@@ -167,9 +167,9 @@ func flattened(group []Entry) (out []Entry) {
 	return out
 }
 
-// coarse shrinks list to at most n entries by joining neighbours, together with the gaps between them. The result
+// coarsen shrinks list to at most n entries by joining neighbours, together with the gaps between them. The result
 // covers every block of list, and possibly more.
-func coarse(list []Entry, n int) []Entry {
+func coarsen(list []Entry, n int) []Entry {
 	list = sorted(list)
 	for len(list) > n {
 		for i := 0; i < len(list); i += 2 {

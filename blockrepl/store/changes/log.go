@@ -160,7 +160,7 @@ func (r *Record) appendLocked(now span, packed []byte) error {
 func (r *Record) replaceLogLocked(now span, entries []Entry) error {
 	logged, err := r.loggedLocked()
 	if errors.Is(err, errDamaged) {
-		now.origin = r.loseLocked(err)
+		now.origin = r.discardFilesLocked(err)
 		logged = nil
 	} else if err != nil {
 		return err

@@ -46,8 +46,8 @@ func (r *Record) Merge(ctx context.Context, gate *pacer.Gate) error {
 
 // openPair returns the next two runs to merge and a view of them, or nil.
 func (r *Record) openPair() ([]run, *View, error) {
-	r.filing.Lock()
-	defer r.filing.Unlock()
+	r.filesMu.Lock()
+	defer r.filesMu.Unlock()
 	pair := r.toMergeLocked()
 	if pair == nil {
 		return nil, nil, nil
@@ -61,7 +61,7 @@ func (r *Record) openPair() ([]run, *View, error) {
 
 func (r *Record) merge(ctx context.Context, gate *pacer.Gate, pair []run, w *View) error {
 	bytes := (pair[0].pages + pair[1].pages) * pageBytes
-	if err := r.store.checkFree(bytes + spareBeside(bytes)); err != nil {
+	if err := r.store.checkFree(bytes + freeSpaceMargin(bytes)); err != nil {
 		return fmt.Errorf("merge the record of changes in %s: %w", r.dir(), err)
 	}
 	return r.build(ctx, w.Entries(0, record.MaxSize), gate, func(merged []run) {
@@ -72,19 +72,19 @@ func (r *Record) merge(ctx context.Context, gate *pacer.Gate, pair []run, w *Vie
 	})
 }
 
-// build writes entries to a new run file, without holding a lock. Then it locks r.filing and calls install with the new
+// build writes entries to a new run file, without holding a lock. Then it locks r.filesMu and calls install with the new
 // run, or with no run if there were no entries. Finally it stores the list of runs in the log.
 func (r *Record) build(ctx context.Context, entries iter.Seq2[Entry, error], gate *pacer.Gate, install func([]run)) error {
-	r.filing.Lock()
+	r.filesMu.Lock()
 	x := r.nextRunLocked()
 	r.building[x.name()] = true
-	r.filing.Unlock()
+	r.filesMu.Unlock()
 	err := r.store.files.MkdirAll(r.dir())
 	if err == nil {
 		x, err = r.writeRun(ctx, x, entries, gate)
 	}
-	r.filing.Lock()
-	defer r.filing.Unlock()
+	r.filesMu.Lock()
+	defer r.filesMu.Unlock()
 	if err == nil {
 		install(slices.DeleteFunc([]run{x}, func(x run) bool { return x.pages == 0 }))
 	}

@@ -44,8 +44,8 @@ type Record struct {
 	span
 	pending []Entry // entries that are not on disk yet, in any order
 
-	// filing guards the fields below, and is held over their I/O. It is taken before mu.
-	filing   sync.Mutex
+	// filesMu guards the fields below, and is held over their I/O. It is taken before mu.
+	filesMu  sync.Mutex
 	saved    span   // the span in the log's last frame
 	log      logEnd // zero if there is no valid log
 	runs     []run  // the oldest first
@@ -110,7 +110,7 @@ func (r *Record) Note(recs []*record.Record, size int64) {
 func (r *Record) addLocked(entries ...Entry) {
 	r.pending = append(r.pending, entries...)
 	if limit := r.store.Limits.Pending; len(r.pending) > limit {
-		r.pending = coarse(r.pending, limit/2)
+		r.pending = coarsen(r.pending, limit/2)
 	}
 }
 
@@ -127,8 +127,8 @@ func (r *Record) Alter(x record.Extent) error {
 // memory, and the next Sync tries again. A checkpoint may go ahead despite an error, because Open discards files that
 // end below the checkpoint.
 func (r *Record) Sync() error {
-	r.filing.Lock()
-	defer r.filing.Unlock()
+	r.filesMu.Lock()
+	defer r.filesMu.Unlock()
 	return r.syncLocked(false)
 }
 
@@ -164,8 +164,8 @@ func (r *Record) syncLocked(runsChanged bool) error {
 
 // Restart durably forgets all changes, because the image is being replaced by the state at number at.
 func (r *Record) Restart(at record.Seq) error {
-	r.filing.Lock()
-	defer r.filing.Unlock()
+	r.filesMu.Lock()
+	defer r.filesMu.Unlock()
 	r.resetLocked(span{at, at})
 	r.saved = span{at, at}
 	if err := r.store.removeLog(r.dir()); err != nil {
@@ -210,9 +210,9 @@ func (r *Record) Inherit(ctx context.Context, from Inheritance) error {
 	})
 }
 
-// loseLocked abandons the log and all runs, because one of these files is damaged. It returns the new origin: the
+// discardFilesLocked abandons the log and all runs, because one of these files is damaged. It returns the new origin: the
 // lowest record number that queries may still ask about.
-func (r *Record) loseLocked(why error) record.Seq {
+func (r *Record) discardFilesLocked(why error) record.Seq {
 	r.o.Logger.Warn("the record of changes is damaged, and begins anew; a copy that is absent now will be compared whole", "dir", r.dir(), "err", why)
 	r.log = logEnd{}
 	r.runs = nil

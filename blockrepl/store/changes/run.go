@@ -90,7 +90,7 @@ func (r *Record) writeRun(ctx context.Context, x run, entries iter.Seq2[Entry, e
 	}()
 	for e, err := range entries {
 		if err == nil && len(w.full) >= writePages*pageBytes {
-			err = errors.Join(ctx.Err(), r.store.checkFree(spareBeside(w.pages*pageBytes)))
+			err = errors.Join(ctx.Err(), r.store.checkFree(freeSpaceMargin(w.pages*pageBytes)))
 			if err == nil {
 				err = gate.Do(ctx, int64(len(w.full)), w.flush)
 			}

@@ -29,8 +29,8 @@ func (s *Store) dirOf(id record.VolumeID) string {
 	return filepath.Join(s.dir, hex.EncodeToString(id[:]))
 }
 
-// spareBeside returns how many bytes must stay free on the disk when a run file of the given size is written.
-func spareBeside(bytes int64) int64 { return min(max(spareTimes*bytes, spareLeast), spareMost) }
+// freeSpaceMargin returns how many bytes must stay free on the disk when a run file of the given size is written.
+func freeSpaceMargin(bytes int64) int64 { return min(max(spareTimes*bytes, spareLeast), spareMost) }
 
 // checkFree returns an error if the disk has fewer than need bytes free. It returns nil if the free space is unknown.
 func (s *Store) checkFree(need int64) error {

@@ -45,8 +45,8 @@ func (r *Record) Since(seq record.Seq) (*View, error) {
 }
 
 func (r *Record) open(seq record.Seq) (*View, error) {
-	r.filing.Lock()
-	defer r.filing.Unlock()
+	r.filesMu.Lock()
+	defer r.filesMu.Unlock()
 	r.mu.Lock()
 	has := r.span
 	pending := slices.Clone(r.pending)
@@ -87,7 +87,7 @@ func (w *View) openLocked(runs []run) error {
 // tracking starts afresh.
 func (r *Record) unreadableLocked(err error) error {
 	if errors.Is(err, errDamaged) {
-		r.loseLocked(err)
+		r.discardFilesLocked(err)
 	}
 	return fmt.Errorf("%w: %w", ErrUnknown, err)
 }
@@ -122,8 +122,8 @@ func (w *View) Entries(lo, hi int64) iter.Seq2[Entry, error] {
 }
 
 func (w *View) unreadable(err error) error {
-	w.record.filing.Lock()
-	defer w.record.filing.Unlock()
+	w.record.filesMu.Lock()
+	defer w.record.filesMu.Unlock()
 	return w.record.unreadableLocked(err)
 }
 

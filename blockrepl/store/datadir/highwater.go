@@ -379,13 +379,13 @@ func decodeHighWater(b []byte) (gen uint64, byVol map[record.VolumeID]HighWaterM
 	return le.Uint64(b[8:]), byVol, true
 }
 
-// forgot compares a high-water mark with the journal's state h and its last record. It describes what the journal has
+// describeLoss compares a high-water mark with the journal's state h and its last record. It describes what the journal has
 // lost, or returns "". sumAt returns the header checksum of a record that the journal still has.
 //
 // A journal is truncated only in a batch that also moves it to a newer epoch. So it may be shorter than the mark if it
 // follows a newer epoch, but not if it follows the same. If it follows or has promised an older epoch, it has lost a
 // batch.
-func (k HighWaterMark) forgot(h *saved.Hard, last record.Pos, sumAt func(record.Seq) (uint64, bool)) string {
+func (k HighWaterMark) describeLoss(h *saved.Hard, last record.Pos, sumAt func(record.Seq) (uint64, bool)) string {
 	switch {
 	case k == HighWaterMark{}:
 		return ""
@@ -408,7 +408,7 @@ func (k HighWaterMark) forgot(h *saved.Hard, last record.Pos, sumAt func(record.
 // lost. The call counts as a use, which protects the mark from eviction.
 func (m *HighWaterFile) Forgotten(l *journal.Log, s *saved.Start) string {
 	k := m.Get(s.Hard.State.UUID)
-	return k.forgot(&s.Hard, s.Last, func(seq record.Seq) (uint64, bool) {
+	return k.describeLoss(&s.Hard, s.Last, func(seq record.Seq) (uint64, bool) {
 		if sum, ok := sumOf(s, seq); ok {
 			return sum, true
 		}

@@ -83,12 +83,12 @@ func TestHighWaterMarksDetectJournalLoss(t *testing.T) {
 		{"resyncing", saved.Hard{Following: e(3), Promised: e(4), Resync: &saved.Resync{}}, 5, 100, ""},
 	} {
 		sum = func(record.Seq) (uint64, bool) { return c.sum, true }
-		got := k.forgot(&c.hard, record.Pos{Seq: c.last}, sum)
+		got := k.describeLoss(&c.hard, record.Pos{Seq: c.last}, sum)
 		if (c.want == "") != (got == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}
 	}
-	if got := (HighWaterMark{}).forgot(&saved.Hard{}, record.Pos{}, sum); got != "" {
+	if got := (HighWaterMark{}).describeLoss(&saved.Hard{}, record.Pos{}, sum); got != "" {
 		t.Errorf("no mark: got %q", got)
 	}
 }

@@ -188,7 +188,7 @@ func (m *Move) tidy(old *placeFile, to string) error {
 	if to == "" {
 		return nil
 	}
-	return barDefault(m.Files, m.Data)
+	return blockDefaultPath(m.Files, m.Data)
 }
 
 // copyDir durably copies a journal's files into an empty directory. It removes an incomplete copy, which may

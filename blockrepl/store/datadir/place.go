@@ -188,13 +188,13 @@ func openPlace(o *Options, dir string) error {
 			return err
 		}
 	} else if p.Dir == dir {
-		return barDefault(o.Files, o.Dir)
+		return blockDefaultPath(o.Files, o.Dir)
 	}
 	p.Dir = dir // the disk may be mounted elsewhere now
 	if err := p.write(o.Files, placePath(o.Dir)); err != nil {
 		return err
 	}
-	return barDefault(o.Files, o.Dir)
+	return blockDefaultPath(o.Files, o.Dir)
 }
 
 // markUsed clears Mover in the file "owner" of dir, so that no later move mistakes this journal for an unfinished copy.
@@ -221,9 +221,9 @@ func (p *placeFile) prepare(files Files) error {
 	return files.SyncDir(p.Dir) // a killed process may have created the subdirectory without an fsync
 }
 
-// barDefault puts a text file at DATA/journal, unless it is there already. The file keeps programs that do not know the
+// blockDefaultPath puts a text file at DATA/journal, unless it is there already. The file keeps programs that do not know the
 // journal's own directory from creating a journal at the default path.
-func barDefault(files Files, data string) error {
+func blockDefaultPath(files Files, data string) error {
 	if f, err := files.Open(JournalDir(data)); err == nil {
 		return f.Close()
 	}

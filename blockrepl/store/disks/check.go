@@ -18,7 +18,7 @@ const checkWait = 10 * time.Second
 
 // CheckRemoval returns an error for each disk that holds images and is not in list. It reads only the data directory.
 func CheckRemoval(o Options, list []Config) (problems []error) {
-	known, err := readMemory(o.Host, o.DataDir)
+	known, err := readDiskEntries(o.Host, o.DataDir)
 	if err != nil {
 		return []error{err}
 	}
@@ -34,10 +34,10 @@ func CheckRemoval(o Options, list []Config) (problems []error) {
 // to use, and notes for the operator about the other disks.
 func Check(o Options, list []Config) (problems []error, notes []string) {
 	s := newSet(o)
-	known, _ := readMemory(o.Host, o.DataDir) // CheckRemoval reports this error
+	known, _ := readDiskEntries(o.Host, o.DataDir) // CheckRemoval reports this error
 	for _, c := range list {
 		d := s.newDisk(c)
-		if i := slices.IndexFunc(known, func(r remembered) bool { return r.Name == c.Name }); i >= 0 {
+		if i := slices.IndexFunc(known, func(r diskEntry) bool { return r.Name == c.Name }); i >= 0 {
 			d.id = known[i].ID
 		}
 		s.disks = append(s.disks, d)
@@ -56,7 +56,7 @@ func Check(o Options, list []Config) (problems []error, notes []string) {
 		found := inspection{Condition: Condition{Hung, d.Place() + " does not answer", "look for the cause in the kernel's log"}}
 		select {
 		case found = <-answers[i]:
-		case <-time.After(max(time.Until(end), moment)):
+		case <-time.After(max(time.Until(end), tryTimeout)):
 		}
 		if found.State != OK {
 			problems = append(problems, fmt.Errorf("%w; %s", &Error{d.Name, found.Condition}, found.Next))
@@ -94,7 +94,7 @@ func (s *Set) inspect(d *disk) (found inspection) {
 		return found
 	}
 	want, others := s.expected(d)
-	seen, err := look(s.o.Host, d.Path)
+	seen, err := readDiskDir(s.o.Host, d.Path)
 	v := s.judgeWithMounts(want, d.Path, &seen, others)
 	if err == nil && v.State == "" {
 		err = s.o.Host.Writable(d.Path)
@@ -122,7 +122,7 @@ func (s *Set) inspect(d *disk) (found inspection) {
 // Describe lists the disks that a data directory remembers and its links to images, one per line. It reads only the
 // data directory.
 func Describe(host Host, data string) (string, error) {
-	known, err := readMemory(host, data)
+	known, err := readDiskEntries(host, data)
 	var lines, links []string
 	for _, r := range known {
 		lines = append(lines, fmt.Sprintf("disk %s: id %q at %q, draining %v, former ids %v\n", r.Name, r.ID, r.Place, r.Draining, r.Former))

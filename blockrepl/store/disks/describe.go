@@ -50,24 +50,24 @@ type Description struct {
 	RecoveredAs record.VolumeID `json:"heir,omitzero"`
 }
 
-// shelf reads and writes the Description of one image, which is on a disk or in the thin pool of the disk Data.
-type shelf struct {
+// descriptionStore reads and writes the Description of one image, which is on a disk or in the thin pool of the disk Data.
+type descriptionStore struct {
 	host Host
 	run  func(func()) error
 	lvm  *lvm.Store // nil if the image is a file
 	path string
 }
 
-// shelfOf returns the access to the Description of the image that l points to. It returns nil for an image that has
+// descriptionStoreOf returns the access to the Description of the image that l points to. It returns nil for an image that has
 // none, because it is a file in the data directory or at a path that the operator chose. It returns an error if the
 // image's disk cannot be used.
-func (s *Set) shelfOf(l link) (*shelf, error) {
+func (s *Set) descriptionStoreOf(l link) (*descriptionStore, error) {
 	at, d, g := s.locate(l)
 	if d != nil {
-		return &shelf{s.o.Host, g.Run, d.lvm, s.pathOf(d, l)}, nil
+		return &descriptionStore{s.o.Host, g.Run, d.lvm, s.pathOf(d, l)}, nil
 	}
 	if l.thin && at.Err == nil {
-		return &shelf{s.o.Host, ungated, s.o.LVM, l.target}, nil
+		return &descriptionStore{s.o.Host, ungated, s.o.LVM, l.target}, nil
 	}
 	return nil, at.Err
 }
@@ -77,7 +77,7 @@ func ungated(f func()) error {
 	return nil
 }
 
-func (sh *shelf) read() (Description, error) {
+func (sh *descriptionStore) read() (Description, error) {
 	d, err := ask(sh.run, func() (*Description, error) {
 		if sh.lvm == nil {
 			return readSealed[Description](sh.host, sh.path+descriptionSuffix)
@@ -101,7 +101,7 @@ func (sh *shelf) read() (Description, error) {
 }
 
 // write durably replaces the description, or removes it if d is nil.
-func (sh *shelf) write(d *Description) error {
+func (sh *descriptionStore) write(d *Description) error {
 	_, err := ask(sh.run, func() (_ bool, err error) {
 		switch lv, _ := lvm.Target(sh.path); {
 		case sh.lvm != nil && d != nil:
@@ -137,7 +137,7 @@ func (s *Set) Outlives(handle string) bool { return s.read(handle).outlives() }
 // Foreign reads the Description of the image with that handle. foreign is true if another data directory has used the
 // image since this one did.
 func (s *Set) Foreign(handle string) (d Description, foreign bool, err error) {
-	sh, err := s.shelfOf(s.read(handle))
+	sh, err := s.descriptionStoreOf(s.read(handle))
 	if sh == nil {
 		return d, false, err
 	}
@@ -152,7 +152,7 @@ func (s *Set) Foreign(handle string) (d Description, foreign bool, err error) {
 // description is removed, because it may call the image complete.
 func (s *Set) Describe(handle string, d Description) error {
 	l := s.read(handle)
-	sh, err := s.shelfOf(l)
+	sh, err := s.descriptionStoreOf(l)
 	if sh == nil {
 		return err
 	}

@@ -8,7 +8,7 @@ import (
 )
 
 func TestDescriptionOfVersion1IsRead(t *testing.T) {
-	sh := shelf{host: OS{Files: datadir.OSFiles{}}, run: ungated, path: "testdata/v1/v-00000000002a.img"}
+	sh := descriptionStore{host: OS{Files: datadir.OSFiles{}}, run: ungated, path: "testdata/v1/v-00000000002a.img"}
 	d, err := sh.read()
 	if err != nil || d.Cluster != "r46000" || d.Name != "v" || d.Size != 112<<20 || d.Volume.IsZero() || d.Standing != client.StandingInSync || d.Options["servers"] != "a,b,c" {
 		t.Errorf("got %+v, %v", d, err)

@@ -56,7 +56,7 @@ func candidateAt(host Host, dir string) *Candidate {
 		return nil
 	}
 	c := &Candidate{Path: dir, TotalBytes: space.TotalBytes}
-	if seen, _ := look(host, dir); seen.label != nil { // an unreadable directory may still be a mount point
+	if seen, _ := readDiskDir(host, dir); seen.label != nil { // an unreadable directory may still be a mount point
 		c.Cluster = seen.label.Cluster
 		c.Server = seen.label.Server
 		c.Name = seen.label.Name

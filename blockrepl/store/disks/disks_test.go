@@ -49,12 +49,12 @@ func TestLinksToOldImagesAreReadInBothForms(t *testing.T) {
 
 func TestFilesOfVersion1AreRead(t *testing.T) {
 	files := datadir.OSFiles{}
-	known, err := readMemory(files, "testdata/v1")
-	want := []remembered{{Name: Data, Draining: true}, {"nvme0", "0123456789ab", "/srv/blockrepl/nvme0", true, []string{"ba9876543210"}}, {Name: "big", Place: "lvm:vg0/thin"}}
+	known, err := readDiskEntries(files, "testdata/v1")
+	want := []diskEntry{{Name: Data, Draining: true}, {"nvme0", "0123456789ab", "/srv/blockrepl/nvme0", true, []string{"ba9876543210"}}, {Name: "big", Place: "lvm:vg0/thin"}}
 	if err != nil || !reflect.DeepEqual(known, want) {
 		t.Errorf("the list is %+v, %v", known, err)
 	}
-	if seen, err := look(files, "testdata/v1"); err != nil || seen.label == nil || *seen.label != (label{"lab", "a", "nvme0", "0123456789ab"}) {
+	if seen, err := readDiskDir(files, "testdata/v1"); err != nil || seen.label == nil || *seen.label != (label{"lab", "a", "nvme0", "0123456789ab"}) {
 		t.Errorf("the label is %+v, %v", seen.label, err)
 	}
 	for _, target := range []string{"/srv/blockrepl/nvme0/blockrepl-0123456789ab/vol0-00000000002a.img", "/dev/vg0/blockrepl-vol0+0123456789ab-00000000002a"} {
@@ -69,20 +69,20 @@ func TestFilesOfVersion1AreRead(t *testing.T) {
 
 func TestDirectoryIsUsedOnlyIfItHoldsTheDisk(t *testing.T) {
 	const id, other = "aaaaaaaaaaaa", "bbbbbbbbbbbb"
-	with := func(server, name, id string, names ...string) sight {
-		return sight{label: &label{"lab", server, name, id}, names: names}
+	with := func(server, name, id string, names ...string) dirContent {
+		return dirContent{label: &label{"lab", server, name, id}, names: names}
 	}
 	for _, c := range []struct {
 		name, known string
-		seen        sight
+		seen        dirContent
 		want        string // the state, or the id that is used
 	}{
-		{"new and empty", "", sight{}, ""},
-		{"new and absent", "", sight{absent: true}, "missing"},
+		{"new and empty", "", dirContent{}, ""},
+		{"new and absent", "", dirContent{absent: true}, "missing"},
 		{"the same", id, with("a", "d0", id), id},
-		{"an empty mount point", id, sight{}, "missing"},
-		{"a damaged label beside its images", id, sight{damaged: true, names: []string{dirPrefix + id}}, id},
-		{"a damaged label of another disk", "", sight{damaged: true}, "wrong"},
+		{"an empty mount point", id, dirContent{}, "missing"},
+		{"a damaged label beside its images", id, dirContent{damaged: true, names: []string{dirPrefix + id}}, id},
+		{"a damaged label of another disk", "", dirContent{damaged: true}, "wrong"},
 		{"another server's", "", with("b", "d0", other), "wrong"},
 		{"another server's, with the marker", id, with("b", "d0", other, markerName), "wrong"},
 		{"a second name", "", with("a", "d1", other), "wrong"},
@@ -90,7 +90,7 @@ func TestDirectoryIsUsedOnlyIfItHoldsTheDisk(t *testing.T) {
 		{"its predecessor", id, with("a", "d0", other), "wrong"},
 		{"a removed disk", id, with("a", "gone", other), "wrong"},
 		{"a removed disk under a new name", "", with("a", "gone", other), other},
-		{"a replacement", id, sight{names: []string{markerName}}, ""},
+		{"a replacement", id, dirContent{names: []string{markerName}}, ""},
 		{"a replacement that a crash has interrupted", id, with("a", "d0", other, markerName), other},
 		{"after the loss of the data directory", "", with("a", "d0", other), other},
 	} {
@@ -137,7 +137,7 @@ func TestHungDiskCollectsNoGoroutines(t *testing.T) {
 				t.Fatal("Try has succeeded")
 			}
 		}
-		if took := time.Since(began); took > moment {
+		if took := time.Since(began); took > tryTimeout {
 			t.Errorf("the tries took %v", took)
 		}
 		why := errors.New("given up")

@@ -73,15 +73,15 @@ func (s *Set) Adopted(handle string) (Found, bool) {
 	return f, ok
 }
 
-// stock maps the path of each image on one disk to its length. The length is 0 for files, because a directory listing
+// imageLengths maps the path of each image on one disk to its length. The length is 0 for files, because a directory listing
 // lacks it.
-type stock map[string]int64
+type imageLengths map[string]int64
 
 // listDir lists the images in a disk's directory. It also removes the description files that release 0.3.0 left behind
 // when it deleted their images.
-func (s *Set) listDir(dir string) (stock, error) {
+func (s *Set) listDir(dir string) (imageLengths, error) {
 	names, err := s.o.Host.List(dir)
-	images := stock{}
+	images := imageLengths{}
 	for _, name := range names {
 		if strings.HasSuffix(name, ".img") {
 			images[filepath.Join(dir, name)] = 0
@@ -100,9 +100,9 @@ func (s *Set) listDir(dir string) (stock, error) {
 
 // listPool lists the images in the thin pool of the disk with that id, which is "" for Data. An image that has no link,
 // and has another disk's id in its name, is renamed to this id.
-func (s *Set) listPool(store *lvm.Store, id string) (stock, error) {
+func (s *Set) listPool(store *lvm.Store, id string) (imageLengths, error) {
 	list, _, err := store.Images()
-	images := stock{}
+	images := imageLengths{}
 	linked := s.linkedFiles()
 	for _, im := range list {
 		if im.Disk() != id && !linked[im.LV] && err == nil {
@@ -144,7 +144,7 @@ func (s *Set) scanFound(d *disk) (err error) {
 	if !first && len(links) == 0 {
 		return nil
 	}
-	var images stock
+	var images imageLengths
 	if store != nil {
 		images, err = s.listPool(store, id)
 	} else {
@@ -164,7 +164,7 @@ func (s *Set) scanFound(d *disk) (err error) {
 			path = filepath.Join(dir, links[handle].file())
 		}
 		if length, there := images[path]; there {
-			s.examine(Found{Handle: handle, Path: path, Length: length}, &shelf{s.o.Host, ungated, store, path})
+			s.examine(Found{Handle: handle, Path: path, Length: length}, &descriptionStore{s.o.Host, ungated, store, path})
 		} else {
 			s.forgetFound(links[handle])
 		}
@@ -191,7 +191,7 @@ func (s *Set) foundLinks(id string) map[string]link {
 }
 
 // linkFound creates a ".found-" link for each of the images that the data directory has no link to.
-func (s *Set) linkFound(images stock) error {
+func (s *Set) linkFound(images imageLengths) error {
 	s.changing.Lock()
 	defer s.changing.Unlock()
 	linked := s.linkedFiles()
@@ -207,7 +207,7 @@ func (s *Set) linkFound(images stock) error {
 }
 
 // examine reads a found image's description and size into s.found, unless they are already known.
-func (s *Set) examine(f Found, sh *shelf) {
+func (s *Set) examine(f Found, sh *descriptionStore) {
 	if was, ok := s.Adopted(f.Handle); ok && was.Path == f.Path && was.Undescribed == nil {
 		return
 	}
@@ -266,7 +266,7 @@ func (s *Set) Adopt(handle string, f Found) error {
 // Bequeath durably replaces the description of the found image f by d, whose RecoveredAs names the volume that will
 // take the image over.
 func (s *Set) Bequeath(f Found, d Description) error {
-	sh, err := s.shelfOf(s.read(f.Handle))
+	sh, err := s.descriptionStoreOf(s.read(f.Handle))
 	if sh == nil {
 		return cmp.Or(err, fmt.Errorf("image %s: %w", f.Path, fs.ErrNotExist))
 	}
@@ -300,9 +300,9 @@ func (s *Set) DiscardFound(handle string) error {
 	return err
 }
 
-// spares reports whether the image behind a ".deleted-" link (note) must be kept, because another data directory has
+// keepIfForeign reports whether the image behind a ".deleted-" link (note) must be kept, because another data directory has
 // used the image since. It then turns the link into a ".found-" link.
-func (s *Set) spares(note string) (bool, error) {
+func (s *Set) keepIfForeign(note string) (bool, error) {
 	if strings.HasSuffix(note, foundSuffix) {
 		return false, nil
 	}

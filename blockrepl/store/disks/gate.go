@@ -9,8 +9,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 )
 
-// moment is how long gate.Try waits for a disk, before it returns errBusy.
-const moment = 100 * time.Millisecond
+// tryTimeout is how long gate.Try waits for a disk, before it returns errBusy.
+const tryTimeout = 100 * time.Millisecond
 
 var errBusy = errors.New("the disk does not answer at once")
 
@@ -89,7 +89,7 @@ func (g *gate) Try(f func()) error {
 			g.late.Add(-1)
 		}
 	})
-	t := time.NewTimer(moment)
+	t := time.NewTimer(tryTimeout)
 	defer t.Stop()
 	select {
 	case <-done:

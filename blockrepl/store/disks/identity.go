@@ -47,13 +47,13 @@ type label struct {
 	ID      string `json:"id"`
 }
 
-// memory is the content of DATA/disks: the disks that the data directory knows.
-type memory struct {
-	Disks []remembered `json:"disks"`
+// disksFile is the content of DATA/disks: the disks that the data directory knows.
+type disksFile struct {
+	Disks []diskEntry `json:"disks"`
 }
 
-// remembered is one disk's entry in the file DATA/disks. The disk Data has an entry only while it is draining.
-type remembered struct {
+// diskEntry is one disk's entry in the file DATA/disks. The disk Data has an entry only while it is draining.
+type diskEntry struct {
 	Name     string   `json:"name"`
 	ID       string   `json:"id,omitempty"` // "" until the disk has been seen
 	Place    string   `json:"place,omitempty"`
@@ -107,10 +107,10 @@ func unseal[T any](b []byte, path string) (*T, error) {
 	return &s.Content, nil
 }
 
-func memoryPath(data string) string { return filepath.Join(data, "disks") }
+func disksPath(data string) string { return filepath.Join(data, "disks") }
 
-func readMemory(files datadir.Files, data string) ([]remembered, error) {
-	m, err := readSealed[memory](files, memoryPath(data))
+func readDiskEntries(files datadir.Files, data string) ([]diskEntry, error) {
+	m, err := readSealed[disksFile](files, disksPath(data))
 	if errors.Is(err, errDamaged) {
 		err = fmt.Errorf("%w: mount all disks, then delete that file; the server reads their labels again", err)
 	}
@@ -122,17 +122,17 @@ func readMemory(files datadir.Files, data string) ([]remembered, error) {
 
 func imageDirOf(path, id string) string { return filepath.Join(path, dirPrefix+id) }
 
-// sight is what a look at a disk's directory has found: its file names and its label.
-type sight struct {
+// dirContent is the content of a disk's directory: its file names and its label.
+type dirContent struct {
 	absent  bool // there is no such directory
 	names   []string
 	label   *label // nil if there is none, or it is damaged
 	damaged bool
 }
 
-func look(files datadir.Files, dir string) (s sight, err error) {
+func readDiskDir(files datadir.Files, dir string) (s dirContent, err error) {
 	if s.names, err = files.List(dir); errors.Is(err, fs.ErrNotExist) {
-		return sight{absent: true}, nil
+		return dirContent{absent: true}, nil
 	} else if err != nil {
 		return s, err
 	}
@@ -145,11 +145,11 @@ func look(files datadir.Files, dir string) (s sight, err error) {
 	return s, err
 }
 
-func (s *sight) has(name string) bool { return slices.Contains(s.names, name) }
+func (s *dirContent) has(name string) bool { return slices.Contains(s.names, name) }
 
 // soleID returns the disk id in the name of the subdirectory for images (blockrepl-ID). It returns "" unless there is
 // exactly one such subdirectory.
-func (s *sight) soleID() (id string) {
+func (s *dirContent) soleID() (id string) {
 	for _, name := range s.names {
 		if next, ok := strings.CutPrefix(name, dirPrefix); ok && validID.MatchString(next) {
 			if id != "" {
@@ -170,7 +170,7 @@ type verdict struct {
 
 // judge decides whether dir, whose content is s, holds the disk with the label want. want.ID is empty for a disk that
 // was never seen. others has the paths or pools of the server's other disks, by name.
-func judge(want label, dir string, s *sight, others map[string]string) verdict {
+func judge(want label, dir string, s *dirContent, others map[string]string) verdict {
 	refuse := func(state State, next, format string, args ...any) verdict {
 		return verdict{Condition: Condition{state, fmt.Sprintf(format, args...), next}}
 	}

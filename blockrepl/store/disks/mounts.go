@@ -51,7 +51,7 @@ func mountPoints(table string, column int) (paths []string) {
 
 // judgeWithMounts decides like judge whether dir holds the wanted disk. In addition it detects a mount that is missing,
 // or that hides the disk's images.
-func (s *Set) judgeWithMounts(want label, dir string, seen *sight, others map[string]string) verdict {
+func (s *Set) judgeWithMounts(want label, dir string, seen *dirContent, others map[string]string) verdict {
 	v := judge(want, dir, seen, others)
 	switch {
 	case v.relabel && v.id == "": // dir would be labeled as a new, empty disk
@@ -107,8 +107,8 @@ func (s *Set) coveringMount(dir string) string {
 	return dir
 }
 
-// bareMemory is the file DATA/bare-disks. It lists the disks that had no file system of their own when they last worked.
-type bareMemory struct {
+// bareDisksFile is the file DATA/bare-disks. It lists the disks that had no file system of their own when they last worked.
+type bareDisksFile struct {
 	IDs []string `json:"ids"`
 }
 
@@ -117,7 +117,7 @@ func (s *Set) barePath() string { return filepath.Join(s.o.DataDir, "bare-disks"
 // readBare returns the ids of the disks that had no file system of their own when they last worked. It returns nil if
 // DATA/bare-disks is unreadable, because only advice to the operator depends on the file.
 func (s *Set) readBare() []string {
-	if m, _ := readSealed[bareMemory](s.o.Host, s.barePath()); m != nil {
+	if m, _ := readSealed[bareDisksFile](s.o.Host, s.barePath()); m != nil {
 		return m.IDs
 	}
 	return nil
@@ -135,7 +135,7 @@ func (s *Set) noteMount(d *disk, c *Config, fileSystem uint64) {
 	was := s.readBare()
 	own := s.idOf(d)
 	var now []string
-	for _, r := range s.memoryOf(s.disks) {
+	for _, r := range s.entriesOf(s.disks) {
 		if r.ID == own && bare || r.ID != own && slices.Contains(was, r.ID) {
 			now = append(now, r.ID)
 		}
@@ -143,7 +143,7 @@ func (s *Set) noteMount(d *disk, c *Config, fileSystem uint64) {
 	if slices.Equal(was, now) {
 		return
 	}
-	if err := writeSealed(s.o.Host, s.barePath(), bareMemory{now}); err != nil {
+	if err := writeSealed(s.o.Host, s.barePath(), bareDisksFile{now}); err != nil {
 		s.o.Logger.Warn("the list of disks without a file system of their own is not saved", "err", err)
 	}
 }

@@ -16,8 +16,8 @@ import (
 // A pool has no label. The names of its logical volumes hold the disk's id, and DATA/pools holds the pool's UUID, which
 // also identifies an empty one. Unlike a directory it needs no marker: nobody creates a pool by forgetting to mount one.
 
-// poolMemory is the content of DATA/pools, which holds the UUID of each disk that is a thin pool.
-type poolMemory struct {
+// poolsFile is the content of DATA/pools, which holds the UUID of each disk that is a thin pool.
+type poolsFile struct {
 	UUIDs map[string]string `json:"uuids"` // by the id of the disk
 }
 
@@ -48,8 +48,8 @@ func (s *Set) probePool(d *disk, c *Config) (Condition, error) {
 	return Condition{State: OK}, s.identifyPool(d, d.lvm)
 }
 
-// poolSight holds the facts from which judgePool decides which disk id a thin pool has.
-type poolSight struct {
+// poolFacts holds the facts from which judgePool decides which disk id a thin pool has.
+type poolFacts struct {
 	want       string // the disk's id; "" if it was never seen
 	uuid, knew string // the pool's UUID now, and the one recorded for want ("" if none)
 	inGroup    []string
@@ -59,7 +59,7 @@ type poolSight struct {
 
 // judgePool returns the disk id that a thin pool has, or "" if it needs a new one. The disk's images under any other id
 // count as lost.
-func judgePool(p poolSight) string {
+func judgePool(p poolFacts) string {
 	if p.want != "" && (p.uuid == p.knew || slices.Contains(p.inGroup, p.want)) { // images also work in a renamed pool
 		return p.want
 	}
@@ -80,7 +80,7 @@ func judgePool(p poolSight) string {
 // identifyPool gives disk d a new id if its thin pool was replaced. It runs lvm only if the pool's UUID differs from
 // the recorded one.
 func (s *Set) identifyPool(d *disk, pool thinPool) (err error) {
-	var p poolSight
+	var p poolFacts
 	if p.uuid, err = pool.UUID(); err != nil || p.uuid == d.poolUUID {
 		return err
 	}
@@ -117,7 +117,7 @@ func (s *Set) identifyPool(d *disk, pool thinPool) (err error) {
 // readPools returns the thin pools' UUIDs by disk id, from DATA/pools. It returns nil if the file cannot be read; a
 // pool is then identified only by the names of its logical volumes.
 func (s *Set) readPools() map[string]string {
-	if m, _ := readSealed[poolMemory](s.o.Host, s.poolsPath()); m != nil {
+	if m, _ := readSealed[poolsFile](s.o.Host, s.poolsPath()); m != nil {
 		return m.UUIDs
 	}
 	return nil
@@ -129,7 +129,7 @@ func (s *Set) rememberPool(id, uuid string) error {
 	defer s.changing.Unlock()
 	was := s.readPools()
 	now := map[string]string{id: uuid}
-	for _, r := range s.memoryOf(s.disks) {
+	for _, r := range s.entriesOf(s.disks) {
 		if r.ID != id && was[r.ID] != "" {
 			now[r.ID] = was[r.ID]
 		}
@@ -137,5 +137,5 @@ func (s *Set) rememberPool(id, uuid string) error {
 	if maps.Equal(was, now) {
 		return nil
 	}
-	return writeSealed(s.o.Host, s.poolsPath(), poolMemory{now})
+	return writeSealed(s.o.Host, s.poolsPath(), poolsFile{now})
 }

@@ -29,7 +29,7 @@ func withPools(t *testing.T, o Options, names ...string) *Set {
 	for _, name := range names {
 		s.disks = append(s.disks, s.newDisk(Config{Name: name, Pool: lvm.Name{VG: "vg", LV: name}}))
 	}
-	known, err := readMemory(o.Host, o.DataDir)
+	known, err := readDiskEntries(o.Host, o.DataDir)
 	must(t, err)
 	for _, r := range known {
 		s.recall(r)

@@ -32,8 +32,8 @@ const (
 	probeBytes = 4096
 )
 
-// finding is the result of a probe.
-type finding struct {
+// probeResult is a disk's condition and space, as one probe has found them.
+type probeResult struct {
 	Condition
 	Space
 }
@@ -61,9 +61,9 @@ func (s *Set) runProbes(ctx context.Context, d *disk) {
 // awaitProbe runs one probe of the disk, and waits for its result. If the probe takes too long, it marks the disk as
 // hung and keeps waiting. It counts ticks instead of reading the clock, so that a pause of the whole process is not
 // taken for a hang.
-func (s *Set) awaitProbe(ctx context.Context, d *disk) (finding, bool) {
+func (s *Set) awaitProbe(ctx context.Context, d *disk) (probeResult, bool) {
 	now, g := s.current(d)
-	done := make(chan finding, 1)
+	done := make(chan probeResult, 1)
 	go func() { done <- s.probe(ctx, d, &now.Config) }()
 	tick := time.NewTicker(s.o.PeerTimeout)
 	defer tick.Stop()
@@ -72,7 +72,7 @@ func (s *Set) awaitProbe(ctx context.Context, d *disk) (finding, bool) {
 		case f := <-done:
 			return f, true
 		case <-ctx.Done():
-			return finding{}, false
+			return probeResult{}, false
 		case <-tick.C:
 		}
 		ticks++
@@ -82,18 +82,18 @@ func (s *Set) awaitProbe(ctx context.Context, d *disk) (finding, bool) {
 			syncs = g.syncs.Load()
 		}
 		if quiet == hangTimeouts || ticks == slowTimeouts {
-			s.note(ctx, d, finding{Condition: Condition{Hung, now.Place() + " does not answer", repair(s.o.Server, &now.Config)}})
+			s.note(ctx, d, probeResult{Condition: Condition{Hung, now.Place() + " does not answer", repairAdvice(s.o.Server, &now.Config)}})
 		}
 	}
 }
 
-func repair(server string, c *Config) string {
+func repairAdvice(server string, c *Config) string {
 	return fmt.Sprintf("look for the cause in the kernel's log; the server uses the disk again once it works. To give it up: blockrepl disk drain %s/%s", server, c.Name)
 }
 
 // note sets the disk's condition to a probe's result. A disk that works again is not used before its abandoned calls
 // have ended, because one of them may still write.
-func (s *Set) note(ctx context.Context, d *disk, f finding) {
+func (s *Set) note(ctx context.Context, d *disk, f probeResult) {
 	s.mu.Lock()
 	was := d.Condition
 	g := d.gate
@@ -123,7 +123,7 @@ func (s *Set) note(ctx context.Context, d *disk, f finding) {
 	}
 }
 
-func (s *Set) probe(ctx context.Context, d *disk, c *Config) (f finding) {
+func (s *Set) probe(ctx context.Context, d *disk, c *Config) (f probeResult) {
 	var err error
 	if d.lvm != nil {
 		f.Condition, err = s.probePool(d, c)
@@ -134,7 +134,7 @@ func (s *Set) probe(ctx context.Context, d *disk, c *Config) (f finding) {
 		f.Space, err = s.spaceOf(d, c)
 	}
 	if (f.State == Missing || errors.Is(err, fs.ErrNotExist)) && s.wiped(d, c) {
-		return s.refurnish(d, c)
+		return s.recreateImageDir(d, c)
 	}
 	if err != nil {
 		f.Condition = s.failure(c, err)
@@ -154,7 +154,7 @@ func (s *Set) probe(ctx context.Context, d *disk, c *Config) (f finding) {
 }
 
 func (s *Set) failure(c *Config, err error) Condition {
-	next := repair(s.o.Server, c)
+	next := repairAdvice(s.o.Server, c)
 	switch {
 	case errors.Is(err, fs.ErrPermission) && pod.Inside(): // the Helm chart's user has only a uid
 		next = fmt.Sprintf("give %s and its content to the server's user, as in: chown -R 65532 %[1]s", c.Path)
@@ -172,7 +172,7 @@ func (s *Set) failure(c *Config, err error) Condition {
 
 func (s *Set) probeDir(ctx context.Context, d *disk, c *Config) (Condition, error) {
 	want, others := s.expected(d)
-	seen, err := look(s.o.Host, c.Path)
+	seen, err := readDiskDir(s.o.Host, c.Path)
 	if err != nil || ctx.Err() != nil {
 		return Condition{}, cmp.Or(err, ctx.Err())
 	}
@@ -226,7 +226,7 @@ func (s *Set) writeLabel(want label, dir string, others map[string]string) (verd
 		return verdict{}, err
 	}
 	defer lock.Close() // nothing was written
-	seen, err := look(s.o.Host, dir)
+	seen, err := readDiskDir(s.o.Host, dir)
 	v := judge(want, dir, &seen, others)
 	if err != nil || !v.relabel {
 		return v, err
@@ -248,8 +248,8 @@ func (s *Set) writeLabel(want label, dir string, others map[string]string) (verd
 func (s *Set) identify(d *disk, id string) error {
 	s.changing.Lock()
 	defer s.changing.Unlock()
-	all := s.memoryOf(s.disks)
-	i := slices.IndexFunc(all, func(r remembered) bool { return r.Name == d.Name })
+	all := s.entriesOf(s.disks)
+	i := slices.IndexFunc(all, func(r diskEntry) bool { return r.Name == d.Name })
 	if s.find(d.Name) != d {
 		return ErrUnknown
 	}

@@ -28,7 +28,7 @@ func TestAdviceInAPodNamesTheHelmValueInsteadOfAReload(t *testing.T) {
 	for kubernetes, want := range map[string]string{"": "reload the server", "10.96.0.1": "servers.settings"} {
 		t.Setenv("KUBERNETES_SERVICE_HOST", kubernetes)
 		wrong := func(id string, found label) string {
-			return judge(label{"lab", "a", "d0", id}, "/d0", &sight{label: &found}, map[string]string{"d1": "/d1"}).Next
+			return judge(label{"lab", "a", "d0", id}, "/d0", &dirContent{label: &found}, map[string]string{"d1": "/d1"}).Next
 		}
 		for _, got := range []string{
 			new(Set).failure(&Config{Name: "d0", Path: "/d0"}, syscall.ENOTDIR).Next,

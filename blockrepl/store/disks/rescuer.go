@@ -66,15 +66,15 @@ type Rescuer struct {
 	set          *Set
 	copies       func() []Copy // lists the server's copies
 	reservations *reservation.Ledger
-	look         *jobs.Job // the job that finds the failed copies
+	watchJob     *jobs.Job // the job that finds the failed copies
 	lookedAt     time.Time // when that job last ran; only it uses the field
 
-	mu       sync.Mutex          // guards troubles and their fields
-	troubles map[string]*trouble // by handle
+	mu       sync.Mutex                 // guards failures and their fields
+	failures map[string]*failureHistory // by handle
 }
 
-// trouble is the history of a copy that has failed.
-type trouble struct {
+// failureHistory is the history of a copy that has failed.
+type failureHistory struct {
 	down, well time.Duration // its total time out of service, and its time in service since the last failure
 	tries      int           // attempts to reopen the copy
 	obstacle   error         // why the last attempt to rebuild the copy failed
@@ -82,10 +82,10 @@ type trouble struct {
 
 // NewRescuer returns a Rescuer. It adds jobs to runner that recover failed copies and delete discarded images.
 func NewRescuer(set *Set, b *reservation.Ledger, runner *jobs.Runner, copies func() []Copy) *Rescuer {
-	k := &Rescuer{set: set, copies: copies, reservations: b, troubles: map[string]*trouble{}, lookedAt: time.Now()}
+	k := &Rescuer{set: set, copies: copies, reservations: b, failures: map[string]*failureHistory{}, lookedAt: time.Now()}
 	every := set.o.PeerTimeout / 4
-	k.look = runner.Queue(jobs.Kind{Name: "watch copies", Routine: true, Every: every}, jobs.Kind{Name: "recover copy", Gap: every}, k.due)
-	set.rescuer.Store(k.look)
+	k.watchJob = runner.Queue(jobs.Kind{Name: "watch copies", Routine: true, Every: every}, jobs.Kind{Name: "recover copy", Gap: every}, k.due)
+	set.rescuer.Store(k.watchJob)
 	runner.Add(jobs.Kind{Name: "delete images", Routine: true, Every: sweepTimeouts * set.o.PeerTimeout}, func(context.Context) error {
 		set.Sweep()
 		set.Resurvey()
@@ -109,11 +109,11 @@ func (k *Rescuer) due() (due []jobs.Due) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	maps.DeleteFunc(k.troubles, func(handle string, t *trouble) bool {
+	maps.DeleteFunc(k.failures, func(handle string, t *failureHistory) bool {
 		return !present[handle] || t.well > wellTimeouts*k.set.o.PeerTimeout
 	})
-	if !k.set.Several() && len(k.troubles) == 0 {
-		k.look.Pause(retryTimeouts * k.set.o.PeerTimeout)
+	if !k.set.Several() && len(k.failures) == 0 {
+		k.watchJob.Pause(retryTimeouts * k.set.o.PeerTimeout)
 	}
 	return due
 }
@@ -125,11 +125,11 @@ func (k *Rescuer) count(c Copy, passed time.Duration) bool {
 	linked := failed && k.set.Linked(c.Handle())
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	switch t := k.troubles[c.Handle()]; {
+	switch t := k.failures[c.Handle()]; {
 	case t == nil && !linked: // only for untracked copies: the operator may replace a tracked copy's link by an empty file
 		return false
 	case t == nil:
-		k.troubles[c.Handle()] = &trouble{}
+		k.failures[c.Handle()] = &failureHistory{}
 	case !failed:
 		t.well += passed
 	default:
@@ -149,10 +149,10 @@ func stateOf(at Location) State {
 	return OK
 }
 
-func (k *Rescuer) update(handle string, change func(*trouble)) (now trouble) {
+func (k *Rescuer) update(handle string, change func(*failureHistory)) (now failureHistory) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if t := k.troubles[handle]; t != nil {
+	if t := k.failures[handle]; t != nil {
 		change(t)
 		now = *t
 	}
@@ -164,7 +164,7 @@ func (k *Rescuer) update(handle string, change func(*trouble)) (now trouble) {
 func (k *Rescuer) attempt(ctx context.Context, j *jobs.Job, c Copy) error {
 	handle := c.Handle()
 	retry := backoff.Between(k.set.o.PeerTimeout/4, retryTimeouts*k.set.o.PeerTimeout)
-	t := k.update(handle, func(*trouble) {})
+	t := k.update(handle, func(*failureHistory) {})
 	at := k.set.Locate(handle)
 	if c.Health().Open {
 		c.Close()
@@ -176,15 +176,15 @@ func (k *Rescuer) attempt(ctx context.Context, j *jobs.Job, c Copy) error {
 		if err == nil {
 			return nil
 		}
-		k.update(handle, func(t *trouble) { t.obstacle = err })
+		k.update(handle, func(t *failureHistory) { t.obstacle = err })
 		if at.Err != nil {
-			k.update(handle, func(t *trouble) { t.tries = 0 }) // the failures were the disk's, so they do not count against the copy
+			k.update(handle, func(t *failureHistory) { t.tries = 0 }) // the failures were the disk's, so they do not count against the copy
 			j.Pause(pause)
 			return fmt.Errorf("%w; %w", at.Err, err)
 		}
 	}
 	err := c.Reopen(ctx, "")
-	t = k.update(handle, func(t *trouble) { t.tries++ })
+	t = k.update(handle, func(t *failureHistory) { t.tries++ })
 	if err != nil {
 		j.Pause(retry.After(t.tries + 1))
 	}
@@ -228,7 +228,7 @@ func (k *Rescuer) rebuild(ctx context.Context, c Copy, at Location, down time.Du
 		return 2 * timeout, fmt.Errorf("the copy is not rebuilt here: %w", err)
 	}
 	k.reservations.Keep(key)
-	k.update(c.Handle(), func(t *trouble) {
+	k.update(c.Handle(), func(t *failureHistory) {
 		t.down = 0
 		t.tries = 0
 		t.obstacle = nil
@@ -249,7 +249,9 @@ func spaceRequestOf(volume record.VolumeID, q placement.Request, from Location) 
 }
 
 // Obstacle returns why the copy with that handle has not been rebuilt, or nil.
-func (k *Rescuer) Obstacle(handle string) error { return k.update(handle, func(*trouble) {}).obstacle }
+func (k *Rescuer) Obstacle(handle string) error {
+	return k.update(handle, func(*failureHistory) {}).obstacle
+}
 
 // Judge returns an error unless a failed copy may be rebuilt: a master must serve the volume without the copy, and
 // leftover.MayGo must agree. If the copy's disk is lost, MayGo is ignored, because the copy has nothing left that the

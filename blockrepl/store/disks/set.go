@@ -94,7 +94,7 @@ const closedUnlisted = "no [[disk]] table"
 // Open starts to watch the disks, and waits briefly for their first probes. A disk that cannot be used is no error.
 func Open(o Options, list []Config) (*Set, error) {
 	s := newSet(o)
-	known, err := readMemory(o.Host, o.DataDir)
+	known, err := readDiskEntries(o.Host, o.DataDir)
 	if err != nil {
 		return nil, err
 	}
@@ -118,14 +118,14 @@ func newSet(o Options) *Set {
 }
 
 func (s *Set) wakeRescuer() {
-	if look := s.rescuer.Load(); look != nil {
-		look.Wake()
+	if job := s.rescuer.Load(); job != nil {
+		job.Wake()
 	}
 }
 
 // recall restores a disk's id and drain state from its entry in DATA/disks, at the start. A disk that holds images
 // stays in use even if the configuration no longer has it.
-func (s *Set) recall(r remembered) {
+func (s *Set) recall(r diskEntry) {
 	if r.Name == Data {
 		s.dataDraining = r.Draining
 		return
@@ -152,7 +152,7 @@ func (s *Set) recall(r remembered) {
 	d.Draining = r.Draining
 }
 
-func (r *remembered) config() Config {
+func (r *diskEntry) config() Config {
 	if pool, err := lvm.Parse(r.Place); err == nil {
 		return Config{Name: r.Name, Pool: pool}
 	}
@@ -205,32 +205,32 @@ func (s *Set) all() []*disk {
 }
 
 // remember writes the disks in list to DATA/disks, unless their entries equal was. The caller holds s.changing.
-func (s *Set) remember(list []*disk, was []remembered) error {
-	if now := s.memoryOf(list); !reflect.DeepEqual(now, was) {
+func (s *Set) remember(list []*disk, was []diskEntry) error {
+	if now := s.entriesOf(list); !reflect.DeepEqual(now, was) {
 		return s.write(now)
 	}
 	return nil
 }
 
-func (s *Set) write(list []remembered) error {
-	return writeSealed(s.o.Host, memoryPath(s.o.DataDir), memory{list})
+func (s *Set) write(list []diskEntry) error {
+	return writeSealed(s.o.Host, disksPath(s.o.DataDir), disksFile{list})
 }
 
-func (s *Set) memoryOf(list []*disk) (all []remembered) {
+func (s *Set) entriesOf(list []*disk) (all []diskEntry) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.dataDraining {
-		all = append(all, remembered{Name: Data, Draining: true})
+		all = append(all, diskEntry{Name: Data, Draining: true})
 	}
 	for _, d := range list {
-		all = append(all, remembered{d.Name, d.id, d.Place(), d.Draining, d.former})
+		all = append(all, diskEntry{d.Name, d.id, d.Place(), d.Draining, d.former})
 	}
 	return all
 }
 
 // mayChange returns an error if the new configuration list drops the disk r, or changes its thin pool, while r holds
 // images.
-func (s *Set) mayChange(r remembered, list []Config) error {
+func (s *Set) mayChange(r diskEntry, list []Config) error {
 	if slices.ContainsFunc(list, func(c Config) bool { return c.Name == r.Name && c.Pool == r.config().Pool }) {
 		return nil
 	}
@@ -269,7 +269,7 @@ func (s *Set) Configure(list []Config) error {
 func (s *Set) exchange(list []Config) (added, dropped []*disk, err error) {
 	s.changing.Lock()
 	defer s.changing.Unlock()
-	for _, r := range s.memoryOf(s.disks) {
+	for _, r := range s.entriesOf(s.disks) {
 		err = errors.Join(err, s.mayChange(r, list))
 	}
 	if err != nil {
@@ -289,11 +289,11 @@ func (s *Set) exchange(list []Config) (added, dropped []*disk, err error) {
 			dropped = append(dropped, d)
 		}
 	}
-	now := s.memoryOf(next)
+	now := s.entriesOf(next)
 	for _, c := range list {
-		now[slices.IndexFunc(now, func(r remembered) bool { return r.Name == c.Name })].Place = c.Place()
+		now[slices.IndexFunc(now, func(r diskEntry) bool { return r.Name == c.Name })].Place = c.Place()
 	}
-	if !reflect.DeepEqual(now, s.memoryOf(s.disks)) {
+	if !reflect.DeepEqual(now, s.entriesOf(s.disks)) {
 		if err := s.write(now); err != nil {
 			return nil, nil, err
 		}
@@ -326,7 +326,7 @@ func (s *Set) SetDraining(name string, on bool) error {
 		defer s.mu.Unlock()
 		*flag = to
 	}
-	was, before := *flag, s.memoryOf(s.disks)
+	was, before := *flag, s.entriesOf(s.disks)
 	set(on)
 	err := s.remember(s.disks, before)
 	if err != nil {
@@ -338,7 +338,7 @@ func (s *Set) SetDraining(name string, on bool) error {
 
 // Draining returns the names of the disks that are being drained. It does no disk I/O.
 func (s *Set) Draining() (names []string) {
-	for _, r := range s.memoryOf(s.all()) {
+	for _, r := range s.entriesOf(s.all()) {
 		if r.Draining {
 			names = append(names, r.Name)
 		}

@@ -123,7 +123,7 @@ func (s *Set) scanData() {
 // delete deletes an image by calling remove, and then deletes its ".deleted-" link, note. It keeps an image that
 // another data directory has used since.
 func (s *Set) delete(note string, remove func() error) error {
-	if spared, err := s.spares(note); spared || err != nil {
+	if spared, err := s.keepIfForeign(note); spared || err != nil {
 		return err
 	}
 	if err := remove(); err != nil {

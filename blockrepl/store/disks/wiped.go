@@ -75,11 +75,11 @@ func (s *Set) wiped(d *disk, c *Config) bool {
 	return now.FileSystem == was.FileSystem && s.o.HoldsDeleted(d.Name)
 }
 
-// refurnish recreates the directory for images on a disk whose files were all deleted, and returns the disk's previous
+// recreateImageDir recreates the directory for images on a disk whose files were all deleted, and returns the disk's previous
 // condition. The next probe recognizes the disk by that directory, and writes its label again.
-func (s *Set) refurnish(d *disk, c *Config) finding {
+func (s *Set) recreateImageDir(d *disk, c *Config) probeResult {
 	was, _ := s.current(d)
 	want, _ := s.expected(d)
 	_ = s.o.Host.MkdirAll(imageDirOf(c.Path, want.ID)) // if this fails, the volumes report that their images cannot be saved
-	return finding{was.Condition, was.Space}
+	return probeResult{was.Condition, was.Space}
 }

@@ -19,16 +19,16 @@ import (
 // file with holes does not have it.
 const allocationAttr = "user.blockrepl.allocation"
 
-// filledBy says who allocated an image file's last holes: clients by writing, or the operator by preallocating.
-type filledBy int32
+// allocatedBy says who allocated an image file's last holes: clients by writing, or the operator by preallocating.
+type allocatedBy int32
 
 const (
-	nothing filledBy = iota // the file still has holes
+	nothing allocatedBy = iota // the file still has holes
 	clients
 	operator
 )
 
-// allocationValues maps each filledBy to its value in the extended attribute allocationAttr.
+// allocationValues maps each allocatedBy to its value in the extended attribute allocationAttr.
 var allocationValues = [...]string{clients: "written", operator: "preallocated"}
 
 const (
@@ -42,7 +42,7 @@ const (
 // allocation tracks whether an image file has holes, was preallocated by the operator, or was filled by clients'
 // writes.
 type allocation struct {
-	by, stored atomic.Int32 // each a filledBy: the current one, and the one in the extended attribute
+	by, stored atomic.Int32 // each a allocatedBy: the current one, and the one in the extended attribute
 
 	// left is how many bytes of the file were unallocated at the last call of observe, and changed is how many bytes
 	// the image had changed by then. Image.changing guards both.
@@ -50,7 +50,7 @@ type allocation struct {
 	changed int64 // negative if it is not known
 }
 
-func (a *allocation) preallocated() bool { return filledBy(a.by.Load()) == operator }
+func (a *allocation) preallocated() bool { return allocatedBy(a.by.Load()) == operator }
 
 // observe takes a measurement: left bytes of the file are unallocated, and the image has changed that many bytes so
 // far. If the last holes have vanished much faster than writes explain, it concludes that the operator preallocated the
@@ -74,7 +74,7 @@ func (a *allocation) observe(left, changed int64) {
 func (a *allocation) store(fd int) {
 	switch by := a.by.Load(); {
 	case a.stored.Swap(by) == by:
-	case filledBy(by) == nothing:
+	case allocatedBy(by) == nothing:
 		_ = unix.Fremovexattr(fd, allocationAttr)
 	default:
 		_ = unix.Fsetxattr(fd, allocationAttr, []byte(allocationValues[by]), 0)
@@ -92,7 +92,7 @@ func (d *file) loadAllocation() {
 	value := make([]byte, 16)
 	by := nothing
 	if n, err := unix.Fgetxattr(d.fd, allocationAttr, value); err == nil {
-		by = filledBy(max(0, slices.Index(allocationValues[:], string(value[:n]))))
+		by = allocatedBy(max(0, slices.Index(allocationValues[:], string(value[:n]))))
 	}
 	d.fileSystem = need.FileSystem
 	a.left = need.Left

@@ -121,8 +121,8 @@ func (im *Image) ForgetTorn() {
 	im.changing.Lock()
 	defer im.changing.Unlock()
 	if im.torn.left > 0 {
-		clear(im.summer.suspects)
-		clear(im.summer.edges)
+		clear(im.sumState.suspects)
+		clear(im.sumState.edges)
 	}
 	im.mend(im.torn.left)
 }

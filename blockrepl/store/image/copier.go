@@ -60,7 +60,7 @@ type Copier struct {
 // NewCopier returns a Copier. With thin, to is an LVM snapshot of from, and lacks only the sums.
 func NewCopier(to, from *Image, thin bool) *Copier {
 	c := &Copier{Step: CopyStep, to: to, from: from, thin: thin, extents: extentsMost / 4}
-	_ = from.looking("open", 0, 0, func() error { // without the descriptor, the image's own methods are used
+	_ = from.withReadLock("open", 0, 0, func() error { // without the descriptor, the image's own methods are used
 		if d := from.regularFile(); d != nil && d.holes == nil {
 			c.source, _ = from.reopen(d, os.O_RDONLY)
 			c.sourceOf = d
@@ -142,7 +142,7 @@ func (c *Copier) share(off, end int64) (to int64, err error) {
 		return off, err
 	}
 	began := time.Now()
-	err = c.to.altering("share", off, to-off, func(_, _ int64) error {
+	err = c.to.withWriteLock("share", off, to-off, func(_, _ int64) error {
 		return c.to.disk.reflink(&Origin{File: c.source, Off: off}, off, to-off)
 	})
 	c.locked = time.Since(began)
@@ -185,7 +185,7 @@ func (c *Copier) copy(list []record.Extent) error {
 	}
 	off := list[0].Lo
 	end := list[len(list)-1].Hi
-	_ = c.from.looking("read", off, 0, func() error { // prefetch; the reads below report any error
+	_ = c.from.withReadLock("read", off, 0, func() error { // prefetch; the reads below report any error
 		c.from.request(list)
 		return nil
 	})
@@ -218,7 +218,7 @@ func (c *Copier) takeSums(off, end int64) error {
 	if err := c.from.failed(); err != nil {
 		return err
 	}
-	return c.to.altering("take sums for", off, end-off, func(lo, hi int64) error {
+	return c.to.withWriteLock("take sums for", off, end-off, func(lo, hi int64) error {
 		if c.to.sums != nil && c.from.sums != nil {
 			c.to.sums.CopyFrom(c.from.sums, lo, hi)
 		} else {

@@ -60,7 +60,7 @@ type Image struct {
 	changing sync.Mutex
 	plan     plan
 	torn     torn
-	summer   summer
+	sumState sumState
 
 	// syncing is held through Sync, so that Close does not close the file under it.
 	syncing sync.Mutex
@@ -244,7 +244,7 @@ func (im *Image) resizeSums(old, size int64) {
 	_, lo := blocksOf(0, min(old, size))
 	_, hi := blocksOf(0, max(old, size))
 	im.setSums(sums.Update{Lo: lo, Hi: hi, Fill: sums.Zero})
-	clear(im.summer.edges)
+	clear(im.sumState.edges)
 }
 
 // TryResize is a dry run of Resize. It returns ErrSize if the device or file system cannot support the size.

@@ -19,9 +19,9 @@ const (
 	unsummedStep = 1 << 30
 )
 
-// mending calls read. If that finds damaged blocks, it has Options.Mend repair them and reads again, up to mendsMax
+// readWithRepair calls read. If that finds damaged blocks, it has Options.Mend repair them and reads again, up to mendsMax
 // times.
-func (im *Image) mending(read func() error) error {
+func (im *Image) readWithRepair(read func() error) error {
 	for try := 0; ; try++ {
 		err := read()
 		if err == nil || im.repair == nil || try == mendsMax {
@@ -45,7 +45,7 @@ type Findings struct {
 // and tries the blocks again whose reads have failed lately.
 func (im *Image) Inspect(p []byte, off int64, fromDisk bool) (found Findings, err error) {
 	x := record.Extent{Lo: off, Hi: off + int64(len(p))}
-	err = im.looking("inspect", off, x.Len(), func() (err error) {
+	err = im.withReadLock("inspect", off, x.Len(), func() (err error) {
 		if x != im.extentOf(blocksOf(off, x.Len())) {
 			return ErrRange
 		}
@@ -112,7 +112,7 @@ func (im *Image) Unsummed(off, n int64, countMax int) (list []record.Extent, err
 			return joined(list, record.Extent{Lo: off, Hi: end}), nil
 		}
 		x := record.Extent{Lo: off, Hi: min(off+unsummedStep, end)}
-		err = im.looking("look up", x.Lo, x.Len(), func() error {
+		err = im.withReadLock("look up", x.Lo, x.Len(), func() error {
 			for _, r := range im.unsummed(x) {
 				list = joined(list, r)
 			}
@@ -132,7 +132,7 @@ func (im *Image) HasSum(off int64) bool {
 // Restore writes p to the block at off if p matches the block's stored checksum, and reports whether it did. Because
 // the checksum does not change, that is safe concurrently with Apply. The write is durable with the next Sync.
 func (im *Image) Restore(p []byte, off int64) (done bool, err error) {
-	err = im.altering("restore", off, int64(len(p)), func(lo, hi int64) error {
+	err = im.withWriteLock("restore", off, int64(len(p)), func(lo, hi int64) error {
 		x := im.extentOf(lo, hi)
 		if im.sums == nil || im.unsettled() || x.Lo != off || x.Len() != int64(len(p)) || hi != lo+1 || im.sumOf(lo) != sums.Of(lo, p) {
 			return nil
@@ -147,7 +147,7 @@ func (im *Image) Restore(p []byte, off int64) (done bool, err error) {
 // Vouch stores the checksums of p for the whole blocks at off, which lack checksums and are known to hold p. The caller
 // must ensure that Apply does not change these blocks. The checksums are durable with the next Sync.
 func (im *Image) Vouch(p []byte, off int64) error {
-	return im.altering("adopt", off, int64(len(p)), func(lo, hi int64) error {
+	return im.withWriteLock("adopt", off, int64(len(p)), func(lo, hi int64) error {
 		im.setSums(sums.Update{Lo: lo, Hi: hi, Sums: sumsOf(lo, p)})
 		return nil
 	})

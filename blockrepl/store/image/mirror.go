@@ -252,7 +252,7 @@ func (m *Mirror) read(p []byte, off int64) (err error) {
 	if im.Redoing() || im.halt.Load() != nil { // no repair, because the checksums may be newer than the bytes
 		err = read()
 	} else {
-		err = im.mending(read)
+		err = im.readWithRepair(read)
 	}
 	damage, ok := errors.AsType[*DamageError](err)
 	if !ok {

@@ -47,7 +47,7 @@ func (im *Image) rewrite(x record.Extent, err error, write func() error) error {
 		return err
 	}
 	for _, r := range records {
-		if failure := im.giveUp(r, err); failure != nil {
+		if failure := im.zeroUnreadable(r, err); failure != nil {
 			return failure
 		}
 	}
@@ -117,10 +117,10 @@ func (im *Image) recordsIn(damage *DamageError, x record.Extent, unit int64) (re
 	return records
 }
 
-// giveUp overwrites x, an unreadable record of the file system, with zeroes. Its blocks keep their checksums, so reads
+// zeroUnreadable overwrites x, an unreadable record of the file system, with zeroes. Its blocks keep their checksums, so reads
 // still fail until a repair has restored them. Blocks without a checksum are first durably marked as bad, or the zeroes
 // would pass for their content.
-func (im *Image) giveUp(x record.Extent, cause error) error {
+func (im *Image) zeroUnreadable(x record.Extent, cause error) error {
 	if unsummed := im.unsummed(x); len(unsummed) > 0 {
 		for _, r := range unsummed {
 			lo, hi := blocksOf(r.Lo, r.Len())
@@ -128,13 +128,13 @@ func (im *Image) giveUp(x record.Extent, cause error) error {
 		}
 		im.sums.Sync()
 	}
-	for b, e := range im.summer.edges {
+	for b, e := range im.sumState.edges {
 		if e.stored == sums.None && x.Overlaps(im.extentOf(b, b+1)) {
 			e.stored = sums.Bad
 		}
 	}
 	defer im.changed(x.Lo, x.Len())
-	im.summer.note(x, cause)
+	im.sumState.note(x, cause)
 	p := make([]byte, x.Len())
 	if d, ok := im.bare().(*file); ok {
 		whole := &file{fd: d.fd, step: len(p)} // write in one call, or the file system would read the rest of its record
@@ -144,7 +144,7 @@ func (im *Image) giveUp(x record.Extent, cause error) error {
 }
 
 // put writes whole blocks outside of Apply. Any error but a full disk fails the image for good. The caller runs inside
-// Image.altering, which holds the locks.
+// Image.withWriteLock, which holds the locks.
 func (im *Image) put(op string, p []byte, off int64) error {
 	x := extentAt(p, off)
 	err := im.writing(x, func() error { return im.disk.writev([][]byte{p}, off) })

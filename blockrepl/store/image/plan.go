@@ -34,7 +34,7 @@ type plan struct {
 // placed is a change with its position in the group.
 type placed struct {
 	*Change
-	turn int
+	groupIndex int
 }
 
 // runsOf returns the runs (contiguous writes, zeroings or trims) that have the same effect as a group of changes.
@@ -48,11 +48,11 @@ func (p *plan) runsOf(group []Change) []run {
 		}
 	}
 	slices.SortFunc(p.order, func(a, b placed) int {
-		return cmp.Or(cmp.Compare(a.Off, b.Off), cmp.Compare(b.Len, a.Len), cmp.Compare(b.turn, a.turn))
+		return cmp.Or(cmp.Compare(a.Off, b.Off), cmp.Compare(b.Len, a.Len), cmp.Compare(b.groupIndex, a.groupIndex))
 	})
 	p.overlaps = p.dropCovered()
 	if p.overlaps {
-		slices.SortFunc(p.order, func(a, b placed) int { return cmp.Compare(a.turn, b.turn) })
+		slices.SortFunc(p.order, func(a, b placed) int { return cmp.Compare(a.groupIndex, b.groupIndex) })
 	}
 	return p.join()
 }
@@ -64,7 +64,7 @@ func (p *plan) dropCovered() (overlaps bool) {
 	var far placed
 	var end int64
 	p.order = slices.DeleteFunc(p.order, func(c placed) bool {
-		if c.Off+c.Len <= end && c.turn < far.turn {
+		if c.Off+c.Len <= end && c.groupIndex < far.groupIndex {
 			return true
 		}
 		overlaps = overlaps || c.Off < end

@@ -17,14 +17,14 @@ import (
 // ReadAt fills p from off. It waits for a group of changes that is being applied
 // to the same stripes, for the disk, and for Options.Mend.
 func (im *Image) ReadAt(p []byte, off int64) error {
-	return im.mending(func() error {
+	return im.readWithRepair(func() error {
 		return im.reading("read", off, int64(len(p)), func() error { return im.read(p, off) })
 	})
 }
 
 // ReadUnlessHole is like ReadAt, but returns true and leaves p untouched if the whole extent is a hole.
 func (im *Image) ReadUnlessHole(p []byte, off int64) (hole bool, err error) {
-	err = im.mending(func() error {
+	err = im.readWithRepair(func() error {
 		stored, err := im.readPiece("read", p, off)
 		hole = err == nil && len(stored) == 0
 		return err

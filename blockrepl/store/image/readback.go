@@ -50,7 +50,7 @@ func (u unread) check(im *Image) error {
 		}
 		x := im.extentOf(blocksOf(offs[0], int64(n)*BlockBytes))
 		p := buf[:x.Len()]
-		if err := im.looking("read back", x.Lo, x.Len(), func() error { return r.readAt(p, x.Lo) }); err != nil {
+		if err := im.withReadLock("read back", x.Lo, x.Len(), func() error { return r.readAt(p, x.Lo) }); err != nil {
 			return err
 		}
 		for block := range slices.Chunk(p, BlockBytes) {

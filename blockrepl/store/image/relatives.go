@@ -53,7 +53,7 @@ func (m *Mirror) reflinkEqual(relative *Image, write *Change) (shared []record.E
 	if len(theirs) == 0 {
 		return nil
 	}
-	_ = relative.looking("share", write.Off, int64(len(theirs)), func() error {
+	_ = relative.withReadLock("share", write.Off, int64(len(theirs)), func() error {
 		d := relative.regularFile()
 		if d == nil || relative.bad.near(write.extent()) {
 			return nil
@@ -62,7 +62,7 @@ func (m *Mirror) reflinkEqual(relative *Image, write *Change) (shared []record.E
 			return err
 		}
 		for _, x := range equalBlocks(theirs, write.Data, write.Off) {
-			err := m.to.altering("share", x.Lo, x.Len(), func(_, _ int64) error {
+			err := m.to.withWriteLock("share", x.Lo, x.Len(), func(_, _ int64) error {
 				return m.to.disk.reflink(&Origin{File: d.f, Off: x.Lo}, x.Lo, x.Len())
 			})
 			if err != nil {

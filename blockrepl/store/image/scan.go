@@ -92,7 +92,7 @@ func (im *Image) HashAndSum(off, n, block int64) ([]uint64, error) {
 // length of p is used.
 func (im *Image) sumPiece(off int64, p []byte, hole bool) {
 	x := record.Extent{Lo: off, Hi: off + int64(len(p))}
-	_ = im.altering("sum", off, x.Len(), func(_, _ int64) error { // after an error the blocks stay without checksums
+	_ = im.withWriteLock("sum", off, x.Len(), func(_, _ int64) error { // after an error the blocks stay without checksums
 		for _, r := range im.unsummed(x) {
 			lo, hi := blocksOf(r.Lo, r.Len())
 			u := sums.Update{Lo: lo, Hi: hi, Fill: sums.Zero}
@@ -228,7 +228,7 @@ func (im *Image) ZeroAll(ctx context.Context, progress func(done, size int64)) e
 			progress(off, size)
 		}
 	}
-	err := im.altering("zero", 0, size, func(lo, hi int64) error { // the skipped holes may have no checksums yet
+	err := im.withWriteLock("zero", 0, size, func(lo, hi int64) error { // the skipped holes may have no checksums yet
 		im.setSums(sums.Update{Lo: lo, Hi: hi, Fill: sums.Zero})
 		return nil
 	})

@@ -19,8 +19,8 @@ import (
 // durable before the block changes. If the stored sum does not match, the redo keeps it and replays the partial writes.
 // The block matches again after the last write whose sum was stored, unless the rest of it is damaged.
 
-// summer holds the state for computing the sums (checksums) of the blocks that Apply changes. Image.changing guards it.
-type summer struct {
+// sumState holds the state for computing the sums (checksums) of the blocks that Apply changes. Image.changing guards it.
+type sumState struct {
 	updates []sums.Update
 	values  []sums.Sum
 	// edges holds the blocks that the current group of changes overwrites only in part, by block number. A few that
@@ -45,10 +45,10 @@ type edge struct {
 	unreadable error
 }
 
-// sumGroup computes the new checksums of the blocks that group changes, into summer.updates. It reads the image without
+// sumGroup computes the new checksums of the blocks that group changes, into sumState.updates. It reads the image without
 // the stripe locks, because only its caller changes the image.
 func (im *Image) sumGroup(group []Change) {
-	s := &im.summer
+	s := &im.sumState
 	s.updates = s.updates[:0]
 	s.values = s.values[:0]
 	s.partial = false
@@ -76,7 +76,7 @@ func (c *Change) covers(block int64) bool {
 	return c.Off <= block*BlockBytes && (block+1)*BlockBytes <= c.Off+c.Len
 }
 
-func (s *summer) sumWhole(lo, hi int64, c *Change) {
+func (s *sumState) sumWhole(lo, hi int64, c *Change) {
 	u := sums.Update{Lo: lo, Hi: hi, Fill: sums.Zero}
 	if c.Kind == record.KindWrite {
 		first := len(s.values)
@@ -89,7 +89,7 @@ func (s *summer) sumWhole(lo, hi int64, c *Change) {
 	s.dropEdges(lo, hi)
 }
 
-func (s *summer) dropEdges(lo, hi int64) {
+func (s *sumState) dropEdges(lo, hi int64) {
 	if hi-lo == 1 {
 		delete(s.edges, lo)
 	} else if len(s.edges) > 0 {
@@ -100,7 +100,7 @@ func (s *summer) dropEdges(lo, hi int64) {
 // sumEdge computes the new checksum of a block that c changes only in part. If the rest of the block is not known to be
 // correct, the block gets no new checksum. earlier are the changes of the group before c.
 func (im *Image) sumEdge(block int64, c *Change, earlier []Change) {
-	s := &im.summer
+	s := &im.sumState
 	e := s.edges[block]
 	if e == nil {
 		e = im.loadEdge(block, earlier)
@@ -157,8 +157,8 @@ func (im *Image) loadEdge(block int64, earlier []Change) *edge {
 	case e.stored == sums.Of(block, e.bytes[:]):
 		e.right = true
 	case e.stored != sums.Bad && im.unsettled():
-		if len(im.summer.suspects) < suspectsMax { // beyond the limit, a damaged block is not marked as bad, but still fails its checksum
-			im.summer.suspects[block] = struct{}{}
+		if len(im.sumState.suspects) < suspectsMax { // beyond the limit, a damaged block is not marked as bad, but still fails its checksum
+			im.sumState.suspects[block] = struct{}{}
 		}
 	default:
 		e.stored = sums.Bad
@@ -196,7 +196,7 @@ func (im *Image) unsettled() bool { return im.redoing.Load() || im.torn.left > 0
 // storeSums stores the checksums of the group of changes that is about to be written. If the group changes a block in
 // part, it makes them durable first. The caller holds the group's stripe locks.
 func (im *Image) storeSums() error {
-	s := &im.summer
+	s := &im.sumState
 	if s.partial && im.redoing.Load() && !s.flushed {
 		// Sync the image first, because the new checksums cover bytes that a killed process may have left only in the
 		// page cache.
@@ -215,7 +215,7 @@ func (im *Image) storeSums() error {
 // finishEdges records which partly changed blocks of the group are damaged. It overwrites the unreadable ones with
 // zeroes, because the kernel would have to read them to change a part. The caller holds the stripe locks.
 func (im *Image) finishEdges() (err error) {
-	s := &im.summer
+	s := &im.sumState
 	if !s.partial {
 		return nil
 	}
@@ -246,7 +246,7 @@ func (im *Image) finishEdges() (err error) {
 
 // note adds the damaged extent x to s.found, as unreadable if that error is not nil, and otherwise as wrong. Extents
 // come in any order, so finishChange sorts them.
-func (s *summer) note(x record.Extent, unreadable error) {
+func (s *sumState) note(x record.Extent, unreadable error) {
 	if s.found == nil {
 		s.found = &DamageError{}
 	}
@@ -261,7 +261,7 @@ func (s *summer) note(x record.Extent, unreadable error) {
 // settle checks again the blocks that did not match their checksums during a redo, once all changes have been applied
 // again. It marks those that still do not match as bad.
 func (im *Image) settle() {
-	s := &im.summer
+	s := &im.sumState
 	if len(s.suspects) == 0 || im.unsettled() || im.halt.Load() != nil {
 		return
 	}
@@ -285,8 +285,8 @@ func (im *Image) finishChange() {
 	if im.sums != nil && im.failed() == nil {
 		im.settle()
 		im.sums.Bound()
-		found = im.summer.found
-		im.summer.found = nil
+		found = im.sumState.found
+		im.sumState.found = nil
 	}
 	im.changing.Unlock()
 	if found != nil && im.onDamage != nil {
@@ -314,7 +314,7 @@ func (im *Image) AbandonRedo() {
 	im.changing.Lock()
 	defer im.changing.Unlock()
 	im.redoing.Store(false)
-	clear(im.summer.suspects)
+	clear(im.sumState.suspects)
 }
 
 // Redoing reports whether crash recovery is under way: BeginRedo was called, but not yet EndRedo or AbandonRedo. Blocks

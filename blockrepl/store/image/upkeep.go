@@ -23,7 +23,7 @@ import (
 // use of the image. Without it, no block ever has a checksum.
 func (im *Image) UseSums(t *sums.Table) {
 	im.sums = t
-	im.summer = summer{edges: map[int64]*edge{}, suspects: map[int64]struct{}{}}
+	im.sumState = sumState{edges: map[int64]*edge{}, suspects: map[int64]struct{}{}}
 }
 
 // SumsStamp returns the stamp (see sums.Stamp) of the image's checksum table, as of the last Sync or later. It is 0
@@ -55,8 +55,8 @@ func (im *Image) RenameSums(id record.VolumeID) {
 // KnownBlank declares that the whole image was read and holds only zeroes. If no block has a checksum and nothing has
 // been written since Open, all blocks get the checksum of zeroes.
 func (im *Image) KnownBlank() {
-	_ = im.altering("sum", 0, im.Size(), func(lo, hi int64) error { // after an error the blocks stay without checksums
-		if im.sums != nil && im.sums.Digest(lo, hi).None == hi-lo && !im.summer.used {
+	_ = im.withWriteLock("sum", 0, im.Size(), func(lo, hi int64) error { // after an error the blocks stay without checksums
+		if im.sums != nil && im.sums.Digest(lo, hi).None == hi-lo && !im.sumState.used {
 			im.sums.Set(sums.Update{Lo: lo, Hi: hi, Fill: sums.Zero})
 		}
 		return nil
@@ -65,18 +65,18 @@ func (im *Image) KnownBlank() {
 
 // ReadUnchecked is like ReadAt, but does not verify checksums. It is for a caller that judges the bytes itself.
 func (im *Image) ReadUnchecked(p []byte, off int64) error {
-	return im.looking("read", off, int64(len(p)), func() error { return im.disk.readAt(p, off) })
+	return im.withReadLock("read", off, int64(len(p)), func() error { return im.disk.readAt(p, off) })
 }
 
-// looking calls look under the read locks of the n bytes at off, like reading. It also returns an error if the image
+// withReadLock calls look under the read locks of the n bytes at off, like reading. It also returns an error if the image
 // has failed meanwhile.
-func (im *Image) looking(op string, off, n int64, look func() error) error {
+func (im *Image) withReadLock(op string, off, n int64, look func() error) error {
 	return cmp.Or(im.reading(op, off, n, look), im.failed())
 }
 
-// altering calls alter with exclusive access to the n bytes at off: no Apply runs, and reads of these bytes wait. alter
+// withWriteLock calls alter with exclusive access to the n bytes at off: no Apply runs, and reads of these bytes wait. alter
 // receives their block numbers [lo, hi).
-func (im *Image) altering(op string, off, n int64, alter func(lo, hi int64) error) error {
+func (im *Image) withWriteLock(op string, off, n int64, alter func(lo, hi int64) error) error {
 	im.changing.Lock()
 	defer im.finishChange()
 	s := stripesOf(off, n)
@@ -86,7 +86,7 @@ func (im *Image) altering(op string, off, n int64, alter func(lo, hi int64) erro
 		return err
 	}
 	lo, hi := blocksOf(off, n)
-	im.summer.dropEdges(lo, hi)
+	im.sumState.dropEdges(lo, hi)
 	return alter(lo, hi)
 }
 
@@ -99,7 +99,7 @@ func (im *Image) setSums(updates ...sums.Update) {
 
 // Sums appends the stored checksum of each block of the n bytes at off to dst. It does not read the image.
 func (im *Image) Sums(dst []sums.Sum, off, n int64) ([]sums.Sum, error) {
-	err := im.looking("look up", off, n, func() error {
+	err := im.withReadLock("look up", off, n, func() error {
 		lo, hi := blocksOf(off, n)
 		first := len(dst)
 		for range hi - lo {
@@ -116,7 +116,7 @@ func (im *Image) Sums(dst []sums.Sum, off, n int64) ([]sums.Sum, error) {
 // Digest returns one digest of the stored checksums of the n bytes at off, all taken at the same instant. It does not
 // read the image, and holes take no time. Changes to the range wait, so ask for a few GiB of data at most.
 func (im *Image) Digest(off, n int64) (d sums.Digest, err error) {
-	err = im.looking("look up", off, n, func() error {
+	err = im.withReadLock("look up", off, n, func() error {
 		lo, hi := blocksOf(off, n)
 		d.None = hi - lo
 		if im.sums != nil {
@@ -133,7 +133,7 @@ func (im *Image) Digest(off, n int64) (d sums.Digest, err error) {
 func (im *Image) Adopt(off, n int64) error {
 	var damage *DamageError
 	exclusive := func(op string, off, n int64, do func() error) error {
-		return im.altering(op, off, n, func(_, _ int64) error { return do() })
+		return im.withWriteLock(op, off, n, func(_, _ int64) error { return do() })
 	}
 	err := im.walk("adopt", off, n, exclusive, func(x record.Extent, p []byte, disk *uncached) error {
 		for _, r := range im.unsummed(x) {
@@ -304,7 +304,7 @@ func (im *Image) closeSecond(f *os.File) {
 // ErrNoSpace the blocks may still be damaged, but the image works.
 func (im *Image) Repair(off int64, data []byte) error {
 	x := record.Extent{Lo: off, Hi: off + int64(len(data))}
-	err := im.altering("repair", off, x.Len(), func(lo, hi int64) error {
+	err := im.withWriteLock("repair", off, x.Len(), func(lo, hi int64) error {
 		if x != im.extentOf(lo, hi) {
 			return im.wrap("repair", x, fmt.Errorf("%w: it must consist of whole blocks", ErrRange))
 		}
@@ -330,7 +330,7 @@ func (im *Image) MarkBad(off, n int64) error { return im.fillSums("mark", off, n
 func (im *Image) Forget(off, n int64) error { return im.fillSums("forget", off, n, sums.None) }
 
 func (im *Image) fillSums(op string, off, n int64, s sums.Sum) error {
-	err := im.altering(op, off, n, func(lo, hi int64) error {
+	err := im.withWriteLock(op, off, n, func(lo, hi int64) error {
 		im.setSums(sums.Update{Lo: lo, Hi: hi, Fill: s})
 		return nil
 	})

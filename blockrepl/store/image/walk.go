@@ -146,7 +146,7 @@ func (im *Image) extentsIn(x record.Extent, withZeroes bool) (list []record.Exte
 // does not touch the rest of p. After a DamageError the list is still complete, and p is valid outside the damaged
 // blocks.
 func (im *Image) ReadData(p []byte, off int64) (list []record.Extent, err error) {
-	err = im.mending(func() error {
+	err = im.readWithRepair(func() error {
 		list = nil
 		return im.reading("read", off, int64(len(p)), func() (err error) {
 			list, err = im.readExtents(p, off, false)
