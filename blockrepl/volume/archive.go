@@ -21,8 +21,8 @@ import (
 // Comes from: the volume's startup, and the sweep. Does: starts its archiver, and reports whether and how far it is
 // archived. Goes to: package archiver.
 
-// Archived returns this server's view of the volume's archive, or nil if the server neither sends nor stands
-// by.
+// Archived returns this server's view of the volume's backups in the archive. It returns nil if this server neither
+// sends the volume to the archive nor stands by to take that over.
 func (v *Volume) Archived() *client.ArchiveStatus {
 	if v.archiver == nil {
 		return nil
@@ -40,8 +40,8 @@ func (v *Volume) AwaitArchived(ctx context.Context, number uint64) error {
 	return fmt.Errorf("server %s does not archive %s", v.host.ID, v.Name())
 }
 
-// adviseRestore puts a restore before the advice to give up a snapshot that the archive has. Its removal would let
-// pruning delete that last copy.
+// adviseRestore amends each finding that advises removing a snapshot: if the archive has the snapshot, the advice then
+// begins with a restore. Removing the snapshot would allow pruning to delete that last copy from the archive.
 func (v *Volume) adviseRestore(found []transfer.Finding) {
 	for i, f := range found {
 		if f.GivesUp != "" && v.archiver != nil && v.archiver.Covers(f.GivesUp) {
@@ -50,7 +50,8 @@ func (v *Volume) adviseRestore(found []transfer.Finding) {
 	}
 }
 
-// newArchiver returns nil if the volume has no image. It needs the applier and the timeline.
+// newArchiver returns the volume's archiver, or nil if the volume has no image. v.Applier and v.pointInTime must be set
+// already.
 func (v *Volume) newArchiver() *archiver.Switch {
 	if v.Image == nil {
 		return nil
@@ -72,7 +73,8 @@ type archiveProgressRequest struct {
 	Volume record.VolumeID `json:"volume"`
 }
 
-// archiveProgressWait bounds that call. The caller then reads the store instead.
+// archiveProgressWait bounds a call of archiveProgressRoute. After that time the caller reads the progress from the
+// archive instead.
 const archiveProgressWait = time.Second
 
 // StartArchiving adds the archive's jobs that the volumes share. It must precede Open.
@@ -95,14 +97,15 @@ func (h *Host) StartArchiving(metadata func() *directory.Metadata) {
 		RemovedAt: removedAt})
 }
 
-// sweepArchiver retries a deferred trim and updates the lag. The archiver's job may be blocked on the store.
+// sweepArchiver retries a trim of the journal that the archiver has deferred, and updates the archive's lag. The sweep
+// does this, because the archiver's own job may be blocked on the archive.
 func (v *Volume) sweepArchiver() {
 	if v.archiver == nil {
 		return
 	}
 	if v.archiver.DeferredTrim() != 0 {
 		v.in.call(func() {
-			if upto := v.archiver.DeferredTrim(); upto != 0 { // the journal may have been cut meanwhile
+			if upto := v.archiver.DeferredTrim(); upto != 0 { // ask again: the journal may have been truncated meanwhile
 				v.Trim(upto)
 			}
 		})

@@ -11,8 +11,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/transfer"
 )
 
-// Comes from: a server's call about one volume. Does: finds the volume. Goes to: its timeline, its snapshots, or the
-// function that another package has declared.
+// Comes from: a server's remote call about one volume. Does: finds the volume. Goes to: the volume's point-in-time
+// service, its snapshot transfers, or the handler that another package has registered with Serve.
 
 // StatusRoute returns a server's status of one volume. Package admin serves it.
 var StatusRoute = relay.Route[StatusQuery, client.Status]{Path: "GET /v1/status?volume"}
@@ -20,13 +20,14 @@ var StatusRoute = relay.Route[StatusQuery, client.Status]{Path: "GET /v1/status?
 // PromoteRoute has a server take a volume over from its master. Package admin serves it.
 var PromoteRoute = relay.Route[client.PromoteRequest, client.PromoteReport]{Path: "/v1/volumes/{name}/promote?" + client.AutomaticParameter}
 
-// StatusQuery names the volume. Space asks for the space that it takes, too.
+// StatusQuery asks for the status of the named volume. If Space is set, the answer includes the disk space that the
+// volume takes.
 type StatusQuery struct {
 	Volume string     `json:"volume"`
 	Space  relay.Flag `json:"space,omitzero"`
 }
 
-// Called returns the volume that a call is about, or ErrNotFound.
+// Called returns the volume that the remote call in ctx is about, or relay.ErrNotFound.
 func (h *Host) Called(ctx context.Context) (*Volume, error) {
 	about := relay.CallOf(ctx).Volume
 	if about.ID.IsZero() {
@@ -41,7 +42,8 @@ func (h *Host) Called(ctx context.Context) (*Volume, error) {
 	return nil, fmt.Errorf("%w: server %s no longer has the volume that was called %s (uuid %s)", relay.ErrNotFound, h.ID, about.Name, about.ID)
 }
 
-// Serve serves a route about a volume with f, a method of the part of that volume which part returns.
+// Serve registers the handler of a route that is about one volume. The handler finds the volume, gets one of its
+// components from the function part, and calls f on that component.
 func Serve[Part, Request, Answer any](h *Host, rt relay.Route[Request, Answer], part func(*Volume) Part, f func(Part, context.Context, Request) (Answer, error)) {
 	rt.Serve(h.Relay, func(ctx context.Context, q Request) (none Answer, err error) {
 		v, err := h.Called(ctx)

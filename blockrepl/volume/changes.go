@@ -19,14 +19,16 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the opening of a volume, and whoever asks what has changed. Does: gives the copy its record of changes,
-// and checks that a question is about this copy's history. Goes to: package changes.
+// Comes from: the opening of a volume, and any caller that asks which blocks have changed. Does: opens the copy's
+// record of changed blocks, and checks that a query refers to this copy's history of writes. Goes to: package changes.
 
-// mergesMax bounds the records of changes that a server merges at a time. Two keep a long merge from delaying all others.
+// mergesMax bounds how many volumes of a server merge their records of changed blocks at a time. It is two, so that one
+// long merge does not delay all others.
 const mergesMax = 2
 
-// dropOutdatedChanges removes the record of a volume that a version without one, such as 0.4.0, has run. That must
-// precede this run's first store, which erases the evidence.
+// dropOutdatedChanges removes the volume's record of changed blocks if a version that does not maintain it, such as
+// 0.4.0, has run the volume since. It must be called before this run first stores the volume's state, which erases the
+// evidence of that version.
 func (v *Volume) dropOutdatedChanges(log *journal.Log) error {
 	tracked, err := datadir.Tracked(log)
 	if err != nil || tracked {
@@ -35,12 +37,14 @@ func (v *Volume) dropOutdatedChanges(log *journal.Log) error {
 	return v.host.Data.Changes.Remove(log.Volume())
 }
 
-// openChanges opens the record of changes, for an applier that begins after number applied.
+// openChanges opens the volume's record of changed blocks. applied is the number of the last journal record that the
+// image is known to have.
 func (v *Volume) openChanges(start *saved.Start, applied record.Seq) {
 	if v.Image == nil {
 		return
 	}
-	if m := start.Hard.Resync; m != nil && m.Target == 0 && m.Known != nil { // the resync will add the changes since
+	// An unfinished resync will add the changes since its known state.
+	if m := start.Hard.Resync; m != nil && m.Target == 0 && m.Known != nil {
 		applied = m.Known.Seq
 	}
 	kind := jobs.Kind{Name: "merge changes", Routine: true, Limit: jobs.AtMost(mergesMax), Retry: backoff.Between(time.Minute, time.Hour)}
@@ -48,7 +52,7 @@ func (v *Volume) openChanges(start *saved.Start, applied record.Seq) {
 		if err := v.changes.Merge(ctx, v.host.Pacer.NewGate(pacer.Drain)); !errors.Is(err, changes.ErrUnknown) {
 			return err
 		}
-		return nil // the record has logged its damage, and begins anew
+		return nil // the record of changes has logged its damage, and begins anew
 	})
 	v.changes = v.host.Data.Changes.Open(changes.Options{
 		ID: func() record.VolumeID { return v.log.Load().Volume() }, Applied: applied, Last: start.Last.Seq, Due: merging.Wake, Logger: v.logr,
@@ -66,7 +70,8 @@ func (v *Volume) ChangesSince(p epochs.Point) (*changes.View, error) {
 	if err != nil {
 		return nil, err
 	}
-	// These checks come last, because a resync or a forced promotion may have begun meanwhile.
+	// Check the history and the image's consistency only after opening the view, because a resync or a forced promotion
+	// may have begun meanwhile.
 	if !epochs.Continues(*v.published.epochs.Load(), p) || !v.published.consistent.Load() || v.in.journalResets() != resets {
 		view.Close()
 		return nil, fmt.Errorf("%w: the image has changed since record %d of epoch %v in another way than by records, such as a resync", changes.ErrUnknown, p.Seq, p.Epoch)
@@ -74,20 +79,23 @@ func (v *Volume) ChangesSince(p epochs.Point) (*changes.View, error) {
 	return view, nil
 }
 
-// changesRoute lists the master's record of changes for a resync. Like the blocks, it travels on every link.
+// changesRoute asks the master which blocks have changed, for a resync. Like the blocks themselves, the list may be
+// sent over any link, even an unencrypted one.
 var changesRoute = relay.Route[resync.ChangeQuery, resync.ChangePage]{Path: "/peer/resync/{name}/changes", Plain: true}
 
-// askChanges calls changesRoute. After an error the call is worth repeating.
+// askChanges asks the master for a page of the list of changed blocks. If the master cannot take the call, it returns a
+// page that says the changes are unknown. So an error means that the call is worth repeating.
 func (v *Volume) askChanges(ctx context.Context, master record.ServerID, q resync.ChangeQuery) (resync.ChangePage, error) {
 	page, err := changesRoute.On(v.Name(), v.UUID()).Call(ctx, v.host.Relay, master, q)
 	_, unsupported := errors.AsType[*relay.UnsupportedError](err)
-	if e, ok := errors.AsType[*relay.UnreachableError](err); unsupported || ok && e.Linked { // the link may carry the blocks even so
+	if e, ok := errors.AsType[*relay.UnreachableError](err); unsupported || ok && e.Linked { // the link may still carry the resync's blocks
 		return resync.ChangePage{Unknown: err.Error()}, nil
 	}
 	return page, err
 }
 
-// serveChanges answers changesRoute. The caller has checked that its number belongs to the history of the epoch.
+// serveChanges answers changesRoute on the master. The requesting server has checked that the record number in q
+// belongs to the history of q.Epoch.
 func (v *Volume) serveChanges(ctx context.Context, q resync.ChangeQuery) (page resync.ChangePage, err error) {
 	master := resyncAdapter{v}
 	if master.Leads(q.Epoch) {
@@ -99,7 +107,7 @@ func (v *Volume) serveChanges(ctx context.Context, q resync.ChangeQuery) (page r
 		} else {
 			page = resync.PageOf(v.changes, q)
 		}
-		if master.Leads(q.Epoch) { // otherwise the page may be of another history
+		if master.Leads(q.Epoch) { // check again: after a change of master the page may be of another history
 			return page, nil
 		}
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 )
 
-// Comes from: any command about a volume. Does: passes it to the loop, and tells a refusal from an unknown outcome.
-// Goes to: replica.Step.
+// Comes from: any command about a volume. Does: passes the command to the volume's loop. If it fails, says whether it
+// was refused or may have taken effect. Goes to: replica.Step.
 
 // confirmTimeouts is how many peer timeouts a command waits for a master: enough for a takeover.
 const confirmTimeouts = 3
@@ -40,8 +40,9 @@ func (v *Volume) Command(ctx context.Context, make func(id uint64) replica.Event
 	}
 }
 
-// CommandOnce is Command without the retries. One that needs other servers first checks that they answer. Forget and
-// Promote are meant for servers that do not, and a group snapshot must not wait while it holds writes back.
+// CommandOnce is Command without the retries. Before a snapshot, a resize, or a change of options or members, it checks
+// that the other servers answer. Other commands skip that check: Forget and Promote are meant for servers that do not
+// answer, and a group snapshot must not wait while it holds writes back.
 func (v *Volume) CommandOnce(ctx context.Context, make func(id uint64) replica.Event) (replica.Result, error) {
 	var err error
 	id, answer := v.results.Ask()
@@ -62,7 +63,8 @@ func (v *Volume) CommandOnce(ctx context.Context, make func(id uint64) replica.E
 	down := v.fault.reason.Load() != nil || clock.IsClosed(v.loopDone)
 	res, err := v.await(ctx, id, ev, answer)
 	unanswered := err != nil && res.Err == nil
-	if unanswered || !down && (errors.Is(err, replica.ErrFailed) || errors.Is(err, ErrStopped)) { // its record may have reached a peer
+	// The command's record may have reached a peer.
+	if unanswered || !down && (errors.Is(err, replica.ErrFailed) || errors.Is(err, ErrStopped)) {
 		err = fmt.Errorf("%w: %w", replica.ErrUnknown, err)
 	}
 	if errors.Is(err, replica.ErrUnknown) {
@@ -71,7 +73,7 @@ func (v *Volume) CommandOnce(ctx context.Context, make func(id uint64) replica.E
 	return res, err
 }
 
-// showsOutcome returns the command that shows whether ev has taken effect.
+// showsOutcome returns the blockrepl subcommand with which the operator can see whether ev has taken effect.
 func showsOutcome(ev replica.Event) string {
 	if _, ok := ev.(replica.Snapshot); ok { // a rollback begins with a snapshot too
 		return "snapshot list"
@@ -91,14 +93,14 @@ func (v *Volume) await(ctx context.Context, id uint64, ev replica.Event, answer 
 	}
 }
 
-// Confirm waits until this server knows the volume's present state, and returns the basis for a command's record.
-// It waits through a failover, and refuses the command on a server that is cut off.
+// Confirm waits until this server knows the volume's present state, and returns that state as the precondition for a
+// command's record. It waits through a failover, and refuses the command on a server that is cut off.
 func (v *Volume) Confirm(ctx context.Context) (writers.Precondition, error) {
 	return v.confirm(ctx, replica.Confirm{Wait: v.confirmWait(), Master: true, Apply: v.host.PeerTimeout})
 }
 
-// RenewLease has a master whose lease has lapsed in a rest get a new one, which takes a round trip. State shows
-// whether it has.
+// RenewLease makes a master renew a lease that has lapsed while the volume was quiescent (idle). That takes a round
+// trip. State.Leased then shows whether the renewal has succeeded.
 func (v *Volume) RenewLease(ctx context.Context) {
 	if st := v.State(); st.Serving && !st.Leased && v.published.wasQuiescent.Load() {
 		ctx, cancel := context.WithTimeout(ctx, v.host.PeerTimeout/4) // the loop may hang
@@ -107,7 +109,8 @@ func (v *Volume) RenewLease(ctx context.Context) {
 	}
 }
 
-// CommitChecked commits a snapshot record, unless the state that the command has checked has changed.
+// CommitChecked commits a snapshot record. The master refuses the record if the volume's state no longer matches the
+// precondition, which the command got from Confirm.
 func (v *Volume) CommitChecked(ctx context.Context, b writers.Snapshot, precondition *writers.Precondition) error {
 	_, err := v.Command(ctx, func(id uint64) replica.Event {
 		return replica.Snapshot{ID: id, Snapshot: b, Precondition: precondition}
@@ -144,8 +147,8 @@ func isTransient(res *replica.Result) bool {
 	return len(why) > 0 && !slices.ContainsFunc(why, func(r health.Reason) bool { return !slices.Contains(transient, r.Why) })
 }
 
-// transient lists the reasons that end by themselves. The last two follow a promotion, which is answered before the
-// new master serves.
+// transient lists the reasons for a refusal that end by themselves, so that Command retries. The last two occur just
+// after a promotion, because the promote command returns before the new master serves.
 var transient = []health.Why{health.WhyChanging, health.WhyHandsOver, health.WhyEnding, health.WhyNotNow, health.WhyBecoming, health.WhyAwaitsDisk}
 
 // Resolve keeps this server's side of a split brain. Unless forced, it fails while clients are attached on

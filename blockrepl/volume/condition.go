@@ -13,7 +13,8 @@ import (
 )
 
 // Comes from: a server that is about to delete an image, rebuild a copy or hand a volume over. Does: reports the facts
-// of this copy that such a decision rests on. They are apart from the operator's status, whose wording may change.
+// about this server's copy (its condition) that such a decision needs. The facts are separate from the operator's
+// status, whose wording may change.
 
 var conditionRoute = relay.Route[StatusQuery, client.VolumeStatus]{Path: "/peer/condition"}
 
@@ -29,7 +30,8 @@ func Members(r *roster.Roster) []client.MemberStatus {
 	return list
 }
 
-// Conditions asks servers for the condition of their copies. The answer of one that lacks the volume is zero.
+// Conditions asks servers for the health of their copies of a volume. A server that lacks the volume answers with the
+// zero status.
 func (h *Host) Conditions(ctx context.Context, servers []record.ServerID, q StatusQuery, wait time.Duration) relay.Replies[client.VolumeStatus] {
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
@@ -43,7 +45,7 @@ func (h *Host) serveCondition(ctx context.Context, q StatusQuery) (c client.Volu
 	}
 	status, err := v.StatusSoon(ctx)
 	if err != nil {
-		// A finding must stop a move even while the loop hangs.
+		// Report the scrub's findings even while the loop hangs, because a finding must stop a move.
 		return client.VolumeStatus{State: client.StateFailed, Verify: v.Scrubber.Finding(), Scrub: v.Scrubber.Status()}, nil
 	}
 	here := v.Local()
@@ -61,13 +63,14 @@ func (h *Host) serveCondition(ctx context.Context, q StatusQuery) (c client.Volu
 	if r.Move.Cause != 0 {
 		c.Move = &client.CopyMove{From: r.Move.From.String(), To: r.Move.To.String()}
 	}
-	if bool(q.Space) && c.State != client.StateFailed { // otherwise its disk may hang
+	if bool(q.Space) && c.State != client.StateFailed { // the disk of a failed copy may hang
 		c.Space = v.Space()
 	}
 	return c, nil
 }
 
-// worsen applies the local troubles to a state in which the state machine serves.
+// worsen adjusts the state machine's healthy or degraded state for local troubles. A full or hung disk, or a stalled
+// rollback on the master, makes the state suspended. Missing files make it degraded.
 func (l *Local) worsen(state client.VolumeState, leads bool) client.VolumeState {
 	switch {
 	case state != client.StateHealthy && state != client.StateDegraded:

@@ -33,19 +33,20 @@ const ownAddr = "this server"
 type ClientInfo struct {
 	Addr     string // host, for display
 	Export   string // the volume name that the client used; "" for the current one
-	Identity string // certificate name, client= of the export, or address
+	Identity string // the certificate's name, the client= option of the export name, or the address
 	Unnamed  bool   // Identity is the address, which several clients may share
-	Token    uint64 // a newer one begins a newer generation; 0: none
+	Token    uint64 // fencing token: a higher one supersedes this client's older connections; 0: none
 	Takeover bool   // take the volume from another identity
-	// Begin and Since are those of client.ExportName.
+	// Begin marks a writer's first connection, and Since its later connections; see client.ExportName.
 	Begin    bool
 	Since    record.Seq
 	ReadOnly bool
-	StaleOK  bool // answer reads at once, from this server's own prefix; read-only
+	StaleOK  bool // answer reads at once from this server's image, even if it lags; read-only
 	rollback bool // the server's own connection for a rollback
-	// Door is the other server through whose door the client comes, or zero.
+	// Door is the other server through which the client has connected (its door, or gateway), or zero.
 	Door record.ServerID
-	// Route is set by a door. Connections share an attachment only if their routes are equal.
+	// Route is an id that a door gives to its connection. A client's connections share an attachment (one registration
+	// in the client map) only if their routes are equal.
 	Route uint64
 	// Resumed marks a client that was admitted earlier, so it stays writable while another holds the volume.
 	Resumed bool
@@ -60,7 +61,7 @@ type ClientInfo struct {
 // OpKind is the kind of a Write.
 type OpKind uint8
 
-// The kinds; zero is invalid.
+// The kinds of a Write; zero is invalid.
 const (
 	OpWrite OpKind = iota + 1
 	OpTrim         // needs no record if it is large and would free nothing on any copy
@@ -81,7 +82,8 @@ type Write struct {
 	// reads. After ErrAborted the caller must not reply. Other errors wrap a syscall.Errno.
 	Done func(error)
 
-	// The payload as the record stores it, once Submit has consumed Data; see Payload.
+	// These fields hold the payload as the record stores it, once Submit has consumed Data. Payload recovers the data
+	// from them.
 	encoded bool
 	codec   record.Codec
 	stored  []byte
@@ -105,19 +107,20 @@ type Conn struct {
 
 	reads, writes         atomic.Uint64
 	firstWrite, lastWrite atomic.Int64  // replica.Time; 0: none
-	stamped               atomic.Uint64 // the round for which lastWrite was read
+	stamped               atomic.Uint64 // the round of the loop for which lastWrite was last set; see arrival
 	habit                 record.Habit  // skips compression while this client's data does not compress
 
 	mu    sync.Mutex
 	dead  bool          // Invariant: once set, head stays nil
-	gone  chan struct{} // closed with dead
+	gone  chan struct{} // closed when dead is set
 	head  *op           // unanswered operations, the oldest first
 	tail  *op
 	stop  func() bool // stops watching the connection's context
-	asked uint64      // the last round that called Gone; owned by the loop
+	asked uint64      // the value of clients.batch when info.Gone was last called; owned by the loop
 }
 
-// op is an operation in flight. The state machine returns a pointer to its first field.
+// op is a client's change in flight. The state machine hands back a pointer to the embedded replica.Op, which opOf
+// converts to the op.
 type op struct {
 	replica.Op        // must be first
 	imageGen   uint64 // Volume.imageGen before ZeroAt was computed
@@ -148,8 +151,8 @@ func (c *Conn) Done() <-chan struct{} { return c.gone }
 // Info returns the description of the client.
 func (c *Conn) Info() ClientInfo { return c.info }
 
-// Writing returns the time since the first write. ok is false unless this is the open connection of a client that has
-// written.
+// Writing returns the time since the connection's first write. ok is false unless this is the open connection of a
+// client that has written.
 func (c *Conn) Writing() (since time.Duration, ok bool) {
 	first := c.firstWrite.Load()
 	return c.v.host.Clock().Sub(replica.Time(first)), first != 0 && c.info.Addr != ownAddr && !c.readOnly && !c.ended()
@@ -173,8 +176,8 @@ func (c *Conn) Alloc(n int) []byte { return record.Alloc(n) }
 // Free releases a buffer from Alloc that was not submitted.
 func (c *Conn) Free(p []byte) { record.Free(p) }
 
-// Submit starts a change. It blocks while the volume has opsBytesMax in flight, or yields to volumes that write little.
-// ctx is the connection's context.
+// Submit starts a change, and reports the result through w.Done. It blocks while the volume has opsBytesMax in flight,
+// and while the pacer holds the volume back in favour of volumes that write little. ctx is the connection's context.
 func (c *Conn) Submit(ctx context.Context, w *Write) {
 	if err := c.checkWrite(w); err != nil {
 		record.Free(w.Data)
@@ -315,7 +318,7 @@ func (c *Conn) abandon(err error) {
 	c.v.clients.remove(c)
 	if !c.readOnly {
 		c.v.in.post(replica.Gone{Conn: c.id})
-		c.v.in.withdraw(c) // before their budget is released
+		c.v.in.withdraw(c) // drop the queued operations before their memory budget is released
 	}
 	for o := list; o != nil; o = o.next {
 		c.v.clients.release(o)
@@ -330,7 +333,8 @@ func (c *Conn) cutOff(reason string) {
 	c.abandon(err)
 }
 
-// push appends an operation to the unanswered ones; false when c is dead.
+// push appends an operation to the connection's list of unanswered operations. It returns false if the connection has
+// ended.
 func (c *Conn) push(o *op) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -347,7 +351,8 @@ func (c *Conn) push(o *op) bool {
 	return true
 }
 
-// pull unlinks an operation. It returns false if the operation has already finished.
+// pull removes an operation from the connection's list of unanswered operations. It returns false if the operation has
+// already finished.
 func (c *Conn) pull(o *op) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

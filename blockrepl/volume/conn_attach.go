@@ -13,12 +13,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a door that moves its client from one member to another, clients with a token, and the fence command.
-// Does: checks that a client has not been superseded, and attaches it without a write. Goes to: the table of
-// writers, which then rejects that client's older generations and tokens. Package door explains why that is safe.
+// Comes from: a door (gateway) that moves its client from one member to another, clients with a token, and the fence
+// command. Does: checks that a client has not been superseded, and attaches it (registers it as a writer) without a
+// write. Goes to: the client map, which then rejects that client's older attachments and tokens. Package door explains
+// why that is safe.
 
 var (
-	// ErrSuperseded means that a client must not continue anywhere.
+	// ErrSuperseded means that a client must not continue on any server, for example because another client has
+	// attached or the volume was rolled back.
 	ErrSuperseded = errors.New("the client was superseded")
 	// ErrDiverged means that this server lacks writes that the client has seen.
 	ErrDiverged = errors.New("this copy lacks writes that the client has seen, after a split brain or an accepted loss")
@@ -26,20 +28,24 @@ var (
 
 // Trail records a client's progress on earlier connections.
 type Trail struct {
-	Seen epochs.Point // the newest committed record that it knows of
-	Gen  record.Seq   // its last generation; 0 if it has not written
-	// AsOf is set for Attach: the position just before the request was sent. One that was delayed past another
-	// attachment fails, since the door may have repeated it elsewhere.
+	Seen epochs.Point // the newest committed record that the client knows of
+	Gen  record.Seq   // the generation (record number) of its last attachment; 0 if it has not written
+	// AsOf is set for Attach. It is the last record number that the door knew just before it sent the request. The
+	// request fails if a rival has attached after that number, because the request may have been delayed, and the door
+	// may have repeated it elsewhere.
 	AsOf record.Seq
-	// Lost lists the routes of later requests whose answer was lost. An attachment with one of them is the door's own.
+	// Lost lists the routes (ClientInfo.Route) of the door's later requests to attach whose answers were lost. An
+	// attachment with one of these routes is the door's own, and does not supersede the client.
 	Lost []uint64 `json:",omitempty"`
-	// Unsure lists the servers of those requests, since a member that has restarted may not know the route. It is
-	// set only for a client that cannot go elsewhere: any newer attachment of it there is then the door's own.
+	// Unsure lists the servers to which the requests in Lost went, because a member that has restarted may not know an
+	// attachment's route. It is set only for a client that cannot connect elsewhere, so any newer attachment of the
+	// client on these servers is the door's own.
 	Unsure []record.ServerID
 }
 
-// check returns why a client with this trail may not continue on journal j, or nil. rolledBack is the generation
-// of the latest rollback.
+// check returns why a client with this trail may not continue on a server with the journal j, or nil. rival is the
+// newest attachment that competes with the client. rolledBack is the record number at which the latest rollback
+// attached.
 func (t *Trail) check(identity string, j epochs.Journal, rival writers.Entry, rolledBack record.Seq) error {
 	own := rival.Identity == writers.Identity(identity) &&
 		(rival.Route != 0 && slices.Contains(t.Lost, rival.Route) || slices.Contains(t.Unsure, rival.Server))
@@ -68,7 +74,8 @@ func (c *Conn) Resume(ctx context.Context, t Trail) error {
 	return err
 }
 
-// fence implements Resume. It also returns the lowest generation that the check has not seen.
+// fence implements Resume. It also returns the generation after that of the newest rival, so that attach can reject a
+// rival that has attached since the check.
 func (c *Conn) fence(ctx context.Context, t Trail) (record.Seq, error) {
 	if _, err := c.SizeNow(ctx); err != nil {
 		return 0, err
@@ -89,8 +96,9 @@ func (c *Conn) fence(ctx context.Context, t Trail) (record.Seq, error) {
 	return rival.Gen + 1, verdict
 }
 
-// Attach checks the trail like Resume, attaches the client as its first write would, and returns the generation.
-// The master rejects the attachment if another came between the two steps. Other errors are those of Write.Done.
+// Attach checks the trail like Resume, attaches the client as its first write would, and returns the attachment's
+// generation (its record number). The master rejects the attachment if a rival has attached between the two steps.
+// Other errors are those of Write.Done.
 func (c *Conn) Attach(ctx context.Context, t Trail) (record.Seq, error) {
 	if err := c.checkWrite(&Write{Kind: OpZero, Len: 1}); err != nil {
 		return 0, err
@@ -109,7 +117,8 @@ func (c *Conn) Attach(ctx context.Context, t Trail) (record.Seq, error) {
 	return gen, err
 }
 
-// Claim is Attach for a client that has not read anything yet, and so has seen no state from before a rollback.
+// Claim attaches a client that has not read anything yet. Unlike Attach it needs no Trail, because such a client cannot
+// have seen a state from before a rollback.
 func (c *Conn) Claim(ctx context.Context) (record.Seq, error) {
 	if _, err := c.SizeNow(ctx); err != nil { // brings the position up to date
 		return 0, err
@@ -117,7 +126,8 @@ func (c *Conn) Claim(ctx context.Context) (record.Seq, error) {
 	return c.Attach(ctx, Trail{Seen: c.v.Position()})
 }
 
-// attach attaches the client as its first write would, unless a rival has generation fence or a later one.
+// attach registers the client as a writer, as its first write would. It fails if a rival has attached with the
+// generation fence or a later one.
 func (c *Conn) attach(fence record.Seq) error {
 	done := make(chan error, 1)
 	c.enqueue(&op{Op: replica.Op{Conn: c.id, Fence: fence}, conn: c, at: c.v.host.Clock(), done: func(err error) { done <- err }})
@@ -142,7 +152,8 @@ func (w *Write) Payload() []byte {
 	return data
 }
 
-// Fence raises the highest token of identity to token. It does nothing if that is no increase.
+// Fence raises the highest fencing token of a client identity to token, so that the client's connections with lower
+// tokens can no longer write. It does nothing if the highest token is at least token already.
 func (v *Volume) Fence(ctx context.Context, identity string, token uint64) error {
 	if _, err := v.Confirm(ctx); err != nil {
 		return err
@@ -157,13 +168,13 @@ func (v *Volume) Fence(ctx context.Context, identity string, token uint64) error
 	gen, err := c.Claim(ctx)
 	c.Leave()
 	err = errors.Join(err, c.Close())
-	if errors.Is(err, ErrAborted) { // the attach may have been numbered
+	if errors.Is(err, ErrAborted) { // the record of the attachment may still commit
 		return fmt.Errorf("%w: %w; repeat the request", replica.ErrUnknown, err)
 	}
 	if err != nil {
 		return err
 	}
-	// A client that attaches next must not find the volume held by this connection.
+	// Wait until this connection no longer holds the volume, because a client that attaches next must not find it held.
 	for {
 		held, err := askLoop(ctx, v, func() bool { return v.rep.Holder() == identity && v.rep.LastAttached(identity) == gen })
 		if err != nil || !held {
@@ -175,7 +186,8 @@ func (v *Volume) Fence(ctx context.Context, identity string, token uint64) error
 	}
 }
 
-// Token waits like a read, then returns the highest token of identity.
+// Token waits until this server is current, as a read does, and then returns the highest fencing token that the client
+// identity has used.
 func (v *Volume) Token(ctx context.Context, identity string) (uint64, error) {
 	c, err := v.connectSelf(ctx, ClientInfo{Identity: identity, ReadOnly: true})
 	if err != nil {

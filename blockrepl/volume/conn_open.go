@@ -14,10 +14,13 @@ import (
 // Comes from: the daemon, when a client has negotiated an export. Does: decides whether the client may connect
 // and write, and waits until the volume's size is current. Goes to: conn.go.
 
-// Connect opens a client connection that lasts as long as ctx. It waits until the volume has been created and
-// Size reflects every completed resize (see settle for the exceptions). If another identity holds the volume,
-// or it is a standby, the connection is read-only. Connect returns ErrAborted if the volume has failed here, this server is
-// stranded or the wait exceeds the I/O timeout, and an OldTokenError if the client has used a newer token or lost the volume.
+// Connect opens a client connection that lasts as long as ctx. It waits until the volume has been created and Size
+// reflects every completed resize (see settle for the exceptions). The connection is read-only if another identity
+// holds the volume, or the volume is a standby.
+//
+// Connect returns ErrAborted if the volume has failed here, this server is excluded because its disk is full or hangs,
+// or the wait exceeds the I/O timeout. It returns an OldTokenError if the client has used a newer token or lost the
+// volume.
 func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
 	c, holder, err := v.connect(ctx, info)
 	for try := 1; try < connectTries && err == nil && c.outdated(ctx, holder); try++ {
@@ -33,13 +36,13 @@ func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
 // connectTries bounds the attempts of Connect while other clients come and go.
 const connectTries = 3
 
-// outdated reports whether a new connection's offer was wrong. A lagging server learns only in settle that
-// the holder has left, or that the client may no longer write.
+// outdated reports whether a new connection was wrongly made read-only or writable, so that Connect must try again. A
+// lagging server learns only in settle that the volume's holder has left, or that the client may no longer write.
 func (c *Conn) outdated(ctx context.Context, holder string) bool {
 	readOnly, holderNow, err := c.v.Offers(ctx, c.info)
 	switch {
 	case err != nil:
-		return true // the next attempt reports it
+		return true // the next attempt reports the error
 	case c.readOnly:
 		return holder != "" && holderNow == ""
 	}
@@ -79,16 +82,16 @@ func (v *Volume) connect(ctx context.Context, info ClientInfo) (_ *Conn, holder 
 		return nil, "", v.closed()
 	}
 	c.stop = context.AfterFunc(ctx, func() { c.abandon(ErrAborted) })
-	if c.excludedForDisk() { // after add, so that dismissExcludedForDisk cannot miss it
+	if c.excludedForDisk() { // after add, so that dismissExcludedForDisk cannot miss c
 		c.Leave()
 		return nil, "", errors.Join(fmt.Errorf("%w: volume %q: %s", ErrAborted, v.Name(), excludedForDiskText), c.Close())
 	}
 	err = c.settle(ctx, holder != "")
 	if err == nil && !info.rollback {
-		err = v.rollbackAbort() // a lagging server has learned of it only now
+		err = v.rollbackAbort() // a lagging server may have learned of a rollback only in settle
 	}
 	if err == nil && !readOnly {
-		// Now this server has seen the client's writes through other servers.
+		// Check the token again, because this server has now seen the client's writes through other servers.
 		err = v.checkToken(ctx, info)
 	}
 	if err == nil && !readOnly {
@@ -113,14 +116,14 @@ func (v *Volume) keepOff(ctx context.Context, info *ClientInfo) error {
 	return fmt.Errorf("%w: split brain of volume %q: client %q has written on the side of server %v, and this server lacks those writes", ErrAborted, v.Name(), info.Identity, by)
 }
 
-// settle waits like a read, so that a lagging server does not advertise the size from before a completed
-// resize. It stops waiting after the peer timeout in two cases. Without a master, the client needs a server
-// where its requests can wait, and the size is one it could have seen by connecting earlier. A resync may
-// take hours, and starts with the master's size.
+// settle waits until this server is current, as a read does, so that a lagging server does not advertise the size from
+// before a completed resize. It stops waiting after the peer timeout in two cases. One is a volume without a master:
+// the client needs a server where its requests can wait, and it could have seen the same size by connecting earlier.
+// The other is a resync, which may take hours, and starts with the master's size.
 //
-// A client with a token reconnects by itself. Without a master it is admitted immediately if no resize can be
-// missing, so that its unanswered requests are already queued here when the next master takes over. If the
-// volume seems held by another client, it waits like the others, since that may be outdated. So does its first connection.
+// A client with a token reconnects by itself. Without a master it is admitted immediately if no resize can be missing,
+// so that its unanswered requests are already queued here when the next master takes over. It waits like other clients
+// on its first connection, and if another client seems to hold the volume, because that information may be outdated.
 func (c *Conn) settle(ctx context.Context, held bool) error {
 	if c.info.StaleOK {
 		return nil
@@ -173,8 +176,8 @@ func (v *Volume) closed() error {
 	return ErrStopped
 }
 
-// Offers reports whether Connect would return a read-only connection, and the volume's holder if that is the
-// reason. It returns an OldTokenError if Connect would.
+// Offers reports whether Connect would return a read-only connection. If the reason is that another client holds the
+// volume, it returns that client too. It returns an OldTokenError if Connect would.
 func (v *Volume) Offers(ctx context.Context, info ClientInfo) (readOnly bool, holder string, err error) {
 	if info.ReadOnly || info.StaleOK {
 		return true, "", nil

@@ -17,12 +17,13 @@ import (
 // Comes from: client reads. Does: reads the image once it is known to be current.
 //
 //	master, under its lease   at once, unless a committed record for these bytes is not applied yet
-//	else                      a Read event; all reads that wait are one round
-//	stale=ok                  at once, whatever prefix this server holds
+//	else                      after the state machine grants a Read event; all waiting reads share one (a round)
+//	stale=ok                  at once, even if this server lags
 //
 // Goes to: the image, in the caller's goroutine.
 
-// readWait is a read that waits for its round.
+// readWait is a read that waits until the state machine confirms that the image is current. Reads that wait together
+// form a round.
 type readWait struct {
 	conn    *Conn
 	granted chan uint64 // capacity 1; receives Volume.imageGen when the round is granted
@@ -68,9 +69,9 @@ func (c *Conn) ReadAt(ctx context.Context, p []byte, off int64) error {
 	return err
 }
 
-// zeroAt checks whether w changes nothing in the local image. If so, it returns the applied number from
-// before the check, with Volume.imageGen; the master then decides whether a record is needed (replica/idle.go).
-// The check is skipped while the image's disk is slow.
+// zeroAt checks whether the trim or zeroing w would change nothing in the local image. If so, it returns the last
+// applied record number from before the check, and otherwise 0. It also returns Volume.imageGen. The master then
+// decides whether w needs a record (replica/idle.go). The check is skipped while the image's disk is slow.
 func (c *Conn) zeroAt(w *Write) (at record.Seq, imageGen uint64) {
 	v := c.v
 	imageGen = v.imageGen.Load()
@@ -96,11 +97,12 @@ func (c *Conn) checkRead(off, n int64) error {
 	return nil
 }
 
-// isCurrent reports whether the image is current in x. After reading, the caller passes imageGen to wasCurrent.
+// isCurrent reports whether the image has every completed write in the extent x. After reading, the caller passes
+// imageGen to wasCurrent.
 //
-// On the master, no completed write has a number above commit, because the loop publishes commit before it
-// sends any reply. If no record between the image and commit changes x, those bytes are therefore current unless
-// another master has committed. The lease rules that out, and is checked after the read.
+// On the master, no completed write has a number above the commit number, because the loop publishes that number before
+// it sends any reply. If no committed record that is still unapplied changes x, those bytes are therefore current
+// unless another master has committed. The lease rules that out, and is checked after the read.
 func (c *Conn) isCurrent(x record.Extent) (imageGen uint64, ok bool) {
 	v := c.v
 	if c.info.StaleOK {
@@ -110,19 +112,22 @@ func (c *Conn) isCurrent(x record.Extent) (imageGen uint64, ok bool) {
 	return 0, v.published.hasLease() && v.ring.Spares(x, v.Applier.Applied()+1, v.published.committed())
 }
 
-// wasCurrent reports whether the image stayed current. now must be read after the image.
+// wasCurrent reports whether the image stayed current during a read: the master's lease still holds or, with stale=ok,
+// the image is still consistent and has the same imageGen. The caller must read the clock for now after reading the
+// image.
 func (c *Conn) wasCurrent(imageGen uint64, now replica.Time) bool {
 	v := c.v
 	if c.info.StaleOK {
 		return v.published.consistent.Load() && v.imageGen.Load() == imageGen
 	}
-	if !v.published.read.Load() { // the cache line stays shared
+	if !v.published.read.Load() { // load first, so that readers do not keep writing to a shared cache line
 		v.published.read.Store(true)
 	}
 	return int64(now) < v.published.lease.Load()
 }
 
-// tryRead runs see if the image is current in x now, and reports whether it still was afterwards.
+// tryRead calls see, which reads the image, if the extent x is current now. It reports whether x was still current
+// afterwards. If not, the caller must wait and read again.
 func (c *Conn) tryRead(x record.Extent, see func() error) (bool, error) {
 	imageGen, ok := c.isCurrent(x)
 	if !ok {
@@ -139,18 +144,19 @@ func (c *Conn) tryRead(x record.Extent, see func() error) (bool, error) {
 // awaitsRepair reports whether a read has met damage that a copy which has not answered may still repair.
 func (v *Volume) awaitsRepair(err error) bool {
 	if err == nil {
-		return false // before damage is allocated
+		return false // return early, because the variable damage is allocated on the heap
 	}
 	damage, ok := errors.AsType[*image.DamageError](err)
 	return ok && !v.Scrubber.Lost(damage.Extents())
 }
 
-// readError returns the error of blocks that no copy has, since the rest of the image is still readable. It turns
-// any other image error into ErrAborted and fails the volume on this server, as a write error would: an error reply
-// would abort the client's file system although a peer has the same data. The last in-sync server returns those too.
+// readError decides what a client gets after a failed read of the image. If no copy has the blocks, the client gets the
+// error, because the rest of the image is still readable. Any other image error becomes ErrAborted and fails the volume
+// on this server, as a write error would, because an error reply would abort the client's file system although a peer
+// has the same data. The last in-sync server passes such errors to the client too.
 func (v *Volume) readError(err error) error {
 	if err == nil {
-		return nil // before e is allocated
+		return nil // return early, because e is allocated on the heap
 	}
 	var e *image.Error
 	damage, damaged := errors.AsType[*image.DamageError](err)
@@ -160,7 +166,7 @@ func (v *Volume) readError(err error) error {
 	case damaged && v.Scrubber.Lost(damage.Extents()):
 		v.readErrors.lost.Add(1)
 		return err
-	case damaged: // it was lost until a moment ago, so the client should try again
+	case damaged: // the blocks no longer count as lost, so the client should try again
 	case errors.Is(err, image.ErrClosed), errors.Is(err, image.ErrRange):
 	case v.published.alone.Load() && !errors.Is(err, image.ErrFailed):
 		v.readErrors.note(v, e)
@@ -171,12 +177,13 @@ func (v *Volume) readError(err error) error {
 	return fmt.Errorf("%w: %w", ErrAborted, err)
 }
 
-// whenCurrent runs see once the whole image is current, waiting for at most the I/O timeout.
+// whenCurrent calls see, which reads the image, once the whole image has every completed write. It waits for at most
+// the I/O timeout.
 func (c *Conn) whenCurrent(ctx context.Context, see func() error) error {
 	return c.whenCurrentIn(ctx, apply.Everything, see)
 }
 
-// whenCurrentIn is whenCurrent for a see that looks only at x.
+// whenCurrentIn is like whenCurrent, for a function see that reads only the extent x.
 func (c *Conn) whenCurrentIn(ctx context.Context, x record.Extent, see func() error) error {
 	began := c.v.host.Clock()
 	see = c.inTime(see)
@@ -212,8 +219,8 @@ func (c *Conn) inTime(see func() error) func() error {
 	}
 }
 
-// readAfterRound waits for a read round; false when the image stopped being readable
-// meanwhile and the read must begin again.
+// readAfterRound waits until the state machine confirms that the image is current, and then calls see. It returns false
+// and no error if the image stopped being readable meanwhile, so that the read must begin again.
 func (c *Conn) readAfterRound(ctx context.Context, see func() error) (bool, error) {
 	v := c.v
 	if !c.enterGate(ctx) {
@@ -235,7 +242,7 @@ func (c *Conn) readAfterRound(ctx context.Context, see func() error) (bool, erro
 		err = v.readError(err)
 		return v.imageGen.Load() == imageGen, err
 	case <-late.C:
-		// The sweep cannot do this: a hung loop may not have registered the read.
+		// The read times out by itself, because the sweep does not see a read that a hung loop has not registered.
 		c.cutOff(fmt.Sprintf("a read has waited for %v", v.host.IOTimeout))
 		return false, ErrAborted
 	case <-c.gone:
@@ -245,8 +252,8 @@ func (c *Conn) readAfterRound(ctx context.Context, see func() error) (bool, erro
 	}
 }
 
-// enterGate waits until fewer than readsMax reads are under way, at most for the io
-// timeout; false when the read must not be answered.
+// enterGate waits until fewer than readsMax reads are under way, for at most the I/O timeout. It returns false if the
+// read must not be answered.
 func (c *Conn) enterGate(ctx context.Context) bool {
 	gate := c.v.clients.gate
 	timeout := c.v.host.IOTimeout
@@ -279,7 +286,8 @@ func (c *Conn) waitStale(ctx context.Context) error {
 	}
 }
 
-// round groups the waiting reads and returns the group's id, or 0 if there are none.
+// round registers the waiting reads as one group (a round), for which the loop sends one Read event. It returns the
+// round's id, or 0 if there are no reads.
 func (cs *clients) round(waits []*readWait) uint64 {
 	if len(waits) == 0 {
 		return 0
@@ -291,7 +299,7 @@ func (cs *clients) round(waits []*readWait) uint64 {
 	return cs.roundID
 }
 
-// grant releases the reads of a round.
+// grant wakes the reads of a round, once the state machine has confirmed that the image is current for them.
 func (cs *clients) grant(id uint64) {
 	imageGen := cs.v.imageGen.Load()
 	cs.mu.Lock()

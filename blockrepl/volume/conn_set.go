@@ -23,17 +23,17 @@ type clients struct {
 	budget *semaphore.Weighted // bytes of unanswered operations
 	gate   *semaphore.Weighted // reads under way
 
-	clash atomic.Pointer[clash] // nil if there is none
+	clash atomic.Pointer[clash] // two unnamed clients that seem to write from one address, or nil
 
 	mu     sync.Mutex // guards the maps; no callback runs under it, and nothing waits
 	conns  map[uint64]*Conn
 	cutOff map[caller]time.Time   // when each client lost its connection; it may reconnect
-	rounds map[uint64][]*readWait // reads that wait for their turn
+	rounds map[uint64][]*readWait // by round id: reads that wait until the image is confirmed as current
 	closed bool
 	next   uint64
 
 	// Owned by the loop.
-	batch   uint64 // rounds with operations
+	batch   uint64 // counts the rounds of the loop that had client operations
 	roundID uint64
 }
 
@@ -160,7 +160,8 @@ func (c *Conn) excludedForDisk() bool {
 	return c.v.published.excludedForDisk.Load() && !c.info.StaleOK && c.info.Addr != ownAddr
 }
 
-// dismissExcludedForDisk closes such connections. Their clients, or the door, continue at another server.
+// dismissExcludedForDisk closes the connections that would wait because this server's disk is full or hangs. Their
+// clients, or their door (gateway), continue at another server.
 func (cs *clients) dismissExcludedForDisk() {
 	for _, c := range cs.list() {
 		if c.excludedForDisk() {
@@ -172,10 +173,11 @@ func (cs *clients) dismissExcludedForDisk() {
 // caller identifies a client and the volume name that it used.
 type caller struct{ export, identity string }
 
-// cutOffMax bounds the clients that are remembered as cut off; beyond it the others count as gone.
+// cutOffMax bounds the disconnected clients that are remembered because they may reconnect. Further ones count as gone.
 const cutOffMax = 1024
 
-// noteLeft remembers a client that may reconnect. The caller holds mu.
+// noteLeft records that a connection has ended. It remembers the client as one that may reconnect, unless the client
+// has detached cleanly. The caller holds mu.
 func (cs *clients) noteLeft(c *Conn) {
 	key := caller{c.info.Export, c.info.Identity}
 	if c.left.Load() {

@@ -8,11 +8,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: conn_open.go. Does: refuses a client whose token is outdated or that has lost the volume, and notes
-// where a new client begins. Goes to: the daemon, which tells the client. replica/tenure.go checks again when the
-// client attaches.
+// Comes from: conn_open.go. Does: refuses a client whose token is outdated or that has lost the volume to another
+// client. It also notes the record number at which a new client's tenure (its use of the volume over all its
+// connections) begins. Goes to: the daemon, which tells the client. replica/tenure.go checks again when the client
+// attaches.
 
-// TakenBy returns the client to which the holder of a token has lost the volume, or "".
+// TakenBy returns the client that has taken the volume over from the client with this identity and token, or "".
 func (v *Volume) TakenBy(ctx context.Context, identity string, token uint64) (string, error) {
 	return askLoop(ctx, v, func() string {
 		if by, certain := v.rep.TakenFrom(writers.Tenure{Identity: identity, Token: token}); certain {
@@ -38,9 +39,9 @@ func (e *OldTokenError) Error() string {
 	return fmt.Sprintf("client %q has written with token %d, newer than %d", e.Identity, e.Newest, e.Token)
 }
 
-// checkToken rejects a token that the master would permanently reject at the first write, when the client
-// could only be disconnected without an explanation. That still happens if this server has not seen the newer
-// token yet.
+// checkToken returns an OldTokenError if the client has already used a newer token. The master would reject the token
+// at the first write, but the client could then only be disconnected without an explanation. That still happens if this
+// server has not seen the newer token yet.
 func (v *Volume) checkToken(ctx context.Context, info ClientInfo) error {
 	if info.Token == 0 {
 		return nil
@@ -52,7 +53,8 @@ func (v *Volume) checkToken(ctx context.Context, info ClientInfo) error {
 	return &OldTokenError{Identity: info.Identity, Token: info.Token, Newest: newest}
 }
 
-// checkTenure rejects a client that has lost the volume. It returns ErrAborted while that is not certain yet.
+// checkTenure returns an OldTokenError if another client has taken the volume over from this one. It returns ErrAborted
+// while the takeover is not certain yet.
 func (v *Volume) checkTenure(ctx context.Context, info ClientInfo) error {
 	if info.Token == 0 || info.Addr == ownAddr {
 		return nil
@@ -74,7 +76,8 @@ func (v *Volume) checkTenure(ctx context.Context, info ClientInfo) error {
 	return &OldTokenError{Identity: info.Identity, Token: info.Token, Newest: max(info.Token, info.Token+1), TakenBy: by}
 }
 
-// begin sets the results of Since and Claims.
+// begin determines the values that Since and Claims return. On a client's first connection (ClientInfo.Begin) it starts
+// the client's tenure.
 func (c *Conn) begin(ctx context.Context) error {
 	v := c.v
 	info := &c.info
@@ -87,8 +90,9 @@ func (c *Conn) begin(ctx context.Context) error {
 		return v.rep.Rival(info.Identity).Identity == writers.Identity(info.Identity)
 	}
 	if !c.settled {
-		// By an outdated table the client would seem to have lost the volume to one that came before it. So the
-		// client gets no Since, unless it displaces another one, for which it needs a master anyway.
+		// This server may lag. By an outdated client map, the client would later seem to have lost the volume to a
+		// client that really came before it. So the client gets no Since, unless it displaces another client, for which
+		// it needs a master anyway.
 		namesake, err := askLoop(ctx, v, followsNamesake)
 		if err != nil || !c.claims && !namesake {
 			return err
@@ -110,10 +114,10 @@ func (c *Conn) begin(ctx context.Context) error {
 	return err
 }
 
-// Since returns the ClientInfo.Since for the client's later connections. It is 0 if the client has set neither that
-// nor Begin, if it may not write, and if this server could not ask a master.
+// Since returns the value that the client must pass as ClientInfo.Since on its later connections. It is 0 if the client
+// has set neither Since nor Begin, if it may not write, or if this server could not ask a master.
 func (c *Conn) Since() record.Seq { return c.tenureSince }
 
-// Claims reports whether the client displaces another one. The caller must then attach the client before it lets the client
-// read, or the other's writes could still follow those reads.
+// Claims reports whether the client displaces another client. The caller must then attach the new client before
+// answering its reads, because the displaced client could otherwise still write after those reads.
 func (c *Conn) Claims() bool { return c.claims }

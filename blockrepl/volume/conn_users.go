@@ -22,7 +22,7 @@ import (
 const (
 	// reconnectGrace is how long a running client may take to reconnect. After that it is considered gone.
 	reconnectGrace = 15 * time.Second
-	// reconnectPoll is the polling interval meanwhile.
+	// reconnectPoll is the interval at which AwaitUsers checks whether a client has reconnected.
 	reconnectPoll = 500 * time.Millisecond
 )
 
@@ -30,18 +30,19 @@ const (
 type Users struct {
 	open        []string          // connected
 	awaited     []string          // recently disconnected
-	gone        []string          // awaited in vain
+	gone        []string          // did not reconnect within reconnectGrace
 	unreachable map[string]string // writers whose server does not answer, with that server
 }
 
-// Names returns the distinct names of all clients.
+// Names returns the distinct names of the clients that are, or may still be, attached.
 func (u *Users) Names() []string {
 	list := slices.Concat(u.open, u.awaited, slices.Collect(maps.Keys(u.unreachable)))
 	slices.Sort(list)
 	return slices.Compact(list)
 }
 
-// Refusal explains why the content must not change, or returns "" if it may.
+// Refusal names the attached clients that forbid changing the volume's content, and says what to do. It returns "" if
+// there are none.
 func (u *Users) Refusal() string {
 	if open := slices.Concat(u.open, u.awaited); len(open) > 0 {
 		return fmt.Sprintf("clients are attached: %s; unmount and detach there; or, if these clients are gone for good, add --disconnect", strings.Join(open, ", "))
@@ -76,8 +77,9 @@ func (v *Volume) AwaitUsers(ctx context.Context, atOnce bool) (u Users, err erro
 	}
 }
 
-// CommitUnused is CommitChecked for a record that no client may meet. seen is the result of an earlier AwaitUsers. The
-// master checks again while it keeps new clients out, except those that accept stale reads at a slave.
+// CommitUnused is like CommitChecked, for a record that must not commit while a client is attached, as for a rollback.
+// seen is the result of an earlier AwaitUsers. The master checks for clients again while it keeps new ones out, except
+// those that accept stale reads at a slave.
 func (v *Volume) CommitUnused(ctx context.Context, b writers.Snapshot, precondition *writers.Precondition, seen *Users) error {
 	id, answer := v.results.Ask()
 	defer v.results.Drop(id)
@@ -99,8 +101,8 @@ func (v *Volume) CommitUnused(ctx context.Context, b writers.Snapshot, precondit
 	return v.CommitChecked(ctx, b, precondition)
 }
 
-// usersOf combines the servers' client lists with the table of writers. ended reports whether a silent server
-// is known to have exited.
+// usersOf combines the servers' lists of connected clients with the attachments in the client map. ended reports
+// whether a silent server is known to have exited.
 func usersOf(list *client.BookmarkList, attached []writers.Entry, rollsBack bool, ended func(record.ServerID) bool) Users {
 	u := Users{unreachable: map[string]string{}}
 	own := func(name string) bool { return writers.IsOwn(name, rollsBack) }

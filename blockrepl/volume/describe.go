@@ -20,18 +20,20 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the loop, a rename, a resync, and the opening of the image. Does: keeps the description beside an image
-// on a disk current, and begins a new copy with an image that another data directory has left. Goes to: package disks.
+// Comes from: the loop, a rename, a resync, and the opening of the image. Does: updates the description that is stored
+// beside an image on its disk. It also starts a new copy from a found image, which another data directory has left.
+// Goes to: package disks.
 
-// describeEvery is the interval at which a description is checked although the loop has seen no change.
+// describeEvery is the interval at which an image's description is checked even if the loop has seen no change.
 const describeEvery = 10 * time.Minute
 
-// describer keeps the description of a volume's image.
+// describer keeps the description that is stored beside a volume's image up to date.
 type describer struct {
 	job *jobs.Job
-	// lock is a lock, held from reading the facts until they are stored, so that older ones never come last.
+	// lock is held from reading the volume's facts until they are stored, so that older facts never overwrite newer
+	// ones.
 	lock chan struct{}
-	last client.Standing // owned by the loop; it does not tell behind from in sync, which the roster does
+	last client.Standing // the last result of wholeness; owned by the loop
 }
 
 func (d *describer) init(v *Volume) {
@@ -48,7 +50,9 @@ func (d *describer) watch(rep *replica.Replica, rosterChanged bool) {
 	}
 }
 
-// wholeness returns "" if this run has not confirmed the image yet. Its description then stays as it is.
+// wholeness returns how up to date the image is, for its description: partial during a resync, and otherwise behind,
+// which describe raises to in sync if the roster says so. It returns "" if this run has not confirmed the image yet.
+// The description then stays as it is.
 func wholeness(rep *replica.Replica) client.Standing {
 	switch {
 	case rep.Mixed() != 0:
@@ -59,7 +63,7 @@ func wholeness(rep *replica.Replica) client.Standing {
 	return ""
 }
 
-// describe durably stores the description.
+// describe durably stores the volume's description beside its image, if the image would outlive the data directory.
 func (v *Volume) describe(ctx context.Context) error {
 	if v.Image == nil || !v.host.Disks.Outlives(v.opt.Image) {
 		return nil
@@ -107,8 +111,9 @@ func (v *Options) MemberValues() option.Values {
 	return option.Of(&client.CreateRequest{Servers: roster.Strings(v.Servers), Witnesses: roster.Strings(v.Witnesses), Async: roster.Strings(v.Async)})
 }
 
-// headStart gives a copy without an image a found one of its volume, if there is one. The journal knows nothing of its
-// content, so the copy is distrusted until a resync has compared every block.
+// headStart gives a copy that has no image a found image of the same volume, if a disk has one from another data
+// directory. The journal knows nothing of that image's content, so the copy is distrusted until a resync has compared
+// every block.
 func (v opener) headStart(start *saved.Start, o *image.Options) error {
 	set := v.host.Disks
 	if f, ok := set.HeadStart(v.idIn(start)); ok {
@@ -126,7 +131,7 @@ func (v opener) headStart(start *saved.Start, o *image.Options) error {
 	}
 	if f, ok := set.Adopted(o.Path); ok {
 		o.Grow = true
-		if start.Last.Seq == 0 { // growing to the volume's size would discard the rest
+		if start.Last.Seq == 0 { // a found image may be larger than o.Size, and must not lose the rest
 			o.Size = max(o.Size, f.Size)
 		}
 	}
@@ -137,10 +142,10 @@ func (v opener) idIn(start *saved.Start) record.VolumeID {
 	return cmp.Or(start.Hard.State.UUID, v.opt.UUID)
 }
 
-// usedElsewhere returns why the journal does not fit an image that another data directory has used since, or "". It
-// returns an error if the image has become that of another volume.
+// usedElsewhere returns a reason to distrust the image if another data directory has used it since this journal did,
+// and otherwise "". It returns an error if the image now belongs to another volume.
 func (v opener) usedElsewhere(start *saved.Start) (why string, err error) {
-	d, foreign, _ := v.host.Disks.Foreign(v.opt.Image) // without a description the samples decide
+	d, foreign, _ := v.host.Disks.Foreign(v.opt.Image) // without a description, the checkpoint's samples of the image decide
 	id := v.idIn(start)
 	resync := start.Hard.Resync
 	switch {
@@ -148,13 +153,14 @@ func (v opener) usedElsewhere(start *saved.Start) (why string, err error) {
 		return "", nil
 	case d.Volume != id || !d.RecoveredAs.IsZero():
 		return "", fmt.Errorf("`blockrepl volume recover` has given the image %s to another volume, %s", v.opt.Image, cmp.Or(d.RecoveredAs, d.Volume))
-	case resync != nil && resync.Target == 0 && resync.Known == nil: // every block is compared anyway
+	case resync != nil && resync.Target == 0 && resync.Known == nil: // the unfinished resync compares every block anyway
 		return "", nil
 	}
 	return fmt.Sprintf("another data directory of server %s has changed the image %s", d.Server, v.opt.Image), nil
 }
 
-// foundNamesake returns why a table must not create its volume anew, or "".
+// foundNamesake returns why a [[volume]] section must not create its volume: a disk holds the image of an earlier
+// volume of that name. Otherwise it returns "".
 func (v opener) foundNamesake(start *saved.Start) string {
 	for _, f := range v.host.Disks.Found() {
 		if f.Name == v.Name() && !f.Removed && start.Hard.State.Epoch.IsZero() {
@@ -164,7 +170,8 @@ func (v opener) foundNamesake(start *saved.Start) string {
 	return ""
 }
 
-// checkNotFound keeps init from changing or accepting a found image, unless that is meant for this volume.
+// checkNotFound refuses an init if the volume's image was found on a disk, because it may be the volume's last one. An
+// image that `volume recover` has assigned to this volume passes.
 func (v *Volume) checkNotFound() error {
 	if f, ok := v.host.Disks.Adopted(v.opt.Image); ok && f.RecoveredAs != v.opt.UUID {
 		return fmt.Errorf("%w: its image %s may be the last one of the volume; start the other servers, or type: blockrepl volume recover %s", replica.ErrRefused, f.Path, v.Name())

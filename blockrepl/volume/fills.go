@@ -11,10 +11,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the fills in the table of writers (rule H2). Does: says whether the content is a mixture now, or was at a
-// snapshot. Goes to: the timeline and the archiver, which then take no snapshot and no base.
+// Comes from: the fills in the client map (rule H2). A fill is the records that a rollback, init, restore, clone or
+// import writes. Does: says whether the content is inconsistent because a fill is unfinished, now or at a snapshot.
+// Goes to: the point-in-time service and the archiver, which then take no snapshot and no full backup.
 
-// Fills returns the newest fills as of the journal's end, without blocking. It may return nil.
+// Fills returns the volume's newest fills (rollbacks and loads of content) as of the journal's end, without blocking.
+// It may return nil.
 func (v *Volume) Fills() *writers.Fills { return v.published.fills.Load() }
 
 // Filling returns the kind of the rollback or load that is unfinished, or "".
@@ -22,14 +24,16 @@ func (v *Volume) Filling() writers.FillKind {
 	if v.PendingRollback() != nil {
 		return writers.FillRollback
 	}
-	// An import ends with a detach, which may be lost, and then with a rename.
+	// An unfinished import shows in the volume's name too, because the detach that ends an import may be lost, and the
+	// rename follows it.
 	if f := v.Fills().Now(); f.Marked || f.Writer != 0 && strings.HasSuffix(v.Name(), client.PartialSuffix) {
 		return writers.FillLoad
 	}
 	return ""
 }
 
-// CheckConsistent returns a refusal for a command that would take a snapshot of a mixture.
+// CheckConsistent returns a refusal while a rollback or a load is unfinished, because a snapshot would mix old and new
+// content.
 func (v *Volume) CheckConsistent() error {
 	if v.Filling() == writers.FillLoad {
 		return fmt.Errorf("%w: volume %s holds only a part of its content; wait for the init, restore, clone or import that fills it; or, if that was interrupted, repeat it",
@@ -38,7 +42,8 @@ func (v *Volume) CheckConsistent() error {
 	return v.CheckNoRollback()
 }
 
-// Spoiled returns the kind of the fill in the middle of which a snapshot was taken, or "".
+// Spoiled returns the kind of the rollback or load that was unfinished when a snapshot was taken, which makes the
+// snapshot inconsistent. It returns "" if there was none.
 func (v *Volume) Spoiled(name string, seq record.Seq) writers.FillKind {
 	if b := v.PendingRollback(); b != nil && b.Mixed && b.Name == name {
 		return writers.FillRollback
@@ -47,7 +52,8 @@ func (v *Volume) Spoiled(name string, seq record.Seq) writers.FillKind {
 	return by.Kind
 }
 
-// Generation returns the generation of the connection's attachment, or 0 if it has none.
+// Generation returns the number of the record that attached the connection's client as a writer, or 0 if it has not
+// attached.
 func (c *Conn) Generation(ctx context.Context) (record.Seq, error) {
 	return askLoop(ctx, c.v, func() record.Seq { return c.v.rep.Generation(c.id) })
 }

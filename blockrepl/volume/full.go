@@ -63,7 +63,8 @@ type fullDisks struct {
 	by map[string]*fullDisk // by fileSystemOf
 }
 
-// fullDisk is a file system between the events disk-full and disk-room.
+// fullDisk is a file system that has been reported as full (event disk-full), and not yet as having space again (event
+// disk-room).
 type fullDisk struct {
 	path  string                // of the first volume that noticed
 	found map[*Volume]wire.Disk // the last check of each volume that has found it full
@@ -77,7 +78,7 @@ const roomMargin = 3 * replica.SpaceReserve
 // image's.
 func (h *Host) fileSystemOf(dir string) string {
 	if _, ok := h.Disks.At(dir); ok {
-		return dir // it may hang
+		return dir // do not stat a managed disk, because it may hang
 	}
 	var st unix.Stat_t
 	if unix.Stat(dir, &st) != nil {
@@ -118,7 +119,7 @@ func (h *Host) NoteDisk(v *Volume, d wire.Disk) {
 			f.found[v] = d
 		}
 		maps.DeleteFunc(f.found, func(by *Volume, _ wire.Disk) bool {
-			return by == v && (on != at || d.Free >= d.Need+roomMargin) || h.volumesNow().byTag[by.tag] != by // it was removed
+			return by == v && (on != at || d.Free >= d.Need+roomMargin) || h.volumesNow().byTag[by.tag] != by // or the volume was removed
 		})
 		if len(f.found) == 0 {
 			delete(h.full.by, on)

@@ -73,12 +73,14 @@ type Host struct {
 	Relay        *relay.Relay
 	Links        *peer.Links
 	Catalog      Catalog
-	// Archiving holds the current settings of the archive; Config.Archive has only the first.
+	// Archiving holds the current settings of the archive. Config.Archive has only the settings that the server started
+	// with.
 	Archiving *archiver.Service
 
-	// Sections returns the [[volume]] tables of the current configuration.
+	// Sections returns the [[volume]] sections of the current configuration.
 	Sections func() []datadir.Volume
-	// JudgeSection returns the servers that a table does not list, and those that must answer before it creates a volume.
+	// JudgeSection returns the servers that a [[volume]] section does not list, and the servers that must answer before
+	// the section creates its volume.
 	JudgeSection func(*Options) (outside, await []record.ServerID)
 	// FetchLimit returns how many volumes may fetch snapshots at a time.
 	FetchLimit func() int
@@ -93,11 +95,11 @@ type Host struct {
 	full     fullDisks
 	files    fileWatch
 	looker   *jobs.Job // runs lookAtFiles
-	suspects []string  // the files that the last look has missed; owned by lookAtFiles
+	suspects []string  // the files that the last run of lookAtFiles did not find; owned by it
 	warnings logmerge.Merger
 	stalls   *apply.StallWatch
 
-	// The volumes take turns at these.
+	// These limit how many volumes transfer snapshots, or scrub, at a time.
 	snapshotTransfers transfer.Limiter
 	scrubSlots        *scrub.Slots
 
@@ -114,7 +116,7 @@ type Catalog interface {
 	Changed(record.VolumeID)
 	// Locked runs f while no command changes the volume of that name.
 	Locked(ctx context.Context, name string, f func() error) error
-	// Meet asks a peer whether its volume with that id is the one that a table is about to create here.
+	// Meet asks a peer whether its volume with that id is the volume that a [[volume]] section is about to create here.
 	Meet(ctx context.Context, name string, id record.VolumeID, from record.ServerID, role roster.Role) (same bool, err error)
 }
 
@@ -162,11 +164,12 @@ func (h *Host) FindLogs(log *slog.Logger) (*datadir.FoundLogs, error) {
 
 // Had reports whether the journal has the volume, running or not. A file at the image's path is then that volume's image.
 func (h *Host) Had(id record.VolumeID) bool {
-	has, _ := h.Journal.Has(id) // opening the volume reports the error
+	has, _ := h.Journal.Has(id) // an error is reported when the volume is opened
 	return has
 }
 
-// SavedState returns a volume's state from the journal. It is zero if that has none, or is damaged.
+// SavedState returns a volume's state from the journal. It returns the zero State if the journal has none, or is
+// damaged.
 func (h *Host) SavedState(id record.VolumeID) wire.State {
 	log, err := h.Journal.Log(id)
 	if err != nil {

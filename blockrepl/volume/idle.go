@@ -7,26 +7,29 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 )
 
-// Comes from: each volume's loop, when a rest begins or ends (replica/quiesce.go). Does: spreads the housekeeping of
-// resting volumes over more time, the more volumes there are. Goes to: sweep.go, and the jobs that doze.
+// Comes from: each volume's loop, when the volume becomes quiescent (idle) or active again (replica/quiesce.go). Does:
+// lengthens the pauses in the housekeeping of quiescent volumes, in proportion to the number of volumes. Goes to:
+// sweep.go, and the jobs that call MarkIdle.
 
-// awake counts a server's volumes that are running and not resting.
+// awake counts a server's volumes that are running and not quiescent.
 type awake struct {
 	mu sync.Mutex // also orders the calls of Runner.SetIdleFactor
 	n  int
 }
 
-// stride returns the factor by which a rest lengthens the pauses of housekeeping. It is 1 for a few volumes.
+// stride returns the factor by which the pauses between the housekeeping runs of quiescent volumes are lengthened. It
+// grows with the number of volumes, and is 1 for a few.
 func (h *Host) stride() int {
 	return 1 + max(0, len(h.All())-1)/cmp.Or(h.QuiescentSweeps, quiescentSweeps)
 }
 
-// maySweepLate reports whether the next sweep may come late: the volume rests among many, and no work waits for a retry.
+// maySweepLate reports whether the volume's next sweep (its periodic housekeeping) may be delayed: the server has many
+// volumes, this one is quiescent, and no work waits for a retry.
 func (v *Volume) maySweepLate() bool {
 	return v.host.stride() > 1 && !v.awake.Load() && v.file.missing.Load() == nil && v.PendingRollback() == nil && !v.Scrubber.HasChores()
 }
 
-// SweepSoon sweeps the volumes that doze, so that they apply a new setting.
+// SweepSoon makes the quiescent volumes whose sweeps are delayed run a sweep now, so that they apply a new setting.
 func (h *Host) SweepSoon() {
 	for _, v := range h.All() {
 		if v.maySweepLate() {
@@ -35,7 +38,8 @@ func (h *Host) SweepSoon() {
 	}
 }
 
-// setAwake records whether the volume is awake. Only its loop calls it.
+// setAwake records whether the volume is active or quiescent. The server's idle jobs slow down while all volumes are
+// quiescent. Only the volume's loop calls it.
 func (v *Volume) setAwake(awake bool) {
 	if v.awake.Load() == awake {
 		return

@@ -32,8 +32,8 @@ func (h *Host) NeedsDisk(path string) bool {
 	return vacant
 }
 
-// SpaceRequestOf describes a new image of a volume. It goes where its space is booked. Otherwise a clone prefers the disk of
-// its source, if that shares blocks.
+// SpaceRequestOf returns the request for disk space for a volume's new image. The request prefers the disk on which
+// space is reserved for the volume. Otherwise a clone prefers the disk of its source, if files can share blocks there.
 func (h *Host) SpaceRequestOf(volume record.VolumeID, size int64, tags string, source record.VolumeID) reservation.SpaceRequest {
 	c := reservation.SpaceRequest{Volume: volume, Request: placement.Request{SizeBytes: size, Tags: placement.Split(tags)}, Insist: true}
 	c.ReservedDisk = h.Reservations.ReservedByVolume()[volume].Disk
@@ -51,7 +51,7 @@ func (h *Host) PlaceAndOpen(o image.Options, c reservation.SpaceRequest) (*image
 	if !h.NeedsDisk(o.Path) {
 		return h.OpenImage(o)
 	}
-	d, err := h.Reservations.Forecast(c.Volume).Take(c) // from now on the book sees the copy itself
+	d, err := h.Reservations.Forecast(c.Volume).Take(c) // reserve nothing: the ledger counts the copy itself from now on
 	if _, empty := h.Disks.Vacant(o.Path); err == nil && o.OnCreate != nil && d.Name != disks.Data {
 		err = o.OnCreate(empty)
 		o.OnCreate = func(bool) error { return nil }
@@ -77,7 +77,8 @@ func (h *Host) OpenImage(o image.Options) (img *image.Image, pool lvm.Name, err 
 	return img, pool, err
 }
 
-// DiskOf is disks.Set.Of, but reads no link on a server with one disk.
+// DiskOf returns the name of the disk that holds the image at the path handle. Unlike disks.Set.Of, it reads no
+// symbolic link on a server with one disk.
 func (h *Host) DiskOf(handle string) string {
 	if !h.Disks.Several() && filepath.Dir(handle) == h.ImageDir() {
 		return disks.Data
@@ -101,10 +102,11 @@ func (h *Host) FreeAt(place string) (int64, error) {
 	return free, err
 }
 
-// thinImage is an image that package lvm holds.
+// thinImage names the logical volume and the thin pool of an image in LVM.
 type thinImage struct{ lv, pool lvm.Name }
 
-// usePool notes the thin pool of the image, or zero, once its handle leads there.
+// usePool records the thin pool that holds the image, or zero if it is in none. The image's path must link to the
+// logical volume already.
 func (v *Volume) usePool(pool lvm.Name) {
 	if pool.IsZero() {
 		v.thin.Store(nil)
@@ -236,8 +238,8 @@ func (v *Volume) Copy() usage.Copy {
 	return c
 }
 
-// explainClosed completes the reason why an image is not open with the present state of its disk. next is "" if
-// that disk works.
+// explainClosed adds the present state of the image's disk to the reason why the image is not open. next is the
+// operator's next step, or "" if the disk works.
 func (v *Volume) explainClosed(reason string) (why, next string, fault *DiskFault) {
 	at := v.host.Disks.Locate(v.opt.Image)
 	obstacle := v.host.Rescuer.Obstacle(v.opt.Image)
@@ -260,7 +262,8 @@ func (v *Volume) explainClosed(reason string) (why, next string, fault *DiskFaul
 	return reason, next, fault
 }
 
-// explainLoss describes a copy that went with a replaced disk, and has no source for a rebuild.
+// explainLoss tells the operator that a copy was lost when its disk was replaced, and that no server can supply the
+// data for a rebuild. next says what to do.
 func (v *Volume) explainLoss(at disks.Location) (why, next string) {
 	r := v.State().Roster
 	others := roster.Without(r.Copies(), v.host.ID)

@@ -13,12 +13,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: client goroutines, link readers, committer, applier, checkpointer, timers and commands. Does:
-// queues a volume's events while its loop is busy. Goes to: the loop, which takes them as one batch.
+// Comes from: client goroutines, link readers, committer, applier, checkpointer, timers and commands. Does: queues a
+// volume's events while its loop is busy. Goes to: the loop, which takes them as one batch.
 //
-// Operations are bounded by opsBytesMax, reads by readsMax and peer messages by inboxBytesMax; the sender
-// blocks or drops. Each disk goroutine posts a single number. The rest is a few events per link, client or
-// command.
+// Operations are bounded by opsBytesMax, reads by readsMax and peer messages by inboxBytesMax. Beyond these bounds the
+// sender blocks or drops. Each disk goroutine posts only the highest number that it has completed. The other events are
+// few for each link, client or command.
 type inbox struct {
 	wake chan struct{} // capacity 1: something was posted
 
@@ -27,9 +27,9 @@ type inbox struct {
 	closed bool
 	now    arrivals
 	spare  arrivals // the arrays of the last round, for reuse
-	// resets counts those of the journal. Results of work that began before the last one are dropped.
+	// resets counts the resets of the journal. Results of work that began before the last reset are dropped.
 	resets uint64
-	// rounds counts calls of take. stuck is set when the inbox has been full for inboxPatience without one.
+	// rounds counts the calls of take. stuck is set when the inbox has been full for inboxPatience without such a call.
 	rounds atomic.Uint64
 	stuck  bool
 }
@@ -43,9 +43,9 @@ type arrivals struct {
 	recv    int64 // bytes of peers' messages in events
 	stored  uint64
 	applied record.Seq
-	missed  []*record.Record // with applied
+	missed  []*record.Record // reported together with applied
 	synced  record.Seq
-	image   []saved.Sample // of the image, with synced
+	image   []saved.Sample // samples of the image, reported together with synced
 }
 
 // onlyReplicates reports whether the round has nothing but disk completions, streamed records and
@@ -87,7 +87,8 @@ func (in *inbox) take() *arrivals {
 	return &in.spare
 }
 
-// add has put enter something, and wakes the loop. After close it returns false instead.
+// add calls put under the lock to queue something, and wakes the loop. After close it does not call put, and returns
+// false.
 func (in *inbox) add(put func(*arrivals)) bool {
 	in.mu.Lock()
 	open := !in.closed
@@ -113,9 +114,9 @@ func (in *inbox) postIf(resets uint64, ev replica.Event) {
 	})
 }
 
-// receive adds a peer message of n bytes. It blocks while the inbox is full, to slow the peer down. It does
-// not wait for a hung loop, because other volumes share the link; it then drops streamed records, which a
-// slave requests again. Senders bound all other messages.
+// receive queues a peer's message of n bytes. It blocks while the inbox is full, to slow the peer down. It does not
+// wait for a hung loop, because other volumes share the link. It then drops streamed records, which a slave requests
+// again. All other messages are queued anyway, because their senders bound them.
 func (in *inbox) receive(ev replica.Received, n int) {
 	in.mu.Lock()
 	defer clock.Signal(in.wake)
@@ -145,7 +146,7 @@ func (in *inbox) awaitTakeLocked() {
 	late.Stop()
 }
 
-// submit adds a client's operation; false after close.
+// submit queues a client's operation. It returns false after close.
 func (in *inbox) submit(o *op) bool {
 	return in.add(func(t *arrivals) { t.ops = append(t.ops, o) })
 }
@@ -157,7 +158,7 @@ func (in *inbox) withdraw(c *Conn) {
 	in.mu.Unlock()
 }
 
-// read adds a read that waits for its turn; false after close.
+// read queues a read that must wait until the image is confirmed as current. It returns false after close.
 func (in *inbox) read(w *readWait) bool {
 	return in.add(func(t *arrivals) { t.reads = append(t.reads, w) })
 }
@@ -167,7 +168,8 @@ func (in *inbox) call(f func()) bool {
 	return in.add(func(t *arrivals) { t.calls = append(t.calls, f) })
 }
 
-// stored, applied and synced keep the highest number only.
+// stored, applied and synced report the progress of the journal, the applier and the checkpointer to the loop. Each
+// keeps only the highest number until the loop takes it.
 
 func (in *inbox) stored(id uint64) {
 	in.mu.Lock()
@@ -196,14 +198,16 @@ func (in *inbox) synced(resets uint64, seq record.Seq, image []saved.Sample) {
 	clock.Signal(in.wake)
 }
 
-// journalResets must be read before starting work that is reported through applied or synced.
+// journalResets returns how often the journal has been reset. Read it before starting work, and pass it to applied or
+// synced, which drop the result if there was a reset meanwhile.
 func (in *inbox) journalResets() uint64 {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	return in.resets
 }
 
-// reset notes a reset of the journal.
+// reset counts a reset of the journal, and drops the queued progress of the applier and the checkpointer, which refers
+// to the old records.
 func (in *inbox) reset() {
 	in.mu.Lock()
 	in.resets++

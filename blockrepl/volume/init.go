@@ -23,8 +23,8 @@ const (
 	RollbackIdentity = writers.RollbackIdentity
 )
 
-// ConnectSelf opens a connection under one of these identities. RollbackIdentity takes the
-// volume over from its holder, and is the only one admitted during a rollback.
+// ConnectSelf opens a connection of the server to its own volume, under an identity such as InitIdentity.
+// RollbackIdentity takes the volume over from its holder, and is the only identity admitted during a rollback.
 func (v *Volume) ConnectSelf(ctx context.Context, identity string) (*Conn, error) {
 	rollback := identity == RollbackIdentity
 	return v.connectSelf(ctx, ClientInfo{Identity: identity, Takeover: rollback, rollback: rollback})
@@ -34,13 +34,13 @@ func (v *Volume) connectSelf(ctx context.Context, info ClientInfo) (*Conn, error
 	info.Addr = ownAddr
 	c, err := v.Connect(ctx, info)
 	if err == nil {
-		c.Leave() // it never reconnects, so it must not keep an old name of the volume alive
+		c.Leave() // mark the connection as one that never reconnects, so that it keeps no old name of the volume alive
 	}
 	return c, err
 }
 
-// AttachSelf opens a connection and takes the volume over at once. It returns ErrAborted if a rival has attached
-// with generation fence or a later one; see writers.MarkPayload.
+// AttachSelf opens a connection of the server to its own volume, and takes the volume over at once. It returns
+// ErrAborted if a rival has attached at the record number fence or later; see writers.MarkPayload.
 func (v *Volume) AttachSelf(ctx context.Context, identity string, token uint64, fence record.Seq) (*Conn, error) {
 	c, err := v.connectSelf(ctx, ClientInfo{Identity: identity, Token: token, Takeover: true})
 	if err != nil {
@@ -54,7 +54,7 @@ func (v *Volume) AttachSelf(ctx context.Context, identity string, token uint64, 
 
 // Restoring reports whether the job that owns the volume is an unfinished restore, and no client has written.
 func (v *Volume) Restoring(ctx context.Context) bool {
-	table, _ := v.Writers(ctx) // without it, nothing is known of a restore
+	table, _ := v.Writers(ctx) // after an error the map is empty, and the result is false
 	for identity := range table {
 		if !writers.IsPopulating(identity) {
 			return false
@@ -84,14 +84,15 @@ func (c *Conn) IsZero(ctx context.Context) (zero bool, err error) {
 	err = c.whenCurrent(ctx, func() (err error) {
 		zero, err = c.v.Image.IsZero(0, c.v.Image.Size())
 		if _, damaged := errors.AsType[*image.DamageError](err); damaged {
-			return nil // zero is false
+			return nil // a damaged image does not count as zero
 		}
 		return err
 	})
 	return zero, err
 }
 
-// Writers returns the identities that have attached to the volume, each with its newest generation.
+// Writers returns the identities that have attached to the volume, each with the record number (generation) of its
+// newest attachment.
 func (v *Volume) Writers(ctx context.Context) (map[string]record.Seq, error) {
 	return askLoop(ctx, v, func() map[string]record.Seq {
 		table := map[string]record.Seq{}
@@ -167,7 +168,7 @@ func (v *Volume) Init(ctx context.Context, mode string, from Loader) (out client
 		}
 		return out, err
 	}
-	v.Checkpointer.Ask(1) // a swapped image goes undetected until the first checkpoint
+	v.Checkpointer.Ask(1) // ask for a checkpoint now: a swapped image goes undetected until the first one
 	return client.InitReport{Volume: v.Name(), Content: mode, SizeBytes: v.published.size.Load()}, nil
 }
 
@@ -188,9 +189,9 @@ func (v *Volume) PlanInit(ctx context.Context, mode string) (out client.InitRepo
 	return client.InitReport{Volume: v.Name(), Content: mode, SizeBytes: status.Size, Existed: !status.Blank}, err
 }
 
-// prepareImage writes the image's initial content. It has exclusive access: after InitStart this server
-// neither creates the volume nor joins one created elsewhere. Holding the applier is a second guard, which
-// also blocks a resync because that starts by resetting the applier.
+// prepareImage writes the image's initial content. It has exclusive access, because after InitStart this server neither
+// creates the volume nor joins one created elsewhere. Pausing the applier is a second guard. That also blocks a resync,
+// which starts by resetting the applier.
 func (v *Volume) prepareImage(ctx context.Context, mode string, from Loader) error {
 	v.Applier.Pause()
 	defer v.Applier.Resume()
@@ -198,7 +199,7 @@ func (v *Volume) prepareImage(ctx context.Context, mode string, from Loader) err
 	case client.InitZero:
 		return v.overwritten(v.Image.ZeroAll(ctx, nil))
 	case client.InitKeep:
-		if err := v.forgetSums(); err != nil { // it may have been filled since it was opened
+		if err := v.forgetSums(); err != nil { // the operator may have written to the image since it was opened
 			return err
 		}
 	case client.InitCopy:
@@ -207,11 +208,11 @@ func (v *Volume) prepareImage(ctx context.Context, mode string, from Loader) err
 		}
 		return v.overwritten(v.Image.Sync())
 	}
-	return v.Image.Sync() // the image's writer may not have synced it
+	return v.Image.Sync() // whoever wrote the image may not have synced it
 }
 
-// overwritten wraps an error that struck after init had begun to write the image, unless it is nil. Such an error is no
-// refusal, because the image's earlier content is gone.
+// overwritten marks an error that occurred after init had begun to write the image as replica.ErrIncomplete. It returns
+// nil for nil. Such an error must not look like a refusal, because the image's earlier content is gone.
 func (v *Volume) overwritten(err error) error {
 	if err == nil {
 		return nil

@@ -15,8 +15,8 @@ import (
 
 // Comes from: package lifecycle, which creates, renames and removes volumes. Does: describes a running volume to it.
 
-// OldNameKept is how long an old name stays valid after a client that used it lost its connection, since the client
-// may be reconnecting. A client that detaches cleanly does not come back.
+// OldNameKept is how long a renamed volume's old name stays valid after a client that used it lost its connection,
+// because the client may be reconnecting. A client that detaches cleanly does not come back.
 const OldNameKept = 10 * time.Minute
 
 // Life describes how far a volume's creation has progressed on this server.
@@ -25,7 +25,7 @@ type Life struct {
 	Born   bool // the creation has committed
 	Unborn bool // the first epoch is not committed, so no client can have used it
 	Usable bool // clients can write
-	// Members are its servers, Master the one that leads it.
+	// Members are the volume's servers, and Master is the one that leads it.
 	Members []record.ServerID
 	Master  record.ServerID
 }
@@ -38,7 +38,7 @@ func (v *Volume) Entry() datadir.Entry {
 	if !o.UUID.IsZero() {
 		return v.host.EntryOf(o)
 	}
-	o.UUID = NewID(v.host.Rand) // it was never created
+	o.UUID = NewID(v.host.Rand) // the volume was never created, so it has no id yet
 	e := v.host.EntryOf(o)
 	e.OwnImage = v.Image != nil && v.Image.Blank()
 	return e
@@ -68,8 +68,8 @@ func (v *Volume) Clients() (names []string) {
 	return names
 }
 
-// Uses reports whether a client may still use the name. Shortly after a restart it assumes so, since
-// disconnected clients are not persisted.
+// Uses reports whether a client may still be using the volume under the given name, which may be an old one. Shortly
+// after a restart it assumes so for old names, because disconnected clients are not persisted.
 func (v *Volume) Uses(name string) bool {
 	cs := &v.clients
 	cs.mu.Lock()
@@ -95,7 +95,8 @@ func (v *Volume) HasWriterAt(ctx context.Context, server record.ServerID) bool {
 	return err != nil || slices.ContainsFunc(list, func(e writers.Entry) bool { return e.Server == server })
 }
 
-// SetSettings changes the roster on the master, and returns when that is in force.
+// SetSettings changes the settings in the volume's roster, and returns when the change is in force. It must be called
+// on the master.
 func (v *Volume) SetSettings(ctx context.Context, changes roster.Settings) error {
 	ctx, cancel := context.WithTimeout(ctx, v.host.PeerTimeout)
 	defer cancel()
@@ -103,7 +104,7 @@ func (v *Volume) SetSettings(ctx context.Context, changes roster.Settings) error
 	return err
 }
 
-// MayLeave returns an error while the members need a snapshot that only this former copy has.
+// MayLeave returns an error while the volume's members need a snapshot that only this server's former copy has.
 func (v *Volume) MayLeave(ctx context.Context) error {
 	if v.SnapshotStore == nil && v.fault.onlyImage() && !v.host.Disks.Locate(v.opt.Image).Lost {
 		return v.snapshotTransfers.MayLeaveUnread(ctx)

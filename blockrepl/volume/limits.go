@@ -2,8 +2,8 @@ package volume
 
 import "time"
 
-// The shell's limits, each with the behavior when it is reached. The state machine, the journal, the image
-// and the wire format have their own.
+// These are the limits of this package, each with the behavior when it is reached. The state machine, the journal, the
+// image and the wire format have their own.
 const (
 	// opsBytesMax bounds the payload of a volume's unanswered operations, in
 	// bytes. Beyond it Submit waits: the client's connection is not read further.
@@ -21,9 +21,11 @@ const (
 	// holeCheckMax is how long an image write may have been running before zeroAt skips its check. The
 	// client's zeroes then get a record.
 	holeCheckMax = 50 * time.Millisecond
-	// applyLinger is how long writes gather while nobody reads (replica/linger.go).
+	// applyLinger is how long committed writes may gather before they are applied to the image, while nobody reads
+	// (replica/linger.go).
 	applyLinger = 25 * time.Millisecond
-	// quiesceTimeouts is how long a volume must be unused before it rests, in peer timeouts (replica/quiesce.go).
+	// quiesceTimeouts is how long a volume must be unused before it stops its timers and heartbeats, in peer timeouts
+	// (replica/quiesce.go).
 	quiesceTimeouts = 2
 	// inboxBytesMax bounds a volume's unprocessed peer messages, in bytes. Beyond it the link is not read; if
 	// the loop stalls for inboxPatience, streamed records are dropped instead.
@@ -33,13 +35,13 @@ const (
 	// reopenMin and reopenMax bound the exponential backoff for reopening an image that failed at startup.
 	reopenMin = 500 * time.Millisecond
 	reopenMax = 10 * time.Second
-	// clashApart is how long after one connection's first write a new connection is attributed to a different
-	// client.
+	// clashApart is used to detect two unnamed clients at one address. A connection that opens more than this long
+	// after another's first write may belong to a different client.
 	clashApart = time.Second
-	// sweepEvery is the interval of the sweep.
+	// sweepEvery is the interval of a volume's sweep, which enforces the I/O timeout and runs the housekeeping.
 	sweepEvery = time.Second
-	// quiescentSweeps is how many resting volumes a server sweeps in each interval on average, within
-	// jobs.IdlePauseMax. A sweep takes about 50 µs, most of it to look for the image's file.
+	// quiescentSweeps is how many quiescent volumes a server sweeps per sweepEvery on average, as long as no pause
+	// exceeds jobs.IdlePauseMax. A sweep takes about 50 µs, most of it to look for the image's file.
 	quiescentSweeps = 20
 	// commandTimeout bounds a command of the operator.
 	commandTimeout = 60 * time.Second
@@ -49,7 +51,7 @@ const (
 	// together: applying committed records and the final fsyncs.
 	handoverTimeout = 6 * time.Second
 	drainTimeout    = 3 * time.Second
-	// StopTimeout is their sum.
+	// StopTimeout is the time that a graceful stop allows for the handover and the drain together.
 	StopTimeout = handoverTimeout + drainTimeout
 )
 

@@ -20,10 +20,10 @@ import (
 // the journal can block the loop, when its disk falls behind.
 // Goes to: the journal writer, the links, the applier and the clients.
 
-// runLoop serializes all events of the volume.
+// runLoop is the volume's event loop. It feeds all events to the state machine, one batch (a round) at a time.
 //
-// Rejected: running a round in whichever goroutine has the input. A hung volume would block a link that others
-// share, and ARCHITECTURE.md has the little that it gains.
+// Rejected: running a round in whichever goroutine has the input. A hung volume would block a link that others share,
+// and ARCHITECTURE.md shows how little that would gain.
 func (v *Volume) runLoop() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -41,7 +41,7 @@ func (v *Volume) runLoop() {
 		if v.rep.Quiescent() {
 			timer.Stop()
 			armed = 0
-		} else if armed != v.nextTick { // a Reset may wake another thread
+		} else if armed != v.nextTick { // reset only on a change, because a Reset may wake another thread
 			armed = v.nextTick
 			timer.Reset(max(0, armed.Sub(v.host.Clock())))
 		}
@@ -52,12 +52,13 @@ func (v *Volume) runLoop() {
 func (v *Volume) round() {
 	t := v.in.take()
 	now := v.host.Clock()
-	// Most rounds create no record. If one numbers a write that was held back, the time is still later than that
-	// write's arrival, and at most a tick old.
+	// Read the wall clock only if the round may create a record, or a tick is due. If another round numbers a write
+	// that was held back, the record's time is still later than that write's arrival, and at most a tick old.
 	if !t.onlyReplicates() || now >= v.nextTick {
 		v.rep.SetWall(v.host.Wall().UnixNano())
 	}
-	// Disk completions come first, because this round's events may change the meaning of their numbers.
+	// Process disk completions first, because this round's events may truncate or reset the journal, and so change
+	// which records their numbers refer to.
 	if t.stored > 0 {
 		v.times.Stored(v.host.ID, t.stored, now)
 		v.step(now, replica.Stored{ID: t.stored})
@@ -94,8 +95,8 @@ func (v *Volume) round() {
 	v.endBatch()
 }
 
-// tickAfter returns the time until the next Tick. The volumes of a server tick together, so that it wakes once
-// for all of them and their heartbeats share a write.
+// tickAfter returns the time until the next Tick. The volumes of a server tick together, so that the server wakes once
+// for all of them, and their heartbeats share one write to the network.
 func (v *Volume) tickAfter(now replica.Time) time.Duration {
 	every := v.host.PeerTimeout / 8
 	if len(v.host.All()) == 1 {
@@ -121,7 +122,7 @@ func (cs *clients) admit(dst []*replica.Op, ops []*op) []*replica.Op {
 		}
 		if !c.ended() {
 			if o.imageGen != cs.v.imageGen.Load() {
-				o.ZeroAt = 0 // the image was replaced since the check
+				o.ZeroAt = 0 // the range may no longer be a hole: the image was replaced since the check
 			}
 			dst = append(dst, &o.Op)
 		}
@@ -129,9 +130,9 @@ func (cs *clients) admit(dst []*replica.Op, ops []*op) []*replica.Op {
 	return dst
 }
 
-// dropClosed drops the connections that clients closed while the loop was paused by a stopped process or a hung
-// disk. Those clients may have resent their writes elsewhere and overwritten them since, so the copies queued
-// here must be discarded before any other event.
+// dropClosed drops the connections that clients closed while the loop was paused by a stopped process or a hung disk.
+// Those clients may have resent their writes elsewhere and overwritten the same blocks since. So their writes that are
+// still queued here must be discarded before any other event.
 func (v *Volume) dropClosed(now replica.Time) {
 	for _, c := range v.clients.list() {
 		if !c.readOnly && c.info.Gone() {
@@ -141,8 +142,8 @@ func (v *Volume) dropClosed(now replica.Time) {
 	}
 }
 
-// step feeds one event to the state machine. Effects are normally batched. A cut or reset of the journal is
-// executed immediately, after all earlier effects, because it changes which records the numbers refer to.
+// step feeds one event to the state machine. Effects are normally batched. A truncation (cut) or reset of the journal
+// is executed immediately, after all earlier effects, because it changes which records the numbers refer to.
 func (v *Volume) step(now replica.Time, ev replica.Event) {
 	if m, ok := ev.(replica.Received); ok {
 		v.times.Received(m, now)
@@ -159,7 +160,8 @@ func (v *Volume) step(now replica.Time, ev replica.Event) {
 	}
 }
 
-// endBatch publishes the new state, then executes the effects.
+// endBatch publishes the state machine's new state to other goroutines, and then executes the effects that have
+// accumulated.
 func (v *Volume) endBatch() {
 	v.setAwake(!v.rep.Quiescent()) // before the journal can block the loop
 	v.publish()
@@ -173,13 +175,14 @@ func (v *Volume) endBatch() {
 	v.eff.Reset()
 }
 
-// publish makes the state machine's position visible to readers and senders, and acts on its changes.
+// publish copies the state machine's state to v.published, where clients' reads and the links' senders see it. It also
+// acts on changes of that state.
 func (v *Volume) publish() {
 	wasExcludedForDisk := v.published.excludedForDisk.Load()
 	changed := v.published.updateStanding(v.rep)
 	v.reporter.describer.watch(v.rep, changed)
 	v.published.update(v.rep)
-	if changed { // after the update, so that its readers see the new size
+	if changed { // after the update, so that the catalog and the ledger see the new size
 		v.host.changed(v)
 	}
 	v.times.Committed(v.rep.Commit(), v.roundAt)
@@ -195,14 +198,15 @@ func (v *Volume) publish() {
 	}
 }
 
-// sizeKnown reports whether the volume's size is known. After a restart it is not until the redo ends, which may
-// include a resize.
+// sizeKnown reports whether the volume's size is known. After a restart it is unknown until the journal has been
+// replayed into the image, because the records may include a resize.
 func (v *Volume) sizeKnown() bool {
 	return v.rep.StaleReadable() || v.rep.Status(v.host.Clock()).Resync != nil
 }
 
-// wakeMembers sends the end of a rest ahead of the Stores, and carryOut repeats it in its turn. A journal that hangs
-// would otherwise keep the members resting, and none would take over.
+// wakeMembers sends the messages that end the volume's quiescence before the round's journal writes. carryOut sends
+// them again in their usual place. If the journal hung, the other members would otherwise stay quiescent, and none
+// would take over.
 func (v *Volume) wakeMembers(sends []replica.Send) {
 	for i := range sends {
 		if m, ok := sends[i].Msg.(*wire.Quiesce); ok && m.Offer == 0 {
@@ -266,7 +270,8 @@ func (v *Volume) carryOut(e *replica.Effects) {
 	v.reporter.emitChanges(e)
 }
 
-// store hands one batch to the journal writer, and to the ring from which the links send.
+// store hands one batch of records and state to the journal writer, and to the in-memory ring from which the links send
+// records.
 func (v *Volume) store(s *saved.Store) {
 	if v.writer.Dead() {
 		return
@@ -293,7 +298,7 @@ func (v *Volume) store(s *saved.Store) {
 	}
 }
 
-// openLog opens the volume's log once its uuid is known.
+// openLog opens the volume's log in the journal when a batch first stores the volume's uuid. Otherwise it does nothing.
 func (v *Volume) openLog(s *saved.Store) error {
 	if s.Hard == nil || s.Hard.State.UUID.IsZero() || v.published.uuid.Load() != nil {
 		return nil
@@ -343,7 +348,7 @@ func (v *Volume) noteStore(s *saved.Store) {
 	v.Applier.Arrived(s.Records)
 }
 
-// retry writes the batches that were waiting for space.
+// retry writes the journal batches that were waiting for disk space.
 func (v *Volume) retry() {
 	found, failed := v.writer.Retry()
 	if failed != nil {
@@ -355,8 +360,8 @@ func (v *Volume) retry() {
 	}
 }
 
-// Trim discards records through upto, except those that the archive or a past state still needs. It must run on
-// the loop.
+// Trim discards the journal's records through upto, except those that the archive or the snapshot store still needs. It
+// must run on the loop.
 func (v *Volume) Trim(upto record.Seq) {
 	if v.archiver != nil {
 		upto = v.archiver.LimitTrim(upto)
@@ -388,7 +393,8 @@ func (cs *clients) complete(done replica.Completion) {
 	}
 }
 
-// lookUp finds the header sum of an old record for the state machine.
+// lookUp finds the position (number and header checksum) of an old record, and posts it to the state machine as a
+// Looked event.
 func (v *Volume) lookUp(l replica.Lookup) {
 	if l.Borrow {
 		v.borrowPosition(l.Seq)

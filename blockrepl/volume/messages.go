@@ -21,7 +21,7 @@ import (
 // Peers returns the volumes as the links see them. The slice is read-only.
 func (h *Host) Peers() []peer.Volume { return h.volumesNow().peers }
 
-// Peer returns the one of Peers with that tag, or nil.
+// Peer returns the volume with that tag as the links see it, or nil.
 func (h *Host) Peer(tag uint64) peer.Volume {
 	if v := h.ByTag(tag); v != nil {
 		return peerAdapter{v}
@@ -34,8 +34,9 @@ type peerAdapter struct{ v *Volume }
 
 func (l peerAdapter) Tag() uint64 { return l.v.tag }
 
-// Concerns implements peer.Volume. A volume from a [[volume]] table is identified by its name, so any
-// server may have one of the same name.
+// Concerns implements peer.Volume. It reports whether the volume exchanges messages with a server. A volume from a
+// [[volume]] section concerns every server, because it is identified by its name, and any server may have a volume of
+// the same name.
 func (l peerAdapter) Concerns(id record.ServerID) bool {
 	c := l.v.published.neededPeers.Load()
 	return c.all || slices.Contains(c.ids, id) || l.v.opt.UUID.IsZero() || l.v.opt.FromSection
@@ -52,7 +53,8 @@ func (l peerAdapter) Leaving() *wire.Leaving {
 	return m
 }
 
-// Receive queues a peer's message for the loop, unless it is not for the state machine.
+// Receive dispatches a peer's message. It queues messages for the state machine in the loop's inbox, and passes the
+// others straight to their handlers.
 func (l peerAdapter) Receive(from *peer.Link, msg wire.Message) {
 	v := l.v
 	size := 0
@@ -84,7 +86,7 @@ func (l peerAdapter) Receive(from *peer.Link, msg wire.Message) {
 	}
 	ev := replica.Received{Peer: from.Peer(), Session: from.Session(), Msg: msg}
 	if v.published.uuid.Load() == nil && v.opt.UUID.IsZero() || v.identityChecks.open.Load() != 0 {
-		v.receiveUnconfirmed(ev, size) // a [[volume]] table has yet to create it
+		v.receiveUnconfirmed(ev, size) // a [[volume]] section has yet to create the volume
 		return
 	}
 	v.in.receive(ev, size)
@@ -98,7 +100,8 @@ func recordBytes(recs []*record.Record) int {
 	return n
 }
 
-// Frame returns the next records of a stream: from the ring, or from the journal if the slave is far behind.
+// Frame returns the next records to stream to a slave: from the in-memory ring, or from the journal if the slave is far
+// behind.
 func (l peerAdapter) Frame(dst []*record.Record, epoch record.Epoch, from, to record.Seq) (m *wire.Append, own bool, err error) {
 	v := l.v
 	recs := v.ring.Get(dst, from, to, peer.FrameRecords, peer.FrameBytes)
@@ -123,8 +126,8 @@ func (l peerAdapter) Frame(dst []*record.Record, epoch record.Epoch, from, to re
 	}
 	commit := v.published.committed()
 	floor := record.Seq(v.published.floor.Load())
-	// The loop publishes a new epoch before its commit number and before it touches
-	// the journal: as long as the epoch is the stream's, so are commit and records.
+	// Check the epoch last. The loop publishes a new epoch before its commit number, and before it touches the journal.
+	// So if the epoch is still the stream's, the commit number and the records belong to it too.
 	if *v.published.epoch.Load() != epoch {
 		return nil, false, peer.ErrEpoch
 	}

@@ -23,9 +23,11 @@ import (
 // under the running server, and saves an image while it is open. Goes to: the status and the events.
 
 const (
-	// lookEvery is the time between two looks at the server's own files.
+	// lookEvery is the interval at which the server checks that the files of its journal and data directory still
+	// exist.
 	lookEvery = 2 * time.Second
-	// lookedAtOnce is the number of volumes for which that time grows by lookEvery.
+	// lookedAtOnce slows the check for missing files on a server with many volumes: its interval is lookEvery for each
+	// lookedAtOnce volumes.
 	lookedAtOnce = 64
 	// saveRetryMax bounds the pause after a failed attempt to save an image, which may have copied most of it.
 	saveRetryMax = time.Minute
@@ -35,16 +37,16 @@ const (
 	missingNamed = 3
 )
 
-// Missing describes files that the next start would lack.
+// Missing tells the operator about files that were deleted or moved, and that the server's next start would lack.
 type Missing struct{ Why, Next string }
 
-// fileWatch holds what the last look at some files has missed.
+// fileWatch holds the result of the last check for missing files. The result is nil if none was missing.
 type fileWatch struct{ missing atomic.Pointer[Missing] }
 
-// imageWatch watches a volume's image.
+// imageWatch holds the state of the job that checks whether a volume's image is still at its path.
 type imageWatch struct {
 	fileWatch
-	job    *jobs.Job     // the sweep offers its steps
+	job    *jobs.Job     // runs keepImage; each sweep starts it
 	lock   chan struct{} // held during keepImage
 	saving atomic.Bool   // a deleted image is being copied
 }
@@ -54,7 +56,8 @@ func (v *Volume) newImageWatch() *imageWatch {
 	return &imageWatch{job: job, lock: make(chan struct{}, 1)}
 }
 
-// note sets what is missing, and reports whether that begins a trouble.
+// note stores the result of a check, which is nil if no file is missing. It reports whether files are missing now, and
+// none was before.
 func (w *fileWatch) note(m *Missing) bool { return w.missing.Swap(m) == nil && m != nil }
 
 func missingEvent(m *Missing) client.StateChange {
@@ -67,20 +70,22 @@ func (h *Host) hasRealFiles() bool {
 	return real
 }
 
-// AwaitSaves waits, for half a minute at most, while deleted images are being saved. Call it before Stop, which would
-// give them only seconds.
+// AwaitSaves waits, for half a minute at most, while images that were deleted while open are being copied to new files.
+// Call it before Stop, which would give the copies only seconds.
 func (h *Host) AwaitSaves() {
 	ctx, cancel := context.WithTimeout(context.Background(), saveWaitMax)
 	defer cancel()
 	for _, v := range h.All() {
-		if v.file.saving.Load() || ctx.Err() == nil && v.maySweepLate() && v.astray() != "" { // its sweep may not have noticed yet
+		// A delayed sweep may not have noticed the deletion yet.
+		if v.file.saving.Load() || ctx.Err() == nil && v.maySweepLate() && v.astray() != "" {
 			v.logr.Warn("the stop waits until the deleted image is saved")
 			v.keepImageAtStop(ctx)
 		}
 	}
 }
 
-// keepImageAtStop gives a deleted image its last chance, until ctx ends.
+// keepImageAtStop makes a last attempt to save a deleted or moved image before the server stops, until ctx ends. It
+// logs an error if the image is still missing.
 func (v *Volume) keepImageAtStop(ctx context.Context) {
 	if v.Image == nil || v.Image.FileName() == "" {
 		return
@@ -91,13 +96,14 @@ func (v *Volume) keepImageAtStop(ctx context.Context) {
 	}
 }
 
-// keepImage makes sure that the volume's handle leads to the open image.
+// keepImage makes sure that the image's path still leads to the open image. It restores a deleted link or name, and
+// copies a deleted image to a new file.
 func (v *Volume) keepImage(ctx context.Context) error {
 	if err := clock.Take(ctx, v.file.lock); err != nil {
 		return err
 	}
 	defer func() { <-v.file.lock }()
-	if v.fault.imageErr.Load() != nil { // a journal that has failed is no reason to lose the image too
+	if v.fault.imageErr.Load() != nil { // skip only a failed image: a failed journal is no reason to lose the image too
 		return nil
 	}
 	path, linked, standing := v.findImage()
@@ -119,7 +125,8 @@ func (v *Volume) keepImage(ctx context.Context) error {
 	return nil
 }
 
-// astray says why the next start would not find the open image, or returns "". It looks now, unlike the status.
+// astray returns why the server's next start would not find the open image, or "". It checks the file system now,
+// whereas the status shows the last sweep's result.
 func (v *Volume) astray() (why string) {
 	if !v.host.hasRealFiles() || v.Image == nil {
 		return ""
@@ -134,8 +141,8 @@ func (v *Volume) astray() (why string) {
 	return why
 }
 
-// findImage returns the path that the image should have, and how it stands there. linked is false if the handle
-// should be a link to that path, and is not.
+// findImage returns the path that the image should have, and whether the open file is in place there, moved or deleted.
+// linked is false if v.opt.Image should be a symbolic link to that path, and is not.
 func (v *Volume) findImage() (path string, linked bool, standing image.Standing) {
 	handle := v.opt.Image
 	set := v.host.Disks
@@ -157,7 +164,8 @@ func (v *Volume) findImage() (path string, linked bool, standing image.Standing)
 	return path, linked, standing
 }
 
-// putBack restores the names of an image that still has one.
+// putBack recreates the image's symbolic link if that was deleted or replaced, and gives a renamed image file its name
+// back. It cannot restore a deleted file.
 func (v *Volume) putBack() error {
 	path, linked, standing := v.findImage()
 	if !linked {
@@ -183,7 +191,7 @@ func (v *Volume) saveImage(ctx context.Context, path string) {
 	if v.file.missing.Load() == nil {
 		v.imageMissing(why+"; it is being saved", "keep the server running")
 	}
-	if v.Image.Moving() { // a drain saves it too
+	if v.Image.Moving() { // a move to another disk is under way, and saves the image too
 		return
 	}
 	began := time.Now()
@@ -209,7 +217,7 @@ func (v *Volume) copyImage(ctx context.Context, path string) (aside string, err 
 		return "", err
 	}
 	need, _ := v.Image.SpaceNeed()
-	margin := space.ImageReserve(need.Total) / 4 // the rest of the reserve is only borrowed: the switch frees the old file
+	margin := space.ImageReserve(need.Total) / 4 // the copy may use most of the reserve, because the switch frees the old file
 	if u.Free < u.Allocated+margin {
 		return "", fmt.Errorf("its disk lacks %s of free space", units.BytesInText(u.Allocated+margin-u.Free))
 	}
@@ -256,8 +264,8 @@ func (h *Host) HoldsDeleted(disk string) bool {
 	})
 }
 
-// lookAtFiles checks the journal and the data directory. A file counts once two looks have missed it, since the server
-// may have been removing it.
+// lookAtFiles reports files of the journal and the data directory that were deleted or moved. A file counts as missing
+// only after two checks in a row, because the server itself may have been removing it.
 func (h *Host) lookAtFiles(context.Context) error {
 	state, sums := h.Data.Missing(&datadir.Options{Dir: h.DataDir, Journal: h.JournalDir, Files: h.Files}, h.Catalog.Entries())
 	state = append(state, h.Journal.Missing()...)
@@ -266,7 +274,7 @@ func (h *Host) lookAtFiles(context.Context) error {
 	slices.Sort(h.suspects)
 	switch rounds := len(h.All()) / lookedAtOnce; {
 	case len(h.suspects) > 0:
-	case rounds > 1: // not Doze, because then each volume that wakes would cause a look at the files of all
+	case rounds > 1: // not MarkIdle, because each volume that wakes would then cause a check of all volumes' files
 		h.looker.Pause(h.Jobs.IdlePause(jobs.Lengthen(lookEvery, rounds)))
 	default:
 		h.looker.MarkIdle()
@@ -296,7 +304,7 @@ func describeMissing(state, sums []string) *Missing {
 	return nil
 }
 
-// missing returns what the next start would lack of this volume.
+// missing describes the deleted or moved files, of this volume and of the server, that the next start would lack.
 func (v *Volume) missing() (list []Missing) {
 	for _, w := range []*fileWatch{&v.file.fileWatch, &v.host.files} {
 		if m := w.missing.Load(); m != nil {

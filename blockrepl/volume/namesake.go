@@ -15,19 +15,21 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a peer's volume with the same name as one that a [[volume]] table is about to create here.
-// Does: checks that they are the same volume; the table may predate a rename or removal. Goes to: the
-// volume's loop, which would otherwise resync from the wrong volume.
+// Comes from: a peer's volume with the same name as a volume that a [[volume]] section is about to create here. Does:
+// checks that they are the same volume, because the section may predate a rename or removal. Goes to: the volume's
+// loop, which would otherwise resync from the wrong volume.
 
 const (
-	// identityTries bounds the queries to a peer that lacks the volume.
-	// Any other peer is asked for as long as its link lasts.
+	// identityTries bounds how often askIdentity asks a peer that answers that it lacks the volume. After other errors
+	// the peer is asked for as long as its link lasts.
 	identityTries = 3
-	// heldBackMax bounds the messages buffered per peer meanwhile: heartbeats and one resync attempt.
+	// heldBackMax bounds the messages of a peer that are buffered while its volume's identity is checked. They are
+	// heartbeats and one resync attempt.
 	heldBackMax = 256
 )
 
-// identityChecks holds the identity checks of a volume that has not been created yet.
+// identityChecks tracks, for a volume that has not been created yet, whether each peer's volume of the same name is the
+// same volume.
 type identityChecks struct {
 	open atomic.Int32 // checks in progress
 	mu   sync.Mutex
@@ -84,7 +86,8 @@ func (v *Volume) checkIdentity(ctx context.Context, from record.ServerID, h *hel
 	h.messages = nil
 }
 
-// askIdentity reports whether the peer's volume is this one. A refusal is no answer: the peer may only be busy.
+// askIdentity reports whether the peer's volume is this one. It asks again after a refusal, because the peer may only
+// be busy.
 func (v *Volume) askIdentity(ctx context.Context, from record.ServerID, h *heldBack, self roster.Member) bool {
 	for try := 1; ; try++ {
 		same, err := v.host.Catalog.Meet(ctx, v.Name(), h.id, from, self.Role)

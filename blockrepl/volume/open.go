@@ -29,13 +29,13 @@ type opener struct {
 	*Volume
 	retried    bool // an earlier attempt has logged the findings
 	wantsImage bool // open the image even if the saved role is witness
-	// closed, if not nil, is why the image is to stay closed.
+	// closed, if not nil, keeps the image from being opened, and is returned as the error.
 	closed error
 	// rebuildOn, if not "", is the disk on which the copy gets a new image.
 	rebuildOn string
 }
 
-// failure names the part that failed.
+// failure is an error from opening a volume. what is "journal" or "image".
 type failure struct {
 	what string
 	err  error
@@ -70,7 +70,8 @@ func (v opener) open(logs *datadir.FoundLogs) (saved.Start, *failure) {
 	return start, nil
 }
 
-// load reads the saved state and checks it against the high-water marks.
+// load reads the volume's saved state from its log. It distrusts the copy if the high-water marks show that the journal
+// has lost acknowledged records.
 func (v opener) load(log *journal.Log) (saved.Start, datadir.Image, error) {
 	if log == nil {
 		// A volume has no uuid until it is created.
@@ -116,8 +117,9 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	}
 	known := !start.Hard.State.Epoch.IsZero()
 	if start.DistrustReason == "" && known && start.Last.Seq == 0 && len(start.Hard.Epochs) == 0 && !start.Hard.State.HasInSync(v.host.ID) {
-		// A witness that becomes a copy needs a resync, but has lost nothing. A reason that is new to the state
-		// machine would give the server a new incarnation, and so cost the volume a vote that it may depend on.
+		// A witness that becomes a copy needs a resync, but has lost nothing. So pass the reason for distrust as one
+		// that was saved already. A reason that is new to the state machine would give the server a new incarnation,
+		// and so cost the volume a vote that it may depend on.
 		defer func() { start.Hard.DistrustReason = cmp.Or(start.Hard.DistrustReason, start.DistrustReason) }()
 	}
 	size := v.opt.Size
@@ -137,7 +139,7 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	}
 	if known {
 		o.OnCreate = func(empty bool) error {
-			if !empty && start.Last.Seq != 0 && !v.awaitsResync(start) { // a witness that becomes a copy never had one
+			if !empty && start.Last.Seq != 0 && !v.awaitsResync(start) { // a witness that becomes a copy has no records, and never had an image
 				return imageLost(v.opt.Image)
 			}
 			return v.emptied(start)
@@ -160,7 +162,7 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	v.usePool(pool)
 	v.openSums(start)
 	switch {
-	case o.OnCreate != nil && img.Created(): // emptied has set the reason
+	case o.OnCreate != nil && img.Created(): // v.emptied has set the reason for distrust
 	case known && start.Last.Seq == 0 && start.DistrustReason == "" && !img.Blank():
 		start.DistrustReason = fmt.Sprintf("the image %s has content, and the journal has no record", v.opt.Image)
 	case !known && !img.Blank() && start.DistrustReason == "" && !v.opt.Staged:
@@ -183,8 +185,8 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	return nil
 }
 
-// rebuild points the handle at a new image. The copy is distrusted first, so that no crash leaves an empty image
-// that passes for it.
+// rebuild points the image's path at a new, empty image on the disk rebuildOn, if that is set. It first marks the copy
+// as distrusted, so that after a crash the empty image cannot pass for the copy.
 func (v opener) rebuild(start *saved.Start) error {
 	if v.rebuildOn == "" {
 		return nil
@@ -195,7 +197,8 @@ func (v opener) rebuild(start *saved.Start) error {
 	return v.host.Disks.Rebuild(v.opt.Image, v.rebuildOn, v.ID())
 }
 
-// awaitsResync reports whether a copy on one of the disks is distrusted, so that its content no longer matters.
+// awaitsResync reports whether the copy is distrusted and lies on a disk that package disks manages. Its content then
+// no longer matters.
 func (v *Volume) awaitsResync(start *saved.Start) bool {
 	return cmp.Or(start.DistrustReason, start.Hard.DistrustReason) != "" && v.host.Disks.Linked(v.opt.Image)
 }
@@ -212,8 +215,8 @@ func ImageThere(path string) error {
 	return nil
 }
 
-// emptied durably records that the image was empty, before it is recreated. Otherwise a crash would leave an
-// image that looks valid.
+// emptied durably marks the copy as distrusted because its image was empty, before the image is recreated. Otherwise a
+// crash would leave an image that looks valid.
 func (v opener) emptied(start *saved.Start) error {
 	if start.DistrustReason != "" {
 		return nil // already distrusted
@@ -259,7 +262,7 @@ func (v opener) isBareWitness(saved *saved.Start) bool {
 	if m, ok := saved.Hard.State.Member(v.host.ID); ok {
 		return m.Role == roster.Witness
 	}
-	return slices.Contains(v.opt.Witnesses, v.host.ID) // it has no roster yet, or was removed from it
+	return slices.Contains(v.opt.Witnesses, v.host.ID) // the server has no roster yet, or was removed from it
 }
 
 // unseen returns the status text for an image with unknown content.
@@ -267,9 +270,9 @@ func unseen(path string) string {
 	return fmt.Sprintf("the image %s has content, and the journal knows nothing of it", path)
 }
 
-// scanBlank reads a new volume's device or allocated file, the only way to know that it is blank. The state
-// machine then creates the volume; if there is content, the operator must run init. The scan stops at the
-// first non-zero byte, or when init or a peer creates the volume.
+// scanBlank reads all of a new volume's device or allocated file, which is the only way to know that it holds only
+// zeroes (is blank). If so, the state machine creates the volume. If there is content, the operator must run init. The
+// scan stops at the first non-zero byte, or when init or a peer creates the volume.
 func (v *Volume) scanBlank(ctx context.Context) {
 	defer v.scanning.Store(false)
 	w := v.BeginWork("look", v.Image.Size())
@@ -287,5 +290,5 @@ func (v *Volume) scanBlank(ctx context.Context) {
 	v.Image.KnownBlank()
 	v.logr.Info("the image is new: it holds nothing but zeroes", "image", v.opt.Image)
 	v.in.post(replica.Blank{})
-	_, _ = v.Status(ctx) // the scan is shown until the loop has seen its result
+	_, _ = v.Status(ctx) // wait for the loop, so that the status shows the scan until its result is processed
 }

@@ -14,9 +14,11 @@ import (
 const (
 	// filesPerVolume is how many files a volume may keep open: its image, two for its checksums, and one to spare.
 	filesPerVolume = 4
-	// A new volume must leave half of the limit to the rest of the server, but no more than this many files.
+	// filesForServer caps the open files that a new volume must leave to the rest of the server: half of the limit, but
+	// no more than this many.
 	filesForServer = 1024
-	// A volume that exists needs to leave only an eighth, but no more than this many.
+	// filesInReserve caps the open files that an existing volume must leave when it is opened: an eighth of the limit,
+	// but no more than this many.
 	filesInReserve = 256
 )
 
@@ -46,8 +48,9 @@ func (h *Host) CheckCount() error {
 	return nil
 }
 
-// checkOpenFiles returns an error if the process has nearly used up its open files, as after a start with a lower limit.
-// The kernel hands out the lowest free number, so that number shows how many files are open at least.
+// checkOpenFiles returns an error if the process has nearly used up its open files, as after a start with a lower
+// limit. It opens a file to find out: the kernel hands out the lowest free descriptor, so at least that many files are
+// open.
 func checkOpenFiles() error {
 	lowest, err := unix.Open("/", unix.O_PATH|unix.O_CLOEXEC, 0)
 	if err != nil {

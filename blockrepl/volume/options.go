@@ -32,18 +32,18 @@ type Options struct {
 	// History is the initial length of the history; SetHistory overrides it.
 	History time.Duration
 	Image   string // a device or file; "": DataDir/images/NAME.img
-	// UUID is set for a volume created by command. If zero, it is generated at creation. CreateVolume keeps only
-	// one that is wire.Prefilled.
+	// UUID is set for a volume that a command has created. If it is zero, one is generated at creation. CreateVolume
+	// replaces a given UUID unless it is marked as wire.Prefilled.
 	UUID        record.VolumeID
-	FromSection bool // created by a [[volume]] table, although UUID is set
+	FromSection bool // a [[volume]] section created the volume, although UUID is set
 	// Former and Also are earlier names, as in datadir.Entry.
 	Former, Also []string
 
 	// Copies is the number of servers that CreateVolume chooses if Servers is empty; 0: the default.
 	Copies    int
 	Placement roster.Placement
-	// Near makes Servers and Witnesses a preference: CreateVolume replaces those that are unfit or, with healing on,
-	// fuller than others. It picks the first.
+	// Near makes Servers and Witnesses only a preference. CreateVolume replaces the servers that are unfit or, with
+	// healing on, fuller than others. It also chooses which server comes first.
 	Near bool
 	// NoMajority creates the volume although no majority of the cluster answers.
 	NoMajority bool
@@ -51,9 +51,10 @@ type Options struct {
 	Absent   []roster.Server
 	Template datadir.Template
 	Warning  string // set by CreateVolume; see overcommit.Reservation
-	// Follow overrides that of Template.Settings. If it is "", a volume that the cluster places follows its writer.
+	// Follow says whether the master follows the writing client, and overrides the value in Template.Settings. If it is
+	// "", a volume that the cluster places follows its writer.
 	Follow roster.Follow
-	Staged bool // this run has made the image from a draft
+	Staged bool // the image was made from a staging image since the server started
 }
 
 // NoHealing as Options.Placement.HealAfter turns healing off, where zero selects the default.
@@ -89,7 +90,8 @@ func (v *Options) SetServers(servers, witnesses, async []string) error {
 	return nil
 }
 
-// TakeMembers adds the members of r, the master first. A move adds a member only for a while.
+// TakeMembers adds the members of r to Servers, Witnesses and Async, the master first. It leaves out the target of a
+// move, which is an extra member only while the move lasts.
 func (v *Options) TakeMembers(r *roster.Roster) {
 	for _, m := range r.Members {
 		switch {
@@ -158,7 +160,7 @@ func (v *Options) Check(known map[record.ServerID]bool) error {
 	return nil
 }
 
-// Named returns the facts that are compared with the data directory.
+// Named returns the volume's name, size and servers, for comparison with the volumes in the data directory.
 func (v *Options) Named() datadir.Volume {
 	return datadir.Volume{Name: v.Name, Size: v.Size, Servers: v.All()}
 }
@@ -184,7 +186,8 @@ func (v *Options) Tag() uint64 {
 	return wire.Tag(v.UUID.String())
 }
 
-// firstLog returns the id of the log that holds the volume's promises before it is created.
+// firstLog returns the id of the journal's log in which this server stores its promises to peers while the volume is
+// not created yet.
 func (v *Options) firstLog() record.VolumeID {
 	if v.UUID.IsZero() {
 		return datadir.NameID(v.Name)
@@ -192,7 +195,7 @@ func (v *Options) firstLog() record.VolumeID {
 	return v.UUID
 }
 
-// NewID draws the id of a volume or of an incarnation. It is neither zero nor wire.Prefilled.
+// NewID returns a random id for a volume or an incarnation. The id is not zero, and not marked as wire.Prefilled.
 func NewID(rand func() uint64) (id record.VolumeID) {
 	binary.LittleEndian.PutUint64(id[:], rand())
 	binary.LittleEndian.PutUint64(id[8:], rand()|1)

@@ -10,8 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 )
 
-// Comes from: a request or a [[volume]] table, through package option. Does: enters the operator's options in those
-// of a new volume. Goes to: package creation, or the server's start.
+// Comes from: a request or a [[volume]] section, through package option. Does: copies the options that the operator has
+// given into the Options of a new volume. Goes to: package creation, or the server's start.
 
 // Use validates the given options and applies them. The others keep their values.
 func (v *Options) Use(given option.Values) error {

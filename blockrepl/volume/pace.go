@@ -11,11 +11,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the volume's connections, journal and copiers. Does: tells clients from copiers, and ranks the copiers.
-// Goes to: package pacer, here and on the other members.
+// Comes from: the volume's connections, its journal and its copiers (background copies, such as a resync or a restore).
+// Does: distinguishes clients from copiers, and gives each copier a priority. Goes to: package pacer, here and on the
+// other members.
 
-// Gate returns the gate that admits the connection's changes. A server's own connection is a copier, so its owner
-// passes its other work through the same gate.
+// Gate returns the pacer's gate that admits the connection's changes. A server's own connection, or an import, is paced
+// as a background copy. Its owner passes its other work through the same gate.
 func (c *Conn) Gate() *pacer.Gate {
 	if c.info.Addr == ownAddr || c.info.Identity == ImportIdentity {
 		return &c.v.Share.Populate
@@ -31,7 +32,8 @@ func (c *Conn) countRead() {
 	}
 }
 
-// isPopulating reports whether a batch comes from an init, a clone, a restore, a rollback or a follower. It belongs to the loop.
+// isPopulating reports whether a batch of records was written by an init, a clone, a restore, a rollback or a standby
+// that follows its archive. Only the loop may call it.
 func (v *Volume) isPopulating(recs []*record.Record) bool {
 	if len(recs) == 0 {
 		return false
@@ -41,7 +43,8 @@ func (v *Volume) isPopulating(recs []*record.Record) bool {
 		gen == v.rep.LastAttached(writers.FollowerIdentity))
 }
 
-// rankOf returns the rank of a resync or a catch-up of a member. The volume may lack nothing without it.
+// rankOf returns the pacer's priority for a resync or catch-up of a member. The priority is high if only one copy is in
+// sync. It is low for a planned move or an asynchronous copy, because the volume lacks no redundancy meanwhile.
 func rankOf(r *roster.Roster, id record.ServerID) pacer.Rank {
 	m, _ := r.Member(id)
 	switch {
@@ -55,8 +58,8 @@ func rankOf(r *roster.Roster, id record.ServerID) pacer.Rank {
 	return pacer.Heal
 }
 
-// CatchUpDelay paces a catch-up. It never delays records in the ring, which are current, or uncommitted ones, for
-// which clients are waiting.
+// CatchUpDelay returns how long to wait before sending the record next to a slave that is catching up. It never delays
+// records in the in-memory ring, which are recent, or uncommitted ones, for which clients are waiting.
 func (l peerAdapter) CatchUpDelay(to record.ServerID, next record.Seq) time.Duration {
 	v := l.v
 	if v.ring.Has(next) || next > v.published.committed() {
@@ -65,7 +68,8 @@ func (l peerAdapter) CatchUpDelay(to record.ServerID, next record.Seq) time.Dura
 	return v.activity.catchUp.Delay(to, rankOf(v.published.roster.Load(), to), next, peer.FrameBytes)
 }
 
-// reportQuiet tells the other members that this volume disturbs quiet ones here.
+// reportQuiet tells the other members that this volume's load disturbs lightly loaded (quiet) volumes on this server,
+// so that their pacers can slow it down.
 func (v *Volume) reportQuiet(n pacer.Neighbours) {
 	r := v.published.roster.Load()
 	for _, id := range r.MemberIDs() {
@@ -78,5 +82,6 @@ func (v *Volume) reportQuiet(n pacer.Neighbours) {
 	}
 }
 
-// ImportIdentity is the client that `volume import` is. It comes through a door, but is paced like a restore.
+// ImportIdentity is the client identity that `volume import` uses. That client connects through a door (gateway), but
+// is paced like a restore.
 const ImportIdentity = writers.ImportIdentity

@@ -18,7 +18,7 @@ type applyAdapter struct{ v *Volume }
 func (a applyAdapter) Stored(id uint64) { a.v.in.stored(id) }
 
 func (a applyAdapter) SetHighWater(k datadir.HighWaterMark, lower bool) {
-	if id := a.v.published.uuid.Load(); id != nil { // without a uuid there is nothing to lose
+	if id := a.v.published.uuid.Load(); id != nil { // a volume without a uuid is not created yet, and has nothing to lose
 		a.v.host.Data.HighWater.Set(*id, k, lower)
 	}
 }
@@ -65,14 +65,15 @@ func (v *Volume) newPipeline(start *saved.Start) {
 // reflinks reports whether the image takes large writes from the journal without copying them.
 func (v *Volume) reflinks() bool { return v.Image != nil && v.Image.Reflinks() }
 
-// wouldClone reports whether a write is worth keeping uncompressed, so that it can be cloned. This server
-// decides for all, and assumes that their disks are like its own. With an asynchronous copy it prefers to
-// spare the network.
+// wouldClone reports whether a write is worth storing uncompressed, so that the image can reflink it from the journal.
+// This server decides for all members, and assumes that their disks are like its own. With an asynchronous copy it
+// prefers compression, to spare the network.
 func (v *Volume) wouldClone(off, n int64) bool {
 	return v.host.Journal.Lends(off, n) && v.reflinks() && !v.published.hasAsync.Load()
 }
 
-// Records returns a non-empty prefix of from..to, from memory if possible, otherwise from the journal.
+// Records returns the first one or more of the records from..to, from memory if possible, and otherwise from the
+// journal.
 func (v *Volume) Records(from, to record.Seq, recordsMax int, bytesMax int64) ([]*record.Record, error) {
 	return v.ring.Read(v.log.Load(), nil, from, to, recordsMax, bytesMax)
 }

@@ -15,11 +15,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 )
 
-// Comes from: a volume without an image. Either the device was busy or absent at startup, or this server was a
-// witness and the operator has made it a copy. Does: opens the volume again, and replaces the old one. Goes
-// to: the server's volume set and its open links.
+// Comes from: a volume without an image. Either the device was busy or absent at startup, or this server was a witness
+// and the operator has made it a copy. Does: opens the volume again, and replaces the old Volume. Goes to: the server's
+// volume set and its open links.
 //
-// A volume that fails later is retried only by disks.Rescuer, which first has it closed: it needs a redo.
+// A volume that fails later is retried only by disks.Rescuer. The Rescuer first closes the volume, because the journal
+// must be replayed into the image.
 
 // Retry keeps trying to open the image of a new volume, if that has failed.
 func (h *Host) Retry(v *Volume) {
@@ -32,7 +33,8 @@ func (h *Host) Retry(v *Volume) {
 func (h *Host) retryOpen(v *Volume, wantsImage bool) {
 	var job *jobs.Job
 	job = h.Jobs.Add(jobs.Kind{Name: "open image", Retry: backoff.Between(reopenMin, reopenMax)}, func(ctx context.Context) (err error) {
-		if !h.Disks.Linked(v.opt.Image) && slices.Contains(h.All(), v) { // otherwise disks.Rescuer takes over, or it is gone; a removal moves the link last
+		// Otherwise disks.Rescuer takes over, or the volume is gone; a removal moves the link last.
+		if !h.Disks.Linked(v.opt.Image) && slices.Contains(h.All(), v) {
 			err = h.openAgain(ctx, v, opener{wantsImage: wantsImage}, h.Logs.Load())
 		}
 		if err == nil || errors.Is(err, ErrStopped) {
@@ -44,7 +46,8 @@ func (h *Host) retryOpen(v *Volume, wantsImage bool) {
 	job.WakeIn(reopenMin)
 }
 
-// openAgain replaces a volume without an image. It does not repeat the first attempt's log lines.
+// openAgain tries to open the image of v, which has none. If that succeeds, a new Volume replaces v. It does not repeat
+// the first attempt's log lines.
 func (h *Host) openAgain(ctx context.Context, v *Volume, o opener, logs *datadir.FoundLogs) error {
 	again := v.successor()
 	o.Volume = again
@@ -72,20 +75,22 @@ func (h *Host) openAgain(ctx context.Context, v *Volume, o opener, logs *datadir
 	return nil
 }
 
-// successor returns a bare volume to replace v. It opens its image as after a restart.
+// successor returns an unopened Volume with the same options, to replace v. The successor opens its image as after a
+// restart.
 func (v *Volume) successor() *Volume {
 	o := *v.Options()
 	o.Staged = false
 	return bareVolume(v.host, o)
 }
 
-// currentLogs finds the logs again, since a table's volume may have been created after the start.
+// currentLogs returns the logs in which to look for v. For a volume from a [[volume]] section it searches the journal
+// again, because the volume may have been created after the server's start.
 func (h *Host) currentLogs(v *Volume) *datadir.FoundLogs {
-	if !v.opt.UUID.IsZero() { // its log is found by that
+	if !v.opt.UUID.IsZero() { // the volume's log is found by its UUID
 		return h.Logs.Load()
 	}
 	logs, err := h.FindLogs(slog.New(slog.DiscardHandler))
-	if err != nil { // opening it as new would forget its promises
+	if err != nil { // report damage: opening the volume as a new one would forget its promises to peers
 		return &datadir.FoundLogs{Damaged: map[string]error{v.Name(): err}}
 	}
 	return logs
@@ -94,7 +99,7 @@ func (h *Host) currentLogs(v *Volume) *datadir.FoundLogs {
 // openCopy replaces a witness volume with one that has an image.
 func (h *Host) openCopy(v *Volume) {
 	v.logr.Info("this server becomes a copy")
-	h.Jobs.Go(func(context.Context) { // Stop cancels this before it ends the loops
+	h.Jobs.Go(func(context.Context) { // Stop cancels this job before it ends the volumes' loops
 		if again := h.replaceWitness(v); again != nil && again.fault.retrying() {
 			h.retryOpen(again, true)
 		}
@@ -113,8 +118,9 @@ func (h *Host) replaceWitness(v *Volume) *Volume {
 	})
 }
 
-// SendLeaving informs the peers of a stopped volume that a successor replaces. They are waiting for replies to messages
-// that it dropped. Closing the links would also tell them, but would cost other volumes their majority for a moment.
+// SendLeaving tells the peers that v has stopped and will be replaced by a new Volume, because they are waiting for
+// replies to messages that v has dropped. Closing the links would also tell them, but would cost other volumes their
+// majority for a moment.
 func (v *Volume) SendLeaving(reason string) {
 	for _, l := range v.host.Links.Up() {
 		if (peerAdapter{v}).Concerns(l.Peer()) {
@@ -123,7 +129,8 @@ func (v *Volume) SendLeaving(reason string) {
 	}
 }
 
-// ImageHealth does not block. It fails the volume if the disk of its image has been given up.
+// ImageHealth reports whether the image is open and whether it has failed, without blocking. It first fails the volume
+// if the disk of its image has been given up.
 func (v *Volume) ImageHealth() disks.Health {
 	if v.Image != nil && v.Image.GivenUp() != nil {
 		v.fail("image", v.Image.GivenUp())
@@ -135,18 +142,19 @@ func (v *Volume) ImageHealth() disks.Health {
 // everything that the volume has stored.
 func (v *Volume) CloseFailed() {
 	h := v.host
-	_ = v.Image.Close() // first, since the links must not wait for its disk; it has failed anyway
+	_ = v.Image.Close() // close first, because the links must not wait for the disk; the image has failed anyway
 	h.replace(h.Running, v, func() *Volume {
 		v.stop(true)
 		again := v.successor()
 		why := errors.New(*v.fault.imageErr.Load())
-		_ = again.openWith(opener{retried: true, wantsImage: true, closed: cmp.Or(v.Image.GivenUp(), why)}, h.currentLogs(v)) // it fails, as intended
+		// Opening fails, as intended.
+		_ = again.openWith(opener{retried: true, wantsImage: true, closed: cmp.Or(v.Image.GivenUp(), why)}, h.currentLogs(v))
 		return again
 	})
 }
 
-// Reopen replaces a volume without an image by one with it. If disk is not "", the copy is distrusted, and gets a new
-// image there.
+// Reopen replaces a volume whose image is not open by one that has opened it. If disk is not "", the copy is
+// distrusted, and gets a new image on that disk.
 func (v *Volume) Reopen(ctx context.Context, disk string) error {
 	h := v.host
 	return h.Catalog.Locked(ctx, v.Name(), func() error {

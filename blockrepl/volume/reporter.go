@@ -16,17 +16,17 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 )
 
-// Comes from: the notes and effects of the state machine, warnings of the shell, and the sweep. Does: turns
-// them into lines and events, and limits the rate of repeated lines. Goes to: the log and the event log.
+// Comes from: the notes and effects of the state machine, the warnings of this package, and the sweep. Does: turns them
+// into log lines and events, and limits the rate of repeated lines. Goes to: the log and the event log.
 
 // reporter tells the operator about one volume.
 type reporter struct {
 	v     *Volume
 	story *events.Story  // owned by the loop
-	lines loglimit.Lines // of the log, and of the recent events
+	lines loglimit.Lines // limits the rate of the log and of the recent events
 	stall stall
 
-	describer describer // for the operator who has only the disk
+	describer describer // describes the image on its disk, for an operator who has only that disk
 }
 
 func (r *reporter) init(v *Volume) {
@@ -35,7 +35,7 @@ func (r *reporter) init(v *Volume) {
 	r.stall.recheck.Store(true)
 }
 
-// close writes the suppressed lines. The loop must have ended.
+// close writes the log lines that the rate limit has held back. The loop must have ended.
 func (r *reporter) close() { callAll(r.lines.Due(r.v.host.Clock(), true)) }
 
 // note writes a state change to the log and the events. Of repeated lines only the newest is logged. All
@@ -76,7 +76,7 @@ func (r *reporter) noteFacts(n *replica.Note) {
 
 // kindOf returns the rate-limiting key of a line: its text and its peer.
 func kindOf(text string, args []any) string {
-	// Each pair about free space shares a key, so that the last line logged shows the current state.
+	// The notes "full" and "has space" share a key, so that the last line logged shows the current state.
 	text = replica.ConstantOf(text)
 	switch text {
 	case replica.NoteJournalFull, replica.NoteJournalHasSpace:
@@ -99,8 +99,8 @@ func unlogged(args []any, left int) []any {
 	return append(slices.Clone(args), "unlogged", left)
 }
 
-// flushLog writes the suppressed lines that are due. It does so on the loop, which writes most lines, to keep
-// them in order.
+// flushLog writes the log lines that the rate limit has held back, once they are due. It does so on the loop, which
+// writes most lines, to keep them in order.
 func (r *reporter) flushLog() {
 	v := r.v
 	if writes := r.lines.Due(v.host.Clock(), false); len(writes) > 0 {
@@ -186,8 +186,8 @@ func (r *reporter) emitStall() {
 	}
 }
 
-// waitEvent builds a stall event. A slave marks it as second-hand if a live in-sync peer has a lower id, so
-// that one server reports a stall without a master.
+// waitEvent builds the event that writes wait, or continue again. A slave marks the event as second-hand (Heard) if a
+// live in-sync peer has a lower id, so that exactly one server reports a stall when there is no master.
 func waitEvent(status *replica.Status, kind client.EventKind, value, text string, args map[string]string) client.StateChange {
 	e := client.StateChange{Kind: kind, Text: text, Warn: kind == client.EventWaiting, Args: args, Fact: status.Config.UUID.String() + " writes=" + value}
 	for _, p := range status.Peers {

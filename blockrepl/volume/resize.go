@@ -21,11 +21,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the resize command. Does: checks that every server's image can grow to the new size. Goes to:
-// the state machine, which numbers the resize.
+// Comes from: the resize command. Does: checks that every server's image can grow to the new size. Goes to: the state
+// machine, which makes the resize a numbered record.
 //
-// A numbered resize cannot be undone, and is redone at every start, so a mistyped size could fail all servers
-// permanently. Changes between the check and the numbering are not detected.
+// That record cannot be undone, and is replayed at every start, so a mistyped size could fail all servers permanently.
+// Changes between the check and the record are not detected.
 
 // linkPoll is the interval at which a resize checks whether the silent servers have been excluded.
 const linkPoll = 10 * time.Millisecond
@@ -40,13 +40,14 @@ type sizing struct {
 type SizeAnswer struct {
 	wire.SizeAnswer
 	Server record.ServerID
-	// Absent is set if the server did not answer, and the volume can grow without it. It follows when it returns.
+	// Absent is set if the server did not answer, and the volume can grow without it. The server's image grows when it
+	// returns.
 	Absent bool
 	Silent bool // it could not be asked, or did not answer
 }
 
-// AskSize queries this server, then all other copies in parallel. A peer that does not answer within
-// peer_timeout counts as uncertain.
+// AskSize asks this server, and then all other copies in parallel, whether their images can grow to size. A peer that
+// does not answer within peer_timeout counts as uncertain.
 func (v *Volume) AskSize(ctx context.Context, size int64) ([]SizeAnswer, error) {
 	answers := []SizeAnswer{{SizeAnswer: v.CanGrow(size), Server: v.host.ID}}
 	status, err := v.statusAfterExclusions(ctx)
@@ -64,8 +65,9 @@ func (v *Volume) AskSize(ctx context.Context, size int64) ([]SizeAnswer, error) 
 	return answers, nil
 }
 
-// statusAfterExclusions returns the status once the in-sync servers without a link are excluded, if the policy does that
-// within a few peer timeouts. A resize would have to wait as long for its commit.
+// statusAfterExclusions returns the volume's status. It first waits a few peer timeouts at most for in-sync servers
+// without a link to be excluded, unless on_degraded is suspend. The wait costs nothing, because a resize would have to
+// wait as long for its commit.
 func (v *Volume) statusAfterExclusions(ctx context.Context) (replica.Status, error) {
 	unlinked := func(s roster.Server) bool { return s.ID != v.host.ID && v.host.Links.To(s.ID) == nil }
 	for began := v.host.Clock(); ; {
@@ -77,11 +79,12 @@ func (v *Volume) statusAfterExclusions(ctx context.Context) (replica.Status, err
 	}
 }
 
-// exclusionTimeouts bounds that wait, in peer timeouts. It covers a takeover.
+// exclusionTimeouts bounds the wait in statusAfterExclusions, in peer timeouts. It is long enough for a takeover.
 const exclusionTimeouts = 3
 
 // growsWithout reports whether the volume may grow although a member does not answer: writes do not wait for that
-// member, and a majority runs. A device does not grow by itself, so only the operator can vouch for an absent one.
+// member, and a majority runs. It is false if the image is a device, because a device does not grow by itself, so only
+// the operator can vouch for an absent one.
 func (v *Volume) growsWithout(status *replica.Status, id record.ServerID) bool {
 	var silent []record.ServerID
 	for _, m := range status.Config.Members {
@@ -92,8 +95,9 @@ func (v *Volume) growsWithout(status *replica.Status, id record.ServerID) bool {
 	return !status.Config.HasInSync(id) && roster.CanFound(status.Config.Members, silent) && !disks.IsDevice(v.opt.Image)
 }
 
-// askSizeOf sends a query and waits for the answer. A slave without a link to a member
-// that the volume needs refers the operator to the master, even with force, since the master may have one.
+// askSizeOf asks one member whether its image can grow to size, and waits for the answer. If this server is a slave
+// without a link to a member that the volume needs, the answer refers the operator to the master, which may have a
+// link. The force option does not override that.
 func (v *Volume) askSizeOf(ctx context.Context, status *replica.Status, id record.ServerID, size int64) SizeAnswer {
 	absent := v.growsWithout(status, id)
 	unknown := func(why string) SizeAnswer {
@@ -119,8 +123,8 @@ func (v *Volume) askSizeOf(ctx context.Context, status *replica.Status, id recor
 	}
 }
 
-// examine serves a peer's query in a goroutine, so that the disk cannot block the link. One query at a time
-// suffices.
+// examine answers a peer's query whether the local image can grow. It uses a goroutine, so that the disk cannot block
+// the link, and turns away a second query meanwhile.
 func (v *Volume) examine(l resync.Transport, m *wire.SizeQuery) {
 	if !v.sizing.busy.CompareAndSwap(false, true) {
 		l.Send(v.tag, &wire.SizeAnswer{ID: m.ID, Force: true, Reason: "its image is examined for another resize, try again"})
@@ -152,16 +156,17 @@ func (v *Volume) CanGrow(size int64) wire.SizeAnswer {
 	return wire.SizeAnswer{OK: true}
 }
 
-// resizeImage resizes the image and shows progress. Zeroing the new part of a device may take minutes and
-// blocks the applier, since later records may write there. It cannot start earlier, because the volume does
-// not own those bytes until the resize is numbered.
+// resizeImage resizes the image and shows progress. Zeroing the new part of a device may take minutes and blocks the
+// applier, because later records may write there. The zeroing cannot start earlier, because the volume does not own
+// those bytes until the resize has its record.
 func (v *Volume) resizeImage(size int64) error {
 	progress, end := v.growing()
 	defer end()
 	return v.Image.Resize(size, progress)
 }
 
-// growing returns callbacks that show zeroing in the status once it starts.
+// growing returns the callbacks with which a resize shows its zeroing of the new bytes in the status. Nothing is shown
+// before the first call of progress.
 func (v *Volume) growing() (progress func(done, total int64), end func()) {
 	var w *jobs.Job
 	progress = func(done, total int64) {

@@ -10,23 +10,23 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a rollback in the table of writers. Does: keeps clients out until it ends, and has the master run it. Goes
-// to: package populate, which writes the old content.
+// Comes from: a pending rollback in the client map. Does: keeps clients out until the rollback ends, and runs it on the
+// master. Goes to: package populate, which writes the old content.
 
-// RollbackFunc writes the old content of b and commits the record that ends the rollback. It returns
-// a RollbackStall with its error if it cannot read that content.
+// RollbackFunc writes the content to which the rollback b returns, and commits the record that ends the rollback. If it
+// cannot read that content, it returns a RollbackStall with its error.
 type RollbackFunc func(ctx context.Context, v *Volume, b *writers.Rollback) (*RollbackStall, error)
 
 // OnRollback registers the function that a master calls, repeatedly if it fails, while a rollback is pending.
 func (h *Host) OnRollback(f RollbackFunc) { h.rollback.Store(&f) }
 
-// PendingRollback returns the rollback in progress, or nil. Every server keeps it in its table of writers, even
-// after a resync, so a rollback survives a failover.
+// PendingRollback returns the rollback in progress, or nil. Every server keeps it in its client map, even after a
+// resync, so a rollback survives a failover.
 func (v *Volume) PendingRollback() *writers.Rollback {
 	if b := v.published.rollback.Load(); b != nil || v.SnapshotStore == nil {
 		return b
 	}
-	// Versions before 0.2.0 record a rollback only in the snapshot, not in the table that they store or send.
+	// Versions before 0.2.0 record a rollback only in the snapshot, not in the client map that they store or send.
 	if b, ok := v.SnapshotStore.Back(); ok {
 		return &writers.Rollback{Name: b.Name, To: b.Back}
 	}
@@ -55,11 +55,13 @@ func (v *Volume) rollbackAbort() error {
 
 const rollbackText = "the volume is going back to an earlier state"
 
-// meetsRollback reports whether a read of c must go unanswered. driveRollback disconnects a moment later, and a client
-// that came after the command's check would otherwise mount the content that is about to go.
+// meetsRollback reports whether a rollback is pending, so that a read of c must go unanswered. driveRollback
+// disconnects the client only a moment later. A client that connected after the rollback command's check could
+// otherwise mount the content that is about to be replaced.
 func (c *Conn) meetsRollback() bool { return c.v.published.rollback.Load() != nil && !c.info.rollback }
 
-// unlessRollback returns the error of a read, or disconnects c if the read has met a rollback.
+// unlessRollback returns err, the result of a read, unless a rollback is pending. In that case it disconnects c, and
+// returns ErrAborted.
 func (c *Conn) unlessRollback(err error) error {
 	if c.meetsRollback() {
 		c.cutOff(rollbackText)
@@ -97,18 +99,19 @@ func (v *Volume) driveRollback() {
 	}
 }
 
-// RollbackProceeds reports that the cause of a stall is gone. The rest of the rollback may take hours.
+// RollbackProceeds clears the rollback's stall from the status, because its cause is gone. The RollbackFunc calls it
+// instead of waiting to return, since the rest of the rollback may take hours.
 func (v *Volume) RollbackProceeds() { v.rollbackStall.Store(nil) }
 
 // RollbackStall describes a rollback whose target no reachable server can read.
 type RollbackStall struct {
 	Name     string // of the rollback
 	Repeated bool   // the attempt before has stalled too
-	// If the target was found, one of these says why it cannot be read.
+	// If a server has the rollback's target, Lost or Cause says why it cannot be read.
 	Lost  record.Extent // the first block that is damaged everywhere
 	Cause string
 
-	To     uint64   // the target's number
+	To     uint64   // the record number of the state to go back to
 	Undo   string   // the undo snapshot; "" if that is unavailable too
 	Others bool     // other snapshots are available
 	Silent []string // unreachable servers, which may have the target

@@ -24,7 +24,9 @@ func (v *Volume) newScrubber() *scrub.Scrubber {
 		Gate: v.Share.NewGate(pacer.Scrub), Saved: v.loadScrub(), Altering: func(x record.Extent) error { return v.changes.Alter(x) }, Logger: v.logr})
 }
 
-// startScrubber passes on what the opening of the image has shown. A new clone has its source's sums, or lacks them too.
+// startScrubber starts the Scrubber, and makes a scrub due if the samples that were read on opening the image showed
+// damage. A staged clone counts as an existing volume, because it has its source's checksums, or lacks them as its
+// source does.
 func (v *Volume) startScrubber() {
 	v.Scrubber.Start(!v.UUID().IsZero() || v.opt.Staged)
 	if v.sampler != nil && v.sampler.Damaged() {
@@ -32,10 +34,10 @@ func (v *Volume) startScrubber() {
 	}
 }
 
-// ScrubSoon makes a scrub due, unless they are turned off.
+// ScrubSoon makes a scrub due, unless scrubs are turned off.
 func (v *Volume) ScrubSoon() { v.Scrubber.Doubt() }
 
-// loadScrub returns the saved state of scrubbing. A damaged one only costs a scrub.
+// loadScrub returns the saved state of scrubbing. If that state is damaged, the volume is simply scrubbed again.
 func (v *Volume) loadScrub() (st scrub.State) {
 	log := v.log.Load()
 	if log == nil {
@@ -54,12 +56,14 @@ func (v *Volume) loadScrub() (st scrub.State) {
 	return st
 }
 
-// mendRead is image.Options.Mend. The scrubber is nil while the volume is being opened.
+// mendRead implements image.Options.Mend: it tries to repair the damaged blocks that a read has met, and reports
+// whether it could. The Scrubber is nil while the volume is being opened.
 func (v *Volume) mendRead(damage *image.DamageError) bool {
 	return v.Scrubber != nil && v.Scrubber.Mend(damage.Extents())
 }
 
-// onDamage is image.Options.OnDamage.
+// onDamage implements image.Options.OnDamage: it asks the Scrubber to repair damaged blocks. waiting is set if the
+// applier waits for the repair.
 func (v *Volume) onDamage(damage *image.DamageError, waiting bool) {
 	switch {
 	case v.Scrubber == nil:

@@ -14,18 +14,19 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the server's start and stop, and package lifecycle. Does: adds, replaces and ends the volumes of a running
-// server. Goes to: the open links, which greet the peers of each volume that comes.
+// Comes from: the server's start and stop, and package lifecycle. Does: adds, replaces and ends the volumes of a
+// running server. Goes to: the open links, over which each added volume sends its status to its peers.
 
 // volumeSet is an immutable set of a server's volumes.
 type volumeSet struct {
 	list   []*Volume          // in the order of the options
-	peers  []peer.Volume      // the same, as the links see them
+	peers  []peer.Volume      // the volumes of list, as the links see them
 	byName map[string]*Volume // also by old names that still work
 	byTag  map[uint64]*Volume
 	byPath map[string]*Volume // of the image
 	byID   map[record.VolumeID]*Volume
-	// withoutID has the volumes that a table had yet to create when they entered the set. They get their ids later.
+	// withoutID has the volumes that a [[volume]] section had yet to create when they entered the set. They get their
+	// ids later.
 	withoutID []*Volume
 }
 
@@ -50,7 +51,7 @@ func (set *volumeSet) with(v *Volume) *volumeSet {
 	return next
 }
 
-// add changes a set that nobody reads yet.
+// add adds a volume to the set in place. The set must not be published yet.
 func (set *volumeSet) add(v *Volume) {
 	set.list = append(set.list, v)
 	set.peers = append(set.peers, peerAdapter{v})
@@ -61,7 +62,8 @@ func (set *volumeSet) add(v *Volume) {
 	}
 	set.byName[v.Name()] = v
 	set.byTag[v.tag] = v
-	if set.byPath[v.opt.Image] == nil && (!v.witness || v.InDataDir()) { // a witness may become a copy; a device may serve another volume until then
+	// A witness may become a copy and so keeps its default path; another volume may use its device until then.
+	if set.byPath[v.opt.Image] == nil && (!v.witness || v.InDataDir()) {
 		set.byPath[v.opt.Image] = v
 	}
 	if id := v.ID(); id.IsZero() {
@@ -102,7 +104,7 @@ func (h *Host) ByID(id record.VolumeID) *Volume {
 	return nil
 }
 
-// Uncreated returns the volumes that tables have yet to create.
+// Uncreated returns the volumes that [[volume]] sections have yet to create.
 func (h *Host) Uncreated() []*Volume {
 	return slices.DeleteFunc(slices.Clone(h.volumesNow().withoutID), func(v *Volume) bool { return !v.ID().IsZero() })
 }
@@ -115,7 +117,7 @@ func (h *Host) ImageOf(path string) string {
 	return ""
 }
 
-// Leading counts the volumes with State.Leads.
+// Leading counts the volumes of which this server appears to be the master; see State.Leads.
 func (h *Host) Leading() (n int) {
 	for _, v := range h.All() {
 		if v.published.epoch.Load().Server == h.ID {
@@ -125,7 +127,8 @@ func (h *Host) Leading() (n int) {
 	return n
 }
 
-// changed tells the catalog and the book that a volume has entered or left the set, or has another roster or size.
+// changed tells the catalog and the reservation ledger that a volume has entered or left the set, or has another roster
+// or size.
 func (h *Host) changed(v *Volume) {
 	h.Reservations.Changed(v.ID())
 	h.Catalog.Changed(v.ID())
@@ -148,7 +151,7 @@ func (h *Host) Open(volumes []Options) error {
 			broken = append(broken, err)
 		}
 		list = append(list, v)
-		if h.Disks.Several() { // the choice of the next disk must count it
+		if h.Disks.Several() { // publish it now, because the choice of a disk for the next volume must count it
 			h.set.Store(h.volumesNow().with(v))
 			h.changed(v)
 		}
@@ -176,7 +179,7 @@ func (h *Host) Start(ctx context.Context) error {
 		}
 		return nil
 	})
-	check.Wake() // the shares that were computed during the start did not count all volumes
+	check.Wake() // the shares of free space that were computed during the start did not count all volumes
 	h.lasting.Start()
 	if h.hasRealFiles() {
 		h.looker = h.Jobs.Add(jobs.Kind{Name: "watch files", Routine: true, Every: lookEvery}, h.lookAtFiles)
@@ -217,7 +220,7 @@ func (h *Host) Add(o Options) (*Volume, error) {
 	return v, err
 }
 
-// Call registers a volume under its new names.
+// Call gives a running volume the current and earlier names in its catalog entry, as after a rename.
 func (h *Host) Call(e *datadir.Entry) {
 	h.Links.Exchange(func() peer.Volume {
 		v := h.ByID(e.UUID)
@@ -232,8 +235,9 @@ func (h *Host) Call(e *datadir.Entry) {
 	})
 }
 
-// End stops the volume that which returns, even if it is in use, and calls then before the server can shut down. It
-// returns false if there is no such volume, or the server is already stopping.
+// End stops the volume that the function which returns, even if it is in use. It calls the function then with the
+// volume's last state, before the server can shut down. End returns false if there is no such volume, or the server is
+// already stopping.
 func (h *Host) End(which func() *Volume, then func(Life)) bool {
 	var done chan struct{}
 	h.Links.Exchange(func() peer.Volume {
@@ -244,11 +248,11 @@ func (h *Host) End(which func() *Volume, then func(Life)) bool {
 		h.set.Store(newVolumeSet(slices.DeleteFunc(slices.Clone(h.All()), func(o *Volume) bool { return o == v })))
 		h.changed(v)
 		done = make(chan struct{})
-		h.Jobs.Go(func(context.Context) { // Stop waits for it
+		h.Jobs.Go(func(context.Context) { // as a job, so that Stop waits for it
 			defer close(done)
 			v.stop(true)
 			h.Links.Forget(peerAdapter{v})
-			status := v.rep.Status(h.Clock()) // its loop has ended
+			status := v.rep.Status(h.Clock()) // safe, because the volume's loop has ended
 			then(v.life(&status))
 		})
 		return nil
@@ -260,7 +264,7 @@ func (h *Host) End(which func() *Volume, then func(Life)) bool {
 	return true
 }
 
-// replace swaps in the volume that successor returns for v, starts it and returns it. successor runs inside
+// replace replaces v by the volume that successor returns, and starts and returns the new volume. successor runs inside
 // Links.Exchange. replace does nothing and returns nil if ctx has ended or v was removed.
 func (h *Host) replace(ctx context.Context, v *Volume, successor func() *Volume) (again *Volume) {
 	h.Links.Exchange(func() peer.Volume {
@@ -278,7 +282,7 @@ func (h *Host) replace(ctx context.Context, v *Volume, successor func() *Volume)
 	return again
 }
 
-// StopOpening ends Running, so that no further volume is opened. It does not wait for a hung device.
+// StopOpening cancels the context Running, so that no further volume is opened. It does not wait for a hung device.
 func (h *Host) StopOpening() {
 	h.Links.Exchange(func() peer.Volume {
 		h.Jobs.Cancel()
@@ -286,7 +290,8 @@ func (h *Host) StopOpening() {
 	})
 }
 
-// Drain hands over and brings the images to a checkpoint. It takes StopTimeout at most, unless an image hangs.
+// Drain prepares a graceful stop. It hands the volumes that this server leads over to other servers if handover is set,
+// disconnects the clients, and takes a checkpoint of each image. It takes StopTimeout at most, unless an image hangs.
 func (h *Host) Drain(ctx context.Context, handover bool) {
 	if ctx.Err() != nil {
 		return

@@ -24,7 +24,7 @@ import (
 
 // openSnapshotStore loads the snapshots of the previous run.
 func (v *Volume) openSnapshotStore(start *saved.Start) error {
-	on, _ := space.Below(v.host.JournalHome()) // if it is unknown, no image counts as sharing it
+	on, _ := space.Below(v.host.JournalHome()) // after an error, no image counts as sharing the journal's file system
 	v.SnapshotStore = snapshot.New(snapshot.Options{
 		Image: v.Image, Self: v.host.ID, Records: v.log.Load, Wall: v.host.Wall, Logger: v.logr,
 		Log:     func() (*journal.Log, error) { return v.snapshotLog(datadir.SnapshotLogID) },
@@ -56,15 +56,17 @@ func (v *Volume) openSnapshotStore(start *saved.Start) error {
 		broken = cmp.Or(broken, "the image is being copied from another server")
 	}
 	reached := v.host.Data.HighWater.SnapshotLog(*v.published.uuid.Load())
-	if err := v.SnapshotStore.Load(log, start.Last.Seq, reached, broken); err != nil && !errors.Is(err, journal.ErrNoSpace) { // retried later
+	// Without space, the store retries later.
+	if err := v.SnapshotStore.Load(log, start.Last.Seq, reached, broken); err != nil && !errors.Is(err, journal.ErrNoSpace) {
 		return fmt.Errorf("take up snapshots: %w", err)
 	}
 	return nil
 }
 
-// emitSnapshotRemoved is called on every copy. The fact lets a reader show the event once.
+// emitSnapshotRemoved emits the event that a snapshot was removed. Every copy emits it with the same Fact, so that a
+// reader of the events can show it once.
 func (v *Volume) emitSnapshotRemoved(b *snapshot.Snapshot) {
-	if b.Name == writers.ConsistentSnapshot { // it comes and goes every few seconds
+	if b.Name == writers.ConsistentSnapshot { // a standby makes and removes this snapshot every few seconds
 		return
 	}
 	e := client.StateChange{Kind: client.EventBookmarkRemoved, Text: "snapshot " + b.Name + " was removed", Heard: !v.published.hasLease(),
@@ -77,7 +79,8 @@ func (v *Volume) emitSnapshotRemoved(b *snapshot.Snapshot) {
 	v.emit(e)
 }
 
-// snapshotLog opens a log of old contents. It discards a log whose end is damaged.
+// snapshotLog opens one of the journal's logs that hold the old contents of the volume's snapshots. It discards a log
+// whose end is damaged, and returns an empty one.
 func (v *Volume) snapshotLog(idOf func(record.VolumeID) record.VolumeID) (*journal.Log, error) {
 	id := idOf(*v.published.uuid.Load())
 	log, err := v.host.Journal.Log(id)

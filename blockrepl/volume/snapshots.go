@@ -16,13 +16,13 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the volume's startup. Does: connects its snapshots to the loop and the links. Goes to: package pointintime,
-// which takes and reads them, and travel, which fetches those that this server lacks.
+// Comes from: the volume's startup. Does: connects its snapshots to the loop and the links. Goes to: package
+// pointintime, which takes and reads snapshots, and package transfer, which fetches those that this server lacks.
 
-// PointInTime returns the volume's snapshots, history and old contents.
+// PointInTime returns the service that lists and reads the volume's snapshots and other earlier states.
 func (v *Volume) PointInTime() *pointintime.Service { return v.pointInTime }
 
-// newPointInTime needs the applier.
+// newPointInTime creates the volume's point-in-time service. v.Applier must be set already.
 func (v *Volume) newPointInTime() *pointintime.Service {
 	o := v.host
 	return pointintime.New(pointInTimeAdapter{v}, pointintime.Options{
@@ -77,7 +77,7 @@ func (v pointInTimeAdapter) Present(ctx context.Context) (client.Bookmark, error
 	return client.Bookmark{Seq: uint64(v.Applier.Applied()), Time: v.host.Wall().UTC(), SizeBytes: size, Servers: []string{}}, err
 }
 
-// snapshotTransfers keeps the volume's snapshots on this server.
+// snapshotTransfers fetches the snapshots that this server lacks, and borrows records that its journal no longer has.
 type snapshotTransfers struct {
 	*transfer.Manager
 	borrower *transfer.Borrower
@@ -86,7 +86,8 @@ type snapshotTransfers struct {
 // SnapshotTransfer returns the part of the volume that fetches missing snapshots, and serves those of other servers.
 func (v *Volume) SnapshotTransfer() *transfer.Manager { return v.snapshotTransfers.Manager }
 
-// newSnapshotTransfers needs the applier.
+// newSnapshotTransfers creates the volume's transfer manager and its borrower of records. v.Applier must be set
+// already.
 func (v *Volume) newSnapshotTransfers() snapshotTransfers {
 	return snapshotTransfers{borrower: transfer.NewBorrower(transferAdapter{v}), Manager: transfer.New(transferAdapter{v}, transfer.Options{
 		Jobs: v.jobs, Self: v.host.ID, Relay: v.host.Relay, Store: v.SnapshotStore, Applier: v.Applier, Logger: v.logr, Transfers: &v.host.snapshotTransfers, Reservations: v.host.Reservations,
@@ -99,7 +100,8 @@ func (v *Volume) newSnapshotTransfers() snapshotTransfers {
 	})}
 }
 
-// borrowPosition answers a lookup below the journal's start. The loop calls it.
+// borrowPosition answers the state machine's lookup of a record from before the start of the local journal, by asking
+// other servers. The loop calls it.
 func (v *Volume) borrowPosition(seq record.Seq) {
 	v.snapshotTransfers.borrower.Position(seq, v.rep.Status(v.host.Clock()).First, func(pos record.Pos, err error) {
 		if err != nil {

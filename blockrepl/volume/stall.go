@@ -6,10 +6,11 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 )
 
-// Comes from: apply.StallWatch, when the server's journal hangs or answers again. Does: tells every volume, also those
-// that rest, and the other servers. Goes to: replica/hang.go, here and on those servers.
+// Comes from: apply.StallWatch, when the server's journal hangs or answers again. Does: tells every volume, even a
+// quiescent one, and the other servers. Goes to: replica/hang.go, here and on those servers.
 
-// journalHangs takes the time for which the journal has completed no batch, or 0 once it has answered.
+// journalHangs tells the volumes and the peers that the journal has completed no batch for the time d. If d is 0, the
+// journal answers again.
 func (h *Host) journalHangs(d time.Duration) {
 	if d > 0 {
 		h.Logger.Warn("the journal's disk does not answer; the volumes continue on other servers where on_degraded allows it", "for", d)

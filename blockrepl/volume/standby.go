@@ -12,11 +12,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 )
 
-// Comes from: the standby's state in the table of writers. Does: publishes and replaces it, and offers clients a
-// standby or a superseded volume read-only. Goes to: package standby, which decides about that state.
+// Comes from: the standby state in the client map. A standby is a volume that follows the backups of a volume in
+// another cluster. Does: publishes and replaces that state, and makes a standby or a superseded volume read-only for
+// clients. Goes to: package standby, which decides about that state.
 
-// Standby returns the state at the journal's end, without blocking. It is nil for a volume that was never a standby
-// or superseded. A witness knows only the state that the volume was created with.
+// Standby returns the volume's standby state as of the journal's end, without blocking. It is nil for a volume that was
+// never a standby or superseded. A witness knows only the state that the volume was created with.
 func (v *Volume) Standby() *writers.Standby {
 	s := v.published.standby.Load()
 	r := v.published.roster.Load()
@@ -26,7 +27,8 @@ func (v *Volume) Standby() *writers.Standby {
 	return writers.Born(r.Settings.Get(roster.KeyStandby))
 }
 
-// Succeeds returns the archived state whose place the volume has taken by an activation, or nil.
+// Succeeds returns the archived volume, and the record number in it, that this volume replaced when it was activated
+// from a standby. It returns nil if the volume was never activated.
 func (v *Volume) Succeeds() *archive.Origin {
 	s := v.Standby()
 	if s == nil || s.Activated == 0 {
@@ -46,8 +48,9 @@ func (v *Volume) awaitsActivation() bool {
 	return s.IsStandby() || s != nil && s.Ended > v.published.committed()
 }
 
-// CommitStandby replaces the state whose Seq next has, in one record with a change of snapshots, and returns the
-// stored state once that is applied here. Only the master may call it. basis may be nil.
+// CommitStandby replaces the volume's standby state by next, in one record with the change of snapshots b. next.Seq
+// must be that of the state to replace. It returns the stored state once the record is applied here. Only the master
+// may call it. precondition may be nil.
 func (v *Volume) CommitStandby(ctx context.Context, next writers.Standby, b writers.Snapshot, precondition *writers.Precondition) (*writers.Standby, error) {
 	_, err := v.Command(ctx, func(id uint64) replica.Event {
 		return replica.Snapshot{ID: id, Snapshot: b, Precondition: precondition, Standby: &next}
@@ -56,7 +59,7 @@ func (v *Volume) CommitStandby(ctx context.Context, next writers.Standby, b writ
 		return nil, err
 	}
 	stored := v.Standby()
-	if stored == nil || !v.State().Leads { // the next master may have replaced it
+	if stored == nil || !v.State().Leads { // the next master may have replaced the state
 		return nil, fmt.Errorf("%w: server %s no longer leads volume %s", replica.ErrUnknown, v.host.ID, v.Name())
 	}
 	return stored, v.Applier.Reach(ctx, stored.Seq)
@@ -71,8 +74,9 @@ func (v *Volume) CheckNoStandby() error {
 		replica.ErrRefused, v.Name())
 }
 
-// barsWriter reports whether a client may only read. The master refuses a standby's writers too. A superseded volume
-// bars them only here, because it must not fail a client that is connected and has yet to write (rule Y5).
+// barsWriter reports whether a client may only read, because the volume is a standby or was superseded by its standby.
+// The master refuses a standby's writers too. For a superseded volume this is the only check, because the master must
+// not fail a client that is connected and has yet to write (rule Y5).
 func (v *Volume) barsWriter(info *ClientInfo) bool {
 	s := v.Standby()
 	switch {

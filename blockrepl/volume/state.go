@@ -18,21 +18,21 @@ import (
 
 // State is a volume on this server, as of the loop's last round.
 type State struct {
-	Roster      roster.Roster  // in force if Serving; zero before the volume's creation
-	Accepted    *roster.Roster // the newest that this server has accepted; read-only
+	Roster      roster.Roster  // the membership, which is in force if Serving; zero before the volume's creation
+	Accepted    *roster.Roster // the newest roster that this server has accepted; read-only
 	Epoch       record.Epoch   // that this server leads or follows
-	Committed   record.Seq     // the highest number that this server knows to be committed
+	Committed   record.Seq     // the highest record number that this server knows to be committed
 	Size        int64          // in bytes
 	SectionName string         // the name in the [[volume]] table that created the volume, or ""
 
 	Leads   bool // this server appears to be the master
-	Serving bool // it has also begun to serve, and has not failed
-	Leased  bool // and no other master can exist now. The lease of an unused volume lapses; see RenewLease
+	Serving bool // this server leads, has begun to serve, and has not failed
+	Leased  bool // Serving, and no other master can exist now. The lease of an unused volume lapses; see RenewLease
 
 	Witness    bool // the volume was opened without an image
 	HasCopy    bool // clients may open it here; witnesses and removed members have no copy
-	Serves     bool // that copy has neither failed nor stopped
-	Consistent bool // the image is the state after some record
+	Serves     bool // this server has a copy, which has neither failed nor stopped
+	Consistent bool // the image holds exactly the content after some record
 	// ExcludedForDisk means that the other servers continue without this one, because its disk is full or hangs. It then
 	// serves only stale reads.
 	ExcludedForDisk bool
@@ -42,7 +42,7 @@ type State struct {
 // only some of the fields, but the roster is never older than the lease. Status is exact, and has more.
 func (v *Volume) State() State {
 	p := &v.published
-	leased := v.host.Clock() < replica.Time(p.lease.Load()) // before the roster
+	leased := v.host.Clock() < replica.Time(p.lease.Load()) // read before the roster, so that the roster is at least as new
 	now := p.standing.Load()
 	failed := v.fault.reason.Load() != nil
 	st := State{
@@ -59,53 +59,54 @@ func (v *Volume) State() State {
 	return st
 }
 
-// published is the state machine's position. The loop updates it before it executes a round's effects, so it
-// reflects a commit before any client or peer learns of it.
+// published is a copy of the state machine's state that other goroutines may read. The loop updates it before it
+// executes a round's effects, so it reflects a commit before any client or peer learns of it.
 type published struct {
 	commit          atomic.Uint64
 	floor           atomic.Uint64
 	lease           atomic.Int64 // replica.Time; 0: none
 	size            atomic.Int64
-	mixedSeq        atomic.Uint64 // Replica.Mixed
+	mixedSeq        atomic.Uint64 // the record number up to which a resync leaves the image inconsistent; see Replica.Mixed
 	consistent      atomic.Bool   // the image is the state after some record, so stale=ok may read it
 	hasCopy         atomic.Bool   // this server has a copy to export
-	excludedForDisk atomic.Bool   // replica.ExcludedForDisk
+	excludedForDisk atomic.Bool   // the others continue without this server, because its disk is full or hangs
 	alone           atomic.Bool   // no other server could serve a read
 	split           atomic.Bool   // this server knows of a split brain
 	hasAsync        atomic.Bool   // the volume has an asynchronous copy
-	wasQuiescent    atomic.Bool   // replica.WasQuiescent
+	wasQuiescent    atomic.Bool   // quiescence, not a failure, may be why the master has no lease
 	read            atomic.Bool   // a client has read under the lease; the loop resets it
 	epoch           atomic.Pointer[record.Epoch]
-	vow             atomic.Pointer[record.Epoch]     // sent to peers at a graceful stop
+	vow             atomic.Pointer[record.Epoch]     // this server's promise not to be promoted before it rejoins; sent to peers at a graceful stop
 	rollback        atomic.Pointer[writers.Rollback] // the pending rollback, or nil
-	keepsOut        atomic.Bool                      // a rollback is about to begin
+	keepsOut        atomic.Bool                      // new clients are refused, because a rollback is about to begin
 	standby         atomic.Pointer[writers.Standby]
 	fills           atomic.Pointer[writers.Fills]
 	roster          atomic.Pointer[roster.Roster]
 	neededPeers     atomic.Pointer[neededPeers]
 	standing        atomic.Pointer[standing]
 
-	// These change with the journal batch that stores them.
+	// uuid and epochs are updated with the journal batch that stores them, and not by update.
 	uuid   atomic.Pointer[record.VolumeID] // nil until the volume is created
 	epochs atomic.Pointer[[]wire.EpochStart]
 }
 
-// standing is the part of the position whose changes concern the cluster's directory.
+// standing is the part of a volume's published state whose changes the cluster's directory must learn of.
 type standing struct {
 	Roster  roster.Roster
 	Size    int64
 	Serving bool
 }
 
-// update copies the position of rep.
+// update copies the state machine's state into p. The order of the stores matters, because readers take no lock.
 func (p *published) update(rep *replica.Replica) {
-	// The epoch goes first. A sender reads commit and then the epoch, so if it sees the old epoch, its commit
-	// number belongs to that epoch.
+	// Store the epoch first. A link's sender reads the commit number and then the epoch, so if it sees the old epoch,
+	// its commit number belongs to that epoch.
 	if e := rep.Epoch(); p.epoch.Load() == nil || *p.epoch.Load() != e {
 		p.epoch.Store(new(e))
 	}
-	p.fills.Store(rep.Fills()) // before the commit number, so that they cover every committed record
-	// Then the commit number: a reader that still sees the old lease and the new number merely waits.
+	p.fills.Store(rep.Fills()) // before the commit number, so that the fills cover every committed record
+	// Store the commit number before the lease, because a reader that sees the old lease and the new number merely
+	// waits.
 	p.commit.Store(uint64(rep.Commit()))
 	p.lease.Store(int64(rep.Lease()))
 	p.floor.Store(uint64(rep.Floor()))
@@ -129,8 +130,8 @@ func (p *published) update(rep *replica.Replica) {
 	p.mixedSeq.Store(uint64(rep.Mixed()))
 }
 
-// updateStanding copies the roster of rep, and reports whether it has changed. It must precede update, so that no
-// reader sees a lease with an earlier roster.
+// updateStanding copies the state machine's roster, size and serving flag, and reports whether any has changed. It must
+// precede update, so that no reader sees a lease with an earlier roster.
 func (p *published) updateStanding(rep *replica.Replica) bool {
 	r, serving := rep.Standing()
 	if st := p.standing.Load(); st != nil && st.Roster.Compare(r) == 0 && st.Serving == serving && st.Size == rep.Size() {
@@ -145,13 +146,14 @@ func (p *published) committed() record.Seq { return record.Seq(p.commit.Load()) 
 // hasLease reports whether this server is a serving master. The lease may have expired.
 func (p *published) hasLease() bool { return p.lease.Load() != 0 }
 
-// neededPeers is the set of servers that a volume greets on every new link.
+// neededPeers is the set of servers whose links a volume needs. The volume sends its status on every new link to one of
+// them.
 type neededPeers struct {
 	ids []record.ServerID
 	all bool
 }
 
-// updateNeededPeers copies the circle of rep, and reports whether it has changed.
+// updateNeededPeers copies the state machine's set of needed peers, and reports whether it has changed.
 func (p *published) updateNeededPeers(rep *replica.Replica) bool {
 	var scratch [2 * replica.MembersMax]record.ServerID
 	ids, all := rep.NeededPeers(scratch[:0])
@@ -168,7 +170,7 @@ type activity struct {
 	catchUp      *pacer.CatchUp
 }
 
-// wrote counts a batch of the journal.
+// wrote adds the bytes of the records in a journal batch that change the image to the counters.
 func (a *activity) wrote(recs []*record.Record) {
 	var n int64
 	for _, r := range recs {

@@ -43,8 +43,8 @@ type Local struct {
 	Work           *client.WorkStatus // nil if none is running
 
 	Retry         time.Duration         // the longest interval between attempts to open the image
-	Late          string                // the last error of opening it, while it is being retried
-	DiskNext      string                // the next step, if that is because of its disk
+	Late          string                // the last error from opening the image, while that is being retried
+	DiskNext      string                // the operator's next step, if the image's disk is the cause of Late
 	DiskFault     *DiskFault            // the parts of Late, if that is the error of its disk
 	Unseen        string                // why the image is distrusted, while it is being scanned for content
 	JournalFull   bool                  // numbered records are waiting in memory for space
@@ -67,13 +67,13 @@ type Local struct {
 // DiskFault says why a disk keeps an image from being opened.
 type DiskFault struct {
 	Disk, Why string
-	Obstacle  string // to a rebuild of the copy on another disk, or ""
+	Obstacle  string // why the copy cannot be rebuilt on another disk, or ""
 }
 
 // Unreadable describes read errors of an image that the volume depends on.
 type Unreadable struct {
 	Reads uint64 // client reads that failed because no peer could serve them
-	Last  string // the newest of them
+	Last  string // the error of the newest such read
 	// Stuck is the peer whose resync is blocked by a read error, or zero.
 	Stuck record.ServerID
 	Why   string
@@ -108,7 +108,7 @@ func (v *Volume) Local() Local {
 	}
 	l.GoesBack = v.PendingRollback() != nil
 	l.RollbackStall = v.rollbackStall.Load()
-	if l.JournalFull || l.ImageFull { // otherwise a status would read all removed volumes once for each living one
+	if l.JournalFull || l.ImageFull { // only then, or a status of all volumes would list the removed ones once for each
 		l.Kept = v.host.LargestRemoved()
 	}
 	if t := v.clients.clash.Load(); t != nil {
@@ -143,9 +143,9 @@ func (cs *clients) status() []client.ClientStatus {
 // Journal is the volume's journal, nil until the volume has one.
 func (v *Volume) Journal() *journal.Log { return v.log.Load() }
 
-// imageHangs returns how long the image has been blocked if that exceeds the I/O timeout, otherwise 0.
-// Peers cannot see that, because the journal still accepts every write. It is only reported, since the disk
-// may just be slow.
+// imageHangs returns how long a write or fsync of the image has been blocked, if that exceeds the I/O timeout, and
+// otherwise 0. Peers cannot see such a hang, because the journal still accepts every write. The hang is only reported,
+// because the disk may just be slow.
 func (v *Volume) imageHangs() time.Duration {
 	if d := max(v.Applier.Waits(), v.Checkpointer.Waits()); d > v.host.IOTimeout {
 		return d.Round(time.Second)
@@ -158,13 +158,14 @@ func (v *Volume) DiskBlocks() bool {
 	return v.FreeSpace.Full(space.InJournal) || v.FreeSpace.Full(space.InImage) || v.imageHangs() > 0
 }
 
-// ages caches one timestamp per peer, so that a stalled peer's record is read only once.
+// ages caches the time of the oldest record that each peer lacks, so that Lag reads a stalled peer's record from the
+// journal only once.
 type ages struct {
 	mu sync.Mutex // not held while the journal is read
 	of map[record.ServerID]lacked
 }
 
-// lacked is a record that a server lacks.
+// lacked is the oldest record that a peer lacks.
 type lacked struct {
 	seq  record.Seq
 	time int64 // when it was numbered, ns since 1970
@@ -200,12 +201,12 @@ func (v *Volume) Lag(p *replica.PeerStatus, status *replica.Status) time.Duratio
 	return max(0, v.host.Wall().Sub(time.Unix(0, known.time))) // the clock may have been set back
 }
 
-// Loss returns an upper bound on the age of the oldest write that may be missing here, and an estimate of the
-// missing bytes. Writes since the last contact with the master cannot be counted. since is negative if the age is
-// unknown.
+// Loss estimates what promoting this server would lose. since is an upper bound on the age of the oldest write that may
+// be missing here, or negative if that is unknown. bytes estimates the missing bytes. Writes since the last contact
+// with the master cannot be counted.
 //
-// The bound is the age of the newest record that all sides share. The master's silence is no bound, because a
-// server that answers may have been reinstalled, or may have excluded this one long ago.
+// The bound is the age of the newest record that all sides share. The master's silence is no bound, because a server
+// that answers may have been reinstalled, or may have excluded this one long ago.
 func (v *Volume) Loss(r *promotion.Report) (since time.Duration, bytes int64) {
 	log := v.log.Load()
 	if log == nil {
@@ -215,7 +216,7 @@ func (v *Volume) Loss(r *promotion.Report) (since time.Duration, bytes int64) {
 		bytes = log.Bytes() / int64(kept) * int64(r.MissingLast+1-r.MissingFirst)
 	}
 	rec, err := log.Get(min(r.Shared, log.Last().Seq))
-	if err != nil { // there is none, or it has been trimmed
+	if err != nil { // there is no shared record, or it has been trimmed
 		return -1, bytes
 	}
 	age := v.host.Wall().Sub(time.Unix(0, rec.Time))
@@ -231,7 +232,7 @@ type unreadable struct {
 	n    uint64
 	last string
 
-	lost atomic.Uint64 // further reads, of blocks that the Scrubber reports as lost
+	lost atomic.Uint64 // counts, apart from n, the failed reads of blocks that the Scrubber reports as lost
 }
 
 func (u *unreadable) note(v *Volume, err *image.Error) {
@@ -245,7 +246,8 @@ func (u *unreadable) note(v *Volume, err *image.Error) {
 	}
 }
 
-// Look returns the status, the attached clients, and the generation of the last attachment, all of one moment.
+// Look returns the status, the attached clients, and the record number (generation) of the last attachment. It reads
+// all three at the same moment.
 func (v *Volume) Look(ctx context.Context) (replica.Status, []writers.Entry, record.Seq, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
@@ -292,23 +294,26 @@ func (v *Volume) Requests() (reads, writes uint64) {
 	return v.times.Requests()
 }
 
-// work is an operation over the whole image. what is its name in the status.
+// work is a running operation over the whole image, such as a scrub or a resize. The field what is its name in the
+// status.
 type work struct {
 	*jobs.Job
 	what string
 }
 
-// workKinds has the kinds of job whose names differ from those that the status has had since its release.
+// workKinds maps the name of an operation in the status to its name in the list of jobs, where the two differ. The
+// status keeps its released names.
 var workKinds = map[string]string{"verify": "scrub", "archive": "backup base", "look": "check image", "compare": "drill"}
 
-// BeginWork shows an operation over total bytes among the jobs, and in the volume's status until a newer one begins.
+// BeginWork shows an operation over total bytes in the list of jobs. The volume's status shows it too, until a newer
+// operation begins.
 func (v *Volume) BeginWork(what string, total int64) *jobs.Job {
 	j := v.jobs.Begin(cmp.Or(workKinds[what], what), total)
 	v.work.Store(&work{j, what})
 	return j
 }
 
-// working returns the progress of that operation, or nil.
+// working returns the progress of the operation from the last BeginWork, or nil if that is not running.
 func (v *Volume) working() *client.WorkStatus {
 	if w := v.work.Load(); w != nil {
 		if j := w.Report(); j.State == client.JobRunning {

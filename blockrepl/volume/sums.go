@@ -11,14 +11,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal"
 )
 
-// Comes from: the opening, creation and removal of a volume. Does: gives its image the checksums that belong to
-// it. They have the id and the lifetime of the volume's journal. Goes to: package sums.
+// Comes from: the opening, creation and removal of a volume. Does: gives its image the checksums (sums) that belong to
+// it. The checksums have the id and the lifetime of the volume's journal. Goes to: package sums.
 
-// withoutSums is set only by the linker, for the program that bench compares this one with.
+// withoutSums turns checksums off. Only the linker sets it, for a build with which the benchmark measures their cost.
 var withoutSums string
 
-// dropOutdatedSums removes the sums of an image that a version without sums, such as 0.2.0, has changed. That must precede this run's
-// first store, which erases the evidence.
+// dropOutdatedSums removes the image's checksums if a version without checksums, such as 0.2.0, has run the volume
+// since. It must be called before this run first stores the volume's state, which erases the evidence of that version.
 func (v *Volume) dropOutdatedSums(log *journal.Log) error {
 	summed, err := datadir.Summed(log)
 	if err != nil || summed {
@@ -30,7 +30,7 @@ func (v *Volume) dropOutdatedSums(log *journal.Log) error {
 	return nil
 }
 
-// openSums gives the image its sums.
+// openSums opens the table of checksums for the image, or starts a new table if the image is new or unused.
 func (v *Volume) openSums(start *saved.Start) {
 	if withoutSums != "" {
 		v.logr.Warn("this program was linked for a benchmark, and keeps no checksums")
@@ -40,7 +40,7 @@ func (v *Volume) openSums(start *saved.Start) {
 	unused := !v.opt.Staged && (start.Hard.State.Epoch.IsZero() || v.Image.Blank() && (start.Last.Seq == 0 || v.awaitsResync(start)))
 	samples := start.Hard.Image
 	if m := start.Hard.Resync; m != nil && m.Target == 0 && m.Known != nil {
-		samples = m.Known.Image // sums from before the known state would vouch for an old copy of the image
+		samples = m.Known.Image // require the sums of the resync's known state: older ones would vouch for an outdated image
 	}
 	v.Image.UseSums(v.host.Data.Sums.Open(sums.Options{
 		ID: v.log.Load().Volume(), Blocks: (v.Image.Size() + image.BlockBytes - 1) / image.BlockBytes,
@@ -48,7 +48,7 @@ func (v *Volume) openSums(start *saved.Start) {
 	}))
 }
 
-// forgetSums leaves the image without sums, once the operator has accepted it as it is.
+// forgetSums discards all checksums of the image, once the operator has accepted its content as it is.
 func (v *Volume) forgetSums() error {
 	if v.Image == nil {
 		return nil

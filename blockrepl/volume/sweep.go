@@ -12,9 +12,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 )
 
-// Comes from: a timer, once a second, or less often during a rest (idle.go). Does: disconnects clients whose requests
-// wait too long, looks for clients that clash, and drives the volume's housekeeping. Goes to: the connections, the log
-// and the status.
+// Comes from: a timer, once a second, or less often while the volume is quiescent (idle.go). Does: disconnects clients
+// whose requests wait too long, looks for two clients that write under one identity, and drives the volume's
+// housekeeping. Goes to: the connections, the log and the status.
 
 // runSweep enforces the I/O timeout and runs periodic housekeeping. It has its own goroutine because a hung
 // journal fsync blocks the loop.
@@ -47,9 +47,8 @@ func (v *Volume) runSweep(ctx context.Context) {
 	}
 }
 
-// sweep closes connections whose oldest change has exceeded the I/O timeout, so that their clients try
-// another server. Reads time out by themselves (conn_read.go); sweep only discards those of closed
-// connections.
+// sweep closes connections whose oldest change has exceeded the I/O timeout, so that their clients try another server.
+// Reads time out by themselves (conn_read.go), so sweep only discards the waiting reads of closed connections.
 func (cs *clients) sweep(now replica.Time) {
 	limit := cs.v.host.IOTimeout
 	late := map[*Conn]replica.Time{}
@@ -89,7 +88,7 @@ func (t *clash) text() string {
 	return fmt.Sprintf("two connections from %s write, and neither has a name; if they belong to two clients, such as VMs on one host, they destroy each other's file system: give each its own client=NAME in the export name", t.addr)
 }
 
-// findClash returns the first clash, or nil.
+// findClash returns the first pair of connections that seem to be two unnamed clients writing from one address, or nil.
 func findClash(conns []*Conn) *clash {
 	conns = slices.DeleteFunc(conns, func(c *Conn) bool { return !c.info.Unnamed || c.firstWrite.Load() == 0 || c.ended() })
 	for i, newer := range conns {
@@ -103,7 +102,8 @@ func findClash(conns []*Conn) *clash {
 	return nil
 }
 
-// detectClash updates the status and logs a new clash. Shared volumes allow several writers.
+// detectClash looks for two unnamed clients that write from one address. It records them for the status, and logs a
+// warning once. It ignores a shared volume, which allows several writers.
 func (cs *clients) detectClash() {
 	found := findClash(cs.list())
 	if was := cs.clash.Load(); found == nil || was != nil && *was == *found {

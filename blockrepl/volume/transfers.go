@@ -27,8 +27,8 @@ type transfers struct {
 	answerer *resync.Answerer // serves the resyncs of peers
 	mender   *resync.Mender
 	extents  resync.Answers // replies to the copier
-	serving  *pacer.Gate    // of the answerer
-	jobs     *jobs.Runner   // of the first three
+	serving  *pacer.Gate    // paces the answerer
+	jobs     *jobs.Runner   // runs the jobs of copier, answerer and mender
 	v        *Volume
 }
 
@@ -39,7 +39,7 @@ func (t *transfers) init(v *Volume) {
 	t.answerer = resync.NewAnswerer(resyncAdapter{v}, v.Image, v.tag, t.serving, t.jobs, v.logr)
 }
 
-// receive handles a peer's message, or returns false if it is of another kind.
+// receive handles a peer's message about a resync or the repair of the journal. It returns false for any other message.
 func (t *transfers) receive(from *peer.Link, msg wire.Message) bool {
 	switch m := msg.(type) {
 	case *wire.HashQuery:
@@ -147,7 +147,7 @@ func (v *Volume) submitResync(o *replica.ResyncTask) {
 	}
 	resets := v.in.journalResets()
 	link := v.host.Links.To(o.To)
-	listsChanges := link == nil || link.Can(wire.CanListChanges) // without a link the order is about to be withdrawn
+	listsChanges := link == nil || link.Can(wire.CanListChanges) // without a link the task is about to be withdrawn
 	task := resync.Task{
 		ResyncTask: *o,
 		Gate:       v.Share.NewGate(rankOf(v.rep.Roster(), v.host.ID)),
@@ -177,8 +177,8 @@ func (v *Volume) submitResync(o *replica.ResyncTask) {
 	v.transfers.copier.Submit(task)
 }
 
-// helpers returns the linked copies in sync, other than the master. With scattered it returns only those that answer
-// a BlockQuery. It belongs to the loop.
+// helpers returns the servers other than the master from which a resync can fetch blocks: the linked copies in sync.
+// With scattered it returns only those that can answer a BlockQuery. Only the loop may call it.
 func (v *Volume) helpers(master record.ServerID, scattered bool) (list []resync.Helper) {
 	for _, m := range v.rep.Roster().InSync {
 		if l := v.host.Links.To(m.ID); l != nil && m.ID != master && (!scattered || l.Can(wire.CanListChanges)) {

@@ -13,32 +13,34 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a client's large trim. Does: finds out whether it would free nothing on any copy. Goes to: its reply at
-// once, or the master, which completes it without a record (replica/idle.go).
+// Comes from: a client's large trim. Does: finds out whether the range is vacant, so that the trim would free nothing
+// on any copy. Goes to: an immediate reply, or the master, which completes the trim without a record (replica/idle.go).
 //
 // mkfs and fstrim trim a whole volume, a few GiB at a time, however little it holds. A record for each piece would cost
 // an fsync on every server. The local image shows that a piece holds no data, but another copy may still keep blocks
-// there, such as written zeroes that a resync has not passed on. So the others are asked, once for many trims. Their
-// answers concern only space: the content of a volume never depends on them.
+// there, such as written zeroes that a resync has not passed on. So this server asks the other copies, once for many
+// trims. Their answers concern only space: the content of a volume never depends on them.
 
 const (
-	// vacantTrimLeast is the shortest trim that is examined, in bytes. Shorter ones follow a deletion, and find data.
+	// vacantTrimLeast is the shortest trim, in bytes, that is checked for whether it would free anything. Shorter trims
+	// usually follow the deletion of a file, and so do free data.
 	vacantTrimLeast = 1 << 20
-	// vacancyKept is how long the answers of the other copies count, and how long they may take.
+	// vacancyKept is how long the other copies' answers about their allocated ranges are used, and also the time limit
+	// for those answers.
 	vacancyKept = 10 * time.Second
 )
 
-// allocatedRoute returns the parts of a range that take space on a server's copy. Servers of 0.4.0 lack it, so that
-// each trim of their volumes gets a record.
+// allocatedRoute returns the parts of a range that take space on a server's copy. Servers of release 0.4.0 lack the
+// route, so every trim gets a record if one of them has a copy.
 var allocatedRoute = relay.Route[record.Extent, repair.Set]{Path: "/peer/volumes/{name}/allocated"}
 
-// vacancy is what the other copies have said about their space.
+// vacancy caches which ranges take no disk space on any other copy of the volume.
 type vacancy struct {
 	mu     sync.Mutex // guards the fields below; never held while blocking
 	asking bool
 	until  replica.Time
-	// They were asked about the volume from offset from on. vacant lists the ranges that take no space on any of them,
-	// and cut is the offset from which on an answer may be coarse.
+	// The other copies were asked about the range that begins at the offset from. vacant lists the parts that take no
+	// space on any of them. From the offset cut on, an answer may have been abridged, and list too much as allocated.
 	from, cut int64
 	vacant    repair.Set
 }
@@ -54,8 +56,8 @@ func (h *Host) serveAllocated(ctx context.Context, x record.Extent) (repair.Set,
 	return v.Image.Allocated(x)
 }
 
-// vacantElsewhere reports whether x is known to take no space on any other copy. It does not wait: if it does not
-// know, it has them asked for the trims that follow.
+// vacantElsewhere reports whether x is known to take no space on any other copy. It does not wait. If it has no current
+// answer for x, it returns false, and asks the copies in the background for the trims that follow.
 func (v *Volume) vacantElsewhere(x record.Extent) bool {
 	s := &v.vacancy
 	s.mu.Lock()
@@ -70,7 +72,8 @@ func (v *Volume) vacantElsewhere(x record.Extent) bool {
 	return false
 }
 
-// askVacancy asks the other copies about the volume from an offset on. Nothing counts as vacant unless all answer.
+// askVacancy asks the other copies which ranges they have allocated from an offset on, and caches the result in
+// v.vacancy. No range counts as vacant unless all copies answer.
 func (v *Volume) askVacancy(ctx context.Context, from int64) {
 	began := v.host.Clock()
 	state := v.State()
@@ -99,7 +102,8 @@ func (v *Volume) askVacancy(ctx context.Context, from int64) {
 	s.vacant = vacant
 }
 
-// mayNeedNoRecord reports whether w is worth a call of changesNothing.
+// mayNeedNoRecord reports whether w is an OpHole or a large trim. Such a change needs no journal record if
+// changesNothing confirms that it has no effect.
 func mayNeedNoRecord(w *Write) bool {
 	return w.Kind == OpHole || w.Kind == OpTrim && w.Len >= vacantTrimLeast
 }
@@ -113,10 +117,11 @@ func (v *Volume) changesNothing(w *Write) (bool, error) {
 	return vacant && v.vacantElsewhere(record.Extent{Lo: w.Off, Hi: w.Off + w.Len}), err
 }
 
-// completesAtOnce reports whether a change of x, which was a hole at the given number, can be answered without the
-// volume's loop. It changes nothing, so it takes its place in the order as a read does: under the master's lease, if no
-// committed record since then touches x. The connection must have committed a record, which shows that its client may
-// write and that the writes of earlier clients are settled. It must have nothing in flight that the change could pass.
+// completesAtOnce reports whether a trim or zeroing of x, which was a hole at the record number holeAt, can be answered
+// without the volume's loop. It changes nothing, so it is ordered like a read: under the master's lease, if no
+// committed record since holeAt touches x. The connection must have committed a record, which shows that its client may
+// write and that the writes of earlier clients are settled. The connection must also have no change in flight that this
+// one could overtake.
 func (c *Conn) completesAtOnce(x record.Extent, holeAt record.Seq, imageGen uint64) bool {
 	v := c.v
 	if _, busy := c.oldest(); busy || holeAt == 0 || !c.committed.Load() {

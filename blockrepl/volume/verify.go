@@ -57,7 +57,8 @@ func (v *Volume) Verify(ctx context.Context, q client.VerifyRequest) (report cli
 	return report, nil
 }
 
-// astrayRoute answers a volume's id with the result of Volume.astray.
+// astrayRoute asks a server why its next start would not find the image of a volume. The answer is "" if the image is
+// in place.
 var astrayRoute = relay.Route[record.VolumeID, string]{Path: "/v1/image-astray"}
 
 func (h *Host) serveAstray(_ context.Context, id record.VolumeID) (string, error) {
@@ -67,8 +68,9 @@ func (h *Host) serveAstray(_ context.Context, id record.VolumeID) (string, error
 	return "", nil
 }
 
-// doubtAstray marks as unchecked each copy whose image is not at its path. The scrub has read the open file, which says
-// nothing about what the next start finds. A server that does not answer keeps its result.
+// doubtAstray marks each copy whose image is not at its path as skipped in a scrub's report. The scrub has read the
+// open file, which says nothing about what the next start finds. The result of a server that does not answer stays as
+// it is.
 func (v *Volume) doubtAstray(ctx context.Context, copies []client.VerifiedCopy) {
 	var servers []record.ServerID
 	for _, c := range copies {
@@ -112,13 +114,14 @@ func choiceOf(q client.VerifyRequest, status *replica.Status) (repair.Choice, er
 		return repair.Choice{}, fmt.Errorf("%w: --winner overwrites other copies, so it needs --repair", relay.ErrBadRequest)
 	case q.From != "":
 		return repair.Choice{Server: copies[i]}, nil
-	case q.Repair && len(copies) == 2 && !status.Serving: // two copies have no majority, and this chooses the master
+	case q.Repair && len(copies) == 2 && !status.Serving: // two copies have no majority, so a repair on the slave trusts the master
 		return repair.Choice{Server: status.Config.Master()}, nil
 	}
 	return repair.Choice{}, nil
 }
 
-// accept writes to the volume the blocks that changed in the image without a record, and returns their bytes.
+// accept makes changes that were made directly to the local image part of the volume. It writes the changed blocks
+// through a connection, so that they get records and reach all copies. It returns their bytes.
 func (v *Volume) accept(ctx context.Context) (bytes int64, err error) {
 	c, err := v.ConnectSelf(ctx, InitIdentity)
 	if err != nil {
@@ -143,8 +146,9 @@ func (v *Volume) accept(ctx context.Context) (bytes int64, err error) {
 	})
 }
 
-// Findings returns the differences that stand on the volume's copies. Copies that cannot be reached are left out. If
-// a reachable one does not answer, Findings returns an error along with the findings of the rest.
+// Findings returns, for each copy, the differences that a scrub has found and could not repair. Copies that cannot be
+// reached are left out. If a reachable copy does not answer, Findings returns an error along with the findings of the
+// rest.
 func (v *Volume) Findings(ctx context.Context, r *roster.Roster) (map[record.ServerID]*client.VerifyFinding, error) {
 	all, err := v.conditions(ctx, r.Copies())
 	found := map[record.ServerID]*client.VerifyFinding{}
@@ -156,7 +160,8 @@ func (v *Volume) Findings(ctx context.Context, r *roster.Roster) (map[record.Ser
 	return found, err
 }
 
-// RepairedLately returns those of the servers whose copy needed a repair a short while ago, as far as they answer.
+// RepairedLately returns those of the given servers whose copy needed a repair a short while ago. Servers that do not
+// answer are left out.
 func (v *Volume) RepairedLately(ctx context.Context, ids []record.ServerID) []record.ServerID {
 	all, _ := v.conditions(ctx, ids)
 	return slices.DeleteFunc(slices.Clone(ids), func(id record.ServerID) bool {
@@ -167,7 +172,8 @@ func (v *Volume) RepairedLately(ctx context.Context, ids []record.ServerID) []re
 // Rotting returns the copies whose disks keep damaging blocks. Only the master knows them.
 func (v *Volume) Rotting() []record.ServerID { return v.Scrubber.Rotting() }
 
-// Vetted reports whether a planned move may copy this image. If not, it starts the scrub that allows it.
+// Vetted reports whether a planned move may copy this image. If the image has blocks without checksums, a recent scrub
+// must have compared them with the other copies. If none has, Vetted starts one.
 func (v *Volume) Vetted() bool { return v.Scrubber.Vetted() }
 
 // conditions asks the reachable servers for the results of their scrubs.

@@ -71,7 +71,7 @@ type Volume struct {
 	clients      clients
 	in           *inbox
 	rep          *replica.Replica // the state machine; owned by the loop
-	published    published        // its position, for other goroutines
+	published    published        // a copy of its state, for other goroutines
 	ring         apply.Ring       // the newest records, in memory
 	writer       *apply.Writer
 	log          atomic.Pointer[journal.Log] // nil if it could not be opened
@@ -86,9 +86,10 @@ type Volume struct {
 	subs        []*replica.Op // scratch for Submit
 	becomesCopy bool          // openCopy was called
 
-	// The image. imageGen grows whenever anything but a record changes it; reads in flight are then repeated.
+	// These fields concern the image. imageGen grows whenever anything but a record changes the image, such as a resync
+	// or a repair. Reads in flight are then repeated.
 	imageGen      atomic.Uint64
-	thin          atomic.Pointer[thinImage] // nil unless package lvm holds it
+	thin          atomic.Pointer[thinImage] // nil unless the image is in LVM
 	witness       bool                      // there is no image, since this server holds no data of the volume
 	scanning      atomic.Bool               // scanBlank is running
 	initializing  atomic.Bool               // an init or a restore is running, so the content is incomplete
@@ -109,18 +110,18 @@ type Volume struct {
 	snapshotTransfers snapshotTransfers
 	archiver          *archiver.Switch // nil without an image
 	activity          activity
-	Share             *pacer.Volume // paces its clients and its copiers
+	Share             *pacer.Volume // paces the volume's clients and background copies
 
 	// For the status, the metrics and the log.
 	reporter      reporter
 	times         *timing.Times
-	work          atomic.Pointer[work] // the newest of BeginWork
+	work          atomic.Pointer[work] // the operation of the last BeginWork
 	ages          ages
 	readErrors    unreadable
 	rollbackStall atomic.Pointer[RollbackStall] // nil unless a rollback is stuck
 
-	awake    atomic.Bool   // the loop runs, and the volume does not rest
-	woken    chan struct{} // capacity 1: the sweep must stop dozing
+	awake    atomic.Bool   // the loop runs, and the volume is not quiescent
+	woken    chan struct{} // capacity 1: ends the sweep's lengthened pause
 	jobs     *jobs.Runner  // has all goroutines but the loop
 	created  chan struct{} // closed by the loop once the volume exists and its size is known
 	loopDone chan struct{}
@@ -146,7 +147,7 @@ func (v *Volume) openWith(o opener, logs *datadir.FoundLogs) error {
 	if broken.what == "image" {
 		v.fault.openFailed(broken)
 	}
-	v.fail(broken.what, broken.err) // the loop's first event
+	v.fail(broken.what, broken.err) // this posts the loop's first event
 	return fmt.Errorf("volume %q: %w", v.Name(), broken.err)
 }
 
@@ -172,7 +173,7 @@ func (v *Volume) assemble(saved saved.Start) {
 	h := v.host
 	opt := &v.opt
 	v.ring.Budget = h.Ring
-	h.Data.HighWater.Drop(datadir.NameID(v.names.Load().first)) // written by versions before 0.2.0; the file has one slot per volume
+	h.Data.HighWater.Drop(datadir.NameID(v.names.Load().first)) // versions before 0.2.0 wrote this mark; the file has one slot per volume
 	saved.Image.At = saved.Hard.Checkpoint
 	v.newPipeline(&saved)
 	v.pointInTime, v.snapshotTransfers = v.newPointInTime(), v.newSnapshotTransfers()
@@ -199,7 +200,7 @@ func (v *Volume) assemble(saved saved.Start) {
 			Size: opt.Size, Shared: opt.Shared, Name: v.names.Load().first, UUID: cmp.Or(opt.UUID, NewID(h.Rand)),
 		},
 	}
-	if opt.UUID.IsZero() { // defined by a table, and possibly created long ago
+	if opt.UUID.IsZero() { // defined by a [[volume]] section, and possibly created long ago
 		cfg.Outside, cfg.Await = h.JudgeSection(opt)
 	}
 	v.clients.init(v)
@@ -216,11 +217,11 @@ func (v *Volume) start() {
 	v.jobs.Start()
 	v.startScrubber()
 	for _, run := range []func(){v.writer.Run, v.Applier.Run, v.Checkpointer.Run} {
-		v.jobs.Go(func(context.Context) { run() }) // stop closes them first
+		v.jobs.Go(func(context.Context) { run() }) // they ignore the context: stop closes them before it stops the jobs
 	}
 	v.jobs.Go(v.runSweep)
 	if v.opt.Staged && v.Image != nil {
-		v.Checkpointer.Ask(1) // a swapped image goes undetected until the first checkpoint
+		v.Checkpointer.Ask(1) // ask for a checkpoint now: a swapped image goes undetected until the first one
 	}
 	if v.scanning.Load() {
 		v.jobs.Go(v.scanBlank)
@@ -232,7 +233,7 @@ func (v *Volume) start() {
 	}()
 }
 
-// newJobs returns a Runner for a part of the volume that stops by itself.
+// newJobs returns a new job runner for the volume, or for a component of it that stops its jobs separately.
 func (v *Volume) newJobs() *jobs.Runner { return v.host.Jobs.Part(v.Name, v.logr) }
 
 // fault is a volume's failure on this server, which lasts until the volume is reopened.
@@ -245,7 +246,8 @@ type fault struct {
 	openErr        atomic.Pointer[string] // the last open error, while the image is being retried (reopen.go)
 }
 
-// record notes a failure of the image or the journal, and calls first if that part has not failed before.
+// record notes a failure of the image or the journal. It calls the function first only on the first failure of each of
+// the two.
 func (f *fault) record(what string, err error, first func(why string)) {
 	once := &f.journal
 	if what == "image" {
@@ -279,7 +281,7 @@ func (f *fault) retrying() bool { return f.openErr.Load() != nil }
 func (v *Volume) fail(what string, err error) {
 	v.fault.record(what, err, func(why string) {
 		late := v.fault.retrying()
-		if !late { // otherwise the state machine's note suffices
+		if !late { // while the image is being retried, the state machine's note suffices
 			v.logr.Error("volume failed", "what", what, "err", err)
 		}
 		late = late || what == "image" && v.Image != nil && v.Image.Guarded() // disks.Rescuer opens it again
@@ -338,13 +340,13 @@ func (v *Volume) handOver(ctx context.Context, handover bool) {
 	}
 }
 
-// awaitCommit waits until the whole journal is applied, but only briefly. A slave receives the commit number up to
-// applyLinger late, and its image should hold every answered write after a stop.
+// awaitCommit waits until the whole journal is applied to the image, but only briefly. A slave learns the commit number
+// up to applyLinger late, and its image should hold every answered write after a stop.
 func (v *Volume) awaitCommit(ctx context.Context) {
 	if log := v.log.Load(); log != nil && v.Image != nil {
 		wait, cancel := context.WithTimeout(ctx, 4*applyLinger)
 		defer cancel()
-		_ = v.Applier.Reach(wait, log.Last().Seq) // the rest may never commit
+		_ = v.Applier.Reach(wait, log.Last().Seq) // the last records may never commit
 	}
 }
 
@@ -357,8 +359,8 @@ func (v *Volume) drain(ctx context.Context) {
 	if v.Checkpoint() != nil {
 		return
 	}
-	// Two rounds ensure that ImageSynced was processed and its Store queued. The committer waits for the
-	// Store on close.
+	// Wait for two rounds of the loop, so that it has processed the checkpoint's ImageSynced event and queued the
+	// resulting Store. The committer waits for that Store on close.
 	for range 2 {
 		if _, err := v.Status(ctx); err != nil {
 			return
@@ -400,7 +402,7 @@ func (v *Volume) stop(running bool) {
 	}
 }
 
-// ID is like UUID, but also knows the uuid with which a command is creating the volume.
+// ID returns the volume's uuid. Unlike UUID, it also returns the uuid of a volume that a command is still creating.
 func (v *Volume) ID() record.VolumeID {
 	if id := v.published.uuid.Load(); id != nil {
 		return *id
@@ -416,11 +418,12 @@ func (v *Volume) UUID() record.VolumeID {
 	return record.VolumeID{}
 }
 
-// Ready returns a channel that is closed once Connect no longer waits for the volume's creation or redo.
+// Ready returns a channel that is closed once Connect no longer waits for the volume's creation, or for the replay of
+// its journal after a restart.
 func (v *Volume) Ready() <-chan struct{} { return v.created }
 
-// Throttle returns the gate at which the requests of clients wait for the volume's limits. A Conn does not pass
-// it by itself, so clone, rollback and restore are not limited.
+// Throttle returns the gate at which clients' requests wait for the volume's rate limits. The caller passes the gate,
+// not the Conn, so clone, rollback and restore are not limited.
 func (v *Volume) Throttle() *throttle.Gate { return v.throttle }
 
 func (v *Volume) newThrottle() *throttle.Gate {

@@ -13,39 +13,43 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a job of the server. Does: has each image judged, and offers its bytes to the copies that have lost
-// blocks. Goes to: package scrub on those copies; the deletion of old images; the status.
+// Comes from: a periodic job of the server. Does: asks MayGo whether each unused image may be deleted, and offers the
+// image's bytes to the copies that have lost blocks. Goes to: package scrub on those copies; the deletion of old
+// images; the status.
 
 const (
 	// OfferMax bounds the data of an Offer, in bytes.
 	OfferMax = 256 << 10
 	// blockBytes is the unit in which an image is read again after an error.
 	blockBytes = 4096
-	// imagesMax bounds the images that one round looks at. Those that have waited longest come first.
+	// imagesMax bounds the images that one call of Round examines. The images that have waited longest come first.
 	imagesMax = 8
-	// idleTimeouts is the least time between two looks at a former copy that nobody needs, and offerTimeouts between
-	// two offers of the same blocks. Both are in peer timeouts.
+	// idleTimeouts is the least time between two examinations of a former copy or found image that nobody needs.
+	// offerTimeouts is the least time between two offers of the same blocks. Both are multiples of the peer timeout.
 	idleTimeouts  = 5
 	offerTimeouts = 150
-	// quietFor is how long an old image may stay for any reason before the status names it.
+	// quietFor is how long an OldImage may be kept before the status names it, even if no volume is known to need it.
 	quietFor = 24 * time.Hour
-	// foundKept is how long a found image waits for a copy that can use it, or for its volume to be undeleted.
+	// foundKept is how long a found image (one that another data directory has left) is kept, in case a new copy can
+	// use it or its volume is undeleted.
 	foundKept = 7 * 24 * time.Hour
 )
 
 // Image is an image that its server no longer uses.
 type Image struct {
 	Kind   Kind
-	Handle string // identifies it
+	Handle string // identifies the image on this server
 	Volume record.VolumeID
 	Disk   string
-	// Title names it in a sentence. Delete is the command by which the operator gives it up.
+	// Title names the image in a sentence for the operator. Delete is the command that the operator types to delete it.
 	Title, Delete string
 	// Rejoin is the command that makes a former copy a member again.
 	Rejoin string
-	// Away is set while its disk cannot be used, Absent if it seems to be gone, and Due once its time is up.
+	// Away is set while the image's disk cannot be used. Absent is set if the image seems to be gone. Due is set once
+	// the image has been kept for as long as its kind normally is.
 	Away, Absent, Due bool
-	// Spare is set if a FoundImage need not wait for its time: no copy will use it, or its disk needs the space.
+	// Spare is set if a FoundImage may be deleted before it is Due, because no copy will use it or its disk needs the
+	// space.
 	Spare bool
 	// Open is set if the volume still runs here although this server is no copy any more, or a new copy has adopted the
 	// image. Such an image is never deleted; its blocks are only offered.
@@ -54,7 +58,8 @@ type Image struct {
 	Redone bool
 }
 
-// Offer holds the bytes of an Image at an offset. Without Data it only asks for the first damaged blocks.
+// Offer carries bytes of an unused Image to a copy that has lost the blocks at Offset. An Offer without Data only asks
+// the copy for its first damaged blocks.
 type Offer struct {
 	Volume record.VolumeID `json:"volume"`
 	Offset int64           `json:"offset"`
@@ -70,9 +75,9 @@ type Wanted struct {
 // Host is the server of a Manager.
 type Host interface {
 	Images() []Image
-	// Case asks the servers of the image's volume.
+	// Case asks the servers of the image's volume for their status, and returns the facts that MayGo needs.
 	Case(context.Context, *Image) Case
-	// Read returns n bytes of an image, unchecked.
+	// Read returns n bytes of an image, without verifying checksums.
 	Read(im *Image, off, n int64) ([]byte, error)
 	Offer(ctx context.Context, server string, o *Offer) (Wanted, error)
 	// Discard deletes an OldImage or a FoundImage.
@@ -89,12 +94,12 @@ type Manager struct {
 	looks map[string]look // by handle
 }
 
-// look is the last examination of an image.
+// look is the result of the last check of whether an unused image may be deleted.
 type look struct {
 	Image
 	since, at time.Time // of the first examination, and of the last
 	objection *Objection
-	// offered describes the damage for which the image was last read, at offeredAt.
+	// offered describes the lost blocks for which the image's bytes were last offered, at the time offeredAt.
 	offered   string
 	offeredAt time.Time
 }
@@ -104,7 +109,8 @@ func NewManager(host Host, peerTimeout time.Duration, log *slog.Logger) *Manager
 	return &Manager{host: host, timeout: peerTimeout, log: log}
 }
 
-// Round examines the images that are due. Calls must not overlap.
+// Round examines the unused images whose turn has come. It deletes the old and found images that may go, and offers the
+// bytes of the others to the copies that have lost blocks. Calls must not overlap.
 func (k *Manager) Round(ctx context.Context) {
 	for _, l := range k.due(k.host.Images()) {
 		c := k.host.Case(ctx, &l.Image)
@@ -128,9 +134,10 @@ func (k *Manager) Round(ctx context.Context) {
 	}
 }
 
-// MayOverwrite reports whether a resync may begin with a found image. That would destroy the blocks which the volume
-// has lost, so it offers them first, and refuses if some stay lost. If the image was ahead of another
-// copy, it also refuses while there is no master: the operator may yet promote that copy.
+// MayOverwrite reports whether a resync may start from a found image, and so overwrite it. The image may hold blocks
+// that the volume has lost, so MayOverwrite first offers them to the damaged copies, and refuses if some blocks stay
+// lost. If the image was ahead of another copy, MayOverwrite also refuses while the volume has no master, because the
+// operator may yet promote that copy.
 func (k *Manager) MayOverwrite(ctx context.Context, im *Image, ahead bool) bool {
 	c := k.host.Case(ctx, im)
 	if ahead && c.Master() == nil {
@@ -144,7 +151,7 @@ func (k *Manager) MayOverwrite(ctx context.Context, im *Image, ahead bool) bool 
 	return len(damaged) == 0
 }
 
-// due forgets the images that are gone, and returns those to examine.
+// due returns the images to examine in this round, at most imagesMax. It also forgets the images that no longer exist.
 func (k *Manager) due(images []Image) (list []look) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -186,7 +193,7 @@ func damageOf(reports []Report) (servers []string, damage string) {
 func (k *Manager) offerAll(ctx context.Context, im *Image, servers []string) {
 	for _, server := range servers {
 		err := k.offer(ctx, im, server)
-		if err == nil && im.Kind == FormerCopy { // a crash may have left the block in its journal only
+		if err == nil && im.Kind == FormerCopy { // the block may be only in the former copy's journal, after a crash
 			redone := *im
 			redone.Redone = true
 			err = k.offer(ctx, &redone, server)
@@ -197,7 +204,7 @@ func (k *Manager) offerAll(ctx context.Context, im *Image, servers []string) {
 	}
 }
 
-// offer sends a server the image's version of each block that it has lost.
+// offer sends a server the unused image's version of each block that the server has lost.
 func (k *Manager) offer(ctx context.Context, im *Image, server string) error {
 	o := Offer{Volume: im.Volume}
 	for {
@@ -213,7 +220,8 @@ func (k *Manager) offer(ctx context.Context, im *Image, server string) error {
 	}
 }
 
-// read returns zeroes for the blocks that cannot be read, since one bad sector must not hide its neighbours.
+// read returns n bytes of an image, with zeroes for the blocks that cannot be read, because one bad sector must not
+// hide its neighbours.
 func (k *Manager) read(im *Image, off, n int64) []byte {
 	p, err := k.host.Read(im, off, n)
 	if err == nil {
@@ -228,7 +236,7 @@ func (k *Manager) read(im *Image, off, n int64) []byte {
 	return p
 }
 
-// Retained is an image that must stay.
+// Retained is an unused image that must not be deleted yet, together with the reason.
 type Retained struct {
 	Image
 	Objection
@@ -246,8 +254,8 @@ func (k *Manager) Retained() (list []Retained) {
 	return list
 }
 
-// RetainedOn returns an image on a disk that must stay, or false. It asks again about those that were not free to go at
-// the last examination, since a drain has just changed their volumes.
+// RetainedOn returns an unused image on the disk that must not be deleted yet, or false if there is none. It examines
+// each image again unless its last examination allowed the deletion, because a drain has just changed the volumes.
 func (k *Manager) RetainedOn(ctx context.Context, disk string) (Retained, bool) {
 	images := slices.DeleteFunc(k.host.Images(), func(im Image) bool { return im.Disk != disk || im.Absent || im.Open })
 	k.mu.Lock()
@@ -264,7 +272,8 @@ func (k *Manager) RetainedOn(ctx context.Context, disk string) (Retained, bool) 
 // namesMax bounds the images that Troubles names.
 const namesMax = 3
 
-// Troubles describes the images that their volumes need, or that stay beyond their time. It returns "" if there is none.
+// Troubles tells the operator about the kept images that their volumes need, or that are overdue for deletion: why they
+// are kept, and what to do next. Both results are "" if there is no such image.
 func (k *Manager) Troubles() (why, next string) {
 	retained := slices.DeleteFunc(k.Retained(), func(h Retained) bool { return !h.Needed && (!h.Due || h.Kind == FoundImage) })
 	if len(retained) == 0 {

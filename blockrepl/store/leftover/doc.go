@@ -3,13 +3,13 @@
 //
 // # Promise
 //
-// A server gives up such an image by itself only if MayGo allows it. Until then it offers the image's bytes to the
-// copies that have lost blocks, and the status names it. The image is outdated, so a copy accepts only bytes that
-// match its own checksum.
+// A server deletes such an image by itself only if MayGo allows it. Until then the server offers the image's bytes to
+// the copies that have lost blocks, and its status names the image. The image is outdated, so a copy accepts only bytes
+// that match its own checksum.
 //
-//	judge.go      MayGo: the one decision, also for a failed copy that is about to be rebuilt; pure
-//	custodian.go  Custodian: asks the volumes' servers, offers blocks, and deletes the old images
+//	judge.go    MayGo: the one decision, also for a failed copy that is about to be rebuilt; pure
+//	manager.go  Manager: asks the volumes' servers, offers blocks, and deletes the old images
 //
-// Package lifecycle deletes former copies. A move between two disks needs no verdict: the new image gets every byte of
-// the old one, which the move reads back, and keeps its checksums and snapshots.
+// Package lifecycle deletes former copies. A move between two disks does not ask MayGo, because the new image gets every
+// byte of the old one, which the move reads back, and keeps its checksums and snapshots.
 package leftover

@@ -7,12 +7,13 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Comes from: any code that is about to give up an image or its old contents. Does: decides. This file is pure.
+// Comes from: any code that is about to delete an image or its snapshots. Does: decides whether that could lose data.
+// This file is pure.
 
 // Kind says why an image is out of use.
 type Kind uint8
 
-// The kinds.
+// The kinds of unused images.
 const (
 	// FailedCopy is a member's copy whose disk has failed. A rebuild keeps its image, but drops its snapshots.
 	FailedCopy Kind = iota + 1
@@ -27,7 +28,7 @@ const (
 // Fate says what has become of a volume.
 type Fate uint8
 
-// The fates.
+// The fates of a volume.
 const (
 	Living     Fate = iota
 	Restorable      // it was removed, and can still come back
@@ -45,14 +46,16 @@ func (r *Report) serves() bool {
 	return r.State == client.StateHealthy || r.State == client.StateDegraded
 }
 
-// Case holds the facts about one image.
+// Case holds the facts from which MayGo decides whether one unused image may be deleted.
 type Case struct {
 	Kind   Kind
 	Holder string // the server that has the image
 	Fate   Fate
-	// Reports has one entry for each member that was asked. That of a silent one has no State.
+	// Reports has one entry for each member of the volume that was asked. The entry of a member that did not answer has
+	// no State.
 	Reports []Report
-	// Early is set if the image would go before its time, to free space. The volume must then be healthy.
+	// Early is set if the image would be deleted sooner than usual, to free space. MayGo then requires a healthy
+	// volume.
 	Early bool
 }
 
@@ -69,7 +72,7 @@ type Objection struct {
 	Why string
 	// Needed is set if the volume is known to lack something that the image may have.
 	Needed bool
-	// Snapshots is set if that is a snapshot, which only a member can send.
+	// Snapshots is set if the volume lacks a snapshot. Only a member of the volume can send a snapshot.
 	Snapshots bool
 }
 
@@ -78,11 +81,13 @@ func (h *Objection) Error() string { return h.Why }
 // ErrUnserved is the Objection of an image whose volume has no master.
 var ErrUnserved = &Objection{Why: "no other server serves the volume, so this image may be the last good one"}
 
-// errRemoved lasts until a member deletes the removed volume. That never happens if all members have lost their data.
+// errRemoved keeps an image until a member deletes the removed volume for good. That never happens if all members have
+// lost their data.
 var errRemoved = &Objection{Why: "the volume is removed, but has not expired"}
 
-// MayGo returns nil if every block and named snapshot that the image may have is intact elsewhere, or if its volume
-// is gone. Silence proves nothing, so it keeps the image.
+// MayGo decides whether an unused image may be deleted. It returns nil if every block and named snapshot that the image
+// may have is intact elsewhere, or if its volume is gone. A server that does not answer proves nothing, so its copy
+// does not count as intact.
 func MayGo(c Case) *Objection {
 	master := c.Master()
 	switch {
@@ -101,8 +106,9 @@ func MayGo(c Case) *Objection {
 			return &Objection{Why: fmt.Sprintf("it may have blocks that are damaged on %s", r.Server), Needed: true}
 		}
 	}
-	// A copy that 0.4.0 has just resynced may not know yet which snapshots it lacks, so the holder does not vouch for them.
-	// The snapshots of a found image went with its data directory.
+	// Some copy in sync must have all named snapshots. The holder's own report counts only if it has the only such
+	// copy, because a copy that release 0.4.0 has just resynced may not know yet which snapshots it lacks. A found
+	// image is exempt, because its snapshots were lost with its data directory.
 	if c.Kind != FoundImage && !slices.ContainsFunc(copies, func(r Report) bool { return (r.Server != c.Holder || len(copies) == 1) && c.lacks(&r, master) == 0 }) {
 		return &Objection{Why: fmt.Sprintf("it may have snapshots that are missing on %s", master.Server), Needed: true, Snapshots: true}
 	}
@@ -111,15 +117,17 @@ func MayGo(c Case) *Objection {
 		return &Objection{Why: "the rebuild is not complete"}
 	case c.Kind != FailedCopy && !slices.ContainsFunc(copies, func(r Report) bool { return r.Scrub == nil || !r.Scrub.Unchecked }):
 		return &Objection{Why: "some blocks of the volume have no checksum until its next scrub"}
-	case c.Kind == FoundImage && slices.Contains(master.Members, c.Holder): // the holder's own copy could have overwritten it
+	// No objection: the holder's own copy could have overwritten the image.
+	case c.Kind == FoundImage && slices.Contains(master.Members, c.Holder):
 	case (c.Early || c.Kind == FoundImage) && slices.ContainsFunc(c.Reports, func(r Report) bool { return r.State != client.StateHealthy }):
 		return &Objection{Why: "the volume is not healthy"}
 	}
 	return nil
 }
 
-// lacks counts the named snapshots that r's server lacks, and the holder may have. A snapshot counts as lost only
-// once every copy has denied having it. That says nothing about a holder that has left, or has become the witness.
+// lacks counts the named snapshots that r's server lacks, and that the image's holder may have. It leaves out the lost
+// snapshots, which every copy has denied having. It includes them if the holder has left the volume or become its
+// witness, because the denials of the copies say nothing about such a holder.
 func (c *Case) lacks(r, master *Report) int {
 	witness := slices.ContainsFunc(master.Roster, func(m client.MemberStatus) bool { return m.Server == c.Holder && m.Role == client.RoleWitness })
 	switch {
@@ -131,12 +139,13 @@ func (c *Case) lacks(r, master *Report) int {
 	return r.Bookmarks.Missing - len(r.Bookmarks.Lost)
 }
 
-// rebuilding reports whether the holder is meant to have a copy, and that is not complete.
+// rebuilding reports whether the image's holder is meant to have a copy of the volume, and that copy is not complete
+// yet.
 func (c *Case) rebuilding(master *Report) bool {
 	for _, m := range master.Roster {
 		switch {
 		case m.Server != c.Holder || m.Role == client.RoleWitness:
-		case m.Role == client.RoleAsync: // it is never in sync
+		case m.Role == client.RoleAsync: // an asynchronous copy is never in sync, so use its own report
 			return !slices.ContainsFunc(c.Reports, func(r Report) bool { return r.Server == c.Holder && r.serves() && r.Resync == nil })
 		default:
 			return !m.InSync

@@ -8,14 +8,14 @@ import (
 	"slices"
 )
 
-// Comes from: the check command. Does: compares the links with the logical volumes, and changes nothing. Goes
-// to: the operator.
+// Comes from: the check command. Does: compares the symbolic links in the image directory with the logical volumes, and
+// changes nothing. Goes to: the operator.
 
 // Check returns the problems of the pool and of the linked logical volumes. Notes name the logical volumes with
 // this server's tag that no link refers to, as after the loss of a data directory.
 func (s *Store) Check() (problems []error, notes []string) {
 	if !s.pool.IsZero() {
-		if _, hint, _ := s.Images(); hint != "" { // findPool reports an error
+		if _, hint, _ := s.Images(); hint != "" { // findPool below reports any error
 			notes = append(notes, hint)
 		}
 	}
@@ -31,7 +31,7 @@ func (s *Store) Check() (problems []error, notes []string) {
 	if !s.pool.IsZero() {
 		report(s.findPool(s.pool, listKept))
 	}
-	entries, _ := os.ReadDir(s.dir) // other rules report an unreadable data directory
+	entries, _ := os.ReadDir(s.dir) // another part of the check reports an unreadable data directory
 	for _, e := range entries {
 		path := filepath.Join(s.dir, e.Name())
 		lv, ok := Linked(path)

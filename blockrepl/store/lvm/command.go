@@ -21,13 +21,13 @@ import (
 // to: the caller.
 
 const (
-	// commandWait bounds a command. After it the command gets SIGTERM, and SIGKILL after killWait.
+	// commandWait is the time limit of an lvm command. After it the command gets SIGTERM, and SIGKILL after killWait.
 	commandWait = time.Minute
 	killWait    = 10 * time.Second
 	// messageMax bounds the part of lvm's output that an error quotes, in bytes.
 	messageMax = 400
-	// listKept is how long a list of logical volumes serves to open images, so that a server with many
-	// of them starts quickly.
+	// listKept is how long the output of lvs is cached for opening images, so that a server with many images starts
+	// quickly.
 	listKept = 5 * time.Second
 )
 
@@ -38,16 +38,16 @@ func runLVM(args ...string) ([]byte, error) { return runAs(privileged(), args...
 // ErrUnprivileged is added to a failure of lvm that missing privileges may have caused.
 var ErrUnprivileged = errors.New("this process lacks the privileges for LVM: run as root or, under systemd, install lvm.conf as docs/lvm.md describes")
 
-// privileged reports whether lvm may take its locks and use the device mapper. Its exit status cannot tell: that is 5
-// for any command that fails. lvm inherits the bounding set of root, as in a container, and otherwise only the ambient
-// capabilities.
+// privileged reports whether the program lvm will have the capabilities to take its locks and use the device mapper.
+// lvm's exit status cannot tell, because it is 5 for any command that fails. Under root, lvm inherits the bounding set,
+// which a container may restrict. Under other users it inherits only the ambient capabilities.
 func privileged() bool {
 	has := func(capability uintptr) bool {
 		set, err := unix.PrctlRetInt(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_IS_SET, capability, 0, 0)
 		if os.Geteuid() == 0 {
 			set, err = unix.PrctlRetInt(unix.PR_CAPBSET_READ, capability, 0, 0, 0)
 		}
-		return set == 1 || err != nil // if it is unknown, the error quotes lvm
+		return set == 1 || err != nil // if unknown, assume so: errors then only quote lvm
 	}
 	return has(unix.CAP_SYS_ADMIN) && has(unix.CAP_DAC_OVERRIDE)
 }
@@ -55,8 +55,9 @@ func privileged() bool {
 // exitFailed is lvm's exit status for a command that it has understood, and could not carry out.
 const exitFailed = 5
 
-// runAs is runLVM. Unless privileged is set, it blames missing privileges if lvm also fails to show the volume
-// groups, or shows none. Otherwise lvm has its rights in another way, and the failure another cause.
+// runAs runs an lvm command. If the command fails and privileged is false, runAs also tries to list the volume groups.
+// If that fails too, or shows none, runAs adds ErrUnprivileged to the error. Otherwise lvm has got its rights in
+// another way, and the failure has another cause.
 func runAs(privileged bool, args ...string) ([]byte, error) {
 	out, err := run(args...)
 	if exit, ok := errors.AsType[*exec.ExitError](err); privileged || !ok || exit.ExitCode() != exitFailed {
@@ -100,7 +101,7 @@ func loggedErrors(out []byte) (text string) {
 		}
 	}
 	if json.Unmarshal(out, &report) != nil && bytes.HasPrefix(bytes.TrimSpace(out), []byte("{")) {
-		return string(out) // lvm does not escape every character, and may have ended halfway
+		return string(out) // invalid JSON: lvm does not escape every character, and may have ended halfway
 	}
 	for _, line := range report.Log {
 		if line.Type != "status" && line.Type != "print" {
@@ -110,7 +111,7 @@ func loggedErrors(out []byte) (text string) {
 	return text
 }
 
-// volume is a line of lvs.
+// volume is one logical volume as the command lvs lists it.
 type volume struct {
 	Name     string `json:"lv_name"`
 	Type     string `json:"segtype"`
@@ -135,8 +136,8 @@ type listing struct {
 	volumes map[string]*volume
 }
 
-// find returns a logical volume, or nil if its group has none of that name. It may use a list of up to the
-// given age. The caller holds s.commands.
+// find returns a logical volume, or nil if its volume group has none of that name. It runs lvs unless the cached list
+// is younger than age. The caller holds s.commands.
 func (s *Store) find(lv Name, age time.Duration) (*volume, error) {
 	if l := s.listings[lv.VG]; time.Since(l.at) < age {
 		return l.volumes[lv.LV], nil
@@ -145,7 +146,7 @@ func (s *Store) find(lv Name, age time.Duration) (*volume, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Some versions of lvs give the list another name in the report if fields of segments are asked for.
+	// Some versions of lvs name the list "seg" instead of "lv" if the command asks for fields of segments.
 	var parsed struct{ Report []struct{ LV, Seg []*volume } }
 	if err := json.Unmarshal(out, &parsed); err != nil || len(parsed.Report) != 1 {
 		return nil, fmt.Errorf("lvm lvs %s: unexpected output %q", lv.VG, out[:min(len(out), messageMax)])
@@ -167,7 +168,7 @@ func (s *Store) findOwn(lv Name, age time.Duration) (*volume, error) {
 	return v, err
 }
 
-// findPool returns an error unless a pool can hold images.
+// findPool returns an error unless the thin pool exists and is set up to hold images.
 func (s *Store) findPool(pool Name, age time.Duration) error {
 	switch v, err := s.find(pool, age); {
 	case err != nil:
@@ -182,7 +183,8 @@ func (s *Store) findPool(pool Name, age time.Duration) error {
 	return nil
 }
 
-// change runs a command that outdates the list of a volume group. The caller holds s.commands.
+// change runs an lvm command that changes a volume group, and drops the group's cached list. The caller holds
+// s.commands.
 func (s *Store) change(vg string, args ...string) error {
 	delete(s.listings, vg)
 	_, err := s.run(args...)

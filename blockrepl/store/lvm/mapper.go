@@ -16,7 +16,7 @@ import (
 
 const sectorBytes = 512
 
-// target is the first target of a mapped device.
+// target is the first target in the table of a device-mapper device.
 type target struct {
 	device uint64
 	uuid   string
@@ -24,7 +24,8 @@ type target struct {
 	params string
 }
 
-// askMapper returns a device's status or, with table, its table.
+// askMapper returns a device's status from the device mapper, or its mapping table if table is set. It asks without a
+// flush, because a flush would commit the pool's metadata, and may block.
 func askMapper(device string, table bool) (target, error) {
 	control, err := os.OpenFile("/dev/mapper/control", os.O_RDWR, 0)
 	if err != nil {
@@ -40,7 +41,7 @@ func askMapper(device string, table bool) (target, error) {
 	q.Data_size = uint32(unsafe.Sizeof(q))
 	q.Data_start = unix.SizeofDmIoctl
 	q.Flags = unix.DM_NOFLUSH_FLAG
-	if table { // a flush would commit the pool's metadata, and may block
+	if table {
 		q.Flags |= unix.DM_STATUS_TABLE_FLAG
 	}
 	copy(q.Name[:len(q.Name)-1], device)
@@ -60,7 +61,8 @@ type poolSpace struct {
 	uuid               string // of the volume group and the pool
 }
 
-// measurePool asks the device mapper. LVM puts a layer above a pool once it has thin volumes.
+// measurePool asks the device mapper for the free space of a thin pool. It tries the name with "-tpool" first, because
+// LVM adds that layer once the pool has thin volumes.
 func (s *Store) measurePool(pool Name) (poolSpace, error) {
 	device := pool.mapped() + "-tpool"
 	status, err := s.mapper(device, false)
@@ -81,12 +83,14 @@ func (s *Store) measurePool(pool Name) (poolSpace, error) {
 const (
 	// mappingsPerBlock is how many chunks a half-full block of metadata maps.
 	mappingsPerBlock = 126
-	// metaSpareMost bounds the blocks of metadata that stay free for the copies made by a transaction.
+	// metaSpareMost bounds the blocks of a pool's metadata that are left free, because a transaction of the kernel
+	// copies the blocks that it changes.
 	metaSpareMost = 1024
 )
 
-// parsePool counts only the chunks that the metadata can still map: a pool without free metadata fails writes
-// at once. A pool that is read-only, damaged or unsuitable (see findPool) has no free space.
+// parsePool computes a pool's space from its status and table. It counts as free only the chunks that the metadata can
+// still map, because a pool without free metadata fails writes at once. A pool that is read-only, damaged or unsuitable
+// (see findPool) has no free space.
 func parsePool(status, table target) (poolSpace, error) {
 	var skip, mode string
 	var sectors, metaUsed, meta, used, chunks int64
@@ -118,7 +122,8 @@ func (s *Store) Allocated(lv Name) (int64, error) {
 	return bytes, err
 }
 
-// allocation also returns the end of the volume's last chunk, in bytes.
+// allocation returns the bytes that a thin volume has in its pool, and the byte offset at which its last allocated
+// chunk ends.
 func (s *Store) allocation(lv Name) (bytes, end int64, err error) {
 	status, err := s.mapper(lv.mapped(), false)
 	if err != nil {

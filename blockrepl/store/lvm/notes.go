@@ -9,13 +9,13 @@ import (
 	"strings"
 )
 
-// Comes from: package disks, which describes each image on its own disk. Does: keeps such a note in the tags of a
-// logical volume, and lists the pool's images. Goes to: command.go.
+// Comes from: package disks, which stores a description (a note) of each image on the image's disk. Does: keeps that
+// note in the tags of a logical volume, and lists the pool's images. Goes to: command.go.
 
 const (
 	// notePrefix begins the tags "blockrepl-note:N:BASE64", which hold the parts of a note in the order of N.
 	notePrefix = "blockrepl-note:"
-	// notePart bounds a part, in characters. LVM allows 1024 in a tag.
+	// notePart bounds the part of a note that one tag holds, in characters. LVM allows 1024 in a tag.
 	notePart = 900
 )
 
@@ -30,7 +30,8 @@ func (v *volume) tags(prefix string) (own, others []string) {
 	return own, others
 }
 
-// existing is findOwn, but a missing volume is fs.ErrNotExist. The caller holds s.commands.
+// existing returns one of this server's logical volumes, or fs.ErrNotExist if it is missing. The caller holds
+// s.commands.
 func (s *Store) existing(lv Name) (*volume, error) {
 	v, err := s.findOwn(lv, listKept)
 	if v == nil && err == nil {
@@ -39,7 +40,8 @@ func (s *Store) existing(lv Name) (*volume, error) {
 	return v, err
 }
 
-// Note returns the note of a logical volume, or fs.ErrNotExist. It does not check the content.
+// Note returns the note (the image's description) that is stored in the tags of a logical volume, or fs.ErrNotExist. It
+// does not check the content.
 func (s *Store) Note(lv Name) (note []byte, err error) {
 	s.commands.Lock()
 	defer s.commands.Unlock()
@@ -52,7 +54,7 @@ func (s *Store) Note(lv Name) (note []byte, err error) {
 		return nil, fs.ErrNotExist
 	}
 	for _, tag := range parts {
-		part, _ := base64.RawURLEncoding.DecodeString(tag[strings.LastIndex(tag, ":")+1:]) // the caller notices the gap
+		part, _ := base64.RawURLEncoding.DecodeString(tag[strings.LastIndex(tag, ":")+1:]) // the caller notices a damaged note
 		note = append(note, part...)
 	}
 	return note, nil
@@ -81,7 +83,8 @@ func (s *Store) SetNote(lv Name, note []byte) error {
 	if len(args) == 0 {
 		return nil
 	}
-	// Each takeover changes the notes, and would otherwise leave files in /etc/lvm/archive.
+	// Turn off LVM's metadata backup, because each takeover changes the notes, and would leave files in
+	// /etc/lvm/archive.
 	if _, err := s.run(slices.Concat([]string{"lvchange", "--autobackup", "n"}, args, []string{lv.String()})...); err != nil {
 		delete(s.listings, lv.VG)
 		return err
@@ -96,8 +99,8 @@ type Image struct {
 	Bytes int64
 }
 
-// Images lists this server's logical volumes in the pool for new images, by name. hint says how to take over those of
-// another server, or is "" if there are none.
+// Images lists this server's logical volumes in the pool for new images, sorted by name. If the pool has images with
+// another server's tag, hint tells the operator how to take them over.
 func (s *Store) Images() (list []Image, hint string, err error) {
 	s.commands.Lock()
 	defer s.commands.Unlock()
@@ -119,7 +122,8 @@ func (s *Store) Images() (list []Image, hint string, err error) {
 	return list, hint, nil
 }
 
-// Assign renames an unused logical volume so that its name has a disk's id, or none for "".
+// Assign renames an unused logical volume so that its name holds the given disk id. If disk is "", it removes the id
+// from the name.
 func (s *Store) Assign(lv Name, disk string) (Name, error) {
 	stem, _, _ := strings.Cut(lv.LV[:strings.LastIndex(lv.LV, "-")], "+")
 	to := Name{lv.VG, strings.TrimSuffix(stem+"+"+disk, "+") + lv.LV[strings.LastIndex(lv.LV, "-"):]}

@@ -16,19 +16,20 @@ import (
 // the chunks that writes in the page cache may still allocate. Goes to: the caller.
 
 const (
-	// measureKept is how long a measurement of a pool is used.
+	// measureKept is how long a measurement of a pool's free space is cached.
 	measureKept = 100 * time.Millisecond
-	// floorBytes stay free in a pool whatever is written.
+	// floorBytes is the space that Reserve always leaves free in a pool.
 	floorBytes = 8 << 20
-	// Reservations count as crowded once they exceed both reservedLeast and half of the free space above crowdBytes,
-	// which is the reserve of the space watch. The watch sees only allocated chunks, so few may be merely reserved.
+	// Reserve reports a pool as crowded once its reservations exceed both reservedLeast and half of the free space
+	// above crowdBytes. crowdBytes equals the reserve of the space watch. The watch sees only allocated chunks, so the
+	// chunks that are merely reserved must stay few.
 	crowdBytes    = 256 << 20
 	reservedLeast = 16 << 20
 	// growAgain is the pause before a failed lvextend is repeated.
 	growAgain = 5 * time.Second
 )
 
-// pool is a thin pool with the reservations on it.
+// pool is a thin pool, with the space that is reserved in it for writes that are still in the page cache.
 type pool struct {
 	s    *Store
 	name Name
@@ -57,15 +58,15 @@ func (s *Store) Space(pool Name) (free, total int64, err error) {
 	return space.free, space.total, err
 }
 
-// UUID identifies the pool for new images, which must be active. A pool that is created again has another. It runs no
-// program.
+// UUID identifies the pool for new images, which must be active. A pool that is deleted and created again gets another
+// UUID. The call runs no program.
 func (s *Store) UUID() (string, error) {
 	space, err := s.poolOf(s.pool).measure(measureKept)
 	return space.uuid, err
 }
 
-// Disks returns the ids of disks in the names of this server's logical volumes: of those in the pool for new images, and
-// of all in its volume group.
+// Disks returns the disk ids that occur in the names of this server's logical volumes. inPool covers the pool for new
+// images, and inGroup its whole volume group.
 func (s *Store) Disks() (inPool, inGroup []string, err error) {
 	s.commands.Lock()
 	defer s.commands.Unlock()
@@ -103,7 +104,7 @@ func (s *Store) Probe(pool Name) error {
 	return err
 }
 
-// measure returns a measurement of up to the given age.
+// measure returns the pool's space. It asks the device mapper unless the last measurement is younger than age.
 func (p *pool) measure(age time.Duration) (poolSpace, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -136,7 +137,8 @@ type device struct {
 
 func (d *device) Chunk() int64 { return d.chunk }
 
-// Reserve refuses if the pool cannot be measured.
+// Reserve reserves n bytes of the pool for writes that are about to be made. It refuses if they do not fit, or if the
+// pool cannot be measured. crowded reports that reservations take up too much of the free space.
 func (d *device) Reserve(n int64) (ok, crowded bool) {
 	p := d.pool
 	p.mu.Lock()
@@ -149,7 +151,8 @@ func (d *device) Reserve(n int64) (ok, crowded bool) {
 	return true, p.reserved > max(reservedLeast, (space.free-crowdBytes)/2)
 }
 
-// Release returns reserved bytes. It also discards the measurement, which may lack the chunks that they became.
+// Release ends the reservation of n bytes. It also discards the cached measurement, which may be older than the chunks
+// that the writes have allocated.
 func (d *device) Release(n int64) {
 	p := d.pool
 	p.mu.Lock()

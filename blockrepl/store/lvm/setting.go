@@ -32,8 +32,8 @@ var (
 	// validName matches LVM's names. None begins with a dash, so none is taken for an option.
 	validName = regexp.MustCompile(`^[A-Za-z0-9_+][A-Za-z0-9_+.-]{0,99}$`)
 	ownName   = regexp.MustCompile(`^blockrepl-[A-Za-z0-9.-]*(?:\+([0-9a-f]{12}))?-[0-9a-f]{12}$`)
-	// foreign matches the characters that are replaced in names. Underscores go because LVM reserves words such
-	// as _tmeta.
+	// foreign matches the characters that are replaced by dots in the names of logical volumes and tags. Underscores
+	// are among them, because LVM reserves words such as _tmeta.
 	foreign = regexp.MustCompile(`[^A-Za-z0-9.-]`)
 )
 
@@ -56,13 +56,13 @@ const nameChars = 24
 
 // nameFor returns the name of a new logical volume for the image at path.
 func nameFor(path string, random uint64) string {
-	name, _, _ := strings.Cut(filepath.Base(path), ".img~") // the rest of a draft's name is temporary
+	name, _, _ := strings.Cut(filepath.Base(path), ".img~") // the rest of a staging image's name is temporary
 	name = foreign.ReplaceAllString(strings.TrimSuffix(name, ".img"), ".")
 	return fmt.Sprintf("blockrepl-%s-%012x", name[:min(len(name), nameChars)], random>>16)
 }
 
-// LinkFor returns the target of a link to a new logical volume in a disk's pool. Its name holds the disk's id, of
-// 12 hexadecimal digits.
+// LinkFor returns the target of a symbolic link to a new logical volume in a disk's pool. The logical volume's name
+// holds the disk's id, which is 12 hexadecimal digits.
 func LinkFor(pool Name, path, disk string, random uint64) string {
 	name := nameFor(path, random)
 	at := strings.LastIndex(name, "-")
@@ -92,7 +92,8 @@ func Linked(path string) (lv Name, ok bool) {
 	return Target(target)
 }
 
-// Target is Linked for the content of a link.
+// Target returns the logical volume that a symbolic link with the given target refers to. ok is false unless this
+// package could have made the link.
 func Target(target string) (lv Name, ok bool) {
 	lv = Name{filepath.Base(filepath.Dir(target)), filepath.Base(target)}
 	if !ownName.MatchString(lv.LV) || !validName.MatchString(lv.VG) || target != lv.Device() {

@@ -50,7 +50,8 @@ func (s *Store) Manages(path string) bool {
 	return errors.Is(err, fs.ErrNotExist) || err == nil && st.Mode().IsRegular() && st.Size() == 0
 }
 
-// Open is image.Open for a path that the Store holds. It also returns the image's pool.
+// Open is like image.Open, for a path that the Store manages. It first creates or activates the logical volume if
+// necessary, and also returns the image's pool.
 func (s *Store) Open(o image.Options) (img *image.Image, pool Name, err error) {
 	d, err := s.provide(&o)
 	if err != nil {
@@ -62,7 +63,8 @@ func (s *Store) Open(o image.Options) (img *image.Image, pool Name, err error) {
 	return img, d.pool.name, err
 }
 
-// provide makes the link and the logical volume as far as they are missing, and activates it.
+// provide returns the active logical volume behind o.Path. It creates the link and the logical volume if they are
+// missing, and grows the logical volume if o asks for that.
 func (s *Store) provide(o *image.Options) (*device, error) {
 	s.commands.Lock()
 	defer s.commands.Unlock()
@@ -70,7 +72,7 @@ func (s *Store) provide(o *image.Options) (*device, error) {
 	var v *volume
 	var err error
 	if linked {
-		if v, err = s.findOwn(lv, listKept); v == nil { // only a fresh list may lead to a creation or a refusal
+		if v, err = s.findOwn(lv, listKept); v == nil { // list again: a cached list must not cause a creation or a refusal
 			v, err = s.findOwn(lv, 0)
 		}
 	}
@@ -82,7 +84,7 @@ func (s *Store) provide(o *image.Options) (*device, error) {
 		return nil, err
 	}
 	d := &device{s: s, name: lv, pool: s.poolOf(Name{lv.VG, v.Pool})}
-	if !o.ThinIsNew { // create has checked it
+	if !o.ThinIsNew { // create has checked the pool already
 		if err := s.findPool(d.pool.name, listKept); err != nil {
 			return nil, err
 		}
@@ -102,7 +104,8 @@ func (s *Store) provide(o *image.Options) (*device, error) {
 	return d, err
 }
 
-// create makes a logical volume for o.Path. old is the missing one that a link there refers to, or zero.
+// create makes a logical volume for o.Path. If a link at that path refers to a missing logical volume, old is that
+// volume's name. Otherwise old is zero.
 func (s *Store) create(o *image.Options, old Name) (lv Name, v *volume, err error) {
 	if !o.Create {
 		return lv, nil, fs.ErrNotExist
@@ -122,11 +125,11 @@ func (s *Store) create(o *image.Options, old Name) (lv Name, v *volume, err erro
 		return lv, nil, err
 	}
 	lv = old
-	if lv.VG != s.pool.VG { // the name stays if it can: an lvcreate of the last run may still be under way
+	if lv.VG != s.pool.VG { // otherwise keep the old name: an lvcreate from before the restart may still be under way
 		lv = Name{s.pool.VG, nameFor(o.Path, rand.Uint64())}
 	}
 	if lv.Disk() == "" { // package disks makes its own links
-		if err := link(o.Path, lv); err != nil { // also with the old name: the operator may have just replaced the link
+		if err := link(o.Path, lv); err != nil { // even if the name is the old one: the operator may have just replaced the link
 			return lv, nil, err
 		}
 	}
@@ -218,7 +221,7 @@ func (s *Store) Discard(path string) error {
 		return err
 	}
 	for _, other := range s.listings[lv.VG].volumes {
-		if other.Origin == lv.LV && other.Type != "thin" { // lvremove would take it along
+		if other.Origin == lv.LV && other.Type != "thin" { // lvremove would remove that snapshot too
 			return fmt.Errorf("logical volume %s has the snapshot %s, which is not thin: remove that first", lv, other.Name)
 		}
 	}

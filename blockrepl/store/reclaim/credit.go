@@ -5,11 +5,11 @@ import "time"
 // creditFor is how long the journal may take to free the space of trimmed records.
 const creditFor = 10 * time.Second
 
-// credit is freed space that the file system does not show yet. Without it a server would give up more and more
-// while it waits for the first gain.
+// credit tracks space that was freed, but that the file system does not show as free yet. Without it a server would
+// delete more and more data while it waits for the first deletion to show.
 type credit struct {
 	grants []grant // oldest first, at most one a second
-	seen   int64   // the free space at the last look
+	seen   int64   // the free space at the last call of beyond
 }
 
 type grant struct {
@@ -32,7 +32,8 @@ func (c *credit) expire(now time.Time) {
 	}
 }
 
-// beyond returns the credit that free does not include yet. Any rise of the free space pays it off.
+// beyond returns the freed bytes that the measurement free does not include yet. It deducts any rise of the free space
+// since the last call from the credit, oldest grant first.
 func (c *credit) beyond(free int64, now time.Time) (bytes int64) {
 	c.expire(now)
 	rise := max(0, free-c.seen)

@@ -7,11 +7,11 @@ type Image struct {
 	Delete func() bool
 }
 
-// FormerOffers returns the offers for the former copies on one disk. It leaves out those whose deletion would free
-// next to none of their blocks.
+// FormerOffers returns an offer to delete each former copy on one disk. It leaves out the copies whose deletion would
+// free almost none of their blocks.
 //
-// Blocks that they may share only with each other, as a template and its clone do, count by half. Otherwise neither
-// would gain anything, and both would stay while snapshots go.
+// Blocks that the former copies may share only with each other, as a template and its clone do, count half for each
+// copy. Otherwise deleting either copy would seem to free nothing, and both would stay while snapshots are deleted.
 func FormerOffers(images []Image) (list []Offer) {
 	var shared int64
 	for _, im := range images {

@@ -6,30 +6,32 @@
 //	below Scarce   the contents of removed snapshots, if a compaction fits; then named snapshots that are not held
 //	below Need     nothing: clients wait, and the server counts as full
 //
-// Within a class the volume that has the most gives first, and none gives what gains next to nothing.
+// Within a class, the volume that can free the most space goes first. Data whose deletion would free almost nothing
+// is kept.
 //
-// Records for absent servers outlast history. A history that fills its disk stays at Ample for good, and every
-// reboot of a peer would otherwise cost a resync.
+// Records for absent servers are kept longer than history, because a history that fills its disk holds the free space
+// at Ample for good. Every reboot of a peer would otherwise cost a resync.
 package reclaim
 
-// Class is a kind of data that a server can give up. Lower ones go first.
+// Class is a kind of data that a server can delete to free space. Lower classes are deleted first.
 type Class int
 
-// The classes.
+// The classes of data, in the order of their deletion.
 const (
 	Former    Class = iota + 1 // the copy of a healthy volume that has moved away
 	History                    // the records between automatic snapshots
 	Automatic                  // automatic snapshots
 	Named                      // named snapshots that are not held
-	// Coming is space that a volume is about to free without loss. It cannot be accepted, but named snapshots wait for it.
+	// Coming is space that a volume is about to free without losing data. The Reclaimer cannot accept such an offer,
+	// but it deletes no named snapshot while one exists.
 	Coming
 )
 
-// Offer is what one volume could give up of a class.
+// Offer describes the data of one class that one volume could delete to free space.
 type Offer struct {
 	Class Class
-	Bytes int64 // that all of it would free
-	// Give gives up the oldest part, and reports whether it could. It may wait for a few seconds.
+	Bytes int64 // the space that deleting all of the data would free
+	// Give deletes the oldest part of the data, and reports whether it could. It may wait for a few seconds.
 	Give func() bool
 }
 
@@ -37,25 +39,27 @@ type Offer struct {
 type Disk struct {
 	Free    int64
 	Total   int64 // 0 if unknown
-	Reserve int64 // the journal's, which grows with the disk
+	Reserve int64 // the journal's reserve, which grows with the disk's size
 	Need    int64 // the free space below which clients wait
 }
 
 const (
-	// ampleReserves is how many reserves history leaves free, for client writes and absent servers.
+	// ampleReserves is the free space below which history is deleted, in multiples of the journal's reserve. That space
+	// is left for client writes and for the records that absent servers need.
 	ampleReserves = 8
-	// scarceMargin lies between the two levels at which a master readmits a full server and drops the records for
-	// an absent one.
+	// scarceMargin is how far Scarce lies above Need. It puts Scarce between two levels of free space that a master
+	// uses: the level at which it readmits a full server, and the level at which it drops the records for an absent
+	// server.
 	scarceMargin = 80 << 20
 )
 
-// Scarce returns the free space below which named snapshots go.
+// Scarce returns the free space below which named snapshots are deleted.
 func (d Disk) Scarce() int64 { return d.Need + scarceMargin }
 
-// Ample returns the free space below which history goes.
+// Ample returns the free space below which history is deleted.
 func (d Disk) Ample() int64 { return max(ampleReserves*d.Reserve, d.Scarce()) }
 
-// gains reports whether an offer is worth its loss.
+// gains reports whether an offer frees enough space to be worth deleting its data.
 func (d Disk) gains(o Offer) bool {
 	if o.Class == Named {
 		return o.Bytes > d.Reserve/16
@@ -63,7 +67,8 @@ func (d Disk) gains(o Offer) bool {
 	return o.Bytes > d.Reserve/256
 }
 
-// next returns the index of the offer that goes first, among the classes through last. It returns -1 if there is none.
+// next returns the index of the offer to accept first: the largest of the lowest class, up to the class last. It
+// returns -1 if there is none.
 func (d Disk) next(offers []Offer, last Class) int {
 	best := -1
 	for i, o := range offers {
@@ -77,7 +82,7 @@ func (d Disk) next(offers []Offer, last Class) int {
 	return best
 }
 
-// within returns the bytes that the classes through last could free.
+// within returns the bytes that the offers of all classes up to and including last could free.
 func (d Disk) within(offers []Offer, last Class) (bytes int64) {
 	for _, o := range offers {
 		if o.Class <= last && d.gains(o) {

@@ -6,24 +6,27 @@ import (
 	"time"
 )
 
-// Comes from: a timer, and volumes that must save many old contents at once. Does: collects the offers of all
-// volumes, and accepts them in order. Goes to: package snapshot, and the removal of former copies.
+// Comes from: a timer, and volumes that must save many old contents for snapshots at once. Does: asks all volumes what
+// they could delete to free space, and accepts these offers in the order of their classes. Goes to: package snapshot,
+// and the removal of former copies.
 
 const (
-	// every is the interval between two looks at the disk.
+	// every is the interval between two checks of the disk's free space.
 	every = 250 * time.Millisecond
-	// idleFor is the pause after a look that found nothing to give up.
+	// idleFor is the pause after a check that found space short, but deleted nothing.
 	idleFor = time.Second
-	// grace is how long space must stay scarce before a named snapshot goes. A checkpoint, the journal's cleanup
-	// and the master's dropping of records for absent servers come first.
+	// grace is how long space must stay scarce before a named snapshot is deleted. The delay gives a checkpoint, the
+	// journal's cleanup and the master's dropping of records for absent servers time to free space first.
 	grace = 2 * time.Second
-	// tidyEvery is the least time between two requests to the journal. Its spare files make writes faster.
+	// tidyEvery is the least time between two requests that the journal free its unused files. The requests are rare
+	// because those spare files make writes faster.
 	tidyEvery = time.Minute
 	// stepsMax bounds the offers that one call accepts.
 	stepsMax = 4096
 )
 
-// Source lists what a part of the server could give up. It must not wait for a lock that is held over I/O.
+// Source is a part of the server that has data which it could delete to free space. Offers must not wait for a lock
+// that is held over I/O.
 type Source interface{ Offers() []Offer }
 
 // Reclaimer frees the space of one server. It is safe for concurrent use.
@@ -41,8 +44,8 @@ type Reclaimer struct {
 	tidied      time.Time
 }
 
-// New returns a Reclaimer for the disk that look measures. tidy asks the journal to free its unused files. Neither
-// may block.
+// New returns a Reclaimer for the disk whose state look returns. tidy asks the journal to free its unused files.
+// Neither function may block.
 func New(look func() Disk, tidy func()) *Reclaimer {
 	return &Reclaimer{look: look, tidy: tidy, lock: make(chan struct{}, 1)}
 }
@@ -61,7 +64,8 @@ func (r *Reclaimer) Remove(s Source) {
 	r.sources = slices.DeleteFunc(slices.Clone(r.sources), func(o Source) bool { return o == s })
 }
 
-// Freed notes space that the disk will show soon.
+// Freed tells the Reclaimer that bytes were freed which the file system does not show yet. Disk counts them as free
+// meanwhile.
 func (r *Reclaimer) Freed(bytes int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -70,7 +74,8 @@ func (r *Reclaimer) Freed(bytes int64) {
 	}
 }
 
-// Disk returns the state of the disk once all that was freed shows.
+// Disk returns the state of the disk. The free space includes the bytes that were freed, but that the file system does
+// not show yet.
 func (r *Reclaimer) Disk() Disk {
 	d := r.look()
 	r.mu.Lock()
@@ -79,7 +84,8 @@ func (r *Reclaimer) Disk() Disk {
 	return d
 }
 
-// Check looks at the disk once, frees what is due, and returns the time until the next look. It has one caller.
+// Check measures the disk once, deletes data if space is short, and returns the time until the next check. Only one
+// goroutine may call it.
 func (r *Reclaimer) Check() time.Duration {
 	if d := r.Disk(); d.Free >= d.Ample() {
 		r.scarceSince = time.Time{}
@@ -92,7 +98,8 @@ func (r *Reclaimer) Check() time.Duration {
 		r.tidied = time.Now()
 		r.tidy()
 	}
-	// A former copy goes only in the place of something else, or to keep clients writing.
+	// A former copy is deleted only to save history or automatic snapshots, or to keep clients writing. So aim for
+	// Ample only if such data is on offer.
 	d := r.Disk()
 	if slices.ContainsFunc(offers.list, func(o Offer) bool { return o.Class != Former && o.Class < Named && d.gains(o) }) {
 		r.accept(offers, Automatic, Disk.Ample)
@@ -103,7 +110,7 @@ func (r *Reclaimer) Check() time.Duration {
 	case r.scarceSince.IsZero():
 		r.scarceSince = time.Now()
 	case slices.ContainsFunc(offers.list, func(o Offer) bool { return o.Class == Coming }):
-		r.scarceSince = time.Now() // its space shows only after the journal's cleanup
+		r.scarceSince = time.Now() // restart the grace: the coming space shows only after the journal's cleanup
 	case time.Since(r.scarceSince) >= grace:
 		r.accept(offers, Named, Disk.Scarce)
 	}
@@ -113,8 +120,8 @@ func (r *Reclaimer) Check() time.Duration {
 	return every
 }
 
-// MakeSpace frees the classes through last until bytes more fit above Scarce, and reports whether they do. If even
-// all of them would not suffice, it frees nothing.
+// MakeSpace deletes data of the classes up to and including last, until the free space is at least bytes above Scarce.
+// It reports whether it got there. If deleting all such data would not suffice, it deletes nothing.
 func (r *Reclaimer) MakeSpace(bytes int64, last Class) bool {
 	goal := func(d Disk) int64 { return d.Scarce() + bytes }
 	r.lock <- struct{}{}
@@ -149,7 +156,7 @@ func (all *offers) add(s Source) {
 	}
 }
 
-// renew replaces the offers of a source.
+// renew asks a source for its current offers, and replaces its earlier ones.
 func (all *offers) renew(s Source) {
 	for i := len(all.list) - 1; i >= 0; i-- {
 		if all.from[i] == s {
@@ -163,7 +170,8 @@ func (all *offers) drop(i int) {
 	all.list, all.from = slices.Delete(all.list, i, i+1), slices.Delete(all.from, i, i+1)
 }
 
-// accept takes offers of the classes through last until the goal is free, and reports whether it is.
+// accept accepts offers of the classes up to and including last until the free space reaches the goal, and reports
+// whether it does.
 func (r *Reclaimer) accept(all *offers, last Class, goal func(Disk) int64) bool {
 	for range stepsMax {
 		d := r.Disk()

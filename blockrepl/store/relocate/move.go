@@ -12,15 +12,18 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 )
 
-// Steps 3 to 5 of a move: copy, converge, switch.
+// Steps 3 to 5 of a move between disks (see doc.go): copy the image, copy the blocks that have changed meanwhile, and
+// switch to the new file.
 
 const (
-	// switchBytes is how much may be left to copy when changes begin to wait for the switch.
+	// switchBytes is how much may be left to copy when the move blocks changes to the image, in order to switch to the
+	// new file.
 	switchBytes = 4 << 20
-	// syncBytes is the most that is written between two fsyncs of the target, so that the fsyncs of other volumes on that
-	// disk never queue behind more. Its free space is checked as often.
+	// syncBytes is the most that is written between two fsyncs of the target, so that the fsyncs of other volumes on
+	// that disk never queue behind more. The disk's free space is checked at each fsync.
 	syncBytes = 16 << 20
-	// passesMax bounds the passes of one attempt. Each halves the rest, starts the throttle, or tries to switch.
+	// passesMax bounds the copying passes of one attempt. Each pass halves the bytes left to copy, starts the throttle,
+	// or tries to switch to the new file.
 	passesMax = 100
 )
 
@@ -30,7 +33,7 @@ var errTooSlow = errors.New("the new disk cannot keep up with the volume's write
 type Target interface {
 	// Images returns the copy's image, and the blank one on the new disk.
 	Images() (from, to *image.Image)
-	// Relatives returns a few images on the new disk with which the copy may have blocks in common.
+	// Relatives returns a few images on the new disk with which the copy may have blocks in common, such as its clones.
 	Relatives() []*image.Image
 	// CheckSpace returns an error if the new disk is about to be full.
 	CheckSpace() error
@@ -43,15 +46,16 @@ type Target interface {
 // move is one attempt to move a copy.
 type move struct {
 	Target
-	written  *atomic.Int64 // bytes, for other goroutines
+	written  *atomic.Int64 // bytes written to the target; other goroutines read it
 	mirror   *image.Mirror
 	gate     *pacer.Gate
 	patience time.Duration
 	limit    int64 // changes wait while more than this is left to copy; see image.Mirror.Throttle
-	unsynced int64 // bytes
+	unsynced int64 // bytes written to the target since its last fsync
 }
 
-// run returns nil once the copy uses the target. Changes wait for patience at most.
+// run moves a copy's image to the target, and returns nil once the copy uses the target. A change to the image waits
+// for at most patience.
 func run(ctx context.Context, t Target, gate *pacer.Gate, patience time.Duration, written *atomic.Int64) (err error) {
 	from, to := t.Images()
 	m := &move{Target: t, written: written, gate: gate, patience: patience / 4, limit: image.NoLimit}
@@ -60,7 +64,7 @@ func run(ctx context.Context, t Target, gate *pacer.Gate, patience time.Duration
 	}
 	defer m.mirror.Close()
 	m.mirror.ShareWith(t.Relatives())
-	defer context.AfterFunc(ctx, m.mirror.Close)() // at once, even if the target hangs
+	defer context.AfterFunc(ctx, m.mirror.Close)() // a cancel frees the image at once, even if the target hangs
 	before := int64(image.NoLimit)
 	for range passesMax {
 		if err := m.pass(ctx); err != nil {
@@ -92,7 +96,8 @@ func (m *move) throttle(limit int64) {
 	m.mirror.Throttle(limit, m.patience)
 }
 
-// pass copies to the end of a pass. It is not paced under the throttle, since clients then wait for it.
+// pass copies until the mirror's current pass over the image ends. While changes are throttled it bypasses the pacer,
+// because clients then wait for the copying.
 func (m *move) pass(ctx context.Context) (err error) {
 	for more := true; more && err == nil; {
 		gate := m.gate
@@ -108,8 +113,8 @@ func (m *move) pass(ctx context.Context) (err error) {
 	return cmp.Or(context.Cause(ctx), err)
 }
 
-// copy copies about portion bytes, and reports whether the pass has more. Under the throttle, each byte that it
-// copies allows half a byte of changes.
+// copy copies about portion bytes, and reports whether the pass has more. While changes are throttled, clients may
+// change half a byte for each byte that is copied.
 func (m *move) copy(ctx context.Context, portion int64) (more bool, err error) {
 	for left := portion; left > 0 && ctx.Err() == nil; {
 		step, err := m.mirror.Next()
@@ -132,7 +137,8 @@ func (m *move) copy(ctx context.Context, portion int64) (more bool, err error) {
 	return true, ctx.Err()
 }
 
-// trySwitch returns false if a change slips through, because the disks take longer than its patience.
+// trySwitch blocks changes to the image, copies the last blocks, and switches to the new file. It returns false if a
+// change slips through, because the disks take longer than m.patience.
 func (m *move) trySwitch(ctx context.Context) (done bool, err error) {
 	m.throttle(0)
 	for try := 0; try < 2 && !done && err == nil; try++ { // one change may have been under way

@@ -19,17 +19,18 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Step 2 of a move: starts, cancels and retries the moves of one server. Only the draining flag of a disk is stored.
-// After a restart the moves start over.
+// Step 2 of a move between disks (see doc.go): starts, cancels and retries the moves of one server. Only the draining
+// flag of a disk is stored, so after a restart the moves start over.
 
 const (
-	// triesMax is how often a move fails before it counts as blocked. An ordered one is then given up.
+	// triesMax is how often a move fails before it counts as blocked. A move that the operator has requested is then
+	// given up.
 	triesMax = 3
 	// retryMax is the longest pause between two attempts, which may each copy most of the image.
 	retryMax = 10 * time.Minute
 	// rebuildWaits is how long, in multiples of Patience, an image that has failed waits for package disks to rebuild it.
 	rebuildWaits = 10
-	// blockedKept is how long an ordered move is reported after it was given up.
+	// blockedKept is how long a requested move is still reported after it was given up.
 	blockedKept = time.Minute
 )
 
@@ -41,7 +42,7 @@ type Host interface {
 	Copies(ctx context.Context, disks []string) []Copy
 	// Prepare creates a blank image for a copy on another disk.
 	Prepare(ctx context.Context, c Copy, disk string) (Target, error)
-	// Ended reports an attempt. err is nil if the copy has moved.
+	// Ended tells the server that an attempt to move a copy has ended. err is nil if the copy has moved.
 	Ended(st Status, err error)
 }
 
@@ -57,14 +58,15 @@ type Options struct {
 	Clock    func() time.Duration // monotonic
 }
 
-// Mover moves the copies of one server. It is safe for concurrent use, and has no goroutine at rest.
+// Mover moves the copies of one server between its disks. It is safe for concurrent use, and has no goroutine while it
+// is idle.
 type Mover struct {
 	Options
 	mu    sync.Mutex // guards moves and their fields; never held while blocking
 	moves map[record.VolumeID]*transfer
 }
 
-// transfer is a copy that should move.
+// transfer is a copy that should move to another disk, with the state of its attempts.
 type transfer struct {
 	Copy
 	requestedDisk string // the disk that the operator's plan names, or "" in a drain
@@ -75,8 +77,8 @@ type transfer struct {
 
 	job      *jobs.Job     // runs the attempts
 	attempt  *attempt      // nil unless one is running
-	failure  error         // why it is blocked: it has failed too often, or its plan is out of date
-	failedAt time.Duration // when that was set
+	failure  error         // why the move is blocked: it has failed too often, or its plan is out of date
+	failedAt time.Duration // when failure was set
 	failedOn []string
 }
 
@@ -84,7 +86,7 @@ type attempt struct {
 	written atomic.Int64 // bytes
 	began   time.Duration
 	cancel  context.CancelCauseFunc
-	why     error // nil unless it is canceled; it may then be stuck on a disk that hangs, and takes no turn
+	why     error // nil unless the attempt is canceled; it may then be stuck on a hung disk, and does not count as running
 }
 
 // ErrCanceled is the reason of a move that is no longer wanted.
@@ -119,7 +121,8 @@ func (m *Mover) dropLocked(id record.VolumeID) {
 	}
 }
 
-// Round starts and cancels moves, so that at most limit run. It reports whether any is left. It belongs to one caller.
+// Round starts and cancels moves, so that at most limit run at a time. It reports whether any move is unfinished. Only
+// one goroutine may call it.
 func (m *Mover) Round(ctx context.Context, limit int) (active bool) {
 	draining := m.Host.Draining()
 	sources, known := m.beginRound(draining)
@@ -137,7 +140,8 @@ func (m *Mover) Round(ctx context.Context, limit int) (active bool) {
 	waiting := m.updateLocked(copies, draining, known)
 	limit -= m.superviseLocked(forecast.Disks())
 	p := newPlanning(forecast)
-	// The copies of a family move one after the other, because each shares only with those that have arrived.
+	// Copies that are clones of one volume (a family) move one after the other, because each can share blocks only with
+	// the copies that are on the new disk already.
 	moving := map[record.VolumeID]bool{} // by Family.ID
 	for _, j := range m.moves {
 		if j.attempt != nil && j.attempt.why == nil {
@@ -154,7 +158,8 @@ func (m *Mover) Round(ctx context.Context, limit int) (active bool) {
 	return len(m.moves) > 0
 }
 
-// spaceRequestToStart is the job's claim to the disk that was assigned to it. It counts only on relatives that are there already.
+// spaceRequestToStart returns the move's request for space on the disk that was assigned to it. It deducts shared
+// blocks only if a copy of the same family is on that disk already.
 func (j *transfer) spaceRequestToStart(forecast *reservation.Forecast) reservation.SpaceRequest {
 	if slices.Contains(j.Family.On, j.to) {
 		return j.beside(j.spaceRequest(j.failedOn), j.to, forecast)
@@ -162,7 +167,7 @@ func (j *transfer) spaceRequestToStart(forecast *reservation.Forecast) reservati
 	return only(j.spaceRequest(j.failedOn), j.to, forecast)
 }
 
-// assignLocked plans the disk of a waiting job. It reports whether the move could start.
+// assignLocked chooses the target disk of a waiting move. It reports whether the move could start.
 func (m *Mover) assignLocked(j *transfer, p *planning) bool {
 	if j.Unreadable == "" {
 		j.readableAt = m.Clock()
@@ -176,14 +181,15 @@ func (m *Mover) assignLocked(j *transfer, p *planning) bool {
 		}
 		j.to, j.noDisk = p.take(&j.Copy, request)
 	}
-	if j.noDisk != nil && j.requestedDisk != "" { // the plan is out of date
+	if j.noDisk != nil && j.requestedDisk != "" { // the requested disk no longer fits, so give the move up
 		j.failure, j.failedAt = j.noDisk, m.Clock()
 	}
 	return j.noDisk == nil && j.Unreadable == ""
 }
 
-// beginRound collects the attempts that have ended; only here, so that no round sees the new disk together with the old
-// figures. It returns the disks to look at, and the moves so far.
+// beginRound collects the results of the attempts that have ended. Nothing else does, so that no round sees a copy's
+// new disk together with figures from before the move. It returns the disks whose copies the round must list, and the
+// moves so far.
 func (m *Mover) beginRound(draining []string) (sources []string, known []*transfer) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -216,7 +222,8 @@ func (m *Mover) collectLocked(j *transfer, st jobs.State) {
 
 func (j *transfer) givenUp() bool { return j.requestedDisk != "" && j.failure != nil }
 
-// updateLocked adds and removes moves, and returns those that wait.
+// updateLocked adds a move for each copy on a draining disk, and cancels or drops the moves that are no longer wanted.
+// It returns the moves that wait to start.
 func (m *Mover) updateLocked(copies []Copy, draining []string, known []*transfer) (waiting []*transfer) {
 	wanted := map[*transfer]bool{}
 	for _, c := range copies {
@@ -244,7 +251,8 @@ func (m *Mover) updateLocked(copies []Copy, draining []string, known []*transfer
 			m.dropLocked(j.ID)
 		}
 	}
-	// A copy that is leaving the server must not take the place of one that was to stay.
+	// Moves for which no disk fitted come last, because their copies are leaving the server, and must not take the
+	// space of a copy that was to stay.
 	slices.SortStableFunc(waiting, func(a, b *transfer) int { return cmp.Compare(a.leaves(), b.leaves()) })
 	return waiting
 }
@@ -301,8 +309,8 @@ func (m *Mover) startLocked(j *transfer, request reservation.SpaceRequest) bool 
 	return started
 }
 
-// move books the space that the round has planned, and moves the copy. A canceled move returns its space at once, even
-// if it is stuck.
+// move reserves the space that Round has planned, and moves the copy. A canceled move releases its reservation at once,
+// even if it is stuck.
 func (m *Mover) move(ctx context.Context, c Copy, request reservation.SpaceRequest, written *atomic.Int64) error {
 	key := reservation.Key("move", c.ID)
 	ownFraction := float64(request.Bytes) / float64(max(1, c.DataBytes)) // written also counts the blocks that are shared

@@ -9,7 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Step 1 of a move: which disk takes which copy? This file is pure.
+// Step 1 of a move between disks (see doc.go): chooses the target disk of each copy. This file is pure.
 
 // Copy is a volume's image on one of this server's disks.
 type Copy struct {
@@ -17,7 +17,8 @@ type Copy struct {
 	Name, Disk           string
 	Tags                 []string
 	SizeBytes, DataBytes int64
-	// Beside lists the disks that share a drive with Disk. A drain is meant to empty that drive, so they come last.
+	// Beside lists the disks that share a drive with Disk. They are the last choice as targets, because a drain is
+	// meant to empty that drive.
 	Beside []string
 	// Family is zero unless the copy could share blocks with another one on this server.
 	Family Family
@@ -27,20 +28,22 @@ type Copy struct {
 	Silent bool
 }
 
-// spaceRequest asks for another disk. It takes one of those to avoid only if no other fits.
+// spaceRequest returns the copy's request for space on another disk. The request gets a disk in avoid or c.Beside only
+// if no other disk fits.
 func (c *Copy) spaceRequest(avoid []string) reservation.SpaceRequest {
 	return reservation.SpaceRequest{Volume: c.ID, Request: placement.Request{Tags: c.Tags, Bytes: c.DataBytes, SizeBytes: c.SizeBytes}, Except: []string{c.Disk}, Avoid: slices.Concat(avoid, c.Beside)}
 }
 
-// Family describes the copies that descend from one volume by cloning, as one of them sees them.
+// Family describes the copies that descend from one volume by cloning, and so may share blocks. Shared refers to the
+// Copy that holds this value.
 type Family struct {
-	ID         record.VolumeID // the same for all of them
+	ID         record.VolumeID // the same for all copies of the family
 	Shared     float64         // the fraction of this copy's data that it shares with other files
-	On         []string        // the disks that have one of them
+	On         []string        // the disks that have a copy of the family
 	Reflinking []string        // the disks on which files can share blocks
 }
 
-// only narrows a claim to one disk of the sheet.
+// only narrows a space request to one disk, by excluding all other disks of the forecast.
 func only(c reservation.SpaceRequest, disk string, forecast *reservation.Forecast) reservation.SpaceRequest {
 	c.Except = slices.Clone(c.Except)
 	for _, d := range forecast.Disks() {
@@ -51,7 +54,8 @@ func only(c reservation.SpaceRequest, disk string, forecast *reservation.Forecas
 	return c
 }
 
-// beside narrows the copy's claim to a disk on which it finds a relative. The shared blocks then need no space.
+// beside narrows the copy's space request to a disk that has, or will get, another copy of its family. If that disk can
+// reflink, the shared blocks need no space.
 func (c *Copy) beside(request reservation.SpaceRequest, disk string, forecast *reservation.Forecast) reservation.SpaceRequest {
 	if slices.Contains(c.Family.Reflinking, disk) {
 		request.Bytes -= int64(c.Family.Shared * float64(request.Bytes))
@@ -59,7 +63,7 @@ func (c *Copy) beside(request reservation.SpaceRequest, disk string, forecast *r
 	return only(request, disk, forecast)
 }
 
-// planning charges a sheet with one move after the other.
+// planning plans one move after the other, and deducts the space of each from a forecast.
 type planning struct {
 	forecast *reservation.Forecast
 	coming   map[record.VolumeID][]string // by Family.ID: the disks to which its copies are going
@@ -69,14 +73,15 @@ func newPlanning(forecast *reservation.Forecast) *planning {
 	return &planning{forecast: forecast, coming: map[record.VolumeID][]string{}}
 }
 
-// expect notes that a copy is going to a disk.
+// expect notes that a copy is going to a disk, so that the other copies of its family can follow it.
 func (p *planning) expect(c *Copy, disk string) {
 	if id := c.Family.ID; !id.IsZero() && !slices.Contains(p.coming[id], disk) {
 		p.coming[id] = append(p.coming[id], disk)
 	}
 }
 
-// take chooses the disk for a copy's claim. A copy that shares blocks follows its relatives, if it fits there.
+// take chooses the disk for a copy's space request, and charges the forecast. A copy that shares blocks goes to a disk
+// that has or will get other copies of its family, if it fits there.
 func (p *planning) take(c *Copy, request reservation.SpaceRequest) (disk string, err error) {
 	for _, disk := range slices.Concat(c.Family.On, p.coming[c.Family.ID]) {
 		if c.Family.Shared == 0 || !slices.Contains(c.Family.Reflinking, disk) || slices.Contains(request.Avoid, disk) {
@@ -93,7 +98,8 @@ func (p *planning) take(c *Copy, request reservation.SpaceRequest) (disk string,
 	return to.Name, err
 }
 
-// largestFirst sorts copies so that small ones fill the gaps. The data grows, so it would not give a stable order.
+// largestFirst sorts copies by descending size, so that the small ones fill the gaps. It does not sort by DataBytes,
+// because the data grows, and the order would not be stable.
 func largestFirst(copies []Copy) {
 	slices.SortFunc(copies, func(a, b Copy) int { return cmp.Or(cmp.Compare(b.SizeBytes, a.SizeBytes), cmp.Compare(a.Name, b.Name)) })
 }
@@ -107,13 +113,14 @@ type Status struct {
 	DataBytes int64           `json:"data_bytes"`
 	Requested bool            `json:"ordered,omitempty"` // by Mover.Request, not by a drain
 	Running   bool            `json:"running,omitempty"`
-	// Obstacle is why no disk fits, or why the move keeps failing. The copy of a drain must then leave the server.
+	// Obstacle is why no disk fits, or why the move keeps failing. If the copy's disk is being drained, the copy must
+	// then leave the server.
 	Obstacle    string `json:"obstacle,omitempty"`
 	LeftSeconds int64  `json:"left_seconds,omitempty"`
 }
 
-// Plan returns the moves that would empty the disks of the copies. Each accounts for the space of the earlier ones,
-// and one that is under way has its space already.
+// Plan returns the moves that would empty the disks of the copies. Each planned move accounts for the space of the
+// earlier ones. A move that is under way is not charged again, because it has reserved its space already.
 func Plan(forecast *reservation.Forecast, copies []Copy, moves []Status) (plan []Status) {
 	copies = slices.Clone(copies)
 	largestFirst(copies)

@@ -10,9 +10,10 @@ import (
 )
 
 // Comes from: an image that was deleted while it is open. Does: moves it to a new file under its old path, without
-// waiting for a turn. Goes to: move.go.
+// queuing behind other moves. Goes to: move.go.
 
-// Save returns nil once img uses the twin. It discards the twin in any case. It gives up if fewer than marginBytes stay free.
+// Save copies an open image whose file was deleted to twin, a new file for the same path, and returns nil once img uses
+// that file. It calls twin.Discard in any case. It gives up if fewer than marginBytes stay free.
 func Save(ctx context.Context, img *image.Image, twin *image.Twin, gate *pacer.Gate, marginBytes int64, patience time.Duration) error {
 	t := saving{img, twin, marginBytes}
 	defer t.Close()

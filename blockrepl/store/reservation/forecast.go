@@ -10,44 +10,47 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the book. Does: chooses the disk for a claim, and charges it. This file is pure.
+// Comes from: the Ledger. Does: chooses the disk for a space request, and deducts the space from a copy of the ledger.
+// This file is pure.
 
 // SpaceRequest asks for a disk, and for space on it.
 type SpaceRequest struct {
 	// Volume is the volume whose copy needs the space, or zero if the bytes belong to no image.
 	Volume record.VolumeID
-	// Request has the size to promise and the bytes to come, and what the disk must offer.
+	// Request has the volume's size, the bytes that will be written, and the requirements on the disk.
 	placement.Request
-	// On, if not "", names the disk. The claim then gets that disk without any check.
+	// On, if not "", names the disk. The request then gets that disk without any check.
 	On string
-	// Except lists disks that it must not get, and Avoid those that it gets only if no other fits.
+	// Except lists disks that the request must not get. Avoid lists disks that it gets only if no other disk fits.
 	Except, Avoid []string
-	// Insist is set if the image is made in any case. It gets a disk with space for its whole size, or else the one
-	// with the most. Tags that no disk has do not count.
+	// Insist is set if the image will be created even if no disk fits. The request gets a disk with space for its whole
+	// size, or else the disk with the most space. Tags that no disk has are ignored.
 	Insist bool
-	// Accept, if not nil, may refuse the grant. It runs under the book's lock.
+	// Accept, if not nil, may refuse the grant. It runs under the ledger's lock.
 	Accept func(Grant) error
 
-	// Arrived, if not nil, returns how many of the bytes are on the disk by now. By default those are the bytes of
-	// the volume's image, once that is on the disk. It may wait a moment.
+	// Arrived, if not nil, returns how many of the requested bytes are on the disk by now. If it is nil, the ledger
+	// uses the bytes of the volume's image, once the image is on that disk. Arrived may block briefly.
 	Arrived func() int64
-	// Lease, if not zero, ends the entry after that time, in case its owner has died.
+	// Lease, if not zero, ends the reservation after that time, in case its owner has died.
 	Lease time.Duration
 }
 
 // Grant is the answer to a SpaceRequest.
 type Grant struct {
-	// Disk is the disk before the claim.
+	// Disk is the chosen disk, with its figures from before the request.
 	placement.Disk
-	// PromisedBytes is the sum of the full sizes on it. Unlike SizeBytes, it counts each clone in full.
+	// PromisedBytes is the sum of the full sizes of the volumes on the disk. Unlike SizeBytes, it counts each clone in
+	// full.
 	PromisedBytes int64
-	// OwnBytes is the size that the claim's volume was promised there before. The other figures omit it.
+	// OwnBytes is the size that the requesting volume was already promised on the disk. The other figures omit it.
 	OwnBytes int64
 	// ComingBytes is how much other work has yet to write to the disk's file system.
 	ComingBytes int64
 }
 
-// Forecast is a copy of the book at one moment. A plan charges it, and changes nothing else.
+// Forecast is a copy of the Ledger at one moment. A plan tries its space requests on a Forecast, which reserves
+// nothing.
 type Forecast struct {
 	rows       []row
 	serverTags []string
@@ -58,7 +61,7 @@ type row struct {
 	fileSystem uint64
 }
 
-// Disks returns the disks for images, less the space that is booked.
+// Disks returns the disks for images, with the reserved space deducted.
 func (s *Forecast) Disks() (list []placement.Disk) {
 	for i := range s.rows {
 		if s.rows[i].Name != Journal {
@@ -68,7 +71,7 @@ func (s *Forecast) Disks() (list []placement.Disk) {
 	return list
 }
 
-// Coming returns how many bytes have yet to arrive on the file system of a disk.
+// Coming returns how many reserved bytes have yet to be written to the file system of a disk.
 func (s *Forecast) Coming(disk string) int64 {
 	if r := s.find(disk); r != nil {
 		return r.ComingBytes
@@ -83,7 +86,8 @@ func (s *Forecast) find(disk string) *row {
 	return nil
 }
 
-// Take chooses the disk for a claim, and charges it. The error is a *placement.NoDiskError, or that of SpaceRequest.Accept.
+// Take chooses the disk for a space request, and deducts the space from the forecast. The error is a
+// *placement.NoDiskError, or that of SpaceRequest.Accept.
 func (s *Forecast) Take(c SpaceRequest) (Grant, error) {
 	name, err := s.choose(c)
 	if err != nil {
@@ -103,7 +107,8 @@ func (s *Forecast) Take(c SpaceRequest) (Grant, error) {
 	return grant, nil
 }
 
-// charge promises a size on a disk, and deducts the coming bytes from all disks of its file system.
+// charge adds sizeBytes to the sizes promised on a disk, and deducts comingBytes from the free space of all disks on
+// its file system.
 func (s *Forecast) charge(on *row, sizeBytes, comingBytes int64) {
 	on.SizeBytes += sizeBytes
 	on.PromisedBytes += sizeBytes
@@ -135,7 +140,8 @@ func without(disks []placement.Disk, names []string) []placement.Disk {
 	return slices.DeleteFunc(slices.Clone(disks), func(d placement.Disk) bool { return slices.Contains(names, d.Name) })
 }
 
-// insist is placement.ChooseDisk for SpaceRequest.Insist. After each refusal it drops one requirement, and tries again.
+// insist chooses the disk for a request with SpaceRequest.Insist. Each time placement.ChooseDisk refuses, insist lowers
+// the requested bytes or drops the tags, and tries again.
 func insist(disks []placement.Disk, serverTags []string, q placement.Request) (placement.Disk, error) {
 	q.Bytes = q.SizeBytes
 	q.Heal = true
@@ -155,5 +161,5 @@ func insist(disks []placement.Disk, serverTags []string, q placement.Request) (p
 	}
 }
 
-// Key returns the name of an entry, from the kind of work and its subject.
+// Key returns the key of a reservation for Ledger.Take, made from the kind of work and its subject.
 func Key(work string, of any) string { return fmt.Sprint(work, " ", of) }

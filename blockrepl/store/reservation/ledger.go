@@ -1,19 +1,21 @@
 // Package reservation is a server's one account of the disk space that it has promised.
 //
-// Whatever will put an image or old contents on a disk gets the disk and the bytes in one call, Ledger.Take, and
-// returns them when it ends. So no two pieces of work count on the same bytes. A plan makes the same call on a Forecast.
+// Any work that will put an image or a snapshot's old contents on a disk gets the disk and the bytes in one call,
+// Ledger.Take, and returns them when it ends. So no two pieces of work count on the same bytes. A plan makes the same
+// call on a Forecast.
 //
 //	work                                   takes                               ends by
 //	create, clone, resize, restore         the size                            Keep, or Return if it fails
 //	member add, rebuild                    the size, and the master's data     the same
 //	heal, drain, balance                   the same                            Return
 //	any other resync                       the master's data, by Expect        itself
-//	the draft of a clone                   the source's data, unless shared    Return
+//	the staging image of a clone           the source's data, unless shared    Return
 //	the fetch of a snapshot                its old contents, on Journal        Return
 //
-// The book is not stored. After a restart, the work that continues takes its space again.
+// The ledger is not stored. After a restart, the work that continues reserves its space again.
 //
-// It does not book the writes of clients, since volumes are thin. Package space makes those wait when a disk is full.
+// The ledger reserves nothing for the writes of clients, because volumes are thin. Package space makes those writes wait
+// when a disk is full.
 package reservation
 
 import (
@@ -29,13 +31,14 @@ import (
 const (
 	// Journal names the journal's file system, for SpaceRequest.On. No disk can have that name.
 	Journal = "~journal"
-	// keptTime is how long a kept entry waits for its copy to appear on the disk, or to grow.
+	// keptTime is how long a reservation lasts after Keep or Expect while it waits for its copy to appear on the disk,
+	// or to grow.
 	keptTime = 2 * time.Minute
-	// entriesMax bounds the entries. Further claims get ErrTooMany.
+	// entriesMax bounds the reservations of a Ledger. Further requests get ErrTooMany.
 	entriesMax = 4096
 )
 
-// ErrTooMany is returned if the book is full.
+// ErrTooMany is returned if the ledger already holds the maximum number of reservations.
 var ErrTooMany = errors.New("disk space is reserved for too many commands and moves; try again")
 
 // Server is the server whose disks a Ledger accounts for.
@@ -55,7 +58,7 @@ type Disk struct {
 
 // Copy is a volume that runs on the server.
 type Copy struct {
-	Volume               record.VolumeID // zero while a [[volume]] table is creating the volume
+	Volume               record.VolumeID // zero while a [[volume]] section of the configuration is creating the volume
 	Disk                 string          // "" for a witness, and for an image that the operator has placed
 	SizeBytes, UsedBytes int64           // UsedBytes may lag by seconds
 	Complete             bool            // it has all the volume's data
@@ -63,8 +66,8 @@ type Copy struct {
 
 // Ledger holds the space that one server has granted. It is safe for concurrent use.
 type Ledger struct {
-	// CopyOf returns the copy of one volume, or false if that does not run here. It does not block. If it is set, the
-	// server must call Changed, and the book then does not read all copies for each claim.
+	// CopyOf returns the copy of one volume, or false if the volume does not run here. It does not block. If CopyOf is
+	// set, the server must call Changed, and the ledger then does not read all copies for each request.
 	CopyOf func(record.VolumeID) (Copy, bool)
 
 	server Server
@@ -72,7 +75,7 @@ type Ledger struct {
 
 	mu      sync.Mutex // guards entries, their fields and tally; never held while blocking
 	entries map[string]*entry
-	tally   *tally // nil before the first claim
+	tally   *tally // nil before the first request
 
 	changes changes
 }
@@ -89,7 +92,7 @@ func New(server Server, clock func() time.Duration) *Ledger {
 	return &Ledger{server: server, clock: clock, entries: map[string]*entry{}}
 }
 
-// Forecast returns the disks as a claim for the volume would find them. The volume may be zero.
+// Forecast returns the disks as a space request for the volume would find them. The volume may be zero.
 func (b *Ledger) Forecast(volume record.VolumeID) *Forecast {
 	m := b.measure(volume)
 	b.mu.Lock()
@@ -97,8 +100,8 @@ func (b *Ledger) Forecast(volume record.VolumeID) *Forecast {
 	return b.forecastLocked(m, volume)
 }
 
-// Take chooses a disk for a claim, and books the space under key until Return or Keep. It replaces an earlier entry
-// of that key.
+// Take chooses a disk for a space request, and reserves the space under key until Return or Keep. It replaces an
+// earlier reservation with that key.
 func (b *Ledger) Take(key string, c SpaceRequest) (Grant, error) {
 	m := b.measure(c.Volume)
 	b.mu.Lock()
@@ -119,7 +122,7 @@ func (b *Ledger) Take(key string, c SpaceRequest) (Grant, error) {
 	return grant, nil
 }
 
-// Return ends an entry, if there is one.
+// Return ends the reservation with that key, if there is one.
 func (b *Ledger) Return(key string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -129,8 +132,8 @@ func (b *Ledger) Return(key string) {
 	delete(b.entries, key)
 }
 
-// Keep is Return for work whose copy has yet to grow or fill. The entry then ends by itself, once the copy has its
-// size and its data, or is gone. The volume must run here by now.
+// Keep replaces Return for work that has ended, but whose copy has yet to grow or receive its data. The reservation
+// then ends by itself, once the copy has its size and its data, or is gone. The volume must run on this server by now.
 func (b *Ledger) Keep(key string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -140,7 +143,8 @@ func (b *Ledger) Keep(key string) {
 	}
 }
 
-// Expect books the data of a resync that runs already, and so cannot be refused. The entry ends like a kept one.
+// Expect reserves space for the data of a resync that runs already, and so cannot be refused. The reservation ends by
+// itself, as after Keep.
 func (b *Ledger) Expect(volume record.VolumeID, disk string, bytes int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -149,13 +153,13 @@ func (b *Ledger) Expect(volume record.VolumeID, disk string, bytes int64) {
 	}
 }
 
-// Reserved is the space that is booked for a volume.
+// Reserved describes the space that is reserved for a volume.
 type Reserved struct {
 	Disk string
 	Data bool // data is expected, beside the promise of a size
 }
 
-// ReservedByVolume returns the volumes for which space is booked.
+// ReservedByVolume returns the volumes for which space is reserved.
 func (b *Ledger) ReservedByVolume() map[record.VolumeID]Reserved {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -172,14 +176,15 @@ func (b *Ledger) ReservedByVolume() map[record.VolumeID]Reserved {
 	return all
 }
 
-// measurement is the part of a sheet that takes I/O.
+// measurement holds the inputs of a Forecast that take I/O to read, so that they are read outside the ledger's lock.
 type measurement struct {
 	disks      []Disk
 	serverTags []string
 	arrived    map[*entry]int64
 }
 
-// measure reads the progress before the free space. Bytes that arrive in between then count twice, rather than not at all.
+// measure reads how many bytes of each reservation have arrived, and only then the free space of the disks. In that
+// order, bytes that are written in between count twice, rather than not at all.
 func (b *Ledger) measure(volume record.VolumeID) (m measurement) {
 	m.arrived = map[*entry]int64{}
 	b.mu.Lock()
@@ -189,41 +194,41 @@ func (b *Ledger) measure(volume record.VolumeID) (m measurement) {
 		}
 	}
 	b.mu.Unlock()
-	for e := range m.arrived { // its claim never changes
+	for e := range m.arrived { // no lock is needed: an entry's SpaceRequest never changes
 		m.arrived[e] = e.Arrived()
 	}
 	m.disks, m.serverTags = b.server.Disks(volume)
 	return m
 }
 
-// tidyLocked drops the entries that have ended.
+// tidyLocked drops the reservations that have expired, and the kept ones whose copy is gone or has its size and data.
 func (b *Ledger) tidyLocked(copies map[record.VolumeID]Copy) {
 	now := b.clock()
 	maps.DeleteFunc(b.entries, func(_ string, e *entry) bool {
 		c, runs := copies[e.Volume]
 		if e.kept && e.fills(c) {
-			return false // for as long as its resync takes
+			return false // the reservation stays for as long as the resync takes
 		}
 		return e.until != 0 && now > e.until || e.kept && (!runs || c.Disk == e.disk && c.SizeBytes >= e.SizeBytes)
 	})
 }
 
-// fills reports whether the entry books data for the copy c, which has yet to receive it.
+// fills reports whether the entry reserves space for data that the copy c has yet to receive.
 func (e *entry) fills(c Copy) bool { return e.Bytes > 0 && c.Disk == e.disk && !c.Complete }
 
-// missing returns how many of the entry's bytes have yet to arrive. c is its volume's copy.
+// missing returns how many of the reserved bytes have yet to be written. c is the copy of the entry's volume.
 func (e *entry) missing(c Copy, arrived int64) int64 {
 	switch {
 	case e.Arrived != nil || c.Disk != e.disk:
 		return max(0, e.Bytes-arrived)
-	case c.Complete: // it may take less space than its source
+	case c.Complete: // a complete copy may take less space than its source
 		return 0
 	}
 	return max(0, e.Bytes-c.UsedBytes)
 }
 
-// forecastLocked charges a sheet with all copies and entries but those of the given volume. It reads the copies under the
-// lock, so that a volume that is being created counts exactly once.
+// forecastLocked returns a Forecast that accounts for all copies and reservations, except those of the given volume. It
+// reads the copies under the lock, so that a volume that is being created counts exactly once.
 func (b *Ledger) forecastLocked(m measurement, volume record.VolumeID) *Forecast {
 	tally := b.tallyLocked(volume)
 	copies := tally.copies
@@ -233,7 +238,7 @@ func (b *Ledger) forecastLocked(m measurement, volume record.VolumeID) *Forecast
 		volume record.VolumeID
 		disk   string
 	}
-	sizes := map[place]int64{} // the largest of a volume's entries
+	sizes := map[place]int64{} // the largest size that is reserved for a volume on a disk
 	sizeAt := func(at place) int64 {
 		if c := copies[at.volume]; c.Disk == at.disk {
 			return max(sizes[at], c.SizeBytes)
@@ -249,7 +254,7 @@ func (b *Ledger) forecastLocked(m measurement, volume record.VolumeID) *Forecast
 		}
 		r.PromisedBytes = others.promisedBytes
 		r.SizeBytes = r.PromisedBytes
-		if d.UsedBytes > 0 && d.Overcommit == 0 { // the disk counts blocks that clones share once, but a limit does not
+		if d.UsedBytes > 0 && d.Overcommit == 0 { // count blocks that clones share once, unless an overcommit limit applies
 			r.SizeBytes = min(r.SizeBytes, d.UsedBytes+others.unwrittenBytes)
 		}
 		s.rows = append(s.rows, r)

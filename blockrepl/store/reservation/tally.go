@@ -7,14 +7,15 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the server's copies. Does: keeps their sums for each disk, so that a claim costs the same among any
-// number of volumes. Goes to: each Forecast.
+// Comes from: the server's copies. Does: caches their total sizes for each disk, so that a space request costs the same
+// however many volumes there are. Goes to: each Forecast.
 
-// recountAfter is how long each copy lets the tally last, so a tally of 1000 copies lasts half a minute. The sizes are
-// exact meanwhile. Only the used bytes of the copies without an entry lag, and those merely rank the disks.
+// recountAfter, multiplied by the number of copies, is how long a tally is used before all copies are read again: half
+// a minute for 1000 copies. The sizes stay exact meanwhile. Only the used bytes of the copies without a reservation
+// lag, and those merely rank the disks.
 const recountAfter = 30 * time.Millisecond
 
-// tally holds the copies, and their sums by disk.
+// tally caches the server's copies, and their total sizes on each disk.
 type tally struct {
 	copies map[record.VolumeID]Copy // without those that have no id
 	disks  map[string]sum
@@ -35,7 +36,7 @@ func newTally(list []Copy, now time.Duration) *tally {
 	t := &tally{copies: make(map[record.VolumeID]Copy, len(list)), disks: map[string]sum{}, until: now + time.Duration(len(list))*recountAfter}
 	for _, c := range list {
 		t.add(c)
-		if c.Volume.IsZero() { // once it has an id, it would count twice
+		if c.Volume.IsZero() { // do not reuse this tally: the copy would count twice once it has an id
 			t.until = now
 		}
 	}
@@ -86,8 +87,8 @@ func (c *changes) take() map[record.VolumeID]bool {
 	return taken
 }
 
-// tallyLocked brings the tally up to date. It reads the copies that have changed or have an entry, and that of the given
-// volume, which may be zero.
+// tallyLocked brings the tally up to date, and returns it. It reads all copies if the tally has expired. Otherwise it
+// reads only the copies that have changed or have a reservation, and the copy of the given volume, which may be zero.
 func (b *Ledger) tallyLocked(volume record.VolumeID) *tally {
 	changed := b.changes.take()
 	if b.CopyOf == nil || b.tally == nil || b.clock() >= b.tally.until || changed[record.VolumeID{}] {

@@ -19,7 +19,7 @@ import (
 
 // Volume is an Account's view of its volume. No method may block.
 type Volume interface {
-	// Applied returns the last number in the image.
+	// Applied returns the number of the last record that was applied to the image.
 	Applied() record.Seq
 	// Space reports the available space to the state machine.
 	Space(replica.Space)
@@ -51,17 +51,17 @@ type Account struct {
 	volume Volume
 	image  Image // nil if this server has none
 	full   [parts]atomic.Bool
-	asked  record.Seq // applied number at the last refresh, or neverAsked; owned by the Watch
+	asked  record.Seq // the applied record number at the last refresh, or neverAsked; owned by the Watch
 
 	// Guarded by w.mu.
 	dir      string // the image's directory
-	reported bool   // the volume has received last
+	reported bool   // the volume has been told the value in the field last
 	last     replica.Space
-	missedAt int              // the check before which a write to the image last ran out of space
+	missedAt int              // the value of w.checks when a write last ran out of space
 	still    *image.SpaceNeed // how much the image can still grow, as of the last refresh
 }
 
-// neverAsked differs from every applied number.
+// neverAsked is the value of Account.asked before the first refresh. It differs from every applied record number.
 const neverAsked = record.Seq(math.MaxUint64)
 
 // Add registers a volume and returns its Account. img, which may be nil, is an image in the directory or the thin
@@ -90,7 +90,7 @@ func (r *Account) Close() {
 	r.w.accounts = slices.DeleteFunc(r.w.accounts, func(o *Account) bool { return o == r })
 }
 
-// Now checks and returns the available space.
+// Now measures and returns the space that is available to the volume.
 func (r *Account) Now() replica.Space {
 	r.refresh()
 	now, _ := r.w.freeOf(r, newCheckCache())
@@ -122,15 +122,15 @@ func (r *Account) Left(size int64) int64 {
 // Full reports whether a part waits for space.
 func (r *Account) Full(p Part) bool { return r.full[p].Load() }
 
-// Missing records that a write ran out of space, and notifies the state machine without waiting for the next
-// check.
+// Missing records that a write to the journal or the image ran out of space. It notifies the operator the first time,
+// and tells the state machine at once, without waiting for the next check.
 func (r *Account) Missing(p Part, err error) {
 	if !r.full[p].Swap(true) {
 		r.volume.Full(p, err)
 	}
 	r.w.mu.Lock()
 	now := r.last
-	// the next check must report again
+	// The next check must report the space again, even if it has not changed.
 	r.reported = false
 	r.missedAt = r.w.checks
 	r.w.mu.Unlock()
@@ -138,8 +138,8 @@ func (r *Account) Missing(p Part, err error) {
 	r.volume.Space(now)
 }
 
-// refusing returns the directory of a part that keeps running out of space, or "". A write to the image that is no longer
-// retried has been given up.
+// refusing returns the directory of the journal or the image if writes to it keep running out of space, and otherwise
+// "". A write to the image that was not retried within retryChecks has been given up, and does not count.
 func (r *Account) refusing() string {
 	r.w.mu.Lock()
 	defer r.w.mu.Unlock()
@@ -152,15 +152,16 @@ func (r *Account) refusing() string {
 	return ""
 }
 
-// Found records that a write succeeded.
+// Found records that a write to the journal or the image succeeded. If that part was out of space, Found clears the
+// flag and notifies the operator.
 func (r *Account) Found(p Part) {
 	if r.full[p].Load() && r.full[p].Swap(false) {
 		r.volume.Full(p, nil)
 	}
 }
 
-// Await retries do until it no longer fails for lack of space, or ctx ends. A failed change may be partly
-// applied, and the image cannot be read until it is complete.
+// Await retries do, a change to the image, until it no longer fails for lack of space or ctx ends. A failed change may
+// be partly applied, and the image cannot be read until the change is complete.
 func (r *Account) Await(ctx context.Context, do func() error) error {
 	for {
 		err := do()

@@ -18,11 +18,11 @@ func ImageReserve(total int64) int64 {
 	return min(max(total/8, 4*replica.SpaceReserve), imageReserveMost)
 }
 
-// Needs sums the demands on one file system, in bytes.
+// Needs adds up the free space that the journal and the images need on one file system, in bytes.
 type Needs struct {
 	Total   int64 // its size
 	Journal bool  // the journal is there
-	Ballast int64 // the ballast's current size
+	Ballast int64 // the current size of the journal's ballast file
 	Left    int64 // how much the images can still grow
 	Spare   int64 // extra space for overwriting allocated blocks; see image.SpaceNeed
 }

@@ -7,25 +7,27 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 )
 
-// Comes from: each check of the Watch. Does: asks a file system that is running low for the blocks that it has only set
-// aside, before anything is given up and before it counts as full. Goes to: the file system; a later check sees the gain.
+// Comes from: each check of the Watch. Does: asks a file system that is running low to free the blocks that it has set
+// aside but not used, before any data is deleted and before the disk counts as full. Goes to: the file system; a later
+// check sees the gain.
 
-// releaseChecks is the number of checks between two requests for one directory.
+// releaseChecks is the number of checks between two requests to free the set-aside blocks of one directory.
 const releaseChecks = 8
 
-// releases tracks the requests. Each runs in a goroutine of its own, so a disk that hangs delays no check and costs one
-// goroutine.
+// releases tracks the requests that a file system free its set-aside blocks. Each request runs in a goroutine of its
+// own, so a disk that hangs delays no check and costs one goroutine.
 type releases struct {
 	mu   sync.Mutex
 	last map[string]*release // by directory
 }
 
 type release struct {
-	check   int // that started it
+	check   int // the number of the check that started the request
 	running bool
 }
 
-// start calls do for each directory, unless that was done recently.
+// start calls do in a new goroutine for each directory. It skips a directory whose last call still runs, or began fewer
+// than releaseChecks checks ago.
 func (r *releases) start(dirs []string, check int, do func(dir string)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -48,7 +50,9 @@ func (r *releases) start(dirs []string, check int, do func(dir string)) {
 	}
 }
 
-// low returns the directories, of the journal and of images, with less free space than history leaves.
+// low returns the directories of the journal and of images that are running low on space. The threshold is
+// reclaim.Disk.Ample, below which history is deleted, and for images at least twice imageReserveMost. Thin pools are
+// left out.
 func (w *Watch) low(seen *checkCache) (dirs []string) {
 	d := w.JournalDisk()
 	if d.Free < d.Ample() {

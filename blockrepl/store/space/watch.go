@@ -25,12 +25,12 @@ import (
 const (
 	// Every is the interval between checks of the free space, and between retries of a write that found none.
 	Every = 250 * time.Millisecond
-	// step is the smallest change of free space that is reported, in bytes. With much free space the
-	// threshold is 1/stepDivisor of it, or every check would wake all of a server's 1,000 volumes. A volume
-	// that is being written gets every result.
+	// step is the smallest change of free space that is reported to a volume, in bytes. With much free space the
+	// threshold is 1/stepDivisor of that space, because every check would otherwise wake all of a server's 1,000
+	// volumes. A volume that is being written gets every result.
 	step        = 1 << 20
 	stepDivisor = 16
-	// idleChecks is the number of checks between two refreshes of an idle image.
+	// idleChecks is the number of checks after which an idle image is asked again how much it can still grow.
 	idleChecks = 8
 	// retryChecks is the number of checks within which a write that found no space is retried, even on a busy host.
 	retryChecks = 8
@@ -54,17 +54,18 @@ type Watch struct {
 	checks   int // checks so far; only Check changes it, under mu
 	// imageNeed is the reserve for the images that share the journal's file system, as of the last check.
 	imageNeed atomic.Int64
-	total     atomic.Int64 // the size of that file system
+	total     atomic.Int64 // the size of the journal's file system
 }
 
-// Check notifies the volumes whose available space has changed, and reports whether all file systems have ample
-// space. The server calls it at intervals of Every, or less often while that holds and all volumes rest.
+// Check notifies the volumes whose available space has changed, and reports whether all file systems have ample space.
+// The server calls it at intervals of Every, or less often while space is ample and all volumes are quiescent.
 func (w *Watch) Check() (ample bool) {
 	w.mu.Lock()
 	accounts := slices.Clone(w.accounts)
 	w.checks++
 	w.mu.Unlock()
-	// Read all applied numbers before measuring, so that the measurement covers at least those records.
+	// Read each volume's last applied record number before measuring, so that the measured space reflects at least
+	// those records.
 	at := make([]record.Seq, len(accounts))
 	for i, r := range accounts {
 		at[i] = r.volume.Applied()
@@ -79,7 +80,7 @@ func (w *Watch) Check() (ample bool) {
 	for i, r := range accounts {
 		now, takers := w.freeOf(r, seen)
 		now.Image.At = at[i]
-		if dir := r.refusing(); dir != "" && !now.Disk.Short() { // a quota, or metadata that has run out
+		if dir := r.refusing(); dir != "" && !now.Disk.Short() { // writes fail despite free space: a quota, or no room for metadata
 			now.Disk.Free = 0
 			now.Disk.Path = dir
 		}
@@ -102,12 +103,14 @@ func (w *Watch) JournalDisk() reclaim.Disk {
 	return reclaim.Disk{Free: free, Total: w.total.Load(), Reserve: reserve, Need: max(reserve, w.imageNeed.Load()) + replica.SpaceReserve}
 }
 
-// shouldReport reports whether now differs enough from the last report, and if so records it.
+// shouldReport reports whether the space in now differs enough from the last report to tell the volume. If so, it
+// stores now as the last report.
 func (r *Account) shouldReport(now *replica.Space, takers int64) bool {
 	r.w.mu.Lock()
 	defer r.w.mu.Unlock()
 	old := &r.last
-	// A record is charged against the space until a check has covered it, so always report a new At.
+	// Always report a new Image.At (the applied record number that the measurement covers), because the state machine
+	// deducts each record from the free space until a check has covered it.
 	if r.reported && now.Image.At == old.Image.At && !far(now.Free, old.Free, 1) && !far(now.Image.Bytes, old.Image.Bytes, takers) &&
 		!far(now.Disk.Free, old.Disk.Free, 1) { // status shows changes below the reserve too
 		return false
@@ -122,16 +125,18 @@ func far(a, b, takers int64) bool {
 	return a-b >= near || b-a >= near
 }
 
-// shareParts divides each image's share when several use one file system. The margin covers a slow image that
-// still has an earlier allowance in flight while the others have used theirs and received more.
+// shareParts is the factor by which each image's share of the free space is reduced when several images use one file
+// system. The margin covers a slow image that still has an earlier allowance in flight while the others have used
+// theirs and received more.
 const shareParts = 4
 
-// poolParts divides the share further in a thin pool, where a small write may allocate a whole chunk.
+// poolParts is a further factor by which an image's share of the free space is reduced in a thin pool, where a small
+// write may allocate a whole chunk.
 const poolParts = 4
 
-// share returns how much of a file system's space one image may use until the next check. The master delays
-// writes, without failing them, while more than the share minus SpaceReserve would be in flight. So all
-// images' writes in flight fit, except for one change of any size each, which the reserve covers.
+// share returns how much of a file system's free space one of takers images may use until the next check. The master
+// delays writes, without failing them, while more than the share minus SpaceReserve would be in flight. So the writes
+// in flight of all images fit, except for one change of any size for each image, which the reserve covers.
 func share(free, takers int64) int64 {
 	if takers > 1 {
 		takers *= shareParts
@@ -157,7 +162,7 @@ func isPool(place string) bool { return strings.HasPrefix(place, lvm.Prefix) }
 type checkCache struct {
 	free    map[string]int64  // by directory
 	demand  map[uint64]demand // by image.SpaceNeed.FileSystem
-	reserve map[uint64]int64  // likewise; the largest of any image
+	reserve map[uint64]int64  // by file system too; the largest reserve that any image needs
 }
 
 // demand is the number of images that can still grow on a file system, and their total growth.
@@ -175,7 +180,7 @@ func (w *Watch) freeOf(r *Account, seen *checkCache) (now replica.Space, takers 
 	// Report at least one byte, because peers read zero as unknown.
 	now.Free = max(1, free-reserve)
 	if r.image == nil || r.image.Device() {
-		now.Image.Bytes = boundless // all of it is allocated
+		now.Image.Bytes = boundless // a block device is fully allocated
 		return now, 1
 	}
 	w.mu.Lock()
@@ -202,7 +207,7 @@ func (w *Watch) freeOf(r *Account, seen *checkCache) (now replica.Space, takers 
 	r.image.KeepBlocks(still.Left == 0 && reserve < most && n < 2*most)
 	now.Image.Bytes = max(1, share(n-reserve, takers))
 	if still.Left == 0 && still.Spare == 0 {
-		now.Image.Bytes = boundless // overwritten in place
+		now.Image.Bytes = boundless // the image is overwritten in place, and needs no space
 	}
 	if n-reserve < now.Free {
 		now.Free = max(1, n-reserve)

@@ -11,20 +11,22 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: Images.Advance. Does: copies the source range by range, and puts the old contents back after each.
-// Goes to: the draft's image.
+// Comes from: Images.Advance. Does: copies the source's live image range by range. After each range it overwrites the
+// blocks that have changed since the snapshot with their old contents. Goes to: the staging image.
 
 const (
-	// windowBytes bounds one read of old contents. Changes that lie within it are read together.
+	// windowBytes bounds one read from the snapshot. Changed extents that lie within one such window are read together.
 	windowBytes = 1 << 20
-	// redoPoll is the pause while the source is redone after a restart, or trimmed in parts.
+	// redoPoll is the pause before the source is read again, while it replays its journal after a restart or applies a
+	// trim in parts.
 	redoPoll = 50 * time.Millisecond
 )
 
-// errTimeUp ends a call of Advance that has made progress, and used its time.
+// errTimeUp ends a call of Advance that has made progress and reached its time limit. The caller of Advance does not
+// see it.
 var errTimeUp = errors.New("the time of this call is up")
 
-// copying is one call of Advance.
+// copying is the state of one call of Advance.
 type copying struct {
 	*Images
 	*stagingImage
@@ -34,7 +36,7 @@ type copying struct {
 	until  time.Time
 }
 
-// copy advances d for about limit.
+// copy copies from the source into the staging image d for about the time limit, or until d is complete.
 func (ds *Images) copy(ctx context.Context, d *stagingImage, from Source, limit time.Duration) error {
 	c := &copying{ds, d, from, image.NewCopier(d.img, from.Image, d.thin), make([]byte, windowBytes), time.Now().Add(limit)}
 	defer c.copier.Close()
@@ -67,14 +69,16 @@ func (c *copying) ranges(ctx context.Context) error {
 			return err
 		}
 	}
-	// The source may have grown, and then its sum of a short last block covers more bytes.
+	// Read a short last block from the snapshot instead of copying it. The source may have grown, and its checksum of
+	// that block then covers more bytes.
 	return c.restore(ctx, []record.Extent{{Lo: c.done, Hi: size}})
 }
 
-// reach records that all bytes below off are final. That also happens within a range, because one hole of the
-// source may stand for all of the old contents.
+// reach records that all bytes of the staging image below off are final, and returns errTimeUp once the time limit has
+// passed. It is also called within a range, because one range may be a huge hole in the source for which all old
+// contents must be written.
 func (c *copying) reach(off int64) error {
-	if c.from.View.Gone() { // it may have missed changes
+	if c.from.View.Gone() { // a deleted snapshot may have missed changes of the source
 		return snapshot.ErrGone
 	}
 	c.done = off
@@ -84,7 +88,8 @@ func (c *copying) reach(off int64) error {
 	return nil
 }
 
-// next copies a range from off on in this draft's turn, and returns its end.
+// next copies one range of the source, starting at off, and returns the range's end. It holds rangeLock, so only one
+// staging image copies at a time.
 func (c *copying) next(ctx context.Context, off, end int64) (to int64, err error) {
 	if err := ctx.Err(); err != nil {
 		return 0, err
@@ -101,12 +106,14 @@ func (c *copying) next(ctx context.Context, off, end int64) (to int64, err error
 		to, err = c.copier.Next(off, end)
 		return err
 	})
-	// A client's request may need the source's lock several times, and must not lose it to a reflink each time.
+	// Pause for as long as the copier has held the source's lock. A client's request may need that lock several times,
+	// and must not wait for a reflink each time.
 	clock.Sleep(ctx, c.copier.Locked())
 	return to, err
 }
 
-// putBack restores the blocks of x that have changed since the snapshot. It must follow their copy.
+// putBack overwrites the blocks of x that the source has changed since the snapshot with their old contents. It must be
+// called after x was copied.
 func (c *copying) putBack(ctx context.Context, x record.Extent) error {
 	var window []record.Extent
 	for e, err := range c.from.View.ChangedWithin(x) {
@@ -126,7 +133,8 @@ func (c *copying) putBack(ctx context.Context, x record.Extent) error {
 	return c.restore(ctx, window)
 }
 
-// restore writes the old contents of one extent, or of several within windowBytes.
+// restore writes the snapshot's contents to the staging image, for one extent or for several that lie within
+// windowBytes.
 func (c *copying) restore(ctx context.Context, list []record.Extent) error {
 	if len(list) == 0 {
 		return nil
@@ -142,7 +150,7 @@ func (c *copying) restore(ctx context.Context, list []record.Extent) error {
 			return err
 		}
 		defer end()
-		if c.from.View.ReadAt(c.buf[:hi-lo], lo) == nil { // an error may concern a block in between
+		if c.from.View.ReadAt(c.buf[:hi-lo], lo) == nil { // else read each extent alone: the bad block may lie between them
 			var changes []image.Change
 			for _, x := range list {
 				changes = append(changes, image.Writes(c.buf[x.Lo-lo:x.Hi-lo], x.Lo, true)...)
@@ -165,7 +173,8 @@ func (c *copying) restore(ctx context.Context, list []record.Extent) error {
 	return nil
 }
 
-// restoreFront writes the old contents at the start of x, and returns their end. It reads no long run of zeroes.
+// restoreFront writes the snapshot's contents for the first part of x, and returns the end of that part. It trims a run
+// of zeroes instead of reading it.
 func (c *copying) restoreFront(ctx context.Context, x record.Extent) (to int64, err error) {
 	to, zero, err := c.from.View.Segment(x.Lo, x.Hi)
 	if err := errors.Join(err, ctx.Err()); err != nil {
@@ -183,7 +192,7 @@ func (c *copying) restoreFront(ctx context.Context, x record.Extent) (to int64, 
 	return to, c.apply(image.Writes(p, x.Lo, true), to)
 }
 
-// apply writes changes after which all bytes below end are final.
+// apply writes changes to the staging image, and records that all bytes below end are final.
 func (c *copying) apply(changes []image.Change, end int64) error {
 	if err := c.img.Apply(changes); err != nil {
 		return err

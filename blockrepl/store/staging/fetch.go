@@ -10,12 +10,13 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a clone whose member lacks the snapshot. Does: begins each range with the blocks of a relative, such as an
-// earlier clone of the same source, compares them with the snapshot on another server, and fetches those that differ.
-// Goes to: the draft's image, which so shares all other blocks with the relative.
+// Comes from: a clone, on a member that lacks the source's snapshot. Does: begins each range with the blocks of a
+// related local image (the relative), such as an earlier clone of the same source. It compares them with the snapshot
+// on another server, and fetches the blocks that differ. Goes to: the staging image, which so shares all other blocks
+// with the relative.
 //
-// The comparison reads the draft, not the relative. So the relative may change, be damaged or be removed at any time, and
-// need not be related at all: that only costs more fetching.
+// The comparison reads the staging image, not the relative. So the relative may change, be damaged or be removed at any
+// time, and need not be related at all: that only costs more fetching.
 
 // fetchGap is the longest run of equal bytes that is fetched along with its neighbours, to save a round trip.
 const fetchGap = 128 << 10
@@ -34,11 +35,11 @@ type RemoteSource struct {
 	Remote
 	Seq  record.Seq
 	Size int64
-	// Relative is an image of at least that size with which the draft can share blocks, or nil.
+	// Relative is a local image of at least Size bytes with which the staging image can share blocks, or nil.
 	Relative *image.Image
 }
 
-// Fetch is Advance for a server that lacks the snapshot.
+// Fetch is like Advance, but reads the snapshot from other servers, because this server lacks it.
 func (ds *Images) Fetch(ctx context.Context, o Spec, from RemoteSource, limit time.Duration) (done int64, err error) {
 	open := func(d *stagingImage) (err error) {
 		if from.Relative == nil {
@@ -63,16 +64,16 @@ func (ds *Images) Fetch(ctx context.Context, o Spec, from RemoteSource, limit ti
 	})
 }
 
-// fetching is one call of Fetch.
+// fetching is the state of one call of Fetch.
 type fetching struct {
 	copying
 	remote   RemoteSource
-	own      []byte // the draft's bytes in the current window
-	seeded   int64  // the relative's blocks were taken up to here
-	compares bool   // the other server can compare
+	own      []byte // the staging image's bytes in the current window
+	seeded   int64  // the relative's blocks were copied up to this offset
+	compares bool   // the other server can say which blocks differ
 }
 
-// step makes a run of zeroes, or one window, final.
+// step completes the next part of the staging image: a run of zeroes, or up to windowBytes of data.
 func (f *fetching) step(ctx context.Context) error {
 	zeroes, err := f.remote.Zeroes(ctx, f.done, f.remote.Size)
 	if err != nil {
@@ -92,7 +93,7 @@ func (f *fetching) step(ctx context.Context) error {
 	return err
 }
 
-// erase drops what the draft has taken from its relative in x.
+// erase trims x in the staging image, which may hold blocks there that were copied from the relative.
 func (f *fetching) erase(x record.Extent) error {
 	for stored, err := range f.img.Stored(x, 0) {
 		if err == nil {
@@ -105,7 +106,8 @@ func (f *fetching) erase(x record.Extent) error {
 	return nil
 }
 
-// seed takes the relative's blocks in x, and perhaps further ones. After a failure it leaves the relative alone.
+// seed copies or reflinks the relative's blocks in x, and perhaps further ones, into the staging image. After a failure
+// the fetch continues without the relative.
 func (f *fetching) seed(ctx context.Context, x record.Extent) {
 	blocks := f.remote.Size &^ (image.BlockBytes - 1)
 	for f.seeded = max(f.seeded, x.Lo); f.copier != nil && f.seeded < min(x.Hi, blocks); {
@@ -117,7 +119,7 @@ func (f *fetching) seed(ctx context.Context, x record.Extent) {
 	}
 }
 
-// correct fetches the blocks of x in which the draft differs from the snapshot.
+// correct fetches the blocks of x in which the staging image differs from the snapshot, and writes them.
 func (f *fetching) correct(ctx context.Context, x record.Extent) error {
 	if err := f.server.CheckSpace(f.img); err != nil {
 		return err
@@ -135,7 +137,7 @@ func (f *fetching) correct(ctx context.Context, x record.Extent) error {
 	wanted := []record.Extent{x}
 	if !hole && !damaged && f.compares {
 		differing, err := f.remote.Differing(ctx, own, x.Lo)
-		f.compares = err == nil // otherwise the bytes are compared, and the reads report a lasting error
+		f.compares = err == nil // after an error, fetch all bytes and compare here; the reads report a lasting error
 		if f.compares {
 			wanted = joinNear(differing)
 		}
@@ -164,7 +166,8 @@ func joinNear(list []record.Extent) (joined []record.Extent) {
 	return joined
 }
 
-// differences returns the changes that turn the bytes own, which lie at off, into wanted. They spare the equal blocks.
+// differences returns the changes that turn the bytes own, which lie at off, into wanted. The changes leave equal
+// blocks untouched.
 func differences(own, wanted []byte, off int64) (changes []image.Change) {
 	from := 0 // the start of a run of differing blocks
 	for at := 0; at < len(own); at += image.BlockBytes {

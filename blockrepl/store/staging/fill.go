@@ -10,30 +10,30 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the server that reads an archive, on any member. Does: applies its batches of changes, each once and in
-// the order of their numbers. Goes to: the draft's image.
+// Comes from: the server that reads an archive for a restore. Does: on each member, applies that server's batches of
+// changes, each once and in the order of their numbers. Goes to: the staging image.
 //
-// Batches name the volume of their order, and every run of a restore has its own. So a draft takes batches only from
-// the run that began it last, and is whole only if none of those is missing.
+// Each batch carries Spec.Volume, and every run of a restore uses another volume id. So a staging image accepts batches
+// only from the run that called Begin last, and is complete only if none of those batches is missing.
 
 var errNotBegun = errors.New("the restored image is lost, or another run of the restore has taken it over")
 
-// Progress describes a draft that is filled by batches.
+// Progress describes a staging image that a restore fills with batches.
 type Progress struct {
-	Volume record.VolumeID `json:"volume,omitzero"` // of its order; zero if there is no such draft
-	Note   string          `json:"note,omitempty"`  // the last that its filler has sent
+	Volume record.VolumeID `json:"volume,omitzero"` // as in the Spec; zero if there is no such staging image
+	Note   string          `json:"note,omitempty"`  // the last note that the restore has sent
 }
 
-// Start describes the beginning of a run.
+// Start describes how a run of a restore begins its staging image.
 type Start struct {
 	SizeBytes int64 `json:"size_bytes"`
-	DataBytes int64 `json:"data_bytes"` // the space to book
-	// Keep is the Progress.Volume of the draft to continue, or zero for an empty one.
+	DataBytes int64 `json:"data_bytes"` // the space to reserve
+	// Keep is the Progress.Volume of the staging image to continue, or zero to begin with an empty image.
 	Keep record.VolumeID `json:"keep,omitzero"`
 	Note string          `json:"note,omitempty"`
 }
 
-// Batch is a part of a draft's content.
+// Batch is a part of the content of a staging image, which a restore sends.
 type Batch struct {
 	Key, Volume record.VolumeID // as in the Spec
 	Number      uint64          // from 0
@@ -42,7 +42,7 @@ type Batch struct {
 	Last        bool
 }
 
-// Progress describes the draft of a key.
+// Progress returns how far a restore has got with the staging image of a key.
 func (ds *Images) Progress(ctx context.Context, key record.VolumeID) (Progress, error) {
 	d, err := ds.lock(ctx, key, false)
 	if d == nil {
@@ -52,7 +52,8 @@ func (ds *Images) Progress(ctx context.Context, key record.VolumeID) (Progress, 
 	return Progress{d.spec.Volume, d.note}, nil
 }
 
-// Begin readies a draft for batch 0 of an order.
+// Begin prepares a staging image for batch 0 of a run of a restore. It keeps the content of an earlier run only if
+// s.Keep asks for that.
 func (ds *Images) Begin(ctx context.Context, o Spec, s Start) error {
 	d, err := ds.lock(ctx, o.Key, true)
 	if d == nil {
@@ -63,7 +64,7 @@ func (ds *Images) Begin(ctx context.Context, o Spec, s Start) error {
 	case s.Keep.IsZero():
 		err = ds.discard(d)
 	case d.img == nil || d.spec.Volume != s.Keep || d.spec.Source != o.Source || d.img.Size() != s.SizeBytes:
-		return errNotBegun // Sweep deletes it
+		return errNotBegun // Sweep deletes the staging image
 	}
 	if err == nil {
 		err = ds.prepare(d, o, 0, s.SizeBytes, func() (err error) {
@@ -80,8 +81,8 @@ func (ds *Images) Begin(ctx context.Context, o Spec, s Start) error {
 	return nil
 }
 
-// Put applies a batch once the ones before it are applied. The last one makes the draft whole. After an error of the
-// disk, the draft is deleted.
+// Put applies a batch to its staging image, once the batches before it are applied. The last batch makes the image
+// complete. After a disk error the staging image is deleted.
 func (ds *Images) Put(ctx context.Context, b *Batch) error {
 	d, err := ds.awaitBatch(ctx, b)
 	if err != nil {
@@ -108,7 +109,7 @@ func (ds *Images) Put(ctx context.Context, b *Batch) error {
 	return nil
 }
 
-// awaitBatch returns the locked draft when b is its next batch.
+// awaitBatch waits until b is the next batch of its staging image, and returns that image locked.
 func (ds *Images) awaitBatch(ctx context.Context, b *Batch) (*stagingImage, error) {
 	for {
 		d, err := ds.lock(ctx, b.Key, false)
@@ -132,7 +133,7 @@ func (ds *Images) awaitBatch(ctx context.Context, b *Batch) (*stagingImage, erro
 	}
 }
 
-// wake ends the wait of the batches of a locked draft.
+// wake makes the batches that wait for d check again whether they are next. The caller has locked d.
 func (d *stagingImage) wake() {
 	if d.moved != nil {
 		close(d.moved)
@@ -140,7 +141,7 @@ func (d *stagingImage) wake() {
 	d.moved = make(chan struct{})
 }
 
-// Holds reports whether the draft of an order has p at off.
+// Holds reports whether the staging image of a Spec has the bytes p at off.
 func (ds *Images) Holds(ctx context.Context, o Spec, p []byte, off int64) bool {
 	d, _ := ds.lock(ctx, o.Key, false)
 	if d == nil {

@@ -1,29 +1,29 @@
-// Package staging makes the image of a clone from the same server's copy of its source, without network and journal. It also
-// takes the image of a restored volume from the server that reads the archive, and that of a clone from a server that has
-// the snapshot.
+// Package staging builds the image of a new volume before the volume exists. It makes the staging image of a clone from
+// the same server's copy of the source, without network and journal. It can also fetch a clone's content from a server
+// that has the snapshot, or receive a restored volume's content from the server that reads the archive.
 //
 // # Promise
 //
-// A whole draft is durable, holds exactly the source's content at one number; a local one also has the source's checksums. No
-// other draft becomes a volume's image. A draft belongs to no volume until [Images.Take], and a restart deletes
-// it, so a crash leaves nothing that could pass for a clone.
+// A complete staging image is durable, and holds exactly the source's content at one record number. If it was copied
+// locally, it also has the source's checksums. An incomplete one never becomes a volume's image. A staging image belongs
+// to no volume until [Images.Take], and a restart deletes it, so a crash leaves nothing that could pass for a clone.
 //
 // # How
 //
 // The source stays in use. Each short range is first shared or copied as it is now. Then the blocks that have
-// changed since the snapshot are put back from the old contents. Those are saved before the source changes, so they
-// cover whatever the copy saw too new.
+// changed since the snapshot are overwritten with their old contents. The snapshot store saves those before the source
+// changes, so they cover every block that was too new when it was copied.
 //
 //	XFS, btrfs   a reflink for each range
 //	thin LVM     one snapshot, before the first range
 //	otherwise    a copy of the blocks that are not zero
 //
-// A draft advances only during [Images.Advance], [Images.Fetch] or [Images.Put]. The package has no goroutines.
+// A staging image advances only during [Images.Advance], [Images.Fetch] or [Images.Put]. The package has no goroutines.
 //
-//	staging.go  Drafts: the drafts of one server, and their files
-//	copy.go   one range after the other
-//	fetch.go  a draft on a server that lacks the snapshot
-//	fill.go   the batches of a restore
+//	staging.go  Images: the staging images of one server, and their files
+//	copy.go     one range after the other
+//	fetch.go    a staging image on a server that lacks the snapshot
+//	fill.go     the batches of a restore
 package staging
 
 import (
@@ -47,16 +47,17 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// suffix ends the name of a draft's file. No volume's image has it.
+// suffix ends the file name of a staging image ("draft" on disk). No volume's image has it.
 const suffix = ".draft"
 
 var errTooLate = errors.New("the clone was created without this copy, or the server stops")
 
-// Server is the server that keeps the drafts.
+// Server is the server that keeps the staging images.
 type Server interface {
 	// Open creates and opens an empty image, or an LVM snapshot of from. key is that of the Spec.
 	Open(path string, key record.VolumeID, size int64, from *image.Image) (img *image.Image, thin bool, err error)
-	// OpenEmpty creates and opens the image of a restore, and books dataBytes for it. key is that of the Spec.
+	// OpenEmpty creates and opens an empty image, as for a restore, and reserves dataBytes for it. key is that of the
+	// Spec.
 	OpenEmpty(path string, key record.VolumeID, size, dataBytes int64) (*image.Image, error)
 	// List returns the names in a directory. Move and Remove durably change a closed image.
 	List(dir string) ([]string, error)
@@ -68,10 +69,10 @@ type Server interface {
 	Has(id record.VolumeID) bool
 }
 
-// Spec describes a draft.
+// Spec describes a staging image.
 type Spec struct {
-	Key    record.VolumeID // identifies the draft; a later order with the same source and number continues it
-	Volume record.VolumeID // is to have the draft as its image
+	Key    record.VolumeID // identifies the staging image; a later Spec with the same source and record number continues it
+	Volume record.VolumeID // the new volume that is to get the image
 	Name   string          // of that volume
 	Source record.VolumeID
 }
@@ -82,16 +83,17 @@ type Source struct {
 	View  *snapshot.View
 }
 
-// Images holds the drafts of one server. It is safe for concurrent use.
+// Images holds the staging images of one server. It is safe for concurrent use.
 type Images struct {
 	server Server
 	dir    string
 	sums   *sums.Store
-	// rangeLock is held for one range, so that a client of a source waits for one reflink however many clones run.
+	// rangeLock is held while one range is copied, so that a client of a source waits for at most one reflink, however
+	// many clones are being made.
 	rangeLock chan struct{}
 	gate      *pacer.Gate
 
-	mu   sync.Mutex                        // guards list and the marked fields of its drafts; no I/O under it
+	mu   sync.Mutex                        // guards list and the marked fields of its images; no I/O under it
 	list map[record.VolumeID]*stagingImage // by Spec.Key; nil after Close
 }
 
@@ -104,16 +106,16 @@ type stagingImage struct {
 	img     *image.Image // nil: not begun
 	table   *sums.Table
 	thin    bool
-	fetched bool  // Fetch has begun it, so it may hold blocks of another volume from done on
-	done    int64 // all bytes below are final
+	fetched bool  // Fetch has begun the image, so the bytes from done on may be another volume's
+	done    int64 // all bytes below this offset are final
 
-	// Of a restore.
+	// These fields are used only by a restore.
 	next  uint64 // the number of the next batch
 	note  string
 	moved chan struct{} // closed when a waiting batch should look again
 
 	// Guarded by Images.mu.
-	volumes  [2]record.VolumeID // whose files of sums it may be using: the order's, and the next order's
+	volumes  [2]record.VolumeID // the volumes whose checksum files the image may be using: of the previous Spec, and of the latest
 	complete bool
 	usedAt   time.Time
 }
@@ -123,7 +125,7 @@ func New(server Server, dir string, sums *sums.Store, gate *pacer.Gate) *Images 
 	return &Images{server: server, dir: dir, sums: sums, gate: gate, rangeLock: make(chan struct{}, 1), list: map[record.VolumeID]*stagingImage{}}
 }
 
-// Tidy deletes the drafts of earlier runs.
+// Tidy deletes the files of staging images that were left before the server's restart.
 func (ds *Images) Tidy() error {
 	names, err := ds.server.List(ds.dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -146,8 +148,9 @@ func (ds *Images) keys() []record.VolumeID {
 	return slices.Collect(maps.Keys(ds.list))
 }
 
-// Advance begins or continues a draft for about limit. It returns how many bytes are final; with all of them the
-// draft is whole. After an error other than the context's, the draft is deleted.
+// Advance begins or continues a staging image, and copies into it for about the time limit. It returns how many bytes
+// are final. When all bytes are, the image is complete. After an error other than the context's, the staging image is
+// deleted.
 func (ds *Images) Advance(ctx context.Context, o Spec, from Source, limit time.Duration) (done int64, err error) {
 	open := func(d *stagingImage) (err error) {
 		d.img, d.thin, err = ds.server.Open(d.path, o.Key, from.View.Size, from.Image)
@@ -156,14 +159,15 @@ func (ds *Images) Advance(ctx context.Context, o Spec, from Source, limit time.D
 	return ds.advance(ctx, o, from.View.Seq, from.View.Size, false, open, func(d *stagingImage) error { return ds.copy(ctx, d, from, limit) })
 }
 
-// advance has work bring a draft nearer to the state at seq. open makes its image, if it has none of that state.
+// advance locks the staging image of o, and calls work to bring it nearer to the source's content at record number seq.
+// It first calls open to create the image, unless there is one for that content already.
 func (ds *Images) advance(ctx context.Context, o Spec, seq record.Seq, size int64, fetches bool, open, work func(*stagingImage) error) (done int64, err error) {
 	d, err := ds.lock(ctx, o.Key, true)
 	if d == nil {
 		return 0, cmp.Or(err, errTooLate)
 	}
 	defer ds.unlock(d)
-	if d.fetched && !fetches { // a local copy skips the source's holes, and so would keep those blocks
+	if d.fetched && !fetches { // start over: a local copy skips the source's holes, and would leave another volume's blocks there
 		err = ds.discard(d)
 	}
 	if err == nil {
@@ -185,7 +189,8 @@ func (ds *Images) advance(ctx context.Context, o Spec, seq record.Seq, size int6
 	return d.done, err
 }
 
-// lock returns the locked draft of a key, or nil if there is none.
+// lock returns the locked staging image of a key, or nil if there is none. With create it adds a missing one, unless
+// Close was called.
 func (ds *Images) lock(ctx context.Context, key record.VolumeID, create bool) (*stagingImage, error) {
 	for {
 		ds.mu.Lock()
@@ -218,8 +223,8 @@ func (ds *Images) unlock(d *stagingImage) {
 	<-d.busy
 }
 
-// prepare makes d a draft for o. It keeps the content of an earlier order if that is the same.
-// Otherwise it calls open, which sets d.img.
+// prepare makes d the staging image for o. It keeps the content that an earlier Spec has left, if that has the same
+// source and record number. Otherwise it calls open, which sets d.img.
 func (ds *Images) prepare(d *stagingImage, o Spec, seq record.Seq, size int64, open func() error) error {
 	if d.img != nil && d.spec == o && d.seq == seq {
 		return nil
@@ -228,7 +233,7 @@ func (ds *Images) prepare(d *stagingImage, o Spec, seq record.Seq, size int64, o
 	d.volumes = [2]record.VolumeID{d.spec.Volume, o.Volume}
 	d.complete = false
 	ds.mu.Unlock()
-	if ds.server.Has(o.Volume) { // otherwise its Take is still to come, and waits for d
+	if ds.server.Has(o.Volume) { // if not, the volume's call of Take is still to come, and will wait for d
 		return errTooLate
 	}
 	if d.spec.Source != o.Source || d.seq != seq || d.spec.Volume == o.Volume {
@@ -282,7 +287,7 @@ func (ds *Images) discard(d *stagingImage) (err error) {
 	return err
 }
 
-// drop deletes a locked draft.
+// drop deletes a staging image, which the caller has locked.
 func (ds *Images) drop(key record.VolumeID, d *stagingImage) error {
 	err := ds.discard(d)
 	ds.mu.Lock()
@@ -291,7 +296,7 @@ func (ds *Images) drop(key record.VolumeID, d *stagingImage) error {
 	return err
 }
 
-// Drop deletes a draft if it exists.
+// Drop deletes the staging image of a key, if it exists.
 func (ds *Images) Drop(ctx context.Context, key record.VolumeID) error {
 	d, err := ds.lock(ctx, key, false)
 	if d == nil {
@@ -301,7 +306,8 @@ func (ds *Images) Drop(ctx context.Context, key record.VolumeID) error {
 	return ds.drop(key, d)
 }
 
-// find returns the key of the draft that concerns a volume, and whether it is the volume's whole image.
+// find returns the key of the staging image that may be using a volume's id. complete reports whether the image is
+// finished, and meant for that volume.
 func (ds *Images) find(volume record.VolumeID) (key record.VolumeID, complete bool) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
@@ -313,14 +319,14 @@ func (ds *Images) find(volume record.VolumeID) (key record.VolumeID, complete bo
 	return key, false
 }
 
-// Complete reports whether Take would find the volume's image.
+// Complete reports whether the volume has a complete staging image, which Take would move into place.
 func (ds *Images) Complete(volume record.VolumeID) bool {
 	_, complete := ds.find(volume)
 	return complete
 }
 
-// Take moves a volume's whole draft to path, and leaves its sums under the volume's id. It deletes an unfinished
-// one. The server must call it before it opens a new clone, once Server.Has is true.
+// Take moves a volume's complete staging image to path, and leaves its checksums under the volume's id. It deletes an
+// incomplete one. The server must call Take before it opens a new clone, and after Server.Has has become true.
 func (ds *Images) Take(ctx context.Context, volume record.VolumeID, path string) (taken bool, err error) {
 	key, _ := ds.find(volume)
 	d, err := ds.lock(ctx, key, false)
@@ -346,8 +352,9 @@ func (ds *Images) Take(ctx context.Context, volume record.VolumeID, path string)
 	return taken, errors.Join(err, ds.drop(key, d))
 }
 
-// Sweep deletes the drafts whose keys are no longer wanted. Two kinds stay for wait after their last use: a whole
-// one, since its server may be about to learn of the volume, and one that a running clone may still advance.
+// Sweep deletes the staging images whose keys are no longer wanted. Two kinds are kept for the time wait after their
+// last use: a complete image, because its server may be about to learn of the volume, and an image that a running clone
+// may still advance.
 func (ds *Images) Sweep(ctx context.Context, ask func(key record.VolumeID) (wanted, mayAdvance bool), wait time.Duration) (err error) {
 	for _, key := range ds.keys() {
 		wanted, mayAdvance := ask(key)
@@ -362,7 +369,7 @@ func (ds *Images) Sweep(ctx context.Context, ask func(key record.VolumeID) (want
 	return err
 }
 
-// Close waits for the calls in progress, and deletes all drafts. Later calls of Advance fail.
+// Close waits for the calls in progress, and deletes all staging images. Later calls of Advance fail.
 func (ds *Images) Close() (err error) {
 	ds.mu.Lock()
 	list := ds.list

@@ -8,15 +8,16 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 )
 
-// comes from: a log that is long, or a Store whose changes take too much memory
-// does:       writes the changed pages in ascending order, then begins a new log with the new root
+// comes from: a log of checksum changes that is long, or a Store whose changes take too much memory
+// does:       folds the log: writes the changed pages in ascending order, then begins a new log with the new root
 // goes to:    the next Open
 //
 // Readers and writers continue meanwhile. A page may thus hold changes from after the fold's start. The new log
-// repeats those, which is harmless, since an update does not depend on the sum that it replaces.
+// repeats those changes, which is harmless, because an update does not depend on the sum that it replaces.
 
-// Tidy folds the log into the table if that is due. Call it after a checkpoint's Sync, without locks that readers
-// need: it may take seconds.
+// Tidy writes the logged changes into the table's pages (a fold) if the log is long or a failed log is due for a retry.
+// If the Store's changes take too much memory, it also folds the table with the most. Call it after a checkpoint's
+// Sync, without locks that readers need, because it may take seconds.
 func (t *Table) Tidy() {
 	f := t.files
 	if t.logIsLong() || f.failed.Load() && f.retryIn.Add(-1) <= 0 {
@@ -27,8 +28,8 @@ func (t *Table) Tidy() {
 	}
 }
 
-// Bound keeps memory and the log within their bounds if checkpoints do not. Call it after Set, as Tidy. It
-// usually does nothing.
+// Bound keeps memory and the log within their bounds between checkpoints: it appends pending changes to the log, and
+// forces a fold at twice the usual limits. It usually does nothing. Call it after Set, without locks that readers need.
 func (t *Table) Bound() {
 	f := t.files
 	t.mu.RLock()
@@ -50,14 +51,15 @@ func (t *Table) Bound() {
 	}
 }
 
-// logIsLong reports whether the log has cost as many bytes as a fold would.
+// logIsLong reports whether the log should be folded: it is longer than logMost, or longer than both logLeast and the
+// bytes that a fold would write.
 func (t *Table) logIsLong() bool {
 	n := t.files.logBytes.Load()
 	shrink := t.files.store.shrink
 	return n > logMost/shrink || n > logLeast/shrink && n > t.foldBytes()/shrink
 }
 
-// foldBytes returns the most that a fold would write.
+// foldBytes returns the most bytes that a fold would write: a page for each changed leaf and region.
 func (t *Table) foldBytes() (n int64) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -85,7 +87,8 @@ func (t *Table) foldIfSpace() bool {
 	return !t.files.failed.Load()
 }
 
-// mustFold gives up the sums of the changed regions if it cannot fold.
+// mustFold folds the table. If the disk is full or fails, it frees the memory anyway, by setting the checksums of all
+// changed regions to None.
 func (t *Table) mustFold() {
 	if !t.foldIfSpace() {
 		t.files.warn("some checksums are lost; the next scrub makes them anew", fmt.Errorf("%s is full or cannot be written", t.files.store.dir))
@@ -95,7 +98,8 @@ func (t *Table) mustFold() {
 	}
 }
 
-// fold does nothing if another fold of the table ends while it waits for its turn.
+// fold writes the changed checksums to the table's pages, and starts a new log. It does nothing if another fold of the
+// table ends while it waits for the lock.
 func (t *Table) fold() {
 	f := t.files
 	folds := f.folds.Load()
@@ -139,7 +143,8 @@ func (t *Table) writePages(n int64) error {
 				err = file.Sync()
 			}
 			if err != nil {
-				// The kernel may drop the pages. Their checksums then turn their sums into None.
+				// After a failed fsync the kernel may drop the written pages. Such a page then fails its CRC, and its
+				// sums are read as None.
 				return fmt.Errorf("sync %s: %w", f.path(pagesSuffix), err)
 			}
 			f.unsynced = 0
@@ -200,7 +205,8 @@ func (t *Table) foldRegion(i int64, w *pageWriter) error {
 	return w.err
 }
 
-// takeLeaf fills all with the sums of leaf j of region i, and reports whether it is among the changed ones.
+// takeLeaf reports whether leaf j of region i has changed. If so, it fills all with the leaf's current sums, and marks
+// the leaf as folded.
 func (t *Table) takeLeaf(all *[leafBlocks]Sum, i int64, j int, changed *[regionLeaves]*leaf) bool {
 	t.mu.Lock()
 	l := changed[j]
@@ -222,7 +228,7 @@ func (t *Table) install(i int64, changed *[regionLeaves]*leaf, at ref, next *cac
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r := &t.regions[i]
-	if r.changed != changed { // it was filled as a whole meanwhile
+	if r.changed != changed { // an update has replaced the whole region meanwhile
 		return
 	}
 	before := leavesBytes(changed)
@@ -275,7 +281,8 @@ func (w *pageWriter) flush() {
 	w.run = w.run[:0]
 }
 
-// newLogLocked replaces the log by one with the root and the changes since the fold began.
+// newLogLocked replaces the log by a new one that holds the root (the refs of all regions) and the changes since the
+// fold began.
 func (t *Table) newLogLocked() error {
 	f := t.files
 	t.mu.Lock()

@@ -7,8 +7,8 @@ import (
 
 // leaf holds the sums of leafBlocks adjacent blocks, in memory that is proportional to the blocks in use.
 type leaf struct {
-	few  []entry          // ascending; the blocks whose sum is not rest
-	all  *[leafBlocks]Sum // replaces few and rest once there are more than fewMax
+	few  []entry          // the blocks whose sum differs from the field rest, ascending
+	all  *[leafBlocks]Sum // replaces few and rest once few would exceed fewMax entries
 	rest Sum
 	// folded is set while a fold writes the leaf, and cleared by the next change.
 	folded bool
@@ -19,10 +19,11 @@ type entry struct {
 	sum Sum
 }
 
-// The leaves of ranges that have no page. They must not be modified.
+// zeroLeaf and noneLeaf stand for the ranges that are all Zero or all None, and so have no page. They must not be
+// modified.
 var zeroLeaf, noneLeaf = &leaf{rest: Zero}, &leaf{rest: None}
 
-// leafOf returns the smallest leaf that holds page.
+// leafOf returns the leaf that holds the sums in page with the least memory.
 func leafOf(page *[leafBlocks]Sum) *leaf {
 	for _, rest := range []Sum{Zero, None} {
 		var few [fewMax]entry
@@ -43,7 +44,7 @@ func leafOf(page *[leafBlocks]Sum) *leaf {
 	return &leaf{all: &all}
 }
 
-// uniform reports whether all blocks have the sum rest.
+// uniform reports whether all blocks of the leaf have the same sum, l.rest.
 func (l *leaf) uniform() bool { return l.all == nil && len(l.few) == 0 }
 
 // bytes returns the leaf's memory. A nil leaf has none.
@@ -57,7 +58,7 @@ func (l *leaf) bytes() int64 {
 	return 48 + 8*int64(cap(l.few))
 }
 
-// find returns the index in few of the first block from at on.
+// find returns the index in l.few of the first entry whose block is at or after at.
 func (l *leaf) find(at int) int {
 	return sort.Search(len(l.few), func(i int) bool { return int(l.few[i].at) >= at })
 }
@@ -94,8 +95,8 @@ func (l *leaf) set(at int, s Sum) {
 	}
 }
 
-// complete replaces each unchanged sum in dst, which begins at block at of the leaf. It reports whether the
-// leaf had all of them.
+// complete replaces each placeholder unchanged in dst by the leaf's sum for that block. dst begins at block at of the
+// leaf. complete reports whether no placeholder is left.
 func (l *leaf) complete(dst []Sum, at int) (done bool) {
 	done = true
 	if l.all != nil {

@@ -16,19 +16,20 @@ const (
 	// fewMax is the most sums that a leaf keeps as a list. With more it takes a page of memory.
 	fewMax = 128
 
-	// changedMax and cachedMax bound the memory of all tables of a Store, in bytes: for changes that are only
-	// in the logs, and for pages that were read. Beyond the first a checkpoint folds the table that has the
-	// most, and beyond twice as much a writer does. Beyond the second, pages are dropped.
+	// changedMax and cachedMax bound the memory of all tables of a Store, in bytes. changedMax is for changes that are
+	// only in the logs. Above it, a checkpoint folds the table with the most changes, and above twice as much a writer
+	// does. cachedMax is for pages that were read. Above it, pages are dropped.
 	changedMax = 64 << 20
 	cachedMax  = 64 << 20
 
-	// logLeast and logMost bound the length at which a log is folded, in bytes, and so the time that Open
-	// takes. Between them it is what the fold would write.
+	// logLeast and logMost bound the length in bytes at which a log is folded into the table's pages, and so the time
+	// that Open takes. Between these bounds, a log is folded once it is longer than what the fold would write.
 	logLeast = 1 << 20
 	logMost  = 32 << 20
 
-	// Changes of more than pendingLeast bytes are appended without a sync, so that they outlive a killed process:
-	// a resync would fetch their blocks again. A writer waits for a log that is being synced only beyond pendingMax.
+	// Once the pending changes exceed pendingLeast bytes, they are appended to the log without a sync, so that they
+	// outlive a killed process. A resync would otherwise fetch their blocks again. If the log is being synced, a writer
+	// waits for it only once the pending changes exceed pendingMax.
 	pendingLeast = 256
 	pendingMax   = 256 << 10
 
@@ -36,6 +37,7 @@ const (
 	// a whole table.
 	foldSyncBytes = 32 << 20
 
-	// retrySyncs is how many calls of Sync pass before a table whose files failed tries them again.
+	// retrySyncs is how many checkpoints (calls of Tidy) pass before a table whose files have failed tries to write
+	// them again.
 	retrySyncs = 8
 )

@@ -25,7 +25,7 @@ const (
 	payloadMax = 256 << 20
 )
 
-// Stamp counts a table's frames. Open uses it to recognize files that have lost changes.
+// Stamp numbers the frames of a table's log, and only grows. Open uses it to recognize a log that has lost changes.
 type Stamp uint64
 
 // logEnd is the position after a log's last frame.
@@ -119,7 +119,8 @@ func (u *Update) decode(b []byte) (rest []byte, ok bool) {
 	return b, true
 }
 
-// replay loads a log into an empty table. It fails if the log ends before the stamp least.
+// replay loads a log into an empty table. It fails if the last frame's stamp is below least, because the log has then
+// lost synced changes.
 func (t *Table) replay(file File, least Stamp) (logEnd, error) {
 	r := bufio.NewReaderSize(io.NewSectionReader(file, 0, math.MaxInt64), 64<<10)
 	want := head()
@@ -152,8 +153,8 @@ func (t *Table) replay(file File, least Stamp) (logEnd, error) {
 	return end, nil
 }
 
-// Sync makes the changes before the call durable. If it cannot, it makes sure that the next Open does not trust
-// the files, and the sums stay in memory until the files work again.
+// Sync makes the changes before the call durable. If it cannot, it makes sure that the next Open does not trust the
+// files, and the sums stay in memory until the files work again.
 func (t *Table) Sync() {
 	f := t.files
 	f.logging.Lock()
@@ -185,8 +186,8 @@ func (t *Table) appendLocked() {
 	f.logBytes.Add(f.end.off - off)
 }
 
-// failLocked gives up the log, whose sums are about to be outdated. Even if it cannot be removed, it lacks the
-// stamp of every later checkpoint.
+// failLocked closes and removes the log after an I/O error, because its sums are about to be outdated. Even if the log
+// cannot be removed, the next Open rejects it, because it lacks the stamp of every later checkpoint.
 func (f *files) failLocked(cause error) {
 	if f.log != nil {
 		_ = f.log.Close() // it is not needed any more
@@ -208,5 +209,6 @@ func (f *files) failLocked(cause error) {
 	}
 }
 
-// Stamp returns the stamp of the last Sync. It belongs with the checkpoint, and in Options.Least of the next Open.
+// Stamp returns the log's stamp as of the last Sync. Store it with the checkpoint, and pass it as Options.Least to the
+// next Open.
 func (t *Table) Stamp() Stamp { return Stamp(t.files.synced.Load()) }

@@ -12,7 +12,8 @@ import (
 // does:       reads and checks the pages of its region and its leaf, and caches them
 // goes to:    table.go
 
-// ref says where the page of a region or a leaf is. The zero value is a range of Zero.
+// ref says where the page of a region or a leaf is, and holds the page's CRC. The zero value stands for a range whose
+// sums are all Zero.
 type ref struct {
 	place place
 	crc   uint32 // of the page
@@ -37,7 +38,7 @@ func uniformRef(s Sum) ref {
 	return ref{place: allNone}
 }
 
-// leaf returns the content of a range that has no page, and otherwise nil.
+// leaf returns zeroLeaf or noneLeaf if r stands for a range that has no page, and otherwise nil.
 func (r ref) leaf() *leaf {
 	switch r.place {
 	case allZero:
@@ -48,7 +49,8 @@ func (r ref) leaf() *leaf {
 	return nil
 }
 
-// next returns the ref for a page that replaces r's. It takes the other slot, so that a crash keeps r valid.
+// next returns the ref for a new version of r's page. Each page has two slots in the file, and the new version takes
+// the other one, so that r stays valid after a crash.
 func (r ref) next(page []byte) ref {
 	if r.place == firstSlot {
 		return ref{secondSlot, checksum(0, page)}
@@ -114,13 +116,14 @@ func (f *files) readPage(page []byte, at ref, i int64, j int) error {
 	return fmt.Errorf("read the page at %d of %s: %w", off, f.path(pagesSuffix), err)
 }
 
-// load returns the leaf with that number as of the last fold. The sums of a damaged page are None.
+// load returns the leaf with the given index in the table, as of the last fold. It reads the leaf's page unless that is
+// cached. The sums of a damaged page are None.
 func (t *Table) load(number int64) *leaf {
 	defer t.files.store.evict()
 	i := number / regionLeaves
 	j := int(number % regionLeaves)
 	var page [pageBytes]byte
-	for { // again only if a fold or an eviction came between, and each takes far longer than a read
+	for { // repeats after loading the region, or if a fold or an eviction interfered; each takes far longer than a read
 		t.mu.RLock()
 		r := t.regions[i]
 		l := r.stored(j)
@@ -148,7 +151,8 @@ func (t *Table) load(number int64) *leaf {
 	}
 }
 
-// cacheLeaf reports whether the region still has the ref that l was read under.
+// cacheLeaf caches l as leaf j of region i, provided that the region still has the ref under which l was read. It
+// reports whether the region has that ref.
 func (t *Table) cacheLeaf(i int64, j int, under ref, l *leaf) (current bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -37,13 +37,13 @@ type Files interface {
 	Free(path string) (int64, error)
 }
 
-// A table's files are named by its volume's id in hexadecimal, and one of these.
+// A table's files are named by its volume's id in hexadecimal, and one of these suffixes.
 const (
 	logSuffix   = ".changes"
 	pagesSuffix = ".sums"
 )
 
-// Store is the directory with the tables of a server. They share its bounds on memory.
+// Store is the directory with the checksum tables of a server. The tables share the Store's bounds on memory.
 type Store struct {
 	files Files
 	dir   string
@@ -59,7 +59,7 @@ type Store struct {
 // NewStore returns the store in dir, which is created when it is needed.
 func NewStore(files Files, dir string) *Store { return &Store{files: files, dir: dir, shrink: 1} }
 
-// Shrink divides the bounds on logs and memory by n, so that small tests meet them. Call it before Open.
+// Shrink divides the bounds on logs and memory by n, so that small tests reach them. Call it before Open.
 func (s *Store) Shrink(n int64) { s.shrink = n }
 
 // files is the durable part of a Table.
@@ -71,7 +71,7 @@ type files struct {
 	// folding is held through a fold, and guards closed and unsynced. It is taken before logging.
 	folding  sync.Mutex
 	closed   bool
-	unsynced int64 // bytes of pages; a fold that failed may leave some
+	unsynced int64 // bytes of pages written since the last fsync; a failed fold may leave some
 	folds    atomic.Int64
 
 	// logging guards log and end, and is held over their I/O. It is taken before Table.mu.
@@ -79,9 +79,9 @@ type files struct {
 	log      File // nil after a failure, until the next fold
 	end      logEnd
 	synced   atomic.Uint64 // a Stamp
-	logBytes atomic.Int64  // without the root
+	logBytes atomic.Int64  // the length of the log, without the root
 	failed   atomic.Bool
-	retryIn  atomic.Int64 // calls of Tidy
+	retryIn  atomic.Int64 // calls of Tidy until failed files are tried again
 
 	opening sync.Mutex // guards pages
 	pages   File       // nil until it is needed
@@ -105,7 +105,8 @@ type Options struct {
 	Least Stamp
 	// Anew discards the files. Otherwise they are discarded only if they cannot be trusted.
 	Anew bool
-	// Blank says that the image is all zeroes. Without files its blocks are then Zero, and otherwise None.
+	// Blank says that the image is all zeroes. A new table then starts with the sum Zero for every block, and otherwise
+	// with None.
 	Blank  bool
 	Logger *slog.Logger // may be nil
 }
@@ -139,7 +140,7 @@ func (t *Table) resume(least Stamp) error {
 		return err
 	}
 	end, err := t.replay(file, least)
-	if err == nil { // a process that was killed in a fold may have left the log's name in the page cache
+	if err == nil { // a process that was killed in a fold may have renamed the log without syncing the directory
 		err = f.store.files.SyncDir(f.store.dir)
 	}
 	if err != nil {
@@ -148,7 +149,7 @@ func (t *Table) resume(least Stamp) error {
 	}
 	f.log = file
 	f.end = end
-	f.synced.Store(uint64(least)) // the rest may be only in the page cache
+	f.synced.Store(uint64(least)) // later frames may be only in the page cache
 	f.logBytes.Store(end.off - int64(len(t.regions))*refBytes)
 	return nil
 }
@@ -222,7 +223,7 @@ func (t *Table) Close() {
 	t.release()
 }
 
-// pagesFile returns the table's file. With create, it makes one that is missing.
+// pagesFile returns the open file with the table's pages. With create, it creates the file if it is missing.
 func (f *files) pagesFile(create bool) (File, error) {
 	f.opening.Lock()
 	defer f.opening.Unlock()
@@ -233,7 +234,7 @@ func (f *files) pagesFile(create bool) (File, error) {
 	file, err := s.files.Open(f.path(pagesSuffix))
 	if create && errors.Is(err, fs.ErrNotExist) {
 		if err = s.files.MkdirAll(s.dir); err == nil {
-			file, err = s.files.Create(f.path(pagesSuffix)) // its name is durable with that of the next log
+			file, err = s.files.Create(f.path(pagesSuffix)) // the next fold's new log syncs the directory
 		}
 	}
 	if err == nil {
@@ -242,10 +243,11 @@ func (f *files) pagesFile(create bool) (File, error) {
 	return file, err
 }
 
-// Losses grows whenever the open table finds that it has lost sums.
+// Losses returns a counter that grows whenever the open table finds that it has lost sums.
 func (t *Table) Losses() int64 { return t.files.losses.Load() }
 
-// lost counts a page that could not be read, and reports the first. It ignores nil.
+// lost counts a page of checksums that could not be read, and logs a warning for the first such page. It does nothing
+// if err is nil.
 func (f *files) lost(err error) {
 	if err == nil {
 		return
@@ -262,7 +264,7 @@ func (f *files) warn(msg string, err error) {
 	}
 }
 
-// largest returns the open table with the most bytes in an account, or nil.
+// largest returns the open table that uses the most memory in the account that of selects, or nil.
 func (s *Store) largest(of func(*Table) *account) (most *Table) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -286,7 +288,8 @@ func (s *Store) evict() {
 	}
 }
 
-// overfull returns the table with the most changes if all changes exceed their bound times factor, or nil.
+// overfull returns the table with the most unfolded changes, if the changes of all tables take more than factor times
+// changedMax. Otherwise it returns nil.
 func (s *Store) overfull(factor int64) *Table {
 	if s.changedBytes.Load() <= factor*changedMax/s.shrink {
 		return nil
@@ -294,8 +297,8 @@ func (s *Store) overfull(factor int64) *Table {
 	return s.largest(func(t *Table) *account { return &t.changedBytes })
 }
 
-// forgetChanged frees the memory of the changes. The blocks of their regions become None, including any beyond
-// the volume's end.
+// forgetChanged frees the memory of the unfolded changes, by setting the sums of every changed region to None. That
+// includes any blocks beyond the volume's end.
 func (t *Table) forgetChanged() {
 	t.mu.RLock()
 	var updates []Update

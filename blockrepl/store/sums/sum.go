@@ -15,7 +15,8 @@ const (
 	None
 	// Bad marks a block that is known to be wrong. No content passes.
 	Bad
-	// unchanged marks a block of a leaf whose sum is in the table's file. It never leaves the package.
+	// unchanged is a placeholder in a leaf of changes: the block's sum has not changed since the last fold, and is in
+	// the table's file. The value never leaves the package.
 	unchanged
 	firstOfData
 )
@@ -41,7 +42,8 @@ func Of(block int64, p []byte) Sum {
 	return s
 }
 
-// Passes reports whether a reader may use p as the block with that number.
+// Passes reports whether p is acceptable as the content of the block with that number: p matches the checksum s, or s
+// is None.
 func (s Sum) Passes(block int64, p []byte) bool { return s == None || s == Of(block, p) }
 
 // mix is the finalizer of SplitMix64.

@@ -6,14 +6,14 @@ import (
 	"sync/atomic"
 )
 
-// comes from: an image, with the sums of what it writes and the numbers of what it reads
-// does:       keeps the changes in memory, over the pages of the table's file
+// comes from: an image, which sets the checksums of the blocks that it writes, and looks up those of the blocks that it reads
+// does:       keeps the changed checksums in memory, as an overlay on the pages of the table's file
 // goes to:    log.go, which makes the changes durable
 
 // Table holds the sums of one image. Its methods are safe for concurrent use. None returns an error: a sum that
 // cannot be stored or read becomes None.
 type Table struct {
-	// mu guards the fields down to since, and is never held over I/O.
+	// mu guards regions, pending and since, and is never held over I/O.
 	mu      sync.RWMutex
 	regions []region // all blocks beyond them are Zero
 	pending []byte   // encoded changes that are not in the log yet
@@ -24,7 +24,8 @@ type Table struct {
 	files *files
 }
 
-// region is the state of regionBlocks adjacent blocks. A sum is in changed, or else in the pages below ref.
+// region holds the checksums of regionBlocks adjacent blocks. A block's sum is in changed if it was set since the last
+// fold, and otherwise in the pages to which ref leads.
 type region struct {
 	ref     ref
 	changed *[regionLeaves]*leaf // since the last fold; nil if there are none
@@ -45,7 +46,7 @@ func (a *account) add(n int64) {
 	a.total.Add(n)
 }
 
-// Update is a change of the blocks [Lo, Hi).
+// Update sets the checksums of the blocks [Lo, Hi).
 type Update struct {
 	Lo, Hi int64
 	Sums   []Sum // one for each block; nil: all get Fill
@@ -72,7 +73,7 @@ func (t *Table) Set(updates ...Update) {
 	t.changedBytes.add(grown)
 }
 
-// setLocked returns by how many bytes the changes in memory have grown.
+// setLocked applies an update in memory, and returns by how many bytes the memory of the changes has grown.
 func (t *Table) setLocked(u *Update) (grown int64) {
 	zeroes := u.Sums == nil && u.Fill == Zero
 	for b := u.Lo; b < u.Hi; {
@@ -141,7 +142,7 @@ func leavesBytes(leaves *[regionLeaves]*leaf) int64 {
 	return n
 }
 
-// stored returns leaf j as of the last fold, or nil if that takes a read.
+// stored returns leaf j as of the last fold, or nil if its page would have to be read from disk.
 func (r *region) stored(j int) *leaf {
 	if l := r.ref.leaf(); l != nil || r.cached == nil {
 		return l
@@ -191,7 +192,8 @@ func (t *Table) get(dst []Sum, first int64, wait bool) bool {
 	return true
 }
 
-// one is the fast path of fromMemory for a single block. It returns unchanged if it does not find the sum.
+// one is the fast path of fromMemory for a single block. It returns the placeholder unchanged if it does not find the
+// sum in memory.
 func (t *Table) one(block int64) Sum {
 	i := block / regionBlocks
 	j := int(block / leafBlocks % regionLeaves)
@@ -213,7 +215,8 @@ func (t *Table) one(block int64) Sum {
 	return s
 }
 
-// fromMemory fills dst, which lies within one leaf. If it returns false, some sums are left unchanged.
+// fromMemory fills dst with the sums of the blocks from first on, without reading the disk. The blocks must lie within
+// one leaf. It returns false if some sums are not in memory, and leaves the placeholder unchanged for those.
 func (t *Table) fromMemory(dst []Sum, first int64) bool {
 	if first >= blocksMax {
 		fill(dst, None)
@@ -274,7 +277,8 @@ func (t *Table) Runs(lo, hi int64) iter.Seq[Run] {
 	}
 }
 
-// uniformRun returns the run from lo on that is known without looking at single blocks. It may be empty.
+// uniformRun returns the run of equal sums from lo on that can be found from whole regions and leaves, without looking
+// at single blocks. The run may be empty.
 func (t *Table) uniformRun(lo, hi int64) Run {
 	if lo >= blocksMax {
 		return Run{lo, hi, None}

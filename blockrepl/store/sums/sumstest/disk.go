@@ -1,5 +1,5 @@
-// Package sumstest is a disk in memory for tests of checksums. Its files are sparse, and a power cut keeps any
-// version of each sector that was not synced.
+// Package sumstest is a disk in memory for tests of checksums. Its files are sparse. After a simulated power cut, each
+// sector holds any one of its versions since the last sync.
 package sumstest
 
 import (
@@ -75,7 +75,8 @@ func (d *Disk) before(call, name string) error {
 	return d.Before(call, name)
 }
 
-// edit makes a new version of the directory, unless the file is missing.
+// edit applies change to a new version of the directory. It fails if the named file is missing, unless the call creates
+// it.
 func (d *Disk) edit(call, name string, change func(names map[string]*file)) error {
 	if err := d.before(call, name); err != nil {
 		return err
