@@ -55,7 +55,7 @@ func Serve[Part, Request, Answer any](h *Host, rt relay.Route[Request, Answer], 
 }
 
 func (h *Host) serveRoutes() {
-	astrayRoute.Serve(h.Relay, h.serveAstray)
+	misplacedImageRoute.Serve(h.Relay, h.serveMisplacedImage)
 	allocatedRoute.Serve(h.Relay, h.serveAllocated)
 	conditionRoute.Serve(h.Relay, h.serveCondition)
 	scrub.Serve(h.Relay, h.calledScrubber)

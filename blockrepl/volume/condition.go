@@ -50,7 +50,7 @@ func (h *Host) serveCondition(ctx context.Context, q StatusQuery) (c client.Volu
 	}
 	here := v.Local()
 	r := &status.Config.Roster
-	c = client.VolumeStatus{UUID: status.Config.UUID.String(), State: here.worsen(client.VolumeState(status.State), status.Role == wire.RoleMaster), SizeBytes: status.Size,
+	c = client.VolumeStatus{UUID: status.Config.UUID.String(), State: here.adjustState(client.VolumeState(status.State), status.Role == wire.RoleMaster), SizeBytes: status.Size,
 		Roster: Members(r), Verify: here.Verify, Scrub: here.Scrub, Bookmarks: here.Snapshots, Resync: v.Resyncing(),
 		Placement: &client.Placement{Tags: placement.Split(r.Tags), HealAfterSeconds: int64(r.HealAfter.Seconds())}}
 	for _, m := range c.Roster {
@@ -69,9 +69,9 @@ func (h *Host) serveCondition(ctx context.Context, q StatusQuery) (c client.Volu
 	return c, nil
 }
 
-// worsen adjusts the state machine's healthy or degraded state for local troubles. A full or hung disk, or a stalled
+// adjustState adjusts the state machine's healthy or degraded state for local troubles. A full or hung disk, or a stalled
 // rollback on the master, makes the state suspended. Missing files make it degraded.
-func (l *Local) worsen(state client.VolumeState, leads bool) client.VolumeState {
+func (l *Local) adjustState(state client.VolumeState, leads bool) client.VolumeState {
 	switch {
 	case state != client.StateHealthy && state != client.StateDegraded:
 		return state

@@ -44,7 +44,7 @@ func (c *Conn) ReadNow(p []byte, off int64) (bool, error) {
 		return false, nil
 	}
 	now := c.v.host.Clock()
-	if err = c.v.readError(err); err != nil || !done || !c.wasCurrent(imageGen, now) || c.meetsRollback() {
+	if err = c.v.readError(err); err != nil || !done || !c.wasCurrent(imageGen, now) || c.blockedByRollback() {
 		return false, err
 	}
 	c.countRead()

@@ -133,8 +133,8 @@ func usersOf(list *client.BookmarkList, attached []writers.Entry, rollsBack bool
 	return u
 }
 
-// lately returns the clients that recently lost their connection without detaching.
-func (cs *clients) lately(now time.Time) (names []string) {
+// recentlyDisconnected returns the clients that recently lost their connection without detaching.
+func (cs *clients) recentlyDisconnected(now time.Time) (names []string) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	for key, at := range cs.cutOff {

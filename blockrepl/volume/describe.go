@@ -33,7 +33,7 @@ type describer struct {
 	// lock is held from reading the volume's facts until they are stored, so that older facts never overwrite newer
 	// ones.
 	lock chan struct{}
-	last client.Standing // the last result of wholeness; owned by the loop
+	last client.Standing // the last result of imageStanding; owned by the loop
 }
 
 func (d *describer) init(v *Volume) {
@@ -44,16 +44,16 @@ func (d *describer) init(v *Volume) {
 
 // watch runs in the loop, and wakes the job if the description may have changed.
 func (d *describer) watch(rep *replica.Replica, rosterChanged bool) {
-	if now := wholeness(rep); rosterChanged || now != d.last {
+	if now := imageStanding(rep); rosterChanged || now != d.last {
 		d.last = now
 		d.job.Wake()
 	}
 }
 
-// wholeness returns how up to date the image is, for its description: partial during a resync, and otherwise behind,
+// imageStanding returns how up to date the image is, for its description: partial during a resync, and otherwise behind,
 // which describe raises to in sync if the roster says so. It returns "" if this run has not confirmed the image yet.
 // The description then stays as it is.
-func wholeness(rep *replica.Replica) client.Standing {
+func imageStanding(rep *replica.Replica) client.Standing {
 	switch {
 	case rep.Mixed() != 0:
 		return client.StandingPartial
@@ -78,7 +78,7 @@ func (v *Volume) describe(ctx context.Context) error {
 		d := Described(&st.Config.Roster, st.Config.Shared, history)
 		d.Volume = st.Config.UUID
 		d.Size = st.Size
-		d.Standing = wholeness(v.rep)
+		d.Standing = imageStanding(v.rep)
 		if d.Standing == client.StandingBehind && st.Config.HasInSync(v.host.ID) {
 			d.Standing = client.StandingInSync
 			d.Ahead = slices.ContainsFunc(st.Config.Members, func(m roster.Member) bool { return m.Role != roster.Witness && !st.Config.HasInSync(m.ID) })
@@ -111,10 +111,10 @@ func (v *Options) MemberValues() option.Values {
 	return option.Of(&client.CreateRequest{Servers: roster.Strings(v.Servers), Witnesses: roster.Strings(v.Witnesses), Async: roster.Strings(v.Async)})
 }
 
-// headStart gives a copy that has no image a found image of the same volume, if a disk has one from another data
+// adoptFoundImage gives a copy that has no image a found image of the same volume, if a disk has one from another data
 // directory. The journal knows nothing of that image's content, so the copy is distrusted until a resync has compared
 // every block.
-func (v opener) headStart(start *saved.Start, o *image.Options) error {
+func (v opener) adoptFoundImage(start *saved.Start, o *image.Options) error {
 	set := v.host.Disks
 	if f, ok := set.HeadStart(v.idIn(start)); ok {
 		if vacant, empty := set.Vacant(o.Path); vacant {

@@ -90,14 +90,14 @@ type Host struct {
 	// Running ends when the server begins to stop. It is for background work that may open or add volumes.
 	Running context.Context
 
-	set      atomic.Pointer[volumeSet]    // changed by Links.Exchange only
-	rollback atomic.Pointer[RollbackFunc] // nil until OnRollback
-	full     fullDisks
-	files    fileWatch
-	looker   *jobs.Job // runs lookAtFiles
-	suspects []string  // the files that the last run of lookAtFiles did not find; owned by it
-	warnings logmerge.Merger
-	stalls   *apply.StallWatch
+	set          atomic.Pointer[volumeSet]    // changed by Links.Exchange only
+	rollback     atomic.Pointer[RollbackFunc] // nil until OnRollback
+	full         fullDisks
+	files        fileWatch
+	fileCheckJob *jobs.Job // runs checkFiles
+	suspects     []string  // the files that the last run of checkFiles did not find; owned by it
+	warnings     logmerge.Merger
+	stalls       *apply.StallWatch
 
 	// These limit how many volumes transfer snapshots, or scrub, at a time.
 	snapshotTransfers transfer.Limiter

@@ -17,16 +17,16 @@ type awake struct {
 	n  int
 }
 
-// stride returns the factor by which the pauses between the housekeeping runs of quiescent volumes are lengthened. It
+// idleFactor returns the factor by which the pauses between the housekeeping runs of quiescent volumes are lengthened. It
 // grows with the number of volumes, and is 1 for a few.
-func (h *Host) stride() int {
+func (h *Host) idleFactor() int {
 	return 1 + max(0, len(h.All())-1)/cmp.Or(h.QuiescentSweeps, quiescentSweeps)
 }
 
 // maySweepLate reports whether the volume's next sweep (its periodic housekeeping) may be delayed: the server has many
 // volumes, this one is quiescent, and no work waits for a retry.
 func (v *Volume) maySweepLate() bool {
-	return v.host.stride() > 1 && !v.awake.Load() && v.file.missing.Load() == nil && v.PendingRollback() == nil && !v.Scrubber.HasChores()
+	return v.host.idleFactor() > 1 && !v.awake.Load() && v.file.missing.Load() == nil && v.PendingRollback() == nil && !v.Scrubber.HasChores()
 }
 
 // SweepSoon makes the quiescent volumes whose sweeps are delayed run a sweep now, so that they apply a new setting.
@@ -51,13 +51,13 @@ func (v *Volume) setAwake(awake bool) {
 	if awake {
 		h.awake.n++
 		h.Jobs.SetIdleFactor(1)
-		if h.stride() > 1 {
+		if h.idleFactor() > 1 {
 			clock.Signal(v.woken)
 		}
 		return
 	}
 	h.awake.n--
 	if h.awake.n == 0 {
-		h.Jobs.SetIdleFactor(h.stride())
+		h.Jobs.SetIdleFactor(h.idleFactor())
 	}
 }

@@ -72,7 +72,7 @@ func (l peerAdapter) Receive(from *peer.Link, msg wire.Message) {
 		v.Share.Hear(from.Peer(), pacer.Neighbours{Writes: m.Writes, Busy: m.Busy})
 		return
 	case *wire.SizeQuery:
-		v.examine(from, m)
+		v.answerSizeQuery(from, m)
 		return
 	case *wire.SizeAnswer:
 		v.sizing.answers.Deliver(m.ID, m)

@@ -23,12 +23,12 @@ import (
 // under the running server, and saves an image while it is open. Goes to: the status and the events.
 
 const (
-	// lookEvery is the interval at which the server checks that the files of its journal and data directory still
+	// fileCheckEvery is the interval at which the server checks that the files of its journal and data directory still
 	// exist.
-	lookEvery = 2 * time.Second
-	// lookedAtOnce slows the check for missing files on a server with many volumes: its interval is lookEvery for each
-	// lookedAtOnce volumes.
-	lookedAtOnce = 64
+	fileCheckEvery = 2 * time.Second
+	// volumesPerFileCheck slows the check for missing files on a server with many volumes: its interval is fileCheckEvery for each
+	// volumesPerFileCheck volumes.
+	volumesPerFileCheck = 64
 	// saveRetryMax bounds the pause after a failed attempt to save an image, which may have copied most of it.
 	saveRetryMax = time.Minute
 	// saveWaitMax bounds the wait of a graceful stop for the images that are being saved. Our systemd unit waits 45 seconds.
@@ -46,13 +46,13 @@ type fileWatch struct{ missing atomic.Pointer[Missing] }
 // imageWatch holds the state of the job that checks whether a volume's image is still at its path.
 type imageWatch struct {
 	fileWatch
-	job    *jobs.Job     // runs keepImage; each sweep starts it
-	lock   chan struct{} // held during keepImage
+	job    *jobs.Job     // runs keepImageInPlace; each sweep starts it
+	lock   chan struct{} // held during keepImageInPlace
 	saving atomic.Bool   // a deleted image is being copied
 }
 
 func (v *Volume) newImageWatch() *imageWatch {
-	job := v.jobs.Add(jobs.Kind{Name: "keep image", Routine: true, Offered: true}, v.keepImage)
+	job := v.jobs.Add(jobs.Kind{Name: "keep image", Routine: true, Offered: true}, v.keepImageInPlace)
 	return &imageWatch{job: job, lock: make(chan struct{}, 1)}
 }
 
@@ -77,7 +77,7 @@ func (h *Host) AwaitSaves() {
 	defer cancel()
 	for _, v := range h.All() {
 		// A delayed sweep may not have noticed the deletion yet.
-		if v.file.saving.Load() || ctx.Err() == nil && v.maySweepLate() && v.astray() != "" {
+		if v.file.saving.Load() || ctx.Err() == nil && v.maySweepLate() && v.whyImageMisplaced() != "" {
 			v.logr.Warn("the stop waits until the deleted image is saved")
 			v.keepImageAtStop(ctx)
 		}
@@ -90,15 +90,15 @@ func (v *Volume) keepImageAtStop(ctx context.Context) {
 	if v.Image == nil || v.Image.FileName() == "" {
 		return
 	}
-	_ = v.keepImage(ctx) // what counts is whether the image is missing
+	_ = v.keepImageInPlace(ctx) // what counts is whether the image is missing
 	if m := v.file.missing.Load(); m != nil {
 		v.logr.Error("the server stops, although the image is not at its path", "reason", m.Why)
 	}
 }
 
-// keepImage makes sure that the image's path still leads to the open image. It restores a deleted link or name, and
+// keepImageInPlace makes sure that the image's path still leads to the open image. It restores a deleted link or name, and
 // copies a deleted image to a new file.
-func (v *Volume) keepImage(ctx context.Context) error {
+func (v *Volume) keepImageInPlace(ctx context.Context) error {
 	if err := clock.Take(ctx, v.file.lock); err != nil {
 		return err
 	}
@@ -110,7 +110,7 @@ func (v *Volume) keepImage(ctx context.Context) error {
 	var err error
 	if !linked || standing != image.InPlace {
 		v.Image.WithFile(func() { // a move to another disk may have been switching the files
-			err = v.putBack()
+			err = v.restoreImageNames()
 			path, _, standing = v.findImage()
 		})
 	}
@@ -125,9 +125,9 @@ func (v *Volume) keepImage(ctx context.Context) error {
 	return nil
 }
 
-// astray returns why the server's next start would not find the open image, or "". It checks the file system now,
+// whyImageMisplaced returns why the server's next start would not find the open image, or "". It checks the file system now,
 // whereas the status shows the last sweep's result.
-func (v *Volume) astray() (why string) {
+func (v *Volume) whyImageMisplaced() (why string) {
 	if !v.host.hasRealFiles() || v.Image == nil {
 		return ""
 	}
@@ -164,9 +164,9 @@ func (v *Volume) findImage() (path string, linked bool, standing image.Standing)
 	return path, linked, standing
 }
 
-// putBack recreates the image's symbolic link if that was deleted or replaced, and gives a renamed image file its name
+// restoreImageNames recreates the image's symbolic link if that was deleted or replaced, and gives a renamed image file its name
 // back. It cannot restore a deleted file.
-func (v *Volume) putBack() error {
+func (v *Volume) restoreImageNames() error {
 	path, linked, standing := v.findImage()
 	if !linked {
 		aside, err := v.host.Disks.Relink(v.opt.Image, path)
@@ -264,20 +264,20 @@ func (h *Host) HoldsDeleted(disk string) bool {
 	})
 }
 
-// lookAtFiles reports files of the journal and the data directory that were deleted or moved. A file counts as missing
+// checkFiles reports files of the journal and the data directory that were deleted or moved. A file counts as missing
 // only after two checks in a row, because the server itself may have been removing it.
-func (h *Host) lookAtFiles(context.Context) error {
+func (h *Host) checkFiles(context.Context) error {
 	state, sums := h.Data.Missing(&datadir.Options{Dir: h.DataDir, Journal: h.JournalDir, Files: h.Files}, h.Catalog.Entries())
 	state = append(state, h.Journal.Missing()...)
 	before := h.suspects
 	h.suspects = slices.Concat(state, sums)
 	slices.Sort(h.suspects)
-	switch rounds := len(h.All()) / lookedAtOnce; {
+	switch rounds := len(h.All()) / volumesPerFileCheck; {
 	case len(h.suspects) > 0:
 	case rounds > 1: // not MarkIdle, because each volume that wakes would then cause a check of all volumes' files
-		h.looker.Pause(h.Jobs.IdlePause(jobs.Lengthen(lookEvery, rounds)))
+		h.fileCheckJob.Pause(h.Jobs.IdlePause(jobs.Lengthen(fileCheckEvery, rounds)))
 	default:
-		h.looker.MarkIdle()
+		h.fileCheckJob.MarkIdle()
 	}
 	isNew := func(path string) bool {
 		_, known := slices.BinarySearch(before, path)

@@ -142,10 +142,10 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 			if !empty && start.Last.Seq != 0 && !v.awaitsResync(start) { // a witness that becomes a copy has no records, and never had an image
 				return imageLost(v.opt.Image)
 			}
-			return v.emptied(start)
+			return v.distrustEmptyImage(start)
 		}
 	}
-	if err := cmp.Or(v.rebuild(start), v.headStart(start, &o)); err != nil {
+	if err := cmp.Or(v.rebuild(start), v.adoptFoundImage(start, &o)); err != nil {
 		return err
 	}
 	changed, err := v.usedElsewhere(start)
@@ -162,11 +162,11 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	v.usePool(pool)
 	v.openSums(start)
 	switch {
-	case o.OnCreate != nil && img.Created(): // v.emptied has set the reason for distrust
+	case o.OnCreate != nil && img.Created(): // distrustEmptyImage has set the reason for distrust
 	case known && start.Last.Seq == 0 && start.DistrustReason == "" && !img.Blank():
 		start.DistrustReason = fmt.Sprintf("the image %s has content, and the journal has no record", v.opt.Image)
 	case !known && !img.Blank() && start.DistrustReason == "" && !v.opt.Staged:
-		start.ImageMismatch = unseen(v.opt.Image)
+		start.ImageMismatch = unknownContentText(v.opt.Image)
 		v.scanning.Store(true)
 		return nil
 	case renamed != "" && start.DistrustReason == "":
@@ -215,9 +215,9 @@ func ImageThere(path string) error {
 	return nil
 }
 
-// emptied durably marks the copy as distrusted because its image was empty, before the image is recreated. Otherwise a
+// distrustEmptyImage durably marks the copy as distrusted because its image was empty, before the image is recreated. Otherwise a
 // crash would leave an image that looks valid.
-func (v opener) emptied(start *saved.Start) error {
+func (v opener) distrustEmptyImage(start *saved.Start) error {
 	if start.DistrustReason != "" {
 		return nil // already distrusted
 	}
@@ -265,8 +265,8 @@ func (v opener) isBareWitness(saved *saved.Start) bool {
 	return slices.Contains(v.opt.Witnesses, v.host.ID) // the server has no roster yet, or was removed from it
 }
 
-// unseen returns the status text for an image with unknown content.
-func unseen(path string) string {
+// unknownContentText returns the status text for an image with unknown content.
+func unknownContentText(path string) string {
 	return fmt.Sprintf("the image %s has content, and the journal knows nothing of it", path)
 }
 

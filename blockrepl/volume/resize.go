@@ -123,9 +123,9 @@ func (v *Volume) askSizeOf(ctx context.Context, status *replica.Status, id recor
 	}
 }
 
-// examine answers a peer's query whether the local image can grow. It uses a goroutine, so that the disk cannot block
+// answerSizeQuery answers a peer's query whether the local image can grow. It uses a goroutine, so that the disk cannot block
 // the link, and turns away a second query meanwhile.
-func (v *Volume) examine(l resync.Transport, m *wire.SizeQuery) {
+func (v *Volume) answerSizeQuery(l resync.Transport, m *wire.SizeQuery) {
 	if !v.sizing.busy.CompareAndSwap(false, true) {
 		l.Send(v.tag, &wire.SizeAnswer{ID: m.ID, Force: true, Reason: "its image is examined for another resize, try again"})
 		return

@@ -55,15 +55,17 @@ func (v *Volume) rollbackAbort() error {
 
 const rollbackText = "the volume is going back to an earlier state"
 
-// meetsRollback reports whether a rollback is pending, so that a read of c must go unanswered. driveRollback
+// blockedByRollback reports whether a rollback is pending, so that a read of c must go unanswered. driveRollback
 // disconnects the client only a moment later. A client that connected after the rollback command's check could
 // otherwise mount the content that is about to be replaced.
-func (c *Conn) meetsRollback() bool { return c.v.published.rollback.Load() != nil && !c.info.rollback }
+func (c *Conn) blockedByRollback() bool {
+	return c.v.published.rollback.Load() != nil && !c.info.rollback
+}
 
 // unlessRollback returns err, the result of a read, unless a rollback is pending. In that case it disconnects c, and
 // returns ErrAborted.
 func (c *Conn) unlessRollback(err error) error {
-	if c.meetsRollback() {
+	if c.blockedByRollback() {
 		c.cutOff(rollbackText)
 		return ErrAborted
 	}

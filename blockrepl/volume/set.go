@@ -182,8 +182,8 @@ func (h *Host) Start(ctx context.Context) error {
 	check.Wake() // the shares of free space that were computed during the start did not count all volumes
 	h.lasting.Start()
 	if h.hasRealFiles() {
-		h.looker = h.Jobs.Add(jobs.Kind{Name: "watch files", Routine: true, Every: lookEvery}, h.lookAtFiles)
-		h.looker.Wake()
+		h.fileCheckJob = h.Jobs.Add(jobs.Kind{Name: "watch files", Routine: true, Every: fileCheckEvery}, h.checkFiles)
+		h.fileCheckJob.Wake()
 	}
 	for _, v := range h.All() {
 		v.start()

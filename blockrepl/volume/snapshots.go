@@ -58,7 +58,7 @@ func (v pointInTimeAdapter) Describe(list *client.BookmarkList) {
 	if names := v.clients.names(); len(names) > 0 {
 		list.Clients = map[string][]string{self: names}
 	}
-	if names := v.clients.lately(time.Now()); len(names) > 0 {
+	if names := v.clients.recentlyDisconnected(time.Now()); len(names) > 0 {
 		list.Left = map[string][]string{self: names}
 	}
 	list.UpSeconds = map[string]float64{self: time.Since(v.began).Seconds()}

@@ -87,6 +87,6 @@ func (v *Volume) barsWriter(info *ClientInfo) bool {
 	case info.Resumed:
 		return false
 	}
-	returns := info.Token != 0 || info.Reconnects || slices.Contains(v.clients.lately(time.Now()), info.Identity)
+	returns := info.Token != 0 || info.Reconnects || slices.Contains(v.clients.recentlyDisconnected(time.Now()), info.Identity)
 	return !returns || !slices.Contains(s.Successor.Spared, writers.Identity(info.Identity))
 }

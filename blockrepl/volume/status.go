@@ -104,7 +104,7 @@ func (v *Volume) Local() Local {
 	}
 	l.Missing = v.missing()
 	if v.scanning.Load() {
-		l.Unseen = unseen(v.opt.Image)
+		l.Unseen = unknownContentText(v.opt.Image)
 	}
 	l.GoesBack = v.PendingRollback() != nil
 	l.RollbackStall = v.rollbackStall.Load()
@@ -162,11 +162,11 @@ func (v *Volume) DiskBlocks() bool {
 // journal only once.
 type ages struct {
 	mu sync.Mutex // not held while the journal is read
-	of map[record.ServerID]lacked
+	of map[record.ServerID]oldestMissing
 }
 
-// lacked is the oldest record that a peer lacks.
-type lacked struct {
+// oldestMissing is the oldest record that a peer lacks.
+type oldestMissing struct {
 	seq  record.Seq
 	time int64 // when it was numbered, ns since 1970
 }
@@ -187,10 +187,10 @@ func (v *Volume) Lag(p *replica.PeerStatus, status *replica.Status) time.Duratio
 		if err != nil { // not written yet, just trimmed, or damaged: the next status looks again
 			return 0
 		}
-		known = lacked{seq, rec.Time}
+		known = oldestMissing{seq, rec.Time}
 		v.ages.mu.Lock()
 		if v.ages.of == nil {
-			v.ages.of = map[record.ServerID]lacked{}
+			v.ages.of = map[record.ServerID]oldestMissing{}
 		}
 		v.ages.of[p.Server] = known
 		v.ages.mu.Unlock()

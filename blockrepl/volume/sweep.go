@@ -24,7 +24,7 @@ func (v *Volume) runSweep(ctx context.Context) {
 	for {
 		every := sweepEvery
 		if v.maySweepLate() {
-			every = jobs.Lengthen(sweepEvery, v.host.stride())
+			every = jobs.Lengthen(sweepEvery, v.host.idleFactor())
 		}
 		t.Reset(clock.UntilBeat(v.host.Clock().Sub(v.host.Began), every))
 		select {

@@ -128,5 +128,5 @@ func (c *Conn) completesAtOnce(x record.Extent, holeAt record.Seq, imageGen uint
 		return false
 	}
 	return v.published.hasLease() && v.ring.Spares(x, holeAt+1, v.published.committed()) && v.imageGen.Load() == imageGen &&
-		c.wasCurrent(imageGen, v.host.Clock()) && !c.meetsRollback() && !c.ended()
+		c.wasCurrent(imageGen, v.host.Clock()) && !c.blockedByRollback() && !c.ended()
 }

@@ -53,30 +53,30 @@ func (v *Volume) Verify(ctx context.Context, q client.VerifyRequest) (report cli
 	}
 	report.Volume = v.Name()
 	report.AcceptedBytes = accepted
-	v.doubtAstray(ctx, report.Copies)
+	v.skipMisplacedImages(ctx, report.Copies)
 	return report, nil
 }
 
-// astrayRoute asks a server why its next start would not find the image of a volume. The answer is "" if the image is
+// misplacedImageRoute asks a server why its next start would not find the image of a volume. The answer is "" if the image is
 // in place.
-var astrayRoute = relay.Route[record.VolumeID, string]{Path: "/v1/image-astray"}
+var misplacedImageRoute = relay.Route[record.VolumeID, string]{Path: "/v1/image-astray"}
 
-func (h *Host) serveAstray(_ context.Context, id record.VolumeID) (string, error) {
+func (h *Host) serveMisplacedImage(_ context.Context, id record.VolumeID) (string, error) {
 	if v := h.ByID(id); v != nil {
-		return v.astray(), nil
+		return v.whyImageMisplaced(), nil
 	}
 	return "", nil
 }
 
-// doubtAstray marks each copy whose image is not at its path as skipped in a scrub's report. The scrub has read the
+// skipMisplacedImages marks each copy whose image is not at its path as skipped in a scrub's report. The scrub has read the
 // open file, which says nothing about what the next start finds. The result of a server that does not answer stays as
 // it is.
-func (v *Volume) doubtAstray(ctx context.Context, copies []client.VerifiedCopy) {
+func (v *Volume) skipMisplacedImages(ctx context.Context, copies []client.VerifiedCopy) {
 	var servers []record.ServerID
 	for _, c := range copies {
 		servers = append(servers, record.MustServerID(c.Server))
 	}
-	for i, r := range astrayRoute.Within(findingsWait).All(ctx, v.host.Relay, servers, v.UUID()) {
+	for i, r := range misplacedImageRoute.Within(findingsWait).All(ctx, v.host.Relay, servers, v.UUID()) {
 		copies[i].Skipped = cmp.Or(copies[i].Skipped, r.Answer)
 	}
 }

@@ -48,11 +48,11 @@ import (
 // Resyncs, scrubs, backups, the care of snapshots, a rollback and the watch of the image's file are jobs (package jobs),
 // which have a goroutine only during a step. These start on demand too:
 //
-//	resync        answers a peer's resync, or mends a record (package resync)
-//	scrub         answers a peer's scrub (package scrub)
-//	scanBlank     finds out whether a new image is empty (open.go)
-//	prefetcher    requests the old blocks that arrived records will need (apply.Applier)
-//	examine       answers a peer's query before a resize (resize.go)
+//	resync           answers a peer's resync, or mends a record (package resync)
+//	scrub            answers a peer's scrub (package scrub)
+//	scanBlank        finds out whether a new image is empty (open.go)
+//	prefetcher       requests the old blocks that arrived records will need (apply.Applier)
+//	answerSizeQuery  answers a peer's query before a resize (resize.go)
 //
 // stop ends them all. The Host runs those that may replace the volume: retryOpen and openCopy (reopen.go), and
 // checkIdentity (namesake.go).

@@ -8,7 +8,7 @@ var shell = area{"blockrepl", []mutation{
 		{" || m.Unproven && !m.provesBirth(from, a.Entry) {", " {"},
 	}},
 	{"put no old contents back into a draft", test("TestServersCloneFromTheirOwnCopies"), edits{
-		{"err = c.putBack(ctx, record.Extent{Lo: c.done, Hi: to})", "err = nil"},
+		{"err = c.restoreChanged(ctx, record.Extent{Lo: c.done, Hi: to})", "err = nil"},
 	}},
 	{"delete the draft of a renamed partial volume", test("TestStagingImageContinuesIfItsPartialVolumeIsRenamed"), edits{
 		{"(d.complete || mayAdvance) &&", "(d.complete || mayAdvance && false) &&"},

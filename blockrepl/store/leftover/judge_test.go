@@ -72,7 +72,7 @@ func TestFormerCopyWithASnapshotIsAdvisedToRejoin(t *testing.T) {
 	master := Report{Server: "a", VolumeStatus: client.VolumeStatus{Role: "master", State: client.StateDegraded, InSync: []string{"a"}}}
 	master.Bookmarks = &client.BookmarkStatus{Missing: 1}
 	im := Image{Kind: FormerCopy, Title: "the former copy", Rejoin: "blockrepl volume member add db b"}
-	k := Manager{looks: map[string]look{"": {Image: im, objection: MayGo(Case{Kind: FormerCopy, Holder: "b", Reports: []Report{master}})}}}
+	k := Manager{examinations: map[string]examination{"": {Image: im, objection: MayGo(Case{Kind: FormerCopy, Holder: "b", Reports: []Report{master}})}}}
 	if _, next := k.Troubles(); !strings.Contains(next, im.Rejoin) {
 		t.Errorf("the advice is %q", next)
 	}
@@ -80,7 +80,7 @@ func TestFormerCopyWithASnapshotIsAdvisedToRejoin(t *testing.T) {
 
 func TestFormerCopyOfARemovedVolumeIsAdvisedToWait(t *testing.T) {
 	im := Image{Kind: FormerCopy, Title: "the former copy", Delete: "blockrepl volume remove db --copy b --accept-loss", Due: true}
-	k := Manager{looks: map[string]look{"": {Image: im, objection: MayGo(Case{Kind: FormerCopy, Fate: Restorable})}}}
+	k := Manager{examinations: map[string]examination{"": {Image: im, objection: MayGo(Case{Kind: FormerCopy, Fate: Restorable})}}}
 	if _, next := k.Troubles(); !strings.HasPrefix(next, "wait") || !strings.HasSuffix(next, im.Delete) {
 		t.Errorf("the advice is %q", next)
 	}

@@ -9,7 +9,7 @@ const creditFor = 10 * time.Second
 // delete more and more data while it waits for the first deletion to show.
 type credit struct {
 	grants []grant // oldest first, at most one a second
-	seen   int64   // the free space at the last call of beyond
+	seen   int64   // the free space at the last call of notYetShown
 }
 
 type grant struct {
@@ -32,9 +32,9 @@ func (c *credit) expire(now time.Time) {
 	}
 }
 
-// beyond returns the freed bytes that the measurement free does not include yet. It deducts any rise of the free space
+// notYetShown returns the freed bytes that the measurement free does not include yet. It deducts any rise of the free space
 // since the last call from the credit, oldest grant first.
-func (c *credit) beyond(free int64, now time.Time) (bytes int64) {
+func (c *credit) notYetShown(free int64, now time.Time) (bytes int64) {
 	c.expire(now)
 	rise := max(0, free-c.seen)
 	c.seen = free

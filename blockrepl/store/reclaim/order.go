@@ -59,8 +59,8 @@ func (d Disk) Scarce() int64 { return d.Need + scarceMargin }
 // Ample returns the free space below which history is deleted.
 func (d Disk) Ample() int64 { return max(ampleReserves*d.Reserve, d.Scarce()) }
 
-// gains reports whether an offer frees enough space to be worth deleting its data.
-func (d Disk) gains(o Offer) bool {
+// worthDeleting reports whether an offer frees enough space to be worth deleting its data.
+func (d Disk) worthDeleting(o Offer) bool {
 	if o.Class == Named {
 		return o.Bytes > d.Reserve/16
 	}
@@ -72,7 +72,7 @@ func (d Disk) gains(o Offer) bool {
 func (d Disk) next(offers []Offer, last Class) int {
 	best := -1
 	for i, o := range offers {
-		if o.Class > last || !d.gains(o) {
+		if o.Class > last || !d.worthDeleting(o) {
 			continue
 		}
 		if best < 0 || o.Class < offers[best].Class || o.Class == offers[best].Class && o.Bytes > offers[best].Bytes {
@@ -85,7 +85,7 @@ func (d Disk) next(offers []Offer, last Class) int {
 // within returns the bytes that the offers of all classes up to and including last could free.
 func (d Disk) within(offers []Offer, last Class) (bytes int64) {
 	for _, o := range offers {
-		if o.Class <= last && d.gains(o) {
+		if o.Class <= last && d.worthDeleting(o) {
 			bytes += o.Bytes
 		}
 	}

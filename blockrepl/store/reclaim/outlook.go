@@ -41,5 +41,5 @@ func (o *Outlook) Left() int64 { return max(0, o.Free+o.Yields-o.Scarce()) }
 // large enough to be worth deleting, and Left must be less than a tenth of the disk, half of their size, or the
 // journal's reserve.
 func (o *Outlook) AtRisk() bool {
-	return o.gains(Offer{Class: Named, Bytes: o.Named}) && o.Left() < max(o.Total/10, o.Named/2, o.Reserve)
+	return o.worthDeleting(Offer{Class: Named, Bytes: o.Named}) && o.Left() < max(o.Total/10, o.Named/2, o.Reserve)
 }

@@ -31,9 +31,9 @@ type Source interface{ Offers() []Offer }
 
 // Reclaimer frees the space of one server. It is safe for concurrent use.
 type Reclaimer struct {
-	look func() Disk
-	tidy func()
-	lock chan struct{} // a lock: one caller accepts offers at a time
+	measure func() Disk
+	tidy    func()
+	lock    chan struct{} // a lock: one caller accepts offers at a time
 
 	mu      sync.Mutex // no I/O under it
 	sources []Source
@@ -44,10 +44,10 @@ type Reclaimer struct {
 	tidied      time.Time
 }
 
-// New returns a Reclaimer for the disk whose state look returns. tidy asks the journal to free its unused files.
+// New returns a Reclaimer for the disk whose state measure returns. tidy asks the journal to free its unused files.
 // Neither function may block.
-func New(look func() Disk, tidy func()) *Reclaimer {
-	return &Reclaimer{look: look, tidy: tidy, lock: make(chan struct{}, 1)}
+func New(measure func() Disk, tidy func()) *Reclaimer {
+	return &Reclaimer{measure: measure, tidy: tidy, lock: make(chan struct{}, 1)}
 }
 
 // Add registers a source.
@@ -77,10 +77,10 @@ func (r *Reclaimer) Freed(bytes int64) {
 // Disk returns the state of the disk. The free space includes the bytes that were freed, but that the file system does
 // not show yet.
 func (r *Reclaimer) Disk() Disk {
-	d := r.look()
+	d := r.measure()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	d.Free += r.credit.beyond(d.Free, time.Now())
+	d.Free += r.credit.notYetShown(d.Free, time.Now())
 	return d
 }
 
@@ -101,7 +101,7 @@ func (r *Reclaimer) Check() time.Duration {
 	// A former copy is deleted only to save history or automatic snapshots, or to keep clients writing. So aim for
 	// Ample only if such data is on offer.
 	d := r.Disk()
-	if slices.ContainsFunc(offers.list, func(o Offer) bool { return o.Class != Former && o.Class < Named && d.gains(o) }) {
+	if slices.ContainsFunc(offers.list, func(o Offer) bool { return o.Class != Former && o.Class < Named && d.worthDeleting(o) }) {
 		r.accept(offers, Automatic, Disk.Ample)
 	}
 	switch {

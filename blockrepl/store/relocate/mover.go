@@ -162,9 +162,9 @@ func (m *Mover) Round(ctx context.Context, limit int) (active bool) {
 // blocks only if a copy of the same family is on that disk already.
 func (j *transfer) spaceRequestToStart(forecast *reservation.Forecast) reservation.SpaceRequest {
 	if slices.Contains(j.Family.On, j.to) {
-		return j.beside(j.spaceRequest(j.failedOn), j.to, forecast)
+		return j.besideRelative(j.spaceRequest(j.failedOn), j.to, forecast)
 	}
-	return only(j.spaceRequest(j.failedOn), j.to, forecast)
+	return onlyOnDisk(j.spaceRequest(j.failedOn), j.to, forecast)
 }
 
 // assignLocked chooses the target disk of a waiting move. It reports whether the move could start.
@@ -177,7 +177,7 @@ func (m *Mover) assignLocked(j *transfer, p *planning) bool {
 	} else {
 		request := j.spaceRequest(j.failedOn)
 		if j.requestedDisk != "" {
-			request = only(request, j.requestedDisk, p.forecast)
+			request = onlyOnDisk(request, j.requestedDisk, p.forecast)
 		}
 		j.to, j.noDisk = p.take(&j.Copy, request)
 	}

@@ -43,8 +43,8 @@ type Family struct {
 	Reflinking []string        // the disks on which files can share blocks
 }
 
-// only narrows a space request to one disk, by excluding all other disks of the forecast.
-func only(c reservation.SpaceRequest, disk string, forecast *reservation.Forecast) reservation.SpaceRequest {
+// onlyOnDisk narrows a space request to one disk, by excluding all other disks of the forecast.
+func onlyOnDisk(c reservation.SpaceRequest, disk string, forecast *reservation.Forecast) reservation.SpaceRequest {
 	c.Except = slices.Clone(c.Except)
 	for _, d := range forecast.Disks() {
 		if d.Name != disk {
@@ -54,13 +54,13 @@ func only(c reservation.SpaceRequest, disk string, forecast *reservation.Forecas
 	return c
 }
 
-// beside narrows the copy's space request to a disk that has, or will get, another copy of its family. If that disk can
+// besideRelative narrows the copy's space request to a disk that has, or will get, another copy of its family. If that disk can
 // reflink, the shared blocks need no space.
-func (c *Copy) beside(request reservation.SpaceRequest, disk string, forecast *reservation.Forecast) reservation.SpaceRequest {
+func (c *Copy) besideRelative(request reservation.SpaceRequest, disk string, forecast *reservation.Forecast) reservation.SpaceRequest {
 	if slices.Contains(c.Family.Reflinking, disk) {
 		request.Bytes -= int64(c.Family.Shared * float64(request.Bytes))
 	}
-	return only(request, disk, forecast)
+	return onlyOnDisk(request, disk, forecast)
 }
 
 // planning plans one move after the other, and deducts the space of each from a forecast.
@@ -87,7 +87,7 @@ func (p *planning) take(c *Copy, request reservation.SpaceRequest) (disk string,
 		if c.Family.Shared == 0 || !slices.Contains(c.Family.Reflinking, disk) || slices.Contains(request.Avoid, disk) {
 			continue
 		}
-		if _, err := p.forecast.Take(c.beside(request, disk, p.forecast)); err == nil {
+		if _, err := p.forecast.Take(c.besideRelative(request, disk, p.forecast)); err == nil {
 			return disk, nil
 		}
 	}

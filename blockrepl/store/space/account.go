@@ -138,9 +138,9 @@ func (r *Account) Missing(p Part, err error) {
 	r.volume.Space(now)
 }
 
-// refusing returns the directory of the journal or the image if writes to it keep running out of space, and otherwise
+// dirOutOfSpace returns the directory of the journal or the image if writes to it keep running out of space, and otherwise
 // "". A write to the image that was not retried within retryChecks has been given up, and does not count.
-func (r *Account) refusing() string {
+func (r *Account) dirOutOfSpace() string {
 	r.w.mu.Lock()
 	defer r.w.mu.Unlock()
 	switch {

@@ -78,13 +78,13 @@ func (w *Watch) Check() (ample bool) {
 	}
 	seen := newCheckCache()
 	for i, r := range accounts {
-		now, takers := w.freeOf(r, seen)
+		now, sharers := w.freeOf(r, seen)
 		now.Image.At = at[i]
-		if dir := r.refusing(); dir != "" && !now.Disk.Short() { // writes fail despite free space: a quota, or no room for metadata
+		if dir := r.dirOutOfSpace(); dir != "" && !now.Disk.Short() { // writes fail despite free space: a quota, or no room for metadata
 			now.Disk.Free = 0
 			now.Disk.Path = dir
 		}
-		if r.shouldReport(&now, takers) {
+		if r.shouldReport(&now, sharers) {
 			r.volume.Space(now)
 		}
 	}
@@ -105,13 +105,13 @@ func (w *Watch) JournalDisk() reclaim.Disk {
 
 // shouldReport reports whether the space in now differs enough from the last report to tell the volume. If so, it
 // stores now as the last report.
-func (r *Account) shouldReport(now *replica.Space, takers int64) bool {
+func (r *Account) shouldReport(now *replica.Space, sharers int64) bool {
 	r.w.mu.Lock()
 	defer r.w.mu.Unlock()
 	old := &r.last
 	// Always report a new Image.At (the applied record number that the measurement covers), because the state machine
 	// deducts each record from the free space until a check has covered it.
-	if r.reported && now.Image.At == old.Image.At && !far(now.Free, old.Free, 1) && !far(now.Image.Bytes, old.Image.Bytes, takers) &&
+	if r.reported && now.Image.At == old.Image.At && !far(now.Free, old.Free, 1) && !far(now.Image.Bytes, old.Image.Bytes, sharers) &&
 		!far(now.Disk.Free, old.Disk.Free, 1) { // status shows changes below the reserve too
 		return false
 	}
@@ -120,8 +120,8 @@ func (r *Account) shouldReport(now *replica.Space, takers int64) bool {
 	return true
 }
 
-func far(a, b, takers int64) bool {
-	near := max(step/takers, (min(a, b)-replica.SpaceReserve)/stepDivisor)
+func far(a, b, sharers int64) bool {
+	near := max(step/sharers, (min(a, b)-replica.SpaceReserve)/stepDivisor)
 	return a-b >= near || b-a >= near
 }
 
@@ -134,14 +134,14 @@ const shareParts = 4
 // write may allocate a whole chunk.
 const poolParts = 4
 
-// share returns how much of a file system's free space one of takers images may use until the next check. The master
+// share returns how much of a file system's free space each of its sharers (images) may use until the next check. The master
 // delays writes, without failing them, while more than the share minus SpaceReserve would be in flight. So the writes
 // in flight of all images fit, except for one change of any size for each image, which the reserve covers.
-func share(free, takers int64) int64 {
-	if takers > 1 {
-		takers *= shareParts
+func share(free, sharers int64) int64 {
+	if sharers > 1 {
+		sharers *= shareParts
 	}
-	return min(free, replica.SpaceReserve) + max(0, free-replica.SpaceReserve)/takers
+	return min(free, replica.SpaceReserve) + max(0, free-replica.SpaceReserve)/sharers
 }
 
 // DirOf returns an image's directory after resolving symlinks. A path that does not exist on the host is used
@@ -174,7 +174,7 @@ func newCheckCache() *checkCache {
 
 // freeOf returns a volume's available space, including its image's share in uncompressed bytes, and the
 // number of images that share the file system.
-func (w *Watch) freeOf(r *Account, seen *checkCache) (now replica.Space, takers int64) {
+func (w *Watch) freeOf(r *Account, seen *checkCache) (now replica.Space, sharers int64) {
 	free, reserve := w.Journal()
 	now.Disk = wire.Disk{Free: min(free, record.MaxSize), Need: reserve + replica.SpaceReserve, Path: w.Data}
 	// Report at least one byte, because peers read zero as unknown.
@@ -196,16 +196,16 @@ func (w *Watch) freeOf(r *Account, seen *checkCache) (now replica.Space, takers 
 		seen.free[dir] = n
 	}
 	var still image.SpaceNeed
-	still, reserve, takers = w.reserve(r, seen)
+	still, reserve, sharers = w.reserve(r, seen)
 	seen.reserve[still.FileSystem] = max(seen.reserve[still.FileSystem], reserve)
 	if isPool(dir) {
-		takers *= poolParts
+		sharers *= poolParts
 	}
 	// When space is short, keep a preallocated image allocated. Blocks freed by TRIM could be taken by
 	// others before they are rewritten.
 	most := ImageReserve(still.Total)
 	r.image.KeepBlocks(still.Left == 0 && reserve < most && n < 2*most)
-	now.Image.Bytes = max(1, share(n-reserve, takers))
+	now.Image.Bytes = max(1, share(n-reserve, sharers))
 	if still.Left == 0 && still.Spare == 0 {
 		now.Image.Bytes = boundless // the image is overwritten in place, and needs no space
 	}
@@ -213,13 +213,13 @@ func (w *Watch) freeOf(r *Account, seen *checkCache) (now replica.Space, takers 
 		now.Free = max(1, n-reserve)
 		now.Disk = wire.Disk{Free: min(n, record.MaxSize), Need: reserve + replica.SpaceReserve, Path: dir}
 	}
-	return now, takers
+	return now, sharers
 }
 
 // reserve returns how much a volume's image can still grow, the reserve on its file system, and how many
 // images there can grow. The reserve is capped at their total growth. Allocated blocks need none, but blocks
 // freed by TRIM count again.
-func (w *Watch) reserve(r *Account, seen *checkCache) (still image.SpaceNeed, need, takers int64) {
+func (w *Watch) reserve(r *Account, seen *checkCache) (still image.SpaceNeed, need, sharers int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if r.still == nil {

@@ -60,10 +60,10 @@ func (c *copying) ranges(ctx context.Context) error {
 			to = c.done
 			err = nil
 		} else if err == nil {
-			err = c.putBack(ctx, record.Extent{Lo: c.done, Hi: to})
+			err = c.restoreChanged(ctx, record.Extent{Lo: c.done, Hi: to})
 		}
 		if err == nil {
-			err = c.reach(to)
+			err = c.markDone(to)
 		}
 		if err != nil {
 			return err
@@ -74,10 +74,10 @@ func (c *copying) ranges(ctx context.Context) error {
 	return c.restore(ctx, []record.Extent{{Lo: c.done, Hi: size}})
 }
 
-// reach records that all bytes of the staging image below off are final, and returns errTimeUp once the time limit has
+// markDone records that all bytes of the staging image below off are final, and returns errTimeUp once the time limit has
 // passed. It is also called within a range, because one range may be a huge hole in the source for which all old
 // contents must be written.
-func (c *copying) reach(off int64) error {
+func (c *copying) markDone(off int64) error {
 	if c.from.View.Gone() { // a deleted snapshot may have missed changes of the source
 		return snapshot.ErrGone
 	}
@@ -112,9 +112,9 @@ func (c *copying) next(ctx context.Context, off, end int64) (to int64, err error
 	return to, err
 }
 
-// putBack overwrites the blocks of x that the source has changed since the snapshot with their old contents. It must be
+// restoreChanged overwrites the blocks of x that the source has changed since the snapshot with their old contents. It must be
 // called after x was copied.
-func (c *copying) putBack(ctx context.Context, x record.Extent) error {
+func (c *copying) restoreChanged(ctx context.Context, x record.Extent) error {
 	var window []record.Extent
 	for e, err := range c.from.View.ChangedWithin(x) {
 		if err != nil {
@@ -197,5 +197,5 @@ func (c *copying) apply(changes []image.Change, end int64) error {
 	if err := c.img.Apply(changes); err != nil {
 		return err
 	}
-	return c.reach(end)
+	return c.markDone(end)
 }

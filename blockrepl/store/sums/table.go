@@ -173,7 +173,7 @@ func (t *Table) GetNow(dst []Sum, first int64) bool { return t.get(dst, first, f
 
 func (t *Table) get(dst []Sum, first int64, wait bool) bool {
 	if len(dst) == 1 {
-		dst[0] = t.one(first)
+		dst[0] = t.getOne(first)
 		if dst[0] != unchanged {
 			return true
 		}
@@ -192,9 +192,9 @@ func (t *Table) get(dst []Sum, first int64, wait bool) bool {
 	return true
 }
 
-// one is the fast path of fromMemory for a single block. It returns the placeholder unchanged if it does not find the
+// getOne is the fast path of fromMemory for a single block. It returns the placeholder unchanged if it does not find the
 // sum in memory.
-func (t *Table) one(block int64) Sum {
+func (t *Table) getOne(block int64) Sum {
 	i := block / regionBlocks
 	j := int(block / leafBlocks % regionLeaves)
 	at := int(block % leafBlocks)

@@ -90,12 +90,12 @@ type Manager struct {
 	timeout time.Duration
 	log     *slog.Logger
 
-	mu    sync.Mutex      // never held while blocking
-	looks map[string]look // by handle
+	mu           sync.Mutex             // never held while blocking
+	examinations map[string]examination // by handle
 }
 
-// look is the result of the last check of whether an unused image may be deleted.
-type look struct {
+// examination is the result of the last check of whether an unused image may be deleted.
+type examination struct {
 	Image
 	since, at time.Time // of the first examination, and of the last
 	objection *Objection
@@ -118,7 +118,7 @@ func (k *Manager) Round(ctx context.Context) {
 			return
 		}
 		l.at, l.objection = time.Now(), MayGo(c)
-		k.note(&l)
+		k.storeExamination(&l)
 		damaged, damage := damageOf(c.Reports)
 		switch {
 		case l.objection == nil && (l.Kind == OldImage || l.Kind == FoundImage && !l.Open && (l.Due || l.Spare)):
@@ -130,7 +130,7 @@ func (k *Manager) Round(ctx context.Context) {
 			l.offered = damage
 			l.offeredAt = time.Now()
 		}
-		k.note(&l)
+		k.storeExamination(&l)
 	}
 }
 
@@ -152,11 +152,11 @@ func (k *Manager) MayOverwrite(ctx context.Context, im *Image, ahead bool) bool 
 }
 
 // due returns the images to examine in this round, at most imagesMax. It also forgets the images that no longer exist.
-func (k *Manager) due(images []Image) (list []look) {
+func (k *Manager) due(images []Image) (list []examination) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	known := k.looks
-	k.looks = make(map[string]look, len(images))
+	known := k.examinations
+	k.examinations = make(map[string]examination, len(images))
 	for _, im := range images {
 		l := known[im.Handle]
 		if l.since.IsZero() {
@@ -164,19 +164,19 @@ func (k *Manager) due(images []Image) (list []look) {
 		}
 		l.Image = im
 		l.Due = l.Due || im.Kind == OldImage && time.Since(l.since) > quietFor || im.Kind == FoundImage && time.Since(l.since) > foundKept
-		k.looks[im.Handle] = l
+		k.examinations[im.Handle] = l
 		if im.Kind == OldImage || l.objection != nil && l.objection.Needed || time.Since(l.at) >= idleTimeouts*k.timeout {
 			list = append(list, l)
 		}
 	}
-	slices.SortStableFunc(list, func(a, b look) int { return a.at.Compare(b.at) })
+	slices.SortStableFunc(list, func(a, b examination) int { return a.at.Compare(b.at) })
 	return list[:min(len(list), imagesMax)]
 }
 
-func (k *Manager) note(l *look) {
+func (k *Manager) storeExamination(l *examination) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.looks[l.Handle] = *l
+	k.examinations[l.Handle] = *l
 }
 
 // damageOf returns the servers that have lost blocks, and a text that changes when those blocks do.
@@ -246,8 +246,8 @@ type Retained struct {
 func (k *Manager) Retained() (list []Retained) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, handle := range slices.Sorted(maps.Keys(k.looks)) {
-		if l := k.looks[handle]; l.objection != nil && !l.Absent && !l.Open {
+	for _, handle := range slices.Sorted(maps.Keys(k.examinations)) {
+		if l := k.examinations[handle]; l.objection != nil && !l.Absent && !l.Open {
 			list = append(list, Retained{l.Image, *l.objection})
 		}
 	}
@@ -259,7 +259,9 @@ func (k *Manager) Retained() (list []Retained) {
 func (k *Manager) RetainedOn(ctx context.Context, disk string) (Retained, bool) {
 	images := slices.DeleteFunc(k.host.Images(), func(im Image) bool { return im.Disk != disk || im.Absent || im.Open })
 	k.mu.Lock()
-	images = slices.DeleteFunc(images, func(im Image) bool { return k.looks[im.Handle].objection == nil && !k.looks[im.Handle].at.IsZero() })
+	images = slices.DeleteFunc(images, func(im Image) bool {
+		return k.examinations[im.Handle].objection == nil && !k.examinations[im.Handle].at.IsZero()
+	})
 	k.mu.Unlock()
 	for _, im := range images {
 		if objection := MayGo(k.host.Case(ctx, &im)); objection != nil {
