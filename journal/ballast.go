@@ -56,7 +56,7 @@ func (b *ballast) remove() {
 		return
 	}
 	if err := b.removeLocked(); err != nil {
-		b.log.Error("the disk is full, and the ballast cannot be removed", "file", b.path(), "err", err)
+		b.log.Error("the disk is full, and the ballast (a file that reserves space) cannot be removed", "file", b.path(), "err", err)
 		return
 	}
 	b.log.Warn("the disk is full; the journal deletes its ballast (a file that reserves space) to continue, and makes the ballast again when there is space", "dir", b.dir, "bytes", n)

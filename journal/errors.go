@@ -30,12 +30,12 @@ var (
 	// ErrNoVolume means that a read-only journal does not know a volume.
 	ErrNoVolume = errors.New("journal has no such volume")
 	// ErrIncomplete means that damage may hide further results.
-	ErrIncomplete = errors.New("there may be more, hidden by damage")
+	ErrIncomplete = errors.New("there may be more results, hidden by damage")
 	// ErrMissing means that a record between First and Last is not there.
 	ErrMissing = errors.New("record is missing")
 	// ErrProof means that the record passed to Replace, or the position of a Cut, does not have the header checksum
 	// that the log's chain of checksums expects.
-	ErrProof = errors.New("record is not the one that the chain expects")
+	ErrProof = errors.New("record is not the one that the chain of checksums expects")
 )
 
 // CorruptError reports that a record is damaged or missing. It unwraps to ErrMissing, record.ErrCorrupt,
@@ -64,7 +64,7 @@ type GapError struct {
 }
 
 func (e *GapError) Error() string {
-	return fmt.Sprintf("journal of volume %s: record %d with prev %016x does not follow %s", e.Volume, e.Got.Seq, e.Got.Sum, e.Last)
+	return fmt.Sprintf("journal of volume %s: record %d with the predecessor's checksum %016x does not follow %s", e.Volume, e.Got.Seq, e.Got.Sum, e.Last)
 }
 
 // FatalError is the panic value if the database cannot continue and Options.Fatal is unset or returns. The

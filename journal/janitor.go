@@ -346,7 +346,7 @@ func (w *janitor) compact(ctx context.Context, j *Journal) {
 		return
 	}
 	if err := j.db.Compact(ctx, []byte{keyFormat}, []byte{keyRecord}, false); err != nil && ctx.Err() == nil {
-		j.o.Logger.Warn("small keys could not be compacted; tried again later", "err", err)
+		j.o.Logger.Warn("the journal's metadata keys could not be compacted; tried again later", "err", err)
 	}
 	w.compacted = n
 }

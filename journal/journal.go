@@ -191,7 +191,7 @@ func (j *Journal) checkFormat() error {
 		defer closer.Close()
 		version := slices.Index(formatNames[:], string(got))
 		if version < 1 {
-			return fmt.Errorf("%w: it says %q, this program knows up to %q", ErrFormat, got, formatName4)
+			return fmt.Errorf("%w: the journal says %q, this program knows up to %q", ErrFormat, got, formatName4)
 		}
 		j.payloads.format.Store(int32(version))
 		return nil

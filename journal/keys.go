@@ -155,7 +155,7 @@ func (s *state) decode(b []byte) error {
 	}
 	body := b[:len(b)-8] // the checksum comes last in every version of the state
 	if got, want := xxh3.Hash(body), le.Uint64(b[len(body):]); got != want {
-		return fmt.Errorf("%w: sum of state is %016x, stored is %016x", record.ErrCorrupt, got, want)
+		return fmt.Errorf("%w: checksum of the log's state is %016x, stored is %016x", record.ErrCorrupt, got, want)
 	}
 	if b[0] != stateVersion && b[0] != packedVersion {
 		return fmt.Errorf("%w: state of version %d, this program knows %d", record.ErrVersion, b[0], packedVersion)

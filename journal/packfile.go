@@ -239,7 +239,7 @@ func decodePackFile(key, b []byte) (*packFile, error) {
 	}
 	body := b[:len(b)-sumLen]
 	if got, want := xxh3.Hash(body), le.Uint64(b[len(body):]); got != want {
-		return nil, fmt.Errorf("%w: sum of a packed file's entry is %016x, stored is %016x", record.ErrCorrupt, got, want)
+		return nil, fmt.Errorf("%w: checksum of a packed file's entry is %016x, stored is %016x", record.ErrCorrupt, got, want)
 	}
 	f := &packFile{
 		number: binary.BigEndian.Uint32(key[volumeKeyLen:]),

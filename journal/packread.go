@@ -103,7 +103,7 @@ func (r *packReader) index(first, last record.Seq) ([]indexed, error) {
 		}
 		index = page[:len(page)-sumLen]
 		if pageSum(r.l.v, r.f.firstOf(group), index) != binary.LittleEndian.Uint64(page[len(index):]) {
-			return nil, r.failed(first, errors.New("an index page has a wrong sum"))
+			return nil, r.failed(first, errors.New("an index page has a wrong checksum"))
 		}
 	}
 	list, err := r.f.decodeGroup(index, first, last)
@@ -147,7 +147,7 @@ func (r *packReader) records(recs []*record.Record, list []indexed) ([]*record.R
 // check returns an error unless h is the header that was indexed.
 func (e *indexed) check(h *record.Header) error {
 	if h.Pos() != e.pos() {
-		return fmt.Errorf("it is record %s, and the index says %s", h.Pos(), e.pos())
+		return fmt.Errorf("the packed file holds record %s, and the index says %s", h.Pos(), e.pos())
 	}
 	return nil
 }

@@ -162,7 +162,7 @@ func (e *fileEntry) decode(b []byte) error {
 		return fmt.Errorf("%w: %d bytes about a payload file", record.ErrCorrupt, len(b))
 	}
 	if got, want := xxh3.Hash(b[:fileEntryLen-8]), le.Uint64(b[fileEntryLen-8:]); got != want {
-		return fmt.Errorf("%w: sum of a payload file's entry is %016x, stored is %016x", record.ErrCorrupt, got, want)
+		return fmt.Errorf("%w: checksum of a payload file's entry is %016x, stored is %016x", record.ErrCorrupt, got, want)
 	}
 	*e = fileEntry{
 		volume: record.VolumeID(b), segment: le.Uint32(b[16:]), blocks: le.Uint32(b[20:]),

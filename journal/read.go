@@ -281,7 +281,7 @@ func locationOf(v record.VolumeID, seq record.Seq, value []byte) (location, erro
 	}
 	offset := binary.LittleEndian.Uint64(value)
 	if h.Volume != v || h.Seq != seq || offset < size {
-		return location{}, &CorruptError{v, seq, fmt.Errorf("%w: it is record %d of volume %s at offset %d", record.ErrCorrupt, h.Seq, h.Volume, offset)}
+		return location{}, &CorruptError{v, seq, fmt.Errorf("%w: the entry describes record %d of volume %s at offset %d", record.ErrCorrupt, h.Seq, h.Volume, offset)}
 	}
 	return location{h, offset, size}, nil
 }

@@ -185,7 +185,7 @@ func (l *Log) checkEnds() error {
 		}
 	}
 	if prev.Seq == l.state.begin.Seq && prev != l.state.begin && prev.Sum != 0 {
-		l.note(&CorruptError{l.v, l.state.begin.Seq + 1, fmt.Errorf("%w: prev is %016x, the log begins after %s", record.ErrCorrupt, prev.Sum, l.state.begin)})
+		l.note(&CorruptError{l.v, l.state.begin.Seq + 1, fmt.Errorf("%w: the predecessor's checksum in the first record is %016x, the log begins after %s", record.ErrCorrupt, prev.Sum, l.state.begin)})
 	}
 	for _, d := range l.damage {
 		l.j.o.Logger.Error("journal record is damaged; it must be fetched from another server", "volume", l.v, "seq", d.Seq, "err", d.Err)
@@ -230,7 +230,7 @@ func (l *Log) sweep(openErr error) error {
 	if openErr == nil && pebble.IsCorruptionError(err) {
 		// The quarantines are unreadable, so any record might belong to one. Delete only the keys above the log's end,
 		// which lies above every segment that was cut.
-		l.j.o.Logger.Error("quarantines cannot be read, or an old value beside them; their records stay on the disk, and so do the records that were trimmed before this start", "volume", l.v, "err", err)
+		l.j.o.Logger.Error("quarantines (records that were set aside) cannot be read, or an old value beside them; their records stay on the disk, and so do the records that were trimmed before this start", "volume", l.v, "err", err)
 		return l.clear(span{l.end(), after(volumeKey(keyRecord, l.v))})
 	}
 	if err != nil {

@@ -111,7 +111,7 @@ func (s *space) take(n need) error {
 		least = min(least, freeingBytes)
 	}
 	if s.reserve > 0 && free+ballast-logged-2*n.bytes < least {
-		return fmt.Errorf("%w: %d bytes are free and %d in the ballast, %d are needed to empty the logs", ErrNoSpace, free, ballast, logged+2*n.bytes+least)
+		return fmt.Errorf("%w: %d bytes are free and %d in the ballast (a file that reserves space), %d are needed to empty the write-ahead logs", ErrNoSpace, free, ballast, logged+2*n.bytes+least)
 	}
 	s.written += n.bytes
 	return nil

@@ -135,7 +135,7 @@ func (l *Log) replaceLocked(rec *record.Record) error {
 	if rec.Seq < l.last.Seq {
 		next, err := l.place(rec.Seq + 1)
 		if err != nil {
-			return fmt.Errorf("the record after it is needed as the proof: %w", err)
+			return fmt.Errorf("the next record is needed to verify the replacement's checksum: %w", err)
 		}
 		want = next.Prev
 		before = next.offset - next.size - uint64(len(rec.Raw))

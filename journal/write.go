@@ -190,14 +190,14 @@ func recordsOnly(b *Batch) bool { return b.Cut == nil && b.Reset == nil && len(b
 
 func checkBatch(b *Batch) error {
 	if b.Reset != nil && b.Reset.Seq == 0 && b.Reset.Sum != 0 {
-		return fmt.Errorf("reset to %s, the beginning has sum 0", *b.Reset)
+		return fmt.Errorf("cannot reset the log to %s, because record number 0 must have checksum 0", *b.Reset)
 	}
 	if b.Cut != nil && len(b.Cut.Quarantine) > QuarantineNameMax {
 		return fmt.Errorf("quarantine name of %d bytes, at most %d are allowed", len(b.Cut.Quarantine), QuarantineNameMax)
 	}
 	for _, m := range b.Meta {
 		if len(m.Key) == 0 || len(m.Key) > MetaKeyMax || len(m.Value) > MetaValueMax {
-			return fmt.Errorf("meta %.40q of %d bytes with %d bytes of value: out of bounds", m.Key, len(m.Key), len(m.Value))
+			return fmt.Errorf("metadata key %.40q of %d bytes with %d bytes of value: out of bounds", m.Key, len(m.Key), len(m.Value))
 		}
 	}
 	return nil
@@ -261,9 +261,9 @@ func (s *step) reset(begin record.Pos) {
 func (s *step) cut(c *Cut) error {
 	switch {
 	case c.After.Seq > s.last.Seq:
-		return fmt.Errorf("cut after %s, the log ends at %s: %w", c.After, s.last, ErrNotYet)
+		return fmt.Errorf("cannot cut (truncate) after %s, the log ends at %s: %w", c.After, s.last, ErrNotYet)
 	case c.After.Seq < s.state.begin.Seq:
-		return fmt.Errorf("cut after %s, the log begins after %s: %w", c.After, s.state.begin, ErrTrimmed)
+		return fmt.Errorf("cannot cut (truncate) after %s, the log begins after %s: %w", c.After, s.state.begin, ErrTrimmed)
 	}
 	at, offset, err := s.l.positionOrNext(c.After.Seq)
 	if err != nil {
@@ -276,10 +276,10 @@ func (s *step) cut(c *Cut) error {
 		return nil
 	}
 	if len(s.state.segments) >= segmentsMax {
-		return fmt.Errorf("cut after %s: more than %d cuts since the last trim", c.After, segmentsMax)
+		return fmt.Errorf("cannot cut (truncate) after %s: more than %d cuts since the last trim", c.After, segmentsMax)
 	}
 	if c.Quarantine != "" && len(s.l.packs) > 0 {
-		return fmt.Errorf("cut after %s: packed records cannot be quarantined", c.After)
+		return fmt.Errorf("cannot cut (truncate) after %s: packed records cannot be quarantined", c.After)
 	}
 	if err := s.cutPacks(c.After.Seq); err != nil {
 		return fmt.Errorf("cut after %s: %w", c.After, err)
@@ -307,7 +307,7 @@ func (s *step) check(recs []*record.Record) (int64, error) {
 	last := s.last
 	for _, r := range recs {
 		if r.Volume != s.l.v || r.Sum == 0 || len(r.Raw) != record.HeaderSize+int(r.Stored) {
-			return 0, fmt.Errorf("record %d of volume %s is not sealed or of another volume", r.Seq, r.Volume)
+			return 0, fmt.Errorf("record %d of volume %s is not sealed (has no checksum), or is of another volume", r.Seq, r.Volume)
 		}
 		if r.Seq != last.Seq+1 || r.Prev != last.Sum {
 			return 0, &GapError{s.l.v, last, record.Pos{Seq: r.Seq, Sum: r.Prev}}

@@ -160,7 +160,7 @@ func (c *conn) marks(r *request, name string) ([]Mark, error) {
 	if name != proto.ContextAllocation {
 		disk, ok := c.disk.(MetaReader)
 		if !ok {
-			return nil, fmt.Errorf("context %q is listed, but the disk describes itself in none", name)
+			return nil, fmt.Errorf("context %q is listed, but the disk supports no metadata contexts", name)
 		}
 		return disk.ReadMeta(c.ctx, name, int64(r.off), int64(r.length), limit)
 	}

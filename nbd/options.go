@@ -197,7 +197,7 @@ func (c *conn) unopen() {
 func (c *conn) settle(info *Info, name string) error {
 	info.Name = cmp.Or(info.Name, name)
 	if !info.settle() || !validName(info.Name) || len(info.Description) > proto.StringMax {
-		return fmt.Errorf("export %q: sizes or strings against the specification: %+v", name, *info)
+		return fmt.Errorf("export %q: its sizes or strings violate the NBD specification: %+v", name, *info)
 	}
 	return nil
 }

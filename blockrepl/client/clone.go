@@ -91,7 +91,7 @@ type CloneError struct {
 // Error names the volume and the reason.
 func (e *CloneError) Error() string {
 	if e.Copied {
-		return fmt.Sprintf("all data is copied, but %s cannot be renamed: %v", e.Partial, e.Err)
+		return fmt.Sprintf("all data of the clone is copied, but %s cannot be renamed: %v", e.Partial, e.Err)
 	}
 	return fmt.Sprintf("volume %s is not whole: %v", e.Partial, e.Err)
 }
@@ -139,7 +139,7 @@ func (c *Client) Clone(ctx context.Context, volume string, q CloneRequest, progr
 		case u.Failure != nil:
 			return r, &CloneError{r.Partial, u.Copied, u.Failure}
 		case u.Work == nil && r.Partial != "":
-			return r, &CloneError{r.Partial, false, errors.New("the server is too old to copy it: upgrade the server")}
+			return r, &CloneError{r.Partial, false, errors.New("the server is too old to copy the clone: upgrade the server")}
 		case u.Work == nil:
 			return r, nil
 		case progress != nil:

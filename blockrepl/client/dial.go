@@ -94,7 +94,7 @@ func (s *session) attach(h *nbdclient.Handshake) (*nbdclient.Conn, error) {
 	case conn.Export.ReadOnly() && !s.as.ReadOnly:
 		err = ErrHeld
 	case conn.Export.Size < size:
-		err = fmt.Errorf("has %d bytes of the volume, which had %d: is it another volume?", conn.Export.Size, size)
+		err = fmt.Errorf("the server has %d bytes of the volume, which had %d: is it another volume?", conn.Export.Size, size)
 	case (s.as.At != "" || s.as.Backup) && !first && conn.Export.Name != s.resolvedName:
 		err = refusedError{fmt.Errorf("shows %s, and not %s any more", conn.Export.Name, s.resolvedName), false}
 	default:

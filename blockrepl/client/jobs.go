@@ -15,7 +15,7 @@ type JobList struct {
 }
 
 // ErrNoJobs is the entry in JobList.Unlisted for a server of release 0.3.0, which cannot list its jobs.
-var ErrNoJobs = errors.New("it runs an older version, which cannot list jobs; upgrade it")
+var ErrNoJobs = errors.New("the server runs an older version, which cannot list jobs; upgrade it")
 
 // Add appends the jobs of a server, or notes why they are missing.
 func (l *JobList) Add(server string, jobs []Job, err error) {

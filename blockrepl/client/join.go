@@ -185,7 +185,7 @@ func (t JoinToken) verify(chain []*x509.Certificate) error {
 	authority := chain[len(chain)-1]
 	sum := fingerprint(authority)
 	if subtle.ConstantTimeCompare(sum[:], t.authority[:]) != 1 {
-		return errors.New("the server there is not of the cluster that the token is for")
+		return errors.New("the server at that address is not of the cluster that the token is for")
 	}
 	roots := x509.NewCertPool()
 	roots.AddCert(authority)

@@ -285,14 +285,14 @@ func (s *Server) addSection(o volume.Options) error {
 		return err
 	}
 	if other := s.host.ByTag(o.Tag()); other != nil {
-		return fmt.Errorf("its name clashes with that of volume %s in messages between servers: choose another name", other.Name())
+		return fmt.Errorf("the volume's name clashes with that of volume %s in messages between servers: choose another name", other.Name())
 	}
 	logs, err := s.host.FindLogs(slog.New(slog.DiscardHandler)) // discard the warnings, which were logged at startup
 	if err != nil {
 		return err
 	}
 	if log, _ := logs.Of(o.Name); log == nil && len(s.lifecycle.Lost()) > 0 {
-		return errors.New("it may be the volume whose file is damaged; the log of the start names the file")
+		return errors.New("this volume may be the volume whose file is damaged; the log of the start names the file")
 	}
 	s.host.Logs.Store(logs)
 	v, err := s.host.Add(o)

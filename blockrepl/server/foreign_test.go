@@ -41,7 +41,7 @@ func TestServerReportsAMissingVolume(t *testing.T) {
 			if o.ID == record.MustServerID("b") && lacks {
 				o.Volumes = o.Volumes[:1]
 			}
-			countLines(o, "b", "counts on this one", &reported)
+			countLines(o, "b", "counts on this server", &reported)
 		}
 		c.Start(0, 1)
 		c.AwaitHealthy(0, 1) // vol0 continues
@@ -74,7 +74,7 @@ func TestNonMemberDoesNotReportAMissingVolume(t *testing.T) {
 			} else {
 				o.Volumes[1].Servers = o.Volumes[1].Servers[:2]
 			}
-			countLines(o, "c", "counts on this one", &reported)
+			countLines(o, "c", "counts on this server", &reported)
 		}
 		c.Start(2, 1) // b, blank, greets c too
 		c.Await(1, "linked", func(s VolumeStatus) bool { return s.Peers[1].State != "down" })
@@ -117,7 +117,7 @@ func TestNamesakeVolumeIsReportedAndLeftAlone(t *testing.T) {
 		c.Start(1)
 		for i := range 2 {
 			c.Await(i, "another volume named", func(s VolumeStatus) bool {
-				return s.Peers[0].State == "down" && strings.Contains(s.Peers[0].Reason, "it holds another volume of this name")
+				return s.Peers[0].State == "down" && strings.Contains(s.Peers[0].Reason, "that server holds another volume of this name")
 			})
 		}
 		c.Await(0, "writes wait", func(s VolumeStatus) bool {

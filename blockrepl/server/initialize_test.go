@@ -85,7 +85,7 @@ func TestInitOnEveryServerLeavesOneVolume(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.Await(0, "refused by b", func(s VolumeStatus) bool {
-		return strings.Contains(s.Reason, "an init is preparing its image")
+		return strings.Contains(s.Reason, "`blockrepl volume init` is preparing the server's image")
 	})
 	if st := c.Status(1); st.Resync != nil {
 		t.Errorf("b is being resynced while its image is filled: %+v", st.Resync)

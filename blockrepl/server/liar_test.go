@@ -31,7 +31,7 @@ func TestLyingServerIsDisconnectedWithTheReason(t *testing.T) {
 		reason string
 		tell   func(v *volume.Volume) wire.Message
 	}{
-		{"a number that was never given is acknowledged", slave, "it acknowledges number 1000; the last is", func(v *volume.Volume) wire.Message {
+		{"a number that was never given is acknowledged", slave, "the peer acknowledges record number 1000; the last is", func(v *volume.Volume) wire.Message {
 			return &wire.Ack{Epoch: v.State().Epoch, Incarnation: servertest.ServerOf(v).Host().Data.Identity.Incarnation, Durable: record.Pos{Seq: 1000}}
 		}},
 		{"another record is acknowledged", slave, "differs from ours", func(v *volume.Volume) wire.Message {
@@ -39,10 +39,10 @@ func TestLyingServerIsDisconnectedWithTheReason(t *testing.T) {
 			pos.Sum++
 			return &wire.Ack{Epoch: v.State().Epoch, Incarnation: servertest.ServerOf(v).Host().Data.Identity.Incarnation, Durable: pos}
 		}},
-		{"more is committed than there is", master, "it reports number 1000 as committed, but 3 as its last number", func(v *volume.Volume) wire.Message {
+		{"more is committed than there is", master, "the peer reports record number 1000 as committed, but 3 as its last number", func(v *volume.Volume) wire.Message {
 			return &wire.Heartbeat{Epoch: v.State().Epoch, Last: 3, Commit: 1000}
 		}},
-		{"a record that follows another past", master, "ours ends at", func(v *volume.Volume) wire.Message {
+		{"a record that follows another past", master, "this server's journal ends at", func(v *volume.Volume) wire.Message {
 			rec := record.NewWrite(0, []byte("a lie"))
 			rec.Volume = v.UUID()
 			pos := v.Journal().Last()

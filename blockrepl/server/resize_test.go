@@ -128,7 +128,7 @@ func TestResizeWithoutAnAbsentServerNeedsForce(t *testing.T) {
 		c.Kill(1)
 		c.Await(0, "alone", func(s VolumeStatus) bool { return len(s.InSync) == 1 })
 		_, err := c.resize(0, 2*servertest.VolumeSize, false)
-		c.wantRefused(err, "server b: there is no link to it", "add --no-majority if")
+		c.wantRefused(err, "server b: there is no link to that server", "add --no-majority if")
 		if rep, err := c.resize(0, 2*servertest.VolumeSize, true); err != nil || !strings.Contains(rep.Warning, "server b") {
 			t.Fatalf("with force: %+v, %v, want a warning that names b", rep, err)
 		}
@@ -146,9 +146,9 @@ func TestResizeAtAnUnlinkedSlaveDefersToTheMaster(t *testing.T) {
 		c.Kill(1)
 		synctest.Wait() // b stays in sync, since the policy is suspend
 		_, err := c.resize(2, 2*servertest.VolumeSize, true)
-		c.wantRefused(err, "server b: there is no link to it from here, ask the master a")
+		c.wantRefused(err, "server b: there is no link to that server from here, ask the master a")
 		_, err = c.resize(0, 2*servertest.VolumeSize, false)
-		c.wantRefused(err, "server b: there is no link to it", "add --no-majority if")
+		c.wantRefused(err, "server b: there is no link to that server", "add --no-majority if")
 	})
 }
 
@@ -183,7 +183,7 @@ func TestResizeDoesNotWaitForASilentServer(t *testing.T) {
 		}
 		return err
 	}
-	c.wantRefused(answered(), "server b: its image is examined for another resize") // for the first question
+	c.wantRefused(answered(), "server b: that server's image is being examined for another resize") // for the first question
 	free()
 	c.Await(1, "applied, and the first question answered", func(s VolumeStatus) bool {
 		answers, _ := c.Vol(0).AskSize(t.Context(), 2*servertest.VolumeSize)

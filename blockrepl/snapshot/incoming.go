@@ -17,7 +17,7 @@ import (
 // the list of snapshots, once all blocks are durable.
 
 // ErrNoSpace means that a snapshot does not fit in the space that old contents may use. Nothing is evicted for it.
-var ErrNoSpace = errors.New("too little free space for old contents")
+var ErrNoSpace = errors.New("too little free space for old contents (the overwritten blocks that snapshots keep)")
 
 // layersMax bounds the layers, so that the list of snapshots and layers fits in one meta value of the journal. The
 // layer of a removed snapshot counts for as long as an older snapshot builds on it.
@@ -122,7 +122,7 @@ func (p *Store) makeFetched() error {
 	}
 	w, err := log.Write(journal.Batch{Reset: &record.Pos{Seq: fetchedBase}, Meta: []journal.MetaOp{{Key: MetaKey, Value: []byte("fetched")}}})
 	if err != nil {
-		return fmt.Errorf("make the log of fetched contents: %w", err)
+		return fmt.Errorf("make the log of fetched snapshot contents: %w", err)
 	}
 	p.pending = append(p.pending, w)
 	return nil
@@ -202,7 +202,7 @@ func (p *Store) putRecords(a Incoming, recs []*record.Record, next int64) (Incom
 	list := make([]content, len(recs))
 	for i, rec := range recs {
 		if !rec.Kind.ChangesImage() || rec.Offset < a.Next || rec.Kind != record.KindZero && rec.Length > pieceBytes {
-			return a, nil, fmt.Errorf("%w: %v of %d bytes at %d, after byte %d of a snapshot", record.ErrCorrupt, rec.Kind, rec.Length, rec.Offset, a.Next)
+			return a, nil, fmt.Errorf("%w: a fetched record is out of place: %v of %d bytes at %d, after byte %d of a snapshot", record.ErrCorrupt, rec.Kind, rec.Length, rec.Offset, a.Next)
 		}
 		a.Next = rec.Offset + rec.Length
 		a.Damaged = a.Damaged || rec.Kind == record.KindTrim
@@ -211,7 +211,7 @@ func (p *Store) putRecords(a Incoming, recs []*record.Record, next int64) (Incom
 	}
 	switch {
 	case next < a.Next || next > b.Size || len(recs) >= record.MaxState/contentBytes:
-		return a, nil, fmt.Errorf("%w: %d blocks up to byte %d end at %d, in a snapshot of %d", record.ErrCorrupt, len(recs), next, a.Next, b.Size)
+		return a, nil, fmt.Errorf("%w: a fetched part of a snapshot is out of bounds: %d blocks up to byte %d end at %d, in a snapshot of %d", record.ErrCorrupt, len(recs), next, a.Next, b.Size)
 	case a.Local && bytes > compactSpace(p.o.Space.Disk()), !a.Local && bytes > p.FreeSpace():
 		return a, nil, ErrNoSpace
 	}

@@ -86,7 +86,7 @@ func (p *pages) read(n int) ([]byte, error) {
 	}
 	p.n = -1
 	if _, err := p.file.ReadAt(page, int64(n*len(p.b))); err != nil {
-		return nil, fmt.Errorf("look up where old contents are: %w", err)
+		return nil, fmt.Errorf("look up where the old contents of snapshots are: %w", err)
 	}
 	p.n = n
 	return page, nil

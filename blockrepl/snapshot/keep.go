@@ -359,7 +359,7 @@ func encodeList(before record.Seq, list []content) []byte {
 
 func decodeList(b []byte) (before record.Seq, list []content, err error) {
 	if len(b) < 8 || (len(b)-8)%contentBytes != 0 {
-		return 0, nil, fmt.Errorf("%w: list of old contents of %d bytes", record.ErrCorrupt, len(b))
+		return 0, nil, fmt.Errorf("%w: a snapshot's list of old contents has the impossible length of %d bytes", record.ErrCorrupt, len(b))
 	}
 	le := binary.LittleEndian
 	before = record.Seq(le.Uint64(b))

@@ -126,7 +126,7 @@ func (p *Store) loadFetched() error {
 	}
 	log, err := p.o.Fetched()
 	if err != nil {
-		return fmt.Errorf("open the log of fetched contents: %w", err)
+		return fmt.Errorf("open the log of fetched snapshot contents: %w", err)
 	}
 	p.fetched.Store(log)
 	if first, last := p.snapshots.fetchedRange(); first == 0 || log.First() <= first && last <= log.Last().Seq {

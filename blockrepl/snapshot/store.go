@@ -160,7 +160,7 @@ func (p *Store) Load(log *journal.Log, last, reached record.Seq, broken string) 
 		return err
 	}
 	if !ok || marked && log.Last().Seq < reached {
-		broken = cmp.Or(broken, "the journal has lost old contents that it had stored")
+		broken = cmp.Or(broken, "the journal has lost old contents of snapshots that it had stored")
 	}
 	p.changeLock <- struct{}{}
 	defer p.unlockChanges()
@@ -260,7 +260,7 @@ func (p *Store) makeLog() error {
 	}
 	log, err := p.o.Log()
 	if err != nil {
-		return fmt.Errorf("open the log of old contents: %w", err)
+		return fmt.Errorf("open the log of old contents of snapshots: %w", err)
 	}
 	p.log.Store(log)
 	return nil
@@ -387,7 +387,7 @@ func (p *Store) change(f func()) {
 
 // Reasons for dropping a snapshot without a command.
 const (
-	noSpace  = "the journal's disk has too little free space for old contents"
+	noSpace  = "the journal's disk has too little free space for old contents of snapshots"
 	timeOver = "its time is over"
 	tooMany  = "a volume has at most 1024 snapshots"
 )

@@ -74,7 +74,7 @@ func (v *Volume) ChangesSince(p epochs.Point) (*changes.View, error) {
 	// may have begun meanwhile.
 	if !epochs.Continues(*v.published.epochs.Load(), p) || !v.published.consistent.Load() || v.in.journalResets() != resets {
 		view.Close()
-		return nil, fmt.Errorf("%w: the image has changed since record %d of epoch %v in another way than by records, such as a resync", changes.ErrUnknown, p.Seq, p.Epoch)
+		return nil, fmt.Errorf("%w: the image has changed since record %d of epoch (a master's term) %v in another way than by records, such as a resync", changes.ErrUnknown, p.Seq, p.Epoch)
 	}
 	return view, nil
 }
@@ -111,5 +111,5 @@ func (v *Volume) serveChanges(ctx context.Context, q resync.ChangeQuery) (page r
 			return page, nil
 		}
 	}
-	return resync.ChangePage{}, fmt.Errorf("server %s does not lead %s in epoch %v", v.host.ID, v.Name(), q.Epoch)
+	return resync.ChangePage{}, fmt.Errorf("server %s does not lead %s in epoch (a master's term) %v", v.host.ID, v.Name(), q.Epoch)
 }

@@ -405,7 +405,7 @@ func (v *Volume) lookUp(l replica.Lookup) {
 		return
 	}
 	if err != nil {
-		v.logr.Debug("record looked up is not there", "seq", l.Seq, "err", err)
+		v.logr.Debug("a record that was looked up is not in the journal", "seq", l.Seq, "err", err)
 	}
 	v.in.post(replica.Looked{Seq: l.Seq, Pos: pos, OK: err == nil})
 }

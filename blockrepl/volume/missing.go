@@ -118,7 +118,7 @@ func (v *Volume) keepImageInPlace(ctx context.Context) error {
 	case standing == image.Deleted:
 		v.saveImage(ctx, path)
 	case err != nil:
-		v.imageMissing(fmt.Sprintf("the image is no longer at %s, and the next start would not find it: %v", path, err), "put it back, or mount its disk again")
+		v.imageMissing(fmt.Sprintf("the image is no longer at %s, and the next start would not find it: %v", path, err), "put the image back, or mount its disk again")
 	default:
 		v.file.note(nil)
 	}
@@ -133,9 +133,9 @@ func (v *Volume) whyImageMisplaced() (why string) {
 	}
 	v.Image.WithFile(func() { // a move to another disk may be switching the files
 		if path, linked, standing := v.findImage(); !linked {
-			why = fmt.Sprintf("the link %s to its image was deleted or replaced", v.opt.Image)
+			why = fmt.Sprintf("the link %s to the volume's image was deleted or replaced", v.opt.Image)
 		} else if standing != image.InPlace {
-			why = fmt.Sprintf("its image %s was deleted or moved; keep the server running until it has saved it", path)
+			why = fmt.Sprintf("the volume's image %s was deleted or moved; keep the server running until it has saved it", path)
 		}
 	})
 	return why
@@ -219,7 +219,7 @@ func (v *Volume) copyImage(ctx context.Context, path string) (aside string, err 
 	need, _ := v.Image.SpaceNeed()
 	margin := space.ImageReserve(need.Total) / 4 // the copy may use most of the reserve, because the switch frees the old file
 	if u.Free < u.Allocated+margin {
-		return "", fmt.Errorf("its disk lacks %s of free space", units.BytesInText(u.Allocated+margin-u.Free))
+		return "", fmt.Errorf("the image's disk lacks %s of free space", units.BytesInText(u.Allocated+margin-u.Free))
 	}
 	reflinkFrom := v.host.RecordsDir()
 	if v.host.WriteTwice {

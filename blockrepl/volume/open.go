@@ -134,7 +134,7 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	if !v.host.WriteTwice {
 		o.ReflinkFrom = v.host.RecordsDir()
 		o.OnReflinkRefused = func(err error) {
-			v.logr.Warn("the file system refuses to clone; large writes go to the disk twice until the server restarts", "err", err)
+			v.logr.Warn("the file system refuses to clone blocks (reflink); large writes go to the disk twice until the server restarts", "err", err)
 		}
 	}
 	if known {

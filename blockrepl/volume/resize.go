@@ -106,9 +106,9 @@ func (v *Volume) askSizeOf(ctx context.Context, status *replica.Status, id recor
 	l := v.host.Links.To(id)
 	switch {
 	case l == nil && status.Role != wire.RoleMaster && !absent:
-		return SizeAnswer{wire.SizeAnswer{Reason: fmt.Sprintf("there is no link to it from here, ask the master %v", status.Config.Master())}, id, false, false}
+		return SizeAnswer{wire.SizeAnswer{Reason: fmt.Sprintf("there is no link to that server from here, ask the master %v", status.Config.Master())}, id, false, false}
 	case l == nil:
-		return unknown("there is no link to it, bring it back")
+		return unknown("there is no link to that server, bring it back")
 	}
 	n, answer := v.sizing.answers.Ask()
 	l.Send(v.tag, &wire.SizeQuery{ID: n, Size: size})
@@ -117,9 +117,9 @@ func (v *Volume) askSizeOf(ctx context.Context, status *replica.Status, id recor
 	case m := <-answer:
 		return SizeAnswer{*m, id, false, false}
 	case <-l.Done():
-		return unknown("the link to it was closed, try again")
+		return unknown("the link to that server was closed, try again")
 	case <-ctx.Done():
-		return unknown(fmt.Sprintf("it did not answer within %v, look at its status", v.host.PeerTimeout))
+		return unknown(fmt.Sprintf("that server did not answer within %v, look at its status", v.host.PeerTimeout))
 	}
 }
 
@@ -127,7 +127,7 @@ func (v *Volume) askSizeOf(ctx context.Context, status *replica.Status, id recor
 // the link, and turns away a second query meanwhile.
 func (v *Volume) answerSizeQuery(l resync.Transport, m *wire.SizeQuery) {
 	if !v.sizing.busy.CompareAndSwap(false, true) {
-		l.Send(v.tag, &wire.SizeAnswer{ID: m.ID, Force: true, Reason: "its image is examined for another resize, try again"})
+		l.Send(v.tag, &wire.SizeAnswer{ID: m.ID, Force: true, Reason: "that server's image is being examined for another resize, try again"})
 		return
 	}
 	v.jobs.Go(func(context.Context) {

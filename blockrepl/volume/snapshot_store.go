@@ -87,7 +87,7 @@ func (v *Volume) snapshotLog(idOf func(record.VolumeID) record.VolumeID) (*journ
 	if _, corrupt := errors.AsType[*journal.CorruptError](err); !corrupt {
 		return log, err
 	}
-	v.logr.Warn("old contents are damaged in the journal: the volume's snapshots are gone from this server", "err", err)
+	v.logr.Warn("old contents (the overwritten blocks that snapshots keep) are damaged in the journal: the volume's snapshots are gone from this server", "err", err)
 	if err := v.host.Journal.DropVolume(id); err != nil {
 		return nil, err
 	}

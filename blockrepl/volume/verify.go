@@ -89,7 +89,7 @@ func (v *Volume) planVerify(status *replica.Status) client.VerifyReport {
 		if m, _ := status.Config.Member(id); m.Role == roster.Copy && !status.Config.HasInSync(id) {
 			c.Skipped = "it is not in sync"
 		} else if id != status.Self && v.host.Links.To(id) == nil {
-			c.Skipped = "there is no link to it"
+			c.Skipped = "there is no link to that server"
 		}
 		r.Copies = append(r.Copies, c)
 	}

@@ -27,7 +27,7 @@ func (c *controller) startLoops(ctx context.Context, o options, running *sync.Wa
 		r := &recorder{cluster: c.cluster, api: api, wakeups: make(chan struct{}, 1)}
 		c.recorder = r
 		running.Go(func() {
-			repeat(ctx, r.round, recordEvery, r.wakeups, c.log, "claims are not recorded, so a restore would not bring them back")
+			repeat(ctx, r.round, recordEvery, r.wakeups, c.log, "Kubernetes claims are not recorded, so a restore would not bring them back")
 		})
 	}
 	if o.guards != "" {

@@ -195,7 +195,7 @@ func (c *controller) ValidateVolumeCapabilities(ctx context.Context, q *csi.Vali
 }
 
 func notShared(v *client.ClusterVolume) error {
-	return invalid("volume %s was not created as shared, so only one node can write to it; clone it into a ReadWriteMany claim", v.Name)
+	return invalid("volume %s was not created as shared, so only one node can write to it; clone it into a ReadWriteMany claim (PVC)", v.Name)
 }
 
 // ListVolumes lists the volumes that the driver has created. With --volume-condition it also lists those that an

@@ -96,7 +96,7 @@ func (n *node) formatOnce(d *device, want string, format func(path string) error
 	}
 	switch {
 	case kind == "" && d.ReadOnly:
-		return "", status.Errorf(codes.FailedPrecondition, "volume %s is blank, and cannot be formatted read-only; create the claim from a snapshot or from another claim", d.Volume)
+		return "", status.Errorf(codes.FailedPrecondition, "volume %s is blank, and cannot be formatted read-only; create the Kubernetes claim from a snapshot or from another claim", d.Volume)
 	case d.ReadOnly:
 		return kind, nil
 	case kind == "":

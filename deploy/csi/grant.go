@@ -171,7 +171,7 @@ func (c cluster) tokens(ctx context.Context, v *client.ClusterVolume, writer, no
 func (c cluster) fence(ctx context.Context, v *client.ClusterVolume, name string, token uint64) error {
 	r, err := c.admin.ByID(v.UUID).Fence(ctx, v.Name, client.FenceRequest{Client: name, Token: token})
 	if err == nil && r.Token != token {
-		return status.Errorf(codes.Aborted, "another controller has changed the grant of volume %s", v.Name)
+		return status.Errorf(codes.Aborted, "another controller has changed the grant of volume %s (which node may use it)", v.Name)
 	}
 	return rpcError(err, codes.Unavailable)
 }
@@ -184,7 +184,7 @@ func parseGrant(id string, published map[string]string, readOnly bool) (client.E
 	case !volumeID.MatchString(id):
 		return e, status.Errorf(codes.NotFound, "no volume has the id %q", id)
 	case err != nil || !client.ValidName(e.Volume) || !client.ValidClient(e.Client) || token == 0 && !readOnly:
-		return e, invalid("publish_context holds no grant; the orchestrator must call ControllerPublishVolume first (attachRequired: true)")
+		return e, invalid("publish_context holds no grant (a node's permission to use the volume); the orchestrator must call ControllerPublishVolume first (attachRequired: true)")
 	}
 	return e, nil
 }

@@ -106,7 +106,7 @@ func whyNeeded(s *clusterState, server string, gone map[string]bool) (why string
 		v := &s.ClusterVolumes[i]
 		// The volume's members are unknown, and this silent server may be one.
 		if v.State == client.StateUnreachable && !s.server(server).Answers {
-			return fmt.Sprintf("it may have the last copy of volume %s", v.Name), true
+			return fmt.Sprintf("the node may have the last copy of volume %s", v.Name), true
 		}
 		var own *client.MemberStatus
 		copies := 0
@@ -131,7 +131,7 @@ func whyNeeded(s *clusterState, server string, gone map[string]bool) (why string
 		switch {
 		case own == nil:
 		case own.InSync && own.Role == client.RoleCopy && copies == 0:
-			return fmt.Sprintf("it has the last copy in sync of volume %s", v.Name), true
+			return fmt.Sprintf("the node has the last copy in sync of volume %s", v.Name), true
 		// Without a majority the volume could not even replace the member.
 		case own.Votes && s.server(server).Answers && voters >= 3 && votes <= voters/2:
 			return fmt.Sprintf("volume %s would lose its majority", v.Name), true

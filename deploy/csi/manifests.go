@@ -44,7 +44,7 @@ func chooseClaims(s *clusterState, notes map[string]string, patterns []string) (
 		}
 		if len(patterns) > 0 && !slices.ContainsFunc(patterns, matches) {
 			if r == nil && v.State == client.StateUnreachable && slices.ContainsFunc(patterns, func(p string) bool { return strings.Contains(p, "/") }) {
-				problems = append(problems, fmt.Errorf("%s; it may have had a claim that matches", stateText(v)))
+				problems = append(problems, fmt.Errorf("%s; the volume may have had a Kubernetes claim that matches", stateText(v)))
 			}
 			continue
 		}
@@ -56,11 +56,11 @@ func chooseClaims(s *clusterState, notes map[string]string, patterns []string) (
 		case v.State == client.StateUnreachable:
 			problems = append(problems, errors.New(stateText(v)))
 		case !claimable(v):
-			remarks = append(remarks, fmt.Sprintf("volume %s is left out: it is not whole", v.Name))
+			remarks = append(remarks, fmt.Sprintf("volume %s is left out: it is not whole (only partly filled with data)", v.Name))
 		case v.Standby != nil:
 			remarks = append(remarks, fmt.Sprintf("volume %s is left out: it is a standby, or superseded; see `blockrepl status %[1]s`", v.Name))
 		case r != nil && r.Ephemeral:
-			remarks = append(remarks, fmt.Sprintf("volume %s is left out: its claim %s was an ephemeral volume of a pod; once that pod is gone: blockrepl volume remove %[1]s", v.Name, r.claimName()))
+			remarks = append(remarks, fmt.Sprintf("volume %s is left out: its Kubernetes claim %s was an ephemeral volume of a pod; once that pod is gone: blockrepl volume remove %[1]s", v.Name, r.claimName()))
 		case errors.Is(err, errNoRecord) && !ownVolume(v.Name):
 			remarks = append(remarks, fmt.Sprintf("volume %s is left out: %v", v.Name, err))
 		case err != nil:
@@ -70,7 +70,7 @@ func chooseClaims(s *clusterState, notes map[string]string, patterns []string) (
 		}
 	}
 	for _, pattern := range unmatched {
-		problems = append(problems, fmt.Errorf("%q matches no volume and no claim; see `blockrepl volume list`", pattern))
+		problems = append(problems, fmt.Errorf("%q matches no volume and no Kubernetes claim; see `blockrepl volume list`", pattern))
 	}
 	reported := map[string]bool{}
 	chosen = slices.DeleteFunc(chosen, func(x recordedVolume) bool {
@@ -78,7 +78,7 @@ func chooseClaims(s *clusterState, notes map[string]string, patterns []string) (
 		contested := x.bound() && len(rivals) > 1
 		if contested && !reported[x.claimName()] {
 			reported[x.claimName()] = true
-			problems = append(problems, fmt.Errorf("claim %s is left out: the volumes %s have had it; to choose one: blockrepl-csi claims VOLUME", x.claimName(), strings.Join(rivals, " and ")))
+			problems = append(problems, fmt.Errorf("Kubernetes claim %s is left out: the volumes %s have had it; to choose one: blockrepl-csi claims VOLUME", x.claimName(), strings.Join(rivals, " and ")))
 		}
 		return contested
 	})
@@ -98,10 +98,10 @@ func matchesName(pattern, name string) bool {
 // needs returns remarks on what the operator must know or create before a pod can use the volume.
 func (x recordedVolume) needs() (remarks []string) {
 	if x.Released {
-		remarks = append(remarks, fmt.Sprintf("volume %s gets only a released PersistentVolume: its claim %s was deleted", x.volume.Name, x.claimName()))
+		remarks = append(remarks, fmt.Sprintf("volume %s gets only a released PersistentVolume: its Kubernetes claim %s was deleted", x.volume.Name, x.claimName()))
 	}
 	if x.bound() && x.SecretName != "" {
-		remarks = append(remarks, fmt.Sprintf("claim %s needs its passphrase in the Secret %s/%s", x.claimName(), x.SecretNamespace, x.SecretName))
+		remarks = append(remarks, fmt.Sprintf("Kubernetes claim %s needs its passphrase in the Secret %s/%s", x.claimName(), x.SecretNamespace, x.SecretName))
 	}
 	return remarks
 }

@@ -87,7 +87,7 @@ func (p *parameters) add(in *option.Input, key, value string) error {
 	case o == nil:
 		return fmt.Errorf("%q is unknown; want %s or encryption", key, strings.Join(option.Names(option.Except(option.Shared, option.Image)), ", "))
 	case o.Name == option.Shared:
-		return errors.New("shared does not apply; a claim with ReadWriteMany and volumeMode Block gets a shared volume")
+		return errors.New("shared does not apply; a Kubernetes claim with ReadWriteMany and volumeMode Block gets a shared volume")
 	case o.Name == option.Image:
 		return errors.New("image does not apply, because all volumes of the class would have the same file")
 	// "off" for an option that names servers means that none are named.

@@ -79,9 +79,9 @@ func (r *record) fitted() *record {
 	return &record{Cut: true, PV: r.PV, Volume: r.Volume}
 }
 
-var errCut = fmt.Errorf("the record of its claim would exceed %d bytes, because of long names or mount options", roster.ClaimMax)
+var errCut = fmt.Errorf("the record of the volume's Kubernetes claim would exceed %d bytes, because of long names or mount options", roster.ClaimMax)
 
-var errNoRecord = errors.New("it has no record of a claim")
+var errNoRecord = errors.New("the volume has no record of a Kubernetes claim")
 
 // parseRecord decodes the claim record in note, which is stored in the named volume. It returns errNoRecord if note is
 // empty, or was inherited from another volume.
@@ -91,9 +91,9 @@ func parseRecord(note, volume string) (*record, error) {
 	case note == "":
 		return nil, errNoRecord
 	case q.Get("v") != recordVersion:
-		return nil, fmt.Errorf("the record of its claim has version %.8q, and this program reads %s: use a newer image", q.Get("v"), recordVersion)
+		return nil, fmt.Errorf("the record of the volume's Kubernetes claim has version %.8q, and this program reads %s: use a newer image", q.Get("v"), recordVersion)
 	case err != nil || q.Get("pv") == "" || q.Get("modes") == "" && !q.Has("cut"):
-		return nil, fmt.Errorf("the record of its claim is malformed: %q", note)
+		return nil, fmt.Errorf("the record of the volume's Kubernetes claim is malformed: %q", note)
 	}
 	r := new(record)
 	texts, flags := r.fields()

@@ -27,7 +27,7 @@ func (c *command) restore(ctx context.Context) error {
 		}
 		return fromServers(err)
 	case c.all && c.source != "":
-		return fmt.Errorf("%w: --source is about one claim, and does not go with --all", errUsage)
+		return fmt.Errorf("%w: --source is about one Kubernetes claim, and does not go with --all", errUsage)
 	case !c.all:
 		return c.restoreOne(ctx)
 	}
@@ -68,7 +68,7 @@ var claimPattern = regexp.MustCompile(`^([a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?)/(
 // command finds the same volume, and a command for another point in time changes no volume that is in use.
 func (c *command) restoreOne(ctx context.Context) error {
 	if len(c.args) != 1 || !claimPattern.MatchString(c.args[0]) {
-		return fmt.Errorf("%w: restore needs --all, or the new claim as NAMESPACE/NAME; see blockrepl-csi restore --help", errUsage)
+		return fmt.Errorf("%w: restore needs --all, or the new Kubernetes claim as NAMESPACE/NAME; see blockrepl-csi restore --help", errUsage)
 	}
 	claim := c.args[0]
 	source := cmp.Or(c.source, claim)
@@ -88,11 +88,11 @@ func (c *command) restoreOne(ctx context.Context) error {
 	case slices.Contains(holders, name): // already restored; do not restore again, because a pod may use the volume by now
 		return c.print(ctx, name)
 	case len(holders) > 0 && strings.HasSuffix(holders[0], client.PartialSuffix):
-		return fmt.Errorf("claim %s is being restored into the volume %s; finish that restore, or remove the volume", claim, holders[0])
+		return fmt.Errorf("Kubernetes claim %s is being restored into the volume %s; finish that restore, or remove the volume", claim, holders[0])
 	case len(holders) == 0 && c.archiveErr != nil: // an unreachable volume may hold the claim
 		return c.archiveErr
 	case len(holders) > 0:
-		return fmt.Errorf("claim %s has the volume %s; restore to a claim with another name, or print this one: blockrepl-csi claims %[2]s", claim, holders[0])
+		return fmt.Errorf("Kubernetes claim %s has the volume %s; restore to a claim with another name, or print this one: blockrepl-csi claims %[2]s", claim, holders[0])
 	}
 	from, r, err := c.findSource(ctx, source, q.At, name)
 	if err != nil {
@@ -115,7 +115,7 @@ func (c *command) restoreOne(ctx context.Context) error {
 		return err
 	}
 	if err := c.setWithRetry(ctx, "", name, client.SetRequest{Claim: new(r.fitted().String())}); err != nil {
-		return fmt.Errorf("volume %s is restored, but has no record of its claim; repeat the command: %w", name, err)
+		return fmt.Errorf("volume %s is restored, but has no record of its Kubernetes claim; repeat the command: %w", name, err)
 	}
 	return c.print(ctx, name)
 }

@@ -383,7 +383,7 @@ func TestVolumeThatCannotBePrintedIsStillARival(t *testing.T) {
 	}{
 		{"csi-old.partial", "old", client.StateHealthy, "", "csi-old.partial and csi-new have had it"},
 		{"csi-old", "old", client.StateUnreachable, "", "csi-old and csi-new have had it"},
-		{"csi-old", "other", client.StateUnreachable, "new", "may have had a claim that matches"},
+		{"csi-old", "other", client.StateUnreachable, "new", "may have had a Kubernetes claim that matches"},
 	} {
 		s := new(clusterState)
 		s.ClusterVolumes = []client.ClusterVolume{{Name: c.name, UUID: "00000000" + uuidTail, State: c.state}, {Name: "csi-new", UUID: "00000001" + uuidTail, State: client.StateHealthy}}

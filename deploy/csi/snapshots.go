@@ -75,7 +75,7 @@ func (c cluster) checkFree(ctx context.Context, s *clusterState, conflicts func(
 	for i, list := range lists {
 		for _, b := range list {
 			if v := &volumes[i]; conflicts(v, b.Name) {
-				return status.Errorf(codes.AlreadyExists, "the name belongs to snapshot %s of volume %s", b.Name, v.Name)
+				return status.Errorf(codes.AlreadyExists, "the requested name belongs to snapshot %s of volume %s", b.Name, v.Name)
 			}
 		}
 	}

@@ -145,7 +145,7 @@ func (n *node) deviceFor(ctx context.Context, export client.ExportName, staging 
 	case d.usable() && (d.ReadOnly || export.ReadOnly):
 		return nil, status.Errorf(codes.AlreadyExists, "volume %s is staged with another access mode", d.Volume)
 	case d.usable() && d.Token > export.Token:
-		return nil, status.Errorf(codes.FailedPrecondition, "volume %s is staged with a newer grant than that of this request", d.Volume)
+		return nil, status.Errorf(codes.FailedPrecondition, "volume %s is staged with a newer grant (permission for the node) than that of this request", d.Volume)
 	}
 	if err := n.unstage(d, staging); err != nil {
 		return nil, err

@@ -137,7 +137,7 @@ func (h *Header) decode(b []byte) error {
 	}
 	h.Sum = le.Uint64(b[120:])
 	if got := xxh3.Hash(b[:120]); got != h.Sum {
-		return fmt.Errorf("%w: header sum is %016x, the header says %016x", ErrCorrupt, got, h.Sum)
+		return fmt.Errorf("%w: header checksum is %016x, the header says %016x", ErrCorrupt, got, h.Sum)
 	}
 	h.Kind = Kind(b[4])
 	h.Codec = Codec(b[5])

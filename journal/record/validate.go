@@ -8,11 +8,11 @@ func (h *Header) validate() error {
 	case h.Seq == 0:
 		return h.bad("number is zero")
 	case h.Epoch.Counter == 0 || !h.Epoch.Server.valid():
-		return h.bad("epoch is none or its server's id is invalid")
+		return h.bad("the record's epoch (a master's term) is missing, or its server's id is invalid")
 	case h.Volume.IsZero():
 		return h.bad("volume is none")
 	case h.Seq == 1 && h.Prev != 0:
-		return h.bad("prev of number 1 is not zero")
+		return h.bad("record number 1 has no predecessor, but its predecessor's checksum is not zero")
 	}
 	return h.validateCommon()
 }
@@ -21,7 +21,7 @@ func (h *Header) validate() error {
 func (h *Header) validateUnnumbered() error {
 	switch {
 	case h.Seq != 0 || !h.Epoch.IsZero() || h.Prev != 0:
-		return h.bad("a draft with number, epoch or prev")
+		return h.bad("a draft (an unnumbered record) has a number, an epoch or a predecessor's checksum")
 	case h.Volume.IsZero():
 		return h.bad("volume is none")
 	}
@@ -77,9 +77,9 @@ func (h *Header) validateStored() error {
 	case h.Codec > CodecZstd:
 		return h.bad("unknown codec")
 	case h.Codec == CodecNone && int64(h.Stored) != h.Length:
-		return h.bad("stored length is not the length")
+		return h.bad("the stored length of an uncompressed payload is not the record's length")
 	case h.Codec != CodecNone && (h.Stored == 0 || int64(h.Stored) >= h.Length):
-		return h.bad("compressed length is not below the length")
+		return h.bad("the compressed length is not below the uncompressed length")
 	}
 	return nil
 }

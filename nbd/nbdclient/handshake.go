@@ -95,7 +95,7 @@ func Greet(conn net.Conn) (*Handshake, error) {
 	// Set only the flags that the server offers.
 	flags := binary.BigEndian.Uint16(b[16:]) & (proto.FlagFixedNewstyle | proto.FlagNoZeroes)
 	if flags&proto.FlagFixedNewstyle == 0 {
-		return nil, fmt.Errorf("%w: it is older than the fixed newstyle negotiation", ErrProtocol)
+		return nil, fmt.Errorf("%w: the server is older than the fixed newstyle negotiation", ErrProtocol)
 	}
 	if _, err := conn.Write(binary.BigEndian.AppendUint32(nil, uint32(flags))); err != nil {
 		return nil, fmt.Errorf("answer greeting: %w", err)
@@ -186,7 +186,7 @@ func (h *Handshake) export(option uint32, name string) (e Export, err error) {
 		return nil
 	})
 	if err == nil && !sized {
-		err = fmt.Errorf("%w: it does not report the export's size", ErrProtocol)
+		err = fmt.Errorf("%w: the server does not report the export's size", ErrProtocol)
 	}
 	return e, err
 }

@@ -23,7 +23,7 @@ func Fit(archived, given Values, servers []string, try func(Values) error) (fit 
 			f.unmet = append(f.unmet, fmt.Sprintf("the option %.64q is left out: this version does not know it", name))
 		}
 	}
-	f.leaveOut("the same path could be another device in this cluster", Image)
+	f.leaveOut("the image's path could be another device in this cluster", Image)
 	f.fitMembers(given, servers)
 	maps.DeleteFunc(f.v, func(name, _ string) bool { return given[name] != "" })
 	if try(f.v.With(given)) == nil {

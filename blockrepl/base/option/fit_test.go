@@ -40,7 +40,7 @@ func TestFitKeepsWhatCanHoldAndNamesTheRest(t *testing.T) {
 		{"servers=a,x witnesses=b async=y", "", "copies=2", "servers=a,x witnesses=b is left out: this cluster has no server x; async=y is left out: this cluster has no server y"},
 		{"servers=a,c", "", "copies=2", "servers=a,c is left out: c is draining"},
 		{"copies=3 tags=ssd", "servers=a", "servers=a", "tags=ssd is left out: the servers are named"},
-		{"image=/dev/sdb colour=red", "", "", `the option "colour" is left out: this version does not know it; image=/dev/sdb is left out: the same path could be another device in this cluster`},
+		{"image=/dev/sdb colour=red", "", "", `the option "colour" is left out: this version does not know it; image=/dev/sdb is left out: the image's path could be another device in this cluster`},
 		{"keep=1TiB tags=nvme", "", "", "no space"},
 		{"iops=many", "", "", `the description in the archive is malformed: iops "many"`},
 	} {

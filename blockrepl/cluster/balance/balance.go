@@ -94,7 +94,7 @@ func (k *Balancer) spread(ctx context.Context, moves []client.Move) {
 		err := m.Carry(bounded, k.cluster.Promote)
 		cancel()
 		if err != nil {
-			k.log.Warn("the other masters stay as they are; `blockrepl server balance` would spread them", "err", err)
+			k.log.Warn("a master could not be moved, so the other masters stay as they are; `blockrepl server balance` would spread them", "err", err)
 			return
 		}
 		k.log.Info("master moved, to spread them over the servers", "volume", m.Volume, "from", m.From, "to", m.To)

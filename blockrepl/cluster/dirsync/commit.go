@@ -21,7 +21,7 @@ import (
 // all servers but doors (gateways), and waits for a majority (rule N2). Goes to: Serve on those servers.
 
 // ErrOvertaken means that another command changed the same entry at the same time, and won.
-var ErrOvertaken = errors.New("another command has just changed it; look at the result, then try again")
+var ErrOvertaken = errors.New("another command has just changed the same entry of the cluster's directory; look at the result, then try again")
 
 // ErrStored wraps the error of a change that failed after this server had applied it and sent it to its peers. Such a
 // change may still take effect.

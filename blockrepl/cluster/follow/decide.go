@@ -40,7 +40,7 @@ type facts struct {
 	wall     time.Time
 }
 
-const unansweredText = "it does not answer, or has a link without TLS"
+const unansweredText = "the server does not answer, or has a link without TLS"
 
 type action uint8
 
@@ -138,7 +138,7 @@ func (m *memory) decide(f *facts) step {
 func (m *memory) watch(f *facts) {
 	if f.status.Epoch != m.epoch {
 		if !m.handedTo.IsZero() && f.now-m.handedAt < lastsAtLeast && f.lapsed(m.handedTo, m.handedAdmissions) {
-			m.handovers.extend(m.handedTo, f.now, "it failed soon after it had become the master")
+			m.handovers.extend(m.handedTo, f.now, "that server failed soon after it had become the master")
 		}
 		m.stay = stay{epoch: f.status.Epoch}
 		m.handedTo = record.ServerID{}
@@ -290,7 +290,7 @@ func (m *memory) copy(f *facts, p promotion) step {
 	var obstacle string
 	switch {
 	case m.requested != host && slices.Contains(r.Evicted, host) && slices.ContainsFunc(fetchedIn(r.Settings, f.wall), entryOf(host)):
-		obstacle = "a copy has moved there and away again within a day; to allow another: blockrepl volume set " + f.name + " follow=copy"
+		obstacle = "a copy has moved to the writer's server and away again within a day; to allow another: blockrepl volume set " + f.name + " follow=copy"
 	case f.status.State != health.Healthy:
 		obstacle = "the volume is " + string(f.status.State)
 	case f.status.Changing || r.Move.Cause != 0:
@@ -321,7 +321,7 @@ func (m *memory) recordOutcome(s *step, now time.Duration, err error) {
 		m.handovers.extend(s.server, now, "the last attempt failed: "+err.Error())
 	case s.action == fetch && err == nil: // repeat the request later, because package heal drops it after some failures
 		m.requested = s.server
-		m.fetches.extend(s.server, now, "the move has not started yet")
+		m.fetches.extend(s.server, now, "the move of the copy has not started yet")
 	case s.action == fetch:
 		m.fetches.extend(s.server, now, err.Error())
 	}

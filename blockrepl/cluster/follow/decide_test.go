@@ -200,7 +200,7 @@ func TestCopyGoesToTheWritersHostOnceADay(t *testing.T) {
 	s.status.Config.Evicted = []record.ServerID{d} // long ago
 	s.want(t, time.Hour, "copy d after 1m0s")
 	s.memory = memory{} // the copy has come and gone, and another server leads
-	s.want(t, 23*time.Hour, "rest: no copy moves to d: a copy has moved there and away again…")
+	s.want(t, 23*time.Hour, "rest: no copy moves to d: a copy has moved to the writer's server and away again…")
 	s.want(t, 2*time.Hour, "copy d after …")
 }
 

@@ -229,7 +229,7 @@ func (f *Follower) serve(ctx context.Context, q Request) (Reply, error) {
 	}
 	v := f.host.ByID(q.Lead)
 	if v == nil {
-		return Reply{}, errors.New("the volume does not run there")
+		return Reply{}, errors.New("the volume does not run on that server")
 	}
 	if why := f.PresenceOf(v).Unfit; why != "" {
 		return Reply{}, errors.New(why)

@@ -41,11 +41,11 @@ func (f *Follower) PresenceOf(v *volume.Volume) (p Presence) {
 	case scrub == nil || !v.State().Serves || f.host.Running.Err() != nil:
 		p.Unfit = "it serves no copy"
 	case v.Scrubber.Finding().Suspect():
-		p.Unfit = "verify found a difference in its image"
+		p.Unfit = "verify found a difference in that server's image"
 	case scrub.Rotting || scrub.RepairedLately:
-		p.Unfit = "its disk has recently corrupted blocks"
+		p.Unfit = "that server's disk has recently corrupted blocks"
 	case v.DiskBlocks():
-		p.Unfit = "its disk is full or hangs"
+		p.Unfit = "that server's disk is full or hangs"
 	case f.healer.Profile(f.host.ID).Maintenance > 0:
 		p.Unfit = "it is in maintenance"
 	}

@@ -117,8 +117,8 @@ func (r *Report) unled(server string) []client.CopyMove {
 		}
 		if slices.Contains(r.Orphans, name) {
 			m.State = client.MoveBlocked
-			m.Reason = "it has moved, but no server leads it now"
-			m.Next = fmt.Sprintf("start its servers; if you have removed the volume: blockrepl volume remove %s --copy %s", name, server)
+			m.Reason = "the copy has moved, but no server leads the volume now"
+			m.Next = fmt.Sprintf("start the volume's servers; if you have removed the volume: blockrepl volume remove %s --copy %s", name, server)
 		}
 		if !slices.ContainsFunc(r.Led, func(v Led) bool { return v.Name == name }) {
 			list = append(list, m)

@@ -242,7 +242,7 @@ func (f *Facts) lost(m roster.Member) Decision {
 	case c.Outage != "" && c.Maintenance == 0:
 		d.Action = Block
 		d.Why = c.Outage
-		d.Next = "restore their network or power; if they are gone for good: blockrepl server heal"
+		d.Next = "restore those servers' network or power; if they are gone for good: blockrepl server heal"
 	case left > 0:
 		d.Action = Wait
 		d.Left = left

@@ -21,7 +21,7 @@ func (h *Healer) watchMaintenanceLocked(now time.Duration) (events []client.Stat
 			put(&ends, id, now+left)
 		case was && view.Acting().Self && now+h.PeerTimeout/2 >= end: // if it ended early, a command ended it and emitted its own event
 			events = append(events, client.StateChange{Kind: client.EventMaintenanceOver, Args: map[string]string{"server": id.String()},
-				Text: fmt.Sprintf("the maintenance of server %s has run out", id)})
+				Text: fmt.Sprintf("the time for the maintenance of server %s has run out", id)})
 		}
 	}
 	h.maintenanceEnds = ends

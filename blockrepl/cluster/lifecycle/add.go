@@ -87,7 +87,7 @@ func (l *Volumes) vetFormerCopy(ctx context.Context, id record.VolumeID) error {
 	case at.Lost:
 		return l.discardHere(ctx, &kept)
 	case at.Err != nil:
-		return fmt.Errorf("%w: its former copy cannot be used, since %w; repair the disk, or type `blockrepl volume remove %s --copy %s`", ErrInUse, at.Err, kept.Aside(kept.Name), l.ID)
+		return fmt.Errorf("%w: this server's former copy of the volume cannot be used, since %w; repair the disk, or type `blockrepl volume remove %s --copy %s`", ErrInUse, at.Err, kept.Aside(kept.Name), l.ID)
 	case disk.Draining && l.mayDiscard(ctx, &kept, true) == nil: // otherwise a witness would move back and forth between two draining disks
 		return l.discardHere(ctx, &kept)
 	}

@@ -121,7 +121,7 @@ func (l *Volumes) withdrawAll(e datadir.Entry) (born bool, err error) {
 		return true, nil
 	}
 	if err := withdrawPart.All(ctx, l.Relay, initialMembers(&e)[1:], subject{e}).Err(); err != nil {
-		l.Logger.Warn("a server still has the volume that could not be created; it will remove it by itself", "volume", e.Name, "err", err)
+		l.Logger.Warn("a server still has the volume that could not be created; that server will remove the volume by itself", "volume", e.Name, "err", err)
 	}
 	return false, err
 }

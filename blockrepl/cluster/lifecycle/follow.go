@@ -96,7 +96,7 @@ func (l *Volumes) setFormerAside(ctx context.Context, id record.VolumeID) error 
 	}
 	err := l.Evict(ctx, v)
 	if err == nil {
-		l.Emit(client.StateChange{Volume: v.Name(), Kind: client.EventEvicted, Text: "this server was replaced; its copy will be deleted in seven days"})
+		l.Emit(client.StateChange{Volume: v.Name(), Kind: client.EventEvicted, Text: "this server was replaced as a member of the volume; its copy will be deleted in seven days"})
 	}
 	return err
 }

@@ -138,7 +138,7 @@ func (l *Volumes) Guess(name string) (record.VolumeID, error) {
 	case len(ids) == 1:
 		return ids[0], nil
 	case slices.ContainsFunc(holders, func(d directory.Volume) bool { return d.State == directory.Living }) || v != nil && l.isNew(v.ID()):
-		return record.VolumeID{}, fmt.Errorf("server %s %w %s: a command is still giving it to a volume; try again", l.ID, ErrUnconfirmed, name)
+		return record.VolumeID{}, fmt.Errorf("server %s %w %s: a command is still giving that name to a volume; try again", l.ID, ErrUnconfirmed, name)
 	case v != nil && !l.isListed(v.ID()):
 		return v.ID(), nil
 	}

@@ -69,7 +69,7 @@ func (l *Volumes) publish(v Volume, st *volume.State) {
 
 func (l *Volumes) put(d directory.Volume) {
 	if err := l.Directory.Put(d.Entry()); err != nil {
-		l.Logger.Warn("cannot list a volume in the directory", "volume", d.Name, "err", err)
+		l.Logger.Warn("cannot list a volume in the directory (the cluster's list of volumes)", "volume", d.Name, "err", err)
 	}
 }
 

@@ -77,7 +77,7 @@ func (l *Volumes) Rejoin(m Membership) (comes bool, why string) {
 	case known && (len(e.Members) > 0 || !m.Joined): // the whole volume was removed, or this server has not been added to it again
 		return false, ""
 	case !known && l.Has(m.ID):
-		return false, "the volume's file is damaged there"
+		return false, "the volume's file is damaged on that server"
 	}
 	l.mu.Lock()
 	why = l.refused[m.ID]
@@ -88,7 +88,7 @@ func (l *Volumes) Rejoin(m Membership) (comes bool, why string) {
 			err = nil
 		}
 		if ctx.Err() == nil && l.refuse(m.ID, err) {
-			l.Logger.Warn("this server belongs to a volume, but cannot add it", "volume", m.Name, "err", err)
+			l.Logger.Warn("this server belongs to a volume, but cannot add the volume to those that it runs", "volume", m.Name, "err", err)
 		}
 	})
 	return (m.Joined || !m.FromSection) && why == "", why
@@ -102,7 +102,7 @@ func (l *Volumes) isLive(id record.VolumeID) bool {
 
 // errNoSection means that only the operator can bring the volume back on this server. The link reports that, so Rejoin
 // logs nothing.
-var errNoSection = errors.New("its [[volume]] table is missing from the configuration")
+var errNoSection = errors.New("the volume's [[volume]] table is missing from the configuration")
 
 var errUndescribed = errors.New("no other server has sent the volume's description")
 

@@ -185,7 +185,7 @@ func (l *Volumes) finishRemoval(ctx context.Context, id record.VolumeID, force b
 	case d.State == directory.Living:
 		return dirsync.ErrOvertaken
 	case !force && !d.Blocks(func(id record.ServerID) bool { return slices.Contains(stopped, id) }):
-		return fmt.Errorf("volume %s is removed on %s, but keeps its name until more of its servers know that: start %s", d.Name, roster.Listed(stopped), roster.Listed(roster.Without(d.MemberIDs(), stopped...)))
+		return fmt.Errorf("volume %s is removed on %s, but keeps its name until more of its servers know of the removal: start %s", d.Name, roster.Listed(stopped), roster.Listed(roster.Without(d.MemberIDs(), stopped...)))
 	}
 	d.Pending = false
 	d.Also = nil

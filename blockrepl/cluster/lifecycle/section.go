@@ -18,10 +18,10 @@ import (
 // Such a volume needs no entry in the catalog until this server has a fact of its own to store, because the journal
 // finds it by name.
 
-var errSectionOfRemoved = errors.New("it was removed by command: take its [[volume]] table out; `blockrepl volume create` makes another of that name")
+var errSectionOfRemoved = errors.New("the volume was removed by command: take its [[volume]] table out; `blockrepl volume create` makes another of that name")
 
 func errSectionOfRenamed(now string) error {
-	return fmt.Errorf("it was renamed by command: call it %q in its [[volume]] table", now)
+	return fmt.Errorf("the volume was renamed by command: call it %q in its [[volume]] table", now)
 }
 
 // CheckSection returns an error if a [[volume]] section of that name must not start a volume on this server. If the
@@ -34,7 +34,7 @@ func (l *Volumes) CheckSection(name string) error {
 		case d.Has(l.ID) && !l.Has(d.ID):
 			return nil
 		case slices.Contains(d.Evicted, l.ID):
-			return fmt.Errorf("server %s is no longer one of its servers: take its [[volume]] table out", l.ID)
+			return fmt.Errorf("server %s is no longer one of the volume's servers: take its [[volume]] table out", l.ID)
 		}
 	}
 	if d, had := t.Former(name); had && d.State == directory.Living {

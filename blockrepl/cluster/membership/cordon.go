@@ -94,7 +94,7 @@ func (s *Servers) Cordon(ctx context.Context, q client.CordonRequest, now time.T
 	var refusal error
 	if check != nil {
 		if err := s.refresh(ctx, keys, q.NoMajority); err != nil {
-			return r, fmt.Errorf("%w: the other cordons cannot be checked: %v", dirsync.ErrStored, err)
+			return r, fmt.Errorf("%w: the cordons of the other servers cannot be checked: %v", dirsync.ErrStored, err)
 		}
 		refusal = check()
 	}

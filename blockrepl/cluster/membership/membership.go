@@ -85,7 +85,7 @@ func (s *Servers) seed(sections []peer.ServerAddr) {
 
 func (s *Servers) put(e directory.Server) {
 	if err := s.opt.Directory.Put(e.Entry()); err != nil {
-		s.opt.Logger.Warn("cannot enter a server in the directory", "peer", e.ID.String(), "err", err)
+		s.opt.Logger.Warn("cannot enter a server in the directory (the cluster's list of servers)", "peer", e.ID.String(), "err", err)
 	}
 }
 

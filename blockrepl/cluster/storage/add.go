@@ -26,7 +26,7 @@ func (s *Storage) MayAdd(e *datadir.Entry, again bool) error {
 	s.givingWay <- struct{}{} // wait for a running GiveWay, or the new volume could open an image that is about to be deleted
 	<-s.givingWay
 	if s.host.Door {
-		return lifecycle.Errorf("%w: server %s is a door, and holds no volumes: choose another, or remove `door = true` from its configuration", replica.ErrRefused, s.host.ID)
+		return lifecycle.Errorf("%w: server %s is a door (gateway), and holds no volumes: choose another, or remove `door = true` from its configuration", replica.ErrRefused, s.host.ID)
 	}
 	path := s.ImageInSection(e.Names()...)
 	keepsAnother := func(o datadir.Entry) bool { return o.UUID != e.UUID && o.Image == path }
@@ -187,7 +187,7 @@ func (s *Storage) checkFits(e *datadir.Entry, place string, need, free int64) er
 		return nil
 	}
 	what := "to take all of it"
-	advice := "add --ignore-space if it will have space"
+	advice := "add --ignore-space if the disk will have space"
 	if e.Template.DataBytes > 0 {
 		what = "for the volume's data"
 	}

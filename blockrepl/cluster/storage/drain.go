@@ -136,18 +136,18 @@ func (s *Storage) serveStays(ctx context.Context, disk string) (DiskStays, error
 	}
 	for _, own := range [][2]string{{"data directory", s.host.DataDir}, {"journal", s.host.JournalHome()}} {
 		if s.host.Disks.Carries(disk, own[1]) {
-			return DiskStays{fmt.Sprintf("its drive also holds the %s, %s", own[0], own[1]), fmt.Sprintf("to pull the drive, empty the whole server: blockrepl server drain %s", s.host.ID)}, nil
+			return DiskStays{fmt.Sprintf("the disk's drive also holds the %s, %s", own[0], own[1]), fmt.Sprintf("to pull the drive, empty the whole server: blockrepl server drain %s", s.host.ID)}, nil
 		}
 	}
 	for _, d := range s.host.Disks.Beside(disk) {
 		used := slices.ContainsFunc(s.Images(), func(im heal.Image) bool { return im.Disk == d.Name && (im.Kept == nil || !im.Kept.Copy) })
 		if used || len(s.Strays(d.Name)) > 0 || !d.Draining { // even an empty disk may get a copy at any moment, unless it is draining
-			return DiskStays{fmt.Sprintf("its drive also holds disk %s/%s", s.host.ID, d.Name), fmt.Sprintf("to pull the drive: blockrepl disk drain %s/%s", s.host.ID, d.Name)}, nil
+			return DiskStays{fmt.Sprintf("the disk's drive also holds disk %s/%s", s.host.ID, d.Name), fmt.Sprintf("to pull the drive: blockrepl disk drain %s/%s", s.host.ID, d.Name)}, nil
 		}
 	}
 	for _, v := range s.host.All() {
 		if v.Image != nil && !v.InDataDir() && s.host.Disks.Carries(disk, v.Path()) {
-			return DiskStays{fmt.Sprintf("its drive also holds %s, the image of %s", v.Path(), v.Name()),
+			return DiskStays{fmt.Sprintf("the disk's drive also holds %s, the image of %s", v.Path(), v.Name()),
 				fmt.Sprintf("to pull the drive, first give the volume a copy elsewhere: blockrepl volume member add %s SERVER", v.Name())}, nil
 		}
 	}

@@ -51,7 +51,7 @@ func (s *Storage) OnPartial(f PartialFunc) { s.onPartial.Store(&f) }
 func (s *Storage) AdvanceStagingImage(ctx context.Context, o staging.Spec, seq record.Seq, limit time.Duration) (done int64, err error) {
 	v := s.host.ByID(o.Source)
 	if v == nil || v.Image == nil {
-		return 0, fmt.Errorf("%w: server %s has no copy of the source", lifecycle.ErrNotFound, s.host.ID)
+		return 0, fmt.Errorf("%w: server %s has no copy of the source volume", lifecycle.ErrNotFound, s.host.ID)
 	}
 	if v.Scrubber.Finding().Suspect() {
 		return 0, fmt.Errorf("verify has found a difference in the copy of %s on server %s", v.Name(), s.host.ID)
@@ -220,7 +220,7 @@ func (h stagingServer) Open(path string, partial record.VolumeID, size int64, fr
 	all := s.host.All()
 	i := slices.IndexFunc(all, func(v *volume.Volume) bool { return v.Image == from })
 	if i < 0 {
-		return nil, false, fmt.Errorf("%w: server %s has closed its copy of the source", lifecycle.ErrNotFound, s.host.ID)
+		return nil, false, fmt.Errorf("%w: server %s has closed its copy of the source volume", lifecycle.ErrNotFound, s.host.ID)
 	}
 	source := all[i]
 	if err := s.placeStagingImage(path, size, source, s.host.ByID(partial)); err != nil {
@@ -243,7 +243,7 @@ func (h stagingServer) OpenEmpty(path string, partial record.VolumeID, size, dat
 	s := h.s
 	v := h.s.host.ByID(partial)
 	if v == nil {
-		return nil, fmt.Errorf("%w: server %s has no copy of the partial volume", lifecycle.ErrNotFound, s.host.ID)
+		return nil, fmt.Errorf("%w: server %s has no copy of the partial volume (the unfinished clone)", lifecycle.ErrNotFound, s.host.ID)
 	}
 	c := s.host.SpaceRequestOf(partial, size, cmp.Or(v.State().Roster.Tags, v.Options().Placement.Tags), record.VolumeID{})
 	if err = s.reserveStagingImage(path, c, s.host.Disks.Of(v.Path()), dataBytes); err == nil {

@@ -173,7 +173,7 @@ func clockEvent(wrong bool, ahead time.Duration) client.StateChange {
 		return client.StateChange{Kind: client.EventClockRight, Text: "the server uses the clock of its host again"}
 	}
 	return client.StateChange{Kind: client.EventClockWrong, Warn: true, Args: map[string]string{"ahead_seconds": fmt.Sprintf("%.0f", ahead.Seconds())},
-		Text: fmt.Sprintf("the clock of this host is %v; the server uses their time", Offset{Ahead: ahead})}
+		Text: fmt.Sprintf("the clock of this host is %v; the server uses the time of the other servers", Offset{Ahead: ahead})}
 }
 
 // read asks the linked peers for their clocks. A peer that does not answer in time is left out.

@@ -110,13 +110,13 @@ func (e *RefusedError) Error() string {
 // Next returns advice on how the holder of the refused certificate can get access again.
 func (e *RefusedError) Next() string {
 	if e.limited {
-		return "to let it back in, invite it again with --volumes"
+		return "to let the door (gateway) back in, invite it again with --volumes"
 	}
 	if e.former {
 		return fmt.Sprintf("that machine has left the cluster: stop it; to use it again, type `blockrepl server invite` with a new id in place of %s", e.Name)
 	}
 	if e.Role == client.HolderServer {
-		return fmt.Sprintf("to let it back in, make a new certificate with `blockrepl cert create --for-server %s=HOST`, install it and reload; or invite a new machine as %[1]s", e.Name)
+		return fmt.Sprintf("to let the server back in, make a new certificate with `blockrepl cert create --for-server %s=HOST`, install it and reload; or invite a new machine as %[1]s", e.Name)
 	}
 	return fmt.Sprintf("make a new one with `blockrepl cert create --for-%s %s`", e.Role, e.Name)
 }

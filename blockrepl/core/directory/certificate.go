@@ -52,7 +52,7 @@ func (r Revocation) Entry() Entry { return Entry{Revoked: &r} }
 
 func (r *Revocation) check() error {
 	if (r.Serial == "") == r.Until.IsZero() || r.Serial == "" && r.Name == "" {
-		return errors.New("it needs a serial number, or a name and a time")
+		return errors.New("the revocation of a certificate needs a serial number, or a name and a time")
 	}
 	return nil
 }

@@ -46,9 +46,9 @@ func (e Entry) Key() Key {
 func (e Entry) Check() (err error) {
 	switch {
 	case e.Credential != nil && e != Entry{Credential: e.Credential}, e.Follow != nil && e != Entry{Follow: e.Follow}:
-		return errors.New("a credential or an order to follow must be an entry of its own")
+		return errors.New("a credential or a policy to follow an archive must be an entry of its own in the cluster's directory")
 	case e.Restore != nil && e != Entry{Restore: e.Restore}:
-		return errors.New("a row of a restore job must be an entry of its own")
+		return errors.New("a row of a restore job must be an entry of its own in the cluster's directory")
 	case e.Restore != nil:
 		err = e.Restore.check()
 	case e.Follow != nil:
@@ -62,12 +62,12 @@ func (e Entry) Check() (err error) {
 	case e.Volume == nil && e.Server == nil && e.Revoked != nil:
 		err = e.Revoked.check()
 	default:
-		return errors.New("an entry must be a volume, a server or a certificate")
+		return errors.New("an entry of the cluster's directory must be a volume, a server or a certificate")
 	}
 	if err == nil {
 		var b []byte
 		if b, err = json.Marshal(e); len(b) > EntryBytesMax {
-			err = fmt.Errorf("it has %d bytes, at most %d are allowed", len(b), EntryBytesMax)
+			err = fmt.Errorf("the entry has %d bytes, at most %d are allowed", len(b), EntryBytesMax)
 		}
 	}
 	if err != nil {

@@ -77,7 +77,7 @@ func (e *TakenError) Error() string {
 	case !e.Leaving.IsZero():
 		return fmt.Sprintf("a command at server %s is retiring server %s; try again when it has ended", e.By, e.Leaving)
 	case !e.Joining.IsZero():
-		return fmt.Sprintf("server %s is giving server %s a part in a volume; see `blockrepl status`, then try again", e.By, e.Joining)
+		return fmt.Sprintf("server %s is making server %s a member of a volume; see `blockrepl status`, then try again", e.By, e.Joining)
 	case e.Holder == nil:
 		return fmt.Sprintf("another command at server %s is taking the name %s; see `blockrepl volume list`, then try again", e.By, e.Name)
 	}

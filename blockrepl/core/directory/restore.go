@@ -44,9 +44,9 @@ func (r *Restore) compare(o *Restore) int {
 func (r *Restore) check() error {
 	switch {
 	case r.Slot < 0 || r.Slot >= RestoreSlots || r.Row < 0:
-		return errors.New("its slot or row is out of range")
+		return errors.New("the slot or row of a restore job's entry is out of range")
 	case r.Job == "" || !json.Valid(r.Body):
-		return errors.New("it lacks its job or its body")
+		return errors.New("a restore job's entry lacks its job or its body")
 	}
 	return nil
 }

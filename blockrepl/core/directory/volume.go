@@ -221,7 +221,7 @@ func (v *Volume) merge(o *Volume) Volume {
 func (v *Volume) check() error {
 	switch {
 	case v.ID.IsZero() || v.Name == "" || v.Size < 0:
-		return errors.New("it lacks its id, name or size")
+		return errors.New("a volume's entry lacks its id, name or size")
 	case !slices.Contains(volumeStates, v.State):
 		return fmt.Errorf("unknown state %.20q", v.State)
 	case v.Has(record.ServerID{}):

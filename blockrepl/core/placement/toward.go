@@ -15,7 +15,7 @@ func (v Volume) Toward(servers []Server, to, master string) (Step, error) {
 	servers = withNoneBusy(servers)
 	target := Find(servers, to)
 	if target == nil {
-		return Step{}, errors.New("it is a door, which holds no copies")
+		return Step{}, errors.New("that server is a door (gateway), which holds no copies")
 	}
 	if !slices.Contains(v.Witnesses, to) {
 		return v.copyToward(servers, target, master)
@@ -27,7 +27,7 @@ func (v Volume) Toward(servers []Server, to, master string) (Step, error) {
 	case v.Fixed[to] != "":
 		return Step{}, errors.New(v.Fixed[to])
 	case err != nil || closeness(best[0], staying) > closeness(target, staying):
-		return Step{}, errors.New("it is needed as the witness")
+		return Step{}, errors.New("that server is needed as the witness")
 	}
 	aside := slices.MinFunc(best, func(a, b *Server) int { return cmp.Compare(a.Volumes, b.Volumes) })
 	v.Witnesses = append(without(v.Witnesses, to), aside.ID)
@@ -55,7 +55,7 @@ func (v *Volume) copyToward(servers []Server, to *Server, master string) (Step, 
 		case disk.Cramped(v.SizeBytes):
 			obstacle = cmp.Or(obstacle, "too little space for the whole volume")
 		case to.Avoid:
-			obstacle = "a move to it has failed lately"
+			obstacle = "a move to that server has failed lately"
 		case gain < 0:
 			obstacle = cmp.Or(obstacle, "two members would share a zone or rack")
 		case v.Fixed[id] != "":

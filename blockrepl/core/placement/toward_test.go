@@ -16,9 +16,9 @@ func TestTowardNeverBringsMembersCloser(t *testing.T) {
 		"to a better zone":  {"11231", func(*Volume, []Server) {}, "b to d"},
 		"fixed in its zone": {"12311", func(v *Volume, _ []Server) { v.Fixed = map[string]string{"a": "promoted"} }, "the copy on a must stay: promoted"},
 		"draining":          {"11111", func(_ *Volume, s []Server) { s[3].Unfit = "draining" }, "draining"},
-		"avoided":           {"11111", func(_ *Volume, s []Server) { s[3].Avoid = true }, "a move to it has failed lately"},
+		"avoided":           {"11111", func(_ *Volume, s []Server) { s[3].Avoid = true }, "a move to that server has failed lately"},
 		"witness":           {"11111", func(v *Volume, _ []Server) { v.Witnesses = []string{"d"} }, "d to e"},
-		"witness of a zone": {"12134", func(v *Volume, s []Server) { v.Witnesses, s[4].Place[Zone] = []string{"d"}, "1" }, "it is needed as the witness"},
+		"witness of a zone": {"12134", func(v *Volume, s []Server) { v.Witnesses, s[4].Place[Zone] = []string{"d"}, "1" }, "that server is needed as the witness"},
 	} {
 		var servers []Server
 		for i, zone := range tt.zones {

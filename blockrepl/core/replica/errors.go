@@ -18,7 +18,7 @@ var (
 	// ErrIncomplete: the command failed after it had changed something; the text says what.
 	ErrIncomplete error = incompleteError("incomplete")
 	// ErrFenced wraps ErrUnknown: the mastership ended before the command was done. The next one may finish it.
-	ErrFenced = fmt.Errorf("%w: this server stopped being the master first", ErrUnknown)
+	ErrFenced = fmt.Errorf("%w: this server stopped being the master before the command had finished", ErrUnknown)
 	// ErrFailed: this server's journal or image failed; it needs a restart.
 	ErrFailed = errors.New("this server has failed")
 	// ErrHeld: another client identity holds the volume.
@@ -28,9 +28,9 @@ var (
 	// ErrFrozen: the volume is frozen for another snapshot of several volumes, or that snapshot is not applied yet.
 	ErrFrozen = errors.New("another snapshot of several volumes is being taken")
 	// ErrNotReady: the master refuses a Freeze, because it cannot commit writes now.
-	ErrNotReady = errors.New("its master cannot complete writes now")
+	ErrNotReady = errors.New("the volume's master cannot complete writes now")
 	// ErrThawed: the Freeze timed out, or the master that froze the volume has stepped down, so no snapshot was taken.
-	ErrThawed = errors.New("its writes resumed before the snapshot could be taken")
+	ErrThawed = errors.New("the volume's writes resumed before the snapshot could be taken")
 	// ErrTimeout: the other servers did not answer in time.
 	ErrTimeout error = unknownError("timed out")
 )

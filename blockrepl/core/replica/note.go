@@ -27,21 +27,21 @@ const (
 const (
 	NoteInSync      = "in-sync set changed"
 	NoteAdmits      = "slave has everything; admitting it to the in-sync set"
-	NoteWithout     = "continuing without a server; a majority has noted it"
-	NoteOnContinue  = "on_degraded = continue: continuing without a server; it must not be promoted now"
+	NoteWithout     = "continuing without a server; a majority has recorded that the server is out of sync"
+	NoteOnContinue  = "on_degraded = continue: continuing without a server; that server must not be promoted now"
 	NoteExcluded    = "the promotion excluded servers; they must not be promoted before they are in sync again"
 	NoteFallsBehind = "a slave that was about to be in sync no longer keeps up; writes continue without it"
 	NoteRemoved     = "this server is no longer one of the volume's servers"
 	NoteOptions     = "options changed"
-	NoteShortens    = "every member is in sync; old lines of the epoch history are deleted"
+	NoteShortens    = "every member is in sync; old entries of the epoch history (the list of masters' terms) are deleted"
 )
 
 // NoteClientTakesOver reports that a client displaces the client that holds the volume.
-const NoteClientTakesOver = "a client takes the volume from another"
+const NoteClientTakesOver = "a client takes the volume from another client"
 
 // Blocked or slow writes.
 const (
-	NoteSilent     = "a server in sync does not answer; writes wait for it"
+	NoteSilent     = "a server in sync does not answer; writes wait for that server"
 	NoteSlow       = "a server in sync is slow; each write waits for it"
 	NoteSlowOver   = "no server in sync is slow any more"
 	NoteSlowed     = "writes are slowed down until a server has caught up; it takes them more slowly than clients write"
@@ -69,11 +69,11 @@ const (
 	NoteFailed       = "volume failed on this server; it takes no further part until a restart"
 	NoteNoImage      = "image cannot be opened yet; the volume takes no part here until it can, and the server tries again by itself"
 	NoteDistrusted   = "this server lost records that it had acknowledged; it must be resynced"
-	NoteSetAside     = "records above the last common one are set aside"
+	NoteSetAside     = "records after the last record that this server and the master have in common are set aside"
 	NoteOursSetAside = "records that the master does not have are set aside"
 	NoteNotSetAside  = "records that the master does not have cannot be set aside: the journal's first records are damaged"
 	NoteResync       = "resync begins; this server cannot be promoted until it ends"
-	NoteCompared     = "every extent is compared; applying the records that have come since"
+	NoteCompared     = "the resync has compared the whole image; applying the records that have come since"
 	NoteCopiesAnew   = "the resync has copied writes that were set aside later; copying all data again"
 	NoteResyncOver   = "resync ended; the image can be used again"
 )
@@ -85,7 +85,7 @@ const (
 	NoteRotting    = "the disk keeps damaging blocks"
 	NoteDiffers    = "image differs from another copy"
 
-	NoteJournalFull     = "no space for the journal; writes wait until there is"
+	NoteJournalFull     = "no space for the journal; writes wait until there is space"
 	NoteJournalHasSpace = "there is space for the journal again"
 	NoteImageFull       = "no space for the image; committed writes wait in the journal until there is space"
 	NoteImageHasSpace   = "there is space for the image again"
@@ -96,7 +96,7 @@ const (
 	NoteArchiveGap   = "the archive has a gap; a new base (full backup) ends the gap"
 	NoteRolledBack   = "volume went back to a snapshot"
 	NoteActivated    = "standby activated"
-	NoteSuperseded   = "another cluster has activated a standby of the volume, which takes no new writers"
+	NoteSuperseded   = "another cluster has activated a standby of the volume, so the volume here takes no new writers"
 )
 
 // AsksToPromote is the argument "why" of NoteAsks in a promotion, a handover or a takeover.

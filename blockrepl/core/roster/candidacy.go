@@ -15,7 +15,7 @@ import (
 var ErrNotInSync = errors.New("not in sync")
 
 // ErrLeased means that an older master may still serve reads under the candidate's lease (rule R10).
-var ErrLeased = errors.New("the lease to the old master has not expired")
+var ErrLeased = errors.New("the lease to the old master (its right to serve reads alone) has not expired")
 
 // MajorityError reports how many voters of the newest roster have promised and how many are needed.
 type MajorityError struct{ Have, Need int }

@@ -13,23 +13,23 @@ func (r *Roster) BrokenInvariant() string {
 		case m.Role < Copy || m.Role > Async:
 			return "a member has a role"
 		case m.Role == Async && m.Votes:
-			return "an asynchronous copy has no vote"
+			return "an asynchronous copy must have no vote"
 		case slices.Contains(r.Evicted, m.ID):
-			return "an evicted server is not a member"
+			return "an evicted server must not be a member"
 		}
 	}
 	for _, s := range r.InSync {
 		if !slices.Contains(r.Members, Member{s, Copy, true}) {
-			return "an in-sync server is a voting copy"
+			return "an in-sync server must be a voting copy"
 		}
 	}
 	from, _ := r.Member(r.Move.From)
 	to, _ := r.Member(r.Move.To)
 	switch {
 	case repeats(r.InSync) || repeats(r.Evicted):
-		return "no server is in sync or evicted twice"
+		return "no server may be listed twice as in sync or as evicted"
 	case r.IsZero() != r.Epoch.IsZero():
-		return "a roster has both an epoch and a number, or neither"
+		return "a roster (membership) must have both an epoch (a master's term) and a version number, or neither"
 	case !r.IsZero() && !r.HasInSync(r.Master()):
 		return "the master is in sync"
 	case r.Epoch.Less(r.Overruled):
@@ -37,7 +37,7 @@ func (r *Roster) BrokenInvariant() string {
 	case len(r.Forks) > ForksMax || len(r.Evicted) > EvictedMax:
 		return "forks and evictions are bounded"
 	case r.Move != Move{} && (from.Role == 0 || from.Role != to.Role || from.ID == to.ID):
-		return "a move is between two members of one role"
+		return "a move of a copy or witness must be between two members that have the same role"
 	case r.Move != Move{} && r.Move.Cause == 0:
 		return "a move has a cause"
 	}
@@ -67,13 +67,13 @@ func (l *Leader) BrokenInvariant() string {
 		case broken != "":
 			return broken
 		case p.Epoch != first.Epoch || p.Number != first.Number+uint64(i):
-			return "a leader's rosters are consecutive in one epoch"
+			return "the rosters (memberships) that a master proposes must be numbered consecutively within one epoch (term)"
 		case p.Master() != l.self.ID || !slices.Contains(p.InSync, l.self):
-			return "a leader is the master of its rosters"
+			return "the rosters (memberships) that a master proposes must name that server as the master"
 		case repeats(p.accepted):
 			return "a server accepts a roster once"
 		case i > 0 && votersChanged(&first.Roster, &p.Roster) > 1:
-			return "the rosters that may be in force differ in at most one voter"
+			return "the rosters (memberships) that may be in force must differ in at most one voter"
 		}
 	}
 	return ""
@@ -85,9 +85,9 @@ func (c *Candidacy) BrokenInvariant() string {
 	case c.epoch.Server != c.self.ID:
 		return "a candidate's epoch is its own"
 	case c.epoch.Less(c.newest.Epoch):
-		return "no promise carries a roster of a newer epoch"
+		return "a vote for a candidate must not carry a roster (membership) of a newer epoch (term) than the candidate's"
 	case len(c.promised) == 0 || c.promised[0] != c.self:
-		return "a candidate's first promise is its own"
+		return "the first vote that a candidate for master counts must be its own"
 	case repeats(c.promised):
 		return "a server's promise counts once"
 	}

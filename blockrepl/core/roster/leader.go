@@ -13,7 +13,7 @@ import (
 // Errors of Propose. All but ErrMaster may be retried later.
 var (
 	// ErrPending: voters change only while the previous roster is in force (rule R7).
-	ErrPending = errors.New("the change before is not in force yet")
+	ErrPending = errors.New("the previous change of the volume's members is not in force yet")
 	// ErrOneAtATime: a change may add or remove one voter, but not replace one (rule R7).
 	ErrOneAtATime = errors.New("only one voter can be added or removed at a time")
 	// ErrBehind: a server joins the in-sync set only if it holds every committed record (rule R6).

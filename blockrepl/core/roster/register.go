@@ -13,7 +13,7 @@ import (
 // Errors of Accept.
 var (
 	// ErrOld: a newer epoch is promised, or a newer roster accepted.
-	ErrOld = errors.New("a newer epoch or roster is known")
+	ErrOld = errors.New("a newer epoch (a master's term) or roster (membership) is known")
 	// ErrSplit means a split brain: the roster comes from the other side of a fork (a forced promotion), and following
 	// it could drop records that this side committed. The operator must choose a side.
 	ErrSplit = errors.New("the other side of a fork")

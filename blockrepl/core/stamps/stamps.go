@@ -37,7 +37,7 @@ type Span struct {
 }
 
 // ErrOutOfOrder means that a time cannot be placed among the records, because their timestamps are out of order.
-var ErrOutOfOrder = errors.New("the times are out of order, because a clock was wrong")
+var ErrOutOfOrder = errors.New("the times of the volume's records are out of order, because a clock was wrong")
 
 // Disorder returns an ErrOutOfOrder saying that the record earlier has a later time than its successor, later. If
 // later.Seq is 0, later stands for the present. safe is a record number from before the requested time, which the error

@@ -60,7 +60,7 @@ func (h *History) continuesAbsent(t *Term, at time.Time) bool {
 func (h *History) WhyNot(id record.VolumeID, at time.Time) string {
 	v := h.volumes[id]
 	if v == nil {
-		return "the archive does not describe it"
+		return "the archive does not describe the volume"
 	}
 	t := v.last()
 	if next := slices.IndexFunc(v.terms, func(t *Term) bool { return !at.IsZero() && t.From.After(at) }); next == 0 {
@@ -70,11 +70,11 @@ func (h *History) WhyNot(id record.VolumeID, at time.Time) string {
 	}
 	switch {
 	case t.scratch:
-		return "it is an unfinished clone, import or restore, or the scratch volume of a drill"
+		return "the volume is an unfinished clone, import or restore, or the scratch volume of a drill"
 	case !t.holds(at):
 		return h.whyEnded(t, at)
 	case v.Unwritten && slices.ContainsFunc(h.named[t.Name], func(o *Term) bool { return o.holds(at) && h.hasData(o) }):
-		return "it is empty, and another volume has its name"
+		return "the volume is empty, and another volume has its name"
 	}
 	return ""
 }

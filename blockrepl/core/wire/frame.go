@@ -51,7 +51,7 @@ func (h *header) parse(b []byte) error {
 		return fmt.Errorf("%w: magic is %08x, want %08x", ErrCorrupt, m, uint32(frameMagic))
 	}
 	if got, want := crc32.Checksum(b[:28], castagnoli), le.Uint32(b[28:]); got != want {
-		return fmt.Errorf("%w: header sum is %08x, the header says %08x", ErrCorrupt, got, want)
+		return fmt.Errorf("%w: header checksum is %08x, the header says %08x", ErrCorrupt, got, want)
 	}
 	length := le.Uint32(b[16:])
 	head := le.Uint32(b[20:])

@@ -241,7 +241,7 @@ func readVerdict(r io.Reader, peer *Hello, version uint16) error {
 	case v.Cause != CauseNone:
 		return &RefusedError{Peer: peer.Server, ByPeer: true, Cause: v.Cause, Reason: v.Reason}
 	case v.Version != version && version != 0: // A version of 0 means that this side refuses the peer anyway.
-		return fmt.Errorf("receive verdict of server %s: %w: it chose version %d, the common one is %d",
+		return fmt.Errorf("receive verdict of server %s: %w: that server chose protocol version %d, the common one is %d",
 			peer.Server, ErrCorrupt, v.Version, version)
 	}
 	return nil

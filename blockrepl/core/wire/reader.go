@@ -108,12 +108,12 @@ func (h *header) ownsBody() bool {
 // decode verifies the sum of the head and decodes the body. The records after the head carry their own sums.
 func (h *header) decode(body []byte) (Message, error) {
 	if got := crc32.Checksum(body[:h.head], castagnoli); got != h.sum {
-		return nil, fmt.Errorf("read %s of %d bytes: %w: sum is %08x, the header says %08x",
+		return nil, fmt.Errorf("read %s of %d bytes: %w: checksum is %08x, the header says %08x",
 			h.typ, h.length, ErrCorrupt, got, h.sum)
 	}
 	m, head, err := decode(h.typ, body)
 	if err == nil && head != h.head {
-		return nil, fmt.Errorf("read %s: %w: %d bytes are summed, %d must be", h.typ, ErrCorrupt, h.head, head)
+		return nil, fmt.Errorf("read %s: %w: the checksum covers %d bytes, but must cover %d", h.typ, ErrCorrupt, h.head, head)
 	}
 	return m, err
 }

@@ -59,7 +59,7 @@ func (d *API) forget(ctx context.Context, v *volume.Volume, q client.ForgetReque
 		return replica.Forget{ID: id, Server: server, Force: q.Force, Undo: q.Undo, DryRun: q.DryRun}
 	})
 	if errors.Is(err, replica.ErrTimeout) && ctx.Err() == nil {
-		return out, fmt.Errorf("%w: %w: %v is excluded once every other server in sync has noted it; now: %s; to find out: blockrepl status %s",
+		return out, fmt.Errorf("%w: %w: %v is excluded once every other server in sync has recorded the exclusion; now: %s; to find out: blockrepl status %s",
 			replica.ErrUnknown, replica.ErrTimeout, server, d.volume(ctx, v).Reason, v.Name())
 	}
 	if err != nil {

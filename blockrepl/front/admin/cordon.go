@@ -118,8 +118,8 @@ func refuseOutages(poll *client.ClusterStatus, leaving []string, outages []overv
 
 // explainMaintenance rewrites the reason and the advice for a server that is down during its announced maintenance.
 func explainMaintenance(s *client.ServerStatus) {
-	s.Reason = "it is away for its maintenance: " + s.Reason
-	s.Next = fmt.Sprintf("start it when the work is done, then: blockrepl server uncordon %s", s.Server)
+	s.Reason = "the server is away for its maintenance: " + s.Reason
+	s.Next = fmt.Sprintf("start the server when the work is done, then: blockrepl server uncordon %s", s.Server)
 }
 
 // addCordons adds each server's cordon to the result of a poll. It reads this server's directory, which also knows the

@@ -89,7 +89,7 @@ func classify(err error) (status int, e client.CommandError) {
 	}
 	if isStored(err) {
 		e.Text = replica.ErrUnknown.Error() + ": " + strings.TrimPrefix(e.Text, replica.ErrRefused.Error()+": ")
-		e.Next = "to find out, once they answer: blockrepl status"
+		e.Next = "to find out, once the servers answer: blockrepl status"
 	}
 	if c, ok := errors.AsType[*lifecycle.ConflictError](err); ok {
 		e.Text = c.Reason()

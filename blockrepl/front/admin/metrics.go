@@ -99,7 +99,7 @@ func (d *API) exportServer(e exporter, st *client.Status) {
 	snapshots := d.server.Storage().SnapshotSpace()
 	e.gauge("lost_volumes", float64(len(membership.Lost(d.server.Directory().Metadata())[d.server.ID()])), "Volumes that this server held before it came back empty, and still lacks.")
 	e.gauge("standbys_missing", float64(len(st.MissingStandbys)), "Volumes of the followed archives that have no standby in this cluster.")
-	e.gauge("bookmarks_bytes", float64(snapshots.Named), "Old contents that the named snapshots of all volumes take.")
+	e.gauge("bookmarks_bytes", float64(snapshots.Named), "Bytes of overwritten data that are kept for the named snapshots of all volumes.")
 	e.gauge("bookmarks_at_risk", oneIf(snapshots.AtRisk()), "1 if the journal's disk has little space left for named snapshots.")
 	e.gauge("ring_bytes", float64(use.RingBytes), "Memory that holds recent records.")
 	e.gauge("journal_free_bytes", float64(use.JournalFree), "Bytes that the journal can still reserve for new records.")
@@ -109,7 +109,7 @@ func (d *API) exportServer(e exporter, st *client.Status) {
 	}
 	for _, door := range []string{"nbd", "peers"} {
 		if end := client.FirstEnd(st.Certificates, door); !end.IsZero() {
-			e.with("door", door).gauge("certificate_left_days", time.Until(end).Hours()/24, "Days until the first certificate of this door ends.")
+			e.with("door", door).gauge("certificate_left_days", time.Until(end).Hours()/24, "Days until the first certificate of this door (gateway) expires.")
 		}
 	}
 }
@@ -144,7 +144,7 @@ func (e exporter) traffic(read, written, resynced, reflinked uint64) {
 	e.counter("volume_read_bytes_total", float64(read), "Bytes that clients here have read.")
 	e.counter("volume_written_bytes_total", float64(written), "Bytes that clients here have written.")
 	e.counter("volume_resync_sent_bytes_total", float64(resynced), "Bytes of this server's image that were sent to servers in resync.")
-	e.counter("volume_cloned_bytes_total", float64(reflinked), "Bytes that the image took from the journal without writing them again.")
+	e.counter("volume_cloned_bytes_total", float64(reflinked), "Bytes that the image took from the journal by sharing blocks (reflink), without writing them again.")
 }
 
 var volumeStates = []client.VolumeState{client.StateHealthy, client.StateDegraded, client.StateCatchingUp, client.StateResyncing,
@@ -178,7 +178,7 @@ func (e exporter) volume(v *client.VolumeStatus) {
 		e.with("kind", kind).gauge("volume_client_requests", float64(n), "Requests of the clients that are connected now.")
 	}
 	for kind, n := range v.Counters {
-		e.with("kind", kind).counter("volume_events_total", float64(n), "What happened to the volume here, by kind.")
+		e.with("kind", kind).counter("volume_events_total", float64(n), "Count of the volume's events on this server, by kind.")
 	}
 	if v.Resync != nil {
 		e.gauge("volume_resync_done_bytes", float64(v.Resync.DoneBytes), "Bytes of the image compared by the resync that runs.")

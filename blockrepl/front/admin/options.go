@@ -50,7 +50,7 @@ func changeOf(q *client.SetRequest) (change replica.SetOptions, history *time.Du
 	}
 	if q.Claim != nil {
 		if !roster.ValidClaim(*q.Claim) {
-			return change, nil, fmt.Errorf("%w: claim of %d bytes: want at most %d of printable ASCII, without spaces or a final =", server.ErrBadRequest, len(*q.Claim), roster.ClaimMax)
+			return change, nil, fmt.Errorf("%w: Kubernetes claim of %d bytes: want at most %d of printable ASCII, without spaces or a final =", server.ErrBadRequest, len(*q.Claim), roster.ClaimMax)
 		}
 		s.Settings = s.Settings.WithClaim(*q.Claim)
 	}

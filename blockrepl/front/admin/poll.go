@@ -253,7 +253,7 @@ func (d *API) absent(id record.ServerID, err error) client.ServerStatus {
 	st := client.ServerStatus{Server: id.String(), Reason: err.Error(), Place: last.Place, Tags: last.Tags, Draining: last.Draining, Door: last.Door,
 		Listed: !d.server.Membership().MayHideVolumes(id)}
 	if self := d.server.ID(); d.server.Membership().Entry(self).State == directory.Retired {
-		st.Reason = fmt.Sprintf("it no longer admits server %s, which is retired: stop blockrepl on this host", self)
+		st.Reason = fmt.Sprintf("that server no longer admits server %s, which is retired: stop blockrepl on this host", self)
 	} else if e, ok := errors.AsType[*relay.UnreachableError](err); ok {
 		st.Reason = e.Why
 		st.Next = e.Next
@@ -264,7 +264,7 @@ func (d *API) absent(id record.ServerID, err error) client.ServerStatus {
 		}
 	} else if errors.Is(err, context.DeadlineExceeded) {
 		st.Reason = fmt.Sprintf("server %s has a link, but did not answer within %v", id, pollWait)
-		st.Next = "see whether its host is overloaded, or a disk there hangs"
+		st.Next = "see whether that server's host is overloaded, or a disk there hangs"
 	} else if e, ok := errors.AsType[*client.CommandError](err); ok {
 		// The server answered with an error, so it runs, but is busy or still starting.
 		st.Reason = e.Text

@@ -82,7 +82,7 @@ func (d *API) retire(ctx context.Context, q *client.RetireRequest) (warning stri
 		names = append(names, k.Name)
 	}
 	if len(names) > 0 {
-		warnings = append(warnings, "its disks still hold copies of removed volumes, which a restore will lack: "+strings.Join(names, ", "))
+		warnings = append(warnings, "the server's disks still hold copies of removed volumes, which a restore will lack: "+strings.Join(names, ", "))
 	}
 	if len(lost) > 0 {
 		warnings = append(warnings, "these volumes stay unreachable until you remove them: "+strings.Join(lost, ", "))

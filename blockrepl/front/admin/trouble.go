@@ -62,7 +62,7 @@ func diagnose(st *client.VolumeStatus, here *volume.Local, status *replica.Statu
 	case here.GoesBack:
 		t.replaceStatus(client.StateSuspended, say.Text("{at}the volume is going back to a snapshot, and finds no space to keep its previous content, which is needed to undo the rollback"), spaceAdvice(say, here, here.DataDir))
 	default:
-		t.replaceStatus(client.StateSuspended, say.Text("the image finds no space for committed writes; reads on this server wait until there is space"), spaceAdvice(say, here, here.ImagePlace))
+		t.replaceStatus(client.StateSuspended, say.Text("the image's disk has no space for committed writes; reads on this server wait until there is space"), spaceAdvice(say, here, here.ImagePlace))
 	}
 	if fine && t.leads() && here.GoesBack {
 		t.rollback(here.RollbackStall)
@@ -112,9 +112,9 @@ func archiveTrouble(a *client.ArchiveStatus) string {
 	case a.Unseen && late(a.LagSeconds):
 		return fmt.Sprintf("the archive could not be read for %v", long(a.LagSeconds))
 	case late(a.BaselessSeconds) && !a.BaseElsewhere && a.BehindGap:
-		return fmt.Sprintf("the newest state cannot be restored from the archive; it has needed a new base for %v", long(a.BaselessSeconds))
+		return fmt.Sprintf("the newest state cannot be restored from the archive; it has needed a new base (full backup) for %v", long(a.BaselessSeconds))
 	case late(a.BaselessSeconds) && !a.BaseElsewhere:
-		return fmt.Sprintf("nothing can be restored from the archive; it has lacked a base for %v", long(a.BaselessSeconds))
+		return fmt.Sprintf("nothing can be restored from the archive; it has lacked a base (full backup) for %v", long(a.BaselessSeconds))
 	case late(a.LagSeconds):
 		return fmt.Sprintf("the archive has lacked records for %v", long(a.LagSeconds))
 	case a.Description == nil || !late(a.Description.LagSeconds):
@@ -138,23 +138,23 @@ func (t *diagnosis) rollback(lost *volume.RollbackStall) {
 	damaged := lost.Lost.Len() > 0
 	switch {
 	case lost.Undo != "" && next != nil:
-		next = append(next, fmt.Sprintf("if it is gone for good, bring back what the volume held before: blockrepl snapshot rollback %s@%s", t.Name, lost.Undo))
+		next = append(next, fmt.Sprintf("if that server is gone for good, bring back what the volume held before: blockrepl snapshot rollback %s@%s", t.Name, lost.Undo))
 	case lost.Undo != "":
 		next = append(next, fmt.Sprintf("bring back what the volume held before: blockrepl snapshot rollback %s@%s", t.Name, lost.Undo))
 	case lost.Others:
 		next = append(next, fmt.Sprintf("go back to another snapshot: blockrepl snapshot list %s", t.Name))
 	case next == nil && !damaged:
-		next = append(next, fmt.Sprintf("restore it from an archive or a backup as another volume. This one holds a mixture of two states; to look for files in it: blockrepl snapshot rollback %s@-0s --accept-loss", t.Name))
+		next = append(next, fmt.Sprintf("restore the volume from an archive or a backup as another volume. This one holds a mixture of two states; to look for files in it: blockrepl snapshot rollback %s@-0s --accept-loss", t.Name))
 	}
 	why := "no server that answers can show"
 	switch {
 	case damaged:
-		next = append(next, fmt.Sprintf("to finish it with zeroes in place of the damaged blocks: blockrepl snapshot rollback %s@%d --accept-loss", t.Name, lost.To))
+		next = append(next, fmt.Sprintf("to finish the rollback with zeroes in place of the damaged blocks: blockrepl snapshot rollback %s@%d --accept-loss", t.Name, lost.To))
 		why = fmt.Sprintf("is damaged at offset %d on every server that answers", lost.Lost.Lo)
 	case lost.Cause != "":
 		why = "cannot be read: " + lost.Cause
 	}
-	t.replaceStatus(client.StateSuspended, fmt.Sprintf("no client is let in: the volume is going back to what it held at number %d, which %s", lost.To, why), strings.Join(next, "; "))
+	t.replaceStatus(client.StateSuspended, fmt.Sprintf("no client is let in: the volume is going back to what it held at record number %d, which %s", lost.To, why), strings.Join(next, "; "))
 }
 
 // spaceAdvice returns advice on freeing space at path. It also suggests deleting a removed volume for good, because

@@ -20,7 +20,7 @@ func TestStuckRollbackGivesAdvice(t *testing.T) {
 		lost volume.RollbackStall
 		next string
 	}{
-		{volume.RollbackStall{Silent: []string{"a"}, Undo: "before-1"}, "start a, or repair the network to it: then the rollback continues by itself; if it is gone for good, bring back what the volume held before: blockrepl snapshot rollback vol0@before-1"},
+		{volume.RollbackStall{Silent: []string{"a"}, Undo: "before-1"}, "start a, or repair the network to it: then the rollback continues by itself; if that server is gone for good, bring back what the volume held before: blockrepl snapshot rollback vol0@before-1"},
 		{volume.RollbackStall{Undo: "before-1"}, "bring back what the volume held before: blockrepl snapshot rollback vol0@before-1"},
 		{volume.RollbackStall{Others: true}, "go back to another snapshot: blockrepl snapshot list vol0"},
 		{volume.RollbackStall{Silent: []string{"a", "c"}}, "start a or c, or repair the network to it: then the rollback continues by itself"},

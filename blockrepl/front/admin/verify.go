@@ -183,7 +183,7 @@ func (t *diagnosis) remedy(x *client.VerifyFinding) string {
 	case !x.Suspect():
 		return again
 	case len(down) > 0:
-		return fmt.Sprintf("start %s, whose vote is missing; then %s", strings.Join(down, " and "), again)
+		return fmt.Sprintf("start %s, whose copy is needed for a majority; then %s", strings.Join(down, " and "), again)
 	case len(absent) > 0:
 		return fmt.Sprintf("wait until %s has caught up, then %s; or %s", strings.Join(absent, " and "), again, byHand)
 	}
@@ -195,7 +195,7 @@ func (d *API) barPromotion(ctx context.Context, v *volume.Volume, r *client.Prom
 	r.Allowed = false
 	r.Needs = "--accept-damage"
 	r.Warning = ""
-	r.Reason = "verify found a difference in its image, and clients and new copies would get the differing bytes"
+	r.Reason = "verify found a difference in this server's image, and clients and new copies would get the differing bytes"
 	if t := d.diagnosisForAll(ctx, v); t.Verify != nil {
 		r.Reason = fmt.Sprintf("%s: %s; better: %s", found(t.Verify), verdict(t.Verify), t.remedy(t.Verify))
 	}

@@ -143,7 +143,7 @@ func TestBadRequestsNameTheirCause(t *testing.T) {
 			{"vol1", "", `has no volume "vol1"`},
 			{"vol0", "friday", "friday"},
 			{"vol0", "?!", "want a snapshot's name"},
-			{"vol0", "999", "does not have number 999"},
+			{"vol0", "999", "does not have record number 999"},
 			{"vol0", "1999-01-01T00:00", "vol0"},
 			{"vol0", "a~b", "UUID~NUMBER~SUM"},
 			{"vol0", id + "~" + number + "~1", "no longer has the state"}, // as after records were abandoned

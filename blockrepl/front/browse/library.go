@@ -147,7 +147,7 @@ func (l *Library) plan(ctx context.Context, name, at string, how planner) (*popu
 func (l *Library) planPin(ctx context.Context, want pin, how planner) (*populate.Reading, error) {
 	plan, found, err := l.plan(ctx, want.volume.String(), want.moment(), how)
 	if err == nil && found != want {
-		return nil, fmt.Errorf("the archive no longer has the state %s; in its place it has %s", want, found)
+		return nil, fmt.Errorf("the archive no longer has the backed-up state %s; in its place it has %s", want, found)
 	}
 	return plan, err
 }

@@ -25,7 +25,7 @@ func (c *clone) fill(ctx context.Context, progress func(done int64)) error {
 	for i, failures := 0, 0; q.Offset < total; {
 		part, err := call(ctx, c, fillStep, c.Servers[i], q)
 		if err == nil && (part.Next <= q.Offset || part.Next > total) {
-			err = fmt.Errorf("server %s copied from byte %d to %d of %d", c.Servers[i], q.Offset, part.Next, total)
+			err = fmt.Errorf("server %s reports an impossible range: it copied from byte %d to %d of %d", c.Servers[i], q.Offset, part.Next, total)
 		}
 		if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeDamaged {
 			return err // no retry, because every server that has the snapshot was asked

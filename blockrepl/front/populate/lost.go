@@ -22,7 +22,7 @@ type lostError struct {
 }
 
 func (e *lostError) Error() string {
-	return fmt.Sprintf("no server that answers can read %d bytes of it, the first at offset %d", e.bytes, e.list[0].Lo)
+	return fmt.Sprintf("no server that answers can read %d bytes of that state, the first at offset %d", e.bytes, e.list[0].Lo)
 }
 
 // Unwrap returns pointintime.ErrDamaged.

@@ -45,7 +45,7 @@ func planReading(ctx context.Context, s *server.Server, name, at string, near bo
 		r.Remarks = append(r.Remarks, report.Unfinished)
 	}
 	if report.Baseless != "" {
-		r.Remarks = append(r.Remarks, fmt.Sprintf("volume %.8s has no base (full backup) yet, so this backup shows the state from which it began, without later writes", report.Baseless))
+		r.Remarks = append(r.Remarks, fmt.Sprintf("volume %.8s has no base (full backup) yet, so this backup shows the state from which the volume was restored or activated, without later writes", report.Baseless))
 	}
 	if report.Lost {
 		r.Remarks = append(r.Remarks, "the archive has later writes, but cannot restore them before its next base (full backup)")

@@ -93,9 +93,9 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 			e = plan.from
 		}
 	} else if ok && w.snapshot != "" && errors.Is(err, archive.ErrMissing) {
-		err = fmt.Errorf("%w; the volume that it was activated from has a snapshot of that name: --source %.8s@%s", err, origin.Volume, origin.Snapshot)
+		err = fmt.Errorf("%w; the volume that this standby was activated from has a snapshot of that name: --source %.8s@%s", err, origin.Volume, origin.Snapshot)
 	} else if from := answer.Content.Origin.Volume; answer.Content.Cause == terms.Recovered && c.Entry(from) != nil && errors.Is(err, archive.ErrNoBase) {
-		err = fmt.Errorf("%w; it was recovered from an image of %.8s, whose backups may be older than that image: --source %.8[2]s", err, from)
+		err = fmt.Errorf("%w; the volume was recovered from an image of %.8s, whose backups may be older than that image: --source %.8[2]s", err, from)
 	}
 	if err != nil {
 		return nil, r, notFound(err)
@@ -217,13 +217,13 @@ func planOrigin(ctx context.Context, a *archive.Archive, c *archive.Catalog, ans
 		return nil, err
 	}
 	if max(seen.Sub(began), e.Written.Sub(began)) > baselessMax {
-		return nil, fmt.Errorf("%w; to restore the state from which it began at %s, without any later write: blockrepl backup restore NEW --source %.8s --at %s",
+		return nil, fmt.Errorf("%w; to restore the state with which the volume was restored or activated at %s, without any later write: blockrepl backup restore NEW --source %.8s --at %s",
 			noBase, client.FormatTime(began), origin.Volume, cmp.Or(origin.Snapshot, fmt.Sprint(origin.Number)))
 	}
 	w := wanted{Moment: client.Moment{Seq: uint64(origin.Number)}, snapshot: origin.Snapshot}
 	plan, err := w.plan(ctx, &archive.Archive{Store: a.Store, Key: a.Key, Volume: origin.Volume}, c.Entry(origin.Volume))
 	if err != nil {
-		return nil, fmt.Errorf("%w, and the state of its source %.8s from which it began cannot be restored: %w", noBase, origin.Volume, err)
+		return nil, fmt.Errorf("%w, and the state of its source %.8s from which the volume began cannot be restored: %w", noBase, origin.Volume, err)
 	}
 	plan.size = max(plan.size, e.Size)
 	return plan, nil
@@ -275,7 +275,7 @@ func (w *wanted) planIn(ctx context.Context, a *archive.Archive, e *archive.Entr
 		return nil, err
 	}
 	if !plan.Reaches(number) {
-		return nil, fmt.Errorf("%w: the archive does not have number %d of volume %s; the last one before it is %d", server.ErrNotFound, number, e.Name, plan.End.Seq)
+		return nil, fmt.Errorf("%w: the archive does not have record number %d of volume %s; the last one before it is %d", server.ErrNotFound, number, e.Name, plan.End.Seq)
 	}
 	return &planned{Plan: plan, from: e, size: max(e.Size, plan.Manifest.Size)}, nil
 }

@@ -53,7 +53,7 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 	}
 	r.Volume, r.UUID = v.Name(), v.UUID().String()
 	if m, err := client.ParseMoment(q.To, s.server.Wall()); err == nil && m.Seq > uint64(v.State().Committed) {
-		return r, fmt.Errorf("%w: volume %s has no number %d yet; its last one is %d", server.ErrBadRequest, v.Name(), m.Seq, uint64(v.State().Committed))
+		return r, fmt.Errorf("%w: volume %s has no record number %d yet; its last one is %d", server.ErrBadRequest, v.Name(), m.Seq, uint64(v.State().Committed))
 	}
 	earlier := v.PendingRollback()
 	// A forced rollback to "now" ends the pending one; it is the way out if neither state is readable.
@@ -170,7 +170,7 @@ func awaitRollback(ctx context.Context, v *volume.Volume, name string, r *client
 	for !r.Done && clock.Sleep(ctx, rollbackPoll) {
 		b := v.PendingRollback()
 		if b != nil && b.Name != name {
-			return fmt.Errorf("%w: the rollback began, but another command now takes %s back to number %d; see `blockrepl status %[2]s`", replica.ErrIncomplete, v.Name(), b.To)
+			return fmt.Errorf("%w: the rollback began, but another command now takes %s back to record number %d; see `blockrepl status %[2]s`", replica.ErrIncomplete, v.Name(), b.To)
 		}
 		r.Done = b == nil
 		if stall := v.Local().RollbackStall; !r.Done && stall != nil && stall.Name == name && stall.Repeated {

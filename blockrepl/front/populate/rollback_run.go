@@ -26,7 +26,7 @@ var errSuperseded = errors.New("the rollback was superseded")
 func runRollback(ctx context.Context, v *volume.Volume, b *writers.Rollback) (*volume.RollbackStall, error) {
 	target, stall, found := findTarget(ctx, v, b)
 	if !found {
-		return stall, fmt.Errorf("%w: no server that answers can show number %d of the volume", snapshot.ErrGone, b.To)
+		return stall, fmt.Errorf("%w: no server that answers can show record number %d of the volume", snapshot.ErrGone, b.To)
 	}
 	err := writeBack(ctx, v, b, target)
 	switch lost, damaged := errors.AsType[*lostError](err); {

@@ -66,7 +66,7 @@ func TestRollbackRestoresASnapshotAndCanBeUndone(t *testing.T) {
 			}
 			open.Close()
 		}
-		for to, why := range map[string]string{"9999-01-31": "in the future", "999999": "has no number 999999"} {
+		for to, why := range map[string]string{"9999-01-31": "in the future", "999999": "has no record number 999999"} {
 			if _, err := servertest.Command[client.RollbackReport](t.Context(), c.Vol(0), "rollback", `{"to":"`+to+`"}`); err == nil || !strings.Contains(err.Error(), why) {
 				t.Errorf("a rollback to %s: %v, want %q", to, err, why)
 			}

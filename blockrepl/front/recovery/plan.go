@@ -115,7 +115,7 @@ func decide(q *client.RecoverRequest, f *facts) (p plan, err error) {
 	case len(later) > 0 && q.From == "":
 		return p, refuse("it is unknown which image of %s is newer; choose one with --from: %s", q.Volume, listed(append(later, p.Image)))
 	case p.Image.Standing == client.StandingPartial && !q.AcceptLoss:
-		return p, refuse("%s was being filled, so parts of it are old or missing; to use it nevertheless, add --accept-loss", p.Image.Path)
+		return p, refuse("%s was still being filled with data, so parts of it are old or missing; to use it nevertheless, add --accept-loss", p.Image.Path)
 	case replaces:
 		p.Others = slices.DeleteFunc(slices.Clone(f.images), func(im storage.Found) bool {
 			return im.Server == p.Image.Server || slices.ContainsFunc(later, func(l storage.Found) bool { return l.Path == im.Path })
@@ -132,7 +132,7 @@ func (f *facts) lossWarnings(im *storage.Found) []string {
 	case im.Undescribed != "":
 		return []string{"the image has no description, so its age and the volume's options are unknown"}
 	case im.Standing == client.StandingPartial:
-		return []string{"the image was being filled, so parts of it are old or missing"}
+		return []string{"the image was still being filled with data, so parts of it are old or missing"}
 	case im.Standing == client.StandingBehind:
 		return []string{"the copy was out of sync on " + since + ", and lacks the writes that it had missed"}
 	case f.listed.CompareRoster(im.Description.Epoch, im.Description.Roster) > 0,

@@ -314,7 +314,7 @@ func (ch *choice) leftOut(rows []volumeRow, cluster string) (left []volumeRow) {
 		switch {
 		case why != "":
 		case ch.history.Terms(e.Volume) == nil:
-			why = "it is empty, and another volume has its name"
+			why = "the volume is empty, and another volume has its name"
 		case e.Cluster != cluster && !ch.isOwn(e.Volume):
 			why = "it belongs to the cluster " + e.Cluster
 		case !ch.selects(ch.nameAt(e), e.Volume):

@@ -133,7 +133,7 @@ func (r *run) create(ctx context.Context, at *attempt) error {
 	made, err := r.admin.Create(ctx, at.into, q)
 	at.UUID, at.Servers = made.UUID, slices.DeleteFunc(made.Servers, func(id string) bool { return slices.Contains(made.Absent, id) })
 	if len(made.Absent) > 0 {
-		at.note("it is degraded until it has reached " + strings.Join(made.Absent, " and "))
+		at.note("the volume is degraded until its data has reached " + strings.Join(made.Absent, " and "))
 	}
 	return at.history.noteChange(err)
 }

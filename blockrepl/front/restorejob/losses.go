@@ -33,7 +33,7 @@ func CheckLosses(s *client.ClusterStatus, volume string) error {
 	if len(steps) == 0 {
 		return nil
 	}
-	next := "if its data is lost for good: "
+	next := "if the volume's data is lost for good: "
 	if len(away) > 0 {
 		next = fmt.Sprintf("start %s; or, if they are gone for good: ", strings.Join(away, ", "))
 	}

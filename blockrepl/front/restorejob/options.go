@@ -73,7 +73,7 @@ func OptionsOfExisting(ctx context.Context, a *client.Client, volume string, arc
 // MissingWrites returns a sentence for each sign that the volume had newer writes than the plan restores.
 func MissingWrites(r *client.FromArchiveReport) (notes []string) {
 	if r.Baseless != "" {
-		return []string{fmt.Sprintf("%.8s has no base in the archive, so this is the state from which it began: that of %.8s; all that was written to it since is missing", r.Baseless, r.SourceUUID)}
+		return []string{fmt.Sprintf("%.8s has no base (full backup) in the archive, so this is the state from which it began: that of %.8s; all that was written to it since is missing", r.Baseless, r.SourceUUID)}
 	}
 	if r.Unfinished != "" {
 		return []string{r.Unfinished}

@@ -45,7 +45,7 @@ func checkRequest(q *client.RestoreJobRequest, now time.Time) error {
 	switch m, err := client.ParseMoment(q.At, now); {
 	case err != nil: // not a time or number: the request is for the newest state, or a snapshot
 	case m.Seq != 0 && !one:
-		return errors.New("backup restore: each volume has numbers of its own; with --all, --at takes a time or a snapshot's name")
+		return errors.New("backup restore: each volume has record numbers of its own; with --all, --at takes a time or a snapshot's name")
 	case strings.HasPrefix(q.At, "-"):
 		q.At = client.Moment{Time: m.Time.Truncate(time.Second)}.String()
 	}
@@ -123,7 +123,7 @@ func (s *Service) readCatalog(ctx context.Context, place client.ArchivePlace) (*
 		return nil, "", &client.CommandError{Code: client.CodeDamaged, Text: fmt.Sprintf("backup restore: no volume of %s can be read: %s", store, first)}
 	case len(catalog.Entries) == 0:
 		return nil, "", &client.CommandError{Code: client.CodeNotFound, Text: fmt.Sprintf("backup restore: %s lists no volume", store),
-			Next: "check the address and its prefix, or wait if the store's lists lag"}
+			Next: "check the address and its prefix, or wait if the object store's lists lag"}
 	}
 	return catalog, store.String(), nil
 }
@@ -206,7 +206,7 @@ func (p *plan) prepare(ctx context.Context, at *attempt, confirm bool) {
 	}
 	unplanned := at.plan.SourceUUID == "" && codeOf(err) != client.CodeRefused || at.plan.Baseless != ""
 	if at.isPending() && unplanned && p.entry(at.Source).Unlisted {
-		err = &client.CommandError{Code: client.CodeNotFound, Text: "the store's lists lag, and do not show its backups yet", Next: "wait until they do"}
+		err = &client.CommandError{Code: client.CodeNotFound, Text: "the object store's lists lag, and do not show the volume's backups yet", Next: "wait until they do"}
 	}
 	if err != nil {
 		at.fail(err)

@@ -74,7 +74,7 @@ func (c *cluster) ask(ctx context.Context, v *client.ClusterVolume) (has content
 	switch {
 	case v.State == client.StateUnreachable:
 		has.err = refusal(fmt.Sprintf("the volume %s of this cluster is unreachable: %s", v.Name, v.Reason),
-			"start its servers; or, if its data is lost for good, add --no-majority, which removes it")
+			"start the volume's servers; or, if its data is lost for good, add --no-majority, which removes it")
 	case len(v.InSync) == 0 || !slices.Contains(serving, v.State):
 		has.err = refusal(fmt.Sprintf("the volume %s of this cluster is %s: %s", v.Name, v.State, v.Reason), v.Next)
 	default:
@@ -162,7 +162,7 @@ func (at *attempt) prepare(ctx context.Context) (err error) {
 	at.Snapshots = at.plan.Snapshots
 	at.note(MissingWrites(&at.plan)...)
 	if at.NoBackup {
-		at.note("it has backup=no, so the archive lacks what was written since that was set")
+		at.note("the volume has backup=no, so the archive lacks what was written since that was set")
 	}
 	if there == nil || givenUp || has.Blank() && own == nil {
 		return at.prepareNew(ctx, there)
@@ -187,7 +187,7 @@ func (at *attempt) markPresent(v *client.ClusterVolume) {
 // content.
 func (at *attempt) prepareExisting(ctx context.Context, there *client.ClusterVolume, has *client.Restored) (err error) {
 	if at.way, err = wayInto(there.Name, has, at.plan.SourceUUID, at.q.To, at.Number); err != nil {
-		return refusal(err.Error(), fmt.Sprintf("restore it under another name: blockrepl backup restore NEW --source %s%s%s",
+		return refusal(err.Error(), fmt.Sprintf("restore the volume under another name: blockrepl backup restore NEW --source %s%s%s",
 			shortID(at.Source), restores.ArchiveFlags(at.request.ArchivePlace), restores.AtFlag(at.q.To)))
 	}
 	at.into = there.Name
@@ -202,7 +202,7 @@ func (at *attempt) prepareExisting(ctx context.Context, there *client.ClusterVol
 		at.Servers = there.InSync
 		at.Snapshots = at.plan.Snapshots
 		if has.Number < at.plan.Number {
-			at.Notes = []string{fmt.Sprintf("the volume is in use, and began with number %d of its backup; the archive has reached number %d since", has.Number, at.plan.Number)}
+			at.Notes = []string{fmt.Sprintf("the volume is in use, and began with record number %d of its backup; the archive has reached record number %d since", has.Number, at.plan.Number)}
 		}
 		return nil
 	}
@@ -234,7 +234,7 @@ func (at *attempt) prepareNew(ctx context.Context, old *client.ClusterVolume) (e
 			why = "is unreachable"
 		}
 		at.replaces = []*client.ClusterVolume{old}
-		at.note(fmt.Sprintf("it replaces the volume %s of this cluster, which %s", old.Name, why))
+		at.note(fmt.Sprintf("the restored volume replaces the volume %s of this cluster, which %s", old.Name, why))
 	}
 	free := at.into
 	given := option.Values(at.request.Options)

@@ -27,7 +27,7 @@ func (p *plan) noteSpace() {
 		}
 		need += at.plan.DataBytes * int64(at.copies(holders))
 		if need > capacity.FreeBytes {
-			at.note(fmt.Sprintf("it may not fit: with the volumes before it, the copies need about %s, and the cluster has %s free",
+			at.note(fmt.Sprintf("the volume may not fit: with the volumes before it, the copies need about %s, and the cluster has %s free",
 				units.Bytes(need), units.Bytes(capacity.FreeBytes)))
 		}
 	}

@@ -164,7 +164,7 @@ func failTaken(t *directory.Metadata, volumes []volumeRow, except *spec) {
 	})
 	for i := range volumes {
 		if v := &volumes[i]; v.isPending() && taken[v.Volume] != "" {
-			v.fail(refusal(fmt.Sprintf("the job %s is restoring it", taken[v.Volume]), "wait for that job, or stop it: blockrepl backup restore --cancel "+taken[v.Volume]))
+			v.fail(refusal(fmt.Sprintf("the job %s is restoring the volume", taken[v.Volume]), "wait for that job, or stop it: blockrepl backup restore --cancel "+taken[v.Volume]))
 		}
 	}
 }

@@ -177,7 +177,7 @@ func (s *Service) finalCatchUp(ctx context.Context, v *volume.Volume, f *followe
 	case err != nil:
 		return answered, err.Error()
 	case !f.has(v.Standby()):
-		return answered, fmt.Sprintf("the source had reached number %d at %s, which is not in the archive", f.number, client.FormatTime(f.spoke))
+		return answered, fmt.Sprintf("the source had reached record number %d at %s, which is not in the archive", f.number, client.FormatTime(f.spoke))
 	}
 	return answered, ""
 }
@@ -218,10 +218,10 @@ func (s *Service) decide(ctx context.Context, v *volume.Volume, state *writers.S
 	}
 	switch {
 	case next.Has == writers.Moment{}:
-		return next, b, fmt.Errorf("%w: its first copy is not complete%s; repeat this when the archive answers; or, if nobody needs it: blockrepl volume remove %s",
+		return next, b, fmt.Errorf("%w: the standby's first copy is not complete%s; repeat this when the archive answers; or, if nobody needs it: blockrepl volume remove %s",
 			replica.ErrRefused, incomplete, v.Name())
 	case next.Has.Volume == v.UUID() && !q.AcceptLoss:
-		return next, b, fmt.Errorf("%w: it lacks what its successor has written%s; follow the archive of the successor (the standby that was activated elsewhere), and wait until `blockrepl status` shows no lag; or, to give those writes up: blockrepl backup activate %s --accept-loss",
+		return next, b, fmt.Errorf("%w: the volume lacks what its successor has written%s; follow the archive of the successor (the standby that was activated elsewhere), and wait until `blockrepl status` shows no lag; or, to give those writes up: blockrepl backup activate %s --accept-loss",
 			replica.ErrRefused, incomplete, v.Name())
 	case state.DirtyInterval == nil:
 		return next, b, nil
@@ -229,7 +229,7 @@ func (s *Service) decide(ctx context.Context, v *volume.Volume, state *writers.S
 	list := v.PointInTime().AllSnapshots(ctx)
 	consistent, err := list.Find(writers.ConsistentSnapshot, now)
 	if err != nil {
-		return next, b, fmt.Errorf("%w: it is between two states of its source%s, and no server that answers has the earlier, consistent state: %v", replica.ErrRefused, incomplete, err)
+		return next, b, fmt.Errorf("%w: the standby is between two states of its source%s, and no server that answers has the earlier, consistent state: %v", replica.ErrRefused, incomplete, err)
 	}
 	next.Phase = writers.Activating
 	return next, writers.Snapshot{Name: "standby-mixed", RollbackTo: record.Seq(consistent.Seq)}, nil

@@ -232,7 +232,7 @@ func (a *activating) activate(ctx context.Context, l *local) activated {
 	}
 	switch {
 	case err == nil && x.Renamed != "":
-		about.Failure = fmt.Sprintf("its source has just been renamed to %s; repeat the command", x.Renamed)
+		about.Failure = fmt.Sprintf("the standby's source has just been renamed to %s; repeat the command", x.Renamed)
 		about.Outcome = client.OutcomeIncomplete
 		return activated{Activation: about, Renamed: x.Renamed}
 	case err == nil:
@@ -296,7 +296,7 @@ func (a *activating) report() (r client.ActivateReport) {
 		r.Volumes = append(r.Volumes, client.Activation{Volume: "*", Failure: whyOmitted(n), Outcome: client.OutcomeIncomplete})
 	}
 	if len(a.found.Unlisted) > 0 {
-		r.Warnings = append(r.Warnings, fmt.Sprintf("the store's lists lag, and do not show %s yet; repeat the command when they do", units.Some(a.found.Unlisted, 5)))
+		r.Warnings = append(r.Warnings, fmt.Sprintf("the object store's lists lag, and do not show %s yet; repeat the command when they do", units.Some(a.found.Unlisted, 5)))
 	}
 	if a.found.Unread != "" {
 		r.Warnings = append(r.Warnings, "the archive may have newer volumes and names: "+a.found.Unread)

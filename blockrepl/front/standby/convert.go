@@ -138,7 +138,7 @@ func (x *session) changesSince(id record.VolumeID, epoch record.Epoch, seq recor
 		}
 		view, err := x.v.ChangesSince(epochs.Point{Epoch: epoch, Seq: seq})
 		if err != nil {
-			x.server.Logger().Info("a volume that becomes a standby is compared whole with its source, because its changed blocks are unknown", "volume", x.v.Name(), "reason", err)
+			x.server.Logger().Info("a volume that becomes a standby is compared in full with its source, because its changed blocks are unknown", "volume", x.v.Name(), "reason", err)
 			return false
 		}
 		defer view.Close()

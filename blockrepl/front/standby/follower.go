@@ -291,7 +291,7 @@ func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []stri
 	}
 	if by := state.Successor; by != nil {
 		st = &client.StandbyStatus{State: client.StandbySuperseded, SourceUUID: by.Volume.String(), SourceCluster: by.Cluster, Time: timeOf(by.Activated), Late: true}
-		return st, []string{fmt.Sprintf("cluster %s activated a standby of this volume at %s, so it takes no new writers", by.Cluster, client.FormatTime(st.Time))},
+		return st, []string{fmt.Sprintf("cluster %s activated a standby of this volume at %s, so the volume here takes no new writers", by.Cluster, client.FormatTime(st.Time))},
 			fmt.Sprintf("stop its clients, and follow the archive of cluster %s: %s; or, to give up what was written there: blockrepl backup activate %s --accept-loss", by.Cluster, s.followOwnArchiveCommand(), v.Name())
 	}
 	st = &client.StandbyStatus{State: client.StandbyFollowing, SourceUUID: state.Source.Volume.String(), Removed: state.Source.Removed}
@@ -357,7 +357,7 @@ func (s *Service) CheckRename(v *volume.Volume, to string) error {
 func describeName(st *client.StandbyStatus, v *volume.Volume, policy *directory.Follow) (why []string, next string) {
 	if slices.Contains(policy.Findings.Spare, v.UUID()) {
 		st.Spare = true
-		return []string{"the standby is spare, because " + whySpare}, "if nobody needs it: blockrepl volume remove " + v.Name()
+		return []string{"the standby is not needed, because " + whySpare}, "if nobody needs it: blockrepl volume remove " + v.Name()
 	}
 	i := slices.IndexFunc(policy.Findings.Unmet, func(w directory.Wish) bool { return w.Standby == v.UUID() })
 	if i < 0 || policy.Stopped {
@@ -369,7 +369,7 @@ func describeName(st *client.StandbyStatus, v *volume.Volume, policy *directory.
 	return []string{whyMisnamed(w)}, ""
 }
 
-const whySpare = "its source was replaced, or has another standby"
+const whySpare = "the standby's source was replaced, or has another standby"
 
 func whyMisnamed(w directory.Wish) string {
 	return fmt.Sprintf("the standby's source is called %s, but the standby cannot take that name: %s", w.Name, w.Why)

@@ -127,16 +127,16 @@ func (x *session) visitSnapshots(ctx context.Context) (notes []string, err error
 			case errors.Is(err, errNotYet):
 				continue
 			case errors.Is(err, archive.ErrFilling):
-				visits[key] = outcome{time.Now().Add(visitAgain), 0, "it was taken in the middle of a rollback or an init"}
+				visits[key] = outcome{time.Now().Add(visitAgain), 0, "the snapshot was taken in the middle of a rollback or an init"}
 			// Retry rarely, because each attempt rewrites the standby to the snapshot's state and back.
 			case x.copies > copies && archive.IsDamage(err):
-				visits[key] = outcome{time.Now().Add(visitAgain), 0, "it is damaged in the archive"}
+				visits[key] = outcome{time.Now().Add(visitAgain), 0, "the snapshot is damaged in the archive"}
 			case archive.IsDamage(err), errors.Is(err, errGap):
-				visits[key] = outcome{time.Now().Add(backoff.Between(pollEvery/2, visitRetry).After(last.failures + 1)), last.failures + 1, "the archive cannot supply it yet"}
+				visits[key] = outcome{time.Now().Add(backoff.Between(pollEvery/2, visitRetry).After(last.failures + 1)), last.failures + 1, "the archive cannot supply the snapshot yet"}
 			case err != nil:
 				return notes, err
 			default:
-				visits[key] = outcome{time.Now().Add(visitAgain), 0, "it could not be kept; see `blockrepl events`"}
+				visits[key] = outcome{time.Now().Add(visitAgain), 0, "the snapshot could not be kept; see `blockrepl events`"}
 			}
 		}
 		if _, there := x.find(s.Name); !there {
@@ -277,7 +277,7 @@ func (x *session) isRenamed() bool {
 func (x *session) followClaim(ctx context.Context) (notes []string) {
 	if claim := x.source.Claim; claim != "" && claim != x.v.State().Roster.Settings.Get(roster.KeyClaim) {
 		if err := x.v.SetSettings(ctx, roster.Settings("").WithClaim(claim)); err != nil {
-			return []string{fmt.Sprintf("the source's claim is not stored: %v", err)}
+			return []string{fmt.Sprintf("the source's Kubernetes claim is not stored: %v", err)}
 		}
 	}
 	return nil

@@ -243,7 +243,7 @@ func (l *Link) replyMissingVolume(tag uint64, g *wire.StatusMessage) {
 		return
 	}
 	if _, ok := l.server.lacked.Pass(l.links.cfg.Clock(), g.Name); ok {
-		l.links.cfg.Logger.Warn("another server counts on this one for a volume that is not in the configuration: add it, or correct the list of its servers there",
+		l.links.cfg.Logger.Warn("another server counts on this server for a volume that is not in the configuration: add it, or correct the list of its servers there",
 			"peer", l.server.id.String(), "volume", g.Name)
 	}
 }

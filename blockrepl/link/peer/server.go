@@ -121,7 +121,7 @@ func (p *server) admit(inc record.Incarnation) error {
 		return nil
 	}
 	return &wire.RefusedError{Peer: p.id, Cause: wire.CauseSameID,
-		Reason: fmt.Sprintf("two servers are called %s: incarnation %s is linked, %s wants to be; give one another id", p.id, old.inc, inc)}
+		Reason: fmt.Sprintf("two servers are called %s: the one with data directory %s is linked, and the one with %s wants to be; give one another id", p.id, old.inc, inc)}
 }
 
 // errLeft means that the peer left the cluster during the handshake.

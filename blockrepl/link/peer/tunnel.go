@@ -111,9 +111,9 @@ func (ls *Links) divertTunnel(raw, conn net.Conn) (io.ReadWriter, error) {
 	p := ls.others()[from]
 	switch {
 	case to != ls.cfg.Self || p == nil:
-		return nil, fmt.Errorf("accept a tunnel from %q to %q: not from a peer to this server", from, to)
+		return nil, fmt.Errorf("accept a tunnel from %q to %q: refused, because it is not from a peer to this server", from, to)
 	case !private(conn):
-		return nil, fmt.Errorf("accept a tunnel from %s: it has no TLS", from)
+		return nil, fmt.Errorf("accept a tunnel from %s: refused, because the tunnel has no TLS", from)
 	}
 	if err := errors.Join(certified(conn, from), conn.SetDeadline(time.Time{})); err != nil {
 		return nil, fmt.Errorf("accept a tunnel: %w", err)

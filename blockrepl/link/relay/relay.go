@@ -142,7 +142,7 @@ func (r *Relay) admit(ctx context.Context, l *peer.Link, q *wire.Ask, allowed ac
 }
 
 // NoLinkAdvice is the advice of an UnreachableError if nothing is known of why the server has no link.
-const NoLinkAdvice = "start it, or repair the network"
+const NoLinkAdvice = "start that server, or repair the network"
 
 // linkTo returns the link to a peer if it can carry a request.
 func (r *Relay) linkTo(to record.ServerID, plain bool) (*peer.Link, error) {

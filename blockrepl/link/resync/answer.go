@@ -119,7 +119,7 @@ func (a *Answerer) answer(l Transport, m *query) error {
 		return nil // the peer retries
 	}
 	if !m.valid {
-		l.Close("hash query of an unknown shape")
+		l.Close("a resync's request for block hashes is malformed")
 		return nil
 	}
 	// The peer has applied only records that are committed here, so after this wait the image is at

@@ -11,7 +11,7 @@ import (
 )
 
 // ErrNotKept means that a peer does not have the record.
-var ErrNotKept = errors.New("it does not keep the record")
+var ErrNotKept = errors.New("that server does not keep the record")
 
 // Borrow fetches records from..to, which this journal has trimmed, from a peer: at least one, and up to about
 // bytesMax. It does not store them. The caller must check that they belong to the volume's history.

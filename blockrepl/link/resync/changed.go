@@ -56,7 +56,7 @@ func PageOf(r *changes.Record, q ChangeQuery) ChangePage {
 	}
 	defer view.Close()
 	if view.Through() < q.Through {
-		return ChangePage{Unknown: fmt.Sprintf("its record of changes ends at number %d, before %d", view.Through(), q.Through)}
+		return ChangePage{Unknown: fmt.Sprintf("the master's record of changed blocks ends at record number %d, before %d", view.Through(), q.Through)}
 	}
 	var list []changes.Entry
 	for e, err := range view.Entries(q.Lo, q.Hi) {
@@ -151,7 +151,7 @@ func (c *copying) checkNotSwapped(ctx context.Context) error {
 			return err
 		}
 		if len(list) == 0 {
-			return doubt("the image is not what it was at number %d: its block at %d has other content", c.task.Known.Seq, off)
+			return doubt("the image is not what it was at record number %d: its block at %d has other content", c.task.Known.Seq, off)
 		}
 	}
 	return nil

@@ -358,7 +358,7 @@ func (c *copying) take(m *wire.ExtentData) error {
 		return nil
 	}
 	if m.Epoch != c.task.Epoch || m.Offset != w.off || m.Length != w.len {
-		return fmt.Errorf("answer %d covers %d bytes at %d in epoch %v, asked were %d at %d in epoch %v", m.ID, m.Length, m.Offset, m.Epoch, w.len, w.off, c.task.Epoch)
+		return fmt.Errorf("the resync's answer %d covers %d bytes at %d in epoch %v, asked were %d at %d in epoch %v", m.ID, m.Length, m.Offset, m.Epoch, w.len, w.off, c.task.Epoch)
 	}
 	chunks, defects := splitDefects(m.Chunks)
 	for i := range chunks {
@@ -392,7 +392,7 @@ func (c *copying) take(m *wire.ExtentData) error {
 // within rejects a chunk that extends outside the n bytes at off.
 func within(k *wire.Chunk, off, n int64) error {
 	if k.Length <= 0 || k.Length > n || k.Offset < off || k.Offset > off+n-k.Length {
-		return fmt.Errorf("chunk of %d bytes at %d is not within %d bytes at %d", k.Length, k.Offset, n, off)
+		return fmt.Errorf("the resync's chunk of %d bytes at %d is not within %d bytes at %d", k.Length, k.Offset, n, off)
 	}
 	return nil
 }

@@ -69,7 +69,7 @@ func (c *copying) copyDefects(defects []wire.Chunk, x record.Extent) error {
 			err = c.img.MarkBad(k.Offset, k.Length)
 			c.v.Lost(record.Extent{Lo: k.Offset, Hi: k.Offset + k.Length})
 		default:
-			err = fmt.Errorf("the answer has data at %d after a damaged range", k.Offset)
+			err = fmt.Errorf("the resync's answer has data at %d after a damaged range", k.Offset)
 		}
 		if err != nil {
 			return err

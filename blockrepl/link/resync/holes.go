@@ -73,7 +73,7 @@ func (p *plan) skipTo(off int64) {
 // planOf validates the answer to a hole query, and returns the master's holes.
 func planOf(q *wire.HashQuery, m *wire.ExtentData) (plan, error) {
 	if m.Epoch != q.Epoch || m.Offset != q.Offset || m.Length <= 0 || m.Length > q.Length {
-		return plan{}, fmt.Errorf("answer %d maps %d bytes at %d in epoch %v, asked were %d at %d in epoch %v", m.ID, m.Length, m.Offset, m.Epoch, q.Length, q.Offset, q.Epoch)
+		return plan{}, fmt.Errorf("the resync's answer %d maps %d bytes at %d in epoch %v, asked were %d at %d in epoch %v", m.ID, m.Length, m.Offset, m.Epoch, q.Length, q.Offset, q.Epoch)
 	}
 	p := plan{Extent: record.Extent{Lo: m.Offset, Hi: m.Offset + m.Length}}
 	for from, i := p.Lo, 0; i < len(m.Chunks); i++ {
@@ -82,7 +82,7 @@ func planOf(q *wire.HashQuery, m *wire.ExtentData) (plan, error) {
 			return plan{}, fmt.Errorf("answer %d: %w", m.ID, err)
 		}
 		if !k.Zero {
-			return plan{}, fmt.Errorf("answer %d has data at %d, asked were holes", m.ID, k.Offset)
+			return plan{}, fmt.Errorf("the resync's answer %d has data at %d, but only holes were asked for", m.ID, k.Offset)
 		}
 		from = k.Offset + k.Length
 		p.skipped = append(p.skipped, record.Extent{Lo: k.Offset, Hi: from})

@@ -20,7 +20,7 @@ import (
 // Comes from: ask.go, on a peer or here. Does: reads or repairs the local blocks, or gives them sums (checksums). Goes
 // to: the sender.
 
-var errNotConsistent = errors.New("its copy is failed, or is not yet following a master")
+var errNotConsistent = errors.New("that server's copy has failed, or is not yet following a master")
 
 func (s *Scrubber) serveRoutes() {
 	s.handlers = map[string]any{}
@@ -238,7 +238,7 @@ func (s *Scrubber) read(ctx context.Context, _ record.ServerID, q *reading) (*re
 		return nil, err
 	}
 	if s.isAccepting() { // a repair would undo changes to the image that a running Accept has not reached yet
-		return nil, errors.New("its image is being written to all copies, by `blockrepl volume scrub --accept`")
+		return nil, errors.New("that server's image is being written to all copies, by `blockrepl volume scrub --accept`")
 	}
 	r := &readout{}
 	if found := damagedIn(x, b.Conditions); len(found) > 0 {

@@ -181,7 +181,7 @@ func pieces(x record.Extent) (list []record.Extent) {
 	return list
 }
 
-var errNoLink = errors.New("there is no link to it")
+var errNoLink = errors.New("there is no link to that server")
 
 // call sends q to a copy, which may be this one.
 func (rt route[Request, Answer]) call(ctx context.Context, s *Scrubber, to record.ServerID, q Request) (*Answer, error) {
@@ -192,7 +192,7 @@ func (rt route[Request, Answer]) call(ctx context.Context, s *Scrubber, to recor
 		return nil, err
 	}
 	if !a.fits(q.extent()) {
-		return nil, fmt.Errorf("its answer to the %s of %s has a wrong shape", rt.name, q.extent())
+		return nil, fmt.Errorf("that server's answer to the %s of %s is malformed", rt.name, q.extent())
 	}
 	return &a, nil
 }

@@ -19,7 +19,7 @@ func (s *Scrubber) TakeOffer(p []byte, off int64) (next record.Extent, err error
 	case s.img == nil || !s.v.Position().Consistent:
 		return next, errNotConsistent
 	case off < 0 || off > record.MaxSize || off%repair.Block != 0 || len(p) > pieceBytes:
-		return next, fmt.Errorf("the offer of %s has a wrong shape", x)
+		return next, fmt.Errorf("the blocks offered to repair the range %s are misaligned or out of bounds", x)
 	}
 	var done repair.Set
 	lost := s.now().Lost

@@ -64,7 +64,7 @@ func (s *Scrubber) Receive(from Transport, m *wire.Scrub) {
 	case rottingRoute.name:
 		rottingRoute.receive(s, from, m)
 	default:
-		s.reply(from, m.ID, nil, fmt.Errorf("it does not know the request %q", head.Do))
+		s.reply(from, m.ID, nil, fmt.Errorf("that server does not know the request %q", head.Do))
 	}
 }
 

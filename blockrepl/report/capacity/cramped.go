@@ -29,7 +29,7 @@ func cramped(s *client.ServerStatus, volumes []client.ClusterVolume) (list []cli
 		if name != "" {
 			list = append(list, client.DiskWarning{Server: s.Server, Disk: d.Name, Kind: client.WarnPromised,
 				Text: fmt.Sprintf("volume %s can grow by %s, but disk %s/%s has only %s free", name, units.Bytes(most), s.Server, d.Name, units.Bytes(d.FreeBytes)),
-				Next: "writes wait once it is full; add space, or accept the risk with `overcommit` in the server's configuration"})
+				Next: "writes wait once the disk is full; add space, or accept the risk with `overcommit` in the server's configuration"})
 		}
 	}
 	return list

@@ -77,7 +77,7 @@ func Warnings(s *client.ServerStatus) (list []client.DiskWarning) {
 		warn := func(kind, text, next string) {
 			list = append(list, client.DiskWarning{Server: s.Server, Disk: d.Name, Kind: kind, Text: text, Next: next})
 		}
-		const makeSpace = "add space, or see what takes it: blockrepl disk list"
+		const makeSpace = "add space, or see what takes the space: blockrepl disk list"
 		if Percent(d.DiskSpace) >= FullPercent {
 			warn(client.WarnFull, fmt.Sprintf("disk %s is %d%% full, with %s free", name, Percent(d.DiskSpace), units.Bytes(d.FreeBytes)), makeSpace)
 		}
@@ -85,7 +85,7 @@ func Warnings(s *client.ServerStatus) (list []client.DiskWarning) {
 			warn(client.WarnGrowth, fmt.Sprintf("disk %s grew by %s in the last day, and at that rate is full %s", name, units.Bytes(d.GrowthBytes), inDays(d.FreeBytes/d.GrowthBytes)), makeSpace)
 		}
 		if text := Overpromised(s.Server, ForPlacement(d)); text != "" {
-			next := "writes wait once it is full; add space, or limit new volumes with `overcommit` in the server's configuration"
+			next := "writes wait once the disk is full; add space, or limit new volumes with `overcommit` in the server's configuration"
 			if d.Overcommit > 0 {
 				next = "add space, remove volumes, or move copies to emptier disks: blockrepl server balance --move-copies"
 			}

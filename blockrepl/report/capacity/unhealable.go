@@ -88,7 +88,7 @@ func unmet(v *client.ClusterVolume, servers []placement.Server, tags []string) (
 	if p.Apart != "" {
 		wants, off = append(wants, "apart="+p.Apart), append(off, "apart=off")
 	}
-	return "no spare server meets " + strings.Join(wants, " and "), "add a server that does, or type: blockrepl volume set %s " + strings.Join(off, " ")
+	return "no spare server meets " + strings.Join(wants, " and "), "add a server that meets these options, or type: blockrepl volume set %s " + strings.Join(off, " ")
 }
 
 func inUse(tags []string) string {

@@ -37,7 +37,7 @@ var notes = map[string]noted{
 	replica.NoteClientTakesOver: {client.EventTakeover, "client {client} took the volume from client {holder}, through server {server}"},
 
 	replica.NoteResync:     {client.EventResync, "the image here is compared with that of {master}, and what differs is copied"},
-	replica.NoteResyncOver: {client.EventResyncOver, "the image here is whole again"},
+	replica.NoteResyncOver: {client.EventResyncOver, "the resync has ended, and the image here is whole again"},
 
 	replica.NoteSplit:     {client.EventSplit, "split brain: this server and {peer} both continued; choose a side with `blockrepl volume resolve`"},
 	replica.NoteSplitOver: {client.EventSplitOver, "split brain is resolved"},
@@ -53,7 +53,7 @@ var notes = map[string]noted{
 	replica.NoteFailed:     {client.EventFailed, "the {what} failed; the volume takes no part here until a restart: {err}"},
 	replica.NoteNoImage:    {client.EventFailed, "the {what} cannot be opened yet: {err}"},
 
-	replica.NoteJournalFull:     {client.EventDiskFull, "no space for the journal; writes wait until there is"},
+	replica.NoteJournalFull:     {client.EventDiskFull, "no space for the journal; writes wait until there is space"},
 	replica.NoteJournalHasSpace: {client.EventDiskRoom, "there is space for the journal again"},
 	replica.NoteImageFull:       {client.EventDiskFull, "no space for the image; committed writes wait in the journal until there is space"},
 	replica.NoteImageHasSpace:   {client.EventDiskRoom, "there is space for the image again"},
@@ -63,8 +63,8 @@ var notes = map[string]noted{
 	replica.NoteRestored:     {client.EventRestored, "the volume holds what the archive {archive} has of {time}"},
 	replica.NoteArchiveGap:   {client.EventArchiveGap, "the archive has a gap, which a new base (full backup) ends: {reason}"},
 	replica.NoteRolledBack:   {client.EventRolledBack, "the volume went back to snapshot {bookmark}; what it held before is snapshot {before}"},
-	replica.NoteActivated:    {client.EventActivated, "the volume is activated, with number {number} of {source}, written at {time}"},
-	replica.NoteSuperseded:   {client.EventSuperseded, "cluster {cluster} has activated a standby of the volume, which takes no new writers"},
+	replica.NoteActivated:    {client.EventActivated, "the volume is activated, with record number {number} of {source}, written at {time}"},
+	replica.NoteSuperseded:   {client.EventSuperseded, "cluster {cluster} has activated a standby of the volume, so the volume here takes no new writers"},
 
 	// These notes are only details, and create no event.
 	replica.NotePeerIs:        {},

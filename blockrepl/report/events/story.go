@@ -204,7 +204,7 @@ func (s *Story) inSync(old, st *wire.State, heard bool, add adder) {
 		id := m.ID.String()
 		reason := s.lost[id]
 		if reason == "" && !heard && old.Epoch != st.Epoch {
-			reason = "it did not answer when server " + s.self.String() + " began to lead"
+			reason = "the server did not answer when server " + s.self.String() + " began to lead"
 		}
 		add(client.EventExcluded, true, "in-sync "+id, "no", because("server "+id+" is out of sync", reason), "member", id, "reason", reason)
 	}

@@ -59,13 +59,13 @@ func TestMasterReportsChangesWithReasons(t *testing.T) {
 		{"takeover", "1.a/1 abc/abc", "2.b/1 abc/bc", []*replica.Note{
 			note(replica.NoteTakesOver, "old_master", "a", "reason", []health.Reason{health.Because(health.WhyMasterSilent, id("a")), health.VotesOf(&state("1.a/1 abc/abc").Roster, 2, 2)}), note(replica.NoteAsks, "why", "promoting")}, []string{
 			"master: server b took over as the master: the master, a, does not answer",
-			"excluded: server a is out of sync: it did not answer when server b began to lead"}},
+			"excluded: server a is out of sync: the server did not answer when server b began to lead"}},
 		{"handover", "1.a/4 abc/abc", "2.b/1 abc/abc", []*replica.Note{note(replica.NoteAsks, "why", "promoting")}, []string{
 			"master: server b is the master: server a handed over"}},
 		{"forced", "1.a/4 abc/abc", "2.b/1 abc/b", []*replica.Note{note(replica.NoteAsks, "why", "promoting")}, []string{
 			"master: server b was made the master: server a did not answer",
-			"excluded: server a is out of sync: it did not answer when server b began to lead",
-			"excluded: server c is out of sync: it did not answer when server b began to lead"}},
+			"excluded: server a is out of sync: the server did not answer when server b began to lead",
+			"excluded: server c is out of sync: the server did not answer when server b began to lead"}},
 		{"restart", "1.b/4 abc/abc", "2.b/1 abc/abc", []*replica.Note{note(replica.NoteAsks, "why", "restarting")}, nil},
 		{"silent slave", "1.b/4 abc/abc", "1.b/5 abc/ab", []*replica.Note{note(replica.NoteWithout, "server", "c", "reason", "no answer for 2s")}, []string{
 			"excluded: server c is out of sync: no answer for 2s"}},

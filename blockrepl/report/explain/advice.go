@@ -126,9 +126,9 @@ func (s Speaker) place(a *health.Advice) (where string, flags []string) {
 	by := slices.IndexFunc(a.At, passes)
 	switch {
 	case a.Highest && len(a.At) == 0:
-		return "on the server with the highest number", nil
+		return "on the server with the highest record number", nil
 	case a.Highest && len(a.At) > 1:
-		return "on the one with the highest number, " + s.list(a.At, "or"), nil
+		return "on the one with the highest record number, " + s.list(a.At, "or"), nil
 	case a.Do == health.DoResolve && (a.Servers[0] == s.Self || passes(a.Servers[0])):
 		return "", nil
 	case a.Do == health.DoResolve:

@@ -42,7 +42,7 @@ func following(v *client.ClusterVolume, all []statement) (stays, hint string) {
 	// No hint is given, because `volume set` would refuse follow=master while a server does not report that option.
 	case slices.ContainsFunc(all, func(w statement) bool { return w.Follow.Setting == "" }):
 	case v.State == client.StateHealthy && v.Reason == "" && at.by != v.Master && at.Follow.Settled && !at.Follow.Unfit:
-		hint = fmt.Sprintf("its writer is at the slave %s, and would be faster at the master: blockrepl volume set %s follow=master", at.by, v.Name)
+		hint = fmt.Sprintf("the volume's writing client is at the slave %s, and would be faster at the master: blockrepl volume set %s follow=master", at.by, v.Name)
 	}
 	return stays, hint
 }

@@ -18,7 +18,7 @@ func IfGone(s *client.ClusterStatus, server string) string {
 			return fmt.Sprintf("volume %s is unreachable without it", v.Name)
 		}
 		if slices.Equal(v.InSync, []string{server}) { // healing has nothing to copy from
-			return fmt.Sprintf("it has the only current copy of %s", v.Name)
+			return fmt.Sprintf("the server has the only current copy of %s", v.Name)
 		}
 		if v.State == client.StateSuspended && slices.Contains(v.InSync, server) { // healing needs a master that serves
 			return fmt.Sprintf("if it is gone for good, first follow the advice for volume %s, which waits for it", v.Name)

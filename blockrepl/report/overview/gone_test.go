@@ -13,7 +13,7 @@ func TestAdviceForADeadServerFitsItsVolumes(t *testing.T) {
 		{"a b", "a b", "if it is gone for good: blockrepl server retire c"},
 		{"a c", "a", "if it is gone for good: " + heal},
 		{"a b c", "a b", "if it is gone for good, replace its machine: blockrepl server invite c ADDRESS; if it is gone for good and gets no new machine, add a server, and: " + heal},
-		{"a c", "c", "it has the only current copy of v"},
+		{"a c", "c", "the server has the only current copy of v"},
 		{"a c", "a c", "if it is gone for good, first follow the advice for volume v, which waits for it"},
 	} {
 		v := client.ClusterVolume{Name: "v", InSync: strings.Fields(c.inSync)}

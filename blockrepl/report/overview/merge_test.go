@@ -69,7 +69,7 @@ func TestAuthoritativeReportForAVolume(t *testing.T) {
 			"suspended by a, master a | a: no space for the journal | on a: free some space on the file system of /data"},
 		{"a slave's lag is no trouble", "b", `
 			a master 3.a healthy a,b
-			b slave 3.a catching-up a,b | this server has reached number 5 of 6 |`,
+			b slave 3.a catching-up a,b | this server has reached record number 5 of 6 |`,
 			"healthy by a, master a | |"},
 		{"a failed disk is reported beside what the master sees", "a", `
 			a master 3.a degraded a | b is not in sync | start b

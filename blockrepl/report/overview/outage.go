@@ -53,7 +53,7 @@ func outageOf(v *client.ClusterVolume, leaves, stays map[string]bool) Outage {
 	case losesCopy && copiesLeft == 0:
 		o.Why = "no copy in sync would be left"
 	case losesCopy && v.OnDegraded == "suspend":
-		o.Why = "it has on_degraded=suspend, and so waits for every copy"
+		o.Why = "the volume has on_degraded=suspend, and so waits for every copy"
 	case losesVote && v.OnDegraded != "continue" && votesLeft <= votes/2:
 		o.Why = fmt.Sprintf("only %d of its %d votes would be left", votesLeft, votes)
 	}

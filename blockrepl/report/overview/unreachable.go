@@ -90,7 +90,7 @@ func unreachable(k *Known, servers []client.ServerStatus) client.ClusterVolume {
 		next = append(next, "repair the refused link to "+join(refused)+" (`blockrepl status` says how)")
 	}
 	if len(empty) > 0 {
-		why = append(why, "it is missing from the data directory of "+join(empty))
+		why = append(why, "the volume is missing from the data directory of "+join(empty))
 		next = append(next, "restart "+join(empty)+" with the data disk mounted")
 	}
 	if len(retired) > 0 {
@@ -118,7 +118,7 @@ func CameBackEmpty(s *client.ServerStatus, lost []string) {
 		return
 	}
 	s.Lost = slices.SortedFunc(slices.Values(lost), client.ByNumber)
-	why := "it came back empty, without the data directory that held " + join(s.Lost[:min(len(lost), namesListed)])
+	why := "the server came back empty, without the data directory that held " + join(s.Lost[:min(len(lost), namesListed)])
 	if more := len(lost) - namesListed; more > 0 {
 		why += fmt.Sprintf(" and %d more", more)
 	}

@@ -44,7 +44,7 @@ func SnapshotsStay(volume string, snapshots []string, p client.ArchivePlace) str
 
 // NotAllInSync returns the note that is printed for a restored volume that is degraded.
 func NotAllInSync(volume string) string {
-	return "not all of its copies are in sync yet; see: blockrepl status " + volume
+	return "not all of the volume's copies are in sync yet; see: blockrepl status " + volume
 }
 
 func withOutcome(job *client.RestoreJob, outcomes ...client.RestoreOutcome) []client.RestoreJobVolume {
@@ -103,7 +103,7 @@ func printVolume(w io.Writer, v *client.RestoreJobVolume) {
 		return
 	}
 	if v.Resumed {
-		fmt.Fprintln(w, "   it was resumed where an earlier attempt had stopped")
+		fmt.Fprintln(w, "   the restore was resumed where an earlier attempt had stopped")
 	}
 	if v.State == client.StateDegraded {
 		fmt.Fprintln(w, "   "+NotAllInSync(v.Volume))
@@ -156,9 +156,9 @@ func failureOf(job *client.RestoreJob, q *client.RestoreJobRequest) error {
 	if job.Damaged != "" {
 		lines = append(lines, "backup restore: the archive has volumes that cannot be read: "+job.Damaged)
 	}
-	next := "the same command continues, and skips the volumes that are whole"
+	next := "the same command continues, and skips the volumes that are completely restored"
 	if job.At != "" && strings.HasPrefix(q.At, "-") {
-		next = "repeat the command with" + AtFlag(job.At) + "; it continues, and skips the volumes that are whole"
+		next = "repeat the command with" + AtFlag(job.At) + "; it continues, and skips the volumes that are completely restored"
 	}
 	failed := withOutcome(job, client.RestoreFailed)
 	switch {

@@ -59,8 +59,8 @@ func New() *Times {
 	fsyncs := metric("volume_fsync_seconds", "How long fsyncs took here, of the journal or the image.", "of")
 	t.journal, t.image = newSeries(fsyncs, "journal"), newSeries(fsyncs, "image")
 	t.apply = newSeries(metric("volume_apply_seconds", "How long writes to the image took here."))
-	t.commit = newSeries(metric("volume_commit_seconds", "From a record's number until it was durable on every server in sync; on the master."))
-	t.acks = metric("server_ack_seconds", "From a record's number until the server had acknowledged it; on the master.", "server")
+	t.commit = newSeries(metric("volume_commit_seconds", "Time from when a record got its sequence number until it was durable on every server in sync; on the master."))
+	t.acks = metric("server_ack_seconds", "Time from when a record got its sequence number until the server had acknowledged it; on the master.", "server")
 	return t
 }
 

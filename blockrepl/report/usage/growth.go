@@ -57,7 +57,7 @@ type stored struct {
 // read or write the samples is only logged, because they serve only as advice.
 func (m *Meter) FollowGrowth() {
 	if err := m.load(); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		m.Logger.Warn("the growth of the disks is measured anew", "err", err)
+		m.Logger.Warn("the saved history of disk usage cannot be read, so the growth of the disks is measured anew", "err", err)
 	}
 	m.Jobs.Add(jobs.Kind{Name: "sample growth", Routine: true, Every: sampleEvery, Warn: "the growth of the disks cannot be saved"}, m.sample)
 }

@@ -247,7 +247,7 @@ func TestCopiedExtentsOutliveAPowerCut(t *testing.T) {
 		p := b.process()
 		// The next fsync is that of the resync's end.
 		p.disk.arm(&fault{place: "images", kinds: syncs, times: 1 << 30, do: func() {
-			if w.logged("b", "every extent is compared") > 0 {
+			if w.logged("b", "the resync has compared the whole image") > 0 {
 				p.die(0, true)
 			}
 		}})

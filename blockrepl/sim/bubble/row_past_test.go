@@ -76,8 +76,8 @@ func TestServerThatLostItsDataIsResynced(t *testing.T) {
 		why    string             // a's reason for b
 	}{
 		{dataDir, client.StateSuspended, "its data directory was replaced"},
-		{dataDir + "/journal", client.StateDiverged, "its own marks say"},
-		{imagePath, client.StateDiverged, "its own marks say"},
+		{dataDir + "/journal", client.StateDiverged, "own marks file says"},
+		{imagePath, client.StateDiverged, "own marks file says"},
 	} {
 		t.Run(path.Base(lost.what), func(t *testing.T) {
 			row(t, func(w *world, a, b, c *machine, cl *nbdClient) {
@@ -195,7 +195,7 @@ func TestDamagedHighWaterFileDoesNotCauseDistrust(t *testing.T) {
 		if err := b.boot(); err != nil {
 			w.fatalf("b does not start: %v", err)
 		}
-		if w.logged("b", "marks file is damaged") != 1 {
+		if w.logged("b", "the marks file (which remembers how far each journal had come) is damaged") != 1 {
 			w.errorf("the damage of the marks is not reported")
 		}
 		cl.must(0, 4)

@@ -70,7 +70,7 @@ func (t *Service) keepConsistent(list *client.BookmarkList, at string, m client.
 	}
 	list.Bookmarks = slices.DeleteFunc(list.Bookmarks, func(b client.Bookmark) bool { return spoiled(b) != "" })
 	if u := list.Unfinished; isUnfinished(list, m.Seq) && !slices.ContainsFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Seq == m.Seq }) {
-		return fmt.Errorf("number %d is no moment (no consistent state) of volume %s, which was %s after number %d; choose that number, or one from `blockrepl snapshot list %[2]s`",
+		return fmt.Errorf("record number %d is no moment (no consistent state) of volume %s, which was %s after number %d; choose that number, or one from `blockrepl snapshot list %[2]s`",
 			m.Seq, list.Volume, u.Activity, u.After)
 	}
 	return nil

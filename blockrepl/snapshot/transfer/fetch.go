@@ -38,7 +38,7 @@ type tries struct {
 type spaceError struct{ needs int64 }
 
 func (e *spaceError) Error() string {
-	return fmt.Sprintf("the journal's disk has no space for %s of old contents", units.BytesInText(e.needs))
+	return fmt.Sprintf("the journal's disk has no space for %s of old contents of snapshots", units.BytesInText(e.needs))
 }
 
 var errDroppedAgain = errors.New("the snapshot was fetched and then dropped again, so the next attempt waits")
@@ -286,7 +286,7 @@ func (x *fetchAttempt) step(ctx context.Context, from record.ServerID, q Query) 
 	case p.unlisted:
 		return false, fmt.Errorf("server %s: %w", from, snapshot.ErrUnlisted)
 	case p.next <= q.Off && p.next < w.Size:
-		return false, fmt.Errorf("server %s continues at byte %d after byte %d", from, p.next, q.Off)
+		return false, fmt.Errorf("the snapshot's transfer makes no progress: server %s continues at byte %d after byte %d", from, p.next, q.Off)
 	case !w.damaged && slices.ContainsFunc(p.recs, func(r *record.Record) bool { return r.Kind == record.KindTrim }):
 		return false, fmt.Errorf("server %s: %w", from, snapshot.ErrLost)
 	case q.Off == 0 && !x.takeSpace(p.bytes):

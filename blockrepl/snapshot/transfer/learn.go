@@ -51,7 +51,7 @@ func (k *Manager) askMaster(ctx context.Context) error {
 		return fmt.Errorf("ask server %s: %w", master, err)
 	}
 	if r == nil || !s.current(r) {
-		return fmt.Errorf("the list of server %s is not up to date", master)
+		return fmt.Errorf("the snapshot list of server %s is not up to date", master)
 	}
 	if stored, _ := k.adoptList(own, r); !stored {
 		return errors.New("the list cannot be stored")

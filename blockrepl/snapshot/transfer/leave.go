@@ -74,7 +74,7 @@ func (k *Manager) mayLeave(ctx context.Context, s *pollResult, neededIn func(*po
 		k.ask(ctx, s, s.reports[id].Copies)
 	}
 	if needed := neededIn(s); len(needed) > 0 {
-		return fmt.Errorf("it stays until the volume's servers have fetched %s", names(needed))
+		return fmt.Errorf("the old copy stays until the volume's servers have fetched %s", names(needed))
 	}
 	silent := slices.ContainsFunc(asked, func(id record.ServerID) bool {
 		linked, _ := k.v.Link(id)
@@ -86,7 +86,7 @@ func (k *Manager) mayLeave(ctx context.Context, s *pollResult, neededIn func(*po
 		k.silentSince = time.Now()
 	}
 	if len(s.members()) == 0 && silent && time.Since(k.silentSince) < silenceMax {
-		return fmt.Errorf("it stays for up to %v, because no server of the volume has said whether it needs a snapshot", silenceMax)
+		return fmt.Errorf("the old copy stays for up to %v, because no server of the volume has said whether it needs a snapshot", silenceMax)
 	}
 	return nil
 }

@@ -32,11 +32,11 @@ func (k *Manager) ServePage(ctx context.Context, q Query) (relay.Bytes, error) {
 		return nil, fmt.Errorf("%w: %s", snapshot.ErrGone, q.Name)
 	case q.Off < 0 || q.Off > b.Size || q.End != 0 && (q.End <= q.Off || q.End > b.Size),
 		len(q.Hashes) > 0 && (int64(len(q.Hashes)) != 8*blocks || q.End-q.Off > compareBytes):
-		return nil, fmt.Errorf("%w: bytes %d to %d of snapshot %s, with %d bytes of hashes", relay.ErrBadRequest, q.Off, q.End, q.Name, len(q.Hashes))
+		return nil, fmt.Errorf("%w: cannot serve bytes %d to %d of snapshot %s, with %d bytes of hashes", relay.ErrBadRequest, q.Off, q.End, q.Name, len(q.Hashes))
 	case q.End == 0 && !k.knowsChanges(ctx, &q, own):
 		return (&page{unlisted: true}).encode(k.v.UUID()), nil
 	case q.End != 0 && !k.reapplied(ctx, b.Seq):
-		return nil, fmt.Errorf("server %s has not applied number %d again since its restart", k.o.Self, b.Seq)
+		return nil, fmt.Errorf("server %s has not applied record number %d again since its restart", k.o.Self, b.Seq)
 	}
 	if err := k.o.Transfers.answers.take(ctx, k.o.Limit); err != nil {
 		return nil, err

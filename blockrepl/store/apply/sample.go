@@ -141,7 +141,7 @@ func (s *Sampler) Unlike(samples []saved.Sample, at record.Seq) string {
 		s.damaged = true
 		return ""
 	}
-	return fmt.Sprintf("the image %s is not what it was at number %d: its block at %d has other content; it was replaced, put back from a copy, or written by something else", s.img.Path(), at, differing[0])
+	return fmt.Sprintf("the image %s is not what it was at record number %d: its block at %d has other content; it was replaced, put back from a copy, or written by something else", s.img.Path(), at, differing[0])
 }
 
 // Damaged reports whether Unlike found differing blocks and treated them as bit rot. The image may then really be an

@@ -196,7 +196,7 @@ func (b *Base) decodeList(list []byte) error {
 	listsChunks := b.Version == baseVersion && len(b.Layers) == 0
 	listsLayers := b.Version == layeredVersion && len(list) == 0 && len(b.Layers) <= layersMax
 	if !listsChunks && !listsLayers {
-		return fmt.Errorf("version %d, with %d layers and a list of %d bytes", b.Version, len(b.Layers), len(list))
+		return fmt.Errorf("the base (full backup) has an unknown layout: version %d, with %d incremental layers and a list of %d bytes", b.Version, len(b.Layers), len(list))
 	}
 	for _, l := range b.Layers {
 		if min(l.Data, l.Cost) < 0 || max(l.Data, l.Cost) > record.MaxSize {

@@ -118,7 +118,7 @@ func (r *baseReader) page(ctx context.Context, ref pageRef) (runs []packRun, err
 		return runs, err
 	})
 	if err == nil && (len(runs) == 0 || runs[0].Lo != ref.Lo || runs[len(runs)-1].Hi != ref.Hi) {
-		err = fmt.Errorf("%s: %w: it is not the page of the bytes %v", r.a.chunkName(ref.sum), ErrCorrupt, ref.Extent)
+		err = fmt.Errorf("%s: %w: the object is not the index page for the bytes %v", r.a.chunkName(ref.sum), ErrCorrupt, ref.Extent)
 	}
 	return runs, err
 }
@@ -238,7 +238,7 @@ func (r *baseReader) content(ctx context.Context, k *pack) ([]byte, error) {
 		return nil, r.a.foundCorrupt(ctx, k.sum, err)
 	}
 	if err == nil && int64(len(b)) != k.bytes {
-		err = fmt.Errorf("%s: %w: %d bytes for the bytes %v of the volume", r.a.chunkName(k.sum), ErrCorrupt, len(b), k.extent())
+		err = fmt.Errorf("%s: %w: the object holds a wrong length, %d bytes, for the bytes %v of the volume", r.a.chunkName(k.sum), ErrCorrupt, len(b), k.extent())
 	}
 	return b, err
 }

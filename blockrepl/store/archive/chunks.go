@@ -175,7 +175,7 @@ func (a *Archive) complete(ctx context.Context, b *Base) error {
 		}, func(Sum, []byte) error { return nil })
 	}
 	if err != nil {
-		return fmt.Errorf("check the objects of the new base: %w", err)
+		return fmt.Errorf("check the objects of the new base (full backup): %w", err)
 	}
 	return nil
 }

@@ -168,7 +168,7 @@ func (d *Description) check(volume record.VolumeID) error {
 	}
 	for _, e := range d.Terms {
 		if e.Name != "" && !client.ValidName(e.Name) {
-			return fmt.Errorf("%.80q in its terms is not a volume's name", e.Name)
+			return fmt.Errorf("%.80q in the volume's history of names is not a volume's name", e.Name)
 		}
 	}
 	seen := map[string]bool{}
@@ -222,7 +222,7 @@ func (a *Archive) sealDescription(name string, d Description) ([]byte, error) {
 		err = d.check(a.Volume)
 	}
 	if err == nil && len(content) > descriptionBytes {
-		err = fmt.Errorf("it has %d bytes, and may have %d", len(content), descriptionBytes)
+		err = fmt.Errorf("the description has %d bytes, and may have %d", len(content), descriptionBytes)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("the description of volume %s cannot be stored: %w", d.Name, err)

@@ -61,7 +61,7 @@ func (a *Archive) planMoment(ctx context.Context, inv *Inventory, until Until) (
 	}
 	before, err := a.plan(ctx, inv, func(seq record.Seq, time int64) bool { return seq <= fill.Began && until(seq, time) })
 	if err != nil {
-		return nil, fmt.Errorf("volume %s was %s after number %d, and the state before cannot be restored: %w", p.Manifest.Name, fill.Kind.Activity(), fill.Began, err)
+		return nil, fmt.Errorf("volume %s was %s after record number %d, and the state before cannot be restored: %w", p.Manifest.Name, fill.Kind.Activity(), fill.Began, err)
 	}
 	before.Unfinished = &fill.Span
 	if r, err := before.recordsOnChain(ctx)(fill.Began); err != nil {
@@ -75,7 +75,7 @@ func (a *Archive) planMoment(ctx context.Context, inv *Inventory, until Until) (
 // CheckNumber returns ErrFilling if the plan stops before record seq because seq lies in the middle of a fill.
 func (p *Plan) CheckNumber(seq record.Seq) error {
 	if s := p.Unfinished; s != nil && s.Hides(seq) {
-		return filling(fmt.Sprintf("number %d is no moment (no consistent state) of volume %s, which was %s after number %d; add --at %[4]d for what it held before, at %s",
+		return filling(fmt.Sprintf("record number %d is no moment (no consistent state) of volume %s, which was %s after number %d; add --at %[4]d for what it held before, at %s",
 			seq, p.Manifest.Name, s.Kind.Activity(), s.Began, moment(s.BeganAt)))
 	}
 	return nil

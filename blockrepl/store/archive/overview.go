@@ -45,7 +45,7 @@ func (a *Archive) Overview(ctx context.Context) (*Overview, error) {
 		return nil, err
 	}
 	if inv.Lost != nil {
-		s.Missing = append(s.Missing, fmt.Sprintf("the head (%v); the servers write a new head with the next records", inv.Lost))
+		s.Missing = append(s.Missing, fmt.Sprintf("the head object, which lists the volume's records (%v); the servers write a new head with the next records", inv.Lost))
 	}
 	for i, timeline := range inv.Manifest.Timelines {
 		if timeline.hole && i > 0 {
@@ -192,7 +192,7 @@ func (a *Archive) Verify(ctx context.Context, data bool, progress func(done, tot
 			c.Snapshots++
 		// A snapshot after the archive's end is no damage, because its records are still to be uploaded.
 		case !own && len(s.Spans) > 0 && x.Number < s.Spans[len(s.Spans)-1].Last.Seq:
-			c.damaged(fmt.Errorf("snapshot %s has no base, and the records up to its number, %d, are missing; the servers store a base (full backup) while they have the snapshot", x.Name, x.Number))
+			c.damaged(fmt.Errorf("snapshot %s has no base, and the records up to its record number, %d, are missing; the servers store a base (full backup) while they have the snapshot", x.Name, x.Number))
 		}
 	}
 	if ctx.Err() != nil {
@@ -246,7 +246,7 @@ func (k *baseCheck) isComplete(ctx context.Context, name BaseName, what string) 
 			k.layers[l.Objects] = intact
 		}
 		if known && !intact && whole {
-			k.c.damaged(fmt.Errorf("%s: it needs the blocks that were stored at number %d, which are incomplete", what, l.Number))
+			k.c.damaged(fmt.Errorf("%s: this backup needs the blocks that were stored at record number %d, which are incomplete", what, l.Number))
 		}
 		whole = whole && intact
 	}

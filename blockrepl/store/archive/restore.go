@@ -113,7 +113,7 @@ func (a *Archive) plan(ctx context.Context, inv *Inventory, until Until) (_ *Pla
 		return nil, fmt.Errorf("%w: volume %s has no base yet", ErrNoBase, manifest.Name)
 	}
 	oldest := slices.MinFunc(bases, func(a, b BaseName) int { return cmp.Compare(a.Time, b.Time) })
-	return nil, fmt.Errorf("%w: it has volume %s from %s on, number %d", ErrNoPoint, manifest.Name, moment(oldest.Time), oldest.At.Seq)
+	return nil, fmt.Errorf("%w: the archive has volume %s from %s on, record number %d", ErrNoPoint, manifest.Name, moment(oldest.Time), oldest.At.Seq)
 }
 
 // planAlong plans from the newest eligible base on a chain, and returns nil if there is none. It skips
@@ -211,7 +211,7 @@ func (a *Archive) inGap(ctx context.Context, inv *Inventory, chains chains, i in
 }
 
 func gapError(h *Manifest, before TimedPos, after string) error {
-	return fmt.Errorf("%w: it lacks what was written to volume %s after number %d; add --at %d for what it held before, at %s; %s",
+	return fmt.Errorf("%w: the archive lacks what was written to volume %s after record number %d; add --at %d for what it held before, at %s; %s",
 		ErrGap, h.Name, before.Seq, before.Seq, moment(before.Time), after)
 }
 
@@ -330,7 +330,7 @@ func (p *Plan) Restore(ctx context.Context, to Sink, progress func(steps int)) (
 		err = nil
 	}
 	if err == nil && at.Seq < p.Base.At.Seq {
-		err = fmt.Errorf("%w: the records of a base end at %d, and it needs them up to %d", ErrCorrupt, at.Seq, p.Base.At.Seq)
+		err = fmt.Errorf("%w: the records of a base (full backup) end at %d, and the base needs them up to %d", ErrCorrupt, at.Seq, p.Base.At.Seq)
 	}
 	return at, err
 }
@@ -417,7 +417,7 @@ func apply(to Sink, r *record.Record, size *int64) error {
 	case !r.Kind.ChangesImage():
 		return nil
 	case r.Offset+r.Length > *size:
-		return fmt.Errorf("%w: it changes %v of a volume of %d bytes", ErrCorrupt, r.Extent(), *size)
+		return fmt.Errorf("%w: the record changes %v of a volume of %d bytes", ErrCorrupt, r.Extent(), *size)
 	case r.Kind != record.KindWrite:
 		return to.Zero(r.Offset, r.Length)
 	}

@@ -20,7 +20,7 @@ import (
 
 // errCondition means that the store does not implement a conditional write, or refuses one although its condition
 // holds.
-var errCondition = errors.New("the store does not understand the condition")
+var errCondition = errors.New("the object store does not understand the condition of a conditional write")
 
 func (s *bucket) Swap(ctx context.Context, name string, b []byte, tag string) (stored string, err error) {
 	c := &s.ifMatch

@@ -59,7 +59,7 @@ func (a *Archive) PlanSnapshot(ctx context.Context, s Snapshot) (*Plan, error) {
 	case base != nil || !errors.Is(unusable, ErrMissing):
 		return nil, fmt.Errorf("snapshot %s: %w", s.Name, unusable)
 	}
-	return nil, absent(fmt.Sprintf("the archive has neither a base of snapshot %s nor the records up to its number, %d; `blockrepl backup list` shows what can be restored", s.Name, s.Number))
+	return nil, absent(fmt.Sprintf("the archive has neither a base (full backup) of snapshot %s nor the records up to its number, %d; `blockrepl backup list` shows what can be restored", s.Name, s.Number))
 }
 
 // planBaseOnly plans the restore of a base that needs no records.

@@ -148,7 +148,7 @@ func (s summary) walk(p LogSegment, onUpdate func(update), onPage func(page)) er
 		count := d.uvarint()
 		stored := d.uvarint()
 		if count == 0 || stored > pageBytesMax || count > stored/record.HeaderSize || off+stored > segmentBytes {
-			return fmt.Errorf("a page of %d records in %d bytes at %d", count, stored, off)
+			return fmt.Errorf("the summary lists an impossible page of %d records in %d bytes at %d", count, stored, off)
 		}
 		next := page{first: seq + 1, sum: pageSum(d.take(len(pageSum{}))), off: int32(off), bytes: int32(stored)}
 		for range count {
@@ -166,7 +166,7 @@ func (s summary) walk(p LogSegment, onUpdate func(update), onPage func(page)) er
 		off += stored
 	}
 	if d.err == nil && seq != p.To.Seq {
-		return fmt.Errorf("it ends at record %d instead of %d", seq, p.To.Seq)
+		return fmt.Errorf("the summary of the log segment ends at record %d instead of %d", seq, p.To.Seq)
 	}
 	return d.err
 }

@@ -206,7 +206,7 @@ func (u *Uploader) Send(ctx context.Context) (gap string, err error) {
 			return "", err
 		}
 	}
-	return "", fmt.Errorf("write the head of the archive: %w", ErrLocked)
+	return "", fmt.Errorf("write the head of the archive (the volume's manifest): %w", ErrLocked)
 }
 
 func (u *Uploader) send(ctx context.Context) (gap string, err error) {
@@ -315,7 +315,7 @@ func (u *Uploader) join(ctx context.Context, h *Manifest) (gap string, err error
 		if !u.mayCut(h) {
 			return "", fmt.Errorf("%w: server %s, at %s", ErrNewer, h.Server, moment(h.Written.UnixNano()))
 		}
-		gap = fmt.Sprintf("the volume went back to number %d, and the archive had %d", common, h.End().Seq)
+		gap = fmt.Sprintf("the volume went back to record number %d, and the archive had %d", common, h.End().Seq)
 		if err := u.Archive.cut(ctx, h, common); err != nil {
 			return "", err
 		}

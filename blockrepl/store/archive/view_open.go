@@ -42,7 +42,7 @@ func (p *Plan) Open(ctx context.Context, cache *ViewCache) (*View, error) {
 		err = nil
 	}
 	if err == nil && o.at.Seq < p.Base.At.Seq {
-		err = fmt.Errorf("%w: the records of a base end at %d, and it needs them up to %d", ErrCorrupt, o.at.Seq, p.Base.At.Seq)
+		err = fmt.Errorf("%w: the records of a base (full backup) end at %d, and the base needs them up to %d", ErrCorrupt, o.at.Seq, p.Base.At.Seq)
 	}
 	if err == nil {
 		o.indexed = 0

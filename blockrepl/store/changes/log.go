@@ -65,7 +65,7 @@ func (end *logEnd) appendFrame(b []byte, s span, content []byte) []byte {
 // parseLog decodes the log file b. It stops at the first frame that is incomplete or has a wrong checksum.
 func parseLog(id record.VolumeID, b []byte) (c logContent, err error) {
 	if !bytes.HasPrefix(b, []byte(logStart)) {
-		return c, errors.New("it does not begin like a log of version 1")
+		return c, errors.New("the log of changed blocks does not begin like a log of version 1")
 	}
 	start := startOf(id)
 	for c.end = start; err == nil; {
@@ -86,7 +86,7 @@ func parseLog(id record.VolumeID, b []byte) (c logContent, err error) {
 		c.end = logEnd{c.end.bytes + n, le.Uint32(rest)}
 	}
 	if c.end == start {
-		return c, errors.New("its first frame is not whole")
+		return c, errors.New("the first frame of the log of changed blocks is incomplete")
 	}
 	return c, err
 }

@@ -65,7 +65,7 @@ func (s *Store) Open(o Options) *Record {
 	r.saved = r.span
 	found, err := r.readLog(logBytesMax)
 	if err == nil && (found.through < o.Applied || found.through > o.Last) {
-		err = fmt.Errorf("it ends at number %d, the image is at %d, and the journal ends at %d", found.through, o.Applied, o.Last)
+		err = fmt.Errorf("the record of changed blocks ends at record number %d, the image is at %d, and the journal ends at %d", found.through, o.Applied, o.Last)
 	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -213,7 +213,7 @@ func (r *Record) Inherit(ctx context.Context, from Inheritance) error {
 // discardFilesLocked abandons the log and all runs, because one of these files is damaged. It returns the new origin: the
 // lowest record number that queries may still ask about.
 func (r *Record) discardFilesLocked(why error) record.Seq {
-	r.o.Logger.Warn("the record of changes is damaged, and begins anew; a copy that is absent now will be compared whole", "dir", r.dir(), "err", why)
+	r.o.Logger.Warn("the record of changes is damaged, and begins anew; a copy that is absent now will be compared in full", "dir", r.dir(), "err", why)
 	r.log = logEnd{}
 	r.runs = nil
 	r.mu.Lock()

@@ -46,7 +46,7 @@ func unpackRuns(b []byte) (runs []run, err error) {
 		runs = append(runs, run{le.Uint64(b), le.Uint64(b[8:]), int64(le.Uint64(b[16:])), record.Seq(le.Uint64(b[24:]))})
 	}
 	if len(b) > 0 {
-		return nil, errors.New("the list of runs is malformed")
+		return nil, errors.New("the list of runs (sorted files) in the record of changed blocks is malformed")
 	}
 	return runs, nil
 }

@@ -15,7 +15,7 @@ import (
 // record number, from the runs, the log and memory.
 
 // ErrUnknown means that the changed blocks are not known. The caller must assume that any block has changed.
-var ErrUnknown = errors.New("the record of changes cannot say which blocks have changed since that number")
+var ErrUnknown = errors.New("the record of changes cannot say which blocks have changed since that record number")
 
 // View holds the blocks that had changed since a given record number when the view was opened. It may be read many
 // times, also concurrently.
@@ -52,7 +52,7 @@ func (r *Record) open(seq record.Seq) (*View, error) {
 	pending := slices.Clone(r.pending)
 	r.mu.Unlock()
 	if seq < has.origin || seq > has.through {
-		return nil, fmt.Errorf("%w: it has the numbers from %d to %d, and not %d", ErrUnknown, has.origin, has.through, seq)
+		return nil, fmt.Errorf("%w: it covers the record numbers from %d to %d, and not %d", ErrUnknown, has.origin, has.through, seq)
 	}
 	w := &View{record: r, since: seq, through: has.through}
 	logged, err := r.loggedLocked()

@@ -124,7 +124,7 @@ func openHighWater(o *Options) (*HighWaterFile, error) {
 	if valid == 0 {
 		// Missing high-water marks are no reason to reject the journal, because the peers also remember how far this
 		// server was. But a single crash cannot damage both slots, so warn.
-		o.Logger.Warn("marks file is damaged; only the other servers can now tell whether this server has lost records", "file", path)
+		o.Logger.Warn("the marks file (which remembers how far each journal had come) is damaged; only the other servers can now tell whether this server has lost records", "file", path)
 	}
 	return m, nil
 }
@@ -263,7 +263,7 @@ func (m *HighWaterFile) Write() error {
 	b := appendHighWater(m.spare[:0], gen, m.order, m.byVol)
 	m.mu.Unlock()
 	for _, v := range gone {
-		m.log.Warn("marks file is full; only the other servers can tell whether this server has lost records of a volume", "volume", v.String())
+		m.log.Warn("the marks file (which remembers how far each journal had come) is full; only the other servers can tell whether this server has lost records of a volume", "volume", v.String())
 	}
 
 	slot := gen % 2
@@ -390,16 +390,16 @@ func (k HighWaterMark) describeLoss(h *saved.Hard, last record.Pos, sumAt func(r
 	case k == HighWaterMark{}:
 		return ""
 	case h.Promised.Less(k.Promised):
-		return fmt.Sprintf("the journal promised epoch %s, the marks file remembers a promise of %s", h.Promised, k.Promised)
+		return fmt.Sprintf("the journal promised epoch (a master's term) %s, the marks file remembers a promise of %s", h.Promised, k.Promised)
 	case h.Following.Less(k.Following):
-		return fmt.Sprintf("the journal follows epoch %s, the marks file remembers %s", h.Following, k.Following)
+		return fmt.Sprintf("the journal follows epoch (a master's term) %s, the marks file remembers %s", h.Following, k.Following)
 	case k.Following.Less(h.Following) || h.Resync != nil:
 		return ""
 	case last.Seq < k.Durable.Seq:
-		return fmt.Sprintf("the journal ends at number %d, the marks file remembers %d", last.Seq, k.Durable.Seq)
+		return fmt.Sprintf("the journal ends at record number %d, the marks file remembers %d", last.Seq, k.Durable.Seq)
 	}
 	if sum, ok := sumAt(k.Durable.Seq); ok && sum != k.Durable.Sum {
-		return fmt.Sprintf("record %d of the journal has sum %016x, the marks file remembers %016x", k.Durable.Seq, sum, k.Durable.Sum)
+		return fmt.Sprintf("record %d of the journal has checksum %016x, the marks file remembers %016x", k.Durable.Seq, sum, k.Durable.Sum)
 	}
 	return ""
 }

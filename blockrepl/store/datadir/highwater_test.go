@@ -75,11 +75,11 @@ func TestHighWaterMarksDetectJournalLoss(t *testing.T) {
 	}{
 		{"as remembered", saved.Hard{Following: e(3), Promised: e(4)}, 10, 100, ""},
 		{"more than remembered", saved.Hard{Following: e(3), Promised: e(5)}, 12, 100, ""},
-		{"shorter", saved.Hard{Following: e(3), Promised: e(4)}, 9, 100, "ends at number 9"},
-		{"another sum", saved.Hard{Following: e(3), Promised: e(4)}, 10, 101, "has sum"},
+		{"shorter", saved.Hard{Following: e(3), Promised: e(4)}, 9, 100, "ends at record number 9"},
+		{"another sum", saved.Hard{Following: e(3), Promised: e(4)}, 10, 101, "has checksum"},
 		{"cut by a newer epoch", saved.Hard{Following: e(5), Promised: e(5)}, 7, 100, ""},
-		{"an older epoch", saved.Hard{Following: e(2), Promised: e(4)}, 20, 100, "follows epoch 2.a"},
-		{"a lost promise", saved.Hard{Following: e(3), Promised: e(3)}, 10, 100, "promised epoch 3.a"},
+		{"an older epoch", saved.Hard{Following: e(2), Promised: e(4)}, 20, 100, "follows epoch (a master's term) 2.a"},
+		{"a lost promise", saved.Hard{Following: e(3), Promised: e(3)}, 10, 100, "promised epoch (a master's term) 3.a"},
 		{"resyncing", saved.Hard{Following: e(3), Promised: e(4), Resync: &saved.Resync{}}, 5, 100, ""},
 	} {
 		sum = func(record.Seq) (uint64, bool) { return c.sum, true }

@@ -32,7 +32,7 @@ func Salvage(j *journal.Journal, wall func() time.Time, logr *slog.Logger) error
 			continue // FindLogs reports all other errors
 		}
 		if _, isSnapshotLog, err := l.Meta(snapshot.MetaKey); isSnapshotLog && err == nil {
-			logr.Warn("old contents of a volume are damaged in the journal: its snapshots are gone from this server", "log", id.String(), "err", damage)
+			logr.Warn("old contents (the overwritten blocks that snapshots keep) of a volume are damaged in the journal: its snapshots are gone from this server", "log", id.String(), "err", damage)
 			if err := j.DropVolume(id); err != nil {
 				return fmt.Errorf("drop damaged old contents: %w", err)
 			}

@@ -67,7 +67,7 @@ func decodeMeta(key string, b []byte, v any) error {
 	case b[0] != metaVersion(key) && !(key == keyHard && b[0] == 1):
 		return fmt.Errorf("%w: %q has version %d, this program knows %d", ErrState, key, b[0], metaVersion(key))
 	case binary.LittleEndian.Uint64(b[1:]) != xxh3.Hash(b[metaHead:]):
-		return fmt.Errorf("%w: the sum of %q does not match", ErrState, key)
+		return fmt.Errorf("%w: the checksum of %q does not match", ErrState, key)
 	}
 	var err error
 	if h, ok := v.(*saved.Hard); ok && b[0] == 1 {

@@ -35,7 +35,7 @@ func Renamed(v *Volume, configured []Volume, logs map[string]*journal.Log) strin
 		if named(name) || !looksLike(v, logs[name]) {
 			continue
 		}
-		return fmt.Sprintf("the data directory has volume %q, which the configuration no longer names, and %q has its size and servers: a table does not rename a volume, so name it %q again, and use `blockrepl volume rename`",
+		return fmt.Sprintf("the data directory has volume %q, which the configuration no longer names, and %q has its size and servers: a [[volume]] table does not rename a volume, so name it %q again, and use `blockrepl volume rename`",
 			name, v.Name, name)
 	}
 	return ""

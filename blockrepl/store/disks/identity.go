@@ -179,7 +179,7 @@ func judge(want label, dir string, s *dirContent, others map[string]string) verd
 	replaces := s.has(markerName)
 	switch {
 	case s.absent && want.ID == "":
-		return refuse(Missing, "mount it, or create the directory for the server's user", "%s does not exist", dir)
+		return refuse(Missing, "mount the disk, or create the directory for the server's user", "%s does not exist", dir)
 	case s.absent:
 		return refuse(Missing, mount+"; "+ifReplaced(dir), "%s does not exist", dir)
 	case l == nil && want.ID != "" && s.has(dirPrefix+want.ID):
@@ -187,7 +187,7 @@ func judge(want label, dir string, s *dirContent, others map[string]string) verd
 	case l == nil && s.damaged && !replaces:
 		return refuse(Wrong, mount+"; "+ifReplaced(dir), "the label in %s is damaged", dir)
 	case l == nil && want.ID != "" && !replaces:
-		return refuse(Missing, mount+"; "+ifReplaced(dir), "%s has no label, like an empty mount point", dir)
+		return refuse(Missing, mount+"; "+ifReplaced(dir), "%s has no label file, like an empty mount point", dir)
 	case l == nil:
 		return verdict{id: s.soleID(), relabel: true} // reuse the id of images whose disk has lost only its label
 	case (l.Cluster != want.Cluster || l.Server != want.Server) && s.has(adoptName):

@@ -104,7 +104,7 @@ func (s *Set) locate(l link) (Location, *disk, *gate) {
 		case d.id == l.id:
 			return Location{Disk: d.Name, Place: d.Place(), Err: d.Err()}, nil, nil
 		case slices.Contains(d.former, l.id):
-			return Location{d.Name, d.Place(), true, &Error{d.Name, Condition{Missing, "it was replaced by an empty one", "wait until the copy is rebuilt"}}}, nil, nil
+			return Location{d.Name, d.Place(), true, &Error{d.Name, Condition{Missing, "the disk was replaced by an empty one", "wait until the copy is rebuilt"}}}, nil, nil
 		}
 	}
 	return Location{Lost: !unseen, Err: fmt.Errorf("%s is on a disk that this server does not know: %s", l.target, pod.Reload("add its [[disk]] table"))}, nil, nil

@@ -62,7 +62,7 @@ func (s *Set) judgeWithMounts(want label, dir string, seen *dirContent, others m
 	case v.State == Missing && slices.Contains(s.readBare(), want.ID):
 		if point := s.coveringMount(dir); point != "" {
 			return verdict{Condition: Condition{Missing,
-				fmt.Sprintf("its images were made while nothing was mounted at %s, and are now hidden beneath the file system that is mounted there", point),
+				fmt.Sprintf("the disk's images were made while nothing was mounted at %s, and are now hidden beneath the file system that is mounted there", point),
 				fmt.Sprintf("stop the server, and copy the images onto that file system: umount %[1]s && mv %[1]s %[2]s && mkdir %[1]s && mount %[1]s && cp -a --sparse=always %[2]s/. %[1]s",
 					units.ShellWord(point), units.ShellWord(point+".old"))}}
 		}

@@ -36,7 +36,7 @@ func (s *Set) probePool(d *disk, c *Config) (Condition, error) {
 	}
 	switch {
 	case errors.Is(err, lvm.ErrUnprivileged):
-		return Condition{Failed, err.Error(), "grant them, and restart the server"}, nil
+		return Condition{Failed, err.Error(), "grant the privileges for LVM, and restart the server"}, nil
 	case errors.Is(err, lvm.ErrInactive):
 		return Condition{Failed, err.Error(), "correct the cause that lvm names, see lvmthin(7); the server then activates the pool by itself"}, nil
 	case err != nil:

@@ -195,7 +195,7 @@ func (s *Set) probeDir(ctx context.Context, d *disk, c *Config) (Condition, erro
 	}
 	dir := imageDirOf(c.Path, v.id)
 	if err = s.writeProbe(filepath.Join(dir, probeName)); errors.Is(err, fs.ErrNotExist) {
-		return Condition{Missing, dir + " does not exist", fmt.Sprintf("put it back; if its images are lost, type: rm %s && touch %s", filepath.Join(c.Path, labelName), filepath.Join(c.Path, markerName))}, nil
+		return Condition{Missing, dir + " does not exist", fmt.Sprintf("put the directory back; if its images are lost, type: rm %s && touch %s", filepath.Join(c.Path, labelName), filepath.Join(c.Path, markerName))}, nil
 	}
 	return Condition{State: OK}, err
 }

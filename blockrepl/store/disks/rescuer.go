@@ -259,7 +259,7 @@ func (k *Rescuer) Obstacle(handle string) error {
 func Judge(c leftover.Case, lost bool) (VolumeNeeds, error) {
 	for _, m := range c.Reports {
 		if m.Role == "master" && slices.Contains(m.InSync, c.Holder) {
-			return VolumeNeeds{}, errors.New("it still counts as in sync")
+			return VolumeNeeds{}, errors.New("the master still counts the copy as in sync, and so relies on its data")
 		}
 	}
 	m := c.Master()
@@ -269,7 +269,7 @@ func Judge(c leftover.Case, lost bool) (VolumeNeeds, error) {
 	case !slices.Contains(m.Members, c.Holder):
 		return VolumeNeeds{}, errors.New("it was replaced")
 	case m.Move != nil && m.Move.From == c.Holder && m.Move.To != "":
-		return VolumeNeeds{}, fmt.Errorf("it is being replaced by one on %s", m.Move.To)
+		return VolumeNeeds{}, fmt.Errorf("the copy is being replaced by a copy on %s", m.Move.To)
 	case hold != nil && !lost:
 		return VolumeNeeds{}, hold
 	}

@@ -49,7 +49,7 @@ func (im *Image) applyLocked(changes []Change) error {
 		f := &im.torn.first
 		c := &changes[0]
 		if f.Len > 0 && (c.Kind != f.Kind || c.Off != f.Off || c.Len != f.Len) {
-			return im.wrap("apply", c.extent(), fmt.Errorf("%w: apply %s first again, of which a part may be done", ErrNoSpace, f.extent()))
+			return im.wrap("apply", c.extent(), fmt.Errorf("%w: the change of %s may be half done, and must be applied again first", ErrNoSpace, f.extent()))
 		}
 	}
 	for rest := changes; len(rest) > 0; {

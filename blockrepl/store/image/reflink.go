@@ -108,7 +108,7 @@ func probeReflink(fd int, dir string) error {
 	case errors.Is(err, unix.EOPNOTSUPP):
 		return errors.New("the image's file system was made without reflink")
 	case err != nil:
-		return fmt.Errorf("the image's file system refuses to clone: %w", err)
+		return fmt.Errorf("the image's file system refuses to clone blocks (reflink): %w", err)
 	}
 	return nil
 }

@@ -306,7 +306,7 @@ func (im *Image) Repair(off int64, data []byte) error {
 	x := record.Extent{Lo: off, Hi: off + int64(len(data))}
 	err := im.withWriteLock("repair", off, x.Len(), func(lo, hi int64) error {
 		if x != im.extentOf(lo, hi) {
-			return im.wrap("repair", x, fmt.Errorf("%w: it must consist of whole blocks", ErrRange))
+			return im.wrap("repair", x, fmt.Errorf("%w: the range must consist of whole blocks", ErrRange))
 		}
 		if err := im.put("repair", data, off); err != nil {
 			return err

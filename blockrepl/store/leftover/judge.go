@@ -94,7 +94,7 @@ func MayGo(c Case) *Objection {
 	case c.Fate == Gone && !c.Early:
 		return nil
 	case c.Fate == Unknown:
-		return &Objection{Why: "it may be the last image of its volume"}
+		return &Objection{Why: "the image may be the last image of its volume"}
 	case c.Fate == Restorable:
 		return errRemoved
 	case master == nil:
@@ -103,14 +103,14 @@ func MayGo(c Case) *Objection {
 	copies := slices.DeleteFunc(slices.Clone(c.Reports), func(r Report) bool { return !r.serves() || !slices.Contains(master.InSync, r.Server) })
 	for _, r := range copies {
 		if r.Verify != nil || r.Scrub != nil && r.Scrub.LostBytes > 0 {
-			return &Objection{Why: fmt.Sprintf("it may have blocks that are damaged on %s", r.Server), Needed: true}
+			return &Objection{Why: fmt.Sprintf("the image may have blocks that are damaged on %s", r.Server), Needed: true}
 		}
 	}
 	// Some copy in sync must have all named snapshots. The holder's own report counts only if it has the only such
 	// copy, because a copy that release 0.4.0 has just resynced may not know yet which snapshots it lacks. A found
 	// image is exempt, because its snapshots were lost with its data directory.
 	if c.Kind != FoundImage && !slices.ContainsFunc(copies, func(r Report) bool { return (r.Server != c.Holder || len(copies) == 1) && c.lacks(&r, master) == 0 }) {
-		return &Objection{Why: fmt.Sprintf("it may have snapshots that are missing on %s", master.Server), Needed: true, Snapshots: true}
+		return &Objection{Why: fmt.Sprintf("the image may have snapshots that are missing on %s", master.Server), Needed: true, Snapshots: true}
 	}
 	switch {
 	case c.Kind == OldImage && c.rebuilding(master):

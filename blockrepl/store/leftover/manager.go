@@ -213,7 +213,7 @@ func (k *Manager) offer(ctx context.Context, im *Image, server string) error {
 			return err
 		}
 		if w.Offset < o.Offset+int64(len(o.Data)) || w.Offset > record.MaxSize {
-			return fmt.Errorf("it wants the bytes at %d out of order", w.Offset)
+			return fmt.Errorf("the server under repair wants the bytes at %d out of order", w.Offset)
 		}
 		o.Data = k.read(im, w.Offset, min(w.Length, OfferMax))
 		o.Offset = w.Offset
@@ -292,7 +292,7 @@ func (k *Manager) Troubles() (why, next string) {
 	case h.Away:
 		next = fmt.Sprintf("bring disk %s back, so that the other copies can fetch data from its image", h.Disk)
 	case h.Snapshots && h.Rejoin != "":
-		next = fmt.Sprintf("make it a member again, so that the other servers can fetch its snapshots: %s (`%s` would destroy them)", h.Rejoin, h.Delete)
+		next = fmt.Sprintf("make the server a member again, so that the other servers can fetch its snapshots: %s (`%s` would destroy them)", h.Rejoin, h.Delete)
 	case h.Objection == *errRemoved:
 		next = "wait until the removed volume expires; if its servers have lost their data, import this last image, or destroy it: " + h.Delete
 	case h.Kind == FoundImage:

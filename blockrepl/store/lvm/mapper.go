@@ -49,7 +49,7 @@ func askMapper(device string, table bool) (target, error) {
 		return target{}, fmt.Errorf("ask the device mapper for %s: %w", device, errno)
 	}
 	if q.Target_count == 0 || q.Flags&unix.DM_BUFFER_FULL_FLAG != 0 || q.Data_start != unix.SizeofDmIoctl {
-		return target{}, fmt.Errorf("device %s has no table that can be read", device)
+		return target{}, fmt.Errorf("device %s has no device-mapper table that can be read", device)
 	}
 	return target{q.Dev, unix.ByteSliceToString(q.Uuid[:]), unix.ByteSliceToString(q.Target_type[:]), unix.ByteSliceToString(q.params[:])}, nil
 }

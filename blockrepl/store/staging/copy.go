@@ -24,7 +24,7 @@ const (
 
 // errTimeUp ends a call of Advance that has made progress and reached its time limit. The caller of Advance does not
 // see it.
-var errTimeUp = errors.New("the time of this call is up")
+var errTimeUp = errors.New("this step of the copying has used up its time")
 
 // copying is the state of one call of Advance.
 type copying struct {

@@ -128,7 +128,7 @@ func (ds *Images) awaitBatch(ctx context.Context, b *Batch) (*stagingImage, erro
 		select {
 		case <-moved:
 		case <-ctx.Done():
-			return nil, fmt.Errorf("wait for the batches before number %d: %w", b.Number, ctx.Err())
+			return nil, fmt.Errorf("wait for the restore's batches before batch number %d: %w", b.Number, ctx.Err())
 		}
 	}
 }

@@ -126,7 +126,7 @@ func (t *Table) replay(file File, least Stamp) (logEnd, error) {
 	want := head()
 	got := make([]byte, headBytes)
 	if _, err := io.ReadFull(r, got); err != nil || string(got) != string(want) {
-		return logEnd{}, errors.New("its start is damaged, or it has another version")
+		return logEnd{}, errors.New("the start of the checksum log is damaged, or the log has another version")
 	}
 	end := logEnd{off: headBytes, crc: checksum(0, want)}
 	b, ok := end.readFrame(r, nil)
@@ -148,7 +148,7 @@ func (t *Table) replay(file File, least Stamp) (logEnd, error) {
 		}
 	}
 	if end.stamp < least {
-		return end, fmt.Errorf("it is damaged or ends at byte %d, before the last checkpoint", end.off)
+		return end, fmt.Errorf("the checksum log is damaged or ends at byte %d, before the last checkpoint", end.off)
 	}
 	return end, nil
 }

@@ -153,7 +153,7 @@ func (a *Archiver) leftOut() string {
 	case a.v.AwaitsActivation():
 		return "it is a standby"
 	case a.isScratch():
-		return "it is the scratch volume of a drill"
+		return "it is the scratch volume of a drill (a test restore)"
 	case strings.HasSuffix(a.v.Name(), client.PartialSuffix):
 		return "its name ends in " + client.PartialSuffix + ", so it counts as incomplete"
 	case a.settings().NoBackup():

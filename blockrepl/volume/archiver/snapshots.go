@@ -327,7 +327,7 @@ func (a *Archiver) openSnapshot(ctx context.Context, s archive.Snapshot) (*point
 	all := a.host.PointInTime.AllSnapshots(ctx).Bookmarks
 	i := slices.IndexFunc(all, isSnapshot(s))
 	if i < 0 {
-		return nil, errors.New("no server that answers has its content")
+		return nil, errors.New("no server that answers has the snapshot's content")
 	}
 	return a.host.PointInTime.OpenSnapshot(ctx, all[i])
 }

@@ -53,7 +53,7 @@ func (a *Archiver) report() *client.ArchiveStatus {
 		st.Failure = "there is no new base: " + a.baseObstacle
 	}
 	if kind := a.v.Filling(); st.Failure == "" && kind != "" && !a.baselessSince.IsZero() && time.Since(a.baselessSince) >= baseRetry {
-		st.Failure = "there is no new base while the volume is " + kind.Activity() + "; if that was interrupted, repeat the command"
+		st.Failure = "there is no new base (full backup) while the volume is " + kind.Activity() + "; if that was interrupted, repeat the command"
 	}
 	st.Description = described
 	st.Failure = cmp.Or(st.Failure, a.describeFailure, silent)
@@ -161,7 +161,7 @@ func (s *Switch) Await(ctx context.Context, number uint64) error {
 		case st.Has(number):
 			return nil
 		case waited >= awaitMax+3*a.o.Every:
-			return fmt.Errorf("the current state is still not restorable after %v: %s", waited, cmp.Or(st.Failure, "the archive lacks records or a base"))
+			return fmt.Errorf("the current state is still not restorable after %v: %s", waited, cmp.Or(st.Failure, "the archive lacks records or a base (full backup)"))
 		case !clock.Sleep(ctx, tickEvery):
 			return ctx.Err()
 		}

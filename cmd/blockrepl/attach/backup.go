@@ -60,7 +60,7 @@ func (a *attachment) openBackup(ctx context.Context, server client.Addr) (info n
 	}
 	a.pin = client.PinOf(info.Name)
 	if a.pin == "" {
-		return info, fmt.Errorf("it offers %q, which is no backup", info.Name)
+		return info, fmt.Errorf("the server offers %q, which is no backup", info.Name)
 	}
 	a.logf("%s", strings.TrimPrefix(info.Description, client.DescriptionPrefix))
 	return info, nil

@@ -98,7 +98,7 @@ func (a *attachment) dialSeveral(ctx context.Context, server client.Addr, first 
 		all.Go(func() (err error) {
 			more[i], err = dialNBD(ctx, conn.resolved, "", name.String(), a.Silence)
 			if err == nil && !sameExport(more[i].info, conn.info) {
-				err = fmt.Errorf("%w, because its answers differ, as those of a load balancer do", errOneOnly)
+				err = fmt.Errorf("%w, because the server's answers on the connections differ, as those of a load balancer do", errOneOnly)
 			}
 			return err
 		})

@@ -35,7 +35,7 @@ func (a *attachment) detachForeign() error {
 	a.foreignID = &backendID
 	if a.checkOwned() != nil {
 		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("detach: %s was attached by another program, and only that program can detach it", a.device.path),
-			Next: "end its use (umount), then stop that program"}
+			Next: "end the device's use (umount), then stop that program"}
 	}
 	err := a.detachUnused()
 	if err == nil {

@@ -251,7 +251,7 @@ func (a *attachment) leave() error {
 			return err
 		}
 		names, _ := a.device.users()
-		a.logWait(fmt.Sprintf("it is in use (%s); end that (umount), and this command ends", usersText(names)))
+		a.logWait(fmt.Sprintf("the device is in use (%s); end that (umount), and this command ends", usersText(names)))
 		time.Sleep(checkEvery)
 	}
 }

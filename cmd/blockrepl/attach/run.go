@@ -264,7 +264,7 @@ func (a *attachment) kernelFailure(err error) error {
 	case !errors.Is(err, unix.EBUSY):
 	case backendID == a.backend() || !a.device.attached():
 		names, _ := a.device.users()
-		f.Err = fmt.Errorf("attach %s: it was detached, but is still in use (%s): %w", a.device.path, usersText(names), err)
+		f.Err = fmt.Errorf("attach %s: the device was detached, but is still in use (%s): %w", a.device.path, usersText(names), err)
 		f.Next = "end that use (umount), or " + freeDeviceHint()
 	default:
 		f.Err = fmt.Errorf("attach %s: another program has it attached: %w", a.device.path, err)

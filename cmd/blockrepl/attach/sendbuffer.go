@@ -32,5 +32,5 @@ func (s sockets) smallBuffer() string {
 	if n, err := unix.GetsockoptInt(int(s[0].Fd()), unix.SOL_SOCKET, unix.SO_SNDBUF); err != nil || n >= sendBufferBytes {
 		return ""
 	}
-	return "its send buffer is small, so a program that receives signals may get an I/O error at a failover; grant this process CAP_NET_ADMIN"
+	return "the connection's send buffer is small, so a program that receives signals may get an I/O error at a failover; grant this process CAP_NET_ADMIN"
 }

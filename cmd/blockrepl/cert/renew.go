@@ -87,7 +87,7 @@ func CheckRequest(q *client.SigningRequest, cas []*x509.Certificate, cluster, id
 	}
 	algorithm, _ := proofAlgorithm(chain[0])
 	if err := chain[0].CheckSignature(algorithm, append([]byte(proofContext), q.Request...), q.Proof); err != nil {
-		return nil, fmt.Errorf("its key did not sign the request: %w", err)
+		return nil, fmt.Errorf("the certificate's key did not sign the request: %w", err)
 	}
 	request, err := x509.ParseCertificateRequest(q.Request)
 	if err == nil {

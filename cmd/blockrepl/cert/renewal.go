@@ -81,7 +81,7 @@ func (r *Renewal) parse(text []byte) (err error) {
 	r.ca = certs[1]
 	r.key, _ = key.(*ecdsa.PrivateKey)
 	if r.key == nil || !r.key.PublicKey.Equal(r.Cert.PublicKey) || len(parts[3]) != sha256.Size {
-		return errors.New("its parts do not belong together")
+		return errors.New("the renewal's key, certificate and checksum do not belong together")
 	}
 	r.replaces = [sha256.Size]byte(parts[3])
 	return r.Cert.CheckSignatureFrom(r.ca)

@@ -32,7 +32,7 @@ func (k *Keys) NBDTLS() *tls.Config {
 			if holder := client.HolderOf(s.PeerCertificates[0]); holder.Role == client.HolderAdmin || holder.Role == client.HolderView {
 				return fmt.Errorf("certificate %q is for commands, and opens no volume", holder.Name)
 			} else if holder.Role == HolderDoor {
-				return fmt.Errorf("certificate %q is that of a limited door, and opens no NBD port", holder.Name)
+				return fmt.Errorf("certificate %q is that of a limited door (a gateway for some volumes only), and opens no NBD port", holder.Name)
 			}
 			return nil
 		}

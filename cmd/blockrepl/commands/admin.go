@@ -40,7 +40,7 @@ func adminFlags(more ...cli.Flag) []cli.Flag {
 }
 
 // unknownOutcomeHint is the hint for a command that was sent but not answered.
-const unknownOutcomeHint = "the outcome is unknown: it may still be carried out; to find out: blockrepl status, and the server's log"
+const unknownOutcomeHint = "the outcome is unknown: the command may still be carried out; to find out: blockrepl status, and the server's log"
 
 // noAnswer converts a connection error or timeout into a failure with a hint.
 func noAnswer(e *client.NoAnswerError) *term.Failure {

@@ -104,7 +104,7 @@ func planDrill(c *cli.Context, master *client.Client, v *client.VolumeStatus) er
 	d := drillRequest(c)
 	q := client.CreateRequest{SizeBytes: v.SizeBytes, Servers: v.InSync, Force: d.Force, IgnoreSpace: d.IgnoreSpace, NoMajority: d.NoMajority, DryRun: true}
 	return command(c, plan, client.DrillName(v.UUID), q, &r, func(w io.Writer) {
-		fmt.Fprintf(w, "%s would be restored into a scratch volume of %s on %s, and compared; its backup reaches number %d, %s\n",
+		fmt.Fprintf(w, "%s would be restored into a scratch volume of %s on %s, and compared; its backup reaches record number %d, %s\n",
 			r.Volume, units.Bytes(r.SizeBytes), strings.Join(r.Servers, " "), r.Number, client.FormatTime(r.Time))
 	})
 }
@@ -113,7 +113,7 @@ func printDrill(w io.Writer, r *client.DrillReport) {
 	if !r.Passed {
 		return
 	}
-	fmt.Fprintf(w, "%s passed: the restore of number %d, %s, matches byte for byte\n", r.Volume, r.Number, client.FormatTime(r.Time))
+	fmt.Fprintf(w, "%s passed: the restore of record number %d, %s, matches byte for byte\n", r.Volume, r.Number, client.FormatTime(r.Time))
 	fmt.Fprintf(w, "a real restore takes about %s: %s written to %s\n",
 		term.HumanDuration(time.Duration(r.RestoreSeconds*float64(time.Second))), units.Bytes(r.WrittenBytes), strings.Join(r.Servers, " "))
 }

@@ -90,12 +90,12 @@ func printFollow(c *cli.Context, w io.Writer, r *client.FollowReport) {
 		case v.Failure != "":
 			t.Line("  ! " + v.Failure)
 		case v.Snapshot != "":
-			t.Line(fmt.Sprintf("  what it had %s the held snapshot %s@%s", would(c, "is", "would be"), v.Volume, v.Snapshot))
+			t.Line(fmt.Sprintf("  what the volume had %s the held snapshot %s@%s", would(c, "is", "would be"), v.Volume, v.Snapshot))
 		case v.Misnamed == "" && v.Action == client.FollowCreates && v.Volume != v.Source:
 			t.Line(fmt.Sprintf("  another volume is called %s; the standby takes that name when it is free", v.Source))
 		}
 		if v.Misnamed != "" {
-			t.Line(fmt.Sprintf("  ! it cannot be activated as %s, because %s", v.Source, v.Misnamed))
+			t.Line(fmt.Sprintf("  ! the standby cannot be activated as %s, because %s", v.Source, v.Misnamed))
 		}
 		for _, text := range v.Unmet {
 			t.Line("  " + text)

@@ -61,7 +61,7 @@ func printArchives(w io.Writer, list *client.ArchiveList, detailed bool) {
 		case len(v.Missing) > 0:
 			t.Row(v.Volume, size, "not whole", "", "", id)
 		default:
-			t.Row(v.Volume, size, "no base yet: nothing can be restored", "", "", id)
+			t.Row(v.Volume, size, "no base yet (no full backup): nothing can be restored", "", "", id)
 		}
 		for _, s := range v.Spans {
 			t.Row(v.Volume, size, at(s.First)+" to "+at(s.Last), fmt.Sprintf("numbers %d to %d", s.FirstNumber, s.LastNumber), term.Count(uint64(s.Bases), "base"), id)
@@ -92,16 +92,16 @@ func archivedFacts(v *client.ArchiveVolume, detailed bool) (lines []string) {
 	options := option.Values(v.Options).Only(option.Except(option.Label))
 	add(v.Label != "", "label: %s", v.Label)
 	add(!v.Removed.IsZero(), "removed: %s", client.FormatTime(v.Removed))
-	add(options[option.Backup] == "no", "left out: it has backup=no, so later writes are not here")
+	add(options[option.Backup] == "no", "left out: the volume has backup=no, so later writes are not here")
 	if o := v.Continues; o != nil {
-		add(o.Successor, "continues: %.8s from number %d, as its successor since %s", o.UUID, o.Number, client.FormatTime(o.Time))
+		add(o.Successor, "continues: %.8s from record number %d, as its successor since %s", o.UUID, o.Number, client.FormatTime(o.Time))
 		add(!o.Successor, "continues: %.8s from number %d, restored %s", o.UUID, o.Number, client.FormatTime(o.Time))
 	}
-	add(v.Unlisted && !v.Unwritten, "! the store's lists lag, and do not show its backups yet")
+	add(v.Unlisted && !v.Unwritten, "! the object store's lists lag, and do not show the volume's backups yet")
 	add(v.ReplacedBy != "", "replaced by: %.8s", v.ReplacedBy)
 	add(detailed && v.Described && options.Check() == nil, "options: %s", options.Changed())
 	add(detailed && !v.Seen.IsZero(), "last seen: %s", client.FormatTime(v.Seen))
-	add(detailed && !v.Described, "no description: its options and snapshots are unknown")
+	add(detailed && !v.Described, "no description: the volume's options and snapshots are unknown")
 	return lines
 }
 

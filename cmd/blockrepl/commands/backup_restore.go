@@ -192,7 +192,7 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 	}
 	err = command(c, fill, volume, q, &r, func(w io.Writer) { printRestore(c, w, &r) })
 	if lost := (*client.NoAnswerError)(nil); !q.DryRun && errors.As(err, &lost) && (errors.Is(lost.Err, context.Canceled) || errors.Is(lost.Err, context.DeadlineExceeded)) {
-		return afterChange(&term.Failure{Code: term.ExitError, Err: fmt.Errorf("backup restore: interrupted, and %s is not whole", volume),
+		return afterChange(&term.Failure{Code: term.ExitError, Err: fmt.Errorf("backup restore: interrupted, and %s is not whole (only partly restored)", volume),
 			Next: fmt.Sprintf("type the same command again, or give it up: blockrepl volume remove %s", into)})
 	}
 	return err

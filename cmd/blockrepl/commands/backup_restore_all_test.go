@@ -251,7 +251,7 @@ func TestRestoreAllResumesInTheMiddleOfAVolume(t *testing.T) {
 		o.Start(1)
 		o.settle()
 		reads.reset(0)
-		o.do("backup restore --all", 0, "it was resumed")
+		o.do("backup restore --all", 0, "the restore was resumed")
 		if n := reads.reset(0); n > parts*3/4 {
 			t.Errorf("the second run reads %d of %d objects", n, parts)
 		}

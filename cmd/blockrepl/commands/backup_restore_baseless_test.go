@@ -39,7 +39,7 @@ func TestVolumeWithoutABaseIsRestoredFromItsOrigin(t *testing.T) {
 					o.bucket.Lose("heads/"+id, func(all []string) []string { return all })
 					o.bucket.Lose(id+"/records/", func(all []string) []string { return all })
 				}
-				note := id[:8] + " has no base in the archive, so this is the state from which it began: that of " + source
+				note := id[:8] + " has no base (full backup) in the archive, so this is the state from which it began: that of " + source
 				o.do("backup restore db --dry-run", 0, note)
 				o.do("backup restore --all db copy --cluster second", 0, note)
 				o.want("db", 0, "monday's")
@@ -65,7 +65,7 @@ func TestCopyThatIsRestoredFromItsOriginDoesNotReplaceThat(t *testing.T) {
 		old.do("backup restore copy --source db", 0, "copy holds")
 		o, _ := old.burnDown(1, "lab")
 		o.bucket.SetFaults(archivetest.Faults{}, 0)
-		o.do("backup restore copy", 0, "has no base in the archive")
+		o.do("backup restore copy", 0, "has no base (full backup) in the archive")
 		o, _ = o.burnDown(1, "lab")
 		o.do("backup restore --all db copy", 0, "2 restored")
 		o.want("db", 0, "monday's")

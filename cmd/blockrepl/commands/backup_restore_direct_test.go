@@ -219,7 +219,7 @@ func TestRestoreUsesTheJournalIfThePartialVolumeHasTheImagesName(t *testing.T) {
 func TestRestoreAllNamesACopyThatDroppedOut(t *testing.T) {
 	afterLoss(t, func(o operator, reads *dataReads, content string) {
 		code, out := o.during(reads, "backup restore --all db", func(func()) { o.Kill(2); o.Start(2) })
-		if code != 0 || !strings.Contains(out, "not all of its copies are in sync yet; see: blockrepl status db") {
+		if code != 0 || !strings.Contains(out, "not all of the volume's copies are in sync yet; see: blockrepl status db") {
 			o.T.Errorf("exit %d:\n%s", code, out)
 		}
 		o.wantImages("db", content)

@@ -86,7 +86,7 @@ func backupsOf(ctx context.Context, a client.Client, own *client.Status, cluster
 			}
 		}
 		if r == nil {
-			r = &client.ServerArchive{ArchiveStatus: client.ArchiveStatus{Unseen: true, Failure: "its servers are away, out of sync, or have no [archive]; see blockrepl status " + v.Name}}
+			r = &client.ServerArchive{ArchiveStatus: client.ArchiveStatus{Unseen: true, Failure: "the volume's servers are away, out of sync, or have no [archive]; see blockrepl status " + v.Name}}
 		}
 		b.ArchiveStatus = r.ArchiveStatus
 		b.Server = r.Server
@@ -174,7 +174,7 @@ func showArchives(c *cli.Context, cluster *client.ClusterStatus, list []volumeBa
 			t.Row(b.name, "no server reports on its backups")
 		case b.Unconfirmed != "":
 			t.Row(b.name, "may lack newer writes", archiveReach(a))
-			t.Line("  ! its newest state cannot be confirmed: " + b.Unconfirmed)
+			t.Line("  ! the volume's newest state cannot be confirmed: " + b.Unconfirmed)
 		default:
 			t.Row(b.name, archiveLag(a), archiveReach(a), archiveSender(&b))
 		}
@@ -217,7 +217,7 @@ func archiveLag(a *client.ArchiveStatus) string {
 	case a.LagRecords > 0:
 		return fmt.Sprintf("%s behind, %s", term.HumanDuration(time.Duration(a.LagSeconds*float64(time.Second))), term.Count(a.LagRecords, "record"))
 	case a.Oldest.IsZero() || a.BehindGap:
-		return "has all records, but needs a new base"
+		return "has all records, but needs a new base (full backup)"
 	case a.Description != nil && (a.Description.Number == 0 || len(a.Description.Snapshots) > 0):
 		return "has all records, but not all options and snapshots"
 	}
@@ -229,7 +229,7 @@ func archiveReach(a *client.ArchiveStatus) string {
 	case a.Unused || a.Unseen || a.LeftOut != "":
 		return ""
 	case a.Oldest.IsZero():
-		return "cannot restore it before the first base (full backup) is there"
+		return "cannot restore the volume before the first base (full backup) is there"
 	}
 	return "back to " + client.FormatTime(a.Oldest)
 }

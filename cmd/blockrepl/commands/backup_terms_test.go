@@ -157,7 +157,7 @@ func TestPruningSparesWhatARestoredVolumeNeeds(t *testing.T) {
 			}
 		}
 		goOn()
-		o.do("backup restore again --source copy --servers a", 0, "has no base in the archive")
+		o.do("backup restore again --source copy --servers a", 0, "has no base (full backup) in the archive")
 		o.want("again", 0, "monday's")
 
 		o.bucket.SetFaults(archivetest.Faults{}, 2)

@@ -175,7 +175,7 @@ func (n *renewal) choose(ctx context.Context, names []string) error {
 	}
 	if len(st.Certificates) == 0 {
 		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("server %s reports no certificate: it uses no TLS, or its version cannot renew one", st.Server),
-			Next: "upgrade it, or make certificates with `blockrepl cert create` and install them"}
+			Next: "upgrade that server, or make certificates with `blockrepl cert create` and install them"}
 	}
 	n.cluster = st.Cluster
 	all, err := n.admin.LimitedDoors(ctx)
@@ -211,7 +211,7 @@ func (n *renewal) each(ctx context.Context, step func(context.Context, *renewOut
 		if err := step(ctx, o); err != nil {
 			f := asFailure(err)
 			o.Reason = f.Err.Error()
-			o.Next = cmp.Or(f.Next, "see its log, then type: blockrepl cert renew "+o.Server)
+			o.Next = cmp.Or(f.Next, "see that server's log, then type: blockrepl cert renew "+o.Server)
 		}
 	})
 }
@@ -223,7 +223,7 @@ func (n *renewal) collect(ctx context.Context, o *renewOutcome) error {
 	}
 	o.applicant, err = cert.CheckRequest(&q, n.signers, n.cluster, o.Server)
 	if errors.Is(err, cert.ErrOtherCA) {
-		return &term.Failure{Err: fmt.Errorf("the CA in %s did not sign its certificate", n.dir),
+		return &term.Failure{Err: fmt.Errorf("the CA in %s did not sign the server's certificate", n.dir),
 			Next: "name that CA with --dir; to change from it to this one, name its certificate with --old-ca"}
 	}
 	return err

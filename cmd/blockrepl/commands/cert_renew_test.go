@@ -170,7 +170,7 @@ func TestRenewalKeepsClientsAndOutlastsACrash(t *testing.T) {
 	c.await("b", "a")
 	runUntil(t, "the certificates of servers a, b end, the first on", "status", "--admin", c.servers["a"].admin)
 	conn, old := c.open("b")
-	c.do("b", "cert renew --dir "+c.pki, term.ExitError, "renewed until", ": a, b\n", "server c is not renewed", "start it, then type: blockrepl cert renew c")
+	c.do("b", "cert renew --dir "+c.pki, term.ExitError, "renewed until", ": a, b\n", "server c is not renewed", "start the server, then type: blockrepl cert renew c")
 	if !canWrite(t, conn) {
 		t.Error("the renewal disconnected a client")
 	}

@@ -80,7 +80,7 @@ func certRevoke(ctx context.Context, c *cli.Context, a *client.Client) error {
 		}
 		q.OnlyServer = holders[q.Name] == nil && exists(filepath.Join(dir, "ca"))
 		if q.OnlyServer {
-			unknown = term.Usagef("cert revoke: %q is no server or door, and has no certificate in %s%s; if the name is right, add --role client, admin or view",
+			unknown = term.Usagef("cert revoke: %q is no server or door (gateway), and has no certificate in %s%s; if the name is right, add --role client, admin or view",
 				q.Name, dir, term.DidYouMean(q.Name, slices.Sorted(maps.Keys(holders))))
 		}
 	}
@@ -211,7 +211,7 @@ func showRevoked(w io.Writer, r *client.RevokeReport) {
 		}
 	}
 	if len(r.Ignoring) > 0 {
-		fmt.Fprintf(w, "these servers still accept them until you upgrade them: %s\n", strings.Join(r.Ignoring, ", "))
+		fmt.Fprintf(w, "these servers still accept the revoked certificates until you upgrade these servers: %s\n", strings.Join(r.Ignoring, ", "))
 	}
 }
 

@@ -96,7 +96,7 @@ func TestRevocationThatAServerIgnoresExitsWith4(t *testing.T) {
 		}
 		answering(client.RevokeReport{Revocation: client.Revocation{Name: "db1", Role: client.HolderClient}, Ignoring: []string{"old"}})(w, r)
 	})
-	for flag, want := range map[string]string{"--json=false": "until you upgrade them: old", "--json": `"ignoring"`} {
+	for flag, want := range map[string]string{"--json=false": "until you upgrade these servers: old", "--json": `"ignoring"`} {
 		code, out, errs := runHere(t, "cert", "revoke", "db1", "--role", "client", "--dir", t.TempDir(), "--admin", addr, flag)
 		if code != term.ExitUnhealthy || !strings.Contains(out, want) {
 			t.Errorf("%s: exit %d, want %d and %q: %s%s", flag, code, term.ExitUnhealthy, want, out, errs)

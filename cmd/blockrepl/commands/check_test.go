@@ -144,7 +144,7 @@ func TestCheckFindsDamageInKeptRecords(t *testing.T) {
 	cmdtest.TruncateTable(t, data, uuid)
 	checkOf(t, data, "size=1MiB", `volume "vol0": `, `"table" has 1 bytes`, "starts without this volume")
 	cmdtest.CorruptKey(t, data, uuid, 'm', "hard")
-	checkOf(t, data, "size=1MiB", "a volume whose name is damaged, "+uuid, "the sum of \"hard\" does not match", "starts without this volume")
+	checkOf(t, data, "size=1MiB", "a volume whose name is damaged, "+uuid, "the checksum of \"hard\" does not match", "starts without this volume")
 }
 
 // check used to accept another server's data directory, which serve rejects.

@@ -19,7 +19,7 @@ func TestJobsShowProgressObstacleAndMissingServers(t *testing.T) {
 	const want = `SERVER  KIND            VOLUME  STATE    PROGRESS       LEFT  NEXT TRY  OBSTACLE
 a       resync from b   vol0    running  37 % of 2 GiB  1m2s  -         -
 a       save directory  -       waiting  -              -     2s        write: no space; close: no space
-the jobs of server c are missing: it runs an older version, which cannot list jobs; upgrade it
+the jobs of server c are missing: the server runs an older version, which cannot list jobs; upgrade it
 `
 	if got.String() != want {
 		t.Errorf("got\n%s\nwant\n%s", &got, want)

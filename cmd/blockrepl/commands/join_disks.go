@@ -47,7 +47,7 @@ func formerUse(d *disks.Candidate, joined *client.JoinReport) string {
 	case d.Server == "":
 		return ""
 	case d.Cluster == joined.Cluster && d.Server == joined.Server:
-		return "; it was a disk of this server, and its images will be found again"
+		return "; this was a disk of this server, and its images will be found again"
 	}
 	return fmt.Sprintf("; it is a disk of server %q in cluster %q; to take it over with its images: touch %s", d.Server, d.Cluster, units.ShellWord(d.AdoptFile()))
 }

@@ -112,7 +112,7 @@ func (r *removeReport) print(w io.Writer) {
 		fmt.Fprintf(w, "its image is still there: %s\n", r.Image)
 	}
 	if r.ImageOnDisk != "" {
-		fmt.Fprintf(w, "that is a link; the space is taken by %s\n", r.ImageOnDisk)
+		fmt.Fprintf(w, "the image's path is a link; the space is taken by %s\n", r.ImageOnDisk)
 	}
 }
 
@@ -219,7 +219,7 @@ func refuseActive(data string, log *datadir.NamedLog) error {
 	for _, e := range list {
 		if e.UUID == log.Log.Volume() && !e.IsRemoved() {
 			return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("journal remove: refused: the server has the volume %q", log.Name),
-				Next: "start it, then: blockrepl volume remove " + log.Name}
+				Next: "start the server, then: blockrepl volume remove " + log.Name}
 		}
 	}
 	return nil

@@ -172,7 +172,7 @@ func (r *bugReport) askServer(c *cli.Context) (p serverPlaces, err error) {
 	w, err := targetOf(c)
 	if err != nil {
 		// Omit err, because it may quote the configuration file.
-		return p, errors.New("its address cannot be read from the options and the configuration")
+		return p, errors.New("the server's address cannot be read from the options and the configuration")
 	}
 	a, err := newAdmin(c)
 	if err != nil {

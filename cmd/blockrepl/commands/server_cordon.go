@@ -160,8 +160,8 @@ func (o *cordonOutcome) awaitMasters(ctx context.Context, a *client.Client, st *
 	const poll = 200 * time.Millisecond
 	for o.findMasters(st); wait && len(o.Leaving) > 0; o.findMasters(st) {
 		if !clock.Sleep(ctx, poll) {
-			return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("the masters of %s have not left yet", someOf(o.Leaving)),
-				Next: "repeat the command to wait longer; `blockrepl status` shows what holds them up"}
+			return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("the masters of %s have not left the cordoned server yet", someOf(o.Leaving)),
+				Next: "repeat the command to wait longer; `blockrepl status` shows what holds the masters up"}
 		}
 		if now, err := a.ClusterStatus(ctx, ""); err == nil {
 			*st = now

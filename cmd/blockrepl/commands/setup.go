@@ -247,6 +247,6 @@ func (p *plan) printClientNote(w io.Writer, h planHost) {
 	}
 	fmt.Fprintln(w, "note: it admits root and "+group)
 	if !h.Door {
-		fmt.Fprintf(w, "note: another host needs a door (`blockrepl server invite`, then `blockrepl join --door`); if it cannot run one, add %q to nbd in the configuration\n", h.At("10809"))
+		fmt.Fprintf(w, "note: another host needs a door (a gateway: `blockrepl server invite`, then `blockrepl join --door`); if it cannot run one, add %q to nbd in the configuration\n", h.At("10809"))
 	}
 }

@@ -190,9 +190,9 @@ func printChange(c *cli.Context, w io.Writer, volume string, q *client.BookmarkR
 	case q.Existing && q.Hold:
 		fmt.Fprintln(w, "held")
 	case q.Existing && r.Bookmark.LeftSeconds == 1:
-		fmt.Fprintln(w, "released\nit has expired, so it goes with its release")
+		fmt.Fprintln(w, "released\nthe snapshot has expired, so the release removes it")
 	case q.Existing && r.Bookmark.Schedule != "":
-		fmt.Fprintf(w, "released\nthe schedule %s removes it in its turn, which may be at once\n", r.Bookmark.Schedule)
+		fmt.Fprintf(w, "released\nthe schedule %s removes the snapshot in its turn, which may be at once\n", r.Bookmark.Schedule)
 	case q.Existing:
 		fmt.Fprintln(w, "released")
 	case q.Remove:

@@ -49,7 +49,7 @@ func standbyFact(s *client.StandbyStatus) string {
 	if s == nil || s.State == client.StandbySuperseded {
 		return ""
 	}
-	has := "its first copy is not complete"
+	has := "the standby's first copy is not complete"
 	if !s.Time.IsZero() {
 		has = "it has the state of " + client.FormatTime(s.Time)
 	}
@@ -106,7 +106,7 @@ func (s *statusResponse) standbyTable() []string {
 		}
 	}
 	if n := len(list) - len(shown); n > 0 {
-		t.Line(fmt.Sprintf("and %d more, which lag no further; to list them: blockrepl status --all", n))
+		t.Line(fmt.Sprintf("and %d more, which lag no further than those shown; to list them: blockrepl status --all", n))
 	}
 	return t.Lines()
 }

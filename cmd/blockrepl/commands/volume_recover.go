@@ -89,7 +89,7 @@ func recoverAll(c *cli.Context, a *client.Client, q client.RecoverRequest) (err 
 		var failure error = &client.CommandError{Code: client.CodeRefused, Text: fmt.Sprintf("%s is %s, and a server still has it, so --all leaves it alone", v.Name, v.State), Next: "blockrepl status " + v.Name}
 		_, silent := errors.AsType[*client.NoAnswerError](last)
 		if silent {
-			failure = errors.New("it was not tried, since the server does not answer")
+			failure = errors.New("the recovery was not tried, since the server does not answer")
 		} else if v.State == client.StateUnreachable {
 			q.Volume = v.Name
 			r, failure = askOnce(c, a.Recover, q)

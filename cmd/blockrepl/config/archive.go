@@ -47,7 +47,7 @@ func (c *Config) checkArchive(p *problems) {
 		p.addf("archive: bases %s: want 1m or more", a.Bases)
 	}
 	if a.Keep < 0 || a.Keep > 0 && a.Keep < a.Bases {
-		p.addf("archive: keep %s: want 0, which keeps everything, or at least %s, the time between two bases", a.Keep, a.Bases)
+		p.addf("archive: keep %s: want 0, which keeps everything, or at least %s, the time between two bases (full backups)", a.Keep, a.Bases)
 	}
 	if a.KeepBases < 1 {
 		p.addf("archive: keep_bases %d: want 1 or more", a.KeepBases)

@@ -53,7 +53,7 @@ func findPeerIdentity(s *checker, p *problems) {
 		return
 	}
 	chain := c.Chain
-	advice := fmt.Sprintf("no other server accepts it. It must name URI:%s and DNS:%s, and be signed by a CA in %s; `blockrepl cert create` makes one",
+	advice := fmt.Sprintf("no other server accepts the certificate. It must name URI:%s and DNS:%s, and be signed by a CA in %s; `blockrepl cert create` makes one",
 		cert.IdentityURI(s.Cluster, client.HolderServer, s.ID), s.ID, c.CAFile)
 	leaf := chain[0]
 	id, err := cert.VerifyDaemon(chain, c.Roots(), s.Cluster, time.Now())

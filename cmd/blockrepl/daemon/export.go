@@ -312,7 +312,7 @@ func (e *exports) locateElsewhere(ctx context.Context, name string, id record.Vo
 		return l, err
 	}
 	l.Copies = slices.DeleteFunc(l.Copies, func(id record.ServerID) bool { return id == e.server.ID() })
-	why := "it has not been created yet"
+	why := "the volume has not been created yet"
 	for _, id := range l.Copies {
 		if err := e.CheckTunnel(id); err != nil {
 			why = fmt.Sprintf("server %s: %v", id, err)

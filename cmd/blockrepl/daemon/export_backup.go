@@ -128,7 +128,7 @@ func (e *exports) admitToBackups(ctx context.Context, c *nbd.Client) error {
 		return err
 	}
 	if e.outside != nil {
-		return fmt.Errorf("%w: a limited door opens no backups; use a server or a full door", nbd.ErrNotPermitted)
+		return fmt.Errorf("%w: a limited door opens no backups, because it is a gateway for some volumes only; use a server or a full door (one that was invited without --volumes)", nbd.ErrNotPermitted)
 	}
 	if !e.admission.readsAll(c.TLSName) {
 		return fmt.Errorf("%w: only a client that may read all volumes may open backups", nbd.ErrNotPermitted)
@@ -137,7 +137,7 @@ func (e *exports) admitToBackups(ctx context.Context, c *nbd.Client) error {
 }
 
 func (e *exports) backupInfo(want *exportName, disk *browse.Disk) nbd.Info {
-	about := fmt.Sprintf("backup of %s as it was at %s (number %d), %s", want.Volume, client.FormatTime(disk.Time), disk.Number, e.about)
+	about := fmt.Sprintf("backup of %s as it was at %s (record number %d), %s", want.Volume, client.FormatTime(disk.Time), disk.Number, e.about)
 	if remarks := strings.Join(disk.Remarks, "; "); remarks != "" {
 		about += "; " + strings.ToValidUTF8(remarks[:min(len(remarks), remarksMax)], "")
 	}

@@ -49,7 +49,7 @@ func parseExportName(s string) (exportName, error) {
 		return n, fmt.Errorf("export name %q: backup goes only with at=, client=, readonly and reconnects", s)
 	}
 	if n.At != "" && (n.Stale || n.Takeover) {
-		return n, fmt.Errorf("export name %q: at= is a look back, which needs neither stale=ok nor takeover", s)
+		return n, fmt.Errorf("export name %q: at= opens an earlier state, which needs neither stale=ok nor takeover", s)
 	}
 	if n.Queues > 0 && n.Token == 0 {
 		return n, fmt.Errorf("export name %q: queues= needs token=", s)

@@ -151,7 +151,7 @@ func (r *reloader) checkInvite(q *client.InviteRequest) error {
 		return err
 	}
 	if of, err := cert.VerifyDaemon(chain, r.keys.links.Roots(), cfg.Cluster, time.Now()); err != nil {
-		return fmt.Errorf("the servers would not accept the new one: %w; name the directory with the cluster's own CA, --dir", err)
+		return fmt.Errorf("the servers would not accept the new server: %w; name the directory with the cluster's own CA, --dir", err)
 	} else if of != q.Server {
 		return fmt.Errorf("the new server's certificate is that of server %s", of)
 	}

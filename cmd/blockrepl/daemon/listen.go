@@ -61,7 +61,7 @@ func (l *listeners) take(f *os.File) error {
 		return nil
 	case "admin", "metrics":
 		if len(l.of(service)) > 0 { // never serve NBD on a socket meant for the operator
-			return fmt.Errorf("two are named %q, but there can be only one", service)
+			return fmt.Errorf("two sockets from systemd are named %q, but there can be only one", service)
 		}
 	default:
 		service = "nbd"

@@ -57,7 +57,7 @@ func (m *backend) find(r *door.Request) (*volume.Volume, volume.ClientInfo, erro
 	case r.Import && v != nil && !strings.HasSuffix(v.Name(), client.PartialSuffix):
 		return nil, info, fmt.Errorf("%w: volume %s is no unfinished import", nbd.ErrNotPermitted, v.Name())
 	case !r.Via.IsZero() && !r.Import && tls.Mode == "require" && (!r.TLS || tls.CA != "" && r.TLSName == ""):
-		return nil, info, fmt.Errorf("%w: server %s requires TLS of its clients, through a door too", nbd.ErrNotPermitted, m.server.ID())
+		return nil, info, fmt.Errorf("%w: server %s requires TLS of its clients, through a door (gateway) too", nbd.ErrNotPermitted, m.server.ID())
 	case !ok || v == nil || !v.State().HasCopy || m.server.Lifecycle().IsStale(v):
 		return nil, info, fmt.Errorf("%w: %q", nbd.ErrUnknownExport, want.Volume)
 	case info.Resumed && info.ReadOnly != want.ReadOnly:

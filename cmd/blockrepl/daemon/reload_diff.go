@@ -77,7 +77,7 @@ func backupsDeletedBy(was, next *config.Archive) string {
 	if next.URL == "" || next.URL != was.URL || next.Keep == 0 || !keepsLess {
 		return ""
 	}
-	return fmt.Sprintf("the archive keeps less than before: the server deletes the backups that are older than %s, except the newest %d bases of each volume", next.Keep, next.KeepBases)
+	return fmt.Sprintf("the archive keeps less than before: the server deletes the backups that are older than %s, except the newest %d bases (full backups) of each volume", next.Keep, next.KeepBases)
 }
 
 // volumeState returns a volume's status, or nil if the server has no such volume.

@@ -111,7 +111,7 @@ func (n *renewals) forwardStep(path string) func(*http.Request, []byte) (any, er
 			answer, err = n.post(ctx, to, path, body)
 		}
 		if _, old := errors.AsType[*relay.UnsupportedError](err); old {
-			err = &client.CommandError{Text: "its version cannot renew a certificate", Next: "upgrade it, then type: blockrepl cert renew " + to.String()}
+			err = &client.CommandError{Text: "the server's version cannot renew a certificate", Next: "upgrade it, then type: blockrepl cert renew " + to.String()}
 		}
 		if err == nil && path == requestPath {
 			err = n.checkApplicant(ctx, answer)
@@ -190,10 +190,10 @@ func unreached(to record.ServerID, err error) error {
 		return err
 	}
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" || errors.Is(err, context.DeadlineExceeded) {
-		return &client.CommandError{Text: "it does not answer", Next: "start it, then type: blockrepl cert renew " + to.String()}
+		return &client.CommandError{Text: "it does not answer", Next: "start the server, then type: blockrepl cert renew " + to.String()}
 	}
-	return &client.CommandError{Text: fmt.Sprintf("it has no link, and accepts no renewal without one: %v", err),
-		Next: fmt.Sprintf("make its certificate with `blockrepl cert create --for-server %s=HOST`, install that on its host, and reload it", to)}
+	return &client.CommandError{Text: fmt.Sprintf("the server has no link, and accepts no renewal without one: %v", err),
+		Next: fmt.Sprintf("make the server's certificate with `blockrepl cert create --for-server %s=HOST`, install that on its host, and reload it", to)}
 }
 
 // dial opens a TLS connection for a renewal to the first address at which the server answers with a valid certificate.

@@ -87,7 +87,7 @@ func (p *plugin) createMissing(ctx context.Context, name string, w *createOption
 	v, err := p.find(ctx, name)
 	switch {
 	case err == nil && q.SizeBytes > v.SizeBytes:
-		return fmt.Errorf("it exists with %s; to enlarge it: blockrepl volume resize %s %s", units.Exact(v.SizeBytes), v.Name, units.Exact(q.SizeBytes))
+		return fmt.Errorf("the volume exists with %s; to enlarge it: blockrepl volume resize %s %s", units.Exact(v.SizeBytes), v.Name, units.Exact(q.SizeBytes))
 	case !errors.Is(err, errNoVolume):
 		return err
 	case q.SizeBytes == 0:

@@ -26,7 +26,7 @@ func (p *plugin) checkNotHidden(ctx context.Context, copies int) error {
 		}
 	}
 	if len(silent) >= copies {
-		return fmt.Errorf("it may exist on servers that do not answer; start or retire these: %s", strings.Join(silent, ", "))
+		return fmt.Errorf("the volume may exist on servers that do not answer; start or retire these: %s", strings.Join(silent, ", "))
 	}
 	return err
 }

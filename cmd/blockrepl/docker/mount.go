@@ -19,7 +19,7 @@ import (
 // sweepEvery is the interval at which the plugin reconnects devices, grows file systems and retries releases.
 const sweepEvery = 2 * time.Second
 
-var errLost = errors.New("it was released or rolled back while this host had it mounted; restart this host")
+var errLost = errors.New("the volume was released or rolled back while this host had it mounted; restart this host")
 
 // Mount mounts a volume for a container. It waits for unreachable servers and for a host that is releasing the volume,
 // until the caller hangs up or mountWait has passed.
@@ -85,7 +85,7 @@ func (p *plugin) own(ctx context.Context, s *slot, name string, rec *record) (*r
 		return rec, err
 	}
 	if isMounted(p.state.mountPoint(name)) {
-		return rec, fmt.Errorf("its device was detached while in use; stop its containers, and type: umount %s", p.state.mountPoint(name))
+		return rec, fmt.Errorf("the volume's device was detached while in use; stop its containers, and type: umount %s", p.state.mountPoint(name))
 	}
 	s.stopAttacher()
 	v, err := p.reach(ctx, name)

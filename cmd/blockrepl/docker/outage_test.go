@@ -199,7 +199,7 @@ func TestHostKeepsItsVolumeWhenAnotherHasTheSameName(t *testing.T) {
 		t.Errorf("got %+v, %v, want the volume that the host has seen", v, err)
 	}
 	_, err := named(list, "data", "")
-	wantError(t, err, "two volumes have its name")
+	wantError(t, err, "two volumes have this name")
 }
 
 // meddler is a transport that calls before ahead of each request.

@@ -46,15 +46,15 @@ const (
 )
 
 var (
-	errForeign = errors.New("it was not created by the plugin, or its file " + ownerFile + " was changed; copy its data to a new volume")
-	errHeld    = errors.New("another client is writing to it; see: blockrepl status")
+	errForeign = errors.New("the volume was not created by the plugin, or its file " + ownerFile + " was changed; copy its data to a new volume")
+	errHeld    = errors.New("another client is writing to the volume; see: blockrepl status")
 )
 
 // ownedError reports that another mount owns the volume.
 type ownedError struct{ name, by string }
 
 func (e *ownedError) Error() string {
-	return fmt.Sprintf("it is mounted by %s; stop its containers there, or if that host is dead, type: blockrepl docker release %s", e.by, e.name)
+	return fmt.Sprintf("the volume is mounted by %s; stop its containers there, or if that host is dead, type: blockrepl docker release %s", e.by, e.name)
 }
 
 func encodeSector(text string) []byte {
@@ -133,7 +133,7 @@ func (t target) take(ctx context.Context, host string) (string, error) {
 			return name, err
 		}
 	}
-	return "", fmt.Errorf("it was taken from this host %d times; clone it", namesMax)
+	return "", fmt.Errorf("the volume was taken from this host %d times; clone it", namesMax)
 }
 
 // free clears the volume's owner sector if host is the owner.

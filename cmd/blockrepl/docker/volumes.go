@@ -69,7 +69,7 @@ func named(list []client.VolumeLine, name, uuid string) (client.VolumeLine, erro
 	}
 	switch {
 	case twice:
-		return client.VolumeLine{}, awayError{fmt.Errorf("two volumes have its name; see: blockrepl status %s", Prefix+name)}
+		return client.VolumeLine{}, awayError{fmt.Errorf("two volumes have this name; see: blockrepl status %s", Prefix+name)}
 	case found < 0:
 		return client.VolumeLine{}, errNoVolume
 	}
@@ -147,7 +147,7 @@ func (p *plugin) reach(ctx context.Context, name string) (client.VolumeLine, err
 }
 
 func noCopy(name string) error {
-	return awayError{fmt.Errorf("no copy of it can be reached; see: blockrepl status %s", Prefix+name)}
+	return awayError{fmt.Errorf("no copy of the volume can be reached; see: blockrepl status %s", Prefix+name)}
 }
 
 // whyMissing explains why a volume cannot be found under its name. If it was removed or renamed, whyMissing forgets
@@ -157,7 +157,7 @@ func (p *plugin) whyMissing(ctx context.Context, list []client.VolumeLine, name,
 		switch at, err := p.Admin.Presence(ctx, Prefix+name, uuid); {
 		case err == nil && at.Gone:
 		case err == nil && len(at.Silent) > 0:
-			return awayError{fmt.Errorf("it may be on servers that do not answer; start or retire these: %s", strings.Join(at.Silent, ", "))}
+			return awayError{fmt.Errorf("the volume may be on servers that do not answer; start or retire these: %s", strings.Join(at.Silent, ", "))}
 		default:
 			return noCopy(name)
 		}

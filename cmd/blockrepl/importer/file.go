@@ -96,7 +96,7 @@ func (from *From) isImage(head, tail []byte, regular bool) (bool, error) {
 	case from.Format != "" || c.Image && guess:
 		return true, nil
 	case c.Image:
-		return false, refused("if it is a guest's raw disk, add --format raw; if it is an image, name its format, such as --format qcow2",
+		return false, refused("if the file is a guest's raw disk, add --format raw; if it is an image, name its format, such as --format qcow2",
 			"%s should be a raw disk, but begins like %s", from.Name, c.Is)
 	case contained:
 		return false, refused(c.Next+", and import the result; "+asTheyAre, "%s is %s", from.Name, c.Is)
@@ -108,7 +108,7 @@ func (from *From) isImage(head, tail []byte, regular bool) (bool, error) {
 		}
 	}
 	if kind := namedKind(from.Name); guess && kind != "" {
-		return false, refused("copy or download it again; if it really is a raw disk, add --format raw",
+		return false, refused("copy or download the file again; if it really is a raw disk, add --format raw",
 			"%s is named like %s, but its content is something else, or a part of it is missing", from.Name, kind)
 	}
 	return false, checkNotText(from.Name, head)

@@ -79,7 +79,7 @@ func (s *Source) useFile(ctx context.Context, name string) (*hostFile, error) {
 }
 
 func errInUse(name, how string) error {
-	return refused("unmount it, stop its virtual machine or let its download finish; or import a snapshot of it",
+	return refused("unmount the source, stop its virtual machine or let its download finish; or import a snapshot of it",
 		"%s is in use (%s), so a copy of it would be inconsistent", name, how)
 }
 
@@ -89,7 +89,7 @@ func (f *hostFile) writer(ctx context.Context) string {
 		return "QEMU has it open for writing"
 	}
 	if loop := f.writableLoop(); loop != "" {
-		return "it is attached to the loop device " + loop
+		return "the file is attached to the loop device " + loop
 	}
 	// Check several times, because a process that is just exiting or starting another program may hold a descriptor for
 	// a moment longer.

@@ -55,7 +55,7 @@ func namesDataFile(head []byte) bool {
 }
 
 func errExternal(name, other string) error {
-	return refused("if it is a guest's raw disk, add --format raw; if it is an image, and you trust it to read files of this host, add --external-files",
+	return refused("if the file is a guest's raw disk, add --format raw; if it is an image, and you trust it to read files of this host, add --external-files",
 		"%s looks like an image that takes data from %s", name, other)
 }
 

@@ -149,7 +149,7 @@ func (s *Source) incomplete(next, format string, args ...any) error {
 		s.Warnings = append(s.Warnings, fmt.Sprintf(format, args...))
 		return nil
 	}
-	return refused(next+"to import it as it is, add --accept-incomplete", format, args...)
+	return refused(next+"to import the disk as it is, add --accept-incomplete", format, args...)
 }
 
 func errEmpty(name string) error { return errors.New(name + " is empty") }

@@ -55,7 +55,7 @@ func (s *Source) openStream(ctx context.Context, in io.Reader) (head []byte, err
 // checkRawStream refuses a pipe or NBD export that holds a disk image or another container instead of a raw disk,
 // because the import converts only files.
 func (s *Source) checkRawStream(from From, head []byte) error {
-	const viaFile = "save it in a file, and import that"
+	const viaFile = "save the stream in a file, and import that"
 	switch c, contained := container.Recognize(from.Name, head); {
 	case from.Format == Raw:
 		return nil

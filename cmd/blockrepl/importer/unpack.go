@@ -159,7 +159,7 @@ func (s *Source) spool(from From) (*hostFile, error) {
 		}
 		size += int64(n)
 		if size > units.VolumeMax {
-			return nil, fmt.Errorf("it is larger than the largest volume, %s", units.Exact(units.VolumeMax))
+			return nil, fmt.Errorf("the source is larger than the largest volume, %s", units.Exact(units.VolumeMax))
 		}
 		if from.Unpacking != nil {
 			from.Unpacking(s.packed.doneBytes.Load(), s.packed.totalBytes)

@@ -153,7 +153,7 @@ func (s *Source) checkVHD(f *hostFile) error {
 	size := binary.BigEndian.Uint64(footer[sizeAt:])
 	switch kind := binary.BigEndian.Uint32(footer[typeAt:]); {
 	case kind == differencing: // QEMU would read zeroes in place of the parent's blocks
-		return s.incomplete("merge it with its parent (Merge-VHD, or vhd-util coalesce), and import the result; or, ",
+		return s.incomplete("merge the file with its parent (Merge-VHD, or vhd-util coalesce), and import the result; or, ",
 			"%s is a differencing VHD, which holds only the blocks that have changed since a snapshot", s.nameOf(f))
 	case kind == fixed && size > uint64(f.sizeBytes-sectorBytes):
 		return s.incomplete(copyAgain, "%s is cut short: it has %d bytes, but its footer names %d", s.nameOf(f), f.sizeBytes, size)

@@ -185,7 +185,7 @@ func (c *Cluster) dial(ctx context.Context, to record.ServerID, q *question) (ne
 		case client.HolderOf(s.PeerCertificates[0]).Name != to.String():
 			err = fmt.Errorf("another server answers at %s", addr)
 		case s.NegotiatedProtocol != cert.DoorProtocol:
-			err = errors.New("its version serves no limited doors: upgrade it")
+			err = errors.New("the server's version serves no limited doors (gateways for some volumes only): upgrade it")
 		default:
 			if err = c.o.Check(s.PeerCertificates[0]); err == nil {
 				err = send(conn, q) // does not block, because q fits into the socket's buffer

@@ -20,7 +20,7 @@ const (
 	restartEvery = 10 * time.Minute
 )
 
-var errRestarts = errors.New("the door has restarted too often to pass the volume's limits again")
+var errRestarts = errors.New("the door (gateway) has restarted too often to pass the volume's limits again")
 
 // restarts limits how often one door may have its volumes' rate limits lifted for a restart. It is safe for concurrent
 // use.

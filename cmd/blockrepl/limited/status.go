@@ -16,7 +16,7 @@ func visible(all client.ClusterStatus, limit cert.Limit) *client.ClusterStatus {
 			continue
 		}
 		if v.Next != "" {
-			v.Next = "at a server, not at this door: " + v.Next
+			v.Next = "at a server, not at this door (gateway): " + v.Next
 		}
 		out.ClusterVolumes = append(out.ClusterVolumes, v)
 	}

@@ -47,7 +47,7 @@ const (
 	noCookie      = ^uint32(0)
 )
 
-var errClosed = errors.New("its socket is closed, or not on this host")
+var errClosed = errors.New("the client's socket is closed, or not on this host")
 
 // ownerOf returns the owner of conn's other end.
 func ownerOf(conn *net.TCPConn) (owner, error) {

@@ -59,7 +59,7 @@ func (a *agent) join(ctx context.Context) (*node, error) {
 	}
 	next.Node, next.Place, next.Servers = a.node, n.place(), servers.present()
 	tags, err := n.tags()
-	a.report("the tags stay as they were", err)
+	a.report("the node's tags cannot be used, so the tags stay as they were", err)
 	if err == nil {
 		next.Tags = tags
 	}

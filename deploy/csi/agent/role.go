@@ -26,7 +26,7 @@ func (a *agent) followRole(ctx context.Context, stores bool) error {
 		s.Drained = false
 		return a.saveState()
 	case stores && s.Door:
-		a.log.Info("this node is to hold copies, so its door restarts as a server")
+		a.log.Info("this node is to hold copies, so its door (gateway) restarts as a server")
 		return a.restartAs(false)
 	case !stores && !s.Door:
 		return a.drain(ctx)
@@ -52,7 +52,7 @@ func (a *agent) drain(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	a.log.Info("the server holds nothing, and restarts as a door")
+	a.log.Info("the server holds nothing, and restarts as a door (a gateway without copies)")
 	return a.restartAs(true)
 }
 

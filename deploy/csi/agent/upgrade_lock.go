@@ -167,7 +167,7 @@ func hasLeft(s *client.ClusterStatus) error {
 	err := holdsNothing(s)
 	switch {
 	case err == nil:
-		return errors.New("the server is about to become a door")
+		return errors.New("the server is about to become a door (a gateway without copies)")
 	case errors.Is(err, errKeepsRemoved): // the server cannot become a door, so it still counts as a voter
 		if running, voters := countVoters(s); running-1 <= voters/2 {
 			return errors.New("the cluster would lose its majority; retire the servers that are gone: blockrepl server retire ID")

@@ -49,7 +49,7 @@ await 60 is "" cordoned
 
 say "the only copy"
 only=$(master single)
-held "$only" "it has the last copy in sync of volume $(volume single)"
+held "$only" "the node has the last copy in sync of volume $(volume single)"
 kubectl delete pvc single >/dev/null
 timed "the drain, once the volume is deleted" drain "$only" 5m
 kubectl uncordon "$only" >/dev/null

@@ -385,7 +385,7 @@ func Decode(b []byte) (ClientMap, error) {
 		return t, fmt.Errorf("attachment table: %w", err)
 	}
 	if !t.Fits() || t.Size < 0 {
-		return t, fmt.Errorf("attachment table of %d entries in %d bytes, size %d", len(t.Entries), t.size(), t.Size)
+		return t, fmt.Errorf("the list of attached clients is out of bounds: attachment table of %d entries in %d bytes, size %d", len(t.Entries), t.size(), t.Size)
 	}
 	slices.SortFunc(t.Entries, func(a, b Entry) int { return cmp.Compare(a.Identity, b.Identity) })
 	return t, nil

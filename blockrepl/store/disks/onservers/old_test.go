@@ -191,7 +191,7 @@ func TestFormerCopyNeitherExpiresNorMakesSpaceWhileBlocksAreLost(t *testing.T) {
 		l.findRot()
 		l.drives[disk].Fill(0)
 		l.Servers[0].Lifecycle().Expire(t.Context(), lifecycle.RemovedKept)
-		l.names("is kept, since it may have blocks that are damaged on b")
+		l.names("is kept, since the image may have blocks that are damaged on b")
 		if _, err := l.Operator(0).Remove(t.Context(), "v~"+l.status(1, "v").UUID[:8], client.RemoveRequest{}); err == nil || !strings.Contains(err.Error(), "--accept-loss") {
 			t.Errorf("volume remove: %v", err)
 		}
