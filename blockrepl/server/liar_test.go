@@ -60,7 +60,7 @@ func TestLyingServerIsDisconnectedWithTheReason(t *testing.T) {
 			rec.Volume = record.VolumeID(bytes.Repeat([]byte{0x66}, 16))
 			return &wire.Append{Epoch: v.State().Epoch, Records: []*record.Record{next(v, rec)}}
 		}},
-		{"a record of an epoch that is to come", master, "is followed here", func(v *volume.Volume) wire.Message {
+		{"a record of an epoch that is to come", master, "but this server follows epoch", func(v *volume.Volume) wire.Message {
 			e := v.State().Epoch
 			rec := record.NewWrite(0, []byte("a lie"))
 			rec.Volume = v.UUID()

@@ -77,7 +77,7 @@ func TestLateMemberReceivesAConfiguredVolume(t *testing.T) {
 				section := c.Change
 				c.Change = func(o *Options) {
 					section(o)
-					countLines(o, "c", "counts on this one", &reported)
+					countLines(o, "c", "counts on this server", &reported)
 				}
 				c.Start(0, 1)
 				c.AwaitHealthy(0, 1)

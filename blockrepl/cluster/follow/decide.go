@@ -40,7 +40,7 @@ type facts struct {
 	wall     time.Time
 }
 
-const unansweredText = "the server does not answer, or has a link without TLS"
+const unansweredText = "that server does not answer, or has a link without TLS"
 
 type action uint8
 

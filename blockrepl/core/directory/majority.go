@@ -35,7 +35,7 @@ func (e *NoMajorityError) Error() string {
 
 // Reason says why a server that lacks the majority may have missed changes.
 func (e *NoMajorityError) Reason() string {
-	return fmt.Sprintf("that server reaches the directory (the list of volumes and servers) of only %d of the cluster's %d servers%s", e.Voters-len(e.Missing), e.Voters, e.unmergedNote())
+	return fmt.Sprintf("the server reaches the directory (the list of volumes and servers) of only %d of the cluster's %d servers%s", e.Voters-len(e.Missing), e.Voters, e.unmergedNote())
 }
 
 // Next says which servers to start.

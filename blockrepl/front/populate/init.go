@@ -74,7 +74,7 @@ func planInit(ctx context.Context, v *volume.Volume, q client.InitRequest) (clie
 // checkNoJob refuses an init of a volume that holds a clone or an unfinished restore.
 func checkNoJob(v *volume.Volume, table writerGenerations) error {
 	if owner := table.owner(); isClone(v, table) || owner != nil && (owner.Kind != kindRestore || !owner.Done) {
-		return refuseOverwrite("the volume holds a clone or an unfinished restore")
+		return refuseOverwrite("holds a clone or an unfinished restore")
 	}
 	return nil
 }
@@ -211,7 +211,7 @@ func beginLoad(ctx context.Context, v *volume.Volume, table writerGenerations) e
 		return err
 	}
 	if !maps.Equal(now, table) {
-		return refuseOverwrite("another command or a client has just attached to the volume")
+		return refuseOverwrite("another command or a client has just attached to it")
 	}
 	precondition.Unused = true
 	return v.CommitChecked(ctx, writers.BeginLoad(), &precondition)

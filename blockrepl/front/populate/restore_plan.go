@@ -93,7 +93,7 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 			e = plan.from
 		}
 	} else if ok && w.snapshot != "" && errors.Is(err, archive.ErrMissing) {
-		err = fmt.Errorf("%w; the volume that this standby was activated from has a snapshot of that name: --source %.8s@%s", err, origin.Volume, origin.Snapshot)
+		err = fmt.Errorf("%w; the volume was activated as a standby, and its source has a snapshot of that name: --source %.8s@%s", err, origin.Volume, origin.Snapshot)
 	} else if from := answer.Content.Origin.Volume; answer.Content.Cause == terms.Recovered && c.Entry(from) != nil && errors.Is(err, archive.ErrNoBase) {
 		err = fmt.Errorf("%w; the volume was recovered from an image of %.8s, whose backups may be older than that image: --source %.8[2]s", err, from)
 	}

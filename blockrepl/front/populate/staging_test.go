@@ -106,7 +106,7 @@ func TestInitSparesACloneWhateverItHolds(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "disk")
 		c.Must(nil, os.WriteFile(file, want[:4096], 0o600))
 		_, err := c.Operator(0).Init(t.Context(), "test", client.InitRequest{Content: client.InitCopy, From: file})
-		wantRefusal(c, err, "the volume holds a clone")
+		wantRefusal(c, err, "and holds a clone")
 	})
 }
 

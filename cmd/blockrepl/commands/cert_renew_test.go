@@ -195,7 +195,7 @@ func TestRenewalKeepsClientsAndOutlastsACrash(t *testing.T) {
 		t.Error("the renewal outranks a certificate that was installed later")
 	}
 	c.do("a", "cert renew d --dir "+c.pki, term.ExitUsage, `no server "d"`)
-	c.do("a", "cert renew a --dir "+cmdtest.PKI(t, "lab"), term.ExitError, "did not sign its certificate")
+	c.do("a", "cert renew a --dir "+cmdtest.PKI(t, "lab"), term.ExitError, "did not sign the server's certificate")
 }
 
 func TestExpiredCertificatesAreShownAndRenewedWithoutLinks(t *testing.T) {

@@ -182,7 +182,7 @@ func showScrub(w io.Writer, r *client.VerifyReport, q client.VerifyRequest) {
 		case c.Skipped != "":
 			fmt.Fprintf(w, "  %s: would not be checked: %s\n", c.Server, c.Skipped)
 		case c.Server == q.Accept:
-			fmt.Fprintf(w, "  %s: the changes that were made directly to this server's image, outside blockrepl, would be written to all copies\n", c.Server)
+			fmt.Fprintf(w, "  %s: the changes that were made directly to its image, outside blockrepl, would be written to all copies\n", c.Server)
 		case c.Server == q.From:
 			fmt.Fprintf(w, "  %s: would win where there is no majority for one version of a block\n", c.Server)
 		default:
