@@ -83,8 +83,9 @@ type snapshots struct {
 	Overlaps map[record.Seq]overlap `json:"overlaps,omitempty"`
 }
 
-// take adds snapshot b, and replaces an unheld snapshot of the same name. It returns the snapshot that it evicted if
-// the list grew beyond snapshotsMax. taken is false if b comes from a replayed record.
+// take adds snapshot b, and replaces any snapshot of the same name. If that one is held, it stays and b is not added,
+// unless b starts a rollback. take returns the snapshot that it evicted if the list grew beyond snapshotsMax. taken is
+// false if b comes from a replayed record.
 func (s *snapshots) take(b Snapshot) (gone []Snapshot, taken bool) {
 	if b.Seq <= s.Passed {
 		return nil, false

@@ -42,7 +42,7 @@ const (
 // allocation tracks whether an image file has holes, was preallocated by the operator, or was filled by clients'
 // writes.
 type allocation struct {
-	by, stored atomic.Int32 // each a allocatedBy: the current one, and the one in the extended attribute
+	by, stored atomic.Int32 // each an allocatedBy: the current one, and the one in the extended attribute
 
 	// left is how many bytes of the file were unallocated at the last call of observe, and changed is how many bytes
 	// the image had changed by then. Image.changing guards both.

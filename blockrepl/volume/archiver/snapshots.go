@@ -209,10 +209,10 @@ func (a *Archiver) copySnapshot(ctx context.Context, c archive.SnapshotCopy) err
 	return a.archive().CopySnapshot(ctx, c)
 }
 
-func (a *Archiver) setCopiesSnapshot(makingBase bool) {
+func (a *Archiver) setCopiesSnapshot(copies bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.copiesSnapshot = makingBase
+	a.copiesSnapshot = copies
 }
 
 // collectSnapshot records the outcome of the background copy of a snapshot's base, if that copy has ended.

@@ -95,8 +95,8 @@ func (d *Drive) Crashable() *Drive {
 	return d
 }
 
-// CutPower simulates a power cut, which keep percent of the unsynced data survive. Files that were open no longer reach
-// the drive.
+// CutPower simulates a power cut. keep is the percentage of the unsynced data that survives. Files that were open no
+// longer reach the drive.
 func (d *Drive) CutPower(keep int, rng *rand.Rand) {
 	d.set(func() { d.mem = d.mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: keep, RNG: rng}) })
 }
