@@ -18,7 +18,7 @@ import (
 // Invariant: hard.Resync is nil.
 type master struct {
 	// start is the number of the record that began this epoch. The master serves only after that record is committed
-	// and applied (rule M3), and never sets the commit number to a lower record.
+	// and applied (rule M3), and never advances the commit number to a record below start.
 	// Invariant: start <= last.Seq, and commit <= last.Seq.
 	// Invariant: once start <= commit, every server of waitsFor has acknowledged commit in this epoch.
 	start record.Seq

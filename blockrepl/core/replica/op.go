@@ -11,8 +11,8 @@ type Op struct {
 	// held at that time, or 0 if nothing is known.
 	ZeroAt record.Seq
 	// Fence, if not 0, makes the operation only attach its client: it carries no change, and completes once the
-	// connection is attached. The master refuses the attach if a rival client attached at record Fence or later; see
-	// writers.MarkPayload.Fence.
+	// connection is attached. The master refuses the attach if a competing attachment, even of the same client, began
+	// at record Fence or later; see writers.MarkPayload.Fence.
 	Fence record.Seq
 
 	att  *attachment // nil for the server's own operations

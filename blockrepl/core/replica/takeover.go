@@ -140,7 +140,7 @@ func (r *Replica) takeoverRank() int {
 	n := 0
 	st := &r.hard.State
 	if r.imageDiffers || r.imageRepaired {
-		return 2 * len(st.InSync) // twice, because with one rank less it could overtake an intact server on a busy host
+		return 2 * len(st.InSync) // twice, because if only one rank behind, it could overtake an intact server on a busy host
 	}
 	if !inSync(st, r.cfg.Self) || r.short(nil, SpaceReserve) {
 		return len(st.InSync)

@@ -46,7 +46,8 @@ func (r *Replica) Begin(conn uint64) record.Seq {
 }
 
 // guard sets the fence and token in a client's attach record m, so that the master rejects it if another client has
-// attached meanwhile. If the client has already lost the volume, guard fails its waiting changes and returns false.
+// attached meanwhile. If the client has already lost the volume, guard refuses or drops its waiting changes, and
+// returns false.
 func (r *Replica) guard(a *attachment, m *writers.MarkPayload) bool {
 	clientMap := &r.clientMaps.Numbered
 	by, lost := clientMap.TakenFrom(a.tenure(), r.hard.State.Shared)

@@ -69,8 +69,8 @@ type Entry struct {
 	Identity string
 	Gen      record.Seq      // the generation: the number of the attach record
 	Server   record.ServerID // the server through which the client writes
-	Token    uint64          // the highest fencing token that this identity has attached with
-	Attached bool            // false once the client has detached, or another has taken over
+	Token    uint64          // the highest fencing token of this identity; endAll raises it too
+	Attached bool            // false once the attachment has ended: by a detach, a takeover or endAll
 	// Route is copied from MarkPayload.Route. An encoded client map has no space for it (see entryBytes), so 0 also
 	// means unknown.
 	Route uint64 `json:"-"`
