@@ -101,7 +101,7 @@ func (d *API) mayHide(id record.ServerID) bool {
 }
 
 // checkNotMember returns an error if server id is still a member of any volume. With acceptLoss, unreachable volumes
-// cause no error, and needed returns their names instead.
+// cause no error, and checkNotMember returns their names instead.
 func checkNotMember(s *client.ClusterStatus, id record.ServerID, acceptLoss bool) (unreachable []string, err error) {
 	for i := range s.ClusterVolumes {
 		switch v := &s.ClusterVolumes[i]; {

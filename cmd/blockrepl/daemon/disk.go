@@ -14,7 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// disk adapts a volume connection to nbd.Disk and door.Link. FUA needs no handling, because every write is
+// disk adapts a volume connection to nbd.Disk and door.Upstream. FUA needs no handling, because every write is
 // durable on all in-sync servers before it completes.
 type disk struct {
 	conn    *volume.Conn
@@ -152,14 +152,14 @@ func (d *disk) Leave() { d.conn.Leave() }
 // Close implements nbd.Disk.
 func (d *disk) Close() error { return d.conn.Close() }
 
-// Attach implements door.Link.
+// Attach implements door.Upstream.
 func (d *disk) Attach(ctx context.Context, t volume.Trail) (record.Seq, error) {
 	gen, err := d.conn.Attach(ctx, t)
 	return gen, clientError(err)
 }
 
-// Position implements door.Link.
+// Position implements door.Upstream.
 func (d *disk) Position() epochs.Point { return d.volume.Position() }
 
-// Layout implements door.Link.
+// Layout implements door.Upstream.
 func (d *disk) Layout(ctx context.Context) (door.Layout, error) { return currentLayout(ctx, d.volume) }

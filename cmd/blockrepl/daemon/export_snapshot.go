@@ -28,7 +28,7 @@ type snapshotDisk struct {
 
 var errSnapshotReadOnly = fmt.Errorf("a snapshot or past state of a volume is read-only: %w", syscall.EPERM)
 
-// ReadAt implements door.Link.
+// ReadAt implements door.Upstream.
 func (d *snapshotDisk) ReadAt(ctx context.Context, p []byte, off int64) error {
 	if err := d.flow.Read(ctx, len(p)); err != nil {
 		return err
@@ -40,13 +40,13 @@ func (d *snapshotDisk) ReadAt(ctx context.Context, p []byte, off int64) error {
 	return clientError(err)
 }
 
-// Extents implements door.Link.
+// Extents implements door.Upstream.
 func (d *snapshotDisk) Extents(_ context.Context, off, n int64, limit int) ([]nbd.Extent, error) {
 	return extentsOf(d.Reader.Extents(off, n, limit))
 }
 
-// Position implements door.Link. It returns the record number of the exported state, so that a resumed connection can
-// detect that the snapshot's name has been reused for another state.
+// Position implements door.Upstream. It returns the record number of the exported state, so that a resumed connection
+// can detect that the snapshot's name has been reused for another state.
 func (d *snapshotDisk) Position() epochs.Point { return epochs.Point{Seq: record.Seq(d.Seq)} }
 
 func (d *snapshotDisk) Layout(ctx context.Context) (door.Layout, error) {

@@ -66,7 +66,7 @@ func (m *backend) find(r *door.Request) (*volume.Volume, volume.ClientInfo, erro
 	return v, info, nil
 }
 
-// Query implements door.Member. It does not wait, so a lagging server may report the size from before a resize.
+// Query implements door.Backend. It does not wait, so a lagging server may report the size from before a resize.
 func (m *backend) Query(ctx context.Context, r *door.Request, q door.Question) (a door.Answer, err error) {
 	v, info, err := m.find(r)
 	switch {
@@ -90,7 +90,7 @@ func (m *backend) Query(ctx context.Context, r *door.Request, q door.Question) (
 	return a, err
 }
 
-// Connect implements door.Member.
+// Connect implements door.Backend.
 func (m *backend) Connect(ctx context.Context, r *door.Request, c door.Client) (link door.Upstream, opened door.Opened, err error) {
 	if r.Export.At != "" {
 		link, opened, err = m.openSnapshot(ctx, r)
