@@ -133,7 +133,7 @@ type logSpan struct {
 type janitor struct {
 	flushes atomic.Uint64 // pebble's flushes since Open
 	asked   atomic.Bool   // set by FreeUnused: free space even if the disk is not nearly full
-	signal  chan struct{} // capacity 1: a pending wake-up is enough
+	signal  chan struct{} // wakes the janitor's goroutine; capacity 1, because one pending wake-up is enough
 	cancel  context.CancelFunc
 	done    chan struct{}
 
@@ -141,7 +141,7 @@ type janitor struct {
 	excising      chan struct{} // a lock, held over each excise
 
 	mu    sync.Mutex
-	spans []logSpan // to be excised, in addition to the logs' garbage
+	spans []logSpan // deleted key ranges whose space is to be freed, in addition to those in the logs' garbage lists
 
 	compacted uint64    // pebble's flush count at the last call of Compact; owned by run
 	freedAt   time.Time // when space was last freed because it was short; owned by run
@@ -173,7 +173,7 @@ func (w *janitor) wake() {
 	}
 }
 
-// noteTables schedules a call of thinTables.
+// noteTables tells the janitor that pebble's tables have changed, so that it soon frees or merges some (thinTables).
 func (w *janitor) noteTables() {
 	select {
 	case w.tablesChanged <- struct{}{}:
@@ -181,7 +181,7 @@ func (w *janitor) noteTables() {
 	}
 }
 
-// flushed is called by pebble at the end of each flush.
+// flushed counts a flush of pebble's memtable, and wakes the janitor. Pebble calls it at the end of each flush.
 func (w *janitor) flushed() {
 	w.flushes.Add(1)
 	w.noteTables()
@@ -312,7 +312,8 @@ func (w *janitor) freeUnlessRemoved(ctx context.Context, s logSpan) error {
 	return s.log.j.free(ctx, s.span)
 }
 
-// awaitExcise waits for the excise that is under way, if any.
+// awaitExcise waits until the janitor has finished the key range that it is now removing from pebble's tables (Excise),
+// if any.
 func (w *janitor) awaitExcise() {
 	w.excising <- struct{}{}
 	<-w.excising

@@ -27,7 +27,7 @@ type Journal struct {
 	readOnly  bool
 	lock      *pebble.Lock
 	db        *pebble.DB
-	creating  bool // until Open returns; see creatingName
+	creating  bool // the journal is being created, and its marker file exists; set only until Open returns
 	space     space
 	ballast   *ballast
 	files     *logFiles

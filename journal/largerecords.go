@@ -122,7 +122,7 @@ func (g *largeRecords) settle() {
 	})
 }
 
-// forget removes files from the log's lists.
+// forget removes the payload files in gone from the log's lists of files. It deletes nothing from the disk.
 func (g *largeRecords) forget(gone []*payloadFile) {
 	in := func(f *payloadFile) bool { return slices.Contains(gone, f) }
 	g.files, g.open = slices.DeleteFunc(g.files, in), slices.DeleteFunc(g.open, in)

@@ -61,9 +61,10 @@ func (l *Log) Lend(r *record.Record) *Loan {
 	return &Loan{File: f, Off: int64(at.block) * payloadBlock}
 }
 
-// spot returns the location of the large record at pos, or the zero spot.
+// spot returns where in the payload files the record at pos is stored. It returns the zero spot if the record is small
+// or unreadable, or the segment holds another record at that number.
 func (l *Log) spot(segment uint32, pos record.Pos) (found spot) {
-	_ = l.j.withValue(l.v, segment, pos.Seq, func(value []byte) error { // an unreadable record has no spot
+	_ = l.j.withValue(l.v, segment, pos.Seq, func(value []byte) error { // ignore the error: for an unreadable record, found stays zero
 		if at, h, large := spotOf(value); large && h.Pos() == pos {
 			found = at
 		}

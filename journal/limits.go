@@ -8,7 +8,7 @@ import (
 
 // Limits for callers. A call that exceeds one is refused.
 const (
-	// MetaKeyMax and MetaValueMax bound a MetaOp, in bytes.
+	// MetaKeyMax and MetaValueMax bound the key and the value of a volume's meta value (MetaOp), in bytes.
 	MetaKeyMax   = 256
 	MetaValueMax = 1 << 20
 

@@ -27,9 +27,9 @@ type Log struct {
 	deleted       record.Seq
 	deletedOffset uint64
 	deletedAt     uint64     // pebble's flush count at the last deletion by a trim
-	exists        bool       // the database holds a state for this log
-	dirty         bool       // state has changes that are not in any batch yet
-	known         bool       // the state in the database was intact
+	exists        bool       // pebble holds a stored state for this log; false for a new log until its first Write
+	dirty         bool       // the field state has changes that were not yet handed to pebble
+	known         bool       // the log's stored state was intact when the log was opened
 	hidden        bool       // the log's last keys are in a damaged block, so more records may follow
 	unowned       []span     // set if the log's end is unknown: the keys that no quarantine holds, which a Reset deletes
 	released      record.Seq // the packed records through this number were handed to the janitor to be freed

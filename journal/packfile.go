@@ -36,11 +36,11 @@ func outlineOf(h *record.Header) Outline { return Outline{h.Seq, h.Kind, h.Exten
 // indexed is one record's entry in the index of a packed file.
 type indexed struct {
 	Outline
-	sum    uint64 // the header sum
+	sum    uint64 // the checksum of the record's header
 	stored uint32 // bytes of payload
 	// The index does not store at and offset, because they follow from the sizes of the earlier records.
 	at     int64  // the position in the file
-	offset uint64 // the log's offset after the record
+	offset uint64 // the total of record bytes written to the log, through this record
 }
 
 func (e *indexed) size() int64 { return record.HeaderSize + int64(e.stored) }

@@ -37,7 +37,8 @@ type packs struct {
 	hidden  bool   // some files' entries in pebble are unreadable, so a file without an entry may still be in use
 }
 
-// packSpace is the owner of a packed file, and the part of the file that takes space.
+// packSpace holds the volume to which a packed file belongs, and the byte range of the file that still takes disk
+// space.
 type packSpace struct {
 	volume record.VolumeID
 	record.Extent

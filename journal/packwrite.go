@@ -211,7 +211,7 @@ func (w *packWriter) writeNow(b []byte) {
 	}
 }
 
-// dropped returns the files of the log that the change removes.
+// dropped returns the log's packed files that the change c removes.
 func (c *packChange) dropped(l *Log) []*packFile {
 	rest := l.packs[c.kept:]
 	if len(rest) > 0 && len(c.files) > 0 && rest[0].number == c.files[0].number {
@@ -220,9 +220,12 @@ func (c *packChange) dropped(l *Log) []*packFile {
 	return rest
 }
 
-// put adds the changed entries to pb.
+// put adds to the pebble batch pb the entries of the packed files that c adds or changes, and deletes those of the
+// files that c removes.
 func (c *packChange) put(pb *pebble.Batch, l *Log) error {
-	if len(l.packs) == 0 && len(c.files) > 0 { // the Reset or Salvage of a damaged log may have left entries
+	// These are the log's first packed files, so delete any entries that the Reset or Salvage of a damaged log has
+	// left.
+	if len(l.packs) == 0 && len(c.files) > 0 {
 		lo := volumeKey(keyPack, l.v)
 		if err := pb.DeleteRange(lo, after(lo), nil); err != nil {
 			return err

@@ -200,7 +200,8 @@ func (p *payloads) begin(e fileEntry, size int64, reuse bool) *payloadFile {
 	return f
 }
 
-// leave marks files without live records as idle; recycle frees them.
+// leave moves payload files that hold no live record to the idle list. Journal.recycle later removes them, or keeps
+// them for reuse.
 func (p *payloads) leave(files []*payloadFile) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -314,7 +314,8 @@ func (l *Log) positionOrNext(seq record.Seq) (record.Pos, uint64, error) {
 	return record.Pos{Seq: seq, Sum: next.Prev}, next.offset - next.size, nil
 }
 
-// cursor passes records to fn in order.
+// cursor is the state of a sequential read of a log. It reads records ahead, and passes them to the callback fn in
+// order.
 type cursor struct {
 	l    *Log
 	next record.Seq

@@ -68,7 +68,7 @@ func (l *Log) salvageLocked(c *Cut, meta []MetaOp) (record.Pos, error) {
 	return b.last, l.sweep(nil)
 }
 
-// remains returns the recoverable part of a broken log.
+// remains works out, for Salvage, which records of a damaged log can stay in the log, and which must be set aside.
 func (l *Log) remains() (b rebuilt, err error) {
 	bad := l.bad.Seq
 	if bad == 0 {

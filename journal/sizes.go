@@ -2,9 +2,10 @@ package journal
 
 // Sizes is a journal's space overhead beyond its records, in bytes.
 type Sizes struct {
-	// MemTable is Options.MemTableBytes.
+	// MemTable is the size of pebble's memtable, the default for Options.MemTableBytes.
 	MemTable int64
-	// Reserve is Options.ReserveBytes: this much stays free, and the ballast has the same size.
+	// Reserve is the space that ordinary writes must leave free, the default for Options.ReserveBytes. The ballast file
+	// has the same size.
 	Reserve int64
 }
 

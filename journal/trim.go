@@ -98,7 +98,8 @@ func (l *Log) deleteTrimmed() error {
 	return nil
 }
 
-// persistState writes state changes that no batch has carried yet.
+// persistState writes the log's state to pebble if it has unwritten changes, as after a small Trim, and deletes the
+// trimmed records.
 func (l *Log) persistState() error {
 	l.write.Lock()
 	defer l.write.Unlock()

@@ -14,7 +14,7 @@ import (
 type Report struct {
 	First, Last record.Seq // the log's range when Verify began; Last < First: empty
 	Records     int64      // intact records
-	Bytes       int64      // in the intact records
+	Bytes       int64      // the total size of the intact records
 	Damaged     int64      // records that are damaged, missing or not chained
 	Damage      []*CorruptError
 	Quarantined int64 // intact records in quarantines

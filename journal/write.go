@@ -228,7 +228,7 @@ type step struct {
 	packs         *packChange // nil: no packed file changes
 }
 
-// begin applies Cut and Reset to the step.
+// begin applies the batch's Cut (truncation) and Reset to s, the log's future state. Nothing is written yet.
 func (s *step) begin(b *Batch) error {
 	s.dirty = s.l.dirty
 	if b.Cut != nil && s.l.bad == nil {

@@ -64,7 +64,7 @@ type conn struct {
 	cancel context.CancelCauseFunc
 
 	handshake
-	session // settled by negotiation
+	session // the export and the features that the handshake has negotiated
 	disk    Disk
 	now     NowReader   // the disk as a NowReader, or nil
 	starter ReadStarter // the disk as a ReadStarter, or nil

@@ -169,7 +169,7 @@ func (c *conn) open(name string) error {
 	return nil
 }
 
-// use sets the disk and its optional interfaces.
+// use makes d the connection's disk, and notes which optional interfaces d implements.
 func (c *conn) use(d Disk) {
 	c.disk = d
 	c.suspension.disk = nil

@@ -53,7 +53,7 @@ type Server struct {
 	reaping    bool
 	listeners  map[net.Listener]struct{}
 	conns      map[*conn]*connState
-	handshakes *list.List // of *conn, the oldest first
+	handshakes *list.List // the connections (*conn) that are still negotiating, the oldest first
 	clients    int        // conns that are opening or attached
 }
 

@@ -42,11 +42,11 @@ type Resumer interface {
 // position in the socket's stream. All fields but Socket can be stored as JSON.
 type Suspended struct {
 	Socket     *os.File `json:"-"`
-	Info       Info     // as negotiated
+	Info       Info     // the export's description, as it was sent to the client in the handshake
 	Structured bool
 	Contexts   []string
 	Input      []byte // read from the socket, and not yet parsed
-	Disk       []byte // from Suspender.State
+	Disk       []byte // the disk's own saved state, from Suspender.State
 }
 
 // suspension holds a connection's state for Server.Suspend and Server.Resume.

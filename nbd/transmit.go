@@ -68,7 +68,7 @@ func (c *conn) more() bool {
 	return c.in.poll(c.out.raw) && c.in.buffered() >= proto.RequestLen
 }
 
-// handle answers one request or sends it on its way. An error ends the connection.
+// handle validates one request, and then answers it or passes it to the disk or a worker. An error ends the connection.
 func (c *conn) handle(h *header) error {
 	if c.grower != nil && c.beyond(h) {
 		if err := c.grow(); err != nil {

@@ -63,7 +63,7 @@ var commands = map[string]func(*command, context.Context) error{
 
 var errUsage = errors.New("wrong usage")
 
-// command is one run of a command.
+// command is one run of an operator's command: restore, activate or claims.
 type command struct {
 	cluster
 	*commandFlags

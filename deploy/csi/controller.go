@@ -15,7 +15,8 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// controller implements the controller service and the group controller service.
+// controller implements CSI's controller service and group controller service, which manage volumes and snapshots for
+// the whole cluster.
 type controller struct {
 	csi.UnimplementedControllerServer
 	csi.UnimplementedGroupControllerServer
@@ -23,10 +24,10 @@ type controller struct {
 	log       *slog.Logger
 	copies    int // the number of copies if the storage class names none; 0 for the servers' default
 	purge     bool
-	condition bool // set by --volume-condition; see condition.go
+	condition bool // report each volume's health as a VolumeCondition of CSI 1.12; set by --volume-condition
 	jobs      *jobs
 	recorder  *recorder // nil without --record-claims
-	locks     locks     // by volume id, and by the name of a new snapshot
+	locks     locks     // serializes the calls for each volume id, and for the name of a new snapshot
 }
 
 func (c *controller) ControllerGetCapabilities(context.Context, *csi.ControllerGetCapabilitiesRequest) (*csi.ControllerGetCapabilitiesResponse, error) {
@@ -107,7 +108,8 @@ func (c cluster) lacksServers(ctx context.Context) bool {
 	return err != nil || len(s.absent()) > 0
 }
 
-// discard frees the space of a removed volume.
+// discard deletes a removed volume for good, which frees its space. The servers would otherwise keep it so that it can
+// be undeleted.
 func (c *controller) discard(ctx context.Context, id string) error {
 	kept, err := c.removed(ctx, id)
 	if kept == "" {

@@ -43,7 +43,8 @@ type backendID struct {
 	Staging string `json:"staging,omitempty"`
 }
 
-// deviceKey tells the devices of a node apart.
+// deviceKey identifies one of a node's devices: by its volume's id and, if the device serves only one staging path, by
+// the hash of that path.
 type deviceKey struct{ id, staging string }
 
 func (m backendID) key() deviceKey { return deviceKey{m.ID, m.Staging} }

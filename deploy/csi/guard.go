@@ -46,7 +46,8 @@ const (
 // leavingTaints are those that autoscalers set in place of a cordon.
 var leavingTaints = []string{"ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted"}
 
-// host is a node with a server.
+// host is a Kubernetes node that runs a blockrepl server, with the state of the guard pod that holds up the node's
+// drain.
 type host struct {
 	node, server string
 	leaving      bool
@@ -90,7 +91,9 @@ func planGuards(s *clusterState, hosts []host, ledger map[string]string) guardPl
 			entry = serverReleased
 		default:
 			plan.wanted[cmp.Or(h.guard, h.lateGuard())], plan.held[h.node] = &h, why
-			entry = cmp.Or(ledger[h.server], entry) // the other controller may still be about to delete the guard
+			// Keep an earlier release in the ledger, because the other controller may still be about to delete the
+			// guard pod.
+			entry = cmp.Or(ledger[h.server], entry)
 		}
 		if known := s.server(h.server); entry != ledger[h.server] && known.Server != "" && !known.Door {
 			plan.ledger[h.server] = entry
@@ -132,7 +135,7 @@ func whyNeeded(s *clusterState, server string, gone map[string]bool) (why string
 		case own == nil:
 		case own.InSync && own.Role == client.RoleCopy && copies == 0:
 			return fmt.Sprintf("the node has the last copy in sync of volume %s", v.Name), true
-		// Without a majority the volume could not even replace the member.
+		// The other voting members would not be a majority, so the volume could not even replace this server.
 		case own.Votes && s.server(server).Answers && voters >= 3 && votes <= voters/2:
 			return fmt.Sprintf("volume %s would lose its majority", v.Name), true
 		}

@@ -38,7 +38,8 @@ func stateText(v *client.ClusterVolume) string {
 	return fmt.Sprintf("volume %s is %s: %s; see `blockrepl status %[1]s`", v.Name, v.State, withoutFlags(v.Reason))
 }
 
-// inspect is like find, but also returns a volume that is unreachable.
+// inspect returns the volume with an id, and the cluster's state. Unlike find, it also returns a volume that is
+// unreachable.
 func (c cluster) inspect(ctx context.Context, id string) (*client.ClusterVolume, *clusterState, error) {
 	if err := required("volume_id", id); err != nil {
 		return nil, nil, err

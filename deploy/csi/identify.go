@@ -26,7 +26,7 @@ const (
 	// The sidecars add these parameters when they run with --extra-create-metadata or --extra-modify-metadata.
 	claimNamespaceKey = kubernetesPrefix + "pvc/namespace"
 	claimNameKey      = kubernetesPrefix + "pvc/name"
-	// labelKey carries the label in a volume's context.
+	// labelKey is the key under which a volume's CSI context holds its label, the name of its Kubernetes claim.
 	labelKey      = "label"
 	claimLabelMax = 128 // the longest label of a volume, in bytes; see client.VolumeStatus
 )

@@ -36,7 +36,8 @@ func holder(device, name string) string {
 	return ""
 }
 
-// plain returns the path of the device with the volume's plain text.
+// plain returns the path of the device with the volume's unencrypted content: the LUKS mapping if one is open, and
+// otherwise the NBD device itself.
 func (d *device) plain() string { return cmp.Or(d.decrypted(), d.path) }
 
 // top returns the path of the device that pods use.

@@ -61,7 +61,7 @@ type options struct {
 	admin      []client.Addr
 	nbd        client.Addr
 	probes     string // the HTTP address for probes; "" for none
-	condition  bool   // set by --volume-condition; see condition.go
+	condition  bool   // report each volume's health as a VolumeCondition of CSI 1.12; set by --volume-condition
 	copies     int    // 0: the servers' default
 	purge      bool
 	record     bool
@@ -135,7 +135,7 @@ func parseOptions(args []string, getenv func(string) string) (o options, err err
 		return o, fmt.Errorf("--copies %d: want 1 to %d", o.copies, option.CopiesMax)
 	case o.guards != "" && o.guardImage == "":
 		return o, errors.New("--guards needs --guard-image")
-	case !o.nbd.Local(): // see attach.Local
+	case !o.nbd.Local(): // the devices keep one fencing token, which is safe only with the server on this host; see attach.Local
 		return o, fmt.Errorf("--nbd %q: want the server on this host, at unix:/PATH or on loopback", o.nbd)
 	}
 	o.admin, err = parseAddrs(*admin)

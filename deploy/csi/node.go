@@ -14,15 +14,15 @@ import (
 	"k8s.io/utils/exec"
 )
 
-// node implements the node service.
+// node implements CSI's node service, which attaches and mounts volumes on this host.
 type node struct {
 	csi.UnimplementedNodeServer
 	cluster
 	name      string
-	condition bool // set by --volume-condition; see condition.go
+	condition bool // report each volume's health as a VolumeCondition of CSI 1.12; set by --volume-condition
 	devices   *devices
 	mounter   *mount.SafeFormatAndMount
-	locks     locks // by volume id
+	locks     locks // serializes the calls for each volume id
 }
 
 func newNode(ctx context.Context, o options, c cluster, log *slog.Logger) *node {

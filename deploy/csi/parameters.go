@@ -105,7 +105,8 @@ func (p *parameters) warn(log *slog.Logger, volume string) {
 	}
 }
 
-// access is a supported volume capability.
+// access says how a pod wants to use a volume. It is the parsed form of a CSI volume capability that the driver
+// supports.
 type access struct {
 	block     bool
 	fs        string   // "" accepts the file system on the volume, and formats a blank volume with ext4

@@ -47,7 +47,8 @@ func (r *recorder) round(ctx context.Context) error {
 	var failed []string
 	for _, line := range changed {
 		v := s.VolumeByID(line.UUID)
-		if v == nil || v.Standby != nil || v.State == client.StateUnreachable { // a standby has its source's record
+		// Skip a standby too, because it gets its claim record from the volume that it follows.
+		if v == nil || v.Standby != nil || v.State == client.StateUnreachable {
 			continue
 		}
 		_, refused := r.admin.ByID(v.UUID).Set(ctx, v.Name, client.SetRequest{Claim: &line.Claim})

@@ -39,8 +39,8 @@ func DecodeNext(b []byte) (r *Record, rest []byte, err error) {
 	return decode(b, (*Header).validate)
 }
 
-// DecodeDraft is DecodeNext for a record that has no number yet, as
-// SealDraft left it. Seal may then be called on it.
+// DecodeDraft decodes the record at the start of b, like DecodeNext, but for a record that has no sequence number yet,
+// as SealDraft encodes it. The master then numbers the record with Seal.
 func DecodeDraft(b []byte) (r *Record, rest []byte, err error) {
 	r, rest, err = decode(b, (*Header).validateUnnumbered)
 	if err == nil {

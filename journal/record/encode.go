@@ -66,7 +66,8 @@ func NewZero(offset, length int64) *Record {
 	return unnumbered(Header{Kind: KindZero, Offset: offset, Length: length}, nil)
 }
 
-// NewTrim is NewZero for bytes that may become a hole.
+// NewTrim makes a record, still without a sequence number, that zeroes length bytes at offset. Unlike with NewZero, the
+// range may become a hole.
 func NewTrim(offset, length int64) *Record {
 	checkExtent(offset, length, MaxSize)
 	return unnumbered(Header{Kind: KindTrim, Offset: offset, Length: length}, nil)

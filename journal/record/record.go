@@ -286,7 +286,7 @@ type Header struct {
 	Length     int64 // bytes, uncompressed
 	Stored     uint32
 	PayloadSum uint32 // CRC-32C of the stored payload
-	Prev       uint64 // header sum of Seq-1
+	Prev       uint64 // the header checksum of the previous record, number Seq-1
 	Sum        uint64 // XXH3-64 of the first 120 bytes; 0 until sealed
 }
 

@@ -79,7 +79,7 @@ type Handshake struct {
 	raw, conn  net.Conn // raw is the connection as dialed; conn is the same, or TLS on top of it
 	in         *bufio.Reader
 	structured bool
-	blockSizes bool // see ObeyBlockSizes
+	blockSizes bool // ask the server for its block sizes; set by ObeyBlockSizes
 }
 
 // Greet reads the server's greeting and answers it.

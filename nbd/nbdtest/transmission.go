@@ -24,10 +24,10 @@ type Reply struct {
 	Cookie  uint64
 	Request Request
 	Errno   uint32
-	Message string // of a structured error
-	ErrOff  uint64 // of a structured error with an offset
+	Message string // the server's text in a structured error reply
+	ErrOff  uint64 // the offset in a structured error reply, if it has one
 	Located bool   // ErrOff is set
-	Data    []byte // of a read
+	Data    []byte // the data that answers a read
 	Chunks  int    // content chunks of a structured read
 	Holes   int    // how many of those chunks were holes
 	Extents []Descriptor

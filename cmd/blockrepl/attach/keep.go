@@ -117,7 +117,8 @@ func (a *attachment) reconnect(ctx context.Context) error {
 	return nil
 }
 
-// redial waits for a new connection.
+// redial opens a new connection in place of one that has died. It keeps trying the servers until one serves the volume,
+// the error is final, or ctx ends.
 func (a *attachment) redial(ctx context.Context) (*nbdConn, error) {
 	if a.local != nil {
 		return a.local.dial(ctx)

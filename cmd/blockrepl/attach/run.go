@@ -141,7 +141,8 @@ func (a *attachment) start(ctx context.Context) error {
 	}
 }
 
-// begin connects to a server and passes the connection to the kernel.
+// begin makes the device's first connection to a server, and passes it to the kernel. It adopts the device if an
+// earlier process has attached it for the same volume and client.
 func (a *attachment) begin(ctx context.Context) (*nbdConn, error) {
 	backendID := a.adoptBackend()
 	again := backendID == a.backend() && a.kernel.has(a.device.index, backendID)

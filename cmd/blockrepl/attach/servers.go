@@ -87,7 +87,8 @@ func (a *attachment) dialAny(ctx context.Context, once bool) (*nbdConn, error) {
 	}
 }
 
-// refusedOnce adds an exit status and a hint to the errors of a failed first round.
+// refusedOnce adds an exit status to err, the errors with which every server failed the first attempt to attach. If
+// refused is set, it also advises how to take the volume over from another client.
 func refusedOnce(err error, refused bool) error {
 	f := &term.Failure{Code: term.ExitError, Err: err}
 	if refused {

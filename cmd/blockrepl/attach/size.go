@@ -41,7 +41,7 @@ func (a *attachment) followSize(ctx context.Context) <-chan int64 {
 			}
 			wait = sizeAskAfterGrowth
 			if a.device.readOne() != nil {
-				continue // growing needs a working connection
+				continue // do not report the new size yet, because a resize of the device needs a working connection
 			}
 			// Give up after a short time, because the main loop does not receive during a reconnect, and the size would
 			// be stale afterwards.

@@ -68,7 +68,8 @@ func LimitOf(c *x509.Certificate) (l Limit, limited bool) {
 	return l, true
 }
 
-// Limit is LimitOf for k's own certificate. k may be nil.
+// Limit returns the name patterns of the volumes that k's own certificate may open. limited is false if k is nil, or
+// does not belong to a limited door (a gateway for some volumes).
 func (k *Keys) Limit() (l Limit, limited bool) {
 	if k == nil {
 		return nil, false

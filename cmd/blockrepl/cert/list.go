@@ -85,7 +85,7 @@ func Complete(list []Listed, servers []client.ServerStatus, revoked []client.Rev
 			list[i].UsedBy = slices.Compact(append(list[i].UsedBy, s.Server))
 		}
 	}
-	// In reverse order of display.
+	// The roles are listed in reverse order of display: the CA comes first in the sorted list.
 	roles := []string{"", client.HolderView, client.HolderAdmin, client.HolderClient, HolderDoor, client.HolderServer, RoleCA}
 	slices.SortStableFunc(list, func(a, b Listed) int {
 		return cmp.Or(slices.Index(roles, b.Role)-slices.Index(roles, a.Role), client.ByNumber(a.Name, b.Name), a.Ends.Compare(b.Ends))

@@ -61,7 +61,8 @@ func keyHash(c *x509.Certificate) []byte {
 	return sum[:]
 }
 
-// Applicant is a server whose signing request is genuine.
+// Applicant is a server that asks for the renewal of its certificate, and whose signing request CheckRequest has
+// verified.
 type Applicant struct {
 	Present *x509.Certificate
 	key     crypto.PublicKey
@@ -122,7 +123,8 @@ func (a *Applicant) Trusts(ca *Authority) bool {
 // Renew issues the applicant's present certificate again, for its new key.
 func (ca *Authority) Renew(a *Applicant, valid time.Duration) (client.SignedCertificate, error) {
 	old, template := a.Present, newTemplate("", valid)
-	// The old certificate came from a host whose clock was ahead, and the new serial number must sort after it.
+	// If the old certificate was issued in the future, by a host whose clock was ahead, choose a serial number that
+	// still sorts after the old one.
 	if issued := serial.Issued(old); !issued.Before(time.Now()) {
 		template.SerialNumber = serial.New(issued.Add(1))
 	}

@@ -237,9 +237,9 @@ func plainHost(text string) (string, error) {
 	return host, nil
 }
 
-// configuredTarget decodes only the keys it needs, so that an unrelated mistake in the file does not block
-// `status`. An explicitly named file must be readable, because falling back to the default could send the
-// command to the wrong server.
+// configuredTarget reads from the configuration file at path which server to contact. It decodes only the keys it
+// needs, so that an unrelated mistake in the file does not block `status`. An explicitly named file must be readable,
+// because falling back to the default could send the command to the wrong server.
 func configuredTarget(path string) (w target, err error) {
 	named := path != ""
 	text, err := config.ReadText(cmp.Or(path, config.DefaultFile))

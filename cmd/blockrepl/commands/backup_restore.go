@@ -185,7 +185,7 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 			err = afterChange(finishRestored(c, atServer(a, "", a.UUID), into, volume, late))
 		}
 		if !there {
-			done.Remarks = r.Remarks     // only the plan resolved the source's name; the restore got its uuid
+			done.Remarks = r.Remarks     // take the remarks from the plan (the dry run), because only the plan looked the backup up by name
 			done.DataBytes = r.DataBytes // only the plan estimates the amount of data
 		}
 		return restoreReport{FromArchiveReport: done, Notes: append(notes, restorejob.MissingWrites(&done)...)}, err

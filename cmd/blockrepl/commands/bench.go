@@ -141,8 +141,8 @@ func newBenchRun(c *cli.Context, a *client.Client) (*benchRun, error) {
 	run.report.DryRun = run.create.DryRun
 	run.create.Label = client.ScratchLabel
 	run.create.Backup = new(false)
-	// Turn off follow and healing, because the master and the copies must not move. This also holds for a scratch
-	// volume that a killed run leaves behind.
+	// Turn off healing and the option follow, because both could move the scratch volume's master or copies. They then
+	// also stay in place if a killed run leaves the volume behind.
 	run.create.Follow = option.Off
 	run.create.HealAfterSeconds = new(int64(0))
 	return run, nil

@@ -123,7 +123,8 @@ type eventPrinter struct {
 	reported       map[string]string // the last printed error of each unreachable server
 }
 
-// gathered merges events that affected many volumes, except in JSON output.
+// gathered returns list with the events that are the same for many volumes merged into one. With --json it returns list
+// unchanged.
 func (p *eventPrinter) gathered(list []client.StateChange) []client.StateChange {
 	if p.c.Bool("json") {
 		return list

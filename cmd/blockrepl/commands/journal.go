@@ -322,7 +322,7 @@ func printVerify(w io.Writer, asJSON bool, r *client.JournalVerify) error {
 	}
 	kept := fmt.Sprintf("records %d to %d, %d whole, %s", r.First, r.Last, r.Records, units.Bytes(r.Bytes))
 	switch {
-	case r.First == 0 && r.Damaged > 0: // a readable log starts at 1 or later
+	case r.First == 0 && r.Damaged > 0: // the log is too damaged to show its range: in a readable log, the first record number is at least 1
 		kept = "records are not known"
 	case r.First > r.Last:
 		kept = fmt.Sprintf("no records are kept; the next one is %d", r.First)

@@ -68,7 +68,7 @@ EXIT STATUS:
 	}
 }
 
-// bugReport holds the parts of a report. They are redacted last, when all secrets are known.
+// bugReport holds the files of a bug report. Their secrets are removed last, when all secrets are known.
 type bugReport struct {
 	secrets redact.Redactor
 	parts   []reportPart

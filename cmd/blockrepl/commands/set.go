@@ -130,7 +130,8 @@ func noteWriter(c *cli.Context) io.Writer {
 	return c.App.Writer
 }
 
-// releasedSetText formats a report as 0.3.0 did: related options together, and the label only if it was given.
+// releasedSetText formats the result of `volume set` as release 0.3.0 did: it lists related options together, and the
+// label only if the command has set it.
 func releasedSetText(r *client.SetReport, given option.Values) string {
 	always := []string{option.Keep}
 	if r.Settings != nil || given[option.Snapshots]+given[option.ScrubEvery]+given[option.Follow] != "" {

@@ -342,7 +342,8 @@ func milliText(ms float64) string {
 	return strconv.FormatFloat(ms, 'f', 0, 64) + " ms"
 }
 
-// clientsText names the one client that may write, else counts connections.
+// clientsText returns the name of the client that holds the volume for writing. If there is none, it returns the number
+// of connections, or "-" for 0.
 func clientsText(v *client.ClusterVolume) string {
 	switch n := v.Clients(); {
 	case v.Holder != "":

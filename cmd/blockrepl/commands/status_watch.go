@@ -69,7 +69,7 @@ type watch struct {
 	at      time.Time
 	rates   map[string]client.Rate
 	err     error    // the error of the latest poll
-	changes []string // with their times, the newest first
+	changes []string // a line for each state change that was seen, with its time; the newest first
 }
 
 // update records and displays the result of a poll.

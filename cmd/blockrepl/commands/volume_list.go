@@ -132,7 +132,8 @@ func volumeMaster(v *client.VolumeLine) string {
 	return "master " + v.Master
 }
 
-// volumePlaces names the servers in sync, then the others.
+// volumePlaces returns the text that says where a volume is stored: the servers that are in sync, and then its other
+// members.
 func volumePlaces(v *client.VolumeLine) string {
 	if v.State == client.StateUnreachable {
 		return "last on " + strings.Join(v.Members, " ") + "; see: blockrepl status " + v.Name

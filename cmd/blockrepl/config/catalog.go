@@ -23,7 +23,7 @@ func (c *Config) Catalog() (list []datadir.Entry, damaged []error) {
 	return list, damaged
 }
 
-// findPermissions reports permissions for volumes that do not exist.
+// findPermissions reports each client permission in [nbd_tls] that names a volume that does not exist.
 func findPermissions(s *checker, p *problems) {
 	list, _ := s.Catalog()
 	for _, client := range s.NBDTLS.Clients {

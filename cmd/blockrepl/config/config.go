@@ -41,7 +41,8 @@ type Config struct {
 	FixedTimeout bool          `toml:"-"`
 	IOTimeout    term.Duration `toml:"io_timeout"`
 
-	// These guide the placement and healing of volumes; see heal.Settings.
+	// These settings decide where copies of volumes are placed, and how they are replaced (healed): this server's
+	// location and tags, the most copies that move at once, and how far disks may be overcommitted. See heal.Settings.
 	Place           map[string]string `toml:"place"`
 	Tags            []string          `toml:"tags"`
 	MovesPerServer  int               `toml:"moves_per_server"`

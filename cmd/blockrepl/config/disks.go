@@ -113,7 +113,8 @@ func (c *Config) inspectDisks() (wrong []error, notes []string) {
 	}
 	wrong, notes = disks.Check(c.diskOptions(), list)
 	_, err := os.Stat("/run/systemd/system")
-	// Inside the unit, disks.Check itself finds an unwritable disk.
+	// Warn of disks that the systemd unit may not write to, but only when running outside that unit. Inside the unit,
+	// disks.Check itself finds an unwritable disk.
 	underSystemd := err == nil && c.Path == DefaultFile && os.Getenv("INVOCATION_ID") == ""
 	for _, d := range list {
 		if below := func(dir string) bool { return strings.HasPrefix(d.Path+"/", dir+"/") }; underSystemd && d.Path != "" && !below(DisksDir) && !below(Default().Data) {

@@ -34,7 +34,8 @@ func findImages(s *checker, p *problems) {
 		own := v.Image != ""
 		v.Image = v.ImagePath(s.Data)
 		_, err := os.Stat(v.Image)
-		// Otherwise the server creates the image along with the data directory.
+		// Check an image only if it exists, or lies outside the data directory's images/. The server creates any other
+		// image along with the data directory.
 		if err == nil || own && filepath.Dir(v.Image) != filepath.Join(s.Data, "images") {
 			p.add(checkImage(v))
 		}

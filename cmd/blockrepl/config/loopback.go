@@ -26,7 +26,7 @@ func (s *Socket) Rule() (r loopback.Rule, err error) {
 	if r.Mode, err = s.FileMode(); err != nil {
 		return r, err
 	}
-	if r.Mode == 0 { // as in nbd.UnixSocket
+	if r.Mode == 0 { // no mode is set, so use the default of nbd.UnixSocket
 		r.Mode = 0o600
 	}
 	r.UID, r.GID, err = s.OwnerIDs()

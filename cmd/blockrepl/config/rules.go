@@ -52,7 +52,8 @@ var textRules = []rule{
 	{"what the replication takes", fatal, true, (*checker).checkOptions},
 }
 
-// hostRules inspect this host without changing it.
+// hostRules are the checks of a configuration that inspect this host, such as its directories, keys and images. They
+// change nothing.
 var hostRules = []rule{
 	{"data directory", transient, true, findDataDir},
 	{"data directory's files", transient, false, findDataFiles},
@@ -127,7 +128,8 @@ func (c *Config) Check() []error {
 func (c *Config) CheckHost() (wrong []error, outdated []string) {
 	s := &checker{Config: c}
 	defer s.close()
-	// Before the rules, because savedMembers sets MemberOf.
+	// Call savedMembers before the rules run, because it sets MemberOf, which tells the rules which volumes this server
+	// holds.
 	outdated = append(s.savedMembers(), slices.Sorted(maps.Values(c.IgnoredSections()))...)
 	wrong = s.find(hostRules, func(*rule) bool { return true })
 	return wrong, slices.Concat(outdated, s.notes, c.slips)

@@ -17,7 +17,8 @@ import (
 // Comes from: hostRules. Does: inspects a stopped server's journal, which can take as long as a start. Goes
 // to: check only; in serve each volume reports the same problems itself.
 
-// saved returns the journal's volume logs, or nothing while a server has it open.
+// saved opens the journal of the stopped server once, and returns the log of each volume. It returns nothing while a
+// server has the journal open.
 func (s *checker) saved() ([]datadir.NamedLog, error) {
 	if s.loaded || !s.dataUsable() {
 		return s.logs, s.logsErr

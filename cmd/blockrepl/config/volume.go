@@ -170,7 +170,8 @@ func (v *Volume) Values() option.Values {
 // isPlaced reports whether the cluster chooses the volume's servers.
 func (v *Volume) isPlaced() bool { return len(v.Servers) == 0 && v.Options.ChoosesServers() }
 
-// all returns the volume's members.
+// all returns the ids of all servers that the volume's configuration names: its copies, witnesses and asynchronous
+// copies.
 func (v *Volume) all() []string { return slices.Concat(v.Servers, v.Witnesses, v.Async) }
 
 // copies returns the members that hold data.

@@ -278,9 +278,9 @@ func (d *process) warnOpen(ln listener) {
 func (d *process) stop(handover bool) error {
 	d.server.Host().AwaitSaves()
 	began := time.Now()
-	d.keepClients() // first, while the local clients' requests can still be answered
+	d.keepClients() // hand the local clients' sockets to systemd first, while their requests can still be answered
 	drained := make(chan struct{})
-	go func() { // ends within drainWait
+	go func() { // this goroutine finishes the NBD requests in flight, and ends within drainWait
 		defer close(drained)
 		if d.nbd == nil {
 			return

@@ -152,14 +152,16 @@ func (d *disk) Leave() { d.conn.Leave() }
 // Close implements nbd.Disk.
 func (d *disk) Close() error { return d.conn.Close() }
 
-// Attach implements door.Upstream.
+// Attach implements door.Upstream. It registers the client as a writer of the volume, and returns the number of the
+// record that registered it.
 func (d *disk) Attach(ctx context.Context, t volume.Trail) (record.Seq, error) {
 	gen, err := d.conn.Attach(ctx, t)
 	return gen, clientError(err)
 }
 
-// Position implements door.Upstream.
+// Position implements door.Upstream. It returns a journal position at or after every write that has completed on
+// this connection.
 func (d *disk) Position() epochs.Point { return d.volume.Position() }
 
-// Layout implements door.Upstream.
+// Layout implements door.Upstream. It returns the volume's current master, and the servers with its copies.
 func (d *disk) Layout(ctx context.Context) (door.Layout, error) { return currentLayout(ctx, d.volume) }

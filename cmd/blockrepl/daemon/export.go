@@ -45,7 +45,7 @@ type exports struct {
 	backups   *browse.Library
 	described described
 	started   time.Time
-	keys      *keyring // may be nil
+	keys      *keyring // the server's TLS keys; may be nil
 }
 
 // reach opens tunnels to the other servers, and lists the volumes of the whole cluster.

@@ -57,7 +57,7 @@ type queueKey struct {
 type queueSet struct {
 	users int
 
-	mu        sync.Mutex // never held while blocking
+	mu        sync.Mutex // guards the fields below; never held while blocking
 	missing   int        // connections that have yet to open
 	allOpenAt replica.Time
 	order     cookieOrder
@@ -67,7 +67,8 @@ type queueSet struct {
 	lost      bool          // a write from within queuesGrace has failed, but may still take effect
 }
 
-// volumeDisk is a writable export, direct or through the door.
+// volumeDisk is the interface of a volume that is open for writing, either on this server's own copy or through its
+// door (gateway).
 type volumeDisk interface {
 	nbd.Disk
 	nbd.NowReader

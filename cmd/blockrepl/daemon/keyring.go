@@ -54,15 +54,15 @@ type keyring struct {
 	log               *slog.Logger
 	links             *cert.Rotating // nil: peers speak plain TCP
 	active            atomic.Pointer[keys]
-	watcher           atomic.Pointer[jobs.Job] // nil before watch
+	watcher           atomic.Pointer[jobs.Job] // the job that warns of expiring certificates; nil until the method watch is called
 	clients           *admission
 
 	mu         sync.Mutex // held during a change of the keys, until it is on disk and in use; readers use active instead
 	configured keys
 	renewal    *cert.Renewal
 	pending    *ecdsa.PrivateKey // the key of the unanswered signing request, which concurrent renewals share
-	nbd        *nbd.Server       // nil until attach
-	guard      *trust.Guard      // nil until attach
+	nbd        *nbd.Server       // receives the keys for NBD clients; nil until the method attach is called
+	guard      *trust.Guard      // is told which peer certificate this server uses; nil until the method attach is called
 }
 
 func newKeyring(cfg *config.Config, k keys, clients *admission, log *slog.Logger) *keyring {

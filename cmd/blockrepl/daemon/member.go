@@ -29,7 +29,7 @@ type backend struct {
 	server    *server.Server
 	admission *admission
 	config    func() *config.Config // returns the active configuration
-	about     string                // "cluster lab, server a"
+	about     string                // names this server in the descriptions of exports, as in "cluster lab, server a"
 }
 
 var _ door.Backend = (*backend)(nil)

@@ -166,7 +166,7 @@ func (r *reloader) usesImage(image string) bool {
 // changed.
 func (r *reloader) apply(ctx context.Context, next *candidate) error {
 	now := *r.cfg.Load()
-	changed, err := r.move(ctx, &now, next.Config) // first, because it can still fail: an address may be in use
+	changed, err := r.move(ctx, &now, next.Config) // open the new addresses first, because that step can still fail: an address may be in use
 	if err != nil {
 		return err
 	}
@@ -181,7 +181,7 @@ func (r *reloader) apply(ctx context.Context, next *candidate) error {
 		changed = append(changed, r.keys.configure(keys{peers: next.keys.peers})...)
 		now.PeerTLS = next.PeerTLS
 	}
-	if !reflect.DeepEqual(next.Disks, now.Disks) { // before the volumes, which may need a new disk
+	if !reflect.DeepEqual(next.Disks, now.Disks) { // apply the disks before the volumes, which may need a new disk
 		if err := r.server.UseDisks(next.DiskConfigs()); err != nil {
 			r.log.Error("the disks stay as they were", "err", err)
 		} else {

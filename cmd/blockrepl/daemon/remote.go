@@ -49,7 +49,8 @@ type remoteConn struct {
 
 type remoteKey struct{} // context key for a remoteConn
 
-// take implements server.Options.Guest. It never blocks.
+// take queues an admin connection from another host for Accept, or closes it if remoteMax are open. It never blocks, as
+// server.Options.Guest demands.
 func (d *remoteListener) take(conn net.Conn) {
 	c := remoteConn{Conn: conn}
 	if t, ok := conn.(*tls.Conn); ok && len(t.ConnectionState().PeerCertificates) > 0 {

@@ -166,7 +166,8 @@ func (n *renewals) post(ctx context.Context, to record.ServerID, path string, bo
 	}
 	req.Header.Set("Content-Type", "application/json")
 	resp, err := transport.RoundTrip(req)
-	// The advice of unreached would give a limited door an unlimited certificate.
+	// Give separate advice for a limited door (gateway) that does not answer. Following the usual advice, that of the
+	// function unreached, would give the door a certificate for all volumes.
 	if _, refused := errors.AsType[*trust.RefusedError](err); err != nil && !refused && n.limitedDoor(to) != "" {
 		return nil, &client.CommandError{Text: "the door does not answer: " + err.Error(), Next: trust.DoorAdvice(to.String())}
 	}

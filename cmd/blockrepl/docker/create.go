@@ -108,7 +108,7 @@ func (p *plugin) createMissing(ctx context.Context, name string, w *createOption
 // a half-made volume. The cluster refuses the final name if another volume has it, even an unreachable one.
 func (p *plugin) create(ctx context.Context, name string, q client.CreateRequest, later option.Values) error {
 	scratch := "docker-" + p.state.id + "." + name
-	if err := p.discard(ctx, scratch); err != nil { // left by a crash
+	if err := p.discard(ctx, scratch); err != nil { // a crash may have left a volume with the scratch name
 		return err
 	}
 	made, err := p.Admin.Create(ctx, scratch, q)

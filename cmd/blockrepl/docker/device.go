@@ -48,7 +48,7 @@ func (p *plugin) keep(device, name string, rec *record) *attacher {
 // closed.
 func (k *attacher) lost() bool { return k.err != nil && term.AsFailure(k.err).Code == term.ExitRefused }
 
-// stopAttacher ends the attacher, if any, and waits for it.
+// stopAttacher ends the goroutine that keeps the volume's device connected, if there is one, and waits for it.
 func (s *slot) stopAttacher() {
 	if s.attacher != nil {
 		s.attacher.cancel()

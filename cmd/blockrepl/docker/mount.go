@@ -150,7 +150,7 @@ func (p *plugin) Unmount(ctx context.Context, r *volume.UnmountRequest) error {
 	})
 }
 
-// releaseUnused releases a volume whose record has no users.
+// releaseUnused unmounts a volume and gives up this host's ownership of it, but only if no container uses it any more.
 func (p *plugin) releaseUnused(ctx context.Context, s *slot, name string) error {
 	rec, err := p.state.load(name)
 	if err != nil || rec == nil || len(rec.Users) > 0 {
@@ -187,7 +187,8 @@ func (p *plugin) release(ctx context.Context, s *slot, name string, rec *record)
 	return p.state.forget(name)
 }
 
-// runSweeps sweeps each recorded volume periodically, in a goroutine of its own since any of them may hang.
+// runSweeps calls sweep periodically for each volume in the state directory, to reconnect its device or finish its
+// release. Each call has its own goroutine, because any of them may hang.
 func (p *plugin) runSweeps() {
 	for again := true; again; again = clock.Sleep(p.ctx, sweepEvery) {
 		names, err := p.state.names()

@@ -94,7 +94,8 @@ func (s *state) dataDir(name string) string { return filepath.Join(s.mountPoint(
 
 func (s *state) file(name string) string { return filepath.Join(s.dir, "volumes", name+".json") }
 
-// names returns the volumes that have a record.
+// names returns the volumes whose mount state (record) is saved in the state directory, which are those that this host
+// may have mounted.
 func (s *state) names() (names []string, err error) {
 	files, err := os.ReadDir(filepath.Join(s.dir, "volumes"))
 	for _, f := range files {

@@ -41,7 +41,7 @@ type Report struct {
 	Compression  string  `json:"compression,omitempty"`
 	Piped        bool    `json:"piped,omitempty"` // the source has no size of its own
 	SourceBytes  int64   `json:"source_bytes"`    // the disk's size; 0 in the dry run for a pipe or a compressed raw disk
-	WrittenBytes int64   `json:"written_bytes"`   // without zeroes
+	WrittenBytes int64   `json:"written_bytes"`   // the bytes written to the volume; blocks of zeroes are skipped
 	Seconds      float64 `json:"seconds"`
 	Restarted    bool    `json:"restarted,omitempty"` // the import deletes the remains of an earlier, unfinished one
 	// SourceWarnings describe the source, such as sectors that clients of the volume do not expect.
@@ -154,7 +154,7 @@ func (im *Import) prepare(ctx context.Context, partial string) (remains bool, er
 	return true, nil
 }
 
-// fill copies s into the partial volume of r.
+// fill copies the source s into NAME.partial, the unfinished volume that r describes.
 func (im *Import) fill(ctx context.Context, s *Source, r *Report) error {
 	partial := im.Admin.ByID(r.UUID)
 	to := destination{reserve: func(end int64) (err error) {

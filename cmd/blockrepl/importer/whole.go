@@ -175,7 +175,7 @@ func (s *Source) checkVMDK(image *imageInfo, f *hostFile, parts []part) error {
 	if err != nil {
 		return err
 	}
-	if parts[0].file != f { // f is a descriptor
+	if parts[0].file != f { // f is a vmdk descriptor: a text file that names the files with the data
 		described := int64(0)
 		for _, match := range extentLine.FindAllSubmatch(head, -1) {
 			sectors, _ := strconv.ParseInt(string(match[1]), 10, 54) // too large a number is clamped, and refused below

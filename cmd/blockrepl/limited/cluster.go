@@ -47,7 +47,7 @@ type Options struct {
 	Self    record.ServerID
 	Addr    func() client.Addr // returns the address by which the servers reach this door
 	Limit   func() cert.Limit
-	TLS     func() *tls.Config            // see cert.Rotating.DoorTLS
+	TLS     func() *tls.Config            // returns the TLS configuration with which the door dials a server
 	Seeds   func() Addresses              // the configured servers
 	Revoke  func(directory.Revocation)    // stores a revocation at this door
 	Check   func(*x509.Certificate) error // refuses a revoked certificate

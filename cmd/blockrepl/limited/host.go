@@ -241,7 +241,8 @@ func (h *Host) Doors() (list []client.ServerStatus) {
 	return list
 }
 
-// guard holds the rights of one connection.
+// guard holds the identity of the limited door (gateway) at the other end of one connection, and the volumes that its
+// certificate allows.
 type guard struct {
 	server   Server
 	door     record.ServerID

@@ -72,9 +72,10 @@ type answer struct {
 	Refused string `json:"refused,omitempty"` // why the door may not ask this
 	Failed  string `json:"failed,omitempty"`  // why the server has no answer; another may have one
 
-	Servers Addresses             `json:"servers,omitempty"` // all servers in the answer to a hello; otherwise those in Layout
-	Layout  door.Layout           `json:"layout,omitzero"`
-	Current bool                  `json:"current,omitempty"` // see door.Layout
+	Servers Addresses   `json:"servers,omitempty"` // all servers in the answer to a hello; otherwise those in Layout
+	Layout  door.Layout `json:"layout,omitzero"`
+	// Layout came from a member at which clients can write; a separate field, because Layout.Current is not encoded.
+	Current bool                  `json:"current,omitempty"`
 	Gone    bool                  `json:"gone,omitempty"`
 	Exports []string              `json:"exports,omitempty"`
 	Status  *client.ClusterStatus `json:"status,omitempty"`

@@ -136,7 +136,8 @@ func (b *backend) Connect(ctx context.Context, r *door.Request, c door.Client) (
 	if err != nil {
 		return nil, opened, err
 	}
-	if err := b.admit(r); err != nil { // Connect may have waited while this server learned of a rename
+	// Check the door's right to the volume again, because the volume may have been renamed while Connect waited.
+	if err := b.admit(r); err != nil {
 		upstream.Leave()
 		upstream.Close()
 		return nil, door.Opened{}, err

@@ -41,7 +41,7 @@ type agent struct {
 	output io.Writer // receives the output of the programs that the agent starts
 	log    *slog.Logger
 
-	server      atomic.Pointer[process]    // nil until it is started
+	server      atomic.Pointer[process]    // runs the node's blockrepl server; nil until that is started
 	ready       atomic.Pointer[os.Process] // the last server process that passed the readiness check
 	standsAside atomic.Bool                // the host has its own blockrepl server, so the agent starts none and reports ready
 	leaving     atomic.Bool                // the pod was told to end, and the chart no longer selects its node

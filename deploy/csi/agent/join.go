@@ -21,7 +21,7 @@ func (a *agent) join(ctx context.Context) (*node, error) {
 	if err != nil {
 		return nil, err
 	}
-	if n == nil { // registering would bring a retired server back
+	if n == nil { // the Node is deleted, so do not register: that would bring a retired server back
 		return nil, fmt.Errorf("node %s is deleted", a.node)
 	}
 	if err := a.locate(n); err != nil {

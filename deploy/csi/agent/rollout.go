@@ -51,7 +51,8 @@ func mayStop(s *client.ClusterStatus) error {
 	sound := func(m client.MemberStatus) bool {
 		return answers(s, m.Server) && (m.InSync || m.Role != client.RoleCopy)
 	}
-	// The volume may still look healthy, because its master has not noticed yet.
+	// Look for voting members that do not answer, because a volume may still look healthy until its master notices that
+	// one has stopped.
 	justStopped := func(m client.MemberStatus) bool { return m.Votes && !answers(s, m.Server) }
 	for i := range s.ClusterVolumes {
 		v := &s.ClusterVolumes[i]
