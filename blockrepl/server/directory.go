@@ -39,7 +39,7 @@ func (s *Server) openDirectory() (err error) {
 	return err
 }
 
-// directoryHost implements dirsync.Host.
+// directoryHost gives the cluster's directory access to this server's peers and links. It implements dirsync.Host.
 type directoryHost struct{ s *Server }
 
 func (h directoryHost) Others() []record.ServerID {

@@ -21,7 +21,8 @@ const jobsTimeout = 2 * time.Second
 // jobsRoute returns a server's background jobs. If the request is true, the list includes the routine jobs too.
 var jobsRoute = relay.Route[bool, []client.Job]{Path: "/peer/jobs"}
 
-// Jobs returns the jobs of this server and, unless here is set, those of its peers. all is as in client.Client.Jobs.
+// Jobs returns the background jobs of this server and, unless here is set, those of its peers. If all is set, it
+// includes the housekeeping jobs that neither fail nor hang.
 func (s *Server) Jobs(ctx context.Context, all, here bool) (list client.JobList) {
 	ids := []record.ServerID{s.opt.ID}
 	if !here {

@@ -32,7 +32,8 @@ func (s *Server) onUnknownVolume(tag uint64, g *wire.StatusMessage) (comes bool,
 	return s.lifecycle.Rejoin(lifecycle.MembershipOf(s.host, tag, g))
 }
 
-// lifecycleServer implements lifecycle.Server, mostly by the methods that it embeds.
+// lifecycleServer gives package lifecycle, which creates, renames and removes volumes, access to this server's volumes
+// and disks. It implements lifecycle.Server.
 type lifecycleServer struct {
 	*volume.Host
 	*storage.Storage

@@ -21,7 +21,7 @@ const (
 	reqZero
 	reqTrim
 	reqRead
-	reqStale // read with stale=ok
+	reqStale // a read that accepts outdated data (stale=ok)
 )
 
 func (k reqKind) String() string {
@@ -58,7 +58,7 @@ type conn struct {
 	run    uint32
 	token  uint64
 	open   bool // the server has accepted the connection
-	closed bool // by the client, or lost
+	closed bool // the client has closed the connection, or it was lost
 	gone   bool // the server knows that it is closed
 }
 
@@ -230,7 +230,7 @@ func (s *Sim) opArrives(ev *event) {
 type arrival struct {
 	q      *request
 	k      *conn
-	zeroAt record.Seq // replica.Op.ZeroAt, determined when the request arrived
+	zeroAt record.Seq // for a trim of an extent that held only zeroes at its arrival: the last record applied then
 	mixed  int
 }
 

@@ -51,9 +51,9 @@ const (
 	ntResolved                   // split brain was resolved
 	ntRefused                    // resolve was refused
 	ntAside                      // committed records of an abandoned timeline were quarantined
-	ntInit                       // a volume was created by init
-	ntInitRefused                // init was refused
-	ntInitCrash                  // the server crashed in the middle of init
+	ntInit                       // the operator created a volume with the command init
+	ntInitRefused                // the command init, which creates a volume, was refused
+	ntInitCrash                  // the server crashed while the command init was creating the volume
 	ntMended                     // a damaged record was fetched again from another server
 	ntUnreadable                 // no server had a record that was to be sent
 	ntFailedRead                 // no server had a record that was to be applied

@@ -15,7 +15,7 @@ import (
 // it.
 type stall struct {
 	since    int64         // when the server first found the journal hanging; 0: it works
-	reported time.Duration // the last replica.Hung.For
+	reported time.Duration // the duration of the hang that the state machine was last told
 }
 
 // watchJournal tells n when its journal has hung for long enough, and when it answers again.

@@ -24,7 +24,8 @@ func (s *Sim) holding(n *node) {
 		{"reads", h.Reads, len(n.rounds)},
 		{"stores", h.Storing, len(n.journal.pending)},
 		{"connections", h.Conns, n.opened + len(n.in.events)},
-		{"changes without a number", h.Pending + h.Sent - h.Found, heldOpsMax}, // Overfull bounds the changes that Found counts
+		// The changes that have a number (Found) are subtracted, because Replica.Overfull checks them.
+		{"changes without a number", h.Pending + h.Sent - h.Found, heldOpsMax},
 		{"lookups", h.Lookups, heldLookupsMax * len(s.nodes)},
 		{"links to strangers", h.NonMembers, len(s.nodes)},
 		{"samples of its length", h.Kept, heldSamplesMax},

@@ -25,12 +25,12 @@ const (
 type initRun struct {
 	kind     initKind
 	step     int    // number of sectors written
-	id       uint64 // the id of the pending command: first InitStart, then Init
+	id       uint64 // the id of the event that awaits the state machine's answer: first InitStart, then Init
 	written  bool
-	canceled bool // the operator will cancel this init after the image is written
+	canceled bool // the operator will cancel the command after the image is written
 }
 
-// seedImages writes content to some images and schedules the init.
+// seedImages writes random content to some servers' images, and schedules the command init, which creates the volume.
 func (s *Sim) seedImages() {
 	r := s.dice.bits
 	for _, n := range s.nodes {
@@ -55,7 +55,7 @@ func (s *Sim) foreign(sector int) uint64 {
 	return q.id
 }
 
-// repeatInit repeats the init command until a volume exists.
+// repeatInit has the operator repeat the command init, which creates the volume, until the volume exists.
 func (o *operator) repeatInit(s *Sim) {
 	n := o.creator
 	s.at(int64(peerTimeout)+exp(s.dice.bits, 2*peerTimeout), event{what: evInit, n: n.i})
@@ -78,7 +78,9 @@ func (o *operator) repeatInit(s *Sim) {
 	}
 }
 
-// beginInit starts an init on n.
+// beginInit starts the command init on n, which creates the volume with the content that kind selects. If canceled is
+// set, the operator will cancel the command after the image is written. beginInit does nothing if n already has the
+// volume, or if two servers would then be creating it.
 func (n *node) beginInit(kind initKind, canceled bool) {
 	o := &n.s.oper
 	if !n.rep.Status(n.now()).Blank || !canceled && n.s.beingCreated() {
@@ -91,13 +93,15 @@ func (n *node) beginInit(kind initKind, canceled bool) {
 	n.post(replica.InitStart{ID: o.next})
 }
 
-// beingCreated reports whether any server runs an init that will not be canceled. The simulator then starts no second
-// one, because concurrent inits on servers that cannot reach each other are out of scope.
+// beingCreated reports whether any server is creating the volume with a command init that will not be canceled. The
+// simulator then starts no second such command, because concurrent creations on servers that cannot reach each other
+// are out of scope.
 func (s *Sim) beingCreated() bool {
 	return slices.ContainsFunc(s.nodes, func(n *node) bool { return n.initRun != nil && !n.initRun.canceled })
 }
 
-// stepInit writes the next sectors of an init.
+// stepInit writes the next few sectors of the volume's initial content, for the command init that is running on n.
+// After the last sector it has the state machine create the volume, unless the operator cancels the command.
 func (n *node) stepInit() {
 	f := n.initRun
 	r := n.s.dice.bits
@@ -133,7 +137,8 @@ func (n *node) stepInit() {
 	n.post(replica.Init{ID: f.id})
 }
 
-// initialized handles the result of InitStart or Init.
+// initialized handles the state machine's answer to a step of the command init, which creates the volume. After the
+// event InitStart it begins to write the image. After Init it gives the oracle the volume's initial content.
 func (s *Sim) initialized(n *node, err error) {
 	if err == nil && !n.initRun.written {
 		n.after(int64(time.Millisecond), event{what: evInitStep})

@@ -47,7 +47,8 @@ func (s *Sim) dial(n, m *node) {
 	n.watchJournal()
 	if l := s.linkOf[n.i][m.i]; l != nil {
 		k := l.end(n.i)
-		// Dumb means that nothing from m can arrive. Otherwise a real link's own frames would keep it alive.
+		// unheard means that nothing from m can arrive. Only then can the link be silent, because a real link's
+		// keep-alive frames would otherwise get through.
 		unheard := s.blocked[m.i][n.i] || l.stuck[1-k] || l.closed[1-k] || m.run != l.runs[1-k] || !m.up
 		s.listen(n, m, l, unheard)
 		if unheard && s.now-max(l.received[k], l.beat[k]) > 4*int64(peerTimeout) {

@@ -20,7 +20,7 @@ type node struct {
 	id            record.ServerID
 	incarnation   record.Incarnation
 	clock         clock
-	timeout       time.Duration // replica.Config.PeerTimeout of this run
+	timeout       time.Duration // the peer timeout with which the process was last started
 	journal       journal
 	image         image
 	highWater     highWaterMark // in memory
@@ -52,7 +52,7 @@ type node struct {
 	app       applier
 	sync      syncing
 	copying   copying
-	initRun   *initRun   // an init under way
+	initRun   *initRun   // the command init that is creating the volume here, or nil
 	ring      record.Seq // the records from this sequence number on are also in memory
 	mends     []*mending
 	mendID    uint64
@@ -85,8 +85,8 @@ type node struct {
 	stopped  stops
 	downAt   int64
 	opened   int  // open connections known to its state machine
-	ailed    int  // how often status has blamed its disk
-	failed   int  // how often it had failed when the operator looked
+	ailed    int  // how often the volume's status has advised repairing this server's disk
+	failed   int  // how often the operator has found this server failed
 	tidy     bool // stopping gracefully
 	ends     bool // its Stop was answered, so it exits at the end of this round
 	copyOf   *backup

@@ -17,7 +17,8 @@ type Options struct {
 	Quiescing bool          // links report silence, and the volume quiesces between bursts of requests
 	Coverage  *Coverage     // counts the faults by server state; may be nil
 
-	// Prompt turns replica.Config.Linger off, as it was when the saved seeds were found.
+	// Prompt makes the servers apply committed writes at once instead of gathering them (replica.Config.Linger is 0).
+	// The saved seeds were found that way.
 	Prompt bool
 
 	// KeepCache makes a resync compare the page cache for sectors whose writeback failed (failSync), because the kernel
@@ -45,7 +46,7 @@ type profile struct {
 	weight                  [faults]float64
 	total                   float64
 
-	// drawHarsh chooses these fields, except witness.
+	// These fields enable optional faults. The function drawHarsh chooses them at random, except witness.
 	corrupt, encode float64 // probabilities that a frame gets flipped bits, or is really encoded
 	bare            float64 // the probability that a client has no token
 	patient         bool    // clients never time out
@@ -58,11 +59,12 @@ type profile struct {
 	full   time.Duration // mean time between disks filling up; 0: none (drawFull)
 	swap   time.Duration // mean time between starts with a wrong image; 0: none (drawSwap)
 	differ float64       // the probability that a server starts with a different configuration
-	linger time.Duration // replica.Config.Linger
+	linger time.Duration // how long committed writes may gather before they are applied to the image
 	blunt  bool          // servers stop gracefully but without handing over
 
-	// drawQuiescing chooses these fields.
-	quiesceAfter time.Duration // replica.Config.QuiesceAfter; 0: links have no heartbeat either
+	// These fields control when an unused volume stops its heartbeats. The function drawQuiescing chooses them at
+	// random.
+	quiesceAfter time.Duration // how long the volume must be unused to quiesce; 0: never, and links have no heartbeat
 	silence      time.Duration // how long a peer must be silent before its link reports that
 	alarms       float64       // the probability that a link's check reports a live peer as silent
 }

@@ -163,7 +163,7 @@ type mending struct {
 	peer  int        // the peer being asked
 	tries int
 	what  reader
-	gen   uint64 // applier.gen when the repair began
+	gen   uint64 // the applier's count of resets when the repair began; a later reset makes the repair obsolete
 	hard  bool   // the cause is an I/O error, which fetching the record cannot fix
 	began int64
 }

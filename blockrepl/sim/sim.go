@@ -46,8 +46,8 @@ const (
 	evUsurp                            // node n is promoted without the master's knowledge
 	evCrash                            // node n crashes
 	evQuit                             // node n's graceful stop, command a, has timed out
-	evInit                             // the operator creates the volume at node n
-	evInitStep                         // node n's init continues
+	evInit                             // the operator creates the volume at node n, with the command init
+	evInitStep                         // node n writes more of the new volume's initial content
 	evLeft                             // node n, which has missed commits, is promoted
 	evSecond                           // a second operator issues a command on node n
 	evMend                             // node n's wait in the repair of a damaged record is over
@@ -101,7 +101,7 @@ type Sim struct {
 	absent        []roster.Server // the members that are absent when the volume is created
 	misconfigured *node           // the server whose configuration differs from the others', or nil
 	disks         uint64          // counts the images so far, to give each an id
-	cached        bool            // Options.KeepCache
+	cached        bool            // a resync compares the page cache, not the disk, for sectors whose writeback failed
 	calm          bool            // faults have stopped
 	calmAt        int64
 	unwellAt      int64 // when a server last reported a state other than healthy

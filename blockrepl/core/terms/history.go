@@ -44,16 +44,16 @@ type Term struct {
 	// Content is the last event that gave the volume its content, or zero. A rename does not change it.
 	Content Event
 
-	namedBy time.Time // see Event.NamedBy
+	namedBy time.Time // if set, the volume had this name by that time, but may have had others before
 	scratch bool      // the name marks an unfinished volume, or that of a drill; see Words.IsScratch
 	removed bool      // the term ended because the volume was removed
 	// doubtful is set if a volume that the history lacks may have been in force from doubtFrom on.
 	doubtful  bool
 	doubtFrom time.Time
-	endedBy   record.VolumeID // the volume that ended this term by taking the volume's place, or zero
+	endedBy   record.VolumeID // the volume that ended this term by replacing the term's volume, or zero
 }
 
-// Lasts reports whether the term has not ended.
+// Lasts reports whether the term has not ended, so that its volume still has the name and has not been replaced.
 func (t *Term) Lasts() bool { return t.Until.IsZero() }
 
 func (t *Term) covers(at time.Time) bool {
@@ -222,14 +222,14 @@ func (v *volume) ownTerms(isScratch func(string) bool) (list []*Term) {
 	return list
 }
 
-// activation is an event with the cause Activated.
+// activation is the event with which a standby volume stopped following its source, and became writable.
 type activation struct {
 	Event
 	of *Volume
 }
 
-// compare orders the activations of a family by generation. Time and id break ties, because two standbys of one source
-// have the same generation.
+// compare orders the activations of standbys that descend from one original volume by generation, the count of
+// activations so far. Time and id break ties, because two standbys of one source have the same generation.
 func (a *activation) compare(b *activation) int {
 	return cmp.Or(cmp.Compare(a.Generation, b.Generation), a.Time.Compare(b.Time), slices.Compare(a.of.ID[:], b.of.ID[:]))
 }

@@ -39,7 +39,8 @@ func (h *History) Names(q Query) (list []Holder) {
 	return list
 }
 
-// holds reports whether the term covers the time at. The zero time means now.
+// holds reports whether the term, the period in which a volume had one name, covers the time at. The zero time means
+// now.
 func (t *Term) holds(at time.Time) bool {
 	if at.IsZero() {
 		return t.Lasts()

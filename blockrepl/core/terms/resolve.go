@@ -45,7 +45,7 @@ type Answer struct {
 	Notes  []string
 
 	rivals []*Term // terms of volumes that may have had the name instead; see Confirm
-	early  bool    // the query's time precedes the term
+	early  bool    // the query's time lies before the period in which the volume had the name
 }
 
 // Resolve answers a query. Its error is a *Refusal.
@@ -172,7 +172,8 @@ func (h *History) at(all []*Term, q Query) (Answer, error) {
 	return a, nil
 }
 
-// choose picks one of the terms that cover the same moment, or that all last.
+// choose picks the volume that a query means, when several volumes had the name at the same moment or still have it.
+// holders has the term (period with that name) of each.
 func (h *History) choose(holders []*Term, q Query) (Answer, error) {
 	best := prefer(holders, h.hasData) // prefer volumes with data, because a rebuilt cluster archives its own empty vol0
 	if at := q.Time; !at.IsZero() {

@@ -65,7 +65,7 @@ type StatusMessage struct {
 	Incarnation record.Incarnation
 	State       State
 	Promised    record.Epoch
-	Following   record.Epoch // the epoch that wrote the journal's tail
+	Following   record.Epoch // the epoch (mastership) in which the journal's newest records were written
 	Epochs      []EpochStart
 	Last        record.Pos
 	First       record.Seq // the oldest record that the journal keeps; Last+1 if it keeps none
@@ -78,7 +78,7 @@ type StatusMessage struct {
 	SplitBrain  bool
 	Size        int64 // the size in the sender's configuration, in bytes; used to create the volume
 	Memory      []Memory
-	Free        int64 // journal bytes that may still be reserved
+	Free        int64 // bytes of journal space that the sender can still use for new records
 	// Servers lists the configured servers, the volume's creator first. It is used for creation.
 	Servers []record.ServerID
 }
@@ -128,7 +128,7 @@ type Joined struct {
 type Append struct {
 	Epoch   record.Epoch
 	Commit  record.Seq
-	Floor   record.Seq // the slave may trim the records below Floor, but not beyond its checkpoint
+	Floor   record.Seq // the slave may delete older records than Floor from its journal, up to its checkpoint
 	Records []*record.Record
 }
 
@@ -138,7 +138,7 @@ type Ack struct {
 	Incarnation record.Incarnation
 	Durable     record.Pos
 	Applied     record.Seq
-	Free        int64 // journal bytes that may still be reserved
+	Free        int64 // bytes of journal space that the slave can still use for new records
 	Image       ImageSpace
 	Resyncing   bool
 }
@@ -150,7 +150,7 @@ type ImageSpace struct {
 	At    record.Seq
 }
 
-// Request asks for the records From..To again.
+// Request asks the receiver to send the journal records From..To again.
 type Request struct {
 	Epoch    record.Epoch
 	From, To record.Seq
@@ -159,7 +159,7 @@ type Request struct {
 // Heartbeat keeps links alive and renews leases. SentAt is the sender's boot-time clock in nanoseconds, which
 // the reply echoes.
 type Heartbeat struct {
-	Epoch  record.Epoch // zero: not from a master
+	Epoch  record.Epoch // the sender's epoch; zero if the sender is not a master
 	SentAt int64
 	Last   record.Seq
 	Commit record.Seq
@@ -232,7 +232,7 @@ type Idle struct {
 	After      record.Seq
 }
 
-// StateUpdate carries a roster to be accepted.
+// StateUpdate asks the receiver to store a new roster, the volume's membership. The receiver confirms with StateAck.
 type StateUpdate struct{ State State }
 
 // StateAck confirms that the roster with this epoch and number is durably accepted. Sent before the reply to

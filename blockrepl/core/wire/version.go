@@ -25,7 +25,7 @@ const CanListChanges Capability = 7
 // In reports whether a peer that speaks this protocol version has the capability.
 func (c Capability) In(version uint16) bool { return version >= uint16(c) }
 
-// CanHearOfHang is the capability to receive Hung.
+// CanHearOfHang means that the server understands the message Hung, with which a peer reports that its journal hangs.
 const CanHearOfHang Capability = 7
 
 // CanCallByPath means that the server serves each remote call from a peer at a URL path of its own, including the calls

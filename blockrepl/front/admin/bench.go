@@ -2,7 +2,7 @@ package admin
 
 import "github.com/blockrepl/blockrepl/blockrepl/front/bench"
 
-// benchCommands registers the requests of `blockrepl bench`.
+// benchCommands registers the HTTP handlers for the requests of `blockrepl bench`.
 func (d *API) benchCommands() {
 	service := bench.New(d.server)
 	d.mux.HandleFunc("POST /v1/bench", commandHere(d, "bench", service.Server))

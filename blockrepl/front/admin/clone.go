@@ -17,7 +17,7 @@ import (
 // Comes from: the volume clone command. Does: streams a clone's progress, and serves the steps that a program may
 // request by itself. Goes to: package populate.
 
-// cloneCommands registers the handlers.
+// cloneCommands registers the HTTP handlers for cloning a volume.
 func (d *API) cloneCommands() {
 	createPartial := stepHandler(d, "clone", d.populate.CreatePartial)
 	d.mux.HandleFunc("POST /v1/volumes/{name}/clone", func(w http.ResponseWriter, r *http.Request) {

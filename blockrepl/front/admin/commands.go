@@ -169,8 +169,9 @@ func (d *API) member(ctx context.Context, v *volume.Volume, q client.MemberReque
 	return out, nil
 }
 
-// resize first checks that every server can grow. Once the resize has a number it cannot be undone, and every
-// server must apply it, again at each start. Conditions may still change between the check and the numbering.
+// resize grows the volume, after checking that every server has the space. Once the resize is a record in the journal
+// it cannot be undone, and every server must apply it, again at each start. The free space may still change between the
+// check and that record.
 func (d *API) resize(ctx context.Context, v *volume.Volume, q client.ResizeRequest) (out client.ResizeReport, err error) {
 	if err := volume.CheckSize(q.SizeBytes); err != nil {
 		return out, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
@@ -193,7 +194,7 @@ func (d *API) mayResize(ctx context.Context, v *volume.Volume, q client.ResizeRe
 	size := q.SizeBytes
 	out = client.ResizeReport{Volume: v.Name(), SizeBytes: size}
 	if size <= v.State().Size {
-		return out, reservation, nil // the state machine answers requests that do not grow the volume
+		return out, reservation, nil // no check is needed, because the volume would not grow; the state machine answers such a request
 	}
 	answers, err := v.AskSize(ctx, size)
 	if err != nil {

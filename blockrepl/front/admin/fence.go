@@ -11,7 +11,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// fence reports or raises a client's token. It runs on the master, because another copy may be resyncing.
+// fence reports a client's highest fencing token. If q.Token is set, fence first raises the token to that value, so
+// that the client's connections with lower tokens can no longer write. It runs on the master, because another copy may
+// be resyncing.
 func (d *API) fence(ctx context.Context, v *volume.Volume, q client.FenceRequest) (out client.FenceReport, err error) {
 	if !client.ValidClient(q.Client) {
 		return out, fmt.Errorf("%w: client %q: want 1 to %d printable characters", server.ErrBadRequest, q.Client, client.ClientMax)

@@ -118,7 +118,9 @@ func (d *API) exportVolumes(e exporter, st *client.Status) {
 	unreachable := d.outOfReach()
 	for i := range st.Volumes {
 		v := &st.Volumes[i]
-		if unreachable[v.Name] { // The local volume only has the unreachable volume's name, as a configured volume that awaits creation does.
+		// Report the name as unreachable, because the local volume merely shares it with the unreachable volume, as a
+		// configured volume that awaits creation does.
+		if unreachable[v.Name] {
 			v.State = client.StateUnreachable
 			delete(unreachable, v.Name)
 		}

@@ -11,7 +11,7 @@ import (
 // Comes from: the snapshot command with several volumes. Does: validates
 // the request. Goes to: package group.
 
-// groupCommands registers the handlers.
+// groupCommands registers the HTTP handlers for snapshots of several volumes at one instant.
 func (d *API) groupCommands() {
 	groups := group.New(d.server, d.opt.Logger)
 	d.mux.HandleFunc("POST /v1/bookmarks", commandHere(d, "bookmark", func(ctx context.Context, q client.GroupBookmarkRequest) (client.GroupBookmarkReport, error) {

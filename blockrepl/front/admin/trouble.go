@@ -182,7 +182,7 @@ func (t *diagnosis) add(why, next string) {
 	t.Words.Next = cmp.Or(t.Words.Next, next)
 }
 
-// others returns the in-sync servers except server.
+// others returns the volume's in-sync servers, except the given server.
 func (t *diagnosis) others(server string) []string {
 	return slices.DeleteFunc(slices.Clone(t.InSync), func(id string) bool { return id == server })
 }

@@ -160,7 +160,7 @@ func found(x *client.VerifyFinding) string {
 	return fmt.Sprintf("verify found that %s differ from server %s's", rangesText(x.Different, x.DifferentBytes), x.Source)
 }
 
-// verdict explains why a difference was not repaired.
+// verdict explains why a scrub has not repaired a difference that it found between the volume's copies.
 func verdict(x *client.VerifyFinding) string {
 	switch {
 	case !x.Suspect():

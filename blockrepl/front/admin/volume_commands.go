@@ -21,7 +21,7 @@ import (
 // Comes from: volume create, rename, remove and restore, which any server accepts. Does: parses
 // the request, or forwards it to a server that has the volume. Goes to: package lifecycle.
 
-// volumeCommands registers the handlers.
+// volumeCommands registers the HTTP handlers of the commands that create, rename, remove and restore volumes.
 func (d *API) volumeCommands() {
 	d.mux.HandleFunc("GET /v1/volumes", d.serveList)
 	cluster(d, "create", d.create, nil)

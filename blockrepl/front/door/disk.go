@@ -31,9 +31,9 @@ type Disk struct {
 	ctx    context.Context // the connection's lifetime
 	cancel context.CancelCauseFunc
 	wg     sync.WaitGroup
-	wake   chan struct{} // tells run that writes are waiting in parked
+	wake   chan struct{} // tells the goroutine run that writes are waiting to be sent
 
-	started, finished atomic.Uint64 // count the client's requests
+	started, finished atomic.Uint64 // count the client's requests that have begun, and those that were answered
 	upstream          atomic.Pointer[upstream]
 	lastNoWait        atomic.Pointer[moment] // the latest time at which no write was waiting in this door (rule D4)
 
@@ -41,7 +41,7 @@ type Disk struct {
 	// parked holds the writes that wait until the door has attached on an upstream, oldest first. Package nbd bounds
 	// their number.
 	parked []*write
-	ended  bool // run has exited, so nothing may be parked
+	ended  bool // the goroutine run has exited, so no write may be queued in parked any more
 }
 
 var (
@@ -149,7 +149,8 @@ func (d *Disk) ReadAt(_ context.Context, p []byte, off int64) error {
 	return d.retry(func(l *upstream) error { return l.ReadAt(l.ctx, p, off) })
 }
 
-// Distant implements nbd.ReadStarter.
+// Distant reports whether reads currently go to another server, so that the NBD server should use StartRead. It
+// implements nbd.ReadStarter.
 func (d *Disk) Distant() bool {
 	_, ok := d.upstream.Load().Upstream.(*remote)
 	return ok
@@ -186,7 +187,7 @@ func (d *Disk) ReadMeta(_ context.Context, name string, off, n int64, limit int)
 	return list, err
 }
 
-// SizeNow implements nbd.Grower.
+// SizeNow returns the volume's current size, which may have grown since the client connected. It implements nbd.Grower.
 func (d *Disk) SizeNow(context.Context) (size int64, err error) {
 	err = d.retry(func(l *upstream) (err error) { size, err = l.SizeNow(l.ctx); return err })
 	return size, err
@@ -291,7 +292,8 @@ func (d *Disk) unpark() []*write {
 	return list
 }
 
-// Leave implements nbd.Leaver.
+// Leave tells the volume's server that the client is disconnecting cleanly, and will not reconnect. It implements
+// nbd.Leaver.
 func (d *Disk) Leave() { d.upstream.Load().Leave() }
 
 // Close implements nbd.Disk.

@@ -22,7 +22,7 @@ type Request struct {
 
 	Addr     string // the client's host, for the operator
 	Identity string
-	Unnamed  bool   // Identity is derived from the address
+	Unnamed  bool   // the client gave no name, so Identity is derived from its address
 	TLS      bool   // the client's connection is encrypted
 	TLSName  string // from the client's verified certificate
 	// Import is set for an admin's `volume import`. The rules for NBD clients do not apply to an import, and it may
@@ -88,7 +88,8 @@ type Layout struct {
 	Copies []record.ServerID // the members that hold data
 	InSync []record.ServerID
 	Shared bool
-	// Current is set by Config.Locate if the answer came from a member at which clients can write.
+	// Current is set by Config.Locate if the layout came from a member at which clients can write, and so is not
+	// outdated.
 	Current bool `json:"-"`
 }
 

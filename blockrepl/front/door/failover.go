@@ -27,10 +27,10 @@ type upstream struct {
 	Upstream
 	Info   nbd.Info
 	At     string
-	layout Layout     // as of the opening of the upstream
-	since  record.Seq // from Opened.Since
+	layout Layout     // the volume's master and copies when the upstream was opened
+	since  record.Seq // the record number from which the client's use of the volume counts; later upstreams pass it on
 	claims bool
-	now    nbd.NowReader // nil if every read may block
+	now    nbd.NowReader // serves the reads that need not wait; nil if every read may block
 	disk   *Disk
 	route  *route
 
@@ -300,8 +300,8 @@ func (d *Disk) run() {
 	}
 }
 
-// stayAttached makes run attach on a new upstream if the client has written before, even though no write is waiting
-// now.
+// stayAttached makes the goroutine run register the client as a writer on a new upstream at once, if the client has
+// written before. Otherwise run would wait for the client's next write.
 func (d *Disk) stayAttached() {
 	if trail, _ := d.group.current(); trail.Gen != 0 && !d.request.Export.ReadOnly {
 		clock.Signal(d.wake)

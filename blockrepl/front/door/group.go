@@ -22,7 +22,7 @@ type group struct {
 	lock  chan struct{} // a cancellable lock, held while searching for a member and while attaching
 
 	mu     sync.Mutex // never held while blocking
-	route  *route     // nil before the first upstream
+	route  *route     // the member that the connections use; nil before the first connection to a member
 	trail  volume.Trail
 	layout Layout
 	next   record.ServerID // a member that has passed a probe, so the next search prefers it
@@ -51,7 +51,8 @@ func newRoute(member record.ServerID) *route {
 
 var errAbandoned = errors.New("the client abandoned requests on another connection")
 
-// join adds a disk to its client's group. A new group begins with layout and trail.
+// join adds a disk to the group of its client's connections. If the client has no group yet, the new group begins with
+// the volume's servers in layout, and the client's earlier progress in trail.
 func (d *Door) join(disk *Disk, layout Layout, trail volume.Trail) {
 	r := &disk.request
 	key := groupKey{r.ID, r.Identity, r.Export.Token}

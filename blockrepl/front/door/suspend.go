@@ -42,7 +42,8 @@ func (d *Disk) Hurry(ctx context.Context) {
 	_, _ = d.door.Query(ctx, &r, Layout{Copies: []record.ServerID{route.member}}, AskHurry)
 }
 
-// State implements nbd.Suspender.
+// State encodes what the next process needs to reopen the Disk after a restart of this server. It implements
+// nbd.Suspender.
 func (d *Disk) State() []byte {
 	trail, layout := d.group.current()
 	text, err := json.Marshal(State{stateVersion, d.request, trail, layout})

@@ -35,7 +35,7 @@ func (p *progress) observe(now time.Time, finished uint64, busy bool) (stalled t
 	return stalled, true
 }
 
-// moment is a time, and the volume's position then.
+// moment is a time, and the record number that the volume's journal had reached at that time.
 type moment struct {
 	time time.Time
 	seq  record.Seq

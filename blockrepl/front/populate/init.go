@@ -29,7 +29,7 @@ import (
 // initStep is how much of a file is copied at a time, in bytes.
 const initStep = 4 << 20
 
-// Init sets the initial content of a volume.
+// Init carries out the command `volume init`, which gives a volume that no client has used its initial content.
 func Init(ctx context.Context, v *volume.Volume, q client.InitRequest) (client.InitReport, error) {
 	if q.Content == client.InitKeep && !q.Raw {
 		if err := checkRawImage(ctx, v); err != nil {
@@ -95,7 +95,8 @@ func (c *content) end() {
 	}
 }
 
-// loader implements volume.Loader.
+// loader copies the content of a file or an archive into a volume, for an init or a restore. It implements
+// volume.Loader.
 type loader struct {
 	v    *volume.Volume
 	open func() (*content, error)

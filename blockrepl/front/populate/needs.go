@@ -113,7 +113,8 @@ func (c *cachedCatalog) get(ctx context.Context, a *archive.Archive) (*archive.C
 	return catalog, nil
 }
 
-// neededNumbers implements archiver.NeededFunc.
+// neededNumbers returns the record numbers of the archived states in a that running restores or other volumes still
+// need, so that pruning keeps them. It implements archiver.NeededFunc.
 func (s *Service) neededNumbers(ctx context.Context, a *archive.Archive) (numbers []record.Seq, _ error) {
 	catalog, err := s.catalog.get(ctx, a)
 	if err != nil {

@@ -149,7 +149,8 @@ func (r *restore) begin(ctx context.Context) (string, error) {
 	return r.job.ID, r.mustNote(ctx, r.v, progressNote(&r.job, r.plan.Plan).With(roster.KeyContinues, ""))
 }
 
-// replay implements content.copy.
+// replay passes the archived content to put, and notes the progress now and then if the restore can be resumed. It
+// serves as the function content.copy.
 func (r *restore) replay(ctx context.Context, put func(image.Change) error, flush func() error) error {
 	to := r.destination(put)
 	notes := flush != nil && (r.resumes || resumable(r.v))

@@ -54,7 +54,7 @@ type feed struct {
 	inflight []sentBatch   // oldest first
 
 	mu      sync.Mutex
-	servers []record.ServerID // the servers that have applied every finished batch
+	servers []record.ServerID // the servers that have applied every batch whose calls have returned
 	failure error             // the error of the first server that has dropped out
 }
 

@@ -22,7 +22,8 @@ import (
 // errSuperseded stops a rollback that the operator has replaced with another one.
 var errSuperseded = errors.New("the rollback was superseded")
 
-// runRollback implements volume.RollbackFunc.
+// runRollback writes the old content to which the rollback b returns, and commits the record that ends the rollback. If
+// it cannot read that content, it also returns a report of the stall for the status. It implements volume.RollbackFunc.
 func runRollback(ctx context.Context, v *volume.Volume, b *writers.Rollback) (*volume.RollbackStall, error) {
 	target, stall, found := findTarget(ctx, v, b)
 	if !found {
@@ -88,7 +89,8 @@ func writeBack(ctx context.Context, v *volume.Volume, b *writers.Rollback, targe
 	// no difference, which catches whatever that client wrote until then. Holes are punched in every pass without a
 	// comparison, so only those of the first pass cause another pass.
 	w := &writer{conn: conn, acceptLoss: b.AcceptLoss}
-	// A standby has grown since the target state, when its source had no data in the added range.
+	// If a standby has grown since the target state, punch a hole into the added range, because the standby's source
+	// had no data there at that time.
 	if added := conn.Size() - old.SizeBytes; added > 0 && v.Standby().IsStandby() {
 		err = cmp.Or(w.submit(ctx, volume.OpHole, old.SizeBytes, added, nil), w.flush())
 	}

@@ -245,7 +245,7 @@ func (at *attempt) prepareNew(ctx context.Context, old *client.ClusterVolume) (e
 		free = shortID(partial.UUID) + client.PartialSuffix
 		given = given.Only(option.Except(option.Image)) // the existing partial volume is already using that image
 	}
-	if at.lost != nil { // a dry run, and no volume can be created yet
+	if at.lost != nil { // This is a dry run while servers are lost, so no volume could be created yet.
 		return nil
 	}
 	archived := option.Values(at.plan.Options)

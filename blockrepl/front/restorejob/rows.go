@@ -246,8 +246,9 @@ func chooseSlot(t *directory.Metadata, now time.Time) (slot int, ok bool) {
 	return slices.MinFunc(ended, func(a, b *spec) int { return a.EndedAt.Compare(b.EndedAt) }).Slot, true
 }
 
-// nextRun returns a Run number above that of every row which a new job with that many volumes overwrites in slot. It
-// checks the volumes' rows too, because a start that failed halfway has left such rows without a spec.
+// nextRun returns the Run number, which orders the successive jobs of a slot, for a new job with that many volumes. The
+// number is above that of every row which the job overwrites. The volumes' rows count too, because a start that failed
+// halfway has left such rows without the job's first row, its spec.
 func nextRun(t *directory.Metadata, slot, volumes int) (run uint64) {
 	for i := range volumes + 1 {
 		row, _ := t.Restore(slot, i)

@@ -231,7 +231,8 @@ func (s *Service) claimStart(ctx context.Context) (release func(), err error) {
 	}
 }
 
-// storeVolumes chooses o.Run, and stores the rows of the job's volumes in the directory.
+// storeVolumes stores the rows of the job's volumes in the cluster's directory. It first sets o.Run, the number that
+// ranks this job above the earlier jobs in its slot.
 func (s *Service) storeVolumes(ctx context.Context, o *spec, volumes []volumeRow) error {
 	if err := s.refresh(ctx, o.volumeKeys()); err != nil {
 		return err

@@ -152,9 +152,9 @@ func (s *Service) finalCatchUp(ctx context.Context, v *volume.Volume, f *followe
 			err = x.catchUp(ctx)
 		}
 		if x.source.Described && !x.state.Source.Removed {
-			_ = x.followRemovals(ctx) // a failure over snapshots must not stop the activation
+			_ = x.followRemovals(ctx) // the error is ignored, because a failure to remove snapshots must not stop the activation
 		}
-		_, _ = x.mirror(ctx) // nor must a failure over options or the name
+		_, _ = x.mirror(ctx) // the error is ignored, because a failure to copy options must not stop the activation
 		x.close()
 		again := time.Since(began) < x.patience()
 		if err != nil && !errors.Is(err, errGap) && !errors.Is(err, errRollsBack) {

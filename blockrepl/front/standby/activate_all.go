@@ -56,7 +56,7 @@ func (s *Service) Activate(ctx context.Context, q client.ActivateRequest) (r cli
 	}
 	a.activateSelected(ctx) // the existing standbys go first, because creating the missing ones may take long
 	if again, needed := a.secondArrangement(); needed {
-		if err := a.arrange(ctx, again); err == nil { // after an error, the report uses the first arrangement
+		if err := a.arrange(ctx, again); err == nil { // after an error, the report uses the result of the first call of arrange
 			maps.DeleteFunc(a.results, func(_ record.VolumeID, x activated) bool { return x.Renamed != "" })
 			a.activateSelected(ctx)
 		}
@@ -101,7 +101,8 @@ func (a *activating) secondArrangement() (q arrangeRequest, needed bool) {
 	return q, len(q.Renamed) > 0 || a.found.Slow && a.q.All || slices.ContainsFunc(a.found.Unmet, a.concerns)
 }
 
-// concerns reports whether the command's patterns select the archived volume that w is about.
+// concerns reports whether the command's patterns select the archived volume whose missing or misnamed standby w
+// describes.
 func (a *activating) concerns(w directory.Wish) bool { return matches(a.q.Volumes, nameOf(w)) }
 
 // wishOf returns the finding that the standby l lacks its source's name, if there is such a finding.

@@ -48,7 +48,7 @@ type session struct {
 	cached bool         // the field source was reused from an earlier round, not read from the archive
 	read   lastRead     // the source's entry, to be cached for the next round
 	opened time.Time
-	began  writers.Moment // state.Has when the session was opened
+	began  writers.Moment // the source's state that the standby held when the session was opened
 
 	conn    *volume.Conn // the writer's connection to the standby; nil until the first change
 	content *populate.Content

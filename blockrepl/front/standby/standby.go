@@ -82,7 +82,7 @@ type ResizeFunc func(context.Context, *volume.Volume, client.ResizeRequest) (cli
 type Service struct {
 	server           *server.Server
 	resize           ResizeFunc
-	replays, patches chan struct{} // semaphores
+	replays, patches chan struct{} // semaphores that bound the standbys which replay records, and those which copy a full backup
 	followers        sync.Map      // record.VolumeID → *follower
 	watches          watches
 	discovery        discovery
@@ -134,7 +134,7 @@ func (p place) of(id record.VolumeID) *archive.Archive {
 	return &archive.Archive{Store: p.store, Key: p.key, Volume: id}
 }
 
-// id returns the directory.Follow.ID of the archive.
+// id returns the id by which the cluster's directory knows the policy that follows this archive.
 func (p place) id() string {
 	h := fnv.New64a()
 	h.Write([]byte(p.store.String()))

@@ -50,7 +50,7 @@ func (ls *Links) accept(ln net.Listener) {
 // handshakes lists the incoming connections whose handshake is under way, the oldest first.
 type handshakes struct {
 	mu   sync.Mutex
-	list []net.Conn // at most handshakesMax
+	list []net.Conn // has at most handshakesMax entries
 }
 
 // enter adds a connection and evicts the oldest if the list is full. A real peer finishes within

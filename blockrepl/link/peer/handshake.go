@@ -70,7 +70,8 @@ func (ls *Links) handshake(raw net.Conn, p *server) (*Link, error) {
 	return p.install(ls, &Link{raw: raw, conn: conn, inc: theirs.Incarnation, version: version})
 }
 
-// errGuest means that the connection is not a link and was passed to Config.Guest or Config.Tunnel.
+// errGuest means that an accepted connection is not a link between servers, but a remote admin's connection or a
+// client's tunnel. It was passed to Config.Guest or Config.Tunnel.
 var errGuest = errors.New("the connection is a guest's")
 
 // receive passes a connection that is not a link to Config.Guest.

@@ -107,10 +107,11 @@ type Links struct {
 	configMu   sync.Mutex
 	ln         atomic.Pointer[net.Listener] // nil if not listening; replaced under configMu
 	at         string                       // the listen address; guarded by configMu
-	seeking    bool                         // see Seek; guarded by configMu
+	seeking    bool                         // this server also dials the peers that normally dial it; guarded by configMu
 	handshakes handshakes
 	expired    loglimit.Lines // limits warnings about expired and revoked certificates, which anyone can present
-	// slots and stalledSlots pace the dials of a large cluster; see pace.go.
+	// slots and stalledSlots limit the concurrent handshakes that a server of a large cluster starts. stalledSlots is
+	// for the peers whose last handshake timed out.
 	slots, stalledSlots handshakeSlots
 	// notifyMu keeps a link from starting while a volume is exchanged. It is never held while waiting for a link.
 	notifyMu sync.Mutex

@@ -18,7 +18,7 @@ import (
 // server holds the state of a peer that outlasts a link.
 type server struct {
 	id    record.ServerID
-	addrs atomic.Pointer[[]string] // at least one; tried in turn
+	addrs atomic.Pointer[[]string] // the peer's addresses, at least one; dials try them in turn
 	tried atomic.Uint32            // failed dials; selects the next address
 	link  atomic.Pointer[Link]     // the current link
 	gone  context.Context          // ends when the peer leaves the cluster

@@ -45,7 +45,7 @@ func (t *trouble) end() {
 type flaps struct {
 	total  uint64 // short-lived links since this server started
 	row    int    // short-lived links since the last stable one
-	going  bool   // flapping was logged; ups and downs now log at debug level
+	going  bool   // the log has reported the flapping, so further ups and downs are logged at debug level
 	lines  loglimit.Lines
 	last   replica.Time
 	reason string
@@ -133,7 +133,7 @@ func (l *Link) down() {
 	p, now := l.server, l.links.cfg.Clock()
 	level := slog.LevelInfo
 	fresh := 0
-	l.checkStable(now) // watch may not have checked yet
+	l.checkStable(now) // the link's watchdog may not have noticed yet that the link had become stable
 
 	// A link closed by shutdown is not a flap. A replaced link is: either it broke on the peer's side, or two
 	// servers share an id.

@@ -26,7 +26,7 @@ type NoReplyError struct{ why error }
 func (e *NoReplyError) Error() string { return e.why.Error() }
 func (e *NoReplyError) Unwrap() error { return e.why }
 
-// OutcomeUnknown returns true; see client.OutcomeOf.
+// OutcomeUnknown returns true, which tells client.OutcomeOf that the request may or may not have taken effect.
 func (*NoReplyError) OutcomeUnknown() bool { return true }
 
 // UnknownError means that a server has answered, but the answer does not say whether the request has taken effect.
@@ -38,7 +38,7 @@ func (e *UnknownError) Error() string {
 	return (&client.CommandError{Text: e.Text, Next: e.Next}).Error()
 }
 
-// OutcomeUnknown returns true; see client.OutcomeOf.
+// OutcomeUnknown returns true, which tells client.OutcomeOf that the request may or may not have taken effect.
 func (*UnknownError) OutcomeUnknown() bool { return true }
 
 // typed returns a peer's error as an *UnknownError if it leaves open whether the request took effect, and otherwise

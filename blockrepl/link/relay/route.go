@@ -146,11 +146,11 @@ func (rt *Route[Request, Answer]) access() access { return access{rt.Plain, rt.S
 // None is the request or the answer of a route that needs none.
 type None struct{}
 
-// Call tells a route's function about the call that it is serving; see CallOf.
+// Call tells a route's function about the call that it is serving. The function gets it from CallOf.
 type Call struct {
 	From   record.ServerID
 	Volume Volume
-	// Path is the route's, and Request is the function's argument.
+	// Path is the path of the called route, and Request is the argument of the route's function.
 	Path    string
 	Request any
 }

@@ -116,7 +116,7 @@ func (a *Answerer) run(ctx context.Context) {
 func (a *Answerer) answer(l Transport, m *query) error {
 	leads := a.v.Leads(m.Epoch)
 	if !leads && !a.v.Helps(m.Epoch) {
-		return nil // the peer retries
+		return nil // send no answer; the peer repeats its query
 	}
 	if !m.valid {
 		l.Close("a resync's request for block hashes is malformed")
@@ -148,7 +148,7 @@ func (a *Answerer) answer(l Transport, m *query) error {
 	}
 	if err != nil {
 		a.setStuck(stuck{l.Peer(), m.Offset, a.narrow(err).Error()})
-		return nil // the peer retries
+		return nil // send no answer; the peer repeats its query
 	}
 	a.clearStuck(l.Peer(), m.Offset)
 	a.reportDefects(out, c.lost, m.extents()...)

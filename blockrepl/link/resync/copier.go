@@ -146,7 +146,7 @@ func (s *Copier) Progress() (Progress, bool) {
 	return Progress{Source: c.task.To, Done: c.copied.Load(), Total: c.task.Size, Sent: c.sent.Load(), Left: c.effort.left(s.now().Sub(c.began))}, true
 }
 
-// describe implements jobs.Kind.Describe.
+// describe adds the resync's source and progress to its entry in the list of jobs. It implements jobs.Kind.Describe.
 func (s *Copier) describe(j *client.Job) {
 	if p, ok := s.Progress(); ok {
 		j.Detail = "from " + p.Source.String()

@@ -21,9 +21,9 @@ type Journal interface {
 	Record(seq record.Seq) (*record.Record, error) // from the journal, or from memory
 	Links() []Transport                            // the links to peers that are up
 	Alone() bool                                   // the cluster has no other server
-	Mending(seq record.Seq)                        // a damaged record is being fetched from the peers
-	Mended()                                       // damaged records are readable again
-	Unreadable(seq record.Seq)                     // no other server has the record, or the disk fails
+	Mending(seq record.Seq)                        // reports that a damaged record is being fetched from the peers
+	Mended()                                       // reports that damaged records are readable again
+	Unreadable(seq record.Seq)                     // reports that a record cannot be repaired: no other server has it, or the disk fails
 	Say(level slog.Level, text string, args ...any)
 }
 
@@ -44,8 +44,8 @@ type Mender struct {
 	repaired atomic.Uint64
 
 	mu      sync.Mutex
-	begun   map[record.Seq]bool // repairs started by Begin
-	looking map[record.Seq]bool // repairs started by MendThen
+	begun   map[record.Seq]bool // the records that Begin is repairing in the background
+	looking map[record.Seq]bool // the records for which MendThen is running a repair in the background
 }
 
 // NewMender returns the Mender for the volume with that tag. It stops with runner.
@@ -97,7 +97,7 @@ func (m *Mender) Begin(seq record.Seq, err error) {
 			clock.Sleep(m.ctx, repairPause) // do not retry a failing disk at once
 		}
 		m.mu.Lock()
-		delete(m.begun, seq) // before the readers resume
+		delete(m.begun, seq) // mark the repair as over before the readers resume
 		m.mu.Unlock()
 		switch {
 		case repaired:

@@ -62,7 +62,7 @@ func (n *pendingEvent) due() []any {
 	return args
 }
 
-// addJobs adds the jobs, which Tick offers when they are due.
+// addJobs registers the background jobs that scrub, repair and save the state. Tick starts each when it is due.
 func (s *Scrubber) addJobs() {
 	add := func(k jobs.Kind, step jobs.Step) *jobs.Job {
 		k.Offered = true
@@ -101,7 +101,8 @@ func (s *Scrubber) Tick() {
 	defer s.mu.Unlock()
 	st := &s.state
 	c := &s.background
-	if st.Since.IsZero() || st.Since.After(now) || st.Checked.After(now.Add(time.Hour)) { // the clock was set back
+	// A stored time is missing, or lies in the future because the clock was set back.
+	if st.Since.IsZero() || st.Since.After(now) || st.Checked.After(now.Add(time.Hour)) {
 		st.Since = now.UTC()
 		st.Checked = time.Time{}
 		s.dirty = true

@@ -66,8 +66,8 @@ type Volume interface {
 // Position is the state of the local copy at one moment.
 type Position struct {
 	Roster     *roster.Roster
-	Epoch      record.Epoch // changes before the journal or the image does
-	Consistent bool         // the image is the state after some record
+	Epoch      record.Epoch // the epoch that the copy follows; it changes before the new epoch affects the journal or the image
+	Consistent bool         // the image equals the volume's state after some record, which it does not during a resync
 	Resets     int          // changes whenever the journal is dropped
 	// Applied is the last record that is fully applied to the image. Applying is the highest record number whose data
 	// the image may contain.

@@ -38,7 +38,7 @@ type voter struct {
 	wrong, repaired, lost tally
 }
 
-// tally counts blocks, and lists the first extents.
+// tally adds up the bytes of blocks for a scrub's report, and lists the first extents of those blocks.
 type tally struct {
 	bytes int64
 	first repair.Set

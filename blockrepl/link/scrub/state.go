@@ -41,7 +41,8 @@ type State struct {
 	// SnapshotsNext is the record at which the check of the snapshots' old contents continues, or 0 if none is pending.
 	// That check follows each scrub.
 	SnapshotsNext record.Seq `json:"past_next,omitempty"`
-	// Origin is the server from which blocks without checksums were last copied; see repair.Ballot.
+	// Origin is the server from which a resync last copied blocks without checksums into this image. It goes into this
+	// copy's votes (repair.Ballot).
 	Origin record.ServerID `json:"origin,omitzero"`
 
 	Lost    repair.Set `json:"lost,omitempty"`    // blocks that are damaged here, and that no copy in sync has intact
@@ -128,7 +129,7 @@ type Scrubber struct {
 
 	handlers              map[string]any // a handler for the name of each route
 	replies               pending.Answers[[]byte]
-	mends, fetches, steps chan struct{} // semaphores
+	mends, fetches, steps chan struct{} // semaphores for readers' repairs, for peers' fetches, and for peers' scrub steps
 	saving                chan struct{} // held while the state is stored
 
 	mu         sync.Mutex // guards the fields below; never held while blocking
@@ -159,7 +160,8 @@ func New(o Options) *Scrubber {
 	return s
 }
 
-// Start looks for missing sums if the volume exists, and tells the state machine what the saved state implies.
+// Start starts the background jobs, and looks for blocks without checksums if the volume exists. It then tells the
+// state machine how fit this copy is to be the master, according to the saved state.
 func (s *Scrubber) Start(exists bool) {
 	s.jobs.Start()
 	if exists && s.img != nil {

@@ -16,7 +16,7 @@ import (
 // VerifyOptions holds the options of a scrub that the operator requests.
 type VerifyOptions struct {
 	Choice repair.Choice
-	Reach  func(off int64) // receives the progress
+	Reach  func(off int64) // is called with the offset that the scrub has reached
 }
 
 // Verify scrubs all copies now, at a higher I/O priority than a scheduled scrub. The caller adds the volume's name and

@@ -34,7 +34,8 @@ type Options struct {
 	Send func(to record.ServerID, m *wire.Allowance) bool
 }
 
-// Gate applies the limits of one volume on one server. It is safe for concurrent use.
+// Gate delays the clients' requests on one server to keep one volume within its limits of requests and bytes per
+// second. It is safe for concurrent use.
 type Gate struct {
 	opt     Options
 	began   time.Time

@@ -18,7 +18,7 @@ const (
 	LateArchive
 	Superseded
 	LateStandby
-	MissingStandby // a followed volume has no standby, or none under its name
+	MissingStandby // a volume in another cluster's followed archive has no standby here, or none under its name
 	ExpiredCertificate
 	DueCertificate
 )

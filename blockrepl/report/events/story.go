@@ -163,7 +163,7 @@ func (s *Story) changes(st *wire.State, young, heard bool) (list []client.StateC
 	return list
 }
 
-// Sized returns an event if the size has changed.
+// Sized returns the event that the volume was resized, if size differs from that of the previous call.
 func (s *Story) Sized(size int64) (e client.StateChange, ok bool) {
 	old := s.size
 	s.size = size

@@ -11,7 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// statement is one server's view of a volume (a Word), with the id of that server and the parsed epoch.
+// statement is what one server reports about a volume, with the id of that server and the parsed epoch.
 type statement struct {
 	*Word
 	by    string

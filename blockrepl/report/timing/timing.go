@@ -74,7 +74,8 @@ func newSeries(h *prometheus.HistogramVec, labels ...string) series {
 
 func (s series) observe(took time.Duration) { s().Observe(max(0, took).Seconds()) }
 
-// Answered records a successful client request.
+// Answered counts a successful client request and its bytes, and adds its duration to the latency histogram of its
+// kind.
 func (t *Times) Answered(kind Kind, bytes int64, took time.Duration) {
 	t.requests[kind].observe(took)
 	if kind == Read {
@@ -176,13 +177,13 @@ func (t *Times) Committed(seq record.Seq, now replica.Time) {
 	}
 }
 
-// JournalSynced records an fsync of the journal.
+// JournalSynced adds the duration of an fsync of the journal to the latency metrics.
 func (t *Times) JournalSynced(took time.Duration) { t.journal.observe(took) }
 
-// ImageSynced records an fsync of the image.
+// ImageSynced adds the duration of an fsync of the image to the latency metrics.
 func (t *Times) ImageSynced(took time.Duration) { t.image.observe(took) }
 
-// Applied records a write to the image.
+// Applied adds the duration of a write to the image to the latency metrics.
 func (t *Times) Applied(took time.Duration) { t.apply.observe(took) }
 
 // Requests returns how many reads and how many changes (writes, trims and zeroes) were answered.

@@ -12,7 +12,7 @@ import (
 // Store identifies the file system or LVM thin pool behind a disk, and gives its size. It is zero if the file system
 // cannot be examined.
 type Store struct {
-	ID      string // see client.DiskStatus.Store
+	ID      string // equal for disks that share the file system or pool, even across the servers of one host
 	Total   int64  // bytes
 	FileMax int64  // the size of its largest possible file, or 0 if that is larger than any volume
 }

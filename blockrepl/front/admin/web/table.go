@@ -23,7 +23,7 @@ const (
 // row is a volume in a table.
 type row struct {
 	*client.ClusterVolume
-	Rate *client.Rate // nil: not known yet
+	Rate *client.Rate // the volume's current traffic; nil if it is not known yet
 	now  *sample
 	rank int // position when sorted by state; the worst volume has 0
 }
@@ -36,7 +36,8 @@ func newRow(now *sample, v *client.ClusterVolume) *row {
 	return r
 }
 
-// Role is "standby", "superseded" or "".
+// Role returns "standby" for a volume that follows another cluster's backups, "superseded" for a volume whose standby
+// was activated elsewhere, and "" for an ordinary volume.
 func (r *row) Role() string { return r.Standby.StateOrNone().Role() }
 
 // IsStandby reports whether the volume is a standby, and so refuses the commands that would change its content or size.

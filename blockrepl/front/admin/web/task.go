@@ -75,7 +75,8 @@ func (s *tasks) find(id string) (*task, task) {
 	return nil, task{}
 }
 
-// start marks t as running, or returns the reason not to. Both results are zero for a repeated confirmation.
+// start marks t as running, or returns the reason why it may not run. If the operator confirms a task that has already
+// started, start returns false and "".
 func (s *tasks) start(t *task, now *sample, typed string) (started bool, refusal string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

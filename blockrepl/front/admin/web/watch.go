@@ -40,7 +40,7 @@ type sample struct {
 	status        client.ClusterStatus
 	rates         map[string]client.Rate
 	servers       map[string]*client.ServerStatus
-	recent, shown []client.StateChange // the same as watch.recent and watch.shown
+	recent, shown []client.StateChange // the events of single volumes, and the events on the page, as of this sample
 	points        []point              // the chart history, the newest last; never changed, only replaced
 }
 
