@@ -22,8 +22,8 @@ const (
 	fleetHealAfter  = 15 * time.Second
 	fleetPollEvery  = 2 * time.Second // the interval between two polls of the cluster's status
 	fleetWait       = 3 * time.Minute // the longest wait for the cluster to settle
-	fleetMoves      = 32              // moves_per_cluster
-	fleetMovesEach  = 2               // moves_per_server
+	fleetMoves      = 32              // the servers' setting moves_per_cluster: how many copies may move at once
+	fleetMovesEach  = 2               // the servers' setting moves_per_server: the same limit for one server
 	fleetWorkers    = 4               // goroutines that create or verify volumes
 	fleetByCommand  = 10              // volumes that are created by the CLI, to time it; the API creates the others
 )

@@ -115,7 +115,7 @@ func (f *fleet) checkMoves(st *client.ClusterStatus) {
 
 func moving(v client.ClusterVolume) bool { return v.Move != nil && v.Move.State == client.MoveRunning }
 
-// wantNoHealing checks that the loss of a zone starts no move.
+// wantNoHealing checks that the cluster starts no replacement of copies when all servers of a zone are lost.
 func (f *fleet) wantNoHealing() {
 	time.Sleep(fleetHealAfter + 2*fleetPollEvery)
 	for _, v := range f.pollStatus().ClusterVolumes {

@@ -43,7 +43,7 @@ func (j job) durableOn(peer string) string {
 	return j.flushed
 }
 
-// runJobs starts the peers and runs the jobs on them.
+// runJobs starts the storage systems under comparison (the peers), and runs every benchmark load on each of them.
 func (b *bench) runJobs() {
 	chosen := slices.DeleteFunc(slices.Clone(jobs), func(j job) bool { return !onlyJobs.MatchString(j.name) })
 	var peers []*peer
@@ -68,7 +68,7 @@ func (b *bench) runJobs() {
 	}
 }
 
-// runRound runs a job on each peer. A different peer goes first in each round.
+// runRound runs the load j once on each storage system under comparison. A different system goes first in each round.
 func (b *bench) runRound(round int, j job, peers []*peer) {
 	for i := range peers {
 		if p := peers[(i+round)%len(peers)]; j.name != treeJob || p.name != "ceph" {

@@ -58,7 +58,7 @@ var (
 
 func sizeBytes() int64 { return *sizeMiB << 20 }
 
-// bench is one run.
+// bench holds the state of one run of the benchmark: its directories, its clusters and its results.
 type bench struct {
 	ctx      context.Context  // canceled by Ctrl-C
 	dir      string           // for the servers' data
@@ -222,7 +222,7 @@ func (b *bench) attempt(what string, f func()) {
 	}
 }
 
-// abort is the panic value of check.
+// abort is the value with which check panics to end a failed measurement. catch recovers it.
 type abort struct{ err error }
 
 // check unwinds to the nearest catch if err is not nil.

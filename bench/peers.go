@@ -16,7 +16,7 @@ type peer struct {
 	uri       string   // its NBD URI; "" if it is not an NBD server
 	procs     []*process
 	links     []string // the addresses on which its servers accept connections from each other
-	cluster   cluster  // empty unless it is blockrepl
+	cluster   cluster  // the blockrepl servers; empty for any other storage system
 }
 
 // kinds lists the storage systems under comparison, in the order of the report's tables. Each is preloaded with the

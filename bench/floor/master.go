@@ -28,7 +28,7 @@ type master struct {
 	durable  []uint64 // the last durable sequence number of the master, then of each slave
 	answered uint64
 	cookies  []uint64 // the NBD cookies of the writes that are not answered yet, in order
-	replies  []byte   // scratch
+	replies  []byte   // a reusable buffer in which the replies to the client are built
 }
 
 func runMaster(s *store, socket string, slaves []string) {

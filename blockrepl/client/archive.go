@@ -85,7 +85,7 @@ type ArchiveVolume struct {
 	// Options holds the volume's options, named and spelled as in docs/options.md. Label repeats the option "label".
 	Options   map[string]string `json:"options,omitempty"`
 	Label     string            `json:"label,omitempty"`
-	Claim     string            `json:"claim,omitempty"`     // see VolumeLine.Claim
+	Claim     string            `json:"claim,omitempty"`     // a note from which a driver, such as the CSI driver, rebuilds its objects for the volume
 	Snapshots []ArchiveSnapshot `json:"snapshots,omitempty"` // the named snapshots, oldest first
 	// Unwritten is set if the volume holds only zeroes. It can then be restored although Spans is empty.
 	Unwritten bool      `json:"unwritten,omitempty"`
@@ -246,7 +246,7 @@ type FromArchiveReport struct {
 	// Options holds the archived volume's options, as in ArchiveVolume. The caller sets them on the volume that it
 	// creates.
 	Options map[string]string `json:"options,omitempty"`
-	Claim   string            `json:"claim,omitempty"` // see VolumeLine.Claim; the restore sets it on the new volume
+	Claim   string            `json:"claim,omitempty"` // the CSI or other driver's note on the archived volume; the new volume gets it too
 	// Lost is set if the archive has newer records after a gap, but no full backup to restore them from.
 	Lost bool `json:"lost,omitempty"`
 	// Reached is set if the newest state was requested, but the volume's archived description shows that the volume got

@@ -19,11 +19,12 @@ const PartialSuffix = ".partial"
 type CloneRequest struct {
 	At string `json:"at"` // a snapshot or moment; see BookmarkList.Find
 	To string `json:"to"` // the new volume's name
-	// Servers, Witnesses and Async are as in CreateRequest, and default to those of the source.
+	// Servers, Witnesses and Async name the servers that get a copy of the clone, only a vote, or an asynchronous copy.
+	// They default to those of the source.
 	Servers   []string `json:"servers,omitempty"`
 	Witnesses []string `json:"witnesses,omitempty"`
 	Async     []string `json:"async,omitempty"`
-	Force     bool     `json:"force,omitempty"` // as in CreateRequest
+	Force     bool     `json:"force,omitempty"` // proceed even if a server lacks space, or no majority of the servers answers
 	// IgnoreSpace skips only the check for space, and NoMajority only the check for a majority; Force skips both.
 	// Servers of release 0.3.0 reject these fields.
 	IgnoreSpace bool `json:"ignore_space,omitempty"`
@@ -36,7 +37,8 @@ type CloneRequest struct {
 	// Local is set by the server that runs the clone, not by callers. It allows each of the source's servers to make
 	// the clone from its own copy.
 	Local bool `json:"local,omitempty"`
-	// HistorySeconds is as in CreateRequest; nil selects the source's.
+	// HistorySeconds is how long every past moment of the clone stays available. 0 disables history, and nil selects
+	// the source's value.
 	HistorySeconds *int64 `json:"history_seconds,omitempty"`
 	// Options holds the other options in which the clone differs from its source, named and spelled as in
 	// docs/options.md. Servers of release 0.3.0 reject this field.
@@ -105,7 +107,7 @@ type CloneUpdate struct {
 	CloneReport
 	Work    *WorkStatus   `json:"work,omitempty"`
 	Failure *CommandError `json:"failure,omitempty"`
-	Copied  bool          `json:"copied,omitempty"` // as in CloneError
+	Copied  bool          `json:"copied,omitempty"` // all data was copied, and only the clone's final rename failed
 }
 
 // Clone creates a volume with the content of a snapshot, and returns when the volume is ready for use. Until then its

@@ -85,7 +85,7 @@ type LinkStatus struct {
 // Healthy reports whether the link is up and stable.
 func (l LinkStatus) Healthy() bool { return l.Up && l.Reason == "" }
 
-// ServerArchive is a server's ArchiveStatus.
+// ServerArchive is the state of a volume's backup, together with the server that reports it.
 type ServerArchive struct {
 	Server string `json:"server"`
 	ArchiveStatus
@@ -116,9 +116,10 @@ type ClusterVolume struct {
 	Scrubs      []ServerScrub      `json:"scrubs,omitempty"` // one for each copy whose server answers
 	Quarantines []ServerQuarantine `json:"quarantines,omitempty"`
 	Served      []ServedStatus     `json:"served"` // client traffic on each server that answers and holds a copy
-	// Label is as in VolumeStatus. It is unknown for an unreachable volume.
+	// Label is a text that says what the volume is for. It is unknown for an unreachable volume.
 	Label string `json:"label,omitempty"`
-	// OnDegraded is unknown for an unreachable volume, and if Server runs 0.3.0.
+	// OnDegraded is the policy for a copy that falls silent: suspend, continue or majority. It is unknown for an
+	// unreachable volume, and if Server runs 0.3.0.
 	OnDegraded string `json:"on_degraded,omitempty"`
 	// ArchiveLate is set if the volume's backup has lacked recent writes or a usable full backup for minutes. State
 	// does not reflect this.

@@ -138,19 +138,20 @@ type SetRequest struct {
 	// HistorySeconds is how long every past moment stays available. 0 disables history; nil leaves it
 	// unchanged.
 	HistorySeconds *int64 `json:"history_seconds,omitempty"`
-	// Label and Origin are as in VolumeStatus. nil leaves the value unchanged; a pointer to "" removes it.
+	// Label says what the volume is for, and Origin is a note by which the program that created the volume recognizes
+	// its own request. nil leaves the value unchanged; a pointer to "" removes it.
 	Label  *string `json:"label,omitempty"`
 	Origin *string `json:"origin,omitempty"`
-	// Claim sets VolumeLine.Claim. nil leaves it unchanged; a pointer to "" removes it. Servers of release 0.3.0 reject
-	// this field.
+	// Claim sets the note from which an orchestrator's driver, such as the CSI driver, rebuilds its objects for the
+	// volume. nil leaves it unchanged; a pointer to "" removes it. Servers of release 0.3.0 reject this field.
 	Claim *string `json:"claim,omitempty"`
-	// The next three fields are described in Placement. nil leaves an option unchanged; a pointer to 0, an empty list
-	// or "" turns it off.
+	// The next three fields set when an absent member is replaced, and which servers may get a copy; see Placement. nil
+	// leaves an option unchanged; a pointer to 0, an empty list or "" turns it off.
 	HealAfterSeconds *int64    `json:"heal_after_seconds,omitempty"`
 	Tags             *[]string `json:"tags,omitzero"`
 	Apart            *string   `json:"apart,omitempty"`
-	// The next four fields are described in Settings. nil leaves an option unchanged; a pointer to 0 or "" turns it
-	// off.
+	// The next four fields set the interval of scrubs, the snapshot schedule and the two rate limits; see Settings. nil
+	// leaves an option unchanged; a pointer to 0 or "" turns it off.
 	ScrubEverySeconds *int64  `json:"scrub_every_seconds,omitempty"`
 	Bookmarks         *string `json:"bookmarks,omitempty"`
 	IOPS              *int64  `json:"iops,omitempty"`

@@ -64,7 +64,7 @@ type CordonReport struct {
 	Stopping []string `json:"stopping,omitempty"`
 }
 
-// ServerCordon is the Cordon of a server.
+// ServerCordon names a server, and says whether it is closed to new copies.
 type ServerCordon struct {
 	Server string `json:"server"`
 	Cordon

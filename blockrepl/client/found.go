@@ -86,7 +86,7 @@ func (c *Client) Recover(ctx context.Context, q RecoverRequest) (RecoverReport, 
 
 // DiscardRequest is the body of POST /v1/discard-image.
 type DiscardRequest struct {
-	Path       string `json:"path"`                  // FoundImage.Path
+	Path       string `json:"path"`                  // the path of the image to delete, as the status lists it in FoundImage.Path
 	AcceptLoss bool   `json:"accept_loss,omitempty"` // delete the image even if it may be the last one of its volume
 	DryRun     bool   `json:"dry_run,omitempty"`
 }

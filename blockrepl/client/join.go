@@ -130,7 +130,7 @@ type JoinReport struct {
 	Server        string          `json:"server"`
 	Addr          Addr            `json:"addr"`
 	Servers       []ServerAddress `json:"servers"` // the peers to list in its configuration
-	Keys          string          `json:"keys"`    // as in InviteRequest
+	Keys          string          `json:"keys"`    // the CA's certificate, the new server's certificate and its private key, as PEM
 	PeerTimeoutMS int64           `json:"peer_timeout_ms"`
 	// FixedTimeout is set if the operator has configured peer_timeout explicitly, even to its default value.
 	FixedTimeout bool `json:"fixed_timeout,omitempty"`

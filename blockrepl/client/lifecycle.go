@@ -34,15 +34,19 @@ type CreateRequest struct {
 	// Chosen says that the caller has already chosen Servers according to Tags and Apart. The volume then keeps those
 	// two options, and its copies go onto disks that have the tags.
 	Chosen bool `json:"chosen,omitempty"`
-	// HealAfterSeconds is as in Placement. The default is an hour if Servers and Image are empty, and otherwise off.
+	// HealAfterSeconds is how long a member may be away or out of sync before it is replaced; 0 is off. The default is
+	// an hour if Servers and Image are empty, and otherwise off.
 	HealAfterSeconds *int64 `json:"heal_after_seconds,omitempty"`
-	// Follow is master, copy or off; see Settings. The default is master if Servers is empty, and otherwise off.
+	// Follow says what moves to the server of the volume's only writer: "master", "copy" (the master and a copy) or
+	// "off". The default is master if Servers is empty, and otherwise off.
 	Follow string `json:"follow,omitempty"`
-	// Bookmarks, IOPS and BandwidthBytes are as in Settings.
+	// Bookmarks is the schedule of snapshots, such as "hourly:24,daily:7". IOPS and BandwidthBytes limit the requests
+	// and the bytes per second of all clients together.
 	Bookmarks      string `json:"bookmarks,omitempty"`
 	IOPS           int64  `json:"iops,omitempty"`
 	BandwidthBytes int64  `json:"bandwidth_bytes,omitempty"`
-	// ScrubEverySeconds, Backup and Label are as in SetRequest. Servers of 0.3.0 reject them.
+	// ScrubEverySeconds is the interval between checks of all data, Backup says whether the volume is archived, and
+	// Label says what the volume is for. Servers of 0.3.0 reject these fields.
 	ScrubEverySeconds *int64 `json:"scrub_every_seconds,omitempty"`
 	Backup            *bool  `json:"backup,omitempty"`
 	Label             string `json:"label,omitempty"`
@@ -150,7 +154,7 @@ func (c *Client) Remove(ctx context.Context, volume string, q RemoveRequest) (Re
 
 // RestoreRequest is the body of POST /v1/volumes/{name}/restore.
 type RestoreRequest struct {
-	Force  bool `json:"force,omitempty"`   // as in RenameRequest
+	Force  bool `json:"force,omitempty"`   // proceed without a majority of the cluster's servers
 	DryRun bool `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
 }
 
@@ -186,7 +190,7 @@ type VolumeLine struct {
 	Master    string      `json:"master"` // "" when there is none
 	InSync    []string    `json:"in_sync"`
 	Members   []string    `json:"members"`
-	Label     string      `json:"label,omitempty"` // as in VolumeStatus
+	Label     string      `json:"label,omitempty"` // a text that says what the volume is for
 	// Claim is a note from which an orchestrator's driver, such as the CSI driver, rebuilds its objects for the volume:
 	// at most 512 bytes of printable ASCII without spaces. Restored volumes and standbys inherit the note, and clones
 	// do not.

@@ -15,10 +15,10 @@ import (
 // The parameters of GET /v1/status?cluster and GET /v1/volumes that narrow the answer.
 const (
 	OnlyParameter       = "only"        // names and UUIDs, separated by commas
-	AllServersParameter = "all_servers" // StatusQuery.AllServers
-	NameParameter       = "name"        // ListQuery.Name
-	AfterParameter      = "after"       // ListQuery.After
-	LimitParameter      = "limit"       // ListQuery.Limit
+	AllServersParameter = "all_servers" // asks for every server, not only the volumes' members
+	NameParameter       = "name"        // selects the listed volumes by name or label
+	AfterParameter      = "after"       // where the page begins: VolumeList.Next of the previous page
+	LimitParameter      = "limit"       // the most volumes on one page
 )
 
 // PageMax bounds ListQuery.Limit, and the number of volumes that one request may name. The names must also fit into 60

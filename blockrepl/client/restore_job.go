@@ -157,7 +157,7 @@ type ResolveBackupRequest struct {
 	// volumes that have served the same purpose, such as one PersistentVolumeClaim in Kubernetes.
 	Name  string   `json:"name,omitempty"`
 	Among []string `json:"among,omitempty"`
-	At    string   `json:"at,omitempty"` // as in FromArchiveRequest.To
+	At    string   `json:"at,omitempty"` // the moment in question: a snapshot's name, a number, a time or an age such as -15m
 }
 
 // ResolvedBackup answers a ResolveBackupRequest.

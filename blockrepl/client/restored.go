@@ -12,7 +12,7 @@ type Restored struct {
 	Client string `json:"client,omitempty"`
 	// The remaining fields describe the last restore into the volume. SourceUUID is "" if there was none.
 	SourceUUID string `json:"source_uuid,omitempty"`
-	To         string `json:"to,omitempty"` // as in FromArchiveRequest
+	To         string `json:"to,omitempty"` // the state that the restore requested: a snapshot, a number, a time or an age
 	Number     uint64 `json:"number,omitempty"`
 	Done       bool   `json:"done,omitempty"`
 }

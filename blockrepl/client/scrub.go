@@ -24,7 +24,7 @@ type ScrubStatus struct {
 	Lost      []DifferentExtent `json:"lost,omitempty"`
 }
 
-// ServerScrub is the ScrubStatus of a server's copy.
+// ServerScrub names a server, with the result of checking and repairing its copy of a volume.
 type ServerScrub struct {
 	Server string `json:"server"`
 	ScrubStatus

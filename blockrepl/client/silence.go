@@ -39,9 +39,11 @@ const (
 // silence decides when to probe a server that answers no requests. It has no clock and no I/O. The zero value
 // is ready.
 type silence struct {
-	ask       time.Time // time of the next probe; zero if no request is pending
-	asked     int       // probes since the last reply to a request
-	served    bool      // the first wait is over; it does not mark the server as slow, since it may have been for the kernel to resend
+	ask   time.Time // time of the next probe; zero if no request is pending
+	asked int       // probes since the last reply to a request
+	// Set once a first wait for replies has ended. A probe during that wait does not mark the server as slow, because
+	// the wait may have been for the kernel to resend its requests.
+	served    bool
 	slowUntil time.Time // until when the server counts as slow
 }
 

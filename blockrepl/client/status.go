@@ -104,7 +104,8 @@ type VolumeStatus struct {
 	Waits *WaitStatus `json:"waits,omitempty"`
 	// Resync is nil unless State is resyncing.
 	Resync *ResyncStatus `json:"resync,omitempty"`
-	// Work is nil unless this server is running a verify, an init, or the zeroing of a device's new part.
+	// Work is the progress of a long task on this server: a verify, `volume init` writing the initial content, or the
+	// zeroing of a device's new part. It is nil if none is running.
 	Work *WorkStatus `json:"work,omitempty"`
 	// Scrub is nil on a server without a copy.
 	Scrub *ScrubStatus `json:"scrub,omitempty"`
@@ -168,7 +169,7 @@ type PeerStatus struct {
 	Server     string  `json:"server"`
 	State      string  `json:"state"` // down, probe, catch-up, live, resync
 	Reason     string  `json:"reason"`
-	Facts      string  `json:"facts,omitempty"` // as VolumeStatus.Facts
+	Facts      string  `json:"facts,omitempty"` // details that Reason omits, such as epochs; the format is not stable
 	Link       string  `json:"link"`            // why the link is down or unstable, as seen from this server, or ""
 	SinceMilli int64   `json:"since_ms"`        // how long the peer has been in this state
 	InSync     bool    `json:"in_sync"`
@@ -216,7 +217,7 @@ type VerifyFinding struct {
 	Number         uint64            `json:"number"` // the sequence number of the last record applied when the verify ended
 	Time           time.Time         `json:"time"`
 	DifferentBytes int64             `json:"different_bytes"`
-	Different      []DifferentExtent `json:"different"` // as in VerifyReport
+	Different      []DifferentExtent `json:"different"` // the first 64 ranges that differ, in ascending order
 
 	// The remaining fields give the result of the vote among the copies.
 	SourceDamagedBytes int64 `json:"source_damaged_bytes,omitempty"` // bytes in which Source was outvoted, but not repaired

@@ -58,7 +58,7 @@ type Job struct {
 	at      time.Time // when the next step is planned; zero if none is
 	gapEnd  time.Time
 	retryAt time.Time     // when the pause after the last step ends
-	pause   time.Duration // the next pause, if the running step has called Pause or MarkIdle
+	pause   time.Duration // the wait before the next step, if the running step has set it with Pause or MarkIdle
 	queued  bool          // the job is in runQueue.waiting
 	running bool
 	ended   bool // End was called

@@ -88,7 +88,8 @@ func (c *crowd) read(now time.Duration, n int64) {
 	c.reads.now += n
 }
 
-// logged counts a batch of clients' writes that goes to the journal, and reports whether their volume is busy; see recordWrite.
+// logged counts a batch of clients' writes that goes to the journal. It reports whether their volume counts as busy,
+// because it has, or lately had, more than quietMax in flight.
 func (c *crowd) logged(now time.Duration, l *load, inFlight int64) (busy bool) {
 	c.batches = c.batches.at(now)
 	c.batches.now++

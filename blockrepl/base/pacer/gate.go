@@ -29,7 +29,7 @@ type Pass struct {
 // The two gates pause together, and do not count each other as rivals.
 func (g *Gate) Stage() *Gate { return &Gate{v: g.v, load: g.load, duty: new(duty)} }
 
-// SetRank changes the rank of a copier.
+// SetRank changes the priority of the background copy that this gate paces.
 func (g *Gate) SetRank(rank Rank) {
 	if g == nil {
 		return

@@ -26,7 +26,7 @@ func NewServer(clock func() time.Duration) *Server {
 // Read counts a client's read.
 func (s *Server) Read() { s.reads.Add(1) }
 
-// NewGate returns the gate of a copier whose work stays on this server. A nil Server returns a nil Gate.
+// NewGate returns a Gate that paces a background copy whose work stays on this server. A nil Server returns a nil Gate.
 func (s *Server) NewGate(rank Rank) *Gate {
 	if s == nil {
 		return nil
@@ -34,7 +34,7 @@ func (s *Server) NewGate(rank Rank) *Gate {
 	return (&Volume{s: s}).NewGate(rank)
 }
 
-// Volume holds the pacer's gates and state for one volume on one server. It is safe for concurrent use.
+// Volume holds the gates that pace one volume's writes on one server, and their state. It is safe for concurrent use.
 type Volume struct {
 	// Clients admits the writes that enter the volume at this server.
 	Clients Gate

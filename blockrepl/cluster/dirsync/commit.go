@@ -194,7 +194,8 @@ func (d *Directory) collect(ctx context.Context, servers []record.ServerID, q *R
 	return relay.Replies[Reply](slices.Collect(d.poll(ctx, servers, q))).Answers()
 }
 
-// Tell is like StoreAt, but does not wait for the disks.
+// Tell sends directory entries to those of the servers that are linked. Unlike StoreAt, it does not wait until they
+// have the entries on disk.
 func (d *Directory) Tell(ctx context.Context, servers []record.ServerID, entries ...directory.Entry) {
 	d.collect(ctx, servers, &Request{Entries: entries, Urgent: true})
 }

@@ -28,7 +28,7 @@ func (d *Directory) View() directory.View {
 	return view
 }
 
-// Sees returns one server of the View.
+// Sees returns what this server knows of server id now: whether it is linked, votes, or is a door (gateway).
 func (d *Directory) Sees(id record.ServerID) directory.Seen { return d.see(d.Metadata(), id) }
 
 func (d *Directory) see(t *directory.Metadata, id record.ServerID) directory.Seen {

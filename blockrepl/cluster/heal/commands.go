@@ -65,7 +65,8 @@ func (h *Healer) collect(ctx context.Context, q Query) (all Report, masters map[
 	return all, masters, silent
 }
 
-// Moves serves client.Client.CopyMoves.
+// Moves lists the cluster's unfinished moves of copies. If from names a server, or a disk as SERVER/DISK, it lists an
+// entry for each volume that is still there. It serves client.Client.CopyMoves.
 func (h *Healer) Moves(ctx context.Context, from string) (out client.MoveReport, err error) {
 	if server, disk, ok := strings.Cut(from, "/"); ok {
 		return h.diskMoves(ctx, server, disk)
@@ -127,7 +128,8 @@ func (r *Report) unled(server string) []client.CopyMove {
 	return list
 }
 
-// Drain serves client.Client.Drain.
+// Drain tells a server to move all its volumes away, or to stop doing so. A dry run only returns the planned moves. It
+// serves client.Client.Drain.
 func (h *Healer) Drain(ctx context.Context, q client.DrainRequest) (out client.MoveReport, err error) {
 	out.Moves = []client.CopyMove{}
 	id, link, err := h.server(q.Server)
@@ -170,7 +172,8 @@ func planned(plan []placement.Move, cause roster.Cause) []client.CopyMove {
 	return list
 }
 
-// Heal serves client.Client.Heal.
+// Heal tells all reachable servers to replace the copies on absent servers without further waiting. A dry run only
+// returns the planned moves. It serves client.Client.Heal.
 func (h *Healer) Heal(ctx context.Context, q client.HealRequest) (out client.HealReport, err error) {
 	command := CommandHealing
 	commands := map[record.ServerID]Command{}
@@ -213,8 +216,9 @@ func (h *Healer) planHeal(ctx context.Context, commands map[record.ServerID]Comm
 	return moves, silent
 }
 
-// Level serves client.Client.Level. Only healthy volumes move. attached reports whether clients use a volume at
-// a server; that copy stays there, because replacing it would disconnect them.
+// Level starts moving copies from the fullest disks to the emptiest, for client.Client.Level. Only healthy volumes
+// move. attached reports whether clients use a volume at a server; that copy stays there, because replacing it would
+// disconnect them.
 func (h *Healer) Level(ctx context.Context, q client.LevelRequest, attached func(volume, server string) bool) (client.MoveReport, error) {
 	all, masters, silent := h.collect(ctx, Query{Plan: true})
 	for _, m := range all.Local {

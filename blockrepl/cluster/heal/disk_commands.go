@@ -32,7 +32,8 @@ func (h *Healer) askDisk(ctx context.Context, server string, rt relay.Route[Disk
 	return id, r, err
 }
 
-// DrainDisk serves client.Client.DrainDisk.
+// DrainDisk tells a server to move all copies off one of its disks, or to stop doing so. A dry run only returns the
+// planned moves. It serves client.Client.DrainDisk.
 func (h *Healer) DrainDisk(ctx context.Context, q client.DiskDrainRequest) (out client.MoveReport, err error) {
 	out.Moves = []client.CopyMove{}
 	if !q.DryRun {
@@ -61,7 +62,8 @@ func (h *Healer) DrainDisk(ctx context.Context, q client.DiskDrainRequest) (out 
 	return out, nil
 }
 
-// diskMoves is Moves for one disk. A server that is away counts as silent, since the drain continues after its restart.
+// diskMoves lists the moves of the copies that are still on one disk of a server. A server that is away is reported as
+// silent, not as an error, because the drain continues after its restart.
 func (h *Healer) diskMoves(ctx context.Context, server, name string) (out client.MoveReport, err error) {
 	if _, link, err := h.server(server); err == nil && !link.Linked() {
 		return client.MoveReport{Moves: []client.CopyMove{}, Silent: []string{server}}, nil

@@ -203,7 +203,7 @@ func (h *Healer) listDisk(ctx context.Context, q DiskRequest) (DiskReport, error
 	return r, nil
 }
 
-// moverHost implements relocate.Host.
+// moverHost gives package relocate, which moves copies between disks, access to this server's disks and copies.
 type moverHost struct{ *Healer }
 
 func (h moverHost) Draining() []string { return h.Storage.Draining() }

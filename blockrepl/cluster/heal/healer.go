@@ -106,7 +106,7 @@ type Healer struct {
 	// Only the job that runs the rounds uses these fields, so they need no lock.
 	requested              bool          // the last SlotRequest was not empty, so the arbiter needs another to clear it
 	roundEnded, roundPause time.Duration // when the last round ended, and the pause that it asked for
-	leads                  int           // the result of countLeads at the last round
+	leads                  int           // the led volumes that countLeads counted at the last round; a change triggers a new round
 
 	mu           sync.Mutex // guards the fields below and all they point to; never held while blocking
 	settings     Settings
@@ -461,7 +461,7 @@ func ask[Request, Answer any](ctx context.Context, h *Healer, rt relay.Route[Req
 	return rt.Within(askTimeouts*h.PeerTimeout).Call(ctx, h.Relay, to, q)
 }
 
-// askAll is ask for several servers.
+// askAll sends the request q to several servers, and returns their replies.
 func askAll[Request, Answer any](ctx context.Context, h *Healer, rt relay.Route[Request, Answer], to []record.ServerID, q Request) relay.Replies[Answer] {
 	return rt.Within(askTimeouts*h.PeerTimeout).All(ctx, h.Relay, to, q)
 }

@@ -20,7 +20,7 @@ const PathPrefix = "/peer/heal/"
 var (
 	announceRoute  = route[announcement, relay.None]("announce")
 	reportRoute    = route[Query, Report]("report")
-	drainRoute     = route[Profile, relay.None]("drain") // only Profile.Draining is used
+	drainRoute     = route[Profile, relay.None]("drain") // starts or ends the receiver's drain; only Profile.Draining is used
 	commandRoute   = route[map[record.ServerID]Command, relay.None]("order")
 	levelRoute     = route[map[record.VolumeID]roster.Move, relay.None]("level")
 	diskRoute      = route[DiskRequest, DiskReport]("disk")

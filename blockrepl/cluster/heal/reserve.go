@@ -22,9 +22,9 @@ import (
 
 // The calls of a master to a server that may become a member.
 var (
-	loadRoute    = route[loadQuery, offer]("load")           // runs load
-	reserveRoute = route[Reservation, offer]("reserve")      // runs reserve
-	releaseRoute = route[Reservation, relay.None]("release") // runs endReceiveSlotLocked
+	loadRoute    = route[loadQuery, offer]("load")           // asks for the server's load, and whether it can take a copy
+	reserveRoute = route[Reservation, offer]("reserve")      // asks the server to reserve space and a receive slot for a new copy
+	releaseRoute = route[Reservation, relay.None]("release") // frees the reserved space and the receive slot
 )
 
 // loadQuery asks a server for its load and whether it can take a copy. The answer is an offer.
@@ -111,8 +111,8 @@ func (h *Healer) completeLocked(r *offer, volume record.VolumeID) {
 	}
 }
 
-// reserve answers like load. Unless the answer is unfit or busy, it also gives the volume a receive slot and reserves
-// its space.
+// reserve answers a master that wants to put a new copy on this server, with this server's load. Unless this server is
+// unfit or busy, it also reserves the copy's space, and one of the few slots for incoming copies.
 func (h *Healer) reserve(ctx context.Context, want *Reservation) (r offer) {
 	refusal := cmp.Or(h.checkDisks(ctx), h.checkNotRunning(ctx, want))
 	r.Load, r.Unfit = h.Storage.Load(want.Volume)

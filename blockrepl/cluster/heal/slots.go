@@ -32,7 +32,8 @@ type slots struct {
 	started time.Duration
 }
 
-// slotsRoute runs grant on the arbiter.
+// slotsRoute is the call by which a master asks the arbiter, the server that limits concurrent moves, for permission to
+// start its moves.
 var slotsRoute = route[SlotRequest, []record.VolumeID]("claim")
 
 // SlotRequest is a master's complete demand for slots. It replaces that master's previous one.

@@ -56,7 +56,7 @@ func (l *Volumes) createOnInitialMembers(ctx context.Context, e datadir.Entry, f
 		return err
 	}
 	q := createRequest{subject{e}, force, e.Absent, e.Template}
-	err := addPart.All(ctx, l.Relay, initialMembers(&e), q).Err() // each runs Volumes.add
+	err := addPart.All(ctx, l.Relay, initialMembers(&e), q).Err() // each initial member adds the new volume and starts it
 	added := err == nil
 	if added {
 		err = awaitPart.All(ctx, l.Relay, l.usable(&e), q).Err()

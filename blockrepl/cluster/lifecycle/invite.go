@@ -58,7 +58,7 @@ func (l *Volumes) invite(ctx context.Context, e datadir.Entry, now *roster.Roste
 	if a, err := hasPart.Call(ctx, l.Relay, id, subject{e}); err != nil || a.Has {
 		return err
 	}
-	_, err := addPart.Call(ctx, l.Relay, id, createRequest{subject: subject{e}}) // it runs Volumes.add
+	_, err := addPart.Call(ctx, l.Relay, id, createRequest{subject: subject{e}}) // the server adds the volume, empty, and starts it
 	return err
 }
 

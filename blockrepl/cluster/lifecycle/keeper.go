@@ -73,8 +73,8 @@ func (l *Volumes) put(d directory.Volume) {
 	}
 }
 
-// isOutside reports whether the directory shows that this server is no longer a member of the volume, and the local
-// roster has no newer word on that.
+// isOutside reports whether this server is no longer a member of the volume according to the cluster's directory. It
+// returns false if this server's own roster (membership) still lists it, and is at least as new as the directory's.
 func (l *Volumes) isOutside(d *directory.Volume, st *volume.State) bool {
 	_, member := st.Roster.Member(l.ID)
 	return !st.Roster.IsZero() && !d.Epoch.IsZero() && !d.Has(l.ID) && (!member || d.CompareRoster(st.Roster.Epoch, st.Roster.Number) > 0)

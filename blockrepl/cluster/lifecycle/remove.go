@@ -44,7 +44,8 @@ type Removal struct {
 	DryRun bool
 }
 
-// Remove is RemoveWith for a volume's name.
+// Remove removes the named volume on all its servers. skip names the checks to skip, and kept reports whether the data
+// can still be restored.
 func (l *Volumes) Remove(ctx context.Context, name string, skip Override) (kept bool, err error) {
 	return l.RemoveWith(ctx, Removal{Name: name, Skip: skip})
 }
@@ -323,8 +324,8 @@ func (l *Volumes) removeHere(v Volume, e *datadir.Entry) error {
 	return err
 }
 
-// removeBegun is removeHere for a volume that a [[volume]] section has only begun to create. The entry that it stores
-// prevents the section from creating another.
+// removeBegun removes, on this server, a volume that a [[volume]] section of the configuration has only begun to
+// create. The catalog entry that it stores prevents the section from creating another.
 func (l *Volumes) removeBegun(v Volume, e *datadir.Entry) error {
 	l.Server.GiveWay(e.Name)
 	if l.Server.Volume(e.Name) == v {

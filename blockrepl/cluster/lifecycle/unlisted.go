@@ -13,8 +13,8 @@ import (
 // yet, or has had no master since its servers ran 0.2.0. Does: asks every server.
 // Goes to: the same file on those servers.
 
-// search asks all servers for a better Location than best, but only if the directory lists neither the volume nor its
-// name.
+// search asks all servers where a volume is, and returns the most trustworthy of best and their answers. It asks nobody
+// if the cluster's directory lists the volume or its name.
 func (l *Volumes) search(ctx context.Context, name string, id record.VolumeID, best Location) Location {
 	if l.isListed(cmp.Or(id, best.ID)) || id.IsZero() && len(l.Directory.Metadata().Holders(name)) > 0 {
 		return best

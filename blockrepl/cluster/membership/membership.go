@@ -40,7 +40,7 @@ type Servers struct {
 	sections atomic.Pointer[[]peer.ServerAddr]
 	job      *jobs.Job
 
-	cordonAtStart uint64 // see CordonAtStart
+	cordonAtStart uint64 // the version of this server's own cordon when the server started
 
 	// changing is a lock that guards the fields below. It is held while the links are changed. A command holds it until
 	// a majority has answered, so that the link to a server that it retires stays open for that server's answer.

@@ -21,7 +21,9 @@ import (
 // Comes from: package lifecycle, before it adds a volume here or makes a witness a copy. Does: checks that the image
 // has a place and the space. Goes to: the answer to the server that asks.
 
-// MayAdd implements lifecycle.Server.
+// MayAdd returns an error if this server cannot add the volume e, for example because it is a gateway, has too many
+// volumes, or has no place for the image. It may choose another path for e's image. again means that the image may
+// exist from before the data directory was lost.
 func (s *Storage) MayAdd(e *datadir.Entry, again bool) error {
 	s.givingWay <- struct{}{} // wait for a running GiveWay, or the new volume could open an image that is about to be deleted
 	<-s.givingWay

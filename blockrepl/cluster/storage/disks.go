@@ -28,7 +28,8 @@ func (s *Storage) emitDiskChange(d disks.Disk) {
 	s.host.Emit(e)
 }
 
-// copies returns the volumes that disks.Rescuer looks after.
+// copies returns this server's copies of volumes, which disks.Rescuer looks after when their disk fails. It omits
+// witnesses, which hold no data.
 func (s *Storage) copies() (list []disks.Copy) {
 	for _, v := range s.host.All() {
 		if !v.State().Witness {
@@ -38,7 +39,7 @@ func (s *Storage) copies() (list []disks.Copy) {
 	return list
 }
 
-// diskCopy implements disks.Copy.
+// diskCopy adapts a running volume for disks.Rescuer, which looks after the copies on failed disks.
 type diskCopy struct {
 	*volume.Volume
 	s *Storage

@@ -16,7 +16,8 @@ import (
 // Comes from: package reservation, and the placement of a copy. Does: describes this server's disks and copies to them.
 // Goes to: all code that puts something on a disk.
 
-// ledgerServer implements reservation.Server.
+// ledgerServer describes this server's disks and copies to the ledger that accounts for reserved disk space. It
+// implements reservation.Server.
 type ledgerServer struct{ s *Storage }
 
 func (h ledgerServer) Disks(id record.VolumeID) (list []reservation.Disk, serverTags []string) {
@@ -54,7 +55,8 @@ func (h ledgerServer) Copies() (list []reservation.Copy) {
 	return list
 }
 
-// copyByID implements reservation.Ledger.CopyOf.
+// copyByID describes this server's copy of a volume to the ledger of reserved disk space. It returns false if the
+// volume does not run here.
 func (h ledgerServer) copyByID(id record.VolumeID) (reservation.Copy, bool) {
 	v := h.s.host.ByID(id)
 	if v == nil {

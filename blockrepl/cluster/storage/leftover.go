@@ -34,7 +34,8 @@ func (s *Storage) takeOffer(_ context.Context, o leftover.Offer) (leftover.Wante
 	return leftover.Wanted{Offset: next.Lo, Length: next.Len()}, err
 }
 
-// MayDiscard implements lifecycle.Server.
+// MayDiscard returns an error while a volume may still need the old copy that this server keeps from its time as a
+// member. early means that the copy's retention has not ended yet.
 func (s *Storage) MayDiscard(ctx context.Context, id record.VolumeID, early bool) error {
 	c := s.caseOf(ctx, leftover.FormerCopy, id)
 	c.Early = early
@@ -97,7 +98,7 @@ func (s *Storage) fateOf(id record.VolumeID, listed *directory.Volume) leftover.
 	return leftover.Gone
 }
 
-// leftoverHost implements leftover.Host.
+// leftoverHost gives package leftover access to this server's images that no volume uses.
 type leftoverHost struct{ s *Storage }
 
 func (h leftoverHost) Images() (list []leftover.Image) {

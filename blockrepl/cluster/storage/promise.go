@@ -20,7 +20,7 @@ import (
 // Comes from: the commands that create, restore or grow a volume, or add a member. Does: describes the disk space that
 // they must reserve. Goes to: package overcommit.
 
-// guardServer implements overcommit.Server.
+// guardServer tells the overcommit.Guard which disk space a new or growing copy needs on this server.
 type guardServer struct{ s *Storage }
 
 func (h guardServer) SpaceRequest(p *overcommit.Promise) (c reservation.SpaceRequest, needsDisk bool) {
@@ -41,7 +41,8 @@ func promiseOf(e *datadir.Entry) (p overcommit.Promise, needed bool) {
 	return p, !filepath.IsAbs(e.Image) && !wire.Prefilled(e.UUID)
 }
 
-// AdmitNew implements lifecycle.Server.
+// AdmitNew returns an error if this server's copy of a new volume would exceed a disk's overcommit limit. It reserves
+// nothing.
 func (s *Storage) AdmitNew(e *datadir.Entry) error {
 	if p, needed := promiseOf(e); needed && !slices.Contains(e.Witnesses, s.host.ID) {
 		if err := s.guard.Check(p); err != nil {

@@ -192,7 +192,8 @@ func (s *Storage) sharesInData(v *volume.Volume, path string) bool {
 	return image.CanReflink(v.Path(), filepath.Dir(path)) == nil
 }
 
-// stagingServer implements staging.Server.
+// stagingServer gives package staging, which prepares the images of clones and restored volumes, access to this
+// server's files and disk space.
 type stagingServer struct{ s *Storage }
 
 func (h stagingServer) List(dir string) ([]string, error) { return h.s.host.Files.List(dir) }

@@ -48,7 +48,7 @@ func (s *Storage) SnapshotSpace() reclaim.Outlook {
 	return o
 }
 
-// usageServer implements usage.Server.
+// usageServer gives package usage, which measures what takes the disks' space, access to this server.
 type usageServer struct{ s *Storage }
 
 func (h usageServer) Disks() (list []client.DiskStatus) {

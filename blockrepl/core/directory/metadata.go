@@ -32,7 +32,7 @@ type Metadata struct {
 	servers []record.ServerID // ascending
 	follows []string          // the ids of the standby policies, ascending
 	len     int
-	trust   uint64 // see TrustChanges
+	trust   uint64 // counts the changes of server entries and revocations, which can make a certificate invalid
 }
 
 // index maps each name to the ids of its volumes, in ascending order.

@@ -71,7 +71,8 @@ func (s Server) Entry() Entry { return Entry{Server: &s} }
 // Votes reports whether the server counts toward a majority (rule N2).
 func (s Server) Votes() bool { return !s.Door && s.State != Retired && !s.Awaited() }
 
-// Awaited reports whether the server has joined, but has yet to merge with a majority and announce itself.
+// Awaited reports whether the server was added to the cluster, but has yet to fetch the directory from a majority and
+// announce itself. Until then it has no vote.
 func (s Server) Awaited() bool { return s.State == Invited && s.Version == 0 }
 
 func (s Standing) compare(o Standing) int {

@@ -82,7 +82,7 @@ type Seats struct {
 	Members []Seat       `json:"members,omitempty"`
 	// Evicted lists the servers that a move has replaced.
 	Evicted []record.ServerID `json:"evicted,omitempty"`
-	Forks   []uint64          `json:"forks,omitempty"` // the ids of the roster's forks
+	Forks   []uint64          `json:"forks,omitempty"` // the ids of the forks: the promotions that were forced without a majority
 }
 
 // Seat is the directory's entry for one member of a volume.

@@ -14,7 +14,7 @@ type Leaver struct {
 	// Votes is set if the leaving member can still vote during the move. Only then may a witness move to another server
 	// to make room for the copy.
 	Votes bool
-	// Heal is set if the move restores redundancy; see Request.Heal.
+	// Heal is set if the move restores lost redundancy. The new copy may then exceed its disk's overcommit limit.
 	Heal bool
 }
 
@@ -40,7 +40,8 @@ func (v *Volume) Replace(servers []Server, m Leaver, rng *rand.Rand) (Step, erro
 	return v.replace(servers, m, rng)
 }
 
-// Replaceable returns the error that Replace would return for a reason other than load.
+// Replaceable returns an error if no server could replace the member m, even if no server were busy and the volume held
+// no data.
 func (v Volume) Replaceable(servers []Server, m Leaver) error {
 	v.DataBytes = 0
 	_, err := v.replace(withNoneBusy(servers), m, rand.New(rand.NewPCG(0, 0))) // the draw does not affect the error

@@ -28,8 +28,8 @@ type candidate struct {
 	ownPromised bool
 	command     uint64            // the ID of the Promote command to answer
 	report      *promotion.Report // the report to return to that Promote command
-	settings    roster.Settings   // Promote.Settings
-	reason      string            // Promote.Why
+	settings    roster.Settings   // the changes of the volume's settings that the Promote command asks for
+	reason      string            // why the promotion was requested, for the log
 
 	oldMasterDead    bool // the operator asserts that the old master is dead
 	handover         bool // the old master is stepping down; its promise is required, since it may have timed out and resumed

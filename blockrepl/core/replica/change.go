@@ -49,7 +49,8 @@ func newer(a, b *wire.State) bool { return a.Compare(&b.Roster) > 0 }
 
 func inSync(s *wire.State, id record.ServerID) bool { return s.HasInSync(id) }
 
-// InForce returns the state under which this master commits, or false if there is none.
+// InForce returns the volume's state with the roster (membership) under which this master commits writes. It returns
+// false if this server is not the master, or if too few servers have accepted a roster of its epoch yet.
 func (r *Replica) InForce() (*wire.State, bool) {
 	if r.master == nil {
 		return nil, false
@@ -111,7 +112,8 @@ func (r *Replica) sendRoster(p *peer) {
 	}
 }
 
-// sendRosterEvenIfBlank is sendRoster without the exception for copies that never had the volume.
+// sendRosterEvenIfBlank sends the newest roster (membership) to a peer that lacks it, provided it is durable here.
+// Unlike sendRoster, it includes copies that never had the volume.
 func (r *Replica) sendRosterEvenIfBlank(p *peer) {
 	if r.master.lead.Lacks(r.me()) || p.split || !r.master.lead.Lacks(p.server()) {
 		return

@@ -45,8 +45,9 @@ type Config struct {
 	QuiesceAfter time.Duration
 	// Imageless: this server opened no image of the volume, since it is a witness.
 	Imageless bool
-	// KeepsSnapshots is set if the shell protects snapshots: it sends the events Carried and Spare, and answers a
-	// Lookup that has Borrow set (snapshots.go).
+	// KeepsSnapshots is set if the shell (the code that runs this state machine) protects snapshots from moves and
+	// resyncs. It then reports which servers have the snapshots, in the events Carried and Spare, and answers a Lookup
+	// that has Borrow set (snapshots.go).
 	KeepsSnapshots bool
 	// OpBase is a random base for operation IDs, so that they cannot collide with those of an earlier run.
 	OpBase uint64

@@ -117,7 +117,7 @@ type ResyncTask struct {
 	From    int64
 	Size    int64 // size in bytes that the image must have before the copy starts
 	High    record.Seq
-	Base    record.Seq   // the records above it are replayed after the copy
+	Base    record.Seq   // the journal records above this number are replayed after the copy
 	Known   *saved.Known // the earlier state that the image holds; nil if every block must be compared
 	Stop    bool
 }
@@ -128,7 +128,7 @@ type Result struct {
 	Err          error                // nil on success, else an error from errors.go
 	Why          []health.Reason      // reasons for a failure, or remarks on a success
 	Report       *promotion.Report    // set for Promote and Resolve
-	Precondition writers.Precondition // set for Confirm
+	Precondition writers.Precondition // set for Confirm: the state against which the command makes its checks
 	Frozen       time.Duration        // set for Thaw: how long the freeze held writes back
 }
 

@@ -76,11 +76,11 @@ type Gone struct{ Conn uint64 }
 // Read: a read is waiting. Effects.Reads lists ID once it may access the image. ID is below 1<<63.
 type Read struct{ ID uint64 }
 
-// Awaited: something other than a read, such as a scrub, waits for the image, so committed records must be applied
-// without delay.
+// Awaited tells the state machine that something other than a read, such as a scrub, waits for committed records to
+// reach the image. For a while the replica then applies records at once, instead of letting them gather.
 type Awaited struct{}
 
-// Stored: the Store with this ID and all before it are durable.
+// Stored tells the state machine that the journal batch (Store) with this ID, and all earlier batches, are fsynced.
 type Stored struct{ ID uint64 }
 
 // Applied: the image holds everything through Seq. Missed lists, ascending, the records of saved.Start.Missed
@@ -126,15 +126,16 @@ type Failed struct {
 	Late bool // the image cannot be opened yet; the shell creates a new replica once it can
 }
 
-// Space: Free is the number of bytes available for journal and image, and Image the share that uncompressed
-// data may take. Disk describes the fullest file system, for status.
+// Space tells the state machine how much disk space this server has. Free is the number of bytes available for journal
+// and image, and Image the share that uncompressed data may take. Disk describes the fullest file system, for status.
 type Space struct {
 	Free  int64
 	Image wire.ImageSpace
 	Disk  wire.Disk
 }
 
-// Compared reports whether this image differs from a peer's, and whether it needed a repair lately.
+// Compared tells the state machine the result of a scrub: whether this server's image differs from a peer's, and
+// whether it needed a repair lately. Either makes this server the last choice as a master.
 type Compared struct{ Differs, Repaired bool }
 
 // ResyncProgress: the resync has copied and fsynced every extent below Offset, and no copied extent reflects a record
@@ -278,7 +279,8 @@ type InitStart struct {
 // InitStart even if it is refused.
 type Init struct{ ID uint64 }
 
-// InitEnd: the writing announced by InitStart has failed or was canceled. After Init it has no effect.
+// InitEnd tells the state machine that writing the volume's initial content, which InitStart announced, has failed or
+// was canceled. After Init it has no effect.
 type InitEnd struct{}
 
 // Blank: the image of a server that never had the volume turned out to be all zeroes. Until this event,

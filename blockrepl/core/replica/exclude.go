@@ -93,7 +93,8 @@ func (r *Replica) autoExclude(p *peer, why ...health.Reason) {
 	p.probation.Left(time.Duration(r.now), r.cfg.PeerTimeout)
 }
 
-// continueAlone forks, as on_degraded = continue allows when no majority is left.
+// continueAlone makes this master the only server in sync and continues without a majority, at the risk of a split
+// brain. The policy on_degraded = continue allows that when no majority is left.
 func (r *Replica) continueAlone(why []health.Reason) {
 	out := slices.DeleteFunc(roster.IDs(r.state().InSync), func(id record.ServerID) bool { return id == r.cfg.Self })
 	r.warn(NoteOnContinue, "server", roster.Names(out), "reason", why)
@@ -259,7 +260,8 @@ func (r *Replica) forget(ev Forget) {
 	}
 }
 
-// planExclusion answers the dry run of a Forget as exclude would.
+// planExclusion answers the dry run of the operator's command to exclude p from the in-sync set. It gives the refusal
+// or the warnings that the real command would give.
 func (r *Replica) planExclusion(p *peer, ev Forget) {
 	next, have, need := r.without(p.id, p.needsCopy || ev.Force)
 	if have < need && !ev.Force {
@@ -269,8 +271,8 @@ func (r *Replica) planExclusion(p *peer, ev Forget) {
 	r.result(Result{ID: ev.ID, Why: r.forgetWarnings(p, &next)})
 }
 
-// exclude proposes the roster for a Forget, or leads alone if forced to. It returns false if it refused the
-// command.
+// exclude carries out the operator's command to take p out of the in-sync set. It proposes a roster (membership)
+// without p, or leads alone if forced to. It returns false if it refused the command.
 func (r *Replica) exclude(p *peer, ev Forget) bool {
 	next, have, need := r.without(p.id, p.needsCopy || ev.Force)
 	if have < need && !ev.Force {

@@ -83,8 +83,8 @@ func (r *Replica) initialState() wire.State {
 	return base
 }
 
-// initStart blocks automatic creation on all servers while init writes this image, by marking the image's
-// content as unknown.
+// initStart prepares for `volume init`, which is about to write the volume's initial content to this image. It marks
+// the image's content as unknown, which keeps all servers from creating the volume automatically meanwhile.
 func (r *Replica) initStart(ev InitStart) {
 	if !r.mayInit(ev.ID) {
 		return
@@ -104,7 +104,8 @@ func (r *Replica) initStart(ev InitStart) {
 	})
 }
 
-// mayInit reports whether init may create the volume here. If not, it refuses the command.
+// mayInit reports whether `volume init` may create the volume on this server, with initial content of the operator's
+// choice. If not, it refuses the command.
 func (r *Replica) mayInit(command uint64) bool {
 	switch by := r.hard.Promised.Server; {
 	case !r.blank():
@@ -136,8 +137,8 @@ func (r *Replica) refuseJoinDuringInit(p *peer, j *wire.Join) bool {
 	return true
 }
 
-// initEnd allows Joins again after an init, and sends our status message to the peers so that a master retries its Join
-// at once.
+// initEnd is called when `volume init` has stopped writing the initial content to this image. This server may then join
+// a master again, and sends its status message to the peers so that a master retries its Join at once.
 func (r *Replica) initEnd() {
 	if !r.initializing {
 		return
@@ -249,8 +250,8 @@ func (r *Replica) differs(id record.ServerID, servers []record.ServerID, size in
 	return health.Reason{}
 }
 
-// askWhetherCreated polls the peers while the volume waits for an init here. No peer contacts a blank server
-// on its own, and status must not advise creating a volume that exists by now.
+// askWhetherCreated polls the peers while the volume waits for the operator to create it here with `volume init`. No
+// peer contacts a server that never had the volume, and status must not advise creating a volume that exists by now.
 func (r *Replica) askWhetherCreated() {
 	if !r.blank() || r.distrustReason == "" || r.role() != wire.RoleSlave {
 		return

@@ -214,7 +214,7 @@ func (r *Replica) joinRefusal(p *peer, j *wire.Join) health.Reason {
 	case r.cfg.Imageless:
 		r.askedAsCopy = true
 		return health.Fact(health.WhyWasWitness)
-	case r.initializing: // an init began while onJoin was looking up a checksum
+	case r.initializing: // `volume init` began to write this image while onJoin was looking up a checksum
 		return health.Fact(health.WhyInitRunning)
 	}
 	return health.Reason{}

@@ -154,7 +154,8 @@ func (r *Replica) heartbeat() {
 	}
 }
 
-// cancelHandover resumes the mastership after an unused handover.
+// cancelHandover resumes the mastership after a handover in which the successor did not take over. It discards the
+// slaves' leases, so that reads wait for new ones.
 func (r *Replica) cancelHandover() {
 	r.master.handover = nil
 	r.master.leaseFrom = r.now

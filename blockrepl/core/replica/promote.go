@@ -162,7 +162,8 @@ func (r *Replica) stand(asserted bool) {
 	r.beginCandidacy(c)
 }
 
-// force begins an epoch on the operator's assertion, without promises.
+// force makes this server the master without the other servers' votes, because the operator has asserted that this is
+// safe. With loss, the operator also gives up the records that this server lacks.
 func (r *Replica) force(loss bool) {
 	ask := r.poll.ask
 	rep := r.poll.report

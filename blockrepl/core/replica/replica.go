@@ -72,7 +72,8 @@ type Replica struct {
 	spared    Spare
 	hole      record.Seq // a record that can never be applied here; 0: none
 	startedAt Time
-	// initializing: init is writing the image. refusedEpoch is the epoch of any Join refused meanwhile.
+	// initializing is set while `volume init` writes the volume's initial content to the image. refusedEpoch is the
+	// epoch of any master's Join that this server has refused meanwhile.
 	initializing bool
 	askedAsCopy  bool // a master asked this server, which opened no image, to follow it
 	refusedEpoch record.Epoch

@@ -110,7 +110,7 @@ func (r *Replica) continueResync() {
 		Base: m.Base, Known: m.Known}
 }
 
-// stopResync stops the copying; Hard.Resync stays.
+// stopResync stops copying the master's image. The saved progress in Hard.Resync stays, so that the resync can resume.
 func (r *Replica) stopResync() {
 	if r.resync.running {
 		r.resync.running = false

@@ -90,7 +90,8 @@ func (l *Leader) Gone(s Server) {
 	}
 }
 
-// Back undoes Gone after the operator has restored the server's data directory.
+// Back makes incarnation s count as a voter again, after the operator has restored the server's lost data directory. It
+// undoes Gone.
 func (l *Leader) Back(s Server) {
 	l.gone = slices.DeleteFunc(l.gone, func(o Server) bool { return o == s })
 }

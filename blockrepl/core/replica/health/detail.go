@@ -148,7 +148,7 @@ const (
 	WhyHeldMore       Why = "held-more"       // About: the journal's last number, the number it once held, the epoch
 	WhyImageHolds     Why = "image-holds"     // About: the number that the image holds, the journal's lower last number
 	WhyBeginsAfter    Why = "begins-after"    // About: our own epoch, its first number, the journal's lower last number
-	WhyInitWrites     Why = "init-writes"     // init is writing the image, or was interrupted
+	WhyInitWrites     Why = "init-writes"     // `volume init` is writing the initial content, or was interrupted
 	WhyInitCreates    Why = "init-creates"
 	WhyImageLacks     Why = "image-lacks" // About: the number of a damaged record that no other server has
 )

@@ -16,7 +16,7 @@ type CatchUp struct {
 	took  int64         // bytes of records that the server has acknowledged in this span
 	least record.Seq    // the server's smallest backlog in this span, in records
 	best  int64         // the server's best rate in any span, in bytes per second
-	rate  int64         // the current limit for clients, in bytes per second; 0: none. See allowed
+	rate  int64         // the current limit for clients, in bytes per second; 0: none
 }
 
 const (

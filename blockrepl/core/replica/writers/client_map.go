@@ -49,7 +49,7 @@ type Rollback struct {
 	// Mixed is set if the snapshot Name is inconsistent too, because the rollback began during an unfinished rollback,
 	// load (see FillLoad) or DirtyInterval.
 	Mixed      bool `json:",omitempty"`
-	AcceptLoss bool `json:",omitempty"` // see Snapshot.AcceptLoss
+	AcceptLoss bool `json:",omitempty"` // write zeroes in place of old content that no server can read
 }
 
 // Undo returns the name of the snapshot that undoes the rollback, or "" if that snapshot is inconsistent.
@@ -136,7 +136,8 @@ type Snapshot struct {
 	// record number, and its time in ns since 1970.
 	Source record.Seq `json:"source,omitempty"`
 	Taken  int64      `json:"taken,omitempty"`
-	// Load makes the record the first or the last mark of an init; see BeginLoad.
+	// Load makes the record the first or the last of the two marks that enclose the writes of `volume init`, which
+	// writes a volume's initial content.
 	Load *Load `json:"load,omitempty"`
 }
 

@@ -27,7 +27,7 @@ type FillKind string
 // The kinds of fills.
 const (
 	FillRollback FillKind = "rollback"
-	FillLoad     FillKind = "load" // an init, a restore, a clone or an import
+	FillLoad     FillKind = "load" // the initial content is written by `volume init`, a restore, a clone or an import
 	FillStandby  FillKind = "standby"
 )
 
@@ -57,17 +57,20 @@ func (s Span) Hides(seq record.Seq) bool {
 	return s.Began != 0 && s.Began < seq && (s.Ended == 0 || seq < s.Ended)
 }
 
-// Load is the payload of the marks that begin and end an init. A server of release 0.4.0 ignores it.
+// Load is the payload of the marks (control records) before and after `volume init` writes a volume's initial content.
+// A server of release 0.4.0 ignores it.
 type Load struct {
 	// Writer is 0 in the mark that begins an init. In the mark that ends the init, Writer is the generation of the
 	// attachment that wrote the content, so that a late mark cannot end the next init.
 	Writer record.Seq `json:"writer,omitempty"`
 }
 
-// BeginLoad returns the mark that precedes the attach of an init.
+// BeginLoad returns the mark (control record) that announces that `volume init` will attach and write the volume's
+// initial content.
 func BeginLoad() Snapshot { return Snapshot{Done: true, Load: &Load{}} }
 
-// EndLoad returns the mark that follows the last write of an init.
+// EndLoad returns the mark (control record) that follows the last write of `volume init`, and so declares the initial
+// content complete. writer is the generation of the attachment that wrote the content.
 func EndLoad(writer record.Seq) Snapshot { return Snapshot{Done: true, Load: &Load{Writer: writer}} }
 
 // Fill describes the fill that is in progress (open) at one record number. It is zero if no fill is.

@@ -14,7 +14,8 @@ import (
 // of the log, so the job survives crashes, failovers and resyncs. A new field would not survive, because release 0.3.0
 // drops unknown fields of a client map, and looks for jobs among the identities. Only this file knows the stored form.
 
-// InitIdentity is the identity under which a server writes the content of an init, a clone or a restore.
+// InitIdentity is the client name under which a server itself writes a volume's initial content, for `volume init`, a
+// clone or a restore.
 const InitIdentity = "blockrepl init"
 
 // IsPopulating reports whether an identity is InitIdentity or a stored job, of any version.

@@ -119,8 +119,9 @@ type Successor struct {
 	Spared []string `json:"spared,omitempty"`
 }
 
-// Copied reports whether the snapshot with the number seq is a standby's copy of its source's snapshot with the number
-// source, which is 0 for a snapshot of the volume's own. s may be nil.
+// Copied reports whether a snapshot is one that this standby has copied from the volume that it follows. seq is the
+// snapshot's record number. source is the original snapshot's record number, or 0 if there is no original. s may be
+// nil.
 func (s *Standby) Copied(seq, source record.Seq) bool {
 	return s.IsStandby() && source != 0 && seq > s.Began
 }
