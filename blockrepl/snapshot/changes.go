@@ -34,7 +34,8 @@ func (v *View) ChangesFrom(lo int64, until *Snapshot, limit int) (list []record.
 		return false
 	}
 	if until != nil && skips(v.layers, until.Seq) {
-		// Report all the rest as changed, because a layer that was found by comparing does not know the state at until.
+		// Report all remaining bytes as changed. One of the view's layers (stored differences between two states) was
+		// made by comparing its two ends, and so cannot tell which blocks had changed by the snapshot until.
 		add(record.Extent{Lo: lo, Hi: size})
 		return list, 0, v.checkGone()
 	}

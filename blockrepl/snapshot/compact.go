@@ -22,11 +22,12 @@ import (
 // compactStep is how many bytes of old contents a compaction copies in one step.
 const compactStep = 2 << 20
 
-// present is a pseudo-snapshot that stands for the volume's current image, as the last element of the list that
-// compactable returns.
+// present is a pseudo-snapshot that stands for the volume's current image. Its sequence number lies after that of every
+// real snapshot.
 var present = Snapshot{Seq: math.MaxUint64}
 
-// Thinned reports whether Compact may have work: snapshots have changed, or a compaction that was put off is due.
+// Thinned reports whether Compact may be able to free disk space: the list of snapshots has changed, or a postponed
+// compaction is due.
 func (p *Store) Thinned() bool {
 	_, due := p.due()
 	return due || p.mayCompact.Load()
@@ -154,7 +155,9 @@ func (p *Store) beginLocal(b Snapshot) (a Incoming, there bool, err error) {
 	for _, l := range chain {
 		through = max(through, l.Through)
 	}
-	saved := p.since // Keep the set of saved blocks, which begin may clear. These blocks go into the layer, so they need not be saved again.
+	// Begin may clear p.since, the set of blocks whose old contents are saved already. Restore the set afterwards,
+	// because those blocks go into the new layer and need not be saved again.
+	saved := p.since
 	a, err = p.begin(b, mayRestOn, func() (record.Seq, bool) { return through, i == len(p.snapshots.List)-1 })
 	p.setSince(saved)
 	a.Local = true

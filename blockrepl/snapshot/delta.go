@@ -26,7 +26,7 @@ type Delta struct {
 	// stored is the size of the records that the delta reads from. likely is the delta's own size if it compresses as
 	// well as those records do.
 	stored, likely int64
-	compared       bool // some of its blocks were found by comparing; see layer.Compared
+	compared       bool // the delta uses a layer that was found by comparing two states, and so may omit blocks that changed and changed back
 }
 
 // DeltaEnd returns the sequence number of the first snapshot at or above through, or 0 if there is none. A Delta
@@ -168,8 +168,9 @@ func (p *Store) lookAlone(b Snapshot, until *Snapshot) (*View, error) {
 	return v, nil
 }
 
-// errPassed stops addSaved at the first content that was saved after snapshot v.until. v.until.After alone is no exact
-// bound, because it lies beyond later snapshots once v.until has been stored again.
+// errPassed makes addSaved stop reading the log at the first old content that was saved after snapshot v.until.
+// Stopping at record v.until.After is not enough, because a compaction or a new fetch of v.until moves that record
+// number past the contents of later snapshots.
 var errPassed = errors.New("the contents are those of a later snapshot")
 
 // addSaved adds to the view the old contents that were saved between its snapshot and v.until. It reads the journal's

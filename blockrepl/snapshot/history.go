@@ -78,7 +78,8 @@ func (s *snapshots) automatic(seq record.Seq) (Snapshot, bool) {
 	return Snapshot{}, false
 }
 
-// Forgo removes all automatic snapshots and disables history, as record seq commands.
+// Forgo removes all automatic snapshots and turns off the history (the ability to read any recent point in time). seq
+// is the number of the journal record that asks for this.
 func (p *Store) Forgo(seq record.Seq) error {
 	p.changeLock <- struct{}{}
 	defer p.unlockChanges()

@@ -43,7 +43,8 @@ func (s *snapshots) named(name string) (Snapshot, bool) {
 	return Snapshot{}, false
 }
 
-// Remove removes the named snapshot, held or not, as record seq commands.
+// Remove removes the named snapshot, even if it is held (protected from expiry). seq is the number of the journal
+// record that asks for the removal.
 func (p *Store) Remove(name string, seq record.Seq) error {
 	return p.removeIf(name, seq, func(Snapshot) bool { return true })
 }

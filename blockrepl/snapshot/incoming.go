@@ -32,7 +32,8 @@ type Incoming struct {
 	BaseTime int64 `json:"base_time,omitempty"`
 	Next     int64 `json:"next,omitempty"`    // all blocks below this offset are durable
 	Damaged  bool  `json:"damaged,omitempty"` // some of its blocks will be unreadable
-	Local    bool  `json:"local,omitempty"`   // a compaction, not a fetch
+	// Set if a compaction copies the snapshot from this server's own logs, instead of fetching it from another server.
+	Local bool `json:"local,omitempty"`
 }
 
 // Incoming returns the progress of the snapshot that is being fetched from another server, or false if there is none.
@@ -79,8 +80,8 @@ func (p *Store) begin(b Snapshot, mayRestOn func(Snapshot) bool, present func() 
 		a.After = base.After
 		a.Damaged = base.Damaged
 	} else {
-		// Make Keep save old contents before calling present. The number from present then covers every batch that Keep
-		// has skipped.
+		// End the store's idle state, so that Keep saves the old contents of every further write, and only then call
+		// present. The record number that present returns then includes every write for which Keep saved nothing.
 		p.idle.Store(false)
 		p.setSince(blocks{})
 		ok := false
@@ -109,7 +110,8 @@ func (s *snapshots) begin(b Snapshot, missing bool, a *Incoming) {
 	s.List = insert(s.List, Snapshot{Name: b.Name, Seq: b.Seq, Time: b.Time, Size: b.Size, After: a.After, Layer: a.Base, Partial: true})
 }
 
-// makeFetched opens the log of fetched contents, and makes it begin at fetchedBase.
+// makeFetched opens the log that stores the blocks of snapshots fetched from other servers. It makes the log's record
+// numbers begin after fetchedBase.
 func (p *Store) makeFetched() error {
 	if p.fetched.Load() == nil {
 		if err := p.loadFetched(); err != nil {

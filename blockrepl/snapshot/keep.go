@@ -81,8 +81,9 @@ func (p *Store) keep(from record.Seq, changes []image.Change) error {
 			runtime.Gosched() // on a single CPU this loop would delay client writes
 		}
 		if err := p.read(x, func(rec *record.Record) error {
-			// During the redo after a crash, a block may be unreadable only because it is newer than its checksum. It
-			// is not reported, because it was saved before the crash; if not, a reader finds the damage.
+			// Save the extent without warning about unreadable blocks during the redo (journal replay) after a crash. A
+			// block may then be unreadable only because it is newer than its checksum, and its old content was saved
+			// before the crash. If the block is really damaged, a reader of the snapshot finds that out.
 			kept = append(kept, content{piece{rec.Extent(), 0}, from})
 			if rec.Kind == record.KindTrim && !p.o.Image.Redoing() {
 				p.suspect(at+record.Seq(len(kept)), ErrLost)
@@ -335,8 +336,9 @@ func (p *Store) makeList() error {
 	if len(p.snapshots.List) == 0 {
 		return nil
 	}
-	// This becomes durable with the next write. Until then, a restart reads the newest contents from the journal's
-	// index again.
+	// Store the list of snapshots, which now points to the new index record, without waiting for the disk. It becomes
+	// durable with the next write. If the server restarts before that, it finds the newest old contents through the
+	// journal's index.
 	return p.store(nil)
 }
 

@@ -24,7 +24,8 @@ const fetchedBase record.Seq = 1 << 62
 // is found again by the next read.
 const damageMax = 64
 
-// layer holds a fetched snapshot's content wherever that may differ from the state at number Through.
+// layer describes a stored snapshot that was fetched from another server or compacted. It holds the snapshot's blocks
+// wherever they may differ from the volume's later state after record Through.
 type layer struct {
 	Seq     record.Seq `json:"seq"` // the sequence number of the snapshot
 	Through record.Seq `json:"through"`
@@ -39,8 +40,8 @@ type layer struct {
 	Compared bool `json:"compared,omitempty"`
 }
 
-// skips reports whether the state at seq lies within a layer that was found by comparing. Such a layer does not know
-// which blocks had changed by then; see layer.Compared.
+// skips reports whether record number seq lies between the two ends of a layer that was made by comparing those ends.
+// Such a layer cannot tell which blocks had changed by record seq.
 func skips(list []layer, seq record.Seq) bool {
 	return slices.ContainsFunc(list, func(l layer) bool { return l.Compared && l.Seq < seq && seq < l.Through })
 }

@@ -21,9 +21,10 @@ import (
 // layout saves CPU time and doubles the backup rate.
 
 const (
-	// A layout is built after at least layLeast lookups that amount to 1/layShare of the view's pieces, so
-	// reading a few files does not trigger it. If lookups average below laySlow, the share is 1/layShareFast;
-	// the layout then costs about eight times the lookups so far.
+	// These constants decide when a view builds a layout, which is a copy of its log data sorted by offset. The view
+	// must have made at least layLeast lookups in the log, and at least 1/layShare as many as it has pieces (extents),
+	// so that reading a few files builds none. If the lookups average less than laySlow, 1/layShareFast applies
+	// instead; the layout then costs about eight times as much as the lookups so far.
 	layLeast     = 1024
 	layShare     = 64
 	layShareFast = 32

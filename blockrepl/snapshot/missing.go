@@ -50,7 +50,7 @@ func (p *Store) Inventory() Inventory {
 	}
 }
 
-// Lacks reports whether a named snapshot is missing or damaged here.
+// Lacks reports whether the content of any named snapshot is missing or damaged on this server.
 func (p *Store) Lacks() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

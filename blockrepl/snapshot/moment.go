@@ -120,8 +120,8 @@ func (p *Store) Trim(upto record.Seq) record.Seq {
 	return upto
 }
 
-// Spared returns the sequence number through which only this store still needs the volume's records. It is the argument
-// of the last call of Trim.
+// Spared returns the record number up to which the volume's journal would be trimmed if the snapshot store did not
+// retain records. It is the argument of the last call of Trim.
 func (p *Store) Spared() record.Seq {
 	p.mu.Lock()
 	defer p.mu.Unlock()

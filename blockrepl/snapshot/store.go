@@ -76,7 +76,7 @@ type Store struct {
 	// mayCompact is set when Compact may have work, because snapshots have changed. compacting is set while Compact copies
 	// old contents.
 	mayCompact, compacting atomic.Bool
-	pinned                 atomic.Bool // a view reads contents that a compaction has replaced
+	pinned                 atomic.Bool // an open view still reads old contents that a compaction has replaced, so no new compaction starts
 	// putOff is the estimate of a compaction that waits for space or for a better gain, or nil.
 	putOff      atomic.Pointer[waste]
 	pausesUntil atomic.Pointer[time.Time] // when the pause after the last compaction ends; see waste.worthwhile
@@ -96,7 +96,7 @@ type Store struct {
 	batch    []*record.Record
 	bytes    int64 // the size of the records in batch
 	habit    record.Habit
-	// Limits that tests lower; see the constants of the same names.
+	// These fields hold the limits of the constants with the same names, so that tests can lower them.
 	listMax     int
 	spillPieces int
 	layLeast    int64
@@ -115,7 +115,7 @@ type Store struct {
 	tailBytes int64     // the estimated size of the records of tail
 	usage     usage
 	views     map[*View]struct{}
-	edits     uint64       // Inventory.Edits; changed without changeLock
+	edits     uint64       // counts the possible changes of the list of snapshots, for Inventory.Edits; changed without changeLock
 	damage    []record.Seq // records that readers found damaged; changed without changeLock
 	// closed is set by Close, and keeps views from starting to build new layouts.
 	closed bool
@@ -276,7 +276,8 @@ func (p *Store) Back() (Snapshot, bool) {
 	return p.snapshots.back()
 }
 
-// Arrived ends the rollback that started at the named snapshot, as record seq commands.
+// Arrived marks the rollback that started at the named snapshot as finished. seq is the number of the journal record
+// that ends the rollback.
 func (p *Store) Arrived(name string, seq record.Seq) error {
 	return p.update(func() bool { return p.snapshots.endRollback(name, seq) })
 }

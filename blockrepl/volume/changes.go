@@ -43,7 +43,8 @@ func (v *Volume) openChanges(start *saved.Start, applied record.Seq) {
 	if v.Image == nil {
 		return
 	}
-	// An unfinished resync will add the changes since its known state.
+	// If an incremental resync is unfinished, open the record of changes at the image's last state before that resync
+	// (its known state). The resync will add the blocks that have changed since.
 	if m := start.Hard.Resync; m != nil && m.Target == 0 && m.Known != nil {
 		applied = m.Known.Seq
 	}

@@ -63,7 +63,8 @@ func (v *Volume) CommandOnce(ctx context.Context, make func(id uint64) replica.E
 	down := v.fault.reason.Load() != nil || clock.IsClosed(v.loopDone)
 	res, err := v.await(ctx, id, ev, answer)
 	unanswered := err != nil && res.Err == nil
-	// The command's record may have reached a peer.
+	// Report the outcome as unknown if no answer came, or the volume failed or stopped during the command, because the
+	// command's record may have reached a peer.
 	if unanswered || !down && (errors.Is(err, replica.ErrFailed) || errors.Is(err, ErrStopped)) {
 		err = fmt.Errorf("%w: %w", replica.ErrUnknown, err)
 	}

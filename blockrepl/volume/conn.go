@@ -37,7 +37,9 @@ type ClientInfo struct {
 	Unnamed  bool   // Identity is the address, which several clients may share
 	Token    uint64 // fencing token: a higher one supersedes this client's older connections; 0: none
 	Takeover bool   // take the volume from another identity
-	// Begin marks a writer's first connection, and Since its later connections; see client.ExportName.
+	// Begin is set on a writing client's first connection. Its later connections pass Since instead, the record number
+	// that Conn.Since returned for the first connection. They are refused if another client has attached at that number
+	// or later.
 	Begin    bool
 	Since    record.Seq
 	ReadOnly bool
@@ -48,9 +50,11 @@ type ClientInfo struct {
 	// Route is an id that a door gives to its connection. A client's connections share an attachment (one registration
 	// in the client map) only if their routes are equal.
 	Route uint64
-	// Resumed marks a client that was admitted earlier, so it stays writable while another holds the volume.
+	// Resumed marks a connection that continues an earlier one of the same client. It stays writable even if another
+	// client holds the volume.
 	Resumed bool
-	// Reconnects marks a client without a token that survives a closed connection.
+	// Reconnects marks a client that has no fencing token, but reconnects by itself if the server closes the
+	// connection.
 	Reconnects bool
 	// Gone reports whether the client has closed the socket. It may be nil.
 	Gone func() bool
@@ -102,8 +106,8 @@ type Conn struct {
 	opened    replica.Time
 
 	settled     bool       // this server had caught up with the master when the connection opened
-	tenureSince record.Seq // see Since
-	claims      bool       // see Claims
+	tenureSince record.Seq // the record number that the client must pass as ClientInfo.Since on its later connections, or 0
+	claims      bool       // the client displaces another one, and so must be attached before its reads are answered
 
 	reads, writes         atomic.Uint64
 	firstWrite, lastWrite atomic.Int64  // replica.Time; 0: none

@@ -26,7 +26,8 @@ var (
 	ErrDiverged = errors.New("this copy lacks writes that the client has seen, after a split brain or an accepted loss")
 )
 
-// Trail records a client's progress on earlier connections.
+// Trail describes what a client has seen and written on its earlier connections. A server checks it before it lets the
+// client continue on a new connection.
 type Trail struct {
 	Seen epochs.Point // the newest committed record that the client knows of
 	Gen  record.Seq   // the generation (record number) of its last attachment; 0 if it has not written

@@ -135,7 +135,9 @@ func (c *Conn) tryRead(x record.Extent, see func() error) (bool, error) {
 	}
 	err := see()
 	if v := c.v; errors.Is(err, image.ErrNoSpace) || v.awaitsRepair(err) {
-		return false, nil // a change is half applied until space is freed, or a copy has not answered yet
+		// Read again later: a full disk has left a change half applied, or a copy that may repair the damage has not
+		// answered yet.
+		return false, nil
 	}
 	err = c.v.readError(err)
 	return c.wasCurrent(imageGen, c.v.host.Clock()), err

@@ -57,7 +57,7 @@ func (cs *clients) add(c *Conn) bool {
 	cs.next++
 	c.id = cs.next
 	cs.conns[c.id] = c
-	if !c.readOnly { // under mu, so that Open precedes Gone
+	if !c.readOnly { // post Open while mu is held, so that the state machine gets it before this connection's Gone event
 		cs.v.in.post(replica.Open{Conn: c.id, Identity: c.info.Identity, Token: c.info.Token, Since: c.info.Since, Route: c.info.Route,
 			Takeover: c.info.Takeover, Own: c.info.Addr == ownAddr})
 	}

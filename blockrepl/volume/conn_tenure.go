@@ -76,8 +76,9 @@ func (v *Volume) checkTenure(ctx context.Context, info ClientInfo) error {
 	return &OldTokenError{Identity: info.Identity, Token: info.Token, Newest: max(info.Token, info.Token+1), TakenBy: by}
 }
 
-// begin determines the values that Since and Claims return. On a client's first connection (ClientInfo.Begin) it starts
-// the client's tenure.
+// begin works out whether a new connection displaces another client, and which record number its client must present
+// when it reconnects. Claims and Since return these results. On a client's first connection (ClientInfo.Begin), begin
+// also starts the client's tenure: its use of the volume over all its connections.
 func (c *Conn) begin(ctx context.Context) error {
 	v := c.v
 	info := &c.info
@@ -90,9 +91,9 @@ func (c *Conn) begin(ctx context.Context) error {
 		return v.rep.Rival(info.Identity).Identity == writers.Identity(info.Identity)
 	}
 	if !c.settled {
-		// This server may lag. By an outdated client map, the client would later seem to have lost the volume to a
-		// client that really came before it. So the client gets no Since, unless it displaces another client, for which
-		// it needs a master anyway.
+		// This server may lag, so give the client no record number for its reconnects (Since). With a number from an
+		// outdated list of clients, it would later seem to have lost the volume to a client that really came before it.
+		// A client that displaces another needs a master anyway, so for that one, wait until this server has caught up.
 		namesake, err := askLoop(ctx, v, followsNamesake)
 		if err != nil || !c.claims && !namesake {
 			return err

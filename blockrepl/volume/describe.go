@@ -170,8 +170,9 @@ func (v opener) foundNamesake(start *saved.Start) string {
 	return ""
 }
 
-// checkNotFound refuses an init if the volume's image was found on a disk, because it may be the volume's last one. An
-// image that `volume recover` has assigned to this volume passes.
+// checkNotFound refuses `volume init`, which sets a volume's initial content, if another data directory has left an
+// image of the volume on a disk. That image may be the volume's last one. An image that `volume recover` has assigned
+// to this volume passes.
 func (v *Volume) checkNotFound() error {
 	if f, ok := v.host.Disks.Adopted(v.opt.Image); ok && f.RecoveredAs != v.opt.UUID {
 		return fmt.Errorf("%w: its image %s may be the last one of the volume; start the other servers, or type: blockrepl volume recover %s", replica.ErrRefused, f.Path, v.Name())

@@ -19,7 +19,8 @@ import (
 // It may return nil.
 func (v *Volume) Fills() *writers.Fills { return v.published.fills.Load() }
 
-// Filling returns the kind of the rollback or load that is unfinished, or "".
+// Filling returns the kind of the unfinished bulk write, such as a rollback or a restore, that leaves the volume's
+// content inconsistent. It returns "" if there is none.
 func (v *Volume) Filling() writers.FillKind {
 	if v.PendingRollback() != nil {
 		return writers.FillRollback

@@ -85,7 +85,7 @@ type Host struct {
 	// FetchLimit returns how many volumes may fetch snapshots at a time.
 	FetchLimit func() int
 
-	// Logs are the journal's logs when the configuration was last read.
+	// Logs indexes the journal's logs by volume name, as they were when the configuration was last read.
 	Logs atomic.Pointer[datadir.FoundLogs]
 	// Running ends when the server begins to stop. It is for background work that may open or add volumes.
 	Running context.Context
@@ -104,7 +104,7 @@ type Host struct {
 	scrubSlots        *scrub.Slots
 
 	awake   awake
-	lasting *jobs.Runner // for the jobs that outlast the volumes; nil before Start
+	lasting *jobs.Runner // runs the jobs that must continue after the volumes have stopped; nil before Start
 }
 
 // Catalog is the server's list of its volumes, including the removed ones. lifecycle.Volumes implements it.

@@ -17,7 +17,7 @@ import (
 // Comes from: package populate. Does: gives clone, restore and init what they need beyond a client's connection. Goes to:
 // the volume's loop and image.
 
-// The identities under which a server writes to its own volumes.
+// These are the client names that a server uses when it connects to one of its own volumes to write to it.
 const (
 	InitIdentity     = writers.InitIdentity
 	RollbackIdentity = writers.RollbackIdentity
@@ -121,7 +121,8 @@ func (v *Volume) ImageSize() (int64, error) {
 	return v.Image.Size(), nil
 }
 
-// Loader supplies the content of an InitCopy. Init calls one of its methods.
+// Loader supplies the data with which Init fills a volume in the mode client.InitCopy. Init calls only one of its
+// methods.
 type Loader interface {
 	// LoadImage overwrites the whole image of a volume that has not been created yet.
 	LoadImage(context.Context, *image.Image) error
@@ -155,7 +156,9 @@ func (v *Volume) Init(ctx context.Context, mode string, from Loader) (out client
 	if !status.Blank {
 		return out, fmt.Errorf("%w: the volume exists, in epoch %v", replica.ErrRefused, status.Epoch)
 	}
-	defer v.in.post(replica.InitEnd{}) // even if only the reply to InitStart was lost
+	// End the exclusive access to the image in any case, because InitStart may have taken effect even if its reply was
+	// lost.
+	defer v.in.post(replica.InitEnd{})
 	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.InitStart{ID: id} }); err != nil {
 		return out, err
 	}

@@ -21,7 +21,7 @@ const OldNameKept = 10 * time.Minute
 
 // Life describes how far a volume's creation has progressed on this server.
 type Life struct {
-	Blank  bool // the server knows only the volume's options
+	Blank  bool // this server knows only the volume's options, and has none of its records or state
 	Born   bool // the creation has committed
 	Unborn bool // the first epoch is not committed, so no client can have used it
 	Usable bool // clients can write

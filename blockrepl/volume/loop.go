@@ -163,7 +163,7 @@ func (v *Volume) step(now replica.Time, ev replica.Event) {
 // endBatch publishes the state machine's new state to other goroutines, and then executes the effects that have
 // accumulated.
 func (v *Volume) endBatch() {
-	v.setAwake(!v.rep.Quiescent()) // before the journal can block the loop
+	v.setAwake(!v.rep.Quiescent()) // note whether the volume is active now, because the journal writes below may block the loop
 	v.publish()
 	if v.published.updateNeededPeers(v.rep) {
 		v.host.Links.Reconsider(peerAdapter{v})
@@ -204,9 +204,9 @@ func (v *Volume) sizeKnown() bool {
 	return v.rep.StaleReadable() || v.rep.Status(v.host.Clock()).Resync != nil
 }
 
-// wakeMembers sends the messages that end the volume's quiescence before the round's journal writes. carryOut sends
-// them again in their usual place. If the journal hung, the other members would otherwise stay quiescent, and none
-// would take over.
+// wakeMembers sends the messages that wake the other members of a quiescent (idle) volume, ahead of the round's journal
+// writes. If the journal hung first, those members would stay quiescent, and none would take over. carryOut sends the
+// same messages again in their usual place.
 func (v *Volume) wakeMembers(sends []replica.Send) {
 	for i := range sends {
 		if m, ok := sends[i].Msg.(*wire.Quiesce); ok && m.Offer == 0 {

@@ -29,14 +29,14 @@ type Options struct {
 	OnDegraded roster.OnDegraded // 0: roster.Suspend
 	Keep       int64             // bytes; 0: DefaultKeep
 	Shared     bool
-	// History is the initial length of the history; SetHistory overrides it.
+	// History is how far back every point in time of a new volume stays readable. SetHistory overrides it.
 	History time.Duration
 	Image   string // a device or file; "": DataDir/images/NAME.img
 	// UUID is set for a volume that a command has created. If it is zero, one is generated at creation. CreateVolume
 	// replaces a given UUID unless it is marked as wire.Prefilled.
 	UUID        record.VolumeID
 	FromSection bool // a [[volume]] section created the volume, although UUID is set
-	// Former and Also are earlier names, as in datadir.Entry.
+	// Former lists the volume's earlier names, oldest first. Also lists those under which clients can still attach.
 	Former, Also []string
 
 	// Copies is the number of servers that CreateVolume chooses if Servers is empty; 0: the default.
@@ -50,7 +50,7 @@ type Options struct {
 	// Absent lists the members that the volume is created without. CreateVolume adds those that do not answer.
 	Absent   []roster.Server
 	Template datadir.Template
-	Warning  string // set by CreateVolume; see overcommit.Reservation
+	Warning  string // a warning for the operator that the volume overcommits disk space; set by CreateVolume
 	// Follow says whether the master follows the writing client, and overrides the value in Template.Settings. If it is
 	// "", a volume that the cluster places follows its writer.
 	Follow roster.Follow
@@ -228,10 +228,10 @@ func (h *Host) OptionsOf(e *datadir.Entry) (Options, error) {
 	}, err
 }
 
-// names is an immutable set of a volume's names.
+// names holds a volume's current and earlier names. It is immutable.
 type names struct {
 	now, first   string
-	former, also []string // as in datadir.Entry
+	former, also []string // the earlier names, oldest first, and those of them under which clients can still attach
 }
 
 func namesOf(o *Options) *names {

@@ -78,7 +78,8 @@ func (v *Volume) Records(from, to record.Seq, recordsMax int, bytesMax int64) ([
 	return v.ring.Read(v.log.Load(), nil, from, to, recordsMax, bytesMax)
 }
 
-// Checkpoint takes a checkpoint now. If that fails, so does the volume.
+// Checkpoint fsyncs the image now, so that a restart need not replay the records applied so far. If the fsync fails,
+// the volume fails on this server.
 func (v *Volume) Checkpoint() error {
 	err := v.Checkpointer.Sync()
 	if err != nil {

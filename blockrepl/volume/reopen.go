@@ -33,7 +33,8 @@ func (h *Host) Retry(v *Volume) {
 func (h *Host) retryOpen(v *Volume, wantsImage bool) {
 	var job *jobs.Job
 	job = h.Jobs.Add(jobs.Kind{Name: "open image", Retry: backoff.Between(reopenMin, reopenMax)}, func(ctx context.Context) (err error) {
-		// Otherwise disks.Rescuer takes over, or the volume is gone; a removal moves the link last.
+		// End the job without another attempt if the image's path is a link to a managed disk, because disks.Rescuer
+		// retries those, or if the volume is gone. The link is checked first, because a removal moves the link last.
 		if !h.Disks.Linked(v.opt.Image) && slices.Contains(h.All(), v) {
 			err = h.openAgain(ctx, v, opener{wantsImage: wantsImage}, h.Logs.Load())
 		}
@@ -147,7 +148,7 @@ func (v *Volume) CloseFailed() {
 		v.stop(true)
 		again := v.successor()
 		why := errors.New(*v.fault.imageErr.Load())
-		// Opening fails, as intended.
+		// The option closed makes this call fail on purpose, so that the successor runs without an image.
 		_ = again.openWith(opener{retried: true, wantsImage: true, closed: cmp.Or(v.Image.GivenUp(), why)}, h.currentLogs(v))
 		return again
 	})

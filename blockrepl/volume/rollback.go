@@ -108,7 +108,7 @@ func (v *Volume) RollbackProceeds() { v.rollbackStall.Store(nil) }
 // RollbackStall describes a rollback whose target no reachable server can read.
 type RollbackStall struct {
 	Name     string // of the rollback
-	Repeated bool   // the attempt before has stalled too
+	Repeated bool   // the previous attempt at the rollback could not read its target either
 	// If a server has the rollback's target, Lost or Cause says why it cannot be read.
 	Lost  record.Extent // the first block that is damaged everywhere
 	Cause string

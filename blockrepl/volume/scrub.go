@@ -34,7 +34,7 @@ func (v *Volume) startScrubber() {
 	}
 }
 
-// ScrubSoon makes a scrub due, unless scrubs are turned off.
+// ScrubSoon schedules an early scrub (a check of all blocks against their checksums), unless scrubs are turned off.
 func (v *Volume) ScrubSoon() { v.Scrubber.Doubt() }
 
 // loadScrub returns the saved state of scrubbing. If that state is damaged, the volume is simply scrubbed again.

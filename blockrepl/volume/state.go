@@ -23,7 +23,7 @@ type State struct {
 	Epoch       record.Epoch   // that this server leads or follows
 	Committed   record.Seq     // the highest record number that this server knows to be committed
 	Size        int64          // in bytes
-	SectionName string         // the name in the [[volume]] table that created the volume, or ""
+	SectionName string         // the name in the [[volume]] section of the configuration that created the volume, or ""
 
 	Leads   bool // this server appears to be the master
 	Serving bool // this server leads, has begun to serve, and has not failed
@@ -125,8 +125,8 @@ func (p *published) update(rep *replica.Replica) {
 	p.hasCopy.Store(rep.HasCopy())
 	p.size.Store(rep.Size())
 	p.rollback.Store(rep.Rollback())
-	p.keepsOut.Store(rep.KeepsOut())     // after the rollback, which keeps clients out from then on
-	p.standby.Store(rep.StoredStandby()) // after the rollback, which an activation begins in the same record
+	p.keepsOut.Store(rep.KeepsOut())     // store this after p.rollback, so that one of the two keeps new clients out at every instant
+	p.standby.Store(rep.StoredStandby()) // store this after p.rollback, because one record may both activate a standby and begin a rollback
 	p.mixedSeq.Store(uint64(rep.Mixed()))
 }
 

@@ -45,13 +45,13 @@ type Local struct {
 	Retry         time.Duration         // the longest interval between attempts to open the image
 	Late          string                // the last error from opening the image, while that is being retried
 	DiskNext      string                // the operator's next step, if the image's disk is the cause of Late
-	DiskFault     *DiskFault            // the parts of Late, if that is the error of its disk
+	DiskFault     *DiskFault            // the error in Late in structured form, if it comes from the image's disk
 	Unseen        string                // why the image is distrusted, while it is being scanned for content
 	JournalFull   bool                  // numbered records are waiting in memory for space
 	ImageFull     bool                  // committed records are waiting for space in the image
 	GoesBack      bool                  // a rollback is running; its undo data needs space too
 	RollbackStall *RollbackStall        // set on the master if the rollback cannot proceed
-	Kept          string                // the largest removed volume that this server keeps; "": none
+	Kept          string                // the name of the largest removed volume that still takes space on this server, or ""
 	Hangs         time.Duration         // how long the image has been hanging, or 0
 	Missing       []Missing             // files that were deleted or moved under the server
 	Unreadable    Unreadable            // read errors of the image

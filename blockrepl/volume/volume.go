@@ -62,7 +62,7 @@ type Volume struct {
 	host  *Host
 	names atomic.Pointer[names]
 	tag   uint64  // identifies the volume in peer messages
-	opt   Options // as opened; Options returns the current names
+	opt   Options // the options with which the volume was opened; its names here are outdated after a rename
 	began time.Time
 	logr  *slog.Logger
 
@@ -84,7 +84,7 @@ type Volume struct {
 	nextTick    replica.Time
 	roundAt     replica.Time  // when the last round began
 	subs        []*replica.Op // scratch for Submit
-	becomesCopy bool          // openCopy was called
+	becomesCopy bool          // this witness is being turned into a copy with an image: openCopy was called
 
 	// These fields concern the image. imageGen grows whenever anything but a record changes the image, such as a resync
 	// or a repair. Reads in flight are then repeated.
@@ -286,7 +286,8 @@ func (v *Volume) fail(what string, err error) {
 		}
 		late = late || what == "image" && v.Image != nil && v.Image.Guarded() // disks.Rescuer opens it again
 		v.in.post(replica.Failed{What: what, Err: err, Late: late})
-		v.results.DeliverAll(replica.Result{Err: replica.ErrFailed, Why: []health.Reason{{Why: health.WhyFailed, Text: why}}}) // later commands are queued after Failed
+		// Fail the commands that wait; later ones reach the state machine after its Failed event.
+		v.results.DeliverAll(replica.Result{Err: replica.ErrFailed, Why: []health.Reason{{Why: health.WhyFailed, Text: why}}})
 		v.clients.abortAll("the volume failed on this server")
 	})
 }

@@ -15,8 +15,8 @@ import (
 // in its middle are not consistent. So a record number in a fill is refused, and a time in a fill means the state
 // before the fill. Goes to: the list of snapshots, and FindMoment.
 
-// addState sets list.Moment to the state after record seq. If that lies in a fill, it sets list.Unfinished and takes
-// the state before the fill instead.
+// addState sets list.Moment to the volume's state after record seq. If that record lies in the middle of a fill (a bulk
+// write such as a rollback), it describes the fill in list.Unfinished, and takes the state before the fill instead.
 func (t *Service) addState(list *client.BookmarkList, log *journal.Log, marks []snapshot.Snapshot, seq record.Seq) {
 	fill, sure, err := writers.FillAt(seq, 0, func(seq record.Seq) (*record.Record, error) {
 		if seq < log.First() {
@@ -30,12 +30,14 @@ func (t *Service) addState(list *client.BookmarkList, log *journal.Log, marks []
 		return
 	case fill.Hides(seq):
 		list.Unfinished = &client.Unfinished{After: uint64(fill.Began), Through: uint64(seq), Activity: fill.Kind.Activity()}
-		// Offer no state: the fill's start is unknown, or a standby's snapshots are closer and consistent too.
+		// Leave list.Moment unset in two cases: the start of the fill (a bulk write) is unknown, or a standby writes
+		// the fill. A standby's snapshots are closer to seq than the fill's start, and are consistent too.
 		if fill.Unseen || fill.Kind == writers.FillStandby {
 			return
 		}
 		seq = fill.Began
-	// The record that began the fill has been trimmed, so offer no state.
+	// Leave list.Moment unset, because seq may lie in a fill (a bulk write such as a rollback) whose first record has
+	// been trimmed.
 	case fill.Unseen, !sure && s != nil && (s.IsStandby() || seq < s.Ended):
 		return
 	}
@@ -48,8 +50,9 @@ func isUnfinished(list *client.BookmarkList, seq uint64) bool {
 	return u != nil && u.After < seq && seq <= u.Through
 }
 
-// joinUnfinished merges into all the unfinished fill that a peer has reported in list, unless all already knows a later
-// number of a fill. It then drops all.Moment if that lies in the fill, because a server of 0.4.0 offers such states.
+// joinUnfinished copies a peer's report that the requested state lies in a fill (a bulk write such as a rollback) from
+// list to all, unless all has such a report with a higher record number. It then drops all.Moment if that state lies in
+// the fill, because a server of 0.4.0 offers such inconsistent states.
 func joinUnfinished(all, list *client.BookmarkList) {
 	if u := list.Unfinished; u != nil && (all.Unfinished == nil || u.Through > all.Unfinished.Through) {
 		all.Unfinished = u

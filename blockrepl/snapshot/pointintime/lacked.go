@@ -53,7 +53,8 @@ func mergeMissingAndDamaged(all *client.BookmarkList) {
 	all.Damaged = nil
 }
 
-// WithMissing returns the list as the operator sees it: with the missing snapshots among the others.
+// WithMissing returns the list of snapshots as the operator sees it: the snapshots whose content no server has stand
+// among the readable ones.
 func WithMissing(list client.BookmarkList) client.BookmarkList {
 	list.Bookmarks = append(slices.Clip(list.Bookmarks), list.Missing...)
 	list.Missing = nil

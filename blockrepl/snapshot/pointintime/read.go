@@ -251,7 +251,7 @@ func (l *Reader) Extents(off, n int64, limit int) ([]image.Segment, error) {
 
 // viewCache caches the views that peers and clones read, because opening one may read long lists.
 type viewCache struct {
-	mu   sync.Mutex // no I/O under it
+	mu   sync.Mutex // guards the cache; never held during I/O
 	list map[record.Seq]*cachedView
 }
 

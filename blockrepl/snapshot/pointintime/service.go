@@ -44,7 +44,8 @@ type Volume interface {
 	Journal() *journal.Log
 	StatusSoon(context.Context) (replica.Status, error)
 	Command(context.Context, func(id uint64) replica.Event) (replica.Result, error)
-	// Describe adds this server's clients, uptime and scrub finding to a list of snapshots.
+	// Describe adds facts about this server to a list of snapshots: its connected and recently disconnected clients,
+	// its uptime, and whether a scrub has found its copy suspect.
 	Describe(*client.BookmarkList)
 	// Present returns the volume's current state. Like a read, it first waits until this server has every write that
 	// completed before the call.
@@ -57,16 +58,19 @@ type Volume interface {
 	Standby() *writers.Standby
 	PendingRollback() *writers.Rollback
 	CheckNoRollback() error
-	// Filling returns the kind of the rollback or load that is unfinished, or "".
+	// Filling returns the kind of the unfinished bulk write, such as a rollback or a restore, that leaves the volume's
+	// content inconsistent. It returns "" if there is none.
 	Filling() writers.FillKind
 	// Spoiled returns the kind of the fill (a bulk write such as a rollback) that was in progress when a snapshot was
 	// taken, or "" if the snapshot is consistent.
 	Spoiled(name string, seq record.Seq) writers.FillKind
-	// DriveRollback makes one attempt at the pending rollback, if there is one.
+	// DriveRollback does nothing unless a rollback of the volume is pending. Then it disconnects the clients and, on
+	// the master, makes one attempt to carry the rollback out.
 	DriveRollback()
 }
 
-// State is a volume's position on this server.
+// State holds the facts about a volume on this server that the Service needs: its committed record number, its size and
+// this server's role.
 type State struct {
 	Committed record.Seq
 	Mixed     record.Seq // the record number up to which a resync has left the image inconsistent, or 0
@@ -82,7 +86,7 @@ type Options struct {
 	Store   *snapshot.Store // nil on a witness, or if the volume could not be opened
 	Image   *image.Image    // not nil if Store is set
 	Applier *apply.Applier
-	Space   *reclaim.Reclaimer // of the disk that holds the old contents
+	Space   *reclaim.Reclaimer // frees space on the disk that holds the snapshots' old contents
 	Jobs    *jobs.Runner       // runs the volume's background jobs
 	// InitialHistory is the length of the history until SetHistory changes it.
 	InitialHistory time.Duration
@@ -106,7 +110,7 @@ type Service struct {
 	seenInSync   []roster.Server // the servers that have been seen in sync; owned by NoteInSync
 	hasNewInSync atomic.Bool     // a server has newly come into sync, and may not know that history is on
 
-	firstHistory atomic.Int64 // a time.Duration; see roster.KeyHistory
+	firstHistory atomic.Int64 // the initial length of the history from the volume's settings, as a time.Duration; 0 if unset
 }
 
 // job is a background job that runs only when Sweep starts a step of it.

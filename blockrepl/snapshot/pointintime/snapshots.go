@@ -97,7 +97,7 @@ func (t *Service) SnapshotsAt(ctx context.Context, at client.Moment) (all client
 	}
 	slices.SortFunc(all.Bookmarks, func(a, b client.Bookmark) int { return cmp.Compare(a.Seq, b.Seq) })
 	if copies := status.Config.Count(roster.Copy, roster.Async); 2*len(all.Differing) >= copies {
-		all.Differing = nil // half or more of the copies differ in a scrub, so either side may be the wrong one
+		all.Differing = nil // blame no copy: if a scrub found half or more of them to differ, either side may be the wrong one
 	}
 	mergeMissingAndDamaged(&all)
 	for i := range all.Bookmarks {

@@ -139,8 +139,9 @@ func placeAmong(list *client.BookmarkList, at, now time.Time) (lo, hi uint64, er
 		return m.Seq, m.Seq, nil
 	}
 	for _, b := range marks {
-		// Times are printed in whole seconds. Without a history, the printed time of a snapshot would otherwise
-		// open the one before, which may be days older.
+		// Accept a snapshot whose time, cut to whole seconds, equals at, because times are printed in whole seconds.
+		// Otherwise an operator who types a snapshot's printed time would get the snapshot before it, which may be days
+		// older. A history that has every point in time makes this unnecessary.
 		printed := b.Seq == span.After && b.Time.Truncate(time.Second).Equal(at) && !hasExact(list, at)
 		if printed || b.Seq == span.Before && b.Time.Equal(at) && list.Moment == nil {
 			return b.Seq, b.Seq, err

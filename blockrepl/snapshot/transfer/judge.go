@@ -89,7 +89,7 @@ type want struct {
 // fate says why a wanted snapshot has no source. The zero value means that it has one.
 type fate struct {
 	lost   bool              // every copy answered, and none has the snapshot
-	unsure []record.ServerID // the copies that may have the snapshot; see pollResult.unsure
+	unsure []record.ServerID // the servers that may have the snapshot, because they did not answer, lag, or may have applied its removal
 	plain  bool              // a server in unsure cannot be asked, because its link lacks TLS
 	beyond bool              // the snapshot is damaged here, and no server that answered has it intact
 }

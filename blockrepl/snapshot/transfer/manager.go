@@ -69,9 +69,9 @@ const (
 	compareBytes = 4 << 20
 	// pageWait bounds one answer, which may have to index a large snapshot first.
 	pageWait = 2 * time.Minute
-	// A failed fetch is repeated after an interval that doubles from retryMin to retryMax. From the attempt after
-	// compareAfter failures on, it compares contents if no server can list the changes. After skipAfter failures
-	// older snapshots go ahead, and the status names the obstacle.
+	// A failed fetch of a snapshot is repeated after an interval that doubles from retryMin to retryMax. After
+	// compareAfter failures, the fetch compares block hashes if no server can list the changed blocks. After skipAfter
+	// failures, older snapshots are fetched first, and the status tells the operator why this one fails.
 	retryMin     = 250 * time.Millisecond
 	retryMax     = 30 * time.Second
 	compareAfter = 2
@@ -102,7 +102,8 @@ type Volume interface {
 	// Link reports whether this server has a link to another, and whether that link lacks TLS and so carries no
 	// snapshots.
 	Link(record.ServerID) (linked, plain bool)
-	// Lost reports that no copy has a snapshot. It does not block.
+	// Lost tells the operator that a snapshot is lost, because no copy of the volume has its content. It does not
+	// block.
 	Lost(snapshot.Snapshot)
 }
 
@@ -119,7 +120,7 @@ type Options struct {
 	// Limit returns how many volumes the server may fetch for at a time, and how many queries it may answer.
 	// It takes no lock.
 	Limit func() int
-	// Reserve returns the journal's reserve, in bytes.
+	// Reserve returns how many bytes the journal keeps free on its disk.
 	Reserve func() int64
 	Logger  *slog.Logger
 }

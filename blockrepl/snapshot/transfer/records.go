@@ -25,7 +25,8 @@ type Lenders interface {
 	Borrow(ctx context.Context, peer record.ServerID, from, to record.Seq, bytesMax int64) ([]*record.Record, error)
 	// Go runs f in a goroutine that the volume waits for, unless the volume is stopping.
 	Go(f func(context.Context))
-	// Restream makes the links ask for their next records again.
+	// Restream makes the links to other servers resume streaming the volume's records. The Borrower calls it once the
+	// records that a link was waiting for have arrived.
 	Restream()
 }
 

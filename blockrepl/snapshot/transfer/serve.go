@@ -73,7 +73,8 @@ func (k *Manager) reapplied(ctx context.Context, seq record.Seq) bool {
 	return k.o.Applier.Reach(ctx, seq) == nil
 }
 
-// knowsChanges reports whether this server has seen every write through the asker's state.
+// knowsChanges reports whether this server has seen every write up to the state of the server that sent q. Only then
+// can it list the blocks that changed between the snapshot and that state.
 func (k *Manager) knowsChanges(ctx context.Context, q *Query, own []snapshot.Snapshot) bool {
 	if slices.ContainsFunc(own, func(b snapshot.Snapshot) bool { return b.Seq == q.Through && b.Time == q.BaseTime }) {
 		return true
@@ -179,7 +180,7 @@ func appendDiffering(list []*record.Record, rec *record.Record, q *Query) ([]*re
 
 // openSources keeps snapshots open between two queries, because opening one indexes all its blocks.
 type openSources struct {
-	mu   sync.Mutex // no I/O under it
+	mu   sync.Mutex // guards the cache; never held during I/O
 	list []openSource
 }
 

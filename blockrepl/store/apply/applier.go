@@ -63,7 +63,7 @@ type Applier struct {
 
 	calls // times the writes to the image
 
-	missed []record.Seq     // records that were unreadable at startup
+	missed []record.Seq     // the numbers of the journal records that were unreadable at startup, so that the state machine has not seen them yet
 	found  []*record.Record // those records of the current batch whose numbers are in missed
 
 	ahead record.Seq // removeSnapshotsEarly has searched the records through this number
@@ -157,12 +157,13 @@ func (a *Applier) Reset(seq record.Seq) {
 	a.wake.Broadcast()
 }
 
-// Cut tells the applier that the journal was truncated after record last. The removed records were not committed, so
-// the image has none of them.
+// Cut tells the applier that the journal was truncated after record last, so that it no longer expects the removed
+// records. They were not committed, so the image has none of them.
 func (a *Applier) Cut(last record.Seq) {
 	a.prefetch.again(last)
 	if to := a.redoTo.Load(); to > uint64(last) {
-		a.redoTo.CompareAndSwap(to, uint64(last)+1) // the next record ends the redo, even if last is applied
+		// Lower the end of the redo (journal replay) to the next record, because last itself may be applied already.
+		a.redoTo.CompareAndSwap(to, uint64(last)+1)
 	}
 }
 

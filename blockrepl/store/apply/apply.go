@@ -26,12 +26,13 @@ type Volume interface {
 	// JournalResets counts the journal's resets. It is read before the work and passed to Applied or Synced, so
 	// that results from before a reset can be ignored.
 	JournalResets() uint64
-	// Applied reports that the image holds all records through seq. missed are those that were unreadable at
-	// startup.
+	// Applied tells the volume that the image holds all records through seq. missed holds the applied records that were
+	// unreadable at startup, which the volume's state machine has not seen yet.
 	Applied(resets uint64, seq record.Seq, missed []*record.Record)
 	// Synced reports that the image is fsynced through seq, with samples of its blocks.
 	Synced(resets uint64, seq record.Seq, image []saved.Sample)
-	// Awaited reports that somebody waits for records to be applied.
+	// Awaited tells the volume that a caller of Applier.Reach is waiting. The volume then has its committed records
+	// applied at once, instead of letting them gather for a larger batch.
 	Awaited()
 
 	// Mend replaces a damaged record with a peer's copy. It returns false if no peer has the record.
@@ -40,11 +41,12 @@ type Volume interface {
 	Unreadable(seq record.Seq, damage error)
 	// Resize changes the image's size.
 	Resize(size int64) error
-	// Full reports that a change found the image's file system full and will be retried. Fits reports that a
-	// change succeeded.
+	// Full tells the volume that a write to the image found the file system full, and will be retried. Fits tells the
+	// volume that a write to the image has succeeded, which ends that condition.
 	Full(err error)
 	Fits()
-	// Fail fails the volume on this server. what is "journal" or "image".
+	// Fail takes this server's copy of the volume out of service after a disk error. what names the failed part:
+	// "journal" or "image".
 	Fail(what string, err error)
 }
 

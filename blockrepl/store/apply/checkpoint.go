@@ -39,7 +39,7 @@ type Checkpointer struct {
 	dirty   atomic.Int64  // bytes applied since the last fsync began
 	want    atomic.Uint64 // an fsync is requested once this record number is applied; 0 if none is
 
-	calls // times Run's fsyncs
+	calls // measures how long each fsync in Run takes
 }
 
 // Dirtied counts n bytes that were written to the image, and wakes Run if an fsync may be due.

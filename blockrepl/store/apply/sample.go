@@ -91,7 +91,8 @@ func (s *Sampler) Take() []saved.Sample {
 	return list
 }
 
-// SumsStamp returns the stamp that the image's checksums had when the samples were taken, or 0.
+// SumsStamp returns the version number (stamp) that the image's table of checksums had when the samples were taken, or
+// 0. At the next start, that number reveals a table that has lost changes.
 func SumsStamp(samples []saved.Sample) sums.Stamp {
 	if len(samples) == 0 {
 		return 0

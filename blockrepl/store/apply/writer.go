@@ -172,7 +172,7 @@ func (w *Writer) Trim(upto record.Seq) (trimmed record.Seq, err error) {
 	log := w.log()
 	if len(w.pending.list) > 0 {
 		if slices.ContainsFunc(w.pending.list, func(s saved.Store) bool { return s.Cut != nil || s.Reset != nil }) {
-			return 0, nil // upto refers to the journal after the queued cut or reset
+			return 0, nil // trim nothing: upto numbers the records as they will be after the queued truncation or reset
 		}
 		upto = min(upto, w.checkpoint, log.Last().Seq)
 	}
@@ -208,7 +208,8 @@ type Journaled interface {
 	Stored(id uint64)
 	// SetHighWater records the journal's position in the high-water file. With lower, it may move back.
 	SetHighWater(k datadir.HighWaterMark, lower bool)
-	// Fail fails the volume on this server. what is "journal".
+	// Fail takes this server's copy of the volume out of service after a disk error. what names the failed part, and is
+	// always "journal".
 	Fail(what string, err error)
 }
 

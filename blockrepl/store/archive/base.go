@@ -21,7 +21,8 @@ const (
 	// baseBytes bounds a list of chunks or objects, which limits a volume to 25 TiB of data. The list stays in memory
 	// while it is written or read.
 	baseBytes = 256 << 20
-	// A base of baseVersion lists chunks, and one of layeredVersion lists layers.
+	// baseVersion and layeredVersion are the two format versions of a base (full backup). The first lists whole chunks
+	// of the volume, and the second lists layers of changed blocks.
 	baseVersion    = 1
 	layeredVersion = 2
 	entryBytes     = 8 + len(Sum{})

@@ -24,7 +24,7 @@ func listStamps(ctx context.Context, s Store, dir string) (map[string]Stamp, err
 	stamps := map[string]Stamp{}
 	err := s.List(ctx, dir, "", func(o Object) error {
 		stamps[o.Name] = Stamp{o.Time.UnixNano(), o.Bytes}
-		if o.Cold { // a move to cold storage keeps the object's time, so mark the stamp
+		if o.Cold { // give a cold object another stamp, because a move to cold storage does not change its time
 			stamps[o.Name] = Stamp{o.Time.UnixNano(), -1}
 		}
 		return nil
@@ -109,7 +109,7 @@ type keptEntry struct {
 	read   time.Time
 	stamps [2]Stamp
 	news   News
-	final  bool // any later version of the two objects would have other stamps
+	final  bool // the manifest and the description cannot change again without their stamps (time and size) changing
 }
 
 type keptVolumeHeartbeat struct{ time, read time.Time }

@@ -81,7 +81,8 @@ func contains(ascending []Sum, sum Sum) bool {
 
 func compareSums(a, b Sum) int { return bytes.Compare(a[:], b[:]) }
 
-// spoil moves a chunk from the usable ones in s to the damaged ones.
+// spoil marks a chunk as damaged in s, so that a new base (full backup) uploads the chunk again instead of relying on
+// it.
 func (s *stored) spoil(sum Sum) {
 	if s == nil {
 		return

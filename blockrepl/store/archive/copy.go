@@ -15,11 +15,11 @@ import (
 // Copy is a base (full backup) in progress.
 type Copy struct {
 	u       *Uploader
-	a       *Archive // retries for workPatience
+	a       *Archive // the archive, set up to retry failed calls for as long as workPatience
 	lock    *Lock
 	from    record.Pos
 	breaks  int
-	bases   []BaseName // as listed under the lock
+	bases   []BaseName // the existing bases, listed while the archive's lock was held
 	present *stored
 	partial *partial
 	base    *Base

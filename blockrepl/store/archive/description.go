@@ -29,7 +29,7 @@ type Description struct {
 	// Options holds every option, label and shared included, as package option names and spells them. A later
 	// release may add names.
 	Options   map[string]string `json:"options,omitempty"`
-	Claim     string            `json:"claim,omitempty"`     // see roster.KeyClaim
+	Claim     string            `json:"claim,omitempty"`     // a note from which an orchestrator's driver rebuilds its objects for the volume; opaque to servers
 	Snapshots []Snapshot        `json:"snapshots,omitempty"` // the named ones, oldest first
 	// Unwritten is set if the volume holds only zeroes. It then needs neither a manifest nor a base.
 	Unwritten bool      `json:"unwritten,omitempty"`
@@ -83,7 +83,8 @@ type Origin struct {
 	Since  record.Seq      `json:"since,omitempty"`
 }
 
-// String formats the origin of a plain restore, for roster.KeyContinues.
+// String encodes the origin of a plain restore as the text that the restored volume keeps in its setting
+// roster.KeyContinues.
 func (o Origin) String() string {
 	return fmt.Sprintf("%s:%d:%d:%t", o.Volume, o.Number, o.Time.Unix(), o.SameName)
 }
@@ -126,7 +127,7 @@ var ErrVersion = errors.New("use a newer one")
 // LeftOut reports whether the volume has the option backup=no, so that its later writes are not archived.
 func (d *Description) LeftOut() bool { return d.Options["backup"] == "no" }
 
-// Generation returns Continues.Generation, or 0 for an original volume.
+// Generation returns how many activations of standbys have led to this volume, which is 0 for an original volume.
 func (d *Description) Generation() int {
 	if d.Continues == nil {
 		return 0
@@ -134,7 +135,8 @@ func (d *Description) Generation() int {
 	return d.Continues.Generation
 }
 
-// Family returns Continues.Family for a successor, and otherwise the volume itself.
+// Family returns the id of the original volume from which this one descends by activations of standbys. For any other
+// volume, it returns the volume's own id.
 func (d *Description) Family() record.VolumeID {
 	if o := d.Continues; o != nil && o.Successor {
 		return cmp.Or(o.Family, o.Volume)

@@ -90,7 +90,8 @@ func (p *Plan) Shortfall() string {
 	return fmt.Sprintf("the volume was %s from %s on, so this is the state before that", s.Kind.Activity(), moment(s.BeganAt))
 }
 
-// fillAtEnd returns the fill that is open after the last record that Restore would apply.
+// fillAtEnd returns the fill (a bulk write such as a rollback) that is still unfinished after the last record that
+// Restore would apply.
 func (p *Plan) fillAtEnd(ctx context.Context) (writers.Fill, error) {
 	get := p.recordsOnChain(ctx)
 	end := p.End.Seq
@@ -107,7 +108,8 @@ func (p *Plan) fillAtEnd(ctx context.Context) (writers.Fill, error) {
 	return p.fillAt(end, get)
 }
 
-// FillAtBase returns the fill in which the plan's base lies. Servers of 0.4.0 have stored such bases.
+// FillAtBase returns the fill (a bulk write such as a rollback) that was unfinished at the plan's base (full backup).
+// Such a base is inconsistent, but servers of 0.4.0 have stored some.
 func (p *Plan) FillAtBase(ctx context.Context) (writers.Fill, error) {
 	return p.fillAt(p.Base.At.Seq, p.recordsOnChain(ctx))
 }

@@ -18,7 +18,8 @@ type finishedRange struct {
 	Size    int64 `json:"size_bytes"` // of the volume
 	// Upto is the last record that may have affected these blocks.
 	Upto TimedPos `json:"upto"`
-	// Below and Version1 are the plan of the base. Only an attempt with the same plan can reuse this range.
+	// Below lists the layers that the base inherits from an earlier one, and Version1 selects its format. Only an
+	// attempt with the same values can reuse this range.
 	Below    []layer `json:"below,omitempty"`
 	Version1 bool    `json:"version1,omitempty"`
 	Data     int64   `json:"data_bytes"` // the bytes of data in the range's packs

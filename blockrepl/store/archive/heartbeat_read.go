@@ -338,14 +338,14 @@ func (n *News) add(heartbeatEntry HeartbeatEntry) {
 	}
 }
 
-// Outdates reports whether n shows a version of the volume's manifest or description that no server had seen in
-// earlier.
+// Outdates reports whether a volume's manifest or description has changed in the archive since the news earlier: the
+// heartbeats in n name a version that those in earlier did not.
 func (n News) Outdates(earlier News) bool {
 	return slices.ContainsFunc(n.digests, func(digest uint64) bool { return !slices.Contains(earlier.digests, digest) })
 }
 
-// Doubts reports whether the entry e, which was read because of n, may be a stale version from the store. That is so if
-// a server has seen a manifest or description that matches neither e nor earlier.
+// Doubts reports whether the store may have returned a stale manifest or description for e, which was read after the
+// news n arrived. That is so if the heartbeats in n name a version that is neither e's nor one in the news earlier.
 func (n News) Doubts(e *Entry, earlier News) bool {
 	return n.Outdates(News{digests: append([]uint64{e.digest}, earlier.digests...)})
 }

@@ -160,7 +160,8 @@ func (c *Catalog) Resolve(q terms.Query) (terms.Answer, error) {
 	return a, nil
 }
 
-// Only is History.Only, with the errors of Resolve.
+// Only returns the entry of the one volume that a name or an id can mean, for a command that deletes. Unlike Resolve,
+// it does not choose among volumes of the same name, unless all but one are empty and still exist.
 func (c *Catalog) Only(name string) (*Entry, error) {
 	id, err := c.History.Only(name)
 	if err != nil {

@@ -38,7 +38,8 @@ type layer struct {
 	// Cost is what a restore reads for the layer, in bytes. It equals Data, unless the layer was made from a base of
 	// version 1, which does not say how much of a chunk is data.
 	Cost int64 `json:"cost_bytes"`
-	// Departure is set in the first layer that a standby has stored after its activation.
+	// Departure lists the extents in which the volume may differ from the source volume that it followed as a standby.
+	// It is set only in the first layer that is stored after the standby's activation.
 	Departure *Departure `json:"departure,omitempty"`
 }
 

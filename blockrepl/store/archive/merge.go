@@ -45,8 +45,8 @@ func (p *copyPlan) extents(size int64) iter.Seq[record.Extent] {
 	return p.changed.extents()
 }
 
-// isResumable reports whether the base can save its progress. One that inherits chunks cannot, because another
-// attempt may inherit other chunks.
+// isResumable reports whether the base (full backup) can save its progress for a later attempt. A base of version 1
+// that inherits chunks from an earlier base cannot, because the later attempt may inherit other chunks.
 func (p *copyPlan) isResumable() bool { return !p.version1 || p.changed == nil }
 
 // layersToKeep returns how many of the parent's layers stay below a new layer of size bytes. At layersMax, the newest

@@ -13,7 +13,7 @@ import (
 // Comes from: the operator. Does: reports which moments are restorable and whether their objects are intact.
 // Goes to: the list and verify commands.
 
-// Span is a range in which the volume can be restored to any record.
+// Span is a range of archived records. The volume can be restored to its state after any record in the range.
 type Span struct {
 	First, Last TimedPos
 	Bases       []BaseName // ascending

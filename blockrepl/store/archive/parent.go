@@ -165,7 +165,8 @@ func (c *SnapshotCopy) parentBefore(ctx context.Context, a *Archive, name BaseNa
 	return p, nil
 }
 
-// History is what a server knew of a volume's records at one time.
+// History holds the epochs (periods of one master) and archived timelines that a server knew of at one time. It tells
+// whether an archived record or base belongs to the volume's sequence of writes, or to an abandoned one.
 type History struct {
 	committed         record.Seq
 	epochs            []Epoch // the epochs in the server's journal

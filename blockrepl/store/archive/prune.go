@@ -26,7 +26,8 @@ type Keep struct {
 	// of other snapshots up to AsOf are deleted.
 	Snapshots []Snapshot
 	AsOf      record.Seq
-	// Needed, if set, returns further numbers that must stay restorable. It is called only if something has expired.
+	// Needed, if set, returns further record numbers whose states must stay restorable, such as those that other
+	// volumes depend on. Prune calls it only if some backup has expired.
 	Needed func(context.Context, *Archive) ([]record.Seq, error)
 
 	made *BaseName // the base that has just been stored, because a listing may show its objects but not yet the base

@@ -37,7 +37,7 @@ func (p *Plan) Resume(mark string) bool {
 	return at.steps > 0
 }
 
-// Rewind undoes Resume.
+// Rewind forgets the progress that Resume has set, so that Restore starts from the beginning.
 func (p *Plan) Rewind() { p.reached = reached{} }
 
 // StepsOf returns the number of steps that Resume would skip.

@@ -121,10 +121,11 @@ type SnapshotCopy struct {
 	// Earlier is a snapshot with a base of its own, and SinceEarlier names the changes between the two.
 	Earlier      *Snapshot
 	SinceEarlier Changes
-	// Afterwards names the changes between the snapshot and a number that is committed after History was taken.
+	// Afterwards lists the extents that changed between the snapshot and a later record. That record must be one that
+	// was committed after History was taken.
 	Afterwards Changes
 
-	Version1 bool // as in CopyOptions
+	Version1 bool // write the old format of a base, which release 0.4.0 can read
 	Progress func(off int64)
 }
 

@@ -52,7 +52,8 @@ func (t *trial) in(ctx context.Context, parent string, steps ...func(context.Con
 	switch {
 	case err != nil || undeleted == nil:
 		return err
-	// An error here, because the servers must delete locks, volume heartbeats and expired backups.
+	// Below the volumes' directory, a failed deletion is an error and not just a warning, because the servers must
+	// delete locks, volume heartbeats and expired backups there.
 	case strings.HasPrefix(parent, volumesDir+"/"):
 		return undeleted
 	}

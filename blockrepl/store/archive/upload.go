@@ -239,7 +239,7 @@ func (u *Uploader) write(ctx context.Context, h *Manifest) error {
 	h.Size = about.Size
 	h.Server = about.Server
 	h.Written = about.Written
-	// Otherwise this journal lags behind the manifest.
+	// Replace the manifest's epochs by the journal's, unless the journal lags and knows only older ones.
 	if n := len(h.Epochs); n == 0 || len(epochs) > 0 && !epochs[len(epochs)-1].Epoch.Less(h.Epochs[n-1].Epoch) {
 		h.Epochs = epochs
 	}

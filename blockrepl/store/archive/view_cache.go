@@ -45,7 +45,7 @@ func NewViewCache(dataBytes, mapBytes int64) *ViewCache {
 
 type cacheKey struct {
 	view uint64
-	what any // comparable
+	what any // identifies the item within its view; must be comparable, because it is part of a map key
 }
 
 // cached is one download. Its loader sets value, err and abandoned, and then closes done.

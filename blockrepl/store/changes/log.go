@@ -181,7 +181,8 @@ func (r *Record) replaceLogLocked(now span, entries []Entry) error {
 		packed = nil
 	}
 	end := startOf(r.o.ID())
-	// The first frame has an empty span, since it lacks the entries.
+	// The first frame holds only the list of runs. It claims an empty span of record numbers, because it lacks the
+	// changes, which follow in the second frame.
 	content := end.appendFrame([]byte(logStart), span{now.origin, now.origin}, packRuns(runs))
 	content = end.appendFrame(content, now, packed)
 	if err = atomicfile.Write(r.store.files, filepath.Join(r.dir(), logName), content); err == nil {

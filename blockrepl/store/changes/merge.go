@@ -65,7 +65,7 @@ func (r *Record) merge(ctx context.Context, gate *pacer.Gate, pair []run, w *Vie
 		return fmt.Errorf("merge the record of changes in %s: %w", r.dir(), err)
 	}
 	return r.build(ctx, w.Entries(0, record.MaxSize), gate, func(merged []run) {
-		// Otherwise the runs were discarded meanwhile.
+		// Replace the pair of runs by the merged run, unless the pair was discarded during the merge.
 		if i := slices.Index(r.runs, pair[0]); i >= 0 && i+1 < len(r.runs) && r.runs[i+1] == pair[1] {
 			r.runs = slices.Concat(r.runs[:i], merged, r.runs[i+2:])
 		}

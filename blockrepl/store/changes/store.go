@@ -13,7 +13,8 @@ import (
 
 // Store is the directory that holds a record of changes for each of a server's volumes.
 type Store struct {
-	// Limits may be lowered before the first Open, so that small tests reach them.
+	// Limits bounds the files and the memory of each volume. A test may lower the limits before the first Open, to
+	// reach them with little data.
 	Limits Limits
 
 	files sums.Files

@@ -45,7 +45,7 @@ type Entry struct {
 	// Absent lists the members that the volume is created without. It is neither stored nor sent with the entry;
 	// see replica.Config.Absent.
 	Absent []roster.Server `json:"-"`
-	// Template, like Absent, is neither stored nor sent with the entry.
+	// Template holds further settings for the volume's creation. It is neither stored nor sent with the entry.
 	Template Template `json:"-"`
 	// OwnImage is set if the image was created for the volume, and so is deleted with it.
 	OwnImage bool `json:"own_image,omitempty"`
@@ -98,7 +98,7 @@ const (
 	EntryNew     EntryState = "new"     // being created; removed again unless the creation commits
 	EntryLiving  EntryState = "living"  // the creation has committed
 	EntryRemoved EntryState = "removed" // the image and the journal's records are kept, under Aside names
-	EntryGone    EntryState = "gone"    // deleted; see Entry.Shadows
+	EntryGone    EntryState = "gone"    // deleted for good; the entry may stay to keep a [[volume]] section from recreating it
 )
 
 const (

@@ -24,7 +24,7 @@ func LoadFleet(data string, files Files, v any) error {
 	return decodeMeta(path, b, v)
 }
 
-// KeepFleet durably replaces DATA/fleet with v; see LoadFleet.
+// KeepFleet durably stores v, this server's drain state and its peers' absences, in the file DATA/fleet.
 func KeepFleet(data string, files Files, v any) error {
 	return writeFile(files, filepath.Join(data, fleetFile), encodeMeta(fleetFile, v))
 }

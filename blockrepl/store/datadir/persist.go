@@ -32,9 +32,9 @@ const (
 	keyMemory    = "memory"
 	keyVerify    = "verify"  // what a verify (scrub) of release 0.2.0 found
 	keyScrub     = "scrub"   // the state of scrubbing; unknown to the state machine
-	keySeal      = "seal"    // the checksum of "hard" as this program wrote it; see Sealed
-	keySummed    = "summed"  // like keySeal, but 0.2.0 does not update it; see Summed
-	keyTracked   = "tracked" // like keySeal, but 0.4.0 does not update it; see Tracked
+	keySeal      = "seal"    // a checksum of the state under "hard"; a mismatch shows that a release without snapshots wrote it last
+	keySummed    = "summed"  // the same checksum; a mismatch shows that a release without block checksums (0.2.0) ran last
+	keyTracked   = "tracked" // the same checksum; a mismatch shows that a release without changed-block tracking (0.4.0) ran last
 )
 
 const (

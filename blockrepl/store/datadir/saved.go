@@ -63,7 +63,7 @@ func hardOfVersion1(b []byte) (saved.Hard, error) {
 	}
 	st := &old.State
 	if p := old.Proposed; p != nil && p.Epoch == st.Epoch && p.Number > st.Number {
-		st = p // every commit waited for both the old and the proposed in-sync set
+		st = p // adopt the proposed state, which is safe because every commit waited for both the old and the proposed in-sync set
 	}
 	h := saved.Hard{
 		State: st.convert(), Promised: old.Promised, Following: old.Following, Checkpoint: old.Checkpoint,

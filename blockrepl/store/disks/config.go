@@ -23,7 +23,8 @@ type Config struct {
 	Path string // a directory, clean and absolute
 	Pool lvm.Name
 	Tags []string
-	// Overcommit replaces the server's limit for this disk, unless it is nil; see placement.Disk.
+	// Overcommit limits the total size of the volumes on this disk, as a multiple of the disk's size. If it is nil, the
+	// server's limit applies.
 	Overcommit *float64
 }
 

@@ -84,7 +84,8 @@ func (s *Set) Locate(handle string) Location {
 	return at
 }
 
-// Of returns the name of the disk that holds the image with that handle; see Location.Disk.
+// Of returns the name of the disk that holds the image whose link in DATA/images is handle. It returns "" if the disk
+// is unknown, or handle is not in the data directory.
 func (s *Set) Of(handle string) string { return s.Locate(handle).Disk }
 
 // locate returns the location of the image that l points to. If the image is on a working disk other than Data, it also

@@ -40,7 +40,8 @@ type Copy interface {
 	ID() record.VolumeID
 	Name() string
 	Handle() string
-	// Health does not block. It fails the volume if the disk of its image has been given up.
+	// Health reports whether the copy's image is open and whether it has failed, without blocking. It first fails the
+	// volume if the image's disk has been given up as failed or hung.
 	Health() Health
 	// Close closes the image of a failed copy. The volume stays on the server, without an image.
 	Close()
@@ -57,7 +58,7 @@ type Health struct{ Failed, Open bool }
 // VolumeNeeds is what a rebuild must know from the volume's master: how long to wait, and the space and tags that the
 // new image needs.
 type VolumeNeeds struct {
-	HealAfter time.Duration // 0: off
+	HealAfter time.Duration // the volume's option heal_after: how long it waits for a failed copy; 0 if healing is off
 	Need      placement.Request
 }
 
@@ -126,7 +127,9 @@ func (k *Rescuer) count(c Copy, passed time.Duration) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	switch t := k.failures[c.Handle()]; {
-	case t == nil && !linked: // only for untracked copies: the operator may replace a tracked copy's link by an empty file
+	// Ignore an image that is no link to a disk, unless it has failed before: the operator may replace the link by an
+	// empty file.
+	case t == nil && !linked:
 		return false
 	case t == nil:
 		k.failures[c.Handle()] = &failureHistory{}

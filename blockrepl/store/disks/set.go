@@ -29,8 +29,8 @@ type Options struct {
 	Cluster, Server string
 	Incarnation     record.Incarnation // of the data directory
 	DataDir         string
-	Pool            lvm.Name   // the thin pool of the disk Data; zero if its images are files
-	LVM             *lvm.Store // of the disk Data
+	Pool            lvm.Name   // the LVM thin pool of the default disk, Data; zero if its images are files
+	LVM             *lvm.Store // manages the logical volumes of the default disk, Data
 	Host            Host
 	Mounts          MountTables
 	PeerTimeout     time.Duration // the unit of all intervals
@@ -82,7 +82,7 @@ type disk struct {
 	reported  State // the state last passed to Options.Changed
 	id        string
 	former    []string
-	gate      *gate // shut unless State is OK
+	gate      *gate // runs all calls to the disk, and refuses them unless State is OK
 	allocated map[string]int64
 	drives    drives
 }

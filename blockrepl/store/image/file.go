@@ -32,7 +32,7 @@ type file struct {
 
 	keeps      atomic.Bool // set if zeroing must not deallocate blocks; see KeepBlocks
 	allocation allocation
-	fileSystem uint64 // see SpaceNeed.FileSystem
+	fileSystem uint64 // identifies the file system, and is equal for all images on it
 
 	// Features that the kernel has rejected are not tried again.
 	punches  bool // the file system can punch holes; probed once, at Open

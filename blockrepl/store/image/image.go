@@ -42,7 +42,7 @@ type Image struct {
 	sums     *sums.Table // the blocks' checksums; nil without UseSums; each changes under its block's stripe lock
 	redoing  atomic.Bool
 	onDamage func(*DamageError, bool) // may be nil
-	repair   func(*DamageError) bool  // Options.Mend; may be nil
+	repair   func(*DamageError) bool  // tries to repair the damaged blocks that a read has found; from Options.Mend; may be nil
 
 	bad badBlocks
 

@@ -34,7 +34,7 @@ type Reflinker interface {
 type reflinks struct {
 	on      atomic.Bool
 	bytes   atomic.Int64
-	refused func(error) // Options.OnReflinkRefused; may be nil
+	refused func(error) // called once if the file system turns out to refuse reflinks; may be nil
 }
 
 // Reflinks reports whether Apply reflinks the writes that have a Change.From, instead of copying their data.

@@ -70,9 +70,12 @@ func (c *Case) Master() *Report {
 // Objection is the reason why an image must stay.
 type Objection struct {
 	Why string
-	// Needed is set if the volume is known to lack something that the image may have.
+	// Needed is set if the volume's copies are known to have damaged blocks or missing snapshots, which the unused
+	// image may be able to supply.
 	Needed bool
-	// Snapshots is set if the volume lacks a snapshot. Only a member of the volume can send a snapshot.
+	// Snapshots is set if the image is kept because the volume's copies in sync are missing a named snapshot that the
+	// image's server may still have. For a former copy, the operator is then advised to make that server a member
+	// again, so that the others can fetch the snapshot.
 	Snapshots bool
 }
 
@@ -117,7 +120,8 @@ func MayGo(c Case) *Objection {
 		return &Objection{Why: "the rebuild is not complete"}
 	case c.Kind != FailedCopy && !slices.ContainsFunc(copies, func(r Report) bool { return r.Scrub == nil || !r.Scrub.Unchecked }):
 		return &Objection{Why: "some blocks of the volume have no checksum until its next scrub"}
-	// No objection: the holder's own copy could have overwritten the image.
+	// A found image whose server is a member of the volume may go even if the volume is not healthy, because that
+	// server's new copy could have adopted the image and overwritten it anyway.
 	case c.Kind == FoundImage && slices.Contains(master.Members, c.Holder):
 	case (c.Early || c.Kind == FoundImage) && slices.ContainsFunc(c.Reports, func(r Report) bool { return r.State != client.StateHealthy }):
 		return &Objection{Why: "the volume is not healthy"}

@@ -51,7 +51,7 @@ type Options struct {
 	Host         Host
 	Reservations *reservation.Ledger
 	Jobs         *jobs.Runner
-	Then         *jobs.Job     // calls Round; may be nil
+	Then         *jobs.Job     // the job that calls Round, which is woken after each attempt at a move; may be nil
 	Pacer        *pacer.Server // may be nil
 	// Patience bounds each wait of a change to the image, and is the first pause after a failure.
 	Patience time.Duration

@@ -156,7 +156,7 @@ func (b *Ledger) Expect(volume record.VolumeID, disk string, bytes int64) {
 // Reserved describes the space that is reserved for a volume.
 type Reserved struct {
 	Disk string
-	Data bool // data is expected, beside the promise of a size
+	Data bool // set if space is reserved for data that is still to be written, and not only for the volume's nominal size
 }
 
 // ReservedByVolume returns the volumes for which space is reserved.

@@ -21,7 +21,7 @@ import (
 type Volume interface {
 	// Applied returns the number of the last record that was applied to the image.
 	Applied() record.Seq
-	// Space reports the available space to the state machine.
+	// Space tells the volume's state machine how much disk space is available to it.
 	Space(replica.Space)
 	// Full notifies the operator that a part is out of space or, if err is nil, has space again.
 	Full(p Part, err error)

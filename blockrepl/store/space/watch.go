@@ -40,9 +40,9 @@ const (
 
 // Watch monitors a server's free disk space.
 type Watch struct {
-	Data    string                          // the data directory, or the journal's own
+	Data    string                          // the directory that holds the journal: the data directory, unless the journal has its own
 	Volumes int                             // expected number of volumes, used until all are registered
-	Journal func() (free, reserve int64)    // journal.Journal.Space
+	Journal func() (free, reserve int64)    // returns the free bytes on the journal's disk, and how many of them the journal reserves
 	Free    func(dir string) (int64, error) // of dir's file system or of a thin pool, in bytes
 	Release func(dir string)                // replaces image.ReleaseSetAside, unless it is nil
 	Logger  *slog.Logger

@@ -78,7 +78,7 @@ type files struct {
 	logging  sync.Mutex
 	log      File // nil after a failure, until the next fold
 	end      logEnd
-	synced   atomic.Uint64 // a Stamp
+	synced   atomic.Uint64 // the Stamp (frame number) of the log as of the last Sync
 	logBytes atomic.Int64  // the length of the log, without the root
 	failed   atomic.Bool
 	retryIn  atomic.Int64 // calls of Tidy until failed files are tried again
@@ -100,7 +100,7 @@ func (s *Store) baseOf(id record.VolumeID) *string {
 // Options selects the table to open.
 type Options struct {
 	ID     record.VolumeID
-	Blocks int64 // of the image
+	Blocks int64 // the image's size, in blocks
 	// Least is the Stamp that was stored with the last checkpoint, or 0.
 	Least Stamp
 	// Anew discards the files. Otherwise they are discarded only if they cannot be trusted.

@@ -56,7 +56,7 @@ func mix(x uint64) uint64 {
 // Digest summarizes the sums of a range. Copies whose sums are equal there have equal digests.
 type Digest struct {
 	Hash      uint64 // of the sums of data; 0 if there is none. The hashes of adjacent ranges add up.
-	None, Bad int64  // blocks
+	None, Bad int64  // how many blocks have no checksum, and how many are known to be bad
 }
 
 // Digest returns the digest of the blocks [lo, hi). Holes take no time.

@@ -27,9 +27,10 @@ type Table struct {
 // region holds the checksums of regionBlocks adjacent blocks. A block's sum is in changed if it was set since the last
 // fold, and otherwise in the pages to which ref leads.
 type region struct {
-	ref     ref
-	changed *[regionLeaves]*leaf // since the last fold; nil if there are none
-	cached  *cachedRegion        // ref's page; nil if it is not in memory
+	ref ref
+	// The checksums that were set since the table's pages were last written (a fold), by leaf; nil if there are none.
+	changed *[regionLeaves]*leaf
+	cached  *cachedRegion // ref's page; nil if it is not in memory
 }
 
 // account counts a table's memory, and adds it to that of its Store.

@@ -37,7 +37,8 @@ func (a *Archiver) baseDue(now time.Time) bool {
 	if s := a.audited.suspect; s != nil && !s.confirmed && s.name != base {
 		return false // a newer base may just not be fully listed yet
 	}
-	// The base predates the activation, and this volume's own standbys skip the time when it was a standby.
+	// A new base is due if the last one is from before this volume's activation as a standby, because this volume's own
+	// standbys skip the time when it was a standby.
 	if o := a.origin(); o != nil && base.At.Seq < o.Since {
 		return true
 	}

@@ -21,15 +21,15 @@ import (
 // Service holds the archive's settings, and the limits and jobs that all volumes of a server share.
 type Service struct {
 	options  atomic.Pointer[Options]
-	metadata func() *directory.Metadata // set by Follow
-	needed   atomic.Pointer[NeededFunc] // see OnPrune
+	metadata func() *directory.Metadata // returns the cluster's directory of volumes and servers; set by Follow
+	needed   atomic.Pointer[NeededFunc] // returns the archived states that pruning must keep; set by OnPrune
 	sends    chan struct{}              // semaphore; held while sending records or auditing
 	bases    chan struct{}              // semaphore; held while copying a base (full backup)
 
 	announces        chan struct{} // lock; held while writing the archive's list of new volumes
 	awaitingAnnounce sync.Map      // the record.VolumeID of each volume that waits to be added to the list of new volumes
 
-	cluster                  Cluster   // set by Follow
+	cluster                  Cluster   // gives access to the rest of the cluster; set by Follow
 	archivers                sync.Map  // record.VolumeID → *Archiver; added by Archiver.confirm
 	heartbeatJob, listingJob *jobs.Job // store the server's heartbeat, and list the descriptions; see heartbeat.go
 	baseSlots                baseSlots

@@ -94,7 +94,7 @@ func (a records) Common(theirs []archive.Epoch, last record.Seq) (common record.
 			other.Epochs = append(other.Epochs, wire.EpochStart{Epoch: e.Epoch, First: record.Pos{Seq: e.First, Sum: e.Sum}})
 		}
 	}
-	// The archive has no epoch, or only epochs so old that all servers agreed on them.
+	// Report no divergence if the archive has no epoch, or only epochs so old that all servers agreed on them.
 	if n := len(other.Epochs); n == 0 || epochs.BeforeAll(ours.Epochs, other.Epochs[n-1].Epoch) {
 		return last, false
 	}

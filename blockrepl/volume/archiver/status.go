@@ -15,7 +15,8 @@ import (
 // Comes from: status requests, and the volume's periodic call of Tick. Does: computes the archive's lag on demand,
 // because the archiver may be blocked on a hung store. Goes to: the status.
 
-// report implements Switch.Status.
+// report returns this server's view of the volume's backups, for Switch.Status. It returns nil if this server may not
+// send the volume.
 func (a *Archiver) report() *client.ArchiveStatus {
 	if why := a.leftOut(); why != "" {
 		return &client.ArchiveStatus{Archive: a.o.Store.String(), LeftOut: why}
@@ -23,7 +24,8 @@ func (a *Archiver) report() *client.ArchiveStatus {
 	ctx, cancel := context.WithTimeout(context.Background(), tickEvery)
 	defer cancel()
 	keepsRecords := a.keepsRecords.Load()
-	// No round runs before the first record, as on a witness that has an image, so keepsRecords may be wrong.
+	// Ask the volume whether this server may send, unless keepsRecords says so already. That flag may be wrong before
+	// the first committed record, because no round updates it until then. A witness that has an image is an example.
 	if !keepsRecords || a.v.State().Committed == 0 {
 		status, err := a.v.StatusSoon(ctx)
 		if _, ok := senderRank(&status, a.v.Suspect()); err != nil || !ok {
@@ -31,7 +33,8 @@ func (a *Archiver) report() *client.ArchiveStatus {
 		}
 	}
 	if !keepsRecords {
-		// The next round will begin the archiving, as after a standby's activation.
+		// Report the archive as not examined yet. This server may send, but begins only with its next round, as just
+		// after a standby's activation.
 		return &client.ArchiveStatus{Archive: a.o.Store.String(), Unseen: true}
 	}
 	used, _ := a.isUsed(ctx)

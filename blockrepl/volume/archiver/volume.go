@@ -50,7 +50,7 @@ type Volume interface {
 	UUID() record.VolumeID
 	// Roster returns the volume's roster (membership) without blocking, or nil before there is one.
 	Roster() *roster.Roster
-	// State returns the volume's position without blocking.
+	// State returns the volume's committed record number, size and condition, without blocking.
 	State() State
 	StatusSoon(context.Context) (replica.Status, error)
 	// Writers returns the clients that have attached to the volume. It maps each identity to the number of the record
@@ -105,7 +105,7 @@ type Snapshot struct {
 	Lost bool // no server has its content
 }
 
-// State is a volume's position on this server.
+// State holds the facts about a volume on this server that the Archiver needs.
 type State struct {
 	Created      bool   // the volume has a uuid
 	Loading      bool   // an init or a restore is running, so the content is incomplete
