@@ -30,7 +30,7 @@ var (
 	// ErrNoVolume means that a read-only journal does not know a volume.
 	ErrNoVolume = errors.New("journal has no such volume")
 	// ErrIncomplete means that damage may hide further results.
-	ErrIncomplete = errors.New("there may be more results, hidden by damage")
+	ErrIncomplete = errors.New("there may be more results, hidden by damage in the journal")
 	// ErrMissing means that a record between First and Last is not there.
 	ErrMissing = errors.New("record is missing")
 	// ErrProof means that the record passed to Replace, or the position of a Cut, does not have the header checksum

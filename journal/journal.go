@@ -356,7 +356,7 @@ func (j *Journal) DropVolume(v record.VolumeID) error {
 	// Free the records now, and not later in the janitor, because the volume may be recreated under the same keys.
 	lo := volumeKey(keyRecord, v)
 	if err := j.free(context.Background(), span{lo, after(lo)}); err != nil {
-		j.o.Logger.Warn("records of a dropped volume could not be freed", "volume", v, "err", err)
+		j.o.Logger.Warn("records of a dropped volume could not be freed, and keep taking disk space", "volume", v, "err", err)
 	}
 	return nil
 }

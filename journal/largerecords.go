@@ -180,7 +180,7 @@ func (l *Log) beforeTorn(segment uint32, last record.Seq) (record.Seq, error) {
 			case err == nil:
 				r.Free()
 			case torn(err):
-				l.j.o.Logger.Info("journal ends before a record whose payload a crash cut short", "volume", l.v, "seq", seq)
+				l.j.o.Logger.Info("journal ends before a record whose payload a crash cut short; that incomplete record and any later ones are dropped", "volume", l.v, "seq", seq)
 				last = seq - 1
 			case !errors.As(err, &c):
 				return 0, err

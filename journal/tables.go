@@ -117,7 +117,7 @@ func (w *janitor) thinTables(ctx context.Context, j *Journal) {
 	}
 	all, err := j.recordTables()
 	if err != nil {
-		j.o.Logger.Warn("tables could not be listed; tried again later", "err", err)
+		j.o.Logger.Warn("the tables of the journal's database could not be listed for merging; tried again later", "err", err)
 		return
 	}
 	logs := j.openLogs()
@@ -186,7 +186,7 @@ func (w *janitor) merge(ctx context.Context, j *Journal, runs []span) {
 			return
 		}
 		if err := j.db.Compact(ctx, s.lo, s.hi, false); err != nil && ctx.Err() == nil {
-			j.o.Logger.Warn("small tables could not be merged; tried again later", "err", err)
+			j.o.Logger.Warn("small tables of the journal's database could not be merged; tried again later", "err", err)
 			w.stuck = true
 		}
 		j.freePacks()

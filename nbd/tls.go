@@ -115,7 +115,7 @@ func (c *conn) optStartTLS(data []byte) error {
 	case setup == nil:
 		return c.answerOption(proto.OptStartTLS, proto.RepErrPolicy, "TLS is not configured on this server")
 	case c.in.buffered() > 0:
-		_ = c.answerOption(proto.OptStartTLS, proto.RepErrInvalid, "there is plain text after the option")
+		_ = c.answerOption(proto.OptStartTLS, proto.RepErrInvalid, "there is plain text after the option STARTTLS, where the TLS handshake must begin")
 		return fmt.Errorf("starttls: %d bytes in plain text after the option: %w", c.in.buffered(), ErrProtocol)
 	}
 	if err := c.answerOption(proto.OptStartTLS, proto.RepAck, ""); err != nil {

@@ -104,7 +104,7 @@ func (c *Client) VolumesMatching(ctx context.Context, name string) (VolumeList, 
 			return VolumeList{}, err
 		}
 		if page.Next == list.Next {
-			return VolumeList{}, &CommandError{Text: "the server sends the same page of its list again", Next: "see whether a proxy drops the parameters of requests"}
+			return VolumeList{}, &CommandError{Text: "the server sends the same page of its list again, so the list of volumes cannot be read to its end", Next: "see whether a proxy drops the parameters of requests"}
 		}
 		list.Volumes = append(list.Volumes, page.Volumes...)
 		list.Removed = append(list.Removed, page.Removed...)

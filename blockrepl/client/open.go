@@ -58,7 +58,7 @@ var (
 	ErrReplaced = errors.New("another program of this client's name opened the volume later")
 	// ErrLost means that another client has attached the volume since this one opened it, even if that client has left
 	// again, or that the volume was rolled back. The disk is then unusable. The error wraps ErrHeld or ErrReplaced too.
-	ErrLost = errors.New("this client has lost the volume")
+	ErrLost = errors.New("this client has lost the volume: another client has attached it, or it was rolled back")
 	// ErrNoVolume means that no server has a volume of that name that is visible to this client.
 	ErrNoVolume = errors.New("no such volume")
 	// ErrReadOnly is returned for a change to a disk opened with ReadOnly or Stale.

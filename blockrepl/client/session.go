@@ -181,7 +181,7 @@ func (s *session) run() {
 			s.as.Log.Info("connection lost; trying the next server", "addr", server, "reason", why)
 		case wait > 0 && reason != logged: // all servers have failed in this round; log each new reason once
 			logged = reason
-			s.as.Log.Warn("no server serves the volume yet", "reason", reason)
+			s.as.Log.Warn("no server serves the volume yet; the client keeps trying", "reason", reason)
 		}
 		pause(s.ctx, wait)
 	}

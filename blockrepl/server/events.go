@@ -56,7 +56,7 @@ func (s *Server) EventLog(ctx context.Context, q *client.EventQuery, here bool) 
 // eventsIn returns the events in a peer's reply, or its error.
 func eventsIn(r relay.Reply[client.EventLog]) client.ServerEvents {
 	if r.Err == nil && len(r.Answer.Servers) != 1 {
-		r.Err = errors.New("the answer is not what this version expects")
+		r.Err = errors.New("the answer is not what this version expects; the other server may run another version")
 	}
 	if r.Err != nil {
 		return client.ServerEvents{Server: r.From.String(), Error: r.Err.Error(), Events: []client.StateChange{}}

@@ -345,6 +345,6 @@ func (s *Server) sweepSums() {
 		err = errors.Join(s.host.Data.Sums.Sweep(keep), s.host.Data.Changes.Sweep(keep))
 	}
 	if err != nil {
-		s.opt.Logger.Warn("unused checksums or records of changes could not be removed", "err", err)
+		s.opt.Logger.Warn("unused checksums or records of changes could not be removed; they only take disk space", "err", err)
 	}
 }

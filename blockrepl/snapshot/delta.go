@@ -13,7 +13,7 @@ import (
 // that snapshot and a later state, and reads them. Goes to: incoming.go on that server.
 
 // ErrUnlisted means that this server does not know which blocks were written since a snapshot.
-var ErrUnlisted = errors.New("the changes since the snapshot are not recorded here")
+var ErrUnlisted = errors.New("the changes since the snapshot are not recorded here, so this server cannot list the blocks that differ from the snapshot")
 
 // Delta reads a snapshot's content in only those blocks that were overwritten between the snapshot and a later state. A
 // server that has the later state needs no other blocks.

@@ -87,7 +87,7 @@ func (p *Store) begin(b Snapshot, mayRestOn func(Snapshot) bool, present func() 
 		ok := false
 		a.Through, ok = present()
 		if !ok || a.Through < b.Seq {
-			return Incoming{}, errors.New("the image here is not up to date yet")
+			return Incoming{}, errors.New("the image here is not up to date yet, so the snapshot cannot be fetched now")
 		}
 		a.After = p.log.Load().Last().Seq
 	}

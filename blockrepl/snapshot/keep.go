@@ -234,7 +234,7 @@ func (p *Store) readPiece(x record.Extent, fn func(*record.Record) error) error 
 	}
 	if x.Len() <= blockBytes {
 		if !p.o.Image.Redoing() { // A redo does not warn, because a block that is newer than its checksum was saved before the restart.
-			p.o.Logger.Warn("old content cannot be read, and is missing from the snapshots", "err", err)
+			p.o.Logger.Warn("old content cannot be read, and is missing from the snapshots on this server: a block was unreadable just before it was overwritten", "err", err)
 		}
 		return fn(record.NewTrim(x.Lo, x.Len()))
 	}

@@ -359,7 +359,7 @@ func (p *Store) Tidy(passed time.Duration) {
 
 func (p *Store) report(err error) {
 	if err != nil && !errors.Is(err, journal.ErrClosed) {
-		p.o.Logger.Warn("the list of snapshots is not stored yet", "err", err)
+		p.o.Logger.Warn("the list of snapshots is not stored yet, because writing it to the journal failed", "err", err)
 	}
 }
 
@@ -429,7 +429,7 @@ func (p *Store) trimUnneeded() {
 	p.mayCompact.Store(true)
 	before := log.Bytes()
 	if err := log.Trim(upto); err != nil {
-		p.o.Logger.Warn("unused old contents of snapshots are not freed yet", "err", err)
+		p.o.Logger.Warn("unused old contents of snapshots are not freed yet, and keep taking space on the journal's disk", "err", err)
 		return
 	}
 	p.o.Space.Freed(before - log.Bytes())

@@ -78,7 +78,7 @@ func (h *Host) AwaitSaves() {
 	for _, v := range h.All() {
 		// A delayed sweep may not have noticed the deletion yet.
 		if v.file.saving.Load() || ctx.Err() == nil && v.maySweepLate() && v.whyImageMisplaced() != "" {
-			v.logr.Warn("the stop waits until the deleted image is saved")
+			v.logr.Warn("the stop waits until the deleted image is saved, because the image's data would be lost when the server closes the file")
 			v.keepImageAtStop(ctx)
 		}
 	}
@@ -92,7 +92,7 @@ func (v *Volume) keepImageAtStop(ctx context.Context) {
 	}
 	_ = v.keepImageInPlace(ctx) // what counts is whether the image is missing
 	if m := v.file.missing.Load(); m != nil {
-		v.logr.Error("the server stops, although the image is not at its path", "reason", m.Why)
+		v.logr.Error("the server stops, although the image is not at its path; the next start will not find the image unless it is put back", "reason", m.Why)
 	}
 }
 
@@ -285,7 +285,7 @@ func (h *Host) checkFiles(context.Context) error {
 	}
 	m := describeMissing(slices.DeleteFunc(state, isNew), slices.DeleteFunc(sums, isNew))
 	if h.files.note(m) {
-		h.Logger.Error("files of the server are missing", "reason", m.Why, "next", m.Next)
+		h.Logger.Error("files of the server are missing, and its next start needs them", "reason", m.Why, "next", m.Next)
 		h.Emit(missingEvent(m))
 	}
 	return nil

@@ -156,7 +156,7 @@ func (v *Volume) submitResync(o *replica.ResyncTask) {
 		Record:     v.changes,
 		Report:     func(p replica.ResyncProgress) { v.in.postIf(resets, p) },
 		Doubted: func(why error) {
-			v.logr.Info("the resync compares the whole image", "reason", why)
+			v.logr.Info("the resync compares the whole image with the master's, and not only the blocks that are recorded as changed", "reason", why)
 			v.in.postIf(resets, replica.ResyncProgress{Task: o.ID, Doubted: true})
 		},
 		Failed: func(err error) {

@@ -82,7 +82,7 @@ func (c *creation) run(ctx context.Context, progress func(int64)) (*csi.Volume, 
 		return nil, err
 	}
 	if !reachable(s.Cluster, c.request.GetAccessibilityRequirements()) {
-		return nil, status.Errorf(codes.ResourceExhausted, "none of the required topologies is in cluster %s", s.Cluster)
+		return nil, status.Errorf(codes.ResourceExhausted, "none of the required topologies is in cluster %s, so the volume could not be used where Kubernetes wants it", s.Cluster)
 	}
 	v, err := workingVolume(s, c.name)
 	switch {
@@ -149,7 +149,7 @@ func (c *creation) createEmpty(ctx context.Context, s *clusterState, name string
 	}
 	r, err := c.admin.Create(ctx, name, q)
 	if r.Shortfall != "" {
-		c.log.Warn("the volume has fewer members than usual", "volume", name, "warning", r.Shortfall)
+		c.log.Warn("the volume has fewer members than usual, so it survives fewer failures", "volume", name, "warning", r.Shortfall)
 	}
 	refused := codes.Unavailable
 	if _, largest := capacity(s.Servers, &c.parameters); largest < size && (largest > 0 || len(s.absent()) == 0) {

@@ -129,7 +129,7 @@ func (ds *devices) attach(ctx context.Context, e client.ExportName, staging stri
 	err := l.Connect(ctx, func() (string, error) { return freeDevice(&next) })
 	switch _, fenced := errors.AsType[*client.OldTokenError](err); {
 	case fenced:
-		return nil, status.Errorf(codes.FailedPrecondition, "volume %s is no longer published to this node", e.Volume)
+		return nil, status.Errorf(codes.FailedPrecondition, "volume %s is no longer published to this node: Kubernetes has detached it, or given it to another node", e.Volume)
 	case errors.Is(err, client.ErrNoVolume):
 		return nil, status.Error(codes.NotFound, err.Error())
 	case err != nil:

@@ -29,7 +29,7 @@ func (l *locks) acquire(ctx context.Context, keys ...string) (release func(), er
 		select {
 		case <-released:
 		case <-ctx.Done():
-			return nil, status.Errorf(codes.Aborted, "an earlier call for %s is still running", keys[i])
+			return nil, status.Errorf(codes.Aborted, "an earlier call for %s is still running; try again when it has ended", keys[i])
 		}
 	}
 }

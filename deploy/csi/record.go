@@ -81,7 +81,7 @@ func (r *record) fitted() *record {
 
 var errCut = fmt.Errorf("the record of the volume's Kubernetes claim would exceed %d bytes, because of long names or mount options", roster.ClaimMax)
 
-var errNoRecord = errors.New("the volume has no record of a Kubernetes claim")
+var errNoRecord = errors.New("the volume has no record of a Kubernetes claim, so no claim can be recreated from it")
 
 // parseRecord decodes the claim record in note, which is stored in the named volume. It returns errNoRecord if note is
 // empty, or was inherited from another volume.

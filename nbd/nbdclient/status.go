@@ -35,7 +35,7 @@ func (h *Handshake) SelectAllocation(name string) error {
 		return nil
 	})
 	if err == nil && !selected {
-		return errors.New("the server does not report allocation")
+		return errors.New("the server does not report allocation (which ranges hold data)")
 	}
 	return err
 }

@@ -54,7 +54,7 @@ type Reply struct {
 // Serve answers a server's request.
 func (d *Directory) Serve(ctx context.Context, from record.ServerID, q *Request) (r Reply, err error) {
 	if q == nil || q.From < 0 || len(q.Keys)+len(q.Names)+len(q.Claims) > batchMax {
-		return r, errors.New("a request to the directory is out of bounds")
+		return r, errors.New("a request to the directory is out of bounds: it is empty, has a negative position, or asks for too many entries")
 	}
 	if err := check(q.Entries); err != nil {
 		return r, err

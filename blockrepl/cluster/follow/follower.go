@@ -196,7 +196,7 @@ func (f *Follower) take(ctx context.Context, l *roundVolume, s *step) {
 	case fetch:
 		// Stop logging at the longest backoff; the status still shows the reason.
 		if err = f.fetch(ctx, l, s); err != nil && l.fetches.pause < retryMax {
-			f.host.Logger.Info("no copy moves to the writer's server", "volume", l.Name(), "to", s.server.String(), "reason", err)
+			f.host.Logger.Info("cannot move a copy of the volume to the server through which its client writes", "volume", l.Name(), "to", s.server.String(), "reason", err)
 		}
 	}
 	l.recordOutcome(s, f.host.Monotonic(), err)

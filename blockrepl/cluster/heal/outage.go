@@ -43,7 +43,7 @@ func outages(servers []presence) map[record.ServerID]string {
 			switch {
 			case n <= max(1, largest[s.id]):
 			case s.zone != "" && inZone[s.zone] > 1 && inZone[s.zone] == zoneSize[s.zone]:
-				found[s.id] = fmt.Sprintf("all servers of zone %s went away together", s.zone)
+				found[s.id] = fmt.Sprintf("all servers of zone %s went away together, which looks like an outage of the zone", s.zone)
 				largest[s.id] = n
 			case 4*n > len(servers):
 				found[s.id] = fmt.Sprintf("%d of %d servers went away together", n, len(servers))

@@ -210,7 +210,7 @@ func (h *Healer) invite(ctx context.Context, l *ledVolume, m roster.Move, want R
 	}
 	switch {
 	case reply.Overcommitted != "":
-		warning = fmt.Sprintf("the new copy passes the overcommit limit of %s/%s", m.To, reply.Overcommitted)
+		warning = fmt.Sprintf("the new copy passes the overcommit limit of %s/%s: the disk is promised more space than its overcommit setting allows", m.To, reply.Overcommitted)
 	case reply.Cramped != "":
 		warning = fmt.Sprintf("disk %s/%s has too little free space for the whole volume", m.To, reply.Cramped)
 	}
@@ -229,7 +229,7 @@ func (h *Healer) propose(ctx context.Context, l *ledVolume, m roster.Move, warni
 	text := fmt.Sprintf("server %s is replacing %s", m.To, m.From)
 	why := l.decision.Why
 	if _, witness := l.status.Config.Member(m.To); witness {
-		text = fmt.Sprintf("the witness %s becomes a copy, and %s the witness", m.To, m.From)
+		text = fmt.Sprintf("the witness %s becomes a copy, and %s the witness: the two servers exchange their roles", m.To, m.From)
 		h.mu.Lock()
 		l.filling = m.To
 		h.mu.Unlock()

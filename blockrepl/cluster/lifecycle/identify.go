@@ -26,7 +26,7 @@ import (
 // would have needed a majority to take the name.
 
 // ErrUnconfirmed means that neither the volume's master nor half of the cluster has answered.
-var ErrUnconfirmed = errors.New("cannot confirm which volume has the name")
+var ErrUnconfirmed = errors.New("cannot confirm which volume has the name: neither the volume's master nor half of the cluster's servers answer")
 
 // ConflictError means that several living volumes have one name (rule N4).
 type ConflictError struct {

@@ -88,7 +88,7 @@ func (l *Volumes) rename(ctx context.Context, q command) error {
 		return err
 	}
 	if err := l.freeNames(context.WithoutCancel(ctx), id, new(oldNameUsers)); err != nil {
-		l.Logger.Info("the old name of a volume is not free yet", "volume", q.To, "reason", err)
+		l.Logger.Info("the old name of a volume is not free yet; the volume is renamed, but no other volume can take the old name for now", "volume", q.To, "reason", err)
 	}
 	return nil
 }

@@ -240,7 +240,7 @@ func (s *Servers) logChangesLocked(entries []directory.Server, sections []peer.S
 		case e.State == directory.Retired:
 			log.Info("server left the cluster")
 		default:
-			log.Info("server joined the cluster, or moved", "addr", e.Addr)
+			log.Info("server joined the cluster, or moved to another address", "addr", e.Addr)
 		}
 	}
 }

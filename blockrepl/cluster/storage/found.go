@@ -216,7 +216,7 @@ func (s *Storage) beginRecovered(v *volume.Volume) error {
 	}
 	s.host.Jobs.Go(func(ctx context.Context) {
 		if _, err := v.Init(ctx, client.InitKeep, nil); err != nil && ctx.Err() == nil {
-			s.host.Logger.Warn("the volume could not be recovered from the image that was found on a disk", "volume", v.Name(), "err", err)
+			s.host.Logger.Warn("the volume could not be recovered from the image that was found on a disk; `blockrepl status` shows what the volume needs", "volume", v.Name(), "err", err)
 		}
 	})
 	return nil

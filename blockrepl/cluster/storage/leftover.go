@@ -209,6 +209,6 @@ func (h leftoverHost) Discard(im *leftover.Image) {
 		discard = h.s.discardFound
 	}
 	if err := discard(im.Handle); err != nil {
-		h.s.host.Logger.Warn("an old image cannot be deleted yet", "image", im.Handle, "err", err)
+		h.s.host.Logger.Warn("an old image cannot be deleted yet, and keeps taking disk space", "image", im.Handle, "err", err)
 	}
 }

@@ -141,7 +141,7 @@ func (s *Storage) needsSpace(e *datadir.Entry, path string) (bytes int64, err er
 		return min(e.Template.DataBytes, e.Size), nil
 	case e.Template.Source.IsZero():
 	case wire.Prefilled(e.UUID) && !s.stagingImages.Complete(e.UUID):
-		return 0, lifecycle.Errorf("server %s has lost its copy of %s", s.host.ID, e.Name)
+		return 0, lifecycle.Errorf("server %s has lost its copy of %s, which was prepared for the new volume", s.host.ID, e.Name)
 	case wire.Prefilled(e.UUID):
 		return 0, nil
 	case source != nil && source.Image != nil && s.shares(source, path, e.Placement.Tags):

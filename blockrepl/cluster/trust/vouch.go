@@ -68,7 +68,7 @@ func (g *Guard) Vouch(ctx context.Context, id record.ServerID, cert *x509.Certif
 	if now != was {
 		g.opt.Logger.Warn("another server refuses this peer's certificate, so this server exchanges no commands with the peer", "peer", id.String())
 	}
-	return fmt.Errorf("another server refuses the certificate of server %s", id)
+	return fmt.Errorf("another server refuses the certificate of server %s, so this server exchanges no commands with it", id)
 }
 
 // askVouchers asks other peers whether they refuse c, the certificate of peer id, and counts their answers. Just after this

@@ -61,7 +61,7 @@ func (h *History) continuesAbsent(t *Term, at time.Time) bool {
 func (h *History) WhyNot(id record.VolumeID, at time.Time) string {
 	v := h.volumes[id]
 	if v == nil {
-		return "the archive does not describe the volume"
+		return "the archive does not describe the volume: the volume's backups lack the description that holds its names and options, so the restore cannot select the volume by name"
 	}
 	t := v.last()
 	if next := slices.IndexFunc(v.terms, func(t *Term) bool { return !at.IsZero() && t.From.After(at) }); next == 0 {

@@ -278,7 +278,7 @@ func (l *Library) replan(ctx context.Context, m *moment, failed *archive.View) *
 		m.replanned = time.Now()
 	}
 	if err != nil {
-		l.log.Warn("an open backup has lost an object, and cannot be opened again", "at", m.pin.String(), "err", err)
+		l.log.Warn("an open backup has lost an object, and cannot be opened again; reads that need the lost object fail", "at", m.pin.String(), "err", err)
 		return failed
 	}
 	l.mu.Lock()

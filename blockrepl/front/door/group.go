@@ -49,7 +49,7 @@ func newRoute(member record.ServerID) *route {
 	return r
 }
 
-var errAbandoned = errors.New("the client abandoned requests on another connection")
+var errAbandoned = errors.New("the client abandoned requests on another connection, so the requests under way on this connection are given up too")
 
 // join adds a disk to the group of its client's connections. If the client has no group yet, the new group begins with
 // the volume's servers in layout, and the client's earlier progress in trail.

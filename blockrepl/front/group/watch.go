@@ -79,7 +79,7 @@ func (s *Service) runWatch(ctx context.Context, r *round, key watchKey, ended <-
 		case !incomplete && len(unknown) == 0:
 			return
 		case incomplete && len(r.undo(ctx, 0)) == 0:
-			log.Warn("an interrupted group snapshot is undone")
+			log.Warn("an interrupted group snapshot is undone: its snapshots are removed, because not every volume of the group got one")
 			return
 		}
 	}

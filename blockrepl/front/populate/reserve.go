@@ -119,7 +119,7 @@ func complete(ctx context.Context, v *volume.Volume, id string) error {
 func ownedBy(v *volume.Volume, table writerGenerations, id string) (*Job, error) {
 	owner := table.owner()
 	if owner == nil || owner.ID != id {
-		return nil, fmt.Errorf("%w: another command has taken over volume %s", replica.ErrRefused, v.Name())
+		return nil, fmt.Errorf("%w: another command has taken over volume %s, so this command stops writing to it", replica.ErrRefused, v.Name())
 	}
 	return owner, table.checkUnused(v.Name())
 }

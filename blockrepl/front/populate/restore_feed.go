@@ -30,7 +30,7 @@ const (
 	compareMin = 64 << 10
 )
 
-var errTooFew = errors.New("too few of the volume's servers answer")
+var errTooFew = errors.New("too few of the volume's servers answer for the restore to continue; start the others")
 
 // feed sends the content of one restore to the staging images on the members. Only the goroutine that replays the
 // archive may call its methods.

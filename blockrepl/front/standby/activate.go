@@ -171,7 +171,7 @@ func (s *Service) finalCatchUp(ctx context.Context, v *volume.Volume, f *followe
 	case f.leftOut:
 		return answered, "the source has backup=no, so the archive lacks its writes since then"
 	case errors.Is(err, errGap):
-		return answered, "the archive has later records, but lacks those before them"
+		return answered, "the archive has later records, but lacks those before them, so the standby cannot apply the later ones"
 	case errors.Is(err, errRollsBack):
 		return answered, "the source began a rollback, an init or a restore at that moment, and the archive does not have the end of that operation"
 	case err != nil:

@@ -369,7 +369,7 @@ func describeName(st *client.StandbyStatus, v *volume.Volume, policy *directory.
 	return []string{whyMisnamed(w)}, ""
 }
 
-const whySpare = "the standby's source was replaced, or has another standby"
+const whySpare = "the standby's source was replaced, or has another standby, so this standby is not needed"
 
 func whyMisnamed(w directory.Wish) string {
 	return fmt.Sprintf("the standby's source is called %s, but the standby cannot take that name: %s", w.Name, w.Why)

@@ -172,7 +172,7 @@ type (
 )
 
 // errNotYet means that the source's description lists a snapshot, but the records up to it are not in the archive yet.
-var errNotYet = errors.New("the archive has yet to get the snapshot")
+var errNotYet = errors.New("the archive has yet to get the snapshot: the source lists the snapshot, but has not archived the records up to it")
 
 // visit copies the source's snapshot s: it brings the standby's content to the state of s, and takes a snapshot under
 // the same name.

@@ -117,7 +117,7 @@ func nextBatch(s *writers.Standby, recs []*record.Record) (b batch, err error) {
 }
 
 // errOtherHistory means that the standby's content may have writes which are not in the source's history.
-var errOtherHistory = fmt.Errorf("the standby may hold writes that are not in its source's history: %w", archive.ErrMissing)
+var errOtherHistory = fmt.Errorf("the standby may hold writes that are not in its source's history, so the source's records cannot be applied on top of them: %w", archive.ErrMissing)
 
 // isFollowed reports whether a standby copies the source's snapshot of that name.
 func isFollowed(name string) bool {

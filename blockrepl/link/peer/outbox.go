@@ -66,7 +66,7 @@ func (o *outbox) control(tag uint64, msg wire.Message) {
 	}
 	o.mu.Unlock()
 	if full {
-		o.overflow(fmt.Sprintf("%d messages wait for the peer, which does not read", controlMax))
+		o.overflow(fmt.Sprintf("%d messages wait for the peer, which does not read them, so the link is closed", controlMax))
 	}
 }
 

@@ -171,7 +171,7 @@ func (a *Answerer) setStuck(at stuck) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.stuck != at {
-		a.log.Error("a part of the image cannot be read, and another server's resync cannot pass that part", "peer", at.peer.String(), "err", at.why)
+		a.log.Error("a part of the image cannot be read, and another server's resync cannot pass that part, so that resync cannot finish until the part is readable", "peer", at.peer.String(), "err", at.why)
 	}
 	a.stuck = at
 }

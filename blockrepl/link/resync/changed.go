@@ -260,7 +260,7 @@ func (c *copying) takeRecord(ctx context.Context) error {
 		return err
 	}
 	if page.Since > c.task.Base {
-		return errors.New("the master's record of changed blocks does not reach back far enough")
+		return errors.New("the master's record of changed blocks does not reach back far enough to say which blocks this server lacks")
 	}
 	q.Oldest = false
 	q.Since = page.Since

@@ -369,7 +369,7 @@ func (s *Scrubber) settle(ctx context.Context, _ record.ServerID, q *settlement)
 		for _, x := range t.Blocks {
 			for _, piece := range pieces(x) {
 				if err := s.take(ctx, t.From, piece); err != nil {
-					s.log.Warn("blocks that differ from the majority of the copies were not repaired", "from", t.From.String(), "extent", piece.String(), "err", err)
+					s.log.Warn("blocks that differ from the majority of the copies were not repaired; this server's copy of them is still damaged", "from", t.From.String(), "extent", piece.String(), "err", err)
 					r.Damaged = r.Damaged.With(piece)
 				} else {
 					r.Repaired = r.Repaired.With(piece)

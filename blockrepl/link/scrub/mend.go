@@ -245,7 +245,7 @@ func (m *mending) end() {
 	m.attempts = slices.DeleteFunc(m.attempts, func(o *mending) bool { return o == m })
 }
 
-var errRelapse = errors.New("the disk does not keep the blocks that are written to repair it")
+var errRelapse = errors.New("the disk does not keep the blocks that are written to repair it: they are wrong again when read back, so the disk may be failing")
 
 // readBack reads the repaired blocks again, and returns errRelapse if the disk has not kept them. If err is not nil, it
 // only passes err on.

@@ -299,7 +299,7 @@ func (s *Scrubber) Carried(x record.Extent) { s.update(func(st *State) { st.Lost
 func (s *Scrubber) Owe() error {
 	switch st := s.now(); {
 	case st.Unchecked:
-		return errors.New("some blocks of the image have no checksum")
+		return errors.New("some blocks of the image have no checksum, so only a full scrub can check them")
 	case st.Doubted || len(st.Lost)+len(st.Waiting)+len(st.Dispute.extents()) > 0:
 		return errors.New("the image may be damaged, or differ from the other copies")
 	}

@@ -164,7 +164,7 @@ func (r *Runner) next() (e client.StateChange, o Options, ok bool, due <-chan ti
 			kinds = append(kinds, fmt.Sprintf("%d %s", r.out[kind], kind))
 		}
 		clear(r.out)
-		r.log.Warn("the hook is too slow; it was not run for some events", "left_out", strings.Join(kinds, ", "))
+		r.log.Warn("the hook is too slow; it was not run for some events, which `blockrepl events` still lists", "left_out", strings.Join(kinds, ", "))
 	}
 	return e, r.options, true, nil
 }

@@ -59,7 +59,7 @@ func (m *Meter) FollowGrowth() {
 	if err := m.load(); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		m.Logger.Warn("the saved history of disk usage cannot be read, so the growth of the disks is measured anew", "err", err)
 	}
-	m.Jobs.Add(jobs.Kind{Name: "sample growth", Routine: true, Every: sampleEvery, Warn: "the growth of the disks cannot be saved"}, m.sample)
+	m.Jobs.Add(jobs.Kind{Name: "sample growth", Routine: true, Every: sampleEvery, Warn: "the growth of the disks cannot be saved; only the forecast of when they are full is affected"}, m.sample)
 }
 
 func (m *Meter) sample(ctx context.Context) error {

@@ -136,7 +136,7 @@ func New(v Volume, o Options) *Service {
 	}
 	t := &Service{v: v, o: o, compacting: add("compact snapshots", "")}
 	t.tidying.Job, t.taking.Job = add("tend snapshots", ""), add("extend history", "")
-	t.scheduler.Job = add("schedule snapshots", "the schedule of snapshots is delayed")
+	t.scheduler.Job = add("schedule snapshots", "the schedule of snapshots is delayed: a scheduled snapshot could not be taken or removed on time")
 	return t
 }
 

@@ -36,7 +36,7 @@ func (k *Manager) ServePage(ctx context.Context, q Query) (relay.Bytes, error) {
 	case q.End == 0 && !k.knowsChanges(ctx, &q, own):
 		return (&page{unlisted: true}).encode(k.v.UUID()), nil
 	case q.End != 0 && !k.reapplied(ctx, b.Seq):
-		return nil, fmt.Errorf("server %s has not applied record number %d again since its restart", k.o.Self, b.Seq)
+		return nil, fmt.Errorf("server %s has not applied record number %d again since its restart, so it cannot supply the snapshot yet", k.o.Self, b.Seq)
 	}
 	if err := k.o.Transfers.answers.take(ctx, k.o.Limit); err != nil {
 		return nil, err

@@ -122,7 +122,7 @@ func (s *Sampler) Unlike(samples []saved.Sample, at record.Seq) string {
 		}
 		p := make([]byte, x.Len)
 		if err := s.img.ReadUnchecked(p, x.Off); err != nil {
-			s.log.Warn("a block of the image could not be compared with its content before the restart", "offset", x.Off, "err", err)
+			s.log.Warn("a block of the image could not be compared with its content before the restart, so the check that this is still the same image skips the block", "offset", x.Off, "err", err)
 			continue
 		}
 		if xxh3.Hash(p) == x.Sum {
@@ -138,7 +138,7 @@ func (s *Sampler) Unlike(samples []saved.Sample, at record.Seq) string {
 	// image usually has zeroes in some. Mistaking an old copy for rot is safe too, because each of its outdated blocks
 	// fails its checksum.
 	if rot && len(differing) <= equal && s.allSummed() {
-		s.log.Warn("the image was damaged while the server was down", "offset", differing[0])
+		s.log.Warn("the image was damaged while the server was down: a few of its blocks differ from what they held before", "offset", differing[0])
 		s.damaged = true
 		return ""
 	}

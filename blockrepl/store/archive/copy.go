@@ -149,10 +149,10 @@ func (a *Archive) copyLocked(ctx context.Context, lock *Lock, src Source, o Copy
 
 // ErrEarly means that the archive still lacks records that the base needs, or that its records end in the middle of a
 // fill, such as a rollback. Call Finish again after the next Send.
-var ErrEarly = errors.New("the archive lacks records that the base (full backup) needs")
+var ErrEarly = errors.New("the archive lacks records that the base (full backup) needs; the base is finished once they are uploaded")
 
 // errBroken means that the base is useless, because records after its start are missing.
-var errBroken = errors.New("the archive got a gap in its records while the base (full backup) was made")
+var errBroken = errors.New("the archive got a gap in its records while the base (full backup) was made, so that base cannot be used")
 
 // Finish publishes the base and prunes the archive according to keep. Any result but ErrEarly ends the copy.
 // If b is not nil, the base is stored and err concerns only the cleanup.

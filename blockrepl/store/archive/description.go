@@ -268,7 +268,7 @@ func (a *Archive) Describe(ctx context.Context, change func(stored *Description)
 			return d, err
 		}
 	}
-	return nil, fmt.Errorf("store %s: other servers keep replacing it", name)
+	return nil, fmt.Errorf("store %s: other servers keep replacing it at the same time, so this server gave up for now", name)
 }
 
 // successorsDir holds an object FAMILY.SUCCESSOR for each activated standby, so that one listing covers all volumes.

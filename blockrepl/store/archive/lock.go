@@ -30,7 +30,7 @@ const (
 )
 
 // ErrLocked means that another server is making a base or pruning.
-var ErrLocked = errors.New("another server has locked the archive")
+var ErrLocked = errors.New("another server has locked the archive while it makes a base (full backup) or deletes old backups")
 
 // Lock is a server's lock on a volume's archive. It is not safe for concurrent use.
 type Lock struct {

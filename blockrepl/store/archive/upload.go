@@ -38,7 +38,7 @@ type Journal interface {
 }
 
 // ErrTrimmed means that no server has the records any longer.
-var ErrTrimmed = errors.New("no server has these records any more")
+var ErrTrimmed = errors.New("no server has these records any more, so they cannot be uploaded to the archive")
 
 // Uploader sends a volume's records to its archive. Only End, Timeline and HeartbeatEntry are safe for concurrent use.
 type Uploader struct {

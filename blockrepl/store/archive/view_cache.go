@@ -22,7 +22,7 @@ const (
 
 // ErrTooLarge means that the open views leave too little memory for another view's map of which record wrote which
 // bytes.
-var ErrTooLarge = errors.New("the open backups would take too much memory")
+var ErrTooLarge = errors.New("the open backups would take too much memory; close one of them, or use another server")
 
 // ViewCache is the memory that the open backups (views) of a server share. It is safe for concurrent use.
 type ViewCache struct {

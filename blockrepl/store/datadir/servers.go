@@ -32,7 +32,7 @@ type joinedFile struct {
 const joinedVersion = 1
 
 // ErrJoined means that the file DATA/servers is damaged. The other servers have the same list.
-var ErrJoined = errors.New("the list of servers that joined is damaged")
+var ErrJoined = errors.New("the list of servers that joined is damaged; the other servers have the same list")
 
 // JoinedFile returns the path of the file in which release 0.2.0 listed the servers that joined or left.
 func JoinedFile(data string) string { return filepath.Join(data, "servers") }

@@ -254,7 +254,7 @@ func (s *Set) Adopt(handle string, f Found) error {
 	s.changing.Lock()
 	defer s.changing.Unlock()
 	if vacant, _ := s.Vacant(handle); !vacant || s.read(f.Handle).target == "" {
-		return fmt.Errorf("adopt image %s as %s: one of them has changed", f.Path, handle)
+		return fmt.Errorf("adopt image %s as %s: one of them has changed meanwhile: the found image is gone, or the volume has an image again", f.Path, handle)
 	}
 	temp := filepath.Join(s.dir, tempName)
 	if err := s.symlink(f.Path, temp); err != nil {

@@ -12,7 +12,7 @@ import (
 // tryTimeout is how long gate.Try waits for a disk, before it returns errBusy.
 const tryTimeout = 100 * time.Millisecond
 
-var errBusy = errors.New("the disk does not answer at once")
+var errBusy = errors.New("the disk does not answer at once; it is busy or hangs")
 
 // gate runs the calls to one disk, so that callers can be released if the disk hangs or fails ("is given up"). It
 // implements image.Guard.

@@ -144,6 +144,6 @@ func (s *Set) noteMount(d *disk, c *Config, fileSystem uint64) {
 		return
 	}
 	if err := writeSealed(s.o.Host, s.barePath(), bareDisksFile{now}); err != nil {
-		s.o.Logger.Warn("the list of disks without a file system of their own is not saved", "err", err)
+		s.o.Logger.Warn("the list of disks without a file system of their own is not saved, because the data directory could not be written", "err", err)
 	}
 }

@@ -106,7 +106,7 @@ func Open(o Options, list []Config) (*Set, error) {
 		s.recall(r)
 	}
 	if err := s.remember(s.disks, known); err != nil { // a full data directory must not stop the start
-		o.Logger.Warn("the list of disks is not saved", "err", err)
+		o.Logger.Warn("the list of disks is not saved, because the data directory could not be written; the server starts anyway", "err", err)
 	}
 	s.scanData()
 	s.watchAll(s.disks)

@@ -50,7 +50,7 @@ func (s *Set) tidy() {
 			err = s.o.Host.Remove(path)
 		}
 		if err != nil {
-			s.o.Logger.Warn("the image of an unfinished move cannot be deleted", "err", err)
+			s.o.Logger.Warn("the image of an unfinished move cannot be deleted, and keeps taking disk space", "err", err)
 		}
 	}
 }
@@ -185,7 +185,7 @@ func (s *Set) sweep(d *disk) {
 			return err
 		})
 		if err != nil && g.Err() == nil {
-			s.o.Logger.Warn("an image cannot be deleted yet", "disk", d.Name, "image", path, "err", err)
+			s.o.Logger.Warn("an image cannot be deleted yet, and keeps taking disk space", "disk", d.Name, "image", path, "err", err)
 		}
 		s.mu.Lock()
 		delete(d.allocated, l.file())

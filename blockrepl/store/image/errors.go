@@ -24,7 +24,7 @@ var (
 	ErrSize = errors.New("image is too small")
 	// ErrRedo means that checksums cannot be verified yet, because the changes since the last checkpoint are being
 	// applied again after a restart. Try later.
-	ErrRedo = errors.New("image is catching up after a restart")
+	ErrRedo = errors.New("image is catching up after a restart, so its checksums cannot be verified yet; try again later")
 	// ErrRange means that an extent is not within the volume. Nothing was changed.
 	ErrRange = errors.New("extent outside of the volume")
 )

@@ -15,7 +15,7 @@ import (
 // reveal a new disk that corrupts writes, but only after that deletion.
 
 // ErrNotKept means that the target of a Mirror returns other bytes than it was given.
-var ErrNotKept = errors.New("the new disk returns other bytes than were written")
+var ErrNotKept = errors.New("the new disk returns other bytes than were written to it, so the copy is not moved there")
 
 // unread holds the hashes of the blocks that were written and not yet read back, by offset.
 type unread map[int64]uint64

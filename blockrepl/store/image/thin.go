@@ -160,7 +160,7 @@ func (t *thin) sync() error {
 		return t.failed
 	}
 	if err := t.file.sync(); isNoSpace(err) { // data is lost, so waiting for space would not help
-		t.failed = errors.New("the kernel dropped writes because the thin pool was full")
+		t.failed = errors.New("the kernel dropped writes because the thin pool was full, so this image lacks data")
 	} else {
 		t.failed = err
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 // ErrWithheld means that a trim of the extent is under way; see Withhold. It also matches ErrNoSpace.
-var ErrWithheld = fmt.Errorf("the range must wait, because a trim is being applied in parts: %w", unix.ENOSPC)
+var ErrWithheld = fmt.Errorf("the range must wait, because a trim is being applied in parts while disk space is tight; the read is retried automatically: %w", unix.ENOSPC)
 
 // Withhold refuses reads of x with ErrWithheld, so that readers wait and retry as they do after ErrNoSpace. The caller
 // of Apply uses it while it applies one record in several parts. x replaces the previously withheld extent; an empty x

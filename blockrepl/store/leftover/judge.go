@@ -86,7 +86,7 @@ var ErrUnserved = &Objection{Why: "no other server serves the volume, so this im
 
 // errRemoved keeps an image until a member deletes the removed volume for good. That never happens if all members have
 // lost their data.
-var errRemoved = &Objection{Why: "the volume is removed, but has not expired"}
+var errRemoved = &Objection{Why: "the volume is removed, but has not expired, so its image is kept for `blockrepl volume undelete`"}
 
 // MayGo decides whether an unused image may be deleted. It returns nil if every block and named snapshot that the image
 // may have is intact elsewhere, or if its volume is gone. A server that does not answer proves nothing, so its copy

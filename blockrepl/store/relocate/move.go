@@ -27,7 +27,7 @@ const (
 	passesMax = 100
 )
 
-var errTooSlow = errors.New("the new disk cannot keep up with the volume's writes")
+var errTooSlow = errors.New("the new disk cannot keep up with the volume's writes, so this attempt to move the copy is given up")
 
 // Target is the new file or logical volume of a copy.
 type Target interface {

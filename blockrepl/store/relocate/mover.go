@@ -90,7 +90,7 @@ type attempt struct {
 }
 
 // ErrCanceled is the reason of a move that is no longer wanted.
-var ErrCanceled = errors.New("the move is no longer wanted")
+var ErrCanceled = errors.New("the move is no longer wanted, and was canceled")
 
 // New returns a Mover.
 func New(o Options) *Mover { return &Mover{Options: o, moves: map[record.VolumeID]*transfer{}} }

@@ -103,7 +103,7 @@ func (s *Service) addSharedJobs(runner *jobs.Runner) {
 	var writer *archive.HeartbeatWriter
 	var options *Options // the settings with which writer was made
 	s.heartbeatJob = runner.Add(jobs.Kind{Name: "store the heartbeat in the archive", Routine: true, Every: archive.HeartbeatEvery, Gap: archive.HeartbeatGap,
-		Retry: backoff.Between(archive.HeartbeatGap, describeRetry), Warn: "the heartbeat is not stored in the archive"}, func(ctx context.Context) error {
+		Retry: backoff.Between(archive.HeartbeatGap, describeRetry), Warn: "the heartbeat is not stored in the archive, so a standby site cannot tell whether this server's backups are current"}, func(ctx context.Context) error {
 		o := s.Options()
 		if o == nil {
 			return nil

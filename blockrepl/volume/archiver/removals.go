@@ -61,7 +61,7 @@ func (s *Service) Follow(runner *jobs.Runner, c Cluster) {
 	s.addSharedJobs(runner)
 	r := &removals{Cluster: c, service: s}
 	runner.Add(jobs.Kind{Name: "note removals in the archive", Routine: true, Every: describeEvery, Retry: backoff.Between(describeEvery, describeRetry),
-		Warn: "the archive may still list a removed volume as existing"}, r.step)
+		Warn: "the archive may still list a removed volume as existing, because the removal could not be noted there"}, r.step)
 }
 
 func (r *removals) step(ctx context.Context) error {

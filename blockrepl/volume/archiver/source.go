@@ -107,7 +107,7 @@ func (a *Archiver) changesSince(epoch record.Epoch, seq record.Seq) archive.Chan
 	return func(ctx context.Context, visit func(record.Extent)) bool {
 		view, err := a.v.ChangesSince(epochs.Point{Epoch: epoch, Seq: seq})
 		if err != nil {
-			a.host.Logger.Info("the base (full backup) is made without the record of changed blocks", "seq", uint64(seq), "err", err)
+			a.host.Logger.Info("the base (full backup) is made without the record of changed blocks, so the whole image is read", "seq", uint64(seq), "err", err)
 			return false
 		}
 		defer view.Close()

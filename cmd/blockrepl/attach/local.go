@@ -164,7 +164,7 @@ func (l logLines) Write(line []byte) (int, error) {
 }
 
 // ErrLost means that a device can never be reconnected.
-var ErrLost = errors.New("the device has lost its volume")
+var ErrLost = errors.New("the device has lost its volume, and cannot be reconnected")
 
 // Grow resizes the device to the volume's current size, and returns that size in bytes.
 func (l Local) Grow(ctx context.Context) (int64, error) {

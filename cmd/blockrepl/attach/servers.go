@@ -137,7 +137,7 @@ func (a *attachment) dial(ctx context.Context, server client.Addr) (*nbdConn, er
 	case conn.info.Size < a.size:
 		err = fmt.Errorf("the volume has %d bytes there, but the device %d: is it another volume?", conn.info.Size, a.size)
 	case a.showsFixedState() && a.export != "" && conn.info.Name != a.export:
-		err = fmt.Errorf("the server shows %s, and not %s any more", conn.info.Name, a.export)
+		err = fmt.Errorf("the server shows %s, and not %s any more: the device would change to another state of the volume", conn.info.Name, a.export)
 	}
 	if err != nil {
 		conn.sockets.close()

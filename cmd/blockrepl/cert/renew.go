@@ -84,7 +84,7 @@ func CheckRequest(q *client.SigningRequest, cas []*x509.Certificate, cluster, id
 		return nil, err
 	}
 	if of != id {
-		return nil, fmt.Errorf("the request has the certificate of server %s", of)
+		return nil, fmt.Errorf("the request has the certificate of server %s, and not that of the server to be renewed", of)
 	}
 	algorithm, _ := proofAlgorithm(chain[0])
 	if err := chain[0].CheckSignature(algorithm, append([]byte(proofContext), q.Request...), q.Proof); err != nil {
@@ -191,7 +191,7 @@ func (k *Keys) Accept(signed *client.SignedCertificate, key *ecdsa.PrivateKey, c
 		return nil, err
 	}
 	if of != id {
-		return nil, fmt.Errorf("the new certificate is that of server %s", of)
+		return nil, fmt.Errorf("the new certificate is that of server %s, and not that of the server to be renewed", of)
 	}
 	return r, nil
 }

@@ -94,10 +94,10 @@ func archivedFacts(v *client.ArchiveVolume, detailed bool) (lines []string) {
 	add(!v.Removed.IsZero(), "removed: %s", client.FormatTime(v.Removed))
 	add(options[option.Backup] == "no", "left out: the volume has backup=no, so later writes are not here")
 	if o := v.Continues; o != nil {
-		add(o.Successor, "continues: %.8s from record number %d, as its successor since %s", o.UUID, o.Number, client.FormatTime(o.Time))
+		add(o.Successor, "continues: %.8s from record number %d, as its successor since %s (this volume was a standby of that volume, and was activated to take its place)", o.UUID, o.Number, client.FormatTime(o.Time))
 		add(!o.Successor, "continues: %.8s from number %d, restored %s", o.UUID, o.Number, client.FormatTime(o.Time))
 	}
-	add(v.Unlisted && !v.Unwritten, "! the object store's lists lag, and do not show the volume's backups yet")
+	add(v.Unlisted && !v.Unwritten, "! the object store's lists lag, and do not show the volume's backups yet; try again later")
 	add(v.ReplacedBy != "", "replaced by: %.8s", v.ReplacedBy)
 	add(detailed && v.Described && options.Check() == nil, "options: %s", options.Changed())
 	add(detailed && !v.Seen.IsZero(), "last seen: %s", client.FormatTime(v.Seen))

@@ -60,5 +60,5 @@ func showArchiveCheck(c *cli.Context, r *client.ArchiveCheck) error {
 	if r.Bases == 0 {
 		return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("the archive has no base (full backup) of %s", r.Volume), Next: "if the volume exists, its servers make one; wait for it: blockrepl backup wait " + r.Volume}
 	}
-	return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("the archive of %s is not whole", r.Volume), Next: "the next base (full backup) makes the newest state restorable again; older moments may be lost"}
+	return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("the archive of %s is not whole: some of its objects are missing or damaged", r.Volume), Next: "the next base (full backup) makes the newest state restorable again; older moments may be lost"}
 }

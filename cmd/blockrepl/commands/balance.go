@@ -113,7 +113,7 @@ func showLeads(w io.Writer, st *client.ClusterStatus, r *balanceReport, dryRun b
 	staying := map[string][]string{} // volumes whose master does not move, by reason
 	for i := range st.ClusterVolumes {
 		if v := &st.ClusterVolumes[i]; v.State != client.StateHealthy {
-			fmt.Fprintf(w, "%s is %s, so it stays where it is\n", v.Name, v.State)
+			fmt.Fprintf(w, "%s is %s, so it stays where it is: only the masters of healthy volumes are moved\n", v.Name, v.State)
 		} else if v.MasterStays != "" {
 			staying[v.MasterStays] = append(staying[v.MasterStays], v.Name)
 		}

@@ -137,7 +137,7 @@ func sharedStores(servers []client.ServerStatus) (texts []string) {
 		}
 	}
 	for _, store := range order {
-		texts = append(texts, strings.Join(names[store], ", ")+" share their space, which counts once")
+		texts = append(texts, strings.Join(names[store], ", ")+" share their space, which counts once in the totals")
 	}
 	return texts
 }

@@ -39,7 +39,8 @@ To replace a server, invite the new machine by the id of the old one, which must
 other servers copy all volumes of the old machine to the new one.
 
 With --volumes the new host becomes a limited door: it opens only the volumes whose names
-match, and gives no commands. The other servers enforce that, so its host need not be trusted.
+match, and may not administer the cluster. The other servers enforce both limits, so the
+door's host need not be trusted.
 
 Type it where the CA is: that is the host on which "blockrepl setup" was typed, unless you
 have moved its directory since. From elsewhere, ask a server with --host. The servers need

@@ -116,7 +116,7 @@ func join(c *cli.Context) error {
 	}
 	fmt.Fprintf(c.App.Writer, "wrote %s and the keys beside it: server %s of cluster %s\n", configFile, r.Server, r.Cluster)
 	if limited {
-		fmt.Fprintf(c.App.Writer, "note: this door (gateway) opens only the volumes %s, and gives no commands\n", limit)
+		fmt.Fprintf(c.App.Writer, "note: this door (gateway) opens only the volumes %s, and gives no commands to the cluster; type administrative commands on a server\n", limit)
 	}
 	p.printClientNote(c.App.Writer, p.Hosts[0])
 	host, _, _ := net.SplitHostPort(string(addr)) // validated by RemoteAddr

@@ -56,7 +56,7 @@ func printPlan(c *cli.Context, r *client.MoveReport) error {
 		}
 	}
 	if len(r.Silent) > 0 {
-		fmt.Fprintf(w, "no answer from %s; the volumes led there are missing\n", strings.Join(r.Silent, " "))
+		fmt.Fprintf(w, "no answer from %s; the volumes led there are missing from this list\n", strings.Join(r.Silent, " "))
 	}
 	if len(r.Moves) == 0 {
 		fmt.Fprintln(w, "nothing to move")
@@ -129,7 +129,7 @@ func followMoves(c *cli.Context, a *client.Client, from string, selected func(*c
 	for i := range r.Moves {
 		fmt.Fprintln(c.App.ErrWriter, moveText(&r.Moves[i]))
 	}
-	return r, afterMoves(cmp.Or(blockedError(r.Moves), fmt.Errorf("no answer from %s, so moves may be left", strings.Join(r.Silent, " "))))
+	return r, afterMoves(cmp.Or(blockedError(r.Moves), fmt.Errorf("no answer from %s, so moves may be left that this command cannot see", strings.Join(r.Silent, " "))))
 }
 
 // moveProgress shows the progress of moving copies on one terminal line, which it rewrites.

@@ -36,7 +36,7 @@ const (
 )
 
 var (
-	errResent     = errors.New("the client has resent a write on another connection")
+	errResent     = errors.New("the client has resent a write on another connection, so the write is given up on this connection")
 	errIncomplete = errors.New("the client's connections do not all lead to this server; attach it with one connection, or without a load balancer")
 )
 

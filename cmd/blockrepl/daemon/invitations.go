@@ -153,7 +153,7 @@ func (r *reloader) checkInvite(q *client.InviteRequest) error {
 	if of, err := cert.VerifyDaemon(chain, r.keys.links.Roots(), cfg.Cluster, time.Now()); err != nil {
 		return fmt.Errorf("the servers would not accept the new server: %w; name the directory with the cluster's own CA, --dir", err)
 	} else if of != q.Server {
-		return fmt.Errorf("the new server's certificate is that of server %s", of)
+		return fmt.Errorf("the new server's certificate is that of server %s, and not that of the invited server", of)
 	}
 	if !r.keys.now().peers.HasCA(ca) { // the join token identifies this exact certificate of the CA
 		return fmt.Errorf("server %s has another certificate of this CA, as after an extension: type `blockrepl cert renew` first", cfg.ID)
@@ -169,7 +169,7 @@ func invitedCertificates(q *client.InviteRequest) (ca *x509.Certificate, chain [
 	first, rest := pem.Decode([]byte(q.Keys))
 	second, _ := pem.Decode(rest)
 	if second == nil {
-		return nil, nil, errors.New("the new server's certificate is missing")
+		return nil, nil, errors.New("the new server's certificate is missing from the invitation")
 	}
 	if chain, err = cert.ParseChain([][]byte{first.Bytes, second.Bytes}); err != nil {
 		return nil, nil, fmt.Errorf("the new server's certificate: %w", err)
@@ -198,7 +198,7 @@ var errPlanned = errors.New("a dry run")
 func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 	var q client.JoinRequest
 	if err := json.NewDecoder(req.Body).Decode(&q); err != nil {
-		admin.Refuse(w, "this is not a request to join", InviteAgain)
+		admin.Refuse(w, "this is not a request to join the cluster: its body cannot be decoded", InviteAgain)
 		return
 	}
 	cfg := r.cfg.Load()
@@ -238,7 +238,7 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 		return err
 	})
 	if err != nil && !errors.Is(err, errPlanned) {
-		r.log.Warn("a server may not join the cluster", "addr", req.RemoteAddr, "err", err)
+		r.log.Warn("a server may not join the cluster: its request to join was refused", "addr", req.RemoteAddr, "err", err)
 		admin.Refuse(w, err.Error(), InviteAgain)
 		return
 	}

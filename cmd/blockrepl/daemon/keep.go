@@ -147,7 +147,7 @@ func (d *process) resumeClients(ctx context.Context, files []*os.File) {
 			continue
 		}
 		if err := takeState(f, states); err != nil {
-			d.log.Warn("clients that waited for this start are disconnected", "err", err)
+			d.log.Warn("clients that waited for this start are disconnected, because the state of their connections could not be taken over", "err", err)
 		}
 	}
 	d.notify("FDSTOREREMOVE=1\nFDNAME=" + keptState)
@@ -158,10 +158,10 @@ func (d *process) resumeClients(ctx context.Context, files []*os.File) {
 		if !ok || f.Name() != keptSocket {
 			f.Close()
 		} else if err := d.users.checkKept(ctx, f); err != nil {
-			d.log.Warn("a client that waited for this start is disconnected", "err", err)
+			d.log.Warn("a client that waited for this start is disconnected, because its connection could not be taken over", "err", err)
 			f.Close()
 		} else if err := d.nbd.Resume(ctx, s); err != nil {
-			d.log.Warn("a client that waited for this start is disconnected", "err", err)
+			d.log.Warn("a client that waited for this start is disconnected, because its connection could not be taken over", "err", err)
 		}
 	}
 }

@@ -67,7 +67,7 @@ func (d *process) limitedCommands(next http.Handler) http.Handler {
 		case slices.Contains(ownPaths, r.URL.Path):
 			next.ServeHTTP(w, r)
 		default:
-			admin.Refuse(w, fmt.Sprintf("door %s opens the volumes %s, and gives no commands", d.cfg.ID, d.limit()),
+			admin.Refuse(w, fmt.Sprintf("door %s opens the volumes %s, and gives no commands to the cluster, because a limited door (gateway) may not administer it", d.cfg.ID, d.limit()),
 				"`blockrepl status` shows these volumes; type other commands on a server")
 		}
 	})

@@ -183,7 +183,7 @@ func (r *reloader) apply(ctx context.Context, next *candidate) error {
 	}
 	if !reflect.DeepEqual(next.Disks, now.Disks) { // apply the disks before the volumes, which may need a new disk
 		if err := r.server.UseDisks(next.DiskConfigs()); err != nil {
-			r.log.Error("the disks stay as they were", "err", err)
+			r.log.Error("the disks stay as they were, because the reloaded [[disk]] tables cannot be used", "err", err)
 		} else {
 			changed = append(changed, "disk")
 			now.Disks = next.Disks

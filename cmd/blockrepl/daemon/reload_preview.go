@@ -96,7 +96,7 @@ func decodeRunning(text string) (*config.Config, error) {
 	cfg := config.Default()
 	cfg.FixedTimeout = strings.HasPrefix(text, fixedTimeoutNote)
 	if _, err := toml.Decode(text, cfg); err != nil {
-		return nil, errors.New("the server's answer is not what this version expects")
+		return nil, errors.New("the server's answer is not what this version expects; the running server may have another version than this program")
 	}
 	return cfg, nil
 }

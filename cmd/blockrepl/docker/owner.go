@@ -133,7 +133,7 @@ func (t target) take(ctx context.Context, host string) (string, error) {
 			return name, err
 		}
 	}
-	return "", fmt.Errorf("the volume was taken from this host %d times; clone it", namesMax)
+	return "", fmt.Errorf("the volume was taken from this host %d times, which is the limit; clone it, and use the clone", namesMax)
 }
 
 // free clears the volume's owner sector if host is the owner.

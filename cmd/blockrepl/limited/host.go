@@ -169,7 +169,7 @@ func (h *Host) answer(ctx context.Context, g *guard, q *question) (a answer) {
 	case askStatus:
 		a.Status = visible(h.Server.PollStatus(ctx, q.Volume), g.limit)
 	default:
-		a.Failed = "the server's version does not know this question"
+		a.Failed = "the server's version does not know this question from a door (gateway); upgrade the server"
 	}
 	return a
 }

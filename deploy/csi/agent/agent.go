@@ -113,7 +113,7 @@ func (a *agent) follow(ctx context.Context) {
 		a.report("cannot run the server", a.serve(ctx))
 		if round%slowStepsEvery == 0 {
 			if err == nil {
-				a.report("a deleted node is not retired yet", a.retireDeleted(ctx))
+				a.report("a deleted node is not retired yet: its server is still listed in the cluster", a.retireDeleted(ctx))
 				a.report("cannot follow the node's cordon", a.followCordon(ctx, n.Spec.Unschedulable))
 			}
 			if leaving := a.leaving.Load(); leaving || err == nil {

@@ -50,7 +50,7 @@ var (
 	// errDismissed means that the chart is uninstalled, or that this pod's grace period has been over for a minute. In
 	// both cases the API server refuses the pod's token. That refusal is the only sign that somebody has shortened the
 	// grace period, because kubelet sends no second signal.
-	errDismissed = errors.New("this pod is no longer wanted")
+	errDismissed = errors.New("this pod is no longer wanted: the chart is uninstalled, or the pod's grace period is over")
 	// errTokenExpired means that the service account's token has expired. Kubelet does not renew the token of a
 	// terminating pod.
 	errTokenExpired = errors.New("this pod's token has ended")
