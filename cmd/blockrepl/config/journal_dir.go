@@ -60,7 +60,7 @@ func (c *Config) WriteOnceNotes() (lines []string) {
 	usual := c.writesOnce(datadir.ImageFile(c.Data, "new"))
 	lines = []string{usual}
 	if len(c.Disks) > 0 {
-		lines = []string{"large writes go to the journal and to one of the disks, unless both are on one XFS"}
+		lines = []string{"large writes go to the journal and to one of the disks, unless both are on one XFS, where the image shares the journal's blocks and the data is written only once"}
 	}
 	others := map[string][]string{}
 	var texts []string
