@@ -78,7 +78,7 @@ func chooseClaims(s *clusterState, notes map[string]string, patterns []string) (
 		contested := x.bound() && len(rivals) > 1
 		if contested && !reported[x.claimName()] {
 			reported[x.claimName()] = true
-			problems = append(problems, fmt.Errorf("Kubernetes claim %s is left out: the volumes %s have had it; to choose one: blockrepl-csi claims VOLUME", x.claimName(), strings.Join(rivals, " and ")))
+			problems = append(problems, fmt.Errorf("the Kubernetes claim %s is left out: the volumes %s have had it; to choose one: blockrepl-csi claims VOLUME", x.claimName(), strings.Join(rivals, " and ")))
 		}
 		return contested
 	})

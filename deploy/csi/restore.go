@@ -88,11 +88,11 @@ func (c *command) restoreOne(ctx context.Context) error {
 	case slices.Contains(holders, name): // already restored; do not restore again, because a pod may use the volume by now
 		return c.print(ctx, name)
 	case len(holders) > 0 && strings.HasSuffix(holders[0], client.PartialSuffix):
-		return fmt.Errorf("Kubernetes claim %s is being restored into the volume %s; finish that restore, or remove the volume", claim, holders[0])
+		return fmt.Errorf("the Kubernetes claim %s is being restored into the volume %s; finish that restore, or remove the volume", claim, holders[0])
 	case len(holders) == 0 && c.archiveErr != nil: // an unreachable volume may hold the claim
 		return c.archiveErr
 	case len(holders) > 0:
-		return fmt.Errorf("Kubernetes claim %s has the volume %s; restore to a claim with another name, or print this one: blockrepl-csi claims %[2]s", claim, holders[0])
+		return fmt.Errorf("the Kubernetes claim %s has the volume %s; restore to a claim with another name, or print this one: blockrepl-csi claims %[2]s", claim, holders[0])
 	}
 	from, r, err := c.findSource(ctx, source, q.At, name)
 	if err != nil {
