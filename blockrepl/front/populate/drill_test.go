@@ -158,7 +158,7 @@ func TestStatusReportsAnUnrestorableArchive(t *testing.T) {
 		b.SetFaults(archivetest.Faults{NoChunks: true}, 0, 1)
 		b.Lose("chunks/", func(all []string) []string { return all })
 		c.Connect(0, "db").Write(8192, []byte("more")) // an idle volume is audited only once a day
-		time.Sleep(time.Hour + 10*time.Minute)         // virtual time
+		time.Sleep(time.Hour + 25*time.Minute)         // virtual time
 		check(true)
 		b.SetFaults(archivetest.Faults{}, 0, 1)
 		time.Sleep(10 * time.Minute)

@@ -82,6 +82,7 @@ type Archiver struct {
 	rank         int        // this server's place in the order of senders, as of this round; 0 is first
 	refreshed    time.Time  // when this server last read where the archive ends; zero unless it has sent all records since
 	sendersBase  record.Pos // the base that the sending server last reported in Progress.Base
+	askedSender  time.Time  // when this server last asked the sending server for its Progress
 	auditWanted  atomic.Bool
 	waitsForBase bool // guarded by Service.baseSlots
 
@@ -331,7 +332,8 @@ func (a *Archiver) needsStore(ctx context.Context, now time.Time, sender record.
 		return true
 	}
 	behind := end.Seq != records{a}.Committed()
-	if a.rank > 0 && (behind || a.baseDue(now)) && a.followSender(ctx, sender) && !a.isSender(now) {
+	mustAsk := behind || a.baseDue(now) || now.Sub(a.askedSender) >= askSenderEvery
+	if a.rank > 0 && mustAsk && a.followSender(ctx, now, sender) && !a.isSender(now) {
 		a.setSending(false)
 		a.refreshed = time.Time{}
 		behind = false

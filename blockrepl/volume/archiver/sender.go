@@ -56,9 +56,15 @@ func firstSender(status *replica.Status) (first record.ServerID) {
 	return first
 }
 
+// askSenderEvery is how often a server that does not send asks the sender, even if the volume is idle. Otherwise it
+// would learn only at its daily audit that the sender has found the base (full backup) damaged. The alert waits for
+// all servers to report that.
+const askSenderEvery = 10 * time.Minute
+
 // followSender asks the sending server where the archive ends, and reports whether it could adopt the answer. A server
 // of 0.4.0 does not answer. If the sender's base has changed, followSender makes an audit due.
-func (a *Archiver) followSender(ctx context.Context, sender record.ServerID) bool {
+func (a *Archiver) followSender(ctx context.Context, now time.Time, sender record.ServerID) bool {
+	a.askedSender = now
 	if sender == a.host.Self {
 		return false
 	}
