@@ -172,7 +172,7 @@ func TestResizeDoesNotWaitForASilentServer(t *testing.T) {
 	cl.Write(0, bytes.Repeat([]byte("1"), 512))
 	<-held // b's image is busy with it
 	on.Store(false)
-	const silent = "server b: it did not answer within 1s"
+	const silent = "server b: that server did not answer within 1s"
 	_, err := c.resize(0, 2*servertest.VolumeSize, false)
 	c.wantRefused(err, silent)
 	answered := func() (err error) { // on a machine that stalls b looks silent when it is not

@@ -356,7 +356,7 @@ func TestClaimsThatCannotBePrintedAreErrors(t *testing.T) {
 		s.ClusterVolumes = append(s.ClusterVolumes, v)
 	}
 	for _, c := range []struct{ pattern, chosen, problems string }{
-		{"*", "fine", `(?s)^volume csi-unrecorded .*\nvolume csi-away is unreachable.*\nclaim shop/rival .* csi-rival1 and csi-rival2 [^\n]*$`},
+		{"*", "fine", `(?s)^volume csi-unrecorded .*\nvolume csi-away is unreachable.*\nthe Kubernetes claim shop/rival .* csi-rival1 and csi-rival2 [^\n]*$`},
 		{"csi-rival2", "rival2", "^<nil>$"},
 		{"shop/f*", "fine", "^<nil>$"},
 		{"lab/*", "", "matches no volume"},

@@ -146,7 +146,7 @@ func TestBadRequestsNameTheirCause(t *testing.T) {
 			{"vol0", "999", "does not have record number 999"},
 			{"vol0", "1999-01-01T00:00", "vol0"},
 			{"vol0", "a~b", "UUID~NUMBER~SUM"},
-			{"vol0", id + "~" + number + "~1", "no longer has the state"}, // as after records were abandoned
+			{"vol0", id + "~" + number + "~1", "no longer has the backed-up state"}, // as after records were abandoned
 		} {
 			if _, err := l.Open(c.T.Context(), x.name, x.at); err == nil || !strings.Contains(err.Error(), x.want) {
 				c.T.Errorf("%s at %q: got %v, want %q", x.name, x.at, err, x.want)

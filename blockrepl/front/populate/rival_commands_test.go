@@ -251,12 +251,12 @@ func TestCloneWhoseSourceIsRemovedNamesItsPartialVolume(t *testing.T) {
 		var removeOnceCreated func()
 		removeOnceCreated = func() {
 			if c.Servers[0].Volume("test.partial") == nil {
-				c.Before("part", removeOnceCreated)
+				c.Before("lifecycle-await", removeOnceCreated)
 				return
 			}
 			c.Must(c.Operator(0).Remove(t.Context(), "vol0", client.RemoveRequest{}))
 		}
-		c.Before("part", removeOnceCreated)
+		c.Before("lifecycle-await", removeOnceCreated)
 		_, err := cloneDay(c, t.Context(), 0, "monday")
 		if half, ok := errors.AsType[*client.CloneError](err); !ok || half.Partial != "test.partial" {
 			t.Errorf("got %v, want an error that names test.partial", err)

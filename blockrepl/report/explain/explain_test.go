@@ -37,7 +37,7 @@ func TestReasonsUsePlainEnglish(t *testing.T) {
 	}{
 		{"", nil},
 		{"journal: disk on fire", []health.Reason{{Why: health.WhyFailed, Text: "journal: disk on fire"}}},
-		{"this server and b each continued without the other; this server's journal has not finished an fsync for 1m; its last durable number is 7",
+		{"this server and b each continued without the other; this server's journal has not finished an fsync for 1m; its last durable record number is 7",
 			[]health.Reason{{Why: health.WhySplit, Servers: servers("b")}, {Why: health.WhyDiskHangs, For: time.Minute, Seq: 7}}},
 		{"the volume exists on b, but this server is not one of its servers (b, c and d)", []health.Reason{{Why: health.WhyNotMember, Servers: servers("b b c d")}}},
 		{"the volume exists on b, but there is no link to its master, c, which is to copy it here", []health.Reason{{Why: health.WhyAwaitsMaster, Servers: servers("b c")}}},

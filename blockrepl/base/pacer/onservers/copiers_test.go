@@ -161,6 +161,9 @@ func beside(t *testing.T, start func(*servertest.Cluster), every time.Duration) 
 			<-d.queue
 		}
 		stop()
+		// A server that stops waits for its reads on a lock, during which virtual time stands still. So let them end.
+		d.slow.Store(false)
+		time.Sleep(time.Second)
 	})
 	return copier, writer
 }
