@@ -276,6 +276,7 @@ func (u *user) write(e *export) error {
 	if err := e.do(r, u.patience()); err != nil {
 		return err
 	}
+	e.hasWritten = true
 	u.t.with(func() {
 		u.v.becomes(c, u.t.tick())
 		u.v.rewritten(u.lo, u.n)
@@ -337,6 +338,11 @@ func (u *user) giveUp(e *export, err error) {
 	if u.habit == local || u.habit != roaming && u.rng.IntN(2) == 0 {
 		e.drop()
 		return
+	}
+	if u.habit == roaming && !e.hasWritten {
+		// Without a token, a connection's first write is not fenced while it lies in the network, because no server can
+		// tell it from a new write. docs/promises.md states that limit. A write that has arrived must still lose.
+		u.t.net.dropUndelivered(u.host.name, e.p.m.name)
 	}
 	u.left[e.p.m] = e
 	late := u.upTo(2 * zombieMax)
