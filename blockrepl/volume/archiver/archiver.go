@@ -332,7 +332,8 @@ func (a *Archiver) needsStore(ctx context.Context, now time.Time, sender record.
 		return true
 	}
 	behind := end.Seq != records{a}.Committed()
-	mustAsk := behind || a.baseDue(now) || now.Sub(a.askedSender) >= askSenderEvery
+	_, hasBase := a.usableBase()
+	mustAsk := behind || !hasBase || a.baseDue(now) || now.Sub(a.askedSender) >= askSenderEvery
 	if a.rank > 0 && mustAsk && a.followSender(ctx, now, sender) && !a.isSender(now) {
 		a.setSending(false)
 		a.refreshed = time.Time{}
