@@ -115,7 +115,7 @@ func TestFormatStaysAtVersion1WithoutPayloadFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustClose(t, j)
-	if _, err := Open(o); !errors.Is(err, ErrFormat) || !strings.Contains(err.Error(), `it says "blockrepl journal 5", this program knows up to "blockrepl journal 4"`) {
+	if _, err := Open(o); !errors.Is(err, ErrFormat) || !strings.Contains(err.Error(), `the journal says "blockrepl journal 5", this program knows up to "blockrepl journal 4"`) {
 		t.Errorf("a later version: %v", err)
 	}
 }

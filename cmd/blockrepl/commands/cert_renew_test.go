@@ -235,7 +235,7 @@ func TestLimitedDoorThatWasOffUntilItsCertificateExpiredIsRenewed(t *testing.T) 
 	if code, _, errs := runHere(t, "join", c.addrs["a"], line[len(line)-1], "--dir", t.TempDir()); code != term.ExitOK {
 		t.Fatal(errs)
 	}
-	c.do("a", "cert renew --dir "+c.pki, term.ExitError, "server w is not renewed", "start it")
+	c.do("a", "cert renew --dir "+c.pki, term.ExitError, "server w is not renewed", "start the door")
 
 	ended, pki := cert.ServerRequest("w", "127.0.0.1"), filepath.Join(w.dir, "pki")
 	ended.Limit, ended.Addr = cert.Limit{"web-*"}, addr

@@ -16,7 +16,7 @@ func TestServersWithTheSameHistoryShareALine(t *testing.T) {
 	var out strings.Builder
 	printHistory(&out, &list, "snapshot")
 	want := `history on a c: back to any moment since 2026-01-31 12:00:00
-history on b: none yet of 24h, or its disk has no space
+history on b: none yet of the 24h that are configured, or its disk has no space
 history on d: back to any moment since 2026-01-31 13:00:00, to automatic snapshots since 2026-01-31 12:00:00
 `
 	want = strings.ReplaceAll(want, ":00:00", ":00:00"+noon.Format("-07:00"))

@@ -295,7 +295,7 @@ func extraNotes(v *client.ClusterVolume) (texts []string) {
 			units.Bytes(r.TotalBytes), term.HumanDuration(time.Duration(r.LeftSeconds*float64(time.Second)))))
 	}
 	for _, q := range v.Quarantines {
-		texts = append(texts, fmt.Sprintf("%s: quarantine %s on %s: records %d to %d of epoch (a master's term) %s are set aside", v.Name, q.ID, q.Server, q.First, q.Last, q.Epoch))
+		texts = append(texts, fmt.Sprintf("%s: quarantine %s on %s: records %d to %d of epoch %s are set aside", v.Name, q.ID, q.Server, q.First, q.Last, q.Epoch))
 	}
 	if v.Hint != "" {
 		texts = append(texts, "hint for "+v.Name+": "+v.Hint)

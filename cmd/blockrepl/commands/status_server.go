@@ -90,7 +90,7 @@ func addNotes(t *term.Table, v *client.VolumeStatus, paint func(text, colour str
 		line("  ", "history: "+historyText(v.History), "")
 	}
 	for _, q := range v.Quarantines {
-		line("  ", fmt.Sprintf("quarantine %s: records %d to %d of epoch (a master's term) %s are set aside", q.ID, q.First, q.Last, q.Epoch), "")
+		line("  ", fmt.Sprintf("quarantine %s: records %d to %d of epoch %s are set aside", q.ID, q.First, q.Last, q.Epoch), "")
 	}
 	line("next: ", v.Next, term.Bold)
 }
