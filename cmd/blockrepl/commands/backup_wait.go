@@ -219,7 +219,7 @@ func (b *awaitedBackup) outcome() string {
 	case a.LeftOut != "":
 		return fmt.Sprintf("%s is not archived: %s", b.name, a.LeftOut)
 	case a.Unused:
-		return fmt.Sprintf("nobody has written to %s, so it needs no backup", b.name)
+		return fmt.Sprintf("nobody has written to %s, and the archive need not have it", b.name)
 	default:
 		return fmt.Sprintf("%s can be restored from the archive as it is at number %d, %s", b.name, a.Number, client.FormatTime(a.Newest))
 	}
