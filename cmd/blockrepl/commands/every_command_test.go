@@ -482,10 +482,10 @@ func TestScheduledSnapshotIsListedAsOneThatGoes(t *testing.T) {
 	atCluster(t, func(o operator) {
 		o.do("volume set vol0 snapshots=hourly:1", 0, "")
 		o.settle()
-		name := strings.Fields(o.do("snapshot list vol0", 0, "kept until the schedule hourly:1 removes the snapshot"))[0]
+		name := strings.Fields(o.do("snapshot list vol0", 0, "kept until the schedule hourly:1 removes it"))[0]
 		o.do("snapshot hold "+name, 0, "")
 		o.do("volume show vol0", 0, "kept until it is removed, held")
-		o.do("snapshot release "+name, 0, "the schedule hourly:1 removes it")
+		o.do("snapshot release "+name, 0, "the schedule hourly:1 removes the snapshot")
 		o.do("volume set vol0 snapshots=off", 0, "")
 		o.settle()
 		o.do("snapshot list vol0", 0, "kept until it is removed")
