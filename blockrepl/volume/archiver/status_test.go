@@ -47,6 +47,7 @@ func TestArchiveNeverCallsMissingRecordsRestorable(t *testing.T) {
 			t.Errorf("the store takes no base: %+v", st)
 		}
 		store.Full.Store(false)
+		time.Sleep(3 * time.Minute) // a server sees the other's base at its next audit, and audits back off
 		for i := range 2 {
 			if st := c.AwaitArchive(i); st.BaselessSeconds != 0 || st.LagRecords != 0 {
 				t.Errorf("the archive is whole, by server %d: %+v", i, st)
