@@ -124,7 +124,7 @@ var standby = area{"blockrepl", []mutation{
 	{"activate before the store lists the last records", test("TestPlannedSwitchWaitsForALaggingList"), edits{
 		{"again := time.Since(began) < x.patience()", "again := time.Since(began) < 0"},
 	}},
-	{"fetch every chunk on the way back", test("TestWayBackMovesAtMostTwiceWhatHasChanged"), edits{
+	{"fetch every chunk on the way back", test("TestPatchFetchesOnlyWhatTheStandbyLacks"), edits{
 		{"kin = p.kinshipWith(ctx, base)", ""},
 		{"v.same, err = c.isPresent(ctx, x)", "_ = c"},
 	}},
