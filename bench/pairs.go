@@ -19,8 +19,8 @@ const (
 )
 
 // pairs runs load n times with a feature and n times without, and records the difference within each pair of runs.
-// Other work on the host affects both runs of a pair alike, and their order alternates. The argument had tells load
-// whether the feature was on in the previous run.
+// Other work on the host affects both runs of a pair alike, and their order alternates. The first argument of load
+// says whether the feature was on in the previous run, and the second whether it must be on in this run.
 func (b *bench) pairs(feature string, n int, load func(had, with bool) figures) {
 	had := false
 	for i := range n {
