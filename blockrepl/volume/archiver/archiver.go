@@ -21,6 +21,9 @@ import (
 
 // Options configures the backup outside the cluster. Zero durations select the defaults.
 type Options struct {
+	// Settings is what the operator has configured, for reports. The archiver goes only by the other fields.
+	Settings Settings
+
 	Store archive.Store
 	Key   archive.Key   // nil disables encryption
 	Every time.Duration // interval between uploads of records; 8 MiB of records trigger one early

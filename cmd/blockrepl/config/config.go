@@ -8,6 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/report/hook"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
@@ -134,7 +135,7 @@ func Default() *Config {
 		NBDTLS:      NBDTLS{Mode: "off"},
 		NBDSocket:   Socket{Mode: "0660"},
 		Hook:        Hook{Timeout: term.Duration(hook.DefaultTimeout)},
-		Archive:     defaultArchive(),
+		Archive:     archiver.DefaultSettings(),
 	}
 }
 

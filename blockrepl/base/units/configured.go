@@ -1,0 +1,30 @@
+package units
+
+import (
+	"errors"
+	"fmt"
+	"time"
+)
+
+// Duration is a time.Duration, written "2s" in the configuration.
+type Duration time.Duration
+
+// ErrDuration says how a Duration is written.
+var ErrDuration = errors.New(`use a number with ms, s, m or h, such as "2s", "500ms" or "1m"`)
+
+// UnmarshalText parses the format of time.ParseDuration. It rejects a number without a unit, which is ambiguous. The
+// TOML decoder also passes numbers as text.
+func (d *Duration) UnmarshalText(text []byte) error {
+	parsed, err := time.ParseDuration(string(text))
+	if err != nil {
+		return fmt.Errorf("duration %q: %w", text, ErrDuration)
+	}
+	*d = Duration(parsed)
+	return nil
+}
+
+// MarshalText is the inverse of UnmarshalText.
+func (d Duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
+
+// String omits trailing zero units: "10m" instead of "10m0s".
+func (d Duration) String() string { return Short(time.Duration(d)) }

@@ -1,0 +1,109 @@
+package archiver
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+)
+
+// Comes from: the table [archive] of a server's configuration, or the cluster's archive setting. Does: defines the keys
+// of both, validates them, and opens the archive. Goes to: Service.Use.
+
+// Settings is the archive as the operator configures it. It holds no secrets, only the paths of their files.
+//
+// Each field is a key of the table [archive] and of the command `backup archive set`, whose help shows the tag "help".
+type Settings struct {
+	URL       string         `toml:"url" help:"the archive: file:///path, or s3://bucket/prefix?endpoint=URL&credentials=FILE"` // "" disables archiving
+	Key       string         `toml:"key" help:"the file with the encryption key; without it nothing is encrypted"`
+	Every     units.Duration `toml:"every" help:"the time between two uploads of new writes"`
+	Bases     units.Duration `toml:"bases" help:"the time between two bases (full backups)"`
+	Keep      units.Duration `toml:"keep" help:"backups are deleted at this age, such as 720h; 0s keeps all"`
+	KeepBases int            `toml:"keep_bases" help:"this many bases are kept, however old they are"`
+	// If OldStandbys is nil, the server guesses.
+	OldStandbys *bool `toml:"old_standbys" help:"true or false: whether clusters of release 0.4.0 use the archive too"`
+}
+
+// DefaultSettings returns the settings of a server without an archive.
+func DefaultSettings() Settings {
+	return Settings{Every: units.Duration(DefaultEvery), Bases: units.Duration(DefaultBases), KeepBases: 2}
+}
+
+// Problems returns the mistakes in the settings. It reads no file, and does not contact the store.
+func (s *Settings) Problems() (list []error) {
+	addf := func(format string, args ...any) { list = append(list, fmt.Errorf(format, args...)) }
+	if s.URL == "" {
+		if s.Key != "" {
+			addf("archive: key without a url")
+		}
+		return list
+	}
+	if _, err := archive.Open(s.URL); err != nil {
+		list = append(list, err)
+	}
+	if d := time.Duration(s.Every); d < time.Second || d > time.Hour {
+		addf("archive: every %s: want 1s to 1h", s.Every)
+	}
+	if d := time.Duration(s.Bases); d < time.Minute {
+		addf("archive: bases %s: want 1m or more", s.Bases)
+	}
+	if s.Keep < 0 || s.Keep > 0 && s.Keep < s.Bases {
+		addf("archive: keep %s: want 0, which keeps everything, or at least %s, the time between two bases (full backups)", s.Keep, s.Bases)
+	}
+	if s.KeepBases < 1 {
+		addf("archive: keep_bases %d: want 1 or more", s.KeepBases)
+	}
+	return list
+}
+
+// Options opens the store and reads the key. It returns nil if no archive is configured.
+func (s *Settings) Options() (*Options, error) {
+	if s.URL == "" {
+		return nil, nil
+	}
+	store, err := archive.Open(s.URL)
+	if err != nil {
+		return nil, err
+	}
+	key, err := archive.ReadKey(s.Key)
+	if err != nil {
+		return nil, err
+	}
+	return &Options{Settings: *s, Store: store, Key: key, Every: time.Duration(s.Every), Bases: time.Duration(s.Bases),
+		Keep: archive.Keep{Age: time.Duration(s.Keep), Count: s.KeepBases}, OldStandbys: s.OldStandbys}, nil
+}
+
+// Probe tests that the archive can store, return, replace, list and delete objects with these settings. It returns
+// notes on the result.
+func (s *Settings) Probe(ctx context.Context) (notes []string, err error) {
+	o, err := s.Options()
+	if err != nil {
+		return nil, err
+	}
+	if o == nil {
+		return []string{"there is no archive to try; to set one: blockrepl backup archive set URL"}, nil
+	}
+	warnings, err := o.Try(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("archive: %w", err)
+	}
+	notes = []string{fmt.Sprintf("the archive %s takes objects, gives them back, replaces, lists and deletes them", o.Store)}
+	for _, warning := range warnings {
+		notes = append(notes, "archive: "+warning)
+	}
+	return notes, nil
+}
+
+// tryMax is the timeout of Try, which uploads and downloads 32 MiB. If the store does not answer at all, Try fails much
+// sooner.
+const tryMax = 10 * time.Minute
+
+// Try sends the store every kind of request that backups with these options need. The warnings name the shortcomings
+// with which backups still work.
+func (o *Options) Try(ctx context.Context) (warnings []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, tryMax)
+	defer cancel()
+	return archive.Try(ctx, o.Store, o.Key)
+}
