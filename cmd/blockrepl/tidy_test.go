@@ -85,6 +85,7 @@ var layers = map[string][]string{
 	"blockrepl/store/reclaim":             {},
 	"blockrepl/base/jobs":                 {"blockrepl/client"},
 	"blockrepl/base/backoff":              {},
+	"blockrepl/core/access":               {"blockrepl/client"},
 	"blockrepl/core/bucket":               {},
 	"blockrepl/link/throttle":             {"journal/record", "blockrepl/client", "blockrepl/core/"},
 	"blockrepl/core/stamps":               {},
@@ -141,7 +142,7 @@ var layers = map[string][]string{
 
 // common lists the packages that any other may import, as far as the floors allow. Package backoff
 // imports nothing, so the client may use it too.
-var common = []string{"blockrepl/base/clock", "blockrepl/base/jobs", "blockrepl/base/pacer", "blockrepl/base/backoff", "blockrepl/base/plain"}
+var common = []string{"blockrepl/base/clock", "blockrepl/base/jobs", "blockrepl/base/pacer", "blockrepl/base/backoff", "blockrepl/base/plain", "blockrepl/core/access"}
 
 // floors are the folders of blockrepl, from the top. A package imports from its own floor and from those
 // further down this list.
@@ -194,7 +195,7 @@ func TestTidyPackages(t *testing.T) {
 				t.Errorf("%s imports %s from a higher floor", name, ours)
 			case strings.HasPrefix(imported, "github.com/cockroachdb/") && !pebbleUsers[name]:
 				t.Errorf("%s imports %s: only the journal knows pebble", name, imported)
-			case (strings.HasPrefix(name, "blockrepl/core/replica") || name == "blockrepl/core/roster" || name == "blockrepl/core/repair" || name == "blockrepl/core/bucket" || name == "blockrepl/core/directory" || name == "blockrepl/report/overview") && impure[imported]:
+			case (strings.HasPrefix(name, "blockrepl/core/replica") || name == "blockrepl/core/roster" || name == "blockrepl/core/repair" || name == "blockrepl/core/bucket" || name == "blockrepl/core/access" || name == "blockrepl/core/directory" || name == "blockrepl/report/overview") && impure[imported]:
 				t.Errorf("%s imports %s: decisions are pure", name, imported)
 			}
 		}

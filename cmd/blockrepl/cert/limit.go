@@ -4,14 +4,11 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
-	"fmt"
 	"net/url"
-	"path"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 )
 
 // A limited door is a gateway that may open only some volumes. Its certificate has the URI
@@ -25,35 +22,8 @@ const HolderDoor = "door"
 // DoorProtocol is the ALPN protocol by which a limited door reaches a server.
 const DoorProtocol = "blockrepl-door"
 
-// patternsMax bounds the patterns of a Limit.
-const patternsMax = 32
-
 // Limit holds the name patterns of the volumes that a door (gateway) may open. An empty Limit allows no volume.
-type Limit []string
-
-// ParseLimit parses names of volumes, separated by commas, in which * stands for any characters and ? for one.
-func ParseLimit(text string) (Limit, error) {
-	l := Limit(strings.Split(text, ","))
-	for _, p := range l {
-		if !client.ValidName(strings.NewReplacer("*", "x", "?", "x").Replace(p)) {
-			return nil, fmt.Errorf("%q is not a pattern: want a volume's name, with * for any characters and ? for one", p)
-		}
-	}
-	if len(l) > patternsMax {
-		return nil, fmt.Errorf("%d patterns: at most %d are allowed", len(l), patternsMax)
-	}
-	return l, nil
-}
-
-func (l Limit) String() string { return strings.Join(l, ",") }
-
-// Allows reports whether a pattern matches a volume's name.
-func (l Limit) Allows(volume string) bool {
-	return client.ValidName(volume) && slices.ContainsFunc(l, func(pattern string) bool {
-		ok, _ := path.Match(pattern, volume) // ParseLimit admits no malformed pattern
-		return ok
-	})
-}
+type Limit = access.Patterns
 
 // LimitOf returns the patterns of the volumes that the certificate c may open. limited is false unless c belongs to a
 // limited door.
@@ -63,7 +33,7 @@ func LimitOf(c *x509.Certificate) (l Limit, limited bool) {
 		return nil, false
 	}
 	if len(c.URIs) == 1 {
-		l, _ = ParseLimit(c.URIs[0].Query().Get("volumes")) // a list that does not parse allows no volume
+		l, _ = access.ParsePatterns(c.URIs[0].Query().Get("volumes")) // a list that does not parse allows no volume
 	}
 	return l, true
 }

@@ -10,10 +10,12 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 )
 
 func TestLimitMatchesWholeNames(t *testing.T) {
-	l, err := ParseLimit("web-*,db?")
+	l, err := access.ParsePatterns("web-*,db?")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -23,7 +25,7 @@ func TestLimitMatchesWholeNames(t *testing.T) {
 		}
 	}
 	for _, text := range []string{"", "web-*,", "[a-z]", `a\b`, "a b"} {
-		if _, err := ParseLimit(text); err == nil {
+		if _, err := access.ParsePatterns(text); err == nil {
 			t.Errorf("%q is accepted", text)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/daemon"
@@ -89,7 +90,7 @@ func invite(ctx context.Context, c *cli.Context, a *client.Client) error {
 	}
 	var limit cert.Limit
 	if c.IsSet("volumes") { // an empty value must not invite a server with all rights
-		if limit, err = cert.ParseLimit(c.String("volumes")); err != nil {
+		if limit, err = access.ParsePatterns(c.String("volumes")); err != nil {
 			return term.Usagef("server invite: --volumes: %w", err)
 		}
 	}
