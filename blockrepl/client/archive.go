@@ -106,6 +106,9 @@ type ArchiveVolume struct {
 	Unlisted bool `json:"unlisted,omitempty"`
 	// Missing describes archived records that the object store has lost.
 	Missing []string `json:"missing,omitempty"`
+	// ProjectID and Project are the id and the name of the project that had the volume last, or "".
+	ProjectID string `json:"project_id,omitempty"`
+	Project   string `json:"project,omitempty"`
 }
 
 // ArchiveSnapshot is a named snapshot of an archived volume.

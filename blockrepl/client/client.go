@@ -103,6 +103,8 @@ type CommandError struct {
 	Overcommitted bool `json:"overcommitted,omitempty"`
 	// Permanent is set if the server will keep refusing the request until the operator changes something.
 	Permanent bool `json:"permanent,omitempty"`
+	// OverQuota is set if the request was refused because it would exceed a project's quota.
+	OverQuota bool `json:"over_quota,omitempty"`
 }
 
 // IsPermanent reports whether err is a refusal that retrying the same request cannot overcome.

@@ -20,6 +20,8 @@ type ClusterStatus struct {
 	// Incomplete says why ClusterVolumes may lack volumes, and which servers to start. It is "" if the queried server
 	// reaches half of the cluster.
 	Incomplete string `json:"incomplete,omitempty"`
+	// Projects lists the projects with their use. It is nil in a cluster without projects.
+	Projects []Project `json:"projects,omitempty"`
 }
 
 // ServerStatus is the status of one server. For an unresponsive server, only Server, Reason, Next, Lost and Listed are
@@ -144,6 +146,8 @@ type ClusterVolume struct {
 	// Disks has an entry for each copy whose server answers, unless its image lies on none of that server's disks.
 	Disks     []CopyDisk `json:"disks,omitempty"`
 	Placement *Placement `json:"placement,omitempty"` // nil if none of its options is set
+	// Project is the name of the project that the volume belongs to, or "".
+	Project string `json:"project,omitempty"`
 }
 
 // Runs reports whether the server is known to run.

@@ -17,6 +17,8 @@ type KeptVolume struct {
 	KeptSeconds int64  `json:"kept_seconds"` // remaining retention
 	// Copy marks a former member's leftover copy. It is outdated, and cannot be restored.
 	Copy bool `json:"copy,omitempty"`
+	// Project is the name of the project that had the volume, or "".
+	Project string `json:"project,omitempty"`
 	// Keepers provides the field Servers. The pointer is never nil in a server's response.
 	*Keepers
 }

@@ -179,6 +179,8 @@ type VolumeList struct {
 	Incomplete string `json:"incomplete,omitempty"`
 	// Next is set on every page but the last. It is the ListQuery.After of the next page.
 	Next string `json:"next,omitempty"`
+	// Projects lists the projects with their use. It is nil in a cluster without projects.
+	Projects []Project `json:"projects,omitempty"`
 }
 
 // VolumeLine is a volume in a list.
@@ -197,6 +199,8 @@ type VolumeLine struct {
 	Claim string `json:"claim,omitempty"`
 	// Standby is "" unless the volume is a standby, or is superseded. Servers before 0.5.0 leave it out.
 	Standby StandbyState `json:"standby,omitempty"`
+	// Project is the name of the project that the volume belongs to, or "".
+	Project string `json:"project,omitempty"`
 }
 
 // Presence is the answer to GET /v1/volumes/{name}/presence?uuid=.

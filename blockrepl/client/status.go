@@ -130,6 +130,8 @@ type VolumeStatus struct {
 	Settings  *Settings    `json:"settings,omitempty"`  // nil if all have their defaults
 	Limits    *LimitStatus `json:"limits,omitempty"`    // the volume's rate limits; nil if it has none
 	Move      *CopyMove    `json:"move,omitempty"`      // the replacement of a member that is due or under way
+	// Project is the name of the project that the volume belongs to, or "".
+	Project string `json:"project,omitempty"`
 }
 
 // SpaceStatus is the disk space of one copy of a volume.

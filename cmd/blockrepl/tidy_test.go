@@ -91,7 +91,7 @@ var layers = map[string][]string{
 	"blockrepl/core/stamps":               {},
 	"blockrepl/core/terms":                {"journal/record"},
 	"blockrepl/snapshot/schedule":         {},
-	"blockrepl/core/directory":            {"blockrepl/core/terms", "journal/record", "blockrepl/core/roster"},
+	"blockrepl/core/directory":            {"blockrepl/core/terms", "journal/record", "blockrepl/core/roster", "blockrepl/client", "blockrepl/core/sizes"},
 	"blockrepl/cluster/dirsync":           {"blockrepl/link/relay", "journal/record", "blockrepl/base/atomicfile", "blockrepl/core/directory", "blockrepl/store/datadir"},
 	"blockrepl/cluster/membership":        {"blockrepl/volume", "blockrepl/core/replica", "blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/base/units", "blockrepl/cluster/dirsync", "blockrepl/core/directory", "blockrepl/core/roster", "blockrepl/link/peer", "blockrepl/store/datadir"},
 	"blockrepl/core/repair":               {"journal/record"},

@@ -32,6 +32,10 @@ type storedError struct{}
 func (storedError) Error() string        { return "the change may still take effect" }
 func (storedError) OutcomeUnknown() bool { return true }
 
+// projectsKey asks for the list of projects. A command that gives or takes a name sends it along, so that a server which
+// has missed a change of the projects learns of it from the majority.
+var projectsKey = []directory.Key{directory.ProjectsKey}
+
 var errCannotSave = errors.New("cannot save the directory")
 
 // CheckMajority returns a *directory.NoMajorityError unless a majority is linked.
@@ -98,7 +102,7 @@ func (d *Directory) Refresh(ctx context.Context, keys []directory.Key, names ...
 
 // RefreshRemoved is like Refresh for the volumes that were removed under a name.
 func (d *Directory) RefreshRemoved(ctx context.Context, name string) error {
-	return d.askMajority(ctx, d.Voters(), &Request{Removed: name})
+	return d.askMajority(ctx, d.Voters(), &Request{Removed: name, Keys: projectsKey})
 }
 
 // Doubt returns nil if half of the voters answer and count toward a majority. Otherwise it returns an error, because

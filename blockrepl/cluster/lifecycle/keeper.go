@@ -67,7 +67,14 @@ func (l *Volumes) publish(v Volume, st *volume.State) {
 	}
 }
 
+// put changes a volume's entry without waiting for other servers. A removal records the project that had the volume.
 func (l *Volumes) put(d directory.Volume) {
+	if was, _ := l.listing(d.ID); d.IsRemoved() && was.IsRemoved() {
+		d.Project = was.Project
+	} else if d.IsRemoved() {
+		project, _ := l.Directory.Metadata().ProjectOfName(d.Name)
+		d.Project = project.ID
+	}
 	if err := l.Directory.Put(d.Entry()); err != nil {
 		l.Logger.Warn("cannot list a volume in the directory (the cluster's list of volumes)", "volume", d.Name, "err", err)
 	}

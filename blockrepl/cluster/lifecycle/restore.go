@@ -97,8 +97,8 @@ func (l *Volumes) restore(ctx context.Context, e *datadir.Entry, force bool) err
 			return err
 		}
 	}
-	members := slices.DeleteFunc(d.MemberIDs(), l.isRetired) // leave out retired servers, which healing will replace
-	d.Naming = directory.Naming{Change: d.Change + 1, Name: e.Name, State: directory.Living}
+	members := slices.DeleteFunc(d.MemberIDs(), l.isRetired)                                                     // leave out retired servers, which healing will replace
+	d.Naming = directory.Naming{Change: d.Change + 1, Name: e.Name, State: directory.Living, Project: d.Project} // keep the project, in case this is reverted
 	return l.takeName(ctx, "restore", directory.Claim{Name: e.Name, Volume: e.UUID, Restore: true, Members: members}, d, force)
 }
 

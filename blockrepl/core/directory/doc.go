@@ -14,6 +14,7 @@
 //   - N6. A former member of a volume learns of its removal from any server, and serves nothing from its copy.
 //   - N7. The certificate of a retired or replaced server, and a revoked one, opens nothing.
 //   - N8. The configuration only seeds the directory.
+//   - N9. One entry lists all projects, so the patterns of two projects never overlap.
 //
 // # Files
 //
@@ -23,6 +24,7 @@
 //	certificate.go  revocations, and the certificate that each server uses
 //	follow.go       a policy to follow an archive
 //	restore.go      the rows of a restore job
+//	project.go      the list of projects, and the project of a volume
 //	metadata.go     one immutable version of the metadata, with its digests
 //	grants.go       claims to names and servers
 //	majority.go     counting a majority, and when a new server counts

@@ -11,18 +11,19 @@ import (
 // Entry is one row of the directory. Its content must not be modified once a Metadata holds it.
 // Invariant: exactly one field is set.
 type Entry struct {
-	Volume     *Volume     `json:"volume,omitempty"`
-	Server     *Server     `json:"server,omitempty"`
-	Revoked    *Revocation `json:"revoked,omitempty"`
-	Credential *Credential `json:"credential,omitempty"`
-	Follow     *Follow     `json:"follow,omitempty"`
-	Restore    *Restore    `json:"restore,omitempty"`
+	Volume     *Volume      `json:"volume,omitempty"`
+	Server     *Server      `json:"server,omitempty"`
+	Revoked    *Revocation  `json:"revoked,omitempty"`
+	Credential *Credential  `json:"credential,omitempty"`
+	Follow     *Follow      `json:"follow,omitempty"`
+	Restore    *Restore     `json:"restore,omitempty"`
+	Projects   *ProjectList `json:"projects,omitempty"`
 }
 
 // Key identifies an entry. VolumeKey, ServerKey and RevocationKey make one.
 type Key string
 
-// EntryBytesMax bounds the encoding of an entry.
+// EntryBytesMax bounds the encoding of an entry, except the list of projects.
 const EntryBytesMax = 16 << 10
 
 // Key returns the entry's key.
@@ -38,17 +39,28 @@ func (e Entry) Key() Key {
 		return FollowKey(e.Follow.ID)
 	case e.Restore != nil:
 		return RestoreKey(e.Restore.Slot, e.Restore.Row)
+	case e.Projects != nil:
+		return ProjectsKey
 	}
 	return e.Revoked.key()
 }
 
+// IsAfter040 reports whether the entry is of a kind that servers of release 0.4.0 cannot read.
+func (e Entry) IsAfter040() bool { return e.Restore != nil || e.Projects != nil }
+
 // Check validates an entry from a peer or from disk.
 func (e Entry) Check() (err error) {
+	bytesMax := EntryBytesMax
 	switch {
 	case e.Credential != nil && e != Entry{Credential: e.Credential}, e.Follow != nil && e != Entry{Follow: e.Follow}:
 		return errors.New("a credential or a policy to follow an archive must be an entry of its own in the cluster's directory")
 	case e.Restore != nil && e != Entry{Restore: e.Restore}:
 		return errors.New("a row of a restore job must be an entry of its own in the cluster's directory")
+	case e.Projects != nil && e != Entry{Projects: e.Projects}:
+		return errors.New("the list of projects must be an entry of its own in the cluster's directory")
+	case e.Projects != nil:
+		bytesMax = projectsBytesMax
+		err = e.Projects.check()
 	case e.Restore != nil:
 		err = e.Restore.check()
 	case e.Follow != nil:
@@ -66,8 +78,8 @@ func (e Entry) Check() (err error) {
 	}
 	if err == nil {
 		var b []byte
-		if b, err = json.Marshal(e); len(b) > EntryBytesMax {
-			err = fmt.Errorf("the entry has %d bytes, at most %d are allowed", len(b), EntryBytesMax)
+		if b, err = json.Marshal(e); len(b) > bytesMax {
+			err = fmt.Errorf("the entry has %d bytes, at most %d are allowed", len(b), bytesMax)
 		}
 	}
 	if err != nil {
@@ -89,6 +101,8 @@ func (e Entry) Merge(o Entry) Entry {
 		return later(e.Follow.compare(o.Follow), e, o)
 	case e.Restore != nil:
 		return later(e.Restore.compare(o.Restore), e, o)
+	case e.Projects != nil:
+		return e.Projects.merge(o.Projects).Entry()
 	}
 	return later(e.Revoked.Until.Compare(o.Revoked.Until), *e.Revoked, *o.Revoked).Entry()
 }
@@ -106,6 +120,8 @@ func (e Entry) Overtakes(o Entry) bool {
 		return e.Follow.comparePolicies(o.Follow) > 0
 	case e.Restore != nil:
 		return e.Restore.compare(o.Restore) > 0
+	case e.Projects != nil:
+		return e.Projects.Promised.compare(o.Projects.Promised) > 0
 	case e.Server != nil:
 		if o.Server.Change == 0 && o.Server.Cordon.Version > 0 { // o changes only the cordon
 			return e.Server.Cordon.compare(o.Server.Cordon) > 0

@@ -47,7 +47,7 @@ func (v *Volume) Record(now time.Time) {
 
 // ForTerms returns the fields of n that the volume's history of names (package terms) records.
 func (n Naming) ForTerms() terms.Naming {
-	return terms.Naming{Change: n.Change, Name: n.Name, Removed: n.State == Removed || n.State == Gone}
+	return terms.Naming{Change: n.Change, Name: n.Name, Removed: n.IsRemoved()}
 }
 
 // Naming is the part of a volume's entry that create, rename, remove and restore change.
@@ -59,7 +59,13 @@ type Naming struct {
 	// Pending is set until a majority is known to have stored a new Name, or until enough members have carried out a
 	// removal. While it is set, no other volume can take this volume's names.
 	Pending bool `json:"pending,omitempty"`
+	// Project is the id of the project that had the volume when it was removed, or "". It means nothing while the volume
+	// lives. Servers of 0.4.0 drop it, and their entry then loses in a merge.
+	Project string `json:"project,omitempty"`
 }
+
+// IsRemoved reports whether the volume is removed, or deleted for good.
+func (n Naming) IsRemoved() bool { return n.State == Removed || n.State == Gone }
 
 // VolumeState says whether a volume exists.
 type VolumeState string

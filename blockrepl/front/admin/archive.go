@@ -87,7 +87,8 @@ func listArchive(ctx context.Context, store archive.Store, key archive.Key, r *h
 
 func archivedVolume(e *archive.Entry, history *terms.History) client.ArchiveVolume {
 	v := client.ArchiveVolume{Volume: e.Name, UUID: e.Volume.String(), Cluster: e.Cluster, SizeBytes: e.Size, Written: e.Written, Spans: []client.ArchiveSpan{},
-		Described: e.Described, Options: e.Options, Claim: e.Claim, Unwritten: e.Unwritten, Created: e.Created, Removed: e.Removed, Unlisted: e.Unlisted}
+		Described: e.Described, Options: e.Options, Claim: e.Claim, Unwritten: e.Unwritten, Created: e.Created, Removed: e.Removed, Unlisted: e.Unlisted,
+		ProjectID: e.ProjectID, Project: e.Project}
 	// Check the label from the archive, because terminals will display it.
 	if label := e.Options[option.Label]; label != option.Off && roster.CheckText(roster.KeyLabel, label) == nil {
 		v.Label = label

@@ -39,6 +39,10 @@ type Description struct {
 	// Terms is the history of the volume's names and origins. Release 0.4.0 ignores it, and drops it when it replaces
 	// the description, so read it with Log.
 	Terms []terms.Event `json:"terms,omitempty"`
+	// ProjectID is the id of the project that has the volume, or had it at its removal, and Project is that project's
+	// name. Release 0.4.0 ignores both.
+	ProjectID string `json:"project_id,omitempty"`
+	Project   string `json:"project,omitempty"`
 
 	Server       string       `json:"server"`  // the server that wrote this description
 	Written      time.Time    `json:"written"` // by that server's clock; see Archive.Seen for the last sign of life
@@ -52,6 +56,8 @@ type StateVersion struct {
 	Naming uint64       `json:"naming,omitempty"` // the version of the volume's entry in the cluster's directory
 	Epoch  record.Epoch `json:"epoch,omitzero"`
 	Roster uint64       `json:"roster,omitempty"`
+	// Projects is the version of the cluster's list of projects.
+	Projects uint64 `json:"projects,omitempty"`
 }
 
 // Snapshot is a named snapshot. Number and Time identify it, because a name can be used again.

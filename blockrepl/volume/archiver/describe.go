@@ -49,7 +49,8 @@ func (a *Archiver) own(ctx context.Context) (d archive.Description, ok bool) {
 	number := a.host.Applier.Applied() // read first, so that the other fields of the description are at least as new as this record number
 	state := a.v.State()
 	r := a.v.Roster()
-	entry, listed := a.host.Service.metadata().Volume(a.v.UUID())
+	metadata := a.host.Service.metadata()
+	entry, listed := metadata.Volume(a.v.UUID())
 	used, err := a.isUsed(ctx)
 	if err != nil || !state.Created || state.Committed == 0 || state.Loading || !state.Consistent || r == nil ||
 		listed && (entry.State == directory.Removed || entry.State == directory.Gone) {
@@ -58,7 +59,10 @@ func (a *Archiver) own(ctx context.Context) (d archive.Description, ok bool) {
 	history := cmp.Or(a.host.PointInTime.History(), &client.HistoryStatus{}).WantedSeconds
 	d = archive.Description{Cluster: a.host.Cluster, Name: a.v.Name(), Size: state.Size, Options: optionsOf(r, history, a.shared.Load()),
 		Claim: r.Settings.Get(roster.KeyClaim), Unwritten: !used, Continues: a.origin(), Server: a.host.Self.String(), Written: a.host.Wall().UTC(), Number: number,
-		StateVersion: archive.StateVersion{Naming: entry.Change, Epoch: r.Epoch, Roster: r.Number}}
+		StateVersion: archive.StateVersion{Naming: entry.Change, Epoch: r.Epoch, Roster: r.Number, Projects: metadata.ProjectList().Version.Number}}
+	project, _ := metadata.ProjectOfName(cmp.Or(entry.Name, d.Name))
+	d.ProjectID = project.ID
+	d.Project = project.Name
 	for _, s := range a.namedSnapshots() {
 		d.Snapshots = append(d.Snapshots, s.Snapshot)
 	}
@@ -112,7 +116,7 @@ func replacement(stored *archive.Description, own archive.Description) *archive.
 	}
 	if own.Cluster == stored.Cluster && own.Name == stored.Name && own.Size == stored.Size && own.Unwritten == stored.Unwritten && stored.Removed.IsZero() &&
 		own.Claim == stored.Claim && maps.Equal(own.Options, stored.Options) && slices.EqualFunc(own.Snapshots, stored.Snapshots, same) && own.Continues.Equal(stored.Continues) &&
-		slices.Equal(own.Terms, terms.Merge(stored.Terms)) {
+		slices.Equal(own.Terms, terms.Merge(stored.Terms)) && own.ProjectID == stored.ProjectID && own.Project == stored.Project {
 		return nil
 	}
 	return &own
@@ -133,7 +137,7 @@ func isLater(stored, own *archive.Description) bool {
 	s := stored.StateVersion
 	o := own.StateVersion
 	order := cmp.Or(s.Epoch.Compare(o.Epoch), cmp.Compare(s.Roster, o.Roster))
-	return s.Naming > o.Naming || order > 0 || s.Epoch == o.Epoch && stored.Number > own.Number
+	return s.Naming > o.Naming || s.Projects > o.Projects || order > 0 || s.Epoch == o.Epoch && stored.Number > own.Number
 }
 
 // describeStep keeps the volume's description in the archive current. The server's heartbeat lists the volume as alive

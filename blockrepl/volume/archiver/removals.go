@@ -91,7 +91,7 @@ func (r *removals) step(ctx context.Context) error {
 	for _, v := range due {
 		var failed error
 		if stored[v.ID.String()] {
-			failed = r.note(ctx, &archive.Archive{Store: o.Store, Key: o.Key, Volume: v.ID}, &v)
+			failed = r.note(ctx, &archive.Archive{Store: o.Store, Key: o.Key, Volume: v.ID}, metadata, &v)
 		}
 		switch n := r.notes[v.ID]; {
 		case failed != nil:
@@ -125,7 +125,7 @@ func (r *removals) findDue(metadata *directory.Metadata, now time.Time) (due []d
 
 // note updates a volume's description in the archive to say whether the volume is removed, according to its directory
 // entry v. If only release 0.3.0 has archived the volume, note stores its first description.
-func (r *removals) note(ctx context.Context, a *archive.Archive, v *directory.Volume) error {
+func (r *removals) note(ctx context.Context, a *archive.Archive, metadata *directory.Metadata, v *directory.Volume) error {
 	e, err := a.Entry(ctx)
 	if errors.Is(err, archive.ErrMissing) { // the volume's backups were removed
 		return nil
@@ -143,8 +143,14 @@ func (r *removals) note(ctx context.Context, a *archive.Archive, v *directory.Vo
 		now := r.Wall().UTC()
 		log := terms.Complete(terms.Merge(was, v.Terms), terms.Facts{Naming: v.ForTerms(), RemovedAt: removed, Written: now, Earlier: d.Written})
 		log = terms.Newest(log, archive.TermsMax)
-		if removed.Equal(d.Removed) && slices.Equal(log, was) {
+		moved := v.IsRemoved() && v.Project != d.ProjectID // the volume has changed its project just before its removal
+		if removed.Equal(d.Removed) && slices.Equal(log, was) && !moved {
 			return nil
+		}
+		if moved {
+			project, _ := metadata.ProjectWithID(v.Project)
+			d.ProjectID = v.Project
+			d.Project = project.Name
 		}
 		d.Removed = removed
 		d.Terms = log

@@ -1,0 +1,157 @@
+package client
+
+import (
+	"context"
+	"net/url"
+	"strings"
+)
+
+// Project is a set of volume names that one team uses, with its quota.
+type Project struct {
+	Name string `json:"name"`
+	// ID tells the project from an earlier or later one of the same name. Removed volumes and backups belong to the
+	// project with the ID that they have recorded.
+	ID       string       `json:"id"`
+	Patterns []string     `json:"patterns"` // names of volumes, in which * stands for any characters and ? for one
+	Quota    ProjectQuota `json:"quota"`
+	Use      ProjectUse   `json:"use"`
+}
+
+// ProjectQuota holds the limits of a project. 0 means no limit.
+type ProjectQuota struct {
+	SizeBytes int64 `json:"size_bytes,omitempty"` // the sum of the volumes' sizes
+	Volumes   int64 `json:"volumes,omitempty"`
+	Snapshots int64 `json:"snapshots,omitempty"` // of all volumes together, without the automatic snapshots of a history
+	// IOPS and BandwidthBytes are ceilings for each volume's limits, per second. A volume without a limit of its own
+	// gets the ceiling.
+	IOPS           int64 `json:"iops,omitempty"`
+	BandwidthBytes int64 `json:"bandwidth_bytes,omitempty"`
+}
+
+// ProjectUse is what counts against a project's quota: its living volumes, and what running commands have been granted.
+type ProjectUse struct {
+	SizeBytes int64 `json:"size_bytes"`
+	Volumes   int64 `json:"volumes"`
+	Snapshots int64 `json:"snapshots"`
+}
+
+// The quotas that a project can exceed.
+const (
+	QuotaSize      = "size"
+	QuotaVolumes   = "volumes"
+	QuotaSnapshots = "snapshots"
+)
+
+// QuotaUse is one quota of a project beside its use.
+type QuotaUse struct {
+	Quota string // QuotaSize, QuotaVolumes or QuotaSnapshots
+	Used  int64
+	Limit int64 // 0: no limit
+}
+
+// IsExceeded reports whether the use is above the limit.
+func (q QuotaUse) IsExceeded() bool { return q.Limit > 0 && q.Used > q.Limit }
+
+// Beside pairs each quota with its use.
+func (q ProjectQuota) Beside(use ProjectUse) []QuotaUse {
+	return []QuotaUse{{QuotaSize, use.SizeBytes, q.SizeBytes}, {QuotaVolumes, use.Volumes, q.Volumes}, {QuotaSnapshots, use.Snapshots, q.Snapshots}}
+}
+
+// Exceeded returns the quotas that the project is above, as after an admin has lowered them.
+func (p *Project) Exceeded() (quotas []string) {
+	for _, q := range p.Quota.Beside(p.Use) {
+		if q.IsExceeded() {
+			quotas = append(quotas, q.Quota)
+		}
+	}
+	return quotas
+}
+
+// ProjectIDDigits is the length of Project.ID.
+const ProjectIDDigits = 16
+
+// ValidProjectID reports whether s has the form of a Project.ID.
+func ValidProjectID(s string) bool {
+	return len(s) == ProjectIDDigits && strings.Trim(s, "0123456789abcdef") == ""
+}
+
+// ProjectList is the response to GET /v1/projects.
+type ProjectList struct {
+	Projects []Project `json:"projects"` // sorted by name
+	// Incomplete says why the server may have missed changes, and which servers to start. It is "" if the server
+	// reaches half of the cluster.
+	Incomplete string `json:"incomplete,omitempty"`
+}
+
+// ProjectDetail is the response to GET /v1/projects/{project}.
+type ProjectDetail struct {
+	Project
+	Volumes    []ProjectVolume `json:"volumes"`              // sorted by name
+	Incomplete string          `json:"incomplete,omitempty"` // as in ProjectList
+}
+
+// ProjectVolume is what one volume adds to the use of its project.
+type ProjectVolume struct {
+	Name      string `json:"name"`
+	UUID      string `json:"uuid"`
+	SizeBytes int64  `json:"size_bytes"`
+	Snapshots int64  `json:"snapshots"`
+}
+
+// ProjectRequest is the body of POST /v1/projects/{project}/create and /set. A field that is left out stays as it is,
+// and a limit of 0 means no limit.
+type ProjectRequest struct {
+	Patterns       []string `json:"patterns,omitempty"` // replaces all patterns
+	SizeBytes      *int64   `json:"size_bytes,omitempty"`
+	Volumes        *int64   `json:"volumes,omitempty"`
+	Snapshots      *int64   `json:"snapshots,omitempty"`
+	IOPS           *int64   `json:"iops,omitempty"`
+	BandwidthBytes *int64   `json:"bandwidth_bytes,omitempty"`
+	// ID gives a new project the id of an earlier one, and so that project's removed volumes and backups.
+	ID         string `json:"id,omitempty"`
+	NoMajority bool   `json:"no_majority,omitempty"` // proceed without a majority of the servers
+	DryRun     bool   `json:"dry_run,omitempty"`
+}
+
+// RemoveProjectRequest is the body of POST /v1/projects/{project}/remove.
+type RemoveProjectRequest struct {
+	// KeepVolumes removes a project that has volumes. They stay, and belong to no project.
+	KeepVolumes bool `json:"keep_volumes,omitempty"`
+	NoMajority  bool `json:"no_majority,omitempty"` // proceed without a majority of the servers
+	DryRun      bool `json:"dry_run,omitempty"`
+}
+
+// ProjectReport is the response to a command that creates, changes or removes a project.
+type ProjectReport struct {
+	Project
+	// Entered and Left name the living volumes that the command has brought into the project, and taken out of it.
+	Entered []string `json:"entered,omitempty"`
+	Left    []string `json:"left,omitempty"`
+}
+
+// Projects lists the projects that the caller may see.
+func (c *Client) Projects(ctx context.Context) (ProjectList, error) {
+	return get[ProjectList](ctx, c, "/v1/projects")
+}
+
+// Project returns one project with its volumes.
+func (c *Client) Project(ctx context.Context, name string) (ProjectDetail, error) {
+	return get[ProjectDetail](ctx, c, projectPath(name))
+}
+
+// CreateProject creates a project. The volumes whose names match its patterns belong to it at once.
+func (c *Client) CreateProject(ctx context.Context, name string, q ProjectRequest) (ProjectReport, error) {
+	return post[ProjectReport](ctx, c, projectPath(name)+"/create", q)
+}
+
+// SetProject changes a project's patterns or quota. A quota may be set below the project's use.
+func (c *Client) SetProject(ctx context.Context, name string, q ProjectRequest) (ProjectReport, error) {
+	return post[ProjectReport](ctx, c, projectPath(name)+"/set", q)
+}
+
+// RemoveProject removes a project. It removes no volume and no backup.
+func (c *Client) RemoveProject(ctx context.Context, name string, q RemoveProjectRequest) (ProjectReport, error) {
+	return post[ProjectReport](ctx, c, projectPath(name)+"/remove", q)
+}
+
+func projectPath(name string) string { return "/v1/projects/" + url.PathEscape(name) }

@@ -1,0 +1,198 @@
+package directory
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+const (
+	// ProjectsKey is the key of the entry that lists the projects.
+	ProjectsKey Key = "projects"
+	// ProjectsMax bounds the projects of a cluster.
+	ProjectsMax = 256
+	// projectsBytesMax bounds the encoding of the list of projects. It stays below the longest line that a server of
+	// 0.4.0 can skip in the directory's file.
+	projectsBytesMax = 60 << 10
+)
+
+// Project is a set of volume names with a quota.
+type Project struct {
+	// ID tells the project from an earlier or later one of the same name. Removed volumes and backups record it.
+	ID       string              `json:"id"`
+	Name     string              `json:"name"`
+	Patterns access.Patterns     `json:"patterns"`
+	Quota    client.ProjectQuota `json:"quota,omitzero"`
+}
+
+// ProjectList is the one entry that holds all projects (rule N9). A merge keeps one whole list, so it cannot combine
+// patterns that overlap. Servers of 0.4.0 cannot read this entry.
+//
+// The entry is a register as in CASPaxos. A command first has a majority store a new Promised, and so learns the newest
+// list. It then stores its list with that ballot as Version, and fails if a higher ballot was promised meanwhile. So a
+// list that only a minority has stored never displaces the list of a later command.
+type ProjectList struct {
+	Promised Ballot    `json:"promised"` // the higher one wins a merge
+	Version  Ballot    `json:"version,omitzero"`
+	Projects []Project `json:"list,omitempty"` // sorted by name
+}
+
+// Ballot orders the commands that change the projects. Token is random, and tells concurrent commands apart.
+type Ballot struct {
+	Number uint64 `json:"number"`
+	Token  uint64 `json:"token"`
+}
+
+func (b Ballot) compare(o Ballot) int {
+	return cmp.Or(cmp.Compare(b.Number, o.Number), cmp.Compare(b.Token, o.Token))
+}
+
+// Entry returns l as an entry of the directory.
+func (l ProjectList) Entry() Entry { return Entry{Projects: &l} }
+
+func (l *ProjectList) merge(o *ProjectList) ProjectList {
+	order := l.Version.compare(o.Version)
+	if order == 0 {
+		order = compareEncoded(l.Projects, o.Projects)
+	}
+	merged := *l
+	if order < 0 {
+		merged = *o
+	}
+	merged.Promised = slices.MaxFunc([]Ballot{l.Promised, o.Promised}, Ballot.compare)
+	return merged
+}
+
+// check does not look for overlaps, because that is slow, and WithProject has done so.
+func (l *ProjectList) check() error {
+	if len(l.Projects) > ProjectsMax {
+		return fmt.Errorf("a cluster can have at most %d projects", ProjectsMax)
+	}
+	for _, p := range l.Projects {
+		if err := p.check(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p *Project) check() error {
+	q := &p.Quota
+	switch {
+	case !client.ValidName(p.Name):
+		return fmt.Errorf("project %.80q: a name has 1 to 64 letters, digits, dots, dashes and underscores, and begins with a letter or digit", p.Name)
+	case !client.ValidProjectID(p.ID):
+		return fmt.Errorf("project id %.80q: want %d hexadecimal digits in lower case", p.ID, client.ProjectIDDigits)
+	case len(p.Patterns) == 0:
+		return errors.New("a project needs a pattern for the names of its volumes")
+	case min(q.SizeBytes, q.Volumes, q.Snapshots, q.IOPS, q.BandwidthBytes) < 0:
+		return errors.New("a quota cannot be negative")
+	}
+	return p.Patterns.Check()
+}
+
+// WithProject returns a copy of list in which p is added, or replaces the project with its id. It returns an error if p
+// is invalid, or if another project has its name or some of its volume names.
+func WithProject(list []Project, p Project) ([]Project, error) {
+	if err := p.check(); err != nil {
+		return nil, err
+	}
+	list = WithoutProject(list, p.ID)
+	for _, other := range list {
+		if other.Name == p.Name {
+			return nil, fmt.Errorf("there is a project %s already", p.Name)
+		}
+		if example, overlap := p.Patterns.Overlap(other.Patterns); overlap {
+			return nil, fmt.Errorf("a volume named %s would belong to project %s (%s) too; choose patterns that do not overlap", example, other.Name, other.Patterns)
+		}
+	}
+	list = append(list, p)
+	slices.SortFunc(list, func(a, b Project) int { return cmp.Compare(a.Name, b.Name) })
+	return list, ProjectList{Projects: list}.Entry().Check()
+}
+
+// WithoutProject returns a copy of list without the project that has this id.
+func WithoutProject(list []Project, id string) []Project {
+	return slices.DeleteFunc(slices.Clone(list), func(p Project) bool { return p.ID == id })
+}
+
+// ProjectList returns the entry that lists the projects. It is zero if the cluster has never had a project.
+func (t *Metadata) ProjectList() ProjectList {
+	if e, ok := t.Get(ProjectsKey); ok {
+		return *e.Projects
+	}
+	return ProjectList{}
+}
+
+// Projects returns the projects, sorted by name. The caller must not modify them.
+func (t *Metadata) Projects() []Project { return t.ProjectList().Projects }
+
+// Project returns the project of that name.
+func (t *Metadata) Project(name string) (Project, bool) {
+	return t.projectWhere(func(p Project) bool { return p.Name == name })
+}
+
+// ProjectWithID returns the project with that id.
+func (t *Metadata) ProjectWithID(id string) (Project, bool) {
+	return t.projectWhere(func(p Project) bool { return p.ID == id })
+}
+
+// ProjectOfName returns the project to which a living volume of that name belongs.
+func (t *Metadata) ProjectOfName(volume string) (Project, bool) {
+	name := t.decidingName(volume)
+	return t.projectWhere(func(p Project) bool { return p.Patterns.Owns(name) })
+}
+
+// ProjectOfVolume returns the project of a volume that the directory lists. A living volume belongs to the project of
+// its present name. A removed or deleted volume belongs to the project that had it, whoever has its name now.
+func (t *Metadata) ProjectOfVolume(id record.VolumeID) (Project, bool) {
+	v, listed := t.Volume(id)
+	switch {
+	case !listed:
+		return Project{}, false
+	case v.IsRemoved():
+		return t.ProjectWithID(v.Project)
+	}
+	return t.ProjectOfName(v.Name)
+}
+
+// ProjectOfBackup returns the project of an archived volume. projectID is from the volume's description in the archive.
+// It counts only if the directory does not list the volume, as after the loss of the cluster.
+func (t *Metadata) ProjectOfBackup(id record.VolumeID, projectID string) (Project, bool) {
+	if _, listed := t.Volume(id); listed {
+		return t.ProjectOfVolume(id)
+	}
+	return t.ProjectWithID(projectID)
+}
+
+func (t *Metadata) projectWhere(test func(Project) bool) (Project, bool) {
+	list := t.Projects()
+	if i := slices.IndexFunc(list, test); i >= 0 {
+		return list[i], true
+	}
+	return Project{}, false
+}
+
+// decidingName returns the name that a project's patterns must match for a volume to belong to it. The scratch volume
+// of a drill holds the data of the drilled volume, so it goes by that volume's name, and by none after that is removed.
+func (t *Metadata) decidingName(name string) string {
+	var id record.VolumeID
+	text, isDrill := strings.CutPrefix(name, client.DrillName(""))
+	if !isDrill || id.UnmarshalText([]byte(text)) != nil {
+		return name
+	}
+	drilled, listed := t.Volume(id)
+	switch {
+	case !listed:
+		return name
+	case drilled.IsRemoved():
+		return ""
+	}
+	return drilled.Name
+}
