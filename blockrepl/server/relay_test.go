@@ -20,7 +20,7 @@ func TestServerForwardsACommand(t *testing.T) {
 		c := newMemCluster(t, 2, servertest.Patient)
 		c.Start(0, 1)
 		c.AwaitHealthy(0, 1)
-		ctx, cancel := context.WithTimeout(t.Context(), servertest.Timeout)
+		ctx, cancel := context.WithTimeout(servertest.AsRoot(t.Context()), servertest.Timeout)
 		defer cancel()
 		for _, id := range []string{"a", "b"} {
 			status, body, err := c.Servers[0].Forward(ctx, record.MustServerID(id), http.MethodGet, "/v1/status", nil)

@@ -31,3 +31,7 @@ const CanHearOfHang Capability = 7
 // CanCallByPath means that the server serves each remote call from a peer at a URL path of its own, including the calls
 // of a scrub.
 const CanCallByPath Capability = 7
+
+// CanCarryIdentity means that the server says for whom it sends a request, and checks the rights of a request that a
+// peer forwards.
+const CanCarryIdentity Capability = 7

@@ -16,35 +16,22 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: api.go. Does: reads an archive with the server's credentials, so that the operator needs none.
+// Comes from: the table of routes. Does: reads an archive with the server's credentials, so that the operator needs none.
 // Goes to: JSON.
 
-func (d *API) archiveCommands() {
-	command(d, "from-archive", unlessStandby(d.populate.FromArchive))
-	command(d, "drill", d.populate.Drill)
-	d.query("current-backup", d.serveCurrentBackup)
-	currentBackupRoute.Serve(d.server.Relay, d.confirmBackup)
-	cluster(d, "plan-restore", func(ctx context.Context, t target, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
-		return d.populate.PlanRestore(ctx, t.name, &q)
-	}, nil)
-	look := func(path string, do func(context.Context, archive.Store, archive.Key, *http.Request) (any, error)) {
-		d.mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) {
-			q := r.URL.Query()
-			store, key, err := d.server.OpenArchive(client.ArchivePlace{URL: q.Get("url"), Key: q.Get("key")})
-			var found any
-			if err == nil {
-				found, err = do(r.Context(), store, key, r)
-			}
-			if err != nil {
-				refuse(w, &archiveError{err})
-				return
-			}
-			answer(w, found)
-		})
-	}
-	d.mux.HandleFunc("POST "+client.RemoveBackupPath, d.serveRemoveBackup)
-	look("/v1/archive", listArchive)
-	look("/v1/archive/verify", d.verifyArchive)
+// inArchive returns the Handler of a query that reads the archive which its parameters name, or else the server's own.
+func inArchive[Answer any](d *API, do func(context.Context, archive.Store, archive.Key, *http.Request) (Answer, error)) Handler {
+	return get(func(r *http.Request) (found Answer, err error) {
+		q := r.URL.Query()
+		store, key, err := d.server.OpenArchive(client.ArchivePlace{URL: q.Get("url"), Key: q.Get("key")})
+		if err == nil {
+			found, err = do(r.Context(), store, key, r)
+		}
+		if err != nil {
+			return found, &archiveError{err}
+		}
+		return found, nil
+	})
 }
 
 // archiveError is a failure to read the archive, as opposed to a refusal of this server.
@@ -52,14 +39,14 @@ type archiveError struct{ error }
 
 func (e *archiveError) Unwrap() error { return e.error }
 
-func listArchive(ctx context.Context, store archive.Store, key archive.Key, r *http.Request) (any, error) {
+func listArchive(ctx context.Context, store archive.Store, key archive.Key, r *http.Request) (client.ArchiveList, error) {
 	list := client.ArchiveList{Archive: store.String(), Volumes: []client.ArchiveVolume{}}
 	all, err := archive.ReadCatalog(ctx, store, key)
 	if err == nil {
 		err = all.CheckKey()
 	}
 	if err != nil {
-		return nil, err
+		return list, err
 	}
 	if all.Damage != nil {
 		list.Damaged = all.Damage.Error()
@@ -74,7 +61,7 @@ func listArchive(ctx context.Context, store archive.Store, key archive.Key, r *h
 		case archive.IsDamage(err):
 			v.Missing = append(v.Missing, err.Error())
 		case err != nil:
-			return nil, err
+			return list, err
 		}
 		list.Volumes = append(list.Volumes, v)
 	}
@@ -167,22 +154,22 @@ func (d *API) findArchived(ctx context.Context, store archive.Store, key archive
 	return e, err
 }
 
-func (d *API) verifyArchive(ctx context.Context, store archive.Store, key archive.Key, r *http.Request) (any, error) {
+func (d *API) verifyArchive(ctx context.Context, store archive.Store, key archive.Key, r *http.Request) (out client.ArchiveCheck, err error) {
 	q := r.URL.Query()
 	name := q.Get("volume")
 	if name == "" {
-		return nil, fmt.Errorf("%w: name a volume", server.ErrBadRequest)
+		return out, fmt.Errorf("%w: name a volume", server.ErrBadRequest)
 	}
 	h, err := d.findArchived(ctx, store, key, name)
 	if err != nil {
-		return nil, err
+		return out, err
 	}
 	a := &archive.Archive{Store: store, Key: key, Volume: h.Volume}
 	c, err := a.Verify(ctx, q.Has("data"), func(int, int) {})
 	if err != nil {
-		return nil, err
+		return out, err
 	}
-	out := client.ArchiveCheck{Volume: h.Name, Records: c.Segments, Bases: c.Bases, Chunks: c.Chunks, Snapshots: c.Snapshots, ReadBytes: c.Bytes, Damage: []string{}}
+	out = client.ArchiveCheck{Volume: h.Name, Records: c.Segments, Bases: c.Bases, Chunks: c.Chunks, Snapshots: c.Snapshots, ReadBytes: c.Bytes, Damage: []string{}}
 	out.Damage = append(out.Damage, c.Damage...)
 	return out, nil
 }

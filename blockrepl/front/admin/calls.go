@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/group"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -35,6 +36,10 @@ func (d *API) serveRoutes() {
 	r := d.server.Relay
 	r.SetClassifier(classify)
 	d.populate.Serve()
+	d.groups.Serve(func(a group.Attempt) error {
+		return checkSnapshot(client.BookmarkRequest{Name: a.Name, KeepSeconds: a.KeepSeconds})
+	})
+	currentBackupRoute.Serve(r, d.confirmBackup)
 	reportRoute.Serve(r, func(ctx context.Context, _ relay.None) (overview.Report, error) {
 		_, report := d.report(ctx, &reportQuery{})
 		return report, nil

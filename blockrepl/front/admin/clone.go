@@ -17,34 +17,30 @@ import (
 // Comes from: the volume clone command. Does: streams a clone's progress, and serves the steps that a program may
 // request by itself. Goes to: package populate.
 
-// cloneCommands registers the HTTP handlers for cloning a volume.
-func (d *API) cloneCommands() {
-	createPartial := stepHandler(d, "clone", d.populate.CreatePartial)
-	d.mux.HandleFunc("POST /v1/volumes/{name}/clone", func(w http.ResponseWriter, r *http.Request) {
-		// Stream the progress only if the request was not forwarded, because the answer to a forwarded request is
-		// buffered.
-		if q := r.URL.Query(); q.Has("wait") && !q.Has(relay.Passed) {
-			d.clone(w, r)
-		} else {
-			createPartial(w, r)
-		}
-	})
-	d.mux.HandleFunc("POST /v1/servers/{server}/volumes/{name}/clone", func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Query().Has("wait") { // the clone runs here, and only its first step is relayed
-			d.clone(w, r)
-			return
-		}
-		r.SetPathValue("path", "volumes/"+r.PathValue("name")+"/clone")
-		d.named(w, r)
-	})
-	d.query("restored", serveRestored)
-	d.mux.HandleFunc("POST /v1/volumes/{name}/fill", stepHandler(d, "fill", d.populate.Fill))
+// serveClone runs a whole clone if the request has the parameter "wait", and otherwise its first step.
+func (d *API) serveClone(w http.ResponseWriter, r *http.Request) {
+	// Stream the progress only if the request was not forwarded, because the answer to a forwarded request is buffered.
+	if q := r.URL.Query(); q.Has("wait") && !q.Has(relay.Passed) {
+		d.clone(w, r)
+	} else {
+		step(d, d.populate.CreatePartial).serve(w, r)
+	}
 }
 
-// stepHandler returns the handler for one step of a clone. The handler runs the step on this server, or forwards it to
-// a server that has the volume.
-func stepHandler[Request, Report any](d *API, what string, do func(context.Context, *volume.Volume, Request) (Report, error)) http.HandlerFunc {
-	return clusterHandler(d, what, func(ctx context.Context, t target, q Request) (none Report, err error) {
+// serveCloneAt is like serveClone, but runs the first step on the server that the path names.
+func (d *API) serveCloneAt(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Query().Has("wait") { // the clone runs here, and only its first step is relayed
+		d.clone(w, r)
+		return
+	}
+	r.SetPathValue("path", "volumes/"+r.PathValue("name")+"/clone")
+	d.named(w, r)
+}
+
+// step returns the Handler for one step of a clone. It runs the step on this server, or forwards it to a server that
+// has the volume.
+func step[Body, Report any](d *API, do func(context.Context, *volume.Volume, Body) (Report, error)) Handler {
+	return cluster(d, func(ctx context.Context, t target, q Body) (none Report, err error) {
 		v, err := d.mustBeLocal(t)
 		if err != nil {
 			return none, cmp.Or(d.server.Lifecycle().WhyMissing(ctx, t.name, t.id), err)
@@ -72,6 +68,7 @@ func (d *API) clone(w http.ResponseWriter, r *http.Request) {
 		_, e := classify(failed.Err)
 		last.Copied = failed.Copied
 		last.Failure = &e
+		requestOf(r).Outcome.Failure = &e
 	} else if err != nil {
 		refuse(w, err)
 		return

@@ -21,7 +21,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: api.go, as a decoded request. Does: sends the command to the volume's loop, or starts its disk
+// Comes from: the table of routes, as a decoded request. Does: sends the command to the volume's loop, or starts its disk
 // work. Goes to: the command's report. There is one method per command.
 
 // promote makes this server the volume's master. It returns a refusal in the report rather than as an error, so that

@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// Comes from: api.go. Does: parses the two moments to compare. Goes to: the volume.
+// Comes from: the table of routes. Does: parses the two moments to compare. Goes to: the volume.
 
 func serveDiff(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
 	q := r.URL.Query()

@@ -2,8 +2,8 @@ package admin
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
+	"reflect"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -17,12 +17,10 @@ import (
 // A server that predates a command's dry run cannot mistake it for the command: readBody has always rejected
 // unknown fields.
 
-// isDryRun reports whether the body of a command requests a dry run.
-func isDryRun(body []byte) bool {
-	var q struct {
-		DryRun bool `json:"dry_run"`
-	}
-	return json.Unmarshal(body, &q) == nil && q.DryRun
+// isDryRun reports whether the decoded body of a command, a pointer to a struct, requests a dry run.
+func isDryRun(body any) bool {
+	field := reflect.ValueOf(body).Elem().FieldByName("DryRun")
+	return field.IsValid() && field.Bool()
 }
 
 // servingStatus returns the volume's status, or an error if a record could not be committed now.

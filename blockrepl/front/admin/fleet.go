@@ -4,12 +4,10 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/front/recovery"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -17,62 +15,25 @@ import (
 // Comes from: the commands that drain, heal and level, and the placement options of other commands.
 // Does: decodes and validates. Goes to: package heal.
 
-func (d *API) fleetCommands() {
-	d.mux.HandleFunc("GET /v1/moves", func(w http.ResponseWriter, r *http.Request) {
-		report, err := d.moves(r.Context(), r.URL.Query().Get("from"))
-		answerOrRefuse(w, report, err)
-	})
-	d.mux.HandleFunc("POST /v1/cordon", commandHere(d, "cordon", d.cordon))
-	found := recovery.New(d.server)
-	d.mux.HandleFunc("POST /v1/recover", commandHere(d, "volume recover", found.Recover))
-	d.mux.HandleFunc("POST /v1/discard-image", commandHere(d, "disk discard", found.Discard))
-	fleetCommand(d, "drain", (*heal.Healer).Drain)
-	fleetCommand(d, "drain-disk", (*heal.Healer).DrainDisk)
-	fleetCommand(d, "heal", (*heal.Healer).Heal)
-	fleetCommand(d, "level", func(h *heal.Healer, ctx context.Context, q client.LevelRequest) (client.MoveReport, error) {
-		attached := map[[2]string]bool{}
-		for _, v := range d.PollStatus(ctx, "").ClusterVolumes {
-			for _, s := range v.Served {
-				attached[[2]string{v.Name, s.Server}] = s.Clients > 0
-			}
+func (d *API) level(h *heal.Healer, ctx context.Context, q client.LevelRequest) (client.MoveReport, error) {
+	attached := map[[2]string]bool{}
+	for _, v := range d.PollStatus(ctx, "").ClusterVolumes {
+		for _, s := range v.Served {
+			attached[[2]string{v.Name, s.Server}] = s.Clients > 0
 		}
-		return h.Level(ctx, q, func(volume, server string) bool { return attached[[2]string{volume, server}] })
-	})
+	}
+	return h.Level(ctx, q, func(volume, server string) bool { return attached[[2]string{volume, server}] })
 }
 
-func fleetCommand[Request, Report any](d *API, what string, do func(*heal.Healer, context.Context, Request) (Report, error)) {
-	d.mux.HandleFunc("POST /v1/"+what, commandHere(d, what, func(ctx context.Context, q Request) (Report, error) {
+// fleetCommand returns the Handler of a command that the server's healer runs.
+func fleetCommand[Body, Report any](d *API, what string, do func(*heal.Healer, context.Context, Body) (Report, error)) Handler {
+	return here(d, what, func(ctx context.Context, q Body) (Report, error) {
 		report, err := do(d.server.Healer(), ctx, q)
 		if err == nil {
 			d.opt.Logger.Info("command done", "command", what, "request", fmt.Sprintf("%+v", q))
 		}
 		return report, err
-	}))
-}
-
-// commandHere returns the handler of a command that the receiving server runs itself, without forwarding it. The
-// handler logs a failure.
-func commandHere[Request, Report any](d *API, what string, do func(context.Context, Request) (Report, error)) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		var q Request
-		var report Report
-		err := readBody(http.MaxBytesReader(w, r.Body, bodyMax), &q)
-		if err == nil {
-			report, err = do(r.Context(), q)
-		}
-		if err != nil {
-			d.opt.Logger.Warn(failureMessage(err), "command", what, "err", err)
-		}
-		answerOrRefuse(w, report, err)
-	}
-}
-
-func answerOrRefuse(w http.ResponseWriter, report any, err error) {
-	if err != nil {
-		refuse(w, err)
-		return
-	}
-	answer(w, report)
+	})
 }
 
 // checkNewMember refuses to add server id to the volume if that server is being drained. It accepts a server that is

@@ -76,8 +76,14 @@ func (d *API) named(w http.ResponseWriter, r *http.Request) {
 		answerError(w, http.StatusBadRequest, client.CommandError{Text: err.Error(), Code: client.CodeBadRequest})
 		return
 	}
+	there := passedURL(r)
 	q := r.URL.Query()
 	q.Set(relay.Passed, d.server.ID().String())
-	there := url.URL{Path: "/v1/" + r.PathValue("path"), RawQuery: q.Encode()} // url.URL escapes a question mark in the path.
+	there.RawQuery = q.Encode()
 	d.forwardTo(w, r, to, there.RequestURI(), body, "")
+}
+
+// passedURL returns the URL, without its query, that a request to /v1/servers/{server}/{path...} has at that server.
+func passedURL(r *http.Request) *url.URL {
+	return &url.URL{Path: "/v1/" + r.PathValue("path")} // url.URL escapes a question mark in the path.
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin/web"
 )
 
@@ -17,7 +18,8 @@ import (
 const mediaType = "application/json"
 
 // NewServer returns the HTTP server for commands. It keeps foreign web pages from sending commands through a
-// browser on this host, whether by posting to 127.0.0.1 or by DNS rebinding.
+// browser on this host, whether by posting to 127.0.0.1 or by DNS rebinding. h must give each request an
+// access.Identity before it calls the API.
 func NewServer(h http.Handler) *http.Server {
 	return newHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		refused := func(status int, text, next string) {
@@ -35,8 +37,6 @@ func NewServer(h http.Handler) *http.Server {
 			h.ServeHTTP(w, r)
 		case r.Method == http.MethodPost && !strings.HasPrefix(r.Header.Get("Content-Type"), mediaType):
 			refused(http.StatusUnsupportedMediaType, "want Content-Type: "+mediaType, "")
-		case r.URL.Path == "/healthz":
-			healthz(w)
 		default:
 			r.Body = http.MaxBytesReader(w, r.Body, bodyMax)
 			h.ServeHTTP(w, r)
@@ -49,14 +49,18 @@ func Refuse(w http.ResponseWriter, text, next string) {
 	answerError(w, http.StatusForbidden, client.CommandError{Text: text, Next: next, Code: client.CodeRefused})
 }
 
-// NewMetricsServer returns an HTTP server for the read-only monitoring endpoints.
+// NewMetricsServer returns an HTTP server for the routes that are marked as Monitoring. Every sender is an anonymous
+// viewer.
 func NewMetricsServer(h http.Handler) *http.Server {
 	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", h)
-	mux.Handle("GET /v1/status", h)
-	mux.Handle("GET /{$}", h)
-	mux.Handle("GET "+web.Path, h)
-	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { healthz(w) })
+	for _, route := range Routes() {
+		if route.Monitoring {
+			mux.HandleFunc(route.Pattern, func(w http.ResponseWriter, r *http.Request) {
+				viewer := access.Identity{Kind: access.Anonymous, Role: access.Viewer, From: r.RemoteAddr}
+				h.ServeHTTP(w, r.WithContext(access.With(r.Context(), viewer)))
+			})
+		}
+	}
 	return newHTTPServer(mux)
 }
 

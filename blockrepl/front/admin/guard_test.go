@@ -21,7 +21,7 @@ func TestAdminAPIRefusesBrowserRequests(t *testing.T) {
 		{"status by IPv6", "GET", "[::1]:10811", "/v1/status", [2]string{}, 204},
 		{"status by localhost", "GET", "localhost:10811", "/v1/status", [2]string{}, 204},
 		{"command", "POST", "blockrepl", "/v1/volumes/v/promote", [2]string{"Content-Type", "application/json"}, 204},
-		{"health", "GET", "127.0.0.1", "/healthz", [2]string{}, 200},
+		{"health", "GET", "127.0.0.1", "/healthz", [2]string{}, 204},
 		{"a name that a foreign server resolves", "GET", "rebind.example:10811", "/v1/status", [2]string{}, 403},
 		{"a page's form", "POST", "127.0.0.1:10811", "/v1/volumes/v/promote", [2]string{"Content-Type", "text/plain"}, 415},
 		{"a page's script", "POST", "127.0.0.1:10811", "/v1/volumes/v/promote", [2]string{"Origin", "https://evil.example"}, 403},
@@ -50,7 +50,7 @@ func TestMetricsListenerIsReadOnly(t *testing.T) {
 		method, path, _ := strings.Cut(request, " ")
 		door.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(method, path, nil))
 	}
-	if got := strings.Join(seen, ", "); got != "GET /metrics, GET /v1/status" {
+	if got := strings.Join(seen, ", "); got != "GET /metrics, GET /v1/status, GET /healthz" {
 		t.Errorf("reached the server: %s", got)
 	}
 }

@@ -8,20 +8,33 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 )
 
 // A mutex or block profile collects for contentionDefault, unless the request has seconds=N. contentionMax bounds N.
 const contentionDefault, contentionMax = 10 * time.Second, 10 * time.Minute
 
-// profileRoutes serves Go's profiles.
-func (d *API) profileRoutes() {
-	d.mux.HandleFunc("/debug/pprof/", pprof.Index)
-	d.mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
-	d.mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
-	d.mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
-	d.mux.HandleFunc("/debug/pprof/cmdline", pprof.Cmdline)
-	d.mux.HandleFunc("/debug/pprof/mutex", contention("mutex", func(rate int) { runtime.SetMutexProfileFraction(rate) }))
-	d.mux.HandleFunc("/debug/pprof/block", contention("block", runtime.SetBlockProfileRate))
+// profileRoutes returns the routes of Go's profiles. They answer "not found" unless Options.Pprof is set.
+func (d *API) profileRoutes() []Route {
+	row := func(name string, serve http.HandlerFunc) Route {
+		return Route{Pattern: "/debug/pprof/" + name, Action: access.ManageServers, Internal: true, Summary: "Serve a profile of the server's process.",
+			Handler: raw[none, none](func(w http.ResponseWriter, r *http.Request) {
+				if !d.opt.Pprof {
+					http.NotFound(w, r)
+					return
+				}
+				serve(w, r)
+			})}
+	}
+	return []Route{
+		row("", pprof.Index),
+		row("profile", pprof.Profile),
+		row("trace", pprof.Trace),
+		row("symbol", pprof.Symbol),
+		row("cmdline", pprof.Cmdline),
+		row("mutex", contention("mutex", func(rate int) { runtime.SetMutexProfileFraction(rate) })),
+		row("block", contention("block", runtime.SetBlockProfileRate)),
+	}
 }
 
 // contention returns the handler of the mutex or block profile. Collecting these slows the server, so the handler

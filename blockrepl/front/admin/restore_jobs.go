@@ -16,16 +16,6 @@ import (
 // Comes from: backup restore --all, and the CSI driver. Does: serves the requests about restore jobs, and says which
 // backup a name means. Goes to: packages restorejob and terms.
 
-func (d *API) restoreJobCommands() {
-	d.mux.HandleFunc("POST "+client.RestoreJobsPath, d.startRestoreJob)
-	d.mux.HandleFunc("POST "+client.CancelRestoreJobsPath, commandHere(d, "backup restore --cancel", d.restores.Cancel))
-	d.mux.HandleFunc("GET "+client.RestoreJobsPath+"/{id}", func(w http.ResponseWriter, r *http.Request) {
-		job, err := d.restores.Job(r.Context(), r.PathValue("id"))
-		answerOrRefuse(w, job, err)
-	})
-	d.mux.HandleFunc("POST "+client.ResolveBackupPath, commandHere(d, "resolve a backup", d.resolveBackup))
-}
-
 func (d *API) startRestoreJob(w http.ResponseWriter, r *http.Request) {
 	var q client.RestoreJobRequest
 	var job client.RestoreJob

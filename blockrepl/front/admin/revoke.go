@@ -3,7 +3,6 @@ package admin
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -16,11 +15,6 @@ import (
 // holderNameMax bounds the length of the name in a certificate. Only the length is checked, because a certificate from
 // another CA may have a name that blockrepl would not accept.
 const holderNameMax = 253
-
-func (d *API) revokeCommands() {
-	d.mux.HandleFunc("GET "+client.RevocationsPath, func(w http.ResponseWriter, _ *http.Request) { answer(w, d.server.Trust().List()) })
-	d.mux.HandleFunc("POST "+client.RevocationsPath, commandHere(d, "cert revoke", d.revoke))
-}
 
 func (d *API) revoke(ctx context.Context, q client.RevokeRequest) (none client.RevokeReport, err error) {
 	id, _ := record.ParseServerID(q.Name) // an invalid name yields the zero id, which no server has

@@ -3,7 +3,6 @@ package admin
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -16,15 +15,6 @@ import (
 
 // Comes from: the retire command. Does: checks that no volume needs a
 // retiring server. Goes to: the server, which stores and propagates the change.
-
-// serverCommands registers the cluster membership endpoints.
-func (d *API) serverCommands() {
-	d.mux.HandleFunc("GET /v1/membership", func(w http.ResponseWriter, _ *http.Request) { answer(w, d.membership()) })
-	d.mux.HandleFunc("POST /v1/retire", commandHere(d, "retire", func(ctx context.Context, q client.RetireRequest) (client.RetireReport, error) {
-		warning, err := d.retire(ctx, &q)
-		return client.RetireReport{Server: q.Server, Warning: warning}, err
-	}))
-}
 
 func (d *API) membership() client.Membership {
 	out := client.Membership{Linked: []string{}, Unlinked: []string{}, Retired: []string{}}

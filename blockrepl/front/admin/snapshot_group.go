@@ -11,19 +11,13 @@ import (
 // Comes from: the snapshot command with several volumes. Does: validates
 // the request. Goes to: package group.
 
-// groupCommands registers the HTTP handlers for snapshots of several volumes at one instant.
-func (d *API) groupCommands() {
-	groups := group.New(d.server, d.opt.Logger)
-	d.mux.HandleFunc("POST /v1/bookmarks", commandHere(d, "bookmark", func(ctx context.Context, q client.GroupBookmarkRequest) (client.GroupBookmarkReport, error) {
-		report, err := groupSnapshot(ctx, groups, &q)
-		if err == nil && !q.DryRun {
-			d.opt.Logger.Info("command done", "command", "bookmark", "volumes", strings.Join(q.Volumes, " "), "held_seconds", report.HeldSeconds)
-		}
-		return report, err
-	}))
-	groups.Serve(func(a group.Attempt) error {
-		return checkSnapshot(client.BookmarkRequest{Name: a.Name, KeepSeconds: a.KeepSeconds})
-	})
+// snapshotGroup takes or removes a snapshot of several volumes at one instant.
+func (d *API) snapshotGroup(ctx context.Context, q client.GroupBookmarkRequest) (client.GroupBookmarkReport, error) {
+	report, err := groupSnapshot(ctx, d.groups, &q)
+	if err == nil && !q.DryRun {
+		d.opt.Logger.Info("command done", "command", "bookmark", "volumes", strings.Join(q.Volumes, " "), "held_seconds", report.HeldSeconds)
+	}
+	return report, err
 }
 
 func groupSnapshot(ctx context.Context, groups *group.Service, q *client.GroupBookmarkRequest) (none client.GroupBookmarkReport, err error) {

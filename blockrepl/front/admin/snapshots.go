@@ -19,7 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// Comes from: api.go. Does: takes, removes and lists snapshots. Goes to:
+// Comes from: the table of routes. Does: takes, removes and lists snapshots. Goes to:
 // the command's report.
 
 // snapshotTries bounds how often a snapshot command is tried while the master keeps changing.

@@ -9,18 +9,13 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// Comes from: api.go and report.go. Does: serves the commands for standbys, and adds their state to the status. Goes
-// to: package standby.
-
-func (d *API) standbyCommands() {
-	d.mux.HandleFunc("POST "+client.FollowPath, commandHere(d, "backup follow", d.standby.Follow))
-	d.mux.HandleFunc("POST "+client.ActivatePath, commandHere(d, "backup activate", d.standby.Activate))
-}
+// Comes from: the table of routes, and report.go. Does: keeps commands off standbys, and adds their state to the
+// status. Goes to: package standby.
 
 // unlessStandby wraps an operator's command so that it is refused if the volume is a standby. A witness skips the
 // check, because it never learns of an activation. It forwards or refuses the command as for any other volume.
-func unlessStandby[Request, Report any](do func(context.Context, *volume.Volume, Request) (Report, error)) func(context.Context, *volume.Volume, Request) (Report, error) {
-	return func(ctx context.Context, v *volume.Volume, q Request) (none Report, err error) {
+func unlessStandby[Body, Report any](do func(context.Context, *volume.Volume, Body) (Report, error)) func(context.Context, *volume.Volume, Body) (Report, error) {
+	return func(ctx context.Context, v *volume.Volume, q Body) (none Report, err error) {
 		if err := v.CheckNoStandby(); err != nil && v.State().HasCopy {
 			return none, err
 		}

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"slices"
-	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
@@ -41,42 +39,45 @@ func targetOf(r *http.Request) target {
 // identified is the context key under which identify stores the uuid of the volume that a request names.
 type identified struct{}
 
-var (
-	// skipsNameLookup lists the requests for which identify does not look up the name, because the name is not that of
-	// a living volume, or because the handler looks it up itself.
-	skipsNameLookup = []string{"create", "remove", "restore", "plan-restore", "presence"}
-	// masterless lists the commands for which identify trusts this server's directory without asking other servers,
-	// because they are meant for a volume that has no master.
-	masterless = []string{"promote", "resolve", "forget", "drop"}
-	// needsConfirmedName lists the commands that identify refuses while no server can confirm which volume has the
-	// name. They would use the local copy without the master's consent, or wait for a master. Other commands fail by
-	// themselves in that case, with a better explanation.
-	needsConfirmedName = []string{"clone", "rollback", "init", "from-archive", "drill", "rename", "current-backup"}
+// lookup says how identify finds the volume that has the name in a route's path.
+type lookup int
+
+const (
+	// usualLookup asks the other servers. If none can confirm which volume has the name, the command fails by itself,
+	// with a better explanation than identify has.
+	usualLookup lookup = iota
+	// noLookup is for a name that is not that of a living volume, or that the handler looks up itself.
+	noLookup
+	// masterlessLookup trusts this server's directory without asking other servers, because the command is meant for a
+	// volume that has no master.
+	masterlessLookup
+	// confirmedLookup refuses the command while no server can confirm which volume has the name. The command would use
+	// the local copy without the master's consent, or wait for a master.
+	confirmedLookup
 )
 
 // identify looks up which volume has the name in a request without a uuid, and stores that volume's uuid in the
 // request's context (rule N3).
-func (d *API) identify(r *http.Request) (*http.Request, error) {
-	rest, ok := strings.CutPrefix(r.URL.Path, "/v1/volumes/")
-	name, what, _ := strings.Cut(rest, "/")
+func (d *API) identify(r *http.Request, route *Route) (*http.Request, error) {
+	name := r.PathValue("name")
 	ctx := r.Context()
 	volumes := d.server.Lifecycle()
 	// This request is a step of another command. Clear the uuid that its context has inherited from that command.
 	if was := ctx.Value(identified{}); was != nil && was != false {
 		ctx = context.WithValue(ctx, identified{}, false)
 	}
-	if !ok || what == "" || volumes == nil || slices.Contains(skipsNameLookup, what) || r.URL.Query().Get(client.UUIDParameter) != "" {
+	if name == "" || volumes == nil || route.lookup == noLookup || r.URL.Query().Get(client.UUIDParameter) != "" {
 		return r.WithContext(ctx), nil
 	}
 	id, err := volumes.Guess(name)
-	if v := d.server.Volume(name); slices.Contains(masterless, what) && err == nil && v != nil && v.UUID() == id {
+	if v := d.server.Volume(name); route.lookup == masterlessLookup && err == nil && v != nil && v.UUID() == id {
 		return r.WithContext(ctx), nil // if the request is forwarded, the other server looks the name up again
 	}
 	// A volume that has not been created yet holds nothing of an earlier volume, so its name needs no confirmation.
 	uncreated := err == nil && id.IsZero()
 	id, err = volumes.Identify(ctx, name)
 	switch unconfirmed := errors.Is(err, lifecycle.ErrUnconfirmed); {
-	case isType[*lifecycle.ConflictError](err) || unconfirmed && !uncreated && slices.Contains(needsConfirmedName, what):
+	case isType[*lifecycle.ConflictError](err) || unconfirmed && !uncreated && route.lookup == confirmedLookup:
 		return r, err
 	case err == nil && !id.IsZero():
 		ctx = context.WithValue(ctx, identified{}, id)

@@ -1,10 +1,8 @@
 package admin
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -14,53 +12,11 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: volume create, rename, remove and restore, which any server accepts. Does: parses
 // the request, or forwards it to a server that has the volume. Goes to: package lifecycle.
-
-// volumeCommands registers the HTTP handlers of the commands that create, rename, remove and restore volumes.
-func (d *API) volumeCommands() {
-	d.mux.HandleFunc("GET /v1/volumes", d.serveList)
-	cluster(d, "create", d.create, nil)
-	cluster(d, "remove", d.remove, d.removesHere)
-	cluster(d, "rename", d.renameForOperator, d.isLocal)
-	d.mux.HandleFunc("POST /v1/volumes/{name}/restore",
-		d.lastRemoved(clusterHandler(d, "restore", d.restore, func(t target) bool { return d.server.Lifecycle().Restores(t.name) })))
-}
-
-// cluster serves POST /v1/volumes/{name}/{what} for a command that involves several servers. If has reports
-// false, the request is forwarded to a server with the volume. With a nil has, any server can run it.
-func cluster[Request, Report any](d *API, what string, do func(context.Context, target, Request) (Report, error), has func(target) bool) {
-	d.mux.HandleFunc("POST /v1/volumes/{name}/"+what, clusterHandler(d, what, do, has))
-}
-
-func clusterHandler[Request, Report any](d *API, what string, do func(context.Context, target, Request) (Report, error), has func(target) bool) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		t := targetOf(r)
-		var q Request
-		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, bodyMax))
-		if err == nil {
-			err = readBody(bytes.NewReader(body), &q)
-		}
-		if err == nil && has != nil && !has(t) && !r.URL.Query().Has(relay.Passed) {
-			if to, ok := d.holder(r.Context(), t, what == "restore" || strings.Contains(t.name, "~")); ok {
-				d.forwardTo(w, r, to, d.forwardedPath(t, what), body, "")
-				return
-			}
-		}
-		var report Report
-		if err == nil {
-			report, err = do(r.Context(), t, q)
-		}
-		if err != nil {
-			d.opt.Logger.Warn(failureMessage(err), "command", "volume "+what, "volume", t.name, "err", err)
-		}
-		answerOrRefuse(w, report, err)
-	}
-}
 
 func (d *API) create(ctx context.Context, t target, q client.CreateRequest) (out client.CreateReport, err error) {
 	name := t.name
@@ -126,16 +82,18 @@ func (d *API) rename(ctx context.Context, t target, q client.RenameRequest) (out
 
 // lastRemoved wraps next so that the name in a request means the volume that was most recently removed under that name.
 // It runs before the request is forwarded to a server that keeps the volume.
-func (d *API) lastRemoved(next http.HandlerFunc) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
+func (d *API) lastRemoved(next Handler) Handler {
+	wrapped := next
+	wrapped.serve = func(w http.ResponseWriter, r *http.Request) {
 		name, err := d.server.Lifecycle().LastRemoved(r.Context(), r.PathValue("name"))
 		if err != nil {
 			refuse(w, err)
 			return
 		}
 		r.SetPathValue("name", name)
-		next(w, r)
+		next.serve(w, r)
 	}
+	return wrapped
 }
 
 func (d *API) restore(ctx context.Context, t target, q client.RestoreRequest) (out client.RestoreReport, err error) {

@@ -44,6 +44,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"golang.org/x/sync/errgroup"
 )
@@ -123,7 +124,9 @@ func (api ownAPI) RoundTrip(r *http.Request) (_ *http.Response, err error) {
 	if err := r.Context().Err(); err != nil {
 		return nil, err
 	}
-	status, answer, err := api.server.Forward(r.Context(), api.server.ID(), r.Method, r.URL.RequestURI(), body)
+	// A job is the server's own work. The rights of the operator were checked when the job was started.
+	ctx := access.With(r.Context(), access.OfServer(api.server.ID().String()))
+	status, answer, err := api.server.Forward(ctx, api.server.ID(), r.Method, r.URL.RequestURI(), body)
 	if err != nil {
 		return nil, err
 	}

@@ -17,12 +17,13 @@ import (
 
 // Forward sends an operator's request to a server, possibly this one, and returns the answer undecoded. It has no
 // time limit, and canceling ctx cancels the request on the peer. An error means that no answer arrived.
+// The request has the rights of the access.Identity in ctx, and none without one.
 func (r *Relay) Forward(ctx context.Context, to record.ServerID, method, path string, body []byte) (status int, answer []byte, err error) {
 	var a *wire.Answer
 	q := &wire.Ask{Method: method, Path: path, Body: body}
 	if to == r.cfg.Self {
-		a = r.serveForwarded(ctx, q)
-	} else if a, err = r.carry(ctx, to, q, true, access{}); err != nil {
+		a = r.serveForwarded(ctx, to, q)
+	} else if a, err = r.carry(ctx, to, q, true, exemptions{}); err != nil {
 		return 0, nil, err
 	}
 	return int(a.Status), a.Body, nil
@@ -55,13 +56,13 @@ func forwardDecoded[Answer any](ctx context.Context, r *Relay, to record.ServerI
 func (r *Relay) SetHandler(h http.Handler) { r.admin.Store(&h) }
 
 // serveForwarded runs a request through the admin handler.
-func (r *Relay) serveForwarded(ctx context.Context, q *wire.Ask) *wire.Answer {
+func (r *Relay) serveForwarded(ctx context.Context, from record.ServerID, q *wire.Ask) *wire.Answer {
 	admin := r.admin.Load()
 	if admin == nil {
 		return refuse(http.StatusServiceUnavailable, *r.errNotReady())
 	}
 	w := &answerWriter{header: http.Header{}, status: http.StatusOK}
-	req, err := http.NewRequestWithContext(ctx, q.Method, "http://blockrepl"+q.Path, bytes.NewReader(q.Body))
+	req, err := http.NewRequestWithContext(context.WithValue(ctx, forwarderKey{}, from), q.Method, "http://blockrepl"+q.Path, bytes.NewReader(q.Body))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 	} else {

@@ -61,7 +61,7 @@ func (a caller) answer(m wire.Answer) {
 // askLong is ask without a time limit. Canceling ctx cancels the request on the peer.
 func (r *Relay) askLong(ctx context.Context, to record.ServerID, q *wire.Ask) (*wire.Answer, error) {
 	name := fmt.Sprintf("%v-%x-%x", r.cfg.Self, r.cfg.Wall().UnixNano(), r.long.started.Add(1))
-	a, err := r.ask(ctx, to, &wire.Ask{Method: q.Method, Path: withParameter(q.Path, longKey+name), Body: q.Body}, access{})
+	a, err := r.ask(ctx, to, &wire.Ask{Method: q.Method, Path: withParameter(q.Path, longKey+name), Body: q.Body}, exemptions{})
 	begun := false
 	lastReply := r.cfg.Clock()
 	for ctx.Err() == nil {
@@ -80,7 +80,7 @@ func (r *Relay) askLong(ctx context.Context, to record.ServerID, q *wire.Ask) (*
 		default:
 			clock.Sleep(ctx, pollRetry)
 		}
-		a, err = r.ask(ctx, to, &wire.Ask{Method: http.MethodGet, Path: longPath + name}, access{})
+		a, err = r.ask(ctx, to, &wire.Ask{Method: http.MethodGet, Path: longPath + name}, exemptions{})
 	}
 	r.cancelLong(to, name)
 	if begun || err == nil { // the call was sent, so its outcome is unknown, even if the last poll was not sent

@@ -13,6 +13,7 @@
 //	all.go      asking several servers
 //	encode.go   the bytes of a call
 //	previous.go the form of some calls for servers of 0.4.0
+//	identity.go for whom a request is sent
 //	errors.go   refusals and failures
 //	forward.go  an operator's requests
 //	relay.go    sending and receiving both kinds
@@ -81,7 +82,7 @@ func New(cfg Config) *Relay {
 }
 
 // carry sends a request to a peer. An error means that no answer arrived.
-func (r *Relay) carry(ctx context.Context, to record.ServerID, q *wire.Ask, long bool, allowed access) (a *wire.Answer, err error) {
+func (r *Relay) carry(ctx context.Context, to record.ServerID, q *wire.Ask, long bool, allowed exemptions) (a *wire.Answer, err error) {
 	switch {
 	case r.cfg.Carry != nil:
 		err = r.cfg.Carry(ctx, to, func(ctx context.Context, there *Relay) {
@@ -96,7 +97,7 @@ func (r *Relay) carry(ctx context.Context, to record.ServerID, q *wire.Ask, long
 }
 
 // ask sends one message and waits for its answer, for at most askTimeout.
-func (r *Relay) ask(ctx context.Context, to record.ServerID, q *wire.Ask, allowed access) (*wire.Answer, error) {
+func (r *Relay) ask(ctx context.Context, to record.ServerID, q *wire.Ask, allowed exemptions) (*wire.Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	probe := *q
@@ -117,6 +118,9 @@ func (r *Relay) ask(ctx context.Context, to record.ServerID, q *wire.Ask, allowe
 	if err != nil {
 		return nil, fmt.Errorf("encode a request to server %s: %w", to, err)
 	}
+	if q, err = addIdentity(ctx, l, q); err != nil {
+		return nil, err
+	}
 	id, reply := r.answers.Ask()
 	defer r.answers.Drop(id)
 	q.ID = id
@@ -134,7 +138,7 @@ func (r *Relay) ask(ctx context.Context, to record.ServerID, q *wire.Ask, allowe
 // admitAdvice accompanies an error of Config.Admit.
 const admitAdvice = "compare `blockrepl cert list --revoked` on the servers"
 
-func (r *Relay) admit(ctx context.Context, l *peer.Link, q *wire.Ask, allowed access) error {
+func (r *Relay) admit(ctx context.Context, l *peer.Link, q *wire.Ask, allowed exemptions) error {
 	if r.cfg.Admit == nil || allowed.skipsAdmit || q.Method == http.MethodGet {
 		return nil
 	}
@@ -177,6 +181,7 @@ func (r *Relay) Receive(l *peer.Link, m wire.Message) {
 // accept starts serving a peer's request, or rejects it.
 func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
 	back := caller{l, q.ID}
+	q, identify := takeIdentity(l, q)
 	q, wrap := unwrapFrom(l, q)
 	reject := func(status int, text, next string) {
 		back.answer(*refuse(status, client.CommandError{Text: text, Next: next, Code: client.CodeRefused}))
@@ -185,10 +190,10 @@ func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
 	in := newInbound(wire.Ask{Method: q.Method, Path: path, Body: q.Body})
 	h := r.handler(in.calls)
 	slots := r.forwarded
-	var allowed access
+	var allowed exemptions
 	if h != nil {
 		slots = h.slots
-		allowed = h.access
+		allowed = h.exemptions
 	}
 	if !l.Private() && !allowed.plain {
 		e := errNeedsTLS(r.cfg.Self)
@@ -212,7 +217,7 @@ func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
 		}
 		return err == nil
 	}
-	serve := func(ctx context.Context) *wire.Answer { return wrap(r.serve(ctx, l.Peer(), h, in)) }
+	serve := func(ctx context.Context) *wire.Answer { return wrap(r.serve(identify(ctx), l.Peer(), h, in)) }
 	if longName != "" {
 		e := &longCall{asks: make(chan caller, 1), gone: make(chan struct{}, 1)}
 		r.long.served.Store(longName, e)
@@ -241,7 +246,7 @@ func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
 // admin handler.
 func (r *Relay) serve(ctx context.Context, from record.ServerID, h *handler, in *inbound) *wire.Answer {
 	if h == nil {
-		return r.serveForwarded(ctx, &in.Ask)
+		return r.serveForwarded(ctx, from, &in.Ask)
 	}
 	return r.serveCall(ctx, from, h, in)
 }

@@ -86,7 +86,7 @@ func (rt Route[Request, Answer]) Call(ctx context.Context, r *Relay, to record.S
 	if err != nil {
 		return a, fmt.Errorf("encode a request to server %s: %w", to, err)
 	}
-	reply, err := r.carry(ctx, to, ask, rt.Long, rt.access())
+	reply, err := r.carry(ctx, to, ask, rt.Long, rt.exemptions())
 	if err != nil {
 		return a, err
 	}
@@ -110,7 +110,7 @@ func (rt Route[Request, Answer]) Serve(r *Relay, f func(context.Context, Request
 		c.Path = rt.Path
 		c.Request = q
 		serve := func() error {
-			a, err = f(context.WithValue(ctx, callKey{}, c), q)
+			a, err = f(context.WithValue(orServer(ctx, c.From), callKey{}, c), q)
 			return err
 		}
 		if around := r.intercept.Load(); around != nil && *around != nil {
@@ -134,14 +134,14 @@ func (rt Route[Request, Answer]) Serve(r *Relay, f func(context.Context, Request
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.handlers = slices.DeleteFunc(r.handlers, func(h *handler) bool { return h.path == rt.Path })
-	r.handlers = append(r.handlers, &handler{rt.Path, rt.access(), make(chan struct{}, routeInboundMax), local, remote})
+	r.handlers = append(r.handlers, &handler{rt.Path, rt.exemptions(), make(chan struct{}, routeInboundMax), local, remote})
 }
 
-// access holds a route's flags Plain and SkipsAdmit, which exempt it from TLS and from Config.Admit. It is zero for an
+// exemptions holds a route's flags Plain and SkipsAdmit, which exempt it from TLS and from Config.Admit. It is zero for an
 // operator's request.
-type access struct{ plain, skipsAdmit bool }
+type exemptions struct{ plain, skipsAdmit bool }
 
-func (rt *Route[Request, Answer]) access() access { return access{rt.Plain, rt.SkipsAdmit} }
+func (rt *Route[Request, Answer]) exemptions() exemptions { return exemptions{rt.Plain, rt.SkipsAdmit} }
 
 // None is the request or the answer of a route that needs none.
 type None struct{}
@@ -166,7 +166,7 @@ func CallOf(ctx context.Context) Call {
 // handler is a route that this server serves.
 type handler struct {
 	path string
-	access
+	exemptions
 	slots  chan struct{} // one token per call from a peer
 	local  any           // a func(context.Context, Call, Request) (Answer, error)
 	remote func(context.Context, Call, *inbound) ([]byte, error)

@@ -56,7 +56,7 @@ func (t *trial) serve(p *process) {
 	if err != nil {
 		panic(err) // the trial has made its keys
 	}
-	p.door, p.commands = d.API, d.Commands
+	p.door, p.commands = d.API, d.API
 	p.door.SetBalance(t.balances)
 	p.tunnels.Store(d.Door)
 	go p.use(func(ctx context.Context) {

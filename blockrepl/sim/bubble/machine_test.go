@@ -21,6 +21,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -243,7 +244,7 @@ func (p *process) use(f func(ctx context.Context)) bool {
 	}
 	p.users++
 	p.using.Unlock()
-	f(p.ctx)
+	f(servertest.AsRoot(p.ctx))
 	p.awake()
 	p.using.Lock()
 	defer p.using.Unlock()
@@ -254,7 +255,7 @@ func (p *process) use(f func(ctx context.Context)) bool {
 
 // post sends a command to the process, as a peer would.
 func (p *process) post(ctx context.Context, path string, request, report any) error {
-	answer, err := relay.Post[json.RawMessage](ctx, p.srv.Relay, p.m.id, path, request)
+	answer, err := relay.Post[json.RawMessage](servertest.AsRoot(ctx), p.srv.Relay, p.m.id, path, request)
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -20,13 +21,29 @@ import (
 // apis maps each running server to its API. Tests poll the status, and an API is expensive to build.
 var apis sync.Map
 
+// API is a server's API as its admin address serves it.
+type API struct{ *admin.API }
+
+// ServeHTTP serves a request. If the request's context has no identity, root has sent it.
+func (a API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if _, ok := access.From(r.Context()); !ok {
+		r = r.WithContext(AsRoot(r.Context()))
+	}
+	a.API.ServeHTTP(w, r)
+}
+
+// AsRoot returns ctx with the identity of root on a server's host.
+func AsRoot(ctx context.Context) context.Context {
+	return access.With(ctx, access.Identity{Kind: access.LocalUser, Name: "root", Role: access.Admin})
+}
+
 // APIOf returns the server's API, and installs it on first use.
-func APIOf(s *server.Server) *admin.API {
+func APIOf(s *server.Server) API {
 	api, ok := apis.Load(s)
 	if !ok {
 		api, _ = apis.LoadOrStore(s, admin.New(s, admin.Options{}))
 	}
-	return api.(*admin.API)
+	return API{api.(*admin.API)}
 }
 
 // Command sends a command for v to the admin API of its server.

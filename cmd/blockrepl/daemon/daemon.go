@@ -212,19 +212,20 @@ func (d *process) startServing(ctx context.Context, open *listeners) (err error)
 	if d.nbd, err = newNBDServer(d.cfg, d.exports, d.reloads, d.log); err != nil {
 		return err
 	}
-	d.api = admin.New(d.server, admin.Options{Logger: d.log, Pprof: d.cfg.Pprof, MaxConnections: d.cfg.Limits.Capacity().Connections,
-		Certificates: d.reloads.keys.certificates, LimitedDoors: d.limitedDoors})
+	options := admin.Options{Logger: d.log, Pprof: d.cfg.Pprof, MaxConnections: d.cfg.Limits.Capacity().Connections,
+		Certificates: d.reloads.keys.certificates, LimitedDoors: d.limitedDoors}
+	if d.reloads.limited {
+		options.Intercept = d.answerAsLimitedDoor
+	}
+	d.api = admin.New(d.server, options)
 	close(d.serving)
 	d.reloads.keys.attach(d.nbd, d.server.Trust())
 	(&renewals{keys: d.reloads.keys, server: d.server}).register(d.api)
 	d.exports.registerImport(d.api)
-	commands := d.reloads.handler(d.api)
-	if d.reloads.limited {
-		commands = d.limitedCommands(commands)
-	}
-	d.http = map[string]*http.Server{"admin": admin.NewServer(commands), "metrics": admin.NewMetricsServer(d.api)}
+	d.reloads.register(d.api)
+	d.http = map[string]*http.Server{"admin": newLocalServer(d.api), "metrics": admin.NewMetricsServer(d.api)}
 	if d.remote != nil {
-		d.http["remote"] = d.remote.server(d.cfg.Cluster, d.server.Trust(), commands, d.log)
+		d.http["remote"] = d.remote.server(d.cfg.Cluster, d.server.Trust(), d.api)
 	}
 	d.failed = make(chan error, 1)
 	d.reloads.server = d.server

@@ -2,7 +2,6 @@ package daemon
 
 import (
 	"log/slog"
-	"net/http"
 
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
@@ -14,10 +13,9 @@ import (
 // Embedded holds the daemon's NBD exports and HTTP handlers for a server that runs without Run, as in the simulator. It
 // neither listens nor dials, and keeps its invitations in memory.
 type Embedded struct {
-	Exports  nbd.Exports
-	Door     *door.Door // the caller must pass the server's incoming tunnels to this door (gateway)
-	API      *admin.API
-	Commands http.Handler // serves API and the daemon's own routes
+	Exports nbd.Exports
+	Door    *door.Door // the caller must pass the server's incoming tunnels to this door (gateway)
+	API     *admin.API // also serves the daemon's own routes
 }
 
 // Embed returns the daemon for a server that has started.
@@ -33,5 +31,6 @@ func Embed(server *server.Server, cfg *config.Config, log *slog.Logger) (*Embedd
 	(&renewals{keys: r.keys, server: server, offline: true}).register(r.api)
 	e := newExports(server, r.admission, r.cfg.Load, log)
 	e.registerImport(r.api)
-	return &Embedded{Exports: e, Door: e.door, API: r.api, Commands: r.handler(r.api)}, nil
+	r.register(r.api)
+	return &Embedded{Exports: e, Door: e.door, API: r.api}, nil
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -46,29 +47,27 @@ func (d *process) becomeLimited(o *server.Options) *limited.Cluster {
 		}})
 }
 
-// ownPaths lists the admin routes that a limited door serves, because they concern only the door itself.
-var ownPaths = []string{"/v1/status", "/v1/events", "/v1/events/log", "/v1/moves", "/v1/jobs", "/metrics", configPath, restartPath, client.ReconnectPath, requestPath, installPath}
-
-// limitedCommands wraps the admin handler of a limited door. It answers a request for the cluster's status with the
-// status of the door's volumes, passes the routes in ownPaths to next, and refuses all other requests with an
-// explanation.
-func (d *process) limitedCommands(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch q := r.URL.Query(); {
-		case r.URL.Path == "/v1/status" && q.Has("cluster"):
-			st, err := d.exports.outside.Status(r.Context(), d.api.Status(r.Context()), q.Get("detail"))
-			if err != nil {
-				w.Header().Set("Content-Type", "application/json")
-				w.WriteHeader(http.StatusBadGateway)
-				reply(w, client.CommandError{Text: err.Error(), Next: "ask the administrator of the cluster"})
-				return
-			}
-			reply(w, st)
-		case slices.Contains(ownPaths, r.URL.Path):
-			next.ServeHTTP(w, r)
-		default:
-			admin.Refuse(w, fmt.Sprintf("door %s opens the volumes %s, and gives no commands to the cluster, because a limited door (gateway) may not administer it", d.cfg.ID, d.limit()),
-				"`blockrepl status` shows these volumes; type other commands on a server")
+// answerAsLimitedDoor implements admin.Options.Intercept for a limited door (gateway). It answers a request for the
+// cluster's status with the status of the door's volumes, leaves the routes that concern only the door to their
+// handlers, and refuses all other requests with an explanation.
+func (d *process) answerAsLimitedDoor(w http.ResponseWriter, r *http.Request, request *admin.Request) (answered bool) {
+	switch q := r.URL.Query(); {
+	case request.Identity.Kind == access.Anonymous && request.Identity.Role == access.Viewer:
+		return false // the metrics address and its page show only what the door itself knows
+	case r.URL.Path == "/v1/status" && q.Has("cluster"):
+		st, err := d.exports.outside.Status(r.Context(), d.api.Status(r.Context()), q.Get("detail"))
+		if err != nil {
+			w.Header().Set("Content-Type", "application/json")
+			w.WriteHeader(http.StatusBadGateway)
+			reply(w, client.CommandError{Text: err.Error(), Next: "ask the administrator of the cluster"})
+			return true
 		}
-	})
+		reply(w, st)
+	case request.Route.AtDoor && request.Server == "":
+		return false
+	default:
+		admin.Refuse(w, fmt.Sprintf("door %s opens the volumes %s, and gives no commands to the cluster, because a limited door (gateway) may not administer it", d.cfg.ID, d.limit()),
+			"`blockrepl status` shows these volumes; type other commands on a server")
+	}
+	return true
 }

@@ -12,11 +12,14 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/loglimit"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/loopback"
 	"github.com/blockrepl/blockrepl/nbd"
@@ -64,6 +67,38 @@ func (u *localUsers) guard(ln listener) net.Listener {
 			refuseRequest(conn, e)
 		}
 	})
+}
+
+type localUserKey struct{} // context key for a func() access.Identity
+
+// newLocalServer returns the HTTP server for the admin address. Everybody whom that address admits is an admin, and is
+// named as a user of this host if the kernel can tell which.
+func newLocalServer(api http.Handler) *http.Server {
+	s := admin.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		identity := r.Context().Value(localUserKey{}).(func() access.Identity)
+		api.ServeHTTP(w, r.WithContext(access.With(r.Context(), identity())))
+	}))
+	s.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
+		// Look the user up with the first request, because this function delays all further connections.
+		return context.WithValue(ctx, localUserKey{}, sync.OnceValue(func() access.Identity { return localIdentity(conn) }))
+	}
+	return s
+}
+
+// localIdentity returns the identity behind a connection to the admin address.
+func localIdentity(conn net.Conn) access.Identity {
+	id := access.Identity{Kind: access.Anonymous, Role: access.Admin}
+	if at := conn.LocalAddr(); at.Network() == "unix" {
+		id.From = "unix:" + at.String()
+	} else {
+		id.From = conn.RemoteAddr().String()
+	}
+	if uid, name, err := loopback.User(conn); err == nil {
+		id.Kind = access.LocalUser
+		id.UID = uid
+		id.Name = name
+	}
+	return id
 }
 
 // checkKept returns an error if the user behind an NBD socket that the previous process left open may not connect. The

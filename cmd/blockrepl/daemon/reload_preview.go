@@ -10,6 +10,7 @@ import (
 
 	"github.com/BurntSushi/toml"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 )
 
@@ -22,24 +23,21 @@ const configPath = "/v1/config"
 // The TOML itself cannot show that, because it also lists the keys that have their default value.
 const fixedTimeoutNote = "# peer_timeout is set\n"
 
-// handler adds the configuration, invite and join endpoints to next. The configuration contains no secrets,
-// only the paths of key files.
-func (r *reloader) handler(next http.Handler) http.Handler {
-	mux := http.NewServeMux()
-	mux.Handle("/", next)
-	mux.HandleFunc("GET "+configPath, func(w http.ResponseWriter, _ *http.Request) {
+// register gives the routes for the configuration, for restarts and for invitations their handlers. The configuration
+// contains no secrets, only the paths of key files.
+func (r *reloader) register(api *admin.API) {
+	api.Handle("GET "+configPath, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/toml")
 		if err := encodeRunning(w, r.cfg.Load()); err != nil {
 			r.log.Warn("configuration not shown", "err", err)
 		}
 	})
-	mux.HandleFunc("GET "+restartPath, r.admission.serveRestart)
-	mux.HandleFunc("POST "+client.ReconnectPath, r.admission.serveReconnect)
-	mux.HandleFunc("POST /v1/invite", r.invite)
-	mux.HandleFunc("POST "+client.JoinPath, r.join)
-	mux.HandleFunc("POST "+client.PlanInvitePath, r.invite)
-	mux.HandleFunc("POST "+client.PlanJoinPath, r.join)
-	return mux
+	api.Handle("GET "+restartPath, r.admission.serveRestart)
+	api.Handle("POST "+client.ReconnectPath, r.admission.serveReconnect)
+	api.Handle("POST /v1/invite", r.invite)
+	api.Handle("POST "+client.JoinPath, r.join)
+	api.Handle("POST "+client.PlanInvitePath, r.invite)
+	api.Handle("POST "+client.PlanJoinPath, r.join)
 }
 
 // encodeRunning writes the running server's configuration as TOML, for decodeRunning.

@@ -7,22 +7,19 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"net/http"
-	"net/url"
-	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 )
 
 // Comes from: the peer address, after TLS negotiated the admin protocol and verified the certificate. Does:
-// authorizes each request by the certificate's role. Goes to: the admin handler.
+// gives each request the identity in its certificate. Goes to: the admin handler, which checks the rights.
 
 // remoteMax bounds remote admin connections. Excess ones are closed.
 const remoteMax = 64
@@ -85,8 +82,8 @@ func (d *remoteListener) Close() error {
 func (d *remoteListener) Addr() net.Addr { return new(net.TCPAddr) }
 
 // server returns the HTTP server for d's connections.
-func (d *remoteListener) server(cluster string, guard *trust.Guard, next http.Handler, log *slog.Logger) *http.Server {
-	s := admin.NewServer(permitted(cluster, guard, next, log))
+func (d *remoteListener) server(cluster string, guard *trust.Guard, next http.Handler) *http.Server {
+	s := admin.NewServer(certified(cluster, guard, next))
 	s.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
 		return context.WithValue(ctx, remoteKey{}, conn)
 	}
@@ -98,85 +95,42 @@ func (d *remoteListener) server(cluster string, guard *trust.Guard, next http.Ha
 	return s
 }
 
-// permitted rejects requests with a revoked certificate, and those that the certificate's role does not permit. It
-// closes the connection of a request whose certificate is revoked meanwhile.
-func permitted(cluster string, guard *trust.Guard, next http.Handler, log *slog.Logger) http.Handler {
+// certified gives each request the identity in its connection's certificate, and has it refused if the certificate is
+// revoked. It closes the connection of a request whose certificate is revoked meanwhile.
+func certified(cluster string, guard *trust.Guard, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		conn := r.Context().Value(remoteKey{}).(remoteConn)
+		id, denial := identityOf(cluster, conn.holder)
+		id.From = r.RemoteAddr
 		if e, refused := errors.AsType[*trust.RefusedError](guard.Admit(r.Context(), conn.cert)); refused {
-			log.Warn("command from another host refused", "addr", r.RemoteAddr, "command", r.URL.Path, "err", e)
 			w.Header().Set("Connection", "close")
-			admin.Refuse(w, e.Error(), e.Next())
-			return
-		}
-		if r.URL.Path != client.RevocationsPath { // an admin who revokes their own certificate must still get the answer
+			denial = &admin.Denial{Text: e.Error(), Next: e.Next(), Total: true}
+		} else if r.URL.Path != client.RevocationsPath { // an admin who revokes their own certificate must still get the answer
 			defer guard.Track(conn.cert, func(error) { conn.abort() })()
 		}
-		if r.URL.Path == client.JoinPath || r.URL.Path == client.PlanJoinPath { // authenticated by token instead
-			next.ServeHTTP(w, r)
-			return
-		}
-		holder := conn.holder // the zero Holder has no rights
-		if why, way := authorize(cluster, holder, r); why != "" {
-			log.Warn("command from another host refused", "addr", r.RemoteAddr, "role", holder.Role, "name", holder.Name, "command", r.URL.Path, "err", why)
-			admin.Refuse(w, why, way)
-			return
-		}
-		if r.Method != http.MethodGet {
-			log.Info("command from another host", "addr", r.RemoteAddr, "name", holder.Name, "command", r.URL.Path)
-		}
-		next.ServeHTTP(w, r)
+		next.ServeHTTP(w, r.WithContext(admin.WithDenial(access.With(r.Context(), id), denial)))
 	})
 }
 
 // abort closes the connection without sending the TLS close_notify alert, which could block.
 func (c remoteConn) abort() { _ = c.Conn.(*tls.Conn).NetConn().Close() }
 
-// authorize returns the reason for rejecting the request and advice, or empty strings if holder may make it.
-func authorize(cluster string, holder client.Holder, r *http.Request) (why, way string) {
-	const makeAdmin = "use an admin's certificate, which `blockrepl cert create --for-admin NAME` makes"
+// identityOf returns the identity of a certificate's holder. If the certificate is not meant for commands in this
+// cluster, identityOf also returns the words for refusing them.
+func identityOf(cluster string, holder client.Holder) (access.Identity, *admin.Denial) {
+	id := access.Identity{Kind: access.Certificate, Name: holder.Name}
 	switch {
 	case holder.Role != "" && holder.Cluster != cluster:
-		return fmt.Sprintf("this certificate is for cluster %s, and the server belongs to cluster %s", holder.Cluster, cluster), makeAdmin
+		text := fmt.Sprintf("this certificate is for cluster %s, and the server belongs to cluster %s", holder.Cluster, cluster)
+		return id, &admin.Denial{Text: text, Next: admin.AdminAdvice}
 	case holder.Role == client.HolderAdmin:
-		return "", ""
-	case holder.Role == client.HolderServer && (r.URL.Path == requestPath || r.URL.Path == installPath):
-		return "", ""
-	case holder.Role != client.HolderView:
-		return fmt.Sprintf("the certificate of a %s allows no commands", cmp.Or(holder.Role, "stranger")), makeAdmin
-	case r.Method != http.MethodGet:
-		return fmt.Sprintf("the certificate of %s is for viewing only", holder.Name), makeAdmin
-	case !viewable(r.URL):
-		return fmt.Sprintf("the certificate of %s shows the status of volumes, and no more", holder.Name), makeAdmin
+		id.Role = access.Admin
+		return id, nil
+	case holder.Role == client.HolderView:
+		id.Role = access.Viewer
+		return id, nil
+	case holder.Role == client.HolderServer:
+		id.Role = access.Renewer
 	}
-	return "", ""
-}
-
-// The paths that a viewer may read, below /v1/ and below /v1/volumes/NAME/.
-var (
-	views       = []string{"status", "report", "events", "events/log", "volumes", "exports", "moves", "config", "dependents", "archive", "archive/verify", "revocations"}
-	volumeViews = []string{"journal", "journal/info", "journal/verify", "bookmarks", "diff", "presence"}
-	// adminParameters are the query parameters that a viewer may not use, because they return the data that clients
-	// have written, or make the server open an archive or key file of the caller's choice.
-	adminParameters = []string{"data", "raw", "url", "key"}
-)
-
-// viewable reports whether a viewer may read u. Viewers see journal records but not their payloads.
-func viewable(u *url.URL) bool {
-	path, ok := strings.CutPrefix(u.Path, "/v1/")
-	if !ok {
-		return u.Path == "/metrics"
-	}
-	if slices.ContainsFunc(adminParameters, u.Query().Has) {
-		return false
-	}
-	if named, ok := strings.CutPrefix(path, "servers/"); ok {
-		_, path, _ = strings.Cut(named, "/")
-	}
-	if slices.Contains(views, path) {
-		return true
-	}
-	volume, ok := strings.CutPrefix(path, "volumes/")
-	_, what, _ := strings.Cut(volume, "/")
-	return ok && slices.Contains(volumeViews, what)
+	return id, &admin.Denial{Text: fmt.Sprintf("the certificate of a %s allows no commands", cmp.Or(holder.Role, "stranger")), Next: admin.AdminAdvice}
 }

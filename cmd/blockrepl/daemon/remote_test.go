@@ -1,23 +1,42 @@
 package daemon
 
 import (
+	"encoding/json"
+	"net"
+	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
 func TestCertificatePermissions(t *testing.T) {
-	admin, view := client.Holder{Cluster: "lab", Role: client.HolderAdmin, Name: "eve"}, client.Holder{Cluster: "lab", Role: client.HolderView, Name: "wall"}
+	servertest.InBubble(t, 1, nil, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0)
+		admitted := func(w http.ResponseWriter, _ *http.Request, _ *admin.Request) bool {
+			w.WriteHeader(http.StatusNoContent)
+			return true
+		}
+		checkCertificatePermissions(t, admin.New(c.Servers[0], admin.Options{Intercept: admitted}))
+	})
+}
+
+func checkCertificatePermissions(t *testing.T, api *admin.API) {
+	eve, view := client.Holder{Cluster: "lab", Role: client.HolderAdmin, Name: "eve"}, client.Holder{Cluster: "lab", Role: client.HolderView, Name: "wall"}
 	for _, tt := range []struct {
 		holder  client.Holder
 		request string
 		want    string // "": it may
 	}{
-		{admin, "POST /v1/volumes/vol0/forget", ""},
-		{admin, "GET /debug/pprof/profile", ""},
-		{admin, "GET /v1/volumes/vol0/journal?data=1", ""},
+		{eve, "POST /v1/volumes/vol0/forget", ""},
+		{eve, "GET /debug/pprof/profile", ""},
+		{eve, "GET /v1/volumes/vol0/journal?data=1", ""},
 		{view, "GET /v1/status?cluster=1", ""},
 		{view, "GET /v1/volumes/vol0/journal", ""},
 		{view, "POST /v1/volumes/vol0/forget", "for viewing only"},
@@ -43,13 +62,57 @@ func TestCertificatePermissions(t *testing.T) {
 		{client.Holder{Cluster: "lab", Role: client.HolderServer, Name: "b"}, "GET /v1/status", "of a server"},
 		{client.Holder{Cluster: "other", Role: client.HolderAdmin, Name: "eve"}, "GET /v1/status", "for cluster other"},
 		{client.Holder{}, "GET /v1/status", "of a stranger"},
+		{client.Holder{}, "POST " + client.JoinPath, ""},
+		{client.Holder{}, "GET /healthz", ""},
+		{client.Holder{}, "POST /v1/servers/b/join", "of a stranger"},
+		{client.Holder{Cluster: "lab", Role: client.HolderServer, Name: "b"}, "POST " + installPath, ""},
+		{client.Holder{Cluster: "lab", Role: client.HolderServer, Name: "b"}, "POST /v1/servers/c/certificate/install", "of a server"},
+		{client.Holder{Cluster: "lab", Role: client.HolderServer, Name: "b"}, "POST /v1/certificates/c/install", "of a server"},
+		{view, "GET /v1/servers/b/servers/c/status", "and no more"},
+		{view, "GET /", "and no more"},
 		{client.Holder{Cluster: "lab", Role: "door", Name: "e"}, "GET /v1/status", "of a door"},
 		{client.Holder{Cluster: "lab", Role: "door", Name: "e"}, "POST " + installPath, "of a door"},
 	} {
 		method, path, _ := strings.Cut(tt.request, " ")
-		why, way := authorize("lab", tt.holder, httptest.NewRequest(method, path, nil))
+		id, denial := identityOf("lab", tt.holder)
+		ctx := admin.WithDenial(access.With(t.Context(), id), denial)
+		answer := httptest.NewRecorder()
+		api.ServeHTTP(answer, httptest.NewRequestWithContext(ctx, method, path, nil))
+		var refusal client.CommandError
+		if answer.Code != http.StatusNoContent {
+			if err := json.Unmarshal(answer.Body.Bytes(), &refusal); err != nil || answer.Code != http.StatusForbidden {
+				t.Fatalf("%v, %s: status %d, %v", tt.holder, tt.request, answer.Code, err)
+			}
+		}
+		why, way := refusal.Text, refusal.Next
 		if (tt.want == "") != (why == "") || !strings.Contains(why, tt.want) || (why != "") != (way != "") {
 			t.Errorf("%v, %s: %q, %q, want %q", tt.holder, tt.request, why, way, tt.want)
+		}
+	}
+}
+
+func TestAdminAddressNamesTheLocalUser(t *testing.T) {
+	for network, addr := range map[string]string{"unix": filepath.Join(t.TempDir(), "admin"), "tcp": "127.0.0.1:0"} {
+		ln, err := net.Listen(network, addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s := newLocalServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			id, _ := access.From(r.Context())
+			reply(w, id)
+		}))
+		go s.Serve(ln)
+		defer s.Close()
+		at := client.Addr(strings.TrimPrefix(network+":", "tcp:") + ln.Addr().String())
+		body, err := client.New(at).Get(t.Context(), "/v1/status")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer body.Close()
+		var id access.Identity
+		err = json.NewDecoder(body).Decode(&id)
+		if err != nil || id.Kind != access.LocalUser || id.UID != os.Getuid() || id.Name == "" || id.Role != access.Admin || id.From == "" {
+			t.Errorf("%s: got %+v, %v; want this user as an admin", at, id, err)
 		}
 	}
 }

@@ -103,8 +103,9 @@ func (s *tasks) start(t *task, now *sample, typed string) (started bool, refusal
 }
 
 // runTask runs a confirmed command and stores its result in t. It returns at the latest after the action's timeout.
-func (p *pages) runTask(t *task) {
-	ctx, cancel := context.WithTimeout(context.Background(), cmp.Or(t.Form.Action.timeout, commandWait))
+// The command has the rights of the identity in ctx.
+func (p *pages) runTask(ctx context.Context, t *task) {
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(t.Form.Action.timeout, commandWait))
 	defer cancel()
 	s := &p.tasks
 	report, err := t.Plan.run(ctx, func(w client.WorkStatus) {
@@ -164,7 +165,7 @@ func (p *pages) confirm(r *http.Request, now *sample) (string, *frame) {
 		return "", p.showTask(r, now, refusal)
 	}
 	if started {
-		go p.runTask(t)
+		go p.runTask(context.WithoutCancel(r.Context()), t)
 	}
 	select {
 	case <-t.done:

@@ -1,0 +1,239 @@
+package admin
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"reflect"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: every request: from an address of this server, from a peer that forwards it, or from the page. Does:
+// finds its route, has rights.go check it, and notes its outcome. Goes to: the route's handler, and then finish.
+
+// Request is a request with its route, its sender and, once it is answered, its outcome.
+type Request struct {
+	// Route is the request's row. For /v1/servers/{server}/PATH it is the row of /v1/PATH.
+	Route    *Route
+	Identity access.Identity
+	// Body points to the decoded body, of the type Route.Request. It is nil without a body that can be decoded.
+	Body any
+	Needs
+	DryRun      bool
+	Server      string          // the server that the path names, or ""
+	ForwardedBy record.ServerID // zero if the request came straight from a client or from the page
+	Outcome     Outcome
+
+	undecoded error // why Body is nil although the route has one
+}
+
+// Outcome says how a request has ended.
+type Outcome struct {
+	Status int
+	// Failure is nil if the request has succeeded. It may be set although Status is 200, as after a streamed answer.
+	Failure *client.CommandError
+	// Denied is set if the access check has refused the request. It is the true reason, which the client may not learn.
+	Denied error
+	// AnsweredBy is the server to which the request was forwarded, if that server has answered. The request has then
+	// passed that server's gate too.
+	AnsweredBy string
+}
+
+type requestKey struct{}
+
+// requestOf returns the request that a handler is serving.
+func requestOf(r *http.Request) *Request { return r.Context().Value(requestKey{}).(*Request) }
+
+// unknownRoute stands in for the row of a request that matches none. Only an admin learns that there is no such route,
+// or may have the request passed to a newer server that knows it.
+var unknownRoute = Route{Action: access.ManageServers, lookup: noLookup}
+
+// ServeHTTP implements http.Handler. The request's context must carry an access.Identity, or the sender counts as a
+// stranger.
+func (d *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	q := &Request{ForwardedBy: relay.ForwardedBy(r.Context())}
+	q.Identity, _ = access.From(r.Context())
+	q.Identity.At = cmp.Or(q.Identity.At, d.server.ID().String())
+	r = r.WithContext(context.WithValue(access.With(r.Context(), q.Identity), requestKey{}, q))
+	route := d.match(r)
+	d.describe(q, route, r)
+	out := &outcomeWriter{ResponseWriter: w}
+	defer func() {
+		out.note(&q.Outcome)
+		d.finish(r, q)
+	}()
+	if q.Outcome.Denied = d.authorize(r.Context(), q); q.Outcome.Denied != nil {
+		d.deny(out, r, q)
+		return
+	}
+	if isDirectCertificate(q) && r.Method != http.MethodGet && q.Route.Action != access.Enter {
+		d.opt.Logger.Info("command from another host", "addr", q.Identity.From, "name", q.Identity.Name, "command", r.URL.Path)
+	}
+	if d.opt.Intercept != nil && d.opt.Intercept(out, r, q) {
+		return
+	}
+	d.dispatch(out, r, route)
+}
+
+// finish is called once for each request, when its outcome is known.
+func (d *API) finish(r *http.Request, q *Request) {
+	if q.Outcome.Denied != nil && isDirectCertificate(q) {
+		d.opt.Logger.Warn("command from another host refused", "addr", q.Identity.From, "role", q.Identity.Role, "name", q.Identity.Name,
+			"command", r.URL.Path, "err", q.Outcome.Denied)
+	}
+	if d.opt.Finished != nil {
+		d.opt.Finished(q)
+	}
+}
+
+// isDirectCertificate reports whether the holder of a certificate has sent the request to this server itself.
+func isDirectCertificate(q *Request) bool {
+	return q.Identity.Kind == access.Certificate && q.ForwardedBy.IsZero()
+}
+
+// match returns the route of r, or &unknownRoute, and sets the path values of r.
+func (d *API) match(r *http.Request) *Route {
+	m := &matched{route: &unknownRoute}
+	d.router.ServeHTTP(m, r)
+	return m.route
+}
+
+// newRouter returns the router for match. Its handlers only say which route a request has.
+func newRouter(routes []Route) *http.ServeMux {
+	router := http.NewServeMux()
+	for i := range routes {
+		router.HandleFunc(routes[i].Pattern, func(w http.ResponseWriter, _ *http.Request) { w.(*matched).route = &routes[i] })
+	}
+	return router
+}
+
+// matched receives a route from the router. It discards what the router answers to a request without one.
+type matched struct{ route *Route }
+
+func (*matched) Header() http.Header         { return http.Header{} }
+func (*matched) WriteHeader(int)             {}
+func (*matched) Write(p []byte) (int, error) { return len(p), nil }
+
+// describe fills in what r asks for. It leaves the body of r for the handler to read again.
+func (d *API) describe(q *Request, route *Route, r *http.Request) {
+	q.Route = route
+	name := r.PathValue("name")
+	if route.Pattern == passOnPattern || route.Pattern == cloneAtPattern {
+		q.Server = r.PathValue("server")
+	}
+	if route.Pattern == passOnPattern { // check the request here too, because a server of 0.4.0 would not
+		inner := &http.Request{Method: r.Method, URL: passedURL(r)}
+		q.Route = d.match(inner)
+		name = inner.PathValue("name")
+	}
+	if q.Route.Request != nil && r.Body != nil {
+		text, err := io.ReadAll(io.LimitReader(r.Body, bodyMax))
+		r.Body = rereadBody{io.MultiReader(bytes.NewReader(text), r.Body), r.Body}
+		body := reflect.New(q.Route.Request).Interface()
+		if q.undecoded = cmp.Or(err, readBody(bytes.NewReader(text), body)); q.undecoded == nil {
+			q.Body = body
+			q.DryRun = isDryRun(body)
+		}
+	}
+	q.Needs = q.Route.needsOf(name, r.URL.Query(), q.Body)
+}
+
+// rereadBody is a request's body whose beginning has been read once.
+type rereadBody struct {
+	io.Reader
+	io.Closer
+}
+
+// dispatch runs the handler of an admitted request.
+func (d *API) dispatch(w http.ResponseWriter, r *http.Request, route *Route) {
+	serve := route.serve
+	if h, ok := d.programHandlers.Load(route.Pattern); ok {
+		serve = h.(http.HandlerFunc)
+	}
+	switch {
+	case route == &unknownRoute:
+		d.router.ServeHTTP(w, r) // answers "not found" or "method not allowed", or redirects to the clean path
+		return
+	case serve == nil, route.Direct && !requestOf(r).ForwardedBy.IsZero():
+		http.NotFound(w, r)
+		return
+	}
+	err := checkUUID(r)
+	if err == nil {
+		r, err = d.identify(r, route)
+	}
+	if err != nil {
+		refuse(w, err)
+		return
+	}
+	serve(w, r)
+}
+
+// Handle gives a row of programRoutes its handler. Until then the route answers "not found".
+func (d *API) Handle(pattern string, h http.HandlerFunc) {
+	for i := range d.routes {
+		if d.routes[i].Pattern == pattern && d.routes[i].serve == nil {
+			d.programHandlers.Store(pattern, h)
+			return
+		}
+	}
+	panic(fmt.Sprintf("blockrepl: bug: the table of routes has no row %q for the program to serve", pattern))
+}
+
+// failureMax bounds the bytes of a failure that an outcomeWriter keeps.
+const failureMax = 64 << 10
+
+// outcomeWriter passes an answer on, and keeps its status and the body of a failure.
+type outcomeWriter struct {
+	http.ResponseWriter
+	status  int
+	failure []byte
+}
+
+func (w *outcomeWriter) WriteHeader(status int) {
+	w.status = cmp.Or(w.status, status)
+	w.ResponseWriter.WriteHeader(status)
+}
+
+func (w *outcomeWriter) Write(p []byte) (int, error) {
+	w.status = cmp.Or(w.status, http.StatusOK)
+	if w.status >= http.StatusBadRequest {
+		w.failure = append(w.failure, p[:min(len(p), failureMax-len(w.failure))]...)
+	}
+	return w.ResponseWriter.Write(p)
+}
+
+// Unwrap lets an http.ResponseController flush the answer.
+func (w *outcomeWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+// note adds to o what the answer has shown.
+func (w *outcomeWriter) note(o *Outcome) {
+	o.Status = cmp.Or(w.status, http.StatusOK)
+	o.AnsweredBy = w.Header().Get(client.ServerHeader)
+	if o.Status < http.StatusBadRequest {
+		return
+	}
+	o.Failure = new(client.CommandError)
+	if err := json.Unmarshal(w.failure, o.Failure); err != nil || o.Failure.Text == "" {
+		o.Failure = &client.CommandError{Text: http.StatusText(o.Status), Code: client.CodeRefused}
+	}
+}
+
+func readBody(body io.Reader, into any) error {
+	dec := json.NewDecoder(body)
+	dec.DisallowUnknownFields()
+	if err := dec.Decode(into); err != nil && !errors.Is(err, io.EOF) {
+		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	return nil
+}

@@ -1,0 +1,123 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"net/url"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+)
+
+// archiveRoutes returns the routes about backups, restores and standbys.
+func (d *API) archiveRoutes() []Route {
+	address := Parameter{"url", Text, "The address of another archive than the server's own."}
+	key := Parameter{"key", Text, "The path of that archive's key file, on the server's host."}
+	return []Route{{
+		Pattern: "GET /v1/archive", Action: access.See,
+		Summary: "List the volumes in the archive, and the periods that can be restored.",
+		Query:   []Parameter{{"volume", Text, "Only the volumes with this name or uuid."}, address, key},
+		Handler: inArchive(d, listArchive),
+		needs:   inQuery(func(q url.Values, n *Needs) { n.right(access.NamePath, q.Has("url"), q.Has("key")) }),
+	}, {
+		Pattern: "GET /v1/archive/verify", Action: access.See,
+		Summary: "Check that a volume's backups are complete.",
+		Query:   []Parameter{{"volume", Text, "The volume's name or uuid. Required."}, {"data", Flag, "Also download and check all data."}, address, key},
+		Handler: inArchive(d, d.verifyArchive),
+		needs: inQuery(func(q url.Values, n *Needs) {
+			n.volume(Archived, q.Get("volume"))
+			n.right(access.Read, q.Has("data"))
+			n.right(access.NamePath, q.Has("url"), q.Has("key"))
+		}),
+	}, {
+		Pattern: "GET /v1/volumes/{name}/current-backup", Action: access.Watch, forwardable: true, lookup: confirmedLookup,
+		Summary: "Show the volume's newest record, and how far its backup has come.",
+		Handler: query[client.CurrentBackup](d, d.serveCurrentBackup),
+	}, {
+		Pattern: "POST " + client.ResolveBackupPath, Action: access.Restore,
+		Summary: "Find out which archived volume a name and a time mean.",
+		Handler: here(d, "resolve a backup", d.resolveBackup),
+		needs: inBody(func(q *client.ResolveBackupRequest, n *Needs) {
+			n.volume(Archived, q.Name)
+			for _, uuid := range q.Among {
+				n.uuid(Archived, uuid)
+			}
+			n.place(q.ArchivePlace)
+		}),
+	}, {
+		Pattern: "POST /v1/volumes/{name}/plan-restore", Action: access.Restore, pathNames: NewName, lookup: noLookup,
+		Summary: "Plan the restore of a backup into a volume that does not exist yet.",
+		Handler: cluster(d, func(ctx context.Context, t target, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
+			return d.populate.PlanRestore(ctx, t.name, &q)
+		}, nil),
+		needs: inBody(restoreNeeds),
+	}, {
+		Pattern: "POST /v1/volumes/{name}/from-archive", Action: access.Restore, Changes: true, lookup: confirmedLookup,
+		Summary: "Restore a backup into an unused volume.",
+		Handler: command(d, unlessStandby(d.populate.FromArchive)),
+		needs:   inBody(restoreNeeds),
+	}, {
+		Pattern: "GET /v1/volumes/{name}/restored", Action: access.Watch,
+		Summary: "Show what a restore into the volume would overwrite.",
+		Handler: query[client.Restored](d, serveRestored),
+	}, {
+		Pattern: "POST " + client.RestoreJobsPath, Action: access.Restore, Changes: true,
+		Summary: "Start a job that restores one volume or many.",
+		Handler: raw[client.RestoreJobRequest, client.RestoreJob](d.startRestoreJob),
+		needs: inBody(func(q *client.RestoreJobRequest, n *Needs) {
+			if q.SourceUUID != "" { // otherwise the job chooses among all volumes of the archive
+				n.volume(NewName, q.Volume)
+				n.uuid(Archived, q.SourceUUID)
+			}
+			n.place(q.ArchivePlace)
+			n.options(q.Options)
+			n.right(access.Override, q.AcceptLoss, q.IgnoreSpace, q.NoMajority)
+		}),
+	}, {
+		Pattern: "GET " + client.RestoreJobsPath + "/{id}", Action: access.Watch,
+		Summary: "Show the progress of a restore job.",
+		Handler: get(func(r *http.Request) (client.RestoreJob, error) {
+			return d.restores.Job(r.Context(), r.PathValue("id"))
+		}),
+	}, {
+		Pattern: "POST " + client.CancelRestoreJobsPath, Action: access.Restore, Changes: true,
+		Summary: "Cancel restore jobs.",
+		Handler: here(d, "backup restore --cancel", d.restores.Cancel),
+		needs:   inBody(func(q *client.CancelRestoreJobsRequest, n *Needs) { n.right(access.Override, q.NoMajority) }),
+	}, {
+		Pattern: "POST /v1/volumes/{name}/drill", Action: access.ManageArchive, Changes: true, forwardable: true, lookup: confirmedLookup,
+		Summary: "Restore the volume's backup into a temporary volume, and check it.",
+		Handler: command(d, d.populate.Drill),
+	}, {
+		Pattern: "POST " + client.RemoveBackupPath, Action: access.ManageArchive, Changes: true,
+		Summary: "Delete the backups of a volume that no longer exists.",
+		Handler: raw[client.RemoveBackupRequest, client.RemoveBackupReport](d.serveRemoveBackup),
+		needs:   inBody(func(q *client.RemoveBackupRequest, n *Needs) { n.volume(Archived, q.Volume) }),
+	}, {
+		Pattern: "POST " + client.FollowPath, Action: access.ManageArchive, Changes: true,
+		Summary: "Keep standbys of the volumes in an archive, or stop that.",
+		Handler: here(d, "backup follow", d.standby.Follow),
+	}, {
+		Pattern: "POST " + client.ActivatePath, Action: access.Restore, Changes: true,
+		Summary: "Make standbys writable.",
+		Handler: here(d, "backup activate", d.standby.Activate),
+		needs: inBody(func(q *client.ActivateRequest, n *Needs) {
+			for _, name := range q.Volumes {
+				n.volume(Living, name)
+			}
+			n.right(access.ManageArchive, q.All)
+			n.right(access.Override, q.IgnoreArchive, q.AcceptLoss)
+		}),
+	}}
+}
+
+func restoreNeeds(q *client.FromArchiveRequest, n *Needs) {
+	n.volume(Archived, cmp.Or(q.Volume, n.Volumes[0].Name))
+	if q.As != nil {
+		n.volume(NewName, q.As.Name)
+		n.options(q.As.Options)
+	}
+	n.place(q.ArchivePlace)
+	n.right(access.Override, q.AcceptLoss)
+}

@@ -1,0 +1,61 @@
+package admin
+
+import (
+	"net/url"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+)
+
+func TestEveryRouteIsDescribed(t *testing.T) {
+	routes := Routes()
+	newRouter(routes) // panics if two patterns conflict
+	for _, rt := range routes {
+		switch {
+		case !slices.Contains(access.Actions(), rt.Action):
+			t.Errorf("%s has the unknown action %q", rt.Pattern, rt.Action)
+		case !strings.HasSuffix(rt.Summary, "."):
+			t.Errorf("%s has no sentence as its summary", rt.Pattern)
+		case rt.needs.body != nil && rt.needs.body != rt.Request:
+			t.Errorf("%s reads a %v, but looks for its needs in a %v", rt.Pattern, rt.Request, rt.needs.body)
+		case rt.Changes && (rt.Method() == "GET" || rt.Action == access.See || rt.Action == access.Watch || rt.Monitoring):
+			t.Errorf("%s changes something, but is open to readers", rt.Pattern)
+		case !rt.Internal && rt.Answer == nil && rt.AnswerMedia == "":
+			t.Errorf("%s is meant for programs, but does not say what it answers", rt.Pattern)
+		}
+	}
+}
+
+// A field that is added to an operator's request must not get past the access check unnoticed.
+func TestOverridesAndPathsNeedAnAdmin(t *testing.T) {
+	adminFields := []string{"Force", "NoMajority", "Disconnect", "Image", "URL", "Key", "Path"}
+	operator := access.Identity{Role: access.Operator}
+	checked := 0
+	for _, rt := range Routes() {
+		if rt.Request == nil || !operator.Has(rt.Action) {
+			continue
+		}
+		for _, f := range reflect.VisibleFields(rt.Request) {
+			if !slices.Contains(adminFields, f.Name) && !strings.HasPrefix(f.Name, "Ignore") && !strings.HasPrefix(f.Name, "Accept") {
+				continue
+			}
+			body := reflect.New(rt.Request)
+			if field := body.Elem().FieldByIndex(f.Index); field.Kind() == reflect.Bool {
+				field.SetBool(true)
+			} else {
+				field.SetString("x")
+			}
+			checked++
+			needs := rt.needsOf("v", url.Values{}, body.Interface())
+			if !slices.ContainsFunc(needs.Rights, func(a access.Action) bool { return !operator.Has(a) }) {
+				t.Errorf("%s lets an operator set %s", rt.Pattern, f.Name)
+			}
+		}
+	}
+	if checked < 30 {
+		t.Errorf("checked %d fields, want all", checked)
+	}
+}
