@@ -24,7 +24,9 @@ type Neighbours struct {
 	equals         int    // the other copiers of the same rank
 	ranksBelow     int    // how many lower ranks have a copier at work
 
-	pauseUntil time.Duration // when the pause of the copier that asks ends
+	pauseUntil  time.Duration // when the pause of the copier that asks ends
+	demand      float64       // the clients' requests per second in that copier's pauses
+	knowsDemand bool          // the copier has paused, so demand is valid
 }
 
 // load is the recent activity of one volume's clients, or of one copier.
@@ -35,6 +37,7 @@ type load struct {
 	busyUntil  time.Duration
 	pauseUntil time.Duration // shared by all stages of a copier, so that they pause together and clients get the server alone
 	listed     bool          // Invariant: set exactly if this load is in crowd.busy
+	demand     demand        // used only for a copier
 }
 
 // crowd is the recent activity of all clients and copiers of a server. It is the server's only measure of how busy it
@@ -47,6 +50,8 @@ type crowd struct {
 	batches tally // journal batches of clients' writes, from quiet and busy volumes
 	reads   tally
 	readsAt time.Duration // the last call of read
+
+	requests int64 // all batches and reads so far
 }
 
 // tally counts events in the current period and the one before.
@@ -80,6 +85,7 @@ func (t tally) perSecond(now time.Duration) uint32 {
 // read adds the n client reads that have happened since its last call. If that call was more than a period ago, it
 // assumes that the reads were evenly spread, and adds only one period's share.
 func (c *crowd) read(now time.Duration, n int64) {
+	c.requests += n
 	if since := now - c.readsAt; since > period {
 		n = int64(float64(n) * float64(period) / float64(since))
 	}
@@ -93,6 +99,7 @@ func (c *crowd) read(now time.Duration, n int64) {
 func (c *crowd) logged(now time.Duration, l *load, inFlight int64) (busy bool) {
 	c.batches = c.batches.at(now)
 	c.batches.now++
+	c.requests++
 	return c.recordWrite(now, l, inFlight)
 }
 
@@ -167,5 +174,6 @@ func (c *crowd) beside(now time.Duration, l *load) (n Neighbours) {
 	}
 	n.ranksBelow = bits.OnesCount8(below)
 	n.pauseUntil = l.pauseUntil
+	n.demand, n.knowsDemand = l.demand.perSecond()
 	return n
 }

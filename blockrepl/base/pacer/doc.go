@@ -36,6 +36,6 @@
 // Copiers of one rank share that time. Together they never get less than a sixteenth of it. No copier waits for
 // another's progress, so a hung disk or peer stops only the copier that uses it.
 //
-// crowd.go, time_slices.go and duty.go decide, and are pure. server.go, gate.go and catchup.go add the clock, the locks and
-// the waiting. The package starts no goroutine.
+// crowd.go, time_slices.go, duty.go and demand.go decide, and are pure. server.go, gate.go and catchup.go add the clock,
+// the locks and the waiting. The package starts no goroutine.
 package pacer

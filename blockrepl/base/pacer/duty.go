@@ -120,13 +120,8 @@ func (d *duty) learn(filled int64, took, goal time.Duration) {
 }
 
 // pauseRatio returns how long a copier must pause per unit of working time, if each of its steps lasts for took.
-//
-// A client's request waits in the same queues as a step, so it waits no longer than a step takes. Clients that make one
-// request per two steps thus lose at most half of their time, and need no pause. A client that loses more makes more
-// requests per step, and still more during each pause. The pauses therefore grow until the client reaches half of its
-// undisturbed rate, on any hardware.
 func pauseRatio(took time.Duration, n Neighbours) float64 {
-	use := min(1, max(0, n.requests()*took.Seconds()-lightPerStep)/(steadyPerStep-lightPerStep))
+	use := clientsNeed(took, n)
 	equals := float64(1 + n.equals)
 	if n.outranked {
 		return outrankedParts*equals*(1+use) - 1
@@ -137,4 +132,28 @@ func pauseRatio(took time.Duration, n Neighbours) float64 {
 	}
 	rivals += float64(n.ranksBelow) / outrankedParts
 	return min(use*(2*rivals+1), 2*outrankedParts*equals-1)
+}
+
+// clientsNeed returns how much the clients need a copier's pauses, from 0 (not at all) to 1 (half of the time).
+//
+// A client's request waits in the same queues as a step, so it waits no longer than a step takes. Clients that make one
+// request per two steps thus lose at most half of their time, and need no pause. A client that loses more makes more
+// requests per step, and still more during each pause. The pauses therefore grow until the client reaches half of its
+// undisturbed rate, on any hardware.
+//
+// That is the worst case. On slow servers a light client also makes several requests per step, although it gets all that
+// it demands. Once the copier has paused, it therefore counts only the requests that the clients lose. It still pauses
+// a little, because that lets them catch up, and shows when they begin to demand more.
+func clientsNeed(took time.Duration, n Neighbours) float64 {
+	need := func(perSecond float64) float64 {
+		return min(1, max(0, perSecond*took.Seconds()-lightPerStep)/(steadyPerStep-lightPerStep))
+	}
+	worst := need(n.requests())
+	if !n.knowsDemand || n.Busy > 0 { // the pauses do not show the demand if another busy load fills them
+		return worst
+	}
+	seen := float64(n.batches + n.reads)
+	lost := max(0, n.demand-seen)
+	reported := n.requests() - seen // only a peer sees these writes, so their demand is unknown
+	return min(worst, max(need(lost+reported), n.requests()*took.Seconds()/busyPerStep))
 }

@@ -88,9 +88,9 @@ func (g *Gate) tryLocked(cost int64) (p Pass, wait time.Duration) {
 	now, n := g.v.neighbours(g.load)
 	if g.duty != nil {
 		if again := g.duty.admit(now, cost, n); again != 0 {
-			return Pass{}, again - now
+			return Pass{}, g.v.markWait(g.load, now, again) - now
 		}
-		g.v.markBusy(g.load, 0)
+		g.v.markStep(g.load, 1, 0)
 		return Pass{g, g.duty.start(now, cost, n)}, 0
 	}
 	between := t.spent == 0
@@ -122,7 +122,7 @@ func (p Pass) Leave() {
 		g.timeSlices.done(now, p.ticket, n)
 	} else {
 		g.duty.done(now, p.ticket, n)
-		g.v.markBusy(g.load, g.duty.owed)
+		g.v.markStep(g.load, -1, g.duty.owed)
 	}
 	if g.timeSlices.spent == 0 {
 		g.wakeLocked()

@@ -36,8 +36,11 @@ const (
 	stalledAfter = time.Second
 
 	// A copier's pauses depend on how many requests the clients make during one of its steps. Up to lightPerStep
-	// requests, the copier does not pause. From steadyPerStep on, it pauses for half of the time; see pauseRatio.
+	// requests, the copier does not pause. From steadyPerStep on, it pauses for half of the time; see clientsNeed.
 	lightPerStep, steadyPerStep = 0.5, 2.5
+	// busyPerStep is the number of requests per step at which a copier pauses for half of the time, even if the clients
+	// get all that they demand; see clientsNeed.
+	busyPerStep = 20
 	// lightGoal is how long a copier's step should take at most when clients make few requests.
 	lightGoal = 10 * time.Millisecond
 	// outrankedParts slows the copiers of a rank while a higher rank is at work: they get 1/outrankedParts of the time
@@ -47,6 +50,10 @@ const (
 	// pipeline, so several steps must fit between two pauses. owedMax is its longest pause.
 	pauseMin = 12 * timeSliceGoal
 	owedMax  = time.Second
+	// pauseTail is the end of a pause, in which the clients' demand is measured.
+	pauseTail = pauseMin / 2
+	// tailsRemembered is the length of the latest tails over which that demand is averaged.
+	tailsRemembered = 8 * pauseTail
 	// wideWindows is how many windows of work a copier may have in flight when no quiet volume writes and no client
 	// reads. Busy volumes have several windows in flight too.
 	wideWindows = 4

@@ -108,6 +108,22 @@ func (v *Volume) markBusy(l *load, pause time.Duration) {
 	})
 }
 
+// markStep is markBusy for a copier that begins a step (change is 1) or ends one (change is -1).
+func (v *Volume) markStep(l *load, change int, pause time.Duration) {
+	v.note(l, func(now time.Duration) bool {
+		l.demand.step(now, v.s.crowd.requests, change)
+		v.s.crowd.markBusy(now, l, pause)
+		return true
+	})
+}
+
+// markWait records that the copier with the load l must wait until the given time, and returns when it should ask again.
+func (v *Volume) markWait(l *load, now, until time.Duration) (again time.Duration) {
+	v.s.mu.Lock()
+	defer v.s.mu.Unlock()
+	return l.demand.wait(now, v.s.crowd.requests, until)
+}
+
 // note runs update, which records activity of l, under the server's lock. If l is then busy while quiet volumes are
 // writing, note reports those volumes to this volume's other servers, because any of them may be the source of the
 // work.
