@@ -147,9 +147,10 @@ cycles/second=1000
 }
 
 func TestRecoveryTableJudgesAndInventsNothing(t *testing.T) {
-	r := &result{Samples: []sample{{"recovery", newCopy, "", figures{ofNbdcopy: 2.6, besideLight: 0.9}}}}
+	r := &result{Samples: []sample{{"recovery", newCopy, "", figures{ofNbdcopy: 2.6, besideLight: 0.9}},
+		{"recovery", newCopy + onColdMemory, "", figures{ofNbdcopy: 3.1}}}}
 	got := strings.Join(strings.Fields(r.block("recovery")+r.block("aims")), " ")
-	for _, want := range []string{"`nbdcopy` | 2.6 | |", "a second | 0.9 | |", "| ≤ 2.5 | missed |", "| ≥ 0.8 | met |"} {
+	for _, want := range []string{"`nbdcopy` | 2.6 | |", "cold memory | 3.1 | |", "a second | 0.9 | |", "| ≤ 2.5 | missed |", "| ≥ 0.8 | met |"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("the tables lack %q: %s", want, got)
 		}

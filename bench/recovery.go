@@ -15,6 +15,7 @@ import (
 const (
 	newCopy, restoreOfThree = "a new copy", "a restore of three copies"
 	largeOnDisk             = ", ten times the size on a disk"
+	onColdMemory            = ", on cold memory"
 
 	ofNbdcopy    = "× the time of nbdcopy"
 	besideLight  = "of its own speed beside 100 writes a second"
@@ -25,23 +26,30 @@ const (
 // recovery measures how long it takes to add a copy to a volume and to restore a backup, compared with nbdcopy of the
 // same bytes.
 func (b *bench) recovery() {
+	lightLoad := writeLone.plain() + "--rate_iops=100"
 	b.recoverAt(inMemory, sizeBytes(), func(r *recoverySite) {
 		for range *rounds {
-			plain := r.nbdcopy()
+			plain := r.nbdcopy(touchMemory)
 			rate := r.fio(r.servers[0].engine("small"), writeLone.plain()+lasting(2))[iops]
 			for _, a := range r.acts() {
-				alone, _ := r.timeBeside(a, "")
-				light, _ := r.timeBeside(a, writeLone.plain()+"--rate_iops=100")
-				steady, kept := r.timeBeside(a, writeLone.plain())
+				alone, _ := r.timeBeside(a, "", touchMemory)
+				light, _ := r.timeBeside(a, lightLoad, touchMemory)
+				steady, kept := r.timeBeside(a, writeLone.plain(), touchMemory)
 				b.record(a.name, figures{"s": alone, ofNbdcopy: alone / plain, besideLight: alone / light, besideSteady: alone / steady, writerKeeps: kept / rate})
+			}
+			plain = r.nbdcopy(coolMemory)
+			for _, a := range r.acts() {
+				alone, _ := r.timeBeside(a, "", coolMemory)
+				light, _ := r.timeBeside(a, lightLoad, coolMemory)
+				b.record(a.name+onColdMemory, figures{"s": alone, ofNbdcopy: alone / plain, besideLight: alone / light})
 			}
 		}
 	})
 	checkOnDisk()
 	b.recoverAt(onDisk(), diskTimes*sizeBytes(), func(r *recoverySite) {
-		plain := r.nbdcopy()
+		plain := r.nbdcopy(touchMemory)
 		for _, a := range r.acts() {
-			alone, _ := r.timeBeside(a, "")
+			alone, _ := r.timeBeside(a, "", touchMemory)
 			b.record(a.name+largeOnDisk, figures{"s": alone, ofNbdcopy: alone / plain})
 		}
 	})
@@ -75,12 +83,12 @@ func (b *bench) recoverAt(parent string, size int64, measure func(*recoverySite)
 }
 
 // nbdcopy returns the seconds that nbdcopy takes to copy vol0 to a file and sync it. It takes the faster of two runs,
-// because a run that other work has slowed would flatter the servers.
-func (r *recoverySite) nbdcopy() float64 {
+// because a run that other work has slowed would flatter the servers. It calls prepareMemory before each run.
+func (r *recoverySite) nbdcopy(prepareMemory func()) float64 {
 	once := func() float64 {
 		path := subdir(r.dir) + "/plain"
 		defer os.Remove(path)
-		touchMemory()
+		prepareMemory()
 		return timed(func() { r.exec("nbdcopy", "--flush", r.servers[0].export("vol0"), path) })
 	}
 	return min(once(), once())
@@ -134,8 +142,8 @@ func (r *recoverySite) status(name string) client.VolumeStatus {
 }
 
 // timeBeside times a.do while fio runs load on the volume "small"; "" means no load. It returns the seconds, and the
-// load's writes per second during that time.
-func (r *recoverySite) timeBeside(a act, load string) (took, rate float64) {
+// load's writes per second during that time. It calls prepareMemory just before a.do.
+func (r *recoverySite) timeBeside(a act, load string, prepareMemory func()) (took, rate float64) {
 	defer time.Sleep(2 * time.Second) // give the servers time to free the space
 	defer a.undo()
 	r.exec("sync", "-f", r.dir)
@@ -146,7 +154,7 @@ func (r *recoverySite) timeBeside(a act, load string) (took, rate float64) {
 		defer fio.checkRunning()
 		time.Sleep(time.Second)
 	}
-	touchMemory()
+	prepareMemory()
 	before := r.status("small").Last
 	took = timed(a.do)
 	return took, float64(r.status("small").Last-before) / took
@@ -163,15 +171,24 @@ func touchMemory() {
 	}
 }
 
+// coolMemory waits until a virtual machine has returned its free pages to its host. A recovery on a virtual machine that
+// had little to do begins in that state.
+func coolMemory() { time.Sleep(4 * time.Second) }
+
+// recoveryTable omits the rows without any figure, because older results lack some of them.
 func (r *result) recoveryTable() string {
 	row := func(text, where, unit string) []string {
 		return []string{text, r.figure(newCopy+where, "", unit), r.figure(restoreOfThree+where, "", unit)}
 	}
-	return table([]string{"", "new copy", "restore, 3 copies"}, [][]string{
+	rows := [][]string{
 		row("time, in multiples of `nbdcopy`", "", ofNbdcopy),
+		row("the same, on cold memory", onColdMemory, ofNbdcopy),
 		row("the same, tenfold size, on disk", largeOnDisk, ofNbdcopy),
 		row("speed kept beside 100 writes a second", "", besideLight),
+		row("the same, on cold memory", onColdMemory, besideLight),
 		row("speed kept beside a steady writer", "", besideSteady),
 		row("that writer keeps", "", writerKeeps),
-	})
+	}
+	rows = slices.DeleteFunc(rows, func(cells []string) bool { return cells[1] == "" && cells[2] == "" })
+	return table([]string{"", "new copy", "restore, 3 copies"}, rows)
 }

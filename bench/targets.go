@@ -41,6 +41,8 @@ var recoveryAims = []aim{
 	{"that writer keeps", target{restoreOfThree, "", writerKeeps, "≥", 0.5, ""}},
 	{"a new copy of ten times the size on a disk, in times `nbdcopy`", target{newCopy + largeOnDisk, "", ofNbdcopy, "≤", 2.5, ""}},
 	{"a restore of three such copies, the same", target{restoreOfThree + largeOnDisk, "", ofNbdcopy, "≤", 7, ""}},
+	{"a restore of three copies on cold memory, in times `nbdcopy`", target{restoreOfThree + onColdMemory, "", ofNbdcopy, "≤", 7, ""}},
+	{"its speed beside 100 small writes a second", target{restoreOfThree + onColdMemory, "", besideLight, "≥", 0.8, ""}},
 }
 
 var idleAims = []aim{
