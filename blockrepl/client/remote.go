@@ -29,7 +29,13 @@ const (
 	HolderClient = "client" // may open volumes but not send commands
 	HolderAdmin  = "admin"  // may send commands
 	HolderView   = "view"   // may read everything that an admin can, except volume data
+	// HolderOperator may open and manage the volumes of the projects that the certificate names.
+	HolderOperator = "operator"
 )
+
+// noCluster is the cluster in the first URI of a certificate that is limited to projects. No cluster can have this
+// name, because it begins with an underscore.
+const noCluster = "_needs-blockrepl-0.5"
 
 // Holder is the owner of a certificate issued by `blockrepl cert create`.
 type Holder struct{ Cluster, Role, Name string }
@@ -39,20 +45,57 @@ func (h Holder) URL() *url.URL {
 	return &url.URL{Scheme: "blockrepl", Host: h.Cluster, Path: "/" + h.Role + "/" + h.Name}
 }
 
+// URLs returns the URIs of the holder's certificate, which is limited to the given projects if there are any.
+//
+// A server of 0.4.0 knows no projects, and reads only the first URI. So the first URI of a limited certificate names a
+// viewer of a cluster that cannot exist. Such a server then refuses the certificate both for volumes and for commands.
+func (h Holder) URLs(projects []string) []*url.URL {
+	own := h.URL()
+	if len(projects) == 0 {
+		return []*url.URL{own}
+	}
+	own.RawQuery = url.Values{"project": projects}.Encode()
+	return []*url.URL{Holder{noCluster, HolderView, h.Name}.URL(), own}
+}
+
+// CreateCommand returns the command that makes a new certificate for the holder, limited to the given projects.
+func (h Holder) CreateCommand(projects []string) string {
+	command := fmt.Sprintf("blockrepl cert create --for-%s %s", h.Role, h.Name)
+	for _, project := range projects {
+		command += " --project " + project
+	}
+	return command
+}
+
 // HolderOf returns a certificate's holder, or the zero Holder if it names none.
 func HolderOf(cert *x509.Certificate) Holder {
+	holder, _ := parseHolder(cert)
+	return holder
+}
+
+// ProjectsOf returns the names of the projects to which a certificate is limited. It returns nil if cert is nil or is
+// not limited.
+func ProjectsOf(cert *x509.Certificate) []string {
+	if cert == nil {
+		return nil
+	}
+	_, projects := parseHolder(cert)
+	return projects
+}
+
+func parseHolder(cert *x509.Certificate) (holder Holder, projects []string) {
 	for _, u := range cert.URIs {
 		role, name, ok := strings.Cut(strings.TrimPrefix(u.Path, "/"), "/")
-		if u.Scheme == "blockrepl" && ok && name != "" {
-			return Holder{u.Host, role, name}
+		if u.Scheme == "blockrepl" && ok && name != "" && u.Host != noCluster {
+			return Holder{u.Host, role, name}, u.Query()["project"]
 		}
 	}
-	return Holder{}
+	return Holder{}, nil
 }
 
 // NewRemote returns a Client for a server on another host. addr is the server's peer address, and dir holds
-// the output of `blockrepl cert create --for-admin NAME` or `--view NAME`. It returns an error if that certificate is
-// unusable.
+// the output of `blockrepl cert create` for an admin, an operator or a viewer. It returns an error if that certificate
+// is unusable.
 func NewRemote(addr Addr, dir string) (*Client, error) {
 	conf, err := LoadTLS(dir)
 	if err != nil {
@@ -64,12 +107,12 @@ func NewRemote(addr Addr, dir string) (*Client, error) {
 	}
 	holder := HolderOf(leaf)
 	switch {
-	case holder.Role != HolderAdmin && holder.Role != HolderView:
+	case holder.Role != HolderAdmin && holder.Role != HolderOperator && holder.Role != HolderView:
 		return nil, fmt.Errorf("certificate %q in %s is for a %s, and not for commands: make one with `blockrepl cert create --for-admin NAME`", leaf.Subject.CommonName, dir,
 			cmp.Or(holder.Role, "program of another kind"))
 	case time.Now().After(leaf.NotAfter):
-		return nil, fmt.Errorf("certificate %q in %s expired %s: make a new one with `blockrepl cert create --for-%s %s`", leaf.Subject.CommonName, dir,
-			leaf.NotAfter.UTC().Format("2006-01-02 15:04 MST"), holder.Role, holder.Name)
+		return nil, fmt.Errorf("certificate %q in %s expired %s: make a new one with `%s`", leaf.Subject.CommonName, dir,
+			leaf.NotAfter.UTC().Format("2006-01-02 15:04 MST"), holder.CreateCommand(ProjectsOf(leaf)))
 	case time.Now().Before(leaf.NotBefore):
 		return nil, fmt.Errorf("certificate %q in %s is valid from %s: correct this host's clock", leaf.Subject.CommonName, dir, leaf.NotBefore.UTC().Format("2006-01-02 15:04 MST"))
 	}

@@ -57,7 +57,7 @@ type Revocation struct {
 func (r *Revocation) Text() string {
 	holder := r.Role + " " + r.Name
 	if r.Role == "" {
-		holder = "client, admin or viewer " + r.Name
+		holder = "client, admin, operator or viewer " + r.Name
 	}
 	switch {
 	case r.Serial != "":

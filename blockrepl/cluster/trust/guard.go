@@ -98,9 +98,10 @@ func New(o Options) *Guard {
 // RefusedError means that the cluster no longer accepts a certificate.
 type RefusedError struct {
 	Role, Name string
-	Why        string // such as "is revoked"
-	former     bool   // the holder was retired or replaced; a new certificate would displace its successor
-	limited    bool   // the holder is a limited door, which must not get a server's certificate
+	Why        string   // such as "is revoked"
+	former     bool     // the holder was retired or replaced; a new certificate would displace its successor
+	limited    bool     // the holder is a limited door, which must not get a server's certificate
+	projects   []string // the projects to which the certificate is limited
 }
 
 func (e *RefusedError) Error() string {
@@ -118,7 +119,7 @@ func (e *RefusedError) Next() string {
 	if e.Role == client.HolderServer {
 		return fmt.Sprintf("to let the server back in, make a new certificate with `blockrepl cert create --for-server %s=HOST`, install it and reload; or invite a new machine as %[1]s", e.Name)
 	}
-	return fmt.Sprintf("make a new one with `blockrepl cert create --for-%s %s`", e.Role, e.Name)
+	return fmt.Sprintf("make a new one with `%s`", client.Holder{Role: e.Role, Name: e.Name}.CreateCommand(e.projects))
 }
 
 // describe returns the role, name, serial number and time of issue of a certificate. A certificate that names no holder
@@ -162,6 +163,7 @@ func (g *Guard) Check(c *x509.Certificate) error {
 	err := refusal(g.opt.Directory.Metadata(), describe(c))
 	if e, refused := errors.AsType[*RefusedError](err); refused {
 		e.limited = client.HolderOf(c).Role == doorRole
+		e.projects = client.ProjectsOf(c)
 	}
 	return err
 }

@@ -21,8 +21,8 @@ func (d *API) revoke(ctx context.Context, q client.RevokeRequest) (none client.R
 	switch {
 	case (q.Name == "") == (q.Certificate == nil) || len(q.Name) > holderNameMax:
 		return none, fmt.Errorf("%w: name a holder or a certificate", server.ErrBadRequest)
-	case !slices.Contains([]string{"", client.HolderServer, client.HolderClient, client.HolderAdmin, client.HolderView}, q.Role):
-		return none, fmt.Errorf("%w: role %.20q: want server, client, admin or view", server.ErrBadRequest, q.Role)
+	case !slices.Contains([]string{"", client.HolderServer, client.HolderClient, client.HolderAdmin, client.HolderOperator, client.HolderView}, q.Role):
+		return none, fmt.Errorf("%w: role %.20q: want server, client, admin, operator or view", server.ErrBadRequest, q.Role)
 	case q.OnlyServer && !d.server.Trust().Knows(id):
 		return none, fmt.Errorf("%w: no server %q in the cluster", server.ErrNotFound, q.Name)
 	}

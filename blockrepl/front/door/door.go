@@ -25,6 +25,8 @@ type Request struct {
 	Unnamed  bool   // the client gave no name, so Identity is derived from its address
 	TLS      bool   // the client's connection is encrypted
 	TLSName  string // from the client's verified certificate
+	// Projects names the projects to which the client's certificate is limited. Without any, it is not limited.
+	Projects []string `json:",omitempty"`
 	// Import is set for an admin's `volume import`. The rules for NBD clients do not apply to an import, and it may
 	// open only a partial volume (NAME.partial).
 	Import bool `json:",omitempty"`

@@ -132,7 +132,7 @@ func (ca *Authority) Issue(dir, cluster string, r Request, valid time.Duration) 
 	template := newTemplate(r.Name, valid)
 	// Key encipherment is never used, but QEMU before 7.2.22 rejects certificates that do not permit it.
 	template.KeyUsage = x509.KeyUsageDigitalSignature | x509.KeyUsageKeyEncipherment
-	template.URIs = []*url.URL{IdentityURI(cluster, r.Role, r.Name)}
+	template.URIs = client.Holder{Cluster: cluster, Role: r.Role, Name: r.Name}.URLs(r.Projects)
 	// Servers also act as TLS clients when they dial peers.
 	template.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
 	if r.Role == client.HolderServer {
@@ -210,6 +210,8 @@ type Request struct {
 	Hosts []string
 	Limit Limit  // if not nil, a server's request is for a limited door, a gateway that may open only these volumes
 	Addr  string // a limited door's address, at which it accepts renewals
+	// Projects limits an operator, a viewer or a client to the volumes of these projects.
+	Projects []string
 	// Listed marks a request that comes from --config; its certificate may already exist. The certificate of a request
 	// from a flag must not exist yet.
 	Listed bool

@@ -29,6 +29,8 @@ type Listed struct {
 	State  string   `json:"state"`
 	File   string   `json:"file,omitempty"`    // the certificate's file on this host
 	UsedBy []string `json:"used_by,omitempty"` // the servers that use the certificate
+	// Projects names the projects to which the certificate is limited.
+	Projects []string `json:"projects,omitempty"`
 }
 
 // FindIssued returns the certificates in dir and its subdirectories, and the errors of unreadable ones.
@@ -54,7 +56,7 @@ func listed(c *x509.Certificate, path string, now time.Time) Listed {
 		holder.Role = RoleCA
 	}
 	return Listed{Name: cmp.Or(holder.Name, c.Subject.CommonName), Role: cmp.Or(holder.Role, client.HolderClient), Serial: c.SerialNumber.Text(16),
-		Issued: serial.Issued(c).UTC(), Ends: c.NotAfter, State: string(life.StateAt(now)), File: path}
+		Issued: serial.Issued(c).UTC(), Ends: c.NotAfter, State: string(life.StateAt(now)), File: path, Projects: client.ProjectsOf(c)}
 }
 
 // Complete adds the cluster's revocations and the certificates that its servers use to list, the result of FindIssued.
@@ -86,7 +88,7 @@ func Complete(list []Listed, servers []client.ServerStatus, revoked []client.Rev
 		}
 	}
 	// The roles are listed in reverse order of display: the CA comes first in the sorted list.
-	roles := []string{"", client.HolderView, client.HolderAdmin, client.HolderClient, HolderDoor, client.HolderServer, RoleCA}
+	roles := []string{"", client.HolderView, client.HolderOperator, client.HolderAdmin, client.HolderClient, HolderDoor, client.HolderServer, RoleCA}
 	slices.SortStableFunc(list, func(a, b Listed) int {
 		return cmp.Or(slices.Index(roles, b.Role)-slices.Index(roles, a.Role), client.ByNumber(a.Name, b.Name), a.Ends.Compare(b.Ends))
 	})

@@ -31,6 +31,8 @@ func (k *Keys) NBDTLS() *tls.Config {
 		cfg.VerifyConnection = func(s tls.ConnectionState) error {
 			if holder := client.HolderOf(s.PeerCertificates[0]); holder.Role == client.HolderAdmin || holder.Role == client.HolderView {
 				return fmt.Errorf("certificate %q is for commands, and opens no volume", holder.Name)
+			} else if holder.Role == client.HolderOperator && len(client.ProjectsOf(s.PeerCertificates[0])) == 0 {
+				return fmt.Errorf("certificate %q is that of an operator without a project, and opens no volume", holder.Name)
 			} else if holder.Role == HolderDoor {
 				return fmt.Errorf("certificate %q is that of a limited door (a gateway for some volumes only), and opens no NBD port", holder.Name)
 			}

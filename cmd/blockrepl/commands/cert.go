@@ -22,7 +22,7 @@ import (
 func certCreateCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "create",
-		Usage:     "make a CA and certificates for servers, clients and admins",
+		Usage:     "make a CA and certificates for servers, clients and people",
 		UsageText: "blockrepl cert create --dir DIR --cluster NAME --for-server ID=HOST,… --for-client NAME …\n   blockrepl cert create --dir DIR --config FILE --for-client NAME …",
 		Description: `Makes a certificate authority below DIR, and a directory for each server and each client,
 with the file names that blockrepl, QEMU, libnbd and nbdkit expect:
@@ -30,7 +30,7 @@ with the file names that blockrepl, QEMU, libnbd and nbdkit expect:
    ca/ca-cert.pem, ca/ca-key.pem          the authority; keep the key off the servers
    server-a/ca-cert.pem, server-cert.pem, server-key.pem
    client-db1/ca-cert.pem, client-cert.pem, client-key.pem
-   admin-eve/, view-wall/                 the same files
+   admin-eve/, operator-ann/, view-wall/  the same files
 
 Keys are ECDSA P-256, files have mode 0600. A server uses its certificate towards clients
 and other servers; it names the cluster and the id, so that no client can pass for a
@@ -39,6 +39,10 @@ under that name.
 
 With an admin's certificate every command works from a workstation, by --host. A viewer sees
 everything except the data of volumes, and changes nothing. Neither certificate opens a volume.
+
+An operator opens and manages the volumes of the projects that --project names, and sees no
+others. --project also limits the viewers and clients of the same command. A server of 0.4.0
+refuses all such certificates.
 
 nbdinfo and nbdcopy take a client's directory in the URI. nbdfuse and fio look in
 /etc/pki/libnbd as root, and in ~/.pki/libnbd otherwise.
@@ -56,6 +60,7 @@ EXAMPLES:
    nbdinfo 'nbds://host-a/vol0?tls-certificates=pki/client-db1'
    blockrepl cert create --dir pki --cluster lab --for-admin eve
    blockrepl status --host host-a --certificates pki/admin-eve
+   blockrepl cert create --dir pki --cluster lab --for-operator ann --project shop
 
 EXIT STATUS:
    0 done   1 an error   2 wrong usage, or something would be overwritten`,
@@ -66,7 +71,9 @@ EXIT STATUS:
 			&cli.StringSliceFlag{Name: "for-server", Usage: "a server as `ID=HOST,HOST`: names and addresses that clients use (repeat)"},
 			&cli.StringSliceFlag{Name: "for-client", Usage: "a client's `NAME` (repeat)"},
 			&cli.StringSliceFlag{Name: "for-admin", Usage: "`NAME` of an admin, who gives commands from another host (repeat)"},
+			&cli.StringSliceFlag{Name: "for-operator", Usage: "`NAME` of an operator, who manages the volumes of --project (repeat)"},
 			&cli.StringSliceFlag{Name: "for-viewer", Aliases: []string{"for-view"}, Usage: "`NAME` of a viewer, who sees the status and changes nothing (repeat)"},
+			&cli.StringSliceFlag{Name: "project", Usage: "limit the operators, viewers and clients to project `NAME` (repeat)"},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: 5 * 365 * 24 * time.Hour, Usage: "certificates are valid for `TIME`, five years by default; the CA twice as long"}},
 			jsonFlag(),
 			dryRunFlag(),
@@ -193,18 +200,22 @@ func certRequests(c *cli.Context) (cluster string, requests []cert.Request, err 
 		}
 		requests = append(requests, r)
 	}
-	for _, holder := range [][2]string{{"for-client", client.HolderClient}, {"for-admin", client.HolderAdmin}, {"for-viewer", client.HolderView}} {
+	projects, err := certProjects(c)
+	if err != nil {
+		return "", nil, err
+	}
+	for _, holder := range [][2]string{{"for-client", client.HolderClient}, {"for-admin", client.HolderAdmin}, {"for-operator", client.HolderOperator}, {"for-viewer", client.HolderView}} {
 		flag := holder[0]
 		role := holder[1]
 		for _, name := range c.StringSlice(flag) {
 			if !client.ValidName(name) {
 				return "", nil, term.Usagef("cert create: --%s %q: 1 to 64 letters, digits, dots, dashes and underscores are allowed", flag, name)
 			}
-			requests = append(requests, cert.Request{Dir: role + "-" + name, Role: role, Name: name})
+			requests = append(requests, cert.Request{Dir: role + "-" + name, Role: role, Name: name, Projects: projects})
 		}
 	}
 	if len(requests) == 0 {
-		return "", nil, term.Usagef("cert create: nothing to make: name --for-server ID=HOST, --for-client NAME, --for-admin NAME or --for-viewer NAME")
+		return "", nil, term.Usagef("cert create: nothing to make: name --for-server ID=HOST, --for-client NAME, --for-admin NAME, --for-operator NAME or --for-viewer NAME")
 	}
 	seen := map[string]bool{}
 	for _, r := range requests {
@@ -214,6 +225,37 @@ func certRequests(c *cli.Context) (cluster string, requests []cert.Request, err 
 		seen[r.Dir] = true
 	}
 	return cluster, requests, nil
+}
+
+// certProjectsMax bounds the projects of one certificate, because their names travel with each request between servers.
+const certProjectsMax = 64
+
+// certProjects returns the projects to which --project limits the new certificates, sorted.
+func certProjects(c *cli.Context) ([]string, error) {
+	var projects []string
+	for _, list := range c.StringSlice("project") {
+		projects = append(projects, strings.Split(list, ",")...)
+	}
+	slices.Sort(projects)
+	projects = slices.Compact(projects)
+	for _, name := range projects {
+		if !client.ValidName(name) {
+			return nil, term.Usagef("cert create: --project %q: want the name of a project", name)
+		}
+	}
+	switch {
+	case len(projects) == 0 && c.IsSet("for-operator"):
+		return nil, term.Usagef("cert create: --for-operator needs --project NAME, because an operator has rights only in projects")
+	case len(projects) == 0:
+		return nil, nil
+	case len(projects) > certProjectsMax:
+		return nil, term.Usagef("cert create: a certificate can name at most %d projects", certProjectsMax)
+	case c.IsSet("for-admin") || c.IsSet("for-server"):
+		return nil, term.Usagef("cert create: --project cannot limit an admin or a server: make those certificates with a command of their own")
+	case !c.IsSet("for-operator") && !c.IsSet("for-viewer") && !c.IsSet("for-client"):
+		return nil, term.Usagef("cert create: --project needs --for-operator NAME, --for-viewer NAME or --for-client NAME")
+	}
+	return projects, nil
 }
 
 func showCerts(w io.Writer, dir string, ca *cert.Authority, requests []cert.Request, kept []cert.Existing) {

@@ -98,7 +98,11 @@ func (l *certificateList) print(w io.Writer) {
 		return at.UTC().Format(time.DateOnly)
 	}
 	for _, e := range l.Certificates {
-		t.Row(e.Name, cmp.Or(e.Role, "not server"), e.State, day(e.Issued), day(e.Ends), cmp.Or(someOf(e.UsedBy), "-"), cmp.Or(e.File, "-"))
+		role := cmp.Or(e.Role, "not server")
+		if len(e.Projects) > 0 {
+			role += " in " + strings.Join(e.Projects, ",")
+		}
+		t.Row(e.Name, role, e.State, day(e.Issued), day(e.Ends), cmp.Or(someOf(e.UsedBy), "-"), cmp.Or(e.File, "-"))
 	}
 	if len(l.Certificates) == 0 {
 		fmt.Fprintln(w, "the servers use no certificates")

@@ -25,8 +25,8 @@ func certRevokeCommand() *cli.Command {
 		Usage:     "make every server refuse the certificates of one holder",
 		UsageText: "blockrepl cert revoke NAME [--role ROLE] [--older] [--no-majority]\n   blockrepl cert revoke --file FILE [--no-majority]",
 		Description: `Revokes all certificates that NAME has been issued so far. NAME is a server, door, client,
-admin or viewer. Within seconds they open no link, volume, command or page on any server,
-and what they have opened is closed. A server that is down learns of it when it returns.
+admin, operator or viewer. Within seconds they open no link, volume, command or page on any
+server, and what they have opened is closed. A server that is down learns of it when it returns.
 
 A majority of the servers must store the revocation. It cannot be undone, but a certificate that
 you make afterwards for the same name is valid. The command needs no CA. On the host with the
@@ -46,7 +46,7 @@ EXIT STATUS:
    0 done   1 an error   2 wrong usage   3 refused, as without a majority
    4 stored, but a server's version ignores it   6 the server does not answer`,
 		Flags: adminFlags(
-			&cli.StringFlag{Name: "role", Usage: "NAME has this `ROLE`: server, client, admin or view"},
+			&cli.StringFlag{Name: "role", Usage: "NAME has this `ROLE`: server, client, admin, operator or view"},
 			&cli.BoolFlag{Name: "older", Usage: "revoke only certificates older than the one that server NAME uses now"},
 			&cli.StringFlag{Name: "file", Usage: "revoke only the certificate in `FILE`"},
 			noMajorityFlag(), dryRunFlag(),
@@ -80,7 +80,7 @@ func certRevoke(ctx context.Context, c *cli.Context, a *client.Client) error {
 		}
 		q.OnlyServer = holders[q.Name] == nil && exists(filepath.Join(dir, "ca"))
 		if q.OnlyServer {
-			unknown = term.Usagef("cert revoke: %q is no server or door (gateway), and has no certificate in %s%s; if the name is right, add --role client, admin or view",
+			unknown = term.Usagef("cert revoke: %q is no server or door (gateway), and has no certificate in %s%s; if the name is right, add --role client, admin, operator or view",
 				q.Name, dir, term.DidYouMean(q.Name, slices.Sorted(maps.Keys(holders))))
 		}
 	}
@@ -170,7 +170,7 @@ func issuedHolders(dir string) map[string][]string {
 	entries, _ := os.ReadDir(dir) // most hosts have no CA directory
 	for _, e := range entries {
 		role, holder, ok := strings.Cut(e.Name(), "-")
-		if !ok || !e.IsDir() || !slices.Contains([]string{client.HolderServer, client.HolderClient, client.HolderAdmin, client.HolderView}, role) {
+		if !ok || !e.IsDir() || !slices.Contains([]string{client.HolderServer, client.HolderClient, client.HolderAdmin, client.HolderOperator, client.HolderView}, role) {
 			continue
 		}
 		for _, file := range []string{"client-cert.pem", "server-cert.pem"} {

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -89,6 +90,30 @@ func TestCAOfAnotherClusterSignsWithAWarning(t *testing.T) {
 		code, _, errs := runHere(t, "cert", "--dir", dir, "--cluster", cluster, "--admin", "of-"+cluster, "--json")
 		if code != term.ExitOK || strings.Contains(errs, "belongs to cluster lab") != want {
 			t.Errorf("--cluster %s: exit %d, %q", cluster, code, errs)
+		}
+	}
+}
+
+func TestCertificatesNameTheirProjects(t *testing.T) {
+	dir := makePKI(t, "lab", "--for-operator", "ann", "--for-viewer", "wall", "--for-client", "db1", "--project", "shop", "--project", "blog")
+	for _, holder := range []client.Holder{{Role: client.HolderOperator, Name: "ann"}, {Role: client.HolderView, Name: "wall"}, {Role: client.HolderClient, Name: "db1"}} {
+		holder.Cluster = "lab"
+		certs, err := cert.LoadCertificates(filepath.Join(dir, holder.Role+"-"+holder.Name, "client-cert.pem"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, projects := client.HolderOf(certs[0]), client.ProjectsOf(certs[0]); got != holder || strings.Join(projects, " ") != "blog shop" {
+			t.Errorf("got %v in %q, want %v in blog and shop", got, projects, holder)
+		}
+		// These URIs are a format. A server of 0.4.0 reads only the first.
+		want := fmt.Sprintf("[blockrepl://_needs-blockrepl-0.5/view/%s blockrepl://lab/%s/%[1]s?project=blog&project=shop]", holder.Name, holder.Role)
+		if got := fmt.Sprint(certs[0].URIs); got != want {
+			t.Errorf("got the URIs %s, want %s", got, want)
+		}
+	}
+	for _, flags := range []string{"--for-operator bob", "--for-admin eve --project shop", "--for-operator bob --project a/b", "--project shop"} {
+		if code, _, errs := runHere(t, append([]string{"cert", "create", "--dir", dir, "--cluster", "lab"}, strings.Fields(flags)...)...); code != term.ExitUsage {
+			t.Errorf("%s: exit %d, %q; want wrong usage", flags, code, errs)
 		}
 	}
 }

@@ -156,6 +156,12 @@ func (c *Config) checkTLS(p *problems) {
 			p.addf("nbd_tls: client %q: each client needs a name of its own", client.Name)
 		}
 		names[client.Name] = true
+		if len(client.Volumes) > 0 && len(client.Projects) > 0 {
+			p.addf("nbd_tls: client %q: set either volumes or projects", client.Name)
+		}
+		if client.Projects != nil && len(client.Projects) == 0 {
+			p.addf("nbd_tls: client %q: projects is empty: name a project, or remove the key to allow all volumes", client.Name)
+		}
 		if client.Access != AccessReadWrite && client.Access != AccessReadOnly {
 			p.addf("nbd_tls: client %q: access %q: want %s or %s", client.Name, client.Access, AccessReadWrite, AccessReadOnly)
 		}

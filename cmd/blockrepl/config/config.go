@@ -89,9 +89,10 @@ type NBDTLS struct {
 // Permission grants access to the client with a given certificate name. If none is configured, every verified
 // client has full access.
 type Permission struct {
-	Name    string   `toml:"name"`
-	Volumes []string `toml:"volumes"` // empty = all
-	Access  string   `toml:"access"`  // read-write, read-only
+	Name     string   `toml:"name"`
+	Volumes  []string `toml:"volumes"` // empty = all, or those of Projects
+	Projects []string `toml:"projects,omitempty"`
+	Access   string   `toml:"access"` // read-write, read-only
 }
 
 // PeerTLS configures mutual TLS between servers.

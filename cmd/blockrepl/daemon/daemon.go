@@ -164,6 +164,7 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 	if outside != nil {
 		d.exports.outside = outside
 		d.exports.reach = outside
+		d.exports.admission.projects = nil
 	}
 	if err := d.server.Start(ctx); err != nil {
 		return err

@@ -59,6 +59,7 @@ var _ nbd.Exports = (*exports)(nil)
 func newExports(server *server.Server, a *admission, active func() *config.Config, log *slog.Logger) *exports {
 	cfg := active()
 	e := &exports{backend: &backend{server: server, admission: a, config: active, about: "cluster " + cfg.Cluster + ", server " + cfg.ID}, reach: server, started: time.Now()}
+	a.followProjects(server, log)
 	e.backups = browse.New(server, log)
 	e.queues.now = clock.New().Now
 	e.queues.sets = map[queueKey]*queueSet{}
@@ -82,10 +83,18 @@ func (e *exports) List(ctx context.Context, c *nbd.Client) ([]string, error) {
 	if err := e.admit(ctx, c); err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(e.ClusterExports(ctx), func(name string) bool {
-		_, ok := e.admission.access(c.TLSName, name)
-		return !ok
-	}), nil
+	return slices.DeleteFunc(e.ClusterExports(ctx), func(name string) bool { return !e.shows(ctx, c, name) }), nil
+}
+
+// shows reports whether the client may open the volume of that name.
+func (e *exports) shows(ctx context.Context, c *nbd.Client, name string) bool {
+	r := &door.Request{Export: client.ExportName{Volume: name}, TLSName: c.TLSName, Projects: client.ProjectsOf(c.TLSCert)}
+	if e.outside != nil && len(r.Projects) > 0 { // only the volume's members know its project
+		_, err := e.Describe(ctx, c, name)
+		return err == nil
+	}
+	_, ok := e.admission.mayOpen(r)
+	return ok
 }
 
 // admit refuses a client whose certificate is revoked.
@@ -207,22 +216,28 @@ func (e *exports) resolve(ctx context.Context, c *nbd.Client, name string, descr
 		if len(all) == 0 {
 			all = e.ClusterExports(ctx)
 		}
+		if e.admission.hasProjects(c) {
+			all = slices.DeleteFunc(e.ClusterExports(ctx), func(name string) bool { return !e.shows(ctx, c, name) })
+		}
 		if len(all) != 1 {
 			return nil, fmt.Errorf("%w: an empty name means the only volume, but there are %d", nbd.ErrUnknownExport, len(all))
 		}
 		want.Volume = all[0]
 	}
-	writes, ok := e.admission.access(c.TLSName, want.Volume)
+	t := &target{Request: door.Request{Export: client.ExportName(want), Addr: c.Addr, TLS: c.TLS, TLSName: c.TLSName,
+		Projects: client.ProjectsOf(c.TLSCert), Identity: want.identity(c.TLSName, c.Addr), Unnamed: c.TLSName == "" && want.Client == ""}}
+	writes, ok := e.admission.mayOpen(&t.Request)
 	if !ok {
 		return nil, fmt.Errorf("%w: %q", nbd.ErrUnknownExport, want.Volume)
 	}
-	want.ReadOnly = want.ReadOnly || !writes
-	t := &target{Request: door.Request{Export: client.ExportName(want), Addr: c.Addr, TLS: c.TLS, TLSName: c.TLSName,
-		Identity: want.identity(c.TLSName, c.Addr), Unnamed: c.TLSName == "" && want.Client == ""}}
+	t.Export.ReadOnly = want.ReadOnly || !writes
 	if err := e.place(ctx, t, want.Stale || describe && !want.Servers); err != nil {
 		return nil, err
 	}
 	t.ID = t.layout.ID
+	if _, ok := e.admission.mayOpen(&t.Request); !ok { // the name may be a former name of a volume that has left the project
+		return nil, fmt.Errorf("%w: %q", nbd.ErrUnknownExport, want.Volume)
+	}
 	if want.ID != "" && want.ID != t.ID.String() {
 		return nil, fmt.Errorf("%w: %q has another id than %s", nbd.ErrUnknownExport, want.Volume, want.ID)
 	}

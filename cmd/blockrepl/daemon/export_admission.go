@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
@@ -26,7 +28,11 @@ var errRevoked = errors.New("the client lost its permission")
 type admission struct {
 	mu    sync.Mutex // guards the fields below; no callbacks under it
 	rules permissions
-	// Invariant: rules allow every session. Bounded by limits.connections and the number of tunnels.
+	// projects returns the directory, which says whose a volume is. It is nil on a limited door (a gateway for some
+	// volumes), which has no directory and leaves that check to the volume's members.
+	projects func() *directory.Metadata
+	// Invariant: rules allow every session, except until sweep has seen a change of the directory. Bounded by
+	// limits.connections and the number of tunnels.
 	sessions map[*session]bool
 }
 
@@ -50,18 +56,26 @@ func (a *admission) access(tlsName, volume string) (writes, ok bool) {
 	return a.rules.access(tlsName, volume)
 }
 
-// readsAll reports whether the current permissions let the client with that certificate name read every volume.
-func (a *admission) readsAll(tlsName string) bool {
+// mayOpen is like access, and also holds the client of r to its projects.
+func (a *admission) mayOpen(r *door.Request) (writes, ok bool) {
+	writes, ok = a.access(r.TLSName, r.Export.Volume)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.rules.readsAll(tlsName)
+	return writes, ok && a.inProjectsLocked(r)
+}
+
+// readsAll reports whether the current permissions let the client read every volume.
+func (a *admission) readsAll(c *nbd.Client) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.rules.readsAll(c.TLSName) && len(client.ProjectsOf(c.TLSCert)) == 0
 }
 
 // enter registers a session until ctx ends. It fails if a reload revoked the permission after the call to access.
 func (a *admission) enter(ctx context.Context, v *session) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if !a.rules.allow(v) {
+	if !a.allowLocked(v) {
 		return fmt.Errorf("%w: %w", nbd.ErrHang, errRevoked)
 	}
 	a.sessions[v] = true
@@ -96,9 +110,19 @@ func (a *admission) change(rules permissions) []*session {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.rules = rules
-	var revoked []*session
+	return a.sweepLocked()
+}
+
+// sweep returns the sessions that are no longer permitted. The caller must close those.
+func (a *admission) sweep() []*session {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.sweepLocked()
+}
+
+func (a *admission) sweepLocked() (revoked []*session) {
 	for v := range a.sessions {
-		if !rules.allow(v) {
+		if !a.allowLocked(v) {
 			revoked = append(revoked, v)
 			delete(a.sessions, v)
 		}
@@ -106,7 +130,11 @@ func (a *admission) change(rules permissions) []*session {
 	return revoked
 }
 
-// allow reports whether the session is permitted.
+func (a *admission) allowLocked(v *session) bool {
+	return a.rules.allow(v) && (v.Import || a.inProjectsLocked(v.Request))
+}
+
+// allow reports whether the configuration permits the session.
 func (p permissions) allow(v *session) bool {
 	if v.Export.Backup {
 		return p.readsAll(v.TLSName)
@@ -144,5 +172,5 @@ func (p permissions) access(tlsName, volume string) (writes, ok bool) {
 // readsAll reports whether the named client may read every volume, whatever its name.
 func (p permissions) readsAll(tlsName string) bool {
 	c, listed := p[tlsName]
-	return p == nil || listed && tlsName != "" && len(c.Volumes) == 0
+	return p == nil || listed && tlsName != "" && len(c.Volumes) == 0 && len(c.Projects) == 0
 }

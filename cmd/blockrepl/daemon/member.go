@@ -38,7 +38,7 @@ var _ door.Backend = (*backend)(nil)
 // as a direct one, so that a lax door cannot expose the volumes of strict members.
 func (m *backend) find(r *door.Request) (*volume.Volume, volume.ClientInfo, error) {
 	want := &r.Export
-	writes, ok := m.admission.access(r.TLSName, want.Volume)
+	writes, ok := m.admission.mayOpen(r)
 	if r.Import {
 		writes = true
 		ok = true

@@ -258,11 +258,7 @@ func (r *reloader) changeClients(next *candidate) (changed []string) {
 	if reflect.DeepEqual(rules, newPermissions(r.cfg.Load().NBDTLS.Clients)) {
 		return nil
 	}
-	for _, v := range r.admission.change(rules) {
-		r.log.Warn("client lost its permission; its connection is closed", "name", v.TLSName, "addr", v.Addr,
-			"volume", v.Export.Volume, "writes", v.writes)
-		v.client.Abort(errRevoked)
-	}
+	closeSessions(r.log, r.admission.change(rules))
 	return []string{"nbd_tls.client"}
 }
 

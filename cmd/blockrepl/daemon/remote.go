@@ -100,7 +100,7 @@ func (d *remoteListener) server(cluster string, guard *trust.Guard, next http.Ha
 func certified(cluster string, guard *trust.Guard, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		conn := r.Context().Value(remoteKey{}).(remoteConn)
-		id, denial := identityOf(cluster, conn.holder)
+		id, denial := identityOf(cluster, conn.holder, client.ProjectsOf(conn.cert))
 		id.From = r.RemoteAddr
 		if e, refused := errors.AsType[*trust.RefusedError](guard.Admit(r.Context(), conn.cert)); refused {
 			w.Header().Set("Connection", "close")
@@ -115,19 +115,24 @@ func certified(cluster string, guard *trust.Guard, next http.Handler) http.Handl
 // abort closes the connection without sending the TLS close_notify alert, which could block.
 func (c remoteConn) abort() { _ = c.Conn.(*tls.Conn).NetConn().Close() }
 
-// identityOf returns the identity of a certificate's holder. If the certificate is not meant for commands in this
-// cluster, identityOf also returns the words for refusing them.
-func identityOf(cluster string, holder client.Holder) (access.Identity, *admin.Denial) {
+// identityOf returns the identity of a certificate that names this holder and these projects. If the certificate is not
+// meant for commands in this cluster, identityOf also returns the words for refusing them.
+func identityOf(cluster string, holder client.Holder, projects []string) (access.Identity, *admin.Denial) {
 	id := access.Identity{Kind: access.Certificate, Name: holder.Name}
 	switch {
 	case holder.Role != "" && holder.Cluster != cluster:
 		text := fmt.Sprintf("this certificate is for cluster %s, and the server belongs to cluster %s", holder.Cluster, cluster)
 		return id, &admin.Denial{Text: text, Next: admin.AdminAdvice}
-	case holder.Role == client.HolderAdmin:
+	case holder.Role == client.HolderAdmin && len(projects) == 0:
 		id.Role = access.Admin
+		return id, nil
+	case holder.Role == client.HolderAdmin, holder.Role == client.HolderOperator: // another tool may have limited an admin
+		id.Role = access.Operator
+		id.Projects = projects
 		return id, nil
 	case holder.Role == client.HolderView:
 		id.Role = access.Viewer
+		id.Projects = projects
 		return id, nil
 	case holder.Role == client.HolderServer:
 		id.Role = access.Renewer

@@ -74,7 +74,7 @@ func checkCertificatePermissions(t *testing.T, api *admin.API) {
 		{client.Holder{Cluster: "lab", Role: "door", Name: "e"}, "POST " + installPath, "of a door"},
 	} {
 		method, path, _ := strings.Cut(tt.request, " ")
-		id, denial := identityOf("lab", tt.holder)
+		id, denial := identityOf("lab", tt.holder, nil)
 		ctx := admin.WithDenial(access.With(t.Context(), id), denial)
 		answer := httptest.NewRecorder()
 		api.ServeHTTP(answer, httptest.NewRequestWithContext(ctx, method, path, nil))

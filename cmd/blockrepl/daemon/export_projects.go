@@ -1,0 +1,71 @@
+package daemon
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/front/door"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/nbd"
+)
+
+// Comes from: an NBD client whose certificate or [[nbd_tls.client]] table names projects. Does: holds the client to the
+// volumes of those projects, also after it has connected. Goes to: export_admission.go.
+
+// followProjects gives the admission the directory of s, and starts the job that closes a connection whose volume
+// has left the client's projects.
+func (a *admission) followProjects(s *server.Server, log *slog.Logger) {
+	a.projects = s.Directory().Metadata
+	job := s.Host().Jobs.Add(jobs.Kind{Name: "enforce projects", Routine: true}, func(context.Context) error {
+		closeSessions(log, a.sweep())
+		return nil
+	})
+	s.Directory().Watch(func() {
+		if s.Directory().Metadata().ProjectList().Version.Number > 0 { // a cluster that never had a project has nothing to check
+			job.Wake()
+		}
+	})
+}
+
+// hasProjects reports whether the client is limited to projects.
+func (a *admission) hasProjects(c *nbd.Client) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return len(client.ProjectsOf(c.TLSCert)) > 0 || len(a.rules[c.TLSName].Projects) > 0
+}
+
+// inProjectsLocked reports whether the volume of r is within the projects of the client's certificate, and within those
+// of its table. Both the requested name and the volume itself must be, because a volume still opens by a former name.
+func (a *admission) inProjectsLocked(r *door.Request) bool {
+	limits := [][]string{r.Projects, a.rules[r.TLSName].Projects}
+	if a.projects == nil { // the members check the certificate, but they do not know this door's tables
+		return len(limits[1]) == 0
+	}
+	return !slices.ContainsFunc(limits, func(projects []string) bool {
+		if len(projects) == 0 {
+			return false
+		}
+		t := a.projects()
+		byName, _ := t.ProjectOfName(r.Export.Volume)
+		byID := byName
+		if _, listed := t.Volume(r.ID); listed {
+			byID, _ = t.ProjectOfVolume(r.ID)
+		}
+		id := access.Identity{Role: access.Operator, Projects: projects}
+		return access.Decide(id, access.Attach, access.Volume{Name: r.Export.Volume, Project: byName.Name}) != nil ||
+			access.Decide(id, access.Attach, access.Volume{Name: r.Export.Volume, Project: byID.Name}) != nil
+	})
+}
+
+// closeSessions closes the connections of clients that have lost their permission.
+func closeSessions(log *slog.Logger, revoked []*session) {
+	for _, v := range revoked {
+		log.Warn("client lost its permission; its connection is closed", "name", v.TLSName, "addr", v.Addr,
+			"volume", v.Export.Volume, "writes", v.writes)
+		v.client.Abort(errRevoked)
+	}
+}
