@@ -29,7 +29,7 @@ var pacing = area{"blockrepl/base/pacer", []mutation{
 		{"return min(use*(2*rivals+1), 2*outrankedParts*equals-1)", "return 0"},
 	}},
 	{"rest as long for a light client as for a steady one", test("TestCopierTakesWhatClientsLeave"), edits{
-		{"n.requests()*took.Seconds()-lightPerStep", "n.requests()*1e9"},
+		{"perSecond*took.Seconds()-lightPerStep", "n.requests()*1e9"},
 	}},
 	{"rest for a client that has time to spare", test("TestLightClientCostsNoPauseAndNoWindow"), edits{
 		{"took.Seconds()-lightPerStep)", "took.Seconds())"},
