@@ -340,3 +340,14 @@ func TestStoredCordonIsRead(t *testing.T) {
 		t.Errorf("got %+v, want %+v", s.Cordon, want)
 	}
 }
+
+func TestStoredArchiveSettingIsRead(t *testing.T) {
+	metadata, err := Read("testdata/archive", datadir.OSFiles{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := metadata.Archive(); got.Version != 2 || got.Values["keep"] != "720h" || got.Values["url"] != "file:///mnt/backup" ||
+		got.Address != "file:///mnt/backup" || got.Fingerprint != "0123456789abcdef" {
+		t.Errorf("got %+v", got)
+	}
+}

@@ -9,7 +9,8 @@ import (
 )
 
 func TestRowsOfRestoreJobsAreHiddenFromServersOf040(t *testing.T) {
-	entries := []directory.Entry{directory.Follow{ID: "1", URL: "file:///a"}.Entry(), directory.Restore{Job: "1", Body: json.RawMessage("{}")}.Entry()}
+	entries := []directory.Entry{directory.Follow{ID: "1", URL: "file:///a"}.Entry(), directory.Restore{Job: "1", Body: json.RawMessage("{}")}.Entry(),
+		directory.Archive{Version: 1}.Entry()}
 	for _, sent := range []any{&Request{Entries: entries, Durable: true}, &Reply{Entries: entries, Counts: true}} {
 		text, err := json.Marshal(sent)
 		if err != nil {

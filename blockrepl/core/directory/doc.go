@@ -22,6 +22,7 @@
 //	volume.go       a volume's entry
 //	server.go       a server's entry
 //	certificate.go  revocations, and the certificate that each server uses
+//	archive.go      the cluster's archive setting
 //	follow.go       a policy to follow an archive
 //	restore.go      the rows of a restore job
 //	project.go      the list of projects, and the project of a volume

@@ -18,6 +18,7 @@ type Entry struct {
 	Follow     *Follow      `json:"follow,omitempty"`
 	Restore    *Restore     `json:"restore,omitempty"`
 	Projects   *ProjectList `json:"projects,omitempty"`
+	Archive    *Archive     `json:"archive,omitempty"`
 }
 
 // Key identifies an entry. VolumeKey, ServerKey and RevocationKey make one.
@@ -29,6 +30,8 @@ const EntryBytesMax = 16 << 10
 // Key returns the entry's key.
 func (e Entry) Key() Key {
 	switch {
+	case e.Archive != nil:
+		return ArchiveKey
 	case e.Volume != nil:
 		return VolumeKey(e.Volume.ID)
 	case e.Server != nil:
@@ -46,12 +49,16 @@ func (e Entry) Key() Key {
 }
 
 // IsAfter040 reports whether the entry is of a kind that servers of release 0.4.0 cannot read.
-func (e Entry) IsAfter040() bool { return e.Restore != nil || e.Projects != nil }
+func (e Entry) IsAfter040() bool { return e.Restore != nil || e.Projects != nil || e.Archive != nil }
 
 // Check validates an entry from a peer or from disk.
 func (e Entry) Check() (err error) {
 	bytesMax := EntryBytesMax
 	switch {
+	case e.Archive != nil && e != Entry{Archive: e.Archive}:
+		return errors.New("the archive setting must be an entry of its own in the cluster's directory")
+	case e.Archive != nil:
+		err = e.Archive.check()
 	case e.Credential != nil && e != Entry{Credential: e.Credential}, e.Follow != nil && e != Entry{Follow: e.Follow}:
 		return errors.New("a credential or a policy to follow an archive must be an entry of its own in the cluster's directory")
 	case e.Restore != nil && e != Entry{Restore: e.Restore}:
@@ -91,6 +98,8 @@ func (e Entry) Check() (err error) {
 // Merge returns the result of merging two entries with the same key (rule N1).
 func (e Entry) Merge(o Entry) Entry {
 	switch {
+	case e.Archive != nil:
+		return later(e.Archive.compare(o.Archive), e, o)
 	case e.Volume != nil:
 		return e.Volume.merge(o.Volume).Entry()
 	case e.Server != nil:
@@ -110,6 +119,8 @@ func (e Entry) Merge(o Entry) Entry {
 // Overtakes reports whether another command's change in e supersedes the change in o. Both entries have the same key.
 func (e Entry) Overtakes(o Entry) bool {
 	switch {
+	case e.Archive != nil:
+		return e.Archive.compare(o.Archive) > 0
 	case e.Volume != nil:
 		a := e.Volume.Naming
 		b := o.Volume.Naming
