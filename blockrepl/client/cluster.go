@@ -15,6 +15,8 @@ type ClusterStatus struct {
 	Servers []ServerStatus `json:"servers"`
 	// ClusterVolumes has one entry for each volume of the cluster, by name.
 	ClusterVolumes []ClusterVolume `json:"cluster_volumes"`
+	// ArchiveNotes describes the servers that cannot use the cluster's archive setting, or that use another archive.
+	ArchiveNotes []ArchiveNote `json:"archive_notes,omitempty"`
 	// Capacity is the space of the cluster.
 	Capacity *Capacity `json:"capacity,omitempty"`
 	// Incomplete says why ClusterVolumes may lack volumes, and which servers to start. It is "" if the queried server

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiving"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
@@ -35,6 +36,7 @@ func (s *Server) openDirectory() (err error) {
 			return s.directory.Serve(ctx, relay.CallOf(ctx).From, q)
 		})
 		s.host.StartArchiving(s.directory.Metadata)
+		s.archiving = archiving.New(s.host, s.directory, o.OpenArchive)
 	}
 	return err
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiving"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/creation"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/follow"
@@ -61,6 +62,7 @@ type Server struct {
 	host       *volume.Host
 	storage    *storage.Storage
 	directory  *dirsync.Directory
+	archiving  *archiving.Service
 	membership *membership.Servers
 	lifecycle  *lifecycle.Volumes
 	clocks     *trust.Clocks

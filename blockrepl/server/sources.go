@@ -5,12 +5,16 @@ import (
 	"fmt"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiving"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: package populate. Does: opens the archive or the snapshot from which it restores or clones a volume.
+
+// ArchiveSetting returns the service that chooses this server's archive. The server must have been started.
+func (s *Server) ArchiveSetting() *archiving.Service { return s.archiving }
 
 // OpenArchive opens the archive at p. The URL and the key default to the configured ones.
 func (s *Server) OpenArchive(p client.ArchivePlace) (store archive.Store, key archive.Key, err error) {
@@ -29,7 +33,7 @@ func (s *Server) OpenArchive(p client.ArchivePlace) (store archive.Store, key ar
 		}
 	}
 	if store == nil {
-		return nil, nil, fmt.Errorf("%w: this server's configuration has no archive: name one with --archive URL", ErrBadRequest)
+		return nil, nil, fmt.Errorf("%w: %w; to read another archive, name it with --archive URL", ErrBadRequest, s.archiving.WhyNone())
 	}
 	return archive.WithRetries(store, archive.CommandPatience, nil), key, nil
 }

@@ -134,6 +134,11 @@ groups:
         annotations:
           volumes: *volumes
           summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: the archive has lacked records, a base, options or a snapshot for 5 minutes; run blockrepl backup status"
+      - alert: BlockreplArchiveSettingUnmet
+        expr: blockrepl_archive_setting_unmet == 1
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.cluster }}: {{ $labels.instance }}: the server does not use the cluster's archive setting, so volumes may lose their backups in a failover; run blockrepl backup archive show"}
       - alert: BlockreplStandbyLate
         expr: blockrepl:alarm{kind="standby-late"}
         for: 1m

@@ -36,7 +36,7 @@ func (d *API) serveRemoveBackup(w http.ResponseWriter, r *http.Request) {
 func (d *API) removeBackup(ctx context.Context, q *client.RemoveBackupRequest) (r client.RemoveBackupReport, err error) {
 	store, key, err := d.server.OpenArchive(client.ArchivePlace{})
 	if err != nil {
-		return r, fmt.Errorf("%w: server %s has no [archive] in its configuration", replica.ErrRefused, d.server.ID())
+		return r, fmt.Errorf("%w: %w", replica.ErrRefused, d.server.ArchiveSetting().WhyNone())
 	}
 	all, err := archive.ReadCatalog(ctx, store, key)
 	if err != nil {
@@ -147,7 +147,7 @@ func (d *API) checkGone(ctx context.Context, e *archive.Entry, cluster string) e
 	case !p.Gone && len(p.Silent) > 0:
 		return fmt.Errorf("%w: volume %s may still exist, since no answer came from %s; start those servers", replica.ErrRefused, e.Name, roster.Names(p.Silent))
 	case !p.Gone:
-		return fmt.Errorf("%w: volume %s still exists, and keeps its backups; keep in [archive] says for how long they are kept", replica.ErrRefused, e.Name)
+		return fmt.Errorf("%w: volume %s still exists, and keeps its backups; the archive's setting keep says for how long they are kept", replica.ErrRefused, e.Name)
 	case e.Cluster != cluster && e.Cluster != "": // a rebuilt manifest may name no cluster
 		return fmt.Errorf("%w: the backups of %s were made by cluster %s; if that cluster no longer has the volume, add --cluster %[3]s", replica.ErrRefused, e.Name, e.Cluster)
 	}

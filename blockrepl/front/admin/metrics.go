@@ -98,6 +98,7 @@ func (d *API) exportServer(e exporter, st *client.Status) {
 	use := d.server.Usage()
 	snapshots := d.server.Storage().SnapshotSpace()
 	e.gauge("lost_volumes", float64(len(membership.Lost(d.server.Directory().Metadata())[d.server.ID()])), "Volumes that this server held before it came back empty, and still lacks.")
+	e.gauge("archive_setting_unmet", oneIf(d.failsArchiveSetting()), "1 if this server cannot use the cluster's archive setting, or its file names another archive or key.")
 	e.gauge("standbys_missing", float64(len(st.MissingStandbys)), "Volumes of the followed archives that have no standby in this cluster.")
 	e.gauge("bookmarks_bytes", float64(snapshots.Named), "Bytes of overwritten data that are kept for the named snapshots of all volumes.")
 	e.gauge("bookmarks_at_risk", oneIf(snapshots.AtRisk()), "1 if the journal's disk has little space left for named snapshots.")

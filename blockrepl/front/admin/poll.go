@@ -172,6 +172,7 @@ func (d *API) poll(ctx context.Context, of *scope) (client.ClusterStatus, []over
 	}
 	d.markConflicts(&out)
 	if !of.Brief {
+		out.ArchiveNotes = d.archiveNotes(reports)
 		out.Capacity = capacity.Of(&out)
 		if !whole {
 			out.Capacity.Loss = nil // the forecast for a lost server needs the copies of all volumes

@@ -73,6 +73,7 @@ func (d *API) report(ctx context.Context, q *reportQuery) (client.Status, overvi
 	}
 	r.Server.Disks = disks
 	r.Server.Unfit = unfit
+	r.Archive = new(d.server.ArchiveSetting().Use())
 	r.KnowsCordons = true
 	r.CordonAtStart = d.server.Membership().CordonAtStart()
 	profile := d.server.Healer().Profile(d.server.ID())

@@ -95,6 +95,17 @@ func (d *API) archiveRoutes() []Route {
 		Handler: raw[client.RemoveBackupRequest, client.RemoveBackupReport](d.serveRemoveBackup),
 		needs:   inBody(func(q *client.RemoveBackupRequest, n *Needs) { n.volume(Archived, q.Volume) }),
 	}, {
+		Pattern: "GET " + client.ArchiveSettingPath, Action: access.ManageArchive,
+		Summary: "Show the cluster's archive setting, and which archive each server uses.",
+		Handler: get(func(r *http.Request) (client.ArchiveSetting, error) {
+			return d.server.ArchiveSetting().Show(r.Context()), nil
+		}),
+	}, {
+		// The body counts as secret, because a refused request may have a secret in the place of a path.
+		Pattern: "POST " + client.ArchiveSettingPath, Action: access.ManageArchive, Changes: true, Secret: true,
+		Summary: "Change or clear the cluster's archive setting, after the servers have tried it.",
+		Handler: here(d, "backup archive set", d.setArchive),
+	}, {
 		Pattern: "POST " + client.FollowPath, Action: access.ManageArchive, Changes: true,
 		Summary: "Keep standbys of the volumes in an archive, or stop that.",
 		Handler: here(d, "backup follow", d.standby.Follow),

@@ -1,7 +1,7 @@
 // Package browse opens moments of the archive as read-only disks, without restoring them.
 //
 // A request names a volume and a moment as a restore does, and package populate plans it as a restore. The server needs
-// no copy of the volume, only the archive in its configuration. Like a restore, it writes to the archive only to mark
+// no copy of the volume, only access to the archive. Like a restore, it writes to the archive only to mark
 // a damaged chunk. It holds nothing back there: if the moment is pruned while it is open, reads fail.
 //
 // Every request is resolved to a pin (pin.go), a name that means the same bytes for ever. All connections with one pin

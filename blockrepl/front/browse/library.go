@@ -2,7 +2,6 @@ package browse
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -38,8 +37,6 @@ const (
 
 // ErrBusy means that a backup cannot be opened, because OpenMax other backups are in use.
 var ErrBusy = fmt.Errorf("this server has %d backups open, which is its limit; close one, or use another server", OpenMax)
-
-var errNoArchive = errors.New("this server's configuration has no archive")
 
 // Library holds the open backups of one server. It is safe for concurrent use.
 type Library struct {
@@ -79,7 +76,7 @@ func New(s *server.Server, log *slog.Logger) *Library {
 // If ctx ends first, the opening continues for lingerFor, so a client that gives up early succeeds by trying again.
 func (l *Library) Open(ctx context.Context, name, at string) (*Disk, error) {
 	if l.server.Host().Archiving.Options() == nil {
-		return nil, errNoArchive
+		return nil, l.server.ArchiveSetting().WhyNone()
 	}
 	m, remarks, err := l.find(ctx, name, at)
 	if err != nil {

@@ -16,6 +16,7 @@ const (
 	SplitBrain Kind = iota
 	UnhealthyVolume
 	LateArchive
+	UnmetArchiveSetting // a server cannot use the cluster's archive setting, or uses another archive
 	Superseded
 	LateStandby
 	MissingStandby // a volume in another cluster's followed archive has no standby here, or none under its name
@@ -26,17 +27,18 @@ const (
 // words holds the phrase that Summary prints for each kind. Unhealthy and split-brain volumes have none, because the
 // summary line already counts them.
 var words = map[Kind]string{
-	LateArchive:        "the archive is late",
-	Superseded:         "another cluster has taken over",
-	LateStandby:        "a standby is late",
-	MissingStandby:     "followed volumes lack a standby under their name",
-	ExpiredCertificate: "a certificate has ended",
-	DueCertificate:     "a certificate ends soon",
+	LateArchive:         "the archive is late",
+	UnmetArchiveSetting: "a server does not use the archive setting",
+	Superseded:          "another cluster has taken over",
+	LateStandby:         "a standby is late",
+	MissingStandby:      "followed volumes lack a standby under their name",
+	ExpiredCertificate:  "a certificate has ended",
+	DueCertificate:      "a certificate ends soon",
 }
 
 // CanWait reports whether a rolling restart may go on despite a concern of this kind, because it harms no client yet.
 func (k Kind) CanWait() bool {
-	return k == LateArchive || k == LateStandby || k == MissingStandby || k == DueCertificate
+	return k == LateArchive || k == UnmetArchiveSetting || k == LateStandby || k == MissingStandby || k == DueCertificate
 }
 
 // List has each kind at most once, in order. It is empty if all is well.
@@ -50,6 +52,9 @@ func Of(s *client.ClusterStatus) (list List) {
 	}
 	if len(s.MissingStandbys) > 0 {
 		list = append(list, MissingStandby)
+	}
+	if slices.ContainsFunc(s.ArchiveNotes, func(n client.ArchiveNote) bool { return n.Serious }) {
+		list = append(list, UnmetArchiveSetting)
 	}
 	servers := s.Servers
 	if servers == nil {

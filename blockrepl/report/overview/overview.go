@@ -21,6 +21,8 @@ import (
 type Report struct {
 	Server  client.ServerStatus `json:"server"`
 	Volumes []Word              `json:"volumes"`
+	// Archive says which archive the server uses. A server of release 0.4.0 leaves it nil.
+	Archive *client.ArchiveUse `json:"archive,omitempty"`
 	// KnowsCordons is always true. Without it, a server of release 0.4.0 would warn that the reporting server ignores
 	// cordons.
 	KnowsCordons bool `json:"knows_cordons,omitempty"`

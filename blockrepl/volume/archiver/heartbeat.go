@@ -160,6 +160,14 @@ func (s *Service) heartbeatFailure() string {
 // written for release 0.4.0 may do.
 func (s *Service) isHeartbeatRefused() bool { return archive.IsRefusal(s.heartbeatJob.State().Err) }
 
+// Refusal returns the store's answer if the store denies this server permission to write its heartbeat, or else nil.
+func (s *Service) Refusal() error {
+	if err := s.heartbeatJob.State().Err; archive.IsRefusal(err) {
+		return err
+	}
+	return nil
+}
+
 // listDescriptions lists the descriptions in the archive, and tells each volume whose description is missing or has
 // changed to read it again. That repairs a description that the store has lost, or that a delayed write has replaced.
 func (s *Service) listDescriptions(ctx context.Context) error {

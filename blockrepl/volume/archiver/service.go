@@ -15,7 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the configuration, at the start and at a reload. Does: holds the archive's settings, and gives each
+// Comes from: package archiving, at the start and after each change. Does: holds the archive's settings, and gives each
 // volume an Archiver for them. Goes to: archiver.go.
 
 // Service holds the archive's settings, and the limits and jobs that all volumes of a server share.
@@ -167,7 +167,10 @@ func (s *Switch) Close() {
 // Status returns this server's view of the volume's archive. It returns nil if this server neither sends the volume nor
 // is ready to take over the sending.
 func (s *Switch) Status() *client.ArchiveStatus {
-	if o := s.host.Service.Options(); o != nil && o != s.options.Load() { // the settings have changed, and the next Tick applies them
+	switch o := s.host.Service.Options(); {
+	case o == nil: // the former Archiver may exist until the next Tick
+		return nil
+	case o != s.options.Load(): // the settings have changed, and the next Tick applies them
 		return &client.ArchiveStatus{Archive: o.Store.String(), Unseen: true}
 	}
 	if a := s.now.Load(); a != nil {

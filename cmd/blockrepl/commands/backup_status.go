@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
@@ -86,7 +87,7 @@ func backupsOf(ctx context.Context, a client.Client, own *client.Status, cluster
 			}
 		}
 		if r == nil {
-			r = &client.ServerArchive{ArchiveStatus: client.ArchiveStatus{Unseen: true, Failure: "the volume's servers are away, out of sync, or have no [archive]; see blockrepl status " + v.Name}}
+			r = &client.ServerArchive{ArchiveStatus: client.ArchiveStatus{Unseen: true, Failure: "the volume's servers are away, out of sync, or have no archive; see blockrepl status " + v.Name}}
 		}
 		b.ArchiveStatus = r.ArchiveStatus
 		b.Server = r.Server
@@ -155,15 +156,17 @@ const archiveTooLate = time.Minute
 
 func showArchives(c *cli.Context, cluster *client.ClusterStatus, list []volumeBackup) error {
 	unknown := cluster.Incomplete != "" || slices.ContainsFunc(cluster.ClusterVolumes, func(v client.ClusterVolume) bool { return v.State == client.StateUnreachable })
-	if !unknown && !slices.ContainsFunc(list, func(b volumeBackup) bool { return b.Server != "" }) {
+	unmet := concern.Of(cluster).Has(concern.UnmetArchiveSetting)
+	if !unknown && !unmet && !slices.ContainsFunc(list, func(b volumeBackup) bool { return b.Server != "" }) {
 		if c.Bool("json") {
 			return term.PrintJSON(c.App.Writer, struct{}{})
 		}
+		next := "to make backups: blockrepl backup archive set URL; to see what is set: blockrepl backup archive show"
 		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s sends no volume to an archive, nor does any other that answers", cluster.Server),
-			Next: "name one with [archive] url in each server's configuration, and reload; see docs/archive.md"}
+			Next: next}
 	}
 	found := map[string]volumeBackup{}
-	late := unknown
+	late := unknown || unmet
 	t := term.NewTable(c.App.Writer)
 	for _, b := range list {
 		a := &b.ArchiveStatus
@@ -187,6 +190,9 @@ func showArchives(c *cli.Context, cluster *client.ClusterStatus, list []volumeBa
 	}
 	err := output(c, found, func(io.Writer) { t.Flush() })
 	warn(c.App.ErrWriter, cluster.Incomplete)
+	for _, n := range cluster.ArchiveNotes {
+		warn(c.App.ErrWriter, n.Reason+"; "+n.Next)
+	}
 	if err == nil && late {
 		return term.QuietExit(term.ExitUnhealthy)
 	}

@@ -37,9 +37,9 @@ would need a restart or a command for. It also fails if a certificate has ended.
 With --restart it only asks the running server for clients on its host that a restart would
 cut off, unless they reconnect by themselves. Upgrades of the package use it.
 
-With --online it also tries the archive with the server's credentials and key. Run it as the
-server's user, with the environment that the server has. While the server runs, this
-implies --reload.
+With --online it also tries the archive with the server's credentials and key: that of the
+table [archive], or else that of the cluster's setting. Run it as the server's user, with the
+environment that the server has. While the server runs, this implies --reload.
 
 With --json it prints an entry for each good configuration. Mistakes are an error, one a line.
 
@@ -120,8 +120,16 @@ func check(c *cli.Context) error {
 		} else {
 			problems, notes = configs[0].CheckHost()
 		}
+		archive := configs[0].ArchiveInUse()
+		notes = append(notes, archive.Notes...)
+		// An unusable setting of the cluster does not stop a reload, so a check of the reload only notes it.
+		if archive.Problem != nil && reload && !c.Bool("online") {
+			notes = append(notes, archive.Problem.Error())
+		} else if archive.Problem != nil {
+			problems = append(problems, archive.Problem)
+		}
 		if c.Bool("online") && len(problems) == 0 {
-			tried, err := configs[0].Archive.Probe(c.Context)
+			tried, err := archive.Settings.Probe(c.Context)
 			if err != nil {
 				problems = append(problems, err)
 			}

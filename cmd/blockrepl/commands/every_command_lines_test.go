@@ -101,6 +101,12 @@ snapshot remove far@two
 snapshot remove db@kept
 snapshot remove db@none
 
+backup archive show
+backup archive show x
+backup archive set keep=1
+backup archive set file:///memory
+backup archive clear x
+backup archive clear --yes
 backup drill db
 backup drill none
 backup restore back --source db

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
@@ -107,7 +108,9 @@ func flagsAsArguments(path, words []string) []string {
 		o := option.Find(name)
 		isSize := name == "size" && (command == "volume create" || command == "volume resize")
 		isKey := command == "volume set" && o != nil && option.Settable(o)
-		if !strings.HasPrefix(words[i], "--") || !isSize && !isKey || !attached && (i+1 == len(words) || term.IsOption(words[i+1])) {
+		key := strings.ReplaceAll(name, "-", "_")
+		isArchiveKey := command == "backup archive set" && slices.ContainsFunc(archiver.SettingKeys(), func(k archiver.SettingKey) bool { return k.Name == key })
+		if !strings.HasPrefix(words[i], "--") || !isSize && !isKey && !isArchiveKey || !attached && (i+1 == len(words) || term.IsOption(words[i+1])) {
 			kept = append(kept, words[i])
 			continue
 		}
@@ -117,6 +120,8 @@ func flagsAsArguments(path, words []string) []string {
 		}
 		if isKey {
 			value = o.Name + "=" + value
+		} else if isArchiveKey {
+			value = key + "=" + value
 		}
 		arguments = append(arguments, value)
 	}

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,7 +35,7 @@ addresses of the others, and writes its configuration. From then on the others k
 server, also after a restart; nobody has to edit their files. It starts nothing, and prints
 the command to type next.
 
-The configuration has what the others have: permissions of clients, [archive], [hook] and
+The configuration has what the others have: permissions of clients, the archive, [hook] and
 balance. Files that these settings name, such as the archive's key, are not copied: the command
 says which files this host lacks, and how to copy them. The options of a volume, such as history,
 come with the volume. The configuration has no [[disk]] table; the command prints one for each
@@ -174,9 +175,9 @@ func prerequisitesOf(s *config.Shared) (p prerequisites) {
 	if s.Hook != nil && len(s.Hook.Command) > 0 {
 		p.files = append(p.files, s.Hook.Command[0])
 	}
-	if s.Archive != nil {
-		p.files = append(p.files, s.Archive.Key)
-		switch u, err := url.Parse(s.Archive.URL); {
+	if archive := cmp.Or(s.Archive, s.ClusterArchive); archive != nil {
+		p.files = append(p.files, archive.Key)
+		switch u, err := url.Parse(archive.URL); {
 		case err != nil:
 		case u.Scheme == "file":
 			p.directory = u.Path

@@ -53,15 +53,25 @@ EXIT STATUS:
    0 done   1 an error   2 wrong usage   3 refused, or the archive does not answer
    4 something is missing or damaged, or the archive falls behind   6 the server does not answer`
 
-const backupHelp = `The archive is a directory or bucket outside the cluster. With an [archive] in the configuration,
+const backupHelp = `The archive is a directory or bucket outside the cluster. Once the cluster has an archive,
 the servers back up every write there as it happens, and each day the whole content. No command
 has to start a backup; "blockrepl backup wait" returns when one is complete. See docs/archive.md.
 
 EXAMPLES:
+   blockrepl backup archive set file:///mnt/backup/lab
    blockrepl backup status
    blockrepl backup list vol0
    blockrepl backup restore yesterday --source vol0 --at -1d
 ` + backupExits
+
+const backupArchiveHelp = `The cluster has one archive setting, which all servers use, also those that join later. It names
+the files with the secrets, and each server needs those files. A table [archive] with a url in a
+server's configuration wins on that server. See docs/archive.md.
+
+EXAMPLES:
+   blockrepl backup archive set file:///mnt/backup/lab key=/etc/blockrepl/archive.key
+   blockrepl backup archive show
+` + volumeExits
 
 const serverHelp = `Any server of the cluster accepts these commands. To run a server, see "blockrepl serve".
 

@@ -126,6 +126,8 @@ func collectReport(c *cli.Context) *bugReport {
 	}
 	text, err := config.ReadText(cmp.Or(c.String("config"), running.Path, config.DefaultFile))
 	data := cmp.Or(r.addConfig("blockrepl.toml", text, err).Data, config.Default().Data)
+	stored := (&config.Config{Data: cmp.Or(running.Data, data)}).ClusterArchive()
+	r.addArchiveSetting("archive-stored.toml", stored.Values())
 	for _, name := range []string{"events.old", "events"} {
 		if text, err := readEnd(filepath.Join(cmp.Or(running.Data, data), name)); name == "events" || err == nil {
 			r.add(name+".txt", text, err)
@@ -166,6 +168,15 @@ func (r *bugReport) addConfig(name, text string, err error) (p serverPlaces) {
 	return p
 }
 
+// addArchiveSetting adds the cluster's archive setting to the bug report, if there is one. It takes the form of a
+// configuration, so that the same secrets are withheld from the whole report.
+func (r *bugReport) addArchiveSetting(name string, values map[string]string) {
+	if values["url"] != "" {
+		text, err := toml.Marshal(map[string]any{"archive": values})
+		r.addConfig(name, string(text), err)
+	}
+}
+
 // askServer adds the running server's configuration, status, events and metrics to the bug report, all within one
 // --timeout. It returns the server's paths if the server runs on this host.
 func (r *bugReport) askServer(c *cli.Context) (p serverPlaces, err error) {
@@ -194,6 +205,9 @@ func (r *bugReport) askServer(c *cli.Context) (p serverPlaces, err error) {
 	} {
 		text, err := fetch(ctx, a, q[1])
 		r.add(q[0], text, err)
+	}
+	if setting, err := a.ArchiveSetting(ctx); err == nil { // a server of 0.4.0 has none, and only an admin may read it
+		r.addArchiveSetting("archive.toml", setting.Values)
 	}
 	return p, nil
 }

@@ -92,6 +92,7 @@ func (s *stage) open(t *testing.T, cluster string, servers int) {
 	s.Cluster = servertest.NewMemCluster(t, servers, func(o *server.Options) {
 		o.Cluster, o.Volumes, o.Logger = cluster, nil, slog.New(slog.DiscardHandler)
 		o.Archive, o.Rand = &archiver.Options{Store: s.bucket.At(0)}, rand.Uint64
+		o.OpenArchive = func(*archiver.Settings) (*archiver.Options, error) { return o.Archive, nil }
 		o.Net = socket{o.Net, w, o.ID.String()}
 	})
 	for i := range servers {

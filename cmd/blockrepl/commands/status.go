@@ -49,6 +49,7 @@ EXAMPLES:
 
 EXIT STATUS:
    0 all volumes are healthy   4 one is not, or its archive is late   5 one is in split brain
+   4 also if a server cannot use the cluster's archive setting, or uses another archive or key
    4 also if a standby is late, missing or misnamed, or another cluster has taken a volume over
    4 also if a certificate has ended, or is due: in its last 30 days and last third of its life
    1 an error, or no such volume   6 the server does not answer`,
@@ -193,9 +194,9 @@ func (s *statusResponse) print(w io.Writer, asJSON bool) error {
 func (s *statusResponse) exit() error {
 	aboutSomeVolumes := s.volume != "" || s.filters()
 	concerns := slices.DeleteFunc(concern.Of(&s.ClusterStatus), func(k concern.Kind) bool {
-		// Ignore a certificate that is only due for renewal if specific volumes were asked for, because it must not
-		// stop a script that waits for those volumes.
-		return s.ignoreArchive && k.CanWait() || aboutSomeVolumes && k == concern.DueCertificate
+		// Ignore a certificate that is only due for renewal, and the servers' archive settings, if specific volumes were
+		// asked for, because these must not stop a script that waits for those volumes.
+		return s.ignoreArchive && k.CanWait() || aboutSomeVolumes && (k == concern.DueCertificate || k == concern.UnmetArchiveSetting)
 	})
 	switch {
 	case concerns.Has(concern.SplitBrain):

@@ -53,7 +53,7 @@ func (s *statusResponse) lines(p *page) []string {
 	case s.volume != "":
 		return slices.Concat(s.detail(p), s.standbyLines(), s.certificateLines(p))
 	}
-	return slices.Concat(s.head(p), s.volumes(p), s.standbyLines(), p.note("! ", incompleteNote(&s.ClusterStatus), term.Yellow), s.capacityLines(p), s.certificateLines(p))
+	return slices.Concat(s.head(p), s.volumes(p), s.standbyLines(), s.archiveLines(p), p.note("! ", incompleteNote(&s.ClusterStatus), term.Yellow), s.capacityLines(p), s.certificateLines(p))
 }
 
 func serverLines(st *client.Status, p *page) []string {

@@ -16,7 +16,7 @@ import (
 var readOnly = []string{
 	"check", "status", "events", "jobs", "report", "version", "completion",
 	"volume list", "volume show", "volume member list", "snapshot list", "snapshot diff",
-	"backup status", "backup list", "backup verify", "backup wait", "server list", "disk list", "cert list",
+	"backup archive show", "backup status", "backup list", "backup verify", "backup wait", "server list", "disk list", "cert list",
 	"journal list", "journal show", "journal verify", "journal dump",
 }
 
@@ -121,6 +121,7 @@ func TestSizesAndOptionsMayBeTypedAsFlags(t *testing.T) {
 		{"volume set", "db -- --iops 2k", "db -- --iops 2k"},
 		{"volume set", "db --label --dry-run", "db --label --dry-run"},
 		{"volume create", "db --size", "db --size"},
+		{"backup archive set", "--keep-bases 3 --yes --key=/k", "--yes keep_bases=3 key=/k"},
 		{"volume import", "- db --size 1G", "- db --size 1G"},
 	} {
 		if got := strings.Join(flagsAsArguments(strings.Fields(c[0]), strings.Fields(c[1])), " "); got != c[2] {

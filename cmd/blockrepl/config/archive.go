@@ -1,12 +1,16 @@
 package config
 
 import (
+	"fmt"
+	"reflect"
+
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiving"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 )
 
-// Comes from: the [archive] section of the configuration. Does: validates it. Goes to: package server, which uploads
-// the records.
+// Comes from: the [archive] section of the configuration, and the cluster's archive setting in the data directory.
+// Does: validates the section, and says which of the two applies. Goes to: package server, which uploads the records.
 
 // Archive configures the archive that receives all volumes' records outside the cluster.
 type Archive = archiver.Settings
@@ -25,4 +29,55 @@ func findArchiveSecrets(s *checker, p *problems) {
 	if s.Archive.URL != "" {
 		p.add(archive.FindSecrets(s.Archive.URL))
 	}
+}
+
+// ArchiveInUse is the archive that a server with some configuration uses.
+type ArchiveInUse struct {
+	Settings Archive  // without a URL if the server has no archive
+	Notes    []string // say whether the table or the cluster's setting applies
+	Problem  error    // why this host cannot use the cluster's setting
+}
+
+// ClusterArchive returns the cluster's archive setting as this server has stored it. It has no URL if there is none, or
+// if this release cannot read it.
+func (c *Config) ClusterArchive() Archive {
+	settings, err := archiver.ParseSettings(c.directory().Archive().Values)
+	if err != nil {
+		return archiver.DefaultSettings()
+	}
+	return settings
+}
+
+// EffectiveArchive returns the table [archive] if it has a URL, and otherwise the cluster's setting.
+func (c *Config) EffectiveArchive() Archive {
+	if c.Archive.URL != "" {
+		return c.Archive
+	}
+	return c.ClusterArchive()
+}
+
+// ArchiveInUse returns the archive that the server uses, and checks the files that the cluster's setting names.
+func (c *Config) ArchiveInUse() ArchiveInUse {
+	setting := c.directory().Archive()
+	use := ArchiveInUse{Settings: c.Archive}
+	if !setting.IsSet() {
+		return use
+	}
+	if c.Archive.URL != "" {
+		use.Notes = []string{"the table [archive] overrides the cluster's archive setting on this server; to use that setting, remove the table"}
+		return use
+	}
+	if !reflect.DeepEqual(c.Archive, archiver.DefaultSettings()) {
+		use.Notes = []string{"the table [archive] has no url, so its keys are ignored, and the cluster's archive setting applies"}
+	}
+	o, err := archiving.Open(setting, (*Archive).Options)
+	switch {
+	case err == nil:
+		use.Settings = o.Settings
+	case c.Door:
+		use.Notes = append(use.Notes, "this door cannot list or open backups, because it cannot use the cluster's archive setting: "+err.Error())
+	default:
+		use.Problem = fmt.Errorf("this server cannot use the cluster's archive setting: %w", err)
+	}
+	return use
 }

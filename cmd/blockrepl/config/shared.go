@@ -9,6 +9,7 @@ import (
 
 	"github.com/BurntSushi/toml"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 )
 
 // Comes from: the inviting server's configuration. Does: extracts the cluster-wide settings. Goes to: the new
@@ -23,13 +24,20 @@ type Shared struct {
 	Clients []Permission `toml:"client,omitempty"`
 	Hook    *Hook        `toml:"hook,omitempty"`
 	Archive *Archive     `toml:"archive,omitempty"`
+	// ClusterArchive is the cluster's archive setting. It does not go into the new server's configuration, but names
+	// files that the new server needs.
+	ClusterArchive *Archive `toml:"cluster_archive,omitempty"`
 }
 
 // SharedCA is the value of Shared.CA when clients and peers use the same CA.
 const SharedCA = "peer_tls"
 
 // Shared returns the cluster-wide part of c as TOML.
-func (c *Config) Shared() (string, error) {
+func (c *Config) Shared() (string, error) { return c.SharedWith(nil) }
+
+// SharedWith is like Shared for a cluster whose archive setting has these values. If there is a setting, the new server
+// inherits no table [archive], because a table would override the setting.
+func (c *Config) SharedWith(archiveSetting map[string]string) (string, error) {
 	s := Shared{}
 	if c.Balance != balanceOff {
 		s.Balance = c.Balance
@@ -49,7 +57,9 @@ func (c *Config) Shared() (string, error) {
 	if len(c.Hook.Command) > 0 {
 		s.Hook = &c.Hook
 	}
-	if c.Archive.URL != "" {
+	if settings, err := archiver.ParseSettings(archiveSetting); err == nil && settings.URL != "" {
+		s.ClusterArchive = &settings
+	} else if c.Archive.URL != "" {
 		s.Archive = &c.Archive
 	}
 	return tomlOf(s)

@@ -120,7 +120,7 @@ type candidate struct {
 	*config.Config
 	keys    keys
 	left    unapplied
-	archive *archiver.Options // nil without an archive
+	archive *archiver.Options // nil without a table [archive]
 }
 
 func (r *reloader) read(ctx context.Context) (*candidate, error) {
@@ -204,11 +204,10 @@ func (r *reloader) apply(ctx context.Context, next *candidate) error {
 		now.MovesPerCluster = next.MovesPerCluster
 		now.Overcommit = next.Overcommit
 	}
-	if service := r.server.Host().Archiving; next.archive != service.Options() {
-		service.Use(next.archive)
-		r.server.Host().SweepSoon()
+	if next.archive != r.server.ArchiveSetting().Table() {
 		changed = append(changed, "archive")
 	}
+	r.server.ArchiveSetting().UseTable(next.archive)
 	now.Archive = next.Archive
 	if next.Balance != now.Balance {
 		r.api.SetBalance(next.Balance == config.BalanceAuto)

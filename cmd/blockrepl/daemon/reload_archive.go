@@ -13,7 +13,7 @@ import (
 )
 
 // Comes from: a reload. Does: opens the archive of the new configuration, and refuses a wrong key. Goes to: package
-// archiver.
+// archiving, which falls back on the cluster's setting if the configuration names no archive.
 
 // keyCheckWait bounds how long a reload reads the archive to check its encryption key, because an archive that does not
 // answer must not prevent a reload.
@@ -26,7 +26,7 @@ func (r *reloader) readArchive(ctx context.Context, next *config.Config) (*archi
 	if err != nil || o == nil || r.limited {
 		return nil, err
 	}
-	if now := r.server.Host().Archiving.Options(); now != nil && reflect.DeepEqual(next.Archive, r.cfg.Load().Archive) && bytes.Equal(o.Key, now.Key) {
+	if now := r.server.ArchiveSetting().Table(); now != nil && reflect.DeepEqual(next.Archive, r.cfg.Load().Archive) && bytes.Equal(o.Key, now.Key) {
 		return now, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, keyCheckWait)

@@ -73,8 +73,7 @@ func (l *unapplied) lines() (lines []string) {
 // backupsDeletedBy describes the backups that are deleted if the archive's retention changes from was to next, or
 // returns "".
 func backupsDeletedBy(was, next *config.Archive) string {
-	keepsLess := was.Keep == 0 || next.Keep < was.Keep || next.KeepBases < was.KeepBases
-	if next.URL == "" || next.URL != was.URL || next.Keep == 0 || !keepsLess {
+	if next.URL == "" || next.URL != was.URL || !next.KeepsLessThan(was) {
 		return ""
 	}
 	return fmt.Sprintf("the archive keeps less than before: the server deletes the backups that are older than %s, except the newest %d bases (full backups) of each volume", next.Keep, next.KeepBases)
@@ -87,7 +86,7 @@ type volumeState func(ctx context.Context, name string) *client.VolumeStatus
 func findUnapplied(ctx context.Context, running, next *config.Config, has volumeState) unapplied {
 	ctx, cancel := context.WithTimeout(ctx, volumeStatusWait)
 	defer cancel()
-	l := unapplied{file: next, deletes: backupsDeletedBy(&running.Archive, &next.Archive)}
+	l := unapplied{file: next, deletes: backupsDeletedBy(new(running.EffectiveArchive()), new(next.EffectiveArchive()))}
 	l.restart = differing("", reflect.ValueOf(*running), reflect.ValueOf(*next))
 	if running.FixedTimeout != next.FixedTimeout && running.PeerTimeout == next.PeerTimeout && next.PeerTimeout == config.Default().PeerTimeout {
 		// Adding or removing the key changes the wait for a silent host, even with the default value.

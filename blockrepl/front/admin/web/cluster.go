@@ -63,7 +63,7 @@ func showCluster(r *http.Request, now *sample) *frame {
 		return failure(r, now, http.StatusBadRequest, err.Error())
 	}
 	l.Events = now.shown
-	l.Troubles = slices.Concat(l.Troubles, missingStandbyTroubles(s.MissingStandbys), unhealableTroubles(s.Capacity))
+	l.Troubles = slices.Concat(l.Troubles, archiveTroubles(s.ArchiveNotes), missingStandbyTroubles(s.MissingStandbys), unhealableTroubles(s.Capacity))
 	p := &clusterPage{listing: l, Volumes: len(s.ClusterVolumes), All: s.Servers}
 	unhealthy := 0
 	up := 0

@@ -121,6 +121,19 @@ func certificateTroubles(servers []client.ServerStatus) (list []*trouble) {
 	return list
 }
 
+// archiveTroubles returns the entries for servers that do not back up as the others do.
+func archiveTroubles(notes []client.ArchiveNote) (list []*trouble) {
+	for _, n := range notes[:min(len(notes), troublesMax)] {
+		t := &trouble{Of: "server", Names: n.Servers, Kind: client.StateHealthy, What: "archive differs", Why: n.Reason, Next: n.Next}
+		if n.Serious {
+			t.Kind = client.StateDegraded
+			t.What = "backups at risk"
+		}
+		list = append(list, t)
+	}
+	return list
+}
+
 // missingStandbyTroubles returns the entries for volumes of a followed archive that have no standby in this cluster.
 // Such a volume has no page to link to.
 func missingStandbyTroubles(missing []client.MissingStandby) (list []*trouble) {

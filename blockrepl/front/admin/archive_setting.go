@@ -1,0 +1,35 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiving"
+	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
+)
+
+// Comes from: the routes of the cluster's archive setting, the status and the metrics. Does: passes them on. Goes to:
+// package archiving.
+
+func (d *API) setArchive(ctx context.Context, q client.SetArchiveRequest) (client.SetArchiveReport, error) {
+	return d.server.ArchiveSetting().Change(ctx, q)
+}
+
+// archiveNotes describes the reporting servers that do not back up as the others do.
+func (d *API) archiveNotes(reports []overview.Report) []client.ArchiveNote {
+	var uses []client.ArchiveUse
+	for i := range reports {
+		s := &reports[i].Server
+		old := &client.ArchiveUse{Server: s.Server, Door: s.Door, Source: client.ArchiveOfOldServer}
+		uses = append(uses, *cmp.Or(reports[i].Archive, old))
+	}
+	return archiving.Notes(d.server.Directory().Metadata().Archive(), uses)
+}
+
+// failsArchiveSetting reports whether this server's backups may not reach the archive of the cluster's setting.
+func (d *API) failsArchiveSetting() bool {
+	notes := archiving.Notes(d.server.Directory().Metadata().Archive(), []client.ArchiveUse{d.server.ArchiveSetting().Use()})
+	return slices.ContainsFunc(notes, func(n client.ArchiveNote) bool { return n.Serious })
+}
