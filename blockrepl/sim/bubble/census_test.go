@@ -20,6 +20,7 @@ var played = map[string]string{
 	"snapshot create": "snapshot", "snapshot remove": "snapshot-remove", "snapshot hold": "hold", "snapshot release": "release",
 	"snapshot rollback": "rollback", "snapshot diff": "diff",
 	"backup wait": "backup-wait", "backup drill": "backup-drill", "backup restore": "backup-restore", "backup remove": "backup-remove",
+	"backup archive set": "backup-set", "backup archive clear": "backup-clear", "backup archive show": "look",
 	"server drain": "drain", "server undrain": "undrain", "server cordon": "cordon", "server retire": "retire", "server heal": "heal",
 	"server balance": "balance", "server invite": "invite", "disk drain": "disk-drain", "disk undrain": "undrain",
 	"cert renew": "cert-renew", "cert revoke": "cert-revoke", "server uncordon": "calm", "journal drop": "split",

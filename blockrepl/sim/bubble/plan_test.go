@@ -34,6 +34,7 @@ type setup struct {
 	limit   int           // of the moves in the cluster
 	delay   time.Duration // of the network, at most
 	archive bool
+	setting bool // the archive comes from the cluster's setting, and not from the servers' tables
 	balance bool // the masters are spread automatically
 	files   bool // the servers use real files
 	large   bool // volumes take several chunks of a copy
@@ -90,6 +91,7 @@ func (s *setup) fields() *flag.FlagSet {
 	f.IntVar(&s.limit, "limit", 0, "")
 	f.DurationVar(&s.delay, "delay", 0, "")
 	f.BoolVar(&s.archive, "archive", false, "")
+	f.BoolVar(&s.setting, "setting", false, "")
 	f.BoolVar(&s.balance, "balance", false, "")
 	f.BoolVar(&s.files, "files", false, "")
 	f.BoolVar(&s.large, "large", false, "")

@@ -47,6 +47,8 @@ var profiles = []profile{
 		commands: "drain", faults: "freeze isolate crash", motifs: []func(*dealer){troubledDoor, troubledDoor, troubledDoor, missedMove}},
 	{name: "refills", quick: 1, cluster: func(d *dealer) { d.large = true; d.size(3, 0, 0).slow().create("3") },
 		commands: "clone rollback", faults: "crash stop crash-in blackout isolate reset noise", motifs: []func(*dealer){hitMidway, hitPopulate, twoAtOnce}},
+	{name: "setting", quick: 1, cluster: func(d *dealer) { d.archive, d.setting = true, true; d.size(3+d.IntN(2), d.IntN(2), 0).create("3") },
+		commands: "backup-set backup-set backup-wait", faults: "crash stop blackout isolate empty archive", motifs: []func(*dealer){underFault, hitMidway, twoAtOnce}},
 	{name: "restores", quick: 1, cluster: func(d *dealer) { d.large, d.archive = true, true; d.size(3+d.IntN(2), 0, 0).slow().create("3") },
 		commands: "backup-restore", faults: "crash stop crash-in blackout isolate reset noise", motifs: []func(*dealer){hitMidway, hitPopulate, twoAtOnce}},
 }
@@ -186,6 +188,7 @@ func (d *dealer) prepare() {
 func anyCluster(d *dealer) {
 	d.size(3+d.IntN(4), d.IntN(5)/3*(1+d.IntN(2)), d.IntN(2)*(2+d.IntN(2)))
 	d.archive, d.lone, d.balance, d.certs = d.IntN(3) == 0, d.IntN(10) == 0, d.IntN(3) == 0, d.IntN(2) == 0
+	d.setting = d.archive && d.seed%2 == 1
 	d.create("3")
 	for range 2 {
 		if !d.lone && d.IntN(3) > 0 {

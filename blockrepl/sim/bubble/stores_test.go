@@ -60,6 +60,9 @@ func (t *trial) auditStores() {
 	if t.certs {
 		t.insist(t.auditTrust)
 	}
+	if t.bucket != nil {
+		t.insist(t.auditArchiveSetting)
+	}
 	t.insist(func(status *client.ClusterStatus) string {
 		for _, listed := range status.ClusterVolumes {
 			list, err := t.snapshotsOf(&listed)

@@ -10,9 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -23,6 +21,8 @@ type trial struct {
 	large, balances, certs bool
 	mib                    int
 	bucket                 *archivetest.Bucket // nil: there is no archive
+	usesSetting            bool                // the servers have no table [archive]
+	archiveEvery           *fact               // the key "every" of the cluster's archive setting; absent without a setting
 	root                   string              // the directory of the servers on the host; "": they are in memory
 	met                    *meetings
 
@@ -124,6 +124,7 @@ func play(test *testing.T, p *plan, met *meetings) {
 	}
 	t := &trial{servers: p.servers, doors: p.doors, drives: p.drives, large: p.large, balances: p.balance, certs: p.certs, mib: p.mib, met: met, draining: map[string]*fact{}, busy: map[*machine]bool{},
 		cordons: map[string]*fact{}, revoked: map[string]*fact{}, oldest: map[string]string{}, squeezed: map[*machine]bool{}}
+	t.usesSetting, t.archiveEvery = p.archive && p.setting, known(absent)
 	dir := test.TempDir()
 	if p.files {
 		t.root = dir
@@ -143,6 +144,7 @@ func play(test *testing.T, p *plan, met *meetings) {
 			f.faults[m.i].drained.Store(true) // a door takes no copy
 		}
 		f.running.Go(t.probeNames)
+		t.setFirstArchive()
 		for _, a := range p.actions {
 			if !p.suits(a.do) {
 				continue
@@ -174,7 +176,7 @@ func (t *trial) equip(m *machine, dir string) {
 			useFiles(o, dir)
 		}
 		if t.bucket != nil {
-			o.Archive = &archiver.Options{Store: archive.WithRetries(t.bucket.At(p.m.archiveLink()), 5*time.Second, nil)}
+			t.giveArchive(p.m, o)
 		}
 	}
 }
