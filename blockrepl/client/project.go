@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"net/url"
 	"strings"
@@ -111,6 +112,12 @@ type ProjectRequest struct {
 	ID         string `json:"id,omitempty"`
 	NoMajority bool   `json:"no_majority,omitempty"` // proceed without a majority of the servers
 	DryRun     bool   `json:"dry_run,omitempty"`
+}
+
+// AppliedTo returns quota with the limits that the request sets.
+func (q *ProjectRequest) AppliedTo(quota ProjectQuota) ProjectQuota {
+	return ProjectQuota{SizeBytes: *cmp.Or(q.SizeBytes, &quota.SizeBytes), Volumes: *cmp.Or(q.Volumes, &quota.Volumes),
+		Snapshots: *cmp.Or(q.Snapshots, &quota.Snapshots), IOPS: *cmp.Or(q.IOPS, &quota.IOPS), BandwidthBytes: *cmp.Or(q.BandwidthBytes, &quota.BandwidthBytes)}
 }
 
 // RemoveProjectRequest is the body of POST /v1/projects/{project}/remove.

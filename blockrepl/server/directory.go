@@ -8,8 +8,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiving"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/projects"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -88,13 +90,21 @@ func (s *Server) admitPeer(ctx context.Context, l *peer.Link, path string) error
 	return s.trust.Vouch(ctx, l.Peer(), l.Certificate(), path)
 }
 
+// Projects returns the service for the commands about projects, and for their quotas. The server must have been started.
+func (s *Server) Projects() *projects.Service { return s.projects }
+
 // Membership returns this server's view of the cluster's servers. The server must have been started.
 func (s *Server) Membership() *membership.Servers { return s.membership }
 
 func (s *Server) newMembership() *membership.Servers {
 	return membership.New(membership.Options{
 		Host: s.host, Incarnation: s.host.Data.Identity.Incarnation, Sections: s.opt.Servers, Doors: s.opt.Doors, Directory: s.directory,
-		Profile:        func() directory.Profile { return s.healer.Profile(s.opt.ID).Announcement() },
+		Profile: func() directory.Profile {
+			own := s.healer.Profile(s.opt.ID).Announcement()
+			own.Wire = wire.Version
+			return own
+		},
+		Withholds:      s.projects.Withholds,
 		ServersChanged: func() { s.healer.ProfilesChanged() },
 		GiveWay:        s.storage.GiveWay,
 	})

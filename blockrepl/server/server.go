@@ -19,6 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/projects"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
@@ -65,6 +66,7 @@ type Server struct {
 	archiving  *archiving.Service
 	membership *membership.Servers
 	lifecycle  *lifecycle.Volumes
+	projects   *projects.Service
 	clocks     *trust.Clocks
 	trust      *trust.Guard
 	healer     *heal.Healer
@@ -138,6 +140,8 @@ func (s *Server) start(ctx context.Context) (err error) {
 	}
 	s.storage.Directory = s.directory
 	s.storage.ImageInSection = s.imageInSection
+	s.projects = projects.New(s.host, s.directory, func() { s.membership.Reconsider() })
+	s.host.Quotas = s.projects
 	s.membership = s.newMembership()
 	s.membership.Follow(s.host.Jobs)
 	if err := s.openVolumes(); err != nil {

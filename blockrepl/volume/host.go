@@ -73,6 +73,7 @@ type Host struct {
 	Relay        *relay.Relay
 	Links        *peer.Links
 	Catalog      Catalog
+	Quotas       Quotas
 	// Archiving holds the current settings of the archive. Config.Archive has only the settings that the server started
 	// with.
 	Archiving *archiver.Service
@@ -118,6 +119,14 @@ type Catalog interface {
 	Locked(ctx context.Context, name string, f func() error) error
 	// Meet asks a peer whether its volume with that id is the volume that a [[volume]] section is about to create here.
 	Meet(ctx context.Context, name string, id record.VolumeID, from record.ServerID, role roster.Role) (same bool, err error)
+}
+
+// Quotas holds volumes to the quotas of their projects. projects.Service implements it.
+type Quotas interface {
+	// Ceilings returns the most requests and bytes per second that v may have; 0 means no ceiling. It does not block.
+	Ceilings(v *Volume) (iops, bandwidthBytes int64)
+	// TakeScheduled takes a snapshot of v, or returns a *directory.QuotaError.
+	TakeScheduled(ctx context.Context, v *Volume, name string) error
 }
 
 // NewHost returns a Host without volumes. It opens nothing.

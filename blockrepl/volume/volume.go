@@ -435,5 +435,5 @@ func (v *Volume) newThrottle() *throttle.Gate {
 		}
 		l.Send(v.tag, m)
 		return true
-	}})
+	}, Ceilings: func() (iops, bandwidthBytes int64) { return v.host.Quotas.Ceilings(v) }})
 }

@@ -112,6 +112,7 @@ var layers = map[string][]string{
 	"blockrepl/report/capacity":           {"blockrepl/core/sizes", "blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement"}, // the CSI driver imports it
 	"blockrepl/report/concern":            {"blockrepl/client"},
 	"blockrepl/report/usage":              {"journal/record", "blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/report/capacity", "blockrepl/store/datadir"},
+	"blockrepl/cluster/projects":          {"journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/core/", "blockrepl/cluster/dirsync", "blockrepl/link/relay", "blockrepl/store/datadir", "blockrepl/volume"},
 	"blockrepl/cluster/overcommit":        {"blockrepl/client", "blockrepl/link/relay", "journal/record", "blockrepl/base/pod", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/report/capacity", "blockrepl/store/reservation"},
 	"blockrepl/store/reservation":         {"journal/record", "blockrepl/core/placement"},
 	"blockrepl/base/container":            {},

@@ -96,6 +96,14 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations: {summary: "{{ $labels.cluster }}: {{ $labels.instance }} has little space left for its snapshots; run blockrepl status"}
+      - alert: BlockreplProjectNearQuota
+        expr: >
+          max by (cluster, project) (blockrepl_project_size_bytes / blockrepl_project_quota_size_bytes) >= 0.9
+          or max by (cluster, project) (blockrepl_project_volumes / blockrepl_project_quota_volumes) >= 0.9
+          or max by (cluster, project) (blockrepl_project_snapshots / blockrepl_project_quota_snapshots) >= 0.9
+        for: 15m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.cluster }}: project {{ $labels.project }} uses {{ $value | humanizePercentage }} of a quota; run blockrepl project show {{ $labels.project }}"}
       - alert: BlockreplBookmarkLost
         expr: blockrepl:alarm{kind="bookmark-lost"}
         for: 1m

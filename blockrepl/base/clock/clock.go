@@ -1,4 +1,4 @@
-// Package clock provides the clock for leases and peer timeouts, and a cancellable sleep.
+// Package clock provides the clock for leases and peer timeouts, and sleeps and locks whose waits can be canceled.
 package clock
 
 import (

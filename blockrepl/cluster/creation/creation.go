@@ -97,6 +97,11 @@ func (c *Creator) createVolume(ctx context.Context, o volume.Options, force, dry
 	if o.History > 0 { // store it in the settings, so that the master starts the history even if this server dies first
 		e.Template.Settings = e.Template.Settings.With(roster.KeyHistory, o.History.String())
 	}
+	if dryRun && !(force && c.isPartlyRestored(o.Name)) {
+		if err := c.Lifecycle.CheckQuota(ctx, &e, o.NoMajority); err != nil {
+			return o, err
+		}
+	}
 	hold, err := c.Storage.ReserveForNew(ctx, &e, dryRun)
 	o.Warning = hold.Warning
 	if err != nil {
@@ -108,6 +113,12 @@ func (c *Creator) createVolume(ctx context.Context, o volume.Options, force, dry
 	err = c.Lifecycle.Create(ctx, e, force, o.NoMajority)
 	hold.End(ctx, err)
 	return o, err
+}
+
+// isPartlyRestored reports whether name is that of a partial volume, or has one. A restore that resumes tries its options
+// on such a name in a dry run without the check of space. It needs no more of the quota either.
+func (c *Creator) isPartlyRestored(name string) bool {
+	return strings.HasSuffix(name, client.PartialSuffix) || len(c.Lifecycle.Directory.Metadata().Holders(name+client.PartialSuffix)) > 0
 }
 
 // policyFor returns the default on_degraded policy.

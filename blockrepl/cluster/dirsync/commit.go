@@ -32,7 +32,7 @@ type storedError struct{}
 func (storedError) Error() string        { return "the change may still take effect" }
 func (storedError) OutcomeUnknown() bool { return true }
 
-// projectsKey asks for the list of projects. A command that gives or takes a name sends it along, so that a server which
+// projectsKey asks for the list of projects. Every command sends it along, so that a server which
 // has missed a change of the projects learns of it from the majority.
 var projectsKey = []directory.Key{directory.ProjectsKey}
 
@@ -63,7 +63,7 @@ func (d *Directory) CommitNames(ctx context.Context, force bool, claims []direct
 	if err := d.CheckMajority(); err != nil && !force {
 		return err
 	}
-	q := &Request{Claims: claims, Entries: entries, Durable: true}
+	q := &Request{Claims: claims, Entries: entries, Durable: true, Keys: projectsKey}
 	voters := d.Voters() // read first, because applying the entries may change the voters
 	if taken := d.apply(d.opt.ID, q); taken != nil {
 		return taken
@@ -141,7 +141,7 @@ func (d *Directory) Claim(ctx context.Context, force bool, c directory.Claim) (r
 	if err := d.CheckMajority(); err != nil && !force {
 		return nil, err
 	}
-	q := &Request{Claims: []directory.Claim{c}, Lasting: true}
+	q := &Request{Claims: []directory.Claim{c}, Lasting: true, Keys: projectsKey}
 	voters := d.Voters()
 	if taken := d.apply(d.opt.ID, q); taken != nil {
 		return nil, taken

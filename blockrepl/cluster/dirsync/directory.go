@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -47,9 +48,10 @@ type Directory struct {
 	metadata        atomic.Pointer[directory.Metadata] // replaced under mu
 	merged          atomic.Bool
 	spreader, saver *jobs.Job
-	file            file          // owned by saver
-	heard           chan struct{} // closed when AwaitPeers may return
-	endStart        func()        // closes heard, once
+	file            file                // owned by saver
+	heard           chan struct{}       // closed when AwaitPeers may return
+	endStart        func()              // closes heard, once
+	locks           clock.Locks[string] // lets one command of this server at a time ask for each lock of Lock
 
 	mu        sync.Mutex // guards the fields below; never held while blocking
 	grants    directory.Grants

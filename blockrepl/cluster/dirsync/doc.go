@@ -41,4 +41,6 @@
 //	encode.go     their form on a link
 //	spread.go     pushing changes and comparing digests
 //	commit.go     asking a majority
+//	lock.go       letting commands take turns; fetching all entries from a majority
+//	projects.go   changing the projects; checking a new volume against a quota
 package dirsync

@@ -8,9 +8,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 )
 
-func TestRowsOfRestoreJobsAreHiddenFromServersOf040(t *testing.T) {
+func TestNewKindsOfEntriesAreHiddenFromServersOf040(t *testing.T) {
 	entries := []directory.Entry{directory.Follow{ID: "1", URL: "file:///a"}.Entry(), directory.Restore{Job: "1", Body: json.RawMessage("{}")}.Entry(),
-		directory.Archive{Version: 1}.Entry()}
+		directory.Archive{Version: 1}.Entry(), directory.ProjectList{Projects: []directory.Project{shop}}.Entry()}
 	for _, sent := range []any{&Request{Entries: entries, Durable: true}, &Reply{Entries: entries, Counts: true}} {
 		text, err := json.Marshal(sent)
 		if err != nil {

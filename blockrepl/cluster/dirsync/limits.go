@@ -20,6 +20,10 @@ const (
 	pauseTimeoutsMax = 32
 	// answerTimeouts bounds the wait for a peer's answer, which may include an fsync, in peer timeouts.
 	answerTimeouts = 3
+	// lockWait bounds the wait in Lock. The pause between two tries grows from lockPauseMin to lockPauseMax.
+	lockWait     = 10 * time.Second
+	lockPauseMin = 4 * time.Millisecond
+	lockPauseMax = 100 * time.Millisecond
 	// outdatedMin is the number of outdated lines below which the file is never rewritten.
 	outdatedMin = 1024
 )

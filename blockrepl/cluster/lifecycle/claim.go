@@ -101,12 +101,16 @@ func explainTaken(err error) error {
 }
 
 // commitName stores the entry d, which gives a living volume a name, as pending on a majority. It then clears Pending, so
-// that clients can open the volume by that name. If the name is taken, it reverts the change.
+// that clients can open the volume by that name. If the name is taken, or the volume's new project has no room
+// for it, it reverts the change.
 func (l *Volumes) commitName(ctx context.Context, d directory.Volume, force bool) error {
 	d.Pending = true
 	err := l.Directory.CommitNames(ctx, force, []directory.Claim{{Name: d.Name, Volume: d.ID}}, d.Entry())
+	if err == nil {
+		err = l.confirmQuota(ctx, d, force)
+	}
 	d.Pending = false
-	if _, taken := errors.AsType[*directory.TakenError](err); taken {
+	if _, taken := errors.AsType[*directory.TakenError](err); taken || isOverQuota(err) {
 		if now, _ := l.listing(d.ID); now.Naming.Compare(d.Naming) == 0 {
 			return nil // a member has already finished this command; the other volume then took the name by force
 		}
@@ -119,6 +123,21 @@ func (l *Volumes) commitName(ctx context.Context, d directory.Volume, force bool
 	return errors.Join(explainTaken(err), l.Directory.Put(d.Entry()))
 }
 
+// confirmQuota checks the quota of the project that d enters, now that a majority has stored d (rule N10). After any
+// error but a refusal the entry stays pending, and a member finishes the command.
+func (l *Volumes) confirmQuota(ctx context.Context, d directory.Volume, force bool) error {
+	err := l.Directory.CheckEntering(ctx, force, d, l.Wall)
+	if few, ok := errors.AsType[*directory.NoMajorityError](err); ok {
+		few.Stored = true
+	}
+	return err
+}
+
+func isOverQuota(err error) bool {
+	_, over := errors.AsType[*directory.QuotaError](err)
+	return over
+}
+
 // takeName claims the name in d, has a majority store d, and makes the members apply it. change names the command, such
 // as "rename", in errors.
 func (l *Volumes) takeName(ctx context.Context, change string, c directory.Claim, d directory.Volume, force bool) error {
@@ -126,8 +145,15 @@ func (l *Volumes) takeName(ctx context.Context, change string, c directory.Claim
 	if err != nil {
 		return err
 	}
+	unlock, err := l.Directory.LockEntering(ctx, force, d, l.Wall)
+	if err != nil {
+		release()
+		return err
+	}
 	ctx = context.WithoutCancel(ctx) // finish even if the caller leaves; each remaining step has its own timeout
-	if err := l.commitName(ctx, d, force); err != nil {
+	err = l.commitName(ctx, d, force)
+	unlock()
+	if err != nil {
 		release()
 		return err
 	}

@@ -21,14 +21,14 @@ import (
 // Create reserves the name at a majority of the cluster, creates the volume, and lists it in the directory.
 // noMajority proceeds without that majority, and ignoreSpace without space for the full size.
 func (l *Volumes) Create(ctx context.Context, e datadir.Entry, ignoreSpace, noMajority bool) error {
-	d := directory.Volume{ID: e.UUID, Naming: directory.Naming{Name: e.Name, State: directory.New}, Size: e.Size}
-	d.Seats = directory.SeatsOf(&roster.Roster{Members: slices.Concat(roster.Members(roster.Copy, e.Servers...),
-		roster.Members(roster.Witness, e.Witnesses...), roster.Members(roster.Async, e.Async...))})
-	if began := e.Template.Began; began.Cause != "" {
-		d.Terms = []terms.Event{began}
-	}
+	d := l.newEntry(&e)
 	release, err := l.claim(ctx, directory.Claim{Name: e.Name, Volume: e.UUID, Members: serversOf(&e)}, noMajority)
 	if err != nil {
+		return err
+	}
+	releaseQuota, err := l.Directory.Reserve(ctx, noMajority, d, l.Wall)
+	if err != nil {
+		release()
 		return err
 	}
 	// Otherwise the master would list the volume by itself, as it does with volumes older than the directory.
@@ -39,14 +39,34 @@ func (l *Volumes) Create(ctx context.Context, e datadir.Entry, ignoreSpace, noMa
 		switch err = l.commitName(ctx, d, noMajority); {
 		case err == nil:
 			l.Directory.Tell(ctx, initialMembers(&e), d.Entry()) // so that the volume opens even if this server and the cluster's majority die now
-		case !errors.Is(err, ErrExists) && !errors.Is(err, ErrInUse): // the creation stands, because commitName reverts it only if the name is taken
+		case !errors.Is(err, ErrExists) && !errors.Is(err, ErrInUse) && !isOverQuota(err): // commitName has not reverted the creation
 			err = unfinished("creation", err)
 		}
 	}
 	if err != nil {
 		release()
+		releaseQuota()
 	}
 	return err
+}
+
+// newEntry returns the directory's entry for a volume that is about to be created.
+func (l *Volumes) newEntry(e *datadir.Entry) directory.Volume {
+	d := directory.Volume{ID: e.UUID, Naming: directory.Naming{Name: e.Name, State: directory.New}, Size: e.Size}
+	d.Seats = directory.SeatsOf(&roster.Roster{Members: slices.Concat(roster.Members(roster.Copy, e.Servers...),
+		roster.Members(roster.Witness, e.Witnesses...), roster.Members(roster.Async, e.Async...))})
+	if began := e.Template.Began; began.Cause != "" {
+		d.Terms = []terms.Event{began}
+	}
+	if len(l.Directory.Metadata().Projects()) > 0 {
+		d.Replaces = e.Template.Replaces
+	}
+	return d
+}
+
+// CheckQuota returns the refusal that Create would get from the quota of the new volume's project.
+func (l *Volumes) CheckQuota(ctx context.Context, e *datadir.Entry, noMajority bool) error {
+	return l.Directory.CheckEntering(ctx, noMajority, l.newEntry(e), l.Wall)
 }
 
 // createOnInitialMembers creates a volume on all its servers but e.Absent, and returns once clients can use it. A failed creation

@@ -40,6 +40,9 @@ func (l *Volumes) Rename(ctx context.Context, name string, id record.VolumeID, r
 		if err = l.mayRename(ctx, &d, &at, &q); err == nil && !slices.Contains(d.Also, q.To) {
 			err = l.Available(ctx, q.To)
 		}
+		if err == nil {
+			err = l.Directory.CheckEntering(ctx, q.Force, renamed(d, q.To), l.Wall)
+		}
 		return nil, cmp.Or(err, l.checkMajority(q.Force))
 	}
 	err = l.rename(ctx, q)
@@ -80,17 +83,22 @@ func (l *Volumes) rename(ctx context.Context, q command) error {
 	if err := l.mayRename(ctx, &d, &at, &q); err != nil {
 		return err
 	}
-	d.Also = append(slices.DeleteFunc(slices.Clone(d.Also), func(name string) bool { return name == q.To }), d.Name)
-	d.Change++
-	d.SectionName = cmp.Or(d.SectionName, d.Name)
-	d.Name = q.To
-	if err := l.takeName(ctx, "rename", directory.Claim{Name: q.To, Volume: id}, d, q.Force); err != nil {
+	if err := l.takeName(ctx, "rename", directory.Claim{Name: q.To, Volume: id}, renamed(d, q.To), q.Force); err != nil {
 		return err
 	}
 	if err := l.freeNames(context.WithoutCancel(ctx), id, new(oldNameUsers)); err != nil {
 		l.Logger.Info("the old name of a volume is not free yet; the volume is renamed, but no other volume can take the old name for now", "volume", q.To, "reason", err)
 	}
 	return nil
+}
+
+// renamed returns d with a new name. The present name becomes the last of the old names.
+func renamed(d directory.Volume, to string) directory.Volume {
+	d.Also = append(slices.DeleteFunc(slices.Clone(d.Also), func(name string) bool { return name == to }), d.Name)
+	d.Change++
+	d.SectionName = cmp.Or(d.SectionName, d.Name)
+	d.Name = to
+	return d
 }
 
 // mayBeUndone reports whether a volume's creation is not known to have committed. Such a volume must not be renamed,

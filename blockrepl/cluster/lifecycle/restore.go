@@ -46,6 +46,9 @@ func (l *Volumes) PlanRestore(ctx context.Context, name string, force bool) (pla
 		_, _, misplaced := l.placeOfRestored(e)
 		err = adviseRename(cmp.Or(l.Available(ctx, e.Name), misplaced), e.Name)
 	}
+	if err == nil {
+		err = l.Directory.CheckEntering(ctx, force, undeleted(l.latest(e.UUID), e.Name), l.Wall)
+	}
 	return plain, cmp.Or(err, l.checkMajority(force))
 }
 
@@ -97,9 +100,15 @@ func (l *Volumes) restore(ctx context.Context, e *datadir.Entry, force bool) err
 			return err
 		}
 	}
-	members := slices.DeleteFunc(d.MemberIDs(), l.isRetired)                                                     // leave out retired servers, which healing will replace
-	d.Naming = directory.Naming{Change: d.Change + 1, Name: e.Name, State: directory.Living, Project: d.Project} // keep the project, in case this is reverted
-	return l.takeName(ctx, "restore", directory.Claim{Name: e.Name, Volume: e.UUID, Restore: true, Members: members}, d, force)
+	members := slices.DeleteFunc(d.MemberIDs(), l.isRetired) // leave out retired servers, which healing will replace
+	return l.takeName(ctx, "restore", directory.Claim{Name: e.Name, Volume: e.UUID, Restore: true, Members: members}, undeleted(d, e.Name), force)
+}
+
+// undeleted returns the entry of a removed volume that lives again. It keeps the project that had the volume, in case
+// the change is reverted.
+func undeleted(d directory.Volume, name string) directory.Volume {
+	d.Naming = directory.Naming{Change: d.Change + 1, Name: name, State: directory.Living, Project: d.Project}
+	return d
 }
 
 // errFormerCopy returns the refusal to restore a former copy. This server is no longer a member of the volume, so the

@@ -32,6 +32,8 @@ type Options struct {
 	ServersChanged func()
 	// GiveWay stops a volume that a [[volume]] section has only begun to create, to free its name.
 	GiveWay func(name string)
+	// Withholds, if not nil, reports whether a project's quota keeps a section from creating its volume now.
+	Withholds func(name string) bool
 }
 
 // Servers is one server's view of the cluster's servers. It is safe for concurrent use.
@@ -118,7 +120,11 @@ func (s *Servers) JudgeSection(name string) SectionVerdict {
 			}
 		}
 	}
-	return judgeSection(d.Metadata(), name, s.opt.ID, s.opt.Incarnation, unheard)
+	verdict := judgeSection(d.Metadata(), name, s.opt.ID, s.opt.Incarnation, unheard)
+	if len(verdict.Await) == 0 && s.opt.Withholds != nil && s.opt.Withholds(name) {
+		verdict.Await = []record.ServerID{s.opt.ID}
+	}
+	return verdict
 }
 
 // Reconsider must be called when Options.Profile has changed, or when a [[volume]] section's volume was added. It does

@@ -15,6 +15,8 @@
 //   - N7. The certificate of a retired or replaced server, and a revoked one, opens nothing.
 //   - N8. The configuration only seeds the directory.
 //   - N9. One entry lists all projects, so the patterns of two projects never overlap.
+//   - N10. A command makes a project grow only after a majority has stored the growth, and after the entries of a
+//     majority together have then shown the project within its quota.
 //
 // # Files
 //
@@ -26,6 +28,7 @@
 //	follow.go       a policy to follow an archive
 //	restore.go      the rows of a restore job
 //	project.go      the list of projects, and the project of a volume
+//	quota.go        what counts against a project's quota
 //	metadata.go     one immutable version of the metadata, with its digests
 //	grants.go       claims to names and servers
 //	majority.go     counting a majority, and when a new server counts

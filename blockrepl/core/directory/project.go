@@ -75,14 +75,15 @@ func (l *ProjectList) check() error {
 		return fmt.Errorf("a cluster can have at most %d projects", ProjectsMax)
 	}
 	for _, p := range l.Projects {
-		if err := p.check(); err != nil {
+		if err := p.Check(); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (p *Project) check() error {
+// Check returns an error if the project is invalid by itself.
+func (p *Project) Check() error {
 	q := &p.Quota
 	switch {
 	case !client.ValidName(p.Name):
@@ -100,7 +101,7 @@ func (p *Project) check() error {
 // WithProject returns a copy of list in which p is added, or replaces the project with its id. It returns an error if p
 // is invalid, or if another project has its name or some of its volume names.
 func WithProject(list []Project, p Project) ([]Project, error) {
-	if err := p.check(); err != nil {
+	if err := p.Check(); err != nil {
 		return nil, err
 	}
 	list = WithoutProject(list, p.ID)
@@ -145,8 +146,7 @@ func (t *Metadata) ProjectWithID(id string) (Project, bool) {
 
 // ProjectOfName returns the project to which a living volume of that name belongs.
 func (t *Metadata) ProjectOfName(volume string) (Project, bool) {
-	name := t.decidingName(volume)
-	return t.projectWhere(func(p Project) bool { return p.Patterns.Owns(name) })
+	return t.projectWhere(func(p Project) bool { return p.Owns(volume) })
 }
 
 // ProjectOfVolume returns the project of a volume that the directory lists. A living volume belongs to the project of
@@ -179,20 +179,9 @@ func (t *Metadata) projectWhere(test func(Project) bool) (Project, bool) {
 	return Project{}, false
 }
 
-// decidingName returns the name that a project's patterns must match for a volume to belong to it. The scratch volume
-// of a drill holds the data of the drilled volume, so it goes by that volume's name, and by none after that is removed.
-func (t *Metadata) decidingName(name string) string {
-	var id record.VolumeID
-	text, isDrill := strings.CutPrefix(name, client.DrillName(""))
-	if !isDrill || id.UnmarshalText([]byte(text)) != nil {
-		return name
-	}
-	drilled, listed := t.Volume(id)
-	switch {
-	case !listed:
-		return name
-	case drilled.IsRemoved():
-		return ""
-	}
-	return drilled.Name
+// Owns reports whether a living volume of that name belongs to the project. The scratch volume of a drill belongs to no
+// project, whatever the patterns, because it holds the data of any volume.
+func (p *Project) Owns(name string) bool {
+	id, isDrill := strings.CutPrefix(name, client.DrillName(""))
+	return p.Patterns.Owns(name) && !(isDrill && new(record.VolumeID).UnmarshalText([]byte(id)) == nil)
 }

@@ -60,6 +60,8 @@ type Profile struct {
 	Door        bool               `json:"door,omitempty"` // the server is a door (gateway), and holds no volumes
 	Draining    bool               `json:"draining,omitempty"`
 	Older       bool               `json:"older,omitempty"` // a server of 0.3.0 wrote this for a peer of 0.2.0
+	// Wire is the newest version of the protocol between servers that the server speaks. Release 0.4.0 leaves it 0.
+	Wire uint16 `json:"wire,omitempty"`
 }
 
 // ServerKey returns the key of a server's entry.

@@ -34,6 +34,10 @@ type Volume struct {
 	// Terms holds the latest changes of Naming with their times, and the origin of a clone or a recovered volume. The
 	// archive keeps the older ones. Merging takes the union, because a server of 0.4.0 drops the field.
 	Terms []terms.Event `json:"terms,omitempty"`
+	// Charge is zero in a cluster that has never had a project.
+	Charge Charge `json:"charge,omitzero"`
+	// Replaces is the partial volume whose place a finished clone or restore takes in its project, or zero.
+	Replaces record.VolumeID `json:"replaces,omitzero"`
 }
 
 // termsMax bounds the changes of Naming that Volume.Terms keeps.
@@ -221,7 +225,8 @@ func (v Volume) Entry() Entry { return Entry{Volume: &v} }
 func (v *Volume) merge(o *Volume) Volume {
 	return Volume{ID: v.ID, Naming: later(v.Naming.Compare(o.Naming), v.Naming, o.Naming), Size: max(v.Size, o.Size), SectionName: max(v.SectionName, o.SectionName),
 		Removal: max(v.Removal, o.Removal), Overruled: slices.MaxFunc([]record.Epoch{v.Overruled, o.Overruled}, record.Epoch.Compare),
-		Seats: later(v.CompareRoster(o.Epoch, o.Number), v.Seats, o.Seats), Terms: terms.Newest(terms.Merge(v.Terms, o.Terms), termsMax)}
+		Seats: later(v.CompareRoster(o.Epoch, o.Number), v.Seats, o.Seats), Terms: terms.Newest(terms.Merge(v.Terms, o.Terms), termsMax),
+		Charge: mergeCharges(v.Charge, o.Charge), Replaces: laterID(v.Replaces, o.Replaces)}
 }
 
 func (v *Volume) check() error {

@@ -24,6 +24,10 @@ func (r *Replica) resize(ev Resize) {
 		r.refuse(ev.ID, shrinks(r.clientMaps.Numbered.Size))
 		return
 	}
+	if !ev.Epoch.IsZero() && ev.Epoch != r.epoch() {
+		r.refuse(ev.ID, health.Fact(health.WhyOtherMaster))
+		return
+	}
 	r.offer(ev.ID, record.NewResize(ev.Size))
 }
 

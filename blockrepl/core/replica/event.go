@@ -202,6 +202,8 @@ type Withdraw struct{ ID uint64 }
 type Resize struct {
 	ID   uint64
 	Size int64
+	// Epoch, unless it is zero, is the only epoch in which the resize may be numbered.
+	Epoch record.Epoch
 }
 
 // Snapshot: the operator creates or removes a snapshot.

@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/follow"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/projects"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -176,6 +177,11 @@ func (d *API) resize(ctx context.Context, v *volume.Volume, q client.ResizeReque
 	if err := volume.CheckSize(q.SizeBytes); err != nil {
 		return out, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
+	grant, err := d.server.Projects().Grant(ctx, v, projects.Change{SizeBytes: q.SizeBytes, NoMajority: q.Force || q.NoMajority, DryRun: q.DryRun})
+	if err != nil {
+		return out, err
+	}
+	defer grant.End(ctx)
 	if q.DryRun {
 		return d.planResize(ctx, v, q)
 	}
@@ -183,7 +189,7 @@ func (d *API) resize(ctx context.Context, v *volume.Volume, q client.ResizeReque
 	if err != nil {
 		return out, err
 	}
-	_, err = v.Command(ctx, func(id uint64) replica.Event { return replica.Resize{ID: id, Size: q.SizeBytes} })
+	_, err = v.Command(ctx, func(id uint64) replica.Event { return replica.Resize{ID: id, Size: q.SizeBytes, Epoch: grant.Epoch()} })
 	reservation.End(ctx, err)
 	return out, err
 }

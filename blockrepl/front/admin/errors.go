@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/projects"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
@@ -100,7 +101,8 @@ func classify(err error) (status int, e client.CommandError) {
 	}
 	theirs, relayed := errors.AsType[*client.CommandError](err)
 	e.Overcommitted = isType[*overcommit.Error](err) || relayed && theirs.Overcommitted
-	e.Permanent = isType[permanentError](err) || relayed && theirs.Permanent
+	e.OverQuota = isType[*directory.QuotaError](err) || isType[*projects.CeilingError](err) || relayed && theirs.OverQuota
+	e.Permanent = isType[permanentError](err) || isType[*projects.CeilingError](err) || relayed && theirs.Permanent
 	for _, row := range errorCodes {
 		if row.matches(err) {
 			e.Code = row.code
@@ -137,7 +139,7 @@ func refuse(w http.ResponseWriter, err error) {
 func (d *API) refuseWithAdvice(ctx context.Context, w http.ResponseWriter, v *volume.Volume, err error) {
 	httpStatus, e := classify(err)
 	// Add no advice if a flag is needed, because the advice would suggest the same command without the flag.
-	if e.Needs == "" && e.Code != client.CodeBadRequest && e.Code != client.CodeNotFound {
+	if e.Needs == "" && !e.OverQuota && e.Code != client.CodeBadRequest && e.Code != client.CodeNotFound {
 		// Advice for a healthy volume, such as about a slow server, is unrelated to the refusal.
 		if status, err := v.StatusSoon(ctx); err == nil && status.State != health.Healthy {
 			_, e.Next = explain.Status(&status, d.server.Passes)

@@ -45,6 +45,7 @@ func (d *API) list(ctx context.Context, here bool) client.VolumeList {
 		return d.volumeList(ctx, &selection{})
 	}
 	list, _ := d.listFrom(ctx, &selection{}, d.server.Linked())
+	d.addProjectsToList(&list, true)
 	return list
 }
 
@@ -52,6 +53,7 @@ func (d *API) listPage(ctx context.Context, q *pageQuery) client.VolumeList {
 	s := selectPage(d.server.Directory().Metadata(), q)
 	list, silent := d.listFrom(ctx, &s, roster.Without(d.server.Linked(), q.silent...))
 	list.Next = nextPage(&s, append(silent, q.silent...))
+	d.addProjectsToList(&list, true)
 	return list
 }
 
@@ -70,6 +72,7 @@ func (d *API) listNamed(ctx context.Context, keys []string) (list client.VolumeL
 		return !slices.Contains(keys, v.Name) && !slices.Contains(keys, v.UUID)
 	})
 	list.Removed = slices.DeleteFunc(list.Removed, func(v client.KeptVolume) bool { return !slices.Contains(keys, v.UUID) })
+	d.addProjectsToList(&list, false)
 	return list
 }
 
@@ -138,6 +141,7 @@ func (d *API) volumeList(ctx context.Context, s *selection) client.VolumeList {
 	for i, v := range volumes {
 		all.Go(func() {
 			list.Volumes[i] = volumeLine(ctx, v)
+			list.Volumes[i].Project = d.server.Projects().Of(v).Name
 			standby, _, _ := d.standby.Status(v)
 			list.Volumes[i].Standby = standby.StateOrNone()
 		})

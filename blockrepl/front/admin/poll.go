@@ -171,6 +171,7 @@ func (d *API) poll(ctx context.Context, of *scope) (client.ClusterStatus, []over
 		}
 	}
 	d.markConflicts(&out)
+	d.addProjectsToStatus(&out, whole)
 	if !of.Brief {
 		out.ArchiveNotes = d.archiveNotes(reports)
 		out.Capacity = capacity.Of(&out)

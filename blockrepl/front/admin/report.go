@@ -189,7 +189,7 @@ func (d *API) inspect(ctx context.Context, v *volume.Volume) (client.VolumeStatu
 	here := v.Local()
 	st := client.VolumeStatus{Name: v.Name(), Role: "failed", State: client.StateFailed, Authority: "operator", Clients: here.Clients,
 		InSync: []string{}, Members: []string{}, Roster: []client.MemberStatus{}, Peers: []client.PeerStatus{}, SizeBytes: here.SizeBytes,
-		Work: here.Work, Disk: v.CopyDisk()}
+		Work: here.Work, Disk: v.CopyDisk(), Project: d.server.Projects().Of(v).Name}
 	status, err := v.StatusSoon(ctx)
 	if err != nil {
 		why := "{at}" + strings.ReplaceAll(err.Error(), "%", "%%")

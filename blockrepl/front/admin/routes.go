@@ -107,6 +107,7 @@ func (d *API) table() []Route {
 		d.copyRoutes(),
 		d.archiveRoutes(),
 		d.serverRoutes(),
+		d.projectRoutes(),
 		d.profileRoutes(),
 		programRoutes(),
 	)

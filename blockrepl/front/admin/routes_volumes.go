@@ -59,7 +59,7 @@ func (d *API) volumeRoutes() []Route {
 	}, {
 		Pattern: "POST /v1/volumes/{name}/set", Action: access.Set, Changes: true, forwardable: true, repeatable: true,
 		Summary: "Change a volume's options.",
-		Handler: command(d, d.set),
+		Handler: command(d, d.setWithinCeilings),
 	}, {
 		Pattern: "POST /v1/volumes/{name}/init", Action: access.Import, Changes: true, lookup: confirmedLookup,
 		Summary: "Give a volume its first content.",

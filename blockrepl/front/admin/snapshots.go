@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/projects"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -76,6 +77,15 @@ func (d *API) snapshotOn(ctx context.Context, v *volume.Volume, q client.Bookmar
 	if err := pointintime.CheckRoom(list); err != nil && !q.Remove {
 		return out, fmt.Errorf("%w: %w", replica.ErrRefused, err)
 	}
+	change := projects.Change{RemovesSnapshot: q.Remove, DryRun: q.DryRun}
+	if !q.Remove {
+		change.Snapshot = q.Name
+	}
+	grant, err := d.server.Projects().Grant(ctx, v, change)
+	if err != nil {
+		return out, err
+	}
+	defer grant.End(ctx)
 	if q.DryRun {
 		status, err := d.servingStatus(ctx, v)
 		b := client.Bookmark{Name: q.Name, Seq: uint64(v.State().Committed), Time: d.server.Wall().UTC(), SizeBytes: status.Size, LeftSeconds: q.KeepSeconds, Held: q.Hold}

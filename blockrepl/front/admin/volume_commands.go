@@ -22,7 +22,7 @@ func (d *API) create(ctx context.Context, t target, q client.CreateRequest) (out
 	name := t.name
 	o, err := newOptions(name, &q)
 	if err == nil {
-		err = d.checkNotDraining(o.All()...)
+		err = cmp.Or(d.checkNotDraining(o.All()...), d.checkCeilingsOfNew(&o))
 	}
 	o.NoMajority = q.Force || q.NoMajority
 	if err == nil && q.DryRun {

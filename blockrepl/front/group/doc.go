@@ -12,6 +12,7 @@
 // it out for their volumes (step.go):
 //
 //	check   the volume could be frozen now; reports its snapshot of that name
+//	grant   the project's quota of snapshots, if there is one, has room until the step end
 //	freeze  the master stops numbering changes
 //	take    it numbers the snapshot and resumes, unless the freeze has ended
 //	undo    it removes this attempt's snapshot

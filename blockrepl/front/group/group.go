@@ -108,6 +108,16 @@ func (s *Service) try(ctx context.Context, r *round, dryRun bool) (none client.G
 	// From here on the masters hold writes until the next step arrives, so that step is sent even if the operator has
 	// cancelled.
 	detached := context.WithoutCancel(ctx)
+	var limited []string
+	for _, o := range checked {
+		if o.NeedsGrant {
+			limited = append(limited, o.Volume)
+		}
+	}
+	if f := worstFailure(r.run(ctx, stepGrant, takeWait, limited)); f != nil {
+		r.end(detached)
+		return none, f
+	}
 	if f := worstFailure(r.run(ctx, stepFreeze, freezeWait, r.Volumes)); f != nil {
 		r.end(detached)
 		return none, f

@@ -26,12 +26,13 @@ type failure struct {
 	Next      string `json:"next,omitempty"`
 	Code      string `json:"code,omitempty"` // a client.CommandError.Code; "" means client.CodeRefused
 	Transient bool   `json:"transient,omitempty"`
+	OverQuota bool   `json:"over_quota,omitempty"`
 }
 
 func (f *failure) Error() string { return f.Text }
 
 func (f *failure) refusal() *client.CommandError {
-	return &client.CommandError{Text: "no snapshot was taken: " + f.Text, Next: f.Next, Code: cmp.Or(f.Code, client.CodeRefused)}
+	return &client.CommandError{Text: "no snapshot was taken: " + f.Text, Next: f.Next, Code: cmp.Or(f.Code, client.CodeRefused), OverQuota: f.OverQuota}
 }
 
 // transient returns a failure that may be over at the next attempt.
@@ -63,8 +64,8 @@ func failedVolumes(outcomes []Outcome) (volumes []string) {
 type round struct {
 	Attempt
 	s       *Service
-	masters map[string]record.ServerID // by volume name, as found for the last step "check" or "undo"
-	froze   map[record.ServerID][]string
+	masters map[string]record.ServerID   // by volume name, as found for the last step "check" or "undo"
+	froze   map[record.ServerID][]string // the volumes that were to be granted a snapshot or to freeze, by master
 }
 
 func (s *Service) newRound(a Attempt) *round {
@@ -86,7 +87,7 @@ func (r *round) run(ctx context.Context, do step, wait time.Duration, volumes []
 			led[r.masters[name]] = append(led[r.masters[name]], name)
 		}
 	}
-	if do == stepFreeze {
+	if do == stepGrant || do == stepFreeze {
 		r.froze = led
 	}
 	for _, reply := range r.send(ctx, do, wait, led) {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/projects"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -27,6 +29,9 @@ const StepPrefix = "/peer/snapshot-group/"
 
 // The steps of a group snapshot; see the package's documentation.
 var stepCheck, stepFreeze, stepTake, stepUndo, stepEnd = route("check"), route("freeze"), route("take"), route("undo"), route("end")
+
+// stepGrant follows the step "check" for the volumes whose project has a quota of snapshots.
+var stepGrant = route("grant")
 
 // step is the route of one step of a group snapshot. It returns an outcome for each volume in Step.Here.
 type step = *relay.Route[Step, []Outcome]
@@ -48,6 +53,8 @@ type Outcome struct {
 	Snapshot *client.Bookmark `json:"bookmark,omitempty"` // after check: an existing snapshot of that name; after take: the new snapshot
 	Plan     *client.Bookmark `json:"plan,omitempty"`     // after check: the snapshot that would be taken now
 	Frozen   time.Duration    `json:"frozen,omitempty"`   // after take: how long writes waited
+	// NeedsGrant is set after check if the volume's project has a quota of snapshots.
+	NeedsGrant bool `json:"needs_grant,omitempty"`
 }
 
 // answeredBy reports whether a peer's answer is complete: it has one outcome per volume, and each successful outcome
@@ -61,7 +68,7 @@ func (q *Step) answeredBy(do step, outcomes []Outcome) bool {
 // Serve registers the handlers for the steps of a group snapshot. check validates an attempt's name and retention.
 func (s *Service) Serve(check func(Attempt) error) {
 	for do, each := range map[step]action{
-		stepCheck: (*Attempt).check, stepFreeze: (*Attempt).freeze, stepTake: (*Attempt).take, stepUndo: (*Attempt).undo, stepEnd: (*Attempt).end,
+		stepCheck: s.check, stepGrant: s.grant, stepFreeze: (*Attempt).freeze, stepTake: (*Attempt).take, stepUndo: (*Attempt).undo, stepEnd: s.end,
 	} {
 		do.Serve(s.server.Relay, func(ctx context.Context, q Step) ([]Outcome, error) {
 			if err := check(q.Attempt); err != nil {
@@ -121,6 +128,40 @@ func (s *Service) volume(name string, id record.VolumeID) *volume.Volume {
 		return s.server.Volume(name)
 	}
 	return s.server.VolumeByID(id)
+}
+
+// check is Attempt.check, and also refuses a volume whose project has no room for the snapshot.
+func (s *Service) check(a *Attempt, ctx context.Context, v *volume.Volume) (Outcome, error) {
+	o, err := a.check(ctx, v)
+	o.NeedsGrant = s.server.Projects().LimitsSnapshots(v)
+	if err == nil && o.NeedsGrant {
+		_, err = s.server.Projects().Grant(ctx, v, projects.Change{Snapshot: a.Name, DryRun: true})
+	}
+	return o, quotaFailure(err)
+}
+
+// grant has the quota of the volume's project grant the snapshot until the step "end". It precedes the freeze, because
+// writes must not wait for the cluster's majority.
+func (s *Service) grant(a *Attempt, ctx context.Context, v *volume.Volume) (Outcome, error) {
+	_, err := s.server.Projects().Grant(ctx, v, projects.Change{Snapshot: a.Name, Attempt: a.Time})
+	return Outcome{}, quotaFailure(err)
+}
+
+// end is Attempt.end, and then gives back what the attempt was granted and has not used.
+func (s *Service) end(a *Attempt, ctx context.Context, v *volume.Volume) (Outcome, error) {
+	o, err := a.end(ctx, v)
+	if err == nil {
+		s.server.Projects().EndAttempt(ctx, v, a.Time)
+	}
+	return o, err
+}
+
+// quotaFailure turns the refusal by a quota into a failure that is not retried.
+func quotaFailure(err error) error {
+	if over, refused := errors.AsType[*directory.QuotaError](err); refused {
+		return &failure{Text: over.Error(), OverQuota: true}
+	}
+	return err
 }
 
 func (a *Attempt) check(ctx context.Context, v *volume.Volume) (Outcome, error) {

@@ -413,7 +413,7 @@ func (s *Service) CreateClone(ctx context.Context, v *volume.Volume, q CreateClo
 	}
 	st := &status.Config
 	o := volume.Options{Name: q.Name, UUID: cloneID(v.UUID(), job.ID), Size: status.Size, OnDegraded: st.OnDegraded, Keep: st.Keep,
-		Shared: st.Shared, Placement: st.Placement, Template: datadir.Template{Source: job.Source, Settings: st.Settings.Chosen()}}
+		Shared: st.Shared, Placement: st.Placement, Template: datadir.Template{Source: job.Source, Settings: st.Settings.Chosen(), Replaces: v.UUID()}}
 	if job.Kind == kindClone { // a restored volume has its origin in q.Settings instead
 		o.Template.Began = clonedFrom(job.Source, job.Seq)
 	}

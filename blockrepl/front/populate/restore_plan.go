@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/projects"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/stamps"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
@@ -83,6 +84,8 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 	} else if err != nil {
 		r.Options = nil
 	}
+	project, _ := s.Directory().Metadata().ProjectOfName(name)
+	r.Options = projects.WithinCeilings(project, r.Options)
 	a := &archive.Archive{Store: store, Key: key, Volume: answer.Volume}
 	plan, err := w.planInTerm(ctx, a, c.Entry(answer.Volume), &answer)
 	if err == nil {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/projects"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -93,6 +94,14 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 	if err := pointintime.CheckRoom(all); err != nil && earlier == nil { // not while a rollback runs, because no snapshot can be removed then
 		return refuse("the rollback needs a snapshot to undo it, but %w", err)
 	}
+	undo := undoName(s.server.Wall(), &all)
+	if earlier == nil {
+		grant, err := s.server.Projects().Grant(ctx, v, projects.Change{Snapshot: undo, DryRun: q.DryRun})
+		if err != nil {
+			return refuse("the rollback needs a snapshot to undo it, but %w", err)
+		}
+		defer grant.End(ctx)
+	}
 	r.Short = shortOf(all.RoomBytes, status.Config.InSync, r.Bytes)
 	disconnect := q.Force || q.Disconnect
 	users, err := v.AwaitUsers(ctx, disconnect)
@@ -110,7 +119,7 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 		return refuse("server %s has space for %d MiB of what %s holds now, and up to %d MiB would be kept, to undo the rollback; free some space on the disk of its journal; or, if clients may have to wait until there is space, add --ignore-space",
 			id, n>>20, v.Name(), r.Bytes>>20)
 	}
-	order := writers.Snapshot{Name: undoName(s.server.Wall(), &all), RollbackTo: record.Seq(r.To.Seq), AcceptLoss: q.AcceptLoss}
+	order := writers.Snapshot{Name: undo, RollbackTo: record.Seq(r.To.Seq), AcceptLoss: q.AcceptLoss}
 	if disconnect {
 		err = v.CommitChecked(ctx, order, precondition.For(r.To.Name))
 	} else {

@@ -32,6 +32,9 @@ type Options struct {
 	IOTimeout time.Duration
 	// Send sends a message about the volume without blocking. It returns false if no link can carry it.
 	Send func(to record.ServerID, m *wire.Allowance) bool
+	// Ceilings, if not nil, returns the most that the volume's project allows, whatever the volume's own limits are. 0
+	// means no ceiling. It must not block.
+	Ceilings func() (iops, bandwidthBytes int64)
 }
 
 // Gate delays the clients' requests on one server to keep one volume within its limits of requests and bytes per
@@ -43,6 +46,8 @@ type Gate struct {
 
 	mu        sync.Mutex // never held while blocking
 	bucket    bucket.Bucket
+	own       bucket.Amount // the volume's own limits
+	exists    bool          // the volume has a roster, and is not closed
 	master    record.ServerID
 	borrowers map[record.ServerID]*bucket.Account
 	waiting   map[*Flow]int            // the number of each flow's requests that wait
@@ -73,10 +78,38 @@ func (g *Gate) now() time.Duration { return time.Since(g.began) + lenderSilence 
 // to waiting requests.
 func (g *Gate) Adopt(r *roster.Roster) {
 	iops, bandwidth := r.Settings.Limits()
-	rate := bucket.Amount{bucket.Requests: float64(iops), bucket.Bytes: float64(bandwidth)}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if rate == g.bucket.Rate() && r.Master() == g.master {
+	g.own = bucket.Amount{bucket.Requests: float64(iops), bucket.Bytes: float64(bandwidth)}
+	g.exists = !r.IsZero()
+	g.limitLocked(r.Master())
+}
+
+// RereadCeilings must be called when the result of Options.Ceilings may have changed.
+func (g *Gate) RereadCeilings() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.limitLocked(g.master)
+}
+
+// rateLocked returns the volume's limits, lowered to the ceilings.
+func (g *Gate) rateLocked() bucket.Amount {
+	rate := g.own
+	if !g.exists || g.opt.Ceilings == nil {
+		return rate
+	}
+	iops, bandwidth := g.opt.Ceilings()
+	for kind, ceiling := range (bucket.Amount{bucket.Requests: float64(iops), bucket.Bytes: float64(bandwidth)}) {
+		if ceiling > 0 && (rate[kind] == 0 || rate[kind] > ceiling) {
+			rate[kind] = ceiling
+		}
+	}
+	return rate
+}
+
+func (g *Gate) limitLocked(master record.ServerID) {
+	rate := g.rateLocked()
+	if rate == g.bucket.Rate() && master == g.master {
 		return
 	}
 	now := g.now()
@@ -84,8 +117,8 @@ func (g *Gate) Adopt(r *roster.Roster) {
 		g.bucket.SetRate(now, rate)
 		g.short = [2]time.Duration{}
 	}
-	if r.Master() != g.master {
-		g.master = r.Master()
+	if master != g.master {
+		g.master = master
 		g.unanswered = 0
 		g.unlinked = false
 		clear(g.borrowers)

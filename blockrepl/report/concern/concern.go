@@ -22,6 +22,7 @@ const (
 	MissingStandby // a volume in another cluster's followed archive has no standby here, or none under its name
 	ExpiredCertificate
 	DueCertificate
+	OverQuota // a project uses more than its quota allows
 )
 
 // words holds the phrase that Summary prints for each kind. Unhealthy and split-brain volumes have none, because the
@@ -34,11 +35,12 @@ var words = map[Kind]string{
 	MissingStandby:      "followed volumes lack a standby under their name",
 	ExpiredCertificate:  "a certificate has ended",
 	DueCertificate:      "a certificate ends soon",
+	OverQuota:           "a project is over its quota",
 }
 
 // CanWait reports whether a rolling restart may go on despite a concern of this kind, because it harms no client yet.
 func (k Kind) CanWait() bool {
-	return k == LateArchive || k == UnmetArchiveSetting || k == LateStandby || k == MissingStandby || k == DueCertificate
+	return k == LateArchive || k == UnmetArchiveSetting || k == LateStandby || k == MissingStandby || k == DueCertificate || k == OverQuota
 }
 
 // List has each kind at most once, in order. It is empty if all is well.
@@ -55,6 +57,9 @@ func Of(s *client.ClusterStatus) (list List) {
 	}
 	if slices.ContainsFunc(s.ArchiveNotes, func(n client.ArchiveNote) bool { return n.Serious }) {
 		list = append(list, UnmetArchiveSetting)
+	}
+	if slices.ContainsFunc(s.Projects, func(p client.Project) bool { return len(p.Exceeded()) > 0 }) {
+		list = append(list, OverQuota)
 	}
 	servers := s.Servers
 	if servers == nil {

@@ -49,6 +49,11 @@ var unplayed = map[string]string{
 	"disk discard":    "a fleet ends with it, for each found image",
 	"backup follow":   "it needs a second cluster; TestSites plays two",
 	"backup activate": "it needs a second cluster; TestSites plays two",
+	"project create":  "a quota would refuse the fleet's commands; TestQuotaHoldsAtTwoServers plays it",
+	"project set":     "TestQuotaHoldsAtTwoServers plays it",
+	"project remove":  "TestQuotaHoldsAtTwoServers plays it",
+	"project list":    "TestQuotaHoldsAtTwoServers plays it",
+	"project show":    "TestQuotaHoldsAtTwoServers plays it",
 	"version":         "it asks no server",
 	"completion":      "it asks no server",
 }

@@ -29,6 +29,7 @@
 //	replay    seeds, traces, and the proof that they repeat replay_test.go
 //	shorten   what a failing plan needs                     shorten_test.go
 //	fleet     many volumes that heal, and their oracle      fleet*_test.go
+//	quota     commands at two servers against one quota     quota_test.go
 //	rows      one test for each fault in the manual         row_*_test.go
 //
 // TestFleet plays the plans of all profiles. In `writers`, several clients fight over one volume, whose history must be that

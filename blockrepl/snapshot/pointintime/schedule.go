@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/schedule"
@@ -22,6 +24,9 @@ const (
 	scheduleEvery = 10 * time.Second
 	// scheduleWait bounds one round of taking and removing scheduled snapshots.
 	scheduleWait = time.Minute
+	// overQuotaPause is the pause after a project's quota has refused a snapshot. Each try asks the cluster's majority.
+	// The list of jobs shows the refusal meanwhile.
+	overQuotaPause = time.Minute
 )
 
 // scheduler takes and removes a volume's scheduled snapshots.
@@ -69,10 +74,14 @@ func (t *Service) sweepSchedule() {
 	started := s.start(now, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, scheduleWait)
 		defer cancel()
-		if err := t.followSchedule(ctx, *plan); !errors.Is(err, apply.ErrStopped) {
-			return err
+		err := t.followSchedule(ctx, *plan)
+		if errors.Is(err, apply.ErrStopped) {
+			return nil
 		}
-		return nil
+		if _, refused := errors.AsType[*directory.QuotaError](err); refused {
+			s.Pause(overQuotaPause)
+		}
+		return err
 	})
 	if started {
 		s.changed.Store(false)
@@ -91,16 +100,26 @@ func (t *Service) followSchedule(ctx context.Context, plan schedule.Plan) error 
 	all := t.AllSnapshots(ctx)
 	list := scheduled(all)
 	take, _ := state.Due(plan, list, t.scheduleNow())
-	if CheckRoom(all) != nil { // the volume has the most snapshots allowed, so remove the old ones first
-		for _, name := range take {
-			list = append(list, schedule.Snapshot{Name: name, Time: t.o.Wall()})
-		}
-		if err := t.removeSurplus(ctx, plan, list); err != nil {
+	for _, name := range take {
+		list = append(list, schedule.Snapshot{Name: name, Time: t.o.Wall()})
+	}
+	// makeRoom removes the old snapshots before the new ones exist.
+	makeRoom := sync.OnceValue(func() error { return t.removeSurplus(ctx, plan, list) })
+	if CheckRoom(all) != nil { // the volume has the most snapshots allowed
+		if err := makeRoom(); err != nil {
 			return err
 		}
 	}
 	for _, name := range take {
-		if err := t.CommitSnapshot(ctx, writers.Snapshot{Name: name}); err != nil {
+		err := t.o.TakeScheduled(ctx, name)
+		// Make room only if one snapshot less is enough. A project that is above its quota would otherwise lose the old
+		// snapshot, and get no new one.
+		if over, refused := errors.AsType[*directory.QuotaError](err); refused && over.Used <= over.Limit {
+			if err = makeRoom(); err == nil {
+				err = t.o.TakeScheduled(ctx, name)
+			}
+		}
+		if err != nil {
 			return fmt.Errorf("take snapshot %s: %w", name, err)
 		}
 		state.Took(name, t.scheduleNow())

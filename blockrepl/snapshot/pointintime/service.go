@@ -88,6 +88,9 @@ type Options struct {
 	Applier *apply.Applier
 	Space   *reclaim.Reclaimer // frees space on the disk that holds the snapshots' old contents
 	Jobs    *jobs.Runner       // runs the volume's background jobs
+	// TakeScheduled takes a snapshot that the schedule names. It returns a *directory.QuotaError if the volume's project
+	// may have no more snapshots.
+	TakeScheduled func(ctx context.Context, name string) error
 	// InitialHistory is the length of the history until SetHistory changes it.
 	InitialHistory time.Duration
 	Clock          func() replica.Time

@@ -88,6 +88,8 @@ type Template struct {
 	Recovered bool `json:"recovered,omitempty"`
 	// Began says where the content of a clone or a recovered volume comes from. The directory records it.
 	Began terms.Event `json:"-"`
+	// Replaces is the partial volume whose place a finished clone or restore takes. The directory records it.
+	Replaces record.VolumeID `json:"-"`
 }
 
 // EntryState is a volume's lifecycle state.

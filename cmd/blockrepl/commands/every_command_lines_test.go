@@ -156,6 +156,18 @@ volume member remove pair c
 volume member remove pair b
 volume member remove pair b --yes
 
+project create shop --volumes shop-*,db --quota 2MiB --max-snapshots 9
+project create mall --volumes sh*
+project set shop --max-volumes 1
+project set none --quota 1GiB
+volume create shop-a 2MiB
+project list
+project list x
+project show shop
+project show none
+project remove shop
+project remove shop --keep-volumes
+
 cert revoke db1 --role client
 cert revoke none
 cert renew --dir $TMP/none

@@ -277,6 +277,7 @@ var unforeseeable = []string{"dry_run", "uuid", "time", "seq", "number", "note"}
 var otherMeaning = map[string][]string{
 	"bench":          {".volume", ".servers", ".disks", ".links", ".loads", ".at_master"}, // each run has a scratch volume of its own
 	"backup restore": {".size_bytes", ".direct"},                                          // a plan reads no records, so it has the least size
+	"project create": {".id"},                                                             // it is random
 	"server cordon":  {".leaving"},                                                        // these three report the work that is left
 	"server drain":   {".moves"},
 	"server heal":    {".moves", ".silent"},

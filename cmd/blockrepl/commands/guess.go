@@ -27,6 +27,7 @@ var foreignWords = map[string]string{
 	"map mount connect": "attach", "unmap umount unmount disconnect": "detach", "rotate": "renew",
 	"snap snaps bookmarks": "snapshot", "vol image images lv pvc dataset": "volume", "node nodes host hosts cluster": "server",
 	"pool osd drive device df du space": "disk", "certificate certificates tls pki": "cert", "replica replicas": "member",
+	"tenant team namespace quota": "project",
 }
 
 // guessesMax bounds the commands that one error suggests.
@@ -49,7 +50,7 @@ func guess(commands []*cli.Command, path []string, word string) string {
 	for _, try := range []struct {
 		among [][]string
 		names []string
-	}{{siblings, meant}, {below, meant}, {all, meant}, {siblings, nearest(word, siblings)}, {below, nearest(word, below)}} {
+	}{{siblings, meant}, {below, meant}, {all, meant}, {siblings, nearest(word, below)}, {below, nearest(word, below)}} {
 		for _, name := range try.names {
 			if text := suggest(try.among, name); text != "" {
 				return text

@@ -52,6 +52,7 @@ EXIT STATUS:
    4 also if a server cannot use the cluster's archive setting, or uses another archive or key
    4 also if a standby is late, missing or misnamed, or another cluster has taken a volume over
    4 also if a certificate has ended, or is due: in its last 30 days and last third of its life
+   4 also if a project is over its quota
    1 an error, or no such volume   6 the server does not answer`,
 		Flags: adminFlags(append(filterFlags(),
 			&cli.BoolFlag{Name: "ignore-archive", Usage: "exit with 0 even if an archive is late or a certificate is due, as a rolling restart needs"},
@@ -194,9 +195,9 @@ func (s *statusResponse) print(w io.Writer, asJSON bool) error {
 func (s *statusResponse) exit() error {
 	aboutSomeVolumes := s.volume != "" || s.filters()
 	concerns := slices.DeleteFunc(concern.Of(&s.ClusterStatus), func(k concern.Kind) bool {
-		// Ignore a certificate that is only due for renewal, and the servers' archive settings, if specific volumes were
-		// asked for, because these must not stop a script that waits for those volumes.
-		return s.ignoreArchive && k.CanWait() || aboutSomeVolumes && (k == concern.DueCertificate || k == concern.UnmetArchiveSetting)
+		// Ignore a certificate that is only due for renewal, the servers' archive settings and the projects' quotas if
+		// specific volumes were asked for, because these must not stop a script that waits for those volumes.
+		return s.ignoreArchive && k.CanWait() || aboutSomeVolumes && (k == concern.DueCertificate || k == concern.UnmetArchiveSetting || k == concern.OverQuota)
 	})
 	switch {
 	case concerns.Has(concern.SplitBrain):

@@ -228,6 +228,8 @@ func TestTidyDashboardAndAlertsUseMetricsThatExist(t *testing.T) {
 		"\nblockrepl_archive_baseless_seconds{\nblockrepl_archive_failures_total{\nblockrepl_archive_gaps_total{\nblockrepl_archive_description_lag_seconds{" +
 		"\nblockrepl_standby_lag_seconds{\nblockrepl_standby_silent_seconds{\nblockrepl_standby_late{" + // on a standby
 		"\nblockrepl_standby_moment_timestamp_seconds{\nblockrepl_volume_superseded{" +
+		"\nblockrepl_project_size_bytes{\nblockrepl_project_volumes{\nblockrepl_project_snapshots{\nblockrepl_volume_project{" + // with projects
+		"\nblockrepl_project_quota_size_bytes{\nblockrepl_project_quota_volumes{\nblockrepl_project_quota_snapshots{" +
 		"\nblockrepl_cluster_largest_server_fits{" + // once the volume has answered the survey
 		"\nblockrepl_volume_apply_seconds_bucket{" // a moment after the write
 	for _, doc := range []string{"deploy/grafana/blockrepl.json", "deploy/grafana/alerts.yaml"} {

@@ -17,6 +17,7 @@ var readOnly = []string{
 	"check", "status", "events", "jobs", "report", "version", "completion",
 	"volume list", "volume show", "volume member list", "snapshot list", "snapshot diff",
 	"backup archive show", "backup status", "backup list", "backup verify", "backup wait", "server list", "disk list", "cert list",
+	"project list", "project show",
 	"journal list", "journal show", "journal verify", "journal dump",
 }
 
@@ -56,6 +57,7 @@ var sharedFlags = map[string]string{
 	"output":         "write this file",
 	"size":           "the size of the new volume",
 	"valid":          "how long the credential lasts",
+	"volumes":        "patterns of the names of volumes",
 	"watch":          "continue until interrupted",
 	"winner":         "this server's data is kept",
 	"witness":        "the server votes, and holds no data",
@@ -89,7 +91,7 @@ func TestWrongGuessesGetASuggestion(t *testing.T) {
 		"volumes": `"volume"`, "snap create": `"snapshot"`, "volume snapshot db": `"snapshot"`, "snapshot clone": `"volume clone"`,
 		"snapshot delete": `"snapshot remove"`, "snapshot restore": `"snapshot rollback"`, "snapshot protect": `"snapshot hold"`,
 		"server add": `"server invite"`, "server remove": `"server retire"`, "node": `"server"`, "df": `"disk"`, "map": `"attach"`,
-		"create": `"volume create" or "snapshot create" or "cert create"`, "scrub": `"volume scrub"`, "promot": `"volume promote"`,
+		"create": `"volume create" or "snapshot create" or "project create" or "cert create"`, "scrub": `"volume scrub"`, "promot": `"volume promote"`,
 		"volume resise": `"volume resize"`, "volume member rm": `"volume member remove"`, "volume rename a b --dryrun": `"--dry-run"`,
 		"snapshot create db monday":   "blockrepl snapshot create db@monday",
 		"rollback db@monday":          "blockrepl snapshot rollback db@monday",

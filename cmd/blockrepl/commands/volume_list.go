@@ -23,7 +23,8 @@ func volumeListCommand() *cli.Command {
 doing, which server leads it, and where its copies are, those in sync first. Servers that
 are in trouble stand above, marked with "!", then volumes that are not healthy. "blockrepl
 status" shows more. A standby, and a volume that another cluster has taken over
-("superseded"), are marked. Below are removed volumes that can be restored.
+("superseded"), are marked. Below are removed volumes that can be restored, and the projects
+with their use and quota.
 
 ` + filterHelp + `
 
@@ -73,6 +74,10 @@ func volumeList(ctx context.Context, c *cli.Context, a *client.Client) error {
 	} else {
 		printRemoved(w, list.Removed)
 	}
+	if len(list.Projects) > 0 {
+		fmt.Fprintln(w)
+		printProjects(w, list.Projects)
+	}
 	return nil
 }
 
@@ -93,6 +98,7 @@ func printVolumes(w io.Writer, list []client.VolumeLine, fold bool) {
 		return cmp.Or(cmp.Compare(volumeBadness(a.State), volumeBadness(b.State)), client.ByNumber(a.Name, b.Name))
 	})
 	t := term.NewTable(w)
+	hasProjects := slices.ContainsFunc(list, func(v client.VolumeLine) bool { return v.Project != "" })
 	var folded, foldedStandbys int
 	for i := range list {
 		if v := &list[i]; fold && v.State == client.StateHealthy && v.Standby != client.StandbySuperseded {
@@ -101,7 +107,11 @@ func printVolumes(w io.Writer, list []client.VolumeLine, fold bool) {
 				foldedStandbys++
 			}
 		} else {
-			t.Row(v.Name, units.Bytes(v.SizeBytes), stateText(v.State, v.Standby), volumeMaster(v), volumePlaces(v), v.Label)
+			row := []string{v.Name, units.Bytes(v.SizeBytes), stateText(v.State, v.Standby), volumeMaster(v), volumePlaces(v)}
+			if hasProjects {
+				row = append(row, projectCell(v.Project))
+			}
+			t.Row(append(row, v.Label)...)
 		}
 	}
 	t.Flush()
@@ -117,12 +127,19 @@ func printRemoved(w io.Writer, list []client.KeptVolume) {
 	t := term.NewTable(w)
 	for _, v := range list {
 		if v.Copy {
-			t.Row(v.Name, units.Bytes(v.SizeBytes), "former copy", "is deleted in "+term.Retention(v.KeptSeconds))
+			t.Row(v.Name, units.Bytes(v.SizeBytes), "former copy", "is deleted in "+term.Retention(v.KeptSeconds), projectCell(v.Project))
 			continue
 		}
-		t.Row(v.Name, units.Bytes(v.SizeBytes), "removed", "can be restored for "+term.Retention(v.KeptSeconds))
+		t.Row(v.Name, units.Bytes(v.SizeBytes), "removed", "can be restored for "+term.Retention(v.KeptSeconds), projectCell(v.Project))
 	}
 	t.Flush()
+}
+
+func projectCell(project string) string {
+	if project == "" {
+		return ""
+	}
+	return "project " + project
 }
 
 func volumeMaster(v *client.VolumeLine) string {

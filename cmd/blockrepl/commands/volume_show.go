@@ -141,7 +141,8 @@ func (v *shownVolume) print(c *cli.Context, st *client.ClusterStatus) {
 // facts returns the lines at the top of `volume show`, each as a title and a text. Lines with an empty text are not
 // printed.
 func (v *shownVolume) facts(st *client.ClusterStatus) [][2]string {
-	list := [][2]string{{"volume", v.Name}, {"uuid", v.UUID}, {"size", fmt.Sprintf("%s (%d bytes)", units.Bytes(v.SizeBytes), v.SizeBytes)},
+	list := [][2]string{{"volume", v.Name}, {"uuid", v.UUID}, {"project", projectFact(v.Project, st.Projects)},
+		{"size", fmt.Sprintf("%s (%d bytes)", units.Bytes(v.SizeBytes), v.SizeBytes)},
 		{"state", stateText(v.State, v.Standby.StateOrNone())}, {"standby", standbyFact(v.Standby)},
 		{"reason", v.Reason}, {"next", v.Next}, {"master", cmp.Or(v.Master, "none")}, {"writer", v.Holder}}
 	add := func(title string, texts ...string) {

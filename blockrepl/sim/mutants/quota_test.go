@@ -1,0 +1,14 @@
+package mutants
+
+// quotas holds rules N9 and N10 of the directory.
+var quotas = area{"blockrepl/cluster", []mutation{
+	{"change the projects without a promise of the majority", test("TestListOfAMinorityNeverDisplacesALaterCommand"), edits{
+		{"d.Commit(ctx, force, directory.ProjectList{Promised: ballot}.Entry()); err != nil {", "ctx.Err(); err != nil {"},
+	}},
+	{"judge a quota by the own directory", test("TestReservationSeesARivalThatCameAfterItsFirstCheck"), edits{
+		{"	if err := d.CatchUp(ctx, force); err != nil {\n		return err\n	}\n	return d.Metadata().CheckEntering", "	if err := ctx.Err(); err != nil {\n		return err\n	}\n	return d.Metadata().CheckEntering"},
+	}},
+	{"leave a granted resize out of the volume's charge", test("TestQuotaHoldsAtTwoServers"), edits{
+		{"max(charge.SizeBytes, g.SizeBytes)", "max(charge.SizeBytes, 0)"},
+	}},
+}}

@@ -1,0 +1,189 @@
+package commands
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func projectListCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "list",
+		Usage:     "list the projects, with their use beside their quota",
+		UsageText: "blockrepl project list [--json]",
+		Description: `The use includes what running commands have been granted. A certificate that is limited to
+projects shows only those.
+
+EXAMPLES:
+   blockrepl project list
+   blockrepl project list --json | jq -r '.projects[].name'
+
+EXIT STATUS:
+   0 done   1 an error   2 wrong usage   6 the server does not answer`,
+		Flags:  adminFlags(),
+		Action: queryAction(noArguments, projectList),
+	}
+}
+
+func projectShowCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "show",
+		Usage:     "show a project, and what each of its volumes uses",
+		UsageText: "blockrepl project show PROJECT [--json]",
+		Description: `Prints the patterns, the id and the quota of PROJECT, and the volumes that count against the quota.
+An unfinished clone, import or restore counts as its volume NAME.partial.
+
+EXAMPLES:
+   blockrepl project show shop
+
+EXIT STATUS:
+   0 shown   1 an error, or no such project   2 wrong usage   6 the server does not answer`,
+		Flags:  adminFlags(),
+		Action: queryAction(oneProject, projectShow),
+	}
+}
+
+func projectList(ctx context.Context, c *cli.Context, a *client.Client) error {
+	list, err := a.Projects(ctx)
+	if err != nil {
+		return oldServerKnowsNoProjects(err)
+	}
+	return output(c, list, func(w io.Writer) {
+		if len(list.Projects) == 0 {
+			fmt.Fprintln(w, "no projects; to make one: blockrepl project create NAME --volumes PATTERNS")
+		}
+		printProjects(w, list.Projects)
+		warn(w, list.Incomplete)
+	})
+}
+
+func projectShow(ctx context.Context, c *cli.Context, a *client.Client) error {
+	name, err := projectName(c)
+	if err != nil {
+		return err
+	}
+	p, err := a.Project(ctx, name)
+	if err != nil {
+		return oldServerKnowsNoProjects(err)
+	}
+	return output(c, p, func(w io.Writer) {
+		t := term.NewTable(w)
+		t.Row("project", p.Name)
+		t.Row("id", p.ID)
+		t.Row("patterns", strings.Join(p.Patterns, ","))
+		for _, q := range p.Quota.Beside(p.Use) {
+			t.Row(q.Quota, besideQuota(q))
+		}
+		t.Row("ceilings", ceilingsText(&p.Project))
+		t.Flush()
+		if len(p.Volumes) > 0 {
+			fmt.Fprintln(w)
+			t.Row("VOLUME", "SIZE", "SNAPSHOTS")
+		}
+		for _, v := range p.Volumes {
+			t.Row(v.Name, units.Bytes(v.SizeBytes), strconv.FormatInt(v.Snapshots, 10))
+		}
+		t.Flush()
+		warn(w, overQuotaText(&p.Project), p.Incomplete)
+	})
+}
+
+// oldServerKnowsNoProjects explains the error of a server of release 0.4.0, which answers an unknown route without an
+// error code. It returns any other error as it is.
+func oldServerKnowsNoProjects(err error) error {
+	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == "" {
+		return &client.CommandError{Text: "the server runs an older version, which knows no projects", Next: "upgrade all servers", Code: client.CodeRefused}
+	}
+	return err
+}
+
+// printProjects prints the table of projects, or nothing if there are none.
+func printProjects(w io.Writer, list []client.Project) {
+	if len(list) == 0 {
+		return
+	}
+	t := term.NewTable(w)
+	t.Row("PROJECT", "PATTERNS", "SIZE", "VOLUMES", "SNAPSHOTS", "CEILINGS")
+	for _, p := range list {
+		row := []string{p.Name, strings.Join(p.Patterns, ",")}
+		for _, q := range p.Quota.Beside(p.Use) {
+			row = append(row, besideQuota(q))
+		}
+		t.Row(append(row, ceilingsText(&p))...)
+	}
+	t.Flush()
+	for _, p := range list {
+		warn(w, overQuotaText(&p))
+	}
+}
+
+// besideQuota returns a use with its limit, such as "3 of 10", or alone if there is no limit.
+func besideQuota(q client.QuotaUse) string {
+	amount := func(n int64) string { return strconv.FormatInt(n, 10) }
+	if q.Quota == client.QuotaSize {
+		amount = units.Bytes
+	}
+	if q.Limit == 0 {
+		return amount(q.Used)
+	}
+	return amount(q.Used) + " of " + amount(q.Limit)
+}
+
+func ceilingsText(p *client.Project) string {
+	return cmp.Or(units.Limits(p.Quota.IOPS, p.Quota.BandwidthBytes), "none")
+}
+
+// useText returns a project's use in one line, such as "size 1 GiB of 2 TiB, volumes 3, snapshots 0".
+func useText(p *client.Project) string {
+	var parts []string
+	for _, q := range p.Quota.Beside(p.Use) {
+		parts = append(parts, q.Quota+" "+besideQuota(q))
+	}
+	if ceilings := units.Limits(p.Quota.IOPS, p.Quota.BandwidthBytes); ceilings != "" {
+		return strings.Join(parts, ", ") + "; each volume gets at most " + ceilings
+	}
+	return strings.Join(parts, ", ")
+}
+
+// overQuotaText says which quotas a project is above, or returns "".
+func overQuotaText(p *client.Project) string {
+	var parts []string
+	for _, q := range p.Quota.Beside(p.Use) {
+		if q.IsExceeded() {
+			parts = append(parts, q.Quota+" "+besideQuota(q))
+		}
+	}
+	if len(parts) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("project %s is over its quota, and cannot grow: %s", p.Name, strings.Join(parts, ", "))
+}
+
+// projectFact returns the line of `volume show` about the project of that name, or "" for no project.
+func projectFact(name string, list []client.Project) string {
+	if i := slices.IndexFunc(list, func(p client.Project) bool { return p.Name == name }); i >= 0 {
+		return name + ": " + useText(&list[i])
+	}
+	return name
+}
+
+// projectLines returns the lines of the status about the projects that are over their quota.
+func (s *statusResponse) projectLines(p *page) (lines []string) {
+	for _, project := range s.Projects {
+		if text := overQuotaText(&project); text != "" {
+			next := "remove volumes or snapshots of the project, or raise its quota; see: blockrepl project show " + project.Name
+			lines = slices.Concat(lines, p.note("! ", text, term.Yellow), p.note("  next: ", next, term.Bold))
+		}
+	}
+	return lines
+}
