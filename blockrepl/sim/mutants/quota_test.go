@@ -8,7 +8,7 @@ var quotas = area{"blockrepl/cluster", []mutation{
 	{"judge a quota by the own directory", test("TestReservationSeesARivalThatCameAfterItsFirstCheck"), edits{
 		{"	if err := d.CatchUp(ctx, force); err != nil {\n		return err\n	}\n	return d.Metadata().CheckEntering", "	if err := ctx.Err(); err != nil {\n		return err\n	}\n	return d.Metadata().CheckEntering"},
 	}},
-	{"leave a granted resize out of the volume's charge", test("TestQuotaHoldsAtTwoServers"), edits{
+	{"leave a granted resize out of the volume's charge", test("TestGrantOfALostMasterCountsUntilTheNextMasterGivesItBack"), edits{
 		{"max(charge.SizeBytes, g.SizeBytes)", "max(charge.SizeBytes, 0)"},
 	}},
 }}
