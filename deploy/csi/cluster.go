@@ -153,7 +153,7 @@ func (c cluster) removed(ctx context.Context, id string) (string, error) {
 // is refused. A server's "not found" becomes Unavailable, so that the caller retries: the driver names only volumes
 // that the cluster's state has just shown, and the next attempt finds out whether the volume is gone.
 func rpcError(err error, refused codes.Code) error {
-	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Overcommitted {
+	if e, ok := errors.AsType[*client.CommandError](err); ok && (e.Overcommitted || e.OverQuota) {
 		refused = codes.ResourceExhausted
 	}
 	if err == nil {
