@@ -105,6 +105,8 @@ type CommandError struct {
 	Permanent bool `json:"permanent,omitempty"`
 	// OverQuota is set if the request was refused because it would exceed a project's quota.
 	OverQuota bool `json:"over_quota,omitempty"`
+	// LacksRight is set if the request was refused because its sender lacks this right, such as "override".
+	LacksRight string `json:"lacks_right,omitempty"`
 }
 
 // IsPermanent reports whether err is a refusal that retrying the same request cannot overcome.

@@ -27,7 +27,7 @@ func TestDecide(t *testing.T) {
 		{OfServer("a"), Override, loose, ""},
 		{viewer, See, loose, ""},
 		{viewer, Read, own, `viewer wall lacks the right "read"`},
-		{viewer, Watch, Volume{}, `viewer wall lacks the right "watch"`},
+		{viewer, Watch, Volume{}, ""},
 		{Identity{Kind: Anonymous, Role: Viewer}, Watch, Volume{}, ""},
 		{shopViewer, See, own, ""},
 		{shopViewer, Remove, own, `viewer tom lacks the right "remove" in project shop`},

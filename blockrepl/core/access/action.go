@@ -11,11 +11,11 @@ const (
 	Enter Action = "enter" // needs no role: the health check, and joining with a token
 	Renew Action = "renew" // the steps of renewing a server's certificate, which are useless without the CA's key
 	See   Action = "see"   // the status, lists and events
+	Watch Action = "watch" // jobs and their progress, and a server's own page
 )
 
 // The rights of an operator.
 const (
-	Watch    Action = "watch"     // jobs and their progress, and a server's own page
 	Read     Action = "read"      // a volume's data, other than through an attachment
 	Attach   Action = "attach"    // open a volume, and fence its clients
 	Create   Action = "create"    // make an empty volume
@@ -25,7 +25,7 @@ const (
 	Clone    Action = "clone"     // needed for the source and for the new name
 	Import   Action = "import"    // give a volume its first content
 	RollBack Action = "roll-back" // return a volume to an earlier state
-	Restore  Action = "restore"   // bring back a removed volume or a backup, and activate a standby
+	Restore  Action = "restore"   // bring back a removed volume or a backup, and drill a backup
 	Rename   Action = "rename"    // needed for both names
 	Remove   Action = "remove"    // remove a volume
 )
@@ -38,14 +38,14 @@ const (
 	ManageServers      Action = "manage-servers"      // servers and their disks, benchmarks and profiles
 	ManageCertificates Action = "manage-certificates" // issue and revoke certificates
 	ManageProjects     Action = "manage-projects"     // projects and their quotas
-	ManageArchive      Action = "manage-archive"      // the archive's setting, standbys, drills, and deleting backups
+	ManageArchive      Action = "manage-archive"      // the archive's setting, standbys, and deleting backups
 )
 
 var (
 	operatorRights = []Action{See, Watch, Read, Attach, Create, Resize, Set, Snapshot, Clone, Import, RollBack, Restore, Rename, Remove}
 	adminRights    = slices.Concat(operatorRights,
 		[]Action{Renew, Override, NamePath, ManageCopies, ManageServers, ManageCertificates, ManageProjects, ManageArchive})
-	rights = map[Role][]Action{Renewer: {Renew}, Viewer: {See}, Operator: operatorRights, Admin: adminRights}
+	rights = map[Role][]Action{Renewer: {Renew}, Viewer: {See, Watch}, Operator: operatorRights, Admin: adminRights}
 )
 
 // Actions returns all actions.
@@ -53,9 +53,5 @@ func Actions() []Action { return slices.Concat([]Action{Enter}, adminRights) }
 
 // Has reports whether the role of id includes a right. It does not say for which volumes; Decide does.
 func (id Identity) Has(action Action) bool {
-	// The metrics address shows the page, with its jobs, to everybody. A viewer's certificate opens neither.
-	if action == Watch && id.Role == Viewer && id.Kind == Anonymous {
-		return true
-	}
 	return action == Enter || slices.Contains(rights[id.Role], action)
 }

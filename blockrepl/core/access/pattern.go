@@ -68,7 +68,8 @@ func (p Patterns) Overlap(other Patterns) (example string, ok bool) {
 	for _, a := range p {
 		for _, b := range other {
 			search := overlapSearch{a: a, b: b, failed: make([]bool, (len(a)+1)*(len(b)+1))}
-			if example, ok = search.from(0, 0); !ok {
+			example, ok = search.from(0, 0)
+			if !ok {
 				continue
 			}
 			if example == "" { // both patterns consist of stars
@@ -100,17 +101,20 @@ func (s *overlapSearch) from(i, j int) (text string, ok bool) {
 	switch {
 	case x == '*' || y == '*':
 		// Either the star ends here, or it takes the other pattern's next character.
-		if text, ok = s.from(i+1, j); ok {
+		text, ok = s.from(i+1, j)
+		if ok {
 			return sample(x) + text, true
 		}
-		if text, ok = s.from(i, j+1); ok {
+		text, ok = s.from(i, j+1)
+		if ok {
 			return sample(y) + text, true
 		}
 	case x == y || x == '?' || y == '?':
 		if x == '?' {
 			x = y
 		}
-		if text, ok = s.from(i+1, j+1); ok {
+		text, ok = s.from(i+1, j+1)
+		if ok {
 			return sample(x) + text, true
 		}
 	}

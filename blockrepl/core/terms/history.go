@@ -139,7 +139,12 @@ func New(volumes []Volume, words Words) *History {
 
 // Without returns the history as if the archive lacked some volumes.
 func (h *History) Without(ids ...record.VolumeID) *History {
-	return New(slices.DeleteFunc(slices.Clone(h.given), func(v Volume) bool { return slices.Contains(ids, v.ID) }), h.words)
+	return h.Where(func(v Volume) bool { return !slices.Contains(ids, v.ID) })
+}
+
+// Where returns the history of the volumes that keep selects.
+func (h *History) Where(keep func(Volume) bool) *History {
+	return New(slices.DeleteFunc(slices.Clone(h.given), func(v Volume) bool { return !keep(v) }), h.words)
 }
 
 // inOrder returns the volume's events as they happened, with times that never go back. The first one gives a name.

@@ -93,8 +93,11 @@ func (d *API) find(w http.ResponseWriter, r *http.Request) *volume.Volume {
 		return v
 	}
 	var names []string
+	scope := d.server.Scope(r.Context())
 	for _, v := range d.server.Volumes() {
-		names = append(names, v.Name())
+		if scope.HasVolume(v.Name(), v.UUID()) {
+			names = append(names, v.Name())
+		}
 	}
 	status, e := classify(err)
 	if len(names) > 0 {

@@ -13,7 +13,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the table of routes. Does: reads an archive with the server's credentials, so that the operator needs none.
@@ -39,9 +38,9 @@ type archiveError struct{ error }
 
 func (e *archiveError) Unwrap() error { return e.error }
 
-func listArchive(ctx context.Context, store archive.Store, key archive.Key, r *http.Request) (client.ArchiveList, error) {
+func (d *API) listArchive(ctx context.Context, store archive.Store, key archive.Key, r *http.Request) (client.ArchiveList, error) {
 	list := client.ArchiveList{Archive: store.String(), Volumes: []client.ArchiveVolume{}}
-	all, err := archive.ReadCatalog(ctx, store, key)
+	all, err := d.server.ReadCatalog(ctx, store, key)
 	if err == nil {
 		err = all.CheckKey()
 	}
@@ -52,6 +51,7 @@ func listArchive(ctx context.Context, store archive.Store, key archive.Key, r *h
 		list.Damaged = all.Damage.Error()
 	}
 	name := r.URL.Query().Get("volume")
+	view := d.viewOf(ctx)
 	for _, e := range all.Entries {
 		if name != "" && !e.Matches(name) {
 			continue
@@ -63,7 +63,7 @@ func listArchive(ctx context.Context, store archive.Store, key archive.Key, r *h
 		case err != nil:
 			return list, err
 		}
-		list.Volumes = append(list.Volumes, v)
+		list.Volumes = append(list.Volumes, view.backup(v, all))
 	}
 	if name != "" && len(list.Volumes) == 0 {
 		_, err := all.Only(name) // called for its error, which lists the archived volumes
@@ -138,7 +138,7 @@ func (d *API) findArchived(ctx context.Context, store archive.Store, key archive
 	var own *archive.Entry
 	// Use the directory, because this server may have no copy of the volume.
 	for _, v := range d.server.Directory().Metadata().Holders(name) {
-		if !v.Opens(name) {
+		if !v.Opens(name) || !d.server.Scope(ctx).HasVolume(v.Name, v.ID) {
 			continue
 		}
 		e, err := (&archive.Archive{Store: store, Key: key, Volume: v.ID}).Entry(ctx)
@@ -147,11 +147,20 @@ func (d *API) findArchived(ctx context.Context, store archive.Store, key archive
 		}
 		own = e
 	}
-	e, err := archive.Find(ctx, store, key, name, record.VolumeID{})
+	e, err := d.resolveArchived(ctx, store, key, name)
 	if own != nil && (err != nil || !e.Removed.IsZero()) {
 		return own, nil
 	}
 	return e, err
+}
+
+// resolveArchived returns the volume that a name or an id means now, among the backups that the sender may see.
+func (d *API) resolveArchived(ctx context.Context, store archive.Store, key archive.Key, name string) (*archive.Entry, error) {
+	all, err := d.server.ReadCatalog(ctx, store, key)
+	if err != nil {
+		return nil, err
+	}
+	return all.Find(name)
 }
 
 func (d *API) verifyArchive(ctx context.Context, store archive.Store, key archive.Key, r *http.Request) (out client.ArchiveCheck, err error) {

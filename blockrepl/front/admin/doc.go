@@ -9,6 +9,8 @@
 //	gate.go             the way of every request: its route, its sender, its handler and its outcome
 //	needs.go            the volumes that a request names, and the rights that its flags need
 //	rights.go           the access check, and its refusals
+//	owners.go           finds the volume that a request names, and its project
+//	view.go             builds the answers for a sender who is limited to projects; view_events.go has the events and jobs
 //	handlers.go         makes a route's handler from a typed function
 //	commands.go         one function for each command
 //	volume_commands.go  commands that concern several servers, or a volume that is not there yet

@@ -8,9 +8,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 )
 
-// Events returns the events stored on all servers.
+// Events returns the events stored on all servers, as far as the identity in ctx may see them.
 func (d *API) Events(ctx context.Context, q client.EventQuery) (client.EventLog, error) {
-	return d.server.EventLog(ctx, &q, false), nil
+	return d.viewOf(ctx).eventLog(d.server.EventLog(ctx, &q, false)), nil
 }
 
 // eventLog serves the events of all servers, or only the local ones if the request has the parameter "here"
@@ -22,5 +22,6 @@ func (d *API) eventLog(w http.ResponseWriter, r *http.Request) {
 		answerError(w, http.StatusBadRequest, client.CommandError{Text: err.Error(), Code: client.CodeBadRequest})
 		return
 	}
-	answer(w, d.server.EventLog(r.Context(), &q, params.Has("here") || params.Has(relay.Passed)))
+	all := d.server.EventLog(r.Context(), &q, params.Has("here") || params.Has(relay.Passed))
+	answer(w, d.viewOf(r.Context()).eventLog(all))
 }

@@ -35,6 +35,7 @@ type Request struct {
 	Outcome     Outcome
 
 	undecoded error // why Body is nil although the route has one
+	checked   checked
 }
 
 // Outcome says how a request has ended.
@@ -72,7 +73,8 @@ func (d *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		out.note(&q.Outcome)
 		d.finish(r, q)
 	}()
-	if q.Outcome.Denied = d.authorize(r.Context(), q); q.Outcome.Denied != nil {
+	q.Outcome.Denied = d.authorize(r.Context(), q)
+	if q.Outcome.Denied != nil {
 		d.deny(out, r, q)
 		return
 	}
@@ -140,7 +142,8 @@ func (d *API) describe(q *Request, route *Route, r *http.Request) {
 		text, err := io.ReadAll(io.LimitReader(r.Body, bodyMax))
 		r.Body = rereadBody{io.MultiReader(bytes.NewReader(text), r.Body), r.Body}
 		body := reflect.New(q.Route.Request).Interface()
-		if q.undecoded = cmp.Or(err, readBody(bytes.NewReader(text), body)); q.undecoded == nil {
+		q.undecoded = cmp.Or(err, readBody(bytes.NewReader(text), body))
+		if q.undecoded == nil {
 			q.Body = body
 			q.DryRun = isDryRun(body)
 		}

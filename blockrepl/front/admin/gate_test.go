@@ -45,7 +45,7 @@ func TestEachServerSeesTheRouteTheSenderAndTheOutcomeOfARequest(t *testing.T) {
 				"a: admin eve at a, rename [{0 none } {1 new }]: 404 failed=true denied=false by=b"}},
 			{&wall, "POST /v1/servers/b/volumes/vol0/remove", "{}", []string{"a: viewer wall at a, remove [{3 vol0 }]: 403 failed=true denied=true by="}},
 			{&tom, "GET /v1/volumes/vol0/bookmarks", "", []string{"a: operator tom at a, see [{0 vol0 }]: 404 failed=true denied=true by="}},
-			{&tom, "GET /v1/status", "", []string{"a: operator tom at a, see []: 403 failed=true denied=true by="}},
+			{&tom, "GET /v1/moves", "", []string{"a: operator tom at a, see []: 403 failed=true denied=true by="}},
 			{nil, "GET /v1/status", "", []string{"a: a stranger at a, see []: 403 failed=true denied=true by="}},
 			{&eve, "GET /v1/nothing", "", []string{"a: admin eve at a, manage-servers []: 404 failed=true denied=false by="}},
 		} {

@@ -19,6 +19,7 @@ import (
 // for named ones. Goes to: `volume list` and the plugins.
 
 func (d *API) serveList(w http.ResponseWriter, r *http.Request) {
+	view := d.viewOf(r.Context())
 	switch q := r.URL.Query(); {
 	case q.Has(client.OnlyParameter):
 		keys, err := parseKeys(q)
@@ -26,16 +27,17 @@ func (d *API) serveList(w http.ResponseWriter, r *http.Request) {
 			refuse(w, err)
 			return
 		}
-		answer(w, d.listNamed(r.Context(), keys))
+		answer(w, view.list(d.listNamed(r.Context(), view.keys(keys))))
 	case q.Has(client.LimitParameter) || q.Has(client.AfterParameter) || q.Has(client.NameParameter):
 		page, err := parsePage(q)
 		if err != nil {
 			refuse(w, err)
 			return
 		}
-		answer(w, d.listPage(r.Context(), &page))
+		page.scope = view.Scope
+		answer(w, view.list(d.listPage(r.Context(), &page)))
 	default:
-		answer(w, d.list(r.Context(), q.Has("here")))
+		answer(w, view.list(d.list(r.Context(), q.Has("here"))))
 	}
 }
 

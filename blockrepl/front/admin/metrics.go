@@ -20,14 +20,13 @@ func (d *API) metrics() http.Handler {
 	// same names.
 	prometheus.WrapRegistererWith(prometheus.Labels{"cluster": d.server.Cluster()}, reg).MustRegister(metrics{d},
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	full := promhttp.HandlerFor(reg, promhttp.HandlerOpts{})
-	short := promhttp.HandlerFor(newBrief(reg, d.volumeUUIDs), promhttp.HandlerOpts{})
+	short := newBrief(reg, d.volumeUUIDs)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var gatherer prometheus.Gatherer = reg
 		if r.URL.Query().Has("brief") {
-			short.ServeHTTP(w, r)
-		} else {
-			full.ServeHTTP(w, r)
+			gatherer = short
 		}
+		promhttp.HandlerFor(d.viewOf(r.Context()).metrics(gatherer, d.volumeUUIDs), promhttp.HandlerOpts{}).ServeHTTP(w, r)
 	})
 }
 

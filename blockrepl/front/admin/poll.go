@@ -28,6 +28,7 @@ import (
 // serves the cluster's status.
 func (d *API) status(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
+	view := d.viewOf(r.Context())
 	switch {
 	case q.Has("cluster") && q.Has(client.OnlyParameter):
 		keys, err := parseKeys(q)
@@ -35,13 +36,14 @@ func (d *API) status(w http.ResponseWriter, r *http.Request) {
 			refuse(w, err)
 			return
 		}
-		answer(w, d.pollNamed(r.Context(), client.StatusQuery{Volumes: keys, Detail: q.Get("detail"), AllServers: q.Has(client.AllServersParameter)}))
+		named := client.StatusQuery{Volumes: view.keys(keys), Detail: q.Get("detail"), AllServers: q.Has(client.AllServersParameter)}
+		answer(w, view.cluster(d.pollNamed(r.Context(), named)))
 	case q.Has("cluster"):
 		answer(w, withDoors{d}.PollStatus(r.Context(), q.Get("detail")))
 	case q.Has("volume"):
-		answer(w, d.statusOf(r.Context(), volume.StatusQuery{Volume: q.Get("volume"), Space: relay.Flag(q.Has("space"))}))
+		answer(w, view.status(d.statusOf(r.Context(), volume.StatusQuery{Volume: q.Get("volume"), Space: relay.Flag(q.Has("space"))})))
 	default:
-		answer(w, d.Status(r.Context()))
+		answer(w, view.status(d.Status(r.Context())))
 	}
 }
 
@@ -96,11 +98,12 @@ func (d *API) pollNamed(ctx context.Context, q client.StatusQuery) (st client.Cl
 }
 
 // withDoors wraps the API for the status command and the web page. Its PollStatus also lists the limited doors
-// (gateways that are not members), and reports wrong clocks.
+// (gateways that are not members), and reports wrong clocks. It shows only what the identity in ctx may see.
 type withDoors struct{ *API }
 
 func (d withDoors) PollStatus(ctx context.Context, detail string) client.ClusterStatus {
-	return d.pollAllServers(ctx, d.wholeCluster(detail))
+	all := d.pollAllServers(ctx, d.wholeCluster(detail))
+	return d.viewOf(ctx).cluster(all)
 }
 
 func (d withDoors) pollAllServers(ctx context.Context, of *scope) client.ClusterStatus {

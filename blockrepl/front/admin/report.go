@@ -230,6 +230,9 @@ func (d *API) inspect(ctx context.Context, v *volume.Volume) (client.VolumeStatu
 	st.NotFollowing = d.server.Follower().Reason(status.Config.UUID)
 	st.Move = d.server.Healer().Status(&status)
 	st.Placement = options.Placement
+	if d.server.Scope(ctx).Limited() {
+		forgetOtherVolumes(&st, &here)
+	}
 	there := st
 	words := diagnose(&there, &here, &status, away)
 	diagnose(&st, &here, &status, say)

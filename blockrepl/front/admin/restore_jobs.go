@@ -9,7 +9,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -59,7 +58,7 @@ func (d *API) resolveBackup(ctx context.Context, q client.ResolveBackupRequest) 
 	if err != nil {
 		return r, err
 	}
-	catalog, err := archive.ReadCatalog(ctx, store, key)
+	catalog, err := d.server.ReadCatalog(ctx, store, key)
 	if err != nil {
 		return r, &archiveError{err}
 	}

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"net/http"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
 )
 
 // Comes from: gate.go, with a request's route, sender and needs. Does: has package access decide, and words the
@@ -16,6 +16,9 @@ import (
 
 // AdminAdvice is the advice for a sender who lacks a right.
 const AdminAdvice = "use an admin's certificate, which `blockrepl cert create --for-admin NAME` makes"
+
+// askAnAdmin is the advice for a sender who is limited to projects, and who can do nothing about a problem.
+const askAnAdmin = "ask an admin of the cluster"
 
 // Denial is a listener's reason for refusing the sender of a request, such as a certificate of another cluster.
 type Denial struct {
@@ -40,51 +43,48 @@ func (d *API) authorize(ctx context.Context, q *Request) error {
 	if denial != nil && denial.Total {
 		return denial
 	}
-	volumes := make([]access.Volume, len(q.Volumes))
-	for i, named := range q.Volumes {
-		volumes[i] = d.volumeOf(ctx, named)
-	}
-	err := decide(q, volumes)
+	err := decide(q, func(i int) (access.Volume, error) { return d.volumeOf(ctx, q, i) })
 	if err != nil && denial != nil {
 		return denial
 	}
 	return err
 }
 
-// volumeOf returns the volume that a request names, with its project. The cluster has no projects, so no volume
-// belongs to one.
-func (d *API) volumeOf(_ context.Context, n Named) access.Volume {
-	return access.Volume{Name: cmp.Or(n.Name, n.UUID), New: n.Naming == NewName}
-}
-
-// hiddenError is access.ErrHidden for one of a request's volumes.
+// hiddenError means that one of a request's volumes is outside the sender's projects, or does not exist.
 type hiddenError struct{ Named }
 
 func (e hiddenError) Error() string {
 	return fmt.Sprintf("volume %q: %v", cmp.Or(e.Name, e.UUID), access.ErrHidden)
 }
 
-// decide is the pure part of authorize. volumes has one element for each of q.Volumes.
-func decide(q *Request, volumes []access.Volume) error {
+// decide is the pure part of authorize. volumeOf looks up the element of q.Volumes with that index.
+func decide(q *Request, volumeOf func(int) (access.Volume, error)) error {
 	id := q.Identity
 	if q.Server != "" && !id.Has(access.See) { // a stranger may reach no other server, not even for a route that is open here
 		return access.Decide(id, access.See, access.Volume{})
 	}
-	for i, v := range volumes {
-		if err := access.Decide(id, q.Route.Action, v); errors.Is(err, access.ErrHidden) {
-			return hiddenError{q.Volumes[i]}
+	var first access.Volume
+	wholeCluster := len(q.Volumes) == 0
+	for i, named := range q.Volumes {
+		if named.Naming == Archived { // only the handler can find a backup, among those that the sender may see
+			wholeCluster = true
+			continue
+		}
+		v, err := volumeOf(i)
+		if err == nil {
+			err = access.Decide(id, q.Route.Action, v)
+		}
+		if errors.Is(err, access.ErrHidden) {
+			return hiddenError{named}
 		} else if err != nil {
 			return err
 		}
+		first = cmp.Or(first, v)
 	}
-	if len(volumes) == 0 && !(q.Route.Filtered && id.Has(q.Route.Action)) {
+	if wholeCluster && !(q.Route.Filtered && id.Has(q.Route.Action)) {
 		if err := access.Decide(id, q.Route.Action, access.Volume{}); err != nil {
 			return err
 		}
-	}
-	var first access.Volume
-	if len(volumes) > 0 {
-		first = volumes[0]
 	}
 	for _, right := range q.Rights {
 		if err := access.Decide(id, right, first); err != nil {
@@ -106,19 +106,44 @@ func (d *API) deny(w http.ResponseWriter, r *http.Request, q *Request) {
 		return
 	}
 	if e, ok := errors.AsType[hiddenError](err); ok {
-		refuse(w, fmt.Errorf("%w: server %s has no volume %q", server.ErrNotFound, d.server.ID(), cmp.Or(e.Name, e.UUID)))
+		answerAbsent(w, q.Route, e.Named)
 		return
 	}
 	id := q.Identity
 	viewer := id.Kind == access.Certificate && id.Role == access.Viewer && !id.Limited()
-	switch {
-	case !isType[*access.RefusedError](err):
+	refused, ok := errors.AsType[*access.RefusedError](err)
+	if !ok {
 		refuse(w, err)
-	case viewer && r.Method == http.MethodGet:
-		Refuse(w, fmt.Sprintf("the certificate of %s shows the status of volumes, and no more", id.Name), AdminAdvice)
-	case viewer:
-		Refuse(w, fmt.Sprintf("the certificate of %s is for viewing only", id.Name), AdminAdvice)
-	default:
-		Refuse(w, err.Error(), AdminAdvice)
+		return
 	}
+	e := client.CommandError{Text: err.Error(), Next: AdminAdvice, Code: client.CodeRefused, LacksRight: string(refused.Action)}
+	switch {
+	case viewer && r.Method == http.MethodGet:
+		e.Text = fmt.Sprintf("the certificate of %s shows the status of volumes, and no more", id.Name)
+	case viewer:
+		e.Text = fmt.Sprintf("the certificate of %s is for viewing only", id.Name)
+	case refused.Volume.New && id.Has(refused.Action):
+		e.Next = "choose a name that matches a pattern in `blockrepl project list`"
+	case id.Limited():
+		e.Next = askAnAdmin
+	}
+	answerError(w, http.StatusForbidden, e)
+}
+
+// answerAbsent answers a sender who is limited to projects, and has named a volume that is not in them. It is the only
+// answer to such a request, so the sender cannot tell a foreign volume from one that does not exist.
+func answerAbsent(w http.ResponseWriter, route *Route, n Named) {
+	if route.absent != nil {
+		answer(w, route.absent)
+		return
+	}
+	kind := "volume"
+	if n.Naming == Removed {
+		kind = "removed volume"
+	}
+	text := fmt.Sprintf("there is no %s %.80q", kind, cmp.Or(n.Name, n.UUID))
+	if n.Name != "" && n.UUID != "" {
+		text += fmt.Sprintf(" with the uuid %.40q", n.UUID)
+	}
+	answerError(w, http.StatusNotFound, client.CommandError{Text: text, Next: "see `blockrepl volume list`", Code: client.CodeNotFound})
 }

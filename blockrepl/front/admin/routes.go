@@ -29,13 +29,15 @@ type Route struct {
 	Monitoring bool // the metrics address serves the route too
 	AtDoor     bool // a limited door (gateway) serves the route, because it concerns only that door
 	Direct     bool // only the server's own addresses serve the route, and no other server can forward it
-	// Filtered lets an identity that is limited to projects send a request that names no volume. The handler must then
-	// build its answer from what that identity may see.
+	// Filtered lets an identity that is limited to projects send a request that names no volume, or that names a
+	// backup. The handler must then build its answer from what that identity may see; see view.go.
 	Filtered bool
 
 	pathNames Naming // what {name} stands for
 	needs     needsFunc
 	lookup    lookup
+	// absent, if not nil, is the answer for a volume that does not exist. Otherwise that is an error.
+	absent any
 	// forwardable makes a server without the volume forward the request to a server that has it.
 	forwardable bool
 	// repeatable makes a server forward the command if its copy is removed before the command takes effect, as happens

@@ -15,13 +15,13 @@ func (d *API) archiveRoutes() []Route {
 	address := Parameter{"url", Text, "The address of another archive than the server's own."}
 	key := Parameter{"key", Text, "The path of that archive's key file, on the server's host."}
 	return []Route{{
-		Pattern: "GET /v1/archive", Action: access.See,
+		Pattern: "GET /v1/archive", Action: access.See, Filtered: true,
 		Summary: "List the volumes in the archive, and the periods that can be restored.",
 		Query:   []Parameter{{"volume", Text, "Only the volumes with this name or uuid."}, address, key},
-		Handler: inArchive(d, listArchive),
+		Handler: inArchive(d, d.listArchive),
 		needs:   inQuery(func(q url.Values, n *Needs) { n.right(access.NamePath, q.Has("url"), q.Has("key")) }),
 	}, {
-		Pattern: "GET /v1/archive/verify", Action: access.See,
+		Pattern: "GET /v1/archive/verify", Action: access.See, Filtered: true,
 		Summary: "Check that a volume's backups are complete.",
 		Query:   []Parameter{{"volume", Text, "The volume's name or uuid. Required."}, {"data", Flag, "Also download and check all data."}, address, key},
 		Handler: inArchive(d, d.verifyArchive),
@@ -35,7 +35,7 @@ func (d *API) archiveRoutes() []Route {
 		Summary: "Show the volume's newest record, and how far its backup has come.",
 		Handler: query[client.CurrentBackup](d, d.serveCurrentBackup),
 	}, {
-		Pattern: "POST " + client.ResolveBackupPath, Action: access.Restore,
+		Pattern: "POST " + client.ResolveBackupPath, Action: access.Restore, Filtered: true,
 		Summary: "Find out which archived volume a name and a time mean.",
 		Handler: here(d, "resolve a backup", d.resolveBackup),
 		needs: inBody(func(q *client.ResolveBackupRequest, n *Needs) {
@@ -46,14 +46,14 @@ func (d *API) archiveRoutes() []Route {
 			n.place(q.ArchivePlace)
 		}),
 	}, {
-		Pattern: "POST /v1/volumes/{name}/plan-restore", Action: access.Restore, pathNames: NewName, lookup: noLookup,
+		Pattern: "POST /v1/volumes/{name}/plan-restore", Action: access.Restore, Filtered: true, pathNames: NewName, lookup: noLookup,
 		Summary: "Plan the restore of a backup into a volume that does not exist yet.",
 		Handler: cluster(d, func(ctx context.Context, t target, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
 			return d.populate.PlanRestore(ctx, t.name, &q)
 		}, nil),
 		needs: inBody(restoreNeeds),
 	}, {
-		Pattern: "POST /v1/volumes/{name}/from-archive", Action: access.Restore, Changes: true, lookup: confirmedLookup,
+		Pattern: "POST /v1/volumes/{name}/from-archive", Action: access.Restore, Filtered: true, Changes: true, lookup: confirmedLookup,
 		Summary: "Restore a backup into an unused volume.",
 		Handler: command(d, unlessStandby(d.populate.FromArchive)),
 		needs:   inBody(restoreNeeds),
@@ -62,7 +62,7 @@ func (d *API) archiveRoutes() []Route {
 		Summary: "Show what a restore into the volume would overwrite.",
 		Handler: query[client.Restored](d, serveRestored),
 	}, {
-		Pattern: "POST " + client.RestoreJobsPath, Action: access.Restore, Changes: true,
+		Pattern: "POST " + client.RestoreJobsPath, Action: access.Restore, Filtered: true, Changes: true,
 		Summary: "Start a job that restores one volume or many.",
 		Handler: raw[client.RestoreJobRequest, client.RestoreJob](d.startRestoreJob),
 		needs: inBody(func(q *client.RestoreJobRequest, n *Needs) {
@@ -75,20 +75,21 @@ func (d *API) archiveRoutes() []Route {
 			n.right(access.Override, q.AcceptLoss, q.IgnoreSpace, q.NoMajority)
 		}),
 	}, {
-		Pattern: "GET " + client.RestoreJobsPath + "/{id}", Action: access.Watch,
+		Pattern: "GET " + client.RestoreJobsPath + "/{id}", Action: access.Watch, Filtered: true,
 		Summary: "Show the progress of a restore job.",
 		Handler: get(func(r *http.Request) (client.RestoreJob, error) {
 			return d.restores.Job(r.Context(), r.PathValue("id"))
 		}),
 	}, {
-		Pattern: "POST " + client.CancelRestoreJobsPath, Action: access.Restore, Changes: true,
+		Pattern: "POST " + client.CancelRestoreJobsPath, Action: access.Restore, Filtered: true, Changes: true,
 		Summary: "Cancel restore jobs.",
 		Handler: here(d, "backup restore --cancel", d.restores.Cancel),
 		needs:   inBody(func(q *client.CancelRestoreJobsRequest, n *Needs) { n.right(access.Override, q.NoMajority) }),
 	}, {
-		Pattern: "POST /v1/volumes/{name}/drill", Action: access.ManageArchive, Changes: true, forwardable: true, lookup: confirmedLookup,
+		Pattern: "POST /v1/volumes/{name}/drill", Action: access.Restore, Changes: true, forwardable: true, lookup: confirmedLookup,
 		Summary: "Restore the volume's backup into a temporary volume, and check it.",
 		Handler: command(d, d.populate.Drill),
+		needs:   inBody(func(q *client.DrillRequest, n *Needs) { n.right(access.Override, q.Force, q.IgnoreSpace, q.NoMajority) }),
 	}, {
 		Pattern: "POST " + client.RemoveBackupPath, Action: access.ManageArchive, Changes: true,
 		Summary: "Delete the backups of a volume that no longer exists.",
@@ -110,14 +111,14 @@ func (d *API) archiveRoutes() []Route {
 		Summary: "Keep standbys of the volumes in an archive, or stop that.",
 		Handler: here(d, "backup follow", d.standby.Follow),
 	}, {
-		Pattern: "POST " + client.ActivatePath, Action: access.Restore, Changes: true,
+		// An activation is for admins, because it may create and rename the standbys of every project.
+		Pattern: "POST " + client.ActivatePath, Action: access.ManageArchive, Changes: true,
 		Summary: "Make standbys writable.",
 		Handler: here(d, "backup activate", d.standby.Activate),
 		needs: inBody(func(q *client.ActivateRequest, n *Needs) {
 			for _, name := range q.Volumes {
 				n.volume(Living, name)
 			}
-			n.right(access.ManageArchive, q.All)
 			n.right(access.Override, q.IgnoreArchive, q.AcceptLoss)
 		}),
 	}}

@@ -24,7 +24,7 @@ func programRoutes() []Route {
 		Handler: byProgram[client.ReconnectRequest, client.ReconnectReport](),
 		needs:   inBody(func(q *client.ReconnectRequest, n *Needs) { n.volume(Living, q.Volume) }),
 	}, {
-		Pattern: "GET " + client.ImportPath, Action: access.Import, Internal: true,
+		Pattern: "GET " + client.ImportPath, Action: access.Import, Filtered: true, Internal: true,
 		Summary: "Find out whether this server takes imports.",
 		Handler: byProgram[none, none](),
 	}, {

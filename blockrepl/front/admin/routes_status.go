@@ -21,7 +21,7 @@ func (d *API) statusRoutes() []Route {
 		Summary: "Check that the server's process runs.",
 		Handler: raw[none, none](func(w http.ResponseWriter, _ *http.Request) { healthz(w) }).answering("text/plain"),
 	}, {
-		Pattern: "GET /v1/status", Action: access.See, Monitoring: true, AtDoor: true,
+		Pattern: "GET /v1/status", Action: access.See, Filtered: true, Monitoring: true, AtDoor: true,
 		Summary: "Show the status of this server and its volumes, or of the whole cluster.",
 		Query: []Parameter{
 			{"cluster", Flag, "Ask all servers, and answer with the status of the cluster."},
@@ -40,7 +40,7 @@ func (d *API) statusRoutes() []Route {
 			return report, nil
 		}),
 	}, {
-		Pattern: "GET /v1/volumes", Action: access.See,
+		Pattern: "GET /v1/volumes", Action: access.See, Filtered: true,
 		Summary: "List the volumes, and the removed ones that can be restored.",
 		Query: []Parameter{
 			only,
@@ -51,11 +51,13 @@ func (d *API) statusRoutes() []Route {
 		},
 		Handler: raw[none, client.VolumeList](d.serveList),
 	}, {
-		Pattern: "GET /v1/events", Action: access.See, AtDoor: true,
+		Pattern: "GET /v1/events", Action: access.See, Filtered: true, AtDoor: true,
 		Summary: "List this server's recent events.",
-		Handler: get(func(*http.Request) ([]client.StateChange, error) { return d.server.Events(), nil }),
+		Handler: get(func(r *http.Request) ([]client.StateChange, error) {
+			return d.viewOf(r.Context()).events(d.server.Events()), nil
+		}),
 	}, {
-		Pattern: "GET /v1/events/log", Action: access.See, AtDoor: true,
+		Pattern: "GET /v1/events/log", Action: access.See, Filtered: true, AtDoor: true,
 		Summary: "List the stored events of all servers.",
 		Query: []Parameter{
 			{"volume", Text, "Only the events of this volume."},
@@ -65,14 +67,15 @@ func (d *API) statusRoutes() []Route {
 		},
 		Handler: raw[none, client.EventLog](d.eventLog),
 	}, {
-		Pattern: "GET /v1/jobs", Action: access.Watch, AtDoor: true,
+		Pattern: "GET /v1/jobs", Action: access.Watch, Filtered: true, AtDoor: true,
 		Summary: "List the background jobs of all servers.",
 		Query:   []Parameter{{"all", Flag, "Include the housekeeping jobs that neither fail nor hang."}},
 		Handler: get(func(r *http.Request) (client.JobList, error) {
-			return d.server.Jobs(r.Context(), r.URL.Query().Has("all"), r.URL.Query().Has(relay.Passed)), nil
+			all := d.server.Jobs(r.Context(), r.URL.Query().Has("all"), r.URL.Query().Has(relay.Passed))
+			return d.viewOf(r.Context()).jobs(all, d.restores.Visible(r.Context())), nil
 		}),
 	}, {
-		Pattern: "GET /metrics", Action: access.See, Monitoring: true, AtDoor: true,
+		Pattern: "GET /metrics", Action: access.See, Filtered: true, Monitoring: true, AtDoor: true,
 		Summary: "Show this server's metrics for Prometheus.",
 		Query:   []Parameter{{"brief", Flag, "Fewer series for each volume."}},
 		Handler: raw[none, none](func(w http.ResponseWriter, r *http.Request) { metrics().ServeHTTP(w, r) }).answering("text/plain"),

@@ -76,6 +76,7 @@ func (d *API) volumeRoutes() []Route {
 		Pattern: "GET /v1/volumes/{name}/presence", Action: access.See, pathNames: LivingOrRemoved, lookup: noLookup,
 		Summary: "Find out whether a volume is gone from all servers.",
 		Handler: raw[none, client.Presence](d.presence),
+		absent:  client.Presence{Gone: true, Silent: []string{}},
 	}, {
 		Pattern: "POST /v1/volumes/{name}/bookmark", Action: access.Snapshot, Changes: true, forwardable: true, repeatable: true,
 		Summary: "Take, hold, release or remove a snapshot.",

@@ -134,6 +134,7 @@ type pageQuery struct {
 	name  string
 	after record.VolumeID // zero for the first page
 	limit int
+	scope directory.Scope // only its volumes count, because the uuid that ends a page is sent to the client
 	// silent lists the servers that did not answer for an earlier page. They are not asked again, because a server that
 	// hangs would delay every page.
 	silent []record.ServerID
@@ -192,7 +193,7 @@ func selectPage(t *directory.Metadata, q *pageQuery) selection {
 	for e := range t.All() {
 		v := e.Volume
 		listed := v != nil && (v.State == directory.Living || v.State == directory.Removed)
-		if listed && bytes.Compare(v.ID[:], q.after[:]) > 0 && filter.MatchName(v.Name) {
+		if listed && bytes.Compare(v.ID[:], q.after[:]) > 0 && filter.MatchName(v.Name) && q.scope.HasVolume(v.Name, v.ID) {
 			ids = append(ids, v.ID)
 		}
 	}

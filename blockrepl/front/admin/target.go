@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -65,6 +66,14 @@ func (d *API) identify(r *http.Request, route *Route) (*http.Request, error) {
 	// This request is a step of another command. Clear the uuid that its context has inherited from that command.
 	if was := ctx.Value(identified{}); was != nil && was != false {
 		ctx = context.WithValue(ctx, identified{}, false)
+	}
+	// Lead the handler to the volume that the access check has found, because the name may pass to another meanwhile.
+	if found := requestOf(r).checked; found.done && name != "" {
+		r.SetPathValue("name", cmp.Or(found.name, name))
+		if !found.id.IsZero() {
+			ctx = context.WithValue(ctx, identified{}, found.id)
+		}
+		return r.WithContext(ctx), nil
 	}
 	if name == "" || volumes == nil || route.lookup == noLookup || r.URL.Query().Get(client.UUIDParameter) != "" {
 		return r.WithContext(ctx), nil

@@ -72,7 +72,10 @@ func (d *API) renameForOperator(ctx context.Context, t target, q client.RenameRe
 			return out, err
 		}
 	}
-	return d.rename(ctx, t, q)
+	out, err = d.rename(ctx, t, q)
+	scope := d.server.Scope(ctx)
+	out.OldNames = slices.DeleteFunc(out.OldNames, func(name string) bool { return !scope.HasName(name) })
+	return out, err
 }
 
 func (d *API) rename(ctx context.Context, t target, q client.RenameRequest) (out client.RenameReport, err error) {

@@ -117,6 +117,9 @@ func (r *round) findMasters(ctx context.Context, volumes []string, outcomes []Ou
 // ids[name] if that is set, and otherwise by name. It stores the id that it finds in ids.
 func (s *Service) locate(ctx context.Context, name string, ids map[string]record.VolumeID) (record.ServerID, error) {
 	at, err := s.server.Lifecycle().Locate(ctx, name, ids[name])
+	if err == nil && !s.server.Scope(ctx).HasVolume(name, at.ID) { // the volume has left the sender's projects since the access check
+		return record.ServerID{}, fmt.Errorf("%w: there is no volume %q", server.ErrNotFound, name)
+	}
 	if !at.ID.IsZero() {
 		ids[name] = at.ID
 	}

@@ -98,6 +98,9 @@ func (s *Service) jobOf(ctx context.Context, v *volume.Volume, table writerGener
 	if err != nil {
 		return nil, err
 	}
+	if !s.server.Scope(ctx).HasVolume(q.Source, source.ID) { // the volume has left the sender's projects since the access check
+		return nil, fmt.Errorf("%w: there is no volume %q", server.ErrNotFound, q.Source)
+	}
 	j := s.describeJob(kindClone, source.ID, q.Seq, "")
 	return &j, s.admit(ctx, v, table, &j)
 }

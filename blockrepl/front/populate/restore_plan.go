@@ -66,7 +66,7 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 	}
 	w.near = near
 	query := terms.Query{Name: cmp.Or(q.Volume, name), Time: w.Time, Snapshot: w.snapshot}
-	c, err := readCatalog(ctx, store, key, query.Name, own)
+	c, err := readCatalog(ctx, s, store, key, query.Name, own)
 	if err != nil {
 		return nil, r, notFound(err)
 	}
@@ -124,15 +124,20 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 
 // readCatalog reads as much of the archive's catalog as is needed to resolve name. It leaves out the destination volume
 // own. If name is a full id, it reads only that volume's lineage, so that a restore of many volumes does not read the
-// whole catalog for each.
-func readCatalog(ctx context.Context, store archive.Store, key archive.Key, name string, own record.VolumeID) (*archive.Catalog, error) {
+// whole catalog for each. The catalog has only the backups that the identity in ctx may see.
+func readCatalog(ctx context.Context, s *server.Server, store archive.Store, key archive.Key, name string, own record.VolumeID) (*archive.Catalog, error) {
 	var id record.VolumeID
 	if id.UnmarshalText([]byte(name)) == nil && id != own {
-		if c, err := archive.ReadLineage(ctx, store, key, id); !errors.Is(err, archive.ErrMissing) {
+		c, err := archive.ReadLineage(ctx, store, key, id)
+		scope := s.Scope(ctx)
+		if !scope.Limited() && !errors.Is(err, archive.ErrMissing) {
 			return c, err
 		}
+		if err == nil && scope.HasBackup(id, c.Entry(id).ProjectID) {
+			return c.Where(scope.HasBackup), nil
+		}
 	}
-	c, err := archive.ReadCatalog(ctx, store, key)
+	c, err := s.ReadCatalog(ctx, store, key)
 	if err != nil {
 		return nil, err
 	}

@@ -127,7 +127,7 @@ func (r *run) create(ctx context.Context, at *attempt) error {
 	q := at.createRequest()
 	option.Fill(&q, at.options.Only(option.IsEarly))
 	q.Image = at.request.Options[option.Image]
-	if q.Image == "" && !at.plan.Direct {
+	if q.Image == "" && !at.plan.Direct && r.spec.Operator == nil { // only an admin may name an image
 		q.Image = at.Volume + ".img" // name the image file after the final volume, because the rename does not move the file
 	}
 	made, err := r.admin.Create(ctx, at.into, q)

@@ -2,11 +2,13 @@ package restorejob
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 )
 
 // Comes from: a job, and the command that restores one volume. Does: decides which of its archived options a restored
@@ -24,6 +26,9 @@ func ArchivedOptions(r *client.FromArchiveReport, given option.Values) (archived
 	return archived, unmet
 }
 
+// smallVolumeBytes is the size of a volume that is planned only in order to test its options.
+const smallVolumeBytes = 1 << 20
+
 // FitOptions returns the archived and given options that a new volume can have in this cluster; see option.Fit. It
 // tests them with dry runs of the request create, so no volume may have the name yet.
 func FitOptions(ctx context.Context, a *client.Client, s *client.ClusterStatus, name string, create client.CreateRequest, archived, given option.Values) (option.Values, []string, error) {
@@ -38,6 +43,13 @@ func FitOptions(ctx context.Context, a *client.Client, s *client.ClusterStatus, 
 		option.Fill(&q, v.Only(option.IsEarly))
 		q.DryRun = true
 		_, err := a.Create(ctx, name, q)
+		// An operator may not ignore the space, not even in order to resume a restore whose volume holds that space already.
+		if e, ok := errors.AsType[*client.CommandError](err); ok && e.LacksRight == string(access.Override) {
+			q.IgnoreSpace = false
+			q.SizeBytes = min(q.SizeBytes, smallVolumeBytes)
+			q.DataBytes = 0
+			_, err = a.Create(ctx, name, q)
+		}
 		return err
 	})
 }

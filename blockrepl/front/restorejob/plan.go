@@ -109,7 +109,7 @@ func (s *Service) readCatalog(ctx context.Context, place client.ArchivePlace) (*
 	if err != nil {
 		return nil, "", err
 	}
-	catalog, err := archive.ReadCatalog(ctx, store, key)
+	catalog, err := s.server.ReadCatalog(ctx, store, key)
 	if err == nil {
 		err = catalog.CheckKey()
 	}

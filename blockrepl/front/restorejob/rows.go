@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -46,9 +47,11 @@ type specBody struct {
 	// operator typed it.
 	Request client.RestoreJobRequest `json:"request"`
 	TypedAt string                   `json:"typed_at,omitempty"`
-	Archive string                   `json:"archive"` // the archive's name, for display
-	Cluster string                   `json:"cluster"`
-	Damaged string                   `json:"damaged,omitempty"`
+	// Operator has started the job, if that was an identity which is limited to projects (rule J7).
+	Operator *access.Identity `json:"operator,omitempty"`
+	Archive  string           `json:"archive"` // the archive's name, for display
+	Cluster  string           `json:"cluster"`
+	Damaged  string           `json:"damaged,omitempty"`
 	// Blind has the reason for each server that could not read the archive at the start.
 	Blind    map[string]string `json:"blind,omitempty"`
 	Volumes  int               `json:"volumes"` // the number of volume rows that follow row 0

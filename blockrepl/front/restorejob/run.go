@@ -55,7 +55,7 @@ type run struct {
 // run works on a restore job, as the step function that package jobs calls. After an error that package calls run
 // again, which continues with the volumes that are still pending.
 func (s *Service) run(parent context.Context, listed *jobs.Job, due *spec) error {
-	ctx, end := s.begin(parent, due.Job, false)
+	ctx, end := s.begin(due.actingFor(parent), due.Job, false)
 	defer end()
 	err := s.runUntilStopped(ctx, listed, due)
 	if ctx.Err() != nil {

@@ -17,6 +17,8 @@
 //     begins by looking at what is there. It fills NAME.partial, because a client could format a half-filled NAME.
 //   - J5. Only a volume that was unreachable at the start is given up, and only on request.
 //   - J6. A failure is final only if the cluster was calm: while servers come and go, the job tries again.
+//   - J7. The job of an operator sends every request with that operator's identity, so it reads and changes only the
+//     operator's projects. Another operator or limited viewer knows of the job only if it has all those projects.
 //
 // The job acts through the admin API of its own server, because a member of 0.4.0 accepts those requests too.
 //
@@ -24,6 +26,7 @@
 //
 //	start.go    the start of a job, its report, and its cancellation
 //	plan.go     reads the archive and the cluster; choose.go selects the volumes, and is pure
+//	operator.go the rights of a job, and who may know of it
 //	rows.go     the spec and the volumes in the directory; pure
 //	tend.go     starts, stops and takes over the jobs that the directory lists
 //	run.go      runs one job: its volumes side by side, their retries, and the progress
@@ -76,6 +79,7 @@ type Service struct {
 // active is the planning or running of one restore job on this server.
 type active struct {
 	planning bool
+	operator *access.Identity // see specBody.Operator
 	cancel   context.CancelFunc
 	done     chan struct{} // closed when the work has stopped
 }
@@ -94,7 +98,7 @@ func New(srv *server.Server) *Service {
 // is stopped. The caller must call end when its work is over.
 func (s *Service) begin(parent context.Context, id string, planning bool) (_ context.Context, end func()) {
 	ctx, cancel := context.WithCancel(parent)
-	work := &active{planning: planning, cancel: cancel, done: make(chan struct{})}
+	work := &active{planning: planning, operator: operatorOf(parent), cancel: cancel, done: make(chan struct{})}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.active[id] = work
@@ -124,8 +128,10 @@ func (api ownAPI) RoundTrip(r *http.Request) (_ *http.Response, err error) {
 	if err := r.Context().Err(); err != nil {
 		return nil, err
 	}
-	// A job is the server's own work. The rights of the operator were checked when the job was started.
-	ctx := access.With(r.Context(), access.OfServer(api.server.ID().String()))
+	ctx := r.Context()
+	if operatorOf(ctx) == nil { // an admin's job is the server's own work
+		ctx = access.With(ctx, access.OfServer(api.server.ID().String()))
+	}
 	status, answer, err := api.server.Forward(ctx, api.server.ID(), r.Method, r.URL.RequestURI(), body)
 	if err != nil {
 		return nil, err

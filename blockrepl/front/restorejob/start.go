@@ -51,7 +51,7 @@ func (s *Service) Start(ctx context.Context, q client.RestoreJobRequest) (client
 	if err := checkRequest(&q, s.server.Wall()); err != nil {
 		return client.RestoreJob{}, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
-	o := &spec{specBody: specBody{Format: rowFormat, Request: q, TypedAt: typedAt}}
+	o := &spec{specBody: specBody{Format: rowFormat, Request: q, TypedAt: typedAt, Operator: operatorOf(ctx)}}
 	if q.DryRun {
 		return s.dryRun(ctx, o)
 	}
@@ -59,7 +59,7 @@ func (s *Service) Start(ctx context.Context, q client.RestoreJobRequest) (client
 	result := make(chan error, 1)
 	if !s.server.Host().Jobs.Go(func(ctx context.Context) {
 		var err error
-		job, err = s.start(ctx, o)
+		job, err = s.start(o.actingFor(ctx), o)
 		result <- err
 	}) {
 		return client.RestoreJob{}, fmt.Errorf("%w: server %s is stopping", replica.ErrRefused, s.server.ID())
@@ -134,12 +134,12 @@ func (s *Service) countPlans() (n int) {
 	return n
 }
 
-// sameJob returns the running job that has the same request as the new spec o, or nil.
+// sameJob returns the running job that has the same request and the same projects as the new spec o, or nil.
 func (s *Service) sameJob(o *spec) *spec {
 	typed := o.Request
 	typed.At = o.TypedAt
 	for _, running := range runningIn(s.server.Directory().Metadata()) {
-		if running.hasRequest(typed) {
+		if running.hasRequest(typed) && maySee(o.Operator, running.Operator) && maySee(running.Operator, o.Operator) {
 			return running
 		}
 	}
@@ -301,7 +301,7 @@ func (s *Service) volumesOf(ctx context.Context, o *spec) ([]volumeRow, error) {
 // Job reports on a job. A server without a majority refuses, because the job may have moved on without it.
 func (s *Service) Job(ctx context.Context, id string) (client.RestoreJob, error) {
 	find := func() *spec {
-		specs := specsIn(s.server.Directory().Metadata())
+		specs := visibleTo(ctx, specsIn(s.server.Directory().Metadata()))
 		if i := slices.IndexFunc(specs, func(o *spec) bool { return o.Job == id }); i >= 0 {
 			return specs[i]
 		}
@@ -349,7 +349,7 @@ func (s *Service) Cancel(ctx context.Context, q client.CancelRestoreJobsRequest)
 	var ended []*spec
 	var entries []directory.Entry
 	_ = s.refresh(ctx, specKeys()) // the error is ignored: a refresh has just succeeded, or q.NoMajority is set
-	for _, o := range runningIn(d.Metadata()) {
+	for _, o := range visibleTo(ctx, runningIn(d.Metadata())) {
 		if len(q.IDs) == 0 || slices.Contains(q.IDs, o.Job) {
 			o = o.end(true, s.server.Wall())
 			ended, entries = append(ended, o), append(entries, o.entry())
@@ -404,7 +404,7 @@ func (s *Service) stop(ctx context.Context, q stopRequest) (plans []string, err 
 	for _, id := range slices.Sorted(maps.Keys(all)) {
 		work := all[id]
 		ended := slices.ContainsFunc(q.Ended, func(e directory.Entry) bool { return e.Restore != nil && e.Restore.Job == id })
-		if work.planning && (q.AllPlans || slices.Contains(q.Plans, id)) {
+		if work.planning && (q.AllPlans || slices.Contains(q.Plans, id)) && maySee(operatorOf(ctx), work.operator) {
 			plans = append(plans, id)
 		} else if !ended {
 			continue

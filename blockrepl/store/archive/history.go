@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -142,6 +143,30 @@ func (c *Catalog) Without(id record.VolumeID) *Catalog {
 	return &rest
 }
 
+// Where returns the catalog as if the archive had only the volumes that keep selects. Its errors name no other volume
+// either. projectID is "" for a volume whose description cannot be read.
+func (c *Catalog) Where(keep func(id record.VolumeID, projectID string) bool) *Catalog {
+	kept := &Catalog{store: c.store, byID: map[record.VolumeID]*Entry{}, Unreadable: map[record.VolumeID]error{}}
+	families := map[record.VolumeID]bool{}
+	for _, e := range c.Entries {
+		if keep(e.Volume, e.ProjectID) {
+			_ = kept.add(e.Volume, e, nil) // add fails only for an error of the whole store
+			kept.byID[e.Volume] = e
+			families[e.Family()] = true
+		}
+	}
+	for _, id := range slices.SortedFunc(maps.Keys(c.Unreadable), func(a, b record.VolumeID) int { return slices.Compare(a[:], b[:]) }) {
+		if keep(id, "") {
+			_ = kept.add(id, nil, c.Unreadable[id])
+		}
+	}
+	if c.CheckKey() != nil {
+		_ = kept.add(record.VolumeID{}, nil, ErrKey)
+	}
+	kept.History = c.History.Where(func(v terms.Volume) bool { return kept.byID[v.ID] != nil || v.Absent && families[v.Family] })
+	return kept
+}
+
 // Resolve finds the volume that a query means, like terms.History.Resolve. It also refuses a name that more probably
 // means a volume which cannot be read. An error that matches terms.ErrNone matches ErrMissing too.
 func (c *Catalog) Resolve(q terms.Query) (terms.Answer, error) {
@@ -207,7 +232,12 @@ func Find(ctx context.Context, s Store, k Key, name string, except record.Volume
 	if err != nil {
 		return nil, err
 	}
-	a, err := c.Without(except).Resolve(terms.Query{Name: name})
+	return c.Without(except).Find(name)
+}
+
+// Find returns the volume that a name or an id means now.
+func (c *Catalog) Find(name string) (*Entry, error) {
+	a, err := c.Resolve(terms.Query{Name: name})
 	if err != nil {
 		return nil, err
 	}

@@ -49,15 +49,8 @@ func (a *admission) inProjectsLocked(r *door.Request) bool {
 		if len(projects) == 0 {
 			return false
 		}
-		t := a.projects()
-		byName, _ := t.ProjectOfName(r.Export.Volume)
-		byID := byName
-		if _, listed := t.Volume(r.ID); listed {
-			byID, _ = t.ProjectOfVolume(r.ID)
-		}
-		id := access.Identity{Role: access.Operator, Projects: projects}
-		return access.Decide(id, access.Attach, access.Volume{Name: r.Export.Volume, Project: byName.Name}) != nil ||
-			access.Decide(id, access.Attach, access.Volume{Name: r.Export.Volume, Project: byID.Name}) != nil
+		scope := a.projects().ScopeOf(access.Identity{Role: access.Operator, Projects: projects})
+		return !scope.HasName(r.Export.Volume) || !scope.HasVolume(r.Export.Volume, r.ID)
 	})
 }
 

@@ -69,7 +69,8 @@ func checkCertificatePermissions(t *testing.T, api *admin.API) {
 		{client.Holder{Cluster: "lab", Role: client.HolderServer, Name: "b"}, "POST /v1/servers/c/certificate/install", "of a server"},
 		{client.Holder{Cluster: "lab", Role: client.HolderServer, Name: "b"}, "POST /v1/certificates/c/install", "of a server"},
 		{view, "GET /v1/servers/b/servers/c/status", "and no more"},
-		{view, "GET /", "and no more"},
+		{view, "GET /", ""},
+		{view, "GET /v1/jobs", ""},
 		{client.Holder{Cluster: "lab", Role: "door", Name: "e"}, "GET /v1/status", "of a door"},
 		{client.Holder{Cluster: "lab", Role: "door", Name: "e"}, "POST " + installPath, "of a door"},
 	} {

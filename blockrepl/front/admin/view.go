@@ -1,0 +1,193 @@
+package admin
+
+import (
+	"context"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+)
+
+// Comes from: a route that is Filtered, with the answer that an admin would get. Does: builds the answer for a sender who
+// is limited to projects, without I/O. Goes to: the client, or the page.
+//
+// What describes one of the sender's volumes is passed on whole. What describes the cluster or a server is copied field
+// by field, so a field that is added later stays hidden until it is listed here.
+
+// view is what one sender may see. For a sender who is not limited to projects, its methods change nothing.
+type view struct {
+	directory.Scope
+	metadata *directory.Metadata
+}
+
+func (d *API) viewOf(ctx context.Context) view {
+	return view{d.server.Scope(ctx), d.server.Directory().Metadata()}
+}
+
+func (w view) has(name, uuid string) bool { return w.HasVolume(name, parseUUID(uuid)) }
+
+// where returns the elements of list that keep selects. The result is nil only if list is nil.
+func where[T any](list []T, keep func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(list), func(x T) bool { return !keep(x) })
+}
+
+// noVolume is a name that no volume can have.
+const noVolume = "?"
+
+// keys replaces the names and uuids of foreign volumes by a name that no volume has. Otherwise the choice of the servers
+// that are asked would show that such a volume exists.
+func (w view) keys(keys []string) []string {
+	keys = slices.Clone(keys)
+	for i, key := range keys {
+		if slices.ContainsFunc(entriesOf(w.metadata, key), func(v directory.Volume) bool { return !w.HasVolume(v.Name, v.ID) }) {
+			keys[i] = noVolume
+		}
+	}
+	return keys
+}
+
+func (w view) projects(all []client.Project) []client.Project {
+	return where(all, func(p client.Project) bool { return w.HasProject(p.Name) })
+}
+
+func (w view) list(all client.VolumeList) client.VolumeList {
+	if !w.Limited() {
+		return all
+	}
+	return client.VolumeList{
+		Volumes: where(all.Volumes, func(v client.VolumeLine) bool { return w.has(v.Name, v.UUID) }),
+		// A former copy is the business of its server's admin. A removed volume never goes by its name.
+		Removed:    where(all.Removed, func(v client.KeptVolume) bool { return !v.Copy && w.has("", v.UUID) }),
+		Incomplete: all.Incomplete,
+		Next:       all.Next,
+		Projects:   w.projects(all.Projects),
+	}
+}
+
+func (w view) status(all client.Status) client.Status {
+	if !w.Limited() {
+		return all
+	}
+	return client.Status{
+		Cluster: all.Cluster, Server: all.Server, Version: all.Version,
+		Volumes:         where(all.Volumes, func(v client.VolumeStatus) bool { return w.has(v.Name, v.UUID) }),
+		MissingStandbys: where(all.MissingStandbys, func(v client.MissingStandby) bool { return w.HasName(v.Name) }),
+	}
+}
+
+func (w view) cluster(all client.ClusterStatus) client.ClusterStatus {
+	if !w.Limited() {
+		return all
+	}
+	own := client.ClusterStatus{
+		Status:         w.status(all.Status),
+		ClusterVolumes: where(all.ClusterVolumes, func(v client.ClusterVolume) bool { return w.has(v.Name, v.UUID) }),
+		Incomplete:     all.Incomplete,
+		Projects:       w.projects(all.Projects),
+	}
+	for i := range all.Servers {
+		if s := &all.Servers[i]; len(s.OnlyVolumes) == 0 { // a limited door may be another project's
+			own.Servers = append(own.Servers, w.server(s, own.ClusterVolumes))
+		}
+	}
+	return own
+}
+
+// server returns what the sender may know of a server. It counts only the given volumes.
+func (w view) server(s *client.ServerStatus, volumes []client.ClusterVolume) client.ServerStatus {
+	own := client.ServerStatus{
+		Server: s.Server, Answers: s.Answers, Linked: s.Linked, Version: s.Version, UpSeconds: s.UpSeconds, FreeBytes: s.FreeBytes,
+		Place: s.Place, Tags: s.Tags, Draining: s.Draining, Door: s.Door, Cordon: s.Cordon, Listed: s.Listed,
+		Links: s.Links, LinksOmitted: s.LinksOmitted, MaxConnections: s.MaxConnections,
+	}
+	// The server's own reason and advice may name any volume.
+	if !s.Answers {
+		own.Reason = "the server does not answer"
+		own.Next = askAnAdmin
+	} else if s.Reason != "" {
+		own.Reason = "the server has a problem that only an admin can see"
+		own.Next = askAnAdmin
+	}
+	for i := range volumes {
+		v := &volumes[i]
+		if slices.ContainsFunc(v.Roster, func(m client.MemberStatus) bool { return m.Server == s.Server }) {
+			own.Volumes++
+		}
+		if v.Master == s.Server {
+			own.Leads++
+		}
+	}
+	return own
+}
+
+// forgetOtherVolumes removes the facts from which the reasons and the advice of a volume could name another volume. Each
+// server calls it for its own copies, because the sender's identity travels with a poll.
+func forgetOtherVolumes(st *client.VolumeStatus, here *volume.Local) {
+	here.Kept = ""
+	if len(here.Missing) > 0 {
+		here.Missing = []volume.Missing{{Why: "files that the server needs were deleted or moved", Next: askAnAdmin}}
+	}
+	if st.Move != nil && st.Move.Next != "" {
+		st.Move.Next = askAnAdmin
+	}
+}
+
+// backup returns an archived volume without its past in other projects. visible has the backups that the sender may see.
+func (w view) backup(v client.ArchiveVolume, visible *archive.Catalog) client.ArchiveVolume {
+	if !w.Limited() {
+		return v
+	}
+	isForeign := func(uuid string) bool { return visible.Entry(parseUUID(uuid)) == nil && !w.has("", uuid) }
+	project, _ := w.metadata.ProjectOfBackup(parseUUID(v.UUID), v.ProjectID) // the description may lag behind a move
+	v.Project = project.Name
+	v.ProjectID = project.ID
+	if v.Continues != nil && isForeign(v.Continues.UUID) {
+		v.Continues = nil
+	}
+	v.Terms = where(v.Terms, func(t client.ArchiveTerm) bool { return t.Name == v.Volume || w.HasName(t.Name) })
+	for i := range v.Terms {
+		if isForeign(v.Terms[i].OriginUUID) {
+			v.Terms[i].OriginUUID = ""
+		}
+	}
+	// The archive may not have heard of the rename that has brought the volume into the project.
+	if now, listed := w.metadata.Volume(parseUUID(v.UUID)); listed && now.Name != v.Volume && !w.HasName(v.Volume) {
+		v.Terms = where(v.Terms, func(t client.ArchiveTerm) bool { return t.Name != v.Volume })
+		v.Volume = now.Name
+	}
+	return v
+}
+
+// metrics returns a Gatherer for the series of the sender's volumes and projects. uuids returns the uuids of this
+// server's volumes, by name.
+func (w view) metrics(all prometheus.Gatherer, uuids func() map[string]string) prometheus.Gatherer {
+	if !w.Limited() {
+		return all
+	}
+	return prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
+		families, err := all.Gather()
+		visible := map[string]bool{} // by the volume's name
+		for name, uuid := range uuids() {
+			visible[name] = w.HasName(name) && w.has(name, uuid)
+		}
+		var own []*dto.MetricFamily
+		for _, f := range families {
+			series := where(f.Metric, func(m *dto.Metric) bool {
+				name := labelOf(m, "volume")
+				if name == "" {
+					return w.HasProject(labelOf(m, "project"))
+				}
+				shown, local := visible[name]
+				return shown || !local && w.HasName(name)
+			})
+			if len(series) > 0 {
+				own = append(own, &dto.MetricFamily{Name: f.Name, Help: f.Help, Type: f.Type, Metric: series})
+			}
+		}
+		return own, err
+	})
+}

@@ -1,0 +1,28 @@
+package server
+
+import (
+	"context"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+)
+
+// Comes from: work that is done for the sender of a request. Does: says which volumes and backups that sender may know
+// of. Goes to: the lists, the status and the restores.
+
+// Scope returns the volumes that the identity in ctx may know of. Without an identity, ctx belongs to the server's own
+// work, whose scope has every volume.
+func (s *Server) Scope(ctx context.Context) directory.Scope {
+	id, _ := access.From(ctx)
+	return s.Directory().Metadata().ScopeOf(id)
+}
+
+// ReadCatalog returns the catalog of an archive, as if the archive had only the backups in the scope of ctx.
+func (s *Server) ReadCatalog(ctx context.Context, store archive.Store, key archive.Key) (*archive.Catalog, error) {
+	c, err := archive.ReadCatalog(ctx, store, key)
+	if scope := s.Scope(ctx); err == nil && scope.Limited() {
+		return c.Where(scope.HasBackup), nil
+	}
+	return c, err
+}

@@ -1,0 +1,26 @@
+package mutants
+
+// walls holds promise 16: nobody sees or changes a volume outside their projects.
+var walls = area{"blockrepl/front", []mutation{
+	{"find a volume's project by a former name", test("TestWalls"), edits{
+		{"return id, t.ProjectOf(name, id), nil", "return id, t.ProjectOf(name, record.VolumeID{}), nil"},
+	}},
+	{"find a volume's project by the name beside its uuid", test("TestWalls"), edits{
+		{`	return t.ProjectOf("", id), nil`, `	return t.ProjectOf(n.Name, record.VolumeID{}), nil`},
+	}},
+	{"list a removed volume for the project that has its name now", test("TestWalls"), edits{
+		{`!v.Copy && w.has("", v.UUID)`, `!v.Copy && w.HasName(v.Name)`},
+	}},
+	{"end a page at a foreign uuid", test("TestWalls"), edits{
+		{"page.scope = view.Scope", "_ = view.Scope"},
+	}},
+	{"plan the restore of a foreign backup that is named by its uuid", test("TestWalls"), edits{
+		{"if !scope.Limited() && !errors.Is(err, archive.ErrMissing) {", "if !errors.Is(err, archive.ErrMissing) {"},
+	}},
+	{"show the restore job of another project", test("TestWalls"), edits{
+		{"return !maySee(reader, o.Operator) })", "return !maySee(reader, reader) })"},
+	}},
+	{"run an operator's restore job with the rights of the server", test("TestOperatorRestoresOnlyWithinTheProject"), edits{
+		{"if operatorOf(ctx) == nil { // an admin's job", "if ctx != nil { // an admin's job"},
+	}},
+}}
