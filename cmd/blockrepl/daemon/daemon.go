@@ -169,6 +169,7 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 	if err := d.server.Start(ctx); err != nil {
 		return err
 	}
+	d.exports.admission.followProjects(d.server, d.log)
 	d.cfg.MarkMemberships(func(volume string) bool { return d.server.Volume(volume) != nil })
 	if err := d.startServing(ctx, open); err != nil {
 		return errors.Join(err, d.stop(false))

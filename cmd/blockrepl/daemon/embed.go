@@ -30,6 +30,7 @@ func Embed(server *server.Server, cfg *config.Config, log *slog.Logger) (*Embedd
 	r.keys.attach(nil, server.Trust())
 	(&renewals{keys: r.keys, server: server, offline: true}).register(r.api)
 	e := newExports(server, r.admission, r.cfg.Load, log)
+	r.admission.followProjects(server, log)
 	e.registerImport(r.api)
 	r.register(r.api)
 	return &Embedded{Exports: e, Door: e.door, API: r.api}, nil

@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/front/browse"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -59,7 +60,7 @@ var _ nbd.Exports = (*exports)(nil)
 func newExports(server *server.Server, a *admission, active func() *config.Config, log *slog.Logger) *exports {
 	cfg := active()
 	e := &exports{backend: &backend{server: server, admission: a, config: active, about: "cluster " + cfg.Cluster + ", server " + cfg.ID}, reach: server, started: time.Now()}
-	a.followProjects(server, log)
+	a.projects = func() *directory.Metadata { return server.Directory().Metadata() } // the server has no directory until it starts
 	e.backups = browse.New(server, log)
 	e.queues.now = clock.New().Now
 	e.queues.sets = map[queueKey]*queueSet{}

@@ -16,10 +16,9 @@ import (
 // Comes from: an NBD client whose certificate or [[nbd_tls.client]] table names projects. Does: holds the client to the
 // volumes of those projects, also after it has connected. Goes to: export_admission.go.
 
-// followProjects gives the admission the directory of s, and starts the job that closes a connection whose volume
-// has left the client's projects.
+// followProjects starts the job that closes a connection whose volume has left the client's projects. The server must
+// have started.
 func (a *admission) followProjects(s *server.Server, log *slog.Logger) {
-	a.projects = s.Directory().Metadata
 	job := s.Host().Jobs.Add(jobs.Kind{Name: "enforce projects", Routine: true}, func(context.Context) error {
 		closeSessions(log, a.sweep())
 		return nil

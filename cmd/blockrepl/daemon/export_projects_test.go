@@ -36,6 +36,7 @@ func TestClientOfAProjectOpensOnlyItsVolumes(t *testing.T) {
 		c.Must(root.Create(ctx, "shop-db", client.CreateRequest{SizeBytes: 1 << 20}))
 		tables := []config.Permission{{Name: "by-table", Projects: []string{"shop"}}, {Name: "by-certificate"}}
 		e := newExports(c.Servers[0], newAdmission(newPermissions(tables)), config.Default, slog.New(slog.DiscardHandler))
+		e.admission.followProjects(c.Servers[0], slog.New(slog.DiscardHandler))
 
 		certificate := &x509.Certificate{SerialNumber: big.NewInt(1), URIs: client.Holder{Cluster: "lab", Role: client.HolderClient, Name: "by-certificate"}.URLs([]string{"shop"})}
 		for _, who := range []*nbd.Client{{TLSName: "by-table"}, {TLSName: "by-certificate", TLSCert: certificate}} {
