@@ -15,6 +15,9 @@ import (
 // work, whose scope has every volume.
 func (s *Server) Scope(ctx context.Context) directory.Scope {
 	id, _ := access.From(ctx)
+	if !id.Limited() {
+		return directory.Scope{} // also before the start, when the server has no directory
+	}
 	return s.Directory().Metadata().ScopeOf(id)
 }
 

@@ -25,7 +25,11 @@ type view struct {
 }
 
 func (d *API) viewOf(ctx context.Context) view {
-	return view{d.server.Scope(ctx), d.server.Directory().Metadata()}
+	scope := d.server.Scope(ctx)
+	if !scope.Limited() {
+		return view{}
+	}
+	return view{scope, d.server.Directory().Metadata()}
 }
 
 func (w view) has(name, uuid string) bool { return w.HasVolume(name, parseUUID(uuid)) }
@@ -41,6 +45,9 @@ const noVolume = "?"
 // keys replaces the names and uuids of foreign volumes by a name that no volume has. Otherwise the choice of the servers
 // that are asked would show that such a volume exists.
 func (w view) keys(keys []string) []string {
+	if !w.Limited() {
+		return keys
+	}
 	keys = slices.Clone(keys)
 	for i, key := range keys {
 		if slices.ContainsFunc(entriesOf(w.metadata, key), func(v directory.Volume) bool { return !w.HasVolume(v.Name, v.ID) }) {
