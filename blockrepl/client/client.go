@@ -40,6 +40,8 @@ type Client struct {
 	// Passed, if set, is called with the id of another server when a command was forwarded to that server and run
 	// there. It is not called for a dry run, or for a request that only reads.
 	Passed func(server string)
+	// OnBehalfOf is the text for the requests whose context has none from the function [OnBehalfOf].
+	OnBehalfOf string
 }
 
 // ServerHeader is the response header that names the server which handled a forwarded request.
@@ -162,6 +164,10 @@ func (c *Client) open(ctx context.Context, method, path string, in io.Reader) (i
 	req, err := http.NewRequestWithContext(ctx, method, "http://blockrepl"+path, in)
 	if err != nil {
 		return nil, fmt.Errorf("make request: %w", err)
+	}
+	if asker, _ := ctx.Value(behalfKey{}).(string); asker != "" || c.OnBehalfOf != "" {
+		asker = cmp.Or(asker, c.OnBehalfOf)
+		req.Header.Set(OnBehalfOfHeader, url.PathEscape(asker[:min(len(asker), behalfMax)]))
 	}
 	if _, binary := in.(pieces); binary {
 		req.Header.Set("Content-Type", ImportMediaType)

@@ -122,6 +122,16 @@ func (r *EventReader) dropDuplicates(list []StateChange) []StateChange {
 	slices.SortStableFunc(list, func(a, b StateChange) int {
 		return cmp.Or(cmp.Compare(a.Order, b.Order), cmp.Compare(heardLast(a), heardLast(b)), a.Time.Compare(b.Time))
 	})
+	// Only a server that took part in a command knows its actor, and the report that is kept may be another's.
+	actors := map[[2]string]string{}
+	for _, e := range list {
+		if e.Actor != "" && e.Fact != "" {
+			actors[[2]string{e.Fact, e.Order}] = e.Actor
+		}
+	}
+	for i := range list {
+		list[i].Actor = cmp.Or(list[i].Actor, actors[[2]string{list[i].Fact, list[i].Order}])
+	}
 	list = slices.DeleteFunc(list, func(e StateChange) bool {
 		topic, _, ok := strings.Cut(e.Fact, "=")
 		if !ok {

@@ -14,6 +14,8 @@ type StateChange struct {
 	Args   map[string]string `json:"args,omitempty"`
 	// Kind classifies the event for programs. It is empty for minor events that only add detail.
 	Kind EventKind `json:"kind,omitempty"`
+	// Actor names the sender of the command that has caused the event. It is "" if the servers have acted by themselves.
+	Actor string `json:"actor,omitempty"`
 
 	// Volumes lists all volumes with the same event, Volume first. Only Gather sets it.
 	Volumes []string `json:"volumes,omitempty"`

@@ -155,5 +155,5 @@ func reason(e *StateChange) string {
 	if e.Order != "" { // all of the volume's servers report this event, so ignore which one did
 		server = ""
 	}
-	return strings.Join([]string{string(e.Kind), server, e.Args["member"], e.Args["master"], what}, "\x00")
+	return strings.Join([]string{string(e.Kind), server, e.Args["member"], e.Args["master"], e.Actor, what}, "\x00")
 }

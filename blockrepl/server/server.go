@@ -24,6 +24,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/report/audit"
 	"github.com/blockrepl/blockrepl/blockrepl/report/events"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -71,6 +72,8 @@ type Server struct {
 	trust      *trust.Guard
 	healer     *heal.Healer
 	follower   *follow.Follower
+	audit      *audit.Trail
+	actors     events.Actors
 	sections   atomic.Pointer[sections]
 
 	mu       sync.Mutex
@@ -88,7 +91,8 @@ func NewServer(o Options) (*Server, error) {
 		return nil, fmt.Errorf("configuration: %w", err)
 	}
 	s := &Server{opt: o, stopped: make(chan struct{})}
-	s.Relay = relay.New(relay.Config{Self: o.ID, Links: func() *peer.Links { return s.host.Links }, Clock: o.Clock, Wall: o.Wall, Admit: s.admitPeer})
+	s.Relay = relay.New(relay.Config{Self: o.ID, Links: func() *peer.Links { return s.host.Links }, Clock: o.Clock, Wall: o.Wall, Admit: s.admitPeer,
+		Serving: s.ActFor})
 	s.serveRoutes()
 	runner := jobs.New(o.Logger)
 	s.followClusterTime(runner)
@@ -138,6 +142,7 @@ func (s *Server) start(ctx context.Context) (err error) {
 	if err := s.openDirectory(); err != nil {
 		return err
 	}
+	s.openAudit()
 	s.storage.Directory = s.directory
 	s.storage.ImageInSection = s.imageInSection
 	s.projects = projects.New(s.host, s.directory, func() { s.membership.Reconsider() })
@@ -156,6 +161,7 @@ func (s *Server) start(ctx context.Context) (err error) {
 	if err := s.host.Start(ctx); err != nil {
 		return err
 	}
+	s.audit.Start()
 	s.lifecycle.Start()
 	s.storage.Start()
 	s.createPlaced()
@@ -172,7 +178,8 @@ func (s *Server) openData() error {
 	if err != nil {
 		return err
 	}
-	s.host.Events = events.Open(events.Options{Server: o.ID, Data: o.DataDir, Files: o.Files, Wall: o.Wall, Clock: o.Clock, Logger: o.Logger, OnEvent: o.OnEvent})
+	s.host.Events = events.Open(events.Options{Server: o.ID, Data: o.DataDir, Files: o.Files, Wall: o.Wall, Clock: o.Clock, Logger: o.Logger, OnEvent: o.OnEvent,
+		Attribute: s.attribute})
 	s.host.Journal, err = o.OpenJournal(journal.Options{Dir: s.host.RecordsDir(), Logger: o.Logger})
 	if err != nil {
 		return fmt.Errorf("open journal: %w", err)
@@ -283,6 +290,9 @@ func (s *Server) closeAll(graceful bool) error {
 		}
 	}
 	s.host.Close(graceful)
+	if s.audit != nil {
+		s.audit.Close()
+	}
 	if s.directory != nil {
 		s.directory.Close()
 	}
@@ -337,7 +347,7 @@ func (s *Server) newLinks() *peer.Links {
 		Listen: s.opt.Peers, Servers: s.membership.Addresses(), Timeout: s.opt.PeerTimeout, Silence: s.opt.Silence, TLS: s.opt.TLS,
 		Net: s.opt.Net, Clock: s.opt.Clock, Rand: s.opt.Rand, Logger: s.opt.Logger,
 		Guest: s.opt.Guest, Tunnel: s.opt.Tunnel, Relay: s.Receive, Unknown: s.onUnknownVolume,
-		Trust: s.trust, Up: func() { s.directory.LinkUp(); s.trust.LinkUp(); s.clocks.Recheck() },
+		Trust: s.trust, Up: func() { s.directory.LinkUp(); s.trust.LinkUp(); s.clocks.Recheck(); s.audit.LinkUp() },
 		Volumes: s.host.Peers, Volume: s.host.Peer, Named: func(name string) bool { return s.Volume(name) != nil },
 	})
 }

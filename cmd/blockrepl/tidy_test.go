@@ -110,6 +110,7 @@ var layers = map[string][]string{
 	"blockrepl/volume/archiver":           {"journal", "journal/record", "blockrepl/base/option", "blockrepl/base/units", "blockrepl/client", "blockrepl/core/", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/archive", "blockrepl/store/changes", "blockrepl/store/image", "blockrepl/snapshot", "blockrepl/snapshot/pointintime"},
 	"blockrepl/cluster/trust":             {"blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/base/serial", "blockrepl/core/directory"},
 	"blockrepl/report/capacity":           {"blockrepl/core/sizes", "blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement"}, // the CSI driver imports it
+	"blockrepl/report/audit":              {"journal/record", "blockrepl/client", "blockrepl/core/directory", "blockrepl/store/datadir"},
 	"blockrepl/report/concern":            {"blockrepl/client"},
 	"blockrepl/report/usage":              {"journal/record", "blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/report/capacity", "blockrepl/store/datadir"},
 	"blockrepl/cluster/projects":          {"journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/core/", "blockrepl/cluster/dirsync", "blockrepl/link/relay", "blockrepl/store/datadir", "blockrepl/volume"},

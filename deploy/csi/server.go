@@ -9,10 +9,12 @@ import (
 	"net"
 	"os"
 	"path"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
@@ -99,7 +101,7 @@ func intercept(log *slog.Logger) grpc.UnaryServerInterceptor {
 		defer cancel()
 		began := time.Now()
 		method := path.Base(info.FullMethod)
-		response, err := handle(ctx, request)
+		response, err := handle(client.OnBehalfOf(ctx, asker(method, request)), request)
 		keys := append(subject(request), "method", method, "took", time.Since(began).Round(time.Millisecond))
 		switch {
 		case err != nil:
@@ -109,6 +111,18 @@ func intercept(log *slog.Logger) grpc.UnaryServerInterceptor {
 		}
 		return response, err
 	}
+}
+
+// asker describes a call for the audit trail, as in "kubernetes CreateVolume name=pvc-1 claim=shop/db".
+func asker(method string, request any) string {
+	text := "kubernetes " + method
+	for pair := range slices.Chunk(subject(request), 2) {
+		text += fmt.Sprintf(" %s=%s", pair...)
+	}
+	if q, ok := request.(interface{ GetParameters() map[string]string }); ok && q.GetParameters()[claimNameKey] != "" {
+		text += " claim=" + q.GetParameters()[claimNamespaceKey] + "/" + q.GetParameters()[claimNameKey]
+	}
+	return text
 }
 
 // subject returns the log keys that identify a request.

@@ -166,6 +166,9 @@ sub export_name {
 # Returns the exit status, the decoded report and the error message.
 sub attempt {
     my ($scfg, @args) = @_;
+    # For the audit trail. Outside a task or a request of Proxmox there is no user.
+    my $user = eval { PVE::RPCEnvironment::get()->get_user() };
+    local $ENV{BLOCKREPL_ON_BEHALF_OF} = $user ? "proxmox $user" : 'proxmox';
     my $admin = setting($scfg, 'admin');
     my ($out, @errors) = ('');
     my $status = PVE::Tools::run_command(

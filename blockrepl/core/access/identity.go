@@ -42,6 +42,10 @@ type Identity struct {
 	At       string   `json:"at,omitempty"`   // the server that received the request from the client
 	// For is what has asked a plugin to send the request. It is the plugin's own word, so it grants nothing.
 	For string `json:"for,omitempty"`
+	// Command and Volumes name the command for which work is done, so that its events can name their actor. They grant
+	// nothing either.
+	Command string   `json:"command,omitempty"`
+	Volumes []string `json:"volumes,omitempty"`
 }
 
 // OfServer returns the identity of a server's own work.

@@ -38,3 +38,6 @@ const CanCallByPath Capability = 7
 // CanCarryIdentity means that the server says for whom it sends a request, and checks the rights of a request that a
 // peer forwards.
 const CanCarryIdentity Capability = 7
+
+// CanKeepAudit means that the server records the commands of its clients, and copies the audit trail of its peers.
+const CanKeepAudit Capability = 7

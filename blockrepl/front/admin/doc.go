@@ -11,6 +11,8 @@
 //	rights.go           the access check, and its refusals
 //	owners.go           finds the volume that a request names, and its project
 //	view.go             builds the answers for a sender who is limited to projects; view_events.go has the events and jobs
+//	audit.go            describes commands and refusals for the audit trail
+//	openapi.go          describes the table of routes in OpenAPI
 //	handlers.go         makes a route's handler from a typed function
 //	commands.go         one function for each command
 //	volume_commands.go  commands that concern several servers, or a volume that is not there yet

@@ -36,6 +36,7 @@ type Request struct {
 
 	undecoded error // why Body is nil although the route has one
 	checked   checked
+	audited   audited
 }
 
 // Outcome says how a request has ended.
@@ -48,6 +49,8 @@ type Outcome struct {
 	// AnsweredBy is the server to which the request was forwarded, if that server has answered. The request has then
 	// passed that server's gate too.
 	AnsweredBy string
+	// Unanswered is set if the handler has written nothing, as after a panic.
+	Unanswered bool
 }
 
 type requestKey struct{}
@@ -65,6 +68,7 @@ func (d *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	q := &Request{ForwardedBy: relay.ForwardedBy(r.Context())}
 	q.Identity, _ = access.From(r.Context())
 	q.Identity.At = cmp.Or(q.Identity.At, d.server.ID().String())
+	q.Identity.For = cmp.Or(q.Identity.For, claimOf(r))
 	r = r.WithContext(context.WithValue(access.With(r.Context(), q.Identity), requestKey{}, q))
 	route := d.match(r)
 	d.describe(q, route, r)
@@ -81,6 +85,7 @@ func (d *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if isDirectCertificate(q) && r.Method != http.MethodGet && q.Route.Action != access.Enter {
 		d.opt.Logger.Info("command from another host", "addr", q.Identity.From, "name", q.Identity.Name, "command", r.URL.Path)
 	}
+	r = d.beginAudit(r, q)
 	if d.opt.Intercept != nil && d.opt.Intercept(out, r, q) {
 		return
 	}
@@ -93,6 +98,7 @@ func (d *API) finish(r *http.Request, q *Request) {
 		d.opt.Logger.Warn("command from another host refused", "addr", q.Identity.From, "role", q.Identity.Role, "name", q.Identity.Name,
 			"command", r.URL.Path, "err", q.Outcome.Denied)
 	}
+	d.endAudit(r, q)
 	if d.opt.Finished != nil {
 		d.opt.Finished(q)
 	}
@@ -222,6 +228,7 @@ func (w *outcomeWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 // note adds to o what the answer has shown.
 func (w *outcomeWriter) note(o *Outcome) {
 	o.Status = cmp.Or(w.status, http.StatusOK)
+	o.Unanswered = w.status == 0
 	o.AnsweredBy = w.Header().Get(client.ServerHeader)
 	if o.Status < http.StatusBadRequest {
 		return

@@ -19,10 +19,13 @@ const mediaType = "application/json"
 
 // NewServer returns the HTTP server for commands. It keeps foreign web pages from sending commands through a
 // browser on this host, whether by posting to 127.0.0.1 or by DNS rebinding. h must give each request an
-// access.Identity before it calls the API.
-func NewServer(h http.Handler) *http.Server {
+// access.Identity before it calls the API. onRefusal, if not nil, is told of each request that does not reach h.
+func NewServer(h http.Handler, onRefusal func(r *http.Request, why string)) *http.Server {
 	return newHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		refused := func(status int, text, next string) {
+			if onRefusal != nil {
+				onRefusal(r, text)
+			}
 			answerError(w, status, client.CommandError{Text: text, Next: next, Code: client.CodeRefused})
 		}
 		switch {

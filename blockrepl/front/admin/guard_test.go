@@ -11,7 +11,7 @@ import (
 
 func TestAdminAPIRefusesBrowserRequests(t *testing.T) {
 	reached := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
-	door := NewServer(reached).Handler
+	door := NewServer(reached, nil).Handler
 	tests := []struct {
 		name, method, host, path string
 		header                   [2]string

@@ -103,6 +103,9 @@ func (d *API) report(ctx context.Context, q *reportQuery) (client.Status, overvi
 	if why, next := d.server.Storage().Leftovers.Troubles(); why != "" {
 		addTrouble(&r.Server, why, "on "+st.Server+": "+next)
 	}
+	if err := d.server.Audit().Trouble(); err != nil {
+		addTrouble(&r.Server, "the audit trail cannot be written: "+err.Error(), "on "+st.Server+": free space in the data directory, or repair its disk")
+	}
 	if why, next := d.standby.Trouble(); why != "" {
 		addTrouble(&r.Server, why, next)
 	}

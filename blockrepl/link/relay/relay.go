@@ -54,6 +54,9 @@ type Config struct {
 	Wall  func() time.Time
 	// Admit, if not nil, may delay or refuse a request to or from a peer. GET requests skip it.
 	Admit func(ctx context.Context, l *peer.Link, path string) error
+	// Serving, if not nil, is told of each call that this server serves. The function that it returns is called at the
+	// call's end.
+	Serving func(context.Context) (end func(ok bool))
 	// Carry, if not nil, replaces the links in a test. It passes the peer's Relay to deliver, or returns an error.
 	Carry func(ctx context.Context, to record.ServerID, deliver func(context.Context, *Relay)) error
 }

@@ -110,6 +110,10 @@ func (rt Route[Request, Answer]) Serve(r *Relay, f func(context.Context, Request
 		c.Path = rt.Path
 		c.Request = q
 		serve := func() error {
+			if r.cfg.Serving != nil {
+				end := r.cfg.Serving(ctx)
+				defer func() { end(err == nil) }()
+			}
 			a, err = f(context.WithValue(orServer(ctx, c.From), callKey{}, c), q)
 			return err
 		}

@@ -3,6 +3,7 @@
 //
 //	story.go   a volume's state machine: the changes of its roster, and its notes → events
 //	notes.go   which note is which kind of event
+//	actors.go  whose command has caused an event
 //	log.go     the newest events and notes; the events also go to a file that outlives a restart
 //
 // A server logs both its own actions and those it learns of, because the acting server may be gone when the

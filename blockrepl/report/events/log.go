@@ -48,6 +48,8 @@ type Options struct {
 	Clock   func() replica.Time
 	Logger  *slog.Logger
 	OnEvent func(client.StateChange) // if set, receives each event in order; it must not block or call the Log
+	// Attribute, if set, may complete each event before the rate limit sees it. It must not block or call the Log.
+	Attribute func(*client.StateChange)
 }
 
 // Log is the event log of one server. It also holds the newest notes, the log lines of its volumes, which get
@@ -122,6 +124,9 @@ func (l *Log) Add(e client.StateChange) {
 		e.Time = l.o.Wall()
 	}
 	e.Server = l.o.Server.String()
+	if l.o.Attribute != nil {
+		l.o.Attribute(&e)
+	}
 	l.limit.Write(l.o.Clock(), topic(&e), func(left int) {
 		if left > 0 {
 			e.Args = maps.Clone(e.Args)

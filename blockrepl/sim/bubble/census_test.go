@@ -24,7 +24,7 @@ var played = map[string]string{
 	"server drain": "drain", "server undrain": "undrain", "server cordon": "cordon", "server retire": "retire", "server heal": "heal",
 	"server balance": "balance", "server invite": "invite", "disk drain": "disk-drain", "disk undrain": "undrain",
 	"cert renew": "cert-renew", "cert revoke": "cert-revoke", "server uncordon": "calm", "journal drop": "split",
-	"status": "look", "events": "look", "jobs": "look", "volume list": "look", "volume show": "look", "volume member list": "look",
+	"status": "look", "events": "look", "audit": "look", "jobs": "look", "volume list": "look", "volume show": "look", "volume member list": "look",
 	"snapshot list": "look", "backup status": "look", "backup list": "look", "backup verify": "look", "server list": "look",
 	"disk list": "look", "cert list": "look", "cert create": "look",
 	"journal list": "look", "journal show": "look", "journal verify": "look", "journal dump": "look",

@@ -31,6 +31,7 @@
 //	fleet     many volumes that heal, and their oracle      fleet*_test.go
 //	quota     commands at two servers against one quota     quota_test.go
 //	rows      one test for each fault in the manual         row_*_test.go
+//	trail     the audit trail, in crashes and partitions    trail_test.go
 //
 // TestFleet plays the plans of all profiles. In `writers`, several clients fight over one volume, whose history must be that
 // of one disk, and the journals are replayed at the end; it has the clients, operator and faults above. The other profiles

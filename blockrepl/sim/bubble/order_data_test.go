@@ -195,7 +195,7 @@ func (t *trial) diff(s *scene, at string, of *takenSnapshot) *order {
 var looks = map[string]string{
 	"status": "status --all", "events": "events", "jobs": "jobs", "volumes": "volume list", "volume": "volume show $V", "members": "volume member list $V",
 	"snapshots": "snapshot list $V", "servers": "server list", "disks": "disk list", "journals": "journal list", "records": "journal show $V",
-	"journal-verify": "journal verify", "journal-dump": "journal dump $V --output $DIR/dump$N",
+	"audit": "audit $V", "journal-verify": "journal verify", "journal-dump": "journal dump $V --output $DIR/dump$N",
 	"backups": "backup list", "backup-archive": "backup archive show", "backup-status": "backup status", "backup-verify": "backup verify $V",
 	"certs": "cert list --dir $DIR/pki", "cert-create": "cert create --dir $DIR/pki --cluster lab --for-client db$N",
 }

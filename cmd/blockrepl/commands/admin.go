@@ -162,6 +162,7 @@ func newAdmin(c *cli.Context) (*client.Client, error) {
 		return nil, err
 	}
 	a.Server = c.String("server")
+	a.OnBehalfOf = os.Getenv(config.EnvPrefix + "ON_BEHALF_OF")
 	a.Passed = func(server string) {
 		fmt.Fprintf(term.Remarks(c.App.ErrWriter), "blockrepl: server %s carried it out\n", server)
 	}

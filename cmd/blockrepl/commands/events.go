@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/plain"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -151,6 +152,9 @@ func (p *eventPrinter) line(w io.Writer, e *client.StateChange) error {
 	}
 	volume := cmp.Or(e.Volume, "-")
 	text := strings.Join(strings.Fields(e.Text), " ")
+	if e.Actor != "" && e.Kind != client.EventTakeover { // the text of a takeover names the client
+		text += " (by " + plain.Text(e.Actor) + ")"
+	}
 	if n := e.Args["unlogged"]; n != "" {
 		text += " (" + n + " before it are left out)"
 	}
@@ -172,8 +176,13 @@ func (p *eventPrinter) silent(now map[string]string) {
 	p.reported = now
 }
 
-// parseSince parses a duration before now, a time of day or a date. It returns the zero time for "".
+// parseSince is parsePast for the flag --since.
 func parseSince(text string, now time.Time) (time.Time, error) {
+	return parsePast("--since", text, now)
+}
+
+// parsePast parses a flag's value: a duration before now, a time of day or a date. It returns the zero time for "".
+func parsePast(flag, text string, now time.Time) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil
 	}
@@ -183,7 +192,7 @@ func parseSince(text string, now time.Time) (time.Time, error) {
 	if t, err := client.ParseTime(text, now.Location()); err == nil {
 		return t, nil
 	} else if errors.Is(err, client.ErrUnclearTime) {
-		return t, term.Usagef("--since: %w", err)
+		return t, term.Usagef("%s: %w", flag, err)
 	}
 	for _, form := range []string{"15:04", time.TimeOnly} {
 		if t, err := time.Parse(form, text); err == nil {
@@ -195,5 +204,5 @@ func parseSince(text string, now time.Time) (time.Time, error) {
 			return at, nil
 		}
 	}
-	return time.Time{}, term.Usagef("--since %q: want a time that has passed, such as 2h, or a date and time, such as \"2026-01-31 15:04\"", text)
+	return time.Time{}, term.Usagef("%s %q: want a time that has passed, such as 2h, or a date and time, such as \"2026-01-31 15:04\"", flag, text)
 }

@@ -11,6 +11,8 @@ status none
 status --state none
 events
 events db --since x
+audit db
+audit --after x
 jobs
 jobs a b
 volume list

@@ -20,6 +20,7 @@ func tree() []*cli.Command {
 
 		statusCommand(),
 		eventsCommand(),
+		auditCommand(),
 		jobsCommand(),
 
 		noun("volume", "create, change, repair and remove volumes", volumeHelp,

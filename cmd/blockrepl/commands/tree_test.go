@@ -14,7 +14,7 @@ import (
 
 // readOnly lists the commands that change nothing, apart from a file that they are asked to write.
 var readOnly = []string{
-	"check", "status", "events", "jobs", "report", "version", "completion",
+	"check", "status", "events", "audit", "jobs", "report", "version", "completion",
 	"volume list", "volume show", "volume member list", "snapshot list", "snapshot diff",
 	"backup archive show", "backup status", "backup list", "backup verify", "backup wait", "server list", "disk list", "cert list",
 	"project list", "project show",

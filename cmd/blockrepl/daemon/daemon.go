@@ -211,6 +211,7 @@ func (d *process) startServing(ctx context.Context, open *listeners) (err error)
 	if d.users, err = newLocalUsers(d.cfg, d.log); err != nil {
 		return err
 	}
+	d.users.trail = d.server.Audit()
 	if d.nbd, err = newNBDServer(d.cfg, d.exports, d.reloads, d.log); err != nil {
 		return err
 	}
@@ -225,7 +226,7 @@ func (d *process) startServing(ctx context.Context, open *listeners) (err error)
 	(&renewals{keys: d.reloads.keys, server: d.server}).register(d.api)
 	d.exports.registerImport(d.api)
 	d.reloads.register(d.api)
-	d.http = map[string]*http.Server{"admin": newLocalServer(d.api), "metrics": admin.NewMetricsServer(d.api)}
+	d.http = map[string]*http.Server{"admin": newLocalServer(d.api, d.api.RecordRefusal), "metrics": admin.NewMetricsServer(d.api)}
 	if d.remote != nil {
 		d.http["remote"] = d.remote.server(d.cfg.Cluster, d.server.Trust(), d.api)
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/report/audit"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/loopback"
 	"github.com/blockrepl/blockrepl/nbd"
@@ -37,6 +38,7 @@ type localUsers struct {
 	log   *slog.Logger
 	now   func() replica.Time
 	lines loglimit.Lines
+	trail *audit.Trail // records the refusals; may be nil
 }
 
 func newLocalUsers(cfg *config.Config, log *slog.Logger) (*localUsers, error) {
@@ -60,6 +62,12 @@ func (u *localUsers) guard(ln listener) net.Listener {
 		if left, ok := u.lines.Pass(u.now(), ln.service); ok {
 			u.log.Warn("local user refused", "addr", conn.LocalAddr().String(), "err", err, "unlogged", left)
 		}
+		if u.trail != nil {
+			id := localIdentity(conn)
+			id.Role = ""
+			u.trail.Record(&audit.Entry{AuditEntry: client.AuditEntry{Actor: audit.ActorOf(id), Command: "connect to " + ln.service,
+				Outcome: client.OutcomeRefused, Code: client.CodeRefused, Error: err.Error()}})
+		}
 		e := localRefusal(ln.service, err)
 		if ln.service == "nbd" {
 			_ = nbd.Refuse(conn, e.Error()) // the client may leave at any time
@@ -73,11 +81,13 @@ type localUserKey struct{} // context key for a func() access.Identity
 
 // newLocalServer returns the HTTP server for the admin address. Everybody whom that address admits is an admin, and is
 // named as a user of this host if the kernel can tell which.
-func newLocalServer(api http.Handler) *http.Server {
-	s := admin.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+func newLocalServer(api http.Handler, onRefusal func(*http.Request, string)) *http.Server {
+	identified := func(r *http.Request) *http.Request {
 		identity := r.Context().Value(localUserKey{}).(func() access.Identity)
-		api.ServeHTTP(w, r.WithContext(access.With(r.Context(), identity())))
-	}))
+		return r.WithContext(access.With(r.Context(), identity()))
+	}
+	s := admin.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { api.ServeHTTP(w, identified(r)) }),
+		func(r *http.Request, why string) { onRefusal(identified(r), why) })
 	s.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
 		// Look the user up with the first request, because this function delays all further connections.
 		return context.WithValue(ctx, localUserKey{}, sync.OnceValue(func() access.Identity { return localIdentity(conn) }))

@@ -12,7 +12,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/report/audit"
 	"github.com/blockrepl/blockrepl/blockrepl/report/hook"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
@@ -111,8 +113,19 @@ func (r *reloader) reload(ctx context.Context) {
 		}
 	} else {
 		r.log.Error("configuration not reloaded; nothing has changed", "err", strings.Join(term.AsFailure(err).Lines(), "; "))
+		r.record(client.OutcomeRefused, nil)
 	}
 	r.notify(systemd.SdNotifyReady)
+}
+
+// record adds a reload to the audit trail. The entry names the keys that have changed, but neither their values nor an
+// error, which may quote a line of the file.
+func (r *reloader) record(outcome client.Outcome, changed []string) {
+	e := client.AuditEntry{Actor: client.Actor{Kind: "signal", Name: "SIGHUP"}, Command: "reload", Outcome: outcome, Code: outcome.Code()}
+	if len(changed) > 0 {
+		e.Args = map[string]string{"changed": audit.Name(strings.Join(changed, ","))}
+	}
+	r.server.Audit().Record(&audit.Entry{AuditEntry: e})
 }
 
 // candidate is a validated configuration, ready to apply.
@@ -223,6 +236,7 @@ func (r *reloader) apply(ctx context.Context, next *candidate) error {
 	next.left.warn(r.log)
 	r.log.Info("configuration reloaded", "file", next.Source(), "changed", changed)
 	r.level.Set(next.Level())
+	r.record(client.OutcomeDone, changed)
 	return nil
 }
 

@@ -82,8 +82,13 @@ func (d *remoteListener) Close() error {
 func (d *remoteListener) Addr() net.Addr { return new(net.TCPAddr) }
 
 // server returns the HTTP server for d's connections.
-func (d *remoteListener) server(cluster string, guard *trust.Guard, next http.Handler) *http.Server {
-	s := admin.NewServer(certified(cluster, guard, next))
+func (d *remoteListener) server(cluster string, guard *trust.Guard, api *admin.API) *http.Server {
+	s := admin.NewServer(certified(cluster, guard, api), func(r *http.Request, why string) {
+		conn := r.Context().Value(remoteKey{}).(remoteConn)
+		id, _ := identityOf(cluster, conn.holder, client.ProjectsOf(conn.cert))
+		id.From = r.RemoteAddr
+		api.RecordRefusal(r.WithContext(access.With(r.Context(), id)), why)
+	})
 	s.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
 		return context.WithValue(ctx, remoteKey{}, conn)
 	}

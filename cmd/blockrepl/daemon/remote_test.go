@@ -101,7 +101,7 @@ func TestAdminAddressNamesTheLocalUser(t *testing.T) {
 		s := newLocalServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			id, _ := access.From(r.Context())
 			reply(w, id)
-		}))
+		}), nil)
 		go s.Serve(ln)
 		defer s.Close()
 		at := client.Addr(strings.TrimPrefix(network+":", "tcp:") + ln.Addr().String())

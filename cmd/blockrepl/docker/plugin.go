@@ -148,7 +148,7 @@ func checkName(name string) error {
 
 // request runs a request of Docker for at most wait, and logs its failure.
 func (p *plugin) request(ctx context.Context, verb, name string, wait time.Duration, run func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, wait)
+	ctx, cancel := context.WithTimeout(client.OnBehalfOf(ctx, "docker "+verb+" "+name), wait)
 	defer cancel()
 	defer context.AfterFunc(p.ctx, cancel)()
 	err := checkName(name)

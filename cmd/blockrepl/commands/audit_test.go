@@ -1,0 +1,120 @@
+package commands
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+)
+
+// typedIn runs a line with ctx, which may carry an identity, and returns its standard output.
+func (o operator) typedIn(ctx context.Context, line ...string) string {
+	var out bytes.Buffer
+	Run(ctx, line, Env{Stdout: &out, Stderr: new(bytes.Buffer), Transport: func(client.Addr) http.RoundTripper { return o }})
+	return out.String()
+}
+
+func auditEntries(t *testing.T, text string) (list []client.AuditEntry) {
+	t.Helper()
+	for line := range strings.Lines(text) {
+		var e client.AuditEntry
+		if err := json.Unmarshal([]byte(line), &e); err != nil {
+			t.Fatalf("%v: %s", err, line)
+		}
+		list = append(list, e)
+	}
+	return list
+}
+
+func TestAuditSaysWhoDidWhat(t *testing.T) {
+	atCluster(t, func(o operator) {
+		projects := directory.ProjectList{Version: directory.Ballot{Number: 1}, Projects: []directory.Project{
+			{ID: "00000000000000a2", Name: "blog", Patterns: access.Patterns{"blog-*"}}, {ID: "00000000000000a1", Name: "shop", Patterns: access.Patterns{"shop-*"}}}}
+		for _, s := range o.Servers {
+			o.Must(nil, s.Directory().Put(projects.Entry()))
+		}
+		ctx := o.T.Context()
+		eve := client.OnBehalfOf(access.With(ctx, access.Identity{Kind: access.Certificate, Name: "eve", Role: access.Admin, From: "10.0.0.9:1"}), "docker\x1b[2J")
+		tom := access.With(ctx, access.Identity{Kind: access.Certificate, Name: "tom", Role: access.Operator, Projects: []string{"shop"}})
+		do := func(ctx context.Context, line string) string {
+			time.Sleep(3 * time.Second)
+			return o.typedIn(ctx, strings.Fields(line)...)
+		}
+		do(ctx, "volume create shop-db 1MiB --servers b,c")
+		id := o.Servers[1].Volume("shop-db").UUID().String()
+		do(eve, "volume resize shop-db 2MiB") // server a forwards it
+		do(eve, "volume resize shop-db 3MiB --dry-run")
+		do(eve, "volume resize shop-db 1MiB")
+		do(ctx, "volume rename shop-db blog-db")
+		do(tom, "snapshot create blog-db@x")
+		do(ctx, "volume remove blog-db --yes")
+		do(ctx, "volume undelete blog-db")
+		o.Connect(0, "first").Write(0, []byte("data"))
+		o.ConnectAs(0, volume.ClientInfo{Identity: "second", Takeover: true}).Write(0, []byte("data"))
+
+		for _, tt := range []struct {
+			ctx        context.Context
+			line, want string
+		}{
+			{ctx, "audit " + id, "root create done shop, eve resize done shop, eve resize refused shop, root rename done shop, tom create refused blog, root remove done blog, root undelete done blog"},
+			{ctx, "audit --actor docker --server b", "eve resize done shop, eve resize refused shop"},
+			{ctx, "audit --project blog --actor 0 --last 2", "root remove done blog, root undelete done blog"},
+			{ctx, "audit --volume vol0", "second takeover done "},
+			{ctx, "audit --until 1h", ""},
+			{tom, "audit", "root create done shop, eve resize done shop, eve resize refused shop, root rename done shop"},
+			{tom, "audit blog-db", ""},
+		} {
+			text := do(tt.ctx, tt.line+" --json")
+			var got []string
+			for _, e := range auditEntries(o.T, text) {
+				got = append(got, strings.Join([]string{e.Actor.Name, e.Command[strings.LastIndex(e.Command, " ")+1:], string(e.Outcome), e.Project}, " "))
+			}
+			if strings.Join(got, ", ") != tt.want || tt.ctx == tom && strings.Contains(text, "blog") {
+				o.T.Errorf("%s: got %q, want %q:\n%s", tt.line, got, tt.want, text)
+			}
+		}
+		o.do("audit", 0, `admin eve, for "docker\\x1b[2J" from 10.0.0.9:1  volume resize shop-db size_bytes=2097152: done`)
+		o.do("audit --last 501", term.ExitUsage, "1 to 500")
+		for _, text := range []string{"is its master (by root (uid 0))", "2 MiB now (by admin eve)", "blog-db now (by root (uid 0))", "was removed (by root (uid 0))"} {
+			o.do("events", 0, text)
+		}
+		o.Kill(2)
+		o.settle()
+		o.do("audit", 0, "the newest entries of server c may be missing")
+		if text := o.do("events vol0", 0, ""); strings.Contains(text, "(by ") {
+			o.T.Errorf("events that no command has caused name an actor:\n%s", text)
+		}
+	})
+}
+
+func TestAuditWatchContinuesBehindACursor(t *testing.T) {
+	atCluster(t, func(o operator) {
+		// watch collects at server i, while a snapshot is taken.
+		watch := func(i int, after, snapshot string) []client.AuditEntry {
+			ctx, cancel := context.WithTimeout(o.T.Context(), 5*time.Second)
+			defer cancel()
+			time.AfterFunc(2*time.Second, func() { o.try("snapshot create vol0@" + snapshot) })
+			return auditEntries(o.T, o.at(i).typedIn(ctx, "audit", "--watch", "--json", "--after", after))
+		}
+		o.do("snapshot create vol0@one", 0, "")
+		list := watch(1, "", "two")
+		o.at(2).do("snapshot create vol0@three", 0, "")
+		var got []string
+		for _, e := range append(list, watch(2, list[len(list)-1].Cursor, "four")...) {
+			got = append(got, e.Args["name"])
+		}
+		if want := []string{"one", "two", "three", "four"}; !slices.Equal(got, want) {
+			o.T.Errorf("got %q, want %q", got, want)
+		}
+	})
+}
