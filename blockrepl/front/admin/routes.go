@@ -111,6 +111,7 @@ func (d *API) table() []Route {
 		d.serverRoutes(),
 		d.projectRoutes(),
 		d.auditRoutes(),
+		d.openAPIRoutes(),
 		d.profileRoutes(),
 		programRoutes(),
 	)

@@ -47,6 +47,9 @@ func (r *Rotating) RenewTLS() *tls.Config {
 	return cfg
 }
 
+// httpProtocol is the ALPN protocol that curl and other HTTP clients ask for. It means the same as client.AdminProtocol.
+const httpProtocol = "http/1.1"
+
 // Config returns the TLS configuration for both ends of a link between servers. The configuration and its clones always
 // use the keys of the latest Set.
 func (r *Rotating) Config() *tls.Config {
@@ -69,6 +72,8 @@ func (r *Rotating) Config() *tls.Config {
 			return joinTLS(r.cur.Load())
 		case slices.Contains(hello.SupportedProtos, client.RenewProtocol):
 			return r.RenewTLS(), nil
+		case slices.Contains(hello.SupportedProtos, httpProtocol):
+			return commandTLS(r.cur.Load(), httpProtocol), nil
 		}
 		return nil, nil
 	}

@@ -34,6 +34,7 @@ import (
 //   - --json does not change the exit status, and leaves nothing but JSON on standard output.
 //   - A command that says it was refused has changed nothing.
 //   - A command or a flag that is printed as advice is accepted as printed.
+//   - Every answer of the API fits its description in OpenAPI.
 //   - The web page says "needs you" exactly when `status` does not end with 0.
 //
 // The test fails if some command of the tree is never accepted, or never refused.
@@ -47,6 +48,7 @@ func TestEveryCommandAnswersTruly(t *testing.T) {
 	t.Cleanup(func() {
 		if int(played.Load()) == len(scenes) { // -run and -short select some
 			seen.check(t)
+			seen.checkRoutes(t)
 		}
 	})
 	for i, sc := range scenes {
@@ -59,6 +61,7 @@ func TestEveryCommandAnswersTruly(t *testing.T) {
 			sc.play(t, func(o operator) {
 				x := newExaminer(o, &seen)
 				x.checkPage("the scene was arranged")
+				x.askUntypedRoutes()
 				for line := range strings.Lines(clusterLines) {
 					x.examine(strings.TrimSpace(line))
 				}
@@ -167,6 +170,7 @@ func (x *examiner) RoundTrip(r *http.Request) (*http.Response, error) {
 	if gone := r.Context().Err(); gone != nil { // over a network, the answer would come too late
 		return nil, gone
 	}
+	x.seen.checkAnswer(x.T, r, resp)
 	return resp, err
 }
 

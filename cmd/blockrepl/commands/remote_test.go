@@ -20,6 +20,13 @@ import (
 // commandServer runs a single server and returns its peer address, where it accepts remote commands.
 func commandServer(t *testing.T, pki, cluster string) string {
 	t.Helper()
+	peers, _ := commandServerWithSocket(t, pki, cluster)
+	return peers
+}
+
+// commandServerWithSocket is like commandServer, and also returns the path of the server's socket for commands.
+func commandServerWithSocket(t *testing.T, pki, cluster string) (peers, socket string) {
+	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -39,7 +46,7 @@ func commandServer(t *testing.T, pki, cluster string) string {
 	})
 	awaitAdmin(t, admin)
 	runUntil(t, "healthy", "status", "--admin", admin)
-	return peers
+	return peers, strings.TrimPrefix(admin, "unix:")
 }
 
 // awaitAdmin waits until a server in this process answers. A command must not start earlier: both would parse their

@@ -1,0 +1,260 @@
+package commands
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"mime"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/getkin/kin-openapi/openapi3"
+	"github.com/google/jsonschema-go/jsonschema"
+)
+
+// description is the OpenAPI document, as far as the checks of answers need it.
+type description struct {
+	text  []byte
+	Paths map[string]map[string]struct {
+		Responses map[string]response
+	}
+	Components struct {
+		Schemas   map[string]*jsonschema.Schema
+		Responses map[string]response
+	}
+	router   *http.ServeMux
+	resolved sync.Map // the *jsonschema.Resolved of each *jsonschema.Schema of a response
+}
+
+type response struct {
+	Ref     string `json:"$ref"`
+	Content map[string]struct{ Schema *jsonschema.Schema }
+}
+
+var described = sync.OnceValue(func() *description {
+	document, err := admin.OpenAPI("test")
+	d := &description{router: http.NewServeMux()}
+	if err == nil {
+		d.text, err = json.Marshal(document)
+	}
+	if err == nil { // the validator looks for named schemas in $defs
+		err = json.Unmarshal(bytes.ReplaceAll(d.text, []byte("#/components/schemas/"), []byte("#/$defs/")), d)
+	}
+	if err != nil {
+		panic(err)
+	}
+	for _, schema := range d.Components.Schemas { // this release must send no field that its document lacks
+		schema.AdditionalProperties = &jsonschema.Schema{Not: &jsonschema.Schema{}}
+	}
+	for path, methods := range d.Paths {
+		for method := range methods {
+			d.router.Handle(strings.ToUpper(method)+" "+path, http.NotFoundHandler())
+		}
+	}
+	return d
+})
+
+var namedServer = regexp.MustCompile(`^/v1/servers/[^/]+`)
+
+// patternOf returns the described route of a request, or "".
+func (d *description) patternOf(r *http.Request) string {
+	there := r.Clone(r.Context())
+	there.URL.Path = namedServer.ReplaceAllString(r.URL.Path, "/v1")
+	_, pattern := d.router.Handler(there)
+	return pattern
+}
+
+// check returns an error if an answer does not fit the description of its route.
+func (d *description) check(pattern string, status int, contentType string, body []byte) (err error) {
+	method, path, _ := strings.Cut(pattern, " ")
+	responses := d.Paths[path][strings.ToLower(method)].Responses
+	want, listed := responses[fmt.Sprint(status)]
+	if !listed {
+		want = responses["default"]
+	}
+	if want.Ref != "" {
+		want = d.Components.Responses[filepath.Base(want.Ref)]
+	}
+	media, _, _ := mime.ParseMediaType(contentType)
+	schema := want.Content[media].Schema
+	if schema == nil {
+		return fmt.Errorf("the media type %q is not described", media)
+	}
+	if !strings.HasSuffix(media, "json") {
+		return nil
+	}
+	resolved, known := d.resolved.Load(schema)
+	if !known {
+		root := (&jsonschema.Schema{AllOf: []*jsonschema.Schema{schema}, Defs: d.Components.Schemas}).CloneSchemas()
+		if resolved, err = root.Resolve(nil); err != nil {
+			return err
+		}
+		d.resolved.Store(schema, resolved)
+	}
+	for dec := json.NewDecoder(bytes.NewReader(body)); dec.More() && err == nil; {
+		var value any
+		if err = dec.Decode(&value); err == nil {
+			err = resolved.(*jsonschema.Resolved).Validate(value)
+		}
+	}
+	return err
+}
+
+func TestOpenAPIDocumentIsValid(t *testing.T) {
+	document, err := openapi3.NewLoader().LoadFromData(described().text)
+	if err == nil {
+		err = document.Validate(t.Context())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, rt := range admin.Routes() {
+		if !rt.Internal && document.Paths.Value(rt.Path()).GetOperation(rt.Method()).Extensions["x-blockrepl-action"] != string(rt.Action) {
+			t.Errorf("%s does not name its action", rt.Pattern)
+		}
+	}
+	for _, wrong := range []string{`{"volumes":7}`, `{"server":"a"}`, `[]`} {
+		if described().check("GET /v1/volumes", http.StatusOK, "application/json", []byte(wrong)) == nil {
+			t.Errorf("%s passes for a list of volumes", wrong)
+		}
+	}
+}
+
+// daemonRoutes need a whole daemon, so TestCurlReachesTheAPI checks their answers.
+var daemonRoutes = []string{"GET /v1/config", "GET /v1/dependents", "POST " + client.ReconnectPath, "POST " + client.ImportPath}
+
+// neverSucceeding lists the routes of which the scenes see only the refusals, because their servers have no disks.
+var neverSucceeding = []string{"POST /v1/drain-disk", "POST /v1/discard-image"}
+
+// answersCheckedMax bounds the answers of one kind that are checked in each scene, because some commands poll.
+const answersCheckedMax = 10
+
+type answerKind struct {
+	test, pattern, query string
+	status               int
+}
+
+type succeeded struct{ pattern string }
+
+// checkAnswer checks an answer against the document. It leaves the body for the caller to read.
+func (seen *endings) checkAnswer(t *testing.T, r *http.Request, resp *http.Response) {
+	pattern := described().patternOf(r)
+	if pattern == "" || slices.Contains(daemonRoutes, pattern) {
+		return
+	}
+	count, _ := seen.LoadOrStore(answerKind{t.Name(), pattern, r.URL.RawQuery, resp.StatusCode}, new(atomic.Int32))
+	if count.(*atomic.Int32).Add(1) > answersCheckedMax {
+		return
+	}
+	body, _ := io.ReadAll(resp.Body) // it is in memory
+	resp.Body = io.NopCloser(bytes.NewReader(body))
+	if err := described().check(pattern, resp.StatusCode, resp.Header.Get("Content-Type"), body); err != nil {
+		t.Errorf("%s %s answers otherwise than the OpenAPI document says: %.900v\n%d %.300s", r.Method, r.URL, err, resp.StatusCode, body)
+	}
+	if resp.StatusCode == http.StatusOK {
+		seen.Store(succeeded{pattern}, true)
+	}
+}
+
+// checkRoutes wants a successful answer of each route for programs.
+func (seen *endings) checkRoutes(t *testing.T) {
+	for _, rt := range admin.Routes() {
+		if _, ok := seen.Load(succeeded{rt.Pattern}); !ok && !rt.Internal && !slices.Contains(slices.Concat(daemonRoutes, neverSucceeding), rt.Pattern) {
+			t.Errorf("no answer of %s was checked: add a line to clusterLines that succeeds, or a request to untypedRequests", rt.Pattern)
+		}
+	}
+}
+
+// untypedRequests reach the routes that no line of clusterLines does. They change nothing.
+const untypedRequests = `GET /healthz
+GET /metrics
+GET /v1/openapi.json
+GET /v1/events
+GET /v1/moves
+GET /v1/membership
+GET /v1/volumes/db/presence
+GET /v1/volumes/db/restored
+GET /v1/volumes/db/journal/info
+POST /v1/volumes/db/fence {"client":"x"}
+POST /v1/archive/resolve {"name":"db"}
+`
+
+func (x *examiner) askUntypedRoutes() {
+	for line := range strings.Lines(untypedRequests) {
+		words := append(strings.Fields(line), "")
+		r, err := http.NewRequestWithContext(x.T.Context(), words[0], "http://blockrepl"+words[1], strings.NewReader(words[2]))
+		if err == nil {
+			_, err = x.RoundTrip(r)
+		}
+		if err != nil {
+			x.T.Fatal(err)
+		}
+	}
+}
+
+// TestCurlReachesTheAPI types the examples of the manual at a daemon, and asks the routes that only a daemon has.
+func TestCurlReachesTheAPI(t *testing.T) {
+	if _, err := exec.LookPath("curl"); err != nil {
+		t.Skip("needs curl")
+	}
+	pki := makePKI(t, "lab", "--server", "a=127.0.0.1", "--admin", "eve", "--view", "wall")
+	peers, socket := commandServerWithSocket(t, pki, "lab")
+	shell := func(holder, script string) string {
+		t.Helper()
+		cmd := exec.CommandContext(t.Context(), "sh", "-ec", strings.NewReplacer("/run/blockrepl/admin.sock", socket, "10.0.0.1:10810", peers, "1073741824", "1048576").Replace(script))
+		cmd.Dir = filepath.Join(pki, holder)
+		cmd.Env = []string{"PATH=" + os.Getenv("PATH")} // no proxy
+		out, err := cmd.CombinedOutput()
+		if err != nil {
+			t.Fatalf("%s: %v\n%s", script, err, out)
+		}
+		return string(out)
+	}
+	examples := strings.Join(regexp.MustCompile(`(?m)^    .*$`).FindAllString(readDoc(t, "docs/api.md"), -1), "\n")
+	if out := shell("admin-eve", examples); !strings.Contains(out, `"name":"vol0"`) {
+		t.Errorf("the examples print:\n%s", out)
+	}
+
+	ask := func(holder, options, path string) (status int, contentType, body string) {
+		out := shell(holder, `curl -sS --cacert ca-cert.pem --cert client-cert.pem --key client-key.pem -w '\n%{http_code} %{content_type}' `+options+" 'https://10.0.0.1:10810"+path+"'")
+		i := strings.LastIndex(out, "\n")
+		fmt.Sscan(out[i:], &status, &contentType)
+		return status, strings.TrimSuffix(contentType, ";"), out[:i]
+	}
+	const asJSON = "-H 'Content-Type: application/json' -d "
+	var partial client.CreateReport
+	if _, _, body := ask("admin-eve", asJSON+`'{"size_bytes":1048576}'`, "/v1/volumes/new.partial/create"); json.Unmarshal([]byte(body), &partial) != nil {
+		t.Fatal(body)
+	}
+	options := []string{"", "", asJSON + `'{"volume":"vol0"}'`, "-H 'Content-Type: " + client.ImportMediaType + "' -d ''"}
+	for i, pattern := range daemonRoutes {
+		status, contentType, body := ask("admin-eve", options[i], strings.Fields(pattern)[1]+"?volume=new.partial&uuid="+partial.UUID)
+		if err := described().check(pattern, status, contentType, []byte(body)); err != nil || status != http.StatusOK {
+			t.Errorf("%s: %v\n%d %s", pattern, err, status, body)
+		}
+	}
+
+	ask("view-wall", asJSON+"{}", "/v1/volumes/vol0/remove")
+	ask("admin-eve", "-H 'Origin: http://127.0.0.1' "+asJSON+"{}", "/v1/volumes/vol0/resize")
+	_, trail, _ := runHere(t, "audit", "--admin", "unix:"+socket)
+	for _, want := range []string{
+		fmt.Sprintf(`\(uid %d\) +snapshot create demo name=monday: done`, os.Getuid()),
+		`viewer wall from 127.0.0.1:\d+ +volume remove vol0: refused`,
+		`admin eve from 127.0.0.1:\d+ +volume resize vol0: refused: commands from web pages`,
+	} {
+		if !regexp.MustCompile(want).MatchString(trail) {
+			t.Errorf("the audit trail lacks %s:\n%s", want, trail)
+		}
+	}
+}
