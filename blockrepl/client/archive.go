@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"net/url"
 	"time"
@@ -46,6 +47,14 @@ type ArchiveStatus struct {
 	// Description says whether the volume's metadata in the archive is current. It is nil if the server runs release
 	// 0.3.0.
 	Description *DescriptionStatus `json:"description,omitempty"`
+	// ExpiredBases counts the full backups that are older than the setting keep requires, and are still in the archive.
+	ExpiredBases int `json:"expired_bases,omitempty"`
+	// PrunedElsewhere is set if the servers delete no backups, because the command backup prune does.
+	PrunedElsewhere bool `json:"pruned_elsewhere,omitempty"`
+	// Unpruned is set if the servers are to delete expired backups, and the store refuses that. It says what to do.
+	Unpruned string `json:"unpruned,omitempty"`
+	// Lock is nil unless the archive has the setting lock, and this server extends the lock of the volume's backups.
+	Lock *ArchiveLock `json:"lock,omitempty"`
 }
 
 // DescriptionStatus says whether the archive has a volume's name, size, options and named snapshots.
@@ -158,12 +167,17 @@ type ArchiveList struct {
 	Archive string          `json:"archive"`
 	Volumes []ArchiveVolume `json:"volumes"`
 	Damaged string          `json:"damaged,omitempty"` // errors of unreadable volumes
+	// Tampering is set if objects were deleted or overwritten, and says how to read their earlier versions.
+	Tampering string    `json:"tampering,omitempty"`
+	AsOf      time.Time `json:"as_of,omitzero"` // repeats ArchivePlace.AsOf
 }
 
 // ArchivePlace identifies an archive. The zero value selects the one in the server's configuration.
 type ArchivePlace struct {
 	URL string `json:"url,omitempty"`
 	Key string `json:"key,omitempty"` // the path of the archive's key file, on the server's host
+	// AsOf, if set, reads a bucket with versioning as it was at that time, before objects were deleted or overwritten.
+	AsOf time.Time `json:"as_of,omitzero"`
 }
 
 func (p ArchivePlace) query() url.Values {
@@ -174,6 +188,9 @@ func (p ArchivePlace) query() url.Values {
 	if p.Key != "" {
 		q.Set("key", p.Key)
 	}
+	if !p.AsOf.IsZero() {
+		q.Set("as_of", p.AsOf.UTC().Format(time.RFC3339Nano))
+	}
 	return q
 }
 
@@ -183,7 +200,8 @@ func (c *Client) Archives(ctx context.Context, at ArchivePlace, volume string) (
 	if volume != "" {
 		q.Set("volume", volume)
 	}
-	return get[ArchiveList](ctx, c, "/v1/archive?"+q.Encode())
+	list, err := get[ArchiveList](ctx, c, "/v1/archive?"+q.Encode())
+	return list, cmp.Or(err, at.checkAsOf(list.AsOf))
 }
 
 // ArchiveCheck is the answer to GET /v1/archive/verify.
@@ -195,6 +213,9 @@ type ArchiveCheck struct {
 	Snapshots int      `json:"snapshots,omitempty"` // how many named snapshots can be restored
 	ReadBytes int64    `json:"read_bytes"`
 	Damage    []string `json:"damage"` // the first 100 findings
+	// Tampering and AsOf are as in ArchiveList.
+	Tampering string    `json:"tampering,omitempty"`
+	AsOf      time.Time `json:"as_of,omitzero"`
 }
 
 // VerifyArchive checks that all objects needed to restore a volume exist. If data is set, it also reads them.
@@ -204,7 +225,8 @@ func (c *Client) VerifyArchive(ctx context.Context, at ArchivePlace, volume stri
 	if data {
 		q.Set("data", "")
 	}
-	return get[ArchiveCheck](ctx, c, "/v1/archive/verify?"+q.Encode())
+	check, err := get[ArchiveCheck](ctx, c, "/v1/archive/verify?"+q.Encode())
+	return check, cmp.Or(err, at.checkAsOf(check.AsOf))
 }
 
 // FromArchiveRequest is the body of POST /v1/volumes/{name}/from-archive, which restores into an unused
@@ -300,6 +322,9 @@ type DrillRequest struct {
 	// Servers of release 0.3.0 reject these fields.
 	IgnoreSpace bool `json:"ignore_space,omitempty"`
 	NoMajority  bool `json:"no_majority,omitempty"`
+	// AsOf, if set, restores the newest state that the bucket had at that time. The volume has changed since, so the
+	// drill checks the backup's checksums, but compares nothing.
+	AsOf time.Time `json:"as_of,omitzero"`
 }
 
 // DrillReport is the answer to a DrillRequest.
@@ -308,6 +333,8 @@ type DrillReport struct {
 	// Passed is set if the restored volume was identical to the original. Otherwise Failure has the reason.
 	Passed  bool   `json:"passed"`
 	Failure string `json:"failure,omitempty"`
+	// AsOf repeats DrillRequest.AsOf. If it is set, Passed only means that the restore succeeded.
+	AsOf time.Time `json:"as_of,omitzero"`
 	// Number, Time and SizeBytes describe the moment that was restored.
 	Number       uint64    `json:"number"`
 	Time         time.Time `json:"time"`

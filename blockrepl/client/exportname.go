@@ -29,6 +29,8 @@ type ExportName struct {
 	// then the name that the archived volume had at that time, or its id. Servers before release 0.5.0 refuse this
 	// option.
 	Backup bool `json:"-"`
+	// AsOf (as_of=TIME) goes with Backup, and reads a bucket with versioning as it was at that time.
+	AsOf string `json:"-"`
 
 	// Reconnects (reconnects) declares that the client reconnects by itself if the server closes the connection,
 	// although it sends no token.
@@ -77,6 +79,7 @@ func (n ExportName) String() string {
 	add(n.Stale, "stale=ok")
 	add(n.Backup, "backup")
 	add(n.At != "", "at="+strings.ReplaceAll(url.QueryEscape(n.At), "+", "%20"))
+	add(n.AsOf != "", "as_of="+url.QueryEscape(n.AsOf))
 	add(n.ID != "", "id="+n.ID)
 	add(n.Servers, "servers")
 	add(n.Queues > 0, "queues="+strconv.Itoa(n.Queues))

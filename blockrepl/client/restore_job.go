@@ -50,6 +50,8 @@ type RestoreJob struct {
 	At      string             `json:"at,omitempty"` // the requested moment, in a form that does not depend on the current time
 	Volumes []RestoreJobVolume `json:"volumes"`
 	Damaged string             `json:"damaged,omitempty"` // errors of volumes whose names cannot be read
+	// Tampering is as in ArchiveList.
+	Tampering string `json:"tampering,omitempty"`
 
 	// ID is "" after a dry run, and if there was nothing to do.
 	ID     string          `json:"job,omitempty"`

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiving"
@@ -15,6 +16,9 @@ import (
 
 // ArchiveSetting returns the service that chooses this server's archive. The server must have been started.
 func (s *Server) ArchiveSetting() *archiving.Service { return s.archiving }
+
+// asOfSlack is how far the operator's clock may be ahead of the server's.
+const asOfSlack = time.Minute
 
 // OpenArchive opens the archive at p. The URL and the key default to the configured ones.
 func (s *Server) OpenArchive(p client.ArchivePlace) (store archive.Store, key archive.Key, err error) {
@@ -34,6 +38,14 @@ func (s *Server) OpenArchive(p client.ArchivePlace) (store archive.Store, key ar
 	}
 	if store == nil {
 		return nil, nil, fmt.Errorf("%w: %w; to read another archive, name it with --archive URL", ErrBadRequest, s.archiving.WhyNone())
+	}
+	if p.AsOf.After(s.Wall().Add(asOfSlack)) {
+		return nil, nil, fmt.Errorf("%w: --as-of %s lies in the future", ErrBadRequest, client.FormatTime(p.AsOf))
+	}
+	if !p.AsOf.IsZero() {
+		if store, err = archive.AsOf(store, p.AsOf); err != nil {
+			return nil, nil, fmt.Errorf("%w: %w", ErrBadRequest, err)
+		}
 	}
 	return archive.WithRetries(store, archive.CommandPatience, nil), key, nil
 }

@@ -22,7 +22,11 @@ import (
 func inArchive[Answer any](d *API, do func(context.Context, archive.Store, archive.Key, *http.Request) (Answer, error)) Handler {
 	return get(func(r *http.Request) (found Answer, err error) {
 		q := r.URL.Query()
-		store, key, err := d.server.OpenArchive(client.ArchivePlace{URL: q.Get("url"), Key: q.Get("key")})
+		asOf, err := asOfIn(r)
+		if err != nil {
+			return found, err
+		}
+		store, key, err := d.server.OpenArchive(client.ArchivePlace{URL: q.Get("url"), Key: q.Get("key"), AsOf: asOf})
 		if err == nil {
 			found, err = do(r.Context(), store, key, r)
 		}
@@ -33,6 +37,24 @@ func inArchive[Answer any](d *API, do func(context.Context, archive.Store, archi
 	})
 }
 
+// asOfIn returns the request's parameter as_of, or zero without it.
+func asOfIn(r *http.Request) (at time.Time, err error) {
+	if q := r.URL.Query(); q.Has("as_of") {
+		if at, err = time.Parse(time.RFC3339Nano, q.Get("as_of")); err != nil {
+			return at, fmt.Errorf("%w: as_of %q: want a time such as 2026-01-31T15:04:00Z", server.ErrBadRequest, q.Get("as_of"))
+		}
+	}
+	return at, nil
+}
+
+// withHint adds a hint to an error, unless the hint is "".
+func withHint(err error, hint string) error {
+	if err == nil || hint == "" {
+		return err
+	}
+	return fmt.Errorf("%w; %s", err, hint)
+}
+
 // archiveError is a failure to read the archive, as opposed to a refusal of this server.
 type archiveError struct{ error }
 
@@ -40,6 +62,7 @@ func (e *archiveError) Unwrap() error { return e.error }
 
 func (d *API) listArchive(ctx context.Context, store archive.Store, key archive.Key, r *http.Request) (client.ArchiveList, error) {
 	list := client.ArchiveList{Archive: store.String(), Volumes: []client.ArchiveVolume{}}
+	list.AsOf, _ = asOfIn(r) // inArchive has checked it
 	all, err := d.server.ReadCatalog(ctx, store, key)
 	if err == nil {
 		err = all.CheckKey()
@@ -52,6 +75,7 @@ func (d *API) listArchive(ctx context.Context, store archive.Store, key archive.
 	}
 	name := r.URL.Query().Get("volume")
 	view := d.viewOf(ctx)
+	suspects := all.Suspects()
 	for _, e := range all.Entries {
 		if name != "" && !e.Matches(name) {
 			continue
@@ -64,10 +88,14 @@ func (d *API) listArchive(ctx context.Context, store archive.Store, key archive.
 			return list, err
 		}
 		list.Volumes = append(list.Volumes, view.backup(v, all))
+		if len(v.Missing) > 0 || len(v.Spans) == 0 && !v.Unwritten {
+			suspects = append(suspects, e.Volume)
+		}
 	}
+	list.Tampering = archive.TamperingHint(ctx, store, key, suspects...)
 	if name != "" && len(list.Volumes) == 0 {
 		_, err := all.Only(name) // called for its error, which lists the archived volumes
-		return list, err
+		return list, withHint(err, list.Tampering)
 	}
 	return list, nil
 }
@@ -170,6 +198,9 @@ func (d *API) verifyArchive(ctx context.Context, store archive.Store, key archiv
 		return out, fmt.Errorf("%w: name a volume", server.ErrBadRequest)
 	}
 	h, err := d.findArchived(ctx, store, key, name)
+	if archive.IsDamage(err) {
+		err = withHint(err, archive.TamperingHint(ctx, store, key))
+	}
 	if err != nil {
 		return out, err
 	}
@@ -180,5 +211,9 @@ func (d *API) verifyArchive(ctx context.Context, store archive.Store, key archiv
 	}
 	out = client.ArchiveCheck{Volume: h.Name, Records: c.Segments, Bases: c.Bases, Chunks: c.Chunks, Snapshots: c.Snapshots, ReadBytes: c.Bytes, Damage: []string{}}
 	out.Damage = append(out.Damage, c.Damage...)
+	out.AsOf, _ = asOfIn(r) // inArchive has checked it
+	if len(c.Damage) > 0 {
+		out.Tampering = archive.TamperingHint(ctx, store, key, h.Volume)
+	}
 	return out, nil
 }

@@ -272,6 +272,12 @@ func (e exporter) archive(a *client.ArchiveStatus) {
 	e.gauge("archive_lag_records", float64(a.LagRecords), "Records that it lacks.")
 	e.gauge("archive_baseless_seconds", a.BaselessSeconds, "For how long nothing of the volume could be restored from the archive; 0 while a base (full backup) is being made.")
 	e.gauge("archive_oldest_timestamp_seconds", timestamp(a.Oldest), "The earliest moment to which the archive can restore the volume; 0: there is none.")
+	e.gauge("archive_expired_bases", float64(a.ExpiredBases), "Bases (full backups) that have expired and are still in the archive.")
+	if l := a.Lock; l != nil {
+		e.gauge("archive_locked_until_timestamp_seconds", timestamp(l.Until), "When the object lock of the volume's backups ends unless it is extended; 0: not known yet.")
+		e.gauge("archive_lock_problem", oneIf(l.Problem != ""), "1 if that lock is missing or about to lapse.")
+		e.counter("archive_lock_requests_total", float64(l.Requests), "Requests that have extended that lock.")
+	}
 	e.counter("archive_failures_total", float64(a.Failures), "Failed attempts to send the volume's records to the archive.")
 	e.counter("archive_gaps_total", float64(a.Gaps), "Times that records were lost before they reached the archive.")
 }

@@ -14,16 +14,17 @@ import (
 func (d *API) archiveRoutes() []Route {
 	address := Parameter{"url", Text, "The address of another archive than the server's own."}
 	key := Parameter{"key", Text, "The path of that archive's key file, on the server's host."}
+	asOf := Parameter{"as_of", Text, "Read a bucket with versioning as it was at this time, such as 2026-01-31T15:04:00Z."}
 	return []Route{{
 		Pattern: "GET /v1/archive", Action: access.See, Filtered: true,
 		Summary: "List the volumes in the archive, and the periods that can be restored.",
-		Query:   []Parameter{{"volume", Text, "Only the volumes with this name or uuid."}, address, key},
+		Query:   []Parameter{{"volume", Text, "Only the volumes with this name or uuid."}, address, key, asOf},
 		Handler: inArchive(d, d.listArchive),
 		needs:   inQuery(func(q url.Values, n *Needs) { n.right(access.NamePath, q.Has("url"), q.Has("key")) }),
 	}, {
 		Pattern: "GET /v1/archive/verify", Action: access.See, Filtered: true,
 		Summary: "Check that a volume's backups are complete.",
-		Query:   []Parameter{{"volume", Text, "The volume's name or uuid. Required."}, {"data", Flag, "Also download and check all data."}, address, key},
+		Query:   []Parameter{{"volume", Text, "The volume's name or uuid. Required."}, {"data", Flag, "Also download and check all data."}, address, key, asOf},
 		Handler: inArchive(d, d.verifyArchive),
 		needs: inQuery(func(q url.Values, n *Needs) {
 			n.volume(Archived, q.Get("volume"))

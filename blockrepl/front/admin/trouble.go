@@ -103,7 +103,15 @@ func typedReasons(say explain.Speaker, reasons []health.Reason) (parts []client.
 // archiveTrouble returns why a volume's archive needs attention, or "". Among the servers that can reach the archive,
 // only the one that sends the backups reports a problem.
 func archiveTrouble(a *client.ArchiveStatus) string {
-	if a == nil || !a.Sends && !a.Unseen && !a.Unused && a.Failure == "" {
+	if a == nil {
+		return ""
+	}
+	return cmp.Or(archiveLateness(a), a.Unprotected(), a.Unpruned)
+}
+
+// archiveLateness returns what the archive has lacked for too long, or "".
+func archiveLateness(a *client.ArchiveStatus) string {
+	if !a.Sends && !a.Unseen && !a.Unused && a.Failure == "" {
 		return ""
 	}
 	late := func(seconds float64) bool { return seconds > archiveLate.Seconds() }

@@ -75,10 +75,15 @@ func New(s *server.Server, log *slog.Logger) *Library {
 //
 // If ctx ends first, the opening continues for lingerFor, so a client that gives up early succeeds by trying again.
 func (l *Library) Open(ctx context.Context, name, at string) (*Disk, error) {
+	return l.OpenAsOf(ctx, name, at, time.Time{})
+}
+
+// OpenAsOf is like Open, but reads the bucket as it was at the time asOf, unless that is zero. A Pin has its own time.
+func (l *Library) OpenAsOf(ctx context.Context, name, at string, asOf time.Time) (*Disk, error) {
 	if l.server.Host().Archiving.Options() == nil {
 		return nil, l.server.ArchiveSetting().WhyNone()
 	}
-	m, remarks, err := l.find(ctx, name, at)
+	m, remarks, err := l.find(ctx, name, at, asOf)
 	if err != nil {
 		return nil, err
 	}
@@ -97,9 +102,9 @@ func (l *Library) Open(ctx context.Context, name, at string) (*Disk, error) {
 }
 
 // find resolves a request to a moment, and adds one user to that moment. It begins to open the moment if necessary.
-func (l *Library) find(ctx context.Context, name, at string) (_ *moment, remarks []string, _ error) {
+func (l *Library) find(ctx context.Context, name, at string, asOf time.Time) (_ *moment, remarks []string, _ error) {
 	if !isPin(at) {
-		plan, p, err := l.plan(ctx, name, at, populate.PlanReading)
+		plan, p, err := l.plan(ctx, name, at, asOf, populate.PlanReading)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -122,14 +127,14 @@ func (l *Library) find(ctx context.Context, name, at string) (_ *moment, remarks
 }
 
 // planner is populate.PlanReading or populate.PlanReadingChecked.
-type planner func(ctx context.Context, s *server.Server, name, at string) (*populate.Reading, error)
+type planner func(ctx context.Context, s *server.Server, name, at string, asOf time.Time) (*populate.Reading, error)
 
-func (l *Library) plan(ctx context.Context, name, at string, how planner) (*populate.Reading, pin, error) {
+func (l *Library) plan(ctx context.Context, name, at string, asOf time.Time, how planner) (*populate.Reading, pin, error) {
 	if err := clock.Take(ctx, l.plans); err != nil {
 		return nil, pin{}, err
 	}
 	defer func() { <-l.plans }()
-	plan, err := how(ctx, l.server, name, at)
+	plan, err := how(ctx, l.server, name, at, asOf)
 	if err != nil {
 		return nil, pin{}, err
 	}
@@ -138,11 +143,14 @@ func (l *Library) plan(ctx context.Context, name, at string, how planner) (*popu
 	if p.snapshot != "" {
 		p.at.Sum = 0
 	}
+	if !asOf.IsZero() {
+		p.asOf = asOf.UnixNano()
+	}
 	return plan, p, err
 }
 
 func (l *Library) planPin(ctx context.Context, want pin, how planner) (*populate.Reading, error) {
-	plan, found, err := l.plan(ctx, want.volume.String(), want.moment(), how)
+	plan, found, err := l.plan(ctx, want.volume.String(), want.moment(), want.asOfTime(), how)
 	if err == nil && found != want {
 		return nil, fmt.Errorf("the archive no longer has the backed-up state %s; in its place it has %s", want, found)
 	}

@@ -100,6 +100,9 @@ func (s *Service) Drill(ctx context.Context, v *volume.Volume, q client.DrillReq
 }
 
 func (d *drill) run(ctx context.Context) error {
+	if !d.request.AsOf.IsZero() {
+		return d.runAsOf(ctx)
+	}
 	if err := d.v.AwaitArchived(ctx, 0); err != nil { // a snapshot older than the first base is not restorable
 		return drillFailure{err}
 	}
@@ -113,7 +116,7 @@ func (d *drill) run(ctx context.Context) error {
 	if err := d.v.AwaitArchived(ctx, snapshot.Seq); err != nil {
 		return drillFailure{err}
 	}
-	scratch, err := d.restore(ctx, snapshot.Seq)
+	scratch, err := d.restore(ctx, strconv.FormatUint(snapshot.Seq, 10))
 	if err != nil {
 		return err
 	}
@@ -124,6 +127,18 @@ func (d *drill) run(ctx context.Context) error {
 	return nil
 }
 
+// runAsOf restores the newest state that the bucket had at an earlier time. It compares nothing, because the volume
+// has changed since.
+func (d *drill) runAsOf(ctx context.Context) error {
+	if _, _, err := d.server.OpenArchive(client.ArchivePlace{AsOf: d.request.AsOf}); err != nil {
+		return err
+	}
+	d.report.AsOf = d.request.AsOf
+	_, err := d.restore(ctx, "")
+	d.report.Passed = err == nil
+	return err
+}
+
 // snapshot sends a snapshot request to the volume's master. It locates the master each time, because the master may
 // change during the drill.
 func (d *drill) snapshot(ctx context.Context, q client.BookmarkRequest) (client.Bookmark, error) {
@@ -132,11 +147,12 @@ func (d *drill) snapshot(ctx context.Context, q client.BookmarkRequest) (client.
 	return r.Bookmark, err
 }
 
-// restore creates the scratch volume, and restores the archived state with that record number into it. It thus takes
+// restore creates the scratch volume, and restores the archived state of that moment into it. It thus takes
 // the steps of a restore into an existing volume, which is slower than one into a new volume.
-func (d *drill) restore(ctx context.Context, number uint64) (*volume.Volume, error) {
+func (d *drill) restore(ctx context.Context, moment string) (*volume.Volume, error) {
 	began := time.Now()
-	q := client.FromArchiveRequest{Volume: d.v.UUID().String(), To: strconv.FormatUint(number, 10)}
+	q := client.FromArchiveRequest{Volume: d.v.UUID().String(), To: moment}
+	q.AsOf = d.request.AsOf
 	plan, err := d.PlanRestore(ctx, d.name, &q)
 	if err != nil {
 		return nil, drillFailure{err}
@@ -155,6 +171,11 @@ func (d *drill) restore(ctx context.Context, number uint64) (*volume.Volume, err
 	r, err := d.FromArchive(ctx, scratch, q)
 	if err != nil {
 		return nil, drillFailure{err}
+	}
+	if moment == "" {
+		d.report.Number = r.Number
+		d.report.Time = r.Time
+		d.report.SizeBytes = r.VolumeBytes
 	}
 	d.report.Servers = r.Servers
 	d.report.WrittenBytes = r.WrittenBytes

@@ -3,6 +3,7 @@ package populate
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -24,18 +25,19 @@ type Reading struct {
 
 // PlanReading plans the state that a restore of the archived volume name would give at the moment at, or the newest
 // state if at is "". It avoids the long listings of the archive, so unlike a restore it may not notice that objects are
-// missing.
-func PlanReading(ctx context.Context, s *server.Server, name, at string) (*Reading, error) {
-	return planReading(ctx, s, name, at, true)
+// missing. asOf is as in client.ArchivePlace.
+func PlanReading(ctx context.Context, s *server.Server, name, at string, asOf time.Time) (*Reading, error) {
+	return planReading(ctx, s, name, at, asOf, true)
 }
 
 // PlanReadingChecked is like PlanReading, but skips a base (full backup) that lacks objects, as a restore does.
-func PlanReadingChecked(ctx context.Context, s *server.Server, name, at string) (*Reading, error) {
-	return planReading(ctx, s, name, at, false)
+func PlanReadingChecked(ctx context.Context, s *server.Server, name, at string, asOf time.Time) (*Reading, error) {
+	return planReading(ctx, s, name, at, asOf, false)
 }
 
-func planReading(ctx context.Context, s *server.Server, name, at string, near bool) (*Reading, error) {
+func planReading(ctx context.Context, s *server.Server, name, at string, asOf time.Time, near bool) (*Reading, error) {
 	q := &client.FromArchiveRequest{To: at, AcceptLoss: true} // AcceptLoss ignores unusable volume options, which a reader does not need
+	q.AsOf = asOf
 	plan, report, err := planRequest(ctx, s, name, record.VolumeID{}, q, near)
 	if err != nil {
 		return nil, err

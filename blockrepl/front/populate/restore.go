@@ -68,8 +68,7 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 	if err := s.admit(ctx, v, table, &job); err != nil || q.DryRun {
 		return r, err
 	}
-	s.reading.Store(plan, v.Name())
-	defer s.reading.Delete(plan)
+	defer s.startReading(ctx, plan, v.Name())()
 	run := &restore{Service: s, v: v, plan: plan, job: job, report: &r}
 	var made bool
 	if q.As != nil && run.mayStage(table, q.As.Name) {
@@ -79,7 +78,7 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 		err = run.throughJournal(ctx)
 	}
 	if err != nil {
-		return r, err
+		return r, withTamperingHint(ctx, s.server, q.ArchivePlace, err, plan.from.Volume)
 	}
 	r.Done = true
 	r.Seconds = time.Since(began).Seconds()

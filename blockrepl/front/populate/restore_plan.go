@@ -65,11 +65,14 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 		return nil, r, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
 	w.near = near
+	var suspects []record.VolumeID
+	defer func() { err = withTamperingHint(ctx, s, q.ArchivePlace, err, suspects...) }()
 	query := terms.Query{Name: cmp.Or(q.Volume, name), Time: w.Time, Snapshot: w.snapshot}
 	c, err := readCatalog(ctx, s, store, key, query.Name, own)
 	if err != nil {
 		return nil, r, notFound(err)
 	}
+	suspects = c.Suspects()
 	answer, err := c.Resolve(query)
 	if err != nil {
 		return nil, r, notFound(err)
@@ -101,6 +104,7 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 		err = fmt.Errorf("%w; the volume was recovered from an image of %.8s, whose backups may be older than that image: --source %.8[2]s", err, from)
 	}
 	if err != nil {
+		suspects = append(suspects, answer.Volume)
 		return nil, r, notFound(err)
 	}
 	r.SourceUUID = plan.Manifest.Volume.String()

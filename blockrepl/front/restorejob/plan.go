@@ -90,6 +90,7 @@ func (s *Service) plan(ctx context.Context, o *spec) (*plan, error) {
 	o.Cluster = cluster
 	if o.Request.Volume == "" {
 		o.Damaged = clip(namelessDamage(p.catalog))
+		o.Tampering = s.tamperingHint(ctx, o.Request.ArchivePlace, p.catalog)
 	}
 	if err := p.checkCluster(cluster); err != nil {
 		return nil, err
@@ -120,12 +121,23 @@ func (s *Service) readCatalog(ctx context.Context, place client.ArchivePlace) (*
 		return nil, "", refusal(err.Error(), "") // a timeout is a refusal too, because nothing was changed
 	case len(catalog.Entries) == 0 && catalog.Damage != nil:
 		first, _, _ := strings.Cut(catalog.Damage.Error(), "\n")
-		return nil, "", &client.CommandError{Code: client.CodeDamaged, Text: fmt.Sprintf("backup restore: no volume of %s can be read: %s", store, first)}
+		return nil, "", &client.CommandError{Code: client.CodeDamaged, Text: fmt.Sprintf("backup restore: no volume of %s can be read: %s", store, first),
+			Next: archive.TamperingHint(ctx, store, key, catalog.Suspects()...)}
 	case len(catalog.Entries) == 0:
 		return nil, "", &client.CommandError{Code: client.CodeNotFound, Text: fmt.Sprintf("backup restore: %s lists no volume", store),
-			Next: "check the address and its prefix, or wait if the object store's lists lag"}
+			Next: cmp.Or(archive.TamperingHint(ctx, store, key), "check the address and its prefix, or wait if the object store's lists lag")}
 	}
 	return catalog, store.String(), nil
+}
+
+// tamperingHint returns the hint to use --as-of if volumes were deleted or overwritten, or "". Without it the job would
+// restore only the other volumes, and say nothing.
+func (s *Service) tamperingHint(ctx context.Context, place client.ArchivePlace, c *archive.Catalog) string {
+	store, key, err := s.server.OpenArchive(place)
+	if err != nil {
+		return ""
+	}
+	return archive.TamperingHint(ctx, store, key, c.Suspects()...)
 }
 
 // namelessDamage returns the errors that concern none of the catalog's volumes.

@@ -48,10 +48,11 @@ type specBody struct {
 	Request client.RestoreJobRequest `json:"request"`
 	TypedAt string                   `json:"typed_at,omitempty"`
 	// Operator has started the job, if that was an identity which is limited to projects (rule J7).
-	Operator *access.Identity `json:"operator,omitempty"`
-	Archive  string           `json:"archive"` // the archive's name, for display
-	Cluster  string           `json:"cluster"`
-	Damaged  string           `json:"damaged,omitempty"`
+	Operator  *access.Identity `json:"operator,omitempty"`
+	Archive   string           `json:"archive"` // the archive's name, for display
+	Cluster   string           `json:"cluster"`
+	Damaged   string           `json:"damaged,omitempty"`
+	Tampering string           `json:"tampering,omitempty"`
 	// Blind has the reason for each server that could not read the archive at the start.
 	Blind    map[string]string `json:"blind,omitempty"`
 	Volumes  int               `json:"volumes"` // the number of volume rows that follow row 0
@@ -208,7 +209,7 @@ func (o *spec) hasRequest(q client.RestoreJobRequest) bool {
 
 // report returns the job as a client sees it.
 func (o *spec) report(volumes []volumeRow) client.RestoreJob {
-	job := client.RestoreJob{Archive: o.Archive, Cluster: o.Cluster, At: o.Request.At, Damaged: o.Damaged, ID: o.Job,
+	job := client.RestoreJob{Archive: o.Archive, Cluster: o.Cluster, At: o.Request.At, Damaged: o.Damaged, Tampering: o.Tampering, ID: o.Job,
 		State: client.RestoreJobRunning, Volumes: []client.RestoreJobVolume{}}
 	if !o.Server.IsZero() {
 		job.Server = o.Server.String()

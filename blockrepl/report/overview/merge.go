@@ -120,7 +120,7 @@ func merge(all []statement) client.ClusterVolume {
 			v.Label = cmp.Or(v.Label, w.Label)
 		}
 		v.ArchiveLate = v.ArchiveLate || w.ArchiveLate
-		if w.Archive != nil && (v.Archive == nil || w.Archive.Sends) {
+		if w.Archive != nil && (v.Archive == nil || w.Archive.Sends || w.Archive.Lock != nil && !v.Archive.Sends) {
 			v.Archive = &client.ServerArchive{Server: w.by, ArchiveStatus: *w.Archive}
 		}
 		addWaits(v.Limits, w.Limits)

@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -22,6 +23,9 @@ func ArchiveFlags(p client.ArchivePlace) (flags string) {
 	}
 	if p.Key != "" {
 		flags += " --key " + units.ShellWord(p.Key)
+	}
+	if !p.AsOf.IsZero() {
+		flags += " --as-of " + p.AsOf.UTC().Format(time.RFC3339Nano)
 	}
 	return flags
 }
@@ -130,6 +134,9 @@ func (w *Watcher) printSummary(job *client.RestoreJob) {
 		}
 	}
 	fmt.Fprintln(w.Out, strings.Join(counts, ", "))
+	if job.Tampering != "" {
+		fmt.Fprintln(w.Warnings, "warning: "+job.Tampering)
+	}
 	if left := withOutcome(job, client.RestoreLeftOut); len(left) > 0 {
 		fmt.Fprintln(w.Out, "to restore a volume that is left out:", left[0].Next)
 	}

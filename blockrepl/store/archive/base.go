@@ -85,7 +85,7 @@ func (a *Archive) putChunk(ctx context.Context, sum Sum, p []byte, again bool, s
 		return nil
 	}
 	if again && err == nil {
-		err = a.Store.Delete(ctx, join(a.dir(damagedDir), sum.String()))
+		err = deleteLeftovers(ctx, a.Store, a.dir(damagedDir), sum.String())
 	}
 	return err
 }

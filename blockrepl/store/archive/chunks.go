@@ -5,9 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
-
-	"github.com/blockrepl/blockrepl/journal/record"
+	"time"
 )
 
 // Comes from: the listing of the chunks directory, which also holds packs and the indexes of layers. Does: says whether
@@ -28,15 +28,18 @@ const chunkMin = frameHeader + 32
 // stored lists the chunks on which a base may rely. Cold chunks count as missing, like those that Verify marked as
 // damaged, so that the next base uploads them again.
 func (a *Archive) stored(ctx context.Context) (*stored, error) {
-	noted, err := listParsed(ctx, a, damagedDir, parseSum)
+	marked, err := a.damageMarks(ctx)
 	if err != nil {
 		return nil, err
 	}
-	slices.SortFunc(noted, compareSums)
-	s := &stored{bad: slices.Clone(noted)}
+	s := new(stored)
 	err = a.Store.List(ctx, a.dir(chunksDir), "", func(o Object) error {
-		switch sum, ok := parseSum(o.Name); {
-		case !ok, contains(noted, sum):
+		sum, ok := parseSum(o.Name)
+		if ok && !marked.appliesTo(sum, o) {
+			delete(marked, sum)
+		}
+		switch _, isMarked := marked[sum]; {
+		case !ok, isMarked:
 		case o.Bytes < chunkMin:
 			s.bad = append(s.bad, sum)
 		case o.Cold:
@@ -46,6 +49,7 @@ func (a *Archive) stored(ctx context.Context) (*stored, error) {
 		}
 		return nil
 	})
+	s.bad = slices.AppendSeq(s.bad, maps.Keys(marked))
 	slices.SortFunc(s.sums, compareSums)
 	slices.SortFunc(s.bad, compareSums)
 	slices.SortFunc(s.cold, compareSums)
@@ -184,14 +188,30 @@ func (a *Archive) complete(ctx context.Context, b *Base) error {
 // damagedDir holds a marker for each chunk found to be damaged, so that the next base uploads it again.
 const damagedDir = "damaged"
 
-// noteDamage marks a chunk as damaged.
+// noteDamage marks a chunk as damaged. It replaces an earlier marker, which may be older than the chunk.
 func (a *Archive) noteDamage(ctx context.Context, sum Sum) error {
-	name := join(a.dir(damagedDir), sum.String())
-	err := a.Store.Put(ctx, name, a.Key.seal(kindLock, name, record.CodecNone, []byte("{}"), 2), true)
-	if errors.Is(err, ErrExists) {
+	return a.putNote(ctx, damagedDir, sum.String(), false)
+}
+
+// damageMarks holds the times at which chunks were marked as damaged.
+type damageMarks map[Sum]time.Time
+
+func (a *Archive) damageMarks(ctx context.Context) (damageMarks, error) {
+	marks := damageMarks{}
+	err := a.Store.List(ctx, a.dir(damagedDir), "", func(o Object) error {
+		if sum, ok := parseSum(o.Name); ok {
+			marks[sum] = o.Time
+		}
 		return nil
-	}
-	return err
+	})
+	return marks, err
+}
+
+// appliesTo reports whether a listed chunk is marked as damaged. A chunk that is newer than its marker was repaired by
+// a server that may not delete the marker.
+func (m damageMarks) appliesTo(sum Sum, chunk Object) bool {
+	at, marked := m[sum]
+	return marked && !chunk.Time.After(at)
 }
 
 // foundCorrupt marks a chunk as damaged in the store, after reading it has failed with err, an ErrCorrupt. It returns

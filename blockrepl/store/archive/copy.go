@@ -186,7 +186,7 @@ func (c *Copy) Finish(ctx context.Context, keep Keep) (b *Base, deleted int, err
 		keep.made = &c.base.BaseName
 		deleted, err = u.Archive.Prune(ctx, c.lock, keep, u.About().Written)
 	}
-	if deleted > 0 && err == nil {
+	if (deleted > 0 || keep.Elsewhere) && err == nil {
 		bases, listed := u.Archive.Bases(ctx)
 		if err = listed; err == nil {
 			u.manifest.Forget(bases)

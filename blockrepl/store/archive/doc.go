@@ -23,6 +23,8 @@
 //	volumes/UUID/locks/SERVER.RANDOM    held while making a base or pruning     lock.go
 //	volumes/UUID/stretches/FROM-CHUNKS  a finished range of an unfinished base  finished_range.go
 //	volumes/UUID/damaged/SUM            marks a chunk to be uploaded again      chunks.go
+//	volumes/UUID/retained/UNTIL.BASE    notes what object lock protects         retention_pass.go
+//	volumes/UUID/pins/NUMBER-…          a state that a Pruner must keep         pins.go
 //
 // A position in a name is a record's number and header checksum, 16 hexadecimal digits each. The checksum covers all
 // earlier history, so log segments link into chains, and the records of a deposed master form a dead end.
@@ -38,6 +40,12 @@
 // the archive, or where the cluster abandoned records. The segments' names show where the newest timeline ends, so the
 // manifest is rarely rewritten in a bucket, which may keep every version. Servers replace the manifest by
 // compare-and-swap; in a directory they lock a file below locks/ for that.
+//
+// # Thieves
+//
+// The servers need no permission to delete (add_only.go), because a [Pruner] can run elsewhere. On a bucket with object
+// lock, a [Retainer] keeps the living backup of each volume undeletable, and [AsOf] reads the bucket as it was before
+// somebody deleted or overwrote its objects.
 //
 // # Views
 //
@@ -69,7 +77,7 @@
 // Little-endian.
 //
 //	 0  u32   magic "BRA" and the format version: 2 for a base with layers, otherwise 1
-//	 4  u8    1 manifest, 2 records, 3 base, 4 chunk, 5 lock or a note of damage, 6 finished range, 7 description,
+//	 4  u8    1 manifest, 2 records, 3 base, 4 chunk, 5 lock, note or pin, 6 finished range, 7 description,
 //	          8 heartbeat of a volume or a server, 9 list of new volumes or a period's servers, 12 index
 //	 5  u8    codec of the content, as of a record: 0 none, 1 s2
 //	 6  u8    cipher: 0 none, 1 AES-256-GCM

@@ -120,8 +120,9 @@ func (a *Archive) unfinished(ctx context.Context, after record.Seq, size int64, 
 // dropFinishedRanges deletes the saved progress of all unfinished bases.
 func (a *Archive) dropFinishedRanges(ctx context.Context) error {
 	list, err := a.finishedRanges(ctx)
+	var names []string
 	for _, s := range list {
-		err = errors.Join(err, a.Store.Delete(ctx, join(a.dir(finishedRangesDir), s.name())))
+		names = append(names, s.name())
 	}
-	return err
+	return errors.Join(err, deleteLeftovers(ctx, a.Store, a.dir(finishedRangesDir), names...))
 }

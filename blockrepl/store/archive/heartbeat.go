@@ -204,14 +204,14 @@ func (w *HeartbeatWriter) put(ctx context.Context, name string, h heartbeat) err
 // resume reads the server's last heartbeat, so that a restart does not erase when a volume was last seen.
 func (w *HeartbeatWriter) resume(ctx context.Context, now time.Time) error {
 	names := map[string]bool{periodic(w.server, now): true}
-	err := w.store.List(ctx, heartbeatsDir, "", func(o Object) error {
-		if isHeartbeat(o.Name) && strings.HasPrefix(o.Name, w.server) {
-			names[o.Name] = true
-		}
-		return nil
-	})
+	listed, err := listHeartbeats(ctx, w.store)
 	if err != nil {
 		return err
+	}
+	for _, o := range listed {
+		if strings.HasPrefix(o.Name, w.server) {
+			names[o.Name] = true
+		}
 	}
 	last := &beat{entries: map[record.VolumeID]HeartbeatEntry{}}
 	for _, name := range slices.Sorted(maps.Keys(names)) {

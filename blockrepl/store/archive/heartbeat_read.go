@@ -163,19 +163,16 @@ func (h *Heartbeats) find(ctx context.Context, s Store) error {
 	if !relists {
 		return nil
 	}
-	err := s.List(ctx, heartbeatsDir, "", func(o Object) error {
-		if !isHeartbeat(o.Name) {
-			return nil
-		}
+	listed, err := listHeartbeats(ctx, s)
+	if err != nil {
+		return err
+	}
+	for _, o := range listed {
 		named[o.Name] = true
 		if w := h.watch(o.Name); !w.stamp.Equal(o.Time) {
 			w.stamp = o.Time
 			w.read = time.Time{}
 		}
-		return nil
-	})
-	if err != nil {
-		return err
 	}
 	h.listed = now
 	maps.DeleteFunc(h.names, func(name string, w *watched) bool { return !named[name] && !w.isLive(now) })

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"time"
 )
@@ -13,7 +15,8 @@ import (
 // reuses chunks of earlier ones. Records need no lock.
 //
 // Each server writes its own lock and then lists the others. Of two concurrent servers, at least one sees the
-// other and backs off. Ages are measured by the store's clock.
+// other and backs off. Ages are measured by the store's clock. A server that may not delete its lock stores a second
+// object, LOCK.released, beside it.
 
 const (
 	// lockFor is how long a lock lasts without renewal, in case its server has died.
@@ -27,6 +30,8 @@ const (
 	// lockPuts bounds the renewals under one name, because some stores allow only 10,000 versions of an
 	// object.
 	lockPuts = 1000
+
+	releasedSuffix = ".released"
 )
 
 // ErrLocked means that another server is making a base or pruning.
@@ -72,17 +77,30 @@ func (l *Lock) take(ctx context.Context) error {
 		return err
 	}
 	own := times[l.name]
-	for name, at := range times {
-		holds, err := l.a.lockIsValid(ctx, name, own.Sub(at))
-		if server, _, _ := strings.Cut(name, "."); err == nil && server != l.server && holds {
-			return fmt.Errorf("%w: %s", ErrLocked, server)
+	var ended []string
+	for _, name := range slices.Sorted(maps.Keys(times)) {
+		if name == l.name {
+			continue
 		}
-		if err == nil && name != l.name { // delete a lock that has expired, or that this server left behind
-			err = l.a.Store.Delete(ctx, join(l.a.dir(locksDir), name))
+		holds := false
+		if _, released := times[name+releasedSuffix]; !released && !strings.HasSuffix(name, releasedSuffix) {
+			holds, err = l.a.lockIsValid(ctx, name, own.Sub(times[name]))
+		}
+		switch server, _, _ := strings.Cut(name, "."); {
+		case err != nil:
+		case !holds:
+			ended = append(ended, name)
+		case server != l.server:
+			err = fmt.Errorf("%w: %s", ErrLocked, server)
+		default: // this server has left the lock behind
+			err = l.release(ctx, name)
 		}
 		if err != nil {
 			return err
 		}
+	}
+	if err := deleteLeftovers(ctx, l.a.Store, l.a.dir(locksDir), ended...); err != nil {
+		return err
 	}
 	l.at = own
 	l.taken = l.renewed
@@ -137,7 +155,11 @@ func (l *Lock) Renew(ctx context.Context) error {
 	case since > lockLate, l.puts >= lockPuts: // after an outage or a pause, another server may hold the lock
 		return l.take(ctx)
 	}
-	return l.put(ctx)
+	err := l.put(ctx)
+	if IsRefusal(err) { // the keys may not replace the lock, so take one with a new name
+		return l.take(ctx)
+	}
+	return err
 }
 
 // renewUntil renews the lock until ended is closed. It tolerates store errors, because the chunks are checked
@@ -159,5 +181,23 @@ func (l *Lock) renewUntil(ctx context.Context, ended <-chan struct{}) error {
 	}
 }
 
-// Release deletes the lock.
-func (l *Lock) Release(ctx context.Context) error { return l.a.Store.Delete(ctx, l.path()) }
+// Release gives the lock up.
+func (l *Lock) Release(ctx context.Context) error { return l.release(ctx, l.name) }
+
+// release deletes one of the server's locks, or marks it as released if the keys may not delete.
+func (l *Lock) release(ctx context.Context, name string) error {
+	name = join(l.a.dir(locksDir), name)
+	if err := l.a.Store.Delete(ctx, name); !IsRefusal(err) {
+		return err
+	}
+	// Release 0.4.0 takes the marker for a lock, so the marker says that it lasts for one second.
+	name += releasedSuffix
+	b, err := l.a.sealJSON(kindLock, name, lockJSON{l.server, 1})
+	if err == nil {
+		err = l.a.Store.Put(ctx, name, b, true)
+	}
+	if errors.Is(err, ErrExists) {
+		return nil
+	}
+	return err
+}

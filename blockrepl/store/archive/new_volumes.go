@@ -52,9 +52,7 @@ func Announce(ctx context.Context, s Store, now time.Time, volumes []record.Volu
 	name := newVolumesName(now)
 	for range manifestTries {
 		list, tag, err := loadNewVolumes(ctx, s, name)
-		if errors.Is(err, ErrCorrupt) && tag == "" { // the object is too large to be read, so Swap cannot replace it
-			err = s.Delete(ctx, name)
-		}
+		oversized := errors.Is(err, ErrCorrupt) && tag == "" // the object is too large to be read, so Swap cannot replace it
 		if err != nil && !IsDamage(err) {
 			return err
 		}
@@ -64,7 +62,11 @@ func Announce(ctx context.Context, s Store, now time.Time, volumes []record.Volu
 		}
 		list = append(list, added...)
 		object, err := new(Archive).sealJSON(kindNewVolumes, name, newVolumes{newVolumesVersion, list[max(0, len(list)-newVolumesMax):]})
-		if err == nil {
+		switch {
+		case err != nil:
+		case oversized:
+			err = s.Put(ctx, name, object, false)
+		default:
 			_, err = s.Swap(ctx, name, object, tag)
 		}
 		if !errors.Is(err, ErrExists) {

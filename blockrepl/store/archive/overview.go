@@ -276,8 +276,7 @@ func (k *baseCheck) checkLayer(ctx context.Context, l layer, what string, need f
 // reportUnusable adds to c the needed objects that exist but are unusable, as far as the listings show: truncated, marked
 // as damaged, or cold.
 func (a *Archive) reportUnusable(ctx context.Context, c *Checked, s *Overview, needed map[Sum]int, present map[Sum]Object) error {
-	noted, err := listParsed(ctx, a, damagedDir, parseSum)
-	slices.SortFunc(noted, compareSums)
+	marked, err := a.damageMarks(ctx)
 	cold := 0
 	for _, p := range s.segments {
 		if s.cold[p] {
@@ -287,7 +286,7 @@ func (a *Archive) reportUnusable(ctx context.Context, c *Checked, s *Overview, n
 	for _, sum := range slices.SortedFunc(maps.Keys(needed), compareSums) {
 		switch o, listed := present[sum]; {
 		case !listed:
-		case o.Bytes < chunkMin || contains(noted, sum):
+		case o.Bytes < chunkMin || marked.appliesTo(sum, o):
 			c.damaged(fmt.Errorf("chunk %s: %w", sum, ErrCorrupt))
 		case o.Cold:
 			cold++

@@ -22,6 +22,8 @@ type Keep struct {
 	Age time.Duration
 	// Count is the minimum number of bases. At least one always stays.
 	Count int
+	// Elsewhere is set if the servers delete no backups, because a Pruner does that with other keys.
+	Elsewhere bool
 	// Snapshots lists all named snapshots up to record number AsOf, and perhaps more. These stay restorable. The bases
 	// of other snapshots up to AsOf are deleted.
 	Snapshots []Snapshot
@@ -33,12 +35,29 @@ type Keep struct {
 	made *BaseName // the base that has just been stored, because a listing may show its objects but not yet the base
 }
 
+// Prunes reports whether the servers delete expired backups.
+func (k Keep) Prunes() bool { return k.Age > 0 && !k.Elsewhere }
+
+// Expired returns how many of the bases have expired, whether or not a snapshot needs them.
+func (k Keep) Expired(bases []BaseName, now time.Time) int {
+	if k.Age <= 0 {
+		return 0
+	}
+	extra := 0
+	if k.Elsewhere { // a Pruner counts only the bases that are older than Age towards Count
+		extra = max(0, k.Count-1)
+		k.Count = 1
+	}
+	old, _ := k.splitUpTo(len(bases), bases, now)
+	return max(0, len(old)-extra)
+}
+
 // Prune deletes expired objects and returns their number. It deletes a base before its chunks and records, so
 // a crash can leave garbage but never an incomplete base.
 //
 // now is the host's time. A moment expires only if the store's clock agrees.
 func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) (deleted int, err error) {
-	if keep.Age <= 0 {
+	if !keep.Prunes() {
 		return 0, nil
 	}
 	bases, err := a.Bases(ctx)
@@ -76,9 +95,9 @@ func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) 
 		deleted++
 		path := join(a.dir(dir), name)
 		if dir != chunksDir { // delete bases and segments one by one, oldest first, so that an interruption leaves no hole
-			return a.Store.Delete(ctx, path)
+			return deleteBackup(ctx, a.Store, path)
 		}
-		deletions.start(func() error { return a.Store.Delete(ctx, path) })
+		deletions.start(func() error { return deleteBackup(ctx, a.Store, path) })
 		return nil
 	}
 	for _, b := range old {
@@ -152,6 +171,11 @@ const pruneShare = 4
 // from masters whose clocks may have been wrong, so a base that is dated in the future or before a predecessor
 // counts as being as new as the next one.
 func (k Keep) split(bases []BaseName, now time.Time) (old, kept []BaseName) {
+	return k.splitUpTo(max(1, len(bases)/pruneShare), bases, now)
+}
+
+// splitUpTo is like split, with at most oldMax expired bases.
+func (k Keep) splitUpTo(oldMax int, bases []BaseName, now time.Time) (old, kept []BaseName) {
 	bases = slices.Clone(bases)
 	slices.SortStableFunc(bases, func(a, b BaseName) int { return cmp.Compare(a.At.Seq, b.At.Seq) })
 	times := make([]int64, len(bases))
@@ -168,7 +192,7 @@ func (k Keep) split(bases []BaseName, now time.Time) (old, kept []BaseName) {
 	}
 	since := now.Add(-k.Age).UnixNano()
 	n := 0
-	for n+1 < len(bases) && times[n+1] <= since && len(bases)-n > max(1, k.Count) && n < max(1, len(bases)/pruneShare) {
+	for n+1 < len(bases) && times[n+1] <= since && len(bases)-n > max(1, k.Count) && n < oldMax {
 		n++
 	}
 	return bases[:n], bases[n:]

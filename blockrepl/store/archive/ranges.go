@@ -58,7 +58,7 @@ func (s *bucket) GetRange(ctx context.Context, name string, off int64, n int) ([
 }
 
 func (s *bucket) readRange(ctx context.Context, name string, off int64, n int, moved keepalive) ([]byte, error) {
-	var o minio.GetObjectOptions
+	o := minio.GetObjectOptions{VersionID: s.version}
 	if err := o.SetRange(off, off+int64(n)-1); err != nil {
 		return nil, err
 	}

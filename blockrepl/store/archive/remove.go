@@ -8,7 +8,7 @@ import (
 // Comes from: the command backup remove. Does: deletes all objects of one volume. Goes to: the store.
 
 // removalOrder has the bases first, so that an interrupted removal leaves no base that lacks its chunks.
-var removalOrder = []string{basesDir, finishedRangesDir, indexDir, segmentsDir, chunksDir, damagedDir, volumeHeartbeatsDir}
+var removalOrder = []string{basesDir, finishedRangesDir, indexDir, segmentsDir, chunksDir, damagedDir, volumeHeartbeatsDir, retainedDir, pinsDir}
 
 // Usage counts the objects of a volume, without its manifest, description and locks.
 type Usage struct {
@@ -33,7 +33,7 @@ func (a *Archive) Remove(ctx context.Context, server string) (u Usage, err error
 		if err := l.Renew(ctx); err != nil {
 			return err
 		}
-		return a.Store.Delete(ctx, name)
+		return deleteBackup(ctx, a.Store, name)
 	})
 	if err != nil {
 		return u, err
@@ -47,7 +47,7 @@ func (a *Archive) Remove(ctx context.Context, server string) (u Usage, err error
 	}
 	for _, name := range append(last, a.manifestName(), a.descriptionName()) {
 		if err == nil {
-			err = a.Store.Delete(ctx, name)
+			err = deleteBackup(ctx, a.Store, name)
 		}
 	}
 	return u, err

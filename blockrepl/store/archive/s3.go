@@ -29,6 +29,10 @@ type bucket struct {
 	ifNoneMatch, ifMatch condition
 	bareTags             atomic.Bool  // the store wants the tag of If-Match without quotes
 	matchedAt            atomic.Int64 // when the store last accepted a write with If-Match, in seconds since 1970
+
+	version     string    // the version that reads return; "" is the present one
+	retention   Retention // for new objects
+	lockHeaders condition // whether the store accepts the retention of a new object
 }
 
 // amazon is the default endpoint.
@@ -101,16 +105,30 @@ func (s *bucket) String() string {
 // versioning.
 func (s *bucket) MayKeepVersions() bool { return true }
 
+// Put implements Store. It also works with keys that may create objects but not replace them. Some stores then deny a
+// conditional write of an existing object, and others deny every write that lacks the condition.
 func (s *bucket) Put(ctx context.Context, name string, b []byte, once bool) (err error) {
 	if once {
 		_, err = s.Swap(ctx, name, b, "")
 	} else {
 		_, err = s.put(ctx, name, b, minio.PutObjectOptions{})
 	}
+	switch {
+	case statusOf(err) != http.StatusForbidden:
+	case once:
+		if tag, unread := s.currentTag(ctx, name); unread == nil && tag != "" {
+			return ErrExists
+		}
+	default:
+		if _, notCreated := s.Swap(ctx, name, b, ""); notCreated == nil {
+			return nil
+		}
+	}
 	return err
 }
 
-func (s *bucket) put(ctx context.Context, name string, b []byte, o minio.PutObjectOptions) (tag string, err error) {
+// upload makes one request that stores an object.
+func (s *bucket) upload(ctx context.Context, name string, b []byte, o minio.PutObjectOptions) (tag string, err error) {
 	ctx, moved, done := guard(ctx)
 	defer done()
 	o.ContentType = "application/octet-stream"
@@ -137,7 +155,7 @@ func (s *bucket) Get(ctx context.Context, name string, bytesMax int) ([]byte, er
 func (s *bucket) Load(ctx context.Context, name string, bytesMax int) (b []byte, tag string, err error) {
 	ctx, moved, done := guard(ctx)
 	defer done()
-	body, info, _, err := minio.Core{Client: s.client}.GetObject(ctx, s.name, s.prefix+name, minio.GetObjectOptions{})
+	body, info, _, err := minio.Core{Client: s.client}.GetObject(ctx, s.name, s.prefix+name, minio.GetObjectOptions{VersionID: s.version})
 	if err != nil {
 		return nil, "", s.failed(ctx, "read", name, err)
 	}
@@ -221,7 +239,7 @@ func (s *bucket) failed(ctx context.Context, what, name string, err error) error
 		return err
 	}
 	resp := minio.ErrorResponse{}
-	if errors.As(err, &resp) && resp.Code == minio.NoSuchKey {
+	if errors.As(err, &resp) && (resp.Code == minio.NoSuchKey || resp.Code == minio.NoSuchVersion) {
 		return fmt.Errorf("%s %s: %w", what, name, ErrMissing)
 	}
 	if resp.Code == "InvalidObjectState" {

@@ -41,6 +41,9 @@ func (s *bucket) Swap(ctx context.Context, name string, b []byte, tag string) (s
 	if err == nil || errors.Is(err, ErrExists) { // after any other error, it is unknown whether the store rejected the header
 		c.learn(implemented, time.Now())
 	}
+	if tag != "" && statusOf(err) == http.StatusForbidden {
+		return "", fmt.Errorf("%w; the keys must be allowed to replace this object, so protect it with versioning and object lock instead", err)
+	}
 	return stored, err
 }
 

@@ -36,18 +36,19 @@ var topDirs = []string{manifestsDir, descriptionsDir, newVolumesDir, successorsD
 const trialVolume = "ffffffffffffffffffffffffffffffff"
 
 // Try sends the store every kind of request that the servers will send, and checks that the key opens the existing
-// volumes. It leaves nothing behind. The warnings name the shortcomings with which backups still work.
-func Try(ctx context.Context, s Store, k Key) (warnings []string, err error) {
-	return try(ctx, s, k, largestObject)
+// volumes. It leaves nothing behind if the keys may delete, which they must if keep.Prunes. The warnings name the
+// shortcomings with which backups still work.
+func Try(ctx context.Context, s Store, k Key, keep Keep) (warnings []string, err error) {
+	return try(ctx, s, k, keep, largestObject)
 }
 
-func try(ctx context.Context, s Store, k Key, largeBytes int) (warnings []string, err error) {
+func try(ctx context.Context, s Store, k Key, keep Keep, largeBytes int) (warnings []string, err error) {
 	volumes, err := s.Dirs(ctx, volumesDir)
 	if err != nil {
 		return nil, err
 	}
 	volume := append(volumes, trialVolume)[0] // prefer an existing volume's directory, because it may belong to another user
-	t := &trial{store: s}
+	t := &trial{store: s, prunes: keep.Prunes()}
 	if err := t.in(ctx, join(volumesDir, volume), t.storeOnce, t.replace, t.storeLarge(largeBytes), t.list); err != nil {
 		return nil, err
 	}

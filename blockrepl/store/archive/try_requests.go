@@ -20,6 +20,7 @@ import (
 // trial is one run of Try, which tests a store with every kind of request.
 type trial struct {
 	store    Store
+	prunes   bool     // the servers will delete expired backups
 	dir      string   // where the current steps store their objects
 	stored   []string // the objects that may exist there
 	warnings []string
@@ -28,11 +29,19 @@ type trial struct {
 // cleanUpWait bounds the deletion of a trial's objects, which is done even if the trial was interrupted.
 const cleanUpWait = time.Minute
 
+// trialPrefix begins the names of the directories in which trials store their objects.
+const trialPrefix = "check-"
+
+func newTrialDir() string { return trialPrefix + rand.Text() }
+
+// AddOnlyWarning is the warning of Try for keys that may not delete.
+const AddOnlyWarning = "the keys may not delete; backups work, and `blockrepl backup prune` with other keys deletes expired backups and leftovers"
+
 var trialContent = []byte("blockrepl check stores this, and deletes it")
 
 // in runs steps in a new subdirectory of parent, up to the first that fails, and then deletes their objects.
 func (t *trial) in(ctx context.Context, parent string, steps ...func(context.Context) error) error {
-	t.dir = join(parent, "check-"+rand.Text())
+	t.dir = join(parent, newTrialDir())
 	t.stored = nil
 	made, err := t.missingDirs(ctx)
 	if err != nil {
@@ -52,12 +61,24 @@ func (t *trial) in(ctx context.Context, parent string, steps ...func(context.Con
 	switch {
 	case err != nil || undeleted == nil:
 		return err
-	// Below the volumes' directory, a failed deletion is an error and not just a warning, because the servers must
-	// delete locks, volume heartbeats and expired backups there.
+	case !strings.HasPrefix(parent, volumesDir+"/") && slices.Contains(t.warnings, AddOnlyWarning):
+		return nil
 	case strings.HasPrefix(parent, volumesDir+"/"):
-		return undeleted
+		return t.judgeUndeleted(undeleted)
 	}
 	t.warn(fmt.Sprintf("`blockrepl backup remove` may fail, because objects below %s/ cannot be deleted: %v", parent, undeleted))
+	return nil
+}
+
+// judgeUndeleted returns the error for a deletion that has failed below the volumes' directory, or only adds a warning.
+func (t *trial) judgeUndeleted(err error) error {
+	switch {
+	case !IsRefusal(err):
+		return err
+	case t.prunes:
+		return fmt.Errorf("%w; keep needs keys that may delete, unless you set prune = \"elsewhere\" and run `blockrepl backup prune` with other keys", err)
+	}
+	t.warn(AddOnlyWarning)
 	return nil
 }
 

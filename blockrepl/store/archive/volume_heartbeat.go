@@ -51,10 +51,7 @@ func (a *Archive) PutVolumeHeartbeat(ctx context.Context, p VolumeHeartbeat, pre
 		return err
 	}
 	old, err := listParsed(ctx, a, volumeHeartbeatsDir, func(name string) (string, bool) { return name, !slices.Contains(keep, name) })
-	for _, name := range old {
-		err = errors.Join(err, a.Store.Delete(ctx, join(a.dir(volumeHeartbeatsDir), name)))
-	}
-	return err
+	return errors.Join(err, deleteLeftovers(ctx, a.Store, a.dir(volumeHeartbeatsDir), old...))
 }
 
 // VolumeHeartbeat reads the volume's own last heartbeat, with one listing and one read. It returns ErrMissing if there

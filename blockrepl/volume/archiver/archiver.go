@@ -29,7 +29,8 @@ type Options struct {
 	Every time.Duration // interval between uploads of records; 8 MiB of records trigger one early
 	Bases time.Duration // interval between bases (full backups)
 	Keep  archive.Keep
-	Audit time.Duration // interval between checks that the newest state is restorable; by default see auditEvery
+	Lock  archive.Retention // the object lock to keep on the backups; Store must come from archive.WithRetention with it
+	Audit time.Duration     // interval between checks that the newest state is restorable; by default see auditEvery
 	// OldStandbys says whether standby volumes on servers of release 0.4.0 follow the archive. If it is nil, the server
 	// guesses; see volume_heartbeats.go.
 	OldStandbys *bool
@@ -61,7 +62,7 @@ const (
 )
 
 // Archiver backs up one volume to the archive. The job that runs its rounds owns all fields that are neither atomic nor
-// guarded by mu, except describing, volumeHeartbeatState and heartbeatState.
+// guarded by mu, except describing, volumeHeartbeatState, heartbeatState and retaining.
 type Archiver struct {
 	v    Volume
 	host Host
@@ -81,6 +82,7 @@ type Archiver struct {
 	describing           describing
 	volumeHeartbeatState volumeHeartbeatState
 	heartbeatState       heartbeatState
+	retaining            retaining
 
 	rank         int        // this server's place in the order of senders, as of this round; 0 is first
 	refreshed    time.Time  // when this server last read where the archive ends; zero unless it has sent all records since
@@ -124,6 +126,7 @@ func newArchiver(v Volume, host Host, from *Options) *Archiver {
 		Retry: backoff.Between(max(2*o.Every, tickEvery), roundRetry)}, a.step)
 	every := min(max(o.Every, tickEvery), describeEvery)
 	a.describer = a.jobs.Add(jobs.Kind{Name: "describe in the archive", Routine: true, Every: every, Retry: backoff.Between(every, describeRetry)}, a.describeStep)
+	a.addRetentionJob()
 	return a
 }
 

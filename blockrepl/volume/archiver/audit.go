@@ -86,6 +86,10 @@ func (a *Archiver) audit(ctx context.Context, now time.Time) error {
 	end, _ := a.up.End()
 	a.audited.time = now
 	a.audited.end = end.Pos
+	a.noteExpired(ctx, bases, now)
+	if usable != nil {
+		defer a.wantRetention()
+	}
 
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -23,6 +23,8 @@ type baseWork struct {
 	cancel    context.CancelFunc // stops the copy
 	failed    error              // error of the last attempt
 	tries     int                // consecutive failed attempts
+	// triedDeleting is set once this server knows whether the store lets it delete expired backups.
+	triedDeleting bool
 }
 
 var errRollsBack = errors.New("the volume is in the middle of a rollback")
@@ -82,6 +84,11 @@ func (a *Archiver) makeBase(ctx context.Context, now time.Time) error {
 	}
 	if base == nil {
 		return a.endBase(now, err)
+	}
+	refused := errors.Is(err, archive.ErrUndeletable)
+	err = a.notePruning(deleted, err)
+	if refused {
+		deleted = 0
 	}
 	b.made = base.BaseName
 	b.madeAt = now

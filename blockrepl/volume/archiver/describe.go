@@ -216,7 +216,9 @@ func (a *Archiver) storeDescription(ctx context.Context, own archive.Description
 	})
 	if err == nil {
 		waited := a.awaitsDescription()
-		a.stored.Store(stored)
+		if a.stored.Swap(stored) == nil {
+			a.wantRetention()
+		}
 		if waited && !a.awaitsDescription() {
 			a.job.Wake()
 		}

@@ -36,7 +36,9 @@ var (
 //   - every number that `archive list` offers is restorable, unless `archive verify` reports damage;
 //   - servers notice lost objects without an operator, and repair the newest state once the store works;
 //   - a minute after the store works, the description has the volume's label and named snapshots;
-//   - a snapshot that a status called restorable stays so, whatever expires, and never has another content.
+//   - a snapshot that a status called restorable stays so, whatever expires, and never has another content;
+//   - in every other history, all that holds with add-only keys and a pruning elsewhere, and object lock saves the
+//     newest state and the snapshots from a thief.
 //
 // A seed fixes the steps but not the order of goroutines, so a failure may need -count to recur.
 func TestArchiveHistories(t *testing.T) {
@@ -106,9 +108,12 @@ func newArchiveHistory(t *testing.T, seed uint64) *archiveHistory {
 		Rand: rand.New(rand.NewPCG(seed, 1)), Objects: map[string]archivetest.Object{}}
 	h.opt = archiver.Options{Bases: oneOf(r, 2*time.Minute, 5*time.Minute, archiver.DefaultBases), Audit: historyAudit,
 		Key: oneOf(r, nil, servertest.Noise(r, archive.KeyBytes)), Keep: archive.Keep{Age: oneOf(r, 0, time.Minute, 5*time.Minute)}}
+	if seed%2 == 0 {
+		h.fearThief()
+	}
 	h.Cluster, h.disks = servertest.MemCluster(t, 3, func(o *server.Options) {
 		opt := h.opt
-		opt.Store = archive.WithRetries(h.bucket.At(int(o.ID[0]-'a')), 5*time.Second, nil)
+		opt.Store = archive.WithRetries(h.storeOf(int(o.ID[0]-'a')), 5*time.Second, nil)
 		o.Archive, o.Rand, o.RingBytes = &opt, rand.Uint64, 64<<10
 		o.PeerTimeout = historyPeerTimeout
 	})
@@ -153,6 +158,7 @@ func (h *archiveHistory) play() {
 			h.write()
 		}
 		time.Sleep(time.Duration(r.Int64N(int64(oneOf(r, time.Second, 15*time.Second, time.Minute)))))
+		h.pruneElsewhere()
 		h.check()
 	}
 	if r.IntN(2) == 0 { // no base can hide a loss, so the status has to report it
@@ -165,7 +171,9 @@ func (h *archiveHistory) play() {
 	h.awaitSnapshots()
 	h.changeDescription()
 	time.Sleep(time.Minute + time.Second)
+	h.pruneElsewhere()
 	h.check()
+	h.checkAfterTheft()
 }
 
 func (h *archiveHistory) changeFaults() {

@@ -1,8 +1,10 @@
 package archiver
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
@@ -22,13 +24,26 @@ type Settings struct {
 	Bases     units.Duration `toml:"bases" help:"the time between two bases (full backups)"`
 	Keep      units.Duration `toml:"keep" help:"backups are deleted at this age, such as 720h; 0s keeps all"`
 	KeepBases int            `toml:"keep_bases" help:"this many bases are kept, however old they are"`
+	Prune     string         `toml:"prune" help:"who deletes expired backups: servers, or elsewhere (blockrepl backup prune)"`
+	Lock      units.Duration `toml:"lock" help:"object lock keeps each moment undeletable this long, such as 720h; 0s is off"`
+	LockMode  string         `toml:"lock_mode" help:"the mode of the object lock: compliance or governance"`
 	// If OldStandbys is nil, the server guesses.
 	OldStandbys *bool `toml:"old_standbys" help:"true or false: whether clusters of release 0.4.0 use the archive too"`
 }
 
+// The values of Settings.Prune. "" means pruneOnServers.
+const (
+	pruneOnServers = "servers"
+	pruneElsewhere = "elsewhere"
+)
+
+// lockMax bounds Settings.Lock, because nobody can shorten a lock in the mode compliance.
+const lockMax = 10 * 365 * 24 * time.Hour
+
 // DefaultSettings returns the settings of a server without an archive.
 func DefaultSettings() Settings {
-	return Settings{Every: units.Duration(DefaultEvery), Bases: units.Duration(DefaultBases), KeepBases: 2}
+	return Settings{Every: units.Duration(DefaultEvery), Bases: units.Duration(DefaultBases), KeepBases: 2,
+		Prune: pruneOnServers, LockMode: string(archive.Compliance)}
 }
 
 // Problems returns the mistakes in the settings. It reads no file, and does not contact the store.
@@ -40,8 +55,17 @@ func (s *Settings) Problems() (list []error) {
 		}
 		return list
 	}
-	if _, err := archive.Open(s.URL); err != nil {
+	if _, err := s.open(); err != nil {
 		list = append(list, err)
+	}
+	if s.Prune != "" && s.Prune != pruneOnServers && s.Prune != pruneElsewhere {
+		addf("archive: prune %q: want %s or %s", s.Prune, pruneOnServers, pruneElsewhere)
+	}
+	if d := time.Duration(s.Lock); d != 0 && (d < time.Minute || d > lockMax) {
+		addf("archive: lock %s: want 0, which locks nothing, or 1m to ten years", s.Lock)
+	}
+	if mode := s.retention().Mode; mode != archive.Compliance && mode != archive.Governance {
+		addf("archive: lock_mode %q: want %s or %s", s.LockMode, archive.Compliance, archive.Governance)
 	}
 	if d := time.Duration(s.Every); d < time.Second || d > time.Hour {
 		addf("archive: every %s: want 1s to 1h", s.Every)
@@ -58,12 +82,28 @@ func (s *Settings) Problems() (list []error) {
 	return list
 }
 
+func (s *Settings) retention() archive.Retention {
+	return archive.Retention{For: time.Duration(s.Lock), Mode: cmp.Or(archive.LockMode(s.LockMode), archive.Compliance)}
+}
+
+// open returns the store, without contacting it.
+func (s *Settings) open() (archive.Store, error) {
+	store, err := archive.Open(s.URL)
+	if err != nil || s.Lock == 0 {
+		return store, err
+	}
+	if store, err = archive.WithRetention(store, s.retention()); err != nil {
+		return nil, fmt.Errorf("archive: lock %s: %w", s.Lock, err)
+	}
+	return store, nil
+}
+
 // Options opens the store and reads the key. It returns nil if no archive is configured.
 func (s *Settings) Options() (*Options, error) {
 	if s.URL == "" {
 		return nil, nil
 	}
-	store, err := archive.Open(s.URL)
+	store, err := s.open()
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +112,7 @@ func (s *Settings) Options() (*Options, error) {
 		return nil, err
 	}
 	return &Options{Settings: *s, Store: store, Key: key, Every: time.Duration(s.Every), Bases: time.Duration(s.Bases),
-		Keep: archive.Keep{Age: time.Duration(s.Keep), Count: s.KeepBases}, OldStandbys: s.OldStandbys}, nil
+		Keep: archive.Keep{Age: time.Duration(s.Keep), Count: s.KeepBases, Elsewhere: s.Prune == pruneElsewhere}, Lock: s.retention(), OldStandbys: s.OldStandbys}, nil
 }
 
 // Probe tests that the archive can store, return, replace, list and delete objects with these settings. It returns
@@ -89,7 +129,14 @@ func (s *Settings) Probe(ctx context.Context) (notes []string, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("archive: %w", err)
 	}
-	notes = []string{fmt.Sprintf("the archive %s takes objects, gives them back, replaces, lists and deletes them", o.Store)}
+	abilities := "replaces, lists and deletes them"
+	if slices.Contains(warnings, archive.AddOnlyWarning) {
+		abilities = "replaces and lists them"
+	}
+	notes = []string{fmt.Sprintf("the archive %s takes objects, gives them back, %s", o.Store, abilities)}
+	if o.Lock.For > 0 {
+		notes = append(notes, "the archive has object lock, and the keys may extend it")
+	}
 	for _, warning := range warnings {
 		notes = append(notes, "archive: "+warning)
 	}
@@ -105,5 +152,10 @@ const tryMax = 10 * time.Minute
 func (o *Options) Try(ctx context.Context) (warnings []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, tryMax)
 	defer cancel()
-	return archive.Try(ctx, o.Store, o.Key)
+	if o.Lock.For > 0 {
+		if err := archive.TryRetention(ctx, o.Store, o.Lock); err != nil {
+			return nil, fmt.Errorf("the setting lock cannot work: %w", err)
+		}
+	}
+	return archive.Try(ctx, o.Store, o.Key, o.Keep)
 }

@@ -229,6 +229,7 @@ func (a *Archiver) collectSnapshot(now time.Time) {
 	w.copying = nil
 	w.copied = nil
 	w.failed = nil
+	a.wantRetention()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	switch {
@@ -260,7 +261,7 @@ func (a *Archiver) retention(ctx context.Context) archive.Keep {
 	keep, stored := a.o.Keep, a.stored.Load()
 	own, ok := a.own(ctx)
 	if !ok || stored == nil { // prune nothing, because this server may not know all snapshots
-		return archive.Keep{}
+		return archive.Keep{Elsewhere: keep.Elsewhere}
 	}
 	hopeless := selected(a.namedSnapshots(), func(s Snapshot) bool {
 		cover, checked := a.covers[idOf(s.Snapshot)]

@@ -59,6 +59,11 @@ func (a *Archiver) report() *client.ArchiveStatus {
 		st.Failure = "there is no new base (full backup) while the volume is " + kind.Activity() + "; if that was interrupted, repeat the command"
 	}
 	st.Description = described
+	st.Lock = a.lockStatusLocked(time.Now())
+	st.PrunedElsewhere = a.o.Keep.Elsewhere
+	if !st.Sends { // only the sender prunes, so the others' knowledge may be outdated
+		st.Unpruned = ""
+	}
 	st.Failure = cmp.Or(st.Failure, a.describeFailure, silent)
 	st.Archive = a.o.Store.String()
 	st.Number = uint64(end.Seq)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"hash/crc32"
+	"io/fs"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -28,8 +29,10 @@ type Faults struct {
 }
 
 type Object struct {
-	data []byte // never modified
+	data []byte // never modified; nil in a delete marker
 	time time.Time
+	// id identifies the version, and is "" unless the bucket keeps versions.
+	id string
 }
 
 func (o Object) tag() string {
@@ -43,20 +46,30 @@ func (o Object) tag() string {
 type Bucket struct {
 	Versioned     bool // behaves like S3 rather than a directory
 	Unconditional bool // ignores If-Match
+	AddOnly       bool // refuses the deletions of all but OtherKeys
+	NoLock        bool // has no object lock, even through Locking
 	Logf          func(string, ...any)
 
 	mu      sync.Mutex // guards the fields below
 	Rand    *rand.Rand
 	Objects map[string]Object
-	faults  [3]Faults // by server
-	losses  int       // objects that were lost or damaged
+	faults  [OtherKeys + 1]Faults // by server
+	// versions holds the versions of each object, oldest first, and retained the end of each version's retention, by
+	// its id. Both are nil until Locking is called.
+	versions map[string][]Object
+	retained map[string]time.Time
+	lastID   int
+	losses   int // objects that were lost or damaged
 }
 
 // DelayMax bounds the time between a call and a delayed or repeated effect of its write.
 const DelayMax = 2 * time.Minute
 
+// OtherKeys is the index of a client that is no server, and whose keys may always delete.
+const OtherKeys = 3
+
 // At returns the Store through which the server with that index reaches the bucket.
-func (b *Bucket) At(server int) Store { return Store{b, server} }
+func (b *Bucket) At(server int) Store { return Store{Bucket: b, server: server} }
 
 // Copy returns a new store that has the bucket's current objects and no faults. It also returns how many objects the
 // bucket has lost so far.
@@ -94,7 +107,9 @@ func (b *Bucket) Lose(dir string, pick func(names []string) []string) {
 // Store is one server's connection to a Bucket.
 type Store struct {
 	*Bucket
-	server int
+	server    int
+	retention archive.Retention // for new objects
+	version   string            // the id of the version that reads return; "" is the present one
 }
 
 // call runs op under the bucket's lock, subject to the server's faults. write describes a call that changes the bucket,
@@ -154,7 +169,7 @@ func (s Store) Put(ctx context.Context, name string, b []byte, once bool) error 
 		if _, ok := s.Objects[name]; ok && once {
 			return archive.ErrExists
 		}
-		s.Objects[name] = Object{b, time.Now()}
+		s.store(name, b)
 		return nil
 	})
 }
@@ -164,14 +179,17 @@ func (s Store) Swap(ctx context.Context, name string, b []byte, tag string) (str
 		if !s.Unconditional && s.Objects[name].tag() != tag {
 			return archive.ErrExists
 		}
-		s.Objects[name] = Object{b, time.Now()}
+		s.store(name, b)
 		return nil
 	})
 }
 
 func (s Store) Delete(ctx context.Context, name string) error {
+	if s.AddOnly && s.server != OtherKeys {
+		return fmt.Errorf("delete %s: %w", name, fs.ErrPermission)
+	}
 	return s.call(ctx, "delete "+name, func() error {
-		delete(s.Objects, name)
+		s.store(name, nil)
 		return nil
 	})
 }
@@ -195,7 +213,7 @@ func (s Store) GetRange(ctx context.Context, name string, off int64, n int) ([]b
 func (s Store) Load(ctx context.Context, name string, _ int) ([]byte, string, error) {
 	var o Object
 	err := s.call(ctx, "", func() error {
-		o = s.Objects[name]
+		o = s.find(name)
 		if o.data == nil {
 			return archive.ErrMissing
 		}

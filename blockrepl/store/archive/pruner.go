@@ -1,0 +1,307 @@
+package archive
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the command backup prune, which runs without a cluster and with keys that may delete. Does: deletes the
+// expired backups of all volumes, and the leftovers that servers with add-only keys cannot delete. Goes to:
+// pruner_plan.go, which decides, and the store.
+
+// Pruner prunes an archive from outside the cluster.
+type Pruner struct {
+	Store Store
+	Key   Key
+	// Age is how far back every moment stays restorable. If it is zero, only leftovers are deleted.
+	Age time.Duration
+	// Count is the least number of bases that stay although they are older than Age. At least one always stays.
+	Count  int
+	DryRun bool
+	// Wait is how long to wait, in all, for volumes whose servers hold the lock.
+	Wait time.Duration
+}
+
+// Pruned says what a Pruner has deleted of one volume, or would delete.
+type Pruned struct {
+	Volume record.VolumeID
+	Name   string
+	Bases  int
+	Usage  // all objects, including the bases
+	// Spared is the number of expired bases that stay because a snapshot, a restore or another volume needs them.
+	Spared int
+	// Skipped says why the volume's backups do not expire, or is "".
+	Skipped string
+	Err     error
+}
+
+const (
+	// lockedRetry is the pause before a Pruner tries the locked volumes again.
+	lockedRetry = 2 * time.Second
+	// leftoverAge is the age at which a replaced heartbeat, a lock or an object of Try is deleted. finishedRangeAge is
+	// the same for the progress of a base, which is resumed for much longer.
+	leftoverAge      = time.Hour
+	finishedRangeAge = 7 * 24 * time.Hour
+)
+
+// Prune prunes the entries, which belong to the catalog c. A volume's failure does not stop the others.
+func (p *Pruner) Prune(ctx context.Context, c *Catalog, entries []*Entry) []Pruned {
+	results := make([]Pruned, len(entries))
+	for i, e := range entries {
+		results[i] = p.pruneVolume(ctx, c, e)
+	}
+	isLocked := func(r Pruned) bool { return errors.Is(r.Err, ErrLocked) }
+	for end := time.Now().Add(p.Wait); slices.ContainsFunc(results, isLocked) && time.Now().Before(end) && clock.Sleep(ctx, lockedRetry); {
+		for i, earlier := range results {
+			if isLocked(earlier) {
+				results[i] = p.pruneVolume(ctx, c, entries[i])
+				results[i].add(earlier.Usage)
+			}
+		}
+	}
+	return results
+}
+
+func (u *Usage) add(more Usage) {
+	u.Objects += more.Objects
+	u.Bytes += more.Bytes
+}
+
+func (p *Pruner) archive(id record.VolumeID) *Archive {
+	return &Archive{Store: p.Store, Key: p.Key, Volume: id}
+}
+
+// newPrunerName returns the name under which a Pruner takes a lock. It is random, so that two Pruners exclude each other.
+func newPrunerName() string { return "prune-" + hex16(rand.Uint64()) }
+
+func (p *Pruner) pruneVolume(ctx context.Context, c *Catalog, e *Entry) Pruned {
+	r := Pruned{Volume: e.Volume, Name: e.Name}
+	a := p.archive(e.Volume)
+	leftovers, err := a.leftovers(ctx, time.Now())
+	if err == nil {
+		err = p.delete(ctx, leftovers, nil, &r.Usage)
+	}
+	switch {
+	case err != nil:
+		r.Err = err
+	case !e.Removed.IsZero():
+		r.Skipped = "the volume was removed, and the backups of a removed volume never expire"
+	case e.LeftOut():
+		r.Skipped = "the volume has backup=no, so its backups never expire"
+	case p.Age > 0:
+		r.Err = p.pruneBackups(ctx, c, a, &r)
+	}
+	return r
+}
+
+// pruneBackups deletes a volume's expired backups. It holds the volume's lock, because a new base reuses old chunks.
+func (p *Pruner) pruneBackups(ctx context.Context, c *Catalog, a *Archive, r *Pruned) (err error) {
+	planner := &prunePlanner{a: &Archive{Store: readOnly{a.Store}, Key: a.Key, Volume: a.Volume}, catalog: c, age: p.Age, count: max(1, p.Count), now: time.Now()}
+	if p.DryRun {
+		plan, err := planner.plan(ctx)
+		if err != nil {
+			return err
+		}
+		return p.carryOut(ctx, a, plan, nil, r)
+	}
+	lock, err := a.Lock(ctx, newPrunerName())
+	if err != nil {
+		return err
+	}
+	defer func() { err = cmp.Or(err, lock.Release(context.WithoutCancel(ctx))) }()
+	if at := lock.now(); at.Before(planner.now) { // a backup expires only if the store's clock agrees
+		planner.now = at
+	}
+	var renewer sync.WaitGroup
+	var lost error
+	planned := make(chan struct{})
+	renewer.Go(func() { lost = lock.renewUntil(ctx, planned) })
+	plan, err := planner.plan(ctx)
+	close(planned)
+	renewer.Wait()
+	if err := cmp.Or(err, lost); err != nil {
+		return err
+	}
+	return p.carryOut(ctx, a, plan, lock, r)
+}
+
+// carryOut deletes a base before its records and chunks, so that an interruption leaves no incomplete base. It changes
+// the pins last, because they are needed until the bases are gone.
+func (p *Pruner) carryOut(ctx context.Context, a *Archive, plan *prunePlan, lock *Lock, r *Pruned) error {
+	r.Spared = plan.spared
+	before := r.Objects
+	err := p.deleteInOrder(ctx, plan.bases, lock, &r.Usage)
+	r.Bases = r.Objects - before
+	if err == nil {
+		err = p.deleteInOrder(ctx, plan.records, lock, &r.Usage)
+	}
+	if err == nil {
+		err = p.delete(ctx, plan.chunks, lock, &r.Usage)
+	}
+	if err != nil || p.DryRun {
+		return err
+	}
+	for _, name := range plan.pins.add {
+		if err := a.putNote(ctx, pinsDir, name, true); err != nil {
+			return err
+		}
+	}
+	for _, name := range plan.pins.drop {
+		if err := deleteBackup(ctx, a.Store, join(a.dir(pinsDir), name)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// garbage is an object that is to be deleted.
+type garbage struct {
+	name  string
+	bytes int64
+}
+
+func garbageOf(dir string, objects []Object, isGarbage func(Object) bool) (list []garbage) {
+	for _, o := range objects {
+		if isGarbage(o) {
+			list = append(list, garbage{join(dir, o.Name), o.Bytes})
+		}
+	}
+	return list
+}
+
+// delete deletes objects concurrently, and counts them in u. lock may be nil.
+func (p *Pruner) delete(ctx context.Context, list []garbage, lock *Lock, u *Usage) error {
+	return prefetch(ctx, list, func(ctx context.Context, g garbage) (struct{}, error) {
+		if p.DryRun {
+			return struct{}{}, nil
+		}
+		return struct{}{}, deleteBackup(ctx, p.Store, g.name)
+	}, func(g garbage, _ struct{}) error {
+		u.add(Usage{1, g.bytes})
+		if lock == nil {
+			return nil
+		}
+		return lock.Renew(ctx)
+	})
+}
+
+// deleteInOrder is like delete, but deletes one object after the other, so that an interruption leaves no hole.
+func (p *Pruner) deleteInOrder(ctx context.Context, list []garbage, lock *Lock, u *Usage) error {
+	for one := range slices.Chunk(list, 1) {
+		if err := p.delete(ctx, one, lock, u); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// leftovers returns the volume's objects that no backup needs, and that its servers delete themselves if they may.
+func (a *Archive) leftovers(ctx context.Context, now time.Time) ([]garbage, error) {
+	olderThan := func(age time.Duration) func(Object) bool {
+		return func(o Object) bool { return now.Sub(o.Time) > age }
+	}
+	list, err := trialLeftovers(ctx, a.Store, join(volumesDir, a.Volume.String()), now)
+	if err != nil {
+		return nil, err
+	}
+	for _, kind := range []struct {
+		dir       string
+		lastStays bool
+		isGarbage func(Object) bool
+	}{
+		{locksDir, false, olderThan(leftoverAge)},
+		{finishedRangesDir, false, olderThan(finishedRangeAge)},
+		{volumeHeartbeatsDir, true, olderThan(2 * volumeHeartbeatPeriod)},
+		{retainedDir, false, func(o Object) bool { return o.Name < retainedName(now, "") }},
+	} {
+		objects, err := listObjects(ctx, a.Store, a.dir(kind.dir))
+		if err != nil {
+			return nil, err
+		}
+		if kind.lastStays {
+			objects = objects[:max(0, len(objects)-1)]
+		}
+		list = append(list, garbageOf(a.dir(kind.dir), objects, kind.isGarbage)...)
+	}
+	return list, nil
+}
+
+// trialLeftovers returns the objects that Try has left below a directory.
+func trialLeftovers(ctx context.Context, s Store, parent string, now time.Time) (list []garbage, err error) {
+	dirs, err := s.Dirs(ctx, parent)
+	if err != nil {
+		return nil, err
+	}
+	for _, dir := range dirs {
+		if !strings.HasPrefix(dir, trialPrefix) {
+			continue
+		}
+		objects, err := listObjects(ctx, s, join(parent, dir))
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, garbageOf(join(parent, dir), objects, func(o Object) bool { return now.Sub(o.Time) > leftoverAge })...)
+	}
+	return list, nil
+}
+
+// PruneShared deletes the leftovers that belong to no volume: replaced heartbeats, and the objects of Try.
+func (p *Pruner) PruneShared(ctx context.Context) (u Usage, err error) {
+	now := time.Now()
+	all, err := listObjects(ctx, p.Store, heartbeatsDir)
+	if err != nil {
+		return u, err
+	}
+	_, replaced := splitHeartbeats(all)
+	list := garbageOf(heartbeatsDir, replaced, func(o Object) bool { return now.Sub(o.Time) > 2*volumeHeartbeatPeriod })
+	for _, dir := range append([]string{join(volumesDir, trialVolume)}, topDirs...) {
+		more, err := trialLeftovers(ctx, p.Store, dir, now)
+		if err != nil {
+			return u, err
+		}
+		list = append(list, more...)
+	}
+	err = p.delete(ctx, list, nil, &u)
+	return u, err
+}
+
+// ErrNeeded means that a volume's backups must not be removed.
+var ErrNeeded = errors.New("the backups are still needed")
+
+// Remove deletes all backups of a removed volume, as Archive.Remove does. It returns ErrNeeded if the archive says that
+// the volume exists, or that a restore or another volume needs its backups.
+func (p *Pruner) Remove(ctx context.Context, c *Catalog, e *Entry) (Usage, error) {
+	a := p.archive(e.Volume)
+	if e.Removed.IsZero() && !e.LeftOut() {
+		return Usage{}, fmt.Errorf("%w: the archive does not say that volume %s was removed", ErrNeeded, e.Name)
+	}
+	if err := c.CheckVersions(ctx, a); err != nil {
+		return Usage{}, err
+	}
+	needs, err := c.Needs(ctx, a)
+	if err != nil {
+		return Usage{}, err
+	}
+	pins, err := listObjects(ctx, a.Store, a.dir(pinsDir))
+	switch {
+	case err != nil:
+		return Usage{}, err
+	case len(needs) > 0:
+		return Usage{}, fmt.Errorf("%w: volume %s began from them, and has no complete backup of its own yet", ErrNeeded, needs[0].Name)
+	case len(judgePins(pins, nil, nil, time.Time{}, time.Now()).restores) > 0:
+		return Usage{}, fmt.Errorf("%w: a restore has read them in the last %v minutes", ErrNeeded, pinFor.Minutes())
+	case p.DryRun:
+		return a.Usage(ctx)
+	}
+	return a.Remove(ctx, newPrunerName())
+}

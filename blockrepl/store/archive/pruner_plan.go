@@ -1,0 +1,206 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a Pruner. Does: decides which objects of a volume have expired, and changes nothing. Goes to: pruner.go.
+//
+// A thief with the servers' keys can store any object under any name, but cannot choose the time that the store gives
+// to it. So only a *settled* object, which the store has held unchanged for the whole time that backups are kept, is a
+// reason to delete something. Younger objects are only reasons to keep more. The times in names count for nothing.
+
+// ErrSuspect means that a Pruner deletes no backup of a volume, because the backups that would stay are damaged.
+var ErrSuspect = errors.New("no backup was deleted, because the backups that would stay are not intact")
+
+// prunePlanner plans the pruning of one volume.
+type prunePlanner struct {
+	a       *Archive
+	catalog *Catalog
+	age     time.Duration
+	count   int
+	now     time.Time
+}
+
+// prunePlan lists what is to be deleted, oldest first.
+type prunePlan struct {
+	bases, records, chunks []garbage
+	pins                   pinned
+	spared                 int // the expired bases that stay because somebody needs them
+}
+
+func (p *prunePlanner) cutoff() time.Time { return p.now.Add(-p.age) }
+
+func (p *prunePlanner) isSettled(b storedBase) bool { return !b.stored.After(p.cutoff()) }
+
+func (p *prunePlanner) plan(ctx context.Context) (*prunePlan, error) {
+	plan, err := p.decide(ctx)
+	if isUnreadable(err) {
+		return nil, fmt.Errorf("%w: %w", ErrSuspect, err)
+	}
+	return plan, err
+}
+
+func (p *prunePlanner) decide(ctx context.Context) (*prunePlan, error) {
+	d, err := p.a.Description(ctx) // not from the catalog, which was read before the lock was taken
+	if err != nil {
+		return nil, err
+	}
+	bases, ofSnapshots, err := p.a.storedBases(ctx)
+	if err != nil {
+		return nil, err
+	}
+	pins, err := listObjects(ctx, p.a.Store, p.a.dir(pinsDir))
+	if err != nil {
+		return nil, err
+	}
+	plan := &prunePlan{pins: judgePins(pins, d.Snapshots, ofSnapshots, p.cutoff(), p.now)}
+	trusted, err := p.trustedBases(ctx, bases)
+	if err != nil || len(trusted) == 0 {
+		return plan, err
+	}
+	needed, err := p.neededNumbers(ctx, &plan.pins)
+	if err != nil {
+		return nil, err
+	}
+	expired, spared := p.expire(bases, ofSnapshots, trusted, plan.pins.snapshots, needed)
+	plan.spared = spared
+	var kept []BaseName
+	for _, b := range slices.Concat(bases, ofSnapshots) {
+		if slices.Contains(expired, b.BaseName) {
+			plan.bases = append(plan.bases, garbage{join(p.a.dir(basesDir), b.name()), b.bytes})
+		} else {
+			kept = append(kept, b.BaseName)
+		}
+	}
+	newest := trusted[len(trusted)-1]
+	if plan.chunks, err = p.unusedChunks(ctx, newest, kept); err != nil {
+		return nil, err
+	}
+	plan.records, err = p.expiredRecords(ctx, newest, lowestStart(kept))
+	return plan, err
+}
+
+// trustedBases returns the settled bases that the records connect to the volume's history, in ascending order. The last
+// one restores the oldest moment that must stay.
+func (p *prunePlanner) trustedBases(ctx context.Context, bases []storedBase) ([]storedBase, error) {
+	if !slices.ContainsFunc(bases, p.isSettled) {
+		return nil, nil
+	}
+	overview, err := p.a.Overview(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(slices.Clone(bases), func(b storedBase) bool {
+		return !p.isSettled(b) || !slices.ContainsFunc(overview.Spans, func(s Span) bool { return slices.Contains(s.Bases, b.BaseName) })
+	}), nil
+}
+
+// neededNumbers returns the record numbers of the states that running restores and other volumes need.
+func (p *prunePlanner) neededNumbers(ctx context.Context, pins *pinned) ([]record.Seq, error) {
+	if err := p.catalog.CheckVersions(ctx, p.a); err != nil {
+		return nil, err
+	}
+	needs, err := p.catalog.Needs(ctx, p.a)
+	numbers := slices.Clone(pins.restores)
+	for _, n := range needs {
+		numbers = append(numbers, n.Number)
+	}
+	return numbers, err
+}
+
+// expire returns the bases to delete, and the number of expired bases that are spared for the snapshots and the needed
+// record numbers. trusted must not be empty.
+func (p *prunePlanner) expire(bases, ofSnapshots, trusted []storedBase, snapshots []BaseName, needed []record.Seq) (expired []BaseName, spared int) {
+	first := trusted[max(0, len(trusted)-p.count)]
+	for _, b := range bases {
+		if b.At.Seq < first.At.Seq && p.isSettled(b) {
+			expired = append(expired, b.BaseName)
+		}
+	}
+	byRecords := slices.Clone(needed)
+	for _, s := range snapshots {
+		hasOwnBase := slices.ContainsFunc(ofSnapshots, func(b storedBase) bool { return b.BaseName == s && p.isSettled(b) })
+		if !hasOwnBase {
+			byRecords = append(byRecords, s.snapshotNumber())
+		}
+	}
+	kept := []BaseName{first.BaseName}
+	for _, number := range byRecords {
+		expired, kept = keepBasesFor(number, expired, kept)
+	}
+	for _, b := range ofSnapshots {
+		if !slices.Contains(snapshots, b.BaseName) && !slices.Contains(needed, b.snapshotNumber()) {
+			expired = append(slices.Clip(expired), b.BaseName)
+		}
+	}
+	return expired, len(kept) - 1
+}
+
+// unusedChunks returns the chunks that no kept base uses. It spares those stored after the newest trusted base, because
+// they may belong to an unfinished base. It fails unless all chunks of that base are intact.
+func (p *prunePlanner) unusedChunks(ctx context.Context, newest storedBase, kept []BaseName) (unused []garbage, err error) {
+	chunks, err := p.a.chunksByName(ctx)
+	if err != nil {
+		return nil, err
+	}
+	used := map[Sum]bool{}
+	sums, err := p.a.newObjectsOf(ctx, newest.BaseName, used)
+	if err != nil {
+		return nil, err
+	}
+	for _, sum := range sums {
+		if _, listed := chunks[sum]; !listed {
+			return nil, fmt.Errorf("%s: %w", p.a.chunkName(sum), ErrMissing)
+		}
+	}
+	// A chunk's name is its checksum, so reading it tells a repair from a forgery.
+	err = prefetch(ctx, storedAfter(sums, chunks, newest.stored), func(ctx context.Context, sum Sum) ([]byte, error) {
+		return p.a.chunk(ctx, sum, baseBytes)
+	}, func(Sum, []byte) error { return nil })
+	for _, name := range kept {
+		if err == nil {
+			_, err = p.a.newObjectsOf(ctx, name, used)
+		}
+	}
+	for sum, c := range chunks {
+		if !used[sum] && c.stored <= newest.stored.UnixNano() {
+			unused = append(unused, garbage{p.a.chunkName(sum), c.bytes})
+		}
+	}
+	return unused, err
+}
+
+// expiredRecords returns the log segments and indexes that end at or before low. It fails if a segment that completes
+// the newest trusted base was overwritten with a damaged one.
+func (p *prunePlanner) expiredRecords(ctx context.Context, newest storedBase, low record.Seq) ([]garbage, error) {
+	var expired []garbage
+	var replaced []LogSegment
+	err := p.a.Store.List(ctx, p.a.dir(segmentsDir), "", func(o Object) error {
+		switch segment, ok := parseSegment(o.Name); {
+		case !ok:
+		case segment.To.Seq <= low:
+			expired = append(expired, garbage{join(p.a.dir(segmentsDir), o.Name), o.Bytes})
+		case segment.To.Seq > newest.From.Seq && segment.From.Seq < newest.At.Seq && o.Time.After(newest.stored):
+			replaced = append(replaced, segment)
+		}
+		return nil
+	})
+	if err == nil {
+		err = prefetch(ctx, replaced, p.a.records, func(LogSegment, []*record.Record) error { return nil })
+	}
+	if err != nil {
+		return nil, err
+	}
+	indexes, err := listObjects(ctx, p.a.Store, p.a.dir(indexDir))
+	return append(expired, garbageOf(p.a.dir(indexDir), indexes, func(o Object) bool {
+		index, ok := parseIndex(o.Name)
+		return ok && index.to <= low
+	})...), err
+}

@@ -1,0 +1,364 @@
+package archive
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"hash/maphash"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Comes from: Retainer.Extend. Does: finds the objects of a living backup that still need their retention extended in
+// this period, and extends them. Goes to: the store.
+//
+// The first pass of a period extends everything. Later objects are locked as they are stored, but a later base also
+// uses old chunks, so each base gets a pass too. Notes tell a restarted server, or another one, what is done:
+//
+//	volumes/UUID/retained/UNTIL.all    the first pass of the period is complete
+//	volumes/UUID/retained/UNTIL.BASE   the base with that name and its chunks are locked
+//
+// UNTIL is the end of the retention in Unix seconds, as 16 hexadecimal digits.
+
+const (
+	retainedDir = "retained"
+	allRetained = "all"
+)
+
+func retainedName(until time.Time, what string) string {
+	return hex16(uint64(until.Unix())) + "." + what
+}
+
+// retentionPass is one call of Retainer.Extend.
+type retentionPass struct {
+	*Retainer
+	a        *Archive
+	lockable Lockable
+	living   Living
+	now      time.Time
+	until    time.Time
+}
+
+// storedBase is a base with the time at which the store received it.
+type storedBase struct {
+	BaseName
+	stored time.Time
+	bytes  int64
+}
+
+// storedBases lists the bases of the volume and those of its snapshots, in ascending order.
+func (a *Archive) storedBases(ctx context.Context) (bases, ofSnapshots []storedBase, err error) {
+	err = a.Store.List(ctx, a.dir(basesDir), "", func(o Object) error {
+		switch name, ok := parseBase(o.Name); {
+		case !ok:
+		case name.ofSnapshot():
+			ofSnapshots = append(ofSnapshots, storedBase{name, o.Time, o.Bytes})
+		default:
+			bases = append(bases, storedBase{name, o.Time, o.Bytes})
+		}
+		return nil
+	})
+	return bases, ofSnapshots, err
+}
+
+// livingBases returns the bases of the volume, and those of snapshots, from which the living states are restored.
+func (l Living) livingBases(bases, ofSnapshots []storedBase) (newest, forSnapshots []storedBase) {
+	first := len(bases) - 1
+	for l.Base != nil && first > 0 && bases[first-1].At.Seq >= l.Base.At.Seq {
+		first--
+	}
+	newest = slices.Clone(bases[max(0, first):])
+	for _, s := range l.Snapshots {
+		own := slices.IndexFunc(ofSnapshots, func(b storedBase) bool { return b.BaseName == s.baseName() })
+		if own >= 0 {
+			forSnapshots = append(forSnapshots, ofSnapshots[own])
+			continue
+		}
+		for _, b := range slices.Backward(bases) {
+			if b.At.Seq <= s.Number {
+				forSnapshots = append(forSnapshots, b)
+				break
+			}
+		}
+	}
+	return newest, forSnapshots
+}
+
+// run extends what the notes do not cover yet, or everything if Retainer.redo is set.
+func (p *retentionPass) run(ctx context.Context) error {
+	noted, outdated, err := p.notes(ctx)
+	if err != nil {
+		return err
+	}
+	bases, ofSnapshots, err := p.a.storedBases(ctx)
+	if err != nil {
+		return err
+	}
+	if p.extended == nil || !p.extendedUntil.Equal(p.until) {
+		p.extended = map[uint64]bool{}
+		p.extendedUntil = p.until
+	}
+	newest, forSnapshots := p.living.livingBases(bases, ofSnapshots)
+	wanted := slices.Concat(newest, forSnapshots)
+	if since, ok := noted[allRetained]; ok && !p.redo {
+		err = p.extendNewBases(ctx, bases, wanted, noted, since)
+	} else {
+		err = p.extendAll(ctx, wanted)
+	}
+	if err != nil {
+		return err
+	}
+	p.extended = nil
+	p.redo = false
+	return deleteLeftovers(ctx, p.a.Store, p.a.dir(retainedDir), outdated...)
+}
+
+// notes returns the times of this period's notes, by what they note, and the names of the notes of earlier periods.
+func (p *retentionPass) notes(ctx context.Context) (noted map[string]time.Time, outdated []string, err error) {
+	noted = map[string]time.Time{}
+	prefix := retainedName(p.until, "")
+	err = p.a.Store.List(ctx, p.a.dir(retainedDir), "", func(o Object) error {
+		if what, ok := strings.CutPrefix(o.Name, prefix); ok {
+			noted[what] = o.Time
+		} else if o.Name < prefix {
+			outdated = append(outdated, o.Name)
+		}
+		return nil
+	})
+	return noted, outdated, err
+}
+
+// extendAll extends the volume's manifest and description, the wanted bases, and all records after the oldest of them.
+// A restore needs all these records even for an old snapshot, because it follows their chain from the end.
+func (p *retentionPass) extendAll(ctx context.Context, wanted []storedBase) error {
+	names := []string{p.a.descriptionName(), p.a.manifestName()}
+	all, err := successions(ctx, p.a.Store)
+	if err != nil {
+		return err
+	}
+	for _, x := range all {
+		if x.successor == p.a.Volume {
+			names = append(names, x.name)
+		}
+	}
+	if err := p.retain(ctx, names); err != nil {
+		return err
+	}
+	chunks, err := p.a.chunksByName(ctx)
+	if err != nil {
+		return err
+	}
+	locked := map[Sum]bool{}
+	var ofVolume []BaseName
+	for _, b := range wanted {
+		if !b.ofSnapshot() {
+			ofVolume = append(ofVolume, b.BaseName)
+		}
+		sums, err := p.extendBase(ctx, b.BaseName, locked)
+		if err == nil {
+			err = p.markOverwritten(ctx, storedAfter(sums, chunks, b.stored))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if len(ofVolume) > 0 {
+		if err := p.extendRecords(ctx, ofVolume); err != nil {
+			return err
+		}
+	}
+	return p.a.putNote(ctx, retainedDir, retainedName(p.until, allRetained), true)
+}
+
+func (p *retentionPass) extendRecords(ctx context.Context, bases []BaseName) error {
+	segments, err := p.a.segments(ctx, lowestStart(bases))
+	if err != nil {
+		return err
+	}
+	var names []string
+	for _, segment := range segments {
+		names = append(names, p.a.segmentName(segment))
+	}
+	return p.retain(ctx, names)
+}
+
+// extendNewBases extends the wanted bases that have no note, and the other bases stored since the period's first pass.
+func (p *retentionPass) extendNewBases(ctx context.Context, bases, wanted []storedBase, noted map[string]time.Time, since time.Time) error {
+	hasNote := func(b storedBase) bool {
+		_, ok := noted[b.name()]
+		return ok
+	}
+	recent := slices.DeleteFunc(slices.Clone(bases), func(b storedBase) bool { return b.stored.Before(since) || slices.Contains(wanted, b) })
+	due := slices.DeleteFunc(slices.Concat(recent, wanted), hasNote)
+	if len(due) == 0 {
+		return nil
+	}
+	locked := map[Sum]bool{}
+	for _, b := range slices.Backward(bases) {
+		if hasNote(b) { // the new bases share most of their objects with the last base that is locked
+			if _, err := p.a.newObjectsOf(ctx, b.BaseName, locked); err != nil && !isUnreadable(err) {
+				return err
+			}
+			break
+		}
+	}
+	for _, b := range due {
+		if _, err := p.extendBase(ctx, b.BaseName, locked); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// extendBase extends a base and those of its chunks that are not in locked, and returns these chunks. It skips a
+// damaged base, because the audit reports it and a new base replaces it.
+func (p *retentionPass) extendBase(ctx context.Context, name BaseName, locked map[Sum]bool) ([]Sum, error) {
+	sums, err := p.a.newObjectsOf(ctx, name, locked)
+	if IsDamage(coldAsLost(err)) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	for batch := range slices.Chunk(sums, 1<<12) {
+		var names []string
+		for _, sum := range batch {
+			names = append(names, p.a.chunkName(sum))
+		}
+		if err := p.retain(ctx, names); err != nil {
+			return nil, err
+		}
+	}
+	if err := p.retain(ctx, []string{join(p.a.dir(basesDir), name.name())}); err != nil {
+		return nil, err
+	}
+	return sums, p.a.putNote(ctx, retainedDir, retainedName(p.until, name.name()), true)
+}
+
+// markOverwritten reads chunks that were replaced after their base was stored, and marks the damaged ones, so that the
+// next base uploads them again. Otherwise only a thief's version would stay locked, and the good one would expire.
+func (p *retentionPass) markOverwritten(ctx context.Context, sums []Sum) error {
+	return prefetch(ctx, sums, func(ctx context.Context, sum Sum) (struct{}, error) {
+		_, err := p.a.chunk(ctx, sum, baseBytes)
+		switch {
+		case errors.Is(err, ErrMissing), errors.Is(err, ErrCold):
+			err = nil
+		case isUnreadable(err):
+			err = p.a.noteDamage(ctx, sum)
+		}
+		return struct{}{}, err
+	}, func(Sum, struct{}) error { return nil })
+}
+
+var nameSeed = maphash.MakeSeed()
+
+// retain extends the retention of objects. It skips a missing object, because the audit reports that.
+func (p *retentionPass) retain(ctx context.Context, names []string) error {
+	names = slices.DeleteFunc(names, func(name string) bool { return p.extended[maphash.String(nameSeed, name)] })
+	return prefetch(ctx, names, func(ctx context.Context, name string) (struct{}, error) {
+		err := withPatience(ctx, CommandPatience, func(ctx context.Context) error {
+			p.Requests.Add(1)
+			return p.lockable.Retain(ctx, name, p.Mode, p.until)
+		})
+		if errors.Is(err, ErrMissing) {
+			err = nil
+		}
+		return struct{}{}, err
+	}, func(name string, _ struct{}) error {
+		p.extended[maphash.String(nameSeed, name)] = true
+		return nil
+	})
+}
+
+// sample reads the retention of the description, the newest log segment and a random chunk of the newest base. If one
+// of them is not locked for long enough, unlocked names it. So the notes are never believed unchecked.
+func (p *retentionPass) sample(ctx context.Context) (unlocked, err error) {
+	names := []string{p.a.descriptionName()}
+	if base := p.living.Base; base != nil {
+		sums, unread := p.a.newObjectsOf(ctx, *base, map[Sum]bool{})
+		segments, unlisted := p.a.segments(ctx, base.From.Seq)
+		if isUnreadable(unread) {
+			unread = nil
+		}
+		if err := cmp.Or(unread, unlisted); err != nil {
+			return nil, err
+		}
+		if len(sums) > 0 {
+			names = append(names, p.a.chunkName(sums[rand.IntN(len(sums))]))
+		}
+		if len(segments) > 0 {
+			names = append(names, p.a.segmentName(segments[len(segments)-1]))
+		}
+	}
+	for _, name := range names {
+		var until time.Time
+		err := withPatience(ctx, callPatience, func(ctx context.Context) (err error) {
+			until, err = p.lockable.RetainedUntil(ctx, name)
+			return err
+		})
+		if err != nil && !errors.Is(err, ErrMissing) {
+			return nil, err
+		}
+		if err == nil && until.Before(p.now.Add(p.For)) {
+			return fmt.Errorf("%w: %s; check that every server has the setting lock", ErrUnlocked, name), nil
+		}
+	}
+	return nil, nil
+}
+
+// ErrUnlocked means that an object of a living backup lacks retention, although the store accepts retention.
+var ErrUnlocked = errors.New("an object lacks its retention")
+
+// newObjectsOf returns the chunks of a base that are not in seen, and adds them to seen. It does not read a layer whose
+// list of objects is in seen.
+func (a *Archive) newObjectsOf(ctx context.Context, name BaseName, seen map[Sum]bool) (fresh []Sum, err error) {
+	b, err := a.Base(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	var all []Sum
+	for _, c := range b.chunks {
+		all = append(all, c.sum)
+	}
+	layers := slices.DeleteFunc(b.Layers, func(l layer) bool { return seen[l.Objects] })
+	err = prefetch(ctx, layers, a.objectsToKeep, func(_ layer, sums []Sum) error {
+		all = append(all, sums...)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	for _, sum := range all {
+		if !seen[sum] {
+			seen[sum] = true
+			fresh = append(fresh, sum)
+		}
+	}
+	return fresh, nil
+}
+
+// storedChunk is what a listing says about a chunk.
+type storedChunk struct {
+	stored int64 // Unix nanoseconds
+	bytes  int64
+}
+
+// chunksByName lists the chunks directory.
+func (a *Archive) chunksByName(ctx context.Context) (map[Sum]storedChunk, error) {
+	chunks := map[Sum]storedChunk{}
+	err := a.Store.List(ctx, a.dir(chunksDir), "", func(o Object) error {
+		if sum, ok := parseSum(o.Name); ok {
+			chunks[sum] = storedChunk{o.Time.UnixNano(), o.Bytes}
+		}
+		return nil
+	})
+	return chunks, err
+}
+
+// storedAfter returns the sums whose chunks the store has received after a time.
+func storedAfter(sums []Sum, chunks map[Sum]storedChunk, at time.Time) []Sum {
+	return slices.DeleteFunc(slices.Clone(sums), func(sum Sum) bool { return chunks[sum].stored <= at.UnixNano() })
+}

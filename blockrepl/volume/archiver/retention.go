@@ -1,0 +1,147 @@
+package archiver
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+)
+
+// Comes from: a job of its own, if the archive has the setting lock. Does: has the sending server keep the volume's
+// living backup under object lock. Goes to: archive.Retainer, and the status.
+
+const (
+	// retainersMax bounds the volumes whose retention a server extends at the same time.
+	retainersMax = 2
+	// retainEveryMax is the longest time after which a server notices that a new period of retention has begun.
+	retainEveryMax = time.Hour
+	// retainRetry bounds the backoff after a failure.
+	retainRetry = 5 * time.Minute
+)
+
+// retaining is the state of the job that extends the retention.
+type retaining struct {
+	job      *jobs.Job // nil without the setting lock
+	retainer archive.Retainer
+	wanted   atomic.Bool // the archive may have objects that the last pass has not seen
+
+	// Archiver.mu guards the fields below.
+	since  time.Time // since when this server has had the task; zero while another server has it
+	until  time.Time // the result of the last successful pass
+	failed error     // the error of the last pass
+}
+
+func (a *Archiver) addRetentionJob() {
+	if a.o.Lock.For == 0 {
+		return
+	}
+	every := min(a.o.Lock.Period()/8, retainEveryMax)
+	a.retaining.retainer.Retention = a.o.Lock
+	a.retaining.job = a.jobs.Add(jobs.Kind{Name: "extend the lock of the backups", Routine: true, Every: every, Gap: tickEvery,
+		Retry: backoff.Between(min(a.o.Every, every), min(retainRetry, every)), Limit: func() int { return retainersMax },
+		Warn: "the backups are not protected by object lock"}, a.retainStep)
+}
+
+// wantRetention asks for a pass soon, because the archive has a new base or description, or has just been audited.
+func (a *Archiver) wantRetention() {
+	if r := &a.retaining; r.job != nil {
+		r.wanted.Store(true)
+		if r.job.State().Failures == 0 {
+			r.job.Wake()
+		}
+	}
+}
+
+// retains reports whether extending the retention is this server's task. It is if the server is the first sender, or
+// has taken the sending over.
+func (a *Archiver) retains(ctx context.Context) (bool, error) {
+	if a.leftOut() != "" || a.stored.Load() == nil {
+		return false, nil
+	}
+	status, err := a.v.StatusSoon(ctx)
+	if err != nil {
+		return false, err
+	}
+	rank, inSync := senderRank(&status, a.v.Suspect())
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return inSync && (a.status.Sends || firstSender(&status) == a.host.Self || rank == 0), nil
+}
+
+func (a *Archiver) retainStep(ctx context.Context) error {
+	r := &a.retaining
+	retains, err := a.retains(ctx)
+	if err != nil {
+		return nil // the volume is busy or stopping, which is no failure of the lock; the next step asks again
+	}
+	now := time.Now()
+	living, due := a.beginRetaining(retains, now)
+	if !due {
+		return nil
+	}
+	until, err := r.retainer.Extend(ctx, a.archive(), living, now)
+	if ctx.Err() != nil {
+		return nil
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	r.failed = err
+	if err == nil {
+		r.until = until
+	}
+	return err
+}
+
+// beginRetaining notes whether this server has the task, and reports whether a pass is due.
+func (a *Archiver) beginRetaining(retains bool, now time.Time) (living archive.Living, due bool) {
+	r := &a.retaining
+	stored := a.stored.Load()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !retains || stored == nil {
+		r.since = time.Time{}
+		r.until = time.Time{}
+		r.failed = nil
+		return living, false
+	}
+	if r.since.IsZero() {
+		r.since = now
+	}
+	wanted := r.wanted.Swap(false)
+	return archive.Living{Base: a.usable, Snapshots: stored.Snapshots}, wanted || r.failed != nil || !r.until.Equal(a.o.Lock.Until(now))
+}
+
+// lockStatusLocked returns the state of the object lock, or nil unless extending it is this server's task.
+func (a *Archiver) lockStatusLocked(now time.Time) *client.ArchiveLock {
+	r := &a.retaining
+	if r.since.IsZero() {
+		return nil
+	}
+	return &client.ArchiveLock{Mode: string(a.o.Lock.Mode), Seconds: int64(a.o.Lock.For.Seconds()), Until: r.until,
+		Requests: r.retainer.Requests.Load(), Problem: lockProblem(a.o.Lock, r.since, r.until, r.failed, now)}
+}
+
+// lockProblem returns why the backups lack the wanted protection, or "". The server has had the task since that time,
+// has last locked the backups until that time, and its last attempt has ended with failed. A failure that may pass by
+// itself is no problem until the extension is overdue.
+func lockProblem(want archive.Retention, since, until time.Time, failed error, now time.Time) string {
+	why := "the server has not finished extending it"
+	if failed != nil {
+		why = failed.Error()
+	}
+	switch {
+	case archive.IsRefusal(failed), errors.Is(failed, archive.ErrUnlocked):
+		return "the backups are not protected by object lock: " + why
+	case until.IsZero() && now.Sub(since) > want.Period()/2:
+		return "the object lock of the backups may be missing or about to lapse: " + why
+	case !until.IsZero() && want.IsOverdue(until, now):
+		return fmt.Sprintf("the object lock of the backups ends at %s, and should have been extended: %s", client.FormatTime(until), why)
+	}
+	return ""
+}
