@@ -37,6 +37,7 @@ var unplayed = map[string]string{
 	"setup":           "it installs files and units on the host",
 	"join":            "it dials a real socket, and installs files and units on the host",
 	"bench":           "it measures real time, and otherwise only creates, writes and removes a volume",
+	"backup prune":    "it needs no cluster; TestArchiveHistories runs its archive.Pruner beside the servers",
 	"check":           "it examines the host's configuration, ports and disks",
 	"report":          "it collects the host's logs and devices",
 	"attach":          "it needs the kernel; the clients with tokens run its client.Tenure",

@@ -37,6 +37,7 @@ type Options struct {
 
 	At         string // snapshot or time to attach read-only; "" attaches the live volume
 	Backup     bool   // attach a state from the archive: the one that At names, or else the newest
+	AsOf       string // with Backup: read the bucket as it was at this time
 	Writable   bool   // with At or Backup: accept writes, and discard them on detach
 	ChangesDir string // with Writable: directory for the temporary file that holds the writes
 
@@ -106,6 +107,8 @@ func (a *attachment) check() (err error) {
 	switch {
 	case a.Writable && !a.showsFixedState():
 		return term.Usagef("attach: --writable is for --at and --backup; without them a volume is writable")
+	case a.AsOf != "" && !a.Backup:
+		return term.Usagef("attach: --as-of needs --backup")
 	case a.Backup && a.Takeover:
 		return term.Usagef("attach: --takeover is for writing to the volume, and --backup for reading its backup")
 	case a.Backup && a.several(): // the kernel would close a connection whose read waits for the archive's store
@@ -133,7 +136,7 @@ func (a *attachment) check() (err error) {
 // client.Tenure adds.
 func (a *attachment) exportName(server client.Addr) client.ExportName {
 	if a.Backup {
-		return client.ExportName{Volume: a.Volume, Client: a.Client, Backup: true, At: a.moment()}
+		return client.ExportName{Volume: a.Volume, Client: a.Client, Backup: true, At: a.moment(), AsOf: a.AsOf}
 	}
 	id := cmp.Or(a.ID, a.known.ID(server, a.Servers))
 	if a.At != "" {

@@ -93,6 +93,7 @@ EXIT STATUS:
 			&cli.IntFlag{Name: "connections", Value: 1, Usage: "open `N` connections to the server, at most 16 and best no more than this host has CPUs"},
 			&cli.StringFlag{Name: "at", Usage: "attach what the volume held at `SNAPSHOT`, or at a time, read-only"},
 			&cli.BoolFlag{Name: "backup", Usage: "attach the volume's backup in the archive, read-only, without restoring it"},
+			asOfFlag(),
 			&cli.BoolFlag{Name: "writable", Usage: "with --at or --backup: accept writes, and discard them at the detach"},
 			&cli.StringFlag{Name: "changes", Value: attach.DefaultChangesDir, Usage: "with --writable: keep the writes in a file in `DIR`"},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "request-timeout", Value: attach.DefaultTimeout, Usage: "`TIME` after which the kernel resends unanswered requests at a fail-over; it also logs each request that waits longer"}},
@@ -111,6 +112,13 @@ func runAttach(c *cli.Context) error {
 		At: c.String("at"), Backup: c.Bool("backup"), Writable: c.Bool("writable"), ChangesDir: c.String("changes"),
 		Connections: c.Int("connections"), Silence: c.Duration("silence"), GiveUp: c.Duration("give-up"),
 		Wait: os.Getenv("NOTIFY_SOCKET") != "", Out: c.App.Writer,
+	}
+	asOf, err := asOfTime(c)
+	if err != nil {
+		return err
+	}
+	if !asOf.IsZero() {
+		o.AsOf = asOf.Format(time.RFC3339Nano)
 	}
 	if o.Connections == 0 { // reject an explicit 0, which Options would take for the default
 		return term.Usagef("attach: --connections 0: want 1 to %d", client.QueuesMax)

@@ -3,6 +3,7 @@ package commands
 import (
 	"errors"
 	"path/filepath"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
@@ -14,6 +15,7 @@ func archiveFlags(more ...cli.Flag) []cli.Flag {
 	return append([]cli.Flag{
 		&cli.StringFlag{Name: "archive", Usage: "the archive at `URL`: file:///path or s3://bucket/prefix?endpoint=https://host (default: the server's own)"},
 		keyFlag(),
+		asOfFlag(),
 	}, more...)
 }
 
@@ -21,12 +23,29 @@ func keyFlag() cli.Flag {
 	return &cli.StringFlag{Name: "key", Usage: "its key is in `FILE` on the server's host (default: the server's own)"}
 }
 
+func asOfFlag() cli.Flag {
+	return &cli.StringFlag{Name: "as-of", Usage: "read a bucket with versioning as it was at `TIME`, before its objects were deleted or overwritten"}
+}
+
+// asOfTime returns the time of the flag --as-of, or zero without the flag.
+func asOfTime(c *cli.Context) (time.Time, error) {
+	if !c.IsSet("as-of") {
+		return time.Time{}, nil
+	}
+	at, err := client.ParseAsOf(c.String("as-of"), time.Now())
+	if err != nil {
+		return at, term.Usagef("%s: %w", commandName(c), err)
+	}
+	return at, nil
+}
+
 func archiveOf(c *cli.Context) (p client.ArchivePlace, err error) {
 	p = client.ArchivePlace{URL: c.String("archive"), Key: c.String("key")}
 	if p.Key != "" && !filepath.IsAbs(p.Key) {
 		return p, term.Usagef("--key %q: want an absolute path on the server's host", p.Key)
 	}
-	return p, nil
+	p.AsOf, err = asOfTime(c)
+	return p, err
 }
 
 // refusedVolumes returns the error for a command that could not handle n of its volumes, or nil if n is 0. done is a

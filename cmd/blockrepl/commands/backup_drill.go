@@ -27,6 +27,9 @@ compares the two byte for byte. It prints how long the restore took. Clients kee
 The scratch volume, drill-UUID, needs as much space as VOLUME on each server in sync. The
 master deletes it and the snapshot afterwards, even if you interrupt the command.
 
+With --as-of the drill restores the newest state that the bucket had at that time. It checks the
+backup's checksums, but compares nothing, because VOLUME has changed since.
+
 EXAMPLES:
    blockrepl backup drill vol0
    blockrepl backup drill vol0 --json | jq .restore_seconds
@@ -35,13 +38,16 @@ EXIT STATUS:
    0 passed   1 an error   2 wrong usage   3 refused, the message says why
    4 the restore failed, or its result differs   6 the server does not answer`,
 		Flags: withTimeout(adminFlags(
-			ignoreSpaceFlag(), noMajorityFlag(), dryRunFlag(),
+			ignoreSpaceFlag(), noMajorityFlag(), asOfFlag(), dryRunFlag(),
 		), 7*24*time.Hour),
 		Action: adminAction(oneVolume, archiveDrill),
 	}
 }
 
 func archiveDrill(c *cli.Context, a *client.Client) error {
+	if _, err := asOfTime(c); err != nil {
+		return err
+	}
 	ctx, cancel := context.WithTimeout(c.Context, min(findWait, c.Duration("timeout")))
 	defer cancel()
 	v, err := masterStatus(ctx, a, c.Args().First())
@@ -71,7 +77,8 @@ func archiveDrill(c *cli.Context, a *client.Client) error {
 
 func drillRequest(c *cli.Context) client.DrillRequest {
 	force := forced(c, "ignore-space", "no-majority")
-	return client.DrillRequest{Force: force, IgnoreSpace: only(c, "ignore-space", force), NoMajority: only(c, "no-majority", force)}
+	asOf, _ := asOfTime(c) // archiveDrill has checked the flag
+	return client.DrillRequest{AsOf: asOf, Force: force, IgnoreSpace: only(c, "ignore-space", force), NoMajority: only(c, "no-majority", force)}
 }
 
 // planDrill is the dry run of `backup drill`. It has the volume's master check both steps: the restore, and the
@@ -90,7 +97,7 @@ func planDrill(c *cli.Context, master *client.Client, v *client.VolumeStatus) er
 		if why := v.Archive.LeftOut; why != "" {
 			return client.DrillReport{}, &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("backup drill: %s is not archived: %s", v.Name, why)}
 		}
-		r, err := master.PlanRestore(ctx, scratch, client.FromArchiveRequest{Volume: v.UUID})
+		r, err := master.PlanRestore(ctx, scratch, client.FromArchiveRequest{ArchivePlace: client.ArchivePlace{AsOf: drillRequest(c).AsOf}, Volume: v.UUID})
 		if r.Baseless != "" {
 			return client.DrillReport{}, none
 		}
@@ -113,7 +120,11 @@ func printDrill(w io.Writer, r *client.DrillReport) {
 	if !r.Passed {
 		return
 	}
-	fmt.Fprintf(w, "%s passed: the restore of record number %d, %s, matches byte for byte\n", r.Volume, r.Number, client.FormatTime(r.Time))
+	outcome := "matches byte for byte"
+	if !r.AsOf.IsZero() {
+		outcome = "succeeded from the bucket as of " + client.FormatTime(r.AsOf) + "; it was not compared with the volume"
+	}
+	fmt.Fprintf(w, "%s passed: the restore of record number %d, %s, %s\n", r.Volume, r.Number, client.FormatTime(r.Time), outcome)
 	fmt.Fprintf(w, "a real restore takes about %s: %s written to %s\n",
 		term.HumanDuration(time.Duration(r.RestoreSeconds*float64(time.Second))), units.Bytes(r.WrittenBytes), strings.Join(r.Servers, " "))
 }

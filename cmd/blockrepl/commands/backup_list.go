@@ -80,6 +80,9 @@ func printArchives(w io.Writer, list *client.ArchiveList, detailed bool) {
 	if list.Damaged != "" {
 		fmt.Fprintln(w, "! "+list.Damaged)
 	}
+	if list.Tampering != "" {
+		fmt.Fprintln(w, "! "+list.Tampering)
+	}
 }
 
 // archivedFacts returns the lines that `backup list` prints about a volume's label, removal, origin and options.

@@ -24,6 +24,7 @@ its own. If several volumes had the name, give the id that "blockrepl backup lis
 
 On a terminal it asks for the volume's name; elsewhere it needs --yes. After an interruption,
 type it again. A bucket with versioning keeps the deleted objects until its rules expire them.
+If the servers' keys may not delete, use "blockrepl backup prune --remove" with other keys.
 
 EXAMPLES:
    blockrepl backup remove vol1 --dry-run

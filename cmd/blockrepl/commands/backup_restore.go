@@ -31,6 +31,7 @@ much faster than filling an existing one. It is called VOLUME.partial until it i
 backup supplies the options that no flag gives. The command names and leaves out the options that
 do not fit this cluster. It also leaves out the label if you restore under another name.
 Snapshots stay in the archive. --from and --to are other spellings of --archive and --at.
+If somebody has deleted or overwritten the backups in a bucket with versioning, add --as-of.
 
 The restore is refused if a client has written to VOLUME, if VOLUME is a clone, or while another
 restore fills VOLUME. To go back on a volume in use, see "blockrepl snapshot rollback"; to look

@@ -84,7 +84,7 @@ func (p *restoreProgress) show(ctx context.Context) {
 }
 
 func cancelRestores(c *cli.Context, a *client.Client) error {
-	for _, name := range []string{"at", "source", "archive", "cluster"} {
+	for _, name := range []string{"at", "source", "archive", "as-of", "cluster"} {
 		if c.IsSet(name) {
 			return term.Usagef("backup restore: --cancel takes the ids of jobs, which `blockrepl jobs` lists, and no --%s", name)
 		}

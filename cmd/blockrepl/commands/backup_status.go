@@ -22,7 +22,8 @@ func backupStatusCommand() *cli.Command {
 		UsageText: "blockrepl backup status [options]",
 		Description: `Shows for each volume of the cluster how current the archive is, and which moments it can
 restore. Any server or door answers. If no master can confirm that a report covers the newest
-writes, as on a server that is cut off, the command says so and exits with 4.
+writes, as on a server that is cut off, the command says so and exits with 4. It also exits with 4
+if the object lock is missing or overdue, or if the store refuses to delete expired backups.
 
 EXAMPLES:
    blockrepl backup status
@@ -54,6 +55,17 @@ type volumeBackup struct {
 	Unconfirmed string `json:"unconfirmed,omitempty"`
 
 	name, sender string
+}
+
+// adoptUpkeep adds what only the server that prunes and locks the backups can report.
+func (b *volumeBackup) adoptUpkeep(other *client.ArchiveStatus) {
+	b.Unpruned = cmp.Or(b.Unpruned, other.Unpruned)
+	if b.Lock == nil || other.Unprotected() != "" {
+		b.Lock = other.Lock
+	}
+	if other.Sends {
+		b.ExpiredBases = other.ExpiredBases
+	}
 }
 
 // backupsOf returns the backup state of each volume. It prefers the report of the contacted server, then that of the
@@ -95,6 +107,9 @@ func backupsOf(ctx context.Context, a client.Client, own *client.Status, cluster
 			b.sender = s.Server
 			b.Failure = cmp.Or(b.Failure, s.Failure)
 		}
+		if v.Archive != nil {
+			b.adoptUpkeep(&v.Archive.ArchiveStatus)
+		}
 		b.Sends = b.Sends && b.Server == own.Server
 		list = append(list, b)
 	}
@@ -130,7 +145,9 @@ func confirmBackups(ctx context.Context, a *client.Client, cluster *client.Clust
 			b.Unconfirmed = "its master " + current.Server + " does not archive it"
 		default:
 			failure := cmp.Or(current.Archive.Failure, b.Failure) // keep an upload error that only the sender reported
+			earlier := b.ArchiveStatus
 			b.ArchiveStatus = *current.Archive
+			b.adoptUpkeep(&earlier)
 			b.Server = current.Server
 			b.Failure = failure
 			b.Sends = b.Sends && b.Server == cluster.Server
@@ -171,7 +188,7 @@ func showArchives(c *cli.Context, cluster *client.ClusterStatus, list []volumeBa
 	for _, b := range list {
 		a := &b.ArchiveStatus
 		found[b.name] = b
-		late = late || b.Server == "" || b.Unconfirmed != "" || !isArchived(a)
+		late = late || b.Server == "" || b.Unconfirmed != "" || !isArchived(a) || a.Unpruned != "" || a.Unprotected() != ""
 		switch {
 		case b.Server == "":
 			t.Row(b.name, "no server reports on its backups")
@@ -187,6 +204,9 @@ func showArchives(c *cli.Context, cluster *client.ClusterStatus, list []volumeBa
 		if a.Failure != "" {
 			t.Line("  ! " + a.Failure)
 		}
+		for _, line := range archiveUpkeep(a) {
+			t.Line("  " + line)
+		}
 	}
 	err := output(c, found, func(io.Writer) { t.Flush() })
 	warn(c.App.ErrWriter, cluster.Incomplete)
@@ -197,6 +217,26 @@ func showArchives(c *cli.Context, cluster *client.ClusterStatus, list []volumeBa
 		return term.QuietExit(term.ExitUnhealthy)
 	}
 	return err
+}
+
+// archiveUpkeep returns the lines about the object lock and the pruning of a volume's backups.
+func archiveUpkeep(a *client.ArchiveStatus) (lines []string) {
+	switch l := a.Lock; {
+	case l == nil:
+	case l.Problem != "":
+		lines = append(lines, "! "+l.Problem)
+	case l.Until.IsZero():
+		lines = append(lines, "the object lock is being checked and extended")
+	default:
+		lines = append(lines, fmt.Sprintf("locked until %s, in the mode %s", client.FormatTime(l.Until), l.Mode))
+	}
+	switch {
+	case a.Unpruned != "":
+		lines = append(lines, "! "+a.Unpruned)
+	case a.PrunedElsewhere && a.ExpiredBases > 0:
+		lines = append(lines, "left for `blockrepl backup prune`: "+term.Count(uint64(a.ExpiredBases), "expired base"))
+	}
+	return lines
 }
 
 // isArchived reports whether a volume's backup needs no attention: a recent state can be restored, or soon can be, or

@@ -53,6 +53,9 @@ func showArchiveCheck(c *cli.Context, r *client.ArchiveCheck) error {
 		for _, d := range r.Damage {
 			fmt.Fprintln(w, "  ! "+d)
 		}
+		if r.Tampering != "" {
+			fmt.Fprintln(w, "  ! "+r.Tampering)
+		}
 	})
 	if err != nil || len(r.Damage) == 0 {
 		return err

@@ -215,6 +215,8 @@ cert create --dir $TMP/pki --cluster lab --for-client db1
 cert create --dir $TMP/pki --cluster other --for-client db2
 cert create --dir $TMP/pki --for-client db3 --valid x
 cert list --dir $TMP/pki
+backup prune --archive file://$TMP --keep 30d
+backup prune --archive file://$TMP
 journal move $TMP/none $TMP/there
 journal remove $TMP/none db
 dev --size x

@@ -70,6 +70,7 @@ func tree() []*cli.Command {
 			backupFollowCommand(),
 			backupActivateCommand(),
 			backupRemoveCommand(),
+			backupPruneCommand(),
 		),
 		noun("server", "add, empty and remove the servers of the cluster", serverHelp,
 			serverListCommand(),

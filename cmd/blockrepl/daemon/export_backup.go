@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/browse"
@@ -111,7 +112,11 @@ func (e *exports) findBackup(ctx context.Context, c *nbd.Client, name string) (_
 	if disk := e.described.take(c, name); disk != nil {
 		return disk, want, nil
 	}
-	disk, err := e.backups.Open(ctx, want.Volume, want.At)
+	var asOf time.Time
+	if want.AsOf != "" {
+		asOf, _ = client.ParseAsOf(want.AsOf, time.Now()) // parseExportName has checked it
+	}
+	disk, err := e.backups.OpenAsOf(ctx, want.Volume, want.At, asOf)
 	if err != nil && (ctx.Err() != nil || e.server.Host().Jobs.Context().Err() != nil) {
 		return nil, want, fmt.Errorf("%w: %w", nbd.ErrHang, err)
 	}

@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -45,8 +46,11 @@ func parseExportName(s string) (exportName, error) {
 	if n.Backup && !client.ValidName(n.Volume) {
 		return n, fmt.Errorf("export name %q: backup needs the name or the id of an archived volume before the ?", s)
 	}
-	if n.Backup && n != (exportName{Volume: n.Volume, Backup: true, At: n.At, Client: n.Client, ReadOnly: n.ReadOnly, Reconnects: n.Reconnects}) {
-		return n, fmt.Errorf("export name %q: backup goes only with at=, client=, readonly and reconnects", s)
+	if n.Backup && n != (exportName{Volume: n.Volume, Backup: true, At: n.At, AsOf: n.AsOf, Client: n.Client, ReadOnly: n.ReadOnly, Reconnects: n.Reconnects}) {
+		return n, fmt.Errorf("export name %q: backup goes only with at=, as_of=, client=, readonly and reconnects", s)
+	}
+	if n.AsOf != "" && !n.Backup {
+		return n, fmt.Errorf("export name %q: as_of= needs backup", s)
 	}
 	if n.At != "" && (n.Stale || n.Takeover) {
 		return n, fmt.Errorf("export name %q: at= opens an earlier state, which needs neither stale=ok nor takeover", s)
@@ -97,6 +101,9 @@ func (n *exportName) set(key, value string, hasValue bool) (err error) {
 		if value == "" {
 			return errors.New("at: want the name of a snapshot, a time or a number, such as at=-15m")
 		}
+	case "as_of":
+		n.AsOf = value
+		_, err = client.ParseAsOf(value, time.Now())
 	case "backup":
 		n.Backup, err = switchOption(key, value, hasValue)
 	case "id":

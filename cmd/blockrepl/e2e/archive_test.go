@@ -18,11 +18,24 @@ type s3 struct {
 	t         *testing.T
 	addr, dir string
 	url, key  string // of an archive in it
+	versions  string // the directory for earlier versions of objects; "" turns versioning off
 	cmd       *exec.Cmd
 }
 
 // startS3 runs a store with an empty archive until the test ends.
 func startS3(t *testing.T) *s3 {
+	t.Helper()
+	store := newS3(t)
+	if err := os.Mkdir(filepath.Join(store.dir, "backups"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	store.start()
+	t.Cleanup(store.kill)
+	return store
+}
+
+// newS3 prepares a store without a bucket, and the files with its keys.
+func newS3(t *testing.T) *s3 {
 	t.Helper()
 	if _, err := exec.LookPath("versitygw"); err != nil {
 		lacks(t, "versitygw in the PATH; `make s3` builds it")
@@ -36,11 +49,6 @@ func startS3(t *testing.T) *s3 {
 			t.Fatal(err)
 		}
 	}
-	if err := os.Mkdir(filepath.Join(store.dir, "backups"), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	store.start()
-	t.Cleanup(store.kill)
 	return store
 }
 
@@ -49,7 +57,7 @@ func (s *s3) table() string { return fmt.Sprintf("\n[archive]\nurl = %q\nkey = %
 
 func (s *s3) start() {
 	s.t.Helper()
-	s.cmd = exec.Command("versitygw", "--access", "id", "--secret", "secret", "--port", s.addr, "--quiet", "posix", s.dir)
+	s.cmd = exec.Command("versitygw", "--access", "id", "--secret", "secret", "--port", s.addr, "--quiet", "posix", "--versioning-dir", s.versions, s.dir)
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := s.cmd.Start(); err != nil {
 		s.t.Fatal(err)

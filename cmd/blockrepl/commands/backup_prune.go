@@ -1,0 +1,226 @@
+package commands
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func backupPruneCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "prune",
+		Usage:     "delete expired backups, with keys that the servers do not have",
+		UsageText: "blockrepl backup prune [VOLUME …] --archive URL --keep TIME [options]\n   blockrepl backup prune VOLUME --remove --archive URL [--yes] [options]",
+		Description: `Deletes the expired backups of all volumes, or of those with the given names or ids. It also
+deletes the locks and heartbeats that servers with add-only keys leave behind. The command needs no
+cluster, and reads the credentials and the key on this host. Run it daily on a host that the
+servers cannot reach, and give the servers the setting prune = "elsewhere". See docs/thieves.md.
+
+Every moment of the last --keep stays restorable, and so does every named snapshot. The command
+trusts only objects that the store has held unchanged for --keep, whatever their names say. So a
+removed snapshot goes --keep after the first run that misses it. The command deletes no backup of a
+volume if the backups that would stay are damaged. It spares what a restore reads, if the restoring
+server has prune = "elsewhere". It waits while a server stores a base (full backup) of the volume.
+
+The backups of a removed volume never expire. --remove deletes them for good. On a terminal it
+asks for the volume's name; elsewhere it needs --yes.
+
+EXAMPLES:
+   blockrepl backup prune --archive 's3://backups/lab?credentials=prune.ini' --keep 30d --dry-run
+   blockrepl backup prune vol1 --remove --archive s3://backups/lab --key archive.key
+
+EXIT STATUS:
+   0 done   1 an error, or a volume stayed locked   2 wrong usage
+   3 refused, the message says why   4 a volume was not pruned, because its backups are damaged`,
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "archive", Usage: "the archive at `URL`: file:///path or s3://bucket/prefix?endpoint=https://host&credentials=FILE"},
+			&cli.StringFlag{Name: "key", Usage: "the archive's encryption key is in `FILE`"},
+			&cli.StringFlag{Name: "keep", Usage: "keep every moment of the last `TIME`, such as 30d; 0s keeps all backups"},
+			&cli.IntFlag{Name: "keep-bases", Value: 2, Usage: "keep `N` of the bases (full backups) that are older than --keep"},
+			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "wait", Value: 4 * time.Minute, Usage: "wait up to `TIME` for volumes that a server has locked"}},
+			&cli.BoolFlag{Name: "remove", Usage: "delete all backups of the removed VOLUME"},
+			yesFlag(), dryRunFlag(), jsonFlag(),
+		},
+		Action: localAction(anyArguments, backupPrune),
+	}
+}
+
+// pruneReport is the output of `backup prune`. The totals include the objects that belong to no volume.
+type pruneReport struct {
+	Archive string         `json:"archive"`
+	Volumes []prunedVolume `json:"volumes"`
+	Objects int            `json:"objects"`
+	Bytes   int64          `json:"bytes"`
+	Damaged string         `json:"damaged,omitempty"` // errors of unreadable volumes
+	Done    bool           `json:"done"`              // false in a dry run
+}
+
+// prunedVolume says what was deleted of one volume, or would be.
+type prunedVolume struct {
+	Volume      string `json:"volume"`
+	UUID        string `json:"uuid"`
+	Bases       int    `json:"bases"`
+	Objects     int    `json:"objects"`
+	Bytes       int64  `json:"bytes"`
+	SparedBases int    `json:"spared_bases,omitempty"` // expired, but needed by a snapshot, a restore or another volume
+	Skipped     string `json:"skipped,omitempty"`
+	Error       string `json:"error,omitempty"`
+}
+
+func (r *pruneReport) add(p archive.Pruned) {
+	v := prunedVolume{Volume: p.Name, UUID: p.Volume.String(), Bases: p.Bases, Objects: p.Objects, Bytes: p.Bytes, SparedBases: p.Spared, Skipped: p.Skipped}
+	if p.Err != nil {
+		v.Error = p.Err.Error()
+	}
+	r.Volumes = append(r.Volumes, v)
+	r.Objects += p.Objects
+	r.Bytes += p.Bytes
+}
+
+// newPruner checks the flags of `backup prune`, and opens the archive.
+func newPruner(c *cli.Context) (p *archive.Pruner, err error) {
+	age, isDuration := units.ParseDuration(c.String("keep"))
+	switch {
+	case c.String("archive") == "":
+		return nil, term.Usagef("backup prune: name the archive with --archive URL")
+	case c.Bool("remove") && (c.NArg() != 1 || c.IsSet("keep") || c.IsSet("keep-bases")):
+		return nil, term.Usagef("backup prune: --remove takes one VOLUME, and neither --keep nor --keep-bases")
+	case c.Bool("remove"):
+	case !isDuration || age != 0 && age < time.Minute:
+		return nil, term.Usagef("backup prune: --keep %q: want for how long backups are kept, such as 30d, and at least 1m; 0s keeps all", c.String("keep"))
+	case c.Int("keep-bases") < 1:
+		return nil, term.Usagef("backup prune: --keep-bases %d: want 1 or more", c.Int("keep-bases"))
+	}
+	p = &archive.Pruner{Age: age, Count: c.Int("keep-bases"), DryRun: c.Bool("dry-run"), Wait: c.Duration("wait")}
+	store, err := archive.Open(c.String("archive"))
+	if err != nil {
+		return nil, term.Usagef("backup prune: %w", err)
+	}
+	p.Store = archive.WithRetries(store, archive.CommandPatience, nil)
+	p.Key, err = archive.ReadKey(c.String("key"))
+	return p, err
+}
+
+func backupPrune(c *cli.Context) error {
+	p, err := newPruner(c)
+	if err != nil {
+		return err
+	}
+	ctx, stop := interruptible(c)
+	defer stop()
+	catalog, err := archive.ReadCatalog(ctx, p.Store, p.Key)
+	if err == nil {
+		err = catalog.CheckKey()
+	}
+	if err != nil {
+		return err
+	}
+	var entries []*archive.Entry
+	for _, name := range c.Args().Slice() {
+		e, err := catalog.Only(name)
+		if err != nil {
+			return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("backup prune: %w", err)}
+		}
+		entries = append(entries, e)
+	}
+	r := &pruneReport{Archive: p.Store.String(), Volumes: []prunedVolume{}, Done: !p.DryRun}
+	if c.Bool("remove") {
+		return removeFromOutside(ctx, c, p, catalog, entries[0], r)
+	}
+	var failed, suspect error
+	if entries == nil {
+		entries = catalog.Entries
+		suspect = catalog.DamageForKey()
+		var shared archive.Usage
+		shared, failed = p.PruneShared(ctx)
+		r.Objects = shared.Objects
+		r.Bytes = shared.Bytes
+	}
+	if suspect != nil {
+		r.Damaged = suspect.Error()
+	}
+	for _, result := range p.Prune(ctx, catalog, entries) {
+		r.add(result)
+		if errors.Is(result.Err, archive.ErrSuspect) {
+			suspect = result.Err
+		} else {
+			failed = cmp.Or(failed, result.Err)
+		}
+	}
+	if err := output(c, r, func(w io.Writer) { printPruned(c, w, r) }); err != nil {
+		return err
+	}
+	return pruneExit(c, failed, suspect)
+}
+
+// pruneExit returns the command's error. failed is the first error of the store or of a lock, and suspect is damage.
+func pruneExit(c *cli.Context, failed, suspect error) error {
+	f := &term.Failure{Code: term.ExitError, Err: fmt.Errorf("backup prune: not everything was pruned: %w", failed), Next: "remove the cause, and repeat the command"}
+	switch {
+	case suspect != nil:
+		f = &term.Failure{Code: term.ExitUnhealthy, Err: errors.New("backup prune: some backups are damaged, so their volumes were not pruned"),
+			Next: "find out whether somebody has tampered with the archive: blockrepl backup verify VOLUME --read-data"}
+	case failed == nil:
+		return nil
+	}
+	if c.Bool("json") {
+		return term.QuietExit(f.Code)
+	}
+	return f
+}
+
+func removeFromOutside(ctx context.Context, c *cli.Context, p *archive.Pruner, catalog *archive.Catalog, e *archive.Entry, r *pruneReport) error {
+	planner := *p
+	planner.DryRun = true
+	usage, err := planner.Remove(ctx, catalog, e)
+	if err == nil && !p.DryRun {
+		question := fmt.Sprintf("This deletes the backups of %s (%.8s), %s, for good. Type the volume's name to continue:", e.Name, e.Volume, units.Bytes(usage.Bytes))
+		if err := confirm(c, question, e.Name); err != nil {
+			return err
+		}
+		usage, err = p.Remove(ctx, catalog, e)
+	}
+	if errors.Is(err, archive.ErrNeeded) {
+		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("backup prune: %w", err)}
+	}
+	if err != nil {
+		return err
+	}
+	r.add(archive.Pruned{Volume: e.Volume, Name: e.Name, Usage: usage})
+	return output(c, r, func(w io.Writer) {
+		fmt.Fprintf(w, "%s the backups of %s (%.8s), %s, from %s\n", would(c, "deleted", "would delete"), e.Name, e.Volume, objectsText(r.Objects, r.Bytes), r.Archive)
+	})
+}
+
+func objectsText(objects int, bytes int64) string {
+	return units.Bytes(bytes) + " in " + term.Count(uint64(objects), "object")
+}
+
+func printPruned(c *cli.Context, w io.Writer, r *pruneReport) {
+	t := term.NewTable(w)
+	for _, v := range r.Volumes {
+		t.Row(v.Volume, fmt.Sprintf("%.8s", v.UUID), term.Count(uint64(v.Bases), "base"), objectsText(v.Objects, v.Bytes))
+		if v.SparedBases > 0 {
+			t.Line("  spared for snapshots, restores or other volumes: " + term.Count(uint64(v.SparedBases), "expired base"))
+		}
+		if v.Skipped != "" {
+			t.Line("  " + v.Skipped)
+		}
+		if v.Error != "" {
+			t.Line("  ! " + v.Error)
+		}
+	}
+	t.Flush()
+	if r.Damaged != "" {
+		fmt.Fprintln(w, "! "+r.Damaged)
+	}
+	fmt.Fprintf(w, "%s %s from %s\n", would(c, "deleted", "would delete"), objectsText(r.Objects, r.Bytes), r.Archive)
+}
