@@ -113,7 +113,7 @@ func TryRetention(ctx context.Context, s Store, r Retention) error {
 	}
 	has, err := lockable.RetainedUntil(ctx, name)
 	if err == nil && has.Before(until) {
-		return fmt.Errorf("%s accepts a retention for %s, but does not keep it", s, name)
+		return fmt.Errorf("%s accepts a retention for %s, but does not keep it, or the keys may not read it", s, name)
 	}
 	return cmp.Or(err, deleteLeftovers(ctx, s, manifestsDir, strings.TrimPrefix(name, manifestsDir+"/")))
 }

@@ -303,7 +303,7 @@ func (p *retentionPass) sample(ctx context.Context) (unlocked, err error) {
 			return nil, err
 		}
 		if err == nil && until.Before(p.now.Add(p.For)) {
-			return fmt.Errorf("%w: %s; check that every server has the setting lock", ErrUnlocked, name), nil
+			return fmt.Errorf("%w: %s; check that every server has the setting lock, and that the keys may read the retention", ErrUnlocked, name), nil
 		}
 	}
 	return nil, nil

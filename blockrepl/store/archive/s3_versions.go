@@ -150,17 +150,17 @@ func (s *bucket) RetainedUntil(ctx context.Context, name string) (time.Time, err
 	return until, err
 }
 
+// retentionOf reads the retention from the object's headers, because the stores do not agree on the XML with which they
+// answer GetObjectRetention.
 func (s *bucket) retentionOf(ctx context.Context, name string) (minio.RetentionMode, time.Time, error) {
 	ctx, _, done := guard(ctx)
 	defer done()
-	mode, until, err := s.client.GetObjectRetention(ctx, s.name, s.prefix+name, "")
-	if answer, _ := errors.AsType[minio.ErrorResponse](err); answer.Code == "NoSuchObjectLockConfiguration" || answer.Code == "ObjectLockConfigurationNotFoundError" {
-		return "", time.Time{}, nil
-	}
-	if err != nil || mode == nil || until == nil {
+	info, err := s.client.StatObject(ctx, s.name, s.prefix+name, minio.StatObjectOptions{})
+	if err != nil {
 		return "", time.Time{}, s.retentionFailed(ctx, "read the retention of", name, err)
 	}
-	return *mode, *until, nil
+	until, _ := time.Parse(time.RFC3339, info.Metadata.Get("X-Amz-Object-Lock-Retain-Until-Date")) // zero without the header
+	return minio.RetentionMode(info.Metadata.Get("X-Amz-Object-Lock-Mode")), until, nil
 }
 
 // retentionFailed is like failed, but knows that these requests are "not allowed" for a delete marker.
