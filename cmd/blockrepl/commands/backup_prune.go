@@ -20,15 +20,16 @@ func backupPruneCommand() *cli.Command {
 		Usage:     "delete expired backups, with keys that the servers do not have",
 		UsageText: "blockrepl backup prune [VOLUME …] --archive URL --keep TIME [options]\n   blockrepl backup prune VOLUME --remove --archive URL [--yes] [options]",
 		Description: `Deletes the expired backups of all volumes, or of those with the given names or ids. It also
-deletes the locks and heartbeats that servers with add-only keys leave behind. The command needs no
-cluster, and reads the credentials and the key on this host. Run it daily on a host that the
-servers cannot reach, and give the servers the setting prune = "elsewhere". See docs/thieves.md.
+deletes the locks and heartbeats that servers with add-only keys leave behind. The command needs
+no cluster, and reads the credentials and the key on this host. Run it daily on a host that the
+servers cannot reach, and give the servers the setting prune=elsewhere. See docs/thieves.md.
 
 Every moment of the last --keep stays restorable, and so does every named snapshot. The command
 trusts only objects that the store has held unchanged for --keep, whatever their names say. So a
-removed snapshot goes --keep after the first run that misses it. The command deletes no backup of a
-volume if the backups that would stay are damaged. It spares what a restore reads, if the restoring
-server has prune = "elsewhere". It waits while a server stores a base (full backup) of the volume.
+removed snapshot goes --keep after the first run that misses it. The command deletes no backup
+of a volume if the backups that would stay are damaged. It spares what a restore reads, if the
+restoring server has prune=elsewhere. It waits while a server stores a base (full backup) of the
+volume.
 
 The backups of a removed volume never expire. --remove deletes them for good. On a terminal it
 asks for the volume's name; elsewhere it needs --yes.
@@ -41,8 +42,8 @@ EXIT STATUS:
    0 done   1 an error, or a volume stayed locked   2 wrong usage
    3 refused, the message says why   4 a volume was not pruned, because its backups are damaged`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "archive", Usage: "the archive at `URL`: file:///path or s3://bucket/prefix?endpoint=https://host&credentials=FILE"},
-			&cli.StringFlag{Name: "key", Usage: "the archive's encryption key is in `FILE`"},
+			&cli.StringFlag{Name: "archive", Usage: "the archive at `URL`: file:///path or s3://bucket/prefix?endpoint=https://host"},
+			&cli.StringFlag{Name: "key", Usage: "its key is in `FILE` on this host"},
 			&cli.StringFlag{Name: "keep", Usage: "keep every moment of the last `TIME`, such as 30d; 0s keeps all backups"},
 			&cli.IntFlag{Name: "keep-bases", Value: 2, Usage: "keep `N` of the bases (full backups) that are older than --keep"},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "wait", Value: 4 * time.Minute, Usage: "wait up to `TIME` for volumes that a server has locked"}},

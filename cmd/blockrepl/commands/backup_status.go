@@ -22,8 +22,8 @@ func backupStatusCommand() *cli.Command {
 		UsageText: "blockrepl backup status [options]",
 		Description: `Shows for each volume of the cluster how current the archive is, and which moments it can
 restore. Any server or door answers. If no master can confirm that a report covers the newest
-writes, as on a server that is cut off, the command says so and exits with 4. It also exits with 4
-if the object lock is missing or overdue, or if the store refuses to delete expired backups.
+writes, as on a server that is cut off, the command says so and exits with 4. It also exits
+with 4 if the object lock is missing or overdue, or the store refuses to delete expired backups.
 
 EXAMPLES:
    blockrepl backup status

@@ -54,6 +54,7 @@ var sharedFlags = map[string]string{
 	"door":           "the server holds no volumes",
 	"from":           "read this file",
 	"ignore-archive": "the archive does not count",
+	"key":            "the archive's encryption key is in this file",
 	"output":         "write this file",
 	"size":           "the size of the new volume",
 	"valid":          "how long the credential lasts",
