@@ -214,6 +214,7 @@ func (c *Conn) Submit(ctx context.Context, w *Write) {
 	w.encoded = true
 	w.codec = o.Rec.Codec
 	w.stored = o.Rec.StoredPayload()
+	o.Rec.Hold() // until the write has succeeded, because Payload needs w.stored after an abort
 	c.enqueue(o)
 }
 

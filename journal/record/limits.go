@@ -11,6 +11,9 @@ const (
 	// (members, epoch, mark), in bytes.
 	MaxState = 1 << 20
 
+	// ReuseMin is the smallest stored payload, in bytes, whose buffer Retire frees.
+	ReuseMin = 128 << 10
+
 	// poolSizeMax is the largest payload whose buffer is pooled, in bytes; larger ones go to the garbage
 	// collector, which also empties the pools. They are rare, so pooling them would hold much memory for little
 	// gain.

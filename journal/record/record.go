@@ -318,6 +318,8 @@ type Record struct {
 
 	// plain is the payload before it was compressed, from NewWrite until TakePlain.
 	plain []byte
+	// holds counts the calls of Hold that Release has not ended, plus retired after Retire. It is accessed atomically.
+	holds int32
 }
 
 // TakePlain returns the uncompressed payload of a write that this process compressed, which saves decompressing it. It

@@ -30,6 +30,8 @@ type coder struct {
 	head int
 	// raws collects the bytes of the records while encoding. They follow b on the wire, and are not copied into b.
 	raws [][]byte
+	// apart holds the bytes of the records while decoding, if they were read into a buffer of their own.
+	apart []byte
 
 	// trace is called for each encoded field. Tests use it to annotate the bytes.
 	trace func(name string, b []byte)
@@ -247,6 +249,9 @@ func (c *coder) records(v *[]*record.Record, next func([]byte) (*record.Record, 
 		return
 	}
 	c.head = c.off
+	if len(c.b) == 0 {
+		c.b = c.apart
+	}
 	if int64(n)*record.HeaderSize > int64(len(c.b)) {
 		c.fail("records", "%d need %d bytes, %d are left", n, int64(n)*record.HeaderSize, len(c.b))
 		return
@@ -260,6 +265,9 @@ func (c *coder) records(v *[]*record.Record, next func([]byte) (*record.Record, 
 			c.err = fmt.Errorf("%w: record %d of %d at byte %d: %w", ErrCorrupt, i+1, n, c.off, err)
 			*v = nil
 			return
+		}
+		if len(r.Raw) == len(c.apart) {
+			r.Raw = c.apart // with its full capacity, which Retire needs to reuse the buffer
 		}
 		(*v)[i] = r
 		c.off += len(c.b) - len(rest)

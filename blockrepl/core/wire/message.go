@@ -128,18 +128,22 @@ func (c *coder) encode(m Message) error {
 }
 
 // decode is like Decode, but also returns the length of the head, the part of the body before the records.
-func decode(t Type, b []byte) (Message, int, error) {
+func decode(t Type, b []byte) (Message, int, error) { return decodeApart(t, b, nil) }
+
+// decodeApart is like decode for a body in two pieces: the fields in b, and the records in records. If records is nil,
+// b is the whole body.
+func decodeApart(t Type, b, records []byte) (Message, int, error) {
 	m := newMessage(t)
 	if m == nil {
 		return nil, 0, fmt.Errorf("decode message: %w: unknown %s", ErrCorrupt, t)
 	}
-	c := coder{b: b, head: -1}
+	c := coder{b: b, apart: records, head: -1}
 	m.fields(&c)
 	if len(c.b) != 0 {
 		c.fail("end", "%d bytes too many", len(c.b))
 	}
 	if c.err != nil {
-		return nil, 0, fmt.Errorf("decode %s of %d bytes: %w", t, len(b), c.err)
+		return nil, 0, fmt.Errorf("decode %s of %d bytes: %w", t, len(b)+len(records), c.err)
 	}
 	if c.head < 0 {
 		c.head = len(b)

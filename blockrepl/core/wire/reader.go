@@ -2,6 +2,7 @@ package wire
 
 import (
 	"bufio"
+	"bytes"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -30,7 +31,7 @@ func NewReader(r io.Reader) *Reader {
 }
 
 // Next reads, verifies and decodes one frame. The caller owns the message; its records and chunk data share a
-// buffer that is never reused. Next returns io.EOF between frames, io.ErrUnexpectedEOF within one, ErrCorrupt
+// buffer that the Reader never reuses. Next returns io.EOF between frames, io.ErrUnexpectedEOF within one, ErrCorrupt
 // for invalid bytes, or the link's error. Errors are sticky, and the link must be closed.
 func (r *Reader) Next() (Frame, error) {
 	if r.err != nil {
@@ -69,7 +70,7 @@ func (r *Reader) next() (Frame, error) {
 		b, err = r.r.Peek(h.length)
 		if err == nil {
 			var m Message
-			if m, err = h.decode(b); err != nil {
+			if m, err = h.decode(b, nil); err != nil {
 				return Frame{}, err
 			}
 			_, err = r.r.Discard(h.length)
@@ -77,11 +78,41 @@ func (r *Reader) next() (Frame, error) {
 		}
 		return Frame{}, fmt.Errorf("read %s, %d of %d bytes: %w", h.typ, len(b), h.length, unexpected(err))
 	}
+	if r.hasOneLargeRecord(&h) {
+		return r.nextLarge(&h)
+	}
 	body := record.Uncleared(h.length)
 	if n, err := r.readBody(body); err != nil {
 		return Frame{}, fmt.Errorf("read %s, %d of %d bytes: %w", h.typ, n, h.length, unexpected(err))
 	}
-	m, err := h.decode(body)
+	m, err := h.decode(body, nil)
+	return Frame{h.tag, m}, err
+}
+
+// hasOneLargeRecord reports whether the next frame, whose header is h, ends with a single large record. The last field
+// of such a frame is the number of its records.
+func (r *Reader) hasOneLargeRecord(h *header) bool {
+	size := h.length - h.head
+	if h.typ != TypeAppend && h.typ != TypeForward || size < record.HeaderSize+record.ReuseMin || size > record.MaxPayload {
+		return false
+	}
+	fields, err := r.r.Peek(h.head) // an error recurs when the body is read
+	return err == nil && bytes.HasSuffix(fields, []byte{1, 0, 0, 0})
+}
+
+// nextLarge reads a frame with a single large record. The record gets a pooled buffer, which Record.Retire can return.
+func (r *Reader) nextLarge(h *header) (Frame, error) {
+	fields := make([]byte, h.head)
+	records := record.AllocRaw(h.length - h.head)
+	n, err := r.readBody(fields)
+	if err == nil {
+		n, err = r.readBody(records)
+		n += len(fields)
+	}
+	if err != nil {
+		return Frame{}, fmt.Errorf("read %s, %d of %d bytes: %w", h.typ, n, h.length, unexpected(err))
+	}
+	m, err := h.decode(fields, records)
 	return Frame{h.tag, m}, err
 }
 
@@ -105,13 +136,14 @@ func (h *header) ownsBody() bool {
 	return h.head < h.length || h.typ == TypeExtentData || h.typ == TypeAsk
 }
 
-// decode verifies the sum of the head and decodes the body. The records after the head carry their own sums.
-func (h *header) decode(body []byte) (Message, error) {
+// decode verifies the sum of the head and decodes the body. The records after the head carry their own sums. They
+// are at the end of body, unless records holds them.
+func (h *header) decode(body, records []byte) (Message, error) {
 	if got := crc32.Checksum(body[:h.head], castagnoli); got != h.sum {
 		return nil, fmt.Errorf("read %s of %d bytes: %w: checksum is %08x, the header says %08x",
 			h.typ, h.length, ErrCorrupt, got, h.sum)
 	}
-	m, head, err := decode(h.typ, body)
+	m, head, err := decodeApart(h.typ, body, records)
 	if err == nil && head != h.head {
 		return nil, fmt.Errorf("read %s: %w: the checksum covers %d bytes, but must cover %d", h.typ, ErrCorrupt, h.head, head)
 	}

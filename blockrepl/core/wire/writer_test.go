@@ -361,3 +361,29 @@ func TestEncodersShareAMessage(t *testing.T) {
 		links.Wait()
 	}
 }
+
+func TestOneLargeRecordIsReadIntoAPooledBuffer(t *testing.T) {
+	large := sealed(record.ReuseMin)
+	for _, recs := range [][]*record.Record{{large}, {large, large}} {
+		frame := stream2(t, 1, &Append{Records: recs})
+		f, err := NewReader(bytes.NewReader(frame)).Next()
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := f.Message.(*Append).Records
+		pooled := cap(got[0].Raw) > len(got[0].Raw)
+		if len(got) != len(recs) || !bytes.Equal(got[0].Raw, large.Raw) || pooled != (len(recs) == 1) {
+			t.Errorf("%d records were read as %d; in a pooled buffer: %v", len(recs), len(got), pooled)
+		}
+		for _, at := range []int{HeaderSize, len(frame) - len(large.Raw), len(frame) - 1} {
+			if _, err := NewReader(bytes.NewReader(frame[:at])).Next(); !errors.Is(err, io.ErrUnexpectedEOF) {
+				t.Errorf("a frame that ends at byte %d: %v", at, err)
+			}
+			frame[at] ^= 1
+			if _, err := NewReader(bytes.NewReader(frame)).Next(); !errors.Is(err, ErrCorrupt) {
+				t.Errorf("a flipped bit in byte %d: %v", at, err)
+			}
+			frame[at] ^= 1
+		}
+	}
+}

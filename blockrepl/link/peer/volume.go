@@ -31,8 +31,8 @@ type Volume interface {
 	CatchUpDelay(to record.ServerID, next record.Seq) time.Duration
 	// Frame appends an epoch's records from..to to dst: at least one, and otherwise at most FrameRecords and
 	// FrameBytes. It returns nil if they are unavailable; Restream or Stream then resumes. If own is true,
-	// the caller owns the records and frees them after sending. ErrEpoch stops the stream; any other error
-	// closes the link.
+	// the caller owns the records and frees them after sending. Otherwise it calls their Release. ErrEpoch stops the
+	// stream; any other error closes the link.
 	Frame(dst []*record.Record, epoch record.Epoch, from, to record.Seq) (m *wire.Append, own bool, err error)
 }
 

@@ -39,8 +39,7 @@ func (l *Link) runWriter() {
 		own = false
 		if c != nil {
 			var err error
-			clear(recs)
-			if recs, own, err = l.addFrame(&w, c, at, recs[:0]); err != nil {
+			if recs, own, err = l.addFrame(&w, c, at, recs); err != nil {
 				l.Close(err.Error())
 				return
 			}
@@ -56,11 +55,15 @@ func (l *Link) runWriter() {
 			l.Close(l.broke(err))
 			return
 		}
-		if own {
-			for _, r := range recs {
+		for _, r := range recs {
+			if own {
 				r.Free()
+			} else {
+				r.Release()
 			}
 		}
+		clear(recs)
+		recs = recs[:0]
 	}
 }
 

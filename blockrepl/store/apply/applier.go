@@ -316,9 +316,7 @@ func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, faile
 	if err := a.change(recs[0].Seq); err != nil {
 		return 0, 0, err
 	}
-	if own {
-		a.free(all)
-	}
+	a.free(all, own)
 	clear(all)
 	a.recs = all
 	if cap(a.plain) > BytesMax {
@@ -327,8 +325,7 @@ func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, faile
 	return last, bytes, nil
 }
 
-// read returns records from the ring or, failing that, the journal. In the second case own is true and the
-// caller must free them.
+// read returns records from the ring or, failing that, the journal. In the second case own is true.
 func (a *Applier) read(from, to record.Seq) (recs []*record.Record, own bool, err error) {
 	recs = a.ring.Get(a.recs[:0], from, to, RecordsMax, BytesMax)
 	if len(recs) > 0 {
@@ -338,11 +335,15 @@ func (a *Applier) read(from, to record.Seq) (recs []*record.Record, own bool, er
 	return recs, true, err
 }
 
-// free frees the records, except those in a.found, which go to the volume's loop.
-func (a *Applier) free(recs []*record.Record) {
+// free frees or releases the records from read, except those in a.found, which go to the volume's loop.
+func (a *Applier) free(recs []*record.Record, own bool) {
 	for _, rec := range recs {
-		if !slices.Contains(a.found, rec) {
+		switch {
+		case slices.Contains(a.found, rec):
+		case own:
 			rec.Free()
+		default:
+			rec.Release()
 		}
 	}
 }

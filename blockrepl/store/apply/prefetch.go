@@ -89,6 +89,7 @@ func (p *prefetcher) takeArrived() (needed []record.Extent) {
 		for _, rec := range p.a.ring.Get(nil, max(from, p.next), last, aheadRecords, math.MaxInt64) {
 			needed = blocksReadBy(needed, rec, p.a.snapshotStore)
 			p.next = rec.Seq + 1
+			rec.Release()
 		}
 	}
 	p.running = len(needed) > 0

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -15,9 +16,6 @@ import (
 // Comes from: the volume's loop, with every record written to the journal. Does: caches the newest records within a
 // byte budget, or twice that for records not yet applied. Goes to: the applier and the senders, which then rarely read
 // the journal, and client reads, which ask whether any unapplied record overlaps them.
-//
-// Rejected: reusing the buffers of applied records. It gains 2 to 5 % for large writes, too little for the risk of
-// sending or applying a buffer that is in use again.
 
 // Budget is the memory that the rings of all volumes share.
 type Budget struct {
@@ -60,16 +58,27 @@ type Ring struct {
 	count int
 	first record.Seq
 	bytes int64
+
+	applied   record.Seq    // as passed to the last call of Add
+	keepUntil atomic.Uint64 // applied records are evicted early only once the ring has this record number
 }
+
+// lateReaderRecords is for how many new records the ring keeps applied records, after a reader has asked for one. Such
+// a reader is the archiver, or the link to a copy that lags.
+const lateReaderRecords = 1024
 
 // Add appends consecutive records, and first empties the ring if they leave a gap. It evicts the oldest
 // records to meet the budget, but those above applied only at twice the budget, and never the newest.
+//
+// A large record also evicts all applied records, unless a reader has lately asked for such a record. The next large
+// record then gets a buffer that is still in the processor's cache.
 func (r *Ring) Add(recs []*record.Record, applied record.Seq) {
 	if len(recs) == 0 {
 		return
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.applied = applied
 	if r.count > 0 && recs[0].Seq != r.first+record.Seq(r.count) {
 		r.clearLocked()
 	}
@@ -91,7 +100,23 @@ func (r *Ring) Add(recs []*record.Record, applied record.Seq) {
 		if r.first > applied && r.Budget.used.Load() <= 2*r.Budget.max {
 			break
 		}
-		r.dropFirstLocked()
+		r.evictLocked(applied)
+	}
+	hasLateReader := uint64(recs[0].Seq) < r.keepUntil.Load()
+	if !hasLateReader && slices.ContainsFunc(recs, (*record.Record).Reusable) {
+		for r.count > 1 && r.first <= applied {
+			r.evictLocked(applied)
+		}
+	}
+}
+
+// evictLocked drops the oldest record. If that record is applied, the journal and the state machine are done with its
+// bytes, so its buffer is reused once the callers of Get have released it.
+func (r *Ring) evictLocked(applied record.Seq) {
+	rec := r.slots[r.head]
+	r.dropFirstLocked()
+	if rec.Seq <= applied {
+		rec.Retire()
 	}
 }
 
@@ -157,10 +182,14 @@ func (r *Ring) Cut(last record.Seq) {
 
 // Get appends the records from..to to dst as far as they are held without a gap,
 // at most recordsMax of them and bytesMax encoded bytes (but at least one). It
-// appends nothing when from is not held.
+// appends nothing when from is not held. The caller should call Release on each record when it is done with it, so
+// that the record's buffer can be reused.
 func (r *Ring) Get(dst []*record.Record, from, to record.Seq, recordsMax int, bytesMax int64) []*record.Record {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
+	if from <= r.applied {
+		r.keepUntil.Store(uint64(r.first) + uint64(r.count) + lateReaderRecords)
+	}
 	if from < r.first || from >= r.first+record.Seq(r.count) {
 		return dst
 	}
@@ -172,6 +201,7 @@ func (r *Ring) Get(dst []*record.Record, from, to record.Seq, recordsMax int, by
 		if n > bytesMax && added > 0 {
 			break
 		}
+		rec.Hold()
 		dst = append(dst, rec)
 	}
 	return dst

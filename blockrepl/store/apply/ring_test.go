@@ -112,3 +112,67 @@ func TestRingKnowsWhichBytesItsRecordsSpare(t *testing.T) {
 		})
 	})
 }
+
+// largeChain makes records whose buffers can be reused.
+func largeChain(count int) (recs []*record.Record) {
+	var last record.Pos
+	for range count {
+		rec, err := record.NewStored(0, record.ReuseMin, record.CodecNone, record.Alloc(record.ReuseMin))
+		if err != nil {
+			panic(err)
+		}
+		rec.Volume, rec.Origin = record.VolumeID{1}, record.MustServerID("a")
+		rec.Seal(record.Epoch{Counter: 1, Server: record.MustServerID("a")}, last, 1)
+		last = rec.Pos()
+		recs = append(recs, rec)
+	}
+	return recs
+}
+
+// watchBuffer returns a function that reports whether the record's buffer was freed. Freeing erases the guard at the
+// buffer's end.
+func watchBuffer(rec *record.Record) (freed func() bool) {
+	guard := rec.Raw[cap(rec.Raw)-8 : cap(rec.Raw)]
+	return func() bool { return record.IsZero(guard) }
+}
+
+func TestLargeBufferIsReusedAfterItsLastReader(t *testing.T) {
+	recs := largeChain(2)
+	freed := watchBuffer(recs[0])
+	r := Ring{Budget: NewBudget(32<<20, 1)}
+	r.Add(recs[:1], 0)
+	applier := r.Get(nil, 1, 1, 1, 1)
+	link := r.Get(nil, 1, 1, 1, 1)
+	applier[0].Release()
+	r.Add(recs[1:], 1)
+	if r.Has(1) || freed() {
+		t.Fatalf("while a link sends the applied record: in the ring %v, freed %v; want neither", r.Has(1), freed())
+	}
+	link[0].Release()
+	if !freed() {
+		t.Error("the buffer was not freed after its last reader")
+	}
+}
+
+// The journal may still have to write such a record, once its disk has space.
+func TestBufferOfAnUnappliedRecordIsNeverReused(t *testing.T) {
+	recs := largeChain(8)
+	freed := watchBuffer(recs[0])
+	r := Ring{Budget: NewBudget(record.ReuseMin, 1)}
+	r.Add(recs, 0)
+	if r.Has(1) || freed() {
+		t.Errorf("beyond twice the budget: in the ring %v, freed %v; want neither", r.Has(1), freed())
+	}
+}
+
+func TestRingKeepsAppliedRecordsForALateReader(t *testing.T) {
+	recs := largeChain(4)
+	r := Ring{Budget: NewBudget(32<<20, 1)}
+	r.Add(recs[:1], 0)
+	r.Add(recs[1:2], 1)
+	r.Get(nil, 1, 1, 1, 1)
+	r.Add(recs[2:], 2)
+	if !r.Has(2) {
+		t.Error("an applied record was evicted, although a reader had asked for the one before it")
+	}
+}
