@@ -67,7 +67,7 @@
 //	payload.000007 │ record 812 ··│ record 813 ·····│ record 815 ··│ free │
 //
 // A file grows up to the size of a memtable and holds records of one segment. Once none of them is needed, it
-// is reused from the start, or removed if no log is busy. Its 'p' entry, little-endian:
+// is reused from the start, or removed if no log has been busy for a minute. Its 'p' entry, little-endian:
 //
 //	 0  [16]  volume
 //	16  u32   segment

@@ -64,13 +64,16 @@ func (s *step) putLarge(b *Batch) error {
 // starts a new file, that file gets the entry e.
 func (g *largeRecords) fileFor(p *payloads, e fileEntry, n int64) *payloadFile {
 	f := g.filling
-	if f == nil || f.segment != e.segment || f.used()+n > p.size {
-		f = p.begin(e, min(p.size, n+g.streak), g.streak >= p.busyBytes())
+	busy := g.streak >= p.busyBytes()
+	fits := f != nil && f.segment == e.segment && f.used()+n <= p.size
+	// A busy log takes a spare file rather than grow the file that it began while it was quiet.
+	if !fits || busy && f.used()+n > f.size.Load() && p.hasSpare() {
+		f = p.begin(e, p.sizeFor(n+g.streak), busy)
 		if f == nil {
 			return nil
 		}
 		g.filling, g.files, g.open = f, append(g.files, f), append(g.open, f)
-	} else if end := f.used() + n; end > f.size.Load() && !f.grow(min(p.size, end+g.streak)) {
+	} else if end := f.used() + n; end > f.size.Load() && !f.grow(p.sizeFor(end+g.streak)) {
 		return nil
 	}
 	g.streak = min(p.size, g.streak+n)

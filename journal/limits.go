@@ -141,6 +141,10 @@ const (
 	shrinkEvery = 5 * time.Second
 	busyDivisor = 16
 
+	// spareLife is how long the spare payload files are kept after the last log was busy. It outlasts the pauses of a
+	// file system, which writes its dirty pages back every 30 seconds.
+	spareLife = time.Minute
+
 	// fullRetry is how long a flush waits after ENOSPC before it retries.
 	fullRetry = 100 * time.Millisecond
 

@@ -44,6 +44,8 @@ type payloads struct {
 	format   atomic.Int32 // the journal's format version as stored in pebble; 0 if the database is new or the stored name is damaged
 	formatMu sync.Mutex   // held over a commit that raises format, so that a commit of a lower format cannot overtake it
 
+	busyAt time.Time // when the janitor last found a busy log; owned by the janitor
+
 	mu     sync.Mutex // no I/O under it
 	files  map[uint32]*payloadFile
 	idle   []*payloadFile // files without live records, which wait for recycle; the database may still have their entries

@@ -16,10 +16,27 @@ import (
 // spare (a used file of full size). A spare is faster, because an fdatasync of overwritten blocks needs no commit of
 // the file system's journal.
 //
-// Every shrinkEvery, the janitor frees the space that quiet logs do not need, and the spares if no log is busy.
+// Every shrinkEvery, the janitor frees the space that quiet logs do not need. It frees the spares once no log has been
+// busy for spareLife.
 
 // busyBytes is how much a log must write to payload files per shrinkEvery to count as busy.
 func (p *payloads) busyBytes() int64 { return p.size / busyDivisor }
+
+// sizeFor returns the size to allocate for a file that should hold n bytes. A file that is nearly full gets its full
+// size, because only such a file can be reused.
+func (p *payloads) sizeFor(n int64) int64 {
+	if n > p.size/4*3 {
+		return p.size
+	}
+	return n
+}
+
+// hasSpare reports whether a file waits for reuse.
+func (p *payloads) hasSpare() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.spare) > 0
+}
 
 // mayAllocateLocked reports whether files may be created or extended now.
 func (p *payloads) mayAllocateLocked() bool { return !p.tight() && !time.Now().Before(p.retry) }
@@ -123,7 +140,9 @@ func (j *Journal) shrinkPayloads(short bool) {
 		busy = l.shrinkFiles(short) || busy
 	}
 	j.recycle()
-	if !busy {
+	if busy {
+		j.payloads.busyAt = time.Now()
+	} else if short || time.Since(j.payloads.busyAt) >= spareLife {
 		j.payloads.drop()
 	}
 }
@@ -160,9 +179,6 @@ func (l *Log) shrinkFiles(short bool) (busy bool) {
 			g.filling = nil
 		}
 	}
-	for _, f := range g.files {
-		f.cutTail()
-	}
 	// Write the deletions that Trim has deferred if that frees a file, because a file stays until its records are
 	// deleted from pebble.
 	trimmed := func(f *payloadFile) bool { return f != g.filling && !f.aside && !f.within(kept) }
@@ -170,5 +186,8 @@ func (l *Log) shrinkFiles(short bool) (busy bool) {
 		_ = l.deleteTrimmed() // an error fails the journal
 	}
 	l.leaveFiles()
+	for _, f := range g.files { // only now, because a file that was left can be reused only at its full size
+		f.cutTail()
+	}
 	return false
 }

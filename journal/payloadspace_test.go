@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -99,6 +100,10 @@ func TestIdleLogsFreeTheirPayloadSpace(t *testing.T) {
 			checkHolds(t, l, record.Pos{}, recs)
 			mustTrim(t, l, l.Last().Seq)
 			pass(2 * shrinkEvery)
+			if paths, _ := payloadsOnDisk(t, o.Dir); len(paths) != len(j.payloads.spare) {
+				t.Errorf("%d trimmed records left %v, of which only %v are spares", count+1, paths, j.payloads.spare)
+			}
+			pass(spareLife)
 			if paths, _ := payloadsOnDisk(t, o.Dir); len(paths) != 0 {
 				t.Errorf("%d trimmed records left %v", count+1, paths)
 			}
@@ -218,6 +223,37 @@ func TestJanitorDoesNotReviveADroppedVolume(t *testing.T) {
 		l.shrinkFiles(true)
 		if left, err := j.Volumes(); len(left) != 0 || errors.Join(dropped, err) != nil {
 			t.Errorf("volumes after the drop: %v, %v", left, errors.Join(dropped, err))
+		}
+		mustClose(t, j)
+	})
+}
+
+// Each burst of writes used to create its files anew.
+func TestBurstsReuseTheFilesOfEarlierBursts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := diskOptions(t)
+		j := mustOpen(t, o)
+		l := mustLog(t, j, vol1)
+		burst := func() (fullFiles []string) {
+			writeLarge(t, l, 50)
+			mustTrim(t, l, l.Last().Seq)
+			pass(30 * time.Second)
+			fullFiles, size := payloadsOnDisk(t, o.Dir)
+			if len(fullFiles) != 2 || size != 2*fileBytes {
+				t.Fatalf("a burst left %d bytes in %v, want two spare files", size, fullFiles)
+			}
+			return fullFiles
+		}
+		first := burst()
+		for range 3 {
+			if got := burst(); !slices.Equal(got, first) {
+				t.Errorf("a later burst left %v, want %v", got, first)
+			}
+		}
+		j.FreeUnused()
+		synctest.Wait()
+		if paths, _ := payloadsOnDisk(t, o.Dir); len(paths) != 0 {
+			t.Errorf("FreeUnused left %v", paths)
 		}
 		mustClose(t, j)
 	})

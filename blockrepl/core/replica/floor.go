@@ -73,7 +73,10 @@ func (r *Replica) advanceTrim() {
 	f := r.Floor()
 	trimmed := r.first - 1
 	pressed := r.master != nil && r.master.trimNow || f == r.last.Seq
-	if f < trimmed+trimStep && !(f > trimmed && pressed) {
+	if f <= trimmed {
+		return
+	}
+	if !pressed && f < trimmed+trimStep && r.keptBytes.Above(trimmed)-r.keptBytes.Above(f) < trimStepBytes {
 		return
 	}
 	if r.master != nil {

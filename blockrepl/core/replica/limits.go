@@ -61,6 +61,10 @@ const FreezeMax = time.Second
 // trimStep is the minimum number of records that a regular trim deletes from the journal.
 const trimStep = 64
 
+// trimStepBytes makes a trim of fewer than trimStep records due, once they have this many bytes. Otherwise large
+// records would occupy more payload files than the journal keeps for reuse.
+const trimStepBytes = 16 << 20
+
 // leaseParts is the length of a lease in eighths of PeerTimeout. The successor of a killed master must wait
 // for the lease it granted to expire.
 const leaseParts = 3

@@ -41,3 +41,26 @@ func TestSuspendedVolumeBoundsItsUncommittedTail(t *testing.T) {
 		a.mustComplete(op)
 	}
 }
+
+// Large records were trimmed only 64 at a time, which took more payload files than the journal reuses.
+func TestFewLargeRecordsAreTrimmed(t *testing.T) {
+	for recordBytes, want := range map[int64]record.Seq{4 << 10: 0, 4 << 20: 5} {
+		c := newCluster(t, 2, roster.Suspend)
+		c.start("a", "b")
+		c.pass(time.Second)
+		r := c.node("b").r
+		r.first = 1
+		r.last.Seq = 8
+		r.hard.Checkpoint = 5
+		r.slave.floor = 5
+		r.keptBytes.Reset(0)
+		for seq := range r.last.Seq {
+			r.keptBytes.Add(seq+1, recordBytes)
+		}
+		r.out = new(Effects)
+		r.advanceTrim()
+		if r.out.Trim != want {
+			t.Errorf("five needless records of %d bytes: trimmed through %d, want %d", recordBytes, r.out.Trim, want)
+		}
+	}
+}
