@@ -68,7 +68,11 @@ type conn struct {
 	disk    Disk
 	now     NowReader   // the disk as a NowReader, or nil
 	starter ReadStarter // the disk as a ReadStarter, or nil
+	batcher ReadBatcher // the disk as a ReadBatcher, or nil
 	grower  Grower      // the disk as a Grower, or nil
+
+	sendReplies func() // out.flush, bound once so that a queued read allocates nothing
+	readsQueued bool   // the batcher may hold reads back; owned by the reader
 
 	quota quota
 	// batch gathers the replies of the requests that the reader answers by itself, until it runs out of buffered

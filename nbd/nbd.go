@@ -90,6 +90,17 @@ type ReadStarter interface {
 	StartRead(p []byte, off int64, done func(error))
 }
 
+// ReadBatcher is an optional interface of a ReadStarter. It lets small reads travel in batches in both directions,
+// without waking another goroutine for each read.
+type ReadBatcher interface {
+	// QueueRead is like StartRead, but the disk may hold the read back until SendReads. The server in turn holds the
+	// reply back after done, so the disk must call sendReplies after done, at the latest before it waits for anything.
+	// sendReplies never blocks, and one call sends all of the connection's replies.
+	QueueRead(p []byte, off int64, done func(error), sendReplies func())
+	// SendReads starts the queued reads. The server calls it before it waits for anything.
+	SendReads()
+}
+
 // Grower is an optional interface of Disk for an export that grows while in use.
 type Grower interface {
 	// SizeNow returns the export's current size. It is called for a request beyond the size known to the

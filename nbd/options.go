@@ -175,6 +175,8 @@ func (c *conn) use(d Disk) {
 	c.suspension.disk = nil
 	c.now, _ = d.(NowReader)
 	c.starter, _ = d.(ReadStarter)
+	c.batcher, _ = d.(ReadBatcher)
+	c.sendReplies = c.out.flush
 	c.grower, _ = d.(Grower)
 	if s, ok := d.(Suspender); ok && s.Suspendable() && c.raw != nil && !c.client.TLS {
 		c.suspension.disk = s

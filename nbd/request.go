@@ -177,6 +177,8 @@ type request struct {
 	cost int64 // the bytes of quota that the request holds
 	w    Write
 	buf  *buffer // the data buffer of a READ that has to wait; nil for other requests
+	// batched marks a READ that went to ReadBatcher.QueueRead. The disk decides when its reply is sent.
+	batched bool
 }
 
 var requests = sync.Pool{}
@@ -198,5 +200,6 @@ func (r *request) free() {
 	r.conn = nil
 	r.w.Data = nil
 	r.buf = nil
+	r.batched = false
 	requests.Put(r)
 }

@@ -21,6 +21,7 @@ var errDraining = errors.New("the server is shutting down")
 // It answers the requests that need no waiting (ReadNow, Info.WriteThrough) itself, a batch of them with one system
 // call. It submits writes to the disk. All other requests wait in a worker.
 func (c *conn) transmit() error {
+	defer c.sendReads()
 	for {
 		if c.in.buffered() < proto.RequestLen {
 			if !c.more() {
@@ -156,9 +157,7 @@ func (c *conn) read(h *header) error {
 	c.stats.reads.Add(1)
 	c.stats.readBytes.Add(uint64(n))
 	if c.starter != nil && c.starter.Distant() {
-		r := newRequest(c, h, cost)
-		r.buf = getBuffer(n)
-		c.starter.StartRead(r.buf.b[:n], int64(h.off), r.w.Done)
+		c.readDistant(h, cost)
 		return nil
 	}
 	if c.now != nil && n <= nowRead {
@@ -174,6 +173,29 @@ func (c *conn) read(h *header) error {
 	}
 	c.dispatch(newRequest(c, h, cost))
 	return nil
+}
+
+// readDistant starts a READ that waits for another host. A large read is not batched, so that the writer goroutine can
+// send its reply while the disk receives the next one.
+func (c *conn) readDistant(h *header, cost int64) {
+	r := newRequest(c, h, cost)
+	r.buf = getBuffer(int(h.length))
+	data := r.buf.b[:h.length]
+	if c.batcher == nil || len(data) > smallRead {
+		c.starter.StartRead(data, int64(h.off), r.w.Done)
+		return
+	}
+	r.batched = true
+	c.readsQueued = true
+	c.batcher.QueueRead(data, int64(h.off), r.w.Done, c.sendReplies)
+}
+
+// sendReads starts the reads that the disk has held back. The reader must call it before it waits or ends.
+func (c *conn) sendReads() {
+	if c.readsQueued {
+		c.readsQueued = false
+		c.batcher.SendReads()
+	}
 }
 
 // confirm adds a success reply to the batch, for a request that needs no work, such as a flush of a write-through disk.
@@ -298,6 +320,7 @@ func (c *conn) submit(h *header, op Op, data []byte) {
 		c.pushBatch()
 		c.out.kick()
 	}
+	c.sendReads()
 	c.disk.Submit(c.ctx, &r.w)
 }
 
@@ -322,8 +345,10 @@ func (r *request) done(err error) {
 		return
 	}
 	c.answerRead(&r.header, r.buf, r.cost, err)
+	if !r.batched {
+		c.out.kick()
+	}
 	r.free()
-	c.out.kick()
 }
 
 // dispatch passes a request to a worker goroutine. It starts another worker if all are busy, so that no request waits
@@ -427,7 +452,9 @@ func (c *conn) pushBatch() {
 }
 
 // flush sends the replies that the reader has batched, and any others in the outbox, without waiting for the client.
+// It also starts the reads that the disk has held back.
 func (c *conn) flush() {
+	c.sendReads()
 	c.pushBatch()
 	c.out.flush()
 }

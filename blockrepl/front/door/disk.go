@@ -48,6 +48,7 @@ var (
 	_ nbd.Disk        = (*Disk)(nil)
 	_ nbd.NowReader   = (*Disk)(nil)
 	_ nbd.ReadStarter = (*Disk)(nil)
+	_ nbd.ReadBatcher = (*Disk)(nil)
 	_ nbd.Grower      = (*Disk)(nil)
 	_ nbd.MetaReader  = (*Disk)(nil)
 	_ nbd.Leaver      = (*Disk)(nil)
@@ -156,23 +157,47 @@ func (d *Disk) Distant() bool {
 	return ok
 }
 
-// StartRead implements nbd.ReadStarter. Only a read that must be repeated gets a goroutine.
-func (d *Disk) StartRead(p []byte, off int64, done func(error)) {
+// StartRead implements nbd.ReadStarter.
+func (d *Disk) StartRead(p []byte, off int64, done func(error)) { d.QueueRead(p, off, done, nil) }
+
+// QueueRead implements nbd.ReadBatcher. If sendReplies is nil, the read starts at once.
+func (d *Disk) QueueRead(p []byte, off int64, done func(error), sendReplies func()) {
 	d.started.Add(1)
+	rd := read{into: p, off: off, done: done, disk: d, sendReplies: sendReplies}
 	l := d.upstream.Load()
-	returned := func(err error) {
-		if !endsUpstream(err) {
-			d.finished.Add(1)
-			done(err)
-			return
-		}
-		d.wg.Go(func() { done(d.repeat(func(l *upstream) error { return l.ReadAt(l.ctx, p, off) })) })
-	}
 	if r, ok := l.Upstream.(*remote); ok && l.ctx.Err() == nil {
-		r.startRead(p, off, returned)
+		r.startRead(rd)
 	} else {
-		returned(context.Canceled)
+		d.repeatRead(rd)
 	}
+}
+
+// SendReads implements nbd.ReadBatcher. Reads that were queued at an earlier upstream need no call, because they are
+// repeated when that upstream ends.
+func (d *Disk) SendReads() {
+	if r, ok := d.upstream.Load().Upstream.(*remote); ok {
+		r.sendReads()
+	}
+}
+
+// readReturned receives a tunnel's result for a read. It never blocks.
+func (d *Disk) readReturned(rd read, err error) {
+	if endsUpstream(err) {
+		d.repeatRead(rd)
+		return
+	}
+	d.finished.Add(1)
+	rd.done(err)
+}
+
+// repeatRead starts a goroutine that tries a read on one upstream after another.
+func (d *Disk) repeatRead(rd read) {
+	d.wg.Go(func() {
+		rd.done(d.repeat(func(l *upstream) error { return l.ReadAt(l.ctx, rd.into, rd.off) }))
+		if rd.sendReplies != nil {
+			rd.sendReplies()
+		}
+	})
 }
 
 // Extents implements nbd.Disk.

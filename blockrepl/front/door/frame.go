@@ -152,7 +152,9 @@ type stream struct {
 	check func([]frame) error // called before each batch is written; an error ends the stream; may be nil
 	sent  func(*frame)        // called after each frame is written; may be nil
 
-	writing sync.Mutex // guards out and batch; held while payloads are in use
+	// writing is a lock that guards out and batch, and is held while payloads are in use. It is not a mutex, because
+	// waiting for a mutex stops a simulator's clock.
+	writing chan struct{}
 	out     *bufio.Writer
 	batch   []frame
 
@@ -160,9 +162,24 @@ type stream struct {
 	queue []frame // bounded by the requests in flight
 }
 
-// newStream returns a stream on conn. conn is closed when the stream is cancelled or ctx ends.
-func newStream(ctx context.Context, conn net.Conn) *stream {
-	s := &stream{conn: conn, in: bufio.NewReaderSize(&timedReader{conn: conn}, bufferBytes), out: bufio.NewWriterSize(conn, bufferBytes), wake: make(chan struct{}, 1)}
+// bufferingConn is a connection that may have bytes at hand without reading its socket, as TLS does.
+type bufferingConn interface {
+	// BeforeSocketRead reports whether the connection will call f before each read of its socket.
+	BeforeSocketRead(f func()) bool
+}
+
+// newStream returns a stream on conn. conn is closed when the stream is cancelled or ctx ends. The receiving goroutine
+// calls beforeWait whenever it has used up the bytes at hand, even in the middle of a frame. So that goroutine can
+// gather its results into batches, and yet never holds one back while it waits for the peer.
+func newStream(ctx context.Context, conn net.Conn, beforeWait func()) *stream {
+	in := &timedReader{conn: conn}
+	if buffering, ok := conn.(bufferingConn); !ok || !buffering.BeforeSocketRead(beforeWait) {
+		in.beforeRead = beforeWait
+	}
+	s := &stream{
+		conn: conn, in: bufio.NewReaderSize(in, bufferBytes), out: bufio.NewWriterSize(conn, bufferBytes),
+		wake: make(chan struct{}, 1), writing: make(chan struct{}, 1),
+	}
 	s.ctx, s.cancel = context.WithCancelCause(ctx)
 	context.AfterFunc(s.ctx, func() { conn.Close() })
 	return s
@@ -171,11 +188,15 @@ func newStream(ctx context.Context, conn net.Conn) *stream {
 // timedReader is a reader that fails after silenceMax without data, or up to a second earlier. It moves the read
 // deadline at most once a second, because that is costly and TLS returns only 16 KiB per call.
 type timedReader struct {
-	conn  net.Conn
-	moved time.Time
+	conn       net.Conn
+	moved      time.Time
+	beforeRead func() // may be nil
 }
 
 func (r *timedReader) Read(p []byte) (int, error) {
+	if r.beforeRead != nil {
+		r.beforeRead()
+	}
 	if time.Since(r.moved) >= time.Second {
 		r.moved = time.Now()
 		if err := r.conn.SetReadDeadline(r.moved.Add(silenceMax)); err != nil {
@@ -223,20 +244,22 @@ func (s *stream) runSender() {
 			s.push(frame{header: header{op: opPing}})
 		case <-s.wake:
 		}
-		s.writing.Lock()
+		s.writing <- struct{}{}
 		s.flushLocked()
-		s.writing.Unlock()
+		<-s.writing
 	}
 }
 
 // flushNow writes the queued frames in the caller's goroutine, unless another goroutine is already writing. That saves
-// a single small request the switch to the sender's thread.
+// small frames the switch to the sender's thread.
 func (s *stream) flushNow() {
-	if !s.writing.TryLock() {
+	select {
+	case s.writing <- struct{}{}:
+	default:
 		clock.Signal(s.wake)
 		return
 	}
-	defer s.writing.Unlock()
+	defer func() { <-s.writing }()
 	// Bound the write, because the caller may be the goroutine that detects a silent peer.
 	_ = s.conn.SetWriteDeadline(time.Now().Add(silenceMax))
 	s.flushLocked()

@@ -26,7 +26,11 @@ type remote struct {
 	*stream
 	ended chan struct{} // closed when both goroutines have exited and all calls have ended
 
+	// sendReplies is not nil while the NBD server holds back the replies of batched reads. The receiving goroutine owns it.
+	sendReplies func()
+
 	mu     sync.Mutex
+	writes int             // how many of calls are writes, trims or zeroes
 	calls  map[uint64]call // the unanswered requests by id; nil once the tunnel has ended
 	lastID uint64
 	at     epochs.Point
@@ -36,9 +40,18 @@ type remote struct {
 // call is a request that awaits its reply: a write, a read, or a caller blocked on done.
 type call struct {
 	write *nbd.Write
-	read  func(error)
-	into  []byte // receives a read's data
+	read  read
 	done  chan result
+}
+
+// read is a read that awaits its reply.
+type read struct {
+	into []byte
+	off  int64
+	done func(error)
+	disk *Disk // repeats the read on another upstream if the tunnel ends; nil if the caller does that
+	// sendReplies must be called after done, if it is not nil. See nbd.ReadBatcher.
+	sendReplies func()
 }
 
 type result struct {
@@ -48,8 +61,10 @@ type result struct {
 
 func (c call) finish(payload []byte, err error) {
 	switch {
-	case c.read != nil:
-		c.read(err)
+	case c.read.disk != nil:
+		c.read.disk.readReturned(c.read, err)
+	case c.read.done != nil:
+		c.read.done(err)
 	case c.write != nil:
 		if !endsUpstream(err) {
 			record.Free(c.write.Data)
@@ -70,7 +85,8 @@ func (d *Door) dial(ctx context.Context, to record.ServerID, c Client) (*remote,
 	if err != nil {
 		return nil, err
 	}
-	r := &remote{stream: newStream(ctx, conn), ended: make(chan struct{}), calls: map[uint64]call{}}
+	r := &remote{ended: make(chan struct{}), calls: map[uint64]call{}}
+	r.stream = newStream(ctx, conn, r.releaseReplies)
 	r.check = func(batch []frame) error {
 		if slices.ContainsFunc(batch, func(f frame) bool { return writeOps[f.op] != 0 }) && c.Gone() {
 			return nbd.ErrPeerClosed
@@ -90,6 +106,7 @@ func (r *remote) run(ctx context.Context, c Client) {
 			r.cancel(err)
 		}
 	}
+	r.releaseReplies()
 	sender.Wait() // after this, nothing uses the calls' buffers
 	err := fmt.Errorf("%w: tunnel: %v", nbd.ErrHang, context.Cause(ctx))
 	r.mu.Lock()
@@ -113,7 +130,7 @@ func (r *remote) receiveReply() error {
 	r.mu.Lock()
 	c, ok := r.calls[h.id]
 	r.mu.Unlock()
-	payload := c.into
+	payload := c.read.into
 	if payload == nil || h.status != 0 {
 		payload = make([]byte, h.size)
 	}
@@ -128,15 +145,30 @@ func (r *remote) receiveReply() error {
 	}
 	r.mu.Lock()
 	delete(r.calls, h.id)
+	if c.write != nil {
+		r.writes--
+	}
 	if h.at.Seq > r.at.Seq {
 		r.at = h.at
 	}
 	r.mu.Unlock()
 	c.finish(payload, err)
+	if c.read.sendReplies != nil {
+		r.sendReplies = c.read.sendReplies
+	}
 	return nil
 }
 
-// start sends the request f. c.finish is called exactly once, with the reply or an error.
+// releaseReplies sends the replies that the NBD server has held back to the client.
+func (r *remote) releaseReplies() {
+	if r.sendReplies != nil {
+		r.sendReplies()
+		r.sendReplies = nil
+	}
+}
+
+// start sends the request f, or queues it for sendReads if it is a batched read. c.finish is called exactly once, with
+// the reply or an error.
 func (r *remote) start(f *frame, c call) {
 	r.mu.Lock()
 	// A small request may be written directly if no other call is pending, because the socket's buffer then has space,
@@ -147,15 +179,32 @@ func (r *remote) start(f *frame, c call) {
 		r.lastID++
 		f.id = r.lastID
 		r.calls[r.lastID] = c
+		if c.write != nil {
+			r.writes++
+		}
 		r.push(*f)
 	}
 	r.mu.Unlock()
 	switch {
 	case err != nil:
 		c.finish(nil, err)
+	case c.read.sendReplies != nil: // sendReads follows
 	case lone:
 		r.flushNow()
 	default:
+		clock.Signal(r.wake)
+	}
+}
+
+// sendReads sends the queued requests. It writes them directly unless a write is pending, whose payload may fill the
+// socket's buffer.
+func (r *remote) sendReads() {
+	r.mu.Lock()
+	direct := r.writes == 0
+	r.mu.Unlock()
+	if direct {
+		r.flushNow()
+	} else {
 		clock.Signal(r.wake)
 	}
 }
@@ -183,12 +232,12 @@ func ask[T any](ctx context.Context, r *remote, h header, args *arguments) (answ
 // receiving goroutine may write to p.
 func (r *remote) ReadAt(_ context.Context, p []byte, off int64) error {
 	done := make(chan error, 1)
-	r.startRead(p, off, func(err error) { done <- err })
+	r.startRead(read{into: p, off: off, done: func(err error) { done <- err }})
 	return <-done
 }
 
-func (r *remote) startRead(p []byte, off int64, done func(error)) {
-	r.start(&frame{header: header{op: opRead, off: off, n: int64(len(p))}}, call{into: p, read: done})
+func (r *remote) startRead(rd read) {
+	r.start(&frame{header: header{op: opRead, off: rd.off, n: int64(len(rd.into))}}, call{read: rd})
 }
 
 // writeOps maps the requests that change the volume to their NBD operations.

@@ -30,6 +30,8 @@ type inbound struct {
 	budget   *semaphore.Weighted
 	wg       sync.WaitGroup           // waits for the sender, and for requests that may block
 	upstream atomic.Pointer[Upstream] // nil until opConnect has succeeded
+
+	heldBytes int // the size of the replies that the receiving goroutine has queued, and has yet to send
 }
 
 // Serve serves a tunnel until it or ctx ends. It is a peer.TunnelFunc.
@@ -44,7 +46,8 @@ func (d *Door) ServeFrom(ctx context.Context, member Backend, conn net.Conn, fro
 	if d.tunnels.Add(1) > int32(cmp.Or(d.cfg.TunnelsMax, tunnelsDefault)) {
 		return
 	}
-	t := &inbound{stream: newStream(ctx, conn), member: member, from: from, certified: certified, budget: semaphore.NewWeighted(tunnelBytes)}
+	t := &inbound{member: member, from: from, certified: certified, budget: semaphore.NewWeighted(tunnelBytes)}
+	t.stream = newStream(ctx, conn, t.sendHeld)
 	t.sent = func(f *frame) {
 		record.Free(f.payload)
 		t.budget.Release(f.cost)
@@ -82,8 +85,11 @@ func (t *inbound) serveNext(first bool) error {
 	if h.op == opRead {
 		cost += h.n
 	}
-	if err := t.budget.Acquire(t.ctx, cost); err != nil {
-		return err
+	if h.op != opRead || !t.budget.TryAcquire(cost) {
+		t.handHeldOver() // because the budget or the upstream may make this goroutine wait
+		if err := t.budget.Acquire(t.ctx, cost); err != nil {
+			return err
+		}
 	}
 	var payload []byte
 	if h.size > 0 {
@@ -120,16 +126,43 @@ func (t *inbound) serveNext(first bool) error {
 func (t *inbound) read(upstream Upstream, id uint64, cost int64, p []byte, off int64) {
 	if now, ok := upstream.(nbd.NowReader); ok {
 		if done, err := now.ReadNow(p, off); done || err != nil {
-			t.push(t.replyFrame(id, cost, p, err))
-			if t.in.Buffered() == 0 && len(p) <= loneBytes {
-				t.flushNow()
-			} else {
-				clock.Signal(t.wake)
-			}
+			t.hold(t.replyFrame(id, cost, p, err))
 			return
 		}
 	}
 	t.wg.Go(func() { t.reply(id, cost, p, upstream.ReadAt(t.ctx, p, off)) })
+}
+
+// hold queues a reply, so that one system call sends it together with the replies to the next requests. A large reply
+// goes to the sender goroutine instead, which writes it while this goroutine reads the next one from the image.
+func (t *inbound) hold(f frame) {
+	size := headerBytes + len(f.payload)
+	if len(f.payload) > loneBytes {
+		t.send(f)
+		t.heldBytes = 0
+		return
+	}
+	if t.heldBytes+size > bufferBytes {
+		t.sendHeld()
+	}
+	t.push(f)
+	t.heldBytes += size
+}
+
+// sendHeld writes the replies that hold has queued.
+func (t *inbound) sendHeld() {
+	if t.heldBytes > 0 {
+		t.heldBytes = 0
+		t.flushNow()
+	}
+}
+
+// handHeldOver makes the sender goroutine write the replies that hold has queued.
+func (t *inbound) handHeldOver() {
+	if t.heldBytes > 0 {
+		t.heldBytes = 0
+		clock.Signal(t.wake)
+	}
 }
 
 func (t *inbound) answer(h header, args *arguments) (any, error) {

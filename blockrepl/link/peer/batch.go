@@ -16,6 +16,8 @@ type batcher struct {
 	in     *[]byte // the borrowed read buffer; if nil, reads go straight to Conn
 	unread []byte  // the bytes of the buffer that Read has not returned yet
 	flows  bool    // the last read from Conn got at least a full TLS record, so more are likely to follow
+	// beforeRead, if not nil, is called before each read from Conn.
+	beforeRead func()
 
 	mu  sync.Mutex // guards buf, because TLS may send an alert or a key update from the reading goroutine
 	buf *[]byte    // the borrowed write buffer; if nil, writes go straight to Conn
@@ -25,6 +27,9 @@ var batches = sync.Pool{New: func() any { return new(make([]byte, 0, batchBytes+
 
 func (b *batcher) Read(p []byte) (int, error) {
 	if b.in == nil {
+		if b.beforeRead != nil {
+			b.beforeRead()
+		}
 		if !b.flows {
 			n, err := b.Conn.Read(p)
 			b.flows = n >= recordBytesTLS

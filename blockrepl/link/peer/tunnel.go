@@ -46,6 +46,16 @@ func (ls *Links) newTunnel(p *server, raw, conn net.Conn) *tunnel {
 
 func (t *tunnel) Write(p []byte) (int, error) { return writeBatched(t.Conn, p) }
 
+// BeforeSocketRead makes Read call f whenever it has used up the bytes that it has buffered, and so may have to wait.
+// It does nothing and returns false if the tunnel buffers nothing, because it has no TLS.
+func (t *tunnel) BeforeSocketRead(f func()) bool {
+	secure, ok := t.Conn.(*tls.Conn)
+	if ok {
+		secure.NetConn().(*batcher).beforeRead = f
+	}
+	return ok
+}
+
 func (t *tunnel) Close() error {
 	t.untrack()
 	return t.raw.Close()

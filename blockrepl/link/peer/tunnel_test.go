@@ -92,3 +92,32 @@ func TestTunnelCarriesWritesOfAnySizeOverTLS(t *testing.T) {
 		}
 	})
 }
+
+func TestTunnelReportsAReadThatMayWait(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *peertest.Net) {
+		keys := newTestKeys(t)
+		const size = 3 * recordBytesTLS
+		newSide(t, n, "b", func(c *Config) {
+			c.TLS = keys.config("b")
+			c.Tunnel = func(_ context.Context, conn net.Conn, _ record.ServerID, _ bool) {
+				conn.Write(make([]byte, size))
+				io.Copy(io.Discard, conn)
+			}
+		}).start()
+		conn, err := newSide(t, n, "a", withKeys(keys.config("a"))).DialTunnel(t.Context(), mustID("b"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		reports := 0
+		conn.(*tunnel).BeforeSocketRead(func() { reports++ })
+		if _, err := io.ReadFull(conn, make([]byte, size)); err != nil {
+			t.Fatal(err)
+		}
+		before := reports
+		conn.SetReadDeadline(time.Now().Add(time.Second))
+		if _, err := conn.Read(make([]byte, 1)); err == nil || reports != before+1 {
+			t.Errorf("a read that had to wait made %d reports and returned %v", reports-before, err)
+		}
+	})
+}
