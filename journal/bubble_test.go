@@ -116,3 +116,42 @@ func TestResetAndDropFreeTables(t *testing.T) {
 		mustClose(t, j)
 	})
 }
+
+// A busy volume is trimmed after each checkpoint. The records between the last trim and the flush of a full memtable
+// reached a table, although the next trim deleted them.
+func TestRecordsThatAreTrimmedSoonStayOutOfTables(t *testing.T) {
+	const batch, trimEvery, count = 10, 300, 6000 // records; a memtable holds three trims and a quarter
+	synctest.Test(t, func(t *testing.T) {
+		fs := vfs.NewCrashableMem()
+		o := options(t, fs)
+		o.MemTableBytes = 4 << 20
+		j := mustOpen(t, o)
+		l := mustLog(t, j, vol1)
+		recs := chain(vol1, record.Pos{}, count, 4096)
+		inTables := func() int64 { return int64(j.db.Metrics().Levels[0].TableBytesFlushed) }
+		var whileGrowing int64
+		for n := batch; n <= count; n += batch {
+			mustWrite(t, l, Batch{Records: recs[n-batch : n]})
+			if n%trimEvery == 0 {
+				if err := l.Trim(record.Seq(n - batch)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			synctest.Wait()
+			if n == count/2 { // pebble starts with small memtables
+				whileGrowing = inTables()
+			}
+		}
+		written := bytesOf(recs[count/2:])
+		if got := inTables() - whileGrowing; got > written/25 {
+			t.Errorf("%d of %d bytes reached a table", got, written)
+		}
+		o.FS = fs.CrashClone(vfs.CrashCloneCfg{})
+		mustClose(t, j)
+		l = mustLog(t, mustOpen(t, o), vol1)
+		if l.Begin().Seq > count-batch {
+			t.Fatalf("after a power cut the log begins after %d, and lacks records that were never trimmed", l.Begin().Seq)
+		}
+		checkHolds(t, l, l.Begin(), recs[l.Begin().Seq:])
+	})
+}

@@ -113,7 +113,8 @@
 // # Trim
 //
 // Trim moves the begin position at once; keys are deleted by DeleteRange about every MiB while they are still in the
-// memtable, so that the flush drops them and they reach the disk once, in the WAL. Records flushed earlier are
+// memtable, so that the flush drops them and they reach the disk once, in the WAL. If the memtable would fill up before
+// the next such trim, it is flushed at once, while it holds few records that are needed. Records flushed earlier are
 // freed by Excise, after that position is durable. Records below it are ignored; those that a power cut brings
 // back are removed when the log is opened. A flushed table holds either one volume's records or only small keys,
 // so that freeing a range deletes whole files. A kept record is written twice (WAL and table), and one that is trimmed

@@ -138,6 +138,7 @@ type janitor struct {
 	done    chan struct{}
 
 	tablesChanged chan struct{} // capacity 1: after a flush or a trim, thinTables may have work
+	flushAsked    chan struct{} // capacity 1: a trim has found that a flush pays now
 	excising      chan struct{} // a lock, held over each excise
 
 	mu    sync.Mutex
@@ -151,6 +152,7 @@ type janitor struct {
 func (w *janitor) init() {
 	w.signal = make(chan struct{}, 1)
 	w.tablesChanged = make(chan struct{}, 1)
+	w.flushAsked = make(chan struct{}, 1)
 	w.excising = make(chan struct{}, 1)
 }
 
@@ -177,6 +179,14 @@ func (w *janitor) wake() {
 func (w *janitor) noteTables() {
 	select {
 	case w.tablesChanged <- struct{}{}:
+	default:
+	}
+}
+
+// askForFlush has the janitor flush the memtable before it is full. It does not wait.
+func (w *janitor) askForFlush() {
+	select {
+	case w.flushAsked <- struct{}{}:
 	default:
 	}
 }
@@ -213,6 +223,9 @@ func (w *janitor) run(ctx context.Context, j *Journal) {
 			j.shrinkPayloads(false)
 			shrink.Reset(shrinkEvery)
 			continue
+		case <-w.flushAsked:
+			j.flushEarly()
+			continue
 		case <-changed:
 			changed = nil
 			thin.Reset(thinEvery)
@@ -241,6 +254,20 @@ func (w *janitor) run(ctx context.Context, j *Journal) {
 	}
 }
 
+// flushEarly starts the flush that a trim has asked for, unless pebble has begun one since.
+func (j *Journal) flushEarly() {
+	if j.Err() == nil && mayFlushEarly(j.files.logged.Load(), int64(j.o.MemTableBytes)) {
+		j.startFlush()
+	}
+}
+
+// startFlush starts a flush of the memtable, and does not wait for its end.
+func (j *Journal) startFlush() {
+	if _, err := j.db.AsyncFlush(); err != nil {
+		j.o.Logger.Warn("the journal's write-ahead logs could not be flushed; retrying later", "err", err)
+	}
+}
+
 // FreeUnused frees spare files and trimmed records soon, as the journal does by itself when its disk is nearly
 // full. It does not wait.
 func (j *Journal) FreeUnused() {
@@ -262,9 +289,7 @@ func (w *janitor) freeIfShort(j *Journal) bool {
 	// Flush only if the WAL holds between half a memtable and two. With two or more a flush is already under way, and
 	// another would wait for it.
 	if n, m := j.files.logged.Load(), int64(j.o.MemTableBytes); n >= m/2 && n < 2*m {
-		if _, err := j.db.AsyncFlush(); err != nil {
-			j.o.Logger.Warn("the journal's write-ahead logs could not be flushed; retrying later", "err", err)
-		}
+		j.startFlush()
 	}
 	return true
 }

@@ -52,6 +52,9 @@ const (
 	// DeleteRange.
 	trimBytes = 1 << 20
 
+	// A trim must delete at least 1/flushDivisor of a memtable to be worth an early flush (flushPays).
+	flushDivisor = 16
+
 	// leftoversMax bounds the key ranges of a log that are deleted, but not yet excised from pebble's tables. It is
 	// also the number of flushes after which trimmed records are deleted and freed however few they are, because each
 	// flush adds a table per active volume.

@@ -70,7 +70,8 @@ func (l *Log) deleteTrimmed() error {
 	drop := spans(l.v, l.state.ranges(l.deleted+1, min(l.state.begin.Seq, l.lastUnpacked())))
 	size := l.state.beginOffset - l.deletedOffset
 	s := step{l: l, state: l.state, drop: drop, dropBytes: size, dirty: true}
-	flushed := l.j.onDisk(drop) >= size/10*9
+	inTables := l.j.onDisk(drop)
+	flushed := inTables >= size/10*9
 	if flushed {
 		s.drop = nil
 	}
@@ -89,6 +90,10 @@ func (l *Log) deleteTrimmed() error {
 	l.releaseTrimmedLocked()
 	l.mu.Unlock()
 	l.dropped(drop, size, !flushed)
+	// The size of large records says nothing about the memtable, because their payloads are in payload files.
+	if !flushed && len(l.large.files) == 0 && flushPays(l.j.files.logged.Load(), int64(size-inTables), int64(l.j.o.MemTableBytes)) {
+		l.j.janitor.askForFlush()
+	}
 	l.deletedAt = l.j.janitor.flushes.Load()
 	l.deleted = l.state.begin.Seq
 	l.deletedOffset = l.state.beginOffset
@@ -97,6 +102,20 @@ func (l *Log) deleteTrimmed() error {
 	l.leaveFiles()
 	return nil
 }
+
+// flushPays reports whether the memtable should be flushed now, because a trim has just deleted records from it and it
+// would fill up before the next trim. A flush now drops the deleted records and finds few others. A flush of the full
+// memtable would copy all records that came after this trim to a table, only for the next trim to delete them there.
+//
+// logged is the size of the WAL files, and deleted that of the deleted records. All sizes are in bytes.
+func flushPays(logged, deleted, memTable int64) bool {
+	atNextTrim := logged + deleted + deleted/8 // with a margin, because the next trim may come a little later
+	return deleted >= memTable/flushDivisor && mayFlushEarly(logged, memTable) && atNextTrim > memTable
+}
+
+// mayFlushEarly reports whether the memtable is at least half full, and the only one: WAL files beyond its size mean
+// that a flush is under way.
+func mayFlushEarly(logged, memTable int64) bool { return logged >= memTable/2 && logged < memTable }
 
 // persistState writes the log's state to pebble if it has unwritten changes, as after a small Trim, and deletes the
 // trimmed records.

@@ -139,3 +139,22 @@ func TestFreeingNextToADamagedBlockSparesOtherData(t *testing.T) {
 		})
 	}
 }
+
+func TestFlushPaysOnlyAfterTheLastTrimOfAMemTable(t *testing.T) {
+	const memTable = 64
+	for _, tc := range []struct {
+		name            string
+		logged, deleted int64
+		want            bool
+	}{
+		{"the next trim comes too late", 50, 16, true},
+		{"the next trim comes in time", 40, 16, false},
+		{"the trim has deleted little", 63, 3, false},
+		{"the memtable is mostly empty", 31, 31, false},
+		{"a flush is under way", 70, 16, false},
+	} {
+		if got := flushPays(tc.logged, tc.deleted, memTable); got != tc.want {
+			t.Errorf("%s: got %v, want %v", tc.name, got, tc.want)
+		}
+	}
+}
