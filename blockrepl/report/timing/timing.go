@@ -96,7 +96,13 @@ func (t *Times) Answered(kind Kind, bytes int64, took time.Duration) {
 type batches struct {
 	list  []batch
 	epoch record.Epoch
-	acked map[record.ServerID]record.Seq
+	acked map[record.ServerID]*acks
+}
+
+// acks tracks the acknowledgements of one server in one epoch.
+type acks struct {
+	through record.Seq
+	latency series // kept here, because finding a histogram by its label costs more than the observation
 }
 
 // batch describes the records that one saved.Store writes to the journal, and when they got their sequence numbers.
@@ -123,7 +129,7 @@ const batchesMax = 1024
 func (t *Times) Numbered(self record.ServerID, epoch record.Epoch, s *saved.Store, now replica.Time) {
 	b := &t.batches
 	if epoch != b.epoch {
-		*b = batches{epoch: epoch, list: b.list[:0], acked: map[record.ServerID]record.Seq{}}
+		*b = batches{epoch: epoch, list: b.list[:0], acked: map[record.ServerID]*acks{}}
 	}
 	if n := len(s.Records); n > 0 && epoch.Server == self && s.Records[0].Epoch == epoch && len(b.list) < batchesMax {
 		b.list = append(b.list, batch{s.ID, s.Records[0].Seq, s.Records[n-1].Seq, now})
@@ -150,19 +156,23 @@ func (t *Times) Received(m replica.Received, now replica.Time) {
 }
 
 func (t *Times) acknowledged(server record.ServerID, through record.Seq, now replica.Time) {
-	before := t.batches.acked[server]
-	if through <= before || len(t.batches.list) == 0 {
+	if len(t.batches.list) == 0 {
 		return
+	}
+	a := t.batches.acked[server]
+	if a == nil {
+		a = &acks{latency: newSeries(t.acks, server.String())}
+		t.batches.acked[server] = a
 	}
 	for _, b := range t.batches.list {
 		if b.last > through {
 			break
 		}
-		if b.last > before {
-			b.observe(t.acks.WithLabelValues(server.String()), now)
+		if b.last > a.through {
+			b.observe(a.latency(), now)
 		}
 	}
-	t.batches.acked[server] = through
+	a.through = max(a.through, through)
 }
 
 // Committed records the commit latency of the batches through seq.

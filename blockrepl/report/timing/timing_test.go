@@ -72,3 +72,24 @@ func TestAcknowledgementsAreMeasuredOnce(t *testing.T) {
 		t.Errorf("%d commits measured, want 4", n)
 	}
 }
+
+// Each acknowledgement looked its histogram up by the server's name, which allocated.
+func TestAcknowledgementAllocatesNothing(t *testing.T) {
+	self := record.MustServerID("first")
+	epoch := record.Epoch{Counter: 1, Server: self}
+	m := New()
+	s := &saved.Store{Records: []*record.Record{{Header: record.Header{Epoch: epoch}}}}
+	allocations := testing.AllocsPerRun(100, func() {
+		s.ID++
+		s.Records[0].Seq++
+		m.Numbered(self, epoch, s, 1)
+		m.Stored(self, s.ID, 2)
+		m.Committed(s.Records[0].Seq, 3)
+	})
+	if allocations != 0 {
+		t.Errorf("%v allocations for each write", allocations)
+	}
+	if n, _ := observed(t, m.acks.WithLabelValues(self.String())); n != s.ID {
+		t.Errorf("%d of %d acknowledgements were measured", n, s.ID)
+	}
+}
