@@ -3,6 +3,7 @@ package volume
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
@@ -16,8 +17,8 @@ import (
 )
 
 // Comes from: the inbox, which collects client requests, peer messages and disk completions.
-// Does: feeds them to the state machine and executes its effects, journal batches first. Only
-// the journal can block the loop, when its disk falls behind.
+// Does: feeds them to the state machine and executes its effects. Only the journal can block the
+// loop, when its disk falls behind.
 // Goes to: the journal writer, the links, the applier and the clients.
 
 // runLoop is the volume's event loop. It feeds all events to the state machine, one batch (a round) at a time.
@@ -220,7 +221,11 @@ func (v *Volume) carryOut(e *replica.Effects) {
 		v.wakeMembers(e.Sends)
 	}
 	for i := range e.Stores {
-		v.store(&e.Stores[i])
+		var early []replica.Stream
+		if i == len(e.Stores)-1 { // only the last batch completes the records that the streams name
+			early = earlyStreams(e)
+		}
+		v.store(&e.Stores[i], early)
 	}
 	for _, c := range e.CloseLinks {
 		v.host.Links.Close(peerAdapter{v}, c.Peer, c.Session, v.Name()+": "+explain.Detail(c.Reason))
@@ -229,10 +234,7 @@ func (v *Volume) carryOut(e *replica.Effects) {
 		m := &e.Sends[i]
 		v.host.Links.Send(m.To, m.Session, v.tag, m.Msg)
 	}
-	for i := range e.Streams {
-		st := &e.Streams[i]
-		v.host.Links.Stream(peerAdapter{v}, st)
-	}
+	v.stream(e.Streams) // the early ones again, because a link stops at a record that is neither in the ring nor in the journal
 	if e.Apply != 0 {
 		v.Applier.To(e.Apply)
 	}
@@ -270,9 +272,31 @@ func (v *Volume) carryOut(e *replica.Effects) {
 	v.reporter.emitChanges(e)
 }
 
-// store hands one batch of records and state to the journal writer, and to the in-memory ring from which the links send
-// records.
-func (v *Volume) store(s *saved.Store) {
+// earlyStreams returns the streams that may start before the journal has the round's last batch. It returns none if the
+// round sends a message or closes a link, because the records must not overtake either. It also returns none if a
+// stream sets a link's position, because doing that twice would send records twice.
+func earlyStreams(e *replica.Effects) []replica.Stream {
+	setsPosition := slices.ContainsFunc(e.Streams, func(s replica.Stream) bool { return s.From != 0 })
+	if len(e.Sends) > 0 || len(e.CloseLinks) > 0 || setsPosition {
+		return nil
+	}
+	return e.Streams
+}
+
+// stream tells the links up to which record they are to send.
+func (v *Volume) stream(streams []replica.Stream) {
+	for i := range streams {
+		v.host.Links.Stream(peerAdapter{v}, &streams[i])
+	}
+}
+
+// store hands one batch of records and state to the in-memory ring from which the links send records, then starts the
+// early streams, and last hands the batch to the journal writer.
+//
+// The links go before the journal, because a write waits longest for the slaves, and because Go runs goroutines roughly
+// in the order in which they were woken. A link that is woken after the journal's goroutine waits behind its fsync until
+// another thread steps in.
+func (v *Volume) store(s *saved.Store, early []replica.Stream) {
 	if v.writer.Dead() {
 		return
 	}
@@ -289,6 +313,7 @@ func (v *Volume) store(s *saved.Store) {
 			v.fail("image", err)
 		}
 	}
+	v.stream(early)
 	full, failed := v.writer.Write(s)
 	if full != nil {
 		v.FreeSpace.Missing(space.InJournal, full)

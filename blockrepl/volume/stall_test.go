@@ -2,9 +2,11 @@ package volume_test
 
 import (
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -13,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -85,6 +88,54 @@ func TestHungJournalDelaysOnlyTheFirstVolume(t *testing.T) {
 				t.Errorf("c has not returned to %s", name)
 			}
 			c.ConnectTo(2, name).WantRead(0, []byte(name))
+		}
+	})
+}
+
+// The slaves' work overlaps with the master's only if the links get a record before the master's journal does.
+func TestSlaveGetsARecordWhileTheMastersJournalStillTakesIt(t *testing.T) {
+	var hangs atomic.Pointer[chan struct{}]
+	var hung atomic.Bool
+	onHangingDisk := func(o *server.Options) {
+		if o.ID != record.MustServerID("a") {
+			return
+		}
+		// The write that fills pebble's memtable begins a new WAL file, and does so in the volume's loop.
+		disk := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+			begins := op.Kind == errorfs.OpCreate || op.Kind == errorfs.OpReuseForWrite
+			if until := hangs.Load(); until != nil && begins && strings.HasSuffix(op.Path, ".log") {
+				hung.Store(true)
+				<-*until
+			}
+			return nil
+		}))
+		o.OpenJournal = func(j journal.Options) (*journal.Journal, error) {
+			j.FS = disk
+			j.MemTableBytes = 1 << 20
+			j.ReserveBytes = -1
+			return journal.Open(j)
+		}
+	}
+	servertest.InBubble(t, 2, onHangingDisk, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
+		conn := c.Connect(0, "client")
+		conn.Write(0, []byte("attaches the client"))
+		synctest.Wait()
+		repaired := make(chan struct{})
+		defer close(repaired)
+		hangs.Store(&repaired)
+		noise := servertest.Seeded(t)
+		for written := 0; !hung.Load(); written += 16 << 10 {
+			if written > 2<<20 {
+				t.Fatal("the master's journal has begun no new WAL file")
+			}
+			before := c.Status(1).Last
+			conn.Begin(volume.OpWrite, 0, servertest.Noise(noise, 16<<10), 0)
+			synctest.Wait()
+			if last := c.Status(1).Last; last <= before {
+				t.Fatalf("the slave's journal still ends at %d; the master's journal hangs: %v", last, hung.Load())
+			}
 		}
 	})
 }
