@@ -41,7 +41,7 @@ var layers = map[string][]string{
 	"blockrepl/base/pending":     {},
 	"blockrepl/link/resync":      {"journal", "journal/record", "blockrepl/client", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/store/changes", "blockrepl/store/image", "blockrepl/base/pending", "blockrepl/core/wire", "blockrepl/core/repair"},
 	"blockrepl/front/admin":      {"journal", "journal/record", "blockrepl/"},
-	"blockrepl/front/admin/web":  {"journal/record", "blockrepl/link/relay", "blockrepl/client", "blockrepl/snapshot/schedule", "blockrepl/base/option", "blockrepl/base/units", "blockrepl/report/capacity", "blockrepl/report/concern"},
+	"blockrepl/front/admin/web":  {"journal/record", "blockrepl/link/relay", "blockrepl/client", "blockrepl/snapshot/schedule", "blockrepl/base/option", "blockrepl/base/units", "blockrepl/report/capacity", "blockrepl/report/concern", "blockrepl/report/restores"},
 	"blockrepl/base/serial":      {},
 	"blockrepl/base/option":      {"blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/core/roster", "blockrepl/snapshot/schedule"}, // the CSI driver imports it
 	"blockrepl/base/plain":       {},
@@ -128,7 +128,7 @@ var layers = map[string][]string{
 	"blockrepl/report/overview":           {"journal/record", "blockrepl/client", "blockrepl/report/explain"},                                                                                     // merges the servers' reports
 
 	"cmd/blockrepl":          {"cmd/blockrepl/commands"},
-	"cmd/blockrepl/commands": {"journal", "journal/record", "blockrepl/", "cmd/blockrepl/attach", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/daemon", "cmd/blockrepl/docker", "cmd/blockrepl/importer", "cmd/blockrepl/redact", "cmd/blockrepl/term"},
+	"cmd/blockrepl/commands": {"journal", "journal/record", "blockrepl/", "cmd/blockrepl/attach", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/daemon", "cmd/blockrepl/docker", "cmd/blockrepl/importer", "cmd/blockrepl/localpage", "cmd/blockrepl/redact", "cmd/blockrepl/term"},
 	"cmd/blockrepl/daemon":   {"nbd", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/limited", "cmd/blockrepl/loopback", "cmd/blockrepl/term"},
 	"cmd/blockrepl/config":   {"cmd/blockrepl/loopback", "journal", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/term"},
 	"cmd/blockrepl/attach":   {"nbd", "nbd/nbdclient", "blockrepl/client", "cmd/blockrepl/term", "blockrepl/base/units"},
@@ -138,6 +138,7 @@ var layers = map[string][]string{
 	"cmd/blockrepl/term":     {"blockrepl/base/units"},
 
 	"cmd/blockrepl/loopback":         {},
+	"cmd/blockrepl/localpage":        {"cmd/blockrepl/loopback"},
 	"cmd/blockrepl/redact":           {"blockrepl/base/option", "cmd/blockrepl/config"},
 	"cmd/blockrepl/limited":          {"nbd", "journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/core/directory", "blockrepl/front/door", "cmd/blockrepl/cert"},
 	"cmd/blockrepl/internal/cmdtest": {"journal/record", "blockrepl/", "cmd/blockrepl/cert"},

@@ -32,7 +32,7 @@ func NewServer(h http.Handler, onRefusal func(r *http.Request, why string)) *htt
 		case !directHost(r.Host):
 			refused(http.StatusForbidden, "host "+r.Host+": ask by address", "use --admin with an IP address or a unix socket")
 		case r.URL.Path == "/" || r.Method == http.MethodGet && strings.HasPrefix(r.URL.Path, web.Path):
-			h.ServeHTTP(w, web.Authorize(r)) // package web checks the origin and size of its forms
+			h.ServeHTTP(w, r) // package web checks the origin and size of its forms
 		case r.Method != http.MethodGet && r.Header.Get("Origin") != "":
 			refused(http.StatusForbidden, "commands from web pages are not accepted", "use the blockrepl command")
 		case r.URL.Path == client.ImportPath && r.Header.Get("Content-Type") == client.ImportMediaType:

@@ -34,6 +34,7 @@ var played = map[string]string{
 var unplayed = map[string]string{
 	"dev":             "it starts real processes",
 	"serve":           "it opens real sockets; a fleet starts its servers itself",
+	"web":             "it opens a real socket, and its buttons send the requests of other commands",
 	"setup":           "it installs files and units on the host",
 	"join":            "it dials a real socket, and installs files and units on the host",
 	"bench":           "it measures real time, and otherwise only creates, writes and removes a volume",

@@ -213,12 +213,9 @@ func (w *target) client(transport func(client.Addr) http.RoundTripper) (*client.
 	if err != nil {
 		return nil, term.Usagef("--host: %w", err)
 	}
-	dir := w.Certificates
-	if dir == "" {
-		if dir, err = os.UserConfigDir(); err != nil {
-			return nil, term.Usagef("--host: name the directory with your certificate, --certificates DIR: %w", err)
-		}
-		dir = filepath.Join(dir, "blockrepl")
+	dir, err := w.certificateDir()
+	if err != nil {
+		return nil, err
 	}
 	a, err := client.NewRemote(addr, dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -227,6 +224,18 @@ func (w *target) client(transport func(client.Addr) http.RoundTripper) (*client.
 		return nil, term.Usagef("--host: %w", err)
 	}
 	return a, nil
+}
+
+// certificateDir returns the directory of the user's certificate.
+func (w *target) certificateDir() (string, error) {
+	if w.Certificates != "" {
+		return w.Certificates, nil
+	}
+	dir, err := os.UserConfigDir()
+	if err != nil {
+		return "", term.Usagef("--host: name the directory with your certificate, --certificates DIR: %w", err)
+	}
+	return filepath.Join(dir, "blockrepl"), nil
 }
 
 // plainHost validates a host without a port, and strips the brackets from an IPv6 address.

@@ -227,6 +227,7 @@ attach $TMP/none
 detach
 docker serve x
 docker release
+web x
 `
 
 // neverAccepted names the commands that no scene can accept, each with what it lacks. Their own tests have that.
@@ -236,4 +237,5 @@ var neverAccepted = map[string]string{
 	"volume import": "a daemon", "server invite": "a daemon with TLS", "cert renew": "a daemon with TLS",
 	"journal move": "a data directory on disk", "journal remove": "a data directory on disk",
 	"disk drain": "disks", "disk undrain": "disks", "disk discard": "disks",
+	"web": "a browser",
 }

@@ -18,7 +18,7 @@ import (
 // likeliest first.
 var foreignWords = map[string]string{
 	"ls ps": "list", "info inspect describe get stat": "show list", "show": "list", "status": "show list", "health top iostat": "status",
-	"log logs history": "events", "tasks": "jobs",
+	"log logs history": "events", "tasks": "jobs", "ui webui dashboard": "web",
 	"rm delete del destroy remove drop prune": "remove retire revoke", "add new make mk take issue create": "create add invite", "start run up": "serve",
 	"mv move": "rename promote", "cp copy": "clone", "grow expand extend": "resize", "edit update config modify": "set",
 	"restore revert recover": "rollback undelete", "trash": "undelete", "check verify fsck repair": "scrub verify", "failover primary switchover": "promote",

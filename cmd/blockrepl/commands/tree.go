@@ -22,6 +22,7 @@ func tree() []*cli.Command {
 		eventsCommand(),
 		auditCommand(),
 		jobsCommand(),
+		webCommand(),
 
 		noun("volume", "create, change, repair and remove volumes", volumeHelp,
 			volumeCreateCommand(),

@@ -120,6 +120,13 @@ func certified(cluster string, guard *trust.Guard, next http.Handler) http.Handl
 // abort closes the connection without sending the TLS close_notify alert, which could block.
 func (c remoteConn) abort() { _ = c.Conn.(*tls.Conn).NetConn().Close() }
 
+// IdentityOf returns the identity that the servers of a certificate's own cluster give to its holder.
+func IdentityOf(cert *x509.Certificate) access.Identity {
+	holder := client.HolderOf(cert)
+	id, _ := identityOf(holder.Cluster, holder, client.ProjectsOf(cert)) // a refused holder gets no rights
+	return id
+}
+
 // identityOf returns the identity of a certificate that names this holder and these projects. If the certificate is not
 // meant for commands in this cluster, identityOf also returns the words for refusing them.
 func identityOf(cluster string, holder client.Holder, projects []string) (access.Identity, *admin.Denial) {

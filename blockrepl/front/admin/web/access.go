@@ -1,34 +1,67 @@
 package web
 
 import (
-	"context"
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 )
 
 // A command runs only if all of these hold:
 //
-//   - The request came through the admin address, whose server calls Authorize.
+//   - The request's identity has the command's right. The page asks package access in order to choose its buttons, and
+//     the server asks it again when the command arrives.
 //   - Its Host is an IP address or localhost, which defeats DNS rebinding.
 //   - It is a POST whose Origin is that host and port, which defeats forms of other sites.
 //   - It carries the random id of a preview, which other sites can neither read nor frame.
 
-const readOnly = "This page is read-only. Commands need a server's admin address, opened as localhost or by its IP address."
+const readOnly = "This page is read-only. To run commands, open the page that `blockrepl web` serves, as an operator or an admin."
 
-type operatorKey struct{}
-
-// Authorize marks a request as coming from an operator who may run every command.
-func Authorize(r *http.Request) *http.Request {
-	return r.WithContext(context.WithValue(r.Context(), operatorKey{}, true))
+// user is the person at the browser.
+type user struct {
+	access.Identity
+	// direct is set if the request's Host is localhost or an IP address. Unlike the admin API, the page does not accept
+	// the host name "blockrepl", because a DNS search domain may resolve that name.
+	direct bool
 }
 
-// authorized reports whether a request may run commands: it has passed through Authorize, and its Host is localhost or
-// an IP address. Unlike the admin API it rejects the host name "blockrepl", because a DNS search domain may resolve
-// that name.
-func authorized(r *http.Request) bool {
+func userOf(r *http.Request) user {
+	id, _ := access.From(r.Context())
 	host := (&url.URL{Host: r.Host}).Hostname()
-	return r.Context().Value(operatorKey{}) != nil && (host == "localhost" || net.ParseIP(host) != nil)
+	return user{id, host == "localhost" || net.ParseIP(host) != nil}
+}
+
+// decide returns nil if the user has a right for the volumes on the page. One question covers all those volumes, because
+// the page shows only the user's projects, and a user has the same role in each of them.
+func (u user) decide(right access.Action) error {
+	var v access.Volume
+	if len(u.Projects) > 0 {
+		v.Project = u.Projects[0]
+	}
+	return access.Decide(u.Identity, right, v)
+}
+
+// May reports whether the page offers one of the commands, which are keys of actions.
+func (u user) May(commands ...string) bool {
+	return u.direct && slices.ContainsFunc(commands, func(do string) bool { return u.decide(actions[do].right) == nil })
+}
+
+// ReadOnly reports whether the page offers no command at all.
+func (u user) ReadOnly() bool {
+	for do := range actions {
+		if u.May(do) {
+			return false
+		}
+	}
+	return true
+}
+
+// Trusted reports whether the request has not come through the metrics address, which is open to everybody. Only a trusted
+// user sees who has done what, and can make a server read the archive.
+func (u user) Trusted() bool {
+	return u.decide(access.See) == nil && (u.Kind != access.Anonymous || u.Role != access.Viewer)
 }
 
 // refusePost returns the reason to reject a form, or "". Unlike http.CrossOriginProtection, it also rejects requests
@@ -37,7 +70,7 @@ func refusePost(r *http.Request) string {
 	origin := r.Header.Get("Origin")
 	site := r.Header.Get("Sec-Fetch-Site")
 	switch {
-	case !authorized(r):
+	case userOf(r).ReadOnly():
 		return readOnly
 	case origin != "http://"+r.Host && origin != "https://"+r.Host, site != "" && site != "same-origin":
 		return "Forms of other sites are not accepted."
@@ -45,14 +78,17 @@ func refusePost(r *http.Request) string {
 	return ""
 }
 
-// adminAddr returns the value of --admin that reaches this server from its own host, or "" if it is unknown. It uses
-// the listener's address, because behind a tunnel the Host header names the browser's end of that tunnel.
-func adminAddr(r *http.Request) string {
+// targetFlags returns the flags with which a command line reaches the page's server. On a server they name the
+// listener's address, because behind a tunnel the Host header names the browser's end of that tunnel.
+func (p *Pages) targetFlags(r *http.Request) []string {
+	if p.remote != nil {
+		return p.remote.Flags
+	}
 	switch addr := r.Context().Value(http.LocalAddrContextKey).(type) {
 	case *net.UnixAddr:
-		return "unix:" + addr.Name
+		return []string{"--admin", "unix:" + addr.Name}
 	case *net.TCPAddr:
-		return addr.String()
+		return []string{"--admin", addr.String()}
 	}
-	return ""
+	return nil
 }

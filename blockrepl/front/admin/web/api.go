@@ -10,15 +10,15 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// api is an http.RoundTripper that calls the server's admin handler directly. The pages therefore send the
-// same requests as the command line, with the same checks, forwarding and logging.
-type api struct{ handler http.Handler }
+// api is the admin API. The pages send it the same requests as the command line does, with the same checks, forwarding
+// and logging.
+type api struct{ client *client.Client }
 
-// at returns a client whose requests are forwarded to server, or are handled here if server is "".
+// at returns a client whose requests are forwarded to server, or are handled by the page's server if server is "".
 func (a api) at(server string) *client.Client {
-	c := client.NewWithTransport("this server", a)
+	c := *a.client
 	c.Server = server
-	return c
+	return &c
 }
 
 // get decodes the response for a path that has no method in package client.
@@ -31,9 +31,12 @@ func (a api) get(ctx context.Context, server, path string, into any) error {
 	return json.NewDecoder(body).Decode(into)
 }
 
+// direct is an http.RoundTripper that calls a server's admin handler within the process.
+type direct struct{ handler http.Handler }
+
 // RoundTrip streams the response, because a clone reports its progress. The handler's goroutine ends with the
 // request's context.
-func (a api) RoundTrip(r *http.Request) (*http.Response, error) {
+func (d direct) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	if r.Body == nil {
 		r.Body = http.NoBody
@@ -49,7 +52,7 @@ func (a api) RoundTrip(r *http.Request) (*http.Response, error) {
 				http.Error(w, fmt.Sprint("panic: ", v), http.StatusInternalServerError)
 			}
 		}()
-		a.handler.ServeHTTP(w, r)
+		d.handler.ServeHTTP(w, r)
 		w.WriteHeader(http.StatusOK)
 	}()
 	select {

@@ -51,7 +51,8 @@ type clusterPage struct {
 	NeedsYou, Well       bool
 	Summary              string
 	Volumes, Connections int
-	SizeBytes, FreeBytes int64
+	SizeBytes            int64
+	Capacity             *client.Capacity      // nil if the user may not see the disks
 	All, Servers         []client.ServerStatus // Servers omits the healthy ones if the page only counts those
 	Folded               int
 }
@@ -89,9 +90,7 @@ func showCluster(r *http.Request, now *sample) *frame {
 		p.Folded = 0
 	}
 	p.Space = clusterSpace(s.Capacity, p.Servers)
-	if s.Capacity != nil {
-		p.FreeBytes = s.Capacity.FreeBytes
-	}
+	p.Capacity = s.Capacity
 	state := "all healthy"
 	switch {
 	case p.Volumes == 0:
@@ -138,7 +137,7 @@ func noServer(r *http.Request, now *sample, id string) *frame {
 	return failure(r, now, http.StatusNotFound, fmt.Sprintf("The cluster has no server %q.", id))
 }
 
-func (p *pages) showServer(r *http.Request, now *sample, id string) *frame {
+func (p *Pages) showServer(r *http.Request, now *sample, id string) *frame {
 	s := now.servers[id]
 	if s == nil {
 		return noServer(r, now, id)

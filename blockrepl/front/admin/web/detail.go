@@ -23,6 +23,8 @@ const (
 	detailsMax = 2 * watchersMax
 	// removedEvery is how often the removed copies are listed, which involves every server.
 	removedEvery = 30 * time.Second
+	// archiveWait bounds the wait for the list of backups.
+	archiveWait = 2 * time.Minute
 	// jobsEvery is how often the jobs are listed, which also involves every server.
 	jobsEvery = 3 * time.Second
 )
@@ -94,7 +96,7 @@ func (d *details) forget() {
 }
 
 // jobs lists the jobs of all servers.
-func (p *pages) jobs(ctx context.Context, now *sample) detail {
+func (p *Pages) jobs(ctx context.Context, now *sample) detail {
 	return p.details.get(ctx, "jobs", now.at.Add(-jobsEvery), func(ctx context.Context, d, _ *detail) {
 		list, err := p.api.at("").Jobs(ctx, false)
 		if err != nil {
@@ -108,7 +110,7 @@ func (p *pages) jobs(ctx context.Context, now *sample) detail {
 }
 
 // removed lists the removed volumes and copies of one server, or of all if server is "".
-func (p *pages) removed(ctx context.Context, now *sample, server string) detail {
+func (p *Pages) removed(ctx context.Context, now *sample, server string) detail {
 	path := "/v1/volumes?here"
 	since := now.at
 	if server == "" {
@@ -126,7 +128,7 @@ func (p *pages) removed(ctx context.Context, now *sample, server string) detail 
 
 // volumeDetail fetches the status, events and snapshots of volume v from its members, so this server needs no copy of
 // v.
-func (p *pages) volumeDetail(ctx context.Context, now *sample, v *client.ClusterVolume) detail {
+func (p *Pages) volumeDetail(ctx context.Context, now *sample, v *client.ClusterVolume) detail {
 	return p.details.get(ctx, "volume "+v.Name, now.at, func(ctx context.Context, d, last *detail) {
 		var snapshots sync.WaitGroup
 		var err error

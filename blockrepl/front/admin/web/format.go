@@ -23,6 +23,7 @@ var funcs = template.FuncMap{
 	"commands": commands,
 	"join":     join,
 	"percent":  percent,
+	"quotas":   func(p client.Project) []client.QuotaUse { return p.Quota.Beside(p.Use) },
 	"rounded":  func(n float64) int64 { return int64(n + 0.5) },
 	"milli":    func(n float64) string { return strconv.FormatFloat(n, 'f', 1, 64) + " ms" },
 	"utc":      func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },

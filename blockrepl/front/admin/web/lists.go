@@ -26,7 +26,7 @@ func newList[Row any](rows []Row, missing []string) list[Row] {
 }
 
 // jobsWhere returns the background jobs for which wanted is true. Jobs that are stuck on an obstacle come first.
-func (p *pages) jobsWhere(r *http.Request, now *sample, wanted func(client.Job) bool) list[client.Job] {
+func (p *Pages) jobsWhere(r *http.Request, now *sample, wanted func(client.Job) bool) list[client.Job] {
 	d := p.jobs(r.Context(), now)
 	var stuck, others []client.Job
 	for _, j := range d.jobs {
@@ -41,11 +41,11 @@ func (p *pages) jobsWhere(r *http.Request, now *sample, wanted func(client.Job) 
 	return newList(append(stuck, others...), d.missing)
 }
 
-func (p *pages) showJobs(r *http.Request, now *sample) *frame {
+func (p *Pages) showJobs(r *http.Request, now *sample) *frame {
 	return newFrame(r, now, "jobsPage", "Jobs", p.jobsWhere(r, now, func(client.Job) bool { return true }))
 }
 
-func (p *pages) showRemoved(r *http.Request, now *sample) *frame {
+func (p *Pages) showRemoved(r *http.Request, now *sample) *frame {
 	d := p.removed(r.Context(), now, "")
 	return newFrame(r, now, "removedPage", "Removed volumes", newList(d.removed, d.missing))
 }
@@ -56,6 +56,15 @@ type backupRow struct {
 	State                 backupState
 	Standby               *client.StandbyStatus // nil unless the volume is a standby, or was superseded by its standby
 	*client.ServerArchive                       // nil unless a server that sends the backups has reported
+}
+
+// IsStandby reports whether the volume can be activated without an override.
+func (b backupRow) IsStandby() bool { return b.Standby.StateOrNone().Role() == "standby" }
+
+// backupsPage is the list of the volumes' backup states.
+type backupsPage struct {
+	list[backupRow]
+	HasStandbys bool
 }
 
 // backupState sums up the condition of a volume's backups. The worst state has the lowest value, so that it sorts
@@ -120,5 +129,5 @@ func showBackups(r *http.Request, now *sample) *frame {
 	slices.SortFunc(rows, func(a, b backupRow) int {
 		return cmp.Or(cmp.Compare(a.State, b.State), client.ByNumber(a.Volume, b.Volume))
 	})
-	return newFrame(r, now, "backupsPage", "Backups", newList(rows, nil))
+	return newFrame(r, now, "backupsPage", "Backups", &backupsPage{newList(rows, nil), slices.ContainsFunc(rows, backupRow.IsStandby)})
 }

@@ -21,7 +21,7 @@ import (
 type plan struct {
 	Report   any      // the result of the dry run
 	Refusal  string   // why the dry run shows that the command cannot run, or ""
-	Danger   string   // describes the data that the command destroys; if set, the operator must type the volume's name
+	Danger   string   // describes the data that the command destroys; if set, the user must type form.Confirm
 	Warnings []string // about entered values that are probably slips, and how they were read
 	Command  string
 	Result   string // link to the page that shows the effect
@@ -37,11 +37,11 @@ type progressFunc = func(client.WorkStatus)
 // error.
 type input struct {
 	*form
-	api   api
-	self  string // this server's id
-	admin string // this server's admin address
-	flags []string
-	err   error
+	api    api
+	self   string   // this server's id
+	target []string // the flags that make a command line reach this server
+	flags  []string
+	err    error
 }
 
 func (in *input) fail(err error) { in.err = cmp.Or(in.err, err) }
@@ -160,7 +160,7 @@ func (in *input) byUUID() *client.Client {
 
 // command returns the blockrepl command line that is equivalent to the form, with the flags collected so far.
 func (in *input) command(name string, args ...string) string {
-	in.flag("admin", in.admin)
+	in.flags = append(in.flags, in.target...)
 	words := slices.Concat(args, in.flags)
 	if slices.ContainsFunc(args, func(a string) bool { return strings.HasPrefix(a, "-") }) {
 		words = slices.Concat(in.flags, []string{"--"}, args)

@@ -41,9 +41,7 @@ func newRow(now *sample, v *client.ClusterVolume) *row {
 func (r *row) Role() string { return r.Standby.StateOrNone().Role() }
 
 // IsStandby reports whether the volume is a standby, and so refuses the commands that would change its content or size.
-func (r *row) IsStandby() bool {
-	return r.Standby != nil && r.Standby.State != client.StandbySuperseded
-}
+func (r *row) IsStandby() bool { return r.Role() == "standby" }
 
 // Tone returns the CSS class of the volume's notes.
 func (r *row) Tone() client.VolumeState {
@@ -97,7 +95,7 @@ type column struct {
 }
 
 var columns = []column{
-	{"name", "Volume", nil}, {"state", "State", nil}, {"", "Servers", nil},
+	{"name", "Volume", nil}, {"project", "Project", nil}, {"state", "State", nil}, {"", "Servers", nil},
 	{"size", "Size", func(r *row) float64 { return float64(r.SizeBytes) }},
 	{"clients", "Connections", func(r *row) float64 { return float64(r.Clients()) }},
 	{"writes", "Writes/s", func(r *row) float64 { return cmp.Or(r.Rate, &client.Rate{}).Writes }},
@@ -111,6 +109,8 @@ func (c *column) compare(a, b *row) int {
 		return cmp.Compare(c.Number(a), c.Number(b))
 	case c.Key == "name":
 		return client.ByNumber(a.Name, b.Name)
+	case c.Key == "project":
+		return client.ByNumber(a.Project, b.Project)
 	}
 	return cmp.Compare(a.rank, b.rank)
 }
@@ -118,6 +118,7 @@ func (c *column) compare(a, b *row) int {
 // table is one page of the volumes that a query selects.
 type table struct {
 	Query              url.Values
+	Projects           []client.Project
 	Rows               []*row
 	First, Last, Total int    // this page shows rows First to Last of Total, counted from 1
 	Folded             int    // healthy volumes that are only counted, and not included in Total
@@ -125,8 +126,8 @@ type table struct {
 	groups             []client.VolumeGroup
 }
 
-// newTable builds the table of volumes. The URL parameters "on" (or "server"), "state" and "name" filter it, "sort"
-// orders it, and "page" selects a page.
+// newTable builds the table of volumes. The URL parameters "on" (or "server"), "state", "name" and "project" filter
+// it, "sort" orders it, and "page" selects a page.
 func newTable(now *sample, q url.Values) (*table, error) {
 	filter := client.Filter{Server: cmp.Or(q.Get("server"), q.Get("on")), State: q.Get("state"), Name: strings.TrimSpace(q.Get("name"))}
 	if err := filter.Check(); err != nil {
@@ -135,15 +136,17 @@ func newTable(now *sample, q url.Values) (*table, error) {
 	key, descending := strings.CutPrefix(cmp.Or(q.Get("sort"), "state"), "-")
 	by := slices.IndexFunc(columns, func(c column) bool { return c.Key == key })
 	if by < 0 || key == "" {
-		return nil, fmt.Errorf("sort %q: want name, state, size, clients, writes, reads or latency", key)
+		return nil, fmt.Errorf("sort %q: want name, project, state, size, clients, writes, reads or latency", key)
 	}
 	page, err := strconv.Atoi(cmp.Or(q.Get("page"), "1"))
 	if err != nil || page < 1 {
 		return nil, fmt.Errorf("page %q: want a number from 1", q.Get("page"))
 	}
 	selected := now.status.Select(filter)
-	t := &table{Query: q, groups: selected.Groups(false)}
-	fold := filter == (client.Filter{}) && q.Get("sort") == ""
+	project := q.Get("project")
+	selected.ClusterVolumes = slices.DeleteFunc(selected.ClusterVolumes, func(v client.ClusterVolume) bool { return project != "" && v.Project != project })
+	t := &table{Query: q, Projects: now.status.Projects, groups: selected.Groups(false)}
+	fold := filter == (client.Filter{}) && project == "" && q.Get("sort") == ""
 	for _, g := range t.groups {
 		if fold && g.Reason == "" && g.Volumes[0].State == client.StateHealthy && len(g.Volumes) > foldAbove {
 			t.Folded = len(g.Volumes)
@@ -198,6 +201,9 @@ type heading struct {
 // order, and a second click reverses the order.
 func (t *table) Headings() (list []heading) {
 	for _, c := range columns {
+		if c.Key == "project" && len(t.Projects) == 0 {
+			continue
+		}
 		h := heading{Label: c.Label, Numeric: c.Number != nil}
 		switch sort := t.Query.Get("sort"); {
 		case c.Key == "":

@@ -16,7 +16,7 @@ import (
 )
 
 // Comes from: plan.go. Does: stores a plan under a random id, and runs it at most once when the operator
-// confirms. Goes to: the task's page. A task outlives its browser tab, but not the server's process.
+// confirms. Goes to: the task's page. A task outlives its browser tab, but not the process that serves the page.
 
 const (
 	// tasksMax bounds the stored tasks. The oldest that is not running is dropped.
@@ -91,8 +91,8 @@ func (s *tasks) start(t *task, now *sample, typed string) (started bool, refusal
 		return false, "The preview showed that this command cannot run."
 	case time.Since(t.made) > previewLife, v != nil && replaced(v):
 		return false, "This preview is out of date. Choose Edit to repeat it."
-	case t.Plan.Danger != "" && typed != v.Name:
-		return false, fmt.Sprintf("%q is not %q.", typed, v.Name)
+	case t.Plan.Danger != "" && typed != t.Form.Confirm:
+		return false, fmt.Sprintf("%q is not %q.", typed, t.Form.Confirm)
 	case s.running == runningMax:
 		return false, fmt.Sprintf("%d commands are running already. Try again when one has ended.", runningMax)
 	}
@@ -102,9 +102,21 @@ func (s *tasks) start(t *task, now *sample, typed string) (started bool, refusal
 	return true, ""
 }
 
+// Running returns the command lines of the confirmed commands that have not ended.
+func (p *Pages) Running() (commands []string) {
+	p.tasks.mu.Lock()
+	defer p.tasks.mu.Unlock()
+	for _, t := range p.tasks.list {
+		if t.Running {
+			commands = append(commands, t.Plan.Command)
+		}
+	}
+	return commands
+}
+
 // runTask runs a confirmed command and stores its result in t. It returns at the latest after the action's timeout.
 // The command has the rights of the identity in ctx.
-func (p *pages) runTask(ctx context.Context, t *task) {
+func (p *Pages) runTask(ctx context.Context, t *task) {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(t.Form.Action.timeout, commandWait))
 	defer cancel()
 	s := &p.tasks
@@ -125,6 +137,7 @@ func (p *pages) runTask(ctx context.Context, t *task) {
 // failureText adds advice to the errors that leave a command half done or in doubt.
 func failureText(err error) string {
 	half, partial := errors.AsType[*client.CloneError](err)
+	lost, unanswered := errors.AsType[*client.NoAnswerError](err)
 	switch {
 	case err == nil:
 		return ""
@@ -132,12 +145,14 @@ func failureText(err error) string {
 		return fmt.Sprintf("%v; repeat the command to resume, or abandon the clone: blockrepl volume remove %s", err, half.Partial)
 	case errors.Is(err, context.DeadlineExceeded):
 		return "The server did not answer in time. The command may still take effect."
+	case unanswered && lost.OutcomeUnknown():
+		return err.Error() + "; the command may still take effect"
 	}
 	return err.Error()
 }
 
 // preview runs the dry run of a form. It returns the new task's id, or an error page.
-func (p *pages) preview(r *http.Request, now *sample) (string, *frame) {
+func (p *Pages) preview(r *http.Request, now *sample) (string, *frame) {
 	f, missing := newForm(r, now, r.PostForm)
 	if missing != nil {
 		return "", missing
@@ -148,14 +163,14 @@ func (p *pages) preview(r *http.Request, now *sample) (string, *frame) {
 	ctx, cancel := context.WithTimeout(r.Context(), commandWait)
 	defer cancel()
 	planned := &plan{Result: f.Back}
-	if err := f.Action.plan(ctx, &input{form: f, api: p.api, self: now.status.Server, admin: adminAddr(r)}, planned); err != nil {
+	if err := f.Action.plan(ctx, &input{form: f, api: p.api, self: now.status.Server, target: p.targetFlags(r)}, planned); err != nil {
 		return "", showForm(r, now, r.PostForm, err)
 	}
 	return p.tasks.add(f, planned), nil
 }
 
 // confirm starts a task. It returns the task's id, or an error page.
-func (p *pages) confirm(r *http.Request, now *sample) (string, *frame) {
+func (p *Pages) confirm(r *http.Request, now *sample) (string, *frame) {
 	t, _ := p.tasks.find(r.URL.Query().Get("job"))
 	if t == nil {
 		return "", p.showTask(r, now, "")
@@ -175,10 +190,10 @@ func (p *pages) confirm(r *http.Request, now *sample) (string, *frame) {
 }
 
 // showTask returns a task's preview, progress or result. refusal explains a rejected confirmation.
-func (p *pages) showTask(r *http.Request, now *sample, refusal string) *frame {
+func (p *Pages) showTask(r *http.Request, now *sample, refusal string) *frame {
 	found, t := p.tasks.find(r.URL.Query().Get("job"))
 	if found == nil {
-		return failure(r, now, http.StatusNotFound, "This command is too old, or the server has restarted. If you had confirmed it, check the volume and its events.")
+		return failure(r, now, http.StatusNotFound, "This command is too old, or the program that serves this page has restarted. If you had confirmed it, check the volume and its events.")
 	}
 	if t.Running && t.Work == nil && t.Form.Volume != nil { // a rollback reports its progress in the master's status
 		if v := now.status.ClusterVolume(t.Form.Volume.Name); v != nil {

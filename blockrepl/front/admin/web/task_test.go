@@ -16,6 +16,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 )
 
 // operator is a browser at the admin address of a fake cluster.
@@ -57,7 +58,7 @@ func asOperator(t *testing.T, test func(t *testing.T, o *operator)) {
 func (o *operator) send(method, query, body string, edits ...func(*http.Request)) *httptest.ResponseRecorder {
 	ctx, cancel := context.WithCancel(context.WithValue(o.t.Context(), http.LocalAddrContextKey, &net.UnixAddr{Name: "/run/a b.sock"}))
 	defer cancel()
-	r := Authorize(httptest.NewRequestWithContext(ctx, method, "http://localhost:10811/"+query, strings.NewReader(body)))
+	r := httptest.NewRequestWithContext(access.With(ctx, atAdmin), method, "http://localhost:10811/"+query, strings.NewReader(body))
 	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	r.Header.Set("Origin", "http://localhost:10811")
 	for _, edit := range edits {
@@ -94,7 +95,7 @@ func TestOnlyTheOperatorsOwnFormRunsACommand(t *testing.T) {
 		host := func(name string) func(*http.Request) {
 			return func(r *http.Request) { r.Host = name; r.Header.Set("Origin", "http://"+name) }
 		}
-		metrics := func(r *http.Request) { *r = *r.WithContext(t.Context()) }
+		metrics := func(r *http.Request) { *r = *r.WithContext(access.With(t.Context(), atMetrics)) }
 		for _, edit := range []func(*http.Request){
 			metrics, host("rebind.example:10811"), host("localhost.example"), host("blockrepl:10811"), header("Sec-Fetch-Site", "same-site"),
 			header("Origin", ""), header("Origin", "null"), header("Origin", "http://other.example"), header("Origin", "http://localhost:10812"),
@@ -237,7 +238,7 @@ func TestBadInputReturnsToTheForm(t *testing.T) {
 
 func TestDisplayedCommandIsQuotedForTheShell(t *testing.T) {
 	args := []string{"-c", "", "a b", "it's", `"$HOME"`, "`echo x`", "*", "~", "a;b", "{a,b}", `\`, "#", "vol0@41"}
-	line := (&input{admin: "[::1]:10811"}).command("server drain", args...)
+	line := (&input{target: []string{"--admin", "[::1]:10811"}}).command("server drain", args...)
 	out, err := exec.Command("sh", "-c", `blockrepl() { printf '%s|' "$@"; }; `+line).Output()
 	if want := "server|drain|--admin|[::1]:10811|--|" + strings.Join(args, "|") + "|"; err != nil || string(out) != want {
 		t.Errorf("%s: got %s, %v, want %s", line, out, err, want)

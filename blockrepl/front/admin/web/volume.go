@@ -49,7 +49,7 @@ func noVolume(r *http.Request, now *sample, name string) *frame {
 	return failure(r, now, http.StatusNotFound, fmt.Sprintf("No server that answers has a volume %q.", name))
 }
 
-func (p *pages) showVolume(r *http.Request, now *sample, name string) *frame {
+func (p *Pages) showVolume(r *http.Request, now *sample, name string) *frame {
 	v := now.status.ClusterVolume(name)
 	if v == nil {
 		return noVolume(r, now, name)
@@ -87,6 +87,9 @@ func (p *volumePage) addMember(b badge, d *detail) {
 			m.Peer = &master.Peers[i]
 			m.Waits = master.Peers[i].Waits
 		}
+	}
+	if !isWritten(p.Volume.ClusterVolume) {
+		m.Waits = nil
 	}
 	p.Members = append(p.Members, m)
 	if st == nil {

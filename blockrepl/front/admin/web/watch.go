@@ -25,7 +25,7 @@ const (
 
 // watch polls the cluster on behalf of all browsers, on demand and at most once per pollEvery.
 type watch struct {
-	source   Source
+	status   func(context.Context) (client.ClusterStatus, error)
 	events   *client.EventReader
 	outdated atomic.Bool   // a command has changed the cluster since the last poll began
 	lock     chan struct{} // a cancellable lock that guards the fields below
@@ -38,6 +38,7 @@ type watch struct {
 type sample struct {
 	at            time.Time
 	status        client.ClusterStatus
+	failure       string // why the poll has failed; the status then has only the names of the cluster and the server
 	rates         map[string]client.Rate
 	servers       map[string]*client.ServerStatus
 	recent, shown []client.StateChange // the events of single volumes, and the events on the page, as of this sample
@@ -55,10 +56,14 @@ type point struct {
 	WaitP99      *float64 `json:"wait99"`
 }
 
+// newWatch returns a watch that polls within a server.
 func newWatch(s Source) *watch {
-	w := &watch{source: s, lock: make(chan struct{}, 1)}
-	w.events = client.NewEventReader(s.Events, client.EventQuery{Since: time.Now().Add(-eventsSince)})
-	return w
+	return newWatchOf(func(ctx context.Context) (client.ClusterStatus, error) { return s.PollStatus(ctx, ""), nil }, s.Events)
+}
+
+func newWatchOf(status func(context.Context) (client.ClusterStatus, error), events func(context.Context, client.EventQuery) (client.EventLog, error)) *watch {
+	reader := client.NewEventReader(events, client.EventQuery{Since: time.Now().Add(-eventsSince)})
+	return &watch{status: status, events: reader, lock: make(chan struct{}, 1)}
 }
 
 // nextSample returns a sample of the cluster that is newer than the time last. It waits until the next poll is due, and
@@ -81,16 +86,23 @@ func (w *watch) nextSample(ctx context.Context, last time.Time) (sample, error) 
 // poll takes a new sample of the cluster.
 func (w *watch) poll(ctx context.Context) {
 	outdated := w.outdated.Swap(false)
-	status := w.source.PollStatus(ctx, "")
-	list, _, err := w.events.Next(ctx)
-	if err == nil && len(list) > 0 { // after an error the next poll fetches the same events again
-		w.recent = append(w.recent, list...)
-		w.recent = slices.Clone(w.recent[max(0, len(w.recent)-eventsRead):])
-		w.shown = newestEvents(w.recent)
+	status, err := w.status(ctx)
+	if err == nil {
+		w.readEvents(ctx)
 	}
 	if ctx.Err() != nil {
 		w.outdated.CompareAndSwap(false, outdated)
 		return // discard the status, because a cancelled poll is incomplete
+	}
+	if err != nil {
+		names := client.Status{Cluster: w.now.status.Cluster, Server: w.now.status.Server}
+		w.now = sample{at: time.Now(), status: client.ClusterStatus{Status: names}, failure: err.Error(), points: w.now.points}
+		return
+	}
+	for i := range status.ClusterVolumes {
+		if v := &status.ClusterVolumes[i]; !isWritten(v) {
+			v.Slowest = nil
+		}
 	}
 	status.Servers = slices.SortedFunc(slices.Values(status.Servers), func(a, b client.ServerStatus) int { return client.ByNumber(a.Server, b.Server) })
 	at := time.Now()
@@ -107,6 +119,24 @@ func (w *watch) poll(ctx context.Context) {
 	for i := range status.Servers {
 		w.now.servers[status.Servers[i].Server] = &status.Servers[i]
 	}
+}
+
+// readEvents adds the new events. After an error the next poll fetches the same events again.
+func (w *watch) readEvents(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, commandWait)
+	defer cancel()
+	list, _, err := w.events.Next(ctx)
+	if err == nil && len(list) > 0 {
+		w.recent = append(w.recent, list...)
+		w.recent = slices.Clone(w.recent[max(0, len(w.recent)-eventsRead):])
+		w.shown = newestEvents(w.recent)
+	}
+}
+
+// isWritten reports whether a volume has clients, and writes from clients. The pages show no latency for other volumes,
+// because it would be that of the servers' own records, such as those of the volume's creation or of a snapshot.
+func isWritten(v *client.ClusterVolume) bool {
+	return slices.ContainsFunc(v.Served, func(s client.ServedStatus) bool { return s.Clients > 0 && s.Writes > 0 })
 }
 
 // away reports whether a server of the cluster is not known to run.

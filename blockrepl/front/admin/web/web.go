@@ -1,8 +1,8 @@
 // Package web shows the cluster in a browser, on pages that update themselves, and runs commands from forms.
 //
 //	web.go       the handler, its routes and security headers
-//	access.go    which requests may run commands
-//	api.go       the admin client, connected to the server's own handler
+//	access.go    what the user may see and run
+//	api.go       the admin client, and its connection to a server's own handler
 //	watch.go     polling shared by all browsers, and the chart history
 //	detail.go    polling for the page of one volume or server
 //	cluster.go   the front page and the page of a server
@@ -10,12 +10,17 @@
 //	table.go     the table of volumes: filtered, sorted, folded, paged
 //	volume.go    the page of a volume, with its timeline
 //	lists.go     the pages of jobs, backups and removed volumes
+//	archive.go   the list of backups that can be restored
 //	form.go      the forms
 //	plan.go      from a form to a dry run, a command line and a request
 //	plan_*.go    the same for each command
 //	task.go      previewed commands: confirmation, progress, result
 //	format.go    template functions
 //	assets/      templates, style and script; uPlot draws the charts
+//
+// The pages run in two places. A server serves them at its admin and metrics addresses, to users who see the whole
+// cluster. `blockrepl web` serves them to one user, from the answers that a server gives to that user. So the pages filter
+// nothing themselves, and their caches never hold more than their users may see.
 //
 // All pages have the path / and differ in their query, so relative links also work below a proxy's prefix.
 //
@@ -38,6 +43,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 )
 
 // Source is a server's admin API. PollStatus and Events are direct calls that bypass JSON, because their results are
@@ -76,38 +82,65 @@ var templates = sync.OnceValue(func() *template.Template {
 	return template.Must(template.New("").Funcs(funcs).ParseFS(assets, "assets/*.html"))
 })
 
-// New serves the pages at /, and their assets and updates below Path. They are read-only unless the request
-// has passed through [Authorize].
-func New(s Source) http.Handler {
-	p := &pages{api: api{s}, watch: newWatch(s), watchers: make(chan struct{}, watchersMax)}
-	mux := http.NewServeMux()
-	mux.HandleFunc("GET /{$}", p.page)
-	mux.HandleFunc("POST /{$}", p.post)
-	mux.HandleFunc("GET "+Path+"news", p.streamUpdates)
-	for _, name := range []string{"page.css", "page.js", "uplot.css", "uplot.js"} {
-		mux.Handle("GET "+Path+name, file(name))
-	}
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		for name, value := range headers {
-			w.Header().Set(name, value)
-		}
-		mux.ServeHTTP(w, r)
-	})
-}
-
-type pages struct {
+// Pages is the http.Handler for the pages at /, and for their assets and updates below Path.
+type Pages struct {
 	api      api
+	remote   *Remote // nil on a server
+	mux      *http.ServeMux
 	watch    *watch
 	details  details
 	tasks    tasks
 	watchers chan struct{}
 }
 
+// New returns the pages of a server. Each request's context must carry an access.Identity that sees the whole cluster,
+// because all requests share one poll of the cluster.
+func New(s Source) *Pages {
+	return newPages(api{client.NewWithTransport("this server", direct{s})}, newWatch(s), nil)
+}
+
+// Remote is one user's way to a server.
+type Remote struct {
+	Client   *client.Client
+	Identity access.Identity // the user, as the server knows them
+	// Poll returns the status of the cluster, or an error that says what the user can do. It must bound its own wait.
+	Poll  func(context.Context) (client.ClusterStatus, error)
+	Flags []string // make a command line reach the same server
+}
+
+// NewRemote returns the pages for one user. Every request has that user's rights, so the caller must keep others out.
+func NewRemote(r Remote) *Pages {
+	return newPages(api{r.Client}, newWatchOf(r.Poll, r.Client.EventLog), &r)
+}
+
+func newPages(a api, w *watch, remote *Remote) *Pages {
+	p := &Pages{api: a, remote: remote, mux: http.NewServeMux(), watch: w, watchers: make(chan struct{}, watchersMax)}
+	p.mux.HandleFunc("GET /{$}", p.page)
+	p.mux.HandleFunc("POST /{$}", p.post)
+	p.mux.HandleFunc("GET "+Path+"news", p.streamUpdates)
+	for _, name := range []string{"page.css", "page.js", "uplot.css", "uplot.js"} {
+		p.mux.Handle("GET "+Path+name, file(name))
+	}
+	return p
+}
+
+// ServeHTTP implements http.Handler.
+func (p *Pages) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	for name, value := range headers {
+		w.Header().Set(name, value)
+	}
+	if p.remote != nil {
+		r = r.WithContext(access.With(r.Context(), p.remote.Identity))
+	}
+	p.mux.ServeHTTP(w, r)
+}
+
 // frame is the data for a page's template.
 type frame struct {
 	Title           string
 	Cluster, Server string
-	Operator        bool   // the page offers commands
+	User            user
+	Remote          bool   // `blockrepl web` serves the page
 	Live            bool   // the browser's script keeps the page up to date
 	Template        string // name of the template for the page's main part
 	Page            any    // data of the main part
@@ -115,8 +148,15 @@ type frame struct {
 }
 
 func newFrame(r *http.Request, now *sample, name, title string, page any) *frame {
-	return &frame{Title: title, Cluster: now.status.Cluster, Server: now.status.Server, Operator: authorized(r),
+	return &frame{Title: title, Cluster: now.status.Cluster, Server: now.status.Server, User: userOf(r),
 		Template: name, Page: page, status: http.StatusOK}
+}
+
+// noStatus returns the page that says why the last poll has failed.
+func noStatus(r *http.Request, now *sample) *frame {
+	f := newFrame(r, now, "noStatus", "The cluster cannot be shown", now.failure)
+	f.status = http.StatusServiceUnavailable
+	return f
 }
 
 // failure returns an error page.
@@ -133,7 +173,8 @@ func (f *frame) Main() (template.HTML, error) {
 	return template.HTML(b.String()), err
 }
 
-func (f *frame) send(w http.ResponseWriter) {
+func (p *Pages) send(w http.ResponseWriter, f *frame) {
+	f.Remote = p.remote != nil
 	var b bytes.Buffer
 	if err := templates().ExecuteTemplate(&b, "page.html", f); err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
@@ -145,21 +186,29 @@ func (f *frame) send(w http.ResponseWriter) {
 }
 
 // page renders the current state in full, so that it works without scripts.
-func (p *pages) page(w http.ResponseWriter, r *http.Request) {
+func (p *Pages) page(w http.ResponseWriter, r *http.Request) {
 	if now, err := p.watch.nextSample(r.Context(), time.Time{}); err == nil {
-		p.show(r, &now).send(w)
+		p.send(w, p.show(r, &now))
 	}
 }
 
 // show returns the page that the query selects. It never changes anything.
-func (p *pages) show(r *http.Request, now *sample) (f *frame) {
-	switch q := r.URL.Query(); {
-	case (q.Has("do") || q.Has("job")) && !authorized(r):
+func (p *Pages) show(r *http.Request, now *sample) (f *frame) {
+	switch q, u := r.URL.Query(), userOf(r); {
+	case (q.Has("do") || q.Has("job")) && u.ReadOnly():
 		return failure(r, now, http.StatusForbidden, readOnly)
 	case q.Has("job"):
 		return p.showTask(r, now, "")
+	case now.failure != "":
+		f = noStatus(r, now)
+		f.Live = !q.Has("do") && !q.Has("archive") && !q.Has("audit") // those pages must not update themselves once they are back
+		return f
 	case q.Has("do"):
 		return showForm(r, now, q, nil)
+	case (q.Has("archive") || q.Has("audit")) && !u.Trusted():
+		return failure(r, now, http.StatusForbidden, "The metrics address does not show this page. Open the page that `blockrepl web` serves.")
+	case q.Has("archive"):
+		return p.showArchive(r, now)
 	case q.Has("jobs"):
 		f = p.showJobs(r, now)
 	case q.Has("backups"):
@@ -181,7 +230,7 @@ func (p *pages) show(r *http.Request, now *sample) (f *frame) {
 const formMax = 8 << 10
 
 // post previews or confirms a command.
-func (p *pages) post(w http.ResponseWriter, r *http.Request) {
+func (p *Pages) post(w http.ResponseWriter, r *http.Request) {
 	if why := refusePost(r); why != "" {
 		http.Error(w, why, http.StatusForbidden)
 		return
@@ -195,13 +244,17 @@ func (p *pages) post(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		return // the browser has gone
 	}
+	if now.failure != "" {
+		p.send(w, noStatus(r, &now))
+		return
+	}
 	step := p.preview
 	if r.URL.Query().Has("job") {
 		step = p.confirm
 	}
 	id, refusal := step(r, &now)
 	if refusal != nil {
-		refusal.send(w)
+		p.send(w, refusal)
 		return
 	}
 	w.Header().Set("Location", "?job="+id) // not http.Redirect, which would make the URL absolute
@@ -217,12 +270,12 @@ type update struct {
 
 // streamUpdates streams server-sent events to a browser until it disconnects. After each poll it sends the page that
 // the query selects.
-func (p *pages) streamUpdates(w http.ResponseWriter, r *http.Request) {
+func (p *Pages) streamUpdates(w http.ResponseWriter, r *http.Request) {
 	select {
 	case p.watchers <- struct{}{}:
 		defer func() { <-p.watchers }()
 	default:
-		http.Error(w, fmt.Sprintf("%d browsers are already showing this server's page, which is the limit; close one", watchersMax), http.StatusServiceUnavailable)
+		http.Error(w, fmt.Sprintf("%d browsers are already showing this page, which is the limit; close one", watchersMax), http.StatusServiceUnavailable)
 		return
 	}
 	w.Header().Set("Content-Type", "text/event-stream")
@@ -233,6 +286,7 @@ func (p *pages) streamUpdates(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		f := p.show(r, &now)
+		f.Remote = p.remote != nil
 		html, err := f.Main()
 		if err != nil {
 			return

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 )
 
 // fakeCluster counts how often it is looked at.
@@ -68,9 +69,16 @@ func unhealthy() *fakeCluster {
 	}}
 }
 
+// The users at the two addresses of a server.
+var (
+	atMetrics = access.Identity{Kind: access.Anonymous, Role: access.Viewer}
+	atAdmin   = access.Identity{Kind: access.LocalUser, Name: "root", Role: access.Admin}
+)
+
+// get asks for a page at the metrics address.
 func get(h http.Handler, path string) *httptest.ResponseRecorder {
 	w := httptest.NewRecorder()
-	h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
+	h.ServeHTTP(w, httptest.NewRequestWithContext(access.With(context.Background(), atMetrics), http.MethodGet, "http://127.0.0.1"+path, nil))
 	return w
 }
 
@@ -187,7 +195,7 @@ func TestUpdatesAreStreamedAsTheClusterChanges(t *testing.T) {
 }
 
 func TestBrowserOverTheLimitIsRefused(t *testing.T) {
-	p := &pages{watch: newWatch(unhealthy()), watchers: make(chan struct{}, 1)}
+	p := &Pages{watch: newWatch(unhealthy()), watchers: make(chan struct{}, 1)}
 	p.watchers <- struct{}{}
 	w := httptest.NewRecorder()
 	p.streamUpdates(w, httptest.NewRequest(http.MethodGet, Path+"news", nil))

@@ -16,7 +16,7 @@ function sync(old, next) {
       old.replaceChild(node, have);
     } else if (node.nodeType !== Node.ELEMENT_NODE) {
       if (have.data !== node.data) have.data = node.data;
-    } else if (node.nodeName !== "OUTPUT") { // showMoment owns that
+    } else if (node.nodeName !== "OUTPUT" && !(node.id === "charts" && have.id === "charts")) { // showMoment and draw own those
       if (node.nodeName === "DETAILS") node.open = have.open;
       for (const { name } of [...have.attributes]) if (!node.hasAttribute(name)) have.removeAttribute(name);
       for (const { name, value } of node.attributes) if (have.getAttribute(name) !== value) have.setAttribute(name, value);
@@ -99,13 +99,12 @@ const charts = [
   { id: "bytes", lines: { written: "written", read: "read" } },
   { id: "wait", lines: { wait: "median", wait99: "p99" } },
 ];
-const hasCharts = document.getElementById("charts") !== null;
 const pointsMax = 450;
 let points = [];
 
 // draw rebuilds the charts for the current width and colours.
 function draw() {
-  if (!hasCharts) return;
+  if (!document.getElementById("charts") || !window.uPlot) return;
   const style = getComputedStyle(document.documentElement);
   // A colour of light-dark() is known only where something is painted with it.
   const colour = (name) => {
@@ -122,7 +121,7 @@ function draw() {
     const place = document.getElementById(c.id);
     c.plot?.destroy();
     c.plot = new uPlot({
-      width: place.clientWidth, height: 170, cursor: { y: false },
+      width: Math.max(240, place.clientWidth), height: 120, cursor: { y: false },
       scales: { y: { range: (u, min, max) => [0, Math.max(1, max * 1.1)] } },
       axes: [{ ...axis, values: clock, space: 80 }, { ...axis, values: short, size: 46 }],
       series: [{ label: "at", value: (u, t) => t === null ? "" : clock(u, [t])[0] }, ...Object.values(c.lines).map((label, i) => ({ label, stroke: strokes[i], width: 2, dash: i ? [6, 4] : undefined,
@@ -151,7 +150,7 @@ function watch() {
     stale.hidden = true;
     const last = points.length ? points[points.length - 1].at : 0;
     points = points.concat(update.points.filter((p) => p.at > last)).slice(-pointsMax);
-    if (charts[0].plot) for (const c of charts) c.plot.setData(data(c));
+    if (charts[0].plot?.root.isConnected) for (const c of charts) c.plot.setData(data(c));
     else draw();
   };
   news.onerror = () => {

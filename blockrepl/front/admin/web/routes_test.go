@@ -1,0 +1,25 @@
+package web_test
+
+import (
+	"net/http"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin/web"
+)
+
+func TestEachButtonHasTheRightOfItsRoute(t *testing.T) {
+	router := http.NewServeMux()
+	rights := map[string]access.Action{}
+	for _, route := range admin.Routes() {
+		router.Handle(route.Pattern, http.NotFoundHandler())
+		rights[route.Pattern] = route.Action
+	}
+	web.CommandsOfForms(t, func(do string, right access.Action, r *http.Request) {
+		_, pattern := router.Handler(r)
+		if want := rights[pattern]; right != want {
+			t.Errorf("the form %s has the right %q, but %s needs %q", do, right, pattern, want)
+		}
+	})
+}
