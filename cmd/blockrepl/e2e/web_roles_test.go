@@ -76,7 +76,7 @@ func TestWebCommandShowsEachRoleItsOwnPage(t *testing.T) {
 	as := func(holder string) (link string) {
 		return b.openWeb("--host", a.peers, "--certificates", filepath.Join(pki, holder))
 	}
-	pages := []string{"?volume=shop-db", "?server=b", "?backups", "?archive", "?removed", ""}
+	pages := []string{"?volume=shop-db", "?server=b", "?backups", "?archive", "?removed", "?audit", ""}
 
 	link := as("view-tom")
 	for _, query := range pages {
@@ -109,6 +109,10 @@ func TestWebCommandShowsEachRoleItsOwnPage(t *testing.T) {
 		b.visit(query)
 		if page := b.eval(`document.documentElement.outerHTML`); strings.Contains(page, "payroll") || strings.Contains(page, volumeName) || strings.Contains(page, "are missing") {
 			t.Errorf("an operator's page %q has a foreign name, or lacks a part:\n%s", query, b.text("body"))
+		}
+		if query == "?audit" {
+			b.await("#audit tr", `operator eve[^]*restore`)
+			b.inspect("audit")
 		}
 		if query == "?volume=shop-db" {
 			b.inspect("operator-volume")

@@ -11,6 +11,7 @@
 //	volume.go    the page of a volume, with its timeline
 //	lists.go     the pages of jobs, backups and removed volumes
 //	archive.go   the list of backups that can be restored
+//	audit.go     the audit trail
 //	form.go      the forms
 //	plan.go      from a form to a dry run, a command line and a request
 //	plan_*.go    the same for each command
@@ -207,6 +208,8 @@ func (p *Pages) show(r *http.Request, now *sample) (f *frame) {
 		return showForm(r, now, q, nil)
 	case (q.Has("archive") || q.Has("audit")) && !u.Trusted():
 		return failure(r, now, http.StatusForbidden, "The metrics address does not show this page. Open the page that `blockrepl web` serves.")
+	case q.Has("audit"):
+		return p.showAudit(r, now)
 	case q.Has("archive"):
 		return p.showArchive(r, now)
 	case q.Has("jobs"):

@@ -50,7 +50,7 @@ func (f *fakeCluster) PollStatus(context.Context, string) client.ClusterStatus {
 func (f *fakeCluster) Events(_ context.Context, q client.EventQuery) (client.EventLog, error) {
 	log := client.EventLog{Servers: []client.ServerEvents{{Server: "a", Last: 1}}}
 	if q.After["a"] < 1 {
-		log.Servers[0].Events = []client.StateChange{{Server: "a", Time: time.Now(), Text: "<b>a started</b>"}}
+		log.Servers[0].Events = []client.StateChange{{Server: "a", Time: time.Now(), Text: "<b>a started</b>", Actor: "admin ann"}}
 	}
 	return log, nil
 }

@@ -1,0 +1,30 @@
+package web
+
+import (
+	"net/http"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+func TestAuditTrailStaysTextAndOffTheMetricsAddress(t *testing.T) {
+	asOperator(t, func(t *testing.T, o *operator) {
+		entry := client.AuditEntry{Time: time.Now(), Actor: client.Actor{Kind: "certificate", Role: "operator", Name: "eve", For: evil},
+			Command: "volume remove", Volumes: []client.AuditVolume{{Name: "db\u202e" + evil}}, Outcome: client.OutcomeRefused, Error: "type blockrepl volume remove db"}
+		asked := ""
+		o.api = func(r *http.Request) any {
+			asked = r.URL.RawQuery
+			return client.AuditTrail{Entries: slices.Repeat([]client.AuditEntry{entry}, auditRowsMax), Missing: []string{"server c is away"}}
+		}
+		wantPage(t, get(o.pages, "/?audit"), 403)
+		wantPage(t, get(o.pages, "/"), 200, "!?audit", "!admin ann")
+		wantPage(t, o.send("GET", "", ""), 200, "?audit", "caused by admin ann")
+		wantPage(t, o.send("GET", "?audit&volume=db&actor=", ""), 200, "operator eve", "&lt;img", "!<img", "!\u202e", `!class="copy"`, "server c is away", "until=2000-01-01")
+		if asked != "last=200&volume=db" {
+			t.Errorf("asked for %q", asked)
+		}
+		wantPage(t, o.send("GET", "?audit&until=x", ""), 400)
+	})
+}
