@@ -37,6 +37,15 @@ func (a *admission) hasProjects(c *nbd.Client) bool {
 	return len(client.ProjectsOf(c.TLSCert)) > 0 || len(a.rules[c.TLSName].Projects) > 0
 }
 
+// inProjects is like inProjectsLocked, for the name that the volume of r has on this server.
+func (a *admission) inProjects(r *door.Request, name string) bool {
+	renamed := *r
+	renamed.Export.Volume = name
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.inProjectsLocked(&renamed)
+}
+
 // inProjectsLocked reports whether the volume of r is within the projects of the client's certificate, and within those
 // of its table. Both the requested name and the volume itself must be, because a volume still opens by a former name.
 func (a *admission) inProjectsLocked(r *door.Request) bool {

@@ -53,6 +53,9 @@ func (m *backend) find(r *door.Request) (*volume.Volume, volume.ClientInfo, erro
 	if !r.ID.IsZero() {
 		v = m.server.VolumeByID(r.ID)
 	}
+	if v != nil && !r.Import { // the directory may not list the volume yet, or may have missed a rename
+		ok = ok && m.admission.inProjects(r, v.Name())
+	}
 	switch tls := &m.config().NBDTLS; {
 	case r.Import && v != nil && !strings.HasSuffix(v.Name(), client.PartialSuffix):
 		return nil, info, fmt.Errorf("%w: volume %s is no unfinished import", nbd.ErrNotPermitted, v.Name())
