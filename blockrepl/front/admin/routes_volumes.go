@@ -25,7 +25,8 @@ func (d *API) volumeRoutes() []Route {
 		Handler: cluster(d, d.create, nil),
 		needs: inBody(func(q *client.CreateRequest, n *Needs) {
 			n.uuid(Living, q.CloneOf)
-			n.right(access.NamePath, q.Image != "")
+			// An import gives NAME.partial the image file that NAME would get by default, which names no place.
+			n.right(access.NamePath, q.Image != "" && q.Image != access.BaseName(n.Volumes[0].Name)+".img")
 			n.right(access.Override, q.Force, q.IgnoreSpace, q.NoMajority)
 		}),
 	}, {

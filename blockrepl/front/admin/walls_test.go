@@ -397,6 +397,7 @@ func TestOperatorRestoresOnlyWithinTheProject(t *testing.T) {
 		a := w.Operator(1)
 		uuid := w.create(w.blog, "lent-db")
 		w.create(w.shop, "shop-db")
+		w.Must(a.Create(w.shop, "shop-import.partial", client.CreateRequest{SizeBytes: 1 << 20, Image: "shop-import.img"}))
 		time.Sleep(time.Minute)
 		if r, err := a.Drill(w.shop, "shop-db", client.DrillRequest{}); err != nil || !r.Passed || r.CleanupError != "" {
 			t.Errorf("drill: %+v, %v", r, err)
