@@ -55,6 +55,8 @@ type ServerStatus struct {
 	// door is listed while it runs. If it is silent and its certificate expires soon, it is listed without the
 	// patterns.
 	OnlyVolumes []string `json:"only_volumes,omitempty"`
+	// OnlyProjects takes the place of OnlyVolumes for a limited door that may open the volumes of these projects.
+	OnlyProjects []string `json:"only_projects,omitempty"`
 	// Removed counts the removed but restorable volumes whose data this server keeps. Only a draining server reports
 	// the count.
 	Removed int `json:"removed,omitempty"`
@@ -151,6 +153,9 @@ type ClusterVolume struct {
 	// Project is the name of the project that the volume belongs to, or "".
 	Project string `json:"project,omitempty"`
 }
+
+// IsLimitedDoor reports whether the server is a running door (gateway) that may open only some volumes.
+func (s *ServerStatus) IsLimitedDoor() bool { return len(s.OnlyVolumes) > 0 || len(s.OnlyProjects) > 0 }
 
 // Runs reports whether the server is known to run.
 func (s *ServerStatus) Runs() bool { return s.Answers || s.Linked }

@@ -255,11 +255,35 @@ sub activate_storage {
     return 1;
 }
 
-# Disks are thin, but count as used with their full size.
+# Returns a name like those of the storage's disks, in order to ask about their project.
+sub sample_volume { return volume(@_, 'vm-0-disk-0') }
+
+# Refuses a prefix that is outside the node's project, because the prefix cannot be changed later. Any other failure
+# is ignored, so that a storage can be added while the servers are down.
+sub on_add_hook {
+    my ($class, $storeid, $scfg) = @_;
+    my ($status, undef, $error) = attempt($scfg, qw(volume create --dry-run --timeout 5s), sample_volume($scfg, $storeid), SIZE_MIN);
+    die explain_name($scfg, $storeid, $error) if $status && is_outside_project($error);
+    return undef;
+}
+
+sub is_outside_project { return scalar($_[0] =~ /lacks the right "create" for the name/) }
+
+# Adds to the refusal of a disk's name how the storage chooses its names.
+sub explain_name {
+    my ($scfg, $storeid, $error) = @_;
+    return $error if !is_outside_project($error);
+    return $error . "blockrepl: the names of this storage's disks begin with '" . prefix($scfg, $storeid) . "'; add a storage whose"
+        . " ID or --blockrepl-prefix matches the project, or ask an admin of the cluster to add the pattern '"
+        . prefix($scfg, $storeid) . "*'\n";
+}
+
+# Disks are thin, but count as used with their full size. The free space is at most what the project's quota leaves.
 sub status {
     my ($class, $storeid, $scfg) = @_;
     my %options = disk_options($scfg);
-    my $free = run($scfg, qw(disk list --timeout 5s), flags(%options{qw(copies tags apart)}))->{offer}{available_bytes};
+    my @flags = flags(%options{qw(copies tags apart)}, for => sample_volume($scfg, $storeid));
+    my $free = run($scfg, qw(disk list --timeout 5s), @flags)->{offer}{available_bytes};
     my $used = sum0(map { $_->{size} } values %{ disks($scfg, $storeid) });
     return ($used + $free, $free, $used, 1);
 }
@@ -336,7 +360,9 @@ sub alloc_image {
     $name //= $class->find_free_diskname($storeid, $scfg, $vmid, 'raw');
     die "blockrepl: the name '$name' must start with vm-$vmid-\n" if $name !~ /\Avm-\Q$vmid\E-/;
     my @flags = flags(disk_options($scfg), is_scratch($name) ? (backup => 'no') : ());
-    run($scfg, qw(volume create), volume($scfg, $storeid, $name), volume_size(int($kib * 1024)), @flags);
+    my ($status, undef, $error) =
+        attempt($scfg, qw(volume create), volume($scfg, $storeid, $name), volume_size(int($kib * 1024)), @flags);
+    die explain_name($scfg, $storeid, $error) if $status;
     return $name;
 }
 

@@ -110,6 +110,9 @@ func (e *RefusedError) Error() string {
 
 // Next returns advice on how the holder of the refused certificate can get access again.
 func (e *RefusedError) Next() string {
+	if e.limited && len(e.projects) > 0 {
+		return "to let the door (gateway) back in, invite it again with --project"
+	}
 	if e.limited {
 		return "to let the door (gateway) back in, invite it again with --volumes"
 	}

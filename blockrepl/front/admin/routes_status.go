@@ -40,6 +40,15 @@ func (d *API) statusRoutes() []Route {
 			return report, nil
 		}),
 	}, {
+		Pattern: "GET " + client.OfferPath, Action: access.See, Filtered: true, Internal: true,
+		Summary: "Show the space that the disks have for new volumes.",
+		Query: []Parameter{
+			{"copies", Number, "The copies of each volume."},
+			{"tag", Text, "A tag that their disks must have. May be repeated."},
+			{"apart", Text, "The label in which the places of their servers must differ."},
+		},
+		Handler: get(d.offer),
+	}, {
 		Pattern: "GET /v1/volumes", Action: access.See, Filtered: true,
 		Summary: "List the volumes, and the removed ones that can be restored.",
 		Query: []Parameter{

@@ -97,7 +97,7 @@ func (w view) cluster(all client.ClusterStatus) client.ClusterStatus {
 		Projects:       w.projects(all.Projects),
 	}
 	for i := range all.Servers {
-		if s := &all.Servers[i]; len(s.OnlyVolumes) == 0 { // a limited door may be another project's
+		if s := &all.Servers[i]; !s.IsLimitedDoor() { // a limited door may be another project's
 			own.Servers = append(own.Servers, w.server(s, own.ClusterVolumes))
 		}
 	}

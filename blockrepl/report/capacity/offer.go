@@ -56,6 +56,19 @@ func OfferOf(servers []client.ServerStatus, w Wish) client.Offer {
 	return o
 }
 
+// WithinQuota returns the part of an offer that the quotas of a project leave to its new volumes.
+func WithinQuota(o client.Offer, p *client.Project) client.Offer {
+	if p.Quota.SizeBytes > 0 {
+		left := max(0, p.Quota.SizeBytes-p.Use.SizeBytes)
+		o.LargestBytes = min(o.LargestBytes, left)
+		o.AvailableBytes = min(o.AvailableBytes, left)
+	}
+	if p.Quota.Volumes > 0 && p.Use.Volumes >= p.Quota.Volumes {
+		return client.Offer{Copies: o.Copies}
+	}
+	return o
+}
+
 // largest returns the greatest volume size for which `volume create` would find enough servers. list holds the same
 // servers in the form that package placement takes.
 func largest(servers []client.ServerStatus, list []placement.Server, w Wish, witnesses int) int64 {

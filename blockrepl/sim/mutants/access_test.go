@@ -16,6 +16,9 @@ var limitedDoors = area{"cmd/blockrepl/limited", []mutation{
 		{"range b.server.Names(*id) {", "range b.server.Names(*id)[:0] {"},
 	}},
 	{"locate any volume by its id", test("TestDoorLearnsNothingOfOtherVolumes"), edits{
-		{"case !g.limit.Allows(name):", "case name == \"\":"},
+		{"case !g.allows(name):", "case name == \"\":"},
+	}},
+	{"send a command again after a server has died with it", test("TestOnlyAReadIsRepeatedAtAnotherServer"), edits{
+		{"case r.Method != http.MethodGet:", "case r.Method == \"\":"},
 	}},
 }}

@@ -6,11 +6,13 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"fmt"
 	"path/filepath"
-	"slices"
+	"reflect"
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 )
 
@@ -32,6 +34,18 @@ func TestLimitMatchesWholeNames(t *testing.T) {
 }
 
 func TestLimitedCertificateOpensNoLinkAndNoNBDPortEvenAfterARenewal(t *testing.T) {
+	// The URIs are a stored format. A server of 0.4.0 reads only the first.
+	const refusedBy040 = "blockrepl://_needs-blockrepl-0.5/view/e "
+	for uris, limit := range map[string]Limit{
+		"blockrepl://lab/door/e?addr=w%3A1&volumes=web-%2A":                                      {Patterns: access.Patterns{"web-*"}},
+		refusedBy040 + "blockrepl://lab/door/e?addr=w%3A1&project=shop":                          {Projects: []string{"shop"}},
+		refusedBy040 + "blockrepl://lab/door/e?addr=w%3A1&operator=yes&project=lab&project=shop": {Projects: []string{"lab", "shop"}, Operator: true},
+	} {
+		checkLimitedCertificate(t, limit, uris)
+	}
+}
+
+func checkLimitedCertificate(t *testing.T, limit Limit, uris string) {
 	dir := t.TempDir()
 	must := func(err error) {
 		t.Helper()
@@ -42,7 +56,8 @@ func TestLimitedCertificateOpensNoLinkAndNoNBDPortEvenAfterARenewal(t *testing.T
 	ca, err := OpenOrCreateCA(filepath.Join(dir, "ca"), "lab", time.Hour)
 	must(err)
 	r := ServerRequest("e", "10.0.0.5")
-	r.Limit = Limit{"web-*"}
+	r.Limit = limit
+	r.Addr = "w:1"
 	must(ca.Issue(filepath.Join(dir, "e"), "lab", r, time.Hour))
 	k, err := LoadKeys(ServerFiles(filepath.Join(dir, "e")))
 	must(err)
@@ -57,8 +72,15 @@ func TestLimitedCertificateOpensNoLinkAndNoNBDPortEvenAfterARenewal(t *testing.T
 	renewal, err := k.Accept(&signed, key, "lab", "e", time.Now())
 	must(err)
 	for _, k := range []*Keys{k, k.With(renewal)} {
-		if l, limited := k.Limit(); !limited || !slices.Equal(l, r.Limit) {
-			t.Errorf("the limit is %q, want %q", l, r.Limit)
+		if l, limited := k.Limit(); !limited || !reflect.DeepEqual(l, limit) {
+			t.Errorf("the limit is %#v, want %#v", l, limit)
+		}
+		c := k.Chain[0]
+		if got := fmt.Sprint(c.URIs); got != "["+uris+"]" || DoorAddr(c) != r.Addr {
+			t.Errorf("got the URIs %s and the address %q, want %s", got, DoorAddr(c), uris)
+		}
+		if role := SenderOf(c).Role; (role == client.HolderOperator) != limit.Operator {
+			t.Errorf("%s: it sends commands in the role %q", uris, role)
 		}
 		if _, err := VerifyPeer(k.Chain, k.Roots(), "lab", time.Now()); err == nil {
 			t.Error("it opens a link")

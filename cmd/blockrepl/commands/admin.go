@@ -75,6 +75,9 @@ func refusal(e *client.CommandError) *term.Failure {
 	case client.CodeBadRequest:
 		f.Code = term.ExitUsage
 	}
+	if e.NoServer {
+		f.Code = term.ExitUnreachable
+	}
 	return f
 }
 

@@ -151,7 +151,7 @@ func (r *benchRun) measureServers(ctx context.Context, servers []client.ServerSt
 		switch {
 		case ctx.Err() != nil:
 			return
-		case len(s.OnlyVolumes) > 0: // skip a door (gateway) limited to some volumes; it accepts no commands
+		case s.IsLimitedDoor(): // skip a door (gateway) limited to some volumes; it accepts no commands
 		case !s.Answers:
 			r.miss("the disks of server %s, which does not answer: %s", s.Server, s.Reason)
 		case !r.report.DryRun:
@@ -164,7 +164,7 @@ func (r *benchRun) measureServers(ctx context.Context, servers []client.ServerSt
 func (r *benchRun) linksToMeasure(s *client.ServerStatus, servers []client.ServerStatus) (peers []string) {
 	for i := range servers {
 		peer := &servers[i]
-		if peer.Server != s.Server && peer.Runs() && len(peer.OnlyVolumes) == 0 && !slices.Contains(r.measured, peer.Server) {
+		if peer.Server != s.Server && peer.Runs() && !peer.IsLimitedDoor() && !slices.Contains(r.measured, peer.Server) {
 			peers = append(peers, peer.Server)
 		}
 	}

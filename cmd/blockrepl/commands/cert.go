@@ -230,8 +230,9 @@ func certRequests(c *cli.Context) (cluster string, requests []cert.Request, err 
 // certProjectsMax bounds the projects of one certificate, because their names travel with each request between servers.
 const certProjectsMax = 64
 
-// certProjects returns the projects to which --project limits the new certificates, sorted.
-func certProjects(c *cli.Context) ([]string, error) {
+// projectFlag returns the projects to which --project limits a new certificate, sorted. It returns none only if the flag
+// is not given.
+func projectFlag(c *cli.Context) ([]string, error) {
 	var projects []string
 	for _, list := range c.StringSlice("project") {
 		projects = append(projects, strings.Split(list, ",")...)
@@ -240,16 +241,28 @@ func certProjects(c *cli.Context) ([]string, error) {
 	projects = slices.Compact(projects)
 	for _, name := range projects {
 		if !client.ValidName(name) {
-			return nil, term.Usagef("cert create: --project %q: want the name of a project", name)
+			return nil, term.Usagef("%s: --project %q: want the name of a project", commandName(c), name)
 		}
 	}
 	switch {
+	case len(projects) == 0 && c.IsSet("project"):
+		return nil, term.Usagef("%s: --project: want the name of a project", commandName(c))
+	case len(projects) > certProjectsMax:
+		return nil, term.Usagef("%s: a certificate can name at most %d projects", commandName(c), certProjectsMax)
+	}
+	return projects, nil
+}
+
+// certProjects is like projectFlag, and checks that the projects suit the certificates that `cert create` makes.
+func certProjects(c *cli.Context) ([]string, error) {
+	projects, err := projectFlag(c)
+	switch {
+	case err != nil:
+		return nil, err
 	case len(projects) == 0 && c.IsSet("for-operator"):
 		return nil, term.Usagef("cert create: --for-operator needs --project NAME, because an operator has rights only in projects")
 	case len(projects) == 0:
 		return nil, nil
-	case len(projects) > certProjectsMax:
-		return nil, term.Usagef("cert create: a certificate can name at most %d projects", certProjectsMax)
 	case c.IsSet("for-admin") || c.IsSet("for-server"):
 		return nil, term.Usagef("cert create: --project cannot limit an admin or a server: make those certificates with a command of their own")
 	case !c.IsSet("for-operator") && !c.IsSet("for-viewer") && !c.IsSet("for-client"):

@@ -238,7 +238,7 @@ func TestLimitedDoorThatWasOffUntilItsCertificateExpiredIsRenewed(t *testing.T) 
 	c.do("a", "cert renew --dir "+c.pki, term.ExitError, "server w is not renewed", "start the door")
 
 	ended, pki := cert.ServerRequest("w", "127.0.0.1"), filepath.Join(w.dir, "pki")
-	ended.Limit, ended.Addr = cert.Limit{"web-*"}, addr
+	ended.Limit, ended.Addr = cert.Limit{Patterns: []string{"web-*"}}, addr
 	c.issue(pki, ended, -time.Minute)
 	certFile, key, ca := cert.ServerFiles(pki)
 	w.conf, w.admin = filepath.Join(w.dir, "conf.toml"), "unix:"+filepath.Join(w.dir, "admin")

@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -22,13 +23,15 @@ func diskListCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "list",
 		Usage:     "list the disks of all servers, and what takes their space",
-		UsageText: "blockrepl disk list [--copies N] [--tag TAG] [--apart LABEL] [--admin ADDR] [--json]",
+		UsageText: "blockrepl disk list [--copies N] [--tag TAG] [--apart LABEL] [--for VOLUME] [--admin ADDR] [--json]",
 		Description: `Prints a line for each disk, each tag and the cluster. IMAGES, BOOKMARKS, JOURNAL, REMOVED
 (removed volumes and former copies), OTHER and FREE add up to SIZE. PROMISED is the sum of
 the copies' full sizes. LARGEST is the largest volume that "volume create" accepts there.
 See docs/capacity.md. A second table has the images that other data directories have left.
 
 With --copies, --tags or --apart it also prints the space for volumes with those options.
+With --for, that space is at most what the quota of VOLUME's project leaves. An operator sees
+this space, but no disks.
 
 EXAMPLES:
    blockrepl disk list
@@ -37,7 +40,8 @@ EXAMPLES:
 
 EXIT STATUS:
    0 done   1 an error   6 the server does not answer`,
-		Flags:  adminFlags(optionFlags(choosesServers, nil)...),
+		Flags: adminFlags(append(optionFlags(choosesServers, nil),
+			&cli.StringFlag{Name: "for", Usage: "limit the space to the quota of the project that a new `VOLUME` would belong to"})...),
 		Action: queryAction(noArguments, diskList),
 	}
 }
@@ -76,6 +80,17 @@ func diskList(ctx context.Context, c *cli.Context, a *client.Client) error {
 			Next: "blockrepl project list"}
 	}
 	out := diskListing{Disks: []diskLine{}, Capacity: st.Capacity, Offer: capacity.OfferOf(st.Servers, capacity.Wish{Copies: q.Copies, Tags: q.Tags, Apart: q.Apart})}
+	isOperator := st.Capacity == nil && len(st.Projects) > 0
+	if isOperator { // only the server can compute the offer, because an operator's status has no disks
+		if out.Offer, err = a.Offer(ctx, client.OfferRequest{Copies: q.Copies, Tags: q.Tags, Apart: q.Apart}); err != nil {
+			return err
+		}
+	}
+	for _, p := range st.Projects {
+		if access.Patterns(p.Patterns).Owns(c.String("for")) {
+			out.Offer = capacity.WithinQuota(out.Offer, &p)
+		}
+	}
 	if out.Capacity == nil { // a door (gateway) that is limited to some volumes sends no capacity
 		out.Capacity = capacity.Of(&st)
 	}
@@ -87,8 +102,10 @@ func diskList(ctx context.Context, c *cli.Context, a *client.Client) error {
 	if c.Bool("json") {
 		return term.PrintJSON(c.App.Writer, out)
 	}
-	printDisks(c.App.Writer, st.Servers, out.Capacity)
-	if q.Copies != 0 || len(q.Tags) > 0 || q.Apart != "" {
+	if !isOperator {
+		printDisks(c.App.Writer, st.Servers, out.Capacity)
+	}
+	if isOperator || c.IsSet("for") || q.Copies != 0 || len(q.Tags) > 0 || q.Apart != "" {
 		fmt.Fprintf(c.App.Writer, "with these options, %s, and %s fit in all\n", capacity.OfferText(out.Offer), capacity.AtMost(out.Offer.AvailableBytes))
 	}
 	printFound(c.App.Writer, foundImages(st.Servers))

@@ -30,6 +30,7 @@ func dockerServeCommand() *cli.Command {
 		UsageText: "blockrepl docker serve [options]",
 		Description: `Answers Docker and Podman on a unix socket, and keeps the devices of mounted volumes
 connected. It needs root, the nbd module, e2fsprogs, and a server or door on this host.
+On a limited door it has the door's rights: see --operator in "blockrepl server invite --help".
 
 SIGINT or SIGTERM ends it and leaves all mounts in place. The next start adopts them.
 

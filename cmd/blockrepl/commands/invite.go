@@ -30,7 +30,7 @@ func inviteCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "invite",
 		Usage:     "invite a new server to join the cluster",
-		UsageText: "blockrepl server invite SERVER ADDRESS [--volumes PATTERNS] [--dir DIR] [--valid TIME] [--no-majority] [--admin ADDR | --host HOST]",
+		UsageText: "blockrepl server invite SERVER ADDRESS [--volumes PATTERNS | --project NAME [--operator]] [--dir DIR] [--valid TIME] [--no-majority] [--admin ADDR | --host HOST]",
 		Description: `Makes the certificate of a new server, and prints the line to type on its host. SERVER is
 its id, such as d, and ADDRESS is where the others reach it: a host, and a port unless it is
 10810. The line works once, and for an hour unless --valid says otherwise. Keep it secret:
@@ -41,7 +41,10 @@ other servers copy all volumes of the old machine to the new one.
 
 With --volumes the new host becomes a limited door: it opens only the volumes whose names
 match, and may not administer the cluster. The other servers enforce both limits, so the
-door's host need not be trusted.
+door's host need not be trusted. With --project the door opens the volumes of a project,
+also after the project's patterns have changed. Add --operator to make the door an operator
+of that project: the commands on its host, and the plugins for Docker and Proxmox, can then
+manage the project's volumes. "blockrepl server retire" takes all these rights away.
 
 Type it where the CA is: that is the host on which "blockrepl setup" was typed, unless you
 have moved its directory since. From elsewhere, ask a server with --host. The servers need
@@ -51,6 +54,7 @@ EXAMPLES:
    blockrepl server invite d 10.0.0.4
    blockrepl server invite d 10.0.0.4 --valid 24h
    blockrepl server invite w 10.0.0.5 --volumes 'web-*,cache'
+   blockrepl server invite w 10.0.0.5 --project shop --operator
    blockrepl server invite a 10.0.0.9              # a new machine in the place of a
    blockrepl server invite d 10.0.0.4 --dir pki --host 10.0.0.1
 
@@ -60,6 +64,8 @@ EXIT STATUS:
 		Flags: adminFlags(
 			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl/certs", Usage: "the CA is in `DIR`/ca, where setup and cert create put it"},
 			&cli.StringFlag{Name: "volumes", Usage: "invite a door that opens only the volumes that match `PATTERNS`, separated by commas"},
+			&cli.StringSliceFlag{Name: "project", Usage: "invite a door that opens only the volumes of project `NAME` (repeat)"},
+			&cli.BoolFlag{Name: "operator", Usage: "let the door's host manage the volumes of --project, as an operator"},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: time.Hour, Usage: "the line works for `TIME`, an hour by default"}},
 			noMajorityFlag(), dryRunFlag(),
 		),
@@ -88,11 +94,9 @@ func invite(ctx context.Context, c *cli.Context, a *client.Client) error {
 	if c.String("server") != "" {
 		return term.Usagef("server invite: --server cannot be used here; name the server to ask with --host")
 	}
-	var limit cert.Limit
-	if c.IsSet("volumes") { // an empty value must not invite a server with all rights
-		if limit, err = access.ParsePatterns(c.String("volumes")); err != nil {
-			return term.Usagef("server invite: --volumes: %w", err)
-		}
+	limit, err := doorLimit(c)
+	if err != nil {
+		return err
 	}
 	running, err := daemon.RunningConfig(ctx, a)
 	if err != nil {
@@ -122,6 +126,26 @@ func invite(ctx context.Context, c *cli.Context, a *client.Client) error {
 	return output(c, inviteReport{id, r.Addr, token.Text(), time.Now().Add(valid).UTC().Truncate(time.Second)}, func(w io.Writer) {
 		fmt.Fprintf(w, "on the host of server %s, within %s, type:\n   blockrepl join %s %s\n", id, term.Duration(valid), r.Addr, token.Text())
 	})
+}
+
+// doorLimit returns the limit that the flags give to the invited host. It is zero only if none of these flags is given,
+// because an empty value must not invite a server with all rights.
+func doorLimit(c *cli.Context) (limit cert.Limit, err error) {
+	limit.Operator = c.Bool("operator")
+	switch {
+	case c.IsSet("volumes") && c.IsSet("project"):
+		return limit, term.Usagef("server invite: give either --volumes or --project")
+	case c.IsSet("project"):
+		limit.Projects, err = projectFlag(c)
+		return limit, err
+	case limit.Operator:
+		return limit, term.Usagef("server invite: --operator needs --project NAME, because an operator has rights only in projects")
+	case c.IsSet("volumes"):
+		if limit.Patterns, err = access.ParsePatterns(c.String("volumes")); err != nil {
+			return limit, term.Usagef("server invite: --volumes: %w", err)
+		}
+	}
+	return limit, nil
 }
 
 // keysFor issues a new server's certificate with the CA in dir, and leaves no copy on disk.

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
@@ -143,7 +144,7 @@ func TestServerJoinsASingleServer(t *testing.T) {
 func TestInviteInAPodAdvisesANode(t *testing.T) {
 	for host, want := range map[string]string{"": "blockrepl setup", "10.96.0.1": "kubectl delete node"} {
 		t.Setenv("KUBERNETES_SERVICE_HOST", host)
-		if _, _, err := keysFor(t.TempDir(), "lab", "d", "10.0.0.4:10810", nil); err == nil || !strings.Contains(err.Error(), want) {
+		if _, _, err := keysFor(t.TempDir(), "lab", "d", "10.0.0.4:10810", cert.Limit{}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("with the API server %q: got %v, want %q", host, err, want)
 		}
 	}

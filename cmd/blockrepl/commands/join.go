@@ -43,8 +43,8 @@ disk that it finds at /srv/blockrepl.
 
 With --door the server holds no volumes. It exports those of the cluster to the clients on
 this host, and hides the failures of other servers from them. Without --door it accepts NBD
-clients from other hosts if the inviting server does. An invitation with --volumes implies
---door.
+clients from other hosts if the inviting server does. An invitation with --volumes or
+--project implies --door.
 
 TOKEN names the cluster's CA, so the command trusts no server but one of that cluster.
 Nothing is overwritten.
@@ -116,8 +116,10 @@ func join(c *cli.Context) error {
 		return fmt.Errorf("join: %w; the token works only once: %s", err, daemon.InviteAgain)
 	}
 	fmt.Fprintf(c.App.Writer, "wrote %s and the keys beside it: server %s of cluster %s\n", configFile, r.Server, r.Cluster)
-	if limited {
-		fmt.Fprintf(c.App.Writer, "note: this door (gateway) opens only the volumes %s, and gives no commands to the cluster; type administrative commands on a server\n", limit)
+	if limit.Operator {
+		fmt.Fprintf(c.App.Writer, "note: this door (gateway) opens only %s; commands and plugins on this host manage them, as operator %s\n", limit, r.Server)
+	} else if limited {
+		fmt.Fprintf(c.App.Writer, "note: this door (gateway) opens only %s, and gives no commands to the cluster; type administrative commands on a server\n", limit)
 	}
 	p.printClientNote(c.App.Writer, p.Hosts[0])
 	host, _, _ := net.SplitHostPort(string(addr)) // validated by RemoteAddr

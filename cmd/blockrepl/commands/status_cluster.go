@@ -144,6 +144,8 @@ func runState(v *client.ServerStatus) string {
 		return "drained"
 	case v.Draining:
 		return "draining"
+	case v.OnlyProjects != nil:
+		return "door for project " + strings.Join(v.OnlyProjects, ",") + ", up " + units.Uptime(v.UpSeconds)
 	case v.OnlyVolumes != nil:
 		return "door for " + strings.Join(v.OnlyVolumes, ",") + ", up " + units.Uptime(v.UpSeconds)
 	case v.Door:

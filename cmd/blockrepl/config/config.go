@@ -31,7 +31,8 @@ type Config struct {
 	Pprof    bool          `toml:"pprof"`
 	// WriteOnce allows images to reflink large writes from the journal, where the file system can.
 	WriteOnce bool `toml:"write_once"`
-	// Host and Certificates configure the commands run on this host, not the server.
+	// Host and Certificates configure the commands run on this host, not the server. A limited door also passes
+	// those commands on with Certificates, if that is an operator's.
 	Host         string `toml:"host"`
 	Certificates string `toml:"certificates"`
 

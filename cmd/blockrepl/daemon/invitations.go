@@ -158,8 +158,8 @@ func (r *reloader) checkInvite(q *client.InviteRequest) error {
 	if !r.keys.now().peers.HasCA(ca) { // the join token identifies this exact certificate of the CA
 		return fmt.Errorf("server %s has another certificate of this CA, as after an extension: type `blockrepl cert renew` first", cfg.ID)
 	}
-	if isLimited(q) {
-		return r.server.Trust().CheckDoor(id)
+	if limit, limited := cert.LimitOf(chain[0]); limited {
+		return r.checkDoorInvite(id, limit)
 	}
 	return r.server.Membership().CheckJoin(id, q.Addr, q.Force)
 }

@@ -47,27 +47,35 @@ func (d *process) becomeLimited(o *server.Options) *limited.Cluster {
 		}})
 }
 
-// answerAsLimitedDoor implements admin.Options.Intercept for a limited door (gateway). It answers a request for the
+// answerAsLimitedDoor implements admin.Options.Intercept for a limited door (gateway). If the door has an operator's
+// rights, it passes its own host's requests about the cluster on to the servers. Otherwise it answers a request for the
 // cluster's status with the status of the door's volumes, leaves the routes that concern only the door to their
 // handlers, and refuses all other requests with an explanation.
 func (d *process) answerAsLimitedDoor(w http.ResponseWriter, r *http.Request, request *admin.Request) (answered bool) {
 	switch q := r.URL.Query(); {
 	case request.Identity.Kind == access.Anonymous && request.Identity.Role == access.Viewer:
 		return false // the metrics address and its page show only what the door itself knows
+	case request.Identity.Limited(): // the door has no directory, so it cannot tell which of its volumes the sender may see
+		admin.Refuse(w, fmt.Sprintf("%s is a limited door (gateway), which does not know the projects", d.cfg.ID), "name a server with --host")
+	case d.passOn(w, r, request):
 	case r.URL.Path == "/v1/status" && q.Has("cluster"):
 		st, err := d.exports.outside.Status(r.Context(), d.api.Status(r.Context()), q.Get("detail"))
 		if err != nil {
-			w.Header().Set("Content-Type", "application/json")
-			w.WriteHeader(http.StatusBadGateway)
-			reply(w, client.CommandError{Text: err.Error(), Next: "ask the administrator of the cluster"})
+			replyError(w, http.StatusBadGateway, &client.CommandError{Text: err.Error(), Next: "ask the administrator of the cluster"})
 			return true
 		}
 		reply(w, st)
 	case request.Route.AtDoor && request.Server == "":
 		return false
 	default:
-		admin.Refuse(w, fmt.Sprintf("door %s opens the volumes %s, and gives no commands to the cluster, because a limited door (gateway) may not administer it", d.cfg.ID, d.limit()),
-			"`blockrepl status` shows these volumes; type other commands on a server")
+		admin.Refuse(w, fmt.Sprintf("door %s opens %s, and gives no commands to the cluster, because a limited door (gateway) may not administer it", d.cfg.ID, d.limit()),
+			"`blockrepl status` shows these volumes; type other commands on a server. To let this host manage a project's volumes, "+operatorAdvice)
 	}
 	return true
+}
+
+func replyError(w http.ResponseWriter, status int, e *client.CommandError) {
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	reply(w, e)
 }

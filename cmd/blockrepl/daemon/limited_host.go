@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"fmt"
 	"net"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -71,6 +72,16 @@ func (h limitedHost) Distrusted() (d limited.Distrusted) {
 	return d
 }
 
+func (h limitedHost) IsCutOff() bool {
+	s := h.d.server
+	return directory.Majority(s.Directory().Voters(), func(id record.ServerID) bool { return id == s.ID() || s.CheckTunnel(id) == nil }) != nil
+}
+
+func (h limitedHost) ProjectOf(name string) string {
+	p, _ := h.d.server.Directory().Metadata().ProjectOfName(name)
+	return p.Name
+}
+
 func (h limitedHost) MoveDoor(id record.ServerID, addr client.Addr) bool {
 	return h.d.server.Trust().MoveDoor(id, string(addr))
 }
@@ -117,6 +128,16 @@ func (h limitedHost) Serve(ctx context.Context, conn net.Conn, from record.Serve
 func isLimited(q *client.InviteRequest) bool {
 	_, is := cert.LimitIn([]byte(q.Keys))
 	return is
+}
+
+// checkDoorInvite is the part of checkInvite for a limited door.
+func (r *reloader) checkDoorInvite(id record.ServerID, limit cert.Limit) error {
+	for _, name := range limit.Projects {
+		if _, ok := r.server.Directory().Metadata().Project(name); !ok {
+			return fmt.Errorf("there is no project %.80q; see `blockrepl project list`", name)
+		}
+	}
+	return r.server.Trust().CheckDoor(id)
 }
 
 // joinLimited records the certificate of a limited door that joins, and fills in the answer out. Such a door does not

@@ -227,6 +227,10 @@ func (r *reloader) apply(ctx context.Context, next *candidate) error {
 		changed = append(changed, "balance")
 		now.Balance = next.Balance
 	}
+	if r.limited && next.Certificates != now.Certificates { // only a limited door uses this key itself
+		changed = append(changed, "certificates")
+		now.Certificates = next.Certificates
+	}
 	if next.LogLevel != now.LogLevel {
 		changed = append(changed, "log_level")
 		now.LogLevel = next.LogLevel

@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
 )
 
 // Comes from: the peer address, after TLS negotiated the admin protocol and verified the certificate. Does:
@@ -52,7 +53,7 @@ func (d *remoteListener) take(conn net.Conn) {
 	c := remoteConn{Conn: conn}
 	if t, ok := conn.(*tls.Conn); ok && len(t.ConnectionState().PeerCertificates) > 0 {
 		c.cert = t.ConnectionState().PeerCertificates[0]
-		c.holder = client.HolderOf(c.cert)
+		c.holder = cert.SenderOf(c.cert)
 	}
 	if d.open.Add(1) > remoteMax {
 		d.open.Add(-1)

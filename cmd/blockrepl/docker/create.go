@@ -107,13 +107,17 @@ func (p *plugin) createMissing(ctx context.Context, name string, w *createOption
 // create formats a volume under a scratch name that only this host uses, and then renames it, so that no host ever sees
 // a half-made volume. The cluster refuses the final name if another volume has it, even an unreachable one.
 func (p *plugin) create(ctx context.Context, name string, q client.CreateRequest, later option.Values) error {
-	scratch := "docker-" + p.state.id + "." + name
+	projects, err := p.projects(ctx)
+	if err != nil {
+		return err
+	}
+	scratch := scratchName(p.state.id, name, projects)
 	if err := p.discard(ctx, scratch); err != nil { // a crash may have left a volume with the scratch name
 		return err
 	}
 	made, err := p.Admin.Create(ctx, scratch, q)
 	if err != nil {
-		return err
+		return explainName(err, name, projects)
 	}
 	err = p.format(ctx, scratch, q.SizeBytes)
 	if err == nil && len(later) > 0 {
@@ -147,8 +151,17 @@ func (p *plugin) discard(ctx context.Context, scratch string) error {
 	list, err := p.Admin.VolumesOf(ctx, scratch)
 	// Remove the volume only if the list shows it under the scratch name, because a renamed volume still answers to its
 	// old name for a while.
-	if i := slices.IndexFunc(list.Volumes, func(v client.VolumeLine) bool { return v.Name == scratch }); err == nil && i >= 0 {
-		_, err = p.Admin.ByID(list.Volumes[i].UUID).Remove(ctx, scratch, client.RemoveRequest{Force: true})
+	i := slices.IndexFunc(list.Volumes, func(v client.VolumeLine) bool { return v.Name == scratch })
+	if err != nil || i < 0 {
+		return err
+	}
+	admin := p.Admin.ByID(list.Volumes[i].UUID)
+	// Try without force first, because an operator may not override a check.
+	err = removeSoon(ctx, admin, scratch)
+	if err != nil {
+		if _, forceErr := admin.Remove(ctx, scratch, client.RemoveRequest{Force: true}); forceErr == nil {
+			return nil
+		}
 	}
 	return err
 }

@@ -4,7 +4,7 @@
 //
 //	plugin.go  the socket, and each volume's lock; routes.go the protocol
 //	volumes.go finds, lists and removes volumes; seen.go remembers them
-//	create.go  options, and the new file system
+//	create.go  options, and the new file system; project.go names within a project
 //	owner.go   the sector, in the volume, that names the host that has it mounted
 //	mount.go   mounts and their users; the sweep that repairs both
 //	           handover.go lets the next host wait for a slow release

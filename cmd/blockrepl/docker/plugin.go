@@ -22,9 +22,11 @@ const Prefix = "docker."
 
 // Limits.
 const (
+	// volumeNameMax is the longest name of a blockrepl volume.
+	volumeNameMax = 64
 	// nameMax is the longest name of a Docker volume. It keeps the temporary name under which the volume is formatted
-	// within the 64 characters that a blockrepl volume's name may have.
-	nameMax = 64 - len("docker-.") - idLength
+	// within volumeNameMax.
+	nameMax = volumeNameMax - len("docker-.") - idLength
 	// Docker waits two minutes for a create or a mount, and one for the rest. The plugin gives up earlier, so that
 	// the user sees the reason. A mount uses nearly all of its time: after a power cut Docker starts each container
 	// only once, and the other servers may still be booting.

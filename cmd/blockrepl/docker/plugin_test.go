@@ -23,9 +23,12 @@ import (
 
 // These tests need no kernel. TestKernelClient in package e2e mounts volumes.
 
-// startServer runs a server in this process, and returns the options of a plugin beside it. The lines of
+// startServer returns the options of a plugin in a new cluster. TestPluginOnATeamsDoor replaces it.
+var startServer = startLoneServer
+
+// startLoneServer runs a server in this process, and returns the options of a plugin beside it. The lines of
 // more end its configuration.
-func startServer(t *testing.T, more ...string) Options {
+func startLoneServer(t *testing.T, more ...string) Options {
 	t.Helper()
 	s := newServer(t, "a", "127.0.0.1:0", more...)
 	s.start()
@@ -144,7 +147,9 @@ func content(t *testing.T, o Options, volume string) []byte {
 func TestConcurrentCreationsYieldOneIntactVolume(t *testing.T) {
 	o := startServer(t)
 	hosts := []*plugin{newHost(t, o), newHost(t, o), newHost(t, o)}
-	_, err := o.Admin.Create(t.Context(), "docker-"+hosts[0].state.id+".data", client.CreateRequest{SizeBytes: 1 << 20}) // left by a crash
+	projects, err := hosts[0].projects(t.Context())
+	must(t, err)
+	_, err = o.Admin.Create(t.Context(), scratchName(hosts[0].state.id, "data", projects), client.CreateRequest{SizeBytes: 1 << 20}) // left by a crash
 	must(t, err)
 	var wg sync.WaitGroup
 	for _, p := range hosts {

@@ -45,7 +45,9 @@ func volumes(ctx context.Context, admin *client.Client, keys ...string) (lines [
 	} else {
 		list, err = admin.VolumesOf(ctx, keys...)
 	}
-	if _, answered := errors.AsType[*client.CommandError](err); err != nil && !answered {
+	if e, answered := errors.AsType[*client.CommandError](err); answered && e.NoServer {
+		err = awayError{err}
+	} else if err != nil && !answered {
 		err = serverAway(err)
 	}
 	return list.Volumes, err
@@ -292,14 +294,20 @@ func (p *plugin) remove(ctx context.Context, s *slot, name string) error {
 	if err != nil && !errors.Is(err, errForeign) {
 		return err
 	}
-	err = retryBriefly(ctx, func() (again bool, err error) {
-		_, err = p.Admin.ByID(v.UUID).Remove(ctx, v.Name, client.RemoveRequest{})
-		no, ok := errors.AsType[*client.CommandError](err)
-		return ok && no.Code == client.CodeRefused, err
-	})
+	err = removeSoon(ctx, p.Admin.ByID(v.UUID), v.Name)
 	if err == nil {
 		p.seen.forget(name, v.UUID)
 		p.Log.Info("volume removed", "volume", v.Name)
 	}
 	return err
+}
+
+// removeSoon removes a volume. It repeats a refused removal briefly, because the servers may still count a client that
+// has just left.
+func removeSoon(ctx context.Context, admin *client.Client, volume string) error {
+	return retryBriefly(ctx, func() (again bool, err error) {
+		_, err = admin.Remove(ctx, volume, client.RemoveRequest{})
+		no, ok := errors.AsType[*client.CommandError](err)
+		return ok && no.Code == client.CodeRefused, err
+	})
 }

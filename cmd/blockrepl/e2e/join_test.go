@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -18,6 +19,9 @@ func (c *cluster) joins(id, pki string, by *server, options ...string) *server {
 	c.t.Helper()
 	at := func() string { return fmt.Sprintf("127.0.0.1:%d", freePort(c.t)) }
 	s := &server{t: c.t, id: id, dir: filepath.Join(c.dir, id), log: filepath.Join(c.dir, id+".log"), nbd: at(), peers: at(), admin: at()}
+	if slices.Contains(options, "--project") { // the plugins need a socket
+		s.nbd = "unix:" + filepath.Join(c.dir, id+".sock")
+	}
 	etc := filepath.Join(c.dir, "etc-"+id)
 	s.conf = filepath.Join(etc, "blockrepl.toml")
 	out := by.command(append([]string{"invite", id, s.peers, "--dir", pki}, options...)...)

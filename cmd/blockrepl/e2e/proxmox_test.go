@@ -21,6 +21,11 @@ const pluginPeerTimeout = 4 * time.Second
 func TestProxmoxPlugin(t *testing.T) {
 	t.Parallel()
 	c := startDoors(t, setup{onDegraded: "majority", doors: []string{"d", "e"}, peerTimeout: pluginPeerTimeout})
+	runProxmoxTests(t, c)
+}
+
+// runProxmoxTests runs the plugin beside the first two doors of c.
+func runProxmoxTests(t *testing.T, c *cluster) {
 	for _, test := range []struct {
 		name string
 		run  func(d, e *pveNode)

@@ -67,6 +67,8 @@ type Cluster struct {
 	learned Addresses
 	current bool            // the last hello was answered, so a configured server that is not in learned has left the cluster
 	last    record.ServerID // the server that gave the last final answer; it is asked first
+	// unfit holds the servers that did not answer the last hello, or said that they are cut off. They are asked last.
+	unfit map[record.ServerID]bool
 }
 
 // NewCluster returns a Cluster that starts no goroutine.
@@ -129,12 +131,14 @@ func (c *Cluster) sendHello(ctx context.Context) (Addresses, error) {
 	}
 	named := Addresses{}
 	failed := []reply{}
+	unfit := map[record.ServerID]bool{}
 	var retired []record.ServerID
 	for range servers {
 		r := <-replies
 		if r.err != nil || r.Refused != "" {
 			failed = append(failed, r)
 		}
+		unfit[r.from] = r.err != nil || r.CutOff
 		retired = append(retired, r.Retired...)
 		for _, revoked := range r.Revoked {
 			c.o.Revoke(revoked)
@@ -143,6 +147,9 @@ func (c *Cluster) sendHello(ctx context.Context) (Addresses, error) {
 			named[id] = slices.Compact(slices.Sorted(slices.Values(append(named[id], addrs...))))
 		}
 	}
+	c.mu.Lock()
+	c.unfit = unfit
+	c.mu.Unlock()
 	for _, id := range retired { // a retired server may still run, and name itself in its answer
 		delete(named, id)
 	}
@@ -172,10 +179,23 @@ func (c *Cluster) DialTunnel(ctx context.Context, to record.ServerID) (net.Conn,
 
 // dial connects to a server and sends q.
 func (c *Cluster) dial(ctx context.Context, to record.ServerID, q *question) (net.Conn, error) {
+	conn, err := c.connect(ctx, to, c.o.TLS())
+	if err != nil {
+		return nil, err
+	}
+	if err := send(conn, q); err != nil { // does not block, because q fits into the socket's buffer
+		conn.Close()
+		return nil, err
+	}
+	return conn, nil
+}
+
+// connect opens a TLS connection to a server, for the protocol that conf names.
+func (c *Cluster) connect(ctx context.Context, to record.ServerID, conf *tls.Config) (net.Conn, error) {
 	err := errors.New("its address is unknown")
 	addrs := c.servers()[to]
 	for _, addr := range addrs {
-		dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: dialWait / time.Duration(len(addrs))}, Config: c.o.TLS()}
+		dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: dialWait / time.Duration(len(addrs))}, Config: conf}
 		var opened net.Conn
 		if opened, err = dialer.DialContext(ctx, "tcp", addr); err != nil {
 			continue
@@ -184,13 +204,10 @@ func (c *Cluster) dial(ctx context.Context, to record.ServerID, q *question) (ne
 		switch s := conn.ConnectionState(); {
 		case client.HolderOf(s.PeerCertificates[0]).Name != to.String():
 			err = fmt.Errorf("another server answers at %s", addr)
-		case s.NegotiatedProtocol != cert.DoorProtocol:
+		case s.NegotiatedProtocol != conf.NextProtos[0]:
 			err = errors.New("the server's version serves no limited doors (gateways for some volumes only): upgrade it")
 		default:
 			if err = c.o.Check(s.PeerCertificates[0]); err == nil {
-				err = send(conn, q) // does not block, because q fits into the socket's buffer
-			}
-			if err == nil {
 				return conn, nil
 			}
 		}
@@ -271,7 +288,8 @@ func (c *Cluster) ask(ctx context.Context, q *question, final func(*answer) bool
 	return *best, nil
 }
 
-// askOrder returns the servers in the order in which to ask them, beginning with the one that answered last.
+// askOrder returns the servers in the order in which to ask them, beginning with the one that answered last. Unfit
+// servers come at the end.
 func (c *Cluster) askOrder() []record.ServerID {
 	ids := slices.Collect(maps.Keys(c.servers())) // the map's random order spreads the doors over the servers
 	c.mu.Lock()
@@ -279,7 +297,8 @@ func (c *Cluster) askOrder() []record.ServerID {
 	if i := slices.Index(ids, c.last); i > 0 {
 		ids[0], ids[i] = ids[i], ids[0]
 	}
-	return ids
+	fit := slices.DeleteFunc(slices.Clone(ids), func(id record.ServerID) bool { return c.unfit[id] })
+	return append(fit, slices.DeleteFunc(ids, func(id record.ServerID) bool { return !c.unfit[id] })...)
 }
 
 func (c *Cluster) unreached(failed []reply) error {
@@ -339,6 +358,11 @@ func (c *Cluster) Status(ctx context.Context, own client.Status, detail string) 
 		return nil, errors.New(a.Refused + a.Failed)
 	}
 	a.Status.Status = own
-	a.Status.Servers = append(a.Status.Servers, doorStatus(own.Server, own.Version, int64(time.Since(c.started).Seconds()), c.o.Limit(), own.Certificates...))
+	a.Status.Servers = append(a.Status.Servers, c.OwnStatus(own.Certificates))
 	return a.Status, nil
+}
+
+// OwnStatus returns the door's own line in the cluster's status.
+func (c *Cluster) OwnStatus(certs []client.CertificateStatus) client.ServerStatus {
+	return doorStatus(c.o.Self.String(), c.o.Version, int64(time.Since(c.started).Seconds()), c.o.Limit(), certs...)
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -39,6 +40,10 @@ type Server interface {
 	// Await is like Admits, but a server that has just started first asks its peers for their revocations.
 	Await(ctx context.Context, c *x509.Certificate) error
 	Distrusted() Distrusted
+	// IsCutOff reports whether this server lacks links to a majority of the cluster. It does not block.
+	IsCutOff() bool
+	// ProjectOf returns the project to which a volume of that name belongs now, or "". It does not block.
+	ProjectOf(name string) string
 	// MoveDoor records the address at which a door accepts the renewal of its certificate, and reports whether the
 	// address is new. It does not block.
 	MoveDoor(id record.ServerID, addr client.Addr) bool
@@ -160,14 +165,18 @@ func (h *Host) answer(ctx context.Context, g *guard, q *question) (a answer) {
 	case askServers:
 		a.Servers = h.Server.Servers()
 		a.Distrusted = h.Server.Distrusted()
+		a.CutOff = h.Server.IsCutOff()
 	case askLocate:
 		return h.locate(ctx, g, q)
 	case askGone:
 		a.Gone = h.Server.Gone(ctx, q.Volume, q.ID)
 	case askExports:
-		a.Exports = slices.DeleteFunc(h.Server.Exports(ctx), func(name string) bool { return !g.limit.Allows(name) })
+		a.Exports = slices.DeleteFunc(h.Server.Exports(ctx), func(name string) bool { return !g.allows(name) })
 	case askStatus:
-		a.Status = visible(h.Server.PollStatus(ctx, q.Volume), g.limit)
+		if len(g.limit.Projects) > 0 { // the servers then keep other projects' names out of their advice
+			ctx = access.With(ctx, g.identity())
+		}
+		a.Status = visible(h.Server.PollStatus(ctx, q.Volume), g.allows)
 	default:
 		a.Failed = "the server's version does not know this question from a door (gateway); upgrade the server"
 	}
@@ -179,7 +188,7 @@ func (h *Host) locate(ctx context.Context, g *guard, q *question) answer {
 	switch {
 	case err != nil:
 		return answer{Failed: err.Error()}
-	case !g.limit.Allows(name):
+	case !g.allows(name):
 		return answer{Refused: g.refusal().Error()}
 	}
 	a := answer{Layout: layout, Current: layout.Current, Servers: Addresses{}}
@@ -254,11 +263,25 @@ type guard struct {
 // refusal returns the error for a volume that the door may not open. The error does not name that volume, because a
 // door that asked by id must not learn the name.
 func (g *guard) refusal() error {
-	return fmt.Errorf("door %s may open only the volumes %s", g.door, g.limit)
+	return fmt.Errorf("door %s may open only %s", g.door, g.limit)
+}
+
+// identity returns the identity with which the door of a project opens volumes.
+func (g *guard) identity() access.Identity {
+	return access.Identity{Kind: access.Certificate, Name: g.door.String(), Role: access.Operator, Projects: g.limit.Projects}
+}
+
+// allows reports whether the door may open a volume of that name. It looks the name's project up each time, so that the
+// door follows a change of the project's patterns, and its removal.
+func (g *guard) allows(name string) bool {
+	if len(g.limit.Projects) == 0 {
+		return g.limit.Patterns.Allows(name)
+	}
+	return client.ValidName(name) && access.Decide(g.identity(), access.Attach, access.Volume{Name: name, Project: g.server.ProjectOf(name)}) == nil
 }
 
 func (g *guard) checkName(name string) error {
-	if !g.limit.Allows(name) {
+	if !g.allows(name) {
 		return g.refusal()
 	}
 	return nil

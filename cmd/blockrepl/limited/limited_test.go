@@ -26,17 +26,19 @@ var web, payroll, renamed = record.VolumeID{1}, record.VolumeID{2}, record.Volum
 type fake struct {
 	Server
 	door.Upstream
-	names   map[record.VolumeID][]string
-	revoked error
+	names    map[record.VolumeID][]string
+	revoked  error
+	projects map[string]string // by the volume's name
 }
 
 func newGuard() (*fake, *guard) {
 	f := &fake{names: map[record.VolumeID][]string{web: {"web-1", "web-1"}, payroll: {"payroll"}, renamed: {"web-2", "payroll-2"}}}
-	return f, &guard{server: f, door: record.MustServerID("e"), limit: cert.Limit{"web-*"}, restarts: newRestarts()}
+	return f, &guard{server: f, door: record.MustServerID("e"), limit: cert.Limit{Patterns: []string{"web-*"}}, restarts: newRestarts()}
 }
 
 func (f *fake) Admits(*x509.Certificate) error                     { return f.revoked }
 func (f *fake) Names(id record.VolumeID) []string                  { return f.names[id] }
+func (f *fake) ProjectOf(name string) string                       { return f.projects[name] }
 func (f *fake) Servers() Addresses                                 { return Addresses{} }
 func (f *fake) Exports(context.Context) []string                   { return []string{"payroll", "web-1"} }
 func (f *fake) SizeNow(context.Context) (int64, error)             { return 1 << 20, nil }
@@ -109,6 +111,35 @@ func TestOpenTunnelEndsWithTheDoorsRight(t *testing.T) {
 				t.Errorf("%s: before it the tunnel ended with %v, or it stays open afterwards", about, before)
 			}
 		})
+	}
+}
+
+func TestDoorOfAProjectFollowsTheProject(t *testing.T) {
+	f, g := newGuard()
+	g.limit = cert.Limit{Projects: []string{"shop"}}
+	f.projects = map[string]string{"web-1": "shop", "web-1~\n": "shop", "payroll": "bank"}
+	open := func(id record.VolumeID, name string) (*backend, error) {
+		b := &backend{guard: g, all: f}
+		_, _, err := b.Connect(t.Context(), &door.Request{ID: id, Export: client.ExportName{Volume: name}}, nil)
+		return b, err
+	}
+	b, err := open(web, "web-1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, id := range map[string]record.VolumeID{"payroll": payroll, "web-1": payroll, "web-2": renamed, "web-1~\n": web} {
+		if _, err := open(id, name); !errors.Is(err, nbd.ErrNotPermitted) || !strings.HasSuffix(err.Error(), "only the volumes of project shop") {
+			t.Errorf("%q: got %v, want a refusal that names the door's project", name, err)
+		}
+	}
+	for _, ask := range []ask{askExports, askStatus} {
+		if got, _ := json.Marshal((&Host{Server: f}).answer(t.Context(), g, &question{Ask: ask})); !bytes.Contains(got, []byte("web-1")) || bytes.Contains(got, []byte("payroll")) {
+			t.Errorf("%s: got %s, want only the project's volume", ask, got)
+		}
+	}
+	delete(f.projects, "web-1")
+	if b.recheck() == nil {
+		t.Error("the tunnel stays open although its volume has left the project")
 	}
 }
 

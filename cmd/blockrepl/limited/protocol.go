@@ -68,6 +68,8 @@ type Distrusted struct {
 
 type answer struct {
 	Distrusted // set only in the answer to a hello
+	// CutOff is set in the answer to a hello if the server has no links to a majority of the cluster.
+	CutOff bool `json:"cut_off,omitempty"`
 
 	Refused string `json:"refused,omitempty"` // why the door may not ask this
 	Failed  string `json:"failed,omitempty"`  // why the server has no answer; another may have one

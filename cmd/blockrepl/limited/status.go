@@ -9,10 +9,10 @@ import (
 
 // visible returns the part of the cluster's status that a limited door (gateway) may see: its volumes, and whether
 // their servers run. It copies a server's fields one by one, so that fields added later stay hidden.
-func visible(all client.ClusterStatus, limit cert.Limit) *client.ClusterStatus {
+func visible(all client.ClusterStatus, allows func(name string) bool) *client.ClusterStatus {
 	out := &client.ClusterStatus{Servers: []client.ServerStatus{}, ClusterVolumes: []client.ClusterVolume{}}
 	for _, v := range all.ClusterVolumes {
-		if !limit.Allows(v.Name) {
+		if !allows(v.Name) {
 			continue
 		}
 		if v.Next != "" {
@@ -40,5 +40,5 @@ func visible(all client.ClusterStatus, limit cert.Limit) *client.ClusterStatus {
 // doorStatus describes a limited door that runs.
 func doorStatus(id, version string, upSeconds int64, limit cert.Limit, certs ...client.CertificateStatus) client.ServerStatus {
 	return client.ServerStatus{Server: id, Answers: true, Version: version, UpSeconds: max(1, upSeconds), Links: []client.LinkStatus{},
-		Door: true, OnlyVolumes: limit, Certificates: certs}
+		Door: true, OnlyVolumes: limit.Patterns, OnlyProjects: limit.Projects, Certificates: certs}
 }

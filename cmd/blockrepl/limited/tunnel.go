@@ -24,7 +24,8 @@ import (
 
 const (
 	// recheckEvery is the interval at which an open tunnel's rights are checked again. It bounds how long the tunnel
-	// stays open after a rename of its volume or the revocation of the door's certificate.
+	// stays open after a rename of its volume, a change of the door's project, or the revocation
+	// of the door's certificate.
 	recheckEvery = time.Second
 	// textMax bounds a door's description of its client, which reaches the log and the status; bytes.
 	textMax = 2 * client.ClientMax
