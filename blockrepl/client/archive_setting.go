@@ -9,7 +9,7 @@ const ArchiveSettingPath = "/v1/archive/setting"
 // ArchiveSetting is the cluster's archive setting, and what each server makes of it. It holds no secrets, only the
 // paths of their files.
 type ArchiveSetting struct {
-	// Version counts the changes of the setting. It is 0 if the cluster never had one.
+	// Version grows with each command that stores the setting. It is 0 if the cluster never had one.
 	Version uint64 `json:"version"`
 	// Values holds the keys of the table [archive] as text, defaults included. It is empty if there is no setting.
 	Values  map[string]string `json:"values"`

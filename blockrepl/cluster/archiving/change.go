@@ -286,18 +286,14 @@ func (s *Service) store(ctx context.Context, was, next *directory.Archive, q *cl
 	if _, err := s.present(ctx, q); err != nil {
 		return nil, err
 	}
-	if isSame(was, next) {
-		next = was // store it again, because an earlier command may have missed its majority
-	}
-	if next.Version == 0 {
-		return nil, nil
-	}
-	if err := s.directory.Commit(ctx, q.NoMajority, next.Entry()); err != nil {
+	// Store even an unchanged setting, because a server that is away may have the setting of a command that has failed.
+	version, err := s.directory.ChangeArchive(ctx, q.NoMajority, was, *next)
+	if err != nil {
 		return nil, err
 	}
-	s.host.Logger.Info("the cluster's archive setting was stored", "version", next.Version, "archive", next.Address)
+	s.host.Logger.Info("the cluster's archive setting was stored", "version", version, "archive", next.Address)
 	view := s.directory.View()
-	for _, r := range useRoute.Within(applyWait).All(ctx, s.host.Relay, view.Where(directory.Seen.Linked), next.Version) {
+	for _, r := range useRoute.Within(applyWait).All(ctx, s.host.Relay, view.Where(directory.Seen.Linked), version) {
 		if r.Err != nil && !isOld(r.Err) {
 			warnings = append(warnings, fmt.Sprintf("server %s has not confirmed the change: %v; to check it: blockrepl backup archive show", r.From, r.Err))
 		}

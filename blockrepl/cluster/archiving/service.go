@@ -133,7 +133,7 @@ func (s *Service) reopen() state {
 		return next
 	}
 	next.options, next.problem = Open(next.setting, s.open)
-	if next.setting == was.setting && was.options != nil {
+	if isSame(next.setting, was.setting) && was.options != nil {
 		next.options = was.options
 		next.reached = was.reached
 	}

@@ -36,6 +36,10 @@ func (storedError) OutcomeUnknown() bool { return true }
 // has missed a change of the projects learns of it from the majority.
 var projectsKey = []directory.Key{directory.ProjectsKey}
 
+// registerKeys asks for the entries that have ballots. A command that has a ballot promised so learns their newest values
+// from the servers that promise.
+var registerKeys = []directory.Key{directory.ProjectsKey, directory.ArchiveKey}
+
 var errCannotSave = errors.New("cannot save the directory")
 
 // CheckMajority returns a *directory.NoMajorityError unless a majority is linked.
@@ -63,7 +67,7 @@ func (d *Directory) CommitNames(ctx context.Context, force bool, claims []direct
 	if err := d.CheckMajority(); err != nil && !force {
 		return err
 	}
-	q := &Request{Claims: claims, Entries: entries, Durable: true, Keys: projectsKey}
+	q := &Request{Claims: claims, Entries: entries, Durable: true, Keys: registerKeys}
 	voters := d.Voters() // read first, because applying the entries may change the voters
 	if taken := d.apply(d.opt.ID, q); taken != nil {
 		return taken

@@ -42,6 +42,7 @@ type node struct {
 	id    record.ServerID
 	files datadirtest.Files
 	jobs  *jobs.Runner
+	loses atomic.Pointer[func(*Request) bool] // if set, it chooses the requests of this node that never arrive
 }
 
 func inWorld(t *testing.T, n int, f func(*world)) {
@@ -113,6 +114,9 @@ func (n *node) Link(id record.ServerID) directory.Link {
 func (n *node) Ask(ctx context.Context, to record.ServerID, q *Request) (Reply, error) {
 	if n.Link(to).Session == 0 {
 		return Reply{}, errors.New("no link")
+	}
+	if loses := n.loses.Load(); loses != nil && (*loses)(q) {
+		return Reply{}, errors.New("the request is lost")
 	}
 	n.w.asked.Add(1)
 	var sent Request
@@ -347,7 +351,7 @@ func TestStoredArchiveSettingIsRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := metadata.Archive(); got.Version != 2 || got.Values["keep"] != "720h" || got.Values["url"] != "file:///mnt/backup" ||
-		got.Address != "file:///mnt/backup" || got.Fingerprint != "0123456789abcdef" {
+		got.Address != "file:///mnt/backup" || got.Fingerprint != "0123456789abcdef" || got.Token != 7 || got.Promised != (directory.Ballot{Number: 3, Token: 9}) {
 		t.Errorf("got %+v", got)
 	}
 }

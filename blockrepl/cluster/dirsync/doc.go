@@ -42,5 +42,6 @@
 //	spread.go     pushing changes and comparing digests
 //	commit.go     asking a majority
 //	lock.go       letting commands take turns; fetching all entries from a majority
+//	archive.go    changing the archive setting
 //	projects.go   changing the projects; checking a new volume against a quota
 package dirsync

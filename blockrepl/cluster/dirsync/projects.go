@@ -31,14 +31,21 @@ func (d *Directory) ChangeProjects(ctx context.Context, force bool, change func(
 		return err
 	}
 	entry := directory.ProjectList{Promised: ballot, Version: ballot, Projects: list}.Entry()
-	switch err := d.Commit(ctx, force, entry); {
-	case errors.Is(err, ErrOvertaken) || err != nil && ctx.Err() != nil: // the other command may have built on this list
-		return fmt.Errorf("%w: %w", ErrStored, err)
-	case err != nil:
+	if err := d.commitPromised(ctx, force, entry); err != nil {
 		return err
 	}
 	d.Tell(ctx, d.View().Peers().Where(directory.Seen.Linked), entry) // so that the next command meets the change at any server
 	return nil
+}
+
+// commitPromised is Commit for an entry whose ballot a majority has promised. If another command overtakes the entry, the
+// outcome is unknown, because that command may have built on the entry.
+func (d *Directory) commitPromised(ctx context.Context, force bool, entry directory.Entry) error {
+	err := d.Commit(ctx, force, entry)
+	if errors.Is(err, ErrOvertaken) || err != nil && ctx.Err() != nil {
+		return fmt.Errorf("%w: %w", ErrStored, err)
+	}
+	return err
 }
 
 // AsRefusal turns the error of a Commit into a refusal. It is for entries that only prepare a command, so that the

@@ -1,8 +1,8 @@
 package directory
 
 import (
-	"cmp"
 	"errors"
+	"slices"
 )
 
 // ArchiveKey is the key of the cluster's one archive setting.
@@ -10,8 +10,14 @@ const ArchiveKey Key = "archive"
 
 // Archive is the cluster's archive setting, which says where the servers send backups. It holds no secrets, only the
 // paths of their files. Servers of 0.4.0 cannot read this entry, so package dirsync does not send it to those servers.
+//
+// Like ProjectList, the entry is a register with ballots. So a setting that only a minority has stored never displaces
+// the setting of a later command.
 type Archive struct {
+	Promised Ballot `json:"promised,omitzero"` // the higher one wins a merge
+	// Version and Token are the ballot of the command that has stored this setting.
 	Version uint64 `json:"version"`
+	Token   uint64 `json:"token,omitempty"`
 	// Values holds the keys of the table [archive] that the operator has set, as text. It is empty once the setting
 	// has been cleared.
 	Values map[string]string `json:"values,omitempty"`
@@ -28,12 +34,19 @@ func (a Archive) Entry() Entry { return Entry{Archive: &a} }
 // IsSet reports whether the setting names an archive.
 func (a *Archive) IsSet() bool { return len(a.Values) > 0 }
 
-func (a *Archive) compare(o *Archive) int {
-	return cmp.Or(cmp.Compare(a.Version, o.Version), compareEncoded(a, o))
+// Ballot returns the ballot of the command that has stored this setting.
+func (a *Archive) Ballot() Ballot { return Ballot{Number: a.Version, Token: a.Token} }
+
+func (a *Archive) merge(o *Archive) Archive {
+	first := *a
+	second := *o
+	first.Promised = slices.MaxFunc([]Ballot{a.Promised, o.Promised}, Ballot.compare)
+	second.Promised = first.Promised
+	return later(a.Ballot().compare(o.Ballot()), first, second)
 }
 
 func (a *Archive) check() error {
-	if a.Version == 0 || a.IsSet() != (a.Address != "") {
+	if a.Version == 0 && (a.IsSet() || a.Promised.Number == 0) || a.IsSet() != (a.Address != "") {
 		return errors.New("the archive setting lacks its version, its values or its address")
 	}
 	return nil
@@ -43,7 +56,7 @@ func (a *Archive) check() error {
 var noArchive = new(Archive)
 
 // Archive returns the cluster's archive setting, which has version 0 if there never was one. The pointer stays the same
-// until the setting changes, and the setting must not be modified.
+// until the entry changes, and the setting must not be modified.
 func (t *Metadata) Archive() *Archive {
 	if e, ok := t.Get(ArchiveKey); ok {
 		return e.Archive

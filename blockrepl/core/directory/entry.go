@@ -99,7 +99,7 @@ func (e Entry) Check() (err error) {
 func (e Entry) Merge(o Entry) Entry {
 	switch {
 	case e.Archive != nil:
-		return later(e.Archive.compare(o.Archive), e, o)
+		return e.Archive.merge(o.Archive).Entry()
 	case e.Volume != nil:
 		return e.Volume.merge(o.Volume).Entry()
 	case e.Server != nil:
@@ -120,7 +120,7 @@ func (e Entry) Merge(o Entry) Entry {
 func (e Entry) Overtakes(o Entry) bool {
 	switch {
 	case e.Archive != nil:
-		return e.Archive.compare(o.Archive) > 0
+		return e.Archive.Promised.compare(o.Archive.Promised) > 0
 	case e.Volume != nil:
 		a := e.Volume.Naming
 		b := o.Volume.Naming

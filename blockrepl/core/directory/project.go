@@ -43,7 +43,8 @@ type ProjectList struct {
 	Projects []Project `json:"list,omitempty"` // sorted by name
 }
 
-// Ballot orders the commands that change the projects. Token is random, and tells concurrent commands apart.
+// Ballot orders the commands that change the projects, or the archive setting. Token is random, and tells concurrent
+// commands apart.
 type Ballot struct {
 	Number uint64 `json:"number"`
 	Token  uint64 `json:"token"`
