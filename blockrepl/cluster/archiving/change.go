@@ -47,6 +47,7 @@ type tryRequest struct {
 
 func (s *Service) serveRoutes() {
 	changeRoute.Serve(s.host.Relay, s.change)
+	sharesRoute.Serve(s.host.Relay, s.serveShares)
 	tryRoute.Serve(s.host.Relay, func(ctx context.Context, q tryRequest) (relay.None, error) {
 		o, err := Open(&q.Setting, s.open)
 		if errors.Is(err, errOtherKey) { // either of the two servers may have the wrong key

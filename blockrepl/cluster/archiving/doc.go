@@ -12,6 +12,7 @@
 // # Files
 //
 //	service.go  applies the setting on this server
+//	shared.go   tests that this server has mounted the same directory as the others
 //	change.go   the command that changes the setting
 //	decide.go   the next setting, and what a change does to existing backups; pure
 //	notes.go    which servers do not back up as the others do; pure

@@ -28,7 +28,7 @@ const (
 	recheckEvery = time.Minute
 	// retryMax bounds the pause between two attempts to use the setting.
 	retryMax = 10 * time.Second
-	// reachWait bounds the listing with which a server tests a newly opened archive.
+	// reachWait bounds the requests with which a server tests a newly opened archive.
 	reachWait = 10 * time.Second
 )
 
@@ -58,6 +58,7 @@ type state struct {
 	setting *directory.Archive
 	options *archiver.Options // nil if there is no setting, or if it could not be opened
 	reached bool              // the store has answered since options was opened
+	shared  bool              // another server has found an object that this server has stored
 	problem error
 }
 
@@ -100,14 +101,17 @@ func (s *Service) UseTable(table *archiver.Options) {
 	s.job.Wake()
 }
 
-// step opens the archive of the current setting, and tests once that the store answers.
+// step opens the archive of the current setting, and tests once that the store answers and is shared.
 func (s *Service) step(ctx context.Context) error {
 	next := s.reopen()
 	s.publish(next) // publish before asking the store, so that a silent store does not delay the change
-	if next.options != nil && next.problem == nil && !next.reached {
+	if next.options != nil && next.problem == nil && (!next.reached || s.needsSharingTest(&next)) {
 		ctx, cancel := context.WithTimeout(ctx, reachWait)
 		defer cancel()
 		next.problem = archive.Reach(ctx, next.options.Store)
+		if next.problem == nil && s.needsSharingTest(&next) {
+			next.shared, next.problem = s.testSharing(ctx, &next)
+		}
 		next.reached = next.problem == nil
 		s.publish(next)
 	}
@@ -136,6 +140,7 @@ func (s *Service) reopen() state {
 	if isSame(next.setting, was.setting) && was.options != nil {
 		next.options = was.options
 		next.reached = was.reached
+		next.shared = was.shared
 	}
 	return next
 }

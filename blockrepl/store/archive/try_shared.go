@@ -17,6 +17,9 @@ import (
 // sharedObject is the name of the object that TryShared stores for the other servers.
 const sharedObject = "shared"
 
+// ErrNotShared means that two servers find different stores at one address.
+var ErrNotShared = errors.New("the two servers do not share that directory or bucket")
+
 // TryShared stores an object in a new directory of the store, and calls visit, which has each of the servers call
 // JoinTrial with that directory. Afterwards it deletes what all have stored, as far as the store allows.
 func TryShared(ctx context.Context, s Store, servers []string, visit func(dir string) error) error {
@@ -42,7 +45,7 @@ func JoinTrial(ctx context.Context, s Store, dir, server string) error {
 	t := &trial{store: s, dir: dir}
 	_, err := t.expect(ctx, join(dir, sharedObject), trialContent)
 	if errors.Is(err, ErrMissing) {
-		return fmt.Errorf("%s lacks an object that another server has just stored there, so the two servers do not share that directory or bucket", s)
+		return fmt.Errorf("%s lacks an object that another server has just stored there, so %w", s, ErrNotShared)
 	}
 	if err != nil {
 		return err

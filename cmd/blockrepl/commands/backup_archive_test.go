@@ -192,6 +192,27 @@ func TestStatusNamesServersThatDoNotUseTheArchiveSetting(t *testing.T) {
 	})
 }
 
+func TestStatusNamesALaterServerThatHasNotMountedTheArchive(t *testing.T) {
+	inSettingLab(t, func(l *settingLab) {
+		l.Stop(2, true)
+		l.do("backup archive set file:///one --yes", 0, "untried on c")
+		l.buckets.Store("cfile:///one", newBucket())
+		for range 2 { // when it first gets the setting, and after a restart
+			l.Start(2)
+			time.Sleep(70 * time.Second) // virtual time
+			out := l.do("backup archive show", term.ExitUnhealthy, "file:///one is another directory there than on a")
+			if strings.Count(out, "! ") != 1 || !strings.Contains(out, "! on c,") {
+				l.T.Errorf("want one note, about c:\n%s", out)
+			}
+			l.Stop(2, true)
+		}
+		l.buckets.Delete("cfile:///one")
+		l.Start(2)
+		time.Sleep(70 * time.Second)
+		l.do("backup archive show", 0, "")
+	})
+}
+
 func TestArchiveSettingNeedsAMajorityThatCanStoreIt(t *testing.T) {
 	inSettingLab(t, func(l *settingLab) {
 		l.Hide(1, "setting/use")
