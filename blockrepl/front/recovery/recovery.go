@@ -151,8 +151,8 @@ func (s *Service) recoverHere(ctx context.Context, p plan) (r client.RecoverRepo
 	if holders := s.server.Directory().Metadata().Holders(q.Volume); len(holders) > 0 && holders[0].ID != p.GiveUp {
 		return r, fmt.Errorf("%w; give the image another name: blockrepl volume recover NAME --from %s", lifecycle.ErrExists, p.Image.Path)
 	}
-	if q.DryRun {
-		return r, nil
+	if err := s.checkQuota(ctx, &p, &o); err != nil || q.DryRun {
+		return r, err
 	}
 	if !p.GiveUp.IsZero() {
 		if _, err := volumes.RemoveWith(ctx, lifecycle.Removal{ID: p.GiveUp, Skip: lifecycle.Forced}); err != nil {
@@ -169,6 +169,26 @@ func (s *Service) recoverHere(ctx context.Context, p plan) (r client.RecoverRepo
 	s.server.Emit(client.StateChange{Volume: q.Volume, Kind: client.EventRestored, Warn: true, Args: map[string]string{"image": p.Image.Path},
 		Text: "the volume was made again from the image " + p.Image.Path + "; it lacks the last writes and its snapshots"})
 	return r, nil
+}
+
+// checkQuota returns a *directory.QuotaError if the new volume's project has no room for it, even without the predecessor.
+// The creation checks that too, but only after the predecessor has been given up.
+func (s *Service) checkQuota(ctx context.Context, p *plan, o *volume.Options) error {
+	dir := s.server.Directory()
+	recovered := directory.Volume{ID: o.UUID, Naming: directory.Naming{Name: o.Name, State: directory.New}, Size: o.Size}
+	if project, growth := dir.Metadata().Entering(&recovered); !project.Restricts(growth) {
+		return nil
+	}
+	if err := dir.CatchUp(ctx, p.Request.NoMajority); err != nil {
+		return err
+	}
+	metadata := dir.Metadata()
+	if former, listed := metadata.Volume(p.GiveUp); listed {
+		former.Change++
+		former.State = directory.Removed
+		metadata, _ = metadata.Merge(former.Entry())
+	}
+	return metadata.CheckEntering(recovered, s.server.Wall())
 }
 
 // assignImages records the new volume's id in the description beside each image. It also downgrades the descriptions of

@@ -520,3 +520,25 @@ func TestImageOfAnotherClusterIsRecoveredOnlyByItsPath(t *testing.T) {
 		l.holds("v", a)
 	})
 }
+
+func TestQuotaRefusesARecoveryBeforeThePredecessorIsGivenUp(t *testing.T) {
+	inLab(t, 3, func(t *testing.T, l *lab) {
+		l.create(client.CreateRequest{}, "c")
+		former := l.Servers[c].Volume("v").UUID()
+		l.Must(l.operator().CreateProject(t.Context(), "shop", client.ProjectRequest{Patterns: []string{"v"}}))
+		l.Must(l.operator().SetProject(t.Context(), "shop", client.ProjectRequest{SizeBytes: new(int64(size / 2))}))
+		l.reinstall(c)
+		time.Sleep(15 * time.Second)
+		for _, dryRun := range []bool{true, false} {
+			_, err := l.operator().Recover(t.Context(), client.RecoverRequest{Volume: "v", DryRun: dryRun})
+			l.wantText(err, "project shop has a quota")
+			if listed, _ := l.Servers[a].Directory().Metadata().Volume(former); !client.IsRefusal(err) || listed.IsRemoved() {
+				t.Fatalf("got %v, and the predecessor is %s", err, listed.State)
+			}
+		}
+		// The recovered volume takes the room of its predecessor.
+		l.Must(l.operator().SetProject(t.Context(), "shop", client.ProjectRequest{SizeBytes: new(int64(size))}))
+		l.recover(client.RecoverRequest{Volume: "v"})
+		l.holds("v", c)
+	})
+}
