@@ -267,7 +267,7 @@ func (h *sourceProgress) measure(st *client.StandbyStatus, state *writers.Standb
 	case state.Source.Removed && h.has(state):
 	case h.leftOut:
 		return "the standby does not get its source's writes, because the source has backup=no"
-	case lacksRoom(h.failure):
+	case lacksRoom(h.failure) || lacksQuota(h.failure):
 		return "the standby cannot follow its source" + cause
 	case h.failure != nil && now.Sub(h.failing) > lateAfter:
 		return fmt.Sprintf("the standby has not followed its source for %v%s", units.Short(now.Sub(h.failing).Truncate(time.Minute)), cause)
@@ -325,6 +325,9 @@ func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []stri
 			next = "check the archive and the source's cluster; or, if that cluster is lost: blockrepl backup activate --all"
 			if lacksRoom(f.failure) {
 				next = "free space on its disks, or add a disk; the standby then continues by itself"
+			}
+			if lacksQuota(f.failure) {
+				next = "make room in the quota of its project; the standby then continues by itself"
 			}
 			if f.leftOut {
 				next = "in the source's cluster: blockrepl volume set " + cmp.Or(state.Source.Name, v.Name()) + " backup=yes"

@@ -103,3 +103,9 @@ func lacksRoom(err error) bool {
 	_, refused := errors.AsType[*overcommit.Error](err)
 	return refused
 }
+
+// lacksQuota reports whether err comes from a project's quota that has no room for the source's new size.
+func lacksQuota(err error) bool {
+	_, refused := errors.AsType[*directory.QuotaError](err)
+	return refused
+}

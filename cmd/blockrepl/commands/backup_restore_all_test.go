@@ -70,6 +70,11 @@ func (o operator) burnDown(n int, name string) (operator, *dataReads) {
 		o.Kill(i)
 	}
 	time.Sleep(time.Minute)
+	return o.secondSite(n, name)
+}
+
+// secondSite is like burnDown, but leaves the first cluster as it is.
+func (o operator) secondSite(n int, name string) (operator, *dataReads) {
 	reads := new(dataReads)
 	c := servertest.NewMemCluster(o.T, n, func(s *server.Options) {
 		s.Cluster, s.Rand, s.Archive = name, rand.Uint64, &archiver.Options{Store: countingStore{o.bucket.At(int(s.ID[0] - 'a')), reads}}

@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -214,6 +216,57 @@ func TestRemovedVolumesAndBackupsStayWithTheirProject(t *testing.T) {
 		if p, _ := next.Servers[0].Directory().Metadata().ProjectOfBackup(id, shop.ID); p.Name != "heir" {
 			t.Errorf("the backup belongs to %q", p.Name)
 		}
+	})
+}
+
+func TestQuotaHoldsForImports(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "disk.raw")
+	if err := os.WriteFile(file, []byte(strings.Repeat("x", 1<<20)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s := startReloadable(t, makePKI(t, "lab", "--server", "a=h"), "")
+	do := func(line string, want int, text string) {
+		t.Helper()
+		var out strings.Builder
+		if code := Run(t.Context(), strings.Fields(line+" --admin "+s.admin), Env{Stdout: &out, Stderr: &out}); code != want || !strings.Contains(out.String(), text) {
+			t.Fatalf("%s: exit %d, want %d with %q:\n%s", line, code, want, text, &out)
+		}
+	}
+	do("project create shop --volumes shop-* --quota 1MiB", 0, "")
+	do("volume import "+file+" shop-a --format raw", 0, "")
+	for _, flag := range []string{" --dry-run", ""} {
+		do("volume import "+file+" shop-b --format raw"+flag, term.ExitRefused, "project shop has a quota of 1 MiB")
+	}
+	s.end()
+}
+
+func TestQuotaHoldsForRestoreJobsAndStandbys(t *testing.T) {
+	atCluster(t, func(o operator) {
+		for _, name := range []string{"shop-a", "shop-b"} {
+			o.do("volume create "+name+" 1MiB", 0, "")
+			o.put(name, 0, "Monday")
+			o.do("backup wait "+name, 0, "")
+		}
+		o.do("volume resize shop-b 2MiB", 0, "")
+		o.do("backup wait shop-b", 0, "")
+		site, _ := o.secondSite(1, "two")
+		site.do("project create shop --volumes shop-* --quota 1MiB", 0, "")
+		site.do("backup follow "+o.bucket.At(0).String()+" shop-a", 0, "")
+		site.settle()
+		site.wantUse(1, 1, 0)
+
+		const full = "project shop has a quota of 1 MiB"
+		site.do("backup restore --all shop-b --cluster lab", term.ExitRefused, full)
+		site.wantUse(1, 1, 0)
+
+		o.do("volume resize shop-a 2MiB", 0, "")
+		o.do("backup wait shop-a", 0, "")
+		time.Sleep(90 * time.Second) // virtual time, and less than makes a standby late
+		wantAll(t, site.do("status", term.ExitUnhealthy, full), "make room in the quota")
+		site.do("project set shop --quota 2MiB", 0, "")
+		time.Sleep(2 * time.Minute)
+		site.do("status", 0, "")
+		site.wantUse(2, 1, 0)
 	})
 }
 
