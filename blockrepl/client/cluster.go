@@ -51,6 +51,9 @@ type ServerStatus struct {
 	// IgnoresCordons warns that this server runs release 0.3.0, which does not know cordons. It is set only while some
 	// server is cordoned or in maintenance.
 	IgnoresCordons bool `json:"ignores_cordons,omitempty"`
+	// IgnoresProjects warns that this server runs release 0.4.0, which knows no quotas. It is set only while the cluster
+	// has a project.
+	IgnoresProjects bool `json:"ignores_projects,omitempty"`
 	// OnlyVolumes holds the name patterns of the volumes that a limited door (a restricted gateway) may open. Such a
 	// door is listed while it runs. If it is silent and its certificate expires soon, it is listed without the
 	// patterns.

@@ -3,11 +3,13 @@ package admin
 import (
 	"context"
 	"net/http"
+	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/projects"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -105,7 +107,8 @@ func (f *projectFinder) of(name, uuid string) string {
 	return p.Name
 }
 
-// addProjectsToStatus names the project of each volume in st, and lists those projects or, with all, every project.
+// addProjectsToStatus names the project of each volume in st, and lists those projects or, with all, every project. It
+// also marks the servers that ignore the projects.
 func (d *API) addProjectsToStatus(st *client.ClusterStatus, all bool) {
 	f := d.newProjectFinder()
 	if f == nil {
@@ -116,6 +119,13 @@ func (d *API) addProjectsToStatus(st *client.ClusterStatus, all bool) {
 		v.Project = f.of(v.Name, v.UUID)
 	}
 	st.Projects = d.server.Projects().Known(func(name string) bool { return all || f.found[name] })
+	old := roster.Strings(d.server.Projects().OldServers())
+	for i := range st.Servers {
+		if s := &st.Servers[i]; slices.Contains(old, s.Server) {
+			s.IgnoresProjects = true
+			addTrouble(s, "it runs release 0.4.0, which ignores the projects and their quotas", "upgrade blockrepl on server "+s.Server)
+		}
+	}
 }
 
 // addProjectsToList is like addProjectsToStatus, for a list of volumes.

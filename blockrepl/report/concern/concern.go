@@ -22,7 +22,8 @@ const (
 	MissingStandby // a volume in another cluster's followed archive has no standby here, or none under its name
 	ExpiredCertificate
 	DueCertificate
-	OverQuota // a project uses more than its quota allows
+	OverQuota       // a project uses more than its quota allows
+	IgnoredProjects // the cluster has projects, and a server of release 0.4.0
 )
 
 // words holds the phrase that Summary prints for each kind. Unhealthy and split-brain volumes have none, because the
@@ -36,11 +37,13 @@ var words = map[Kind]string{
 	ExpiredCertificate:  "a certificate has ended",
 	DueCertificate:      "a certificate ends soon",
 	OverQuota:           "a project is over its quota",
+	IgnoredProjects:     "a server ignores the projects",
 }
 
 // CanWait reports whether a rolling restart may go on despite a concern of this kind, because it harms no client yet.
 func (k Kind) CanWait() bool {
-	return k == LateArchive || k == UnmetArchiveSetting || k == LateStandby || k == MissingStandby || k == DueCertificate || k == OverQuota
+	return k == LateArchive || k == UnmetArchiveSetting || k == LateStandby || k == MissingStandby || k == DueCertificate || k == OverQuota ||
+		k == IgnoredProjects
 }
 
 // List has each kind at most once, in order. It is empty if all is well.
@@ -60,6 +63,9 @@ func Of(s *client.ClusterStatus) (list List) {
 	}
 	if slices.ContainsFunc(s.Projects, func(p client.Project) bool { return len(p.Exceeded()) > 0 }) {
 		list = append(list, OverQuota)
+	}
+	if slices.ContainsFunc(s.Servers, func(server client.ServerStatus) bool { return server.IgnoresProjects }) {
+		list = append(list, IgnoredProjects)
 	}
 	servers := s.Servers
 	if servers == nil {

@@ -280,6 +280,7 @@ func TestNoProjectIsCreatedBesideAnAbsentServerOf040(t *testing.T) {
 		c.Wire = 0
 		o.Must(nil, dir.Commit(o.T.Context(), false, c.Entry()))
 		o.overQuota("project create dbs --volumes db?", "release 0.4.0 knows no projects, and still runs on c")
+		wantAll(t, o.do("status", term.ExitUnhealthy, "a server ignores the projects"), "it runs release 0.4.0", "upgrade blockrepl on server c")
 	})
 }
 
