@@ -79,6 +79,23 @@ func TestDescriptionOfVersion1IsRead(t *testing.T) {
 	}
 }
 
+// Every later version must read the project in testdata/project1.txt.
+func TestProjectOfADescriptionIsRead(t *testing.T) {
+	const file = "testdata/project1.txt"
+	want := described()
+	want.ProjectID = "00000000000000a1"
+	want.Project = "shop"
+	want.StateVersion.Projects = 3
+	a := &Archive{Store: newMemoryStore(), Volume: volumeID}
+	if *writeGolden {
+		describe(t, a, want)
+		saveFixture(t, file, a.Store.(*memoryStore))
+	}
+	if e, err := Find(t.Context(), loadFixture(t, file), nil, "vol0", record.VolumeID{}); err != nil || !reflect.DeepEqual(e.Description, want) {
+		t.Errorf("got %+v, %v; want %+v", e, err, want)
+	}
+}
+
 func TestUnwrittenVolumeIsRestoredAsZeroes(t *testing.T) {
 	a, d := &Archive{Store: newMemoryStore(), Volume: volumeID}, described()
 	all := func(record.Seq, int64) bool { return true }
