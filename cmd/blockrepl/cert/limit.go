@@ -53,7 +53,8 @@ func LimitOf(c *x509.Certificate) (l Limit, limited bool) {
 		return l, false
 	}
 	query := doorQuery(c)
-	if l.Projects = query["project"]; len(l.Projects) > 0 {
+	l.Projects = query["project"]
+	if len(l.Projects) > 0 {
 		l.Operator = query.Get("operator") == "yes"
 	} else {
 		l.Patterns, _ = access.ParsePatterns(query.Get("volumes")) // a list that does not parse allows no volume
