@@ -106,7 +106,7 @@ func (p *retentionPass) run(ctx context.Context) error {
 	if since, ok := noted[allRetained]; ok && !p.redo {
 		err = p.extendNewBases(ctx, bases, wanted, noted, since)
 	} else {
-		err = p.extendAll(ctx, wanted)
+		err = p.extendAll(ctx, bases, wanted)
 	}
 	if err != nil {
 		return err
@@ -133,7 +133,7 @@ func (p *retentionPass) notes(ctx context.Context) (noted map[string]time.Time, 
 
 // extendAll extends the volume's manifest and description, the wanted bases, and all records after the oldest of them.
 // A restore needs all these records even for an old snapshot, because it follows their chain from the end.
-func (p *retentionPass) extendAll(ctx context.Context, wanted []storedBase) error {
+func (p *retentionPass) extendAll(ctx context.Context, bases, wanted []storedBase) error {
 	names := []string{p.a.descriptionName(), p.a.manifestName()}
 	all, err := successions(ctx, p.a.Store)
 	if err != nil {
@@ -147,23 +147,22 @@ func (p *retentionPass) extendAll(ctx context.Context, wanted []storedBase) erro
 	if err := p.retain(ctx, names); err != nil {
 		return err
 	}
-	chunks, err := p.a.chunksByName(ctx)
-	if err != nil {
-		return err
-	}
 	locked := map[Sum]bool{}
 	var ofVolume []BaseName
 	for _, b := range wanted {
 		if !b.ofSnapshot() {
 			ofVolume = append(ofVolume, b.BaseName)
 		}
-		sums, err := p.extendBase(ctx, b.BaseName, locked)
-		if err == nil {
-			err = p.markOverwritten(ctx, storedAfter(sums, chunks, b.stored))
-		}
-		if err != nil {
+		if err := p.extendBase(ctx, b.BaseName, locked); err != nil {
 			return err
 		}
+	}
+	replaced, err := p.replacedChunks(ctx, slices.Concat(basesSince(bases, p.now.Add(-p.For)), wanted))
+	if err != nil {
+		return err
+	}
+	if err := p.markOverwritten(ctx, slices.DeleteFunc(replaced, func(sum Sum) bool { return !locked[sum] })); err != nil {
+		return err
 	}
 	if len(ofVolume) > 0 {
 		if err := p.extendRecords(ctx, ofVolume); err != nil {
@@ -206,22 +205,22 @@ func (p *retentionPass) extendNewBases(ctx context.Context, bases, wanted []stor
 		}
 	}
 	for _, b := range due {
-		if _, err := p.extendBase(ctx, b.BaseName, locked); err != nil {
+		if err := p.extendBase(ctx, b.BaseName, locked); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// extendBase extends a base and those of its chunks that are not in locked, and returns these chunks. It skips a
+// extendBase extends a base and those of its chunks that are not in locked, and adds them to locked. It skips a
 // damaged base, because the audit reports it and a new base replaces it.
-func (p *retentionPass) extendBase(ctx context.Context, name BaseName, locked map[Sum]bool) ([]Sum, error) {
+func (p *retentionPass) extendBase(ctx context.Context, name BaseName, locked map[Sum]bool) error {
 	sums, err := p.a.newObjectsOf(ctx, name, locked)
 	if IsDamage(coldAsLost(err)) {
-		return nil, nil
+		return nil
 	}
 	if err != nil {
-		return nil, err
+		return err
 	}
 	for batch := range slices.Chunk(sums, 1<<12) {
 		var names []string
@@ -229,13 +228,41 @@ func (p *retentionPass) extendBase(ctx context.Context, name BaseName, locked ma
 			names = append(names, p.a.chunkName(sum))
 		}
 		if err := p.retain(ctx, names); err != nil {
-			return nil, err
+			return err
 		}
 	}
 	if err := p.retain(ctx, []string{join(p.a.dir(basesDir), name.name())}); err != nil {
+		return err
+	}
+	return p.a.putNote(ctx, retainedDir, retainedName(p.until, name.name()), true)
+}
+
+// basesSince returns the last base that was stored before a time, and all later ones.
+func basesSince(bases []storedBase, since time.Time) []storedBase {
+	first := 0
+	for first+1 < len(bases) && bases[first+1].stored.Before(since) {
+		first++
+	}
+	return bases[first:]
+}
+
+// replacedChunks returns the chunks that were stored after the first of these bases that uses them. The newest base
+// alone would not tell, because it reuses an overwritten chunk without reading it.
+func (p *retentionPass) replacedChunks(ctx context.Context, bases []storedBase) (replaced []Sum, err error) {
+	chunks, err := p.a.chunksByName(ctx)
+	if err != nil {
 		return nil, err
 	}
-	return sums, p.a.putNote(ctx, retainedDir, retainedName(p.until, name.name()), true)
+	slices.SortStableFunc(bases, func(a, b storedBase) int { return a.stored.Compare(b.stored) })
+	seen := map[Sum]bool{}
+	for _, b := range slices.Compact(bases) {
+		sums, err := p.a.newObjectsOf(ctx, b.BaseName, seen)
+		if err != nil && !isUnreadable(err) {
+			return nil, err
+		}
+		replaced = append(replaced, storedAfter(sums, chunks, b.stored)...)
+	}
+	return replaced, nil
 }
 
 // markOverwritten reads chunks that were replaced after their base was stored, and marks the damaged ones, so that the

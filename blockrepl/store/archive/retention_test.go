@@ -83,6 +83,26 @@ func TestRetentionCostsOneRequestForEachObjectAndPeriod(t *testing.T) {
 	}
 }
 
+func TestRetentionFindsAnOverwrittenChunkUnderALaterBase(t *testing.T) {
+	w, m := filledWorld(t, 11, 1<<20, false)
+	a := &Archive{Store: &lockingStore{m.memoryStore, map[string]time.Time{}}, Volume: volumeID}
+	w.scatter(3, 1<<20)
+	sum := w.nextBase(Keep{}).Layers[0].Directory
+	m.age(time.Hour)
+	w.scatter(3, 1<<20)
+	later := w.nextBase(Keep{})
+	_ = m.Put(t.Context(), a.chunkName(sum), make([]byte, 2*chunkMin), false)
+	m.time[a.chunkName(sum)] = m.time[join(a.dir(basesDir), later.name())].Add(-time.Minute) // the thief came between the bases
+
+	r := &Retainer{Retention: Retention{For: 30 * oneDay, Mode: Compliance}}
+	if _, err := r.Extend(t.Context(), a, Living{Base: &later.BaseName}, time.Now()); err != nil {
+		t.Fatal(err)
+	}
+	if marks, err := a.damageMarks(t.Context()); err != nil || len(marks) != 1 || marks[sum].IsZero() {
+		t.Errorf("got the marks %v, %v; want one for the overwritten chunk", marks, err)
+	}
+}
+
 func TestBackupsGoOnInABucketWithoutLock(t *testing.T) {
 	plain := open(t, quirkyServer(t, func(w http.ResponseWriter, r *http.Request) bool {
 		if r.URL.Query().Has("retention") {
