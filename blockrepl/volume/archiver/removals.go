@@ -59,6 +59,7 @@ func (s *Service) Follow(runner *jobs.Runner, c Cluster) {
 	s.metadata = c.Metadata
 	s.cluster = c
 	s.addSharedJobs(runner)
+	s.addRemovedRetentionJob(runner)
 	r := &removals{Cluster: c, service: s}
 	runner.Add(jobs.Kind{Name: "note removals in the archive", Routine: true, Every: describeEvery, Retry: backoff.Between(describeEvery, describeRetry),
 		Warn: "the archive may still list a removed volume as existing, because the removal could not be noted there"}, r.step)

@@ -3,12 +3,16 @@ package archiver
 import (
 	"errors"
 	"io/fs"
+	"math/rand/v2"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 func TestLockProblemWaitsOutAShortOutage(t *testing.T) {
@@ -52,4 +56,29 @@ func TestSettingsRefuseALockThatCannotWork(t *testing.T) {
 			t.Errorf("got %v, want one problem with %q", got, want)
 		}
 	}
+}
+
+func TestRemovedVolumeStaysLockedForTheTimeOfKeep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const day = 24 * time.Hour
+		lock := archive.Retention{For: 2 * day, Mode: archive.Compliance}
+		bucket := &archivetest.Bucket{Versioned: true, Rand: rand.New(rand.NewPCG(1, 1)), Objects: map[string]archivetest.Object{}, Logf: func(string, ...any) {}}
+		o := &Options{Store: bucket.Locking(0).WithRetention(lock), Lock: lock, Keep: archive.Keep{Age: 10 * day}}
+		id := record.VolumeID{1}
+		d := &archive.Description{Name: "old", Size: 1 << 20, Unwritten: true, Removed: time.Now()}
+		if _, err := (&archive.Archive{Store: o.Store, Volume: id}).Describe(t.Context(), func(*archive.Description) *archive.Description { return d }); err != nil {
+			t.Fatal(err)
+		}
+		r := &removedRetention{Cluster: Cluster{Wall: time.Now, RemovedAt: func(record.VolumeID) time.Time { return time.Time{} }}}
+		for age := time.Duration(0); age < 16*day; age += day / 4 {
+			if err := r.step(t.Context(), o, func() []record.VolumeID { return []record.VolumeID{id, {2}} }); err != nil {
+				t.Fatal(err)
+			}
+			until, err := bucket.Locking(0).RetainedUntil(t.Context(), "descriptions/"+id.String())
+			if left := time.Until(until); err != nil || age <= o.Keep.Age && left < lock.For || age > o.Keep.Age+2*lock.For && left > 0 {
+				t.Fatalf("%v after the removal, the lock lasts for %v: %v", age, left, err)
+			}
+			time.Sleep(day / 4) // virtual time
+		}
+	})
 }

@@ -16,6 +16,7 @@
 //	terms.go              adds the history of the volume's names to the description
 //	snapshots.go          keeps the named snapshots restorable
 //	retention.go          keeps the living backup under object lock
+//	retention_removed.go  does the same for removed volumes
 //	expired.go            reports the expired backups that are not deleted
 //	removals.go           notes removed volumes
 //	source.go             reads the journal and the image, and holds back trimming
