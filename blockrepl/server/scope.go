@@ -6,6 +6,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: work that is done for the sender of a request. Does: says which volumes and backups that sender may know
@@ -28,4 +29,10 @@ func (s *Server) ReadCatalog(ctx context.Context, store archive.Store, key archi
 		return c.Where(scope.HasBackup), nil
 	}
 	return c, err
+}
+
+// TamperingHint is archive.TamperingHint for the backups in the scope of ctx, to which the suspects must belong.
+func (s *Server) TamperingHint(ctx context.Context, store archive.Store, key archive.Key, suspects ...record.VolumeID) string {
+	scope := s.Scope(ctx)
+	return archive.TamperingHint(ctx, store, key, func(id record.VolumeID) bool { return scope.HasBackup(id, "") }, suspects...)
 }

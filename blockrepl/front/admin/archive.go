@@ -92,7 +92,7 @@ func (d *API) listArchive(ctx context.Context, store archive.Store, key archive.
 			suspects = append(suspects, e.Volume)
 		}
 	}
-	list.Tampering = archive.TamperingHint(ctx, store, key, suspects...)
+	list.Tampering = d.server.TamperingHint(ctx, store, key, suspects...)
 	if name != "" && len(list.Volumes) == 0 {
 		_, err := all.Only(name) // called for its error, which lists the archived volumes
 		return list, withHint(err, list.Tampering)
@@ -199,7 +199,7 @@ func (d *API) verifyArchive(ctx context.Context, store archive.Store, key archiv
 	}
 	h, err := d.findArchived(ctx, store, key, name)
 	if archive.IsDamage(err) {
-		err = withHint(err, archive.TamperingHint(ctx, store, key))
+		err = withHint(err, d.server.TamperingHint(ctx, store, key))
 	}
 	if err != nil {
 		return out, err
@@ -213,7 +213,7 @@ func (d *API) verifyArchive(ctx context.Context, store archive.Store, key archiv
 	out.Damage = append(out.Damage, c.Damage...)
 	out.AsOf, _ = asOfIn(r) // inArchive has checked it
 	if len(c.Damage) > 0 {
-		out.Tampering = archive.TamperingHint(ctx, store, key, h.Volume)
+		out.Tampering = d.server.TamperingHint(ctx, store, key, h.Volume)
 	}
 	return out, nil
 }

@@ -24,7 +24,7 @@ func withTamperingHint(ctx context.Context, s *server.Server, place client.Archi
 	if unopened != nil {
 		return err
 	}
-	if hint := archive.TamperingHint(ctx, store, key, suspects...); hint != "" {
+	if hint := s.TamperingHint(ctx, store, key, suspects...); hint != "" {
 		return fmt.Errorf("%w; %s", err, hint)
 	}
 	return err

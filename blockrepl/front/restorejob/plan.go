@@ -122,10 +122,10 @@ func (s *Service) readCatalog(ctx context.Context, place client.ArchivePlace) (*
 	case len(catalog.Entries) == 0 && catalog.Damage != nil:
 		first, _, _ := strings.Cut(catalog.Damage.Error(), "\n")
 		return nil, "", &client.CommandError{Code: client.CodeDamaged, Text: fmt.Sprintf("backup restore: no volume of %s can be read: %s", store, first),
-			Next: archive.TamperingHint(ctx, store, key, catalog.Suspects()...)}
+			Next: s.server.TamperingHint(ctx, store, key, catalog.Suspects()...)}
 	case len(catalog.Entries) == 0:
 		return nil, "", &client.CommandError{Code: client.CodeNotFound, Text: fmt.Sprintf("backup restore: %s lists no volume", store),
-			Next: cmp.Or(archive.TamperingHint(ctx, store, key), "check the address and its prefix, or wait if the object store's lists lag")}
+			Next: cmp.Or(s.server.TamperingHint(ctx, store, key), "check the address and its prefix, or wait if the object store's lists lag")}
 	}
 	return catalog, store.String(), nil
 }
@@ -137,7 +137,7 @@ func (s *Service) tamperingHint(ctx context.Context, place client.ArchivePlace, 
 	if err != nil {
 		return ""
 	}
-	return archive.TamperingHint(ctx, store, key, c.Suspects()...)
+	return s.server.TamperingHint(ctx, store, key, c.Suspects()...)
 }
 
 // namelessDamage returns the errors that concern none of the catalog's volumes.

@@ -48,9 +48,9 @@ func (c *Catalog) DamageForKey() error {
 }
 
 // TamperingHint returns a sentence about deleted or overwritten backups of which the store has earlier versions, or "".
-// It examines the suspects, in which the caller has found damage, and the volumes whose descriptions are deleted. Any
-// failure yields "", because the keys need not be allowed to list versions.
-func TamperingHint(ctx context.Context, s Store, k Key, suspects ...record.VolumeID) string {
+// It examines the suspects, in which the caller has found damage, and those volumes with deleted descriptions for
+// which visible is true. Any failure yields "", because the keys need not be allowed to list versions.
+func TamperingHint(ctx context.Context, s Store, k Key, visible func(record.VolumeID) bool, suspects ...record.VolumeID) string {
 	versioned, ok := withoutRetries(s).(Versioned)
 	if !ok {
 		return ""
@@ -62,7 +62,8 @@ func TamperingHint(ctx context.Context, s Store, k Key, suspects ...record.Volum
 		return ""
 	}
 	var found changes
-	volumes := slices.Concat(suspects, deletedVolumes(descriptions))
+	deleted := slices.DeleteFunc(deletedVolumes(descriptions), func(id record.VolumeID) bool { return !visible(id) })
+	volumes := slices.Concat(suspects, deleted)
 	examined := map[record.VolumeID]bool{}
 	for _, id := range volumes[:min(len(volumes), tamperingVolumes)] {
 		if !examined[id] {
