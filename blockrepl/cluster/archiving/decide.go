@@ -8,6 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 )
 
@@ -93,9 +94,31 @@ func consequences(was, next *directory.Archive, holdsBackups bool) (list []strin
 			list = append(list, "new backups are not encrypted")
 		}
 	}
-	if moves && holdsBackups && after.Keep > 0 || !moves && after.KeepsLessThan(&before) {
+	if moves && holdsBackups && after.Prunes() || !moves && after.KeepsLessThan(&before) {
 		list = append(list, fmt.Sprintf("the backups in %s that are older than %s are deleted, except the newest %d bases (full backups) of each volume",
 			next.Address, after.Keep, after.KeepBases))
+	}
+	if moves {
+		before.Lock = 0 // the former lock does not apply to this archive
+	}
+	return append(list, lockConsequences(&before, &after)...)
+}
+
+// lockConsequences says what a change of the object lock does to the backups in one archive.
+func lockConsequences(before, after *archiver.Settings) (list []string) {
+	isFinal := func(s *archiver.Settings) bool { return s.Lock > 0 && s.LockMode == string(archive.Compliance) }
+	if isFinal(after) && (!isFinal(before) || after.Lock > before.Lock) {
+		list = append(list, fmt.Sprintf("the backups are locked for %s to %s, and nobody can shorten that lock or free their space sooner, not even the bucket's owner",
+			after.Lock, 2*after.Lock))
+	}
+	switch {
+	case before.Lock > 0 && after.Lock == 0:
+		list = append(list, "new backups are not locked, and the locks of existing backups are no longer extended")
+	case after.Lock < before.Lock:
+		list = append(list, fmt.Sprintf("new backups are locked for only %s instead of %s", after.Lock, before.Lock))
+	}
+	if isFinal(before) && after.Lock > 0 && !isFinal(after) {
+		list = append(list, "a key with the permission to bypass governance can delete new backups")
 	}
 	return list
 }

@@ -50,3 +50,31 @@ func TestNotesNameServersThatBackUpDifferently(t *testing.T) {
 		}
 	}
 }
+
+func TestConsequencesKnowPruneAndLock(t *testing.T) {
+	setting := func(words string) *directory.Archive {
+		s := &directory.Archive{Version: 2, Values: map[string]string{"url": "s3://b/p"}, Address: "s3://b/p"}
+		for word := range strings.FieldsSeq(words) {
+			key, value, _ := strings.Cut(word, "=")
+			s.Values[key] = value
+		}
+		return s
+	}
+	for _, c := range []struct{ was, next, says string }{
+		{"", "keep=720h prune=elsewhere", ""},
+		{"keep=720h prune=elsewhere", "keep=720h", "are deleted"},
+		{"", "lock=24h", "nobody can shorten"},
+		{"lock=24h", "lock=48h", "nobody can shorten"},
+		{"lock=24h lock_mode=governance", "lock=24h", "nobody can shorten"},
+		{"", "lock=24h lock_mode=governance", ""},
+		{"lock=24h", "lock=24h every=1m", ""},
+		{"lock=24h", "lock=24h lock_mode=governance", "bypass"},
+		{"lock=48h", "lock=24h", "for only 24h"},
+		{"lock=24h", "", "no longer extended"},
+	} {
+		got := strings.Join(consequences(setting(c.was), setting(c.next), true), "; ")
+		if (got == "") != (c.says == "") || !strings.Contains(got, c.says) {
+			t.Errorf("from %q to %q: got %q, want %q", c.was, c.next, got, c.says)
+		}
+	}
+}

@@ -114,7 +114,10 @@ func (s *Settings) checkPaths() error {
 	return nil
 }
 
+// Prunes reports whether servers with these settings delete expired backups.
+func (s *Settings) Prunes() bool { return s.Keep > 0 && s.Prune != pruneElsewhere }
+
 // KeepsLessThan reports whether s deletes backups that the settings was have kept in the same archive.
 func (s *Settings) KeepsLessThan(was *Settings) bool {
-	return s.Keep > 0 && (was.Keep == 0 || s.Keep < was.Keep || s.KeepBases < was.KeepBases)
+	return s.Prunes() && (!was.Prunes() || s.Keep < was.Keep || s.KeepBases < was.KeepBases)
 }

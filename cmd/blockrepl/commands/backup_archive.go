@@ -29,8 +29,8 @@ First each server that answers reads those files, and reads and writes the archi
 also sends every kind of request that backups need, with an object of 32 MiB. If any of that
 fails, or if the servers' keys differ, nothing changes. Doors need no files.
 
-Before it changes the address or the key, or deletes backups sooner, the command says what that
-does to existing backups, and asks. Without a terminal it then needs --yes.
+Before it changes the address, the key or the lock, or deletes backups sooner, the command says
+what that does to existing backups, and asks. Without a terminal it then needs --yes.
 
 KEYS:
 ` + archiveKeysHelp() + `
@@ -164,15 +164,17 @@ func backupArchiveShowCommand() *cli.Command {
 		Usage:     "show the cluster's archive setting, and what each server uses",
 		UsageText: "blockrepl backup archive show [options]",
 		Description: `Shows the keys of the cluster's archive setting. For each server it says whether the server uses
-that setting or a table [archive] of its own, or why the server cannot use the setting. The output
-has no secrets. Keep it outside the cluster, because a restore after a disaster needs the url.
+that setting or a table [archive] of its own, or why the server cannot use the setting. The
+output has no secrets. Keep it outside the cluster, because a restore after a disaster needs
+the url.
 
 EXAMPLES:
    blockrepl backup archive show
 
 EXIT STATUS:
    0 done   1 an error   2 wrong usage   6 the server does not answer
-   4 a server cannot use the setting, or uses another archive or key; or the setting may be outdated`,
+   4 a server cannot use the setting, or uses another archive or key;
+     or the setting may be outdated`,
 		Flags: adminFlags(),
 		Action: queryAction(noArguments, func(ctx context.Context, c *cli.Context, a *client.Client) error {
 			s, err := a.ArchiveSetting(ctx)
