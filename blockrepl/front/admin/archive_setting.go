@@ -14,7 +14,11 @@ import (
 // package archiving.
 
 func (d *API) setArchive(ctx context.Context, q client.SetArchiveRequest) (client.SetArchiveReport, error) {
-	return d.server.ArchiveSetting().Change(ctx, q)
+	report, err := d.server.ArchiveSetting().Change(ctx, q)
+	if err == nil && report.Archive != "" {
+		addAuditArgument(ctx, "archive", report.Archive) // unlike the request's URL, this address has no secrets
+	}
+	return report, err
 }
 
 // archiveNotes describes the reporting servers that do not back up as the others do.

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -114,6 +115,13 @@ func (d *API) beginAudit(r *http.Request, q *Request) *http.Request {
 		d.server.Audit().Begin(q.audited.entry)
 	}
 	return r
+}
+
+// addAuditArgument adds an argument that has no secrets to the entry of the command that is running in ctx, if any.
+func addAuditArgument(ctx context.Context, name, value string) {
+	if q, ok := ctx.Value(requestKey{}).(*Request); ok && q.audited.entry != nil {
+		q.audited.entry.Args[name] = value
+	}
 }
 
 // endAudit records a command's outcome, or that any other request was refused.

@@ -113,6 +113,7 @@ func TestArchiveSettingChangesOnlyIfEveryServerCanUseIt(t *testing.T) {
 
 		l.do(set+" --yes", 0, "set the cluster's archive")
 		l.wantArchive("file:///one", 0, 1, 2)
+		l.do("audit --json", 0, `"archive"`)
 		l.do("backup wait vol0", 0, "")
 		l.do("backup archive set key=/k2 --yes", term.ExitRefused, "give a new key a new URL")
 		l.do("backup archive set key= --yes", term.ExitRefused, "give a new key a new URL")
