@@ -47,7 +47,14 @@ func (d *API) readAudit(r *http.Request) (client.AuditTrail, error) {
 	if err != nil {
 		return client.AuditTrail{}, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
-	page, err := d.server.Audit().Read(r.Context(), q, audit.ScopeOf(requestOf(r).Identity, d.server.Directory().Metadata()))
+	t := d.server.Directory().Metadata()
+	reader := audit.ScopeOf(requestOf(r).Identity, t)
+	reader.HasLost = func(uuid string) bool {
+		_, listed := t.Volume(parseUUID(uuid))
+		project, _ := t.ProjectOfVolume(parseUUID(uuid))
+		return listed && !slices.Contains(reader.Projects, project.ID)
+	}
+	page, err := d.server.Audit().Read(r.Context(), q, reader)
 	if errors.Is(err, audit.ErrCursor) {
 		err = fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
@@ -128,6 +135,8 @@ func addAuditArgument(ctx context.Context, name, value string) {
 func (d *API) endAudit(r *http.Request, q *Request) {
 	outcome := client.OutcomeDone
 	switch {
+	case q.Outcome.Denied != nil: // the answer may be a success, which pretends that the volume is gone
+		outcome = client.OutcomeRefused
 	case q.Outcome.Failure != nil:
 		outcome = client.OutcomeOf(q.Outcome.Failure)
 	case q.Outcome.Unanswered:
@@ -158,6 +167,12 @@ func (d *API) endAudit(r *http.Request, q *Request) {
 	if outcome != client.OutcomeRefused {
 		d.addNewIDs(e, q)
 	}
+	// A team must not be able to tell a foreign volume from one that does not exist, so it sees the attempts on neither.
+	isUnknown := func(v client.AuditVolume) bool {
+		_, listed := d.server.Directory().Metadata().Volume(parseUUID(v.UUID))
+		return !listed
+	}
+	e.Hidden = isType[hiddenError](q.Outcome.Denied) || (denied || e.Code == client.CodeNotFound) && slices.ContainsFunc(e.Volumes, isUnknown)
 	if a.begun {
 		d.server.Audit().End(e)
 	} else {

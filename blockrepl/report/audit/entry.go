@@ -30,12 +30,17 @@ type Entry struct {
 	ProjectID string `json:"project_id,omitempty"`
 	// Sender is the scope of the command's sender.
 	Sender Scope `json:"sender,omitzero"`
+	// Hidden keeps the entry from every reader who is limited to projects.
+	Hidden bool `json:"hidden,omitempty"`
 }
 
 // Scope says to which projects an identity is limited. The zero Scope sees everything.
 type Scope struct {
 	Limited  bool     `json:"limited,omitempty"`
 	Projects []string `json:"projects,omitempty"` // ids
+	// HasLost, if not nil, reports whether the volume with a uuid is now outside the projects. A reader then no longer
+	// sees its entries.
+	HasLost func(uuid string) bool `json:"-"`
 }
 
 // ScopeOf returns the scope of an identity.
@@ -117,12 +122,12 @@ func (e *Entry) viewFor(reader Scope) (client.AuditEntry, bool) {
 		view.Project = e.Project
 	}
 	for _, v := range e.Volumes {
-		if reader.has(v.ProjectID) {
+		if reader.has(v.ProjectID) && (reader.HasLost == nil || !reader.HasLost(v.UUID)) {
 			view.Volumes = append(view.Volumes, v)
 			view.Project = cmp.Or(view.Project, v.Project)
 		}
 	}
-	if view.Project == "" || e.Sender.Limited && !slices.ContainsFunc(e.Sender.Projects, reader.has) {
+	if view.Project == "" || e.Hidden || e.Sender.Limited && !slices.ContainsFunc(e.Sender.Projects, reader.has) {
 		return client.AuditEntry{}, false
 	}
 	if e.Sender.Limited {

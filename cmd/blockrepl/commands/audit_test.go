@@ -59,6 +59,10 @@ func TestAuditSaysWhoDidWhat(t *testing.T) {
 		do(tom, "snapshot create blog-db@x")
 		do(ctx, "volume remove blog-db --yes")
 		do(ctx, "volume undelete blog-db")
+		if text := do(tom, "audit"); text != "" {
+			o.T.Errorf("a volume that has left the project still shows:\n%s", text)
+		}
+		do(ctx, "volume rename blog-db shop-db")
 		o.Connect(0, "first").Write(0, []byte("data"))
 		o.ConnectAs(0, volume.ClientInfo{Identity: "second", Takeover: true}).Write(0, []byte("data"))
 
@@ -66,12 +70,12 @@ func TestAuditSaysWhoDidWhat(t *testing.T) {
 			ctx        context.Context
 			line, want string
 		}{
-			{ctx, "audit " + id, "root create done shop, eve resize done shop, eve resize refused shop, root rename done shop, tom create refused blog, root remove done blog, root undelete done blog"},
+			{ctx, "audit " + id, "root create done shop, eve resize done shop, eve resize refused shop, root rename done shop, tom create refused blog, root remove done blog, root undelete done blog, root rename done blog"},
 			{ctx, "audit --actor docker --server b", "eve resize done shop, eve resize refused shop"},
-			{ctx, "audit --project blog --actor 0 --last 2", "root remove done blog, root undelete done blog"},
+			{ctx, "audit --project blog --actor 0 --last 2", "root undelete done blog, root rename done blog"},
 			{ctx, "audit --volume vol0", "second takeover done "},
 			{ctx, "audit --until 1h", ""},
-			{tom, "audit", "root create done shop, eve resize done shop, eve resize refused shop, root rename done shop"},
+			{tom, "audit", "root create done shop, eve resize done shop, eve resize refused shop, root rename done shop, root rename done shop"},
 			{tom, "audit blog-db", ""},
 		} {
 			text := do(tt.ctx, tt.line+" --json")
