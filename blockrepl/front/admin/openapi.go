@@ -162,7 +162,11 @@ func successOf(rt *Route, types *schemas) object {
 	if rt.Answer == typeOf[client.PromoteReport]() {
 		meaning = "The server has judged the request. It has refused the request unless the field allowed is true."
 	}
-	return object{"description": meaning, "content": content(cmp.Or(rt.AnswerMedia, mediaType), schema)}
+	bodies := content(cmp.Or(rt.AnswerMedia, mediaType), schema)
+	if rt.Answer == typeOf[client.JournalRecord]() { // the answer to raw=1
+		bodies["application/octet-stream"] = object{"schema": &jsonschema.Schema{Type: "string", Format: "binary"}}
+	}
+	return object{"description": meaning, "content": bodies}
 }
 
 func content(media string, schema *jsonschema.Schema) object {
