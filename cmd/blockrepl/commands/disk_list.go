@@ -3,7 +3,6 @@ package commands
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -74,10 +73,6 @@ func diskList(ctx context.Context, c *cli.Context, a *client.Client) error {
 	st, err := a.ClusterStatus(ctx, "")
 	if err != nil {
 		return err
-	}
-	if st.Capacity == nil && len(st.Projects) > 0 { // the servers send no disks to an identity that is limited to projects
-		return &term.Failure{Code: term.ExitRefused, Err: errors.New("disk list: the disks belong to the whole cluster, and you see only some projects"),
-			Next: "blockrepl project list"}
 	}
 	out := diskListing{Disks: []diskLine{}, Capacity: st.Capacity, Offer: capacity.OfferOf(st.Servers, capacity.Wish{Copies: q.Copies, Tags: q.Tags, Apart: q.Apart})}
 	isOperator := st.Capacity == nil && len(st.Projects) > 0
