@@ -10,7 +10,6 @@ import (
 	"net"
 	"net/http"
 	"sync"
-	"sync/atomic"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
@@ -22,19 +21,31 @@ import (
 // Comes from: the peer address, after TLS negotiated the admin protocol and verified the certificate. Does:
 // gives each request the identity in its certificate. Goes to: the admin handler, which checks the rights.
 
-// remoteMax bounds remote admin connections. Excess ones are closed.
-const remoteMax = 64
+// These constants bound the remote admin connections. Excess ones are closed.
+const (
+	// remoteShareMax bounds the connections of all admins and servers together, and those of each other holder of a
+	// certificate. Senders without a certificate count as one holder.
+	remoteShareMax = 64
+	// remoteOthersMax bounds the connections of all those other holders together, so that they cannot lock out the admins.
+	remoteOthersMax = 3 * remoteShareMax
+)
+
+// adminsShare stands for all admins and servers in remoteListener.open.
+var adminsShare = client.Holder{Role: client.HolderAdmin}
 
 // remoteListener is a net.Listener for the admin connections that the peer listener hands over.
 type remoteListener struct {
 	conns  chan net.Conn
 	closed chan struct{}
 	once   sync.Once
-	open   atomic.Int32 // includes those queued in conns
+
+	mu     sync.Mutex
+	open   map[client.Holder]int // the connections of each share, including those queued in conns
+	others int                   // the sum of open without adminsShare
 }
 
 func newRemoteListener() *remoteListener {
-	return &remoteListener{conns: make(chan net.Conn, remoteMax), closed: make(chan struct{})}
+	return &remoteListener{conns: make(chan net.Conn, remoteShareMax+remoteOthersMax), closed: make(chan struct{}), open: map[client.Holder]int{}}
 }
 
 // remoteConn is a connection and its certificate's holder. It also hides the *tls.Conn, which net/http would
@@ -45,9 +56,18 @@ type remoteConn struct {
 	cert   *x509.Certificate // nil for a joining server
 }
 
+// share returns the key under which remoteListener.open counts c.
+func (c remoteConn) share() client.Holder {
+	isAdmin := c.holder.Role == client.HolderAdmin && len(client.ProjectsOf(c.cert)) == 0
+	if isAdmin || c.holder.Role == client.HolderServer {
+		return adminsShare
+	}
+	return c.holder
+}
+
 type remoteKey struct{} // context key for a remoteConn
 
-// take queues an admin connection from another host for Accept, or closes it if remoteMax are open. It never blocks, as
+// take queues an admin connection from another host for Accept, or closes it if too many are open. It never blocks, as
 // server.Options.Guest demands.
 func (d *remoteListener) take(conn net.Conn) {
 	c := remoteConn{Conn: conn}
@@ -55,12 +75,39 @@ func (d *remoteListener) take(conn net.Conn) {
 		c.cert = t.ConnectionState().PeerCertificates[0]
 		c.holder = cert.SenderOf(c.cert)
 	}
-	if d.open.Add(1) > remoteMax {
-		d.open.Add(-1)
+	admitted := d.enter(c.share())
+	if !admitted {
 		_ = conn.Close()
 		return
 	}
-	d.conns <- c // cannot block: the capacity is remoteMax
+	d.conns <- c // cannot block, because the channel has room for all open connections
+}
+
+// enter counts a new connection of a share. It reports false if there is no room for the connection.
+func (d *remoteListener) enter(share client.Holder) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.open[share] == remoteShareMax || share != adminsShare && d.others == remoteOthersMax {
+		return false
+	}
+	d.open[share]++
+	if share != adminsShare {
+		d.others++
+	}
+	return true
+}
+
+// leave undoes a successful call of enter.
+func (d *remoteListener) leave(share client.Holder) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.open[share]--
+	if d.open[share] == 0 {
+		delete(d.open, share)
+	}
+	if share != adminsShare {
+		d.others--
+	}
 }
 
 // Accept implements net.Listener. Connections queued after Close stay open until the process exits.
@@ -93,9 +140,9 @@ func (d *remoteListener) server(cluster string, guard *trust.Guard, api *admin.A
 	s.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
 		return context.WithValue(ctx, remoteKey{}, conn)
 	}
-	s.ConnState = func(_ net.Conn, state http.ConnState) {
+	s.ConnState = func(conn net.Conn, state http.ConnState) {
 		if state == http.StateClosed || state == http.StateHijacked {
-			d.open.Add(-1)
+			d.leave(conn.(remoteConn).share())
 		}
 	}
 	return s

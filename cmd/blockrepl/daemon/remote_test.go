@@ -117,3 +117,30 @@ func TestAdminAddressNamesTheLocalUser(t *testing.T) {
 		}
 	}
 }
+
+func TestOperatorsCannotUseUpTheAdminsConnections(t *testing.T) {
+	d := newRemoteListener()
+	conn := func(role, name string) remoteConn {
+		return remoteConn{holder: client.Holder{Cluster: "lab", Role: role, Name: name}}
+	}
+	wantRoom := func(c remoteConn, want int) {
+		t.Helper()
+		got := 0
+		for got <= want && d.enter(c.share()) {
+			got++
+		}
+		if got != want {
+			t.Errorf("%v opens %d connections, want %d", c.holder, got, want)
+		}
+	}
+	ann := conn(client.HolderOperator, "ann")
+	bob := conn(client.HolderOperator, "bob")
+	wantRoom(ann, remoteShareMax)
+	wantRoom(conn(client.HolderView, "wall"), remoteShareMax)
+	wantRoom(remoteConn{}, remoteShareMax)
+	wantRoom(bob, 0)
+	wantRoom(conn(client.HolderAdmin, "eve"), remoteShareMax)
+	wantRoom(conn(client.HolderServer, "b"), 0)
+	d.server("lab", nil, nil).ConnState(ann, http.StateClosed)
+	wantRoom(bob, 1)
+}
