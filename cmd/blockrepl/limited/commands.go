@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -50,10 +51,10 @@ func (c *commands) RoundTrip(r *http.Request) (*http.Response, error) {
 			break
 		}
 		resp, err := roundTripOn(conn, r)
-		switch op, _ := errors.AsType[*net.OpError](err); {
+		switch {
 		case err == nil:
 			return resp, nil
-		case op != nil && op.Op == "remote error": // with TLS 1.3, the refusal of a certificate arrives after the handshake
+		case refusesCertificate(err):
 			return nil, &client.CommandError{Code: client.CodeRefused, Next: "ask an admin of the cluster for a new certificate",
 				Text: fmt.Sprintf("server %s does not accept the certificate of door %s, which may have expired, or be of another CA: %v", to, c.o.Self, err)}
 		case r.Method != http.MethodGet:
@@ -65,6 +66,14 @@ func (c *commands) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	return nil, &client.CommandError{Code: client.CodeRefused, NoServer: true, Text: c.unreached(failed).Error(),
 		Next: "check this host's network, or ask an admin of the cluster"}
+}
+
+// refusesCertificate reports whether err is the alert by which a server refuses the door's certificate. With TLS 1.3 that
+// alert arrives after the handshake. Other alerts may arrive after the server has begun the command. Package tls tells
+// the alerts apart only by their text.
+func refusesCertificate(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Op == "remote error" && strings.Contains(op.Err.Error(), "certificate")
 }
 
 // roundTripOn sends r over conn, which is closed after the answer.

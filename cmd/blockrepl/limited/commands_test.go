@@ -1,6 +1,7 @@
 package limited
 
 import (
+	"bufio"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -127,4 +128,52 @@ func TestOnlyAReadIsRepeatedAtAnotherServer(t *testing.T) {
 	if by, err := m.send(http.MethodGet, "a"); by != "c" || err != nil {
 		t.Errorf("got an answer from %q, %v, want one from c", by, err)
 	}
+}
+
+func TestOnlyAnAlertAboutTheCertificateIsARefusal(t *testing.T) {
+	for name, tt := range map[string]struct {
+		verdict error
+		want    client.Outcome
+	}{
+		"refused certificate":             {errors.New("expired"), client.OutcomeRefused},
+		"damaged bytes after the request": {nil, client.OutcomeUnknown},
+	} {
+		m := newMocks(t)
+		ln := m.listen("a")
+		conf := m.tlsOf("a")
+		conf.GetConfigForClient = nil
+		conf.NextProtos = []string{client.AdminProtocol}
+		conf.VerifyConnection = func(tls.ConnectionState) error { return tt.verdict }
+		go func() {
+			raw, err := ln.Accept()
+			if err != nil {
+				return
+			}
+			defer raw.Close()
+			in := &damagedConn{Conn: raw}
+			conn := tls.Server(in, conf)
+			if _, err := http.ReadRequest(bufio.NewReader(conn)); err == nil {
+				in.damaged = true
+				_, _ = conn.Read(make([]byte, 1)) // sends an alert
+			}
+			_, _ = io.Copy(io.Discard, raw)
+		}()
+		if _, err := m.send(http.MethodPost, "a"); client.OutcomeOf(err) != tt.want || !strings.Contains(err.Error(), "remote error") {
+			t.Errorf("%s: got %v, want an alert and the outcome %v", name, err, tt.want)
+		}
+	}
+}
+
+// damagedConn delivers only zeros once damaged is set.
+type damagedConn struct {
+	net.Conn
+	damaged bool
+}
+
+func (c *damagedConn) Read(p []byte) (int, error) {
+	if !c.damaged {
+		return c.Conn.Read(p)
+	}
+	clear(p)
+	return len(p), nil
 }
