@@ -61,3 +61,16 @@ func TestDoorReadsItsSavedServers(t *testing.T) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
+
+// The field cut_off came with 0.5.0, after messages.bin was released.
+func TestAnswerOfACutOffServerKeepsItsFormat(t *testing.T) {
+	const golden = "\x00\x00\x00\x10" + `{"cut_off":true}`
+	var sent bytes.Buffer
+	if err := send(&sent, &answer{CutOff: true}); err != nil || sent.String() != golden {
+		t.Errorf("sent %q, want %q: %v", sent.String(), golden, err)
+	}
+	var got answer
+	if err := receive(bytes.NewBufferString(golden), &got, answerMax); err != nil || !got.CutOff {
+		t.Errorf("received %+v: %v", got, err)
+	}
+}
