@@ -49,9 +49,7 @@ func (d *process) passOn(w http.ResponseWriter, r *http.Request, request *admin.
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.SetURL(&url.URL{Scheme: "http", Host: "blockrepl"})
 			p.Out.Header.Del("Accept-Encoding") // addOwnLine reads the answer
-			if request.Identity.For == "" {     // the audit trail would otherwise name only the operator, whom all local users share
-				p.Out.Header.Set(client.OnBehalfOfHeader, url.PathEscape(request.Identity.String()))
-			}
+			p.Out.Header.Set(client.OnBehalfOfHeader, url.PathEscape(askerOf(request.Identity)))
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			e, ok := errors.AsType[*client.CommandError](err)
@@ -66,6 +64,15 @@ func (d *process) passOn(w http.ResponseWriter, r *http.Request, request *admin.
 	}
 	proxy.ServeHTTP(w, r)
 	return true
+}
+
+// askerOf names the sender of a local request for the servers' audit trail, which would otherwise name only the operator
+// whom all local users share. The user comes first, so that the sender's own words can neither replace nor cut off the uid.
+func askerOf(id access.Identity) string {
+	if id.For == "" {
+		return id.String()
+	}
+	return id.String() + ": " + id.For
 }
 
 // concernsCluster reports whether a request to a limited door is about the cluster, and not only about the door.

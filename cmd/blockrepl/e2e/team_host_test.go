@@ -98,7 +98,7 @@ func TestTeamsHostsManageOnlyTheirProject(t *testing.T) {
 		wantExit(t, d.command("volume", "remove", "--yes", list.Removed[0].Name), 0) // the next tests count the removed volumes
 		c.await(soon, "the audit trail names the door and who has asked it", func() (bool, string) {
 			o := d.command("audit")
-			return strings.Contains(o.stdout, "operator d") && strings.Contains(o.stdout, "docker create shop_data") && strings.Contains(o.stdout, "local user"), o.String()
+			return strings.Contains(o.stdout, "operator d") && strings.Contains(o.stdout, fmt.Sprintf("(uid %d): docker create shop_data", os.Getuid())), o.String()
 		})
 	})
 
