@@ -85,7 +85,8 @@ func projectRemoveCommand() *cli.Command {
 		Description: `Refused while PROJECT has volumes, unless you add --keep-volumes. Its volumes, removed volumes and
 backups then belong to no project, so only admins can use them.
 
-Revoke the project's certificates too, because they would open a later project of the same name.
+Revoke the project's certificates and retire its limited doors too, because they would open a
+later project of the same name.
 
 EXAMPLES:
    blockrepl project remove shop
@@ -219,5 +220,7 @@ func projectRemove(c *cli.Context, a *client.Client) error {
 		if len(r.Left) > 0 {
 			fmt.Fprintf(w, "these volumes stay, and belong to no project: %s\n", someOf(r.Left))
 		}
+		fmt.Fprintf(w, "note: certificates and limited doors that name project %s would open a later project of that name; "+
+			"shut them out with `blockrepl cert revoke` and `blockrepl server retire`\n", r.Name)
 	}))
 }
