@@ -19,7 +19,7 @@ import (
 // The trail is copied whenever there is a link, even one without TLS, as the volumes are.
 var (
 	fetchAuditRoute = relay.Route[audit.Want, audit.Page]{Path: "/peer/audit/fetch", Plain: true, SkipsAdmit: true}
-	offerAuditRoute = relay.Route[relay.None, relay.None]{Path: "/peer/audit/offer", Plain: true, SkipsAdmit: true}
+	offerAuditRoute = relay.Route[audit.Offer, relay.None]{Path: "/peer/audit/offer", Plain: true, SkipsAdmit: true}
 )
 
 // Audit returns this server's copy of the audit trail. The server must have been started.
@@ -30,8 +30,8 @@ func (s *Server) openAudit() {
 	s.audit = audit.New(audit.Options{Server: o.ID, Incarnation: s.host.Data.Identity.Incarnation, Data: o.DataDir, Files: o.Files, Wall: o.Wall,
 		Logger: o.Logger, Jobs: s.host.Jobs.Part(nil, o.Logger), Cluster: auditCluster{s}, Door: o.Door})
 	fetchAuditRoute.Serve(s.Relay, func(_ context.Context, q audit.Want) (audit.Page, error) { return s.audit.ServeFetch(q) })
-	offerAuditRoute.Serve(s.Relay, func(ctx context.Context, _ relay.None) (relay.None, error) {
-		return relay.None{}, s.audit.ServeOffer(ctx, relay.CallOf(ctx).From)
+	offerAuditRoute.Serve(s.Relay, func(ctx context.Context, q audit.Offer) (relay.None, error) {
+		return relay.None{}, s.audit.ServeOffer(ctx, relay.CallOf(ctx).From, q)
 	})
 }
 
@@ -62,8 +62,8 @@ func (c auditCluster) Fetch(ctx context.Context, from record.ServerID, q audit.W
 	return fetchAuditRoute.Within(c.s.opt.PeerTimeout).Call(c.asServer(ctx), c.s.Relay, from, q)
 }
 
-func (c auditCluster) Offer(ctx context.Context, to record.ServerID) error {
-	_, err := offerAuditRoute.Within(2*c.s.opt.PeerTimeout).Call(c.asServer(ctx), c.s.Relay, to, relay.None{})
+func (c auditCluster) Offer(ctx context.Context, to record.ServerID, q audit.Offer) error {
+	_, err := offerAuditRoute.Within(2*c.s.opt.PeerTimeout).Call(c.asServer(ctx), c.s.Relay, to, q)
 	return err
 }
 

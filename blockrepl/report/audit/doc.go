@@ -1,9 +1,9 @@
 // Package audit keeps the audit trail: who has changed what, and who was refused.
 //
 // The server that receives a command records it. It stores the beginning before the command runs, and the whole entry
-// before the command is answered, and has two other servers copy both at once. In the background every server copies
-// all that the others have, so each holds the whole trail. A server that is asked for the trail first fetches what it
-// lacks, and then reads only its own disk.
+// before the command is answered, and has two other servers copy both at once. In the background every server passes
+// new lines on to the others, so each holds the whole trail, and idle servers send nothing. A server that is asked for
+// the trail first fetches what it lacks, and then reads only its own disk.
 //
 //	trail.go      Trail: records commands, and writes them
 //	flood.go      bounds the refusals of one sender

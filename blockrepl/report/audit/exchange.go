@@ -23,7 +23,7 @@ const (
 	promptCopies = 2
 	// copyAgain is the pause before a server that has failed to copy is asked again.
 	copyAgain = 5 * time.Second
-	// exchangeEvery is how often a server fetches from the next promptCopies of its peers whatever it lacks.
+	// exchangeEvery is how often a server offers its whole trail to the next promptCopies of the peers that may lack a part.
 	exchangeEvery = time.Minute
 	// pageBytes is the length at which a Page ends.
 	pageBytes = 1 << 20
@@ -42,7 +42,7 @@ type Cluster interface {
 	// Fetch calls ServeFetch on a peer.
 	Fetch(ctx context.Context, from record.ServerID, q Want) (Page, error)
 	// Offer calls ServeOffer on a peer.
-	Offer(ctx context.Context, to record.ServerID) error
+	Offer(ctx context.Context, to record.ServerID, q Offer) error
 }
 
 // Peer is another server.
@@ -54,6 +54,12 @@ type Peer struct {
 }
 
 func (p Peer) answers() bool { return p.Linked && !p.Old }
+
+// Offer asks a server to fetch the lines that the caller has written.
+type Offer struct {
+	// Whole also offers the lines that the caller has copied from other servers.
+	Whole bool `json:"whole,omitempty"`
+}
 
 // Want asks a server for the lines that the caller lacks.
 type Want struct {
@@ -71,7 +77,7 @@ type Page struct {
 }
 
 func (t *Trail) addExchangeJobs() {
-	t.exchangeJob = t.o.Jobs.Add(jobs.Kind{Name: "fetch audit trail", Routine: true, Every: exchangeEvery, Gap: time.Second}, t.exchange)
+	t.exchangeJob = t.o.Jobs.Add(jobs.Kind{Name: "spread audit trail", Routine: true, Every: exchangeEvery, Gap: time.Second}, t.exchange)
 	for rank := range t.copyJobs {
 		// Each copy has its own job, so that a silent server does not hold up the other copy.
 		t.copyJobs[rank] = t.o.Jobs.Add(jobs.Kind{Name: "copy audit trail", Routine: true}, func(ctx context.Context) error {
@@ -82,7 +88,10 @@ func (t *Trail) addExchangeJobs() {
 }
 
 // LinkUp tells the trail that a link has come up, over which there may be lines to copy.
-func (t *Trail) LinkUp() { t.exchangeJob.Wake() }
+func (t *Trail) LinkUp() {
+	t.linked.Store(true)
+	t.exchangeJob.Wake()
+}
 
 func (t *Trail) wakeCopyJobs() {
 	for _, j := range t.copyJobs {
@@ -102,7 +111,7 @@ func (t *Trail) offer(ctx context.Context, rank int) {
 	t.mu.Unlock()
 	copied := false
 	if holders := t.holders(); rank < len(holders) {
-		copied = t.o.Cluster.Offer(ctx, holders[rank].ID) == nil
+		copied = t.o.Cluster.Offer(ctx, holders[rank].ID, Offer{}) == nil
 		if !copied {
 			t.copyJobs[rank].Pause(copyAgain)
 		}
@@ -116,11 +125,11 @@ func (t *Trail) offer(ctx context.Context, rank int) {
 	})
 }
 
-// ServeOffer fetches the lines of the server that calls, and returns once they are on this disk.
-func (t *Trail) ServeOffer(ctx context.Context, from record.ServerID) error {
+// ServeOffer fetches the lines that the calling server offers, and returns once they are on this disk.
+func (t *Trail) ServeOffer(ctx context.Context, from record.ServerID, q Offer) error {
 	var except []string
 	for _, p := range t.o.Cluster.Peers() {
-		if p.ID != from {
+		if p.ID != from && !q.Whole {
 			except = append(except, p.ID.String())
 		}
 	}
@@ -152,7 +161,8 @@ func (t *Trail) ServeFetch(q Want) (Page, error) {
 		if !b.last.isAhead(has) {
 			continue
 		}
-		if page.More = len(page.Lines) >= pageBytes; page.More {
+		if len(page.Lines) >= pageBytes {
+			page.More = true
 			break
 		}
 		lines, err := t.store.linesOf(b)
@@ -215,27 +225,46 @@ func (t *Trail) keep(ctx context.Context, lines []line) error {
 
 // exchange is the step of exchangeJob.
 func (t *Trail) exchange(ctx context.Context) error {
-	if holders := t.holders(); !t.o.Door {
-		for range min(promptCopies, len(holders)) {
-			t.turn++
-			_, _ = t.fetch(ctx, holders[t.turn%len(holders)].ID, nil) // the next step asks another server
-		}
+	if err := t.flush(loadWait); err != nil {
+		return nil // the status shows a disk that hangs, and the next step tries again
 	}
 	last := t.store.position()
 	if len(last) == 0 {
 		return nil
 	}
-	if last[streamOf(t.writer, changes)]+last[streamOf(t.writer, refusals)] > 0 {
-		t.wakeCopyJobs() // the holders may be others than before
-	}
-	_, open := t.store.snapshot()
-	stale := t.o.Wall().Add(-10 * exchangeEvery).UnixMicro()
-	if !t.o.Door && slices.ContainsFunc(open, func(b beginning) bool { return !b.ended && b.stream.writer() != t.writer && b.number < stale }) {
-		t.gather(ctx) // the server of that command may be lost
+	t.spread(ctx, last)
+	if !t.o.Door && t.mayEndLeft() {
+		t.gather(ctx)
 	}
 	t.update(func() { t.expiring = true })
 	t.writeJob.Wake()
 	return nil
+}
+
+// spread offers the whole trail, which ends at last, to the next few holders that may lack a part of it. Once every
+// holder has it, nothing is sent until there is a new line or a new link.
+func (t *Trail) spread(ctx context.Context, last position) {
+	if linked := t.linked.Swap(false); linked {
+		clear(t.spreadTo) // the linked server may have lost its data directory
+	}
+	behind := slices.DeleteFunc(t.holders(), func(p Peer) bool { return !last.isAhead(t.spreadTo[p.ID]) })
+	for range min(promptCopies, len(behind)) {
+		to := behind[t.turn%len(behind)].ID
+		t.turn++
+		if err := t.o.Cluster.Offer(ctx, to, Offer{Whole: true}); err == nil { // otherwise a later step tries again
+			t.spreadTo[to] = last
+		}
+	}
+}
+
+// mayEndLeft reports whether gather might end a command of a lost server. It cannot while a server is away.
+func (t *Trail) mayEndLeft() bool {
+	if slices.ContainsFunc(t.o.Cluster.Peers(), func(p Peer) bool { return !p.Linked }) {
+		return false
+	}
+	_, open := t.store.snapshot()
+	stale := t.o.Wall().Add(-10 * exchangeEvery).UnixMicro()
+	return slices.ContainsFunc(open, func(b beginning) bool { return !b.ended && b.stream.writer() != t.writer && b.number < stale })
 }
 
 // gathered is the result of gather.

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
@@ -57,8 +58,10 @@ type Trail struct {
 
 	writeJob, exchangeJob, floodJob *jobs.Job
 	copyJobs                        [promptCopies]*jobs.Job
-	readers                         chan struct{} // one token for each query that is reading files
-	turn                            int           // counts the peers that exchangeJob has asked
+	readers                         chan struct{}                // one token for each query that is reading files
+	turn                            int                          // counts the peers that exchangeJob has asked
+	spreadTo                        map[record.ServerID]position // the lines that exchangeJob has had each peer fetch
+	linked                          atomic.Bool                  // a link has come up since exchangeJob last looked
 
 	mu       sync.Mutex    // guards the fields below; never held during I/O
 	progress chan struct{} // closed and replaced when one of them changes in a way that await may wait for
@@ -100,6 +103,7 @@ type copied struct {
 // New returns a Trail that takes entries, but touches neither disk nor network before Start.
 func New(o Options) *Trail {
 	t := &Trail{o: o, writer: fmt.Sprintf("%s/%x", o.Server, o.Incarnation[:4]), progress: make(chan struct{}), readers: make(chan struct{}, readersMax)}
+	t.spreadTo = map[record.ServerID]position{}
 	t.store = &store{dir: filepath.Join(o.Data, "audit"), fs: o.Files, log: o.Logger, bytesMax: laneBytesMax, last: position{}, open: map[string]beginning{}}
 	t.writeJob = o.Jobs.Add(jobs.Kind{Name: "write audit trail", Routine: true, Retry: backoff.Between(time.Second/4, 5*time.Second),
 		Warn: "the audit trail cannot be written; its entries wait in memory"}, t.write)

@@ -31,6 +31,7 @@ type lab struct {
 	disks   map[string]*disk
 	running sync.Map // the *Trail of each server that runs
 	retired sync.Map
+	calls   atomic.Int64
 }
 
 // disk is a file system whose fsyncs can fail or hang.
@@ -125,15 +126,17 @@ func (c links) IsRetired(server string) bool {
 }
 
 func (c links) Fetch(_ context.Context, from record.ServerID, q Want) (Page, error) {
+	c.calls.Add(1)
 	if t := c.at(from.String()); t != nil {
 		return t.ServeFetch(q)
 	}
 	return Page{}, errNoLink
 }
 
-func (c links) Offer(ctx context.Context, to record.ServerID) error {
+func (c links) Offer(ctx context.Context, to record.ServerID, q Offer) error {
+	c.calls.Add(1)
 	if t := c.at(to.String()); t != nil {
-		return t.ServeOffer(ctx, record.MustServerID(c.self))
+		return t.ServeOffer(ctx, record.MustServerID(c.self), q)
 	}
 	return errNoLink
 }
@@ -208,6 +211,35 @@ func TestAnsweredCommandOutlivesItsServer(t *testing.T) {
 		l.stop("b")
 		l.stop("c")
 		l.want("d", "one:done", "server a")
+	})
+}
+
+func TestLinesSpreadToEveryServerAndThenNothingIsSent(t *testing.T) {
+	inLab(t, "a b c d e f g h", func(l *lab) {
+		settle := func(when string) {
+			t.Helper()
+			time.Sleep(15 * exchangeEvery)
+			for name, trail := range l.running.Range {
+				if trail.(*Trail).store.position()["a/00000000/c"] == 0 {
+					t.Errorf("%s: server %s lacks the entry", when, name)
+				}
+			}
+			l.calls.Store(0)
+			time.Sleep(time.Hour)
+			if calls := l.calls.Load(); calls > 0 {
+				t.Errorf("%s: idle servers have made %d calls", when, calls)
+			}
+		}
+		l.run("a", "one", client.OutcomeDone)
+		l.at("a").Begin(entry("cut", ""))
+		synctest.Wait()
+		l.stop("a")
+		settle("after the loss of the writer")
+		l.stop("f")
+		l.disks["f"].FS = vfs.NewMem()
+		l.disks["f"].incarnation++
+		l.start("f")
+		settle("after a reinstallation")
 	})
 }
 
