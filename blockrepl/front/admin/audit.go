@@ -3,7 +3,6 @@ package admin
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -188,14 +187,6 @@ func (d *API) RecordRefusal(r *http.Request, why string) {
 	r.Body = nil // the body of such a request is not meant to be read
 	d.describe(q, d.match(r), r)
 	d.endAudit(r, q)
-}
-
-// noteForwardedRefusal notes a refusal that another server has sent as a report. Only a promotion is refused that way.
-func noteForwardedRefusal(q *Request, status int, answer []byte) {
-	var report client.PromoteReport
-	if status == http.StatusOK && q.Route.Answer == typeOf[client.PromoteReport]() && json.Unmarshal(answer, &report) == nil && !report.Allowed {
-		q.Outcome.Failure = &client.CommandError{Text: report.Reason, Code: client.CodeRefused}
-	}
 }
 
 // entryOf describes a request, and reports whether it has withheld an argument.

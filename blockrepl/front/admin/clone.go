@@ -68,7 +68,7 @@ func (d *API) clone(w http.ResponseWriter, r *http.Request) {
 		_, e := classify(failed.Err)
 		last.Copied = failed.Copied
 		last.Failure = &e
-		requestOf(r).Outcome.Failure = &e
+		requestOf(r).Outcome.Failure = failureOfClone(failed)
 	} else if err != nil {
 		refuse(w, err)
 		return

@@ -59,7 +59,7 @@ func (d *API) forwardTo(w http.ResponseWriter, r *http.Request, to record.Server
 		answerError(w, http.StatusBadGateway, client.CommandError{Text: why + err.Error(), Code: client.CodeRefused})
 		return
 	}
-	noteForwardedRefusal(requestOf(r), status, text)
+	noteForwardedFailure(requestOf(r), status, text)
 	w.Header().Set("Content-Type", mediaType)
 	w.Header().Set(client.ServerHeader, to.String())
 	w.WriteHeader(status)

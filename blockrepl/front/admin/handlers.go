@@ -68,6 +68,7 @@ func here[Body, Report any](d *API, what string, do func(context.Context, Body) 
 		if err != nil {
 			d.opt.Logger.Warn(failureMessage(err), "command", what, "err", err)
 		}
+		requestOf(r).Outcome.Failure = failureIn(report)
 		answerOrRefuse(w, report, err)
 	})
 }
@@ -113,9 +114,9 @@ func command[Body, Report any](d *API, do func(context.Context, *volume.Volume, 
 			d.refuseWithAdvice(r.Context(), w, v, err)
 			return
 		}
-		if p, ok := any(report).(client.PromoteReport); ok && !p.Allowed {
-			log.Warn("command refused", "command", what, "err", p.Reason)
-			request.Outcome.Failure = &client.CommandError{Text: p.Reason, Code: client.CodeRefused}
+		request.Outcome.Failure = failureIn(report)
+		if failure := request.Outcome.Failure; failure != nil {
+			log.Warn("command refused", "command", what, "err", failure.Text)
 		} else if !request.DryRun {
 			log.Info("command done", "command", what)
 		}
