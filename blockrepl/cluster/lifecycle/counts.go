@@ -1,8 +1,10 @@
 package lifecycle
 
 import (
+	"context"
 	"fmt"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -24,7 +26,7 @@ func checkDirectorySpace(entries int) error {
 
 // checkCatalogSpace returns an error if this server keeps too many volumes, removed ones included, to create another.
 // Healing skips this check, because the safety of a living volume must not wait for removed ones to expire.
-func (l *Volumes) checkCatalogSpace(e *datadir.Entry) error {
+func (l *Volumes) checkCatalogSpace(ctx context.Context, e *datadir.Entry) error {
 	if wire.Prefilled(e.UUID) { // a finished clone or restore replaces its NAME.partial volume, so the count does not grow
 		return nil
 	}
@@ -37,6 +39,9 @@ func (l *Volumes) checkCatalogSpace(e *datadir.Entry) error {
 	removed := l.Removed()
 	if len(removed) == 0 { // the other entries mark deleted volumes of [[volume]] sections, and no command can remove them
 		return nil
+	}
+	if sender, _ := access.From(ctx); sender.Limited() { // the removed volumes may be those of other projects
+		return Errorf("%w: server %s keeps too many volumes, removed ones included; ask an admin of the cluster", ErrInUse, l.ID)
 	}
 	oldest := removed[0]
 	for _, r := range removed {

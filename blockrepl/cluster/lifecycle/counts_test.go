@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -28,6 +29,10 @@ func TestCreationIsRefusedWhileTooManyRemovedVolumesAreKept(t *testing.T) {
 		const oldest = "old0~ff000000"
 		if err := w.create(t.Context(), 0, "more"); err == nil || !strings.Contains(err.Error(), "`blockrepl volume remove "+oldest+"`") {
 			t.Fatalf("got %v, want a refusal that names %s", err, oldest)
+		}
+		operator := access.With(t.Context(), access.Identity{Role: access.Operator, Projects: []string{"shop"}})
+		if err := w.create(operator, 0, "more"); err == nil || strings.Contains(err.Error(), oldest) {
+			t.Errorf("an operator gets %v, want a refusal that names no removed volume", err)
 		}
 		if _, err := l.Remove(t.Context(), oldest, Override{}); err != nil {
 			t.Fatal(err)
