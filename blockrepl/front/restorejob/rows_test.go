@@ -52,6 +52,21 @@ func TestJobOfFormat1StaysReadable(t *testing.T) {
 	}
 }
 
+func TestStoredJobKeepsTheRightsOfItsOperator(t *testing.T) {
+	text, err := os.ReadFile("testdata/job1-operator.json")
+	var stored directory.Entry
+	if err := errors.Join(err, json.Unmarshal(text, &stored), stored.Check()); err != nil {
+		t.Fatal(err)
+	}
+	o := specAt(metadataOf(stored), 0)
+	if id := operatorOf(o.actingFor(t.Context())); id == nil || id.String() != "operator ann" || !slices.Equal(id.Projects, []string{"shop"}) {
+		t.Errorf("the job acts for %+v", id)
+	}
+	if got, _ := json.Marshal(o.entry()); string(got) != strings.TrimSpace(string(text)) {
+		t.Errorf("the spec is written as %s", got)
+	}
+}
+
 func newSpec(slot int, job string) *spec {
 	return &spec{directory.Restore{Slot: slot, Run: 1, Job: job}, specBody{Format: rowFormat}}
 }
