@@ -29,6 +29,11 @@ func ArchivedOptions(r *client.FromArchiveReport, given option.Values) (archived
 // smallVolumeBytes is the size of a volume that is planned only in order to test its options.
 const smallVolumeBytes = 1 << 20
 
+// TrialName returns the name for FitOptions if the restore continues in the partial volume with that uuid. It is the name
+// of a drill's scratch volume, because an operator may plan that volume, and because it counts against no quota. The
+// partial volume already holds its share of the quota.
+func TrialName(partialUUID string) string { return client.DrillName(partialUUID) }
+
 // FitOptions returns the archived and given options that a new volume can have in this cluster; see option.Fit. It
 // tests them with dry runs of the request create, so no volume may have the name yet.
 func FitOptions(ctx context.Context, a *client.Client, s *client.ClusterStatus, name string, create client.CreateRequest, archived, given option.Values) (option.Values, []string, error) {

@@ -242,7 +242,7 @@ func (at *attempt) prepareNew(ctx context.Context, old *client.ClusterVolume) (e
 		if err := at.preparePartial(ctx, partial); err != nil {
 			return err
 		}
-		free = shortID(partial.UUID) + client.PartialSuffix
+		free = TrialName(partial.UUID)
 		given = given.Only(option.Except(option.Image)) // the existing partial volume is already using that image
 	}
 	if at.lost != nil { // This is a dry run while servers are lost, so no volume could be created yet.

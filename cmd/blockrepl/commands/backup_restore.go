@@ -299,8 +299,12 @@ func createRestored(c *cli.Context, a *client.Client, volume string, q *client.F
 	}
 	earlier := name != volume && s.ClusterVolume(name) != nil
 	create.IgnoreSpace = create.IgnoreSpace || earlier // the earlier partial volume already holds the space
+	trial := volume
+	if earlier {
+		trial = restorejob.TrialName(s.ClusterVolume(name).UUID)
+	}
 	if archived, notes := restorejob.ArchivedOptions(&r.FromArchiveReport, given); len(archived) > 0 && restorejob.CheckLosses(&s, volume) == nil {
-		options, r.Notes, err = restorejob.FitOptions(ctx, a, &s, volume, create, archived, given)
+		options, r.Notes, err = restorejob.FitOptions(ctx, a, &s, trial, create, archived, given)
 		r.Notes = append(r.Notes, notes...)
 	}
 	if err != nil || q.DryRun {
