@@ -54,10 +54,9 @@ func (d *API) volumeOf(ctx context.Context, q *Request, i int) (access.Volume, e
 	case n.UUID != "":
 		project, err = d.findByUUID(ctx, n)
 	case n.Naming == LivingOrRemoved && strings.Contains(n.Name, "~"):
-		// The id stays zero, because with an id the handler would remove a living volume in place of its former copy.
 		found.name, project, err = d.findRemoved(ctx, n)
 		if errors.Is(err, access.ErrHidden) {
-			_, project, err = d.findLiving(ctx, n.Name, q.Route.lookup)
+			found.id, project, err = d.findNamesake(ctx, n.Name, q.Route.lookup)
 		}
 	default:
 		found.id, project, err = d.findLiving(ctx, n.Name, q.Route.lookup)
@@ -83,7 +82,8 @@ func (d *API) nameOfRestored(ctx context.Context, q *Request, removed string) (a
 func (d *API) projectOfNewName(ctx context.Context, q *Request, name string) (directory.Project, error) {
 	t := d.server.Directory().Metadata()
 	scope := d.server.Scope(ctx)
-	// The scratch volume of a drill belongs to no project, but the dry run of a drill plans that volume.
+	// The scratch volume of a drill belongs to no project, but the dry run of a drill plans that volume. So does a
+	// restore that is resumed; see restorejob.TrialName.
 	trial := q.DryRun || !q.Route.Changes
 	if uuid, isDrill := strings.CutPrefix(name, client.DrillName("")); trial && isDrill && !parseUUID(uuid).IsZero() {
 		return t.ProjectOf("", parseUUID(uuid)), nil
@@ -124,6 +124,17 @@ func (d *API) findLiving(ctx context.Context, name string, how lookup) (id recor
 		return id, project, err
 	}
 	return id, t.ProjectOf(name, id), nil // by the id, because name may be a former name of a volume that has left the project
+}
+
+// findNamesake is like findLiving, for NAME~UUID. Unless several living volumes have the name, that means a former copy
+// of the volume, which only an admin may see or delete.
+func (d *API) findNamesake(ctx context.Context, name string, how lookup) (id record.VolumeID, project directory.Project, err error) {
+	id, project, err = d.findLiving(ctx, name, how)
+	plain, _, _ := strings.Cut(name, "~")
+	if err == nil && len(d.server.Directory().Metadata().Holders(plain)) < 2 {
+		return record.VolumeID{}, directory.Project{}, access.ErrHidden
+	}
+	return id, project, err
 }
 
 // findByUUID returns the project of the living or removed volume with n.UUID.
