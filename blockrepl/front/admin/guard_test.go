@@ -46,7 +46,7 @@ func TestMetricsListenerIsReadOnly(t *testing.T) {
 		seen = append(seen, r.Method+" "+r.URL.Path)
 	})).Handler
 	for _, request := range []string{"GET /metrics", "GET /v1/status", "GET /healthz", "POST /v1/status", "POST /v1/volumes/v/promote",
-		"GET /v1/volumes/v/journal", "GET /debug/pprof/", "DELETE /metrics", "POST /", "POST /web/news"} {
+		"GET /v1/volumes/v/journal", "GET /v1/audit", "GET /v1/servers/a/audit", "GET /debug/pprof/", "DELETE /metrics", "POST /", "POST /web/news"} {
 		method, path, _ := strings.Cut(request, " ")
 		door.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(method, path, nil))
 	}

@@ -304,6 +304,7 @@ func TestWalls(t *testing.T) {
 			t.Errorf("project blog has changed:\nbefore %s\nafter  %s", before, after)
 		}
 		w.checkOwnVolumesAreShown(t)
+		w.checkEveryPage(t)
 		w.checkUnlimitedRoles(t)
 	})
 }
@@ -364,6 +365,24 @@ func (w *teams) checkOwnVolumesAreShown(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// checkEveryPage reads the whole list in pages of one volume. The uuids are random, so the first page alone may end at
+// a volume of the project by chance.
+func (w *teams) checkEveryPage(t *testing.T) {
+	first := "/v1/volumes?" + client.LimitParameter + "=1"
+	for path := first; ; {
+		_, answer := send(t.Context(), w.apis(), shopOperator, direct, call{method: http.MethodGet, path: path})
+		var page client.VolumeList
+		err := json.Unmarshal([]byte(answer), &page)
+		if err != nil || slices.ContainsFunc(w.secrets, func(secret string) bool { return strings.Contains(answer, secret) }) {
+			t.Errorf("%s is malformed, or shows another project: %s", path, answer)
+		}
+		if page.Next == "" {
+			return
+		}
+		path = first + "&" + client.AfterParameter + "=" + url.QueryEscape(page.Next)
 	}
 }
 
