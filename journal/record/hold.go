@@ -11,8 +11,18 @@ import "sync/atomic"
 // retired is added to Record.holds by Retire.
 const retired = 1 << 30
 
-// Reusable reports whether the record is large enough for Hold, Release and Retire. They do nothing to other records.
-func (r *Record) Reusable() bool { return r.Stored >= ReuseMin && r.Stored <= poolSizeMax }
+// poisons is set by PoisonRetired.
+var poisons atomic.Bool
+
+// PoisonRetired makes this process overwrite each record that Retire or Release frees. Tests call it, so that a reader
+// who lacks a Hold sees wrong bytes at once, and not only if the buffer happens to be reused.
+func PoisonRetired() { poisons.Store(true) }
+
+// Reusable reports whether the record is a write that is large enough for Hold, Release and Retire. They do nothing to
+// other records.
+func (r *Record) Reusable() bool {
+	return r.Kind == KindWrite && r.Stored >= ReuseMin && r.Stored <= poolSizeMax
+}
 
 // Hold keeps Raw intact until Release. It must be called before Retire.
 func (r *Record) Hold() {
@@ -30,7 +40,23 @@ func (r *Record) Release() { r.count(-1) }
 func (r *Record) Retire() { r.count(retired) }
 
 func (r *Record) count(n int32) {
-	if r.Reusable() && atomic.AddInt32(&r.holds, n) == retired {
-		Free(r.Raw[HeaderSize:])
+	if !r.Reusable() {
+		return
+	}
+	holds := atomic.AddInt32(&r.holds, n)
+	if holds != retired {
+		return
+	}
+	if poisons.Load() {
+		poison(r.Raw)
+	}
+	Free(r.Raw[HeaderSize:])
+}
+
+// poison fills b with a byte that is not zero, because zeroes may be the right contents.
+func poison(b []byte) {
+	b[0] = 0xdb
+	for done := 1; done < len(b); done *= 2 {
+		copy(b[done:], b[:done])
 	}
 }

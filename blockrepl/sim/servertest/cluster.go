@@ -30,6 +30,9 @@ import (
 	"go.uber.org/goleak"
 )
 
+// All tests on servers, and the simulator, must notice if a server uses a record after it has freed its buffer.
+func init() { record.PoisonRetired() }
+
 // Cluster is a test cluster whose servers run in one process and connect over loopback. They have real journals and
 // images in temporary directories.
 type Cluster struct {
