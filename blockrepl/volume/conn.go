@@ -129,6 +129,7 @@ type op struct {
 	replica.Op        // must be first
 	imageGen   uint64 // Volume.imageGen before ZeroAt was computed
 	conn       *Conn
+	held       *record.Record // the record that Submit holds, or nil; the state machine replaces Rec with a copy to resend it
 	done       func(error)
 	at         replica.Time
 	kind       OpKind
@@ -214,7 +215,8 @@ func (c *Conn) Submit(ctx context.Context, w *Write) {
 	w.encoded = true
 	w.codec = o.Rec.Codec
 	w.stored = o.Rec.StoredPayload()
-	o.Rec.Hold() // until the write has succeeded, because Payload needs w.stored after an abort
+	o.held = o.Rec
+	o.held.Hold() // until the write has succeeded, because Payload needs w.stored after an abort
 	c.enqueue(o)
 }
 

@@ -127,8 +127,8 @@ func (cs *clients) finish(o *op, err error) {
 	if err == nil && o.ZeroAt == 0 && o.Fence == 0 && !o.conn.committed.Load() {
 		o.conn.committed.Store(true)
 	}
-	if err == nil && o.kind == OpWrite {
-		o.Rec.Release() // ends the Hold of Submit
+	if err == nil && o.held != nil {
+		o.held.Release()
 	}
 	cs.release(o)
 	o.done(err)
