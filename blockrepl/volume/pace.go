@@ -59,10 +59,10 @@ func rankOf(r *roster.Roster, id record.ServerID) pacer.Rank {
 }
 
 // CatchUpDelay returns how long to wait before sending the record next to a slave that is catching up. It never delays
-// records in the in-memory ring, which are recent, or uncommitted ones, for which clients are waiting.
+// recent records, which fit into the in-memory ring, or uncommitted ones, for which clients are waiting.
 func (l peerAdapter) CatchUpDelay(to record.ServerID, next record.Seq) time.Duration {
 	v := l.v
-	if v.ring.Has(next) || next > v.published.committed() {
+	if v.ring.IsRecent(next) || next > v.published.committed() {
 		return 0
 	}
 	return v.activity.catchUp.Delay(to, rankOf(v.published.roster.Load(), to), next, peer.FrameBytes)

@@ -61,6 +61,8 @@ type Ring struct {
 
 	applied   record.Seq    // as passed to the last call of Add
 	keepUntil atomic.Uint64 // applied records are evicted early only once the ring has this record number
+	// evictedEarly is about how many records before first the ring would still hold, had it not evicted them early.
+	evictedEarly int64
 }
 
 // lateReaderRecords is for how many new records the ring keeps applied records, after a reader has asked for one. Such
@@ -100,11 +102,13 @@ func (r *Ring) Add(recs []*record.Record, applied record.Seq) {
 		if r.first > applied && r.Budget.used.Load() <= 2*r.Budget.max {
 			break
 		}
+		r.evictedEarly = 0
 		r.evictLocked(applied)
 	}
 	hasLateReader := uint64(recs[0].Seq) < r.keepUntil.Load()
 	if !hasLateReader && slices.ContainsFunc(recs, (*record.Record).Reusable) {
 		for r.count > 1 && r.first <= applied {
+			r.evictedEarly = min(r.evictedEarly+1, r.Budget.max/cost(r.slots[r.head]))
 			r.evictLocked(applied)
 		}
 	}
@@ -158,6 +162,7 @@ func (r *Ring) clearLocked() {
 	}
 	r.slots = nil
 	r.reach = nil
+	r.evictedEarly = 0
 	r.head = 0
 }
 
@@ -222,11 +227,11 @@ func (r *Ring) within(from, to record.Seq, bytesMax, eachMax int64) record.Seq {
 	return seq - 1
 }
 
-// Has reports whether the ring holds record seq.
-func (r *Ring) Has(seq record.Seq) bool {
+// IsRecent reports whether the ring holds record seq, or lacks it only because it was evicted early.
+func (r *Ring) IsRecent(seq record.Seq) bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	return seq >= r.first && seq < r.first+record.Seq(r.count)
+	return seq+record.Seq(r.evictedEarly) >= r.first && seq < r.first+record.Seq(r.count)
 }
 
 // Everything is an extent that covers any volume.

@@ -176,3 +176,27 @@ func TestRingKeepsAppliedRecordsForALateReader(t *testing.T) {
 		t.Error("an applied record was evicted, although a reader had asked for the one before it")
 	}
 }
+
+// Has reports whether the ring holds record seq.
+func (r *Ring) Has(seq record.Seq) bool {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return seq >= r.first && seq < r.first+record.Seq(r.count)
+}
+
+// A copy that was a few large records behind was slowed down like one that catches up after an absence.
+func TestRecordsThatWereEvictedEarlyStayRecentWithinTheBudget(t *testing.T) {
+	recs := largeChain(10)
+	r := Ring{Budget: NewBudget(4*cost(recs[0]), 1)}
+	for i := range recs {
+		r.Add(recs[i:i+1], record.Seq(i))
+	}
+	if r.Has(9) {
+		t.Fatal("an applied record was not evicted early")
+	}
+	for seq, want := range map[record.Seq]bool{5: false, 6: true, 10: true, 11: false} {
+		if got := r.IsRecent(seq); got != want {
+			t.Errorf("record %d is recent: got %v, want %v", seq, got, want)
+		}
+	}
+}
