@@ -169,7 +169,9 @@ func dialRemote(ctx context.Context, addr Addr, conf *tls.Config) (net.Conn, err
 	switch {
 	case err == nil:
 		return nil, &remoteError{err: errors.New("the server's version takes no commands from other hosts"), next: "upgrade it"}
-	case errors.As(err, &known), isAlert(err), ctx.Err() != nil:
+	case isAlert(err):
+		return nil, handshakeAlert{err}
+	case errors.As(err, &known), ctx.Err() != nil:
 		return nil, err
 	}
 	return nil, &remoteError{err: fmt.Errorf("no server answers there over TLS: %w", err),
@@ -183,11 +185,23 @@ func isAlert(err error) bool {
 	return ok && op.Op == "remote error"
 }
 
+// handshakeAlert is an alert that has ended the handshake, so no request was sent.
+type handshakeAlert struct{ error }
+
+func (e handshakeAlert) Unwrap() error { return e.error }
+
+// refusesClient reports whether err is an alert by which a server refuses the client before it reads a request. Other
+// alerts may arrive after the server has begun a command. Package tls tells the alerts apart only by their text.
+func refusesClient(err error) bool {
+	_, early := errors.AsType[handshakeAlert](err)
+	return early || isAlert(err) && strings.Contains(err.Error(), "certificate")
+}
+
 // explainRemote adds advice to a failed remote request, or returns nil if it has none.
 func explainRemote(addr Addr, err error) error {
 	var e *remoteError
 	switch {
-	case isAlert(err):
+	case refusesClient(err):
 		return &CommandError{Text: fmt.Sprintf("%s does not accept this certificate: %v", addr, err), Code: CodeRefused,
 			Next: "the certificate is of another CA, or the clock of this host or of the server is wrong; the server's log says which"}
 	case errors.As(err, &e):
