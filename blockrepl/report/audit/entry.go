@@ -19,7 +19,10 @@ import (
 const (
 	nameBytesMax = 200
 	textBytesMax = 512
-	volumesMax   = 64
+	// volumesMax bounds the volumes of an admin's command, which may activate thousands. Refused requests and the commands
+	// of a team keep only fewVolumesMax, so that they cannot fill the trail with long lists.
+	volumesMax    = 8192
+	fewVolumesMax = client.GroupMax
 )
 
 // Entry is an entry as it is stored. Its further fields decide who may see it. They hold the ids of projects, because
@@ -97,7 +100,16 @@ func (e Entry) encode() []byte {
 	e.Actor.Name = Name(e.Actor.Name)
 	e.Actor.From = Name(e.Actor.From)
 	e.Error = cut(e.Error, textBytesMax)
-	e.Volumes = slices.Clone(e.Volumes[:min(len(e.Volumes), volumesMax)])
+	most := volumesMax
+	if e.Outcome == client.OutcomeRefused || e.Sender.Limited {
+		most = fewVolumesMax
+	}
+	if len(e.Volumes) > most {
+		args := map[string]string{"volumes_left_out": strconv.Itoa(len(e.Volumes) - most)}
+		maps.Copy(args, e.Args)
+		e.Args = args
+	}
+	e.Volumes = slices.Clone(e.Volumes[:min(len(e.Volumes), most)])
 	for i := range e.Volumes {
 		e.Volumes[i].Name = Name(e.Volumes[i].Name)
 		e.Project = cmp.Or(e.Project, e.Volumes[i].Project)

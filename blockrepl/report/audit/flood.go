@@ -36,6 +36,9 @@ type sender struct {
 func (f flood) of(e *Entry, now time.Time) *sender {
 	host, _, _ := net.SplitHostPort(e.Actor.From) // "" if the sender has no address
 	key := string(e.Outcome) + " " + e.Actor.Kind + " " + e.Actor.Name + " " + host
+	if e.Actor.Kind == "client" && len(e.Volumes) > 0 { // a client of NBD may choose a new name for each takeover
+		key = string(e.Outcome) + " client of " + e.Volumes[0].Name
+	}
 	if f[key] == nil && len(f) >= sendersMax {
 		maps.DeleteFunc(f, func(_ string, s *sender) bool { return s.omitted == 0 && s.limit.TokensAt(now) >= senderBurst })
 	}

@@ -50,16 +50,23 @@ func (t *Trail) Read(ctx context.Context, q client.AuditQuery, reader Scope) (cl
 	if oldest := time.UnixMicro(t.cutoff()); q.Since.Before(oldest) {
 		r.q.Since = oldest
 	}
+	last := t.store.position() // before the snapshot, so that a new stream does not look like a deleted one
 	blocks, open := t.store.snapshot()
+	deleted := deletedUpTo(blocks, last)
 	if q.After == "" {
-		r.begin(blocks)
+		r.at.advance(deleted[changes])
+		r.at.advance(deleted[refusals])
 	}
 	if q.Last > 0 {
 		r.readNewest(blocks)
 	} else {
 		r.readOn(slices.Concat(blocks[changes], blocks[refusals]))
 	}
+	if q.After == "" {
+		r.noteDeleted(deleted)
+	}
 	if !r.page.More {
+		r.passDeletedStreams(deleted)
 		r.addUnfinished(open, found.writers)
 	}
 	maps.DeleteFunc(r.at, func(_ stream, number int64) bool { return number < t.cutoff() })
@@ -83,18 +90,40 @@ type reading struct {
 	missing []gap
 }
 
-// begin sets the position of a query without a cursor before the oldest line of each stream. It notes if the bound in
-// bytes has cost entries that the query asks for.
-func (r *reading) begin(blocks [laneCount][]*block) {
-	for _, in := range []lane{changes, refusals} {
-		before := position{}
+// deletedUpTo returns, for each lane, the position before the oldest line that the blocks still have of each stream.
+// last has the newest number of each stream, even if all its lines have been deleted.
+func deletedUpTo(blocks [laneCount][]*block, last position) (deleted [laneCount]position) {
+	for in := range laneCount {
+		deleted[in] = maps.Clone(last)
+		maps.DeleteFunc(deleted[in], func(s stream, _ int64) bool { return s.lane() != in })
 		for _, b := range slices.Backward(blocks[in]) {
-			maps.Copy(before, b.before)
+			maps.Copy(deleted[in], b.before)
 		}
-		if dropped := time.UnixMicro(before.newest()); r.q.Last == 0 && dropped.After(r.q.Since) {
-			r.missing = append(r.missing, gap{what: fmt.Sprintf("the trail no longer has all %s before %s", laneNames[in], timeText(dropped))})
+	}
+	return deleted
+}
+
+// noteDeleted notes if the bound in bytes has cost entries that a query without a cursor asks for.
+func (r *reading) noteDeleted(deleted [laneCount]position) {
+	since := r.q.Since
+	if r.q.Last > 0 && len(r.page.Entries) == r.q.Last { // the query does not reach further back
+		since = r.page.Entries[0].Time
+	}
+	for _, in := range []lane{changes, refusals} {
+		if until := time.UnixMicro(deleted[in].newest()); until.After(since) {
+			r.missing = append(r.missing, gap{what: fmt.Sprintf("the trail no longer has all %s up to %s, because newer ones have filled its space",
+				laneNames[in], timeText(until))})
 		}
-		r.at.advance(before)
+	}
+}
+
+// passDeletedStreams moves the position behind the streams that have no line left, and notes what the reader has missed.
+func (r *reading) passDeletedStreams(deleted [laneCount]position) {
+	for _, in := range []lane{changes, refusals} {
+		for _, s := range slices.Sorted(maps.Keys(deleted[in])) {
+			r.noteGap(s, deleted[in][s])
+		}
+		r.at.advance(deleted[in])
 	}
 }
 

@@ -302,6 +302,68 @@ func TestFloodOfRefusalsPushesOutNoChange(t *testing.T) {
 	})
 }
 
+func TestQueryThatReachesPushedOutEntriesWarns(t *testing.T) {
+	inLab(t, "a b", func(l *lab) {
+		l.run("b", "first", client.OutcomeDone)
+		cursor := l.read("a", client.AuditQuery{}).Cursor
+		l.run("b", "precious", client.OutcomeDone)
+		l.stop("b")
+		l.retired.Store("b", true)
+		check := func(when string, q client.AuditQuery, warns bool) {
+			t.Helper()
+			if missing := l.read("a", q).Missing; (len(missing) > 0) != warns {
+				t.Errorf("%s: %+v warns %q", when, q, missing)
+			}
+		}
+		l.stop("a")
+		time.Sleep(fileSpan + time.Hour) // the flood begins a new file
+		l.start("a").store.bytesMax[changes] = 1000
+		l.run("a", strings.Repeat("x", 500), client.OutcomeDone)
+		check("b's lines are gone", client.AuditQuery{}, true)
+		check("b's lines are gone", client.AuditQuery{After: cursor}, true)
+		check("b's lines are gone", client.AuditQuery{Last: 2}, true)
+		check("b's lines are gone", client.AuditQuery{Last: 1}, false)
+		check("b's lines are gone", client.AuditQuery{Since: time.Now().Add(-time.Hour)}, false)
+		check("the reader was warned", client.AuditQuery{After: l.read("a", client.AuditQuery{After: cursor}).Cursor}, false)
+	})
+}
+
+func TestTakeoversUnderManyNamesShareOneBound(t *testing.T) {
+	inLab(t, "a", func(l *lab) {
+		takeOver := func(volume, name string) {
+			l.at("a").Record(&Entry{AuditEntry: client.AuditEntry{Actor: client.Actor{Kind: "client", Name: name}, Command: "takeover",
+				Outcome: client.OutcomeDone, Volumes: []client.AuditVolume{{Name: volume}}}})
+		}
+		for i := range 2 * senderBurst {
+			takeOver("db", fmt.Sprint(i))
+		}
+		takeOver("other", "0")
+		if n := len(l.read("a", client.AuditQuery{}).Entries); n != senderBurst+1 {
+			t.Errorf("got %d entries, want %d", n, senderBurst+1)
+		}
+	})
+}
+
+func TestEntryKeepsAllVolumesOfALargeCommand(t *testing.T) {
+	inLab(t, "a b", func(l *lab) {
+		for _, outcome := range []client.Outcome{client.OutcomeDone, client.OutcomeRefused} {
+			e := entry("backup activate", "")
+			for i := range 4000 {
+				e.Volumes = append(e.Volumes, client.AuditVolume{Name: fmt.Sprint("v", i)})
+			}
+			l.at("a").Begin(e)
+			e.Outcome = outcome
+			l.at("a").End(e)
+		}
+		if list := l.read("b", client.AuditQuery{Volume: "v3999"}).Entries; len(list) != 1 || list[0].Outcome != client.OutcomeDone {
+			t.Errorf("the last volume has %d entries, want the one that is done", len(list))
+		}
+		if list := l.read("b", client.AuditQuery{Volume: "v0"}).Entries; len(list) != 2 || list[1].Args["volumes_left_out"] != "3936" {
+			t.Errorf("the first volume has %d entries, or the refusal does not count the volumes that it lacks", len(list))
+		}
+	})
+}
+
 func TestOldEntriesAreDeleted(t *testing.T) {
 	inLab(t, "a", func(l *lab) {
 		l.run("a", "old", client.OutcomeDone)
