@@ -264,7 +264,7 @@ var commandNames = map[string]string{
 
 // commandPaths is like commandNames, for the routes whose paths package client names.
 var commandPaths = map[string]string{
-	client.RestoreJobsPath: "backup restore job", client.CancelRestoreJobsPath: "backup restore cancel", client.RemoveBackupPath: "backup remove",
+	client.RestoreJobsPath: "backup restore start", client.CancelRestoreJobsPath: "backup restore cancel", client.RemoveBackupPath: "backup remove",
 	client.FollowPath: "backup follow", client.ActivatePath: "backup activate", client.RevocationsPath: "cert revoke",
 }
 

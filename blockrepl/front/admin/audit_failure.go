@@ -20,6 +20,13 @@ func failureIn(report any) *client.CommandError {
 		if !r.Allowed {
 			return &client.CommandError{Text: r.Reason, Code: client.CodeRefused}
 		}
+	case client.DrillReport:
+		if !r.Passed {
+			return &client.CommandError{Text: "the drill has failed: " + r.Failure, Code: client.CodeIncomplete}
+		}
+		if r.CleanupError != "" {
+			return &client.CommandError{Text: r.CleanupError, Code: client.CodeIncomplete}
+		}
 	case client.ActivateReport:
 		for _, v := range r.Volumes {
 			all.add(v.Volume, v.Failure, v.Outcome, !v.Already && v.Skipped == "")

@@ -51,3 +51,14 @@ func TestCloneThatLeavesAPartialVolumeIsNotRefused(t *testing.T) {
 		t.Errorf("the outcome is %s", got)
 	}
 }
+
+func TestOnlyADrillThatHasPassedIsDone(t *testing.T) {
+	if failure := failureIn(client.DrillReport{Passed: true}); failure != nil {
+		t.Errorf("a drill that has passed counts as %v", failure)
+	}
+	for _, report := range []client.DrillReport{{Failure: "a block differs"}, {Passed: true, CleanupError: "the scratch volume stays"}} {
+		if failure := failureIn(report); failure == nil || client.OutcomeOf(failure) != client.OutcomeIncomplete {
+			t.Errorf("%+v counts as %v, want incomplete", report, failure)
+		}
+	}
+}

@@ -116,7 +116,7 @@ func command[Body, Report any](d *API, do func(context.Context, *volume.Volume, 
 		}
 		request.Outcome.Failure = failureIn(report)
 		if failure := request.Outcome.Failure; failure != nil {
-			log.Warn("command refused", "command", what, "err", failure.Text)
+			log.Warn(failureMessage(failure), "command", what, "err", failure.Text)
 		} else if !request.DryRun {
 			log.Info("command done", "command", what)
 		}

@@ -23,6 +23,9 @@ func (d *API) startRestoreJob(w http.ResponseWriter, r *http.Request) {
 		job, err = d.restores.Start(r.Context(), q)
 	}
 	if err == nil {
+		if job.ID != "" {
+			addAuditArgument(r.Context(), "job", job.ID)
+		}
 		if job.ID != "" && !job.Joined {
 			d.opt.Logger.Info("restore job started", "job", job.ID, "archive", job.Archive)
 		}

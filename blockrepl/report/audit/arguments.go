@@ -20,7 +20,7 @@ var (
 	// operatorTexts lists the texts that are stored, and shown to every reader of the entry. They are named as in the API,
 	// or as the options of a volume.
 	operatorTexts = strings.Fields(`name to at client content label on_degraded bookmarks follow apart tags servers witnesses async
-		size copies keep history snapshots scrub_every heal_after iops bandwidth backup shared`)
+		size copies keep history snapshots scrub_every heal_after iops bandwidth backup shared job`)
 	// adminTexts lists the texts that are stored, but may name a path, or volumes of any project.
 	adminTexts = strings.Fields(`server role disk path from image accept quarantine addr cluster volume volumes patterns source
 		source_uuid clone_of jobs id url every prune lock lock_mode`)
