@@ -67,6 +67,7 @@ func TestNewClusterNameNeedsARestart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	r.server = singleServer(t)
 	r.open = &listeners{list: []listener{{nil, "admin", cfg.Admin}}}
 	r.reload(t.Context())
 	if r.cfg.Load().Cluster != "lab" {
@@ -102,6 +103,7 @@ func TestSignalsDuringAReloadCoalesce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	r.server = singleServer(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	r.start(ctx, hups)
 	hup()
