@@ -102,7 +102,7 @@ func decide(q *Request, volumeOf func(int) (access.Volume, error)) error {
 func (d *API) deny(w http.ResponseWriter, r *http.Request, q *Request) {
 	err := q.Outcome.Denied
 	if e, ok := errors.AsType[*Denial](err); ok {
-		Refuse(w, e.Text, e.Next)
+		answerError(w, http.StatusForbidden, client.CommandError{Text: e.Text, Next: e.Next, Code: client.CodeRefused, Permanent: e.Total})
 		return
 	}
 	if e, ok := errors.AsType[hiddenError](err); ok {

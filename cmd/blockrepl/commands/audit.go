@@ -23,7 +23,9 @@ func auditCommand() *cli.Command {
 		Description: `Prints a line for each command that changed something or was refused, the oldest first: its time,
 the server that received it, the sender, the command and the outcome. Every server keeps a copy
 of the whole trail. If a part may be missing, for example because a server is away, the command
-says so on standard error. A certificate for some projects shows only their entries.
+says so on standard error, and ends with status 4. If the trail's bound has pushed out old
+entries, use --since to ask for later ones only. A certificate for some projects shows only
+their entries.
 
 The outcome is done, refused, incomplete, running or unknown. It is unknown if the command timed
 out, or if its server crashed meanwhile. Text after "for" is a plugin's own word on what asked it.
@@ -41,7 +43,8 @@ EXAMPLES:
    blockrepl audit --json | jq 'select(.outcome == "refused")'
 
 EXIT STATUS:
-   0 done   1 an error   2 wrong usage   3 refused   6 the server does not answer`,
+   0 done   1 an error   2 wrong usage   3 refused   4 a part may be missing (not with --watch)
+   6 the server does not answer`,
 		Flags: adminFlags(
 			&cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "continue with new entries, until interrupted"},
 			&cli.StringFlag{Name: "since", Usage: "begin at `TIME`"},
@@ -90,17 +93,37 @@ func showAudit(c *cli.Context, a *client.Client) error {
 	ctx, stop := interruptible(c)
 	defer stop()
 	r := &auditReader{c: c, admin: a, q: q}
-	if err := r.printNew(ctx); err != nil || !c.Bool("watch") {
+	switch err := r.printNew(ctx); {
+	case err != nil:
 		return err
+	case c.Bool("watch"):
+		return r.watch(ctx)
+	case r.warned:
+		return term.QuietExit(term.ExitUnhealthy)
 	}
+	return nil
+}
+
+// refusedPollsMax is how many polls in a row a server may refuse before a watch ends. A server that restarts refuses
+// for a moment, but one that does not accept the certificate refuses for ever.
+const refusedPollsMax = 30
+
+// watch prints new entries until ctx ends. It waits for a server that does not answer.
+func (r *auditReader) watch(ctx context.Context) error {
 	away := false // the last poll has failed, and the error was printed
+	refused := 0
 	for clock.Sleep(ctx, watchEvery) {
 		err := r.printNew(ctx)
-		if _, silent := errors.AsType[*client.NoAnswerError](err); err != nil && !silent && !r.mayPass(err) {
+		if _, silent := errors.AsType[*client.NoAnswerError](err); err == nil || silent {
+			refused = 0
+		} else {
+			refused++
+		}
+		if r.broken || client.IsPermanent(err) || refused == refusedPollsMax {
 			return err
 		}
 		if err != nil && !away && ctx.Err() == nil {
-			invocationOf(c).report(err)
+			invocationOf(r.c).report(err)
 		}
 		away = err != nil
 	}
@@ -113,13 +136,11 @@ type auditReader struct {
 	admin   *client.Client
 	q       client.AuditQuery
 	missing []string // the last warnings, which are not repeated
+	warned  bool     // any page had a warning
 	broken  bool     // the output cannot be written
 
 	serverWidth, actorWidth int
 }
-
-// mayPass reports whether a watch should try again after err. A server that restarts refuses for a moment.
-func (r *auditReader) mayPass(err error) bool { return !r.broken && !client.IsPermanent(err) }
 
 // printNew prints all entries behind the cursor. The cursor moves only over entries that have been printed.
 func (r *auditReader) printNew(ctx context.Context) error {
@@ -162,6 +183,7 @@ func (r *auditReader) warn(missing []string) {
 		}
 	}
 	r.missing = missing
+	r.warned = r.warned || len(missing) > 0
 }
 
 func (r *auditReader) print(list []client.AuditEntry) error {

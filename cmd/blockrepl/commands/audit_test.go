@@ -5,6 +5,9 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -13,7 +16,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
@@ -94,7 +99,7 @@ func TestAuditSaysWhoDidWhat(t *testing.T) {
 		}
 		o.Kill(2)
 		o.settle()
-		o.do("audit", 0, "the newest entries of server c may be missing")
+		o.do("audit", term.ExitUnhealthy, "the newest entries of server c may be missing")
 		if text := o.do("events vol0", 0, ""); strings.Contains(text, "(by ") {
 			o.T.Errorf("events that no command has caused name an actor:\n%s", text)
 		}
@@ -120,5 +125,98 @@ func TestAuditWatchContinuesBehindACursor(t *testing.T) {
 		if want := []string{"one", "two", "three", "four"}; !slices.Equal(got, want) {
 			o.T.Errorf("got %q, want %q", got, want)
 		}
+	})
+}
+
+// refusingLater passes on one request, and refuses all further ones.
+type refusingLater struct {
+	operator
+	requests int
+}
+
+func (s *refusingLater) RoundTrip(r *http.Request) (*http.Response, error) {
+	s.requests++
+	if s.requests == 1 {
+		return s.operator.RoundTrip(r)
+	}
+	rec := httptest.NewRecorder()
+	admin.Refuse(rec, "not with this certificate", "")
+	return rec.Result(), nil
+}
+
+func TestAuditWatchEndsIfItStaysRefused(t *testing.T) {
+	atCluster(t, func(o operator) {
+		ctx, cancel := context.WithTimeout(o.T.Context(), 2*refusedPollsMax*watchEvery)
+		defer cancel()
+		var out bytes.Buffer
+		server := &refusingLater{operator: o}
+		code := Run(ctx, []string{"audit", "--watch"}, Env{Stdout: &out, Stderr: &out, Transport: func(client.Addr) http.RoundTripper { return server }})
+		if code != term.ExitRefused || server.requests != 1+refusedPollsMax {
+			o.T.Errorf("exit %d after %d requests:\n%s", code, server.requests, &out)
+		}
+	})
+}
+
+// firstWrite is an output that calls a function at its first write.
+type firstWrite struct{ do func() }
+
+func (w *firstWrite) Write(p []byte) (int, error) {
+	if do := w.do; do != nil {
+		w.do = nil
+		do()
+	}
+	return len(p), nil
+}
+
+func TestRevocationEndsAWatchAndIsRecorded(t *testing.T) {
+	pki := makePKI(t, "lab", "--server", "a=h", "--admin", "eve")
+	peers, socket := commandServerWithSocket(t, pki, "lab")
+	local := func(line ...string) string {
+		code, out, errs := runHere(t, append(line, "--admin", "unix:"+socket)...)
+		if code != term.ExitOK {
+			t.Errorf("%s: exit %d: %s%s", line, code, out, errs)
+		}
+		return out
+	}
+	local("snapshot", "create", "vol0@one")
+	ctx, cancel := context.WithTimeout(t.Context(), cmdtest.Timeout)
+	defer cancel()
+	var errs bytes.Buffer
+	out := &firstWrite{func() { local("cert", "revoke", "eve", "--dir", pki) }}
+	code := run(ctx, []string{"blockrepl", "audit", "--watch", "--host", peers, "--certificates", filepath.Join(pki, "admin-eve")}, out, &errs)
+	if code != term.ExitRefused || !strings.Contains(errs.String(), "admin eve is revoked") {
+		t.Errorf("the watch ends with %d: %s", code, &errs)
+	}
+	list := auditEntries(t, local("audit", "--actor", "eve", "--json"))
+	if len(list) != 1 || list[0].Outcome != client.OutcomeRefused || !strings.Contains(list[0].Error, "is revoked") {
+		t.Errorf("the trail has %+v, want one refusal", list)
+	}
+}
+
+func TestStatusNamesATrailThatCannotBeWritten(t *testing.T) {
+	_, socket := commandServerWithSocket(t, makePKI(t, "lab", "--server", "a=h"), "lab")
+	if err := os.WriteFile(filepath.Join(filepath.Dir(socket), "data", "audit"), nil, 0o600); err != nil { // in the place of the directory
+		t.Fatal(err)
+	}
+	if code, _, errs := runHere(t, "snapshot", "create", "vol0@one", "--admin", "unix:"+socket); code != term.ExitOK {
+		t.Errorf("a command ends with %d: %s", code, errs)
+	}
+	runUntil(t, "the audit trail cannot be written", "status", "--admin", "unix:"+socket)
+	if code, _, errs := runHere(t, "audit", "--admin", "unix:"+socket); code != term.ExitUnhealthy || !strings.Contains(errs, "cannot write its newest entries") {
+		t.Errorf("audit ends with %d: %s", code, errs)
+	}
+}
+
+func TestAuditNamesTheStartOfARestoreJob(t *testing.T) {
+	atCluster(t, func(o operator) {
+		o.Connect(0, "first").Write(0, []byte("data"))
+		o.do("backup wait vol0", 0, "")
+		q := client.RestoreJobRequest{SourceUUID: o.Servers[0].Volume("vol0").UUID().String(), Volume: "copy"}
+		job, err := client.NewWithTransport("", o).StartRestoreJob(o.T.Context(), q)
+		if err != nil {
+			o.T.Fatal(err)
+		}
+		o.settle()
+		o.do("audit copy", 0, "backup restore start copy vol0 job="+job.ID)
 	})
 }
