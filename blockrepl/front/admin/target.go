@@ -44,9 +44,9 @@ type identified struct{}
 type lookup int
 
 const (
-	// usualLookup asks the other servers. If none can confirm which volume has the name, the command fails by itself,
-	// with a better explanation than identify has.
-	usualLookup lookup = iota
+	// By default, identify asks the other servers. If none can confirm which volume has the name, the command fails by
+	// itself, with a better explanation than identify has.
+	_ lookup = iota
 	// noLookup is for a name that is not that of a living volume, or that the handler looks up itself.
 	noLookup
 	// masterlessLookup trusts this server's directory without asking other servers, because the command is meant for a
