@@ -226,6 +226,8 @@ func TestTidyDashboardAndAlertsUseMetricsThatExist(t *testing.T) {
 		"\nblockrepl_peer_lag_records{\nblockrepl_peer_lag_bytes{\nblockrepl_peer_lag_seconds{" + // on a master with slaves
 		"\nblockrepl_archive_lag_seconds{\nblockrepl_archive_lag_records{\nblockrepl_archive_oldest_timestamp_seconds{" + // with an archive
 		"\nblockrepl_archive_baseless_seconds{\nblockrepl_archive_failures_total{\nblockrepl_archive_gaps_total{\nblockrepl_archive_description_lag_seconds{" +
+		"\nblockrepl_archive_expired_bases{\nblockrepl_archive_locked_until_timestamp_seconds{" + // with object lock
+		"\nblockrepl_archive_lock_problem{\nblockrepl_archive_lock_requests_total{" +
 		"\nblockrepl_standby_lag_seconds{\nblockrepl_standby_silent_seconds{\nblockrepl_standby_late{" + // on a standby
 		"\nblockrepl_standby_moment_timestamp_seconds{\nblockrepl_volume_superseded{" +
 		"\nblockrepl_project_size_bytes{\nblockrepl_project_volumes{\nblockrepl_project_snapshots{\nblockrepl_volume_project{" + // with projects

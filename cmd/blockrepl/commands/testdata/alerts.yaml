@@ -104,6 +104,19 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, cluster: production, instance: a, disk: growing}
             exp_annotations: {summary: "production: a: the last day's growth fills disk growing within a week; run blockrepl disk list"}
+  - name: the backups of one volume are locked, and those of another are not
+    interval: 15s
+    input_series:
+      - {series: 'blockrepl_archive_lock_problem{cluster="production",instance="a",volume="safe"}', values: '0x40'}
+      - {series: 'blockrepl_archive_lock_problem{cluster="production",instance="a",volume="open"}', values: '1x40'}
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: BlockreplArchiveUnlocked
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: production, kind: archive-unlocked, volume: open}
+            exp_annotations:
+              summary: "production: open: the object lock of the backups is missing or about to end; run blockrepl backup status"
+              volumes: "open "
   - name: one standby has an idle source, one is behind, one hears nothing, and one volume is superseded
     interval: 15s
     input_series:

@@ -32,6 +32,9 @@ groups:
           or min by (cluster, volume) (blockrepl_archive_baseless_seconds) > 300
           or min by (cluster, volume) (blockrepl_archive_description_lag_seconds) > 300
       - record: blockrepl:trouble
+        labels: {kind: archive-unlocked}
+        expr: max by (cluster, volume) (blockrepl_archive_lock_problem) == 1
+      - record: blockrepl:trouble
         labels: {kind: standby-silent}
         expr: max by (cluster, volume) (blockrepl_standby_late == 1 and blockrepl_standby_silent_seconds > 300)
       - record: blockrepl:trouble
@@ -142,6 +145,13 @@ groups:
         annotations:
           volumes: *volumes
           summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: the archive has lacked records, a base, options or a snapshot for 5 minutes; run blockrepl backup status"
+      - alert: BlockreplArchiveUnlocked
+        expr: blockrepl:alarm{kind="archive-unlocked"}
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          volumes: *volumes
+          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: the object lock of the backups is missing or about to end; run blockrepl backup status"
       - alert: BlockreplArchiveSettingUnmet
         expr: blockrepl_archive_setting_unmet == 1
         for: 5m
