@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 )
@@ -191,10 +192,23 @@ type handshakeAlert struct{ error }
 func (e handshakeAlert) Unwrap() error { return e.error }
 
 // refusesClient reports whether err is an alert by which a server refuses the client before it reads a request. Other
-// alerts may arrive after the server has begun a command. Package tls tells the alerts apart only by their text.
+// alerts may arrive after the server has begun a command.
 func refusesClient(err error) bool {
 	_, early := errors.AsType[handshakeAlert](err)
-	return early || isAlert(err) && strings.Contains(err.Error(), "certificate")
+	return early || RefusesCertificate(err)
+}
+
+// certificateAlerts are the TLS alerts about a certificate (RFC 8446, section 6): it is bad, unsupported, revoked,
+// expired, unknown, from an unknown authority, or missing.
+var certificateAlerts = []tls.AlertError{42, 43, 44, 45, 46, 48, 116}
+
+// RefusesCertificate reports whether err is a TLS alert by which a server refuses the client's certificate. With TLS 1.3
+// such an alert arrives after the handshake, but the server has read no request.
+func RefusesCertificate(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	// Package tls does not export the type of an alert that it has received, but prints it like an AlertError.
+	isReceived := func(alert tls.AlertError) bool { return alert.Error() == op.Err.Error() }
+	return ok && isAlert(op) && slices.ContainsFunc(certificateAlerts, isReceived)
 }
 
 // explainRemote adds advice to a failed remote request, or returns nil if it has none.

@@ -3,12 +3,10 @@ package limited
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"net"
 	"net/http"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -54,7 +52,7 @@ func (c *commands) RoundTrip(r *http.Request) (*http.Response, error) {
 		switch {
 		case err == nil:
 			return resp, nil
-		case refusesCertificate(err):
+		case client.RefusesCertificate(err):
 			return nil, &client.CommandError{Code: client.CodeRefused, Next: "ask an admin of the cluster for a new certificate",
 				Text: fmt.Sprintf("server %s does not accept the certificate of door %s, which may have expired, or be of another CA: %v", to, c.o.Self, err)}
 		case r.Method != http.MethodGet:
@@ -66,14 +64,6 @@ func (c *commands) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	return nil, &client.CommandError{Code: client.CodeRefused, NoServer: true, Text: c.unreached(failed).Error(),
 		Next: "check this host's network, or ask an admin of the cluster"}
-}
-
-// refusesCertificate reports whether err is the alert by which a server refuses the door's certificate. With TLS 1.3 that
-// alert arrives after the handshake. Other alerts may arrive after the server has begun the command. Package tls tells
-// the alerts apart only by their text.
-func refusesCertificate(err error) bool {
-	op, ok := errors.AsType[*net.OpError](err)
-	return ok && op.Op == "remote error" && strings.Contains(op.Err.Error(), "certificate")
 }
 
 // roundTripOn sends r over conn, which is closed after the answer.
