@@ -28,14 +28,16 @@ entries, use --since to ask for later ones only. A certificate for some projects
 their entries.
 
 The outcome is done, refused, incomplete, running or unknown. It is unknown if the command timed
-out, or if its server crashed meanwhile. Text after "for" is a plugin's own word on what asked it.
+out, or if its server crashed meanwhile. Text after "for" is a plugin's own claim of what has
+asked it.
 
 --since and --until take a time that has passed, such as 90m or 24h, or a date and time of this
 host: "2026-01-31", "2026-01-31 15:04", 15:04.
 
---json prints one object a line. --watch --json is for a log collector: it prints the whole trail,
-and then each command when it ends. Each line has a "cursor". Start again with --after and the
-cursor of the last line that was stored, at any server, to get every further entry exactly once.
+--json prints one object a line. --watch --json is for a log collector: it prints the whole
+trail, and then each command when it ends. Each line has a "cursor". Start again with --after
+and the cursor of the last line that was stored, at any server, to get every further entry
+exactly once.
 
 EXAMPLES:
    blockrepl audit vol0 --since 24h
@@ -52,7 +54,7 @@ EXIT STATUS:
 			&cli.StringFlag{Name: "volume", Usage: "only the volume with this `NAME` or uuid; the same as the argument"},
 			&cli.StringFlag{Name: "project", Usage: "only the project `NAME` and its volumes"},
 			&cli.StringFlag{Name: "actor", Usage: "only the sender with this `NAME` or uid, or whose \"for\" contains it"},
-			&cli.IntFlag{Name: "last", Usage: "only the newest `N` entries, at most 500 (default: all; 10 for --watch as text)"},
+			&cli.IntFlag{Name: "last", Usage: "only the newest `N` entries, at most 500", DefaultText: "all; 10 for --watch as text"},
 			&cli.StringFlag{Name: "after", Usage: "continue behind the line that has this `CURSOR`"},
 		),
 		Action: adminAction(optionalVolume, showAudit),

@@ -82,8 +82,8 @@ func projectRemoveCommand() *cli.Command {
 		Name:      "remove",
 		Usage:     "remove a project, but none of its volumes",
 		UsageText: "blockrepl project remove PROJECT [--keep-volumes]",
-		Description: `Refused while PROJECT has volumes, unless you add --keep-volumes. Its volumes, removed volumes and
-backups then belong to no project, so only admins can use them.
+		Description: `Refused while PROJECT has volumes, unless you add --keep-volumes. Its volumes, removed volumes
+and backups then belong to no project, so only admins can use them.
 
 Revoke the project's certificates and retire its limited doors too, because they would open a
 later project of the same name.
@@ -221,6 +221,6 @@ func projectRemove(c *cli.Context, a *client.Client) error {
 			fmt.Fprintf(w, "these volumes stay, and belong to no project: %s\n", someOf(r.Left))
 		}
 		fmt.Fprintf(w, "note: certificates and limited doors that name project %s would open a later project of that name; "+
-			"shut them out with `blockrepl cert revoke` and `blockrepl server retire`\n", r.Name)
+			"shut them out with `blockrepl cert revoke NAME` and `blockrepl server retire SERVER`\n", r.Name)
 	}))
 }

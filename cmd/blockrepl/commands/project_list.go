@@ -40,8 +40,8 @@ func projectShowCommand() *cli.Command {
 		Name:      "show",
 		Usage:     "show a project, and what each of its volumes uses",
 		UsageText: "blockrepl project show PROJECT [--json]",
-		Description: `Prints the patterns, the id and the quota of PROJECT, and the volumes that count against the quota.
-An unfinished clone, import or restore counts as its volume NAME.partial.
+		Description: `Prints the patterns, the id and the quota of PROJECT, and the volumes that count against the
+quota. An unfinished clone, import or restore counts as its volume NAME.partial.
 
 EXAMPLES:
    blockrepl project show shop
