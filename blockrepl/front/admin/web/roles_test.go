@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"path"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -117,6 +118,14 @@ func TestRestoreIsChosenFromTheArchiveAndRunsAsAJob(t *testing.T) {
 			"j1":      job(client.RestoreJobRunning, ""),
 		}
 		o.answering(answers)
+		var ended atomic.Bool
+		whileRunning := o.api
+		o.api = func(r *http.Request) any {
+			if ended.Load() && path.Base(r.URL.Path) == "j1" {
+				return job(client.RestoreJobEnded, client.RestoreFailed)
+			}
+			return whileRunning(r)
+		}
 		wantPage(t, o.send("GET", "?archive", ""), 200, "source=u1&amp;name=fine-restored", "!source=u2", "!<img")
 		const form = "do=restore&source=u1&name=old&at=-1h"
 		for outcome, want := range map[client.RestoreOutcome]string{client.RestorePresent: "choose another name", client.RestoreFailed: "is damaged"} {
@@ -135,7 +144,7 @@ func TestRestoreIsChosenFromTheArchiveAndRunsAsAJob(t *testing.T) {
 		if running := o.pages.(*Pages).Running(); len(running) != 1 {
 			t.Errorf("running: %q", running)
 		}
-		answers["j1"] = job(client.RestoreJobEnded, client.RestoreFailed)
+		ended.Store(true)
 		time.Sleep(time.Minute)
 		wantPage(t, o.send("GET", task, ""), 200, "is damaged", "!>done<")
 	})
