@@ -135,7 +135,7 @@ func TestOpenAPIDocumentIsValid(t *testing.T) {
 var daemonRoutes = []string{"GET /v1/config", "GET /v1/dependents", "POST " + client.ReconnectPath, "POST " + client.ImportPath}
 
 // neverSucceeding lists the routes of which the scenes see only the refusals, because their servers have no disks.
-var neverSucceeding = []string{"POST /v1/drain-disk", "POST /v1/discard-image"}
+var neverSucceeding = []string{"POST /v1/drain-disk", "POST /v1/discard-image", "POST /v1/recover"}
 
 // answersCheckedMax bounds the answers of one kind that are checked in each scene, because some commands poll.
 const answersCheckedMax = 10
@@ -188,6 +188,7 @@ GET /v1/volumes/db/restored
 GET /v1/volumes/db/journal/info
 POST /v1/volumes/db/fence {"client":"x"}
 POST /v1/archive/resolve {"name":"db"}
+POST /v1/level {"dry_run":true}
 `
 
 func (x *examiner) askUntypedRoutes() {
