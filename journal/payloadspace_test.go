@@ -100,8 +100,11 @@ func TestIdleLogsFreeTheirPayloadSpace(t *testing.T) {
 			checkHolds(t, l, record.Pos{}, recs)
 			mustTrim(t, l, l.Last().Seq)
 			pass(2 * shrinkEvery)
-			if paths, _ := payloadsOnDisk(t, o.Dir); len(paths) != len(j.payloads.spare) {
-				t.Errorf("%d trimmed records left %v, of which only %v are spares", count+1, paths, j.payloads.spare)
+			j.payloads.mu.Lock()
+			spares := len(j.payloads.spare)
+			j.payloads.mu.Unlock()
+			if paths, _ := payloadsOnDisk(t, o.Dir); len(paths) != spares {
+				t.Errorf("%d trimmed records left %v, of which only %d are spares", count+1, paths, spares)
 			}
 			pass(spareLife)
 			if paths, _ := payloadsOnDisk(t, o.Dir); len(paths) != 0 {
