@@ -13,8 +13,14 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -111,6 +117,46 @@ func TestSeedsReplay(t *testing.T) {
 			t.Errorf("%s differs from line %d on:\n%s\n%s", name, i+1, a[i], b[i])
 		}
 	}
+}
+
+// Without the runtime's edit for mutexes, this test hangs.
+func TestTimePassesWhilePebbleChangesItsLogOnASlowDisk(t *testing.T) {
+	if !exact {
+		t.Skip("needs the edited runtime: go run ./blockrepl/sim/replay")
+	}
+	synctest.Test(t, func(t *testing.T) {
+		slow := errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if isSync(op.Kind) && mayWait(op.Path) && !closingWAL() {
+				time.Sleep(time.Second)
+			}
+			return nil
+		})
+		db, err := pebble.Open("", &pebble.Options{FS: errorfs.Wrap(vfs.NewMem(), slow)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer db.Close()
+		var calls sync.WaitGroup
+		defer calls.Wait()
+		// Each call begins once the calls before it are blocked.
+		begin := func(call func() error) {
+			calls.Go(func() {
+				if err := call(); err != nil {
+					t.Error(err)
+				}
+			})
+			synctest.Wait()
+		}
+		began := time.Now()
+		begin(func() error { return db.Set([]byte("a"), nil, pebble.Sync) })
+		begin(db.Flush)
+		if err := db.Set([]byte("b"), nil, pebble.NoSync); err != nil {
+			t.Fatal(err)
+		}
+		if waited := time.Since(began); waited < time.Second {
+			t.Errorf("the write has waited %v, want it to wait for the sync of the old log", waited)
+		}
+	})
 }
 
 // traces runs tests in a process of their own, and returns the lines of each run's trace.

@@ -39,6 +39,9 @@ var edits = []edit{
 	{"runtime/proc.go", 1, "\tcheckTimeouts()\n\tmcall(gosched_m)", "\tcheckTimeouts()\n\tmcall(replayYield)"},
 	{"internal/sync/mutex.go", 1, "starvationThresholdNs = 1e6", "starvationThresholdNs = 1 << 62"},
 
+	// This edit lets virtual time pass while a goroutine waits for a mutex of pebble or of the journal.
+	{"runtime/sema.go", 1, "skipframes, waitReasonSyncMutexLock)", "skipframes, replayMutexWait())"},
+
 	// These edits give each goroutine its own seeded random generator.
 	{"runtime/proc.go", 1, "\t\tnewg.bubble = callergp.bubble\n", "\t\tnewg.bubble = callergp.bubble\n\t\treplayInherit(newg, callergp, parked)\n"},
 	{"runtime/select.go", 1, "cheaprandn(uint32(norder + 1))", "uint32(replayRand() % uint64(norder+1))"},
