@@ -107,12 +107,11 @@ campaign: PACKAGES += btrfs-progs
 campaign: deps
 	SIMTIME=$(SIMTIME) BUBBLETIME=$(BUBBLETIME) CHAOSTIME=$(CHAOSTIME) FLEET=$(FLEET) TESTTIME=$(TESTTIME) .ci/campaign $(PARTS)
 
-## campaign-kube: the same for Kubernetes: the chart, its scenarios with both kinds of servers, and Kubernetes' own tests
+## campaign-kube: the same for Kubernetes: the chart, its scenarios with both kinds of servers, and Kubernetes' own tests.
+## It ends within five hours, and resumes too
 .PHONY: campaign-kube
-campaign-kube: chart
-	$(MAKE) kube
-	$(MAKE) kube SERVERS=hosts
-	$(MAKE) kube SCENARIOS=e2e
+campaign-kube:
+	CAMPAIGN_MINUTES=$(or $(CAMPAIGN_MINUTES),300) .ci/campaign $(or $(PARTS),chart kube kube-hosts kube-e2e)
 
 ## mutants: every rule of the product broken, one by one, which a schedule or a test must find;
 ## some of them: make mutants RULE='ack before sync', or RULE=journal for what that package keeps
