@@ -108,7 +108,7 @@ campaign: deps
 	SIMTIME=$(SIMTIME) BUBBLETIME=$(BUBBLETIME) CHAOSTIME=$(CHAOSTIME) FLEET=$(FLEET) TESTTIME=$(TESTTIME) .ci/campaign $(PARTS)
 
 ## campaign-kube: the same for Kubernetes: the chart, its scenarios with both kinds of servers, and Kubernetes' own tests.
-## It ends within five hours, and resumes too
+## It ends within five hours, and resumes after an interruption; PARTS=kube-hosts runs only one
 .PHONY: campaign-kube
 campaign-kube:
 	CAMPAIGN_MINUTES=$(or $(CAMPAIGN_MINUTES),300) .ci/campaign $(or $(PARTS),chart kube kube-hosts kube-e2e)

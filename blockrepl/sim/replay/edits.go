@@ -39,7 +39,7 @@ var edits = []edit{
 	{"runtime/proc.go", 1, "\tcheckTimeouts()\n\tmcall(gosched_m)", "\tcheckTimeouts()\n\tmcall(replayYield)"},
 	{"internal/sync/mutex.go", 1, "starvationThresholdNs = 1e6", "starvationThresholdNs = 1 << 62"},
 
-	// This edit lets virtual time pass while a goroutine waits for a mutex of pebble or of the journal.
+	// This edit lets virtual time pass while a goroutine waits for a mutex of pebble, or for its turn to commit there.
 	{"runtime/sema.go", 1, "skipframes, waitReasonSyncMutexLock)", "skipframes, replayMutexWait())"},
 
 	// These edits give each goroutine its own seeded random generator.

@@ -18,13 +18,16 @@ import (
 )
 
 // TestSitesAreUpgradedOneAfterTheOther follows docs/upgrade.md with two clusters of the previous release, of which one
-// is the standby site of the other. A client writes and checks its reads all the time. Between the two upgrades and
-// after them, the standby site must have every volume and snapshot. Last, the sites switch, and switch back.
+// is the standby site of the other. A client writes and checks its reads during each restart. Between the two upgrades
+// and after them, the standby site must have every volume and snapshot. Last, the sites switch, and switch back.
 func TestSitesAreUpgradedOneAfterTheOther(t *testing.T) {
 	if os.Getenv("BLOCKREPL_CAMPAIGN") != "1" {
 		t.Skip("it takes minutes; BLOCKREPL_CAMPAIGN=1 runs it")
 	}
 	need(t, "nbdcopy")
+	if !hasCommit(previousCommit) {
+		lacks(t, "the commit "+previousCommit+" in this copy of the source")
+	}
 	previous := releasedProgram(t, previousCommit)
 
 	t.Run("the standby site first", func(t *testing.T) {
@@ -151,7 +154,6 @@ func (p *sitePair) upgrade(c *cluster, archiveKeys string) {
 // the archive has them, and a newer base of vol0.
 func (p *sitePair) addData(name string) {
 	p.t.Helper()
-	bases := p.basesOfVol0()
 	p.must(p.first, "snapshot", "create", volumeName+"@"+name)
 	p.must(p.first, "volume", "create", name, "4MiB")
 	tool(p.t, "nbdcopy", randomFile(p.t, p.t.TempDir(), "data", 4), p.first.exportURI(name))
@@ -159,6 +161,7 @@ func (p *sitePair) addData(name string) {
 		p.exports[export] = p.mustRead(p.first, export)
 	}
 	p.awaitBackups(p.first, volumeName, name)
+	bases := p.basesOfVol0()
 	p.first.awaitSlowly("a new base of vol0", func() (bool, string) { return p.basesOfVol0() > bases, p.first.master().tail(10) })
 }
 
@@ -218,6 +221,7 @@ func (p *sitePair) awaitExports(c *cluster) {
 // finish checks the upgraded sites: the backups that both releases have made, and a switch of sites in each direction.
 func (p *sitePair) finish() {
 	p.t.Helper()
+	p.upgrade(p.first, "old_standbys = false\n") // the manual's last step
 	p.addData("after")
 	p.awaitStandbys()
 	p.must(p.first, "backup", "verify", volumeName, "--read-data")

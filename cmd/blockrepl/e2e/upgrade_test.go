@@ -185,13 +185,17 @@ const releasedCommit = "99cc3ac"
 // previousCommit is release 0.4.0, beside which this program runs during an upgrade.
 const previousCommit = "6c9708c7"
 
+func hasCommit(commit string) bool {
+	return exec.Command("git", "cat-file", "-e", commit+"^{commit}").Run() == nil
+}
+
 // releasedProgram builds a commit from the project's history.
 func releasedProgram(t *testing.T, commit string) string {
 	t.Helper()
 	if p := os.Getenv("BLOCKREPL_RELEASED"); p != "" && commit == releasedCommit {
 		return p
 	}
-	if exec.Command("git", "cat-file", "-e", commit+"^{commit}").Run() != nil {
+	if !hasCommit(commit) {
 		t.Skipf("this copy of the source has no commit %s", commit)
 	}
 	dir := t.TempDir()
