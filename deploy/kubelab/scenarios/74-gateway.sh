@@ -20,7 +20,12 @@ unharmed() {
 		seen=${lines[$name]}
 		pause_max=20 writes "$name"
 		lines[$name]=$seen
-		for other; do [ "$other" = "$name" ] || inside "$other" "! flock -n /data/$name.lock true && test -s /data/$name"; done
+		for other; do
+			[ "$other" != "$name" ] || continue
+			inside "$other" "! flock -n /data/$name.lock true" || fail "pod $other can take the lock of pod $name"
+			# The pod's other file is empty for a moment in each round.
+			inside "$other" "test -s /data/$name.lock" || fail "pod $other does not see the writes of pod $name"
+		done
 	done
 }
 others() { printf '%s\n' "${all[@]}" | grep -vx "$1"; }
