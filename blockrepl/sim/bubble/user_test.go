@@ -148,6 +148,11 @@ func (u *user) open(p *process, want client.ExportName) (*export, error) {
 	switch u.habit {
 	case local:
 		from = p.port
+		if want.Takeover {
+			// It waits for the answer. Unlike a real socket, a simulated one does not show the server that its client has
+			// given up, so an abandoned takeover would later displace the client's next connection.
+			return open(u.t.ctx, from, p, want.String(), forEver)
+		}
 	case leased:
 		u.token++
 		want.Token = u.token
