@@ -10,7 +10,7 @@ import (
 
 // IfGone returns the advice for a server that nobody can reach, in case it never returns.
 func IfGone(s *client.ClusterStatus, server string) string {
-	var member *client.ClusterVolume
+	var member, async *client.ClusterVolume
 	spare := false
 	for i := range s.ClusterVolumes {
 		v := &s.ClusterVolumes[i]
@@ -27,6 +27,9 @@ func IfGone(s *client.ClusterStatus, server string) string {
 			member = v
 			spare = spare || hasSpare(s, v)
 		}
+		if isAsync(v, server) && v.State != client.StateSuspended { // a removal needs a master that serves
+			async = v
+		}
 	}
 	heal := fmt.Sprintf("blockrepl server heal %s --all-volumes; then: blockrepl server retire %[1]s", server)
 	switch away, lacks := Away(s); {
@@ -37,6 +40,8 @@ func IfGone(s *client.ClusterStatus, server string) string {
 	case lacks && len(away) > 1: // neither a move nor an invitation gets a majority
 		steps, _ := Abandon(s, member)
 		return fmt.Sprintf("if %s are gone for good, take them out of each volume, beginning with: %s", join(away), strings.Join(steps, "; "))
+	case async != nil: // healing leaves asynchronous copies to the operator
+		return fmt.Sprintf("if it is gone for good, first remove its asynchronous copy: blockrepl volume member remove %s %s", async.Name, server)
 	case !spare:
 		replace := fmt.Sprintf("replace its machine: blockrepl server invite %s ADDRESS", server)
 		if i := slices.IndexFunc(s.Servers, func(o client.ServerStatus) bool { return o.Draining && couldReplace(s, &o, server) }); i >= 0 {
@@ -160,6 +165,10 @@ func couldReplace(s *client.ClusterStatus, o *client.ServerStatus, server string
 
 func isMember(v *client.ClusterVolume, server string) bool {
 	return slices.ContainsFunc(v.Roster, func(m client.MemberStatus) bool { return m.Server == server })
+}
+
+func isAsync(v *client.ClusterVolume, server string) bool {
+	return slices.ContainsFunc(v.Roster, func(m client.MemberStatus) bool { return m.Server == server && m.Role == client.RoleAsync })
 }
 
 // couldJoin reports whether server o could get a copy of volume v: o answers, is not a door, is neither cordoned nor in
