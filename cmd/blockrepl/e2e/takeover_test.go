@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 )
 
 // A takeover waits while the volume has no master. If its client gives up meanwhile, the takeover must not happen once
@@ -21,7 +23,7 @@ func TestAbandonedTakeoverDisplacesNobody(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer holder.close()
-	holder.deadline(2 * soon)
+	holder.deadline(soon)
 	if err := holder.write(0, block); err != nil {
 		t.Fatal(err)
 	}
@@ -33,12 +35,13 @@ func TestAbandonedTakeoverDisplacesNobody(t *testing.T) {
 	master.start()
 	c.awaitHealthy()
 	for range 100 {
+		holder.deadline(soon)
 		if err := holder.write(0, block); err != nil {
 			t.Fatalf("the holder's write: %v", err)
 		}
 	}
 	for _, s := range c.servers {
-		if log := s.tail(500); strings.Contains(log, "a client takes the volume") {
+		if log := s.tail(500); strings.Contains(log, string(replica.NoteClientTakesOver)) {
 			t.Errorf("server %s has carried the takeover out:\n%s", s.id, log)
 		}
 	}

@@ -22,9 +22,9 @@ unharmed() {
 		lines[$name]=$seen
 		for other; do
 			[ "$other" != "$name" ] || continue
-			inside "$other" "! flock -n /data/$name.lock true" || fail "pod $other can take the lock of pod $name"
+			inside "$other" "! flock -n /data/$name.lock true" || fail "pod $other is not refused the lock of pod $name"
 			# The pod's other file is empty for a moment in each round.
-			inside "$other" "test -s /data/$name.lock" || fail "pod $other does not see the writes of pod $name"
+			inside "$other" "test \$(tail -n 1 /data/$name.lock) -ge $seen" || fail "pod $other does not see round $seen of pod $name"
 		done
 	done
 }
