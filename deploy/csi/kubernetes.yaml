@@ -44,6 +44,9 @@ kind: ServiceAccount
 metadata:
   name: blockrepl-csi-node
   namespace: kube-system
+  # After a rollback to 0.4.0, or with shares turned off, the DaemonSet still names this account, because Helm leaves the
+  # field serviceAccount that Kubernetes has filled in. Without the account, no pod of the driver could start.
+  annotations: {helm.sh/resource-policy: keep}
 ---
 # Source: blockrepl-csi/templates/guard.yaml
 # The controllers note here which servers they have released for a drain. Deleting it deletes all guards.
