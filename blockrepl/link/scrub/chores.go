@@ -101,8 +101,12 @@ func (s *Scrubber) Tick() {
 	defer s.mu.Unlock()
 	st := &s.state
 	c := &s.background
-	// A stored time is missing, or lies in the future because the clock was set back.
-	if st.Since.IsZero() || st.Since.After(now) || st.Checked.After(now.Add(time.Hour)) {
+	if st.Since.IsZero() { // this is the first Tick of the copy, which a short scrub may have preceded
+		st.Since = now.UTC()
+		s.dirty = true
+	}
+	// A stored time lies in the future, because the clock was set back.
+	if st.Since.After(now) || st.Checked.After(now.Add(time.Hour)) {
 		st.Since = now.UTC()
 		st.Checked = time.Time{}
 		s.dirty = true

@@ -91,6 +91,15 @@ func TestSumsThatTurnOutLostMakeAScrubDue(t *testing.T) {
 	}
 }
 
+func TestScrubBeforeTheFirstTickIsRemembered(t *testing.T) {
+	checked := time.Now()
+	s := started(t, open(t, filepath.Join(t.TempDir(), "img"), sumstest.New(), true), State{Checked: checked})
+	s.Tick()
+	if st := s.now(); st.Since.IsZero() || !st.Checked.Equal(checked) {
+		t.Errorf("the copy was first seen at %v and checked at %v; want a time, and %v", st.Since, st.Checked, checked)
+	}
+}
+
 func TestOnlyDamageBehindTheRunningScrubCountsDuringAnInquiry(t *testing.T) {
 	for at, strikes := range map[int64]int{1 << 30: 0, 3 << 30: 1, 5 << 30: 0} { // read before the start, since, and not yet
 		s := New(Options{Jobs: jobs.New(slog.New(slog.DiscardHandler)), Self: slave, Volume: unlinked{}, Saved: State{Next: 2 << 30, Wear: repair.Wear{Unproven: 3}}})
