@@ -101,11 +101,11 @@ func (s *Scrubber) Tick() {
 	defer s.mu.Unlock()
 	st := &s.state
 	c := &s.background
-	if st.Since.IsZero() { // this is the first Tick of the copy, which a short scrub may have preceded
+	if st.Since.IsZero() { // the copy's first Tick; keep Checked, because a scrub may already have ended
 		st.Since = now.UTC()
 		s.dirty = true
 	}
-	// A stored time lies in the future, because the clock was set back.
+	// If a stored time lies in the future, the clock was set back.
 	if st.Since.After(now) || st.Checked.After(now.Add(time.Hour)) {
 		st.Since = now.UTC()
 		st.Checked = time.Time{}
