@@ -121,6 +121,9 @@ const (
 	// which the controller checks the shares' Services.
 	lostSharesEvery = 10 * time.Second
 	servicesEvery   = 30 * time.Second
+	// pingSharesEvery is the interval at which a node sends a request on each mounted share. An idle node notices the
+	// death of a gateway up to that much later than a busy node.
+	pingSharesEvery = 2 * time.Second
 	// gatewayRetry is the pause before a node's gateway starts again after an error.
 	gatewayRetry = 10 * time.Second
 	// A gateway checks the endpoint of each of its shares every endpointEvery. An attempt takes at most endpointWait, because

@@ -57,6 +57,7 @@ func (n *node) runShares(ctx context.Context, o options, log *slog.Logger, runni
 	running.Go(func() {
 		repeat(ctx, n.abortLostShares, lostSharesEvery, nil, log, "cannot check whether this node may still use the shares that it has mounted")
 	})
+	running.Go(func() { n.pingShares(ctx) })
 	return nil
 }
 
@@ -105,6 +106,20 @@ func (g *nodeGateway) admitting(serial string) (gateway.Share, bool) {
 	}
 	share := (*shares)[serial]
 	return share, slices.Contains(share.Initiators, g.node)
+}
+
+// admitsToAny reports whether this node's server knows of a share that admits this node.
+func (g *nodeGateway) admitsToAny() bool {
+	shares := g.shares.Load()
+	if shares == nil {
+		return false
+	}
+	for _, share := range *shares {
+		if slices.Contains(share.Initiators, g.node) {
+			return true
+		}
+	}
+	return false
 }
 
 // gatewayHost adds to a host what Kubernetes needs: the passphrases, and the Service's endpoint.

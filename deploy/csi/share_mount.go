@@ -30,9 +30,9 @@ import (
 //
 // A mount is hard, so any call on it may hang. The functions here only look paths up, which asks no server.
 
-// mountDefaults make a node find the next gateway soon. Linux gives a silent connection, or an attempt to connect, up
-// after timeo × (retrans + 1), here 3 seconds, and never fails a request. With noresvport each attempt has a new source
-// port, so that no entry of connection tracking leads it to the previous gateway.
+// With mountDefaults a request waits, and never fails. timeo does not decide how long Linux keeps a silent connection; see
+// pingShares for that. With noresvport each attempt to connect has a new source port, so that no entry of connection
+// tracking leads it to the previous gateway.
 const mountDefaults = "vers=4.2,hard,timeo=15,retrans=1,noresvport"
 
 // shareMountOptions are the mount options that apply to a share. A storage class serves ReadWriteOnce claims too, so its
@@ -93,6 +93,19 @@ func (t mounts) shareAt(id, path string) *mount.MountInfo {
 		return m
 	}
 	return nil
+}
+
+// shares returns one mount of each share's file system.
+func (t mounts) shares() (list mounts) {
+	seen := map[[2]int]bool{}
+	for _, m := range t {
+		device := [2]int{m.Major, m.Minor}
+		if _, _, ok := mountedShare(&m); ok && !seen[device] {
+			seen[device] = true
+			list = append(list, m)
+		}
+	}
+	return list
 }
 
 // findShare is like shareAt for any path, and reads the mount table itself.

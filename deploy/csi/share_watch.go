@@ -7,8 +7,10 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"golang.org/x/sys/unix"
@@ -17,7 +19,7 @@ import (
 	mount "k8s.io/mount-utils"
 )
 
-// Comes from: a background loop, and kubelet's questions about a mounted share. Does: makes the calls that may hang on such
+// Comes from: background loops, and kubelet's questions about a mounted share. Does: makes the calls that may hang on such
 // a mount, with a bound, and aborts a mount that can never work again.
 //
 // That is so if the volume was unpublished from a node that still has pods, as after the taint out-of-service. Those pods
@@ -45,13 +47,8 @@ func (n *node) hasLostShare(ctx context.Context, id, serial string) bool {
 // abortLostShares aborts a lost share in every round until it is unmounted, because an old kernel accepts new requests.
 func (n *node) abortLostShares(ctx context.Context) error {
 	table, err := readMounts()
-	seen := map[[2]int]bool{}
-	for _, m := range table {
-		id, serial, ok := mountedShare(&m)
-		if !ok || seen[[2]int{m.Major, m.Minor}] {
-			continue
-		}
-		seen[[2]int{m.Major, m.Minor}] = true
+	for _, m := range table.shares() {
+		id, serial, _ := mountedShare(&m)
 		if !isAborted(&m) && n.hasLostShare(ctx, id, serial) {
 			err = errors.Join(err, n.abortLostShare(ctx, &m))
 		}
@@ -92,6 +89,34 @@ func abort(m *mount.MountInfo) {
 	if pin, err := unix.Open(m.MountPoint, unix.O_PATH|unix.O_CLOEXEC, 0); err == nil {
 		_ = unix.Unmount(m.MountPoint, unix.MNT_FORCE|unix.UMOUNT_NOFOLLOW)
 		unix.Close(pin)
+	}
+}
+
+// pingShares regularly sends a request on each mounted share, until ctx ends, so that this node notices the death of a
+// gateway as soon as the other nodes do. Linux gives a connection up when data that it has sent stays unacknowledged for
+// one lease, which is 10 seconds. Without pings, a node that is idle or awaits an answer sends nothing until it renews its
+// lease, up to 8 seconds later. The pods of all other nodes could open no file until this node has returned.
+func (n *node) pingShares(ctx context.Context) {
+	var unanswered sync.Map // the file systems whose last ping still waits; they get no second one
+	for clock.Sleep(ctx, pingSharesEvery) {
+		if !n.gateway.admitsToAny() { // most nodes need not read their mount table
+			continue
+		}
+		table, _ := readMounts() // abortLostShares logs this error
+		for _, m := range table.shares() {
+			_, serial, _ := mountedShare(&m)
+			if _, ok := n.gateway.admitting(serial); !ok {
+				continue
+			}
+			device := [2]int{m.Major, m.Minor}
+			if _, waits := unanswered.LoadOrStore(device, nil); waits {
+				continue
+			}
+			go func() {
+				defer unanswered.Delete(device)
+				_, _ = usageOf(m.MountPoint) // only the request matters
+			}()
+		}
 	}
 }
 

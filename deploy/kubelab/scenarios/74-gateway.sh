@@ -3,8 +3,9 @@
 all=($(nodes))
 trap 'kubectl uncordon "${all[@]}" >/dev/null' EXIT
 # Each round writes through the locked descriptor, which fails once the lock is lost, and opens, writes and verifies a file.
-sharer='exec 3>>/data/$HOSTNAME.lock; flock 3; n=0; while :; do n=$((n + 1)); echo $n | dd conv=fsync status=none >&3;
- echo $n | dd of=/data/$HOSTNAME conv=fsync status=none; read got </data/$HOSTNAME; [ $got = $n ]; read t _ </proc/uptime; echo $t; sleep 1; done'
+# While /tmp/idle exists, the pod only holds its lock.
+sharer='exec 3>>/data/$HOSTNAME.lock; flock 3; n=0; while :; do n=$((n + 1)); if [ ! -e /tmp/idle ]; then echo $n | dd conv=fsync status=none >&3;
+ echo $n | dd of=/data/$HOSTNAME conv=fsync status=none; read got </data/$HOSTNAME; [ $got = $n ]; fi; read t _ </proc/uptime; echo $t; sleep 1; done'
 declare -A lines
 # join NODE...: their pods have their names.
 join() {
@@ -52,7 +53,12 @@ unharmed "${all[@]}"
 say "$victim dies with the gateway"
 is "$victim" gateway files
 on "$victim" sync -f /var/lib/cni # containerd cannot delete a pod whose network file a power cut has emptied
+# Keep a third node idle until node1 writes again, because the new gateway opens no file until all nodes have noticed it.
+idle=$(others "$victim" | sed -n 2p)
+[ -z "$idle" ] || { inside "$idle" 'touch /tmp/idle'; unharmed "$idle"; }
 power_off "$victim"
+unharmed node1
+[ -z "$idle" ] || inside "$idle" 'rm /tmp/idle'
 unharmed $(others "$victim")
 kubectl delete pod "$victim" --wait=false >/dev/null
 power_on "$victim"
