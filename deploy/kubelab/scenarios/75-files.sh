@@ -25,8 +25,8 @@ inside user 'echo tuesday >/data/file'
 access=ReadWriteMany claim restored 100Mi "$(from monday)"
 claim cloned 100Mi 'dataSource: {kind: PersistentVolumeClaim, name: files}'
 for name in restored cloned; do pod $name $name; done
+ready restored cloned # before the expansion, because Kubernetes refuses a clone that is smaller than its source
 for name in files secret; do kubectl patch pvc $name -p '{"spec": {"resources": {"requests": {"storage": "400Mi"}}}}' >/dev/null; done
-ready restored cloned
 is monday inside restored 'cat /data/file'
 is tuesday inside cloned 'cat /data/file'
 for name in files secret; do await 300 is 400Mi field pvc/$name .status.capacity.storage; done
