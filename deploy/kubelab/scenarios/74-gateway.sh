@@ -23,10 +23,19 @@ unharmed() {
 		lines[$name]=$seen
 		for other; do
 			[ "$other" != "$name" ] || continue
-			inside "$other" "! flock -n /data/$name.lock true" || fail "pod $other is not refused the lock of pod $name"
+			inside "$other" "! flock -n /data/$name.lock true" || { show_locks; fail "pod $other is not refused the lock of pod $name"; }
 			# The pod's other file is empty for a moment in each round.
 			inside "$other" "test \$(tail -n 1 /data/$name.lock) -ge $seen" || fail "pod $other does not see round $seen of pod $name"
 		done
+	done
+}
+# show_locks: the pods, and each node's locks and delegations, which are gone once the scenario has ended.
+show_locks() {
+	local name
+	kubectl get pods -o wide || true
+	for name in "${all[@]}"; do
+		echo "$name:"
+		on "$name" 'cat /proc/locks; dmesg | grep -i nfs | tail -n 20' || true
 	done
 }
 others() { printf '%s\n' "${all[@]}" | grep -vx "$1"; }
