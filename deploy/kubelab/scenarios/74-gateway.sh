@@ -76,7 +76,8 @@ await 600 whole
 rolled_out
 join "$victim"
 
-victim=$(gateway files)
+# The status may name no gateway while the master of the volume moves.
+victim=$(gateway files) || victim=$(await 30 gateway files && gateway files)
 say "$victim is drained"
 # Servers from packages do not learn of a node's cordon.
 [ "$servers" = chart ] || admin server cordon "$(share files '.gateway as $g | .gateways[] | select(.name == $g) | .server')"
