@@ -97,7 +97,7 @@ func abort(m *mount.MountInfo) {
 // one lease, which is 10 seconds. Without pings, a node that is idle or awaits an answer sends nothing until it renews its
 // lease, up to 8 seconds later. The pods of all other nodes could open no file until this node has returned.
 func (n *node) pingShares(ctx context.Context) {
-	var unanswered sync.Map // the file systems whose last ping still waits; they get no second one
+	var unanswered sync.Map // holds the device numbers of the shares that have not answered their last ping, and so get no new one
 	for clock.Sleep(ctx, pingSharesEvery) {
 		if !n.gateway.admitsToAny() { // most nodes need not read their mount table
 			continue
