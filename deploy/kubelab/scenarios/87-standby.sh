@@ -7,6 +7,7 @@ timed "the second site is up" lose_cluster
 echo "site-$(date +%s)" >"$state/name"
 archived_chart "$archive"
 admin backup follow "$archive" $(jq -r '"csi-" + .[1].volumeName' <<<"$claims_before")
-await 300 ask '[.cluster_volumes[] | select(.standby.time and .standby.lag_seconds == 0 and .state == "healthy")] | length == 4'
+# A lag may stay, because the first cluster may have announced writes that it had not archived when it was lost.
+await 300 ask '[.cluster_volumes[] | select(.standby.time and .state == "healthy")] | length == 4'
 timed "the activation" bring_back activate --all
 after_disaster
