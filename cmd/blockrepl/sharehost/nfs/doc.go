@@ -9,9 +9,10 @@
 // nfsdcld keeps that list in a database on a file system. That database fails when the volume is full, and nfsd waits for
 // it while it holds a mutex that all namespaces share. Here the list is in the share's gateway.State (ledger.go).
 //
-// A takeover keeps opens, locks and delegations, if the client returns within the grace period (grace.go). Clients resend
-// their uncommitted writes, because each nfsd has a random write verifier. nfsd's cache of replies is lost, so a REMOVE,
-// RENAME or MKDIR that was running during a crash may be executed again, and then fails. Drain prevents that in a planned move.
+// A takeover keeps opens and locks, if the client returns within the grace period (grace.go). There are no delegations
+// (delegations.go). Clients resend their uncommitted writes, because each nfsd has a random write verifier. nfsd's cache of
+// replies is lost, so a REMOVE, RENAME or MKDIR that was running during a crash may be executed again, and then fails. Drain
+// prevents that in a planned move.
 //
 // All that Withdraw needs is mounted in the share's directory, so it works in a later process too:
 //

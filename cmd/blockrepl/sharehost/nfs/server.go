@@ -79,6 +79,9 @@ func (s *server) start(ctx context.Context) (err error) {
 }
 
 func (s *server) startNfsd() (err error) {
+	if err := s.forbidDelegations(); err != nil {
+		return err
+	}
 	if err := mountControlFiles(s.dir); err != nil {
 		return err
 	}
@@ -214,6 +217,7 @@ func (s *server) runHealth() {
 			s.fail(fmt.Errorf("the file system on %s has failed: %w; see the kernel's log", s.request.Device, err))
 		}
 		s.fail(checkThreads(s.dir))
+		s.fail(s.forbidDelegations()) // another program may have changed the setting
 	}
 }
 
