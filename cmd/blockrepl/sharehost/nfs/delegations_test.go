@@ -10,6 +10,12 @@ import (
 // allowLeases makes the guest look like a host that has not been a gateway before.
 func (r *rig) allowLeases() { r.Helper(); r.must(writeValue(leasesSetting, "1")) }
 
+func areLeasesOff() bool {
+	value, _ := os.ReadFile(leasesSetting)
+	return string(value) == "0\n"
+}
+
+// With delegations, the holder did not reclaim its lock, and the rival got it too.
 func TestKernelUncontendedLockSurvivesAGatewayThatRefusesDelegations(t *testing.T) {
 	onKernel(t, func(r *rig) {
 		s := r.newShare(64)
@@ -32,6 +38,7 @@ func TestKernelUncontendedLockSurvivesAGatewayThatRefusesDelegations(t *testing.
 	})
 }
 
+// With delegations, the rival missed the grace period, and the holder lost its lock.
 func TestKernelTwoClientsReclaimOneFileOnAFreshGateway(t *testing.T) {
 	onKernel(t, func(r *rig) {
 		s := r.newShare(64)
@@ -46,13 +53,13 @@ func TestKernelTwoClientsReclaimOneFileOnAFreshGateway(t *testing.T) {
 		s.leave()
 		r.allowLeases()
 		s.serve()
+		if !areLeasesOff() {
+			r.Error("nfsd has started with file leases")
+		}
 		r.visit(a, b)
 		r.isLockedAgainst(holder, rival)
 
 		r.allowLeases()
-		r.eventually("the gateway has turned the leases off again", func() bool {
-			value, _ := os.ReadFile(leasesSetting)
-			return string(value) == "0\n"
-		})
+		r.eventually("the gateway has turned the leases off again", areLeasesOff)
 	})
 }

@@ -79,8 +79,12 @@ func (s *server) start(ctx context.Context) (err error) {
 }
 
 func (s *server) startNfsd() (err error) {
-	if err := s.forbidDelegations(); err != nil {
+	wereAllowed, err := forbidDelegations()
+	if err != nil {
 		return err
+	}
+	if wereAllowed {
+		s.log.Info("set fs.leases-enable=0 on this host, because a takeover would lose the locks under NFS delegations")
 	}
 	if err := mountControlFiles(s.dir); err != nil {
 		return err
@@ -213,11 +217,11 @@ func (s *server) runGrowth() {
 // runHealth examines the export, so that Check need not wait for anything.
 func (s *server) runHealth() {
 	for pause(s.ctx, healthInterval) {
+		s.fail(s.keepDelegationsOff())
 		if err := s.volume.check(); err != nil {
 			s.fail(fmt.Errorf("the file system on %s has failed: %w; see the kernel's log", s.request.Device, err))
 		}
 		s.fail(checkThreads(s.dir))
-		s.fail(s.forbidDelegations()) // another program may have changed the setting
 	}
 }
 
