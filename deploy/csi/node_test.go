@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"fmt"
 	"os"
 	"strings"
 	"syscall"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
 // file returns the pod's device, or its one file.
@@ -328,6 +330,12 @@ func testRemoved(t *testing.T, node1, _ *driver) {
 	if p.write("after") == nil {
 		t.Error("a write to a removed volume succeeded")
 	}
-	wantCode(t, "statistics", errOf(p.stats()), codes.FailedPrecondition)
+	// The kernel can fail the write before the driver has noted that the device is lost.
+	await(t, "the statistics are refused", func() error {
+		if err := errOf(p.stats()); status.Code(err) != codes.FailedPrecondition {
+			return fmt.Errorf("got %v, want FailedPrecondition", err)
+		}
+		return nil
+	})
 	p.stop()
 }
