@@ -36,7 +36,7 @@ func (s *server) keepDelegationsOff() error {
 	wereAllowed, err := forbidDelegations()
 	if wereAllowed && err == nil {
 		s.log.Warn("something has set fs.leases-enable=1, which the gateway has undone; " +
-			"NFS clients may lose their locks on the files that they have opened meanwhile at the next takeover")
+			"at the next takeover, NFS clients may lose their locks on the files that they opened while it was 1")
 	}
 	return err
 }
