@@ -21,8 +21,9 @@ import (
 // Comes from: `share create` and `share remove`. Does: asks every server about the gateways that report to it. Goes to:
 // those gateways, in the answers to their reports.
 
-// verdictWait bounds the wait for a gateway's verdict, for which it may have to load kernel modules.
-const verdictWait = 5 * time.Second
+// verdictWait bounds the wait for a gateway's verdict, for which it may have to load kernel modules. That takes several
+// seconds on a busy host. A longer wait would delay `share create` just after a gateway has died.
+const verdictWait = 10 * time.Second
 
 var (
 	// proposalRoute carries a share's secret, but so does the directory, which needs no TLS either.
@@ -98,7 +99,7 @@ func (p *proposal) await(ctx context.Context) share.Verdict {
 	if len(p.verdict) > 0 {
 		return <-p.verdict
 	}
-	return share.Verdict{Obstacle: "it does not answer"}
+	return share.Verdict{Obstacle: "it does not answer (if its host is only busy, repeat the command)"}
 }
 
 // AwaitWithdrawal returns once no gateway holds the volume of a share that was removed. A gateway that does not report, or

@@ -64,8 +64,9 @@ type shareHost struct {
 	life      *gatewayLife // nil if no gateway runs
 	unplugged bool
 	obstacle  string
-	spoiled   bool   // exports fail
-	stuck     string // the volume whose export hangs
+	loadedAt  time.Time // a check waits until then for the kernel's modules
+	spoiled   bool      // exports fail
+	stuck     string    // the volume whose export hangs
 }
 
 // gatewayLife is one process of a gateway. It implements gateway.Host.
@@ -167,6 +168,9 @@ func (l *gatewayLife) CleanUp(context.Context) error {
 }
 
 func (l *gatewayLife) Check(gateway.Share) error {
+	if wait := time.Until(guarded(l.gateways, func() time.Time { return l.loadedAt })); wait > 0 {
+		sleep(l.alive, wait)
+	}
 	if obstacle := guarded(l.gateways, func() string { return l.obstacle }); obstacle != "" {
 		return errors.New(obstacle)
 	}

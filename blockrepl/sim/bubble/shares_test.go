@@ -101,6 +101,20 @@ func TestShareOutlivesItsGatewayAndItsMaster(t *testing.T) {
 	})
 }
 
+// Bug: a busy host took more than five seconds to load the module of XFS, and so its first share was refused.
+func TestShareWaitsForGatewaysThatLoadModules(t *testing.T) {
+	withGateways(t, "a,b,c", func(g *gateways) {
+		g.with(func() {
+			for _, h := range g.hosts {
+				h.loadedAt = time.Now().Add(18 * time.Second)
+			}
+		})
+		g.wantRefusal(createShareLine("files"), "repeat the command")
+		g.mustRun("b", createShareLine("files")) // the modules need 8 more seconds
+		g.wantServed("a", 0, 1)
+	})
+}
+
 func TestPlannedMovesOfASharePauseBriefly(t *testing.T) {
 	const brief = 300 * time.Millisecond
 	withShare(t, "a,b,c", func(g *gateways) {
