@@ -195,7 +195,8 @@ func (w *world) Common(theirs []Epoch, last record.Seq) (record.Seq, bool) {
 	return common, common < min(last, w.last().Seq)
 }
 
-func (w *world) Size() int64 { return w.size }
+// Size is that of the image, which grows only when the resize is committed.
+func (w *world) Size() int64 { return int64(len(w.image)) }
 
 // Data sometimes takes holes for data, as a device does.
 func (w *world) Data(_ context.Context, x record.Extent) iter.Seq2[record.Extent, error] {
