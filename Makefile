@@ -101,7 +101,7 @@ ci: deps fmt vet lint api cross build alerts s3 uml
 	$(MAKE) test-all ROUNDS=few # the campaign plays the others
 
 ## campaign: searches for rare faults with fresh seeds. Run it before a release, and after a change to elections, durability
-## or the wire. It ends within two hours, and resumes after an interruption; PARTS='names rot' runs only some.
+## or the wire. It ends within 150 minutes, and resumes after an interruption; PARTS='names rot' runs only some.
 ## Longer: SIMTIME=20m BUBBLETIME=10m CAMPAIGN_MINUTES=300
 campaign: PACKAGES += btrfs-progs
 campaign: deps
