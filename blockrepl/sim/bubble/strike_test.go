@@ -357,7 +357,7 @@ func (t *trial) troubleDrive(s *scene) func() {
 }
 
 // isWitnessWithData reports whether m has become a witness of v after it was a copy. It keeps its image.
-// The journal tells, and not the applier, because a former copy that returns as a witness applies no record.
+// It checks the journal instead of the applier, because a former copy that returns as a witness applies no record.
 func isWitnessWithData(m *machine, v *ledger) (is bool) {
 	if p := m.process(); p != nil && p.paused.Load() == nil {
 		p.use(func(context.Context) {
