@@ -32,8 +32,11 @@ type rig struct {
 	shares int
 }
 
-func onKernel(t *testing.T, body func(*rig)) {
-	guesttest.Run(t, func(g *guesttest.Guest) {
+// onKernel runs body in User-mode Linux.
+func onKernel(t *testing.T, body func(*rig)) { onOtherKernel(t, guesttest.Kernel{}, body) }
+
+func onOtherKernel(t *testing.T, kernel guesttest.Kernel, body func(*rig)) {
+	guesttest.RunOn(t, []guesttest.Kernel{kernel}, func(*guesttest.Guest) {}, func(g *guesttest.Guest) {
 		inGuest = true
 		showHang(g)
 		g.Shell(`modprobe -a loop nfsv4; ip link add lan address 02:00:00:00:00:09 up type bridge

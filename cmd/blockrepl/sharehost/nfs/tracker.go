@@ -73,7 +73,8 @@ func servePipe(ctx context.Context, path string, record recorder) error {
 }
 
 // answerUpcall reads the end of the upcall only when it has the answer. The reason is that nfsd waits for ever for the
-// answer to an upcall that was read whole, but repeats an upcall whose reader has died before the end.
+// answer to an upcall that was read whole, but repeats an upcall whose reader has died before the end. It writes nothing
+// before it has read the end, because some kernels refuse that.
 func answerUpcall(pipe *os.File, record recorder) error {
 	message := make([]byte, version2Bytes)
 	read, err := readUpcall(pipe, message[:version1Bytes-1])
@@ -96,25 +97,31 @@ func answerUpcall(pipe *os.File, record recorder) error {
 	}
 	call := upcall{command: message[1], name: message[headerBytes+2:][:nameBytes]}
 	names, recordErr := record(call)
-	for _, name := range names {
-		if _, err := unix.Write(fd, answerWithName(message, name)); err != nil && recordErr == nil {
-			recordErr = err
-		}
-	}
-	answer := answerWithStatus(message, 0)
-	if recordErr != nil {
-		answer = answerWithStatus(message, unix.EIO)
-	}
-	if call.command == commandGetVersion {
-		answer[headerBytes] = 2
-	}
 	if read < len(message) {
 		if _, err := unix.Read(fd, message[read:]); err != nil {
 			return err
 		}
 	}
+	// If nfsd does not get the names, it starts all the same, and lets every client reclaim. So that error ends the export.
+	namesErr := writeNames(fd, message, names)
+	answer := answerWithStatus(message, 0)
+	if recordErr != nil || namesErr != nil {
+		answer = answerWithStatus(message, unix.EIO)
+	}
+	if call.command == commandGetVersion {
+		answer[headerBytes] = 2
+	}
 	_, err = unix.Write(fd, answer)
-	return err
+	return errors.Join(namesErr, err)
+}
+
+func writeNames(fd int, message []byte, names [][]byte) error {
+	for _, name := range names {
+		if _, err := unix.Write(fd, answerWithName(message, name)); err != nil {
+			return fmt.Errorf("the kernel has refused the list of clients: %w", err)
+		}
+	}
+	return nil
 }
 
 // descriptorOf returns f's descriptor without making it block, as f.Fd may. The caller must keep f open.
