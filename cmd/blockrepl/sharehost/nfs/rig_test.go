@@ -33,9 +33,10 @@ type rig struct {
 }
 
 // onKernel runs body in User-mode Linux.
-func onKernel(t *testing.T, body func(*rig)) { onOtherKernel(t, guesttest.Kernel{}, body) }
+func onKernel(t *testing.T, body func(*rig)) { onGivenKernel(t, guesttest.Kernel{}, body) }
 
-func onOtherKernel(t *testing.T, kernel guesttest.Kernel, body func(*rig)) {
+// onGivenKernel boots a guest with the bridge, and runs body there.
+func onGivenKernel(t *testing.T, kernel guesttest.Kernel, body func(*rig)) {
 	guesttest.RunOn(t, []guesttest.Kernel{kernel}, func(*guesttest.Guest) {}, func(g *guesttest.Guest) {
 		inGuest = true
 		showHang(g)

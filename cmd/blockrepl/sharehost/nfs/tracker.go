@@ -72,9 +72,8 @@ func servePipe(ctx context.Context, path string, record recorder) error {
 	}
 }
 
-// answerUpcall reads the end of the upcall only when it has the answer. The reason is that nfsd waits for ever for the
-// answer to an upcall that was read whole, but repeats an upcall whose reader has died before the end. It writes nothing
-// before it has read the end, because some kernels refuse that.
+// answerUpcall reads the end of the upcall as late as it can. The reason is that older kernels wait for ever for the answer
+// to an upcall that was read whole, but repeat an upcall whose reader has died before the end.
 func answerUpcall(pipe *os.File, record recorder) error {
 	message := make([]byte, version2Bytes)
 	read, err := readUpcall(pipe, message[:version1Bytes-1])
@@ -97,13 +96,16 @@ func answerUpcall(pipe *os.File, record recorder) error {
 	}
 	call := upcall{command: message[1], name: message[headerBytes+2:][:nameBytes]}
 	names, recordErr := record(call)
+	namesErr := writeNames(fd, message, names)
 	if read < len(message) {
 		if _, err := unix.Read(fd, message[read:]); err != nil {
 			return err
 		}
 	}
-	// If nfsd does not get the names, it starts all the same, and lets every client reclaim. So that error ends the export.
-	namesErr := writeNames(fd, message, names)
+	if errors.Is(namesErr, unix.EINVAL) {
+		// Newer kernels, such as 6.12.122, accept nothing before the end is read. They notice if the reader dies after that.
+		namesErr = writeNames(fd, message, names)
+	}
 	answer := answerWithStatus(message, 0)
 	if recordErr != nil || namesErr != nil {
 		answer = answerWithStatus(message, unix.EIO)
@@ -115,10 +117,12 @@ func answerUpcall(pipe *os.File, record recorder) error {
 	return errors.Join(namesErr, err)
 }
 
+// writeNames sends the list of clients. Its error must end the export, because nfsd starts without the list all the same, with
+// an older protocol in which clients lose their locks.
 func writeNames(fd int, message []byte, names [][]byte) error {
 	for _, name := range names {
 		if _, err := unix.Write(fd, answerWithName(message, name)); err != nil {
-			return fmt.Errorf("the kernel has refused the list of clients: %w", err)
+			return fmt.Errorf("send the list of clients: %w", err)
 		}
 	}
 	return nil

@@ -1,19 +1,21 @@
 package nfs
 
 import (
+	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/guesttest"
 )
 
-// Kernels differ in when they accept an answer to an upcall. An nfsd that has not got the list of clients lets every client
-// reclaim, and waits for the whole of graceTimeMax.
+// Debian's kernels refuse a client's name until the upcall is read to its end, which User-mode Linux 7.2 does not. When the
+// gateway ignored that refusal, a takeover paused the clients for the whole of graceTimeMax, and they lost their locks.
 func TestKernelsOfDebianTakeTheListOfClients(t *testing.T) {
 	guesttest.Campaign(t)
 	for _, kernel := range []string{guesttest.QEMU, guesttest.QEMUOld} {
 		t.Run(kernel, func(t *testing.T) {
-			onOtherKernel(t, guesttest.Kernel{Name: kernel}, func(r *rig) {
+			onGivenKernel(t, guesttest.Kernel{Name: kernel}, func(r *rig) {
 				s := r.newShare(64)
 				s.serve()
 				a := r.newClient(11).mount(s)
@@ -27,7 +29,9 @@ func TestKernelsOfDebianTakeTheListOfClients(t *testing.T) {
 				began := time.Now()
 				r.visit(a, b)
 				r.isLockedAgainst(holder, rival)
-				r.Logf("the takeover paused locking for %v", time.Since(began).Round(time.Millisecond))
+				if took := time.Since(began); took > graceTimeMax/2 {
+					r.Errorf("the takeover has paused locking for %v", took)
+				}
 				const tracking = "NFSD: Using nfsdcld client tracking operations."
 				if got := r.Shell("dmesg | grep -o 'NFSD: Using .* tracking .*' | uniq"); got != tracking {
 					r.Errorf("the kernel has logged %q, want only %q", got, tracking)
@@ -35,4 +39,26 @@ func TestKernelsOfDebianTakeTheListOfClients(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestKernelThatRefusesTheListOfClientsEndsTheExport(t *testing.T) {
+	guesttest.Campaign(t)
+	onGivenKernel(t, guesttest.Kernel{Name: guesttest.QEMU}, func(r *rig) {
+		r.Shell("modprobe nfsd")
+		request := r.newShare(64).request
+		log := slog.New(slog.NewTextHandler(r.Output(), nil))
+		s, err := newServer(log, request)
+		r.must(err)
+		// The kernel refuses a client without a name. The test sets the ledger itself, because loadLedger refuses that too.
+		s.ledger = &ledger{state: request.State, saved: savedState{Clients: []savedClient{{}}}}
+		s.network, err = makeNetwork(s.dir, request.Share.Address, request.Link)
+		r.must(err)
+
+		_ = s.startNfsd() // it may return before the failure is recorded
+		r.eventually("the export fails", func() bool { return s.Check() != nil })
+		if err := s.Check(); !strings.Contains(err.Error(), "send the list of clients") {
+			r.Errorf("the export has failed with %v", err)
+		}
+		r.must(withdraw(log, s.dir, s))
+	})
 }
