@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -22,20 +21,10 @@ import (
 
 func TestKernelLocksAndUncommittedWritesSurviveTakeovers(t *testing.T) {
 	onKernel(t, func(r *rig) {
-		rpcbind, err := net.Listen("unix", "/run/rpcbind.sock")
-		r.must(err)
-		var asked atomic.Bool
-		go func() {
-			for conn, err := rpcbind.Accept(); err == nil; conn, err = rpcbind.Accept() {
-				asked.Store(true)
-				conn.Close()
-			}
-		}()
-		defer rpcbind.Close()
-
+		rpcbindWasAsked := r.listenAsRpcbind()
 		s := r.newShare(64)
 		s.serve()
-		if asked.Load() {
+		if rpcbindWasAsked() {
 			r.Error("nfsd has connected to the host's rpcbind")
 		}
 		a := r.newClient(11).mount(s)
@@ -175,7 +164,7 @@ func TestKernelGracePeriodWaitsForIdleClientsButHardlyForDeadOnes(t *testing.T) 
 
 func TestKernelContendedLockSurvivesAnOutageOfTheGateway(t *testing.T) {
 	guesttest.Campaign(t)
-	onKernel(t, func(r *rig) {
+	onBothKernels(t, func(r *rig) {
 		idle := r.newShare(64)
 		s := r.newShare(64)
 		idle.serve()
@@ -214,6 +203,10 @@ func TestKernelContendedLockSurvivesAnOutageOfTheGateway(t *testing.T) {
 			r.Fatalf("the rival's attempt to lock has ended with %v", <-attempt)
 		}
 		s.leave()
+		// The withdrawal once forgot the holder, in one run of seven under QEMU, because nfsd was just removing it.
+		if clients := s.export.(*server).ledger.current().Clients; len(clients) != 2 {
+			r.Fatalf("the next gateway would await only %v", clients)
+		}
 		r.Shell("ip link set client11 up")
 		s.serve()
 		r.visit(a, b)

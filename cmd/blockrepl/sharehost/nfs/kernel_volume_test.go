@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -232,7 +233,8 @@ func (s *testShare) startElsewhere(words ...string) (await func(line string), ki
 
 func TestKernelWithdrawsWhatAKilledGatewayHasLeft(t *testing.T) {
 	guesttest.Campaign(t)
-	onKernel(t, func(r *rig) {
+	onBothKernels(t, func(r *rig) {
+		rpcbindWasAsked := r.listenAsRpcbind()
 		s := r.newShare(64)
 		s.serve()
 		s.leave()
@@ -252,6 +254,22 @@ func TestKernelWithdrawsWhatAKilledGatewayHasLeft(t *testing.T) {
 			if !nothingIsLeft() {
 				r.Fatalf("something is left after a kill at %s", step)
 			}
+		}
+
+		// The gateway dies just before or after it has configured nfsd. The kills above hit these moments only by chance.
+		// On Linux 6.12, stopping an nfsd that was not configured failed every time.
+		for _, configured := range []bool{false, true} {
+			network, err := makeNetwork(s.dir(), s.request.Share.Address, s.request.Link)
+			r.must(err)
+			network.close()
+			r.must(mountControlFiles(s.dir()))
+			if configured {
+				r.must(configureNfsd(s.dir(), netip.AddrPortFrom(s.request.Share.Address.Addr(), port)))
+			}
+			s.withdraw()
+		}
+		if rpcbindWasAsked() {
+			r.Error("a withdrawal has made nfsd connect to the host's rpcbind")
 		}
 
 		// The gateway dies while nfsd waits for it to store a client.

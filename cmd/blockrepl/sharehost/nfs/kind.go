@@ -55,8 +55,10 @@ func (k *kind) Check(share gateway.Share) error {
 	if err := needProgram(format.program, format.debianPackage); err != nil {
 		return err
 	}
-	if err := needProgram("echo", "coreutils"); err != nil {
-		return err
+	for _, program := range []string{"cat", "echo"} {
+		if err := needProgram(program, "coreutils"); err != nil {
+			return err
+		}
 	}
 	modules := []string{"nfsd"}
 	if share.Address.IsValid() {

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"runtime"
 	"strconv"
+	"strings"
 	"sync"
 	"syscall"
 
@@ -104,6 +105,15 @@ func stopThreads(dir shareDir) error {
 	}
 	nfsdMutex.Lock()
 	defer nfsdMutex.Unlock()
+	// Newer kernels, such as 6.12, start nfsd before they set the number of threads, even to 0. An nfsd without a socket would
+	// then change the registrations at the host's rpcbind, or fail if no rpcbind runs.
+	state, err := readByChild(dir.nfsd("threads"), dir.nfsd("portlist"))
+	if err != nil {
+		return err
+	}
+	if state == "0\n" { // no thread and no socket
+		return nil
+	}
 	return writeByChild(dir.nfsd("threads"), "0")
 }
 
@@ -134,6 +144,17 @@ func writeByChild(path, value string) error {
 		return fmt.Errorf("write %s to %s: %w", value, path, err)
 	}
 	return nil
+}
+
+// readByChild returns the contents of control files, one after the other. Reading them waits for the kernel's mutex. During a
+// withdrawal, the child of a killed gateway may hold that mutex, and wait for this process to answer an upcall. So a child
+// reads the files, for the reason given at writeByChild.
+func readByChild(paths ...string) (string, error) {
+	var contents strings.Builder
+	cat := exec.Command("cat", paths...)
+	cat.Stdout = &contents
+	err := runChild(cat)
+	return contents.String(), err
 }
 
 // runChild runs a program that dies with this process. An error includes what the program has printed.

@@ -5,11 +5,13 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"runtime/pprof"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -34,6 +36,12 @@ type rig struct {
 
 // onKernel runs body in User-mode Linux.
 func onKernel(t *testing.T, body func(*rig)) { onGivenKernel(t, guesttest.Kernel{}, body) }
+
+// onBothKernels runs body in User-mode Linux and on Debian's cloud kernel, whose nfsd has other patches and another timing.
+func onBothKernels(t *testing.T, body func(*rig)) {
+	t.Run("uml", func(t *testing.T) { onKernel(t, body) })
+	t.Run(guesttest.QEMU, func(t *testing.T) { onGivenKernel(t, guesttest.Kernel{Name: guesttest.QEMU}, body) })
+}
 
 // onGivenKernel boots a guest with the bridge, and runs body there.
 func onGivenKernel(t *testing.T, kernel guesttest.Kernel, body func(*rig)) {
@@ -77,6 +85,22 @@ func showHang(g *guesttest.Guest) {
 }
 
 func (r *rig) must(err error) { r.Helper(); must(r.T, err) }
+
+// listenAsRpcbind returns a function that reports whether anything has connected to the host's rpcbind.
+func (r *rig) listenAsRpcbind() (wasAsked func() bool) {
+	r.Helper()
+	rpcbind, err := net.Listen("unix", "/run/rpcbind.sock")
+	r.must(err)
+	r.Cleanup(func() { rpcbind.Close() })
+	var asked atomic.Bool
+	go func() {
+		for conn, err := rpcbind.Accept(); err == nil; conn, err = rpcbind.Accept() {
+			asked.Store(true)
+			conn.Close()
+		}
+	}()
+	return asked.Load
+}
 
 // eventually polls, because the kernel announces none of what these tests wait for.
 func (r *rig) eventually(what string, happened func() bool) {

@@ -72,7 +72,7 @@ func servePipe(ctx context.Context, path string, record recorder) error {
 	}
 }
 
-// answerUpcall reads the end of the upcall as late as it can. The reason is that older kernels wait for ever for the answer
+// answerUpcall reads the end of the upcall as late as it can. The reason is that some kernels wait for ever for the answer
 // to an upcall that was read whole, but repeat an upcall whose reader has died before the end.
 func answerUpcall(pipe *os.File, record recorder) error {
 	message := make([]byte, version2Bytes)
@@ -103,7 +103,7 @@ func answerUpcall(pipe *os.File, record recorder) error {
 		}
 	}
 	if errors.Is(namesErr, unix.EINVAL) {
-		// Newer kernels, such as 6.12.122, accept nothing before the end is read. They notice if the reader dies after that.
+		// Other kernels, such as Debian's 6.1.0-59 and 6.12.122, accept nothing before the end is read.
 		namesErr = writeNames(fd, message, names)
 	}
 	answer := answerWithStatus(message, 0)

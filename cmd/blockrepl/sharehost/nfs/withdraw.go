@@ -16,14 +16,17 @@ import (
 // withdraw removes whatever is mounted in dir. s is nil if an earlier process made it. Each step tolerates that its object
 // was never made, or is gone already.
 func withdraw(log *slog.Logger, dir shareDir, s *server) error {
-	// No client may hear the refusals and errors that follow.
+	// No client may hear the grants, refusals and errors that follow. The caller has cut off the clients of a relay.
 	if err := removeLinks(dir); err != nil {
 		return err
 	}
 	if s != nil {
+		// List the clients before stop, because stop answers a removal that the export has held back (outage.go). nfsd then
+		// frees that client's locks before it unlists the client, so the ledger would forget a client that must reclaim.
+		withoutState := namesWithoutState(dir)
 		s.stop()
 		s.answering.Wait()
-		s.forgetClientsWithoutState()
+		s.forgetClients(withoutState)
 	}
 	stopAnswering := answerLastUpcalls(log, dir)
 	// nfsd stops under a mutex that all shares need, so any waiting for the device must be done before that.
@@ -42,14 +45,14 @@ func withdraw(log *slog.Logger, dir shareDir, s *server) error {
 	return removeMounts(log, dir)
 }
 
-// forgetClientsWithoutState spares the next gateway the wait for idle clients that have nothing to reclaim.
-func (s *server) forgetClientsWithoutState() {
+// forgetClients spares the next gateway the wait for idle clients that have nothing to reclaim.
+func (s *server) forgetClients(withoutState map[string]bool) {
 	if s.ledger == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), lastStoreTimeMax)
 	defer cancel()
-	if err := s.ledger.forget(ctx, namesWithoutState(s.dir)); err != nil {
+	if err := s.ledger.forget(ctx, withoutState); err != nil {
 		s.log.Debug("the list of clients stays as it is", "err", err) // as is normal if the volume is lost
 	}
 }
