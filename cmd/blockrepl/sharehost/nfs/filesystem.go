@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"unsafe"
 
@@ -25,6 +26,8 @@ const (
 	shutDownAtOnce    = 2
 )
 
+var errReadOnly = errors.New("it has become read-only")
+
 // fileSystem is the mounted volume.
 type fileSystem struct {
 	root   *os.File
@@ -32,6 +35,8 @@ type fileSystem struct {
 	sysDir string     // the device's directory in /sys
 	size   superblock // only grow changes it
 	isExt4 bool
+	// errorsAtMount is ext4's count of errors just after the mount. It includes the errors of earlier mounts.
+	errorsAtMount int
 }
 
 func mountVolume(ctx context.Context, request export.Request, dir shareDir, l *ledger) (*fileSystem, error) {
@@ -61,7 +66,14 @@ func mountVolume(ctx context.Context, request export.Request, dir shareDir, l *l
 		root.Close()
 		return nil, err
 	}
-	return &fileSystem{root: root, device: request.Device, sysDir: sysDir, size: found, isExt4: found.format == ext4}, nil
+	v := &fileSystem{root: root, device: request.Device, sysDir: sysDir, size: found, isExt4: found.format == ext4}
+	if v.isExt4 {
+		if v.errorsAtMount, err = v.ext4Errors(); err != nil {
+			root.Close()
+			return nil, err
+		}
+	}
+	return v, nil
 }
 
 // finishFormatting lets every user write to the root of a new file system. Otherwise nobody could if root is squashed.
@@ -115,13 +127,31 @@ func (v *fileSystem) check() error {
 	if !v.isExt4 {
 		return nil
 	}
-	// Since Linux 6.15 only this file shows that an error has made ext4 read-only.
+	// After an error, older kernels list "ro" in this file, and Linux 6.15 and later list "emergency_ro".
 	text, err := os.ReadFile(filepath.Join("/proc/fs/ext4", filepath.Base(v.sysDir), "options"))
 	options := strings.Fields(string(text))
 	if slices.Contains(options, "ro") || slices.Contains(options, "emergency_ro") {
-		return errors.New("it has become read-only")
+		return errReadOnly
+	}
+	if err != nil {
+		return err
+	}
+	// Some kernels, such as Debian's 6.1, list neither option, and only count the error. ext4 refuses all writes after an
+	// error that it has counted, because of errors=remount-ro.
+	count, err := v.ext4Errors()
+	if count > v.errorsAtMount {
+		return errReadOnly
 	}
 	return err
+}
+
+// ext4Errors returns how many errors ext4 has met since the last fsck.
+func (v *fileSystem) ext4Errors() (int, error) {
+	text, err := os.ReadFile(filepath.Join("/sys/fs/ext4", filepath.Base(v.sysDir), "errors_count"))
+	if err != nil {
+		return 0, err
+	}
+	return strconv.Atoi(strings.TrimSpace(string(text)))
 }
 
 // activity returns the device's counters, and whether it has requests in flight.

@@ -164,7 +164,7 @@ func TestKernelGracePeriodWaitsForIdleClientsButHardlyForDeadOnes(t *testing.T) 
 
 func TestKernelContendedLockSurvivesAnOutageOfTheGateway(t *testing.T) {
 	guesttest.Campaign(t)
-	onBothKernels(t, func(r *rig) {
+	onBothKernels(t, guesttest.QEMU, func(r *rig) {
 		idle := r.newShare(64)
 		s := r.newShare(64)
 		idle.serve()

@@ -121,7 +121,7 @@ func TestKernelGrowsTrimsAndServesClonesSideBySide(t *testing.T) {
 
 func TestKernelFailedDeviceIsNoticedAndStallsNoOtherShare(t *testing.T) {
 	guesttest.Campaign(t)
-	onKernel(t, func(r *rig) {
+	onBothKernels(t, guesttest.QEMUOld, func(r *rig) { // ext4 of Debian's 6.1 hides that it has become read-only
 		r.Shell("modprobe dm-mod")
 		other := r.newShare(64)
 		for i, fileSystem := range []string{"ext4", "xfs"} {
@@ -159,14 +159,22 @@ func TestKernelFailedDeviceIsNoticedAndStallsNoOtherShare(t *testing.T) {
 			s.start()
 			r.must(s.export.(*server).volume.check())
 			kill()
-			r.Shell("cd '%s'; chmod 755 . || true; sync -f . || true", s.dir().volume())
+			// The sync aborts the journal. ext4 of Linux 6.1 notices that only at the next change.
+			r.Shell("cd '%s'; chmod 755 . || true; sync -f . || true; chmod 777 . || true", s.dir().volume())
 			r.eventually("Check fails", func() bool { return s.export.Check() != nil })
 			r.Log(s.export.Check())
 			s.withdraw()
 			r.Shell("truncate -s 0 %s", s.image)
 		}
 
+		// The errors of earlier mounts are no failure.
+		r.Shell("debugfs -w -R 'ssv error_count 3' %s", other.request.Device)
 		other.serve()
+		volume := other.export.(*server).volume
+		if err := volume.check(); err != nil || volume.errorsAtMount != 3 {
+			r.Errorf("with %d errors of earlier mounts, want 3: %v", volume.errorsAtMount, err)
+		}
+
 		r.must(writeValue(other.dir().nfsd("threads"), "0"))
 		r.eventually("Check misses nfsd", func() bool { return other.export.Check() != nil })
 		user := r.open(other.dir().volume() + "/held by a program of the host")
@@ -233,7 +241,7 @@ func (s *testShare) startElsewhere(words ...string) (await func(line string), ki
 
 func TestKernelWithdrawsWhatAKilledGatewayHasLeft(t *testing.T) {
 	guesttest.Campaign(t)
-	onBothKernels(t, func(r *rig) {
+	onBothKernels(t, guesttest.QEMU, func(r *rig) {
 		rpcbindWasAsked := r.listenAsRpcbind()
 		s := r.newShare(64)
 		s.serve()
@@ -257,7 +265,7 @@ func TestKernelWithdrawsWhatAKilledGatewayHasLeft(t *testing.T) {
 		}
 
 		// The gateway dies just before or after it has configured nfsd. The kills above hit these moments only by chance.
-		// On Linux 6.12, stopping an nfsd that was not configured failed every time.
+		// On Linux 6.12, Withdraw once failed every time if nfsd was not configured.
 		for _, configured := range []bool{false, true} {
 			network, err := makeNetwork(s.dir(), s.request.Share.Address, s.request.Link)
 			r.must(err)
@@ -269,7 +277,7 @@ func TestKernelWithdrawsWhatAKilledGatewayHasLeft(t *testing.T) {
 			s.withdraw()
 		}
 		if rpcbindWasAsked() {
-			r.Error("a withdrawal has made nfsd connect to the host's rpcbind")
+			r.Error("nfsd has connected to the host's rpcbind")
 		}
 
 		// The gateway dies while nfsd waits for it to store a client.

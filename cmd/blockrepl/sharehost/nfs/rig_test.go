@@ -37,10 +37,10 @@ type rig struct {
 // onKernel runs body in User-mode Linux.
 func onKernel(t *testing.T, body func(*rig)) { onGivenKernel(t, guesttest.Kernel{}, body) }
 
-// onBothKernels runs body in User-mode Linux and on Debian's cloud kernel, whose nfsd has other patches and another timing.
-func onBothKernels(t *testing.T, body func(*rig)) {
+// onBothKernels runs body in User-mode Linux and on one of Debian's cloud kernels, which have other patches and different timing.
+func onBothKernels(t *testing.T, cloudKernel string, body func(*rig)) {
 	t.Run("uml", func(t *testing.T) { onKernel(t, body) })
-	t.Run(guesttest.QEMU, func(t *testing.T) { onGivenKernel(t, guesttest.Kernel{Name: guesttest.QEMU}, body) })
+	t.Run(cloudKernel, func(t *testing.T) { onGivenKernel(t, guesttest.Kernel{Name: cloudKernel}, body) })
 }
 
 // onGivenKernel boots a guest with the bridge, and runs body there.
