@@ -214,7 +214,7 @@ packages: build cross
 release: build cross
 	deploy/packages/release.sh bin bin/release $(VERSION)
 
-## race: the concurrent code under the race detector, in about 20 minutes; .ci/race says what that leaves out
+## race: the concurrent code under the race detector, in 20 to 55 minutes; .ci/race says what that leaves out
 race: deps s3
 	.ci/race
 
