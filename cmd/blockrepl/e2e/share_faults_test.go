@@ -354,8 +354,10 @@ func TestShareNFSAndISCSIOutliveEveryFault(t *testing.T) {
 				for _, s := range r.c.servers {
 					s.signal(hang)
 				}
+				// Run no program on the first client now. A new process closes its copies of the loads' files, and closing an NFS
+				// file with unwritten data waits for the servers.
 				r.c.await(2*outage, "the outage has lasted", func() (bool, string) {
-					return r.m.run("sleep 1") == "" && r.m.loads(false)[file].Waits > outage, ""
+					return second.run("sleep 1") == "" && r.m.loads(false)[file].Waits > outage, ""
 				})
 				for _, s := range r.c.servers {
 					s.signal(resume)
