@@ -72,8 +72,8 @@ func servePipe(ctx context.Context, path string, record recorder) error {
 	}
 }
 
-// answerUpcall reads the end of the upcall as late as it can. The reason is that some kernels wait for ever for the answer
-// to an upcall that was read whole, but repeat an upcall whose reader has died before the end.
+// answerUpcall reads the end of the upcall as late as it can, because this process may be killed at any time. If it dies
+// before it has read the end, the kernel repeats the upcall. If it dies afterwards, some kernels wait for the answer for ever.
 func answerUpcall(pipe *os.File, record recorder) error {
 	message := make([]byte, version2Bytes)
 	read, err := readUpcall(pipe, message[:version1Bytes-1])
@@ -103,7 +103,7 @@ func answerUpcall(pipe *os.File, record recorder) error {
 		}
 	}
 	if errors.Is(namesErr, unix.EINVAL) {
-		// Other kernels, such as Debian's 6.1.0-59 and 6.12.122, accept nothing before the end is read.
+		// Some kernels, such as Debian's 6.1.0-59 and 6.12.122, accept nothing before the end is read.
 		namesErr = writeNames(fd, message, names)
 	}
 	answer := answerWithStatus(message, 0)
