@@ -182,8 +182,8 @@ func TestServersAreUpgradedTogether(t *testing.T) {
 // releasedCommit is release 0.1.
 const releasedCommit = "99cc3ac"
 
-// previousCommit is release 0.4.0, beside which this program runs during an upgrade.
-const previousCommit = "6c9708c7"
+// previousCommit is release 0.5.0, beside which this program runs during an upgrade.
+const previousCommit = "a2007947"
 
 func hasCommit(commit string) bool {
 	return exec.Command("git", "cat-file", "-e", commit+"^{commit}").Run() == nil

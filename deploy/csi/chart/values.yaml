@@ -1,5 +1,5 @@
 # `make image` builds it. It holds the server and the driver.
-image: blockrepl-csi:0.5.0
+image: blockrepl-csi:0.6.0-dev
 imagePullSecrets: []
 
 # See docs/kubernetes-servers.md.
