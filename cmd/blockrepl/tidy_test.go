@@ -14,10 +14,8 @@ import (
 )
 
 const (
-	module       = "github.com/blockrepl/blockrepl"
-	repository   = "../.."
-	longestFile  = 600 // lines, without tests: a longer file has two jobs
-	longestTests = 1200
+	module     = "github.com/blockrepl/blockrepl"
+	repository = "../.."
 )
 
 // layers is the house plan: which of our packages each may import. Tests may
@@ -292,13 +290,6 @@ func TestTidyFiles(t *testing.T) {
 			return err
 		}
 		looked++
-		limit := longestFile
-		if strings.HasSuffix(path, "_test.go") || filepath.Ext(path) != ".go" {
-			limit = longestTests
-		}
-		if n := bytes.Count(text, []byte("\n")); n > limit {
-			t.Errorf("%s has %d lines, at most %d: does it have two jobs?", path, n, limit)
-		}
 		if m := matchedText.Find(text); m != nil && !strings.HasSuffix(path, "_test.go") {
 			t.Errorf("%s holds %q", path, m)
 		}

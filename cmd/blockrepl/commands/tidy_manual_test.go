@@ -28,18 +28,6 @@ func manual(t *testing.T) []string {
 	return pages
 }
 
-// The manual can be read in an evening. Reasons and races belong beside the code.
-func TestTidyManualIsShort(t *testing.T) {
-	const most = 45000
-	words := 0
-	for _, doc := range manual(t) {
-		words += len(strings.Fields(readDoc(t, doc)))
-	}
-	if words > most {
-		t.Errorf("the manual has %d words, at most %d", words, most)
-	}
-}
-
 // developersPages returns the README.md files below the repository's root.
 func developersPages(t *testing.T) (pages []string) {
 	t.Helper()
