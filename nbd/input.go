@@ -26,7 +26,7 @@ type input struct {
 	r, w int // Invariant: buf[r:w] is read and not consumed
 
 	reading    atomic.Bool   // set during conn.Read, when the reader itself would notice a closed connection
-	mid        atomic.Bool   // set while the reader waits for the rest of a message that the client has begun
+	mid        atomic.Bool   // set while the reader waits for the rest of a message that the client has begun, also between two reads
 	total      atomic.Uint64 // bytes read
 	suspending atomic.Bool   // set by Suspend: a drain must let a payload be read to its end, because the next process continues the stream
 
@@ -46,6 +46,7 @@ func (in *input) fill(n int) error {
 		in.w = copy(in.buf, in.buf[in.r:in.w])
 		in.r = 0
 	}
+	defer in.mid.Store(false)
 	for in.buffered() < n {
 		k, err := in.read(in.buf[in.w:], in.buffered() > 0)
 		in.w += k
@@ -93,6 +94,7 @@ func (in *input) take(n int) []byte {
 func (in *input) readFull(p []byte) error {
 	n := copy(p, in.buf[in.r:in.w])
 	in.r += n
+	defer in.mid.Store(false)
 	for n < len(p) {
 		k, err := in.readPayload(p[n:])
 		n += k
@@ -107,6 +109,7 @@ func (in *input) readFull(p []byte) error {
 func (in *input) discard(n int64) error {
 	k := min(n, int64(in.buffered()))
 	in.r += int(k)
+	defer in.mid.Store(false)
 	for n -= k; n > 0; n -= k {
 		in.r = 0
 		in.w = 0
@@ -127,12 +130,13 @@ func (in *input) readPayload(p []byte) (int, error) {
 	return n, err
 }
 
+// read reads the socket once. The caller clears mid only when it has all that it waits for, because the reaper restarts
+// the stall timer whenever it sees mid cleared.
 func (in *input) read(p []byte, mid bool) (int, error) {
 	in.mid.Store(mid)
 	in.reading.Store(true)
 	n, err := in.conn.Read(p)
 	in.reading.Store(false)
-	in.mid.Store(false)
 	in.total.Add(uint64(n))
 	if n > 0 {
 		err = nil // use the bytes first; the next Read returns a lasting error again
