@@ -121,7 +121,7 @@ func BenchmarkWriteTrim(b *testing.B) {
 						b.Fatal(err)
 					}
 				}
-				m := j.db.Metrics()
+				m := dbOf(j).Metrics()
 				disk := m.WAL.BytesWritten
 				for _, lv := range m.Levels {
 					disk += lv.TableBytesFlushed + lv.TableBytesCompacted
@@ -239,11 +239,11 @@ func BenchmarkLookUp(b *testing.B) {
 			r.Free()
 		}
 	}
-	if err := j.db.Flush(); err != nil {
+	if err := dbOf(j).Flush(); err != nil {
 		b.Fatal(err)
 	}
 	rnd := rand.New(rand.NewPCG(1, 1))
-	began, before := cpuTime(b), j.db.Metrics().BlockCache
+	began, before := cpuTime(b), dbOf(j).Metrics().BlockCache
 	for b.Loop() {
 		r, err := l.Get(record.Seq(1 + rnd.IntN(records)))
 		if err != nil {
@@ -252,5 +252,5 @@ func BenchmarkLookUp(b *testing.B) {
 		r.Free()
 	}
 	b.ReportMetric(float64((cpuTime(b)-began).Microseconds())/float64(b.N), "cpu-µs")
-	b.ReportMetric(float64(j.db.Metrics().BlockCache.Misses-before.Misses)/float64(b.N), "blocks")
+	b.ReportMetric(float64(dbOf(j).Metrics().BlockCache.Misses-before.Misses)/float64(b.N), "blocks")
 }

@@ -38,7 +38,7 @@ func TestJournalRunsInSuccessiveBubbles(t *testing.T) {
 
 // tableBytes returns the size of the tables, including their small keys.
 func tableBytes(j *Journal) int64 {
-	m := j.db.Metrics()
+	m := dbOf(j).Metrics()
 	return int64(m.Table.Local.LiveSize)
 }
 
@@ -78,7 +78,7 @@ func TestTrimFreesTables(t *testing.T) {
 		if got := tableBytes(j); got > 4*memTable {
 			t.Errorf("after 24 MB tables have %d bytes, want at most four memtables", got)
 		}
-		m := j.db.Metrics()
+		m := dbOf(j).Metrics()
 		if got := m.Levels[0].Sublevels; got > 2*compactEvery {
 			t.Errorf("%d tables lie above each other, want at most %d", got, 2*compactEvery)
 		}
@@ -128,7 +128,7 @@ func TestRecordsThatAreTrimmedSoonStayOutOfTables(t *testing.T) {
 		j := mustOpen(t, o)
 		l := mustLog(t, j, vol1)
 		recs := chain(vol1, record.Pos{}, count, 4096)
-		inTables := func() int64 { return int64(j.db.Metrics().Levels[0].TableBytesFlushed) }
+		inTables := func() int64 { return int64(dbOf(j).Metrics().Levels[0].TableBytesFlushed) }
 		var whileGrowing int64
 		for n := batch; n <= count; n += batch {
 			mustWrite(t, l, Batch{Records: recs[n-batch : n]})

@@ -19,10 +19,10 @@ func TestIndexesStayInMemory(t *testing.T) {
 	for l.Last().Seq < records {
 		mustWrite(t, l, Batch{Records: chain(vol1, l.Last(), 100, 4096)})
 	}
-	if err := j.db.Flush(); err != nil {
+	if err := dbOf(j).Flush(); err != nil {
 		t.Fatal(err)
 	}
-	before := j.db.Metrics().BlockCache.Misses
+	before := dbOf(j).Metrics().BlockCache.Misses
 	rnd := rand.New(rand.NewPCG(1, 1))
 	for range records {
 		r, err := l.Get(record.Seq(1 + rnd.IntN(records)))
@@ -31,7 +31,7 @@ func TestIndexesStayInMemory(t *testing.T) {
 		}
 		r.Free()
 	}
-	if got := j.db.Metrics().BlockCache.Misses - before; got > records*5/4 {
+	if got := dbOf(j).Metrics().BlockCache.Misses - before; got > records*5/4 {
 		t.Errorf("%d blocks were read for %d records", got, records)
 	}
 }

@@ -16,20 +16,20 @@ import (
 func spoil(t *testing.T, l *Log, seq record.Seq, at int) {
 	t.Helper()
 	k := recordKey(l.v, l.state.segmentOf(seq), seq)
-	v, closer, err := l.j.db.Get(k)
+	v, closer, err := dbOf(l.j).Get(k)
 	if err != nil {
 		t.Fatal(err)
 	}
 	bad := bytes.Clone(v)
 	bad[at] ^= 0x40
-	if err := errors.Join(closer.Close(), l.j.db.Set(k, bad, pebble.Sync)); err != nil {
+	if err := errors.Join(closer.Close(), dbOf(l.j).Set(k, bad, pebble.Sync)); err != nil {
 		t.Fatal(err)
 	}
 }
 
 func lose(t *testing.T, l *Log, seq record.Seq) {
 	t.Helper()
-	if err := l.j.db.Delete(recordKey(l.v, l.state.segmentOf(seq), seq), pebble.Sync); err != nil {
+	if err := dbOf(l.j).Delete(recordKey(l.v, l.state.segmentOf(seq), seq), pebble.Sync); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -157,7 +157,7 @@ func spoilState(t *testing.T, l *Log) {
 	t.Helper()
 	b := l.state.encode()
 	b[20] ^= 1
-	if err := l.j.db.Set(volumeKey(keyState, l.v), b, pebble.Sync); err != nil {
+	if err := dbOf(l.j).Set(volumeKey(keyState, l.v), b, pebble.Sync); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -180,7 +180,7 @@ func TestFlippedBitInATableIsFoundAndRepaired(t *testing.T) {
 	l := mustLog(t, j, vol1)
 	recs := chain(vol1, record.Pos{}, 100, 1000)
 	mustWrite(t, l, Batch{Records: recs})
-	if err := j.db.Flush(); err != nil {
+	if err := dbOf(j).Flush(); err != nil {
 		t.Fatal(err)
 	}
 	mustClose(t, j)
@@ -263,7 +263,7 @@ func TestFlippedBitAmongOldSmallKeysHidesNoVolume(t *testing.T) {
 					}
 					mustWrite(t, l, Batch{})
 				}
-				if err := j.db.Flush(); err != nil {
+				if err := dbOf(j).Flush(); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -328,12 +328,12 @@ func TestRecordFromAnotherChainIsRefused(t *testing.T) {
 	mustWrite(t, l, Batch{Records: recs})
 	other := one(vol1, record.Pos{Seq: 2, Sum: 4711}, 100, 9)
 	k := recordKey(l.v, l.state.segmentOf(3), 3)
-	v, closer, err := j.db.Get(k)
+	v, closer, err := dbOf(j).Get(k)
 	if err != nil {
 		t.Fatal(err)
 	}
 	value := append(bytes.Clone(v[:offsetLen]), other.Raw...)
-	if err := errors.Join(closer.Close(), j.db.Set(k, value, pebble.Sync)); err != nil {
+	if err := errors.Join(closer.Close(), dbOf(j).Set(k, value, pebble.Sync)); err != nil {
 		t.Fatal(err)
 	}
 	_, err = l.Read(1, 5, 1<<20, func(r *record.Record) error {

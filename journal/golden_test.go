@@ -169,7 +169,7 @@ func TestLeftoversAreRemovedWhenTheLogIsOpened(t *testing.T) {
 		mustWrite(t, l, Batch{})
 		left := [][]byte{recordKey(vol1, 1, 3), recordKey(vol1, 2, 5), recordKey(vol1, 1, 31), recordKey(vol1, 9, 1)}
 		for _, k := range left {
-			if err := j.db.Set(k, []byte("left over"), pebble.Sync); err != nil {
+			if err := dbOf(j).Set(k, []byte("left over"), pebble.Sync); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -178,7 +178,7 @@ func TestLeftoversAreRemovedWhenTheLogIsOpened(t *testing.T) {
 		l = mustLog(t, j, vol1)
 		synctest.Wait()
 		for _, k := range left {
-			if _, _, err := j.db.Get(k); !errors.Is(err, pebble.ErrNotFound) {
+			if _, _, err := dbOf(j).Get(k); !errors.Is(err, pebble.ErrNotFound) {
 				t.Errorf("key %x: %v, want ErrNotFound", k, err)
 			}
 		}

@@ -114,7 +114,7 @@ func join(list []deletedSpan) []span {
 // onDisk estimates the bytes that the spans occupy in tables.
 func (j *Journal) onDisk(list []span) (sum uint64) {
 	for _, s := range list {
-		n, err := j.db.EstimateDiskUsage(s.lo, s.hi)
+		n, err := dbOf(j).EstimateDiskUsage(s.lo, s.hi)
 		if err != nil {
 			continue // the estimate only affects the timing of a cleanup
 		}
@@ -263,7 +263,7 @@ func (j *Journal) flushEarly() {
 
 // startFlush starts a flush of the memtable, and does not wait for its end.
 func (j *Journal) startFlush() {
-	if _, err := j.db.AsyncFlush(); err != nil {
+	if _, err := dbOf(j).AsyncFlush(); err != nil {
 		j.o.Logger.Warn("the journal's write-ahead logs could not be flushed; retrying later", "err", err)
 	}
 }
@@ -348,7 +348,7 @@ func (w *janitor) awaitExcise() {
 // key and mistakes an error for the absence of one, so a damaged block there would drop the rest of the
 // table. Hence free reads both neighbours first.
 func (j *Journal) free(ctx context.Context, s span) error {
-	it, err := j.db.NewIter(nil)
+	it, err := dbOf(j).NewIter(nil)
 	if err != nil {
 		return err
 	}
@@ -361,7 +361,7 @@ func (j *Journal) free(ctx context.Context, s span) error {
 	if err = errors.Join(err, it.Close()); err != nil {
 		return fmt.Errorf("the keys next to the range to be freed cannot be read: %w", err)
 	}
-	return j.db.Excise(ctx, pebble.KeyRange{Start: s.lo, End: s.hi})
+	return dbOf(j).Excise(ctx, pebble.KeyRange{Start: s.lo, End: s.hi})
 }
 
 // compact merges the pebble tables that hold the keys other than records, such as log states and meta values. It does
@@ -371,7 +371,7 @@ func (w *janitor) compact(ctx context.Context, j *Journal) {
 	if n < w.compacted+compactEvery || j.Err() != nil {
 		return
 	}
-	if err := j.db.Compact(ctx, []byte{keyFormat}, []byte{keyRecord}, false); err != nil && ctx.Err() == nil {
+	if err := dbOf(j).Compact(ctx, []byte{keyFormat}, []byte{keyRecord}, false); err != nil && ctx.Err() == nil {
 		j.o.Logger.Warn("the journal's metadata keys could not be compacted; tried again later", "err", err)
 	}
 	w.compacted = n

@@ -26,7 +26,7 @@ type Journal struct {
 	logger    *logger
 	readOnly  bool
 	lock      *pebble.Lock
-	db        *pebble.DB
+	db        any  // a *pebble.DB; see dbOf
 	creating  bool // the journal is being created, and its marker file exists; set only until Open returns
 	space     space
 	ballast   *ballast
@@ -49,6 +49,12 @@ type Journal struct {
 
 	janitor janitor
 }
+
+// dbOf returns the journal's database.
+//
+// No field or method that a Journal or a Log leads to names pebble's DB, Batch or Options. Otherwise Go compiles all of
+// pebble's generic code again for each package that uses the journal, even indirectly, which takes a second each time.
+func dbOf(j *Journal) *pebble.DB { return j.db.(*pebble.DB) }
 
 // Open opens the journal in o.Dir for this process alone, and creates it if there is none. It returns ErrLocked if
 // another process has it open, and ErrFormat if the directory holds something else.
@@ -164,7 +170,7 @@ func (j *Journal) openPebble() (err error) {
 			err = errors.Join(fmt.Errorf("open pebble: %v", r), j.Err())
 		}
 	}()
-	o := j.pebbleOptions()
+	o := pebbleOptions(j)
 	j.db, err = pebble.Open(j.o.Dir, o)
 	if errors.Is(err, chunk.ErrInvalidChunk) || errors.Is(err, chunk.ErrZeroedChunk) {
 		// The WAL is damaged in the middle. The data after the damage was acknowledged as durable, and is now
@@ -180,7 +186,7 @@ func (j *Journal) openPebble() (err error) {
 // checkFormat returns ErrFormat unless the database names a format that this program knows. It writes the format's name
 // into an empty database.
 func (j *Journal) checkFormat() error {
-	got, closer, err := j.db.Get([]byte{keyFormat})
+	got, closer, err := dbOf(j).Get([]byte{keyFormat})
 	if pebble.IsCorruptionError(err) {
 		// Continue without the format's name, because states and records carry their own versions. The name is written
 		// once, so it sits among old values in the oldest table.
@@ -199,7 +205,7 @@ func (j *Journal) checkFormat() error {
 	if !errors.Is(err, pebble.ErrNotFound) {
 		return fmt.Errorf("read format: %w", err)
 	}
-	it, err := j.db.NewIter(nil)
+	it, err := dbOf(j).NewIter(nil)
 	if err != nil {
 		return fmt.Errorf("read format: %w", err)
 	}
@@ -210,15 +216,15 @@ func (j *Journal) checkFormat() error {
 	if !empty || j.readOnly {
 		return fmt.Errorf("%w: a database without our format's name", ErrFormat)
 	}
-	if err := j.db.Set([]byte{keyFormat}, []byte(formatName), pebble.Sync); err != nil {
+	if err := dbOf(j).Set([]byte{keyFormat}, []byte(formatName), pebble.Sync); err != nil {
 		return fmt.Errorf("write format: %w", err)
 	}
 	return nil
 }
 
-// events returns the listener for pebble's events. A flush wakes the janitor. Damage and errors are logged, and
+// pebbleEvents returns the listener for pebble's events. A flush wakes the janitor. Damage and errors are logged, and
 // are never fatal by themselves.
-func (j *Journal) events() *pebble.EventListener {
+func pebbleEvents(j *Journal) *pebble.EventListener {
 	return &pebble.EventListener{
 		FlushEnd: func(pebble.FlushInfo) { j.janitor.flushed() },
 		BackgroundError: func(err error) {
@@ -299,14 +305,14 @@ func (j *Journal) volumesByRecords() (out []record.VolumeID) {
 		return nil
 	}
 	defer j.readers.leave()
-	it, err := j.db.NewIter(&pebble.IterOptions{LowerBound: []byte{keyRecord}, UpperBound: after([]byte{keyRecord})})
+	it, err := dbOf(j).NewIter(&pebble.IterOptions{LowerBound: []byte{keyRecord}, UpperBound: after([]byte{keyRecord})})
 	if err != nil {
 		return nil
 	}
 	defer it.Close() // ignore the error: nothing was written, and the caller already has an error to report
 	for ok := it.First(); ok && len(it.Key()) == recordKeyLen; {
 		v := record.VolumeID(it.Key()[1:])
-		_, closer, err := j.db.Get(volumeKey(keyState, v))
+		_, closer, err := dbOf(j).Get(volumeKey(keyState, v))
 		if err == nil {
 			err = closer.Close()
 		}
@@ -334,7 +340,7 @@ func (j *Journal) DropVolume(v record.VolumeID) error {
 		l.write.Unlock()
 		j.janitor.awaitExcise()
 	}
-	b := j.db.NewBatch()
+	b := dbOf(j).NewBatch()
 	for _, prefix := range []byte{keyPack, keyState, keyMeta, keyQuarantine, keyRecord} {
 		lo := volumeKey(prefix, v)
 		if err := b.DeleteRange(lo, after(lo), nil); err != nil {
@@ -347,7 +353,7 @@ func (j *Journal) DropVolume(v record.VolumeID) error {
 			return fmt.Errorf("drop volume %s: %w", v, err)
 		}
 	}
-	if err := await(j.commit(b, true)); err != nil {
+	if err := await(commitBatch(j, b, true)); err != nil {
 		return fmt.Errorf("drop volume %s: %w", v, err)
 	}
 	j.packs.releaseVolume(v)
@@ -374,7 +380,7 @@ func (j *Journal) DiskBytes() int64 {
 		return 0
 	}
 	defer j.readers.leave()
-	return int64(j.db.Metrics().DiskSpaceUsage()) + j.payloads.bytes() + j.packs.bytes()
+	return int64(dbOf(j).Metrics().DiskSpaceUsage()) + j.payloads.bytes() + j.packs.bytes()
 }
 
 // Err returns nil while the journal works. After the first failed write or sync, it wraps ErrFailed.
@@ -437,7 +443,7 @@ func (j *Journal) closeDB() error {
 	if abandoned {
 		return j.Err()
 	}
-	return errors.Join(j.db.Close(), j.lock.Close(), j.Err())
+	return errors.Join(dbOf(j).Close(), j.lock.Close(), j.Err())
 }
 
 // usable returns ErrClosed after Close.
@@ -454,7 +460,7 @@ func (j *Journal) value(key []byte) ([]byte, error) {
 		return nil, err
 	}
 	defer j.readers.leave()
-	v, closer, err := j.db.Get(key)
+	v, closer, err := dbOf(j).Get(key)
 	if err != nil {
 		return nil, err
 	}
@@ -473,7 +479,7 @@ func (j *Journal) scan(prefix []byte, fn func(k, v []byte) error) error {
 
 // scanInside is like scan, but does not register as a reader. The caller must ensure that the database stays open.
 func (j *Journal) scanInside(prefix []byte, fn func(k, v []byte) error) error {
-	it, err := j.db.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: after(prefix)})
+	it, err := dbOf(j).NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: after(prefix)})
 	if err != nil {
 		return err
 	}

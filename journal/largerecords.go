@@ -98,8 +98,8 @@ func (g *largeRecords) unsynced() (out []synced) {
 	return out
 }
 
-// putEntries adds the changed file entries to pb.
-func (g *largeRecords) putEntries(pb *pebble.Batch) error {
+// putFileEntries adds the changed file entries to pb.
+func putFileEntries(g *largeRecords, pb *pebble.Batch) error {
 	for _, f := range g.open {
 		e := f.entry()
 		if e == f.saved {
@@ -219,10 +219,10 @@ func (l *Log) persistFiles() error {
 	defer l.write.Unlock()
 	l.large.sync()
 	l.large.filling = nil
-	b := l.j.db.NewBatch()
-	err := l.large.putEntries(b)
+	b := dbOf(l.j).NewBatch()
+	err := putFileEntries(&l.large, b)
 	if err == nil && !b.Empty() {
-		_, err = l.j.commit(b, false)
+		_, err = commitBatch(l.j, b, false)
 	}
 	l.leaveFiles()
 	return err

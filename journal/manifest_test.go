@@ -21,7 +21,7 @@ func TestDamagedManifestIsRefusedAndLosesNoTable(t *testing.T) {
 	recs := chain(vol1, record.Pos{}, 100, 1000)
 	for i := 0; i < len(recs); i += 20 {
 		mustWrite(t, l, Batch{Records: recs[i : i+20], Meta: []MetaOp{{"k", []byte{byte(i)}}}})
-		if err := j.db.Flush(); err != nil {
+		if err := dbOf(j).Flush(); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -112,7 +112,7 @@ func (j *Journal) Missing() (paths []string) {
 	names := j.inventory.missing(j.o.Dir)
 	onlyLogs := len(names) > 0 && !slices.ContainsFunc(names, func(name string) bool { return !isLog(name) })
 	if onlyLogs && !j.readOnly && j.Err() == nil && !j.space.short.Load() {
-		_, _ = j.db.AsyncFlush() // the flush makes the missing WAL files obsolete
+		_, _ = dbOf(j).AsyncFlush() // the flush makes the missing WAL files obsolete
 	}
 	for _, name := range names {
 		paths = append(paths, j.fs.PathJoin(j.o.Dir, name))

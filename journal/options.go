@@ -43,7 +43,7 @@ type Options struct {
 
 // pebbleOptions overrides the defaults that do not suit a log of large values that are written once, rarely read
 // and trimmed soon. Pebble's defaults cost 5 to 11 times the CPU of a plain file.
-func (j *Journal) pebbleOptions() *pebble.Options {
+func pebbleOptions(j *Journal) *pebble.Options {
 	o := &pebble.Options{
 		FS:       j.fs,
 		Lock:     j.lock,
@@ -72,7 +72,7 @@ func (j *Journal) pebbleOptions() *pebble.Options {
 		CacheSize:         cacheBytes + 2*int64(j.o.MemTableBytes),
 		MaxOpenFiles:      1000,
 		DisableTableStats: true,
-		EventListener:     j.events(),
+		EventListener:     pebbleEvents(j),
 	}
 	o.TargetFileSizes[0] = 128 << 20
 	for i := range o.Levels {

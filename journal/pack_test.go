@@ -291,7 +291,7 @@ func TestFilesDoNotGrowWithVolumesTimesFlushes(t *testing.T) {
 						mustWrite(t, l, Batch{Records: recs, Pack: kind == "packed"})
 						written[l] = append(written[l], recs...)
 					}
-					if err := j.db.Flush(); err != nil {
+					if err := dbOf(j).Flush(); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -324,7 +324,7 @@ func TestFilesDoNotGrowWithVolumesTimesFlushes(t *testing.T) {
 // hideAndReopen covers the trimmed records with deletions, so that no iterator finds them, and reopens the journal.
 func hideAndReopen(t *testing.T, j **Journal, written map[*Log][]*record.Record) map[*Log][]*record.Record {
 	for l := range written {
-		if err := (*j).db.DeleteRange(recordKey(l.v, 1, 0), recordKey(l.v, 1, l.First()), nil); err != nil {
+		if err := dbOf(*j).DeleteRange(recordKey(l.v, 1, 0), recordKey(l.v, 1, l.First()), nil); err != nil {
 			t.Fatal(err)
 		}
 	}

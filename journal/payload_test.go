@@ -41,7 +41,7 @@ func payloadFiles(t testing.TB, f vfs.FS) (out []string) {
 
 func formatOf(t testing.TB, j *Journal) string {
 	t.Helper()
-	b, closer, err := j.db.Get([]byte{keyFormat})
+	b, closer, err := dbOf(j).Get([]byte{keyFormat})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,7 +52,7 @@ func formatOf(t testing.TB, j *Journal) string {
 // spoilPayload flips a bit of a large record's payload on disk.
 func spoilPayload(t testing.TB, f vfs.FS, l *Log, seq record.Seq) {
 	t.Helper()
-	v, closer, err := l.j.db.Get(recordKey(l.v, l.state.segmentOf(seq), seq))
+	v, closer, err := dbOf(l.j).Get(recordKey(l.v, l.state.segmentOf(seq), seq))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -111,7 +111,7 @@ func TestFormatStaysAtVersion1WithoutPayloadFiles(t *testing.T) {
 	if got := formatOf(t, j); got != formatName || len(payloadFiles(t, mem)) != 0 {
 		t.Errorf("with nothing kept: %q, files %v", got, payloadFiles(t, mem))
 	}
-	if err := j.db.Set([]byte{keyFormat}, []byte("blockrepl journal 5"), pebble.Sync); err != nil {
+	if err := dbOf(j).Set([]byte{keyFormat}, []byte("blockrepl journal 5"), pebble.Sync); err != nil {
 		t.Fatal(err)
 	}
 	mustClose(t, j)
@@ -327,7 +327,7 @@ func TestPayloadFilesWithDamagedEntriesAreKept(t *testing.T) {
 	j := mustOpen(t, o)
 	recs := chain(vol1, record.Pos{}, 20, 5000)
 	mustWrite(t, mustLog(t, j, vol1), Batch{Records: recs})
-	if err := j.db.Set(fileKey(1), make([]byte, fileEntryLen), pebble.Sync); err != nil {
+	if err := dbOf(j).Set(fileKey(1), make([]byte, fileEntryLen), pebble.Sync); err != nil {
 		t.Fatal(err)
 	}
 	mustClose(t, j)

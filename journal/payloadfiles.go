@@ -224,13 +224,13 @@ func (j *Journal) recycle() {
 	if len(idle) == 0 || j.Err() != nil {
 		return
 	}
-	b := j.db.NewBatch()
+	b := dbOf(j).NewBatch()
 	for _, f := range idle {
 		if err := b.Delete(fileKey(f.number), nil); err != nil {
 			return // the next Open frees the files
 		}
 	}
-	if err := await(j.commit(b, true)); err != nil {
+	if err := await(commitBatch(j, b, true)); err != nil {
 		return
 	}
 	for _, f := range idle {
@@ -357,11 +357,11 @@ func (j *Journal) endPayloads() error {
 	if j.packs.exist() || p.format.Load() <= version {
 		return nil
 	}
-	b := j.db.NewBatch()
+	b := dbOf(j).NewBatch()
 	if err := b.Set([]byte{keyFormat}, []byte(formatNames[version]), nil); err != nil {
 		return fmt.Errorf("write format: %w", err)
 	}
-	_, err := j.commit(b, false)
+	_, err := commitBatch(j, b, false)
 	return err
 }
 

@@ -44,7 +44,7 @@ func (l *Log) newQuarantine(c *Cut, last record.Pos, tail []keyRange, bytes int6
 	}, nil
 }
 
-func (q *quarantineInfo) put(pb *pebble.Batch, v record.VolumeID) error {
+func putQuarantine(q *quarantineInfo, pb *pebble.Batch, v record.VolumeID) error {
 	b, err := json.Marshal(q)
 	if err != nil {
 		return fmt.Errorf("encode quarantine %q: %w", q.Name, err)
@@ -142,7 +142,7 @@ func (l *Log) DropQuarantine(name string) error {
 	if err != nil {
 		return err
 	}
-	b := l.j.db.NewBatch()
+	b := dbOf(l.j).NewBatch()
 	err = b.Delete(nameKey(keyQuarantine, l.v, name), nil)
 	drop := spans(l.v, q.Ranges)
 	for _, s := range drop {
@@ -151,7 +151,7 @@ func (l *Log) DropQuarantine(name string) error {
 		}
 	}
 	if err == nil {
-		err = await(l.commit(b))
+		err = await(commitWithPayloads(l, b))
 	}
 	if err != nil {
 		return fmt.Errorf("drop quarantine %q of volume %s: %w", name, l.v, err)

@@ -149,7 +149,7 @@ func (j *Journal) withValue(v record.VolumeID, segment uint32, seq record.Seq, f
 		return err
 	}
 	defer j.readers.leave()
-	value, closer, err := j.db.Get(recordKey(v, segment, seq))
+	value, closer, err := dbOf(j).Get(recordKey(v, segment, seq))
 	if errors.Is(err, pebble.ErrNotFound) {
 		return &CorruptError{v, seq, ErrMissing}
 	}
@@ -168,7 +168,7 @@ func (l *Log) eachValue(r keyRange, fn func(seq record.Seq, value []byte) (more 
 	defer l.j.readers.leave()
 	next := r.First
 	lo, hi := r.bounds(l.v)
-	it, err := l.j.db.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
+	it, err := dbOf(l.j).NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
 	if err != nil {
 		return readError(l.v, next, err)
 	}

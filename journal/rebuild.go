@@ -103,7 +103,7 @@ func (l *Log) findIntact(r keyRange, last bool) (*location, error) {
 // runs returns the volume's unquarantined record ranges, one per segment, ascending. They may have holes.
 func (l *Log) runs() (out []keyRange, err error) {
 	for _, s := range l.unowned {
-		it, err := l.j.db.NewIter(&pebble.IterOptions{LowerBound: s.lo, UpperBound: s.hi})
+		it, err := dbOf(l.j).NewIter(&pebble.IterOptions{LowerBound: s.lo, UpperBound: s.hi})
 		if err != nil {
 			return nil, readError(l.v, 0, err)
 		}

@@ -51,7 +51,7 @@ func (l *Log) open() error {
 }
 
 func (l *Log) readState() error {
-	b, closer, err := l.j.db.Get(volumeKey(keyState, l.v))
+	b, closer, err := dbOf(l.j).Get(volumeKey(keyState, l.v))
 	switch {
 	case errors.Is(err, pebble.ErrNotFound):
 		if l.j.readOnly {
@@ -117,7 +117,7 @@ func (l *Log) findEnd() error {
 
 // lastKey returns the segment and number of the last record key with a prefix, or zeroes.
 func (j *Journal) lastKey(prefix []byte) (segment uint32, seq record.Seq, err error) {
-	it, err := j.db.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: after(prefix)})
+	it, err := dbOf(j).NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: after(prefix)})
 	if err != nil {
 		return 0, 0, err
 	}
@@ -270,7 +270,7 @@ func (l *Log) end() []byte {
 // vacant reports whether s has no keys. An unreadable span does not count as vacant, because damaged garbage must be
 // freed too.
 func (j *Journal) vacant(s span) bool {
-	it, err := j.db.NewIter(&pebble.IterOptions{LowerBound: s.lo, UpperBound: s.hi})
+	it, err := dbOf(j).NewIter(&pebble.IterOptions{LowerBound: s.lo, UpperBound: s.hi})
 	if err != nil {
 		return false
 	}
@@ -284,11 +284,11 @@ func (l *Log) clear(s span) error {
 	if l.j.vacant(s) {
 		return nil
 	}
-	b := l.j.db.NewBatch()
+	b := dbOf(l.j).NewBatch()
 	if err := b.DeleteRange(s.lo, s.hi, nil); err != nil {
 		return err
 	}
-	_, err := l.j.commit(b, false)
+	_, err := commitBatch(l.j, b, false)
 	return err
 }
 

@@ -176,14 +176,14 @@ func TestStateOfANewerVersionIsNotDamage(t *testing.T) {
 	j := mustOpen(t, o)
 	mustWrite(t, mustLog(t, j, vol1), Batch{Records: chain(vol1, record.Pos{}, 10, 1000)})
 	key := volumeKey(keyState, vol1)
-	b, closer, err := j.db.Get(key)
+	b, closer, err := dbOf(j).Get(key)
 	if err != nil {
 		t.Fatal(err)
 	}
 	newer := bytes.Clone(b[:len(b)-8])
 	newer[0] = packedVersion + 1
 	newer = binary.LittleEndian.AppendUint64(newer, xxh3.Hash(newer))
-	if err := errors.Join(closer.Close(), j.db.Set(key, newer, pebble.Sync)); err != nil {
+	if err := errors.Join(closer.Close(), dbOf(j).Set(key, newer, pebble.Sync)); err != nil {
 		t.Fatal(err)
 	}
 	mustClose(t, j)
@@ -194,7 +194,7 @@ func TestStateOfANewerVersionIsNotDamage(t *testing.T) {
 	if l != nil || !errors.Is(err, record.ErrVersion) || errors.As(err, &c) {
 		t.Errorf("Log: %v, want ErrVersion, no damage and nothing to salvage", err)
 	}
-	if got, closer, err := j.db.Get(key); err != nil || !bytes.Equal(got, newer) {
+	if got, closer, err := dbOf(j).Get(key); err != nil || !bytes.Equal(got, newer) {
 		t.Errorf("the state is %x, %v, want %x", got, err, newer)
 	} else {
 		closer.Close()
@@ -227,7 +227,7 @@ func TestSalvageEndsALogBeforeABadBlock(t *testing.T) {
 				t.Fatal(err)
 			}
 			mustWrite(t, l, Batch{})
-			if err := j.db.Flush(); err != nil {
+			if err := dbOf(j).Flush(); err != nil {
 				t.Fatal(err)
 			}
 			mustClose(t, j)
@@ -271,7 +271,7 @@ func TestDamagedStateBesideABadBlockIsLeftAlone(t *testing.T) {
 	recs := chain(vol1, record.Pos{}, 50, 3000)
 	mustWrite(t, l, Batch{Records: recs})
 	spoilState(t, l)
-	if err := j.db.Flush(); err != nil {
+	if err := dbOf(j).Flush(); err != nil {
 		t.Fatal(err)
 	}
 	mustClose(t, j)
@@ -300,7 +300,7 @@ func TestDamagedStateWithABadBlockMidLogIsLeftAlone(t *testing.T) {
 	recs := chain(vol1, record.Pos{}, 50, 3000)
 	mustWrite(t, l, Batch{Records: recs})
 	spoilState(t, l)
-	if err := j.db.Flush(); err != nil {
+	if err := dbOf(j).Flush(); err != nil {
 		t.Fatal(err)
 	}
 	mustClose(t, j)

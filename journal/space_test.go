@@ -112,7 +112,7 @@ func TestFullDiskReclaimsSmallTrimsOfManyVolumes(t *testing.T) {
 		for i := range volumes {
 			l := mustLog(t, j, record.VolumeID{1, byte(i)})
 			mustWrite(t, l, Batch{Records: chain(l.Volume(), record.Pos{}, each/3000, 3000)})
-			if err := j.db.Flush(); err != nil {
+			if err := dbOf(j).Flush(); err != nil {
 				t.Fatal(err)
 			}
 			logs = append(logs, l)

@@ -16,7 +16,7 @@ func TestSweptRangeSparesWritesAfterOpen(t *testing.T) {
 	l := mustLog(t, j, vol1)
 	old := chain(vol1, record.Pos{}, 50, 1000)
 	mustWrite(t, l, Batch{Records: old})
-	if err := j.db.Flush(); err != nil {
+	if err := dbOf(j).Flush(); err != nil {
 		t.Fatal(err)
 	}
 	if err := l.Trim(50); err != nil {
@@ -53,7 +53,7 @@ func TestResetOfADamagedLogSparesTheNewRecords(t *testing.T) {
 	fresh := chain(vol1, begin, 1000, 1000) // more than a memtable, so that it pays to free
 	mustWrite(t, l, Batch{Reset: &begin, Records: fresh})
 	for range 2 {
-		if err := j.db.Flush(); err != nil {
+		if err := dbOf(j).Flush(); err != nil {
 			t.Fatal(err)
 		}
 		mustWrite(t, l, Batch{Meta: []MetaOp{{"k", []byte("v")}}})

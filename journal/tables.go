@@ -27,7 +27,7 @@ type table struct {
 
 // recordTables returns the tables of each log, sorted by their first keys.
 func (j *Journal) recordTables() (map[record.VolumeID][]table, error) {
-	levels, err := j.db.SSTables()
+	levels, err := dbOf(j).SSTables()
 	if err != nil {
 		return nil, err
 	}
@@ -185,7 +185,7 @@ func (w *janitor) merge(ctx context.Context, j *Journal, runs []span) {
 		if ctx.Err() != nil || j.Err() != nil || j.space.short.Load() {
 			return
 		}
-		if err := j.db.Compact(ctx, s.lo, s.hi, false); err != nil && ctx.Err() == nil {
+		if err := dbOf(j).Compact(ctx, s.lo, s.hi, false); err != nil && ctx.Err() == nil {
 			j.o.Logger.Warn("small tables of the journal's database could not be merged; tried again later", "err", err)
 			w.stuck = true
 		}

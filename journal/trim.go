@@ -78,11 +78,11 @@ func (l *Log) deleteTrimmed() error {
 	s.state.dropBelow(s.state.begin.Seq)
 	gone := l.packs[:l.packsThrough(l.state.begin.Seq)]
 	s.state.packed = len(gone) < len(l.packs)
-	pb := l.j.db.NewBatch()
+	pb := dbOf(l.j).NewBatch()
 	if err := errors.Join(s.putHead(pb), deletePackEntries(pb, l.v, gone)); err != nil {
 		return err
 	}
-	if _, err := l.j.commit(pb, false); err != nil {
+	if _, err := commitBatch(l.j, pb, false); err != nil {
 		return err
 	}
 	l.mu.Lock()

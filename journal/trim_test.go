@@ -58,12 +58,12 @@ func TestTrimmedTablesOfAQuietVolumeAreFreed(t *testing.T) {
 	for range 5 * leftoversMax {
 		rec := one(vol1, l.Last(), 512, 1)
 		mustWrite(t, l, Batch{Records: []*record.Record{rec}})
-		if err := errors.Join(l.Trim(rec.Seq), j.db.Flush()); err != nil { // as others fill the memtable
+		if err := errors.Join(l.Trim(rec.Seq), dbOf(j).Flush()); err != nil { // as others fill the memtable
 			t.Fatal(err)
 		}
 		j.janitor.excise(t.Context(), j, false)
 		j.janitor.compact(t.Context(), j)
-		most = max(most, j.db.Metrics().Total().TablesCount)
+		most = max(most, dbOf(j).Metrics().Total().TablesCount)
 	}
 	if most > 3*leftoversMax {
 		t.Errorf("%d tables of one volume that holds one record", most)
@@ -111,7 +111,7 @@ func TestFreeingNextToADamagedBlockSparesOtherData(t *testing.T) {
 			l := mustLog(t, j, vol1)
 			recs := chain(vol1, record.Pos{}, 50, 3000)
 			mustWrite(t, l, Batch{Records: recs})
-			if err := j.db.Flush(); err != nil {
+			if err := dbOf(j).Flush(); err != nil {
 				t.Fatal(err)
 			}
 			mustClose(t, j)
@@ -126,7 +126,7 @@ func TestFreeingNextToADamagedBlockSparesOtherData(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if err := j.db.Flush(); err != nil {
+			if err := dbOf(j).Flush(); err != nil {
 				t.Fatal(err)
 			}
 			err := j.free(t.Context(), span{recordKey(vol1, 1, c.free[0]), recordKey(vol1, 1, c.free[1])})

@@ -144,11 +144,11 @@ func (l *Log) replaceLocked(rec *record.Record) error {
 		return fmt.Errorf("%w: sum is %016x, the chain expects %016x", ErrProof, whole.Sum, want)
 	}
 	value := binary.LittleEndian.AppendUint64(nil, before+uint64(len(rec.Raw)))
-	b := l.j.db.NewBatch()
+	b := dbOf(l.j).NewBatch()
 	if err := b.Set(recordKey(l.v, l.state.segmentOf(rec.Seq), rec.Seq), append(value, rec.Raw...), nil); err != nil {
 		return err
 	}
-	if err := await(l.commit(b)); err != nil {
+	if err := await(commitWithPayloads(l, b)); err != nil {
 		return err
 	}
 	l.mu.Lock()

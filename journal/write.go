@@ -61,10 +61,16 @@ type Batch struct {
 // Pending is a Batch on its way to the disk.
 type Pending struct {
 	j     *Journal
-	b     *pebble.Batch
+	b     appliedBatch
 	files *[]synced // the payload files that Wait must sync; a pointer, so that Pending stays comparable
 	// err is the result of Wait. It is valid once b is nil.
 	err error
+}
+
+// appliedBatch is a *pebble.Batch that pebble has accepted. dbOf says why Pending does not name that type.
+type appliedBatch interface {
+	SyncWait() error
+	Close() error
 }
 
 // Wait returns nil when the batch and all earlier ones of this log are synced. An error wraps ErrFailed and is
@@ -322,10 +328,10 @@ func (s *step) check(recs []*record.Record) (int64, error) {
 // pebble's WAL keeps their order.
 func (s *step) commit(b *Batch, size int64) (*Pending, error) {
 	l := s.l
-	pb := l.j.newBatch(int(min(size, BatchBytes)) + len(b.Records)*64 + 1024)
+	pb := newBatch(l.j, int(min(size, BatchBytes))+len(b.Records)*64+1024)
 	err := s.putHead(pb)
 	if err == nil {
-		err = l.large.putEntries(pb)
+		err = putFileEntries(&l.large, pb)
 	}
 	if err == nil && s.packs != nil {
 		err = s.packs.put(pb, l)
@@ -348,8 +354,8 @@ func (s *step) commit(b *Batch, size int64) (*Pending, error) {
 			at = s.spots[i]
 		}
 		if at.file == 0 && pb.Len() > 1024 && pb.Len()+len(r.Raw) > BatchBytes {
-			_, err = l.j.commit(pb, false)
-			pb = l.j.db.NewBatch()
+			_, err = commitBatch(l.j, pb, false)
+			pb = dbOf(l.j).NewBatch()
 		}
 		if err == nil {
 			err = s.put(pb, r, at)
@@ -371,16 +377,16 @@ func (s *step) commit(b *Batch, size int64) (*Pending, error) {
 	if err != nil {
 		return nil, err
 	}
-	p, err := l.commit(pb)
+	p, err := commitWithPayloads(l, pb)
 	if err == nil && !named {
 		all.format.Store(s.format) // only after the commit, or another log's batch could reach pebble before the format's name
 	}
 	return p, err
 }
 
-// commit hands a batch to pebble, and adds the unsynced payload files to its Pending.
-func (l *Log) commit(pb *pebble.Batch) (*Pending, error) {
-	p, err := l.j.commit(pb, true)
+// commitWithPayloads hands a batch to pebble, and adds the unsynced payload files to its Pending.
+func commitWithPayloads(l *Log, pb *pebble.Batch) (*Pending, error) {
+	p, err := commitBatch(l.j, pb, true)
 	if err != nil {
 		return nil, err
 	}
@@ -393,8 +399,8 @@ func (l *Log) commit(pb *pebble.Batch) (*Pending, error) {
 // newBatch returns a batch with capacity for size bytes. It rounds up to a power of two, or pebble would do so
 // with a second allocation. It retains larger batches than pebble's default, because large writes come in
 // bursts.
-func (j *Journal) newBatch(size int) *pebble.Batch {
-	return j.db.NewBatchWithSize(1<<bits.Len(uint(size-1)), pebble.WithMaxRetainedSizeBytes(batchKeptBytes))
+func newBatch(j *Journal, size int) *pebble.Batch {
+	return dbOf(j).NewBatchWithSize(1<<bits.Len(uint(size-1)), pebble.WithMaxRetainedSizeBytes(batchKeptBytes))
 }
 
 // putHead adds to pb the log's state if it has changed, the deletions of a Cut, Reset or Trim, and a new quarantine.
@@ -411,7 +417,7 @@ func (s *step) putHead(pb *pebble.Batch) error {
 		}
 	}
 	if s.quarantine != nil {
-		return s.quarantine.put(pb, s.l.v)
+		return putQuarantine(s.quarantine, pb, s.l.v)
 	}
 	return nil
 }
@@ -446,9 +452,9 @@ func (j *Journal) writable() error {
 	return j.Err()
 }
 
-// commit hands a batch to pebble, in order, and blocks only if pebble does. With sync, the Pending's Wait
+// commitBatch hands a batch to pebble, in order, and blocks only if pebble does. With sync, the Pending's Wait
 // reports the outcome; without it, a later batch's Wait does.
-func (j *Journal) commit(pb *pebble.Batch, sync bool) (p *Pending, err error) {
+func commitBatch(j *Journal, pb *pebble.Batch, sync bool) (p *Pending, err error) {
 	made := &Pending{j: j, b: pb} // allocate before locking, or all volumes might wait for the garbage collector
 	j.apply.Lock()
 	defer j.apply.Unlock()
@@ -467,8 +473,8 @@ func (j *Journal) commit(pb *pebble.Batch, sync bool) (p *Pending, err error) {
 		}
 	}()
 	if sync {
-		err = j.db.ApplyNoSyncWait(pb, pebble.Sync)
-	} else if err = j.db.Apply(pb, pebble.NoSync); err == nil {
+		err = dbOf(j).ApplyNoSyncWait(pb, pebble.Sync)
+	} else if err = dbOf(j).Apply(pb, pebble.NoSync); err == nil {
 		err = pb.Close()
 	}
 	if err != nil {
@@ -488,14 +494,14 @@ func (j *Journal) fail(cause error) {
 
 // syncAll makes everything written so far durable.
 func (j *Journal) syncAll() error {
-	b := j.db.NewBatch()
+	b := dbOf(j).NewBatch()
 	if err := b.LogData([]byte{0}, nil); err != nil {
 		return fmt.Errorf("sync: %w", err)
 	}
-	return await(j.commit(b, true))
+	return await(commitBatch(j, b, true))
 }
 
-// await takes the two results of a call of commit, and waits until that batch is durable.
+// await takes the two results of a call of commitBatch, and waits until that batch is durable.
 func await(p *Pending, err error) error {
 	if err != nil {
 		return err

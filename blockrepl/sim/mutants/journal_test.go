@@ -5,7 +5,7 @@ var journal = area{"journal", []mutation{
 	// Durability.
 	{"hand a batch to pebble without a sync", bubble(0), edits{
 		{"err := b.SyncWait()", "var err error"},
-		{"if sync {\n\t\terr = j.db.ApplyNoSyncWait", "if false {\n\t\terr = j.db.ApplyNoSyncWait"},
+		{"if sync {\n\t\terr = dbOf(j).ApplyNoSyncWait", "if false {\n\t\terr = dbOf(j).ApplyNoSyncWait"},
 	}},
 	{"call a failed sync of the journal done", test("TestFailedSyncFailsAllLaterWrites"), edits{
 		{"p.err = p.j.Err()\n\treturn", "return"},

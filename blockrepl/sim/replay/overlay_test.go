@@ -1,6 +1,7 @@
 package main
 
 import (
+	"os"
 	"strings"
 	"testing"
 )
@@ -23,6 +24,18 @@ func TestEditThatMissesIsRefused(t *testing.T) {
 	for _, text := range []string{"", "old", "old, old, old"} {
 		if _, err := e.apply(text); err == nil || !strings.Contains(err.Error(), "a.go") {
 			t.Errorf("%q: got %v, want an error that names the file", text, err)
+		}
+	}
+}
+
+// If the function were renamed, virtual time would stand still behind the journal's mutex, but only in rare plans.
+func TestRuntimeNamesTheFunctionThatLocksTheJournal(t *testing.T) {
+	for file, want := range map[string]string{
+		"runtime.go.txt":            `/journal.commitBatch"`,
+		"../../../journal/write.go": "\nfunc commitBatch(",
+	} {
+		if text, err := os.ReadFile(file); !strings.Contains(string(text), want) {
+			t.Errorf("%s lacks %q (%v)", file, want, err)
 		}
 	}
 }
