@@ -125,17 +125,25 @@ func (rs Replies[Answer]) Failed() (servers []string) {
 // survive. A server that did not answer counts only if none has refused, since a refusal settles the outcome.
 // The error says nothing about the servers that have succeeded: the caller of a command must undo or report their part.
 func (rs Replies[Answer]) Err() error {
+	errs := make([]error, len(rs))
+	for i := range rs {
+		errs[i] = rs[i].Err
+	}
+	return joinErrors(errs)
+}
+
+func joinErrors(errs []error) error {
 	var texts []string
 	var refusals, silences []error
-	for _, r := range rs {
-		if r.Err == nil || slices.Contains(texts, r.Err.Error()) {
+	for _, err := range errs {
+		if err == nil || slices.Contains(texts, err.Error()) {
 			continue
 		}
-		texts = append(texts, r.Err.Error())
-		if _, silent := errors.AsType[*NoReplyError](r.Err); silent {
-			silences = append(silences, r.Err)
+		texts = append(texts, err.Error())
+		if _, silent := errors.AsType[*NoReplyError](err); silent {
+			silences = append(silences, err)
 		} else {
-			refusals = append(refusals, r.Err)
+			refusals = append(refusals, err)
 		}
 	}
 	switch {

@@ -54,17 +54,21 @@ func splitPath(declared string) (method, path string, fixed url.Values) {
 	return http.MethodPost, path, fixed
 }
 
-func (rt *Route[Request, Answer]) encodeRequest(q Request) (*wire.Ask, error) {
+// untyped is a Route without its types. Go compiles the methods of a Route again for each route, in each package that
+// sees the route, so the code that needs no types is kept out of those methods.
+type untyped Route[None, None]
+
+func (rt untyped) encodeRequest(q any) (*wire.Ask, error) {
 	method, path, parameters := splitPath(rt.Path)
 	if !rt.volume.ID.IsZero() {
 		parameters.Set(client.UUIDParameter, rt.volume.ID.String())
 	}
 	var err error
-	body, raw := any(q).(Bytes)
+	body, raw := q.(Bytes)
 	if !raw {
 		body, err = json.Marshal(q)
 	}
-	switch values, asIs := any(q).(url.Values); {
+	switch values, asIs := q.(url.Values); {
 	case err != nil, raw, method == http.MethodPost:
 	case asIs:
 		maps.Copy(parameters, values)
@@ -87,12 +91,13 @@ func (rt *Route[Request, Answer]) encodeRequest(q Request) (*wire.Ask, error) {
 	return ask, err
 }
 
-func (rt *Route[Request, Answer]) decodeRequest(in *inbound, q *Request) error {
-	if raw, ok := any(q).(*Bytes); ok {
+// decodeRequest stores the request in the value that q points to.
+func (rt untyped) decodeRequest(in *inbound, q any) error {
+	if raw, ok := q.(*Bytes); ok {
 		*raw = in.Body
 		return nil
 	}
-	switch values, asIs := any(q).(*url.Values); {
+	switch values, asIs := q.(*url.Values); {
 	case in.Method == http.MethodPost:
 		return json.Unmarshal(in.Body, q)
 	case asIs:
@@ -109,23 +114,24 @@ func (rt *Route[Request, Answer]) decodeRequest(in *inbound, q *Request) error {
 	return json.Unmarshal(text, q)
 }
 
-func (rt *Route[Request, Answer]) encodeAnswer(a Answer) ([]byte, error) {
-	if raw, ok := any(a).(Bytes); ok {
+func encodeAnswer(a any) ([]byte, error) {
+	if raw, ok := a.(Bytes); ok {
 		return raw, nil
 	}
 	return json.Marshal(a)
 }
 
-func (rt *Route[Request, Answer]) decodeReply(from record.ServerID, reply *wire.Answer) (a Answer, err error) {
+// decodeReply stores the answer in the value that a points to.
+func decodeReply(from record.ServerID, reply *wire.Answer, a any) error {
 	if reply.Status != http.StatusOK {
-		return a, refusal(from, reply)
+		return refusal(from, reply)
 	}
-	if raw, ok := any(&a).(*Bytes); ok {
+	if raw, ok := a.(*Bytes); ok {
 		*raw = reply.Body
-	} else if err := json.Unmarshal(reply.Body, &a); err != nil {
-		return a, &UnknownError{Text: fmt.Sprintf("decode the answer of server %s: %v", from, err)}
+	} else if err := json.Unmarshal(reply.Body, a); err != nil {
+		return &UnknownError{Text: fmt.Sprintf("decode the answer of server %s: %v", from, err)}
 	}
-	return a, nil
+	return nil
 }
 
 // inbound is a peer's request: a call, or an operator's request that the peer has forwarded.

@@ -49,7 +49,8 @@ func forwardDecoded[Answer any](ctx context.Context, r *Relay, to record.ServerI
 	if err != nil {
 		return a, err
 	}
-	return new(Route[None, Answer]).decodeReply(to, &wire.Answer{Status: uint16(status), Body: body})
+	err = decodeReply(to, &wire.Answer{Status: uint16(status), Body: body}, &a)
+	return a, err
 }
 
 // SetHandler sets the admin handler that serves forwarded requests.

@@ -82,15 +82,21 @@ func (rt Route[Request, Answer]) Call(ctx context.Context, r *Relay, to record.S
 		}
 		return h.local.(func(context.Context, Call, Request) (Answer, error))(ctx, Call{From: to, Volume: rt.volume}, q)
 	}
+	err = untyped(rt).callPeer(ctx, r, to, q, &a)
+	return a, err
+}
+
+// callPeer stores the peer's answer in the value that a points to.
+func (rt untyped) callPeer(ctx context.Context, r *Relay, to record.ServerID, q, a any) error {
 	ask, err := rt.encodeRequest(q)
 	if err != nil {
-		return a, fmt.Errorf("encode a request to server %s: %w", to, err)
+		return fmt.Errorf("encode a request to server %s: %w", to, err)
 	}
 	reply, err := r.carry(ctx, to, ask, rt.Long, rt.exemptions())
 	if err != nil {
-		return a, err
+		return err
 	}
-	return rt.decodeReply(to, reply)
+	return decodeReply(to, reply, a)
 }
 
 // Command is like Call, but converts an error of a local call to the types that a peer's errors have. It is for a
@@ -109,32 +115,43 @@ func (rt Route[Request, Answer]) Serve(r *Relay, f func(context.Context, Request
 	local := func(ctx context.Context, c Call, q Request) (a Answer, err error) {
 		c.Path = rt.Path
 		c.Request = q
-		serve := func() error {
-			if r.cfg.Serving != nil {
-				end := r.cfg.Serving(ctx)
-				defer func() { end(err == nil) }()
-			}
-			a, err = f(context.WithValue(orServer(ctx, c.From), callKey{}, c), q)
+		err = r.runCall(ctx, c, func(ctx context.Context) (err error) {
+			a, err = f(ctx, q)
 			return err
-		}
-		if around := r.intercept.Load(); around != nil && *around != nil {
-			err = (*around)(ctx, c, serve)
-			return a, err
-		}
-		err = serve()
+		})
 		return a, err
 	}
 	remote := func(ctx context.Context, c Call, in *inbound) ([]byte, error) {
 		var q Request
-		if err := rt.decodeRequest(in, &q); err != nil {
+		if err := untyped(rt).decodeRequest(in, &q); err != nil {
 			return nil, fmt.Errorf("server %s cannot decode the request: %w", r.cfg.Self, err)
 		}
 		a, err := local(ctx, c, q)
 		if err != nil {
 			return nil, err
 		}
-		return rt.encodeAnswer(a)
+		return encodeAnswer(a)
 	}
+	untyped(rt).register(r, local, remote)
+}
+
+// runCall runs a route's function, inside the interceptor if there is one.
+func (r *Relay) runCall(ctx context.Context, c Call, f func(context.Context) error) error {
+	serve := func() (err error) {
+		if r.cfg.Serving != nil {
+			end := r.cfg.Serving(ctx)
+			defer func() { end(err == nil) }()
+		}
+		return f(context.WithValue(orServer(ctx, c.From), callKey{}, c))
+	}
+	if around := r.intercept.Load(); around != nil && *around != nil {
+		return (*around)(ctx, c, serve)
+	}
+	return serve()
+}
+
+// register adds the route's handler to the relay, in place of any earlier one.
+func (rt untyped) register(r *Relay, local any, remote func(context.Context, Call, *inbound) ([]byte, error)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.handlers = slices.DeleteFunc(r.handlers, func(h *handler) bool { return h.path == rt.Path })
@@ -145,7 +162,7 @@ func (rt Route[Request, Answer]) Serve(r *Relay, f func(context.Context, Request
 // operator's request.
 type exemptions struct{ plain, skipsAdmit bool }
 
-func (rt *Route[Request, Answer]) exemptions() exemptions { return exemptions{rt.Plain, rt.SkipsAdmit} }
+func (rt untyped) exemptions() exemptions { return exemptions{rt.Plain, rt.SkipsAdmit} }
 
 // None is the request or the answer of a route that needs none.
 type None struct{}

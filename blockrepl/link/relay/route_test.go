@@ -68,7 +68,7 @@ func wantForm[Request any](t *testing.T, rt Route[Request, int], q Request, sent
 			t.Errorf("%s at %s: got %d, %v; want 7", sent, to, n, err)
 		}
 	}
-	if got, _ := rt.encodeAnswer(7); string(got) != answered {
+	if got, _ := encodeAnswer(7); string(got) != answered {
 		t.Errorf("%s is answered with %s, want %s", sent, got, answered)
 	}
 }
