@@ -8,18 +8,27 @@ permissions:
 concurrency:
   group: ci-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+# The first three jobs together do all that `make ci` does.
 jobs:
-  ci:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    # The tests install Debian's packages, mount file systems and make network namespaces.
-    container:
-      image: golang:1.26-bookworm
-      options: --privileged --init --volume /dev:/dev
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          fetch-depth: 0 # `make api` compares with the released commits
-          persist-credentials: false
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run
+  lint:
+    uses: ./.github/workflows/job.yml
+    with:
+      name: lint
+      run: make fmt vet lint api cross alerts
+  readme:
+    uses: ./.github/workflows/job.yml
+    with:
+      name: readme
+      run: make test && .ci/try
+  tests:
+    uses: ./.github/workflows/job.yml
+    with:
+      name: tests
+      run: make test-all ROUNDS=few
+  gate:
+    if: github.event_name == 'push'
+    uses: ./.github/workflows/job.yml
+    with:
+      name: gate
+      run: make gate
+      minutes: 150
