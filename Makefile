@@ -14,11 +14,8 @@ CLIENTS     := nbdkit qemu-utils libnbd-bin python3-libnbd nbd-client fio fuse3 
 PACKAGES    := $(CLIENTS) qemu-system-x86 perl kmod iproute2 iptables xz-utils chromium
 FUZZTIME    ?= 20s
 SIMTIME     ?= 2m
-# servers of the campaign's fleet, with TLS and ten volumes each; a server takes 200 MiB of disk.
-# By default 25 for each core, and at most 100
-FLEET       ?=
+SEARCHTIME  ?= 1h
 BUBBLETIME  ?= 1m
-CHAOSTIME   ?= 2m
 KERNEL      ?= new
 TESTFLAGS   ?=
 TESTPACKAGES ?= 2
@@ -30,6 +27,9 @@ export CGO_ENABLED := 0
 
 # The flag is part of the build cache key. Setting it everywhere compiles the dependencies only once.
 export GOFLAGS := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
+
+# The property tests would otherwise draw a new seed in each run.
+export RAPID_SEED ?= 1
 
 # Tests need the server that `make s3` builds, and programs in sbin even without root.
 export PATH := $(CURDIR)/bin/s3:$(PATH):/usr/sbin:/sbin
@@ -98,20 +98,37 @@ ci: export CI := true
 ci: deps fmt vet lint api cross build alerts s3 uml
 	.ci/try
 	$(MAKE) test TESTFLAGS='-run=^TestDevStartsACluster' # test-all has all its other tests
-	$(MAKE) test-all ROUNDS=few # the campaign plays the others
+	$(MAKE) test-all ROUNDS=few # the gate plays the others
 
-## campaign: searches for rare faults with fresh seeds. Run it before a release, and after a change to elections, durability
-## or the wire. It ends within 150 minutes, and resumes after an interruption; PARTS='names rot' runs only some.
-## Longer: SIMTIME=20m BUBBLETIME=10m CAMPAIGN_MINUTES=300
-campaign: PACKAGES += btrfs-progs
-campaign: deps
-	SIMTIME=$(SIMTIME) BUBBLETIME=$(BUBBLETIME) CHAOSTIME=$(CHAOSTIME) FLEET=$(FLEET) TESTTIME=$(TESTTIME) .ci/campaign $(PARTS)
+## gate: fixed work that must pass before a release, and after a change to elections, durability or the wire (root, Debian 12
+## on amd64, gcc, micromamba). It repeats only the steps whose inputs have changed. PARTS='plans upgrade' runs only some
+.PHONY: gate search campaign-runner campaign-deps campaign-kube
+gate: campaign-deps
+	bin/campaign/run gate $(PARTS)
 
-## campaign-kube: the same for Kubernetes: the chart, its scenarios with both kinds of servers, and Kubernetes' own tests.
-## It ends within five hours, and resumes after an interruption; PARTS=kube-hosts runs only one
-.PHONY: campaign-kube
-campaign-kube:
-	CAMPAIGN_MINUTES=$(or $(CAMPAIGN_MINUTES),300) .ci/campaign $(or $(PARTS),chart kube kube-hosts kube-e2e)
+## search: fresh seeds, fuzzing, mutants, a large fleet, repeated and long tests, for SEARCHTIME. The next call continues where
+## this one ends, and each failure is saved for the gate. SEARCHTIME=0 plays one whole round; PARTS=fleet runs only that part
+search: campaign-deps
+	bin/campaign/run search -for $(SEARCHTIME) $(PARTS)
+
+## campaign: the gate, and then one whole round of the search, which takes some hours
+campaign:
+	$(MAKE) gate PARTS=
+	$(MAKE) search PARTS= SEARCHTIME=0
+
+# `go run` would not pass a SIGTERM on.
+campaign-runner:
+	go build -o bin/campaign/run ./.ci/campaign
+
+# The gate and the search install the same packages, because a new package discards the gate's results.
+campaign-deps: campaign-runner deps s3
+	@.ci/deps install btrfs-progs postgresql ansible-core cryptsetup-bin $(if $(shell command -v npm),,npm)
+	.ci/kernel bin/kernel new old tools shares qemu
+
+## campaign-kube: a gate for Kubernetes: the chart, its scenarios with both kinds of servers, and Kubernetes' own tests.
+## It takes over two hours, and resumes after an interruption; PARTS=kube-hosts runs only one
+campaign-kube: campaign-runner
+	bin/campaign/run kube $(PARTS)
 
 ## mutants: every rule of the product broken, one by one, which a schedule or a test must find;
 ## some of them: make mutants RULE='ack before sync', or RULE=journal for what that package keeps
@@ -179,12 +196,12 @@ fmt:
 	@out=$$(git ls-files '*.go' | xargs -r gofmt -l); if [ -n "$$out" ]; then echo "gofmt these:"; echo "$$out"; exit 1; fi
 
 vet:
-	go vet ./... ./.ci/report
+	go vet ./... ./.ci/report ./.ci/campaign
 	go vet -C deploy/csi ./...
 
 ## lint: staticcheck with staticcheck.conf
 lint:
-	go run $(STATICCHECK) ./...
+	go run $(STATICCHECK) ./... ./.ci/report ./.ci/campaign
 	go run -C deploy/csi $(STATICCHECK) ./...
 
 ## api: programs written against the released commits still compile
@@ -214,9 +231,9 @@ packages: build cross
 release: build cross
 	deploy/packages/release.sh bin bin/release $(VERSION)
 
-## race: the concurrent code under the race detector, in 20 to 55 minutes; .ci/race says what that leaves out
-race: deps s3
-	.ci/race
+## race: the tests in real time under the race detector. Those in virtual time take far longer: make search PARTS=race
+race: campaign-runner deps s3
+	bin/campaign/run gate race
 
 ## bench: measures the figures of docs/performance.md and writes them there; PARTS=paths,disk selects some
 bench: deps build

@@ -8,10 +8,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 )
 
 var (
-	guardSeed  = flag.Uint64("guard-seed", 0, "the first seed of TestRandomDrainsTakeNoMajorityOrLastCopy (default: random)")
+	guardSeed  = flag.Uint64("guard-seed", 0, "the first seed of TestRandomDrainsTakeNoMajorityOrLastCopy (default: from BLOCKREPL_SEED)")
 	guardSeeds = flag.Uint64("guard-seeds", 30, "how many seeds TestRandomDrainsTakeNoMajorityOrLastCopy tries")
 )
 
@@ -28,7 +30,7 @@ func TestRandomDrainsTakeNoMajorityOrLastCopy(t *testing.T) {
 	t.Parallel()
 	first := *guardSeed
 	if first == 0 {
-		first = uint64(rand.Uint32())
+		first = seeds.Next(t)
 	}
 	for seed := first; seed < first+*guardSeeds && !t.Failed(); seed++ {
 		t.Logf("-guard-seed %d", seed)

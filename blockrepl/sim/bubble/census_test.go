@@ -3,7 +3,6 @@ package bubble
 import (
 	"context"
 	"maps"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -106,21 +105,5 @@ func TestFleetTypesEveryCommand(t *testing.T) {
 	}
 	if got, want := overridesOf("volume remove v"), []string{"--disconnect", "--no-majority", "--accept-loss"}; !slices.Equal(got, want) {
 		t.Errorf("volume remove has the overrides %q, want %q", got, want)
-	}
-}
-
-func TestCampaignPlaysEveryProfile(t *testing.T) {
-	script, err := os.ReadFile("../../../.ci/campaign")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var parts []string
-	for _, list := range regexp.MustCompile(`(?m)^(?:profiles|simulators|last)=\(([^)]*)\)`).FindAllSubmatch(script, -1) {
-		parts = append(parts, strings.Fields(string(list[1]))...)
-	}
-	for _, pr := range profiles {
-		if !slices.Contains(parts, pr.name) {
-			t.Errorf("the profile %s is no part of .ci/campaign", pr.name)
-		}
 	}
 }

@@ -1,6 +1,7 @@
 package bubble
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -18,6 +19,7 @@ var (
 	script    = flag.String("script", "", "a file with the only plan that TestFleetScripts plays")
 	keepOn    = flag.Bool("keep-going", false, "TestFleet goes on after a failure")
 	allPairs  = flag.Bool("pairs", false, "the profile pairs plays until each command has met each fault, and fails otherwise")
+	saveTo    = flag.String("save", "", "TestFleet leaves each plan that fails in this directory")
 	showMeet  = flag.Bool("meetings", false, "TestFleet prints how often each command has met each fault")
 )
 
@@ -39,11 +41,8 @@ func TestFleet(t *testing.T) {
 				if _, gaps := met.gapsOf(seed); closing && len(gaps) == 0 {
 					continue
 				}
-				p := pr.draw(seed)
 				played++
-				if !t.Run(fmt.Sprint(seed), func(t *testing.T) { playWatched(t, p, met) }) && *shortenIt {
-					t.Logf("seed %d needs no more than this script; keep it in testdata, or play it with -run TestFleetScripts -script FILE:\n%v", seed, shrink(t, p))
-				}
+				pr.playSeed(t, seed, met)
 				if fault, gaps := met.gapsOf(seed); pr.name == "pairs" && len(gaps) > 0 {
 					t.Logf("after seed %d, %s has not met %v; later seeds try again", seed, fault, gaps)
 				}
@@ -59,6 +58,40 @@ func TestFleet(t *testing.T) {
 	}
 	if *showMeet {
 		fmt.Print(met)
+	}
+}
+
+// playSeed plays the plan of one seed, and shrinks it if it fails.
+func (pr *profile) playSeed(t *testing.T, seed uint64, met *meetings) {
+	p := pr.draw(seed)
+	file := fmt.Sprintf("%s-%d.plan", pr.name, seed)
+	remove := savePlan(t, file+".playing", p) // beforehand, because a panic ends the process
+	ok := t.Run(fmt.Sprint(seed), func(t *testing.T) { playWatched(t, p, met) })
+	remove()
+	if ok {
+		return
+	}
+	savePlan(t, file, p)
+	if *shortenIt {
+		p = shrink(t, p)
+		savePlan(t, file, p)
+		t.Logf("seed %d needs no more than this script; keep it in testdata, or play it with -run TestFleetScripts -script FILE:\n%v", seed, p)
+	}
+}
+
+// savePlan writes a plan to the directory of -save, if there is one.
+func savePlan(t *testing.T, file string, p *plan) (remove func()) {
+	if *saveTo == "" {
+		return func() {}
+	}
+	path := filepath.Join(*saveTo, file)
+	if err := errors.Join(os.MkdirAll(*saveTo, 0o755), os.WriteFile(path, []byte(p.String()), 0o644)); err != nil {
+		t.Fatal(err)
+	}
+	return func() {
+		if err := os.Remove(path); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 

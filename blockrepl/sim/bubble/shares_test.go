@@ -343,7 +343,7 @@ func TestOnlyAnAdminActsAsAGateway(t *testing.T) {
 	})
 }
 
-// The plans of the profile `sharing` take seconds, so only the campaign plays them. This one is short.
+// The plans of the profile `sharing` take seconds, so only the gate and the search play them. This one is short.
 func TestFleetPlaysAShare(t *testing.T) {
 	p, err := parsePlan(`cluster seed=1 servers=3 delay=1ms
 create with=3

@@ -1,5 +1,5 @@
 // Package seeds hands random tests their seeds. They are the same in every run, so that a test which begins to fail
-// points at a change. The variable BLOCKREPL_SEED chooses others, and `make campaign` sets it.
+// points at a change. The variable BLOCKREPL_SEED chooses others, and `make search` sets it.
 package seeds
 
 import (

@@ -25,9 +25,6 @@ func TestSitesAreUpgradedOneAfterTheOther(t *testing.T) {
 		t.Skip("it takes minutes; BLOCKREPL_CAMPAIGN=1 runs it")
 	}
 	need(t, "nbdcopy")
-	if !hasCommit(previousCommit) {
-		lacks(t, "the commit "+previousCommit+" in this copy of the source")
-	}
 	previous := releasedProgram(t, previousCommit)
 
 	t.Run("the standby site first", func(t *testing.T) {

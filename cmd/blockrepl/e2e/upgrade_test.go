@@ -196,7 +196,7 @@ func releasedProgram(t *testing.T, commit string) string {
 		return p
 	}
 	if !hasCommit(commit) {
-		t.Skipf("this copy of the source has no commit %s", commit)
+		lacks(t, "the commit "+commit+" in this copy of the source")
 	}
 	dir := t.TempDir()
 	tool(t, "sh", "-c", "git -C \"$(git rev-parse --show-toplevel)\" archive "+commit+" | tar -x -C "+dir)

@@ -14,6 +14,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 )
 
 const testUnitReady = 0x00
@@ -55,7 +57,7 @@ func (c *choppy) Read(p []byte) (int, error) {
 }
 
 func TestStreamFindsEveryReservationCommand(t *testing.T) {
-	seed := rand.Uint64()
+	seed := seeds.Next(t)
 	t.Log("seed", seed)
 	random := rand.New(rand.NewPCG(seed, 0))
 	for _, headerDigest := range []string{"None", "CRC32C"} {
