@@ -2,6 +2,7 @@ package door
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"net"
 	"sync"
@@ -124,12 +125,16 @@ type Peers interface {
 	Silent(record.ServerID) <-chan struct{}
 }
 
+// ErrRightLost is an nbd.ErrNotPermitted which is certain: it does not rest on the stale state of a lagging server.
+var ErrRightLost = fmt.Errorf("%w", nbd.ErrNotPermitted)
+
 // Config connects a Door to its server.
 type Config struct {
 	Self    record.ServerID
 	Backend Backend
 	Peers   Peers
-	// Locate asks the cluster where a volume is. It returns an error if no server that answers has it.
+	// Locate asks the cluster where a volume is. It returns an error if no server that answers has it. If the error
+	// wraps ErrRightLost, the door disconnects the volume's clients without waiting for each member to reject them.
 	Locate func(ctx context.Context, id record.VolumeID) (Layout, error)
 	// Gone reports whether a volume has ceased to exist, which the silence of its servers does not prove.
 	Gone func(ctx context.Context, name string, id record.VolumeID) bool

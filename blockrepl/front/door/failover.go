@@ -364,8 +364,10 @@ func (d *Disk) reconnect() (*upstream, error) {
 		if !ok {
 			return l, err
 		}
-		switch {
-		case !d.isGoneOrRejected(failed):
+		switch rejected, lost := d.isGoneOrRejected(failed); {
+		case lost != nil:
+			return nil, lost
+		case !rejected:
 			refused = time.Time{}
 		case refused.IsZero():
 			refused = time.Now()
@@ -386,16 +388,20 @@ func (d *Disk) reconnect() (*upstream, error) {
 }
 
 // isGoneOrRejected reports whether a search has failed because the volume is gone, or because its members reject the
-// client. It asks the cluster where the volume is, and updates the group's layout.
-func (d *Disk) isGoneOrRejected(failed *searchError) bool {
+// client. It asks the cluster where the volume is, and updates the group's layout. It returns an error only if the door
+// has lost its right to the volume.
+func (d *Disk) isGoneOrRejected(failed *searchError) (bool, error) {
 	round, cancel := d.door.round(d.ctx)
 	defer cancel()
-	layout, _ := d.door.cfg.Locate(round, d.request.ID) // empty after an error
+	layout, err := d.door.cfg.Locate(round, d.request.ID) // empty after an error
+	if errors.Is(err, ErrRightLost) {
+		return true, err
+	}
 	d.group.setLayout(layout)
 	if failed.rejects(&layout) {
-		return true
+		return true, nil
 	}
-	return !layout.Current && slices.ContainsFunc(failed.errs, unknown) && d.door.cfg.Gone(round, d.request.Export.Volume, d.request.ID)
+	return !layout.Current && slices.ContainsFunc(failed.errs, unknown) && d.door.cfg.Gone(round, d.request.Export.Volume, d.request.ID), nil
 }
 
 // reachable reports whether another server with a copy accepts tunnels.

@@ -109,6 +109,19 @@ func (h limitedHost) Names(id record.VolumeID) (names []string) {
 	return names
 }
 
+func (h limitedHost) AgreedName(ctx context.Context, id record.VolumeID) string {
+	ctx, cancel := context.WithTimeout(ctx, h.d.server.Host().PeerTimeout)
+	defer cancel()
+	dir := h.d.server.Directory()
+	if dir.Refresh(ctx, []directory.Key{directory.ProjectsKey, directory.VolumeKey(id)}) != nil {
+		return ""
+	}
+	if v, _ := dir.Metadata().Volume(id); !v.Pending {
+		return v.Name
+	}
+	return ""
+}
+
 func (h limitedHost) Find(ctx context.Context, name string, id record.VolumeID) (string, door.Layout, error) {
 	at, err := h.d.server.Lifecycle().Locate(ctx, name, id)
 	return at.Name, layoutAt(&at), err

@@ -114,22 +114,8 @@ func TestTeamsHostsManageOnlyTheirProject(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cl.close()
-	// Watch the servers and not the client, because the door tries again for many seconds before it disconnects a client.
-	closedTunnels := func() (n int) {
-		for _, s := range c.servers {
-			text, err := os.ReadFile(s.log)
-			if err != nil {
-				t.Fatal(err)
-			}
-			n += strings.Count(string(text), "door e may open only")
-		}
-		return n
-	}
-	before := closedTunnels()
 	wantExit(t, at.command("project", "set", "shop", "--volumes", "br.*"), 0)
-	c.await(soon, "the door loses the volume that has left the project", func() (bool, string) {
-		return closedTunnels() > before, "no server has closed the tunnel"
-	})
+	cl.expectClosed(t) // although the dead server cannot reject the client
 	wantExit(t, at.command("retire", "d"), 0)
 	wantExit(t, d.command("volume", "list"), 3, "is revoked")
 	wantExit(t, e.command("volume", "list"), 0, "br.vm-")

@@ -320,6 +320,8 @@ func (c *Cluster) Locate(ctx context.Context, name string, id record.VolumeID) (
 	switch {
 	case err != nil:
 		return door.Layout{}, fmt.Errorf("%w: %w", nbd.ErrUnknownExport, err)
+	case a.Certain:
+		return door.Layout{}, fmt.Errorf("%w: %s", door.ErrRightLost, a.Refused)
 	case a.Refused != "":
 		return door.Layout{}, fmt.Errorf("%w: %s", nbd.ErrNotPermitted, a.Refused)
 	case a.Failed != "":

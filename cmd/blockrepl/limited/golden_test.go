@@ -74,3 +74,12 @@ func TestAnswerOfACutOffServerKeepsItsFormat(t *testing.T) {
 		t.Errorf("received %+v: %v", got, err)
 	}
 }
+
+// The field certain came with 0.6.0.
+func TestCertainRefusalKeepsItsFormat(t *testing.T) {
+	const golden = "\x00\x00\x00\x1f" + `{"refused":"no","certain":true}`
+	var sent bytes.Buffer
+	if err := send(&sent, &answer{Refused: "no", Certain: true}); err != nil || sent.String() != golden {
+		t.Errorf("sent %q, want %q: %v", sent.String(), golden, err)
+	}
+}

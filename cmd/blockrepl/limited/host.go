@@ -54,6 +54,9 @@ type Server interface {
 	// Names returns the names that a volume has in this server's copy and in the cluster's directory. It does not
 	// block.
 	Names(id record.VolumeID) []string
+	// AgreedName fetches the projects and a volume's name from a majority of the cluster, and returns that name. It
+	// returns "" if too few servers answer, or if a rename may still be reverted.
+	AgreedName(ctx context.Context, id record.VolumeID) string
 	// Find asks the cluster for a volume, by id unless that is zero, and also returns its present name.
 	Find(ctx context.Context, name string, id record.VolumeID) (string, door.Layout, error)
 	Gone(ctx context.Context, name string, id record.VolumeID) bool
@@ -156,12 +159,11 @@ func (h *Host) leave(v *doorState) {
 }
 
 func (h *Host) answer(ctx context.Context, g *guard, q *question) (a answer) {
-	err := h.Server.Admits(g.cert)
-	if err == nil && (q.Volume != "" || q.Ask == askGone) {
-		err = g.checkName(q.Volume)
+	if err := h.Server.Admits(g.cert); err != nil {
+		return answer{Refused: err.Error(), Certain: true} // a revocation is never taken back
 	}
-	if err != nil {
-		return answer{Refused: err.Error()}
+	if (q.Volume != "" || q.Ask == askGone) && !g.allows(q.Volume) {
+		return answer{Refused: g.refusal().Error()}
 	}
 	switch q.Ask {
 	case askServers:
@@ -191,7 +193,8 @@ func (h *Host) locate(ctx context.Context, g *guard, q *question) answer {
 	case err != nil:
 		return answer{Failed: err.Error()}
 	case !g.allows(name):
-		return answer{Refused: g.refusal().Error()}
+		agreed := h.Server.AgreedName(ctx, layout.ID)
+		return answer{Refused: g.refusal().Error(), Certain: agreed != "" && !g.allows(agreed)}
 	}
 	a := answer{Layout: layout, Current: layout.Current, Servers: Addresses{}}
 	all := h.Server.Servers()

@@ -28,6 +28,7 @@ type fake struct {
 	door.Upstream
 	names     map[record.VolumeID][]string
 	revoked   error
+	agreed    string            // the result of AgreedName
 	projects  map[string]string // by the volume's name
 	certified []string          // the projects that the door's certificate opens
 }
@@ -46,6 +47,8 @@ func (f *fake) Exports(context.Context) []string                   { return []st
 func (f *fake) SizeNow(context.Context) (int64, error)             { return 1 << 20, nil }
 func (f *fake) ReadAt(context.Context, []byte, int64) error        { return nil }
 func (f *fake) Gone(context.Context, string, record.VolumeID) bool { return true }
+
+func (f *fake) AgreedName(context.Context, record.VolumeID) string { return f.agreed }
 
 func (f *fake) Find(_ context.Context, _ string, id record.VolumeID) (string, door.Layout, error) {
 	return f.names[id][0], door.Layout{ID: id, Master: record.MustServerID("payroll")}, nil
@@ -204,6 +207,25 @@ func TestDoorLearnsNothingOfOtherVolumes(t *testing.T) {
 	} {
 		if got, _ := json.Marshal(h.answer(t.Context(), g, &c.q)); !bytes.Contains(got, []byte(c.want)) || bytes.Contains(got, []byte("payroll")) {
 			t.Errorf("%+v: got %s, want %q and nothing of the other volume", c.q, got, c.want)
+		}
+	}
+}
+
+func TestRefusalIsCertainOnlyIfTheClusterAgrees(t *testing.T) {
+	for about, c := range map[string]struct {
+		agreed  string
+		revoked error
+		want    bool
+	}{
+		"the majority has the same name":    {agreed: "payroll", want: true},
+		"the door's certificate is revoked": {revoked: errors.New("revoked"), want: true},
+		"the server has missed a rename":    {agreed: "web-3"},
+		"the server is cut off":             {},
+	} {
+		f, g := newGuard()
+		f.agreed, f.revoked = c.agreed, c.revoked
+		if a := (&Host{Server: f}).answer(t.Context(), g, &question{Ask: askLocate, ID: payroll}); a.Refused == "" || a.Certain != c.want {
+			t.Errorf("%s: got %+v, want a refusal with Certain = %v", about, a, c.want)
 		}
 	}
 }

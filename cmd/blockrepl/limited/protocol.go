@@ -73,6 +73,8 @@ type answer struct {
 
 	Refused string `json:"refused,omitempty"` // why the door may not ask this
 	Failed  string `json:"failed,omitempty"`  // why the server has no answer; another may have one
+	// Certain is set with Refused if every server will refuse the same, once it has caught up.
+	Certain bool `json:"certain,omitempty"`
 
 	Servers Addresses   `json:"servers,omitempty"` // all servers in the answer to a hello; otherwise those in Layout
 	Layout  door.Layout `json:"layout,omitzero"`
