@@ -62,7 +62,7 @@ func (s *Source) useFile(ctx context.Context, name string) (*hostFile, error) {
 	}
 	file, err := os.OpenFile(name, flags, 0)
 	if errors.Is(err, unix.EBUSY) {
-		return nil, errInUse(name, "mounted, or a part of another device")
+		return nil, errInUse(name, deviceBusy)
 	} else if err != nil {
 		return nil, err
 	}
@@ -77,6 +77,50 @@ func (s *Source) useFile(ctx context.Context, name string) (*hostFile, error) {
 	s.files = append(s.files, f)
 	return f, nil
 }
+
+// useRedirected makes the checks of useFile for a file or device that is the standard input, as after "< disk.img". It
+// leaves the position in the file unchanged.
+func (s *Source) useRedirected(ctx context.Context, stdin io.Reader) error {
+	file, ok := stdin.(*os.File)
+	if !ok {
+		return nil
+	}
+	info, err := file.Stat()
+	if err != nil {
+		return err
+	}
+	f := &hostFile{File: file, opened: info}
+	switch {
+	case info.Mode().Type() == fs.ModeDevice:
+		if err := s.claimRedirected(file); err != nil {
+			return err
+		}
+	case !f.regular():
+		return nil
+	}
+	if how := f.writer(ctx); how != "" {
+		return errInUse(s.Name, how)
+	}
+	s.files = append(s.files, f)
+	return nil
+}
+
+// claimRedirected opens a device again with O_EXCL, so that it is not mounted until the source is closed.
+func (s *Source) claimRedirected(device *os.File) error {
+	claim, err := os.OpenFile(fmt.Sprint("/proc/self/fd/", device.Fd()), os.O_RDONLY|os.O_EXCL, 0)
+	switch {
+	case errors.Is(err, unix.EBUSY):
+		return errInUse(s.Name, deviceBusy)
+	case err != nil: // a user with more rights may have opened the device
+		s.Warnings = append(s.Warnings, fmt.Sprintf("%s is a device, and the import cannot check whether it is mounted: %v", s.Name, err))
+	default:
+		s.onClose(func() { claim.Close() })
+	}
+	return nil
+}
+
+// deviceBusy says why a device cannot be opened with O_EXCL.
+const deviceBusy = "mounted, or a part of another device"
 
 func errInUse(name, how string) error {
 	return refused("unmount the source, stop its virtual machine or let its download finish; or import a snapshot of it",
@@ -128,6 +172,10 @@ func (f *hostFile) writableLoop() string {
 // kernel refuses in that case. Only root and the file's owner can request one. On a network file system it returns
 // false, because those refuse leases for other reasons too.
 func (f *hostFile) openForWriting() bool {
+	// A program may pass its own temporary file as the standard input. That descriptor alone would prevent the lease.
+	if flags, err := unix.FcntlInt(f.Fd(), unix.F_GETFL, 0); err != nil || flags&unix.O_ACCMODE != unix.O_RDONLY {
+		return false
+	}
 	var system unix.Statfs_t
 	if unix.Fstatfs(int(f.Fd()), &system) != nil {
 		return false

@@ -59,7 +59,9 @@ func Open(ctx context.Context, from From) (*Source, error) {
 	case from.Name == "-":
 		s.Name = "standard input"
 		from.Name = "standard input"
-		err = s.openPipe(ctx, from, from.Stdin)
+		if err = s.useRedirected(ctx, from.Stdin); err == nil {
+			err = s.openPipe(ctx, from, from.Stdin)
+		}
 	case isNBD(from.Name):
 		err = s.openNBD(ctx, from)
 	default:
