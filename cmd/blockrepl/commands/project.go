@@ -220,7 +220,7 @@ func projectRemove(c *cli.Context, a *client.Client) error {
 		if len(r.Left) > 0 {
 			fmt.Fprintf(w, "these volumes stay, and belong to no project: %s\n", someOf(r.Left))
 		}
-		fmt.Fprintf(w, "note: certificates and limited doors that name project %s would open a later project of that name; "+
-			"shut them out with `blockrepl cert revoke NAME` and `blockrepl server retire SERVER`\n", r.Name)
+		fmt.Fprintf(w, "note: its certificates and limited doors open a later project %s only if that has the same id; "+
+			"a [[nbd_tls.client]] table that names %[1]s opens any project of that name\n", r.Name)
 	}))
 }

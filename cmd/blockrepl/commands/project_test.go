@@ -203,7 +203,7 @@ func TestVolumesGetTheCeilingsOfTheirProject(t *testing.T) {
 		o.Start(1)
 		want("shop-c", 2000)
 		o.do("project remove shop", term.ExitRefused, "--keep-volumes")
-		o.do("project remove shop --keep-volumes", 0, "")
+		o.do("project remove shop --keep-volumes", 0, "only if that has the same id")
 		want("shop-a", 5000)
 		want("shop-c", 0)
 	})
