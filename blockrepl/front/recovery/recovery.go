@@ -21,6 +21,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
@@ -64,11 +65,16 @@ type assignRequest struct {
 }
 
 // Service runs the commands that recover or discard found images, on one server.
-type Service struct{ server *server.Server }
+type Service struct {
+	server *server.Server
+	// recovering is held for the path of an image while a command recovers it, because a second command would take the
+	// image from the first.
+	recovering clock.Locks[string]
+}
 
 // New returns the Service of a server, which need not be started yet.
 func New(srv *server.Server) *Service {
-	s := &Service{srv}
+	s := &Service{server: srv}
 	listImagesRoute.Serve(srv.Relay, s.listImages)
 	recoverRoute.Serve(srv.Relay, s.recoverHere)
 	assignImageRoute.Serve(srv.Relay, s.assignImage)
@@ -138,8 +144,12 @@ func (s *Service) Recover(ctx context.Context, q client.RecoverRequest) (r clien
 
 // recoverHere carries out a plan on the server of its image.
 func (s *Service) recoverHere(ctx context.Context, p plan) (r client.RecoverReport, err error) {
+	unlock, err := s.recovering.Lock(ctx, p.Image.Path)
+	if err != nil {
+		return r, err
+	}
+	defer unlock()
 	h := s.server.Host()
-	volumes := s.server.Lifecycle()
 	q := &p.Request
 	o := volume.Options{Name: q.Volume, Size: p.Image.Description.Size, UUID: volume.NewID(h.Rand)}
 	if err := cmp.Or(o.Use(p.Options), o.Check(h.Known())); err != nil {
@@ -148,22 +158,18 @@ func (s *Service) recoverHere(ctx context.Context, p plan) (r client.RecoverRepo
 	o.Template.Began = terms.Event{Cause: terms.Recovered, Origin: terms.Origin{Volume: p.Image.Owner}}
 	r = client.RecoverReport{Volume: q.Volume, Image: p.Image.FoundImage, Warnings: p.Warnings}
 	r.Members = roster.Strings(o.All())
+	// The creation needs a majority, so do not give the predecessor up without one.
+	if err := s.server.Directory().CatchUp(ctx, q.NoMajority); err != nil {
+		return r, err
+	}
 	if holders := s.server.Directory().Metadata().Holders(q.Volume); len(holders) > 0 && holders[0].ID != p.GiveUp {
 		return r, fmt.Errorf("%w; give the image another name: blockrepl volume recover NAME --from %s", lifecycle.ErrExists, p.Image.Path)
 	}
-	if err := s.checkQuota(ctx, &p, &o); err != nil || q.DryRun {
+	if err := s.checkQuota(&p, &o); err != nil || q.DryRun {
 		return r, err
 	}
-	if !p.GiveUp.IsZero() {
-		if _, err := volumes.RemoveWith(ctx, lifecycle.Removal{ID: p.GiveUp, Skip: lifecycle.Forced}); err != nil {
-			return r, fmt.Errorf("give up the former %s: %w", q.Volume, err)
-		}
-	}
-	if err := s.assignImages(ctx, &p, &o); err != nil {
+	if err := s.replace(ctx, &p, &o); err != nil {
 		return r, err
-	}
-	if err := s.server.CreateRecovered(ctx, o, q.NoMajority); err != nil {
-		return r, fmt.Errorf("%w; the image is unchanged, so the command can be repeated", err)
 	}
 	r.UUID = o.UUID.String()
 	s.server.Emit(client.StateChange{Volume: q.Volume, Kind: client.EventRestored, Warn: true, Args: map[string]string{"image": p.Image.Path},
@@ -171,18 +177,32 @@ func (s *Service) recoverHere(ctx context.Context, p plan) (r client.RecoverRepo
 	return r, nil
 }
 
-// checkQuota returns a *directory.QuotaError if the new volume's project has no room for it, even without the predecessor.
-// The creation checks that too, but only after the predecessor has been given up.
-func (s *Service) checkQuota(ctx context.Context, p *plan, o *volume.Options) error {
-	dir := s.server.Directory()
-	recovered := directory.Volume{ID: o.UUID, Naming: directory.Naming{Name: o.Name, State: directory.New}, Size: o.Size}
-	if project, growth := dir.Metadata().Entering(&recovered); !project.Restricts(growth) {
+// replace gives the predecessor up, and creates the volume o in its place.
+func (s *Service) replace(ctx context.Context, p *plan, o *volume.Options) error {
+	// A command that ran while this one waited for the image may have given the predecessor up.
+	if former, _ := s.server.Directory().Metadata().Volume(p.GiveUp); !p.GiveUp.IsZero() && !former.IsRemoved() {
+		if _, err := s.server.Lifecycle().RemoveWith(ctx, lifecycle.Removal{ID: p.GiveUp, Skip: lifecycle.Forced}); err != nil {
+			return fmt.Errorf("give up the former %s: %w", o.Name, err)
+		}
+	}
+	err := s.assignImages(ctx, p, o)
+	if err == nil {
+		err = s.server.CreateRecovered(ctx, *o, p.Request.NoMajority)
+	}
+	if err == nil {
 		return nil
 	}
-	if err := dir.CatchUp(ctx, p.Request.NoMajority); err != nil {
-		return err
+	if client.IsRefusal(err) { // only the last step was refused
+		err = fmt.Errorf("%w: the recovery of %s has begun: %w", lifecycle.ErrIncomplete, o.Name, err)
 	}
-	metadata := dir.Metadata()
+	return fmt.Errorf("%w; the image is unchanged, so the command can be repeated", err)
+}
+
+// checkQuota returns a *directory.QuotaError if the new volume's project has no room for it, even without the predecessor.
+// The creation checks that too, but only after the predecessor has been given up.
+func (s *Service) checkQuota(p *plan, o *volume.Options) error {
+	recovered := directory.Volume{ID: o.UUID, Naming: directory.Naming{Name: o.Name, State: directory.New}, Size: o.Size}
+	metadata := s.server.Directory().Metadata()
 	if former, listed := metadata.Volume(p.GiveUp); listed {
 		former.Change++
 		former.State = directory.Removed
