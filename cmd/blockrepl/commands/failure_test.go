@@ -156,6 +156,16 @@ func TestCloneRollbackAndRecoverAreIncompleteAfterAChange(t *testing.T) {
 	st.Servers[0].Disks = []client.DiskStatus{{Found: []client.FoundImage{{UUID: "v0"}, {UUID: "v1"}}}}
 	replies{"status": {st}, "recover": {refusedReply}}.wantFailure(t, "volume recover --all", term.ExitRefused, client.CodeRefused, "not now")
 	replies{"status": {st}, "recover": {client.RecoverReport{}, refusedReply}}.wantFailure(t, "volume recover --all", term.ExitError, client.CodeIncomplete, "not now")
+	late := &client.CommandError{Text: "late", Code: client.CodeTimeout}
+	replies{"status": {st}, "recover": {refusedReply, late}}.wantFailure(t, "volume recover --all", term.ExitError, client.CodeIncomplete, "not now")
+}
+
+// Bug: after an interrupted recovery, the repeated command succeeded without the volume.
+func TestRecoverAllNamesAVolumeThatWasGivenUp(t *testing.T) {
+	st := ledByA("v0")
+	st.Servers[0].Disks = []client.DiskStatus{{Found: []client.FoundImage{
+		{Volume: "v0", UUID: "former", Fate: client.FateGivenUp}, {Volume: "db", UUID: "db", Fate: client.FateGivenUp}}}}
+	replies{"status": {st}}.wantFailure(t, "volume recover --all", term.ExitRefused, client.CodeRefused, "db was given up")
 }
 
 func TestUnreadableReportIsAnUnknownOutcome(t *testing.T) {

@@ -80,6 +80,14 @@ func recoverAll(c *cli.Context, a *client.Client, q client.RecoverRequest) (err 
 	}
 	found := foundImages(st.Servers)
 	done := []client.RecoverReport{}
+	fail := func(volume string, failure error) {
+		if err == nil {
+			err = fmt.Errorf("%s: %w", volume, failure)
+		} else {
+			fmt.Fprintf(c.App.ErrWriter, "%s: %v\n", volume, failure)
+		}
+	}
+	changed := false
 	var last error // the error of the latest Recover request
 	for _, v := range st.ClusterVolumes {
 		if !slices.ContainsFunc(found, func(f client.FoundImage) bool { return f.UUID == v.UUID }) || v.State == client.StateHealthy || v.State == client.StateDegraded {
@@ -94,12 +102,11 @@ func recoverAll(c *cli.Context, a *client.Client, q client.RecoverRequest) (err 
 			q.Volume = v.Name
 			r, failure = askOnce(c, a.Recover, q)
 			last = failure
+			changed = changed || !client.IsRefusal(failure)
 		}
 		switch {
-		case failure != nil && err == nil:
-			err = fmt.Errorf("%s: %w", v.Name, failure)
 		case failure != nil:
-			fmt.Fprintf(c.App.ErrWriter, "%s: %v\n", v.Name, failure)
+			fail(v.Name, failure)
 		case !c.Bool("json"):
 			printRecovered(c, c.App.Writer, &r)
 			fallthrough
@@ -107,7 +114,12 @@ func recoverAll(c *cli.Context, a *client.Client, q client.RecoverRequest) (err 
 			done = append(done, r)
 		}
 	}
-	if len(done) > 0 && !c.Bool("dry-run") {
+	for _, f := range givenUp(&st, found) {
+		fail(f.Volume, &client.CommandError{Code: client.CodeRefused,
+			Text: f.Volume + " was given up, by an operator or by a recovery that was interrupted, so --all leaves it alone",
+			Next: "to bring it back: blockrepl volume recover " + f.Volume})
+	}
+	if changed && !c.Bool("dry-run") {
 		err = afterChange(err)
 	}
 	switch {
@@ -119,4 +131,16 @@ func recoverAll(c *cli.Context, a *client.Client, q client.RecoverRequest) (err 
 		fmt.Fprintln(c.App.Writer, "no unreachable volume has an image; `blockrepl status` says what the others need")
 	}
 	return err
+}
+
+// givenUp returns one found image of each volume that was given up, and whose name no volume has now. A recovery that
+// is interrupted leaves such an image, and so does an operator who no longer wants the volume.
+func givenUp(st *client.ClusterStatus, found []client.FoundImage) (list []client.FoundImage) {
+	for _, f := range found {
+		listed := slices.ContainsFunc(list, func(other client.FoundImage) bool { return other.UUID == f.UUID })
+		if f.Fate == client.FateGivenUp && st.ClusterVolume(f.Volume) == nil && !listed {
+			list = append(list, f)
+		}
+	}
+	return list
 }
