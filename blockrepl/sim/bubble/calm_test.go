@@ -148,6 +148,7 @@ func (t *trial) calm() {
 	if t.unsure {
 		time.Sleep(lateMax)
 	}
+	t.recoverOrphans()
 	t.endCordons()
 	t.endSharing()
 	t.insist(t.restoring)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/commands"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
@@ -199,6 +200,9 @@ func (m *machine) RoundTrip(q *http.Request) (*http.Response, error) {
 			ctx, cancel := context.WithCancel(ctx)
 			defer cancel()
 			defer context.AfterFunc(q.Context(), cancel)()
+			if sender, ok := access.From(q.Context()); ok { // it stands for a certificate
+				ctx = access.With(ctx, sender)
+			}
 			served := q.Clone(ctx)
 			if served.Body == nil {
 				served.Body = http.NoBody

@@ -180,6 +180,8 @@ type ledger struct {
 	harm
 	rotted []*machine // ever; rot in a former copy outlasts a calm
 	user   *user
+
+	everNamed []string // all names that it may have had
 }
 
 // id names the volume in a command, and in a failure.

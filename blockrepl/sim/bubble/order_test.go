@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
@@ -17,6 +18,7 @@ import (
 type order struct {
 	line  string
 	stdin []byte
+	team  *projectLedger // whose operator types it; nil: the admin does
 	// begin notes the start of one attempt, and returns the function that notes its end. Both may be nil.
 	begin      func() func(outcome, answer)
 	finally    func()   // after the last attempt; may be nil
@@ -67,6 +69,7 @@ func (t *trial) typeOrder(k kind, s *scene) {
 		return
 	}
 	t.addFlags(s, o)
+	t.handOver(s, o)
 	t.typedIn = t.round()
 	t.typist, o.mayBeWrong = s.m, o.mayBeWrong || t.retiring != nil
 	o.mustWork = o.mustWork && t.quiet && s.how != beside && s.how != interrupted && s.lasts == 0 && s.m.process() != nil
@@ -115,7 +118,7 @@ func (t *trial) attempt(s *scene, o *order, patience time.Duration) {
 			t.hurryUp(true)
 		}
 	})
-	a, result := t.typePiped(s.m, o.stdin, o.line, patience)
+	a, result := t.typePiped(s.m, o.team, o.stdin, o.line, patience)
 	t.with(func() {
 		if end != nil {
 			end(result, a)
@@ -123,10 +126,12 @@ func (t *trial) attempt(s *scene, o *order, patience time.Duration) {
 		if o.hurried {
 			t.hurryUp(false)
 		}
+		t.checkWalls(o, result, a)
 		w.ended = true
 		t.unsure = t.unsure || result == unknown
 	})
 	t.checkOverrides(o, result, a)
+	o.mustWork = o.mustWork && !t.lacksRoom(s, a)
 	t.met.count(s.do, s.how, string(result))
 	excused := o.unless != "" && strings.Contains(a.stderr, o.unless)
 	if a.status == term.ExitUsage && !o.mayBeWrong || o.mustWork && result != done && !excused {
@@ -136,12 +141,16 @@ func (t *trial) attempt(s *scene, o *order, patience time.Duration) {
 
 // typeLine types a command with --json, and interrupts it after patience.
 func (t *trial) typeLine(m *machine, line string, patience time.Duration) (answer, outcome) {
-	return t.typePiped(m, nil, line, patience)
+	return t.typePiped(m, nil, nil, line, patience)
 }
 
-func (t *trial) typePiped(m *machine, stdin []byte, line string, patience time.Duration) (answer, outcome) {
+func (t *trial) typePiped(m *machine, team *projectLedger, stdin []byte, line string, patience time.Duration) (answer, outcome) {
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()
+	if team != nil {
+		ctx = access.With(ctx, team.operator())
+		t.tracef("an operator of %s types:", team.name)
+	}
 	ctrlC := time.AfterFunc(patience, cancel)
 	t.tracef("%s$ %s", m.name, line)
 	a := m.pipe(ctx, stdin, line+map[bool]string{false: " --json"}[pathOf(line) == "journal dump"])

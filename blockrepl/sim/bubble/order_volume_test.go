@@ -79,12 +79,16 @@ func (t *trial) owner(name string) *ledger {
 
 // newName returns a name for a new or renamed volume. Mostly it is free.
 func (t *trial) newName(s *scene) string {
-	for _, name := range fewNames {
+	for _, name := range t.namesFor(s) {
 		if len(t.claimants(name)) == 0 && !t.expects(name) && (t.quiet || s.rng.IntN(4) > 0) {
 			return name
 		}
 	}
-	return fewNames[s.rng.IntN(len(fewNames))]
+	name := fewNames[s.rng.IntN(len(fewNames))]
+	if slices.ContainsFunc(t.unrecovered(), func(o *orphan) bool { return o.name == name }) {
+		return "v9" // the name is free in the middle of a recovery, and the ledger expects the recovered volume to get it
+	}
+	return name
 }
 
 // claims returns the end of a command that asks for a name for v. It must fail while another volume has that name.
@@ -166,6 +170,7 @@ func (t *trial) adopt(uuid string, births ...*birth) *ledger {
 	for _, b := range births {
 		v.contents = append(v.contents, borrow(b.from.contents, 0)...)
 	}
+	v.everNamed = []string{births[0].name}
 	t.ledgers = append(t.ledgers, v)
 	t.startUser(v, births[0].habit)
 	return v
@@ -263,6 +268,7 @@ func (t *trial) renameVolume(s *scene, name string) *order {
 	t.release(name)
 	t.renamed = true
 	return &order{line: "volume rename " + name + " " + to, once: len(t.typing) > 0, begin: func() func(outcome, answer) {
+		s.v.everNamed = append(s.v.everNamed, to)
 		end, claimed := s.v.name.change(to), t.claims(to, s.v)
 		return func(o outcome, _ answer) {
 			claimed(o)

@@ -52,7 +52,7 @@ func (t *trial) mayOverride(s *scene, flag string) bool {
 	switch {
 	case strings.HasPrefix(flag, "--ignore-") || flag == "--disconnect":
 		return true
-	case flag == "--no-majority" && s.do != "exclude" && s.do != "retire":
+	case flag == "--no-majority" && s.do != "exclude" && s.do != "retire" && s.do != "recover":
 		return t.typedIn != t.round() && !t.wiped && !slices.ContainsFunc(t.holders(), keepsOldName)
 	}
 	return t.quiet

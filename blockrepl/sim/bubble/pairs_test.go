@@ -35,6 +35,7 @@ var pairSetups = []setup{
 func setupFor(command, fault string) (setup, bool) {
 	for _, s := range pairSetups {
 		s.archive = fault != "doom" // an archive would have the block
+		s.teams = true
 		if s.suits(command) && s.suits(fault) {
 			return s, true
 		}
@@ -64,8 +65,11 @@ func everyPair(d *dealer) {
 	d.preparePairs(fault, commands)
 	midway := d.seed/pairSeeds()%2 == 1 && !slices.Contains(faultsWhileQuiescent, fault)
 	strike := action{do: fault, at: d.oneOf("master", "slave")}
+	if fault == "orphan" { // the other servers must run, to take the commands
+		strike.with = "server"
+	}
 	d.volume = 0
-	if fault == "doom" || fault == "split" { // they keep commands away from their volume
+	if fault == "doom" || fault == "split" || fault == "orphan" { // they keep commands away from their volume
 		d.volume = -1
 	}
 	if !midway {
@@ -106,7 +110,8 @@ func (d *dealer) preparePairs(fault string, commands []string) {
 	}
 	d.size(s.servers, 0, s.drives).create("3", "3")
 	d.files, d.archive, d.certs, d.commands = s.files, s.archive && (has("backup") || fault == "archive"), has("cert") || has("invite"), commands
-	last := strings.Fields("rollback snapshot-remove backup-restore clone create import init undelete rename remove")
+	d.teams = has("project")
+	last := strings.Fields("rollback snapshot-remove backup-restore clone create import init undelete rename remove project-remove")
 	d.Shuffle(len(commands), func(i, j int) { commands[i], commands[j] = commands[j], commands[i] })
 	slices.SortStableFunc(commands, func(a, b string) int { return slices.Index(last, a) - slices.Index(last, b) })
 	d.add(action{do: "calm"})
@@ -124,11 +129,14 @@ func (d *dealer) preparePairs(fault string, commands []string) {
 	if fault == "doom" || fault == "split" {
 		d.create("3")
 	}
+	if fault == "orphan" {
+		d.create("1")
+	}
 	d.add(action{do: "calm"})
 }
 
 // faultsWhileQuiescent strike only while no command runs.
-var faultsWhileQuiescent = strings.Fields("rot doom rot-file empty lose new-disk reinstall move-disks unlink split")
+var faultsWhileQuiescent = strings.Fields("rot doom rot-file empty lose new-disk reinstall move-disks orphan unlink split")
 
 // gapsOf returns the fault of a seed, and those of its commands that have not met it.
 func (m *meetings) gapsOf(seed uint64) (fault string, gaps []string) {

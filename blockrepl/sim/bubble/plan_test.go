@@ -39,6 +39,7 @@ type setup struct {
 	files   bool // the servers use real files
 	large   bool // volumes take several chunks of a copy
 	certs   bool // the servers have certificates, although their links stay plain
+	teams   bool // there are projects with quotas, whose operators type some of the commands
 	mib     int  // the size of a new volume; 0: the least. Clients verify only its beginning
 	lone    bool // there is one volume and no snapshot, so a journal can hang; see fleet.mayHang
 
@@ -54,6 +55,7 @@ type action struct {
 	volume int           // an index into the trial's volumes, modulo their number; -1 is the newest
 	with   string        // one of the kind's variants
 	how    string        // one of manners, for a command
+	as     string        // asOwner or asRival, for a command; "": the admin types it
 	lasts  time.Duration // of a fault, 0: until the next calm; of a command, until Ctrl-C
 	n      int           // decides all further choices
 }
@@ -96,6 +98,7 @@ func (s *setup) fields() *flag.FlagSet {
 	f.BoolVar(&s.files, "files", false, "")
 	f.BoolVar(&s.large, "large", false, "")
 	f.BoolVar(&s.certs, "certs", false, "")
+	f.BoolVar(&s.teams, "teams", false, "")
 	f.IntVar(&s.mib, "mib", 0, "")
 	f.BoolVar(&s.lone, "lone", false, "")
 	f.BoolVar(&s.writers, "writers", false, "")
@@ -110,6 +113,7 @@ func (a *action) fields() *flag.FlagSet {
 	f.IntVar(&a.volume, "volume", 0, "")
 	f.StringVar(&a.with, "with", "", "")
 	f.StringVar(&a.how, "how", "", "")
+	f.StringVar(&a.as, "as", "", "")
 	f.DurationVar(&a.lasts, "for", 0, "")
 	f.IntVar(&a.n, "n", 0, "")
 	return f

@@ -18,7 +18,7 @@ type profile struct {
 }
 
 var profiles = []profile{
-	{name: "all", quick: 2, cluster: anyCluster, motifs: []func(*dealer){underFault, underFault, hitMidway, hitMidway, twoAtOnce, twoFaults, oneCommand, lastingFault, lostMember, rotting, movingDisk, missedMove, soleFault, lastGoodCopy, slowedPair, cutOffMidway, overridden, struckAgain, sharedVolume}},
+	{name: "all", quick: 2, cluster: anyCluster, motifs: []func(*dealer){underFault, underFault, hitMidway, hitMidway, twoAtOnce, twoFaults, oneCommand, lastingFault, lostMember, rotting, movingDisk, missedMove, soleFault, lastGoodCopy, slowedPair, cutOffMidway, overridden, struckAgain, sharedVolume, lastRoom, lostJournals}},
 	{name: "pairs", cluster: everyPair},
 	{name: "writers", quick: undecidedLeast, cluster: contestedVolume},
 	{name: "commands", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 0).slow().create("3", "3") },
@@ -30,7 +30,10 @@ var profiles = []profile{
 	{name: "disks", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 3).create("ssd3", "3", "3", "2") },
 		commands: "disk-drain undrain balance snapshot", faults: "drive new-disk crash-in", motifs: []func(*dealer){failingDrive, failingDrive, movingDisk, underFault, lastGoodCopy}},
 	{name: "outlive", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 2).create("3", "3", "2") },
-		commands: "rename resize remove snapshot disk-drain", faults: "reinstall move-disks", motifs: []func(*dealer){soleFault, underFault, hitMidway}},
+		commands: "rename resize remove snapshot disk-drain recover", faults: "reinstall move-disks", motifs: []func(*dealer){soleFault, underFault, hitMidway, lostJournals, lostJournals}},
+	{name: "teams", quick: 1, cluster: clusterWithTeams,
+		commands: "project-create project-set project-remove project-look create import clone remove undelete rename resize snapshot snapshot-remove group rollback backup-restore look",
+		faults:   "crash crash-in freeze isolate reset blackout empty clock", motifs: []func(*dealer){lastRoom, lastRoom, underFault, hitMidway, twoAtOnce, overridden}},
 	{name: "follow", quick: 1, cluster: func(d *dealer) { d.size(3, 0, 0).create(d.oneOf("2", "3")) }, motifs: []func(*dealer){followedWriter}},
 	{name: "names", quick: 1, cluster: func(d *dealer) { d.size([]int{3, 5, 5, 6}[d.IntN(4)], 0, 0).create(d.oneOf("3", "1")) },
 		commands: "create import remove undelete rename retire", faults: "crash isolate reset empty clock", motifs: []func(*dealer){underFault, hitMidway, twoAtOnce, lateReturn, slowedPair, namesakes, overridden}},
@@ -81,6 +84,7 @@ func (pr *profile) draw(seed uint64) *plan {
 		}
 		d.add(action{do: "calm", after: d.about(2 * time.Second)})
 	}
+	d.delegate()
 	return &d.plan
 }
 
@@ -169,6 +173,7 @@ var preparations = []struct {
 }{
 	{"snapshot", "snapshot-remove hold release rollback clone diff", []int{0, 1}},
 	{"backup-wait", "backup-drill backup-restore", []int{0, 1}},
+	{"project-create", "project-set project-remove project-look", []int{0}},
 	{"member-add", "member-remove", []int{0}},
 	{"drain", "undrain", []int{0}},
 	{"create", "remove undelete backup-remove backup-restore", []int{0}},
@@ -197,6 +202,15 @@ func anyCluster(d *dealer) {
 			d.actions = append(d.actions, action{do: "create", with: d.oneOf(kinds["create"].variants...), n: d.IntN(1000)})
 		}
 	}
+	if !d.lone && d.IntN(2) == 0 {
+		d.createProjects()
+	}
+}
+
+func clusterWithTeams(d *dealer) {
+	d.archive = d.IntN(3) == 0
+	d.size(3+d.IntN(3), d.IntN(2), 0).slow().create("3", d.oneOf("1", "3"))
+	d.createProjects()
 }
 
 // clusterWithSnapshots begins with a moment that no fault comes near, and which must open.

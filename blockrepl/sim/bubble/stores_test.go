@@ -60,6 +60,9 @@ func (t *trial) auditStores() {
 	if t.certs {
 		t.insist(t.auditTrust)
 	}
+	if t.projects != nil {
+		t.insist(t.auditProjects)
+	}
 	if t.bucket != nil {
 		t.insist(t.auditArchiveSetting)
 	}

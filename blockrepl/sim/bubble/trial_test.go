@@ -55,6 +55,8 @@ type trial struct {
 	// fleet.guard guards these, and the ledgers.
 	ledgers  []*ledger
 	births   []*birth
+	orphans  []*orphan        // since the last calm
+	projects []*projectLedger // nil without teams
 	draining map[string]*fact // by server, or SERVER/DISK
 	cordons  map[string]*fact
 	revoked  map[string]*fact // by client
@@ -126,6 +128,7 @@ func play(test *testing.T, p *plan, met *meetings) {
 	t := &trial{servers: p.servers, doors: p.doors, drives: p.drives, large: p.large, balances: p.balance, certs: p.certs, mib: p.mib, met: met, draining: map[string]*fact{}, busy: map[*machine]bool{},
 		cordons: map[string]*fact{}, revoked: map[string]*fact{}, oldest: map[string]string{}, squeezed: map[*machine]bool{}}
 	t.usesSetting, t.archiveEvery = p.archive && p.setting, known(absent)
+	t.projects = newProjectLedgers(&p.setup)
 	dir := test.TempDir()
 	if p.files {
 		t.root = dir
@@ -225,9 +228,10 @@ func (t *trial) perform(a action) {
 func (t *trial) round() int { return t.calms + 1 }
 
 // mustSkip reports whether an action would ask for more than the promises give. After --no-majority nothing may happen
-// until all servers have heard of the change, and the advice about a split brain names either side.
+// until all servers have heard of the change, and the advice about a split brain names either side. The ledger would
+// not hear of an advised recovery.
 func (t *trial) mustSkip(k kind, s *scene) bool {
-	return t.forcedIn == t.round() && (k.wait == nil || s.do == "advice") || t.split != nil && s.do == "advice"
+	return t.forcedIn == t.round() && (k.wait == nil || s.do == "advice") || (t.split != nil || t.orphans != nil) && s.do == "advice"
 }
 
 // server casts the part that an action names. Any other server stands in for one that nobody plays.
