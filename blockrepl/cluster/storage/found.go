@@ -49,7 +49,8 @@ func (s *Storage) Found() (list []Found) {
 		}
 		listed, _ := s.Directory.Metadata().Volume(on.Volume)
 		f.Owner = on.Volume
-		if recoveredAs, _ := s.Directory.Metadata().Volume(on.RecoveredAs); recoveredAs.State == directory.Living {
+		recoveredAs, _ := s.Directory.Metadata().Volume(on.RecoveredAs)
+		if recoveredAs.State == directory.Living {
 			f.Owner = on.RecoveredAs
 			listed = recoveredAs
 		} else if on.Cluster != s.host.Cluster {
@@ -62,6 +63,11 @@ func (s *Storage) Found() (list []Found) {
 		f.Standing = on.Standing
 		f.Since = on.Since
 		f.Fate = fateOf(&listed, &on.Description)
+		// A recovery gives the predecessor up, even if the directory has lost it. The image does not go with the removed
+		// successor, because a recovery that fails removes its volume too.
+		if f.Fate == client.FateUnknown && f.Cluster == "" && recoveredAs.IsRemoved() {
+			f.Fate = client.FateGivenUp
+		}
 		list = append(list, f)
 	}
 	return list

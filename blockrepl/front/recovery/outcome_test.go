@@ -1,6 +1,7 @@
 package recovery_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"testing"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
 // withOnlyAnImage runs body once the only server of the volume v, c, has lost its data directory.
@@ -71,6 +73,45 @@ func TestOneOfTwoRecoveriesSucceeds(t *testing.T) {
 		if err := <-second; !client.IsRefusal(err) {
 			t.Errorf("the second command ends with %v, want a refusal", err)
 		}
+		l.holds("v", c)
+	})
+}
+
+// Bug: a removed volume came back as unreachable, and `volume recover --all` revived it from the outdated image.
+func TestSpareImageDoesNotReviveARemovedVolume(t *testing.T) {
+	inLab(t, 4, func(t *testing.T, l *lab) {
+		l.create(client.CreateRequest{}, "a", "b", "c", "d")
+		l.Kill(c)
+		l.is("v", client.StateDegraded)
+		l.Must(servertest.Command[client.MemberReport](t.Context(), l.Servers[a].Volume("v"), "member", `{"server":"c","yes":true}`))
+		l.is("v", client.StateHealthy)
+		l.reinstall(a, b, c, d)
+		l.is("v", client.StateUnreachable)
+		l.recover(client.RecoverRequest{Volume: "v"})
+		l.holds("v", a, b)
+		l.Must(l.operator().Remove(t.Context(), "v", client.RemoveRequest{}))
+		l.stays(c)
+		if v := l.status().ClusterVolume("v"); v != nil {
+			t.Errorf("the removed volume is %s: %s", v.State, v.Reason)
+		}
+	})
+}
+
+// Bug: while the server with the wanted image was down, the command succeeded with the data of an earlier volume.
+func TestRemovedNamesakeIsNotRecoveredWhileAServerIsDown(t *testing.T) {
+	inLab(t, 3, func(t *testing.T, l *lab) {
+		l.create(client.CreateRequest{}, "a")
+		l.Must(l.operator().Remove(t.Context(), "v", client.RemoveRequest{}))
+		l.Must(l.operator().Create(t.Context(), "v", client.CreateRequest{SizeBytes: size, Servers: []string{"c"}}))
+		l.write(c, "v", 0, bytes.Repeat([]byte("new!"), size/4))
+		l.is("v", client.StateHealthy)
+		l.reinstall(a, b, c)
+		time.Sleep(15 * time.Second)
+		l.Kill(c)
+		l.refuses(client.RecoverRequest{Volume: "v"}, "may have a later volume")
+		l.Start(c)
+		time.Sleep(15 * time.Second)
+		l.recover(client.RecoverRequest{Volume: "v"})
 		l.holds("v", c)
 	})
 }

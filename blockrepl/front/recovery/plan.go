@@ -105,6 +105,7 @@ func decide(q *client.RecoverRequest, f *facts) (p plan, err error) {
 	})
 	o, warnings := f.options(&p.Image)
 	silent := slices.DeleteFunc(o.All(), func(id record.ServerID) bool { return !slices.Contains(f.silent, id) })
+	ended := p.Image.Fate == client.FateRemoved || p.Image.Fate == client.FateGivenUp
 	switch replaces := !living || !p.GiveUp.IsZero(); {
 	case !p.GiveUp.IsZero() && f.serving:
 		return p, refuse("volume %s is running; to look into the image, give it another name: blockrepl volume recover NAME --from %s", q.Volume, p.Image.Path)
@@ -112,6 +113,9 @@ func decide(q *client.RecoverRequest, f *facts) (p plan, err error) {
 		return p, refuse("server %s has a copy of %s with its journal and snapshots; `blockrepl volume promote %[2]s --server %[1]s --dry-run` says which writes that copy lacks; to give the copy up and use the image, add --accept-loss", f.journals[0], q.Volume)
 	case replaces && len(silent) > 0 && !q.NoMajority:
 		return p, refuse("no answer from %s, which may have a newer copy of %s; start %[1]s; or, if that is gone for good, add --no-majority", roster.Names(silent), q.Volume)
+	case ended && len(f.silent) > 0 && q.From == "" && !q.NoMajority:
+		return p, refuse("the image of %s is that of a removed volume, and there is no answer from %s, which may have a later volume of that name; start %[2]s; or, to use this image, add --from %s",
+			q.Volume, roster.Names(f.silent), p.Image.Path)
 	case len(later) > 0 && q.From == "":
 		return p, refuse("it is unknown which image of %s is newer; choose one with --from: %s", q.Volume, listed(append(later, p.Image)))
 	case p.Image.Standing == client.StandingPartial && !q.AcceptLoss:

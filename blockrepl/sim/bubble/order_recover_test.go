@@ -3,9 +3,11 @@ package bubble
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
@@ -70,9 +72,10 @@ func (t *trial) orphanVolumes(s *scene) func() {
 }
 
 // orphansOf returns the servers that the fault strikes, and the volumes that have no other member. It strikes the whole
-// cluster only if the directory holds nothing but volumes, because no image brings the rest back.
+// cluster only if the directory holds nothing but the living volumes, because no image brings the rest back.
 func (t *trial) orphansOf(s *scene) (servers []*machine, lost []*ledger) {
-	if s.with == "cluster" && t.quiet && t.doors == 0 && t.lost == nil && !t.certs && t.bucket == nil && t.projects == nil {
+	if s.with == "cluster" && t.quiet && t.doors == 0 && t.lost == nil && !t.certs && t.bucket == nil && t.projects == nil &&
+		!slices.ContainsFunc(t.awake(), hasOutdatedImage) {
 		return t.holders(), t.living()
 	}
 	home := func(v *ledger) *machine {
@@ -87,6 +90,13 @@ func (t *trial) orphansOf(s *scene) (servers []*machine, lost []*ledger) {
 		}
 	}
 	return nil, nil
+}
+
+// hasOutdatedImage reports whether m has a found image of a volume whose end only the directory knows.
+func hasOutdatedImage(m *machine) bool {
+	return slices.ContainsFunc(m.process().srv.Storage().Found(), func(f storage.Found) bool {
+		return !f.Description.Removed && (f.Fate != client.FateLiving || !f.Description.RecoveredAs.IsZero())
+	})
 }
 
 func (t *trial) noteOrphan(v *ledger) {
@@ -186,6 +196,9 @@ func (t *trial) repeatRecoveries(status *client.ClusterStatus) (open string) {
 		t.checkAllKnows(o, status)
 		command := t.recovers(o.name, o)
 		a, result := t.typeLine(t.desk(), command.line, patienceMax)
+		if strings.Contains(a.stderr, "several volumes were called") {
+			a, result = t.typeLine(t.desk(), command.line+" --from "+o.newestImage(status), patienceMax)
+		}
 		t.with(func() { command.begin()(result, a) })
 		if result != done {
 			t.liftQuota(a)
@@ -193,6 +206,19 @@ func (t *trial) repeatRecoveries(status *client.ClusterStatus) (open string) {
 		}
 	}
 	return open
+}
+
+// newestImage returns the path that an operator would choose from `disk list`.
+func (o *orphan) newestImage(status *client.ClusterStatus) string {
+	var newest client.FoundImage
+	for _, s := range status.Servers {
+		for _, f := range s.Found() {
+			if f.UUID == o.former.uuid && f.Standing == client.StandingInSync && f.Since.After(newest.Since) {
+				newest = f
+			}
+		}
+	}
+	return newest.Path
 }
 
 // checkAllKnows fails if `volume recover --all` succeeds without an orphan of which only the image is listed.
