@@ -21,9 +21,14 @@ import (
 // Comes from: `share create` and `share remove`. Does: asks every server about the gateways that report to it. Goes to:
 // those gateways, in the answers to their reports.
 
-// verdictWait bounds the wait for a gateway's verdict, for which it may have to load kernel modules. That takes several
-// seconds on a busy host. A longer wait would delay `share create` just after a gateway has died.
-const verdictWait = 10 * time.Second
+const (
+	// verdictWait bounds one wait for the gateways' verdicts. A longer wait would delay `share create` just after a gateway
+	// has died.
+	verdictWait = 10 * time.Second
+	// busyWait bounds how long Check waits for gateways that are still judging, while no other gateway could serve the share.
+	// A gateway loads kernel modules for its verdict, which is slow on a busy host.
+	busyWait = 2 * time.Minute
+)
 
 var (
 	// proposalRoute carries a share's secret, but so does the directory, which needs no TLS either.
@@ -41,6 +46,7 @@ type proposal struct {
 type opinion struct {
 	client.ShareGateway
 	InUse bool `json:"in_use,omitempty"`
+	Busy  bool `json:"busy,omitempty"` // the gateway keeps reporting, but has no verdict yet
 }
 
 func (s *Service) linked() []record.ServerID { return s.dir.View().Where(directory.Seen.Linked) }
@@ -50,17 +56,35 @@ func (s *Service) linked() []record.ServerID { return s.dir.View().Where(directo
 func (s *Service) Check(ctx context.Context, proposed client.Share, secret client.ShareSecret) (list []client.ShareGateway, err error) {
 	listed, _ := s.dir.Metadata().Volume(parseID(proposed.VolumeID))
 	definition := share.Definition{Share: proposed, Secret: secret, SizeBytes: listed.Size}
-	for _, r := range proposalRoute.Within(verdictWait+callTimeout).All(ctx, s.host.Relay, s.linked(), definition) {
-		for _, o := range r.Answer {
-			if o.InUse {
-				return nil, fmt.Errorf("%w: the address %s is in use: gateway %s gets an answer from it; choose an address that no host has",
-					replica.ErrRefused, proposed.Address.Addr(), o.Name)
-			}
-			list = append(list, o.ShareGateway)
+	began := s.host.Monotonic()
+	opinions := s.propose(ctx, definition)
+	// An encrypted share is created even if no gateway could serve it yet.
+	for !proposed.Encrypted && isUndecided(opinions) && ctx.Err() == nil && s.host.Monotonic()-began < busyWait {
+		opinions = s.propose(ctx, definition)
+	}
+	for _, o := range opinions {
+		if o.InUse {
+			return nil, fmt.Errorf("%w: the address %s is in use: gateway %s gets an answer from it; choose an address that no host has",
+				replica.ErrRefused, proposed.Address.Addr(), o.Name)
 		}
+		list = append(list, o.ShareGateway)
 	}
 	slices.SortStableFunc(list, func(a, b client.ShareGateway) int { return cmp.Compare(a.Name, b.Name) })
 	return list, ctx.Err()
+}
+
+// propose returns the opinions that the gateways of all servers have within verdictWait.
+func (s *Service) propose(ctx context.Context, definition share.Definition) (opinions []opinion) {
+	for _, r := range proposalRoute.Within(verdictWait+callTimeout).All(ctx, s.host.Relay, s.linked(), definition) {
+		opinions = append(opinions, r.Answer...)
+	}
+	return opinions
+}
+
+// isUndecided reports whether the creation of a share depends on a gateway that is still judging.
+func isUndecided(opinions []opinion) bool {
+	return slices.ContainsFunc(opinions, func(o opinion) bool { return o.Busy }) &&
+		!slices.ContainsFunc(opinions, func(o opinion) bool { return o.Obstacle == "" || o.InUse })
 }
 
 // serveProposal has the gateways of this server judge a share.
@@ -78,28 +102,37 @@ func (s *Service) serveProposal(ctx context.Context, definition share.Definition
 	}
 	s.mu.Unlock()
 	for i, r := range asked {
-		verdict := proposals[i].await(ctx)
+		verdict, judged := proposals[i].await(ctx)
 		s.mu.Lock()
 		r.proposals = slices.DeleteFunc(r.proposals, func(p *proposal) bool { return p == proposals[i] })
-		name := r.last.Gateway
+		o := opinion{ShareGateway: client.ShareGateway{Name: r.last.Gateway, Server: s.host.ID.String()}, InUse: verdict.InUse}
+		o.Busy = !judged && s.host.Monotonic()-r.heardAt < verdictWait
 		s.mu.Unlock()
+		switch {
+		case judged:
+			o.Obstacle = share.Text(verdict.Obstacle)
+		case o.Busy:
+			o.Obstacle = "it has not finished checking its host; see whether modprobe hangs there"
+		default:
+			o.Obstacle = "it does not answer"
+		}
 		if !verdict.Skipped {
-			list = append(list, opinion{client.ShareGateway{Name: name, Server: s.host.ID.String(), Obstacle: share.Text(verdict.Obstacle)}, verdict.InUse})
+			list = append(list, o)
 		}
 	}
 	return list, nil
 }
 
-func (p *proposal) await(ctx context.Context) share.Verdict {
+func (p *proposal) await(ctx context.Context) (_ share.Verdict, judged bool) {
 	select {
 	case verdict := <-p.verdict:
-		return verdict
+		return verdict, true
 	case <-ctx.Done():
 	}
 	if len(p.verdict) > 0 {
-		return <-p.verdict
+		return <-p.verdict, true
 	}
-	return share.Verdict{Obstacle: "it does not answer (if its host is only busy, repeat the command)"}
+	return share.Verdict{}, false
 }
 
 // AwaitWithdrawal returns once no gateway holds the volume of a share that was removed. A gateway that does not report, or

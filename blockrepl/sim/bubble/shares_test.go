@@ -101,17 +101,36 @@ func TestShareOutlivesItsGatewayAndItsMaster(t *testing.T) {
 	})
 }
 
-// Bug: a busy host took more than five seconds to load the module of XFS, and so its first share was refused.
+// loadModulesIn makes the checks of some hosts wait.
+func (g *gateways) loadModulesIn(d time.Duration, hosts ...*shareHost) {
+	g.with(func() {
+		for _, h := range hosts {
+			h.loadedAt = time.Now().Add(d)
+		}
+	})
+}
+
+// Bug: a busy host took more than ten seconds to load the module of XFS, and so its first share was refused.
 func TestShareWaitsForGatewaysThatLoadModules(t *testing.T) {
 	withGateways(t, "a,b,c", func(g *gateways) {
-		g.with(func() {
-			for _, h := range g.hosts {
-				h.loadedAt = time.Now().Add(18 * time.Second)
-			}
-		})
-		g.wantRefusal(createShareLine("files"), "repeat the command")
-		g.mustRun("b", createShareLine("files")) // the modules need 8 more seconds
+		g.loadModulesIn(45*time.Second, g.hosts...)
+		g.mustRun("b", createShareLine("files"))
 		g.wantServed("a", 0, 1)
+	})
+}
+
+func TestShareWaitsForAHungModuleOnlyWithoutAnotherGateway(t *testing.T) {
+	withGateways(t, "a,b", func(g *gateways) {
+		g.loadModulesIn(time.Hour, g.hosts...)
+		if a := g.host("b").shell(g.ctx, createShareLine("files")); !strings.Contains(a.stderr, "whether modprobe hangs") {
+			g.errorf("without an able gateway: got %+v", a)
+		}
+		g.loadModulesIn(0, g.hosts[0])
+		began := time.Now()
+		g.mustRun("b", createShareLine("files"))
+		if took := time.Since(began); took > 15*time.Second {
+			g.errorf("with one able gateway, the command took %v", took)
+		}
 	})
 }
 

@@ -31,7 +31,7 @@ The file of --dhchap-file has a key from "nvme gen-dhchap-key". With a second su
 the target proves itself to its clients too.`
 
 // shareTimeout is the default of --timeout for the commands that wait for a gateway. It exceeds the servers' own waits.
-const shareTimeout = 2 * time.Minute
+const shareTimeout = 4 * time.Minute
 
 func shareCreateCommand() *cli.Command {
 	return &cli.Command{

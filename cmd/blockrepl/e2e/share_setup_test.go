@@ -110,14 +110,7 @@ func TestShareUnitServesEveryKind(t *testing.T) {
 		dir := r.useNFS("64MiB")
 		targets := []string{dir + "/file", r.useISCSI("64MiB"), r.useNVMe("64MiB")}
 		r.must("blockrepl volume create big 320MiB")
-		const createBig = "blockrepl share create big --nfs --file-system xfs --address 10.0.0.203/24 --allow 10.0.0.0/24"
-		if o := r.try(createBig); strings.Contains(o.stderr, "repeat the command") {
-			// An emulated host under load takes 15 seconds to unpack the module of XFS. The gateway must still load it itself.
-			h.run("until grep -qs live /sys/module/xfs/initstate; do sleep 0.5; done")
-			r.must(createBig)
-		} else {
-			wantExit(t, o, 0)
-		}
+		r.must("blockrepl share create big --nfs --file-system xfs --address 10.0.0.203/24 --allow 10.0.0.0/24")
 		r.must("blockrepl share remove big")
 		for _, target := range targets {
 			h.run("echo first | dd of=%s bs=4096 oflag=direct conv=sync,fsync", target)

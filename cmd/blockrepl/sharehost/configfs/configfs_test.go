@@ -79,3 +79,17 @@ func TestMissingModuleIsNamedAndTriedAgainLater(t *testing.T) {
 		}
 	})
 }
+
+// A takeover checks its modules too, and must not wait for the module of a new share.
+func TestSlowModuleDelaysNoOther(t *testing.T) {
+	m := modules{sysDir: t.TempDir()}
+	m.modprobe = func(name string) error {
+		if name == "xfs" {
+			return m.load("configfs")
+		}
+		return nil
+	}
+	if err := m.load("xfs"); err != nil {
+		t.Error(err)
+	}
+}

@@ -13,7 +13,7 @@ import (
 
 const (
 	// modprobeTimeMax is how long the loading of one module may take.
-	modprobeTimeMax = 30 * time.Second
+	modprobeTimeMax = 2 * time.Minute
 	// modprobeInterval is how long the outcome of modprobe is remembered, so that the checks of many shares start few programs.
 	modprobeInterval = 10 * time.Second
 )
@@ -36,11 +36,11 @@ type modules struct {
 	sysDir   string
 	modprobe func(name string) error
 
-	mu       sync.Mutex // held while modprobe runs, so that callers share its outcome
-	attempts map[string]attempt
+	attempts sync.Map // the last *attempt, by the module's name
 }
 
 type attempt struct {
+	mu    sync.Mutex // held while modprobe runs, so that callers share its outcome
 	ended time.Time
 	err   error
 }
@@ -51,9 +51,11 @@ func (m *modules) load(name string) error {
 	if state == "live" {
 		return nil
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if last, ok := m.attempts[name]; ok && time.Since(last.ended) < modprobeInterval {
+	entry, _ := m.attempts.LoadOrStore(name, new(attempt))
+	last := entry.(*attempt)
+	last.mu.Lock()
+	defer last.mu.Unlock()
+	if time.Since(last.ended) < modprobeInterval {
 		return last.err
 	}
 	err := m.modprobe(name)
@@ -62,10 +64,8 @@ func (m *modules) load(name string) error {
 	} else {
 		err = nil
 	}
-	if m.attempts == nil {
-		m.attempts = map[string]attempt{}
-	}
-	m.attempts[name] = attempt{ended: time.Now(), err: err}
+	last.ended = time.Now()
+	last.err = err
 	return err
 }
 
