@@ -229,7 +229,7 @@ func (m *machine) awaitDevice(device string) string {
 	return device
 }
 
-// The next three create a share, connect the rig's client, and return the share's directory or device there.
+// The next functions create a share, connect the rig's client, and return the share's directory or device there.
 
 func (r *shareRig) useNFS(size string) string {
 	r.t.Helper()
@@ -250,8 +250,13 @@ func (r *shareRig) useISCSI(size string) string {
 
 func (r *shareRig) useNVMe(size string) string {
 	r.t.Helper()
+	return r.useNVMeWith(size, "--dhchap-file /root/db.key")
+}
+
+func (r *shareRig) useNVMeWith(size, flags string) string {
+	r.t.Helper()
 	r.must("blockrepl volume create db %s", size)
-	r.must("blockrepl share create db --nvme --address 10.0.0.202/24 --initiator %s --dhchap-file /root/db.key", nvmeHostName)
+	r.must("blockrepl share create db --nvme --address 10.0.0.202/24 --initiator %s %s", nvmeHostName, flags)
 	r.m.prepareNVMe()
 	r.connect(r.m, "db")
 	return r.m.awaitDevice("/dev/nvme0n1")
