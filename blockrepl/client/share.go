@@ -80,6 +80,10 @@ type ShareStatus struct {
 	Since   time.Time  `json:"since,omitzero"`    // when that gateway took the volume
 	// Clients are the addresses of the clients that are connected.
 	Clients []netip.Addr `json:"clients,omitempty"`
+	// AwaitedClients are the clients that a takeover or an outage has disconnected, and that may still return.
+	AwaitedClients []netip.Addr `json:"awaited_clients,omitempty"`
+	// ClientsUnknown is set if the share may have clients that neither list names, as just after the loss of its master.
+	ClientsUnknown bool `json:"clients_unknown,omitempty"`
 	// Gateways are all gateways that have reported lately, including the one that holds the volume.
 	Gateways []ShareGateway `json:"gateways,omitempty"`
 }

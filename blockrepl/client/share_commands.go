@@ -66,7 +66,7 @@ type MoveShareRequest struct {
 
 // RemoveShareRequest is the body of POST /v1/volumes/{name}/share/remove.
 type RemoveShareRequest struct {
-	Disconnect bool `json:"disconnect,omitempty"`  // proceed although clients are connected to the share
+	Disconnect bool `json:"disconnect,omitempty"`  // proceed although clients use the share, or may wait for it
 	NoMajority bool `json:"no_majority,omitempty"` // proceed without a majority of the servers
 	DryRun     bool `json:"dry_run,omitempty"`
 }

@@ -76,6 +76,7 @@ func (s *Service) Status(ctx context.Context, list []client.Share) []client.Shar
 		status, ok := found[wanted.VolumeID]
 		if !ok {
 			status.State = client.ShareUnserved
+			status.ClientsUnknown = true
 			status.Reason = "no master of the volume answers; see `blockrepl status " + wanted.Volume + "`"
 		}
 		status.Share = wanted

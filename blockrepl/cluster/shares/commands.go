@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
@@ -22,6 +24,9 @@ import (
 
 // withdrawalWait bounds how long a removal waits for the share's gateway to let go of the volume.
 const withdrawalWait = 25 * time.Second
+
+// clientsWait bounds how long a removal waits for a new master, or the master of a new share, to learn of the clients.
+const clientsWait = 5 * time.Second
 
 // ErrNeedsAdmin marks the refusal of a command about a share that only an admin may manage.
 var ErrNeedsAdmin = errors.New("the share has an address or a port that belongs to the whole cluster")
@@ -144,16 +149,11 @@ func (s *Service) Remove(ctx context.Context, id record.VolumeID, q client.Remov
 		return s.forget(ctx, id, dormant, q)
 	}
 	r.ShareStatus, _ = s.status(ctx, id)
+	for began := s.host.Clock(); needsClients(&r.ShareStatus, q) && s.host.Clock().Sub(began) < clientsWait && clock.Sleep(ctx, servedPoll); {
+		r.ShareStatus, _ = s.status(ctx, id)
+	}
 	r.Share, err = s.change(ctx, id, q.NoMajority, q.DryRun, func(*directory.ShareDefinition) (*directory.ShareDefinition, error) {
-		if len(r.Clients) == 0 || q.Disconnect {
-			return nil, nil
-		}
-		var names []string
-		for _, address := range r.Clients {
-			names = append(names, address.String())
-		}
-		return nil, fmt.Errorf("%w: clients are connected to share %s: %s; unmount and log out there; or, if they may hang or get errors, add --disconnect",
-			replica.ErrRefused, r.Volume, units.Some(names, namesListedMax))
+		return nil, checkNoClients(&r.ShareStatus, q)
 	})
 	if err != nil || q.DryRun {
 		return r, err
@@ -164,6 +164,39 @@ func (s *Service) Remove(ctx context.Context, id record.VolumeID, q client.Remov
 	}
 	r.ShareStatus = client.ShareStatus{Share: r.Share, State: client.ShareUnserved, Reason: "it was removed"}
 	return r, nil
+}
+
+// needsClients reports whether a removal lacks the list of the share's clients. A removal without a majority does not need
+// the list, because there may be no master that could supply it.
+func needsClients(status *client.ShareStatus, q client.RemoveShareRequest) bool {
+	return status.ClientsUnknown && !q.Disconnect && !q.NoMajority
+}
+
+// checkNoClients refuses a removal that could leave a client hanging.
+func checkNoClients(status *client.ShareStatus, q client.RemoveShareRequest) error {
+	var why string
+	switch {
+	case q.Disconnect:
+		return nil
+	case len(status.Clients) > 0:
+		why = fmt.Sprintf("clients are connected to share %s: %s; unmount and log out there", status.Volume, someAddresses(status.Clients))
+	case len(status.AwaitedClients) > 0:
+		why = fmt.Sprintf("clients may be waiting to reconnect to share %s: %s; unmount and log out there, and repeat the command when the share has been served for half a minute",
+			status.Volume, someAddresses(status.AwaitedClients))
+	case needsClients(status, q):
+		why = fmt.Sprintf("clients may be waiting for share %s, which is not served now (%s); repeat the command when the share is served", status.Volume, status.Reason)
+	default:
+		return nil
+	}
+	return fmt.Errorf("%w: %s; or, if they may hang or get errors, add --disconnect", replica.ErrRefused, why)
+}
+
+func someAddresses(addresses []netip.Addr) string {
+	var names []string
+	for _, address := range addresses {
+		names = append(names, address.String())
+	}
+	return units.Some(names, namesListedMax)
 }
 
 func (s *Service) awaitWithdrawal(ctx context.Context, id record.VolumeID) error {

@@ -47,6 +47,7 @@
 //	clients.go   what a gateway knows of the clients: their connections, and whether it reaches them
 //	master.go    Master: reports, the holder, and orders
 //	choose.go    which gateway takes the volume, and when a share moves
+//	presence.go  which clients wait for the share
 //	status.go    what the operator sees
 //	limits.go    times and bounds
 package share

@@ -76,6 +76,9 @@ const (
 	ConnectionsMax = 256
 	// connectionsKept is how long a closed connection is remembered, because its client may not know of the closing.
 	connectionsKept = time.Minute
+	// returnWait is how long a disconnected client is awaited once the share is served again. Linux's NVMe client is the
+	// slowest to return, because by default it tries every 10 seconds.
+	returnWait = 30 * time.Second
 	// GatewaysMax bounds the gateways that a master knows. It ignores further ones.
 	GatewaysMax = 1024
 	// gatewaysKept is how long a master remembers a gateway that does not report.

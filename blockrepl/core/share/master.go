@@ -57,6 +57,7 @@ type Master struct {
 
 	connections []Connection
 	digest      uint64
+	presence    presence
 	state       client.ShareState
 	reason      string
 }
@@ -138,6 +139,7 @@ func (m *Master) Decide(now time.Duration, v Volume) {
 	}
 	m.gateways = slices.DeleteFunc(m.gateways, func(g *gateway) bool { return now-g.heardAt > gatewaysKept })
 	m.findHolder()
+	m.presence.update(now, m.holder, &m.volume)
 	m.reviewTaker()
 	obstacle := m.obstacle()
 	switch {

@@ -93,11 +93,11 @@ func (m *Master) obstacles() string {
 
 // Status returns the status as of the last Decide, without its field Share.
 func (m *Master) Status() client.ShareStatus {
-	status := client.ShareStatus{State: m.state, Reason: m.reason}
+	status := client.ShareStatus{State: m.state, Reason: m.reason, AwaitedClients: m.presence.awaited(), ClientsUnknown: m.presence.connected == nil}
 	if h := m.holder; h != nil {
 		status.Gateway = h.Gateway
 		status.Since = h.Since
-		status.Clients = addressesOf(h.Connections[:min(max(0, h.Connected), len(h.Connections))], ConnectionsMax)
+		status.Clients = addressesOf(h.open(), ConnectionsMax)
 		slices.SortFunc(status.Clients, netip.Addr.Compare)
 	}
 	for _, g := range m.gateways {

@@ -134,6 +134,30 @@ func TestShareWaitsForAHungModuleOnlyWithoutAnotherGateway(t *testing.T) {
 	})
 }
 
+// Bug: a share has no connections during a takeover, so it was removed under its waiting clients.
+func TestShareIsNotRemovedDuringATakeover(t *testing.T) {
+	for name, strike := range map[string]func(*gateways){
+		"the gateway dies":    func(g *gateways) { g.hosts[0].end(false) },
+		"the master dies too": func(g *gateways) { g.hosts[0].end(false); g.hosts[0].m.crash(0) },
+		"no gateway is left": func(g *gateways) {
+			for _, h := range g.hosts {
+				h.end(false)
+			}
+			g.hosts[0].m.crash(0)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withShare(t, "a,b,c", func(g *gateways) {
+				strike(g)
+				for began := time.Now(); time.Since(began) < 8*time.Second; time.Sleep(250 * time.Millisecond) {
+					g.wantRefusal("share remove files", "add --disconnect")
+				}
+				g.mustRun("b", "share remove files --disconnect")
+			})
+		})
+	}
+}
+
 func TestPlannedMovesOfASharePauseBriefly(t *testing.T) {
 	const brief = 300 * time.Millisecond
 	withShare(t, "a,b,c", func(g *gateways) {

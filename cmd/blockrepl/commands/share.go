@@ -121,8 +121,9 @@ func shareRemoveCommand() *cli.Command {
 		Name:      "remove",
 		Usage:     "remove a share, but not its volume",
 		UsageText: "blockrepl share remove VOLUME [--disconnect]",
-		Description: `Refused while clients are connected to the share. Returns when the gateway has let go of the
-volume, which keeps its data. Prints the command that creates the same share again.
+		Description: `Refused while clients are connected to the share, or may be waiting for it after a takeover or
+an outage. Returns when the gateway has let go of the volume, which keeps its data.
+Prints the command that creates the same share again.
 
 For a restored volume, it forgets the dormant share that "blockrepl share list" shows.
 
