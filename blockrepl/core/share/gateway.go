@@ -80,7 +80,7 @@ type tenure struct {
 	updateFailures int
 	updateFailure  string
 
-	checkAt, retryAt, silenceAt time.Duration
+	checkAt, renewAt, retryAt, silenceAt time.Duration
 }
 
 // Phase returns the gateway's phase, and why that phase has begun.
@@ -162,12 +162,14 @@ func (g *Gateway) nextWhileTaking(now time.Duration) Step {
 }
 
 func (g *Gateway) nextWhileExported(now time.Duration) Step {
-	switch {
-	case g.renews && now < g.leaseEnd:
-		g.renews = false
+	switch lease := leaseForHost(g.leaseEnd - now); {
+	case g.renews && lease > 0 && g.isDue(now, g.renewAt):
+		// A lease that was rounded down is renewed again when whole seconds are left, so that it lasts until leaseEnd.
+		g.renewAt = g.leaseEnd - lease
+		g.renews = now < g.renewAt
 		g.news = g.news || !g.answering
 		g.answering = true
-		return Step{Call: CallRenew, Lease: g.leaseEnd - now, Earlier: g.clients.list}
+		return Step{Call: CallRenew, Lease: lease, Earlier: g.clients.list}
 	case g.isDue(now, g.checkAt):
 		g.checkAt = now + ReportEvery
 		return Step{Call: CallCheck}
@@ -176,6 +178,11 @@ func (g *Gateway) nextWhileExported(now time.Duration) Step {
 		return g.start(Step{Call: CallUpdate})
 	}
 	return Step{}
+}
+
+// leaseForHost returns the rest of a lease, rounded down to whole seconds if the host would round it up by too much.
+func leaseForHost(rest time.Duration) time.Duration {
+	return min(rest, (rest + roundingMax).Truncate(time.Second))
 }
 
 func (g *Gateway) nextWhileReleasing(now time.Duration) Step {
@@ -414,6 +421,7 @@ func (g *Gateway) Obey(now time.Duration, number uint64, sentAt time.Duration, o
 		g.confirmed = true
 		g.leaseEnd = sentAt + Lease // rule G2
 		g.renews = true
+		g.renewAt = now
 	case order.Action == Yield && order.Failed:
 		g.fail(now, order.Reason)
 	case order.Action == Yield:

@@ -14,8 +14,11 @@ const (
 	ReportEvery = 500 * time.Millisecond
 	// Lease is how long a confirmed holder may answer at the share's address.
 	Lease = 3 * time.Second
-	// leaseSlack is how much longer the kernel of a hung gateway may keep the address.
-	leaseSlack = time.Second
+	// The kernel counts a lease in whole seconds, and ends it up to kernelLateMax late. A gateway lets its host round a lease
+	// up by at most roundingMax. So leaseSlack is how much longer the kernel of a hung gateway may keep the address.
+	kernelLateMax = time.Second
+	roundingMax   = 250 * time.Millisecond
+	leaseSlack    = kernelLateMax + roundingMax
 	// lossTimeout is how long a holder may be silent before it loses the share. That is six reports, so that a loaded
 	// host keeps its shares.
 	lossTimeout = Lease

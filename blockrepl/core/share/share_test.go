@@ -353,6 +353,25 @@ func TestOldAnswersAreIgnored(t *testing.T) {
 	}
 }
 
+// Bug: the host rounded the lease of a late answer up, so a gateway that then hung kept the address beside its successor.
+func TestLeaseOfTheAddressEndsBeforeTheSuccessorAnswers(t *testing.T) {
+	for delay := time.Duration(0); delay <= Lease-time.Second; delay += tick {
+		g := Gateway{phase: Exported}
+		g.Obey(delay, 1, 0, &Order{Action: Answer})
+		until := delay
+		for now := delay; now < Lease; now = g.WakeAt() {
+			for step := g.Next(now); step.Call != NoCall; step = g.Next(now) {
+				if step.Call == CallRenew {
+					until = now + (step.Lease + time.Second - 1).Truncate(time.Second)
+				}
+			}
+			if until < g.WakeAt() || until+kernelLateMax > Lease+leaseSlack {
+				t.Fatalf("after an answer at %v, the kernel's lease ends at %v, and the gateway wakes at %v", delay, until, g.WakeAt())
+			}
+		}
+	}
+}
+
 var mishaps = []func(w *world, h *host){
 	func(_ *world, h *host) { h.process = nil },
 	func(_ *world, h *host) { h.start() },

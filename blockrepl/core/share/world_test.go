@@ -53,7 +53,6 @@ type world struct {
 	takes     int
 	servedAt  time.Duration
 	pause     time.Duration // the longest since the last call of measure
-	overlap   time.Duration
 }
 
 type host struct {
@@ -204,21 +203,13 @@ func (w *world) check() {
 		w.servedAt = w.now
 	}
 	w.pause = max(w.pause, w.now-w.servedAt)
-	var all, running int
+	answering := 0
 	for _, h := range w.hosts {
 		if h.hasAddress() {
-			all++
-			if h.runs() {
-				running++
-			}
+			answering++
 		}
 	}
-	w.overlap += tick
-	if all < 2 {
-		w.overlap = 0
-	}
-	// The kernel's lease of a gateway that hangs is late by the time that its last confirmation was under way.
-	if running > 1 || w.overlap > w.delay+2*tick {
+	if answering > 1 {
 		w.failf("two hosts answer at the share's address")
 	}
 }
@@ -355,7 +346,7 @@ func (p *process) carryOut(step Step) {
 			w.logf("%s answers", p.name)
 			h.earlier = step.Earlier
 		}
-		h.addressUntil = w.now + (step.Lease + time.Second - 1).Truncate(time.Second) + w.upTo(leaseSlack)
+		h.addressUntil = w.now + (step.Lease + time.Second - 1).Truncate(time.Second) + w.upTo(kernelLateMax)
 		p.Renewed(w.now, nil)
 	case CallSilence:
 		h.addressUntil = 0
