@@ -39,6 +39,7 @@ func isGraceOver(reachableFor time.Duration, missing []missingClient) bool {
 func (s *server) runGrace() {
 	var reachableFor time.Duration
 	alive := map[netip.Addr]bool{}
+	refusals := 0
 	looked := time.Now()
 	for pause(s.ctx, graceInterval) {
 		// A longer gap may be a hang of this process, in which the share had no address.
@@ -56,12 +57,16 @@ func (s *server) runGrace() {
 		if !isGraceOver(reachableFor, missing) {
 			continue
 		}
-		err := writeByChild(s.dir.nfsd("v4_end_grace"), "Y")
+		if err := writeByChild(s.dir.nfsd("v4_end_grace"), "Y"); err != nil {
+			// One refusal is normal if the grace period has just ended, which the next round finds out.
+			refusals++
+			if refusals == 2 {
+				s.log.Warn("cannot end the grace period, so clients cannot open or lock files; retrying", "err", err)
+			}
+			continue
+		}
 		for _, c := range clients {
 			s.log.Warn("a client has not returned after the takeover, and has lost its locks", "client", withoutProof(c.Name), "address", c.Address)
-		}
-		if err != nil { // nfsd refuses if the grace period has just ended, and ends it by itself otherwise
-			s.log.Debug("cannot end the grace period", "err", err)
 		}
 		return
 	}
