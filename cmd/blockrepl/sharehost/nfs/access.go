@@ -166,10 +166,20 @@ func (a *access) respond(cache, upcall string) error {
 		return nil
 	}
 	_, err := a.channels[cache].WriteString(a.rules.answer(cache, upcall, time.Now()))
-	if errors.Is(err, os.ErrNotExist) && cache == exportCache {
-		return nil // the path is that of a mount that somebody has made below the volume, and has removed since
+	if a.rules.isAboutRemovedMount(cache, upcall, err) {
+		return nil
 	}
 	return err
+}
+
+// isAboutRemovedMount reports whether nfsd has rejected an answer only because the upcall is about a mount that somebody has
+// made below the volume, and has removed since. If nfsd cannot find the volume's own path, all clients hang.
+func (r rules) isAboutRemovedMount(cache, upcall string, err error) bool {
+	key := strings.Fields(upcall)
+	if !errors.Is(err, os.ErrNotExist) || cache != exportCache || len(key) != 2 {
+		return false
+	}
+	return strings.TrimSuffix(key[1], escape(" (deleted)")) != escape(r.path)
 }
 
 // update applies new rules. nfsd asks again for what it needs, and holds a request only until it has the answer.
