@@ -98,7 +98,7 @@ func (s *server) startNfsd() (err error) {
 	if err := configureNfsd(s.dir, s.Listener().Address); err != nil {
 		return err
 	}
-	s.answering.Go(func() { s.fail(track(s.ctx, s.dir, s.record)) })
+	s.answering.Go(func() { s.fail(track(s.ctx, s.dir, s.record, s.fail)) })
 	if err := startThreads(s.dir, serverName(s.request.Share.Serial)); err != nil {
 		return err
 	}

@@ -45,9 +45,10 @@ type upcall struct {
 type recorder func(upcall) (names [][]byte, err error)
 
 // track answers nfsd's upcalls about its clients, one at a time, until ctx ends. The pipe exists only while nfsd runs.
-func track(ctx context.Context, dir shareDir, record recorder) error {
+// If nfsd refuses the list of clients, track calls refused before it lets nfsd finish its start.
+func track(ctx context.Context, dir shareDir, record recorder, refused func(error)) error {
 	for {
-		err := servePipe(ctx, filepath.Join(dir.pipes(), "nfsd", "cld"), record)
+		err := servePipe(ctx, filepath.Join(dir.pipes(), "nfsd", "cld"), record, refused)
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -58,7 +59,7 @@ func track(ctx context.Context, dir shareDir, record recorder) error {
 	}
 }
 
-func servePipe(ctx context.Context, path string, record recorder) error {
+func servePipe(ctx context.Context, path string, record recorder, refused func(error)) error {
 	pipe, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return err
@@ -66,7 +67,7 @@ func servePipe(ctx context.Context, path string, record recorder) error {
 	defer pipe.Close()
 	defer context.AfterFunc(ctx, func() { _ = pipe.SetReadDeadline(time.Now()) })()
 	for {
-		if err := answerUpcall(pipe, record); err != nil {
+		if err := answerUpcall(pipe, record, refused); err != nil {
 			return err
 		}
 	}
@@ -74,7 +75,7 @@ func servePipe(ctx context.Context, path string, record recorder) error {
 
 // answerUpcall reads the end of the upcall as late as it can, because this process may be killed at any time. If it dies
 // before it has read the end, the kernel repeats the upcall. If it dies afterwards, some kernels wait for the answer for ever.
-func answerUpcall(pipe *os.File, record recorder) error {
+func answerUpcall(pipe *os.File, record recorder, refused func(error)) error {
 	message := make([]byte, version2Bytes)
 	read, err := readUpcall(pipe, message[:version1Bytes-1])
 	if err != nil {
@@ -105,6 +106,9 @@ func answerUpcall(pipe *os.File, record recorder) error {
 	if errors.Is(namesErr, unix.EINVAL) {
 		// Some kernels, such as Debian's 6.1.0-59 and 6.12.122, accept nothing before the end is read.
 		namesErr = writeNames(fd, message, names)
+	}
+	if namesErr != nil {
+		refused(namesErr)
 	}
 	answer := answerWithStatus(message, 0)
 	if recordErr != nil || namesErr != nil {

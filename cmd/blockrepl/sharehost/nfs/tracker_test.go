@@ -54,10 +54,9 @@ func TestKernelThatRefusesTheListOfClientsEndsTheExport(t *testing.T) {
 		s.network, err = makeNetwork(s.dir, request.Share.Address, request.Link)
 		r.must(err)
 
-		_ = s.startNfsd() // it may return before the failure is recorded
-		r.eventually("the export fails", func() bool { return s.Check() != nil })
-		if err := s.Check(); !strings.Contains(err.Error(), "send the list of clients") {
-			r.Errorf("the export has failed with %v", err)
+		startErr := s.startNfsd()
+		if err := s.Check(); startErr == nil || err == nil || !strings.Contains(err.Error(), "send the list of clients") {
+			r.Errorf("the start has ended with %v, and the export has failed with %v", startErr, err)
 		}
 		r.must(withdraw(log, s.dir, s))
 	})

@@ -78,7 +78,9 @@ func answerLastUpcalls(log *slog.Logger, dir shareDir) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var answering sync.WaitGroup
 	for _, answer := range []func() error{
-		func() error { return track(ctx, dir, func(upcall) ([][]byte, error) { return nil, nil }) },
+		func() error {
+			return track(ctx, dir, func(upcall) ([][]byte, error) { return nil, nil }, func(error) {})
+		},
 		func() error { return refuseAll(ctx, dir) },
 	} {
 		answering.Go(func() {
