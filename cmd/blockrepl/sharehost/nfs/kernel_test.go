@@ -214,8 +214,9 @@ func TestKernelContendedLockSurvivesAnOutageOfTheGateway(t *testing.T) {
 			r.Errorf("the rival's attempt to lock: got %v, want EAGAIN", err)
 		}
 		r.isLockedAgainst(holder, rival)
-		// Linux logs a request for a lock that was running during a takeover as a lost lock, so onKernel must not see this log.
-		r.Shell("! dmesg -c | grep -E 'BUG:|WARNING:'")
+		// Linux logs a request for a lock that was running during a takeover as a lost lock. Only the rival has made such a
+		// request, and it never had a lock.
+		r.Shell("! dmesg -c | grep -v 'server-of-client12: lost 1 locks' | grep -E 'BUG:|WARNING:|lost [0-9]+ locks'")
 	})
 }
 

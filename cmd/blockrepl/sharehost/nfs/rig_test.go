@@ -268,7 +268,8 @@ func (c testClient) tryMount(s *testShare, options string) (string, error) {
 		if err := unix.Sethostname([]byte(c.name)); err != nil {
 			return err
 		}
-		return unix.Mount("server:/", path, "nfs4", 0, fmt.Sprintf("%s,addr=%s,clientaddr=0.0.0.0", options, server))
+		// The kernel's log names only the server, so each client has another name for the server.
+		return unix.Mount("server-of-"+c.name+":/", path, "nfs4", 0, fmt.Sprintf("%s,addr=%s,clientaddr=0.0.0.0", options, server))
 	})
 }
 
