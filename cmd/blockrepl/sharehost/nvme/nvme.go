@@ -125,7 +125,10 @@ func (k *kind) CloseConnections(serial, dir string) error {
 		t.stopped = errors.New("the export is being withdrawn")
 	}
 	made, err := loadInventory(dir)
-	if err != nil || !made.ownsPort() {
+	if err != nil {
+		return err
+	}
+	if owns, err := made.ownsPort(); !owns {
 		return err
 	}
 	return k.remove(made.portLink())

@@ -15,7 +15,6 @@ import (
 )
 
 const (
-	portsDir = configfs.Root + "/nvmet/ports"
 	// tcpPort is the well-known port of NVMe/TCP.
 	tcpPort = 4420
 	// Port ids are taken from [portIDMin, portIDMin+portIDs), because people and other programs count from 0 or 1.
@@ -65,17 +64,20 @@ func (made inventory) portLink() string {
 }
 
 // ownsPort reports whether the inventory's port exists, and no other program has made its own under the same id.
-func (made inventory) ownsPort() bool {
+func (made inventory) ownsPort() (bool, error) {
 	if made.Port == 0 {
-		return false
+		return false, nil
 	}
 	address, err := configfs.Read(filepath.Join(portPath(made.Port), "addr_traddr"))
-	return err == nil && (address == "" || address == made.Address.String())
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return err == nil && (address == "" || address == made.Address.String()), err
 }
 
 func (k *kind) removePort(made inventory) error {
-	if !made.ownsPort() {
-		return nil
+	if owns, err := made.ownsPort(); !owns {
+		return err
 	}
 	err := k.remove(portPath(made.Port))
 	if isInUse(err) {

@@ -16,8 +16,13 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/sharehost/configfs"
 )
 
-const (
+// subsystemsDir and portsDir are variables only for tests.
+var (
 	subsystemsDir = configfs.Root + "/nvmet/subsystems"
+	portsDir      = configfs.Root + "/nvmet/ports"
+)
+
+const (
 	// model and firmware never change, because hosts build the names of their devices from what a subsystem says.
 	model    = "blockrepl"
 	firmware = "1"
@@ -95,7 +100,10 @@ func (k *kind) removeSubsystem(name, serial string) error {
 	if err != nil {
 		return err
 	}
-	number, _ := configfs.Read(filepath.Join(subsystemPath(name), "attr_serial"))
+	number, err := configfs.Read(filepath.Join(subsystemPath(name), "attr_serial"))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
 	if number != serialNumber(serial) && len(hosts)+len(namespaces) > 0 {
 		k.log.Warn("another program has replaced the share's NVMe subsystem, which therefore stays", "subsystem", name)
 		return nil

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"path/filepath"
 	"slices"
 
@@ -136,11 +137,17 @@ func (t *target) Check() error {
 	if t.stopped != nil {
 		return t.stopped
 	}
-	enabled, _ := configfs.Read(filepath.Join(namespacePath(t.made.Subsystem), "enable"))
+	enabled, err := configfs.Read(filepath.Join(namespacePath(t.made.Subsystem), "enable"))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	ownsPort, err := t.made.ownsPort()
 	switch {
+	case err != nil:
+		return err
 	case enabled != "1":
 		return fmt.Errorf("another program has disabled or removed the namespace of %s", t.made.Subsystem)
-	case !t.made.ownsPort() || t.listening && !exists(t.made.portLink()):
+	case !ownsPort || t.listening && !exists(t.made.portLink()):
 		return fmt.Errorf("another program has closed or removed the port of %s", t.made.Subsystem)
 	}
 	return nil
