@@ -7,7 +7,6 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/container-storage-interface/spec/lib/go/csi"
-	"golang.org/x/sync/singleflight"
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -23,9 +22,9 @@ type node struct {
 	condition bool // report each volume's health as a VolumeCondition of CSI 1.12; set by --volume-condition
 	devices   *devices
 	mounter   *mount.SafeFormatAndMount
-	locks     locks              // serializes the calls for each volume id
-	gateway   *nodeGateway       // nil without --shares
-	hanging   singleflight.Group // the calls on mounted shares; see askShare
+	locks     locks        // serializes the calls for each volume id
+	gateway   *nodeGateway // nil without --shares
+	calls     shareCalls   // on mounted shares
 }
 
 func newNode(ctx context.Context, o options, c cluster, log *slog.Logger) *node {

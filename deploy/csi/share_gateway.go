@@ -57,7 +57,7 @@ func (n *node) runShares(ctx context.Context, o options, log *slog.Logger, runni
 	running.Go(func() {
 		repeat(ctx, n.abortLostShares, lostSharesEvery, nil, log, "cannot check whether this node may still use the shares that it has mounted")
 	})
-	running.Go(func() { n.pingShares(ctx) })
+	running.Go(func() { n.pingShares(ctx, readMounts, usageOf) })
 	return nil
 }
 

@@ -368,6 +368,8 @@ func (n *node) unstageShare(ctx context.Context, table mounts, m *mount.MountInf
 		n.devices.log.Warn("a share is unmounted although its last writes may be lost", "volume", id, "err", err)
 		abort(m)
 	}
+	lift := n.calls.bar(ctx, m, abort)
+	defer lift()
 	if err := unmountShare(ctx, m); err != nil {
 		return err
 	}

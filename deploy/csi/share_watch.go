@@ -7,8 +7,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -96,47 +94,23 @@ func abort(m *mount.MountInfo) {
 // gateway as soon as the other nodes do. Linux gives a connection up when data that it has sent stays unacknowledged for
 // one lease, which is 10 seconds. Without pings, a node that is idle or awaits an answer sends nothing until it renews its
 // lease, up to 8 seconds later. The pods of all other nodes could open no file until this node has returned.
-func (n *node) pingShares(ctx context.Context) {
-	var unanswered sync.Map // holds the device numbers of the shares that have not answered their last ping, and so get no new one
+func (n *node) pingShares(ctx context.Context, readTable func() (mounts, error), ping func(path string) ([]*csi.VolumeUsage, error)) {
 	for clock.Sleep(ctx, pingSharesEvery) {
 		if !n.gateway.admitsToAny() { // most nodes need not read their mount table
 			continue
 		}
-		table, _ := readMounts() // abortLostShares logs this error
+		table, _ := readTable() // abortLostShares logs this error
 		for _, m := range table.shares() {
 			_, serial, _ := mountedShare(&m)
-			if _, ok := n.gateway.admitting(serial); !ok {
-				continue
+			if _, ok := n.gateway.admitting(serial); ok {
+				n.calls.start(&m, "ping", func() (any, error) { return ping(m.MountPoint) })
 			}
-			device := [2]int{m.Major, m.Minor}
-			if _, waits := unanswered.LoadOrStore(device, nil); waits {
-				continue
-			}
-			go func() {
-				defer unanswered.Delete(device)
-				_, _ = usageOf(m.MountPoint) // only the request matters
-			}()
 		}
 	}
 }
 
-var errNoAnswer = errors.New("the share does not answer")
-
-// askShare makes a call on a mount, and waits for at most limit. Callers share a call with the same name that still hangs,
-// so an outage costs one thread for each name and file system.
-func (n *node) askShare(ctx context.Context, m *mount.MountInfo, name string, limit time.Duration, call func() (any, error)) (any, error) {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	select {
-	case result := <-n.hanging.DoChan(fmt.Sprint(name, m.Source, m.Major, m.Minor), call):
-		return result.Val, result.Err
-	case <-ctx.Done():
-		return nil, errNoAnswer
-	}
-}
-
 func (n *node) syncShare(ctx context.Context, m *mount.MountInfo) error {
-	_, err := n.askShare(ctx, m, "sync", shareSyncWait, func() (any, error) {
+	_, err := n.calls.ask(ctx, m, "sync", shareSyncWait, func() (any, error) {
 		root, err := os.Open(m.MountPoint)
 		if err != nil {
 			return nil, err
@@ -148,7 +122,7 @@ func (n *node) syncShare(ctx context.Context, m *mount.MountInfo) error {
 }
 
 func (n *node) statShare(ctx context.Context, m *mount.MountInfo) (*csi.NodeGetVolumeStatsResponse, error) {
-	usage, err := n.askShare(ctx, m, "stat", shareAnswerWait, func() (any, error) { return usageOf(m.MountPoint) })
+	usage, err := n.calls.ask(ctx, m, "stat", shareAnswerWait, func() (any, error) { return usageOf(m.MountPoint) })
 	if errors.Is(err, errNoAnswer) {
 		return nil, status.Errorf(codes.Unavailable, "statfs %s: %v", m.MountPoint, err)
 	}
