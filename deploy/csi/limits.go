@@ -134,6 +134,9 @@ const (
 	endpointRetryMin      = 100 * time.Millisecond
 	endpointRetryMax      = 2 * time.Second
 	endpointFailuresQuiet = 5
+	// endpointPatience is how long a new gateway tries to point the Service at its node, before it lets another node try. It
+	// is shorter than the minute after which nfsd ends its grace period, and gives up the locks of the waiting pods.
+	endpointPatience = 30 * time.Second
 	// downAfter is how long the node of the previous gateway must be silent before it counts as down.
 	downAfter = 3 * time.Second
 )

@@ -19,6 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/sharespec"
 	"github.com/blockrepl/blockrepl/blockrepl/front/gateway"
+	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 )
 
 // Comes from: the gateway that has taken a share. Does: points the share's EndpointSlice at this node. Goes to: kube-proxy.
@@ -42,6 +43,8 @@ type endpoint struct {
 	until  atomic.Pointer[time.Time] // the end of the lease
 	leased chan struct{}             // signaled when a lease begins
 	down   atomic.Pointer[string]    // the node of the previous gateway, once it is known to be down
+	// failure is set if this holding has tried for endpointPatience, and has never pointed the slice at this node.
+	failure atomic.Pointer[error]
 
 	cancel context.CancelFunc
 	done   chan struct{}
@@ -79,15 +82,26 @@ func (e *endpoint) hasLease() bool { return time.Now().Before(*e.until.Load()) }
 // run corrects the slice whenever a lease begins, and from time to time, because somebody may have replaced the slice.
 func (e *endpoint) run(ctx context.Context) {
 	defer close(e.done)
+	pointed := false
+	var failingSince time.Time
 	for failures := 0; ; {
 		pause := endpointEvery
 		previous, err := e.point(ctx)
 		switch {
 		case err == nil:
 			failures = 0
+			pointed = true
+			e.failure.Store(nil)
 			e.probe(ctx, previous)
 		case !errors.Is(err, errNoLease) && ctx.Err() == nil:
 			failures++
+			if failures == 1 {
+				failingSince = time.Now()
+			}
+			// No other gateway would find a missing slice either. The controller creates it again.
+			if !pointed && time.Since(failingSince) >= endpointPatience && !kubeapi.HasCode(err, http.StatusNotFound) {
+				e.failure.Store(new(fmt.Errorf("point the share's Service at this node: %w", err)))
+			}
 			pause = backoff.Between(endpointRetryMin, endpointRetryMax).After(failures)
 			if failures == endpointFailuresQuiet+1 {
 				e.gateway.log.Warn("cannot point the share's Service at this node, so its pods wait; retrying", "share", e.volume, "err", err)

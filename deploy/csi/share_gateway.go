@@ -168,6 +168,17 @@ func (h gatewayHolding) Renew(lease time.Duration, earlier []gateway.Connection)
 	return nil
 }
 
+// Check also fails if the Service does not lead to this node, because the share would count as served while its pods wait. A
+// connection proves that the Service still leads here from an earlier holding.
+func (h gatewayHolding) Check() error {
+	if failure := h.endpoint.failure.Load(); failure != nil {
+		if open, err := h.Connections(); err == nil && len(open) == 0 {
+			return *failure
+		}
+	}
+	return h.Holding.Check()
+}
+
 func (h gatewayHolding) Silence() error {
 	h.endpoint.setLease(time.Time{})
 	return h.Holding.Silence()
