@@ -116,6 +116,7 @@ func (h *Healer) conditionsLocked(now time.Duration, l *ledVolume, f *Facts) {
 		p := &l.status.Peers[i]
 		profile := h.listed(p.Server)
 		m := MemberCondition{Trouble: troubleOf(p), Draining: profile.Draining, Maintenance: profile.Maintenance, Probation: p.Probation}
+		m.Spared = p.Reason.Why == health.WhySpared
 		m.Avoided = p.Server == f.Roster.Move.To && h.avoid[p.Server] != 0
 		server := h.peers[p.Server]
 		if server == nil { // the server was retired

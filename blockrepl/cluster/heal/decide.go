@@ -55,6 +55,7 @@ type MemberCondition struct {
 	Probation time.Duration // how long it must keep up to return, after an exclusion or if it is unsteady
 	Slow      bool          // it makes progress, but has been catching up for longer than slowAfter
 	Avoided   bool          // it is a move's new member, although an earlier move to its server has failed
+	Spared    bool          // its resync waits, because it may have the last content of a snapshot
 	Draining  bool
 	// Maintenance is the remaining maintenance time of the member's server. Until then the member must not be replaced,
 	// and should not be the master.
@@ -235,6 +236,9 @@ func (f *Facts) lost(m roster.Member) Decision {
 	d := Decision{Action: Start, Move: roster.Move{From: m.ID, Cause: roster.Heal}, Rank: RankDegraded, Why: f.trouble(m.ID)}
 	if m.Role == roster.Copy && len(f.Roster.InSync) == 1 {
 		d.Rank = RankLastCopy
+		if c.Spared {
+			after = min(after, sparedGrace)
+		}
 	}
 	switch left := max(max(after, f.MinGrace)-c.For, f.patience(c)-c.Stalled, c.GraceLeft, c.Maintenance); {
 	case c.Command != 0:

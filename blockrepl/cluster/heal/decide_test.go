@@ -36,6 +36,8 @@ func factsOf(t *testing.T, text string) *Facts {
 			*r, m.Trouble, m.For, m.Stalled = r.Drop(s, false), Behind, d, d
 		case "stalled":
 			m.Stalled = d
+		case "spared":
+			m.Spared = true
 		case "avoided":
 			m.Avoided = true
 		case "after":
@@ -90,6 +92,8 @@ func TestDecide(t *testing.T) {
 		{"c failed 1m", "wait 4m0s"},
 		{"c full 1h", "heal c, rank 2"},
 		{"c hung 1h", "heal c, rank 2"},
+		{"c hung 3m, c spared", "wait 57m0s"},
+		{"b witness, c hung 3m, c spared", "heal c, rank 3"},
 		{"c hung 5h, c stalled 1m", "wait 2m0s"},
 		{"c away 2h, c unplaceable", "block: no server"},
 		{"d synced, e synced, e witness, c away 2h, e away 2h, c unplaceable", "heal e, rank 2"},
