@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -129,24 +130,40 @@ func (d *Delta) Read(off, limit int64) (recs []*record.Record, next int64, err e
 	return recs, next, v.checkGone()
 }
 
-// Records appends the view's content in x to recs, in the form that Put takes.
-func (v *View) Records(recs []*record.Record, x record.Extent) ([]*record.Record, error) {
-	return v.records(recs, x, pieceBytes)
+// IsUnreadable reports whether err means that some blocks of a view are damaged, in the old contents or in the image.
+func IsUnreadable(err error) bool {
+	_, inImage := errors.AsType[*image.DamageError](err)
+	return inImage || isDamage(err)
 }
 
-func (v *View) records(recs []*record.Record, x record.Extent, step int64) (_ []*record.Record, err error) {
+// Records appends the view's content in x to recs, in the form that Put takes. A trim stands for an unreadable block.
+func (v *View) Records(recs []*record.Record, x record.Extent) ([]*record.Record, error) {
+	return v.records(recs, x, pieceBytes, nil)
+}
+
+// records is Records with a record for each step bytes. It does not read the image's blocks in rotten again, because
+// each such read waits for a repair.
+func (v *View) records(recs []*record.Record, x record.Extent, step int64, rotten []record.Extent) (_ []*record.Record, err error) {
 	for ; x.Lo < x.Hi; x.Lo += step {
 		n := min(step, x.Len())
 		b := make([]byte, n)
-		switch err = v.ReadAt(b, x.Lo); {
+		err = ErrLost
+		if !slices.ContainsFunc(rotten, func(r record.Extent) bool { return r.Lo <= x.Lo && x.Lo < r.Hi }) {
+			err = v.ReadAt(b, x.Lo)
+		}
+		switch {
 		case err == nil:
 			recs = append(recs, record.NewWrite(x.Lo, b))
-		case !isDamage(err):
+		case !IsUnreadable(err):
 			return nil, err
 		case n <= blockBytes:
 			recs = append(recs, record.NewTrim(x.Lo, n))
 		default:
-			if recs, err = v.records(recs, record.Extent{Lo: x.Lo, Hi: x.Lo + n}, blockBytes); err != nil {
+			var found []record.Extent
+			if damage, ok := errors.AsType[*image.DamageError](err); ok {
+				found = damage.Extents()
+			}
+			if recs, err = v.records(recs, record.Extent{Lo: x.Lo, Hi: x.Lo + n}, blockBytes, found); err != nil {
 				return nil, err
 			}
 		}

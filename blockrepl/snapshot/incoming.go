@@ -50,11 +50,11 @@ func (p *Store) Incoming() (Incoming, bool) {
 // Begin starts to fetch a missing or damaged snapshot, and abandons any other fetch. The snapshot builds on the next
 // newer one. If this server has none, Begin starts to save old contents and calls present. present must return a
 // sequence number above which the image has no change, or false if the image is inconsistent. If damaged is set, the
-// snapshot may build on a damaged snapshot, and is then damaged too.
+// snapshot may build on a damaged named snapshot, and is then damaged too. Nothing mends an automatic snapshot.
 func (p *Store) Begin(b Snapshot, damaged bool, present func() (record.Seq, bool)) (Incoming, error) {
 	p.changeLock <- struct{}{}
 	defer p.unlockChanges()
-	return p.begin(b, func(o Snapshot) bool { return damaged || !o.Damaged }, present)
+	return p.begin(b, func(o Snapshot) bool { return !o.Damaged || damaged && !o.Automatic() }, present)
 }
 
 func (p *Store) begin(b Snapshot, mayRestOn func(Snapshot) bool, present func() (record.Seq, bool)) (Incoming, error) {

@@ -19,7 +19,10 @@ var snapshotTransfer = area{"blockrepl", []mutation{
 		{"r.v.snapshotTransfers.LearnList(ctx)", ""},
 	}},
 	{"give up a held snapshot for a resync", test("TestResyncGivesUpOnlyASnapshotWithoutAHold"), edits{
-		{"ev, _ = s.spare(true)", "ev = replica.Spare{}"},
+		{"(b.Held() || !late) &&", "!late &&"},
+	}},
+	{"stay at one copy for a held snapshot", test("TestHeldSnapshotKeepsNoVolumeAtOneCopy"), edits{
+		{"len(overdue) > 0 && s.hasOneCopy() {", "false {"},
 	}},
 	{"revive a snapshot that has expired", test("TestListOfAnotherServerRevivesNothing"), edits{
 		{"(!ours[b.Seq] || b.Held()) &&", "len(ours) >= 0 &&"},

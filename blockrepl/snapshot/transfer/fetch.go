@@ -31,6 +31,7 @@ type tries struct {
 	failures int   // consecutive failed attempts
 	needs    int64 // the free space without which a further attempt is pointless
 	fetched  int   // how often the snapshot has been fetched, only to be needed again
+	checked  int64 // the highest offset that checkGain has reached
 	at       time.Time
 }
 
@@ -52,7 +53,7 @@ func (k *Manager) startFetch(wants []want) {
 	if st := k.fetching.State(); st.Busy || st.Pausing() {
 		return
 	}
-	if arriving && slices.ContainsFunc(wants, func(w want) bool { return w.Seq == a.Seq && w.lost }) {
+	if arriving && slices.ContainsFunc(wants, func(w want) bool { return w.Seq == a.Seq && (w.lost || w.beyond && a.Next == 0) }) {
 		k.fetching.Offer(0, func(context.Context) error { return k.endFetch(0, k.o.Store.Abandon()) })
 		return
 	}
@@ -93,8 +94,8 @@ func (k *Manager) fetchAll(ctx context.Context, wants []want) (failures int, fir
 	own := &Report{Inventory: k.o.Store.Inventory()}
 	k.attempts.forgetUnknown(own.Inventory)
 	for _, w := range wants {
-		if own.has(w.Snapshot, true) {
-			continue // the snapshot was fetched while the poll ran
+		if now, has := find(own.Have, w.Snapshot); has != w.Damaged || has && now.Layer != w.Layer {
+			continue // the snapshot was fetched or dropped while the poll ran
 		}
 		t := k.attempts.of(w.Seq)
 		err := k.fetch(ctx, &w, t)
@@ -105,6 +106,8 @@ func (k *Manager) fetchAll(ctx context.Context, wants []want) (failures int, fir
 		switch {
 		case err == nil:
 			*t = tries{fetched: t.fetched + 1, at: time.Now()}
+		case errors.Is(err, errNoGain):
+			*t = tries{}
 		case errors.Is(err, snapshot.ErrGone): // removed or dropped meanwhile
 			if now := (&Report{Inventory: k.o.Store.Inventory()}); now.lists(w.Snapshot) {
 				t.fetched++
@@ -148,7 +151,7 @@ func (t *tries) isBackingOff(now time.Time) bool {
 	return t.fetched > 1 && now.Sub(t.at) < backoff.Between(againMin, againMax).After(t.fetched-1)
 }
 
-// fetch fetches one snapshot, from the first source that can send it.
+// fetch fetches a missing snapshot, or mends a damaged one.
 func (k *Manager) fetch(ctx context.Context, w *want, t *tries) (err error) {
 	if needs := max(t.needs, blockBytes); !k.o.Store.Fits(needs) {
 		return &spaceError{needs}
@@ -156,26 +159,47 @@ func (k *Manager) fetch(ctx context.Context, w *want, t *tries) (err error) {
 	if t.isBackingOff(time.Now()) {
 		return errDroppedAgain
 	}
-	x := &fetchAttempt{Manager: k, want: w}
-	defer k.o.Reservations.Return(x.key())
+	x := &fetchAttempt{Manager: k, want: w, tries: t, silent: map[record.ServerID]error{}}
+	defer x.close()
 	ok := false
 	x.a, ok = k.o.Store.Incoming()
 	if !ok || x.a.Seq != w.Seq {
-		x.a, err = k.o.Store.Begin(w.Snapshot, w.damaged, func() (record.Seq, bool) { return k.o.Applier.Applying(), k.v.Consistent() })
+		x.a, err = k.o.Store.Begin(w.Snapshot, w.onDamage, func() (record.Seq, bool) { return k.o.Applier.Applying(), k.v.Consistent() })
 		if err != nil {
 			return err
 		}
 	}
+	if !w.Damaged {
+		return x.fromSources(ctx)
+	}
+	resumed := x.a.Next > 0 // the earlier attempt may have had other sources
+	if err = x.mend(ctx); errors.Is(err, snapshot.ErrUnlisted) {
+		err = x.fromSources(ctx)
+	}
+	switch {
+	case errors.Is(err, errNoGain):
+		return cmp.Or(x.noteExhausted(), k.o.Store.Abandon(), errNoGain)
+	case err == nil && x.a.Damaged && !resumed:
+		_ = x.noteExhausted() // the next attempt asks the sources that did not answer
+	}
+	return err
+}
+
+// fromSources fetches the snapshot from the first source that can send it.
+func (x *fetchAttempt) fromSources(ctx context.Context) (err error) {
 	var unlisted []record.ServerID
-	for _, id := range w.sources {
-		if err = x.list(ctx, id); errors.Is(err, snapshot.ErrUnlisted) {
-			unlisted = append(unlisted, id)
+	for _, h := range x.want.sources {
+		if err = x.list(ctx, h.id); errors.Is(err, snapshot.ErrUnlisted) {
+			unlisted = append(unlisted, h.id)
 		} else if endsFetch(err) {
 			return err
 		}
 	}
-	if len(unlisted) < len(w.sources) || t.failures < compareAfter && !x.a.Compared {
-		return err // retry before comparing all blocks: a lagging source may catch up, and can then list the changes
+	// Retry before comparing all blocks: a source may recover or catch up, and can then list the changes.
+	mayRecover := len(unlisted) < len(x.want.sources) && x.tries.failures < skipAfter
+	mayCatchUp := x.tries.failures < compareAfter && !x.a.Compared
+	if mayRecover || mayCatchUp {
+		return err
 	}
 	for _, id := range unlisted {
 		if err = x.compare(ctx, id); endsFetch(err) {
@@ -194,9 +218,22 @@ func endsFetch(err error) bool {
 // fetchAttempt is one attempt to fetch a snapshot.
 type fetchAttempt struct {
 	*Manager
-	want   *want
-	a      snapshot.Incoming
-	stored atomic.Int64 // the bytes received in this attempt
+	want    *want
+	a       snapshot.Incoming
+	tries   *tries
+	stored  atomic.Int64 // the bytes stored in this attempt
+	arrived uint64       // the bytes received since the last page was stored
+
+	own      *snapshot.View            // the damaged local snapshot, once it is needed
+	silent   map[record.ServerID]error // why a source has not answered a request for unreadable blocks
+	salvaged bool                      // a source has supplied a block that was unreadable
+}
+
+func (x *fetchAttempt) close() {
+	x.o.Reservations.Return(x.key())
+	if x.own != nil {
+		x.own.Close()
+	}
 }
 
 // list fetches the blocks that were written between the snapshot and its base, the newer local state on top of which it
@@ -237,7 +274,10 @@ func describe(v *snapshot.View, off int64, buf []byte) (q Query, err error) {
 		return q, err
 	}
 	q.End = min(off+compareBytes, v.Size)
-	if err = v.ReadAt(buf[:q.End-off], off); err != nil {
+	if err = v.ReadAt(buf[:q.End-off], off); snapshot.IsUnreadable(err) {
+		q.Hashes = make([]byte, (q.End-off+blockBytes-1)/blockBytes*8) // these match no block, so the source sends all
+		return q, nil
+	} else if err != nil {
 		return q, err
 	}
 	for block := range slices.Chunk(buf[:q.End-off], blockBytes) {
@@ -265,42 +305,62 @@ func (x *fetchAttempt) awaitCheckpoint(ctx context.Context) error {
 
 // step fetches the next page of the snapshot from a server, and stores it. done is set after the last page.
 func (x *fetchAttempt) step(ctx context.Context, from record.ServerID, q Query) (done bool, err error) {
-	w := x.want
-	q.Name = w.Name
-	q.Seq = w.Seq
-	q.Time = w.Time
 	q.Off = x.a.Next
 	end, err := x.fetchGate.Step(ctx, pageBytes)
 	if err != nil {
 		return false, err
 	}
 	defer end()
+	p, err := x.askPage(ctx, from, q)
+	if err == nil {
+		p.recs, err = x.salvage(ctx, p.recs, from)
+	}
+	if err == nil {
+		err = x.put(p, from, q.End != 0)
+	}
+	return p.next == x.want.Size, err
+}
+
+// askPage asks a server for a page of the snapshot.
+func (x *fetchAttempt) askPage(ctx context.Context, from record.ServerID, q Query) (page, error) {
+	w := x.want
+	q.Name = w.Name
+	q.Seq = w.Seq
+	q.Time = w.Time
 	body, err := PageRoute.On(x.v.Name(), x.v.UUID()).Within(pageWait).Call(ctx, x.o.Relay, from, q)
 	if err != nil {
-		return false, fmt.Errorf("ask server %s: %w", from, err)
+		return page{}, fmt.Errorf("ask server %s: %w", from, err)
 	}
 	p, err := decodePage(body)
 	switch {
 	case err != nil:
-		return false, fmt.Errorf("the answer of server %s: %w", from, err)
+		return p, fmt.Errorf("the answer of server %s: %w", from, err)
 	case p.unlisted:
-		return false, fmt.Errorf("server %s: %w", from, snapshot.ErrUnlisted)
+		return p, fmt.Errorf("server %s: %w", from, snapshot.ErrUnlisted)
 	case p.next <= q.Off && p.next < w.Size:
-		return false, fmt.Errorf("the snapshot's transfer makes no progress: server %s continues at byte %d after byte %d", from, p.next, q.Off)
-	case !w.damaged && slices.ContainsFunc(p.recs, func(r *record.Record) bool { return r.Kind == record.KindTrim }):
-		return false, fmt.Errorf("server %s: %w", from, snapshot.ErrLost)
-	case q.Off == 0 && !x.takeSpace(p.bytes):
-		return false, &spaceError{x.withMargin(p.bytes)}
+		return p, fmt.Errorf("the snapshot's transfer makes no progress: server %s continues at byte %d after byte %d", from, p.next, q.Off)
 	}
-	x.stored.Add(int64(len(body)))
-	if x.a, err = x.o.Store.Put(x.a, p.recs, p.next, q.End != 0); errors.Is(err, snapshot.ErrNoSpace) {
-		return false, &spaceError{x.withMargin(max(p.bytes, x.stored.Load()))}
+	x.arrived += uint64(len(body))
+	return p, nil
+}
+
+// put stores the next page of the snapshot.
+func (x *fetchAttempt) put(p page, from record.ServerID, compared bool) (err error) {
+	if x.a.Next == 0 && !x.takeSpace(p.bytes) {
+		return &spaceError{x.withMargin(p.bytes)}
+	}
+	for _, rec := range p.recs {
+		x.stored.Add(int64(len(rec.Raw)))
+	}
+	if x.a, err = x.o.Store.Put(x.a, p.recs, p.next, compared); errors.Is(err, snapshot.ErrNoSpace) {
+		return &spaceError{x.withMargin(max(p.bytes, x.stored.Load()))}
 	} else if err != nil {
-		return false, err
+		return err
 	}
-	x.noteProgress(progress{name: w.Name, source: from, done: p.next, total: w.Size, at: time.Now()})
-	x.received.Add(uint64(len(body)))
-	return p.next == w.Size, nil
+	x.received.Add(x.arrived)
+	x.arrived = 0
+	x.noteProgress(progress{name: x.want.Name, source: from, done: p.next, total: x.want.Size, at: time.Now()})
+	return nil
 }
 
 // key names this fetch in the reservation ledger.

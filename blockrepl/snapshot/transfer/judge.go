@@ -14,15 +14,17 @@ import (
 )
 
 // Comes from: poll.go and leave.go. Does: decides from the servers' reports which snapshots to fetch, which are lost,
-// and which resyncs and moves must wait. This file is pure.
+// and which moves must wait. This file is pure.
 
 // pollResult holds the reports of the servers that answered, this one included.
 type pollResult struct {
-	self    record.ServerID
-	roster  *roster.Roster
-	floor   record.Seq // this server had applied no higher record number when the poll began
-	reports map[record.ServerID]*Report
-	plain   []record.ServerID // the servers whose links lack TLS, and so cannot be asked
+	self      record.ServerID
+	roster    *roster.Roster
+	floor     record.Seq // this server had applied no higher record number when the poll began
+	reports   map[record.ServerID]*Report
+	plain     []record.ServerID // the servers whose links lack TLS, and so cannot be asked
+	peers     []replica.PeerStatus
+	exhausted exhausted
 }
 
 func (s *pollResult) own() *Report { return s.reports[s.self] }
@@ -78,12 +80,31 @@ func (s *pollResult) holders(b snapshot.Snapshot) []record.ServerID {
 	return list
 }
 
+// holderOf describes server id, which has b.
+func (s *pollResult) holderOf(id record.ServerID, b snapshot.Snapshot) holder {
+	return holder{id, b.Seq, s.reports[id].has(b, true), s.current(s.reports[id])}
+}
+
+// isSource reports whether server id may have blocks of b that this server lacks. A damaged snapshot counts, because
+// its damage may lie in other blocks.
+func (s *pollResult) isSource(id record.ServerID, b snapshot.Snapshot) bool {
+	return id != s.self && s.reports[id].has(b, false) && (!b.Damaged || s.exhausted[s.holderOf(id, b)].IsZero())
+}
+
+// mayBuildOnDamage reports whether w may be stored on top of a newer snapshot that is damaged here. It may if no source
+// could supply the blocks that it would inherit: w is damaged on all sources, and they have the newer snapshot too.
+func (s *pollResult) mayBuildOnDamage(w *want) bool {
+	own := s.own().Have
+	next := slices.IndexFunc(own, func(b snapshot.Snapshot) bool { return b.Seq > w.Seq })
+	return !slices.ContainsFunc(w.sources, func(h holder) bool { return h.intact || next >= 0 && !s.reports[h.id].has(own[next], false) })
+}
+
 // want is a snapshot that is missing or damaged here.
 type want struct {
 	snapshot.Snapshot
 	fate
-	sources []record.ServerID
-	damaged bool // the snapshot is damaged on all sources
+	sources  []holder
+	onDamage bool // it may build on a damaged snapshot
 }
 
 // fate says why a wanted snapshot has no source. The zero value means that it has one.
@@ -91,7 +112,7 @@ type fate struct {
 	lost   bool              // every copy answered, and none has the snapshot
 	unsure []record.ServerID // the servers that may have the snapshot, because they did not answer, lag, or may have applied its removal
 	plain  bool              // a server in unsure cannot be asked, because its link lacks TLS
-	beyond bool              // the snapshot is damaged here, and no server that answered has it intact
+	beyond bool              // the snapshot is damaged here, and no server that answered can mend it
 }
 
 // wants returns the snapshots that this server should fetch, newest first.
@@ -103,12 +124,12 @@ func (s *pollResult) wants() (list []want) {
 		}
 		w := want{Snapshot: b}
 		for _, id := range s.holders(b) {
-			if id != s.self && (!b.Damaged || s.reports[id].has(b, true)) {
-				w.sources = append(w.sources, id)
+			if s.isSource(id, b) {
+				w.sources = append(w.sources, s.holderOf(id, b))
 			}
 		}
 		if len(w.sources) > 0 {
-			w.damaged = !s.reports[w.sources[0]].has(b, true)
+			w.onDamage = s.mayBuildOnDamage(&w)
 		} else {
 			w.beyond = b.Damaged
 			w.unsure = s.unsure(b)
@@ -132,36 +153,6 @@ func (s *pollResult) unsure(b snapshot.Snapshot) []record.ServerID {
 		}
 		return id == s.self || r.Resyncing || r.lists(b) || r.Epoch == own.Epoch && r.Applied >= b.Seq && r.Applied <= own.Applied
 	})
-}
-
-// spare returns the servers whose resync must wait, because a resync discards snapshots and they may have one that no
-// other copy in sync has, or has intact. That includes a server that is still in sync, because its resync may follow
-// its exclusion at once. holds is set if a server that is out of sync is known to have such a snapshot. With onlyHeld,
-// snapshots without a hold do not count.
-func (s *pollResult) spare(onlyHeld bool) (ev replica.Spare, holds bool) {
-	lacked := slices.DeleteFunc(slices.Concat(s.own().Have, s.own().Missing), func(b snapshot.Snapshot) bool {
-		return s.own().has(b, true) || onlyHeld && !b.Held()
-	})
-	if len(lacked) == 0 {
-		return ev, false
-	}
-	ev = replica.Spare{All: true, Except: slices.Clone(s.plain)}
-	for _, id := range s.own().Copies {
-		r := s.reports[id]
-		needed := slices.ContainsFunc(lacked, func(b snapshot.Snapshot) bool {
-			return (r == nil || r.has(b, b.Damaged)) && !s.inSyncBeside(id, b)
-		})
-		if !needed {
-			ev.Except = append(ev.Except, id)
-		}
-		holds = holds || needed && r != nil && !s.roster.HasInSync(id)
-	}
-	return ev, holds
-}
-
-// inSyncBeside reports whether a copy in sync other than id has b, and has it intact if it is damaged here.
-func (s *pollResult) inSyncBeside(id record.ServerID, b snapshot.Snapshot) bool {
-	return slices.ContainsFunc(s.roster.InSync, func(o roster.Server) bool { return o.ID != id && s.reports[o.ID].has(b, b.Damaged) })
 }
 
 // serves reports whether the server can read b without a master. After a crash it may first have to redo records.

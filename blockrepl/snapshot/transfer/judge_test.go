@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -67,14 +69,15 @@ func TestResyncWaitsForTheOnlyIntactContent(t *testing.T) {
 		"damaged damaged has":     true,
 		"damaged lacks has":       true,
 		"damaged has has":         false,
-		"damaged damaged damaged": false,
+		"damaged damaged damaged": true,
+		"lacks damaged has":       true,
 		"damaged damaged lacks":   false,
 	} {
 		s := draining(words)
 		s.roster.InSync = s.roster.InSync[:2]
-		ev, holds := s.spare(false)
-		if waits := ev.All && !slices.Contains(ev.Except, c); waits != want || holds != want {
-			t.Errorf("%s: the resync of c waits: %v, a holder is known: %v; want %v", words, waits, holds, want)
+		ev := s.spare(nil)
+		if waits := ev.All && !slices.Contains(ev.Except, c); waits != want {
+			t.Errorf("%s: the resync of c waits: %v, want %v", words, waits, want)
 		}
 	}
 }
@@ -83,14 +86,14 @@ func TestResyncWaitsForTheOnlyIntactContent(t *testing.T) {
 func TestResyncWaitsForAServerThatMustRedoItsSnapshot(t *testing.T) {
 	s := draining("lacks lacks has")
 	s.roster.InSync, s.reports[c].Applied = s.roster.InSync[:2], monday.Seq-1
-	if ev, _ := s.spare(false); !ev.All || slices.Contains(ev.Except, c) {
+	if ev := s.spare(nil); !ev.All || slices.Contains(ev.Except, c) {
 		t.Errorf("got %+v, want the resync of c to wait", ev)
 	}
 }
 
 // Bug: a server that was excluded because it needed a resync got that before the next survey.
 func TestLastHolderIsSparedWhileItIsStillInSync(t *testing.T) {
-	if ev, _ := draining("lacks lacks has").spare(false); !ev.All || slices.Contains(ev.Except, c) || !slices.Contains(ev.Except, b) {
+	if ev := draining("lacks lacks has").spare(nil); !ev.All || slices.Contains(ev.Except, c) || !slices.Contains(ev.Except, b) {
 		t.Errorf("got %+v, want only the resync of c to wait", ev)
 	}
 }
@@ -140,5 +143,20 @@ func TestDamagedPageIsRefused(t *testing.T) {
 			t.Errorf("a flipped bit in byte %d passes", i)
 		}
 		good[i] ^= 1
+	}
+}
+
+func TestOnlyOneResyncGivesUpAHeldSnapshot(t *testing.T) {
+	s := draining("lacks has has")
+	s.own().Missing[0].Hold = true
+	s.roster.InSync = s.roster.InSync[:1]
+	s.peers = []replica.PeerStatus{{Server: b, State: health.Probe}, {Server: c, State: health.Probe}}
+	late := delays{b: time.Hour, c: time.Hour}
+	if ev := s.spare(late); !slices.Equal(ev.Except, []record.ServerID{a, b}) {
+		t.Errorf("got %+v, want only the resync of c to wait", ev)
+	}
+	s.peers[0].State = health.Resync
+	if ev := s.spare(late.after(time.Second, s.peers)); slices.Contains(ev.Except, c) {
+		t.Errorf("got %+v, although b is getting the current data", ev)
 	}
 }

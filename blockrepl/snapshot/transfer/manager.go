@@ -7,9 +7,11 @@
 //	poll.go     asks the other servers what they have, and adopts their lists
 //	learn.go    gives a resync the master's list before it begins
 //	judge.go    decides what to fetch from where, what is lost, and when a move may end; pure
+//	spare.go    decides which resyncs wait for a fetch; pure
 //	fetch.go    fetches snapshots
+//	mend.go     takes each unreadable block from a server that can read it
 //	serve.go    answers a server that fetches
-//	page.go     the messages of those two
+//	page.go     the messages of a fetch
 //	leave.go    tells a copy that leaves whether the others still need it
 //	limiter.go  the limits that a server's volumes share
 //	status.go   progress and obstacles
@@ -54,7 +56,7 @@ const (
 	// command that no server could carry out removes its snapshot again.
 	lostAfter = time.Second
 	// resyncDelayMax is how long a resync waits for a snapshot fetch that makes no progress, for example for lack of space.
-	// Then the resync starts and the snapshot is given up, unless the snapshot is held.
+	// Then the resync starts and the snapshot is given up, unless the snapshot is held and the volume has a second copy.
 	resyncDelayMax = 5 * time.Minute
 	// learnWait is how long a resync waits for the master's list of snapshots. If that fails, a later poll fetches the
 	// list.
@@ -81,6 +83,8 @@ const (
 	// A snapshot that was fetched and then dropped waits for an interval that doubles from againMin to againMax.
 	againMin = 10 * time.Second
 	againMax = 6 * time.Hour
+	// exhaustedFor is how long a server that could not mend a damaged snapshot is not asked for it again.
+	exhaustedFor = 24 * time.Hour
 	// openMax bounds the snapshots that stay open between two queries of other servers, and openFor their idle time.
 	openMax = 8
 	openFor = time.Minute
@@ -144,15 +148,17 @@ type Manager struct {
 	received atomic.Uint64
 
 	// Owned by the polling job.
-	heard              map[record.ServerID]bool // the copies whose lists were adopted since the start or the last resync
-	heardAt            uint64                   // the value of resets when heard was last cleared
-	missingSince       map[record.Seq]time.Time // for each snapshot, since when no copy has had it
-	resyncDelayedSince time.Time                // since when a server with a wanted snapshot has awaited its resync
+	heard        map[record.ServerID]bool // the copies whose lists were adopted since the start or the last resync
+	heardAt      uint64                   // the value of resets when heard was last cleared
+	missingSince map[record.Seq]time.Time // for each snapshot, since when no copy has had it
+	delays       delays
+	delaysAt     time.Time // when delays was last updated
 
 	attempts attempts // owned by the fetching job
 
 	mu          sync.Mutex          // guards the fields below; no I/O under it
 	fates       map[record.Seq]fate // why each wanted snapshot has no source, as of the last poll
+	exhausted   exhausted
 	progress    progress
 	move        moveWait
 	silentSince time.Time // when this former copy first asked the members whether it may leave
@@ -160,17 +166,17 @@ type Manager struct {
 
 // New returns the Manager of v, and adds its jobs.
 func New(v Volume, o Options) *Manager {
-	k := &Manager{v: v, o: o, heard: map[record.ServerID]bool{}, attempts: attempts{},
+	k := &Manager{v: v, o: o, heard: map[record.ServerID]bool{}, attempts: attempts{}, exhausted: exhausted{},
 		fetchGate: o.Pacer.NewGate(pacer.Restore), serveGate: o.Pacer.NewGate(pacer.Restore)}
 	k.polling = o.Jobs.Add(jobs.Kind{Name: "survey snapshots", Routine: true}, k.poll)
 	k.fetching = o.Jobs.Add(jobs.Kind{Name: "fetch snapshots", Offered: true, Limit: o.Limit, Then: k.polling, Describe: k.describe}, nil)
 	return k
 }
 
-// Start begins to poll. If snapshots are missing here, it first tells the state machine to delay all resyncs until a
-// poll has shown who has them. Call it before the volume sends its first message.
+// Start begins to poll. If snapshots are missing or damaged here, it first tells the state machine to delay all resyncs
+// until a poll has shown who has them. Call it before the volume sends its first message.
 func (k *Manager) Start() {
-	if k.o.Store != nil && len(k.o.Store.Inventory().Missing) > 0 {
+	if k.o.Store != nil && k.o.Store.Lacks() {
 		k.v.Post(replica.Spare{All: true})
 	}
 	k.begun.Store(k.o.Store != nil)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -93,6 +94,7 @@ func (k *Manager) round(ctx context.Context) (open bool) {
 		return true
 	}
 	own.Inventory = k.o.Store.Inventory()
+	s.exhausted = k.exhaustedHolders(own)
 	if slices.ContainsFunc(s.wants(), func(w want) bool { return len(w.sources) == 0 }) {
 		k.ask(ctx, s, s.formerCopies())
 	}
@@ -114,7 +116,7 @@ func (k *Manager) round(ctx context.Context) (open bool) {
 }
 
 func (k *Manager) newPoll(own *Report, status *replica.Status) *pollResult {
-	return &pollResult{self: k.o.Self, roster: &status.Config.Roster, floor: k.o.Applier.Applying(), reports: map[record.ServerID]*Report{k.o.Self: own}}
+	return &pollResult{self: k.o.Self, roster: &status.Config.Roster, peers: status.Peers, floor: k.o.Applier.Applying(), reports: map[record.ServerID]*Report{k.o.Self: own}}
 }
 
 // ask requests reports in parallel from those of servers that have none in s yet, and adds the answers to s.
@@ -166,18 +168,22 @@ func (k *Manager) adoptList(own, r *Report) (stored, whole bool) {
 }
 
 // spare tells the state machine which servers must not be resynced yet, because they may have the only content of a
-// snapshot. After resyncDelayMax without progress, only held snapshots delay a resync.
+// snapshot. While a resync waits, the fetch is as urgent as that resync.
 func (k *Manager) spare(s *pollResult) {
-	ev, holds := s.spare(false)
-	switch {
-	case !holds:
-		k.resyncDelayedSince = time.Time{}
-	case k.resyncDelayedSince.IsZero():
-		k.resyncDelayedSince = time.Now()
-	case time.Since(k.resyncDelayedSince) > resyncDelayMax && time.Since(k.progressed()) > resyncDelayMax:
-		ev, _ = s.spare(true)
+	if k.progressed().After(k.delaysAt) {
+		k.delays = nil
 	}
-	k.v.Post(ev)
+	k.delays = k.delays.after(time.Since(k.delaysAt), s.peers)
+	k.delaysAt = time.Now()
+	switch {
+	case len(k.delays) == 0:
+		k.fetchGate.SetRank(pacer.Restore)
+	case s.hasOneCopy():
+		k.fetchGate.SetRank(pacer.LastCopy)
+	default:
+		k.fetchGate.SetRank(pacer.Heal)
+	}
+	k.v.Post(s.spare(k.delays))
 }
 
 // confirmLosses returns the fate of each wanted snapshot. A snapshot counts as lost only after no copy has had it for

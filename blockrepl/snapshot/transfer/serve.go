@@ -126,6 +126,9 @@ func (k *Manager) compared(b snapshot.Snapshot, q *Query) (p page, err error) {
 		}
 	}
 	recs, err := v.Records(nil, record.Extent{Lo: p.next, Hi: min(q.End, p.next+compareBytes)})
+	if err == nil && slices.ContainsFunc(recs, isUnreadable) {
+		err = k.v.Checkpoint() // call no block lost if the whole disk has failed, because the disk may come back
+	}
 	for _, rec := range recs {
 		p.next = rec.Extent().Hi
 		if err == nil {

@@ -178,14 +178,20 @@ func (l *lab) soleHolder() {
 	l.take(0, "old")
 	l.write(4096, 64<<10)
 	l.wantAll(2)
-	l.Hide(0, transfer.PageRoute.Path)
 	l.Hide(2, transfer.PageRoute.Path)
+	l.loseSnapshotsOnAAndB()
+	l.awaitInSync(0, 2)
+}
+
+// loseSnapshotsOnAAndB leaves a and b with the list of snapshots, but without their contents.
+func (l *lab) loseSnapshotsOnAAndB() {
+	l.Hide(0, transfer.PageRoute.Path)
 	l.renew(1)
 	l.Await(1, "aware of it", func(s client.VolumeStatus) bool { return s.Bookmarks != nil })
 	l.Stop(0, false)
 	l.offline(0, func(j *journal.Journal, id record.VolumeID) error { return j.DropVolume(datadir.SnapshotLogID(id)) })
 	l.Start(0)
-	l.awaitInSync(0, 2)
+	l.awaitInSync(0, 1)
 	l.conn = l.Connect(0, "db1")
 	l.Await(0, "aware of it", func(s client.VolumeStatus) bool { return s.Bookmarks != nil })
 }
