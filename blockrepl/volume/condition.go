@@ -53,6 +53,9 @@ func (h *Host) serveCondition(ctx context.Context, q StatusQuery) (c client.Volu
 	c = client.VolumeStatus{UUID: status.Config.UUID.String(), State: here.adjustState(client.VolumeState(status.State), status.Role == wire.RoleMaster), SizeBytes: status.Size,
 		Roster: Members(r), Verify: here.Verify, Scrub: here.Scrub, Bookmarks: here.Snapshots, Resync: v.Resyncing(),
 		Placement: &client.Placement{Tags: placement.Split(r.Tags), HealAfterSeconds: int64(r.HealAfter.Seconds())}}
+	if c.Bookmarks == nil && v.snapshotTransfers.ListUnknown() {
+		c.Bookmarks = &client.BookmarkStatus{Missing: 1} // so that nobody discards snapshots on this copy's word
+	}
 	for _, m := range c.Roster {
 		c.Members = append(c.Members, m.Server)
 	}

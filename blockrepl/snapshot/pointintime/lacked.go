@@ -39,7 +39,7 @@ func mergeMissingAndDamaged(all *client.BookmarkList) {
 		there[b.Name] = true
 	}
 	for _, b := range all.Missing {
-		lost[b.Name] = lost[b.Name] || b.Lost || len(all.Silent) == 0
+		lost[b.Name] = lost[b.Name] || b.Lost // only package transfer can tell, because it also asks the former copies
 	}
 	var missing []client.Bookmark
 	for _, b := range all.Missing {

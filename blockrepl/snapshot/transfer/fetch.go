@@ -197,7 +197,7 @@ func (x *fetchAttempt) fromSources(ctx context.Context) (err error) {
 	}
 	// Retry before comparing all blocks: a source may recover or catch up, and can then list the changes.
 	mayRecover := len(unlisted) < len(x.want.sources) && x.tries.failures < skipAfter
-	mayCatchUp := x.tries.failures < compareAfter && !x.a.Compared
+	mayCatchUp := x.tries.failures < compareAfter && !x.a.Compared && !x.want.stale
 	if mayRecover || mayCatchUp {
 		return err
 	}

@@ -105,6 +105,7 @@ type want struct {
 	fate
 	sources  []holder
 	onDamage bool // it may build on a damaged snapshot
+	stale    bool // this server is the master, and sends records to none of the sources
 }
 
 // fate says why a wanted snapshot has no source. The zero value means that it has one.
@@ -130,6 +131,7 @@ func (s *pollResult) wants() (list []want) {
 		}
 		if len(w.sources) > 0 {
 			w.onDamage = s.mayBuildOnDamage(&w)
+			w.stale = s.self == s.roster.Master() && !slices.ContainsFunc(w.sources, s.mayCatchUp)
 		} else {
 			w.beyond = b.Damaged
 			w.unsure = s.unsure(b)
@@ -143,20 +145,34 @@ func (s *pollResult) wants() (list []want) {
 }
 
 // unsure returns the copies whose reports leave open whether b is lost: silent ones, those that have yet to take it,
-// and those that may have applied its removal.
+// and those that may have applied its removal. It adds the witnesses whose disks have failed, because healing turns a
+// failed copy into the witness.
 func (s *pollResult) unsure(b snapshot.Snapshot) []record.ServerID {
 	own := s.own()
-	return slices.DeleteFunc(slices.Clone(own.Copies), func(id record.ServerID) bool {
+	failed := roster.Without(s.failed(), own.Copies...)
+	return slices.DeleteFunc(slices.Concat(own.Copies, failed), func(id record.ServerID) bool {
 		r := s.reports[id]
 		if r == nil {
 			return false
 		}
-		return id == s.self || r.Resyncing || r.lists(b) || r.Epoch == own.Epoch && r.Applied >= b.Seq && r.Applied <= own.Applied
+		return id == s.self || slices.Contains(failed, id) || r.Resyncing || r.lists(b) || r.Epoch == own.Epoch && r.Applied >= b.Seq && r.Applied <= own.Applied
 	})
 }
 
-// serves reports whether the server can read b without a master. After a crash it may first have to redo records.
-func (r *Report) serves(b snapshot.Snapshot) bool { return r.has(b, false) && b.Seq <= r.Applied }
+// failed returns the members that run, but whose journal or image has failed.
+func (s *pollResult) failed() (list []record.ServerID) {
+	for _, p := range s.peers {
+		if p.Failed {
+			list = append(list, p.Server)
+		}
+	}
+	return list
+}
+
+// mayCatchUp reports whether h may still get the records that it lacks.
+func (s *pollResult) mayCatchUp(h holder) bool {
+	return slices.ContainsFunc(s.peers, func(p replica.PeerStatus) bool { return p.Server == h.id && p.Role != roster.Witness && !isSpared(p) })
+}
 
 // moveEnds reports whether a planned move has only the removal of its old member left.
 func (s *pollResult) moveEnds() bool {
@@ -232,7 +248,7 @@ func (s *pollResult) neededHere() []snapshot.Snapshot {
 	return slices.DeleteFunc(slices.Clone(s.own().Have), func(b snapshot.Snapshot) bool {
 		listed := slices.ContainsFunc(s.members(), func(id record.ServerID) bool { return s.reports[id].lists(b) })
 		held := slices.ContainsFunc(s.members(), func(id record.ServerID) bool { return s.reports[id].has(b, !b.Damaged) })
-		return !s.own().serves(b) || !listed || held
+		return !listed || held
 	})
 }
 
@@ -249,11 +265,11 @@ func (s *pollResult) lackedByMembers() (lacked []snapshot.Snapshot) {
 }
 
 // members returns the other servers that answered, and whose roster (membership) has them as a copy but no longer this
-// server.
+// server. It leaves out those that are being resynced, because they report no list.
 func (s *pollResult) members() []record.ServerID {
 	return slices.DeleteFunc(slices.Collect(maps.Keys(s.reports)), func(id record.ServerID) bool {
 		r := s.reports[id]
-		return id == s.self || !slices.Contains(r.Copies, id) || slices.Contains(r.Copies, s.self)
+		return id == s.self || r.Resyncing || !slices.Contains(r.Copies, id) || slices.Contains(r.Copies, s.self)
 	})
 }
 

@@ -160,3 +160,12 @@ func TestOnlyOneResyncGivesUpAHeldSnapshot(t *testing.T) {
 		t.Errorf("got %+v, although b is getting the current data", ev)
 	}
 }
+
+// Bug: a former copy was set aside with the last content of a snapshot, if it had not redone its records yet.
+func TestFormerCopyStaysUntilItHasRedoneItsSnapshot(t *testing.T) {
+	s := draining("has lacks silent")
+	s.own().Applied, s.reports[b].Copies = monday.Seq-1, []record.ServerID{b, c}
+	if len(s.neededHere()) != 1 {
+		t.Error("the snapshot is not needed")
+	}
+}

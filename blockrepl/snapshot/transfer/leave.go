@@ -42,7 +42,7 @@ func (k *Manager) MayLeave(ctx context.Context) error {
 	}
 	own, status, err := k.ownReport(ctx)
 	if err != nil {
-		return nil // a copy whose disk hangs can send no snapshot, so it may leave
+		return k.awaitAnswer(false)
 	}
 	return k.mayLeave(ctx, k.newPoll(own, &status), (*pollResult).neededHere)
 }
@@ -61,31 +61,35 @@ func (k *Manager) MayLeaveUnread(ctx context.Context) error {
 }
 
 // mayLeave adds the members' reports to s, and returns an error if neededIn finds a snapshot that they need. It also
-// returns an error, for up to silenceMax, while no member answers and some server has no link.
+// returns an error, for up to silenceMax, while no member answers.
 func (k *Manager) mayLeave(ctx context.Context, s *pollResult, neededIn func(*pollResult) []snapshot.Snapshot) error {
-	asked := s.own().Copies
 	s.floor = 0 // ask no member to reach our record number, which may be ahead of a forced master's
-	k.ask(ctx, s, asked)
+	k.ask(ctx, s, s.own().Copies)
 	if len(s.members()) == 0 {
-		asked = k.v.Others()
-		k.ask(ctx, s, asked)
+		k.ask(ctx, s, k.v.Others())
 	}
 	for _, id := range s.members() {
 		k.ask(ctx, s, s.reports[id].Copies)
 	}
+	silence := k.awaitAnswer(len(s.members()) > 0 || len(s.plain) > 0) // a link without TLS carries no snapshot
 	if needed := neededIn(s); len(needed) > 0 {
 		return fmt.Errorf("the old copy stays until the volume's servers have fetched %s", names(needed))
 	}
-	silent := slices.ContainsFunc(asked, func(id record.ServerID) bool {
-		linked, _ := k.v.Link(id)
-		return !linked && id != s.self
-	})
+	return silence
+}
+
+// awaitAnswer returns an error unless the members have answered, or have been silent for all of silenceMax.
+func (k *Manager) awaitAnswer(answered bool) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	if answered {
+		k.silentSince = time.Time{}
+		return nil
+	}
 	if k.silentSince.IsZero() {
 		k.silentSince = time.Now()
 	}
-	if len(s.members()) == 0 && silent && time.Since(k.silentSince) < silenceMax {
+	if time.Since(k.silentSince) < silenceMax {
 		return fmt.Errorf("the old copy stays for up to %v, because no server of the volume has said whether it needs a snapshot", silenceMax)
 	}
 	return nil

@@ -44,6 +44,9 @@ const (
 	// Polls of the other servers repeat while work remains, at intervals that double from pauseMin to pauseMax.
 	pauseMin = 100 * time.Millisecond
 	pauseMax = 3 * time.Second
+	// pauseForDisk replaces pauseMax on a master while a failed disk may have the last content of a snapshot, because
+	// nobody can read that snapshot until it is fetched.
+	pauseForDisk = time.Second
 	// askWait bounds a poll's wait for one server. reachWait bounds how long that server delays its answer to apply the
 	// records that the asker has applied.
 	askWait   = 4 * time.Second
@@ -138,6 +141,7 @@ type Manager struct {
 	idle              atomic.Bool  // no further poll is planned
 	begun             atomic.Bool  // Start was called, and this server has a snapshot store
 	witness           atomic.Bool  // this server has become a witness, and so needs no snapshot
+	listUnknown       atomic.Bool  // a resync has begun without the list of snapshots, and no poll has brought it yet
 	resets            atomic.Uint64
 	roster            roster.Roster // owned by NoteRoster
 	open              openSources
@@ -161,7 +165,7 @@ type Manager struct {
 	exhausted   exhausted
 	progress    progress
 	move        moveWait
-	silentSince time.Time // when this former copy first asked the members whether it may leave
+	silentSince time.Time // since when this former copy has asked in vain whether it may leave
 }
 
 // New returns the Manager of v, and adds its jobs.

@@ -99,6 +99,9 @@ func (k *Manager) round(ctx context.Context) (open bool) {
 		k.ask(ctx, s, s.formerCopies())
 	}
 	wants := s.wants()
+	if status.Serving && len(s.failed()) > 0 && slices.ContainsFunc(wants, func(w want) bool { return len(w.unsure) > 0 }) {
+		k.pause.Store(min(k.pause.Load(), int64(pauseForDisk/2)))
+	}
 	wait := moveWait{}
 	if moves {
 		wait = s.moveWait()
@@ -164,7 +167,11 @@ func (k *Manager) adoptList(own, r *Report) (stored, whole bool) {
 	if err != nil {
 		k.o.Logger.Debug("the list of snapshots is not stored yet", "err", err)
 	}
-	return stored && err == nil, len(applied) == len(named)
+	stored, whole = stored && err == nil, len(applied) == len(named)
+	if stored && whole {
+		k.listUnknown.Store(false)
+	}
+	return stored, whole
 }
 
 // spare tells the state machine which servers must not be resynced yet, because they may have the only content of a

@@ -46,6 +46,12 @@ func (r *Report) serves() bool {
 	return r.State == client.StateHealthy || r.State == client.StateDegraded
 }
 
+// isOutOfSync reports whether the server was not in sync by its own account. The servers answer at different times, so
+// the master may already count a server whose report is still that of a witness or a new copy.
+func (r *Report) isOutOfSync() bool {
+	return r.Resync != nil || len(r.InSync) > 0 && !slices.Contains(r.InSync, r.Server)
+}
+
 // Case holds the facts from which MayGo decides whether one unused image may be deleted.
 type Case struct {
 	Kind   Kind
@@ -112,7 +118,9 @@ func MayGo(c Case) *Objection {
 	// Some copy in sync must have all named snapshots. The holder's own report counts only if it has the only such
 	// copy, because a copy that release 0.4.0 has just resynced may not know yet which snapshots it lacks. A found
 	// image is exempt, because its snapshots were lost with its data directory.
-	if c.Kind != FoundImage && !slices.ContainsFunc(copies, func(r Report) bool { return (r.Server != c.Holder || len(copies) == 1) && c.lacks(&r, master) == 0 }) {
+	if c.Kind != FoundImage && !slices.ContainsFunc(copies, func(r Report) bool {
+		return (r.Server != c.Holder || len(copies) == 1) && !r.isOutOfSync() && c.lacks(&r, master) == 0
+	}) {
 		return &Objection{Why: fmt.Sprintf("the image may have snapshots that are missing on %s", master.Server), Needed: true, Snapshots: true}
 	}
 	switch {

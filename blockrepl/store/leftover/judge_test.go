@@ -49,6 +49,10 @@ func TestImageGoesOnlyIfAllItMayHaveIsIntactElsewhere(t *testing.T) {
 		{"one copy fetches a snapshot", lack(client.BookmarkStatus{Missing: 1}, c), ""},
 		{"only the holder misses no snapshot", lack(client.BookmarkStatus{Missing: 1}, b, c), "cof"},
 		{"no member has a snapshot", lack(client.BookmarkStatus{Missing: 1, Lost: []string{"x"}}, a, b, c), "f"},
+		{"a copy answered while it was still the witness", func(k *Case) {
+			lack(client.BookmarkStatus{Missing: 1}, b)(k)
+			k.Reports[c].InSync = []string{"b"}
+		}, "cof"},
 		{"the holder resyncs", resyncing, "o"},
 		{"the holder has become the witness", func(k *Case) { resyncing(k); k.Reports[b].Roster[a].Role = client.RoleWitness }, ""},
 		{"an asynchronous holder resyncs", func(k *Case) { resyncing(k); k.Reports[b].Roster[a].Role = client.RoleAsync }, "o"},

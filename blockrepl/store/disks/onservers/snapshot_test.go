@@ -14,7 +14,17 @@ import (
 // Bug: healing made the failed copy the witness, after which its snapshot counted as lost, and the copy was rebuilt. If
 // a spare server replaced it, it was set aside, and could not send the snapshot when its disk returned.
 func TestLastCopyOfASnapshotOutlastsTheAbsenceOfItsDisk(t *testing.T) {
-	for name, servers := range map[string][]int{"becomes the witness": {0, 1, 2}, "is replaced": {0, 1, 2, 3}} {
+	for name, row := range map[string]struct {
+		servers   []int
+		healAfter int64 // in seconds
+		busy      []int // the servers whose lists of snapshots do not arrive until the disk is back
+	}{
+		"becomes the witness": {servers: []int{0, 1, 2}, healAfter: 10},
+		"is replaced":         {servers: []int{0, 1, 2, 3}, healAfter: 10},
+		"the witness becomes a copy without the list": {servers: []int{0, 1, 2}, healAfter: 50, busy: []int{1}},
+		"is replaced while no member answers":         {servers: []int{0, 1, 2, 3}, healAfter: 50, busy: []int{1, 2, 3}},
+	} {
+		servers := row.servers
 		t.Run(name, func(t *testing.T) {
 			inLabOf(t, len(servers), func(t *testing.T, l *lab) {
 				ctx, op := t.Context(), l.Operator
@@ -29,8 +39,11 @@ func TestLastCopyOfASnapshotOutlastsTheAbsenceOfItsDisk(t *testing.T) {
 				l.await("b is in sync", func() bool { return len(l.status(0, "v").InSync) == 2 })
 				l.Must(op(0).Member(ctx, "v", client.MemberRequest{Server: "c", Role: client.RoleWitness}))
 				time.Sleep(5 * time.Second) // until c votes
-				l.Must(op(0).Set(ctx, "v", client.SetRequest{OnDegraded: "majority", HealAfterSeconds: new(int64(10))}))
+				l.Must(op(0).Set(ctx, "v", client.SetRequest{OnDegraded: "majority", HealAfterSeconds: &row.healAfter}))
 
+				for _, i := range row.busy {
+					l.Hide(i, "inventory")
+				}
 				disk := l.diskOf("v")
 				l.rack.Mount(pathOf(disk), nil)
 				l.await("another copy is in sync", func() bool {
@@ -38,7 +51,13 @@ func TestLastCopyOfASnapshotOutlastsTheAbsenceOfItsDisk(t *testing.T) {
 					return len(inSync) == 2 && !slices.Contains(inSync, "a")
 				})
 				time.Sleep(time.Minute)
-				l.Servers[0].Intercept(func(_ context.Context, _ relay.Call, serve func() error) error { return serve() })
+				// The advice for a lost snapshot is to remove it.
+				if list, err := op(1).Bookmarks(ctx, "v"); err != nil || len(servers) == 3 && list.Bookmarks[0].Lost {
+					t.Errorf("while the disk of a member is away, the list is %+v: %v", list.Bookmarks, err)
+				}
+				for _, i := range servers {
+					l.Servers[i].Intercept(func(_ context.Context, _ relay.Call, serve func() error) error { return serve() })
+				}
 				l.repair(disk)
 				l.await("b has the snapshot", func() bool { return len(l.Servers[1].Volume("v").PointInTime().Snapshots()) == 1 })
 			})
