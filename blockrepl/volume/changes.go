@@ -60,6 +60,9 @@ func (v *Volume) openChanges(start *saved.Start, applied record.Seq) {
 	})
 }
 
+// ChangeRecord returns the record of changed blocks, or nil if the volume has no image here.
+func (v *Volume) ChangeRecord() *changes.Record { return v.changes }
+
 // ChangesSince opens the list of the blocks that have changed after the record at p. The list covers at least the
 // records that were applied before the call. Every error is a changes.ErrUnknown. The caller closes the view.
 func (v *Volume) ChangesSince(p epochs.Point) (*changes.View, error) {

@@ -101,6 +101,7 @@ func (s *Storage) Start() {
 	s.Directory.Watch(kept.Wake)
 	h.Jobs.Add(jobs.Kind{Name: "free image disks", Routine: true, Every: h.PeerTimeout / 2}, formerCopies{s}.freeDisks)
 	h.Reclaim.Add(formerCopies{s})
+	h.Reclaim.Add(changeRecords{h})
 	reclaim = h.Jobs.Add(jobs.Kind{Name: "free journal disk", Routine: true}, func(context.Context) error {
 		reclaim.Pause(h.Reclaim.Check())
 		return nil

@@ -2,8 +2,8 @@
 // since a given journal record number, even after a crash, and long after the journal has dropped the records.
 //
 // A [Record] may list too many blocks, but never too few. If it cannot answer for a number, because tracking began
-// later or because a file is damaged, it returns [ErrUnknown]. The package knows only numbers. The caller must check
-// that a number belongs to this copy's history.
+// later, a file is damaged or the disk was nearly full, it returns [ErrUnknown]. The package knows only numbers. The
+// caller must check that a number belongs to this copy's history.
 //
 // An [Entry] holds an extent and the number of the last record that changed it, like a block's birth time in ZFS. So
 // one Record serves any number of readers, and nobody ever clears it.

@@ -35,4 +35,6 @@ const (
 	spareTimes = 16
 	spareLeast = 128 << 20
 	spareMost  = 2 << 30
+	// yieldAbove is the size that a record may keep while its disk has less than spareLeast free.
+	yieldAbove = 1 << 20
 )

@@ -168,6 +168,7 @@ func (r *Record) replaceLogLocked(now span, entries []Entry) error {
 	if err := r.store.files.MkdirAll(r.dir()); err != nil {
 		return err
 	}
+	r.yieldLocked()
 	now.origin = max(now.origin, r.forgetOldestLocked())
 	runs := slices.DeleteFunc(slices.Clone(r.runs), func(x run) bool { return x.newest <= now.origin })
 	entries = sorted(newerThan(now.origin, append(logged, entries...)))
@@ -224,4 +225,5 @@ func (r *Record) removeUnusedLocked() {
 		wanted[x.name()] = true
 	}
 	r.store.removeOthers(r.dir(), wanted)
+	r.measureLocked()
 }

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -38,6 +39,7 @@ type span struct{ origin, through record.Seq }
 type Record struct {
 	store *Store
 	o     Options
+	bytes atomic.Int64 // the size of the runs
 
 	// mu guards span and pending. It is never held over I/O, because the applier needs it.
 	mu sync.Mutex
@@ -52,7 +54,7 @@ type Record struct {
 	lastRun  uint64 // the highest file number given to a run so far
 	building map[string]bool
 	named    bool // the log's directory entry is known to be durable
-	failed   bool // the last Sync has failed, so the next one replaces the log
+	failed   bool // the last Sync has failed or a run was deleted, so the next Sync replaces the log
 }
 
 // Open opens a volume's record of changes, or starts an empty one. It writes nothing. The caller must not have the same
@@ -77,6 +79,7 @@ func (s *Store) Open(o Options) *Record {
 		r.saved = found.span
 		r.log = found.end
 		r.runs = found.runs
+		r.measureLocked()
 		for _, x := range r.runs {
 			r.lastRun = max(r.lastRun, x.number)
 		}

@@ -3,7 +3,8 @@
 //	free space     what goes
 //	below Ample    unused journal files; former copies; history; automatic snapshots
 //	               records for absent servers: the volume's master drops them (replica/space.go)
-//	below Scarce   the contents of removed snapshots, if a compaction fits; then named snapshots that are not held
+//	below Scarce   the contents of removed snapshots, if a compaction fits; then the records of changed blocks;
+//	               then named snapshots that are not held
 //	below Need     nothing: clients wait, and the server counts as full
 //
 // Within a class, the volume that can free the most space goes first. Data whose deletion would free almost nothing
@@ -21,6 +22,7 @@ const (
 	Former    Class = iota + 1 // the copy of a healthy volume that has moved away
 	History                    // the records between automatic snapshots
 	Automatic                  // automatic snapshots
+	Changes                    // the record of changed blocks, without which a resync or a full backup reads the whole image
 	Named                      // named snapshots that are not held
 	// Coming is space that a volume is about to free without losing data. The Reclaimer cannot accept such an offer,
 	// but it deletes no named snapshot while one exists.

@@ -101,7 +101,7 @@ func (r *Reclaimer) Check() time.Duration {
 	// A former copy is deleted only to save history or automatic snapshots, or to keep clients writing. So aim for
 	// Ample only if such data is on offer.
 	d := r.Disk()
-	if slices.ContainsFunc(offers.list, func(o Offer) bool { return o.Class != Former && o.Class < Named && d.worthDeleting(o) }) {
+	if slices.ContainsFunc(offers.list, func(o Offer) bool { return o.Class != Former && o.Class <= Automatic && d.worthDeleting(o) }) {
 		r.accept(offers, Automatic, Disk.Ample)
 	}
 	switch {

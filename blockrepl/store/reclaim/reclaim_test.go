@@ -157,3 +157,12 @@ func TestNamedSnapshotsWaitForSpaceThatIsComing(t *testing.T) {
 		s.want(t, 5*time.Second, "named")
 	})
 }
+
+func TestRecordOfChangesGoesJustBeforeNamedSnapshots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(200*mib, holding{name: "named", class: Named, parts: 1, size: 100 * mib}, holding{name: "changes", class: Changes, parts: 1, size: 20 * mib})
+		s.want(t, time.Minute, "")
+		s.free = 100 * mib
+		s.want(t, 5*time.Second, "changes named")
+	})
+}
