@@ -28,6 +28,7 @@ func (k *Manager) LearnList(resync context.Context) {
 	k.listUnknown.Store(err != nil)
 	if err != nil && resync.Err() == nil {
 		k.o.Logger.Warn("the resync begins without the master's list of snapshots; the server asks again later", "err", err)
+		k.NoteReset()
 	}
 	if k.o.Store != nil && k.o.Store.Lacks() {
 		k.v.Post(replica.Spare{All: true}) // delay all resyncs until a poll has shown who has the missing snapshots
