@@ -201,6 +201,9 @@ func (h *harm) marks(m *machine, sums bool) bool {
 
 // rot damages blocks of an image. A write that a disk has lost leaves an older content, here zeroes.
 func (t *trial) rot(s *scene) func() {
+	if s.with == "other-blocks" {
+		return t.rotOtherBlocks(s)
+	}
 	if f, _ := t.imageOf(s.m, s.v); f.fs == nil || !t.mayHarm(s.m, []*ledger{s.v}) {
 		return nil
 	}
