@@ -33,6 +33,9 @@ type Mark struct {
 	Flags uint32
 }
 
+// AsksBlockStatus reports whether the client has selected a metadata context. Call it only from Exports.Open.
+func (c *Client) AsksBlockStatus() bool { return c.conn != nil && len(c.conn.metaSet) > 0 }
+
 // metaRequest is the data of LIST_META_CONTEXT and SET_META_CONTEXT.
 type metaRequest struct {
 	name    string

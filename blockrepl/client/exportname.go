@@ -32,8 +32,8 @@ type ExportName struct {
 	// AsOf (as_of=TIME) goes with Backup, and reads a bucket with versioning as it was at that time.
 	AsOf string `json:"-"`
 
-	// Reconnects (reconnects) declares that the client reconnects by itself if the server closes the connection,
-	// although it sends no token.
+	// Reconnects (reconnects) declares that the client reconnects by itself if the server closes the connection, and
+	// that it writes on one connection at a time.
 	Reconnects bool `json:",omitempty"`
 
 	// Begin (begin) marks a writer's first connection to the volume; see Tenure. If the volume's last writer has the

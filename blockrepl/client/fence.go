@@ -26,3 +26,22 @@ type FenceReport struct {
 func (c *Client) Fence(ctx context.Context, volume string, q FenceRequest) (FenceReport, error) {
 	return command[FenceReport](ctx, c, volume, "fence", q)
 }
+
+// AdmitRequest is the body of POST /v1/volumes/{name}/admit, which any server accepts.
+type AdmitRequest struct {
+	Client string `json:"client"`
+	DryRun bool   `json:"dry_run,omitempty"`
+}
+
+// AdmitReport is the response to an AdmitRequest.
+type AdmitReport struct {
+	Volume    string `json:"volume"`
+	WasBarred bool   `json:"was_barred"`
+	Token     uint64 `json:"token"` // the client's highest token; 0 if it has never used one
+}
+
+// Admit lets a client write without a token again, after a takeover or a command has cut it off and barred its name.
+// Stop the program that was cut off first, because it would reconnect and resend its old writes.
+func (c *Client) Admit(ctx context.Context, volume string, q AdmitRequest) (AdmitReport, error) {
+	return command[AdmitReport](ctx, c, volume, "admit", q)
+}

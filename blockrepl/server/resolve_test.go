@@ -72,3 +72,35 @@ func TestClientsStayOnTheirSideOfASplitBrain(t *testing.T) {
 		c.Connect(1, "db").Write(512, make([]byte, 512))
 	})
 }
+
+func TestResolveBarsTheClientsThatItDisconnects(t *testing.T) {
+	for _, token := range []uint64{0, 7} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newMemCluster(t, 2, nil)
+			c.Start(0, 1)
+			c.AwaitHealthy(0, 1)
+			c.Kill(1)
+			c.Must(nil, c.Forget(0, "b", true))
+			db := c.Connect(0, "db")
+			db.Write(0, make([]byte, 512))
+			c.Must(nil, db.Close())
+			c.Await(0, "free the volume", func(s VolumeStatus) bool { return s.Holder == "" })
+			c.Kill(0)
+			c.Start(1)
+			c.Must(c.Promote(1, replica.Promote{OldMasterDead: true}))
+			vm := volume.ClientInfo{Identity: "vm", Addr: "test", Token: token}
+			c.ConnectAs(1, vm).Write(0, make([]byte, 512))
+			c.Start(0)
+			for i := range 2 {
+				c.Await(i, "name the split brain", func(s VolumeStatus) bool { return s.State == client.StateSplitBrain })
+			}
+			c.Must(servertest.Command[client.PromoteReport](t.Context(), c.Vol(0), "resolve", `{"keep":"a","force":true}`))
+			c.AwaitHealthy(0, 1)
+			_, err := c.Vol(1).Connect(t.Context(), vm)
+			_, barred := errors.AsType[*volume.BarredError](err)
+			if _, outdated := errors.AsType[*volume.OldTokenError](err); !barred && !outdated {
+				t.Errorf("token %d: got %v, want a refusal", token, err)
+			}
+		})
+	}
+}

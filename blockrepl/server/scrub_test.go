@@ -174,6 +174,7 @@ func TestRollbackOverwritesALostBlock(t *testing.T) {
 		l.Snapshot(0, "monday")
 		c := l.Connect(0, "client")
 		c.Write(69632, make([]byte, 4096))
+		c.Leave()
 		c.Close()
 		l.EqualImages(0, 1)
 		l.flip(0, 70000)

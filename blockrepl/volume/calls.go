@@ -58,6 +58,7 @@ func (h *Host) serveRoutes() {
 	misplacedImageRoute.Serve(h.Relay, h.serveMisplacedImage)
 	allocatedRoute.Serve(h.Relay, h.serveAllocated)
 	conditionRoute.Serve(h.Relay, h.serveCondition)
+	clockRoute.Serve(h.Relay, h.serveClock)
 	scrub.Serve(h.Relay, h.calledScrubber)
 	Serve(h, changesRoute, func(v *Volume) *Volume { return v }, (*Volume).serveChanges)
 	Serve(h, pointintime.ListRoute, (*Volume).PointInTime, (*pointintime.Service).ServeList)

@@ -153,9 +153,10 @@ func isTransient(res *replica.Result) bool {
 var transient = []health.Why{health.WhyChanging, health.WhyHandsOver, health.WhyEnding, health.WhyNotNow, health.WhyBecoming, health.WhyAwaitsDisk}
 
 // Resolve keeps this server's side of a split brain. Unless forced, it fails while clients are attached on
-// the other side, because the disk would change under their file systems.
+// the other side, because the disk would change under their file systems. If forced, it bars those clients.
 func (v *Volume) Resolve(ctx context.Context, q client.ResolveRequest) (replica.Result, error) {
-	if !q.Force && v.published.split.Load() {
+	var losers []string
+	if v.published.split.Load() {
 		there, err := askLoop(ctx, v, v.rep.OtherSide)
 		if err != nil {
 			return replica.Result{}, err
@@ -163,20 +164,21 @@ func (v *Volume) Resolve(ctx context.Context, q client.ResolveRequest) (replica.
 		var attached []string
 		all := v.pointInTime.AllSnapshots(ctx)
 		for _, id := range there {
-			if why, silent := all.Silent[id.String()]; silent && v.host.Links.To(id) != nil { // a server without a link may be gone for good
+			if why, silent := all.Silent[id.String()]; silent && !q.Force && v.host.Links.To(id) != nil { // a server without a link may be gone for good
 				return replica.Result{}, fmt.Errorf("%w: server %v has a link, but did not say which clients are attached there (%s): type the same command again; or, if no client is attached there, add --disconnect", replica.ErrRefused, id, why)
 			}
 			for _, name := range all.Clients[id.String()] {
 				attached = append(attached, name+" at "+id.String())
+				losers = append(losers, name)
 			}
 		}
-		if len(attached) > 0 {
+		if len(attached) > 0 && !q.Force {
 			slices.Sort(attached)
 			return replica.Result{}, fmt.Errorf("%w: clients are attached on the side that is given up: %s; unmount and detach there; or, if these clients are gone for good, add --disconnect",
 				replica.ErrRefused, strings.Join(attached, ", "))
 		}
 	}
 	return v.Command(ctx, func(id uint64) replica.Event {
-		return replica.Resolve{ID: id, AcceptLoss: q.AcceptLoss, DryRun: q.DryRun}
+		return replica.Resolve{ID: id, AcceptLoss: q.AcceptLoss, DryRun: q.DryRun, Disconnect: losers}
 	})
 }

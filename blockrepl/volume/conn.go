@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/report/timing"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -53,9 +54,12 @@ type ClientInfo struct {
 	// Resumed marks a connection that continues an earlier one of the same client. It stays writable even if another
 	// client holds the volume.
 	Resumed bool
-	// Reconnects marks a client that has no fencing token, but reconnects by itself if the server closes the
-	// connection.
+	// Continues marks a door's further connection for an NBD connection whose handshake is over.
+	Continues bool
+	// Reconnects marks a client that has declared that it reconnects by itself if the server closes the connection.
 	Reconnects bool
+	// Resends marks a client that may reconnect by itself and resend its writes, whether it has declared that or not.
+	Resends bool
 	// Gone reports whether the client has closed the socket. It may be nil.
 	Gone func() bool
 	// Abort closes the connection at once, without a reply. It must not block.
@@ -105,9 +109,11 @@ type Conn struct {
 	since     time.Time
 	opened    replica.Time
 
-	settled     bool       // this server had caught up with the master when the connection opened
-	tenureSince record.Seq // the record number that the client must pass as ClientInfo.Since on its later connections, or 0
-	claims      bool       // the client displaces another one, and so must be attached before its reads are answered
+	handshake   writers.Handshake
+	connected   replica.Time // when Connect returned
+	settled     bool         // this server had caught up with the master when the connection opened
+	tenureSince record.Seq   // the record number that the client must pass as ClientInfo.Since on its later connections, or 0
+	claims      bool         // the client displaces another one, and so must be attached before its reads are answered
 
 	reads, writes         atomic.Uint64
 	firstWrite, lastWrite atomic.Int64  // replica.Time; 0: none
@@ -324,7 +330,7 @@ func (c *Conn) abandon(err error) {
 
 	c.v.clients.remove(c)
 	if !c.readOnly {
-		c.v.in.post(replica.Gone{Conn: c.id})
+		c.v.in.post(replica.Gone{Conn: c.id, Broken: !c.left.Load()})
 		c.v.in.withdraw(c) // drop the queued operations before their memory budget is released
 	}
 	for o := list; o != nil; o = o.next {

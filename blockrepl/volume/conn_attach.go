@@ -42,14 +42,23 @@ type Trail struct {
 	// attachment's route. It is set only for a client that cannot connect elsewhere, so any newer attachment of the
 	// client on these servers is the door's own.
 	Unsure []record.ServerID
+	// Handshake and First are set for Attach. Handshake is the moment at which the client opened its connection. First
+	// is nil once the client has attached.
+	Handshake writers.Handshake `json:",omitzero"`
+	First     *First            `json:",omitempty"`
+}
+
+// owns reports whether the attachment e comes from one of the door's own requests whose answers were lost.
+func (t *Trail) owns(identity string, e writers.Entry) bool {
+	return e.Identity == writers.Identity(identity) &&
+		(e.Route != 0 && slices.Contains(t.Lost, e.Route) || slices.Contains(t.Unsure, e.Server))
 }
 
 // check returns why a client with this trail may not continue on a server with the journal j, or nil. rival is the
 // newest attachment that competes with the client. rolledBack is the record number at which the latest rollback
 // attached.
 func (t *Trail) check(identity string, j epochs.Journal, rival writers.Entry, rolledBack record.Seq) error {
-	own := rival.Identity == writers.Identity(identity) &&
-		(rival.Route != 0 && slices.Contains(t.Lost, rival.Route) || slices.Contains(t.Unsure, rival.Server))
+	own := t.owns(identity, rival)
 	switch {
 	case !j.Includes(t.Seen):
 		return ErrDiverged
@@ -88,6 +97,15 @@ func (c *Conn) fence(ctx context.Context, t Trail) (record.Seq, error) {
 			return err
 		}
 		rival = v.rep.Rival(c.info.Identity)
+		if v.isBarred(&c.info) {
+			return fmt.Errorf("%w: %w", ErrSuperseded, &BarredError{Volume: v.Name(), Identity: c.info.Identity})
+		}
+		if err := c.checkFirstWrite(&t, rival); err != nil {
+			return err
+		}
+		if !t.Handshake.IsZero() {
+			v.rep.SetHandshake(c.id, t.Handshake)
+		}
 		j := epochs.Journal{Epochs: *v.published.epochs.Load(), Last: v.Position().Seq}
 		return t.check(c.info.Identity, j, rival, v.rep.LastAttached(RollbackIdentity))
 	})
@@ -105,6 +123,9 @@ func (c *Conn) Attach(ctx context.Context, t Trail) (record.Seq, error) {
 		return 0, err
 	}
 	fence, err := c.fence(ctx, t)
+	if err == nil {
+		err = c.checkTakeover(ctx, t.First)
+	}
 	if err != nil {
 		return 0, err
 	}
@@ -119,12 +140,12 @@ func (c *Conn) Attach(ctx context.Context, t Trail) (record.Seq, error) {
 }
 
 // Claim attaches a client that has not read anything yet. Unlike Attach it needs no Trail, because such a client cannot
-// have seen a state from before a rollback.
-func (c *Conn) Claim(ctx context.Context) (record.Seq, error) {
+// have seen a state from before a rollback. first is nil for the server's own connection.
+func (c *Conn) Claim(ctx context.Context, first *First) (record.Seq, error) {
 	if _, err := c.SizeNow(ctx); err != nil { // brings the position up to date
 		return 0, err
 	}
-	return c.Attach(ctx, Trail{Seen: c.v.Position()})
+	return c.Attach(ctx, Trail{Seen: c.v.Position(), Handshake: c.handshake, First: first})
 }
 
 // attach registers the client as a writer, as its first write would. It fails if a rival has attached with the
@@ -166,7 +187,7 @@ func (v *Volume) Fence(ctx context.Context, identity string, token uint64) error
 	if err != nil {
 		return err
 	}
-	gen, err := c.Claim(ctx)
+	gen, err := c.Claim(ctx, nil)
 	c.Leave()
 	err = errors.Join(err, c.Close())
 	if errors.Is(err, ErrAborted) { // the record of the attachment may still commit

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -20,7 +21,7 @@ import (
 //
 // Connect returns ErrAborted if the volume has failed here, this server is excluded because its disk is full or hangs,
 // or the wait exceeds the I/O timeout. It returns an OldTokenError if the client has used a newer token or lost the
-// volume.
+// volume, and a BarredError if the client is barred.
 func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
 	c, holder, err := v.connect(ctx, info)
 	for try := 1; try < connectTries && err == nil && c.outdated(ctx, holder); try++ {
@@ -29,6 +30,12 @@ func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
 	}
 	if holder != "" {
 		v.logLimited(slog.LevelWarn, "volume is held by another client; offered read-only", "holder", holder, "client", info.Identity, "addr", info.Addr)
+	}
+	if err == nil && c.readOnly && holder == "" {
+		if err := v.checkBar(ctx, &info); err != nil {
+			c.Leave()
+			return nil, errors.Join(err, c.Close())
+		}
 	}
 	return c, err
 }
@@ -44,7 +51,7 @@ func (c *Conn) outdated(ctx context.Context, holder string) bool {
 	case err != nil:
 		return true // the next attempt reports the error
 	case c.readOnly:
-		return holder != "" && holderNow == ""
+		return !readOnly || holder != "" && holderNow == ""
 	}
 	return readOnly
 }
@@ -129,6 +136,7 @@ func (c *Conn) settle(ctx context.Context, held bool) error {
 		return nil
 	}
 	v := c.v
+	c.awaitFreshLease(ctx)
 	began := v.host.Clock()
 	patience := v.host.PeerTimeout
 	for {
@@ -165,6 +173,16 @@ func (c *Conn) settle(ctx context.Context, held bool) error {
 	}
 }
 
+// awaitFreshLease waits until a master's lease has been renewed or has expired. The clock of a paused virtual machine
+// stands still, so the lease may seem valid although the client has already written at the next master.
+func (c *Conn) awaitFreshLease(ctx context.Context) {
+	if v := c.v; c.info.Addr != ownAddr && v.published.hasLease() && !v.published.alone.Load() {
+		ctx, cancel := context.WithTimeout(ctx, v.host.PeerTimeout)
+		defer cancel()
+		_, _ = v.confirm(ctx, replica.Confirm{Wait: v.host.PeerTimeout, Lease: true}) // no lease outlasts the timeout
+	}
+}
+
 // closed returns the reason why the volume accepts no connections.
 func (v *Volume) closed() error {
 	if why := v.fault.reason.Load(); why != nil {
@@ -190,15 +208,19 @@ func (v *Volume) Offers(ctx context.Context, info ClientInfo) (readOnly bool, ho
 		return false, "", fmt.Errorf("%w: the volume has become a standby", ErrSuperseded)
 	case v.barsWriter(&info):
 		return true, "", nil
-	case info.Takeover, info.Resumed:
+	case info.Resumed: // Conn.Resume checks for a bar
 		return false, "", v.checkToken(ctx, info)
 	}
-	holder, err = askLoop(ctx, v, func() string { return v.rep.StayingHolder() })
+	var barred bool
+	holder, err = askLoop(ctx, v, func() string {
+		barred = v.isBarred(&info)
+		return v.rep.StayingHolder()
+	})
 	if err != nil {
 		return false, "", err
 	}
-	if holder != "" && holder != info.Identity {
+	if holder != "" && holder != info.Identity && !info.Takeover {
 		return true, holder, nil
 	}
-	return false, "", v.checkToken(ctx, info)
+	return barred, "", v.checkToken(ctx, info)
 }

@@ -101,29 +101,26 @@ func (c *Conn) begin(ctx context.Context) error {
 	info := &c.info
 	c.tenureSince = info.Since
 	c.claims = info.Takeover && !info.Resumed
-	if !info.Begin {
-		return nil
-	}
-	followsNamesake := func() bool {
-		return v.rep.Rival(info.Identity).Identity == writers.Identity(info.Identity)
-	}
-	if !c.settled {
-		// This server may lag, so give the client no record number for its reconnects (Since). With a number from an
-		// outdated list of clients, it would later seem to have lost the volume to a client that really came before it.
-		// A client that displaces another needs a master anyway, so for that one, wait until this server has caught up.
-		namesake, err := askLoop(ctx, v, followsNamesake)
-		if err != nil || !c.claims && !namesake {
-			return err
-		}
+	if info.Begin && !c.settled {
+		// Wait for a master, because this server's list of clients may be outdated. A tenure without a known beginning
+		// would not end when another client came and left.
 		if _, err := c.SizeNow(ctx); err != nil {
 			return err
 		}
+		c.settled = true
+	}
+	c.noteHandshake(ctx)
+	if !info.Begin {
+		return nil
 	}
 	type answer struct {
 		since    record.Seq
 		namesake bool
 	}
-	got, err := askLoop(ctx, v, func() answer { return answer{v.rep.Begin(c.id), followsNamesake()} })
+	got, err := askLoop(ctx, v, func() answer {
+		v.rep.SetHandshake(c.id, c.handshake)
+		return answer{v.rep.Begin(c.id), v.rep.Rival(info.Identity).Identity == writers.Identity(info.Identity)}
+	})
 	if err == nil && got.since == 0 {
 		err = ErrAborted
 	}
@@ -133,7 +130,7 @@ func (c *Conn) begin(ctx context.Context) error {
 }
 
 // Since returns the value that the client must pass as ClientInfo.Since on its later connections. It is 0 if the client
-// has set neither Since nor Begin, if it may not write, or if this server could not ask a master.
+// has set neither Since nor Begin, or if it may not write.
 func (c *Conn) Since() record.Seq { return c.tenureSince }
 
 // Claims reports whether the client displaces another client. The caller must then attach the new client before

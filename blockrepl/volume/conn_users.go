@@ -32,6 +32,7 @@ type Users struct {
 	awaited     []string          // recently disconnected
 	gone        []string          // did not reconnect within reconnectGrace
 	unreachable map[string]string // writers whose server does not answer, with that server
+	returning   []string          // connected, or not disconnected cleanly: a command that disconnects must bar them
 }
 
 // Names returns the distinct names of the clients that are, or may still be, attached.
@@ -39,6 +40,12 @@ func (u *Users) Names() []string {
 	list := slices.Concat(u.open, u.awaited, slices.Collect(maps.Keys(u.unreachable)))
 	slices.Sort(list)
 	return slices.Compact(list)
+}
+
+// Bars returns the bars for a command that cuts the clients off. They include a writer whose connection broke long ago,
+// because its host may only hang.
+func (u *Users) Bars() *writers.Bars {
+	return writers.BarsFor(slices.Compact(slices.Sorted(slices.Values(u.returning))))
 }
 
 // Refusal names the attached clients that forbid changing the volume's content, and says what to do. It returns "" if
@@ -63,6 +70,15 @@ func (v *Volume) AwaitUsers(ctx context.Context, atOnce bool) (u Users, err erro
 			return u, err
 		}
 		u = usersOf(&list, attached, v.PendingRollback() != nil, func(id record.ServerID) bool { return v.host.Links.Exited(ctx, id) })
+		clients, err := v.ClientMap(ctx)
+		if err != nil {
+			return u, err
+		}
+		for _, e := range clients.Entries {
+			if e.Standing == writers.Expected {
+				u.returning = append(u.returning, e.Identity)
+			}
+		}
 		if atOnce || len(u.open) > 0 || len(u.awaited) == 0 {
 			return u, nil
 		}
@@ -112,6 +128,7 @@ func usersOf(list *client.BookmarkList, attached []writers.Entry, rollsBack bool
 	for _, id := range slices.Sorted(maps.Keys(list.Left)) {
 		u.awaited = append(u.awaited, list.Left[id]...)
 	}
+	u.returning = slices.Concat(u.open, u.awaited)
 	for i := range attached {
 		e := &attached[i]
 		server := e.Server.String()

@@ -85,7 +85,7 @@ type clash struct {
 }
 
 func (t *clash) text() string {
-	return fmt.Sprintf("two connections from %s write, and neither has a name; if they belong to two clients, such as VMs on one host, they destroy each other's file system: give each its own client=NAME in the export name", t.addr)
+	return fmt.Sprintf("two connections from %s write, and neither has a name; if they belong to two clients, such as VMs on one host, they destroy each other's file system: give each its own client=NAME in the export name, and each start of a VM a higher token=N", t.addr)
 }
 
 // findClash returns the first pair of connections that seem to be two unnamed clients writing from one address, or nil.

@@ -60,7 +60,7 @@ var layers = map[string][]string{
 	"blockrepl/report/hook":      {"blockrepl/client", "blockrepl/base/loglimit"},
 	"blockrepl/report/events":    {"blockrepl/report/explain", "blockrepl/core/replica/health", "journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/roster", "blockrepl/base/loglimit", "blockrepl/core/wire", "blockrepl/base/units"},
 	"blockrepl/link/peer":        {"journal/record", "blockrepl/core/replica", "blockrepl/base/loglimit", "blockrepl/core/wire"},
-	"blockrepl/front/door":       {"blockrepl/link/relay", "nbd", "journal/record", "blockrepl/server", "blockrepl/volume", "blockrepl/client", "blockrepl/core/replica/epochs"},
+	"blockrepl/front/door":       {"blockrepl/link/relay", "nbd", "journal/record", "blockrepl/server", "blockrepl/volume", "blockrepl/client", "blockrepl/core/replica/epochs", "blockrepl/core/replica/writers"},
 	"blockrepl/front/browse":     {"nbd", "journal/record", "blockrepl/"},
 	"blockrepl/front/bench":      {"journal/record", "blockrepl/"},
 	"blockrepl/front/populate":   {"journal/record", "blockrepl/"},

@@ -15,11 +15,13 @@ import (
 
 // attachment groups one client's connections to this server.
 type attachment struct {
-	identity string
-	token    uint64
-	route    uint64
-	takeover bool
-	since    record.Seq // the lowest generation that did not exist when the client began; see writers.Tenure
+	identity  string
+	token     uint64
+	route     uint64
+	takeover  bool
+	broken    bool              // the connection that ended last did not disconnect cleanly
+	handshake writers.Handshake // of the connection that attaches
+	since     record.Seq        // the lowest generation that did not exist when the client began; see writers.Tenure
 	// gen is the attachment's generation: the number of its attach record, or 0 until that record is applied here.
 	// Invariant: once it is set, attaching is false and pending is empty.
 	// Invariant: once it is set, it is live in clientMaps.Numbered, or ended is true.
@@ -65,12 +67,13 @@ func (r *Replica) attachmentOf(conn uint64) *attachment {
 
 // gone removes a closed connection and discards its queued changes. The last connection ends the attachment,
 // which frees the volume for another identity.
-func (r *Replica) gone(conn uint64) {
+func (r *Replica) gone(conn uint64, broken bool) {
 	a := r.attachmentOf(conn)
 	if a == nil {
 		return
 	}
 	a.conns = slices.DeleteFunc(a.conns, func(id uint64) bool { return id == conn })
+	a.broken = broken
 	drop := func(op *Op) bool { return op.Conn == conn }
 	a.pending, r.pending = slices.DeleteFunc(a.pending, drop), slices.DeleteFunc(r.pending, drop)
 	if len(a.conns) == 0 {
@@ -85,7 +88,7 @@ func (r *Replica) gone(conn uint64) {
 // flight, the method attached detaches later.
 func (r *Replica) detach(a *attachment) {
 	if a.gen != 0 && !a.ended {
-		r.route(r.mark(writers.MarkPayload{Detach: true}, nil, a.gen))
+		r.route(r.mark(writers.MarkPayload{Detach: true, Broken: a.broken}, nil, a.gen))
 	}
 	a.ended = true
 }
@@ -107,7 +110,7 @@ func (r *Replica) mark(m writers.MarkPayload, a *attachment, gen uint64) *Op {
 // attach routes an attach record for a, unless one is in flight or the client has lost the volume. The number of that
 // record becomes the attachment's generation.
 func (r *Replica) attach(a *attachment, fence record.Seq) {
-	m := writers.MarkPayload{Identity: a.identity, Token: a.token, Takeover: a.takeover, Fence: fence, Route: a.route}
+	m := writers.MarkPayload{Identity: a.identity, Token: a.token, Takeover: a.takeover, Fence: fence, Route: a.route, Handshake: a.handshake}
 	if !a.attaching && (a.internal || r.guard(a, &m)) {
 		a.attaching = true
 		r.route(r.mark(m, a, 0))
@@ -166,6 +169,7 @@ func (r *Replica) LastAttached(identity string) record.Seq {
 // connections that the change displaces.
 func (r *Replica) changeClientMap(c writers.Change) {
 	r.clientMaps.Add(c, r.hard.State.Shared)
+	r.watchHandshakes(r.now)
 	for _, a := range r.attachments {
 		if a.gen != 0 && !a.ended && !r.clientMaps.Numbered.Live(a.gen) {
 			r.endAttachment(a, health.Fact(health.WhyNewerClient))

@@ -167,7 +167,7 @@ func TestRecordIsCheckedAgainstItsPrecondition(t *testing.T) {
 			conn := b.open("vm", 0)
 			b.write(conn, 0, "x")
 			c.pass(time.Second)
-			b.step(Gone{conn})
+			b.step(Gone{Conn: conn})
 		}, true},
 	} {
 		c := three(t, roster.Majority)
@@ -258,7 +258,7 @@ func TestAttachEndsWithItsConnection(t *testing.T) {
 	const conn = 1 << 40
 	n.step(Open{Conn: conn, Identity: "fill", Takeover: true, Own: true})
 	n.write(conn, 0, "x")
-	n.step(Gone{conn})
+	n.step(Gone{Conn: conn})
 	vm := a.open("vm", 0)
 	a.mustComplete(a.write(vm, 0, "y"))
 	heal()

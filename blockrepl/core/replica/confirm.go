@@ -95,6 +95,9 @@ func (r *Replica) awaitedBy(c *confirm) health.Reason {
 		}
 		return health.Reason{}
 	}
+	if c.Lease {
+		return r.leaseOlderThan(c.since)
+	}
 	for _, p := range r.peers {
 		m, _ := r.hard.State.Member(p.id)
 		if (m.Votes || r.writesWaitFor(p.id)) && p.session != 0 && p.state != health.Down && p.lastHeard < c.since {
@@ -108,4 +111,16 @@ func (r *Replica) awaitedBy(c *confirm) health.Reason {
 		return why
 	}
 	return health.Fact(health.WhyNoLease, r.cfg.Self)
+}
+
+// leaseOlderThan names a slave whose lease this master relies on, and that has answered no heartbeat sent after since.
+// It returns the zero Reason if there is no such slave.
+func (r *Replica) leaseOlderThan(since Time) health.Reason {
+	for _, p := range r.peers {
+		if r.writesWaitFor(p.id) && !p.vowed && r.now < p.leaseUntil && p.answeredBeat < since {
+			r.wake(p.leaseUntil)
+			return health.Because(health.WhySilent, p.id)
+		}
+	}
+	return health.Reason{}
 }

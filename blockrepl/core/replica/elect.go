@@ -190,6 +190,7 @@ func (r *Replica) beginServing() {
 		r.redo.pending = false
 		r.note(NoteServing, "epoch", r.epoch().String(), "seq", uint64(r.master.start))
 		r.detachRollback()
+		r.numberBars()
 		r.routePending()
 	}
 }

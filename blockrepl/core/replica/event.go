@@ -71,7 +71,10 @@ type Open struct {
 
 // Gone: a client's connection ended. Its operations that are not numbered or
 // forwarded yet are dropped without completion.
-type Gone struct{ Conn uint64 }
+type Gone struct {
+	Conn   uint64
+	Broken bool // the client did not disconnect cleanly, so it may reconnect
+}
 
 // Read: a read is waiting. Effects.Reads lists ID once it may access the image. ID is below 1<<63.
 type Read struct{ ID uint64 }
@@ -178,16 +181,19 @@ type Forget struct {
 // Resolve: the operator keeps this server's side of a split brain.
 type Resolve struct {
 	ID         uint64
-	AcceptLoss bool // also abandon writes that this side may have committed without this server
-	DryRun     bool // answer, but change nothing
+	AcceptLoss bool     // also abandon writes that this side may have committed without this server
+	Disconnect []string // the clients on the other side, which are barred
+	DryRun     bool     // answer, but change nothing
 }
 
 // Confirm checks that this server is not cut off, before a command makes its checks or its change. A master answers
 // once each voter has been heard from since the event, or counts as down. The Result has the Precondition for the
 // command's record.
 type Confirm struct {
-	ID   uint64
-	Wait time.Duration // how long to wait for the other servers before the Confirm is refused
+	// Lease makes a master wait only until its lease has been renewed since the event, or has expired.
+	Lease bool
+	ID    uint64
+	Wait  time.Duration // how long to wait for the other servers before the Confirm is refused
 	// Master also requires that the volume has a master which holds its lease.
 	Master bool
 	// Apply is how long to wait, once the other servers have answered, until this server has applied every committed
@@ -307,7 +313,7 @@ func (ev PeerExited) take(r *Replica)     { r.onPeerExited(ev.Peer) }
 func (ev Received) take(r *Replica)       { r.received(ev) }
 func (ev Submit) take(r *Replica)         { r.submit(ev.Ops) }
 func (ev Open) take(r *Replica)           { r.open(ev) }
-func (ev Gone) take(r *Replica)           { r.gone(ev.Conn) }
+func (ev Gone) take(r *Replica)           { r.gone(ev.Conn, ev.Broken) }
 func (ev Read) take(r *Replica)           { r.read(ev.ID) }
 func (Awaited) take(r *Replica)           { r.hurry() }
 func (ev Stored) take(r *Replica)         { r.stored(ev.ID) }

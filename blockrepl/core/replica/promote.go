@@ -18,9 +18,10 @@ import (
 //
 // Invariant: unless it is open, awaited is empty and handoverAsked is false.
 type poll struct {
-	ask        Promote
-	resolveID  uint64 // ID of the Resolve command, if the poll is for that instead
-	resolveDry bool   // the Resolve command is a dry run
+	ask            Promote
+	resolveID      uint64   // ID of the Resolve command, if the poll is for that instead
+	resolveDry     bool     // the Resolve command is a dry run
+	resolveClients []string // Resolve.Disconnect
 	// Invariant: unless open is set, awaited is empty and handoverAsked is false.
 	open          bool
 	awaited       []record.ServerID // peers that have yet to reply

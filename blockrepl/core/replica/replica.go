@@ -148,6 +148,8 @@ type Replica struct {
 	// rejectedClients lists, for status, the clients rejected because they wrote on the other side of a split brain.
 	// Invariant: there are at most rejectedClientsMax.
 	rejectedClients []string
+	losers          losers
+	seenHandshake   seenHandshake
 	stopID          uint64          // the Stop command to be answered; 0: none
 	departure       departure       // a Stop that waits for this server's exclusion
 	vowCommand      uint64          // a Stop that waits for the vow to be durable

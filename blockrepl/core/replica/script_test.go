@@ -227,7 +227,7 @@ func (s *script) command(line string) {
 		n.open(arg(2), uint64(token))
 	case "close":
 		k := s.conns[arg(0)]
-		k.n.step(Gone{k.id})
+		k.n.step(Gone{Conn: k.id})
 	case "write", "trim":
 		k := s.conns[arg(0)]
 		op := &Op{Conn: k.id, Rec: newWrite(0, arg(1))}

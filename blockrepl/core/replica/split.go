@@ -137,9 +137,9 @@ func (r *Replica) resolve(ev Resolve) {
 	case r.promoting(), r.poll.open:
 		r.refuse(ev.ID, health.Because(health.WhyPromoting))
 	case ev.AcceptLoss:
-		r.keepSide(ev.ID, ev.DryRun)
+		r.keepSide(ev.ID, ev.DryRun, ev.Disconnect)
 	default:
-		r.beginPoll(poll{resolveID: ev.ID, resolveDry: ev.DryRun})
+		r.beginPoll(poll{resolveID: ev.ID, resolveDry: ev.DryRun, resolveClients: ev.Disconnect})
 	}
 }
 
@@ -168,6 +168,7 @@ func (r *Replica) resolveRefusal() []health.Reason {
 func (r *Replica) judgeSide() {
 	id := r.poll.resolveID
 	dryRun := r.poll.resolveDry
+	clients := r.poll.resolveClients
 	silent := r.poll.awaited
 	r.poll = poll{}
 	if why := r.resolveRefusal(); len(why) > 0 {
@@ -192,17 +193,19 @@ func (r *Replica) judgeSide() {
 		r.refuse(id, health.VotesOf(&st.Roster, have, need), health.Because(health.WhySideContinued))
 		return
 	}
-	r.keepSide(id, dryRun)
+	r.keepSide(id, dryRun, clients)
 }
 
 // keepSide resolves a split brain in favor of this server: it leads alone and overrules every known roster. A later
 // epoch, such as a concurrent Resolve of another side, is a new split brain. The other side's diverged records are
 // quarantined when its servers join.
-func (r *Replica) keepSide(command uint64, dryRun bool) {
+func (r *Replica) keepSide(command uint64, dryRun bool, disconnect []string) {
 	if dryRun {
 		r.result(Result{ID: command})
 		return
 	}
+	bars := r.barsOfOtherSide(disconnect)
 	r.leadAlone(true)
+	r.losers = losers{bars, r.epoch()}
 	r.promoted(&candidate{why: promoting, epoch: r.epoch(), command: command})
 }

@@ -121,8 +121,10 @@ func (r *Replica) Token(identity string) uint64 {
 // omitted.
 func (r *Replica) Writers() []string {
 	var names []string
-	for i := range r.clientMaps.Numbered.Entries {
-		names = append(names, r.clientMaps.Numbered.Entries[i].Identity)
+	for _, e := range r.clientMaps.Numbered.Entries {
+		if e.Gen != 0 {
+			names = append(names, e.Identity)
+		}
 	}
 	return names
 }

@@ -62,6 +62,7 @@ func (r *Replica) guard(a *attachment, m *writers.MarkPayload) bool {
 		return false
 	case a.token == 0 && a.takeover && newest != 0 && newest != math.MaxUint64:
 		m.Token = newest + 1 // A new token tells this client from the displaced client of the same identity.
+		m.Tokenless = true
 	case !clientMap.Guarded(a.tenure()):
 		return true
 	}

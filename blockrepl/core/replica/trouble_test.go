@@ -105,7 +105,7 @@ func (w *world) write() bool {
 			w.wait(100 * time.Millisecond)
 		}
 		if n.up {
-			n.step(Gone{conn})
+			n.step(Gone{Conn: conn})
 		}
 	}
 	return false

@@ -15,10 +15,9 @@ import (
 // that the client's connections with lower tokens can no longer write. It runs on the master, because another copy may
 // be resyncing.
 func (d *API) fence(ctx context.Context, v *volume.Volume, q client.FenceRequest) (out client.FenceReport, err error) {
-	if !client.ValidClient(q.Client) {
-		return out, fmt.Errorf("%w: client %q: want 1 to %d printable characters", server.ErrBadRequest, q.Client, client.ClientMax)
+	if q.Client, err = identityOf(q.Client); err != nil {
+		return out, err
 	}
-	q.Client = writers.ClientIdentity(q.Client)
 	status, err := d.servingStatus(ctx, v)
 	if err != nil {
 		return out, err
@@ -37,4 +36,23 @@ func (d *API) fence(ctx context.Context, v *volume.Volume, q client.FenceRequest
 	}
 	out.TakenBy, err = v.TakenBy(ctx, q.Client, out.Token)
 	return out, err
+}
+
+// admitClient lifts the bar on a client's name.
+func (d *API) admitClient(ctx context.Context, v *volume.Volume, q client.AdmitRequest) (out client.AdmitReport, err error) {
+	identity, err := identityOf(q.Client)
+	if err != nil {
+		return out, err
+	}
+	out.Volume = v.Name()
+	out.WasBarred, out.Token, err = v.Admit(ctx, identity, q.DryRun)
+	return out, err
+}
+
+// identityOf returns the identity of the client that a request names.
+func identityOf(name string) (string, error) {
+	if !client.ValidClient(name) {
+		return "", fmt.Errorf("%w: client %q: want 1 to %d printable characters", server.ErrBadRequest, name, client.ClientMax)
+	}
+	return writers.ClientIdentity(name), nil
 }

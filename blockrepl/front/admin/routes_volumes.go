@@ -74,6 +74,10 @@ func (d *API) volumeRoutes() []Route {
 		Summary: "Show or raise a client's fencing token.",
 		Handler: command(d, unlessStandby(d.fence)),
 	}, {
+		Pattern: "POST /v1/volumes/{name}/admit", Action: access.Attach, Changes: true, forwardable: true,
+		Summary: "Let a barred client write again.",
+		Handler: command(d, d.admitClient),
+	}, {
 		Pattern: "GET /v1/volumes/{name}/presence", Action: access.See, pathNames: LivingOrRemoved, lookup: noLookup,
 		Summary: "Find out whether a volume is gone from all servers.",
 		Handler: raw[none, client.Presence](d.presence),

@@ -1,6 +1,7 @@
 package door
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -36,6 +37,11 @@ type Disk struct {
 	started, finished atomic.Uint64 // count the client's requests that have begun, and those that were answered
 	upstream          atomic.Pointer[upstream]
 	lastNoWait        atomic.Pointer[moment] // the latest time at which no write was waiting in this door (rule D4)
+	aliveAfter        atomic.Uint64          // a record number after which the client has still used this connection (rule D6)
+	openedAt          record.Seq             // the volume's position at the client's handshake; 0 after a restart of this server
+
+	comparesWrites atomic.Bool // repeats is in use
+	repeats        repeats
 
 	mu sync.Mutex // never held while blocking
 	// parked holds the writes that wait until the door has attached on an upstream, oldest first. Package nbd bounds
@@ -63,18 +69,22 @@ type Options struct {
 	// Patient keeps the connection open for as long as the volume exists, because the client cannot go elsewhere.
 	// Other clients are disconnected after the io timeout, or when no member can be reached.
 	Patient bool
+	// Greeted is the time at which the server accepted the client's connection. Zero means now.
+	Greeted time.Time
 }
 
 // Open connects a client to a volume. ctx is the context of the client's connection. Errors are those of nbd.Exports.
 func (d *Door) Open(ctx context.Context, r Request, c Client, o Options) (*Disk, nbd.Info, error) {
+	greeted := cmp.Or(o.Greeted, time.Now())
 	r.ID = o.Layout.ID
 	r.Export.ReadOnly = r.Export.ReadOnly || r.Export.Stale || r.Export.At != ""
 	disk := d.newDisk(ctx, r, c, o.Patient)
 	d.join(disk, o.Layout, volume.Trail{})
 	l, err := disk.connectFirst(o.Here)
 	if err == nil {
-		disk.lastNoWait.Store(&moment{time.Now(), l.Position().Seq})
-		err = disk.begin(l)
+		disk.openedAt = l.Position().Seq
+		disk.lastNoWait.Store(&moment{time: time.Now(), seq: disk.openedAt})
+		err = disk.begin(l, time.Since(greeted))
 	}
 	if err != nil {
 		disk.Close()
@@ -96,7 +106,7 @@ func (d *Door) newDisk(ctx context.Context, r Request, c Client, patient bool) *
 // start serves the client on its first upstream.
 func (d *Disk) start(l *upstream) {
 	d.upstream.Store(l)
-	d.lastNoWait.Store(&moment{time.Now(), l.Position().Seq})
+	d.lastNoWait.Store(&moment{time: time.Now(), seq: l.Position().Seq})
 	d.wg.Go(d.run)
 	d.wg.Go(d.watch)
 }
@@ -243,6 +253,11 @@ var writes sync.Pool
 
 // Submit implements nbd.Disk.
 func (d *Disk) Submit(_ context.Context, r *nbd.Write) {
+	if d.wasRepeated(r) {
+		d.end(errRepeated)
+		r.Done(d.closed())
+		return
+	}
 	w, ok := writes.Get().(*write)
 	if !ok {
 		w = new(write)

@@ -7,6 +7,7 @@
 //	disk.go      the client's requests, and the writes that wait for an upstream
 //	failover.go  replaces the upstream, and attaches on the new one
 //	group.go     the connections of one client, which move together
+//	repeats.go   recognizes a write that QEMU has repeated on a later connection
 //	search.go    chooses a member
 //	watch.go     leaves a member that stalls, or that is no longer the nearest
 //	suspend.go   carries a Disk across a restart of this server
@@ -15,7 +16,7 @@
 // # A stale write never wins
 //
 // A write may linger in a frozen door, in the network or in a frozen member, while a second copy completes
-// elsewhere and is overwritten. Rules D1 to D5 keep the first copy from taking effect:
+// elsewhere and is overwritten. Rules D1 to D7 keep the first copy from taking effect:
 //
 //   - D1. A door sends no write over an upstream before it has attached there. Every write is thus bound to a
 //     generation that any later attachment ends.
@@ -28,6 +29,12 @@
 //     path of a multipath device connects early, and writes after the other path has attached.
 //   - D5. A door attaches a client that asks for a takeover before it answers that client, and never asks for the
 //     takeover again.
+//   - D6. A first request names the client's handshake, and fails if a connection with a later handshake has attached,
+//     because the write or the takeover may have lain in the network. Package volume exempts the paths of a multipath
+//     device. A client with the export option `reconnects` is disconnected after any attachment since its handshake,
+//     which needs no clock and works at members of every release.
+//   - D7. Each connection of a client with `reconnects` is an attachment of its own, so a new connection fences the old
+//     one at the same door too. For a QEMU without that option, the door compares the writes of both connections.
 //
 // The client's token passes through unchanged. Tokens invented by the door were rejected: they would lock out the
 // client's own next token, and the target of a live migration, which connects long before it writes.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
@@ -32,6 +33,10 @@ type Request struct {
 	// Import is set for an admin's `volume import`. The rules for NBD clients do not apply to an import, and it may
 	// open only a partial volume (NAME.partial).
 	Import bool `json:",omitempty"`
+	// Resends is set if the client may reconnect by itself, and resend its unanswered writes.
+	Resends bool `json:",omitempty"`
+	// Handshake is the moment at which the client opened its connection. It is zero for the first upstream.
+	Handshake writers.Handshake `json:",omitzero"`
 
 	Via    record.ServerID `json:"-"` // the door (proxy) that the client comes through; set by the member's end of a tunnel
 	Route  uint64          // the id of the door's route; only connections with the same Route share an attachment
@@ -83,6 +88,8 @@ type Opened struct {
 	// client's tenure counts, and whether the client displaces another. A member of release 0.4.0 sets neither.
 	Since  record.Seq `json:",omitempty"`
 	Claims bool       `json:",omitempty"`
+	// Handshake is the result of volume.Conn.Handshake. A member of release 0.5.0 does not set it.
+	Handshake writers.Handshake `json:",omitzero"`
 }
 
 // Layout describes which servers hold a volume, and which of them is its master.

@@ -469,3 +469,22 @@ func TestStateOfVersion1Opens(t *testing.T) {
 		}
 	})
 }
+
+// A member of release 0.5.0 knows no handshakes, but refuses the request if anyone has attached after that generation.
+func TestFirstAttachOfAClientThatReconnectsNamesItsHandshake(t *testing.T) {
+	inWorld(t, idDoor, func(t *testing.T, w *world) {
+		c, r := new(fakeClient), Request{Identity: "vm"}
+		r.Export.Reconnects, r.Export.Token = true, 5
+		var err error
+		if c.Disk, _, err = w.door.Open(t.Context(), r, c, Options{Layout: w.layout, Patient: true}); err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		w.rivals.Add(1)
+		w.expect(time.Minute)
+		w.write(c, "first")
+		if w.expect(time.Second, "a attach", "a first"); w.trail.Gen != 7 || !c.Suspendable() {
+			t.Errorf("got generation %d, suspendable %v; want 7, true", w.trail.Gen, c.Suspendable())
+		}
+	})
+}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
@@ -25,14 +26,15 @@ import (
 // or abort the connection.
 type upstream struct {
 	Upstream
-	Info   nbd.Info
-	At     string
-	layout Layout     // the volume's master and copies when the upstream was opened
-	since  record.Seq // the record number from which the client's use of the volume counts; later upstreams pass it on
-	claims bool
-	now    nbd.NowReader // serves the reads that need not wait; nil if every read may block
-	disk   *Disk
-	route  *route
+	Info      nbd.Info
+	At        string
+	layout    Layout     // the volume's master and copies when the upstream was opened
+	since     record.Seq // the record number from which the client's use of the volume counts; later upstreams pass it on
+	claims    bool
+	handshake writers.Handshake
+	now       nbd.NowReader // serves the reads that need not wait; nil if every read may block
+	disk      *Disk
+	route     *route
 
 	ctx      context.Context // ends with the disk or the route
 	cancel   context.CancelCauseFunc
@@ -117,6 +119,7 @@ func (d *Disk) open(ctx context.Context, r Request, route *route) (*upstream, er
 	l.layout = opened.Layout
 	l.since = opened.Since
 	l.claims = opened.Claims
+	l.handshake = opened.Handshake
 	l.now, _ = l.Upstream.(nbd.NowReader)
 	return l, nil
 }
@@ -151,7 +154,9 @@ func (d *Disk) connectFirst(here bool) (*upstream, error) {
 
 // begin attaches a new client on its first upstream if the client takes the volume over from another (rule D5). It also
 // clears the takeover from the request, so that later upstreams only resume the client and never repeat the takeover.
-func (d *Disk) begin(l *upstream) error {
+// took is the time since the server greeted the client.
+func (d *Disk) begin(l *upstream, took time.Duration) error {
+	d.request.Handshake = l.handshake
 	export := &d.request.Export
 	claims := !l.Info.ReadOnly && (l.claims || export.Takeover)
 	if export.Begin {
@@ -164,7 +169,7 @@ func (d *Disk) begin(l *upstream) error {
 	}
 	err := nbd.ErrPeerClosed // a client that has disconnected must not take the volume from a later client
 	if !d.client.Gone() {
-		err = d.group.attach(l)
+		err = d.group.attach(l, volume.First{Takeover: true, Took: took})
 	}
 	if err != nil {
 		l.route.end(err)
@@ -318,10 +323,10 @@ func (d *Disk) serve(l *upstream) error {
 		}
 		var err error
 		if !l.writable.Load() {
-			err = d.group.attach(l)
+			err = d.group.attach(l, volume.First{AliveAfter: record.Seq(d.aliveAfter.Load())})
 		}
 		switch {
-		case errors.Is(err, syscall.EPERM): // another client holds the volume, and this one has never written
+		case errors.Is(err, syscall.EPERM): // another client has taken the volume, and this one has never written
 			for _, w := range d.unpark() {
 				w.finish(err)
 			}

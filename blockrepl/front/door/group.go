@@ -15,17 +15,19 @@ import (
 )
 
 // group holds the writable connections of one client to this door. They must use the same member and the same
-// generation (attachment), or each connection would fence the others. A read-only connection has a group of its own.
+// generation (attachment), or each connection would fence the others. A read-only connection has a group of its own,
+// and so has a connection with the export option `reconnects` (rule D7).
 type group struct {
 	key   groupKey
 	disks []*Disk       // guarded by Door.mu
 	lock  chan struct{} // a cancellable lock, held while searching for a member and while attaching
 
-	mu     sync.Mutex // never held while blocking
-	route  *route     // the member that the connections use; nil before the first connection to a member
-	trail  volume.Trail
-	layout Layout
-	next   record.ServerID // a member that has passed a probe, so the next search prefers it
+	mu       sync.Mutex // never held while blocking
+	route    *route     // the member that the connections use; nil before the first connection to a member
+	trail    volume.Trail
+	attached bool // the client has attached; guarded by lock
+	layout   Layout
+	next     record.ServerID // a member that has passed a probe, so the next search prefers it
 }
 
 type groupKey struct {
@@ -56,8 +58,8 @@ var errAbandoned = errors.New("the client abandoned requests on another connecti
 func (d *Door) join(disk *Disk, layout Layout, trail volume.Trail) {
 	r := &disk.request
 	key := groupKey{r.ID, r.Identity, r.Export.Token}
-	disk.group = &group{key: key, lock: make(chan struct{}, 1), layout: layout, trail: trail}
-	if r.Export.ReadOnly {
+	disk.group = &group{key: key, lock: make(chan struct{}, 1), layout: layout, trail: trail, attached: trail.Gen != 0}
+	if r.Export.ReadOnly || r.Export.Reconnects {
 		return
 	}
 	d.mu.Lock()
@@ -65,6 +67,7 @@ func (d *Door) join(disk *Disk, layout Layout, trail volume.Trail) {
 	// A client whose connections have all ended starts afresh, even if their disks are not closed yet.
 	if g := d.groups[key]; g != nil && slices.ContainsFunc(g.disks, func(o *Disk) bool { return !o.client.Gone() }) {
 		disk.group = g
+		g.watchRepeats(disk)
 		// The new connection may repeat writes of a closed connection that are still on their way. End the route, so
 		// that those old writes have an older generation than the repeated ones.
 		if route := g.liveRoute(); route != nil && slices.ContainsFunc(g.disks, func(o *Disk) bool { return o.client.Gone() && o.busy() }) {
@@ -80,6 +83,7 @@ func (d *Door) leave(disk *Disk) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	g := disk.group
+	g.forgetElders(disk)
 	g.disks = slices.DeleteFunc(g.disks, func(o *Disk) bool { return o == disk })
 	if len(g.disks) == 0 && d.groups[g.key] == g {
 		delete(d.groups, g.key)
@@ -124,8 +128,8 @@ func (g *group) setLayout(l Layout) {
 }
 
 // attach registers the client as a writer on upstream l, and stores the new generation in the group's trail (rules D1
-// and D3).
-func (g *group) attach(l *upstream) error {
+// and D3). first applies if the client has not attached before (rule D6).
+func (g *group) attach(l *upstream, first volume.First) error {
 	if err := clock.Take(l.ctx, g.lock); err != nil {
 		return err
 	}
@@ -143,6 +147,13 @@ func (g *group) attach(l *upstream) error {
 	}
 	trail, _ := g.current()
 	trail.AsOf = asOf
+	trail.Handshake = l.disk.request.Handshake
+	if !g.attached {
+		trail.First = &first
+		if l.disk.request.Export.Reconnects && !first.Takeover {
+			trail.Gen = l.disk.openedAt
+		}
+	}
 	gen, err := l.Attach(l.ctx, trail)
 	if err == nil {
 		g.advance(l.Position())
@@ -153,6 +164,7 @@ func (g *group) attach(l *upstream) error {
 	defer g.mu.Unlock()
 	switch {
 	case err == nil:
+		g.attached = true
 		g.trail.Gen = gen
 		g.trail.Lost = nil
 		g.trail.Unsure = nil

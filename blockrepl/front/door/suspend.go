@@ -11,7 +11,7 @@ import (
 )
 
 // Comes from: a server that restarts. Does: saves a Disk, and reopens it in the next process. That is a failover like
-// any other, so the package's rules D1 to D5 hold across the restart. Goes to: failover.go.
+// any other, so the package's rules D1 to D7 hold across the restart. Goes to: failover.go.
 
 const stateVersion = 1
 
@@ -28,8 +28,10 @@ var (
 	_ nbd.Hurrier   = (*Disk)(nil)
 )
 
-// Suspendable implements nbd.Suspender. Only a client that cannot fail over by itself is suspended.
-func (d *Disk) Suspendable() bool { return d.patient && d.request.Export.Token == 0 }
+// Suspendable implements nbd.Suspender. Only a client that cannot fail over to another server is suspended.
+func (d *Disk) Suspendable() bool {
+	return d.patient && (d.request.Export.Token == 0 || d.request.Export.Reconnects)
+}
 
 // Hurry implements nbd.Hurrier. It asks the member to exempt this client's requests from the volume's rate limits. It
 // uses a new tunnel, because the member may not be reading from the client's tunnel. An idle Disk asks too, because its

@@ -121,6 +121,7 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 	}
 	order := writers.Snapshot{Name: undo, RollbackTo: record.Seq(r.To.Seq), AcceptLoss: q.AcceptLoss}
 	if disconnect {
+		order.Bars = users.Bars()
 		err = v.CommitChecked(ctx, order, precondition.For(r.To.Name))
 	} else {
 		err = v.CommitUnused(ctx, order, precondition.For(r.To.Name), &users)

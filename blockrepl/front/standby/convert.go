@@ -63,7 +63,7 @@ func (s *Service) convert(ctx context.Context, v *volume.Volume, q convertReques
 		b = writers.Snapshot{Name: "before-standby-" + now.UTC().Format("20060102-150405"), Hold: true}
 		next.Yielded = now.UnixNano()
 		next.Has = writers.Moment{Volume: v.UUID(), Seq: v.State().Committed, Time: now.UnixNano()}
-		err = checkSuperseded(ctx, v, q.Disconnect)
+		b.Bars, err = checkSuperseded(ctx, v, q.Disconnect)
 		precondition.Unused = !q.Disconnect
 	}
 	if err != nil || q.DryRun {
@@ -87,16 +87,19 @@ func (s *Service) convert(ctx context.Context, v *volume.Volume, q convertReques
 }
 
 // checkSuperseded returns an error if the superseded volume v cannot become a standby now: there is no room for a
-// snapshot of its content, or clients use it and disconnect is false.
-func checkSuperseded(ctx context.Context, v *volume.Volume, disconnect bool) error {
+// snapshot of its content, or clients use it and disconnect is false. It returns the bars for those clients.
+func checkSuperseded(ctx context.Context, v *volume.Volume, disconnect bool) (*writers.Bars, error) {
 	if err := pointintime.CheckRoom(v.PointInTime().AllSnapshots(ctx)); err != nil {
-		return fmt.Errorf("%w: the volume's content must be kept in a snapshot first, but %w", replica.ErrRefused, err)
+		return nil, fmt.Errorf("%w: the volume's content must be kept in a snapshot first, but %w", replica.ErrRefused, err)
 	}
 	users, err := v.AwaitUsers(ctx, disconnect)
 	if why := users.Refusal(); err == nil && why != "" && !disconnect {
-		return fmt.Errorf("%w: %s", replica.ErrRefused, why)
+		return nil, fmt.Errorf("%w: %s", replica.ErrRefused, why)
 	}
-	return err
+	if !disconnect {
+		return nil, err
+	}
+	return users.Bars(), err
 }
 
 // checkUnused returns an error unless v has never held anything, and can take the source's content.

@@ -104,6 +104,7 @@ var details = map[health.Why]string{
 	health.WhyNoChange:      "a client may not send a request of kind {0}",
 	health.WhyOldGeneration: "the same client has attached again on a newer connection",
 	health.WhyExtent:        "the range {0} is outside the volume, which has {1} bytes",
+	health.WhyClientBarred:  "client {0} is barred, because a takeover or a command has cut it off",
 	health.WhyOldToken:      "token {0} is older than {1}",
 	health.WhyHolder:        "client {0} holds the volume through server {1}",
 	health.WhyShrinks:       "the volume has {0} bytes; shrinking would cut off data",

@@ -136,6 +136,8 @@ volume remove db --copy a
 backup remove old --yes
 volume recover db
 volume recover --all
+volume admit db vm1
+volume admit none vm1
 volume resolve db --winner x
 volume resolve db --winner b
 journal drop db $QUARANTINE

@@ -27,6 +27,7 @@ kept any more, it means the newest snapshot before; --dry-run says which moment 
 Unmount and detach first: the command is refused while clients are attached, also those that only
 read. A client whose connection broke counts for 15 more seconds. --disconnect cuts clients off
 for good: requests of a file system that is still mounted there wait until that host restarts.
+A client without a token is then barred until "blockrepl volume admit" lets it write again.
 The rollback keeps what VOLUME holds now, so that you can undo it. It is refused if a journal's
 disk may lack space for that data; with --ignore-space clients wait until there is space. The
 command reads the old contents first, and is refused if no server can read a block of them. No

@@ -40,6 +40,7 @@ func tree() []*cli.Command {
 			scrubCommand(),
 			promoteCommand(),
 			resolveCommand(),
+			volumeAdmitCommand(),
 			noun("volume member", "change the servers of a volume: add, remove, exclude, list", memberHelp,
 				memberAddCommand(),
 				memberRemoveCommand(),

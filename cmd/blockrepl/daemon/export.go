@@ -143,8 +143,10 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 	if err != nil {
 		return nil, info, err
 	}
+	// QEMU does not say whether it reconnects. Unlike Linux's driver and most tools that write, it asks for block status.
+	t.Resends = c.AsksBlockStatus()
 	var d volumeDisk
-	if t.here && t.Export.Token != 0 && t.Export.At == "" { // a client with a token fails over by itself, and needs no door
+	if t.failsOver() && !needsFirstWriteCheck(&t.Export) {
 		d, info, err = e.openDirect(ctx, &t.Request, c)
 	} else {
 		d, info, err = e.openDoor(ctx, t, c)
@@ -185,7 +187,19 @@ func (e *exports) openDoor(ctx context.Context, t *target, c *nbd.Client) (*door
 		first.Close()
 		t.layout.ID = first.volume.UUID()
 	}
-	return e.door.Open(ctx, t.Request, c, door.Options{Layout: t.layout, Here: t.here, Patient: onThisHost(c.Addr)})
+	return e.door.Open(ctx, t.Request, c, door.Options{Layout: t.layout, Here: t.here, Patient: onThisHost(c.Addr) && !t.failsOver(), Greeted: c.Since})
+}
+
+// failsOver reports whether the client goes to another server by itself if this server's copy fails, as its token shows.
+// A client with the option "reconnects" only comes back to the same address.
+func (t *target) failsOver() bool {
+	return t.here && t.Export.Token != 0 && t.Export.At == "" && !t.Export.Reconnects
+}
+
+// needsFirstWriteCheck reports whether a client with a token needs a door to fence a delayed first write, because it may
+// reconnect with the same token, and does not attach during its handshake.
+func needsFirstWriteCheck(n *client.ExportName) bool {
+	return !n.ReadOnly && !n.Stale && !n.Begin && n.Since == 0 && n.Queues == 0 && !n.Takeover
 }
 
 // onThisHost reports whether an nbd.Client's Addr is a unix socket or loopback.

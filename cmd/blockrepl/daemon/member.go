@@ -7,6 +7,7 @@ import (
 	"net"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -45,6 +46,7 @@ func (m *backend) find(r *door.Request) (*volume.Volume, volume.ClientInfo, erro
 	}
 	info := volume.ClientInfo{Addr: r.Addr, Export: want.Volume, Identity: r.Identity, Unnamed: r.Unnamed, Token: want.Token,
 		ReadOnly: want.ReadOnly || !writes, StaleOK: want.Stale, Door: r.Via, Route: r.Route, Resumed: r.Resume != nil, Reconnects: want.Reconnects,
+		Resends: r.Resends || want.Reconnects, Continues: !r.Handshake.IsZero(),
 		Begin: want.Begin, Since: record.Seq(want.Since), Takeover: want.Takeover && (r.Resume == nil || r.Resume.Gen == 0)}
 	if !r.Via.IsZero() {
 		info.Addr += " via " + r.Via.String()
@@ -122,6 +124,7 @@ func (m *backend) Connect(ctx context.Context, r *door.Request, c door.Client) (
 			link = d
 			opened.Since = d.conn.Since()
 			opened.Claims = d.conn.Claims()
+			opened.Handshake = d.conn.Handshake()
 		}
 	}
 	if err != nil {
@@ -167,12 +170,12 @@ func (m *backend) open(ctx context.Context, r *door.Request, c door.Client) (*di
 
 // openDirect is like open, for a client that connects without a door (proxy). If the client takes the volume over
 // from another client, openDirect commits that takeover, as a door otherwise would.
-func (m *backend) openDirect(ctx context.Context, r *door.Request, c door.Client) (*disk, nbd.Info, error) {
+func (m *backend) openDirect(ctx context.Context, r *door.Request, c *nbd.Client) (*disk, nbd.Info, error) {
 	d, info, err := m.open(ctx, r, c)
 	if err != nil || !d.conn.Claims() {
 		return d, info, err
 	}
-	if _, err := d.conn.Claim(ctx); err != nil {
+	if _, err := d.conn.Claim(ctx, &volume.First{Takeover: true, Took: time.Since(c.Since)}); err != nil {
 		return nil, nbd.Info{}, errors.Join(door.TakeoverError(clientError(err)), d.Close())
 	}
 	return d, info, nil
@@ -252,6 +255,9 @@ func clientError(err error) error {
 	_, silent := errors.AsType[*relay.NoReplyError](err)
 	if unreachable || silent || errors.Is(err, volume.ErrAborted) || errors.Is(err, volume.ErrStopped) {
 		return fmt.Errorf("%w: %w", nbd.ErrHang, err)
+	}
+	if _, barred := errors.AsType[*volume.BarredError](err); barred {
+		return fmt.Errorf("%w: %w", nbd.ErrNotPermitted, err)
 	}
 	if old, ok := errors.AsType[*volume.OldTokenError](err); ok {
 		return fmt.Errorf("%w: %w", nbd.ErrNotPermitted, oldTokenRefusal(old))

@@ -25,7 +25,7 @@ func (a *admission) serveRestart(w http.ResponseWriter, _ *http.Request) {
 	slots := fdStoreSize()
 	for _, s := range a.list() {
 		switch {
-		case !s.Via.IsZero() || !onThisHost(s.Addr) || s.Export.Token != 0:
+		case !s.Via.IsZero() || !onThisHost(s.Addr) || s.Export.Token != 0 && !s.Export.Reconnects:
 		case !s.TLS && slots > 0:
 			slots--
 		case s.Export.Reconnects:

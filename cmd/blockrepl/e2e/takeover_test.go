@@ -11,7 +11,7 @@ import (
 )
 
 // A takeover waits while the volume has no master. If its client gives up meanwhile, the takeover must not happen once
-// a master is back. The simulators cannot test that, because a server notices a client's hang-up only on a real socket.
+// a master is back. This needs real processes, because a server notices a client's hang-up only on a real socket.
 func TestAbandonedTakeoverDisplacesNobody(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, setup{size: "1MiB"})

@@ -111,6 +111,7 @@ const (
 	WhyNoChange      Why = "no-change"      // About: a kind of record that clients may not send
 	WhyOldGeneration Why = "old-generation" // the client has attached again. About: the outdated generation
 	WhyExtent        Why = "extent"         // About: an extent outside the volume, the volume's size
+	WhyClientBarred  Why = "client-barred"  // About: the client
 	WhyOldToken      Why = "old-token"      // About: the client's outdated token, the newest token
 	WhyHolder        Why = "holder"         // About: the client that holds the volume, the server that it uses
 	WhyShrinks       Why = "shrinks"        // a resize would shrink the volume. About: the current size

@@ -40,7 +40,9 @@ type ClientMap struct {
 	Fills    *Fills    `json:",omitempty"`
 	// ShareState is the newest version of the state of the volume's share that a master has stored, or nil.
 	ShareState *ShareState `json:",omitempty"`
-	bytes      int         // size of Entries; 0: not counted yet
+	// Handshakes says when the connections of the newest attachments were opened, oldest first. The slice is immutable.
+	Handshakes []AttachedHandshake `json:",omitempty"`
+	bytes      int                 // size of Entries; 0: not counted yet
 }
 
 // Rollback describes a rollback in progress, during which the volume is inconsistent and unavailable to clients.
@@ -69,10 +71,11 @@ func (b *Rollback) End() Snapshot { return Snapshot{Name: b.Name, Done: !b.Mixed
 // Entry is one client identity's newest attachment.
 type Entry struct {
 	Identity string
-	Gen      record.Seq      // the generation: the number of the attach record
+	Gen      record.Seq      // the generation: the number of the attach record; 0 if a barred client has never written
 	Server   record.ServerID // the server through which the client writes
 	Token    uint64          // the highest fencing token of this identity; endAll raises it too
 	Attached bool            // false once the attachment has ended: by a detach, a takeover or endAll
+	Standing Standing        `json:"S,omitempty"` // the key is short, so that the entry stays within entryBytes
 	// Route is copied from MarkPayload.Route. An encoded client map has no space for it (see entryBytes), so 0 also
 	// means unknown.
 	Route uint64 `json:"-"`
@@ -84,6 +87,12 @@ type MarkPayload struct {
 	Identity string `json:"identity,omitempty"`
 	Token    uint64 `json:"token,omitempty"`
 	Takeover bool   `json:"takeover,omitempty"`
+	// Tokenless is set if Token was chosen by the server, for a client that has none.
+	Tokenless bool `json:"tokenless,omitempty"`
+	// Broken goes with Detach, and says that the client did not disconnect cleanly.
+	Broken bool `json:"broken,omitempty"`
+	// Handshake is the moment at which the attaching connection was opened.
+	Handshake Handshake `json:"handshake,omitzero"`
 	// Fence, if not 0, makes the attachment conditional: the master rejects it if a competing attachment
 	// (ClientMap.Rival) has generation Fence or a later one. A delayed request therefore cannot displace its successor.
 	Fence record.Seq `json:"fence,omitempty"`
@@ -143,6 +152,8 @@ type Snapshot struct {
 	Load *Load `json:"load,omitempty"`
 	// ShareState records a version of the state of the volume's share; see ShareState.Mark.
 	ShareState *ShareState `json:"share_state,omitempty"`
+	// Bars bars the clients that the command disconnects, or admits a client again.
+	Bars *Bars `json:"bars,omitempty"`
 }
 
 // NoSnapshot changes no snapshot, on a server of any version.
@@ -279,23 +290,32 @@ func (t *ClientMap) Apply(c *Change, shared bool) {
 	case m.Detach:
 		if m.Snapshot != nil && c.attachment == 0 {
 			t.snapshot(m.Snapshot, c.at)
+			if m.Snapshot.Bars != nil {
+				t.applyBars(m.Snapshot.Bars)
+			}
 			if m.Standby != nil {
 				t.setStandby(*m.Standby, c.Seq, c.at)
 			}
 		}
 		for i := range t.Entries {
 			if uint64(t.Entries[i].Gen) == c.attachment {
-				t.Entries[i].Attached = false
+				t.Entries[i].detach(m)
 			}
 		}
 		return
-	case !shared:
-		for i := range t.Entries {
-			t.Entries[i].Attached = false
+	}
+	for i := range t.Entries {
+		if e := &t.Entries[i]; !shared || e.Identity == m.Identity {
+			e.displace(m)
 		}
 	}
-	e := Entry{Identity: m.Identity, Gen: c.Seq, Server: c.origin, Token: m.Token, Attached: true, Route: m.Route}
-	i, found := t.find(m.Identity)
+	t.noteHandshake(c.Seq, m.Handshake)
+	t.put(Entry{Identity: m.Identity, Gen: c.Seq, Server: c.origin, Token: m.Token, Attached: true, Standing: t.standingAfter(m), Route: m.Route})
+}
+
+// put adds or replaces the entry of an identity. It never lowers the identity's token.
+func (t *ClientMap) put(e Entry) {
+	i, found := t.find(e.Identity)
 	if found {
 		e.Token = max(e.Token, t.Entries[i].Token)
 		t.Entries[i] = e

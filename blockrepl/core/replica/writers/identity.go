@@ -9,10 +9,14 @@ const ImportIdentity = "blockrepl import"
 // ClientIdentity returns the identity of the client with that name. It adds a prefix to a name that is reserved for a
 // server's own work.
 func ClientIdentity(name string) string {
-	if name == RollbackIdentity || name == FollowerIdentity || name == ImportIdentity || IsPopulating(name) {
+	if isReserved(name) {
 		return "client/" + name
 	}
 	return name
+}
+
+func isReserved(name string) bool {
+	return name == RollbackIdentity || name == FollowerIdentity || name == ImportIdentity || IsPopulating(name)
 }
 
 // IsOwn reports whether an attached identity stands for a server's own work, and not for a client. RollbackIdentity

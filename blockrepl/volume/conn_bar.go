@@ -1,0 +1,61 @@
+package volume
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+)
+
+// Comes from: conn_open.go, and the command `volume admit`. Does: keeps a barred client from writing, and lifts its bar.
+// Package writers explains bars. Goes to: the daemon, which tells the client.
+
+// BarredError refuses a client without a token that a takeover or a command has disconnected.
+type BarredError struct{ Volume, Identity string }
+
+func (e *BarredError) Error() string {
+	return fmt.Sprintf("client %q is barred, because a takeover or --disconnect has cut it off; stop its old VM or device, then connect with a new token=, or type: blockrepl volume admit %s '%s'",
+		e.Identity, e.Volume, strings.ReplaceAll(e.Identity, "'", `'\''`))
+}
+
+// isBarred reports whether a bar applies to the client. A takeover overrides the bar if the client never reconnects by
+// itself, because then somebody has asked for that takeover anew. It runs in the loop.
+func (v *Volume) isBarred(info *ClientInfo) bool {
+	deliberate := info.Takeover && !info.Resends
+	return info.Token == 0 && !info.ReadOnly && !info.StaleOK && !deliberate && v.rep.IsBarred(info.Identity)
+}
+
+// checkBar returns a BarredError for a barred client. A client without a name may still connect read-only, because all
+// programs on its host share its identity.
+func (v *Volume) checkBar(ctx context.Context, info *ClientInfo) error {
+	if info.ReadOnly || info.StaleOK {
+		return nil
+	}
+	barred, err := askLoop(ctx, v, func() bool { return v.isBarred(info) })
+	if err != nil || !barred || v.Standby().IsStandby() {
+		return err
+	}
+	refusal := &BarredError{Volume: v.Name(), Identity: info.Identity}
+	v.logLimited(slog.LevelWarn, "a barred client may not write", "addr", info.Addr, "err", refusal)
+	if info.Unnamed && !info.Takeover {
+		return nil
+	}
+	return refusal
+}
+
+// Admit lifts the bar on a client. It returns whether the client was barred, and its highest token.
+func (v *Volume) Admit(ctx context.Context, identity string, dryRun bool) (barred bool, token uint64, err error) {
+	if _, err := v.Confirm(ctx); err != nil {
+		return false, 0, err
+	}
+	clients, err := v.ClientMap(ctx)
+	barred = clients.IsBarred(identity)
+	// Commit the mark even if the client is not barred here, because a server that ran release 0.5.0 at the time of a
+	// takeover lacks the bar that the other servers have.
+	if err == nil && !dryRun && (barred || clients.Rival(identity, true).Gen != 0) {
+		err = v.CommitChecked(ctx, (&writers.Bars{Admit: identity}).Mark(), nil)
+	}
+	return barred, clients.Token(identity), err
+}

@@ -1,0 +1,113 @@
+package volume
+
+import (
+	"context"
+	"fmt"
+	"syscall"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a new connection, and its first request to attach. Does: notes when the connection was opened, and refuses
+// its first write or its takeover if a later connection has attached meanwhile. Goes to: conn_attach.go.
+
+// First describes a connection that has never attached.
+type First struct {
+	// Takeover is set if the connection attaches during its handshake. Took is then at least the time from the server's
+	// greeting until Connect returned.
+	Takeover bool          `json:",omitempty"`
+	Took     time.Duration `json:",omitempty"`
+	// AliveAfter is a record number after which the client has still sent requests on the connection.
+	AliveAfter record.Seq `json:",omitempty"`
+}
+
+// clockRoute reads a server's wall clock, in ns since 1970.
+var clockRoute = relay.Route[struct{}, int64]{Path: "/peer/clock", Plain: true}
+
+func (h *Host) serveClock(context.Context, struct{}) (int64, error) { return h.Wall().UnixNano(), nil }
+
+// masterTime reads the master's clock. It reads this server's clock if the master is silent, or of release 0.5.0.
+func (v *Volume) masterTime(ctx context.Context) int64 {
+	if master := v.State().Epoch.Server; master != v.host.ID {
+		ctx, cancel := context.WithTimeout(ctx, v.host.PeerTimeout/4)
+		defer cancel()
+		if now, err := clockRoute.Call(ctx, v.host.Relay, master, struct{}{}); err == nil {
+			return now
+		}
+	}
+	return v.host.Wall().UnixNano()
+}
+
+// noteHandshake records when a writable connection was opened, unless the connection continues an earlier one.
+func (c *Conn) noteHandshake(ctx context.Context) {
+	v := c.v
+	switch {
+	case c.info.Addr == ownAddr || c.info.Since != 0:
+	case c.settled && !c.info.Continues:
+		c.handshake = writers.Handshake{Seq: v.Position().Seq, Time: v.masterTime(ctx)}
+	case !c.info.Continues:
+		c.handshake = writers.Handshake{Time: v.host.Wall().UnixNano()}
+	}
+	c.connected = v.host.Clock()
+}
+
+// Handshake returns the moment at which the connection was opened, for Trail.Handshake.
+func (c *Conn) Handshake() writers.Handshake { return c.handshake }
+
+// checkFirstWrite refuses a connection's first write if a later connection has attached. rival is the newest competing
+// attachment. It runs in the loop.
+func (c *Conn) checkFirstWrite(t *Trail, rival writers.Entry) error {
+	v, info := c.v, &c.info
+	hasTenure := info.Begin || info.Since != 0 // replica/tenure.go fences such a client
+	if t.First == nil || t.First.Takeover || hasTenure || t.owns(info.Identity, rival) ||
+		!v.rep.Overtaken(writers.Tenure{Identity: info.Identity, Token: info.Token}, t.Handshake) {
+		return nil
+	}
+	down := rival.Server != v.host.ID && (v.host.Links.To(rival.Server) == nil || clock.IsClosed(v.host.Links.Silent(rival.Server)))
+	return t.First.judgeOvertaken(info, rival, down)
+}
+
+// judgeOvertaken decides about the first write of a connection that rival has overtaken. down says that the rival's
+// server is down.
+func (f *First) judgeOvertaken(info *ClientInfo, rival writers.Entry, down bool) error {
+	namesake := rival.Identity == writers.Identity(info.Identity)
+	// A multipath device may fail over to the path that it opened first, and cannot reopen a path that is closed. Its
+	// path checker shows that it has not abandoned the path. Without a name, each path may have its own address.
+	mayBePath := !info.Resends && (namesake || info.Unnamed)
+	switch {
+	case mayBePath && (rival.Gen <= f.AliveAfter || rival.Attached && down):
+		return nil
+	case namesake:
+		return fmt.Errorf("%w: a later connection of client %q has attached, through server %s", ErrSuperseded, rival.Identity, rival.Server)
+	}
+	// Answer with an error, because after a hang-up the client would reconnect and resend the write.
+	return fmt.Errorf("%w: client %q has attached since this connection was opened: %w", replica.ErrHeld, rival.Identity, syscall.EPERM)
+}
+
+// checkTakeover refuses a takeover if a connection that was opened after the server's greeting has attached. The request
+// may have been delayed, and its client may have given up unnoticed. A repeated request succeeds.
+func (c *Conn) checkTakeover(ctx context.Context, f *First) error {
+	if f == nil || !f.Takeover {
+		return nil
+	}
+	v := c.v
+	greeted := c.connected.Add(-f.Took)
+	rival, err := askLoop(ctx, v, func() writers.Handshake {
+		if v.rep.Generation(c.id) != 0 { // another connection of the same attachment has taken the volume
+			return writers.Handshake{}
+		}
+		return v.rep.HandshakeSeenAfter(c.info.Identity, greeted, v.host.Clock())
+	})
+	if err != nil || rival.IsZero() {
+		return err
+	}
+	if rivalAge := time.Duration(v.masterTime(ctx) - rival.Time); rivalAge < v.host.Clock().Sub(greeted) {
+		return fmt.Errorf("%w: a later connection has attached while this takeover was under way", ErrAborted)
+	}
+	return nil
+}
