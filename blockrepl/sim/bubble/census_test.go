@@ -45,6 +45,7 @@ var unplayed = map[string]string{
 	"report":          "it collects the host's logs and devices",
 	"attach":          "it needs the kernel; the clients with tokens run its client.Tenure",
 	"detach":          "it needs the kernel",
+	"volume admit":    "a barred client of a fleet sends its request; TestDisplacedNameIsBarredUntilItIsAdmitted types it",
 	"docker serve":    "it needs the kernel",
 	"docker release":  "it needs a volume that the plugin has attached",
 	"journal remove":  "it opens the real files of a stopped server",

@@ -97,8 +97,6 @@ type export struct {
 	raw  net.Conn
 	p    *process // the server
 	stop func() bool
-	// hasWritten is set once a user's write has completed on this connection.
-	hasWritten bool
 }
 
 // open connects from a host to an export of p. The connection ends with ctx.

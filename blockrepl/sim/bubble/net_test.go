@@ -281,19 +281,6 @@ func (n *network) listLocked(h *half) {
 	}
 }
 
-// dropUndelivered discards the data that one machine has sent to another, and that has not arrived yet.
-func (n *network) dropUndelivered(from, to string) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, h := range n.allLocked() {
-		if h.from == from && h.to == to {
-			h.fresh = nil
-			h.queue = slices.DeleteFunc(h.queue, func(s segment) bool { return !s.fin })
-			h.queued = 0
-		}
-	}
-}
-
 func (n *network) setDamage(p float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -126,11 +127,14 @@ func (u *user) connect() *export {
 	if p == nil || u.habit == roaming && m == u.last && len(t.machines) > 1 {
 		return nil
 	}
-	if old := u.left[m]; old != nil { // a server sees the end of an old connection late, but before the next one
+	if old := u.left[m]; old != nil && u.habit != roaming { // a server sees the end of an old connection late, but before the next one
 		old.drop()
 	}
 	e, err := u.open(p, want)
 	t.tracef("%s opens %s at %s: %v", u.host.name, want, m.name, err)
+	if err != nil && strings.Contains(err.Error(), "blockrepl volume admit") {
+		u.admit(m, want.Volume)
+	}
 	if err != nil {
 		return nil
 	}
@@ -142,17 +146,22 @@ func (u *user) connect() *export {
 	return e
 }
 
+// admit lifts the bar that a share's gateway or a command with --disconnect has put on the user's name.
+func (u *user) admit(m *machine, name string) {
+	ctx, cancel := context.WithTimeout(u.t.ctx, 4*peerTimeout)
+	defer cancel()
+	_, err := m.admin().ByID(u.v.uuid).Admit(ctx, name, client.AdmitRequest{Client: "vm"})
+	u.t.tracef("%s is admitted at %s: %v", u.host.name, m.name, err)
+}
+
 // open opens an export as the user's habit demands.
 func (u *user) open(p *process, want client.ExportName) (*export, error) {
 	from := u.host
 	switch u.habit {
 	case local:
 		from = p.port
-		if want.Takeover {
-			// It waits for the answer. Unlike a real socket, a simulated one does not show the server that its client has
-			// given up, so an abandoned takeover would later displace the client's next connection.
-			return open(u.t.ctx, from, p, want.String(), forEver)
-		}
+	case roaming:
+		want.Reconnects = true
 	case leased:
 		u.token++
 		want.Token = u.token
@@ -281,7 +290,6 @@ func (u *user) write(e *export) error {
 	if err := e.do(r, u.patience()); err != nil {
 		return err
 	}
-	e.hasWritten = true
 	u.t.with(func() {
 		u.v.becomes(c, u.t.tick())
 		u.v.rewritten(u.lo, u.n)
@@ -343,11 +351,6 @@ func (u *user) giveUp(e *export, err error) {
 	if u.habit == local || u.habit != roaming && u.rng.IntN(2) == 0 {
 		e.drop()
 		return
-	}
-	if u.habit == roaming && !e.hasWritten {
-		// Without a token, a connection's first write is not fenced while it lies in the network, because no server can
-		// tell it from a new write. docs/promises.md states that limit. A write that has arrived must still lose.
-		u.t.net.dropUndelivered(u.host.name, e.p.m.name)
 	}
 	u.left[e.p.m] = e
 	late := u.upTo(2 * zombieMax)

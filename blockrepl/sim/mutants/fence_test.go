@@ -1,0 +1,67 @@
+package mutants
+
+const (
+	delayedFirstWrites = "TestDelayedFirstWriteNeverWins"
+	lateWriters        = "TestPathsAndMigrationTargetsMayWriteLate"
+	barredNames        = "TestDisplacedNameIsBarredUntilItIsAdmitted"
+)
+
+// fixedNames holds the rules that fence clients with a fixed export name, such as QEMU and nbd-client.
+var fixedNames = area{"blockrepl", []mutation{
+	{"carry out a first write after a later connection has attached", test(delayedFirstWrites), edits{
+		{"return theirs.After(h)", "return false"},
+	}},
+	{"order handshakes by each server's own clock", test(delayedFirstWrites), edits{
+		{"Time: v.masterTime(ctx)}", "Time: v.host.Wall().UnixNano()}"},
+	}},
+	{"let a client that reconnects share its old attachment", test(delayedFirstWrites), edits{
+		{"if r.Export.ReadOnly || r.Export.Reconnects {", "if r.Export.ReadOnly {"},
+	}},
+	{"carry out a write that QEMU has repeated at the same door", test(delayedFirstWrites), edits{
+		{"if d.wasRepeated(r) {", "if false {"},
+	}},
+	{"leave the first write of a client that reconnects to the member", test("TestFirstAttachOfAClientThatReconnectsNamesItsHandshake"), edits{
+		{"trail.Gen = l.disk.openedAt", "trail.Gen = 0"},
+	}},
+	{"refuse a first write after an earlier connection has attached", test(lateWriters), edits{
+		{"return h.Time > o.Time", "return true"},
+	}},
+	{"ignore the checker of a standby path", test(lateWriters), edits{
+		{"d.aliveAfter.Store(uint64(before.seq))", "d.aliveAfter.Store(0)"},
+	}},
+	{"close a standby path although the other path's server is down", test(lateWriters), edits{
+		{"|| rival.Attached && down)", "|| false)"},
+	}},
+	{"carry out a takeover that arrives late", test("TestLateTakeoverDisplacesNoLaterConnection"), edits{
+		{"err = c.checkTakeover(ctx, t.First)", "err = nil"},
+	}},
+
+	{"bar nobody at a takeover", test(barredNames), edits{
+		{"case m.Takeover && !isReserved(m.Identity):", "case false:"},
+	}},
+	{"take a broken connection for a clean end", test(barredNames), edits{
+		{"e.Standing == Expected && !m.Broken", "e.Standing == Expected"},
+	}},
+	{"lift a bar when the name comes with a token", test(barredNames), edits{
+		{"case t.IsBarred(m.Identity):", "case false:"},
+	}},
+	{"let a barred QEMU repeat its takeover", test(barredNames), edits{
+		{"info.Takeover && !info.Resends", "info.Takeover"},
+	}},
+	{"trust a slave's check of a bar", test("TestMasterRefusesABarredClientOfASlave"), edits{
+		{"m.Token == 0 && !m.Takeover && r.IsBarred(m.Identity)", "false"},
+	}},
+	{"bar nobody at a rollback", test("TestRollbackBarsTheClientsThatItDisconnects"), edits{
+		{"order.Bars = users.Bars()", "order.Bars = nil"},
+	}},
+	{"bar nobody at the end of a split brain", test("TestResolveBarsTheClientsThatItDisconnects"), edits{
+		{"bars := r.barsOfOtherSide(disconnect)", "bars := r.barsOfOtherSide(nil)"},
+	}},
+
+	{"begin a tenure without a master", test("TestTenureBeginsOnlyUnderAMaster"), edits{
+		{"if info.Begin && !c.settled {", "if false {"},
+	}},
+	{"serve a new connection under an old lease", test("TestNewConnectionDoesNotTrustAnOldLease"), edits{
+		{"&& p.answeredBeat < since", "&& false"},
+	}},
+}}
