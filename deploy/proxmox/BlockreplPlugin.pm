@@ -17,6 +17,7 @@ use JSON::PP ();
 use List::Util qw(first max min sum0);
 use PVE::Storage::Plugin;
 use PVE::Tools ();
+use Time::HiRes ();
 
 use parent -norequire, 'PVE::Storage::Plugin';
 
@@ -290,10 +291,34 @@ sub status {
 
 # Disks
 
+# The path has no token, because a disk must always have the same path. A QEMU that opens a path never reconnects, so it
+# cannot return once another one has written.
 sub path {
     my ($class, $scfg, $volname, $storeid, $snap) = @_;
     my $path = 'nbd:unix:' . socket_path($scfg) . ':exportname=' . export_name($scfg, $storeid, $volname, $snap);
     return wantarray ? ($path, owner($volname), 'images') : $path;
+}
+
+# Runs `volume admit` for the client name of a disk's VM, and returns what attempt returns.
+sub admit {
+    my ($scfg, $storeid, $volname, @flags) = @_;
+    return attempt($scfg, qw(volume admit), volume($scfg, $storeid, $volname), 'pve-' . owner($volname), @flags);
+}
+
+# Returns the highest token of a disk's VM, and whether its name is barred. Both are unknown if the volume has no master,
+# or has servers of 0.5.0.
+sub standing {
+    my (undef, $report) = admit(@_, qw(--dry-run --timeout 5s));
+    return $report // {};
+}
+
+# Returns a token above those of the VM's earlier starts, even if another node's clock was ahead. The first write with it
+# shuts the earlier QEMU out, so the source of a live migration can write until the target runs.
+sub next_token {
+    my $highest = checked('token', standing(@_)->{token} // 0, '\d+');
+    my ($seconds, $microseconds) = Time::HiRes::gettimeofday();
+    my $now = $seconds * 1_000_000 + $microseconds;
+    return $now > $highest ? $now : $highest + 1;
 }
 
 # QEMU reconnects for a day. With the UUID it never reaches another volume that has taken the name by then.
@@ -302,10 +327,13 @@ sub qemu_blockdev_options {
     my @uuids = @{ disk($scfg, $storeid, $volname)->{uuids} };
     die "blockrepl: two volumes have the name " . volume($scfg, $storeid, $volname) . "; see: blockrepl status\n"
         if @uuids > 1;
+    my $snap = $options->{'snapshot-name'};
+    my $export = export_name($scfg, $storeid, $volname, $snap) . join('&id=', '&reconnects', @uuids);
+    $export .= '&token=' . next_token($scfg, $storeid, $volname) if !$snap;
     return {
         driver => 'nbd',
         server => { type => 'unix', path => socket_path($scfg) },
-        export => export_name($scfg, $storeid, $volname, $options->{'snapshot-name'}) . join('&id=', '&reconnects', @uuids),
+        export => $export,
         'reconnect-delay' => RECONNECT_SECONDS,
     };
 }
@@ -396,6 +424,10 @@ sub activate_volume {
     my ($class, $storeid, $scfg, $volname, $snap) = @_;
     finish_clone($scfg, $storeid, $volname);
     check_snapshot($scfg, $storeid, $volname, $snap) if $snap;
+    if (!$snap && standing($scfg, $storeid, $volname)->{was_barred}) { # a QEMU that opens the path has no token
+        my ($failed, undef, $error) = admit($scfg, $storeid, $volname);
+        die $error if $failed;
+    }
     return 1;
 }
 

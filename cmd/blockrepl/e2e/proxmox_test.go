@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -30,7 +31,7 @@ func runProxmoxTests(t *testing.T, c *cluster) {
 		name string
 		run  func(d, e *pveNode)
 	}{
-		{"Disks", pveDisks}, {"Snapshots", pveSnapshots}, {"Templates", pveTemplates}, {"RunningVM", pveRunningVM},
+		{"Disks", pveDisks}, {"Snapshots", pveSnapshots}, {"Templates", pveTemplates}, {"Fence", pveFence}, {"RunningVM", pveRunningVM},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			defer c.report(c.t)
@@ -186,6 +187,37 @@ func pveTemplates(d, e *pveNode) {
 	e.call("activate_volume", storageID, e.scfg, late)
 	d.call("free_image", storageID, d.scfg, base, 1)
 	e.io(late, nil, "read -P 3 0 4k")
+}
+
+// pveFence starts a VM on node e while its old QEMU on node d may still reconnect.
+func pveFence(d, e *pveNode) {
+	disk := d.alloc(500, nil, 1024)
+	start := func(n *pveNode) string {
+		return n.call("qemu_blockdev_options", n.scfg, storageID, disk, "10.0", map[string]any{}).(map[string]any)["export"].(string)
+	}
+	writes := func(n *pveNode, export string) bool {
+		path := "nbd:" + n.server.nbd + ":exportname=" + export
+		return exec.CommandContext(n.t.Context(), "qemu-io", "-f", "raw", "-c", "write 0 4k", path).Run() == nil
+	}
+	wantSame(d.t, "a start with a clock that is ahead", writes(d, "br."+disk+"?client=pve-500&token=9000000000000000"), true)
+	old := start(d)
+	wantSame(d.t, "the first start writes", writes(d, old), true)
+	next := start(e)
+	wantSame(d.t, "the source of a migration writes", writes(d, old), true)
+	wantSame(d.t, "the second start writes", writes(e, next), true)
+	wantSame(d.t, "the first start writes again", writes(d, old), false)
+
+	reader, err := (&client.Opener{Client: "pve-500", ReadOnly: true}).Open(d.t.Context(), "br."+disk, client.Addr(d.server.nbd))
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	defer reader.Close()
+	wantExit(d.t, d.server.command("snapshot", "create", "br."+disk+"@one"), 0)
+	wantExit(d.t, d.server.command("snapshot", "rollback", "br."+disk+"@one", "--yes", "--disconnect"), 0)
+	wantSame(d.t, "a barred name writes", writes(e, "br."+disk+"?client=pve-500"), false)
+	e.call("activate_volume", storageID, e.scfg, disk)
+	e.io(disk, nil, "write 0 4k")
+	wantSame(d.t, "the second start writes after the rollback", writes(e, next), false)
 }
 
 // pveRunningVM takes one writing guest through migrations with -drive and -blockdev, a resize, a restart of its
