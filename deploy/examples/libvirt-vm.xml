@@ -6,7 +6,7 @@
   <devices/>
   <qemu:commandline>
     <qemu:arg value='-blockdev'/>
-    <qemu:arg value='driver=nbd,node-name=disk0,server.type=inet,server.host=vol0-servers,server.port=10809,export=vol0?client=vm1,reconnect-delay=300'/>
+    <qemu:arg value='driver=nbd,node-name=disk0,server.type=inet,server.host=vol0-servers,server.port=10809,export=vol0?client=vm1&amp;reconnects,reconnect-delay=300'/>
     <qemu:arg value='-device'/>
     <qemu:arg value='virtio-blk-pci,drive=disk0,addr=0x10'/>
   </qemu:commandline>
