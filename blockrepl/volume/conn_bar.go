@@ -20,11 +20,13 @@ func (e *BarredError) Error() string {
 		e.Identity, e.Volume, strings.ReplaceAll(e.Identity, "'", `'\''`))
 }
 
-// isBarred reports whether a bar applies to the client. A takeover overrides the bar if the client never reconnects by
-// itself, because then somebody has asked for that takeover anew. It runs in the loop.
+// overridesBar reports whether somebody has asked anew for the client's takeover, because the client never reconnects by
+// itself.
+func (info *ClientInfo) overridesBar() bool { return info.Takeover && !info.Resends }
+
+// isBarred reports whether a bar applies to the client. It runs in the loop.
 func (v *Volume) isBarred(info *ClientInfo) bool {
-	deliberate := info.Takeover && !info.Resends
-	return info.Token == 0 && !info.ReadOnly && !info.StaleOK && !deliberate && v.rep.IsBarred(info.Identity)
+	return info.Token == 0 && !info.ReadOnly && !info.StaleOK && !info.overridesBar() && v.rep.IsBarred(info.Identity)
 }
 
 // checkBar returns a BarredError for a barred client. A client without a name may still connect read-only, because all

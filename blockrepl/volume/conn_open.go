@@ -208,7 +208,7 @@ func (v *Volume) Offers(ctx context.Context, info ClientInfo) (readOnly bool, ho
 		return false, "", fmt.Errorf("%w: the volume has become a standby", ErrSuperseded)
 	case v.barsWriter(&info):
 		return true, "", nil
-	case info.Resumed: // Conn.Resume checks for a bar
+	case info.overridesBar(), info.Resumed: // Conn.Resume checks for a bar
 		return false, "", v.checkToken(ctx, info)
 	}
 	var barred bool
