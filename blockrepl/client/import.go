@@ -20,6 +20,10 @@ import (
 // nothing.
 const ImportPath = "/v1/import"
 
+// ImportLabel is the label of the volume NAME.partial until its import is complete. Such a volume counts as partly
+// filled. The label also distinguishes the remains of an import from those of a clone.
+const ImportLabel = "unfinished import"
+
 const (
 	// ImportHeaderBytes is the length of the offset and length fields that precede each piece of an import's body.
 	ImportHeaderBytes = 12

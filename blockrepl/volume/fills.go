@@ -8,6 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -25,12 +26,18 @@ func (v *Volume) Filling() writers.FillKind {
 	if v.PendingRollback() != nil {
 		return writers.FillRollback
 	}
-	// An unfinished import shows in the volume's name too, because the detach that ends an import may be lost, and the
-	// rename follows it.
-	if f := v.Fills().Now(); f.Marked || f.Writer != 0 && strings.HasSuffix(v.Name(), client.PartialSuffix) {
+	if f := v.Fills().Now(); f.Marked || v.isUnfinishedImport(f) {
 		return writers.FillLoad
 	}
 	return ""
+}
+
+// isUnfinishedImport reports whether an import is running or was interrupted. The open fill f alone cannot tell, because
+// an interrupted import detaches too, and the detach of a complete import may be lost. But only a complete import
+// removes its label and renames the volume.
+func (v *Volume) isUnfinishedImport(f writers.Fill) bool {
+	r := v.published.roster.Load()
+	return strings.HasSuffix(v.Name(), client.PartialSuffix) && (f.Writer != 0 || r != nil && r.Settings.Text(roster.KeyLabel) == client.ImportLabel)
 }
 
 // CheckConsistent returns a refusal while a rollback or a load is unfinished, because a snapshot would mix old and new

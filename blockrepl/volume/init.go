@@ -92,15 +92,9 @@ func (c *Conn) IsZero(ctx context.Context) (zero bool, err error) {
 }
 
 // Writers returns the identities that have attached to the volume, each with the record number (generation) of its
-// newest attachment.
+// newest attachment; see writers.ClientMap.Generations.
 func (v *Volume) Writers(ctx context.Context) (map[string]record.Seq, error) {
-	return askLoop(ctx, v, func() map[string]record.Seq {
-		table := map[string]record.Seq{}
-		for _, identity := range v.rep.Writers() {
-			table[identity] = v.rep.LastAttached(identity)
-		}
-		return table
-	})
+	return askLoop(ctx, v, func() map[string]record.Seq { return v.rep.Generations() })
 }
 
 // CurrentWriters is like Writers, but first waits as a new connection does, until this server has caught up.

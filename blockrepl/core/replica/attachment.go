@@ -23,10 +23,11 @@ type attachment struct {
 	handshake writers.Handshake // of the connection that attaches
 	since     record.Seq        // the lowest generation that did not exist when the client began; see writers.Tenure
 	// gen is the attachment's generation: the number of its attach record, or 0 until that record is applied here.
-	// Invariant: once it is set, attaching is false and pending is empty.
+	// Invariant: once it is set, attaching is false and pending is empty, unless passive is set.
 	// Invariant: once it is set, it is live in clientMaps.Numbered, or ended is true.
 	gen       uint64
 	attaching bool            // its attach record is in flight
+	passive   bool            // it may not write before announceWrites has committed its mark
 	ended     bool            // a newer generation replaced it, or its last connection closed
 	conns     []uint64        // Invariant: it is not empty.
 	internal  bool            // the client is this server itself
@@ -113,6 +114,8 @@ func (r *Replica) attach(a *attachment, fence record.Seq) {
 	m := writers.MarkPayload{Identity: a.identity, Token: a.token, Takeover: a.takeover, Fence: fence, Route: a.route, Handshake: a.handshake}
 	if !a.attaching && (a.internal || r.guard(a, &m)) {
 		a.attaching = true
+		a.passive = fence != 0 && r.clientMaps.Numbered.AttachesPassively(a.identity)
+		m.Passive = a.passive
 		r.route(r.mark(m, a, 0))
 	}
 }

@@ -100,6 +100,8 @@ func (r *Replica) complete() {
 		switch {
 		case op.Conn != 0:
 			r.out.Complete = append(r.out.Complete, Completion{Op: op})
+		case op.att != nil && op.att.gen != 0:
+			r.writesAnnounced(op.att)
 		case op.att != nil:
 			r.attached(op.att, op.seq)
 		default:

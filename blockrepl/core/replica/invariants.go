@@ -110,7 +110,7 @@ func (r *Replica) checkChanges(c *checker) {
 		}
 		c.that(a.ended || !slices.ContainsFunc(r.attachments[:i], twin), "a client must have at most one live attachment (session) with the same identity, token and route")
 		c.that(len(a.conns) > 0, "an attachment has a connection")
-		c.that(a.gen == 0 || !a.attaching && len(a.pending) == 0, "no request may wait for an attachment (client session) that already has its generation number")
+		c.that(a.gen == 0 || a.passive || !a.attaching && len(a.pending) == 0, "no request may wait for an attachment (client session) that already has its generation number")
 		c.that(a.gen == 0 || a.ended || r.clientMaps.Numbered.Live(a.gen), "an attachment (client session) must end when the client map no longer lists its generation number")
 	}
 }

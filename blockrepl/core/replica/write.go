@@ -44,6 +44,10 @@ func (r *Replica) dispatch(op *Op) {
 		r.out.Complete = append(r.out.Complete, Completion{Op: op})
 		return
 	}
+	if op.att.passive {
+		r.announceWrites(op)
+		return
+	}
 	r.route(r.own(op, op.att.gen))
 }
 
@@ -181,6 +185,9 @@ func (r *Replica) admissibleMark(rec *record.Record) (wire.Code, health.Reason) 
 	m, err := writers.ReadMark(rec)
 	if err != nil {
 		return wire.CodeRange, health.Quote(err.Error())
+	}
+	if m.Writes != 0 && !r.clientMaps.Numbered.Live(uint64(m.Writes)) {
+		return wire.CodeOldGeneration, health.Fact(health.WhyOldGeneration, uint64(m.Writes))
 	}
 	if m.Detach {
 		return 0, health.Reason{}

@@ -54,7 +54,7 @@ func (t writerGenerations) fence() (gen record.Seq) {
 // count as clients.
 func (t writerGenerations) client() string {
 	for _, identity := range slices.Sorted(maps.Keys(t)) {
-		if _, isJob := writers.ParseJob(identity); !isJob && identity != volume.InitIdentity {
+		if _, isJob := writers.ParseJob(identity); !isJob && identity != volume.InitIdentity && identity != writers.PassiveIdentity {
 			return identity
 		}
 	}

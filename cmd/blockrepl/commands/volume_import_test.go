@@ -76,6 +76,7 @@ func TestImportByAnAdminsCertificateAtAServerWithoutACopy(t *testing.T) {
 	expect(bytes.NewReader(disk), command+" --certificates "+pki+"/view-wall", term.ExitRefused, "certificate of wall")
 	expect(bytes.NewReader(disk), command+" --dry-run", term.ExitOK, "vm would hold standard input")
 	expect(io.MultiReader(bytes.NewReader(disk), iotest.ErrReader(errors.New("torn"))), command, term.ExitError, "blockrepl volume remove vm.partial")
+	expect(nil, "snapshot create vm.partial@half", term.ExitRefused, "only a part of its content")
 	expect(nil, "volume show vm", term.ExitError, "it has vm.partial")
 	expect(bytes.NewReader(disk), command, term.ExitOK, "vm.partial is deleted")
 	expect(bytes.NewReader(disk), command, term.ExitRefused, "an import replaces nothing")

@@ -14,10 +14,6 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// unfinished is the label that an import gives its volume NAME.partial. The label distinguishes the remains of an
-// import from those of a clone.
-const unfinished = "unfinished import"
-
 // sectorBytes is the unit of a volume's size.
 const sectorBytes = 512
 
@@ -55,7 +51,7 @@ func (im *Import) Run(ctx context.Context, s *Source) (r Report, err error) {
 	r = Report{Source: s.Name, Format: s.Format, Compression: s.Compression, Piped: s.Piped(), SourceBytes: s.SizeBytes}
 	defer func() { r.SourceWarnings = s.Warnings }()
 	create := im.Create
-	create.Label = unfinished
+	create.Label = client.ImportLabel
 	if create.SizeBytes != 0 && create.SizeBytes < s.SizeBytes {
 		return r, term.Usagef("--size %s: %s has %d bytes", units.Exact(create.SizeBytes), s.Name, s.SizeBytes)
 	}
@@ -128,7 +124,7 @@ func (im *Import) prepare(ctx context.Context, partial string) (remains bool, er
 		return false, refused("choose another name", "there is a volume %s already, and an import replaces nothing", im.Volume)
 	case at < 0:
 		return false, nil
-	case list.Volumes[at].Label != unfinished:
+	case list.Volumes[at].Label != client.ImportLabel:
 		return false, refused("choose another name; or, if nobody needs it: blockrepl volume remove "+partial,
 			"there is a volume %s, and it is no unfinished import", partial)
 	case im.Create.DryRun:

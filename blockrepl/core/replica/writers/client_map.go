@@ -38,6 +38,9 @@ type ClientMap struct {
 	Rollback *Rollback `json:"Back,omitempty"` // nil: no rollback is in progress
 	Standby  *Standby  `json:",omitempty"`     // nil unless a mark (control record) has set a standby state
 	Fills    *Fills    `json:",omitempty"`
+	// Passive lists the generations of the entries whose clients have attached passively, and have never written. The
+	// slice is immutable.
+	Passive []record.Seq `json:",omitempty"`
 	// ShareState is the newest version of the state of the volume's share that a master has stored, or nil.
 	ShareState *ShareState `json:",omitempty"`
 	// Handshakes says when the connections of the newest attachments were opened, oldest first. The slice is immutable.
@@ -107,6 +110,11 @@ type MarkPayload struct {
 	// Standby replaces the client map's standby state, atomically with the change in Snapshot. If no snapshot is to
 	// change, Snapshot is NoSnapshot.
 	Standby *Standby `json:"standby,omitempty"`
+	// Passive is set in an attach mark that ends no fill; see passive.go.
+	Passive bool `json:"passive,omitempty"`
+	// Writes is the generation of a passive attachment that is about to write. Like Snapshot, it is sent with Detach set
+	// and no attachment.
+	Writes record.Seq `json:"writes,omitempty"`
 }
 
 // Displaces reports whether the attach mark m, sent through the given server, takes the volume away from a different
@@ -281,6 +289,7 @@ func (t *ClientMap) Apply(c *Change, shared bool) {
 		return
 	}
 	t.AsOf = c.Seq
+	t.notePassive(c)
 	defer t.noteFill(c) // noteFill runs last, because the start of a rollback must see the fill that was open before it.
 	m := c.mark
 	switch {

@@ -18,8 +18,8 @@ import (
 //	init of 0.4.0      the attach of InitIdentity      its detach
 //	time as a standby  a Standby that follows          a Standby that is active
 //
-// A fill that begins during another one continues it. A client's attach ends every fill, because that client then sees
-// the content as it is.
+// A fill that begins during another one continues it. A client that writes ends every fill, because that client builds
+// on the content as it is. Its attach mark stands for its first write, unless the mark is passive (passive.go).
 
 // FillKind says which operation has begun a fill, a run of records with which a server rewrites the volume.
 type FillKind string
@@ -116,8 +116,11 @@ func (f Fill) after(c *Change) Fill {
 	next := f
 	m := c.mark
 	switch {
-	case m == nil:
+	case m == nil, m.Passive:
 		return f
+	case m.Writes != 0:
+		next.Marked = false
+		next.Writer = 0
 	case !m.Detach:
 		next.attach(m, c.Seq)
 	case c.attachment != 0:
@@ -206,7 +209,7 @@ func endsEveryFill(c *Change) bool {
 	if m := c.mark; m.Detach {
 		return m.Standby != nil && m.Standby.Phase == Active
 	}
-	return !Fill{}.after(c).IsOpen()
+	return !c.mark.Passive && !Fill{}.after(c).IsOpen()
 }
 
 // FillAt returns the fill that is open after record seq. The parameter consistent is a record after which the volume is
@@ -217,6 +220,7 @@ func endsEveryFill(c *Change) bool {
 // search goes from a write straight to the attach mark of its writer.
 func FillAt(seq, consistent record.Seq, get func(record.Seq) (*record.Record, error)) (f Fill, sure bool, err error) {
 	var marks []Change
+	var writer record.Seq // the generation of the write that the search has read last
 	for sure = true; seq > consistent; {
 		r, err := get(seq)
 		if err != nil {
@@ -228,9 +232,10 @@ func FillAt(seq, consistent record.Seq, get func(record.Seq) (*record.Record, er
 		}
 		earlier := seq - 1
 		if r.Kind.ChangesImage() {
-			earlier = min(earlier, record.Seq(r.Attachment))
+			writer = record.Seq(r.Attachment)
+			earlier = min(earlier, writer)
 		} else if c, _ := ChangeOf(r); c.mark != nil {
-			if endsEveryFill(&c) {
+			if endsEveryFill(&c) || c.mark.Passive && c.Seq == writer {
 				break
 			}
 			marks = append(marks, c)

@@ -33,6 +33,10 @@ func script(t *testing.T, words []string) (recs []*record.Record) {
 		switch verb, name, _ := strings.Cut(strings.TrimSuffix(word, "*"), ":"); verb {
 		case "client":
 			attach(name, false)
+		case "passive":
+			r, gen = MarkPayload{Identity: name, Takeover: true, Passive: true}.Record(), last.Seq+1
+		case "writes":
+			r = MarkPayload{Detach: true, Writes: gen}.Record()
 		case "own":
 			attach(map[string]string{"rollback": RollbackIdentity, "init": InitIdentity, "import": ImportIdentity, "follower": FollowerIdentity}[name], true)
 		case "job":
@@ -88,6 +92,8 @@ func TestNumbersBetweenTheMarksAreNoMoments(t *testing.T) {
 		"the late end of an earlier init":   "load own:init* write* load* own:init* loaded:2* write* loaded:5",
 		"a client after half an init":       "load own:init* write* detach* client:vm write",
 		"a rollback of half an init":        "load own:init* write* back:u* own:rollback* write* remove:u",
+		"a fence after half a restore":      "job own:init* write* passive:vm* detach* job* own:init* write* job:done",
+		"a takeover that writes":            "load own:init* write* passive:vm* writes write write detach",
 		"an init of 0.4.0":                  "own:init write* write* detach client:vm",
 		"an import":                         "own:import write* own:import* write* detach",
 		"an import whose detach was lost":   "own:import write* write* snapshot:s snapshot:t client:vm write",
@@ -156,6 +162,9 @@ func TestSnapshotAfterAnImportWhoseDetachWasLostStaysWhole(t *testing.T) {
 // Never change these texts.
 func TestStoredFillsStayReadable(t *testing.T) {
 	for text, into := range map[string]any{
+		`{"identity":"vm","passive":true}`:                                       new(MarkPayload),
+		`{"detach":true,"writes":7}`:                                             new(MarkPayload),
+		`{"AsOf":9,"Size":512,"Entries":null,"Passive":[7]}`:                     new(ClientMap),
 		`{"detach":true,"bookmark":{"name":"","done":true,"load":{}}}`:           new(MarkPayload),
 		`{"detach":true,"bookmark":{"name":"","done":true,"load":{"writer":7}}}`: new(MarkPayload),
 		`{"open":{"kind":"standby","began":9,"began_at":5,"unseen":true,"rollback":"u","standby":true,"marked":true,"writer":11},` +
@@ -178,5 +187,25 @@ func TestClientCalledRollbackCountsAsAttached(t *testing.T) {
 	}
 	if clientMap.Rollback = new(Rollback); clientMap.AttachedAfter(4) != "" {
 		t.Error("the running rollback counts as a client")
+	}
+}
+
+func TestOnlyAClientThatHasLeftWithoutAWriteIsNoWriter(t *testing.T) {
+	for text, want := range map[string]bool{
+		"load passive:vm":                          true,
+		"load passive:vm detach":                   false,
+		"load passive:vm passive:vm passive:other": false,
+		"load passive:vm writes detach":            true,
+		"load passive:vm client:vm detach":         true,
+		"client:vm load passive:vm detach":         true,
+	} {
+		var clientMap ClientMap
+		for _, r := range script(t, strings.Fields(text)) {
+			c, _ := ChangeOf(r)
+			clientMap.Apply(&c, false)
+		}
+		if gens := clientMap.Generations(); (gens["vm"] != 0) != want {
+			t.Errorf("%s: the writers are %v", text, gens)
+		}
 	}
 }
