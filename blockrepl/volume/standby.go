@@ -86,6 +86,8 @@ func (v *Volume) barsWriter(info *ClientInfo) bool {
 		return s.IsStandby()
 	case info.Resumed:
 		return false
+	case info.Begin: // a new client, even if it has the name of a spared one
+		return true
 	}
 	returns := info.Token != 0 || info.Reconnects || slices.Contains(v.clients.recentlyDisconnected(time.Now()), info.Identity)
 	return !returns || !slices.Contains(s.Successor.Spared, writers.Identity(info.Identity))

@@ -325,6 +325,10 @@ func TestSupersededVolumeSparesItsClientsAndAdmitsNoOther(t *testing.T) {
 		if st := a.status("db"); a.takesWriters("db") || !strings.Contains(st.Reason, "cluster two activated") {
 			t.Errorf("the superseded volume takes a new writer, or says %q", st.Reason)
 		}
+		namesake := volume.ClientInfo{Identity: "vm", Token: 9, Begin: true}
+		if readOnly, _, err := a.volume("db").Offers(ctx, namesake); err != nil || !readOnly {
+			t.Errorf("a new client with the name of a spared one may write: %v", err)
+		}
 		attached.Close()
 		attached, err = a.connect("db", volume.ClientInfo{Identity: "vm", Token: 2})
 		a.must(attached, err)
