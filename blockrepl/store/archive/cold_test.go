@@ -120,3 +120,29 @@ func TestColdProgressDoesNotBlockTheNextBase(t *testing.T) {
 	}
 	w.newest()
 }
+
+// Bug: the backups of a volume stopped once it had been idle for longer than a lifecycle rule allows.
+func TestColdManifestAndDescriptionAreStoredAgain(t *testing.T) {
+	w, m, _ := backedUp(t)
+	a, ctx := w.up[0].Archive, t.Context()
+	var outdated, current LastSeen
+	for i, last := range []*LastSeen{&outdated, &current} {
+		if _, err := a.DescribeAgain(ctx, last, func(*Description) *Description { return &Description{Name: "db", Size: w.size, Number: record.Seq(i)} }); err != nil {
+			t.Fatal(err)
+		}
+	}
+	m.cold = map[string]bool{a.manifestName(): true, a.descriptionName(): true}
+	keep := func(*Description) *Description { return nil }
+	for _, last := range []*LastSeen{{}, &outdated} {
+		if _, err := a.DescribeAgain(ctx, last, keep); !errors.Is(err, ErrCold) {
+			t.Errorf("without the stored version: got %v, want ErrCold", err)
+		}
+	}
+	if d, err := a.DescribeAgain(ctx, &current, keep); err != nil || d.Number != 1 {
+		t.Errorf("got the description %+v, %v", d, err)
+	}
+	if err := w.up[0].Refresh(ctx); err != nil {
+		t.Fatal(err)
+	}
+	w.newest()
+}

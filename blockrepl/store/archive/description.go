@@ -197,14 +197,14 @@ func (a *Archive) descriptionName() string { return join(descriptionsDir, a.Volu
 
 // Description reads the volume's description. It returns ErrMissing if there is none, as after release 0.3.0.
 func (a *Archive) Description(ctx context.Context) (*Description, error) {
-	d, _, err := a.loadDescription(ctx, a.descriptionName())
+	d, _, err := a.loadDescription(ctx, a.descriptionName(), new(LastSeen))
 	return d, err
 }
 
 // loadDescription reads a description and the store's version tag for it. It returns the tag even if the object is
 // damaged, so that the object can be replaced.
-func (a *Archive) loadDescription(ctx context.Context, name string) (d *Description, tag string, err error) {
-	b, tag, err := a.Store.Load(ctx, name, descriptionBytes+1024)
+func (a *Archive) loadDescription(ctx context.Context, name string, last *LastSeen) (d *Description, tag string, err error) {
+	b, tag, err := last.load(ctx, a.Store, name, descriptionBytes+1024)
 	if err != nil {
 		return nil, "", err
 	}
@@ -246,9 +246,15 @@ func (a *Archive) sealDescription(name string, d Description) ([]byte, error) {
 // stored. change receives the stored description, or nil if that is missing or damaged, and is called again if another
 // server writes meanwhile. For a newly activated standby, Describe calls PutSuccessor first.
 func (a *Archive) Describe(ctx context.Context, change func(stored *Description) *Description) (*Description, error) {
+	return a.DescribeAgain(ctx, new(LastSeen), change)
+}
+
+// DescribeAgain is Describe for a caller that keeps last between its calls. It can then replace a description that the
+// store has moved to cold storage.
+func (a *Archive) DescribeAgain(ctx context.Context, last *LastSeen, change func(stored *Description) *Description) (*Description, error) {
 	name := a.descriptionName()
 	for range manifestTries {
-		stored, tag, err := a.loadDescription(ctx, name)
+		stored, tag, err := a.loadDescription(ctx, name, last)
 		if err != nil && !errors.Is(err, ErrMissing) && !errors.Is(err, ErrCorrupt) {
 			return nil, err
 		}
@@ -272,7 +278,9 @@ func (a *Archive) Describe(ctx context.Context, change func(stored *Description)
 		case oversized:
 			err = a.Store.Put(ctx, name, object, false)
 		default:
-			_, err = a.Store.Swap(ctx, name, object, tag)
+			if tag, err = a.Store.Swap(ctx, name, object, tag); err == nil {
+				*last = LastSeen{object, tag}
+			}
 		}
 		if !errors.Is(err, ErrExists) {
 			return d, err
@@ -317,7 +325,7 @@ func readSuccessors(ctx context.Context, s Store, k Key, wanted func(succession)
 		if wanted != nil && !wanted(x) {
 			continue
 		}
-		d, _, unread := (&Archive{Store: s, Key: k, Volume: x.successor}).loadDescription(ctx, x.name)
+		d, _, unread := (&Archive{Store: s, Key: k, Volume: x.successor}).loadDescription(ctx, x.name, new(LastSeen))
 		switch {
 		case unread == nil && d.Continues != nil:
 			list = append(list, d)

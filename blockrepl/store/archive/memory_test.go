@@ -94,6 +94,7 @@ func (m *memoryStore) Swap(_ context.Context, name string, b []byte, tag string)
 		return "", ErrExists
 	}
 	m.list[name], m.time[name] = bytes.Clone(b), time.Now()
+	delete(m.cold, name)
 	return m.tagOf(b), nil
 }
 

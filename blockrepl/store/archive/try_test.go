@@ -86,6 +86,7 @@ func TestTryFindsWhatWouldHinderBackups(t *testing.T) {
 		"refuses to create":     {quirk: answers(412, "PreconditionFailed", has("If-None-Match")), fails: "create"},
 		"denies descriptions":   {quirk: answers(403, "AccessDenied", is("PUT", descriptionsDir)), fails: descriptionsDir},
 		"denies reads":          {quirk: answers(403, "AccessDenied", is("GET", "/replaced")), fails: "missing object"},
+		"denies overwrites":     {quirk: answers(403, "AccessDenied", func(r *http.Request) bool { return r.Header.Get("If-Match") != "" }), fails: "must be allowed to replace"},
 		"denies a listing":      {quirk: answers(403, "AccessDenied", is("GET", "%2F"+successorsDir)), fails: successorsDir},
 		"denies to skip":        {quirk: answers(400, "InvalidArgument", is("GET", "start-after")), fails: "list"},
 		"denies deletions":      {quirk: answers(403, "AccessDenied", is("DELETE", "")), fails: "delete"},

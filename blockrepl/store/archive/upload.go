@@ -98,7 +98,8 @@ var ErrNewer = errors.New("a newer master of this volume, whose history of write
 
 // Refresh reads from the store where the archive ends.
 func (u *Uploader) Refresh(ctx context.Context) error {
-	object, tag, err := u.Archive.Store.Load(ctx, u.Archive.manifestName(), manifestBytes+1024)
+	last := LastSeen{u.object, u.tag}
+	object, tag, err := last.load(ctx, u.Archive.Store, u.Archive.manifestName(), manifestBytes+1024)
 	h := new(Manifest)
 	switch {
 	case errors.Is(err, ErrMissing):

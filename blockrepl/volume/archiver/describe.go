@@ -40,6 +40,7 @@ const (
 
 // describing is the state of the job that keeps the description current. Only that job uses it.
 type describing struct {
+	seen  archive.LastSeen
 	read  time.Time // when the stored description was last read
 	later time.Time // since when the stored description has differed from this server's and come from a later state; otherwise zero
 }
@@ -195,7 +196,7 @@ func (a *Archiver) tendDescription(ctx context.Context) (_ *confirmation, err er
 func (a *Archiver) storeDescription(ctx context.Context, own archive.Description, now time.Time, suspended bool) error {
 	d := &a.describing
 	var unannounced error
-	stored, err := a.archive().Describe(ctx, func(stored *archive.Description) *archive.Description {
+	stored, err := a.archive().DescribeAgain(ctx, &d.seen, func(stored *archive.Description) *archive.Description {
 		if stored == nil && a.stored.Load() != nil { // the store has lost the description, and may have lost other objects too
 			a.auditWanted.Store(true)
 		}
