@@ -59,3 +59,21 @@ func (c *Client) currentBackupOfOlderServer(ctx context.Context, volume string) 
 	}
 	return CurrentBackup{}, &CommandError{Code: CodeRefused, Text: fmt.Sprintf("the server does not know the master of %s", volume)}
 }
+
+// PendingRemovals is the answer to GET /v1/archive/pending-removals.
+type PendingRemovals struct {
+	// Volumes names the removed volumes that the archive may still list as existing. A restore of the whole cluster
+	// would bring them back.
+	Volumes []string `json:"volumes,omitempty"`
+	Failure string   `json:"failure,omitempty"` // why the last attempt to note the removals has failed
+}
+
+// PendingRemovals returns the removals of volumes that the server has yet to note in its archive. A server of release
+// 0.5.0 reports none.
+func (c *Client) PendingRemovals(ctx context.Context) (PendingRemovals, error) {
+	pending, err := get[PendingRemovals](ctx, c, "/v1/archive/pending-removals")
+	if lacksRoute(err) {
+		return PendingRemovals{}, nil
+	}
+	return pending, err
+}

@@ -55,3 +55,17 @@ func (d *API) confirmBackup(ctx context.Context, _ relay.None) (client.CurrentBa
 	number := max(precondition.AsOf, v.State().Committed)
 	return client.CurrentBackup{Server: d.server.ID().String(), UUID: v.UUID().String(), Number: uint64(number), Archive: v.Archived()}, nil
 }
+
+func (d *API) pendingRemovals(r *http.Request) (out client.PendingRemovals, _ error) {
+	scope := d.server.Scope(r.Context())
+	pending, obstacle := d.server.Host().Archiving.PendingRemovals()
+	for _, v := range pending {
+		if scope.HasBackup(v.ID, v.Project) {
+			out.Volumes = append(out.Volumes, cmp.Or(v.Name, v.ID.String()))
+		}
+	}
+	if obstacle != nil && len(out.Volumes) > 0 && !scope.Limited() { // the error may name a volume of another project
+		out.Failure = obstacle.Error()
+	}
+	return out, nil
+}

@@ -36,6 +36,10 @@ func (d *API) archiveRoutes() []Route {
 		Summary: "Show the volume's newest record, and how far its backup has come.",
 		Handler: query[client.CurrentBackup](d, d.serveCurrentBackup),
 	}, {
+		Pattern: "GET /v1/archive/pending-removals", Action: access.Watch, Filtered: true,
+		Summary: "List the removed volumes that the archive may still show as existing.",
+		Handler: get(d.pendingRemovals),
+	}, {
 		Pattern: "POST " + client.ResolveBackupPath, Action: access.Restore, Filtered: true,
 		Summary: "Find out which archived volume a name and a time mean.",
 		Handler: here(d, "resolve a backup", d.resolveBackup),

@@ -51,6 +51,7 @@ type removalNote struct {
 	change uint64
 	seen   time.Time
 	due    time.Time // when to check the description next; zero after the second check
+	noted  bool      // a reader of the archive no longer finds the state from before the change
 }
 
 // Follow connects the Service to the cluster, and adds the jobs that the server's volumes share. Call it before
@@ -61,7 +62,7 @@ func (s *Service) Follow(runner *jobs.Runner, c Cluster) {
 	s.addSharedJobs(runner)
 	s.addRemovedRetentionJob(runner)
 	r := &removals{Cluster: c, service: s}
-	runner.Add(jobs.Kind{Name: "note removals in the archive", Routine: true, Every: describeEvery, Retry: backoff.Between(describeEvery, describeRetry),
+	s.removalsJob = runner.Add(jobs.Kind{Name: "note removals in the archive", Routine: true, Every: describeEvery, Retry: backoff.Between(describeEvery, describeRetry),
 		Warn: "the archive may still list a removed volume as existing, because the removal could not be noted there"}, r.step)
 }
 
@@ -85,6 +86,7 @@ func (r *removals) step(ctx context.Context) error {
 	if len(due) == 0 {
 		return nil
 	}
+	defer r.publish()
 	stored, err := archive.Stored(ctx, o.Store)
 	if err != nil {
 		return err
@@ -94,7 +96,10 @@ func (r *removals) step(ctx context.Context) error {
 		if stored[v.ID.String()] {
 			failed = r.note(ctx, &archive.Archive{Store: o.Store, Key: o.Key, Volume: v.ID}, metadata, &v)
 		}
-		switch n := r.notes[v.ID]; {
+		n := r.notes[v.ID]
+		// The descriptions of long removed volumes may be in cold storage, or have an earlier key.
+		n.noted = n.noted || failed == nil || errors.Is(failed, archive.ErrCold) || errors.Is(failed, archive.ErrKey)
+		switch {
 		case failed != nil:
 			err = cmp.Or(err, failed)
 		case n.due.Equal(n.seen):
@@ -106,6 +111,42 @@ func (r *removals) step(ctx context.Context) error {
 	return err
 }
 
+// notedRemovals says which change of each removed volume the archive with these options has. It is immutable.
+type notedRemovals struct {
+	options *Options
+	changes map[record.VolumeID]uint64
+}
+
+func (r *removals) publish() {
+	noted := &notedRemovals{r.options, map[record.VolumeID]uint64{}}
+	for id, n := range r.notes {
+		if n.noted {
+			noted.changes[id] = n.change
+		}
+	}
+	r.service.notedRemovals.Store(noted)
+}
+
+// PendingRemovals returns the removed volumes that the archive may still list as existing, and has their removals noted
+// soon. obstacle is the error of the last attempt, or nil.
+func (s *Service) PendingRemovals() (pending []directory.Volume, obstacle error) {
+	o := s.Options()
+	if o == nil {
+		return nil, nil
+	}
+	metadata := s.metadata()
+	noted := cmp.Or(s.notedRemovals.Load(), &notedRemovals{})
+	for _, v := range slices.Concat(metadata.Volumes(directory.Removed), metadata.Volumes(directory.Gone)) {
+		if change, ok := noted.changes[v.ID]; !ok || change != v.Change || noted.options != o {
+			pending = append(pending, v)
+		}
+	}
+	if obstacle = s.removalsJob.State().Err; len(pending) > 0 && obstacle == nil {
+		s.removalsJob.Wake()
+	}
+	return pending, obstacle
+}
+
 // findDue returns the removed or undeleted volumes whose descriptions must be checked now. waiting reports whether any
 // check is outstanding.
 func (r *removals) findDue(metadata *directory.Metadata, now time.Time) (due []directory.Volume, waiting bool) {
@@ -113,7 +154,7 @@ func (r *removals) findDue(metadata *directory.Metadata, now time.Time) (due []d
 	for _, v := range slices.Concat(metadata.Volumes(directory.Removed), metadata.Volumes(directory.Gone), undeleted) {
 		n := r.notes[v.ID]
 		if n == nil || n.change != v.Change {
-			n = &removalNote{v.Change, now, now}
+			n = &removalNote{change: v.Change, seen: now, due: now}
 			r.notes[v.ID] = n
 		}
 		if !n.due.IsZero() && !now.Before(n.due) {

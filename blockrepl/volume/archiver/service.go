@@ -35,6 +35,9 @@ type Service struct {
 	heartbeatJob, listingJob *jobs.Job // store the server's heartbeat, and list the descriptions; see heartbeat.go
 	baseSlots                baseSlots
 
+	removalsJob   *jobs.Job // notes removed volumes in the archive; see removals.go
+	notedRemovals atomic.Pointer[notedRemovals]
+
 	mu                    sync.Mutex   // held while volumeHeartbeatsUntil is changed
 	volumeHeartbeatsUntil atomic.Int64 // until when standbys of 0.4.0 are assumed to need volume heartbeats, in Unix seconds
 }

@@ -91,3 +91,17 @@ func TestBackupWaitForAllVolumes(t *testing.T) {
 		o.do("backup wait --all --timeout 1m", term.ExitUnhealthy, "cannot know all volumes")
 	})
 }
+
+// Bug: a restore of the cluster brought back a volume that was removed just before the wait.
+func TestBackupWaitForAllWaitsForRemovals(t *testing.T) {
+	atCluster(t, func(o operator) {
+		o.put("vol0", 0, "data")
+		o.do("backup wait --all", 0, "vol0 can be restored")
+		o.bucket.SetFaults(archivetest.Faults{Refuse: 100}, 0, 1, 2)
+		o.do("volume remove vol0 --yes", 0, "")
+		o.do("backup wait --all --timeout 1m", term.ExitUnhealthy, "the removals (vol0)")
+		o.bucket.SetFaults(archivetest.Faults{}, 0, 1, 2)
+		o.do("backup wait --all", 0, "")
+		o.do("backup list", 0, "removed")
+	})
+}
