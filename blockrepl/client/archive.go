@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/url"
 	"time"
 )
@@ -246,6 +247,9 @@ type FromArchiveRequest struct {
 	// AcceptLoss restores a volume even if its archived description is damaged; the volume's options are then lost.
 	// Servers of release 0.3.0 reject this field.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
+	// IgnoreSpace restores the volume even if a server lacks the space for its estimated data. Servers of release 0.5.0
+	// make no such check and reject this field, so FromArchive asks them again without it.
+	IgnoreSpace bool `json:"ignore_space,omitempty"`
 	// As describes the final volume when the restore goes into a temporary volume, whose name ends in PartialSuffix. It
 	// may be set only if the plan has FromArchiveReport.Direct. If they can, the servers then write their images
 	// directly, and a new volume with another UUID replaces the temporary one. The report then names that new volume.
@@ -317,7 +321,12 @@ func (c *Client) PlanRestore(ctx context.Context, volume string, q FromArchiveRe
 
 // FromArchive restores an archived volume into an existing volume that no client has written to.
 func (c *Client) FromArchive(ctx context.Context, volume string, q FromArchiveRequest) (FromArchiveReport, error) {
-	return command[FromArchiveReport](ctx, c, volume, "from-archive", q)
+	r, err := command[FromArchiveReport](ctx, c, volume, "from-archive", q)
+	if e, ok := errors.AsType[*CommandError](err); ok && e.Code == CodeBadRequest && q.IgnoreSpace {
+		q.IgnoreSpace = false
+		return c.FromArchive(ctx, volume, q)
+	}
+	return r, err
 }
 
 // DrillRequest is the body of POST /v1/volumes/{name}/drill.

@@ -278,6 +278,8 @@ type InitRequest struct {
 	// accepts such content, but rejects this field.
 	Raw    bool `json:"raw,omitempty"`
 	DryRun bool `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
+	// IgnoreSpace continues to copy even if a server lacks the space for the data. Servers of 0.5.0 reject it.
+	IgnoreSpace bool `json:"ignore_space,omitempty"`
 }
 
 // The initial content of a volume.

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strconv"
 )
 
 // ImportPath takes the content of a partial volume on POST. The parameters volume and uuid name the volume, and the
@@ -56,13 +57,23 @@ func (c *Client) CheckImport(ctx context.Context) error {
 // name must end in PartialSuffix. The server need not have a copy of the volume. Unlike a Disk, Import needs no access
 // to an NBD address.
 func (c *Client) Import(ctx context.Context, volume, uuid string, fill func(put func(off int64, data []byte) error) error) (r ImportReport, err error) {
+	return c.sendImport(ctx, url.Values{"volume": {volume}, UUIDParameter: {uuid}}, fill)
+}
+
+// ImportReserving is like Import, but the volume's servers first reserve the space for dataBytes, and later for any data
+// beyond that. It fails if a server lacks the space. dataBytes may be 0. Servers of release 0.5.0 reserve nothing.
+func (c *Client) ImportReserving(ctx context.Context, volume, uuid string, dataBytes int64, fill func(put func(off int64, data []byte) error) error) (ImportReport, error) {
+	return c.sendImport(ctx, url.Values{"volume": {volume}, UUIDParameter: {uuid}, "reserve_bytes": {strconv.FormatInt(dataBytes, 10)}}, fill)
+}
+
+func (c *Client) sendImport(ctx context.Context, query url.Values, fill func(put func(off int64, data []byte) error) error) (r ImportReport, err error) {
 	body, w := io.Pipe()
 	defer context.AfterFunc(ctx, func() { w.CloseWithError(ctx.Err()) })()
 	answered := make(chan error, 1)
 	go func() {
 		direct := *c
 		direct.Server = "" // never forward this stream, because a forwarded request must fit in memory
-		answer, err := direct.open(ctx, http.MethodPost, ImportPath+"?"+url.Values{"volume": {volume}, UUIDParameter: {uuid}}.Encode(), pieces{body})
+		answer, err := direct.open(ctx, http.MethodPost, ImportPath+"?"+query.Encode(), pieces{body})
 		if err == nil {
 			err = c.decode(ImportPath, answer, &r)
 			answer.Close()

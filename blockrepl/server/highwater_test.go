@@ -277,7 +277,7 @@ func TestKeptImageIsDurableBeforeTheVolumeExists(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.Start(0)
-		if _, err := populate.Init(t.Context(), c.Vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
+		if _, err := populate.Init(t.Context(), c.Servers[0], c.Vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
 			t.Fatal(err)
 		}
 		if syncs.Load() == 0 {
@@ -300,7 +300,7 @@ func TestInitFromTheImageItselfIsRefused(t *testing.T) {
 		}
 		c.Start(0)
 		for _, from := range []string{c.imagePath(0), link} {
-			_, err := populate.Init(t.Context(), c.Vol(0), client.InitRequest{Content: client.InitCopy, From: from})
+			_, err := populate.Init(t.Context(), c.Servers[0], c.Vol(0), client.InitRequest{Content: client.InitCopy, From: from})
 			if !errors.Is(err, replica.ErrRefused) {
 				t.Errorf("from %s: %v, want it refused", from, err)
 			}
@@ -358,7 +358,7 @@ func TestInitFromANonDiskIsRefused(t *testing.T) {
 		}
 		c.Start(0)
 		for _, from := range []string{"/dev/zero", t.TempDir(), pipe} {
-			_, err := populate.Init(t.Context(), c.Vol(0), client.InitRequest{Content: client.InitCopy, From: from})
+			_, err := populate.Init(t.Context(), c.Servers[0], c.Vol(0), client.InitRequest{Content: client.InitCopy, From: from})
 			if !errors.Is(err, replica.ErrRefused) {
 				t.Errorf("from %s: %v, want it refused", from, err)
 			}

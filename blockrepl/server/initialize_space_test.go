@@ -27,13 +27,13 @@ func TestInitCanBeRetriedAfterRunningOutOfSpace(t *testing.T) {
 	}
 	full.on.Store(true)
 	q := client.InitRequest{Content: client.InitCopy, From: src}
-	if _, err := populate.Init(t.Context(), c.Vol(0), q); err == nil {
+	if _, err := populate.Init(t.Context(), c.Servers[0], c.Vol(0), q); err == nil {
 		t.Fatal("init on a full disk succeeds")
 	} else {
 		t.Logf("init on a full disk: %v", err)
 	}
 	full.on.Store(false)
-	if _, err := populate.Init(t.Context(), c.Vol(0), q); err != nil {
+	if _, err := populate.Init(t.Context(), c.Servers[0], c.Vol(0), q); err != nil {
 		t.Errorf("init after space was made: %v", err)
 	}
 }

@@ -77,11 +77,11 @@ func TestInitOnEveryServerLeavesOneVolume(t *testing.T) {
 	defer open()
 	late := make(chan error, 1)
 	go func() {
-		_, err := populate.Init(t.Context(), c.Vol(1), client.InitRequest{Content: client.InitCopy, From: from})
+		_, err := populate.Init(t.Context(), c.Servers[1], c.Vol(1), client.InitRequest{Content: client.InitCopy, From: from})
 		late <- err
 	}()
 	<-gate.began
-	if _, err := populate.Init(t.Context(), c.Vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
+	if _, err := populate.Init(t.Context(), c.Servers[0], c.Vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
 		t.Fatal(err)
 	}
 	c.Await(0, "refused by b", func(s VolumeStatus) bool {
@@ -101,10 +101,10 @@ func TestInitOnEveryServerLeavesOneVolume(t *testing.T) {
 // A server joins the volume after an init of its own that failed in the middle.
 func TestServerJoinsAfterItsInitFailed(t *testing.T) {
 	c, from := twoWithContent(t, nil)
-	if _, err := populate.Init(t.Context(), c.Vol(1), client.InitRequest{Content: client.InitCopy, From: from + "x"}); !errors.Is(err, os.ErrNotExist) {
+	if _, err := populate.Init(t.Context(), c.Servers[1], c.Vol(1), client.InitRequest{Content: client.InitCopy, From: from + "x"}); !errors.Is(err, os.ErrNotExist) {
 		t.Fatalf("init b from a missing file: %v", err)
 	}
-	if _, err := populate.Init(t.Context(), c.Vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
+	if _, err := populate.Init(t.Context(), c.Servers[0], c.Vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
 		t.Fatal(err)
 	}
 	c.AwaitHealthy(0, 1)
@@ -124,7 +124,7 @@ func TestMissingImageAfterInitIsWaitedFor(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.Start(0)
-		if _, err := populate.Init(t.Context(), c.Vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
+		if _, err := populate.Init(t.Context(), c.Servers[0], c.Vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
 			t.Fatal(err)
 		}
 		c.AwaitHealthy(0)
@@ -156,7 +156,7 @@ func TestImageSwappedAfterInitIsDetected(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.Start(0)
-		if _, err := populate.Init(t.Context(), c.Vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
+		if _, err := populate.Init(t.Context(), c.Servers[0], c.Vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
 			t.Fatal(err)
 		}
 		c.Await(0, "a checkpoint", func(s VolumeStatus) bool { return s.Checkpoint > 0 })
@@ -182,7 +182,7 @@ func TestInitFillsAnUnwrittenVolume(t *testing.T) {
 			if err := os.WriteFile(path, content, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			_, err := populate.Init(t.Context(), c.Vol(i), client.InitRequest{Content: client.InitCopy, From: path})
+			_, err := populate.Init(t.Context(), c.Servers[i], c.Vol(i), client.InitRequest{Content: client.InitCopy, From: path})
 			return err
 		}
 		wrong, right := servertest.Noise(r, servertest.VolumeSize), append(make([]byte, 4<<20), servertest.Noise(r, 4<<20+1234)...)
@@ -207,11 +207,11 @@ func TestInitFillsAnUnwrittenVolume(t *testing.T) {
 
 func TestInitDoesNotFillAVolumeCreatedWithContent(t *testing.T) {
 	c, from := twoWithContent(t, nil)
-	if _, err := populate.Init(t.Context(), c.Vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
+	if _, err := populate.Init(t.Context(), c.Servers[0], c.Vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
 		t.Fatal(err)
 	}
 	c.AwaitHealthy(0, 1)
-	_, err := populate.Init(t.Context(), c.Vol(0), client.InitRequest{Content: client.InitCopy, From: from})
+	_, err := populate.Init(t.Context(), c.Servers[0], c.Vol(0), client.InitRequest{Content: client.InitCopy, From: from})
 	if !errors.Is(err, replica.ErrRefused) || !strings.Contains(err.Error(), "created with content") {
 		t.Errorf("got %v, want it refused", err)
 	}

@@ -40,7 +40,7 @@ func TestRenamedVolumeIsNotCreatedAgain(t *testing.T) {
 	c.AwaitHealthy(0, 1)
 	c.Connect(0, "client").WantRead(0, []byte("precious"))
 	rename("vol9") // and it is meant
-	if _, err := populate.Init(t.Context(), c.Servers[0].Volume("vol9"), client.InitRequest{Content: client.InitZero}); err != nil {
+	if _, err := populate.Init(t.Context(), c.Servers[0], c.Servers[0].Volume("vol9"), client.InitRequest{Content: client.InitZero}); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 2 {

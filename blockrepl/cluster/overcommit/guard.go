@@ -37,6 +37,10 @@ type Promise struct {
 	SizeBytes int64           `json:"size_bytes"`
 	// DataBytes is what a new member must copy.
 	DataBytes int64 `json:"data_bytes,omitempty"`
+	// Fills is set if the copy exists, and is being filled until it holds DataBytes. Unchecked reserves that space even
+	// if the disk lacks it. A server of release 0.5.0 ignores both, so it checks the space but does not reserve it.
+	Fills     bool `json:"fills,omitempty"`
+	Unchecked bool `json:"unchecked,omitempty"`
 	// Tags and Source, the volume of which it is a clone, guide the choice of a disk for a new copy.
 	Tags   []string        `json:"tags,omitempty"`
 	Source record.VolumeID `json:"source,omitzero"`
@@ -147,9 +151,13 @@ func (g *Guard) answer(p *Promise, take func(reservation.SpaceRequest) (reservat
 // judge returns an error if the copy p would exceed the disk's overcommit limit, or if its data does not fit.
 func judge(id record.ServerID, p *Promise, d reservation.Grant) error {
 	switch {
+	case p.Unchecked:
 	case d.TotalBytes <= 0: // other checks refuse a disk that cannot be measured
 	case p.SizeBytes > d.OwnBytes && d.Excess(p.SizeBytes) > 0:
 		return errors.New(refusal(id, d.Disk, p.SizeBytes, d.OwnBytes))
+	case p.Fills && d.Lacks(p.DataBytes) > 0:
+		return fmt.Errorf("disk %s/%s lacks %s for the volume's data; see what takes the space with `blockrepl disk list` and `blockrepl jobs`",
+			id, d.Name, units.Bytes(d.Lacks(p.DataBytes)))
 	case p.DataBytes > d.FreeBytes:
 		return fmt.Errorf("disk %s/%s lacks %s for the volume's data; choose another server, or see what takes the space: blockrepl disk list",
 			id, d.Name, units.Bytes(p.DataBytes-d.FreeBytes))

@@ -31,6 +31,17 @@ func (h guardServer) SpaceRequest(p *overcommit.Promise) (c reservation.SpaceReq
 	} else if e, kept := h.s.Lifecycle.Entry(p.Volume); kept && e.IsRemoved() { // a removed volume is restored on the disk where its image already is
 		c.On = h.s.host.DiskOf(h.s.handleOf(&e))
 	}
+	if p.Fills && v != nil && v.DataBytes() >= p.DataBytes { // the image has its blocks already
+		return c, false
+	}
+	if p.Fills {
+		c.Arrived = func() int64 {
+			if v := h.s.host.ByID(p.Volume); v != nil {
+				return v.DataBytes()
+			}
+			return p.DataBytes // no more data is coming, because the volume is gone
+		}
+	}
 	return c, !h.s.host.Door && (v == nil || v.InDataDir())
 }
 
@@ -97,22 +108,13 @@ func (s *Storage) ReserveForMember(ctx context.Context, v *volume.Volume, id rec
 	return s.guard.Promise(ctx, p, []record.ServerID{id}, dryRun)
 }
 
-// CheckRoom returns an *overcommit.Error if most of the volume's copies in sync lack the space for dataBytes more data.
-// A minority does not count, because the volume continues without a copy whose disk fills up.
-func (s *Storage) CheckRoom(ctx context.Context, v *volume.Volume, dataBytes int64) (refusal error) {
-	state := v.State()
-	copies := slices.DeleteFunc(slices.Clone(state.Roster.Copies()), func(id record.ServerID) bool { return !state.Roster.HasInSync(id) })
-	// Request the existing data too, because the reservation ledger counts the volume's own image as free space.
-	p := overcommit.Promise{Volume: v.UUID(), DataBytes: v.DataBytes() + dataBytes}
-	refusals := 0
-	for _, id := range copies {
-		if _, err := s.guard.Promise(ctx, p, []record.ServerID{id}, true); err != nil {
-			refusal = err
-			refusals++
-		}
-	}
-	if 2*refusals <= len(copies) {
-		return nil
-	}
-	return refusal
+// NewFill returns an empty reservation for the data that some work will write to a volume's copies on the servers.
+func (s *Storage) NewFill(id record.VolumeID, servers []record.ServerID, need overcommit.Need) *overcommit.Fill {
+	return s.guard.NewFill(id, servers, need)
+}
+
+// CopiesInSync returns the servers whose disks must take every write to v.
+func CopiesInSync(v *volume.Volume) []record.ServerID {
+	r := v.State().Roster
+	return slices.DeleteFunc(slices.Clone(r.Copies()), func(id record.ServerID) bool { return !r.HasInSync(id) })
 }

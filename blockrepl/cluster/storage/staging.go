@@ -291,8 +291,8 @@ func (s *Storage) reserveStagingImage(path string, c reservation.SpaceRequest, n
 	c.Bytes = dataBytes
 	c.Arrived = func() int64 { return s.allocatedAt(path, c.SizeBytes) }
 	c.Accept = func(g reservation.Grant) error {
-		if g.Cramped(c.Bytes) {
-			return fmt.Errorf("%w: disk %s lacks %d MiB", image.ErrNoSpace, g.Name, (c.Bytes-g.FreeBytes)>>20+1)
+		if lack := g.Lacks(c.Bytes); lack > 0 {
+			return fmt.Errorf("%w: disk %s lacks %d MiB", image.ErrNoSpace, g.Name, lack>>20+1)
 		}
 		return nil
 	}

@@ -246,7 +246,7 @@ func (d *API) mayResize(ctx context.Context, v *volume.Volume, q client.ResizeRe
 func (d *API) init(ctx context.Context, v *volume.Volume, q client.InitRequest) (client.InitReport, error) {
 	switch q.Content {
 	case client.InitKeep, client.InitZero, client.InitCopy:
-		return populate.Init(ctx, v, q)
+		return populate.Init(ctx, d.server, v, q)
 	}
 	return client.InitReport{}, fmt.Errorf("%w: content %q; want %q, %q or %q", server.ErrBadRequest, q.Content, client.InitKeep, client.InitZero, client.InitCopy)
 }

@@ -136,5 +136,5 @@ func restoreNeeds(q *client.FromArchiveRequest, n *Needs) {
 		n.options(q.As.Options)
 	}
 	n.place(q.ArchivePlace)
-	n.right(access.Override, q.AcceptLoss)
+	n.right(access.Override, q.AcceptLoss, q.IgnoreSpace)
 }

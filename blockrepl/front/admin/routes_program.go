@@ -30,7 +30,8 @@ func programRoutes() []Route {
 	}, {
 		Pattern: "POST " + client.ImportPath, Action: access.Import, Changes: true,
 		Summary: "Write pieces of data to an unfinished volume.",
-		Query:   []Parameter{{"volume", Text, "The volume's name, which ends in .partial. Required."}, {client.UUIDParameter, Text, "The volume's uuid. Required."}},
+		Query: []Parameter{{"volume", Text, "The volume's name, which ends in .partial. Required."}, {client.UUIDParameter, Text, "The volume's uuid. Required."},
+			{"reserve_bytes", Text, "Reserve the space for this much data at once, and for further data as it arrives. Stop if a server lacks the space."}},
 		Handler: Handler{RequestMedia: client.ImportMediaType, Answer: typeOf[client.ImportReport]()},
 		needs: inQuery(func(q url.Values, n *Needs) {
 			n.Volumes = append(n.Volumes, Named{Living, q.Get("volume"), q.Get(client.UUIDParameter)})

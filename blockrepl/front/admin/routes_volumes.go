@@ -67,7 +67,7 @@ func (d *API) volumeRoutes() []Route {
 		Handler: command(d, unlessStandby(unlessShared(d, d.init))),
 		needs: inBody(func(q *client.InitRequest, n *Needs) {
 			n.right(access.NamePath, q.From != "")
-			n.right(access.Override, q.Raw)
+			n.right(access.Override, q.Raw, q.IgnoreSpace)
 		}),
 	}, {
 		Pattern: "POST /v1/volumes/{name}/fence", Action: access.Attach, Changes: true, forwardable: true,

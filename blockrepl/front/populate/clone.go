@@ -117,6 +117,8 @@ type clone struct {
 	job                 string            // id of the Job that owns the partial volume
 
 	noMajority bool // the request allows the clone without a majority of the servers
+
+	cramped []record.ServerID // the servers that lacked the space for a staging image
 }
 
 // Clone runs a whole clone, and stops when ctx ends. This server need not have either volume. It calls progress
@@ -165,7 +167,7 @@ func (c *clone) run(ctx context.Context, q *client.CloneRequest, progress func(c
 		}
 	}
 	if !copied && err == nil {
-		err = c.fill(ctx, report)
+		err = c.fill(ctx, q.Force || q.IgnoreSpace, report)
 	}
 	if err == nil {
 		err = c.setOptions(ctx, q)

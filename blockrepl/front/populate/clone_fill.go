@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: clone.go, if too few servers can make a staging image. Does: writes the snapshot's content to the partial
@@ -19,7 +20,16 @@ import (
 
 // fill has a server copy the snapshot into the partial volume, one range after another. When a server fails, the next
 // server continues. The copy fails when all servers have failed in a row.
-func (c *clone) fill(ctx context.Context, progress func(done int64)) error {
+func (c *clone) fill(ctx context.Context, ignoreSpace bool, progress func(done int64)) error {
+	var servers []record.ServerID
+	for _, id := range c.Servers {
+		servers = append(servers, record.MustServerID(id))
+	}
+	release, err := c.s.reserveData(ctx, c.partialID, servers, c.dataBytes(), ignoreSpace)
+	if err != nil {
+		return err
+	}
+	defer release()
 	total := c.Bookmark.SizeBytes
 	q := client.FillRequest{Source: c.Source, Seq: c.Bookmark.Seq, Servers: c.Bookmark.Servers, Job: c.job}
 	for i, failures := 0, 0; q.Offset < total; {

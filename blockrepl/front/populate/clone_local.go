@@ -101,6 +101,11 @@ func (c *clone) fromStagingImages(ctx context.Context, force bool, progress func
 	if first := record.MustServerID(c.Servers[0]); err == nil && c.needsStagingImageOf(first) && !slices.Contains(initialMembers, first) {
 		err = fmt.Errorf("server %s could not fetch the snapshot", first)
 	}
+	if err == nil { // the clone is created in spite of these servers, and a resync must not fill their disks then
+		var release func()
+		release, err = c.s.reserveData(ctx, c.partialID, c.cramped, c.dataBytes(), force)
+		defer release()
+	}
 	if lacksSpace(err) && !force {
 		c.dropStagingImages(ctx)
 		return false, err
@@ -140,11 +145,11 @@ func (c *clone) create(ctx context.Context, q CreateCloneRequest) error {
 	return nil
 }
 
-// lacksSpace reports whether stageStep has failed for lack of space. That is the step's only refusal that a flag can
+// lacksSpace reports whether a step has failed for lack of space. That is a step's only refusal that a flag can
 // override, so any refusal that names a flag counts.
 func lacksSpace(err error) bool {
 	refusal, ok := errors.AsType[*client.CommandError](err)
-	return ok && refusal.Needs != ""
+	return ok && refusal.Needs != "" || errors.Is(err, replica.ErrNeedsFlag)
 }
 
 // notCreated wraps the error of a failed attempt to create a volume from staging images. A new job may try again.
@@ -180,6 +185,7 @@ func (c *clone) stageAll(ctx context.Context, progress func(done int64)) ([]reco
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	t := newTally(c.roster, c.Bookmark.SizeBytes)
+	c.cramped = nil
 	updates := make(chan stageResult)
 	fetching := map[record.ServerID]time.Time{} // when each server that is still fetching the snapshot last made progress
 	for _, m := range c.roster {
@@ -204,6 +210,9 @@ func (c *clone) stageAll(ctx context.Context, progress func(done int64)) ([]reco
 				return nil, n.err
 			}
 			t.note(n)
+			if lacksSpace(n.err) {
+				c.cramped = append(c.cramped, n.server)
+			}
 			delete(fetching, n.server)
 			if c.fetches(n.server) && n.err == nil && n.done < t.size {
 				fetching[n.server] = time.Now()

@@ -168,6 +168,7 @@ func (d *drill) restore(ctx context.Context, moment string) (*volume.Volume, err
 	if scratch == nil {
 		return nil, fmt.Errorf("scratch volume %s was removed", d.name)
 	}
+	q.IgnoreSpace = d.request.Force || d.request.IgnoreSpace
 	r, err := d.FromArchive(ctx, scratch, q)
 	if err != nil {
 		return nil, drillFailure{err}

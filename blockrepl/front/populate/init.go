@@ -14,6 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -30,7 +32,7 @@ import (
 const initStep = 4 << 20
 
 // Init carries out the command `volume init`, which gives a volume that no client has used its initial content.
-func Init(ctx context.Context, v *volume.Volume, q client.InitRequest) (client.InitReport, error) {
+func Init(ctx context.Context, s *server.Server, v *volume.Volume, q client.InitRequest) (client.InitReport, error) {
 	if q.Content == client.InitKeep && !q.Raw {
 		if err := checkRawImage(ctx, v); err != nil {
 			return client.InitReport{}, err
@@ -45,7 +47,16 @@ func Init(ctx context.Context, v *volume.Volume, q client.InitRequest) (client.I
 			return nil, err
 		}
 		return &content{from: q.From, close: src.Close, copy: func(ctx context.Context, put func(image.Change) error, _ func() error) error {
-			return copySource(ctx, v, src, size, put)
+			space := s.Storage().NewFill(v.UUID(), storage.CopiesInSync(v), needOf(q.IgnoreSpace))
+			defer space.Release(ctx)
+			written := int64(0)
+			return copySource(ctx, v, src, size, func(c image.Change) error {
+				written += c.Len
+				if err := space.Cover(ctx, written, size); err != nil {
+					return overcommit.WithAdvice(err)
+				}
+				return put(c)
+			})
 		}}, nil
 	}})
 }

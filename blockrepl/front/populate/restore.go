@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -30,6 +31,8 @@ type restore struct {
 	plan   *planned
 	job    Job
 	report *client.FromArchiveReport
+
+	ignoreSpace bool
 }
 
 // FromArchive restores an archived state into v. If the archive's store becomes unreachable, it waits and resumes where
@@ -72,7 +75,7 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 		return r, err
 	}
 	defer s.server.Host().Archiving.Spare(ctx, plan.Plan, v.Name())()
-	run := &restore{Service: s, v: v, plan: plan, job: job, report: &r}
+	run := &restore{Service: s, v: v, plan: plan, job: job, report: &r, ignoreSpace: q.IgnoreSpace}
 	var made bool
 	if q.As != nil && run.mayStage(table, q.As.Name) {
 		made, err = run.fromStagingImages(ctx, q.As)
@@ -107,6 +110,11 @@ func (r *restore) rememberShare(target record.VolumeID) {
 // the journal.
 func (r *restore) throughJournal(ctx context.Context) error {
 	v := r.v
+	release, err := r.reserveData(ctx, v.UUID(), storage.CopiesInSync(v), r.dataBytes(ctx), r.ignoreSpace)
+	if err != nil {
+		return err
+	}
+	defer release()
 	r.content = content{from: r.report.From, copy: r.replay}
 	if _, err := v.Init(ctx, client.InitCopy, loader{v, func() (*content, error) { return &r.content, nil }, r.begin}); err != nil {
 		return err

@@ -61,7 +61,7 @@ func (s *Service) serveBegin(ctx context.Context, v *volume.Volume, q beginReque
 	if err == nil {
 		err = s.server.Storage().StagingImages().Begin(ctx, specOf(v, job, q.Name), q.Start)
 	}
-	return relay.None{}, err
+	return relay.None{}, s.explainSpace(err)
 }
 
 func (s *Service) serveBatch(ctx context.Context, v *volume.Volume, encoded relay.Bytes) (relay.None, error) {
@@ -122,6 +122,10 @@ func (r *restore) fromStagingImages(ctx context.Context, final *client.FinalVolu
 	c.Volume, c.Partial, c.Servers = final.Name, r.v.Name(), copiesOf(&status)
 	f := r.newFeed(ctx, c)
 	if err := r.beginStagingImages(ctx, c, f); err != nil {
+		if lacksSpace(err) && !r.ignoreSpace {
+			c.dropStagingImages(ctx)
+			return false, err
+		}
 		if ctx.Err() == nil {
 			r.server.Logger().Info("the servers cannot write a restore directly into their images, so it is written through the journal, which is slower", "volume", final.Name, "reason", err)
 			c.dropStagingImages(ctx)
@@ -193,26 +197,26 @@ func (r *restore) beginStagingImages(ctx context.Context, c *clone, f *feed) err
 		found[a.From] = a.Answer
 	}
 	kept, mark := r.job.resumption(f.servers, found, r.plan.StepsOf)
-	dataBytes, err := r.plan.BaseBytes(ctx)
-	if err != nil {
-		dataBytes = r.plan.Base.Bytes() // use an estimate; the replay waits for the store, or reports its error
-	}
-	start := staging.Start{SizeBytes: r.report.VolumeBytes, DataBytes: min(r.report.VolumeBytes, dataBytes)}
+	start := staging.Start{SizeBytes: r.report.VolumeBytes, DataBytes: r.dataBytes(ctx)}
 	r.report.Resumed = f.enough(kept) && r.plan.Resume(mark)
 	if r.report.Resumed {
 		f.servers, start.Note = kept, r.stagingNote()
 	} else {
 		f.holds = func(p []byte, off int64) bool { return r.server.Storage().StagingImages().Holds(ctx, f.spec, p, off) }
 	}
-	for _, id := range f.servers {
+	// All restores ask in the same order, so that two of them cannot each take the last space of a different server.
+	for _, id := range slices.SortedFunc(slices.Values(f.servers), record.ServerID.Compare) {
 		if r.report.Resumed {
 			start.Keep = found[id].Volume
 		}
 		_, err := beginStep.On(c.Partial, c.partialID).Within(batchTimeouts*r.server.Host().PeerTimeout).
 			Call(ctx, r.server.Relay, id, beginRequest{Job: r.job.ID, Name: c.Volume, Start: start})
+		if lacksSpace(err) && !r.ignoreSpace { // without a staging image, a resync would fill that server's disk
+			return err
+		}
 		f.note(id, err)
 	}
-	_, err = f.left()
+	_, err := f.left()
 	return err
 }
 

@@ -177,6 +177,7 @@ func (r *run) fill(ctx context.Context, at *attempt) (client.FromArchiveReport, 
 	if at.plan.Direct && at.isNew && at.request.Options[option.Image] == "" {
 		at.q.As = &client.FinalVolume{Name: at.Volume, Options: at.options.Only(option.IsLate).Changed()}
 	}
+	at.q.IgnoreSpace = at.request.IgnoreSpace
 	server, release := r.assign(at, members)
 	defer release()
 	done, err := atServer(r.admin, server, at.UUID).FromArchive(ctx, at.into, at.q)

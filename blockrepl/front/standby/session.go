@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
@@ -52,6 +53,7 @@ type session struct {
 
 	conn    *volume.Conn // the writer's connection to the standby; nil until the first change
 	content *populate.Content
+	space   *overcommit.Fill // nil until the first check of the free space
 	patcher archive.Patcher
 	copies  int // how many copies of a base this session has begun
 }
@@ -103,6 +105,9 @@ func (x *session) close() {
 	if x.conn != nil {
 		_ = x.content.Flush() // a write error has already ended the round
 		_ = x.conn.Close()
+	}
+	if x.space != nil {
+		x.space.Release(context.Background())
 	}
 }
 

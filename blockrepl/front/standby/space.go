@@ -5,9 +5,9 @@ import (
 	"errors"
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -44,13 +44,16 @@ func (s *Service) dataBytesOf(ctx context.Context, policy *directory.Follow, fro
 	return max(1, bytes)
 }
 
-// checkRoom returns an error if the standby's copies cannot grow by so many bytes. It adds replica.SpaceReserve,
-// because a disk counts as full that much earlier than its reservation ledger assumes.
+// checkRoom reserves the space for the standby's copies to grow by so many bytes, until the next call or the session's
+// end.
 func (x *session) checkRoom(ctx context.Context, bytes int64) error {
 	if bytes <= 0 {
 		return nil
 	}
-	return x.server.Storage().CheckRoom(ctx, x.v, bytes+min(bytes, journalShare)+uncheckedMax+replica.SpaceReserve)
+	if x.space == nil {
+		x.space = x.server.Storage().NewFill(x.v.UUID(), storage.CopiesInSync(x.v), overcommit.NeedHalf)
+	}
+	return x.space.Reserve(ctx, x.v.DataBytes()+bytes+min(bytes, journalShare)+uncheckedMax)
 }
 
 // checkRoomForBase returns an error if the standby has no space for the plan's base (full backup). It assumes that the

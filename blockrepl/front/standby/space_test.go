@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // leaveFree books the disk of the site's first server for other work, but for so many bytes.
@@ -64,5 +65,24 @@ func TestStandbyNeedsSpaceOnlyForTheDataOfItsSource(t *testing.T) {
 		}
 		b.leaveFree(reserve + 48<<20)
 		b.awaitFollowed(a, "db")
+	})
+}
+
+// Bug: standbys that were copied at the same time all counted on the same space.
+func TestStandbyReservesTheSpaceThatItHasChecked(t *testing.T) {
+	inWorldWith(t, 1, 1, true, func(w *world) {
+		a, b := w.a, w.b
+		a.create("db", 8<<20)
+		a.put("db", 1, 0)
+		a.awaitArchived("db")
+		coming := func() int64 { return b.Servers[0].Host().Reservations.Forecast(record.VolumeID{}).Coming("d0") }
+		b.Before("drop", func() {
+			if coming() == 0 {
+				w.t.Error("the standby has reserved nothing")
+			}
+		})
+		b.must(b.operator().Follow(w.t.Context(), client.FollowRequest{URL: "memory"}))
+		b.awaitFollowed(a, "db")
+		w.await("the end of the reservation", func() bool { return coming() == 0 })
 	})
 }

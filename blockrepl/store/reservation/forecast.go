@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -47,6 +48,15 @@ type Grant struct {
 	OwnBytes int64
 	// ComingBytes is how much other work has yet to write to the disk's file system.
 	ComingBytes int64
+}
+
+// Lacks returns how many bytes the disk lacks to take dataBytes without becoming full, or 0. The clients' writes wait
+// once FreeBytes is down to replica.SpaceReserve.
+func (g Grant) Lacks(dataBytes int64) int64 {
+	if g.TotalBytes <= 0 || dataBytes <= 0 {
+		return 0
+	}
+	return max(0, dataBytes+replica.SpaceReserve-g.FreeBytes)
 }
 
 // Forecast is a copy of the Ledger at one moment. A plan tries its space requests on a Forecast, which reserves

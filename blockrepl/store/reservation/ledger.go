@@ -10,6 +10,7 @@
 //	heal, drain, balance                   the same                            Return
 //	any other resync                       the master's data, by Expect        itself
 //	the staging image of a clone           the source's data, unless shared    Return
+//	restore, import, init, standby         the data that it will write         Return
 //	the fetch of a snapshot                its old contents, on Journal        Return
 //
 // The ledger is not stored. After a restart, the work that continues reserves its space again.

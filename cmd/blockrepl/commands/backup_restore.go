@@ -166,6 +166,7 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 		defer showProgress(c, a, into)()
 		done := r.FromArchiveReport
 		if there || !q.DryRun {
+			q.IgnoreSpace = c.Bool("ignore-space")
 			if done, err = a.FromArchive(ctx, into, q); err != nil && r.created {
 				return restoreReport{}, afterChange(err)
 			} else if err != nil {

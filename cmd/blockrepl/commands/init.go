@@ -40,7 +40,7 @@ EXIT STATUS:
 			&cli.BoolFlag{Name: "zero", Usage: "the volume is empty; what the image holds is destroyed"},
 			&cli.StringFlag{Name: "from", Usage: "the volume holds what `FILE`, or a device, holds; the rest is empty"},
 			&cli.BoolFlag{Name: "raw", Usage: "take the bytes as they are, even if they look compressed or like qcow2"},
-			dryRunFlag(),
+			dryRunFlag(), ignoreSpaceFlag(),
 		), 24*time.Hour),
 		Action: adminAction(oneVolume, initVolume),
 	}
@@ -62,7 +62,7 @@ func initVolume(c *cli.Context, a *client.Client) error {
 }
 
 func initRequest(c *cli.Context) (client.InitRequest, error) {
-	q := client.InitRequest{Raw: c.Bool("raw"), DryRun: c.Bool("dry-run")}
+	q := client.InitRequest{Raw: c.Bool("raw"), DryRun: c.Bool("dry-run"), IgnoreSpace: c.Bool("ignore-space")}
 	given := 0
 	for content, yes := range map[string]bool{client.InitKeep: c.Bool("as-is"), client.InitZero: c.Bool("zero"), client.InitCopy: c.IsSet("from")} {
 		if yes {

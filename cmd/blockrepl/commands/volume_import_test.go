@@ -119,6 +119,14 @@ func TestImportByAnAdminsCertificateAtAServerWithoutACopy(t *testing.T) {
 		}
 	}
 
+	huge, err := admin.Create(t.Context(), "huge.partial", client.CreateRequest{SizeBytes: 8 << 40, Servers: []string{"b"}, IgnoreSpace: true})
+	if err == nil {
+		_, err = admin.ImportReserving(t.Context(), huge.Volume, huge.UUID, huge.SizeBytes, func(put func(int64, []byte) error) error { return put(0, []byte{1}) })
+	}
+	if err == nil || !strings.Contains(err.Error(), "for the volume's data") {
+		t.Errorf("an import of more data than the disk holds: got %v", err)
+	}
+
 	expect(nil, "cert revoke db1 --dir "+pki, term.ExitOK, "")
 	if list := strings.Join(strings.Fields(expect(nil, "cert list --dir "+pki, term.ExitOK, "")), " "); !strings.Contains(list, "db1 client revoked") || !strings.Contains(list, "b server valid") {
 		t.Errorf("cert list: %s", list)

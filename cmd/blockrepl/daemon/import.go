@@ -7,9 +7,12 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
+	"strconv"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -46,39 +49,60 @@ func (e *exports) serveImport(w http.ResponseWriter, r *http.Request) {
 	c.ctx, c.fail = context.WithCancelCause(r.Context())
 	defer c.fail(nil)
 	q := r.URL.Query()
-	var report client.ImportReport
-	disk, err := e.openPartial(c, client.ExportName{Volume: q.Get("volume"), ID: q.Get(client.UUIDParameter)})
-	if err == nil {
-		report.WrittenBytes, err = c.write(disk, bufio.NewReader(r.Body))
-		disk.Leave()
-		disk.Close()
-	}
+	written, err := e.runImport(c, q, bufio.NewReader(r.Body))
 	if err != nil {
 		w.Header().Set("Connection", "close") // the rest of the body is not read
 		admin.Refuse(w, fmt.Sprintf("write to volume %s: %v", q.Get("volume"), err), "")
 		return
 	}
-	reply(w, report)
+	reply(w, client.ImportReport{WrittenBytes: written})
 }
 
-func (e *exports) openPartial(c importer, want client.ExportName) (disk *door.Disk, err error) {
+// runImport writes body to the volume that the query q names, and keeps the space for the data reserved meanwhile.
+func (e *exports) runImport(c importer, q url.Values, body io.Reader) (written int64, err error) {
+	need := overcommit.NeedNone
+	announced := int64(0)
+	if q.Has("reserve_bytes") {
+		need = overcommit.NeedAll
+		if announced, err = strconv.ParseInt(q.Get("reserve_bytes"), 10, 64); err != nil || announced < 0 {
+			return 0, fmt.Errorf("reserve_bytes %q: want a number of bytes", q.Get("reserve_bytes"))
+		}
+	}
+	disk, layout, err := e.openPartial(c, client.ExportName{Volume: q.Get("volume"), ID: q.Get(client.UUIDParameter)})
+	if err != nil {
+		return 0, err
+	}
+	defer disk.Close()
+	defer disk.Leave()
+	space := e.server.Storage().NewFill(layout.ID, layout.Copies, need)
+	defer space.Release(c.ctx)
+	return c.write(disk, body, func(dataBytes, size int64) error {
+		if dataBytes <= announced {
+			dataBytes = min(announced, size)
+			size = dataBytes
+		}
+		return overcommit.WithAdvice(space.Cover(c.ctx, dataBytes, size))
+	})
+}
+
+func (e *exports) openPartial(c importer, want client.ExportName) (disk *door.Disk, layout door.Layout, err error) {
 	if !strings.HasSuffix(want.Volume, client.PartialSuffix) || want.ID == "" {
-		return nil, fmt.Errorf("an import needs a uuid, and a name that ends in %s", client.PartialSuffix)
+		return nil, layout, fmt.Errorf("an import needs a uuid, and a name that ends in %s", client.PartialSuffix)
 	}
 	t := &target{Request: door.Request{Export: want, Addr: "import", Identity: volume.ImportIdentity, Import: true}}
 	if err := e.place(c.ctx, t, false); err != nil {
-		return nil, err
+		return nil, layout, err
 	}
 	if t.layout.ID.String() != want.ID {
-		return nil, fmt.Errorf("it has another uuid than %s", want.ID)
+		return nil, layout, fmt.Errorf("it has another uuid than %s", want.ID)
 	}
 	disk, _, err = e.door.Open(c.ctx, t.Request, c, door.Options{Layout: t.layout, Here: t.here})
-	return disk, err
+	return disk, t.layout, err
 }
 
 // write reads the pieces of an import from body and writes them to disk. It returns when every submitted write is
-// durable, or has failed.
-func (c importer) write(disk nbd.Disk, body io.Reader) (written int64, err error) {
+// durable, or has failed. Before each write it calls reserve with the bytes of data so far, and the volume's size.
+func (c importer) write(disk nbd.Disk, body io.Reader, reserve func(dataBytes, size int64) error) (written int64, err error) {
 	flight := semaphore.NewWeighted(importBytesMax)
 	await := func() {
 		_ = flight.Acquire(context.Background(), importBytesMax) // cannot hang, because every write completes once c.ctx ends
@@ -94,6 +118,9 @@ func (c importer) write(disk nbd.Disk, body io.Reader) (written int64, err error
 		}
 		if err == nil && (w.Off < 0 || w.Off > size-w.Len) {
 			err = &client.RangeError{Off: w.Off, Len: w.Len, Size: size}
+		}
+		if err == nil {
+			err = reserve(written+w.Len, size)
 		}
 		if err == nil && w.Off < end {
 			await()

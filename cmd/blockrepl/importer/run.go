@@ -173,11 +173,18 @@ func (im *Import) fill(ctx context.Context, s *Source, r *Report) error {
 		}
 		im.Progress(Work("import", began, done, total))
 	}
-	written, err := partial.Import(ctx, r.Volume, r.UUID, func(put func(int64, []byte) error) (err error) {
+	send := func(put func(int64, []byte) error) (err error) {
 		to.put = put
 		r.SourceBytes, err = s.copyTo(to, im.Create.SizeBytes)
 		return err
-	})
+	}
+	var written client.ImportReport
+	var err error
+	if im.Create.IgnoreSpace {
+		written, err = partial.Import(ctx, r.Volume, r.UUID, send)
+	} else {
+		written, err = partial.ImportReserving(ctx, r.Volume, r.UUID, s.DataBytes(), send)
+	}
 	r.WrittenBytes = written.WrittenBytes
 	return cmp.Or(err, ctx.Err()) // Ctrl-C also ends the writer of a pipe, which looks like the end of the disk
 }
