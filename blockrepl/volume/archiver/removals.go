@@ -141,7 +141,8 @@ func (s *Service) PendingRemovals() (pending []directory.Volume, obstacle error)
 			pending = append(pending, v)
 		}
 	}
-	if obstacle = s.removalsJob.State().Err; len(pending) > 0 && obstacle == nil {
+	obstacle = s.removalsJob.State().Err
+	if len(pending) > 0 && obstacle == nil {
 		s.removalsJob.Wake()
 	}
 	return pending, obstacle
