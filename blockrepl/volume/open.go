@@ -33,6 +33,8 @@ type opener struct {
 	closed error
 	// rebuildOn, if not "", is the disk on which the copy gets a new image.
 	rebuildOn string
+	// oldImage is set for a trusted witness that was a copy. The loss of its image must not cost it the vote.
+	oldImage bool
 }
 
 // failure is an error from opening a volume. what is "journal" or "image".
@@ -61,7 +63,13 @@ func (v opener) open(logs *datadir.FoundLogs) (saved.Start, *failure) {
 	if v.opt.UUID.IsZero() {
 		renamed = cmp.Or(datadir.Renamed(&named, v.host.Sections(), logs.Whole), v.foundNamesake(&start))
 	}
-	if err := v.openImage(&start, &expect, renamed); err != nil {
+	v.oldImage = isWitnessWithImage(&start, v.host.ID) && cmp.Or(start.DistrustReason, start.Hard.DistrustReason) == ""
+	err = v.openImage(&start, &expect, renamed)
+	if v.oldImage && start.DistrustReason != "" { // distrust has stored that the image needs a resync
+		start.DistrustReason = ""
+		start.Hard.Resync = &saved.Resync{}
+	}
+	if err != nil {
 		return start, &failure{"image", err}
 	}
 	if err := v.openSnapshotStore(&start); err != nil {
@@ -197,10 +205,11 @@ func (v opener) rebuild(start *saved.Start) error {
 	return v.host.Disks.Rebuild(v.opt.Image, v.rebuildOn, v.ID())
 }
 
-// awaitsResync reports whether the copy is distrusted and lies on a disk that package disks manages. Its content then
-// no longer matters.
+// awaitsResync reports whether the copy is distrusted, or is a witness's image that is marked for a resync, and lies on
+// a disk that package disks manages. Its content then no longer matters.
 func (v *Volume) awaitsResync(start *saved.Start) bool {
-	return cmp.Or(start.DistrustReason, start.Hard.DistrustReason) != "" && v.host.Disks.Linked(v.opt.Image)
+	marked := isWitnessWithImage(start, v.host.ID) && start.Hard.Resync != nil && start.Hard.Resync.Base == 0
+	return (marked || cmp.Or(start.DistrustReason, start.Hard.DistrustReason) != "") && v.host.Disks.Linked(v.opt.Image)
 }
 
 func imageLost(path string) error {
@@ -228,7 +237,11 @@ func (v opener) distrustEmptyImage(start *saved.Start) error {
 func (v opener) distrust(start *saved.Start, why string) error {
 	start.DistrustReason = why
 	h := start.Hard
-	h.DistrustReason = start.DistrustReason
+	if v.oldImage {
+		h.Resync = &saved.Resync{}
+	} else {
+		h.DistrustReason = start.DistrustReason
+	}
 	p, err := v.log.Load().Write(journal.Batch{Meta: datadir.MetaOps(&saved.Store{Hard: &h}), Urgent: true})
 	if err == nil {
 		err = p.Wait()

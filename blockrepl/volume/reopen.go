@@ -50,6 +50,9 @@ func (h *Host) retryOpen(v *Volume, wantsImage bool) {
 // openAgain tries to open the image of v, which has none. If that succeeds, a new Volume replaces v. It does not repeat
 // the first attempt's log lines.
 func (h *Host) openAgain(ctx context.Context, v *Volume, o opener, logs *datadir.FoundLogs) error {
+	if v.votesOnly() {
+		return h.reopenWitness(ctx, v, o)
+	}
 	again := v.successor()
 	o.Volume = again
 	o.retried = true
@@ -147,9 +150,8 @@ func (v *Volume) CloseFailed() {
 	h.replace(h.Running, v, func() *Volume {
 		v.stop(true)
 		again := v.successor()
-		why := errors.New(*v.fault.imageErr.Load())
 		// The option closed makes this call fail on purpose, so that the successor runs without an image.
-		_ = again.openWith(opener{retried: true, wantsImage: true, closed: cmp.Or(v.Image.GivenUp(), why)}, h.currentLogs(v))
+		_ = again.openWith(opener{retried: true, wantsImage: true, closed: cmp.Or(v.Image.GivenUp(), v.ImageFailure())}, h.currentLogs(v))
 		return again
 	})
 }

@@ -140,7 +140,7 @@ func (v *Volume) answerSizeQuery(l resync.Transport, m *wire.SizeQuery) {
 
 // CanGrow reports whether the local image can grow to size.
 func (v *Volume) CanGrow(size int64) wire.SizeAnswer {
-	if size <= v.published.size.Load() || v.witness {
+	if size <= v.published.size.Load() || v.witness || v.votesOnly() && v.fault.onlyImage() {
 		return wire.SizeAnswer{OK: true}
 	}
 	if v.Image == nil {

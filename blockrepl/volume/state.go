@@ -71,6 +71,7 @@ type published struct {
 	hasCopy         atomic.Bool   // this server has a copy to export
 	excludedForDisk atomic.Bool   // the others continue without this server, because its disk is full or hangs
 	alone           atomic.Bool   // no other server could serve a read
+	failed          atomic.Bool   // the state machine is out of service for good
 	split           atomic.Bool   // this server knows of a split brain
 	hasAsync        atomic.Bool   // the volume has an asynchronous copy
 	wasQuiescent    atomic.Bool   // quiescence, not a failure, may be why the master has no lease
@@ -119,6 +120,7 @@ func (p *published) update(rep *replica.Replica) {
 	p.consistent.Store(rep.StaleReadable())
 	p.alone.Store(rep.Alone())
 	p.wasQuiescent.Store(rep.WasQuiescent())
+	p.failed.Store(rep.HasFailed())
 	p.split.Store(rep.Split())
 	p.hasAsync.Store(rep.HasAsync())
 	p.excludedForDisk.Store(rep.ExcludedForDisk())

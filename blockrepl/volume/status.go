@@ -99,7 +99,7 @@ func (v *Volume) Local() Local {
 	v.adviseRestore(l.SnapshotFindings)
 	l.Counters["bookmark_bytes_fetched"] = v.snapshotTransfers.Received()
 	l.Counters["image_reads_failed"] = l.Unreadable.Reads + v.readErrors.lost.Load()
-	if why := v.fault.openErr.Load(); why != nil {
+	if why := v.fault.openErr.Load(); why != nil && !v.votesOnly() {
 		l.Late, l.DiskNext, l.DiskFault = v.explainClosed(*why)
 	}
 	l.Missing = v.missing()

@@ -91,6 +91,7 @@ type Volume struct {
 	imageGen      atomic.Uint64
 	thin          atomic.Pointer[thinImage] // nil unless the image is in LVM
 	witness       bool                      // there is no image, since this server holds no data of the volume
+	madeWitness   bool                      // the master says that this server is a witness, whatever the saved roster says
 	scanning      atomic.Bool               // scanBlank is running
 	initializing  atomic.Bool               // an init or a restore is running, so the content is incomplete
 	sampler       *apply.Sampler
@@ -281,11 +282,11 @@ func (f *fault) retrying() bool { return f.openErr.Load() != nil }
 func (v *Volume) fail(what string, err error) {
 	v.fault.record(what, err, func(why string) {
 		late := v.fault.retrying()
-		if !late { // while the image is being retried, the state machine's note suffices
+		if !late && (what != "image" || !v.votesOnly()) { // otherwise the state machine's note suffices
 			v.logr.Error("volume failed", "what", what, "err", err)
 		}
 		late = late || what == "image" && v.Image != nil && v.Image.Guarded() // disks.Rescuer opens it again
-		v.in.post(replica.Failed{What: what, Err: err, Late: late})
+		v.in.post(replica.Failed{What: what, Err: err, Late: late, Witness: v.madeWitness})
 		// Fail the commands that wait; later ones reach the state machine after its Failed event.
 		v.results.DeliverAll(replica.Result{Err: replica.ErrFailed, Why: []health.Reason{{Why: health.WhyFailed, Text: why}}})
 		v.clients.abortAll("the volume failed on this server")

@@ -220,8 +220,11 @@ var errNoImageYet = errors.New("the image does not exist yet")
 // this first, because a copy without an image does not vote, which may cost the volume its majority.
 func (s *Storage) TryImage(e *datadir.Entry, overwrite bool) error {
 	v := s.host.ByID(e.UUID)
-	if v == nil || !v.State().Witness { // nothing to test: a witness that was a copy still has its image open
+	if v == nil {
 		return nil
+	}
+	if !v.State().Witness { // a witness that was a copy still has its image open, unless that has failed
+		return v.ImageFailure()
 	}
 	s.vetHeadStart(e.UUID, true)
 	path := v.Path()

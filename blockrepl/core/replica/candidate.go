@@ -92,10 +92,12 @@ func (r *Replica) mayRestart() {
 }
 
 // intact reports whether this server's data allows it to lead without the operator's consent.
-func (r *Replica) intact() bool { return r.hard.Resync == nil && r.intactButForImage() }
+func (r *Replica) intact() bool {
+	return r.hard.Resync == nil && r.failedImage == nil && r.intactButForImage()
+}
 
-// intactButForImage is like intact, but ignores an unfinished resync, because a witness that was a copy before may keep
-// an unfinished resync.
+// intactButForImage is like intact, but ignores an unfinished resync and a failed image, because a witness that was a
+// copy before may have either.
 func (r *Replica) intactButForImage() bool {
 	return !r.blank() && r.distrustReason == "" && r.splitBy.IsZero() && !r.epochsFull()
 }

@@ -122,11 +122,13 @@ type Unreadable struct {
 	Apply bool
 }
 
-// Failed: journal or image failed; final until a restart.
+// Failed: journal or image failed; final until a restart. A witness keeps voting without its image (witness.go).
 type Failed struct {
 	What string // "journal" or "image"
 	Err  error
 	Late bool // the image cannot be opened yet; the shell creates a new replica once it can
+	// Witness is set if the master has made this server a witness, which the saved roster may not show yet.
+	Witness bool
 }
 
 // Space tells the state machine how much disk space this server has. Free is the number of bytes available for journal
@@ -322,7 +324,7 @@ func (ev ImageSynced) take(r *Replica)    { r.imageSynced(ev.Seq, ev.Image) }
 func (ev Looked) take(r *Replica)         { r.onLooked(ev) }
 func (ev Mending) take(r *Replica)        { r.mending(ev.Seq) }
 func (ev Unreadable) take(r *Replica)     { r.unreadable(ev) }
-func (ev Failed) take(r *Replica)         { r.fail(ev) }
+func (ev Failed) take(r *Replica)         { r.onFailed(ev) }
 func (ev Space) take(r *Replica)          { r.onSpace(ev) }
 func (ev ResyncProgress) take(r *Replica) { r.resyncProgress(ev) }
 func (ev Promote) take(r *Replica)        { r.promote(ev) }

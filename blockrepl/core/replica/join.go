@@ -211,7 +211,7 @@ func (r *Replica) joinRefusal(p *peer, j *wire.Join) health.Reason {
 		return health.Fact(health.WhyResolveFirst)
 	case !contains(j.State.MemberIDs(), r.cfg.Self) || !contains(j.State.MemberIDs(), p.id):
 		return health.Fact(health.WhyNotAmong, r.cfg.Self, p.id, j.State.MemberIDs())
-	case r.cfg.Imageless:
+	case r.cfg.Imageless, r.failedImage != nil:
 		r.askedAsCopy = true
 		return health.Fact(health.WhyWasWitness)
 	case r.initializing: // `volume init` began to write this image while onJoin was looking up a checksum

@@ -205,7 +205,7 @@ func (r *Replica) HasAsync() bool {
 // StaleReadable reports whether the image holds a consistent, though perhaps old, state of the volume, so that an
 // export with stale=ok may be read.
 func (r *Replica) StaleReadable() bool {
-	return !r.blank() && r.role() != wire.RoleFailed && r.hard.Resync == nil && !r.redo.pending
+	return !r.blank() && r.role() != wire.RoleFailed && r.failedImage == nil && r.hard.Resync == nil && !r.redo.pending
 }
 
 // redo is the period after a restart in which records are applied again and the image may be inconsistent

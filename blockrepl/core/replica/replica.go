@@ -55,6 +55,8 @@ type Replica struct {
 	// failure is why this server has failed, or "".
 	// Invariant: if it is set, master and candidate are nil.
 	failure string
+	// failedImage is set on a witness whose image, from its time as a copy, has failed.
+	failedImage *failedImage
 	// distrustReason says why this server's data cannot be trusted, such as lost records, or is "".
 	// Invariant: it is "" on a master.
 	distrustReason string

@@ -32,6 +32,7 @@ func (r *Replica) Step(now Time, ev Event, out *Effects) {
 		ev.take(r) // calls the event's handler: submit for Submit, stored for Stored, and so on
 		r.advance()
 		r.sendForwards()
+		r.failIfImageIsNeeded()
 	} else {
 		r.stepFailed(ev)
 	}
@@ -123,8 +124,10 @@ func (r *Replica) advance() {
 	case wire.RoleCandidate:
 		r.tryElect()
 	}
-	r.advanceApply()
-	r.advanceTrim()
+	if r.failedImage == nil { // otherwise the journal stays as it is, for the time when the image returns
+		r.advanceApply()
+		r.advanceTrim()
+	}
 	r.settleCommands()
 	r.advanceConfirms()
 }

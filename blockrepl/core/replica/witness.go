@@ -18,6 +18,39 @@ func (r *Replica) witness(st *wire.State) (roster.Member, bool) {
 	return m, ok && m.Role == roster.Witness
 }
 
+// failedImage is the failure of an image that a witness does not need.
+type failedImage struct {
+	Failed
+	under roster.Roster // the accepted roster at the time of the failure
+}
+
+// onFailed takes this server out of service, unless it is a witness and only its image has failed. A vote needs only
+// the journal.
+func (r *Replica) onFailed(ev Failed) {
+	_, witness := r.witness(&r.hard.State)
+	if ev.What != "image" || !witness && !ev.Witness {
+		r.fail(ev)
+		return
+	}
+	r.failedImage = &failedImage{ev, r.hard.State.Roster}
+	r.note("the old image of this witness cannot be used; the witness keeps voting", "err", ev.Err)
+}
+
+// failIfImageIsNeeded takes a server with a failed image out of service once it is no longer a witness.
+func (r *Replica) failIfImageIsNeeded() {
+	f := r.failedImage
+	if f == nil || r.role() == wire.RoleFailed {
+		return
+	}
+	_, witness := r.witness(&r.hard.State)
+	if r.askedAsCopy || r.role() != wire.RoleSlave || !witness && f.under.Compare(&r.hard.State.Roster) != 0 {
+		r.fail(f.Failed)
+	}
+}
+
+// HasFailed reports whether this server is out of service. It then promises and accepts nothing more.
+func (r *Replica) HasFailed() bool { return r.role() == wire.RoleFailed }
+
 // trustVote lets a witness that has lost data vote again. If the witness still has an image from its time as a copy,
 // that image remains wrong, so it is marked for a resync: the witness must not become a copy again merely by catching
 // up.

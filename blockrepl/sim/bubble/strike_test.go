@@ -328,7 +328,7 @@ func (t *trial) troubleDrive(s *scene) func() {
 	if s.with != "swap" {
 		t.keepVigil(func(v *ledger) bool {
 			_, on := t.imageOf(m, v)
-			return on != disk && !isWitnessWithData(m, v)
+			return on != disk
 		})
 	}
 	switch s.with {
@@ -354,18 +354,6 @@ func (t *trial) troubleDrive(s *scene) func() {
 	}
 	map[string]func(){"fail": drive.Fail, "hang": drive.Hang, "fill": func() { drive.Fill(0) }}[s.with]()
 	return drive.Repair
-}
-
-// isWitnessWithData reports whether m has become a witness of v after it was a copy. It keeps its image.
-// It checks the journal instead of the applier, because a former copy that returns as a witness applies no record.
-func isWitnessWithData(m *machine, v *ledger) (is bool) {
-	if p := m.process(); p != nil && p.paused.Load() == nil {
-		p.use(func(context.Context) {
-			own := p.srv.VolumeByID(v.volumeID())
-			is = own != nil && !own.State().HasCopy && own.Image != nil && own.Journal().Last().Seq > 0
-		})
-	}
-	return is
 }
 
 // excuseReads allows errors for reads until the next calm, unless a volume has another copy for certain.

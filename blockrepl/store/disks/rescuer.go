@@ -48,6 +48,9 @@ type Copy interface {
 	// Reopen opens the copy's image again after Close. If disk is not "", the copy is marked as distrusted, and gets a
 	// new image on that disk.
 	Reopen(ctx context.Context, disk string) error
+	// ResumeVoting lets a closed copy, which the master has made a witness, vote without its image. It reports whether
+	// that was needed; another Copy has then replaced this one.
+	ResumeVoting(ctx context.Context) bool
 	// Case polls the volume's other members, so that Judge can decide whether the copy may be rebuilt.
 	Case(ctx context.Context) leftover.Case
 }
@@ -207,7 +210,11 @@ func wait(down, healAfter time.Duration, givenUp bool) (left time.Duration, ends
 // Otherwise it returns how long to pause before the next try, and an error that says why not.
 func (k *Rescuer) rebuild(ctx context.Context, c Copy, at Location, down time.Duration) (pause time.Duration, err error) {
 	timeout := k.set.o.PeerTimeout
-	needs, err := Judge(c.Case(ctx), at.Lost)
+	facts := c.Case(ctx)
+	if facts.HolderIsWitness() && c.ResumeVoting(ctx) {
+		return timeout, errors.New("the copy has just become a witness")
+	}
+	needs, err := Judge(facts, at.Lost)
 	if err != nil {
 		return min(max(down/4, timeout/4), retryTimeouts*timeout), fmt.Errorf("the copy is not rebuilt, since %w", err)
 	}

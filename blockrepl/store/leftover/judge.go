@@ -73,6 +73,12 @@ func (c *Case) Master() *Report {
 	return nil
 }
 
+// HolderIsWitness reports whether the master that serves the volume has the image's holder as a witness.
+func (c *Case) HolderIsWitness() bool {
+	master := c.Master()
+	return master != nil && slices.ContainsFunc(master.Roster, func(m client.MemberStatus) bool { return m.Server == c.Holder && m.Role == client.RoleWitness })
+}
+
 // Objection is the reason why an image must stay.
 type Objection struct {
 	Why string
@@ -119,7 +125,7 @@ func MayGo(c Case) *Objection {
 	// copy, because a copy that release 0.4.0 has just resynced may not know yet which snapshots it lacks. A found
 	// image is exempt, because its snapshots were lost with its data directory.
 	if c.Kind != FoundImage && !slices.ContainsFunc(copies, func(r Report) bool {
-		return (r.Server != c.Holder || len(copies) == 1) && !r.isOutOfSync() && c.lacks(&r, master) == 0
+		return (r.Server != c.Holder || len(copies) == 1) && !r.isOutOfSync() && c.lacks(&r) == 0
 	}) {
 		return &Objection{Why: fmt.Sprintf("the image may have snapshots that are missing on %s", master.Server), Needed: true, Snapshots: true}
 	}
@@ -140,8 +146,8 @@ func MayGo(c Case) *Objection {
 // lacks counts the named snapshots that r's server lacks, and that the image's holder may have. It leaves out the lost
 // snapshots, which every copy has denied having. It includes them if the holder has left the volume or become its
 // witness, because the denials of the copies say nothing about such a holder.
-func (c *Case) lacks(r, master *Report) int {
-	witness := slices.ContainsFunc(master.Roster, func(m client.MemberStatus) bool { return m.Server == c.Holder && m.Role == client.RoleWitness })
+func (c *Case) lacks(r *Report) int {
+	witness := c.HolderIsWitness()
 	switch {
 	case r.Bookmarks == nil:
 		return 0
