@@ -155,7 +155,8 @@ func (v *Volume) awaitsRepair(err error) bool {
 // readError decides what a client gets after a failed read of the image. If no copy has the blocks, the client gets the
 // error, because the rest of the image is still readable. Any other image error becomes ErrAborted and fails the volume
 // on this server, as a write error would, because an error reply would abort the client's file system although a peer
-// has the same data. The last in-sync server passes such errors to the client too.
+// has the same data. The last in-sync server passes such errors to the client too, unless its whole disk has failed:
+// the client then waits, because the disk may return.
 func (v *Volume) readError(err error) error {
 	if err == nil {
 		return nil // return early, because e is allocated on the heap
@@ -165,6 +166,8 @@ func (v *Volume) readError(err error) error {
 	switch {
 	case !errors.As(err, &e):
 		return err
+	case (damaged && len(damage.Unreadable) > 0 || errors.Is(err, syscall.EIO)) && v.host.Disks.ProbeNow(v.opt.Image) != nil:
+		v.fail("image", err)
 	case damaged && v.Scrubber.Lost(damage.Extents()):
 		v.readErrors.lost.Add(1)
 		return err

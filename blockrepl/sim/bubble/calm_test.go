@@ -160,7 +160,7 @@ func (t *trial) calm() {
 	t.insist(t.audit)
 	t.with(func() {
 		for _, v := range t.ledgers {
-			v.cutOff, v.rewrites, v.user.patched = false, false, nil
+			v.rewrites, v.user.patched = false, nil
 		}
 	})
 	t.awaitUsers()

@@ -40,7 +40,6 @@ type harm struct {
 	unsummed map[*machine]bool // true: its sums are damaged, so its image must not be; false: the reverse
 	rotten   map[int]bool      // blocks
 	doomed   map[int]bool      // blocks that are destroyed on all copies
-	cutOff   bool              // its last copy in sync may be on a drive that has failed
 	rewrites bool              // the client is to write those again
 }
 
@@ -50,7 +49,7 @@ func (h *harm) isDoomed() bool { return len(h.doomed) > 0 }
 // mayFail reports whether a read may get an error. A rotten block may, if a fault keeps the good copy away.
 func (h *harm) mayFail(lo, n int, troubled bool) bool {
 	for block := lo / blockSectors; block*blockSectors < lo+n; block++ {
-		if h.cutOff || h.doomed[block] || troubled && h.rotten[block] {
+		if h.doomed[block] || troubled && h.rotten[block] {
 			return true
 		}
 	}

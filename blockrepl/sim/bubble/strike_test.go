@@ -349,20 +349,8 @@ func (t *trial) troubleDrive(s *scene) func() {
 			d.Swap(mountOf(disk), mountOf(second))
 		}
 	}
-	if s.with == "fail" {
-		t.excuseReads()
-	}
 	map[string]func(){"fail": drive.Fail, "hang": drive.Hang, "fill": func() { drive.Fill(0) }}[s.with]()
 	return drive.Repair
-}
-
-// excuseReads allows errors for reads until the next calm, unless a volume has another copy for certain.
-func (t *trial) excuseReads() {
-	t.with(func() {
-		for _, v := range t.ledgers {
-			v.cutOff = v.copies < 2 || t.since > 0
-		}
-	})
 }
 
 // untouched returns a check that fails if one of the drives has changed until then.
