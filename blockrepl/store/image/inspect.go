@@ -131,16 +131,30 @@ func (im *Image) HasSum(off int64) bool {
 
 // Restore writes p to the block at off if p matches the block's stored checksum, and reports whether it did. Because
 // the checksum does not change, that is safe concurrently with Apply. The write is durable with the next Sync.
+//
+// p may also be the content that a block had before partial writes found it damaged. Restore then keeps the written
+// sectors, and takes the others from p. That works only while the image remembers those writes; see edgesMax.
 func (im *Image) Restore(p []byte, off int64) (done bool, err error) {
-	err = im.withWriteLock("restore", off, int64(len(p)), func(lo, hi int64) error {
+	newSum := false
+	err = im.exclusively("restore", off, int64(len(p)), func(lo, hi int64) error {
 		x := im.extentOf(lo, hi)
-		if im.sums == nil || im.unsettled() || x.Lo != off || x.Len() != int64(len(p)) || hi != lo+1 || im.sumOf(lo) != sums.Of(lo, p) {
+		if im.sums == nil || im.unsettled() || x.Lo != off || x.Len() != int64(len(p)) || hi != lo+1 {
 			return nil
 		}
-		err := im.put("restore", p, off)
+		write := im.put
+		if whole := im.sumState.edges[lo].completedBy(lo, p); whole != nil {
+			p, write, newSum = whole, im.putWithSums, true
+		} else if im.sumOf(lo) != sums.Of(lo, p) {
+			return nil
+		}
+		im.sumState.dropEdges(lo, hi)
+		err := write("restore", p, off)
 		done = err == nil
 		return err
 	})
+	if done && newSum {
+		err = im.syncSums()
+	}
 	return done, err
 }
 

@@ -43,6 +43,24 @@ type edge struct {
 	covered    uint8    // a bit for each sector that has been overwritten, and so is valid
 	damaged    bool     // the current group found the block to be damaged
 	unreadable error
+	// before is the checksum that a damaged block had before the covered sectors were overwritten. It is nil if that is
+	// not certain, or if a change has covered only a part of a sector.
+	before *sums.Sum
+}
+
+// completedBy returns the present content of a damaged block, if old is its content before the partial writes.
+// Otherwise, or if e is nil, it returns nil.
+func (e *edge) completedBy(block int64, old []byte) []byte {
+	if e == nil || e.before == nil || *e.before != sums.Of(block, old) {
+		return nil
+	}
+	whole := slices.Clone(old)
+	for i := 0; i*sector < len(whole); i++ {
+		if e.covered&(1<<i) != 0 {
+			copy(whole[i*sector:], e.bytes[i*sector:][:sector])
+		}
+	}
+	return whole
 }
 
 // sumGroup computes the new checksums of the blocks that group changes, into sumState.updates. It reads the image without
@@ -129,6 +147,9 @@ func (e *edge) overlay(block int64, c *Change) {
 	for i := (lo + sector - 1) / sector; i < hi/sector; i++ {
 		e.covered |= 1 << i
 	}
+	if lo%sector != 0 || hi%sector != 0 {
+		e.before = nil
+	}
 }
 
 // loadEdge returns a block's content after the changes in earlier, and verifies it if it comes from the disk. The last
@@ -147,6 +168,7 @@ func (im *Image) loadEdge(block int64, earlier []Change) *edge {
 	p := e.bytes[:x.Len()]
 	e.unreadable = im.readEdge(p, x.Lo)
 	e.stored = im.sumOf(block)
+	before := e.stored
 	switch {
 	case e.unreadable != nil:
 		clear(p)
@@ -163,6 +185,9 @@ func (im *Image) loadEdge(block int64, earlier []Change) *edge {
 	default:
 		e.stored = sums.Bad
 		e.damaged = true
+	}
+	if e.damaged && before != sums.Bad && before != sums.None && !im.unsettled() {
+		e.before = new(before)
 	}
 	return e
 }

@@ -77,6 +77,14 @@ func (im *Image) withReadLock(op string, off, n int64, look func() error) error 
 // withWriteLock calls alter with exclusive access to the n bytes at off: no Apply runs, and reads of these bytes wait. alter
 // receives their block numbers [lo, hi).
 func (im *Image) withWriteLock(op string, off, n int64, alter func(lo, hi int64) error) error {
+	return im.exclusively(op, off, n, func(lo, hi int64) error {
+		im.sumState.dropEdges(lo, hi)
+		return alter(lo, hi)
+	})
+}
+
+// exclusively is withWriteLock for a caller that may change nothing. alter must drop the edges of the blocks that it changes.
+func (im *Image) exclusively(op string, off, n int64, alter func(lo, hi int64) error) error {
 	im.changing.Lock()
 	defer im.finishChange()
 	s := stripesOf(off, n)
@@ -85,9 +93,7 @@ func (im *Image) withWriteLock(op string, off, n int64, alter func(lo, hi int64)
 	if err := im.readable(op, off, n); err != nil {
 		return err
 	}
-	lo, hi := blocksOf(off, n)
-	im.sumState.dropEdges(lo, hi)
-	return alter(lo, hi)
+	return alter(blocksOf(off, n))
 }
 
 // setSums applies updates to the image's checksum table. It does nothing if the image has none.
@@ -308,19 +314,25 @@ func (im *Image) Repair(off int64, data []byte) error {
 		if x != im.extentOf(lo, hi) {
 			return im.wrap("repair", x, fmt.Errorf("%w: the range must consist of whole blocks", ErrRange))
 		}
-		if err := im.put("repair", data, off); err != nil {
-			return err
-		}
-		if err := im.flush(); err != nil { // sync the data before its checksum, because no journal record could redo a lost repair
-			return err
-		}
-		im.setSums(sums.Update{Lo: lo, Hi: hi, Sums: sumsOf(lo, data)})
-		return nil
+		return im.putWithSums("repair", data, off)
 	})
 	if err != nil {
 		return err
 	}
 	return im.syncSums()
+}
+
+// putWithSums writes whole blocks, and gives them the checksums of data. The caller has exclusive access to them.
+func (im *Image) putWithSums(op string, data []byte, off int64) error {
+	if err := im.put(op, data, off); err != nil {
+		return err
+	}
+	if err := im.flush(); err != nil { // sync the data before its checksum, because no journal record could redo a lost repair
+		return err
+	}
+	lo, hi := blocksOf(off, int64(len(data)))
+	im.setSums(sums.Update{Lo: lo, Hi: hi, Sums: sumsOf(lo, data)})
+	return nil
 }
 
 // MarkBad durably marks the blocks of the n bytes at off as known bad: reads fail until they are written again.
