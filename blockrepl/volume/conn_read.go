@@ -218,8 +218,15 @@ func (c *Conn) whenCurrentIn(ctx context.Context, x record.Extent, see func() er
 func (c *Conn) inTime(see func() error) func() error {
 	return func() error {
 		limit := c.v.host.IOTimeout
-		late := time.AfterFunc(limit, func() { c.cutOff(fmt.Sprintf("this server's image has not answered a read for %v", limit)) })
-		defer late.Stop()
+		late := time.AfterFunc(limit, func() {
+			c.v.lateReads.Add(1)
+			c.cutOff(fmt.Sprintf("this server's image has not answered a read for %v", limit))
+		})
+		defer func() {
+			if !late.Stop() {
+				c.v.lateReads.Add(-1)
+			}
+		}()
 		return see()
 	}
 }

@@ -22,3 +22,11 @@ func (h *Host) journalHangs(d time.Duration) {
 		v.in.post(replica.Hung{Server: h.ID, For: d})
 	}
 }
+
+// postImageHang tells the state machine when the image begins to hang, and when it answers again. A configured disk is
+// given up earlier by its probe, but nothing else watches an image that lies elsewhere. Only the sweep calls it.
+func (v *Volume) postImageHang() {
+	if hangs := v.imageHangs() > 0; v.hangPosted.Swap(hangs) != hangs {
+		v.in.post(replica.ImageHung{Hangs: hangs})
+	}
+}

@@ -143,12 +143,15 @@ func (cs *clients) status() []client.ClientStatus {
 // Journal is the volume's journal, nil until the volume has one.
 func (v *Volume) Journal() *journal.Log { return v.log.Load() }
 
-// imageHangs returns how long a write or fsync of the image has been blocked, if that exceeds the I/O timeout, and
-// otherwise 0. Peers cannot see such a hang, because the journal still accepts every write. The hang is only reported,
+// imageHangs returns how long a read, write or fsync of the image has been blocked, if that exceeds the I/O timeout, and
+// otherwise 0. Peers cannot see such a hang, because the journal still accepts every write. The image does not fail,
 // because the disk may just be slow.
 func (v *Volume) imageHangs() time.Duration {
 	if d := max(v.Applier.Waits(), v.Checkpointer.Waits()); d > v.host.IOTimeout {
 		return d.Round(time.Second)
+	}
+	if v.lateReads.Load() > 0 {
+		return v.host.IOTimeout
 	}
 	return 0
 }

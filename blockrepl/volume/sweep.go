@@ -34,6 +34,7 @@ func (v *Volume) runSweep(ctx context.Context) {
 		case <-v.woken:
 		}
 		v.clients.sweep(v.host.Clock())
+		v.postImageHang()
 		v.clients.detectClash()
 		v.reporter.flushLog()
 		v.reporter.emitStall()

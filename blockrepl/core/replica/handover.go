@@ -116,6 +116,10 @@ func (r *Replica) onTakeOver(p *peer, m *wire.TakeOver) {
 	if r.role() != wire.RoleSlave || !r.slave.joined || r.slave.master != p.id || m.Epoch != r.hard.Following || r.poll.open {
 		return
 	}
+	if r.imageHangs {
+		r.send(p, &wire.HandoverReady{Epoch: m.Epoch})
+		return
+	}
 	if repeated := p.turnedDownAt != 0 && r.now.Sub(p.turnedDownAt) < r.cfg.PeerTimeout/2; (r.imageDiffers || r.imageRepaired) && !repeated {
 		refusal := &wire.HandoverReady{Epoch: m.Epoch}
 		p.turnedDownAt = r.now

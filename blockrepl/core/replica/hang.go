@@ -37,6 +37,12 @@ func (ev Hung) take(r *Replica) {
 	r.wake(r.now)
 }
 
+// ImageHung says whether a call to this server's image has waited for the I/O timeout. The journal may still work, so
+// no peer can notice that. Under the policy majority a master then hands over, and a slave sends its clients away.
+type ImageHung struct{ Hangs bool }
+
+func (ev ImageHung) take(r *Replica) { r.imageHangs = ev.Hangs }
+
 // wouldBlockWrites reports whether the next write would wait for a peer whose journal hangs.
 func (r *Replica) wouldBlockWrites(p *peer) bool {
 	return p.hung && r.writesWaitFor(p.id) && !r.dropped(p.id) && p.state != health.Down

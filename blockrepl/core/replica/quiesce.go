@@ -107,7 +107,7 @@ func (r *Replica) idle() bool {
 		return false
 	}
 	if r.master != nil {
-		return r.idleMaster()
+		return !r.imageHangs && r.idleMaster()
 	}
 	p := r.peer(r.hard.State.Master())
 	if r.role() != wire.RoleSlave || p == nil || p.session == 0 || p.mutedAt != 0 || r.hard.Promised != r.hard.State.Epoch {

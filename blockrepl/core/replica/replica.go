@@ -69,6 +69,7 @@ type Replica struct {
 	imageDiffers bool
 	// imageRepaired: this image is right, but its disk has damaged it lately, so the server leads only if no other does.
 	imageRepaired bool
+	imageHangs    bool // see ImageHung
 	// carried and spared are the shell's latest reports about which servers have the snapshots (snapshots.go).
 	carried   Carried
 	spared    Spare

@@ -194,6 +194,9 @@ func (r *Replica) resume(master *peer) {
 // ExcludedForDisk reports whether a master continues without this server, whose disk is full or hangs. Nothing is applied
 // here then, so no request completes, and clients should use another server.
 func (r *Replica) ExcludedForDisk() bool {
+	if r.imageHangs && r.slave.joined && r.hard.State.OnDegraded == roster.Majority {
+		return true // its journal may still be in sync
+	}
 	if r.role() != wire.RoleSlave || !r.slave.joined || inSync(&r.hard.State, r.cfg.Self) {
 		return false
 	}
@@ -282,7 +285,7 @@ func (r *Replica) excludeFull() {
 			r.autoExclude(p, health.NoSpace(p.id, p.disk, spaceFor(waiting)-SpaceReserve))
 		}
 	}
-	if staysFull(nil, &r.master.fullSince) && r.stopID == 0 && r.master.serving && r.master.handover == nil && r.master.lead.Settled() && r.now.Sub(r.master.offeredAt) > HungTimeouts*r.cfg.PeerTimeout {
+	if (staysFull(nil, &r.master.fullSince) || r.imageHangs) && r.stopID == 0 && r.master.serving && r.master.handover == nil && r.master.lead.Settled() && r.now.Sub(r.master.offeredAt) > HungTimeouts*r.cfg.PeerTimeout {
 		r.forgetRefusals()
 		if r.nextSuccessor(r.hasSpaceToLead) == nil {
 			return
@@ -300,17 +303,21 @@ func (r *Replica) excludeFull() {
 // hasSpaceToLead reports whether p has the space to take over from a full master.
 func (r *Replica) hasSpaceToLead(p *peer) bool { return !r.short(p, spaceAgain) && !p.resyncing }
 
-// seeksSuccessor reports whether this master is looking for a successor because its disk is full. It returns false
-// during a Stop, which searches for a successor itself.
+// seeksSuccessor reports whether this master is looking for a successor because its disk is full or its image hangs.
+// It returns false during a Stop, which searches for a successor itself.
 func (r *Replica) seeksSuccessor() bool {
-	return r.stopID == 0 && r.master.fullSince != 0 && r.master.offeredAt > r.master.fullSince
+	return r.stopID == 0 && (r.master.fullSince != 0 && r.master.offeredAt > r.master.fullSince || r.imageHangs && r.policy() == roster.Majority)
 }
 
-// yield asks the next slave with space to take over from this full master.
+// yield asks the next slave with space to take over from this master, whose disk is full or whose image hangs.
 func (r *Replica) yield() {
 	if p := r.nextSuccessor(r.hasSpaceToLead); p != nil {
 		p.urged = p.declinedAt != 0
-		r.warn(NoteNoSpace, "server", p.id.String(), "reason", []health.Reason{health.NoSpace(r.cfg.Self, r.disk, spaceFor(r.largestPending())-SpaceReserve)})
+		if r.imageHangs {
+			r.warn("the image does not answer; asking another server to take over", "server", p.id.String())
+		} else {
+			r.warn(NoteNoSpace, "server", p.id.String(), "reason", []health.Reason{health.NoSpace(r.cfg.Self, r.disk, spaceFor(r.largestPending())-SpaceReserve)})
+		}
 		r.send(p, &wire.TakeOver{Epoch: r.epoch()})
 	}
 }

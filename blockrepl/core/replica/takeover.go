@@ -135,11 +135,11 @@ func (r *Replica) wakeToRetry() {
 
 // takeoverRank returns this server's rank in a takeover: the old master first, then the in-sync servers by ID. A
 // server that believes itself out of sync still tries, but last, because it may have been admitted just
-// before the master died. A server that is full, or whose image is in doubt or was repaired, also goes last.
+// before the master died. A server that is full, or whose image hangs, is in doubt or was repaired, also goes last.
 func (r *Replica) takeoverRank() int {
 	n := 0
 	st := &r.hard.State
-	if r.imageDiffers || r.imageRepaired {
+	if r.imageDiffers || r.imageRepaired || r.imageHangs {
 		return 2 * len(st.InSync) // twice, because if only one rank behind, it could overtake an intact server on a busy host
 	}
 	if !inSync(st, r.cfg.Self) || r.short(nil, SpaceReserve) {
