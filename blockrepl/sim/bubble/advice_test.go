@@ -134,7 +134,7 @@ func (t *trial) acceptsLoss(listed *client.ClusterVolume) string {
 	if s == nil { // a rollback has taken it
 		s = &takenSnapshot{state: known(present)}
 	}
-	if !t.isExpendable(v, s) && !s.state.may(absent) {
+	if !s.state.may(absent) && !exSnapshotForSpace.when(t.isExpendable(v, s)) {
 		return ""
 	}
 	return found[1]
@@ -199,7 +199,7 @@ func (t *trial) follow(text string, list []deed) (string, answer) {
 			a, result = t.typeLine(m, d.line+" "+flag, fleetSettleMax)
 		}
 		t.met.count("advice", string(result))
-		if result == refused && !a.hasMoves() {
+		if result == refused && !exBlockedDrain.when(a.hasMoves()) {
 			return d.line, a
 		}
 		if next := a.failure().Next; result == unknown && strings.HasPrefix(next, "set the old copy aside") { // the rest needs another round

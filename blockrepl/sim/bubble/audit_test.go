@@ -107,6 +107,7 @@ func (t *trial) seeSnapshots(seen *findings, v *ledger, list client.BookmarkList
 			state = map[bool]string{true: held, false: present}[list.Bookmarks[i].Held]
 		}
 		if state == absent && t.isExpendable(v, s) {
+			exSnapshotForSpace.when(!s.state.may(absent))
 			s.state.change(absent)(unknown)
 			s.group = nil
 		}
@@ -151,9 +152,9 @@ func (t *trial) auditContents(status *client.ClusterStatus) string {
 			}
 		}
 		for _, at := range slices.Sorted(maps.Keys(v.moments)) {
-			if exact := t.since <= 2 && len(t.squeezed) == 0 && !t.wiped; exact { // otherwise its records may be gone
+			if exact := t.since <= 2 && len(t.squeezed) == 0 && !t.wiped; !exMomentAfterFaults.when(!exact) {
 				err := t.compare(t.host(listed.Master), client.ExportName{Volume: listed.Name, Client: "audit", At: at}, v.moments[at])
-				if err != nil && t.since == 0 { // after a wrong clock, a refusal is right
+				if err != nil && !exMomentRefused.when(t.since > 0) {
 					return fmt.Sprintf("%s cannot be opened at %s: %v", listed.Name, at, err)
 				}
 			}

@@ -212,7 +212,7 @@ func (t *trial) unsettled(status *client.ClusterStatus) string {
 	for _, v := range status.ClusterVolumes {
 		t.with(func() { t.acceptPatchedRot(&v) })
 		switch m := v.Move; {
-		case isScratch(v.Name):
+		case exUnfinishedClone.when(isScratch(v.Name)):
 			t.typeLine(t.desk(), "volume remove "+v.Name+" --yes", patienceMax)
 			return v.Name + " is left"
 		case m != nil && m.State == client.MoveBlocked && m.Reason != "" && t.isExcused(&v):
@@ -224,7 +224,8 @@ func (t *trial) unsettled(status *client.ClusterStatus) string {
 }
 
 // acceptPatchedRot gives a block up that no image has whole: a write changed a part of it while it was rotten and the
-// spared copy was away, and healing has replaced that copy since. The caller holds the mutex.
+// spared copy was away, and healing has replaced that copy since. The former copy completes such a block, unless the
+// rotten copies have forgotten the write. The caller holds the mutex.
 func (t *trial) acceptPatchedRot(listed *client.ClusterVolume) {
 	v := t.ledgerOf(listed.UUID)
 	if v == nil || v.spared == nil || slices.ContainsFunc(listed.Roster, func(m client.MemberStatus) bool {
@@ -232,10 +233,13 @@ func (t *trial) acceptPatchedRot(listed *client.ClusterVolume) {
 	}) {
 		return
 	}
+	if !slices.ContainsFunc(v.rotted, func(m *machine) bool { return m.copyOf(v) != v.running[m] }) {
+		return
+	}
 	for _, s := range listed.Scrubs {
 		for _, x := range s.Lost {
 			for _, block := range v.user.patched {
-				if off := int64(block * image.BlockBytes); x.Offset <= off && off < x.Offset+x.Length {
+				if off := int64(block * image.BlockBytes); exPatchedRot.when(x.Offset <= off && off < x.Offset+x.Length) {
 					v.doomed = map[int]bool{block: true} // one at a time
 				}
 			}
@@ -246,7 +250,7 @@ func (t *trial) acceptPatchedRot(listed *client.ClusterVolume) {
 // isExcused reports whether a volume may stay as it is, since its status names the obstacle: the disk of a member
 // rots or is drained, and no server can take its place.
 func (t *trial) isExcused(v *client.ClusterVolume) bool {
-	return v.State == client.StateHealthy || slices.ContainsFunc(v.Scrubs, func(s client.ServerScrub) bool { return s.Rotting })
+	return exBlockedMove.when(v.State == client.StateHealthy) || exRottingDisk.when(slices.ContainsFunc(v.Scrubs, func(s client.ServerScrub) bool { return s.Rotting }))
 }
 
 // endDrains checks that each drain has ended or names its obstacle, and takes it back.
@@ -354,7 +358,7 @@ func (t *trial) begin() {
 }
 
 func (t *trial) awaitHealing(*scene) {
-	if t.judged.Load() {
+	if !exUnjudgedHealing.when(!t.judged.Load()) {
 		t.awaitVerdict()
 	}
 }
@@ -371,7 +375,9 @@ func (t *trial) awaitProgress(*scene) {
 	for _, v := range t.living() {
 		before := locked(t, func() int { return v.user.rounds })
 		proceeds := func() bool {
-			return locked(t, func() bool { return v.user.rounds > before+5 || v.user.habit == local && active[0].kind == "freeze" })
+			return locked(t, func() bool {
+				return v.user.rounds > before+5 || exFrozenHost.when(v.user.habit == local && active[0].kind == "freeze")
+			})
 		}
 		if v.majority && !t.eventually(progressMax, proceeds) {
 			t.errorf("one server stops a volume with a majority: %s at %s stops %s", active[0].kind, active[0].m.name, locked(t, v.id))
@@ -516,7 +522,7 @@ func (t *trial) finish() {
 	if t.drives > 0 {
 		t.wantNoLeftovers()
 	}
-	if !t.rots {
+	if !exRottingDisk.when(t.rots) {
 		t.wantSilence()
 	}
 }
@@ -532,6 +538,6 @@ func (t *trial) wantNoJobs() {
 	}
 	t.insist(func(*client.ClusterStatus) string {
 		list, err := t.desk().admin().Jobs(t.ctx, false)
-		return map[bool]string{true: fmt.Sprintf("jobs are left over: %+v, %v", list.Jobs, err)}[err != nil || len(list.Jobs) > 0 && !t.rots]
+		return map[bool]string{true: fmt.Sprintf("jobs are left over: %+v, %v", list.Jobs, err)}[err != nil || len(list.Jobs) > 0 && !exRottingDisk.when(t.rots)]
 	})
 }

@@ -25,7 +25,7 @@ func (m *machine) checkChanges(l *journal.Log) error {
 		return nil
 	}
 	view, err := noted.Since(from - 1)
-	if errors.Is(err, changes.ErrUnknown) {
+	if exUnknownChanges.when(errors.Is(err, changes.ErrUnknown)) {
 		return nil
 	}
 	defer view.Close()
@@ -35,7 +35,7 @@ func (m *machine) checkChanges(l *journal.Log) error {
 		}
 		named := h.Offset
 		for e, err := range view.Entries(h.Offset, h.Offset+h.Length) {
-			if err != nil {
+			if exUnknownChanges.when(err != nil) {
 				return nil
 			}
 			if e.Lo <= named && e.Seq >= h.Seq {

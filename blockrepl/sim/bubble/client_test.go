@@ -157,8 +157,7 @@ func (c *nbdClient) attach(ctx context.Context, m *machine) bool {
 	}
 	c.mu.Lock()
 	for _, o := range c.pending {
-		if o.lo+o.n > a.sectors() {
-			// Without a master a server may offer the size from before the volume grew.
+		if exOldSize.when(o.lo+o.n > a.sectors()) {
 			c.mu.Unlock()
 			p.whenAwake(a.cancel)
 			return false

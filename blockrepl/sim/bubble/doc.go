@@ -26,6 +26,7 @@
 //	careless  an operator who does not look                 careless_test.go
 //	changes   does the record of changes name each write?   changes_test.go
 //	cover     which fault met which state                   cover_test.go
+//	exemption what the oracles excuse, and how often        exemption_test.go
 //	replay    seeds, traces, and the proof that they repeat replay_test.go
 //	shorten   what a failing plan needs                     shorten_test.go
 //	fleet     many volumes that heal, and their oracle      fleet*_test.go

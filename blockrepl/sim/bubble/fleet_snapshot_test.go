@@ -120,8 +120,7 @@ func (m *fleetSnapshots) compare(ctx context.Context, f *fleet, v *volume.Volume
 		if err != nil {
 			return fmt.Sprintf("snapshot %s: %v", b.Name, err)
 		}
-		// A command that timed out may have taken effect after further writes.
-		if sure[b.Name] && !bytes.Equal(got, content[b.Name]) {
+		if !bytes.Equal(got, content[b.Name]) && !exUnsureSnapshot.when(!sure[b.Name]) {
 			f.errorf("snapshot %s of %s: %s", b.Name, v.Name(), differ(got, content[b.Name]))
 		}
 		delete(sure, b.Name)

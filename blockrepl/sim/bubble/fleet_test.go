@@ -226,7 +226,7 @@ func (f *fleet) watch() {
 				moves++
 			}
 		}
-		if moves > f.limit && !f.strange.Load() {
+		if moves > f.limit && !exMovesBeyondLimit.when(f.strange.Load()) {
 			f.errorf("%d copies are under way, the limit is %d", moves, f.limit)
 			return
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks/diskstest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // The faults that destroy durable bytes. Each strikes only if `status` calls the volumes healthy, and spares one copy
@@ -37,10 +38,11 @@ func init() {
 // harm is the damage to a volume since the last calm.
 type harm struct {
 	spared   *machine
-	unsummed map[*machine]bool // true: its sums are damaged, so its image must not be; false: the reverse
-	rotten   map[int]bool      // blocks
-	doomed   map[int]bool      // blocks that are destroyed on all copies
-	rewrites bool              // the client is to write those again
+	unsummed map[*machine]bool           // true: its sums are damaged, so its image must not be; false: the reverse
+	rotten   map[int]bool                // blocks
+	doomed   map[int]bool                // blocks that are destroyed on all copies
+	running  map[*machine]*volume.Volume // the copies that have rotted, as they ran at their first rot
+	rewrites bool                        // the client is to write those again
 }
 
 func (h *harm) isHarmed() bool { return h.spared != nil || h.isDoomed() }
@@ -49,7 +51,7 @@ func (h *harm) isDoomed() bool { return len(h.doomed) > 0 }
 // mayFail reports whether a read may get an error. A rotten block may, if a fault keeps the good copy away.
 func (h *harm) mayFail(lo, n int, troubled bool) bool {
 	for block := lo / blockSectors; block*blockSectors < lo+n; block++ {
-		if h.doomed[block] || troubled && h.rotten[block] {
+		if exDoomedBlock.when(h.doomed[block]) || exRotDuringFault.when(troubled && h.rotten[block]) {
 			return true
 		}
 	}
@@ -186,6 +188,16 @@ func (t *trial) imageOf(m *machine, v *ledger) (f file, disk string) {
 	return file{}, ""
 }
 
+// copyOf returns the copy of v that runs on m, or nil.
+func (m *machine) copyOf(v *ledger) *volume.Volume {
+	if p := m.process(); p != nil {
+		if own := p.srv.VolumeByID(v.volumeID()); own != nil && own.State().HasCopy {
+			return own
+		}
+	}
+	return nil
+}
+
 // marks notes whether the sums or the image of a copy are damaged, and reports false if the other already is.
 func (h *harm) marks(m *machine, sums bool) bool {
 	if was, ok := h.unsummed[m]; ok {
@@ -193,6 +205,7 @@ func (h *harm) marks(m *machine, sums bool) bool {
 	}
 	if h.unsummed == nil {
 		h.unsummed, h.rotten = map[*machine]bool{}, map[int]bool{}
+		h.running = map[*machine]*volume.Volume{}
 	}
 	h.unsummed[m] = sums
 	return true
@@ -211,6 +224,9 @@ func (t *trial) rot(s *scene) func() {
 		return nil
 	}
 	t.with(func() {
+		if s.v.running[s.m] == nil {
+			s.v.running[s.m] = s.m.copyOf(s.v)
+		}
 		if !slices.Contains(s.v.rotted, s.m) {
 			s.v.rotted = append(s.v.rotted, s.m)
 		}
@@ -310,7 +326,7 @@ func (t *trial) empty(s *scene) func() {
 func (t *trial) forgetDrains(m *machine) {
 	t.with(func() {
 		for what, f := range t.draining {
-			if what[:1] == m.name {
+			if exForgottenDrain.when(what[:1] == m.name) {
 				f.change(absent)(unknown)
 			}
 		}

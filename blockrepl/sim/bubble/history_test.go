@@ -190,6 +190,7 @@ func (h *history) check() error {
 	if h.lost == 0 {
 		return h.judge(0, h.ops)
 	}
+	exCarelessLoss.use()
 	var before, after []*operation
 	for _, o := range h.ops {
 		if o.call[0] < h.lost {
@@ -269,6 +270,7 @@ func (h *history) judge(init uint64, all []*operation) error {
 		spent := false
 		switch ok := porcupine.CheckOperations(register(init, &spent), ops); {
 		case spent && !ok:
+			exUndecidedSector.use()
 			h.undecided++
 		case !ok:
 			return fmt.Errorf("sector %d was not one disk:\n%s", s, list(ops))

@@ -15,4 +15,5 @@ func TestMain(m *testing.M) {
 		runtime.GOMAXPROCS(1)
 	}
 	m.Run()
+	printExemptions()
 }

@@ -342,7 +342,7 @@ func (o *operator) do(m *machine, st *client.VolumeStatus, v *replica.Status) {
 		o.restart(m)
 		return
 	}
-	if loss := lossInAdvice.FindStringSubmatch(st.Next); loss != nil && o.wereAllFull() {
+	if loss := lossInAdvice.FindStringSubmatch(st.Next); loss != nil && exSnapshotForSpace.when(o.wereAllFull()) {
 		o.run(m, "bookmark", client.BookmarkRequest{Name: loss[2], Remove: true}, nil)
 		return
 	}

@@ -206,12 +206,9 @@ func (t *trial) look(s *scene, name string) *order {
 		return nil
 	}
 	o := &order{line: line, once: strings.Contains(looks[s.with], "$N"), mustWork: s.with != "status" && !strings.HasPrefix(s.with, "backup-")}
-	if s.with == "audit" {
-		o.unless = "blockrepl: warning:" // a part of the trail may be missing, as after the loss of a server
-	}
 	if s.with == "records" || s.with == "journal-dump" {
 		t.moveToACopy(s, s.v)
-		o.unless = "are kept at present" // a checkpoint may have emptied the journal
+		o.needsRecords = true
 	}
 	return o
 }

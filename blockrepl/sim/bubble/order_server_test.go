@@ -36,7 +36,7 @@ func (t *trial) drains(noun, what string) *order {
 	return &order{line: noun + " drain " + what + " --no-wait", begin: func() func(outcome, answer) {
 		end := f.change(present)
 		return func(o outcome, a answer) {
-			if o == refused && a.hasMoves() { // the status says that a volume cannot move yet, and the drain goes on
+			if o == refused && exBlockedDrain.when(a.hasMoves()) {
 				o = done
 			}
 			end(o)

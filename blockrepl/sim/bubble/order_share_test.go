@@ -157,12 +157,11 @@ func (t *trial) endSharing() {
 // checkShare returns what is wrong with a share in a calm, or "".
 func (t *trial) checkShare(s *client.ShareStatus) string {
 	z := t.sharing
-	if len(s.Gateways) == 0 && s.State == client.ShareUnserved && t.unsure { // its creation may have been cut short
+	if len(s.Gateways) == 0 && s.State == client.ShareUnserved && exUnfinishedShare.when(t.unsure) {
 		t.typeLine(t.desk(), createShareLine(s.Volume), patienceMax)
 	}
 	for _, line := range []string{"share show " + s.Volume, "share set " + s.Volume + " --initiator iqn.2026-01.example:new", "share move " + s.Volume} {
-		// The drains end later in the calm.
-		if a, result := t.typeLine(t.desk(), line, patienceMax); result != done && !strings.Contains(a.stderr, "would leave gateway") {
+		if a, result := t.typeLine(t.desk(), line, patienceMax); result != done && !exDrainedGateway.when(strings.Contains(a.stderr, "would leave gateway")) {
 			return fmt.Sprintf("`%s` fails: %s; the share is %+v", line, a.stderr, s)
 		}
 	}

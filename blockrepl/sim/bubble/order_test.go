@@ -20,14 +20,14 @@ type order struct {
 	stdin []byte
 	team  *projectLedger // whose operator types it; nil: the admin does
 	// begin notes the start of one attempt, and returns the function that notes its end. Both may be nil.
-	begin      func() func(outcome, answer)
-	finally    func()   // after the last attempt; may be nil
-	mustWork   bool     // in a cluster at rest
-	unless     string   // the text of an error that is right even then
-	once       bool     // a second attempt may mean another volume
-	mayBeWrong bool     // status 2 is possible, as for a retired server or a second attempt
-	hurried    bool     // clients write fast meanwhile
-	overrides  []string // the flags among those of line
+	begin        func() func(outcome, answer)
+	finally      func()   // after the last attempt; may be nil
+	mustWork     bool     // in a cluster at rest
+	needsRecords bool     // it fails even then if the journal is empty
+	once         bool     // a second attempt may mean another volume
+	mayBeWrong   bool     // status 2 is possible, as for a retired server or a second attempt
+	hurried      bool     // clients write fast meanwhile
+	overrides    []string // the flags among those of line
 }
 
 // sets is the begin of a command that sets one fact.
@@ -133,8 +133,8 @@ func (t *trial) attempt(s *scene, o *order, patience time.Duration) {
 	t.checkOverrides(o, result, a)
 	o.mustWork = o.mustWork && !t.lacksRoom(s, a)
 	t.met.count(s.do, s.how, string(result))
-	excused := o.unless != "" && strings.Contains(a.stderr, o.unless)
-	if a.status == term.ExitUsage && !o.mayBeWrong || o.mustWork && result != done && !excused {
+	noRecords := o.needsRecords && strings.Contains(a.stderr, "are kept at present")
+	if a.status == term.ExitUsage && !exWrongUsage.when(o.mayBeWrong) || o.mustWork && result != done && !exEmptyJournal.when(noRecords) {
 		t.errorf("`%s` has failed for no reason: %s", o.line, a.stderr)
 	}
 }

@@ -529,7 +529,7 @@ func (t *trial) restoreBackup(s *scene, _ string) *order {
 		end := begin()
 		b := t.births[len(t.births)-1]
 		return func(o outcome, a answer) {
-			if o == unknown { // the volume may stay empty, since its beginning is written last
+			if exEmptyRestore.when(o == unknown) {
 				b.from = &capture{append(slices.Clone(from.contents), newContent(make([]uint64, t.sectors()), 0)), true}
 			}
 			end(o, a)

@@ -47,7 +47,7 @@ func (s *schedule) readSnapshots() {
 		v := m.process().srv.Volume(volumeName)
 		for _, b := range v.PointInTime().Snapshots() {
 			got, err := readSnapshot(v.PointInTime().LookAt(context.Background(), b.Seq))
-			if errors.Is(err, snapshot.ErrLost) {
+			if exLostSnapshot.when(errors.Is(err, snapshot.ErrLost)) {
 				continue
 			}
 			if err != nil {

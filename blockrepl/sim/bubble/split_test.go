@@ -67,7 +67,8 @@ func (t *trial) splitBrain(s *scene) func() {
 	s.m = t.server(s)
 	z := &split{v: s.v, name: s.v.name.now[0], winner: t.machineOf(t.leader(s.v).Self), loser: s.m}
 	t.release(z.name)
-	t.with(func() { t.split, s.v.archived, s.v.promoted = z, nil, true }) // either side may write the archive
+	t.with(func() { t.split, s.v.archived, s.v.promoted = z, nil, true })
+	exArchiveAfterSplit.when(t.bucket != nil)
 	reconnect := t.cut(s)
 	time.Sleep(4 * peerTimeout)
 	t.typeLine(z.loser, "volume promote "+z.name+" --old-master-dead --accept-loss", patienceMax)

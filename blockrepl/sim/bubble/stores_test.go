@@ -92,7 +92,7 @@ func (t *trial) misplaced(listed *client.ClusterVolume) string {
 		if own := m.process().srv.VolumeByID(v.volumeID()); own != nil && new(own.State()).Roster.IsZero() && !slices.ContainsFunc(listed.Roster, func(o client.MemberStatus) bool { return o.Server == m.name }) {
 			return fmt.Sprintf("%s runs a blank copy of %s, and is no member of it", m.name, listed.Name)
 		}
-		if _, disk := t.imageOf(m, v); t.mib >= thinMiB && !t.stormy && disk != "" && disk == m.drives.names[t.drives-1] {
+		if _, disk := t.imageOf(m, v); t.mib >= thinMiB && disk != "" && disk == m.drives.names[t.drives-1] && !exSmallDrive.when(t.stormy) {
 			t.errorf("%s has put %s on the drive %s, which is smaller than the volume", m.name, listed.Name, disk)
 		}
 	}
@@ -119,7 +119,7 @@ func (t *trial) checkSchedule(listed *client.ClusterVolume, list client.Bookmark
 	switch {
 	case !known && i >= 0 && t.skews.Load() == 0:
 		t.oldest[listed.UUID] = list.Bookmarks[i].Name
-	case known && t.skews.Load() <= 2 && (i < 0 || list.Bookmarks[i].Name != first):
+	case known && (i < 0 || list.Bookmarks[i].Name != first) && !exScheduleAfterSkews.when(t.skews.Load() > 2):
 		t.errorf("the scheduled snapshot %s@%s has expired early: %+v", listed.Name, first, list.Bookmarks)
 	}
 }

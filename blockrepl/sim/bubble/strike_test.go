@@ -380,7 +380,7 @@ func (t *trial) keepVigil(spares func(*ledger) bool) {
 	t.running.Go(func() {
 		for ; ctx.Err() == nil; sleep(ctx, peerTimeout/5) {
 			for _, v := range spared {
-				if status := t.leader(v); status.State != health.Healthy && (status.Serving || !t.movesUnforced(ctx, v)) && ctx.Err() == nil {
+				if status := t.leader(v); status.State != health.Healthy && (status.Serving || !exUnforcedHandover.when(t.movesUnforced(ctx, v))) && ctx.Err() == nil {
 					t.errorf("%s is disturbed by the fault of a disk that it does not use: %s %v", locked(t, v.id), status.State, status.Reasons)
 					return
 				}

@@ -170,7 +170,7 @@ func (u *user) open(p *process, want client.ExportName) (*export, error) {
 			u.tenure = client.NewTenure(want.Takeover)
 		}
 		e, err := openUnder(u.t.ctx, u.tenure, from, p, want, 4*peerTimeout)
-		if errors.Is(err, client.ErrLost) { // as after a rollback; TestTakeovers judges the causes
+		if exLostTenure.when(errors.Is(err, client.ErrLost)) {
 			u.tenure = nil
 		}
 		return e, err
@@ -341,10 +341,10 @@ func (u *user) giveUp(e *export, err error) {
 	u.t.tracef("%s gives %s up: %v", u.host.name, e.p.m.name, err)
 	_, replied := errors.AsType[*nbdclient.ReplyError](err)
 	switch {
-	case locked(u.t, func() bool { return !u.v.state.is(present) }):
+	case locked(u.t, func() bool { return exClientOfRemoved.when(!u.v.state.is(present)) }):
 	case replied:
 		u.failf("an error has reached it at %s: %v", e.p.m.name, err)
-	case locked(u.t, func() bool { return u.v.mayGoBack }): // a rollback closes the connections that have waited for it
+	case locked(u.t, func() bool { return exClosedByRollback.when(u.v.mayGoBack) }):
 	case u.habit == local && !e.p.dying.Load() && !e.p.dead() && e.p.ctx.Err() == nil:
 		u.failf("its own server %s has closed the connection: %v", e.p.m.name, err)
 	}

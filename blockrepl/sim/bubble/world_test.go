@@ -388,8 +388,8 @@ func (m *machine) checkJournal(sums map[record.Seq]uint64, img []byte) (err erro
 	if err != nil || slices.ContainsFunc(rep.Damage, sound) {
 		return errors.Join(err, rep.Err())
 	}
-	if rep.Damaged > 0 {
-		return nil // it cannot be replayed
+	if exRottenJournal.when(rep.Damaged > 0) {
+		return nil
 	}
 	if err := m.checkChanges(l); err != nil {
 		return err
