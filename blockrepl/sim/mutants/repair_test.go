@@ -7,7 +7,7 @@ var repairs = area{"blockrepl", []mutation{
 		{"return v.Scrubber != nil && v.Scrubber.Mend(damage.Extents())", "return false"},
 	}},
 	{"restore bytes that miss the sum", test("TestLostBlockFailsAloneTravelsAsLostAndHealsByAWrite"), edits{
-		{" || im.sumOf(lo) != sums.Of(lo, p) {", " {"},
+		{"} else if im.sumOf(lo) != sums.Of(lo, p) {", "} else if false {"},
 	}},
 	{"take a block from a peer that lags", test("TestRepairRedoesTheWritesThatAPeerLacks"), edits{
 		{"return repair.Redo(p, x.Lo, rec)", "return nil"},
