@@ -146,7 +146,8 @@ func (v *Volume) ImageHealth() disks.Health {
 // everything that the volume has stored.
 func (v *Volume) CloseFailed() {
 	h := v.host
-	_ = v.Image.Close() // close first, because the links must not wait for the disk; the image has failed anyway
+	v.fail("image", v.ImageFailure()) // returns once the failure is posted, which the loop must see before it stops
+	_ = v.Image.Close()               // close first, because the links must not wait for the disk; the image has failed anyway
 	h.replace(h.Running, v, func() *Volume {
 		v.stop(true)
 		again := v.successor()

@@ -26,6 +26,9 @@ import (
 func (r *Replica) join(p *peer) {
 	g := p.statusMessage
 	if p.role == roster.Witness {
+		if p.state == health.Down && g != nil && !p.split && !r.silent(p) { // it has left and returned on the same link
+			r.setState(p, health.Live, health.Reason{})
+		}
 		r.sendRoster(p)
 		return
 	}

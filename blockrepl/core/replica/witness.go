@@ -34,6 +34,13 @@ func (r *Replica) onFailed(ev Failed) {
 	}
 	r.failedImage = &failedImage{ev, r.hard.State.Roster}
 	r.note("the old image of this witness cannot be used; the witness keeps voting", "err", ev.Err)
+	// A copy that became the witness still gets records over the same link. Leaving ends that, and the status message
+	// that follows tells the master that the vote is still there.
+	if p := r.peer(r.slave.master); r.slave.joined && p != nil {
+		r.leaveMaster()
+		r.send(p, &wire.Leaving{Reason: "the old image of the witness has failed"})
+		r.send(p, r.statusMessage())
+	}
 }
 
 // failIfImageIsNeeded takes a server with a failed image out of service once it is no longer a witness.

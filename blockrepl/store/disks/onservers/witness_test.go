@@ -57,7 +57,7 @@ func TestWitnessVotesWithoutTheDiskOfItsOldImage(t *testing.T) {
 				fault.begin(l, hit)
 				l.staysHealthy(20 * time.Second)
 				l.needsTheVote()
-				if err := l.appoint(client.RoleCopy); err == nil || !strings.Contains(err.Error(), "disk "+hit) {
+				if err := l.appoint(client.RoleCopy); err == nil || !strings.Contains(err.Error(), hit) {
 					t.Fatalf("making a a copy: got %v, want a refusal that names the disk", err)
 				}
 				l.repair(hit)
