@@ -77,3 +77,47 @@ func TestMasterWithAHungImageHandsOverUnderMajority(t *testing.T) {
 		})
 	}
 }
+
+// Bug: the search of a large device for data counted as one read, so a working image passed for hung.
+func TestLongSearchForDataIsNoHang(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var reads atomic.Pointer[func()]
+		c := newDiskCluster(t, 3, func(o *Options) {
+			o.Volumes[0].OnDegraded = roster.Majority
+			o.Volumes[0].Size = 64 << 20
+			if o.ID != record.MustServerID("a") {
+				return
+			}
+			o.IOTimeout = 2 * time.Second
+			o.OpenImage = func(i image.Options) (*image.Image, error) {
+				i.OpenFile = func() (image.File, error) {
+					f, err := os.OpenFile(i.Path, os.O_RDWR|os.O_CREATE, 0o600)
+					return readHooked{f, &reads}, err // like a device, it shows no holes
+				}
+				return image.Open(i)
+			}
+		})
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
+		cl := c.Connect(0, "client")
+		time.Sleep(time.Minute) // past the checkpoint, which would wait for the image's locks
+		var slow func()
+		slow = func() {
+			time.Sleep(200 * time.Millisecond)
+			reads.Store(&slow)
+		}
+		reads.Store(&slow)
+		began := time.Now()
+		if zero, err := cl.IsZero(t.Context()); !zero || err != nil || time.Since(began) < 10*time.Second {
+			t.Errorf("got %v, %v after %v; want zeroes after a long search", zero, err, time.Since(began))
+		}
+		reads.Store(nil)
+		if !c.Servers[0].Volume("vol0").State().Leads {
+			t.Fatal("a has handed the volume over")
+		}
+		cl.Write(cl.Size()-1, []byte("1"))
+		if zero, err := cl.IsZero(t.Context()); zero || err != nil {
+			t.Errorf("with data in the last byte: got %v, %v", zero, err)
+		}
+	})
+}

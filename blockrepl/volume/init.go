@@ -79,16 +79,36 @@ func (v *Volume) AwaitRelease(ctx context.Context) {
 	}
 }
 
-// IsZero reports whether the whole volume reads as zeroes.
+// IsZero reports whether the whole volume reads as zeroes. It reads in steps, because reading all of a device may take
+// longer than the I/O timeout, after which the image would count as hung.
 func (c *Conn) IsZero(ctx context.Context) (zero bool, err error) {
-	err = c.whenCurrent(ctx, func() (err error) {
-		zero, err = c.v.Image.IsZero(0, c.v.Image.Size())
-		if _, damaged := errors.AsType[*image.DamageError](err); damaged {
-			return nil // a damaged image does not count as zero
+	for off := int64(0); ctx.Err() == nil; {
+		var step record.Extent
+		err = c.whenCurrent(ctx, func() (err error) {
+			step, zero, err = nextIsZero(c.v.Image, off)
+			return err
+		})
+		if err != nil || !zero || step.Len() == 0 {
+			return zero && err == nil, err
 		}
-		return err
-	})
-	return zero, err
+		off = step.Hi
+	}
+	return false, ctx.Err()
+}
+
+// nextIsZero returns the first stored extent of img from off on, or an empty one, and whether it reads as zeroes.
+func nextIsZero(img *image.Image, off int64) (x record.Extent, zero bool, err error) {
+	for x, err = range img.Stored(record.Extent{Lo: off, Hi: img.Size()}, dataStep) {
+		break
+	}
+	if err != nil {
+		return x, false, err
+	}
+	zero, err = img.IsZero(x.Lo, x.Len())
+	if _, damaged := errors.AsType[*image.DamageError](err); damaged {
+		return x, false, nil // a damaged image does not count as zero
+	}
+	return x, zero, err
 }
 
 // Writers returns the identities that have attached to the volume, each with the record number (generation) of its
