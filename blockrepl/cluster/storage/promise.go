@@ -31,7 +31,8 @@ func (h guardServer) SpaceRequest(p *overcommit.Promise) (c reservation.SpaceReq
 	} else if e, kept := h.s.Lifecycle.Entry(p.Volume); kept && e.IsRemoved() { // a removed volume is restored on the disk where its image already is
 		c.On = h.s.host.DiskOf(h.s.handleOf(&e))
 	}
-	if p.Fills && v != nil && v.DataBytes() >= p.DataBytes { // the image has its blocks already
+	// A witness has no disk, and an image may have its blocks already.
+	if p.Fills && v != nil && (c.On == "" || v.DataBytes() >= p.DataBytes) {
 		return c, false
 	}
 	if p.Fills {

@@ -103,3 +103,14 @@ func TestFillReservesOnlyTheDataThatIsStillToCome(t *testing.T) {
 		}
 	})
 }
+
+// Bug: an import through a server without a copy asks every member, and failed if a witness had a small disk.
+func TestFillNeedsNoSpaceAtAWitness(t *testing.T) {
+	withSource(t, 3, func(t *testing.T, c *servertest.Cluster, _ []byte) {
+		c.Must(c.Operator(0).Create(t.Context(), "pair", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b"}, Witnesses: []string{"c"}}))
+		s := c.Servers[0]
+		fill := s.Storage().NewFill(s.Volume("pair").UUID(), []record.ServerID{c.Servers[2].ID()}, overcommit.NeedAll)
+		defer fill.Release(t.Context())
+		c.Must(nil, fill.Reserve(t.Context(), 1<<60))
+	})
+}
