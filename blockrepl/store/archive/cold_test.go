@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -145,4 +146,24 @@ func TestColdManifestAndDescriptionAreStoredAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.newest()
+}
+
+// Bug: a former master replaced a cold description with the older one that it remembered.
+func TestColdDescriptionIsNotReplacedByAnOlderOne(t *testing.T) {
+	w, m, _ := backedUp(t)
+	m.unconditional = true
+	a, ctx := w.up[0].Archive, t.Context()
+	var outdated LastSeen
+	for i, last := range []*LastSeen{&outdated, {}} {
+		if _, err := a.DescribeAgain(ctx, last, func(*Description) *Description {
+			return &Description{Name: "db", Size: w.size, Number: record.Seq(i + 1)}
+		}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	m.time[a.descriptionName()] = time.Now().Add(time.Hour)
+	m.cold = map[string]bool{a.descriptionName(): true}
+	if d, err := a.DescribeAgain(ctx, &outdated, func(*Description) *Description { return nil }); !errors.Is(err, ErrCold) {
+		t.Errorf("got the description %+v and %v, want ErrCold", d, err)
+	}
 }

@@ -279,7 +279,7 @@ func (a *Archive) DescribeAgain(ctx context.Context, last *LastSeen, change func
 			err = a.Store.Put(ctx, name, object, false)
 		default:
 			if tag, err = a.Store.Swap(ctx, name, object, tag); err == nil {
-				*last = LastSeen{object, tag}
+				*last = LastSeen{object, tag, time.Now()}
 			}
 		}
 		if !errors.Is(err, ErrExists) {

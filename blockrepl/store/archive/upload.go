@@ -59,6 +59,7 @@ type Uploader struct {
 	stored    *Manifest // as stored; nil if the store has none
 	object    []byte    // encoding of stored
 	tag       string    // the store's tag for object
+	objectAt  time.Time // when object was last read or written
 	abandoned abandoned
 	bridged   map[record.Pos]bool // the starts of the timelines whose preceding gaps bridge has examined
 	breaks    int                 // counts the timelines that were begun or truncated; a base in progress fails if it changes
@@ -98,7 +99,7 @@ var ErrNewer = errors.New("a newer master of this volume, whose history of write
 
 // Refresh reads from the store where the archive ends.
 func (u *Uploader) Refresh(ctx context.Context) error {
-	last := LastSeen{u.object, u.tag}
+	last := LastSeen{u.object, u.tag, u.objectAt}
 	object, tag, err := last.load(ctx, u.Archive.Store, u.Archive.manifestName(), manifestBytes+1024)
 	h := new(Manifest)
 	switch {
@@ -130,6 +131,7 @@ func (u *Uploader) Refresh(ctx context.Context) error {
 	}
 	u.emptied = u.manifest != nil && len(u.manifest.Timelines) > 0 && len(h.Timelines) == 0
 	u.object = object
+	u.objectAt = time.Now()
 	u.tag = tag
 	u.take(h)
 	return nil
@@ -257,6 +259,7 @@ func (u *Uploader) write(ctx context.Context, h *Manifest) error {
 		return err
 	}
 	u.object = object
+	u.objectAt = time.Now()
 	u.stored = h.clone()
 	u.tag = tag
 	u.take(h.clone())
