@@ -35,6 +35,8 @@ func script(t *testing.T, words []string) (recs []*record.Record) {
 			attach(name, false)
 		case "passive":
 			r, gen = MarkPayload{Identity: name, Takeover: true, Passive: true}.Record(), last.Seq+1
+		case "bar":
+			r = MarkPayload{Detach: true, Snapshot: new(BarsFor([]string{name}).Mark())}.Record()
 		case "writes":
 			r = MarkPayload{Detach: true, Writes: gen}.Record()
 		case "own":
@@ -195,16 +197,20 @@ func TestOnlyAClientThatHasLeftWithoutAWriteIsNoWriter(t *testing.T) {
 		"load passive:vm":                          true,
 		"load passive:vm detach":                   false,
 		"load passive:vm passive:vm passive:other": false,
-		"load passive:vm writes detach":            true,
-		"load passive:vm client:vm detach":         true,
-		"client:vm load passive:vm detach":         true,
+		"bar:vm":                           false,
+		"bar:vm load passive:vm detach":    false,
+		"client:vm bar:vm":                 true,
+		"load passive:vm writes detach":    true,
+		"load passive:vm client:vm detach": true,
+		"client:vm load passive:vm detach": true,
 	} {
 		var clientMap ClientMap
 		for _, r := range script(t, strings.Fields(text)) {
 			c, _ := ChangeOf(r)
 			clientMap.Apply(&c, false)
 		}
-		if gens := clientMap.Generations(); (gens["vm"] != 0) != want {
+		gens := clientMap.Generations()
+		if _, listed := gens["vm"]; listed != want {
 			t.Errorf("%s: the writers are %v", text, gens)
 		}
 	}

@@ -33,7 +33,7 @@ func (t *ClientMap) notePassive(c *Change) {
 		t.forgetPassive(m.Writes)
 	default:
 		earlier := t.entry(m.Identity)
-		neverWrote := earlier == nil || t.forgetPassive(earlier.Gen)
+		neverWrote := earlier == nil || earlier.Gen == 0 || t.forgetPassive(earlier.Gen)
 		if m.Passive && neverWrote && len(t.Passive) < passiveMax {
 			t.Passive = append(slices.Clip(t.Passive), c.Seq)
 		}
@@ -54,6 +54,9 @@ func (t *ClientMap) forgetPassive(gen record.Seq) bool {
 func (t *ClientMap) Generations() map[string]record.Seq {
 	gens := map[string]record.Seq{}
 	for _, e := range t.Entries {
+		if e.Gen == 0 { // a command has barred the client before it ever attached
+			continue
+		}
 		if !e.Attached && slices.Contains(t.Passive, e.Gen) {
 			e.Identity = PassiveIdentity
 		}
