@@ -104,6 +104,23 @@ func TestClaimHasAShareAndAServiceWhileItHasNodes(t *testing.T) {
 	r.wantNodes(c)
 }
 
+// Bug: the servers cannot rule out clients of a share until it is served again, so such a volume was never deleted.
+func TestVolumeIsDeletedAlthoughNoNodeCanServeItsShare(t *testing.T) {
+	r := startRig(t, "c", time.Minute)
+	r.driverEnv = startServicesAPI(t, "127.0.0.1").env
+	d := r.startController("c", "--shares", sharesNamespace)
+	c := d.create(claim{name: "files", mode: many})
+	earlierGateway := client.Opener{Client: client.ShareClientPrefix + "gone", Takeover: true}
+	check(t, must(earlierGateway.Open(t.Context(), volumeName(c.name), r.nbd("c")))(t).Close())
+	r.startFailingGateway()
+	must(d.grant(c, "c/one"))(t)
+	await(t, "the share is not served", func() error {
+		return wantText(string(must(r.admin.Share(t.Context(), volumeName(c.name)))(t).State), string(client.ShareUnserved))
+	})
+	check(t, d.delete(c))
+	r.wantNodes(c)
+}
+
 func TestEarlierGatewayCannotTakeTheServiceBack(t *testing.T) {
 	k := startServicesAPI(t, "127.0.0.1")
 	api := k.client()
