@@ -298,7 +298,8 @@ func (r *shareTrial) remove(disconnect string) {
 	}
 	r.m.run("%s", disconnect)
 	for _, share := range r.shares {
-		r.awaitShare(share, "it has no client", func(s *client.ShareStatus) bool { return len(s.Clients) == 0 })
+		// A client that has died before the last takeover is awaited for a while.
+		r.awaitShare(share, "it has no client", func(s *client.ShareStatus) bool { return len(s.Clients)+len(s.AwaitedClients) == 0 })
 		r.must("blockrepl share remove %s", share)
 	}
 	for _, h := range r.hosts {
