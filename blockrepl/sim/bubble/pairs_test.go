@@ -102,7 +102,7 @@ func everyPair(d *dealer) {
 }
 
 // preparePairs sets up a cluster with no more than the commands need. Those that may leave a name or a snapshot in doubt
-// come last, since the others would be skipped.
+// come last, since the others would be skipped. So do those that set a quota, since the others would be refused.
 func (d *dealer) preparePairs(fault string, commands []string) {
 	s, _ := setupFor("", fault)
 	has := func(prefix string) bool {
@@ -111,12 +111,15 @@ func (d *dealer) preparePairs(fault string, commands []string) {
 	d.size(s.servers, 0, s.drives).create("3", "3")
 	d.files, d.archive, d.certs, d.commands = s.files, s.archive && (has("backup") || fault == "archive"), has("cert") || has("invite"), commands
 	d.teams = has("project")
-	last := strings.Fields("rollback snapshot-remove backup-restore clone create import init undelete rename remove project-remove")
+	last := strings.Fields("rollback snapshot-remove backup-restore clone create import init undelete rename remove project-create project-set project-remove")
 	d.Shuffle(len(commands), func(i, j int) { commands[i], commands[j] = commands[j], commands[i] })
 	slices.SortStableFunc(commands, func(a, b string) int { return slices.Index(last, a) - slices.Index(last, b) })
 	d.add(action{do: "calm"})
 	first := len(d.actions)
 	d.prepare()
+	if i := slices.IndexFunc(d.actions, func(a action) bool { return a.do == "project-create" }); i >= 0 {
+		d.actions[i].with = "none"
+	}
 	// A snapshot from before the archive's first base may take a minute to get there, and `backup wait` would give up.
 	isSnapshot := func(a action) int { return map[bool]int{true: 1}[a.do == "snapshot"] }
 	slices.SortStableFunc(d.actions[first:], func(a, b action) int { return isSnapshot(a) - isSnapshot(b) })
@@ -168,6 +171,20 @@ func TestPlansOfPairsHaveTheirFaultAndCommands(t *testing.T) {
 			if !slices.ContainsFunc(p.actions, func(a action) bool { return a.do == name }) {
 				t.Errorf("seed %d lacks %s", seed, name)
 			}
+		}
+	}
+}
+
+// Bug: a tight quota refused a command at once, and yet the command counted as having met the fault.
+func TestNoQuotaRefusesTheCommandsOfPairs(t *testing.T) {
+	pairs := profile{name: "pairs", cluster: everyPair}
+	for seed := range pairSeeds() {
+		limited := false
+		for _, a := range pairs.draw(seed).actions {
+			if limited && kinds[a.do].command != nil && !strings.HasPrefix(a.do, "project-") {
+				t.Fatalf("seed %d types %s under a quota", seed, a.do)
+			}
+			limited = limited || (a.do == "project-create" || a.do == "project-set") && a.with != "none"
 		}
 	}
 }
