@@ -44,6 +44,12 @@ var (
 	exUnfinishedShare = exempt("unfinished-share", "the operator repeats the creation of a share, because its outcome was unknown")
 	exDrainedGateway  = exempt("drained-gateway", "a share refuses to move to a gateway whose drain ends later in the calm")
 
+	// Projects and recoveries.
+	exChangedProject   = exempt("changed-project", "a project grows past its quota in a round that has changed it, because an admin may set a quota below the use")
+	exForcedGrowth     = exempt("forced-growth", "a project grows past its quota in a round with --no-majority, because that flag lets servers count apart")
+	exDetachedOrphan   = exempt("detached-orphan", "a client detaches before its volume loses all journals, because a recovery may lose the last writes")
+	exAdviceForOrphans = exempt("advice-for-orphans", "advice is not tried between the loss of all journals and the calm, because the ledger would miss an advised recovery")
+
 	// The profile writers, and the other tests of one volume.
 	exCarelessLoss    = exempt("careless-loss", "writes may be lost from a careless operator's --accept-loss until all servers are healthy")
 	exUndecidedSector = exempt("undecided-sector", "the checker gives up on the history of a sector; cover_test.go bounds how often")

@@ -202,9 +202,7 @@ func (t *trial) auditProjects(status *client.ClusterStatus) string {
 	for _, p := range t.projects {
 		now, exists := byName[p.name]
 		seen.see("project "+p.name, p.definition, map[bool]string{true: flagsOf(now.Patterns, now.Quota), false: absent}[exists])
-		if !p.changed && t.forcedIn != t.calms { // an admin may set a quota below the use, or pass it with --no-majority
-			seeGrowth(&seen, &p.audited, &now)
-		}
+		t.seeGrowth(&seen, p, &now)
 	}
 	if seen.wrong != "" {
 		return seen.wrong
@@ -217,10 +215,10 @@ func (t *trial) auditProjects(status *client.ClusterStatus) string {
 }
 
 // seeGrowth objects if a project has grown beyond a quota.
-func seeGrowth(seen *findings, was, now *client.Project) {
-	before := was.Quota.Beside(was.Use)
+func (t *trial) seeGrowth(seen *findings, p *projectLedger, now *client.Project) {
+	before := p.audited.Quota.Beside(p.audited.Use)
 	for i, q := range now.Quota.Beside(now.Use) {
-		if q.IsExceeded() && q.Used > before[i].Used {
+		if q.IsExceeded() && q.Used > before[i].Used && !exChangedProject.when(p.changed) && !exForcedGrowth.when(t.forcedIn == t.calms) {
 			seen.objectf("project %s has passed its quota of %s: it has grown from %d to %d, and may have %d", now.Name, q.Quota, before[i].Used, q.Used, q.Limit)
 		}
 	}

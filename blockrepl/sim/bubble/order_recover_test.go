@@ -50,6 +50,7 @@ func (t *trial) orphanVolumes(s *scene) func() {
 	}
 	s.m, t.wiped, t.everWiped = servers[0], true, true
 	for _, v := range lost {
+		exDetachedOrphan.use()
 		t.noteOrphan(v)
 	}
 	t.with(t.giveUpRemoved)

@@ -228,10 +228,9 @@ func (t *trial) perform(a action) {
 func (t *trial) round() int { return t.calms + 1 }
 
 // mustSkip reports whether an action would ask for more than the promises give. After --no-majority nothing may happen
-// until all servers have heard of the change, and the advice about a split brain names either side. The ledger would
-// not hear of an advised recovery.
+// until all servers have heard of the change, and the advice about a split brain names either side.
 func (t *trial) mustSkip(k kind, s *scene) bool {
-	return t.forcedIn == t.round() && (k.wait == nil || s.do == "advice") || (t.split != nil || t.orphans != nil) && s.do == "advice"
+	return t.forcedIn == t.round() && (k.wait == nil || s.do == "advice") || s.do == "advice" && (t.split != nil || exAdviceForOrphans.when(t.orphans != nil))
 }
 
 // server casts the part that an action names. Any other server stands in for one that nobody plays.
