@@ -75,7 +75,7 @@ func TestResyncWaitsForTheOnlyIntactContent(t *testing.T) {
 	} {
 		s := draining(words)
 		s.roster.InSync = s.roster.InSync[:2]
-		ev := s.spare(nil)
+		ev := s.spare(nil, 0)
 		if waits := ev.All && !slices.Contains(ev.Except, c); waits != want {
 			t.Errorf("%s: the resync of c waits: %v, want %v", words, waits, want)
 		}
@@ -86,14 +86,14 @@ func TestResyncWaitsForTheOnlyIntactContent(t *testing.T) {
 func TestResyncWaitsForAServerThatMustRedoItsSnapshot(t *testing.T) {
 	s := draining("lacks lacks has")
 	s.roster.InSync, s.reports[c].Applied = s.roster.InSync[:2], monday.Seq-1
-	if ev := s.spare(nil); !ev.All || slices.Contains(ev.Except, c) {
+	if ev := s.spare(nil, 0); !ev.All || slices.Contains(ev.Except, c) {
 		t.Errorf("got %+v, want the resync of c to wait", ev)
 	}
 }
 
 // Bug: a server that was excluded because it needed a resync got that before the next survey.
 func TestLastHolderIsSparedWhileItIsStillInSync(t *testing.T) {
-	if ev := draining("lacks lacks has").spare(nil); !ev.All || slices.Contains(ev.Except, c) || !slices.Contains(ev.Except, b) {
+	if ev := draining("lacks lacks has").spare(nil, 0); !ev.All || slices.Contains(ev.Except, c) || !slices.Contains(ev.Except, b) {
 		t.Errorf("got %+v, want only the resync of c to wait", ev)
 	}
 }
@@ -152,11 +152,11 @@ func TestOnlyOneResyncGivesUpAHeldSnapshot(t *testing.T) {
 	s.roster.InSync = s.roster.InSync[:1]
 	s.peers = []replica.PeerStatus{{Server: b, State: health.Probe}, {Server: c, State: health.Probe}}
 	late := delays{b: time.Hour, c: time.Hour}
-	if ev := s.spare(late); !slices.Equal(ev.Except, []record.ServerID{a, b}) {
+	if ev := s.spare(late, time.Hour); !slices.Equal(ev.Except, []record.ServerID{a, b}) {
 		t.Errorf("got %+v, want only the resync of c to wait", ev)
 	}
 	s.peers[0].State = health.Resync
-	if ev := s.spare(late.after(time.Second, s.peers)); slices.Contains(ev.Except, c) {
+	if ev := s.spare(late.after(time.Second, s.peers), time.Hour); slices.Contains(ev.Except, c) {
 		t.Errorf("got %+v, although b is getting the current data", ev)
 	}
 }

@@ -156,7 +156,8 @@ type Manager struct {
 	heardAt      uint64                   // the value of resets when heard was last cleared
 	missingSince map[record.Seq]time.Time // for each snapshot, since when no copy has had it
 	delays       delays
-	delaysAt     time.Time // when delays was last updated
+	alone        time.Duration // for how much of those delays the volume has had only one copy
+	delaysAt     time.Time     // when delays was last updated
 
 	attempts attempts // owned by the fetching job
 

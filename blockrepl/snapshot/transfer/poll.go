@@ -180,7 +180,12 @@ func (k *Manager) spare(s *pollResult) {
 	if k.progressed().After(k.delaysAt) {
 		k.delays = nil
 	}
-	k.delays = k.delays.after(time.Since(k.delaysAt), s.peers)
+	passed := time.Since(k.delaysAt)
+	k.alone = s.aloneAfter(k.alone, passed)
+	if len(k.delays) == 0 {
+		k.alone = 0
+	}
+	k.delays = k.delays.after(passed, s.peers)
 	k.delaysAt = time.Now()
 	switch {
 	case len(k.delays) == 0:
@@ -190,7 +195,7 @@ func (k *Manager) spare(s *pollResult) {
 	default:
 		k.fetchGate.SetRank(pacer.Heal)
 	}
-	k.v.Post(s.spare(k.delays))
+	k.v.Post(s.spare(k.delays, k.alone))
 }
 
 // confirmLosses returns the fate of each wanted snapshot. A snapshot counts as lost only after no copy has had it for

@@ -37,9 +37,10 @@ func (d delays) after(passed time.Duration, peers []replica.PeerStatus) delays {
 func isSpared(p replica.PeerStatus) bool { return p.Reason.Why == health.WhySpared }
 
 // spare returns the servers whose resync must wait. That includes a server that is still in sync, because its resync
-// may follow its exclusion at once. After resyncDelayMax, only held snapshots delay a resync. If the volume has no
-// second copy then, the server with the fewest such snapshots is resynced anyway, because the current data matters more.
-func (s *pollResult) spare(waited delays) (ev replica.Spare) {
+// may follow its exclusion at once. After resyncDelayMax, only held snapshots delay a resync. If the volume has also had
+// only one copy for that long (alone), the server with the fewest such snapshots is resynced anyway, because the current
+// data matters more.
+func (s *pollResult) spare(waited delays, alone time.Duration) (ev replica.Spare) {
 	lacked := slices.DeleteFunc(slices.Concat(s.own().Have, s.own().Missing), func(b snapshot.Snapshot) bool { return s.own().has(b, true) })
 	if len(lacked) == 0 {
 		return ev
@@ -61,7 +62,7 @@ func (s *pollResult) spare(waited delays) (ev replica.Spare) {
 			overdue = append(overdue, id)
 		}
 	}
-	if len(overdue) > 0 && s.hasOneCopy() {
+	if alone > resyncDelayMax && len(overdue) > 0 && s.hasOneCopy() {
 		ev.Except = append(ev.Except, slices.MinFunc(overdue, func(a, b record.ServerID) int { return cmp.Compare(cost[a], cost[b]) }))
 	}
 	return ev
@@ -72,6 +73,18 @@ func (s *pollResult) spare(waited delays) (ev replica.Spare) {
 func (s *pollResult) mayNeed(id record.ServerID, b snapshot.Snapshot) bool {
 	safe := slices.ContainsFunc(s.roster.InSync, func(o roster.Server) bool { return o.ID != id && s.reports[o.ID].has(b, true) })
 	return !safe && (s.reports[id] == nil || s.isSource(id, b))
+}
+
+// aloneAfter returns how long the volume has had only one copy, once more time has passed. The time stands still while
+// a second copy is being made, because that copy may fail again.
+func (s *pollResult) aloneAfter(alone, passed time.Duration) time.Duration {
+	switch {
+	case len(s.roster.InSync) > 1:
+		return 0
+	case s.hasOneCopy():
+		return alone + passed
+	}
+	return alone
 }
 
 // hasOneCopy reports whether no other server has the master's current data, or is receiving it.

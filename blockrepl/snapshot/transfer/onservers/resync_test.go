@@ -88,3 +88,19 @@ func TestResyncForAnUnreadableRecordWaitsForASnapshotToo(t *testing.T) {
 		l.wantAll(0)
 	})
 }
+
+// Bug: once a resync had waited for five minutes, the shortest absence of the second copy cost the held snapshot.
+func TestRebootOfTheSecondCopyCostsNoHeldSnapshot(t *testing.T) {
+	inLab(t, keepLittle, func(l *lab) {
+		l.soleHolder()
+		l.hold("old")
+		l.returnUnfetched(l.outrun)
+		time.Sleep(6 * time.Minute)
+		l.exclude(1)
+		time.Sleep(time.Minute)
+		l.Start(1)
+		l.servePages(2, 1000)
+		l.awaitInSync(0, 2)
+		l.wantAll(0)
+	})
+}
