@@ -11,6 +11,20 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/transfer"
 )
 
+// snapshotOnlyOnA starts the servers, and makes a volume v on a and b, whose held snapshot b cannot fetch.
+func (l *lab) snapshotOnlyOnA(servers ...int) {
+	ctx, op := l.T.Context(), l.Operator
+	l.Start(servers...)
+	time.Sleep(5 * time.Second) // until the links are up
+	l.Must(op(0).Create(ctx, "v", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a"}}))
+	l.write(0, "v", "old")
+	l.Must(op(0).Bookmark(ctx, "v", client.BookmarkRequest{Name: "m", Hold: true}))
+	l.write(0, "v", "new")
+	l.Hide(0, transfer.PageRoute.Path)
+	l.Must(op(0).Member(ctx, "v", client.MemberRequest{Server: "b", Role: client.RoleCopy}))
+	l.await("b is in sync", func() bool { return len(l.status(0, "v").InSync) == 2 })
+}
+
 // Bug: healing made the failed copy the witness, after which its snapshot counted as lost, and the copy was rebuilt. If
 // a spare server replaced it, it was set aside, and could not send the snapshot when its disk returned.
 func TestLastCopyOfASnapshotOutlastsTheAbsenceOfItsDisk(t *testing.T) {
@@ -28,15 +42,7 @@ func TestLastCopyOfASnapshotOutlastsTheAbsenceOfItsDisk(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inLabOf(t, len(servers), func(t *testing.T, l *lab) {
 				ctx, op := t.Context(), l.Operator
-				l.Start(servers...)
-				time.Sleep(5 * time.Second) // until the links are up
-				l.Must(op(0).Create(ctx, "v", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a"}}))
-				l.write(0, "v", "old")
-				l.Must(op(0).Bookmark(ctx, "v", client.BookmarkRequest{Name: "m", Hold: true}))
-				l.write(0, "v", "new")
-				l.Hide(0, transfer.PageRoute.Path)
-				l.Must(op(0).Member(ctx, "v", client.MemberRequest{Server: "b", Role: client.RoleCopy}))
-				l.await("b is in sync", func() bool { return len(l.status(0, "v").InSync) == 2 })
+				l.snapshotOnlyOnA(servers...)
 				l.Must(op(0).Member(ctx, "v", client.MemberRequest{Server: "c", Role: client.RoleWitness}))
 				time.Sleep(5 * time.Second) // until c votes
 				l.Must(op(0).Set(ctx, "v", client.SetRequest{OnDegraded: "majority", HealAfterSeconds: &row.healAfter}))
@@ -63,4 +69,23 @@ func TestLastCopyOfASnapshotOutlastsTheAbsenceOfItsDisk(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Bug: without a spare server, the volume stayed at one copy for as long as the disk was away.
+func TestSnapshotOnAnAbsentDiskKeepsNoVolumeAtOneCopy(t *testing.T) {
+	inLabOf(t, 2, func(t *testing.T, l *lab) {
+		l.snapshotOnlyOnA(0, 1)
+		l.Must(l.Operator(0).Set(t.Context(), "v", client.SetRequest{OnDegraded: "continue", HealAfterSeconds: new(int64(10))}))
+		l.Must(l.Operator(1).Promote(t.Context(), "v", client.PromoteRequest{}))
+		l.await("b leads", func() bool { s := l.status(1, "v"); return s.Role == "master" && len(s.InSync) == 2 })
+		disk := l.diskOf("v")
+		l.rack.Mount(pathOf(disk), nil)
+		if time.Sleep(9 * time.Minute); l.diskOf("v") != disk {
+			t.Fatal("the rebuild did not wait")
+		}
+		l.await("a is rebuilt, and the loss is reported", func() bool {
+			s := l.status(1, "v")
+			return len(s.InSync) == 2 && s.Bookmarks != nil && len(s.Bookmarks.Lost) == 1
+		})
+	})
 }
