@@ -124,6 +124,15 @@ func (v transferAdapter) Link(id record.ServerID) (linked, plain bool) {
 	return l != nil, l != nil && !l.Private()
 }
 
+func (v transferAdapter) FailedOn(ctx context.Context, servers []record.ServerID, wait time.Duration) (failed []record.ServerID) {
+	for _, r := range v.host.Conditions(ctx, servers, StatusQuery{Volume: v.Name()}, wait) {
+		if r.Answer.UUID == v.UUID().String() && r.Answer.State == client.StateFailed {
+			failed = append(failed, r.From)
+		}
+	}
+	return failed
+}
+
 func (v transferAdapter) Lost(b snapshot.Snapshot) {
 	v.PostNote(&replica.Note{Text: replica.NoteSnapshotLost, Args: []any{"bookmark", b.Name, "seq", uint64(b.Seq)}, Warn: true})
 }

@@ -25,6 +25,9 @@ type pollResult struct {
 	plain     []record.ServerID // the servers whose links lack TLS, and so cannot be asked
 	peers     []replica.PeerStatus
 	exhausted exhausted
+	// unread lists the former copies that may have any snapshot, even one that counts as lost: those that run without
+	// their disks, and those that have just become copies again and have not answered.
+	unread []record.ServerID
 }
 
 func (s *pollResult) own() *Report { return s.reports[s.self] }
@@ -145,28 +148,26 @@ func (s *pollResult) wants() (list []want) {
 }
 
 // unsure returns the copies whose reports leave open whether b is lost: silent ones, those that have yet to take it,
-// and those that may have applied its removal. It adds the witnesses whose disks have failed, because healing turns a
-// failed copy into the witness.
+// and those that may have applied its removal. It adds the former copies that cannot be read yet.
 func (s *pollResult) unsure(b snapshot.Snapshot) []record.ServerID {
 	own := s.own()
-	failed := roster.Without(s.failed(), own.Copies...)
-	return slices.DeleteFunc(slices.Concat(own.Copies, failed), func(id record.ServerID) bool {
+	return slices.DeleteFunc(slices.Concat(own.Copies, roster.Without(s.unread, own.Copies...)), func(id record.ServerID) bool {
 		r := s.reports[id]
 		if r == nil {
 			return false
 		}
-		return id == s.self || slices.Contains(failed, id) || r.Resyncing || r.lists(b) || r.Epoch == own.Epoch && r.Applied >= b.Seq && r.Applied <= own.Applied
+		return id == s.self || r.Resyncing || r.lists(b) || r.Epoch == own.Epoch && r.Applied >= b.Seq && r.Applied <= own.Applied
 	})
 }
 
-// failed returns the members that run, but whose journal or image has failed.
-func (s *pollResult) failed() (list []record.ServerID) {
-	for _, p := range s.peers {
-		if p.Failed {
-			list = append(list, p.Server)
-		}
-	}
-	return list
+// awaitsDisk reports whether a member or a former copy runs, but its journal or image has failed.
+func (s *pollResult) awaitsDisk() bool {
+	return len(s.unread) > 0 || slices.ContainsFunc(s.peers, func(p replica.PeerStatus) bool { return p.Failed })
+}
+
+// silent returns those of servers that have sent no report.
+func (s *pollResult) silent(servers []record.ServerID) []record.ServerID {
+	return slices.DeleteFunc(slices.Clone(servers), func(id record.ServerID) bool { return s.reports[id] != nil })
 }
 
 // mayCatchUp reports whether h may still get the records that it lacks.

@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"testing"
@@ -167,5 +168,22 @@ func TestFormerCopyStaysUntilItHasRedoneItsSnapshot(t *testing.T) {
 	s.own().Applied, s.reports[b].Copies = monday.Seq-1, []record.ServerID{b, c}
 	if len(s.neededHere()) != 1 {
 		t.Error("the snapshot is not needed")
+	}
+}
+
+// withoutFailures is a volume whose evicted servers do not answer.
+type withoutFailures struct{ Volume }
+
+func (withoutFailures) FailedOn(context.Context, []record.ServerID, time.Duration) []record.ServerID {
+	return nil
+}
+
+// Bug: the snapshot stayed lost, so the server was rebuilt if it came back without its disk.
+func TestFormerCopyThatIsAddedAgainMayHaveALostSnapshot(t *testing.T) {
+	k := &Manager{v: withoutFailures{}, former: []record.ServerID{c}}
+	for words, want := range map[string][]record.ServerID{"lacks lacks silent": {c}, "lacks silent lacks": nil} {
+		if got := k.unreadCopies(t.Context(), draining(words)); !slices.Equal(got, want) {
+			t.Errorf("%s: %v may have it, want %v", words, got, want)
+		}
 	}
 }

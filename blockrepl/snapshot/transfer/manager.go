@@ -109,6 +109,8 @@ type Volume interface {
 	// Link reports whether this server has a link to another, and whether that link lacks TLS and so carries no
 	// snapshots.
 	Link(record.ServerID) (linked, plain bool)
+	// FailedOn returns those of servers that answer within wait that their copy of the volume has failed.
+	FailedOn(ctx context.Context, servers []record.ServerID, wait time.Duration) []record.ServerID
 	// Lost tells the operator that a snapshot is lost, because no copy of the volume has its content. It does not
 	// block.
 	Lost(snapshot.Snapshot)
@@ -155,6 +157,7 @@ type Manager struct {
 	heard        map[record.ServerID]bool // the copies whose lists were adopted since the start or the last resync
 	heardAt      uint64                   // the value of resets when heard was last cleared
 	missingSince map[record.Seq]time.Time // for each snapshot, since when no copy has had it
+	former       []record.ServerID        // the former copies at the last poll
 	delays       delays
 	alone        time.Duration // for how much of those delays the volume has had only one copy
 	delaysAt     time.Time     // when delays was last updated

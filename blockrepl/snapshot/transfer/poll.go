@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
@@ -97,9 +98,11 @@ func (k *Manager) round(ctx context.Context) (open bool) {
 	s.exhausted = k.exhaustedHolders(own)
 	if slices.ContainsFunc(s.wants(), func(w want) bool { return len(w.sources) == 0 }) {
 		k.ask(ctx, s, s.formerCopies())
+		s.unread = k.unreadCopies(ctx, s)
 	}
+	k.former = s.formerCopies()
 	wants := s.wants()
-	if status.Serving && len(s.failed()) > 0 && slices.ContainsFunc(wants, func(w want) bool { return len(w.unsure) > 0 }) {
+	if status.Serving && s.awaitsDisk() && slices.ContainsFunc(wants, func(w want) bool { return len(w.unsure) > 0 }) {
 		k.pause.Store(min(k.pause.Load(), int64(pauseForDisk/2)))
 	}
 	wait := moveWait{}
@@ -110,12 +113,23 @@ func (k *Manager) round(ctx context.Context) (open bool) {
 		}
 	}
 	k.spare(s)
-	k.note(k.confirmLosses(wants, status.Serving), wait)
+	k.note(k.confirmLosses(wants, status.Serving, len(s.unread) > 0), wait)
 	if k.v.Consistent() {
 		k.startFetch(wants)
 	}
 	unheard := slices.ContainsFunc(own.Copies, func(id record.ServerID) bool { return id != k.o.Self && !k.heard[id] })
 	return len(wants) > 0 || moves || unheard || status.Changing // poll on during a change, because a master sees only the roster in force
+}
+
+// unreadCopies returns the servers for pollResult.unread.
+func (k *Manager) unreadCopies(ctx context.Context, s *pollResult) []record.ServerID {
+	list := slices.DeleteFunc(s.silent(k.former), func(id record.ServerID) bool { return !slices.Contains(s.own().Copies, id) })
+	for _, p := range s.peers {
+		if p.Failed && p.Role == roster.Witness && s.reports[p.Server] == nil { // healing turns a failed copy into the witness
+			list = append(list, p.Server)
+		}
+	}
+	return append(list, k.v.FailedOn(ctx, s.silent(s.roster.Evicted), askWait)...)
 }
 
 func (k *Manager) newPoll(own *Report, status *replica.Status) *pollResult {
@@ -126,7 +140,7 @@ func (k *Manager) newPoll(own *Report, status *replica.Status) *pollResult {
 func (k *Manager) ask(ctx context.Context, s *pollResult, servers []record.ServerID) {
 	ctx, cancel := context.WithTimeout(ctx, queueWait)
 	defer cancel()
-	servers = slices.DeleteFunc(slices.Clone(servers), func(id record.ServerID) bool { return s.reports[id] != nil })
+	servers = s.silent(servers)
 	for _, r := range relay.AskAll(ctx, servers, func(ctx context.Context, id record.ServerID) (*Report, error) { return k.reportOf(ctx, id, s.floor) }) {
 		switch _, plain := k.v.Link(r.From); {
 		case r.Answer != nil && r.Err == nil:
@@ -199,8 +213,9 @@ func (k *Manager) spare(s *pollResult) {
 }
 
 // confirmLosses returns the fate of each wanted snapshot. A snapshot counts as lost only after no copy has had it for
-// lostAfter. The master records each loss, and reports it once.
-func (k *Manager) confirmLosses(wants []want, master bool) map[record.Seq]fate {
+// lostAfter. The master records each loss, and reports it once. If unread is set, a former copy may still have the
+// snapshots, so the recorded losses are withdrawn.
+func (k *Manager) confirmLosses(wants []want, master, unread bool) map[record.Seq]fate {
 	fates := map[record.Seq]fate{}
 	missingSince := map[record.Seq]time.Time{}
 	for _, w := range wants {
@@ -214,7 +229,7 @@ func (k *Manager) confirmLosses(wants []want, master bool) map[record.Seq]fate {
 				continue
 			}
 		}
-		if w.Lost && len(w.sources) == 0 {
+		if w.Lost && len(w.sources) == 0 && !unread {
 			w.lost = true // it stays lost if a copy falls silent, because that copy did not have it either
 		}
 		fates[w.Seq] = w.fate

@@ -32,9 +32,11 @@ func TestLastCopyOfASnapshotOutlastsTheAbsenceOfItsDisk(t *testing.T) {
 		servers   []int
 		healAfter int64 // in seconds
 		busy      []int // the servers whose lists of snapshots do not arrive until the disk is back
+		rejoins   bool  // a is made a copy again while its disk is away
 	}{
 		"becomes the witness": {servers: []int{0, 1, 2}, healAfter: 10},
 		"is replaced":         {servers: []int{0, 1, 2, 3}, healAfter: 10},
+		"is added again":      {servers: []int{0, 1, 2, 3}, healAfter: 10, rejoins: true},
 		"the witness becomes a copy without the list": {servers: []int{0, 1, 2}, healAfter: 50, busy: []int{1}},
 		"is replaced while no member answers":         {servers: []int{0, 1, 2, 3}, healAfter: 50, busy: []int{1, 2, 3}},
 	} {
@@ -57,9 +59,14 @@ func TestLastCopyOfASnapshotOutlastsTheAbsenceOfItsDisk(t *testing.T) {
 					return len(inSync) == 2 && !slices.Contains(inSync, "a")
 				})
 				time.Sleep(time.Minute)
+				if row.rejoins {
+					l.Must(op(1).Set(ctx, "v", client.SetRequest{HealAfterSeconds: new(int64(100))}))
+					l.Must(op(1).Member(ctx, "v", client.MemberRequest{Server: "a", Role: client.RoleCopy}))
+					time.Sleep(time.Minute)
+				}
 				// The advice for a lost snapshot is to remove it.
-				if list, err := op(1).Bookmarks(ctx, "v"); err != nil || len(servers) == 3 && list.Bookmarks[0].Lost {
-					t.Errorf("while the disk of a member is away, the list is %+v: %v", list.Bookmarks, err)
+				if list, err := op(1).Bookmarks(ctx, "v"); err != nil || list.Bookmarks[0].Lost {
+					t.Errorf("while the disk is away, the list is %+v: %v", list.Bookmarks, err)
 				}
 				for _, i := range servers {
 					l.Servers[i].Intercept(func(_ context.Context, _ relay.Call, serve func() error) error { return serve() })
