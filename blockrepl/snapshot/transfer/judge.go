@@ -244,11 +244,15 @@ func (s *pollResult) lostWithout(id record.ServerID) []snapshot.Snapshot {
 	return slices.DeleteFunc(slices.Clone(r.Have), func(b snapshot.Snapshot) bool { return !s.onlyOn(id, b) || !s.current(r) && !s.own().lists(b) })
 }
 
-// neededHere returns the snapshots that this former copy has, and that a member lists but no member has.
+// neededHere returns the snapshots that this former copy has, and that a member lists but no member has intact.
+// A snapshot that is damaged here too is needed only until one member has taken the blocks that it lacked.
 func (s *pollResult) neededHere() []snapshot.Snapshot {
 	return slices.DeleteFunc(slices.Clone(s.own().Have), func(b snapshot.Snapshot) bool {
 		listed := slices.ContainsFunc(s.members(), func(id record.ServerID) bool { return s.reports[id].lists(b) })
-		held := slices.ContainsFunc(s.members(), func(id record.ServerID) bool { return s.reports[id].has(b, !b.Damaged) })
+		held := slices.ContainsFunc(s.members(), func(id record.ServerID) bool {
+			r := s.reports[id]
+			return r.has(b, !b.Damaged) && !slices.Contains(r.Untried[b.Seq], s.self)
+		})
 		return !listed || held
 	})
 }

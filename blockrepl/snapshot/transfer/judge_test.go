@@ -2,6 +2,7 @@ package transfer
 
 import (
 	"context"
+	"encoding/json"
 	"slices"
 	"strings"
 	"testing"
@@ -184,6 +185,22 @@ func TestFormerCopyThatIsAddedAgainMayHaveALostSnapshot(t *testing.T) {
 	for words, want := range map[string][]record.ServerID{"lacks lacks silent": {c}, "lacks silent lacks": nil} {
 		if got := k.unreadCopies(t.Context(), draining(words)); !slices.Equal(got, want) {
 			t.Errorf("%s: %v may have it, want %v", words, got, want)
+		}
+	}
+}
+
+// Bug: a former copy left with blocks that the members lacked, because other blocks of its snapshot were damaged.
+func TestDamagedFormerCopyStaysUntilAMemberHasTriedIt(t *testing.T) {
+	for needed, tried := range []exhausted{{{id: a, seq: monday.Seq}: time.Unix(1, 0)}, {}} {
+		s := draining("damaged damaged silent")
+		r := s.reports[b]
+		r.Copies = []record.ServerID{b, c}
+		if len(s.neededHere()) > 0 {
+			t.Error("the copy stays for a member of release 0.5.0")
+		}
+		sent, err := json.Marshal(tried.untried(r.Have, []record.ServerID{a}))
+		if err != nil || json.Unmarshal(sent, &r.Untried) != nil || len(s.neededHere()) != needed {
+			t.Errorf("with %s untried, %d snapshots are needed, want %d: %v", sent, len(s.neededHere()), needed, err)
 		}
 	}
 }

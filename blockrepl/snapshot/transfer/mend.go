@@ -31,6 +31,19 @@ type holder struct {
 // exhausted lists the holders that had none of the blocks that a snapshot lacks here, and when they were asked.
 type exhausted map[holder]time.Time
 
+// untried returns, for each damaged snapshot in have, those of servers whose damaged content is not exhausted.
+func (e exhausted) untried(have []snapshot.Snapshot, servers []record.ServerID) map[record.Seq][]record.ServerID {
+	left := map[record.Seq][]record.ServerID{}
+	for _, b := range have {
+		for _, id := range servers {
+			if b.Damaged && e[holder{id: id, seq: b.Seq}].IsZero() && e[holder{id: id, seq: b.Seq, current: true}].IsZero() {
+				left[b.Seq] = append(left[b.Seq], id)
+			}
+		}
+	}
+	return left
+}
+
 // exhaustedHolders returns the holders that are not worth asking yet again.
 func (k *Manager) exhaustedHolders(own *Report) exhausted {
 	damaged := map[record.Seq]bool{}

@@ -36,6 +36,9 @@ type Report struct {
 	Resyncing bool `json:"resyncing,omitempty"`
 	// Stuck says why the server cannot fetch what it lacks.
 	Stuck string `json:"stuck,omitempty"`
+	// Untried lists, by the number of each damaged snapshot, the former copies that the server has yet to ask for the
+	// unreadable blocks. Release 0.5.0 sends none, and takes no blocks from a damaged snapshot.
+	Untried map[record.Seq][]record.ServerID `json:"untried,omitempty"`
 }
 
 // ServeReport tells another server which snapshots this server has and lacks. Every snapshot in the report is durable
@@ -46,10 +49,11 @@ func (k *Manager) ServeReport(ctx context.Context, q ReportQuery) (*Report, erro
 	if k.o.Store != nil && k.v.Consistent() {
 		_ = k.o.Applier.Reach(wait, record.Seq(q.Reach)) // on a timeout, Report.Applied shows how far this server got
 	}
-	r, _, err := k.ownReport(ctx)
+	r, status, err := k.ownReport(ctx)
 	if err != nil || r.Resyncing {
 		return &Report{Epoch: r.Epoch, Copies: r.Copies, Resyncing: true}, err
 	}
+	r.Untried = k.exhaustedHolders(r).untried(r.Have, k.newPoll(r, &status).formerCopies())
 	ctx, cancel = context.WithTimeout(ctx, askWait) // so that requests do not pile up on a disk that hangs
 	defer cancel()
 	return r, k.o.Store.SyncWithin(ctx)
