@@ -62,6 +62,14 @@ func TestFormatOfOverlapsIsStable(t *testing.T) {
 	}
 }
 
+func TestFormatOfAnUnknownListIsStable(t *testing.T) {
+	marks := snapshots{Version: 1, ListUnknown: true}
+	var read snapshots
+	if err := read.decode([]byte(golden(t, "testdata/bookmarks-unknown.json", string(marks.encode())))); err != nil || !reflect.DeepEqual(read, marks) {
+		t.Errorf("read %+v, %v", read, err)
+	}
+}
+
 // golden compares got with a file, unless it is empty, and returns the file's content.
 func golden(t *testing.T, path, got string) string {
 	t.Helper()

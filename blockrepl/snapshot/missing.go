@@ -97,6 +97,29 @@ func (p *Store) Adopt(named []Snapshot, ended []record.Seq, edits uint64) (bool,
 	return true, p.awaitDurable()
 }
 
+// ListUnknown reports whether this server may lack snapshots without knowing it.
+func (p *Store) ListUnknown() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.snapshots.ListUnknown
+}
+
+// SetListUnknown durably sets what ListUnknown reports. If the write fails, Tidy repeats it.
+func (p *Store) SetListUnknown(unknown bool) {
+	if p.ListUnknown() == unknown {
+		return
+	}
+	p.changeLock <- struct{}{}
+	defer p.unlockChanges()
+	p.change(func() { p.snapshots.ListUnknown = unknown })
+	err := p.makeLog()
+	if err == nil {
+		p.owed = true
+		err = p.awaitDurable()
+	}
+	p.report(err)
+}
+
 // NoteLost records whether the loss of a missing snapshot has been reported, and returns whether that is a change.
 func (p *Store) NoteLost(b Snapshot, lost bool) (changed bool) {
 	p.changeLock <- struct{}{}

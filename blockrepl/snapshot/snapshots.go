@@ -83,6 +83,8 @@ type snapshots struct {
 	Overlaps map[record.Seq]overlap `json:"overlaps,omitempty"`
 	// Removed lists the latest removed snapshots of the plugins, in the order of their removal; see removed.go.
 	Removed []RemovedSnapshot `json:"removed,omitempty"`
+	// ListUnknown is set if Missing may be incomplete, because a resync has begun without the master's list.
+	ListUnknown bool `json:"list_unknown,omitempty"`
 }
 
 // take adds snapshot b, and replaces any snapshot of the same name. If that one is held, it stays and b is not added,

@@ -179,7 +179,7 @@ func (p *Store) Load(log *journal.Log, last, reached record.Seq, broken string) 
 		return err
 	}
 	if broken != "" {
-		return p.drop(broken, snapshots{Passed: last, History: p.snapshots.History, Missing: p.snapshots.Missing, Ended: p.snapshots.Ended})
+		return p.drop(broken, snapshots{Passed: last, History: p.snapshots.History, Missing: p.snapshots.Missing, Ended: p.snapshots.Ended, ListUnknown: p.snapshots.ListUnknown})
 	}
 	if a := p.snapshots.Incoming; a != nil && a.Local {
 		p.change(func() { p.snapshots.Incoming = nil }) // drop the interrupted compaction; the next one starts over

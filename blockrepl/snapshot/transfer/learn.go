@@ -25,7 +25,9 @@ func (k *Manager) LearnList(resync context.Context) {
 	for failures := 1; err != nil && clock.Sleep(ctx, backoff.Between(pauseMin, pauseMax).After(failures)); failures++ {
 		err = k.askMaster(ctx)
 	}
-	k.listUnknown.Store(err != nil)
+	if k.o.Store != nil && resync.Err() == nil {
+		k.o.Store.SetListUnknown(err != nil)
+	}
 	if err != nil && resync.Err() == nil {
 		k.o.Logger.Warn("the resync begins without the master's list of snapshots; the server asks again later", "err", err)
 		k.NoteReset()
@@ -37,7 +39,7 @@ func (k *Manager) LearnList(resync context.Context) {
 }
 
 // ListUnknown reports whether this server may lack snapshots without knowing it.
-func (k *Manager) ListUnknown() bool { return k.listUnknown.Load() }
+func (k *Manager) ListUnknown() bool { return k.o.Store != nil && k.o.Store.ListUnknown() }
 
 // askMaster fetches and stores the master's list of snapshots. It does nothing if the link lacks TLS, and so cannot
 // carry snapshots.

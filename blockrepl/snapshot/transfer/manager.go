@@ -143,7 +143,6 @@ type Manager struct {
 	idle              atomic.Bool  // no further poll is planned
 	begun             atomic.Bool  // Start was called, and this server has a snapshot store
 	witness           atomic.Bool  // this server has become a witness, and so needs no snapshot
-	listUnknown       atomic.Bool  // a resync has begun without the list of snapshots, and no poll has brought it yet
 	resets            atomic.Uint64
 	roster            roster.Roster // owned by NoteRoster
 	open              openSources

@@ -187,7 +187,7 @@ func (k *Manager) adoptList(own, r *Report) (stored, whole bool) {
 	}
 	stored, whole = stored && err == nil, len(applied) == len(named)
 	if stored && whole {
-		k.listUnknown.Store(false)
+		k.o.Store.SetListUnknown(false)
 	}
 	return stored, whole
 }

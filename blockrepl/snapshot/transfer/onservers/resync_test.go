@@ -104,3 +104,22 @@ func TestRebootOfTheSecondCopyCostsNoHeldSnapshot(t *testing.T) {
 		l.wantAll(0)
 	})
 }
+
+// Bug: after a restart, the copy vouched that it lacked no snapshot.
+func TestCopyRemembersThatItWasResyncedWithoutTheList(t *testing.T) {
+	inLab(t, nil, func(l *lab) {
+		l.take(0, "old")
+		l.Hide(0, "inventory")
+		l.Hide(2, "inventory")
+		l.renew(1)
+		l.Stop(1, false)
+		l.Start(1)
+		if !l.Vol(1).SnapshotTransfer().ListUnknown() {
+			t.Error("b trusts its empty list")
+		}
+		l.servePages(0, 1000)
+		if l.wantAll(1); l.Vol(1).SnapshotTransfer().ListUnknown() {
+			t.Error("b still distrusts its list")
+		}
+	})
+}
