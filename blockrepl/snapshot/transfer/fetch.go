@@ -65,7 +65,8 @@ func (k *Manager) startFetch(wants []want) {
 	if i := slices.IndexFunc(wants, func(w want) bool { return arriving && w.Seq == a.Seq }); i > 0 {
 		wants = slices.Concat(wants[i:i+1], wants[:i], wants[i+1:])
 	}
-	k.fetching.Offer(0, func(ctx context.Context) error { return k.endFetch(k.fetchAll(ctx, wants)) })
+	// A fetch that delays a resync goes before those of other volumes.
+	k.fetching.Offer(len(k.delays), func(ctx context.Context) error { return k.endFetch(k.fetchAll(ctx, wants)) })
 }
 
 // endFetch records the outcome of a fetch, sets the pause before the next one, and returns err. failures counts the
@@ -91,6 +92,8 @@ func (k *Manager) endFetch(failures int, err error) error {
 // fetchAll fetches the wanted snapshots in order, so that each can be stored as a difference from the one before. It
 // stops at a failure, but skips a snapshot that has failed skipAfter times.
 func (k *Manager) fetchAll(ctx context.Context, wants []want) (failures int, first error) {
+	k.fetchRuns.Store(true)
+	defer k.fetchRuns.Store(false)
 	own := &Report{Inventory: k.o.Store.Inventory()}
 	k.attempts.forgetUnknown(own.Inventory)
 	for _, w := range wants {

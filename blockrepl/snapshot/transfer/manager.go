@@ -143,6 +143,7 @@ type Manager struct {
 	idle              atomic.Bool  // no further poll is planned
 	begun             atomic.Bool  // Start was called, and this server has a snapshot store
 	witness           atomic.Bool  // this server has become a witness, and so needs no snapshot
+	fetchRuns         atomic.Bool  // the fetching job has its slot, and is fetching
 	resets            atomic.Uint64
 	roster            roster.Roster // owned by NoteRoster
 	open              openSources

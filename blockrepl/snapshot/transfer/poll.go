@@ -199,6 +199,9 @@ func (k *Manager) spare(s *pollResult) {
 		k.delays = nil
 	}
 	passed := time.Since(k.delaysAt)
+	if k.fetching.State().Busy && !k.fetchRuns.Load() {
+		passed = 0 // the fetch is not stuck, but queued behind those of other volumes
+	}
 	k.alone = s.aloneAfter(k.alone, passed)
 	if len(k.delays) == 0 {
 		k.alone = 0
