@@ -56,6 +56,11 @@ func (h *Host) serveCondition(ctx context.Context, q StatusQuery) (c client.Volu
 	if c.Bookmarks == nil && v.snapshotTransfers.ListUnknown() {
 		c.Bookmarks = &client.BookmarkStatus{Missing: 1} // so that nobody discards snapshots on this copy's word
 	}
+	if v.SnapshotStore == nil && v.fault.onlyImage() { // a condition names only a disk that the server waits for
+		if at := h.Disks.Locate(v.opt.Image); !at.Lost {
+			c.Disk = &client.CopyDisk{Server: h.ID.String(), Disk: at.Disk}
+		}
+	}
 	for _, m := range c.Roster {
 		c.Members = append(c.Members, m.Server)
 	}

@@ -126,7 +126,7 @@ func (v transferAdapter) Link(id record.ServerID) (linked, plain bool) {
 
 func (v transferAdapter) FailedOn(ctx context.Context, servers []record.ServerID, wait time.Duration) (failed []record.ServerID) {
 	for _, r := range v.host.Conditions(ctx, servers, StatusQuery{Volume: v.Name()}, wait) {
-		if r.Answer.UUID == v.UUID().String() && r.Answer.State == client.StateFailed {
+		if r.Answer.UUID == v.UUID().String() && (r.Answer.State == client.StateFailed || r.Answer.Disk != nil) {
 			failed = append(failed, r.From)
 		}
 	}

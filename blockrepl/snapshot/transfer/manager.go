@@ -109,7 +109,8 @@ type Volume interface {
 	// Link reports whether this server has a link to another, and whether that link lacks TLS and so carries no
 	// snapshots.
 	Link(record.ServerID) (linked, plain bool)
-	// FailedOn returns those of servers that answer within wait that their copy of the volume has failed.
+	// FailedOn returns those of servers that answer within wait that their copy of the volume has failed, or waits
+	// for its disk.
 	FailedOn(ctx context.Context, servers []record.ServerID, wait time.Duration) []record.ServerID
 	// Lost tells the operator that a snapshot is lost, because no copy of the volume has its content. It does not
 	// block.

@@ -8,7 +8,6 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
@@ -128,12 +127,7 @@ func (k *Manager) round(ctx context.Context) (open bool) {
 // unreadCopies returns the servers for pollResult.unread.
 func (k *Manager) unreadCopies(ctx context.Context, s *pollResult) []record.ServerID {
 	list := slices.DeleteFunc(s.silent(k.former), func(id record.ServerID) bool { return !slices.Contains(s.own().Copies, id) })
-	for _, p := range s.peers {
-		if p.Failed && p.Role == roster.Witness && s.reports[p.Server] == nil { // healing turns a failed copy into the witness
-			list = append(list, p.Server)
-		}
-	}
-	return append(list, k.v.FailedOn(ctx, s.silent(s.roster.Evicted), askWait)...)
+	return append(list, k.v.FailedOn(ctx, s.silent(s.formerCopies()), askWait)...)
 }
 
 func (k *Manager) newPoll(own *Report, status *replica.Status) *pollResult {
