@@ -146,7 +146,7 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 	// QEMU does not say whether it reconnects. Unlike Linux's driver and most tools that write, it asks for block status.
 	t.Resends = c.AsksBlockStatus()
 	var d volumeDisk
-	if t.failsOver() && !needsFirstWriteCheck(&t.Export) {
+	if t.failsOver() && !t.needsDoorToFence() {
 		d, info, err = e.openDirect(ctx, &t.Request, c)
 	} else {
 		d, info, err = e.openDoor(ctx, t, c)
@@ -196,10 +196,11 @@ func (t *target) failsOver() bool {
 	return t.here && t.Export.Token != 0 && t.Export.At == "" && !t.Export.Reconnects
 }
 
-// needsFirstWriteCheck reports whether a client with a token needs a door to fence a delayed first write, because it may
-// reconnect with the same token, and does not attach during its handshake.
-func needsFirstWriteCheck(n *client.ExportName) bool {
-	return !n.ReadOnly && !n.Stale && !n.Begin && n.Since == 0 && n.Queues == 0 && !n.Takeover
+// needsDoorToFence reports whether a client with a token needs a door to fence its delayed writes, because it may
+// reconnect with the same token. A takeover fences by itself, except for a QEMU that reconnects to the same server.
+func (t *target) needsDoorToFence() bool {
+	n := &t.Export
+	return !n.ReadOnly && !n.Stale && !n.Begin && n.Since == 0 && n.Queues == 0 && (!n.Takeover || t.Resends)
 }
 
 // onThisHost reports whether an nbd.Client's Addr is a unix socket or loopback.
