@@ -122,6 +122,9 @@ func (c *Conn) Attach(ctx context.Context, t Trail) (record.Seq, error) {
 	if err := c.checkWrite(&Write{Kind: OpZero, Len: 1}); err != nil {
 		return 0, err
 	}
+	if err := c.awaitHangUp(ctx, &t); err != nil {
+		return 0, err
+	}
 	fence, err := c.fence(ctx, t)
 	if err == nil {
 		err = c.checkTakeover(ctx, t.First)

@@ -10,7 +10,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: a new connection, and its first request to attach. Does: notes when the connection was opened, and refuses
@@ -22,9 +21,11 @@ type First struct {
 	// greeting until Connect returned.
 	Takeover bool          `json:",omitempty"`
 	Took     time.Duration `json:",omitempty"`
-	// AliveAfter is a record number after which the client has still sent requests on the connection.
-	AliveAfter record.Seq `json:",omitempty"`
 }
+
+// hangUpWait is how long the first write of an overtaken connection waits for a hang-up that may follow it in the
+// network. It is shorter than the stall after which a door looks for another member.
+const hangUpWait = 500 * time.Millisecond
 
 // clockRoute reads a server's wall clock, in ns since 1970.
 var clockRoute = relay.Route[struct{}, int64]{Path: "/peer/clock", Plain: true}
@@ -59,30 +60,45 @@ func (c *Conn) noteHandshake(ctx context.Context) {
 // Handshake returns the moment at which the connection was opened, for Trail.Handshake.
 func (c *Conn) Handshake() writers.Handshake { return c.handshake }
 
-// checkFirstWrite refuses a connection's first write if a later connection has attached. rival is the newest competing
-// attachment. It runs in the loop.
-func (c *Conn) checkFirstWrite(t *Trail, rival writers.Entry) error {
-	v, info := c.v, &c.info
+// isOvertaken reports whether t is for a connection's first write, and a later connection has attached. rival is the
+// newest competing attachment. It runs in the loop.
+func (c *Conn) isOvertaken(t *Trail, rival writers.Entry) bool {
+	info := &c.info
 	hasTenure := info.Begin || info.Since != 0 // replica/tenure.go fences such a client
-	if t.First == nil || t.First.Takeover || hasTenure || t.owns(info.Identity, rival) ||
-		!v.rep.Overtaken(writers.Tenure{Identity: info.Identity, Token: info.Token}, t.Handshake) {
-		return nil
-	}
-	down := rival.Server != v.host.ID && (v.host.Links.To(rival.Server) == nil || clock.IsClosed(v.host.Links.Silent(rival.Server)))
-	return t.First.judgeOvertaken(info, rival, down)
+	return t.First != nil && !t.First.Takeover && !hasTenure && !t.owns(info.Identity, rival) &&
+		c.v.rep.Overtaken(writers.Tenure{Identity: info.Identity, Token: info.Token}, t.Handshake)
 }
 
-// judgeOvertaken decides about the first write of a connection that rival has overtaken. down says that the rival's
-// server is down.
-func (f *First) judgeOvertaken(info *ClientInfo, rival writers.Entry, down bool) error {
-	namesake := rival.Identity == writers.Identity(info.Identity)
-	// A multipath device may fail over to the path that it opened first, and cannot reopen a path that is closed. Its
-	// path checker shows that it has not abandoned the path. Without a name, each path may have its own address.
-	mayBePath := !info.Resends && (namesake || info.Unnamed)
-	switch {
-	case mayBePath && (rival.Gen <= f.AliveAfter || rival.Attached && down):
+// mayBePathBeside reports whether the client and rival may be two paths of one multipath device. Such a device may fail
+// over to the path that it opened first, and cannot reopen a closed path. Without a name, each path may have its own
+// address.
+func (info *ClientInfo) mayBePathBeside(rival writers.Entry) bool {
+	sameClient := info.Unnamed || rival.Identity == writers.Identity(info.Identity)
+	return sameClient && !info.Resends && (info.Token == 0 || info.Token == rival.Token)
+}
+
+// awaitHangUp delays the first write of an overtaken connection that may be a path of a multipath device. Only a hang-up
+// shows that the client has abandoned the connection instead.
+func (c *Conn) awaitHangUp(ctx context.Context, t *Trail) error {
+	if t.First == nil {
 		return nil
-	case namesake:
+	}
+	doubtful, err := askLoop(ctx, c.v, func() bool {
+		rival := c.v.rep.Rival(c.info.Identity)
+		return c.isOvertaken(t, rival) && c.info.mayBePathBeside(rival)
+	})
+	if err == nil && doubtful && (!clock.Sleep(ctx, hangUpWait) || c.info.Gone()) {
+		return fmt.Errorf("%w: the connection has ended before its first write", ErrAborted)
+	}
+	return err
+}
+
+// checkFirstWrite refuses a connection's first write if a later connection has attached. It runs in the loop.
+func (c *Conn) checkFirstWrite(t *Trail, rival writers.Entry) error {
+	switch {
+	case !c.isOvertaken(t, rival), c.info.mayBePathBeside(rival):
+		return nil
+	case rival.Identity == writers.Identity(c.info.Identity):
 		return fmt.Errorf("%w: a later connection of client %q has attached, through server %s", ErrSuperseded, rival.Identity, rival.Server)
 	}
 	// Answer with an error, because after a hang-up the client would reconnect and resend the write.

@@ -37,7 +37,6 @@ type Disk struct {
 	started, finished atomic.Uint64 // count the client's requests that have begun, and those that were answered
 	upstream          atomic.Pointer[upstream]
 	lastNoWait        atomic.Pointer[moment] // the latest time at which no write was waiting in this door (rule D4)
-	aliveAfter        atomic.Uint64          // a record number after which the client has still used this connection (rule D6)
 	openedAt          record.Seq             // the volume's position at the client's handshake; 0 after a restart of this server
 
 	comparesWrites atomic.Bool // repeats is in use

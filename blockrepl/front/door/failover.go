@@ -323,7 +323,7 @@ func (d *Disk) serve(l *upstream) error {
 		}
 		var err error
 		if !l.writable.Load() {
-			err = d.group.attach(l, volume.First{AliveAfter: record.Seq(d.aliveAfter.Load())})
+			err = d.group.attach(l, volume.First{})
 		}
 		switch {
 		case errors.Is(err, syscall.EPERM): // another client has taken the volume, and this one has never written

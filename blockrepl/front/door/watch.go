@@ -37,9 +37,8 @@ func (p *progress) observe(now time.Time, finished uint64, busy bool) (stalled t
 
 // moment is a time, and the record number that the volume's journal had reached at that time.
 type moment struct {
-	time    time.Time
-	seq     record.Seq
-	started uint64 // Disk.started, read after seq
+	time time.Time
+	seq  record.Seq
 }
 
 // follows reports whether m is about one tick after last, so that the process was not frozen in between. Only then has
@@ -96,12 +95,9 @@ func (d *Disk) watch() {
 // updateLastNoWait runs at each tick. It sets Disk.lastNoWait to the previous tick, last, if no write is waiting and
 // the process has run since then. It returns the current time and position.
 func (d *Disk) updateLastNoWait(last *moment) *moment {
-	now := &moment{time.Now(), d.upstream.Load().Position().Seq, d.started.Load()}
+	now := &moment{time.Now(), d.upstream.Load().Position().Seq}
 	if now.follows(last) && !d.hasParked() {
-		// A request that no write has followed for a tick did not come in one burst with a delayed write.
-		if before := d.lastNoWait.Swap(last); before.started != last.started {
-			d.aliveAfter.Store(uint64(before.seq))
-		}
+		d.lastNoWait.Store(last)
 	}
 	return now
 }

@@ -114,10 +114,10 @@ func TestDelayedFirstWriteNeverWins(t *testing.T) {
 		}{
 			{qemu, "client=vm", "ab ba cb da ad aa dd"},
 			{qemu, "", "ab ca"},
-			{kernelDriver, "client=vm", "ab ba cb da"},
 			{kernelDriver, "client=vm&reconnects", "ba aa dd"},
 			{qemu, "client=vm&token=7", "ab ba aa"},
 			{qemu, "client=vm&token=8&reconnects", "ba aa"},
+			{qemu, "client=vm&token=9&takeover", "ba aa"},
 		} {
 			for route := range strings.FieldsSeq(c.routes) {
 				for _, leaves := range []bool{false, true} {
@@ -149,6 +149,38 @@ func TestDelayedFirstWriteNeverWins(t *testing.T) {
 	})
 }
 
+// The old connection looks like an unused path of a multipath device, except for its hang-up or its lower token.
+func TestDelayedFirstWriteOfAReattachedDeviceNeverWins(t *testing.T) {
+	withFixedNames(t, func(f fixedNames) {
+		play := func(route, first, second string, hangsUp bool) {
+			old := f.connect(kernelDriver, route[:1], first)
+			f.net.block(old.port, route[:1], true)
+			if err := old.send(f.nextWrite(), peerTimeout); err != nil {
+				f.fatalf("%s, %s: %v", first, route, err)
+			}
+			next := f.connect(kernelDriver, route[1:], second).write()
+			time.Sleep(2 * time.Second)
+			f.net.block(old.port, route[:1], false)
+			time.Sleep(300 * time.Millisecond)
+			if hangsUp {
+				old.drop()
+			}
+			time.Sleep(peerTimeout)
+			if got := f.look(f.machines[0]); got != f.writes {
+				f.fatalf("%s, %s: a stale write has won: got write %d, want %d", first, route, got, f.writes)
+			}
+			old.drop()
+			next.write().end()
+		}
+		for route := range strings.FieldsSeq("ab ba cb da") {
+			play(route, "client=vm", "client=vm", true)
+		}
+		for i, route := range strings.Fields("ab ba da aa dd") {
+			play(route, fmt.Sprint("client=vm&token=", 2*i+1), fmt.Sprint("client=vm&token=", 2*i+2), false)
+		}
+	})
+}
+
 func TestIdleConnectionCannotWriteAfterAVisitor(t *testing.T) {
 	withFixedNames(t, func(f fixedNames) {
 		idle := f.connect(qemu, "b", "client=vm1&reconnects")
@@ -171,21 +203,18 @@ func TestPathsAndMigrationTargetsMayWriteLate(t *testing.T) {
 			}
 		}
 
-		// The path that was opened first takes over, after its checker has read from it.
-		first, second := f.connect(kernelDriver, "a", "client=vm"), f.connect(kernelDriver, "b", "client=vm").write()
-		time.Sleep(5 * time.Second)
-		if _, err := first.read(0, 1, peerTimeout); err != nil {
-			f.fatalf("the path checker: %v", err)
+		// The path that was opened first takes over, although it has never been used and all servers run.
+		for route := range strings.FieldsSeq("ab ba da") {
+			first, second := f.connect(kernelDriver, route[:1], "client=vm"), f.connect(kernelDriver, route[1:], "client=vm").write()
+			first.write().end()
+			second.drop()
 		}
-		time.Sleep(time.Second)
-		first.write().end()
-		second.drop()
 
-		// Without a checker it takes over when the other path's server has died. A door's failover does not make the
-		// source of a migration newer than its target.
+		// It also takes over when the other path's server has died. A door's failover does not make the source of a
+		// migration newer than its target.
 		master := f.machineOf(f.lead("vol").Self)
 		other := map[bool]string{true: "b", false: "a"}[master.name == "a"]
-		first, _ = f.connect(kernelDriver, other, "client=vm"), f.connect(kernelDriver, master.name, "client=vm").write()
+		first, _ := f.connect(kernelDriver, other, "client=vm"), f.connect(kernelDriver, master.name, "client=vm").write()
 		master.crash(100)
 		time.Sleep(4 * peerTimeout)
 		first.write().end()

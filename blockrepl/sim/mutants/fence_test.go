@@ -26,11 +26,11 @@ var fixedNames = area{"blockrepl", []mutation{
 	{"refuse a first write after an earlier connection has attached", test(lateWriters), edits{
 		{"return h.Time > o.Time", "return true"},
 	}},
-	{"ignore the checker of a standby path", test(lateWriters), edits{
-		{"d.aliveAfter.Store(uint64(before.seq))", "d.aliveAfter.Store(0)"},
+	{"close the path that a multipath device has opened first", test(lateWriters), edits{
+		{"return sameClient && !info.Resends", "return false && sameClient && !info.Resends"},
 	}},
-	{"close a standby path although the other path's server is down", test(lateWriters), edits{
-		{"|| rival.Attached && down)", "|| false)"},
+	{"wait for no hang-up after an overtaken first write", test("TestDelayedFirstWriteOfAReattachedDeviceNeverWins"), edits{
+		{"hangUpWait = 500 * time.Millisecond", "hangUpWait = time.Nanosecond"},
 	}},
 	{"carry out a takeover that arrives late", test("TestLateTakeoverDisplacesNoLaterConnection"), edits{
 		{"err = c.checkTakeover(ctx, t.First)", "err = nil"},
