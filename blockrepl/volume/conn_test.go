@@ -157,3 +157,13 @@ func TestUsersIncludeLiveAndPossiblyLiveClients(t *testing.T) {
 		}
 	}
 }
+
+// The entry has no standing, because release 0.5.0 has stored it.
+func TestWriterAtASilentServerIsBarred(t *testing.T) {
+	list := client.BookmarkList{Silent: map[string]string{"b": "no link"}}
+	attached := []writers.Entry{{Identity: "vm", Server: record.MustServerID("b"), Attached: true}}
+	u := usersOf(&list, attached, false, func(record.ServerID) bool { return false })
+	if bars := u.Bars(); bars == nil || bars.Add[0].Identity != "vm" {
+		t.Errorf("got %+v, want a bar for vm", bars)
+	}
+}

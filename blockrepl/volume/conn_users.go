@@ -135,6 +135,9 @@ func usersOf(list *client.BookmarkList, attached []writers.Entry, rollsBack bool
 		if own(e.Identity) {
 			continue
 		}
+		if e.Token == 0 { // an entry that release 0.5.0 has stored has no standing
+			u.returning = append(u.returning, e.Identity)
+		}
 		if _, silent := list.Silent[server]; silent && !ended(e.Server) {
 			u.unreachable[e.Identity] = server
 		} else if up, reported := list.UpSeconds[server]; !reported || up < reconnectGrace.Seconds() {
