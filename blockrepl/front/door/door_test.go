@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -485,6 +486,35 @@ func TestFirstAttachOfAClientThatReconnectsNamesItsHandshake(t *testing.T) {
 		w.write(c, "first")
 		if w.expect(time.Second, "a attach", "a first"); w.trail.Gen != 7 || !c.Suspendable() {
 			t.Errorf("got generation %d, suspendable %v; want 7, true", w.trail.Gen, c.Suspendable())
+		}
+	})
+}
+
+// lineCounter counts the log's lines that contain text.
+type lineCounter struct {
+	text string
+	n    atomic.Int32
+}
+
+func (c *lineCounter) Write(line []byte) (int, error) {
+	if strings.Contains(string(line), c.text) {
+		c.n.Add(1)
+	}
+	return len(line), nil
+}
+
+func TestSplitBrainIsLoggedAtOnceAfterAnOutage(t *testing.T) {
+	inWorld(t, idDoor, func(t *testing.T, w *world) {
+		lines := &lineCounter{text: volume.ErrDiverged.Error()}
+		w.door.cfg.Logger = slog.New(slog.NewTextHandler(lines, nil))
+		c := w.open(true)
+		w.locked(func() { w.refuse = map[record.ServerID]error{idA: nbd.ErrHang, idB: nbd.ErrHang} })
+		c.upstream.Load().Abort(errSilent)
+		w.expect(10 * time.Second)
+		w.locked(func() { w.refuse[idB] = volume.ErrDiverged })
+		w.expect(10 * time.Second)
+		if n := lines.n.Load(); n != 1 {
+			t.Errorf("got %d lines, want 1", n)
 		}
 	})
 }

@@ -362,6 +362,7 @@ func (d *Disk) resend(l *upstream) bool {
 // reconnect searches until a member serves the client. An error means that the client must be disconnected.
 func (d *Disk) reconnect() (*upstream, error) {
 	var logged time.Time
+	var loggedDiverged bool
 	var refused time.Time // since when every search has found the volume gone or the client rejected
 	for pause := pauseMin; ; pause = backoff.Between(pauseMin, pauseMax).Next(pause) {
 		l, err := d.connect(d.ctx, true, false)
@@ -382,8 +383,10 @@ func (d *Disk) reconnect() (*upstream, error) {
 		if !d.patient && !d.reachable() {
 			return nil, err
 		}
-		if pause == pauseMax && time.Since(logged) >= time.Minute {
+		diverged := errors.Is(errors.Join(failed.errs...), volume.ErrDiverged) // only an operator can end that wait
+		if pause == pauseMax && (time.Since(logged) >= time.Minute || diverged && !loggedDiverged) {
 			logged = time.Now()
+			loggedDiverged = loggedDiverged || diverged
 			d.log.Warn("a client waits, because no server of its volume serves the volume yet", "err", err)
 		}
 		if !clock.Sleep(d.ctx, pause) {
