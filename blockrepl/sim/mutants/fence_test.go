@@ -30,7 +30,7 @@ var fixedNames = area{"blockrepl", []mutation{
 		{"return sameClient && !info.Resends", "return false && sameClient && !info.Resends"},
 	}},
 	{"wait for no hang-up after an overtaken first write", test("TestDelayedFirstWriteOfAReattachedDeviceNeverWins"), edits{
-		{"hangUpWait = 500 * time.Millisecond", "hangUpWait = time.Nanosecond"},
+		{"clock.Sleep(ctx, hangUpWait)", "clock.Sleep(ctx, time.Nanosecond)"},
 	}},
 	{"carry out a takeover that arrives late", test("TestLateTakeoverDisplacesNoLaterConnection"), edits{
 		{"err = c.checkTakeover(ctx, t.First)", "err = nil"},
