@@ -38,8 +38,10 @@ func (a *attachment) preferResponsive(ctx context.Context) {
 }
 
 // dialAny tries the servers in turn, starting after the last one that worked, until one serves the volume. If once is
-// set, it fails after one round over the servers, so that an interactive user sees the reasons.
+// set, it fails after one round over the servers, so that an interactive user sees the reasons, unless a server is
+// only waiting for the volume's master.
 func (a *attachment) dialAny(ctx context.Context, once bool) (*nbdConn, error) {
+	began := time.Now()
 	warned := false
 	pauses := backoff.Between(retryMin, retryMax)
 	if a.Backup {
@@ -48,11 +50,13 @@ func (a *attachment) dialAny(ctx context.Context, once bool) (*nbdConn, error) {
 	for wait := retryMin; ; wait = pauses.Next(wait) {
 		var errs []error
 		var why []string
+		masterless := false
 		servers := a.servers()
 		for range servers {
 			a.next %= len(servers)
 			server := servers[a.next]
 			a.next++
+			dialed := time.Now()
 			conn, err := a.dial(ctx, server)
 			if err == nil {
 				a.admitted = true
@@ -62,13 +66,17 @@ func (a *attachment) dialAny(ctx context.Context, once bool) (*nbdConn, error) {
 			if errors.Is(err, client.ErrLost) {
 				return nil, err
 			}
+			if a.awaitsMaster(ctx, server, time.Since(dialed)) {
+				masterless = true
+				err = errNoMaster
+			}
 			errs = append(errs, fmt.Errorf("attach: %s: %w", server, err))
 			why = append(why, fmt.Sprintf("%s: %v", server, err))
 		}
 		err := errors.Join(errs...)
 		_, refused := errors.AsType[*client.OldTokenError](err)
 		switch {
-		case once:
+		case once && (!masterless || refused || errors.Is(err, errHeld) || time.Since(began) > masterWait):
 			return nil, refusedOnce(err, refused)
 		case refused && !warned:
 			warned = true
@@ -85,6 +93,18 @@ func (a *attachment) dialAny(ctx context.Context, once bool) (*nbdConn, error) {
 			}
 		}
 	}
+}
+
+// masterWait is how long a first attach waits for a master: as long as the requests of an attached device would.
+const masterWait = 24 * time.Hour
+
+var errNoMaster = errors.New("the server answers, but has not opened the volume, which may have no master; `blockrepl status` says why")
+
+// awaitsMaster reports whether a writer's first connection has failed, after took, because the server has held it. A
+// server does that until the volume has a master. A takeover never waits, because it might take effect much later.
+func (a *attachment) awaitsMaster(ctx context.Context, server client.Addr, took time.Duration) bool {
+	writes := !a.ReadOnly && !a.showsFixedState()
+	return writes && !a.admitted && !a.Takeover && took >= dialWait && isResponsive(ctx, server)
 }
 
 // refusedOnce adds an exit status to err, the errors with which every server failed the first attempt to attach. If
