@@ -146,6 +146,28 @@ func (e oddExports) Open(_ context.Context, _ *nbd.Client, name string) (nbd.Dis
 	return e.layer, nbd.Info{Name: "vol0", Size: e.size, MultiConn: true, Description: text}, err
 }
 
+func TestFirstAttachWaitsForAMaster(t *testing.T) {
+	master, elect := context.WithCancel(t.Context())
+	server, err := nbd.NewServer(nbd.Options{Logger: slog.New(slog.DiscardHandler), Exports: oddExports{&layer{size: 1 << 20}, func(string) (string, error) {
+		<-master.Done()
+		return "", nil
+	}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	defer elect()
+	ln, err := net.Listen("unix", filepath.Join(t.TempDir(), "nbd"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	go server.Serve(t.Context(), ln)
+	p := newFakeKernel(t).attach(false, client.Addr("unix:"+ln.Addr().String()))
+	p.awaitLine("may have no master")
+	elect()
+	p.awaitLine("is vol0 at")
+}
+
 func TestUnsafeServerGetsOneConnection(t *testing.T) {
 	var opened atomic.Int32
 	for why, describe := range map[string]func(string) (string, error){
