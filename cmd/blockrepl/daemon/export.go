@@ -118,7 +118,7 @@ func (e *exports) Describe(ctx context.Context, c *nbd.Client, name string) (nbd
 	}
 	a, err := e.query(ctx, t, door.AskInfo)
 	if err != nil || !t.Export.Servers {
-		return a.Info, err
+		return t.offer(a.Info), err
 	}
 	addrs := slices.DeleteFunc(e.door.Addresses(ctx, &t.Request, t.layout), func(a client.Addr) bool { return a.Local() && !onThisHost(c.Addr) })
 	text, err := json.Marshal(client.Directory{ID: t.ID.String(), Servers: addrs})
@@ -160,7 +160,16 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 	if want := &t.Export; want.Queues > 1 {
 		d = e.queues.join(queueKey{want.Volume, t.Identity, want.Token}, want.Queues, d)
 	}
-	return d, info, nil
+	return d, t.offer(info), nil
+}
+
+// offer returns what the client is told of the export. A writer with the option "reconnects" is asked to use only one
+// connection, because each of its connections fences the older ones.
+func (t *target) offer(info nbd.Info) nbd.Info {
+	if t.Export.Reconnects && !info.ReadOnly {
+		info.MultiConn = false
+	}
+	return info
 }
 
 // register tracks an open export until ctx ends, so that its connection is closed if the client loses its permission or

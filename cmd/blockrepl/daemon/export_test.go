@@ -34,8 +34,9 @@ func TestInfoAndGoAgreeOnAHeldVolume(t *testing.T) {
 		if err != nil || described != opened {
 			t.Errorf("%s of %q is described as %+v (%v), and opened as %+v", name, client.TLSName, described, err, opened)
 		}
-		if stale := strings.HasSuffix(name, "stale=ok"); opened.MultiConn == stale {
-			t.Errorf("%s: a flushed write is seen on all connections: %v, want %v", name, opened.MultiConn, !stale)
+		single := strings.HasSuffix(name, "stale=ok") || strings.HasSuffix(name, "reconnects") && !opened.ReadOnly
+		if opened.MultiConn == single {
+			t.Errorf("%s: the client may use several connections: %v, want %v", name, opened.MultiConn, !single)
 		}
 		return d
 	}
@@ -47,7 +48,7 @@ func TestInfoAndGoAgreeOnAHeldVolume(t *testing.T) {
 	if err := <-written; err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"vol0", "vol0?readonly", "vol0?takeover", "vol0?stale=ok"} {
+	for _, name := range []string{"vol0", "vol0?readonly", "vol0?reconnects", "vol0?takeover", "vol0?stale=ok"} {
 		for _, client := range []*nbd.Client{holder, other} {
 			if err := open(client, name).Close(); err != nil {
 				t.Error(err)
