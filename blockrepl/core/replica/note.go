@@ -41,14 +41,16 @@ const NoteClientTakesOver = "a client takes the volume from another client"
 
 // Blocked or slow writes.
 const (
-	NoteSilent     = "a server in sync does not answer; writes wait for that server"
-	NoteSlow       = "a server in sync is slow; each write waits for it"
-	NoteSlowOver   = "no server in sync is slow any more"
-	NoteSlowed     = "writes are slowed down until a server has caught up; it takes them more slowly than clients write"
-	NoteSlowedOver = "writes are no longer slowed down"
-	NoteThawed     = "writes were held for a snapshot of several volumes that did not arrive; they resume"
-	NoteNoSpace    = "this server has no space; another one is asked to take over"
-	NoteShed       = "the records that a server out of sync lacks are deleted to free some space; it will be resynced"
+	NoteSilent        = "a server in sync does not answer; writes wait for that server"
+	NoteSlow          = "a server in sync is slow; each write waits for it"
+	NoteSlowOver      = "no server in sync is slow any more"
+	NoteSlowed        = "writes are slowed down until a server has caught up; it takes them more slowly than clients write"
+	NoteSlowedOver    = "writes are no longer slowed down"
+	NoteThawed        = "writes were held for a snapshot of several volumes that did not arrive; they resume"
+	NoteNoSpace       = "this server has no space; another one is asked to take over"
+	NoteOldImageFails = "the old image of this witness cannot be used; the witness keeps voting"
+	NoteImageHangs    = "the image does not answer; asking another server to take over"
+	NoteShed          = "the records that a server out of sync lacks are deleted to free some space; it will be resynced"
 )
 
 // Links and their traffic. NotePeerIs is followed by the peer's state.

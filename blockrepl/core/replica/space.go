@@ -314,7 +314,7 @@ func (r *Replica) yield() {
 	if p := r.nextSuccessor(r.hasSpaceToLead); p != nil {
 		p.urged = p.declinedAt != 0
 		if r.imageHangs {
-			r.warn("the image does not answer; asking another server to take over", "server", p.id.String())
+			r.warn(NoteImageHangs, "server", p.id.String())
 		} else {
 			r.warn(NoteNoSpace, "server", p.id.String(), "reason", []health.Reason{health.NoSpace(r.cfg.Self, r.disk, spaceFor(r.largestPending())-SpaceReserve)})
 		}

@@ -33,7 +33,7 @@ func (r *Replica) onFailed(ev Failed) {
 		return
 	}
 	r.failedImage = &failedImage{ev, r.hard.State.Roster}
-	r.note("the old image of this witness cannot be used; the witness keeps voting", "err", ev.Err)
+	r.note(NoteOldImageFails, "err", ev.Err)
 	// A copy that became the witness still gets records over the same link. Leaving ends that, and the status message
 	// that follows tells the master that the vote is still there.
 	if p := r.peer(r.slave.master); r.slave.joined && p != nil {

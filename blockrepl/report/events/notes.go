@@ -81,6 +81,8 @@ var notes = map[string]noted{
 	replica.NoteNotHandedOver: {},
 	replica.NoteExcluded:      {},
 	replica.NoteNoSpace:       {},
+	replica.NoteImageHangs:    {},
+	replica.NoteOldImageFails: {},
 	replica.NoteAdmits:        {},
 	replica.NoteFallsBehind:   {},
 	replica.NoteShortens:      {},
