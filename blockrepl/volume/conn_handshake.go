@@ -27,8 +27,9 @@ type First struct {
 // network. It is shorter than the stall after which a door looks for another member.
 const hangUpWait = 500 * time.Millisecond
 
-// clockRoute reads a server's wall clock, in ns since 1970.
-var clockRoute = relay.Route[struct{}, int64]{Path: "/peer/clock", Plain: true}
+// clockRoute reads a server's wall clock, in ns since 1970. Unlike the route by which `status` compares clocks, it also
+// works without TLS, as the fence must.
+var clockRoute = relay.Route[struct{}, int64]{Path: "/peer/handshake-clock", Plain: true}
 
 func (h *Host) serveClock(context.Context, struct{}) (int64, error) { return h.Wall().UnixNano(), nil }
 

@@ -268,7 +268,11 @@ func listPackages(t *testing.T) []goPackage {
 // wording of messages.
 var matchedText = regexp.MustCompile(`strings\.(Contains|HasPrefix|HasSuffix)\(err\.Error\(\)`)
 
+// routePath finds the path of a call between servers. A second route with that path would silently replace the first.
+var routePath = regexp.MustCompile(`Route\[.*\]\{Path: ("[^"]*")[,}]`)
+
 func TestTidyFiles(t *testing.T) {
+	routes := map[string]string{}
 	looked := 0
 	err := filepath.WalkDir(repository, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -295,6 +299,12 @@ func TestTidyFiles(t *testing.T) {
 		}
 		if filepath.Ext(path) == ".go" && !strings.HasSuffix(path, "_test.go") {
 			checkConditions(t, path, text)
+			for _, m := range routePath.FindAllStringSubmatch(string(text), -1) {
+				if first, taken := routes[m[1]]; taken {
+					t.Errorf("%s and %s both declare the route %s", first, path, m[1])
+				}
+				routes[m[1]] = path
+			}
 		}
 		return nil
 	})
