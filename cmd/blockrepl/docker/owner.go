@@ -163,6 +163,7 @@ func (t target) swap(ctx context.Context, as string, token uint64, next string, 
 		}
 		return ownerAt, err
 	}
+	cutOff := false // the server has closed the connection at its first write
 	// The first write rewrites the pointer unchanged, only to make this connection the volume's sole writer. Any later
 	// writer ends the connection, which is never resumed. So the second check and the second write are one atomic step.
 	use := func(c *nbdclient.Conn) error {
@@ -171,6 +172,7 @@ func (t target) swap(ctx context.Context, as string, token uint64, next string, 
 			return err
 		}
 		if err := transfer(c, nbdclient.Write, pointerAt, encodePointer(ownerAt)); err != nil {
+			_, cutOff = errors.AsType[awayError](err)
 			return err
 		}
 		if _, err := check(c); err != nil {
@@ -178,14 +180,16 @@ func (t target) swap(ctx context.Context, as string, token uint64, next string, 
 		}
 		return transfer(c, nbdclient.Write, ownerAt, encodeOwner(t.uuid, next))
 	}
-	// Retry, because the servers learn only after a moment that the previous writer has left.
+	// Retry, because the servers learn only after a moment that the previous writer has left. Also retry after a
+	// hang-up at the first write, which is how a door answers if a rival attaches at the same moment.
 	return retryBriefly(ctx, func() (again bool, err error) {
+		cutOff = false
 		err = t.connect(ctx, client.ExportName{Client: as, Token: token}, use)
 		if old, ok := errors.AsType[*client.OldTokenError](err); ok && (old.Newest < fenceToken || token >= fenceToken) {
 			token = old.Newest
 			return true, err
 		}
-		return errors.Is(err, errHeld), err
+		return cutOff || errors.Is(err, errHeld), err
 	})
 }
 
