@@ -21,8 +21,8 @@ diverged records aside and follow it; "blockrepl journal list" shows these quara
 
 Stop the clients first: unmount and detach. SERVER refuses while clients are attached on a side
 that is given up, since what they wrote there would vanish below their file systems; --disconnect
-overrides this, and bars those clients; see "blockrepl volume admit". Then compare both sides: run
-"blockrepl status" and "blockrepl journal list" on each.
+overrides this, and bars those clients; see "blockrepl volume admit". Then compare both sides:
+run "blockrepl status" and "blockrepl journal list" on each.
 
 SERVER also refuses while so many other servers of its side are away that they may have continued
 without SERVER. Start those servers, or add --accept-loss to give up the writes that only they
