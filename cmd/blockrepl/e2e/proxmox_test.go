@@ -213,7 +213,7 @@ func pveFence(d, e *pveNode) {
 	}
 	defer reader.Close()
 	wantExit(d.t, d.server.command("snapshot", "create", "br."+disk+"@one"), 0)
-	wantExit(d.t, d.server.command("snapshot", "rollback", "br."+disk+"@one", "--yes", "--disconnect"), 0)
+	wantExit(d.t, d.c.servers[0].command("snapshot", "rollback", "br."+disk+"@one", "--yes", "--disconnect"), 0) // only an admin may disconnect
 	wantSame(d.t, "a barred name writes", writes(e, "br."+disk+"?client=pve-500"), false)
 	e.call("activate_volume", storageID, e.scfg, disk)
 	e.io(disk, nil, "write 0 4k")
