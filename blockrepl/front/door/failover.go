@@ -281,6 +281,7 @@ func (d *Disk) run() {
 			cause = nbd.ErrPeerClosed
 		}
 		if d.ctx.Err() != nil || cause == nbd.ErrPeerClosed || superseded(cause) {
+			d.linger(cause)
 			d.end(cause)
 			return
 		}
@@ -293,6 +294,7 @@ func (d *Disk) run() {
 		pause = backoff.Between(pauseMin, pauseMax).Next(pause)
 		next, err := d.reconnect()
 		if err != nil {
+			d.linger(err)
 			d.end(err)
 			return
 		}
@@ -302,6 +304,24 @@ func (d *Disk) run() {
 		close(l.replaced)
 		l = next
 		d.stayAttached()
+	}
+}
+
+// lingerMax is how long an idle client stays connected after it was superseded.
+const lingerMax = time.Hour
+
+// linger keeps a superseded client that reconnects with a token connected until its next read or write, which gets no
+// answer. The source of a live migration flushes its disk when it exits. Without a connection it would wait for its whole
+// reconnect-delay, because its token is refused.
+func (d *Disk) linger(cause error) {
+	r := &d.request
+	if !superseded(cause) || r.Export.Token == 0 || !r.Resends && !r.Export.Reconnects {
+		return
+	}
+	for began := time.Now(); !d.busy() && time.Since(began) < lingerMax; {
+		if !clock.Sleep(d.ctx, watchEvery) {
+			return
+		}
 	}
 }
 
