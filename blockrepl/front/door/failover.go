@@ -310,12 +310,12 @@ func (d *Disk) run() {
 // lingerMax is how long an idle client stays connected after it was superseded.
 const lingerMax = time.Hour
 
-// linger keeps a superseded client that reconnects with a token connected until its next read or write, which gets no
+// linger keeps a superseded client with `reconnects` and a token connected until its next read or write, which gets no
 // answer. The source of a live migration flushes its disk when it exits. Without a connection it would wait for its whole
 // reconnect-delay, because its token is refused.
 func (d *Disk) linger(cause error) {
-	r := &d.request
-	if !superseded(cause) || r.Export.Token == 0 || !r.Resends && !r.Export.Reconnects {
+	// Without the option, the client's next connection would join this Disk's group, and be superseded too.
+	if want := &d.request.Export; !superseded(cause) || want.Token == 0 || !want.Reconnects {
 		return
 	}
 	for began := time.Now(); !d.busy() && time.Since(began) < lingerMax; {
