@@ -136,8 +136,8 @@ func TestFailureOfTheSearchFailsTheGate(t *testing.T) {
 	r := sample(t)
 	search := step{name: "p", pkg: "p"}.inShards(2)
 	found, err := r.search(t.Context(), search, 0)
-	if err != nil || count(found, failed) != 1 {
-		t.Fatalf("got %s, %v; want one failure", line("p", found), err)
+	if err != nil || count(found, failed) != 2 {
+		t.Fatalf("got %s, %v; want one shard with a failed test, and one in which no test has run", line("p", found), err)
 	}
 	saved, err := savedSteps(r.root, search)
 	if err != nil || len(saved) != 1 || saved[0].seed != found[0].seed {

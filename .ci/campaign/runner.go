@@ -99,6 +99,9 @@ func (r *runner) each(ctx context.Context, steps []step, do func(step) result) [
 
 // play compiles and runs a step, and judges it. A step that ctx cuts off has not run, unless a test had already failed.
 func (r *runner) play(ctx context.Context, s step) result {
+	if err := os.RemoveAll(r.file(s, ".plans")); err != nil {
+		return unable(ctx, s, err)
+	}
 	cmd, err := r.commandLine(ctx, s)
 	if err != nil {
 		return unable(ctx, s, err)
@@ -162,7 +165,7 @@ func (r *runner) commandLine(ctx context.Context, s step) ([]string, error) {
 	for arg := range strings.FieldsSeq(s.args) {
 		args = append(args, expand.Replace(arg))
 	}
-	return args, os.RemoveAll(r.file(s, ".plans"))
+	return args, nil
 }
 
 // variables returns what the step adds to the environment. With CI, a test that lacks a program fails instead of skipping.

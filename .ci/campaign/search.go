@@ -56,6 +56,9 @@ func (r *runner) search(ctx context.Context, steps []step, length time.Duration)
 				// The step loses its turn, or it would block every search of this length.
 				res.note = fmt.Sprintf("needs more than %v, so the next search begins after it", length)
 			}
+			if res.verdict == notRun && ctx.Err() == nil {
+				res.verdict = failed // It has had its turn, and has run no test.
+			}
 			last[s.name] = began
 			err = errors.Join(err, writeJSON(file, last))
 			return res

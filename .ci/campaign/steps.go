@@ -31,7 +31,7 @@ var (
 	withKernels = regexp.MustCompile(`^deploy/csi$|/(e2e|sharehost|guesttest)(/|$)`)
 	// withoutRaces matches the packages in which the race detector can find nothing, because they have one goroutine, or
 	// because their servers are other processes. The search gives the bubble steps of its own.
-	withoutRaces = regexp.MustCompile(`/(core|sim|e2e)(/|$)|^(deploy/|\.ci/|cmd/blockrepl$)`)
+	withoutRaces = regexp.MustCompile(`/(core|sim|e2e|guesttest)(/|$)|^(deploy/|\.ci/|cmd/blockrepl$)`)
 )
 
 // raceSkips leaves out the checks of the source text, and two tests of the pacer whose figures depend on the order of
