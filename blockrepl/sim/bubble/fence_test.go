@@ -21,7 +21,8 @@ const (
 	kernelDriver program = false
 )
 
-// fixedNames is a cluster with the volume vol, whose servers' clocks are hours apart.
+// fixedNames is a cluster with the volume vol, whose servers' clocks differ, but by too little for the cluster's time to
+// correct them.
 type fixedNames struct{ *relayRace }
 
 func withFixedNames(t *testing.T, body func(fixedNames)) {
@@ -33,7 +34,7 @@ func withFixedNames(t *testing.T, body func(fixedNames)) {
 		f.must("/v1/volumes/vol/create", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b", "c"}})
 		for i, m := range r.machines {
 			r.look(m)
-			m.wall.Store(int64(i) * int64(time.Hour))
+			m.wall.Store(int64(i) * int64(200*time.Millisecond))
 		}
 		body(fixedNames{r})
 	})
