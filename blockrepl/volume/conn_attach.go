@@ -97,11 +97,11 @@ func (c *Conn) fence(ctx context.Context, t Trail) (record.Seq, error) {
 			return err
 		}
 		rival = v.rep.Rival(c.info.Identity)
-		if v.isBarred(&c.info) {
-			return fmt.Errorf("%w: %w", ErrSuperseded, &BarredError{Volume: v.Name(), Identity: c.info.Identity})
-		}
 		if err := c.checkFirstWrite(&t, rival); err != nil {
 			return err
+		}
+		if v.isBarred(&c.info) {
+			return fmt.Errorf("%w: %w", ErrSuperseded, &BarredError{Volume: v.Name(), Identity: c.info.Identity})
 		}
 		if !t.Handshake.IsZero() {
 			v.rep.SetHandshake(c.id, t.Handshake)

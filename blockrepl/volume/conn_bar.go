@@ -9,8 +9,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 )
 
-// Comes from: conn_open.go, and the command `volume admit`. Does: keeps a barred client from writing, and lifts its bar.
-// Package writers explains bars. Goes to: the daemon, which tells the client.
+// Comes from: conn_open.go, doors, and the command `volume admit`. Does: keeps a barred client from writing, lifts its
+// bar, and notes arrivals. Package writers explains bars and arrivals. Goes to: the daemon, which tells the client.
 
 // BarredError refuses a client without a token that a takeover or a command has disconnected.
 type BarredError struct{ Volume, Identity string }
@@ -59,5 +59,24 @@ func (v *Volume) Admit(ctx context.Context, identity string, dryRun bool) (barre
 	if err == nil && !dryRun && (barred || clients.Rival(identity, true).Gen != 0) {
 		err = v.CommitChecked(ctx, (&writers.Bars{Admit: identity}).Mark(), nil)
 	}
-	return barred, clients.Token(identity), err
+	return barred, clients.HighestToken(identity), err
+}
+
+// Arrive commits the arrival of a client whose connection was opened at h, unless the client map knows of the client.
+func (v *Volume) Arrive(ctx context.Context, info ClientInfo, h writers.Handshake) error {
+	a := info.arrival(h)
+	clients, err := v.ClientMap(ctx)
+	if err != nil || clients.Knows(*a) {
+		return err
+	}
+	return v.commitPromptly(ctx, (&writers.Bars{Arrives: a}).Mark())
+}
+
+// Depart undoes Arrive.
+func (v *Volume) Depart(ctx context.Context, info ClientInfo, h writers.Handshake) error {
+	return v.commitPromptly(ctx, (&writers.Bars{Departs: info.arrival(h)}).Mark())
+}
+
+func (info *ClientInfo) arrival(h writers.Handshake) *writers.Arrival {
+	return &writers.Arrival{Identity: writers.Identity(info.Identity), Token: info.Token, Handshake: h}
 }

@@ -29,14 +29,18 @@ func (v *Volume) ClientMap(ctx context.Context) (writers.ClientMap, error) {
 	return askLoop(ctx, v, func() writers.ClientMap { return v.rep.ClientMap() })
 }
 
-// CommitShareState commits a mark with the version of the state of the volume's share. Unlike Command, it does not wait
-// until all voters have answered, because the share's clients wait meanwhile.
+// CommitShareState commits a mark with the version of the state of the volume's share.
 func (v *Volume) CommitShareState(ctx context.Context, version writers.ShareState) error {
+	return v.commitPromptly(ctx, version.Mark())
+}
+
+// commitPromptly commits a mark for which clients wait. Unlike Command, it does not wait until all voters have answered.
+func (v *Volume) commitPromptly(ctx context.Context, mark writers.Snapshot) error {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	id, answer := v.results.Ask()
 	defer v.results.Drop(id)
-	_, err := v.await(ctx, id, replica.Snapshot{ID: id, Snapshot: version.Mark()}, answer)
+	_, err := v.await(ctx, id, replica.Snapshot{ID: id, Snapshot: mark}, answer)
 	return err
 }
 

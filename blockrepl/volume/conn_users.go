@@ -74,11 +74,7 @@ func (v *Volume) AwaitUsers(ctx context.Context, atOnce bool) (u Users, err erro
 		if err != nil {
 			return u, err
 		}
-		for _, e := range clients.Entries {
-			if e.Standing == writers.Expected {
-				u.returning = append(u.returning, e.Identity)
-			}
-		}
+		u.returning = append(u.returning, clients.Expected()...)
 		if atOnce || len(u.open) > 0 || len(u.awaited) == 0 {
 			return u, nil
 		}

@@ -65,8 +65,8 @@ func (r *Replica) barsOfOtherSide(identities []string) *writers.Bars {
 	for i := range bars.Add {
 		bar := &bars.Add[i]
 		for _, p := range r.peers {
-			if p.split && p.clients != nil && p.clients.Token(bar.Identity) != 0 {
-				bar.Token = max(bar.Token, p.clients.Token(bar.Identity)+1)
+			if p.split && p.clients != nil && p.clients.HighestToken(bar.Identity) != 0 {
+				bar.Token = max(bar.Token, p.clients.HighestToken(bar.Identity)+1)
 			}
 		}
 	}

@@ -20,7 +20,7 @@ import (
 // if that one ends. Goes to: the Backend, or remote.go.
 
 // Disk is one NBD connection's view of a volume. It outlives its upstreams, the successive connections to the volume's
-// members. Its two goroutines, run and watch, end with it.
+// members. Its goroutines end with it.
 type Disk struct {
 	door    *Door
 	request Request // fixed once Open returns
@@ -38,6 +38,7 @@ type Disk struct {
 	upstream          atomic.Pointer[upstream]
 	lastNoWait        atomic.Pointer[moment] // the latest time at which no write was waiting in this door (rule D4)
 	openedAt          record.Seq             // the volume's position at the client's handshake; 0 after a restart of this server
+	leaves            atomic.Bool            // the client is disconnecting cleanly
 
 	comparesWrites atomic.Bool // repeats is in use
 	repeats        repeats
@@ -92,6 +93,7 @@ func (d *Door) Open(ctx context.Context, r Request, c Client, o Options) (*Disk,
 	disk.request.Export.ReadOnly = l.Info.ReadOnly
 	disk.request.Export.At = l.At
 	disk.start(l)
+	disk.arrive()
 	return disk, l.Info, nil
 }
 
@@ -333,12 +335,16 @@ func (d *Disk) unpark() []*write {
 
 // Leave tells the volume's server that the client is disconnecting cleanly, and will not reconnect. It implements
 // nbd.Leaver.
-func (d *Disk) Leave() { d.upstream.Load().Leave() }
+func (d *Disk) Leave() {
+	d.leaves.Store(true)
+	d.upstream.Load().Leave()
+}
 
 // Close implements nbd.Disk.
 func (d *Disk) Close() error {
 	d.cancel(net.ErrClosed)
 	d.wg.Wait()
 	d.door.leave(d)
+	d.depart()
 	return nil
 }

@@ -8,6 +8,7 @@
 //	failover.go  replaces the upstream, and attaches on the new one
 //	group.go     the connections of one client, which move together
 //	repeats.go   recognizes a write that QEMU has repeated on a later connection
+//	arrival.go   announces a client that has not written yet
 //	search.go    chooses a member
 //	watch.go     leaves a member that stalls, or that is no longer the nearest
 //	suspend.go   carries a Disk across a restart of this server
@@ -16,7 +17,7 @@
 // # A stale write never wins
 //
 // A write may linger in a frozen door, in the network or in a frozen member, while a second copy completes
-// elsewhere and is overwritten. Rules D1 to D7 keep the first copy from taking effect:
+// elsewhere and is overwritten. Rules D1 to D8 keep the first copy from taking effect:
 //
 //   - D1. A door sends no write over an upstream before it has attached there. Every write is thus bound to a
 //     generation that any later attachment ends.
@@ -35,6 +36,8 @@
 //     which needs no clock and works at members of every release.
 //   - D7. Each connection of a client with `reconnects` is an attachment of its own, so a new connection fences the old
 //     one at the same door too. For a QEMU without that option, the door compares the writes of both connections.
+//   - D8. A door announces a client with `reconnects` when it connects. So a takeover or a rollback shuts that client out
+//     even if none of its writes has arrived.
 //
 // The client's token passes through unchanged. Tokens invented by the door were rejected: they would lock out the
 // client's own next token, and the target of a live migration, which connects long before it writes.

@@ -115,6 +115,9 @@ const (
 	// AskHurry fills no field of Answer. It briefly exempts the requests of Request.Route from the volume's rate
 	// limits.
 	AskHurry Question = "hurry"
+	// AskArrive and AskDepart fill no field either; see volume.Volume.Arrive and Depart.
+	AskArrive Question = "arrive"
+	AskDepart Question = "depart"
 )
 
 // Answer is the result of a Query.

@@ -25,7 +25,7 @@ type group struct {
 	mu       sync.Mutex // never held while blocking
 	route    *route     // the member that the connections use; nil before the first connection to a member
 	trail    volume.Trail
-	attached bool // the client has attached; guarded by lock
+	attached bool // the client has attached; written under both lock and mu
 	layout   Layout
 	next     record.ServerID // a member that has passed a probe, so the next search prefers it
 }
@@ -107,6 +107,12 @@ func (g *group) current() (volume.Trail, Layout) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.trail, g.layout
+}
+
+func (g *group) hasAttached() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.attached
 }
 
 // advance records a journal position that the client has seen. The client may later continue only at a member whose

@@ -11,7 +11,7 @@ import (
 )
 
 // Comes from: a server that restarts. Does: saves a Disk, and reopens it in the next process. That is a failover like
-// any other, so the package's rules D1 to D7 hold across the restart. Goes to: failover.go.
+// any other, so the package's rules D1 to D8 hold across the restart. Goes to: failover.go.
 
 const stateVersion = 1
 
@@ -77,5 +77,6 @@ func (d *Door) Resume(ctx context.Context, s *State, c Client) (*Disk, error) {
 	}
 	disk.start(l)
 	disk.stayAttached()
+	disk.announce()
 	return disk, nil
 }

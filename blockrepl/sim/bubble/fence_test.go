@@ -323,3 +323,36 @@ func TestNewConnectionDoesNotTrustAnOldLease(t *testing.T) {
 		}
 	})
 }
+
+// The target of a live migration has the source's cache, although it has never written. Its host hangs, with its door.
+func TestMigratedVMIsShutOutBeforeItsFirstWrite(t *testing.T) {
+	withFixedNames(t, func(f fixedNames) {
+		f.mustRun("a", "snapshot create vol@empty")
+		takeOver := func() { f.connect(kernelDriver, "b", "client=other&takeover").write().end() }
+		rollBack := func() { f.mustRun("a", "snapshot rollback vol@empty --yes --disconnect") }
+		for i, displace := range []func(){takeOver, rollBack} {
+			for k, tokens := range [][2]string{{"", ""}, {"&token=10", "&token=20"}} {
+				name := fmt.Sprintf("client=vm%d%d&reconnects", i, k)
+				source := f.connect(qemu, "a", name+tokens[0]).write()
+				target := f.connect(qemu, "d", name+tokens[1])
+				source.end()
+				f.host("d").crash(100)
+				target.drop()
+				time.Sleep(time.Minute)
+				displace()
+				f.restart(f.host("d"))
+				f.look(f.host("d"))
+				again := f.dial("d")
+				if again.open(qemu, name+tokens[1]) == nil {
+					f.errorf("%s has come back", name+tokens[1])
+				}
+				again.drop()
+				f.connect(qemu, "d", name+"&token=30").write().end()
+			}
+		}
+
+		f.connect(qemu, "d", "client=stopped&reconnects").end()
+		takeOver()
+		f.connect(qemu, "d", "client=stopped&reconnects").write().end()
+	})
+}

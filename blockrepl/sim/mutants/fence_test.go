@@ -54,6 +54,9 @@ var fixedNames = area{"blockrepl", []mutation{
 	{"bar nobody at a rollback", test("TestRollbackBarsTheClientsThatItDisconnects"), edits{
 		{"order.Bars = users.Bars()", "order.Bars = nil"},
 	}},
+	{"announce no client before its first write", test("TestMigratedVMIsShutOutBeforeItsFirstWrite"), edits{
+		{"disk.arrive()", ""},
+	}},
 	{"bar nobody at the end of a split brain", test("TestResolveBarsTheClientsThatItDisconnects"), edits{
 		{"bars := r.barsOfOtherSide(disconnect)", "bars := r.barsOfOtherSide(nil)"},
 	}},

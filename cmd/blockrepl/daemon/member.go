@@ -90,7 +90,8 @@ func (m *backend) guardShare(v *volume.Volume, want *client.ExportName, info *vo
 	return nil
 }
 
-// Query implements door.Backend. It does not wait, so a lagging server may report the size from before a resize.
+// Query implements door.Backend. It does not wait until this server is current, so a lagging server may report
+// the size from before a resize.
 func (m *backend) Query(ctx context.Context, r *door.Request, q door.Question) (a door.Answer, err error) {
 	v, info, err := m.find(r)
 	switch {
@@ -101,6 +102,12 @@ func (m *backend) Query(ctx context.Context, r *door.Request, q door.Question) (
 		a.Contexts = dirtyBitmaps(ctx, v)
 	case q == door.AskHurry:
 		v.Throttle().Hurry(r.Route)
+	case (q == door.AskArrive || q == door.AskDepart) && info.ReadOnly:
+		err = fmt.Errorf("%w: %w", nbd.ErrNotPermitted, errRevoked)
+	case q == door.AskArrive:
+		err = v.Arrive(ctx, info, r.Handshake)
+	case q == door.AskDepart:
+		err = v.Depart(ctx, info, r.Handshake)
 	case q != door.AskInfo:
 		err = fmt.Errorf("unknown question %q", q)
 	case r.Export.At != "":

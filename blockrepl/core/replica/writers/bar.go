@@ -19,10 +19,13 @@ const (
 	Barred                   // the client may not write
 )
 
-// Bars is the part of a command's mark that bars or admits clients. A server of release 0.5.0 ignores it.
+// Bars is the part of a mark that bars, admits or announces clients. A server of release 0.5.0 ignores it.
 type Bars struct {
 	Add   []Bar  `json:"add,omitempty"`
 	Admit string `json:"admit,omitempty"` // the identity whose bar is lifted
+	// Arrives and Departs add and remove an entry of ClientMap.Arrivals.
+	Arrives *Arrival `json:"arrives,omitempty"`
+	Departs *Arrival `json:"departs,omitempty"`
 }
 
 // Bar names a client that a command has disconnected.

@@ -45,7 +45,9 @@ type ClientMap struct {
 	ShareState *ShareState `json:",omitempty"`
 	// Handshakes says when the connections of the newest attachments were opened, oldest first. The slice is immutable.
 	Handshakes []AttachedHandshake `json:",omitempty"`
-	bytes      int                 // size of Entries; 0: not counted yet
+	// Arrivals lists the clients that may write but have not attached, oldest first. The slice is immutable.
+	Arrivals []Arrival `json:",omitempty"`
+	bytes    int       // size of Entries; 0: not counted yet
 }
 
 // Rollback describes a rollback in progress, during which the volume is inconsistent and unavailable to clients.
@@ -74,7 +76,7 @@ func (b *Rollback) End() Snapshot { return Snapshot{Name: b.Name, Done: !b.Mixed
 // Entry is one client identity's newest attachment.
 type Entry struct {
 	Identity string
-	Gen      record.Seq      // the generation: the number of the attach record; 0 if a barred client has never written
+	Gen      record.Seq      // the generation: the number of the attach record; 0 if the client was shut out before it wrote
 	Server   record.ServerID // the server through which the client writes
 	Token    uint64          // the highest fencing token of this identity; endAll raises it too
 	Attached bool            // false once the attachment has ended: by a detach, a takeover or endAll
@@ -301,6 +303,7 @@ func (t *ClientMap) Apply(c *Change, shared bool) {
 			t.snapshot(m.Snapshot, c.at)
 			if m.Snapshot.Bars != nil {
 				t.applyBars(m.Snapshot.Bars)
+				t.noteArrivals(m.Snapshot.Bars)
 			}
 			if m.Standby != nil {
 				t.setStandby(*m.Standby, c.Seq, c.at)
@@ -313,6 +316,7 @@ func (t *ClientMap) Apply(c *Change, shared bool) {
 		}
 		return
 	}
+	t.endArrivals(m.Takeover, func(a Arrival) bool { return !a.outlasts(m, shared) })
 	for i := range t.Entries {
 		if e := &t.Entries[i]; !shared || e.Identity == m.Identity {
 			e.displace(m)
@@ -335,6 +339,7 @@ func (t *ClientMap) put(e Entry) {
 	for !t.Fits() {
 		t.forgetOldest()
 	}
+	t.trimArrivals()
 }
 
 // snapshot records the start or end of a rollback, or a version of a share's state.
@@ -354,6 +359,7 @@ func (t *ClientMap) snapshot(b *Snapshot, at int64) {
 // raises each token, so that a client that reconnects with its last token is rejected. A token that looks like a
 // nanosecond timestamp is raised to the time at; any other is only incremented.
 func (t *ClientMap) endAll(at uint64) {
+	t.endArrivals(false, func(Arrival) bool { return true })
 	for i := range t.Entries {
 		e := &t.Entries[i]
 		e.Attached = false

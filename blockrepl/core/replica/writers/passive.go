@@ -54,7 +54,7 @@ func (t *ClientMap) forgetPassive(gen record.Seq) bool {
 func (t *ClientMap) Generations() map[string]record.Seq {
 	gens := map[string]record.Seq{}
 	for _, e := range t.Entries {
-		if e.Gen == 0 { // a command has barred the client before it ever attached
+		if e.Gen == 0 { // the client was shut out before it ever attached
 			continue
 		}
 		if !e.Attached && slices.Contains(t.Passive, e.Gen) {

@@ -1,0 +1,123 @@
+package writers
+
+import "slices"
+
+// A client attaches with its first write, but it can hold a cache long before that. After a live migration a VM may keep
+// a file system mounted for days without a write. If its host hangs, no server that answers knows of the VM. So a client
+// with the export option `reconnects` announces its arrival in a mark. An arrival keeps no other client out. But a later
+// writer or a rollback shuts the client out as if it had attached.
+
+const (
+	// arrivalsMax bounds ClientMap.Arrivals. The oldest is forgotten.
+	arrivalsMax = 64
+	// arrivalBytes bounds the size of an Arrival as JSON.
+	arrivalBytes = entryBytes + escapeBytes*identityMax
+)
+
+// Arrival is a writable connection that has neither attached nor disconnected cleanly.
+type Arrival struct {
+	Identity  string    `json:"identity"`
+	Token     uint64    `json:"token,omitempty"`
+	Handshake Handshake `json:"handshake"`
+}
+
+// Knows reports whether announcing a would add nothing, because a is listed, or its client has attached.
+func (t *ClientMap) Knows(a Arrival) bool {
+	switch {
+	case slices.Contains(t.Arrivals, a):
+		return true
+	case a.Token != 0:
+		return a.Token <= t.Token(a.Identity)
+	}
+	attached := t.LastHandshake(a.Identity, true)
+	return !attached.IsZero() && !a.Handshake.After(attached)
+}
+
+// HighestToken returns the highest token with which an identity has attached or arrived, or 0.
+func (t *ClientMap) HighestToken(identity string) uint64 {
+	token := t.Token(identity)
+	for _, a := range t.Arrivals {
+		if a.Identity == identity {
+			token = max(token, a.Token)
+		}
+	}
+	return token
+}
+
+// Expected returns the clients without a token that have not disconnected cleanly, and so may come back.
+func (t *ClientMap) Expected() (identities []string) {
+	for _, e := range t.Entries {
+		if e.Standing == Expected {
+			identities = append(identities, e.Identity)
+		}
+	}
+	for _, a := range t.Arrivals {
+		if a.Token == 0 {
+			identities = append(identities, a.Identity)
+		}
+	}
+	return identities
+}
+
+// noteArrivals applies the arrival and the departure in b.
+func (t *ClientMap) noteArrivals(b *Bars) {
+	if a := b.Arrives; a != nil && len(a.Identity) <= identityMax && !t.Knows(*a) {
+		t.Arrivals = append(slices.Clip(t.Arrivals), *a)
+		t.trimArrivals()
+	}
+	if b.Departs != nil {
+		t.takeArrivals(func(a Arrival) bool { return a == *b.Departs })
+	}
+}
+
+// trimArrivals keeps the arrivals within the bytes that the entries leave free. They evict no entry, because a server of
+// release 0.5.0 would keep that entry.
+func (t *ClientMap) trimArrivals() {
+	room := min(arrivalsMax, (bytesMax-t.size())/arrivalBytes)
+	t.Arrivals = t.Arrivals[max(0, len(t.Arrivals)-room):]
+}
+
+// takeArrivals removes the arrivals that match, and returns them.
+func (t *ClientMap) takeArrivals(match func(Arrival) bool) (taken []Arrival) {
+	var kept []Arrival
+	for _, a := range t.Arrivals {
+		if match(a) {
+			taken = append(taken, a)
+		} else {
+			kept = append(kept, a)
+		}
+	}
+	t.Arrivals = kept
+	return taken
+}
+
+// outlasts reports whether a may still write after the attach mark m, as the target of a live migration may after its
+// source.
+func (a Arrival) outlasts(m *MarkPayload, shared bool) bool {
+	switch {
+	case a.Identity != m.Identity:
+		return shared
+	case a.Token != 0:
+		return a.Token > m.Token
+	}
+	return !m.Takeover && a.Handshake.After(m.Handshake)
+}
+
+// endArrivals gives the matching arrivals the entries that they would have if they had attached, so that the rules for
+// former writers apply to them. A client without a token needs an entry only for a takeover, which bars it.
+func (t *ClientMap) endArrivals(takeover bool, match func(Arrival) bool) {
+	for _, a := range t.takeArrivals(match) {
+		e := Entry{Identity: a.Identity}
+		if was := t.entry(a.Identity); was != nil {
+			e = *was
+		}
+		switch {
+		case a.Token != 0:
+			e.Token = a.Token
+			t.put(e)
+		case takeover && e.Standing == Clear:
+			e.Standing = Expected
+			t.put(e)
+		}
+	}
+}

@@ -1,0 +1,67 @@
+package door
+
+import (
+	"context"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+)
+
+// Comes from: a client with the export option `reconnects` that has not written. Does: tells the volume of the client's
+// arrival, and of its clean departure (rule D8). Goes to: the client map; package writers explains arrivals.
+
+// announcePauseMax is the longest pause between two attempts to announce an arrival.
+const announcePauseMax = 10 * time.Second
+
+// isUnattachedWriter reports whether rule D8 applies to the client. A member of release 0.5.0 reports no handshake, and
+// keeps no arrivals.
+func (d *Disk) isUnattachedWriter() bool {
+	r := &d.request
+	return r.Export.Reconnects && !r.Export.ReadOnly && !r.Handshake.IsZero() && !d.group.hasAttached()
+}
+
+// announce starts to announce the client's arrival, and retries until the client attaches or leaves. The channel is
+// closed after the first attempt.
+func (d *Disk) announce() <-chan struct{} {
+	tried := make(chan struct{})
+	attempt := func() (done bool) { return !d.isUnattachedWriter() || d.tell(d.ctx, AskArrive) == nil }
+	d.wg.Go(func() {
+		done := attempt()
+		close(tried)
+		for pause := pauseMin; !done && clock.Sleep(d.ctx, pause); pause = backoff.Between(pauseMin, announcePauseMax).Next(pause) {
+			done = attempt()
+		}
+	})
+	return tried
+}
+
+// arrive announces a new client before its first read. It waits only briefly, because a client must be able to connect to
+// a volume that cannot commit.
+func (d *Disk) arrive() {
+	if d.isUnattachedWriter() {
+		select {
+		case <-d.announce():
+		case <-time.After(d.door.cfg.PeerTimeout / 4):
+		}
+	}
+}
+
+// depart withdraws the arrival of a client that has disconnected cleanly.
+func (d *Disk) depart() {
+	if !d.leaves.Load() || !d.isUnattachedWriter() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(d.ctx), d.door.cfg.PeerTimeout)
+	defer cancel()
+	if err := d.tell(ctx, AskDepart); err != nil {
+		d.log.Info("the volume has not noted that a client has left, so a takeover may bar that client", "err", err)
+	}
+}
+
+func (d *Disk) tell(ctx context.Context, q Question) error {
+	r := d.request
+	_, layout := d.group.current()
+	_, err := d.door.Query(ctx, &r, layout, q)
+	return err
+}
