@@ -25,10 +25,17 @@ func (s *Server) Scope(ctx context.Context) directory.Scope {
 // ReadCatalog returns the catalog of an archive, as if the archive had only the backups in the scope of ctx.
 func (s *Server) ReadCatalog(ctx context.Context, store archive.Store, key archive.Key) (*archive.Catalog, error) {
 	c, err := archive.ReadCatalog(ctx, store, key)
-	if scope := s.Scope(ctx); err == nil && scope.Limited() {
+	if err != nil {
+		return nil, err
+	}
+	c.History = c.History.Staying(func(id record.VolumeID) bool {
+		v, listed := s.Directory().Metadata().Volume(id)
+		return listed && v.State == directory.Living
+	})
+	if scope := s.Scope(ctx); scope.Limited() {
 		return c.Where(scope.HasBackup), nil
 	}
-	return c, err
+	return c, nil
 }
 
 // TamperingHint is archive.TamperingHint for the backups in the scope of ctx, to which the suspects must belong.

@@ -24,12 +24,17 @@ type Volume struct {
 	Unwritten bool      // the volume holds only zeroes
 	// Absent is set if the archive has only a note of the volume's activation, and none of its content.
 	Absent bool
+	// UnchangedSince is a record number after which the volume was not written, or 0 if none is known; see PossibleMoves.
+	UnchangedSince record.Seq
+
+	hiddenEnds map[int]time.Time // when a volume that Visible has hidden ended a term, by the term's index
 }
 
 // Snapshot is a named snapshot.
 type Snapshot struct {
 	Name   string
 	Number record.Seq
+	Taken  int64 // in ns since 1970; a snapshot that a restore has brought back has the time of its original
 }
 
 // Term is a period in which one volume had one name and was in force, which means that it existed and no other volume
@@ -50,6 +55,7 @@ type Term struct {
 	// doubtful is set if a volume that the history lacks may have been in force from doubtFrom on.
 	doubtful  bool
 	doubtFrom time.Time
+	hiddenEnd time.Time       // when a volume that the reader may not see took this one's place, or zero
 	endedBy   record.VolumeID // the volume that ended this term by replacing the term's volume, or zero
 }
 
@@ -62,7 +68,15 @@ func (t *Term) covers(at time.Time) bool {
 
 func (t *Term) isVoid() bool { return !t.Lasts() && !t.Until.After(t.From) }
 
-func (t *Term) inDoubt(at time.Time) bool { return t.doubtful && !at.Before(t.doubtFrom) }
+func (t *Term) inDoubt(at time.Time) bool {
+	return t.doubtful && !at.Before(t.doubtFrom) || t.hasHiddenSuccessor(at)
+}
+
+// hasHiddenSuccessor reports whether a volume that the reader may not see had taken the place of the term's volume by
+// a time. The zero time means now.
+func (t *Term) hasHiddenSuccessor(at time.Time) bool {
+	return !t.hiddenEnd.IsZero() && (at.IsZero() || !at.Before(t.hiddenEnd))
+}
 
 // end ends the term at a time, unless it has ended earlier.
 func (t *Term) end(at time.Time, by record.VolumeID) {
@@ -118,7 +132,8 @@ func New(volumes []Volume, words Words) *History {
 		}
 		h.list = append(h.list, v)
 		h.volumes[v.ID] = v
-		for _, t := range v.terms {
+		for i, t := range v.terms {
+			t.hiddenEnd = v.hiddenEnds[i]
 			h.named[t.Name] = append(h.named[t.Name], t)
 		}
 	}
@@ -139,12 +154,24 @@ func New(volumes []Volume, words Words) *History {
 
 // Without returns the history as if the archive lacked some volumes.
 func (h *History) Without(ids ...record.VolumeID) *History {
-	return h.Where(func(v Volume) bool { return !slices.Contains(ids, v.ID) })
+	return New(slices.DeleteFunc(slices.Clone(h.given), func(v Volume) bool { return slices.Contains(ids, v.ID) }), h.words)
 }
 
-// Where returns the history of the volumes that keep selects.
-func (h *History) Where(keep func(Volume) bool) *History {
-	return New(slices.DeleteFunc(slices.Clone(h.given), func(v Volume) bool { return !keep(v) }), h.words)
+// Visible returns the history for a reader who may see only the volumes that sees selects. It names no other volume. But
+// it refuses a name for the time in which a hidden volume had taken the place of a visible one.
+func (h *History) Visible(sees func(Volume) bool) *History {
+	volumes := slices.DeleteFunc(slices.Clone(h.given), func(v Volume) bool { return !sees(v) })
+	for i := range volumes {
+		ends := map[int]time.Time{}
+		for j, t := range h.Terms(volumes[i].ID) {
+			ends[j] = t.hiddenEnd
+			if by := h.volumes[t.endedBy]; by != nil && !sees(by.Volume) {
+				ends[j] = t.Until
+			}
+		}
+		volumes[i].hiddenEnds = ends
+	}
+	return New(volumes, h.words)
 }
 
 // inOrder returns the volume's events as they happened, with times that never go back. The first one gives a name.
@@ -327,7 +354,7 @@ func connect(volumes []Volume, counts func(Cause) bool) func(record.VolumeID) re
 }
 
 // yieldToReplacements ends the last term of v if another volume has replaced v. The replacement is the first restored
-// or recovered volume among kin that took v's name after v was removed or fell silent.
+// or recovered volume among kin that took v's name after v was removed or fell silent, or to which v has moved.
 func (v *volume) yieldToReplacements(kin []*volume) {
 	last := v.last()
 	if !v.replacedBy.IsZero() {
@@ -337,7 +364,7 @@ func (v *volume) yieldToReplacements(kin []*volume) {
 	for _, replacement := range kin {
 		for _, t := range replacement.terms {
 			takesName := t.Name == last.Name || t.Content.SameName && t.Content.Origin.Volume == v.ID
-			wasGone := last.Lasts() && v.Seen.Before(t.From) || !last.Lasts() && !last.Until.After(t.From)
+			wasGone := last.Lasts() && v.Seen.Before(t.From) || !last.Lasts() && !last.Until.After(t.From) || v.hasMovedTo(replacement, t)
 			if replacement.family != v.family && t.Content.Cause.continues() && !t.scratch && takesName && wasGone && t.From.After(last.From) &&
 				(first == nil || t.From.Before(first.From)) {
 				first = t

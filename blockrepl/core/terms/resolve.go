@@ -20,7 +20,7 @@ type Query struct {
 	Among    []record.VolumeID
 	Time     time.Time
 	Snapshot string
-	// Cluster, if set, ignores the names of other clusters. It is compared with Answer.Cluster.
+	// Cluster, if set, ignores the names of other clusters; see History.ofCluster.
 	Cluster string
 }
 
@@ -98,7 +98,29 @@ func (h *History) candidates(q Query) []*Term {
 			list = append(list, v.terms...)
 		}
 	}
-	return where(list, func(t *Term) bool { return q.Cluster == "" || h.latest(h.volumes[t.Volume]).Cluster == q.Cluster })
+	return h.ofCluster(list, q)
+}
+
+// ofCluster returns the terms that belong to q.Cluster: those of the volumes whose place is in that cluster now. If
+// none of them covers q.Time, it adds the volumes that the cluster had then. That includes the volumes of its other site
+// that were removed since, and so could not follow the rest to this site.
+func (h *History) ofCluster(list []*Term, q Query) []*Term {
+	isHereNow := func(t *Term) bool { return q.Cluster == "" || h.latest(h.volumes[t.Volume]).Cluster == q.Cluster }
+	here := where(list, isHereNow)
+	if q.Time.IsZero() || slices.ContainsFunc(here, func(t *Term) bool { return t.covers(q.Time) && h.hasData(t) }) {
+		return here
+	}
+	return where(list, func(t *Term) bool {
+		v := h.volumes[t.Volume]
+		return isHereNow(t) || v.Cluster == q.Cluster || !h.latest(v).last().Lasts() && h.hasHandedOver(v.Cluster, q.Cluster, q.Time)
+	})
+}
+
+// hasHandedOver reports whether a volume of one cluster was in force at a time, and has its place in another cluster now.
+func (h *History) hasHandedOver(from, to string, at time.Time) bool {
+	return slices.ContainsFunc(h.list, func(v *volume) bool {
+		return v.Cluster == from && h.latest(v).Cluster == to && slices.ContainsFunc(v.terms, func(t *Term) bool { return t.covers(at) })
+	})
 }
 
 func where(list []*Term, is func(*Term) bool) []*Term {
@@ -136,6 +158,9 @@ func (h *History) newest(all []*Term, q Query) (Answer, error) {
 	tookNameLater := func(o *Term) bool { return o.Volume != t.Volume && !o.isVoid() && o.From.After(t.From) && h.hasData(o) }
 	if len(ended) > 1 || slices.ContainsFunc(all, tookNameLater) {
 		return Answer{}, h.several(q, all)
+	}
+	if t.hasHiddenSuccessor(q.Time) {
+		return Answer{}, h.hidden(t)
 	}
 	a := h.answer(t, q)
 	for _, empty := range lasting {
@@ -188,6 +213,8 @@ func (h *History) choose(holders []*Term, q Query) (Answer, error) {
 	switch {
 	case len(best) > 1:
 		return Answer{}, h.several(q, best)
+	case t.hasHiddenSuccessor(q.Time):
+		return Answer{}, h.hidden(t)
 	case !q.Time.IsZero() && t.inDoubt(q.Time):
 		return Answer{}, h.doubt(q, t)
 	}
@@ -270,6 +297,9 @@ func (h *History) answer(t *Term, q Query) Answer {
 	if v.absentSuccessor != nil && (newest || !q.Time.Before(v.absentSuccessor.Time)) {
 		a.Notes = append(a.Notes, h.noteElsewhere(v))
 	}
+	if old := h.volumes[t.Content.Origin.Volume]; old != nil && t.Content.Cause == Restored && old.last().endedBy == v.ID && old.Seen.After(old.last().Until) {
+		a.mention(old.last(), h.noteMoved(old.last()))
+	}
 	if t.Content.Cause != Activated {
 		return a
 	}
@@ -315,13 +345,17 @@ func (h *History) ownSnapshot(v *volume, is func(Snapshot) bool) (a Answer, ok b
 }
 
 // Fallback returns the state to read while a's own volume has no backup of a: the state from which its content came.
-// For a snapshot that a standby has mirrored, that is the source's snapshot.
+// For a snapshot that a standby has mirrored, or a restore has brought back, that is the source's snapshot.
 func (h *History) Fallback(a *Answer) (Answer, bool) {
 	content := a.Content
 	origin := h.volumes[content.Origin.Volume]
 	switch {
 	case origin == nil || !content.Cause.continues() || content.Origin.Number == 0 || a.early:
 		return Answer{}, false
+	case a.Snapshot != "" && content.Cause == Restored:
+		return h.ownSnapshot(origin, func(s Snapshot) bool {
+			return s.Name == a.Snapshot && slices.Contains(h.volumes[a.Volume].Snapshots, Snapshot{s.Name, a.Number, s.Taken})
+		})
 	case a.Snapshot != "":
 		mirrored := content.Cause == Activated && a.Number <= content.Since
 		return h.ownSnapshot(origin, func(s Snapshot) bool { return mirrored && s.Name == a.Snapshot && s.Number <= content.Origin.Number })

@@ -102,6 +102,7 @@ func outcome(a Answer, err error) string {
 
 func TestNameAndTimeGiveTheVolumeThatClientsSaw(t *testing.T) {
 	empty, absent := func(v *Volume) { v.Unwritten = true }, func(v *Volume) { v.Absent = true }
+	idle, written := func(v *Volume) { v.UnchangedSince = 7 }, func(v *Volume) { v.UnchangedSince = 8 }
 	// A question is NAME@HOUR=ANSWER. A NAME that is a digit stands for that volume's id.
 	for _, c := range []struct {
 		story     string
@@ -133,6 +134,13 @@ func TestNameAndTimeGiveTheVolumeThatClientsSaw(t *testing.T) {
 		{"restored twice from the first", []*life{created(1, "db", 1), created(2, "db", 3).from(Restored, 1, 4), created(3, "db", 6).from(Restored, 1, 7)},
 			"db@3=1 db@6=2 db@0=3"},
 		{"restored beside the living", []*life{created(1, "db", 1).seen(9), created(2, "db", 3).from(Restored, 1, 4)}, "db@2=1 db@5=several db@0=several"},
+		{"moved", []*life{created(1, "db", 1).seen(6).with(idle), created(2, "db", 3).from(Restored, 1, 4).seen(9)}, "db@3=1 db@5=2 db@0=2"},
+		{"moved, and the old one is removed", []*life{created(1, "db", 1).removed(6).with(idle), created(2, "db", 3).from(Restored, 1, 4).seen(9)}, "db@5=2 db@0=2"},
+		{"moved, and the new one is removed", []*life{created(1, "db", 1).seen(6).with(idle), created(2, "db", 3).from(Restored, 1, 4).removed(9)}, "db@0=2"},
+		{"written after the move", []*life{created(1, "db", 1).seen(6).with(written), created(2, "db", 3).from(Restored, 1, 4).seen(9)}, "db@0=several"},
+		{"a rehearsal beside an idle volume", []*life{created(1, "db", 1).seen(9).with(idle), created(2, "db", 3).from(Restored, 1, 4).seen(6)}, "db@0=several"},
+		{"a copy in another cluster", []*life{created(1, "db", 1).seen(6).with(idle), created(2, "db", 3).from(Restored, 1, 4).seen(9).with(func(v *Volume) { v.Cluster = "test" })},
+			"db@0=several"},
 		{"restored under another name", []*life{created(1, "db", 1), created(2, "old", 3).from(Restored, 1, 4)}, "db@5=1 db@0=1 old@5=2"},
 		{"recovered", []*life{created(1, "db", 1), created(2, "db", 4).from(Recovered, 1, 4)}, "db@3=1 db@5=2 db@0=2"},
 		{"a clone is another disk", []*life{created(1, "db", 1), created(2, "test", 4).from(Cloned, 1, 4)}, "2@3=2 db@0=1"},
@@ -204,7 +212,9 @@ func TestNamesListsEachNameOnceAndWhyNotExplainsTheRest(t *testing.T) {
 	for q, want := range map[*Query]string{
 		{}:                              "b=3 db=2 moved=7 young=6",
 		{Time: hour(3)}:                 "a=3 db=1 gone=4 moved=none",
-		{Time: hour(3), Cluster: "far"}: "db=1",
+		{Time: hour(3), Cluster: "far"}: "db=1 gone=4",
+		{Time: hour(3), Cluster: "lab"}: "a=3 db=1 gone=4 moved=none",
+		{Time: hour(4), Cluster: "far"}: "db=2",
 	} {
 		var got []string
 		for _, holder := range h.Names(*q) {
@@ -225,8 +235,8 @@ func TestNamesListsEachNameOnceAndWhyNotExplainsTheRest(t *testing.T) {
 }
 
 func TestSnapshotsAndFallbacksFollowTheLineOfDescent(t *testing.T) {
-	first := created(1, "db", 1).with(func(v *Volume) { v.Snapshots = []Snapshot{{"sunday", 2}, {"monday", 5}} })
-	second := created(2, "db", 2).activated(1, 1, 0, 4).with(func(v *Volume) { v.Snapshots = []Snapshot{{"monday", 40}, {"friday", 60}} })
+	first := created(1, "db", 1).with(func(v *Volume) { v.Snapshots = []Snapshot{{"sunday", 2, 1}, {"monday", 5, 2}} })
+	second := created(2, "db", 2).activated(1, 1, 0, 4).with(func(v *Volume) { v.Snapshots = []Snapshot{{"monday", 40, 2}, {"friday", 60, 3}} })
 	h := history(first, second, created(3, "gone", 3).from(Restored, 1, 3).removed(4))
 	for name, want := range map[string]string{"sunday": "1 2", "monday": "2 40", "never": "none 0"} {
 		if a, err := h.Resolve(Query{Name: "db", Snapshot: name}); fmt.Sprint(outcome(a, err), " ", a.Number) != want {
@@ -272,5 +282,34 @@ func TestLogsConverge(t *testing.T) {
 	}
 	if got := Newest(created(1, "a", 1).renamed("b", 2).renamed("c", 3).from(Restored, 2, 1).Events, 2); len(got) != 3 || got[0].Name != "b" {
 		t.Errorf("got the newest events %+v", got)
+	}
+}
+
+// Bug: an operator got the data from before a switch of sites, because the second site's volume was in another project.
+func TestNameIsRefusedWhileAHiddenVolumeHadIt(t *testing.T) {
+	for want, h := range map[string]*History{
+		"1 several 1":       history(created(1, "db", 1).activated(2, 2, 6, 8), created(2, "db", 2).activated(1, 1, 0, 4)),
+		"1 several several": history(created(1, "db", 1), created(2, "db", 3).from(Restored, 1, 4)),
+	} {
+		h = h.Visible(func(v Volume) bool { return v.ID == id(1) }).Without(id(9))
+		var got []string
+		for _, at := range []int{3, 5, 0} {
+			a, err := h.Resolve(Query{Name: "db", Time: hour(at)})
+			got = append(got, outcome(a, err))
+			if strings.Contains(fmt.Sprint(a.Notes, err), "02000000") {
+				t.Errorf("the hidden volume is named: %v, %v", a.Notes, err)
+			}
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("got %v, want %s", got, want)
+		}
+	}
+}
+
+func TestRestoredSnapshotFallsBackOnItsOriginal(t *testing.T) {
+	h := history(created(1, "db", 1).with(func(v *Volume) { v.Snapshots = []Snapshot{{"same", 2, 100}, {"reused", 5, 200}} }),
+		created(2, "db", 3).from(Restored, 1, 4).with(func(v *Volume) { v.Snapshots = []Snapshot{{"same", 9, 100}, {"reused", 20, 300}} }))
+	if list := h.Dependents(id(1)); len(list) != 2 || list[1].State.Snapshot != "same" || list[1].Fallback.Number != 2 {
+		t.Errorf("got the dependents %+v", list)
 	}
 }

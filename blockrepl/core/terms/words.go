@@ -101,6 +101,12 @@ func (h *History) doubt(q Query, t *Term) error {
 	return h.refuse(ErrSeveral, fmt.Sprintf("at %s, %s may have run at another site, whose backups can be in another archive; this archive has", h.words.FormatTime(q.Time), t.Name), candidates)
 }
 
+// hidden returns the refusal for a name that a volume outside the reader's projects has taken over from t's volume.
+func (h *History) hidden(t *Term) error {
+	return h.refuse(ErrSeveral, fmt.Sprintf("from %s on, %s ran as a volume outside your projects, for example at another site, so ask an admin for this restore; your projects have only",
+		h.words.FormatTime(t.hiddenEnd), t.Name), []*Term{t})
+}
+
 func (h *History) unrecorded(q Query, t *Term, then string, rivals []*Term) error {
 	return h.refuse(ErrSeveral, fmt.Sprintf("release 0.4.0 and older did not record which volume was called %s at %s, and %.8s was called %s before then; these volumes were renamed",
 		t.Name, h.words.FormatTime(q.Time), t.Volume, then), append([]*Term{t}, rivals...))
@@ -133,6 +139,11 @@ func (h *History) noteRestoredAndRemoved(t, earlier *Term) string {
 
 func (h *History) noteReplaced(t *Term, by *volume) string {
 	return fmt.Sprintf("%.8s of cluster %s took the place of %.8s at %s; for its data, use --source %.8[1]s", by.ID, by.Cluster, t.Volume, h.words.FormatTime(t.Until))
+}
+
+func (h *History) noteMoved(old *Term) string {
+	return fmt.Sprintf("this is the %s that was restored at %s; its original kept running, but got no more writes; for the original, use --source %.8s",
+		old.Name, h.words.FormatTime(old.Until), old.Volume)
 }
 
 func (h *History) noteElsewhere(v *volume) string {

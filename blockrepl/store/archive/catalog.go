@@ -22,12 +22,13 @@ type Entry struct {
 	Description
 	Described bool
 	Manifest  *Manifest // nil if no record was ever archived
-	Seen      time.Time // the last sign of life; ReadCatalog sets it only for a volume that another may have replaced
+	Seen      time.Time // the last sign of life; ReadCatalog sets it only where one volume may have replaced another
 	Unlisted  bool      // the store's listings lag, and show none of the volume's objects; only ReadCatalog sets it
 	// Damage is the reason why a stored description or manifest could not be read. The other may still serve.
 	Damage error
 
-	digest uint64 // identifies the versions of the manifest and the description, like HeartbeatEntry.Digest
+	unchangedSince record.Seq // see terms.Volume.UnchangedSince; only ReadCatalog sets it
+	digest         uint64     // identifies the versions of the manifest and the description, like HeartbeatEntry.Digest
 }
 
 // Entry reads the volume's manifest and description. It returns ErrMissing if the volume has neither, ErrVersion if a

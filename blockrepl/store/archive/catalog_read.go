@@ -95,6 +95,7 @@ type CatalogReader struct {
 	mu               sync.Mutex // guards the fields below
 	entries          map[string]keptEntry
 	volumeHeartbeats map[record.VolumeID]keptVolumeHeartbeat
+	idleness         map[record.VolumeID]keptIdleness // by the restored volume
 	successors       []*Description
 	noted            uint64    // the result of SuccessorsDigest when successors was read
 	notesRead        time.Time // when successors was read
@@ -118,7 +119,8 @@ type keptVolumeHeartbeat struct{ time, read time.Time }
 // even while the listings lag. unvouched is how long the reader caches the entry of a volume that no heartbeat
 // mentions.
 func NewCatalogReader(beats *Heartbeats, unvouched time.Duration) *CatalogReader {
-	return &CatalogReader{beats: beats, unvouched: unvouched, entries: map[string]keptEntry{}, volumeHeartbeats: map[record.VolumeID]keptVolumeHeartbeat{}}
+	return &CatalogReader{beats: beats, unvouched: unvouched, entries: map[string]keptEntry{}, volumeHeartbeats: map[record.VolumeID]keptVolumeHeartbeat{},
+		idleness: map[record.VolumeID]keptIdleness{}}
 }
 
 // Forget empties the cache, so that the next Read reads everything again.
@@ -126,6 +128,7 @@ func (r *CatalogReader) Forget() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	clear(r.entries)
+	clear(r.idleness)
 	clear(r.volumeHeartbeats)
 	r.notesRead = time.Time{}
 }
@@ -168,6 +171,10 @@ func (r *CatalogReader) Read(ctx context.Context, s Store, k Key) (*Catalog, err
 		}
 	}
 	c.index(successors) // index again with Seen set, because a volume that still gives signs of life has not been replaced
+	if err == nil && len(c.History.PossibleMoves()) > 0 {
+		err = r.examineMoves(ctx, s, k, c)
+		c.index(successors)
+	}
 	return c, err
 }
 
@@ -210,6 +217,7 @@ func (r *CatalogReader) keepOnly(names map[string]bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	maps.DeleteFunc(r.entries, func(name string, _ keptEntry) bool { return !names[name] })
+	maps.DeleteFunc(r.idleness, func(id record.VolumeID, _ keptIdleness) bool { return !names[id.String()] })
 	maps.DeleteFunc(r.volumeHeartbeats, func(id record.VolumeID, _ keptVolumeHeartbeat) bool { return !names[id.String()] })
 }
 

@@ -54,7 +54,7 @@ func (d *Description) Log() []terms.Event {
 
 // asVolume returns the entry as package terms needs it.
 func (e *Entry) asVolume() terms.Volume {
-	v := terms.Volume{ID: e.Volume, Family: e.Family(), Cluster: e.Cluster, Events: e.Log(), Unwritten: e.Unwritten,
+	v := terms.Volume{ID: e.Volume, Family: e.Family(), Cluster: e.Cluster, Events: e.Log(), Unwritten: e.Unwritten, UnchangedSince: e.unchangedSince,
 		Seen: slices.MaxFunc([]time.Time{e.Seen, e.Written}, time.Time.Compare)}
 	if !e.Described {
 		f := e.Facts()
@@ -65,7 +65,7 @@ func (e *Entry) asVolume() terms.Volume {
 		v.Began = time.Unix(0, e.Manifest.Timelines[0].From.Time)
 	}
 	for _, s := range e.Snapshots {
-		v.Snapshots = append(v.Snapshots, terms.Snapshot{Name: s.Name, Number: s.Number})
+		v.Snapshots = append(v.Snapshots, terms.Snapshot{Name: s.Name, Number: s.Number, Taken: s.Time.UnixNano()})
 	}
 	return v
 }
@@ -163,7 +163,7 @@ func (c *Catalog) Where(keep func(id record.VolumeID, projectID string) bool) *C
 	if c.CheckKey() != nil {
 		_ = kept.add(record.VolumeID{}, nil, ErrKey)
 	}
-	kept.History = c.History.Where(func(v terms.Volume) bool { return kept.byID[v.ID] != nil || v.Absent && families[v.Family] })
+	kept.History = c.History.Visible(func(v terms.Volume) bool { return kept.byID[v.ID] != nil || v.Absent && families[v.Family] })
 	return kept
 }
 

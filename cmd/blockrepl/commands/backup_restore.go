@@ -188,7 +188,8 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 			err = afterChange(finishRestored(c, atServer(a, "", a.UUID), into, volume, late))
 		}
 		if !there {
-			done.Remarks = r.Remarks     // take the remarks from the plan (the dry run), because only the plan looked the backup up by name
+			// Only the plan has looked the backup up by its name, and the volume has got the plan's options.
+			done.Remarks, done.Options, done.Source, done.Snapshots = r.Remarks, r.Options, r.Source, r.Snapshots
 			done.DataBytes = r.DataBytes // only the plan estimates the amount of data
 		}
 		return restoreReport{FromArchiveReport: done, Notes: append(notes, restorejob.MissingWrites(&done)...)}, err
