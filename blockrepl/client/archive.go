@@ -54,6 +54,8 @@ type ArchiveStatus struct {
 	PrunedElsewhere bool `json:"pruned_elsewhere,omitempty"`
 	// Unpruned is set if the servers are to delete expired backups, and the store refuses that. It says what to do.
 	Unpruned string `json:"unpruned,omitempty"`
+	// Held is set by the sender while a reader, a snapshot or another volume keeps expired backups in the archive.
+	Held *HeldBackups `json:"held,omitempty"`
 	// Tampering says what this server has found replaced or forged in the volume's backups, or is "". It stays for a week,
 	// or until the server restarts or the archive's setting changes.
 	Tampering string `json:"tampering,omitempty"`

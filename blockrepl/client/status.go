@@ -16,6 +16,8 @@ type Status struct {
 	Certificates []CertificateStatus `json:"certificates,omitempty"`
 	// MissingStandbys lists the standbys that the whole cluster lacks. Every server reports the same list.
 	MissingStandbys []MissingStandby `json:"missing_standbys,omitempty"`
+	// HeldRemovals lists the cluster's removed volumes whose backups stay in the archive although keep_removed has passed.
+	HeldRemovals []HeldBackups `json:"held_removals,omitempty"`
 }
 
 // Status returns the status of the server's volumes.

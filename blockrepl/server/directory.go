@@ -38,7 +38,7 @@ func (s *Server) openDirectory() (err error) {
 		dirsync.Route.Serve(s.Relay, func(ctx context.Context, q *dirsync.Request) (dirsync.Reply, error) {
 			return s.directory.Serve(ctx, relay.CallOf(ctx).From, q)
 		})
-		s.host.StartArchiving(s.directory.Metadata)
+		s.host.StartArchiving(s.directory.Metadata, s.directory.View)
 		s.archiving = archiving.New(s.host, s.directory, o.OpenArchive)
 	}
 	return err

@@ -77,8 +77,30 @@ type archiveProgressRequest struct {
 // archive instead.
 const archiveProgressWait = time.Second
 
+// archivePinRoute has a server store or release a reader's pin, for a server whose keys may only read the archive.
+var archivePinRoute = relay.Route[archiver.PinRequest, relay.None]{Path: "/peer/archive/pin", Plain: true}
+
+// deputiesMax bounds the servers that are asked to change one pin.
+const deputiesMax = 3
+
+// askToPin calls archivePinRoute on other servers, until one succeeds.
+func (h *Host) askToPin(ctx context.Context, view directory.View, q archiver.PinRequest) error {
+	err := errors.New("no other server answers")
+	others := view.Where(func(s directory.Seen) bool { return s.Works() && !s.Self })
+	for _, server := range others[:min(len(others), deputiesMax)] {
+		if _, err = archivePinRoute.Within(2*h.PeerTimeout).Call(ctx, h.Relay, server, q); err == nil {
+			break
+		}
+	}
+	return err
+}
+
 // StartArchiving adds the archive's jobs that the volumes share. It must precede Open.
-func (h *Host) StartArchiving(metadata func() *directory.Metadata) {
+func (h *Host) StartArchiving(metadata func() *directory.Metadata, view func() directory.View) {
+	archivePinRoute.Serve(h.Relay, func(ctx context.Context, q archiver.PinRequest) (relay.None, error) {
+		return relay.None{}, h.Archiving.ServePin(ctx, q)
+	})
+	askToPin := func(ctx context.Context, q archiver.PinRequest) error { return h.askToPin(ctx, view(), q) }
 	archiveProgressRoute.Serve(h.Relay, func(_ context.Context, q archiveProgressRequest) (archiver.Progress, error) {
 		return h.Archiving.Progress(q.Volume), nil
 	})
@@ -94,7 +116,7 @@ func (h *Host) StartArchiving(metadata func() *directory.Metadata) {
 		return time.Time{}
 	}
 	h.Archiving.Follow(h.Jobs, archiver.Cluster{Self: h.ID, Incarnation: h.Data.Identity.Incarnation, AskProgress: ask, Metadata: metadata, Wall: h.Wall,
-		RemovedAt: removedAt})
+		RemovedAt: removedAt, Name: h.Cluster, Door: h.Door, Logger: h.Logger, AskToPin: askToPin})
 }
 
 // sweepArchiver retries a trim of the journal that the archiver has deferred, and updates the archive's lag. The sweep

@@ -99,7 +99,10 @@ func consequences(was, next *directory.Archive, holdsBackups bool) (list []strin
 			next.Address, after.Keep, after.KeepBases))
 	}
 	if moves {
-		before.Lock = 0 // the former lock does not apply to this archive
+		before = archiver.Settings{} // the former lock and expiry do not apply to this archive
+	}
+	if text := after.RemovedExpiry(&before); text != "" && (!moves || holdsBackups) {
+		list = append(list, text)
 	}
 	return append(list, lockConsequences(&before, &after)...)
 }

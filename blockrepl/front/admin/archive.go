@@ -206,7 +206,7 @@ func (d *API) verifyArchive(ctx context.Context, store archive.Store, key archiv
 		return out, err
 	}
 	a := &archive.Archive{Store: store, Key: key, Volume: h.Volume}
-	c, err := a.Verify(ctx, q.Has("data"), func(int, int) {})
+	c, err := a.VerifyPinned(ctx, q.Has("data"), d.server.Host().Archiving.Pinner(archive.Verifying, ""))
 	if err != nil {
 		return out, err
 	}

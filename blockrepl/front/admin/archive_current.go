@@ -36,6 +36,9 @@ func (d *API) serveCurrentBackup(w http.ResponseWriter, r *http.Request, v *volu
 		}
 		current.Archive = v.Archived()
 	}
+	if d.server.Scope(r.Context()).Limited() {
+		forgetHolders(current.Archive)
+	}
 	answer(w, current)
 	return nil
 }

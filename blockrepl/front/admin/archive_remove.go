@@ -64,50 +64,22 @@ func (d *API) removeBackup(ctx context.Context, q *client.RemoveBackupRequest) (
 	if err := d.restores.CheckUnread(ctx, e.Name, e.Volume); err != nil {
 		return r, err
 	}
-	if err := d.checkUnneeded(ctx, all, a, e); err != nil {
-		return r, err
+	if err := all.CheckVersions(ctx, a); errors.Is(err, archive.ErrVersion) {
+		return r, fmt.Errorf("%w: %w", replica.ErrRefused, err)
+	} else if err != nil {
+		return r, &archiveError{err}
 	}
-	var u archive.Usage
-	if q.DryRun {
-		u, err = a.Usage(ctx)
-	} else {
-		u, err = a.Remove(ctx, d.server.ID().String())
-	}
+	u, err := a.RemoveUnneeded(ctx, e.Name, d.server.ID().String(), archive.Keep{Needed: d.populate.Needs}, q.DryRun)
 	switch {
 	case err != nil && u.Objects > 0 && !q.DryRun:
 		return r, fmt.Errorf("%w: only some backups of %s are deleted: %w; type the same command again", replica.ErrIncomplete, e.Name, err)
+	case errors.Is(err, archive.ErrNeeded):
+		return r, fmt.Errorf("%w: %w", replica.ErrRefused, err)
 	case err != nil:
 		return r, &archiveError{err}
 	}
 	return client.RemoveBackupReport{Volume: e.Name, UUID: e.Volume.String(), Archive: store.String(), Objects: u.Objects, Bytes: u.Bytes,
 		Snapshots: len(e.Snapshots), Done: !q.DryRun}, nil
-}
-
-// checkUnneeded returns an error while a running restore or a living volume needs the backups of e (rule H4).
-func (d *API) checkUnneeded(ctx context.Context, all *archive.Catalog, a *archive.Archive, e *archive.Entry) error {
-	if err := all.CheckVersions(ctx, a); errors.Is(err, archive.ErrVersion) {
-		return fmt.Errorf("%w: %w", replica.ErrRefused, err)
-	} else if err != nil {
-		return &archiveError{err}
-	}
-	needs, err := d.populate.Needs(ctx, all, a)
-	if err != nil {
-		return &archiveError{err}
-	}
-	if len(needs) == 0 {
-		return nil
-	}
-	switch n := needs[0]; {
-	case n.Restoring && n.Name == "":
-		return fmt.Errorf("%w: a client has a backup of %s open; detach it, and try again a minute later", replica.ErrRefused, e.Name)
-	case n.Restoring:
-		return fmt.Errorf("%w: the restore into %s is reading the backups of %s; wait until it has ended", replica.ErrRefused, n.Name, e.Name)
-	case n.Snapshot != "":
-		return fmt.Errorf("%w: the snapshot %s@%s has no backup of its own yet, and depends on the backups of %.8s; try again after `blockrepl backup wait %[2]s`", replica.ErrRefused, n.Name, n.Snapshot, e.Volume)
-	default:
-		return fmt.Errorf("%w: volume %s (%.8s) has no base of its own yet (no full backup), so it can only be restored from the backups of %.8s; try again after `blockrepl backup wait %[2]s`; or, if it no longer exists, first remove its own backups",
-			replica.ErrRefused, n.Name, n.Volume, e.Volume)
-	}
 }
 
 // lastSignOfLife returns when the volume's servers last reached the archive. It also looks at the description and the
@@ -128,9 +100,6 @@ func (d *API) lastSignOfLife(ctx context.Context, a *archive.Archive, e *archive
 	return slices.MaxFunc(signs, time.Time.Compare), err
 }
 
-// silentFor is how long a volume of another cluster must have given no sign of life before it counts as gone.
-const silentFor = 10 * archive.HeartbeatEvery
-
 // checkGone returns an error unless the archived volume belonged to cluster, and no server may still be sending it.
 func (d *API) checkGone(ctx context.Context, e *archive.Entry, cluster string) error {
 	p := d.server.Lifecycle().Presence(ctx, e.Name, e.Volume)
@@ -140,9 +109,9 @@ func (d *API) checkGone(ctx context.Context, e *archive.Entry, cluster string) e
 		return v.Standby != nil && v.Standby.State == client.StandbyFollowing && v.Standby.SourceUUID == e.Volume.String()
 	})
 	switch {
-	case !ours && e.Removed.IsZero() && d.server.Wall().Sub(e.Seen) < silentFor:
+	case !ours && e.Removed.IsZero() && d.server.Wall().Sub(e.Seen) < archive.SilentFor:
 		return fmt.Errorf("%w: volume %s still exists in another cluster, %s, whose servers reached the archive at %s; remove it there first, or wait until they have been silent for %v minutes",
-			replica.ErrRefused, e.Name, e.Cluster, client.FormatTime(e.Seen), silentFor.Minutes())
+			replica.ErrRefused, e.Name, e.Cluster, client.FormatTime(e.Seen), archive.SilentFor.Minutes())
 	case standby >= 0:
 		return fmt.Errorf("%w: the standby %s follows the backups of %s; if nobody needs it, remove it first: blockrepl volume remove %[2]s", replica.ErrRefused, volumes[standby].Name, e.Name)
 	case ours && !p.Gone && e.LeftOut():

@@ -162,6 +162,7 @@ func snapshotRisk(o reclaim.Outlook) (why, next string) {
 func (d *API) about() client.Status {
 	st := client.Status{Cluster: d.server.Cluster(), Server: d.server.ID().String(), Version: d.server.Version(), Volumes: []client.VolumeStatus{}}
 	st.MissingStandbys = d.standby.Missing()
+	st.HeldRemovals = d.server.Host().Archiving.HeldRemovals()
 	if d.opt.Certificates != nil {
 		st.Certificates = d.opt.Certificates()
 	}

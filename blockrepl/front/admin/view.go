@@ -137,11 +137,20 @@ func (w view) server(s *client.ServerStatus, volumes []client.ClusterVolume) cli
 // server calls it for its own copies, because the sender's identity travels with a poll.
 func forgetOtherVolumes(st *client.VolumeStatus, here *volume.Local) {
 	here.Kept = ""
+	forgetHolders(st.Archive)
 	if len(here.Missing) > 0 {
 		here.Missing = []volume.Missing{{Why: "files that the server needs were deleted or moved", Next: askAnAdmin}}
 	}
 	if st.Move != nil && st.Move.Next != "" {
 		st.Move.Next = askAnAdmin
+	}
+}
+
+// forgetHolders hides who keeps a volume's expired backups, because that may be a volume of another project. st may be nil.
+func forgetHolders(st *client.ArchiveStatus) {
+	if st != nil && st.Held != nil {
+		st.Held = new(*st.Held)
+		st.Held.Holds = []client.ArchiveHold{{Reason: "a reader, a snapshot or another volume needs them", Next: askAnAdmin}}
 	}
 }
 

@@ -52,11 +52,12 @@ type Library struct {
 // moment is one archived state of a volume that is open or being opened. All connections to that state share it.
 type moment struct {
 	pin     pin
-	cancel  context.CancelFunc // aborts the opening of the view, and ends spare
+	cancel  context.CancelFunc // aborts the opening of the view, and ends runPin
+	dropped <-chan struct{}    // closed by cancel
 	ready   chan struct{}      // closed once view or err is set
 	view    atomic.Pointer[archive.View]
 	err     error
-	replans chan *archive.Plan // passes the plan of a new view to spare; capacity 1
+	repins  chan repin // passes the plan of a new view to runPin
 
 	users int         // counts the open Disks, and the calls of Open that wait
 	idle  *time.Timer // closes the moment after lingerFor; nil while it has users
@@ -193,8 +194,8 @@ func (l *Library) beginLocked(p pin, plan *populate.Reading) (*moment, error) {
 	}
 	runner := l.server.Host().Jobs
 	ctx, cancel := context.WithCancel(runner.Context())
-	m := &moment{pin: p, cancel: cancel, ready: make(chan struct{}), replans: make(chan *archive.Plan, 1), replanning: make(chan struct{}, 1)}
-	started := runner.Go(func(context.Context) { l.spare(ctx, m, plan.Plan) }) &&
+	m := &moment{pin: p, cancel: cancel, ready: make(chan struct{}), repins: make(chan repin), dropped: ctx.Done(), replanning: make(chan struct{}, 1)}
+	started := runner.Go(func(context.Context) { l.runPin(ctx, m) }) &&
 		runner.Go(func(context.Context) { l.open(ctx, m, plan) })
 	if !started {
 		cancel()
@@ -204,22 +205,53 @@ func (l *Library) beginLocked(p pin, plan *populate.Reading) (*moment, error) {
 	return m, nil
 }
 
-// spare keeps pruning from deleting what the view of m reads, until ctx ends.
-func (l *Library) spare(ctx context.Context, m *moment, plan *archive.Plan) {
-	for ctx.Err() == nil {
-		stop := l.server.Host().Archiving.Spare(ctx, plan, "")
+// repin asks runPin to pin a plan in the archive. done receives the result, and has capacity 1.
+type repin struct {
+	plan *archive.Plan
+	done chan error
+}
+
+// runPin owns the archive.Pin that keeps pruning from deleting what the view of m reads. It ends with ctx.
+func (l *Library) runPin(ctx context.Context, m *moment) {
+	var held *archive.Pin
+	for {
 		select {
-		case plan = <-m.replans:
 		case <-ctx.Done():
+			held.Release()
+			return
+		case r := <-m.repins:
+			next, err := r.plan.Pin(ctx, l.server.Host().Archiving.Pinner(archive.Browsing, ""))
+			r.done <- err
+			if err != nil {
+				continue
+			}
+			if next.Unprotected != nil {
+				l.log.Warn("an open backup is not pinned in the archive, so it may expire while it is read", "at", m.pin.String(), "err", next.Unprotected)
+			}
+			held.Release()
+			held = next
 		}
-		stop()
 	}
+}
+
+// openPinned pins what a plan reads, and then opens its view.
+func (l *Library) openPinned(ctx context.Context, m *moment, plan *populate.Reading) (*archive.View, error) {
+	done := make(chan error, 1)
+	select {
+	case m.repins <- repin{plan.Plan, done}:
+	case <-m.dropped:
+		return nil, context.Canceled
+	}
+	if err := <-done; err != nil {
+		return nil, err
+	}
+	return plan.Open(ctx, l.cache)
 }
 
 func (l *Library) open(ctx context.Context, m *moment, plan *populate.Reading) {
 	defer close(m.ready)
 	began := time.Now()
-	view, err := plan.Open(ctx, l.cache)
+	view, err := l.openPinned(ctx, m, plan)
 	if err == nil {
 		l.log.Info("backup opened", "volume", plan.Manifest.Name, "at", m.pin.String(), "took", time.Since(began))
 	}
@@ -288,7 +320,7 @@ func (l *Library) replan(ctx context.Context, m *moment, failed *archive.View) *
 	plan, err := l.planPin(ctx, m.pin, populate.PlanReadingChecked)
 	var view *archive.View
 	if err == nil {
-		view, err = plan.Open(ctx, l.cache)
+		view, err = l.openPinned(ctx, m, plan)
 	}
 	if ctx.Err() == nil {
 		m.replanned = time.Now()
@@ -296,10 +328,6 @@ func (l *Library) replan(ctx context.Context, m *moment, failed *archive.View) *
 	if err != nil {
 		l.log.Warn("an open backup has lost an object, and cannot be opened again; reads that need the lost object fail", "at", m.pin.String(), "err", err)
 		return failed
-	}
-	select {
-	case m.replans <- plan.Plan:
-	default: // the moment is closed
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

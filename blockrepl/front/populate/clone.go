@@ -63,7 +63,7 @@ func (s *Service) Serve() {
 	serveStep(s, beginStep, s.serveBegin)
 	serveStep(s, batchStep, s.serveBatch)
 	needsRoute.Serve(s.server.Relay, s.localNeeds)
-	s.server.Host().Archiving.OnPrune(s.neededNumbers)
+	s.server.Host().Archiving.OnPrune(s.Needs)
 	runsRoute.Serve(s.server.Relay, func(ctx context.Context, _ relay.None) (bool, error) {
 		return s.Runs(relay.CallOf(ctx).Volume.Name), nil
 	})

@@ -5,7 +5,6 @@ import (
 	"context"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -16,20 +15,25 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the command backup remove, and the archiver before it prunes. Does: lists the reasons to keep a volume's
-// backups. To those that the archive shows, it adds those that only the servers know: running restores, and restored
-// volumes that the archive does not describe yet (rule H4). Goes to: the caller.
+// Comes from: the command backup remove, and the archiver before it prunes. Does: lists the volumes that depend on a
+// volume's backups. To those that the archive shows, it adds the restored volumes that the archive does not describe yet
+// (rule H4). Goes to: package archive, which adds the pins of the readers.
 
-// needsRoute asks a server which states of an archived volume it still needs: those that its running restores and open
-// backups read, and those from which its volumes began.
+// needsRoute asks a server from which states of an archived volume its volumes began. A server of 0.5.0 also names its
+// readers, because it does not always pin what they read.
 var needsRoute = relay.Route[needsRequest, []archive.Need]{Path: "/peer/archive/needs"}
 
 type needsRequest struct {
 	Source record.VolumeID `json:"source"`
+	// ReadsPins is not set by a server of 0.5.0, which prunes without looking at the pins in the archive.
+	ReadsPins bool `json:"reads_pins,omitempty"`
 }
 
-func (s *Service) localNeeds(_ context.Context, q needsRequest) (list []archive.Need, _ error) {
-	list = s.server.Host().Archiving.Spared(q.Source)
+func (s *Service) localNeeds(ctx context.Context, q needsRequest) (list []archive.Need, _ error) {
+	if o := s.server.Host().Archiving.Options(); o != nil && !q.ReadsPins {
+		// After an error, the caller should still learn of the volumes below.
+		list, _ = (&archive.Archive{Store: o.Store, Key: o.Key, Volume: q.Source}).Readers(ctx)
+	}
 	for _, v := range s.server.Volumes() {
 		st := v.State()
 		standby := cmp.Or(v.Standby(), &writers.Standby{})
@@ -51,12 +55,16 @@ func (s *Service) isRecoveredFrom(id, source record.VolumeID) bool {
 	return slices.ContainsFunc(entry.Terms, func(e terms.Event) bool { return e.Cause == terms.Recovered && e.Origin.Volume == source })
 }
 
-// Needs returns the reasons to keep archived states of the volume of archive a. c is the catalog of a's store. A server
-// that does not answer is assumed to run no restore, and its volumes count only as far as the archive describes them.
-func (s *Service) Needs(ctx context.Context, c *archive.Catalog, a *archive.Archive) ([]archive.Need, error) {
+// Needs returns the states of the volume of archive a that other volumes depend on. The volumes of a server that does not
+// answer count only as far as the archive describes them. Needs implements archiver.NeededFunc.
+func (s *Service) Needs(ctx context.Context, a *archive.Archive) ([]archive.Need, error) {
+	c, err := s.catalog.get(ctx, a)
+	if err != nil {
+		return nil, err
+	}
 	var known []archive.Need
 	servers := s.server.Directory().View().Where(func(o directory.Seen) bool { return !o.Door })
-	for _, r := range needsRoute.Within(2*s.server.Host().PeerTimeout).All(ctx, s.server.Relay, servers, needsRequest{a.Volume}) {
+	for _, r := range needsRoute.Within(2*s.server.Host().PeerTimeout).All(ctx, s.server.Relay, servers, needsRequest{Source: a.Volume, ReadsPins: true}) {
 		known = append(known, r.Answer...)
 	}
 	ours, err := c.Unmet(ctx, a, known)
@@ -67,18 +75,13 @@ func (s *Service) Needs(ctx context.Context, c *archive.Catalog, a *archive.Arch
 	return slices.Concat(ours, described), cmp.Or(err, ctx.Err())
 }
 
-// catalogKept is how long the archive's catalog is cached for pruning the backups of all volumes. The next reading
-// lists the volumes again, and reads only those that have changed.
-const catalogKept = 10 * time.Minute
-
-// cachedCatalog is the catalog of the server's own archive.
+// cachedCatalog reads the catalog of the server's own archive. Each reading lists the volumes again, because an outdated
+// catalog could miss a need, but reads only those that have changed.
 type cachedCatalog struct {
-	mu      sync.Mutex // guards the other fields
-	catalog *archive.Catalog
-	reader  *archive.CatalogReader // valid for the store and key below
-	store   string
-	key     archive.Key
-	read    time.Time
+	mu     sync.Mutex             // guards the other fields
+	reader *archive.CatalogReader // valid for the store and key below
+	store  string
+	key    archive.Key
 }
 
 func (c *cachedCatalog) get(ctx context.Context, a *archive.Archive) (*archive.Catalog, error) {
@@ -87,38 +90,8 @@ func (c *cachedCatalog) get(ctx context.Context, a *archive.Archive) (*archive.C
 		c.reader = archive.NewCatalogReader(archive.NewHeartbeats(), archive.EntryKept)
 		c.store = a.Store.String()
 		c.key = a.Key
-		c.read = time.Time{}
 	}
-	catalog := c.catalog
 	reader := c.reader
-	fresh := time.Since(c.read) < catalogKept
 	c.mu.Unlock()
-	if fresh {
-		return catalog, nil
-	}
-	catalog, err := reader.Read(ctx, a.Store, a.Key)
-	if err != nil {
-		return nil, err
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.reader == reader {
-		c.catalog = catalog
-		c.read = time.Now()
-	}
-	return catalog, nil
-}
-
-// neededNumbers returns the record numbers of the archived states in a that running restores or other volumes still
-// need, so that pruning keeps them. It implements archiver.NeededFunc.
-func (s *Service) neededNumbers(ctx context.Context, a *archive.Archive) (numbers []record.Seq, _ error) {
-	catalog, err := s.catalog.get(ctx, a)
-	if err != nil {
-		return nil, err
-	}
-	needs, err := s.Needs(ctx, catalog, a)
-	for _, n := range needs {
-		numbers = append(numbers, n.Number)
-	}
-	return numbers, err
+	return reader.Read(ctx, a.Store, a.Key)
 }

@@ -74,7 +74,11 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 	if err := s.admit(ctx, v, table, &job); err != nil || q.DryRun {
 		return r, err
 	}
-	defer s.server.Host().Archiving.Spare(ctx, plan.Plan, v.Name())()
+	pin, err := plan.Pin(ctx, s.server.Host().Archiving.Pinner(archive.Restoring, v.Name()))
+	if err != nil {
+		return r, notFound(err)
+	}
+	defer pin.Release()
 	run := &restore{Service: s, v: v, plan: plan, job: job, report: &r, ignoreSpace: q.IgnoreSpace}
 	var made bool
 	if q.As != nil && run.mayStage(table, q.As.Name) {
@@ -84,7 +88,7 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 		err = run.throughJournal(ctx)
 	}
 	if err != nil {
-		return r, withTamperingHint(ctx, s.server, q.ArchivePlace, err, plan.from.Volume)
+		return r, withTamperingHint(ctx, s.server, q.ArchivePlace, pin.Explain(err), plan.from.Volume)
 	}
 	r.Done = true
 	if !strings.HasPrefix(v.Name(), client.DrillName("")) { // the directory would keep an entry for each drill

@@ -126,11 +126,13 @@ func (r *run) restoreAll(ctx context.Context, volumes []volumeRow) error {
 	defer meter.Wait()
 	defer stop()
 
+	pins := r.pinAll(ctx, volumes, pending)
 	unstored := make([]error, len(volumes))
 	readers := max(1, len(runningHolders(r.status))-len(r.spec.Blind))
 	each(pending, min(fillsMax, fillsPerServer*readers), func(i int) {
 		planned := volumes[i].ReadBytes
 		r.restore(ctx, &volumes[i])
+		r.unpin(pins[i], &volumes[i])
 		if !volumes[i].isPending() {
 			unstored[i] = r.storeOutcome(ctx, i, &volumes[i])
 		}

@@ -24,7 +24,7 @@
 //	volumes/UUID/stretches/FROM-CHUNKS  a finished range of an unfinished base  finished_range.go
 //	volumes/UUID/damaged/SUM            marks a chunk to be uploaded again      chunks.go
 //	volumes/UUID/retained/UNTIL.BASE    notes what object lock protects         retention_pass.go
-//	volumes/UUID/pins/NUMBER-…          a state that a Pruner must keep         pins.go
+//	volumes/UUID/pins/NUMBER-…          what a reader or a snapshot needs       readers.go, pins.go
 //
 // A position in a name is a record's number and header checksum, 16 hexadecimal digits each. The checksum covers all
 // earlier history, so log segments link into chains, and the records of a deposed master form a dead end.

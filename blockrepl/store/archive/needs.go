@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -11,19 +12,26 @@ import (
 // Comes from: the removal of a volume's backups, and pruning. Does: finds the states of other volumes that can be
 // restored only from those backups (rule H4). Goes to: the caller, which then deletes less or nothing.
 
-// Need is a reason to keep one state of an archived volume: another volume can be restored only from that state.
+// Need is a reason to keep one state of an archived volume: a reader has pinned it, or another volume can be
+// restored only from that state.
 type Need struct {
 	// Volume and Name identify the other volume, which needs that state.
 	Volume record.VolumeID `json:"volume,omitzero"`
 	Name   string          `json:"name"`
-	// Snapshot is set if a snapshot of the other volume needs the state. Restoring is set if a restore is still writing
-	// the state to the other volume, or, with an empty Name, if a client has the state open.
+	// Snapshot is set if a snapshot of the other volume needs the state. Restoring is set for a reader, and Name is then
+	// that of Reader.
 	Snapshot  string `json:"snapshot,omitempty"`
 	Restoring bool   `json:"restoring,omitempty"`
 	// Since is a record number of the other volume. The need ends once that volume has a backup of its own at or after
 	// Since.
 	Since  record.Seq `json:"since,omitempty"`
 	Number record.Seq `json:"number"` // the record number of the needed state; 0 for a recovered volume, which began from no archived state
+
+	// The fields below come from the archive, and are not sent to other servers.
+	reader   Reader
+	lapses   time.Time // when the reader's pin ends, unless it is renewed
+	cluster  string    // the other volume's cluster
+	replaced bool      // the other volume needs only the record that it was replaced; see Catalog.replacedBy
 }
 
 // Needs returns the states of a's volume that living volumes of the catalog fall back on, because they lack backups of
@@ -32,7 +40,7 @@ func (c *Catalog) Needs(ctx context.Context, a *Archive) ([]Need, error) {
 	var list []Need
 	for _, d := range c.History.Dependents(a.Volume) {
 		if e := c.Entry(d.State.Volume); !e.LeftOut() && !e.Unwritten {
-			list = append(list, Need{Volume: e.Volume, Name: e.Name, Snapshot: d.State.Snapshot, Since: d.State.Least, Number: d.Fallback.Number})
+			list = append(list, Need{Volume: e.Volume, Name: e.Name, Snapshot: d.State.Snapshot, Since: d.State.Least, Number: d.Fallback.Number, cluster: e.Cluster})
 		}
 	}
 	return c.Unmet(ctx, a, list)

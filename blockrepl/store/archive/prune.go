@@ -22,15 +22,16 @@ type Keep struct {
 	Age time.Duration
 	// Count is the minimum number of bases. At least one always stays.
 	Count int
+	// Removed is how long after a volume's removal all its backups expire. Zero keeps them for ever.
+	Removed time.Duration
 	// Elsewhere is set if the servers delete no backups, because a Pruner does that with other keys.
 	Elsewhere bool
 	// Snapshots lists all named snapshots up to record number AsOf, and perhaps more. These stay restorable. The bases
 	// of other snapshots up to AsOf are deleted.
 	Snapshots []Snapshot
 	AsOf      record.Seq
-	// Needed, if set, returns further record numbers whose states must stay restorable, such as those that other
-	// volumes depend on. Prune calls it only if some backup has expired.
-	Needed func(context.Context, *Archive) ([]record.Seq, error)
+	// Needed, if set, returns the states that other volumes depend on. Prune calls it only if some backup has expired.
+	Needed func(context.Context, *Archive) ([]Need, error)
 
 	made *BaseName // the base that has just been stored, because a listing may show its objects but not yet the base
 }
@@ -76,12 +77,12 @@ func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) 
 	}
 	old, kept := keep.split(bases, now)
 	old, kept, own = keep.spare(old, kept, own)
-	if len(old) > 0 && len(kept) > 0 && keep.Needed != nil {
-		numbers, err := keep.Needed(ctx, a)
+	if len(old) > 0 && len(kept) > 0 {
+		needs, err := keep.needs(ctx, a, l.now())
 		if err != nil {
-			return 0, fmt.Errorf("find the backups that other volumes need: %w", err)
+			return 0, err
 		}
-		old, kept, own = keepNeededBases(numbers, old, kept, own)
+		old, kept, own = keepNeededBases(needs, old, kept, own)
 	}
 	if len(old) == 0 || len(kept) == 0 {
 		return 0, nil
@@ -104,6 +105,9 @@ func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) 
 		if err := remove(basesDir, b.name()); err != nil {
 			return deleted, err
 		}
+	}
+	if sweeps, err := a.maySweep(ctx, l, slices.Concat(kept, own)); err != nil || !sweeps {
+		return deleted, err
 	}
 	if err := a.pruneSegments(ctx, kept, remove); err != nil {
 		return deleted, err
@@ -142,25 +146,6 @@ func keepBasesFor(number record.Seq, old, kept []BaseName) (_, _ []BaseName) {
 		old = old[:len(old)-1]
 	}
 	return old, kept
-}
-
-// keepNeededBases takes out of old, the bases to delete, those that are needed to restore the given record numbers.
-func keepNeededBases(numbers []record.Seq, old, kept, own []BaseName) (_, _, _ []BaseName) {
-	var expired, removed []BaseName // expired bases of the volume, and bases of removed snapshots
-	for _, b := range old {
-		switch {
-		case !b.ofSnapshot():
-			expired = append(expired, b)
-		case slices.Contains(numbers, record.Seq(b.At.Sum)):
-			own = append(slices.Clip(own), b)
-		default:
-			removed = append(removed, b)
-		}
-	}
-	for _, number := range numbers {
-		expired, kept = keepBasesFor(number, expired, kept)
-	}
-	return slices.Concat(expired, removed), kept, own
 }
 
 // pruneShare limits one pruning to 1/pruneShare of the bases, but allows at least one. This saves most bases

@@ -26,10 +26,14 @@ type Pruner struct {
 	// Age is how far back every moment stays restorable. If it is zero, only leftovers are deleted.
 	Age time.Duration
 	// Count is the least number of bases that stay although they are older than Age. At least one always stays.
-	Count  int
-	DryRun bool
+	Count int
+	// Removed is how long after a volume's removal all its backups expire. Zero keeps them for ever.
+	Removed time.Duration
+	DryRun  bool
 	// Wait is how long to wait, in all, for volumes whose servers hold the lock.
 	Wait time.Duration
+
+	catalogs *CatalogReader // reads the catalog again before a removed volume expires
 }
 
 // Pruned says what a Pruner has deleted of one volume, or would delete.
@@ -40,6 +44,8 @@ type Pruned struct {
 	Usage  // all objects, including the bases
 	// Spared is the number of expired bases that stay because a snapshot, a restore or another volume needs them.
 	Spared int
+	// Expired is set if the volume was removed, and all its backups have expired.
+	Expired bool
 	// Skipped says why the volume's backups do not expire, or is "".
 	Skipped string
 	Err     error
@@ -56,6 +62,7 @@ const (
 
 // Prune prunes the entries, which belong to the catalog c. A volume's failure does not stop the others.
 func (p *Pruner) Prune(ctx context.Context, c *Catalog, entries []*Entry) []Pruned {
+	p.catalogs = NewCatalogReader(NewHeartbeats(), EntryKept)
 	results := make([]Pruned, len(entries))
 	for i, e := range entries {
 		results[i] = p.pruneVolume(ctx, c, e)
@@ -94,8 +101,10 @@ func (p *Pruner) pruneVolume(ctx context.Context, c *Catalog, e *Entry) Pruned {
 	switch {
 	case err != nil:
 		r.Err = err
+	case !e.Removed.IsZero() && p.Removed > 0:
+		r.Err = p.expireRemoved(ctx, a, &r)
 	case !e.Removed.IsZero():
-		r.Skipped = "the volume was removed, and the backups of a removed volume never expire"
+		r.Skipped = "the volume was removed, and the backups of a removed volume never expire without --keep-removed"
 	case e.LeftOut():
 		r.Skipped = "the volume has backup=no, so its backups never expire"
 	case p.Age > 0:
@@ -104,9 +113,22 @@ func (p *Pruner) pruneVolume(ctx context.Context, c *Catalog, e *Entry) Pruned {
 	return r
 }
 
+// expireRemoved deletes all backups of a removed volume, if they have expired.
+func (p *Pruner) expireRemoved(ctx context.Context, a *Archive, r *Pruned) error {
+	x := Expiry{Keep: Keep{Age: p.Age, Removed: p.Removed, Elsewhere: true}, Catalog: p.catalogs, DryRun: p.DryRun}
+	u, err := x.Expire(ctx, a, time.Now())
+	r.add(u)
+	r.Expired = err == nil
+	if errors.Is(err, ErrNotExpired) || errors.Is(err, ErrNeeded) {
+		r.Skipped = "the volume was removed, but " + err.Error()
+		return nil
+	}
+	return err
+}
+
 // pruneBackups deletes a volume's expired backups. It holds the volume's lock, because a new base reuses old chunks.
 func (p *Pruner) pruneBackups(ctx context.Context, c *Catalog, a *Archive, r *Pruned) (err error) {
-	planner := &prunePlanner{a: &Archive{Store: readOnly{a.Store}, Key: a.Key, Volume: a.Volume}, catalog: c, age: p.Age, count: max(1, p.Count), now: time.Now()}
+	planner := &prunePlanner{a: &Archive{Store: readOnly{a.Store}, Key: a.Key, Volume: a.Volume}, catalog: c, age: p.Age, count: max(1, p.Count), now: time.Now(), storeNow: time.Now()}
 	if p.DryRun {
 		plan, err := planner.plan(ctx)
 		if err != nil {
@@ -119,7 +141,8 @@ func (p *Pruner) pruneBackups(ctx context.Context, c *Catalog, a *Archive, r *Pr
 		return err
 	}
 	defer func() { err = cmp.Or(err, lock.Release(context.WithoutCancel(ctx))) }()
-	if at := lock.now(); at.Before(planner.now) { // a backup expires only if the store's clock agrees
+	planner.storeNow = lock.now()
+	if at := planner.storeNow; at.Before(planner.now) { // a backup expires only if the store's clock agrees
 		planner.now = at
 	}
 	var renewer sync.WaitGroup
@@ -142,10 +165,14 @@ func (p *Pruner) carryOut(ctx context.Context, a *Archive, plan *prunePlan, lock
 	before := r.Objects
 	err := p.deleteInOrder(ctx, plan.bases, lock, &r.Usage)
 	r.Bases = r.Objects - before
-	if err == nil {
+	sweeps := true
+	if err == nil && !p.DryRun {
+		sweeps, err = a.maySweep(ctx, lock, plan.kept)
+	}
+	if err == nil && sweeps {
 		err = p.deleteInOrder(ctx, plan.records, lock, &r.Usage)
 	}
-	if err == nil {
+	if err == nil && sweeps {
 		err = p.delete(ctx, plan.chunks, lock, &r.Usage)
 	}
 	if err != nil || p.DryRun {
@@ -275,33 +302,33 @@ func (p *Pruner) PruneShared(ctx context.Context) (u Usage, err error) {
 	return u, err
 }
 
-// ErrNeeded means that a volume's backups must not be removed.
-var ErrNeeded = errors.New("the backups are still needed")
-
 // Remove deletes all backups of a removed volume, as Archive.Remove does. It returns ErrNeeded if the archive says that
 // the volume exists, or that a restore or another volume needs its backups.
 func (p *Pruner) Remove(ctx context.Context, c *Catalog, e *Entry) (Usage, error) {
 	a := p.archive(e.Volume)
-	if e.Removed.IsZero() && !e.LeftOut() {
-		return Usage{}, fmt.Errorf("%w: the archive does not say that volume %s was removed", ErrNeeded, e.Name)
+	if err := checkEnded(ctx, c, a, e); err != nil {
+		return Usage{}, err
 	}
 	if err := c.CheckVersions(ctx, a); err != nil {
 		return Usage{}, err
 	}
-	needs, err := c.Needs(ctx, a)
+	return a.RemoveUnneeded(ctx, e.Name, newPrunerName(), Keep{Elsewhere: true, Needed: c.Needs}, p.DryRun)
+}
+
+// checkEnded returns ErrNeeded unless the archive shows that nobody backs the volume up any more. A lost cluster cannot
+// say so. Its volume counts as ended if it is silent, and either was replaced or has nothing that can be restored.
+func checkEnded(ctx context.Context, c *Catalog, a *Archive, e *Entry) error {
+	if !e.Removed.IsZero() || e.LeftOut() {
+		return nil
+	}
+	seen, err := c.Seen(ctx, a)
 	if err != nil {
-		return Usage{}, err
+		return err
 	}
-	pins, err := listObjects(ctx, a.Store, a.dir(pinsDir))
-	switch {
-	case err != nil:
-		return Usage{}, err
-	case len(needs) > 0:
-		return Usage{}, fmt.Errorf("%w: volume %s began from them, and has no complete backup of its own yet", ErrNeeded, needs[0].Name)
-	case len(judgePins(pins, nil, nil, time.Time{}, time.Now()).restores) > 0:
-		return Usage{}, fmt.Errorf("%w: a restore or a client has read them in the last %v minutes", ErrNeeded, pinFor.Minutes())
-	case p.DryRun:
-		return a.Usage(ctx)
+	bases, err := listObjects(ctx, a.Store, a.dir(basesDir))
+	_, replaced := c.History.ReplacedBy(e.Volume)
+	if err == nil && (time.Since(later(seen, e.Written)) < SilentFor || len(bases) > 0 && !replaced) {
+		return fmt.Errorf("%w: the archive does not say that volume %s was removed", ErrNeeded, e.Name)
 	}
-	return a.Remove(ctx, newPrunerName())
+	return err
 }

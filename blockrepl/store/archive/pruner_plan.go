@@ -25,12 +25,14 @@ type prunePlanner struct {
 	catalog *Catalog
 	age     time.Duration
 	count   int
-	now     time.Time
+	// now decides what has expired, and storeNow which readers are alive.
+	now, storeNow time.Time
 }
 
 // prunePlan lists what is to be deleted, oldest first.
 type prunePlan struct {
 	bases, records, chunks []garbage
+	kept                   []BaseName
 	pins                   pinned
 	spared                 int // the expired bases that stay because somebody needs them
 }
@@ -60,30 +62,29 @@ func (p *prunePlanner) decide(ctx context.Context) (*prunePlan, error) {
 	if err != nil {
 		return nil, err
 	}
-	plan := &prunePlan{pins: judgePins(pins, d.Snapshots, ofSnapshots, p.cutoff(), p.now)}
+	plan := &prunePlan{pins: judgePins(pins, d.Snapshots, ofSnapshots, p.cutoff())}
 	trusted, err := p.trustedBases(ctx, bases)
 	if err != nil || len(trusted) == 0 {
 		return plan, err
 	}
-	needed, err := p.neededNumbers(ctx, &plan.pins)
+	needed, err := p.needs(ctx)
 	if err != nil {
 		return nil, err
 	}
 	expired, spared := p.expire(bases, ofSnapshots, trusted, plan.pins.snapshots, needed)
 	plan.spared = spared
-	var kept []BaseName
 	for _, b := range slices.Concat(bases, ofSnapshots) {
 		if slices.Contains(expired, b.BaseName) {
 			plan.bases = append(plan.bases, garbage{join(p.a.dir(basesDir), b.name()), b.bytes})
 		} else {
-			kept = append(kept, b.BaseName)
+			plan.kept = append(plan.kept, b.BaseName)
 		}
 	}
 	newest := trusted[len(trusted)-1]
-	if plan.chunks, err = p.unusedChunks(ctx, newest, kept); err != nil {
+	if plan.chunks, err = p.unusedChunks(ctx, newest, plan.kept); err != nil {
 		return nil, err
 	}
-	plan.records, err = p.expiredRecords(ctx, newest, lowestStart(kept))
+	plan.records, err = p.expiredRecords(ctx, newest, lowestStart(plan.kept))
 	return plan, err
 }
 
@@ -102,44 +103,41 @@ func (p *prunePlanner) trustedBases(ctx context.Context, bases []storedBase) ([]
 	}), nil
 }
 
-// neededNumbers returns the record numbers of the states that running restores and other volumes need.
-func (p *prunePlanner) neededNumbers(ctx context.Context, pins *pinned) ([]record.Seq, error) {
+// needs returns what readers and other volumes need.
+func (p *prunePlanner) needs(ctx context.Context) ([]Need, error) {
 	if err := p.catalog.CheckVersions(ctx, p.a); err != nil {
 		return nil, err
 	}
-	needs, err := p.catalog.Needs(ctx, p.a)
-	numbers := slices.Clone(pins.restores)
-	for _, n := range needs {
-		numbers = append(numbers, n.Number)
-	}
-	return numbers, err
+	return Keep{Age: p.age, Needed: p.catalog.Needs}.needs(ctx, p.a, p.storeNow)
 }
 
-// expire returns the bases to delete, and the number of expired bases that are spared for the snapshots and the needed
-// record numbers. trusted must not be empty.
-func (p *prunePlanner) expire(bases, ofSnapshots, trusted []storedBase, snapshots []BaseName, needed []record.Seq) (expired []BaseName, spared int) {
+// expire returns the bases to delete, and the number of expired bases that are spared for the snapshots and the needs.
+// trusted must not be empty.
+func (p *prunePlanner) expire(bases, ofSnapshots, trusted []storedBase, snapshots []BaseName, needs []Need) (expired []BaseName, spared int) {
 	first := trusted[max(0, len(trusted)-p.count)]
 	for _, b := range bases {
 		if b.At.Seq < first.At.Seq && p.isSettled(b) {
 			expired = append(expired, b.BaseName)
 		}
 	}
-	byRecords := slices.Clone(needed)
-	for _, s := range snapshots {
-		hasOwnBase := slices.ContainsFunc(ofSnapshots, func(b storedBase) bool { return b.BaseName == s && p.isSettled(b) })
-		if !hasOwnBase {
-			byRecords = append(byRecords, s.snapshotNumber())
+	kept := []BaseName{first.BaseName}
+	var own []BaseName // the settled bases of snapshots
+	for _, b := range ofSnapshots {
+		if p.isSettled(b) {
+			own = append(own, b.BaseName)
 		}
 	}
-	kept := []BaseName{first.BaseName}
-	for _, number := range byRecords {
-		expired, kept = keepBasesFor(number, expired, kept)
+	for _, s := range snapshots {
+		if !slices.Contains(own, s) {
+			expired, kept = keepBasesFor(s.snapshotNumber(), expired, kept)
+		}
 	}
 	for _, b := range ofSnapshots {
-		if !slices.Contains(snapshots, b.BaseName) && !slices.Contains(needed, b.snapshotNumber()) {
+		if !slices.Contains(snapshots, b.BaseName) {
 			expired = append(slices.Clip(expired), b.BaseName)
 		}
 	}
+	expired, kept, _ = keepNeededBases(needs, expired, kept, own)
 	return expired, len(kept) - 1
 }
 

@@ -155,13 +155,12 @@ func TestPrunerWaitsForABaseAndSparesARestore(t *testing.T) {
 	if err := errors.Join(err, lock.Release(t.Context())); err != nil {
 		t.Fatal(err)
 	}
-	stop := plan.Pin(t.Context())
+	pin := p.pin(plan)
 	if r := p.prune(false); r.Err != nil || r.Bases != 1 || r.Spared != 1 {
 		t.Errorf("beside a restore: got %+v", r)
 	}
 	restored(t, plan, nil)
-	stop()
-	p.m.age(pinFor)
+	pin.Release()
 	if r := p.prune(false); r.Err != nil || r.Bases != 1 {
 		t.Errorf("after the restore: got %+v", r)
 	}
@@ -174,9 +173,12 @@ func TestStoredPinsAndNotesKeepTheirNames(t *testing.T) {
 		{Name: "0000000000000007-00000000000000ff.restore", Time: now},
 		{Name: "0000000000000008-0000000000000001.listed"},
 		{Name: "0000000000000009-0000000000000002.gone"},
+		{Name: "000000000000000a-00000000000000ff.released", Time: now},
+		{Name: "000000000000000a-00000000000000ff.restore", Time: now},
 	}
-	got := judgePins(pins, nil, nil, now.Add(-oneDay), now)
-	if !slices.Equal(got.restores, []record.Seq{7}) || !slices.Equal(got.snapshots, []BaseName{Snapshot{Number: 8, Time: time.Unix(0, 1)}.baseName()}) ||
+	got := judgePins(pins, nil, nil, now.Add(-oneDay))
+	readers, _ := splitReaderPins(pins, now)
+	if !slices.Equal(readers, pins[:1]) || !slices.Equal(got.snapshots, []BaseName{Snapshot{Number: 8, Time: time.Unix(0, 1)}.baseName()}) ||
 		!slices.Equal(got.add, []string{"0000000000000008-0000000000000001.gone"}) || !slices.Contains(got.drop, pins[2].Name) {
 		t.Errorf("got %+v", got)
 	}

@@ -3,9 +3,14 @@ package archive
 import (
 	"context"
 	"errors"
+	"fmt"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Comes from: the command backup remove. Does: deletes all objects of one volume. Goes to: the store.
+// Comes from: the commands that remove backups, and the expiry of removed volumes. Does: deletes all objects of one
+// volume, unless somebody needs them. Goes to: the store.
 
 // removalOrder has the bases first, so that an interrupted removal leaves no base that lacks its chunks.
 var removalOrder = []string{basesDir, finishedRangesDir, indexDir, segmentsDir, chunksDir, damagedDir, volumeHeartbeatsDir, retainedDir, pinsDir}
@@ -16,27 +21,83 @@ type Usage struct {
 	Bytes   int64
 }
 
-// Usage returns what Remove would delete.
+// Usage returns what RemoveUnneeded would delete.
 func (a *Archive) Usage(ctx context.Context) (Usage, error) {
-	return a.eachObject(ctx, func(string) error { return nil })
+	return a.eachObject(ctx, removalOrder, func(string) error { return nil })
 }
 
-// Remove deletes the volume's backups for good, under the lock of server. No server may be sending the volume. The
-// manifest and the description go last, so that a repeated call still finds the volume by its name.
-func (a *Archive) Remove(ctx context.Context, server string) (u Usage, err error) {
+// SilentFor is how long a volume of another cluster must have given no sign of life before it counts as gone.
+const SilentFor = 10 * HeartbeatEvery
+
+// ErrNeeded means that a volume's backups must not be removed.
+var ErrNeeded = errors.New("the backups are still needed")
+
+// NeededError is the ErrNeeded that says who needs the backups.
+type NeededError struct {
+	Holds []client.ArchiveHold // Invariant: not empty
+}
+
+func (e *NeededError) Error() string {
+	return fmt.Sprintf("%v: %s; %s", ErrNeeded, e.Holds[0].Reason, e.Holds[0].Next)
+}
+
+func (e *NeededError) Unwrap() error { return ErrNeeded }
+
+// refuseFor returns a *NeededError if there are needs. name is the name of a's volume.
+func (a *Archive) refuseFor(needs []Need, name string, elsewhere bool) error {
+	var holds []client.ArchiveHold
+	for _, n := range needs {
+		holds = append(holds, n.explain(name, a.Volume, elsewhere))
+	}
+	if holds == nil {
+		return nil
+	}
+	return &NeededError{distinct(holds)}
+}
+
+// RemoveUnneeded deletes the backups of the volume, which has that name, for good, under the lock of server. It returns
+// a *NeededError if a reader has pinned some, or keep.Needed returns a need. No server may be sending the volume.
+func (a *Archive) RemoveUnneeded(ctx context.Context, name, server string, keep Keep, dryRun bool) (Usage, error) {
+	check := func(now time.Time) error {
+		needs, err := keep.needs(ctx, a, now)
+		if err != nil {
+			return err
+		}
+		return a.refuseFor(needs, name, keep.Elsewhere)
+	}
+	if !dryRun {
+		return a.removeIf(ctx, server, check)
+	}
+	if err := check(time.Now()); err != nil {
+		return Usage{}, err
+	}
+	return a.Usage(ctx)
+}
+
+// removeIf deletes all objects of the volume under the lock of server, unless check, which gets the store's time, returns
+// an error. It asks again once the bases are gone, for a reader that has come just before (see readers.go). The manifest
+// and the description go last, so that a repeated call still finds the volume by its name.
+func (a *Archive) removeIf(ctx context.Context, server string, check func(time.Time) error) (u Usage, err error) {
 	l, err := a.Lock(ctx, server)
 	if err != nil {
 		return u, err
 	}
 	defer func() { err = errors.Join(err, l.Release(context.WithoutCancel(ctx))) }()
-	u, err = a.eachObject(ctx, func(name string) error {
+	remove := func(name string) error {
 		if err := l.Renew(ctx); err != nil {
 			return err
 		}
 		return deleteBackup(ctx, a.Store, name)
-	})
-	if err != nil {
-		return u, err
+	}
+	for _, dirs := range [][]string{removalOrder[:1], removalOrder[1:]} {
+		if err := check(l.now()); err != nil {
+			return u, err
+		}
+		deleted, err := a.eachObject(ctx, dirs, remove)
+		u.add(deleted)
+		if err != nil {
+			return u, err
+		}
 	}
 	all, err := successions(ctx, a.Store)
 	var last []string
@@ -53,9 +114,9 @@ func (a *Archive) Remove(ctx context.Context, server string) (u Usage, err error
 	return u, err
 }
 
-// eachObject calls visit for each object in removalOrder, and counts those for which it succeeds.
-func (a *Archive) eachObject(ctx context.Context, visit func(name string) error) (u Usage, err error) {
-	for _, dir := range removalOrder {
+// eachObject calls visit for each object in the volume's directories dirs, and counts those for which it succeeds.
+func (a *Archive) eachObject(ctx context.Context, dirs []string, visit func(name string) error) (u Usage, err error) {
+	for _, dir := range dirs {
 		var list []Object // list first, because a store need not list correctly while objects are deleted
 		err := a.Store.List(ctx, a.dir(dir), "", func(o Object) error {
 			list = append(list, o)

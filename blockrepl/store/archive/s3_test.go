@@ -184,7 +184,7 @@ func TestBackupsAreReplacedVerifiedAndRemoved(t *testing.T) {
 				t.Errorf("verify: got %+v, %v", c, err)
 			}
 			for range 2 {
-				if _, err := a.Remove(ctx, "a"); err != nil {
+				if _, err := a.RemoveUnneeded(ctx, "vol0", "a", Keep{}, false); err != nil {
 					t.Error(err)
 				}
 			}

@@ -292,7 +292,7 @@ func TestSenderStoresAnIndexForManySegmentsAndNoneWhileIdle(t *testing.T) {
 	if got := len(s.names(indexDir)); err != nil || got != 1 {
 		t.Errorf("after a pruning: got %d indexes, %v; want the one that still has parts", got, err)
 	}
-	if _, err := s.a.Remove(t.Context(), "a"); err != nil || len(s.names(indexDir)) != 0 {
+	if _, err := s.a.RemoveUnneeded(t.Context(), "vol0", "a", Keep{}, false); err != nil || len(s.names(indexDir)) != 0 {
 		t.Errorf("after a removal: got the indexes %v, %v", s.names(indexDir), err)
 	}
 }

@@ -2,41 +2,35 @@ package archiver
 
 import (
 	"context"
+	"errors"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: running restores and open backups. Does: keeps pruning from deleting what they read. Goes to: the servers
-// that prune, which ask each other, and a pruning elsewhere, which finds a pin in the archive.
+// Comes from: this server's restores, open backups, checks and standbys. Does: names them in their pins, and has another
+// server store a pin if this server's keys may only read. Goes to: package archive.
 
-// reader is a restore or an open backup, and the archived volume that it reads.
-type reader struct {
-	source record.VolumeID
-	need   archive.Need
+// PinRequest asks a server to change a pin in its archive.
+type PinRequest struct {
+	Archive string            `json:"archive"` // the archive's address, without secrets
+	Change  archive.PinChange `json:"change"`
 }
 
-// Spare keeps pruning from deleting what plan reads, until stop is called. into names the volume that a restore fills,
-// and is "" for an open backup.
-func (s *Service) Spare(ctx context.Context, plan *archive.Plan, into string) (stop func()) {
-	r := &reader{plan.Source(), archive.Need{Name: into, Restoring: true, Number: plan.Base.At.Seq}}
-	s.readers.Store(r, nil)
-	unpin := func() {}
-	if o := s.Options(); o != nil && o.Keep.Elsewhere {
-		unpin = plan.Pin(ctx)
-	}
-	return func() {
-		unpin()
-		s.readers.Delete(r)
+// Pinner returns the identity under which a reader on this server pins backups. name is as in archive.Reader.
+func (s *Service) Pinner(kind archive.ReaderKind, name string) archive.Pinner {
+	return archive.Pinner{
+		Reader: archive.Reader{Kind: kind, Name: name, Server: s.cluster.Self.String(), Cluster: s.cluster.Name},
+		Deputy: func(ctx context.Context, store archive.Store, c archive.PinChange) error {
+			return s.cluster.AskToPin(ctx, PinRequest{store.String(), c})
+		},
 	}
 }
 
-// Spared returns the states of the archived volume source that this server's restores and open backups read.
-func (s *Service) Spared(source record.VolumeID) (list []archive.Need) {
-	for key := range s.readers.Range {
-		if r := key.(*reader); r.source == source {
-			list = append(list, r.need)
-		}
+// ServePin changes a pin with this server's keys. Other servers call it through Cluster.AskToPin.
+func (s *Service) ServePin(ctx context.Context, q PinRequest) error {
+	o := s.Options()
+	if o == nil || o.Store.String() != q.Archive {
+		return errors.New("this server does not use that archive")
 	}
-	return list
+	return q.Change.Apply(ctx, o.Store, o.Key)
 }

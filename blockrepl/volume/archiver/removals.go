@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -21,8 +22,13 @@ import (
 
 // Cluster is the part of a server that the Service needs.
 type Cluster struct {
+	Name        string
+	Door        bool // this server holds no volumes
+	Logger      *slog.Logger
 	Self        record.ServerID
 	Incarnation record.Incarnation
+	// AskToPin calls Service.ServePin on other servers, until one succeeds.
+	AskToPin func(context.Context, PinRequest) error
 	// AskProgress calls Service.Progress on another server. It has a short timeout.
 	AskProgress func(ctx context.Context, server record.ServerID, volume record.VolumeID) (Progress, error)
 	Metadata    func() *directory.Metadata
@@ -61,6 +67,7 @@ func (s *Service) Follow(runner *jobs.Runner, c Cluster) {
 	s.cluster = c
 	s.addSharedJobs(runner)
 	s.addRemovedRetentionJob(runner)
+	s.addRemovedExpiryJob(runner)
 	r := &removals{Cluster: c, service: s}
 	s.removalsJob = runner.Add(jobs.Kind{Name: "note removals in the archive", Routine: true, Every: describeEvery, Retry: backoff.Between(describeEvery, describeRetry),
 		Warn: "the archive may still list a removed volume as existing, because the removal could not be noted there"}, r.step)

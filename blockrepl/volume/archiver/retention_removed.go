@@ -18,7 +18,7 @@ import (
 )
 
 // Comes from: the cluster's directory. Does: extends the object lock of a removed volume's last state and snapshots,
-// for the time of the setting keep after the removal. Goes to: archive.Retainer.
+// for the time of the setting keep_removed, or else keep, after the removal. Goes to: archive.Retainer.
 //
 // Every server does so for all removed volumes, because their own servers may be gone. The servers begin at different
 // times of each period, so that the first one does the work and the others find its notes.
@@ -97,7 +97,7 @@ func (r *removedRetention) extend(ctx context.Context, o *Options, id record.Vol
 		return err
 	}
 	removed := cmp.Or(r.RemovedAt(id), e.Removed, r.Wall())
-	if o.Keep.Age > 0 && r.Wall().Sub(removed) > o.Keep.Age {
+	if kept := cmp.Or(o.Keep.Removed, o.Keep.Age); kept > 0 && r.Wall().Sub(removed) > kept {
 		return nil
 	}
 	living := archive.Living{Snapshots: e.Snapshots}

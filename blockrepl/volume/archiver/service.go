@@ -25,7 +25,6 @@ type Service struct {
 	needed   atomic.Pointer[NeededFunc] // returns the archived states that pruning must keep; set by OnPrune
 	sends    chan struct{}              // semaphore; held while sending records or auditing
 	bases    chan struct{}              // semaphore; held while copying a base (full backup)
-	readers  sync.Map                   // the *reader of each running restore and open backup
 
 	announces        chan struct{} // lock; held while writing the archive's list of new volumes
 	awaitingAnnounce sync.Map      // the record.VolumeID of each volume that waits to be added to the list of new volumes
@@ -37,6 +36,7 @@ type Service struct {
 
 	removalsJob   *jobs.Job // notes removed volumes in the archive; see removals.go
 	notedRemovals atomic.Pointer[notedRemovals]
+	heldRemovals  atomic.Pointer[[]client.HeldBackups] // see expire_removed.go
 
 	mu                    sync.Mutex   // held while volumeHeartbeatsUntil is changed
 	volumeHeartbeatsUntil atomic.Int64 // until when standbys of 0.4.0 are assumed to need volume heartbeats, in Unix seconds
@@ -61,8 +61,8 @@ func (s *Service) Use(o *Options) {
 // Options returns the settings, or nil if the server has no archive.
 func (s *Service) Options() *Options { return s.options.Load() }
 
-// NeededFunc returns the numbers of a volume's archived states that running restores or other volumes still need.
-type NeededFunc func(context.Context, *archive.Archive) ([]record.Seq, error)
+// NeededFunc returns the archived states of a volume that other volumes still need.
+type NeededFunc func(context.Context, *archive.Archive) ([]archive.Need, error)
 
 // OnPrune sets the function that is asked before a volume's expired backups are deleted (rule H4).
 func (s *Service) OnPrune(needed NeededFunc) { s.needed.Store(&needed) }

@@ -27,6 +27,8 @@ type Settings struct {
 	Prune     string         `toml:"prune" help:"who deletes expired backups: servers, or elsewhere (blockrepl backup prune)"`
 	Lock      units.Duration `toml:"lock" help:"object lock keeps each moment undeletable this long, such as 720h; 0s is off"`
 	LockMode  string         `toml:"lock_mode" help:"the mode of the object lock: compliance or governance"`
+	// KeepRemoved is nil unless it is set, so that Values has no key that release 0.5.0 does not know.
+	KeepRemoved *units.Duration `toml:"keep_removed" help:"all backups of a volume are deleted this long after its removal; 0s keeps them"`
 	// If OldStandbys is nil, the server guesses.
 	OldStandbys *bool `toml:"old_standbys" help:"true or false: whether clusters of release 0.4.0 use the archive too"`
 }
@@ -76,10 +78,17 @@ func (s *Settings) Problems() (list []error) {
 	if s.Keep < 0 || s.Keep > 0 && s.Keep < s.Bases {
 		addf("archive: keep %s: want 0, which keeps everything, or at least %s, the time between two bases (full backups)", s.Keep, s.Bases)
 	}
+	if d := s.keepRemoved(); d != 0 && d < time.Minute {
+		addf("archive: keep_removed %s: want 0, which keeps the backups of removed volumes, or 1m or more", s.KeepRemoved)
+	}
 	if s.KeepBases < 1 {
 		addf("archive: keep_bases %d: want 1 or more", s.KeepBases)
 	}
 	return list
+}
+
+func (s *Settings) keepRemoved() time.Duration {
+	return time.Duration(*cmp.Or(s.KeepRemoved, new(units.Duration)))
 }
 
 func (s *Settings) retention() archive.Retention {
@@ -112,7 +121,7 @@ func (s *Settings) Options() (*Options, error) {
 		return nil, err
 	}
 	return &Options{Settings: *s, Store: store, Key: key, Every: time.Duration(s.Every), Bases: time.Duration(s.Bases),
-		Keep: archive.Keep{Age: time.Duration(s.Keep), Count: s.KeepBases, Elsewhere: s.Prune == pruneElsewhere}, Lock: s.retention(), OldStandbys: s.OldStandbys}, nil
+		Keep: archive.Keep{Age: time.Duration(s.Keep), Count: s.KeepBases, Removed: s.keepRemoved(), Elsewhere: s.Prune == pruneElsewhere}, Lock: s.retention(), OldStandbys: s.OldStandbys}, nil
 }
 
 // Probe tests that the archive can store, return, replace, list and delete objects with these settings. It returns

@@ -121,3 +121,12 @@ func (s *Settings) Prunes() bool { return s.Keep > 0 && s.Prune != pruneElsewher
 func (s *Settings) KeepsLessThan(was *Settings) bool {
 	return s.Prunes() && (!was.Prunes() || s.Keep < was.Keep || s.KeepBases < was.KeepBases)
 }
+
+// RemovedExpiry says which backups of removed volumes s deletes that the settings was have kept, or returns "".
+func (s *Settings) RemovedExpiry(was *Settings) string {
+	expires := func(s *Settings) bool { return s.keepRemoved() > 0 && s.Prune != pruneElsewhere }
+	if !expires(s) || expires(was) && was.keepRemoved() <= s.keepRemoved() {
+		return ""
+	}
+	return fmt.Sprintf("all backups and snapshots of the volumes that were removed, or given up as lost, more than %s ago are deleted", s.KeepRemoved)
+}

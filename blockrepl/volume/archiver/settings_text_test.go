@@ -13,10 +13,14 @@ import (
 func TestEveryKeyIsReadAlikeFromATableAndFromText(t *testing.T) {
 	samples := map[reflect.Kind][2]string{ // as text, and in TOML
 		reflect.String: {"file:///a", `"file:///a"`}, reflect.Int64: {"7m", `"7m"`}, reflect.Int: {"7", "7"},
-		reflect.Bool: {"true", "true"}, reflect.Pointer: {"false", "false"},
+		reflect.Bool: {"true", "true"},
 	}
 	for i, key := range SettingKeys() {
-		sample := samples[reflect.TypeFor[Settings]().Field(i).Type.Kind()]
+		field := reflect.TypeFor[Settings]().Field(i).Type
+		if field.Kind() == reflect.Pointer {
+			field = field.Elem()
+		}
+		sample := samples[field.Kind()]
 		if key.Name == "key" {
 			sample = [2]string{"/a", `"/a"`}
 		}

@@ -27,12 +27,11 @@ servers cannot reach, and give the servers the setting prune=elsewhere. See docs
 Every moment of the last --keep stays restorable, and so does every named snapshot. The command
 trusts only objects that the store has held unchanged for --keep, whatever their names say. So a
 removed snapshot goes --keep after the first run that misses it. The command deletes no backup
-of a volume if the backups that would stay are damaged. It spares what a restore or an open
-backup reads, if the reading server has prune=elsewhere. It waits while a server stores a base
-(full backup) of the volume.
+of a volume if the backups that would stay are damaged. It spares what readers have pinned, and
+what other volumes depend on. It waits while a server stores a base (full backup) of the volume.
 
-The backups of a removed volume never expire. --remove deletes them for good. On a terminal it
-asks for the volume's name; elsewhere it needs --yes.
+The backups of a removed volume expire only with --keep-removed. --remove deletes them at once,
+and for good. On a terminal it asks for the volume's name; elsewhere it needs --yes.
 
 EXAMPLES:
    blockrepl backup prune --archive 's3://backups/lab?credentials=prune.ini' --keep 30d --dry-run
@@ -46,6 +45,7 @@ EXIT STATUS:
 			&cli.StringFlag{Name: "key", Usage: "its key is in `FILE` on this host"},
 			&cli.StringFlag{Name: "keep", Usage: "keep every moment of the last `TIME`, such as 30d; 0s keeps all backups"},
 			&cli.IntFlag{Name: "keep-bases", Value: 2, Usage: "keep `N` of the bases (full backups) that are older than --keep"},
+			&cli.StringFlag{Name: "keep-removed", Value: "0s", Usage: "delete all backups of a volume `TIME` after its removal"},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "wait", Value: 4 * time.Minute, Usage: "wait up to `TIME` for volumes that a server has locked"}},
 			&cli.BoolFlag{Name: "remove", Usage: "delete all backups of the removed VOLUME"},
 			yesFlag(), dryRunFlag(), jsonFlag(),
@@ -72,12 +72,13 @@ type prunedVolume struct {
 	Objects     int    `json:"objects"`
 	Bytes       int64  `json:"bytes"`
 	SparedBases int    `json:"spared_bases,omitempty"` // expired, but needed by a snapshot, a restore or another volume
+	Expired     bool   `json:"expired,omitempty"`      // the volume was removed, and all its backups have expired
 	Skipped     string `json:"skipped,omitempty"`
 	Error       string `json:"error,omitempty"`
 }
 
 func (r *pruneReport) add(p archive.Pruned) {
-	v := prunedVolume{Volume: p.Name, UUID: p.Volume.String(), Bases: p.Bases, Objects: p.Objects, Bytes: p.Bytes, SparedBases: p.Spared, Skipped: p.Skipped}
+	v := prunedVolume{Volume: p.Name, UUID: p.Volume.String(), Bases: p.Bases, Objects: p.Objects, Bytes: p.Bytes, SparedBases: p.Spared, Skipped: p.Skipped, Expired: p.Expired}
 	if p.Err != nil {
 		v.Error = p.Err.Error()
 	}
@@ -89,18 +90,21 @@ func (r *pruneReport) add(p archive.Pruned) {
 // newPruner checks the flags of `backup prune`, and opens the archive.
 func newPruner(c *cli.Context) (p *archive.Pruner, err error) {
 	age, isDuration := units.ParseDuration(c.String("keep"))
+	removed, removedIsDuration := units.ParseDuration(c.String("keep-removed"))
 	switch {
 	case c.String("archive") == "":
 		return nil, term.Usagef("backup prune: name the archive with --archive URL")
-	case c.Bool("remove") && (c.NArg() != 1 || c.IsSet("keep") || c.IsSet("keep-bases")):
-		return nil, term.Usagef("backup prune: --remove takes one VOLUME, and neither --keep nor --keep-bases")
+	case c.Bool("remove") && (c.NArg() != 1 || c.IsSet("keep") || c.IsSet("keep-bases") || c.IsSet("keep-removed")):
+		return nil, term.Usagef("backup prune: --remove takes one VOLUME, and neither --keep nor --keep-bases nor --keep-removed")
 	case c.Bool("remove"):
 	case !isDuration || age != 0 && age < time.Minute:
 		return nil, term.Usagef("backup prune: --keep %q: want for how long backups are kept, such as 30d, and at least 1m; 0s keeps all", c.String("keep"))
+	case !removedIsDuration || removed != 0 && removed < time.Minute:
+		return nil, term.Usagef("backup prune: --keep-removed %q: want for how long the backups of a removed volume are kept, such as 90d, and at least 1m; 0s keeps them", c.String("keep-removed"))
 	case c.Int("keep-bases") < 1:
 		return nil, term.Usagef("backup prune: --keep-bases %d: want 1 or more", c.Int("keep-bases"))
 	}
-	p = &archive.Pruner{Age: age, Count: c.Int("keep-bases"), DryRun: c.Bool("dry-run"), Wait: c.Duration("wait")}
+	p = &archive.Pruner{Age: age, Removed: removed, Count: c.Int("keep-bases"), DryRun: c.Bool("dry-run"), Wait: c.Duration("wait")}
 	store, err := archive.Open(c.String("archive"))
 	if err != nil {
 		return nil, term.Usagef("backup prune: %w", err)
@@ -189,7 +193,7 @@ func removeFromOutside(ctx context.Context, c *cli.Context, p *archive.Pruner, c
 		}
 		usage, err = p.Remove(ctx, catalog, e)
 	}
-	if errors.Is(err, archive.ErrNeeded) {
+	if errors.Is(err, archive.ErrNeeded) && usage.Objects == 0 {
 		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("backup prune: %w", err)}
 	}
 	if err != nil {
@@ -211,6 +215,9 @@ func printPruned(c *cli.Context, w io.Writer, r *pruneReport) {
 		t.Row(v.Volume, fmt.Sprintf("%.8s", v.UUID), term.Count(uint64(v.Bases), "base"), objectsText(v.Objects, v.Bytes))
 		if v.SparedBases > 0 {
 			t.Line("  spared for snapshots, restores or other volumes: " + term.Count(uint64(v.SparedBases), "expired base"))
+		}
+		if v.Expired {
+			t.Line("  the volume was removed, and all its backups have expired")
 		}
 		if v.Skipped != "" {
 			t.Line("  " + v.Skipped)

@@ -24,6 +24,7 @@ func backupStatusCommand() *cli.Command {
 restore. Any server or door answers. If no master can confirm that a report covers the newest
 writes, as on a server that is cut off, the command says so and exits with 4. It also exits
 with 4 if the object lock is missing or overdue, or the store refuses to delete expired backups.
+If a reader, a snapshot or another volume keeps expired backups, the command names it.
 
 EXAMPLES:
    blockrepl backup status
@@ -67,6 +68,7 @@ func (b *volumeBackup) adoptUpkeep(other *client.ArchiveStatus) {
 	if other.Sends {
 		b.ExpiredBases = other.ExpiredBases
 	}
+	b.Held = cmp.Or(b.Held, other.Held)
 }
 
 // backupsOf returns the backup state of each volume. It prefers the report of the contacted server, then that of the
@@ -175,6 +177,7 @@ const archiveTooLate = time.Minute
 func showArchives(c *cli.Context, cluster *client.ClusterStatus, list []volumeBackup) error {
 	unknown := cluster.Incomplete != "" || slices.ContainsFunc(cluster.ClusterVolumes, func(v client.ClusterVolume) bool { return v.State == client.StateUnreachable })
 	unmet := concern.Of(cluster).Has(concern.UnmetArchiveSetting)
+	defer warnOfHeldRemovals(c.App.ErrWriter, cluster.HeldRemovals)
 	if !unknown && !unmet && !slices.ContainsFunc(list, func(b volumeBackup) bool { return b.Server != "" }) {
 		if c.Bool("json") {
 			return term.PrintJSON(c.App.Writer, struct{}{})
@@ -240,7 +243,19 @@ func archiveUpkeep(a *client.ArchiveStatus) (lines []string) {
 	case a.PrunedElsewhere && a.ExpiredBases > 0:
 		lines = append(lines, "left for `blockrepl backup prune`: "+term.Count(uint64(a.ExpiredBases), "expired base"))
 	}
+	for _, h := range cmp.Or(a.Held, &client.HeldBackups{}).Holds {
+		lines = append(lines, "expired backups stay, because "+h.Reason, "  "+h.Next)
+	}
 	return lines
+}
+
+// warnOfHeldRemovals says why the expired backups of removed volumes stay in the archive.
+func warnOfHeldRemovals(w io.Writer, removed []client.HeldBackups) {
+	for _, v := range removed {
+		for _, h := range v.Holds {
+			warn(w, fmt.Sprintf("the expired backups of the removed volume %s (%.8s) stay, because %s; %s", v.Volume, v.UUID, h.Reason, h.Next))
+		}
+	}
 }
 
 // isArchived reports whether a volume's backup needs no attention: a recent state can be restored, or soon can be, or

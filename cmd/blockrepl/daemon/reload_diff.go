@@ -73,10 +73,17 @@ func (l *unapplied) lines() (lines []string) {
 // backupsDeletedBy describes the backups that are deleted if the archive's retention changes from was to next, or
 // returns "".
 func backupsDeletedBy(was, next *config.Archive) string {
-	if next.URL == "" || next.URL != was.URL || !next.KeepsLessThan(was) {
+	var deleted []string
+	if next.KeepsLessThan(was) {
+		deleted = append(deleted, fmt.Sprintf("the server deletes the backups that are older than %s, except the newest %d bases (full backups) of each volume", next.Keep, next.KeepBases))
+	}
+	if text := next.RemovedExpiry(was); text != "" {
+		deleted = append(deleted, text)
+	}
+	if next.URL == "" || next.URL != was.URL || deleted == nil {
 		return ""
 	}
-	return fmt.Sprintf("the archive keeps less than before: the server deletes the backups that are older than %s, except the newest %d bases (full backups) of each volume", next.Keep, next.KeepBases)
+	return "the archive keeps less than before: " + strings.Join(deleted, "; ")
 }
 
 // volumeState returns a volume's status, or nil if the server has no such volume.
