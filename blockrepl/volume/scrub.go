@@ -21,7 +21,8 @@ import (
 
 func (v *Volume) newScrubber() *scrub.Scrubber {
 	return scrub.New(scrub.Options{Jobs: v.newJobs(), Self: v.host.ID, Tag: v.tag, Volume: &scrubAdapter{v: v}, Relay: v.host.Relay, Image: v.Image, Slots: v.host.scrubSlots,
-		Gate: v.Share.NewGate(pacer.Scrub), Saved: v.loadScrub(), Altering: func(x record.Extent) error { return v.changes.Alter(x) }, Logger: v.logr})
+		Gate: v.Share.NewGate(pacer.Scrub), Saved: v.loadScrub(), Altering: func(x record.Extent) error { return v.changes.Alter(x) },
+		DeclareBreak: v.DeclareBreak, Logger: v.logr})
 }
 
 // startScrubber starts the Scrubber, and makes a scrub due if the samples that were read on opening the image showed

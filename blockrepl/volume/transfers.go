@@ -121,6 +121,9 @@ func (r resyncAdapter) Applying() record.Seq { return r.v.Applier.Applying() }
 
 func (r resyncAdapter) Overwriting(ctx context.Context) error {
 	r.v.snapshotTransfers.LearnList(ctx)
+	if err := r.v.Scrubber.Overwriting(); err != nil {
+		return err
+	}
 	return r.v.describe(ctx)
 }
 

@@ -128,10 +128,12 @@ func (r *Replica) promiseCounts(id record.ServerID) bool {
 func (r *Replica) beginEpoch(st wire.State, line wire.EpochStart) {
 	e := st.Epoch
 	var s saved.Store
+	summary := st.Summary(st.Size, r.hard.KeptOut)
 	if line.Loss && r.distrustReason != "" {
 		s = r.acceptOwnData()
+		summary = roster.WithAcceptedImage(summary)
 	}
-	rec := record.NewState(record.KindEpoch, st.Summary(st.Size, r.hard.KeptOut))
+	rec := record.NewState(record.KindEpoch, summary)
 	rec.Volume = st.UUID
 	rec.Origin = r.cfg.Self
 	rec.Seal(e, r.last, r.wall)
@@ -246,7 +248,7 @@ func (r *Replica) leadAlone(loss bool, commands ...uint64) {
 // would count as applied and never reach the image.
 func (r *Replica) acceptOwnData() saved.Store {
 	r.trust()
-	r.hard.Epochs = epochs.Unlike(r.hard.Epochs)
+	r.hard.Epochs = epochs.Unlike(r.hard.Epochs, r.newID())
 	r.hard.Image = nil
 	at := record.Pos{Seq: max(r.hard.Checkpoint, r.clientMaps.Applied.AsOf)}
 	if at.Seq <= r.last.Seq {

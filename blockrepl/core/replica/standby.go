@@ -18,6 +18,9 @@ func (r *Replica) StoredStandby() *writers.Standby { return r.clientMaps.Numbere
 // map has them at the journal's end, or nil.
 func (r *Replica) Fills() *writers.Fills { return r.clientMaps.Numbered.Fills }
 
+// LastBreak returns the number of the newest break (writers.Break) as of the journal's end, or 0.
+func (r *Replica) LastBreak() record.Seq { return r.clientMaps.Numbered.Break }
+
 // standby is like StoredStandby, but falls back on the state that the volume was created with.
 func (r *Replica) standby() *writers.Standby {
 	if s := r.clientMaps.Numbered.Standby; s != nil {

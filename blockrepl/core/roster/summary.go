@@ -21,6 +21,24 @@ func (r *Roster) Summary(size int64, keptOut []record.ServerID) []byte {
 	return append(b, '}')
 }
 
+// WithAcceptedImage adds to the Summary of an epoch record that the operator has accepted the master's image as it is.
+// The earlier records then no longer describe the volume's content.
+func WithAcceptedImage(summary []byte) []byte {
+	return slices.Concat(summary[:len(summary)-1], []byte(`,"accepted_image":true}`))
+}
+
+// AcceptsImage reports whether r is an epoch record with the payload of WithAcceptedImage.
+func AcceptsImage(r *record.Record) bool {
+	if r.Kind != record.KindEpoch {
+		return false
+	}
+	var summary struct {
+		Accepted bool `json:"accepted_image"`
+	}
+	payload, err := r.Payload(nil)
+	return err == nil && json.Unmarshal(payload, &summary) == nil && summary.Accepted
+}
+
 // KeptOut parses the keptOut list of a Summary, truncated to most servers. It returns false for a payload in
 // an unknown format.
 func KeptOut(payload []byte, most int) (list []record.ServerID, ok bool) {

@@ -130,8 +130,8 @@ func checkUnused(ctx context.Context, v *volume.Volume, source *unused) error {
 
 // changesSince implements archive.Patcher.ChangesSince: it lists the extents that this volume has changed since one of
 // its own records. They include the writes of an earlier, interrupted attempt to catch up with its successor.
-func (x *session) changesSince(id record.VolumeID, epoch record.Epoch, seq record.Seq) archive.Changes {
-	if id != x.v.UUID() {
+func (x *session) changesSince(id record.VolumeID, at epochs.Position) archive.Changes {
+	if id != x.v.UUID() || !x.v.Continues(at) {
 		return nil
 	}
 	return func(ctx context.Context, visit func(record.Extent)) bool {
@@ -139,7 +139,7 @@ func (x *session) changesSince(id record.VolumeID, epoch record.Epoch, seq recor
 		if x.v.Applier.Reach(ctx, x.state.Seq) != nil {
 			return false
 		}
-		view, err := x.v.ChangesSince(epochs.Point{Epoch: epoch, Seq: seq})
+		view, err := x.v.ChangesSince(epochs.Point{Epoch: at.Epoch, Seq: at.Seq})
 		if err != nil {
 			x.server.Logger().Info("a volume that becomes a standby is compared in full with its source, because its changed blocks are unknown", "volume", x.v.Name(), "reason", err)
 			return false

@@ -237,7 +237,7 @@ func (f *follower) hear(state *writers.Standby, number record.Seq, at time.Time)
 
 // has reports whether the standby holds every record that the source has reported so far.
 func (h *sourceProgress) has(state *writers.Standby) bool {
-	return state.Has.Volume == h.source && (state.Has.Seq >= h.number || state.Has.Sum == 0 && h.unwritten)
+	return !state.Has.Void && state.Has.Volume == h.source && (state.Has.Seq >= h.number || state.Has.Sum == 0 && h.unwritten)
 }
 
 // measure fills in the lag, the source's silence and the last failure in st. It returns why the standby counts as late,

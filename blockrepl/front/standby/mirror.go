@@ -90,7 +90,7 @@ func (x *session) take(ctx context.Context, b writers.Snapshot) error {
 // the source's.
 func (x *session) followRemovals(ctx context.Context) error {
 	for _, have := range x.named() {
-		if !IsCopy(x.state, have) || have.Source > x.source.Number {
+		if !IsCopy(x.state, have) || x.isNewerThanDescription(have) {
 			continue
 		}
 		var err error

@@ -33,13 +33,13 @@ func dirtyIntervalOf(s *writers.Standby) writers.DirtyInterval {
 // and is part of the source's current history.
 func canReplay(s *writers.Standby, h *archive.Manifest) bool {
 	x := dirtyIntervalOf(s)
-	return h != nil && x.From.Volume == s.Source.Volume && x.From.Sum != 0 && !h.Abandoned(x.From.Epoch, x.From.Seq) && !h.Abandoned(x.Upto.Epoch, x.Upto.Seq)
+	return h != nil && x.From.Volume == s.Source.Volume && x.From.Sum != 0 && !x.From.Void && !h.Abandoned(x.From.Epoch, x.From.Seq) && !h.Abandoned(x.Upto.Epoch, x.Upto.Seq)
 }
 
 // isBehind reports whether at is older than the standby's last consistent state. A store that has lost its newest
 // objects offers such a state, and the standby may then hold the only copy of the later writes.
 func isBehind(s *writers.Standby, at writers.Moment) bool {
-	return s.Has.Volume == at.Volume && at.Seq < s.Has.Seq && (s.Has.Epoch.IsZero() || !s.Has.Epoch.Less(at.Epoch))
+	return !s.Has.Void && s.Has.Volume == at.Volume && at.Seq < s.Has.Seq && (s.Has.Epoch.IsZero() || !s.Has.Epoch.Less(at.Epoch))
 }
 
 // isConsistent reports whether content at the position x is a state that the source really had, and no step backwards,
@@ -48,9 +48,15 @@ func isConsistent(s *writers.Standby, x writers.DirtyInterval) bool {
 	return x.From.Pos() == x.Upto.Pos() && !x.Filling().IsOpen() && x.From.Seq >= s.Source.Since && !isBehind(s, x.From)
 }
 
-// momentOf returns the source's state after a record.
-func momentOf(s *writers.Standby, r *record.Record) writers.Moment {
-	return writers.Moment{Volume: s.Source.Volume, Seq: r.Seq, Sum: r.Sum, Epoch: r.Epoch, Time: r.Time}
+// momentOf returns the source's state after a record. known is a state near it, which may lie in the same epoch.
+func momentOf(s *writers.Standby, r *record.Record, known writers.Moment) writers.Moment {
+	m := writers.Moment{Volume: s.Source.Volume, Seq: r.Seq, Sum: r.Sum, Epoch: r.Epoch, Time: r.Time}
+	if r.Kind == record.KindEpoch {
+		m.EpochSum = r.Sum
+	} else if known.Epoch == r.Epoch {
+		m.EpochSum = known.EpochSum
+	}
+	return m
 }
 
 // dirtyIntervalOfBase returns the standby's position after it has copied the base (full backup) b. If the source wrote
@@ -58,7 +64,7 @@ func momentOf(s *writers.Standby, r *record.Record) writers.Moment {
 func dirtyIntervalOfBase(s *writers.Standby, b *archive.Base) writers.DirtyInterval {
 	x := writers.DirtyInterval{
 		From: writers.Moment{Volume: s.Source.Volume, Seq: b.From.Seq, Sum: b.From.Sum, Time: b.Time},
-		Upto: writers.Moment{Volume: s.Source.Volume, Seq: b.At.Seq, Sum: b.At.Sum, Epoch: b.Epoch, Time: b.Time},
+		Upto: writers.Moment{Volume: s.Source.Volume, Seq: b.At.Seq, Sum: b.At.Sum, Epoch: b.Epoch, EpochSum: b.EpochSum, Time: b.Time},
 	}
 	if b.From == b.At {
 		x.From = x.Upto
@@ -102,7 +108,7 @@ func nextBatch(s *writers.Standby, recs []*record.Record) (b batch, err error) {
 		}
 		b.recs = recs[:i+1]
 		b.changes = b.changes || r.Kind.ChangesImage() || r.Kind == record.KindResize
-		b.after.From = momentOf(s, r)
+		b.after.From = momentOf(s, r, b.after.Upto)
 		if r.Seq >= b.during.Upto.Seq {
 			b.during.Upto = b.after.From
 			b.after.Upto = b.after.From

@@ -27,7 +27,7 @@ func TestBatchesEndAtConsistentStates(t *testing.T) {
 		last = r.Pos()
 	}
 	at := func(seq int) writers.Moment {
-		return momentOf(&writers.Standby{Source: writers.Source{Volume: source}}, recs[seq-1])
+		return momentOf(&writers.Standby{Source: writers.Source{Volume: source}}, recs[seq-1], writers.Moment{})
 	}
 	other := at(4)
 	other.Sum++

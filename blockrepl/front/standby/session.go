@@ -196,8 +196,11 @@ func (x *session) settle(ctx context.Context, reached writers.DirtyInterval) err
 
 // noteSource copies three facts about the source into the standby's state: its generation, its removal, and a new name.
 // The generation must be stored before any content of that generation. The name is stored because the archive may be
-// lost before the acting server has seen the rename.
+// lost before the acting server has seen the rename. It checks the standby's position first.
 func (x *session) noteSource(ctx context.Context) error {
+	if err := x.checkPosition(ctx); err != nil {
+		return err
+	}
 	next := *x.state
 	d := x.source
 	if o := d.Continues; o != nil && o.Successor && o.Generation >= next.Generation {
@@ -239,7 +242,7 @@ func (x *session) tail(ctx context.Context) (*archive.Tail, error) {
 
 // catchUp brings the standby to the end of the archive, as that is now.
 func (x *session) catchUp(ctx context.Context) error {
-	if x.source.Unwritten && x.state.Has.Volume == x.state.Source.Volume && x.state.DirtyInterval == nil && x.source.Size <= x.v.State().Size {
+	if x.source.Unwritten && !x.state.Has.Void && x.state.Has.Volume == x.state.Source.Volume && x.state.DirtyInterval == nil && x.source.Size <= x.v.State().Size {
 		return nil
 	}
 	t, err := x.tail(ctx)
@@ -310,8 +313,12 @@ func (x *session) copyBase(ctx context.Context, plan *archive.Plan) (reached wri
 		return reached, err
 	}
 	known := record.Seq(0) // the source's record number that the standby is at, if the base descends from that state; otherwise 0
-	if has := x.state.Has; x.state.DirtyInterval == nil && has.Volume == x.state.Source.Volume && x.source.Manifest.Precedes(has.Epoch, has.Seq, plan.Base) {
-		known = has.Seq
+	if has := x.state.Has; x.state.DirtyInterval == nil && has.Volume == x.state.Source.Volume && !has.Void {
+		if continues, err := plan.Continues(ctx, x.source.Manifest, archive.PositionOf(has)); err != nil {
+			return reached, err
+		} else if continues {
+			known = has.Seq
+		}
 	}
 	if err := x.storeDirtyInterval(ctx, writers.DirtyInterval{}); err != nil {
 		return reached, err

@@ -151,7 +151,7 @@ func (s *Service) openRound(ctx context.Context, v *volume.Volume, f *follower) 
 // isCurrent reports whether the heartbeats show that the archive has no new records for the standby.
 func (x *session) isCurrent() bool {
 	has := x.state.Has
-	return x.cached && x.state.DirtyInterval == nil && has == x.began && has.Volume == x.state.Source.Volume && has.Seq >= x.news.Stored
+	return x.cached && x.state.DirtyInterval == nil && has == x.began && !has.Void && has.Volume == x.state.Source.Volume && has.Seq >= x.news.Stored
 }
 
 // remember caches the source's entry for the next round, unless this round has failed.

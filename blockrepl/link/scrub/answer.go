@@ -359,8 +359,11 @@ func (s *Scrubber) settle(ctx context.Context, _ record.ServerID, q *settlement)
 	if err := s.prepare(ctx, &q.query); err != nil {
 		return nil, err
 	}
-	// Mark the blocks as changed even if this copy was right, because a base (full backup) may hold the outvoted
-	// content, and this copy may make the next base.
+	// Note the change even if this copy was right, because a base (full backup) may hold the outvoted content, and the
+	// outvoted copy may fail before it has declared the break.
+	if len(q.Altered) > 0 {
+		defer s.update(func(*State) { s.oweBreakLocked() })
+	}
 	if len(q.Altered) > 0 && s.altering != nil {
 		_ = s.altering(q.Altered.Span()) // a failure is logged, and each checkpoint tries again
 	}

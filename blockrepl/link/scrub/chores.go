@@ -72,6 +72,7 @@ func (s *Scrubber) addJobs() {
 	s.vetting = add(jobs.Kind{Name: "scrub before move"}, s.vet)
 	s.checkingSnapshots = add(jobs.Kind{Name: "scrub snapshots"}, s.checkSnapshots)
 	s.retrying = add(jobs.Kind{Name: "repair"}, s.retry)
+	s.declaring = add(jobs.Kind{Name: "ask for a full backup", Retry: jobs.Steady(retrySoon)}, s.declare)
 	s.saver = add(jobs.Kind{Name: "save scrub", Routine: true, Retry: jobs.Steady(time.Second / 2)}, func(context.Context) error { return s.save() })
 	s.probing = add(jobs.Kind{Name: "probe checksums", Routine: true}, func(context.Context) error {
 		s.probeAll()
@@ -113,6 +114,7 @@ func (s *Scrubber) Tick() {
 	}
 	if len(st.Dispute.extents()) > 0 && len(roster.Without(p.Roster.Copies(), s.self)) == 0 { // no other copy is left to differ
 		st.Dispute = Dispute{}
+		s.oweBreakLocked()
 		s.dirty = true
 	}
 	s.reportFitnessLocked(p)
@@ -126,6 +128,9 @@ func (s *Scrubber) Tick() {
 	if s.retryDueLocked(p) {
 		s.retrying.Offer(0, nil)
 	}
+	if st.OwesBreak {
+		s.declaring.Offer(0, nil)
+	}
 	if st.SnapshotsNext != 0 {
 		s.checkingSnapshots.Offer(0, nil)
 	}
@@ -134,12 +139,13 @@ func (s *Scrubber) Tick() {
 	}
 }
 
-// HasChores reports whether Tick has pending work: damaged or disputed blocks to examine again, or state to save.
+// HasChores reports whether Tick has pending work: damaged or disputed blocks to examine again, a break to declare, or
+// state to save.
 func (s *Scrubber) HasChores() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	st := &s.state
-	return s.dirty || s.unsaved || len(st.Lost)+len(st.Waiting)+len(st.Dispute.extents()) > 0
+	return s.dirty || s.unsaved || st.OwesBreak || len(st.Lost)+len(st.Waiting)+len(st.Dispute.extents()) > 0
 }
 
 // saveAgain retries a failed save of the scrub state. It runs even while the image is inconsistent, because a resync

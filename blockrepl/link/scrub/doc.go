@@ -7,6 +7,7 @@
 //	answer.go  this copy's side of all three
 //	ask.go     the calls between copies; previous.go has their form for servers of 0.4.0
 //	chores.go  starts scrubs when they are due, retries lost blocks, reports repairs
+//	declare.go tells the backups that a repair has changed content without a record
 //	disk.go    the image, in the terms of package repair
 //
 // Package repair makes the decisions. Any copy can lead a scrub, normally the master. Each keeps its own

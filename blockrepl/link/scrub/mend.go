@@ -332,6 +332,7 @@ func (m *mending) choose(versions [][]byte, current []bool) error {
 		return err
 	}
 	chosen := map[bool]repair.Set{} // the key says whether the chosen content is verified, and so gets a checksum
+	var altered repair.Set          // the chosen blocks that may differ from what this copy has held
 	for i, c := range own.Conditions {
 		b := blockOf(m.x, i)
 		if !m.left.Overlaps(b) {
@@ -355,12 +356,21 @@ func (m *mending) choose(versions [][]byte, current []bool) error {
 		if !checked {
 			m.Copying(from[k])
 		}
+		if !slices.Equal(ours, offers[k].Data) {
+			altered.Append(b)
+		}
 		copy(part(own.Data, m.x, b), offers[k].Data)
 		chosen[checked] = chosen[checked].With(b)
 	}
 	for checked, set := range chosen {
 		for _, b := range set {
-			if err := m.overwrite(part(own.Data, m.x, b), b.Lo, checked); err != nil {
+			write := func() error { return m.overwrite(part(own.Data, m.x, b), b.Lo, checked) }
+			if altered.Overlaps(b) {
+				err = m.alter(write)
+			} else {
+				err = write()
+			}
+			if err != nil {
 				return err
 			}
 			m.count(repair.Set{b})
@@ -473,6 +483,6 @@ func (s *Scrubber) takeOnce(ctx context.Context, from record.ServerID, x record.
 			}
 		}
 		s.v.Changed(0, true)
-		return s.overwrite(p, x.Lo, true)
+		return s.alter(func() error { return s.overwrite(p, x.Lo, true) })
 	})
 }

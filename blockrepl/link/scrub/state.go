@@ -34,6 +34,8 @@ type State struct {
 	// Owed means that a scrub is due because a resync has skipped the blocks that were not listed as changed, and no
 	// scrub has compared the copies since.
 	Owed bool `json:"owed,omitempty"`
+	// OwesBreak means that content has changed without a record, and the log does not say so yet; see declare.go.
+	OwesBreak bool `json:"owes_break,omitempty"`
 	// Next is the offset below which the current scrub has read everything, and Before is Wear.Blocks at its start.
 	Next   int64       `json:"next,omitempty"`
 	Before uint64      `json:"before,omitempty"`
@@ -106,7 +108,9 @@ type Options struct {
 	// Altering, if not nil, is called before a vote changes the content of blocks without a journal record, here or on
 	// another copy. If it fails, the local blocks are not overwritten.
 	Altering func(record.Extent) error
-	Logger   *slog.Logger
+	// DeclareBreak, if not nil, is called after such a change, until it succeeds.
+	DeclareBreak func(ctx context.Context, why string) error
+	Logger       *slog.Logger
 }
 
 // Scrubber repairs and scrubs one copy of a volume. It is safe for concurrent use. It runs goroutines only while
@@ -121,7 +125,9 @@ type Scrubber struct {
 	gate  *pacer.Gate
 	log   *slog.Logger
 
-	altering func(record.Extent) error // may be nil
+	altering     func(record.Extent) error           // may be nil
+	declareBreak func(context.Context, string) error // may be nil
+	declaring    *jobs.Job
 
 	jobs                                                            *jobs.Runner
 	ctx                                                             context.Context // ends when jobs stops
@@ -144,6 +150,8 @@ type Scrubber struct {
 	rotting                  map[record.ServerID]time.Time // the peers whose disks keep damaging blocks, and when each last said so
 	abandonedRepairs         abandonedRepairs
 	attempts                 []*mending // the repair attempts that are under way
+	alteringNow              int        // the running calls of alter
+	alterations              int        // grows with each reason for a break
 	accepting                int        // the number of running calls of Accept; their repairs do not count against the disk
 }
 
@@ -153,6 +161,7 @@ func New(o Options) *Scrubber {
 		mends: make(chan struct{}, mendsMax), fetches: make(chan struct{}, fetchesMax), steps: make(chan struct{}, stepsMax), saving: make(chan struct{}, 1),
 		rotting: map[record.ServerID]time.Time{}}
 	s.altering = o.Altering
+	s.declareBreak = o.DeclareBreak
 	s.jobs = o.Jobs
 	s.ctx = o.Jobs.Context()
 	s.addJobs()
@@ -202,7 +211,11 @@ func (s *Scrubber) update(change func(*State)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	st := &s.state
+	disputed := st.Dispute.extents().Bytes()
 	change(st)
+	if st.Dispute.extents().Bytes() < disputed { // a backup may have read the content that has lost
+		s.oweBreakLocked()
+	}
 	st.Lost, st.Waiting = st.Lost.Coarse(extentsMax), st.Waiting.Coarse(extentsMax)
 	st.Dispute.Undecided, st.Dispute.Outvoted = st.Dispute.Undecided.Coarse(extentsMax), st.Dispute.Outvoted.Coarse(extentsMax)
 	if len(st.Dispute.Undecided)+len(st.Dispute.Outvoted) == 0 {

@@ -43,6 +43,7 @@ func (s *Scrubber) Verify(ctx context.Context, o VerifyOptions) (client.VerifyRe
 	s.mu.Lock()
 	s.vettedAt = time.Now()
 	s.mu.Unlock()
+	_ = s.declare(ctx) // at once, so that a `backup wait` after the scrub waits for the repairs; Tick retries a failure
 	return p.report(), nil
 }
 

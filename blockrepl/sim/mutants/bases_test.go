@@ -6,7 +6,7 @@ var layering = area{"blockrepl/store/archive", []mutation{
 		{"return !epoch.IsZero() && h.epochAt(seq) == epoch", "return true"},
 	}},
 	{"inherit across an accepted loss", test("TestBaseBeforeAnAcceptedLossIsNoParent"), edits{
-		{" && b.From.Seq >= h.lastLoss", ""},
+		{" && b.From.Seq >= h.lastBreak", ""},
 	}},
 	{"forget the blocks of a merged layer", test("TestLongChainsOfBasesMatchTheVolume"), edits{
 		{"p.changed.add(x.Extent)", "_ = x"},

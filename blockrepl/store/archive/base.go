@@ -36,6 +36,8 @@ type Base struct {
 	Size     int64  `json:"size_bytes"` // the volume's size at the start of the copy
 	// Epoch is the epoch of record At. Servers before 0.2.0 did not write it.
 	Epoch record.Epoch `json:"epoch,omitzero"`
+	// EpochSum is the checksum of that epoch's first record. Servers before 0.6.0 did not write it.
+	EpochSum uint64 `json:"epoch_sum,omitempty,string"`
 	// Consistent is set if the state at At is known not to lie in the middle of a fill, such as a rollback. Servers
 	// before 0.5.0 did not check that.
 	Consistent bool `json:"whole,omitempty"`

@@ -22,6 +22,7 @@ type Copy struct {
 	bases   []BaseName // the existing bases, listed while the archive's lock was held
 	present *stored
 	partial *partial
+	history History // as of the start
 	base    *Base
 	upto    record.Seq // the last record that may have affected the copy
 }
@@ -52,10 +53,12 @@ func (c *Copy) prepare(ctx context.Context) error {
 	}
 	newest, _ := u.Newest(bases)
 	c.bases = bases
+	c.history = u.History()
+	after := max(newest.From.Seq+1, c.history.lastBreak) - 1 // an attempt from before a break may have read wrong blocks
 	if c.present, err = u.Archive.stored(ctx); err != nil {
 		return err
 	}
-	if c.partial, err = u.Archive.unfinished(ctx, newest.From.Seq, u.About().Size, u.isOnTimeline); err != nil {
+	if c.partial, err = u.Archive.unfinished(ctx, after, u.About().Size, u.isOnTimeline); err != nil {
 		return err
 	}
 	if c.partial != nil {
@@ -174,6 +177,7 @@ func (c *Copy) Finish(ctx context.Context, keep Keep) (b *Base, deleted int, err
 	c.base.BaseName = BaseName{At: timeline.To.Pos, From: c.from, Time: timeline.To.Time}
 	c.base.Name = u.manifest.Name
 	c.base.Epoch = u.manifest.EpochAt(timeline.To.Seq)
+	c.base.EpochSum = u.locate(timeline.To.Pos).EpochSum
 	if err := u.Archive.PutBase(ctx, c.base); err != nil {
 		return nil, 0, errors.Join(err, c.Cancel(ctx))
 	}

@@ -27,6 +27,9 @@ type Departure struct {
 	Volume record.VolumeID `json:"volume"`
 	Epoch  record.Epoch    `json:"epoch"`
 	Number record.Seq      `json:"number"`
+	// Sum and EpochSum complete the position of that record (epochs.Position). Servers before 0.6.0 did not write them.
+	Sum      uint64 `json:"sum,omitempty,string"`
+	EpochSum uint64 `json:"epoch_sum,omitempty,string"`
 	// Changed lists the start and the end of each extent, ascending.
 	Changed [][2]int64 `json:"changed,omitempty"`
 }
@@ -95,7 +98,7 @@ func (p *Patcher) kinshipWith(ctx context.Context, base *Base) kinship {
 			continue
 		}
 		changed := newBlockSet(base.Size)
-		if own := p.ChangesSince(d.Volume, d.Epoch, d.Number); own == nil || !own(ctx, changed.add) {
+		if own := p.ChangesSince(d.Volume, d.position()); own == nil || !own(ctx, changed.add) {
 			continue
 		}
 		for _, e := range d.Changed {

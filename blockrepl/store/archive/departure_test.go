@@ -24,7 +24,7 @@ func TestLongDepartureCoversEveryChange(t *testing.T) {
 
 func TestStoredDepartureStaysReadable(t *testing.T) {
 	const stored = `{"volume":"01000000-0000-0000-0000-000000000000","epoch":"3.a","number":7,"changed":[[4096,8192]]}`
-	d := Departure{record.VolumeID{1}, record.Epoch{Counter: 3, Server: record.MustServerID("a")}, 7, [][2]int64{{4096, 8192}}}
+	d := Departure{record.VolumeID{1}, record.Epoch{Counter: 3, Server: record.MustServerID("a")}, 7, 0, 0, [][2]int64{{4096, 8192}}}
 	if got, err := json.Marshal(d); string(got) != stored || err != nil {
 		t.Errorf("it is stored as %s (%v)", got, err)
 	}

@@ -59,6 +59,7 @@ func (a *Archive) TailUpTo(ctx context.Context, h *Manifest, from TimedPos, news
 }
 
 func (a *Archive) tailOf(ctx context.Context, h *Manifest, from TimedPos, segments []LogSegment) (*Tail, error) {
+	segments = h.living(segments)
 	rest := &Manifest{Epochs: h.Epochs, Timelines: []Timeline{{From: from, To: from}}}
 	chains := index(segments)
 	if err := a.extendTimelines(ctx, rest, segments, chains, abandoned{}); err != nil {

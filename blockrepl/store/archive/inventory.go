@@ -67,6 +67,7 @@ func (a *Archive) listInventory(ctx context.Context, inv *Inventory) (err error)
 // extendIntoGaps extends the older timelines of h by log segments that a slow sender stored after another server had
 // declared the gap.
 func (a *Archive) extendIntoGaps(ctx context.Context, h *Manifest, segments []LogSegment) error {
+	segments = h.living(segments)
 	chains := index(segments)
 	for i := range len(h.Timelines) - 1 {
 		end := h.Timelines[i].To
@@ -96,7 +97,7 @@ func (a *Archive) extendIntoGaps(ctx context.Context, h *Manifest, segments []Lo
 // to such a base after a gap or pruning, so a stale or rebuilt manifest would hide it.
 func (a *Archive) addLoneBases(ctx context.Context, h *Manifest, bases []BaseName) error {
 	for _, name := range bases {
-		if name.From != name.At || len(h.Timelines) > 0 && name.At.Seq <= h.End().Seq {
+		if name.From != name.At || h.Abandonments.Has(name.At) || len(h.Timelines) > 0 && name.At.Seq <= h.End().Seq {
 			continue
 		}
 		b, err := a.Base(ctx, name)
@@ -143,6 +144,7 @@ func (a *Archive) reconcile(ctx context.Context, h *Manifest, segments []LogSegm
 
 // extendTimelines adds to h the log segments stored after its newest timeline.
 func (a *Archive) extendTimelines(ctx context.Context, h *Manifest, segments []LogSegment, chains chains, skip abandoned) error {
+	segments = h.living(segments)
 	var end TimedPos
 	if len(h.Timelines) > 0 {
 		end = h.End()

@@ -99,7 +99,7 @@ func (w *world) nextBase(keep Keep) *Base {
 	ctx, old := w.t.Context(), w.up[0]
 	w.send(0, true)
 	w.up[0].ChangesSince = old.ChangesSince
-	w.up[0].LastLoss = old.LastLoss
+	w.up[0].LastBreak = old.LastBreak
 	c, err := w.up[0].BeginCopy(ctx, nil)
 	if err == nil {
 		err = c.Run(ctx, w, CopyOptions{Version1: w.version1}, func() (record.Seq, error) { return w.commit, nil })
@@ -388,7 +388,7 @@ func TestBaseBeforeAnAcceptedLossIsNoParent(t *testing.T) {
 	w, _ := filledWorld(t, 5, 1<<20, false)
 	w.lead()
 	loss := w.commit
-	w.up[0].LastLoss = func() record.Seq { return loss }
+	w.up[0].LastBreak = func() record.Seq { return loss }
 	w.image[0]++ // the server that was forced to lead had not finished its resync
 	if b := w.nextBase(Keep{}); !bytes.Equal(restored(t, w.up[0].Archive.planBaseOnly(b, TimedPos{}), nil), w.image) {
 		t.Error("the base differs from the image")
@@ -493,8 +493,10 @@ func TestLongChainsOfBasesMatchTheVolume(t *testing.T) {
 			t.Fatalf("round %d: the restore from %v differs, or the newest base is %v", round, p.Base.BaseName, b.BaseName)
 		}
 		number := record.Seq(0)
-		if has != nil && p.Manifest.Precedes(has.Epoch, has.At.Seq, b) {
-			number = has.At.Seq
+		if has != nil {
+			if continues, _ := p.Continues(ctx, p.Manifest, has.position()); continues {
+				number = has.At.Seq
+			}
 		}
 		if err := (&Patcher{To: standby}).Patch(ctx, p, number, func(int64) {}); err != nil || !bytes.Equal(standby.b[:b.Size], w.image) {
 			t.Fatalf("round %d: the standby differs after a patch from number %d, or %v", round, number, err)

@@ -28,6 +28,8 @@ type Manifest struct {
 	// Epochs lists the masterships that the cluster remembers. It determines which stored records still
 	// belong to the volume's history.
 	Epochs []Epoch `json:"epochs"`
+	// Abandonments excludes the stored records and bases that the volume has abandoned. A server of 0.5.0 drops the field.
+	Abandonments Abandonments `json:"abandoned,omitempty"`
 	// Fills lists the ranges of records that rollbacks and other bulk writes made, whose states are not consistent,
 	// ascending. Only the list of backups uses it, because a server of 0.4.0 drops the field.
 	Fills []writers.Span `json:"fills,omitempty"`

@@ -10,9 +10,8 @@ import (
 // Comes from: a base that is about to be made. Does: finds an earlier base in the same history, and all blocks in which
 // the two may differ. Goes to: merge.go.
 //
-// A changed block that is overlooked here stays wrong in every later base. So a parent is used only if its epoch and
-// record number, which no other record shares, prove that it is in the volume's history, and if only records have
-// changed the volume since.
+// A changed block that is overlooked here stays wrong in every later base. So a parent is used only if its position proves
+// that it is in the volume's history (position.go), and if no break has followed it.
 
 // parentsMax bounds the bases that are tried as the parent of a new one.
 const parentsMax = 4
@@ -48,7 +47,7 @@ func (a *Archive) candidate(ctx context.Context, name BaseName, size int64) (*Ba
 
 // findParent returns the newest base for which the blocks changed up to the start of copy c are known, or nil.
 func (c *Copy) findParent(ctx context.Context, size int64) (*parent, error) {
-	names := slices.DeleteFunc(slices.Clone(c.bases), func(b BaseName) bool { return b.At.Seq > c.from.Seq })
+	names := slices.DeleteFunc(slices.Clone(c.bases), func(b BaseName) bool { return b.At.Seq > c.from.Seq || c.history.abandoned.Has(b.At) })
 	history := c.u.journalHistory()
 	for _, name := range slices.Backward(names[max(0, len(names)-parentsMax):]) {
 		b, err := c.a.candidate(ctx, name, size)
@@ -58,7 +57,9 @@ func (c *Copy) findParent(ctx context.Context, size int64) (*parent, error) {
 		if b == nil || !history.continues(b) {
 			continue
 		}
-		if at, err := c.u.Journal.TimedPos(b.At.Seq); err == nil && at.Pos != b.At {
+		if ok, err := c.history.hasRecord(ctx, c.a, b.At); err != nil {
+			return nil, err
+		} else if !ok {
 			continue
 		}
 		if c.u.ChangesSince != nil {
@@ -125,7 +126,7 @@ func (c *SnapshotCopy) findParent(ctx context.Context, a *Archive, size int64) (
 		}
 		break
 	}
-	if c.Earlier != nil {
+	if c.Earlier != nil && c.Earlier.Number >= c.History.lastBreak {
 		b, err := a.candidate(ctx, c.Earlier.baseName(), size)
 		if err != nil {
 			return nil, err
@@ -141,7 +142,10 @@ func (c *SnapshotCopy) findParent(ctx context.Context, a *Archive, size int64) (
 		return nil, ctx.Err()
 	}
 	b, err := a.candidate(ctx, names[later], size)
-	if b == nil || !c.History.continues(b) || c.Number < c.History.lastLoss {
+	if b == nil || !c.History.continues(b) || c.Number < c.History.lastBreak {
+		return nil, err
+	}
+	if ok, err := c.History.hasRecord(ctx, a, b.At); !ok || err != nil {
 		return nil, err
 	}
 	return parentBy(ctx, b, b.From.Seq, size, c.Afterwards), ctx.Err()
@@ -170,29 +174,51 @@ func (c *SnapshotCopy) parentBefore(ctx context.Context, a *Archive, name BaseNa
 type History struct {
 	committed         record.Seq
 	epochs            []Epoch // the epochs in the server's journal
-	lastLoss          record.Seq
-	archivedTimelines []Timeline // the timelines in the archive
+	lastBreak         record.Seq
+	journal           Journal
+	abandoned         Abandonments
+	archivedTimelines []Timeline // the timelines in the archive; nil if they end in another history
 }
 
 // History returns the volume's history as of the last Refresh.
 func (u *Uploader) History() History {
 	h := u.journalHistory()
-	h.archivedTimelines = slices.Clone(u.manifest.Timelines)
+	h.abandoned = u.manifest.Abandonments
+	if u.Agrees() {
+		h.archivedTimelines = slices.Clone(u.manifest.Timelines)
+	}
 	return h
 }
 
 // journalHistory is like History, but omits the archive's timelines, and so may be called from any goroutine.
 func (u *Uploader) journalHistory() History {
-	h := History{committed: u.Journal.Committed(), epochs: u.Journal.Epochs()}
-	if u.LastLoss != nil {
-		h.lastLoss = u.LastLoss()
+	h := History{committed: u.Journal.Committed(), epochs: u.Journal.Epochs(), journal: u.Journal}
+	if u.LastBreak != nil {
+		h.lastBreak = u.LastBreak()
 	}
 	return h
 }
 
-// continues reports whether base b is in the volume's history, and only records have changed the volume since b.
+// continues reports whether the epochs place base b in the volume's history, and no break has followed b.
 func (h *History) continues(b *Base) bool {
-	return h.holds(b.Epoch, b.At.Seq) && !h.epochAt(b.From.Seq).IsZero() && b.From.Seq >= h.lastLoss
+	return b.At.Seq <= h.committed && b.position().In(epochStarts(h.epochs), 0) && !h.epochAt(b.From.Seq).IsZero() && b.From.Seq >= h.lastBreak
+}
+
+// hasRecord compares the checksum of a record, which the epochs place in the volume's history, with the journal or else
+// with the archived records.
+func (h *History) hasRecord(ctx context.Context, a *Archive, at record.Pos) (bool, error) {
+	if own, err := h.journal.TimedPos(at.Seq); err == nil {
+		return own.Pos == at, nil
+	}
+	if len(h.archivedTimelines) == 0 {
+		return false, nil
+	}
+	segments, err := a.segments(ctx, at.Seq)
+	if err != nil {
+		return false, err
+	}
+	end := h.archivedTimelines[len(h.archivedTimelines)-1].To
+	return a.descends(ctx, index(segments).to(end.Pos, at.Seq), at, h.abandoned)
 }
 
 func (h *History) epochAt(seq record.Seq) record.Epoch {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"iter"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -26,27 +27,16 @@ type Patcher struct {
 	To Content
 	// ChangesSince, if set, returns the changes of the content after a record of the given volume, or nil if the content
 	// is not that volume's.
-	ChangesSince func(record.VolumeID, record.Epoch, record.Seq) Changes
+	ChangesSince func(record.VolumeID, epochs.Position) Changes
 }
 
 // Replay applies an archived record to the volume.
 func (p *Patcher) Replay(r *record.Record) error { return apply(p.To, r, new(p.To.Size())) }
 
-// Precedes reports whether the record with this epoch and number lies in the history of a base, at or before its start.
-func (h *Manifest) Precedes(epoch record.Epoch, seq record.Seq, b *Base) bool {
-	return h != nil && seq <= b.From.Seq && h.holds(epoch, seq) && h.holds(b.Epoch, b.At.Seq)
-}
-
-// holds reports whether the record with this epoch and number is in the volume's history. Unlike InHistory, it does not
-// need the record itself.
-func (h *Manifest) holds(epoch record.Epoch, seq record.Seq) bool {
-	return !epoch.IsZero() && h.EpochAt(seq) == epoch
-}
-
 // Patch makes the volume equal to the base of a plan, and reads only the packs that differ. A volume that is larger
 // than the base ends in zeroes. progress receives the bytes of the base that are done.
 //
-// has is zero, or the number of a record whose state the volume holds exactly, and for which Manifest.Precedes is true.
+// has is zero, or the number of a record whose state the volume holds exactly, and for which Plan.Continues is true.
 // The layers up to that number then need no comparison.
 func (p *Patcher) Patch(ctx context.Context, plan *Plan, has record.Seq, progress func(done int64)) error {
 	base := plan.Base

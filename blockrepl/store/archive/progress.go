@@ -75,8 +75,10 @@ func (u *Uploader) Advance(theirs Timeline) bool {
 		return false
 	}
 	u.manifest.Timelines[len(u.manifest.Timelines)-1].To = theirs.To
+	end := u.locate(theirs.To.Pos)
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.timeline.To = theirs.To
+	u.end = end
 	return true
 }

@@ -157,7 +157,7 @@ func (a *Archive) planBeforeHole(ctx context.Context, inv *Inventory, i int, cha
 	if !hasBaseBelow(wanted, timeline, hole) {
 		return nil, nil
 	}
-	for _, end := range slices.Backward(inv.Segments) {
+	for _, end := range slices.Backward(manifest.living(inv.Segments)) {
 		if end.To.Seq > hole {
 			continue
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -78,7 +79,7 @@ func (u *Uploader) Covers(ctx context.Context, list []Snapshot) ([]Cover, error)
 	inv.Segments = slices.DeleteFunc(segments, func(p LogSegment) bool { return cold[p] })
 	chains := index(inv.Segments)
 	for _, timeline := range u.manifest.Timelines {
-		if err := a.coverAlong(ctx, inv, chains.to(timeline.To.Pos, timeline.From.Seq), timeline, list, covers); err != nil {
+		if err := u.coverAlong(ctx, inv, chains.to(timeline.To.Pos, timeline.From.Seq), timeline, list, covers); err != nil {
 			return nil, err
 		}
 	}
@@ -87,7 +88,9 @@ func (u *Uploader) Covers(ctx context.Context, list []Snapshot) ([]Cover, error)
 
 // coverAlong sets covers to ByRecords for the snapshots that can be restored from a base and the records of one
 // timeline. One plan serves all snapshots after its base.
-func (a *Archive) coverAlong(ctx context.Context, inv *Inventory, chain []LogSegment, timeline Timeline, list []Snapshot, covers []Cover) error {
+func (u *Uploader) coverAlong(ctx context.Context, inv *Inventory, chain []LogSegment, timeline Timeline, list []Snapshot, covers []Cover) error {
+	a := u.Archive
+	lastBreak := u.journalHistory().lastBreak
 	var p *Plan
 	for i, s := range slices.Backward(list) {
 		if covers[i] != Uncovered || s.Number > timeline.To.Seq {
@@ -102,7 +105,9 @@ func (a *Archive) coverAlong(ctx context.Context, inv *Inventory, chain []LogSeg
 		if p == nil {
 			return nil
 		}
-		covers[i] = ByRecords
+		if p.Base.From.Seq >= lastBreak || s.Number < lastBreak { // the records do not mend a base from before a break
+			covers[i] = ByRecords
+		}
 	}
 	return nil
 }
@@ -121,8 +126,8 @@ type SnapshotCopy struct {
 	// Earlier is a snapshot with a base of its own, and SinceEarlier names the changes between the two.
 	Earlier      *Snapshot
 	SinceEarlier Changes
-	// Afterwards lists the extents that changed between the snapshot and a later record. That record must be one that
-	// was committed after History was taken.
+	// Afterwards lists every extent that a record has changed since the snapshot, at least up to the time of History.
+	// The differences to the present are not enough, because a base in between may hold a change that was undone later.
 	Afterwards Changes
 
 	Version1 bool // write the old format of a base, which release 0.4.0 can read
@@ -155,5 +160,6 @@ func (a *Archive) CopySnapshot(ctx context.Context, c SnapshotCopy) (err error) 
 	base.BaseName = c.baseName()
 	base.Name = c.VolumeName
 	base.Epoch = c.History.epochAt(c.Number)
+	base.EpochSum = epochs.Locate(epochStarts(c.History.epochs), record.Pos{Seq: c.Number}).EpochSum
 	return a.PutBase(ctx, base)
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -40,7 +41,8 @@ type Journal interface {
 // ErrTrimmed means that no server has the records any longer.
 var ErrTrimmed = errors.New("no server has these records any more, so they cannot be uploaded to the archive")
 
-// Uploader sends a volume's records to its archive. Only End, Timeline and HeartbeatEntry are safe for concurrent use.
+// Uploader sends a volume's records to its archive. Only End, Timeline, Agrees and HeartbeatEntry are safe for
+// concurrent use.
 type Uploader struct {
 	Archive *Archive
 	Journal Journal
@@ -49,9 +51,9 @@ type Uploader struct {
 	// ChangesSince, if set, returns the volume's own account of the changes after a record, up to what the image has
 	// applied. Without it, a base reads the changes from the archive's records.
 	ChangesSince func(record.Epoch, record.Seq) Changes
-	// LastLoss, if set, returns the first number of the newest epoch for which the operator has accepted a loss, or zero.
-	// The volume may have taken any content then, so no base before that number can be a parent.
-	LastLoss func() record.Seq
+	// LastBreak, if set, returns the number of the newest record before which content may have changed without a record,
+	// or zero. No base from before that number can be a parent.
+	LastBreak func() record.Seq
 	// Activation, if set, returns when the volume was activated as a standby, or nil if it is no activated standby.
 	Activation func() *Activation
 
@@ -61,6 +63,7 @@ type Uploader struct {
 	tag       string    // the store's tag for object
 	objectAt  time.Time // when object was last read or written
 	abandoned abandoned
+	revised   Abandonments        // the list that reviseAbandoned has last found correct
 	bridged   map[record.Pos]bool // the starts of the timelines whose preceding gaps bridge has examined
 	breaks    int                 // counts the timelines that were begun or truncated; a base in progress fails if it changes
 	newer     newer
@@ -68,8 +71,10 @@ type Uploader struct {
 	emptied   bool      // the volume has vanished from the store
 	lacking   time.Time // start of the wait for an unreachable peer that may have missing records
 
-	mu       sync.Mutex // guards the fields below
-	timeline Timeline   // the archive's newest timeline
+	mu       sync.Mutex      // guards the fields below
+	timeline Timeline        // the archive's newest timeline; zero if foreign is set
+	end      epochs.Position // the end of timeline
+	foreign  bool            // the archive ends with a record that is not in this server's history
 	seen     bool
 	own      progress
 }
@@ -118,6 +123,9 @@ func (u *Uploader) Refresh(ctx context.Context) error {
 		}
 		u.stored = h.clone()
 	}
+	if err == nil && u.manifest != nil && len(h.Abandonments) == 0 { // the manifest was lost, or a server of 0.5.0 wrote it
+		h.Abandonments = u.manifest.Abandonments
+	}
 	if err == nil {
 		err = u.bridge(ctx, h)
 	}
@@ -155,22 +163,27 @@ func (u *Uploader) extend(ctx context.Context, h *Manifest, timeline int) error 
 
 func (u *Uploader) take(h *Manifest) {
 	u.manifest = h
+	var timeline Timeline
+	foreign := len(h.Timelines) > 0 && u.isForeign(h)
+	if len(h.Timelines) > 0 && !foreign {
+		timeline = h.Timelines[len(h.Timelines)-1]
+	}
+	end := u.locate(timeline.To.Pos)
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.seen = true
-	u.timeline = Timeline{}
-	if len(h.Timelines) > 0 {
-		u.timeline = h.Timelines[len(h.Timelines)-1]
-	}
-	u.own.end = u.timeline.To.Seq
+	u.timeline = timeline
+	u.end = end
+	u.foreign = foreign
+	u.own.end = timeline.To.Seq
 	u.own.head = u.stored.digest()
 }
 
 // IsCurrent reports whether the manifest last read or written has the volume's present name.
 func (u *Uploader) IsCurrent() bool { return u.manifest != nil && u.manifest.Name == u.About().Name }
 
-// End returns the last record known to be archived, which is zero for an empty archive. It returns false
-// before the first successful Refresh.
+// End returns the last record known to be archived, which is zero if the archive is empty or ends in another history.
+// It returns false before the first successful Refresh.
 func (u *Uploader) End() (TimedPos, bool) {
 	timeline, seen := u.Timeline()
 	return timeline.To, seen
@@ -185,12 +198,9 @@ func (u *Uploader) Timeline() (Timeline, bool) {
 
 // Newest returns the newest base on the newest timeline as of the last Refresh, or false if there is none.
 func (u *Uploader) Newest(bases []BaseName) (newest BaseName, ok bool) {
-	if len(u.manifest.Timelines) == 0 {
-		return newest, false
-	}
-	timeline := u.manifest.Timelines[len(u.manifest.Timelines)-1]
+	timeline, _ := u.Timeline()
 	for _, b := range bases {
-		if timeline.Contains(b) && b.At.Seq >= newest.At.Seq {
+		if timeline.Contains(b) && !u.manifest.Abandonments.Has(b.At) && b.At.Seq >= newest.At.Seq {
 			newest = b
 			ok = true
 		}
@@ -202,7 +212,9 @@ func (u *Uploader) Newest(bases []BaseName) (newest BaseName, ok bool) {
 // abandon records, gap explains why.
 func (u *Uploader) Send(ctx context.Context) (gap string, err error) {
 	for range manifestTries {
-		if gap, err = u.send(ctx); !errors.Is(err, ErrExists) {
+		if gap, err = u.send(ctx); errors.Is(err, ErrBreak) { // the next attempt begins a new timeline
+			continue
+		} else if !errors.Is(err, ErrExists) {
 			return gap, err
 		}
 		if err := u.Refresh(ctx); err != nil { // another server replaced the manifest
@@ -272,7 +284,7 @@ func (u *Uploader) outdated(h *Manifest) bool {
 	s := u.stored
 	last := len(h.Timelines) - 1
 	if s.Cluster != h.Cluster || s.Name != h.Name || s.Size != h.Size || !slices.Equal(s.Fills, h.Fills) ||
-		!slices.Equal(s.Epochs, h.Epochs) || len(s.Timelines) != len(h.Timelines) ||
+		!slices.Equal(s.Epochs, h.Epochs) || !slices.Equal(s.Abandonments, h.Abandonments) || len(s.Timelines) != len(h.Timelines) ||
 		!slices.Equal(s.Timelines[:last], h.Timelines[:last]) || s.Timelines[last].From != h.Timelines[last].From {
 		return true
 	}
@@ -308,19 +320,25 @@ func (u *Uploader) join(ctx context.Context, h *Manifest) (gap string, err error
 		}
 		return gap, u.begin(h, now)
 	}
-	if u.continues(h, now, u.Journal.Records) {
+	if err := u.reviseAbandoned(ctx, h); err != nil {
+		return "", err
+	}
+	if !u.disowns(h.End().Pos) && u.continues(h, now, u.Journal.Records) {
 		u.lacking = time.Time{}
 		return "", nil
 	}
 	if err := u.extend(ctx, h, 0); err != nil { // the manifest may lag behind the segments
 		return "", err
 	}
-	if common, diverged := u.diverged(h); diverged {
-		if !u.mayCut(h) {
-			return "", fmt.Errorf("%w: server %s, at %s", ErrNewer, h.Server, moment(h.Written.UnixNano()))
+	if common, diverged, err := u.findFork(ctx, h); err != nil {
+		return "", err
+	} else if diverged {
+		if !u.mayCut(h, common) {
+			return "", fmt.Errorf("%w: server %s, at %s; if this cluster was put back in time, its backups continue once that history has not grown for %.0f minutes",
+				ErrNewer, h.Server, moment(h.Written.UnixNano()), newerFor.Minutes())
 		}
 		gap = fmt.Sprintf("the volume went back to record number %d, and the archive had %d", common, h.End().Seq)
-		if err := u.Archive.cut(ctx, h, common); err != nil {
+		if err := u.goBack(ctx, h, common); err != nil {
 			return "", err
 		}
 		u.breaks++
@@ -335,6 +353,9 @@ func (u *Uploader) join(ctx context.Context, h *Manifest) (gap string, err error
 	if u.continues(h, now, u.Journal.Records) {
 		u.lacking = time.Time{}
 		return gap, nil
+	}
+	if _, err := u.Journal.Records(h.End().Seq+1, h.End().Seq+1, 0); errors.Is(err, ErrBreak) {
+		return fmt.Sprintf("the operator has accepted another image at record number %d", h.End().Seq+1), u.begin(h, now)
 	}
 	var asked error
 	if u.continues(h, now, func(from, to record.Seq, bytesMax int64) (recs []*record.Record, err error) {
@@ -388,8 +409,9 @@ func (u *Uploader) maySkip(asked error) error {
 }
 
 // mayCut reports whether the archived records that diverge from the journal may be abandoned: either their epoch is
-// older than the journal's, or they have not grown for newerFor.
-func (u *Uploader) mayCut(h *Manifest) bool {
+// older than the journal's, or they have not grown for newerFor. A deposed master, which has committed nothing after the
+// last common record, never abandons its successor's records.
+func (u *Uploader) mayCut(h *Manifest, common record.Seq) bool {
 	ours := u.Journal.Epochs()
 	if len(ours) > 0 && (len(h.Epochs) == 0 || h.Epochs[len(h.Epochs)-1].Epoch.Less(ours[len(ours)-1].Epoch)) {
 		return true
@@ -397,7 +419,7 @@ func (u *Uploader) mayCut(h *Manifest) bool {
 	if now := time.Now(); u.newer.end != h.End() || u.newer.since.IsZero() {
 		u.newer = newer{h.End(), now}
 	}
-	return time.Since(u.newer.since) >= newerFor
+	return time.Since(u.newer.since) >= newerFor && common < u.Journal.Committed()
 }
 
 func (u *Uploader) begin(h *Manifest, now record.Seq) error {

@@ -3,6 +3,7 @@ package archiver
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"sync"
@@ -124,7 +125,7 @@ func newArchiver(v Volume, host Host, from *Options) *Archiver {
 	o.Every = cmp.Or(o.Every, DefaultEvery)
 	o.Bases = cmp.Or(o.Bases, DefaultBases)
 	a := &Archiver{v: v, host: host, o: o, from: from, jobs: host.Jobs.Part(v.Name, host.Logger), covers: map[snapshotID]archive.Cover{}}
-	a.up = archive.Uploader{Journal: records{a}, About: a.about, ChangesSince: a.changesSince, LastLoss: a.lastLoss, Activation: a.activation}
+	a.up = archive.Uploader{Journal: records{a}, About: a.about, ChangesSince: a.changesSince, LastBreak: a.lastBreak, Activation: a.activation}
 	a.noBaseSince = time.Now()
 	a.keepsRecords.Store(true) // keep records for the archive until the first round decides
 	a.keep.Store(host.KeepBytes)
@@ -341,7 +342,7 @@ func (a *Archiver) isBaseLate(now time.Time) bool {
 // is due. It also returns true if only the store can tell.
 func (a *Archiver) needsStore(ctx context.Context, now time.Time, sender record.ServerID) bool {
 	end, seen := a.up.End()
-	if !seen || !a.up.IsCurrent() || a.base.copy != nil {
+	if !seen || !a.up.Agrees() || !a.up.IsCurrent() || a.base.copy != nil {
 		return true
 	}
 	behind := end.Seq != records{a}.Committed()
@@ -359,7 +360,7 @@ func (a *Archiver) needsStore(ctx context.Context, now time.Time, sender record.
 // Uploader.Refresh, which costs more than uploading the records. If another server has sent meanwhile, some records are
 // stored twice.
 func (a *Archiver) knowsEnd(now time.Time) bool {
-	return a.rank == 0 && a.o.Store.MayKeepVersions() && now.Sub(a.refreshed) < refreshEvery && a.base.copy == nil && !a.auditDue(now)
+	return a.rank == 0 && a.up.Agrees() && a.o.Store.MayKeepVersions() && now.Sub(a.refreshed) < refreshEvery && a.base.copy == nil && !a.auditDue(now)
 }
 
 // sendAndAudit uploads the records if that is this server's task, and audits the archive if an audit is due. sent
@@ -427,8 +428,13 @@ func (a *Archiver) send(ctx context.Context, now time.Time) error {
 		a.v.PostNote(&replica.Note{Text: replica.NoteArchiveGap, Args: []any{"reason", gap}, Warn: true})
 	}
 	a.lag(now)
+	if err == nil && !a.up.Agrees() {
+		return errArchiveAhead
+	}
 	return err
 }
+
+var errArchiveAhead = errors.New("the archive has later records than this server; if the cluster was put back in time, restart the volume's master")
 
 func (a *Archiver) setSending(sends bool) {
 	a.mu.Lock()

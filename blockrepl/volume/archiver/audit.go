@@ -153,7 +153,7 @@ func (a *Archiver) usableBase() (archive.BaseName, bool) {
 }
 
 // coversLocked reports whether the last audited base lies on the timeline, which is a gapless run of archived records.
-// A gap starts a new timeline, which needs its own base.
+// A gap starts a new timeline, which needs its own base. So does a break, because earlier bases may hold wrong blocks.
 func (a *Archiver) coversLocked(timeline archive.Timeline) bool {
-	return a.usable != nil && timeline.Contains(*a.usable)
+	return a.usable != nil && timeline.Contains(*a.usable) && a.usable.From.Seq >= a.v.LastBreak()
 }

@@ -35,6 +35,10 @@ func (a *Archiver) baseDue(now time.Time) bool {
 	if now.Before(a.base.notBefore) || a.v.Filling() != "" { // during a rollback or restore, the base would mix old and new content
 		return false
 	}
+	end, _ := a.up.End()
+	if end.Seq < a.v.LastBreak() { // the base would begin before the break, and be of no use
+		return false
+	}
 	base, ok := a.usableBase()
 	if s := a.audited.suspect; s != nil && !s.confirmed && s.name != base {
 		return false // a newer base may just not be fully listed yet
@@ -44,7 +48,6 @@ func (a *Archiver) baseDue(now time.Time) bool {
 	if o := a.origin(); o != nil && base.At.Seq < o.Since {
 		return true
 	}
-	end, _ := a.up.End()
 	// Abs, because a wrong clock may have dated the base in the future.
 	return !ok || end.Pos != base.At && a.host.Wall().Sub(time.Unix(0, base.Time)).Abs() >= a.o.Bases
 }

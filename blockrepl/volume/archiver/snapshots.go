@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -190,13 +191,8 @@ func (a *Archiver) copySnapshot(ctx context.Context, c archive.SnapshotCopy) err
 		return a.changes(ctx, *c.Earlier, c.Snapshot, visit) == nil
 	}
 	c.Afterwards = func(ctx context.Context, visit func(record.Extent)) bool {
-		for x, err := range src.Changed(ctx) {
-			if err != nil {
-				return false
-			}
-			visit(x)
-		}
-		return true
+		since := a.changesSince(epochs.At(a.v.Epochs(), c.Number).Epoch, c.Number)
+		return a.host.Applier.Reach(ctx, a.v.State().Committed) == nil && since(ctx, visit)
 	}
 	work := a.v.BeginWork("archive", c.Size)
 	defer work.End()

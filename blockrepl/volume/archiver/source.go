@@ -44,7 +44,11 @@ func (a records) TimedPos(seq record.Seq) (archive.TimedPos, error) {
 const recordsMax = 1 << 16
 
 func (a records) Records(from, to record.Seq, bytesMax int64) ([]*record.Record, error) {
-	return a.v.Records(from, to, recordsMax, bytesMax)
+	recs, err := a.v.Records(from, to, recordsMax, bytesMax)
+	if err != nil {
+		return nil, err
+	}
+	return archive.BeforeBreak(recs)
 }
 
 // Borrow fetches from other members the records that this server's journal lacks. An epoch never reuses a record
@@ -66,7 +70,7 @@ func (a records) Borrow(ctx context.Context, from, to record.Seq, bytesMax int64
 			err = resync.ErrNotKept
 		}
 		if len(recs) > 0 {
-			return recs, nil
+			return archive.BeforeBreak(recs)
 		}
 		if !errors.Is(err, resync.ErrNotKept) {
 			lacked = err
@@ -124,22 +128,15 @@ func (a *Archiver) changesSince(epoch record.Epoch, seq record.Seq) archive.Chan
 // activation implements archive.Uploader.Activation.
 func (a *Archiver) activation() *archive.Activation {
 	s := a.v.Standby()
-	if s == nil || s.Activated == 0 || s.IsStandby() || s.Has.Volume != s.Source.Volume || s.Has.Epoch.IsZero() {
+	if s == nil || s.Activated == 0 || s.IsStandby() || s.Has.Volume != s.Source.Volume || s.Has.Epoch.IsZero() || s.Has.Void || a.lastBreak() > s.Ended {
 		return nil
 	}
-	source := archive.Departure{Volume: s.Has.Volume, Epoch: s.Has.Epoch, Number: s.Has.Seq}
+	source := archive.Departure{Volume: s.Has.Volume, Epoch: s.Has.Epoch, Number: s.Has.Seq, Sum: s.Has.Sum, EpochSum: s.Has.EpochSum}
 	return &archive.Activation{Departure: source, Since: s.Ended, Changes: a.changesSince(epochs.At(a.v.Epochs(), s.Ended).Epoch, s.Ended)}
 }
 
-// lastLoss implements archive.Uploader.LastLoss.
-func (a *Archiver) lastLoss() (first record.Seq) {
-	for _, e := range a.v.Epochs() {
-		if e.Loss {
-			first = e.First.Seq
-		}
-	}
-	return first
-}
+// lastBreak implements archive.Uploader.LastBreak.
+func (a *Archiver) lastBreak() record.Seq { return max(a.v.LastBreak(), a.v.LastLoss()) }
 
 const (
 	// readsInFlight is the number of scattered blocks that a base requests from the disk at a time.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -46,6 +47,9 @@ func (a *Archiver) report() *client.ArchiveStatus {
 		last = max(last, log.Last().Seq) // count uncommitted records too, because a slave learns of a commit later than the client does
 	}
 	timeline, seen := a.up.Timeline()
+	if !a.up.Agrees() { // the numbers of another history say nothing about this one
+		timeline = archive.Timeline{}
+	}
 	end := timeline.To
 	a.mu.Lock()
 	defer a.mu.Unlock()

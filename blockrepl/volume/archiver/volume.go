@@ -91,6 +91,9 @@ type Volume interface {
 	// has trimmed them.
 	Borrow(ctx context.Context, peer record.ServerID, from, to record.Seq, bytesMax int64) ([]*record.Record, error)
 
+	// LastBreak returns the number of the newest break (writers.Break), and LastLoss that of the newest accepted loss.
+	LastBreak() record.Seq
+	LastLoss() record.Seq
 	// ChangesSince opens the list of the blocks that have changed after a record.
 	ChangesSince(epochs.Point) (*changes.View, error)
 	// MembersCan reports whether every connected member with a copy runs a release that has the capability.

@@ -87,11 +87,12 @@ func Reached(h []wire.EpochStart, last record.Seq) []wire.EpochStart {
 }
 
 // Unlike returns an altered copy of the epoch list h, for a server whose image does not match its journal at any
-// record. Common then finds nothing in common with the original list, while Records is unaffected.
-func Unlike(h []wire.EpochStart) []wire.EpochStart {
+// record. Common then finds nothing in common with the original list, while Records is unaffected. salt must be
+// new, because the peers may have a list that Unlike has altered before.
+func Unlike(h []wire.EpochStart, salt uint64) []wire.EpochStart {
 	h = slices.Clone(h)
 	if len(h) > 0 {
-		h[0].First = record.Pos{Seq: 1}
+		h[0].First = record.Pos{Seq: 1, Sum: salt}
 	}
 	return h
 }

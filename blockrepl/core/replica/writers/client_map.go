@@ -38,6 +38,8 @@ type ClientMap struct {
 	Rollback *Rollback `json:"Back,omitempty"` // nil: no rollback is in progress
 	Standby  *Standby  `json:",omitempty"`     // nil unless a mark (control record) has set a standby state
 	Fills    *Fills    `json:",omitempty"`
+	// Break is the number of the newest mark that declares a break, or 0.
+	Break record.Seq `json:",omitempty"`
 	// Passive lists the generations of the entries whose clients have attached passively, and have never written. The
 	// slice is immutable.
 	Passive []record.Seq `json:",omitempty"`
@@ -162,6 +164,8 @@ type Snapshot struct {
 	Load *Load `json:"load,omitempty"`
 	// ShareState records a version of the state of the volume's share; see ShareState.Mark.
 	ShareState *ShareState `json:"share_state,omitempty"`
+	// Break is the reason of a break; see the function Break.
+	Break string `json:"break,omitempty"`
 	// Bars bars the clients that the command disconnects, or admits a client again.
 	Bars *Bars `json:"bars,omitempty"`
 }
@@ -342,9 +346,11 @@ func (t *ClientMap) put(e Entry) {
 	t.trimArrivals()
 }
 
-// snapshot records the start or end of a rollback, or a version of a share's state.
+// snapshot records the start or end of a rollback, a break, or a version of a share's state.
 func (t *ClientMap) snapshot(b *Snapshot, at int64) {
 	switch {
+	case b.Break != "":
+		t.Break = t.AsOf
 	case b.ShareState != nil:
 		t.noteShareState(b.ShareState)
 	case b.RollbackTo != 0:

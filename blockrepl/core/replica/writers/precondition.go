@@ -45,7 +45,7 @@ type recentSnapshot struct {
 // Add notes that record seq makes the snapshot change b. running is the rollback in progress before that record, or
 // nil.
 func (r *Recent) Add(seq record.Seq, b *Snapshot, running *Rollback) {
-	if b.ShareState != nil || b.Bars != nil && b.Name == "" { // it changes no snapshot
+	if b.Break != "" || b.ShareState != nil || b.Bars != nil && b.Name == "" { // it changes no snapshot
 		return
 	}
 	if b.RollbackTo != 0 || running != nil && running.Name == b.Name {

@@ -76,6 +76,11 @@ type Moment struct {
 	Sum    uint64          `json:"sum,omitempty"` // the checksum of the record's header; 0 if the archive does not show it
 	Epoch  record.Epoch    `json:"epoch,omitzero"`
 	Time   int64           `json:"time"` // ns since 1970
+	// EpochSum is the checksum of the epoch's first record, or 0; see epochs.Position.
+	EpochSum uint64 `json:"epoch_sum,omitempty"`
+	// Void is set if the source's records cannot continue the standby's content at this state, because the source has
+	// abandoned the state, or the operator has accepted another image of the standby.
+	Void bool `json:"void,omitempty"`
 }
 
 // Pos returns the position of the moment's record.

@@ -1,0 +1,230 @@
+package archive
+
+import (
+	"context"
+	"math"
+	"slices"
+	"sort"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: an uploader whose journal contradicts the archive. Does: finds the last record that the two share, and
+// lists the objects after it as abandoned. Goes to: the manifest, whose readers then ignore those objects.
+//
+// The epochs cannot exclude those objects, because servers that were put back in time continue in the same epoch as the
+// history that they have forgotten, or in a lower one. Nor can the objects be deleted, because they may be locked.
+
+// Abandonments lists positions that have dropped out of the volume's history, in the order of their discovery: the end
+// of each abandoned chain of log segments, and each base on such a chain.
+type Abandonments []TimedPos
+
+// abandonmentsMax bounds the Abandonments of a manifest. Beyond it the oldest are dropped.
+const abandonmentsMax = 1024
+
+// Has reports whether a position is listed.
+func (l Abandonments) Has(at record.Pos) bool {
+	return slices.ContainsFunc(l, func(p TimedPos) bool { return p.Pos == at })
+}
+
+// MayInclude reports whether an abandoned record may have the number seq.
+func (l Abandonments) MayInclude(seq record.Seq) bool {
+	return slices.ContainsFunc(l, func(p TimedPos) bool { return seq <= p.Seq })
+}
+
+func (l Abandonments) with(at TimedPos) Abandonments {
+	if l.Has(at.Pos) {
+		return l
+	}
+	return append(slices.Clip(l[max(0, len(l)+1-abandonmentsMax):]), at)
+}
+
+// deadEnds returns the positions from which the ascending log segments lead only to abandoned records.
+func (h *Manifest) deadEnds(segments []LogSegment) map[record.Pos]bool {
+	if len(h.Abandonments) == 0 {
+		return nil
+	}
+	dead := map[record.Pos]bool{}
+	for _, p := range h.Abandonments {
+		dead[p.Pos] = true
+	}
+	for _, l := range h.Timelines {
+		dead[l.To.Pos] = false
+	}
+	for _, p := range slices.Backward(segments) {
+		if _, judged := dead[p.From]; !judged || !dead[p.To] {
+			dead[p.From] = dead[p.To]
+		}
+	}
+	return dead
+}
+
+// living returns the ascending log segments without the abandoned ones.
+func (h *Manifest) living(segments []LogSegment) []LogSegment {
+	dead := h.deadEnds(segments)
+	if dead == nil {
+		return segments
+	}
+	return slices.DeleteFunc(slices.Clone(segments), func(p LogSegment) bool { return dead[p.To] })
+}
+
+// HasAbandoned reports whether the volume has provably abandoned the record at a position. A store that has merely lost
+// the record is no proof. HasAbandoned makes no request unless h lists an abandoned record that far on.
+func (a *Archive) HasAbandoned(ctx context.Context, h *Manifest, at epochs.Position) (bool, error) {
+	// The epoch of record 1 is exempt, because accepting an image alters that entry (epochs.Unlike).
+	begunAgain := func(e Epoch) bool {
+		return e.Epoch == at.Epoch && e.First > 1 && at.EpochSum != 0 && e.Sum != at.EpochSum
+	}
+	if slices.ContainsFunc(h.Epochs, begunAgain) {
+		return true, nil
+	}
+	if at.Sum == 0 || !h.Abandonments.MayInclude(at.Seq) {
+		return false, nil
+	}
+	segments, err := a.segments(ctx, at.Seq-1)
+	if err != nil {
+		return false, err
+	}
+	h = h.clone()
+	chains := index(segments)
+	if err := a.extendTimelines(ctx, h, segments, chains, abandoned{}); err != nil {
+		return false, err
+	}
+	for _, l := range h.Timelines {
+		if l.To.Seq == at.Seq {
+			return l.To.Pos != at.Pos, nil
+		}
+		if chain := chains.to(l.To.Pos, at.Seq); spans(chain, at.Seq) {
+			descends, err := a.descends(ctx, chain, at.Pos, nil)
+			return !descends && err == nil, err
+		}
+	}
+	for _, end := range h.Abandonments {
+		if leads, err := a.connects(ctx, chains, at.Pos, end.Pos); leads || err != nil {
+			return leads, err
+		}
+	}
+	return false, nil
+}
+
+// has reports whether the journal still has the record at a position.
+func (u *Uploader) has(at record.Pos) bool {
+	own, err := u.Journal.TimedPos(at.Seq)
+	return err == nil && own.Pos == at
+}
+
+// disowns reports whether this server never had the record at a position: its journal has another one, or ends earlier.
+func (u *Uploader) disowns(at record.Pos) bool {
+	own, err := u.Journal.TimedPos(at.Seq)
+	return err == nil && own.Pos != at || err != nil && at.Seq > u.Journal.Committed()
+}
+
+// isForeign reports whether h ends with a record that is not in this server's history.
+func (u *Uploader) isForeign(h *Manifest) bool {
+	_, diverged := u.diverged(h)
+	return diverged || u.disowns(h.End().Pos)
+}
+
+// findFork is like diverged, but also compares checksums. A server that was put back in time together with its memory
+// begins no new epoch, so only the checksums show where it has left the archived history.
+func (u *Uploader) findFork(ctx context.Context, h *Manifest) (common record.Seq, diverged bool, err error) {
+	common, diverged = u.diverged(h)
+	if !u.isForeign(h) {
+		return common, false, nil
+	}
+	upto := min(common, u.Journal.Committed())
+	shared, err := u.lastShared(ctx, h, upto)
+	if shared < upto {
+		return shared, true, err
+	}
+	return common, diverged, err
+}
+
+// lastShared returns the highest number, at most upto, up to which the journal contradicts no record of h.
+func (u *Uploader) lastShared(ctx context.Context, h *Manifest, upto record.Seq) (record.Seq, error) {
+	segments, err := u.Archive.segments(ctx, 0)
+	if err != nil {
+		return 0, err
+	}
+	differs := func(at record.Pos) bool {
+		if at.Seq == 0 || at.Seq > upto || !u.disowns(at) {
+			return false
+		}
+		upto = at.Seq - 1
+		return true
+	}
+	chains := index(segments)
+	for _, l := range slices.Backward(h.Timelines) {
+		differs(l.To.Pos)
+		for _, p := range slices.Backward(chains.to(l.To.Pos, l.From.Seq)) {
+			if differs(p.From) || p.From.Seq > upto {
+				continue
+			}
+			recs, err := u.Archive.records(ctx, p)
+			if IsDamage(coldAsLost(err)) {
+				return upto, nil
+			}
+			sort.Search(len(recs), func(i int) bool { return recs[i].Seq > upto || differs(recs[i].Pos()) })
+			return upto, err
+		}
+		differs(l.From.Pos)
+	}
+	return upto, nil
+}
+
+// goBack cuts the records after common out of h, and lists them as abandoned.
+func (u *Uploader) goBack(ctx context.Context, h *Manifest, common record.Seq) error {
+	for _, l := range h.Timelines {
+		if l.To.Seq > common && !u.has(l.To.Pos) {
+			h.Abandonments = h.Abandonments.with(l.To)
+		}
+	}
+	if err := u.Archive.cut(ctx, h, common); err != nil {
+		return err
+	}
+	return u.listAbandoned(ctx, h, common)
+}
+
+// listAbandoned adds to h the chains of log segments after record common that this server never had, and their bases.
+func (u *Uploader) listAbandoned(ctx context.Context, h *Manifest, common record.Seq) error {
+	segments, err := u.Archive.segments(ctx, common)
+	if err != nil {
+		return err
+	}
+	for _, tip := range tips(h.living(segments), common, math.MaxUint64, nil) {
+		if u.disowns(tip.To) {
+			h.Abandonments = h.Abandonments.with(TimedPos{tip.To, tip.Time})
+		}
+	}
+	bases, err := u.Archive.Bases(ctx)
+	dead := h.deadEnds(segments)
+	for _, b := range bases {
+		if b.At.Seq > common && (dead[b.At] && !u.has(b.At) || u.disowns(b.At)) {
+			h.Abandonments = h.Abandonments.with(TimedPos{b.At, b.Time})
+		}
+	}
+	return err
+}
+
+// reviseAbandoned corrects the list of abandoned positions in h, when that list has changed or the uploader has met
+// more stray log segments. The other side of a split brain may have listed this server's records. And a server that was
+// put back in time with its memory may have continued the archive beside a longer chain, which readers would prefer.
+func (u *Uploader) reviseAbandoned(ctx context.Context, h *Manifest) error {
+	if !slices.Equal(h.Abandonments, u.revised) {
+		h.Abandonments = slices.DeleteFunc(slices.Clone(h.Abandonments), func(p TimedPos) bool { return p.Seq <= u.Journal.Committed() && u.has(p.Pos) })
+		u.revised = u.manifest.Abandonments
+		if len(h.Abandonments) < len(u.revised) { // check again, in case h is not stored
+			u.revised = nil
+		}
+	}
+	for stray := range u.abandoned {
+		if stray.Seq > h.End().Seq && !h.Abandonments.Has(stray) && u.disowns(stray) && !u.isForeign(h) {
+			if err := u.listAbandoned(ctx, h, 0); err != nil {
+				return err
+			}
+			h.Abandonments = h.Abandonments.with(TimedPos{Pos: stray})
+		}
+	}
+	return nil
+}
