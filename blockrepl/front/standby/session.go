@@ -55,7 +55,8 @@ type session struct {
 	content *populate.Content
 	space   *overcommit.Fill // nil until the first check of the free space
 	patcher archive.Patcher
-	copies  int // how many copies of a base this session has begun
+	pin     *archive.Pin // nil unless the session copies a base or replays a backlog
+	copies  int          // how many copies of a base this session has begun
 }
 
 // newSession returns a session for the standby v, without reading the source's entry yet. The caller holds f.lock.
@@ -102,6 +103,7 @@ func (s *Service) openSession(ctx context.Context, v *volume.Volume, f *follower
 }
 
 func (x *session) close() {
+	x.pin.Release()
 	if x.conn != nil {
 		_ = x.content.Flush() // a write error has already ended the round
 		_ = x.conn.Close()
@@ -308,6 +310,9 @@ func (x *session) copyBase(ctx context.Context, plan *archive.Plan) (reached wri
 	if err := x.checkRoomForBase(ctx, plan); err != nil {
 		return reached, err
 	}
+	if err := x.pinPlan(ctx, plan); err != nil {
+		return reached, err
+	}
 	fill, err := plan.FillAtBase(ctx)
 	if err != nil {
 		return reached, err
@@ -355,6 +360,7 @@ func (x *session) replay(ctx context.Context, t *archive.Tail, upto record.Seq) 
 	segments := t.Segments()
 	progress := func(int64) {}
 	if segments > backlogSegments {
+		x.pinBacklog(ctx)
 		work := x.v.BeginWork("standby replay", int64(segments)*archive.SegmentBytes)
 		defer work.End()
 		progress = work.Reach

@@ -101,6 +101,7 @@ type Archiver struct {
 	watchedBases       baseWatch
 	base               baseWork
 	snapshots          snapshotWork
+	holds              holdsCheck
 
 	mu            sync.Mutex // guards the fields below
 	status        client.ArchiveStatus
@@ -289,7 +290,7 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 		a.refreshed = time.Time{}
 		return err
 	}
-	return a.tendSnapshots(ctx, now, rank)
+	return cmp.Or(a.tendSnapshots(ctx, now, rank), a.tendHolds(ctx, now))
 }
 
 // sendAll audits the archive. If this server is the sender, it also uploads the records, and starts or finishes a base

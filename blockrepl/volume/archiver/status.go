@@ -68,6 +68,7 @@ func (a *Archiver) report() *client.ArchiveStatus {
 	st.PrunedElsewhere = a.o.Keep.Elsewhere
 	if !st.Sends { // only the sender prunes, so the others' knowledge may be outdated
 		st.Unpruned = ""
+		st.Held = nil
 	}
 	st.Failure = cmp.Or(st.Failure, a.describeFailure, silent)
 	st.Archive = a.o.Store.String()

@@ -18,7 +18,9 @@
 //	retention.go          keeps the living backup under object lock
 //	retention_removed.go  does the same for removed volumes
 //	expired.go            reports the expired backups that are not deleted
-//	readers.go            keeps pruning from deleting what is being read
+//	readers.go            names this server's readers in their pins
+//	holds.go              reports who keeps expired backups
+//	expire_removed.go     deletes the expired backups of removed volumes
 //	tampering.go          reports replaced and forged backups
 //	removals.go           notes removed volumes
 //	source.go             reads the journal and the image, and holds back trimming
