@@ -121,7 +121,7 @@ func (im *Image) ForgetTorn() {
 	im.changing.Lock()
 	defer im.changing.Unlock()
 	if im.torn.left > 0 {
-		clear(im.sumState.suspects)
+		im.sumState.forgetSuspects()
 		clear(im.sumState.edges)
 	}
 	im.mend(im.torn.left)

@@ -32,7 +32,8 @@
 //	known bad       every read fails, until all of it is written or repaired
 //
 // A partial write to a block checks the rest of the block first. If that is damaged, the block becomes known bad, Apply
-// continues, and Options.OnDamage is called. The other calls are for scrubbing, repairs and clones:
+// continues, and Options.OnDamage is called. A [sums.Patch] keeps the old sum and the written bytes, so that Restore can
+// complete the block from an outdated image. The other calls are for scrubbing, repairs and clones:
 //
 //	Inspect           can read past the page cache; finds damage, and blocks without a sum
 //	Sums, Digest      the stored sums, to compare copies that have applied the same changes

@@ -133,7 +133,7 @@ func (im *Image) HasSum(off int64) bool {
 // the checksum does not change, that is safe concurrently with Apply. The write is durable with the next Sync.
 //
 // p may also be the content that a block had before partial writes found it damaged. Restore then keeps the written
-// sectors, and takes the others from p. That works only while the image remembers those writes; see edgesMax.
+// bytes, and takes the others from p; see sums.Patch.
 func (im *Image) Restore(p []byte, off int64) (done bool, err error) {
 	newSum := false
 	err = im.exclusively("restore", off, int64(len(p)), func(lo, hi int64) error {
@@ -142,8 +142,11 @@ func (im *Image) Restore(p []byte, off int64) (done bool, err error) {
 			return nil
 		}
 		write := im.put
-		if whole := im.sumState.edges[lo].completedBy(lo, p); whole != nil {
-			p, write, newSum = whole, im.putWithSums, true
+		if patch, _ := im.sums.Patch(lo); patch != nil {
+			if p = patch.Complete(p); p == nil {
+				return nil
+			}
+			write, newSum = im.putWithSums, true
 		} else if im.sumOf(lo) != sums.Of(lo, p) {
 			return nil
 		}

@@ -115,6 +115,8 @@ const (
 	// suspectsMax bounds how many blocks with a mismatching checksum are remembered during crash recovery (a redo), to
 	// be checked again at its end.
 	suspectsMax = 1 << 16
+	// draftsMax bounds those of them that get a patch, of 9 KiB each. Only a current copy can repair the others.
+	draftsMax = 1024
 
 	// sector is the alignment of sizes, in bytes.
 	sector = 512

@@ -1,6 +1,7 @@
 package image
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -29,6 +30,9 @@ type sumState struct {
 	partial bool // the current group changes some block only in part
 	used    bool // checksums were computed for some change since Open
 
+	// drafts holds a patch with all redone writes for each of the first suspects, in case the block turns out to be damaged.
+	drafts map[int64]*sums.Patch
+
 	suspects map[int64]struct{} // blocks that did not match their checksums during a redo
 	flushed  bool               // the image was fsynced since the redo began
 	found    *DamageError       // damage to report to Options.OnDamage once the locks are released
@@ -43,24 +47,8 @@ type edge struct {
 	covered    uint8    // a bit for each sector that has been overwritten, and so is valid
 	damaged    bool     // the current group found the block to be damaged
 	unreadable error
-	// before is the checksum that a damaged block had before the covered sectors were overwritten. It is nil if that is
-	// not certain, or if a change has covered only a part of a sector.
-	before *sums.Sum
-}
-
-// completedBy returns the present content of a damaged block, if old is its content before the partial writes.
-// Otherwise, or if e is nil, it returns nil.
-func (e *edge) completedBy(block int64, old []byte) []byte {
-	if e == nil || e.before == nil || *e.before != sums.Of(block, old) {
-		return nil
-	}
-	whole := slices.Clone(old)
-	for i := 0; i*sector < len(whole); i++ {
-		if e.covered&(1<<i) != 0 {
-			copy(whole[i*sector:], e.bytes[i*sector:][:sector])
-		}
-	}
-	return whole
+	patch      *sums.Patch // describes the content of a block that is not right; nil if that is unknown
+	unsaved    bool        // the current group has added to the patch of a bad block
 }
 
 // sumGroup computes the new checksums of the blocks that group changes, into sumState.updates. It reads the image without
@@ -108,10 +96,15 @@ func (s *sumState) sumWhole(lo, hi int64, c *Change) {
 }
 
 func (s *sumState) dropEdges(lo, hi int64) {
+	dropBlocks(s.edges, lo, hi)
+	dropBlocks(s.drafts, lo, hi)
+}
+
+func dropBlocks[T any](byBlock map[int64]T, lo, hi int64) {
 	if hi-lo == 1 {
-		delete(s.edges, lo)
-	} else if len(s.edges) > 0 {
-		maps.DeleteFunc(s.edges, func(b int64, _ *edge) bool { return lo <= b && b < hi })
+		delete(byBlock, lo)
+	} else if len(byBlock) > 0 {
+		maps.DeleteFunc(byBlock, func(b int64, _ T) bool { return lo <= b && b < hi })
 	}
 }
 
@@ -127,10 +120,15 @@ func (im *Image) sumEdge(block int64, c *Change, earlier []Change) {
 	e.overlay(block, c)
 	sum := sums.Of(block, e.bytes[:])
 	e.right = e.right || e.covered == 0xff || sum == e.stored
-	if !e.right {
+	if e.right {
+		delete(s.drafts, block)
+	} else {
 		sum = e.stored
 	}
-	s.updates = append(s.updates, sums.Update{Lo: block, Hi: block + 1, Fill: sum})
+	e.unsaved = sum == sums.Bad && e.patch != nil
+	if !e.unsaved {
+		s.updates = append(s.updates, sums.Update{Lo: block, Hi: block + 1, Fill: sum})
+	}
 	s.partial = true
 }
 
@@ -147,8 +145,8 @@ func (e *edge) overlay(block int64, c *Change) {
 	for i := (lo + sector - 1) / sector; i < hi/sector; i++ {
 		e.covered |= 1 << i
 	}
-	if lo%sector != 0 || hi%sector != 0 {
-		e.before = nil
+	if e.patch != nil {
+		e.patch.Write(e.bytes[lo:hi], lo)
 	}
 }
 
@@ -168,28 +166,62 @@ func (im *Image) loadEdge(block int64, earlier []Change) *edge {
 	p := e.bytes[:x.Len()]
 	e.unreadable = im.readEdge(p, x.Lo)
 	e.stored = im.sumOf(block)
-	before := e.stored
-	switch {
-	case e.unreadable != nil:
+	if e.unreadable == nil && e.stored.Passes(block, e.bytes[:]) {
+		e.right = e.stored != sums.None
+		return e
+	}
+	if e.unreadable != nil {
 		clear(p)
 		e.unread = e.stored
-		e.stored = sums.Bad
-		e.damaged = true
-	case e.stored == sums.None:
-	case e.stored == sums.Of(block, e.bytes[:]):
-		e.right = true
-	case e.stored != sums.Bad && im.unsettled():
-		if len(im.sumState.suspects) < suspectsMax { // beyond the limit, a damaged block is not marked as bad, but still fails its checksum
-			im.sumState.suspects[block] = struct{}{}
-		}
-	default:
-		e.stored = sums.Bad
-		e.damaged = true
 	}
-	if e.damaged && before != sums.Bad && before != sums.None && !im.unsettled() {
-		e.before = new(before)
-	}
+	im.judgeEdge(block, e)
 	return e
+}
+
+// judgeEdge gives a patch to a block that is unreadable or differs from its checksum. It marks the block as bad, unless
+// the redo may yet make it match.
+func (im *Image) judgeEdge(block int64, e *edge) {
+	s := &im.sumState
+	var patched bool
+	e.patch, patched = im.sums.Patch(block)
+	_, suspect := s.suspects[block]
+	switch {
+	case patched:
+		e.stored = sums.Bad
+	case suspect: // a new patch would lack the writes since the block became a suspect
+		e.patch = s.drafts[block]
+	case len(s.suspects) < draftsMax:
+		e.patch = sums.NewPatch(block, e.stored, e.bytes[:])
+	}
+	if e.unreadable != nil || e.stored == sums.Bad || !im.unsettled() {
+		e.stored = sums.Bad
+		e.damaged = true
+		delete(s.drafts, block)
+		return
+	}
+	if len(s.suspects) < suspectsMax { // beyond the limit, a damaged block is not marked as bad, but still fails its checksum
+		s.suspects[block] = struct{}{}
+	}
+	if e.patch != nil {
+		s.drafts[block] = e.patch
+	}
+}
+
+// takeUnsaved returns the patches to which the current group has added, by ascending block.
+func (s *sumState) takeUnsaved() (list []*sums.Patch) {
+	for _, e := range s.edges {
+		if e.unsaved {
+			list = append(list, e.patch)
+			e.unsaved = false
+		}
+	}
+	slices.SortFunc(list, func(a, b *sums.Patch) int { return cmp.Compare(a.Block, b.Block) })
+	return list
+}
+
+func (s *sumState) forgetSuspects() {
+	clear(s.suspects)
+	clear(s.drafts)
 }
 
 // readEdge reads one block that is about to be changed in part. After a failure it tries again past the page cache,
@@ -232,6 +264,7 @@ func (im *Image) storeSums() error {
 	}
 	im.sums.Set(s.updates...)
 	if s.partial {
+		im.sums.SetPatches(s.takeUnsaved()...)
 		im.sums.Sync()
 	}
 	return nil
@@ -291,17 +324,23 @@ func (im *Image) settle() {
 		return
 	}
 	p := make([]byte, BlockBytes)
+	var patches []*sums.Patch
 	for _, b := range slices.Sorted(maps.Keys(s.suspects)) {
 		x := im.extentOf(b, b+1)
 		if x.Len() <= 0 {
 			continue // the volume has shrunk
 		}
 		if damage := im.readBlocks(p[:x.Len()], x.Lo, im.fetch); damage != nil && im.failed() == nil {
-			im.sums.Set(sums.Update{Lo: b, Hi: b + 1, Fill: sums.Bad})
+			if draft := s.drafts[b]; draft != nil {
+				patches = append(patches, draft)
+			} else if len(im.sums.Patched(b, b+1)) == 0 {
+				im.sums.Set(sums.Update{Lo: b, Hi: b + 1, Fill: sums.Bad})
+			}
 			s.note(x, damage.Cause)
 		}
 	}
-	clear(s.suspects)
+	im.sums.SetPatches(patches...)
+	s.forgetSuspects()
 }
 
 // finishChange unlocks im.changing, and then passes the damage that was found under that lock to Options.OnDamage.
@@ -339,7 +378,7 @@ func (im *Image) AbandonRedo() {
 	im.changing.Lock()
 	defer im.changing.Unlock()
 	im.redoing.Store(false)
-	clear(im.sumState.suspects)
+	im.sumState.forgetSuspects()
 }
 
 // Redoing reports whether crash recovery is under way: BeginRedo was called, but not yet EndRedo or AbandonRedo. Blocks

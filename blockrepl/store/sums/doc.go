@@ -26,6 +26,10 @@
 //	region      512 refs
 //	leaf        1024 sums u32
 //
+//	ID.patches  slots of 12 KiB, each with a [Patch]; the file exists only while a damaged block is written in part
+//	slot        "BRPATCH1" | block u64 | seal u32 | before u32 | written 512 | data 4096 | found 4096
+//	seal        the upper half of SplitMix64's finalizer of (block + XXH3-64 of the fields after the seal), at least 4
+//
 // A frame's checksum covers the rest of it, and continues that of the frame before or of the file's start. The
 // log ends at the first frame that fails. A torn end is harmless. A log that lacks the [Stamp] of the last
 // checkpoint has lost more than that, and is discarded.

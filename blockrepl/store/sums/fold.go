@@ -19,6 +19,7 @@ import (
 // If the Store's changes take too much memory, it also folds the table with the most. Call it after a checkpoint's
 // Sync, without locks that readers need, because it may take seconds.
 func (t *Table) Tidy() {
+	t.tidyPatches()
 	f := t.files
 	if t.logIsLong() || f.failed.Load() && f.retryIn.Add(-1) <= 0 {
 		t.foldIfSpace()

@@ -39,8 +39,9 @@ type Files interface {
 
 // A table's files are named by its volume's id in hexadecimal, and one of these suffixes.
 const (
-	logSuffix   = ".changes"
-	pagesSuffix = ".sums"
+	logSuffix     = ".changes"
+	pagesSuffix   = ".sums"
+	patchesSuffix = ".patches"
 )
 
 // Store is the directory with the checksum tables of a server. The tables share the Store's bounds on memory.
@@ -126,6 +127,7 @@ func (s *Store) Open(o Options) *Table {
 		}
 		t.begin(&o)
 	}
+	t.loadPatches()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.open = append(s.open, t)
@@ -177,6 +179,8 @@ func (t *Table) Rename(id record.VolumeID) {
 		return
 	}
 	s := f.store
+	t.patches.mu.Lock()
+	defer t.patches.mu.Unlock()
 	f.folding.Lock()
 	defer f.folding.Unlock()
 	t.Sync()
@@ -188,6 +192,9 @@ func (t *Table) Rename(id record.VolumeID) {
 	err := s.files.Rename(old+pagesSuffix, f.path(pagesSuffix))
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil
+	}
+	if len(t.patches.slots) > 0 {
+		err = errors.Join(err, s.files.Rename(old+patchesSuffix, f.path(patchesSuffix)))
 	}
 	if f.log != nil {
 		err = errors.Join(err, s.files.Rename(old+logSuffix, f.path(logSuffix)), s.files.SyncDir(s.dir))
@@ -313,7 +320,7 @@ func (t *Table) forgetChanged() {
 
 // Remove durably deletes a table that is not open.
 func (s *Store) Remove(id record.VolumeID) error {
-	for _, suffix := range []string{logSuffix, pagesSuffix, logSuffix + atomicfile.TempSuffix} {
+	for _, suffix := range []string{logSuffix, pagesSuffix, patchesSuffix, logSuffix + atomicfile.TempSuffix} {
 		err := s.files.Remove(*s.baseOf(id) + suffix)
 		if err == nil && suffix == logSuffix {
 			err = s.files.SyncDir(s.dir)

@@ -61,7 +61,11 @@ type Digest struct {
 
 // Digest returns the digest of the blocks [lo, hi). Holes take no time.
 func (t *Table) Digest(lo, hi int64) (d Digest) {
+	patched := t.Patched(lo, hi)
 	for r := range t.Runs(lo, hi) {
+		if len(patched) > 0 && patched[0] == r.Lo {
+			r.Sum, patched = Bad, patched[1:]
+		}
 		switch r.Sum {
 		case Zero:
 		case None:

@@ -21,7 +21,8 @@ type Table struct {
 
 	changedBytes, cachedBytes account
 
-	files *files
+	files   *files
+	patches patches
 }
 
 // region holds the checksums of regionBlocks adjacent blocks. A block's sum is in changed if it was set since the last
@@ -311,9 +312,10 @@ func (t *Table) uniformRun(lo, hi int64) Run {
 	return run
 }
 
-// CopyFrom sets the blocks [lo, hi) to their sums in from. It may wait for the disk.
+// CopyFrom sets the blocks [lo, hi) to their sums in from. A block with a patch becomes Bad. It may wait for the disk.
 func (t *Table) CopyFrom(from *Table, lo, hi int64) {
 	page := make([]Sum, leafBlocks)
+	patched := from.Patched(lo, hi)
 	for lo < hi {
 		r := from.uniformRun(lo, hi)
 		u := Update{Lo: lo, Hi: r.Hi, Fill: r.Sum}
@@ -325,5 +327,8 @@ func (t *Table) CopyFrom(from *Table, lo, hi int64) {
 		t.Set(u)
 		t.Bound()
 		lo = u.Hi
+	}
+	for _, b := range patched {
+		t.Set(Update{Lo: b, Hi: b + 1, Fill: Bad})
 	}
 }
