@@ -50,7 +50,7 @@ func (s replies) wantFailure(t *testing.T, line string, status int, code, text s
 	})
 	lines := strings.Split(strings.TrimSpace(errs.String()), "\n")
 	_ = json.Unmarshal([]byte(lines[len(lines)-1]), &got.CommandError) // a quiet exit has no code
-	if got.ExitStatus != status || got.Code != code || !strings.Contains(got.Text, text) {
+	if got.ExitStatus != status || got.Code != code || !strings.Contains(got.Text+"\n"+got.Next, text) {
 		t.Errorf("%s: got status %d and code %q, want %d and %q with %q:\n%s", line, got.ExitStatus, got.Code, status, code, text, &errs)
 	}
 }
@@ -164,8 +164,10 @@ func TestCloneRollbackAndRecoverAreIncompleteAfterAChange(t *testing.T) {
 func TestRecoverAllNamesAVolumeThatWasGivenUp(t *testing.T) {
 	st := ledByA("v0")
 	st.Servers[0].Disks = []client.DiskStatus{{Found: []client.FoundImage{
-		{Volume: "v0", UUID: "former", Fate: client.FateGivenUp}, {Volume: "db", UUID: "db", Fate: client.FateGivenUp}}}}
+		{Volume: "v0", UUID: "former", Fate: client.FateGivenUp}, {Volume: "db", UUID: "db", Fate: client.FateGivenUp, Path: "/d/1.img"},
+		{Volume: "db", UUID: "db", Fate: client.FateGivenUp, Path: "/d/2.img"}}}}
 	replies{"status": {st}}.wantFailure(t, "volume recover --all", term.ExitRefused, client.CodeRefused, "db was given up")
+	replies{"status": {st}}.wantFailure(t, "volume recover --all", term.ExitRefused, client.CodeRefused, "blockrepl disk discard /d/2.img --accept-loss")
 }
 
 func TestUnreadableReportIsAnUnknownOutcome(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -117,7 +118,7 @@ func recoverAll(c *cli.Context, a *client.Client, q client.RecoverRequest) (err 
 	for _, f := range givenUp(&st, found) {
 		fail(f.Volume, &client.CommandError{Code: client.CodeRefused,
 			Text: f.Volume + " was given up, by an operator or by a recovery that was interrupted, so --all leaves it alone",
-			Next: "to bring it back: blockrepl volume recover " + f.Volume})
+			Next: "to bring it back: blockrepl volume recover " + f.Volume + "; to delete its data for good: " + discardCommands(found, f.UUID)})
 	}
 	if changed && !c.Bool("dry-run") {
 		err = afterChange(err)
@@ -143,4 +144,15 @@ func givenUp(st *client.ClusterStatus, found []client.FoundImage) (list []client
 		}
 	}
 	return list
+}
+
+// discardCommands returns the commands that delete all found images of a volume that was given up.
+func discardCommands(found []client.FoundImage, uuid string) string {
+	var commands []string
+	for _, f := range found {
+		if f.UUID == uuid {
+			commands = append(commands, "blockrepl disk discard "+units.ShellWord(f.Path)+" --accept-loss")
+		}
+	}
+	return strings.Join(commands, " && ")
 }
