@@ -92,8 +92,9 @@ func (c *controller) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeReques
 		if c.jobs.reads(v.UUID) {
 			return status.Errorf(codes.FailedPrecondition, "volume %s is being cloned", v.Name)
 		}
+		// A share is left if a VolumeAttachment was deleted by force. The servers refuse to remove it while it is mounted.
 		if share := s.shareOf(v); share != nil && sharespec.IsForNodes(&share.Share) {
-			if err := c.removeLeftoverShare(ctx, v); err != nil {
+			if err := c.removeShare(ctx, v, &share.Share, client.RemoveShareRequest{}); err != nil {
 				return err
 			}
 		}

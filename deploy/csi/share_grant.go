@@ -114,18 +114,6 @@ func (c *controller) unpublishShare(ctx context.Context, v *client.ClusterVolume
 	return rpcError(err, codes.Unavailable)
 }
 
-// removeLeftoverShare removes the share that is left if a VolumeAttachment was deleted by force. The servers refuse that
-// while the share is mounted or moves. They would refuse for ever if no node can serve the share, as when the only node with
-// its passphrase is gone. So such a share is removed by force; Kubernetes deletes no volume whose claim has a pod.
-func (c *controller) removeLeftoverShare(ctx context.Context, v *client.ClusterVolume) error {
-	share, err := c.readShare(ctx, v)
-	if err != nil || share == nil || !sharespec.IsForNodes(&share.Share) {
-		return err
-	}
-	abandoned := share.State == client.ShareUnserved && len(share.Clients) == 0
-	return c.removeShare(ctx, v, &share.Share, client.RemoveShareRequest{Disconnect: abandoned})
-}
-
 func (c *controller) removeShare(ctx context.Context, v *client.ClusterVolume, share *client.Share, q client.RemoveShareRequest) error {
 	if _, err := c.admin.ByID(v.UUID).RemoveShare(ctx, v.Name, q); err != nil {
 		return rpcError(err, codes.FailedPrecondition)

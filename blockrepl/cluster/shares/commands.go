@@ -180,6 +180,10 @@ func checkNoClients(status *client.ShareStatus, q client.RemoveShareRequest) err
 		return nil
 	case len(status.Clients) > 0:
 		why = fmt.Sprintf("clients are connected to share %s: %s; unmount and log out there", status.Volume, someAddresses(status.Clients))
+	case sharespec.IsForNodes(&status.Share) && status.State == client.ShareUnserved:
+		// The CSI driver removes a leftover share without Disconnect, before it deletes the volume. It would wait for ever
+		// if no node can serve the share, and Kubernetes deletes no volume whose claim has a pod.
+		return nil
 	case len(status.AwaitedClients) > 0:
 		why = fmt.Sprintf("clients may be waiting to reconnect to share %s: %s; unmount and log out there, and repeat the command when the share has been served for half a minute",
 			status.Volume, someAddresses(status.AwaitedClients))
