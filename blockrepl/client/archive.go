@@ -3,7 +3,6 @@ package client
 import (
 	"cmp"
 	"context"
-	"errors"
 	"net/url"
 	"time"
 )
@@ -249,9 +248,15 @@ type FromArchiveRequest struct {
 	// AcceptLoss restores a volume even if its archived description is damaged; the volume's options are then lost.
 	// Servers of release 0.3.0 reject this field.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
-	// IgnoreSpace restores the volume even if a server lacks the space for its estimated data. Servers of release 0.5.0
-	// make no such check and reject this field, so FromArchive asks them again without it.
+	// IgnoreSpace restores the volume even if a server lacks the space for its estimated data. CheckSpace asks for
+	// that check, and FromArchive sets it unless IgnoreSpace is set. A request with neither field is checked only if its
+	// sender may not override checks, because a program of release 0.5.0 sends neither, even with --ignore-space.
 	IgnoreSpace bool `json:"ignore_space,omitempty"`
+	CheckSpace  bool `json:"check_space,omitempty"`
+	// WithSnapshots also restores the named snapshots up to the requested state, with their times and holds. The target's
+	// name must end in PartialSuffix, and the target grows as necessary. AcceptLoss then leaves out the snapshots that the
+	// archive cannot supply. Servers of release 0.5.0 reject this field.
+	WithSnapshots bool `json:"with_snapshots,omitempty"`
 	// As describes the final volume when the restore goes into a temporary volume, whose name ends in PartialSuffix. It
 	// may be set only if the plan has FromArchiveReport.Direct. If they can, the servers then write their images
 	// directly, and a new volume with another UUID replaces the temporary one. The report then names that new volume.
@@ -298,7 +303,11 @@ type FromArchiveReport struct {
 	Baseless string `json:"baseless,omitempty"`
 	// Remarks name other volumes that the request may have meant, such as the other side of an activation.
 	Remarks []string `json:"remarks,omitempty"`
-	Done    bool     `json:"done"`
+	// Warnings name the snapshots of other volumes that a server may delete to make space for the restore.
+	Warnings []string `json:"warnings,omitempty"`
+	// WithSnapshots is set if the request has that field. Snapshots then lists only those that stay in the archive.
+	WithSnapshots *RestoredSnapshots `json:"with_snapshots,omitempty"`
+	Done          bool               `json:"done"`
 	// Direct is set in the answer to PlanRestore if all responding servers support FromArchiveRequest.As.
 	Direct bool `json:"direct,omitempty"`
 	// VolumeBytes is the size of the target volume, existing or planned.
@@ -318,17 +327,19 @@ type FromArchiveReport struct {
 
 // PlanRestore is a dry run of FromArchive for a volume that does not exist yet.
 func (c *Client) PlanRestore(ctx context.Context, volume string, q FromArchiveRequest) (FromArchiveReport, error) {
-	return command[FromArchiveReport](ctx, c, volume, "plan-restore", q)
+	r, err := command[FromArchiveReport](ctx, c, volume, "plan-restore", q)
+	return r, explainNoSnapshots(err)
 }
 
 // FromArchive restores an archived volume into an existing volume that no client has written to.
 func (c *Client) FromArchive(ctx context.Context, volume string, q FromArchiveRequest) (FromArchiveReport, error) {
+	q.CheckSpace = !q.IgnoreSpace
 	r, err := command[FromArchiveReport](ctx, c, volume, "from-archive", q)
-	if e, ok := errors.AsType[*CommandError](err); ok && e.Code == CodeBadRequest && q.IgnoreSpace {
-		q.IgnoreSpace = false
-		return c.FromArchive(ctx, volume, q)
+	if rejectsField(err, "check_space") || rejectsField(err, "ignore_space") { // a server of release 0.5.0 makes no such check
+		q.CheckSpace, q.IgnoreSpace = false, false
+		r, err = command[FromArchiveReport](ctx, c, volume, "from-archive", q)
 	}
-	return r, err
+	return r, explainNoSnapshots(err)
 }
 
 // DrillRequest is the body of POST /v1/volumes/{name}/drill.

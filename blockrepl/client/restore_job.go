@@ -38,6 +38,8 @@ type RestoreJobRequest struct {
 	// AcceptLoss restores a volume whose description is damaged, without its options.
 	AcceptLoss  bool `json:"accept_loss,omitempty"`
 	IgnoreSpace bool `json:"ignore_space,omitempty"`
+	// WithSnapshots is as in FromArchiveRequest. A server of release 0.5.0 neither starts, shows nor takes over such a job.
+	WithSnapshots bool `json:"with_snapshots,omitempty"`
 	// NoMajority lets the job replace existing volumes of the same names that are unreachable when the job starts.
 	NoMajority bool `json:"no_majority,omitempty"`
 	DryRun     bool `json:"dry_run,omitempty"`
@@ -103,6 +105,8 @@ type RestoreJobVolume struct {
 	Resumed    bool           `json:"resumed,omitempty"`
 	Snapshots  []string       `json:"snapshots,omitempty"` // named snapshots that stay in the archive and are not restored
 	Notes      []string       `json:"notes,omitempty"`     // options that this cluster cannot satisfy, and writes that are missing
+	// RestoredSnapshots counts the snapshots that come back with the volume.
+	RestoredSnapshots int `json:"restored_snapshots,omitempty"`
 	// State is the restored volume's state at the time when the restore completed.
 	State     VolumeState `json:"state,omitempty"`
 	ReadBytes int64       `json:"read_bytes,omitempty"` // upper bound of the download
@@ -121,7 +125,7 @@ func (c *Client) StartRestoreJob(ctx context.Context, q RestoreJobRequest) (Rest
 		return job, &CommandError{Code: CodeRefused, Text: "the server runs an older version, which " + lacksRestoreJobs + "; nothing was changed",
 			Next: "upgrade and restart it, ask a server that is upgraded, or use the program of the server's own version"}
 	}
-	return job, err
+	return job, explainNoSnapshots(err)
 }
 
 // RestoreJob returns the state of a restore job. A finished job's state is kept until a later job replaces it.

@@ -1,6 +1,9 @@
 package client
 
-import "context"
+import (
+	"context"
+	"errors"
+)
 
 // Restored is the answer to GET /v1/volumes/{name}/restored. It tells a restore what it would overwrite.
 type Restored struct {
@@ -15,6 +18,8 @@ type Restored struct {
 	To         string `json:"to,omitempty"` // the state that the restore requested: a snapshot, a number, a time or an age
 	Number     uint64 `json:"number,omitempty"`
 	Done       bool   `json:"done,omitempty"`
+	// WithSnapshots is set if that restore is done, and had FromArchiveRequest.WithSnapshots.
+	WithSnapshots bool `json:"with_snapshots,omitempty"`
 }
 
 // Blank reports whether the volume is certain to hold no data, so that overwriting it loses nothing.
@@ -24,4 +29,29 @@ func (r *Restored) Blank() bool { return r.Unused && !r.Pinned }
 // volume. Servers of release 0.3.0 lack the route.
 func (c *Client) Restored(ctx context.Context, volume string) (Restored, error) {
 	return get[Restored](ctx, c, volumePath(volume, "restored"))
+}
+
+// RestoredSnapshots describes the snapshots that a restore brings back.
+type RestoredSnapshots struct {
+	Names []string `json:"names"` // oldest first
+	// Bytes estimates the space that the snapshots take on the journal's disk of each copy.
+	Bytes int64 `json:"bytes,omitempty"`
+	// FirstSizeBytes is the size with which to create the target, so that each snapshot gets its original size.
+	FirstSizeBytes int64    `json:"first_size_bytes"`
+	Notes          []string `json:"notes,omitempty"` // which snapshots are left out, and why
+}
+
+// rejectsField reports whether a server has refused a request because it does not know one of its fields.
+func rejectsField(err error, field string) bool {
+	e, ok := errors.AsType[*CommandError](err)
+	return ok && e.lacksField(field)
+}
+
+// explainNoSnapshots rewords an older server's refusal of a restore with snapshots. It returns any other err unchanged.
+func explainNoSnapshots(err error) error {
+	if !rejectsField(err, "with_snapshots") {
+		return err
+	}
+	return &CommandError{Code: CodeRefused, Text: "the server runs an older version, which cannot restore snapshots",
+		Next: "upgrade and restart it, or restore without --with-snapshots"}
 }

@@ -36,10 +36,11 @@ const (
 // Fill is the space that servers reserve for the data that one piece of work writes into a volume. It is not safe for
 // concurrent use.
 type Fill struct {
-	reservation Reservation
-	volume      record.VolumeID
-	need        Need
-	dataBytes   atomic.Int64
+	reservation   Reservation
+	volume        record.VolumeID
+	need          Need
+	dataBytes     atomic.Int64
+	snapshotBytes int64
 
 	stop    context.CancelFunc // ends runRenewal; nil while nothing is reserved
 	renewal sync.WaitGroup
@@ -76,6 +77,12 @@ func (f *Fill) Reserve(ctx context.Context, dataBytes int64) error {
 	return nil
 }
 
+// ReserveForSnapshots is Reserve for the old contents that the volume's snapshots will keep. It needs a Fill of its own.
+func (f *Fill) ReserveForSnapshots(ctx context.Context, bytes int64) error {
+	f.snapshotBytes = bytes
+	return f.Reserve(ctx, 0)
+}
+
 func (n Need) tolerates(refusals, servers int) bool {
 	return refusals == 0 || n == NeedNone || n == NeedHalf && 2*refusals <= servers
 }
@@ -110,7 +117,7 @@ func (f *Fill) runRenewal(ctx context.Context) {
 }
 
 func (f *Fill) request(unchecked bool) request {
-	return request{f.reservation.ticket, Promise{Volume: f.volume, DataBytes: f.dataBytes.Load(), Fills: true, Unchecked: unchecked}}
+	return request{f.reservation.ticket, Promise{Volume: f.volume, DataBytes: f.dataBytes.Load(), SnapshotBytes: f.snapshotBytes, Fills: true, Unchecked: unchecked}}
 }
 
 // WithAdvice adds the flag that overrides the check to an *Error of a Fill. It returns any other err unchanged.

@@ -41,6 +41,9 @@ type Promise struct {
 	// if the disk lacks it. A server of release 0.5.0 ignores both, so it checks the space but does not reserve it.
 	Fills     bool `json:"fills,omitempty"`
 	Unchecked bool `json:"unchecked,omitempty"`
+	// SnapshotBytes, if not 0, asks for space on the journal's disk instead, for the old contents of the volume's
+	// snapshots. A server of release 0.5.0 ignores it.
+	SnapshotBytes int64 `json:"snapshot_bytes,omitempty"`
 	// Tags and Source, the volume of which it is a clone, guide the choice of a disk for a new copy.
 	Tags   []string        `json:"tags,omitempty"`
 	Source record.VolumeID `json:"source,omitzero"`
@@ -132,12 +135,14 @@ func (g *Guard) answer(p *Promise, take func(reservation.SpaceRequest) (reservat
 	if !needsDisk {
 		return verdict{}
 	}
-	c.Volume = p.Volume
-	c.SizeBytes = p.SizeBytes
-	c.Bytes = p.DataBytes
-	c.Insist = true
 	c.Lease = reservationTime
-	c.Accept = func(d reservation.Grant) error { return judge(g.ID, p, d) }
+	if p.SnapshotBytes == 0 { // otherwise the request is complete
+		c.Volume = p.Volume
+		c.SizeBytes = p.SizeBytes
+		c.Bytes = p.DataBytes
+		c.Insist = true
+		c.Accept = func(d reservation.Grant) error { return judge(g.ID, p, d) }
+	}
 	d, err := take(c)
 	if _, none := errors.AsType[*placement.NoDiskError](err); none {
 		return verdict{} // other checks refuse a disk that cannot be used

@@ -24,6 +24,9 @@ import (
 type guardServer struct{ s *Storage }
 
 func (h guardServer) SpaceRequest(p *overcommit.Promise) (c reservation.SpaceRequest, needsDisk bool) {
+	if p.SnapshotBytes > 0 {
+		return h.s.snapshotsRequest(p)
+	}
 	v := h.s.host.ByID(p.Volume)
 	c = h.s.host.SpaceRequestOf(p.Volume, p.SizeBytes, strings.Join(p.Tags, ","), p.Source)
 	if v != nil {

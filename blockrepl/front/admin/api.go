@@ -74,6 +74,7 @@ func New(s *server.Server, o Options) *API {
 	}
 	d := &API{server: s, populate: populate.New(s), restores: restorejob.New(s), opt: o, pollSlots: make(chan struct{}, pollsMax)}
 	d.balancer = d.newBalancer()
+	d.populate.Resize = d.resize
 	d.standby = standby.New(s, d.resize)
 	d.page = web.New(withDoors{d})
 	d.bench = bench.New(s)

@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -58,10 +59,13 @@ func (s *Service) Serve() {
 	serveStep(s, fetchStagingImageStep, s.FetchStagingImage)
 	serveStep(s, createCloneStep, s.CreateClone)
 	serveStep(s, fillStep, s.Fill)
+	serveStep(s, markStep, s.serveMark)
+	serveStep(s, growStep, s.serveGrow)
 	serveStep(s, noteStep, serveNote)
 	serveStep(s, progressStep, s.serveProgress)
 	serveStep(s, beginStep, s.serveBegin)
 	serveStep(s, batchStep, s.serveBatch)
+	storage.EndangeredRoute.Serve(s.server.Relay, s.serveEndangered)
 	needsRoute.Serve(s.server.Relay, s.localNeeds)
 	s.server.Host().Archiving.OnPrune(s.Needs)
 	runsRoute.Serve(s.server.Relay, func(ctx context.Context, _ relay.None) (bool, error) {

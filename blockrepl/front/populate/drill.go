@@ -169,6 +169,7 @@ func (d *drill) restore(ctx context.Context, moment string) (*volume.Volume, err
 		return nil, fmt.Errorf("scratch volume %s was removed", d.name)
 	}
 	q.IgnoreSpace = d.request.Force || d.request.IgnoreSpace
+	q.CheckSpace = !q.IgnoreSpace
 	r, err := d.FromArchive(ctx, scratch, q)
 	if err != nil {
 		return nil, drillFailure{err}

@@ -199,15 +199,21 @@ func (l loader) attach(ctx context.Context) (conn *volume.Conn, job string, err 
 	if job, err = l.reserve(ctx); err != nil {
 		return nil, "", err
 	}
-	if table, err = l.v.Writers(ctx); err != nil {
-		return nil, "", err
-	}
-	owner, err := ownedBy(l.v, table, job)
-	if err != nil {
-		return nil, "", err
-	}
-	conn, err = l.v.AttachSelf(ctx, volume.InitIdentity, uint64(owner.Gen), table.fence())
+	conn, err = attachJob(ctx, l.v, job)
 	return conn, job, err
+}
+
+// attachJob connects the restore job with that id to v as its writer, provided that the job still owns v.
+func attachJob(ctx context.Context, v *volume.Volume, job string) (*volume.Conn, error) {
+	table, err := v.Writers(ctx)
+	if err != nil {
+		return nil, err
+	}
+	owner, err := ownedBy(v, table, job)
+	if err != nil {
+		return nil, err
+	}
+	return v.AttachSelf(ctx, volume.InitIdentity, uint64(owner.Gen), writerGenerations(table).fence())
 }
 
 // beginLoad commits the mark (control record) that declares the volume's content unfinished until endLoad. The mark is

@@ -14,13 +14,19 @@
 package populate
 
 import (
+	"context"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // Service runs clones, rollbacks, restores and drills on one server. It is safe for concurrent use.
 type Service struct {
+	// Resize carries out the command `volume resize`. It must be set before a restore with snapshots.
+	Resize func(context.Context, *volume.Volume, client.ResizeRequest) (client.ResizeReport, error)
+
 	server  *server.Server
 	placing chan struct{} // a lock, held while a clone chooses its servers
 	running sync.Map      // id of a job, or name of a drill → its context.Context

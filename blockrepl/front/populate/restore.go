@@ -33,6 +33,7 @@ type restore struct {
 	report *client.FromArchiveReport
 
 	ignoreSpace bool
+	inStages    bool // the volume passes through the states of snapshots; see snapshots_run.go
 }
 
 // FromArchive restores an archived state into v. If the archive's store becomes unreachable, it waits and resumes where
@@ -65,23 +66,33 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 	if err != nil {
 		return r, err
 	}
-	if need := r.VolumeBytes; size < need {
-		return r, fmt.Errorf("%w: volume %s has %d bytes, and the archived volume had %d; enlarge it first: blockrepl volume resize %s %d", replica.ErrRefused, v.Name(), size, need, v.Name(), need)
-	}
-	r.VolumeBytes = size
-	job, endJob := s.startJob(ctx, kindRestore, plan.Manifest.Volume, r.Number, q.To)
-	defer endJob()
-	if err := s.admit(ctx, v, table, &job); err != nil || q.DryRun {
+	if err := checkSnapshotsOf(v, writerGenerations(table).owner(), plan); err != nil {
 		return r, err
 	}
-	pin, err := plan.Pin(ctx, s.server.Host().Archiving.Pinner(archive.Restoring, v.Name()))
+	inStages := q.WithSnapshots && resumable(v) && (len(plan.series) > 1 || hasRestoredSnapshots(v) || size < r.VolumeBytes)
+	if need := r.VolumeBytes; size < need && !inStages {
+		return r, fmt.Errorf("%w: volume %s has %d bytes, and the archived volume had %d; enlarge it first: blockrepl volume resize %s %d", replica.ErrRefused, v.Name(), size, need, v.Name(), need)
+	}
+	r.VolumeBytes = max(r.VolumeBytes, size)
+	job, endJob := s.startJob(ctx, kindRestore, plan.Manifest.Volume, r.Number, q.To)
+	defer endJob()
+	if err := s.admit(ctx, v, table, &job); err != nil {
+		return r, err
+	}
+	run := &restore{Service: s, v: v, plan: plan, job: job, report: &r, ignoreSpace: ignoresSpace(ctx, &q), inStages: inStages}
+	if q.DryRun {
+		run.warnOfJournalLoad(ctx, run.dataBytes(ctx))
+		return r, nil
+	}
+	by := s.server.Host().Archiving.Pinner(archive.Restoring, v.Name())
+	by.All = inStages
+	pin, err := plan.Pin(ctx, by)
 	if err != nil {
 		return r, notFound(err)
 	}
 	defer pin.Release()
-	run := &restore{Service: s, v: v, plan: plan, job: job, report: &r, ignoreSpace: q.IgnoreSpace}
 	var made bool
-	if q.As != nil && run.mayStage(table, q.As.Name) {
+	if q.As != nil && !inStages && run.mayStage(table, q.As.Name) {
 		made, err = run.fromStagingImages(ctx, q.As)
 	}
 	if !made && err == nil {
@@ -114,13 +125,20 @@ func (r *restore) rememberShare(target record.VolumeID) {
 // the journal.
 func (r *restore) throughJournal(ctx context.Context) error {
 	v := r.v
-	release, err := r.reserveData(ctx, v.UUID(), storage.CopiesInSync(v), r.dataBytes(ctx), r.ignoreSpace)
+	dataBytes := r.dataBytes(ctx)
+	release, err := r.reserveData(ctx, v.UUID(), storage.CopiesInSync(v), dataBytes, r.ignoreSpace)
 	if err != nil {
 		return err
 	}
 	defer release()
-	r.content = content{from: r.report.From, copy: r.replay}
-	if _, err := v.Init(ctx, client.InitCopy, loader{v, func() (*content, error) { return &r.content, nil }, r.begin}); err != nil {
+	r.warnOfJournalLoad(ctx, dataBytes)
+	if r.inStages {
+		err = r.loadSeries(ctx)
+	} else {
+		r.content = content{from: r.report.From, copy: r.replay}
+		_, err = v.Init(ctx, client.InitCopy, loader{v, func() (*content, error) { return &r.content, nil }, r.begin})
+	}
+	if err != nil {
 		return err
 	}
 	if err := r.mustNote(ctx, v, r.finalNote(v.Name())); err != nil {
@@ -141,7 +159,11 @@ func (r *restore) finalNote(name string) roster.Settings {
 	if source, _ := r.server.Directory().Metadata().Volume(r.job.Source); source.State != directory.Living && isNamedAfter(name, r.plan.called) {
 		origin.SameName = true
 	}
-	return roster.Settings("").With(roster.KeyContinues, origin.String()).With(roster.KeyRestoring, "").WithClaim(r.report.Claim)
+	progress := ""
+	if r.report.WithSnapshots != nil {
+		progress = withSnapshotsNote
+	}
+	return roster.Settings("").With(roster.KeyContinues, origin.String()).With(roster.KeyRestoring, progress).WithClaim(r.report.Claim)
 }
 
 // isNamedAfter reports whether name equals the source's name, apart from a suffix ".partial".
@@ -179,18 +201,11 @@ func (r *restore) begin(ctx context.Context) (string, error) {
 // serves as the function content.copy.
 func (r *restore) replay(ctx context.Context, put func(image.Change) error, flush func() error) error {
 	to := r.destination(put)
-	notes := flush != nil && (r.resumes || resumable(r.v))
-	if !notes {
-		to.front = make([]byte, min(frontBytes, r.report.SizeBytes))
+	if flush != nil && (r.resumes || resumable(r.v)) {
+		return r.read(ctx, to, r.noteNowAndThen(ctx, flush, func() roster.Settings { return progressNote(&r.job, r.plan.Plan) }))
 	}
-	began := time.Now()
-	noted := time.Now()
-	return r.read(ctx, to, func() {
-		if notes && time.Since(noted) >= min(max(time.Since(began)/10, noteEveryMin), noteEveryMax) && flush() == nil {
-			_ = r.note(ctx, r.v, progressNote(&r.job, r.plan.Plan)) // if this fails, the previous note of progress is still valid
-			noted = time.Now()
-		}
-	})
+	to.front = make([]byte, min(frontBytes, r.report.SizeBytes))
+	return r.read(ctx, to, func() {})
 }
 
 // read replays the archive into to, according to the plan. It calls stepped after each step of the plan.

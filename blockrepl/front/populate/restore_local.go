@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
@@ -216,6 +217,7 @@ func (r *restore) beginStagingImages(ctx context.Context, c *clone, f *feed) err
 		}
 		f.note(id, err)
 	}
+	r.report.Warnings = r.spaceWarnings(ctx, f.servers, storage.Load{Volume: r.v.UUID(), DataBytes: start.DataBytes})
 	_, err := f.left()
 	return err
 }

@@ -69,6 +69,19 @@ func progressNote(j *Job, plan *archive.Plan) roster.Settings {
 	return roster.Settings("").With(roster.KeyRestoring, j.ID+","+plan.Mark())
 }
 
+// noteNowAndThen returns a function to call after each step of a plan. From time to time it flushes the writes, and notes
+// the progress.
+func (r *restore) noteNowAndThen(ctx context.Context, flush func() error, progress func() roster.Settings) func() {
+	began := time.Now()
+	noted := began
+	return func() {
+		if time.Since(noted) >= min(max(time.Since(began)/10, noteEveryMin), noteEveryMax) && flush() == nil {
+			_ = r.note(ctx, r.v, progress()) // if this fails, the previous note of progress is still valid
+			noted = time.Now()
+		}
+	}
+}
+
 // markOf returns the progress mark in settings if restore job j may resume the earlier job from there, or else "".
 func (j *Job) markOf(earlier *Job, settings roster.Settings) string {
 	id, mark, _ := strings.Cut(settings.Get(roster.KeyRestoring), ",")
@@ -99,6 +112,7 @@ func Restored(ctx context.Context, v *volume.Volume) (r client.Restored, err err
 	} else if isRestoredFromStagingImages(v, table) {
 		restoredFromStagingImages(v.State().Roster.Settings, &r)
 	}
+	r.WithSnapshots = r.Done && v.State().Roster.Settings.Get(roster.KeyRestoring) == withSnapshotsNote
 	r.Unused = len(table) == 0 && !wire.Prefilled(v.UUID())
 	r.Pinned = v.Pinned() != ""
 	if !r.Blank() {

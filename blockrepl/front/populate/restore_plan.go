@@ -11,6 +11,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/projects"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/sharespec"
 	"github.com/blockrepl/blockrepl/blockrepl/core/stamps"
@@ -36,6 +38,11 @@ type planned struct {
 	called   string // the archived volume's name at the requested time, if the request has a time
 	size     int64  // the size that the restored volume gets, in bytes
 	snapshot string // the snapshot that the plan reads, if any
+
+	// series has the snapshots that come back too, and then Plan. It is nil unless the request asks for snapshots. cost
+	// is zero if there are none.
+	series archive.Series
+	cost   archive.SeriesCost
 }
 
 // PlanRestore is a dry run of FromArchive for a volume that does not exist yet.
@@ -44,7 +51,8 @@ func (s *Service) PlanRestore(ctx context.Context, volume string, q *client.From
 	r.Direct = s.allStage()
 	if err == nil {
 		r.DataBytes, err = plan.DataBytes(ctx)
-		r.DataBytes = min(r.DataBytes, r.VolumeBytes)
+		r.DataBytes = min(cmp.Or(plan.cost.Data, r.DataBytes), r.VolumeBytes)
+		r.Warnings = s.spaceWarnings(ctx, s.server.Directory().View().Where(directory.Seen.Works), storage.Load{DataBytes: r.DataBytes, JournalBytes: plan.cost.Old})
 	}
 	return r, err
 }
@@ -52,7 +60,11 @@ func (s *Service) PlanRestore(ctx context.Context, volume string, q *client.From
 // planRestore plans the restore of the requested moment into the volume with that name and uuid. The report's
 // VolumeBytes is the size that it needs.
 func (s *Service) planRestore(ctx context.Context, name string, own record.VolumeID, q *client.FromArchiveRequest) (*planned, client.FromArchiveReport, error) {
-	return planRequest(ctx, s.server, name, own, q, false)
+	plan, r, err := planRequest(ctx, s.server, name, own, q, false)
+	if err == nil && q.WithSnapshots {
+		err = s.planSnapshots(ctx, q, plan, &r)
+	}
+	return plan, r, err
 }
 
 // planRequest does the work of planRestore, without a Service. If near is set, it first tries to plan with short
@@ -80,8 +92,9 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 		return nil, r, notFound(err)
 	}
 	e := entryWithOptions(c, query, &answer)
-	r = client.FromArchiveReport{Volume: name, From: store.String(), Source: e.Name, Options: e.Options, Claim: e.Claim, Remarks: answer.Notes}
-	if share := sharespec.FromArchive(e.Share); share != nil {
+	read := c.Entry(answer.Volume) // supplies what the servers set, because a command plans by name and then restores by id
+	r = client.FromArchiveReport{Volume: name, From: store.String(), Source: e.Name, Options: e.Options, Claim: read.Claim, Remarks: answer.Notes}
+	if share := sharespec.FromArchive(read.Share); share != nil {
 		r.Share = new(*share)
 		r.Share.Volume = strings.TrimSuffix(name, client.PartialSuffix)
 		r.Share.VolumeID = ""
@@ -106,7 +119,7 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 			e = plan.from
 		}
 	} else if ok && w.snapshot != "" && errors.Is(err, archive.ErrMissing) {
-		err = fmt.Errorf("%w; the volume was activated as a standby, and its source has a snapshot of that name: --source %.8s@%s", err, origin.Volume, origin.Snapshot)
+		err = fmt.Errorf("%w; the volume was restored, or activated as a standby, and its source has a snapshot of that name: --source %.8s@%s", err, origin.Volume, origin.Snapshot)
 	} else if from := answer.Content.Origin.Volume; answer.Content.Cause == terms.Recovered && c.Entry(from) != nil && errors.Is(err, archive.ErrNoBase) {
 		err = fmt.Errorf("%w; the volume was recovered from an image of %.8s, whose backups may be older than that image: --source %.8[2]s", err, from)
 	}

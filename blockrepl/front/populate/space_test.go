@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
+	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
@@ -65,6 +66,9 @@ func TestRestoreAndInitRespectTheSpaceOfAnotherFill(t *testing.T) {
 			wantLackOfSpace(t, name, err)
 		}
 		c.Must(a.FromArchive(ctx, "forced", client.FromArchiveRequest{Volume: "vol0", IgnoreSpace: true}))
+		// A program of release 0.5.0 sends no field for its --ignore-space, which only an admin could use.
+		restorer, old := populate.New(c.Servers[0]), client.FromArchiveRequest{Volume: "vol0"}
+		c.Must(restorer.FromArchive(ctx, c.Servers[0].Volume("forced"), old))
 		release()
 		for _, err := range fillAll() {
 			c.Must(nil, err)

@@ -265,7 +265,7 @@ func (ch *choice) rowsOf(h *terms.Holder) (rows []volumeRow) {
 }
 
 func (ch *choice) restoreByID(id record.VolumeID) string {
-	return fmt.Sprintf("blockrepl backup restore NEW --source %s%s", shortID(id.String()), restores.ArchiveFlags(ch.request.ArchivePlace))
+	return fmt.Sprintf("blockrepl backup restore NEW --source %s%s%s", shortID(id.String()), restores.ArchiveFlags(ch.request.ArchivePlace), restores.SnapshotsFlag(ch.request))
 }
 
 // sourceOf returns the archived volume to read for the name of h. The name's holder may be a volume of this cluster

@@ -73,6 +73,11 @@ func (r *run) try(ctx context.Context, at *attempt) error {
 		at.Time = done.Time
 		at.Resumed = done.Resumed
 		at.State = done.State
+		at.note(done.Warnings...)
+		if with := done.WithSnapshots; with != nil {
+			at.RestoredSnapshots = len(with.Names)
+			at.note(with.Notes...)
+		}
 		name = cmp.Or(done.Volume, name)
 		at.UUID = cmp.Or(done.UUID, at.UUID)
 	}
@@ -127,7 +132,11 @@ func (r *run) create(ctx context.Context, at *attempt) error {
 	q := at.createRequest()
 	option.Fill(&q, at.options.Only(option.IsEarly))
 	q.Image = at.request.Options[option.Image]
-	if q.Image == "" && !at.plan.Direct && r.spec.Operator == nil { // only an admin may name an image
+	if q.Image == "" && at.RestoredSnapshots > 0 {
+		q.SizeBytes = at.snapshots().FirstSizeBytes
+		q.DataBytes = min(q.DataBytes, q.SizeBytes)
+	}
+	if q.Image == "" && (!at.plan.Direct || at.RestoredSnapshots > 0) && r.spec.Operator == nil { // only an admin may name an image
 		q.Image = at.Volume + ".img" // name the image file after the final volume, because the rename does not move the file
 	}
 	made, err := r.admin.Create(ctx, at.into, q)

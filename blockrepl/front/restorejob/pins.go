@@ -18,6 +18,7 @@ func (r *run) pinAll(ctx context.Context, volumes []volumeRow, pending []int) []
 		return pins
 	}
 	by := r.server.Host().Archiving.Pinner(archive.RestoreJob, r.spec.Job)
+	by.All = r.spec.Request.WithSnapshots
 	each(pending, lookupsMax, func(i int) {
 		a := &archive.Archive{Store: store, Key: key}
 		if a.Volume.UnmarshalText([]byte(volumes[i].Reads)) == nil {

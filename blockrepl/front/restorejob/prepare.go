@@ -128,7 +128,8 @@ func (at *attempt) givesUp(v *client.ClusterVolume) bool {
 
 // prepare decides how the volume is restored, or gives it the outcome "present".
 func (at *attempt) prepare(ctx context.Context) (err error) {
-	at.q = client.FromArchiveRequest{ArchivePlace: at.request.ArchivePlace, Volume: at.Source, To: at.request.At, AcceptLoss: at.request.AcceptLoss}
+	at.q = client.FromArchiveRequest{ArchivePlace: at.request.ArchivePlace, Volume: at.Source, To: at.request.At, AcceptLoss: at.request.AcceptLoss,
+		WithSnapshots: at.request.WithSnapshots}
 	at.into = partialName(at.Volume, at.SourceUUID)
 	var own *client.ClusterVolume // the archived volume itself, if this cluster still has it
 	if at.request.Volume == "" {
@@ -147,6 +148,9 @@ func (at *attempt) prepare(ctx context.Context) (err error) {
 	}
 	if own != nil && at.Source == at.SourceUUID && at.q.To == "" {
 		at.markPresent(own)
+		if at.lacksSnapshots(&has.Restored) {
+			at.note("the volume was restored without its snapshots, which cannot be added later")
+		}
 		return nil
 	}
 	at.plan, err = at.admin.PlanRestore(ctx, at.Volume, at.q)
@@ -161,6 +165,11 @@ func (at *attempt) prepare(ctx context.Context) (err error) {
 		at.Number, at.Time, at.Reads, at.ReadBytes = at.plan.Number, at.plan.Time, at.plan.SourceUUID, at.plan.ReadBytes
 	}
 	at.Snapshots = at.plan.Snapshots
+	at.RestoredSnapshots = len(at.snapshots().Names)
+	at.note(at.snapshots().Notes...)
+	if at.request.DryRun {
+		at.note(at.plan.Warnings...)
+	}
 	at.note(MissingWrites(&at.plan)...)
 	if share := at.plan.Share; share != nil {
 		at.note(fmt.Sprintf("the volume had a share (%s), which a restore does not create; see `blockrepl share list`", sharing.Summary(share)))
@@ -172,6 +181,16 @@ func (at *attempt) prepare(ctx context.Context) (err error) {
 		return at.prepareNew(ctx, there)
 	}
 	return at.prepareExisting(ctx, there, &has.Restored)
+}
+
+// snapshots returns the snapshots that the plan brings back, which may be none.
+func (at *attempt) snapshots() *client.RestoredSnapshots {
+	return cmp.Or(at.plan.WithSnapshots, &client.RestoredSnapshots{})
+}
+
+// lacksSnapshots reports whether the request asks for snapshots, and an earlier restore has filled a volume without them.
+func (at *attempt) lacksSnapshots(has *client.Restored) bool {
+	return at.request.WithSnapshots && has.Done && !has.WithSnapshots
 }
 
 // note adds remarks to the volume's row in the report, and skips those that the row has already.
@@ -190,9 +209,13 @@ func (at *attempt) markPresent(v *client.ClusterVolume) {
 // prepareExisting prepares a restore into an existing volume that has the wanted name. has describes that volume's
 // content.
 func (at *attempt) prepareExisting(ctx context.Context, there *client.ClusterVolume, has *client.Restored) (err error) {
-	if at.way, err = wayInto(there.Name, has, at.plan.SourceUUID, at.q.To, at.Number); err != nil {
-		return refusal(err.Error(), fmt.Sprintf("restore the volume under another name: blockrepl backup restore NEW --source %s%s%s",
-			shortID(at.Source), restores.ArchiveFlags(at.request.ArchivePlace), restores.AtFlag(at.q.To)))
+	at.way, err = wayInto(there.Name, has, at.plan.SourceUUID, at.q.To, at.Number)
+	if err == nil && at.RestoredSnapshots > 0 && (at.way != wayKeep || at.lacksSnapshots(has)) {
+		err = fmt.Errorf("the volume %s exists in this cluster, and only a new volume can be restored with snapshots", there.Name)
+	}
+	if err != nil {
+		return refusal(err.Error(), fmt.Sprintf("restore the volume under another name: blockrepl backup restore NEW --source %s%s%s%s",
+			shortID(at.Source), restores.ArchiveFlags(at.request.ArchivePlace), restores.AtFlag(at.q.To), restores.SnapshotsFlag(at.request)))
 	}
 	at.into = there.Name
 	at.UUID = there.UUID
@@ -284,6 +307,9 @@ func (at *attempt) preparePartial(ctx context.Context, partial *client.ClusterVo
 		at.replaces = append(at.replaces, partial)
 		at.way = wayCreate
 		return nil
+	}
+	if at.lacksSnapshots(&has.Restored) {
+		at.way = wayFill
 	}
 	at.UUID = partial.UUID
 	at.Servers = partial.InSync

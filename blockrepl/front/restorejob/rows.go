@@ -24,6 +24,9 @@ import (
 
 const (
 	rowFormat = 1
+	// snapshotsFormat is the format of a job that restores snapshots too. A server of release 0.5.0 leaves such a job
+	// alone, where it would otherwise take it over and restore no snapshot.
+	snapshotsFormat = 2
 	// hasOutcome is the Version of a volume's row once the volume has an outcome, such as restored or failed.
 	hasOutcome = 1
 	// endedKept is how long after a job's end a new job leaves its slot, and so its report, untouched, provided that
@@ -108,10 +111,17 @@ func specsIn(t *directory.Metadata) (list []*spec) {
 func specAt(t *directory.Metadata, slot int) *spec {
 	row, ok := t.Restore(slot, 0)
 	o := &spec{Restore: row}
-	if !ok || json.Unmarshal(row.Body, &o.specBody) != nil || o.Format != rowFormat {
+	if !ok || json.Unmarshal(row.Body, &o.specBody) != nil || o.Format != formatOf(&o.Request) {
 		return nil
 	}
 	return o
+}
+
+func formatOf(q *client.RestoreJobRequest) int {
+	if q.WithSnapshots {
+		return snapshotsFormat
+	}
+	return rowFormat
 }
 
 func runningIn(t *directory.Metadata) []*spec {

@@ -67,6 +67,17 @@ func TestStoredJobKeepsTheRightsOfItsOperator(t *testing.T) {
 	}
 }
 
+func TestJobWithSnapshotsHasAFormatThatOlderServersLeaveAlone(t *testing.T) {
+	text, err := os.ReadFile("testdata/job2.json")
+	var stored directory.Entry
+	if err := errors.Join(err, json.Unmarshal(text, &stored), stored.Check()); err != nil {
+		t.Fatal(err)
+	}
+	if o := specAt(metadataOf(stored), 0); o == nil || !o.Request.WithSnapshots || formatOf(&o.Request) == rowFormat {
+		t.Errorf("got the job %+v", o)
+	}
+}
+
 func newSpec(slot int, job string) *spec {
 	return &spec{directory.Restore{Slot: slot, Run: 1, Job: job}, specBody{Format: rowFormat}}
 }

@@ -25,7 +25,7 @@ func (p *plan) noteSpace() {
 		if !at.isNew || at.way != wayCreate {
 			continue
 		}
-		need += at.plan.DataBytes * int64(at.copies(holders))
+		need += (at.plan.DataBytes + at.snapshots().Bytes) * int64(at.copies(holders))
 		if need > capacity.FreeBytes {
 			at.note(fmt.Sprintf("the volume may not fit: with the volumes before it, the copies need about %s, and the cluster has %s free",
 				units.Bytes(need), units.Bytes(capacity.FreeBytes)))

@@ -51,7 +51,7 @@ func (s *Service) Start(ctx context.Context, q client.RestoreJobRequest) (client
 	if err := checkRequest(&q, s.server.Wall()); err != nil {
 		return client.RestoreJob{}, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
-	o := &spec{specBody: specBody{Format: rowFormat, Request: q, TypedAt: typedAt, Operator: operatorOf(ctx)}}
+	o := &spec{specBody: specBody{Format: formatOf(&q), Request: q, TypedAt: typedAt, Operator: operatorOf(ctx)}}
 	if q.DryRun {
 		return s.dryRun(ctx, o)
 	}

@@ -39,6 +39,14 @@ func AtFlag(at string) string {
 	return " --at " + at
 }
 
+// SnapshotsFlag returns the flag --with-snapshots, with a leading space, if the request has it.
+func SnapshotsFlag(q *client.RestoreJobRequest) string {
+	if q.WithSnapshots {
+		return " --with-snapshots"
+	}
+	return ""
+}
+
 // SnapshotsStay returns the message that a restored volume's snapshots stay in the archive, with the command that
 // restores the last one.
 func SnapshotsStay(volume string, snapshots []string, p client.ArchivePlace) string {
@@ -86,6 +94,11 @@ func (w *Watcher) printStart(job *client.RestoreJob) {
 
 func printVolume(w io.Writer, v *client.RestoreJobVolume) {
 	moment := fmt.Sprintf("what it held at %s, number %d", client.FormatTime(v.Time), v.Number)
+	if n := v.RestoredSnapshots; n == 1 {
+		moment += ", and 1 snapshot"
+	} else if n > 1 {
+		moment += fmt.Sprintf(", and %d snapshots", n)
+	}
 	switch v.Outcome {
 	case client.RestoreRestored:
 		fmt.Fprintf(w, "%s is ready on %s, with %s\n", v.Volume, strings.Join(slices.Sorted(slices.Values(v.Servers)), " "), moment)

@@ -32,12 +32,21 @@ func (t *Service) addOwnMoment(list *client.BookmarkList, m client.Moment) {
 		t.addState(list, log, marks, min(seq, record.Seq(m.Seq)))
 		return
 	}
-	switch seq, err := numberAt(log, marks, seq, m.Time, t.o.Wall()); {
+	switch seq, err := numberAt(log, t.sinceRestore(marks), seq, m.Time, t.o.Wall()); {
 	case errors.Is(err, stamps.ErrOutOfOrder):
 		list.Disorder = err.Error()
 	case err == nil: // otherwise the records were just trimmed, or are damaged
 		t.addState(list, log, marks, seq)
 	}
+}
+
+// sinceRestore returns list from the last snapshot on that a restore has brought back. Such snapshots have their
+// original times, so the records between them, which the restore wrote later, would look like the work of a wrong clock.
+func (t *Service) sinceRestore(list []snapshot.Snapshot) []snapshot.Snapshot {
+	for t.v.Standby() == nil && len(list) > 1 && list[1].Source != 0 {
+		list = list[1:]
+	}
+	return list
 }
 
 // stateAfter returns the state after record seq, or nil if that is a snapshot or this server cannot read it.

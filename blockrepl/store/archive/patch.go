@@ -39,6 +39,15 @@ func (p *Patcher) Replay(r *record.Record) error { return apply(p.To, r, new(p.T
 // has is zero, or the number of a record whose state the volume holds exactly, and for which Plan.Continues is true.
 // The layers up to that number then need no comparison.
 func (p *Patcher) Patch(ctx context.Context, plan *Plan, has record.Seq, progress func(done int64)) error {
+	var kin kinship
+	if base := plan.Base; has == 0 {
+		kin = p.kinshipWith(ctx, base)
+	}
+	return p.patch(ctx, plan, has, kin, progress)
+}
+
+// patch is Patch for a caller that knows in which blocks the volume may differ from the base.
+func (p *Patcher) patch(ctx context.Context, plan *Plan, has record.Seq, kin kinship, progress func(done int64)) error {
 	base := plan.Base
 	if base.Size > p.To.Size() {
 		if err := p.To.Resize(base.Size); err != nil {
@@ -49,10 +58,6 @@ func (p *Patcher) Patch(ctx context.Context, plan *Plan, has record.Seq, progres
 		if err := p.To.Zero(base.Size, rest); err != nil {
 			return err
 		}
-	}
-	var kin kinship
-	if has == 0 {
-		kin = p.kinshipWith(ctx, base)
 	}
 	r := plan.a.openBase(base)
 	data := dataFinder{to: p.To}

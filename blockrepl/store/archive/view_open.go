@@ -105,19 +105,22 @@ func (o *opening) readIndexes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return prefetch(ctx, list, func(ctx context.Context, n indexName) (map[LogSegment]summary, error) {
-		found, err := o.a.readIndex(ctx, n)
-		if isUnreadable(err) {
-			return nil, nil
-		}
-		return found, err
-	}, func(_ indexName, found map[LogSegment]summary) error {
+	return prefetch(ctx, list, o.a.readIndexIfIntact, func(_ indexName, found map[LogSegment]summary) error {
 		maps.Copy(o.summaries, found)
 		for _, s := range found {
 			o.indexed += int64(len(s))
 		}
 		return o.account()
 	})
+}
+
+// readIndexIfIntact is like readIndex, but returns no summaries and no error for an index that cannot be read.
+func (a *Archive) readIndexIfIntact(ctx context.Context, n indexName) (map[LogSegment]summary, error) {
+	found, err := a.readIndex(ctx, n)
+	if isUnreadable(err) {
+		return nil, nil
+	}
+	return found, err
 }
 
 // examined is a log segment's summary, and the last record of the segment that the plan includes.

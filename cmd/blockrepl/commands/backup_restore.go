@@ -31,7 +31,7 @@ TIME is such as -15m or 2026-01-31T15:04. If the cluster has no VOLUME, it is cr
 much faster than filling an existing one. It is called VOLUME.partial until it is whole. The
 backup supplies the options that no flag gives. The command names and leaves out the options that
 do not fit this cluster. It also leaves out the label if you restore under another name.
-Snapshots stay in the archive. --from and --to are other spellings of --archive and --at.
+--from and --to are other spellings of --archive and --at.
 If somebody has deleted or overwritten the backups in a bucket with versioning, add --as-of.
 
 The restore is refused if a client has written to VOLUME, if VOLUME is a clone, or while another
@@ -39,6 +39,9 @@ restore fills VOLUME. To go back on a volume in use, see "blockrepl snapshot rol
 at an old state, restore it under another name. The beginning of an existing volume is written
 last, so that a half-restored volume does not look usable. After an interruption, run the command
 again.
+
+Snapshots stay in the archive, unless you add --with-snapshots. That makes a new volume with the
+named snapshots up to the restored moment, and their times and holds. It runs as a job, like --all.
 
 --all restores every volume of the archive, or those whose name, label or id matches a PATTERN.
 It leaves out a volume that a later volume has replaced. It leaves out a removed volume unless a
@@ -56,6 +59,7 @@ EXAMPLES:
    blockrepl backup restore vol0 --dry-run
    blockrepl backup restore yesterday --source vol0 --at -1d
    blockrepl backup restore old --source vol0@monday
+   blockrepl backup restore vol0 --with-snapshots
    blockrepl backup restore --all --archive s3://backups/lab --key /etc/blockrepl/archive.key
    blockrepl backup restore --all 'db-*' --at monday --copies 2
 
@@ -64,11 +68,12 @@ EXIT STATUS:
    3 refused, the message says why   6 the server does not answer`,
 		Flags: withTimeout(adminFlags(archiveFlags(append([]cli.Flag{
 			&cli.BoolFlag{Name: "all", Usage: "restore every volume of the archive, or those that match a PATTERN"},
-			&cli.BoolFlag{Name: "cancel", Usage: "stop the running jobs of --all, or those with the given ids"},
+			&cli.BoolFlag{Name: "cancel", Usage: "stop the running restore jobs, or those with the given ids"},
 			&cli.StringFlag{Name: "at", Usage: "as it was at `TIME`, at a snapshot or at a number (default: the newest state)"},
 			&cli.StringFlag{Name: "source", Usage: "the volume is called `NAME` in the archive (with a TIME: had that name at that time), or has this uuid; NAME@SNAPSHOT is one of its snapshots (default: VOLUME)"},
 			&cli.StringFlag{Name: "cluster", Usage: "with --all, the backups were made by the cluster `NAME` (default: this one, or the archive's only one)"},
-			&cli.BoolFlag{Name: "accept-loss", Usage: "continue without the options of a volume whose description is damaged"},
+			&cli.BoolFlag{Name: "with-snapshots", Usage: "bring back the named snapshots too, as snapshots"},
+			&cli.BoolFlag{Name: "accept-loss", Usage: "continue without the options of a volume whose description is damaged, and without the snapshots that the archive cannot supply"},
 			ignoreSpaceFlag(),
 			noMajorityFlag(),
 			dryRunFlag(),
@@ -111,6 +116,9 @@ func restore(c *cli.Context, a *client.Client) error {
 	if c.Bool("all") {
 		return runRestoreAll(c, a, q, given)
 	}
+	if c.Bool("with-snapshots") {
+		return restoreWithSnapshots(c, a, c.Args().First(), q, given)
+	}
 	return restoreOne(c, a, c.Args().First(), q, given)
 }
 
@@ -152,12 +160,22 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 	var r restoreReport
 	var options option.Values // nil if the volume existed already
 	var notes []string
+	warned := map[string]bool{}
+	warnOnce := func(warnings []string) {
+		for _, text := range warnings {
+			if !warned[text] {
+				warn(c.App.ErrWriter, text)
+			}
+			warned[text] = true
+		}
+	}
 	into := volume
 	if !there {
 		if r, options, err = createRestored(c, a, volume, &q, given); err != nil {
 			return err
 		}
 		notes = r.Notes
+		warnOnce(r.Warnings)
 		if q.As != nil {
 			into += client.PartialSuffix
 		}
@@ -173,6 +191,7 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 				return restoreReport{}, err
 			}
 		}
+		warnOnce(done.Warnings)
 		late := options.Only(option.IsLate).Changed()
 		if there {
 			archived, unmet := restorejob.ArchivedOptions(&done, given)

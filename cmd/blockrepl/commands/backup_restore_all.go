@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -13,22 +14,46 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Comes from: backup restore with --all or --cancel. Does: starts a restore job and watches it, or cancels jobs. Goes to:
-// package restores for the report, and package restorejob on the servers.
+// Comes from: backup restore with --all, --with-snapshots or --cancel. Does: starts a restore job and watches it, or
+// cancels jobs. Goes to: package restores for the report, and package restorejob on the servers.
 
 func runRestoreAll(c *cli.Context, a *client.Client, q client.FromArchiveRequest, given option.Values) error {
 	if c.IsSet("source") || given[option.Label] != "" || given[option.Image] != "" {
 		return term.Usagef("backup restore: --source, --label and --image are about one volume, and do not go with --all")
 	}
+	request := jobRequest(c, q, given)
+	request.Patterns = c.Args().Slice()
+	return runRestoreJob(c, a, request)
+}
+
+// restoreWithSnapshots restores one volume as a job, so that the servers continue it after a restart.
+func restoreWithSnapshots(c *cli.Context, a *client.Client, volume string, q client.FromArchiveRequest, given option.Values) error {
+	ctx, cancel := untilTimeout(c)
+	defer cancel()
+	plan, err := a.PlanRestore(ctx, volume, q)
+	if err != nil {
+		return err
+	}
+	term.PrintLines(term.Remarks(c.App.ErrWriter), plan.Remarks)
+	request := jobRequest(c, q, given)
+	request.Volume = volume
+	request.SourceUUID = cmp.Or(plan.Baseless, plan.SourceUUID)
+	return runRestoreJob(c, a, request)
+}
+
+func jobRequest(c *cli.Context, q client.FromArchiveRequest, given option.Values) client.RestoreJobRequest {
+	return client.RestoreJobRequest{ArchivePlace: q.ArchivePlace, Cluster: c.String("cluster"), At: q.To, Options: given, WithSnapshots: c.Bool("with-snapshots"),
+		AcceptLoss: q.AcceptLoss, IgnoreSpace: c.Bool("ignore-space"), NoMajority: c.Bool("no-majority"), DryRun: q.DryRun}
+}
+
+func runRestoreJob(c *cli.Context, a *client.Client, request client.RestoreJobRequest) error {
 	ctx, cancel := untilTimeout(c)
 	defer cancel()
 	line := &restoreProgress{admin: a, out: c.App.Writer, terminal: c.App.ErrWriter}
 	if c.Bool("json") {
 		line.out = io.Discard
 	}
-	w := restores.Watcher{Admin: a, Out: line, Warnings: c.App.ErrWriter, Cancel: "blockrepl backup restore --cancel", Seen: line.note,
-		Request: client.RestoreJobRequest{ArchivePlace: q.ArchivePlace, Patterns: c.Args().Slice(), Cluster: c.String("cluster"), At: q.To, Options: given,
-			AcceptLoss: q.AcceptLoss, IgnoreSpace: c.Bool("ignore-space"), NoMajority: c.Bool("no-majority"), DryRun: q.DryRun}}
+	w := restores.Watcher{Admin: a, Out: line, Warnings: c.App.ErrWriter, Cancel: "blockrepl backup restore --cancel", Seen: line.note, Request: request}
 	stop := pollProgress(ctx, c.App.ErrWriter, line.show)
 	job, err := w.Run(ctx)
 	stop()
