@@ -8,10 +8,10 @@ import (
 
 // ArchiveLock says how object lock protects a volume's backups from deletion.
 type ArchiveLock struct {
-	Mode    string `json:"mode"`    // compliance or governance
+	Mode    string `json:"mode"`    // compliance or governance: the weakest mode that the objects have; "" while Until is zero
 	Seconds int64  `json:"seconds"` // the setting lock: every moment stays restorable for at least this long
 	// Until is when the lock on the newest state and the named snapshots ends, unless it is extended. It is zero until
-	// the server has checked the lock.
+	// the server has checked the lock, and while objects lack it.
 	Until time.Time `json:"until,omitzero"`
 	// Requests counts the requests with which this server has extended the lock since it started.
 	Requests uint64 `json:"requests"`

@@ -43,7 +43,7 @@ func (s *Server) OpenArchive(p client.ArchivePlace) (store archive.Store, key ar
 		return nil, nil, fmt.Errorf("%w: --as-of %s lies in the future", ErrBadRequest, client.FormatTime(p.AsOf))
 	}
 	if !p.AsOf.IsZero() {
-		if store, err = archive.AsOf(store, p.AsOf); err != nil {
+		if store, err = archive.AsOf(store, key, p.AsOf); err != nil {
 			return nil, nil, fmt.Errorf("%w: %w", ErrBadRequest, err)
 		}
 	}

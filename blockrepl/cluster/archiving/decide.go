@@ -120,6 +120,9 @@ func lockConsequences(before, after *archiver.Settings) (list []string) {
 	case after.Lock < before.Lock:
 		list = append(list, fmt.Sprintf("new backups are locked for only %s instead of %s", after.Lock, before.Lock))
 	}
+	if before.Lock > 0 && !isFinal(before) && isFinal(after) {
+		list = append(list, "existing objects keep the mode governance, and `backup status` exits with 4 while backups need them; a new address avoids that")
+	}
 	if isFinal(before) && after.Lock > 0 && !isFinal(after) {
 		list = append(list, "a key with the permission to bypass governance can delete new backups")
 	}

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the setting lock. Does: says how long object lock must protect an object, and keeps all objects of a
@@ -30,6 +32,14 @@ const (
 	Governance LockMode = "governance" // a key with a special permission can
 )
 
+func (m LockMode) isWeakerThan(other LockMode) bool { return m == Governance && other == Compliance }
+
+// ObjectLock is the lock of one or more objects. The zero value stands for none.
+type ObjectLock struct {
+	Mode  LockMode
+	Until time.Time
+}
+
 // Retention is the protection by object lock that the operator wants. The zero value stands for none.
 type Retention struct {
 	For  time.Duration
@@ -49,12 +59,22 @@ func (r Retention) IsOverdue(until, now time.Time) bool { return until.Sub(now) 
 
 // Covers reports whether the object with this name gets retention when it is stored. Only the objects that a restore
 // reads do, because locks and heartbeats are replaced often and would only cost space.
-func (r Retention) Covers(name string) bool {
-	parts := strings.Split(name, "/")
+func (r Retention) Covers(name string) bool { return r.For > 0 && isLockable(name) }
+
+// lockFor returns the lock of an object that is stored now, or false if the object gets none.
+func (r Retention) lockFor(name string, now time.Time) (ObjectLock, bool) {
 	switch {
-	case r.For == 0:
-		return false
-	case len(parts) == 2:
+	case r.Covers(name):
+		return ObjectLock{r.Mode, r.Until(now)}, true
+	case r.For > 0 && strings.HasSuffix(name, "/"+lockTrial):
+		return ObjectLock{r.Mode, now.Add(lockTrialFor / 2).Truncate(time.Second)}, true
+	}
+	return ObjectLock{}, false
+}
+
+func isLockable(name string) bool {
+	parts := strings.Split(name, "/")
+	if len(parts) == 2 {
 		return slices.Contains([]string{manifestsDir, descriptionsDir, successorsDir}, parts[0])
 	}
 	return len(parts) == 4 && slices.Contains([]string{basesDir, chunksDir, segmentsDir, indexDir}, parts[2])
@@ -70,10 +90,11 @@ type Lockable interface {
 	// CheckLock returns ErrNoLock unless object lock is enabled. The methods below must not be called before it has
 	// succeeded, because a store that does not know their requests may take them for uploads.
 	CheckLock(ctx context.Context) error
-	// Retain locks the present version of an object at least until that time, or returns ErrMissing.
-	Retain(ctx context.Context, name string, mode LockMode, until time.Time) error
-	// RetainedUntil returns when the lock of an object's present version ends, or zero if it has none.
-	RetainedUntil(ctx context.Context, name string) (time.Time, error)
+	// Retain locks the present version of an object at least until want.Until, or returns ErrMissing. It returns the mode
+	// that the lock has then, because a store does not change the mode of a lock.
+	Retain(ctx context.Context, name string, want ObjectLock) (LockMode, error)
+	// LockOf returns the lock of an object's present version.
+	LockOf(ctx context.Context, name string) (ObjectLock, error)
 }
 
 func lockableOf(s Store) (Lockable, error) {
@@ -93,8 +114,14 @@ func WithRetention(s Store, r Retention) (Store, error) {
 	return WithRetries(lockable.WithRetention(r), callPatience, nil), nil
 }
 
-// TryRetention checks that the store has object lock, and that the keys may set and read an object's retention. It
-// leaves a small object behind, which is locked for a minute.
+// TryRetention leaves a small object called lockTrial behind, which is locked for lockTrialFor.
+const (
+	lockTrial    = "locked"
+	lockTrialFor = 2 * time.Minute
+)
+
+// TryRetention checks that the store has object lock, and that the keys may set, extend and read an object's retention.
+// s must come from WithRetention.
 func TryRetention(ctx context.Context, s Store, r Retention) error {
 	lockable, err := lockableOf(s)
 	if err != nil {
@@ -103,17 +130,29 @@ func TryRetention(ctx context.Context, s Store, r Retention) error {
 	if err := lockable.CheckLock(ctx); err != nil {
 		return err
 	}
-	name := join(manifestsDir, newTrialDir(), "locked")
-	until := time.Now().Add(time.Minute).Truncate(time.Second)
+	name := join(manifestsDir, newTrialDir(), lockTrial)
 	if err := s.Put(ctx, name, trialContent, true); err != nil {
 		return err
 	}
-	if err := lockable.Retain(ctx, name, r.Mode, until); err != nil {
+	want := ObjectLock{r.Mode, time.Now().Add(lockTrialFor).Truncate(time.Second)}
+	extend := func() error {
+		_, err := lockable.Retain(ctx, name, want)
 		return err
 	}
-	has, err := lockable.RetainedUntil(ctx, name)
-	if err == nil && has.Before(until) {
+	if store, ok := lockable.(redating); ok {
+		err = store.tryExtension(ctx, name, extend)
+	} else {
+		err = extend()
+	}
+	if err != nil {
+		return err
+	}
+	has, err := lockable.LockOf(ctx, name)
+	if err == nil && has.Until.Before(want.Until) {
 		return fmt.Errorf("%s accepts a retention for %s, but does not keep it, or the keys may not read it", s, name)
+	}
+	if has.Mode.isWeakerThan(r.Mode) {
+		return fmt.Errorf("%s locks new objects only in the mode %s; remove the bucket's default retention, or set lock_mode=%[2]s", s, has.Mode)
 	}
 	return cmp.Or(err, deleteLeftovers(ctx, s, manifestsDir, strings.TrimPrefix(name, manifestsDir+"/")))
 }
@@ -134,9 +173,11 @@ type Retainer struct {
 	// Requests counts the requests that have extended the retention of an object.
 	Requests atomic.Uint64
 
-	redo     bool      // the store has refused retention, so objects may have been stored without it
-	unlocked error     // names an object that was found without retention, until all objects have been extended again
-	redone   time.Time // when all objects were last extended because of unlocked
+	redo     bool       // the store has refused retention, so objects may have been stored without it
+	unlocked error      // names an object that was found without retention, until all objects have been extended again
+	redone   time.Time  // when all objects were last extended because of unlocked
+	weak     string     // an object that was found in this period with a weaker mode than Mode, or ""
+	checked  record.Seq // the locks of the log segments up to this number have been read back
 	// extended holds the hashed names of the objects that an unfinished pass has locked until extendedUntil, so that the
 	// next attempt does not pay for them again.
 	extended      map[uint64]bool
@@ -144,29 +185,45 @@ type Retainer struct {
 }
 
 // Extend locks the objects of the living backup that no server has locked in this period yet, and checks a sample of
-// the others. It returns until when all of them are locked.
-func (r *Retainer) Extend(ctx context.Context, a *Archive, living Living, now time.Time) (time.Time, error) {
+// the others. It returns until when all of them are locked, and the weakest mode among them.
+func (r *Retainer) Extend(ctx context.Context, a *Archive, living Living, now time.Time) (ObjectLock, error) {
 	lockable, err := lockableOf(a.Store)
 	if err != nil {
-		return time.Time{}, err
+		return ObjectLock{}, err
 	}
 	p := &retentionPass{Retainer: r, a: a, lockable: lockable, living: living, now: now, until: r.Until(now)}
+	if !r.extendedUntil.Equal(p.until) {
+		r.extendedUntil = p.until
+		r.extended = nil
+		r.weak = ""
+	}
 	if err := r.extend(ctx, p); err != nil {
 		r.redo = r.redo || IsRefusal(err)
-		return time.Time{}, err
+		return ObjectLock{}, err
 	}
-	return p.until, nil
+	return ObjectLock{r.foundMode(), p.until}, nil
+}
+
+// foundMode returns the weakest mode that was found in this period.
+func (r *Retainer) foundMode() LockMode {
+	if r.weak != "" {
+		return Governance
+	}
+	return r.Mode
 }
 
 func (r *Retainer) extend(ctx context.Context, p *retentionPass) (err error) {
 	if err := withPatience(ctx, callPatience, p.lockable.CheckLock); err != nil {
 		return err
 	}
+	if err := p.recheckWeak(ctx); err != nil {
+		return err
+	}
 	if err := p.run(ctx); err != nil {
 		return err
 	}
 	if r.unlocked == nil {
-		if r.unlocked, err = p.sample(ctx); err != nil {
+		if r.unlocked, err = p.check(ctx); err != nil {
 			return err
 		}
 	}
@@ -179,7 +236,7 @@ func (r *Retainer) extend(ctx context.Context, p *retentionPass) (err error) {
 	if err := p.run(ctx); err != nil {
 		return err
 	}
-	r.unlocked, err = p.sample(ctx)
+	r.unlocked, err = p.check(ctx)
 	return cmp.Or(err, r.unlocked)
 }
 

@@ -1,12 +1,9 @@
 package archive
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"hash/maphash"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -18,10 +15,11 @@ import (
 // The first pass of a period extends everything. Later objects are locked as they are stored, but a later base also
 // uses old chunks, so each base gets a pass too. Notes tell a restarted server, or another one, what is done:
 //
-//	volumes/UUID/retained/UNTIL.all    the first pass of the period is complete
-//	volumes/UUID/retained/UNTIL.BASE   the base with that name and its chunks are locked
+//	volumes/UUID/retained/UNTIL.MODE.all    the first pass of the period is complete
+//	volumes/UUID/retained/UNTIL.MODE.BASE   the base with that name and its chunks are locked
 //
-// UNTIL is the end of the retention in Unix seconds, as 16 hexadecimal digits.
+// UNTIL is the end of the retention in Unix seconds, as 16 hexadecimal digits. MODE is the weakest mode that the pass had
+// found. The notes of 0.5.0 have no mode, and do not count.
 
 const (
 	retainedDir = "retained"
@@ -97,10 +95,14 @@ func (p *retentionPass) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if p.extended == nil || !p.extendedUntil.Equal(p.until) {
+	if p.extended == nil {
 		p.extended = map[uint64]bool{}
-		p.extendedUntil = p.until
 	}
+	unlocked := unlockedIn(p.a.Store).of(p.a.Volume)
+	if err := prefetch(ctx, unlocked.names, p.retainOne, p.noteExtended); err != nil {
+		return err
+	}
+	p.redo = p.redo || unlocked.count > len(unlocked.names)
 	newest, forSnapshots := p.living.livingBases(bases, ofSnapshots)
 	wanted := slices.Concat(newest, forSnapshots)
 	if since, ok := noted[allRetained]; ok && !p.redo {
@@ -113,7 +115,12 @@ func (p *retentionPass) run(ctx context.Context) error {
 	}
 	p.extended = nil
 	p.redo = false
+	unlockedIn(p.a.Store).forget(p.a.Volume, unlocked)
 	return deleteLeftovers(ctx, p.a.Store, p.a.dir(retainedDir), outdated...)
+}
+
+func (p *retentionPass) putNote(ctx context.Context, what string) error {
+	return p.a.putNote(ctx, retainedDir, retainedName(p.until, string(p.foundMode())+"."+what), true)
 }
 
 // notes returns the times of this period's notes, by what they note, and the names of the notes of earlier periods.
@@ -121,7 +128,9 @@ func (p *retentionPass) notes(ctx context.Context) (noted map[string]time.Time, 
 	noted = map[string]time.Time{}
 	prefix := retainedName(p.until, "")
 	err = p.a.Store.List(ctx, p.a.dir(retainedDir), "", func(o Object) error {
-		if what, ok := strings.CutPrefix(o.Name, prefix); ok {
+		rest, current := strings.CutPrefix(o.Name, prefix)
+		mode, what, _ := strings.Cut(rest, ".")
+		if current && (LockMode(mode) == Compliance || LockMode(mode) == p.foundMode()) {
 			noted[what] = o.Time
 		} else if o.Name < prefix {
 			outdated = append(outdated, o.Name)
@@ -169,7 +178,7 @@ func (p *retentionPass) extendAll(ctx context.Context, bases, wanted []storedBas
 			return err
 		}
 	}
-	return p.a.putNote(ctx, retainedDir, retainedName(p.until, allRetained), true)
+	return p.putNote(ctx, allRetained)
 }
 
 func (p *retentionPass) extendRecords(ctx context.Context, bases []BaseName) error {
@@ -234,7 +243,7 @@ func (p *retentionPass) extendBase(ctx context.Context, name BaseName, locked ma
 	if err := p.retain(ctx, []string{join(p.a.dir(basesDir), name.name())}); err != nil {
 		return err
 	}
-	return p.a.putNote(ctx, retainedDir, retainedName(p.until, name.name()), true)
+	return p.putNote(ctx, name.name())
 }
 
 // basesSince returns the last base that was stored before a time, and all later ones.
@@ -282,62 +291,31 @@ func (p *retentionPass) markOverwritten(ctx context.Context, sums []Sum) error {
 
 var nameSeed = maphash.MakeSeed()
 
-// retain extends the retention of objects. It skips a missing object, because the audit reports that.
+// retain extends the retention of those objects that this pass has not extended yet.
 func (p *retentionPass) retain(ctx context.Context, names []string) error {
 	names = slices.DeleteFunc(names, func(name string) bool { return p.extended[maphash.String(nameSeed, name)] })
-	return prefetch(ctx, names, func(ctx context.Context, name string) (struct{}, error) {
-		err := withPatience(ctx, CommandPatience, func(ctx context.Context) error {
-			p.Requests.Add(1)
-			return p.lockable.Retain(ctx, name, p.Mode, p.until)
-		})
-		if errors.Is(err, ErrMissing) {
-			err = nil
-		}
-		return struct{}{}, err
-	}, func(name string, _ struct{}) error {
-		p.extended[maphash.String(nameSeed, name)] = true
-		return nil
+	return prefetch(ctx, names, p.retainOne, p.noteExtended)
+}
+
+func (p *retentionPass) noteExtended(name string, mode LockMode) error {
+	p.extended[maphash.String(nameSeed, name)] = true
+	p.noteMode(name, mode)
+	return nil
+}
+
+// retainOne extends the retention of an object, and returns its mode. It skips a missing object, because the audit
+// reports that.
+func (p *retentionPass) retainOne(ctx context.Context, name string) (mode LockMode, err error) {
+	err = withPatience(ctx, CommandPatience, func(ctx context.Context) error {
+		p.Requests.Add(1)
+		mode, err = p.lockable.Retain(ctx, name, ObjectLock{p.Mode, p.until})
+		return err
 	})
-}
-
-// sample reads the retention of the description, the newest log segment and a random chunk of the newest base. If one
-// of them is not locked for long enough, unlocked names it. So the notes are never believed unchecked.
-func (p *retentionPass) sample(ctx context.Context) (unlocked, err error) {
-	names := []string{p.a.descriptionName()}
-	if base := p.living.Base; base != nil {
-		sums, unread := p.a.newObjectsOf(ctx, *base, map[Sum]bool{})
-		segments, unlisted := p.a.segments(ctx, base.From.Seq)
-		if isUnreadable(unread) {
-			unread = nil
-		}
-		if err := cmp.Or(unread, unlisted); err != nil {
-			return nil, err
-		}
-		if len(sums) > 0 {
-			names = append(names, p.a.chunkName(sums[rand.IntN(len(sums))]))
-		}
-		if len(segments) > 0 {
-			names = append(names, p.a.segmentName(segments[len(segments)-1]))
-		}
+	if errors.Is(err, ErrMissing) {
+		return p.Mode, nil
 	}
-	for _, name := range names {
-		var until time.Time
-		err := withPatience(ctx, callPatience, func(ctx context.Context) (err error) {
-			until, err = p.lockable.RetainedUntil(ctx, name)
-			return err
-		})
-		if err != nil && !errors.Is(err, ErrMissing) {
-			return nil, err
-		}
-		if err == nil && until.Before(p.now.Add(p.For)) {
-			return fmt.Errorf("%w: %s; check that every server has the setting lock, and that the keys may read the retention", ErrUnlocked, name), nil
-		}
-	}
-	return nil, nil
+	return mode, err
 }
-
-// ErrUnlocked means that an object of a living backup lacks retention, although the store accepts retention.
-var ErrUnlocked = errors.New("an object lacks its retention")
 
 // newObjectsOf returns the chunks of a base that are not in seen, and adds them to seen. It does not read a layer whose
 // list of objects is in seen.

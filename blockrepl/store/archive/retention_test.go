@@ -18,15 +18,17 @@ type lockingStore struct {
 func (s *lockingStore) WithRetention(Retention) Store   { return s }
 func (s *lockingStore) CheckLock(context.Context) error { return nil }
 
-func (s *lockingStore) Retain(_ context.Context, name string, _ LockMode, until time.Time) error {
+func (s *lockingStore) Retain(_ context.Context, name string, want ObjectLock) (LockMode, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.until[name] = until
-	return nil
+	s.until[name] = want.Until
+	return want.Mode, nil
 }
 
-func (s *lockingStore) RetainedUntil(_ context.Context, name string) (time.Time, error) {
-	return s.until[name], nil
+func (s *lockingStore) LockOf(_ context.Context, name string) (ObjectLock, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return ObjectLock{Compliance, s.until[name]}, nil
 }
 
 func TestRetentionCostsOneRequestForEachObjectAndPeriod(t *testing.T) {
@@ -38,7 +40,8 @@ func TestRetentionCostsOneRequestForEachObjectAndPeriod(t *testing.T) {
 	extend := func(b *Base) uint64 {
 		t.Helper()
 		r := &Retainer{Retention: want} // as after a restart
-		until, err := r.Extend(t.Context(), a, Living{Base: &b.BaseName}, now)
+		has, err := r.Extend(t.Context(), a, Living{Base: &b.BaseName}, now)
+		until := has.Until
 		sums, unread := a.newObjectsOf(t.Context(), b.BaseName, map[Sum]bool{})
 		if err != nil || unread != nil || until.Before(now.Add(want.For+want.Period())) {
 			t.Fatalf("locked until %v: %v, %v", until, err, unread)
@@ -132,7 +135,7 @@ func TestVersionTimeComesFromAULID(t *testing.T) {
 		"01hf7yat01" + strings.Repeat("z", 16): listed,
 		"null":                                 listed,
 	} {
-		if got := versionTime(id, listed); !got.Equal(want) {
+		if got := new(product).versionTime(id, listed); !got.Equal(want) {
 			t.Errorf("%s: got %v, want %v", id, got, want)
 		}
 	}

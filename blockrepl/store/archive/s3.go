@@ -25,14 +25,18 @@ type bucket struct {
 	name, prefix string // prefix ends with a slash, or is empty
 	endpoint     string
 	region       string
+	product      *product
 
 	ifNoneMatch, ifMatch condition
 	bareTags             atomic.Bool  // the store wants the tag of If-Match without quotes
 	matchedAt            atomic.Int64 // when the store last accepted a write with If-Match, in seconds since 1970
 
-	version     string    // the version that reads return; "" is the present one
-	retention   Retention // for new objects
-	lockHeaders condition // whether the store accepts the retention of a new object
+	version     string       // the version that reads return; "" is the present one
+	retention   Retention    // for new objects
+	lockHeaders condition    // whether the store accepts the retention of a new object
+	lockSeenAt  atomic.Int64 // when a new object was last seen to have its lock, in seconds since 1970
+	hasLock     atomic.Bool  // CheckLock has succeeded
+	unlocked    unlockedUploads
 }
 
 // amazon is the default endpoint.
@@ -81,8 +85,9 @@ func openS3(u *url.URL) (Store, error) {
 		return nil, fmt.Errorf("archive: %w", err)
 	}
 	transport.MaxIdleConnsPerHost = idleConnections
+	serves := new(product)
 	client, err := minio.New(at.Host, &minio.Options{Creds: credentials.New(&secrets{path: q.Get("credentials"), profile: q.Get("profile")}), Secure: at.Scheme == "https", Region: region,
-		MaxRetries: 1, Transport: headers{transport}}) // WithRetries does the retrying
+		MaxRetries: 1, Transport: headers{transport, serves}}) // WithRetries does the retrying
 	if err != nil {
 		return nil, fmt.Errorf("archive: %w", err)
 	}
@@ -90,7 +95,7 @@ func openS3(u *url.URL) (Store, error) {
 	if prefix != "" {
 		prefix += "/"
 	}
-	return &bucket{client: client, name: u.Host, prefix: prefix, endpoint: endpoint, region: region}, nil
+	return &bucket{client: client, name: u.Host, prefix: prefix, endpoint: endpoint, region: region, product: serves}, nil
 }
 
 func (s *bucket) String() string {
@@ -191,20 +196,12 @@ func (s *bucket) list(ctx context.Context, dir, after string, visit func(Object)
 	if after != "" {
 		o.StartAfter = prefix + after
 	}
-	ctx, moved, done := guard(ctx)
-	defer done() // stops the listing if visit fails
-	for o := range s.client.ListObjectsIter(ctx, s.name, o) {
-		if o.Err != nil {
-			return s.failed(ctx, "list", dir, o.Err)
-		}
-		moved()
+	return s.listPages(ctx, "list", dir, o, func(o minio.ObjectInfo) error {
 		if name := strings.TrimPrefix(o.Key, prefix); name > after {
-			if err := visit(Object{Name: name, Bytes: o.Size, Time: o.LastModified, Cold: isCold(o.StorageClass)}); err != nil {
-				return err
-			}
+			return visit(Object{Name: name, Bytes: o.Size, Time: o.LastModified, Cold: isCold(o.StorageClass)})
 		}
-	}
-	return s.failed(ctx, "list", dir, ctx.Err())
+		return nil
+	})
 }
 
 // isCold reports whether the objects of a storage class must be thawed before they can be read. The last two names are
@@ -275,15 +272,28 @@ func refused(status int) bool {
 }
 
 // headers is an HTTP transport for the headers to which minio gives no access. It adds an If-Match without quotes to a
-// request, and passes a response's Retry-After to the retry loop.
-type headers struct{ http.RoundTripper }
+// request, passes a response's Retry-After to the retry loop, and notes which product answers.
+type headers struct {
+	http.RoundTripper
+	product *product
+}
 
 func (h headers) RoundTrip(r *http.Request) (*http.Response, error) {
+	if p, ok := r.Context().Value(pagesKey{}).(*pages); ok {
+		return p.request(r, h.send)
+	}
+	return h.send(r)
+}
+
+func (h headers) send(r *http.Request) (*http.Response, error) {
 	if tag, ok := r.Context().Value(bareTagKey{}).(string); ok {
 		r = r.Clone(r.Context())
 		r.Header.Set("If-Match", tag)
 	}
 	answer, err := h.RoundTripper.RoundTrip(r)
+	if err == nil {
+		h.product.learn(answer.Header)
+	}
 	if err == nil && answer.StatusCode >= 400 {
 		if ask, ok := r.Context().Value(pauseKey{}).(*atomic.Int64); ok {
 			ask.Store(int64(retryAfter(answer.Header.Get("Retry-After"), time.Now())))

@@ -49,13 +49,14 @@ func (v *Version) isLater(other *Version) bool {
 	return v.Time.After(other.Time) || v.Time.Equal(other.Time) && v.Latest
 }
 
-// AsOf returns a read-only Store that shows s as it was at a time, by the store's clock.
-func AsOf(s Store, at time.Time) (Store, error) {
+// AsOf returns a read-only Store that shows s as it was at a time, by the store's clock. It needs the key k for
+// stores that forget the times of versions.
+func AsOf(s Store, k Key, at time.Time) (Store, error) {
 	versioned, ok := withoutRetries(s).(Versioned)
 	if !ok {
 		return nil, fmt.Errorf("%s keeps no earlier versions of its objects; only a bucket with versioning can be read as of an earlier time", s)
 	}
-	return WithRetries(&pastStore{readOnly: readOnly{versioned}, versioned: versioned, at: at}, callPatience, nil), nil
+	return WithRetries(&pastStore{readOnly: readOnly{versioned}, versioned: versioned, key: k, at: at}, callPatience, nil), nil
 }
 
 // pastListingsMax bounds the listings that a pastStore keeps. A restore of one volume reads about ten directories.
@@ -66,6 +67,7 @@ const pastListingsMax = 32
 type pastStore struct {
 	readOnly
 	versioned Versioned
+	key       Key
 	at        time.Time
 
 	mu       sync.Mutex    // guards listings, whose elements never change
@@ -85,12 +87,23 @@ func (p *pastStore) String() string {
 // versionsAt returns the versions that the objects with this prefix had at the time. It omits deleted objects.
 func (p *pastStore) versionsAt(ctx context.Context, dir, prefix string) (map[string]Version, error) {
 	found := map[string]Version{}
+	next := map[string]Version{} // the first version after the time
 	err := p.versioned.ListVersions(ctx, dir, prefix, func(v Version) error {
 		if known, ok := found[v.Name]; !v.Time.After(p.at) && (!ok || v.isLater(&known)) {
 			found[v.Name] = v
 		}
+		if known, ok := next[v.Name]; v.Time.After(p.at) && (!ok || !v.isLater(&known)) {
+			next[v.Name] = v
+		}
 		return nil
 	})
+	if err != nil {
+		return nil, err
+	}
+	redated, err := p.redated(ctx, dir, found, next)
+	for _, v := range redated {
+		found[v.Name] = v
+	}
 	maps.DeleteFunc(found, func(_ string, v Version) bool { return v.Deleted })
 	return found, err
 }

@@ -152,6 +152,7 @@ func isLater(stored, own *archive.Description) bool {
 func (a *Archiver) describeStep(ctx context.Context) error {
 	confirmed, err := a.tendDescription(ctx)
 	a.confirm(confirmed)
+	a.retainUnlocked()
 	return err
 }
 

@@ -77,7 +77,7 @@ func (h *archiveHistory) checkAfterTheft() {
 	if _, err := (&archive.Archive{Store: robbed, Key: h.opt.Key, Volume: h.uuid}).Entry(h.T.Context()); err == nil {
 		h.T.Fatal("FAULT: the thief has left the volume readable")
 	}
-	before, err := archive.AsOf(robbed, time.Now())
+	before, err := archive.AsOf(robbed, nil, time.Now())
 	h.Must(nil, err)
 	a := &archive.Archive{Store: before, Key: h.opt.Key, Volume: h.uuid}
 	if e, err := a.Entry(h.T.Context()); err != nil || !e.Described || len(e.Snapshots) != len(h.snapshots) {

@@ -1,6 +1,7 @@
 package archiver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,9 +33,9 @@ type retaining struct {
 	wanted   atomic.Bool // the archive may have objects that the last pass has not seen
 
 	// Archiver.mu guards the fields below.
-	since  time.Time // since when this server has had the task; zero while another server has it
-	until  time.Time // the result of the last successful pass
-	failed error     // the error of the last pass
+	since  time.Time          // since when this server has had the task; zero while another server has it
+	has    archive.ObjectLock // the result of the last successful pass
+	failed error              // the error of the last pass
 }
 
 func (a *Archiver) addRetentionJob() {
@@ -59,7 +60,7 @@ func (a *Archiver) wantRetention() {
 }
 
 // retains reports whether extending the retention is this server's task. It is if the server is the first sender, or
-// has taken the sending over.
+// has taken the sending over, or has uploaded an object without its lock.
 func (a *Archiver) retains(ctx context.Context) (bool, error) {
 	if a.leftOut() != "" || a.stored.Load() == nil {
 		return false, nil
@@ -71,7 +72,7 @@ func (a *Archiver) retains(ctx context.Context) (bool, error) {
 	rank, inSync := senderRank(&status, a.v.Suspect())
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return inSync && (a.status.Sends || firstSender(&status) == a.host.Self || rank == 0), nil
+	return inSync && (a.status.Sends || firstSender(&status) == a.host.Self || rank == 0 || a.archive().UnlockedUpload() != nil), nil
 }
 
 func (a *Archiver) retainStep(ctx context.Context) error {
@@ -85,15 +86,17 @@ func (a *Archiver) retainStep(ctx context.Context) error {
 	if !due {
 		return nil
 	}
-	until, err := r.retainer.Extend(ctx, a.archive(), living, now)
+	has, err := r.retainer.Extend(ctx, a.archive(), living, now)
 	if ctx.Err() != nil {
 		return nil
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	r.failed = err
+	if err == nil || showsNoLock(err) || !showsNoLock(r.failed) { // an outage of the store does not make a missing lock return
+		r.failed = err
+	}
 	if err == nil {
-		r.until = until
+		r.has = has
 	}
 	return err
 }
@@ -106,42 +109,66 @@ func (a *Archiver) beginRetaining(retains bool, now time.Time) (living archive.L
 	defer a.mu.Unlock()
 	if !retains || stored == nil {
 		r.since = time.Time{}
-		r.until = time.Time{}
+		r.has = archive.ObjectLock{}
 		r.failed = nil
 		return living, false
 	}
 	if r.since.IsZero() {
 		r.since = now
 	}
-	wanted := r.wanted.Swap(false)
-	return archive.Living{Base: a.usable, Snapshots: stored.Snapshots}, wanted || r.failed != nil || !r.until.Equal(a.o.Lock.Until(now))
+	wanted := r.wanted.Swap(false) || r.failed != nil || a.archive().UnlockedUpload() != nil
+	return archive.Living{Base: a.usable, Snapshots: stored.Snapshots}, wanted || r.has.Mode != a.o.Lock.Mode || !r.has.Until.Equal(a.o.Lock.Until(now))
 }
 
-// lockStatusLocked returns the state of the object lock, or nil unless extending it is this server's task.
+// retainUnlocked asks for a pass soon if an object was uploaded without its lock.
+func (a *Archiver) retainUnlocked() {
+	if a.retaining.job != nil && a.archive().UnlockedUpload() != nil {
+		a.wantRetention()
+	}
+}
+
+// lockStatusLocked returns the lock that this server has found in the store, or nil unless the lock is this server's task.
 func (a *Archiver) lockStatusLocked(now time.Time) *client.ArchiveLock {
 	r := &a.retaining
-	if r.since.IsZero() {
+	unlocked := a.archive().UnlockedUpload()
+	if r.since.IsZero() && unlocked == nil {
 		return nil
 	}
-	return &client.ArchiveLock{Mode: string(a.o.Lock.Mode), Seconds: int64(a.o.Lock.For.Seconds()), Until: r.until,
-		Requests: r.retainer.Requests.Load(), Problem: lockProblem(a.o.Lock, r.since, r.until, r.failed, now)}
+	has := r.has
+	failed := cmp.Or(unlocked, r.failed)
+	if showsNoLock(failed) {
+		has = archive.ObjectLock{}
+	}
+	return &client.ArchiveLock{Mode: string(has.Mode), Seconds: int64(a.o.Lock.For.Seconds()), Until: has.Until,
+		Requests: r.retainer.Requests.Load(), Problem: lockProblem(a.o.Lock, r.since, has, failed, now)}
 }
 
+// showsNoLock reports whether err shows that objects lack their lock, rather than that the store does not answer.
+func showsNoLock(err error) bool {
+	return archive.IsRefusal(err) || errors.Is(err, archive.ErrUnlocked)
+}
+
+var errWeakMode = errors.New("objects of the backups are locked only in the mode governance, and the servers may not change that, so the store's " +
+	"administrator can delete them; give the archive a new address, or set lock_mode=governance; see docs/thieves.md")
+
 // lockProblem returns why the backups lack the wanted protection, or "". The server has had the task since that time,
-// has last locked the backups until that time, and its last attempt has ended with failed. A failure that may pass by
+// has last found that lock on the backups, and its last attempt has ended with failed. A failure that may pass by
 // itself is no problem until the extension is overdue.
-func lockProblem(want archive.Retention, since, until time.Time, failed error, now time.Time) string {
+func lockProblem(want archive.Retention, since time.Time, has archive.ObjectLock, failed error, now time.Time) string {
+	until := has.Until
 	why := "the server has not finished extending it"
 	if failed != nil {
 		why = failed.Error()
 	}
 	switch {
-	case archive.IsRefusal(failed), errors.Is(failed, archive.ErrUnlocked):
+	case showsNoLock(failed):
 		return "the backups are not protected by object lock: " + why
 	case until.IsZero() && now.Sub(since) > want.Period()/2:
 		return "the object lock of the backups may be missing or about to lapse: " + why
 	case !until.IsZero() && want.IsOverdue(until, now):
 		return fmt.Sprintf("the object lock of the backups ends at %s, and should have been extended: %s", client.FormatTime(until), why)
+	case !until.IsZero() && has.Mode != want.Mode:
+		return errWeakMode.Error()
 	}
 	return ""
 }

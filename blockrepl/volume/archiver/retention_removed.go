@@ -110,6 +110,9 @@ func (r *removedRetention) extend(ctx context.Context, o *Options, id record.Vol
 			living.Base = &span.Bases[len(span.Bases)-1]
 		}
 	}
-	_, err = r.pending[id].Extend(ctx, a, living, time.Now())
+	has, err := r.pending[id].Extend(ctx, a, living, time.Now())
+	if err == nil && has.Mode != o.Lock.Mode {
+		return errWeakMode
+	}
 	return err
 }

@@ -34,7 +34,7 @@ func TestLockProblemWaitsOutAShortOutage(t *testing.T) {
 		"outage at the next pass": {until: until, failed: away, after: 5 * day},
 		"overdue":                 {until: until, failed: away, after: 7 * day, says: "should have been extended: away"},
 	} {
-		got := lockProblem(want, began, c.until, c.failed, began.Add(c.after))
+		got := lockProblem(want, began, archive.ObjectLock{Until: c.until}, c.failed, began.Add(c.after))
 		if (got == "") != (c.says == "") || !strings.Contains(got, c.says) {
 			t.Errorf("%s: got %q, want %q", name, got, c.says)
 		}
@@ -74,8 +74,8 @@ func TestRemovedVolumeStaysLockedForTheTimeOfKeep(t *testing.T) {
 			if err := r.step(t.Context(), o, func() []record.VolumeID { return []record.VolumeID{id, {2}} }); err != nil {
 				t.Fatal(err)
 			}
-			until, err := bucket.Locking(0).RetainedUntil(t.Context(), "descriptions/"+id.String())
-			if left := time.Until(until); err != nil || age <= o.Keep.Age && left < lock.For || age > o.Keep.Age+2*lock.For && left > 0 {
+			has, err := bucket.Locking(0).LockOf(t.Context(), "descriptions/"+id.String())
+			if left := time.Until(has.Until); err != nil || age <= o.Keep.Age && left < lock.For || age > o.Keep.Age+2*lock.For && left > 0 {
 				t.Fatalf("%v after the removal, the lock lasts for %v: %v", age, left, err)
 			}
 			time.Sleep(day / 4) // virtual time

@@ -54,10 +54,10 @@ type Bucket struct {
 	Rand    *rand.Rand
 	Objects map[string]Object
 	faults  [OtherKeys + 1]Faults // by server
-	// versions holds the versions of each object, oldest first, and retained the end of each version's retention, by
+	// versions holds the versions of each object, oldest first, and retained each version's retention, by
 	// its id. Both are nil until Locking is called.
 	versions map[string][]Object
-	retained map[string]time.Time
+	retained map[string]archive.ObjectLock
 	lastID   int
 	losses   int // objects that were lost or damaged
 }

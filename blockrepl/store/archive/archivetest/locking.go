@@ -23,7 +23,7 @@ func (b *Bucket) Locking(server int) LockingStore {
 	defer b.mu.Unlock()
 	if b.versions == nil {
 		b.versions = map[string][]Object{}
-		b.retained = map[string]time.Time{}
+		b.retained = map[string]archive.ObjectLock{}
 	}
 	return LockingStore{b.At(server)}
 }
@@ -42,7 +42,7 @@ func (s Store) store(name string, data []byte) {
 	}
 	s.Objects[name] = o
 	if s.retention.Covers(name) && !s.NoLock {
-		s.retained[o.id] = s.retention.Until(o.time)
+		s.retained[o.id] = archive.ObjectLock{Mode: s.retention.Mode, Until: s.retention.Until(o.time)}
 	}
 }
 
@@ -60,7 +60,7 @@ func (b *Bucket) Robbed() LockingStore {
 			last.data = []byte("pay")
 			robbed.Objects[name] = last
 		}
-		locked := slices.DeleteFunc(slices.Clone(b.versions[name]), func(o Object) bool { return o.data != nil && !b.retained[o.id].After(now) })
+		locked := slices.DeleteFunc(slices.Clone(b.versions[name]), func(o Object) bool { return o.data != nil && !b.retained[o.id].Until.After(now) })
 		robbed.versions[name] = append(locked, last)
 	}
 	return s
@@ -130,28 +130,35 @@ func (s LockingStore) CheckLock(ctx context.Context) error {
 }
 
 // Retain implements archive.Lockable.
-func (s LockingStore) Retain(ctx context.Context, name string, _ archive.LockMode, until time.Time) error {
-	return s.call(ctx, "", func() error {
-		o, ok := s.Objects[name]
-		if !ok {
-			return archive.ErrMissing
-		}
-		if until.After(s.retained[o.id]) {
-			s.retained[o.id] = until
-		}
-		return nil
-	})
-}
-
-// RetainedUntil implements archive.Lockable.
-func (s LockingStore) RetainedUntil(ctx context.Context, name string) (until time.Time, err error) {
+func (s LockingStore) Retain(ctx context.Context, name string, want archive.ObjectLock) (mode archive.LockMode, err error) {
 	err = s.call(ctx, "", func() error {
 		o, ok := s.Objects[name]
 		if !ok {
 			return archive.ErrMissing
 		}
-		until = s.retained[o.id]
+		has := s.retained[o.id]
+		if !has.Until.After(time.Now()) { // a lock keeps its mode for as long as it lasts
+			has.Mode = want.Mode
+		}
+		if want.Until.After(has.Until) {
+			has.Until = want.Until
+		}
+		s.retained[o.id] = has
+		mode = has.Mode
 		return nil
 	})
-	return until, err
+	return mode, err
+}
+
+// LockOf implements archive.Lockable.
+func (s LockingStore) LockOf(ctx context.Context, name string) (has archive.ObjectLock, err error) {
+	err = s.call(ctx, "", func() error {
+		o, ok := s.Objects[name]
+		if !ok {
+			return archive.ErrMissing
+		}
+		has = s.retained[o.id]
+		return nil
+	})
+	return has, err
 }

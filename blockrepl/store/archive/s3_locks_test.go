@@ -1,0 +1,307 @@
+package archive
+
+import (
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+)
+
+// lockTable adds object lock to a quirkyServer.
+type lockTable struct {
+	mu               sync.Mutex           // guards the fields below
+	locks            map[string][2]string // the mode and the end, by path
+	inUpload         string               // "refuses" or "ignores" a lock in an upload; "" accepts it
+	refusesRetention bool
+}
+
+func (l *lockTable) change(f func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	f()
+}
+
+func (l *lockTable) serve(w http.ResponseWriter, r *http.Request) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	const modeHeader, untilHeader = "X-Amz-Object-Lock-Mode", "X-Amz-Object-Lock-Retain-Until-Date"
+	deny := answers(403, "AccessDenied", func(*http.Request) bool { return true })
+	had := l.locks[r.URL.Path]
+	switch {
+	case r.URL.Query().Has("object-lock"):
+		fmt.Fprint(w, "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>")
+		return true
+	case r.URL.Query().Has("retention"):
+		var want struct{ Mode, RetainUntilDate string }
+		if xml.NewDecoder(r.Body).Decode(&want) != nil || l.refusesRetention || had[0] != "" && had[0] != want.Mode {
+			return deny(w, r)
+		}
+		l.locks[r.URL.Path] = [2]string{want.Mode, want.RetainUntilDate}
+		return true
+	case r.Method == http.MethodHead:
+		w.Header().Set(modeHeader, had[0])
+		w.Header().Set(untilHeader, had[1])
+	case has(modeHeader)(r) && l.inUpload == "refuses":
+		return deny(w, r)
+	case has(modeHeader)(r) && l.inUpload == "":
+		l.locks[r.URL.Path] = [2]string{r.Header.Get(modeHeader), r.Header.Get(untilHeader)}
+	}
+	r.Header.Del(modeHeader)
+	r.Header.Del(untilHeader)
+	return false
+}
+
+// backUp stores a small volume with locks in that mode. It returns the name of its log segment too.
+func (l *lockTable) backUp(t *testing.T, mode LockMode) (a *Archive, living Living, segment string) {
+	l.locks = map[string][2]string{}
+	s, err := WithRetention(open(t, quirkyServer(t, l.serve)), Retention{30 * oneDay, mode})
+	if err != nil {
+		t.Fatal(err)
+	}
+	a = &Archive{Store: s, Volume: volumeID}
+	small(t, a)
+	inv, err := a.Inventory(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return a, Living{Base: &inv.Bases[0]}, a.segmentName(inv.Segments[0])
+}
+
+func wantLocked(t *testing.T, a *Archive, name string) {
+	t.Helper()
+	has, err := withoutRetries(a.Store).(Lockable).LockOf(t.Context(), name)
+	if err = errors.Join(err, a.UnlockedUpload()); err != nil || has.Mode != Compliance || time.Until(has.Until) < 30*oneDay {
+		t.Errorf("%s has the lock %v: %v", name, has, err)
+	}
+}
+
+func TestObjectIsLockedIfItsUploadCannotCarryTheLock(t *testing.T) {
+	for _, how := range []string{"refuses", "ignores"} {
+		a, _, segment := (&lockTable{inUpload: how}).backUp(t, Compliance)
+		wantLocked(t, a, segment)
+		wantLocked(t, a, a.manifestName())
+	}
+}
+
+func TestUnlockedUploadIsReportedUntilItIsLocked(t *testing.T) {
+	l := &lockTable{inUpload: "refuses", refusesRetention: true}
+	a, living, segment := l.backUp(t, Compliance)
+	r := &Retainer{Retention: Retention{30 * oneDay, Compliance}}
+	if _, err := r.Extend(t.Context(), a, living, time.Now()); err == nil || !errors.Is(a.UnlockedUpload(), ErrUnlocked) {
+		t.Errorf("got %v and %v, want a refusal and ErrUnlocked", err, a.UnlockedUpload())
+	}
+	l.change(func() { l.refusesRetention = false })
+	if _, err := r.Extend(t.Context(), a, living, time.Now()); err != nil {
+		t.Error(err)
+	}
+	wantLocked(t, a, segment)
+}
+
+// A server of 0.5.0, or one that dies after an upload, leaves such a log segment.
+func TestRetainerFindsAnUnlockedSegmentAmongLockedOnes(t *testing.T) {
+	l := new(lockTable)
+	a, living, segment := l.backUp(t, Compliance)
+	later := LogSegment{From: living.Base.At}
+	later.To.Seq = 99
+	if err := a.Store.Put(t.Context(), a.segmentName(later), trialContent, true); err != nil {
+		t.Fatal(err)
+	}
+	for range 2 { // the second server finds the notes of the first
+		l.change(func() { delete(l.locks, "/backups/block/repl/"+segment) })
+		if _, err := (&Retainer{Retention: Retention{30 * oneDay, Compliance}}).Extend(t.Context(), a, living, time.Now()); err != nil {
+			t.Error(err)
+		}
+		wantLocked(t, a, segment)
+	}
+}
+
+func TestRetainerReportsTheModeThatTheObjectsHave(t *testing.T) {
+	l := new(lockTable)
+	a, _, _ := l.backUp(t, Governance)
+	now := time.Now()
+	want := func(r *Retainer, mode LockMode) {
+		t.Helper()
+		// Without a base in Living, no chunk is read back, so the extension itself must find the mode.
+		if has, err := r.Extend(t.Context(), a, Living{}, now); err != nil || has.Mode != mode {
+			t.Errorf("got %v, %v; want the mode %s", has, err, mode)
+		}
+	}
+	harden := func(chunks bool) {
+		l.change(func() {
+			for name, lock := range l.locks {
+				if chunks == strings.Contains(name, chunksDir) {
+					l.locks[name] = [2]string{"COMPLIANCE", lock[1]}
+				}
+			}
+		})
+	}
+	want(&Retainer{Retention: Retention{30 * oneDay, Governance}}, Governance)
+	harden(false)
+	var r *Retainer
+	for range 2 { // the setting is changed, and then the server restarts
+		r = &Retainer{Retention: Retention{30 * oneDay, Compliance}}
+		want(r, Governance)
+	}
+	requests := r.Requests.Load()
+	if want(r, Governance); r.Requests.Load() != requests {
+		t.Error("the objects were extended twice in one period")
+	}
+	now = now.Add(r.Period())
+	want(r, Governance)
+	harden(true)
+	want(r, Compliance)
+}
+
+// handlerTransport serves requests without a network, so that it works in virtual time.
+type handlerTransport http.HandlerFunc
+
+func (h handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	h(w, r)
+	return w.Result(), r.Context().Err()
+}
+
+func bucketAt(t *testing.T, h handlerTransport) *bucket {
+	s := &bucket{name: "backups", endpoint: "http://127.0.0.1", product: new(product)}
+	var err error
+	if s.client, err = minio.New("127.0.0.1", &minio.Options{Region: "us-east-1", MaxRetries: 1, Transport: headers{h, s.product}}); err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func TestListingPassesPagesOfDeleteMarkers(t *testing.T) {
+	for _, stuck := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			requests := 0
+			s := bucketAt(t, func(w http.ResponseWriter, r *http.Request) {
+				time.Sleep(time.Second) // virtual time
+				requests++
+				page, _ := strconv.Atoi(r.URL.Query().Get("continuation-token"))
+				switch {
+				case requests%50 == 0:
+					w.WriteHeader(http.StatusServiceUnavailable)
+				case page == 200 && !stuck:
+					fmt.Fprint(w, "<ListBucketResult><Contents><Key>x/living</Key></Contents></ListBucketResult>")
+				default:
+					fmt.Fprintf(w, "<ListBucketResult><IsTruncated>true</IsTruncated><NextContinuationToken>%d</NextContinuationToken></ListBucketResult>", min(page+1, 200))
+				}
+			})
+			if list, err := listObjects(t.Context(), s, "x"); (err != nil) != stuck || !stuck && len(list) != 1 || requests > 210 {
+				t.Errorf("stuck %v: got %v and %v after %d requests", stuck, list, err, requests)
+			}
+		})
+	}
+}
+
+// datedVersion is a version that was stored, and is listed, so many hours after the time of --as-of.
+type datedVersion struct {
+	stored, listed time.Duration
+	content        []byte
+}
+
+// redatingBucket has one object, whose versions are given oldest first. None is the present one.
+func redatingBucket(t *testing.T, kind, name string, at time.Time, versions []datedVersion) *bucket {
+	id := func(v datedVersion) string {
+		return hex16(uint64(1<<63-1-at.Add(v.stored*time.Hour).UnixNano())) + hex16(0)
+	}
+	return bucketAt(t, func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Server", kind)
+		listing := ""
+		for _, v := range versions {
+			listed := at.Add(v.listed * time.Hour)
+			if kind == "MinIO" {
+				listed = at.Add(v.stored * time.Hour)
+			}
+			listing = fmt.Sprintf("<Version><Key>%s</Key><VersionId>%s</VersionId><LastModified>%s</LastModified></Version>", name, id(v), listed.Format(time.RFC3339)) + listing
+			if r.URL.Query().Get("versionId") != id(v) {
+				continue
+			}
+			switch kind {
+			case "Ceph":
+				w.Header().Set("X-Rgw-Object-Type", "Normal")
+			case "only the listing":
+				listed = at.Add(v.stored * time.Hour)
+			}
+			w.Header().Set("Last-Modified", listed.Format(http.TimeFormat))
+			_, _ = w.Write(v.content)
+			return
+		}
+		_, _ = io.WriteString(w, "<ListVersionsResult>"+listing+"</ListVersionsResult>")
+	})
+}
+
+func TestAsOfFindsVersionsWhoseLocksWereExtendedLater(t *testing.T) {
+	at := time.Date(2025, 1, 1, 0, 0, 0, 0, time.UTC)
+	a := &Archive{Volume: volumeID}
+	head := func(written time.Duration) []byte {
+		b, _ := a.sealManifest(&Manifest{Written: at.Add(written * time.Hour)})
+		return b
+	}
+	segment := func(written time.Duration) string {
+		p := LogSegment{Time: at.Add(written * time.Hour).UnixNano()}
+		p.To.Seq = 1
+		return a.segmentName(p)
+	}
+	chunkName := a.chunkName(a.Key.sum(trialContent))
+	chunk, junk := a.Key.seal(kindChunk, chunkName, 0, trialContent, len(trialContent)), []byte("pay")
+	for what, c := range map[string]struct {
+		name     string
+		versions []datedVersion
+		want     []byte
+	}{
+		"extended":            {a.manifestName(), []datedVersion{{-5, -3, head(-5)}, {-2, 1, head(-2)}, {2, 2, junk}}, head(-2)},
+		"replaced later":      {a.manifestName(), []datedVersion{{-5, -3, head(-5)}, {1, 2, head(1)}}, head(-5)},
+		"overwritten":         {a.manifestName(), []datedVersion{{-5, -3, head(-5)}, {1, 2, junk}}, head(-5)},
+		"replayed":            {a.manifestName(), []datedVersion{{-5, -3, head(-5)}, {1, 2, head(-9)}}, head(-5)},
+		"forged":              {a.manifestName(), []datedVersion{{-5, -3, head(-5)}, {1, 2, head(-1)}}, head(-5)},
+		"segment":             {segment(-2), []datedVersion{{-2, 1, chunk}, {2, 2, junk}}, chunk},
+		"overwritten segment": {segment(-2), []datedVersion{{-2, -1, chunk}, {2, 2, junk}}, chunk},
+		"later segment":       {segment(1), []datedVersion{{1, 2, chunk}}, nil},
+		"repaired chunk":      {chunkName, []datedVersion{{-5, -5, junk}, {-2, 1, chunk}}, chunk},
+		"overwritten chunk":   {chunkName, []datedVersion{{-5, -5, chunk}, {1, 1, junk}}, chunk},
+	} {
+		for _, kind := range []string{"MinIO", "SeaweedFS", "Ceph", "only the listing"} {
+			if kind == "Ceph" && what == "forged" { // Ceph shows nothing in which this differs from "extended"
+				continue
+			}
+			past, err := AsOf(redatingBucket(t, kind, c.name, at, c.versions), nil, at)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got, err := past.Get(t.Context(), c.name, 1<<20); string(got) != string(c.want) || err != nil && !errors.Is(err, ErrMissing) {
+				t.Errorf("%s at %s: got %q, %v; want %q", what, kind, got, err, c.want)
+			}
+		}
+	}
+}
+
+func TestTrialRefusesAnUnknownStoreThatForgetsTimes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, forgets := range []bool{false, true} {
+			modified := time.Now()
+			s := bucketAt(t, func(w http.ResponseWriter, _ *http.Request) {
+				w.Header().Set("Last-Modified", modified.UTC().Format(http.TimeFormat))
+			})
+			err := s.tryExtension(t.Context(), "x", func() error {
+				if forgets {
+					modified = time.Now()
+				}
+				return nil
+			})
+			if errors.Is(err, errRedated) != forgets || (err == nil) == forgets {
+				t.Errorf("forgets %v: got %v", forgets, err)
+			}
+		}
+	})
+}
