@@ -166,7 +166,7 @@ func (v *Volume) readError(err error) error {
 	switch {
 	case !errors.As(err, &e):
 		return err
-	case (damaged && len(damage.Unreadable) > 0 || errors.Is(err, syscall.EIO)) && v.host.Disks.ProbeNow(v.opt.Image) != nil:
+	case (damaged && len(damage.Unreadable) > 0 || errors.Is(err, syscall.EIO)) && v.host.Disks.ProbeNow(v.host.Running, v.opt.Image) != nil:
 		v.fail("image", err)
 	case damaged && v.Scrubber.Lost(damage.Extents()):
 		v.readErrors.lost.Add(1)

@@ -70,11 +70,7 @@ func (h *Host) OpenImage(o image.Options) (img *image.Image, pool lvm.Name, err 
 	if h.Disks.Linked(o.Path) {
 		return h.Disks.Open(o)
 	}
-	if h.LVM.Manages(o.Path) {
-		return h.LVM.Open(o)
-	}
-	img, err = h.OpenFile(o)
-	return img, pool, err
+	return h.Disks.OpenUnlisted(o, h.OpenFile)
 }
 
 // DiskOf returns the name of the disk that holds the image at the path handle. Unlike disks.Set.Of, it reads no

@@ -121,6 +121,7 @@ func (v opener) load(log *journal.Log) (saved.Start, datadir.Image, error) {
 // unknown to the journal, or differs from the samples of the last checkpoint.
 func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed string) error {
 	if v.closed != nil {
+		v.fault.awaitsRescuer.Store(true)
 		return v.closed
 	}
 	known := !start.Hard.State.Epoch.IsZero()

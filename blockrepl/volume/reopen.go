@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/journal"
 )
 
 // Comes from: a volume without an image. Either the device was busy or absent at startup, or this server was a witness
@@ -36,9 +37,10 @@ func (h *Host) retryOpen(v *Volume, wantsImage bool) {
 		// End the job without another attempt if the image's path is a link to a managed disk, because disks.Rescuer
 		// retries those, or if the volume is gone. The link is checked first, because a removal moves the link last.
 		if !h.Disks.Linked(v.opt.Image) && slices.Contains(h.All(), v) {
-			err = h.openAgain(ctx, v, opener{wantsImage: wantsImage}, h.Logs.Load())
+			err = h.openAgain(ctx, v, opener{wantsImage: wantsImage}, h.currentLogs(v))
 		}
 		if err == nil || errors.Is(err, ErrStopped) {
+			v.fault.awaitsRescuer.Store(true)
 			job.End()
 		}
 		return err
@@ -93,6 +95,9 @@ func (h *Host) currentLogs(v *Volume) *datadir.FoundLogs {
 	if !v.opt.UUID.IsZero() { // the volume's log is found by its UUID
 		return h.Logs.Load()
 	}
+	if log := v.log.Load(); log != nil && log.Volume() == v.UUID() { // FindLogs skips the log once the catalog has the volume
+		return &datadir.FoundLogs{Whole: map[string]*journal.Log{v.Name(): log}}
+	}
 	logs, err := h.FindLogs(slog.New(slog.DiscardHandler))
 	if err != nil { // report damage: opening the volume as a new one would forget its promises to peers
 		return &datadir.FoundLogs{Damaged: map[string]error{v.Name(): err}}
@@ -139,7 +144,7 @@ func (v *Volume) ImageHealth() disks.Health {
 	if v.Image != nil && v.Image.GivenUp() != nil {
 		v.fail("image", v.Image.GivenUp())
 	}
-	return disks.Health{Failed: v.fault.onlyImage(), Open: v.Image != nil}
+	return disks.Health{Failed: v.fault.onlyImage(), Open: v.Image != nil, Guarded: v.Image != nil && v.Image.Guarded(), AwaitsRescuer: v.fault.awaitsRescuer.Load()}
 }
 
 // CloseFailed replaces a failed volume by one without an image. As in replaceWitness, the successor must see

@@ -24,7 +24,7 @@ func (h *Host) journalHangs(d time.Duration) {
 }
 
 // postImageHang tells the state machine when the image begins to hang, and when it answers again. A configured disk is
-// given up earlier by its probe, but nothing else watches an image that lies elsewhere. Only the sweep calls it.
+// given up earlier than that, but any other disk only later, because it may just be slow. Only the sweep calls it.
 func (v *Volume) postImageHang() {
 	if hangs := v.imageHangs() > 0; v.hangPosted.Swap(hangs) != hangs {
 		v.in.post(replica.ImageHung{Hangs: hangs})

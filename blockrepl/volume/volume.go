@@ -247,6 +247,7 @@ type fault struct {
 	imageErr       atomic.Pointer[string] // of the image's first failure; set before reason
 	happened       chan struct{}          // closed at the first failure
 	openErr        atomic.Pointer[string] // the last open error, while the image is being retried (reopen.go)
+	awaitsRescuer  atomic.Bool            // disks.Rescuer retries the image, and retryOpen does not
 }
 
 // record notes a failure of the image or the journal. It calls the function first only on the first failure of each of

@@ -64,7 +64,7 @@ func Open(h *volume.Host, files disks.Host, list []disks.Config, fleet heal.Sett
 	s.sharings.of = map[record.VolumeID]sharing{}
 	h.Disks, err = disks.Open(disks.Options{
 		Cluster: h.Cluster, Server: h.ID.String(), DataDir: h.DataDir, Pool: h.Pool, LVM: h.LVM, Host: files, Mounts: disks.HostMounts, PeerTimeout: h.PeerTimeout,
-		Incarnation: h.Data.Identity.Incarnation, Wall: h.Wall, HeadStart: s.headStart,
+		Incarnation: h.Data.Identity.Incarnation, Wall: h.Wall, HeadStart: s.headStart, JournalDir: h.RecordsDir(), IOTimeout: h.IOTimeout,
 		Rand: h.Rand, Logger: h.Logger, Changed: s.emitDiskChange, NameOf: s.nameOfImage, HoldsDeleted: h.HoldsDeleted,
 	}, list)
 	if err != nil {

@@ -3,7 +3,8 @@
 // # Promise
 //
 // The package writes to a directory, or deletes from it, only while the directory's label names the disk that the data
-// directory remembers. A disk that fails or hangs is "given up": calls to it return an error. No method waits for a disk
+// directory remembers; the exception is a temporary probe beside an image on an unlisted disk.
+// A disk that fails or hangs is "given up": calls to it return an error. No method waits for a disk
 // for longer than it takes to give that disk up, and the methods that shared goroutines call wait only for a moment.
 // A copy is rebuilt only while a master continues without it.
 //
@@ -37,6 +38,8 @@
 //	identity.go  the label, DATA/disks, and the verdict on a directory
 //	probe.go     notices that a disk fails, hangs or is exchanged
 //	pool.go      the same for a thin pool
+//	probe_now.go tests the disk below one image, on demand
+//	unlisted.go  watches an image whose disk has no [[disk]] section
 //	mounts.go    notices a disk that is not mounted, or is hidden by a mount
 //	discover.go  finds the disks of a host that has no configuration yet
 //	gate.go      calls that can be abandoned

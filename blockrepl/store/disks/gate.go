@@ -27,6 +27,10 @@ type gate struct {
 	running atomic.Int64
 	late    atomic.Int64 // calls that still run although Try has timed out on them
 	syncs   atomic.Int64
+
+	// onLate, if not nil, is called for a call that has taken patience. It returns once done or shut is closed.
+	onLate   func(done <-chan struct{})
+	patience time.Duration
 }
 
 func newGate() *gate { return &gate{shut: make(chan struct{})} }
@@ -67,8 +71,12 @@ func (g *gate) Run(f func()) error {
 }
 
 func (g *gate) Finish(f func()) error {
+	done := g.start(f)
+	if g.onLate != nil {
+		defer time.AfterFunc(g.patience, func() { g.onLate(done) }).Stop()
+	}
 	select {
-	case <-g.start(f):
+	case <-done:
 		return nil
 	case <-g.shut:
 		return g.err

@@ -309,7 +309,18 @@ func (s *Set) Open(o image.Options) (*image.Image, lvm.Name, error) {
 			s.repoint(handle, l, path)
 		}
 	}
-	// If the disk is given up, Open returns while the goroutine below still runs. The caller's OnCreate must not run
+	return openThrough(g, o, func(o image.Options) (*image.Image, lvm.Name, error) {
+		if d.lvm != nil {
+			return d.lvm.Open(o)
+		}
+		img, err := s.o.Host.OpenImage(o)
+		return img, lvm.Name{}, err
+	})
+}
+
+// openThrough calls open through the gate g, and makes g the image's guard.
+func openThrough(g *gate, o image.Options, open func(image.Options) (*image.Image, lvm.Name, error)) (*image.Image, lvm.Name, error) {
+	// If the disk is given up, the call returns while the goroutine below still runs. The caller's OnCreate must not run
 	// after that, and an image that opens late must be closed. The channel here is a lock whose value says whether the
 	// caller still waits.
 	here := make(chan bool, 1)
@@ -329,11 +340,7 @@ func (s *Set) Open(o image.Options) (*image.Image, lvm.Name, error) {
 	var pool lvm.Name
 	var err error
 	why := g.Run(func() {
-		if d.lvm != nil {
-			img, pool, err = d.lvm.Open(o)
-		} else {
-			img, err = s.o.Host.OpenImage(o)
-		}
+		img, pool, err = open(o)
 		waits := <-here
 		opened = img
 		here <- waits

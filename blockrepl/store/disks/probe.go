@@ -276,19 +276,6 @@ func (s *Set) identify(d *disk, id string) error {
 	return nil
 }
 
-// ProbeNow tests the disk of the image at handle, so that the caller can tell a bad sector from a disk that has failed
-// since its last probe. It returns nil for an image that is not in the directory of a configured disk.
-func (s *Set) ProbeNow(handle string) error {
-	l := s.read(handle)
-	at, d, g := s.locate(l)
-	if d == nil || d.lvm != nil {
-		return at.Err
-	}
-	path := filepath.Join(filepath.Dir(s.pathOf(d, l)), probeName)
-	_, err := ask(g.Run, func() (struct{}, error) { return struct{}{}, s.writeProbe(path) })
-	return err
-}
-
 // writeProbe tests a disk by overwriting and syncing one block in place, which needs no commit of the file system's
 // journal. A full disk is no error here, because package space handles that.
 func (s *Set) writeProbe(path string) error {

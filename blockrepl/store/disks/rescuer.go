@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"slices"
 	"sync"
@@ -60,7 +61,11 @@ type Copy interface {
 }
 
 // Health is the condition of a copy's image.
-type Health struct{ Failed, Open bool }
+type Health struct {
+	Failed, Open  bool
+	Guarded       bool // the open image has a gate
+	AwaitsRescuer bool // only the Rescuer opens the closed image again
+}
 
 // VolumeNeeds is what a rebuild must know from the volume's master: how long to wait, and the space and tags that the
 // new image needs.
@@ -132,14 +137,10 @@ func (k *Rescuer) due() (due []jobs.Due) {
 // recovery attempt.
 func (k *Rescuer) count(c Copy, passed time.Duration) bool {
 	failed := c.Health().Failed
-	linked := failed && k.set.Linked(c.Handle())
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	switch t := k.failures[c.Handle()]; {
-	// Ignore an image that is no link to a disk, unless it has failed before: the operator may replace the link by an
-	// empty file.
-	case t == nil && !linked:
-		return false
+	case t == nil && !failed:
 	case t == nil:
 		k.failures[c.Handle()] = &failureHistory{}
 	case !failed:
@@ -183,12 +184,19 @@ func (k *Rescuer) attempt(ctx context.Context, j *jobs.Job, c Copy) error {
 	retry := backoff.Between(k.set.o.PeerTimeout/4, retryTimeouts*k.set.o.PeerTimeout)
 	t := k.update(handle, func(*failureHistory) {})
 	at := k.set.Locate(handle)
+	linked := k.set.Linked(handle)
+	if !linked {
+		if ready, err := k.prepareUnlisted(ctx, c); !ready {
+			j.Pause(min(max(t.down/4, k.set.o.PeerTimeout/4), retryTimeouts*k.set.o.PeerTimeout))
+			return err
+		}
+	}
 	if c.Health().Open {
 		c.Close()
 		j.Pause(retry.After(t.tries + 1))
 		return at.Err
 	}
-	if at.Err != nil || t.tries >= triesMax && at.Disk != Data {
+	if at.Err != nil || t.tries >= triesMax && linked {
 		pause, err := k.rebuild(ctx, c, at, t.down)
 		if err == nil {
 			return nil
@@ -206,6 +214,27 @@ func (k *Rescuer) attempt(ctx context.Context, j *jobs.Job, c Copy) error {
 		j.Pause(retry.After(t.tries + 1))
 	}
 	return err
+}
+
+// prepareUnlisted reports whether a failed copy on an unlisted disk may be closed, or reopened if it is closed. It also
+// lets a copy vote that has become a witness. Such a copy is never rebuilt, because the operator has chosen its place.
+func (k *Rescuer) prepareUnlisted(ctx context.Context, c Copy) (ready bool, err error) {
+	health := c.Health()
+	if health.Guarded {
+		return true, nil
+	}
+	facts := c.Case(ctx)
+	if health.Open { // an image on the journal's disk stays open while it is a copy, to supply its intact blocks to the peers
+		return facts.HolderIsWitness(), nil
+	}
+	if facts.HolderIsWitness() && c.ResumeVoting(ctx) || !health.AwaitsRescuer {
+		return false, nil
+	}
+	// A dead device may still open. A missing image is left to Reopen, which activates it or says what to do.
+	if err := k.set.ProbeNow(ctx, c.Handle()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return false, fmt.Errorf("probe the disk of %s: %w", c.Handle(), err)
+	}
+	return true, nil
 }
 
 // wait returns how much longer a copy waits for its failed disk before it is rebuilt. ends is false if the copy waits

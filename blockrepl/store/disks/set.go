@@ -29,11 +29,13 @@ type Options struct {
 	Cluster, Server string
 	Incarnation     record.Incarnation // of the data directory
 	DataDir         string
+	JournalDir      string     // the directory of the journal's records
 	Pool            lvm.Name   // the LVM thin pool of the default disk, Data; zero if its images are files
 	LVM             *lvm.Store // manages the logical volumes of the default disk, Data
 	Host            Host
 	Mounts          MountTables
 	PeerTimeout     time.Duration // the unit of all intervals
+	IOTimeout       time.Duration // after which a call to an unlisted disk is late
 	Rand            func() uint64
 	Wall            func() time.Time
 	Logger          *slog.Logger
@@ -63,7 +65,9 @@ type Set struct {
 	mu           sync.Mutex // guards the fields below, and the marked fields of each disk
 	disks        []*disk    // all disks but Data; a change also needs the lock changing
 	dataDraining bool
-	found        map[string]Found // the found images by Handle; a change also needs the lock changing
+	found        map[string]Found       // the found images by Handle; a change also needs the lock changing
+	probes       map[string]*imageProbe // the running probes, by the image's handle
+	hung         map[string]*gate       // the gates of unlisted disks that were given up, by the image's path
 }
 
 // disk is the running state of one configured disk. The data directory (the disk Data) has none.
@@ -114,7 +118,8 @@ func Open(o Options, list []Config) (*Set, error) {
 }
 
 func newSet(o Options) *Set {
-	return &Set{o: o, dir: filepath.Dir(datadir.ImageFile(o.DataDir, "")), found: map[string]Found{}}
+	return &Set{o: o, dir: filepath.Dir(datadir.ImageFile(o.DataDir, "")), found: map[string]Found{},
+		probes: map[string]*imageProbe{}, hung: map[string]*gate{}}
 }
 
 func (s *Set) wakeRescuer() {
@@ -436,7 +441,7 @@ func (s *Set) spaceOf(d *disk, c *Config) (space Space, err error) {
 	return s.o.Host.Space(imageDirOf(c.Path, s.idOf(d)))
 }
 
-// data measures and returns the disk Data. That disk is never probed, because the server cannot work without it anyway.
+// data measures and returns the disk Data. That disk has no periodic probe; see unlisted.go.
 func (s *Set) data() Disk {
 	d := s.unmeasuredData()
 	var err error

@@ -25,7 +25,7 @@ type Guard interface {
 	Try(f func()) error
 	// Finish is like Run, but calls f even if the disk has been given up.
 	Finish(f func()) error
-	// Synced notes that the disk has completed an fsync, and so is at worst slow.
+	// Synced notes that the disk has completed an fsync or a step of a long call, and so is at worst slow.
 	Synced()
 	// Err returns why the disk was given up, or nil.
 	Err() error
@@ -193,7 +193,16 @@ func (d *guarded) reflinksFrom(dir string) error {
 }
 
 func (d *guarded) zero(off, n int64, hole bool) error {
-	return d.im.await(func() error { return d.bare.zero(off, n, hole) })
+	step := n
+	if f, ok := d.bare.(*file); ok && (f.device || !d.im.cheapZero()) {
+		step = zeroStep // writing all the zeroes in one call could pass for a hang
+	}
+	for end := off + n; off < end; off += step {
+		if err := d.im.await(func() error { return d.bare.zero(off, min(step, end-off), hole) }); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (d *guarded) segment(off, end int64) (int64, bool, error) {
@@ -209,7 +218,13 @@ func (d *guarded) segment(off, end int64) (int64, bool, error) {
 }
 
 func (d *guarded) prepare(size int64, progress func(done, total int64)) (bool, error) {
-	return ask(d.im, func() (bool, error) { return d.bare.prepare(size, progress) })
+	step := func(done, total int64) {
+		d.guard.Synced()
+		if progress != nil {
+			progress(done, total)
+		}
+	}
+	return ask(d.im, func() (bool, error) { return d.bare.prepare(size, step) })
 }
 
 func (d *guarded) resize(size int64) error {

@@ -1,0 +1,46 @@
+package disks
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"syscall"
+	"testing"
+)
+
+// badStart is a device that is unreadable below an offset.
+type badStart int64
+
+func (end badStart) ReadAt(p []byte, off int64) (int, error) {
+	if off < int64(end) {
+		return 0, syscall.EIO
+	}
+	return len(p), nil
+}
+
+func TestDeviceHasFailedOnlyIfHalfOfItIsUnreadable(t *testing.T) {
+	const size = 1 << 40
+	for end, want := range map[badStart]error{0: nil, 4096: nil, size / 4: nil, size / 2: syscall.EIO, size: syscall.EIO} {
+		if got := readPlaces(end, size, make([]byte, probeBytes)); !errors.Is(got, want) {
+			t.Errorf("unreadable below %d: got %v, want %v", end, got, want)
+		}
+	}
+}
+
+// Bug: a pool counted as working until its next periodic probe, so its failure passed for a bad sector.
+func TestProbeOnDemandReadsTheLogicalVolume(t *testing.T) {
+	o, _ := onFiles(t)
+	s := withPools(t, o, "blockrepl-test")
+	d := s.disks[0]
+	d.id, d.State, d.gate = fmt.Sprintf("%012x", 1), OK, newGate()
+	if err := s.probeImage(linkInto(t, o, d, d.id)); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("got %v, want that the device is gone", err)
+	}
+}
+
+func TestOnlyAFileOnTheFileSystemOfTheJournalGoesWithoutAGate(t *testing.T) {
+	s := newSet(Options{DataDir: t.TempDir(), JournalDir: t.TempDir()})
+	if !s.liesWithJournal(t.TempDir()+"/new.img") || s.liesWithJournal("/dev/null") {
+		t.Error("the file systems are not told apart")
+	}
+}
