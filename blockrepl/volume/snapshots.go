@@ -92,8 +92,9 @@ func (v *Volume) SnapshotTransfer() *transfer.Manager { return v.snapshotTransfe
 func (v *Volume) newSnapshotTransfers() snapshotTransfers {
 	return snapshotTransfers{borrower: transfer.NewBorrower(transferAdapter{v}), Manager: transfer.New(transferAdapter{v}, transfer.Options{
 		Jobs: v.jobs, Self: v.host.ID, Relay: v.host.Relay, Store: v.SnapshotStore, Applier: v.Applier, Logger: v.logr, Transfers: &v.host.snapshotTransfers, Reservations: v.host.Reservations,
-		Pacer: v.Share,
-		Limit: v.host.FetchLimit,
+		Pacer:      v.Share,
+		Limit:      v.host.FetchLimit,
+		Inheriting: func() bool { return v.Scrubber.Inheriting() },
 		Reserve: func() int64 {
 			_, reserve := v.host.Journal.Space()
 			return reserve
@@ -124,13 +125,15 @@ func (v transferAdapter) Link(id record.ServerID) (linked, plain bool) {
 	return l != nil, l != nil && !l.Private()
 }
 
-func (v transferAdapter) FailedOn(ctx context.Context, servers []record.ServerID, wait time.Duration) (failed []record.ServerID) {
+func (v transferAdapter) FailedOn(ctx context.Context, servers []record.ServerID, wait time.Duration) (failed, absent []record.ServerID) {
 	for _, r := range v.host.Conditions(ctx, servers, StatusQuery{Volume: v.Name()}, wait) {
 		if r.Answer.UUID == v.UUID().String() && (r.Answer.State == client.StateFailed || r.Answer.Disk != nil) {
 			failed = append(failed, r.From)
+		} else if r.Err != nil && v.host.Links.Knows(r.From) {
+			absent = append(absent, r.From)
 		}
 	}
-	return failed
+	return failed, absent
 }
 
 func (v transferAdapter) Lost(b snapshot.Snapshot) {

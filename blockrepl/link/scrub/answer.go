@@ -25,6 +25,7 @@ var errNotConsistent = errors.New("that server's copy has failed, or is not yet 
 func (s *Scrubber) serveRoutes() {
 	s.handlers = map[string]any{}
 	fetchRoute.serve(s, s.serveFetch)
+	patchesRoute.serve(s, s.servePatches)
 	readRoute.serve(s, s.read)
 	ballotRoute.serve(s, s.serveBallot)
 	settleRoute.serve(s, s.settle)
@@ -35,6 +36,7 @@ func (s *Scrubber) serveRoutes() {
 // Scrubber of the volume that a call is about.
 func Serve(r *relay.Relay, called func(context.Context) (*Scrubber, error)) {
 	fetchRoute.offer(r, called)
+	patchesRoute.offer(r, called)
 	readRoute.offer(r, called)
 	ballotRoute.offer(r, called)
 	settleRoute.offer(r, called)

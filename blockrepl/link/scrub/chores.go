@@ -28,6 +28,7 @@ type background struct {
 
 	repaired, lost, differs pendingEvent
 	rotReportedTo           record.Epoch // the epoch whose master was last told that this disk keeps damaging blocks
+	inherited               bool         // the other copies were asked for the checksums of the lost blocks
 	rotting                 bool         // the event about a disk that keeps damaging blocks has been emitted
 }
 
@@ -222,6 +223,7 @@ func (s *Scrubber) retry(ctx context.Context) error {
 	st := s.now()
 	began := time.Now()
 	s.mend(ctx, st.Lost.With(st.Waiting...), forBackground)
+	s.inherit(ctx)
 	s.mu.Lock()
 	c := &s.background
 	c.soonAt = time.Now().Add(max(retrySoon, 10*time.Since(began)))

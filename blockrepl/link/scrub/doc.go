@@ -1,6 +1,7 @@
 // Package scrub finds and repairs the damaged blocks of one copy of a volume, with the help of the other copies.
 //
 //	mend.go    fetches a damaged block from another copy and writes it again, while the reader waits
+//	inherit.go fetches the checksums of lost blocks, which a resync does not copy
 //	pass.go    a scrub: every copy reads and repairs a window, then they compare digests
 //	verify.go  a scrub on request, and its report
 //	settle.go  the vote where digests differ or sums (checksums) are missing

@@ -305,7 +305,13 @@ func (s *Scrubber) Copying(source record.ServerID) {
 }
 
 // Carried records blocks as lost that a resync has marked as bad, because its source has lost them too.
-func (s *Scrubber) Carried(x record.Extent) { s.update(func(st *State) { st.Lost = st.Lost.With(x) }) }
+func (s *Scrubber) Carried(x record.Extent) {
+	s.update(func(st *State) {
+		st.Lost = st.Lost.With(x)
+		s.background.inherited = false
+		s.background.retryAt = time.Time{}
+	})
+}
 
 // Owe durably schedules a scrub, to check the unchanged blocks that a resync is about to skip. It returns an error if
 // skipping is unsafe, because the image lacks checksums or may be damaged.

@@ -28,6 +28,9 @@ type pollResult struct {
 	// unread lists the former copies that may have any snapshot, even one that counts as lost: those that run without
 	// their disks, and those that have just become copies again and have not answered.
 	unread []record.ServerID
+	// absent lists the former copies that do not answer, and are not retired. They may have any snapshot that does not
+	// count as lost yet.
+	absent []record.ServerID
 }
 
 func (s *pollResult) own() *Report { return s.reports[s.self] }
@@ -116,6 +119,7 @@ type fate struct {
 	lost   bool              // every copy answered, and none has the snapshot
 	unsure []record.ServerID // the servers that may have the snapshot, because they did not answer, lag, or may have applied its removal
 	plain  bool              // a server in unsure cannot be asked, because its link lacks TLS
+	former bool              // all servers in unsure are former copies that do not answer
 	beyond bool              // the snapshot is damaged here, and no server that answered can mend it
 }
 
@@ -139,6 +143,7 @@ func (s *pollResult) wants() (list []want) {
 			w.beyond = b.Damaged
 			w.unsure = s.unsure(b)
 			w.plain = slices.ContainsFunc(w.unsure, func(id record.ServerID) bool { return slices.Contains(s.plain, id) })
+			w.former = len(w.unsure) > 0 && len(roster.Without(w.unsure, s.absent...)) == 0
 			w.lost = !b.Damaged && len(w.unsure) == 0
 		}
 		list = append(list, w)
@@ -151,7 +156,7 @@ func (s *pollResult) wants() (list []want) {
 // and those that may have applied its removal. It adds the former copies that cannot be read yet.
 func (s *pollResult) unsure(b snapshot.Snapshot) []record.ServerID {
 	own := s.own()
-	return slices.DeleteFunc(slices.Concat(own.Copies, roster.Without(s.unread, own.Copies...)), func(id record.ServerID) bool {
+	return slices.DeleteFunc(slices.Concat(own.Copies, roster.Without(slices.Concat(s.unread, s.absent), own.Copies...)), func(id record.ServerID) bool {
 		r := s.reports[id]
 		if r == nil {
 			return false
@@ -195,6 +200,9 @@ func (s *pollResult) moveWait() moveWait {
 		}
 	}
 	r := s.reports[to]
+	if r.Inheriting {
+		return moveWait{why: fmt.Sprintf("%s is still fetching the checksums of lost blocks", to)}
+	}
 	lacked := s.lackedBy(r)
 	// A move in progress keeps other members from being healed. So if one needs healing, the move must not wait for a
 	// stuck fetch, unless a snapshot would be lost.

@@ -175,15 +175,15 @@ func TestFormerCopyStaysUntilItHasRedoneItsSnapshot(t *testing.T) {
 // withoutFailures is a volume whose evicted servers do not answer.
 type withoutFailures struct{ Volume }
 
-func (withoutFailures) FailedOn(context.Context, []record.ServerID, time.Duration) []record.ServerID {
-	return nil
+func (withoutFailures) FailedOn(context.Context, []record.ServerID, time.Duration) (_, _ []record.ServerID) {
+	return nil, nil
 }
 
 // Bug: the snapshot stayed lost, so the server was rebuilt if it came back without its disk.
 func TestFormerCopyThatIsAddedAgainMayHaveALostSnapshot(t *testing.T) {
 	k := &Manager{v: withoutFailures{}, former: []record.ServerID{c}}
 	for words, want := range map[string][]record.ServerID{"lacks lacks silent": {c}, "lacks silent lacks": nil} {
-		if got := k.unreadCopies(t.Context(), draining(words)); !slices.Equal(got, want) {
+		if got, _ := k.unreadCopies(t.Context(), draining(words)); !slices.Equal(got, want) {
 			t.Errorf("%s: %v may have it, want %v", words, got, want)
 		}
 	}

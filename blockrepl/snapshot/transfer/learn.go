@@ -16,13 +16,15 @@ import (
 // So every copy in sync knows which snapshots it lacks. Rebuilds, resyncs and the deletion of former copies rely on
 // that, because they may discard a server's snapshots if no copy lists one as missing.
 
+var errUnknownToMaster = errors.New("the master was itself resynced without the list")
+
 // LearnList fetches the master's list of snapshots before a resync. It returns once the list is durable here, or after
 // learnWait.
 func (k *Manager) LearnList(resync context.Context) {
 	ctx, cancel := context.WithTimeout(resync, learnWait)
 	defer cancel()
 	err := k.askMaster(ctx)
-	for failures := 1; err != nil && clock.Sleep(ctx, backoff.Between(pauseMin, pauseMax).After(failures)); failures++ {
+	for failures := 1; err != nil && !errors.Is(err, errUnknownToMaster) && clock.Sleep(ctx, backoff.Between(pauseMin, pauseMax).After(failures)); failures++ {
 		err = k.askMaster(ctx)
 	}
 	if k.o.Store != nil && resync.Err() == nil {
@@ -32,7 +34,7 @@ func (k *Manager) LearnList(resync context.Context) {
 		k.o.Logger.Warn("the resync begins without the master's list of snapshots; the server asks again later", "err", err)
 		k.NoteReset()
 	}
-	if k.o.Store != nil && k.o.Store.Lacks() {
+	if k.o.Store != nil && k.o.Store.Lacks() || k.ListUnknown() {
 		k.v.Post(replica.Spare{All: true}) // delay all resyncs until a poll has shown who has the missing snapshots
 		k.pollNow()
 	}
@@ -62,6 +64,9 @@ func (k *Manager) askMaster(ctx context.Context) error {
 	}
 	if stored, _ := k.adoptList(own, r); !stored {
 		return errors.New("the list cannot be stored")
+	}
+	if r.ListUnknown {
+		return errUnknownToMaster
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package transfer
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -74,6 +75,9 @@ func (k *Manager) mayLeave(ctx context.Context, s *pollResult, neededIn func(*po
 	silence := k.awaitAnswer(len(s.members()) > 0 || len(s.plain) > 0) // a link without TLS carries no snapshot
 	if needed := neededIn(s); len(needed) > 0 {
 		return fmt.Errorf("the old copy stays until the volume's servers have fetched %s", names(needed))
+	}
+	if s.noMemberKnowsList() {
+		return errors.New("the old copy stays until the volume's servers know which snapshots they lack")
 	}
 	return silence
 }

@@ -110,8 +110,8 @@ type Volume interface {
 	// snapshots.
 	Link(record.ServerID) (linked, plain bool)
 	// FailedOn returns those of servers that answer within wait that their copy of the volume has failed, or waits
-	// for its disk.
-	FailedOn(ctx context.Context, servers []record.ServerID, wait time.Duration) []record.ServerID
+	// for its disk. absent are those that do not answer, although they still belong to the cluster.
+	FailedOn(ctx context.Context, servers []record.ServerID, wait time.Duration) (failed, absent []record.ServerID)
 	// Lost tells the operator that a snapshot is lost, because no copy of the volume has its content. It does not
 	// block.
 	Lost(snapshot.Snapshot)
@@ -130,6 +130,9 @@ type Options struct {
 	// Limit returns how many volumes the server may fetch for at a time, and how many queries it may answer.
 	// It takes no lock.
 	Limit func() int
+	// Inheriting reports whether this copy has yet to fetch the checksums of its lost blocks. A planned move waits for
+	// those as it does for snapshots, because the old member may be the last server that has them.
+	Inheriting func() bool
 	// Reserve returns how many bytes the journal keeps free on its disk.
 	Reserve func() int64
 	Logger  *slog.Logger
@@ -166,6 +169,7 @@ type Manager struct {
 	attempts attempts // owned by the fetching job
 
 	mu          sync.Mutex          // guards the fields below; no I/O under it
+	listHolders []record.ServerID   // the servers for which recoverList waits
 	fates       map[record.Seq]fate // why each wanted snapshot has no source, as of the last poll
 	exhausted   exhausted
 	progress    progress
@@ -185,7 +189,7 @@ func New(v Volume, o Options) *Manager {
 // Start begins to poll. If snapshots are missing or damaged here, it first tells the state machine to delay all resyncs
 // until a poll has shown who has them. Call it before the volume sends its first message.
 func (k *Manager) Start() {
-	if k.o.Store != nil && k.o.Store.Lacks() {
+	if k.o.Store != nil && k.o.Store.Lacks() || k.ListUnknown() {
 		k.v.Post(replica.Spare{All: true})
 	}
 	k.begun.Store(k.o.Store != nil)

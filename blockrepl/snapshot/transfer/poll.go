@@ -33,6 +33,10 @@ type Report struct {
 	Copies  []record.ServerID `json:"copies"`         // the members that hold data, in its roster
 	// Resyncing is set while the server's image is being copied. It then has no snapshot, and its list is unreliable.
 	Resyncing bool `json:"resyncing,omitempty"`
+	// ListUnknown is set if the server may lack snapshots that it does not list. Release 0.5.0 never sets it.
+	ListUnknown bool `json:"list_unknown,omitempty"`
+	// Inheriting is the result of Options.Inheriting.
+	Inheriting bool `json:"inheriting,omitempty"`
 	// Stuck says why the server cannot fetch what it lacks.
 	Stuck string `json:"stuck,omitempty"`
 	// Untried lists, by the number of each damaged snapshot, the former copies that the server has yet to ask for the
@@ -65,9 +69,12 @@ func (k *Manager) ownReport(ctx context.Context) (*Report, replica.Status, error
 		return &Report{}, replica.Status{}, fmt.Errorf("server %s has no image of %s", k.o.Self, k.v.Name())
 	}
 	applied := k.o.Applier.Applied()
+	unknown := k.ListUnknown() // before the inventory, which a poll may complete meanwhile
 	status, err := k.v.StatusSoon(ctx)
 	r := &Report{Inventory: k.o.Store.Inventory(), Epoch: status.Epoch, Applied: applied, Copies: status.Config.Copies(), Resyncing: status.Resync != nil || status.Blank}
 	r.Stuck = k.obstacle()
+	r.ListUnknown = unknown
+	r.Inheriting = k.o.Inheriting()
 	return r, status, err
 }
 
@@ -88,20 +95,24 @@ func (k *Manager) round(ctx context.Context) (open bool) {
 	}
 	s := k.newPoll(own, &status)
 	moves := status.Role == wire.RoleMaster && s.moveEnds()
-	all := moves || k.o.Store.Lacks()
+	all := moves || own.ListUnknown || k.o.Store.Lacks()
 	k.ask(ctx, s, slices.DeleteFunc(slices.Clone(own.Copies), func(id record.ServerID) bool {
 		return !all && k.heard[id]
 	}))
 	k.adopt(s)
+	if k.ListUnknown() {
+		k.recoverList(ctx, s)
+	}
 	if !all && k.o.Store.Lacks() {
 		k.pollNow() // a snapshot has turned out to be missing, so the next round asks all copies
 		return true
 	}
+	own.ListUnknown = k.ListUnknown()
 	own.Inventory = k.o.Store.Inventory()
 	s.exhausted = k.exhaustedHolders(own)
 	if slices.ContainsFunc(s.wants(), func(w want) bool { return len(w.sources) == 0 }) {
 		k.ask(ctx, s, s.formerCopies())
-		s.unread = k.unreadCopies(ctx, s)
+		s.unread, s.absent = k.unreadCopies(ctx, s)
 	}
 	k.former = s.formerCopies()
 	wants := s.wants()
@@ -121,13 +132,14 @@ func (k *Manager) round(ctx context.Context) (open bool) {
 		k.startFetch(wants)
 	}
 	unheard := slices.ContainsFunc(own.Copies, func(id record.ServerID) bool { return id != k.o.Self && !k.heard[id] })
-	return len(wants) > 0 || moves || unheard || status.Changing // poll on during a change, because a master sees only the roster in force
+	return len(wants) > 0 || moves || unheard || own.ListUnknown || status.Changing // poll on during a change, because a master sees only the roster in force
 }
 
-// unreadCopies returns the servers for pollResult.unread.
-func (k *Manager) unreadCopies(ctx context.Context, s *pollResult) []record.ServerID {
+// unreadCopies returns the servers for pollResult.unread and pollResult.absent.
+func (k *Manager) unreadCopies(ctx context.Context, s *pollResult) (unread, absent []record.ServerID) {
 	list := slices.DeleteFunc(s.silent(k.former), func(id record.ServerID) bool { return !slices.Contains(s.own().Copies, id) })
-	return append(list, k.v.FailedOn(ctx, s.silent(s.formerCopies()), askWait)...)
+	failed, absent := k.v.FailedOn(ctx, s.silent(s.formerCopies()), askWait)
+	return append(list, failed...), absent
 }
 
 func (k *Manager) newPoll(own *Report, status *replica.Status) *pollResult {
@@ -167,6 +179,9 @@ func (k *Manager) adopt(s *pollResult) {
 		}
 		stored, whole := k.adoptList(s.own(), r)
 		k.heard[id] = k.heard[id] || stored && whole
+		if stored && whole && !r.ListUnknown {
+			k.o.Store.SetListUnknown(false)
+		}
 	}
 }
 
@@ -179,11 +194,7 @@ func (k *Manager) adoptList(own, r *Report) (stored, whole bool) {
 	if err != nil {
 		k.o.Logger.Debug("the list of snapshots is not stored yet", "err", err)
 	}
-	stored, whole = stored && err == nil, len(applied) == len(named)
-	if stored && whole {
-		k.o.Store.SetListUnknown(false)
-	}
-	return stored, whole
+	return stored && err == nil, len(applied) == len(named)
 }
 
 // spare tells the state machine which servers must not be resynced yet, because they may have the only content of a

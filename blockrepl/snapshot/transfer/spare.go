@@ -42,7 +42,7 @@ func isSpared(p replica.PeerStatus) bool { return p.Reason.Why == health.WhySpar
 // data matters more.
 func (s *pollResult) spare(waited delays, alone time.Duration) (ev replica.Spare) {
 	lacked := slices.DeleteFunc(slices.Concat(s.own().Have, s.own().Missing), func(b snapshot.Snapshot) bool { return s.own().has(b, true) })
-	if len(lacked) == 0 {
+	if len(lacked) == 0 && !s.own().ListUnknown {
 		return ev
 	}
 	ev = replica.Spare{All: true, Except: slices.Clone(s.plain)}
@@ -54,6 +54,9 @@ func (s *pollResult) spare(waited delays, alone time.Duration) (ev replica.Spare
 			if (b.Held() || !late) && s.mayNeed(id, b) {
 				cost[id]++
 			}
+		}
+		if r := s.reports[id]; s.own().ListUnknown && !late && (r == nil || len(s.unlisted(r)) > 0) {
+			cost[id]++
 		}
 		if cost[id] == 0 {
 			ev.Except = append(ev.Except, id)

@@ -88,8 +88,11 @@ type Finding struct {
 
 // Status describes the named snapshots that this server lacks. It returns nil if there are none.
 func (k *Manager) Status() (*client.BookmarkStatus, []Finding) {
-	if k.o.Store == nil || k.witness.Load() || !k.o.Store.Lacks() {
+	if k.o.Store == nil || k.witness.Load() {
 		return nil, nil
+	}
+	if !k.o.Store.Lacks() {
+		return nil, k.listFindings()
 	}
 	own := k.o.Store.Inventory()
 	k.mu.Lock()
@@ -134,6 +137,9 @@ func status(volume string, lacked []snapshot.Snapshot, fates map[record.Seq]fate
 	}
 	add(unsure, "{at}", "", func(what string, f fate) (string, string) {
 		next := fmt.Sprintf("start %s, or repair its disk or the network", roster.Names(f.unsure))
+		if f.former {
+			next += "; if the server is gone for good: blockrepl server retire " + f.unsure[0].String()
+		}
 		if f.plain {
 			next = "configure [peer_tls]: snapshots travel only over TLS"
 		}

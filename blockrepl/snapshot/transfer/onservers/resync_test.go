@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -120,6 +121,39 @@ func TestCopyRemembersThatItWasResyncedWithoutTheList(t *testing.T) {
 		l.servePages(0, 1000)
 		if l.wantAll(1); l.Vol(1).SnapshotTransfer().ListUnknown() {
 			t.Error("b still distrusts its list")
+		}
+	})
+}
+
+// Bug: a copy without the list took the empty list of another such copy for the whole one.
+func TestTwoCopiesWithoutTheListDoNotVouchForEachOther(t *testing.T) {
+	inLab(t, keepLittle, func(l *lab) {
+		l.write(0, 8192)
+		l.take(0, "old")
+		l.Hide(0, "inventory")
+		l.Hide(2, "inventory")
+		l.renew(1)
+		l.renew(2)
+		time.Sleep(10 * time.Second)
+		if !l.Vol(1).SnapshotTransfer().ListUnknown() || !l.Vol(2).SnapshotTransfer().ListUnknown() {
+			t.Fatal("b or c trusts its empty list")
+		}
+		l.Must(l.Promote(1, replica.Promote{}))
+		l.AwaitHealthy(0, 1, 2)
+		l.Stop(0, false)
+		l.Must(nil, l.Forget(1, "a", true))
+		l.Await(1, "naming a", func(s client.VolumeStatus) bool { return strings.Contains(s.Reason, "only a may have their list") })
+		l.conn = l.Connect(1, "db1")
+		first := l.Status(1).Last
+		for range 200 {
+			l.write(0, 32<<10)
+		}
+		l.Await(1, "trimmed, so that a needs a resync", func(s client.VolumeStatus) bool { return s.FirstKept > first+50 })
+		l.Start(0)
+		l.awaitInSync(1, 0)
+		for i := range 3 {
+			l.wantAll(i)
+			l.Await(i, "sure of its list", func(client.VolumeStatus) bool { return !l.Vol(i).SnapshotTransfer().ListUnknown() })
 		}
 	})
 }

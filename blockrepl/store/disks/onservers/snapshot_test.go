@@ -3,6 +3,7 @@ package disks_test
 import (
 	"context"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -94,5 +95,24 @@ func TestSnapshotOnAnAbsentDiskKeepsNoVolumeAtOneCopy(t *testing.T) {
 			s := l.status(1, "v")
 			return len(s.InSync) == 2 && s.Bookmarks != nil && len(s.Bookmarks.Lost) == 1
 		})
+	})
+}
+
+// Bug: the snapshot was listed as lost, with the advice to remove it.
+func TestSnapshotIsNotLostWhileItsReplacedHolderIsOff(t *testing.T) {
+	inLabOf(t, 4, func(t *testing.T, l *lab) {
+		ctx, op := t.Context(), l.Operator
+		l.snapshotOnlyOnA(0, 1, 2, 3)
+		l.Must(op(0).Member(ctx, "v", client.MemberRequest{Server: "c", Role: client.RoleWitness}))
+		time.Sleep(5 * time.Second) // until c votes
+		l.Must(op(0).Set(ctx, "v", client.SetRequest{OnDegraded: "majority", HealAfterSeconds: new(int64(10))}))
+		l.Kill(0)
+		l.await("a is replaced", func() bool { return !slices.Contains(l.status(1, "v").Members, "a") })
+		time.Sleep(time.Minute)
+		if st := l.status(1, "v"); len(st.Bookmarks.Lost) > 0 || !strings.Contains(st.Next, "blockrepl server retire a") {
+			t.Fatalf("while a is off, the status says %q, and advises %q", st.Reason, st.Next)
+		}
+		l.Must(op(1).Retire(ctx, client.RetireRequest{Server: "a"}))
+		l.await("the snapshot is lost", func() bool { return len(l.status(1, "v").Bookmarks.Lost) == 1 })
 	})
 }

@@ -1,0 +1,75 @@
+package transfer
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a poll on a copy whose resync began without the list of snapshots, and which no current copy could give a
+// complete list. Does: rebuilds the list from the outdated and former copies. Goes to: the store of snapshots.
+
+// recoverList acts only if no copy in sync knows the list. An outdated list may bring a removed snapshot back, but
+// without it the last content of a snapshot would be discarded unnoticed. The list counts as known again once every
+// server that may have a list has sent it.
+func (k *Manager) recoverList(ctx context.Context, s *pollResult) {
+	if !s.noCopyInSyncKnowsList() {
+		k.noteListHolders(nil)
+		return
+	}
+	k.ask(ctx, s, s.formerCopies())
+	unread, absent := k.unreadCopies(ctx, s)
+	awaited := slices.Concat(s.silent(s.own().Copies), roster.Without(unread, s.own().Copies...), absent)
+	k.noteListHolders(awaited)
+	complete := len(awaited) == 0
+	for id, r := range s.reports {
+		if id != s.self {
+			stored, _ := k.adoptList(s.own(), r)
+			complete = complete && stored
+		}
+	}
+	if complete {
+		k.o.Store.SetListUnknown(false)
+	}
+}
+
+func (k *Manager) noteListHolders(servers []record.ServerID) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.listHolders = servers
+}
+
+// listFindings names the servers for which recoverList waits.
+func (k *Manager) listFindings() []Finding {
+	k.mu.Lock()
+	servers := k.listHolders
+	k.mu.Unlock()
+	if len(servers) == 0 || !k.ListUnknown() {
+		return nil
+	}
+	return []Finding{{Why: fmt.Sprintf("snapshots may be missing, because only %s may have their list", roster.Names(servers)),
+		Next: fmt.Sprintf("start %s, or repair or replace its disk; if the server is gone for good: blockrepl server retire %s", roster.Names(servers), servers[0])}}
+}
+
+// noCopyInSyncKnowsList reports whether this copy is in sync, and all such copies have said that their lists are unknown.
+func (s *pollResult) noCopyInSyncKnowsList() bool {
+	return s.roster.HasInSync(s.self) && !slices.ContainsFunc(s.roster.InSync, func(o roster.Server) bool {
+		r := s.reports[o.ID]
+		return r == nil || r.Resyncing || r.Epoch != s.own().Epoch || !r.ListUnknown
+	})
+}
+
+// unlisted returns the snapshots that r's server has, and of which this server does not know.
+func (s *pollResult) unlisted(r *Report) []snapshot.Snapshot {
+	return slices.DeleteFunc(slices.Clone(r.Have), s.own().lists)
+}
+
+// noMemberKnowsList reports whether members have answered this former copy, and all their lists are unknown.
+func (s *pollResult) noMemberKnowsList() bool {
+	members := s.members()
+	return len(members) > 0 && !slices.ContainsFunc(members, func(id record.ServerID) bool { return !s.reports[id].ListUnknown })
+}
