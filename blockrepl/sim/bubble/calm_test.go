@@ -14,7 +14,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -160,7 +159,7 @@ func (t *trial) calm() {
 	t.insist(t.audit)
 	t.with(func() {
 		for _, v := range t.ledgers {
-			v.rewrites, v.user.patched = false, nil
+			v.rewrites = false
 		}
 	})
 	t.awaitUsers()
@@ -210,7 +209,6 @@ func (t *trial) unsettled(status *client.ClusterStatus) string {
 		}
 	}
 	for _, v := range status.ClusterVolumes {
-		t.with(func() { t.acceptPatchedRot(&v) })
 		switch m := v.Move; {
 		case exUnfinishedClone.when(isScratch(v.Name)):
 			t.typeLine(t.desk(), "volume remove "+v.Name+" --yes", patienceMax)
@@ -221,30 +219,6 @@ func (t *trial) unsettled(status *client.ClusterStatus) string {
 		}
 	}
 	return ""
-}
-
-// acceptPatchedRot gives a block up that no image has whole: a write changed a part of it while it was rotten and the
-// spared copy was away, and healing has replaced that copy since. The former copy completes such a block, unless the
-// rotten copies have forgotten the write. The caller holds the mutex.
-func (t *trial) acceptPatchedRot(listed *client.ClusterVolume) {
-	v := t.ledgerOf(listed.UUID)
-	if v == nil || v.spared == nil || slices.ContainsFunc(listed.Roster, func(m client.MemberStatus) bool {
-		return m.Server == v.spared.name && m.Role == client.RoleCopy
-	}) {
-		return
-	}
-	if !slices.ContainsFunc(v.rotted, func(m *machine) bool { return m.copyOf(v) != v.running[m] }) {
-		return
-	}
-	for _, s := range listed.Scrubs {
-		for _, x := range s.Lost {
-			for _, block := range v.user.patched {
-				if off := int64(block * image.BlockBytes); exPatchedRot.when(x.Offset <= off && off < x.Offset+x.Length) {
-					v.doomed = map[int]bool{block: true} // one at a time
-				}
-			}
-		}
-	}
 }
 
 // isExcused reports whether a volume may stay as it is, since its status names the obstacle: the disk of a member

@@ -12,7 +12,6 @@ var (
 	// Reads and stored data.
 	exDoomedBlock        = exempt("doomed-block", "a read fails at a block that no copy has intact")
 	exRotDuringFault     = exempt("rot-during-fault", "a read fails at a rotten block, because a fault may keep the good copy away")
-	exPatchedRot         = exempt("patched-rot", "a block is lost: a part of it was written while it was rotten, the good copy was replaced, and a rotten copy restarted or left")
 	exSnapshotForSpace   = exempt("snapshot-for-space", "a snapshot that is not held is gone, because its servers have lacked space")
 	exUnsureSnapshot     = exempt("unsure-snapshot", "a snapshot has later content, because its command timed out and took effect afterwards")
 	exMomentAfterFaults  = exempt("moment-after-faults", "a past time is not opened, because several faults, or a lack of space, may have cost its records")
@@ -47,6 +46,10 @@ var (
 	// Projects and recoveries.
 	exChangedProject   = exempt("changed-project", "a project grows past its quota in a round that has changed it, because an admin may set a quota below the use")
 	exForcedGrowth     = exempt("forced-growth", "a project grows past its quota in a round with --no-majority, because that flag lets servers count apart")
+	exQuotaRefusal     = exempt("quota-refusal", "a quota refuses a command that must otherwise work, because the most that the command can add exceeds the quota")
+	exRecentPattern    = exempt("recent-pattern", "an operator uses a name that the project lacked at the last calm, because an admin may have added it since")
+	exFormerName       = exempt("former-name", "an operator sees a name outside the project, because the project, or one of its volumes, once had that name")
+	exFormerVolume     = exempt("former-volume", "an operator reaches a volume by its id, because one of the volume's names once was the project's")
 	exDetachedOrphan   = exempt("detached-orphan", "a client detaches before its volume loses all journals, because a recovery may lose the last writes")
 	exAdviceForOrphans = exempt("advice-for-orphans", "advice is not tried between the loss of all journals and the calm, because the ledger would miss an advised recovery")
 

@@ -15,7 +15,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks/diskstest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
-	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // The faults that destroy durable bytes. Each strikes only if `status` calls the volumes healthy, and spares one copy
@@ -38,11 +37,10 @@ func init() {
 // harm is the damage to a volume since the last calm.
 type harm struct {
 	spared   *machine
-	unsummed map[*machine]bool           // true: its sums are damaged, so its image must not be; false: the reverse
-	rotten   map[int]bool                // blocks
-	doomed   map[int]bool                // blocks that are destroyed on all copies
-	running  map[*machine]*volume.Volume // the copies that have rotted, as they ran at their first rot
-	rewrites bool                        // the client is to write those again
+	unsummed map[*machine]bool // true: its sums are damaged, so its image must not be; false: the reverse
+	rotten   map[int]bool      // blocks
+	doomed   map[int]bool      // blocks that are destroyed on all copies
+	rewrites bool              // the client is to write those again
 }
 
 func (h *harm) isHarmed() bool { return h.spared != nil || h.isDoomed() }
@@ -188,16 +186,6 @@ func (t *trial) imageOf(m *machine, v *ledger) (f file, disk string) {
 	return file{}, ""
 }
 
-// copyOf returns the copy of v that runs on m, or nil.
-func (m *machine) copyOf(v *ledger) *volume.Volume {
-	if p := m.process(); p != nil {
-		if own := p.srv.VolumeByID(v.volumeID()); own != nil && own.State().HasCopy {
-			return own
-		}
-	}
-	return nil
-}
-
 // marks notes whether the sums or the image of a copy are damaged, and reports false if the other already is.
 func (h *harm) marks(m *machine, sums bool) bool {
 	if was, ok := h.unsummed[m]; ok {
@@ -205,7 +193,6 @@ func (h *harm) marks(m *machine, sums bool) bool {
 	}
 	if h.unsummed == nil {
 		h.unsummed, h.rotten = map[*machine]bool{}, map[int]bool{}
-		h.running = map[*machine]*volume.Volume{}
 	}
 	h.unsummed[m] = sums
 	return true
@@ -224,9 +211,6 @@ func (t *trial) rot(s *scene) func() {
 		return nil
 	}
 	t.with(func() {
-		if s.v.running[s.m] == nil {
-			s.v.running[s.m] = s.m.copyOf(s.v)
-		}
 		if !slices.Contains(s.v.rotted, s.m) {
 			s.v.rotted = append(s.v.rotted, s.m)
 		}

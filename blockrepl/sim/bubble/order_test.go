@@ -131,7 +131,7 @@ func (t *trial) attempt(s *scene, o *order, patience time.Duration) {
 		t.unsure = t.unsure || result == unknown
 	})
 	t.checkOverrides(o, result, a)
-	o.mustWork = o.mustWork && !t.lacksRoom(s, a)
+	o.mustWork = o.mustWork && !exQuotaRefusal.when(t.lacksRoom(s, a))
 	t.met.count(s.do, s.how, string(result))
 	noRecords := o.needsRecords && strings.Contains(a.stderr, "are kept at present")
 	if a.status == term.ExitUsage && !exWrongUsage.when(o.mayBeWrong) || o.mustWork && result != done && !exEmptyJournal.when(noRecords) {

@@ -99,20 +99,25 @@ func (t *trial) checkWalls(o *order, result outcome, a answer) {
 	if p == nil {
 		return
 	}
-	if result == done && (slices.Contains(adminCommands, pathOf(o.line)) || nameOutside(o.line, p.lately) != "") {
+	if result == done && (slices.Contains(adminCommands, pathOf(o.line)) ||
+		nameOutside(o.line, p.audited.Patterns) != "" && !exRecentPattern.when(nameOutside(o.line, p.lately) == "")) {
 		t.errorf("an operator of %s, which has only %v, may type `%s`", p.name, p.lately, o.line)
 	}
 	// The history of a volume that an admin has renamed into the project, or out of it, has its other names.
-	mayKnow := slices.Concat(p.ever, volumeInText.FindAllString(o.line, -1))
+	typed := volumeInText.FindAllString(o.line, -1)
+	mayKnow := slices.Concat(p.ever, typed)
 	for _, v := range t.ledgers {
 		own := slices.ContainsFunc(v.everNamed, func(name string) bool { return slices.Contains(p.ever, name) })
 		if own {
 			mayKnow = append(mayKnow, v.everNamed...)
-		} else if result == done && strings.Contains(o.line+a.stdout, v.uuid) {
+		}
+		current := slices.ContainsFunc(v.name.now, func(name string) bool { return slices.Contains(p.lately, name) })
+		if result == done && !current && strings.Contains(o.line+a.stdout, v.uuid) && !exFormerVolume.when(own) {
 			t.errorf("an operator of %s reaches %s with `%s`: %s", p.name, v.id(), o.line, a.stdout)
 		}
 	}
-	if name := nameOutside(a.stdout+" "+a.stderr, mayKnow); name != "" {
+	output := a.stdout + " " + a.stderr
+	if name := nameOutside(output, mayKnow); nameOutside(output, slices.Concat(p.lately, typed)) != "" && !exFormerName.when(name == "") {
 		t.errorf("an operator of %s learns of %s from `%s`: %s %s", p.name, name, o.line, a.stdout, a.stderr)
 	}
 }

@@ -51,7 +51,6 @@ type user struct {
 	resting   bool     // it is detached, and has no write in doubt
 	rounds    int      // of a write and a read
 	takesOver bool     // another writer may hold the volume, until this one has written
-	patched   []int    // the rotten blocks of which it has written only a part, since the last calm
 }
 
 func (t *trial) startUser(v *ledger, h habit) {
@@ -265,11 +264,6 @@ func (u *user) next() (*nbdclient.Request, *content) {
 			u.lo, u.n = t.hotBlocks()*blockSectors, 2*blockSectors
 		} else if u.rng.IntN(10) == 0 {
 			r.Cmd = []nbdclient.Cmd{nbdclient.Trim, nbdclient.Zero}[u.rng.IntN(2)]
-		}
-	}
-	for _, edge := range []int{u.lo, u.lo + u.n} {
-		if edge%blockSectors != 0 && v.rotten[edge/blockSectors] {
-			u.patched = append(u.patched, edge/blockSectors)
 		}
 	}
 	r.Off, r.Len = int64(u.lo*sector), int64(u.n*sector)
