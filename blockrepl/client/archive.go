@@ -60,6 +60,8 @@ type ArchiveStatus struct {
 	Tampering string `json:"tampering,omitempty"`
 	// Lock is nil unless the archive has the setting lock, and this server extends the lock of the volume's backups.
 	Lock *ArchiveLock `json:"lock,omitempty"`
+	// Proof says when the backup was last proven equal to the volume. It is nil before the first base (full backup).
+	Proof *Proof `json:"proof,omitempty"`
 }
 
 // DescriptionStatus says whether the archive has a volume's name, size, options and named snapshots.
@@ -77,13 +79,13 @@ type DescriptionStatus struct {
 
 // Has reports whether a restore would include all records up to and including number.
 func (a *ArchiveStatus) Has(number uint64) bool {
-	return a.Unused || !a.Unseen && a.Number >= number && !a.Oldest.IsZero() && !a.BehindGap
+	return a.Unused || !a.Unseen && a.Number >= number && !a.Oldest.IsZero() && !a.BehindGap && !a.Proof.Differs()
 }
 
 // HasAll is like Has, but also requires the volume's description and named snapshots as of number.
 func (a *ArchiveStatus) HasAll(number uint64) bool {
 	d := a.Description
-	return a.Has(number) && (d == nil || d.Number >= number && d.Number > 0 && len(d.Snapshots) == 0)
+	return a.Has(number) && !a.Proof.Unmended() && (d == nil || d.Number >= number && d.Number > 0 && len(d.Snapshots) == 0)
 }
 
 // ArchiveVolume describes an archived volume.

@@ -81,6 +81,10 @@ const (
 	EventBookmarkLost EventKind = "bookmark-lost"
 	// EventArchiveGap: the archive lacks the writes of some period (reason).
 	EventArchiveGap EventKind = "archive-gap"
+	// EventBackupDiffers: a backup or a standby differs from its volume (reason).
+	EventBackupDiffers EventKind = "backup-differs"
+	// EventBackupMended: such a backup or standby equals its volume again (reason).
+	EventBackupMended EventKind = "backup-mended"
 
 	EventActivated  EventKind = "activated"  // a standby or a superseded volume was activated (source, number, time, incomplete)
 	EventSuperseded EventKind = "superseded" // another cluster has activated a standby of the volume (cluster, successor)
@@ -141,7 +145,7 @@ var EventKinds = []EventKind{
 	EventStarted, EventStopped, EventDiskFull, EventDiskRoom,
 	EventCreated, EventRemoved, EventRestored, EventRenamed, EventResized, EventOptions, EventMember, EventMemberGone,
 	EventMaster, EventExcluded, EventInSync, EventWaiting, EventWaitOver, EventSilent, EventSlow, EventSlowOver, EventResync, EventResyncOver,
-	EventSplit, EventSplitOver, EventSetAside, EventDistrusted, EventDiffers, EventRepaired, EventBlocksLost, EventRotting, EventFailed, EventRecovered, EventTakeover, EventRolledBack, EventBookmarkGone, EventBookmarkRemoved, EventBookmarkLost, EventArchiveGap,
+	EventSplit, EventSplitOver, EventSetAside, EventDistrusted, EventDiffers, EventRepaired, EventBlocksLost, EventRotting, EventFailed, EventRecovered, EventTakeover, EventRolledBack, EventBookmarkGone, EventBookmarkRemoved, EventBookmarkLost, EventArchiveGap, EventBackupDiffers, EventBackupMended,
 	EventActivated, EventSuperseded, EventRestoreJobOver,
 	EventSettings, EventCameBackEmpty, EventClockWrong, EventClockRight,
 	EventDiskFailed, EventDiskBack, EventRebuild, EventFileMissing, EventFileSaved,

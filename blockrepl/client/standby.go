@@ -56,6 +56,8 @@ type StandbyStatus struct {
 	WantedName string `json:"wanted_name,omitempty"`
 	// Late is set if the volume needs attention, and its Reason says why. A superseded volume always needs attention.
 	Late bool `json:"late,omitempty"`
+	// Proof says when the standby was last proven equal to its source. Its numbers are those of the source.
+	Proof *Proof `json:"proof,omitempty"`
 
 	// Measured is set if this status comes from the master of a following standby. Only that server fills in the fields
 	// below.

@@ -60,11 +60,18 @@ func (v *Volume) newArchiver() *archiver.Switch {
 	return archiver.NewSwitch(archiverAdapter{v}, archiver.Host{
 		Cluster: h.Cluster, Self: h.ID, Service: h.Archiving, Jobs: v.jobs, Disk: h.Journal, Image: v.Image, Applier: v.Applier,
 		SnapshotStore: v.SnapshotStore, PointInTime: v.pointInTime, KeepBytes: v.opt.Keep, Wall: h.Wall, Logger: v.logr, Gate: h.Pacer.NewGate(pacer.Drain),
+		Recheck: func(ctx context.Context, list []record.Extent) (bool, error) { return v.Scrubber.Recheck(ctx, list) },
 		Has: func(id record.VolumeID) bool {
 			return slices.ContainsFunc(h.All(), func(o *Volume) bool { return o.UUID() == id })
 		},
 	})
 }
+
+// Meter measures the volume's content, for a comparison with an archive. The volume must have an image.
+func (v *Volume) Meter() archiver.Meter { return v.archiver.Meter() }
+
+// archiveProofRoute tells a server the outcome of comparing a volume with its archive.
+var archiveProofRoute = relay.Route[archiver.ProofNews, struct{}]{Path: "/peer/archive/proof"}
 
 // archiveProgressRoute returns how far the server has sent a volume to the archive.
 var archiveProgressRoute = relay.Route[archiveProgressRequest, archiver.Progress]{Path: "/peer/archive/progress"}
@@ -107,6 +114,13 @@ func (h *Host) StartArchiving(metadata func() *directory.Metadata, view func() d
 	ask := func(ctx context.Context, server record.ServerID, id record.VolumeID) (archiver.Progress, error) {
 		return archiveProgressRoute.Within(archiveProgressWait).Call(ctx, h.Relay, server, archiveProgressRequest{id})
 	}
+	archiveProofRoute.Serve(h.Relay, func(_ context.Context, news archiver.ProofNews) (struct{}, error) {
+		h.Archiving.HearProof(news)
+		return struct{}{}, nil
+	})
+	tell := func(ctx context.Context, server record.ServerID, news archiver.ProofNews) {
+		_, _ = archiveProofRoute.Within(archiveProgressWait).Call(ctx, h.Relay, server, news) // the server also asks by itself
+	}
 	removedAt := func(id record.VolumeID) time.Time {
 		for _, e := range h.Catalog.Removed() {
 			if e.UUID == id {
@@ -115,7 +129,7 @@ func (h *Host) StartArchiving(metadata func() *directory.Metadata, view func() d
 		}
 		return time.Time{}
 	}
-	h.Archiving.Follow(h.Jobs, archiver.Cluster{Self: h.ID, Incarnation: h.Data.Identity.Incarnation, AskProgress: ask, Metadata: metadata, Wall: h.Wall,
+	h.Archiving.Follow(h.Jobs, archiver.Cluster{Self: h.ID, Incarnation: h.Data.Identity.Incarnation, AskProgress: ask, TellProof: tell, Metadata: metadata, Wall: h.Wall,
 		RemovedAt: removedAt, Name: h.Cluster, Door: h.Door, Logger: h.Logger, AskToPin: askToPin})
 }
 

@@ -96,9 +96,13 @@ const (
 	NoteSnapshotLost = "snapshot is lost: no copy has its content"
 	NoteRestored     = "volume was restored from an archive"
 	NoteArchiveGap   = "the archive has a gap; a new base (full backup) ends the gap"
-	NoteRolledBack   = "volume went back to a snapshot"
-	NoteActivated    = "standby activated"
-	NoteSuperseded   = "another cluster has activated a standby of the volume, so the volume here takes no new writers"
+
+	NoteBackupDiffers = "a backup or a standby differs from its volume"
+	NoteBackupMended  = "a backup or a standby equals its volume again"
+
+	NoteRolledBack = "volume went back to a snapshot"
+	NoteActivated  = "standby activated"
+	NoteSuperseded = "another cluster has activated a standby of the volume, so the volume here takes no new writers"
 )
 
 // AsksToPromote is the argument "why" of NoteAsks in a promotion, a handover or a takeover.

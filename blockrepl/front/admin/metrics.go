@@ -254,6 +254,7 @@ func (e exporter) standby(s *client.StandbyStatus) {
 		return
 	}
 	e.gauge("standby_moment_timestamp_seconds", timestamp(s.Time), "The time of the source's state that the standby holds; 0: the standby's first copy is not complete.")
+	e.proof(s.Proof)
 	if s.Measured {
 		e.gauge("standby_lag_seconds", s.LagSeconds, "How far the standby is behind its source's last report in the archive; only the standby's master reports it.")
 		e.gauge("standby_silent_seconds", s.SilentSeconds, "How long ago the standby's source last reported to the archive. An idle source reports once a minute.")
@@ -279,8 +280,20 @@ func (e exporter) archive(a *client.ArchiveStatus) {
 		e.gauge("archive_lock_problem", oneIf(l.Problem != ""), "1 if that lock is missing or about to lapse.")
 		e.counter("archive_lock_requests_total", float64(l.Requests), "Requests that have extended that lock.")
 	}
+	e.proof(a.Proof)
 	e.counter("archive_failures_total", float64(a.Failures), "Failed attempts to send the volume's records to the archive.")
 	e.counter("archive_gaps_total", float64(a.Gaps), "Times that records were lost before they reached the archive.")
+}
+
+// proof exports whether a volume's backup, or the standby that the volume is, was proven right.
+func (e exporter) proof(p *client.Proof) {
+	if p == nil {
+		return
+	}
+	e.gauge("proof_timestamp_seconds", timestamp(p.Time), "When the backup or the standby was last proven equal to its volume; 0: never.")
+	e.gauge("proof_overdue", oneIf(p.Overdue), "1 if that was more than a day ago.")
+	e.gauge("proof_differs", oneIf(p.Unmended()), "1 while the backup or the standby is known to differ from its volume.")
+	e.gauge("proof_differences", float64(len(p.Differences)), "The differences that the status lists, mended ones included.")
 }
 
 // limits exports the limits of a volume's clients, and their effect.

@@ -106,7 +106,7 @@ func archiveTrouble(a *client.ArchiveStatus) string {
 	if a == nil {
 		return ""
 	}
-	return cmp.Or(a.Tampering, archiveLateness(a), a.Unprotected(), a.Unpruned)
+	return cmp.Or(a.Tampering, archiveLateness(a), a.Proof.Trouble("the backup"), a.Unprotected(), a.Unpruned)
 }
 
 // archiveLateness returns what the archive has lacked for too long, or "".

@@ -134,6 +134,9 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 	r.VolumeBytes = max(plan.size, plan.Base.Size)
 	r.ReadBytes = int64(plan.Steps()) * archive.ChunkBytes
 	r.Unfinished = plan.Shortfall()
+	if doubt := plan.Doubt(plan.from.Manifest); doubt != "" {
+		r.Remarks = append(r.Remarks, doubt)
+	}
 	for _, snapshot := range e.Snapshots {
 		r.Snapshots = append(r.Snapshots, snapshot.Name)
 	}

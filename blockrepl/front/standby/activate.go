@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
@@ -111,6 +112,9 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, request act
 	}
 	next, b, err := s.decide(ctx, v, state, &q, incomplete)
 	r = activation(v.Name(), v.UUID(), &next)
+	if wrong := f.knownDifference(state); wrong != "" { // no refusal, because the standby may be all that is left
+		incomplete = strings.TrimPrefix(incomplete+"; "+wrong, "; ")
+	}
 	r.Incomplete = incomplete
 	r.Share = s.server.Directory().Metadata().DormantShare(v.UUID())
 	if answered != nil {

@@ -48,6 +48,7 @@ type follower struct {
 	mu        sync.Mutex         // guards the fields below
 	interrupt context.CancelFunc // ends the running round; nil if there is none
 	commands  int                // how many commands wait for lock or hold it
+	proofJob  *jobs.Job          // compares the standby with the archive; nil before the first comparison
 	sourceProgress
 }
 
@@ -67,6 +68,7 @@ type sourceProgress struct {
 	failing          time.Time // when the current run of failed rounds began
 	notes            []string
 	read             lastRead // the cached archive entry of the source, for the next round
+	proof            proofState
 }
 
 // followerOf returns the follower of v, which it creates if necessary. If v has a new source, the follower forgets what
@@ -113,14 +115,24 @@ func (s *Service) dueFollowers() (list []jobs.Due) {
 	s.followers.Range(func(id, f any) bool {
 		if v := s.server.VolumeByID(id.(record.VolumeID)); v == nil {
 			s.followers.Delete(id)
+			f.(*follower).reset()
 		} else if f := f.(*follower); !v.State().Leads || !v.Standby().IsStandby() {
-			f.mu.Lock()
-			f.sourceProgress = sourceProgress{}
-			f.mu.Unlock()
+			f.reset()
 		}
 		return true
 	})
 	return list
+}
+
+// reset forgets the source and removes the job that compares, because this server no longer leads the standby.
+func (f *follower) reset() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.sourceProgress = sourceProgress{}
+	if f.proofJob != nil {
+		f.proofJob.End()
+		f.proofJob = nil
+	}
 }
 
 // step runs one round of catching up for the standby v, and records the result for the status. It does nothing while a
@@ -183,6 +195,9 @@ func (s *Service) round(ctx context.Context, v *volume.Volume, f *follower) (not
 		stuck = x.catchUp(ctx)
 	}
 	more, err := x.mirror(ctx)
+	if stuck == nil && err == nil {
+		err = x.tendProof(ctx)
+	}
 	return append(notes, more...), cmp.Or(stuck, err)
 }
 
@@ -295,6 +310,7 @@ func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []stri
 			fmt.Sprintf("stop its clients, and follow the archive of cluster %s: %s; or, to give up what was written there: blockrepl backup activate %s --accept-loss", by.Cluster, s.followOwnArchiveCommand(), v.Name())
 	}
 	st = &client.StandbyStatus{State: client.StandbyFollowing, SourceUUID: state.Source.Volume.String(), Removed: state.Source.Removed}
+	st.Proof = new(proofOf(state))
 	if state.Has.Volume != v.UUID() {
 		st.Number = uint64(state.Has.Seq)
 		st.Time = timeOf(state.Has.Time)
@@ -318,6 +334,10 @@ func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []stri
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		why = append(why, f.notes...)
+		if trouble := f.describeProof(st.Proof, s.server.Wall()); trouble != "" && !st.Spare {
+			st.Late = true
+			why = append(why, trouble)
+		}
 		// A spare standby is never late, because its replaced source stays silent.
 		if late := f.measure(st, state, s.server.Wall()); late != "" && !st.Spare {
 			st.Late = true

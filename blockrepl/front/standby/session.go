@@ -329,6 +329,7 @@ func (x *session) copyBase(ctx context.Context, plan *archive.Plan) (reached wri
 		return reached, err
 	}
 	x.copies++
+	x.f.forgetProof()
 	reached = dirtyIntervalOfBase(x.state, plan.Base)
 	reached.SetFilling(fill)
 	return reached, x.patcher.Patch(ctx, plan, known, work.Reach)

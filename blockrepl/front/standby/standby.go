@@ -32,6 +32,7 @@
 //	watch.go         the heartbeats of the source's servers, which say when a round must read the archive
 //	session.go       one round of that job: the way through the archive; route.go decides
 //	mirror.go        the source's snapshots and options
+//	proof.go         the comparison with the archive; mend.go repairs a difference
 //	activate_all.go  the activate command
 //	activate.go      its part on a standby's master
 //	supersede.go     the search for successors

@@ -62,9 +62,13 @@ var notes = map[string]noted{
 	replica.NoteSnapshotLost: {client.EventBookmarkLost, "snapshot {bookmark} is lost: no copy has its content"},
 	replica.NoteRestored:     {client.EventRestored, "the volume holds what the archive {archive} has of {time}"},
 	replica.NoteArchiveGap:   {client.EventArchiveGap, "the archive has a gap, which a new base (full backup) ends: {reason}"},
-	replica.NoteRolledBack:   {client.EventRolledBack, "the volume went back to snapshot {bookmark}; what it held before is snapshot {before}"},
-	replica.NoteActivated:    {client.EventActivated, "the volume is activated, with record number {number} of {source}, written at {time}"},
-	replica.NoteSuperseded:   {client.EventSuperseded, "cluster {cluster} has activated a standby of the volume, so the volume here takes no new writers"},
+
+	replica.NoteBackupDiffers: {client.EventBackupDiffers, "{reason}"},
+	replica.NoteBackupMended:  {client.EventBackupMended, "{reason}"},
+
+	replica.NoteRolledBack: {client.EventRolledBack, "the volume went back to snapshot {bookmark}; what it held before is snapshot {before}"},
+	replica.NoteActivated:  {client.EventActivated, "the volume is activated, with record number {number} of {source}, written at {time}"},
+	replica.NoteSuperseded: {client.EventSuperseded, "cluster {cluster} has activated a standby of the volume, so the volume here takes no new writers"},
 
 	// These notes are only details, and create no event.
 	replica.NotePeerIs:        {},

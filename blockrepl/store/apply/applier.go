@@ -70,6 +70,7 @@ type Applier struct {
 
 	erasure  erasure
 	prefetch prefetcher
+	census   atomic.Pointer[Census] // nil unless one is open
 
 	// Scratch buffers, which only Run's goroutine uses.
 	recs    []*record.Record
@@ -282,6 +283,7 @@ func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, faile
 	recs = a.limitErasing(recs)
 	last = recs[len(recs)-1].Seq
 	a.note(recs)
+	a.census.Load().beforeApplying(recs)
 	a.prefetch.batch(recs)
 	a.applying.Store(uint64(last))
 	a.changes = a.changes[:0]

@@ -6,6 +6,7 @@
 //	Applier       committed records to the image, neighbours in one call
 //	prefetcher    requests the old blocks that records will need, as they arrive
 //	Checkpointer  fsyncs the image, so that records need not be kept
+//	Census        adds up the checksums of the image after one record, while later ones are applied
 //	Sampler       hashes a few blocks, to recognize the image after a restart
 //
 // It makes no decisions: the volume's state machine determines which records are committed or may be trimmed.

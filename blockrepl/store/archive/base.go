@@ -127,11 +127,7 @@ func (a *Archive) chunkHashedOnce(ctx context.Context, sum Sum) ([]byte, error) 
 
 // PutBase publishes b. Its chunks and the records up to b.At must already be stored.
 func (a *Archive) PutBase(ctx context.Context, b *Base) error {
-	list := make([]byte, 0, len(b.chunks)*entryBytes)
-	for _, c := range b.chunks {
-		list = binary.LittleEndian.AppendUint64(list, uint64(c.index))
-		list = append(list, c.sum[:]...)
-	}
+	list := appendChunks(make([]byte, 0, len(b.chunks)*entryBytes), b.chunks)
 	version := byte(frameVersion)
 	if b.Version == layeredVersion {
 		version = layeredFrame

@@ -34,6 +34,8 @@ type CopyOptions struct {
 	// Version1 asks for a base that servers of 0.4.0 can read, which stores each changed chunk whole. After a base
 	// with layers, that takes a read of the whole volume.
 	Version1 bool
+	// Mending names the ranges that the base must not inherit.
+	Mending *Mending
 
 	number record.Seq // the record number that the new layer gets
 	// findParent returns the base from which the new one may inherit, or nil.
@@ -209,6 +211,7 @@ func (k *chunker) copyWhole(ctx context.Context, whole record.Extent, data []rec
 		return k.zeroUpTo(ctx, whole.Hi)
 	}
 	k.done = whole.Hi
+	k.sumPack([]packRun{{Extent: whole}}, buf)
 	return k.add(ctx, chunkPack(chunk{whole.Lo / ChunkBytes, k.up.put(ctx, buf, sealed)}, k.size), bytes)
 }
 
@@ -294,6 +297,7 @@ func (k *chunker) flush(ctx context.Context) error {
 	}
 	k.batch = k.batch[:0]
 	k.batchBytes = 0
+	k.sumPack(p.runs, buf)
 	if p.bytes > 0 {
 		p.sum = k.up.put(ctx, buf[:p.bytes], sealed)
 	} else {
@@ -323,6 +327,14 @@ func (k *chunker) read(ctx context.Context, buf []byte, ranges []Range) (sealed 
 		end()
 		record.Free(buf)
 	}, ctx.Err()
+}
+
+// sumPack notes the checksums of the blocks in the next pack, before its upload frees content.
+func (k *chunker) sumPack(runs []packRun, content []byte) {
+	if !k.plan.version1 {
+		k.index.sums = k.index.sums.withPack(runs, content)
+		k.index.summed += len(runs)
+	}
 }
 
 // add appends pack p to the index of the new base. data is the number of bytes in p's blocks that are not zero.

@@ -22,6 +22,7 @@ type Copy struct {
 	bases   []BaseName // the existing bases, listed while the archive's lock was held
 	present *stored
 	partial *partial
+	mending *Mending
 	history History // as of the start
 	base    *Base
 	upto    record.Seq // the last record that may have affected the copy
@@ -96,6 +97,7 @@ func (c *Copy) Resumes() bool { return c.partial != nil }
 // Run uploads the volume's content, on any goroutine. upto returns the number of the last record that may have affected
 // the data read so far.
 func (c *Copy) Run(ctx context.Context, src Source, o CopyOptions, upto func() (record.Seq, error)) error {
+	c.mending = o.Mending
 	o.number = c.from.Seq
 	o.findParent = c.findParent
 	o.present = c.present
@@ -174,7 +176,7 @@ func (c *Copy) Finish(ctx context.Context, keep Keep) (b *Base, deleted int, err
 		return nil, 0, ErrEarly
 	}
 	c.base.Consistent = true
-	c.base.BaseName = BaseName{At: timeline.To.Pos, From: c.from, Time: timeline.To.Time}
+	c.base.BaseName = c.mending.nameAfter(BaseName{At: timeline.To.Pos, From: c.from, Time: timeline.To.Time}, c.bases)
 	c.base.Name = u.manifest.Name
 	c.base.Epoch = u.manifest.EpochAt(timeline.To.Seq)
 	c.base.EpochSum = u.locate(timeline.To.Pos).EpochSum

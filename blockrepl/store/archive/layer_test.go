@@ -229,7 +229,7 @@ func TestBaseAndRestoreSkipHoles(t *testing.T) {
 	if err == nil {
 		_, err = a.planBaseOnly(b, TimedPos{}).Restore(t.Context(), v, func(int) { steps++ })
 	}
-	if data := v.runs * v.runBytes; err != nil || v.read != data || v.written != data || b.Bytes() != data || v.calls != 1 || steps != 1 || len(m.list) != 4 {
+	if data := v.runs * v.runBytes; err != nil || v.read != data || v.written != data || b.Bytes() != data || v.calls != 1 || steps != 1 || len(m.list) != 5 {
 		t.Errorf("got %+v, %d steps, %d objects, %v", v, steps, len(m.list), err)
 	}
 }

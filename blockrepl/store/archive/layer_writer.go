@@ -31,6 +31,19 @@ func (u *uploads) put(ctx context.Context, p []byte, sealed func()) Sum {
 	return sum
 }
 
+// putSums starts the upload of a page's checksums. Its failure does not fail the base, because a comparison can compute
+// them from the packs.
+func (u *uploads) putSums(ctx context.Context, page Sum, list sumList) error {
+	if err := u.reserve(); err != nil {
+		return err
+	}
+	u.start(func() error {
+		_ = u.a.putSums(ctx, page.String(), list)
+		return nil
+	})
+	return nil
+}
+
 // layerWriter builds the index of one layer.
 type layerWriter struct {
 	up        *uploads
@@ -40,6 +53,9 @@ type layerWriter struct {
 	runs      int // the number of runs in page
 	directory []pageRef
 	objects   []Sum
+
+	sums   sumList // the checksums of the blocks in page
+	summed int     // the number of runs in sums; it lacks the packs of an earlier attempt
 }
 
 // add appends a pack to the layer's index. The pack's object must be stored, or its upload started.
@@ -65,6 +81,9 @@ func (w *layerWriter) closePage(ctx context.Context) error {
 		return nil
 	}
 	sum, err := w.putIndex(ctx, w.page)
+	if err == nil && w.summed == w.runs {
+		err = w.up.putSums(ctx, sum, w.sums)
+	}
 	*w = layerWriter{up: w.up, directory: append(w.directory, pageRef{Extent: w.extent, sum: sum}), objects: append(w.objects, sum)}
 	return err
 }

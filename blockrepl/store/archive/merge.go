@@ -86,6 +86,7 @@ func (k *chunker) makePlan(ctx context.Context) (plan copyPlan, err error) {
 			return plan, err
 		}
 	}
+	p = k.o.Mending.distrust(p)
 	switch {
 	case p == nil, k.o.Version1 && p.Version == layeredVersion: // a base of version 1 cannot inherit layers
 		return copyPlan{version1: k.o.Version1}, nil

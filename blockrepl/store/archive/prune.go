@@ -95,7 +95,7 @@ func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) 
 		}
 		deleted++
 		path := join(a.dir(dir), name)
-		if dir != chunksDir { // delete bases and segments one by one, oldest first, so that an interruption leaves no hole
+		if dir != chunksDir && dir != sumsDir { // delete bases and segments one by one, oldest first, so that an interruption leaves no hole
 			return deleteBackup(ctx, a.Store, path)
 		}
 		deletions.start(func() error { return deleteBackup(ctx, a.Store, path) })
@@ -112,7 +112,11 @@ func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) 
 	if err := a.pruneSegments(ctx, kept, remove); err != nil {
 		return deleted, err
 	}
-	err = a.pruneChunks(ctx, slices.Concat(kept, own), remove)
+	stale, err := a.staleSums(ctx, lowestStart(kept))
+	for i := 0; i < len(stale) && err == nil; i++ {
+		err = remove(sumsDir, stale[i].Name)
+	}
+	err = cmp.Or(a.pruneChunks(ctx, slices.Concat(kept, own), remove), err)
 	return deleted, err
 }
 

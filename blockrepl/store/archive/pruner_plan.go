@@ -85,6 +85,11 @@ func (p *prunePlanner) decide(ctx context.Context) (*prunePlan, error) {
 		return nil, err
 	}
 	plan.records, err = p.expiredRecords(ctx, newest, lowestStart(plan.kept))
+	if err != nil {
+		return nil, err
+	}
+	stale, err := p.a.staleSums(ctx, lowestStart(plan.kept))
+	plan.chunks = append(plan.chunks, garbageOf(p.a.dir(sumsDir), stale, func(Object) bool { return true })...)
 	return plan, err
 }
 

@@ -13,7 +13,7 @@ import (
 // volume, unless somebody needs them. Goes to: the store.
 
 // removalOrder has the bases first, so that an interrupted removal leaves no base that lacks its chunks.
-var removalOrder = []string{basesDir, finishedRangesDir, indexDir, segmentsDir, chunksDir, damagedDir, volumeHeartbeatsDir, retainedDir, pinsDir}
+var removalOrder = []string{basesDir, finishedRangesDir, indexDir, sumsDir, segmentsDir, chunksDir, damagedDir, volumeHeartbeatsDir, retainedDir, pinsDir}
 
 // Usage counts the objects of a volume, without its manifest, description and locks.
 type Usage struct {

@@ -342,6 +342,10 @@ func (p *Plan) restoreBase(ctx context.Context, to Sink, step func()) error {
 		return nil
 	}
 	r := p.a.openBase(p.Base)
+	check, err := p.a.newDigestCheck(ctx, p.Base)
+	if err != nil {
+		return err
+	}
 	skip := int64(p.reached.steps) * ChunkBytes
 	done := int64(0) // bytes of the pieces that are written or skipped
 	wanted := func(yield func(piece, error) bool) {
@@ -350,6 +354,7 @@ func (p *Plan) restoreBase(ctx context.Context, to Sink, step func()) error {
 			case err == nil && x.pack == nil:
 			case err == nil && x.Len() <= skip:
 				skip -= x.Len()
+				check.skip(x.Extent)
 				done += x.Len()
 			default:
 				skip = 0
@@ -370,11 +375,14 @@ func (p *Plan) restoreBase(ctx context.Context, to Sink, step func()) error {
 		}
 		return nil
 	}}
-	err := r.stream(ctx, wanted, func(x piece, content []byte) error {
+	err = r.stream(ctx, wanted, func(x piece, content []byte) error {
+		if err := check.add(x.Extent, content); err != nil {
+			return err
+		}
 		err := out.add(content, x.Lo)
 		done += x.Len()
 		// Report the last step only after the last piece, because the number of steps is an estimate.
-		for err == nil && int(done/ChunkBytes) > p.reached.steps && p.reached.steps < p.baseSteps()-1 {
+		for err == nil && int((done-check.pending)/ChunkBytes) > p.reached.steps && p.reached.steps < p.baseSteps()-1 {
 			if err = out.flush(); err == nil {
 				step()
 			}
@@ -382,7 +390,7 @@ func (p *Plan) restoreBase(ctx context.Context, to Sink, step func()) error {
 		return err
 	})
 	if err == nil {
-		err = out.flush()
+		err = cmp.Or(check.finish(), out.flush())
 	}
 	for err == nil && p.reached.steps < p.baseSteps() {
 		step()

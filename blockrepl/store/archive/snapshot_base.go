@@ -132,6 +132,7 @@ type SnapshotCopy struct {
 
 	Version1 bool // write the old format of a base, which release 0.4.0 can read
 	Progress func(off int64)
+	Mending  *Mending
 }
 
 // CopySnapshot stores the base of a snapshot. It returns ErrLocked if another server is making a base. This server
@@ -143,7 +144,7 @@ func (a *Archive) CopySnapshot(ctx context.Context, c SnapshotCopy) (err error) 
 	}
 	defer func() { err = errors.Join(err, lock.Release(ctx)) }()
 	patient := a.withLongRetries()
-	o := CopyOptions{Progress: c.Progress, Version1: c.Version1, number: c.Number}
+	o := CopyOptions{Progress: c.Progress, Version1: c.Version1, Mending: c.Mending, number: c.Number}
 	o.findParent = func(ctx context.Context, size int64) (*parent, error) {
 		return c.findParent(ctx, patient, size)
 	}

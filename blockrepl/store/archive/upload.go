@@ -68,6 +68,7 @@ type Uploader struct {
 	breaks    int                 // counts the timelines that were begun or truncated; a base in progress fails if it changes
 	newer     newer
 	indexer   indexer
+	sums      recordSums
 	emptied   bool      // the volume has vanished from the store
 	lacking   time.Time // start of the wait for an unreachable peer that may have missing records
 
@@ -77,6 +78,7 @@ type Uploader struct {
 	foreign  bool            // the archive ends with a record that is not in this server's history
 	seen     bool
 	own      progress
+	proof    Proof
 }
 
 // newer tracks a manifest from a newer master whose history diverges from the journal's, to notice when that master
@@ -163,6 +165,7 @@ func (u *Uploader) extend(ctx context.Context, h *Manifest, timeline int) error 
 
 func (u *Uploader) take(h *Manifest) {
 	u.manifest = h
+	u.AdoptProof(&h.Proof)
 	var timeline Timeline
 	foreign := len(h.Timelines) > 0 && u.isForeign(h)
 	if len(h.Timelines) > 0 && !foreign {
@@ -259,6 +262,7 @@ func (u *Uploader) write(ctx context.Context, h *Manifest) error {
 		h.Epochs = epochs
 	}
 	h.noteFills(about.Fills)
+	h.Proof = *u.Proof()
 	if u.stored != nil && !u.outdated(h) {
 		return nil
 	}
@@ -283,7 +287,7 @@ func (u *Uploader) write(ctx context.Context, h *Manifest) error {
 func (u *Uploader) outdated(h *Manifest) bool {
 	s := u.stored
 	last := len(h.Timelines) - 1
-	if s.Cluster != h.Cluster || s.Name != h.Name || s.Size != h.Size || !slices.Equal(s.Fills, h.Fills) ||
+	if s.Cluster != h.Cluster || s.Name != h.Name || s.Size != h.Size || !slices.Equal(s.Fills, h.Fills) || s.Proof.Serial != h.Proof.Serial ||
 		!slices.Equal(s.Epochs, h.Epochs) || !slices.Equal(s.Abandonments, h.Abandonments) || len(s.Timelines) != len(h.Timelines) ||
 		!slices.Equal(s.Timelines[:last], h.Timelines[:last]) || s.Timelines[last].From != h.Timelines[last].From {
 		return true
@@ -305,6 +309,7 @@ func (u *Uploader) sendSegment(ctx context.Context, h *Manifest, to record.Seq) 
 		return err
 	}
 	u.indexer.add(segment, recs)
+	u.sums.add(ctx, u.Archive, segment, recs)
 	u.noteSent(segment)
 	timeline.To = TimedPos{segment.To, segment.Time}
 	return nil

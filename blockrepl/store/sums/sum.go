@@ -74,7 +74,7 @@ func (t *Table) Digest(lo, hi int64) (d Digest) {
 			d.Bad += r.Hi - r.Lo
 		default:
 			for b := r.Lo; b < r.Hi; b++ {
-				d.Hash += mix(mix(uint64(b)) + uint64(r.Sum))
+				d.Hash += r.Sum.hashAt(b)
 			}
 		}
 	}

@@ -84,6 +84,7 @@ type Archiver struct {
 	volumeHeartbeatState volumeHeartbeatState
 	heartbeatState       heartbeatState
 	retaining            retaining
+	proving              proofWork
 
 	rank         int        // this server's place in the order of senders, as of this round; 0 is first
 	refreshed    time.Time  // when this server last read where the archive ends; zero unless it has sent all records since
@@ -136,6 +137,7 @@ func newArchiver(v Volume, host Host, from *Options) *Archiver {
 	every := min(max(o.Every, tickEvery), describeEvery)
 	a.describer = a.jobs.Add(jobs.Kind{Name: "describe in the archive", Routine: true, Every: every, Retry: backoff.Between(every, describeRetry)}, a.describeStep)
 	a.addRetentionJob()
+	a.proving.job = a.jobs.Add(ProofJob("prove backup"), nil)
 	return a
 }
 
@@ -290,6 +292,7 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 		a.refreshed = time.Time{}
 		return err
 	}
+	a.tendProof(ctx, now)
 	return cmp.Or(a.tendSnapshots(ctx, now, rank), a.tendHolds(ctx, now))
 }
 
@@ -328,22 +331,22 @@ func (a *Archiver) sendAll(ctx context.Context, now time.Time, sender record.Ser
 }
 
 // isSender reports whether this server should upload the records now. It should if it ranks first, if the archive has
-// lagged longer than the servers ranked before it are allowed, or if it is making a base.
+// lagged longer than the servers ranked before it are allowed, if it is making a base, or if it has a proof to store.
 func (a *Archiver) isSender(now time.Time) bool {
-	return a.lag(now) >= time.Duration(a.rank)*(senderWait+2*a.o.Every) || a.base.copy != nil
+	return a.lag(now) >= time.Duration(a.rank)*(senderWait+2*a.o.Every) || a.base.copy != nil || a.proving.unsaved.Load()
 }
 
 // isBaseLate reports whether this server should make the base (full backup), because the servers ranked before it have
 // not made one in time. Those servers may still be sending records.
 func (a *Archiver) isBaseLate(now time.Time) bool {
-	return a.baselessFor(now) >= time.Duration(a.rank)*baseRetry && a.baseDue(now)
+	return (a.baselessFor(now) >= time.Duration(a.rank)*baseRetry || a.isMendingDue()) && a.baseDue(now)
 }
 
 // needsStore reports whether this round must contact the archive's store, because there are records to send or an audit
 // is due. It also returns true if only the store can tell.
 func (a *Archiver) needsStore(ctx context.Context, now time.Time, sender record.ServerID) bool {
 	end, seen := a.up.End()
-	if !seen || !a.up.Agrees() || !a.up.IsCurrent() || a.base.copy != nil {
+	if !seen || !a.up.Agrees() || !a.up.IsCurrent() || a.base.copy != nil || a.proving.unsaved.Load() {
 		return true
 	}
 	behind := end.Seq != records{a}.Committed()
@@ -418,7 +421,11 @@ func (a *Archiver) send(ctx context.Context, now time.Time) error {
 		return err
 	}
 	defer release()
+	unsaved := a.proving.unsaved.Swap(false)
 	gap, err := a.up.Send(ctx)
+	if unsaved && err != nil {
+		a.proving.unsaved.Store(true)
+	}
 	if gap != "" {
 		a.base.notBefore = now
 		a.mu.Lock()

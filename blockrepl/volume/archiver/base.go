@@ -49,7 +49,7 @@ func (a *Archiver) baseDue(now time.Time) bool {
 		return true
 	}
 	// Abs, because a wrong clock may have dated the base in the future.
-	return !ok || end.Pos != base.At && a.host.Wall().Sub(time.Unix(0, base.Time)).Abs() >= a.o.Bases
+	return !ok || a.isMendingDue() || end.Pos != base.At && a.host.Wall().Sub(time.Unix(0, base.Time)).Abs() >= a.o.Bases
 }
 
 // makeBase starts a base (full backup) if one is due, or publishes the base in progress once its copy has finished.
@@ -153,7 +153,7 @@ func (a *Archiver) copyImage(ctx context.Context, c *archive.Copy, src *baseSour
 	}
 	work := a.v.BeginWork("archive", src.Size())
 	defer work.End()
-	return c.Run(ctx, src, archive.CopyOptions{Progress: work.Reach, Version1: a.hasOldReader()}, src.upto)
+	return c.Run(ctx, src, archive.CopyOptions{Progress: work.Reach, Version1: a.hasOldReader(), Mending: a.proving.mending.Load()}, src.upto)
 }
 
 // hasOldReader reports whether release 0.4.0 may have to read new bases, which must then use the old format. That is so

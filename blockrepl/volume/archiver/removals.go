@@ -29,6 +29,8 @@ type Cluster struct {
 	Incarnation record.Incarnation
 	// AskToPin calls Service.ServePin on other servers, until one succeeds.
 	AskToPin func(context.Context, PinRequest) error
+	// TellProof calls Service.HearProof on another server. It has a short timeout.
+	TellProof func(context.Context, record.ServerID, ProofNews)
 	// AskProgress calls Service.Progress on another server. It has a short timeout.
 	AskProgress func(ctx context.Context, server record.ServerID, volume record.VolumeID) (Progress, error)
 	Metadata    func() *directory.Metadata

@@ -21,6 +21,8 @@ type Progress struct {
 	Base     record.Pos       `json:"base"` // the position of the usable base (full backup); zero if there is none
 	// NoBaseFor is for how long the server has certainly not been making a base. It is also set if the server does not send.
 	NoBaseFor time.Duration `json:"no_base_for,omitempty"`
+	// Proof is nil if the server runs release 0.5.0.
+	Proof *archive.Proof `json:"proof,omitempty"`
 }
 
 // Progress returns how far this server has sent the volume id to the archive. Other servers call it through
@@ -42,6 +44,7 @@ func (s *Service) Progress(id record.VolumeID) (p Progress) {
 	}
 	p.Archive = a.o.Store.String()
 	p.Timeline = timeline
+	p.Proof = a.up.Proof()
 	if a.coversLocked(timeline) {
 		p.Base = a.usable.At
 	}
@@ -80,6 +83,7 @@ func (a *Archiver) followSender(ctx context.Context, now time.Time, sender recor
 	if own, _ := a.usableBase(); p.Base != own.At && p.Base != a.sendersBase {
 		a.audited.time = time.Time{}
 	}
+	a.up.AdoptProof(p.Proof)
 	a.sendersBase = p.Base
 	return true
 }

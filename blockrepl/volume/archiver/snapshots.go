@@ -53,6 +53,9 @@ type snapshotWork struct {
 // usable base needs no check of its own, because that base and the records restore it.
 func (a *Archiver) coverLocked(s archive.Snapshot, timeline archive.Timeline) archive.Cover {
 	cover := a.covers[idOf(s)]
+	if cover != archive.ByOwnBase && archive.Doubt(a.up.Proof().Differences, s.Number, s.Number) != nil {
+		return archive.Uncovered
+	}
 	if cover == archive.Uncovered && a.coversLocked(timeline) && a.usable.At.Seq <= s.Number {
 		return archive.ByRecords
 	}
@@ -131,7 +134,7 @@ func (a *Archiver) wantedSnapshots(list []Snapshot) []archive.Snapshot {
 	now := a.host.Wall()
 	return selected(list, func(s Snapshot) bool {
 		cover := a.coverLocked(s.Snapshot, timeline) // a.mu is not needed, because only this goroutine writes these fields
-		return !s.Lost && (cover == archive.Uncovered || cover == archive.ByRecords && isOwnBaseDue(a.o.Keep, now.Sub(s.Time)))
+		return !s.Lost && (cover == archive.Uncovered || a.proving.mendingOf(s.Snapshot) != nil || cover == archive.ByRecords && isOwnBaseDue(a.o.Keep, now.Sub(s.Time)))
 	})
 }
 
@@ -170,7 +173,7 @@ func (a *Archiver) beginSnapshot(ctx context.Context, s archive.Snapshot, list [
 		return
 	}
 	c := archive.SnapshotCopy{Snapshot: s, Server: a.host.Self.String(), VolumeName: a.v.Name(), History: a.up.History(),
-		Version1: a.hasOldReader()}
+		Version1: a.hasOldReader(), Mending: a.proving.mendingOf(s)}
 	for _, earlier := range list {
 		if earlier.Number < s.Number && !earlier.Lost && a.covers[idOf(earlier.Snapshot)] == archive.ByOwnBase {
 			c.Earlier = &earlier.Snapshot
@@ -225,6 +228,9 @@ func (a *Archiver) collectSnapshot(now time.Time) {
 	w.copying = nil
 	w.copied = nil
 	w.failed = nil
+	if err == nil {
+		a.noteSnapshotBase(s)
+	}
 	a.wantRetention()
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -41,6 +41,7 @@ func (a *Archiver) report() *client.ArchiveStatus {
 	used, _ := a.isUsed(ctx)
 	silent := a.host.Service.heartbeatFailure()
 	described := a.described(ctx, time.Now())
+	proof := a.proofStatus()
 	late := a.lag(time.Now())
 	last := records{a}.Committed()
 	if log := a.v.Journal(); log != nil {
@@ -63,6 +64,7 @@ func (a *Archiver) report() *client.ArchiveStatus {
 		st.Failure = "there is no new base (full backup) while the volume is " + kind.Activity() + "; if that was interrupted, repeat the command"
 	}
 	st.Description = described
+	st.Proof = proof
 	st.Lock = a.lockStatusLocked(time.Now())
 	st.Tampering = a.tamperingLocked()
 	st.PrunedElsewhere = a.o.Keep.Elsewhere
@@ -175,7 +177,7 @@ func (s *Switch) Await(ctx context.Context, number uint64) error {
 		case st.Has(number):
 			return nil
 		case waited >= awaitMax+3*a.o.Every:
-			return fmt.Errorf("the current state is still not restorable after %v: %s", waited, cmp.Or(st.Failure, "the archive lacks records or a base (full backup)"))
+			return fmt.Errorf("the current state is still not restorable after %v: %s", waited, cmp.Or(st.Failure, st.Proof.Trouble("the backup"), "the archive lacks records or a base (full backup)"))
 		case !clock.Sleep(ctx, tickEvery):
 			return ctx.Err()
 		}

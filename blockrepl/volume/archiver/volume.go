@@ -12,6 +12,8 @@
 //	volume_heartbeats.go  a sign of life for each volume, for standbys of release 0.4.0
 //	base.go               copies what has changed in the image when a base is due
 //	audit.go              checks that the newest state is restorable
+//	proof.go              proves that the archive equals the volume; proof_snapshots.go does so for snapshots
+//	measure.go            computes the volume's side of that proof
 //	describe.go           keeps the description current
 //	terms.go              adds the history of the volume's names to the description
 //	snapshots.go          keeps the named snapshots restorable
@@ -144,4 +146,6 @@ type Host struct {
 
 	// Has reports whether this server has the volume with that uuid.
 	Has func(record.VolumeID) bool
+	// Recheck has all copies compare some extents, and reports whether this server's copy has held up.
+	Recheck func(context.Context, []record.Extent) (bool, error)
 }

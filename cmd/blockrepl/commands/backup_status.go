@@ -65,6 +65,9 @@ func (b *volumeBackup) adoptUpkeep(other *client.ArchiveStatus) {
 	if b.Lock == nil || other.Unprotected() != "" {
 		b.Lock = other.Lock
 	}
+	if other.Proof != nil && (other.Sends || b.Proof == nil) && !b.Proof.Unmended() {
+		b.Proof = other.Proof
+	}
 	if other.Sends {
 		b.ExpiredBases = other.ExpiredBases
 	}
@@ -208,7 +211,7 @@ func showArchives(c *cli.Context, cluster *client.ClusterStatus, list []volumeBa
 		if a.Failure != "" {
 			t.Line("  ! " + a.Failure)
 		}
-		for _, line := range archiveUpkeep(a) {
+		for _, line := range append(proofLines("the backup", a.Proof), archiveUpkeep(a)...) {
 			t.Line("  " + line)
 		}
 	}
@@ -221,6 +224,31 @@ func showArchives(c *cli.Context, cluster *client.ClusterStatus, list []volumeBa
 		return term.QuietExit(term.ExitUnhealthy)
 	}
 	return err
+}
+
+// proofLines says when subject was last proven equal to its volume, and which moments may be wrong.
+func proofLines(subject string, p *client.Proof) []string {
+	if p == nil {
+		return nil
+	}
+	line := "not yet proven equal to the volume"
+	if !p.Time.IsZero() {
+		line = fmt.Sprintf("last proven equal to the volume at %s, number %d", client.FormatTime(p.Time), p.Number)
+	}
+	if p.Failure != "" {
+		line += "; the next comparison waits: " + p.Failure
+	}
+	if p.Overdue {
+		line = "! " + line
+	}
+	return append([]string{line}, differenceLines(subject, p)...)
+}
+
+func differenceLines(subject string, p *client.Proof) (lines []string) {
+	for _, d := range p.Differences {
+		lines = append(lines, "! "+subject+" "+d.String())
+	}
+	return lines
 }
 
 // archiveUpkeep returns the lines about tampering, the object lock and the pruning of a volume's backups.
@@ -261,6 +289,9 @@ func warnOfHeldRemovals(w io.Writer, removed []client.HeldBackups) {
 // isArchived reports whether a volume's backup needs no attention: a recent state can be restored, or soon can be, or
 // the volume needs no backup.
 func isArchived(a *client.ArchiveStatus) bool {
+	if a.Proof.Trouble("the backup") != "" {
+		return false
+	}
 	if a.Description != nil && a.Description.LagSeconds > archiveTooLate.Seconds() {
 		return false
 	}
@@ -277,6 +308,8 @@ func archiveLag(a *client.ArchiveStatus) string {
 		return "this server has not yet read the archive"
 	case a.Newest.IsZero():
 		return "has nothing yet"
+	case a.Proof.Unmended():
+		return "has wrong blocks"
 	case a.LagRecords > 0 && a.LagSeconds < 1:
 		return "lacks the newest " + term.Count(a.LagRecords, "record")
 	case a.LagRecords > 0:

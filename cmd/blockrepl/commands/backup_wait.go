@@ -246,7 +246,7 @@ func (b *awaitedBackup) obstacle() string {
 	if b.unconfirmed != "" || !b.confirmed {
 		return fmt.Sprintf("the newest state of %s cannot be confirmed: %s", b.name, cmp.Or(b.unconfirmed, "no master has answered in time"))
 	}
-	return b.archive.Failure
+	return cmp.Or(b.archive.Failure, b.archive.Proof.Trouble("the backup"))
 }
 
 func notArchivedError(volumes, obstacle string) *term.Failure {

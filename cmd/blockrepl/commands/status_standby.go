@@ -86,7 +86,7 @@ func (s *statusResponse) standbyTable() []string {
 		shown = list[:min(len(list), standbysShown)]
 	}
 	t := term.NewTable(nil)
-	t.Row("STANDBY", "STATE", "HAS THE STATE OF", "LAG", "SOURCE SPOKE")
+	t.Row("STANDBY", "STATE", "HAS THE STATE OF", "LAG", "SOURCE SPOKE", "PROVEN EQUAL")
 	for _, v := range shown {
 		has := "nothing yet"
 		lag := "-"
@@ -100,7 +100,15 @@ func (s *statusResponse) standbyTable() []string {
 		if !v.Spoke.IsZero() {
 			spoke = (time.Duration(v.SilentSeconds) * time.Second).String() + " ago"
 		}
-		t.Row(v.name, string(v.State), has, lag, spoke)
+		proof := cmp.Or(v.Proof, new(client.Proof))
+		proven := "not yet"
+		if !proof.Time.IsZero() {
+			proven = client.FormatTime(proof.Time)
+		}
+		t.Row(v.name, string(v.State), has, lag, spoke, proven)
+		for _, line := range differenceLines("the standby", proof) {
+			t.Line("  " + line)
+		}
 		if v.Failure != "" && !v.Late { // for a late standby, the volume's reason already shows the failure
 			t.Line("  waits: " + v.Failure)
 		}

@@ -1,6 +1,7 @@
 package writers
 
 import (
+	"encoding/json"
 	"fmt"
 	"strings"
 
@@ -53,6 +54,8 @@ type Standby struct {
 	Has           Moment         `json:"has,omitzero"` // the last consistent state of the source that the standby has reached, or zero
 	DirtyInterval *DirtyInterval `json:"stretch,omitempty"`
 	Successor     *Successor     `json:"successor,omitempty"` // set while Superseded
+	// Proof is a client.Proof: the outcome of the comparisons with Source. Servers of release 0.5.0 drop the field.
+	Proof json.RawMessage `json:"proof,omitempty"`
 }
 
 // Source is the volume that a standby follows, as last seen.
@@ -180,6 +183,7 @@ func (t *ClientMap) setStandby(next Standby, seq record.Seq, at int64) {
 		next.Ended = seq
 	case next.IsStandby() && (t.Standby == nil || !was || next.Source.Volume != t.Standby.Source.Volume):
 		next.Began = seq
+		next.Proof = nil
 	}
 	next.Seq = seq
 	t.Standby = &next

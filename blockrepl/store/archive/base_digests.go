@@ -1,0 +1,121 @@
+package archive
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a comparison, which has computed the digests of a base. Does: stores them, as a u64 key and a u64 digest
+// for each range, and checks the bytes of a restore against them (rule E4). Goes to: restore.go.
+
+// digestsName returns the name of a base's digests in sumsDir, or "" if the base is empty. The name follows from the
+// base's content, because a base may be replaced under its own name.
+func (a *Archive) digestsName(b *Base) string {
+	content := appendChunks(nil, b.chunks)
+	for _, l := range b.Layers {
+		content = append(content, l.Directory[:]...)
+	}
+	if len(content) == 0 {
+		return ""
+	}
+	last := Sum(content[len(content)-len(Sum{}):]) // pruning deletes the digests after this object
+	return last.String() + "-base-" + a.Key.sum(content).String()
+}
+
+func (a *Archive) putDigests(ctx context.Context, b *Base, digests sums.Digests) error {
+	name := a.digestsName(b)
+	if name == "" {
+		return nil
+	}
+	var content []byte
+	for _, i := range slices.Sorted(maps.Keys(digests)) {
+		content = binary.LittleEndian.AppendUint64(content, uint64(i))
+		content = binary.LittleEndian.AppendUint64(content, digests[i])
+	}
+	return a.putSums(ctx, name, content)
+}
+
+// digestCheck compares the ascending pieces of a base with the base's stored digests.
+type digestCheck struct {
+	name string
+	want sums.Digests // of the ranges that are still to be checked; nil if the base has no digests
+	got  *sums.Tally
+	end  int64 // of the last piece
+	from int64 // the first range of which no piece was skipped
+	// pending counts the bytes of the last pieces, whose ranges are not checked yet. A restore must not report these
+	// bytes as done, or a second attempt would skip a range that has failed.
+	pending int64
+}
+
+func (a *Archive) newDigestCheck(ctx context.Context, b *Base) (*digestCheck, error) {
+	name := a.digestsName(b)
+	c := &digestCheck{name: join(a.dir(sumsDir), name), got: sums.NewTally()}
+	if name == "" {
+		return c, nil
+	}
+	content, err := a.readSums(ctx, name)
+	if IsRefusal(err) { // keys that may read only the backup itself still restore it
+		return c, nil
+	}
+	if content == nil || len(content)%16 != 0 {
+		return c, err
+	}
+	c.want = sums.Digests{}
+	for entry := range slices.Chunk(content, 16) {
+		c.want[int64(binary.LittleEndian.Uint64(entry))] = binary.LittleEndian.Uint64(entry[8:])
+	}
+	return c, nil
+}
+
+// skip notes a piece that an earlier attempt has restored and checked.
+func (c *digestCheck) skip(x record.Extent) { c.from = (x.Hi + sums.RangeBytes - 1) / sums.RangeBytes }
+
+// add counts the next piece, and checks the ranges that it completes.
+func (c *digestCheck) add(x record.Extent, content []byte) error {
+	if c.want == nil {
+		return nil
+	}
+	c.got.Count(x.Lo/blockBytes, sums.Append(nil, x.Lo/blockBytes, content))
+	open := x.Hi / sums.RangeBytes
+	switch {
+	case x.Hi == open*sums.RangeBytes:
+		c.pending = 0
+	case c.end <= open*sums.RangeBytes:
+		c.pending = x.Len()
+	default:
+		c.pending += x.Len()
+	}
+	c.end = x.Hi
+	for i, digest := range c.got.Digests {
+		if i >= open {
+			continue
+		}
+		if i >= c.from && digest != c.want[i] {
+			return c.mismatch(i)
+		}
+		delete(c.got.Digests, i)
+		delete(c.want, i)
+	}
+	return nil
+}
+
+// finish checks the last range, and those for which no piece has come.
+func (c *digestCheck) finish() error {
+	for _, i := range c.want.Differing(c.got.Digests) {
+		if i >= c.from {
+			return c.mismatch(i)
+		}
+	}
+	return nil
+}
+
+func (c *digestCheck) mismatch(i int64) error {
+	return fmt.Errorf("%w: the bytes %v of the base (full backup) do not match their stored digest; restore an earlier moment, or delete the object %s to restore these bytes unchecked",
+		ErrCorrupt, RangeExtent(i, record.MaxSize), c.name)
+}

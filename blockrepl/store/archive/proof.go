@@ -1,0 +1,258 @@
+package archive
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: compare.go. Does: keeps in the manifest when the archive last equalled the volume, and which moments may be
+// wrong (rule E4). Goes to: the status, restores, and standbys, which compare themselves only with a proven base.
+
+// differencesMax bounds the differences that a proof lists. Beyond it, the oldest are merged or dropped.
+const differencesMax = 16
+
+// Proof is the outcome of the comparisons of a volume with its archive. A copy shares its lists, so they are replaced
+// and never changed in place.
+type Proof struct {
+	client.Proof
+	// Serial grows with each change that is worth a new manifest.
+	Serial int64 `json:"serial,string"`
+	// Base names the base of the last comparison, whatever its result.
+	Base string `json:"base,omitempty"`
+	// Sum is the header checksum of the record Number, and Digest the total of the volume's digests after that record.
+	Sum    uint64 `json:"sum,string"`
+	Digest uint64 `json:"digest,string"`
+	// Earliest is the first number that was ever proven.
+	Earliest record.Seq `json:"earliest,omitempty"`
+	// Snapshots lists the times of the snapshots whose own bases are proven, in Unix nanoseconds.
+	Snapshots []int64 `json:"snapshots,omitempty"`
+}
+
+// IsOf reports whether the last comparison began from this base.
+func (p *Proof) IsOf(base BaseName) bool { return p.Base == base.name() }
+
+// Matches reports whether the archive was proven to have this digest at this position.
+func (p *Proof) Matches(at record.Pos, digest uint64) bool {
+	return !p.Differs() && at == record.Pos{Seq: record.Seq(p.Number), Sum: p.Sum} && digest == p.Digest
+}
+
+// HasSnapshot reports whether the snapshot's own base is proven.
+func (p *Proof) HasSnapshot(s Snapshot) bool { return slices.Contains(p.Snapshots, s.Time.UnixNano()) }
+
+// NoteVolume enters the result of comparing the volume at a position with a base and the records after it. Only another
+// base ends a difference, because restores tell the wrong moments by their bases.
+func (p *Proof) NoteVolume(base BaseName, at record.Pos, c *Comparison, now time.Time) {
+	switch {
+	case len(c.Differing) > 0:
+		d := NewDifference(&p.Proof, at.Seq, c, now)
+		if !p.IsOf(base) {
+			d.First = min(d.First, uint64(base.At.Seq))
+		}
+		p.Differences = WithDifference(p.Differences, d)
+	case !p.Differs() || !p.IsOf(base):
+		p.Differences = WithRepair(p.Differences, "", base.At.Seq, now)
+		p.Time = now
+		p.Number = uint64(at.Seq)
+		p.Sum = at.Sum
+		p.Digest = c.Digests.Total()
+		p.UncheckedBytes = c.UncheckedBytes
+		p.Earliest = cmp.Or(p.Earliest, at.Seq)
+	}
+	p.Base = base.name()
+}
+
+// NewDifference describes what a comparison at the record seq has found. last is the proof before that comparison.
+func NewDifference(last *client.Proof, seq record.Seq, c *Comparison, now time.Time) client.Difference {
+	return client.Difference{Found: now, Bytes: int64(len(c.Differing)) * sums.RangeBytes, Number: uint64(seq), First: min(last.Number+1, uint64(seq)), Since: last.Time}
+}
+
+// SnapshotDifference describes what the comparison of a snapshot has found.
+func SnapshotDifference(s Snapshot, c *Comparison, now time.Time) client.Difference {
+	d := NewDifference(&client.Proof{Number: uint64(s.Number)}, s.Number, c, now)
+	d.Snapshot = s.Name
+	return d
+}
+
+// WithDifference returns list with d added, unless list has an open difference of the same subject.
+func WithDifference(list []client.Difference, d client.Difference) []client.Difference {
+	if slices.ContainsFunc(list, func(old client.Difference) bool { return old.IsOpen() && old.Snapshot == d.Snapshot }) {
+		return list
+	}
+	list = append(slices.Clone(list), d)
+	if len(list) <= differencesMax {
+		return list
+	}
+	for i, old := range list {
+		next := slices.IndexFunc(list[i+1:], func(d client.Difference) bool { return d.Snapshot == "" })
+		switch {
+		case old.IsOpen():
+		case old.Snapshot != "":
+			return slices.Delete(list, i, i+1)
+		case next >= 0: // merge the two, so that no wrong moment is forgotten
+			later := &list[i+1+next]
+			later.First = min(later.First, old.First)
+			later.Since = old.Since
+			return slices.Delete(list, i, i+1)
+		}
+	}
+	return list
+}
+
+// WithRepair returns list with the open difference of a snapshot ended, or that of the volume if snapshot is "".
+func WithRepair(list []client.Difference, snapshot string, rightFrom record.Seq, now time.Time) []client.Difference {
+	list = slices.Clone(list)
+	for i, d := range list {
+		if d.IsOpen() && d.Snapshot == snapshot {
+			list[i].Mended = now
+			list[i].RightFrom = uint64(rightFrom)
+		}
+	}
+	return list
+}
+
+// WithoutExpired returns list without the differences of snapshots that are gone, and without those of the volume that
+// were mended before oldest.
+func WithoutExpired(list []client.Difference, snapshots []Snapshot, oldest time.Time) []client.Difference {
+	return slices.DeleteFunc(slices.Clone(list), func(d client.Difference) bool {
+		if d.Snapshot == "" {
+			return !d.IsOpen() && d.Mended.Before(oldest)
+		}
+		return !slices.ContainsFunc(snapshots, func(s Snapshot) bool { return uint64(s.Number) == d.Number })
+	})
+}
+
+// Doubt returns the difference because of which the state after the record seq may be wrong, if that state is restored
+// from a base at the record base. It returns nil if there is none.
+func Doubt(list []client.Difference, base, seq record.Seq) *client.Difference {
+	for _, d := range list {
+		if d.Snapshot == "" && d.First <= uint64(seq) && (d.IsOpen() || uint64(base) < d.RightFrom) {
+			return &d
+		}
+	}
+	return nil
+}
+
+// Doubt returns a warning if a comparison has found that the plan's state may be wrong, or "". h is the volume's manifest,
+// or nil.
+func (p *Plan) Doubt(h *Manifest) string {
+	if h == nil {
+		return ""
+	}
+	list := h.Proof.Differences
+	last := p.End.Seq
+	if n := len(p.segments); n > 0 { // the plan may include a part of its last log segment
+		for last < p.segments[n-1].To.Seq && p.until(last+1, p.End.Time) {
+			last++
+		}
+	}
+	d := Doubt(list, p.Base.At.Seq, last)
+	if p.Base.At.Sum == 0 { // the snapshot has a base of its own
+		if slices.Contains(h.Proof.Snapshots, p.End.Time) {
+			return ""
+		}
+		if i := slices.IndexFunc(list, func(d client.Difference) bool { return d.IsOpen() && d.Number == uint64(last) }); i >= 0 {
+			d = &list[i]
+		}
+	}
+	if d == nil {
+		return ""
+	}
+	return "this moment may hold wrong blocks: the backup " + d.String()
+}
+
+// ErrUnproven means that a standby has nothing to compare itself with.
+var ErrUnproven = errors.New("the source's servers have yet to prove their newest base (full backup); servers before release 0.6.0 never do")
+
+// PlanProven is PlanFrom for the base that proof vouches for. It returns ErrUnproven if a newer base exists, because
+// the volume may have changed without a record in between.
+func (a *Archive) PlanProven(ctx context.Context, proof *Proof, at record.Pos) (*Plan, error) {
+	name, ok := parseBase(proof.Base)
+	if !ok || proof.Differs() || uint64(at.Seq) < proof.Number {
+		return nil, ErrUnproven
+	}
+	bases, err := a.Bases(ctx)
+	if err != nil {
+		return nil, err
+	}
+	plan, err := a.PlanFrom(ctx, name, at)
+	for _, b := range bases {
+		if b.name() <= proof.Base || b.At.Seq > at.Seq {
+			continue
+		}
+		if err != nil {
+			return nil, ErrUnproven
+		}
+		// A base of a history that the volume has abandoned does not count.
+		if newer, err := a.onChain(ctx, plan.chain, Timeline{To: TimedPos{Pos: at}}, b); newer || err != nil {
+			return nil, cmp.Or(err, ErrUnproven)
+		}
+	}
+	return plan, err
+}
+
+// Proof returns the newest proof that this server knows. Proof, AdoptProof and ChangeProof are safe for concurrent use.
+func (u *Uploader) Proof() *Proof {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return new(u.proof)
+}
+
+// AdoptProof replaces the proof by p, if p is newer.
+func (u *Uploader) AdoptProof(p *Proof) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if p != nil && cmp.Or(cmp.Compare(p.Serial, u.proof.Serial), p.Time.Compare(u.proof.Time)) > 0 {
+		u.proof = *p
+	}
+}
+
+// ChangeProof changes the proof. The next Send stores it.
+func (u *Uploader) ChangeProof(now time.Time, change func(*Proof)) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	change(&u.proof)
+	u.proof.Serial = max(u.proof.Serial+1, now.UnixNano())
+}
+
+// Mending tells a new base what a comparison has found wrong in the last one.
+type Mending struct {
+	Base   BaseName // zero for a snapshot
+	Ranges []int64  // as in Comparison.Differing
+	// Anew makes the base inherit nothing, because an earlier repair has not helped.
+	Anew bool
+}
+
+// distrust returns p with the wrong ranges added to the changed blocks, or nil. m and p may be nil.
+func (m *Mending) distrust(p *parent) *parent {
+	if m == nil || p == nil {
+		return p
+	}
+	if m.Anew {
+		return nil
+	}
+	for _, i := range m.Ranges {
+		p.changed.add(RangeExtent(i, record.MaxSize))
+	}
+	return p
+}
+
+// nameAfter returns name, with a time that sorts it after the other bases of the same record. A base that mends an idle
+// volume so gets a name of its own, one nanosecond later, and every release prefers it. m may be nil.
+func (m *Mending) nameAfter(name BaseName, others []BaseName) BaseName {
+	for _, b := range others {
+		if b.At == name.At {
+			name.Time = max(name.Time, b.Time)
+		}
+	}
+	if m != nil && m.Base.At == name.At {
+		name.Time = max(name.Time, m.Base.Time+1)
+	}
+	return name
+}
