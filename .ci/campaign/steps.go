@@ -55,14 +55,17 @@ func gateSteps(packages []string) []step {
 		}
 	}
 	steps = append(steps,
-		endToEnd("processes", "", "-test.parallel=3 -test.skip=^Test(Kernel|Recipe|Share[A-Z]|SitesAreUpgraded)"),
+		endToEnd("processes", "", "-test.parallel=3 -test.skip=^Test(Kernel|Recipe|Share[A-Z]|SitesAreUpgraded|ThiefAtARealStore)"),
 		endToEnd("upgrade", "^TestSitesAreUpgraded", "-test.parallel=3", longTests),
 		endToEnd("kernel", "", "", stableKernel).only("TestKernelClient", "TestKernelDeviceAtADoor"),
 		endToEnd("shares", "^TestShareTakeoverOnDebian", "", longTests, stableKernel))
-	for _, store := range []string{"ceph", "seaweedfs"} {
+	for _, store := range []string{"ceph", "minio", "seaweedfs"} {
 		steps = append(steps, step{
 			name: "stores/" + store, pkg: "blockrepl/store/archive", command: []string{".ci/stores", store}, reads: []string{".ci/stores"}, alone: true,
-		}.only("TestStoresKeep", "TestVolumeIsRestoredFromABucket", "TestLongListings", "TestTryFindsNoFault", "TestConcurrentSwaps", "TestBackupsAreReplaced"))
+		}.only("TestStoresKeep", "TestVolumeIsRestoredFromABucket", "TestLongListings", "TestTryFindsNoFault", "TestConcurrentSwaps", "TestBackupsAreReplaced", "TestHeldUploadAppears"))
+		drill := endToEnd("thief/"+store, "", "").only("TestThiefAtARealStore")
+		drill.command, drill.reads = []string{".ci/stores", store}, []string{".ci/stores"}
+		steps = append(steps, drill)
 	}
 	for _, pkg := range packages {
 		if !withoutRaces.MatchString(pkg) {

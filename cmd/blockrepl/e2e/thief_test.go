@@ -38,8 +38,8 @@ func startLockedS3(t *testing.T) (*s3, *minio.Client) {
 }
 
 // rob overwrites every object, deletes it, and then tries to delete every earlier version for good. It returns how
-// many of those versions the store has refused to delete.
-func rob(t *testing.T, keys *minio.Client) (refused int) {
+// many of those versions the store has refused to delete. Each of the three steps has its own keys.
+func rob(t *testing.T, writer, deleter, keys *minio.Client) (refused int) {
 	t.Helper()
 	ctx := t.Context()
 	var versions []minio.ObjectInfo
@@ -53,9 +53,9 @@ func rob(t *testing.T, keys *minio.Client) (refused int) {
 		if !v.IsLatest || v.IsDeleteMarker {
 			continue
 		}
-		_, err := keys.PutObject(ctx, "backups", v.Key, strings.NewReader("pay"), 3, minio.PutObjectOptions{SendContentMd5: true})
+		_, err := writer.PutObject(ctx, "backups", v.Key, strings.NewReader("pay"), 3, minio.PutObjectOptions{SendContentMd5: true})
 		if err == nil {
-			err = keys.RemoveObject(ctx, "backups", v.Key, minio.RemoveObjectOptions{})
+			err = deleter.RemoveObject(ctx, "backups", v.Key, minio.RemoveObjectOptions{})
 		}
 		if err != nil {
 			t.Fatalf("%s: %v", v.Key, err)
@@ -110,7 +110,7 @@ func TestBackupsSurviveAThief(t *testing.T) {
 	})
 	newest := content(a, volumeName+"%3Freadonly")
 	a.kill()
-	if rob(t, keys) == 0 {
+	if rob(t, keys, keys, keys) == 0 {
 		t.Fatal("the bucket has refused no deletion")
 	}
 
