@@ -24,7 +24,7 @@ func (u *Uploader) bridge(ctx context.Context, h *Manifest) error {
 		if err != nil {
 			return err
 		}
-		if err := u.Archive.endAt(ctx, segments, before.Pos, at); err != nil {
+		if err := u.Archive.withoutCold().endAt(ctx, segments, before.Pos, at); err != nil {
 			return err
 		}
 		if u.bridged == nil {

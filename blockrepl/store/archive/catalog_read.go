@@ -19,6 +19,9 @@ import (
 // object is not listed.
 type Stamp struct{ time, bytes int64 }
 
+// IsAfter reports whether the object was stored after a time, by the store's clock.
+func (s Stamp) IsAfter(at time.Time) bool { return time.Unix(0, s.time).After(at) }
+
 // listStamps returns the stamps of the objects in a directory, by name.
 func listStamps(ctx context.Context, s Store, dir string) (map[string]Stamp, error) {
 	stamps := map[string]Stamp{}

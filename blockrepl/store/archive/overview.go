@@ -350,7 +350,7 @@ func (a *Archive) readAll(ctx context.Context, c *Checked, segments []LogSegment
 		n   int64
 		err error
 	}
-	err := prefetch(ctx, segments, func(ctx context.Context, p LogSegment) (r read, _ error) {
+	err := prefetchSegments(ctx, a, segments, func(ctx context.Context, p LogSegment) (r read, _ error) {
 		recs, err := a.records(ctx, p)
 		for _, rec := range recs {
 			r.n += int64(len(rec.Raw))

@@ -89,7 +89,7 @@ func (a *Archive) parentByRecords(ctx context.Context, b *Base, size int64, end 
 		p = &parent{b, b.From.Seq, newBlockSet(size)}
 		epoch = b.Epoch
 		chain = slices.DeleteFunc(chain, func(segment LogSegment) bool { return segment.From.Seq >= upto })
-		err = prefetch(ctx, chain, a.records, func(_ LogSegment, recs []*record.Record) error {
+		err = prefetchSegments(ctx, a, chain, a.records, func(_ LogSegment, recs []*record.Record) error {
 			for _, r := range recs {
 				if r.Seq <= b.From.Seq || r.Seq > upto {
 					continue

@@ -302,7 +302,7 @@ func (p *Plan) Restore(ctx context.Context, to Sink, progress func(steps int)) (
 	if replayed > 0 {
 		at = TimedPos{p.segments[replayed-1].To, p.segments[replayed-1].Time}
 	}
-	err = prefetch(ctx, p.segments[replayed:], p.records, func(_ LogSegment, recs []*record.Record) error {
+	err = prefetchSegments(ctx, p.a, p.segments[replayed:], p.records, func(_ LogSegment, recs []*record.Record) error {
 		for _, r := range recs {
 			if r.Seq <= p.Base.From.Seq {
 				continue

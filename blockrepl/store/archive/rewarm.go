@@ -10,8 +10,7 @@ import (
 // Comes from: a server that reads a volume's manifest or description in order to replace it. Does: stores the object
 // again if a lifecycle rule has moved it to cold storage, as happens when a volume is idle. Goes to: the store.
 //
-// A server that has never read the object leaves it alone and reports ErrCold. A rebuilt object would lack the volume's
-// earlier names and timelines for good, whereas thawing loses nothing.
+// A server that has never read the object gets ErrCold, and rebuilds the object (cold_manifest.go).
 
 // storeClockSlack is how far the store's clock may be ahead, before a server takes its own write for a later one.
 const storeClockSlack = 2 * time.Second

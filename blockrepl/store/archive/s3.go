@@ -282,7 +282,7 @@ func (h headers) RoundTrip(r *http.Request) (*http.Response, error) {
 	if p, ok := r.Context().Value(pagesKey{}).(*pages); ok {
 		return p.request(r, h.send)
 	}
-	return h.send(r)
+	return h.send(heldBack(r))
 }
 
 func (h headers) send(r *http.Request) (*http.Response, error) {

@@ -17,31 +17,46 @@ import (
 // segmentBytes bounds a segment's content, allowing for one oversized record.
 const segmentBytes = record.HeaderSize + record.MaxPayload + SegmentBytes
 
-// SegmentBytes is the target size of a segment. A single record may exceed it.
+// SegmentBytes is the target size of a segment. A single record may exceed it, and so may a backlog for a distant store.
 const SegmentBytes = 8 << 20
 
 // PutRecords stores one or more consecutive records that follow from.
 func (a *Archive) PutRecords(ctx context.Context, from record.Pos, recs []*record.Record) (LogSegment, error) {
+	p, object, err := a.sealRecords(from, recs)
+	if err != nil {
+		return p, err
+	}
+	return p, a.putSegment(ctx, p, object)
+}
+
+// sealRecords encodes one or more consecutive records that follow from as an object.
+func (a *Archive) sealRecords(from record.Pos, recs []*record.Record) (LogSegment, []byte, error) {
 	last := recs[len(recs)-1]
 	p := LogSegment{From: from, To: last.Pos(), Time: last.Time}
 	n := 0
 	for _, r := range recs {
 		n += len(r.Raw)
 	}
+	if n > segmentBytes {
+		return p, nil, fmt.Errorf("archive: bug: a log segment of %d bytes could not be read", n)
+	}
 	b := make([]byte, 0, n)
 	for _, r := range recs {
 		if r.Prev != from.Sum || r.Seq != from.Seq+1 {
-			return p, fmt.Errorf("archive: bug: record %v does not follow %v", r.Pos(), from)
+			return p, nil, fmt.Errorf("archive: bug: record %v does not follow %v", r.Pos(), from)
 		}
 		from = r.Pos()
 		b = append(b, r.Raw...)
 	}
-	name := a.segmentName(p)
-	err := a.Store.Put(ctx, name, a.Key.seal(kindRecords, name, record.CodecNone, b, len(b)), true)
+	return p, a.Key.seal(kindRecords, a.segmentName(p), record.CodecNone, b, len(b)), nil
+}
+
+func (a *Archive) putSegment(ctx context.Context, p LogSegment, object []byte) error {
+	err := a.Store.Put(ctx, a.segmentName(p), object, true)
 	if errors.Is(err, ErrExists) { // another server stored the same segment
-		err = nil
+		return nil
 	}
-	return p, err
+	return err
 }
 
 func (a *Archive) segmentName(p LogSegment) string { return join(a.dir(segmentsDir), p.name()) }
@@ -52,6 +67,29 @@ func (a *Archive) records(ctx context.Context, p LogSegment) ([]*record.Record, 
 		return a.near.records(ctx, p, a.readSegment)
 	}
 	return a.readSegment(ctx, p)
+}
+
+// isLargeSegment reports whether an object of this size holds more than SegmentBytes of records.
+func isLargeSegment(bytes int64) bool { return bytes > SegmentBytes+1024 }
+
+// prefetchSegments is prefetch for ascending log segments. It keeps at most chunksInFlight large ones in memory, and takes
+// a listing to find them.
+func prefetchSegments[V any](ctx context.Context, a *Archive, list []LogSegment, get func(context.Context, LogSegment) (V, error), take func(LogSegment, V) error) (err error) {
+	large := map[LogSegment]bool{}
+	if len(list) > chunksInFlight {
+		_, err = a.visitSegments(ctx, list[0].From.Seq, list[len(list)-1].To.Seq, func(p LogSegment, o Object) { large[p] = isLargeSegment(o.Bytes) })
+	}
+	for len(list) > 0 && err == nil {
+		n := 0
+		for count := 0; n < len(list) && count < chunksInFlight; n++ {
+			if large[list[n]] {
+				count++
+			}
+		}
+		err = prefetch(ctx, list[:n], get, take)
+		list = list[n:]
+	}
+	return err
 }
 
 // readSegment reads a segment, and verifies each record and its link to the previous one.

@@ -179,7 +179,7 @@ func (a *Archive) visitUpdates(ctx context.Context, segments []LogSegment, after
 		return err
 	}
 	rest := slices.DeleteFunc(segments, func(segment LogSegment) bool { return done[segment] })
-	return prefetch(ctx, rest, a.records, func(segment LogSegment, recs []*record.Record) error { return walk(segment, summarize(recs)) })
+	return prefetchSegments(ctx, a, rest, a.records, func(segment LogSegment, recs []*record.Record) error { return walk(segment, summarize(recs)) })
 }
 
 // sparingContent leaves out the writes of blocks that the content holds already, because a snapshot would keep a second

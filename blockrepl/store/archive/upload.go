@@ -71,6 +71,8 @@ type Uploader struct {
 	sums      recordSums
 	emptied   bool      // the volume has vanished from the store
 	lacking   time.Time // start of the wait for an unreachable peer that may have missing records
+	// smallUntil is the time until which no large log segment is sent, because the store has refused one.
+	smallUntil time.Time
 
 	mu       sync.Mutex      // guards the fields below
 	timeline Timeline        // the archive's newest timeline; zero if foreign is set
@@ -106,8 +108,7 @@ var ErrNewer = errors.New("a newer master of this volume, whose history of write
 
 // Refresh reads from the store where the archive ends.
 func (u *Uploader) Refresh(ctx context.Context) error {
-	last := LastSeen{u.object, u.tag, u.objectAt}
-	object, tag, err := last.load(ctx, u.Archive.Store, u.Archive.manifestName(), manifestBytes+1024)
+	object, tag, err := u.loadManifest(ctx)
 	h := new(Manifest)
 	switch {
 	case errors.Is(err, ErrMissing):
@@ -160,7 +161,7 @@ func (u *Uploader) extend(ctx context.Context, h *Manifest, timeline int) error 
 	if u.abandoned == nil {
 		u.abandoned = abandoned{}
 	}
-	return u.Archive.reconcile(ctx, h, segments, u.abandoned)
+	return u.Archive.withoutCold().reconcile(ctx, h, segments, u.abandoned)
 }
 
 func (u *Uploader) take(h *Manifest) {
@@ -232,20 +233,15 @@ func (u *Uploader) send(ctx context.Context) (gap string, err error) {
 	if gap, err = u.join(ctx, h); err != nil {
 		return "", err
 	}
-	for to := u.Journal.Committed(); ; {
-		if err := u.write(ctx, h); err != nil {
-			return gap, err
-		}
-		if h.End().Seq >= to {
-			u.indexer.storeAfter(ctx, u.Archive, indexAfterBytes)
-			return gap, nil
-		}
-		u.indexer.storeAfter(ctx, u.Archive, indexWithinBytes)
-		if err := u.sendSegment(ctx, h, to); err != nil {
-			return gap, err
-		}
-		u.take(h.clone())
+	to := u.Journal.Committed()
+	if err := u.write(ctx, h); err != nil {
+		return gap, err
 	}
+	if err := u.sendSegments(ctx, h, to); err != nil {
+		return gap, err
+	}
+	u.indexer.storeAfter(ctx, u.Archive, indexAfterBytes)
+	return gap, nil
 }
 
 // write stores h if the stored manifest is outdated.
@@ -293,26 +289,6 @@ func (u *Uploader) outdated(h *Manifest) bool {
 		return true
 	}
 	return s.End() != h.End() && (!u.Archive.Store.MayKeepVersions() || h.Written.Sub(s.Written).Abs() >= manifestEvery)
-}
-
-func (u *Uploader) sendSegment(ctx context.Context, h *Manifest, to record.Seq) error {
-	timeline := &h.Timelines[len(h.Timelines)-1]
-	recs, err := u.Journal.Records(timeline.To.Seq+1, to, SegmentBytes)
-	if err != nil {
-		recs, err = u.Journal.Borrow(ctx, timeline.To.Seq+1, to, SegmentBytes)
-	}
-	if err != nil {
-		return err
-	}
-	segment, err := u.Archive.PutRecords(ctx, timeline.To.Pos, recs)
-	if err != nil {
-		return err
-	}
-	u.indexer.add(segment, recs)
-	u.sums.add(ctx, u.Archive, segment, recs)
-	u.noteSent(segment)
-	timeline.To = TimedPos{segment.To, segment.Time}
-	return nil
 }
 
 // join adjusts h so that the journal continues its newest timeline. If the next records are gone, join starts a new

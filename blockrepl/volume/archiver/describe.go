@@ -3,6 +3,7 @@ package archiver
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"strconv"
@@ -197,7 +198,7 @@ func (a *Archiver) tendDescription(ctx context.Context) (_ *confirmation, err er
 func (a *Archiver) storeDescription(ctx context.Context, own archive.Description, now time.Time, suspended bool) error {
 	d := &a.describing
 	var unannounced error
-	stored, err := a.archive().DescribeAgain(ctx, &d.seen, func(stored *archive.Description) *archive.Description {
+	change := func(stored *archive.Description) *archive.Description {
 		if stored == nil && a.stored.Load() != nil { // the store has lost the description, and may have lost other objects too
 			a.auditWanted.Store(true)
 		}
@@ -221,7 +222,11 @@ func (a *Archiver) storeDescription(ctx context.Context, own archive.Description
 			return nil
 		}
 		return next
-	})
+	}
+	stored, err := a.archive().DescribeAgain(ctx, &d.seen, change)
+	if errors.Is(err, archive.ErrCold) && !suspended { // a suspended server may not know the volume's present state
+		stored, err = a.archive().DescribeAnew(ctx, change)
+	}
 	if err == nil {
 		waited := a.awaitsDescription()
 		if a.stored.Swap(stored) == nil {

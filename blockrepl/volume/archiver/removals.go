@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
@@ -100,14 +102,17 @@ func (r *removals) step(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	stamps := sync.OnceValues(func() (map[string]archive.Stamp, error) { return archive.DescriptionStamps(ctx, o.Store) })
 	for _, v := range due {
 		var failed error
 		if stored[v.ID.String()] {
 			failed = r.note(ctx, &archive.Archive{Store: o.Store, Key: o.Key, Volume: v.ID}, metadata, &v)
 		}
 		n := r.notes[v.ID]
-		// The descriptions of long removed volumes may be in cold storage, or have an earlier key.
-		n.noted = n.noted || failed == nil || errors.Is(failed, archive.ErrCold) || errors.Is(failed, archive.ErrKey)
+		if errors.Is(failed, archive.ErrCold) || errors.Is(failed, archive.ErrKey) {
+			failed = r.checkUnreadable(&v, stamps, failed)
+		}
+		n.noted = n.noted || failed == nil
 		switch {
 		case failed != nil:
 			err = cmp.Or(err, failed)
@@ -118,6 +123,22 @@ func (r *removals) step(ctx context.Context) error {
 		}
 	}
 	return err
+}
+
+// checkUnreadable returns nil if a description that is in cold storage, or has an earlier key, was stored after its volume
+// was removed. That is the normal state of a volume that was removed long ago.
+func (r *removals) checkUnreadable(v *directory.Volume, list func() (map[string]archive.Stamp, error), unread error) error {
+	removed := r.RemovedAt(v.ID)
+	for _, e := range v.Terms {
+		if e.Cause == terms.Removed && e.Time.After(removed) {
+			removed = e.Time
+		}
+	}
+	stamps, err := list()
+	if err != nil || v.State != directory.Living && !removed.IsZero() && stamps[v.ID.String()].IsAfter(removed) {
+		return err
+	}
+	return fmt.Errorf("the description of volume %.8s cannot be updated: %w", v.ID, unread)
 }
 
 // notedRemovals says which change of each removed volume the archive with these options has. It is immutable.
@@ -179,6 +200,13 @@ func (r *removals) findDue(metadata *directory.Metadata, now time.Time) (due []d
 // entry v. If only release 0.3.0 has archived the volume, note stores its first description.
 func (r *removals) note(ctx context.Context, a *archive.Archive, metadata *directory.Metadata, v *directory.Volume) error {
 	e, err := a.Entry(ctx)
+	if errors.Is(err, archive.ErrCold) { // the description is enough, if only the manifest is cold
+		if d, unread := a.Description(ctx); unread == nil {
+			e, err = &archive.Entry{Description: *d}, nil
+		} else if !errors.Is(unread, archive.ErrMissing) {
+			err = unread
+		}
+	}
 	if errors.Is(err, archive.ErrMissing) { // the volume's backups were removed
 		return nil
 	}

@@ -69,6 +69,24 @@ func TestStatusSaysThatTheBucketHasNoLock(t *testing.T) {
 	})
 }
 
+func TestStatusSaysThatObjectsKeepTheModeGovernance(t *testing.T) {
+	atLockedBucket(t, true, archiver.Options{Lock: archive.Retention{For: time.Hour, Mode: archive.Governance}}, func(o operator) {
+		o.put("vol0", 0, "data")
+		o.do("backup wait vol0", 0, "")
+		use := func(mode archive.LockMode) {
+			o.restartArchiving(func(opt *archiver.Options) {
+				opt.Lock.Mode = mode
+				opt.Store = opt.Store.(archive.Lockable).WithRetention(opt.Lock)
+			})
+		}
+		use(archive.Compliance)
+		o.do("status", term.ExitUnhealthy, "only in the mode governance")
+		o.do("backup status --json", term.ExitUnhealthy, `"mode": "governance"`)
+		use(archive.Governance)
+		o.do("backup status", 0, "in the mode governance")
+	})
+}
+
 func TestCommandsReadTheBucketAsItWasBeforeTheThief(t *testing.T) {
 	atLockedBucket(t, true, archiver.Options{Lock: archive.Retention{For: time.Hour, Mode: archive.Compliance}}, func(o operator) {
 		o.Connect(0, "db1").Write(0, []byte("data"))

@@ -32,7 +32,8 @@ type Object struct {
 	data []byte // never modified; nil in a delete marker
 	time time.Time
 	// id identifies the version, and is "" unless the bucket keeps versions.
-	id string
+	id   string
+	cold bool
 }
 
 func (o Object) tag() string {
@@ -101,6 +102,16 @@ func (b *Bucket) Lose(dir string, pick func(names []string) []string) {
 		b.Logf("the store loses %s", name)
 		delete(b.Objects, name)
 		b.losses++
+	}
+}
+
+// Freeze moves the objects whose names have a prefix to cold storage.
+func (b *Bucket) Freeze(prefix string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for name, o := range b.Objects {
+		o.cold = o.cold || strings.HasPrefix(name, prefix)
+		b.Objects[name] = o
 	}
 }
 
@@ -217,6 +228,10 @@ func (s Store) Load(ctx context.Context, name string, _ int) ([]byte, string, er
 		if o.data == nil {
 			return archive.ErrMissing
 		}
+		if o.cold {
+			o = Object{}
+			return fmt.Errorf("read %s: %w: %w", name, fs.ErrPermission, archive.ErrCold)
+		}
 		return nil
 	})
 	return slices.Clone(o.data), o.tag(), err
@@ -228,7 +243,7 @@ func (s Store) below(ctx context.Context, dir string) (list []archive.Object, er
 	err = s.call(ctx, "", func() error {
 		for name, o := range s.Objects {
 			if rest, ok := strings.CutPrefix(name, prefix); ok && time.Since(o.time) >= s.faults[s.server].ListLag {
-				list = append(list, archive.Object{Name: rest, Bytes: int64(len(o.data)), Time: o.time})
+				list = append(list, archive.Object{Name: rest, Bytes: int64(len(o.data)), Time: o.time, Cold: o.cold})
 			}
 		}
 		return nil
