@@ -23,8 +23,16 @@ func (v *Volume) DeclareBreak(ctx context.Context, why string) error {
 	return nil
 }
 
-// LastBreak returns the number of the newest break in the log, or 0. It does not block.
-func (v *Volume) LastBreak() record.Seq { return record.Seq(v.published.lastBreak.Load()) }
+// Breaks returns the newest breaks in the log, without blocking.
+func (v *Volume) Breaks() writers.Breaks {
+	if list := v.published.breaks.Load(); list != nil {
+		return *list
+	}
+	return nil
+}
+
+// LastBreak returns the number of the newest break, or 0.
+func (v *Volume) LastBreak() record.Seq { return v.Breaks().Last() }
 
 // LastLoss returns the first number of the newest epoch for which the operator has accepted a loss, or 0. The operator
 // may have accepted an image with any content then.

@@ -82,7 +82,7 @@ type published struct {
 	keepsOut        atomic.Bool                      // new clients are refused, because a rollback is about to begin
 	standby         atomic.Pointer[writers.Standby]
 	fills           atomic.Pointer[writers.Fills]
-	lastBreak       atomic.Uint64
+	breaks          atomic.Pointer[writers.Breaks]
 	roster          atomic.Pointer[roster.Roster]
 	neededPeers     atomic.Pointer[neededPeers]
 	standing        atomic.Pointer[standing]
@@ -106,8 +106,10 @@ func (p *published) update(rep *replica.Replica) {
 	if e := rep.Epoch(); p.epoch.Load() == nil || *p.epoch.Load() != e {
 		p.epoch.Store(new(e))
 	}
-	p.lastBreak.Store(uint64(rep.LastBreak()))
-	p.fills.Store(rep.Fills()) // before the commit number, so that the break and the fills cover every committed record
+	if old := p.breaks.Load(); old == nil || old.Last() != rep.Breaks().Last() {
+		p.breaks.Store(new(rep.Breaks()))
+	}
+	p.fills.Store(rep.Fills()) // before the commit number, so that the breaks and the fills cover every committed record
 	// Store the commit number before the lease, because a reader that sees the old lease and the new number merely
 	// waits.
 	p.commit.Store(uint64(rep.Commit()))

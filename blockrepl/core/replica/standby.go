@@ -18,8 +18,8 @@ func (r *Replica) StoredStandby() *writers.Standby { return r.clientMaps.Numbere
 // map has them at the journal's end, or nil.
 func (r *Replica) Fills() *writers.Fills { return r.clientMaps.Numbered.Fills }
 
-// LastBreak returns the number of the newest break (writers.Break) as of the journal's end, or 0.
-func (r *Replica) LastBreak() record.Seq { return r.clientMaps.Numbered.Break }
+// Breaks returns the newest breaks as of the journal's end.
+func (r *Replica) Breaks() writers.Breaks { return r.clientMaps.Numbered.Breaks }
 
 // standby is like StoredStandby, but falls back on the state that the volume was created with.
 func (r *Replica) standby() *writers.Standby {

@@ -157,6 +157,9 @@ func (s *Service) finalCatchUp(ctx context.Context, v *volume.Volume, f *followe
 		if answered, err = x, x.noteSource(ctx); err == nil {
 			err = x.catchUp(ctx)
 		}
+		if err == nil {
+			err = x.catchUpWithRepairs(ctx)
+		}
 		if x.source.Described && !x.state.Source.Removed {
 			_ = x.followRemovals(ctx) // the error is ignored, because a failure to remove snapshots must not stop the activation
 		}

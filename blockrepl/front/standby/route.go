@@ -50,7 +50,10 @@ func isConsistent(s *writers.Standby, x writers.DirtyInterval) bool {
 
 // momentOf returns the source's state after a record. known is a state near it, which may lie in the same epoch.
 func momentOf(s *writers.Standby, r *record.Record, known writers.Moment) writers.Moment {
-	m := writers.Moment{Volume: s.Source.Volume, Seq: r.Seq, Sum: r.Sum, Epoch: r.Epoch, Time: r.Time}
+	m := writers.Moment{Volume: s.Source.Volume, Seq: r.Seq, Sum: r.Sum, Epoch: r.Epoch, Time: r.Time, Break: known.Break}
+	if b := writers.SnapshotOf(r); b != nil && b.Break != "" {
+		m.Break = r.Seq
+	}
 	if r.Kind == record.KindEpoch {
 		m.EpochSum = r.Sum
 	} else if known.Epoch == r.Epoch {
@@ -109,6 +112,7 @@ func nextBatch(s *writers.Standby, recs []*record.Record) (b batch, err error) {
 		b.recs = recs[:i+1]
 		b.changes = b.changes || r.Kind.ChangesImage() || r.Kind == record.KindResize
 		b.after.From = momentOf(s, r, b.after.Upto)
+		b.after.Upto.Break = b.after.From.Break // a break may lie among the records that complete a base
 		if r.Seq >= b.during.Upto.Seq {
 			b.during.Upto = b.after.From
 			b.after.Upto = b.after.From

@@ -99,6 +99,28 @@ func TestBaseWithAnotherChecksumIsNoParent(t *testing.T) {
 	})
 }
 
+func TestAbandonedBaseDoesNotReplaceTheBaseOfASnapshot(t *testing.T) {
+	for _, elsewhere := range []bool{false, true} {
+		w, m := filledWorld(t, 5, 1<<20, false)
+		p := &prunable{world: w, m: m.memoryStore, a: w.up[0].Archive}
+		saved := w.commit
+		w.scatter(2, 1<<20)
+		w.nextBase(Keep{})
+		w.revert(saved)
+		w.lead()
+		w.scatter(5, 1<<20)
+		s := Snapshot{Name: "s", Number: w.commit, Time: noon, Size: w.size}
+		w.scatter(5, 1<<20)
+		p.describe(s)
+		w.nextBase(Keep{Age: time.Nanosecond, Elsewhere: elsewhere, Snapshots: []Snapshot{s}})
+		m.age(3 * oneDay)
+		if r := p.prune(!elsewhere); r.Err != nil {
+			t.Fatal(r.Err)
+		}
+		p.wantRestorable(s.Number)
+	}
+}
+
 func TestDeposedMasterNeverAbandonsItsSuccessorsRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := filledWorld(t, 5, 1<<20, false)

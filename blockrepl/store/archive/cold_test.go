@@ -53,7 +53,7 @@ func TestColdObjectsAreFoundAndReplaced(t *testing.T) {
 			if err := a.Audit(ctx, base, u.manifest.End(), new(Watch)); !IsDamage(err) || !strings.Contains(err.Error(), "Glacier") {
 				t.Errorf("audit: got %v", err)
 			}
-			if covers, err := u.Covers(ctx, []Snapshot{{Number: w.commit}}); err != nil || covers[0] != Uncovered {
+			if covers, err := u.Covers(ctx, []Snapshot{{Number: w.commit}}, nil); err != nil || covers[0] != Uncovered {
 				t.Errorf("the cover of a snapshot: got %v, %v", covers, err)
 			}
 			if err := restore(); !errors.Is(err, ErrCold) {

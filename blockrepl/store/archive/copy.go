@@ -190,6 +190,7 @@ func (c *Copy) Finish(ctx context.Context, keep Keep) (b *Base, deleted int, err
 	}
 	if err == nil {
 		keep.made = &c.base.BaseName
+		keep.abandoned = u.manifest.Abandonments
 		deleted, err = u.Archive.Prune(ctx, c.lock, keep, u.About().Written)
 	}
 	if (deleted > 0 || keep.Elsewhere) && err == nil {

@@ -151,14 +151,28 @@ func (p *Plan) recordsOnChain(ctx context.Context) func(record.Seq) (*record.Rec
 	}
 }
 
-// checkSnapshot returns ErrFilling if snapshot s was taken in the middle of a fill, and so mixes two states.
+// checkSnapshot returns ErrFilling if snapshot s was taken in the middle of a fill, and so mixes two states. It returns
+// ErrMissing if the archived record with the number of s belongs to another history than s.
 func (p *Plan) checkSnapshot(ctx context.Context, s Snapshot) error {
-	fill, err := p.fillAt(s.Number, p.recordsOnChain(ctx))
+	get := p.recordsOnChain(ctx)
+	if r, err := get(s.Number); err != nil {
+		return err
+	} else if r != nil && !s.isTakenBy(r) {
+		return absent(fmt.Sprintf("the archive's record number %d is not that of snapshot %s, because volume %s went back in time; try again after `blockrepl backup wait %[3]s`",
+			s.Number, s.Name, p.Manifest.Name))
+	}
+	fill, err := p.fillAt(s.Number, get)
 	if err == nil && fill.Spoils(s.Number) {
 		return filling(fmt.Sprintf("snapshot %s holds a mixture of two states, because volume %s was %s then; choose another from `blockrepl backup list`",
 			s.Name, p.Manifest.Name, fill.Kind.Activity()))
 	}
 	return err
+}
+
+// isTakenBy reports whether record r has the snapshot's time. A standby's copy has the time of its original.
+func (s Snapshot) isTakenBy(r *record.Record) bool {
+	mark := writers.SnapshotOf(r)
+	return r.Time == s.Time.UnixNano() || mark != nil && mark.Taken == s.Time.UnixNano()
 }
 
 // noteFills replaces the newest fills in the manifest by known, the fills that this server knows of. It keeps the older

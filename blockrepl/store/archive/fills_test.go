@@ -84,8 +84,8 @@ func TestPlanStopsBeforeARollbackInAnArchiveOf040(t *testing.T) {
 			t.Errorf("number %d of the rollback %d..%d: reached %v, %v", seq, began, ended, p.Reaches(seq), p.CheckNumber(seq))
 		}
 	}
-	want(a.PlanSnapshot(ctx, Snapshot{Name: "undo", Number: began}))(began)
-	if _, err := a.PlanSnapshot(ctx, Snapshot{Name: "mixed", Number: half}); !errors.Is(err, ErrFilling) {
+	want(a.PlanSnapshot(ctx, Snapshot{Name: "undo", Number: began, Time: time.Unix(0, w.recs[began-1].Time)}))(began)
+	if _, err := a.PlanSnapshot(ctx, Snapshot{Name: "mixed", Number: half, Time: time.Unix(0, w.recs[half-1].Time)}); !errors.Is(err, ErrFilling) {
 		t.Errorf("a snapshot in the rollback: %v", err)
 	}
 }

@@ -33,7 +33,8 @@ type Keep struct {
 	// Needed, if set, returns the states that other volumes depend on. Prune calls it only if some backup has expired.
 	Needed func(context.Context, *Archive) ([]Need, error)
 
-	made *BaseName // the base that has just been stored, because a listing may show its objects but not yet the base
+	abandoned Abandonments
+	made      *BaseName // the base that has just been stored, because a listing may show its objects but not yet the base
 }
 
 // Prunes reports whether the servers delete expired backups.
@@ -75,6 +76,8 @@ func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) 
 	if err != nil {
 		return 0, err
 	}
+	// An abandoned base restores no moment, so it must not take the place of an older base.
+	abandoned, bases := partition(bases, func(b BaseName) bool { return keep.abandoned.Has(b.At) })
 	old, kept := keep.split(bases, now)
 	old, kept, own = keep.spare(old, kept, own)
 	if len(old) > 0 && len(kept) > 0 {
@@ -87,6 +90,9 @@ func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) 
 	if len(old) == 0 || len(kept) == 0 {
 		return 0, nil
 	}
+	passed, ahead := partition(abandoned, func(b BaseName) bool { return b.At.Seq < kept[0].At.Seq })
+	old = slices.Concat(old, passed)
+	own = slices.Concat(own, ahead) // their chunks stay with them
 	deletions := newRequests()
 	defer func() { err = cmp.Or(err, deletions.wait()) }()
 	remove := func(dir, name string) error {
@@ -118,6 +124,18 @@ func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) 
 	}
 	err = cmp.Or(a.pruneChunks(ctx, slices.Concat(kept, own), remove), err)
 	return deleted, err
+}
+
+// partition separates the bases that match from the others.
+func partition(bases []BaseName, match func(BaseName) bool) (matching, others []BaseName) {
+	for _, b := range bases {
+		if match(b) {
+			matching = append(matching, b)
+		} else {
+			others = append(others, b)
+		}
+	}
+	return matching, others
 }
 
 // spare adjusts the bases to delete (old) for the named snapshots. It moves an expired base to kept if a snapshot

@@ -125,6 +125,10 @@ func (p *prunePlanner) expire(bases, ofSnapshots, trusted []storedBase, snapshot
 			expired = append(expired, b.BaseName)
 		}
 	}
+	// A base outside the volume's history restores no moment, so it must not be spared in the place of an older base.
+	expired, stray := partition(expired, func(name BaseName) bool {
+		return slices.ContainsFunc(trusted, func(b storedBase) bool { return b.BaseName == name })
+	})
 	kept := []BaseName{first.BaseName}
 	var own []BaseName // the settled bases of snapshots
 	for _, b := range ofSnapshots {
@@ -143,7 +147,8 @@ func (p *prunePlanner) expire(bases, ofSnapshots, trusted []storedBase, snapshot
 		}
 	}
 	expired, kept, _ = keepNeededBases(needs, expired, kept, own)
-	return expired, len(kept) - 1
+	passed, _ := partition(stray, func(b BaseName) bool { return b.At.Seq < kept[0].At.Seq })
+	return slices.Concat(passed, expired), len(kept) - 1
 }
 
 // unusedChunks returns the chunks that no kept base uses. It spares those stored after the newest trusted base, because

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -39,7 +40,7 @@ func (a *Archive) WithOwnBase(ctx context.Context, list []Snapshot) ([]Snapshot,
 
 // Covers returns how each snapshot of list can be restored, as of the last Refresh. It checks that the store lists the
 // objects needed for that. list must ascend.
-func (u *Uploader) Covers(ctx context.Context, list []Snapshot) ([]Cover, error) {
+func (u *Uploader) Covers(ctx context.Context, list []Snapshot, breaks writers.Breaks) ([]Cover, error) {
 	a := u.Archive
 	covers := make([]Cover, len(list))
 	own, err := a.WithOwnBase(ctx, list)
@@ -79,7 +80,7 @@ func (u *Uploader) Covers(ctx context.Context, list []Snapshot) ([]Cover, error)
 	inv.Segments = slices.DeleteFunc(segments, func(p LogSegment) bool { return cold[p] })
 	chains := index(inv.Segments)
 	for _, timeline := range u.manifest.Timelines {
-		if err := u.coverAlong(ctx, inv, chains.to(timeline.To.Pos, timeline.From.Seq), timeline, list, covers); err != nil {
+		if err := a.coverAlong(ctx, inv, chains.to(timeline.To.Pos, timeline.From.Seq), timeline, list, breaks, covers); err != nil {
 			return nil, err
 		}
 	}
@@ -88,9 +89,7 @@ func (u *Uploader) Covers(ctx context.Context, list []Snapshot) ([]Cover, error)
 
 // coverAlong sets covers to ByRecords for the snapshots that can be restored from a base and the records of one
 // timeline. One plan serves all snapshots after its base.
-func (u *Uploader) coverAlong(ctx context.Context, inv *Inventory, chain []LogSegment, timeline Timeline, list []Snapshot, covers []Cover) error {
-	a := u.Archive
-	lastBreak := u.journalHistory().lastBreak
+func (a *Archive) coverAlong(ctx context.Context, inv *Inventory, chain []LogSegment, timeline Timeline, list []Snapshot, breaks writers.Breaks, covers []Cover) error {
 	var p *Plan
 	for i, s := range slices.Backward(list) {
 		if covers[i] != Uncovered || s.Number > timeline.To.Seq {
@@ -105,7 +104,7 @@ func (u *Uploader) coverAlong(ctx context.Context, inv *Inventory, chain []LogSe
 		if p == nil {
 			return nil
 		}
-		if p.Base.From.Seq >= lastBreak || s.Number < lastBreak { // the records do not mend a base from before a break
+		if !breaks.Between(p.Base.From.Seq, s.Number) { // the records do not mend a base from before a break
 			covers[i] = ByRecords
 		}
 	}

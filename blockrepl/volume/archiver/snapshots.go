@@ -150,7 +150,7 @@ func (a *Archiver) checkSnapshots(ctx context.Context, list []archive.Snapshot, 
 		if err != nil {
 			return err
 		}
-		found, err := a.up.Covers(ctx, list)
+		found, err := a.up.Covers(ctx, list, a.v.Breaks())
 		release()
 		if err != nil {
 			return err

@@ -98,6 +98,7 @@ type Volume interface {
 	// LastBreak returns the number of the newest break (writers.Break), and LastLoss that of the newest accepted loss.
 	LastBreak() record.Seq
 	LastLoss() record.Seq
+	Breaks() writers.Breaks
 	// ChangesSince opens the list of the blocks that have changed after a record.
 	ChangesSince(epochs.Point) (*changes.View, error)
 	// MembersCan reports whether every connected member with a copy runs a release that has the capability.

@@ -38,8 +38,7 @@ type ClientMap struct {
 	Rollback *Rollback `json:"Back,omitempty"` // nil: no rollback is in progress
 	Standby  *Standby  `json:",omitempty"`     // nil unless a mark (control record) has set a standby state
 	Fills    *Fills    `json:",omitempty"`
-	// Break is the number of the newest mark that declares a break, or 0.
-	Break record.Seq `json:",omitempty"`
+	Breaks   Breaks    `json:",omitempty"`
 	// Passive lists the generations of the entries whose clients have attached passively, and have never written. The
 	// slice is immutable.
 	Passive []record.Seq `json:",omitempty"`
@@ -350,7 +349,7 @@ func (t *ClientMap) put(e Entry) {
 func (t *ClientMap) snapshot(b *Snapshot, at int64) {
 	switch {
 	case b.Break != "":
-		t.Break = t.AsOf
+		t.Breaks = t.Breaks.with(t.AsOf)
 	case b.ShareState != nil:
 		t.noteShareState(b.ShareState)
 	case b.RollbackTo != 0:

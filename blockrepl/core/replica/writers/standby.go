@@ -81,6 +81,8 @@ type Moment struct {
 	Time   int64           `json:"time"` // ns since 1970
 	// EpochSum is the checksum of the epoch's first record, or 0; see epochs.Position.
 	EpochSum uint64 `json:"epoch_sum,omitempty"`
+	// Break is the number of the source's newest break that the standby has replayed since it last copied a base, or 0.
+	Break record.Seq `json:"break,omitempty"`
 	// Void is set if the source's records cannot continue the standby's content at this state, because the source has
 	// abandoned the state, or the operator has accepted another image of the standby.
 	Void bool `json:"void,omitempty"`
