@@ -57,6 +57,9 @@ type play struct {
 	had      uint64            // the highest number that the standby has shown
 	lossy    bool              // the store has lost objects during this leg
 	ledger   *ledger
+	mishap   func()   // strikes now and then, unless it is nil
+	rotted   bool     // a base may have read a block that had rotted unnoticed
+	spoiled  []string // the snapshots that a changed image has changed
 	seen     map[string]int
 }
 
@@ -97,6 +100,9 @@ func (p *play) run() {
 		p.to.drag.Store(true)
 		for range 5 + p.rand.IntN(20) {
 			p.act()
+			if p.mishap != nil && p.rand.IntN(8) == 0 {
+				p.mishap()
+			}
 			time.Sleep(time.Duration(p.rand.Int64N(int64(12 * time.Second))))
 			p.watch()
 			p.ledger.sight()
@@ -106,13 +112,14 @@ func (p *play) run() {
 		p.from, p.to, p.had, p.lossy = p.to, p.from, 0, false
 		p.states = []state{{content: p.from.content(disk, "")}}
 		p.ledger.replace(disk, p.now())
-		p.kept = slices.DeleteFunc(slices.Sorted(maps.Keys(p.from.snapshots(disk))), func(name string) bool { _, ours := p.taken[name]; return !ours })
+		p.kept = slices.DeleteFunc(slices.Sorted(maps.Keys(p.from.snapshots(disk))), func(name string) bool { _, ours := p.taken[name]; return !ours || slices.Contains(p.spoiled, name) })
 		p.write()
 		p.wayBack(last)
 	}
 	p.calm()
 	p.checkSnapshots(true)
 	p.rest()
+	p.watchProofs()
 	// The store has lost objects, so any earlier state of the name may be the last one left. A later one is never right.
 	p.ledger.lose(0)
 	for range 3 {
@@ -289,6 +296,7 @@ func (p *play) ambush() int {
 
 // watch checks what must hold of the standby at any time.
 func (p *play) watch() {
+	p.watchProofs()
 	v := p.to.leader(disk)
 	if v == nil {
 		return
@@ -421,7 +429,7 @@ func (p *play) checkSnapshots(all bool) {
 		})
 	}
 	for name := range p.to.snapshots(disk) {
-		if want, ours := p.taken[name]; ours {
+		if want, ours := p.taken[name]; ours && !slices.Contains(p.spoiled, name) {
 			p.to.want(disk, name, want)
 		}
 	}
