@@ -38,7 +38,7 @@ type RestoredSnapshots struct {
 	Bytes int64 `json:"bytes,omitempty"`
 	// FirstSizeBytes is the size with which to create the target, so that each snapshot gets its original size.
 	FirstSizeBytes int64    `json:"first_size_bytes"`
-	Notes          []string `json:"notes,omitempty"` // which snapshots are left out, and why
+	Notes          []string `json:"notes,omitempty"` // which snapshots are left out or doubtful, and why
 }
 
 // rejectsField reports whether a server has refused a request because it does not know one of its fields.

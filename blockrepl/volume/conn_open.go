@@ -97,6 +97,9 @@ func (v *Volume) connect(ctx context.Context, info ClientInfo) (_ *Conn, holder 
 	if err == nil && !info.rollback {
 		err = v.rollbackAbort() // a lagging server may have learned of a rollback only in settle
 	}
+	if err == nil && info.Addr != ownAddr {
+		err = v.checkNotInStages()
+	}
 	if err == nil && !readOnly {
 		// Check the token again, because this server has now seen the client's writes through other servers.
 		err = v.checkToken(ctx, info)

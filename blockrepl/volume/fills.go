@@ -40,6 +40,18 @@ func (v *Volume) isUnfinishedImport(f writers.Fill) bool {
 	return strings.HasSuffix(v.Name(), client.PartialSuffix) && (f.Writer != 0 || r != nil && r.Settings.Text(roster.KeyLabel) == client.ImportLabel)
 }
 
+// StagesWord follows the job's id and a comma in roster.KeyRestoring until a restore with snapshots is complete.
+const StagesWord = "snapshot"
+
+// checkNotInStages keeps clients out of a volume that a restore with snapshots has yet to complete. Such a volume would
+// mount, because it holds an old snapshot, or a mixture of two.
+func (v *Volume) checkNotInStages() error {
+	if r := v.published.roster.Load(); r != nil && strings.Contains(r.Settings.Get(roster.KeyRestoring), ","+StagesWord) {
+		return fmt.Errorf("%w: volume %q holds an unfinished restore with snapshots; wait for the restore, or repeat it", ErrAborted, v.Name())
+	}
+	return nil
+}
+
 // CheckConsistent returns a refusal while a rollback or a load is unfinished, because a snapshot would mix old and new
 // content.
 func (v *Volume) CheckConsistent() error {

@@ -55,17 +55,16 @@ type Endangered struct {
 	Snapshot string          `json:"snapshot"` // the first that would go
 }
 
-// EndangeredRoute asks one server for its part of the answer of Endangers.
-var EndangeredRoute = relay.Route[Load, []Endangered]{Path: "/peer/storage/endangered"}
+var endangeredRoute = relay.Route[Load, []Endangered]{Path: "/peer/storage/endangered"}
 
-// endangeredWait bounds a call of EndangeredRoute.
+// endangeredWait bounds a call of endangeredRoute.
 const endangeredWait = 2 * time.Second
 
 // Endangers returns, by server, the volumes that a load may cost a named snapshot. It omits a server that does not answer,
 // or runs release 0.5.0.
 func (s *Storage) Endangers(ctx context.Context, servers []record.ServerID, load Load) map[record.ServerID][]Endangered {
 	all := map[record.ServerID][]Endangered{}
-	for _, a := range EndangeredRoute.Within(endangeredWait).All(ctx, s.host.Relay, servers, load) {
+	for _, a := range endangeredRoute.Within(endangeredWait).All(ctx, s.host.Relay, servers, load) {
 		if len(a.Answer) > 0 {
 			all[a.From] = a.Answer
 		}
@@ -73,8 +72,7 @@ func (s *Storage) Endangers(ctx context.Context, servers []record.ServerID, load
 	return all
 }
 
-// ServeEndangered serves EndangeredRoute.
-func (s *Storage) ServeEndangered(load Load) (list []Endangered, _ error) {
+func (s *Storage) serveEndangered(_ context.Context, load Load) (list []Endangered, _ error) {
 	forecast := s.host.Reservations.Forecast(load.Volume)
 	c := reservation.SpaceRequest{Insist: true}
 	c.Bytes = load.DataBytes

@@ -79,6 +79,7 @@ func Open(h *volume.Host, files disks.Host, list []disks.Config, fleet heal.Sett
 	s.meter = usage.New(usage.Options{Server: usageServer{s}, Jobs: h.Jobs, Data: h.DataDir, JournalDir: h.JournalHome(), Files: h.Files, Logger: h.Logger, Clock: h.Monotonic})
 	offerRoute.Serve(h.Relay, s.takeOffer)
 	staysRoute.Serve(h.Relay, s.serveStays)
+	endangeredRoute.Serve(h.Relay, s.serveEndangered)
 	s.guard.Serve()
 	return s, nil
 }

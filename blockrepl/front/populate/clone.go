@@ -11,7 +11,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -65,7 +64,6 @@ func (s *Service) Serve() {
 	serveStep(s, progressStep, s.serveProgress)
 	serveStep(s, beginStep, s.serveBegin)
 	serveStep(s, batchStep, s.serveBatch)
-	storage.EndangeredRoute.Serve(s.server.Relay, s.serveEndangered)
 	needsRoute.Serve(s.server.Relay, s.localNeeds)
 	s.server.Host().Archiving.OnPrune(s.Needs)
 	runsRoute.Serve(s.server.Relay, func(ctx context.Context, _ relay.None) (bool, error) {

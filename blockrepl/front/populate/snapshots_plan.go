@@ -75,9 +75,16 @@ func (s *Service) planSnapshots(ctx context.Context, q *client.FromArchiveReques
 	leaveOut(later, "they are newer than the restored state")
 	leaveOut(expired, "they have expired")
 	leaveOut(lacking, "the archive cannot supply them")
+	var doubted []string
 	for _, stage := range plan.snapshotStages() {
+		if stage.Doubt(plan.from.Manifest) != "" {
+			doubted = append(doubted, stage.Snapshot.Name)
+		}
 		with.Names = append(with.Names, stage.Snapshot.Name)
 		with.FirstSizeBytes = min(with.FirstSizeBytes, stage.Snapshot.Size)
+	}
+	if len(doubted) > 0 {
+		with.Notes = append(with.Notes, "these snapshots may hold wrong blocks, because the backup was found to differ from its volume: "+units.Some(doubted, namedMax))
 	}
 	if len(with.Names) == 0 {
 		return nil

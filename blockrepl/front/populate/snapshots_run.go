@@ -146,7 +146,7 @@ func (r *restore) keepSnapshots(ctx context.Context) ([]client.Bookmark, error) 
 
 // firstStagePrefix precedes the plan's mark in a note of progress. It keeps a restore of another state from using the note.
 func (r *restore) firstStagePrefix() string {
-	return fmt.Sprintf("snapshot%d:", r.plan.series[0].Snapshot.Number)
+	return fmt.Sprintf("%s%d:", volume.StagesWord, r.plan.series[0].Snapshot.Number)
 }
 
 func (r *restore) firstStageNote() roster.Settings {

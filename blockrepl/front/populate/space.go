@@ -94,10 +94,6 @@ func (c *clone) dataBytes() int64 {
 	return c.Bookmark.SizeBytes
 }
 
-func (s *Service) serveEndangered(_ context.Context, load storage.Load) ([]storage.Endangered, error) {
-	return s.server.Storage().ServeEndangered(load)
-}
-
 // warnOfJournalLoad sets the warnings of a restore that writes dataBytes through the journal.
 func (r *restore) warnOfJournalLoad(ctx context.Context, dataBytes int64) {
 	load := storage.Load{Volume: r.v.UUID(), DataBytes: dataBytes, JournalBytes: min(dataBytes, journalBytesMax) + r.plan.cost.Old}

@@ -170,6 +170,7 @@ func (at *attempt) prepare(ctx context.Context) (err error) {
 	if at.request.DryRun {
 		at.note(at.plan.Warnings...)
 	}
+	at.note(at.plan.Remarks...)
 	at.note(MissingWrites(&at.plan)...)
 	if share := at.plan.Share; share != nil {
 		at.note(fmt.Sprintf("the volume had a share (%s), which a restore does not create; see `blockrepl share list`", sharing.Summary(share)))

@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // TestRestoresWithSnapshots gives a volume a random past, loses its site, and restores it with its snapshots while
@@ -107,6 +108,11 @@ func (p *past) restore(name, source string, want map[string]client.Bookmark) {
 		time.Sleep(190 * time.Millisecond)
 		i := p.rand.IntN(len(b.Servers))
 		if v := b.Servers[i].Volume(name + client.PartialSuffix); v != nil && servertest.StatusOf(v).Holder != "" && crashes < 3 && p.rand.IntN(6) == 0 {
+			if len(b.Servers) == 1 && v.Filling() != "" {
+				if conn, err := v.Connect(ctx, volume.ClientInfo{Identity: "curious", Addr: "test", ReadOnly: true}); err == nil && conn.Close() == nil && v.Filling() != "" && len(want) > 0 {
+					p.t.Fatal("a client can read the unfinished volume")
+				}
+			}
 			crashes++
 			p.logf("server %d crashes with %d snapshots", i, len(v.PointInTime().Snapshots()))
 			b.Kill(i)

@@ -6,6 +6,14 @@ var copying = area{"blockrepl", []mutation{
 		{"run != nil && run.freed == freed &&", "false && run.freed == freed &&"},
 	}},
 
+	// Restores with snapshots.
+	{"take a restored snapshot in the middle of its fill", test("TestRestoresWithSnapshots"), edits{
+		{"	return none, v.CommitChecked(ctx, b, precondition.For(b.Name))", "	b.Load = nil\n	return none, v.CommitChecked(ctx, b, precondition.For(b.Name))"},
+	}},
+	{"keep the earlier stage's records under another base", test("TestSeriesMovesOnlyTheDifferences"), edits{
+		{"from.ownUpdates(ctx, func(u update) { changed.add(u.Extent) })", "from.ownUpdates(ctx, func(update) {})"},
+	}},
+
 	// Helpers.
 	{"copy from a slave that is behind the base", test("TestHelpersSupplyOnlyWhatTheyCanVouchFor"), edits{
 		{">= max(1, c.task.High) {", ">= 1 {"},

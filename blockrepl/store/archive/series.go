@@ -24,6 +24,9 @@ type Stage struct {
 	last     TimedPos // the last record of the state
 	// between holds the log segments from the stage before to this one. It is nil if the archive lacks some of them.
 	between []LogSegment
+	// unchecked is set if a later stage has another base. Only the last base is checked against its digests, because
+	// that reads the whole content.
+	unchecked bool
 }
 
 // Series holds states of one volume, in the order of their record numbers.
@@ -42,6 +45,9 @@ func (s Series) With(ctx context.Context, p *Plan, snapshot Snapshot) (_ Series,
 	}
 	if n := len(s); n > 0 && len(p.chain) > 0 && p.chain[0].From.Seq <= s[n-1].last.Seq {
 		next.between = segmentsWithin(p.chain, s[n-1].last.Seq, next.last.Seq)
+	}
+	for _, earlier := range s {
+		earlier.unchecked = !earlier.sharesBase(next)
 	}
 	p.chain, p.read = nil, nil // a series may have a thousand plans
 	return append(s, next), nil
@@ -95,7 +101,39 @@ func (s *Stage) patchBase(ctx context.Context, from *Stage, content Content) err
 	if err := (&Patcher{To: sparing}).patch(ctx, s.Plan, 0, everyLayer, func(int64) {}); err != nil {
 		return err
 	}
-	return sparing.flush()
+	if err := sparing.flush(); err != nil || s.unchecked {
+		return err
+	}
+	return s.checkBase(ctx, content)
+}
+
+// checkBase compares content with the stored digests of the stage's base, if it has any (rule E4).
+func (s *Stage) checkBase(ctx context.Context, content Content) error {
+	check, err := s.a.newDigestCheck(ctx, s.Base)
+	if err != nil || check.want == nil {
+		return err
+	}
+	data := dataFinder{to: content}
+	buf := make([]byte, ChunkBytes)
+	for off := int64(0); off < s.Base.Size; {
+		lo, err := data.firstIn(ctx, record.Extent{Lo: off, Hi: s.Base.Size})
+		if err != nil {
+			return err
+		}
+		if lo == s.Base.Size {
+			break
+		}
+		x := chunkExtent(lo/ChunkBytes, s.Base.Size)
+		zero, err := content.Read(ctx, buf[:x.Len()], x.Lo)
+		if err == nil && !zero {
+			err = check.add(x, buf[:x.Len()])
+		}
+		if err != nil {
+			return err
+		}
+		off = x.Hi
+	}
+	return check.finish()
 }
 
 // baseChanges visits the extents of the base of s that the base of from does not take from the same bytes of the same

@@ -2,8 +2,10 @@ package archive
 
 import (
 	"bytes"
+	"errors"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -29,7 +31,11 @@ func TestSeriesMovesOnlyTheDifferences(t *testing.T) {
 			if i%2 == 1 {
 				w.add(record.NewTrim(int64(i)*blockBytes, blockBytes))
 				w.writes(0)
-				w.nextBase(Keep{})
+				tally := sums.NewTally()
+				tally.Count(0, sums.Append(nil, 0, w.image))
+				if base := w.nextBase(Keep{}); w.up[0].Archive.putDigests(ctx, base, tally.Digests) != nil {
+					t.Fatal("the digests are not stored")
+				}
 			}
 			w.scatter(10, 2*ChunkBytes)
 			w.send(0, false)
@@ -44,6 +50,11 @@ func TestSeriesMovesOnlyTheDifferences(t *testing.T) {
 		}
 		if cost, err := series.Cost(ctx); err != nil || cost.Data != 2*ChunkBytes || cost.Old < 7*19*blockBytes || cost.Old > 7*21*blockBytes {
 			t.Errorf("got the cost %+v, %v", cost, err)
+		}
+		spoiled := &frozen{memory{bytes.Clone(images[6])}}
+		spoiled.b[0]++
+		if _, err := series[7].Advance(ctx, series[6], spoiled); !errors.Is(err, ErrCorrupt) {
+			t.Errorf("a wrong byte passes the check of the last base: %v", err)
 		}
 		for from := range series {
 			for to := max(0, from-2); to < min(from+3, len(series)); to++ { // a later snapshot may have an earlier base

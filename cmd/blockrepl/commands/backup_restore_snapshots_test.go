@@ -47,6 +47,11 @@ func TestRestoreBringsBackSnapshots(t *testing.T) {
 		o.Must(o.Operator(1).FromArchive(o.T.Context(), "shop-a.partial", client.FromArchiveRequest{Volume: "db", WithSnapshots: true})) // at a slave
 		o.do("backup restore shop-a --source db", term.ExitRefused, "unfinished restore with snapshots")
 		o.do("backup restore shop-a --source db --with-snapshots", 0, "and 2 snapshots")
+		o.do("volume create back.partial 1MiB", 0, "")
+		o.Must(o.Operator(0).FromArchive(o.T.Context(), "back.partial", client.FromArchiveRequest{Volume: "db", WithSnapshots: true}))
+		o.do("backup restore back --source db@monday --with-snapshots", 0, "was resumed") // with fewer snapshots, and older content
+		o.want("back", 0, "monday")
+		o.do("snapshot create back@tuesday", 0, "")
 		o.do("backup restore shop-b --source db --with-snapshots --dry-run", term.ExitRefused, "uses 2, and this command needs 2 more")
 	})
 }
