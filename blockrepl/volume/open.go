@@ -35,6 +35,9 @@ type opener struct {
 	rebuildOn string
 	// oldImage is set for a trusted witness that was a copy. The loss of its image must not cost it the vote.
 	oldImage bool
+	// sameImageOnly refuses an image that is not the one that has failed, instead of overwriting it. The kernel may have
+	// given the name of a failed device to another one.
+	sameImageOnly bool
 }
 
 // failure is an error from opening a volume. what is "journal" or "image".
@@ -170,6 +173,9 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	v.sampler = apply.NewSampler(img, v.logr)
 	v.usePool(pool)
 	v.openSums(start)
+	if v.sameImageOnly && !img.Created() && (img.Device() && len(expect.Samples) == 0 || v.sampler.Unlike(expect.Samples, start.Hard.Checkpoint) != "") {
+		return fmt.Errorf("%s may not be the image that has failed; if it may be overwritten, restart this server", v.opt.Image)
+	}
 	switch {
 	case o.OnCreate != nil && img.Created(): // distrustEmptyImage has set the reason for distrust
 	case known && start.Last.Seq == 0 && start.DistrustReason == "" && !img.Blank():

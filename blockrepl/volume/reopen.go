@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
@@ -58,6 +59,7 @@ func (h *Host) openAgain(ctx context.Context, v *Volume, o opener, logs *datadir
 	again := v.successor()
 	o.Volume = again
 	o.retried = true
+	o.sameImageOnly = v.fault.awaitsRescuer.Load() && !v.InDataDir()
 	saved, broken := o.open(logs)
 	if broken != nil {
 		v.fault.openFailed(broken)
@@ -144,7 +146,9 @@ func (v *Volume) ImageHealth() disks.Health {
 	if v.Image != nil && v.Image.GivenUp() != nil {
 		v.fail("image", v.Image.GivenUp())
 	}
-	return disks.Health{Failed: v.fault.onlyImage(), Open: v.Image != nil, Guarded: v.Image != nil && v.Image.Guarded(), AwaitsRescuer: v.fault.awaitsRescuer.Load()}
+	r := v.published.roster.Load()
+	return disks.Health{Failed: v.fault.onlyImage(), Open: v.Image != nil, Guarded: v.Image != nil && v.Image.Guarded(),
+		AwaitsRescuer: v.fault.awaitsRescuer.Load(), Suspends: r != nil && r.OnDegraded == roster.Suspend}
 }
 
 // CloseFailed replaces a failed volume by one without an image. As in replaceWitness, the successor must see

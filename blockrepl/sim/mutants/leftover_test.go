@@ -23,4 +23,34 @@ var lastBytes = area{"blockrepl", []mutation{
 	{"trust the new disk of a move", test("TestMoveReadsBackWhatItWrote"), edits{
 		{"m.unread.note(changes)", ""},
 	}},
+	{"use an outdated patch", test("TestOutdatedPatchUndoesNoWrite"), edits{
+		{"s.seal != Zero && s.seal == sum[0]", "s.seal != Zero"},
+	}},
+	{"forget the patches at a restart", test("TestPartlyWrittenDamagedBlocksAreCompletedAfterRestarts"), edits{
+		{"t.loadPatches()", ""},
+	}},
+	{"end a move before the checksums of lost blocks have moved", test("TestOldImageCompletesABlockAfterTheDamagedCopyRestartsOrLeaves"), edits{
+		{"if r.Inheriting {", "if false {"},
+	}},
+	{"trust the list of a copy that lacks the list", test("TestTwoCopiesWithoutTheListDoNotVouchForEachOther"), edits{
+		{"stored && whole && !r.ListUnknown", "stored && whole"},
+	}},
+	{"call a snapshot lost while its replaced holder is off", test("TestSnapshotIsNotLostWhileItsReplacedHolderIsOff"), edits{
+		{"r.Err != nil && v.host.Links.Knows(r.From)", "false"},
+	}},
+	{"take a failed unlisted disk for a bad sector", test("TestOnlyCopyWaitsForItsUnlistedDisk"), edits{
+		{"return s.probeUnlisted(handle)", "return nil"},
+	}},
+	{"keep a slave whose unlisted disk hangs", test("TestSlaveDropsOutWhileItsUnlistedDiskHangs"), edits{
+		{"if g.onLate != nil {", "if false {"},
+	}},
+	{"keep a witness failed on an unlisted disk", test("TestCopyThatFailedOnAnUnlistedDiskVotesOnceItIsAWitness"), edits{
+		{"c.ResumeVoting(ctx) || !health.AwaitsRescuer", "false || !health.AwaitsRescuer"},
+	}},
+	{"let an excluded copy suspend its volume again", test("TestExcludedCopyOnAnUnlistedDiskCannotSuspendItsVolumeAgain"), edits{
+		{"health.Suspends && m != nil", "false && m != nil"},
+	}},
+	{"overwrite the device that has got a failed one's name", test("TestAnotherImageInThePlaceOfAFailedOneIsNotOverwritten"), edits{
+		{"if v.sameImageOnly &&", "if false &&"},
+	}},
 }}

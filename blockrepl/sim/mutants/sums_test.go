@@ -11,13 +11,13 @@ var summing = area{"blockrepl/store/image", []mutation{
 		{"im.sums.Set(s.updates...)\n\tif s.partial {", "im.sums.Set(s.updates...)\n\tif false {"},
 	}},
 	{"S1: call a block bad that is ahead of its redo", test(powerCutOfSums), edits{
-		{"case e.stored != sums.Bad && im.unsettled():", "case false:"},
+		{"e.stored == sums.Bad || !im.unsettled() {", "true {"},
 	}},
 	{"S1: redo a part over bytes that are not durable", test("TestPowerCutInTheRedoAfterAKillLeavesNoFalseAlarm"), edits{
 		{"if s.partial && im.redoing.Load() && !s.flushed {", "if false {"},
 	}},
 	{"S1: let a redo launder rot", test("TestRedoOfAPartialWriteDoesNotLaunderRot"), edits{
-		{"case e.stored == sums.Of(block, e.bytes[:]):", "case e.stored == sums.Of(block, e.bytes[:]) || im.unsettled():"},
+		{"e.stored.Passes(block, e.bytes[:]) {", "(e.stored.Passes(block, e.bytes[:]) || im.redoing.Load()) {"},
 	}},
 	{"S2: write a part of a block without checking the rest", test("TestPartialWriteOfADamagedBlockMarksItBad"), edits{
 		{"e.right || e.covered == 0xff || sum == e.stored", "true"},

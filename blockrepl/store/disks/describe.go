@@ -67,7 +67,7 @@ func (s *Set) descriptionStoreOf(l link) (*descriptionStore, error) {
 		return &descriptionStore{s.o.Host, g.Run, d.lvm, s.pathOf(d, l)}, nil
 	}
 	if l.thin && at.Err == nil {
-		return &descriptionStore{s.o.Host, ungated, s.o.LVM, l.target}, nil
+		return &descriptionStore{s.o.Host, s.gateOfDataPool().Run, s.o.LVM, l.target}, nil
 	}
 	return nil, at.Err
 }

@@ -4,8 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"syscall"
 	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 )
 
 // badStart is a device that is unreadable below an offset.
@@ -43,4 +47,21 @@ func TestOnlyAFileOnTheFileSystemOfTheJournalGoesWithoutAGate(t *testing.T) {
 	if !s.liesWithJournal(t.TempDir()+"/new.img") || s.liesWithJournal("/dev/null") {
 		t.Error("the file systems are not told apart")
 	}
+}
+
+func TestDescriptionDoesNotWaitForTheDefaultPoolWhileItHangs(t *testing.T) {
+	o, _ := onFiles(t)
+	o.Wall = time.Now
+	s := newSet(o)
+	handle := datadir.ImageFile(o.DataDir, "v")
+	must(t, os.Symlink("/dev/vg/blockrepl-v-0123456789ab", handle))
+	g, release, hangs := newGate(), make(chan struct{}), errors.New("it hangs")
+	done := g.start(func() { <-release })
+	s.giveUpUnlisted(handle, g, hangs)
+	if err := s.Describe(handle, Description{}); !errors.Is(err, hangs) {
+		t.Errorf("got %v, want that the pool hangs", err)
+	}
+	close(release)
+	<-done
+	must(t, s.gateOfDataPool().Err())
 }

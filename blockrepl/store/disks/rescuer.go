@@ -65,6 +65,7 @@ type Health struct {
 	Failed, Open  bool
 	Guarded       bool // the open image has a gate
 	AwaitsRescuer bool // only the Rescuer opens the closed image again
+	Suspends      bool // under the volume's policy, a copy that fails blocks the writes until the operator excludes it
 }
 
 // VolumeNeeds is what a rebuild must know from the volume's master: how long to wait, and the space and tags that the
@@ -186,7 +187,9 @@ func (k *Rescuer) attempt(ctx context.Context, j *jobs.Job, c Copy) error {
 	at := k.set.Locate(handle)
 	linked := k.set.Linked(handle)
 	if !linked {
-		if ready, err := k.prepareUnlisted(ctx, c); !ready {
+		ready, err := k.prepareUnlisted(ctx, c)
+		k.update(handle, func(t *failureHistory) { t.obstacle = err })
+		if !ready {
 			j.Pause(min(max(t.down/4, k.set.o.PeerTimeout/4), retryTimeouts*k.set.o.PeerTimeout))
 			return err
 		}
@@ -229,6 +232,10 @@ func (k *Rescuer) prepareUnlisted(ctx context.Context, c Copy) (ready bool, err 
 	}
 	if facts.HolderIsWitness() && c.ResumeVoting(ctx) || !health.AwaitsRescuer {
 		return false, nil
+	}
+	// The probe of a device only reads. So the copy might rejoin, fail at its next fsync, and block the writes again.
+	if m := facts.Master(); health.Suspends && m != nil && !slices.Contains(m.InSync, facts.Holder) && !facts.HolderIsWitness() {
+		return false, errors.New("the copy was excluded, so it is not tried again: repair the disk, and restart this server")
 	}
 	// A dead device may still open. A missing image is left to Reopen, which activates it or says what to do.
 	if err := k.set.ProbeNow(ctx, c.Handle()); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -304,7 +311,7 @@ func spaceRequestOf(volume record.VolumeID, q placement.Request, from Location) 
 	return c
 }
 
-// Obstacle returns why the copy with that handle has not been rebuilt, or nil.
+// Obstacle returns why the copy with that handle has not been rebuilt or reopened, or nil.
 func (k *Rescuer) Obstacle(handle string) error {
 	return k.update(handle, func(*failureHistory) {}).obstacle
 }

@@ -68,6 +68,7 @@ type Set struct {
 	found        map[string]Found       // the found images by Handle; a change also needs the lock changing
 	probes       map[string]*imageProbe // the running probes, by the image's handle
 	hung         map[string]*gate       // the gates of unlisted disks that were given up, by the image's path
+	dataPool     *gate                  // see gateOfDataPool
 }
 
 // disk is the running state of one configured disk. The data directory (the disk Data) has none.
@@ -119,7 +120,7 @@ func Open(o Options, list []Config) (*Set, error) {
 
 func newSet(o Options) *Set {
 	return &Set{o: o, dir: filepath.Dir(datadir.ImageFile(o.DataDir, "")), found: map[string]Found{},
-		probes: map[string]*imageProbe{}, hung: map[string]*gate{}}
+		probes: map[string]*imageProbe{}, hung: map[string]*gate{}, dataPool: newGate()}
 }
 
 func (s *Set) wakeRescuer() {

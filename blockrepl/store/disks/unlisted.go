@@ -69,14 +69,34 @@ func (s *Set) watchLateCall(path string, g *gate, done <-chan struct{}) {
 		if now := g.syncs.Load(); now != syncs {
 			quiet, syncs = 0, now
 		} else if probe.result() != nil || quiet >= lateCallTimeouts {
-			s.mu.Lock()
-			s.hung[path] = g
-			s.mu.Unlock()
-			g.giveUp(fmt.Errorf("the disk of %s hangs: it has not answered for %v", path, time.Duration(quiet)*g.patience))
-			s.wakeRescuer()
+			s.giveUpUnlisted(path, g, fmt.Errorf("the disk of %s hangs: it has not answered for %v", path, time.Duration(quiet)*g.patience))
 			return
 		}
 	}
+}
+
+func (s *Set) giveUpUnlisted(path string, g *gate, why error) {
+	defer s.wakeRescuer()
+	thin := s.read(path).thin
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.hung[path] = g
+	g.giveUp(why)
+	if thin {
+		s.dataPool.giveUp(why)
+		s.dataPool = g
+	}
+}
+
+// gateOfDataPool returns the gate for the descriptions in the thin pool of the disk Data. It is shut while an image
+// hangs there, because a volume that waits for lvm could not be closed.
+func (s *Set) gateOfDataPool() *gate {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.dataPool.Err() != nil && s.dataPool.running.Load() == 0 {
+		s.dataPool = newGate()
+	}
+	return s.dataPool
 }
 
 // stillHangs returns an error while abandoned calls to the image at path are running, because one of them may still write.

@@ -121,6 +121,42 @@ func TestCopyThatFailedOnAnUnlistedDiskVotesOnceItIsAWitness(t *testing.T) {
 	}
 }
 
+// staysFailed checks that a does not take its copy back, and says why.
+func (l *lab) staysFailed(why string) {
+	l.T.Helper()
+	time.Sleep(time.Minute)
+	if st := l.status(0, "hit"); st.State != client.StateFailed || !strings.Contains(st.Reason, why) {
+		l.T.Errorf("the copy is %s: %s", st.State, st.Reason)
+	}
+}
+
+func TestAnotherImageInThePlaceOfAFailedOneIsNotOverwritten(t *testing.T) {
+	inLab(t, func(t *testing.T, l *lab) {
+		drive := l.unlisted(3, false)
+		drive.Fail()
+		l.write(1, "hit", "later")
+		l.excluded("hit")
+		f, err := drive.Files().Image("/hit.img")
+		l.Must(nil, err)
+		l.Must(f.WriteAt([]byte(strings.Repeat("x", 1<<20)), 0))
+		drive.Repair()
+		l.staysFailed("may not be the image")
+	})
+}
+
+func TestExcludedCopyOnAnUnlistedDiskCannotSuspendItsVolumeAgain(t *testing.T) {
+	inLab(t, func(t *testing.T, l *lab) {
+		drive := l.unlisted(3, false)
+		l.Must(l.Operator(1).Set(t.Context(), "hit", client.SetRequest{OnDegraded: "suspend"}))
+		drive.Fail()
+		l.write(1, "hit", "later")
+		l.await("a has failed", func() bool { return l.status(1, "hit").State == client.StateSuspended })
+		l.Must(servertest.Command[any](t.Context(), l.Servers[1].Volume("hit"), "forget", `{"server":"a"}`))
+		drive.Repair()
+		l.staysFailed("restart this server")
+	})
+}
+
 // slowFile is an image whose fsync takes a while.
 type slowFile struct {
 	image.File
