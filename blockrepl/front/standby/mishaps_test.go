@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -250,13 +249,15 @@ func TestRepairedBlockLeavesArchiveAndStandby(t *testing.T) {
 				w.b.follow(client.FollowRequest{})
 				w.b.awaitFollowed(a, disk)
 				w.b.faults(storeGone) // so that no comparison precedes the activation
-				a.faults(storeGone)   // so that the snapshot precedes the next base
+				w.await("the base at the master", func() bool { return a.volume(disk).Archived().Has(1) })
+				a.faults(storeGone) // so that the snapshot precedes the next base
 				repair(a, sender)
-				if a.volume(disk).LastBreak() == 0 {
-					w.t.Error("the repair has declared no break")
+				if a.volume(disk).Archived().Has(1) {
+					w.t.Error("the master vouches for the base from before the repair")
 				}
 				a.snapshot(disk, client.BookmarkRequest{Name: "s"})
 				a.put(disk, 1, 0)
+				time.Sleep(5 * time.Second) // every copy declares the break
 				a.faults(archivetest.Faults{})
 				a.awaitArchived(disk)
 				a.wantRestored(disk, "", a.content(disk, ""))
@@ -265,6 +266,9 @@ func TestRepairedBlockLeavesArchiveAndStandby(t *testing.T) {
 				w.b.faults(archivetest.Faults{})
 				w.b.activate(client.ActivateRequest{All: true})
 				w.b.want(disk, "", a.content(disk, ""))
+				if bases := a.Servers[sender].Volume(disk).Archived().Bases; bases != 2 {
+					w.t.Errorf("the archive has %d bases, so a proof had to mend the second", bases)
+				}
 			})
 		})
 	}
@@ -295,7 +299,10 @@ func (s *site) archiveFetchedSnapshot() stamps {
 	s.Stop(1-master, false)
 	s.put(disk, 2, slices.Repeat([]int{0}, 1000)...) // more than the journal keeps
 	time.Sleep(time.Minute)
-	s.loseOldContents(master)
+	store := s.volume(disk).SnapshotStore
+	had := store.Inventory().Have
+	store.Drop("the test loses the old contents")
+	s.must(store.Adopt(had, nil, store.Inventory().Edits))
 	s.put(disk, 3, 7)
 	s.setBackup(disk, true)
 	s.awaitArchived(disk)
@@ -305,22 +312,4 @@ func (s *site) archiveFetchedSnapshot() stamps {
 	s.setBackup(disk, true)
 	s.w.await("the snapshot in the archive", func() bool { return s.volume(disk).Archived().HasAll(1) })
 	return want
-}
-
-// loseOldContents restarts server i, which runs alone, without the old contents of its snapshots.
-func (s *site) loseOldContents(i int) {
-	s.Stop(i, false)
-	fs, dir := s.dataDir(i)
-	names, err := fs.List(filepath.Join(dir, "journal"))
-	s.must(names, err)
-	for _, name := range names {
-		if strings.Contains(name, "packed") {
-			s.must(nil, fs.Remove(filepath.Join(dir, "journal", name)))
-		}
-	}
-	s.Start(i)
-	time.Sleep(10 * time.Second)
-	if s.leader(disk) == nil {
-		s.must(s.operator().Promote(s.w.t.Context(), disk, client.PromoteRequest{OldMasterDead: true}))
-	}
 }

@@ -78,6 +78,28 @@ func TestArchiveFollowsAServerThatWasPutBack(t *testing.T) {
 	}
 }
 
+// keepsVersions is a store in which the manifest lags behind the log segments.
+type keepsVersions struct{ Store }
+
+func (keepsVersions) MayKeepVersions() bool { return true }
+
+func TestServerThatWasPutBackWithItsMemoryNoticesTheLongerChain(t *testing.T) {
+	w := newWorld(t, 5, nil, keepsVersions{newMemoryStore()})
+	w.busy = 0
+	w.put(0, 1<<20)
+	w.nextBase(Keep{})
+	saved := w.commit
+	w.scatter(20, 1<<20)
+	w.send(1, false) // uploader 0 knows nothing of this
+	w.revert(saved)
+	w.scatter(2, 1<<20)
+	if _, err := w.up[0].Send(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	w.send(0, false)
+	w.newest()
+}
+
 // A server of 0.5.0 has cut the archive, and listed nothing as abandoned.
 func TestBaseWithAnotherChecksumIsNoParent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

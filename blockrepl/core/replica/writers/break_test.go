@@ -1,0 +1,20 @@
+package writers
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+func TestFormatOfABreak(t *testing.T) {
+	mark := record.NewState(record.KindMark, []byte(`{"detach":true,"bookmark":{"name":"","done":true,"break":"a repair"}}`))
+	var clients ClientMap
+	for mark.Seq = 1; mark.Seq <= breaksMax+1; mark.Seq++ {
+		change, _ := ChangeOf(mark)
+		clients.Apply(&change, false)
+	}
+	if stored := string(clients.Encode()); !strings.Contains(stored, `"Breaks":[2,3,`) || clients.Breaks.Last() != breaksMax+1 {
+		t.Errorf("the client map is %s", stored)
+	}
+}

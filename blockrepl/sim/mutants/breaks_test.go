@@ -1,0 +1,72 @@
+package mutants
+
+// breaks holds the rules by which the archive and a standby build only on states that the volume has left by records
+// (E1 and E2).
+var breaks = area{"blockrepl", []mutation{
+	// E1: content changes only by a record, or by a declared break.
+	{"archive the records across an accepted image", test("TestAcceptedImageReachesCopiesArchiveAndStandby"), edits{
+		{"slices.IndexFunc(recs, roster.AcceptsImage)", "slices.IndexFunc(recs[:0], roster.AcceptsImage)"},
+	}},
+	{"resync no copy after a second accepted image", test("TestAcceptedImageReachesCopiesArchiveAndStandby"), edits{
+		{"epochs.Unlike(r.hard.Epochs, r.newID())", "epochs.Unlike(r.hard.Epochs, 0)"},
+	}},
+	{"replay onto a standby's accepted image", test("TestStandbyWithAnAcceptedImageCopiesItsSourceAgain"), edits{
+		{"x.v.LastLoss() > x.state.Seq", "false"},
+	}},
+	{"declare no break after a vote", test("TestRepairedBlockLeavesArchiveAndStandby/vote"), edits{
+		{"s.state.OwesBreak = true", "s.state.OwesBreak = false"},
+	}},
+	{"declare no break after the resync of an unchecked image", test("TestRepairedBlockLeavesArchiveAndStandby/resync"), edits{
+		{"!st.Unchecked || st.Since.IsZero()", "true || st.Since.IsZero()"},
+	}},
+	{"vouch for a base from before a break", test("TestRepairedBlockLeavesArchiveAndStandby/vote"), edits{
+		{" && a.usable.From.Seq >= a.v.LastBreak()", ""},
+	}},
+	{"inherit across a break", test("TestRepairedBlockLeavesArchiveAndStandby/resync"), edits{
+		{"max(a.v.LastBreak(), a.v.LastLoss())", "a.v.LastLoss()"},
+	}},
+	{"restore a snapshot from a base before a break", test("TestRepairedBlockLeavesArchiveAndStandby/vote"), edits{
+		{"!breaks.Between(p.Base.From.Seq, s.Number)", "true"},
+	}},
+	{"activate a standby unchecked after a break", test("TestRepairedBlockLeavesArchiveAndStandby/vote"), edits{
+		{"uint64(s.Has.Break) > proofOf(s).Number", "false"},
+	}},
+	{"take a snapshot's differences for all changes since", test("TestBaseOfAFetchedSnapshotHasNoLaterData"), edits{
+		{"&& since(ctx, visit)", "&& since != nil && func() bool { for x := range src.Changed(ctx) { visit(x) }; return true }()"},
+	}},
+
+	// E2: a position includes its record's checksum.
+	{"vouch for the numbers of another history", test("TestArchiveFollowsAServerThatWasPutBack"), edits{
+		{"foreign := len(h.Timelines) > 0 && u.isForeign(h)", "foreign := false"},
+	}},
+	{"find a fork only by its epochs", test("TestArchiveFollowsAServerThatWasPutBack"), edits{
+		{"if shared < upto {", "if false {"},
+	}},
+	{"read on along an abandoned chain", test("TestArchiveAndStandbyFollowServersThatWerePutBack"), edits{
+		{"if len(h.Abandonments) == 0 {", "if true {"},
+	}},
+	{"overlook a longer chain beside one's own", test("TestServerThatWasPutBackWithItsMemoryNoticesTheLongerChain"), edits{
+		{"stray.Seq > h.End().Seq &&", "false &&"},
+	}},
+	{"let a deposed master abandon records", test("TestDeposedMasterNeverAbandonsItsSuccessorsRecords"), edits{
+		{" && common < u.Journal.Committed()", ""},
+	}},
+	{"inherit from a base with another checksum", test("TestBaseWithAnotherChecksumIsNoParent"), edits{
+		{"if at.Sum != 0 && spans(chain, at.Seq) {", "if false {"},
+	}},
+	{"keep a standby at an abandoned position", test("TestArchiveAndStandbyFollowServersThatWerePutBack"), edits{
+		{"if x.cached || x.source.Manifest == nil || m.Void", "if true || m.Void"},
+	}},
+	{"restore a snapshot from another history's records", test("TestArchiveAndStandbyFollowServersThatWerePutBack"), edits{
+		{"r != nil && !s.isTakenBy(r)", "r != nil && false"},
+	}},
+	{"go the way back by epoch and number", test("TestWayBackOfASiteThatWasPutBack"), edits{
+		{" || !x.v.Continues(at)", ""},
+	}},
+	{"prune down to an abandoned base", test("TestAbandonedBaseDoesNotReplaceTheBaseOfASnapshot"), edits{
+		{"return keep.abandoned.Has(b.At)", "return false"},
+	}},
+	{"prune from elsewhere down to an abandoned base", test("TestAbandonedBaseDoesNotReplaceTheBaseOfASnapshot"), edits{
+		{"return slices.ContainsFunc(trusted, func(b storedBase) bool { return b.BaseName == name })", "return true"},
+	}},
+}}
