@@ -4,6 +4,8 @@ package mutants
 var layering = area{"blockrepl/store/archive", []mutation{
 	{"inherit from a base that the volume has abandoned", test("TestAbandonedBaseIsNoParent"), edits{
 		{"return !epoch.IsZero() && h.epochAt(seq) == epoch", "return true"},
+		{"b.position().In(epochStarts(h.epochs), 0)", "true"},
+		{"ok, err := c.History.hasRecord(ctx, a, b.At); !ok || err != nil", "false"},
 	}},
 	{"inherit across an accepted loss", test("TestBaseBeforeAnAcceptedLossIsNoParent"), edits{
 		{" && b.From.Seq >= h.lastBreak", ""},

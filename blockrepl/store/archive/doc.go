@@ -41,6 +41,9 @@
 // manifest is rarely rewritten in a bucket, which may keep every version. Servers replace the manifest by
 // compare-and-swap; in a directory they lock a file below locks/ for that.
 //
+// The record with which the operator accepts a changed image is never archived, so a new timeline starts there too
+// (position.go). The manifest also lists the ends of abandoned chains, which readers skip (abandon.go).
+//
 // # Thieves
 //
 // The servers need no permission to delete (add_only.go), because a [Pruner] can run elsewhere. On a bucket with object
