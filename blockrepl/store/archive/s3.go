@@ -139,6 +139,8 @@ func (s *bucket) upload(ctx context.Context, name string, b []byte, o minio.PutO
 	o.ContentType = "application/octet-stream"
 	o.DisableMultipart = true
 	o.SendContentMd5 = true
+	// SeaweedFS ignores policies for an upload in signed chunks, and denies it. The signature still covers the MD5.
+	o.DisableContentSha256 = s.product.seaweedFS.Load()
 	o.Progress = uploadProgress(moved)
 	info, err := s.client.PutObject(ctx, s.name, s.prefix+name, bytes.NewReader(b), int64(len(b)), o)
 	return info.ETag, s.failed(ctx, "store", name, err)

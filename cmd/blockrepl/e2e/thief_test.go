@@ -53,7 +53,7 @@ func rob(t *testing.T, writer, deleter, keys *minio.Client) (refused int) {
 		if !v.IsLatest || v.IsDeleteMarker {
 			continue
 		}
-		_, err := writer.PutObject(ctx, "backups", v.Key, strings.NewReader("pay"), 3, minio.PutObjectOptions{SendContentMd5: true})
+		_, err := writer.PutObject(ctx, "backups", v.Key, strings.NewReader("pay"), 3, minio.PutObjectOptions{SendContentMd5: true, DisableContentSha256: true})
 		if err == nil {
 			err = deleter.RemoveObject(ctx, "backups", v.Key, minio.RemoveObjectOptions{})
 		}
