@@ -51,6 +51,9 @@ func TestWrongKeyReplacesNoColdManifest(t *testing.T) {
 	w, m, _ := backedUp(t)
 	u := w.up[1]
 	u.Archive.Key = bytes.Repeat([]byte{1}, 32)
+	if err := u.Refresh(t.Context()); !errors.Is(err, ErrKey) {
+		t.Errorf("with a readable manifest: got %v, want ErrKey", err)
+	}
 	m.cold = map[string]bool{u.Archive.manifestName(): true}
 	if err := u.Refresh(t.Context()); !errors.Is(err, ErrKey) || len(m.cold) == 0 {
 		t.Errorf("got %v, want ErrKey", err)

@@ -23,7 +23,7 @@
 //	volumes/UUID/locks/SERVER.RANDOM    held while making a base or pruning     lock.go
 //	volumes/UUID/stretches/FROM-CHUNKS  a finished range of an unfinished base  finished_range.go
 //	volumes/UUID/damaged/SUM            marks a chunk to be uploaded again      chunks.go
-//	volumes/UUID/retained/UNTIL.BASE    notes what object lock protects         retention_pass.go
+//	volumes/UUID/retained/UNTIL.MODE.…  notes what object lock protects         retention_pass.go
 //	volumes/UUID/pins/NUMBER-…          what a reader or a snapshot needs       readers.go, pins.go
 //
 // A position in a name is a record's number and header checksum, 16 hexadecimal digits each. The checksum covers all

@@ -160,6 +160,9 @@ func TestRetainerReportsTheModeThatTheObjectsHave(t *testing.T) {
 	want(r, Governance)
 	harden(true)
 	want(r, Compliance)
+	if _, err := a.Store.Get(t.Context(), fmt.Sprintf("volumes/%s/retained/%016x.compliance.all", a.Volume, r.Until(now).Unix()), 1024); err != nil {
+		t.Errorf("the name of a note has changed: %v", err)
+	}
 }
 
 // handlerTransport serves requests without a network, so that it works in virtual time.

@@ -124,6 +124,9 @@ func (u *Uploader) Refresh(ctx context.Context) error {
 			h = new(Manifest)
 			err = nil
 		}
+		if err != nil {
+			return err
+		}
 		u.stored = h.clone()
 	}
 	if err == nil && u.manifest != nil && len(h.Abandonments) == 0 { // the manifest was lost, or a server of 0.5.0 wrote it

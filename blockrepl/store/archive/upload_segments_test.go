@@ -8,6 +8,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"net/http"
+	"os"
 	"path"
 	"sync"
 	"testing"
@@ -129,7 +130,10 @@ func backlog(w *world, mib int) *Uploader {
 }
 
 func TestDistantStoreGetsMoreThanOneSegmentInARoundTrip(t *testing.T) {
-	mib := short(1024, 256)
+	mib := 256
+	if os.Getenv("BLOCKREPL_CAMPAIGN") == "1" { // as for the figures in docs/archive.md
+		mib = 1024
+	}
 	for _, c := range []struct {
 		perMiB time.Duration // of each connection
 		want   float64       // MiB/s
