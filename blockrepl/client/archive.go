@@ -23,6 +23,8 @@ type ArchiveStatus struct {
 	Late bool `json:"late,omitempty"`
 	// Unused is set if the volume has never been written to, and so needs no archive.
 	Unused bool `json:"unused,omitempty"`
+	// SharesOrigin is set if the volume is an unwritten clone that is restored from its origin's backups. Bases is then 0.
+	SharesOrigin bool `json:"shares_origin,omitempty"`
 	// Unseen is set if this server has not read the archive since it started. Number, Oldest and Bases are
 	// then meaningless.
 	Unseen bool `json:"unseen,omitempty"`
@@ -168,7 +170,7 @@ type ArchiveSpan struct {
 	LastNumber  uint64    `json:"last_number"`
 	First       time.Time `json:"first"`
 	Last        time.Time `json:"last"`
-	Bases       int       `json:"bases"`
+	Bases       int       `json:"bases"` // 0 for the moments of a clone that are restored from its origin's backups
 }
 
 // ArchiveList is the answer to GET /v1/archive.

@@ -150,12 +150,21 @@ func addOverview(ctx context.Context, all *archive.Catalog, a *archive.Archive, 
 		}
 	}
 	v.Missing = s.Missing
+	shared, err := all.HasShared(ctx, a, e.SameAs)
+	if err != nil {
+		return err
+	}
+	if same := e.SameAs; shared {
+		v.Spans = append(v.Spans, client.ArchiveSpan{FirstNumber: uint64(same.First), LastNumber: uint64(same.Last), First: same.Since, Last: same.Until})
+	} else if e.OnlyShares() {
+		v.Missing = append(v.Missing, "the backup of the volume from which this one was cloned, which has expired or is lost")
+	}
 	for _, x := range s.Moments() {
 		v.Spans = append(v.Spans, client.ArchiveSpan{FirstNumber: uint64(x.First.Seq), LastNumber: uint64(x.Last.Seq),
 			First: time.Unix(0, x.First.Time).UTC(), Last: time.Unix(0, x.Last.Time).UTC(), Bases: len(x.Bases)})
 	}
 	for i := range e.Snapshots {
-		v.Snapshots[i].Lacking = len(s.Lacking(e.Snapshots[i:i+1])) > 0
+		v.Snapshots[i].Lacking = len(s.Lacking(e.Snapshots[i:i+1])) > 0 && !(shared && e.SameAs.Covers(e.Snapshots[i].Number))
 	}
 	return nil
 }

@@ -140,8 +140,8 @@ func (l *Library) plan(ctx context.Context, name, at string, asOf time.Time, how
 	if err != nil {
 		return nil, pin{}, err
 	}
-	last, err := plan.Last(ctx)
-	p := pin{volume: plan.Manifest.Volume, at: last.Pos, snapshot: plan.Snapshot}
+	volume, last, err := plan.State(ctx)
+	p := pin{volume: volume, at: last.Pos, snapshot: plan.Snapshot}
 	if p.snapshot != "" {
 		p.at.Sum = 0
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -31,8 +32,7 @@ type needsRequest struct {
 
 func (s *Service) localNeeds(ctx context.Context, q needsRequest) (list []archive.Need, _ error) {
 	if o := s.server.Host().Archiving.Options(); o != nil && !q.ReadsPins {
-		// After an error, the caller should still learn of the volumes below.
-		list, _ = (&archive.Archive{Store: o.Store, Key: o.Key, Volume: q.Source}).Readers(ctx)
+		list = s.needsForOldServer(ctx, &archive.Archive{Store: o.Store, Key: o.Key, Volume: q.Source}, o.Keep.Age)
 	}
 	for _, v := range s.server.Volumes() {
 		st := v.State()
@@ -46,6 +46,17 @@ func (s *Service) localNeeds(ctx context.Context, q needsRequest) (list []archiv
 		}
 	}
 	return list, nil
+}
+
+// needsForOldServer returns the needs of readers and clones, which a server of 0.5.0 cannot find in the archive. It ignores
+// errors, because that server takes a failed call for one without needs.
+func (s *Service) needsForOldServer(ctx context.Context, a *archive.Archive, kept time.Duration) []archive.Need {
+	list, _ := a.Readers(ctx)
+	if c, err := s.catalog.get(ctx, a); err == nil {
+		clones, _ := c.Clones(ctx, a, kept)
+		list = append(list, clones...)
+	}
+	return list
 }
 
 // isRecoveredFrom reports whether the cluster's directory says that volume id was recovered from an image of volume

@@ -21,6 +21,23 @@ type Reading struct {
 	Snapshot string
 	// Remarks say in English why the state may not be the one that the user expects.
 	Remarks []string
+
+	planned *planned
+}
+
+// State returns the archived volume, and its moment that the plan shows.
+func (r *Reading) State(ctx context.Context) (record.VolumeID, archive.TimedPos, error) {
+	last, err := r.Last(ctx)
+	return r.planned.from.Volume, r.planned.moment(last), err
+}
+
+// Open is like archive.Plan.Open, but a clone has its own size, which may exceed that of its origin.
+func (r *Reading) Open(ctx context.Context, cache *archive.ViewCache) (*archive.View, error) {
+	view, err := r.Plan.Open(ctx, cache)
+	if err == nil && r.planned.ofClone != nil {
+		view.Grow(r.planned.size)
+	}
+	return view, err
 }
 
 // PlanReading plans the state that a restore of the archived volume name would give at the moment at, or the newest
@@ -42,7 +59,7 @@ func planReading(ctx context.Context, s *server.Server, name, at string, asOf ti
 	if err != nil {
 		return nil, err
 	}
-	r := &Reading{Plan: plan.Plan, Snapshot: plan.snapshot, Remarks: report.Remarks}
+	r := &Reading{Plan: plan.Plan, Snapshot: plan.snapshot, Remarks: report.Remarks, planned: plan}
 	if report.Unfinished != "" {
 		r.Remarks = append(r.Remarks, report.Unfinished)
 	}

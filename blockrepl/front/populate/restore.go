@@ -74,7 +74,7 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 		return r, fmt.Errorf("%w: volume %s has %d bytes, and the archived volume had %d; enlarge it first: blockrepl volume resize %s %d", replica.ErrRefused, v.Name(), size, need, v.Name(), need)
 	}
 	r.VolumeBytes = max(r.VolumeBytes, size)
-	job, endJob := s.startJob(ctx, kindRestore, plan.Manifest.Volume, r.Number, q.To)
+	job, endJob := s.startJob(ctx, kindRestore, plan.from.Volume, r.Number, q.To)
 	defer endJob()
 	if err := s.admit(ctx, v, table, &job); err != nil {
 		return r, err
@@ -226,6 +226,7 @@ func (r *restore) read(ctx context.Context, to *restoreSink, stepped func()) err
 	if err != nil {
 		return fmt.Errorf("restore from %s: %w", from, err)
 	}
+	end = r.plan.moment(end)
 	r.report.Number, r.report.Time, r.report.SizeBytes = uint64(end.Seq), time.Unix(0, end.Time).UTC(), to.had
 	err = to.end()
 	r.report.WrittenBytes = to.wrote

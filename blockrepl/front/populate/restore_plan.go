@@ -38,6 +38,10 @@ type planned struct {
 	called   string // the archived volume's name at the requested time, if the request has a time
 	size     int64  // the size that the restored volume gets, in bytes
 	snapshot string // the snapshot that the plan reads, if any
+	// ofClone is set if from is a clone, and Plan reads its origin's backups. It is the clone's moment, while the numbers
+	// in Plan are the origin's. outdated is set if the clone may have later writes, which the archive cannot restore yet.
+	ofClone  *archive.TimedPos
+	outdated bool
 
 	// series has the snapshots that come back too, and then Plan. It is nil unless the request asks for snapshots. cost
 	// is zero if there are none.
@@ -127,22 +131,23 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 		suspects = append(suspects, answer.Volume)
 		return nil, r, notFound(err)
 	}
-	r.SourceUUID = plan.Manifest.Volume.String()
-	r.Number = uint64(plan.End.Seq)
-	r.Time = time.Unix(0, plan.End.Time).UTC()
+	r.SourceUUID = plan.from.Volume.String()
+	end := plan.moment(plan.End)
+	r.Number = uint64(end.Seq)
+	r.Time = time.Unix(0, end.Time).UTC()
 	r.SizeBytes = plan.Base.Size
 	r.VolumeBytes = max(plan.size, plan.Base.Size)
 	r.ReadBytes = int64(plan.Steps()) * archive.ChunkBytes
 	r.Unfinished = plan.Shortfall()
-	if doubt := plan.Doubt(plan.from.Manifest); doubt != "" {
+	if doubt := plan.Doubt(plan.from.Manifest); doubt != "" && plan.ofClone == nil {
 		r.Remarks = append(r.Remarks, doubt)
 	}
 	for _, snapshot := range e.Snapshots {
 		r.Snapshots = append(r.Snapshots, snapshot.Name)
 	}
 	if q.To == "" && r.Baseless == "" {
-		r.Lost = plan.Timeline < len(plan.Manifest.Timelines)-1
-		if e.Number > plan.End.Seq {
+		r.Lost = plan.outdated || plan.ofClone == nil && plan.Timeline < len(plan.Manifest.Timelines)-1
+		if e.Number > end.Seq {
 			r.Reached = uint64(e.Number)
 		}
 	}
@@ -264,8 +269,8 @@ func planOrigin(ctx context.Context, a *archive.Archive, c *archive.Catalog, ans
 	return plan, nil
 }
 
-// plan plans the restore of the wanted moment from archive a, whose volume e describes.
-func (w *wanted) plan(ctx context.Context, a *archive.Archive, e *archive.Entry) (*planned, error) {
+// planOwn plans the restore of the wanted moment from the objects of a's own volume, which e describes.
+func (w *wanted) planOwn(ctx context.Context, a *archive.Archive, e *archive.Entry) (*planned, error) {
 	if w.near {
 		number := record.Seq(w.Seq)
 		if snapshot, err := e.Snapshot(w.snapshot); err == nil {

@@ -56,7 +56,8 @@ func (s *Service) planSnapshots(ctx context.Context, q *client.FromArchiveReques
 	if err != nil {
 		return err
 	}
-	chosen, later, expired := chooseSnapshots(plan.from.Snapshots, max(last.Seq, plan.End.Seq), s.server.Wall())
+	last = plan.moment(last)
+	chosen, later, expired := chooseSnapshots(plan.from.Snapshots, max(last.Seq, plan.moment(plan.End).Seq), s.server.Wall())
 	if q.To == "" && r.Baseless == "" && len(later) > 0 && !q.AcceptLoss {
 		return errLacking(later, fmt.Errorf("the newest state that can be restored, number %d, is older", last.Seq))
 	}

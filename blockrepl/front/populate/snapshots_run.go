@@ -41,7 +41,7 @@ func checkSnapshotsOf(v *volume.Volume, earlier *Job, plan *planned) error {
 	switch {
 	case len(plan.snapshotStages()) > 0 && !resumable(v):
 		return fmt.Errorf("%w: volume %s exists, and only a new volume can be restored with snapshots; choose another name", replica.ErrRefused, v.Name())
-	case hasRestoredSnapshots(v) && (plan.series == nil || earlier == nil || earlier.Source != plan.Manifest.Volume):
+	case hasRestoredSnapshots(v) && (plan.series == nil || earlier == nil || earlier.Source != plan.from.Volume):
 		return fmt.Errorf("%w: volume %s holds an unfinished restore with snapshots; repeat that restore with --with-snapshots; or give it up: blockrepl volume remove %[2]s",
 			replica.ErrRefused, v.Name())
 	}
@@ -209,6 +209,7 @@ func (r *restore) loadStage(ctx context.Context, stage *archive.Stage, wrote fun
 	if err = cmp.Or(err, to.Flush()); err != nil {
 		return err
 	}
+	end = r.plan.moment(end)
 	r.report.Number, r.report.Time, r.report.SizeBytes = uint64(end.Seq), time.Unix(0, end.Time).UTC(), to.Size()
 	s := stage.Snapshot
 	if err := to.Resize(cmp.Or(s.Size, r.report.VolumeBytes)); err != nil || s.Name == "" {

@@ -177,6 +177,9 @@ var errNotYet = errors.New("the archive has yet to get the snapshot: the source 
 // visit copies the source's snapshot s: it brings the standby's content to the state of s, and takes a snapshot under
 // the same name.
 func (x *session) visit(ctx context.Context, s archive.Snapshot) error {
+	if x.source.OnlyShares() {
+		return x.visitShared(ctx, s)
+	}
 	t, err := x.tail(ctx)
 	if known := dirtyIntervalOf(x.state); err != nil {
 		return err
@@ -194,11 +197,7 @@ func (x *session) visit(ctx context.Context, s archive.Snapshot) error {
 	}
 	reached, err := x.copyBase(ctx, plan)
 	if err == nil && plan.Base.From.Seq == s.Number { // the base is exactly at the snapshot, so no replayed record will take it
-		b := writers.Snapshot{Name: s.Name, Hold: s.Held, Source: s.Number, Taken: s.Time.UnixNano()}
-		if !s.Expires.IsZero() {
-			b.Keep = retentionOfCopy(max(1, s.Expires.Sub(x.server.Wall())))
-		}
-		err = x.take(ctx, b)
+		err = x.take(ctx, x.copyOf(s))
 	}
 	if err == nil {
 		err = x.settle(ctx, reached)
@@ -210,6 +209,15 @@ func (x *session) visit(ctx context.Context, s archive.Snapshot) error {
 		return cmp.Or(err, errGap)
 	}
 	return x.replay(ctx, t, s.Number)
+}
+
+// copyOf returns the standby's copy of the source's snapshot s.
+func (x *session) copyOf(s archive.Snapshot) writers.Snapshot {
+	b := writers.Snapshot{Name: s.Name, Hold: s.Held, Source: s.Number, Taken: s.Time.UnixNano()}
+	if !s.Expires.IsZero() {
+		b.Keep = retentionOfCopy(max(1, s.Expires.Sub(x.server.Wall())))
+	}
+	return b
 }
 
 // followedOptions reports whether a standby copies the option o from its source. Each cluster sets placement and

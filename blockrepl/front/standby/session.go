@@ -244,6 +244,9 @@ func (x *session) tail(ctx context.Context) (*archive.Tail, error) {
 
 // catchUp brings the standby to the end of the archive, as that is now.
 func (x *session) catchUp(ctx context.Context) error {
+	if x.source.OnlyShares() {
+		return x.followShared(ctx)
+	}
 	if x.source.Unwritten && !x.state.Has.Void && x.state.Has.Volume == x.state.Source.Volume && x.state.DirtyInterval == nil && x.source.Size <= x.v.State().Size {
 		return nil
 	}

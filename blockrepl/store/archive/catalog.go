@@ -96,7 +96,8 @@ type Catalog struct {
 	// Unreadable holds the errors of the volumes that Entries lacks, except those that the key does not open.
 	Unreadable map[record.VolumeID]error
 
-	beats    *Heartbeats // the servers' heartbeats; nil until Seen needs them
+	beats    *Heartbeats                   // the servers' heartbeats; nil until Seen needs them
+	origins  map[record.VolumeID]*Overview // cached by HasShared
 	byID     map[record.VolumeID]*Entry
 	store    string
 	locked   error // the first ErrKey

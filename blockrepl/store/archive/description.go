@@ -36,6 +36,8 @@ type Description struct {
 	Created   time.Time `json:"created,omitzero"` // zero if the journal's first record was trimmed before the volume was described
 	Removed   time.Time `json:"removed,omitzero"` // zero while the volume exists
 	Continues *Origin   `json:"continues,omitempty"`
+	// SameAs is set for a clone that shares its origin's backup, or did so until its first write. Release 0.5.0 ignores it.
+	SameAs *SameAs `json:"same_as,omitempty"`
 	// Terms is the history of the volume's names and origins. Release 0.4.0 ignores it, and drops it when it replaces
 	// the description, so read it with Log.
 	Terms []terms.Event `json:"terms,omitempty"`

@@ -44,6 +44,10 @@
 // The record with which the operator accepts a changed image is never archived, so a new timeline starts there too
 // (position.go). The manifest also lists the ends of abandoned chains, which readers skip (abandon.go).
 //
+// # Clones
+//
+// A clone that nobody has written to has only a description, whose [SameAs] names a state of its origin (clones.go).
+//
 // # Thieves
 //
 // The servers need no permission to delete (add_only.go), because a [Pruner] can run elsewhere. On a bucket with object

@@ -177,7 +177,7 @@ func (c *Catalog) Resolve(q terms.Query) (terms.Answer, error) {
 	e := c.byID[a.Volume]
 	switch {
 	case q.Name != a.Name: // the query gave an id, which is unambiguous
-	case e.Manifest == nil && c.Damage != nil:
+	case e.Manifest == nil && !e.OnlyShares() && c.Damage != nil:
 		return a, c.errMayBeOther(e)
 	case c.nameless != nil && !a.Lasts() && (q.Time.IsZero() || !q.Time.Before(a.Until)):
 		return a, fmt.Errorf("volume %s has ended, and an archived volume that cannot be read may have its name now; if you mean the earlier volume, use its ID, %.8s: %w", q.Name, a.Volume, c.nameless)
@@ -192,7 +192,7 @@ func (c *Catalog) Only(name string) (*Entry, error) {
 	if err != nil {
 		return nil, c.explain(name, err)
 	}
-	if e := c.byID[id]; e.Name == name && e.Manifest == nil && c.Damage != nil {
+	if e := c.byID[id]; e.Name == name && e.Manifest == nil && !e.OnlyShares() && c.Damage != nil {
 		return nil, c.errMayBeOther(e)
 	}
 	return c.byID[id], nil

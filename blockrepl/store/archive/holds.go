@@ -24,8 +24,12 @@ func (n *Need) keepsSnapshotBase(b BaseName) bool {
 	return n.reader.All || b.snapshotNumber() == n.Number
 }
 
-// needsRecords reports whether n needs a base of the volume and the records after it, and not only a snapshot's base.
-func (n *Need) needsRecords() bool {
+// needsRecords reports whether n needs a base of the volume and the records after it, and not only a snapshot's base. own
+// lists the bases of snapshots that stay.
+func (n *Need) needsRecords(own []BaseName) bool {
+	if n.clone != nil {
+		return !slices.Contains(own, n.clone.base)
+	}
 	base, chosen := parseBase(n.reader.Base)
 	return !chosen || !base.ofSnapshot()
 }
@@ -48,7 +52,7 @@ func keepNeededBases(needs []Need, old, kept, own []BaseName) (_, _, _ []BaseNam
 		switch {
 		case n.reader.All:
 			expired, kept = nil, slices.Concat(expired, kept)
-		case n.needsRecords():
+		case n.needsRecords(own):
 			expired, kept = keepBasesFor(n.Number, expired, kept)
 		}
 	}
@@ -66,7 +70,11 @@ func (k Keep) needs(ctx context.Context, a *Archive, now time.Time) ([]Need, err
 	if err != nil {
 		return nil, fmt.Errorf("find the backups that other volumes need: %w", err)
 	}
-	return append(readers, others...), nil
+	return append(readers, withoutLapsed(others, k.Age, now)...), nil
+}
+
+func withoutLapsed(needs []Need, age time.Duration, now time.Time) []Need {
+	return slices.DeleteFunc(needs, func(n Need) bool { return n.hasLapsed(age, now) })
 }
 
 // Holds returns everything that keeps expired backups of the volume, which has that name, in the archive.
@@ -129,6 +137,17 @@ func (n *Need) explain(name string, id record.VolumeID, elsewhere bool) client.A
 	}
 	wait := fmt.Sprintf("wait for that backup in its cluster: blockrepl backup wait %s%s", n.Name, gone)
 	switch {
+	case n.clone != nil:
+		h := client.ArchiveHold{Reason: fmt.Sprintf("the clone %s (%.8s) is restored from the backups of %.8s, as it was before any write", n.Name, n.Volume, id)}
+		switch {
+		case n.clone.past.IsZero():
+			h.Next = "give the clones backups of their own: blockrepl backup archive set copy_clones=true (or set that in [archive]); then " + wait
+		case n.clone.partly:
+			h.Next = "wait until the clone's moments before " + client.FormatTime(n.clone.past) + " have expired"
+		default:
+			h.Next = "the clone is no longer backed up; if nobody needs its backup: " + remove
+		}
+		return h
 	case n.replaced:
 		return client.ArchiveHold{Reason: fmt.Sprintf("without the backups of %.8s, the older volume %s (%.8s) that it has replaced would count as existing again", id, n.Name, n.Volume),
 			Next: "first remove the backups of the older volume: " + remove}

@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -29,14 +30,22 @@ type Need struct {
 
 	// The fields below come from the archive, and are not sent to other servers.
 	reader   Reader
-	lapses   time.Time // when the reader's pin ends, unless it is renewed
-	cluster  string    // the other volume's cluster
-	replaced bool      // the other volume needs only the record that it was replaced; see Catalog.replacedBy
+	lapses   time.Time  // when the reader's pin ends, unless it is renewed
+	cluster  string     // the other volume's cluster
+	clone    *cloneNeed // set if the other volume is a clone that shares the state
+	replaced bool       // the other volume needs only the record that it was replaced; see Catalog.replacedBy
 }
 
-// Needs returns the states of a's volume that living volumes of the catalog fall back on, because they lack backups of
-// their own. It ignores volumes with backup=no, which would never get them.
+// Needs returns the states of a's volume that other volumes of the catalog are restored from.
 func (c *Catalog) Needs(ctx context.Context, a *Archive) ([]Need, error) {
+	restored, unread := c.dependents(ctx, a)
+	clones, err := c.cloneNeeds(ctx, a)
+	return append(restored, clones...), cmp.Or(unread, err)
+}
+
+// dependents returns the states of a's volume that living volumes of the catalog fall back on, because they lack backups of
+// their own. It ignores volumes with backup=no, which would never get them.
+func (c *Catalog) dependents(ctx context.Context, a *Archive) ([]Need, error) {
 	var list []Need
 	for _, d := range c.History.Dependents(a.Volume) {
 		if e := c.Entry(d.State.Volume); !e.LeftOut() && !e.Unwritten {

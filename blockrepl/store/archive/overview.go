@@ -163,6 +163,9 @@ func (a *Archive) Verify(ctx context.Context, data bool, progress func(done, tot
 	if e.Damage != nil {
 		c.damaged(e.Damage)
 	}
+	if e.OnlyShares() {
+		return c, a.verifyShared(ctx, e, data, c)
+	}
 	if e.Unwritten {
 		c.Snapshots = len(e.Snapshots)
 		return c, nil
@@ -200,7 +203,7 @@ func (a *Archive) Verify(ctx context.Context, data bool, progress func(done, tot
 		case own && check(x.baseName(), "snapshot "+x.Name) || s.includes(x.Number):
 			c.Snapshots++
 		// A snapshot after the archive's end is no damage, because its records are still to be uploaded.
-		case !own && len(s.Spans) > 0 && x.Number < s.Spans[len(s.Spans)-1].Last.Seq:
+		case !own && !e.SameAs.Covers(x.Number) && len(s.Spans) > 0 && x.Number < s.Spans[len(s.Spans)-1].Last.Seq:
 			c.damaged(fmt.Errorf("snapshot %s has no base, and the records up to its record number, %d, are missing; the servers store a base (full backup) while they have the snapshot", x.Name, x.Number))
 		}
 	}

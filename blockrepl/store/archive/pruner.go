@@ -316,7 +316,7 @@ func (p *Pruner) Remove(ctx context.Context, c *Catalog, e *Entry) (Usage, error
 }
 
 // checkEnded returns ErrNeeded unless the archive shows that nobody backs the volume up any more. A lost cluster cannot
-// say so. Its volume counts as ended if it is silent, and either was replaced or has nothing that can be restored.
+// say so. Its volume counts as ended if it is silent, and either was replaced or has no base (full backup).
 func checkEnded(ctx context.Context, c *Catalog, a *Archive, e *Entry) error {
 	if !e.Removed.IsZero() || e.LeftOut() {
 		return nil

@@ -46,6 +46,9 @@ type viewSegment struct {
 // Size returns the size that the volume had, in bytes.
 func (v *View) Size() int64 { return v.size }
 
+// Grow adds zeroes up to that size. Call it before the first read.
+func (v *View) Grow(size int64) { v.size = max(v.size, size) }
+
 // At returns the position and time of the last record that the view includes.
 func (v *View) At() TimedPos { return v.at }
 

@@ -35,6 +35,8 @@ type Options struct {
 	// OldStandbys says whether standby volumes on servers of release 0.4.0 follow the archive. If it is nil, the server
 	// guesses; see volume_heartbeats.go.
 	OldStandbys *bool
+	// CopyClones gives every clone backups of its own, even if it could share its origin's; see clones.go.
+	CopyClones bool
 }
 
 // Defaults of Options.
@@ -103,6 +105,7 @@ type Archiver struct {
 	base               baseWork
 	snapshots          snapshotWork
 	holds              holdsCheck
+	sharing            sharing
 
 	mu            sync.Mutex // guards the fields below
 	status        client.ArchiveStatus
@@ -288,6 +291,9 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 	}
 	a.up.Archive = a.archive()
 	a.rank = rank
+	if shares, err := a.tendSharing(ctx, now); shares {
+		return err
+	}
 	if err := a.sendAll(ctx, now, firstSender(&status)); err != nil {
 		a.refreshed = time.Time{}
 		return err

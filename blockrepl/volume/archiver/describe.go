@@ -73,6 +73,7 @@ func (a *Archiver) own(ctx context.Context) (d archive.Description, ok bool) {
 	for _, s := range a.namedSnapshots() {
 		d.Snapshots = append(d.Snapshots, s.Snapshot)
 	}
+	d.SameAs = a.sameAs()
 	d.Terms = a.terms(&d, a.stored.Load())
 	return d, true
 }
@@ -117,6 +118,7 @@ func replacement(stored *archive.Description, own archive.Description) *archive.
 		return &own
 	}
 	own.Created = stored.Created
+	own.SameAs = stored.SameAs.With(own.SameAs)
 	own.Unwritten = own.Unwritten && stored.Unwritten // a server with a preallocated image cannot tell that the volume was never written to
 	same := func(a, b archive.Snapshot) bool {        // ignores the exact time of expiry, because each server estimates it differently
 		return idOf(a) == idOf(b) && a.Name == b.Name && a.Held == b.Held && a.Expires.IsZero() == b.Expires.IsZero()
@@ -124,7 +126,7 @@ func replacement(stored *archive.Description, own archive.Description) *archive.
 	if own.Cluster == stored.Cluster && own.Name == stored.Name && own.Size == stored.Size && own.Unwritten == stored.Unwritten && stored.Removed.IsZero() &&
 		own.Claim == stored.Claim && maps.Equal(own.Options, stored.Options) && slices.EqualFunc(own.Snapshots, stored.Snapshots, same) && own.Continues.Equal(stored.Continues) &&
 		slices.Equal(own.Terms, terms.Merge(stored.Terms)) && own.ProjectID == stored.ProjectID && own.Project == stored.Project &&
-		own.Share.Equal(stored.Share) {
+		own.Share.Equal(stored.Share) && own.SameAs == stored.SameAs {
 		return nil
 	}
 	return &own
@@ -290,7 +292,7 @@ func (a *Archiver) described(ctx context.Context, now time.Time) *client.Descrip
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, s := range list {
-		if !own.Unwritten && !s.Lost && a.coverLocked(s.Snapshot, timeline) == archive.Uncovered {
+		if !own.Unwritten && !a.sharedState().Covers(s.Number) && !s.Lost && a.coverLocked(s.Snapshot, timeline) == archive.Uncovered {
 			st.Snapshots = append(st.Snapshots, s.Name)
 		}
 	}

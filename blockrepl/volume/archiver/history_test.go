@@ -37,6 +37,8 @@ var (
 //   - servers notice lost objects without an operator, and repair the newest state once the store works;
 //   - a minute after the store works, the description has the volume's label and named snapshots;
 //   - a snapshot that a status called restorable stays so, whatever expires, and never has another content;
+//   - a pinned state stays readable, whatever expires;
+//   - a clone that a status called present stays restorable, and its backups expire after its removal, but not early;
 //   - no status reports tampering, because the store's faults and losses are no forgeries;
 //   - in every other history, all that holds with add-only keys and a pruning elsewhere, and object lock saves the
 //     newest state and the snapshots from a thief.
@@ -85,6 +87,9 @@ type archiveHistory struct {
 	snapshots []modelSnapshot // oldest first
 	quiet     time.Time       // since when the store has worked for all servers, or zero
 	changed   time.Time       // the last change of the label, the snapshots or the servers, or the last loss
+
+	readers []*modelReader
+	clones  []*modelClone
 }
 
 type modelWrite struct {
@@ -109,6 +114,7 @@ func newArchiveHistory(t *testing.T, seed uint64) *archiveHistory {
 		Rand: rand.New(rand.NewPCG(seed, 1)), Objects: map[string]archivetest.Object{}}
 	h.opt = archiver.Options{Bases: oneOf(r, 2*time.Minute, 5*time.Minute, archiver.DefaultBases), Audit: historyAudit,
 		Key: oneOf(r, nil, servertest.Noise(r, archive.KeyBytes)), Keep: archive.Keep{Age: oneOf(r, 0, time.Minute, 5*time.Minute)}}
+	h.opt.Keep.Removed = oneOf(r, 0, 3*time.Minute)
 	if seed%2 == 0 {
 		h.fearThief()
 	}
@@ -142,7 +148,11 @@ func (h *archiveHistory) play() {
 	lossy := r.IntN(2) == 0
 	h.write()
 	for range 40 {
-		switch n := r.IntN(24); {
+		switch n := r.IntN(30); {
+		case n >= 27:
+			h.changeClones()
+		case n >= 24:
+			h.changeReaders()
 		case n < 5:
 			h.changeFaults()
 		case n < 8:
@@ -174,6 +184,7 @@ func (h *archiveHistory) play() {
 	time.Sleep(time.Minute + time.Second)
 	h.pruneElsewhere()
 	h.check()
+	h.endReadersAndClones()
 	h.checkAfterTheft()
 	if r.IntN(3) == 0 {
 		h.checkLateBase()
@@ -291,6 +302,7 @@ func (h *archiveHistory) check() {
 		}
 	}
 	h.checkDescription(a, losses)
+	h.checkClones()
 	overview, err := a.Overview(h.T.Context())
 	if err != nil {
 		return // nothing is offered

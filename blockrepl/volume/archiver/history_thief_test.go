@@ -34,7 +34,7 @@ func (h *archiveHistory) pruneElsewhere() {
 		return
 	}
 	ctx := h.T.Context()
-	p := archive.Pruner{Store: h.bucket.Locking(archivetest.OtherKeys), Key: h.opt.Key, Age: h.opt.Keep.Age}
+	p := archive.Pruner{Store: h.bucket.Locking(archivetest.OtherKeys), Key: h.opt.Key, Age: h.opt.Keep.Age, Removed: h.opt.Keep.Removed}
 	catalog, err := archive.ReadCatalog(ctx, p.Store, p.Key)
 	h.Must(nil, err)
 	h.Must(p.PruneShared(ctx))

@@ -20,11 +20,12 @@ import (
 
 // Service holds the archive's settings, and the limits and jobs that all volumes of a server share.
 type Service struct {
-	options  atomic.Pointer[Options]
-	metadata func() *directory.Metadata // returns the cluster's directory of volumes and servers; set by Follow
-	needed   atomic.Pointer[NeededFunc] // returns the archived states that pruning must keep; set by OnPrune
-	sends    chan struct{}              // semaphore; held while sending records or auditing
-	bases    chan struct{}              // semaphore; held while copying a base (full backup)
+	options     atomic.Pointer[Options]
+	metadata    func() *directory.Metadata // returns the cluster's directory of volumes and servers; set by Follow
+	needed      atomic.Pointer[NeededFunc] // returns the archived states that pruning must keep; set by OnPrune
+	sends       chan struct{}              // semaphore; held while sending records or auditing
+	bases       chan struct{}              // semaphore; held while copying a base (full backup)
+	cloneChecks chan struct{}              // semaphore; held while comparing a clone with its origin's backup
 
 	announces        chan struct{} // lock; held while writing the archive's list of new volumes
 	awaitingAnnounce sync.Map      // the record.VolumeID of each volume that waits to be added to the list of new volumes
@@ -44,7 +45,8 @@ type Service struct {
 
 // NewService returns the Service of one server, with the settings o. A nil o means no archive.
 func NewService(o *Options) *Service {
-	s := &Service{sends: make(chan struct{}, sendersMax), bases: make(chan struct{}, 1), announces: make(chan struct{}, 1)}
+	s := &Service{sends: make(chan struct{}, sendersMax), bases: make(chan struct{}, 1), announces: make(chan struct{}, 1),
+		cloneChecks: make(chan struct{}, cloneChecksMax)}
 	s.Use(o)
 	return s
 }
@@ -178,7 +180,9 @@ func (s *Switch) Status() *client.ArchiveStatus {
 		return &client.ArchiveStatus{Archive: o.Store.String(), Unseen: true}
 	}
 	if a := s.now.Load(); a != nil {
-		return a.report()
+		st := a.report()
+		a.reportSharing(st)
+		return st
 	}
 	return nil
 }

@@ -27,8 +27,9 @@ type Settings struct {
 	Prune     string         `toml:"prune" help:"who deletes expired backups: servers, or elsewhere (blockrepl backup prune)"`
 	Lock      units.Duration `toml:"lock" help:"object lock keeps each moment undeletable this long, such as 720h; 0s is off"`
 	LockMode  string         `toml:"lock_mode" help:"the mode of the object lock: compliance or governance"`
-	// KeepRemoved is nil unless it is set, so that Values has no key that release 0.5.0 does not know.
+	// KeepRemoved and CopyClones are nil unless they are set, so that Values has no key that release 0.5.0 does not know.
 	KeepRemoved *units.Duration `toml:"keep_removed" help:"all backups of a volume are deleted this long after its removal; 0s keeps them"`
+	CopyClones  *bool           `toml:"copy_clones" help:"true or false: whether a clone is uploaded even before its first write"`
 	// If OldStandbys is nil, the server guesses.
 	OldStandbys *bool `toml:"old_standbys" help:"true or false: whether clusters of release 0.4.0 use the archive too"`
 }
@@ -121,7 +122,8 @@ func (s *Settings) Options() (*Options, error) {
 		return nil, err
 	}
 	return &Options{Settings: *s, Store: store, Key: key, Every: time.Duration(s.Every), Bases: time.Duration(s.Bases),
-		Keep: archive.Keep{Age: time.Duration(s.Keep), Count: s.KeepBases, Removed: s.keepRemoved(), Elsewhere: s.Prune == pruneElsewhere}, Lock: s.retention(), OldStandbys: s.OldStandbys}, nil
+		Keep: archive.Keep{Age: time.Duration(s.Keep), Count: s.KeepBases, Removed: s.keepRemoved(), Elsewhere: s.Prune == pruneElsewhere}, Lock: s.retention(), OldStandbys: s.OldStandbys,
+		CopyClones: s.CopyClones != nil && *s.CopyClones}, nil
 }
 
 // Probe tests that the archive can store, return, replace, list and delete objects with these settings. It returns

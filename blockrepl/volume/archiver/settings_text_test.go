@@ -52,3 +52,13 @@ func TestSecretsInThePlaceOfPathsAreRefusedAndNotQuoted(t *testing.T) {
 		}
 	}
 }
+
+func TestShorterKeepRemovedIsAnnounced(t *testing.T) {
+	for change, announced := range map[[2]string]bool{{"", "1h"}: true, {"2h", "1h"}: true, {"1h", "2h"}: false, {"1h", "0s"}: false, {"", ""}: false} {
+		was, _ := ParseSettings(map[string]string{"keep_removed": change[0]})
+		next, _ := ParseSettings(map[string]string{"keep_removed": change[1]})
+		if text := next.RemovedExpiry(&was); (text != "") != announced {
+			t.Errorf("%q: got %q", change, text)
+		}
+	}
+}

@@ -98,7 +98,7 @@ func (a *Archiver) describe(j *client.Job) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	j.Obstacle = cmp.Or(j.Obstacle, a.status.Failure, a.baseObstacle)
-	if a.status.Sends && committed > timeline.To.Seq {
+	if a.status.Sends && a.sharedState() == nil && committed > timeline.To.Seq {
 		j.Detail = fmt.Sprintf("(records %d to %d)", timeline.To.Seq+1, committed)
 		j.Routine = false
 	}
@@ -113,8 +113,12 @@ func (a *Archiver) lag(now time.Time) time.Duration {
 	timeline, _ := a.up.Timeline()
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	shared := a.sharedState()
+	if shared != nil {
+		timeline.To.Seq = shared.Last
+	}
 	switch {
-	case a.coversLocked(timeline):
+	case shared != nil || a.coversLocked(timeline):
 		a.baselessSince = time.Time{}
 	case a.baselessSince.IsZero():
 		a.baselessSince = now

@@ -21,6 +21,7 @@
 //	retention_removed.go  does the same for removed volumes
 //	expired.go            reports the expired backups that are not deleted
 //	readers.go            names this server's readers in their pins
+//	clones.go             lets an unwritten clone share its origin's backup
 //	holds.go              reports who keeps expired backups
 //	expire_removed.go     deletes the expired backups of removed volumes
 //	tampering.go          reports replaced and forged backups

@@ -64,7 +64,11 @@ func printArchives(w io.Writer, list *client.ArchiveList, detailed bool) {
 			t.Row(v.Volume, size, "no base yet (no full backup): nothing can be restored", "", "", id)
 		}
 		for _, s := range v.Spans {
-			t.Row(v.Volume, size, at(s.First)+" to "+at(s.Last), fmt.Sprintf("numbers %d to %d", s.FirstNumber, s.LastNumber), term.Count(uint64(s.Bases), "base"), id)
+			bases := term.Count(uint64(s.Bases), "base")
+			if s.Bases == 0 {
+				bases = "shared with its origin"
+			}
+			t.Row(v.Volume, size, at(s.First)+" to "+at(s.Last), fmt.Sprintf("numbers %d to %d", s.FirstNumber, s.LastNumber), bases, id)
 		}
 		if mixed {
 			t.Line("  cluster: " + v.Cluster)

@@ -336,6 +336,8 @@ func archiveSender(b *volumeBackup) string {
 	switch {
 	case b.Unused || b.Unseen || b.LeftOut != "":
 		return ""
+	case b.SharesOrigin:
+		return "shared with its origin until the first write"
 	case b.Sends:
 		return "sent from here"
 	case b.sender != "":

@@ -1,0 +1,34 @@
+package archive
+
+import (
+	"testing"
+	"time"
+)
+
+// Never change this text, because every later release must understand it.
+func TestStoredSameAsKeepsItsFormat(t *testing.T) {
+	text := `{"same_as":{"origin":{"volume":"` + volumeID.String() + `","number":9,"sum":3,"taken":4},"first":1,"last":5,` +
+		`"since":"1970-01-01T00:00:01Z","until":"1970-01-01T00:00:02Z","epoch_sum":6,"ended":"1970-01-01T00:00:03Z","wrong":true}}`
+	at := func(second int64) time.Time { return time.Unix(second, 0).UTC() }
+	want := SameAs{Origin: SharedState{volumeID, 9, 3, 4}, First: 1, Last: 5, Since: at(1), Until: at(2), EpochSum: 6, Ended: at(3), Wrong: true}
+	var d Description
+	if err := decodeJSON([]byte(text), &d); err != nil || *d.SameAs != want {
+		t.Errorf("got %+v, %v", d.SameAs, err)
+	}
+}
+
+func TestServersOfACloneNeverUndoEachOther(t *testing.T) {
+	later := noon.Add(time.Hour)
+	open := SameAs{First: 1, Last: 5, Until: noon}
+	ended := SameAs{First: 1, Last: 5, Until: noon, Ended: noon}
+	for name, c := range map[string]struct{ stored, own, want SameAs }{
+		"only time has passed": {open, SameAs{First: 1, Last: 5, Until: later}, open},
+		"a lagging server":     {ended, SameAs{First: 1, Last: 3}, ended},
+		"a later end":          {ended, SameAs{First: 1, Last: 6, Until: later, Ended: later}, SameAs{First: 1, Last: 6, Until: later, Ended: noon}},
+		"unchecked records":    {open, SameAs{First: 8, Last: 9, Until: later}, open},
+	} {
+		if got := c.stored.With(&c.own); *got != c.want {
+			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
+		}
+	}
+}
