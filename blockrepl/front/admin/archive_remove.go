@@ -61,6 +61,7 @@ func (d *API) removeBackup(ctx context.Context, q *client.RemoveBackupRequest) (
 	if err := d.checkGone(ctx, e, cmp.Or(q.Cluster, d.server.Cluster())); err != nil {
 		return r, err
 	}
+	// A job has no pins while it waits for a server to run it, or while a server of 0.5.0 runs it.
 	if err := d.restores.CheckUnread(ctx, e.Name, e.Volume); err != nil {
 		return r, err
 	}

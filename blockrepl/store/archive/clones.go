@@ -78,7 +78,9 @@ func (s *SameAs) With(own *SameAs) *SameAs {
 }
 
 // OnlyShares reports whether the volume is a clone that has no objects of its own, and is read from its origin's.
-func (e *Entry) OnlyShares() bool { return e.Manifest == nil && e.SameAs != nil && !e.SameAs.Wrong }
+func (e *Entry) OnlyShares() bool {
+	return e.Manifest == nil && e.Continues == nil && e.SameAs != nil && !e.SameAs.Wrong
+}
 
 func (a *Archive) sibling(id record.VolumeID) *Archive {
 	return &Archive{Store: a.Store, Key: a.Key, Volume: id, Gate: a.Gate}

@@ -3,6 +3,8 @@ package archive
 import (
 	"testing"
 	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Never change this text, because every later release must understand it.
@@ -31,4 +33,21 @@ func TestServersOfACloneNeverUndoEachOther(t *testing.T) {
 			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
 		}
 	}
+}
+
+func TestEveryDeleterSparesTheStateOfAClone(t *testing.T) {
+	eachDeleter(t, func(t *testing.T, fresh func() (*prunable, func(Store))) {
+		p, deleteOld := fresh()
+		clone := p.a.sibling(record.VolumeID{9})
+		state := SharedState{Volume: volumeID, Number: p.bases[0].At.Seq + 1}
+		p.must(clone.Describe(t.Context(), func(*Description) *Description {
+			return &Description{Name: "twin", Size: p.size, SameAs: &SameAs{Origin: state}}
+		}))
+		deleteOld(p.m)
+		p.must(clone.PlanShared(t.Context(), state))
+		p.must(clone.RemoveUnneeded(t.Context(), "twin", "a", Keep{}, false))
+		if deleteOld(p.m); p.hasOldest() {
+			t.Error("the clone is gone, but its state stays")
+		}
+	})
 }

@@ -53,20 +53,27 @@ func expireAfterADay(ctx context.Context, a *Archive, now time.Time) error {
 
 // eachDeleter runs a test for each way in which backups are deleted. deleteOld deletes at least the oldest base through s.
 func eachDeleter(t *testing.T, test func(t *testing.T, fresh func() (p *prunable, deleteOld func(s Store)))) {
+	catalogOf := func(a *Archive) *Catalog {
+		c, err := ReadCatalog(context.Background(), a.Store, nil)
+		if err != nil {
+			t.Error(err)
+		}
+		return c
+	}
 	for name, deleter := range map[string]func(context.Context, *Archive) error{
 		"a server whose clock is ahead": func(ctx context.Context, a *Archive) error {
 			l, err := a.Lock(ctx, "a")
 			if err != nil {
 				return err
 			}
-			_, err = a.Prune(ctx, l, Keep{Age: time.Second}, time.Now().Add(oneDay))
+			_, err = a.Prune(ctx, l, Keep{Age: time.Second, Needed: catalogOf(a).Needs}, time.Now().Add(oneDay))
 			return errors.Join(err, l.Release(ctx))
 		},
 		"a pruner": func(ctx context.Context, a *Archive) error {
-			return (&Pruner{Store: a.Store, Age: oneDay}).pruneBackups(ctx, NewCatalog(), a, new(Pruned))
+			return (&Pruner{Store: a.Store, Age: oneDay}).pruneBackups(ctx, catalogOf(a), a, new(Pruned))
 		},
 		"a removal": func(ctx context.Context, a *Archive) error {
-			_, err := a.RemoveUnneeded(ctx, "vol0", "a", Keep{}, false)
+			_, err := a.RemoveUnneeded(ctx, "vol0", "a", Keep{Needed: catalogOf(a).Needs}, false)
 			return err
 		},
 		"an expiry whose clock is ahead": func(ctx context.Context, a *Archive) error {
@@ -125,19 +132,22 @@ func TestEveryDeleterHonorsAPinUntilItEnds(t *testing.T) {
 	})
 }
 
-// interrupted is a store that calls before ahead of each listing and each deletion, except that of a chunk.
+// interrupted is a store that calls before ahead of each listing of pins, bases or chunks, and of each deletion that is
+// not concurrent.
 type interrupted struct {
 	Store
 	before func()
 }
 
 func (s interrupted) List(ctx context.Context, dir, after string, visit func(Object) error) error {
-	s.before()
+	if strings.HasSuffix(dir, pinsDir) || strings.HasSuffix(dir, chunksDir) || strings.HasSuffix(dir, basesDir) {
+		s.before()
+	}
 	return s.Store.List(ctx, dir, after, visit)
 }
 
 func (s interrupted) Delete(ctx context.Context, name string) error {
-	if !strings.Contains(name, chunksDir) { // chunks are deleted concurrently
+	if !strings.Contains(name, chunksDir) && !strings.Contains(name, sumsDir) {
 		s.before()
 	}
 	return s.Store.Delete(ctx, name)

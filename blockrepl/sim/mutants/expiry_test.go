@@ -1,0 +1,20 @@
+package mutants
+
+// expiry holds the rules by which backups stay while a reader or another volume needs them.
+var expiry = area{"blockrepl/store/archive", []mutation{
+	{"delete the chunks of a reader that came late", test("TestReaderThatRacesADeleterFinishesOrNeverBegins"), edits{
+		{"return !stranded, deleteLeftovers(", "return !stranded || true, deleteLeftovers("},
+	}},
+	{"judge pins by the host's clock", test("TestEveryDeleterHonorsAPinUntilItEnds"), edits{
+		{"needs, err := x.Keep.needs(ctx, a, storeNow)", "needs, err := x.Keep.needs(ctx, a, now)"},
+	}},
+	{"report expired objects as damage", test("TestVerifyDoesNotTakePruningForDamage"), edits{
+		{"|| try == verifyTries {", "|| try == 1 {"},
+	}},
+	{"believe the time of a removal", test("TestBackupsOfARemovedVolumeExpireOnlyIfOldAndUnneeded"), edits{
+		{" && k.MayHaveExpired(described, storeNow)", ""},
+	}},
+	{"delete the state that a clone shares", test("TestEveryDeleterSparesTheStateOfAClone"), edits{
+		{"return append(restored, clones...),", "return append(restored, clones[:0]...),"},
+	}},
+}}
