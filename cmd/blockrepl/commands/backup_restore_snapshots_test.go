@@ -15,8 +15,8 @@ import (
 
 // withDays makes the volume db, with the snapshots monday (held), tuesday and brief (which expires in 5 minutes).
 func (o operator) withDays() {
-	o.do("volume create db 1MiB --iops 500", 0, "")
-	for _, snapshot := range []string{"monday --hold", "tuesday", "brief --keep 5m"} {
+	o.do("volume create db 2MiB --iops 500", 0, "")
+	for _, snapshot := range []string{"monday --hold", "tuesday", "brief --expire 5m"} {
 		o.put("db", 0, snapshot)
 		o.do("snapshot create db@"+snapshot, 0, "")
 		o.settle()
@@ -43,7 +43,7 @@ func TestRestoreBringsBackSnapshots(t *testing.T) {
 		o.do("backup restore plain --source db --with-snapshots", term.ExitRefused, "only a new volume")
 
 		o.do("project create shop --volumes shop-* --max-snapshots 3", 0, "")
-		o.do("volume create shop-a.partial 512KiB --servers a,b,c", 0, "")
+		o.do("volume create shop-a.partial 1MiB --servers a,b,c", 0, "")
 		o.Must(o.Operator(1).FromArchive(o.T.Context(), "shop-a.partial", client.FromArchiveRequest{Volume: "db", WithSnapshots: true})) // at a slave
 		o.do("backup restore shop-a --source db", term.ExitRefused, "unfinished restore with snapshots")
 		o.do("backup restore shop-a --source db --with-snapshots", 0, "and 2 snapshots")
@@ -78,13 +78,13 @@ func TestRestoreWithSnapshotsWritesEachDifferenceOnce(t *testing.T) {
 		for _, name := range []string{"one", "two", "three"} {
 			o.settle()
 			o.do("snapshot create db@"+name, 0, "")
-			o.put("db", 1<<20-4096, string(servertest.Noise(random, 8192)))
+			o.put("db", 4096, string(servertest.Noise(random, 8192)))
 		}
 		o.do("backup wait db", 0, "")
 		o.do("volume create new.partial 2MiB", 0, "")
 		r, err := o.Operator(0).FromArchive(o.T.Context(), "new.partial", client.FromArchiveRequest{Volume: "db", WithSnapshots: true})
-		if err != nil || r.WrittenBytes != 1<<20+3*8192 || r.WithSnapshots.Bytes != 4096+2*8192 {
-			t.Errorf("got %+v with %+v, %v", r, r.WithSnapshots, err)
+		if err != nil || r.WrittenBytes != 1<<20+3*8192 || r.WithSnapshots.Bytes != 3*8192 {
+			t.Errorf("got %d written bytes and %+v, %v", r.WrittenBytes, r.WithSnapshots, err)
 		}
 	})
 }
@@ -100,7 +100,7 @@ func TestRestoreCountsTheSpaceOfSnapshots(t *testing.T) {
 		host := o.Servers[2].Host()
 		disk := host.Reclaim.Disk()
 		o.Must(host.Reservations.Take("other", reservation.SpaceRequest{On: reservation.Journal, Request: placement.Request{Bytes: disk.Free - disk.Scarce() + 1<<20}}))
-		o.do("volume create existing 1MiB", 0, "")
+		o.do("volume create existing 2MiB", 0, "")
 		for _, words := range []string{"new --dry-run", "new", "existing --dry-run", "existing", "forced --with-snapshots --ignore-space"} {
 			o.do("backup restore "+words+" --source db", 0, "server c so little space that it may delete snapshots which are not held, first vol0@loose;")
 		}
