@@ -215,6 +215,15 @@ func TestProofMendsAnImageWithoutChecksumsAndNamesTheWrongMoments(t *testing.T) 
 	})
 }
 
+func TestProofNamesTheMomentsBeforeAnOutvotedBlock(t *testing.T) {
+	proven(t, 1, 24*time.Hour, func(w *provenWorld, a, b *site) {
+		a.alter(1, 7)
+		a.must(nil, a.volume("db").DeclareBreak(w.t.Context(), "a block was outvoted"))
+		w.awaitProofs(1, 1)
+		w.wantEverywhere(1, 7)
+	})
+}
+
 func TestProofMendsAMixedBaseAndSparesTheRightStandby(t *testing.T) {
 	proven(t, 1, time.Minute, func(w *provenWorld, a, b *site) {
 		plan, err := w.archive().PlanNewest(w.t.Context())

@@ -166,6 +166,28 @@ func TestRestoreChecksItsBaseAgainstTheStoredDigests(t *testing.T) {
 	}
 }
 
+func TestPruningDeletesOnlyTheChecksumsThatNoBaseNeeds(t *testing.T) {
+	w, m := filledWorld(t, 1, 1<<20, false)
+	var counts []int
+	for range 8 {
+		for name, at := range m.time {
+			m.time[name] = at.Add(-sumsSettle)
+		}
+		w.put(0, 1<<20)
+		b := w.nextBase(Keep{Age: 1})
+		w.put(0, blockBytes)
+		m.fetched = 0
+		w.wantDiffering(b, w.measure())
+		list, err := listObjects(t.Context(), m, w.up[0].Archive.dir(sumsDir))
+		if counts = append(counts, len(list)); err != nil || m.fetched >= 1<<20 {
+			t.Fatalf("the comparison has read %d bytes, %v", m.fetched, err)
+		}
+	}
+	if counts[7] > counts[3] {
+		t.Errorf("the objects with checksums keep growing: %v", counts)
+	}
+}
+
 func TestStandbyIsNotComparedWithAnOutdatedProof(t *testing.T) {
 	w, _ := filledWorld(t, 1, blockBytes, false)
 	var proof Proof

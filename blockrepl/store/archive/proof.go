@@ -35,6 +35,9 @@ type Proof struct {
 	Snapshots []int64 `json:"snapshots,omitempty"`
 }
 
+// BaseName returns the base of the last comparison, or false if there was none.
+func (p *Proof) BaseName() (BaseName, bool) { return parseBase(p.Base) }
+
 // IsOf reports whether the last comparison began from this base.
 func (p *Proof) IsOf(base BaseName) bool { return p.Base == base.name() }
 
@@ -173,7 +176,7 @@ var ErrUnproven = errors.New("the source's servers have yet to prove their newes
 // PlanProven is PlanFrom for the base that proof vouches for. It returns ErrUnproven if a newer base exists, because
 // the volume may have changed without a record in between.
 func (a *Archive) PlanProven(ctx context.Context, proof *Proof, at record.Pos) (*Plan, error) {
-	name, ok := parseBase(proof.Base)
+	name, ok := proof.BaseName()
 	if !ok || proof.Differs() || uint64(at.Seq) < proof.Number {
 		return nil, ErrUnproven
 	}

@@ -208,6 +208,7 @@ func (a *Archiver) compareVolume(ctx context.Context, base archive.BaseName, at 
 	if err != nil {
 		return err
 	}
+	a.judgeEarlierBase(ctx, base, at, measured, now)
 	var mending *archive.Mending
 	a.changeProof(ctx, func(p *archive.Proof) {
 		if p.NoteVolume(base, at, c, now); p.Differs() {
@@ -219,6 +220,27 @@ func (a *Archiver) compareVolume(ctx context.Context, base archive.BaseName, at 
 		return ErrDiffers
 	}
 	return nil
+}
+
+// judgeEarlierBase notes a difference if the moments before a break are wrong. The base after a break inherits nothing, and so
+// would mend a difference in silence.
+func (a *Archiver) judgeEarlierBase(ctx context.Context, base archive.BaseName, at record.Pos, measured *archive.Measurement, now time.Time) {
+	earlier, ok := a.up.Proof().BaseName()
+	if broken := a.v.LastBreak(); !ok || earlier.From.Seq >= broken || base.From.Seq < broken {
+		return
+	}
+	plan, err := a.archive().PlanFrom(ctx, earlier, at)
+	var c *archive.Comparison
+	if err == nil {
+		c, err = plan.Compare(ctx, measured, false)
+	}
+	if err != nil {
+		a.host.Logger.Warn("the backups from before a repair could not be compared, and may hold wrong blocks", "seq", uint64(base.At.Seq), "err", err)
+	} else if len(c.Differing) > 0 {
+		// The earlier proofs count for nothing, because the copy that made them may have had the wrong blocks too.
+		d := archive.NewDifference(new(client.Proof), base.At.Seq-1, c, now)
+		a.changeProof(ctx, func(p *archive.Proof) { p.Differences = archive.WithDifference(p.Differences, d) })
+	}
 }
 
 func (a *Archiver) awaitUploaded(ctx context.Context, seq record.Seq) error {
