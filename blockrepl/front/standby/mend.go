@@ -32,7 +32,9 @@ func (x *session) actOn(ctx context.Context, found *finding, theirs *archive.Pro
 	p := proofOf(x.state)
 	if len(found.Differing) > 0 {
 		x.f.forgetProof()
-		p.Differences = archive.WithDifference(p.Differences, archive.NewDifference(&p, found.at.Seq, found.Comparison, found.time))
+		d := archive.NewDifference(&p, found.at.Seq, found.Comparison, found.time)
+		d.Since = time.Time{} // the standby may have lagged at its last proof, so that time says nothing about the source's moments
+		p.Differences = archive.WithDifference(p.Differences, d)
 		if err := x.storeProof(ctx, p); err != nil {
 			return err
 		}

@@ -182,7 +182,7 @@ func TestProofMendsAnIdleVolumeThatChangedWithoutARecord(t *testing.T) {
 
 func TestProofRunsDailyAndCostsAnUnchangedVolumeNoRequest(t *testing.T) {
 	if testing.Short() {
-		t.Skip("a day of virtual time takes several seconds")
+		t.Skip("a day of virtual time takes up to a minute")
 	}
 	proven(t, 1, 30*24*time.Hour, func(w *provenWorld, a, b *site) {
 		reads := w.sumReads.Load()
@@ -295,6 +295,16 @@ func TestProofsSucceedUnderWritesResizesAndFailovers(t *testing.T) {
 			leave(conn)
 			s.startAll()
 			w.awaitProofs(0, 0)
+		}
+	})
+}
+
+func TestProofOfAnUnchangedVolumeAsksNoStore(t *testing.T) {
+	proven(t, 1, time.Minute, func(w *provenWorld, a, _ *site) {
+		reads, before := w.sumReads.Load(), time.Now()
+		w.await("the next proof", func() bool { return a.proof().Time.After(before) })
+		if got := w.sumReads.Load() - reads; got != 0 {
+			t.Errorf("got %d requests", got)
 		}
 	})
 }

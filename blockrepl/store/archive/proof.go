@@ -83,12 +83,17 @@ func SnapshotDifference(s Snapshot, c *Comparison, now time.Time) client.Differe
 	return d
 }
 
-// WithDifference returns list with d added, unless list has an open difference of the same subject.
+// WithDifference returns list with d added. If list has an open difference of the same subject, d can only widen that one.
 func WithDifference(list []client.Difference, d client.Difference) []client.Difference {
-	if slices.ContainsFunc(list, func(old client.Difference) bool { return old.IsOpen() && old.Snapshot == d.Snapshot }) {
+	list = slices.Clone(list)
+	if i := slices.IndexFunc(list, func(old client.Difference) bool { return old.IsOpen() && old.Snapshot == d.Snapshot }); i >= 0 {
+		if d.First < list[i].First {
+			list[i].First = d.First
+			list[i].Since = d.Since
+		}
 		return list
 	}
-	list = append(slices.Clone(list), d)
+	list = append(list, d)
 	if len(list) <= differencesMax {
 		return list
 	}

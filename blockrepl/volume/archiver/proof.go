@@ -39,7 +39,7 @@ const (
 
 // ProofJob returns the kind of the job that compares. The pause after a failure also slows a repair that does not help.
 func ProofJob(name string) jobs.Kind {
-	return jobs.Kind{Name: name, Offered: true, Limit: jobs.AtMost(2), Retry: backoff.Between(2*time.Second, time.Hour)}
+	return jobs.Kind{Name: name, Offered: true, Gap: tickEvery, Limit: jobs.AtMost(2), Retry: backoff.Between(2*time.Second, time.Hour)}
 }
 
 // ErrDiffers ends a step of such a job that has found a difference.

@@ -1,0 +1,35 @@
+package mutants
+
+// proving holds the rules by which a backup or a standby that differs from its volume is found and mended (E3, E4).
+var proving = area{"blockrepl", []mutation{
+	{"vouch for a backup whose sender alone knows of a difference", test("TestProofMendsAnIdleVolumeThatChangedWithoutARecord"), edits{
+		{"ok && a.o.Store.String() == news.Archive", "ok && a.o.Store.String() == news.Archive && false"},
+	}},
+	{"never compare an idle volume", test("TestProofMendsAnIdleVolumeThatChangedWithoutARecord"), edits{
+		{"f.age >= f.every+time.Duration(f.rank)*f.every/proofWaitShare", "f.age >= f.every+time.Duration(f.rank)*f.every/proofWaitShare && false"},
+	}},
+	{"ask the store about an unchanged volume", test("TestProofOfAnUnchangedVolumeAsksNoStore"), edits{
+		{"last.Matches(at, measured.Digests.Total())", "last.Matches(at, measured.Digests.Total()) && false"},
+	}},
+	{"blame the backup for the sender's own copy", test("TestProofDoesNotBlameTheBackupForTheSendersOwnCopy"), edits{
+		{"err == nil && !right", "err == nil && !right && false"},
+	}},
+	{"leave the wrong base of a snapshot", test("TestProofMendsASnapshotsBaseWithLaterData"), edits{
+		{"a.proving.mendingOf(s.Snapshot) != nil", "a.proving.mendingOf(s.Snapshot) != nil && false"},
+	}},
+	{"leave a standby's wrong copy of a snapshot", test("TestProofMendsAStandbyAndItsSnapshot"), edits{
+		{"concerns(own)", "concerns(own) && false"},
+	}},
+	{"ignore that a record overwrites a block in part", test("TestProofsSucceedUnderWritesResizesAndFailovers"), edits{
+		{"off%blockBytes != 0 && !c.tally.Has(block)", "off%blockBytes != 0 && !c.tally.Has(block) && false"},
+	}},
+	{"count a block after the applier has changed it", test("TestCensusCountsOneStateWhileRecordsAreApplied"), edits{
+		{"\ta.census.Load().beforeApplying(recs)\n", ""},
+	}},
+	{"inherit the ranges that differ", test("TestBlockThatTheRecordOfChangesOmitsIsFoundAndMended"), edits{
+		{"\tp = k.o.Mending.distrust(p)\n", ""},
+	}},
+	{"restore a range that does not match its digest", test("TestRestoreChecksItsBaseAgainstTheStoredDigests"), edits{
+		{"i >= c.from && digest != c.want[i]", "i >= c.from && digest != c.want[i] && false"},
+	}},
+}}
