@@ -20,6 +20,7 @@
 //	volumes/UUID/bases/ffff…            the base of a named snapshot            snapshot.go
 //	volumes/UUID/pulses/TIME            a volume heartbeat, for release 0.4.0   volume_heartbeat.go
 //	volumes/UUID/chunks/SUM             a chunk, a pack or a layer's index      layer.go
+//	volumes/UUID/sums/…                 block checksums, for the proof          block_sums.go, compare.go
 //	volumes/UUID/locks/SERVER.RANDOM    held while making a base or pruning     lock.go
 //	volumes/UUID/stretches/FROM-CHUNKS  a finished range of an unfinished base  finished_range.go
 //	volumes/UUID/damaged/SUM            marks a chunk to be uploaded again      chunks.go
@@ -85,7 +86,7 @@
 //
 //	 0  u32   magic "BRA" and the format version: 2 for a base with layers, otherwise 1
 //	 4  u8    1 manifest, 2 records, 3 base, 4 chunk, 5 lock, note or pin, 6 finished range, 7 description,
-//	          8 heartbeat of a volume or a server, 9 list of new volumes or a period's servers, 12 index
+//	          8 heartbeat of a volume or a server, 9 list of new volumes or a period's servers, 12 index, 20 checksums
 //	 5  u8    codec of the content, as of a record: 0 none, 1 s2
 //	 6  u8    cipher: 0 none, 1 AES-256-GCM
 //	 7  u8    zero

@@ -26,6 +26,9 @@ writes, as on a server that is cut off, the command says so and exits with 4. It
 with 4 if the object lock is missing or overdue, or the store refuses to delete expired backups.
 If a reader, a snapshot or another volume keeps expired backups, the command names it.
 
+It says when each backup was last proven equal to its volume, and which moments may be wrong. It
+exits with 4 until a difference is mended, and if nothing was proven for more than a day.
+
 EXAMPLES:
    blockrepl backup status
 ` + backupExits,

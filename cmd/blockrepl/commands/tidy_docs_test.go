@@ -228,6 +228,7 @@ func TestTidyDashboardAndAlertsUseMetricsThatExist(t *testing.T) {
 		"\nblockrepl_archive_baseless_seconds{\nblockrepl_archive_failures_total{\nblockrepl_archive_gaps_total{\nblockrepl_archive_description_lag_seconds{" +
 		"\nblockrepl_archive_expired_bases{\nblockrepl_archive_locked_until_timestamp_seconds{" + // with object lock
 		"\nblockrepl_archive_lock_problem{\nblockrepl_archive_lock_requests_total{" +
+		"\nblockrepl_proof_timestamp_seconds{\nblockrepl_proof_overdue{\nblockrepl_proof_differs{\nblockrepl_proof_differences{" +
 		"\nblockrepl_standby_lag_seconds{\nblockrepl_standby_silent_seconds{\nblockrepl_standby_late{" + // on a standby
 		"\nblockrepl_standby_moment_timestamp_seconds{\nblockrepl_volume_superseded{" +
 		"\nblockrepl_project_size_bytes{\nblockrepl_project_volumes{\nblockrepl_project_snapshots{\nblockrepl_volume_project{" + // with projects

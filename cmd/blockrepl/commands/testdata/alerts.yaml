@@ -117,6 +117,27 @@ tests:
             exp_annotations:
               summary: "production: open: the object lock of the backups is missing or about to end; run blockrepl backup status"
               volumes: "open "
+  - name: one backup has differed between two scrapes, and another lacks a proof
+    interval: 1m
+    input_series:
+      - {series: 'blockrepl_proof_differences{cluster="production",instance="a",volume="db"}', values: '0x10 1x80'}
+      - {series: 'blockrepl_proof_overdue{cluster="production",instance="a",volume="web"}', values: '1x90'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: BlockreplBackupDiffers
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: production, kind: backup-differs, volume: db}
+            exp_annotations:
+              summary: "production: db: the backup or the standby differs from its volume, or did in the last hour; run blockrepl backup status, or blockrepl status at a standby site"
+              volumes: "db "
+      - eval_time: 20m
+        alertname: BlockreplBackupUnproven
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: production, kind: backup-unproven, volume: web}
+            exp_annotations:
+              summary: "production: web: the backup or the standby has not been proven equal to its volume for a day; run blockrepl status"
+              volumes: "web "
+      - {eval_time: 80m, alertname: BlockreplBackupDiffers, exp_alerts: []}
   - name: one share is unserved, one has a single gateway, and two followed volumes lack a standby
     interval: 1m
     input_series:

@@ -34,6 +34,16 @@ groups:
       - record: blockrepl:trouble
         labels: {kind: archive-unlocked}
         expr: max by (cluster, volume) (blockrepl_archive_lock_problem) == 1
+      # A difference may be mended between two scrapes, so a new entry in the list counts too.
+      - record: blockrepl:trouble
+        labels: {kind: backup-differs}
+        expr: >
+          max by (cluster, volume) (blockrepl_proof_differs) == 1
+          or (max by (cluster, volume) (blockrepl_proof_differences) > 0
+          unless max by (cluster, volume) (blockrepl_proof_differences) <= max by (cluster, volume) (max_over_time(blockrepl_proof_differences[1h] offset 1h)))
+      - record: blockrepl:trouble
+        labels: {kind: backup-unproven}
+        expr: max by (cluster, volume) (blockrepl_proof_overdue) == 1
       - record: blockrepl:trouble
         labels: {kind: standby-silent}
         expr: max by (cluster, volume) (blockrepl_standby_late == 1 and blockrepl_standby_silent_seconds > 300)
@@ -158,6 +168,20 @@ groups:
         annotations:
           volumes: *volumes
           summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: the object lock of the backups is missing or about to end; run blockrepl backup status"
+      - alert: BlockreplBackupDiffers
+        expr: blockrepl:alarm{kind="backup-differs"}
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          volumes: *volumes
+          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: the backup or the standby differs from its volume, or did in the last hour; run blockrepl backup status, or blockrepl status at a standby site"
+      - alert: BlockreplBackupUnproven
+        expr: blockrepl:alarm{kind="backup-unproven"}
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          volumes: *volumes
+          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: the backup or the standby has not been proven equal to its volume for a day; run blockrepl status"
       - alert: BlockreplArchiveSettingUnmet
         expr: blockrepl_archive_setting_unmet == 1
         for: 5m
