@@ -5,7 +5,6 @@ import (
 	"context"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -32,7 +31,7 @@ type needsRequest struct {
 
 func (s *Service) localNeeds(ctx context.Context, q needsRequest) (list []archive.Need, _ error) {
 	if o := s.server.Host().Archiving.Options(); o != nil && !q.ReadsPins {
-		list = s.needsForOldServer(ctx, &archive.Archive{Store: o.Store, Key: o.Key, Volume: q.Source}, o.Keep.Age)
+		list = s.needsForOldServer(ctx, &archive.Archive{Store: o.Store, Key: o.Key, Volume: q.Source}, o.Keep)
 	}
 	for _, v := range s.server.Volumes() {
 		st := v.State()
@@ -50,10 +49,10 @@ func (s *Service) localNeeds(ctx context.Context, q needsRequest) (list []archiv
 
 // needsForOldServer returns the needs of readers and clones, which a server of 0.5.0 cannot find in the archive. It ignores
 // errors, because that server takes a failed call for one without needs.
-func (s *Service) needsForOldServer(ctx context.Context, a *archive.Archive, kept time.Duration) []archive.Need {
+func (s *Service) needsForOldServer(ctx context.Context, a *archive.Archive, keep archive.Keep) []archive.Need {
 	list, _ := a.Readers(ctx)
 	if c, err := s.catalog.get(ctx, a); err == nil {
-		clones, _ := c.Clones(ctx, a, kept)
+		clones, _ := c.Clones(ctx, a, keep)
 		list = append(list, clones...)
 	}
 	return list

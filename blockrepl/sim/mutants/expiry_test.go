@@ -17,4 +17,7 @@ var expiry = area{"blockrepl/store/archive", []mutation{
 	{"delete the state that a clone shares", test("TestEveryDeleterSparesTheStateOfAClone"), edits{
 		{"return append(restored, clones...),", "return append(restored, clones[:0]...),"},
 	}},
+	{"expire a removed clone before keep_removed", test("TestRemovedCloneStaysForKeepRemoved"), edits{
+		{">= max(keep.Age, keep.Removed)", ">= keep.Age"},
+	}},
 }}

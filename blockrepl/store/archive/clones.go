@@ -189,10 +189,10 @@ func (c *Catalog) cloneNeeds(ctx context.Context, a *Archive) (list []Need, _ er
 	return list, nil
 }
 
-// Clones returns the states of a's volume that clones still need, if moments are kept for age.
-func (c *Catalog) Clones(ctx context.Context, a *Archive, age time.Duration) ([]Need, error) {
+// Clones returns the states of a's volume that clones still need under the policy keep.
+func (c *Catalog) Clones(ctx context.Context, a *Archive, keep Keep) ([]Need, error) {
 	needs, err := c.cloneNeeds(ctx, a)
-	return withoutLapsed(needs, age, time.Now()), err
+	return withoutLapsed(needs, keep, time.Now()), err
 }
 
 // cloneNeed says how a clone depends on its origin's backup.
@@ -225,16 +225,18 @@ func (c *Catalog) cloneNeedOf(ctx context.Context, a *Archive, e *Entry) (_ *clo
 	return n, err
 }
 
-// hasLapsed reports whether n is a clone's need of moments that are no longer kept, given that moments are kept for age.
-// An age of zero stands for a removal on request, which spares only a clone that has no other backup.
-func (n *Need) hasLapsed(age time.Duration, now time.Time) bool {
+// hasLapsed reports whether n is a clone's need of moments that are no longer kept under the policy keep.
+// A keep.Age of zero stands for a removal on request, which spares only a clone that has no other backup.
+func (n *Need) hasLapsed(keep Keep, now time.Time) bool {
 	switch {
 	case n.clone == nil || n.clone.past.IsZero():
 		return false
-	case age == 0:
+	case keep.Age == 0:
 		return n.clone.partly
+	case n.clone.partly:
+		return now.Sub(n.clone.past) >= keep.Age
 	}
-	return now.Sub(n.clone.past) >= age
+	return now.Sub(n.clone.past) >= max(keep.Age, keep.Removed) // the state is the clone's last backup
 }
 
 // PatchWhole makes the volume equal to the state of a plan: its base, and the records after it.

@@ -51,3 +51,24 @@ func TestEveryDeleterSparesTheStateOfAClone(t *testing.T) {
 		}
 	})
 }
+
+// describeClone describes a clone whose state needs the oldest base. removed is zero for a living clone.
+func (p *prunable) describeClone(removed time.Time) {
+	state := SharedState{Volume: volumeID, Number: p.bases[0].At.Seq + 1}
+	p.must(p.a.sibling(record.VolumeID{9}).Describe(p.t.Context(), func(*Description) *Description {
+		return &Description{Name: "twin", Size: p.size, Created: time.Now().Add(-5 * oneDay), Removed: removed, Written: removed, SameAs: &SameAs{Origin: state}}
+	}))
+}
+
+func TestRemovedCloneStaysForKeepRemoved(t *testing.T) {
+	p := newPrunable(t)
+	p.describeClone(time.Now().Add(-3 * oneDay))
+	c, err := ReadCatalog(t.Context(), p.m, nil)
+	p.must(nil, err)
+	for _, days := range []time.Duration{4, 2} {
+		r := (&Pruner{Store: p.m, Age: oneDay, Removed: days * oneDay}).Prune(t.Context(), c, []*Entry{c.Entry(volumeID)})[0]
+		if r.Err != nil || p.hasOldest() != (days > 3) {
+			t.Errorf("three days after the removal, with keep_removed of %d days: got %+v", days, r)
+		}
+	}
+}

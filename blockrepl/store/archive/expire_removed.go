@@ -64,7 +64,8 @@ func (x *Expiry) check(ctx context.Context, a *Archive, now, storeNow time.Time)
 	if err != nil {
 		return err
 	}
-	return a.refuseFor(slices.Concat(needs, withoutLapsed(described, max(x.Keep.Age, x.Keep.Removed), storeNow), c.replacedBy(a)), d.Name, x.Keep.Elsewhere)
+	described = withoutLapsed(described, Keep{Age: max(x.Keep.Age, x.Keep.Removed)}, storeNow)
+	return a.refuseFor(slices.Concat(needs, described, c.replacedBy(a)), d.Name, x.Keep.Elsewhere)
 }
 
 // hasExpired reports whether the backups of a volume have expired, given the time of its removal and the stamp of its

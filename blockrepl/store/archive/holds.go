@@ -70,11 +70,11 @@ func (k Keep) needs(ctx context.Context, a *Archive, now time.Time) ([]Need, err
 	if err != nil {
 		return nil, fmt.Errorf("find the backups that other volumes need: %w", err)
 	}
-	return append(readers, withoutLapsed(others, k.Age, now)...), nil
+	return append(readers, withoutLapsed(others, k, now)...), nil
 }
 
-func withoutLapsed(needs []Need, age time.Duration, now time.Time) []Need {
-	return slices.DeleteFunc(needs, func(n Need) bool { return n.hasLapsed(age, now) })
+func withoutLapsed(needs []Need, keep Keep, now time.Time) []Need {
+	return slices.DeleteFunc(needs, func(n Need) bool { return n.hasLapsed(keep, now) })
 }
 
 // Holds returns everything that keeps expired backups of the volume, which has that name, in the archive.

@@ -128,7 +128,8 @@ func (p *Pruner) expireRemoved(ctx context.Context, a *Archive, r *Pruned) error
 
 // pruneBackups deletes a volume's expired backups. It holds the volume's lock, because a new base reuses old chunks.
 func (p *Pruner) pruneBackups(ctx context.Context, c *Catalog, a *Archive, r *Pruned) (err error) {
-	planner := &prunePlanner{a: &Archive{Store: readOnly{a.Store}, Key: a.Key, Volume: a.Volume}, catalog: c, age: p.Age, count: max(1, p.Count), now: time.Now(), storeNow: time.Now()}
+	planner := &prunePlanner{a: &Archive{Store: readOnly{a.Store}, Key: a.Key, Volume: a.Volume}, catalog: c,
+		age: p.Age, removed: p.Removed, count: max(1, p.Count), now: time.Now(), storeNow: time.Now()}
 	if p.DryRun {
 		plan, err := planner.plan(ctx)
 		if err != nil {

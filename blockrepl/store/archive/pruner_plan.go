@@ -24,6 +24,7 @@ type prunePlanner struct {
 	a       *Archive
 	catalog *Catalog
 	age     time.Duration
+	removed time.Duration // as Pruner.Removed
 	count   int
 	// now decides what has expired, and storeNow which readers are alive.
 	now, storeNow time.Time
@@ -113,7 +114,7 @@ func (p *prunePlanner) needs(ctx context.Context) ([]Need, error) {
 	if err := p.catalog.CheckVersions(ctx, p.a); err != nil {
 		return nil, err
 	}
-	return Keep{Age: p.age, Needed: p.catalog.Needs}.needs(ctx, p.a, p.storeNow)
+	return Keep{Age: p.age, Removed: p.removed, Needed: p.catalog.Needs}.needs(ctx, p.a, p.storeNow)
 }
 
 // expire returns the bases to delete, and the number of expired bases that are spared for the snapshots and the needs.

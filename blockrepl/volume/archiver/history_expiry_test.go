@@ -139,7 +139,7 @@ func (h *archiveHistory) checkClones() {
 		expired := func(after time.Duration) bool {
 			return !c.removed.IsZero() && after > 0 && time.Since(c.removed) >= after
 		}
-		mayBeGone := expired(h.opt.Keep.Removed) || c.written == 0 && expired(h.opt.Keep.Age)
+		mayBeGone := expired(h.opt.Keep.Removed) || c.written == 0 && h.opt.Keep.Removed == 0 && expired(h.opt.Keep.Age)
 		if err := h.restoreClone(a, c); err != nil && c.announced && losses == 0 && !mayBeGone {
 			h.fail(a, "%s was called present: %v", c.name, err)
 		}
