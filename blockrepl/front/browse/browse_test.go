@@ -240,7 +240,7 @@ func TestPruningSparesAnOpenBackup(t *testing.T) {
 				catalog, err := archive.ReadCatalog(ctx, o.Store, o.Key)
 				c.Must(nil, err)
 				pruner := &archive.Pruner{Store: o.Store, Key: o.Key, Age: time.Minute, Wait: time.Minute}
-				c.Must(nil, pruner.Prune(ctx, catalog, catalog.Entries)[0].Err)
+				c.Must(nil, pruner.Prune(ctx, catalog.Entries)[0].Err)
 			}
 			put(c, "the first base")
 			d := open(c.T, l, "vol0", put(c, "old"))

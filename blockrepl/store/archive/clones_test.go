@@ -66,9 +66,19 @@ func TestRemovedCloneStaysForKeepRemoved(t *testing.T) {
 	c, err := ReadCatalog(t.Context(), p.m, nil)
 	p.must(nil, err)
 	for _, days := range []time.Duration{4, 2} {
-		r := (&Pruner{Store: p.m, Age: oneDay, Removed: days * oneDay}).Prune(t.Context(), c, []*Entry{c.Entry(volumeID)})[0]
+		r := (&Pruner{Store: p.m, Age: oneDay, Removed: days * oneDay}).Prune(t.Context(), []*Entry{c.Entry(volumeID)})[0]
 		if r.Err != nil || p.hasOldest() != (days > 3) {
 			t.Errorf("three days after the removal, with keep_removed of %d days: got %+v", days, r)
 		}
+	}
+}
+
+func TestPrunerSparesACloneThatWasMadeAfterItBegan(t *testing.T) {
+	p := newPrunable(t)
+	c, err := ReadCatalog(t.Context(), p.m, nil)
+	p.must(nil, err)
+	p.describeClone(time.Time{})
+	if r := (&Pruner{Store: p.m, Age: oneDay}).Prune(t.Context(), c.Entries)[0]; r.Err != nil || !p.hasOldest() {
+		t.Errorf("got %+v, want that the clone's state stays", r)
 	}
 }

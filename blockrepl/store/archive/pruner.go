@@ -33,7 +33,7 @@ type Pruner struct {
 	// Wait is how long to wait, in all, for volumes whose servers hold the lock.
 	Wait time.Duration
 
-	catalogs *CatalogReader // reads the catalog again before a removed volume expires
+	catalogs *CatalogReader // reads the catalog again before a volume's backups expire
 }
 
 // Pruned says what a Pruner has deleted of one volume, or would delete.
@@ -60,18 +60,18 @@ const (
 	finishedRangeAge = 7 * 24 * time.Hour
 )
 
-// Prune prunes the entries, which belong to the catalog c. A volume's failure does not stop the others.
-func (p *Pruner) Prune(ctx context.Context, c *Catalog, entries []*Entry) []Pruned {
+// Prune prunes the volumes of the entries. A volume's failure does not stop the others.
+func (p *Pruner) Prune(ctx context.Context, entries []*Entry) []Pruned {
 	p.catalogs = NewCatalogReader(NewHeartbeats(), EntryKept)
 	results := make([]Pruned, len(entries))
 	for i, e := range entries {
-		results[i] = p.pruneVolume(ctx, c, e)
+		results[i] = p.pruneVolume(ctx, e)
 	}
 	isLocked := func(r Pruned) bool { return errors.Is(r.Err, ErrLocked) }
 	for end := time.Now().Add(p.Wait); slices.ContainsFunc(results, isLocked) && time.Now().Before(end) && clock.Sleep(ctx, lockedRetry); {
 		for i, earlier := range results {
 			if isLocked(earlier) {
-				results[i] = p.pruneVolume(ctx, c, entries[i])
+				results[i] = p.pruneVolume(ctx, entries[i])
 				results[i].add(earlier.Usage)
 			}
 		}
@@ -91,7 +91,7 @@ func (p *Pruner) archive(id record.VolumeID) *Archive {
 // newPrunerName returns the name under which a Pruner takes a lock. It is random, so that two Pruners exclude each other.
 func newPrunerName() string { return "prune-" + hex16(rand.Uint64()) }
 
-func (p *Pruner) pruneVolume(ctx context.Context, c *Catalog, e *Entry) Pruned {
+func (p *Pruner) pruneVolume(ctx context.Context, e *Entry) Pruned {
 	r := Pruned{Volume: e.Volume, Name: e.Name}
 	a := p.archive(e.Volume)
 	leftovers, err := a.leftovers(ctx, time.Now())
@@ -108,7 +108,7 @@ func (p *Pruner) pruneVolume(ctx context.Context, c *Catalog, e *Entry) Pruned {
 	case e.LeftOut():
 		r.Skipped = "the volume has backup=no, so its backups never expire"
 	case p.Age > 0:
-		r.Err = p.pruneBackups(ctx, c, a, &r)
+		r.Err = p.pruneBackups(ctx, a, &r)
 	}
 	return r
 }
@@ -127,8 +127,8 @@ func (p *Pruner) expireRemoved(ctx context.Context, a *Archive, r *Pruned) error
 }
 
 // pruneBackups deletes a volume's expired backups. It holds the volume's lock, because a new base reuses old chunks.
-func (p *Pruner) pruneBackups(ctx context.Context, c *Catalog, a *Archive, r *Pruned) (err error) {
-	planner := &prunePlanner{a: &Archive{Store: readOnly{a.Store}, Key: a.Key, Volume: a.Volume}, catalog: c,
+func (p *Pruner) pruneBackups(ctx context.Context, a *Archive, r *Pruned) (err error) {
+	planner := &prunePlanner{a: &Archive{Store: readOnly{a.Store}, Key: a.Key, Volume: a.Volume}, catalog: p.catalogs,
 		age: p.Age, removed: p.Removed, count: max(1, p.Count), now: time.Now(), storeNow: time.Now()}
 	if p.DryRun {
 		plan, err := planner.plan(ctx)

@@ -62,7 +62,7 @@ func (p *prunable) prune(dryRun bool) Pruned {
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	return (&Pruner{Store: p.m, Age: 5 * oneDay / 2, DryRun: dryRun}).Prune(p.t.Context(), c, c.Entries)[0]
+	return (&Pruner{Store: p.m, Age: 5 * oneDay / 2, DryRun: dryRun}).Prune(p.t.Context(), c.Entries)[0]
 }
 
 func (p *prunable) wantRestorable(number record.Seq) {

@@ -38,7 +38,7 @@ func (h *archiveHistory) pruneElsewhere() {
 	catalog, err := archive.ReadCatalog(ctx, p.Store, p.Key)
 	h.Must(nil, err)
 	h.Must(p.PruneShared(ctx))
-	for _, r := range p.Prune(ctx, catalog, catalog.Entries) {
+	for _, r := range p.Prune(ctx, catalog.Entries) {
 		if r.Objects > 0 || r.Err != nil {
 			h.logf("pruned elsewhere: %+v", r)
 		}

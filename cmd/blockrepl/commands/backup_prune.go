@@ -152,7 +152,7 @@ func backupPrune(c *cli.Context) error {
 	if suspect != nil {
 		r.Damaged = suspect.Error()
 	}
-	for _, result := range p.Prune(ctx, catalog, entries) {
+	for _, result := range p.Prune(ctx, entries) {
 		r.add(result)
 		if errors.Is(result.Err, archive.ErrSuspect) {
 			suspect = result.Err
