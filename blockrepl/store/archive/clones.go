@@ -146,6 +146,29 @@ func (p *Plan) DelaysPruning(ctx context.Context, keep Keep, now time.Time) (boo
 	return err == nil && d.Removed.IsZero() && !d.LeftOut(), err // otherwise nothing is pruned anyway
 }
 
+// prunerLead is the longest time by which a clone anticipates the expiry of its state. It covers two daily checks.
+const prunerLead = 48 * time.Hour
+
+// MayBePrunedElsewhere reports whether the pruning runs elsewhere, and soon only a clone's description would keep the
+// plan's state. That is too little, because a Pruner of release 0.5.0 ignores SameAs, and a thief can erase it.
+func (p *Plan) MayBePrunedElsewhere(ctx context.Context, keep Keep, now time.Time) (bool, error) {
+	if !keep.Elsewhere {
+		return false, nil
+	}
+	d, err := p.a.Description(ctx)
+	switch base, _ := parseBase(p.baseObject()); {
+	case isUnreadable(err):
+		return true, nil
+	case err != nil:
+		return false, err
+	case !d.Removed.IsZero():
+		return true, nil
+	case base.ofSnapshot():
+		return !slices.ContainsFunc(d.Snapshots, func(s Snapshot) bool { return s.baseName() == base }), nil
+	}
+	return p.DelaysPruning(ctx, keep, now.Add(min(keep.Age/2, prunerLead)))
+}
+
 // HasShared reports whether the listings show the state that a clone shares. It is not safe for concurrent use.
 func (c *Catalog) HasShared(ctx context.Context, a *Archive, s *SameAs) (_ bool, err error) {
 	if s == nil || s.Wrong {

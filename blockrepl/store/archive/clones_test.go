@@ -82,3 +82,28 @@ func TestPrunerSparesACloneThatWasMadeAfterItBegan(t *testing.T) {
 		t.Errorf("got %+v, want that the clone's state stays", r)
 	}
 }
+
+func TestCloneDoesNotRelyOnAPrunerElsewhere(t *testing.T) {
+	p := newPrunable(t)
+	keep := Keep{Age: 30 * oneDay, Elsewhere: true}
+	expires := time.Unix(0, p.bases[1].Time).Add(keep.Age)
+	want := func(what string, plan *Plan, left time.Duration, want bool) {
+		t.Helper()
+		if got, err := plan.MayBePrunedElsewhere(t.Context(), keep, expires.Add(-left)); err != nil || got != want {
+			t.Errorf("%s: got %v, %v", what, got, err)
+		}
+	}
+	oldest := p.planOldest(p.m)
+	want("three days before the expiry", oldest, 3*oneDay, false)
+	want("a day before the expiry", oldest, oneDay, true)
+
+	s := Snapshot{Name: "monday", Number: 3, Time: noon, Size: p.size}
+	ofSnapshot := p.a.planBaseOnly(&Base{Version: baseVersion}, TimedPos{record.Pos{Seq: s.Number}, s.Time.UnixNano()})
+	want("a removed snapshot", ofSnapshot, 0, true)
+	p.describe(s)
+	want("a listed snapshot", ofSnapshot, 0, false)
+	p.markRemoved(noon)
+	want("a removed origin", ofSnapshot, 0, true)
+	keep.Elsewhere = false
+	want("the servers prune", ofSnapshot, 0, false)
+}

@@ -303,6 +303,9 @@ func (a *Archiver) confirmShared(ctx context.Context, cloned terms.Event) (ok bo
 	if delays, err := plan.DelaysPruning(ctx, a.o.Keep, a.host.Wall()); err != nil || delays {
 		return false, err
 	}
+	if exposed, err := plan.MayBePrunedElsewhere(ctx, a.o.Keep, a.host.Wall()); err != nil || exposed {
+		return false, err
+	}
 	if known == nil {
 		if a.sharing.pin, err = plan.Pin(ctx, a.host.Service.Pinner(archive.Verifying, a.v.Name())); err != nil {
 			return false, err
