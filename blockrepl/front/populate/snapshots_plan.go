@@ -78,7 +78,8 @@ func (s *Service) planSnapshots(ctx context.Context, q *client.FromArchiveReques
 	leaveOut(lacking, "the archive cannot supply them")
 	var doubted []string
 	for _, stage := range plan.snapshotStages() {
-		if stage.Doubt(plan.from.Manifest) != "" {
+		// The stage of a clone may read the origin's backups, whose numbers mean nothing in the clone's manifest.
+		if stage.Manifest.Volume == plan.from.Volume && stage.Doubt(plan.from.Manifest) != "" {
 			doubted = append(doubted, stage.Snapshot.Name)
 		}
 		with.Names = append(with.Names, stage.Snapshot.Name)

@@ -107,3 +107,12 @@ func TestCloneDoesNotRelyOnAPrunerElsewhere(t *testing.T) {
 	keep.Elsewhere = false
 	want("the servers prune", ofSnapshot, 0, false)
 }
+
+func TestCloneCountsAsUnchangedUntilItsSharingEnds(t *testing.T) {
+	for _, ended := range []time.Time{{}, noon} {
+		e := &Entry{Description: Description{SameAs: &SameAs{First: 1, Last: 5, Ended: ended}}}
+		if got, err := new(Archive).isUnchangedSince(t.Context(), e, 3); err != nil || got != ended.IsZero() {
+			t.Errorf("ended at %v: got %v, %v", ended, got, err)
+		}
+	}
+}

@@ -54,7 +54,7 @@ func (r *CatalogReader) examineMoves(ctx context.Context, s Store, k Key, c *Cat
 // the content. It lists the log segments, because the manifest may lag by hours.
 func (a *Archive) isUnchangedSince(ctx context.Context, e *Entry, number record.Seq) (bool, error) {
 	if e.Manifest == nil {
-		return e.Unwritten, nil
+		return e.Unwritten || e.SameAs.Lasts() && e.SameAs.Covers(number), nil
 	}
 	segments, err := a.segments(ctx, number)
 	if err != nil || len(segments) > idleSegmentsMax {
