@@ -182,7 +182,10 @@ func (v *Volume) DataBytes() int64 {
 		return bytes
 	}
 	size := v.published.size.Load()
-	if need := image.SpaceNeedOf(v.opt.Image, size); need.Total > 0 && v.Pinned() == "" {
+	if !v.InDataDir() {
+		return size
+	}
+	if need := image.SpaceNeedOf(v.opt.Image, size); need.Total > 0 {
 		return max(0, size-need.Left)
 	}
 	return size
@@ -198,6 +201,17 @@ func (v *Volume) Space() *client.SpaceStatus {
 		free, _ := v.host.FreeAt(v.imagePlace()) // a pool that cannot be measured accepts no write
 		return &client.SpaceStatus{UsedBytes: used, FreeBytes: free}
 	}
+	v.Image.Try(func() { v.plainSpace.Store(v.measurePlain(size)) })
+	last := v.plainSpace.Load() // an earlier measurement, if the disk is busy or hangs
+	if last == nil {
+		return nil
+	}
+	own := *last
+	return &own
+}
+
+// measurePlain returns the space of an image that is a plain file or device, or nil. It may block.
+func (v *Volume) measurePlain(size int64) *client.SpaceStatus {
 	used := size
 	dir := v.host.DataDir
 	if st, err := os.Stat(v.opt.Image); err == nil && st.Mode().IsRegular() {

@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pending"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
@@ -98,7 +99,8 @@ type Volume struct {
 	changes       *changes.Record // nil without an image
 	file          *imageWatch
 	FreeSpace     *space.Account
-	SnapshotStore *snapshot.Store // nil without an image
+	plainSpace    atomic.Pointer[client.SpaceStatus] // the last result of measurePlain
+	SnapshotStore *snapshot.Store                    // nil without an image
 
 	// Commands and background work.
 	results           pending.Answers[replica.Result]

@@ -53,6 +53,16 @@ func (im *Image) GivenUp() error {
 	return nil
 }
 
+// Try calls f, which may block on the image's disk. If the image has a Guard, Try waits only for a moment, so f may
+// still be running when Try returns, or may never run.
+func (im *Image) Try(f func()) {
+	if d, ok := im.backing().(*guarded); ok {
+		_ = d.guard.Try(f)
+		return
+	}
+	f()
+}
+
 // bare returns the image's backing store without the wrapper that UseGuard adds.
 func (im *Image) bare() disk {
 	store := im.backing()

@@ -70,3 +70,14 @@ func TestAbandonedReadIsNoDamageAndLeavesItsBufferAlone(t *testing.T) {
 		}
 	}
 }
+
+func TestTryLeavesADiskAloneThatWasGivenUp(t *testing.T) {
+	im, calls := sparse(t, block), 0
+	count := func() { calls++ }
+	im.Try(count)
+	im.UseGuard(&countdown{left: 1})
+	im.Try(count)
+	if im.Try(count); calls != 2 {
+		t.Errorf("got %d calls, want the 2 before the disk was given up", calls)
+	}
+}
