@@ -37,7 +37,7 @@ var shell = area{"blockrepl", []mutation{
 		{"dst = append(dst, &o.Op)", "dst = append(dst, &o.Op); cs.finish(o, nil)"},
 	}},
 	{"checkpoint without an fsync of the image", bubble(9), edits{
-		{"seq := c.app.Applied()\n\tif err := c.img.Sync(); err != nil {", "seq := c.app.Applied()\n\tif err := error(nil); err != nil {"},
+		{"c.img.InDoubt()\n\tif err := c.img.Sync(); err != nil {", "c.img.InDoubt()\n\tif err := error(nil); err != nil {"},
 	}},
 	{"note extents as copied without an fsync", test("TestCopiedExtentsOutliveAPowerCut"), edits{
 		{"for p := range c.saves {\n\t\tif err := c.img.Sync(); err != nil {", "for p := range c.saves {\n\t\tif err := error(nil); err != nil {"},

@@ -89,15 +89,21 @@ func (c *Checkpointer) Run() {
 	}
 }
 
-// Sync fsyncs the image, and reports to the volume the record number through which the image is now durable.
+// Sync fsyncs the image, and reports to the volume the record number through which the image is now durable. While
+// the image is in doubt (see image.Image.InDoubt), it reports nothing, and Run tries again later.
 func (c *Checkpointer) Sync() error {
 	resets := c.v.JournalResets()
 	c.dirty.Store(0)
 	seq := c.app.Applied()
+	inDoubt := c.img.InDoubt()
 	if err := c.img.Sync(); err != nil {
 		return err
 	}
 	c.app.syncChangeRecord()
+	if inDoubt {
+		c.Dirtied(1)
+		return nil
+	}
 	c.v.Synced(resets, seq, c.sampler.Take())
 	return nil
 }

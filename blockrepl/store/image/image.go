@@ -245,7 +245,7 @@ func (im *Image) resizeSums(old, size int64) {
 	_, hi := blocksOf(0, max(old, size))
 	im.setSums(sums.Update{Lo: lo, Hi: hi, Fill: sums.Zero})
 	clear(im.sumState.edges)
-	dropBlocks(im.sumState.drafts, lo, hi)
+	im.sumState.dropDoubts(lo, hi)
 }
 
 // TryResize is a dry run of Resize. It returns ErrSize if the device or file system cannot support the size.

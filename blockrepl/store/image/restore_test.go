@@ -109,6 +109,20 @@ func TestDamageThatARedoMeetsIsCompleted(t *testing.T) {
 	wantWhole(t, r.Image, r.model)
 }
 
+func TestIntactBlockIsInDoubtOnlyUntilTheRedoMakesItMatch(t *testing.T) {
+	r := newRestartable(t, block)
+	r.write(0, fill(sector, 2))
+	r.write(sector, fill(sector, 3))
+	rot(t, r.Image, sector) // as if a power cut had lost the second write
+	r.BeginRedo()
+	if r.write(0, fill(sector, 2)); !r.InDoubt() {
+		t.Error("a block that differs from its checksum is not in doubt")
+	}
+	if r.write(sector, fill(sector, 3)); r.InDoubt() {
+		t.Error("a block that matches its checksum is still in doubt")
+	}
+}
+
 func TestImageThatGotTheFirstPartialWriteCompletesTheBlock(t *testing.T) {
 	r := newRestartable(t, block)
 	rot(t, r.Image, 0)

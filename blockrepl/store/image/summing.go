@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"sync/atomic"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -32,6 +33,9 @@ type sumState struct {
 
 	// drafts holds a patch with all redone writes for each of the first suspects, in case the block turns out to be damaged.
 	drafts map[int64]*sums.Patch
+	// doubted holds the suspects that have not matched or got a checksum since. inDoubt is the result of Image.InDoubt.
+	doubted map[int64]struct{}
+	inDoubt atomic.Bool
 
 	suspects map[int64]struct{} // blocks that did not match their checksums during a redo
 	flushed  bool               // the image was fsynced since the redo began
@@ -97,12 +101,20 @@ func (s *sumState) sumWhole(lo, hi int64, c *Change) {
 
 func (s *sumState) dropEdges(lo, hi int64) {
 	dropBlocks(s.edges, lo, hi)
+	s.dropDoubts(lo, hi)
+}
+
+// dropDoubts notes that the sums of the blocks [lo, hi) account for all writes so far.
+func (s *sumState) dropDoubts(lo, hi int64) {
 	dropBlocks(s.drafts, lo, hi)
+	dropBlocks(s.doubted, lo, hi)
 }
 
 func dropBlocks[T any](byBlock map[int64]T, lo, hi int64) {
-	if hi-lo == 1 {
-		delete(byBlock, lo)
+	if hi-lo <= int64(len(byBlock)) {
+		for b := lo; b < hi; b++ {
+			delete(byBlock, b)
+		}
 	} else if len(byBlock) > 0 {
 		maps.DeleteFunc(byBlock, func(b int64, _ T) bool { return lo <= b && b < hi })
 	}
@@ -121,7 +133,7 @@ func (im *Image) sumEdge(block int64, c *Change, earlier []Change) {
 	sum := sums.Of(block, e.bytes[:])
 	e.right = e.right || e.covered == 0xff || sum == e.stored
 	if e.right {
-		delete(s.drafts, block)
+		s.dropDoubts(block, block+1)
 	} else {
 		sum = e.stored
 	}
@@ -196,11 +208,12 @@ func (im *Image) judgeEdge(block int64, e *edge) {
 	if e.unreadable != nil || e.stored == sums.Bad || !im.unsettled() {
 		e.stored = sums.Bad
 		e.damaged = true
-		delete(s.drafts, block)
+		s.dropDoubts(block, block+1)
 		return
 	}
 	if len(s.suspects) < suspectsMax { // beyond the limit, a damaged block is not marked as bad, but still fails its checksum
 		s.suspects[block] = struct{}{}
+		s.doubted[block] = struct{}{}
 	}
 	if e.patch != nil {
 		s.drafts[block] = e.patch
@@ -222,7 +235,14 @@ func (s *sumState) takeUnsaved() (list []*sums.Patch) {
 func (s *sumState) forgetSuspects() {
 	clear(s.suspects)
 	clear(s.drafts)
+	clear(s.doubted)
+	s.inDoubt.Store(false)
 }
+
+// InDoubt reports whether a redo has written to a part of a block that may be damaged. The caller must then take no
+// checkpoint, because only memory knows that the block's checksum may lack that write. If the next redo skipped the
+// write, an outdated image could match the checksum, and so undo the write.
+func (im *Image) InDoubt() bool { return im.sumState.inDoubt.Load() }
 
 // readEdge reads one block that is about to be changed in part. After a failure it tries again past the page cache,
 // because a block that stays unreadable is lost.
@@ -348,6 +368,9 @@ func (im *Image) finishChange() {
 	var found *DamageError
 	if im.sums != nil && im.failed() == nil {
 		im.settle()
+		if im.torn.left == 0 { // torn changes do not count as applied, and a full disk needs checkpoints
+			im.sumState.inDoubt.Store(len(im.sumState.doubted) > 0)
+		}
 		im.sums.Bound()
 		found = im.sumState.found
 		im.sumState.found = nil

@@ -23,7 +23,7 @@ import (
 // use of the image. Without it, no block ever has a checksum.
 func (im *Image) UseSums(t *sums.Table) {
 	im.sums = t
-	im.sumState = sumState{edges: map[int64]*edge{}, drafts: map[int64]*sums.Patch{}, suspects: map[int64]struct{}{}}
+	im.sumState = sumState{edges: map[int64]*edge{}, drafts: map[int64]*sums.Patch{}, suspects: map[int64]struct{}{}, doubted: map[int64]struct{}{}}
 }
 
 // SumsStamp returns the stamp (see sums.Stamp) of the image's checksum table, as of the last Sync or later. It is 0
