@@ -2,7 +2,6 @@ package standby
 
 import (
 	"context"
-	"errors"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
@@ -49,30 +48,4 @@ func (x *session) isNewerThanDescription(b snapshot.Snapshot) bool {
 	h := x.source.Manifest
 	wentBack := h != nil && h.Abandonments.MayInclude(b.Source) && b.Source > x.state.Has.Seq && x.state.DirtyInterval == nil
 	return b.Source > x.source.Number && !wentBack
-}
-
-// isUnchecked reports whether the source has declared a break, and the standby has not been compared since.
-func isUnchecked(s *writers.Standby) bool {
-	return s.Has.Volume == s.Source.Volume && uint64(s.Has.Break) > proofOf(s).Number
-}
-
-var errUnchecked = errors.New("the source has repaired blocks that may still be wrong in the standby, and the archive has no base (full backup) from after that repair")
-
-// catchUpWithRepairs copies the base that follows a break of the source. An activation calls it, because an activation
-// cannot wait for the comparison that would mend the standby otherwise.
-func (x *session) catchUpWithRepairs(ctx context.Context) error {
-	if !isUnchecked(x.state) {
-		return nil
-	}
-	plan, err := x.a.PlanNewest(ctx)
-	if err != nil {
-		return err
-	}
-	if plan.Base.From.Seq < x.state.Has.Break || !x.gains(plan, false) {
-		return errUnchecked
-	}
-	if err := x.patch(ctx, plan); err != nil {
-		return err
-	}
-	return x.catchUp(ctx)
 }

@@ -229,6 +229,9 @@ func (f *follower) listen(ctx context.Context, x *session) {
 	f.volumeHeartbeats = f.volumeHeartbeats || volumeHeartbeats
 	f.leftOut = x.source.LeftOut()
 	f.unwritten = x.source.Unwritten
+	if h := x.source.Manifest; h != nil {
+		f.proof.source = h.Proof.Proof
+	}
 }
 
 // hear records a report that the source had written up to the record number at the given time.

@@ -32,6 +32,8 @@ type proofState struct {
 	copies  map[int64]bool // by their times, the snapshots whose copies are proven
 	failure string
 	source  client.Proof // the source's proof of the archive
+	// possible is when the standby had first caught up with a source that proves its archive, or zero.
+	possible time.Time
 }
 
 // finding is the result of one comparison.
@@ -66,7 +68,9 @@ func (x *session) tendProof(ctx context.Context) error {
 	ready := !x.state.Moves() && x.state.Has.Volume == x.state.Source.Volume && x.state.Has.Sum != 0 && !x.state.Has.Void
 	f := x.f
 	f.mu.Lock()
-	f.proof.source = theirs.Proof
+	if f.proof.possible.IsZero() && !theirs.Time.IsZero() {
+		f.proof.possible = x.server.Wall()
+	}
 	last := f.proof
 	if ready {
 		f.proof.found = nil
@@ -75,9 +79,9 @@ func (x *session) tendProof(ctx context.Context) error {
 	switch {
 	case !ready:
 		return nil
-	case last.found != nil && last.found.began == x.state.Began:
+	case last.found != nil && last.found.began == x.state.Began && last.found.at.Seq <= x.state.Has.Seq:
 		return x.actOn(ctx, last.found, &theirs)
-	case theirs.Time.IsZero() || theirs.Differs() || uint64(x.state.Has.Seq) < theirs.Number:
+	case theirs.Time.IsZero() || theirs.Differs() || uint64(x.state.Has.Seq) < theirs.Number || precedesBreak(&theirs, x.state):
 		return nil
 	}
 	c := &comparer{Service: x.Service, f: f, v: x.v, a: *x.a, finding: finding{began: x.state.Began, against: theirs}}
@@ -197,6 +201,9 @@ func (c *comparer) beginMeasuring(ctx context.Context) (*archiver.Measuring, err
 	if state == nil || state.Phase != writers.Following || state.Moves() || state.Began != c.began {
 		return nil, errMoving
 	}
+	if precedesBreak(&c.against, state) {
+		return nil, archive.ErrUnproven
+	}
 	m, err := c.v.Meter().Begin()
 	if err != nil {
 		return nil, err
@@ -242,7 +249,7 @@ func (h *sourceProgress) describeProof(p *client.Proof, now time.Time) string {
 	if theirs.Time.IsZero() && !h.unwritten {
 		p.Failure = archive.ErrUnproven.Error()
 	}
-	p.Overdue = !theirs.Time.IsZero() && min(now.Sub(h.began), now.Sub(cmp.Or(p.Time, theirs.Time))) > archiver.ProofOverdue
+	p.Overdue = !theirs.Time.IsZero() && !h.proof.possible.IsZero() && min(now.Sub(h.proof.possible), now.Sub(p.Time)) > archiver.ProofOverdue
 	return cmp.Or(h.sourceDifference(), p.Trouble("the standby"))
 }
 

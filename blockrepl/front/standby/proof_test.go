@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -305,6 +306,35 @@ func TestProofOfAnUnchangedVolumeAsksNoStore(t *testing.T) {
 		w.await("the next proof", func() bool { return a.proof().Time.After(before) })
 		if got := w.sumReads.Load() - reads; got != 0 {
 			t.Errorf("got %d requests", got)
+		}
+	})
+}
+
+func TestActivationFetchesWhatTheSourceHasJustMended(t *testing.T) {
+	proven(t, 1, time.Minute, func(w *provenWorld, a, b *site) {
+		b.faults(storeGone) // so that no comparison precedes the activation
+		a.alter(1, 7)
+		w.await("the repair in the manifest", func() bool {
+			e, err := w.archive().Entry(w.t.Context())
+			return err == nil && len(e.Manifest.Proof.Differences) > 0 && !e.Manifest.Proof.Differs()
+		})
+		b.faults(archivetest.Faults{})
+		b.activate(client.ActivateRequest{All: true})
+		b.want("db", "", row(1, 7))
+	})
+}
+
+func TestStandbyIsNotProvenByABaseFromBeforeABreak(t *testing.T) {
+	proven(t, 1, 24*time.Hour, func(w *provenWorld, a, b *site) {
+		w.refusesBases.Store(true)
+		a.alter(1, 7)
+		a.must(nil, a.volume("db").DeclareBreak(w.t.Context(), "a block was outvoted"))
+		b.awaitSameRecord(a, "db")
+		b.killAll() // a start makes a comparison due
+		b.startAll()
+		time.Sleep(time.Minute)
+		if got, broken := b.proof().Number, a.volume("db").LastBreak(); got >= uint64(broken) {
+			t.Errorf("the standby is proven at number %d, although it lacks the repair of number %d", got, broken)
 		}
 	})
 }

@@ -191,6 +191,7 @@ func (x *session) settle(ctx context.Context, reached writers.DirtyInterval) err
 		b = writers.Snapshot{Name: writers.ConsistentSnapshot, Remove: true}
 	}
 	return x.commit(ctx, b, func(s *writers.Standby) {
+		s.Proof = proofAfterMove(s, reached.From)
 		s.Has = reached.From
 		s.DirtyInterval = nil
 	})
@@ -321,7 +322,7 @@ func (x *session) copyBase(ctx context.Context, plan *archive.Plan) (reached wri
 		return reached, err
 	}
 	known := record.Seq(0) // the source's record number that the standby is at, if the base descends from that state; otherwise 0
-	if has := x.state.Has; x.state.DirtyInterval == nil && has.Volume == x.state.Source.Volume && !has.Void && !isUnchecked(x.state) {
+	if has := x.state.Has; x.state.DirtyInterval == nil && has.Volume == x.state.Source.Volume && !has.Void && !x.mayLackRepairs() {
 		if continues, err := plan.Continues(ctx, x.source.Manifest, archive.PositionOf(has)); err != nil {
 			return reached, err
 		} else if continues {

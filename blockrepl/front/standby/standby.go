@@ -33,6 +33,7 @@
 //	session.go       one round of that job: the way through the archive; route.go decides
 //	mirror.go        the source's snapshots and options
 //	proof.go         the comparison with the archive; mend.go repairs a difference
+//	repairs.go       the source's repairs, which no record carries
 //	activate_all.go  the activate command
 //	activate.go      its part on a standby's master
 //	supersede.go     the search for successors

@@ -20,6 +20,12 @@ var proving = area{"blockrepl", []mutation{
 	{"leave a standby's wrong copy of a snapshot", test("TestProofMendsAStandbyAndItsSnapshot"), edits{
 		{"concerns(own)", "concerns(own) && false"},
 	}},
+	{"activate a standby without what its source has mended", test("TestActivationFetchesWhatTheSourceHasJustMended"), edits{
+		{" || x.missedMending() > 0", ""},
+	}},
+	{"prove a standby by a base from before a break", test("TestStandbyIsNotProvenByABaseFromBeforeABreak"), edits{
+		{"return base.From.Seq < s.Has.Break", "return base.From.Seq < s.Has.Break && false"},
+	}},
 	{"ignore that a record overwrites a block in part", test("TestProofsSucceedUnderWritesResizesAndFailovers"), edits{
 		{"off%blockBytes != 0 && !c.tally.Has(block)", "off%blockBytes != 0 && !c.tally.Has(block) && false"},
 	}},

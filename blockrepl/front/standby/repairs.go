@@ -1,0 +1,86 @@
+package standby
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a source that has repaired its volume or its backup without records. Does: decides whether the standby may
+// still lack such a repair, and fetches the repair before an activation. Goes to: session.go, which copies the base.
+
+var errUnchecked = errors.New("the source has repaired blocks that may still be wrong in the standby, and the archive has no base (full backup) from after that repair")
+
+// isUnchecked reports whether the source has declared a break, and the standby has not been compared since.
+func isUnchecked(s *writers.Standby) bool {
+	return s.Has.Volume == s.Source.Volume && uint64(s.Has.Break) > proofOf(s).Number
+}
+
+// precedesBreak reports whether the source's proof rests on a base from before the last break that the standby has
+// replayed. Equality with that base proves nothing, because the base lacks the repair too.
+func precedesBreak(theirs *archive.Proof, s *writers.Standby) bool {
+	base, _ := theirs.BaseName()
+	return base.From.Seq < s.Has.Break
+}
+
+// mendedSince returns the number of the base with which the source has mended its backup after the standby's proof own,
+// or 0. It also returns 0 while the backup differs again, because no base can be trusted then.
+func mendedSince(own, theirs client.Proof) (base record.Seq) {
+	if theirs.Differs() {
+		return 0
+	}
+	for _, d := range theirs.Differences {
+		later := own.Number < d.RightFrom || own.Number == d.RightFrom && own.Time.Before(d.Mended) // an idle volume keeps its number
+		abandoned := d.RightFrom > theirs.Number
+		if d.Snapshot == "" && later && !abandoned {
+			base = record.Seq(d.RightFrom)
+		}
+	}
+	return base
+}
+
+// proofAfterMove returns the proof to store when the standby reaches the state to. The proven number is forgotten if the
+// source has gone back, because that number would vouch for other records, and hide the breaks among them.
+func proofAfterMove(s *writers.Standby, to writers.Moment) json.RawMessage {
+	if s.Proof == nil || !s.Has.Void && to.Seq >= s.Has.Seq {
+		return s.Proof
+	}
+	p := proofOf(s)
+	p.Number = 0
+	encoded, _ := json.Marshal(p) // cannot fail, because p was decoded from JSON
+	return encoded
+}
+
+// missedMending is mendedSince for the session's standby and source.
+func (x *session) missedMending() record.Seq {
+	if x.source.Manifest == nil || x.state.Has.Volume != x.state.Source.Volume {
+		return 0
+	}
+	return mendedSince(proofOf(x.state), x.source.Manifest.Proof.Proof)
+}
+
+func (x *session) mayLackRepairs() bool { return isUnchecked(x.state) || x.missedMending() > 0 }
+
+// catchUpWithRepairs copies the base that follows a repair at the source. An activation calls it, because an activation
+// cannot wait for the comparison that would mend the standby otherwise.
+func (x *session) catchUpWithRepairs(ctx context.Context) error {
+	if !x.mayLackRepairs() {
+		return nil
+	}
+	plan, err := x.a.PlanNewest(ctx)
+	if err != nil {
+		return err
+	}
+	if plan.Base.From.Seq < x.state.Has.Break || plan.Base.At.Seq < x.missedMending() || !x.gains(plan, false) {
+		return errUnchecked
+	}
+	if err := x.patch(ctx, plan); err != nil {
+		return err
+	}
+	return x.catchUp(ctx)
+}
