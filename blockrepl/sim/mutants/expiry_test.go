@@ -12,7 +12,10 @@ var expiry = area{"blockrepl/store/archive", []mutation{
 		{"|| try == verifyTries {", "|| try == 1 {"},
 	}},
 	{"believe the time of a removal", test("TestBackupsOfARemovedVolumeExpireOnlyIfOldAndUnneeded"), edits{
-		{" && k.MayHaveExpired(described, storeNow)", ""},
+		{"stamps[a.Volume.String()], storeNow) {", "stamps[a.Volume.String()], storeNow) && false {"},
+	}},
+	{"use a catalog that is older than the pins", test("TestPrunerSparesAPinThatADescriptionReplacesWithinAGroup"), edits{
+		{"slices.Concat(g.readers[a.Volume], described)", "described"},
 	}},
 	{"delete the state that a clone shares", test("TestEveryDeleterSparesTheStateOfAClone"), edits{
 		{"return append(restored, clones...),", "return append(restored, clones[:0]...),"},

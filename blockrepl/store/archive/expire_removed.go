@@ -42,11 +42,14 @@ func (x *Expiry) check(ctx context.Context, a *Archive, now, storeNow time.Time)
 	if err != nil {
 		return err
 	}
+	if d.Removed.IsZero() || now.Sub(d.Removed) < x.Keep.Removed {
+		return ErrNotExpired
+	}
 	stamps, err := DescriptionStamps(ctx, a.Store)
 	if err != nil {
 		return err
 	}
-	if !x.Keep.hasExpired(d.Removed, stamps[a.Volume.String()], now, storeNow) {
+	if !x.Keep.MayHaveExpired(stamps[a.Volume.String()], storeNow) {
 		return ErrNotExpired
 	}
 	needs, err := x.Keep.needs(ctx, a, storeNow)
@@ -68,14 +71,9 @@ func (x *Expiry) check(ctx context.Context, a *Archive, now, storeNow time.Time)
 	return a.refuseFor(slices.Concat(needs, described, c.replacedBy(a)), d.Name, x.Keep.Elsewhere)
 }
 
-// hasExpired reports whether the backups of a volume have expired, given the time of its removal and the stamp of its
-// description. The store must have held the description unchanged for the whole time, so neither a server with a wrong
-// clock nor a thief who dates a removal back can shorten that time.
-func (k Keep) hasExpired(removed time.Time, described Stamp, now, storeNow time.Time) bool {
-	return !removed.IsZero() && now.Sub(removed) >= k.Removed && k.MayHaveExpired(described, storeNow)
-}
-
-// MayHaveExpired reports whether a description is old enough for the backups of a removed volume to expire.
+// MayHaveExpired reports whether a description is old enough for the backups of a removed volume to expire. The store
+// must have held the description unchanged for the whole time, so neither a server with a wrong clock nor a thief who
+// dates a removal back can shorten that time.
 func (k Keep) MayHaveExpired(described Stamp, now time.Time) bool {
 	return k.Removed > 0 && described != Stamp{} && now.Sub(time.Unix(0, described.time)) >= k.Removed
 }

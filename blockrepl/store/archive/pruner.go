@@ -33,7 +33,7 @@ type Pruner struct {
 	// Wait is how long to wait, in all, for volumes whose servers hold the lock.
 	Wait time.Duration
 
-	catalogs *CatalogReader // reads the catalog again before a volume's backups expire
+	needs *groupedNeeds
 }
 
 // Pruned says what a Pruner has deleted of one volume, or would delete.
@@ -62,7 +62,7 @@ const (
 
 // Prune prunes the volumes of the entries. A volume's failure does not stop the others.
 func (p *Pruner) Prune(ctx context.Context, entries []*Entry) []Pruned {
-	p.catalogs = NewCatalogReader(NewHeartbeats(), EntryKept)
+	p.needs = newGroupedNeeds(entries)
 	results := make([]Pruned, len(entries))
 	for i, e := range entries {
 		results[i] = p.pruneVolume(ctx, e)
@@ -115,7 +115,7 @@ func (p *Pruner) pruneVolume(ctx context.Context, e *Entry) Pruned {
 
 // expireRemoved deletes all backups of a removed volume, if they have expired.
 func (p *Pruner) expireRemoved(ctx context.Context, a *Archive, r *Pruned) error {
-	x := Expiry{Keep: Keep{Age: p.Age, Removed: p.Removed, Elsewhere: true}, Catalog: p.catalogs, DryRun: p.DryRun}
+	x := Expiry{Keep: Keep{Age: p.Age, Removed: p.Removed, Elsewhere: true}, Catalog: p.needs.catalogs, DryRun: p.DryRun}
 	u, err := x.Expire(ctx, a, time.Now())
 	r.add(u)
 	r.Expired = err == nil
@@ -128,7 +128,7 @@ func (p *Pruner) expireRemoved(ctx context.Context, a *Archive, r *Pruned) error
 
 // pruneBackups deletes a volume's expired backups. It holds the volume's lock, because a new base reuses old chunks.
 func (p *Pruner) pruneBackups(ctx context.Context, a *Archive, r *Pruned) (err error) {
-	planner := &prunePlanner{a: &Archive{Store: readOnly{a.Store}, Key: a.Key, Volume: a.Volume}, catalog: p.catalogs,
+	planner := &prunePlanner{a: &Archive{Store: readOnly{a.Store}, Key: a.Key, Volume: a.Volume}, others: p.needs,
 		age: p.Age, removed: p.Removed, count: max(1, p.Count), now: time.Now(), storeNow: time.Now()}
 	if p.DryRun {
 		plan, err := planner.plan(ctx)

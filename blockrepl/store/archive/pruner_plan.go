@@ -22,7 +22,7 @@ var ErrSuspect = errors.New("no backup was deleted, because the backups that wou
 // prunePlanner plans the pruning of one volume.
 type prunePlanner struct {
 	a       *Archive
-	catalog *CatalogReader
+	others  *groupedNeeds
 	age     time.Duration
 	removed time.Duration // as Pruner.Removed
 	count   int
@@ -111,20 +111,8 @@ func (p *prunePlanner) trustedBases(ctx context.Context, bases []storedBase) ([]
 
 // needs returns what readers and other volumes need.
 func (p *prunePlanner) needs(ctx context.Context) ([]Need, error) {
-	return Keep{Age: p.age, Removed: p.removed, Needed: p.volumeNeeds}.needs(ctx, p.a, p.storeNow)
-}
-
-// volumeNeeds reads the catalog again, because a restored volume or a clone may have replaced its pin by a description
-// since the Pruner began.
-func (p *prunePlanner) volumeNeeds(ctx context.Context, a *Archive) ([]Need, error) {
-	c, err := p.catalog.Read(ctx, a.Store, a.Key)
-	if err != nil {
-		return nil, err
-	}
-	if err := c.CheckVersions(ctx, a); err != nil {
-		return nil, err
-	}
-	return c.Needs(ctx, a)
+	needed := func(ctx context.Context, a *Archive) ([]Need, error) { return p.others.of(ctx, a, p.storeNow) }
+	return Keep{Age: p.age, Removed: p.removed, Needed: needed}.needs(ctx, p.a, p.storeNow)
 }
 
 // expire returns the bases to delete, and the number of expired bases that are spared for the snapshots and the needs.
