@@ -70,10 +70,11 @@ func (s *realStore) makeBucket(c *cluster) {
 }
 
 // grant gives a user the actions in these rows of the manual's table. It returns a client and the archive's URL for that user.
+// It omits the actions after a semicolon, which are optional and limited to some objects.
 func (s *realStore) grant(user string, rows ...string) (*minio.Client, string) {
 	var statements []map[string]any
 	for _, row := range rows {
-		for _, action := range regexp.MustCompile("`(\\w+)`").FindAllStringSubmatch(inThievesManual(s.t, `\n\| `+row+` \|(.*)`), -1) {
+		for _, action := range regexp.MustCompile("`(\\w+)`").FindAllStringSubmatch(inThievesManual(s.t, `\n\| `+row+` \|([^;\n]*)`), -1) {
 			allow := map[string]any{"Effect": "Allow", "Action": []string{"s3:" + action[1]}, "Resource": []string{"arn:aws:s3:::backups", "arn:aws:s3:::backups/*"}}
 			switch {
 			case s.kind == "ceph":
