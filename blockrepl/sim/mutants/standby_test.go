@@ -46,7 +46,7 @@ var standby = area{"blockrepl", []mutation{
 		{" && !x.Filling().IsOpen() && ", " && "},
 	}},
 	{"go back with a store that has lost records", test("TestStandbyKeepsWritesThatTheStoreHasLost"), edits{
-		{"return s.Has.Volume == at.Volume && at.Seq < s.Has.Seq", "return false && at.Seq < s.Has.Seq"},
+		{"s.Has.Volume == at.Volume && at.Seq < s.Has.Seq", "false && at.Seq < s.Has.Seq"},
 	}},
 	{"believe a follower that another has replaced", test("TestMasterRefusesAStaleFollower"), edits{
 		{", s.Vouches(next) && !(follower.Attached && follower.Server == origin):", ", follower.Attached && false:"},
