@@ -40,7 +40,7 @@ func newVolumesName(at time.Time) string {
 // is damaged, so that the object can be replaced.
 func loadNewVolumes(ctx context.Context, s Store, name string) (list []record.VolumeID, tag string, err error) {
 	var day newVolumes
-	b, tag, err := s.Load(ctx, name, newVolumesBytes)
+	b, tag, err := coldAsCorrupt{s}.Load(ctx, name, newVolumesBytes)
 	if err == nil {
 		err = openJSON(nil, kindNewVolumes, name, b, &day)
 	}

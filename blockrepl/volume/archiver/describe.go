@@ -200,15 +200,12 @@ func (a *Archiver) tendDescription(ctx context.Context) (_ *confirmation, err er
 func (a *Archiver) storeDescription(ctx context.Context, own archive.Description, now time.Time, suspended bool) error {
 	d := &a.describing
 	var unannounced error
-	isCold := false // the volume is then not new to the archive, although change gets no description
 	change := func(stored *archive.Description) *archive.Description {
 		if stored == nil && a.stored.Load() != nil { // the store has lost the description, and may have lost other objects too
 			a.auditWanted.Store(true)
 		}
 		if stored == nil && !own.LeftOut() {
-			if !isCold {
-				unannounced = a.host.Service.announce(ctx, a.o.Store, a.v.UUID(), own.Written)
-			}
+			unannounced = a.host.Service.announce(ctx, a.o.Store, a.v.UUID(), own.Written)
 			if unannounced != nil {
 				return nil
 			}
@@ -229,7 +226,7 @@ func (a *Archiver) storeDescription(ctx context.Context, own archive.Description
 		return next
 	}
 	stored, err := a.archive().DescribeAgain(ctx, &d.seen, change)
-	if isCold = errors.Is(err, archive.ErrCold); isCold && !suspended { // a suspended server may not know the volume's present state
+	if errors.Is(err, archive.ErrCold) && !suspended { // a suspended server may not know the volume's present state
 		stored, err = a.archive().DescribeAnew(ctx, change)
 	}
 	if err == nil {
