@@ -61,12 +61,16 @@ func (s provenStore) Get(ctx context.Context, name string, bytesMax int) ([]byte
 	if strings.Contains(name, "/sums/") {
 		s.sumReads.Add(1)
 	}
+	if part := s.unreadable.Load(); part != nil && strings.Contains(name, *part) {
+		return nil, context.DeadlineExceeded
+	}
 	return s.Store.Get(ctx, name, bytesMax)
 }
 
 type provenWorld struct {
 	world
 	refusesBases atomic.Bool
+	unreadable   atomic.Pointer[string] // a part of the names of the objects that cannot be read
 	sumReads     atomic.Int64
 }
 
@@ -336,5 +340,43 @@ func TestStandbyIsNotProvenByABaseFromBeforeABreak(t *testing.T) {
 		if got, broken := b.proof().Number, a.volume("db").LastBreak(); got >= uint64(broken) {
 			t.Errorf("the standby is proven at number %d, although it lacks the repair of number %d", got, broken)
 		}
+	})
+}
+
+// outvoteWithoutABase changes slot 1 with a break, after which the store takes no base.
+func (w *provenWorld) outvoteWithoutABase() {
+	w.refusesBases.Store(true)
+	w.a.alter(1, 7)
+	w.a.must(nil, w.a.volume("db").DeclareBreak(w.t.Context(), "a block was outvoted"))
+	w.b.awaitSameRecord(w.a, "db")
+}
+
+func TestRestoreWarnsOfABaseFromBeforeABreak(t *testing.T) {
+	proven(t, 1, 24*time.Hour, func(w *provenWorld, a, _ *site) {
+		w.outvoteWithoutABase()
+		plan, err := w.archive().PlanNewest(w.t.Context())
+		a.must(plan, err)
+		if got := plan.Doubt(plan.Manifest); !strings.Contains(got, "precedes the repair") {
+			t.Errorf("the restore warns %q", got)
+		}
+	})
+}
+
+func TestFailedComparisonOfABaseFromBeforeABreakIsRepeated(t *testing.T) {
+	proven(t, 1, 24*time.Hour, func(w *provenWorld, a, _ *site) {
+		h, err := w.archive().Manifest(w.t.Context())
+		a.must(h, err)
+		sums := "volumes/" + h.Volume.String() + "/sums"
+		a.must(nil, w.archive().Store.List(w.t.Context(), sums, "", func(o archive.Object) error {
+			if isOfPage := !strings.Contains(o.Name, "-"); isOfPage {
+				w.unreadable.Store(new(sums + "/" + o.Name))
+			}
+			return nil
+		}))
+		a.alter(1, 7)
+		a.must(nil, a.volume("db").DeclareBreak(w.t.Context(), "a block was outvoted"))
+		w.await("the failure", func() bool { return strings.Contains(a.proof().Failure, "before a repair") })
+		w.unreadable.Store(nil)
+		w.awaitProofs(1, 1)
 	})
 }

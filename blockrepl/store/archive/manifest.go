@@ -33,6 +33,8 @@ type Manifest struct {
 	// Fills lists the ranges of records that rollbacks and other bulk writes made, whose states are not consistent,
 	// ascending. Only the list of backups uses it, because a server of 0.4.0 drops the field.
 	Fills []writers.Span `json:"fills,omitempty"`
+	// Break is the number of the volume's newest break (writers.Break), or 0. A server of 0.5.0 drops the field.
+	Break record.Seq `json:"break,omitempty"`
 	// Proof is the outcome of the comparisons with the volume. A server of 0.5.0 drops the field.
 	Proof Proof `json:"proof,omitzero"`
 }

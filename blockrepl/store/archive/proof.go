@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -31,6 +32,8 @@ type Proof struct {
 	Digest uint64 `json:"digest,string"`
 	// Earliest is the first number that was ever proven.
 	Earliest record.Seq `json:"earliest,omitempty"`
+	// Unjudged is the newest break whose earlier bases could not be compared with the repaired volume, or 0.
+	Unjudged record.Seq `json:"unjudged,omitempty"`
 	// Snapshots lists the times of the snapshots whose own bases are proven, in Unix nanoseconds.
 	Snapshots []int64 `json:"snapshots,omitempty"`
 }
@@ -147,7 +150,7 @@ func Doubt(list []client.Difference, base, seq record.Seq) *client.Difference {
 	return nil
 }
 
-// Doubt returns a warning if a comparison has found that the plan's state may be wrong, or "". h is the volume's manifest,
+// Doubt returns a warning if a comparison or a break shows that the plan's state may be wrong, or "". h is the volume's manifest,
 // or nil.
 func (p *Plan) Doubt(h *Manifest) string {
 	if h == nil {
@@ -169,10 +172,21 @@ func (p *Plan) Doubt(h *Manifest) string {
 			d = &list[i]
 		}
 	}
-	if d == nil {
-		return ""
+	if d != nil {
+		return "this moment may hold wrong blocks: the backup " + d.String()
 	}
-	return "this moment may hold wrong blocks: the backup " + d.String()
+	if broken := h.unjudgedBreak(); p.Base.From.Seq < broken {
+		return fmt.Sprintf("this moment may hold wrong blocks: its base (full backup) precedes the repair of a copy at number %d, and has not been compared with the volume since", broken)
+	}
+	return ""
+}
+
+// unjudgedBreak returns the newest break whose earlier bases have not been compared with the repaired volume, or 0.
+func (h *Manifest) unjudgedBreak() record.Seq {
+	if compared, _ := h.Proof.BaseName(); compared.From.Seq < h.Break {
+		return h.Break
+	}
+	return min(h.Proof.Unjudged, h.Break) // the volume may have gone back to before Unjudged
 }
 
 // ErrUnproven means that a standby has nothing to compare itself with.

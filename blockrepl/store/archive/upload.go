@@ -46,7 +46,7 @@ var ErrTrimmed = errors.New("no server has these records any more, so they canno
 type Uploader struct {
 	Archive *Archive
 	Journal Journal
-	// About returns the cluster, name, size, server and time for a new manifest, and the newest fills.
+	// About returns the cluster, name, size, server and time for a new manifest, and the newest fills and break.
 	About func() Manifest
 	// ChangesSince, if set, returns the volume's own account of the changes after a record, up to what the image has
 	// applied. Without it, a base reads the changes from the archive's records.
@@ -261,6 +261,9 @@ func (u *Uploader) write(ctx context.Context, h *Manifest) error {
 		h.Epochs = epochs
 	}
 	h.noteFills(about.Fills)
+	if lags := u.Journal.Committed() < h.Break && h.Break <= h.End().Seq; !lags {
+		h.Break = about.Break
+	}
 	h.Proof = *u.Proof()
 	if u.stored != nil && !u.outdated(h) {
 		return nil
@@ -286,7 +289,7 @@ func (u *Uploader) write(ctx context.Context, h *Manifest) error {
 func (u *Uploader) outdated(h *Manifest) bool {
 	s := u.stored
 	last := len(h.Timelines) - 1
-	if s.Cluster != h.Cluster || s.Name != h.Name || s.Size != h.Size || !slices.Equal(s.Fills, h.Fills) || s.Proof.Serial != h.Proof.Serial ||
+	if s.Cluster != h.Cluster || s.Name != h.Name || s.Size != h.Size || !slices.Equal(s.Fills, h.Fills) || s.Proof.Serial != h.Proof.Serial || s.Break != h.Break ||
 		!slices.Equal(s.Epochs, h.Epochs) || !slices.Equal(s.Abandonments, h.Abandonments) || len(s.Timelines) != len(h.Timelines) ||
 		!slices.Equal(s.Timelines[:last], h.Timelines[:last]) || s.Timelines[last].From != h.Timelines[last].From {
 		return true

@@ -151,7 +151,7 @@ func (a *Archiver) archive() *archive.Archive {
 func (a *Archiver) about() archive.Manifest {
 	o := &a.host
 	return archive.Manifest{Cluster: o.Cluster, Name: a.v.Name(), Size: a.v.State().Size, Server: o.Self.String(), Written: o.Wall().UTC(),
-		Fills: a.v.Fills().Spans()}
+		Break: a.v.LastBreak(), Fills: a.v.Fills().Spans()}
 }
 
 // settings returns the volume's settings from its roster (membership), or empty settings if there is no roster yet.

@@ -35,6 +35,8 @@ const (
 	downloadTurn = 5 * time.Minute
 	// recheckRanges bounds the differing ranges on which the other copies vote before the archive is blamed.
 	recheckRanges = 16
+	// judgingsMax bounds the attempts to compare a base from before a break, because the newest base's proof waits for them.
+	judgingsMax = 6
 )
 
 // ProofJob returns the kind of the job that compares. The pause after a failure also slows a repair that does not help.
@@ -59,6 +61,8 @@ type proofWork struct {
 	// Only the rounds use these two fields.
 	seen   time.Time // the Time of the newest proof
 	seenAt time.Time // when this server first saw that proof
+
+	judgings int // the attempts of judgeEarlierBase since its last result; only job uses it
 
 	snapshotProofs
 
@@ -208,7 +212,9 @@ func (a *Archiver) compareVolume(ctx context.Context, base archive.BaseName, at 
 	if err != nil {
 		return err
 	}
-	a.judgeEarlierBase(ctx, base, at, measured, now)
+	if err := a.judgeEarlierBase(ctx, base, at, measured, now); err != nil {
+		return err
+	}
 	var mending *archive.Mending
 	a.changeProof(ctx, func(p *archive.Proof) {
 		if p.NoteVolume(base, at, c, now); p.Differs() {
@@ -223,24 +229,38 @@ func (a *Archiver) compareVolume(ctx context.Context, base archive.BaseName, at 
 }
 
 // judgeEarlierBase notes a difference if the moments before a break are wrong. The base after a break inherits nothing, and so
-// would mend a difference in silence.
-func (a *Archiver) judgeEarlierBase(ctx context.Context, base archive.BaseName, at record.Pos, measured *archive.Measurement, now time.Time) {
+// would mend a difference in silence. An error asks for another attempt. If the earlier base cannot be compared at all,
+// restores of those moments keep their warning.
+func (a *Archiver) judgeEarlierBase(ctx context.Context, base archive.BaseName, at record.Pos, measured *archive.Measurement, now time.Time) error {
 	earlier, ok := a.up.Proof().BaseName()
-	if broken := a.v.LastBreak(); !ok || earlier.From.Seq >= broken || base.From.Seq < broken {
-		return
+	broken := a.v.LastBreak()
+	if earlier.From.Seq >= broken || base.From.Seq < broken {
+		return nil
+	}
+	giveUp := func(p *archive.Proof) { p.Unjudged = broken }
+	if !ok {
+		a.changeProof(ctx, giveUp)
+		return nil
 	}
 	plan, err := a.archive().PlanFrom(ctx, earlier, at)
 	var c *archive.Comparison
 	if err == nil {
 		c, err = plan.Compare(ctx, measured, false)
 	}
+	a.proving.judgings++
+	if err != nil && !archive.IsDamage(err) && a.proving.judgings < judgingsMax {
+		return fmt.Errorf("compare the backups from before a repair: %w", err)
+	}
+	a.proving.judgings = 0
 	if err != nil {
+		a.changeProof(ctx, giveUp)
 		a.host.Logger.Warn("the backups from before a repair could not be compared, and may hold wrong blocks", "seq", uint64(base.At.Seq), "err", err)
 	} else if len(c.Differing) > 0 {
 		// The earlier proofs count for nothing, because the copy that made them may have had the wrong blocks too.
 		d := archive.NewDifference(new(client.Proof), base.At.Seq-1, c, now)
 		a.changeProof(ctx, func(p *archive.Proof) { p.Differences = archive.WithDifference(p.Differences, d) })
 	}
+	return nil
 }
 
 func (a *Archiver) awaitUploaded(ctx context.Context, seq record.Seq) error {
