@@ -112,7 +112,11 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, request act
 	}
 	next, b, err := s.decide(ctx, v, state, &q, incomplete)
 	r = activation(v.Name(), v.UUID(), &next)
-	if wrong := f.knownDifference(state); wrong != "" { // no refusal, because the standby may be all that is left
+	wrong := f.knownDifference(state)
+	if wrong == "" && incomplete != errUnchecked.Error() {
+		wrong = f.pendingRepair(state, answered != nil)
+	}
+	if wrong != "" { // no refusal, because the standby may be all that is left
 		incomplete = strings.TrimPrefix(incomplete+"; "+wrong, "; ")
 	}
 	r.Incomplete = incomplete

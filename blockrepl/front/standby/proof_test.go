@@ -380,3 +380,15 @@ func TestFailedComparisonOfABaseFromBeforeABreakIsRepeated(t *testing.T) {
 		w.awaitProofs(1, 1)
 	})
 }
+
+func TestActivationNamesABreakWithoutReadingTheArchive(t *testing.T) {
+	proven(t, 1, 24*time.Hour, func(w *provenWorld, _, b *site) {
+		w.outvoteWithoutABase()
+		b.faults(storeGone)
+		for _, dryRun := range []bool{true, false} {
+			if r := b.activate(client.ActivateRequest{All: true, DryRun: dryRun}); !strings.Contains(r[0].Incomplete, "has repaired blocks") {
+				t.Errorf("dry run %v: got %+v", dryRun, r)
+			}
+		}
+	})
+}

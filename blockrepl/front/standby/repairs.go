@@ -84,3 +84,17 @@ func (x *session) catchUpWithRepairs(ctx context.Context) error {
 	}
 	return x.catchUp(ctx)
 }
+
+// pendingRepair returns a warning for an activation if the standby may lack a repair of its source, or "". hasRead says
+// that the activation has read the archive. It has then fetched a mended backup, although the state does not show that.
+func (f *follower) pendingRepair(s *writers.Standby, hasRead bool) string {
+	if s.Phase != writers.Following || s.Has.Volume != s.Source.Volume {
+		return ""
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if isUnchecked(s) || !hasRead && mendedSince(proofOf(s), f.proof.source) > 0 {
+		return "the source has repaired blocks that may still be wrong in the standby, which has not fetched that repair from the archive"
+	}
+	return ""
+}

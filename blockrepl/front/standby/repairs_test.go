@@ -1,6 +1,7 @@
 package standby
 
 import (
+	"encoding/json"
 	"testing"
 	"time"
 
@@ -46,5 +47,17 @@ func TestStandbyThatWasNeverProvenBecomesOverdue(t *testing.T) {
 		if got := h.describeProof(new(client.Proof), now); (got != "") != want {
 			t.Errorf("after %v: got %q", age, got)
 		}
+	}
+}
+
+func TestStoredProofOfAStandbyKeepsItsMeaning(t *testing.T) {
+	const proof = `{"time":"2026-12-31T19:14:13Z","number":26,"differences":[{"found":"2026-12-31T19:14:10Z","bytes":4194304,"snapshot":"s","number":9,"first":9}]}`
+	var s writers.Standby
+	if err := json.Unmarshal([]byte(`{"phase":"following","has":{"seq":30,"break":27},"proof":`+proof+`}`), &s); err != nil {
+		t.Fatal(err)
+	}
+	p := proofOf(&s)
+	if again, err := json.Marshal(p); err != nil || string(again) != proof || !isUnchecked(&s) || p.Differs() || !p.Unmended() {
+		t.Errorf("got the state %+v with the proof %s, %v", s.Has, again, err)
 	}
 }
