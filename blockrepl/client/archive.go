@@ -87,7 +87,7 @@ func (a *ArchiveStatus) Has(number uint64) bool {
 // HasAll is like Has, but also requires the volume's description and named snapshots as of number.
 func (a *ArchiveStatus) HasAll(number uint64) bool {
 	d := a.Description
-	return a.Has(number) && !a.Proof.Unmended() && (d == nil || d.Number >= number && d.Number > 0 && len(d.Snapshots) == 0)
+	return a.Has(number) && !a.Proof.isBeingMended() && (d == nil || d.Number >= number && d.Number > 0 && len(d.Snapshots) == 0)
 }
 
 // ArchiveVolume describes an archived volume.

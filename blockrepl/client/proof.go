@@ -31,6 +31,8 @@ type Difference struct {
 	Bytes  int64     `json:"bytes"`           // the size of the ranges of 4 MiB in which at least one block differed
 	// Snapshot is set if only the backup or the copy of this snapshot differed. Once that is mended, no moment is wrong.
 	Snapshot string `json:"snapshot,omitempty"`
+	// Lost is set if that snapshot is lost, so that its backup cannot be mended.
+	Lost bool `json:"lost,omitempty"`
 	// Number is the sequence number that was compared, and so is known to have been wrong.
 	Number uint64 `json:"number"`
 	// The numbers from First up to, but not including, RightFrom may be wrong too, and a repair does not change them.
@@ -51,7 +53,9 @@ func (d Difference) String() string {
 	}
 	found := fmt.Sprintf("from %s at number %d, within %d MiB", what, d.Number, d.Bytes>>20)
 	text := fmt.Sprintf("differed %s, and was mended at %s", found, FormatTime(d.Mended))
-	if d.IsOpen() {
+	if d.Lost {
+		text = fmt.Sprintf("differs %s, and cannot be mended, because the snapshot is lost; restore what you need of it, and then remove the snapshot", found)
+	} else if d.IsOpen() {
 		text = fmt.Sprintf("differs %s, and is being mended", found)
 	}
 	since := ""
@@ -76,6 +80,11 @@ func (p *Proof) Differs() bool {
 // Unmended reports whether the newest state or a snapshot is known to be wrong.
 func (p *Proof) Unmended() bool {
 	return p != nil && slices.ContainsFunc(p.Differences, Difference.IsOpen)
+}
+
+// isBeingMended reports whether waiting can end a difference.
+func (p *Proof) isBeingMended() bool {
+	return p != nil && slices.ContainsFunc(p.Differences, func(d Difference) bool { return d.IsOpen() && !d.Lost })
 }
 
 // Trouble returns why subject, such as "the backup", needs attention, or "".

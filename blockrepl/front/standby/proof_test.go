@@ -70,6 +70,7 @@ func (s provenStore) Get(ctx context.Context, name string, bytesMax int) ([]byte
 type provenWorld struct {
 	world
 	refusesBases atomic.Bool
+	oldStandbys  atomic.Bool            // for the servers that start from now on
 	unreadable   atomic.Pointer[string] // a part of the names of the objects that cannot be read
 	sumReads     atomic.Int64
 }
@@ -80,6 +81,9 @@ func proven(t *testing.T, n int, bases time.Duration, f func(w *provenWorld, a, 
 	w.tune = func(_ *site, o *server.Options) {
 		o.Archive.Store = provenStore{o.Archive.Store, w}
 		o.Archive.Bases = bases
+		if w.oldStandbys.Load() {
+			o.Archive.OldStandbys = new(true)
+		}
 	}
 	w.begin(t, 1, n, func(*world) {
 		w.a.create("db", 8<<20)
@@ -390,5 +394,24 @@ func TestActivationNamesABreakWithoutReadingTheArchive(t *testing.T) {
 				t.Errorf("dry run %v: got %+v", dryRun, r)
 			}
 		}
+	})
+}
+
+func TestDifferenceEndsAlthoughOldStandbysIsSet(t *testing.T) {
+	proven(t, 1, time.Minute, func(w *provenWorld, a, _ *site) {
+		w.refusesBases.Store(true)
+		a.alter(1, 7)
+		w.await("the difference in the manifest", func() bool {
+			h, err := w.archive().Manifest(w.t.Context())
+			return err == nil && h.Proof.Differs()
+		})
+		a.killAll()
+		w.oldStandbys.Store(true)
+		w.refusesBases.Store(false)
+		a.startAll()
+		w.await("the repair", func() bool {
+			p := a.proof()
+			return len(p.Differences) > 0 && !p.Unmended() && strings.Contains(p.Failure, "old_standbys")
+		})
 	})
 }

@@ -100,7 +100,7 @@ func (a *Archiver) tendProof(ctx context.Context, now time.Time) {
 		w.began = now
 	}
 	a.mu.Unlock()
-	if !ok || a.isMendingDue() || a.v.Suspect() || a.hasOldReader() {
+	if !ok || a.isMendingDue() || a.v.Suspect() || a.hasOldReader() && !proof.Unmended() { // only a comparison ends a difference
 		return
 	}
 	f := proofFacts{rank: a.rank, madeBase: a.base.made == base, age: now.Sub(w.seenAt), every: min(ProofEvery, 2*a.o.Bases)}
@@ -360,7 +360,10 @@ func (s *Service) HearProof(news ProofNews) {
 // proofStatus returns the proof for the status, or nil if the archive has nothing to compare yet.
 func (a *Archiver) proofStatus() *client.Proof {
 	p := a.up.Proof().Proof
-	oldFormat := a.hasOldReader()
+	if p.Unmended() {
+		p.Differences = withLosses(p.Differences, a.namedSnapshots())
+	}
+	oldFormat := a.hasOldReader() && !p.Unmended()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.proving.began.IsZero() && len(p.Differences) == 0 {

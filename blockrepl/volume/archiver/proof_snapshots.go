@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 )
 
@@ -130,4 +131,15 @@ func (a *Archiver) proveSnapshot(ctx context.Context, s archive.Snapshot, all []
 		}), idOf(s).time)
 	})
 	return nil
+}
+
+// withLosses returns list with Lost set in the open differences of the lost snapshots.
+func withLosses(list []client.Difference, snapshots []Snapshot) []client.Difference {
+	list = slices.Clone(list)
+	for i, d := range list {
+		list[i].Lost = d.IsOpen() && slices.ContainsFunc(snapshots, func(s Snapshot) bool {
+			return s.Lost && s.Name == d.Snapshot && uint64(s.Number) == d.Number
+		})
+	}
+	return list
 }

@@ -1,0 +1,21 @@
+package archiver
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+)
+
+func TestWrongBackupOfALostSnapshotIsReportedButNotAwaited(t *testing.T) {
+	for _, lost := range []bool{false, true} {
+		snapshots := []Snapshot{{Snapshot: archive.Snapshot{Name: "s", Number: 5}, Lost: lost}}
+		proof := &client.Proof{Differences: withLosses([]client.Difference{{Snapshot: "s", Number: 5}}, snapshots)}
+		st := client.ArchiveStatus{Number: 9, Oldest: time.Unix(1, 0), Proof: proof}
+		if trouble := proof.Trouble("the backup"); st.HasAll(9) != lost || strings.Contains(trouble, "cannot be mended") != lost {
+			t.Errorf("lost %v: HasAll is %v, and the trouble is %q", lost, st.HasAll(9), trouble)
+		}
+	}
+}
