@@ -66,6 +66,16 @@ func (x *session) actOnCopy(ctx context.Context, found *finding) error {
 		if err := x.storeProof(ctx, p); err != nil || x.state.Source.Removed { // the snapshots of a removed source are not copied again
 			return err
 		}
+		if found.irreplaceable != nil { // a copy with some wrong blocks is better than none
+			return nil
+		}
+		plan, err := x.a.PlanSnapshot(ctx, s)
+		if err != nil {
+			return err
+		}
+		if err := x.checkRoomForBase(ctx, plan); err != nil {
+			return err
+		}
 		delete(x.f.visits, visit{s.Name, taken, x.state.Began})
 		return x.changeSnapshots(ctx, writers.Snapshot{Name: s.Name, Remove: true})
 	}
@@ -124,6 +134,9 @@ func (x *session) mend(ctx context.Context, ranges []int64, theirs *archive.Proo
 	}
 	defer func() { <-x.patches }()
 	if err := x.checkRoomForBase(ctx, plan); err != nil {
+		return err
+	}
+	if err := x.pinPlan(ctx, plan); err != nil {
 		return err
 	}
 	view, err := plan.OpenAlone(ctx)

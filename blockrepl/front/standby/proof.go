@@ -46,6 +46,8 @@ type finding struct {
 	against  archive.Proof
 	time     time.Time // by the server's wall clock
 	ended    time.Time
+	// irreplaceable is why the archive cannot supply a snapshot whose copy differs, or nil.
+	irreplaceable error
 }
 
 // isAgainst reports whether the comparison f has used the source's present proof. f may be nil.
@@ -151,6 +153,9 @@ func (c *comparer) offer(compare func(context.Context) error) {
 			return err
 		}
 		f.proof.failure = ""
+		if c.irreplaceable != nil {
+			f.proof.failure = fmt.Sprintf("the wrong copy of snapshot %s stays, because the archive cannot supply that snapshot: %v", c.snapshot.Name, c.irreplaceable)
+		}
 		f.proof.found = &c.finding
 		c.Digests = nil // they are large, and no longer needed
 		if len(c.Differing) > 0 {
@@ -184,6 +189,7 @@ func (c *comparer) compareContent(ctx context.Context, last *finding) error {
 	}
 	plan, err := c.a.PlanProven(ctx, &c.against, c.at)
 	if err == nil {
+		defer plan.PinIfSlow(ctx, c.pinner())()
 		c.Comparison, err = plan.Compare(ctx, measured, false)
 	}
 	return err
@@ -223,6 +229,7 @@ func (c *comparer) compareCopy(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	defer plan.PinIfSlow(ctx, c.pinner())()
 	src, err := c.v.PointInTime().LookBack(ctx, s.Name)
 	if err != nil {
 		return err
@@ -232,7 +239,22 @@ func (c *comparer) compareCopy(ctx context.Context) error {
 		return fmt.Errorf("snapshot %s was replaced", s.Name)
 	}
 	c.Comparison, err = c.v.Meter().CompareSnapshot(ctx, src, plan, s.Number, false)
+	if err == nil && len(c.Differing) > 0 {
+		plan.Gate = c.a.Gate
+		_, c.irreplaceable = plan.Restore(ctx, nowhere{}, func(int) {})
+	}
 	return err
+}
+
+// nowhere is the archive.Sink of a restore that only shows that all its objects can be read.
+type nowhere struct{}
+
+func (nowhere) Write([]byte, int64) error { return nil }
+func (nowhere) Zero(_, _ int64) error     { return nil }
+func (nowhere) Resize(int64) error        { return nil }
+
+func (c *comparer) pinner() archive.Pinner {
+	return c.server.Host().Archiving.Pinner(archive.Verifying, c.v.Name())
 }
 
 // forgetProof makes a comparison due, because the standby's content is about to be replaced.

@@ -415,3 +415,21 @@ func TestDifferenceEndsAlthoughOldStandbysIsSet(t *testing.T) {
 		})
 	})
 }
+
+func TestWrongSnapshotStaysUntilItCanBeRestoredAndKeepsItsHold(t *testing.T) {
+	proven(t, 1, time.Minute, func(w *provenWorld, a, b *site) {
+		w.unreadable.Store(new("-base-")) // the digests of a base, which only a restore reads
+		b.alter(1, 9)
+		a.snapshot("db", client.BookmarkRequest{Name: "s", Hold: true})
+		a.put("db", 3, 0)
+		w.await("the standby's repair", func() bool { p := b.proof(); return len(p.Differences) > 0 && !p.Differs() })
+		time.Sleep(time.Minute)
+		b.want("db", "s", row(1, 9))
+		w.unreadable.Store(nil)
+		w.awaitProofs(0, 2)
+		b.want("db", "s", row(1, 2))
+		if !b.snapshots("db")["s"].Held {
+			t.Error("the new copy is not held")
+		}
+	})
+}

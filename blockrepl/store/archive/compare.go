@@ -6,8 +6,10 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -277,4 +279,26 @@ func (c *comparer) downloadRanges(ctx context.Context, ranges []int64) error {
 		delete(c.assumed, i)
 	}
 	return nil
+}
+
+// slowAfter is how long a comparison reads without a pin.
+const slowAfter = time.Minute
+
+// PinIfSlow pins the plan from slowAfter on, until release is called. A short comparison stores no pin, because it is
+// cheap to repeat if its objects are pruned.
+func (p *Plan) PinIfSlow(ctx context.Context, by Pinner) (release func()) {
+	own := &Plan{Base: p.Base, until: p.until, a: new(*p.a)} // Restore changes p.a
+	ctx, cancel := context.WithCancel(ctx)
+	var pin *Pin
+	var pinning sync.WaitGroup
+	pinning.Go(func() {
+		if clock.Sleep(ctx, slowAfter) {
+			pin, _ = own.Pin(ctx, by) // if the base is gone, the comparison reports what it misses
+		}
+	})
+	return func() {
+		cancel()
+		pinning.Wait()
+		pin.Release()
+	}
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -271,4 +272,24 @@ func TestComparisonReadsUnderOnePercent(t *testing.T) {
 	if s.fetched > 2*ChunkBytes/100 {
 		t.Errorf("read %d bytes", s.fetched)
 	}
+}
+
+func TestOnlyASlowComparisonStoresAPin(t *testing.T) {
+	w, m := filledWorld(t, 1, blockBytes, false)
+	b := w.nextBase(Keep{})
+	p := w.planFrom(b, w.commit)
+	synctest.Test(t, func(t *testing.T) {
+		wantPinsLater := func(want int) {
+			t.Helper()
+			time.Sleep(slowAfter * 2 / 3)
+			if pins, err := listObjects(t.Context(), m, p.a.dir(pinsDir)); err != nil || len(pins) != want {
+				t.Errorf("got the pins %v, %v, want %d", pins, err, want)
+			}
+		}
+		release := p.PinIfSlow(t.Context(), Pinner{})
+		wantPinsLater(0)
+		wantPinsLater(1)
+		release()
+		wantPinsLater(0)
+	})
 }

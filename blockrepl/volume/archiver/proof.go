@@ -205,6 +205,7 @@ func (a *Archiver) compareVolume(ctx context.Context, base archive.BaseName, at 
 	if err != nil {
 		return err
 	}
+	defer plan.PinIfSlow(ctx, a.proofPinner())()
 	c, err := plan.Compare(ctx, measured, true)
 	if err == nil {
 		err = a.recheck(ctx, c.Differing)
@@ -245,6 +246,7 @@ func (a *Archiver) judgeEarlierBase(ctx context.Context, base archive.BaseName, 
 	plan, err := a.archive().PlanFrom(ctx, earlier, at)
 	var c *archive.Comparison
 	if err == nil {
+		defer plan.PinIfSlow(ctx, a.proofPinner())()
 		c, err = plan.Compare(ctx, measured, false)
 	}
 	a.proving.judgings++
@@ -261,6 +263,10 @@ func (a *Archiver) judgeEarlierBase(ctx context.Context, base archive.BaseName, 
 		a.changeProof(ctx, func(p *archive.Proof) { p.Differences = archive.WithDifference(p.Differences, d) })
 	}
 	return nil
+}
+
+func (a *Archiver) proofPinner() archive.Pinner {
+	return a.host.Service.Pinner(archive.Verifying, a.v.Name())
 }
 
 func (a *Archiver) awaitUploaded(ctx context.Context, seq record.Seq) error {
