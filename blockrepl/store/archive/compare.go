@@ -194,7 +194,15 @@ func (c *comparer) countRecords(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return prefetch(ctx, groupByObject(c.segments, objects), c.a.sumsOfSegments, func(_ summedSegments, list []summedExtent) error {
+	slots := make(chan struct{}, chunksInFlight) // each group may have to download large log segments
+	get := func(ctx context.Context, g summedSegments) ([]summedExtent, error) {
+		if err := clock.Take(ctx, slots); err != nil {
+			return nil, err
+		}
+		defer func() { <-slots }()
+		return c.a.sumsOfSegments(ctx, g)
+	}
+	return prefetch(ctx, groupByObject(c.segments, objects), get, func(_ summedSegments, list []summedExtent) error {
 		return c.a.Gate.Do(ctx, recordSumsBytes, func() error {
 			for _, x := range list {
 				if c.Base.From.Seq < x.seq && x.seq <= c.volume.Seq {

@@ -293,3 +293,53 @@ func TestOnlyASlowComparisonStoresAPin(t *testing.T) {
 		wantPinsLater(0)
 	})
 }
+
+// bulkyStore lists every object as large, reads log segments slowly, and fails the test if reading overflows.
+type bulkyStore struct {
+	Store
+	t       *testing.T
+	reading chan struct{}
+}
+
+func (s bulkyStore) List(ctx context.Context, dir, after string, visit func(Object) error) error {
+	return s.Store.List(ctx, dir, after, func(o Object) error {
+		o.Bytes = largeSegmentBytes
+		return visit(o)
+	})
+}
+
+func (s bulkyStore) Get(ctx context.Context, name string, bytesMax int) ([]byte, error) {
+	if strings.Contains(name, "/"+segmentsDir+"/") {
+		select {
+		case s.reading <- struct{}{}:
+			time.Sleep(time.Second)
+			<-s.reading
+		default:
+			s.t.Errorf("%s is read beside %d other segments", name, cap(s.reading))
+		}
+	}
+	return s.Store.Get(ctx, name, bytesMax)
+}
+
+func TestComparisonsAndViewsHoldFewLargeSegments(t *testing.T) {
+	w, m := filledWorld(t, 1, blockBytes, false)
+	b := w.nextBase(Keep{})
+	for range 100 {
+		w.put(0, blockBytes)
+		w.send(0, false)
+	}
+	p := w.planFrom(b, w.commit)
+	m.dropSums()
+	maps.DeleteFunc(m.list, func(name string, _ []byte) bool { return strings.HasPrefix(name, p.a.dir(indexDir)) })
+	synctest.Test(t, func(t *testing.T) {
+		p.a.Store = bulkyStore{m, t, make(chan struct{}, chunksInFlight)}
+		if _, err := p.Compare(t.Context(), w.measure(), false); err != nil {
+			t.Fatal(err)
+		}
+		view, err := p.OpenAlone(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		view.Close()
+	})
+}

@@ -200,7 +200,7 @@ func (p *prunePlanner) expiredRecords(ctx context.Context, newest storedBase, lo
 		return nil
 	})
 	if err == nil {
-		err = prefetch(ctx, replaced, p.a.records, func(LogSegment, []*record.Record) error { return nil })
+		err = prefetchSegments(ctx, p.a, replaced, p.a.records, func(LogSegment, []*record.Record) error { return nil })
 	}
 	if err != nil {
 		return nil, err

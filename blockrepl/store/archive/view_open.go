@@ -36,7 +36,7 @@ func (p *Plan) Open(ctx context.Context, cache *ViewCache) (*View, error) {
 	o.reader.view = o.View
 	err := o.readIndexes(ctx)
 	if err == nil {
-		err = prefetch(ctx, p.segments, o.examine, o.enter)
+		err = o.enterAll(ctx)
 	}
 	if errors.Is(err, errEnough) {
 		err = nil
@@ -121,6 +121,20 @@ func (a *Archive) readIndexIfIntact(ctx context.Context, n indexName) (map[LogSe
 		return nil, nil
 	}
 	return found, err
+}
+
+// enterAll adds the plan's log segments to the view. It spares the listing of prefetchSegments if few lack an index.
+func (o *opening) enterAll(ctx context.Context) error {
+	unindexed := 0
+	for _, segment := range o.plan.segments {
+		if _, indexed := o.summaries[segment]; !indexed {
+			unindexed++
+		}
+	}
+	if unindexed <= chunksInFlight {
+		return prefetch(ctx, o.plan.segments, o.examine, o.enter)
+	}
+	return prefetchSegments(ctx, o.a, o.plan.segments, o.examine, o.enter)
 }
 
 // examined is a log segment's summary, and the last record of the segment that the plan includes.
