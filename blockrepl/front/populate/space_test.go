@@ -47,7 +47,7 @@ func TestRestoreAndInitRespectTheSpaceOfAnotherFill(t *testing.T) {
 		a, ctx, data := c.Operator(0), t.Context(), servertest.Noise(servertest.Seeded(t), 512<<10)
 		c.Connect(0, "db1").Write(0, data)
 		c.AwaitArchive(0)
-		for _, name := range []string{"old", "new.partial", "forced", "loaded"} {
+		for _, name := range []string{"old", "new.partial", "forced", "released", "loaded"} {
 			c.Must(a.Create(ctx, name, client.CreateRequest{SizeBytes: 1 << 20}))
 		}
 		file := filepath.Join(t.TempDir(), "disk")
@@ -68,7 +68,7 @@ func TestRestoreAndInitRespectTheSpaceOfAnotherFill(t *testing.T) {
 		c.Must(a.FromArchive(ctx, "forced", client.FromArchiveRequest{Volume: "vol0", IgnoreSpace: true}))
 		// A program of release 0.5.0 sends no field for its --ignore-space, which only an admin could use.
 		restorer, old := populate.New(c.Servers[0]), client.FromArchiveRequest{Volume: "vol0"}
-		c.Must(restorer.FromArchive(ctx, c.Servers[0].Volume("forced"), old))
+		c.Must(restorer.FromArchive(ctx, c.Servers[0].Volume("released"), old))
 		release()
 		for _, err := range fillAll() {
 			c.Must(nil, err)
