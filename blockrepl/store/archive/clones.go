@@ -30,6 +30,15 @@ func (s SharedState) snapshot() Snapshot {
 	return Snapshot{Name: fmt.Sprintf("%.8s@%d", s.Volume, s.Number), Number: s.Number, Time: time.Unix(0, s.Taken)}
 }
 
+// planIn plans the state in the origin's archive. It goes by the number alone while the time is unknown, because
+// PlanSnapshot refuses a record of another time.
+func (s SharedState) planIn(ctx context.Context, origin *Archive) (*Plan, error) {
+	if s.Taken == 0 {
+		return origin.Plan(ctx, upTo(s.Number))
+	}
+	return origin.PlanSnapshot(ctx, s.snapshot())
+}
+
 // SameAs says that some states of a clone equal an archived state of its origin, followed by zeroes. It is immutable.
 type SameAs struct {
 	Origin SharedState `json:"origin"`
@@ -91,13 +100,13 @@ var ErrUnshared error = absent("the clone has no backup of its own from that tim
 
 // PlanShared plans the restore of the state that a's volume shares. The numbers in the plan are those of the origin.
 func (a *Archive) PlanShared(ctx context.Context, s SharedState) (*Plan, error) {
-	plan, err := a.sibling(s.Volume).PlanSnapshot(ctx, s.snapshot())
+	plan, err := s.planIn(ctx, a.sibling(s.Volume))
 	var last TimedPos
 	if err == nil {
 		last, err = plan.Last(ctx)
 	}
 	switch {
-	case isUnreadable(err), errors.Is(err, ErrFilling):
+	case isUnreadable(err), errors.Is(err, ErrFilling), errors.Is(err, ErrNoPoint), errors.Is(err, ErrGap):
 		return nil, fmt.Errorf("%w: %w", ErrUnshared, err)
 	case err != nil:
 		return nil, err

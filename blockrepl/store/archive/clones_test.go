@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -39,7 +40,8 @@ func TestEveryDeleterSparesTheStateOfAClone(t *testing.T) {
 	eachDeleter(t, func(t *testing.T, fresh func() (*prunable, func(Store))) {
 		p, deleteOld := fresh()
 		clone := p.a.sibling(record.VolumeID{9})
-		state := SharedState{Volume: volumeID, Number: p.bases[0].At.Seq + 1}
+		state, err := clone.FindShared(t.Context(), terms.Origin{Volume: volumeID, Number: p.bases[0].At.Seq + 1}) // no snapshot names it
+		p.must(nil, err)
 		p.must(clone.Describe(t.Context(), func(*Description) *Description {
 			return &Description{Name: "twin", Size: p.size, SameAs: &SameAs{Origin: state}}
 		}))
