@@ -132,7 +132,8 @@ func (n *Need) explain(name string, id record.VolumeID, elsewhere bool) client.A
 		remove += " --cluster " + n.cluster
 	}
 	gone := fmt.Sprintf("; or, if its cluster has been gone for %v minutes: %s", SilentFor.Minutes(), remove)
-	if n.cluster == "" { // a server of this cluster has the volume
+	// A server of this cluster has the volume, or a Pruner would refuse to remove a clone's only backup.
+	if n.cluster == "" || elsewhere && n.clone != nil {
 		gone = ""
 	}
 	wait := fmt.Sprintf("wait for that backup in its cluster: blockrepl backup wait %s%s", n.Name, gone)

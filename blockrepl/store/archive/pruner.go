@@ -317,7 +317,7 @@ func (p *Pruner) Remove(ctx context.Context, c *Catalog, e *Entry) (Usage, error
 }
 
 // checkEnded returns ErrNeeded unless the archive shows that nobody backs the volume up any more. A lost cluster cannot
-// say so. Its volume counts as ended if it is silent, and either was replaced or has no base (full backup).
+// say so. Its volume counts as ended if it is silent, and either was replaced or has nothing to restore.
 func checkEnded(ctx context.Context, c *Catalog, a *Archive, e *Entry) error {
 	if !e.Removed.IsZero() || e.LeftOut() {
 		return nil
@@ -328,7 +328,8 @@ func checkEnded(ctx context.Context, c *Catalog, a *Archive, e *Entry) error {
 	}
 	bases, err := listObjects(ctx, a.Store, a.dir(basesDir))
 	_, replaced := c.History.ReplacedBy(e.Volume)
-	if err == nil && (time.Since(later(seen, e.Written)) < SilentFor || len(bases) > 0 && !replaced) {
+	restorable := len(bases) > 0 || e.Unwritten || e.SameAs.Lasts()
+	if err == nil && (time.Since(later(seen, e.Written)) < SilentFor || restorable && !replaced) {
 		return fmt.Errorf("%w: the archive does not say that volume %s was removed", ErrNeeded, e.Name)
 	}
 	return err

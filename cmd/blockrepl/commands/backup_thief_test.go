@@ -120,9 +120,9 @@ func TestPruneNeedsNoCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	o := operator{Cluster: &servertest.Cluster{T: t}}
-	for i, d := range []archive.Description{{Name: "db"}, {Name: "old", Removed: time.Now()}} {
+	for i, d := range []archive.Description{{Name: "db"}, {Name: "old", Removed: time.Now()}, {Name: "twin", SameAs: &archive.SameAs{}}} {
 		d.Size = 1 << 20
-		d.Unwritten = true
+		d.Unwritten = d.SameAs == nil
 		o.Must((&archive.Archive{Store: store, Volume: record.VolumeID{byte(i + 1)}}).Describe(t.Context(), func(*archive.Description) *archive.Description { return &d }))
 	}
 	prune := "backup prune --archive " + url
@@ -132,6 +132,7 @@ func TestPruneNeedsNoCluster(t *testing.T) {
 	o.do(prune+" --keep 30d --dry-run", 0, "never expire")
 	o.do(prune+" --keep 30d --json", 0, `"done": true`)
 	o.do(prune+" --remove db --yes", term.ExitRefused, "does not say that volume db was removed")
+	o.do(prune+" --remove twin --yes", term.ExitRefused, "does not say that volume twin was removed")
 	o.do(prune+" --remove old", term.ExitUsage, "add --yes")
 	o.do(prune+" --remove old --yes", 0, "deleted the backups of old")
 	o.do(prune+" --keep 30d old", term.ExitRefused, "old")
