@@ -93,7 +93,7 @@ var layers = map[string][]string{
 	"blockrepl/cluster/dirsync":           {"blockrepl/link/relay", "journal/record", "blockrepl/base/atomicfile", "blockrepl/core/directory", "blockrepl/store/datadir"},
 	"blockrepl/cluster/membership":        {"blockrepl/volume", "blockrepl/core/replica", "blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/base/units", "blockrepl/cluster/dirsync", "blockrepl/core/directory", "blockrepl/core/roster", "blockrepl/link/peer", "blockrepl/store/datadir"},
 	"blockrepl/core/repair":               {"journal/record"},
-	"blockrepl/link/scrub":                {"blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/base/pending", "blockrepl/core/", "blockrepl/store/image"},
+	"blockrepl/link/scrub":                {"blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/base/pending", "blockrepl/core/", "blockrepl/store/image", "blockrepl/store/sums"},
 	"blockrepl/core/placement":            {"blockrepl/core/sizes"},
 	"blockrepl/core/sizes":                {},
 	"blockrepl/base/atomicfile":           {},
@@ -105,7 +105,7 @@ var layers = map[string][]string{
 	"blockrepl/cluster/follow":            {"blockrepl/volume", "blockrepl/cluster/heal", "blockrepl/link/relay", "journal/record", "blockrepl/core/"},
 	"blockrepl/cluster/heal":              {"blockrepl/volume", "blockrepl/core/directory", "blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/store/relocate", "blockrepl/cluster/lifecycle", "blockrepl/core/placement", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster", "blockrepl/store/reservation"},
 	"blockrepl/cluster/lifecycle":         {"blockrepl/core/terms", "blockrepl/client", "blockrepl/core/wire", "blockrepl/volume", "blockrepl/link/relay", "blockrepl/core/replica", "blockrepl/store/leftover", "journal/record", "blockrepl/core/placement", "blockrepl/store/datadir", "blockrepl/store/disks", "blockrepl/store/lvm", "blockrepl/core/roster", "blockrepl/core/directory", "blockrepl/cluster/dirsync"},
-	"blockrepl/volume/archiver":           {"journal", "journal/record", "blockrepl/base/option", "blockrepl/base/units", "blockrepl/client", "blockrepl/core/", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/archive", "blockrepl/store/changes", "blockrepl/store/image", "blockrepl/snapshot", "blockrepl/snapshot/pointintime"},
+	"blockrepl/volume/archiver":           {"journal", "journal/record", "blockrepl/base/option", "blockrepl/base/units", "blockrepl/client", "blockrepl/core/", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/archive", "blockrepl/store/changes", "blockrepl/store/image", "blockrepl/store/sums", "blockrepl/snapshot", "blockrepl/snapshot/pointintime"},
 	"blockrepl/cluster/trust":             {"blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/base/serial", "blockrepl/core/directory"},
 	"blockrepl/report/capacity":           {"blockrepl/core/sizes", "blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement"}, // the CSI driver imports it
 	"blockrepl/report/audit":              {"journal/record", "blockrepl/client", "blockrepl/core/directory", "blockrepl/store/datadir"},
@@ -122,8 +122,8 @@ var layers = map[string][]string{
 	"blockrepl/store/datadir/datadirtest": {"blockrepl/store/datadir", "blockrepl/store/image"},
 	"blockrepl/snapshot/transfer":         {"journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/snapshot", "blockrepl/store/reservation"},
 	"blockrepl/snapshot/pointintime":      {"blockrepl/snapshot/schedule", "blockrepl/store/changes", "blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/client", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/store/apply", "blockrepl/store/image", "blockrepl/snapshot"},
-	"blockrepl/store/archive":             {"journal/record", "blockrepl/client", "blockrepl/core/replica/writers", "blockrepl/core/stamps", "blockrepl/core/terms", "blockrepl/base/atomicfile"}, // knows no server: a program can read archives with it
-	"blockrepl/report/overview":           {"journal/record", "blockrepl/client", "blockrepl/report/explain"},                                                                                     // merges the servers' reports
+	"blockrepl/store/archive":             {"journal/record", "blockrepl/client", "blockrepl/core/replica/epochs", "blockrepl/core/replica/writers", "blockrepl/core/roster", "blockrepl/core/stamps", "blockrepl/core/terms", "blockrepl/core/wire", "blockrepl/base/atomicfile", "blockrepl/store/sums"}, // knows no server: a program can read archives with it
+	"blockrepl/report/overview":           {"journal/record", "blockrepl/client", "blockrepl/report/explain"},                                                                                                                                                                                              // merges the servers' reports
 
 	"cmd/blockrepl":          {"cmd/blockrepl/commands"},
 	"cmd/blockrepl/commands": {"journal", "journal/record", "blockrepl/", "cmd/blockrepl/attach", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/daemon", "cmd/blockrepl/docker", "cmd/blockrepl/importer", "cmd/blockrepl/localpage", "cmd/blockrepl/redact", "cmd/blockrepl/sharehost", "cmd/blockrepl/sharehost/", "cmd/blockrepl/term"},

@@ -23,7 +23,8 @@ func (w *wanted) plan(ctx context.Context, a *archive.Archive, e *archive.Entry)
 	shared, covered := w.sharedMoment(e)
 	var unshared error
 	if covered {
-		if shared.Plan, unshared = a.PlanShared(ctx, same.Origin); unshared == nil || e.Manifest == nil {
+		shared.Plan, unshared = a.PlanShared(ctx, same.Origin)
+		if unshared == nil || e.Manifest == nil {
 			return shared, unshared
 		}
 	}

@@ -53,7 +53,8 @@ func (s *Service) spaceWarnings(ctx context.Context, servers []record.ServerID, 
 			}
 		}
 		text := fmt.Sprintf("the restore leaves server %s so little space that it may delete snapshots which are not held", id)
-		if slices.Sort(names); len(names) > 0 {
+		slices.Sort(names)
+		if len(names) > 0 {
 			text += fmt.Sprintf(", first %s; `blockrepl events` shows each deletion; to protect a snapshot: blockrepl snapshot hold %s", units.Some(names, namedMax), names[0])
 		}
 		warnings = append(warnings, text)

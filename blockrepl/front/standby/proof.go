@@ -89,7 +89,8 @@ func (x *session) tendProof(ctx context.Context) error {
 	c := &comparer{Service: x.Service, f: f, v: x.v, a: *x.a, finding: finding{began: x.state.Began, against: theirs}}
 	if !last.equal.isAgainst(&theirs) || time.Since(last.equal.ended) >= archiver.ProofEvery {
 		c.offer(func(ctx context.Context) error { return c.compareContent(ctx, last.equal) })
-	} else if c.snapshot = x.doubtedCopy(&theirs, last.copies); c.snapshot != nil {
+	} else if doubted := x.doubtedCopy(&theirs, last.copies); doubted != nil {
+		c.snapshot = doubted
 		c.offer(c.compareCopy)
 	}
 	return x.forgetExpired(ctx)

@@ -77,7 +77,8 @@ func (c *Census) Scan(ctx context.Context, gate *pacer.Gate) (bad []int64, err e
 		err = gate.Do(ctx, censusStepBytes, func() (err error) {
 			for read := int64(0); read < censusStepBytes && err == nil; {
 				var x record.Extent
-				if x, err, more = next(); !more || err != nil {
+				x, err, more = next()
+				if !more || err != nil {
 					break
 				}
 				c.mu.Lock()

@@ -149,8 +149,10 @@ func (s *Stage) baseChanges(ctx context.Context, from *Stage, visit func(update)
 	var old piece
 	for x, err := range s.a.openBase(s.Base).pieces(ctx, whole) {
 		for lo := x.Lo; err == nil && lo < x.Hi; lo = min(x.Hi, old.Hi) {
-			if more := true; old.Hi <= lo {
-				if old, err, more = next(); !more { // the earlier base is smaller
+			if old.Hi <= lo {
+				var more bool
+				old, err, more = next()
+				if !more { // the earlier base is smaller
 					old = piece{Extent: record.Extent{Lo: lo, Hi: whole.Hi}}
 				}
 			}
@@ -231,7 +233,8 @@ type sparingContent struct {
 
 func (c *sparingContent) Write(p []byte, off int64) error {
 	c.pending = append(c.pending, written{off, bytes.Clone(p)})
-	if c.bytes += len(p); c.bytes < ChunkBytes {
+	c.bytes += len(p)
+	if c.bytes < ChunkBytes {
 		return nil
 	}
 	return c.flush()

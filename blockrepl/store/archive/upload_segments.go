@@ -98,7 +98,8 @@ func (u *Uploader) sendSegments(ctx context.Context, h *Manifest, to record.Seq)
 	for pace := (stride{1, SegmentBytes}); ; {
 		for len(flying) < pace.segments && from.Seq < to && unread == nil {
 			s, object, err := u.nextSegment(ctx, from, to, pace.bytes)
-			if unread = err; err != nil {
+			if err != nil {
+				unread = err
 				break
 			}
 			var turn Turn

@@ -148,7 +148,8 @@ func readPlaces(device io.ReaderAt, size int64, block []byte) error {
 	failed := 0
 	for i := range int64(devicePlaces) {
 		if n, err := device.ReadAt(block, size/probeBytes*i/devicePlaces*probeBytes); n == 0 {
-			if failed++; failed == devicePlaces/2 {
+			failed++
+			if failed == devicePlaces/2 {
 				return fmt.Errorf("the device is unreadable in %d of %d places: %w", failed, i+1, err)
 			}
 		}

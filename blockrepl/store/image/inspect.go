@@ -143,7 +143,8 @@ func (im *Image) Restore(p []byte, off int64) (done bool, err error) {
 		}
 		write := im.put
 		if patch, _ := im.sums.Patch(lo); patch != nil {
-			if p = patch.Complete(p); p == nil {
+			p = patch.Complete(p)
+			if p == nil {
 				return nil
 			}
 			write, newSum = im.putWithSums, true

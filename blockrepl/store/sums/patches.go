@@ -139,7 +139,8 @@ func (t *Table) writePatches(list []*Patch) (seals map[int64]Sum, full error) {
 	seals = map[int64]Sum{}
 	i := -1
 	for _, p := range list {
-		if i = t.freeSlot(i + 1); i == PatchesMax {
+		i = t.freeSlot(i + 1)
+		if i == PatchesMax {
 			full = fmt.Errorf("more than %d damaged blocks were written in part", PatchesMax)
 			break
 		}

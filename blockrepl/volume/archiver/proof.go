@@ -218,7 +218,8 @@ func (a *Archiver) compareVolume(ctx context.Context, base archive.BaseName, at 
 	}
 	var mending *archive.Mending
 	a.changeProof(ctx, func(p *archive.Proof) {
-		if p.NoteVolume(base, at, c, now); p.Differs() {
+		p.NoteVolume(base, at, c, now)
+		if p.Differs() {
 			mending = &archive.Mending{Base: base, Ranges: c.Differing, Anew: a.proving.mending.Load() != nil}
 		}
 		a.proving.mending.Store(mending)

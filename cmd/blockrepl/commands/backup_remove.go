@@ -18,9 +18,9 @@ func backupRemoveCommand() *cli.Command {
 		UsageText: "blockrepl backup remove NAME [--yes] [--cluster NAME] [options]",
 		Description: `Deletes everything that the server's archive holds of the volume NAME, for good. The backups of a
 removed volume expire by themselves only with the archive's setting keep_removed. The command is
-refused while any cluster has the volume, unless the volume has backup=no. It is also refused while
-anybody reads the backups, and while a volume that was restored, activated or cloned from them has
-no full backup (base) of its own. If several volumes had the name, give the id that
+refused while any cluster has the volume, unless the volume has backup=no. It is also refused
+while anybody reads the backups, and while a volume that was restored, activated or cloned from
+them has no full backup (base) of its own. If several volumes had the name, give the id that
 "blockrepl backup list" prints.
 
 On a terminal it asks for the volume's name; elsewhere it needs --yes. After an interruption,

@@ -41,7 +41,8 @@ last, so that a half-restored volume does not look usable. After an interruption
 again.
 
 Snapshots stay in the archive, unless you add --with-snapshots. That makes a new volume with the
-named snapshots up to the restored moment, and their times and holds. It runs as a job, like --all.
+named snapshots up to the restored moment, and their times and holds. It runs as a job, like
+--all.
 
 --all restores every volume of the archive, or those whose name, label or id matches a PATTERN.
 It leaves out a volume that a later volume has replaced. It leaves out a removed volume unless a
