@@ -125,7 +125,7 @@ var standby = area{"blockrepl", []mutation{
 		{"again := time.Since(began) < x.patience()", "again := time.Since(began) < 0"},
 	}},
 	{"fetch every chunk on the way back", test("TestPatchFetchesOnlyWhatTheStandbyLacks"), edits{
-		{"kin = p.kinshipWith(ctx, base)", ""},
+		{"kin = p.kinshipWith(ctx, base)", "_ = base"},
 		{"v.same, err = c.isPresent(ctx, x)", "_ = c"},
 	}},
 }}
