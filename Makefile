@@ -19,8 +19,8 @@ BUBBLETIME  ?= 1m
 KERNEL      ?= new
 TESTFLAGS   ?=
 TESTPACKAGES ?= 2
-# One test binary may take this long; all together stay below 15 minutes on two cores.
-TESTTIME    ?= 24m
+# One test binary may take this long. The simulators run at the lowest priority, so they last as long as all other tests.
+TESTTIME    ?= 45m
 
 # Tests run the code that is shipped, and need no C compiler for it.
 export CGO_ENABLED := 0
