@@ -8,6 +8,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -198,8 +199,14 @@ func TestReplacedServerHandsOverItsSnapshotsBeforeItSetsItsCopyAside(t *testing.
 			f.settle(m)
 		}
 		f.until(peerTimeout, func() string {
-			return map[bool]string{true: "no loss is reported"}[len(f.eventsOf(client.EventBookmarkLost)) == 0]
+			if status := f.runAt(f.lead(v.name).Self.String(), "status "+v.name).stdout; !strings.Contains(status, "if the server is gone for good: blockrepl server retire") {
+				return "the status does not name the servers that may have the snapshots:\n" + status
+			}
+			return ""
 		})
+		if lost := f.eventsOf(client.EventBookmarkLost); len(lost) > 0 {
+			f.errorf("snapshots count as lost, although their holder is only off: %v", lost)
+		}
 		f.restart(f.host("c"))
 		f.settle(f.host("c"))
 	})
