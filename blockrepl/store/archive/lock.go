@@ -30,6 +30,8 @@ const (
 	// lockPuts bounds the renewals under one name, because some stores allow only 10,000 versions of an
 	// object.
 	lockPuts = 1000
+	// releaseWait is how long a server that stops waits for the store to release a lock.
+	releaseWait = time.Second
 
 	releasedSuffix = ".released"
 )
@@ -181,8 +183,18 @@ func (l *Lock) renewUntil(ctx context.Context, ended <-chan struct{}) error {
 	}
 }
 
-// Release gives the lock up.
-func (l *Lock) Release(ctx context.Context) error { return l.release(ctx, l.name) }
+// Release gives the lock up. If ctx ends, it still tries for releaseWait, because the lock of a server that stops would
+// delay the next server's base.
+func (l *Lock) Release(ctx context.Context) error {
+	if ctx.Err() == nil {
+		if err := l.release(ctx, l.name); err == nil || ctx.Err() == nil {
+			return err
+		}
+	}
+	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseWait)
+	defer cancel()
+	return l.release(last, l.name)
+}
 
 // release deletes one of the server's locks, or marks it as released if the keys may not delete.
 func (l *Lock) release(ctx context.Context, name string) error {

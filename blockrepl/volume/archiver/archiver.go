@@ -59,7 +59,7 @@ const (
 	listingLag = time.Minute
 	// refreshEvery is how long a server that keeps sending relies on its own knowledge of where the archive ends.
 	refreshEvery = time.Minute
-	// baseRetry bounds the backoff after a failed base (full backup). It is also the wait while another server holds
+	// baseRetry bounds the backoff after a failed base (full backup), and while another server holds
 	// the archive's lock for making a base.
 	baseRetry = 5 * time.Minute
 )

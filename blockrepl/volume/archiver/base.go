@@ -115,11 +115,10 @@ func (a *Archiver) beginBase(ctx context.Context, now time.Time) error {
 	a.mu.Unlock()
 	if err != nil {
 		<-a.host.Service.bases
+		a.retryBase(now)
 		if errors.Is(err, archive.ErrLocked) {
-			b.notBefore = now.Add(baseRetry)
 			return nil
 		}
-		a.retryBase(now)
 		return err
 	}
 	a.copying()
