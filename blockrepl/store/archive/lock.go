@@ -59,7 +59,7 @@ type lockJSON struct {
 func (a *Archive) Lock(ctx context.Context, server string) (*Lock, error) {
 	l := &Lock{a: a, server: server}
 	if err := l.take(ctx); err != nil {
-		return nil, errors.Join(err, l.Release(ctx))
+		return nil, errors.Join(err, l.releaseAlways(ctx))
 	}
 	return l, nil
 }
@@ -183,9 +183,12 @@ func (l *Lock) renewUntil(ctx context.Context, ended <-chan struct{}) error {
 	}
 }
 
-// Release gives the lock up. If ctx ends, it still tries for releaseWait, because the lock of a server that stops would
-// delay the next server's base.
-func (l *Lock) Release(ctx context.Context) error {
+// Release gives the lock up. If ctx has ended, the lock stays until it expires, because deletions may still be in flight.
+func (l *Lock) Release(ctx context.Context) error { return l.release(ctx, l.name) }
+
+// releaseAlways is Release for a holder that has deleted no backup. If ctx ends, it still tries for releaseWait, because
+// the lock of a server that stops would delay the next server's base.
+func (l *Lock) releaseAlways(ctx context.Context) error {
 	if ctx.Err() == nil {
 		if err := l.release(ctx, l.name); err == nil || ctx.Err() == nil {
 			return err

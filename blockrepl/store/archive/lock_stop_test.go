@@ -17,7 +17,7 @@ func TestStoppingServerReleasesItsLock(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := lock.Release(running); err != nil {
+	if err := (&Copy{lock: lock}).Cancel(running); err != nil {
 		t.Errorf("release: %v", err)
 	}
 	if _, err := a.Lock(t.Context(), "c"); err != nil {
