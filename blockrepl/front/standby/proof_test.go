@@ -401,6 +401,8 @@ func TestDifferenceEndsAlthoughOldStandbysIsSet(t *testing.T) {
 	proven(t, 1, time.Minute, func(w *provenWorld, a, _ *site) {
 		w.refusesBases.Store(true)
 		a.alter(1, 7)
+		a.put("db", 3, 0) // its checkpoint samples the altered image, which the next start would otherwise refuse
+		time.Sleep(time.Minute)
 		w.await("the difference in the manifest", func() bool {
 			h, err := w.archive().Manifest(w.t.Context())
 			return err == nil && h.Proof.Differs()

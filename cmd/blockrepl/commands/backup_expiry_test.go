@@ -186,7 +186,8 @@ func TestBackupsOfRemovedVolumesExpireOnlyWithTheSetting(t *testing.T) {
 		o.wantMonday("again", "--source twin")
 		time.Sleep(6 * time.Minute)
 		if n := o.countObjects(twin) + o.countObjects(db); n > 0 {
-			o.T.Errorf("%d objects are left", n)
+			_, status := o.try("backup status")
+			o.T.Errorf("%d objects are left:\n%s", n, status)
 		}
 	})
 }
