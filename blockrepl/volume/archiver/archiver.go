@@ -191,12 +191,13 @@ func (a *Archiver) isScratch() bool {
 	return ok && id.UnmarshalText([]byte(uuid)) == nil && a.host.Has(id)
 }
 
-// close stops the archiver's jobs, and abandons the base (full backup) in progress.
+// close stops the archiver's jobs, abandons the base (full backup) in progress, and releases a clone's pin.
 func (a *Archiver) close() {
 	a.jobs.Stop()
 	a.host.Service.archivers.CompareAndDelete(a.v.UUID(), a)
 	a.confirm(nil)
 	a.dropBase(a.jobs.Context())
+	a.sharing.pin.Release()
 }
 
 // tick updates the timers that measure the archive's lag, so that they run even if nobody asks for the status. It also

@@ -203,7 +203,7 @@ func (a *Archiver) tendSharing(ctx context.Context, now time.Time) (shares bool,
 }
 
 // unpinShared releases the pin of the first check, unless the description has yet to name the shared state. If the
-// server stops before that, the pin lapses by itself.
+// server dies before that, the pin lapses by itself.
 func (a *Archiver) unpinShared() {
 	if s := &a.sharing; s.pin != nil && (a.sharedState() != nil || !s.confirmed.Load()) {
 		s.pin.Release()
