@@ -62,7 +62,8 @@ type proofWork struct {
 	seen   time.Time // the Time of the newest proof
 	seenAt time.Time // when this server first saw that proof
 
-	judgings int // the attempts of judgeEarlierBase since its last result; only job uses it
+	judgings int              // the attempts of judgeEarlierBase since its last result; only job uses it
+	sought   archive.BaseName // see looksForLaterBase; only job uses it
 
 	snapshotProofs
 
@@ -213,6 +214,9 @@ func (a *Archiver) compareVolume(ctx context.Context, base archive.BaseName, at 
 	if err != nil {
 		return err
 	}
+	if len(c.Differing) > 0 && a.looksForLaterBase(base) {
+		return nil
+	}
 	if err := a.judgeEarlierBase(ctx, base, at, measured, now); err != nil {
 		return err
 	}
@@ -228,6 +232,21 @@ func (a *Archiver) compareVolume(ctx context.Context, base archive.BaseName, at 
 		return ErrDiffers
 	}
 	return nil
+}
+
+// looksForLaterBase asks for an audit, and returns true, if another server has compared a later base than base. A
+// difference in base may then be one that is mended already. It does so once for each later base, because the audit may
+// show that the store has lost that base, or that the volume has abandoned it.
+func (a *Archiver) looksForLaterBase(base archive.BaseName) bool {
+	compared, ok := a.up.Proof().BaseName()
+	isLater := compared.At.Seq > base.At.Seq || compared.At.Seq == base.At.Seq && compared.Time > base.Time
+	if !ok || !isLater || a.proving.sought == compared {
+		return false
+	}
+	a.proving.sought = compared
+	a.auditWanted.Store(true)
+	a.job.Wake()
+	return true
 }
 
 // judgeEarlierBase notes a difference if the moments before a break are wrong. The base after a break inherits nothing, and so
