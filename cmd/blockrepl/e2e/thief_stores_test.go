@@ -61,6 +61,9 @@ func (s *realStore) makeBucket(c *cluster) {
 	s.owner = s.client(ownersKeys())
 	c.await(3*time.Minute, "the store takes objects", func() (bool, string) {
 		made := s.owner.MakeBucket(ctx, "backups", minio.MakeBucketOptions{ObjectLocking: true})
+		if exists, _ := s.owner.BucketExists(ctx, "backups"); !exists { // at SeaweedFS, the upload could create a bucket without lock
+			return false, fmt.Sprint(made)
+		}
 		_, err := s.owner.PutObject(ctx, "backups", "ready", strings.NewReader("1"), 1, minio.PutObjectOptions{SendContentMd5: true})
 		return err == nil, fmt.Sprint(made, err)
 	})
