@@ -97,6 +97,8 @@ func (p *past) live(s *site, name string) {
 		time.Sleep(time.Duration(p.rand.IntN(8)) * time.Second)
 	}
 	s.awaitArchived(name)
+	number := uint64(s.volume(name).State().Committed)
+	p.await("the list of snapshots in the archive", func() bool { return s.volume(name).Archived().HasAll(number) })
 }
 
 // restore runs a job at the second site, and crashes servers while the job writes.

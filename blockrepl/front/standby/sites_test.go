@@ -389,7 +389,7 @@ func (s *site) snapshots(name string) map[string]client.Bookmark {
 	return all
 }
 
-// awaitArchived waits as `backup wait` does.
+// awaitArchived waits for the records. Unlike `backup wait`, it does not wait for the description.
 func (s *site) awaitArchived(name string) {
 	s.w.t.Helper()
 	time.Sleep(time.Second) // for the record that detaches the last client
