@@ -215,7 +215,7 @@ func (a *Archiver) compareVolume(ctx context.Context, base archive.BaseName, at 
 		return err
 	}
 	if len(c.Differing) > 0 && a.looksForLaterBase(base) {
-		return nil
+		return errLaterBase
 	}
 	if err := a.judgeEarlierBase(ctx, base, at, measured, now); err != nil {
 		return err
@@ -233,6 +233,9 @@ func (a *Archiver) compareVolume(ctx context.Context, base archive.BaseName, at 
 	}
 	return nil
 }
+
+// errLaterBase ends a comparison without a result, so that the comparison stays due.
+var errLaterBase = errors.New("another server has stored a later base, so the comparison is repeated")
 
 // looksForLaterBase asks for an audit, and returns true, if another server has compared a later base than base. A
 // difference in base may then be one that is mended already. It does so once for each later base, because the audit may
