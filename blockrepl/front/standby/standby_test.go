@@ -378,6 +378,7 @@ func TestWayBackMovesAtMostTwiceWhatHasChanged(t *testing.T) {
 		a.faults(archivetest.Faults{})
 		a.startAll()
 		a.awaitState("db", client.StandbySuperseded)
+		time.Sleep(2 * time.Second) // virtual time, in which the started server checks its own backup
 		a.chunks.Store(0)
 		a.parts.Store(0)
 		kept := a.follow(client.FollowRequest{}).Volumes[0].Snapshot
