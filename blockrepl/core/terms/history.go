@@ -157,8 +157,8 @@ func (h *History) Without(ids ...record.VolumeID) *History {
 	return New(slices.DeleteFunc(slices.Clone(h.given), func(v Volume) bool { return slices.Contains(ids, v.ID) }), h.words)
 }
 
-// Visible returns the history for a reader who may see only the volumes that sees selects. It names no other volume. But
-// it refuses a name for the time in which a hidden volume had taken the place of a visible one.
+// Visible returns the history for a reader who may see only some volumes: those for which sees returns true. The result
+// names no hidden volume, and refuses a name for the time in which a hidden volume had replaced a visible one.
 func (h *History) Visible(sees func(Volume) bool) *History {
 	volumes := slices.DeleteFunc(slices.Clone(h.given), func(v Volume) bool { return !sees(v) })
 	for i := range volumes {

@@ -14,7 +14,7 @@ import (
 // Comes from: restore_plan.go. Does: plans the moments of a clone before its first write, which the backups of its origin
 // hold. Goes to: restore.go, which presents the result as a state of the clone.
 
-// plan plans the restore of the wanted moment from archive a, whose volume e describes.
+// plan plans the restore of the wanted moment from archive a. e is the catalog's entry for the volume of a.
 func (w *wanted) plan(ctx context.Context, a *archive.Archive, e *archive.Entry) (*planned, error) {
 	same := e.SameAs
 	if same == nil || same.Wrong || e.Continues != nil {
