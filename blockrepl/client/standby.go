@@ -183,6 +183,19 @@ type Activation struct {
 	Outcome Outcome `json:"outcome,omitempty"`
 	// Share is the volume's dormant share, or nil; see ShareList.
 	Share *Share `json:"share,omitempty"`
+	// WrongBlocks is set if the volume may differ from what its source held at Number. Incomplete then says why.
+	WrongBlocks bool `json:"wrong_blocks,omitempty"`
+}
+
+// Warning returns Incomplete together with its consequence, or "".
+func (a Activation) Warning() string {
+	switch {
+	case a.Incomplete == "":
+		return ""
+	case a.WrongBlocks:
+		return "some blocks may be wrong: " + a.Incomplete
+	}
+	return "later writes may be missing: " + a.Incomplete
 }
 
 // Activate turns standbys into ordinary volumes, and returns when they accept writers. After an interruption, repeating

@@ -49,7 +49,7 @@ func printActivations(w io.Writer, r *client.ActivateReport, dryRun bool) {
 			fmt.Fprintf(w, "%s %s with %s\n", verb, v.Volume, state)
 		}
 		if v.Incomplete != "" && v.Failure == "" {
-			fmt.Fprintf(w, "  later writes may be missing: %s\n", v.Incomplete)
+			fmt.Fprintf(w, "  %s\n", v.Warning())
 		}
 	}
 	for _, warning := range r.Warnings {

@@ -41,6 +41,8 @@ type activateRequest struct {
 type activated struct {
 	client.Activation
 	Lacks []string `json:"lacks,omitempty"` // the source's snapshots of which the standby has no copy
+	// WrongCopies lists the snapshots whose copies have differed, and have not been proven since.
+	WrongCopies []string `json:"wrong_copies,omitempty"`
 	// Renamed is the source's name, if CheckName has prevented the activation.
 	Renamed string `json:"renamed,omitempty"`
 }
@@ -120,6 +122,8 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, request act
 		incomplete = strings.TrimPrefix(incomplete+"; "+wrong, "; ")
 	}
 	r.Incomplete = incomplete
+	r.WrongBlocks = wrong != "" || incomplete == errUnchecked.Error()
+	r.WrongCopies = wrongCopies(state)
 	r.Share = s.server.Directory().Metadata().DormantShare(v.UUID())
 	if answered != nil {
 		r.Lacks = answered.lacking()

@@ -263,6 +263,10 @@ func (a *activating) report() (r client.ActivateReport) {
 	results := slices.SortedFunc(maps.Values(a.results), func(x, y activated) int { return cmp.Compare(x.Volume, y.Volume) })
 	for _, x := range results {
 		r.Volumes = append(r.Volumes, x.Activation)
+		if len(x.WrongCopies) > 0 {
+			r.Warnings = append(r.Warnings, fmt.Sprintf("the snapshots %s of %s may hold wrong blocks; to get one from the archive: blockrepl backup restore NEW --source %.8s --at NAME",
+				units.Some(x.WrongCopies, 5), x.Volume, x.SourceUUID))
+		}
 		if len(x.Lacks) > 0 {
 			r.Warnings = append(r.Warnings, fmt.Sprintf("%s lacks its source's snapshots %s; to get one from the archive: blockrepl backup restore NEW --source %.8s --at NAME",
 				x.Volume, units.Some(x.Lacks, 5), x.SourceUUID))

@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -41,9 +42,11 @@ type follower struct {
 	lock chan struct{} // capacity 1; held by the round or the command that works on the standby
 
 	// The holder of lock owns these three fields.
-	visits    map[visit]outcome
-	unchecked int64 // bytes of records since the last check of the free space
-	listened  time.Time
+	visits map[visit]outcome
+	// wrongCopies lists the copies of snapshots that the next visits replace.
+	wrongCopies []snapshot.Snapshot
+	unchecked   int64 // bytes of records since the last check of the free space
+	listened    time.Time
 
 	mu        sync.Mutex         // guards the fields below
 	interrupt context.CancelFunc // ends the running round; nil if there is none

@@ -6,12 +6,14 @@ import (
 	"encoding/json"
 	"errors"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
@@ -42,6 +44,7 @@ func (x *session) actOn(ctx context.Context, found *finding, theirs *archive.Pro
 	}
 	p.Differences = archive.WithRepair(p.Differences, "", found.at.Seq, found.time)
 	p.Time = found.time
+	p.SourceMended = lastMended(found.against.Proof).Mended
 	p.Number = uint64(found.at.Seq)
 	p.UncheckedBytes = found.UncheckedBytes
 	if err := x.storeProof(ctx, p); err != nil {
@@ -53,11 +56,12 @@ func (x *session) actOn(ctx context.Context, found *finding, theirs *archive.Pro
 	return nil
 }
 
-// actOnCopy is actOn for the copy of a snapshot. It removes a wrong copy, so that the next round copies the snapshot again.
+// actOnCopy is actOn for the copy of a snapshot. It marks a wrong copy, so that the next round copies the snapshot again.
 func (x *session) actOnCopy(ctx context.Context, found *finding) error {
 	s := *found.snapshot
 	taken := s.Time.UnixNano()
-	if have, there := x.find(s.Name); !there || have.Time != taken {
+	have, there := x.find(s.Name)
+	if !there || have.Time != taken {
 		return nil
 	}
 	p := proofOf(x.state)
@@ -77,7 +81,8 @@ func (x *session) actOnCopy(ctx context.Context, found *finding) error {
 			return err
 		}
 		delete(x.f.visits, visit{s.Name, taken, x.state.Began})
-		return x.changeSnapshots(ctx, writers.Snapshot{Name: s.Name, Remove: true})
+		x.f.wrongCopies = append(slices.DeleteFunc(x.named(), func(b snapshot.Snapshot) bool { return !x.isWrong(b) }), have)
+		return nil
 	}
 	p.Differences = archive.WithRepair(p.Differences, s.Name, s.Number, found.time)
 	if err := x.storeProof(ctx, p); err != nil {
@@ -89,6 +94,11 @@ func (x *session) actOnCopy(ctx context.Context, found *finding) error {
 	maps.Copy(proven, x.f.proof.copies)
 	x.f.proof.copies = proven
 	return nil
+}
+
+// isWrong reports whether the copy b waits to be replaced. It stays until the standby can take the right one.
+func (x *session) isWrong(b snapshot.Snapshot) bool {
+	return slices.ContainsFunc(x.f.wrongCopies, b.Same)
 }
 
 // forgetExpired drops the old differences, and those of snapshots that the source has removed.

@@ -70,13 +70,13 @@ func (x *session) changeSnapshots(ctx context.Context, b writers.Snapshot) error
 }
 
 // take snapshots the standby, whose content now equals that of the source's snapshot b. It does nothing if the name is
-// taken by anything but an older copy, or if the standby has too many snapshots.
+// taken by anything but an older or a wrong copy, or if the standby has too many snapshots.
 func (x *session) take(ctx context.Context, b writers.Snapshot) error {
 	have, there := x.find(b.Name)
 	switch {
-	case there && (have.Time == b.Taken || !IsCopy(x.state, have) || have.Source > b.Source):
+	case there && (have.Time == b.Taken && !x.isWrong(have) || !IsCopy(x.state, have) || have.Source > b.Source):
 		return nil
-	case there: // the source has reused the name for a newer snapshot
+	case there: // the copy is wrong, or the source has reused the name for a newer snapshot
 		if err := x.changeSnapshots(ctx, writers.Snapshot{Name: b.Name, Remove: true}); err != nil {
 			return err
 		}
@@ -118,7 +118,7 @@ func (x *session) visitSnapshots(ctx context.Context) (notes []string, err error
 		if there && have.Time != key.taken && !IsCopy(x.state, have) || s.Name == writers.ConsistentSnapshot {
 			notes = append(notes, fmt.Sprintf("the source's snapshot %s is not copied, because the standby has that name for one of its own", s.Name))
 		}
-		if there || !isFollowed(s.Name) || !s.Held && !s.Expires.IsZero() && s.Expires.Before(now) {
+		if there && !x.isWrong(have) || !isFollowed(s.Name) || !s.Held && !s.Expires.IsZero() && s.Expires.Before(now) {
 			continue
 		}
 		if last := visits[key]; !time.Now().Before(last.until) {

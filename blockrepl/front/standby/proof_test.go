@@ -186,6 +186,9 @@ func TestProofMendsAnIdleVolumeThatChangedWithoutARecord(t *testing.T) {
 		w.awaitProofs(1, 1)
 		w.wantEverywhere(0, 2, 7)
 		b.wantProofEvents()
+		if r := b.activate(client.ActivateRequest{All: true, DryRun: true}); r[0].WrongBlocks {
+			t.Errorf("after the repair, an activation would report %+v", r)
+		}
 	})
 }
 
@@ -390,7 +393,7 @@ func TestActivationNamesABreakWithoutReadingTheArchive(t *testing.T) {
 		w.outvoteWithoutABase()
 		b.faults(storeGone)
 		for _, dryRun := range []bool{true, false} {
-			if r := b.activate(client.ActivateRequest{All: true, DryRun: dryRun}); !strings.Contains(r[0].Incomplete, "has repaired blocks") {
+			if r := b.activate(client.ActivateRequest{All: true, DryRun: dryRun}); !strings.Contains(r[0].Incomplete, "has repaired blocks") || !strings.HasPrefix(r[0].Warning(), "some blocks may be wrong") {
 				t.Errorf("dry run %v: got %+v", dryRun, r)
 			}
 		}
@@ -427,7 +430,24 @@ func TestWrongSnapshotStaysUntilItCanBeRestoredAndKeepsItsHold(t *testing.T) {
 		w.await("the standby's repair", func() bool { p := b.proof(); return len(p.Differences) > 0 && !p.Differs() })
 		time.Sleep(time.Minute)
 		b.want("db", "s", row(1, 9))
+		w.await("a warning of the activation", func() bool {
+			r, _ := b.operator().Activate(w.t.Context(), client.ActivateRequest{All: true, DryRun: true})
+			return strings.Contains(strings.Join(r.Warnings, ""), "snapshots s of db may hold wrong blocks")
+		})
 		w.unreadable.Store(nil)
+		b.faults(archivetest.Faults{Slow: time.Second})
+		wrong, missed := b.snapshots("db")["s"].Seq, 0
+		w.await("the new copy", func() bool {
+			s, there := b.snapshots("db")["s"]
+			if !there {
+				missed++
+			}
+			return s.Seq > wrong
+		})
+		if missed > 1 { // one poll may fall between the two records that replace the copy
+			t.Errorf("the standby has lacked the snapshot for %d seconds", missed)
+		}
+		b.faults(archivetest.Faults{})
 		w.awaitProofs(0, 2)
 		b.want("db", "s", row(1, 2))
 		if !b.snapshots("db")["s"].Held {

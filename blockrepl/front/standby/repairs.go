@@ -30,18 +30,34 @@ func precedesBreak(theirs *archive.Proof, s *writers.Standby) bool {
 
 // mendedSince returns the number of the base with which the source has mended its backup after the standby's proof own,
 // or 0. It also returns 0 while the backup differs again, because no base can be trusted then.
-func mendedSince(own, theirs client.Proof) (base record.Seq) {
-	if theirs.Differs() {
+func mendedSince(own, theirs client.Proof) record.Seq {
+	d := lastMended(theirs)
+	// The time only identifies the repair, because an idle volume keeps its number, and the two sites' clocks may differ.
+	if theirs.Differs() || own.Number >= d.RightFrom && own.SourceMended.Equal(d.Mended) {
 		return 0
 	}
+	return record.Seq(d.RightFrom)
+}
+
+// lastMended returns the last difference from its volume that the source has mended, or the zero value.
+func lastMended(theirs client.Proof) (last client.Difference) {
 	for _, d := range theirs.Differences {
-		later := own.Number < d.RightFrom || own.Number == d.RightFrom && own.Time.Before(d.Mended) // an idle volume keeps its number
 		abandoned := d.RightFrom > theirs.Number
-		if d.Snapshot == "" && later && !abandoned {
-			base = record.Seq(d.RightFrom)
+		if d.Snapshot == "" && !d.IsOpen() && !abandoned {
+			last = d
 		}
 	}
-	return base
+	return last
+}
+
+// wrongCopies returns the snapshots whose copies have an open difference.
+func wrongCopies(s *writers.Standby) (names []string) {
+	for _, d := range proofOf(s).Differences {
+		if d.Snapshot != "" && d.IsOpen() {
+			names = append(names, d.Snapshot)
+		}
+	}
+	return names
 }
 
 // proofAfterMove returns the proof to store when the standby reaches the state to. The proven number is forgotten if the

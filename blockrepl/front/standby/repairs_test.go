@@ -30,11 +30,11 @@ func TestProofOfAnAbandonedStateHidesNoBreak(t *testing.T) {
 func TestOnlyALaterProofCoversAMendedBackup(t *testing.T) {
 	theirs := client.Proof{Number: 20, Differences: []client.Difference{{RightFrom: 20, Mended: time.Unix(5, 0)}}}
 	for _, c := range []struct {
-		number uint64
-		second int64
-		want   record.Seq
-	}{{19, 9, 20}, {20, 4, 20}, {20, 6, 0}, {21, 4, 0}} {
-		if got := mendedSince(client.Proof{Number: c.number, Time: time.Unix(c.second, 0)}, theirs); got != c.want {
+		number         uint64
+		clock, covered int64
+		want           record.Seq
+	}{{19, 9, 5, 20}, {20, 4, 0, 20}, {20, 9, 0, 20}, {20, 9, 7, 20}, {21, 9, 0, 20}, {20, 4, 5, 0}, {21, 6, 5, 0}} {
+		if got := mendedSince(client.Proof{Number: c.number, Time: time.Unix(c.clock, 0), SourceMended: time.Unix(c.covered, 0)}, theirs); got != c.want {
 			t.Errorf("%+v: got %d", c, got)
 		}
 	}
@@ -51,7 +51,7 @@ func TestStandbyThatWasNeverProvenBecomesOverdue(t *testing.T) {
 }
 
 func TestStoredProofOfAStandbyKeepsItsMeaning(t *testing.T) {
-	const proof = `{"time":"2026-12-31T19:14:13Z","number":26,"differences":[{"found":"2026-12-31T19:14:10Z","bytes":4194304,"snapshot":"s","number":9,"first":9}]}`
+	const proof = `{"time":"2026-12-31T19:14:13Z","number":26,"differences":[{"found":"2026-12-31T19:14:10Z","bytes":4194304,"snapshot":"s","kept":true,"number":9,"first":9}],"source_mended":"2026-12-31T19:14:00Z"}`
 	var s writers.Standby
 	if err := json.Unmarshal([]byte(`{"phase":"following","has":{"seq":30,"break":27},"proof":`+proof+`}`), &s); err != nil {
 		t.Fatal(err)

@@ -35,7 +35,7 @@ standby under another name than its source's, give the first 8 digits of its UUI
 Nothing stops the clients of the first site: make sure that they are gone. For a planned switch,
 stop them, type "blockrepl backup wait VOLUME" there, and activate here. Nothing is lost then.
 If the source may have had a later state, the command says so, and still exits with 0.
-With --json, "incomplete" has the reason.
+With --json, "incomplete" has the reason, and "wrong_blocks" is set if blocks may be wrong too.
 
 A volume is superseded once its standby was activated elsewhere. If you activate a superseded
 volume with --accept-loss, it keeps its own content and accepts writes again. The volume that was
@@ -142,7 +142,7 @@ func printActivation(c *cli.Context, w io.Writer, r *client.ActivateReport) {
 			fmt.Fprintf(w, "%s %s with %s\n", would(c, "activated", "would activate"), v.Volume, moment)
 		}
 		if v.Incomplete != "" && v.Failure == "" {
-			fmt.Fprintf(w, "  later writes may be missing: %s\n", v.Incomplete)
+			fmt.Fprintf(w, "  %s\n", v.Warning())
 		}
 		if v.Share != nil && v.Failure == "" {
 			fmt.Fprintf(w, "  %s\n", sharing.Dormant(v.Share))
