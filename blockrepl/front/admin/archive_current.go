@@ -56,7 +56,7 @@ func (d *API) confirmBackup(ctx context.Context, _ relay.None) (client.CurrentBa
 		return client.CurrentBackup{}, fmt.Errorf("%w: server %s is no longer the master of %s", replica.ErrRefused, d.server.ID(), v.Name())
 	}
 	number := max(precondition.AsOf, v.State().Committed)
-	return client.CurrentBackup{Server: d.server.ID().String(), UUID: v.UUID().String(), Number: uint64(number), Archive: v.Archived()}, nil
+	return client.CurrentBackup{Server: d.server.ID().String(), UUID: v.UUID().String(), Number: uint64(number), Archive: v.CheckArchived(ctx)}, nil
 }
 
 func (d *API) pendingRemovals(r *http.Request) (out client.PendingRemovals, _ error) {

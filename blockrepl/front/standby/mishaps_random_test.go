@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 )
 
 // TestSitesWithMishaps is TestSites with rot, accepted images, servers that are put back in time, wrong clocks and
@@ -83,7 +84,7 @@ func (m *mishaps) rotBlock() {
 	time.Sleep(5 * time.Minute)
 	m.from.scrub(disk)
 	if unnoticed {
-		m.rotted = true
+		m.rotted++
 		m.calm()
 		time.Sleep(5 * time.Second) // every copy declares the break
 		m.to.awaitComparedAfter(disk, m.from.volume(disk).LastBreak())
@@ -174,11 +175,11 @@ func (s *site) differences(name string) (list []client.Difference) {
 }
 
 // watchProofs fails if a proof has found a difference that no mishap explains. The proofs mend what they find, and would
-// otherwise hide its cause from the simulator.
+// otherwise hide its cause from the simulator. A rotted block explains one differing range.
 func (p *play) watchProofs() {
 	for _, s := range []*site{p.from, p.to} {
 		for _, d := range s.differences(disk) {
-			if !p.rotted && !slices.Contains(p.spoiled, d.Snapshot) {
+			if d.Bytes > p.rotted*sums.RangeBytes && !slices.Contains(p.spoiled, d.Snapshot) {
 				p.t.Fatalf("site %s has found a difference that nothing explains: %v", s.name, d)
 			}
 		}

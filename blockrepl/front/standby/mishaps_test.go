@@ -4,12 +4,14 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir/datadirtest"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -77,7 +79,8 @@ func (s *site) acceptImage(name string, stamp uint16) (content stamps) {
 	}
 	s.Start(master)
 	s.w.await("the promotion", func() bool {
-		_, err := s.operator().Promote(ctx, name, client.PromoteRequest{OldMasterDead: true, AcceptLoss: true})
+		r, err := s.operator().Promote(ctx, name, client.PromoteRequest{OldMasterDead: true, AcceptLoss: true})
+		s.promoted = r
 		return err == nil
 	})
 	s.startAll()
@@ -176,6 +179,63 @@ func TestAcceptedImageReachesCopiesArchiveAndStandby(t *testing.T) {
 	})
 }
 
+func TestAcceptedImageSparesTheBackupOfASnapshot(t *testing.T) {
+	w := &world{tune: func(_ *site, o *server.Options) { o.Archive.Keep = archive.Keep{Age: 4 * time.Minute} }}
+	w.begin(t, 1, 1, func(w *world) {
+		a := w.a
+		a.create(disk, 8*slotApart)
+		a.put(disk, 1, 0, 1)
+		a.awaitArchived(disk)
+		a.put(disk, 2, 1)
+		a.snapshot(disk, client.BookmarkRequest{Name: "s"})
+		a.put(disk, 3, 0)
+		a.awaitArchived(disk)
+		want := a.acceptImage(disk, 7)
+		if !strings.Contains(a.promoted.Warning, "snapshots") {
+			t.Errorf("the promotion warns %q", a.promoted.Warning)
+		}
+		a.snapshot(disk, client.BookmarkRequest{Name: "later"})
+		w.await("the comparison of the snapshot's own base", func() bool { return len(a.differences(disk)) > 0 })
+		time.Sleep(3 * time.Minute)
+		a.wantRestored(disk, "s", row(1, 2))
+		a.wantRestored(disk, "later", want)
+		if st := a.volume(disk).Archived(); !st.HasAll(1) || len(st.Proof.Differences) != 1 || !strings.Contains(st.Proof.Trouble(""), "is kept") {
+			t.Errorf("got the status %+v with %+v", st, st.Proof)
+		}
+		a.snapshot(disk, client.BookmarkRequest{Name: "s", Remove: true})
+		w.await("the end of the difference", func() bool { return len(a.differences(disk)) == 0 })
+	})
+}
+
+// A machine that was put back with its memory remembers an earlier end of the archive.
+func TestBackupWaitReadsWhereTheArchiveEnds(t *testing.T) {
+	w := &world{tune: func(_ *site, o *server.Options) { o.Archive.Audit, o.Archive.Bases = time.Hour, time.Hour }}
+	w.begin(t, 1, 1, func(w *world) {
+		a, ctx := w.a, w.t.Context()
+		a.create(disk, 8*slotApart)
+		a.put(disk, 1, 0)
+		vouches := func() bool {
+			current, err := a.operator().CurrentBackup(ctx, disk)
+			return err == nil && current.Archive.HasAll(current.Number)
+		}
+		time.Sleep(time.Minute)
+		w.await("the backup", vouches)
+		v := a.volume(disk)
+		forgotten := record.NewZero(0, slotBytes)
+		forgotten.Volume, forgotten.Origin = v.UUID(), a.Servers[0].ID()
+		forgotten.Seal(v.State().Epoch, v.Journal().Last(), time.Now().UnixNano())
+		stored := archive.Archive{Store: w.bucket.At(0), Volume: v.UUID()}
+		a.must(stored.PutRecords(ctx, v.Journal().Last(), []*record.Record{forgotten}))
+		if vouches() {
+			t.Error("the server vouches for an archive that ends with a forgotten write")
+		}
+		a.killAll()
+		a.startAll()
+		w.await("the backup after the restart", vouches)
+		a.wantRestored(disk, "", row(1))
+	})
+}
+
 func TestStandbyWithAnAcceptedImageCopiesItsSourceAgain(t *testing.T) {
 	withStandby(t, 1, func(a, b *site) {
 		b.acceptImage(disk, 7)
@@ -198,6 +258,9 @@ func TestArchiveAndStandbyFollowServersThatWerePutBack(t *testing.T) {
 				time.Sleep(4 * time.Minute) // the description has the new snapshot, and the records are still the abandoned ones
 				if got, _, err := a.restore(disk, "s"); err == nil && got != want {
 					a.w.t.Errorf("the snapshot is restored as %v, want %v", got, want)
+				}
+				if got, r, err := a.restore(disk, ""); err == nil && got != want && !strings.Contains(fmt.Sprint(r.Remarks), "forgotten writes") {
+					a.w.t.Errorf("the forgotten history is restored with the remarks %q", r.Remarks)
 				}
 				wantEverywhere(a, b, want)
 				a.w.await("the new snapshot", func() bool { return b.snapshots(disk)["s"].Time.Equal(a.snapshots(disk)["s"].Time) })

@@ -58,7 +58,7 @@ type play struct {
 	lossy    bool              // the store has lost objects during this leg
 	ledger   *ledger
 	mishap   func()   // strikes now and then, unless it is nil
-	rotted   bool     // a base may have read a block that had rotted unnoticed
+	rotted   int64    // counts the blocks that have rotted unnoticed, and that a base may have read
 	spoiled  []string // the snapshots that a changed image has changed
 	seen     map[string]int
 }

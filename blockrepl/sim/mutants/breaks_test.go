@@ -34,10 +34,16 @@ var breaks = area{"blockrepl", []mutation{
 	{"take a snapshot's differences for all changes since", test("TestBaseOfAFetchedSnapshotHasNoLaterData"), edits{
 		{"&& since(ctx, visit)", "&& since != nil && func() bool { for x := range src.Changed(ctx) { visit(x) }; return true }()"},
 	}},
+	{"copy an altered snapshot over its backup", test("TestAcceptedImageSparesTheBackupOfASnapshot"), edits{
+		{"return s.Number < a.v.LastLoss()", "return false"},
+	}},
 
 	// E2: a position includes its record's checksum.
 	{"vouch for the numbers of another history", test("TestArchiveFollowsAServerThatWasPutBack"), edits{
 		{"foreign := len(h.Timelines) > 0 && u.isForeign(h)", "foreign := false"},
+	}},
+	{"vouch for the archive from memory", test("TestBackupWaitReadsWhereTheArchiveEnds"), edits{
+		{"err == nil && foreign {", "err == nil && foreign && false {"},
 	}},
 	{"find a fork only by its epochs", test("TestArchiveFollowsAServerThatWasPutBack"), edits{
 		{"if shared < upto {", "if false {"},

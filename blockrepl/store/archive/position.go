@@ -67,6 +67,20 @@ func (u *Uploader) Agrees() bool {
 	return end.Seq <= u.Journal.Committed() && end == u.locate(end.Pos)
 }
 
+// EndsOutside reports whether the newest record that a reader finds in the store is outside the journal's history. In
+// contrast to Uploader.Agrees, it relies on nothing that the server remembers.
+func (a *Archive) EndsOutside(ctx context.Context, j Journal) (bool, error) {
+	h, err := a.Manifest(ctx)
+	if err != nil || len(h.Timelines) == 0 {
+		return false, err
+	}
+	u := Uploader{Archive: a, Journal: j}
+	if a.Store.MayKeepVersions() { // the manifest may lag behind the log segments
+		err = u.extend(ctx, h, len(h.Timelines)-1)
+	}
+	return err == nil && u.isForeign(h), err
+}
+
 // locate returns the position of one of this server's records.
 func (u *Uploader) locate(at record.Pos) epochs.Position {
 	return epochs.Locate(epochStarts(u.Journal.Epochs()), at)
