@@ -64,6 +64,9 @@ type ArchiveStatus struct {
 	Lock *ArchiveLock `json:"lock,omitempty"`
 	// Proof says when the backup was last proven equal to the volume. It is nil before the first base (full backup).
 	Proof *Proof `json:"proof,omitempty"`
+	// Unproven is set until a comparison has found the newest base equal to the volume. It is not set while a server or a
+	// standby of an earlier release delays or prevents that comparison.
+	Unproven bool `json:"unproven,omitempty"`
 }
 
 // DescriptionStatus says whether the archive has a volume's name, size, options and named snapshots.

@@ -188,6 +188,9 @@ func (c *comparer) compareContent(ctx context.Context, last *finding) error {
 		c.Comparison = new(*last.Comparison)
 		return nil
 	}
+	// No base replaces a standby's partly written blocks, so all of them are compared once for each base. A source
+	// leaves blocks unchecked only if its next base comes within a day.
+	measured.Thorough = last == nil || last.against.Base != c.against.Base || c.against.UncheckedBytes == 0
 	plan, err := c.a.PlanProven(ctx, &c.against, c.at)
 	if err == nil {
 		defer plan.PinIfSlow(ctx, c.pinner())()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -95,14 +96,50 @@ func (u *Uploader) manifestFromNames(ctx context.Context) ([]byte, error) {
 	}
 	h := u.About()
 	h.Epochs = u.Journal.Epochs()
+	h.Proof = *u.Proof()
+	h.Abandonments = u.knownAbandoned(segments, bases)
 	h.Timelines = timelinesOf(slices.DeleteFunc(segments, func(p LogSegment) bool { return u.disowns(p.To) }),
-		slices.DeleteFunc(bases, func(b BaseName) bool { return u.disowns(b.At) }))
+		slices.DeleteFunc(bases, func(b BaseName) bool { return u.disowns(b.At) || h.Abandonments.Has(b.At) }))
 	if len(h.Timelines) == 0 {
 		if err := u.begin(&h, u.Journal.Committed()); err != nil {
 			return nil, err
 		}
 	}
+	h.Rebuilt = h.End().Seq
 	return u.Archive.sealManifest(&h)
+}
+
+// knownAbandoned returns the abandoned positions that this server remembers, and those that its committed records
+// contradict. Later positions are left to reviseAbandoned, because this server may merely lag.
+func (u *Uploader) knownAbandoned(segments []LogSegment, bases []BaseName) (list Abandonments) {
+	if u.manifest != nil {
+		list = u.manifest.Abandonments
+	}
+	judge := func(at TimedPos) {
+		if at.Seq <= u.Journal.Committed() && u.disowns(at.Pos) {
+			list = list.with(at)
+		}
+	}
+	for _, tip := range tips(segments, 0, math.MaxUint64, nil) {
+		judge(TimedPos{tip.To, tip.Time})
+	}
+	for _, b := range bases {
+		judge(TimedPos{b.At, b.Time})
+	}
+	return list
+}
+
+// recall adds to h, which was just read, what this server remembers and a rebuilding or a server of 0.5.0 has dropped.
+func (u *Uploader) recall(h *Manifest) {
+	if u.manifest == nil {
+		return
+	}
+	if h.Rebuilt > u.manifest.Rebuilt {
+		for _, at := range u.manifest.Abandonments {
+			h.Abandonments = h.Abandonments.with(at)
+		}
+	}
+	h.Rebuilt = max(h.Rebuilt, u.manifest.Rebuilt)
 }
 
 // timelinesOf returns the timelines that ascending log segments and bases form. Of two histories that overlap, the one

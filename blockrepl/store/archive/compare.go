@@ -22,7 +22,8 @@ import (
 //
 // The checksum of a block that a record overwrites in part is stored nowhere, because it depends on older bytes. Such a
 // block gets the volume's own checksum at first. Its range is downloaded if the digests then differ, so that there is
-// no false alarm, and otherwise if it is drawn for a sample. The next base has the block whole.
+// no false alarm, and otherwise if it is drawn for a sample or the comparison is thorough. The next base has the block
+// whole.
 
 const (
 	// One range with partly overwritten blocks is downloaded for each sampleShare ranges' worth of data, and at least
@@ -42,6 +43,8 @@ type Measurement struct {
 	Unknown []int64
 	// SumOf returns the probable checksum of a block. A wrong answer only costs a download.
 	SumOf func(block int64) sums.Sum
+	// Thorough has all ranges with partly overwritten blocks downloaded, and not only a sample.
+	Thorough bool
 }
 
 // Comparison is the result of Plan.Compare.
@@ -160,6 +163,9 @@ type comparer struct {
 // Compare compares a volume with the state that the plan restores, which must be that of the same record. If save is
 // set, it stores the checksums that it had to compute, and the digests against which restores check the base.
 func (p *Plan) Compare(ctx context.Context, volume *Measurement, save bool) (*Comparison, error) {
+	p = new(*p)
+	p.a = new(*p.a)
+	p.a.Store = WithRetries(p.a.Store, CommandPatience, nil) // one failed request of thousands would waste all the others
 	c := &comparer{Plan: p, volume: volume, tally: volume.NewTally(), assumed: map[int64]int64{}}
 	if err := c.countRecords(ctx); err != nil {
 		return nil, err
@@ -257,7 +263,7 @@ func (c *comparer) rangesToDownload() (list []int64) {
 	ranges := slices.Sorted(maps.Keys(c.assumed))
 	samples := max(samplesLeast, c.tally.DataBlocks*blockBytes/sums.RangeBytes/sampleShare)
 	for drawn, at := range rand.New(rand.NewPCG(uint64(c.volume.Seq), 0)).Perm(len(ranges)) {
-		if i := ranges[at]; int64(drawn) < samples || c.tally.Digests[i] != c.volume.Digests[i] {
+		if i := ranges[at]; c.volume.Thorough || int64(drawn) < samples || c.tally.Digests[i] != c.volume.Digests[i] {
 			list = append(list, i)
 		}
 	}

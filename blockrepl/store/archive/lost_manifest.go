@@ -26,7 +26,7 @@ func (a *Archive) manifestOrRebuilt(ctx context.Context) (h *Manifest, lost, err
 			return nil, nil, unread
 		}
 		if unread == nil {
-			return &Manifest{Version: manifestVersion, Volume: a.Volume, Name: b.Name, Size: b.Size, Written: time.Unix(0, b.Time).UTC()}, err, nil
+			return &Manifest{Version: manifestVersion, Volume: a.Volume, Name: b.Name, Size: b.Size, Written: time.Unix(0, b.Time).UTC(), Rebuilt: b.At.Seq}, err, nil
 		}
 	}
 	return nil, nil, err // without a base nothing can be restored

@@ -37,6 +37,9 @@ type Manifest struct {
 	Break record.Seq `json:"break,omitempty"`
 	// Proof is the outcome of the comparisons with the volume. A server of 0.5.0 drops the field.
 	Proof Proof `json:"proof,omitzero"`
+	// Rebuilt is the last archived number at the time when the manifest was rebuilt from the other objects, or 0. Proof and
+	// Abandonments may lack what was known until then. A server of 0.5.0 drops the field.
+	Rebuilt record.Seq `json:"rebuilt,omitempty"`
 }
 
 // Epoch marks the record at which one master's leadership began.

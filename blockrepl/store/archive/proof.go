@@ -178,6 +178,9 @@ func (p *Plan) Doubt(h *Manifest) string {
 	if broken := h.unjudgedBreak(); p.Base.From.Seq < broken {
 		return fmt.Sprintf("this moment may hold wrong blocks: its base (full backup) precedes the repair of a copy at number %d, and has not been compared with the volume since", broken)
 	}
+	if provenSince := h.Proof.Earliest != 0 && h.Proof.Earliest <= last; h.Rebuilt != 0 && p.Base.At.Seq <= h.Rebuilt && !provenSince {
+		return "check the restored data: the volume's manifest had to be rebuilt, so the archive no longer knows whether this moment was found wrong or was abandoned"
+	}
 	return ""
 }
 
@@ -224,6 +227,19 @@ func (u *Uploader) Proof() *Proof {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return new(u.proof)
+}
+
+// HasProven reports whether the last comparison has found no difference in base, or in a later base of this server's
+// history. It is safe for concurrent use.
+func (u *Uploader) HasProven(base BaseName) bool {
+	p := u.Proof()
+	compared, ok := p.BaseName()
+	return !p.Differs() && (p.IsOf(base) || ok && compared.IsAfter(base) && !u.disowns(compared.At))
+}
+
+// IsAfter reports whether n is the base of a later record than other, or a later base of the same record.
+func (n BaseName) IsAfter(other BaseName) bool {
+	return n.At.Seq > other.At.Seq || n.At.Seq == other.At.Seq && n.Time > other.Time
 }
 
 // AdoptProof replaces the proof by p, if p is newer.

@@ -132,7 +132,9 @@ func (u *Uploader) Refresh(ctx context.Context) error {
 	if err == nil && u.manifest != nil && len(h.Abandonments) == 0 { // the manifest was lost, or a server of 0.5.0 wrote it
 		h.Abandonments = u.manifest.Abandonments
 	}
+	lost := err == nil && len(h.Timelines) == 0
 	if err == nil {
+		u.recall(h)
 		err = u.bridge(ctx, h)
 	}
 	if err != nil {
@@ -142,6 +144,9 @@ func (u *Uploader) Refresh(ctx context.Context) error {
 		if err := u.extend(ctx, h, len(h.Timelines)-1); err != nil {
 			return err
 		}
+	}
+	if lost && len(h.Timelines) > 0 && u.manifest == nil {
+		h.Rebuilt = h.End().Seq
 	}
 	u.emptied = u.manifest != nil && len(u.manifest.Timelines) > 0 && len(h.Timelines) == 0
 	u.object = object

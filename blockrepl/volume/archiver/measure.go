@@ -77,6 +77,7 @@ func (m Meter) CompareSnapshot(ctx context.Context, src *pointintime.Reader, pla
 		return nil, err
 	}
 	measured.Seq = seq
+	measured.Thorough = true // a snapshot is compared only once
 	c, err := plan.Compare(ctx, measured, save)
 	if err != nil {
 		return nil, err

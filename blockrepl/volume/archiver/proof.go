@@ -58,9 +58,12 @@ type proofWork struct {
 	unsaved atomic.Bool                     // this server has changed the proof, and has yet to store the manifest
 	mending atomic.Pointer[archive.Mending] // what the last comparison of the volume has found wrong, or nil
 
-	// Only the rounds use these two fields.
-	seen   time.Time // the Time of the newest proof
-	seenAt time.Time // when this server first saw that proof
+	oldSender atomic.Bool // the server that sends runs release 0.5.0, and so compares nothing
+
+	// Only the rounds use these three fields.
+	neglected time.Time // since when the newest base has awaited a comparison on which the sender is not working, or zero
+	seen      time.Time // the Time of the newest proof
+	seenAt    time.Time // when this server first saw that proof
 
 	judgings int              // the attempts of judgeEarlierBase since its last result; only job uses it
 	sought   archive.BaseName // see looksForLaterBase; only job uses it
@@ -81,10 +84,11 @@ type proofFacts struct {
 	unproven bool          // the newest base has no proof, or the image may have changed without a record since
 	age      time.Duration // of the newest proof
 	every    time.Duration
+	stepsIn  bool // the servers that are ranked before this one have not compared the newest base in time
 }
 
 func (f proofFacts) isDue() bool {
-	return f.unproven && (f.rank == 0 || f.madeBase) || f.age >= f.every+time.Duration(f.rank)*f.every/proofWaitShare
+	return f.unproven && (f.rank == 0 || f.madeBase || f.stepsIn) || f.age >= f.every+time.Duration(f.rank)*f.every/proofWaitShare
 }
 
 // tendProof starts a comparison if one is due.
@@ -96,6 +100,17 @@ func (a *Archiver) tendProof(ctx context.Context, now time.Time) {
 		w.seenAt = now
 	}
 	base, ok := a.usableBase()
+	if a.rank == 0 {
+		w.oldSender.Store(false)
+	}
+	awaited := ok && !proof.Differs() && a.awaitsProof(base)
+	w.neglected = cmp.Or(w.neglected, now)
+	if awaited {
+		a.askedSender = time.Time{} // the next round asks whether the sender is comparing
+		w.job.WakeIn(baseRetry)     // bounds the pause after a failure, because `backup wait` waits for this comparison
+	} else {
+		w.neglected = time.Time{}
+	}
 	a.mu.Lock()
 	if ok && w.began.IsZero() {
 		w.began = now
@@ -105,20 +120,44 @@ func (a *Archiver) tendProof(ctx context.Context, now time.Time) {
 		return
 	}
 	f := proofFacts{rank: a.rank, madeBase: a.base.made == base, age: now.Sub(w.seenAt), every: min(ProofEvery, 2*a.o.Bases)}
+	f.stepsIn = awaited && now.Sub(w.neglected) >= time.Duration(a.rank)*(senderWait+2*a.o.Every)
+	urgency := 0
+	if awaited && f.madeBase { // go before the routine comparisons, which a start queues for all volumes
+		urgency = 1
+	}
 	imageGen := a.v.State().ImageGen
 	a.mu.Lock()
 	f.unproven = !proof.IsOf(base) || proof.Differs() || w.compared.IsZero() || w.imageGen != imageGen
 	compares := a.rank == 0 || !w.compared.IsZero() && now.Sub(w.compared) < f.every
 	a.mu.Unlock()
 	if f.isDue() {
-		a.offerProof(a.proveVolume)
+		a.offerProof(urgency, a.proveVolume)
 	} else if compares {
 		a.tendSnapshotProofs(ctx, proof)
 	}
 }
 
-func (a *Archiver) offerProof(prove jobs.Step) {
-	a.proving.job.Offer(0, func(ctx context.Context) error {
+// awaitsProof reports whether base has yet to be proven, and no earlier release stands in the way.
+func (a *Archiver) awaitsProof(base archive.BaseName) bool {
+	return !a.up.HasProven(base) && !a.hasOldReader() && !a.proving.oldSender.Load()
+}
+
+// reportUnproven sets st.Unproven. st may be nil.
+func (a *Archiver) reportUnproven(st *client.ArchiveStatus) {
+	a.mu.Lock()
+	usable := a.usable
+	a.mu.Unlock()
+	if st == nil || st.Bases == 0 || usable == nil {
+		return
+	}
+	st.Unproven = a.awaitsProof(*usable)
+	if st.Unproven && st.Proof != nil && a.v.Suspect() {
+		st.Proof.Failure = errOwnCopyDiffers.Error()
+	}
+}
+
+func (a *Archiver) offerProof(urgency int, prove jobs.Step) {
+	a.proving.job.Offer(urgency, func(ctx context.Context) error {
 		err := prove(ctx)
 		a.mu.Lock()
 		defer a.mu.Unlock()
@@ -207,6 +246,7 @@ func (a *Archiver) compareVolume(ctx context.Context, base archive.BaseName, at 
 		return err
 	}
 	defer plan.PinIfSlow(ctx, a.proofPinner())()
+	measured.Thorough = a.o.Bases > DefaultBases // otherwise a base replaces the partly written blocks within a day
 	c, err := plan.Compare(ctx, measured, true)
 	if err == nil {
 		err = a.recheck(ctx, c.Differing)
@@ -242,8 +282,7 @@ var errLaterBase = errors.New("another server has stored a later base, so the co
 // show that the store has lost that base, or that the volume has abandoned it.
 func (a *Archiver) looksForLaterBase(base archive.BaseName) bool {
 	compared, ok := a.up.Proof().BaseName()
-	isLater := compared.At.Seq > base.At.Seq || compared.At.Seq == base.At.Seq && compared.Time > base.Time
-	if !ok || !isLater || a.proving.sought == compared {
+	if !ok || !compared.IsAfter(base) || a.proving.sought == compared {
 		return false
 	}
 	a.proving.sought = compared
@@ -270,6 +309,7 @@ func (a *Archiver) judgeEarlierBase(ctx context.Context, base archive.BaseName, 
 	var c *archive.Comparison
 	if err == nil {
 		defer plan.PinIfSlow(ctx, a.proofPinner())()
+		measured.Thorough = true // the result ends the warnings of restores
 		c, err = plan.Compare(ctx, measured, false)
 	}
 	a.proving.judgings++

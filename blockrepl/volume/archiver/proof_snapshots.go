@@ -83,7 +83,7 @@ func (a *Archiver) tendSnapshotProofs(ctx context.Context, proof *archive.Proof)
 		return
 	}
 	s := due[last.tries%len(due)] // rotate, so that an unreadable snapshot does not block the others
-	a.offerProof(func(ctx context.Context) error {
+	a.offerProof(0, func(ctx context.Context) error {
 		var next *setback
 		if err := a.proveSnapshot(ctx, s, all); err != nil {
 			pause := backoff.Between(tickEvery, ProofEvery/4).After(last.tries + 1)

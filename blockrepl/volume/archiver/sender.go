@@ -23,6 +23,8 @@ type Progress struct {
 	NoBaseFor time.Duration `json:"no_base_for,omitempty"`
 	// Proof is nil if the server runs release 0.5.0.
 	Proof *archive.Proof `json:"proof,omitempty"`
+	// Proving is set if a comparison is running or queued, and the last one has not failed.
+	Proving bool `json:"proving,omitempty"`
 }
 
 // Progress returns how far this server has sent the volume id to the archive. Other servers call it through
@@ -34,6 +36,7 @@ func (s *Service) Progress(id record.VolumeID) (p Progress) {
 	}
 	a := found.(*Archiver)
 	timeline, seen := a.up.Timeline()
+	proofJob := a.proving.job.State()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !a.makingBase {
@@ -45,6 +48,7 @@ func (s *Service) Progress(id record.VolumeID) (p Progress) {
 	p.Archive = a.o.Store.String()
 	p.Timeline = timeline
 	p.Proof = a.up.Proof()
+	p.Proving = proofJob.Busy && proofJob.Failures == 0
 	if a.coversLocked(timeline) {
 		p.Base = a.usable.At
 	}
@@ -77,6 +81,7 @@ func (a *Archiver) followSender(ctx context.Context, now time.Time, sender recor
 		return false
 	}
 	p, err := a.host.Service.cluster.AskProgress(ctx, sender, a.v.UUID())
+	a.proving.oldSender.Store(p.Archive != "" && p.Proof == nil)
 	if err != nil || p.Archive != a.o.Store.String() || !a.up.Advance(p.Timeline) {
 		return false
 	}
@@ -84,6 +89,9 @@ func (a *Archiver) followSender(ctx context.Context, now time.Time, sender recor
 		a.audited.time = time.Time{}
 	}
 	a.up.AdoptProof(p.Proof)
+	if p.Proving {
+		a.proving.neglected = time.Time{}
+	}
 	a.sendersBase = p.Base
 	return true
 }

@@ -181,6 +181,7 @@ func (s *Switch) Status() *client.ArchiveStatus {
 	}
 	if a := s.now.Load(); a != nil {
 		st := a.report()
+		a.reportUnproven(st)
 		a.reportSharing(st)
 		return st
 	}

@@ -24,7 +24,8 @@ func backupWaitCommand() *cli.Command {
 		UsageText: "blockrepl backup wait VOLUME | --all [options]",
 		Description: `Returns when everything written to VOLUME so far can be restored from the archive, with its
 options and named snapshots. Use it before you switch a cluster off: stop the clients first,
-so that they flush their caches.
+so that they flush their caches. It also waits until the newest base (full backup) is proven
+equal to the volume.
 
 The volume's master must confirm which write is the newest. While it cannot, because it or the
 server that you ask is cut off, the command keeps waiting and says why.
@@ -216,7 +217,7 @@ func (b *awaitedBackup) note(current *client.CurrentBackup) {
 		b.err = &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s does not send %s to an archive, and is not ready to take that task over from another server", current.Server, b.name),
 			Next: "see blockrepl status " + b.name + ", and docs/archive.md"}
 	}
-	b.over = b.archive == nil || b.archive.LeftOut != "" || b.archive.HasAll(b.number)
+	b.over = b.archive == nil || b.archive.LeftOut != "" || b.archive.HasAll(b.number) && !b.archive.Unproven
 }
 
 // checkExists is called after a server has not found the volume. It returns an error if the cluster's status lacks the
@@ -246,7 +247,12 @@ func (b *awaitedBackup) obstacle() string {
 	if b.unconfirmed != "" || !b.confirmed {
 		return fmt.Sprintf("the newest state of %s cannot be confirmed: %s", b.name, cmp.Or(b.unconfirmed, "no master has answered in time"))
 	}
-	return cmp.Or(b.archive.Failure, b.archive.Proof.Trouble("the backup"))
+	obstacle := cmp.Or(b.archive.Failure, b.archive.Proof.Trouble("the backup"))
+	if obstacle == "" && b.archive.Unproven {
+		why := cmp.Or(b.archive.Proof, new(client.Proof)).Failure
+		return "the newest base (full backup) is not yet proven equal to the volume: " + cmp.Or(why, "see `blockrepl jobs`")
+	}
+	return obstacle
 }
 
 func notArchivedError(volumes, obstacle string) *term.Failure {
