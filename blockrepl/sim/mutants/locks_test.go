@@ -20,6 +20,9 @@ var storing = area{"blockrepl/store/archive", []mutation{
 	{"believe an object's own time at any store", test("TestAsOfFindsVersionsWhoseLocksWereExtendedLater"), edits{
 		{" && !earliest.After(p.at) {", " && !earliest.After(latest) {"},
 	}},
+	{"believe an object's own time at Ceph", test("TestAsOfRefusesAVersionThatOnlyItsWriterDates"), edits{
+		{"if yes && earliest.IsZero() &&", "if false && earliest.IsZero() &&"},
+	}},
 	{"take empty pages of a listing for silence", test("TestListingPassesPagesOfDeleteMarkers"), edits{
 		{"p.empty++\n\tp.moved()", "p.empty++"},
 	}},

@@ -26,6 +26,7 @@ type bucket struct {
 	endpoint     string
 	region       string
 	product      *product
+	doubtful     doubtRule
 
 	ifNoneMatch, ifMatch condition
 	bareTags             atomic.Bool  // the store wants the tag of If-Match without quotes
@@ -53,8 +54,8 @@ func optionsOf(u *url.URL) (url.Values, error) {
 		return nil, fmt.Errorf("archive: options of the url: %w; write %%3B for a semicolon, and %%25 for a percent sign", err)
 	}
 	for key, values := range q {
-		if !slices.Contains([]string{"endpoint", "region", "credentials", "profile"}, key) {
-			return nil, fmt.Errorf("archive: unknown option %q; want endpoint, region, credentials or profile; write %%26 for an & in a name", key)
+		if !slices.Contains([]string{"endpoint", "region", "credentials", "profile", "doubtful"}, key) {
+			return nil, fmt.Errorf("archive: unknown option %q; want endpoint, region, credentials, profile or doubtful; write %%26 for an & in a name", key)
 		}
 		if len(values) > 1 {
 			return nil, fmt.Errorf("archive: the url has the option %s twice", key)
@@ -62,6 +63,9 @@ func optionsOf(u *url.URL) (url.Values, error) {
 	}
 	if q.Get("profile") != "" && q.Get("credentials") == "" {
 		return nil, errors.New("archive: the option profile names a section of a file: add credentials=FILE")
+	}
+	if rule := doubtRule(q.Get("doubtful")); rule != refuseDoubtful && rule != acceptDoubtful && rule != ignoreDoubtful {
+		return nil, errors.New("archive: doubtful: want accept or ignore")
 	}
 	return q, nil
 }
@@ -95,7 +99,7 @@ func openS3(u *url.URL) (Store, error) {
 	if prefix != "" {
 		prefix += "/"
 	}
-	return &bucket{client: client, name: u.Host, prefix: prefix, endpoint: endpoint, region: region, product: serves}, nil
+	return &bucket{client: client, name: u.Host, prefix: prefix, endpoint: endpoint, region: region, product: serves, doubtful: doubtRule(q.Get("doubtful"))}, nil
 }
 
 func (s *bucket) String() string {

@@ -275,10 +275,13 @@ func TestAsOfFindsVersionsWhoseLocksWereExtendedLater(t *testing.T) {
 		"overwritten chunk":   {chunkName, []datedVersion{{-5, -5, chunk}, {1, 1, junk}}, chunk},
 	} {
 		for _, kind := range []string{"MinIO", "SeaweedFS", "Ceph", "only the listing"} {
-			if kind == "Ceph" && what == "forged" { // Ceph shows nothing in which this differs from "extended"
-				continue
+			s := redatingBucket(t, kind, c.name, at, c.versions)
+			if kind == "Ceph" { // Ceph shows nothing in which these two differ, so the operator decides
+				s.doubtful = map[string]doubtRule{"extended": acceptDoubtful, "forged": ignoreDoubtful}[what]
+			} else if what == "forged" { // the option must not overrule a store that knows the time
+				s.doubtful = acceptDoubtful
 			}
-			past, err := AsOf(redatingBucket(t, kind, c.name, at, c.versions), nil, at)
+			past, err := AsOf(s, nil, at)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -286,6 +289,43 @@ func TestAsOfFindsVersionsWhoseLocksWereExtendedLater(t *testing.T) {
 				t.Errorf("%s at %s: got %q, %v; want %q", what, kind, got, err, c.want)
 			}
 		}
+	}
+}
+
+// Bug: at Ceph, --as-of believed the time that a thief had written into an object or its name.
+func TestAsOfRefusesAVersionThatOnlyItsWriterDates(t *testing.T) {
+	at := noon.Add(time.Hour)
+	forged := newMemoryStore()
+	a := &Archive{Store: forged, Volume: volumeID}
+	small(t, a)
+	describe(t, a, described())
+	if err := a.PutBase(t.Context(), &Base{BaseName: Snapshot{Number: 2, Time: noon}.baseName(), Version: baseVersion, Size: 1024}); err != nil {
+		t.Fatal(err)
+	}
+	tried := 0
+	for name, content := range forged.list {
+		if !isLockable(name) || strings.Contains(name, chunksDir) {
+			continue
+		}
+		tried++
+		for option, want := range map[string]error{"": errDoubtful, "&doubtful=ignore": ErrMissing, "&doubtful=accept": nil} {
+			configured := withoutRetries(open(t, "s3://backups?endpoint=http://127.0.0.1"+option)).(*bucket).sameBucket()
+			s := redatingBucket(t, "Ceph", name, at, []datedVersion{{1, 2, content}})
+			s.doubtful = configured.doubtful
+			past, err := AsOf(s, nil, at)
+			if err == nil {
+				_, err = past.Get(t.Context(), name, 1<<20)
+			}
+			if !errors.Is(err, want) {
+				t.Errorf("%s with %q: got %v, want %v", name, option, err, want)
+			}
+		}
+	}
+	if tried != 5 {
+		t.Errorf("tried %d objects, want a manifest, a description, a log segment and two bases", tried)
+	}
+	if _, err := Open("s3://backups?endpoint=http://127.0.0.1&doubtful=yes"); err == nil {
+		t.Error("an unknown rule is accepted")
 	}
 }
 

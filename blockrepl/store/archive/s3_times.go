@@ -95,6 +95,9 @@ func (s *bucket) storedBetween(ctx context.Context, name string, v Version) (ear
 	return v.Time, v.Time, nil
 }
 
+// ruleForDoubt implements redating.
+func (s *bucket) ruleForDoubt() doubtRule { return s.doubtful }
+
 // stat reads the headers of a version, or of the present version if id is "".
 func (s *bucket) stat(ctx context.Context, name, id string) (minio.ObjectInfo, error) {
 	ctx, _, done := guard(ctx)

@@ -11,7 +11,7 @@ import (
 
 // sameBucket returns another Store for the same objects, which shares the connections of s.
 func (s *bucket) sameBucket() *bucket {
-	return &bucket{client: s.client, name: s.name, prefix: s.prefix, endpoint: s.endpoint, region: s.region, product: s.product}
+	return &bucket{client: s.client, name: s.name, prefix: s.prefix, endpoint: s.endpoint, region: s.region, product: s.product, doubtful: s.doubtful}
 }
 
 // AtVersion implements Versioned.

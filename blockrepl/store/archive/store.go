@@ -59,7 +59,7 @@ var (
 )
 
 // Open returns the store for a URL without contacting it. The URL is file:///path, or s3://bucket/prefix with
-// the options endpoint (such as http://10.0.0.9:9000; Amazon by default), region, credentials and profile.
+// the options endpoint (such as http://10.0.0.9:9000; Amazon by default), region, credentials, profile and doubtful.
 //
 // The credentials option names a file in the format of Amazon's tools, and profile selects a section of it.
 // Without a file, the store uses the environment variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and

@@ -2,6 +2,8 @@ package archive
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"maps"
 	"path"
 	"slices"
@@ -13,14 +15,29 @@ import (
 //
 // The servers extend only the present version of an object. So of the versions that are listed with a later time, only
 // the first can have existed. If the store no longer knows when it received that version, the version's own name or
-// content decides. A thief who has the encryption key can forge those, so they never count where the store does know.
+// content is all that says so. A thief who has the encryption key can forge those, and can extend a lock as the servers do.
+// Such a version is therefore doubtful, and reading fails unless the operator has said what to do with it.
+
+// doubtRule is the option doubtful of a bucket's URL.
+type doubtRule string
+
+const (
+	refuseDoubtful doubtRule = ""
+	acceptDoubtful doubtRule = "accept"
+	ignoreDoubtful doubtRule = "ignore"
+)
+
+var errDoubtful = errors.New("the store cannot tell an extended lock from a backdated forgery")
 
 // redating is a Store in which the extension of a lock may change the time of a version.
 type redating interface {
-	// storedBetween returns what the store knows of when it received a listed version.
+	// storedBetween returns what the store knows of when it received a listed version. earliest is zero if the store
+	// has lost that time.
 	storedBetween(ctx context.Context, name string, v Version) (earliest, latest time.Time, err error)
 	// tryExtension calls extend, which extends the lock of an object. It fails if storedBetween would be wrong afterwards.
 	tryExtension(ctx context.Context, name string, extend func() error) error
+	// ruleForDoubt says what to do with a doubtful version.
+	ruleForDoubt() doubtRule
 }
 
 // signatureSkewMax is how far the clocks of a server and a store can differ before the store refuses all requests.
@@ -33,17 +50,20 @@ func (p *pastStore) redated(ctx context.Context, dir string, found, next map[str
 	if !ok {
 		return nil, nil
 	}
-	doubtful := slices.DeleteFunc(slices.Collect(maps.Values(next)), func(v Version) bool { return v.Deleted || !isLockable(join(dir, v.Name)) })
-	err = prefetch(ctx, doubtful, func(ctx context.Context, v Version) (yes bool, err error) {
+	candidates := slices.DeleteFunc(slices.Collect(maps.Values(next)), func(v Version) bool { return v.Deleted || !isLockable(join(dir, v.Name)) })
+	err = prefetch(ctx, candidates, func(ctx context.Context, v Version) (yes bool, err error) {
 		err = withPatience(ctx, CommandPatience, func(ctx context.Context) error {
 			earliest, latest, err := store.storedBetween(ctx, join(dir, v.Name), v)
 			yes = !latest.After(p.at)
 			if err == nil && !yes && !earliest.After(p.at) {
 				yes, err = p.seemsOlder(ctx, dir, v, found[v.Name])
+				if yes && earliest.IsZero() && path.Base(dir) != chunksDir {
+					yes, err = p.settleDoubt(ctx, store.ruleForDoubt(), dir, v)
+				}
 			}
 			return err
 		})
-		if IsDamage(err) || IsRefusal(err) && !isWithheld(err) { // a thief's version
+		if IsDamage(err) || IsRefusal(err) && !isWithheld(err) && !errors.Is(err, errDoubtful) { // a thief's version
 			return false, nil
 		}
 		return yes, err
@@ -57,6 +77,34 @@ func (p *pastStore) redated(ctx context.Context, dir string, found, next map[str
 	return existed, err
 }
 
+// settleDoubt reports whether a version counts of which only its writer says that it existed at the time.
+func (p *pastStore) settleDoubt(ctx context.Context, rule doubtRule, dir string, v Version) (_ bool, err error) {
+	if rule != refuseDoubtful {
+		return rule == acceptDoubtful, nil
+	}
+	a := &Archive{Store: p.versioned.AtVersion(v.ID), Key: p.key}
+	name := join(dir, v.Name)
+	switch path.Base(dir) {
+	case segmentsDir:
+		_, err = a.read(ctx, kindRecords, name, segmentBytes)
+	case basesDir:
+		_, err = a.read(ctx, kindBase, name, baseBytes)
+	default:
+		_, err = a.writtenAt(ctx, dir, v.Name)
+	}
+	if err != nil && !isUnreadable(err) {
+		return false, err
+	}
+	if err != nil { // no data can come from this version, and a reader that needs it names the cause
+		return true, nil
+	}
+	return false, refusal{fmt.Errorf("%w: version %s of %s claims to be older than --as-of, but the store dates it %s; "+
+		"if the theft began after that, give --as-of a time just before the theft, and choose the moment with --at; "+
+		"otherwise add &doubtful=ignore to the archive's URL to leave such versions out, "+
+		"or &doubtful=accept if the store's access log shows no forged upload; see docs/thieves.md",
+		errDoubtful, v.ID, name, v.Time.UTC().Format(time.RFC3339Nano))}
+}
+
 // seemsOlder reports whether the name or the content of v says that v existed at the time. before is the version that v has
 // replaced, or zero.
 func (p *pastStore) seemsOlder(ctx context.Context, dir string, v, before Version) (bool, error) {
@@ -66,9 +114,12 @@ func (p *pastStore) seemsOlder(ctx context.Context, dir string, v, before Versio
 	case segmentsDir:
 		segment, ok := parseSegment(v.Name)
 		return ok && !replaces && segment.Time <= p.at.UnixNano(), nil
-	case basesDir: // only a description leads to the base of a snapshot, so a later one does no harm
+	case basesDir:
 		base, ok := parseBase(v.Name)
-		return ok && !replaces && (base.ofSnapshot() || base.Time <= p.at.UnixNano()), nil
+		if base.ofSnapshot() {
+			base.Time = int64(base.From.Sum) // the snapshot's time; see Snapshot.baseName
+		}
+		return ok && !replaces && base.Time <= p.at.UnixNano(), nil
 	case chunksDir: // a chunk's name is its checksum, so a later chunk does no harm, and reading tells a repair from a forgery
 		if !replaces {
 			return true, nil
