@@ -220,7 +220,7 @@ func (r *restore) read(ctx context.Context, to *restoreSink, stepped func()) err
 		}
 	}
 	end, err := r.plan.Restore(ctx, to, func(steps int) {
-		work.Reach(int64(steps) * archive.ChunkBytes)
+		work.Reach(r.report.ReadBytes / int64(r.plan.Steps()) * int64(steps))
 		stepped()
 	})
 	if err != nil {

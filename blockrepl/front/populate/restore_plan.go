@@ -137,7 +137,7 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 	r.Time = time.Unix(0, end.Time).UTC()
 	r.SizeBytes = plan.Base.Size
 	r.VolumeBytes = max(plan.size, plan.Base.Size)
-	r.ReadBytes = int64(plan.Steps()) * archive.ChunkBytes
+	r.ReadBytes = plan.ReadBytes()
 	r.Unfinished = plan.Shortfall()
 	if doubt := plan.Doubt(plan.from.Manifest); doubt != "" && plan.ofClone == nil {
 		r.Remarks = append(r.Remarks, doubt)

@@ -26,6 +26,7 @@ type Inventory struct {
 	// Lost is the reason why the manifest had to be rebuilt, or nil.
 	Lost error
 
+	sizes   map[LogSegment]int64 // of the log segments that are larger than ChunkBytes; nil after Near's short listings
 	cold    map[LogSegment]bool
 	present *stored // the chunks in the store; set while planning a restore
 	lost    error   // why planning skipped a base: the first damage that it found
@@ -57,7 +58,17 @@ func (a *Archive) listInventory(ctx context.Context, inv *Inventory) (err error)
 			return err
 		}
 	}
-	if inv.Segments, inv.cold, err = a.listSegments(ctx, 0); err != nil {
+	inv.cold = map[LogSegment]bool{}
+	inv.sizes = map[LogSegment]int64{}
+	inv.Segments, err = a.visitSegments(ctx, 0, math.MaxUint64, func(p LogSegment, o Object) {
+		if o.Cold {
+			inv.cold[p] = true
+		}
+		if o.Bytes > ChunkBytes {
+			inv.sizes[p] = o.Bytes
+		}
+	})
+	if err != nil {
 		return err
 	}
 	inv.Bases, err = a.Bases(ctx)

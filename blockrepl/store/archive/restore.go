@@ -37,10 +37,11 @@ type Plan struct {
 	// the state before that fill.
 	Unfinished *writers.Span
 
-	chain    []LogSegment    // all log segments of the timeline
-	segments []LogSegment    // the segments to replay
-	read     []loadedSegment // segments already downloaded in the search for fills
-	bases    []BaseName      // all bases in the store
+	chain    []LogSegment         // all log segments of the timeline
+	segments []LogSegment         // the segments to replay
+	read     []loadedSegment      // segments already downloaded in the search for fills
+	bases    []BaseName           // all bases in the store
+	sizes    map[LogSegment]int64 // of the segments to replay that are larger than ChunkBytes
 	until    Until
 	check    func(*record.Record) error // nil, or may refuse a record that until includes
 	a        *Archive
@@ -141,6 +142,7 @@ func (a *Archive) planAlong(ctx context.Context, inv *Inventory, chain []LogSegm
 		}
 		p := &Plan{Base: base, until: until, a: a, chain: chain}
 		p.take(chain, name)
+		p.keepSizes(inv)
 		return p, nil
 	}
 	return nil, nil

@@ -63,15 +63,15 @@ func (s *Stage) changesSince(ctx context.Context, from *Stage, visit func(update
 func (s *Stage) readBytes(from *Stage) int64 {
 	switch {
 	case from == nil:
-		return int64(s.Steps()) * ChunkBytes
+		return s.ReadBytes()
 	case s.sharesBase(from):
-		return int64(len(segmentsWithin(s.segments, from.last.Seq, s.last.Seq))) * ChunkBytes
+		return s.segmentsBytes(segmentsWithin(s.segments, from.last.Seq, s.last.Seq))
 	}
 	added := *s.Base
 	added.Layers = slices.DeleteFunc(slices.Clone(added.Layers), func(l layer) bool {
 		return slices.ContainsFunc(from.Base.Layers, func(o layer) bool { return sameContent(l, o) })
 	})
-	return added.Bytes() + int64(len(s.segments))*ChunkBytes
+	return added.readBytes() + s.segmentsBytes(s.segments)
 }
 
 // sharedBytes returns the size of the blocks that are in both sets.
