@@ -27,6 +27,7 @@ type Volume struct {
 	// UnchangedSince is a record number after which the volume was not written, or 0 if none is known; see PossibleMoves.
 	UnchangedSince record.Seq
 
+	stays      bool              // the reader knows that the volume has not moved; see Staying
 	hiddenEnds map[int]time.Time // when a volume that Visible has hidden ended a term, by the term's index
 }
 
@@ -114,6 +115,7 @@ type volume struct {
 	Volume
 	terms           []*Term         // oldest first. Invariant: there is at least one.
 	family          record.VolumeID // the same for all volumes that activations connect
+	descent         record.VolumeID // the same for all volumes of which one continues another
 	replacedBy      record.VolumeID
 	absentSuccessor *activation // the activation of the volume's Absent successor, unless a present volume has replaced it
 }
@@ -142,7 +144,8 @@ func New(volumes []Volume, words Words) *History {
 	lines := map[record.VolumeID][]*volume{}
 	for _, v := range h.list {
 		v.yieldToActivations(activations[v.family])
-		lines[descent(v.ID)] = append(lines[descent(v.ID)], v)
+		v.descent = descent(v.ID)
+		lines[v.descent] = append(lines[v.descent], v)
 	}
 	for _, kin := range lines {
 		for _, v := range kin {

@@ -53,6 +53,26 @@ func (v *volume) hasMovedTo(restored *volume, t *Term) bool {
 	return v.mayHaveMovedTo(restored, t) && hasAllWrites && !v.Seen.After(lived)
 }
 
+// outlivers returns the ended terms of restored volumes that had t's name beside t's volume, and still had it after that
+// volume fell silent. The clients may have moved to such a volume, so its removal or rename must not give the name back
+// to the older data.
+func (h *History) outlivers(t *Term, q Query) []*Term {
+	v := h.volumes[t.Volume]
+	return h.ofCluster(where(h.named[t.Name], func(o *Term) bool {
+		other := h.volumes[o.Volume]
+		ranBeside := other.descent == v.descent && other.family != v.family && o.Content.Cause.continues() && t.covers(o.From)
+		hasEnded := !o.Lasts() && (q.Time.IsZero() || !q.Time.Before(o.Until))
+		return !v.stays && ranBeside && hasEnded && h.hasData(o) && o.Until.After(v.Seen.Add(seenSlack))
+	}), q)
+}
+
+// SeemsOutlived reports whether a restored namesake has ended after a volume's last known sign of life. The caller must
+// then find out the volume's Volume.Seen.
+func (h *History) SeemsOutlived(id record.VolumeID) bool {
+	v := h.volumes[id]
+	return v != nil && len(h.outlivers(v.last(), Query{})) > 0
+}
+
 // Staying returns the history in which the volumes that stays selects have not moved. A cluster says that of its own
 // volumes, so that a restore elsewhere never changes what its names mean to itself.
 func (h *History) Staying(stays func(record.VolumeID) bool) *History {
@@ -60,6 +80,7 @@ func (h *History) Staying(stays func(record.VolumeID) bool) *History {
 	for i := range volumes {
 		if stays(volumes[i].ID) {
 			volumes[i].UnchangedSince = 0
+			volumes[i].stays = true
 		}
 	}
 	return New(volumes, h.words)

@@ -210,6 +210,9 @@ func (h *History) choose(holders []*Term, q Query) (Answer, error) {
 		})
 	}
 	t := best[0]
+	if len(best) == 1 {
+		best = slices.Concat(best, h.outlivers(t, q))
+	}
 	switch {
 	case len(best) > 1:
 		return Answer{}, h.several(q, best)

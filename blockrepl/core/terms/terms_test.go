@@ -103,6 +103,7 @@ func outcome(a Answer, err error) string {
 func TestNameAndTimeGiveTheVolumeThatClientsSaw(t *testing.T) {
 	empty, absent := func(v *Volume) { v.Unwritten = true }, func(v *Volume) { v.Absent = true }
 	idle, written := func(v *Volume) { v.UnchangedSince = 7 }, func(v *Volume) { v.UnchangedSince = 8 }
+	far := func(v *Volume) { v.Cluster = "far" }
 	// A question is NAME@HOUR=ANSWER. A NAME that is a digit stands for that volume's id.
 	for _, c := range []struct {
 		story     string
@@ -141,6 +142,13 @@ func TestNameAndTimeGiveTheVolumeThatClientsSaw(t *testing.T) {
 		{"a rehearsal beside an idle volume", []*life{created(1, "db", 1).seen(9).with(idle), created(2, "db", 3).from(Restored, 1, 4).seen(6)}, "db@0=several"},
 		{"a copy in another cluster", []*life{created(1, "db", 1).seen(6).with(idle), created(2, "db", 3).from(Restored, 1, 4).seen(9).with(func(v *Volume) { v.Cluster = "test" })},
 			"db@0=several"},
+		{"moved to another cluster, and removed", []*life{created(1, "db", 1).seen(6), created(2, "db", 3).from(Restored, 1, 4).removed(8).with(far)},
+			"db@2=1 db@7=several db@9=several db@0=several 1@0=1 2@0=2"},
+		{"written after the move, and renamed", []*life{created(1, "db", 1).seen(6).with(written), created(2, "db", 3).from(Restored, 1, 4).renamed("x", 8)}, "db@0=several x@0=2"},
+		{"the removed one is restored again", []*life{created(1, "db", 1).seen(6), created(2, "db", 3).from(Restored, 1, 4).removed(8).with(far), created(3, "db", 9).from(Restored, 2, 9).with(far)},
+			"db@0=3"},
+		{"a rehearsal is removed", []*life{created(1, "db", 1).seen(9).with(idle), created(2, "db", 3).from(Restored, 1, 4).removed(8)}, "db@9=1 db@0=1"},
+		{"an unrelated namesake is removed", []*life{created(1, "db", 1).seen(6), created(2, "db", 3).from(Restored, 9, 4).removed(8).with(far)}, "db@0=1"},
 		{"restored under another name", []*life{created(1, "db", 1), created(2, "old", 3).from(Restored, 1, 4)}, "db@5=1 db@0=1 old@5=2"},
 		{"recovered", []*life{created(1, "db", 1), created(2, "db", 4).from(Recovered, 1, 4)}, "db@3=1 db@5=2 db@0=2"},
 		{"a clone is another disk", []*life{created(1, "db", 1), created(2, "test", 4).from(Cloned, 1, 4)}, "2@3=2 db@0=1"},

@@ -169,7 +169,7 @@ func (r *CatalogReader) Read(ctx context.Context, s Store, k Key) (*Catalog, err
 	}
 	c.index(successors)
 	for _, old := range c.Entries {
-		if _, replaced := c.History.ReplacedBy(old.Volume); replaced && err == nil {
+		if _, replaced := c.History.ReplacedBy(old.Volume); (replaced || c.History.SeemsOutlived(old.Volume)) && err == nil {
 			old.Seen, err = r.seen(ctx, &Archive{Store: s, Key: k, Volume: old.Volume})
 		}
 	}
