@@ -58,6 +58,19 @@ func TestStoredFillsStayReadable(t *testing.T) {
 	}
 }
 
+// Never change these texts.
+func TestStoredPositionsStayReadable(t *testing.T) {
+	for keys, into := range map[string]any{
+		`"epoch_sum":"18446744073709551615"`:                        new(Base),
+		`"number":7,"sum":"255","epoch_sum":"18446744073709551615"`: new(Departure),
+	} {
+		err := json.Unmarshal([]byte("{"+keys+"}"), into)
+		if again, _ := json.Marshal(into); err != nil || !strings.Contains(string(again), keys) {
+			t.Errorf("%s\nis read as %s, %v", keys, again, err)
+		}
+	}
+}
+
 // small archives a 1 KiB volume as a base and one later record.
 func small(t *testing.T, a *Archive) {
 	ctx := context.Background()
