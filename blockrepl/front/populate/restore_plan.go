@@ -142,6 +142,9 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 	if doubt := plan.Doubt(plan.from.Manifest); doubt != "" && plan.ofClone == nil {
 		r.Remarks = append(r.Remarks, doubt)
 	}
+	if v := s.VolumeByID(plan.from.Volume); v != nil && plan.ofClone == nil && plan.snapshot == "" && v.HasForgotten(plan.End.Pos) {
+		r.Remarks = append(r.Remarks, fmt.Sprintf("this state has writes that volume %s does not have on server %s; if the cluster was put back in time, these are the forgotten writes, and `blockrepl backup wait %[1]s` waits until the archive has the present content", v.Name(), s.ID()))
+	}
 	for _, snapshot := range e.Snapshots {
 		r.Snapshots = append(r.Snapshots, snapshot.Name)
 	}

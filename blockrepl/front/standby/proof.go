@@ -102,7 +102,7 @@ func (x *session) doubtedCopy(theirs *archive.Proof, proven map[int64]bool) *arc
 		if proven[s.Time.UnixNano()] || !needsComparison(s, proofOf(x.state).Differences, theirs) {
 			continue
 		}
-		if have, there := x.find(s.Name); there && have.Time == s.Time.UnixNano() && IsCopy(x.state, have) {
+		if have, there := x.find(s.Name); there && have.Time == s.Time.UnixNano() && IsCopy(x.state, have) && !x.isWrong(have) {
 			return &s
 		}
 	}
