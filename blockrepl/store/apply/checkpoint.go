@@ -59,6 +59,7 @@ func (c *Checkpointer) Ask(seq record.Seq) {
 // Run takes checkpoints until Close or a failed fsync.
 func (c *Checkpointer) Run() {
 	var due <-chan time.Time // nil while no timer runs
+	var tried record.Seq     // the applied number at the last attempt
 	for {
 		late := false
 		select {
@@ -76,6 +77,11 @@ func (c *Checkpointer) Run() {
 			if asked {
 				c.want.CompareAndSwap(want, 0)
 			}
+			applied := c.app.Applied()
+			if applied == tried && c.img.InDoubt() {
+				_ = c.app.resolveDoubts() // after an error the doubt stays, and the applier reports the cause when it gets there
+			}
+			tried = applied
 			c.begin()
 			err := c.Sync()
 			c.end()

@@ -121,7 +121,7 @@ func (im *Image) ForgetTorn() {
 	im.changing.Lock()
 	defer im.changing.Unlock()
 	if im.torn.left > 0 {
-		im.sumState.forgetSuspects()
+		im.abandonSuspects()
 		clear(im.sumState.edges)
 	}
 	im.mend(im.torn.left)

@@ -112,11 +112,11 @@ const (
 	// edgesMax bounds the partly written blocks without a valid checksum that are kept in memory, 4 KiB each.
 	edgesMax = 16
 
-	// suspectsMax bounds how many blocks with a mismatching checksum are remembered during crash recovery (a redo), to
-	// be checked again at its end.
-	suspectsMax = 1 << 16
-	// draftsMax bounds those of them that get a patch, of 9 KiB each. Only a current copy can repair the others.
+	// draftsMax bounds the blocks with a mismatching checksum that get a patch during crash recovery (a redo), of 9 KiB
+	// each. Only a current copy can repair the others.
 	draftsMax = 1024
+	// previewMax bounds the blocks that ResolveDoubts holds in memory. Further blocks need another pass over the changes.
+	previewMax = 8192
 
 	// sector is the alignment of sizes, in bytes.
 	sector = 512

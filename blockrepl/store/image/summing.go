@@ -37,9 +37,11 @@ type sumState struct {
 	doubted map[int64]struct{}
 	inDoubt atomic.Bool
 
-	suspects map[int64]struct{} // blocks that did not match their checksums during a redo
-	flushed  bool               // the image was fsynced since the redo began
-	found    *DamageError       // damage to report to Options.OnDamage once the locks are released
+	// suspects holds the blocks that did not match their checksums during a redo: at most two for each redone change. None
+	// may be left out, because a damaged block would keep a checksum that lacks the redone writes.
+	suspects map[int64]struct{}
+	flushed  bool         // the image was fsynced since the redo began
+	found    *DamageError // damage to report to Options.OnDamage once the locks are released
 }
 
 // edge is a block that a change overwrites only in part. Its whole content is needed to compute its new checksum.
@@ -207,14 +209,12 @@ func (im *Image) judgeEdge(block int64, e *edge) {
 	}
 	if e.unreadable != nil || e.stored == sums.Bad || !im.unsettled() {
 		e.stored = sums.Bad
-		e.damaged = true
+		e.damaged = !suspect || e.unreadable != nil // settle reports a suspect, unless the redo replaces it
 		s.dropDoubts(block, block+1)
 		return
 	}
-	if len(s.suspects) < suspectsMax { // beyond the limit, a damaged block is not marked as bad, but still fails its checksum
-		s.suspects[block] = struct{}{}
-		s.doubted[block] = struct{}{}
-	}
+	s.suspects[block] = struct{}{}
+	s.doubted[block] = struct{}{}
 	if e.patch != nil {
 		s.drafts[block] = e.patch
 	}
@@ -241,7 +241,7 @@ func (s *sumState) forgetSuspects() {
 
 // InDoubt reports whether a redo has written to a part of a block that may be damaged. The caller must then take no
 // checkpoint, because only memory knows that the block's checksum may lack that write. If the next redo skipped the
-// write, an outdated image could match the checksum, and so undo the write.
+// write, an outdated image could match the checksum, and so undo the write. See also ResolveDoubts.
 func (im *Image) InDoubt() bool { return im.sumState.inDoubt.Load() }
 
 // readEdge reads one block that is about to be changed in part. After a failure it tries again past the page cache,
@@ -344,22 +344,18 @@ func (im *Image) settle() {
 		return
 	}
 	p := make([]byte, BlockBytes)
-	var patches []*sums.Patch
+	var damaged []int64
 	for _, b := range slices.Sorted(maps.Keys(s.suspects)) {
 		x := im.extentOf(b, b+1)
 		if x.Len() <= 0 {
 			continue // the volume has shrunk
 		}
 		if damage := im.readBlocks(p[:x.Len()], x.Lo, im.fetch); damage != nil && im.failed() == nil {
-			if draft := s.drafts[b]; draft != nil {
-				patches = append(patches, draft)
-			} else if len(im.sums.Patched(b, b+1)) == 0 {
-				im.sums.Set(sums.Update{Lo: b, Hi: b + 1, Fill: sums.Bad})
-			}
+			damaged = append(damaged, b)
 			s.note(x, damage.Cause)
 		}
 	}
-	im.sums.SetPatches(patches...)
+	im.condemn(damaged)
 	s.forgetSuspects()
 }
 
@@ -401,7 +397,7 @@ func (im *Image) AbandonRedo() {
 	im.changing.Lock()
 	defer im.changing.Unlock()
 	im.redoing.Store(false)
-	im.sumState.forgetSuspects()
+	im.abandonSuspects()
 }
 
 // Redoing reports whether crash recovery is under way: BeginRedo was called, but not yet EndRedo or AbandonRedo. Blocks
