@@ -23,6 +23,9 @@ var lastBytes = area{"blockrepl", []mutation{
 	{"trust the new disk of a move", test("TestMoveReadsBackWhatItWrote"), edits{
 		{"m.unread.note(changes)", ""},
 	}},
+	{"condemn the intact blocks of a stalled redo", test("TestResolvingDoubtsAfterAPowerCutLosesNoBlock"), edits{
+		{"if !edges[i].right {", "if edges[i].right {"},
+	}},
 	{"use an outdated patch", test("TestOutdatedPatchUndoesNoWrite"), edits{
 		{"s.seal != Zero && s.seal == sum[0]", "s.seal != Zero"},
 	}},
