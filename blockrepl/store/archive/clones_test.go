@@ -1,6 +1,8 @@
 package archive
 
 import (
+	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -117,4 +119,26 @@ func TestCloneCountsAsUnchangedUntilItsSharingEnds(t *testing.T) {
 			t.Errorf("ended at %v: got %v, %v", ended, got, err)
 		}
 	}
+}
+
+func TestAdviceFreesTheOriginOfALostClustersClone(t *testing.T) {
+	p := newPrunable(t)
+	p.markRemoved(noon)
+	clone := record.VolumeID{9}
+	lost := time.Now().Add(-oneDay)
+	describe(t, p.a.sibling(clone), Description{Cluster: "far", Name: "twin", Size: p.size, Created: lost, Written: lost,
+		SameAs: &SameAs{Origin: SharedState{Volume: volumeID, Number: p.bases[0].At.Seq}, First: 1, Last: 1}})
+	remove := func(id record.VolumeID) error {
+		c, err := ReadCatalog(t.Context(), p.m, nil)
+		p.must(nil, err)
+		_, err = (&Pruner{Store: p.m}).Remove(t.Context(), c, c.Entry(id))
+		return err
+	}
+	const advice = "backup restore twin --source 09000000; then blockrepl backup wait twin; then blockrepl backup prune 09000000 --remove"
+	if err := remove(volumeID); !errors.Is(err, ErrNeeded) || !strings.Contains(err.Error(), advice) {
+		t.Fatalf("got %v", err)
+	}
+	describe(t, p.a.sibling(record.VolumeID{10}), Description{Name: "twin", Size: p.size, Unwritten: true, // which needs no base
+		Continues: &Origin{Volume: clone, Number: 1, Time: time.Now(), SameName: true}})
+	p.must(nil, errors.Join(remove(clone), remove(volumeID)))
 }

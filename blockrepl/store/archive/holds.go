@@ -132,9 +132,12 @@ func (n *Need) explain(name string, id record.VolumeID, elsewhere bool) client.A
 		remove += " --cluster " + n.cluster
 	}
 	gone := fmt.Sprintf("; or, if its cluster has been gone for %v minutes: %s", SilentFor.Minutes(), remove)
-	// A server of this cluster has the volume, or a Pruner would refuse to remove a clone's only backup.
-	if n.cluster == "" || elsewhere && n.clone != nil {
+	switch {
+	case n.cluster == "": // a server of this cluster has the volume
 		gone = ""
+	case elsewhere && n.clone != nil: // a Pruner removes a clone's only backup only after another volume has replaced the clone
+		gone = fmt.Sprintf("; or, if its cluster has been gone for %v minutes: blockrepl backup restore %s --source %.8s; then blockrepl backup wait %[2]s; then %[4]s",
+			SilentFor.Minutes(), n.Name, n.Volume, remove)
 	}
 	wait := fmt.Sprintf("wait for that backup in its cluster: blockrepl backup wait %s%s", n.Name, gone)
 	switch {

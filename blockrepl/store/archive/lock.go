@@ -186,7 +186,7 @@ func (l *Lock) renewUntil(ctx context.Context, ended <-chan struct{}) error {
 // Release gives the lock up. If ctx has ended, the lock stays until it expires, because deletions may still be in flight.
 func (l *Lock) Release(ctx context.Context) error { return l.release(ctx, l.name) }
 
-// releaseAlways is Release for a holder that has deleted no backup. If ctx ends, it still tries for releaseWait, because
+// releaseAlways is Release for a holder with no deletion in flight. If ctx ends, it still tries for releaseWait, because
 // the lock of a server that stops would delay the next server's base.
 func (l *Lock) releaseAlways(ctx context.Context) error {
 	if ctx.Err() == nil {

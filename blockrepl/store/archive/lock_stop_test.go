@@ -2,6 +2,8 @@ package archive
 
 import (
 	"context"
+	"errors"
+	"strings"
 	"testing"
 )
 
@@ -22,5 +24,57 @@ func TestStoppingServerReleasesItsLock(t *testing.T) {
 	}
 	if _, err := a.Lock(t.Context(), "c"); err != nil {
 		t.Errorf("the next server: %v", err)
+	}
+}
+
+// stopping is a store whose user is interrupted at the first request of that verb for a chunk or a base.
+type stopping struct {
+	Store
+	verb string
+	stop context.CancelFunc
+}
+
+func (s stopping) request(ctx context.Context, verb, name string) error {
+	if verb == s.verb && (strings.Contains(name, chunksDir) || strings.Contains(name, basesDir)) {
+		s.stop()
+	}
+	return ctx.Err()
+}
+
+func (s stopping) List(ctx context.Context, dir, after string, visit func(Object) error) error {
+	if err := s.request(ctx, "list", dir); err != nil {
+		return err
+	}
+	return s.Store.List(ctx, dir, after, visit)
+}
+
+func (s stopping) Delete(ctx context.Context, name string) error {
+	if err := s.request(ctx, "delete", name); err != nil {
+		return err
+	}
+	return s.Store.Delete(ctx, name)
+}
+
+func TestInterruptedHolderKeepsItsLockOnlyIfItWasDeleting(t *testing.T) {
+	holders := map[string]func(context.Context, *Archive) error{
+		"pruner": func(ctx context.Context, a *Archive) error {
+			return (&Pruner{Store: a.Store, Age: oneDay, needs: newDescribedNeeds()}).pruneBackups(ctx, a, new(Pruned))
+		},
+		"removal": func(ctx context.Context, a *Archive) error {
+			_, err := a.RemoveUnneeded(ctx, "vol0", "b", Keep{}, false)
+			return err
+		},
+		"snapshot": func(ctx context.Context, a *Archive) error { return a.CopySnapshot(ctx, SnapshotCopy{Server: "b"}) },
+	}
+	for _, c := range []struct {
+		holder, verb string
+		want         error
+	}{{"pruner", "list", nil}, {"pruner", "delete", ErrLocked}, {"removal", "list", nil}, {"removal", "delete", ErrLocked}, {"snapshot", "list", nil}} {
+		p := newPrunable(t)
+		running, stop := context.WithCancel(t.Context())
+		stopped := holders[c.holder](running, &Archive{Store: stopping{p.m, c.verb, stop}, Volume: volumeID})
+		if _, err := p.a.Lock(t.Context(), "c"); !errors.Is(stopped, context.Canceled) || !errors.Is(err, c.want) {
+			t.Errorf("%v: the holder got %v, and the next server %v", c, stopped, err)
+		}
 	}
 }

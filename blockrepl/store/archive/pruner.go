@@ -33,7 +33,7 @@ type Pruner struct {
 	// Wait is how long to wait, in all, for volumes whose servers hold the lock.
 	Wait time.Duration
 
-	needs *groupedNeeds
+	needs *describedNeeds
 }
 
 // Pruned says what a Pruner has deleted of one volume, or would delete.
@@ -62,7 +62,7 @@ const (
 
 // Prune prunes the volumes of the entries. A volume's failure does not stop the others.
 func (p *Pruner) Prune(ctx context.Context, entries []*Entry) []Pruned {
-	p.needs = newGroupedNeeds(entries)
+	p.needs = newDescribedNeeds()
 	results := make([]Pruned, len(entries))
 	for i, e := range entries {
 		results[i] = p.pruneVolume(ctx, e)
@@ -103,6 +103,8 @@ func (p *Pruner) pruneVolume(ctx context.Context, e *Entry) Pruned {
 		r.Err = err
 	case !e.Removed.IsZero() && p.Removed > 0:
 		r.Err = p.expireRemoved(ctx, a, &r)
+	case !e.Removed.IsZero() && e.OnlyShares():
+		r.Skipped = "the clone was removed before any write, so its state expires with the backups of its origin"
 	case !e.Removed.IsZero():
 		r.Skipped = "the volume was removed, and the backups of a removed volume never expire without --keep-removed"
 	case e.LeftOut():
@@ -127,7 +129,7 @@ func (p *Pruner) expireRemoved(ctx context.Context, a *Archive, r *Pruned) error
 }
 
 // pruneBackups deletes a volume's expired backups. It holds the volume's lock, because a new base reuses old chunks.
-func (p *Pruner) pruneBackups(ctx context.Context, a *Archive, r *Pruned) (err error) {
+func (p *Pruner) pruneBackups(ctx context.Context, a *Archive, r *Pruned) error {
 	planner := &prunePlanner{a: &Archive{Store: readOnly{a.Store}, Key: a.Key, Volume: a.Volume}, others: p.needs,
 		age: p.Age, removed: p.Removed, count: max(1, p.Count), now: time.Now(), storeNow: time.Now()}
 	if p.DryRun {
@@ -141,7 +143,6 @@ func (p *Pruner) pruneBackups(ctx context.Context, a *Archive, r *Pruned) (err e
 	if err != nil {
 		return err
 	}
-	defer func() { err = cmp.Or(err, lock.Release(context.WithoutCancel(ctx))) }()
 	planner.storeNow = lock.now()
 	if at := planner.storeNow; at.Before(planner.now) { // a backup expires only if the store's clock agrees
 		planner.now = at
@@ -154,9 +155,13 @@ func (p *Pruner) pruneBackups(ctx context.Context, a *Archive, r *Pruned) (err e
 	close(planned)
 	renewer.Wait()
 	if err := cmp.Or(err, lost); err != nil {
+		return cmp.Or(err, lock.releaseAlways(ctx))
+	}
+	err = p.carryOut(ctx, a, plan, lock, r)
+	if err != nil && !IsRefusal(err) { // the lock stays until it expires, because deletions may still be in flight
 		return err
 	}
-	return p.carryOut(ctx, a, plan, lock, r)
+	return cmp.Or(err, lock.releaseAlways(ctx))
 }
 
 // carryOut deletes a base before its records and chunks, so that an interruption leaves no incomplete base. It changes

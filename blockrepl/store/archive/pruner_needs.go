@@ -2,71 +2,49 @@ package archive
 
 import (
 	"context"
-	"slices"
+	"maps"
 	"time"
-
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: a Pruner, for one volume after the other. Does: finds what other volumes need, with one reading of the catalog
 // for many volumes, because each reading lists the whole archive. Goes to: pruner_plan.go.
 //
-// A restored volume or a clone releases its pin once its description names the state. So the pins of a group of volumes are
-// read before the catalog, and count for as long as that catalog is used.
+// A restored volume or a clone releases its pin once its description names the state. So the descriptions are listed
+// after each volume's pins, and the catalog is read again if that listing shows any change.
 
-const (
-	// groupVolumes is the number of volumes that share a reading of the catalog.
-	groupVolumes = 64
-	// groupFor bounds the use of that reading, because it misses a reader that both begins and ends later.
-	groupFor = 30 * time.Second
-)
+// catalogFor bounds the use of one reading of the catalog, because a listing does not show every change.
+const catalogFor = 30 * time.Second
 
-// groupedNeeds supplies Keep.Needed to a Pruner.
-type groupedNeeds struct {
+// describedNeeds supplies Keep.Needed to a Pruner.
+type describedNeeds struct {
 	catalogs *CatalogReader
-	order    []*Entry // the volumes in the order of their pruning
 
-	readers map[record.VolumeID][]Need // has a key for each volume of the group
 	catalog *Catalog
+	stamps  map[string]Stamp // of the descriptions, just before catalog was read
 	read    time.Time
 }
 
-func newGroupedNeeds(order []*Entry) *groupedNeeds {
-	return &groupedNeeds{catalogs: NewCatalogReader(NewHeartbeats(), EntryKept), order: order}
+func newDescribedNeeds() *describedNeeds {
+	return &describedNeeds{catalogs: NewCatalogReader(NewHeartbeats(), EntryKept)}
 }
 
-// of returns the needs for a's volume that its present pins may not show. The caller must have read those pins before.
-func (g *groupedNeeds) of(ctx context.Context, a *Archive, storeNow time.Time) ([]Need, error) {
-	if _, inGroup := g.readers[a.Volume]; !inGroup || time.Since(g.read) >= groupFor {
-		if err := g.beginGroup(ctx, a, storeNow); err != nil {
-			return nil, err
-		}
-	}
-	if err := g.catalog.CheckVersions(ctx, a); err != nil {
+// of returns the needs for a's volume that its pins do not show. The caller must have read those pins before.
+func (n *describedNeeds) of(ctx context.Context, a *Archive) ([]Need, error) {
+	stamps, err := DescriptionStamps(ctx, a.Store)
+	if err != nil {
 		return nil, err
 	}
-	described, err := g.catalog.Needs(ctx, a)
-	return slices.Concat(g.readers[a.Volume], described), err
-}
-
-// beginGroup reads the pins of the volumes that follow a's, and then the catalog.
-func (g *groupedNeeds) beginGroup(ctx context.Context, a *Archive, storeNow time.Time) error {
-	following := g.order[slices.IndexFunc(g.order, func(e *Entry) bool { return e.Volume == a.Volume })+1:]
-	readers := map[record.VolumeID][]Need{}
-	// An error only makes the group smaller. The volume that has caused it reports it in its own turn.
-	_ = prefetch(ctx, following[:min(len(following), groupVolumes-1)], func(ctx context.Context, e *Entry) ([]Need, error) {
-		needs, _, err := a.sibling(e.Volume).readerPins(ctx, storeNow)
-		return needs, err
-	}, func(e *Entry, needs []Need) error {
-		readers[e.Volume] = needs
-		return nil
-	})
-	catalog, err := g.catalogs.Read(ctx, a.Store, a.Key)
-	if err != nil {
-		return err
+	if !maps.Equal(stamps, n.stamps) || time.Since(n.read) >= catalogFor {
+		catalog, err := n.catalogs.Read(ctx, a.Store, a.Key)
+		if err != nil {
+			return nil, err
+		}
+		n.catalog = catalog
+		n.stamps = stamps
+		n.read = time.Now()
 	}
-	g.readers = readers
-	g.catalog = catalog
-	g.read = time.Now()
-	return nil
+	if err := n.catalog.CheckVersions(ctx, a); err != nil {
+		return nil, err
+	}
+	return n.catalog.Needs(ctx, a)
 }

@@ -22,33 +22,28 @@ func (s *descriptionListings) List(ctx context.Context, dir, after string, visit
 	return s.Store.List(ctx, dir, after, visit)
 }
 
-func TestPrunerReadsTheCatalogOnceForAGroup(t *testing.T) {
+func TestPrunerReadsAnUnchangedCatalogOnceForManyVolumes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &descriptionListings{Store: newMemoryStore()}
-		var order []*Entry
-		for i := range byte(groupVolumes + 2) {
-			order = append(order, &Entry{Description: Description{Volume: record.VolumeID{1, i}}})
-		}
-		g := newGroupedNeeds(order)
-		for i, e := range order {
-			want := 1 + i/groupVolumes
-			if i == len(order)-1 {
-				time.Sleep(groupFor) // virtual time
-				want++
+		s := newMemoryStore()
+		describe(t, &Archive{Store: s, Volume: volumeID}, Description{Name: "db", Size: 512})
+		g := newDescribedNeeds()
+		readings := map[*Catalog]bool{}
+		for i := range 20 {
+			_, err := g.of(t.Context(), &Archive{Store: s, Volume: numbered(i)})
+			readings[g.catalog] = true
+			if want := 1 + i/10; err != nil || len(readings) != want {
+				t.Fatalf("volume %d: got %d readings, %v; want %d", i, len(readings), err, want)
 			}
-			if _, err := g.of(t.Context(), &Archive{Store: s, Volume: e.Volume}, time.Now()); err != nil || s.count != want {
-				t.Fatalf("volume %d: got %d listings, %v; want %d", i, s.count, err, want)
-			}
+			time.Sleep(catalogFor / 10) // virtual time
 		}
 	})
 }
 
-func TestPrunerSparesAPinThatADescriptionReplacesWithinAGroup(t *testing.T) {
+func TestPrunerSparesAPinThatADescriptionReplacesBetweenTwoVolumes(t *testing.T) {
 	p := newPrunable(t)
-	first := record.VolumeID{8}
-	g := newGroupedNeeds([]*Entry{{Description: Description{Volume: first}}, {Description: Description{Volume: volumeID}}})
+	g := newDescribedNeeds()
+	p.must(g.of(t.Context(), p.a.sibling(record.VolumeID{8})))
 	pin := p.pin(p.planOldest(p.m))
-	p.must(g.of(t.Context(), p.a.sibling(first), time.Now()))
 	p.describeClone(time.Time{})
 	pin.Release()
 	if err := (&Pruner{Store: p.m, Age: oneDay, needs: g}).pruneBackups(t.Context(), p.a, new(Pruned)); err != nil || !p.hasOldest() {

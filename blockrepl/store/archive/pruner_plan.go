@@ -22,7 +22,7 @@ var ErrSuspect = errors.New("no backup was deleted, because the backups that wou
 // prunePlanner plans the pruning of one volume.
 type prunePlanner struct {
 	a       *Archive
-	others  *groupedNeeds
+	others  *describedNeeds
 	age     time.Duration
 	removed time.Duration // as Pruner.Removed
 	count   int
@@ -111,8 +111,7 @@ func (p *prunePlanner) trustedBases(ctx context.Context, bases []storedBase) ([]
 
 // needs returns what readers and other volumes need.
 func (p *prunePlanner) needs(ctx context.Context) ([]Need, error) {
-	needed := func(ctx context.Context, a *Archive) ([]Need, error) { return p.others.of(ctx, a, p.storeNow) }
-	return Keep{Age: p.age, Removed: p.removed, Needed: needed}.needs(ctx, p.a, p.storeNow)
+	return Keep{Age: p.age, Removed: p.removed, Needed: p.others.of}.needs(ctx, p.a, p.storeNow)
 }
 
 // expire returns the bases to delete, and the number of expired bases that are spared for the snapshots and the needs.

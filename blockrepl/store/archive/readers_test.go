@@ -70,7 +70,7 @@ func eachDeleter(t *testing.T, test func(t *testing.T, fresh func() (p *prunable
 			return errors.Join(err, l.Release(ctx))
 		},
 		"a pruner": func(ctx context.Context, a *Archive) error {
-			return (&Pruner{Store: a.Store, Age: oneDay, needs: newGroupedNeeds(nil)}).pruneBackups(ctx, a, new(Pruned))
+			return (&Pruner{Store: a.Store, Age: oneDay, needs: newDescribedNeeds()}).pruneBackups(ctx, a, new(Pruned))
 		},
 		"a removal": func(ctx context.Context, a *Archive) error {
 			_, err := a.RemoveUnneeded(ctx, "vol0", "a", Keep{Needed: catalogOf(a).Needs}, false)

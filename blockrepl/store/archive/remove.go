@@ -82,11 +82,13 @@ func (a *Archive) removeIf(ctx context.Context, server string, check func(time.T
 	if err != nil {
 		return u, err
 	}
-	defer func() { err = errors.Join(err, l.Release(context.WithoutCancel(ctx))) }()
+	release := l.releaseAlways
+	defer func() { err = errors.Join(err, release(ctx)) }()
 	remove := func(name string) error {
 		if err := l.Renew(ctx); err != nil {
 			return err
 		}
+		release = l.Release
 		return deleteBackup(ctx, a.Store, name)
 	}
 	for _, dirs := range [][]string{removalOrder[:1], removalOrder[1:]} {
