@@ -14,8 +14,17 @@ var expiry = area{"blockrepl/store/archive", []mutation{
 	{"believe the time of a removal", test("TestBackupsOfARemovedVolumeExpireOnlyIfOldAndUnneeded"), edits{
 		{"stamps[a.Volume.String()], storeNow) {", "stamps[a.Volume.String()], storeNow) && false {"},
 	}},
-	{"use a catalog that is older than the pins", test("TestPrunerSparesAPinThatADescriptionReplacesWithinAGroup"), edits{
-		{"slices.Concat(g.readers[a.Volume], described)", "described"},
+	{"use a catalog that is older than the pins", test("TestPrunerSparesAPinThatADescriptionReplacesBetweenTwoVolumes"), edits{
+		{"!maps.Equal(stamps, n.stamps) ||", "!maps.Equal(stamps, stamps) ||"},
+	}},
+	{"unlock while deletions are in flight", test("TestInterruptedHolderKeepsItsLockOnlyIfItWasDeleting"), edits{
+		{"!IsRefusal(err) { // the lock stays", "false { // the lock stays"},
+	}},
+	{"hide a clone's need from release 0.5.0", test("TestDeleterThatIgnoresSameAsSparesTheStateOfAClone"), edits{
+		{"d.addStandIn()", ""},
+	}},
+	{"forget that a server has run release 0.5.0", test("TestArchiveRemembersAServerOfAnOldRelease"), edits{
+		{"last.AlwaysNew || last.Time.IsZero()", "true"},
 	}},
 	{"delete the state that a clone shares", test("TestEveryDeleterSparesTheStateOfAClone"), edits{
 		{"return append(restored, clones...),", "return append(restored, clones[:0]...),"},

@@ -16,7 +16,7 @@ import (
 // origin, and keeps those from being deleted. Goes to: restores, standbys, lists and pruning.
 //
 // Such a clone has no manifest, records or base (full backup). So a program that does not know of SameAs finds a volume
-// without a base, and never takes the clone for empty.
+// without a base, and never takes the clone for empty; see clones_old.go.
 
 // SharedState identifies the archived state of a clone's origin.
 type SharedState struct {
@@ -159,7 +159,7 @@ func (p *Plan) DelaysPruning(ctx context.Context, keep Keep, now time.Time) (boo
 const prunerLead = 48 * time.Hour
 
 // MayBePrunedElsewhere reports whether the pruning runs elsewhere, and soon only a clone's description would keep the
-// plan's state. That is too little, because a Pruner of release 0.5.0 ignores SameAs, and a thief can erase it.
+// plan's state. That is too little, because a thief can rewrite that description.
 func (p *Plan) MayBePrunedElsewhere(ctx context.Context, keep Keep, now time.Time) (bool, error) {
 	if !keep.Elsewhere {
 		return false, nil

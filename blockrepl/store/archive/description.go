@@ -225,12 +225,14 @@ func (a *Archive) loadDescription(ctx context.Context, name string, last *LastSe
 	if err != nil {
 		return nil, tag, fmt.Errorf("%s: %w: the description is malformed: %w", name, ErrCorrupt, err)
 	}
+	d.dropStandIn()
 	return d, tag, nil
 }
 
 func (a *Archive) sealDescription(name string, d Description) ([]byte, error) {
 	d.Version = descriptionVersion
 	d.Volume = a.Volume
+	d.addStandIn()
 	content, err := json.Marshal(d)
 	if err == nil {
 		err = d.check(a.Volume)

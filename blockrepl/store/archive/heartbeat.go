@@ -54,6 +54,8 @@ type heartbeat struct {
 	Count   uint64           `json:"count,omitempty"`
 	List    string           `json:"list,omitempty"`
 	Entries []HeartbeatEntry `json:"notices,omitempty"`
+	// AlwaysNew is set if release 0.5.0 has stored neither this heartbeat nor an earlier one of the same server.
+	AlwaysNew bool `json:"always_new,omitempty"`
 }
 
 const (
@@ -125,6 +127,8 @@ type HeartbeatWriter struct {
 	server string
 	run    uint64
 	count  uint64
+	// alwaysNew is heartbeat.AlwaysNew, which each run inherits from the run before.
+	alwaysNew bool
 
 	entries map[record.VolumeID]HeartbeatEntry // as last stored; nil until the server's earlier heartbeat has been read
 	time    time.Time                          // the time of the last heartbeat
@@ -172,7 +176,7 @@ func (w *HeartbeatWriter) Put(ctx context.Context, now time.Time, live []Heartbe
 		}
 	}
 	w.count++
-	err := w.put(ctx, name, heartbeat{Time: now, Run: w.run, Count: w.count, List: list.name, Entries: differing(all, list.entries)})
+	err := w.put(ctx, name, heartbeat{Time: now, Run: w.run, Count: w.count, List: list.name, Entries: differing(all, list.entries), AlwaysNew: w.alwaysNew})
 	renamed := name != w.name || list.name != w.list.name
 	if renamed { // even after an error, because the store may have received the heartbeat
 		w.earlier = []string{w.name, w.list.name}
@@ -227,6 +231,7 @@ func (w *HeartbeatWriter) resume(ctx context.Context, now time.Time) error {
 	// The list's time stays zero, so the next Put replaces the list.
 	w.entries = last.entries
 	w.time = last.Time
+	w.alwaysNew = last.AlwaysNew || last.Time.IsZero()
 	w.list = entryList{name: last.List}
 	return nil
 }

@@ -35,8 +35,9 @@ type Options struct {
 	// OldStandbys says whether standby volumes on servers of release 0.4.0 follow the archive. If it is nil, the server
 	// guesses; see volume_heartbeats.go.
 	OldStandbys *bool
-	// CopyClones gives every clone backups of its own, even if it could share its origin's; see clones.go.
-	CopyClones bool
+	// CopyClones gives every clone backups of its own, even if it could share its origin's. If it is nil, that is so
+	// only in an archive that release 0.5.0 has used; see clones.go.
+	CopyClones *bool
 }
 
 // Defaults of Options.

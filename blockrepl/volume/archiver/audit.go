@@ -139,6 +139,7 @@ func (a *Archiver) auditBase(ctx context.Context, name archive.BaseName, now tim
 	}
 	if !suspect.confirmed {
 		a.v.Warn("the archive has lost objects and needs a new base (full backup)", "archive", a.o.Store.String(), "err", err)
+		a.recheckClones()
 	}
 	return nil, nil
 }

@@ -59,7 +59,7 @@ func (a *Archiver) clonedFrom() (terms.Event, bool) {
 	entry, _ := a.host.Service.metadata().Volume(a.v.UUID())
 	i := slices.IndexFunc(entry.Terms, func(e terms.Event) bool { return e.Cause == terms.Cloned })
 	// Object lock is extended only for the origin's newest state and snapshots, so it would not protect the clone.
-	if i < 0 || a.o.CopyClones || a.o.Lock.For > 0 || a.hasOldReader() || a.origin() != nil {
+	if i < 0 || a.o.CopyClones != nil && *a.o.CopyClones || a.o.Lock.For > 0 || a.hasOldReader() || a.origin() != nil {
 		return terms.Event{}, false
 	}
 	return entry.Terms[i], true
@@ -182,6 +182,9 @@ func (a *Archiver) tendSharing(ctx context.Context, now time.Time) (shares bool,
 		written, _ := a.changedAfter(1)
 		ok = !written
 	}
+	if ok && a.auditWanted.Swap(false) {
+		s.due = time.Time{}
+	}
 	if ok && !a.hasEndedSharing() && !now.Before(s.due) {
 		s.began = cmp.Or(s.began, now)
 		ok, err = a.checkSharing(ctx, cloned, now)
@@ -200,6 +203,16 @@ func (a *Archiver) tendSharing(ctx context.Context, now time.Time) (shares bool,
 	}
 	a.setSending(a.rank == 0)
 	return true, err
+}
+
+// recheckClones has this server's clones of the volume check at once that the archive still has the states they share.
+func (a *Archiver) recheckClones() {
+	for _, clone := range a.host.Service.archiversUsing(a.from) {
+		if same := clone.sharedState(); same != nil && same.Origin.Volume == a.v.UUID() {
+			clone.auditWanted.Store(true)
+			clone.job.Wake()
+		}
+	}
 }
 
 // unpinShared releases the pin of the first check, unless the description has yet to name the shared state. If the
@@ -298,6 +311,11 @@ func (a *Archiver) confirmShared(ctx context.Context, cloned terms.Event) (ok bo
 	plan, err := a.up.Archive.PlanShared(ctx, same.Origin)
 	if err != nil {
 		return false, err
+	}
+	if a.o.CopyClones == nil { // a standby of release 0.5.0 cannot follow a clone that shares
+		if old, err := a.up.Archive.UsedByOldRelease(ctx); err != nil || old {
+			return false, err
+		}
 	}
 	// The origin's copy of the state is due to go, so the clone's own base is no second copy for long.
 	if delays, err := plan.DelaysPruning(ctx, a.o.Keep, a.host.Wall()); err != nil || delays {

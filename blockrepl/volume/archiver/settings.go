@@ -123,7 +123,7 @@ func (s *Settings) Options() (*Options, error) {
 	}
 	return &Options{Settings: *s, Store: store, Key: key, Every: time.Duration(s.Every), Bases: time.Duration(s.Bases),
 		Keep: archive.Keep{Age: time.Duration(s.Keep), Count: s.KeepBases, Removed: s.keepRemoved(), Elsewhere: s.Prune == pruneElsewhere}, Lock: s.retention(), OldStandbys: s.OldStandbys,
-		CopyClones: s.CopyClones != nil && *s.CopyClones}, nil
+		CopyClones: s.CopyClones}, nil
 }
 
 // Probe tests that the archive can store, return, replace, list and delete objects with these settings. It returns

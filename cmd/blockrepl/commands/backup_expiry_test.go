@@ -132,7 +132,7 @@ func TestCloneGetsItsOwnBackupWhenItsOriginsCannotServe(t *testing.T) {
 			o.overwrite()
 		},
 		"lost":        func(o operator) { o.bucket.Lose("records/", func(all []string) []string { return all }) },
-		"copy_clones": func(o operator) { o.archiveWith(archiver.Options{CopyClones: true}) },
+		"copy_clones": func(o operator) { o.archiveWith(archiver.Options{CopyClones: new(true)}) },
 		"different": func(o operator) {
 			a := &archive.Archive{Store: o.bucket.At(0), Volume: o.Servers[0].Volume("twin").UUID()}
 			o.Must(a.Describe(o.T.Context(), func(d *archive.Description) *archive.Description {

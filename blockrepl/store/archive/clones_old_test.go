@@ -1,0 +1,56 @@
+package archive
+
+import (
+	"bytes"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+func TestDeleterThatIgnoresSameAsSparesTheStateOfAClone(t *testing.T) {
+	eachDeleter(t, func(t *testing.T, fresh func() (*prunable, func(Store))) {
+		p, deleteOld := fresh()
+		clone := p.a.sibling(record.VolumeID{9})
+		state := SharedState{Volume: volumeID, Number: p.bases[0].At.Seq + 1}
+		log := terms.Merge([]terms.Event{{Cause: terms.Created, Time: noon, Name: "twin"},
+			{Cause: terms.Cloned, Time: noon, Origin: terms.Origin{Volume: record.VolumeID{8}, Number: 1}}}) // from another clone
+		describe(t, clone, Description{Name: "twin", Size: p.size, Terms: log, SameAs: &SameAs{Origin: state}})
+		if d, err := clone.Description(t.Context()); err != nil || !slices.Equal(d.Terms, log) {
+			t.Fatalf("got %+v, %v; want the terms that were given", d, err)
+		}
+
+		name := clone.descriptionName()
+		text, err := clone.read(t.Context(), kindDescription, name, descriptionBytes)
+		p.must(nil, err)
+		text = bytes.Replace(text, []byte("same_as"), []byte("unknown"), 1)
+		p.m.list[name] = clone.Key.seal(kindDescription, name, record.CodecNone, text, len(text))
+		deleteOld(p.m)
+		p.wantRestorable(state.Number)
+	})
+}
+
+func TestArchiveRemembersAServerOfAnOldRelease(t *testing.T) {
+	key := Key(bytes.Repeat([]byte{1}, KeyBytes))
+	for want, s := range map[bool]*memoryStore{false: newMemoryStore(), true: loadFixture(t, "testdata/heartbeat1.txt")} {
+		for starts := range 4 {
+			if got, err := (&Archive{Store: s, Key: key}).UsedByOldRelease(t.Context()); err != nil || got != want {
+				t.Errorf("after %d starts of this release: got %v, %v; want %v", starts, got, err, want)
+			}
+			now := noon.Add(time.Duration(starts+1) * oneDay)
+			if err := NewHeartbeatWriter(s, key, record.Incarnation{1}).Put(t.Context(), now, heartbeatEntriesOf(1)); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+}
+
+// Never change this text, because every later release must understand it.
+func TestStoredAlwaysNewKeepsItsFormat(t *testing.T) {
+	var h heartbeat
+	if err := decodeJSON([]byte(`{"version":1,"always_new":true}`), &h); err != nil || !h.AlwaysNew {
+		t.Errorf("got %+v, %v", h, err)
+	}
+}
