@@ -26,6 +26,9 @@ var lastBytes = area{"blockrepl", []mutation{
 	{"condemn the intact blocks of a stalled redo", test("TestResolvingDoubtsAfterAPowerCutLosesNoBlock"), edits{
 		{"if !edges[i].right {", "if edges[i].right {"},
 	}},
+	{"resolve doubts with uncommitted records", test("TestUncommittedRecordResolvesNoDoubt"), edits{
+		{"if committed < to {", "if committed < to && false {"},
+	}},
 	{"use an outdated patch", test("TestOutdatedPatchUndoesNoWrite"), edits{
 		{"s.seal != Zero && s.seal == sum[0]", "s.seal != Zero"},
 	}},

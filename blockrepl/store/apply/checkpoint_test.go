@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums/sumstest"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Bug: after a second restart the block kept its old checksum, so an outdated image could undo the write.
@@ -31,33 +32,70 @@ func TestNoCheckpointPassesARedoneWriteToADamagedBlock(t *testing.T) {
 	}
 }
 
+// stalledRedo returns an applier that has redone only the first of recs, on a block that has the checksum of content.
+// Its checkpointer runs.
+func stalledRedo(t *testing.T, recs []*record.Record, content []byte) (*volume, *Applier) {
+	v := newVolume(t)
+	a, c, img := disks(t, v, recs)
+	table := sumstest.Table()
+	table.Set(sums.Update{Lo: 0, Hi: 1, Fill: sums.Of(0, content)})
+	img.UseSums(table)
+	img.BeginRedo()
+	a.redoTo.Store(uint64(len(recs)))
+	a.To(1)
+	if _, _, failed := a.step(1, 1); failed != nil {
+		t.Fatal(failed.err)
+	}
+	a.applied.Store(1)
+	go c.Run()
+	t.Cleanup(c.Close)
+	c.Ask(1)
+	return v, a
+}
+
+// wantVerdict gives the checkpointer time, and then checks the checkpoint and whether the first block has a checksum.
+func wantVerdict(t *testing.T, v *volume, a *Applier, checkpoint record.Seq, kept bool) {
+	t.Helper()
+	time.Sleep(2 * checkpointEvery)
+	synctest.Wait()
+	if v.synced != checkpoint || a.img.HasSum(0) != kept {
+		t.Errorf("got checkpoint %d, checksum kept: %v; want %d, %v", v.synced, a.img.HasSum(0), checkpoint, kept)
+	}
+}
+
 // Bug: the checkpoint waited for the end of the redo, which on a full disk waited for the checkpoint.
 func TestRedoThatStandsStillGetsItsCheckpoint(t *testing.T) {
 	for _, intact := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			v := newVolume(t)
-			a, c, img := disks(t, v, pressed(t, 512, 1024))
 			content := bytes.Repeat([]byte{2}, 1024)
 			if !intact {
 				content = append(content, "what the disk has lost"...)
 			}
-			table := sumstest.Table()
-			table.Set(sums.Update{Lo: 0, Hi: 1, Fill: sums.Of(0, content)})
-			img.UseSums(table)
-			img.BeginRedo()
-			a.redoTo.Store(2)
-			if _, _, failed := a.step(1, 1); failed != nil {
-				t.Fatal(failed.err)
-			}
-			a.applied.Store(1)
-			go c.Run()
-			defer c.Close()
-			c.Ask(1)
-			time.Sleep(2 * checkpointEvery)
-			synctest.Wait()
-			if v.synced != 1 || img.HasSum(0) != intact {
-				t.Errorf("got checkpoint %d, checksum kept: %v; want 1, %v", v.synced, img.HasSum(0), intact)
-			}
+			v, a := stalledRedo(t, pressed(t, 512, 1024), content)
+			a.To(2)
+			wantVerdict(t, v, a, 1, intact)
+		})
+	}
+}
+
+// Bug: a record that restored a damaged block's old content proved the old checksum right, and was then cut.
+func TestUncommittedRecordResolvesNoDoubt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v, a := stalledRedo(t, pressed(t, 512, 1024), bytes.Repeat([]byte{2}, 1024))
+		wantVerdict(t, v, a, 0, true)
+		a.To(2)
+		wantVerdict(t, v, a, 1, true)
+	})
+}
+
+func TestDamagedRecordWithholdsNoCheckpoint(t *testing.T) {
+	for _, damaged := range []int{2, 3} { // record 2 makes the block match
+		synctest.Test(t, func(t *testing.T) {
+			recs := pressed(t, 512, 1024, 512)
+			recs[damaged-1].Codec = record.CodecZstd // so that its payload does not decode
+			v, a := stalledRedo(t, recs, bytes.Repeat([]byte{2}, 1024))
+			a.To(3)
+			wantVerdict(t, v, a, 1, damaged > 2)
 		})
 	}
 }

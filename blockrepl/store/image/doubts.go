@@ -11,11 +11,11 @@ import (
 // does:       plays the rest of the redo on those blocks in memory, which shows whether they are intact
 // goes to:    the checkpoint, after which the journal can free space
 
-// ResolveDoubts ends InDoubt without writing to the image. Each call of rest must pass to visit, in order, all changes
-// that the redo has yet to apply. The caller must ensure that Apply does not run.
+// ResolveDoubts ends InDoubt without writing to the image. Each call of rest must pass to visit, in order, the changes
+// that the redo has yet to apply, as far as they are readable. They must be committed. Apply must not run.
 //
 // A block that one of these changes makes match its checksum is intact, and its checksum covers the writes so far. Any
-// other block is damaged or will be replaced as a whole, and is marked as bad. The marks are durable with the next Sync.
+// other block is marked as bad, because its checksum may lack a write. The marks are durable with the next Sync.
 func (im *Image) ResolveDoubts(rest func(visit func(*Change)) error) error {
 	im.changing.Lock()
 	defer im.changing.Unlock()
