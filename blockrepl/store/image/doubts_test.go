@@ -31,10 +31,32 @@ func TestRedoJudgesEveryBlockAmongVeryManyMismatches(t *testing.T) {
 	}
 	applyAll(t, r.Image, write(damaged, fill(sector, 2)), zero(intact, sector))
 	applyAll(t, r.Image, write(intact+sector, fill(sector, 3)))
+	if got := len(r.sumState.drafts); got > draftsMax {
+		t.Errorf("got %d drafts, want at most %d", got, draftsMax)
+	}
 	dropBlocks(r.sumState.suspects, 0, many)
 	r.EndRedo()
 	r.offer(fill(block, 1), damaged, false)
 	wantDamage(t, r.ReadAt(make([]byte, 2*block), damaged), blocks(many, many+1))
+}
+
+func TestRedoneChangeAddsAtMostTwoSuspects(t *testing.T) {
+	r := newRestartable(t, 8*block)
+	for b := range int64(8) {
+		rot(t, r.Image, b*block+sector)
+	}
+	s := &r.sumState
+	r.BeginRedo()
+	for range 2 {
+		r.write(2*sector, fill(7*block-sector, 2))
+		if len(s.suspects) != 2 || len(s.doubted) != 2 {
+			t.Fatalf("got suspects %v, in doubt %v; want the first and the last block", s.suspects, s.doubted)
+		}
+	}
+	r.EndRedo()
+	if left := len(s.suspects) + len(s.doubted) + len(s.drafts); left != 0 {
+		t.Errorf("%d entries outlive the redo", left)
+	}
 }
 
 // redoOverRot returns an image whose redo has written to a part of a damaged block, and the block's earlier content.
@@ -52,7 +74,7 @@ func TestResolvedDoubtKeepsTheWriteToADamagedBlock(t *testing.T) {
 	if err := r.ResolveDoubts(func(func(*Change)) error { return syscall.EIO }); !errors.Is(err, syscall.EIO) || !r.InDoubt() {
 		t.Fatalf("with an unreadable journal: got %v, in doubt: %v; want the doubt to stay", err, r.InDoubt())
 	}
-	succeed(t, r.ResolveDoubts(upcoming(write(0, old))), r.Sync()) // that write is never committed
+	succeed(t, r.ResolveDoubts(upcoming(write(0, old))), r.Sync()) // a write of the whole block proves nothing
 	r.restart(seeded(t))
 	r.offer(old, 0, true)
 	wantWhole(t, r.Image, r.model)

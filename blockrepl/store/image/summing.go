@@ -37,8 +37,9 @@ type sumState struct {
 	doubted map[int64]struct{}
 	inDoubt atomic.Bool
 
-	// suspects holds the blocks that did not match their checksums during a redo: at most two for each redone change. None
-	// may be left out, because a damaged block would keep a checksum that lacks the redone writes.
+	// suspects holds the blocks that did not match their checksums during a redo: at most two for each redone change, and
+	// each block once. The journal after the checkpoint thus bounds it, and only draftsMax suspects cost more than their
+	// numbers. None may be left out, because a damaged block would keep a checksum that lacks the redone writes.
 	suspects map[int64]struct{}
 	flushed  bool         // the image was fsynced since the redo began
 	found    *DamageError // damage to report to Options.OnDamage once the locks are released
