@@ -101,12 +101,12 @@ func probeThin(store *lvm.Store, pool lvm.Name, device string) error {
 	if err := store.Probe(pool); err != nil {
 		return err
 	}
-	return probeDevice(device)
+	return probeStack(device)
 }
 
 func (s *Set) probeUnlisted(path string) error {
 	if IsDevice(path) || image.MayCreate(path) != nil { // the second is true of a device that has vanished
-		return probeDevice(path)
+		return probeStack(path)
 	}
 	if target, err := filepath.EvalSymlinks(path); err == nil {
 		path = target
