@@ -63,6 +63,12 @@ type fullDisks struct {
 	by map[string]*fullDisk // by fileSystemOf
 }
 
+func (f *fullDisks) isEmpty() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return len(f.by) == 0
+}
+
 // fullDisk is a file system that has been reported as full (event disk-full), and not yet as having space again (event
 // disk-room).
 type fullDisk struct {
@@ -80,8 +86,11 @@ func (h *Host) fileSystemOf(dir string) string {
 	if _, ok := h.Disks.At(dir); ok {
 		return dir // do not stat a managed disk, because it may hang
 	}
-	var st unix.Stat_t
-	if unix.Stat(dir, &st) != nil {
+	st, err := lookAt(h, dir, func() (st unix.Stat_t, err error) {
+		err = unix.Stat(dir, &st)
+		return st, err
+	})
+	if err != nil {
 		return dir
 	}
 	return fmt.Sprint("device ", st.Dev)
@@ -103,17 +112,17 @@ func (h *Host) FullDisks() (list []wire.Disk) {
 
 // NoteDisk records a volume's free-space check, and emits an event when a disk fills up or recovers.
 func (h *Host) NoteDisk(v *Volume, d wire.Disk) {
-	h.full.mu.Lock()
-	defer h.full.mu.Unlock()
-	if !d.Short() && len(h.full.by) == 0 {
+	if !d.Short() && h.full.isEmpty() {
 		return
 	}
+	at := h.fileSystemOf(d.Path) // outside the lock, which the status needs
+	h.full.mu.Lock()
+	defer h.full.mu.Unlock()
 	emit := func(kind client.EventKind, path, text string, args map[string]string) {
 		args["path"] = path
 		h.Emit(client.StateChange{Kind: kind, Text: text, Warn: kind == client.EventDiskFull, Args: args,
 			Fact: h.ID.String() + " disk " + path + "=" + string(kind)})
 	}
-	at := h.fileSystemOf(d.Path)
 	for on, f := range h.full.by {
 		if _, ok := f.found[v]; ok {
 			f.found[v] = d

@@ -94,6 +94,7 @@ type Host struct {
 	set          atomic.Pointer[volumeSet]    // changed by Links.Exchange only
 	rollback     atomic.Pointer[RollbackFunc] // nil until OnRollback
 	full         fullDisks
+	lookups      disks.Lookups
 	files        fileWatch
 	fileCheckJob *jobs.Job // runs checkFiles
 	suspects     []string  // the files that the last run of checkFiles did not find; owned by it

@@ -88,7 +88,7 @@ func (h *Host) FreeAt(place string) (int64, error) {
 		return d.FreeBytes, nil
 	}
 	if !strings.HasPrefix(place, lvm.Prefix) {
-		return h.Files.Free(place)
+		return lookAt(h, place, func() (int64, error) { return h.Files.Free(place) })
 	}
 	pool, err := lvm.Parse(place)
 	if err != nil {
@@ -96,6 +96,15 @@ func (h *Host) FreeAt(place string) (int64, error) {
 	}
 	free, _, err := h.LVM.Space(pool)
 	return free, err
+}
+
+// lookAt calls f, which examines dir. It waits only briefly for a directory that the server can work without, because
+// the writes of all volumes depend on the check of the free space.
+func lookAt[T any](h *Host, dir string, f func() (T, error)) (T, error) {
+	if dir == h.ImageDir() || dir == h.JournalHome() {
+		return f()
+	}
+	return disks.Look(&h.lookups, dir, disks.Briefly, f)
 }
 
 // thinImage names the logical volume and the thin pool of an image in LVM.

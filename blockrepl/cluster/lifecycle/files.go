@@ -26,6 +26,19 @@ func (l *Volumes) IsThere(path string) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
+// checkDiskAnswers returns an error if the file system of an image that the operator has named hangs. A change asks
+// before it stores anything, so that the keeper can serve the other volumes, and repeat the change later.
+func (l *Volumes) checkDiskAnswers(e *datadir.Entry) error {
+	path := e.Image
+	if !filepath.IsAbs(path) {
+		return nil
+	}
+	_, err := disks.Look(&l.lookups, filepath.Dir(path), disks.Patiently, func() (bool, error) {
+		return disks.IsDevice(path) || l.IsThere(path), nil
+	})
+	return err
+}
+
 // purge deletes everything of a stopped volume. The entry is deleted last, so that a restart can finish the
 // job after a crash.
 func (l *Volumes) purge(e *datadir.Entry) (err error) {

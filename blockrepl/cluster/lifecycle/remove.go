@@ -281,6 +281,9 @@ func (l *Volumes) removeOwn(ctx context.Context, v Volume, members []record.Serv
 // removeHere removes a volume on this server. The caller has locked the name. If the creation never
 // committed, only a pre-existing image file is kept.
 func (l *Volumes) removeHere(v Volume, e *datadir.Entry) error {
+	if err := l.checkDiskAnswers(e); err != nil {
+		return err
+	}
 	if v.ID().IsZero() {
 		return l.removeBegun(v, e)
 	}
@@ -479,6 +482,9 @@ func (l *Volumes) discardHere(ctx context.Context, e *datadir.Entry) error {
 
 // discard permanently deletes the data of a removed volume.
 func (l *Volumes) discard(e *datadir.Entry) error {
+	if err := l.checkDiskAnswers(e); err != nil {
+		return err
+	}
 	if path := e.Path(l.Data); !disks.IsDevice(path) {
 		err := l.RemoveImage(e.Aside(path))
 		if err == nil && KeepsNothing(e) && e.OwnImage && l.imageOwner(path) == "" {

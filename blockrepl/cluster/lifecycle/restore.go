@@ -121,8 +121,21 @@ func (l *Volumes) errFormerCopy(e *datadir.Entry) error {
 	return fmt.Errorf("server %s has only an outdated former copy of volume %s, which cannot be restored: %s", l.ID, e.Name, next)
 }
 
-// KeptImage returns the path of a removed volume's image, or "" if this server has none.
+// KeptImage returns the path of a removed volume's image, or "" if this server has none. An image on a disk that does
+// not answer counts as kept.
 func (l *Volumes) KeptImage(e *datadir.Entry) string {
+	if !filepath.IsAbs(e.Image) {
+		return l.findKeptImage(e)
+	}
+	own := *e // the call may outlive this function
+	path, err := disks.Look(&l.lookups, filepath.Dir(e.Image), disks.Briefly, func() (string, error) { return l.findKeptImage(&own), nil })
+	if err != nil {
+		return e.Aside(e.Image)
+	}
+	return path
+}
+
+func (l *Volumes) findKeptImage(e *datadir.Entry) string {
 	path := e.Path(l.Data)
 	if aside := e.Aside(path); l.IsThere(aside) {
 		return aside
@@ -190,6 +203,9 @@ func (l *Volumes) awaitsRestore(e *datadir.Entry) bool {
 // placeOfRestored returns where a removed volume's image goes when it is restored: the value for Entry.Image, and the
 // full path.
 func (l *Volumes) placeOfRestored(e datadir.Entry) (image, path string, err error) {
+	if err := l.checkDiskAnswers(&e); err != nil {
+		return "", "", err
+	}
 	path = e.Path(l.Data)
 	aside := e.Aside(path)
 	other := l.imageOwner(path)

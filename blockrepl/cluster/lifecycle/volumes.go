@@ -19,6 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -147,6 +148,7 @@ type Volumes struct {
 	seen   *directory.Metadata         // the directory at the keeper's last run; nil before the first
 	// nextSweep is when the keeper next compares all volumes with the directory, not only the changed ones.
 	nextSweep time.Time
+	lookups   disks.Lookups
 
 	mu      sync.Mutex // guards the fields below; never held while blocking
 	entries catalog

@@ -39,6 +39,8 @@
 //	probe.go     notices that a disk fails, hangs or is exchanged
 //	pool.go      the same for a thin pool
 //	probe_now.go tests the disk below one image, on demand
+//	layers.go    tests the devices below a logical volume
+//	lookups.go   limits the wait for a path that the operator has named
 //	unlisted.go  watches an image whose disk has no [[disk]] section
 //	mounts.go    notices a disk that is not mounted, or is hidden by a mount
 //	discover.go  finds the disks of a host that has no configuration yet
