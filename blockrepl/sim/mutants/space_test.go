@@ -38,6 +38,9 @@ var disks = area{"blockrepl/store/disks", []mutation{
 	{"label an empty mount point", test("TestDirectoryIsUsedOnlyIfItHoldsTheDisk"), edits{
 		{`case l == nil && want.ID != "" && !replaces:`, "case false:"},
 	}},
+	{"probe only the holes of a thin volume", test("TestThinVolumeFailsWithEachDiskThatItNeeds"), edits{
+		{"range neededBy(dir) {", "range neededBy(dir)[:0] {"},
+	}},
 	{"rebuild a copy that writes still wait for", test("TestCopyIsDispensableOnlyBesideAnIntactMaster"), edits{
 		{"slices.Contains(m.InSync, c.Holder)", "false"},
 	}},
