@@ -144,7 +144,7 @@ func TestNameAndTimeGiveTheVolumeThatClientsSaw(t *testing.T) {
 			"db@0=several"},
 		{"moved to another cluster, and removed", []*life{created(1, "db", 1).seen(6), created(2, "db", 3).from(Restored, 1, 4).removed(8).with(far)},
 			"db@2=1 db@7=several db@9=several db@0=several 1@0=1 2@0=2"},
-		{"written after the move, and renamed", []*life{created(1, "db", 1).seen(6).with(written), created(2, "db", 3).from(Restored, 1, 4).renamed("x", 8)}, "db@0=several x@0=2"},
+		{"written after the move, and renamed", []*life{created(1, "db", 1).seen(6).with(written), created(2, "db", 3).from(Restored, 1, 4).renamed("old", 8)}, "db@0=several old@0=2"},
 		{"the removed one is restored again", []*life{created(1, "db", 1).seen(6), created(2, "db", 3).from(Restored, 1, 4).removed(8).with(far), created(3, "db", 9).from(Restored, 2, 9).with(far)},
 			"db@0=3"},
 		{"a rehearsal is removed", []*life{created(1, "db", 1).seen(9).with(idle), created(2, "db", 3).from(Restored, 1, 4).removed(8)}, "db@9=1 db@0=1"},

@@ -321,8 +321,8 @@ func TestAsOfRefusesAVersionThatOnlyItsWriterDates(t *testing.T) {
 			}
 		}
 	}
-	if tried != 5 {
-		t.Errorf("tried %d objects, want a manifest, a description, a log segment and two bases", tried)
+	if tried != 6 {
+		t.Errorf("tried %d objects, want a manifest, a description, a successor, a log segment and two bases", tried)
 	}
 	if _, err := Open("s3://backups?endpoint=http://127.0.0.1&doubtful=yes"); err == nil {
 		t.Error("an unknown rule is accepted")
