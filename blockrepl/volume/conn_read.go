@@ -40,7 +40,7 @@ func (c *Conn) ReadNow(p []byte, off int64) (bool, error) {
 		return false, nil
 	}
 	done, err := c.v.Image.ReadNow(p, off)
-	if errors.Is(err, image.ErrNoSpace) {
+	if errors.Is(err, image.ErrNoSpace) || c.v.looksLikeLostSector(err) {
 		return false, nil
 	}
 	now := c.v.host.Clock()
@@ -152,6 +152,33 @@ func (v *Volume) awaitsRepair(err error) bool {
 	return ok && !v.Scrubber.Lost(damage.Extents())
 }
 
+// looksLikeLostSector reports whether the disk has refused a read whose data no other copy can supply.
+func (v *Volume) looksLikeLostSector(err error) bool {
+	if err == nil || errors.Is(err, image.ErrFailed) {
+		return false
+	}
+	if damage, ok := errors.AsType[*image.DamageError](err); ok {
+		return len(damage.Unreadable) > 0 && v.Scrubber.Lost(damage.Extents())
+	}
+	return errors.Is(err, syscall.EIO) && v.published.alone.Load()
+}
+
+// withSecondTry wraps see so that a sector counts as lost only if its read fails after a good probe. The probe in
+// readError is not enough, because a failed disk may return between the read and that probe.
+func (v *Volume) withSecondTry(see func() error) func() error {
+	return func() error {
+		err := see()
+		if !v.looksLikeLostSector(err) {
+			return err
+		}
+		if v.host.Disks.ProbeNow(v.host.Running, v.opt.Image) == nil {
+			return see()
+		}
+		v.fail("image", err)
+		return fmt.Errorf("%w: %v", ErrAborted, err) // err is not wrapped, so that readError does not judge it again
+	}
+}
+
 // readError decides what a client gets after a failed read of the image. If no copy has the blocks, the client gets the
 // error, because the rest of the image is still readable. Any other image error becomes ErrAborted and fails the volume
 // on this server, as a write error would, because an error reply would abort the client's file system although a peer
@@ -191,7 +218,7 @@ func (c *Conn) whenCurrent(ctx context.Context, see func() error) error {
 // whenCurrentIn is like whenCurrent, for a function see that reads only the extent x.
 func (c *Conn) whenCurrentIn(ctx context.Context, x record.Extent, see func() error) error {
 	began := c.v.host.Clock()
-	see = c.inTime(see)
+	see = c.v.withSecondTry(c.inTime(see))
 	for {
 		if ok, err := c.tryRead(x, see); ok {
 			return err
