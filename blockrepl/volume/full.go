@@ -86,7 +86,7 @@ func (h *Host) fileSystemOf(dir string) string {
 	if _, ok := h.Disks.At(dir); ok {
 		return dir // do not stat a managed disk, because it may hang
 	}
-	st, err := lookAt(h, dir, func() (st unix.Stat_t, err error) {
+	st, err := lookAt(h, &h.lastStat, dir, func() (st unix.Stat_t, err error) {
 		err = unix.Stat(dir, &st)
 		return st, err
 	})

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"path/filepath"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -95,6 +96,8 @@ type Host struct {
 	rollback     atomic.Pointer[RollbackFunc] // nil until OnRollback
 	full         fullDisks
 	lookups      disks.Lookups
+	lastFree     sync.Map // int64 by directory; see lookAt
+	lastStat     sync.Map // unix.Stat_t by directory; see lookAt
 	files        fileWatch
 	fileCheckJob *jobs.Job // runs checkFiles
 	suspects     []string  // the files that the last run of checkFiles did not find; owned by it

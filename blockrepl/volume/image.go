@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
@@ -88,7 +89,7 @@ func (h *Host) FreeAt(place string) (int64, error) {
 		return d.FreeBytes, nil
 	}
 	if !strings.HasPrefix(place, lvm.Prefix) {
-		return lookAt(h, place, func() (int64, error) { return h.Files.Free(place) })
+		return lookAt(h, &h.lastFree, place, func() (int64, error) { return h.Files.Free(place) })
 	}
 	pool, err := lvm.Parse(place)
 	if err != nil {
@@ -99,12 +100,25 @@ func (h *Host) FreeAt(place string) (int64, error) {
 }
 
 // lookAt calls f, which examines dir. It waits only briefly for a directory that the server can work without, because
-// the writes of all volumes depend on the check of the free space.
-func lookAt[T any](h *Host, dir string, f func() (T, error)) (T, error) {
+// the writes of all volumes depend on the check of the free space. If f is late, lookAt returns the previous answer,
+// which it keeps in last, so that a full disk does not count as free while it is slow.
+func lookAt[T any](h *Host, last *sync.Map, dir string, f func() (T, error)) (T, error) {
 	if dir == h.ImageDir() || dir == h.JournalHome() {
 		return f()
 	}
-	return disks.Look(&h.lookups, dir, disks.Briefly, f)
+	answer, err := disks.Look(&h.lookups, dir, disks.Briefly, func() (T, error) {
+		answer, err := f()
+		if err == nil {
+			last.Store(dir, answer) // also a late answer, because the disk may always be late
+		} else {
+			last.Delete(dir)
+		}
+		return answer, err
+	})
+	if previous, ok := last.Load(dir); ok && err != nil {
+		return previous.(T), nil
+	}
+	return answer, err
 }
 
 // thinImage names the logical volume and the thin pool of an image in LVM.
