@@ -27,7 +27,7 @@ func (l *Volumes) IsThere(path string) bool {
 }
 
 // checkDiskAnswers returns an error if the file system of an image that the operator has named hangs. A change asks
-// before it stores anything, so that the keeper can serve the other volumes, and repeat the change later.
+// before it stores anything, so that it fails with the cause, and can be repeated later.
 func (l *Volumes) checkDiskAnswers(e *datadir.Entry) error {
 	path := e.Image
 	if !filepath.IsAbs(path) {
