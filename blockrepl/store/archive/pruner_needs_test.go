@@ -2,6 +2,8 @@ package archive
 
 import (
 	"context"
+	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -60,4 +62,36 @@ func TestPrunerListsNoDescriptionsForARecentlyRemovedVolume(t *testing.T) {
 	if r := (&Pruner{Store: s, Removed: oneDay}).Prune(t.Context(), c.Entries)[0]; r.Err != nil || r.Skipped == "" || s.count > 0 {
 		t.Errorf("got %+v after %d listings", r, s.count)
 	}
+}
+
+func TestPrunerListsNoDescriptionsUnlessABaseHasExpired(t *testing.T) {
+	p := newPrunable(t)
+	for _, expired := range []bool{true, false} {
+		s := &descriptionListings{Store: p.m}
+		pruner := &Pruner{Store: s, Age: 5 * oneDay / 2, needs: newDescribedNeeds()}
+		if err := pruner.pruneBackups(t.Context(), pruner.archive(volumeID), new(Pruned)); err != nil || (s.count > 0) != expired {
+			t.Errorf("bases have expired: %v; got %d listings, %v", expired, s.count, err)
+		}
+	}
+}
+
+// chunkListings is a Store that calls before ahead of each listing of chunks.
+type chunkListings struct {
+	Store
+	before func()
+}
+
+func (s chunkListings) List(ctx context.Context, dir, after string, visit func(Object) error) error {
+	if strings.HasSuffix(dir, chunksDir) {
+		s.before()
+	}
+	return s.Store.List(ctx, dir, after, visit)
+}
+
+func TestPrunerSparesANeedThatBeginsWhileItListsTheGarbage(t *testing.T) {
+	p := newPrunable(t)
+	s := chunkListings{p.m, sync.OnceFunc(func() { p.describeClone(time.Time{}) })}
+	pruner := &Pruner{Store: s, Age: oneDay, needs: newDescribedNeeds()}
+	p.must(nil, pruner.pruneBackups(t.Context(), pruner.archive(volumeID), new(Pruned)))
+	p.wantRestorable(p.bases[0].At.Seq + 1)
 }

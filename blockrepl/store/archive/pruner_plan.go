@@ -68,30 +68,49 @@ func (p *prunePlanner) decide(ctx context.Context) (*prunePlan, error) {
 	if err != nil || len(trusted) == 0 {
 		return plan, err
 	}
-	needed, err := p.needs(ctx)
-	if err != nil {
-		return nil, err
+	// The needs are read last, because a restore or a clone may begin while the garbage is listed. They are read only if
+	// a base would go, because that lists all volumes. Each further round has fewer expired bases.
+	var needed []Need
+	expired, spared := p.expire(bases, ofSnapshots, trusted, plan.pins.snapshots, nil)
+	for {
+		plan = &prunePlan{pins: plan.pins, spared: spared}
+		err := p.listGarbage(ctx, plan, slices.Concat(bases, ofSnapshots), expired, trusted[len(trusted)-1])
+		if err != nil || len(expired) == 0 {
+			return plan, err
+		}
+		more, err := p.needs(ctx)
+		if err != nil {
+			return nil, err
+		}
+		needed = append(needed, more...)
+		planned := expired
+		expired, spared = p.expire(bases, ofSnapshots, trusted, plan.pins.snapshots, needed)
+		if slices.Equal(expired, planned) {
+			return plan, nil
+		}
 	}
-	expired, spared := p.expire(bases, ofSnapshots, trusted, plan.pins.snapshots, needed)
-	plan.spared = spared
-	for _, b := range slices.Concat(bases, ofSnapshots) {
+}
+
+// listGarbage adds to the plan the expired bases, and the objects that the other bases do not use. newest is the newest
+// trusted base.
+func (p *prunePlanner) listGarbage(ctx context.Context, plan *prunePlan, all []storedBase, expired []BaseName, newest storedBase) (err error) {
+	for _, b := range all {
 		if slices.Contains(expired, b.BaseName) {
 			plan.bases = append(plan.bases, garbage{join(p.a.dir(basesDir), b.name()), b.bytes})
 		} else {
 			plan.kept = append(plan.kept, b.BaseName)
 		}
 	}
-	newest := trusted[len(trusted)-1]
 	if plan.chunks, err = p.unusedChunks(ctx, newest, plan.kept); err != nil {
-		return nil, err
+		return err
 	}
 	plan.records, err = p.expiredRecords(ctx, newest, lowestStart(plan.kept))
 	if err != nil {
-		return nil, err
+		return err
 	}
 	stale, err := p.a.staleSums(ctx, lowestStart(plan.kept))
 	plan.chunks = append(plan.chunks, garbageOf(p.a.dir(sumsDir), stale, func(Object) bool { return true })...)
-	return plan, err
+	return err
 }
 
 // trustedBases returns the settled bases that the records connect to the volume's history, in ascending order. The last
