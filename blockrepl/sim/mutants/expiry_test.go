@@ -18,7 +18,10 @@ var expiry = area{"blockrepl/store/archive", []mutation{
 		{"!maps.Equal(stamps, n.stamps) ||", "!maps.Equal(stamps, stamps) ||"},
 	}},
 	{"unlock while deletions are in flight", test("TestInterruptedHolderKeepsItsLockOnlyIfItWasDeleting"), edits{
-		{"!IsRefusal(err) { // the lock stays", "false { // the lock stays"},
+		{"l.inFlight.Store(true)", "l.inFlight.Store(false)"},
+	}},
+	{"begin a base beside the server's own late deletions", test("TestNoServerBeginsABaseSoonAfterAnUnansweredDeletion"), edits{
+		{"left.Deletes && !l.deletes", "left.Deletes && false"},
 	}},
 	{"hide a clone's need from release 0.5.0", test("TestDeleterThatIgnoresSameAsSparesTheStateOfAClone"), edits{
 		{"d.addStandIn()", ""},

@@ -40,7 +40,7 @@ func (u *Uploader) BeginCopy(ctx context.Context, notify func(error)) (*Copy, er
 	a.Store = WithRetries(a.Store, workPatience, notify)
 	c := &Copy{u: u, a: &a, lock: lock, from: u.manifest.End().Pos, breaks: u.breaks}
 	if err := c.prepare(ctx); err != nil {
-		return nil, errors.Join(err, lock.releaseAlways(ctx))
+		return nil, errors.Join(err, lock.Release(ctx))
 	}
 	return c, nil
 }
@@ -207,4 +207,4 @@ func (c *Copy) Finish(ctx context.Context, keep Keep) (b *Base, deleted int, err
 }
 
 // Cancel abandons the copy. The next one resumes from its saved progress.
-func (c *Copy) Cancel(ctx context.Context) error { return c.lock.releaseAlways(ctx) }
+func (c *Copy) Cancel(ctx context.Context) error { return c.lock.Release(ctx) }

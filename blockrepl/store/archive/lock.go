@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
@@ -48,18 +49,25 @@ type Lock struct {
 	renewed time.Time
 	// at and taken are the time when the lock was acquired: at by the store's clock, taken by the local one.
 	at, taken time.Time
+
+	deletes  bool        // the holder deletes chunks, and will make no base under this lock
+	inFlight atomic.Bool // a deletion has failed, but may still take effect
 }
 
 type lockJSON struct {
 	Server  string `json:"server"`
 	Seconds int    `json:"seconds,omitempty"` // validity; 0 means lockLong
+	Deletes bool   `json:"deletes,omitempty"` // as Lock.deletes
 }
 
 // Lock locks the volume's archive for a server, or returns ErrLocked.
 func (a *Archive) Lock(ctx context.Context, server string) (*Lock, error) {
-	l := &Lock{a: a, server: server}
+	return acquireLock(ctx, &Lock{a: a, server: server})
+}
+
+func acquireLock(ctx context.Context, l *Lock) (*Lock, error) {
 	if err := l.take(ctx); err != nil {
-		return nil, errors.Join(err, l.releaseAlways(ctx))
+		return nil, errors.Join(err, l.Release(ctx))
 	}
 	return l, nil
 }
@@ -94,8 +102,8 @@ func (l *Lock) take(ctx context.Context) error {
 			ended = append(ended, name)
 		case server != l.server:
 			err = fmt.Errorf("%w: %s", ErrLocked, server)
-		default: // this server has left the lock behind
-			err = l.release(ctx, name)
+		default:
+			err = l.takeOver(ctx, name)
 		}
 		if err != nil {
 			return err
@@ -109,20 +117,36 @@ func (l *Lock) take(ctx context.Context) error {
 	return nil
 }
 
+// takeOver releases a valid lock that l's server has left behind, unless deletions under that lock could harm l's holder.
+func (l *Lock) takeOver(ctx context.Context, name string) error {
+	left, err := l.a.readLock(ctx, name)
+	if err != nil && !isUnreadable(err) {
+		return err
+	}
+	if left.Deletes && !l.deletes {
+		return fmt.Errorf("%w: %s, whose last deletions may still take effect", ErrLocked, l.server)
+	}
+	return l.release(ctx, name)
+}
+
+func (a *Archive) readLock(ctx context.Context, name string) (l lockJSON, err error) {
+	name = join(a.dir(locksDir), name)
+	b, err := a.Store.Get(ctx, name, manifestBytes)
+	if err == nil {
+		err = openJSON(a.Key, kindLock, name, b, &l)
+	}
+	return l, err
+}
+
 // lockIsValid reports whether a lock of the given age is valid. It reads the lock only if the age does not
 // decide.
 func (a *Archive) lockIsValid(ctx context.Context, name string, age time.Duration) (bool, error) {
 	if age < lockFor || age >= lockLong {
 		return age < lockFor, nil
 	}
-	l := lockJSON{}
-	name = join(a.dir(locksDir), name)
-	b, err := a.Store.Get(ctx, name, manifestBytes)
+	l, err := a.readLock(ctx, name)
 	if errors.Is(err, ErrMissing) { // it was released meanwhile
 		return false, nil
-	}
-	if err == nil {
-		err = openJSON(a.Key, kindLock, name, b, &l)
 	}
 	if IsDamage(err) || err == nil && l.Seconds == 0 {
 		return true, nil
@@ -134,7 +158,7 @@ func (l *Lock) path() string { return join(l.a.dir(locksDir), l.name) }
 
 func (l *Lock) put(ctx context.Context) error {
 	began := time.Now()
-	b, err := l.a.sealJSON(kindLock, l.path(), lockJSON{l.server, int(lockFor.Seconds())})
+	b, err := l.a.sealJSON(kindLock, l.path(), lockJSON{l.server, int(lockFor.Seconds()), l.deletes})
 	if err == nil {
 		err = l.a.Store.Put(ctx, l.path(), b, false)
 	}
@@ -157,6 +181,10 @@ func (l *Lock) Renew(ctx context.Context) error {
 	case since > lockLate, l.puts >= lockPuts: // after an outage or a pause, another server may hold the lock
 		return l.take(ctx)
 	}
+	return l.rewrite(ctx)
+}
+
+func (l *Lock) rewrite(ctx context.Context) error {
 	err := l.put(ctx)
 	if IsRefusal(err) { // the keys may not replace the lock, so take one with a new name
 		return l.take(ctx)
@@ -183,12 +211,32 @@ func (l *Lock) renewUntil(ctx context.Context, ended <-chan struct{}) error {
 	}
 }
 
-// Release gives the lock up. If ctx has ended, the lock stays until it expires, because deletions may still be in flight.
-func (l *Lock) Release(ctx context.Context) error { return l.release(ctx, l.name) }
+// announceDeletions notes in the stored lock that chunks are being deleted. If the lock is left behind, even its own server
+// then waits until it expires.
+func (l *Lock) announceDeletions(ctx context.Context) error {
+	if l.deletes {
+		return nil
+	}
+	l.deletes = true
+	return l.rewrite(ctx)
+}
 
-// releaseAlways is Release for a holder with no deletion in flight. If ctx ends, it still tries for releaseWait, because
-// the lock of a server that stops would delay the next server's base.
-func (l *Lock) releaseAlways(ctx context.Context) error {
+// delete deletes an object of a backup. Calls may be concurrent.
+func (l *Lock) delete(ctx context.Context, name string) error {
+	err := deleteBackup(ctx, l.a.Store, name)
+	if err != nil && !final(err) {
+		l.inFlight.Store(true)
+	}
+	return err
+}
+
+// Release gives the lock up. If ctx ends, it still tries for releaseWait, because the lock of a server that stops would
+// delay the next server's base. If a deletion may still be in flight, the lock stays until it expires, because that
+// deletion could remove a chunk that the next base reuses.
+func (l *Lock) Release(ctx context.Context) error {
+	if l.inFlight.Load() {
+		return nil
+	}
 	if ctx.Err() == nil {
 		if err := l.release(ctx, l.name); err == nil || ctx.Err() == nil {
 			return err
@@ -207,7 +255,7 @@ func (l *Lock) release(ctx context.Context, name string) error {
 	}
 	// Release 0.4.0 takes the marker for a lock, so the marker says that it lasts for one second.
 	name += releasedSuffix
-	b, err := l.a.sealJSON(kindLock, name, lockJSON{l.server, 1})
+	b, err := l.a.sealJSON(kindLock, name, lockJSON{Server: l.server, Seconds: 1})
 	if err == nil {
 		err = l.a.Store.Put(ctx, name, b, true)
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 )
 
 func TestStoppingServerReleasesItsLock(t *testing.T) {
@@ -76,5 +77,58 @@ func TestInterruptedHolderKeepsItsLockOnlyIfItWasDeleting(t *testing.T) {
 		if _, err := p.a.Lock(t.Context(), "c"); !errors.Is(stopped, context.Canceled) || !errors.Is(err, c.want) {
 			t.Errorf("%v: the holder got %v, and the next server %v", c, stopped, err)
 		}
+	}
+}
+
+// silentDeletions is a store that answers no deletion of a chunk.
+type silentDeletions struct{ Store }
+
+func (s silentDeletions) Delete(ctx context.Context, name string) error {
+	if strings.Contains(name, chunksDir) {
+		return ErrSilent
+	}
+	return s.Store.Delete(ctx, name)
+}
+
+func TestNoServerBeginsABaseSoonAfterAnUnansweredDeletion(t *testing.T) {
+	ctx := t.Context()
+	remove := func(a *Archive) error {
+		_, err := a.RemoveUnneeded(ctx, "vol0", "b", Keep{}, false)
+		return err
+	}
+	for name, deleter := range map[string]func(*Archive) error{
+		"removal": remove,
+		"repeated removal": func(a *Archive) error {
+			_ = remove(a)
+			return remove(a)
+		},
+		"pruning": func(a *Archive) error {
+			l, err := a.Lock(ctx, "b")
+			if err != nil {
+				return err
+			}
+			_, err = a.Prune(ctx, l, Keep{Age: time.Second}, time.Now())
+			return errors.Join(err, l.Release(ctx))
+		},
+	} {
+		p := newPrunable(t)
+		if err := deleter(&Archive{Store: silentDeletions{p.m}, Volume: volumeID}); !errors.Is(err, ErrSilent) {
+			t.Fatalf("%s: got %v, want ErrSilent", name, err)
+		}
+		for _, server := range []string{"b", "c"} {
+			if _, err := p.a.Lock(ctx, server); !errors.Is(err, ErrLocked) {
+				t.Errorf("server %s after b's %s: got %v, want ErrLocked", server, name, err)
+			}
+		}
+		p.m.age(lockFor)
+		p.must(p.a.Lock(ctx, "b"))
+	}
+}
+
+// Never change this text, because every later release must understand it.
+func TestStoredLockKeepsItsFormat(t *testing.T) {
+	var l lockJSON
+	if err := decodeJSON([]byte(`{"server":"b","seconds":180,"deletes":true}`), &l); err != nil || l != (lockJSON{"b", 180, true}) {
+		t.Errorf("got %+v, %v", l, err)
 	}
 }

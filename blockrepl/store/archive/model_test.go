@@ -274,6 +274,14 @@ func (w *world) base() {
 			return
 		}
 		c, err := u.BeginCopy(ctx, nil)
+		if errors.Is(err, ErrLocked) { // a failed pruning has left its lock, which now expires
+			dir := u.Archive.dir(locksDir)
+			locks, _ := listObjects(ctx, w.store.Store, dir)
+			for _, o := range locks {
+				_ = w.store.Store.Delete(ctx, join(dir, o.Name))
+			}
+			c, err = u.BeginCopy(ctx, nil)
+		}
 		if err != nil {
 			return
 		}

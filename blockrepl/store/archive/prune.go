@@ -99,12 +99,17 @@ func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) 
 		if err := cmp.Or(deletions.reserve(), l.Renew(ctx)); err != nil {
 			return err
 		}
+		if dir == chunksDir {
+			if err := l.announceDeletions(ctx); err != nil {
+				return err
+			}
+		}
 		deleted++
 		path := join(a.dir(dir), name)
 		if dir != chunksDir && dir != sumsDir { // delete bases and segments one by one, oldest first, so that an interruption leaves no hole
-			return deleteBackup(ctx, a.Store, path)
+			return l.delete(ctx, path)
 		}
-		deletions.start(func() error { return deleteBackup(ctx, a.Store, path) })
+		deletions.start(func() error { return l.delete(ctx, path) })
 		return nil
 	}
 	for _, b := range old {

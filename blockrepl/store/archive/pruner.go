@@ -155,13 +155,10 @@ func (p *Pruner) pruneBackups(ctx context.Context, a *Archive, r *Pruned) error 
 	close(planned)
 	renewer.Wait()
 	if err := cmp.Or(err, lost); err != nil {
-		return cmp.Or(err, lock.releaseAlways(ctx))
+		return cmp.Or(err, lock.Release(ctx))
 	}
 	err = p.carryOut(ctx, a, plan, lock, r)
-	if err != nil && !IsRefusal(err) { // the lock stays until it expires, because deletions may still be in flight
-		return err
-	}
-	return cmp.Or(err, lock.releaseAlways(ctx))
+	return cmp.Or(err, lock.Release(ctx))
 }
 
 // carryOut deletes a base before its records and chunks, so that an interruption leaves no incomplete base. It changes
@@ -217,6 +214,9 @@ func (p *Pruner) delete(ctx context.Context, list []garbage, lock *Lock, u *Usag
 	return prefetch(ctx, list, func(ctx context.Context, g garbage) (struct{}, error) {
 		if p.DryRun {
 			return struct{}{}, nil
+		}
+		if lock != nil {
+			return struct{}{}, lock.delete(ctx, g.name)
 		}
 		return struct{}{}, deleteBackup(ctx, p.Store, g.name)
 	}, func(g garbage, _ struct{}) error {

@@ -78,18 +78,16 @@ func (a *Archive) RemoveUnneeded(ctx context.Context, name, server string, keep 
 // an error. It asks again once the bases are gone, for a reader that has come just before (see readers.go). The manifest
 // and the description go last, so that a repeated call still finds the volume by its name.
 func (a *Archive) removeIf(ctx context.Context, server string, check func(time.Time) error) (u Usage, err error) {
-	l, err := a.Lock(ctx, server)
+	l, err := acquireLock(ctx, &Lock{a: a, server: server, deletes: true})
 	if err != nil {
 		return u, err
 	}
-	release := l.releaseAlways
-	defer func() { err = errors.Join(err, release(ctx)) }()
+	defer func() { err = errors.Join(err, l.Release(ctx)) }()
 	remove := func(name string) error {
 		if err := l.Renew(ctx); err != nil {
 			return err
 		}
-		release = l.Release
-		return deleteBackup(ctx, a.Store, name)
+		return l.delete(ctx, name)
 	}
 	for _, dirs := range [][]string{removalOrder[:1], removalOrder[1:]} {
 		if err := check(l.now()); err != nil {
@@ -110,7 +108,7 @@ func (a *Archive) removeIf(ctx context.Context, server string, check func(time.T
 	}
 	for _, name := range append(last, a.manifestName(), a.descriptionName()) {
 		if err == nil {
-			err = deleteBackup(ctx, a.Store, name)
+			err = l.delete(ctx, name)
 		}
 	}
 	return u, err

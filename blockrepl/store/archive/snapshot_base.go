@@ -141,7 +141,7 @@ func (a *Archive) CopySnapshot(ctx context.Context, c SnapshotCopy) (err error) 
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, lock.releaseAlways(ctx)) }()
+	defer func() { err = errors.Join(err, lock.Release(ctx)) }()
 	patient := a.withLongRetries()
 	o := CopyOptions{Progress: c.Progress, Version1: c.Version1, Mending: c.Mending, number: c.Number}
 	o.findParent = func(ctx context.Context, size int64) (*parent, error) {
