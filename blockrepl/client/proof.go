@@ -36,8 +36,6 @@ type Difference struct {
 	Snapshot string `json:"snapshot,omitempty"`
 	// Lost is set if that snapshot is lost, so that its backup cannot be mended.
 	Lost bool `json:"lost,omitempty"`
-	// Kept is set if the backup of that snapshot is not replaced, because a promotion may have altered the snapshot.
-	Kept bool `json:"kept,omitempty"`
 	// Number is the sequence number that was compared, and so is known to have been wrong.
 	Number uint64 `json:"number"`
 	// The numbers from First up to, but not including, RightFrom may be wrong too, and a repair does not change them.
@@ -60,8 +58,6 @@ func (d Difference) String() string {
 	text := fmt.Sprintf("differed %s, and was mended at %s", found, FormatTime(d.Mended))
 	if d.Lost {
 		text = fmt.Sprintf("differs %s, and cannot be mended, because the snapshot is lost; restore what you need of it, and then remove the snapshot", found)
-	} else if d.IsOpen() && d.Kept {
-		text = fmt.Sprintf("differs %s, and is kept, because `promote --accept-loss` may have altered the snapshot; restore what you need of the backup, and then remove the snapshot", found)
 	} else if d.IsOpen() {
 		text = fmt.Sprintf("differs %s, and is being mended", found)
 	}
@@ -91,7 +87,7 @@ func (p *Proof) Unmended() bool {
 
 // isBeingMended reports whether waiting can end a difference.
 func (p *Proof) isBeingMended() bool {
-	return p != nil && slices.ContainsFunc(p.Differences, func(d Difference) bool { return d.IsOpen() && !d.Lost && !d.Kept })
+	return p != nil && slices.ContainsFunc(p.Differences, func(d Difference) bool { return d.IsOpen() && !d.Lost })
 }
 
 // Trouble returns why subject, such as "the backup", needs attention, or "".

@@ -43,22 +43,10 @@ func (d *API) promote(ctx context.Context, v *volume.Volume, q client.PromoteReq
 	if barred && report.Allowed && !report.Already {
 		d.barPromotion(ctx, v, &report)
 	}
-	if altered := alteredSnapshots(v, &res); altered != "" {
-		report.Warning = strings.TrimPrefix(report.Warning+"; "+altered, "; ")
-	}
 	if report.Allowed && !q.DryRun && !q.Automatic {
 		report.Warning = strings.Trim(report.Warning+"; "+d.keepPromoted(ctx, v), "; ")
 	}
 	return report, nil
-}
-
-// alteredSnapshots returns a warning if a promotion accepts a distrusted image that has snapshots, or "".
-func alteredSnapshots(v *volume.Volume, res *replica.Result) string {
-	distrusted := res.Report != nil && slices.ContainsFunc(res.Report.Why, func(r health.Reason) bool { return r.Why == health.WhyNotBelieved })
-	if !distrusted || v.SnapshotStore == nil || len(v.PointInTime().Snapshots()) == 0 {
-		return ""
-	}
-	return "if the image was changed, all snapshots of the volume have changed too, because they share its blocks; their backups stay as they are, so restore the snapshots that you need from the archive"
 }
 
 func (d *API) forget(ctx context.Context, v *volume.Volume, q client.ForgetRequest) (out client.ForgetReport, err error) {

@@ -79,8 +79,7 @@ func (s *site) acceptImage(name string, stamp uint16) (content stamps) {
 	}
 	s.Start(master)
 	s.w.await("the promotion", func() bool {
-		r, err := s.operator().Promote(ctx, name, client.PromoteRequest{OldMasterDead: true, AcceptLoss: true})
-		s.promoted = r
+		_, err := s.operator().Promote(ctx, name, client.PromoteRequest{OldMasterDead: true, AcceptLoss: true})
 		return err == nil
 	})
 	s.startAll()
@@ -88,7 +87,8 @@ func (s *site) acceptImage(name string, stamp uint16) (content stamps) {
 		time.Sleep(5 * time.Second)
 		// The command is refused unless the other servers have formed a side of their own.
 		_, _ = s.Operator(master).Resolve(ctx, name, client.ResolveRequest{Keep: s.Addrs[master].ID.String()})
-		return servertest.StatusOf(s.Servers[master].Volume(name)).State == client.StateHealthy
+		st := servertest.StatusOf(s.Servers[master].Volume(name))
+		return st.State == client.StateHealthy || len(st.InSync) == len(s.Servers) && strings.Contains(st.Reason, "is lost")
 	})
 	return content
 }
@@ -179,32 +179,31 @@ func TestAcceptedImageReachesCopiesArchiveAndStandby(t *testing.T) {
 	})
 }
 
-func TestAcceptedImageSparesTheBackupOfASnapshot(t *testing.T) {
-	w := &world{tune: func(_ *site, o *server.Options) { o.Archive.Keep = archive.Keep{Age: 4 * time.Minute} }}
-	w.begin(t, 1, 1, func(w *world) {
-		a := w.a
-		a.create(disk, 8*slotApart)
-		a.put(disk, 1, 0, 1)
-		a.awaitArchived(disk)
-		a.put(disk, 2, 1)
-		a.snapshot(disk, client.BookmarkRequest{Name: "s"})
-		a.put(disk, 3, 0)
-		a.awaitArchived(disk)
-		want := a.acceptImage(disk, 7)
-		if !strings.Contains(a.promoted.Warning, "snapshots") {
-			t.Errorf("the promotion warns %q", a.promoted.Warning)
-		}
-		a.snapshot(disk, client.BookmarkRequest{Name: "later"})
-		w.await("the comparison of the snapshot's own base", func() bool { return len(a.differences(disk)) > 0 })
-		time.Sleep(3 * time.Minute)
-		a.wantRestored(disk, "s", row(1, 2))
-		a.wantRestored(disk, "later", want)
-		if st := a.volume(disk).Archived(); !st.HasAll(1) || len(st.Proof.Differences) != 1 || !strings.Contains(st.Proof.Trouble(""), "is kept") {
-			t.Errorf("got the status %+v with %+v", st, st.Proof)
-		}
-		a.snapshot(disk, client.BookmarkRequest{Name: "s", Remove: true})
-		w.await("the end of the difference", func() bool { return len(a.differences(disk)) == 0 })
-	})
+// A snapshot shares its unchanged blocks with the image. It may be lost with a changed image, but never altered.
+func TestAcceptedImageAltersNoSnapshot(t *testing.T) {
+	for _, servers := range []int{1, 3} {
+		t.Run(fmt.Sprint(servers, " servers"), func(t *testing.T) {
+			w := &world{tune: func(_ *site, o *server.Options) { o.Archive.Keep = archive.Keep{Age: 4 * time.Minute} }}
+			w.begin(t, 1, servers, func(w *world) {
+				a := w.a
+				a.create(disk, 8*slotApart)
+				a.put(disk, 1, 0, 1)
+				a.awaitArchived(disk)
+				a.put(disk, 2, 1)
+				a.snapshot(disk, client.BookmarkRequest{Name: "s"})
+				a.put(disk, 3, 0)
+				a.awaitArchived(disk)
+				a.acceptImage(disk, 7)
+				time.Sleep(6 * time.Minute) // the snapshot is due for a base of its own
+				a.wantRestored(disk, "s", row(1, 2))
+				if _, there := a.snapshots(disk)["s"]; there {
+					a.want(disk, "s", row(1, 2))
+				} else if reason := a.status(disk).Reason; !strings.Contains(reason, "is lost") {
+					t.Errorf("the snapshot is gone, and the status says %q", reason)
+				}
+			})
+		})
+	}
 }
 
 // A machine that was put back with its memory remembers an earlier end of the archive.

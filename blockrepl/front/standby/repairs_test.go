@@ -51,7 +51,7 @@ func TestStandbyThatWasNeverProvenBecomesOverdue(t *testing.T) {
 }
 
 func TestStoredProofOfAStandbyKeepsItsMeaning(t *testing.T) {
-	const proof = `{"time":"2026-12-31T19:14:13Z","number":26,"differences":[{"found":"2026-12-31T19:14:10Z","bytes":4194304,"snapshot":"s","kept":true,"number":9,"first":9}],"source_mended":"2026-12-31T19:14:00Z"}`
+	const proof = `{"time":"2026-12-31T19:14:13Z","number":26,"differences":[{"found":"2026-12-31T19:14:10Z","bytes":4194304,"snapshot":"s","number":9,"first":9}],"source_mended":"2026-12-31T19:14:00Z"}`
 	var s writers.Standby
 	if err := json.Unmarshal([]byte(`{"phase":"following","has":{"seq":30,"break":27},"proof":`+proof+`}`), &s); err != nil {
 		t.Fatal(err)

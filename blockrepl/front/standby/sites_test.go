@@ -43,8 +43,6 @@ type world struct {
 // site is one cluster.
 type site struct {
 	*servertest.Cluster
-	promoted client.PromoteReport // of the last accepted image
-
 	w     *world
 	name  string
 	index int // of its connection to the store

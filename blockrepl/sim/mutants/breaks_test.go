@@ -34,8 +34,8 @@ var breaks = area{"blockrepl", []mutation{
 	{"take a snapshot's differences for all changes since", test("TestBaseOfAFetchedSnapshotHasNoLaterData"), edits{
 		{"&& since(ctx, visit)", "&& since != nil && func() bool { for x := range src.Changed(ctx) { visit(x) }; return true }()"},
 	}},
-	{"copy an altered snapshot over its backup", test("TestAcceptedImageSparesTheBackupOfASnapshot"), edits{
-		{"return s.Number < a.v.LastLoss()", "return false"},
+	{"keep the snapshots of a changed image", test("TestAcceptedImageAltersNoSnapshot"), edits{
+		{"broken := cmp.Or(start.DistrustReason, start.ImageMismatch)", "broken := start.DistrustReason"},
 	}},
 
 	// E2: a position includes its record's checksum.

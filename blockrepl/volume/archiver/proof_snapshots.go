@@ -69,7 +69,7 @@ func (a *Archiver) tendSnapshotProofs(ctx context.Context, proof *archive.Proof)
 		a.changeProof(ctx, func(p *archive.Proof) { p.Differences = archive.WithoutExpired(p.Differences, all, oldest) })
 	}
 	due := selected(list, func(s Snapshot) bool {
-		return !s.Lost && a.covers[idOf(s.Snapshot)] == archive.ByOwnBase && !proof.HasSnapshot(s.Snapshot) && !isKept(proof, s.Snapshot)
+		return !s.Lost && a.covers[idOf(s.Snapshot)] == archive.ByOwnBase && !proof.HasSnapshot(s.Snapshot)
 	})
 	if len(due) == 0 {
 		a.proving.setback.Store(nil)
@@ -117,10 +117,6 @@ func (a *Archiver) proveSnapshot(ctx context.Context, s archive.Snapshot, all []
 	}
 	now := a.host.Wall().UTC()
 	last := a.proving.wrongSnapshot.Swap(nil)
-	if len(c.Differing) > 0 && a.mayBeAltered(s) {
-		a.keepBackup(ctx, archive.SnapshotDifference(s, c, now))
-		return nil
-	}
 	if len(c.Differing) > 0 {
 		a.proving.wrongSnapshot.Store(&wrongSnapshot{id: idOf(s), mending: archive.Mending{Ranges: c.Differing, Anew: last != nil}})
 		a.changeProof(ctx, func(p *archive.Proof) {

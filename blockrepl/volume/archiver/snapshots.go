@@ -179,14 +179,12 @@ func (a *Archiver) beginSnapshot(ctx context.Context, s archive.Snapshot, list [
 			c.Earlier = &earlier.Snapshot
 		}
 	}
-	timeline, _ := a.up.Timeline()
-	fromArchive := a.mayBeAltered(s) && a.coverLocked(s, timeline) == archive.ByRecords
 	w := &a.snapshots
 	w.copying = &s
-	w.copied, w.cancel = a.startCopy(ctx, func(ctx context.Context) error { return a.copySnapshot(ctx, c, fromArchive) })
+	w.copied, w.cancel = a.startCopy(ctx, func(ctx context.Context) error { return a.copySnapshot(ctx, c) })
 }
 
-func (a *Archiver) copySnapshot(ctx context.Context, c archive.SnapshotCopy, fromArchive bool) error {
+func (a *Archiver) copySnapshot(ctx context.Context, c archive.SnapshotCopy) error {
 	src, err := a.openSnapshot(ctx, c.Snapshot)
 	if err != nil {
 		return err
@@ -203,14 +201,6 @@ func (a *Archiver) copySnapshot(ctx context.Context, c archive.SnapshotCopy, fro
 	defer work.End()
 	defer a.setCopiesSnapshot(false)
 	c.Source = &snapshotSource{src, c.Size}
-	if fromArchive {
-		backup, err := a.openBackup(ctx, c.Snapshot)
-		if err != nil {
-			return err
-		}
-		defer backup.Close()
-		c.Source = backup
-	}
 	c.Progress = func(off int64) {
 		work.Reach(off)
 		a.setCopiesSnapshot(off > 0)
