@@ -8,6 +8,9 @@ var names = area{"blockrepl", []mutation{
 	{"pass a volume's label on to its clone", test("TestLabelStaysTextAndTouchesNoOtherKey"), edits{
 		{` + KeyLabel + "= "`, ""},
 	}},
+	{"give a name back to the original of a moved volume", test("TestRemovedCopyLeavesItsNameOnlyToALivingOriginal"), edits{
+		{"best = slices.Concat(best, h.outlivers(t, q))", ""},
+	}},
 	{"grant a claimed name again", test("TestNameIsGrantedOnce"), edits{
 		{"ok && o.Volume != c.Volume && g.inForce(o, now) {", "ok && o.Volume != c.Volume && false {"},
 	}},
