@@ -32,6 +32,24 @@ var proving = area{"blockrepl", []mutation{
 	{"count a block after the applier has changed it", test("TestCensusCountsOneStateWhileRecordsAreApplied"), edits{
 		{"\ta.census.Load().beforeApplying(recs)\n", ""},
 	}},
+	{"leave the comparison of a new base to a sender that fails", test("TestBaseIsUnprovenUntilAnotherServerStepsIn"), edits{
+		{"f.madeBase || f.stepsIn", "f.madeBase"},
+	}},
+	{"only sample the partly written blocks", test("TestEveryPartlyWrittenBlockIsComparedIfBasesAreRare"), edits{
+		{"c.volume.Thorough || ", ""},
+	}},
+	{"prove all volumes at once", test("TestManyVolumesAreProvenTwoAtATime"), edits{
+		{"Gap: tickEvery, Limit: jobs.AtMost(2),", "Gap: tickEvery,"},
+	}},
+	{"give a comparison up after a few failed requests", test("TestComparisonOutlastsARunOfFailedRequests"), edits{
+		{"p.a.Store = WithRetries(p.a.Store, CommandPatience, nil)", ""},
+	}},
+	{"restore from a rebuilt manifest without a warning", test("TestRestoreWarnsOfWhatARebuiltManifestHasForgotten"), edits{
+		{"&& !provenSince", "&& !provenSince && false"},
+	}},
+	{"rebuild a manifest without its abandoned chains", test("TestRebuiltManifestListsTheAbandonedChain"), edits{
+		{"h.Abandonments = u.knownAbandoned(segments, bases)", ""},
+	}},
 	{"inherit the ranges that differ", test("TestBlockThatTheRecordOfChangesOmitsIsFoundAndMended"), edits{
 		{"\tp = k.o.Mending.distrust(p)\n", ""},
 	}},
