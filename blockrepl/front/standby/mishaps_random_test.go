@@ -21,7 +21,7 @@ func TestSitesWithMishaps(t *testing.T) {
 		m := new(mishaps)
 		w := &world{tune: func(s *site, o *server.Options) {
 			ahead := &m.ahead[s.index][o.ID[0]-'a']
-			o.Wall = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
+			o.Wall = func() time.Time { return time.Now().Add(time.Duration(ahead.Load() - m.slow[s.index].Load())) }
 			if seed%3 != 0 {
 				o.Archive.Keep = archive.Keep{Age: 10 * time.Minute}
 			}
@@ -36,11 +36,19 @@ func TestSitesWithMishaps(t *testing.T) {
 // mishaps is one seed of TestSitesWithMishaps.
 type mishaps struct {
 	*play
-	ahead [2][3]atomic.Int64 // the error of each server's clock, by site
+	ahead  [2][3]atomic.Int64 // the error of each server's clock, by site
+	slow   [2]atomic.Int64    // what a standby site's clocks lose during a mishap
+	struck int
 }
 
 func (m *mishaps) strike() {
 	all := []func(){m.skewClocks, m.rotBlock, m.acceptImage, m.acceptStandbysImage, m.putBackSource, m.putBackStandby}
+	m.struck++
+	if m.struck%2 == 0 {
+		m.note("slow clocks at the standby")
+		m.slow[m.to.index].Store(int64(10 * time.Minute))
+		defer m.slow[m.to.index].Store(0)
+	}
 	all[m.rand.IntN(len(all))]()
 	m.calm()
 	if !m.lossy { // the source learns of lost objects only by its audit
@@ -61,7 +69,7 @@ func (m *mishaps) checkStandby() {
 }
 
 // skewClocks sets a site's clocks up to 20 seconds ahead, and one of them by minutes. The clocks may thereby step back.
-// They are never slow, because the ledger could not judge a restore to a time then.
+// Those of a source are never slow, because the ledger could not judge a restore to a time then.
 func (m *mishaps) skewClocks() {
 	m.note("wrong clocks")
 	clocks := &m.ahead[m.rand.IntN(2)]
@@ -111,8 +119,8 @@ func (m *mishaps) acceptStandbysImage() {
 	m.to.acceptImage(disk, m.stamp)
 }
 
-// forgetSnapshots removes the source's snapshots, and stops judging any that exist. A snapshot shares its unchanged
-// blocks with the image, so whoever changes an image changes its snapshots too.
+// forgetSnapshots removes the source's snapshots, and stops requiring any that exist, because a server drops the
+// snapshots of a changed image. Those that remain must still have the right content.
 func (m *mishaps) forgetSnapshots() {
 	for len(m.kept) > 0 {
 		m.removeSnapshot()
@@ -179,7 +187,7 @@ func (s *site) differences(name string) (list []client.Difference) {
 func (p *play) watchProofs() {
 	for _, s := range []*site{p.from, p.to} {
 		for _, d := range s.differences(disk) {
-			if d.Bytes > p.rotted*sums.RangeBytes && !slices.Contains(p.spoiled, d.Snapshot) {
+			if d.Bytes > p.rotted*sums.RangeBytes {
 				p.t.Fatalf("site %s has found a difference that nothing explains: %v", s.name, d)
 			}
 		}

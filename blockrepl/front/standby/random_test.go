@@ -59,7 +59,7 @@ type play struct {
 	ledger   *ledger
 	mishap   func()   // strikes now and then, unless it is nil
 	rotted   int64    // counts the blocks that have rotted unnoticed, and that a base may have read
-	spoiled  []string // the snapshots that a changed image has changed
+	spoiled  []string // the snapshots that a changed image may have cost
 	seen     map[string]int
 }
 
@@ -429,7 +429,7 @@ func (p *play) checkSnapshots(all bool) {
 		})
 	}
 	for name := range p.to.snapshots(disk) {
-		if want, ours := p.taken[name]; ours && !slices.Contains(p.spoiled, name) {
+		if want, ours := p.taken[name]; ours {
 			p.to.want(disk, name, want)
 		}
 	}
