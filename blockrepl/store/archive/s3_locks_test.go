@@ -220,6 +220,15 @@ func redatingBucket(t *testing.T, kind, name string, at time.Time, versions []da
 	}
 	return bucketAt(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Server", kind)
+		if r.URL.Query().Has("object-lock") {
+			status, code := http.StatusForbidden, "AccessDenied"
+			if kind == "Ceph without lock" {
+				status, code = http.StatusNotFound, "ObjectLockConfigurationNotFoundError"
+			}
+			w.WriteHeader(status)
+			fmt.Fprintf(w, "<Error><Code>%s</Code></Error>", code)
+			return
+		}
 		listing := ""
 		for _, v := range versions {
 			listed := at.Add(v.listed * time.Hour)
@@ -231,7 +240,7 @@ func redatingBucket(t *testing.T, kind, name string, at time.Time, versions []da
 				continue
 			}
 			switch kind {
-			case "Ceph":
+			case "Ceph", "Ceph without lock":
 				w.Header().Set("X-Rgw-Object-Type", "Normal")
 			case "only the listing":
 				listed = at.Add(v.stored * time.Hour)
@@ -308,6 +317,15 @@ func TestAsOfRefusesAVersionThatOnlyItsWriterDates(t *testing.T) {
 			continue
 		}
 		tried++
+		for _, kind := range []string{"MinIO", "Ceph without lock"} { // their times hold, so this is just a slow upload
+			past, err := AsOf(redatingBucket(t, kind, name, at, []datedVersion{{1, 1, content}}), nil, at)
+			if err == nil {
+				_, err = past.Get(t.Context(), name, 1<<20)
+			}
+			if !errors.Is(err, ErrMissing) {
+				t.Errorf("%s at %s: got %v, want %v", name, kind, err, ErrMissing)
+			}
+		}
 		for option, want := range map[string]error{"": errDoubtful, "&doubtful=ignore": ErrMissing, "&doubtful=accept": nil} {
 			configured := withoutRetries(open(t, "s3://backups?endpoint=http://127.0.0.1"+option)).(*bucket).sameBucket()
 			s := redatingBucket(t, "Ceph", name, at, []datedVersion{{1, 2, content}})

@@ -82,6 +82,9 @@ func (p *pastStore) settleDoubt(ctx context.Context, rule doubtRule, dir string,
 	if rule != refuseDoubtful {
 		return rule == acceptDoubtful, nil
 	}
+	if s, ok := p.versioned.(Lockable); ok && errors.Is(s.CheckLock(ctx), ErrNoLock) {
+		return false, nil // nobody can switch object lock off, so no lock was ever extended, and the store's time holds
+	}
 	a := &Archive{Store: p.versioned.AtVersion(v.ID), Key: p.key}
 	name := join(dir, v.Name)
 	switch path.Base(dir) {
@@ -99,8 +102,8 @@ func (p *pastStore) settleDoubt(ctx context.Context, rule doubtRule, dir string,
 		return true, nil
 	}
 	return false, refusal{fmt.Errorf("%w: version %s of %s claims to be older than --as-of, but the store dates it %s; "+
-		"if the theft began after that, give --as-of a time just before the theft, and choose the moment with --at; "+
-		"otherwise add &doubtful=ignore to the archive's URL to leave such versions out, "+
+		"if no thief had the keys by then, give --as-of the latest time before the keys were stolen, and choose an older state with --at; "+
+		"otherwise add &doubtful=ignore to the URL of --archive, which may leave out volumes or their last writes, "+
 		"or &doubtful=accept if the store's access log shows no forged upload; see docs/thieves.md",
 		errDoubtful, v.ID, name, v.Time.UTC().Format(time.RFC3339Nano))}
 }
