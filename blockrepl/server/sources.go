@@ -27,7 +27,11 @@ func (s *Server) OpenArchive(p client.ArchivePlace) (store archive.Store, key ar
 		key = o.Key
 	}
 	if p.URL != "" {
-		if store, err = archive.Open(p.URL); err != nil {
+		open := archive.Open
+		if !p.AsOf.IsZero() {
+			open = archive.OpenForAsOf
+		}
+		if store, err = open(p.URL); err != nil {
 			return nil, nil, fmt.Errorf("%w: %w", ErrBadRequest, err)
 		}
 	}

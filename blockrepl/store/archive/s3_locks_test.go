@@ -327,7 +327,15 @@ func TestAsOfRefusesAVersionThatOnlyItsWriterDates(t *testing.T) {
 			}
 		}
 		for option, want := range map[string]error{"": errDoubtful, "&doubtful=ignore": ErrMissing, "&doubtful=accept": nil} {
-			configured := withoutRetries(open(t, "s3://backups?endpoint=http://127.0.0.1"+option)).(*bucket).sameBucket()
+			address := "s3://backups?endpoint=http://127.0.0.1" + option
+			if _, err := Open(address); (err == nil) != (option == "") {
+				t.Errorf("%q without --as-of: got %v", option, err)
+			}
+			opened, err := OpenForAsOf(address)
+			if err != nil {
+				t.Fatal(err)
+			}
+			configured := withoutRetries(opened).(*bucket).sameBucket()
 			s := redatingBucket(t, "Ceph", name, at, []datedVersion{{1, 2, content}})
 			s.doubtful = configured.doubtful
 			past, err := AsOf(s, nil, at)
@@ -342,7 +350,7 @@ func TestAsOfRefusesAVersionThatOnlyItsWriterDates(t *testing.T) {
 	if tried != 6 {
 		t.Errorf("tried %d objects, want a manifest, a description, a successor, a log segment and two bases", tried)
 	}
-	if _, err := Open("s3://backups?endpoint=http://127.0.0.1&doubtful=yes"); err == nil {
+	if _, err := OpenForAsOf("s3://backups?endpoint=http://127.0.0.1&doubtful=yes"); err == nil {
 		t.Error("an unknown rule is accepted")
 	}
 }

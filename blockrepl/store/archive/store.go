@@ -59,7 +59,7 @@ var (
 )
 
 // Open returns the store for a URL without contacting it. The URL is file:///path, or s3://bucket/prefix with
-// the options endpoint (such as http://10.0.0.9:9000; Amazon by default), region, credentials, profile and doubtful.
+// the options endpoint (such as http://10.0.0.9:9000; Amazon by default), region, credentials and profile.
 //
 // The credentials option names a file in the format of Amazon's tools, and profile selects a section of it.
 // Without a file, the store uses the environment variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and
@@ -68,6 +68,15 @@ var (
 // Only three characters are special: ? starts the options, & separates them, and % starts an escape of two
 // hexadecimal digits.
 func Open(address string) (Store, error) {
+	s, err := OpenForAsOf(address)
+	if b, ok := withoutRetries(s).(*bucket); ok && b.doubtful != refuseDoubtful {
+		return nil, errors.New("archive: the option doubtful works only in --archive, together with --as-of")
+	}
+	return s, err
+}
+
+// OpenForAsOf is like Open, but also allows the option doubtful, which only AsOf obeys.
+func OpenForAsOf(address string) (Store, error) {
 	u, err := parse(address)
 	if err != nil {
 		return nil, err
