@@ -57,13 +57,21 @@ func (v *volume) hasMovedTo(restored *volume, t *Term) bool {
 // volume fell silent. The clients may have moved to such a volume, so its removal or rename must not give the name back
 // to the older data.
 func (h *History) outlivers(t *Term, q Query) []*Term {
+	return h.ofCluster(where(h.copiesBeside(t, q), func(o *Term) bool {
+		hasEnded := !o.Lasts() && (q.Time.IsZero() || !q.Time.Before(o.Until))
+		return hasEnded && o.Until.After(h.volumes[t.Volume].Seen.Add(seenSlack))
+	}), q)
+}
+
+// copiesBeside returns the terms of restored volumes, in any cluster, that got t's name by q.Time while t's volume still
+// had it. Each is either a rehearsal or a move.
+func (h *History) copiesBeside(t *Term, q Query) []*Term {
 	v := h.volumes[t.Volume]
-	return h.ofCluster(where(h.named[t.Name], func(o *Term) bool {
+	return where(h.named[t.Name], func(o *Term) bool {
 		other := h.volumes[o.Volume]
 		ranBeside := other.descent == v.descent && other.family != v.family && o.Content.Cause.continues() && t.covers(o.From)
-		hasEnded := !o.Lasts() && (q.Time.IsZero() || !q.Time.Before(o.Until))
-		return !v.stays && ranBeside && hasEnded && h.hasData(o) && o.Until.After(v.Seen.Add(seenSlack))
-	}), q)
+		return !v.stays && ranBeside && h.hasData(o) && (q.Time.IsZero() || !q.Time.Before(o.From))
+	})
 }
 
 // SeemsOutlived reports whether a restored namesake has ended after a volume's last known sign of life. The caller must

@@ -222,6 +222,10 @@ func (h *History) choose(holders []*Term, q Query) (Answer, error) {
 		return Answer{}, h.doubt(q, t)
 	}
 	a := h.answer(t, q)
+	if copies := h.copiesBeside(t, q); len(copies) > 0 {
+		a.Others = append(a.Others, values(copies)...)
+		a.Notes = append(a.Notes, h.noteCopies(t, copies))
+	}
 	if !q.Time.IsZero() && q.Time.Before(t.namedBy) && q.Among == nil {
 		a.rivals = h.unnamedAt(q.Time, t)
 	}

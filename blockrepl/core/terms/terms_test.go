@@ -197,6 +197,26 @@ func TestAnswersAndRefusalsNameTheOtherVolumes(t *testing.T) {
 	}
 }
 
+func TestOriginalThatKeepsItsNameNamesItsRestoredCopy(t *testing.T) {
+	moved := func() *life {
+		return created(2, "db", 3).from(Restored, 1, 4).with(func(v *Volume) { v.Cluster = "far" })
+	}
+	for story, c := range map[string]struct {
+		restored *life
+		query    Query
+		named    bool
+	}{
+		"the original ran until the removal": {moved().removed(6), Query{}, true},
+		"the old cluster is asked for":       {moved().seen(9), Query{Cluster: "lab"}, true},
+		"a time before the move":             {moved().seen(9), Query{Time: hour(2)}, false},
+	} {
+		got := history(created(1, "db", 1).seen(6), c.restored).Names(c.query)
+		if len(got) != 1 || got[0].Volume != id(1) || strings.Contains(fmt.Sprint(got[0].Notes), "--source 02000000") != c.named {
+			t.Errorf("%s: got %+v", story, got)
+		}
+	}
+}
+
 func TestSwapInAnOldArchiveIsConfirmedByTheBackups(t *testing.T) {
 	h := history(created(1, "db", 1).renamed("tmp", 4).renamed("new", 6).old(), created(2, "new", 2).renamed("db", 5).old())
 	q := Query{Name: "db", Time: hour(3)}

@@ -146,6 +146,14 @@ func (h *History) noteMoved(old *Term) string {
 		old.Name, h.words.FormatTime(old.Until), old.Volume)
 }
 
+func (h *History) noteCopies(t *Term, copies []*Term) string {
+	var lines []string
+	for _, o := range copies {
+		lines = append(lines, fmt.Sprintf("--source %.8s (cluster %s, from %s)", o.Volume, h.volumes[o.Volume].Cluster, h.words.FormatTime(o.From)))
+	}
+	return fmt.Sprintf("a restored copy of %s ran beside this volume; if the clients moved to the copy, use %s", t.Name, Some(lines, " or "))
+}
+
 func (h *History) noteElsewhere(v *volume) string {
 	return fmt.Sprintf("cluster %s activated a standby of %.8s at %s; the writes to that volume, %.8s, are not in this archive",
 		v.absentSuccessor.of.Cluster, v.ID, h.words.FormatTime(v.absentSuccessor.Time), v.absentSuccessor.of.ID)
