@@ -180,6 +180,7 @@ func (c *Copy) Finish(ctx context.Context, keep Keep) (b *Base, deleted int, err
 	c.base.Name = u.manifest.Name
 	c.base.Epoch = u.manifest.EpochAt(timeline.To.Seq)
 	c.base.EpochSum = u.locate(timeline.To.Pos).EpochSum
+	u.withdrawProof(c.base.BaseName)
 	if err := u.Archive.PutBase(ctx, c.base); err != nil {
 		return nil, 0, errors.Join(err, c.Cancel(ctx))
 	}

@@ -27,6 +27,8 @@ type Proof struct {
 	Serial int64 `json:"serial,string"`
 	// Base names the base of the last comparison, whatever its result.
 	Base string `json:"base,omitempty"`
+	// Replaced is set if another base has been stored under that name since, as after damage to an idle volume's base.
+	Replaced bool `json:"replaced,omitempty"`
 	// Sum is the header checksum of the record Number, and Digest the total of the volume's digests after that record.
 	Sum    uint64 `json:"sum,string"`
 	Digest uint64 `json:"digest,string"`
@@ -42,7 +44,7 @@ type Proof struct {
 func (p *Proof) BaseName() (BaseName, bool) { return parseBase(p.Base) }
 
 // IsOf reports whether the last comparison began from this base.
-func (p *Proof) IsOf(base BaseName) bool { return p.Base == base.name() }
+func (p *Proof) IsOf(base BaseName) bool { return p.Base == base.name() && !p.Replaced }
 
 // Matches reports whether the archive was proven to have this digest at this position.
 func (p *Proof) Matches(at record.Pos, digest uint64) bool {
@@ -72,6 +74,7 @@ func (p *Proof) NoteVolume(base BaseName, at record.Pos, c *Comparison, now time
 		p.Earliest = cmp.Or(p.Earliest, at.Seq)
 	}
 	p.Base = base.name()
+	p.Replaced = false
 }
 
 // NewDifference describes what a comparison at the record seq has found. last is the proof before that comparison.
@@ -199,7 +202,7 @@ var ErrUnproven = errors.New("the source's servers have yet to prove their newes
 // the volume may have changed without a record in between.
 func (a *Archive) PlanProven(ctx context.Context, proof *Proof, at record.Pos) (*Plan, error) {
 	name, ok := proof.BaseName()
-	if !ok || proof.Differs() || uint64(at.Seq) < proof.Number {
+	if !ok || proof.Replaced || proof.Differs() || uint64(at.Seq) < proof.Number {
 		return nil, ErrUnproven
 	}
 	bases, err := a.Bases(ctx)
@@ -234,12 +237,19 @@ func (u *Uploader) Proof() *Proof {
 func (u *Uploader) HasProven(base BaseName) bool {
 	p := u.Proof()
 	compared, ok := p.BaseName()
-	return !p.Differs() && (p.IsOf(base) || ok && compared.IsAfter(base) && !u.disowns(compared.At))
+	return !p.Differs() && !p.Replaced && (p.IsOf(base) || ok && compared.IsAfter(base) && !u.disowns(compared.At))
 }
 
 // IsAfter reports whether n is the base of a later record than other, or a later base of the same record.
 func (n BaseName) IsAfter(other BaseName) bool {
-	return n.At.Seq > other.At.Seq || n.At.Seq == other.At.Seq && n.Time > other.Time
+	return cmp.Or(cmp.Compare(n.At.Seq, other.At.Seq), cmp.Compare(n.Time, other.Time), cmp.Compare(n.From.Seq, other.From.Seq)) > 0
+}
+
+// withdrawProof makes a comparison due if the base that is about to be stored has the name of the proven one.
+func (u *Uploader) withdrawProof(base BaseName) {
+	if p := u.Proof(); p.IsOf(base) && !p.Differs() {
+		u.ChangeProof(u.About().Written, func(p *Proof) { p.Replaced = true })
+	}
 }
 
 // AdoptProof replaces the proof by p, if p is newer.
