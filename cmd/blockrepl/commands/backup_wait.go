@@ -57,6 +57,8 @@ type awaitedBackup struct {
 	unconfirmed string                // why no master answered the last poll, or ""
 	over        bool                  // the wait has ended: the volume is archived or left out, or err is set
 	err         error
+	// unprovenAt is the highest archived or proven number at the first poll at which only the proof was missing, or 0.
+	unprovenAt uint64
 }
 
 func backupWait(c *cli.Context, a *client.Client) error {
@@ -217,7 +219,15 @@ func (b *awaitedBackup) note(current *client.CurrentBackup) {
 		b.err = &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s does not send %s to an archive, and is not ready to take that task over from another server", current.Server, b.name),
 			Next: "see blockrepl status " + b.name + ", and docs/archive.md"}
 	}
-	b.over = b.archive == nil || b.archive.LeftOut != "" || b.archive.HasAll(b.number) && !b.archive.Unproven
+	b.over = b.archive == nil || b.archive.LeftOut != "" || b.archive.HasAll(b.number) && b.noteProof()
+}
+
+// noteProof reports whether the backup is proven. The proof of a state after b.unprovenAt suffices, because a busy volume
+// with frequent bases may get its next base before each comparison ends.
+func (b *awaitedBackup) noteProof() bool {
+	proven := cmp.Or(b.archive.Proof, new(client.Proof)).Number
+	b.unprovenAt = cmp.Or(b.unprovenAt, max(b.archive.Number, proven))
+	return !b.archive.Unproven || proven > b.unprovenAt
 }
 
 // checkExists is called after a server has not found the volume. It returns an error if the cluster's status lacks the

@@ -17,3 +17,16 @@ func TestBackupWaitWaitsForTheProofOfTheNewestBase(t *testing.T) {
 		}
 	}
 }
+
+func TestBackupWaitEndsIfBasesComeFasterThanProofs(t *testing.T) {
+	for _, earlier := range []uint64{3, 5, 50} { // 50 is a number of a history that the volume has abandoned
+		var b awaitedBackup
+		for i, poll := range []struct{ archived, proven uint64 }{{5, earlier}, {60, earlier}, {70, 60}} {
+			b.note(&client.CurrentBackup{Number: poll.archived, Archive: &client.ArchiveStatus{
+				Number: poll.archived, Oldest: time.Now(), Unproven: true, Proof: &client.Proof{Number: poll.proven}}})
+			if b.over != (i == 2) {
+				t.Errorf("after a proof at %d and the poll %+v, the wait is over: %v", earlier, poll, b.over)
+			}
+		}
+	}
+}
