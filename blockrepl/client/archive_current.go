@@ -21,7 +21,17 @@ type CurrentBackup struct {
 // CurrentBackup returns a volume's newest sequence number, and how much of the volume its archive has. Any server
 // accepts the request. It fails if no master can confirm that number.
 func (c *Client) CurrentBackup(ctx context.Context, volume string) (CurrentBackup, error) {
-	current, err := get[CurrentBackup](ctx, c, volumePath(volume, "current-backup"))
+	return c.currentBackup(ctx, volume, "current-backup")
+}
+
+// CheckedBackup is like CurrentBackup, but also has a server read where the archive ends. It fails if the store does not
+// answer, or if the volume has forgotten the archive's last writes. Servers before release 0.6.0 omit that check.
+func (c *Client) CheckedBackup(ctx context.Context, volume string) (CurrentBackup, error) {
+	return c.currentBackup(ctx, volume, "current-backup?check")
+}
+
+func (c *Client) currentBackup(ctx context.Context, volume, route string) (CurrentBackup, error) {
+	current, err := get[CurrentBackup](ctx, c, volumePath(volume, route))
 	if lacksRoute(err) {
 		return c.currentBackupOfOlderServer(ctx, volume)
 	}

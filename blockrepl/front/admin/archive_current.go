@@ -5,11 +5,13 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: backup wait and backup status. Does: has the volume's master confirm that it still leads, and only then
@@ -17,6 +19,16 @@ import (
 
 // currentBackupRoute asks a volume's master for its newest record number and the state of the volume's backup.
 var currentBackupRoute = relay.Route[relay.None, client.CurrentBackup]{Path: "GET /peer/volumes/{name}/current-backup"}
+
+// archiveEndRoute has a server read from the store where a volume's archive ends.
+var archiveEndRoute = relay.Route[relay.None, archiveEnd]{Path: "GET /peer/volumes/{name}/archive-end"}
+
+type archiveEnd struct {
+	Outside bool `json:"outside"` // the server does not have the archive's last record
+}
+
+// archiveEndWait bounds one server's attempt to read where an archive ends.
+const archiveEndWait = 30 * time.Second
 
 func (d *API) serveCurrentBackup(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
 	roster := v.State().Roster
@@ -36,11 +48,49 @@ func (d *API) serveCurrentBackup(w http.ResponseWriter, r *http.Request, v *volu
 		}
 		current.Archive = v.Archived()
 	}
+	if r.URL.Query().Has("check") && current.Archive != nil && current.Archive.LeftOut == "" && !current.Archive.Unused {
+		if err := d.checkArchiveEnd(r.Context(), v, master); err != nil {
+			return err
+		}
+	}
 	if d.server.Scope(r.Context()).Limited() {
 		forgetHolders(current.Archive)
 	}
 	answer(w, current)
 	return nil
+}
+
+// checkArchiveEnd fails if the archive ends with writes that v does not have, or if no server can find that out. The
+// in-sync slaves stand in for a master that cannot reach the store, because backups go on without that master.
+func (d *API) checkArchiveEnd(ctx context.Context, v *volume.Volume, master record.ServerID) (failure error) {
+	servers := []record.ServerID{master}
+	for _, m := range v.State().Roster.InSync {
+		if m.ID != master {
+			servers = append(servers, m.ID)
+		}
+	}
+	for _, id := range servers {
+		end, err := archiveEndRoute.On(v.Name(), v.UUID()).Within(archiveEndWait).Call(ctx, d.server.Relay, id, relay.None{})
+		switch {
+		case id == master && isType[*relay.UnsupportedError](err): // a master of release 0.5.0 has only its memory
+			return nil
+		case err != nil:
+			failure = cmp.Or(failure, fmt.Errorf("%w: server %s cannot read where the archive ends: %s", replica.ErrRefused, id, err.Error()))
+		case end.Outside:
+			return fmt.Errorf("%w: the archive ends with writes that server %s does not have; if the cluster was put back in time, restart its servers", replica.ErrRefused, id)
+		default:
+			return nil
+		}
+	}
+	return failure
+}
+
+func (d *API) readArchiveEnd(ctx context.Context, _ relay.None) (end archiveEnd, _ error) {
+	v, err := d.server.Host().Called(ctx)
+	if err == nil {
+		end.Outside, err = v.ArchiveEndsOutside(ctx)
+	}
+	return end, err
 }
 
 func (d *API) confirmBackup(ctx context.Context, _ relay.None) (client.CurrentBackup, error) {
@@ -56,7 +106,7 @@ func (d *API) confirmBackup(ctx context.Context, _ relay.None) (client.CurrentBa
 		return client.CurrentBackup{}, fmt.Errorf("%w: server %s is no longer the master of %s", replica.ErrRefused, d.server.ID(), v.Name())
 	}
 	number := max(precondition.AsOf, v.State().Committed)
-	return client.CurrentBackup{Server: d.server.ID().String(), UUID: v.UUID().String(), Number: uint64(number), Archive: v.CheckArchived(ctx)}, nil
+	return client.CurrentBackup{Server: d.server.ID().String(), UUID: v.UUID().String(), Number: uint64(number), Archive: v.Archived()}, nil
 }
 
 func (d *API) pendingRemovals(r *http.Request) (out client.PendingRemovals, _ error) {

@@ -40,6 +40,7 @@ func (d *API) serveRoutes() {
 		return checkSnapshot(client.BookmarkRequest{Name: a.Name, KeepSeconds: a.KeepSeconds})
 	})
 	currentBackupRoute.Serve(r, d.confirmBackup)
+	archiveEndRoute.Serve(r, d.readArchiveEnd)
 	reportRoute.Serve(r, func(ctx context.Context, _ relay.None) (overview.Report, error) {
 		_, report := d.report(ctx, &reportQuery{})
 		return report, nil

@@ -43,7 +43,7 @@ var breaks = area{"blockrepl", []mutation{
 		{"foreign := len(h.Timelines) > 0 && u.isForeign(h)", "foreign := false"},
 	}},
 	{"vouch for the archive from memory", test("TestBackupWaitReadsWhereTheArchiveEnds"), edits{
-		{"err == nil && foreign {", "err == nil && foreign && false {"},
+		{"case end.Outside:", "case end.Outside && false:"},
 	}},
 	{"find a fork only by its epochs", test("TestArchiveFollowsAServerThatWasPutBack"), edits{
 		{"if shared < upto {", "if false {"},

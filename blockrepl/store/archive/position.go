@@ -71,7 +71,10 @@ func (u *Uploader) Agrees() bool {
 // contrast to Uploader.Agrees, it relies on nothing that the server remembers.
 func (a *Archive) EndsOutside(ctx context.Context, j Journal) (bool, error) {
 	h, err := a.Manifest(ctx)
-	if err != nil || len(h.Timelines) == 0 {
+	if IsDamage(coldAsLost(err)) { // an unwritten clone has no manifest, and that of an idle volume may be cold
+		return false, nil
+	}
+	if err != nil {
 		return false, err
 	}
 	u := Uploader{Archive: a, Journal: j}

@@ -187,9 +187,21 @@ func awaitBackups(ctx context.Context, c *cli.Context, a *client.Client, list []
 	}
 }
 
-// ask polls the volume's backup state once, and updates b.
+// ask polls the volume's backup state, and updates b. It has the store read only before a success, so that a long wait
+// costs no requests to the store.
 func (b *awaitedBackup) ask(ctx context.Context, a *client.Client) {
-	current, err := a.ByID(b.uuid).CurrentBackup(ctx, b.name)
+	earlier := b.unconfirmed
+	b.poll(ctx, a, a.ByID(b.uuid).CurrentBackup)
+	if b.over && b.err == nil && b.archive.LeftOut == "" {
+		b.over = false
+		b.unconfirmed = cmp.Or(earlier, "the archive has not answered in time") // stays if ctx ends first
+		b.poll(ctx, a, a.ByID(b.uuid).CheckedBackup)
+	}
+}
+
+// poll updates b with one answer of request.
+func (b *awaitedBackup) poll(ctx context.Context, a *client.Client, request func(context.Context, string) (client.CurrentBackup, error)) {
+	current, err := request(ctx, b.name)
 	_, silent := errors.AsType[*client.NoAnswerError](err)
 	switch {
 	case err == nil:

@@ -69,6 +69,22 @@ func TestBackupWaitAndStatusDoNotGoByAMasterThatIsCutOff(t *testing.T) {
 	}
 }
 
+// The servers' memory of the archive proves nothing, because they may have been put back in time with that memory.
+func TestBackupWaitNeedsOneServerThatReadsTheArchive(t *testing.T) {
+	atCluster(t, func(o operator) {
+		o.do("volume create db 1MiB --servers a,b,c", 0, "")
+		o.put("db", 0, "data")
+		o.settle()
+		o.do("backup wait db", 0, "can be restored")
+		o.bucket.SetFaults(archivetest.Faults{Refuse: 100}, 0) // the master
+		o.do("backup wait db --timeout 1m", 0, "can be restored")
+		o.bucket.SetFaults(archivetest.Faults{Refuse: 100}, 0, 1, 2)
+		o.do("backup wait db --timeout 1m", term.ExitUnhealthy, "cannot read where the archive ends")
+		o.bucket.SetFaults(archivetest.Faults{}, 0, 1, 2)
+		o.do("backup wait db --timeout 10m", 0, "can be restored")
+	})
+}
+
 func TestBackupWaitForAllVolumes(t *testing.T) {
 	atCluster(t, func(o operator) {
 		o.do("volume create db 1MiB --servers b,c", 0, "")
