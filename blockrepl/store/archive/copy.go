@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -180,8 +181,7 @@ func (c *Copy) Finish(ctx context.Context, keep Keep) (b *Base, deleted int, err
 	c.base.Name = u.manifest.Name
 	c.base.Epoch = u.manifest.EpochAt(timeline.To.Seq)
 	c.base.EpochSum = u.locate(timeline.To.Pos).EpochSum
-	u.withdrawProof(c.base.BaseName)
-	if err := u.Archive.PutBase(ctx, c.base); err != nil {
+	if err := c.publish(ctx); err != nil {
 		return nil, 0, errors.Join(err, c.Cancel(ctx))
 	}
 	err = u.Archive.dropFinishedRanges(ctx)
@@ -205,6 +205,19 @@ func (c *Copy) Finish(ctx context.Context, keep Keep) (b *Base, deleted int, err
 		}
 	}
 	return c.base, deleted, errors.Join(err, c.lock.Release(ctx))
+}
+
+// publish stores the base. If a proven base has the same name, the stored manifest loses that proof first, because the
+// proof would vouch for the new base after a crash.
+func (c *Copy) publish(ctx context.Context) error {
+	u := c.u
+	if u.withdrawProof(c.base.BaseName) {
+		if err := cmp.Or(u.write(ctx, u.manifest), c.lock.Renew(ctx)); err != nil {
+			return err
+		}
+	}
+	defer u.withdrawProof(c.base.BaseName) // a comparison of the old base may end meanwhile
+	return u.Archive.PutBase(ctx, c.base)
 }
 
 // Cancel abandons the copy. The next one resumes from its saved progress.

@@ -46,6 +46,9 @@ func (p *Proof) BaseName() (BaseName, bool) { return parseBase(p.Base) }
 // IsOf reports whether the last comparison began from this base.
 func (p *Proof) IsOf(base BaseName) bool { return p.Base == base.name() && !p.Replaced }
 
+// BeginsBy reports whether the state after the record seq, or an earlier state, is known to have been proven.
+func (p *Proof) BeginsBy(seq record.Seq) bool { return p.Earliest != 0 && p.Earliest <= seq }
+
 // Matches reports whether the archive was proven to have this digest at this position.
 func (p *Proof) Matches(at record.Pos, digest uint64) bool {
 	return !p.Differs() && at == record.Pos{Seq: record.Seq(p.Number), Sum: p.Sum} && digest == p.Digest
@@ -181,7 +184,7 @@ func (p *Plan) Doubt(h *Manifest) string {
 	if broken := h.unjudgedBreak(); p.Base.From.Seq < broken {
 		return fmt.Sprintf("this moment may hold wrong blocks: its base (full backup) precedes the repair of a copy at number %d, and has not been compared with the volume since", broken)
 	}
-	if provenSince := h.Proof.Earliest != 0 && h.Proof.Earliest <= last; h.Rebuilt != 0 && p.Base.At.Seq <= h.Rebuilt && !provenSince {
+	if provenSince := h.Proof.BeginsBy(last); h.Rebuilt != 0 && p.Base.At.Seq <= h.Rebuilt && !provenSince {
 		return "check the restored data: the volume's manifest had to be rebuilt, so the archive no longer knows whether this moment was found wrong or was abandoned"
 	}
 	return ""
@@ -245,11 +248,13 @@ func (n BaseName) IsAfter(other BaseName) bool {
 	return cmp.Or(cmp.Compare(n.At.Seq, other.At.Seq), cmp.Compare(n.Time, other.Time), cmp.Compare(n.From.Seq, other.From.Seq)) > 0
 }
 
-// withdrawProof makes a comparison due if the base that is about to be stored has the name of the proven one.
-func (u *Uploader) withdrawProof(base BaseName) {
-	if p := u.Proof(); p.IsOf(base) && !p.Differs() {
-		u.ChangeProof(u.About().Written, func(p *Proof) { p.Replaced = true })
+// withdrawProof makes a comparison due if a new base has the name of the proven one, and reports whether it has.
+func (u *Uploader) withdrawProof(base BaseName) bool {
+	if p := u.Proof(); !p.IsOf(base) || p.Differs() {
+		return false
 	}
+	u.ChangeProof(u.About().Written, func(p *Proof) { p.Replaced = true })
+	return true
 }
 
 // AdoptProof replaces the proof by p, if p is newer.
