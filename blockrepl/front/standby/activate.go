@@ -43,6 +43,8 @@ type activated struct {
 	Lacks []string `json:"lacks,omitempty"` // the source's snapshots of which the standby has no copy
 	// WrongCopies lists the snapshots whose copies have differed, and have not been proven since.
 	WrongCopies []string `json:"wrong_copies,omitempty"`
+	// Rebuilt is set if the source's manifest was rebuilt, and no proof covers the standby's state.
+	Rebuilt bool `json:"rebuilt,omitempty"`
 	// Renamed is the source's name, if CheckName has prevented the activation.
 	Renamed string `json:"renamed,omitempty"`
 }
@@ -124,6 +126,7 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, request act
 	r.Incomplete = incomplete
 	r.WrongBlocks = wrong != "" || incomplete == errUnchecked.Error()
 	r.WrongCopies = wrongCopies(state)
+	r.Rebuilt = f.restsOnRebuiltManifest(state)
 	r.Share = s.server.Directory().Metadata().DormantShare(v.UUID())
 	if answered != nil {
 		r.Lacks = answered.lacking()

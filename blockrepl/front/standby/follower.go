@@ -233,7 +233,7 @@ func (f *follower) listen(ctx context.Context, x *session) {
 	f.leftOut = x.source.LeftOut()
 	f.unwritten = x.source.Unwritten
 	if h := x.source.Manifest; h != nil {
-		f.proof.source = h.Proof.Proof
+		f.proof.noteManifest(h)
 	}
 }
 

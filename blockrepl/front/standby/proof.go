@@ -32,8 +32,18 @@ type proofState struct {
 	copies  map[int64]bool // by their times, the snapshots whose copies are proven
 	failure string
 	source  client.Proof // the source's proof of the archive
+	// ofRebuilt is the proof in the source's manifest if that manifest was rebuilt, or nil.
+	ofRebuilt *archive.Proof
 	// possible is when the standby had first caught up with a source that proves its archive, or zero.
 	possible time.Time
+}
+
+func (p *proofState) noteManifest(h *archive.Manifest) {
+	p.source = h.Proof.Proof
+	p.ofRebuilt = nil
+	if h.Rebuilt != 0 {
+		p.ofRebuilt = new(h.Proof)
+	}
 }
 
 // finding is the result of one comparison.

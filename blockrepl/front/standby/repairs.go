@@ -114,3 +114,12 @@ func (f *follower) pendingRepair(s *writers.Standby, hasRead bool) string {
 	}
 	return ""
 }
+
+// restsOnRebuiltManifest reports whether the source's manifest may have forgotten that the standby's state is wrong or
+// abandoned. As in archive.Plan.Doubt, the source's proof of that state or of an earlier one ends the doubt.
+func (f *follower) restsOnRebuiltManifest(s *writers.Standby) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	theirs := f.proof.ofRebuilt
+	return theirs != nil && s.Has.Volume == s.Source.Volume && !theirs.BeginsBy(s.Has.Seq)
+}
