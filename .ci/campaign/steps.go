@@ -90,6 +90,7 @@ func searchSteps(packages []string) []step {
 		{name: "model", pkg: model, args: "-from=$SEED -schedules=10000"},
 		{name: "archive", pkg: archiver, tests: "^TestArchiveHistories$", args: "-archive-seed=$SEED -archive-histories=40"},
 		{name: "sites", pkg: standby, tests: "^TestSites(ByName)?$", args: "-sites-seed=$SEED -sites-seeds=20"},
+		{name: "mishaps", pkg: standby, tests: "^TestSitesWithMishaps$", args: "-sites-seed=$SEED -sites-seeds=20"},
 		endToEnd("chaos", "^TestChaos$", "", "BLOCKREPL_CHAOS=2m"),
 		{name: "fuzz", command: []string{"make", "fuzz"}, alone: true},
 		{name: "mutants", command: []string{"make", "mutants", "TESTTIME=55m"}, alone: true, limit: time.Hour},
