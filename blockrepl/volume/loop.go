@@ -309,7 +309,7 @@ func (v *Volume) store(s *saved.Store, early []replica.Stream) {
 	}
 	v.noteStore(s)
 	if s.Accepts {
-		if err := v.forgetSums(); err != nil {
+		if err := v.acceptImage(); err != nil {
 			v.fail("image", err)
 		}
 	}

@@ -48,6 +48,16 @@ func (v *Volume) openSums(start *saved.Start) {
 	}))
 }
 
+// acceptImage discards the checksums of a distrusted copy that the operator has promoted, unless the copy has snapshots.
+// Snapshots share blocks with the image, and only the checksums show that such a block was changed from outside. A copy
+// whose image was distrusted at the start has dropped its snapshots by now.
+func (v *Volume) acceptImage() error {
+	if v.SnapshotStore != nil && len(v.SnapshotStore.Snapshots()) > 0 {
+		return nil
+	}
+	return v.forgetSums()
+}
+
 // forgetSums discards all checksums of the image, once the operator has accepted its content as it is.
 func (v *Volume) forgetSums() error {
 	if v.Image == nil {

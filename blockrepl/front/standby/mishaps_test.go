@@ -206,6 +206,57 @@ func TestAcceptedImageAltersNoSnapshot(t *testing.T) {
 	}
 }
 
+// The master is put back in time, which only its slave can tell. The sample at the master's start misses a changed block.
+func TestAcceptedLossAltersNoSnapshot(t *testing.T) {
+	w := &world{}
+	w.begin(t, 1, 2, func(w *world) {
+		a, ctx := w.a, w.t.Context()
+		a.create(disk, 8*slotApart)
+		a.put(disk, 1, 0, 1)
+		a.snapshot(disk, client.BookmarkRequest{Name: "s"})
+		a.awaitArchived(disk)
+		time.Sleep(time.Minute) // a checkpoint passes the writes, so that no redo repeats them
+		master, path := a.masterOf(disk), a.volume(disk).Image.Path()
+		a.killAll()
+		saved := vfs.NewMem()
+		fs, dir := a.dataDir(master)
+		a.must(vfs.Clone(fs, saved, dir, dir))
+		a.awaitHealthy(disk)
+		a.put(disk, 2, 2)
+		a.killAll()
+		fs, dir = a.dataDir(master)
+		a.must(nil, fs.RemoveAll(dir))
+		a.must(vfs.Clone(saved, fs, dir, dir))
+		a.scribble(master, path, []byte("new"), slotBytes-3)
+		a.startAll()
+		w.await("the distrust", func() bool {
+			v := a.Servers[master].Volume(disk)
+			return v != nil && servertest.StatusOf(v).State == client.StateDiverged
+		})
+		a.must(a.Operator(master).Promote(ctx, disk, client.PromoteRequest{OldMasterDead: true, AcceptLoss: true}))
+
+		wantUnaltered := func() {
+			old, err := a.volume(disk).PointInTime().LookBack(ctx, "s")
+			a.must(old, err)
+			defer old.Close()
+			got := make([]byte, slotBytes)
+			if err := old.ReadAt(ctx, got, 0); err == nil && !slices.Equal(got, stamped(1)) {
+				w.t.Fatal("the snapshot gives the changed block")
+			}
+			if err := old.ReadAt(ctx, got, slotApart); err != nil || !slices.Equal(got, stamped(1)) {
+				w.t.Fatalf("the snapshot has lost an intact block: %v", err)
+			}
+		}
+		wantUnaltered()
+		w.await("the slave's resync", func() bool { return len(a.status(disk).InSync) == 2 })
+		a.must(a.Operator(master).Verify(ctx, disk, client.VerifyRequest{Accept: a.Addrs[master].ID.String()}))
+		a.must(nil, a.volume(disk).Image.ReadAt(make([]byte, slotBytes), 0))
+		wantUnaltered()
+		a.awaitArchived(disk)
+		a.wantRestored(disk, "s", row(1, 1))
+	})
+}
+
 // A machine that was put back with its memory remembers an earlier end of the archive.
 func TestBackupWaitReadsWhereTheArchiveEnds(t *testing.T) {
 	w := &world{tune: func(_ *site, o *server.Options) { o.Archive.Audit, o.Archive.Bases = time.Hour, time.Hour }}

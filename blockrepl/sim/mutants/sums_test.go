@@ -60,6 +60,9 @@ var sumsUse = area{"blockrepl/volume", []mutation{
 	{"S1: keep the sums of an image that the operator accepts", test("TestAcceptedImageLosesItsSums"), edits{
 		{"if s.Accepts {", "if false {"},
 	}},
+	{"S1: discard the sums that guard the snapshots of an accepted copy", test("TestAcceptedLossAltersNoSnapshot"), edits{
+		{"if err := v.acceptImage(); err != nil {", "if err := v.forgetSums(); err != nil {"},
+	}},
 	{"S1: start without a redo of the sums", test("TestPowerCutsOfAServerLeaveEveryBlockChecked"), edits{
 		{"Applied: at, Last: start.Last.Seq,", "Applied: at,"},
 	}},
