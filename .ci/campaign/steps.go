@@ -58,6 +58,7 @@ func gateSteps(packages []string) []step {
 		endToEnd("processes", "", "-test.parallel=3 -test.skip=^Test(Kernel|Recipe|Share[A-Z]|SitesAreUpgraded|ThiefAtARealStore)"),
 		endToEnd("upgrade", "^TestSitesAreUpgraded", "-test.parallel=3", longTests),
 		endToEnd("kernel", "", "", stableKernel).only("TestKernelClient", "TestKernelDeviceAtADoor"),
+		endToEnd("kernel/multipath", "", "", longTests, stableKernel).only("TestKernelMultipath"),
 		endToEnd("shares", "^TestShareTakeoverOnDebian", "", longTests, stableKernel))
 	for _, store := range []string{"ceph", "minio", "seaweedfs"} {
 		steps = append(steps, step{
