@@ -243,9 +243,9 @@ func (u *Uploader) HasProven(base BaseName) bool {
 	return !p.Differs() && !p.Replaced && (p.IsOf(base) || ok && compared.IsAfter(base) && !u.disowns(compared.At))
 }
 
-// IsAfter reports whether n is the base of a later record than other, or a later base of the same record.
-func (n BaseName) IsAfter(other BaseName) bool {
-	return cmp.Or(cmp.Compare(n.At.Seq, other.At.Seq), cmp.Compare(n.Time, other.Time), cmp.Compare(n.From.Seq, other.From.Seq)) > 0
+// IsAfter reports whether b is the base of a later record than other, or a later base of the same record.
+func (b BaseName) IsAfter(other BaseName) bool {
+	return cmp.Or(cmp.Compare(b.At.Seq, other.At.Seq), cmp.Compare(b.Time, other.Time), cmp.Compare(b.From.Seq, other.From.Seq)) > 0
 }
 
 // withdrawProof makes a comparison due if a new base has the name of the proven one, and reports whether it has.
