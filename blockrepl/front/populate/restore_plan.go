@@ -143,7 +143,7 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 		r.Remarks = append(r.Remarks, doubt)
 	}
 	if v := s.VolumeByID(plan.from.Volume); v != nil && plan.ofClone == nil && plan.snapshot == "" && v.HasForgotten(plan.End.Pos) {
-		r.Remarks = append(r.Remarks, fmt.Sprintf("this state has writes that volume %s does not have on server %s; if the cluster was put back in time, these are the forgotten writes, and `blockrepl backup wait %[1]s` waits until the archive has the present content", v.Name(), s.ID()))
+		r.Remarks = append(r.Remarks, fmt.Sprintf("this state has writes that volume %s does not have on server %s; they may be the other side's writes of a split brain, or the forgotten writes of servers that were put back in time; see docs/damage.md", v.Name(), s.ID()))
 	}
 	for _, snapshot := range e.Snapshots {
 		r.Snapshots = append(r.Snapshots, snapshot.Name)
