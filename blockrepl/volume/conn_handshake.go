@@ -21,6 +21,31 @@ type First struct {
 	// greeting until Connect returned.
 	Takeover bool          `json:",omitempty"`
 	Took     time.Duration `json:",omitempty"`
+	// Greeted is the time of the greeting by the wall clock of the server that greeted, in ns since 1970, or 0.
+	Greeted int64 `json:",omitempty"`
+}
+
+// FirstTakeover describes a connection that takes the volume over. Call it after Connect has returned.
+func FirstTakeover(greeted time.Time) First {
+	return First{Takeover: true, Took: time.Since(greeted), Greeted: greeted.UnixNano()}
+}
+
+// greetingSlack bounds how far a door's wall clock can move the moment of a greeting. So a clock that is ahead lets a
+// delayed takeover win only against a connection that was opened within this time after it.
+const greetingSlack = 250 * time.Millisecond
+
+// greeting returns the moment at which the client was greeted. Connect has returned at connected, and wall is this
+// server's wall clock at now.
+//
+// Took needs no common clock, but gives too early a moment, because it includes the way of the answer to a door. A
+// connection that attached just before the greeting would count as a later one. So the wall clocks refine that moment.
+func (f *First) greeting(connected, now replica.Time, wall time.Time) replica.Time {
+	earliest := connected.Add(-f.Took)
+	byWall := now.Add(-wall.Sub(time.Unix(0, f.Greeted)))
+	if byWall < earliest || byWall > min(connected, earliest.Add(greetingSlack)) {
+		return earliest
+	}
+	return byWall
 }
 
 // hangUpWait is how long the first write of an overtaken connection waits for a hang-up that may follow it in the
@@ -113,7 +138,7 @@ func (c *Conn) checkTakeover(ctx context.Context, f *First) error {
 		return nil
 	}
 	v := c.v
-	greeted := c.connected.Add(-f.Took)
+	greeted := f.greeting(c.connected, v.host.Clock(), v.host.Wall())
 	rival, err := askLoop(ctx, v, func() writers.Handshake {
 		if v.rep.Generation(c.id) != 0 { // another connection of the same attachment has taken the volume
 			return writers.Handshake{}

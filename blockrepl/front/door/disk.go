@@ -84,7 +84,7 @@ func (d *Door) Open(ctx context.Context, r Request, c Client, o Options) (*Disk,
 	if err == nil {
 		disk.openedAt = l.Position().Seq
 		disk.lastNoWait.Store(&moment{time: time.Now(), seq: disk.openedAt})
-		err = disk.begin(l, time.Since(greeted))
+		err = disk.begin(l, greeted)
 	}
 	if err != nil {
 		disk.Close()

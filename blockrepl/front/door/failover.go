@@ -154,8 +154,8 @@ func (d *Disk) connectFirst(here bool) (*upstream, error) {
 
 // begin attaches a new client on its first upstream if the client takes the volume over from another (rule D5). It also
 // clears the takeover from the request, so that later upstreams only resume the client and never repeat the takeover.
-// took is the time since the server greeted the client.
-func (d *Disk) begin(l *upstream, took time.Duration) error {
+// greeted is when the server greeted the client.
+func (d *Disk) begin(l *upstream, greeted time.Time) error {
 	d.request.Handshake = l.handshake
 	export := &d.request.Export
 	claims := !l.Info.ReadOnly && (l.claims || export.Takeover)
@@ -169,7 +169,7 @@ func (d *Disk) begin(l *upstream, took time.Duration) error {
 	}
 	err := nbd.ErrPeerClosed // a client that has disconnected must not take the volume from a later client
 	if !d.client.Gone() {
-		err = d.group.attach(l, volume.First{Takeover: true, Took: took})
+		err = d.group.attach(l, volume.FirstTakeover(greeted))
 	}
 	if err != nil {
 		l.route.end(err)

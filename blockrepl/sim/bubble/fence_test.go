@@ -293,6 +293,22 @@ func TestLateTakeoverDisplacesNoLaterConnection(t *testing.T) {
 	})
 }
 
+// The member's answer needs longer to reach the door than the time between the two clients.
+func TestTakeoverAtADoorMayFollowAnotherAtOnce(t *testing.T) {
+	withFixedNames(t, func(f fixedNames) {
+		for _, m := range f.machines {
+			m.wall.Store(0)
+		}
+		f.connect(kernelDriver, "a", "client=vm1&takeover").write()
+		next := f.dial("d")
+		f.net.setDelay(20 * time.Millisecond)
+		if err := next.open(kernelDriver, "client=vm2&takeover"); err != nil {
+			f.fatalf("the later takeover is refused: %v", err)
+		}
+		next.write().end()
+	})
+}
+
 // A device that opened without a master had no first generation, so a client that came and left did not fence it.
 func TestTenureBeginsOnlyUnderAMaster(t *testing.T) {
 	withFixedNames(t, func(f fixedNames) {

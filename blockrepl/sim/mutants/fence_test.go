@@ -35,6 +35,9 @@ var fixedNames = area{"blockrepl", []mutation{
 	{"carry out a takeover that arrives late", test("TestLateTakeoverDisplacesNoLaterConnection"), edits{
 		{"err = c.checkTakeover(ctx, t.First)", "err = nil"},
 	}},
+	{"date a greeting without the door's clock", test("TestTakeoverAtADoorMayFollowAnotherAtOnce"), edits{
+		{"return byWall", "return earliest"},
+	}},
 
 	{"bar nobody at a takeover", test(barredNames), edits{
 		{"case m.Takeover && !isReserved(m.Identity):", "case false:"},

@@ -7,7 +7,6 @@ import (
 	"net"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -182,7 +181,7 @@ func (m *backend) openDirect(ctx context.Context, r *door.Request, c *nbd.Client
 	if err != nil || !d.conn.Claims() {
 		return d, info, err
 	}
-	if _, err := d.conn.Claim(ctx, &volume.First{Takeover: true, Took: time.Since(c.Since)}); err != nil {
+	if _, err := d.conn.Claim(ctx, new(volume.FirstTakeover(c.Since))); err != nil {
 		return nil, nbd.Info{}, errors.Join(door.TakeoverError(clientError(err)), d.Close())
 	}
 	return d, info, nil
