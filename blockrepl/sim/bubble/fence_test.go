@@ -299,13 +299,16 @@ func TestTakeoverAtADoorMayFollowAnotherAtOnce(t *testing.T) {
 		for _, m := range f.machines {
 			m.wall.Store(0)
 		}
-		f.connect(kernelDriver, "a", "client=vm1&takeover").write()
-		next := f.dial("d")
-		f.net.setDelay(20 * time.Millisecond)
-		if err := next.open(kernelDriver, "client=vm2&takeover"); err != nil {
-			f.fatalf("the later takeover is refused: %v", err)
+		for range 10 { // each delay is random
+			f.net.setDelay(0)
+			f.connect(kernelDriver, "a", "client=vm1&takeover").write()
+			next := f.dial("d")
+			f.net.setDelay(20 * time.Millisecond)
+			if err := next.open(kernelDriver, "client=vm2&takeover"); err != nil {
+				f.fatalf("the later takeover is refused: %v", err)
+			}
+			next.write().end()
 		}
-		next.write().end()
 	})
 }
 

@@ -35,7 +35,7 @@ var fixedNames = area{"blockrepl", []mutation{
 	{"carry out a takeover that arrives late", test("TestLateTakeoverDisplacesNoLaterConnection"), edits{
 		{"err = c.checkTakeover(ctx, t.First)", "err = nil"},
 	}},
-	{"date a greeting without the door's clock", test("TestTakeoverAtADoorMayFollowAnotherAtOnce"), edits{
+	{"date a greeting without the wall clocks", test("TestTakeoverAtADoorMayFollowAnotherAtOnce"), edits{
 		{"return byWall", "return earliest"},
 	}},
 
