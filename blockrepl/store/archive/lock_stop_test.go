@@ -28,7 +28,7 @@ func TestStoppingServerReleasesItsLock(t *testing.T) {
 	}
 }
 
-// stopping is a store whose user is interrupted at the first request of that verb for a chunk or a base.
+// stopping is a store that interrupts its user at the first request for a chunk or a base that has the chosen verb.
 type stopping struct {
 	Store
 	verb string
