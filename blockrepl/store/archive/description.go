@@ -263,9 +263,13 @@ func (a *Archive) DescribeAgain(ctx context.Context, last *LastSeen, change func
 			return nil, err
 		}
 		oversized := errors.Is(err, ErrCorrupt) && tag == ""
+		written := cmp.Or(stored, new(Description)).Written // change may alter stored
 		d := change(stored)
 		if d == nil {
 			return stored, nil
+		}
+		if !written.IsZero() {
+			d.Written = nextWritten(written, d.Written)
 		}
 		if stored == nil { // check the key against the manifest, so that a server with the wrong key cannot lock the others out
 			if _, err := a.Manifest(ctx); err != nil && !errors.Is(err, ErrMissing) && !errors.Is(err, ErrCorrupt) {

@@ -42,6 +42,15 @@ func (h *Manifest) digest() uint64 {
 	return digestOf(h.Server, h.Written)
 }
 
+// nextWritten returns the time for a manifest or a description that replaces one written at last. If the clock has not
+// advanced, that is a nanosecond after last, because readers would not notice a new version with the same digest.
+func nextWritten(last, now time.Time) time.Time {
+	if now.After(last) || last.Sub(now) > time.Microsecond { // the time of a clock that is ahead must not be passed on
+		return now
+	}
+	return last.Add(time.Nanosecond)
+}
+
 func (u *Uploader) noteSent(p LogSegment) {
 	u.mu.Lock()
 	defer u.mu.Unlock()

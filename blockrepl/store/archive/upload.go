@@ -261,6 +261,9 @@ func (u *Uploader) write(ctx context.Context, h *Manifest) error {
 	h.Size = about.Size
 	h.Server = about.Server
 	h.Written = about.Written
+	if u.stored != nil {
+		h.Written = nextWritten(u.stored.Written, h.Written)
+	}
 	// Replace the manifest's epochs by the journal's, unless the journal lags and knows only older ones.
 	if n := len(h.Epochs); n == 0 || len(epochs) > 0 && !epochs[len(epochs)-1].Epoch.Less(h.Epochs[n-1].Epoch) {
 		h.Epochs = epochs
