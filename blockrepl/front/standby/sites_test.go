@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -180,7 +181,9 @@ func (s *site) dump() {
 	for _, srv := range s.running() {
 		for _, v := range srv.Volumes() {
 			st := servertest.StatusOf(v)
-			s.w.logf("%s/%s %s: %s %s at %d: %s\n\t%+v\n\t%+v\n\t%+v", s.name, srv.ID(), v.Name(), st.Role, st.State, st.Committed, st.Reason, st.Standby, v.Standby(), st.Archive)
+			standby, _ := json.Marshal(st.Standby) // %+v would print the proofs as addresses
+			backup, _ := json.Marshal(st.Archive)
+			s.w.logf("%s/%s %s: %s %s at %d: %s\n\t%s\n\t%+v\n\t%s", s.name, srv.ID(), v.Name(), st.Role, st.State, st.Committed, st.Reason, standby, v.Standby(), backup)
 		}
 	}
 }
