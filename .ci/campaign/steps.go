@@ -63,7 +63,7 @@ func gateSteps(packages []string) []step {
 	for _, store := range []string{"ceph", "minio", "seaweedfs"} {
 		steps = append(steps, step{
 			name: "stores/" + store, pkg: "blockrepl/store/archive", command: []string{".ci/stores", store}, reads: []string{".ci/stores"}, alone: true,
-		}.only("TestStoresKeep", "TestVolumeIsRestoredFromABucket", "TestLongListings", "TestTryFindsNoFault", "TestConcurrentSwaps", "TestBackupsAreReplaced", "TestHeldUploadAppears"))
+		}.only("TestStoresKeep", "TestVolumeIsRestoredFromABucket", "TestLongListings", "TestTryFindsNoFault", "TestConcurrentSwaps", "TestBackupsAreReplaced", "TestHeldUploadAppears", "TestReceiptsDate"))
 		drill := endToEnd("thief/"+store, "", "").only("TestThiefAtARealStore")
 		drill.command, drill.reads = []string{".ci/stores", store}, []string{".ci/stores"}
 		steps = append(steps, drill)

@@ -23,6 +23,18 @@ var storing = area{"blockrepl/store/archive", []mutation{
 	{"believe an object's own time at Ceph", test("TestAsOfRefusesAVersionThatOnlyItsWriterDates"), edits{
 		{"if yes && earliest.IsZero() &&", "if false && earliest.IsZero() &&"},
 	}},
+	{"believe a receipt from after --as-of", test("TestReceiptsDateVersionsAtCeph"), edits{
+		{"!v.Time.After(p.at) && v.Time.After(r[key])", "v.Time.After(r[key])"},
+	}},
+	{"believe the receipt of an outdated content", test("TestReceiptsDateVersionsAtCeph"), edits{
+		{" && !at.Before(found[v.Name].Time)", ""},
+	}},
+	{"doubt an upload that began after --as-of", test("TestReceiptsDateVersionsAtCeph"), edits{
+		{"sent.After(p.at)", "sent.After(v.Time.Add(time.Hour))"},
+	}},
+	{"take a proxy's refusal for a bucket without lock", test("TestAsOfRefusesAVersionThatOnlyItsWriterDates"), edits{
+		{"s.CheckLock(ctx), errNeverLocked)", "s.CheckLock(ctx), ErrNoLock)"},
+	}},
 	{"take empty pages of a listing for silence", test("TestListingPassesPagesOfDeleteMarkers"), edits{
 		{"p.empty++\n\tp.moved()", "p.empty++"},
 	}},

@@ -14,6 +14,7 @@
 //	successors/UUID.UUID                a family, and an activated standby of it description.go
 //	heartbeats/…                        each server's sign of life, and entries heartbeat.go
 //	heads/UUID                          the manifest: timelines and epochs      manifest.go, inventory.go
+//	receipts/NAME                       at Ceph, dates the locked object NAME   s3_receipts.go
 //	volumes/UUID/records/TO-FROM-TIME   a log segment: consecutive records      names.go, segment.go
 //	volumes/UUID/index/TO-FROM-SUM      which ranges many segments change       index.go, summary.go
 //	volumes/UUID/bases/AT-FROM-TIME     a base: the volume's layers or chunks   base.go

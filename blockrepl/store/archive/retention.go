@@ -64,7 +64,7 @@ func (r Retention) Covers(name string) bool { return r.For > 0 && isLockable(nam
 // lockFor returns the lock of an object that is stored now, or false if the object gets none.
 func (r Retention) lockFor(name string, now time.Time) (ObjectLock, bool) {
 	switch {
-	case r.Covers(name):
+	case r.Covers(name), r.For > 0 && isReceipt(name):
 		return ObjectLock{r.Mode, r.Until(now)}, true
 	case r.For > 0 && strings.HasSuffix(name, "/"+lockTrial):
 		return ObjectLock{r.Mode, now.Add(lockTrialFor / 2).Truncate(time.Second)}, true
@@ -82,6 +82,10 @@ func isLockable(name string) bool {
 
 // ErrNoLock means that the store cannot protect objects from deletion.
 var ErrNoLock = errors.New("the bucket has no object lock")
+
+// errNeverLocked is the ErrNoLock of a store that knows object lock, and says that this bucket has none. Any other
+// ErrNoLock may come from a proxy that does not know the request.
+var errNeverLocked = fmt.Errorf("%w", ErrNoLock)
 
 // Lockable is a Store that may have object lock.
 type Lockable interface {

@@ -217,6 +217,9 @@ func isCold(class string) bool {
 }
 
 func (s *bucket) Delete(ctx context.Context, name string) error {
+	if err := s.deleteReceipt(ctx, name); err != nil { // first, because nobody would look for it once the object is gone
+		return err
+	}
 	ctx, _, done := guard(ctx)
 	defer done()
 	err := s.failed(ctx, "delete", name, s.client.RemoveObject(ctx, s.name, s.prefix+name, minio.RemoveObjectOptions{}))

@@ -225,6 +225,9 @@ func redatingBucket(t *testing.T, kind, name string, at time.Time, versions []da
 			if kind == "Ceph without lock" {
 				status, code = http.StatusNotFound, "ObjectLockConfigurationNotFoundError"
 			}
+			if kind == "Ceph behind a proxy" {
+				status, code = http.StatusNotImplemented, "NotImplemented"
+			}
 			w.WriteHeader(status)
 			fmt.Fprintf(w, "<Error><Code>%s</Code></Error>", code)
 			return
@@ -240,7 +243,7 @@ func redatingBucket(t *testing.T, kind, name string, at time.Time, versions []da
 				continue
 			}
 			switch kind {
-			case "Ceph", "Ceph without lock":
+			case "Ceph", "Ceph behind a proxy", "Ceph without lock":
 				w.Header().Set("X-Rgw-Object-Type", "Normal")
 			case "only the listing":
 				listed = at.Add(v.stored * time.Hour)
@@ -317,13 +320,14 @@ func TestAsOfRefusesAVersionThatOnlyItsWriterDates(t *testing.T) {
 			continue
 		}
 		tried++
-		for _, kind := range []string{"MinIO", "Ceph without lock"} { // their times hold, so this is just a slow upload
+		// The times of the first two hold, so this is just a slow upload. The proxy hides whether the bucket has locks.
+		for kind, want := range map[string]error{"MinIO": ErrMissing, "Ceph without lock": ErrMissing, "Ceph behind a proxy": errDoubtful} {
 			past, err := AsOf(redatingBucket(t, kind, name, at, []datedVersion{{1, 1, content}}), nil, at)
 			if err == nil {
 				_, err = past.Get(t.Context(), name, 1<<20)
 			}
-			if !errors.Is(err, ErrMissing) {
-				t.Errorf("%s at %s: got %v, want %v", name, kind, err, ErrMissing)
+			if !errors.Is(err, want) {
+				t.Errorf("%s at %s: got %v, want %v", name, kind, err, want)
 			}
 		}
 		for option, want := range map[string]error{"": errDoubtful, "&doubtful=ignore": ErrMissing, "&doubtful=accept": nil} {

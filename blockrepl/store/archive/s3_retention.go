@@ -25,10 +25,26 @@ func (s *bucket) WithRetention(r Retention) Store {
 
 func (m LockMode) forS3() minio.RetentionMode { return minio.RetentionMode(strings.ToUpper(string(m))) }
 
-// put stores an object, and locks it if a backup needs it. If the store refuses or ignores a lock in the upload, as MinIO
-// does under some policies, a second request locks the object. If that fails too, the object stays, because a backup
-// without a lock is better than none, and s.unlocked reports it.
+// put stores an object, with its lock and its receipt if it needs them.
 func (s *bucket) put(ctx context.Context, name string, b []byte, o minio.PutObjectOptions) (tag string, err error) {
+	if s.writesReceipt(name) {
+		if err := s.putReceipt(ctx, name, tagAtCeph(b)); err != nil {
+			return "", err
+		}
+		o.UserMetadata = map[string]string{sentHeader: time.Now().UTC().Format(time.RFC3339Nano)}
+		return s.putAndLock(ctx, name, b, o)
+	}
+	tag, err = s.putAndLock(ctx, name, b, o)
+	if err == nil && s.writesReceipt(name) { // reading the first lock back has shown that the store is Ceph
+		err = s.putReceipt(ctx, name, tag)
+	}
+	return tag, err
+}
+
+// putAndLock stores an object, and locks it if a backup needs it. If the store refuses or ignores a lock in the upload, as
+// MinIO does under some policies, a second request locks the object. If that fails too, the object stays, because a backup
+// without a lock is better than none, and s.unlocked reports it.
+func (s *bucket) putAndLock(ctx context.Context, name string, b []byte, o minio.PutObjectOptions) (tag string, err error) {
 	want, ok := s.retention.lockFor(name, time.Now())
 	if !ok {
 		return s.upload(ctx, name, b, o)
@@ -103,8 +119,10 @@ func (s *bucket) CheckLock(ctx context.Context) error {
 		return nil
 	}
 	answer, _ := errors.AsType[minio.ErrorResponse](err)
-	unsupported := answer.StatusCode == http.StatusNotImplemented || answer.Code == "InvalidRequest" || answer.Code == "ObjectLockConfigurationNotFoundError"
-	if err == nil || unsupported {
+	if answer.Code == "ObjectLockConfigurationNotFoundError" {
+		return refusal{fmt.Errorf("%w: %s", errNeverLocked, s)}
+	}
+	if err == nil || answer.StatusCode == http.StatusNotImplemented || answer.Code == "InvalidRequest" {
 		return refusal{fmt.Errorf("%w: %s", ErrNoLock, s)}
 	}
 	return s.failed(ctx, "read", "the configuration of object lock", err)
@@ -112,6 +130,9 @@ func (s *bucket) CheckLock(ctx context.Context) error {
 
 // Retain implements Lockable.
 func (s *bucket) Retain(ctx context.Context, name string, want ObjectLock) (LockMode, error) {
+	if err := s.renewReceipt(ctx, name); err != nil {
+		return "", err
+	}
 	err := s.putRetention(ctx, name, want)
 	if !IsRefusal(err) {
 		return want.Mode, err

@@ -21,7 +21,7 @@ import (
 //	Amazon, MinIO  keep the time
 //	versitygw      lists the time of the version's replacement; its ID has the right time
 //	SeaweedFS      lists the time of the version's last retention; its ID has the right time
-//	Ceph 16        lists a replaced or deleted version with the time of its last retention; the right time is lost
+//	Ceph 16        lists a replaced or deleted version with the time of its last retention; only a receipt has the right time
 
 // product says which program serves a bucket. It goes by headers that no client can add to an object, because a thief
 // must not be able to make a reader distrust the store's times.
@@ -75,10 +75,15 @@ func timeOfSeaweedID(id string) time.Time {
 	return time.Unix(0, min(n, math.MaxInt64-n))
 }
 
+// mayBeUnrecognized reports whether the store may redate versions, although no answer has shown that yet.
+func (s *bucket) mayBeUnrecognized() bool {
+	return s.endpoint != amazon && !s.product.seaweedFS.Load() && !s.product.ceph.Load()
+}
+
 // storedBetween implements redating.
 func (s *bucket) storedBetween(ctx context.Context, name string, v Version) (earliest, latest time.Time, err error) {
 	modified := v.Time
-	if s.endpoint != amazon && !s.product.seaweedFS.Load() && !s.product.ceph.Load() {
+	if s.mayBeUnrecognized() {
 		info, err := s.stat(ctx, name, v.ID)
 		if err == nil {
 			modified = info.LastModified

@@ -26,6 +26,6 @@ func (s *bucket) ListVersions(ctx context.Context, dir, prefix string, visit fun
 	parent := s.prefix + dir + "/"
 	return s.listPages(ctx, "list the versions of", dir, minio.ListObjectsOptions{Prefix: parent + prefix, WithVersions: true}, func(o minio.ObjectInfo) error {
 		object := Object{Name: strings.TrimPrefix(o.Key, parent), Bytes: o.Size, Time: s.product.versionTime(o.VersionID, o.LastModified), Cold: isCold(o.StorageClass)}
-		return visit(Version{Object: object, ID: o.VersionID, Deleted: o.IsDeleteMarker, Latest: o.IsLatest})
+		return visit(Version{Object: object, ID: o.VersionID, Deleted: o.IsDeleteMarker, Latest: o.IsLatest, tag: o.ETag})
 	})
 }

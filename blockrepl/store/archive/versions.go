@@ -21,8 +21,9 @@ import (
 type Version struct {
 	Object
 	ID      string
-	Deleted bool // it is a delete marker
-	Latest  bool // no later version of the object exists
+	Deleted bool   // it is a delete marker
+	Latest  bool   // no later version of the object exists
+	tag     string // the store's tag for the content, if the listing has it
 }
 
 // Versioned is a Store that can show the replaced and deleted versions of its objects.
@@ -87,23 +88,20 @@ func (p *pastStore) String() string {
 // versionsAt returns the versions that the objects with this prefix had at the time. It omits deleted objects.
 func (p *pastStore) versionsAt(ctx context.Context, dir, prefix string) (map[string]Version, error) {
 	found := map[string]Version{}
-	next := map[string]Version{} // the first version after the time
+	var later []Version
 	err := p.versioned.ListVersions(ctx, dir, prefix, func(v Version) error {
 		if known, ok := found[v.Name]; !v.Time.After(p.at) && (!ok || v.isLater(&known)) {
 			found[v.Name] = v
 		}
-		if known, ok := next[v.Name]; v.Time.After(p.at) && (!ok || !v.isLater(&known)) {
-			next[v.Name] = v
+		if v.Time.After(p.at) {
+			later = append(later, v)
 		}
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	redated, err := p.redated(ctx, dir, found, next)
-	for _, v := range redated {
-		found[v.Name] = v
-	}
+	err = p.addRedated(ctx, dir, prefix, found, later)
 	maps.DeleteFunc(found, func(_ string, v Version) bool { return v.Deleted })
 	return found, err
 }

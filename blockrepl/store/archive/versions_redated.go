@@ -13,10 +13,10 @@ import (
 // Comes from: a listing of versions for --as-of. Does: finds the versions that existed at that time, although the store
 // lists them with the later time at which their lock was extended. Goes to: versions.go.
 //
-// The servers extend only the present version of an object. So of the versions that are listed with a later time, only
-// the first can have existed. If the store no longer knows when it received that version, the version's own name or
-// content is all that says so. A thief who has the encryption key can forge those, and can extend a lock as the servers do.
-// Such a version is therefore doubtful, and reading fails unless the operator has said what to do with it.
+// If the store no longer knows when it received a version, a receipt tells (versions_receipts.go). Without a receipt, the
+// version's own name or content is all that says so. A thief who has the encryption key can forge those, and can extend a
+// lock as the servers do. Such a version is therefore doubtful, and reading fails unless the operator has said what to do
+// with it. It cannot just be left out, because 0.5.0 writes no receipts, and a thief can redate a receipt too.
 
 // doubtRule is the option doubtful of a bucket's URL.
 type doubtRule string
@@ -36,6 +36,10 @@ type redating interface {
 	storedBetween(ctx context.Context, name string, v Version) (earliest, latest time.Time, err error)
 	// tryExtension calls extend, which extends the lock of an object. It fails if storedBetween would be wrong afterwards.
 	tryExtension(ctx context.Context, name string, extend func() error) error
+	// losesTimes reports whether the store is one that needs receipts. It may ask for the listed versions of dir.
+	losesTimes(ctx context.Context, dir string, listed []Version) (bool, error)
+	// sentAt returns when the upload of a version began according to its writer, or zero.
+	sentAt(ctx context.Context, name string, v Version) (time.Time, error)
 	// ruleForDoubt says what to do with a doubtful version.
 	ruleForDoubt() doubtRule
 }
@@ -43,14 +47,59 @@ type redating interface {
 // signatureSkewMax is how far the clocks of a server and a store can differ before the store refuses all requests.
 const signatureSkewMax = 15 * time.Minute
 
-// redated returns the versions of next that existed at the time. next holds the first version of each object that is
-// listed with a later time, and found holds the version before that one, if there is any.
-func (p *pastStore) redated(ctx context.Context, dir string, found, next map[string]Version) (existed []Version, err error) {
+// addRedated adds to found those versions of later that existed at the time. found holds the last version of each object
+// that is listed up to the time, and later holds all versions that are listed after it.
+func (p *pastStore) addRedated(ctx context.Context, dir, prefix string, found map[string]Version, later []Version) error {
 	store, ok := p.versioned.(redating)
 	if !ok {
-		return nil, nil
+		return nil
 	}
-	candidates := slices.DeleteFunc(slices.Collect(maps.Values(next)), func(v Version) bool { return v.Deleted || !isLockable(join(dir, v.Name)) })
+	isIrrelevant := func(v Version) bool { return v.Deleted || !isLockable(join(dir, v.Name)) }
+	relevant := slices.DeleteFunc(slices.Clone(later), isIrrelevant)
+	losesTimes, err := store.losesTimes(ctx, dir, relevant)
+	if err != nil || len(relevant) == 0 {
+		return err
+	}
+	// The servers extend only the present version of an object, so only the first later version can have existed.
+	first := firstVersions(later, losesTimes)
+	candidates := slices.DeleteFunc(slices.Collect(maps.Values(first)), isIrrelevant)
+	listed := maps.Clone(found)
+	if losesTimes && getsReceipt(join(dir, relevant[0].Name)) {
+		r, err := p.listReceipts(ctx, dir, prefix)
+		if err != nil {
+			return err
+		}
+		candidates = r.settle(found, relevant) // any of them may be doubtful, because a thief can extend every version
+	}
+	existed, err := p.redated(ctx, store, dir, found, candidates)
+	for _, v := range existed {
+		if v.ID == first[v.Name].ID {
+			found[v.Name] = v
+		}
+	}
+	for name, v := range found {
+		if v.ID != listed[name].ID { // all get one time, or a chunk would seem to have been replaced after its base
+			v.Time = p.at
+			found[name] = v
+		}
+	}
+	return err
+}
+
+// firstVersions returns the earliest version of each object. If byOrder is set, it goes by the order of the list, which
+// is newest first, and not by the times.
+func firstVersions(list []Version, byOrder bool) map[string]Version {
+	first := map[string]Version{}
+	for _, v := range list {
+		if known, ok := first[v.Name]; !ok || byOrder || !v.isLater(&known) {
+			first[v.Name] = v
+		}
+	}
+	return first
+}
+
+// redated returns the candidates that existed at the time. found holds the versions that they have replaced.
+func (p *pastStore) redated(ctx context.Context, store redating, dir string, found map[string]Version, candidates []Version) (existed []Version, err error) {
 	err = prefetch(ctx, candidates, func(ctx context.Context, v Version) (yes bool, err error) {
 		err = withPatience(ctx, CommandPatience, func(ctx context.Context) error {
 			earliest, latest, err := store.storedBetween(ctx, join(dir, v.Name), v)
@@ -58,7 +107,7 @@ func (p *pastStore) redated(ctx context.Context, dir string, found, next map[str
 			if err == nil && !yes && !earliest.After(p.at) {
 				yes, err = p.seemsOlder(ctx, dir, v, found[v.Name])
 				if yes && earliest.IsZero() && path.Base(dir) != chunksDir {
-					yes, err = p.settleDoubt(ctx, store.ruleForDoubt(), dir, v)
+					yes, err = p.settleDoubt(ctx, store, dir, v)
 				}
 			}
 			return err
@@ -69,7 +118,6 @@ func (p *pastStore) redated(ctx context.Context, dir string, found, next map[str
 		return yes, err
 	}, func(v Version, yes bool) error {
 		if yes {
-			v.Time = p.at
 			existed = append(existed, v)
 		}
 		return nil
@@ -78,15 +126,19 @@ func (p *pastStore) redated(ctx context.Context, dir string, found, next map[str
 }
 
 // settleDoubt reports whether a version counts of which only its writer says that it existed at the time.
-func (p *pastStore) settleDoubt(ctx context.Context, rule doubtRule, dir string, v Version) (_ bool, err error) {
-	if rule != refuseDoubtful {
+func (p *pastStore) settleDoubt(ctx context.Context, store redating, dir string, v Version) (bool, error) {
+	name := join(dir, v.Name)
+	sent, err := store.sentAt(ctx, name, v)
+	if err != nil || sent.After(p.at) { // nobody can change the header of a version, so a lie hides only the liar's own version
+		return false, err
+	}
+	if rule := store.ruleForDoubt(); rule != refuseDoubtful {
 		return rule == acceptDoubtful, nil
 	}
-	if s, ok := p.versioned.(Lockable); ok && errors.Is(s.CheckLock(ctx), ErrNoLock) {
+	if s, ok := p.versioned.(Lockable); ok && errors.Is(s.CheckLock(ctx), errNeverLocked) {
 		return false, nil // nobody can switch object lock off, so no lock was ever extended, and the store's time holds
 	}
 	a := &Archive{Store: p.versioned.AtVersion(v.ID), Key: p.key}
-	name := join(dir, v.Name)
 	switch path.Base(dir) {
 	case segmentsDir:
 		_, err = a.read(ctx, kindRecords, name, segmentBytes)
@@ -101,7 +153,7 @@ func (p *pastStore) settleDoubt(ctx context.Context, rule doubtRule, dir string,
 	if err != nil { // no data can come from this version, and a reader that needs it names the cause
 		return true, nil
 	}
-	return false, refusal{fmt.Errorf("%w: version %s of %s claims to be older than --as-of, but the store dates it %s; "+
+	return false, refusal{fmt.Errorf("%w: version %s of %s claims to be older than --as-of, but the store dates it %s, and it has no earlier receipt; "+
 		"if no thief had the keys by then, give --as-of the latest time before the keys were stolen, and choose an older state with --at; "+
 		"otherwise add &doubtful=ignore to the URL of --archive, which may leave out volumes or their last writes, "+
 		"or &doubtful=accept if the store's access log shows no forged upload; see docs/thieves.md",

@@ -193,13 +193,6 @@ func TestThiefAtARealStore(t *testing.T) {
 	}
 	before := earlyTime.Format(time.RFC3339Nano)
 	asOf(hint[1], "backup", "restore", "--all")
-	if store.kind == "ceph" { // it has lost the times of the versions that were extended after earlyTime
-		out := b.command("backup", "restore", "early", "--source", volumeName, "--archive", readerURL, "--key", key, "--as-of", before)
-		if out.code == 0 || !strings.Contains(out.String(), "&doubtful=accept") {
-			t.Fatalf("versions that a thief could have backdated are not refused: %v", out)
-		}
-		readerURL += "&doubtful=accept"
-	}
 	asOf(before, "backup", "verify", volumeName, "--read-data")
 	asOf(before, "backup", "restore", "early", "--source", volumeName)
 	asOf(before, "backup", "restore", "monday", "--source", volumeName+"@monday")

@@ -1,0 +1,115 @@
+package archive
+
+import (
+	"context"
+	"crypto/md5"
+	"encoding/hex"
+	"errors"
+	"path"
+	"strings"
+	"time"
+)
+
+// Comes from: the upload, extension or deletion of a locked object at Ceph. Does: keeps the object's receipt. Goes to:
+// the bucket, where versions_receipts.go finds it.
+//
+// Ceph forgets when it received a version whose lock was extended. Every object of a living backup is extended, so none
+// can vouch for another. A receipt can, because it is never extended: each upload and each extension of the object NAME
+// stores a new, locked version of receipts/NAME. Ceph's time for that version proves that the content existed by then.
+//
+// A receipt holds only the object's tag, which is its MD5 in hexadecimal. So a listing shows which content a receipt is
+// for. MD5 suffices, because a thief would have to match the sum of an object that exists already.
+
+const (
+	receiptsDir = "receipts"
+	// sentHeader holds the server's time after it has stored the receipt, and before it uploads the object.
+	sentHeader = "X-Amz-Meta-Sent"
+)
+
+// getsReceipt reports whether an object needs a receipt at Ceph. A chunk does not, because its name is its checksum, and
+// an index does not, because readers can do without it.
+func getsReceipt(name string) bool {
+	dir := path.Base(path.Dir(name))
+	return isLockable(name) && dir != chunksDir && dir != indexDir
+}
+
+func isReceipt(name string) bool {
+	object, ok := strings.CutPrefix(name, receiptsDir+"/")
+	return ok && getsReceipt(object)
+}
+
+// tagAtCeph returns the tag that Ceph gives an object with this content.
+func tagAtCeph(content []byte) string {
+	sum := md5.Sum(content)
+	return hex.EncodeToString(sum[:])
+}
+
+func (s *bucket) writesReceipt(name string) bool {
+	return s.product.ceph.Load() && s.retention.For > 0 && getsReceipt(name)
+}
+
+// putReceipt stores a receipt for the content with this tag. A refusal is no error, because the backups must go on, and
+// --as-of names a version that lacks its receipt.
+func (s *bucket) putReceipt(ctx context.Context, name, tag string) error {
+	// A log segment counts from its receipt on, so an early receipt would show --as-of a gap before the segment.
+	if turn, ok := ctx.Value(turnKey{}).(Turn); ok {
+		if err := turn(ctx); err != nil {
+			return err
+		}
+	}
+	ctx = context.WithValue(ctx, bareTagKey{}, nil) // the condition is meant for the object
+	if err := s.Put(ctx, join(receiptsDir, name), []byte(tag), false); !IsRefusal(err) {
+		return err
+	}
+	return nil
+}
+
+// renewReceipt stores a receipt for the present version of an object, because the lock of the last receipt will end.
+func (s *bucket) renewReceipt(ctx context.Context, name string) error {
+	if !s.writesReceipt(name) {
+		return nil
+	}
+	info, err := s.stat(ctx, name, "")
+	switch {
+	case final(err): // the extension reports it
+		return nil
+	case err != nil:
+		return err
+	}
+	return s.putReceipt(ctx, name, info.ETag)
+}
+
+// deleteReceipt deletes an object's receipt. It looks first, because deleting a missing object leaves a delete marker.
+func (s *bucket) deleteReceipt(ctx context.Context, name string) error {
+	if !s.product.ceph.Load() || !getsReceipt(name) {
+		return nil
+	}
+	_, err := s.stat(ctx, join(receiptsDir, name), "")
+	if err == nil {
+		err = s.Delete(ctx, join(receiptsDir, name))
+	}
+	if IsRefusal(err) || errors.Is(err, ErrMissing) {
+		return nil
+	}
+	return err
+}
+
+// losesTimes implements redating.
+func (s *bucket) losesTimes(ctx context.Context, dir string, listed []Version) (bool, error) {
+	for _, v := range listed {
+		if !s.mayBeUnrecognized() {
+			break
+		}
+		if _, err := s.stat(ctx, join(dir, v.Name), v.ID); !final(err) { // only the headers of an object show Ceph
+			return s.product.ceph.Load(), err
+		}
+	}
+	return s.product.ceph.Load(), nil
+}
+
+// sentAt implements redating.
+func (s *bucket) sentAt(ctx context.Context, name string, v Version) (time.Time, error) {
+	info, err := s.stat(ctx, name, v.ID)
+	sent, _ := time.Parse(time.RFC3339Nano, info.Metadata.Get(sentHeader)) // zero without the header
+	return sent, err
+}
