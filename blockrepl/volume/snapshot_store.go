@@ -56,8 +56,12 @@ func (v *Volume) openSnapshotStore(start *saved.Start) error {
 		broken = cmp.Or(broken, "the image is being copied from another server")
 	}
 	reached := v.host.Data.HighWater.SnapshotLog(*v.published.uuid.Load())
+	err = v.SnapshotStore.Load(log, start.Last.Seq, reached, broken)
+	if err == nil && cmp.Or(start.DistrustReason, start.ImageMismatch) != "" {
+		err = v.SnapshotStore.SkipUnapplied(start.Hard.Checkpoint)
+	}
 	// A full journal is no error here, because the snapshot store repeats its write later.
-	if err := v.SnapshotStore.Load(log, start.Last.Seq, reached, broken); err != nil && !errors.Is(err, journal.ErrNoSpace) {
+	if err != nil && !errors.Is(err, journal.ErrNoSpace) {
 		return fmt.Errorf("take up snapshots: %w", err)
 	}
 	return nil

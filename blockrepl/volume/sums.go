@@ -52,7 +52,8 @@ func (v *Volume) openSums(start *saved.Start) {
 // Snapshots share blocks with the image, and only the checksums show that such a block was changed from outside. A copy
 // whose image was distrusted at the start has dropped its snapshots by now.
 func (v *Volume) acceptImage() error {
-	if v.SnapshotStore != nil && len(v.SnapshotStore.Snapshots()) > 0 {
+	// Ask the journal first, because the applier may take a snapshot in between.
+	if s := v.SnapshotStore; s != nil && (s.WillTake(v.Applier.Applied()) || len(s.Snapshots()) > 0) {
 		return nil
 	}
 	return v.forgetSums()

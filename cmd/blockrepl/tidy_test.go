@@ -54,7 +54,7 @@ var layers = map[string][]string{
 	"blockrepl/store/datadir":    {"blockrepl/core/terms", "journal", "journal/record", "blockrepl/store/changes", "blockrepl/store/sums", "blockrepl/snapshot", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/core/roster", "blockrepl/core/wire", "blockrepl/base/atomicfile"},
 	"blockrepl/store/space":      {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/store/image", "blockrepl/store/lvm", "blockrepl/core/replica", "blockrepl/core/wire"},
 	"blockrepl/store/apply":      {"journal", "journal/record", "blockrepl/store/changes", "blockrepl/store/sums", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/snapshot", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/store/space"},
-	"blockrepl/snapshot":         {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/store/image"},
+	"blockrepl/snapshot":         {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/store/image", "blockrepl/core/replica/writers"},
 	"blockrepl/base/loglimit":    {"blockrepl/core/replica"},
 	"blockrepl/cluster/balance":  {"journal/record", "blockrepl/core/directory", "blockrepl/client"},
 	"blockrepl/report/hook":      {"blockrepl/client", "blockrepl/base/loglimit"},

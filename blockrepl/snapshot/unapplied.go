@@ -1,0 +1,54 @@
+package snapshot
+
+import (
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a volume whose image may have been changed from outside. Does: finds the snapshots that are only in the
+// journal so far, because the applier would take them of the changed image. Goes to: the volume.
+
+// WillTake reports whether a record after applied will take a snapshot. It returns true if the journal cannot tell.
+func (p *Store) WillTake(applied record.Seq) bool {
+	p.mu.Lock()
+	passed := p.snapshots.Passed
+	p.mu.Unlock()
+	log := p.o.Records()
+	from, to := max(applied+1, passed+1, log.First()), log.Last().Seq
+	if from > to {
+		return false
+	}
+	var marks []record.Seq
+	err := log.Headers(from, to, func(h *record.Header) error {
+		if h.Kind == record.KindMark {
+			marks = append(marks, h.Seq)
+		}
+		return nil
+	})
+	return err != nil || slices.ContainsFunc(marks, func(seq record.Seq) bool {
+		rec, err := log.Get(seq)
+		if err != nil {
+			return true
+		}
+		b := writers.SnapshotOf(rec)
+		return b != nil && !b.Remove && !b.Done && b.Existing == ""
+	})
+}
+
+// SkipUnapplied keeps the journal's records after applied from taking snapshots, also after a restart. Load does the same
+// for a broken image, but only if the volume has had a snapshot before.
+func (p *Store) SkipUnapplied(applied record.Seq) error {
+	if !p.WillTake(applied) {
+		return nil
+	}
+	p.changeLock <- struct{}{}
+	defer p.unlockChanges()
+	if err := p.makeLog(); err != nil {
+		return err
+	}
+	last := p.o.Records().Last().Seq
+	p.change(func() { p.snapshots.Passed = last })
+	return p.storeAndTrim()
+}
