@@ -64,6 +64,7 @@ func (s *Service) Serve() {
 	serveStep(s, progressStep, s.serveProgress)
 	serveStep(s, beginStep, s.serveBegin)
 	serveStep(s, batchStep, s.serveBatch)
+	forgottenRoute.Serve(s.server.Relay, s.serveForgotten)
 	needsRoute.Serve(s.server.Relay, s.localNeeds)
 	s.server.Host().Archiving.OnPrune(s.Needs)
 	runsRoute.Serve(s.server.Relay, func(ctx context.Context, _ relay.None) (bool, error) {

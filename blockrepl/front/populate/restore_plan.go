@@ -65,6 +65,9 @@ func (s *Service) PlanRestore(ctx context.Context, volume string, q *client.From
 // VolumeBytes is the size that it needs.
 func (s *Service) planRestore(ctx context.Context, name string, own record.VolumeID, q *client.FromArchiveRequest) (*planned, client.FromArchiveReport, error) {
 	plan, r, err := planRequest(ctx, s.server, name, own, q, false)
+	if err == nil {
+		r.Remarks = append(r.Remarks, s.forgottenByMaster(ctx, plan)...)
+	}
 	if err == nil && q.WithSnapshots {
 		err = s.planSnapshots(ctx, q, plan, &r)
 	}
@@ -143,7 +146,7 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 		r.Remarks = append(r.Remarks, doubt)
 	}
 	if v := s.VolumeByID(plan.from.Volume); v != nil && plan.ofClone == nil && plan.snapshot == "" && v.HasForgotten(plan.End.Pos) {
-		r.Remarks = append(r.Remarks, fmt.Sprintf("this state has writes that volume %s does not have on server %s; they may be the other side's writes of a split brain, or the forgotten writes of servers that were put back in time; see docs/damage.md", v.Name(), s.ID()))
+		r.Remarks = append(r.Remarks, forgottenRemark(v.Name(), s.ID()))
 	}
 	for _, snapshot := range e.Snapshots {
 		r.Snapshots = append(r.Snapshots, snapshot.Name)
