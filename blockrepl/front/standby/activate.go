@@ -89,6 +89,7 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, request act
 		return r, fmt.Errorf("%w: volume %s is no standby", replica.ErrRefused, v.Name())
 	case state.Phase == writers.Active, state.Phase == writers.Activating:
 		r = activation(v.Name(), v.UUID(), state)
+		r.Rebuilt = state.Rebuilt.Includes(state.Has)
 		r.Already = state.Phase == writers.Active
 		r.Share = s.server.Directory().Metadata().DormantShare(v.UUID())
 		if q.DryRun {

@@ -20,6 +20,8 @@ func TestStoredFormsStayReadable(t *testing.T) {
 			`"has":` + moment + `,"stretch":{"from":` + moment + `,"upto":` + moment + `,"rollback":"undo"},` +
 			`"successor":{"volume":` + id + `,"cluster":"two","generation":2,"activated":6,"spared":["vm"]}}`: new(writers.Standby),
 		`{"follow":{"id":"2e78eb99a1612fee","version":2,"url":"file:///a","key_file":"/k","patterns":["db-*"],"copies":2,"stopped":true}}`: new(directory.Entry),
+		// From 0.6.0.
+		`{"seq":15,"family":` + id + `,"rebuilt":{"volume":` + id + `,"proven":9}}`: new(writers.Standby),
 		// From 0.5.0.
 		`{"seq":15,"phase":"following","family":` + id + `,"source":{"archive":"2e78eb99a1612fee","volume":` + id + `,"name":"db","renamed":"web"}}`: new(writers.Standby),
 		`{"follow":{"id":"2e78eb99a1612fee","version":2,"url":"file:///a","findings":{"number":3,` +

@@ -9,6 +9,28 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
+func TestStandbyStoresWhichStatesRestOnARebuiltManifest(t *testing.T) {
+	s := writers.Standby{Has: writers.Moment{Volume: record.VolumeID{1}, Seq: 8}}
+	for i, step := range []struct {
+		source   byte
+		manifest *archive.Manifest
+		want     bool
+	}{
+		{1, &archive.Manifest{Rebuilt: 7}, true},
+		{1, nil, true},
+		{1, &archive.Manifest{}, false},
+		{1, &archive.Manifest{Rebuilt: 7, Proof: archive.Proof{Earliest: 8}}, false},
+		{1, &archive.Manifest{Rebuilt: 7, Proof: archive.Proof{Earliest: 9}}, true},
+		{2, &archive.Manifest{}, true},
+	} {
+		s.Source.Volume = record.VolumeID{step.source}
+		s.Rebuilt = rebuiltAfter(&s, step.manifest)
+		if got := new(follower).restsOnRebuiltManifest(&s); got != step.want {
+			t.Errorf("step %d: got %v, want %v", i, got, step.want)
+		}
+	}
+}
+
 func TestActivationWarnsOfARebuiltManifestUntilAProof(t *testing.T) {
 	var f follower
 	for _, c := range []struct {

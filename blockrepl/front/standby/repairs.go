@@ -115,11 +115,24 @@ func (f *follower) pendingRepair(s *writers.Standby, hasRead bool) string {
 	return ""
 }
 
+// rebuiltAfter returns what s.Rebuilt must be once the source's manifest h was read. h may be nil. The standby stores
+// that, because it may be activated after a restart, and without the archive.
+func rebuiltAfter(s *writers.Standby, h *archive.Manifest) writers.Rebuilt {
+	holdsFormerSource := s.Has.Volume != s.Source.Volume
+	switch {
+	case h == nil, holdsFormerSource && s.Rebuilt.Includes(s.Has):
+		return s.Rebuilt
+	case h.Rebuilt == 0:
+		return writers.Rebuilt{}
+	}
+	return writers.Rebuilt{Volume: s.Source.Volume, Proven: h.Proof.Earliest}
+}
+
 // restsOnRebuiltManifest reports whether the source's manifest may have forgotten that the standby's state is wrong or
 // abandoned. As in archive.Plan.Doubt, the source's proof of that state or of an earlier one ends the doubt.
 func (f *follower) restsOnRebuiltManifest(s *writers.Standby) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	theirs := f.proof.ofRebuilt
-	return theirs != nil && s.Has.Volume == s.Source.Volume && !theirs.BeginsBy(s.Has.Seq)
+	theirs := f.proof.ofRebuilt // newer than s.Rebuilt if a round has failed before it stored that
+	return s.Rebuilt.Includes(s.Has) || theirs != nil && s.Has.Volume == s.Source.Volume && !theirs.BeginsBy(s.Has.Seq)
 }

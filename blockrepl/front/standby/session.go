@@ -217,8 +217,9 @@ func (x *session) noteSource(ctx context.Context) error {
 	if d.Name != next.Source.Name && d.Name != x.v.Name() {
 		next.Source.Renamed = d.Name
 	}
+	next.Rebuilt = rebuiltAfter(x.state, d.Manifest)
 	was := x.state
-	if next.Generation == was.Generation && next.Source.Since == was.Source.Since && next.Source.Removed == was.Source.Removed && next.Source.Renamed == was.Source.Renamed {
+	if next.Rebuilt == was.Rebuilt && next.Generation == was.Generation && next.Source.Since == was.Source.Since && next.Source.Removed == was.Source.Removed && next.Source.Renamed == was.Source.Renamed {
 		return nil
 	}
 	return x.commit(ctx, writers.NoSnapshot, func(s *writers.Standby) { *s = next })

@@ -56,6 +56,20 @@ type Standby struct {
 	Successor     *Successor     `json:"successor,omitempty"` // set while Superseded
 	// Proof is a client.Proof: the outcome of the comparisons with Source. Servers of release 0.5.0 drop the field.
 	Proof json.RawMessage `json:"proof,omitempty"`
+	// Rebuilt is zero unless the source's manifest had to be rebuilt. Servers of release 0.5.0 drop the field.
+	Rebuilt Rebuilt `json:"rebuilt,omitzero"`
+}
+
+// Rebuilt describes the states of a volume of which its rebuilt manifest may have forgotten that they are wrong or
+// abandoned.
+type Rebuilt struct {
+	Volume record.VolumeID `json:"volume"`
+	Proven record.Seq      `json:"proven,omitempty"` // the first number that the manifest knows to be proven, or 0
+}
+
+// Includes reports whether m is one of those states.
+func (r Rebuilt) Includes(m Moment) bool {
+	return !r.Volume.IsZero() && m.Volume == r.Volume && (r.Proven == 0 || m.Seq < r.Proven)
 }
 
 // Source is the volume that a standby follows, as last seen.
