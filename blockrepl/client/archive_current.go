@@ -25,7 +25,8 @@ func (c *Client) CurrentBackup(ctx context.Context, volume string) (CurrentBacku
 }
 
 // CheckedBackup is like CurrentBackup, but also has a server read where the archive ends. It fails if the store does not
-// answer, or if the volume has forgotten the archive's last writes. Servers before release 0.6.0 omit that check.
+// answer, if it has lost the volume's manifest, description or newest base, or if the volume has forgotten the archive's
+// last writes. Servers before release 0.6.0 omit that check.
 func (c *Client) CheckedBackup(ctx context.Context, volume string) (CurrentBackup, error) {
 	return c.currentBackup(ctx, volume, "current-backup?check")
 }

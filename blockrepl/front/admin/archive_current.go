@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -24,7 +26,8 @@ var currentBackupRoute = relay.Route[relay.None, client.CurrentBackup]{Path: "GE
 var archiveEndRoute = relay.Route[relay.None, archiveEnd]{Path: "GET /peer/volumes/{name}/archive-end"}
 
 type archiveEnd struct {
-	Outside bool `json:"outside"` // the server does not have the archive's last record
+	Outside bool   `json:"outside"`        // the server does not have the archive's last record
+	Loss    string `json:"loss,omitempty"` // the text of an archiver.ErrUnrestorable
 }
 
 // archiveEndWait bounds one server's attempt to read where an archive ends.
@@ -61,7 +64,8 @@ func (d *API) serveCurrentBackup(w http.ResponseWriter, r *http.Request, v *volu
 }
 
 // checkArchiveEnd fails if the archive ends with writes that v does not have, or if no server can find that out. The
-// in-sync slaves stand in for a master that cannot reach the store, because backups go on without that master.
+// in-sync slaves stand in for a master that cannot reach the store, because backups go on without that master. It also
+// fails if the store has lost an object, and then asks all of them, because only the sender can replace the object.
 func (d *API) checkArchiveEnd(ctx context.Context, v *volume.Volume, master record.ServerID) (failure error) {
 	servers := []record.ServerID{master}
 	for _, m := range v.State().Roster.InSync {
@@ -69,6 +73,7 @@ func (d *API) checkArchiveEnd(ctx context.Context, v *volume.Volume, master reco
 			servers = append(servers, m.ID)
 		}
 	}
+	var loss error
 	for _, id := range servers {
 		end, err := archiveEndRoute.On(v.Name(), v.UUID()).Within(archiveEndWait).Call(ctx, d.server.Relay, id, relay.None{})
 		switch {
@@ -78,17 +83,22 @@ func (d *API) checkArchiveEnd(ctx context.Context, v *volume.Volume, master reco
 			failure = cmp.Or(failure, fmt.Errorf("%w: server %s cannot read where the archive ends: %s", replica.ErrRefused, id, err.Error()))
 		case end.Outside:
 			return fmt.Errorf("%w: the archive ends with writes that server %s does not have; if the cluster was put back in time, restart its servers", replica.ErrRefused, id)
-		default:
+		case end.Loss != "":
+			loss = cmp.Or(loss, fmt.Errorf("%w: %s", replica.ErrRefused, end.Loss))
+		case loss == nil:
 			return nil
 		}
 	}
-	return failure
+	return cmp.Or(loss, failure)
 }
 
 func (d *API) readArchiveEnd(ctx context.Context, _ relay.None) (end archiveEnd, _ error) {
 	v, err := d.server.Host().Called(ctx)
 	if err == nil {
 		end.Outside, err = v.ArchiveEndsOutside(ctx)
+	}
+	if errors.Is(err, archiver.ErrUnrestorable) {
+		return archiveEnd{Loss: err.Error()}, nil
 	}
 	return end, err
 }

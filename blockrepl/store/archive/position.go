@@ -68,14 +68,12 @@ func (u *Uploader) Agrees() bool {
 }
 
 // EndsOutside reports whether the newest record that a reader finds in the store is outside the journal's history. In
-// contrast to Uploader.Agrees, it relies on nothing that the server remembers.
+// contrast to Uploader.Agrees, it relies on nothing that the server remembers. IsDamage is true of the error if the
+// manifest is missing, cold or damaged.
 func (a *Archive) EndsOutside(ctx context.Context, j Journal) (bool, error) {
 	h, err := a.Manifest(ctx)
-	if IsDamage(coldAsLost(err)) { // an unwritten clone has no manifest, and that of an idle volume may be cold
-		return false, nil
-	}
 	if err != nil {
-		return false, err
+		return false, fmt.Errorf("read the volume's manifest: %w", coldAsLost(err))
 	}
 	u := Uploader{Archive: a, Journal: j}
 	if a.Store.MayKeepVersions() { // the manifest may lag behind the log segments

@@ -101,6 +101,7 @@ type Archiver struct {
 	describer          *jobs.Job    // runs describeStep
 	writtenAtLastRound atomic.Int64 // State.WrittenBytes at the last round; negative before the first round
 	audited            auditState
+	losses             losses
 	watch              archive.Watch
 	watchedBases       baseWatch
 	base               baseWork
@@ -296,6 +297,8 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 	if shares, err := a.tendSharing(ctx, now); shares {
 		return err
 	}
+	a.beginLossAudit()
+	defer a.endLossAudit()
 	if err := a.sendAll(ctx, now, firstSender(&status)); err != nil {
 		a.refreshed = time.Time{}
 		return err

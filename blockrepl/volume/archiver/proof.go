@@ -111,6 +111,7 @@ func (a *Archiver) tendProof(ctx context.Context, now time.Time) {
 	} else {
 		w.neglected = time.Time{}
 	}
+	snapshotsAreLate := a.watchSnapshotProofs(now)
 	a.mu.Lock()
 	if ok && w.began.IsZero() {
 		w.began = now
@@ -130,10 +131,13 @@ func (a *Archiver) tendProof(ctx context.Context, now time.Time) {
 	f.unproven = !proof.IsOf(base) || proof.Differs() || w.compared.IsZero() || w.imageGen != imageGen
 	compares := a.rank == 0 || !w.compared.IsZero() && now.Sub(w.compared) < f.every
 	a.mu.Unlock()
+	isSnapshotsTurn := !f.isDue() || w.volumeWasLast.Load() && !proof.Differs()
+	if (compares || snapshotsAreLate) && isSnapshotsTurn && a.tendSnapshotProofs(ctx, proof, urgency) {
+		return
+	}
+	w.volumeWasLast.Store(false)
 	if f.isDue() {
 		a.offerProof(urgency, a.proveVolume)
-	} else if compares {
-		a.tendSnapshotProofs(ctx, proof)
 	}
 }
 
@@ -142,7 +146,7 @@ func (a *Archiver) awaitsProof(base archive.BaseName) bool {
 	return !a.up.HasProven(base) && !a.hasOldReader() && !a.proving.oldSender.Load()
 }
 
-// reportUnproven sets st.Unproven. st may be nil.
+// reportUnproven sets st.Unproven and st.UnprovenSnapshots. st may be nil.
 func (a *Archiver) reportUnproven(st *client.ArchiveStatus) {
 	a.mu.Lock()
 	usable := a.usable
@@ -151,7 +155,8 @@ func (a *Archiver) reportUnproven(st *client.ArchiveStatus) {
 		return
 	}
 	st.Unproven = a.awaitsProof(*usable)
-	if st.Unproven && st.Proof != nil && a.v.Suspect() {
+	st.UnprovenSnapshots = a.awaitedSnapshots()
+	if (st.Unproven || st.UnprovenSnapshots != nil) && st.Proof != nil && a.v.Suspect() {
 		st.Proof.Failure = errOwnCopyDiffers.Error()
 	}
 }
@@ -214,6 +219,7 @@ func (a *Archiver) proveVolume(ctx context.Context) error {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	a.proving.volumeWasLast.Store(true)
 	a.proving.compared = time.Now()
 	a.proving.imageGen = m.imageGen
 	return nil

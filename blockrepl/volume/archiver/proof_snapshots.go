@@ -1,6 +1,7 @@
 package archiver
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -12,13 +13,17 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 )
 
-// Comes from: proof.go, when the volume itself needs no comparison. Does: compares each snapshot that has a base (full
+// Comes from: proof.go, between the comparisons of the volume itself. Does: compares each snapshot that has a base (full
 // backup) of its own with that base, once. Goes to: snapshots.go, which stores a wrong base again.
 
 // snapshotProofs is the state of proving the bases of snapshots.
 type snapshotProofs struct {
 	wrongSnapshot atomic.Pointer[wrongSnapshot] // the last snapshot whose base has differed, until that base is proven
 	setback       atomic.Pointer[setback]
+	// volumeWasLast gives a snapshot the next turn, because a volume with frequent bases is always due for a comparison.
+	volumeWasLast atomic.Bool
+	// snapshotsNeglected is like proofWork.neglected, for the bases of snapshots. Only the rounds use it.
+	snapshotsNeglected time.Time
 }
 
 type wrongSnapshot struct {
@@ -55,35 +60,66 @@ func (a *Archiver) noteSnapshotBase(s archive.Snapshot) {
 	}
 }
 
+// unprovenSnapshots returns the snapshots in list whose own bases can be compared, and are not in proof.
+func (a *Archiver) unprovenSnapshots(list []Snapshot, proof *archive.Proof) []archive.Snapshot {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return selected(list, func(s Snapshot) bool {
+		return !s.Lost && a.covers[idOf(s.Snapshot)] == archive.ByOwnBase && !proof.HasSnapshot(s.Snapshot)
+	})
+}
+
+// awaitedSnapshots names the snapshots whose proofs `backup wait` waits for: none if an earlier release stands in the way.
+func (a *Archiver) awaitedSnapshots() (names []string) {
+	if a.hasOldReader() || a.proving.oldSender.Load() {
+		return nil
+	}
+	for _, s := range a.unprovenSnapshots(a.namedSnapshots(), a.up.Proof()) {
+		names = append(names, s.Name)
+	}
+	return names
+}
+
+// watchSnapshotProofs reports whether the servers that are ranked before this one have not compared a snapshot in time.
+func (a *Archiver) watchSnapshotProofs(now time.Time) (late bool) {
+	w := &a.proving
+	if a.awaitedSnapshots() == nil {
+		w.snapshotsNeglected = time.Time{}
+		return false
+	}
+	a.askedSender = time.Time{} // the next round asks whether the sender is comparing
+	w.snapshotsNeglected = cmp.Or(w.snapshotsNeglected, now)
+	return now.Sub(w.snapshotsNeglected) >= time.Duration(a.rank)*baseRetry
+}
+
 // tendSnapshotProofs forgets the differences that concern no restorable moment, and starts the comparison of the next
-// snapshot.
-func (a *Archiver) tendSnapshotProofs(ctx context.Context, proof *archive.Proof) {
+// snapshot. It reports whether there is one to compare now.
+func (a *Archiver) tendSnapshotProofs(ctx context.Context, proof *archive.Proof, urgency int) bool {
 	described := a.stored.Load()
 	if described == nil {
-		return
+		return false
 	}
 	list := a.namedSnapshots()
 	all := append(selected(list, func(Snapshot) bool { return true }), described.Snapshots...)
-	oldest := a.status.Oldest // a.mu is not needed, because only the rounds write this field and a.covers
+	oldest := a.status.Oldest // a.mu is not needed, because only the rounds write this field
 	if len(archive.WithoutExpired(proof.Differences, all, oldest)) < len(proof.Differences) {
 		a.changeProof(ctx, func(p *archive.Proof) { p.Differences = archive.WithoutExpired(p.Differences, all, oldest) })
 	}
-	due := selected(list, func(s Snapshot) bool {
-		return !s.Lost && a.covers[idOf(s.Snapshot)] == archive.ByOwnBase && !proof.HasSnapshot(s.Snapshot)
-	})
+	due := a.unprovenSnapshots(list, proof)
 	if len(due) == 0 {
 		a.proving.setback.Store(nil)
-		return
+		return false
 	}
 	var last setback
 	if stored := a.proving.setback.Load(); stored != nil {
 		last = *stored
 	}
 	if time.Now().Before(last.until) || slices.ContainsFunc(due, func(s archive.Snapshot) bool { return a.proving.mendingOf(s) != nil }) {
-		return
+		return false
 	}
 	s := due[last.tries%len(due)] // rotate, so that an unreadable snapshot does not block the others
-	a.offerProof(0, func(ctx context.Context) error {
+	a.offerProof(urgency, func(ctx context.Context) error {
+		a.proving.volumeWasLast.Store(false)
 		var next *setback
 		if err := a.proveSnapshot(ctx, s, all); err != nil {
 			pause := backoff.Between(tickEvery, ProofEvery/4).After(last.tries + 1)
@@ -92,6 +128,7 @@ func (a *Archiver) tendSnapshotProofs(ctx context.Context, proof *archive.Proof)
 		a.proving.setback.Store(next)
 		return nil
 	})
+	return true
 }
 
 // proveSnapshot compares s with its own base, and publishes the result. all lists the snapshots that exist.

@@ -91,6 +91,7 @@ func (a *Archiver) followSender(ctx context.Context, now time.Time, sender recor
 	a.up.AdoptProof(p.Proof)
 	if p.Proving {
 		a.proving.neglected = time.Time{}
+		a.proving.snapshotsNeglected = time.Time{}
 	}
 	a.sendersBase = p.Base
 	return true

@@ -25,7 +25,7 @@ func backupWaitCommand() *cli.Command {
 		Description: `Returns when everything written to VOLUME so far can be restored from the archive, with its
 options and named snapshots. Use it before you switch a cluster off: stop the clients first,
 so that they flush their caches. It also waits until the newest base (full backup) is proven
-equal to the volume.
+equal to the volume, and the bases of its snapshots equal to those snapshots.
 
 The volume's master must confirm which write is the newest. While it cannot, because it or the
 server that you ask is cut off, the command keeps waiting and says why.
@@ -239,7 +239,7 @@ func (b *awaitedBackup) note(current *client.CurrentBackup) {
 func (b *awaitedBackup) noteProof() bool {
 	proven := cmp.Or(b.archive.Proof, new(client.Proof)).Number
 	b.unprovenAt = cmp.Or(b.unprovenAt, max(b.archive.Number, proven))
-	return !b.archive.Unproven || proven > b.unprovenAt
+	return (!b.archive.Unproven || proven > b.unprovenAt) && len(b.archive.UnprovenSnapshots) == 0
 }
 
 // checkExists is called after a server has not found the volume. It returns an error if the cluster's status lacks the
@@ -270,9 +270,13 @@ func (b *awaitedBackup) obstacle() string {
 		return fmt.Sprintf("the newest state of %s cannot be confirmed: %s", b.name, cmp.Or(b.unconfirmed, "no master has answered in time"))
 	}
 	obstacle := cmp.Or(b.archive.Failure, b.archive.Proof.Trouble("the backup"))
-	if obstacle == "" && b.archive.Unproven {
-		why := cmp.Or(b.archive.Proof, new(client.Proof)).Failure
-		return "the newest base (full backup) is not yet proven equal to the volume: " + cmp.Or(why, "see `blockrepl jobs`")
+	why := cmp.Or(cmp.Or(b.archive.Proof, new(client.Proof)).Failure, "see `blockrepl jobs`")
+	switch {
+	case obstacle != "":
+	case b.archive.Unproven:
+		return "the newest base (full backup) is not yet proven equal to the volume: " + why
+	case len(b.archive.UnprovenSnapshots) > 0:
+		return fmt.Sprintf("the bases (full backups) of the snapshots %s are not yet proven: %s", units.Some(b.archive.UnprovenSnapshots, 5), why)
 	}
 	return obstacle
 }

@@ -18,6 +18,16 @@ func TestBackupWaitWaitsForTheProofOfTheNewestBase(t *testing.T) {
 	}
 }
 
+func TestBackupWaitWaitsForTheProofsOfSnapshots(t *testing.T) {
+	var b awaitedBackup
+	for _, unproven := range [][]string{{"monday"}, nil} {
+		b.note(&client.CurrentBackup{Number: 5, Archive: &client.ArchiveStatus{Number: 5, Oldest: time.Now(), UnprovenSnapshots: unproven}})
+		if b.over != (unproven == nil) || strings.Contains(b.obstacle(), "monday") == b.over {
+			t.Errorf("unproven %v: the wait is over: %v, and its obstacle is %q", unproven, b.over, b.obstacle())
+		}
+	}
+}
+
 func TestBackupWaitEndsIfBasesComeFasterThanProofs(t *testing.T) {
 	for _, earlier := range []uint64{3, 5, 50} { // 50 is a number of a history that the volume has abandoned
 		var b awaitedBackup
