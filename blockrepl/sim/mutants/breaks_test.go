@@ -45,6 +45,21 @@ var breaks = area{"blockrepl", []mutation{
 	{"vouch for the archive from memory", test("TestBackupWaitReadsWhereTheArchiveEnds"), edits{
 		{"case end.Outside:", "case end.Outside && false:"},
 	}},
+	{"vouch without an audit after a lost manifest", test("TestBackupWaitVouchesOnlyAfterALossIsMended"), edits{
+		{"!outside && unaudited:", "!outside && unaudited && false:"},
+	}},
+	{"vouch for the unproven base of a snapshot", test("TestSnapshotIsUnprovenUntilItsBaseIsCompared"), edits{
+		{"st.UnprovenSnapshots = a.awaitedSnapshots()", "st.UnprovenSnapshots = nil"},
+	}},
+	{"restore forgotten writes at a slave without a remark", test("TestEveryServerRemarksOnForgottenWrites"), edits{
+		{"return []string{forgottenRemark(entry.Name, master)}", "_ = forgottenRemark(entry.Name, master)"},
+	}},
+	{"forget a rebuilt manifest in a standby's restart", test("TestActivationWarnsOfARebuiltManifestAfterARestart"), edits{
+		{"return s.Rebuilt.Includes(s.Has) || theirs", "return theirs"},
+	}},
+	{"take a journaled snapshot of a distrusted image", test("TestSnapshotThatIsOnlyInTheJournalIsFoundAndSkipped"), edits{
+		{"p.snapshots.Passed = last }", "_ = last }"},
+	}},
 	{"find a fork only by its epochs", test("TestArchiveFollowsAServerThatWasPutBack"), edits{
 		{"if shared < upto {", "if false {"},
 	}},
