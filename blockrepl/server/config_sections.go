@@ -133,11 +133,11 @@ func (s *Server) useSection(list []datadir.Entry, o, section *volume.Options) er
 func (s *Server) placeImage(list []datadir.Entry, o *volume.Options, path string) error {
 	i := slices.IndexFunc(list, func(e datadir.Entry) bool { return e.UUID == o.UUID })
 	usual := path == datadir.ImageFile(s.opt.DataDir, o.Name) // path is the default, so the section names no image
-	gone := !s.lifecycle.IsThere(o.Image) && !s.lifecycle.IsThere(list[i].Aside(o.Image))
+	gone := s.answers(o.Image) && !s.lifecycle.IsThere(o.Image) && !s.lifecycle.IsThere(list[i].Aside(o.Image))
 	switch {
 	case path == o.Image || usual && !gone:
 		return nil
-	case !s.hasImage(list, o.UUID, path) && (!usual && (gone || o.FromSection && list[i].Change == 0) || s.lifecycle.IsThere(path) && s.imageMatches(o, path)):
+	case !s.hasImage(list, o.UUID, path) && (!usual && (gone || o.FromSection && list[i].Change == 0) || s.answers(path) && s.lifecycle.IsThere(path) && s.imageMatches(o, path)):
 		o.Image = path
 		list[i].Image = path
 		return s.lifecycle.Keep(list[i])

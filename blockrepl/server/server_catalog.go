@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -32,6 +33,7 @@ func (s *Server) openCatalog() error {
 	if err := s.renameDuplicates(list); err != nil {
 		return err
 	}
+	s.findHungImages(list)
 	var living []volume.Options
 	for i := range list {
 		if e := &list[i]; !e.IsRemoved() {
@@ -60,6 +62,35 @@ func (s *Server) openCatalog() error {
 	return nil
 }
 
+// findHungImages asks the file systems of all images that the operator has named at the same time, so that the start
+// waits only once for those that hang. The host remembers which ones have not answered.
+func (s *Server) findHungImages(list []datadir.Entry) {
+	var paths []string
+	for i := range list {
+		if list[i].State != datadir.EntryGone {
+			paths = append(paths, list[i].Path(s.opt.DataDir))
+		}
+	}
+	for _, section := range s.sections.Load().all() {
+		paths = append(paths, section.Image)
+	}
+	slices.Sort(paths)
+	var asking sync.WaitGroup
+	for _, path := range slices.Compact(paths) {
+		if path != "" && filepath.Dir(path) != s.host.ImageDir() {
+			asking.Go(func() {
+				if err := s.host.CheckAnswers(path); err != nil {
+					s.opt.Logger.Warn("the server starts without an image, because its file system hangs", "err", err)
+				}
+			})
+		}
+	}
+	asking.Wait()
+}
+
+// answers reports whether the start may look at the image at path, because its file system does not hang.
+func (s *Server) answers(path string) bool { return s.host.CheckAnswers(path) == nil }
+
 // renameDuplicates renames live volumes with duplicate names, which versions before 0.2.0 could create.
 func (s *Server) renameDuplicates(list []datadir.Entry) error {
 	taken := map[string]bool{}
@@ -81,12 +112,13 @@ func (s *Server) renameDuplicates(list []datadir.Entry) error {
 }
 
 // finishInterrupted finishes the removal of volume e, or the undoing of its removal, if a crash interrupted that. It
-// runs once the live volumes are known, so that it never moves one of their images aside.
+// runs once the live volumes are known, so that it never moves one of their images aside. Like an image on an
+// unmounted disk, an image on a hung file system is left to the next start.
 func (s *Server) finishInterrupted(e *datadir.Entry) error {
 	path := e.Path(s.opt.DataDir)
 	aside := e.Aside(path)
 	if !e.IsRemoved() {
-		if s.lifecycle.IsThere(aside) && !s.lifecycle.IsThere(path) {
+		if s.answers(path) && s.lifecycle.IsThere(aside) && !s.lifecycle.IsThere(path) {
 			return s.lifecycle.MoveImage(aside, path)
 		}
 		return nil
@@ -94,7 +126,7 @@ func (s *Server) finishInterrupted(e *datadir.Entry) error {
 	if e.State == datadir.EntryGone && !e.Shadows && len(e.Unacked) == 0 {
 		return s.lifecycle.Bury(e)
 	}
-	if e.State == datadir.EntryRemoved && !lifecycle.KeepsNothing(e) && usesImage(s.opt.Volumes, path) == nil && !s.lifecycle.IsThere(aside) {
+	if e.State == datadir.EntryRemoved && !lifecycle.KeepsNothing(e) && usesImage(s.opt.Volumes, path) == nil && s.answers(path) && !s.lifecycle.IsThere(aside) {
 		return s.lifecycle.MoveImage(path, aside)
 	}
 	return nil

@@ -71,7 +71,25 @@ func (h *Host) OpenImage(o image.Options) (img *image.Image, pool lvm.Name, err 
 	if h.Disks.Linked(o.Path) {
 		return h.Disks.Open(o)
 	}
+	if err := h.CheckAnswers(o.Path); err != nil {
+		return nil, lvm.Name{}, &image.Error{Op: "open", Path: o.Path, Err: err}
+	}
 	return h.Disks.OpenUnlisted(o, h.OpenFile)
+}
+
+// CheckAnswers returns an error if the image at path lies outside the data directory, on a file system that hangs. Once
+// a call has timed out, later ones fail at once until the file system answers.
+func (h *Host) CheckAnswers(path string) error {
+	dir := filepath.Dir(path)
+	if dir == h.ImageDir() {
+		return nil
+	}
+	_, err := disks.Look(&h.lookups, path, disks.Patiently, func() (struct{}, error) {
+		_, _ = os.Stat(path)     // an error is an answer too
+		_, _ = h.Files.Free(dir) // NFS may answer the stat from its cache
+		return struct{}{}, nil
+	})
+	return err
 }
 
 // DiskOf returns the name of the disk that holds the image at the path handle. Unlike disks.Set.Of, it reads no

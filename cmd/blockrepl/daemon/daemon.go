@@ -178,7 +178,7 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 		"nbd", addresses(open.of("nbd")), "peers", string(d.cfg.Peers), "admin", addresses(open.of("admin")))
 	left := findUnapplied(ctx, d.cfg, d.cfg, ownState(d.api))
 	left.warn(d.log)
-	for _, text := range slices.Concat(d.cfg.ExpiryWarnings(time.Now()), d.cfg.SpaceWarnings()) {
+	for _, text := range slices.Concat(d.cfg.ExpiryWarnings(time.Now()), warningsInTime(d.cfg.SpaceWarnings)) {
 		d.log.Warn(text)
 	}
 	d.notify(systemd.SdNotifyReady)
