@@ -27,7 +27,8 @@ import (
 // Comes from: any handler that fails. Does: maps the error to a code and an HTTP status. Goes to: the caller, as
 // a client.CommandError.
 
-// errorCodes classifies errors. The first match wins, and an error without one is a refusal.
+// errorCodes classifies errors. The first match wins, and an error without one is a refusal. An incomplete command
+// comes before its possible causes, because their codes tell the client that nothing has changed.
 var errorCodes = []struct {
 	matches func(error) bool
 	code    string
@@ -37,6 +38,7 @@ var errorCodes = []struct {
 	{is(dirsync.ErrStored), client.CodeTimeout, http.StatusGatewayTimeout},
 	{isStored, client.CodeTimeout, http.StatusGatewayTimeout},
 	{is(lifecycle.ErrIncomplete), client.CodeIncomplete, http.StatusInternalServerError},
+	{ends(client.OutcomeIncomplete), client.CodeIncomplete, http.StatusInternalServerError},
 	{is(pointintime.ErrStale), client.CodeRefused, http.StatusServiceUnavailable},
 	{is(server.ErrBadRequest), client.CodeBadRequest, http.StatusBadRequest},
 	{is(server.ErrNotFound), client.CodeNotFound, http.StatusNotFound},
@@ -45,7 +47,6 @@ var errorCodes = []struct {
 	{is(terms.ErrSeveral), client.CodeBadRequest, http.StatusBadRequest},
 	{is(archive.ErrMissing), client.CodeNotFound, http.StatusNotFound},
 	{is(pointintime.ErrDamaged), client.CodeDamaged, http.StatusInternalServerError},
-	{ends(client.OutcomeIncomplete), client.CodeIncomplete, http.StatusInternalServerError},
 	{is(volume.ErrStopped), client.CodeRefused, http.StatusServiceUnavailable},
 	{is(replica.ErrFailed), client.CodeRefused, http.StatusServiceUnavailable},
 	{isType[*archiveError], client.CodeRefused, http.StatusBadGateway},

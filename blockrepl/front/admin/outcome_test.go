@@ -9,6 +9,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
@@ -24,6 +26,10 @@ func TestRefusedMeansThatNothingHappened(t *testing.T) {
 		{context.Canceled, client.CodeTimeout},
 		{fmt.Errorf("%w: %w", replica.ErrRefused, &directory.NoMajorityError{Voters: 3, Stored: true}), client.CodeTimeout},
 		{fmt.Errorf("%w: %w", replica.ErrIncomplete, replica.ErrRefused), client.CodeIncomplete},
+		{fmt.Errorf("%w: %w", replica.ErrIncomplete, archive.ErrMissing), client.CodeIncomplete},
+		{fmt.Errorf("%w: %w", replica.ErrIncomplete, archive.ErrKey), client.CodeIncomplete},
+		{fmt.Errorf("%w: %w", replica.ErrIncomplete, server.ErrNotFound), client.CodeIncomplete},
+		{fmt.Errorf("%w: %w", replica.ErrIncomplete, server.ErrBadRequest), client.CodeIncomplete},
 		{&directory.NoMajorityError{Voters: 3}, client.CodeRefused},
 		{replica.ErrFailed, client.CodeRefused},
 	} {
