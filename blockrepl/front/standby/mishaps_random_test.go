@@ -190,6 +190,7 @@ func (p *play) watchProofs() {
 			if d.Bytes > p.rotted*sums.RangeBytes {
 				p.t.Fatalf("site %s has found a difference that nothing explains: %v", s.name, d)
 			}
+			p.seen["exemption rot-in-a-base"]++
 		}
 	}
 }

@@ -57,7 +57,7 @@ var (
 	exCarelessLoss    = exempt("careless-loss", "writes may be lost from a careless operator's --accept-loss until all servers are healthy")
 	exUndecidedSector = exempt("undecided-sector", "the checker gives up on the history of a sector; cover_test.go bounds how often")
 	exOldSize         = exempt("old-size", "a server without a master offers the size from before the volume grew")
-	exLostSnapshot    = exempt("lost-snapshot", "a copy reports that it has lost a snapshot, so its content is not compared")
+	exLostSnapshot    = exempt("lost-snapshot", "a copy reports that it has lost a snapshot, because a fault has struck an image or taken stored data")
 	exRottenJournal   = exempt("rotten-journal", "a journal is not replayed, because a fault has damaged a record that nothing has read since")
 	exUnknownChanges  = exempt("unknown-changes", "the record of changes refuses to answer, which only costs a full comparison")
 )

@@ -199,7 +199,7 @@ func (s *schedule) run(w *world, rng *rand.Rand, actions []action) {
 			w.readAll(m)
 		}
 	}
-	s.readSnapshots()
+	s.readSnapshots(slices.ContainsFunc(actions, mayLoseOldContent))
 	w.equal()
 }
 

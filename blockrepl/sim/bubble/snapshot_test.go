@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -39,15 +40,21 @@ func (s *schedule) takeSnapshots(stop <-chan struct{}) {
 	}
 }
 
+// mayLoseOldContent reports whether a fault can make a block unreadable just when a snapshot needs its old content: the
+// read fails, or the image no longer fits what the data directory knows of it.
+func mayLoseOldContent(a action) bool {
+	return slices.Contains([]string{"image-error", "image-full", "journal-rot", "old-copy", "data-lost"}, a.with)
+}
+
 // readSnapshots notes the content of each, and compares the servers.
-func (s *schedule) readSnapshots() {
+func (s *schedule) readSnapshots(mayBeLost bool) {
 	w := s.w
 	w.past = map[record.Seq][]byte{}
 	for _, m := range w.copies() {
 		v := m.process().srv.Volume(volumeName)
 		for _, b := range v.PointInTime().Snapshots() {
 			got, err := readSnapshot(v.PointInTime().LookAt(context.Background(), b.Seq))
-			if exLostSnapshot.when(errors.Is(err, snapshot.ErrLost)) {
+			if exLostSnapshot.when(mayBeLost && errors.Is(err, snapshot.ErrLost)) {
 				continue
 			}
 			if err != nil {

@@ -290,12 +290,14 @@ func (t *trial) strike(k kind, s *scene) {
 		t.judged.Store(false)
 		t.strange.Store(true)
 	}
+	wasTroubled := locked(t, func() bool { return t.troubled })
 	t.with(func() {
 		t.troubled = t.troubled || !slices.Contains(silentFaults, s.do)
 		t.watching = slices.DeleteFunc(t.watching, func(w *watch) bool { return w.ended })
 	})
 	undo := k.fault(t, s)
 	if undo == nil {
+		t.with(func() { t.troubled = wasTroubled }) // a skipped fault excuses nothing
 		t.tracef("skipped")
 		return
 	}

@@ -458,6 +458,7 @@ func TestRestoreMatchesTheVolumeAtEveryNumber(t *testing.T) {
 		for range 3 {
 			list = append(list, seeds.Next(t))
 		}
+		list = append(list, 1999706897475680054) // has failed once, with a base during an uncommitted resize
 	}
 	points, restored, refused := 0, 0, 0
 	for _, seed := range list {
