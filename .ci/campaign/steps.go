@@ -45,6 +45,8 @@ func gateSteps(packages []string) []step {
 		{name: "fleet/profiles", pkg: bubble, build: replaying, tests: "^TestFleet$", args: "-fleets=3 -test.skip=^TestFleet$/^(all|pairs|writers)$"},
 		{name: "fleet/all", pkg: bubble, build: replaying, tests: "^TestFleet$/^all$", args: "-fleets=12"},
 		{name: "fleet/writers", pkg: bubble, build: replaying, tests: "^TestFleet$/^writers$"},
+		// This seed once stopped virtual time. It is no saved plan, because those also run on Go's own runtime, where it may hang.
+		{name: "fleet/slow-log", pkg: bubble, build: replaying, tests: "^TestFleet$/^writers$", args: "-seed=1196014950041"},
 		{name: "plans", pkg: bubble, build: replaying, tests: "^TestFleetScripts$"},
 		{name: "rows", pkg: bubble, build: replaying, args: "-test.skip=^TestFleet(Scripts)?$"},
 		{name: "model", pkg: model, args: "-every-seed -schedules=1000"},
