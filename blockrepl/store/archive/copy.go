@@ -211,6 +211,9 @@ func (c *Copy) Finish(ctx context.Context, keep Keep) (b *Base, deleted int, err
 // proof would vouch for the new base after a crash.
 func (c *Copy) publish(ctx context.Context) error {
 	u := c.u
+	if err := c.lock.renewForPublishing(ctx, c.base); err != nil {
+		return err
+	}
 	if u.withdrawProof(c.base.BaseName) {
 		if err := cmp.Or(u.write(ctx, u.manifest), c.lock.Renew(ctx)); err != nil {
 			return err

@@ -52,6 +52,12 @@ type Lock struct {
 
 	deletes  bool        // the holder deletes chunks, and will make no base under this lock
 	inFlight atomic.Bool // a deletion has failed, but may still take effect
+
+	// lapse is the store's time from which another server may have held the lock, or nil.
+	lapse *time.Time
+	// deleting is a semaphore with which concurrent deletions renew the lock one at a time.
+	deleting chan struct{}
+	stopped  error // why no further deletion may begin
 }
 
 type lockJSON struct {
@@ -66,6 +72,7 @@ func (a *Archive) Lock(ctx context.Context, server string) (*Lock, error) {
 }
 
 func acquireLock(ctx context.Context, l *Lock) (*Lock, error) {
+	l.deleting = make(chan struct{}, 1)
 	if err := l.take(ctx); err != nil {
 		return nil, errors.Join(err, l.Release(ctx))
 	}
@@ -173,15 +180,43 @@ func (l *Lock) put(ctx context.Context) error {
 // now estimates the store's current time.
 func (l *Lock) now() time.Time { return l.at.Add(time.Since(l.taken)) }
 
+// age returns the time since the last renewal. The wall clock counts too, because the monotonic clock stops while a
+// machine is suspended.
+func (l *Lock) age() time.Duration { return max(time.Since(l.renewed), time.Since(l.renewed.Round(0))) }
+
 // Renew renews the lock if that is due. Call it before each step that relies on the lock.
 func (l *Lock) Renew(ctx context.Context) error {
-	switch since := time.Since(l.renewed); {
+	switch since := l.age(); {
 	case since < lockEvery:
 		return nil
-	case since > lockLate, l.puts >= lockPuts: // after an outage or a pause, another server may hold the lock
+	case since > lockLate:
+		return l.retake(ctx)
+	case l.puts >= lockPuts:
 		return l.take(ctx)
 	}
 	return l.rewrite(ctx)
+}
+
+// renewForPublishing is Renew for a holder that is about to store the base b. If the lock has lapsed, it checks b's objects
+// again, because a pruning in the meantime took them for garbage.
+func (l *Lock) renewForPublishing(ctx context.Context, b *Base) error {
+	if err := l.Renew(ctx); err != nil || l.lapse == nil {
+		return err
+	}
+	return l.a.complete(ctx, b)
+}
+
+// retake acquires the lock again after an outage or a pause, because another server may hold it now.
+func (l *Lock) retake(ctx context.Context) error {
+	renewed := l.renewed
+	if l.lapse == nil {
+		l.lapse = new(l.at.Add(renewed.Sub(l.taken) + lockLate))
+	}
+	err := l.take(ctx)
+	if err != nil {
+		l.renewed = renewed // so that the next Renew looks for other holders again
+	}
+	return err
 }
 
 func (l *Lock) rewrite(ctx context.Context) error {
@@ -209,25 +244,6 @@ func (l *Lock) renewUntil(ctx context.Context, ended <-chan struct{}) error {
 			}
 		}
 	}
-}
-
-// announceDeletions notes in the stored lock that chunks are being deleted. If the lock is left behind, even its own server
-// then waits until it expires.
-func (l *Lock) announceDeletions(ctx context.Context) error {
-	if l.deletes {
-		return nil
-	}
-	l.deletes = true
-	return l.rewrite(ctx)
-}
-
-// delete deletes an object of a backup. Calls may be concurrent.
-func (l *Lock) delete(ctx context.Context, name string) error {
-	err := deleteBackup(ctx, l.a.Store, name)
-	if err != nil && !final(err) {
-		l.inFlight.Store(true)
-	}
-	return err
 }
 
 // Release gives the lock up. If ctx ends, it still tries for releaseWait, because the lock of a server that stops would

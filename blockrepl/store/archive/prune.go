@@ -62,6 +62,9 @@ func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) 
 	if !keep.Prunes() {
 		return 0, nil
 	}
+	if err := l.beginPlanning(ctx); err != nil {
+		return 0, err
+	}
 	bases, err := a.Bases(ctx)
 	if err != nil {
 		return 0, err
@@ -96,7 +99,7 @@ func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) 
 	deletions := newRequests()
 	defer func() { err = cmp.Or(err, deletions.wait()) }()
 	remove := func(dir, name string) error {
-		if err := cmp.Or(deletions.reserve(), l.Renew(ctx)); err != nil {
+		if err := deletions.reserve(); err != nil {
 			return err
 		}
 		if dir == chunksDir {

@@ -221,10 +221,7 @@ func (p *Pruner) delete(ctx context.Context, list []garbage, lock *Lock, u *Usag
 		return struct{}{}, deleteBackup(ctx, p.Store, g.name)
 	}, func(g garbage, _ struct{}) error {
 		u.add(Usage{1, g.bytes})
-		if lock == nil {
-			return nil
-		}
-		return lock.Renew(ctx)
+		return nil
 	})
 }
 

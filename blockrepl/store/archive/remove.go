@@ -83,12 +83,7 @@ func (a *Archive) removeIf(ctx context.Context, server string, check func(time.T
 		return u, err
 	}
 	defer func() { err = errors.Join(err, l.Release(ctx)) }()
-	remove := func(name string) error {
-		if err := l.Renew(ctx); err != nil {
-			return err
-		}
-		return l.delete(ctx, name)
-	}
+	remove := func(name string) error { return l.delete(ctx, name) }
 	for _, dirs := range [][]string{removalOrder[:1], removalOrder[1:]} {
 		if err := check(l.now()); err != nil {
 			return u, err

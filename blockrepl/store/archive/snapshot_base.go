@@ -152,7 +152,7 @@ func (a *Archive) CopySnapshot(ctx context.Context, c SnapshotCopy) (err error) 
 	}
 	base, err := patient.copyLocked(ctx, lock, c.Source, o)
 	if err == nil {
-		err = lock.Renew(ctx)
+		err = lock.renewForPublishing(ctx, base)
 	}
 	if err != nil {
 		return err
