@@ -8,7 +8,7 @@ import (
 )
 
 // Comes from: a clone that shares its origin's backup, or is about to. Does: protects that clone from release 0.5.0, which
-// ignores SameAs. Goes to: the stored description, and the decision to share.
+// ignores SameAs. Goes to: the stored description, the origin's pins, and the decision to share.
 
 // UsedByOldRelease reports whether the heartbeats show that a server of release 0.5.0 has ever used the store with a's
 // key. Standbys of that release may then follow the archive. They only read, so the archive has no trace of them.
@@ -29,6 +29,30 @@ func (d *Description) standIn() (terms.Event, bool) {
 	}
 	shared := terms.Origin{Volume: d.SameAs.Origin.Volume, Number: d.SameAs.Origin.Number}
 	return terms.Event{Cause: terms.Restored, Time: d.Terms[i].Time.UTC(), Origin: shared}, true
+}
+
+// PinEndingShare must precede the replacement of the description stored by next, if a Pruner prunes the archive. Either may
+// be nil. The stand-in protects nothing once a clone is written or removed, so the shared state then gets the pin of a
+// snapshot. A Pruner of 0.5.0 keeps a pinned state for as long as it keeps any other moment.
+func (a *Archive) PinEndingShare(ctx context.Context, stored, next *Description) error {
+	shares := func(d *Description) bool { return d.SameAs.Lasts() && d.Removed.IsZero() }
+	if stored == nil || next == nil || !shares(stored) || shares(next) {
+		return nil
+	}
+	state := stored.SameAs.Origin
+	origin := a.sibling(state.Volume)
+	d, err := origin.Description(ctx)
+	if err == nil {
+		kind := gonePin
+		if slices.ContainsFunc(d.Snapshots, func(s Snapshot) bool { return s.baseName() == state.snapshot().baseName() }) {
+			kind = listedPin // the snapshot's own time of grace must not begin before its removal
+		}
+		err = origin.putNote(ctx, pinsDir, pinName(state.Number, uint64(state.Taken), kind), false)
+	}
+	if final(err) || isUnreadable(err) { // no retry would help, and the description must say that the clone has changed
+		return nil
+	}
+	return err
 }
 
 func (d *Description) addStandIn() {

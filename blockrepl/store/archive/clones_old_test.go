@@ -32,6 +32,34 @@ func TestDeleterThatIgnoresSameAsSparesTheStateOfAClone(t *testing.T) {
 	})
 }
 
+// The clone has no stored description here, so the Pruner knows as little of it as release 0.5.0 does.
+func TestPrunerThatIgnoresSameAsKeepsTheStateOfAWrittenClone(t *testing.T) {
+	for _, snapshot := range []string{"never seen", "removed earlier", "removed later"} {
+		p := newPrunable(t)
+		s := Snapshot{Name: "monday", Number: p.bases[0].At.Seq + 1, Time: noon, Size: p.size}
+		state := SharedState{Volume: volumeID, Number: s.Number, Taken: noon.UnixNano()}
+		switch snapshot {
+		case "removed earlier":
+			p.must(nil, p.a.putNote(t.Context(), pinsDir, pinName(s.Number, uint64(state.Taken), gonePin), true))
+			p.m.age(2 * oneDay)
+		case "removed later":
+			p.describe(s)
+		}
+		p.must(nil, p.a.sibling(record.VolumeID{9}).PinEndingShare(t.Context(),
+			&Description{SameAs: &SameAs{Origin: state}}, &Description{SameAs: &SameAs{Origin: state, Ended: time.Now()}}))
+		if snapshot == "removed later" {
+			p.m.age(2 * oneDay)
+			p.describe()
+		}
+		for day := range 4 {
+			if r := p.prune(false); r.Err != nil || p.hasOldest() != (day < 3) {
+				t.Errorf("snapshot %s, day %d: got %+v; want that the state stays for two and a half days", snapshot, day, r)
+			}
+			p.m.age(oneDay)
+		}
+	}
+}
+
 func TestArchiveRemembersAServerOfAnOldRelease(t *testing.T) {
 	key := Key(bytes.Repeat([]byte{1}, KeyBytes))
 	for want, s := range map[bool]*memoryStore{false: newMemoryStore(), true: loadFixture(t, "testdata/heartbeat1.txt")} {

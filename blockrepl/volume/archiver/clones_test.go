@@ -3,6 +3,7 @@ package archiver_test
 import (
 	"context"
 	"crypto/sha256"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -46,6 +47,32 @@ func TestCloneSharesOnlyOnRequestInAnArchiveOfAnOldRelease(t *testing.T) {
 		servertest.InBubble(t, 1, slowly(archiver.Options{Store: store, CopyClones: setting}), func(t *testing.T, c *servertest.Cluster) {
 			if e := cloneTwin(t, c, store); e.SameAs.Lasts() != shares || (e.Manifest == nil) != shares {
 				t.Errorf("got %+v; want that the clone shares: %v", e, shares)
+			}
+		})
+	}
+}
+
+func TestWrittenOrRemovedClonePinsItsStateForAPrunerElsewhere(t *testing.T) {
+	for _, removed := range []bool{false, true} {
+		store := archivetest.NewRemoteStore(t)
+		o := archiver.Options{Store: store, Keep: archive.Keep{Age: 720 * time.Hour, Elsewhere: true}}
+		servertest.InBubble(t, 1, slowly(o), func(t *testing.T, c *servertest.Cluster) {
+			e := cloneTwin(t, c, store)
+			if !e.OnlyShares() {
+				t.Fatalf("got %+v, want that the clone shares", e)
+			}
+			if removed {
+				c.Must(c.Operator(0).Remove(t.Context(), "twin", client.RemoveRequest{Force: true}))
+			} else {
+				conn := c.ConnectTo(0, "twin")
+				defer conn.Close()
+				conn.Write(0, []byte("tuesday"))
+			}
+			time.Sleep(2 * time.Minute) // virtual time, for the next description
+			same := e.SameAs
+			pin := fmt.Sprintf("volumes/%s/pins/%016x-%016x.listed", same.Origin.Volume, uint64(same.Origin.Number), same.Origin.Taken)
+			if _, err := store.Get(t.Context(), pin, 1024); err != nil {
+				t.Errorf("the clone is removed: %v; its pin: %v", removed, err)
 			}
 		})
 	}

@@ -199,8 +199,8 @@ func (a *Archiver) tendDescription(ctx context.Context) (_ *confirmation, err er
 
 func (a *Archiver) storeDescription(ctx context.Context, own archive.Description, now time.Time, suspended bool) error {
 	d := &a.describing
-	var unannounced error
-	change := func(stored *archive.Description) *archive.Description {
+	var unannounced, unpinned error
+	choose := func(stored *archive.Description) *archive.Description {
 		if stored == nil && a.stored.Load() != nil { // the store has lost the description, and may have lost other objects too
 			a.auditWanted.Store(true)
 		}
@@ -225,6 +225,15 @@ func (a *Archiver) storeDescription(ctx context.Context, own archive.Description
 		}
 		return next
 	}
+	change := func(stored *archive.Description) *archive.Description {
+		next := choose(stored)
+		if a.o.Keep.Elsewhere {
+			if unpinned = a.archive().PinEndingShare(ctx, stored, next); unpinned != nil {
+				return nil
+			}
+		}
+		return next
+	}
 	stored, err := a.archive().DescribeAgain(ctx, &d.seen, change)
 	if errors.Is(err, archive.ErrCold) && !suspended { // a suspended server may not know the volume's present state
 		stored, err = a.archive().DescribeAnew(ctx, change)
@@ -238,7 +247,7 @@ func (a *Archiver) storeDescription(ctx context.Context, own archive.Description
 			a.job.Wake()
 		}
 	}
-	return cmp.Or(err, unannounced)
+	return cmp.Or(err, unannounced, unpinned)
 }
 
 // created returns the time of the volume's first record, or zero if the journal no longer has that record.

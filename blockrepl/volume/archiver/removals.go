@@ -213,6 +213,7 @@ func (r *removals) note(ctx context.Context, a *archive.Archive, metadata *direc
 	if err != nil {
 		return err
 	}
+	var unpinned error
 	_, err = a.Describe(ctx, func(stored *archive.Description) *archive.Description {
 		d := *cmp.Or(stored, &e.Description)
 		removed := r.removedAt(&d, v)
@@ -235,9 +236,14 @@ func (r *removals) note(ctx context.Context, a *archive.Archive, metadata *direc
 		d.Removed = removed
 		d.Terms = log
 		d.Name, d.StateVersion.Naming, d.Server, d.Written = v.Name, v.Change, r.Self.String(), now
+		if r.options.Keep.Elsewhere {
+			if unpinned = a.PinEndingShare(ctx, stored, &d); unpinned != nil {
+				return nil
+			}
+		}
 		return &d
 	})
-	return err
+	return cmp.Or(err, unpinned)
 }
 
 // removedAt returns the time of the removal that the description d should have, or zero if the volume exists.
