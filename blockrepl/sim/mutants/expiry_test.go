@@ -23,6 +23,18 @@ var expiry = area{"blockrepl/store/archive", []mutation{
 	{"begin a base beside the server's own late deletions", test("TestNoServerBeginsABaseSoonAfterAnUnansweredDeletion"), edits{
 		{"left.Deletes && !l.deletes", "left.Deletes && false"},
 	}},
+	{"delete old garbage after another server's base", test("TestPausedDeleterStopsOnlyIfABaseWasStoredMeanwhile"), edits{
+		{"base.Time.After(*l.lapse)", "base.Time.IsZero()"},
+	}},
+	{"publish a base unchecked after its lock has lapsed", test("TestPausedServerPublishesABaseOnlyIfItsChunksAreLeft"), edits{
+		{"return l.a.complete(ctx, b)", "return nil"},
+	}},
+	{"count a failed renewal of a lock", test("TestLostLockStaysLostWhileAnotherServerHoldsIt"), edits{
+		{"l.renewed = renewed", "_ = renewed"},
+	}},
+	{"hide a written clone's need from release 0.5.0", test("TestPrunerThatIgnoresSameAsKeepsTheStateOfAWrittenClone"), edits{
+		{"uint64(state.Taken), kind), false)", "uint64(state.Taken), kind), true)"},
+	}},
 	{"hide a clone's need from release 0.5.0", test("TestDeleterThatIgnoresSameAsSparesTheStateOfAClone"), edits{
 		{"d.addStandIn()", ""},
 	}},

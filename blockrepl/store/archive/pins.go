@@ -11,6 +11,7 @@ import (
 
 // Comes from: the Pruner's own earlier runs. Does: tells a Pruner, which has no cluster to ask, which snapshots are
 // still needed. Goes to: pruner_plan.go. The pins of readers lie in the same directory; see readers.go.
+// Servers store the same pins for the state that a clone has shared; see clones_old.go.
 //
 //	volumes/UUID/pins/NUMBER-TIME.listed      the description has listed that snapshot
 //	volumes/UUID/pins/NUMBER-TIME.gone        the description no longer lists it, since the pin was stored
