@@ -15,6 +15,7 @@ func TestStandbyFollowsACloneBeforeAndAfterItsFirstWrite(t *testing.T) {
 			a.must(a.operator().Clone(w.t.Context(), "db", client.CloneRequest{At: "monday", To: name}, func(client.WorkStatus) {}))
 			a.snapshot(name, client.BookmarkRequest{Name: "fresh"})
 			b.awaitFollowed(a, name)
+			w.await("the snapshot at the standby", func() bool { _, taken := b.snapshots(name)["fresh"]; return taken })
 			b.want(name, "fresh", row(1, 2))
 			if st := a.volume(name).Archived(); !st.SharesOrigin {
 				w.t.Errorf("%s has backups of its own: %+v", name, st)
