@@ -5,6 +5,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -28,10 +29,11 @@ func (s *Server) ReadCatalog(ctx context.Context, store archive.Store, key archi
 	if err != nil {
 		return nil, err
 	}
-	c.History = c.History.Staying(func(id record.VolumeID) bool {
-		v, listed := s.Directory().Metadata().Volume(id)
-		return listed && v.State == directory.Living
-	})
+	var listed []terms.Listed
+	for _, v := range s.Directory().Metadata().VolumesWhere(func(v *directory.Volume) bool { return v.State == directory.Living || v.IsRemoved() }) {
+		listed = append(listed, terms.Listed{ID: v.ID, Naming: v.ForTerms(), Events: v.Terms})
+	}
+	c.History = c.History.ReadBy(listed)
 	if scope := s.Scope(ctx); scope.Limited() {
 		return c.Where(scope.HasBackup), nil
 	}

@@ -25,6 +25,7 @@
 //	event.go     the log of one volume: recording, merging and deriving events
 //	history.go   the terms of all volumes, and where they end each other
 //	moves.go     restores that take the place of a running volume
+//	reader.go    what the reading cluster knows of its own volumes
 //	resolve.go   the answer for one name or id
 //	names.go     the answers for all names, and what may be deleted
 //	words.go     refusals and notes

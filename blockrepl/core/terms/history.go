@@ -26,8 +26,14 @@ type Volume struct {
 	Absent bool
 	// UnchangedSince is a record number after which the volume was not written, or 0 if none is known; see PossibleMoves.
 	UnchangedSince record.Seq
+	// ClusterWrote is the time of the newest record of the volumes that may have moved to this volume's cluster, or zero.
+	ClusterWrote time.Time
 
-	stays      bool              // the reader knows that the volume has not moved; see Staying
+	// ReadBy sets the next three fields for the volumes of the cluster that reads the archive.
+	own         bool
+	listedTerms []*Term            // the volume's terms according to that cluster's directory
+	missed      map[string][]*Term // the same, by name, for all volumes whose last change of name the archive lacks
+
 	hiddenEnds map[int]time.Time // when a volume that Visible has hidden ended a term, by the term's index
 }
 
@@ -65,6 +71,11 @@ func (t *Term) Lasts() bool { return t.Until.IsZero() }
 
 func (t *Term) covers(at time.Time) bool {
 	return !at.Before(t.From) && (t.Lasts() || at.Before(t.Until))
+}
+
+// hasEnded reports whether the term has ended by a time. The zero time means now.
+func (t *Term) hasEnded(at time.Time) bool {
+	return !t.Lasts() && (at.IsZero() || !at.Before(t.Until))
 }
 
 func (t *Term) isVoid() bool { return !t.Lasts() && !t.Until.After(t.From) }
@@ -367,7 +378,8 @@ func (v *volume) yieldToReplacements(kin []*volume) {
 	for _, replacement := range kin {
 		for _, t := range replacement.terms {
 			takesName := t.Name == last.Name || t.Content.SameName && t.Content.Origin.Volume == v.ID
-			wasGone := last.Lasts() && v.Seen.Before(t.From) || !last.Lasts() && !last.Until.After(t.From) || v.hasMovedTo(replacement, t)
+			seemsLost := v.Seen.Before(t.From) && (!v.own || replacement.own) // v's own cluster knows that only the backups have paused
+			wasGone := last.Lasts() && seemsLost || !last.Lasts() && !last.Until.After(t.From) || v.hasMovedTo(replacement, t)
 			if replacement.family != v.family && t.Content.Cause.continues() && !t.scratch && takesName && wasGone && t.From.After(last.From) &&
 				(first == nil || t.From.Before(first.From)) {
 				first = t

@@ -13,6 +13,9 @@ import (
 // seenSlack is how far apart the last signs of life of two running volumes may lie.
 const seenSlack = 2 * time.Minute
 
+// switchOffSlack is how long the old machines may run on after a move without making it look like a rehearsal.
+const switchOffSlack = 10 * time.Minute
+
 // Move is a restore that may have taken the place of a running volume.
 type Move struct {
 	From Origin
@@ -20,7 +23,7 @@ type Move struct {
 }
 
 // PossibleMoves returns the restores about which the caller must find out more: Volume.UnchangedSince of the origin,
-// and Volume.Seen of both volumes.
+// Volume.ClusterWrote of the restored volume, and Volume.Seen of both volumes.
 func (h *History) PossibleMoves() (list []Move) {
 	for _, v := range h.list {
 		for _, t := range v.terms {
@@ -42,15 +45,41 @@ func (v *volume) mayHaveMovedTo(restored *volume, t *Term) bool {
 		last.covers(t.From) && !v.Seen.Before(t.From)
 }
 
-// hasMovedTo reports whether the restored volume has taken v's place with the term t. That needs two more facts: the
-// restore has got every write of v, and v has not outlived the restored volume, as it would after a rehearsal.
+// hasMovedTo reports whether the restored volume has taken v's place with the term t. The restore must have got every
+// write of v, and v must not have outlived the restored volume. That is enough for the restored volume's own cluster.
+// But it is also true of a rehearsal beside an idle volume, so other readers need signs that v was switched off: the
+// restored volume has gone on without v, and for about as long as the two had run side by side.
 func (v *volume) hasMovedTo(restored *volume, t *Term) bool {
-	lived := restored.Seen.Add(seenSlack)
+	alone := restored.Seen.Sub(v.Seen)
+	wasOutlived := alone < -seenSlack
 	if last := restored.last(); last.removed {
-		lived = last.Until
+		alone = last.Until.Sub(v.Seen)
+		wasOutlived = alone < 0
 	}
 	hasAllWrites := v.UnchangedSince != 0 && v.UnchangedSince <= t.Content.Origin.Number
-	return v.mayHaveMovedTo(restored, t) && hasAllWrites && !v.Seen.After(lived)
+	wentOn := alone > seenSlack || restored.ClusterWrote.After(v.Seen)
+	switchedOff := wentOn && v.Seen.Sub(t.From) <= alone+switchOffSlack
+	return v.mayHaveMovedTo(restored, t) && hasAllWrites && !wasOutlived && (restored.own || switchedOff)
+}
+
+// endedOriginals returns the terms in which the origin of t's restored volume, or a standby of that origin, kept the name
+// beside t, and which a removal or a rename has ended by q.Time.
+func (h *History) endedOriginals(t *Term, q Query) []*Term {
+	v, origin := h.volumes[t.Volume], h.volumes[t.Content.Origin.Volume]
+	if origin == nil || t.Content.Cause != Restored || v.own {
+		return nil
+	}
+	return h.ofCluster(where(h.named[t.Name], func(o *Term) bool {
+		return h.volumes[o.Volume].family == origin.family && h.hasData(o) && o.endedBy.IsZero() && o.Until.After(t.From) && o.hasEnded(q.Time)
+	}), q)
+}
+
+// rehearsedOriginals returns the endedOriginals whose name must not pass to t's volume, because that volume may be a
+// rehearsal: it fell silent before the original ended, or the original's own cluster asks.
+func (h *History) rehearsedOriginals(t *Term, q Query) []*Term {
+	return where(h.endedOriginals(t, q), func(o *Term) bool {
+		return h.volumes[o.Volume].own || o.Until.After(h.volumes[t.Volume].Seen)
+	})
 }
 
 // outlivers returns the ended terms of restored volumes that had t's name beside t's volume, and still had it after that
@@ -58,8 +87,7 @@ func (v *volume) hasMovedTo(restored *volume, t *Term) bool {
 // to the older data.
 func (h *History) outlivers(t *Term, q Query) []*Term {
 	return h.ofCluster(where(h.copiesBeside(t, q), func(o *Term) bool {
-		hasEnded := !o.Lasts() && (q.Time.IsZero() || !q.Time.Before(o.Until))
-		return hasEnded && o.Until.After(h.volumes[t.Volume].Seen.Add(seenSlack))
+		return o.hasEnded(q.Time) && o.Until.After(h.volumes[t.Volume].Seen.Add(seenSlack))
 	}), q)
 }
 
@@ -70,26 +98,13 @@ func (h *History) copiesBeside(t *Term, q Query) []*Term {
 	return where(h.named[t.Name], func(o *Term) bool {
 		other := h.volumes[o.Volume]
 		ranBeside := other.descent == v.descent && other.family != v.family && o.Content.Cause.continues() && t.covers(o.From)
-		return !v.stays && ranBeside && h.hasData(o) && (q.Time.IsZero() || !q.Time.Before(o.From))
+		return !v.own && ranBeside && h.hasData(o) && (q.Time.IsZero() || !q.Time.Before(o.From))
 	})
 }
 
-// SeemsOutlived reports whether a restored namesake has ended after a volume's last known sign of life. The caller must
-// then find out the volume's Volume.Seen.
+// SeemsOutlived reports whether a volume's original or restored namesake has ended after the volume's last known sign of
+// life. The caller must then find out the volume's Volume.Seen.
 func (h *History) SeemsOutlived(id record.VolumeID) bool {
 	v := h.volumes[id]
-	return v != nil && len(h.outlivers(v.last(), Query{})) > 0
-}
-
-// Staying returns the history in which the volumes that stays selects have not moved. A cluster says that of its own
-// volumes, so that a restore elsewhere never changes what its names mean to itself.
-func (h *History) Staying(stays func(record.VolumeID) bool) *History {
-	volumes := slices.Clone(h.given)
-	for i := range volumes {
-		if stays(volumes[i].ID) {
-			volumes[i].UnchangedSince = 0
-			volumes[i].stays = true
-		}
-	}
-	return New(volumes, h.words)
+	return v != nil && len(h.outlivers(v.last(), Query{}))+len(h.rehearsedOriginals(v.last(), Query{})) > 0
 }

@@ -188,6 +188,9 @@ func (h *History) at(all []*Term, q Query) (Answer, error) {
 	if err != nil || a.inDoubt(q.Time) || !a.endedBy.IsZero() && !q.Time.Before(a.Until) {
 		return Answer{}, h.none(q, all)
 	}
+	if h.hasMissedHolder(&a.Term, q) {
+		return Answer{}, h.outdated(q, &a.Term)
+	}
 	if q.Name != "" && a.Name != q.Name {
 		a.Notes = append(a.Notes, h.noteOtherName(q, &a.Term))
 	}
@@ -212,16 +215,22 @@ func (h *History) choose(holders []*Term, q Query) (Answer, error) {
 	t := best[0]
 	if len(best) == 1 {
 		best = slices.Concat(best, h.outlivers(t, q))
+		best = slices.Concat(best, h.rehearsedOriginals(t, q))
 	}
 	switch {
 	case len(best) > 1:
 		return Answer{}, h.several(q, best)
 	case t.hasHiddenSuccessor(q.Time):
 		return Answer{}, h.hidden(t)
+	case h.hasMissedHolder(t, q):
+		return Answer{}, h.outdated(q, t)
 	case !q.Time.IsZero() && t.inDoubt(q.Time):
 		return Answer{}, h.doubt(q, t)
 	}
 	a := h.answer(t, q)
+	for _, original := range h.endedOriginals(t, q) {
+		a.mention(original, h.noteEndedOriginal(original))
+	}
 	if copies := h.copiesBeside(t, q); len(copies) > 0 {
 		a.Others = append(a.Others, values(copies)...)
 		a.Notes = append(a.Notes, h.noteCopies(t, copies))

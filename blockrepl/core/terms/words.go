@@ -107,6 +107,12 @@ func (h *History) hidden(t *Term) error {
 		h.words.FormatTime(t.hiddenEnd), t.Name), []*Term{t})
 }
 
+// outdated returns the refusal for a time at which the name had passed to another volume, unknown to the archive.
+func (h *History) outdated(q Query, t *Term) error {
+	return h.refuse(ErrSeveral, fmt.Sprintf("at %s, another volume of this cluster was called %s, and its backups can be in another archive; this archive has",
+		h.words.FormatTime(q.Time), q.Name), []*Term{t})
+}
+
 func (h *History) unrecorded(q Query, t *Term, then string, rivals []*Term) error {
 	return h.refuse(ErrSeveral, fmt.Sprintf("release 0.4.0 and older did not record which volume was called %s at %s, and %.8s was called %s before then; these volumes were renamed",
 		t.Name, h.words.FormatTime(q.Time), t.Volume, then), append([]*Term{t}, rivals...))
@@ -143,6 +149,11 @@ func (h *History) noteReplaced(t *Term, by *volume) string {
 
 func (h *History) noteMoved(old *Term) string {
 	return fmt.Sprintf("this is the %s that was restored at %s; its original kept running, but got no more writes; for the original, use --source %.8s",
+		old.Name, h.words.FormatTime(old.Until), old.Volume)
+}
+
+func (h *History) noteEndedOriginal(old *Term) string {
+	return fmt.Sprintf("this is a restored copy of %s, whose original ran beside it until %s; if the copy was a rehearsal, use --source %.8s",
 		old.Name, h.words.FormatTime(old.Until), old.Volume)
 }
 

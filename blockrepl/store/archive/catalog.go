@@ -28,6 +28,7 @@ type Entry struct {
 	Damage error
 
 	unchangedSince record.Seq // see terms.Volume.UnchangedSince; only ReadCatalog sets it
+	clusterWrote   time.Time  // see terms.Volume.ClusterWrote; only ReadCatalog sets it
 	digest         uint64     // identifies the versions of the manifest and the description, like HeartbeatEntry.Digest
 }
 

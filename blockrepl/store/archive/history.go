@@ -55,7 +55,7 @@ func (d *Description) Log() []terms.Event {
 // asVolume returns the entry as package terms needs it.
 func (e *Entry) asVolume() terms.Volume {
 	v := terms.Volume{ID: e.Volume, Family: e.Family(), Cluster: e.Cluster, Events: e.Log(), Unwritten: e.Unwritten, UnchangedSince: e.unchangedSince,
-		Seen: slices.MaxFunc([]time.Time{e.Seen, e.Written}, time.Time.Compare)}
+		ClusterWrote: e.clusterWrote, Seen: slices.MaxFunc([]time.Time{e.Seen, e.Written}, time.Time.Compare)}
 	if !e.Described {
 		f := e.Facts()
 		f.Uncounted = true

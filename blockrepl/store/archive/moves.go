@@ -15,18 +15,21 @@ import (
 // a snapshot or a change of master. A volume with more segments counts as written.
 const idleSegmentsMax = 1024
 
-// keptIdleness is a cached result of isUnchangedSince.
+// keptIdleness is a cached result of isUnchangedSince for a volume, and of lastRecordTime for its restored copy.
 type keptIdleness struct {
 	since     record.Seq
 	seen      time.Time // the volume's last sign of life at the time
 	unchanged bool
+	copySeen  time.Time // the copy's last sign of life when copyWrote was read
+	copyWrote time.Time
 }
 
 // examineMoves adds to the entries of c what terms.History.PossibleMoves asks for. The caller must index c again.
 func (r *CatalogReader) examineMoves(ctx context.Context, s Store, k Key, c *Catalog) (err error) {
+	wrote := map[string]time.Time{} // by cluster, because the idle volumes of a cluster move with its busy ones
 	for _, move := range c.History.PossibleMoves() {
-		old := c.Entry(move.From.Volume)
-		for _, e := range []*Entry{old, c.Entry(move.To)} {
+		old, restored := c.Entry(move.From.Volume), c.Entry(move.To)
+		for _, e := range []*Entry{old, restored} {
 			if e.Seen, err = r.seen(ctx, &Archive{Store: s, Key: k, Volume: e.Volume}); err != nil {
 				return err
 			}
@@ -39,15 +42,38 @@ func (r *CatalogReader) examineMoves(ctx context.Context, s Store, k Key, c *Cat
 			if kept.unchanged, err = (&Archive{Store: s, Key: k, Volume: old.Volume}).isUnchangedSince(ctx, old, kept.since); err != nil {
 				return err
 			}
-			r.mu.Lock()
-			r.idleness[move.To] = kept
-			r.mu.Unlock()
 		}
+		if kept.unchanged && !kept.copyWrote.After(old.Seen) && !kept.copySeen.Equal(restored.Seen) {
+			kept.copySeen = restored.Seen
+			if kept.copyWrote, err = (&Archive{Store: s, Key: k, Volume: move.To}).lastRecordTime(ctx, restored); err != nil {
+				return err
+			}
+		}
+		r.mu.Lock()
+		r.idleness[move.To] = kept
+		r.mu.Unlock()
+		wrote[restored.Cluster] = later(wrote[restored.Cluster], kept.copyWrote)
 		if kept.unchanged && (old.unchangedSince == 0 || kept.since < old.unchangedSince) {
 			old.unchangedSince = kept.since
 		}
 	}
+	for _, e := range c.Entries {
+		e.clusterWrote = wrote[e.Cluster]
+	}
 	return nil
+}
+
+// lastRecordTime returns the time of the newest archived record of the volume e, or zero if it has none.
+func (a *Archive) lastRecordTime(ctx context.Context, e *Entry) (time.Time, error) {
+	if e.Manifest == nil || len(e.Manifest.Timelines) == 0 {
+		return time.Time{}, nil
+	}
+	end := e.Manifest.Timelines[len(e.Manifest.Timelines)-1].To
+	segments, err := a.segments(ctx, end.Seq)
+	for _, segment := range segments {
+		end.Time = max(end.Time, segment.Time)
+	}
+	return time.Unix(0, end.Time), err
 }
 
 // isUnchangedSince reports whether the archive has all records of the volume e after a number, and none of them changes

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Bug: after a move to a cluster of another name, removing the volume gave its name back to the stale original.
@@ -28,7 +27,7 @@ func TestRemovedCopyLeavesItsNameOnlyToALivingOriginal(t *testing.T) {
 		if _, err := c.Find("db"); !errors.Is(err, want) {
 			t.Errorf("the original was last seen at %v: got %v, want %v", seen, err, want)
 		}
-		own := c.History.Staying(func(id record.VolumeID) bool { return id == ancestor })
+		own := c.History.ReadBy([]terms.Listed{{ID: ancestor}})
 		if a, err := own.Resolve(terms.Query{Name: "db"}); err != nil || a.Volume != ancestor {
 			t.Errorf("the original's own cluster gets %v, %v", a.Volume, err)
 		}
