@@ -11,6 +11,15 @@ var names = area{"blockrepl", []mutation{
 	{"give a name back to the original of a moved volume", test("TestRemovedCopyLeavesItsNameOnlyToALivingOriginal"), edits{
 		{"best = slices.Concat(best, h.outlivers(t, q))", ""},
 	}},
+	{"take a rehearsal for a move", test("TestNameAndTimeGiveTheVolumeThatClientsSaw"), edits{
+		{"(restored.own || switchedOff)", "(true || switchedOff)"},
+	}},
+	{"give a removed volume's name to its rehearsal", test("TestRehearsalNeverTakesANameFromTheReadersOwnVolume"), edits{
+		{"best = slices.Concat(best, h.rehearsedOriginals(t, q))", ""},
+	}},
+	{"ignore the names that an archive has missed", test("TestNameIsRefusedForATimeWhoseHolderTheArchiveHasMissed"), edits{
+		{"v.missed = missed", ""},
+	}},
 	{"grant a claimed name again", test("TestNameIsGrantedOnce"), edits{
 		{"ok && o.Volume != c.Volume && g.inForce(o, now) {", "ok && o.Volume != c.Volume && false {"},
 	}},
