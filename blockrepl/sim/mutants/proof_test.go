@@ -5,6 +5,9 @@ var proving = area{"blockrepl", []mutation{
 	{"vouch for a backup whose sender alone knows of a difference", test("TestProofMendsAnIdleVolumeThatChangedWithoutARecord"), edits{
 		{"ok && a.o.Store.String() == news.Archive", "ok && a.o.Store.String() == news.Archive && false"},
 	}},
+	{"compare a snapshot only hours after an outage", test("TestSnapshotIsComparedSoonAfterALongOutage"), edits{
+		{"longest := baseRetry", "longest := ProofEvery / 4"},
+	}},
 	{"never compare an idle volume", test("TestProofMendsAnIdleVolumeThatChangedWithoutARecord"), edits{
 		{"f.age >= f.every+time.Duration(f.rank)*f.every/proofWaitShare", "f.age >= f.every+time.Duration(f.rank)*f.every/proofWaitShare && false"},
 	}},

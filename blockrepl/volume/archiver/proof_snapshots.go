@@ -3,6 +3,7 @@ package archiver
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -38,6 +39,16 @@ type setback struct {
 	tries int
 	until time.Time
 	err   error
+}
+
+// setbackPause returns the pause after tries failed comparisons, of which the last has returned err. The pause is short,
+// because `backup wait` waits for the next comparison. Only differences lengthen it, because each costs a new base.
+func setbackPause(tries int, err error) time.Duration {
+	longest := baseRetry
+	if errors.Is(err, ErrDiffers) {
+		longest = ProofEvery / 4
+	}
+	return backoff.Between(tickEvery, longest).After(tries)
 }
 
 // mendingOf returns what a new base of the snapshot must mend, or nil.
@@ -122,7 +133,7 @@ func (a *Archiver) tendSnapshotProofs(ctx context.Context, proof *archive.Proof,
 		a.proving.volumeWasLast.Store(false)
 		var next *setback
 		if err := a.proveSnapshot(ctx, s, all); err != nil {
-			pause := backoff.Between(tickEvery, ProofEvery/4).After(last.tries + 1)
+			pause := setbackPause(last.tries+1, err)
 			next = &setback{last.tries + 1, time.Now().Add(pause), fmt.Errorf("snapshot %s: %w", s.Name, err)}
 		}
 		a.proving.setback.Store(next)

@@ -1,6 +1,7 @@
 package archiver
 
 import (
+	"io/fs"
 	"strings"
 	"testing"
 	"time"
@@ -17,5 +18,14 @@ func TestWrongBackupOfALostSnapshotIsReportedButNotAwaited(t *testing.T) {
 		if trouble := proof.Trouble("the backup"); st.HasAll(9) != lost || strings.Contains(trouble, "cannot be mended") != lost {
 			t.Errorf("lost %v: HasAll is %v, and the trouble is %q", lost, st.HasAll(9), trouble)
 		}
+	}
+}
+
+func TestSnapshotIsComparedSoonAfterALongOutage(t *testing.T) {
+	if pause := setbackPause(100, fs.ErrPermission); pause > baseRetry {
+		t.Errorf("the pause after an error of the store is %v", pause)
+	}
+	if pause := setbackPause(100, ErrDiffers); pause < time.Hour {
+		t.Errorf("the pause after repairs that do not help is %v", pause)
 	}
 }

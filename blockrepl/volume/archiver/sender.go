@@ -48,7 +48,7 @@ func (s *Service) Progress(id record.VolumeID) (p Progress) {
 	p.Archive = a.o.Store.String()
 	p.Timeline = timeline
 	p.Proof = a.up.Proof()
-	p.Proving = proofJob.Busy && proofJob.Failures == 0
+	p.Proving = proofJob.Busy && proofJob.Failures == 0 && a.proving.setback.Load() == nil
 	if a.coversLocked(timeline) {
 		p.Base = a.usable.At
 	}
