@@ -8,6 +8,12 @@ var proving = area{"blockrepl", []mutation{
 	{"compare a snapshot only hours after an outage", test("TestSnapshotIsComparedSoonAfterALongOutage"), edits{
 		{"longest := baseRetry", "longest := ProofEvery / 4"},
 	}},
+	{"give manifests of one instant the same digest", test("TestHeartbeatsTellManifestsOfOneInstantApart"), edits{
+		{"return last.Add(time.Nanosecond)", "return last"},
+	}},
+	{"prefer the name in a manifest of the same instant", test("TestDescriptionNamesTheVolumeUnlessTheManifestIsOfALaterInstant"), edits{
+		{"h.Written.Sub(e.Written) > sameInstant", "h.Written.After(e.Written)"},
+	}},
 	{"never compare an idle volume", test("TestProofMendsAnIdleVolumeThatChangedWithoutARecord"), edits{
 		{"f.age >= f.every+time.Duration(f.rank)*f.every/proofWaitShare", "f.age >= f.every+time.Duration(f.rank)*f.every/proofWaitShare && false"},
 	}},

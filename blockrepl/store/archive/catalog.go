@@ -78,7 +78,7 @@ func (a *Archive) readableEntry(ctx context.Context) (*Entry, error) {
 	if h != nil { // prefer a newer manifest: it is written before the description, and release 0.3.0 writes no description
 		e.Size = max(e.Size, h.Size)
 		e.Unwritten = false
-		if h.Written.After(e.Written) && len(h.Timelines) > 0 && e.Removed.IsZero() {
+		if h.Written.Sub(e.Written) > sameInstant && len(h.Timelines) > 0 && e.Removed.IsZero() {
 			e.Name = h.Name
 			e.Written = h.Written
 		}

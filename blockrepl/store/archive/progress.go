@@ -42,10 +42,13 @@ func (h *Manifest) digest() uint64 {
 	return digestOf(h.Server, h.Written)
 }
 
+// sameInstant is the most that nextWritten adds to a time. Objects whose times differ by no more count as simultaneous.
+const sameInstant = time.Microsecond
+
 // nextWritten returns the time for a manifest or a description that replaces one written at last. If the clock has not
 // advanced, that is a nanosecond after last, because readers would not notice a new version with the same digest.
 func nextWritten(last, now time.Time) time.Time {
-	if now.After(last) || last.Sub(now) > time.Microsecond { // the time of a clock that is ahead must not be passed on
+	if now.After(last) || last.Sub(now) >= sameInstant { // the time of a clock that is ahead must not be passed on
 		return now
 	}
 	return last.Add(time.Nanosecond)

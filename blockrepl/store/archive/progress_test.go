@@ -39,3 +39,22 @@ func TestHeartbeatsTellDescriptionsOfOneInstantApart(t *testing.T) {
 		seen[digest] = true
 	}
 }
+
+func TestDescriptionNamesTheVolumeUnlessTheManifestIsOfALaterInstant(t *testing.T) {
+	w, _, _ := backedUp(t)
+	u := w.up[0]
+	about := u.About()
+	about.Written = about.Written.Add(time.Hour)
+	u.About = func() Manifest { return about }
+	describe(t, u.Archive, Description{Cluster: about.Cluster, Name: "renamed", Size: about.Size, Written: about.Written})
+	for _, want := range []string{"renamed", about.Name} {
+		for range 3 {
+			u.ChangeProof(time.Now(), func(p *Proof) { p.Number++ })
+			w.send(0, false)
+		}
+		if e, err := u.Archive.Entry(t.Context()); err != nil || e.Name != want {
+			t.Fatalf("got %+v, %v; want the name %s", e, err, want)
+		}
+		about.Written = about.Written.Add(time.Millisecond)
+	}
+}
