@@ -209,6 +209,7 @@ func TestReceiptsDateVersionsAtCeph(t *testing.T) {
 	atCeph(t, "in flight", func(t theft) {
 		t.putManifest(t.server, time.Now())
 		t.must(t.server.putReceipt(t.Context(), head, tagAtCeph(trialContent)))
+		t.putManifest(t.server, time.Now()) // another server's upload gets ahead
 		at := t.moment()
 		t.must(t.thief.Put(t.Context(), head, trialContent, false))
 		t.rob(head)
@@ -250,7 +251,7 @@ func TestReceiptsDateVersionsAtCeph(t *testing.T) {
 	})
 	for _, receiptToo := range []bool{false, true} {
 		atCeph(t, fmt.Sprint("redated by the thief, receipt ", receiptToo), func(t theft) {
-			t.server.bareTags.Store(true) // so that each manifest takes one attempt, and has one receipt
+			t.server.ifMatch.learn(false, time.Now()) // so that each manifest takes one attempt, and has one receipt
 			t.putManifest(t.server, time.Now())
 			t.moment()
 			want, wantErr := t.putManifest(t.server, time.Now()), error(nil)

@@ -89,7 +89,11 @@ func (p *pastStore) String() string {
 func (p *pastStore) versionsAt(ctx context.Context, dir, prefix string) (map[string]Version, error) {
 	found := map[string]Version{}
 	var later []Version
+	outdated := map[taggedName]bool{} // for Ceph, which lists the newest version first
 	err := p.versioned.ListVersions(ctx, dir, prefix, func(v Version) error {
+		if _, ok := found[v.Name]; ok {
+			outdated[taggedName{v.Name, v.tag}] = true
+		}
 		if known, ok := found[v.Name]; !v.Time.After(p.at) && (!ok || v.isLater(&known)) {
 			found[v.Name] = v
 		}
@@ -101,7 +105,7 @@ func (p *pastStore) versionsAt(ctx context.Context, dir, prefix string) (map[str
 	if err != nil {
 		return nil, err
 	}
-	err = p.addRedated(ctx, dir, prefix, found, later)
+	err = p.addRedated(ctx, dir, prefix, found, later, outdated)
 	maps.DeleteFunc(found, func(_ string, v Version) bool { return v.Deleted })
 	return found, err
 }

@@ -9,20 +9,20 @@ import (
 // Comes from: a listing of versions for --as-of at Ceph. Does: dates versions by their receipts (s3_receipts.go). Goes
 // to: versions_redated.go, which judges the versions that remain.
 
-// receiptKey is an object's name in its directory, and the tag of a receipt for that object.
-type receiptKey struct{ name, tag string }
+// taggedName is an object's name in its directory, and the tag of a version or of a receipt.
+type taggedName struct{ name, tag string }
 
 // receipts holds the store's time of the last receipt for each content, up to the time of --as-of.
-type receipts map[receiptKey]time.Time
+type receipts map[taggedName]time.Time
 
 // of returns the time of the receipt for v, or zero.
-func (r receipts) of(v Version) time.Time { return r[receiptKey{v.Name, tagAtCeph([]byte(v.tag))}] }
+func (r receipts) of(v Version) time.Time { return r[taggedName{v.Name, tagAtCeph([]byte(v.tag))}] }
 
 // listReceipts lists the receipts of the objects with this prefix. Keys that may not list receipts find none.
 func (p *pastStore) listReceipts(ctx context.Context, dir, prefix string) (receipts, error) {
 	r := receipts{}
 	err := p.versioned.ListVersions(ctx, join(receiptsDir, dir), prefix, func(v Version) error {
-		if key := (receiptKey{v.Name, v.tag}); !v.Time.After(p.at) && v.Time.After(r[key]) {
+		if key := (taggedName{v.Name, v.tag}); !v.Time.After(p.at) && v.Time.After(r[key]) {
 			r[key] = v.Time
 		}
 		return nil
@@ -33,15 +33,24 @@ func (p *pastStore) listReceipts(ctx context.Context, dir, prefix string) (recei
 	return r, err
 }
 
+// overlapMax is how long after a receipt another upload or an extension may still get ahead of the receipt's own upload.
+const overlapMax = time.Minute
+
 // settle puts into found those versions of later that their receipts prove to be newer than what found has. It returns
-// the versions of later about which the receipts say nothing certain. later is in Ceph's order, newest first.
-func (r receipts) settle(found map[string]Version, later []Version) (open []Version) {
+// the versions of later about which the receipts say nothing certain. later is in Ceph's order, newest first. outdated
+// holds the contents that the versions in found have replaced.
+func (r receipts) settle(found map[string]Version, later []Version, outdated map[taggedName]bool) (open []Version) {
 	isCopy := func(v Version) bool { return v.tag != "" && v.tag == found[v.Name].tag }
 	proven := map[string]bool{}
 	for _, v := range slices.Backward(later) {
-		// A receipt from before the found version does not count, because a thief can upload an outdated content again.
-		if at := r.of(v); !at.IsZero() && !at.Before(found[v.Name].Time) && !isCopy(v) {
-			v.Time = at
+		before := found[v.Name]
+		// A thief can upload an outdated content again, so a receipt from before the found version counts only for a new content.
+		at := r.of(v)
+		follows := !at.IsZero() && !at.Before(found[v.Name].Time)
+		overlaps := !at.IsZero() && before.Time.Sub(at) < overlapMax && !outdated[taggedName{v.Name, v.tag}]
+		if (follows || overlaps) && !isCopy(v) {
+			outdated[taggedName{v.Name, before.tag}] = true
+			v.Time = slices.MaxFunc([]time.Time{at, before.Time}, time.Time.Compare)
 			found[v.Name] = v
 			proven[v.Name] = true
 		}

@@ -48,8 +48,8 @@ type redating interface {
 const signatureSkewMax = 15 * time.Minute
 
 // addRedated adds to found those versions of later that existed at the time. found holds the last version of each object
-// that is listed up to the time, and later holds all versions that are listed after it.
-func (p *pastStore) addRedated(ctx context.Context, dir, prefix string, found map[string]Version, later []Version) error {
+// that is listed up to the time, and later holds all versions that are listed after it. For outdated, see settle.
+func (p *pastStore) addRedated(ctx context.Context, dir, prefix string, found map[string]Version, later []Version, outdated map[taggedName]bool) error {
 	store, ok := p.versioned.(redating)
 	if !ok {
 		return nil
@@ -69,7 +69,7 @@ func (p *pastStore) addRedated(ctx context.Context, dir, prefix string, found ma
 		if err != nil {
 			return err
 		}
-		candidates = r.settle(found, relevant) // any of them may be doubtful, because a thief can extend every version
+		candidates = r.settle(found, relevant, outdated) // any of them may be doubtful, because a thief can extend every version
 	}
 	existed, err := p.redated(ctx, store, dir, found, candidates)
 	for _, v := range existed {
