@@ -2,6 +2,7 @@ package archive
 
 import (
 	"context"
+	"log/slog"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
@@ -34,7 +35,7 @@ func (d *Description) standIn() (terms.Event, bool) {
 // PinEndingShare must precede the replacement of the description stored by next, if a Pruner prunes the archive. Either may
 // be nil. The stand-in protects nothing once a clone is written or removed, so the shared state then gets the pin of a
 // snapshot. A Pruner of 0.5.0 keeps a pinned state for as long as it keeps any other moment.
-func (a *Archive) PinEndingShare(ctx context.Context, stored, next *Description) error {
+func (a *Archive) PinEndingShare(ctx context.Context, stored, next *Description, log *slog.Logger) error {
 	shares := func(d *Description) bool { return d.SameAs.Lasts() && d.Removed.IsZero() }
 	if stored == nil || next == nil || !shares(stored) || shares(next) {
 		return nil
@@ -50,6 +51,8 @@ func (a *Archive) PinEndingShare(ctx context.Context, stored, next *Description)
 		err = origin.putNote(ctx, pinsDir, pinName(state.Number, uint64(state.Taken), kind), false)
 	}
 	if final(err) || isUnreadable(err) { // no retry would help, and the description must say that the clone has changed
+		log.Warn("the state that a clone has shared could not be pinned, so `backup prune` of release 0.5.0 may delete it early; prune with a later release",
+			"clone", next.Name, "origin", state.Volume.String(), "err", err)
 		return nil
 	}
 	return err

@@ -2,6 +2,10 @@ package archive
 
 import (
 	"bytes"
+	"context"
+	"io"
+	"io/fs"
+	"log/slog"
 	"slices"
 	"testing"
 	"time"
@@ -46,7 +50,7 @@ func TestPrunerThatIgnoresSameAsKeepsTheStateOfAWrittenClone(t *testing.T) {
 			p.describe(s)
 		}
 		p.must(nil, p.a.sibling(record.VolumeID{9}).PinEndingShare(t.Context(),
-			&Description{SameAs: &SameAs{Origin: state}}, &Description{SameAs: &SameAs{Origin: state, Ended: time.Now()}}))
+			&Description{SameAs: &SameAs{Origin: state}}, &Description{SameAs: &SameAs{Origin: state, Ended: time.Now()}}, slog.Default()))
 		if snapshot == "removed later" {
 			p.m.age(2 * oneDay)
 			p.describe()
@@ -56,6 +60,29 @@ func TestPrunerThatIgnoresSameAsKeepsTheStateOfAWrittenClone(t *testing.T) {
 				t.Errorf("snapshot %s, day %d: got %+v; want that the state stays for two and a half days", snapshot, day, r)
 			}
 			p.m.age(oneDay)
+		}
+	}
+}
+
+// failingPuts is a store that answers every Put with err.
+type failingPuts struct {
+	Store
+	err error
+}
+
+func (s failingPuts) Put(context.Context, string, []byte, bool) error { return s.err }
+
+func TestFailedPinOfASharedStateIsReturnedOrLogged(t *testing.T) {
+	p := newPrunable(t)
+	same := &SameAs{Origin: SharedState{Volume: volumeID}}
+	for cause, permanent := range map[error]bool{fs.ErrPermission: true, io.ErrUnexpectedEOF: false} {
+		var log bytes.Buffer
+		clone := p.a.sibling(record.VolumeID{9})
+		clone.Store = failingPuts{p.m, cause}
+		err := clone.PinEndingShare(t.Context(), &Description{SameAs: same}, &Description{SameAs: same, Removed: noon},
+			slog.New(slog.NewTextHandler(&log, nil)))
+		if (err == nil) != permanent || bytes.Contains(log.Bytes(), []byte(cause.Error())) != permanent {
+			t.Errorf("%v: got %v and the log %q", cause, err, log.String())
 		}
 	}
 }
