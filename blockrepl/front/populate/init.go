@@ -173,10 +173,19 @@ func (l loader) LoadVolume(ctx context.Context) error {
 		}
 	}
 	if err = conn.Close(); err == nil && job != "" {
-		return complete(ctx, l.v, job)
+		return lastStepFailed(l.v, complete(ctx, l.v, job))
 	}
 	l.v.AwaitRelease(ctx)
-	return err
+	return lastStepFailed(l.v, err)
+}
+
+// lastStepFailed wraps an error that occurred after all content for v was written, because a refusal would tell the
+// client that nothing has changed. It returns nil for nil.
+func lastStepFailed(v *volume.Volume, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%w: the content for volume %s was written, but the last step has failed: %w", replica.ErrIncomplete, v.Name(), err)
 }
 
 // attach connects to the volume as its writer, unless the volume holds data that would be lost. job is the id of the

@@ -141,7 +141,7 @@ func (r *restore) fromStagingImages(ctx context.Context, final *client.FinalVolu
 	settings := r.finalNote(final.Name).With(roster.KeyRestoredAt, url.QueryEscape(r.job.At))
 	create := CreateCloneRequest{InitialMembers: c.withWitnesses(initialMembers), Settings: settings, Options: option.Values(final.Options).Only(option.IsLate)}
 	if err := c.create(ctx, create); err != nil {
-		return false, err
+		return false, lastStepFailed(r.v, err)
 	}
 	r.report.Volume = final.Name
 	r.report.UUID = c.UUID

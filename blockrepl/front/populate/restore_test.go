@@ -55,3 +55,13 @@ func TestRefusalOfAVolumeInUseAdvisesAWholeRollbackCommand(t *testing.T) {
 		}
 	})
 }
+
+// Bug: the code was "refused", although all content had been written.
+func TestRestoreWhoseLastStepIsRefusedIsIncomplete(t *testing.T) {
+	withArchive(t, func(t *testing.T, c *servertest.Cluster, _ *archivetest.Bucket) {
+		c.Must(c.Operator(0).Create(t.Context(), "new.partial", client.CreateRequest{SizeBytes: c.Volume.Size, Servers: []string{"a", "b"}}))
+		c.Before("create-clone", func() {}, "create-clone") // the servers refuse this step
+		_, err := c.Operator(0).FromArchive(t.Context(), "new.partial", client.FromArchiveRequest{Volume: "vol0", As: &client.FinalVolume{Name: "new"}})
+		wantCode(t, err, client.CodeIncomplete, "the last step has failed")
+	})
+}

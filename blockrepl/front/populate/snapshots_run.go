@@ -65,7 +65,7 @@ func (r *restore) loadSeries(ctx context.Context) error {
 	if err := r.loadStages(ctx, earlier); err != nil {
 		return loader{v: r.v}.incomplete(err)
 	}
-	return complete(ctx, r.v, r.job.ID)
+	return lastStepFailed(r.v, complete(ctx, r.v, r.job.ID))
 }
 
 func (r *restore) loadStages(ctx context.Context, earlier *Job) error {
