@@ -27,7 +27,7 @@ var storing = area{"blockrepl/store/archive", []mutation{
 		{"!v.Time.After(p.at) && v.Time.After(r[key])", "v.Time.After(r[key])"},
 	}},
 	{"believe the receipt of an outdated content", test("TestReceiptsDateVersionsAtCeph"), edits{
-		{" && !at.Before(found[v.Name].Time)", ""},
+		{"return before.Time.Add(overlapMax)", "return before.Time"},
 	}},
 	{"doubt an upload that began after --as-of", test("TestReceiptsDateVersionsAtCeph"), edits{
 		{"sent.After(p.at)", "sent.After(v.Time.Add(time.Hour))"},

@@ -233,9 +233,12 @@ func TestReceiptsDateVersionsAtCeph(t *testing.T) {
 			if extended {
 				t.extend(head)
 			}
+			t.must(t.server.putReceipt(t.Context(), head, tagAtCeph(old))) // from an extension that good has overtaken
+			renewed := t.moment()
 			t.must(t.thief.Put(t.Context(), head, old, false))
 			t.rob(head)
 			t.want(head, at, good, nil)
+			t.want(head, renewed, good, nil)
 		})
 	}
 	atCeph(t, "forged with a receipt", func(t theft) {

@@ -36,6 +36,18 @@ func (p *pastStore) listReceipts(ctx context.Context, dir, prefix string) (recei
 // overlapMax is how long after a receipt another upload or an extension may still get ahead of the receipt's own upload.
 const overlapMax = time.Minute
 
+// earliestReceipt returns the time from which a receipt proves that its content has replaced the version before. A thief
+// can upload an outdated content again, so such a content needs a later receipt than a new content does.
+func earliestReceipt(before Version, isOutdated bool) time.Time {
+	switch {
+	case !isOutdated:
+		return before.Time.Add(-overlapMax)
+	case before.Deleted:
+		return before.Time
+	}
+	return before.Time.Add(overlapMax) // an extension may renew the receipt of a content that has just been replaced
+}
+
 // settle puts into found those versions of later that their receipts prove to be newer than what found has. It returns
 // the versions of later about which the receipts say nothing certain. later is in Ceph's order, newest first. outdated
 // holds the contents that the versions in found have replaced.
@@ -44,11 +56,8 @@ func (r receipts) settle(found map[string]Version, later []Version, outdated map
 	proven := map[string]bool{}
 	for _, v := range slices.Backward(later) {
 		before := found[v.Name]
-		// A thief can upload an outdated content again, so a receipt from before the found version counts only for a new content.
 		at := r.of(v)
-		follows := !at.IsZero() && !at.Before(found[v.Name].Time)
-		overlaps := !at.IsZero() && before.Time.Sub(at) < overlapMax && !outdated[taggedName{v.Name, v.tag}]
-		if (follows || overlaps) && !isCopy(v) {
+		if !at.IsZero() && !isCopy(v) && !at.Before(earliestReceipt(before, outdated[taggedName{v.Name, v.tag}])) {
 			outdated[taggedName{v.Name, before.tag}] = true
 			v.Time = slices.MaxFunc([]time.Time{at, before.Time}, time.Time.Compare)
 			found[v.Name] = v
