@@ -38,6 +38,8 @@ type bucket struct {
 	lockSeenAt  atomic.Int64 // when a new object was last seen to have its lock, in seconds since 1970
 	hasLock     atomic.Bool  // CheckLock has succeeded
 	unlocked    unlockedUploads
+
+	refusedReceipt atomic.Pointer[error] // nil once the store has accepted a later receipt
 }
 
 // amazon is the default endpoint.

@@ -5,6 +5,7 @@ import (
 	"crypto/md5"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"path"
 	"strings"
 	"time"
@@ -48,8 +49,8 @@ func (s *bucket) writesReceipt(name string) bool {
 	return s.product.ceph.Load() && s.retention.For > 0 && getsReceipt(name)
 }
 
-// putReceipt stores a receipt for the content with this tag. A refusal is no error, because the backups must go on, and
-// --as-of names a version that lacks its receipt.
+// putReceipt stores a receipt for the content with this tag. A refusal is no error, because the backups must go on.
+// ReceiptProblem reports it.
 func (s *bucket) putReceipt(ctx context.Context, name, tag string) error {
 	// A log segment counts from its receipt on, so an early receipt would show --as-of a gap before the segment.
 	if turn, ok := ctx.Value(turnKey{}).(Turn); ok {
@@ -58,10 +59,29 @@ func (s *bucket) putReceipt(ctx context.Context, name, tag string) error {
 		}
 	}
 	ctx = context.WithValue(ctx, bareTagKey{}, nil) // the condition is meant for the object
-	if err := s.Put(ctx, join(receiptsDir, name), []byte(tag), false); !IsRefusal(err) {
+	switch err := s.Put(ctx, join(receiptsDir, name), []byte(tag), false); {
+	case err == nil:
+		s.refusedReceipt.Store(nil)
+	case IsRefusal(err):
+		s.refusedReceipt.Store(&err)
+	default:
 		return err
 	}
 	return nil
+}
+
+// ReceiptProblem says why the store has refused the last receipt that was sent through a.Store, or returns "". It does not
+// contact the store.
+func (a *Archive) ReceiptProblem() string {
+	s, ok := withoutRetries(a.Store).(*bucket)
+	if !ok {
+		return ""
+	}
+	err := s.refusedReceipt.Load()
+	if err == nil {
+		return ""
+	}
+	return fmt.Sprintf("the store has refused a receipt, which --as-of needs at Ceph: %v; allow the servers to create and replace objects in receipts/", *err)
 }
 
 // renewReceipt stores a receipt for the present version of an object, because the lock of the last receipt will end.

@@ -16,6 +16,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -283,6 +284,30 @@ func TestReceiptsDateVersionsAtCeph(t *testing.T) {
 		}
 		if _, err := t.thief.Get(t.Context(), receipt, 32); !errors.Is(err, ErrMissing) {
 			t.Errorf("the receipt of a deleted object: got %v, want ErrMissing", err)
+		}
+	})
+}
+
+func TestRefusedReceiptIsReportedUntilOneIsStored(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var refuses atomic.Bool
+		ceph := &cephModel{objects: map[string][]cephVersion{}}
+		s := bucketAt(t, func(w http.ResponseWriter, r *http.Request) {
+			if refuses.Load() && strings.Contains(r.URL.Path, "/receipts/") {
+				w.WriteHeader(http.StatusForbidden)
+				return
+			}
+			ceph.serve(w, r)
+		})
+		a := &Archive{Store: s.WithRetention(Retention{time.Hour, Compliance}), Volume: volumeID}
+		for _, refused := range []bool{false, true, false} {
+			refuses.Store(refused)
+			if err := a.Store.Put(t.Context(), a.manifestName(), trialContent, false); err != nil {
+				t.Fatal(err)
+			}
+			if got := a.ReceiptProblem(); (got != "") != refused {
+				t.Errorf("refused %v: got the problem %q", refused, got)
+			}
 		}
 	})
 }
