@@ -58,7 +58,8 @@ func (ch *choice) choose() (rows []volumeRow, cluster string, err error) {
 		}
 	}
 	for _, h := range removed {
-		if h.Cluster == cluster {
+		isChosen := slices.ContainsFunc(chosen, func(o terms.Holder) bool { return o.Err == nil && o.Name == h.Name && o.Volume == h.Volume })
+		if h.Cluster == cluster && !isChosen {
 			chosen = append(chosen, h)
 		}
 	}
@@ -211,19 +212,28 @@ func (ch *choice) wantedThoughRemoved(holders []terms.Holder) (list []terms.Hold
 // to.
 func (ch *choice) chooseCluster(holders []terms.Holder) (string, error) {
 	var clusters []string
+	var holding []string // omits the clusters whose volumes are candidates only for names that they had earlier
 	for _, h := range holders {
 		ids := volumesOf(&h)
 		if h.Err == nil {
 			ids = []record.VolumeID{h.Latest}
 		}
 		for _, id := range ids {
-			if !ch.isOwn(id) {
-				clusters = append(clusters, ch.catalog.Entry(id).Cluster)
+			if ch.isOwn(id) {
+				continue
+			}
+			cluster := ch.catalog.Entry(id).Cluster
+			clusters = append(clusters, cluster)
+			if !ch.hasLostName(&h, id) {
+				holding = append(holding, cluster)
 			}
 		}
 	}
 	clusters = slices.Compact(slices.Sorted(slices.Values(clusters)))
 	switch wanted := cmp.Or(ch.request.Cluster, ch.own.Cluster); {
+	case ch.request.Cluster == "" && len(holding) > 0 && slices.Contains(clusters, wanted) && !slices.Contains(holding, wanted):
+		return "", refusal(fmt.Sprintf("backup restore: the volumes of cluster %s were removed or renamed, and their namesakes in cluster %s may hold other data", wanted, holding[0]),
+			fmt.Sprintf("name the volumes by their ids from %s, or for the namesakes add --cluster %s", ch.listCommand(), holding[0]))
 	case len(clusters) == 0 || slices.Contains(clusters, wanted):
 		return wanted, nil
 	case ch.request.Cluster != "":
@@ -233,6 +243,14 @@ func (ch *choice) chooseCluster(holders []terms.Holder) (string, error) {
 			"choose one: add --cluster "+clusters[0])
 	}
 	return clusters[0], nil
+}
+
+// hasLostName reports whether a candidate for the unresolved name of h had lost that name by the requested time.
+func (ch *choice) hasLostName(h *terms.Holder, id record.VolumeID) bool {
+	refused, ok := errors.AsType[*terms.Refusal](h.Err)
+	return ok && !slices.ContainsFunc(refused.Candidates, func(t terms.Term) bool {
+		return t.Volume == id && (t.Lasts() || !ch.at.IsZero() && ch.at.Before(t.Until))
+	})
 }
 
 func (ch *choice) row(name string, id record.VolumeID) volumeRow {
