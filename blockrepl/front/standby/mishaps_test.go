@@ -193,6 +193,10 @@ func TestAcceptedImageAltersNoSnapshot(t *testing.T) {
 				a.snapshot(disk, client.BookmarkRequest{Name: "s"})
 				a.put(disk, 3, 0)
 				a.awaitArchived(disk)
+				w.await("the snapshot in the archived description", func() bool {
+					e, err := w.findInArchive(disk)
+					return err == nil && len(e.Snapshots) > 0
+				})
 				a.acceptImage(disk, 7)
 				time.Sleep(6 * time.Minute) // the snapshot is due for a base of its own
 				a.wantRestored(disk, "s", row(1, 2))
