@@ -28,7 +28,9 @@ func TestHeartbeatsTellDescriptionsOfOneInstantApart(t *testing.T) {
 	now := time.Now()
 	seen := map[uint64]bool{}
 	for _, name := range []string{"first", "second", "third"} {
-		d, err := u.Archive.Describe(t.Context(), func(*Description) *Description { return &Description{Name: name, Server: "a", Written: now} })
+		d, err := u.Archive.Describe(t.Context(), func(*Description) *Description {
+			return &Description{Name: name, Size: 1 << 20, Server: "a", Written: now}
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
