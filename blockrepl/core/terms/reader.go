@@ -36,7 +36,8 @@ func (h *History) ReadBy(directory []Listed) *History {
 	volumes := slices.Clone(h.given)
 	for i := range volumes {
 		v := &volumes[i]
-		if v.listedTerms, v.own = own[v.ID]; v.own {
+		v.listedTerms, v.own = own[v.ID]
+		if v.own {
 			v.UnchangedSince = 0
 			v.missed = missed
 		}

@@ -228,7 +228,8 @@ func (a *Archiver) storeDescription(ctx context.Context, own archive.Description
 	change := func(stored *archive.Description) *archive.Description {
 		next := choose(stored)
 		if a.o.Keep.Elsewhere {
-			if unpinned = a.archive().PinEndingShare(ctx, stored, next, a.host.Logger); unpinned != nil {
+			unpinned = a.archive().PinEndingShare(ctx, stored, next, a.host.Logger)
+			if unpinned != nil {
 				return nil
 			}
 		}

@@ -237,7 +237,8 @@ func (r *removals) note(ctx context.Context, a *archive.Archive, metadata *direc
 		d.Terms = log
 		d.Name, d.StateVersion.Naming, d.Server, d.Written = v.Name, v.Change, r.Self.String(), now
 		if r.options.Keep.Elsewhere {
-			if unpinned = a.PinEndingShare(ctx, stored, &d, r.Logger); unpinned != nil {
+			unpinned = a.PinEndingShare(ctx, stored, &d, r.Logger)
+			if unpinned != nil {
 				return nil
 			}
 		}
