@@ -88,10 +88,12 @@ func (o operator) secondSite(n int, name string) (operator, *dataReads) {
 	return next, reads
 }
 
-// withCopy returns the first server that is no witness of a volume.
+// withCopy returns the first server that has a copy of a volume, or 0.
 func (o operator) withCopy(volume string) int {
-	if v := o.Servers[0].Volume(volume); v != nil && v.State().Witness {
-		return 1
+	for i, s := range o.Servers {
+		if s != nil && s.Volume(volume) != nil && !s.Volume(volume).State().Witness {
+			return i
+		}
 	}
 	return 0
 }
