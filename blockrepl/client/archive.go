@@ -67,8 +67,8 @@ type ArchiveStatus struct {
 	// Unproven is set until a comparison has found the newest base equal to the volume. It is not set while a server or a
 	// standby of an earlier release delays or prevents that comparison.
 	Unproven bool `json:"unproven,omitempty"`
-	// UnprovenSnapshots names the snapshots whose own bases are unproven in the same sense. It omits lost snapshots.
-	UnprovenSnapshots []string `json:"unproven_snapshots,omitempty"`
+	// UnprovenSnapshot names a snapshot whose own base is unproven in the same sense, or is "". Lost snapshots do not count.
+	UnprovenSnapshot string `json:"unproven_snapshot,omitempty"`
 }
 
 // DescriptionStatus says whether the archive has a volume's name, size, options and named snapshots.

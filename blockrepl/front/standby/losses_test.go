@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io/fs"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -22,7 +21,7 @@ func rareAudits(_ *site, o *server.Options) { o.Archive.Audit, o.Archive.Bases =
 func (s *site) vouches() bool {
 	current, err := s.operator().CheckedBackup(s.w.t.Context(), disk)
 	st := current.Archive
-	return err == nil && st != nil && !st.Unused && st.HasAll(current.Number) && !st.Unproven && st.UnprovenSnapshots == nil
+	return err == nil && st != nil && !st.Unused && st.HasAll(current.Number) && !st.Unproven && st.UnprovenSnapshot == ""
 }
 
 func (w *world) loseAll(dirs ...string) {
@@ -83,7 +82,7 @@ func TestSnapshotIsUnprovenUntilItsBaseIsCompared(t *testing.T) {
 		a.startAll()
 		w.await("the unproven snapshot", func() bool {
 			st := a.volume(disk).Archived()
-			return st != nil && slices.Contains(st.UnprovenSnapshots, "s")
+			return st != nil && st.UnprovenSnapshot == "s"
 		})
 		allowed.Store(a.Servers[a.masterOf(disk)].ID())
 		w.await("the proofs", a.vouches)

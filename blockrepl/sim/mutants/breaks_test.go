@@ -49,7 +49,7 @@ var breaks = area{"blockrepl", []mutation{
 		{"!outside && unaudited:", "!outside && unaudited && false:"},
 	}},
 	{"vouch for the unproven base of a snapshot", test("TestSnapshotIsUnprovenUntilItsBaseIsCompared"), edits{
-		{"st.UnprovenSnapshots = a.awaitedSnapshots()", "st.UnprovenSnapshots = nil"},
+		{"st.UnprovenSnapshot = a.awaitedSnapshot()", `st.UnprovenSnapshot = ""`},
 	}},
 	{"restore forgotten writes at a slave without a remark", test("TestEveryServerRemarksOnForgottenWrites"), edits{
 		{"return []string{forgottenRemark(entry.Name, master)}", "_ = forgottenRemark(entry.Name, master)"},

@@ -146,7 +146,7 @@ func (a *Archiver) awaitsProof(base archive.BaseName) bool {
 	return !a.up.HasProven(base) && !a.hasOldReader() && !a.proving.oldSender.Load()
 }
 
-// reportUnproven sets st.Unproven and st.UnprovenSnapshots. st may be nil.
+// reportUnproven sets st.Unproven and st.UnprovenSnapshot. st may be nil.
 func (a *Archiver) reportUnproven(st *client.ArchiveStatus) {
 	a.mu.Lock()
 	usable := a.usable
@@ -155,8 +155,8 @@ func (a *Archiver) reportUnproven(st *client.ArchiveStatus) {
 		return
 	}
 	st.Unproven = a.awaitsProof(*usable)
-	st.UnprovenSnapshots = a.awaitedSnapshots()
-	if (st.Unproven || st.UnprovenSnapshots != nil) && st.Proof != nil && a.v.Suspect() {
+	st.UnprovenSnapshot = a.awaitedSnapshot()
+	if (st.Unproven || st.UnprovenSnapshot != "") && st.Proof != nil && a.v.Suspect() {
 		st.Proof.Failure = errOwnCopyDiffers.Error()
 	}
 }

@@ -80,21 +80,22 @@ func (a *Archiver) unprovenSnapshots(list []Snapshot, proof *archive.Proof) []ar
 	})
 }
 
-// awaitedSnapshots names the snapshots whose proofs `backup wait` waits for: none if an earlier release stands in the way.
-func (a *Archiver) awaitedSnapshots() (names []string) {
+// awaitedSnapshot names a snapshot whose proof `backup wait` waits for. It returns "" if there is none, or if an earlier
+// release stands in the way.
+func (a *Archiver) awaitedSnapshot() string {
 	if a.hasOldReader() || a.proving.oldSender.Load() {
-		return nil
+		return ""
 	}
-	for _, s := range a.unprovenSnapshots(a.namedSnapshots(), a.up.Proof()) {
-		names = append(names, s.Name)
+	if unproven := a.unprovenSnapshots(a.namedSnapshots(), a.up.Proof()); len(unproven) > 0 {
+		return unproven[0].Name
 	}
-	return names
+	return ""
 }
 
 // watchSnapshotProofs reports whether the servers that are ranked before this one have not compared a snapshot in time.
 func (a *Archiver) watchSnapshotProofs(now time.Time) (late bool) {
 	w := &a.proving
-	if a.awaitedSnapshots() == nil {
+	if a.awaitedSnapshot() == "" {
 		w.snapshotsNeglected = time.Time{}
 		return false
 	}

@@ -239,7 +239,7 @@ func (b *awaitedBackup) note(current *client.CurrentBackup) {
 func (b *awaitedBackup) noteProof() bool {
 	proven := cmp.Or(b.archive.Proof, new(client.Proof)).Number
 	b.unprovenAt = cmp.Or(b.unprovenAt, max(b.archive.Number, proven))
-	return (!b.archive.Unproven || proven > b.unprovenAt) && len(b.archive.UnprovenSnapshots) == 0
+	return (!b.archive.Unproven || proven > b.unprovenAt) && b.archive.UnprovenSnapshot == ""
 }
 
 // checkExists is called after a server has not found the volume. It returns an error if the cluster's status lacks the
@@ -275,8 +275,8 @@ func (b *awaitedBackup) obstacle() string {
 	case obstacle != "":
 	case b.archive.Unproven:
 		return "the newest base (full backup) is not yet proven equal to the volume: " + why
-	case len(b.archive.UnprovenSnapshots) > 0:
-		return fmt.Sprintf("the bases (full backups) of the snapshots %s are not yet proven: %s", units.Some(b.archive.UnprovenSnapshots, 5), why)
+	case b.archive.UnprovenSnapshot != "":
+		return fmt.Sprintf("the base (full backup) of snapshot %s is not yet proven: %s", b.archive.UnprovenSnapshot, why)
 	}
 	return obstacle
 }

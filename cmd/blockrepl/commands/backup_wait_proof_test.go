@@ -13,16 +13,16 @@ func TestBackupWaitWaitsForTheProofOfTheNewestBase(t *testing.T) {
 		var b awaitedBackup
 		b.note(&client.CurrentBackup{Number: 5, Archive: &client.ArchiveStatus{Number: 5, Oldest: time.Now(), Unproven: unproven}})
 		if b.over == unproven || strings.Contains(b.obstacle(), "not yet proven") != unproven {
-			t.Errorf("unproven %v: the wait is over: %v, and its obstacle is %q", unproven, b.over, b.obstacle())
+			t.Errorf("unproven %q: the wait is over: %v, and its obstacle is %q", unproven, b.over, b.obstacle())
 		}
 	}
 }
 
 func TestBackupWaitWaitsForTheProofsOfSnapshots(t *testing.T) {
 	var b awaitedBackup
-	for _, unproven := range [][]string{{"monday"}, nil} {
-		b.note(&client.CurrentBackup{Number: 5, Archive: &client.ArchiveStatus{Number: 5, Oldest: time.Now(), UnprovenSnapshots: unproven}})
-		if b.over != (unproven == nil) || strings.Contains(b.obstacle(), "monday") == b.over {
+	for _, unproven := range []string{"monday", ""} {
+		b.note(&client.CurrentBackup{Number: 5, Archive: &client.ArchiveStatus{Number: 5, Oldest: time.Now(), UnprovenSnapshot: unproven}})
+		if b.over != (unproven == "") || strings.Contains(b.obstacle(), "monday") == b.over {
 			t.Errorf("unproven %v: the wait is over: %v, and its obstacle is %q", unproven, b.over, b.obstacle())
 		}
 	}
