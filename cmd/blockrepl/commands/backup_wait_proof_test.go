@@ -13,7 +13,7 @@ func TestBackupWaitWaitsForTheProofOfTheNewestBase(t *testing.T) {
 		var b awaitedBackup
 		b.note(&client.CurrentBackup{Number: 5, Archive: &client.ArchiveStatus{Number: 5, Oldest: time.Now(), Unproven: unproven}})
 		if b.over == unproven || strings.Contains(b.obstacle(), "not yet proven") != unproven {
-			t.Errorf("unproven %q: the wait is over: %v, and its obstacle is %q", unproven, b.over, b.obstacle())
+			t.Errorf("unproven %v: the wait is over: %v, and its obstacle is %q", unproven, b.over, b.obstacle())
 		}
 	}
 }
@@ -23,7 +23,7 @@ func TestBackupWaitWaitsForTheProofsOfSnapshots(t *testing.T) {
 	for _, unproven := range []string{"monday", ""} {
 		b.note(&client.CurrentBackup{Number: 5, Archive: &client.ArchiveStatus{Number: 5, Oldest: time.Now(), UnprovenSnapshot: unproven}})
 		if b.over != (unproven == "") || strings.Contains(b.obstacle(), "monday") == b.over {
-			t.Errorf("unproven %v: the wait is over: %v, and its obstacle is %q", unproven, b.over, b.obstacle())
+			t.Errorf("unproven %q: the wait is over: %v, and its obstacle is %q", unproven, b.over, b.obstacle())
 		}
 	}
 }
