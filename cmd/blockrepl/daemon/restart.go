@@ -55,7 +55,7 @@ func CheckRestart(ctx context.Context, admin client.Addr) error {
 		return fmt.Errorf("check: the running server does not list its clients, and may be an older version: %v", err)
 	case len(names) > 0:
 		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("check: a restart would disconnect clients that may not reconnect: %s", strings.Join(names, ", ")),
-			Next: "stop or migrate those clients first; QEMU with reconnect-delay survives a restart, and says so with the export option reconnects"}
+			Next: "stop or migrate those clients first; QEMU with reconnect-delay survives a restart, and says so with the export option reconnects; give each start of a VM a higher token=N too"}
 	}
 	return nil
 }
