@@ -94,3 +94,27 @@ func TestServerStartsBesideAHungFileSystem(t *testing.T) {
 		}
 	})
 }
+
+// The file system answers each probe, and hangs only when the image is opened.
+func TestServerStartsBesideAnImageWhoseOpenHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		mount := hungMount{dir: t.TempDir(), repaired: make(chan struct{})}
+		mount.dir = filepath.Join(mount.dir, "mount") // it does not exist, so it is not taken for the journal's file system
+		c := newDiskCluster(t, 1, func(o *Options) {
+			section := o.Volumes[0]
+			section.Name, section.Image = "configured", filepath.Join(mount.dir, "configured")
+			o.Volumes = append(o.Volumes, section)
+			o.OpenImage = mount.openImage
+		})
+		const hang = time.Hour
+		repair := sync.OnceFunc(func() { close(mount.repaired) })
+		defer repair()
+		defer time.AfterFunc(hang, repair).Stop() // ends a start that waits
+		began := time.Now()
+		c.Start(0)
+		if took := time.Since(began); took == 0 || took >= hang {
+			t.Fatalf("the start took %v, want it to wait for the image and then give up", took)
+		}
+		c.ConnectTo(0, "vol0").Write(0, []byte("works"))
+	})
+}

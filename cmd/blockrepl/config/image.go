@@ -22,6 +22,9 @@ func (s *checker) images() []Volume {
 	}
 	var list []Volume
 	for _, v := range s.declaredVolumes() {
+		if s.usesImage != nil && ImageHangs(v.Image) && s.usesImage(v.ImagePath(s.Data)) {
+			continue // even onDisk would block
+		}
 		if path := v.ImagePath(s.Data); !s.onDisk(path) && (s.usesImage == nil || !s.usesImage(path)) && !s.lvm().Manages(path) {
 			list = append(list, v)
 		}
@@ -48,7 +51,7 @@ func findSharedImages(s *checker, p *problems) {
 	seen := map[image.Identity]Volume{}
 	for _, v := range s.declaredVolumes() {
 		path := v.ImagePath(s.Data)
-		if s.onDisk(path) {
+		if ImageHangs(v.Image) || s.onDisk(path) {
 			continue
 		}
 		id := image.IdentityOf(path)

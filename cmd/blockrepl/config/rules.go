@@ -1,7 +1,9 @@
 package config
 
 import (
+	"fmt"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"maps"
@@ -131,6 +133,10 @@ func (c *Config) CheckHost() (wrong []error, outdated []string) {
 	// Call savedMembers before the rules run, because it sets MemberOf, which tells the rules which volumes this server
 	// holds.
 	outdated = append(s.savedMembers(), slices.Sorted(maps.Values(c.IgnoredSections()))...)
+	wrong = s.hungImages()
+	if len(wrong) > 0 {
+		return wrong, outdated
+	}
 	wrong = s.find(hostRules, func(*rule) bool { return true })
 	return wrong, slices.Concat(outdated, s.notes, c.slips)
 }
@@ -147,5 +153,14 @@ func (c *Config) CheckStart() (stops, warnings []error) {
 // CheckReload is CheckHost for a running server. It skips the images for which holds returns true.
 func (c *Config) CheckReload(holds func(image string) bool) []error {
 	s := &checker{Config: c, usesImage: holds}
-	return s.find(hostRules, func(r *rule) bool { return r.reload })
+	wrong, err := disks.Look(new(disks.Lookups), c.Source(), reloadCheckWait, func() ([]error, error) {
+		if hung := s.hungImages(); len(hung) > 0 {
+			return hung, nil
+		}
+		return s.find(hostRules, func(r *rule) bool { return r.reload }), nil
+	})
+	if err != nil {
+		return []error{fmt.Errorf("the files of the configuration were not checked within %v, because a file system hangs", reloadCheckWait)}
+	}
+	return wrong
 }

@@ -44,7 +44,7 @@ func (c *Config) SpaceWarnings() []string {
 		if slices.Contains(v.Witnesses, c.ID) {
 			continue // a witness holds no data
 		}
-		if path := v.ImagePath(c.Data); !strings.HasPrefix(path, "/dev/") && !c.lvm().Manages(path) && !c.onDisk(path) {
+		if path := v.ImagePath(c.Data); !strings.HasPrefix(path, "/dev/") && !ImageHangs(v.Image) && !c.lvm().Manages(path) && !c.onDisk(path) {
 			at(path).Add(image.SpaceNeedOf(path, int64(v.Size)))
 		}
 		if len(v.copies()) > 1 {

@@ -159,12 +159,20 @@ func (r *reloader) read(ctx context.Context) (*candidate, error) {
 // usesImage reports whether image belongs to a volume of the active configuration. Problems with such an image
 // must not block a reload.
 func (r *reloader) usesImage(image string) bool {
+	cfg := r.cfg.Load()
+	volumes := cfg.LocalVolumes()
+	if slices.ContainsFunc(volumes, func(v config.Volume) bool { return v.ImagePath(cfg.Data) == filepath.Clean(image) }) {
+		return true
+	}
+	if config.ImageHangs(image) {
+		return false
+	}
 	st, statErr := os.Stat(image)
-	for _, v := range r.cfg.Load().LocalVolumes() {
-		path := v.ImagePath(r.cfg.Load().Data)
-		if path == filepath.Clean(image) {
-			return true
+	for _, v := range volumes {
+		if config.ImageHangs(v.Image) {
+			continue
 		}
+		path := v.ImagePath(cfg.Data)
 		if _, onDisk := disks.Linked(path); onDisk {
 			continue // do not stat an image on a separate disk, which may hang
 		}
