@@ -320,7 +320,7 @@ func (t *trial) begin() {
 		t.faults[m.i].drained.Store(false)
 	}
 	t.with(func() {
-		t.volumes, t.troubled = watched, false
+		t.volumes, t.troubles = watched, nil
 		clear(t.squeezed)
 	})
 	t.quiet, t.unsure, t.wiped, t.since = !t.rots, false, false, 0
@@ -387,7 +387,7 @@ func (t *trial) restartAll(s *scene) {
 	if t.judged.Load() && len(list) > 0 {
 		t.vigil()
 		t.quiet = false
-		t.with(func() { t.troubled = true })
+		t.with(func() { t.troubles = append(t.troubles, s) })
 		t.restartInTurn(list, 4*peerTimeout, s.with == "kill")
 	}
 }

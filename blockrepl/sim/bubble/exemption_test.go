@@ -11,7 +11,7 @@ import (
 var (
 	// Reads and stored data.
 	exDoomedBlock        = exempt("doomed-block", "a read fails at a block that no copy has intact")
-	exRotDuringFault     = exempt("rot-during-fault", "a read fails at a rotten block, because a fault may keep the good copy away")
+	exRotDuringFault     = exempt("rot-during-fault", "a read fails at a rotten block, because the good copy has failed, was cut off or has left the in-sync set")
 	exSnapshotForSpace   = exempt("snapshot-for-space", "a snapshot that is not held is gone, because its servers have lacked space")
 	exUnsureSnapshot     = exempt("unsure-snapshot", "a snapshot has later content, because its command timed out and took effect afterwards")
 	exMomentAfterFaults  = exempt("moment-after-faults", "a past time is not opened, because several faults, or a lack of space, may have cost its records")

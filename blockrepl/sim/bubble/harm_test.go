@@ -23,6 +23,12 @@ import (
 // silentFaults keep no copy from answering.
 var silentFaults = []string{"rot", "doom", "clock", "archive", "tight"}
 
+// wideFaults may strike other machines than the one that their action names.
+var wideFaults = []string{"blackout", "noise", "split", "orphan", "move-disks", "restart", "gateway", "unlink"}
+
+// linkFaults cut their machine off from others.
+var linkFaults = []string{"isolate", "cut-in", "reset", "freeze"}
+
 func init() {
 	maps.Copy(kinds, map[string]kind{
 		"rot":      {fault: (*trial).rot, variants: []string{"flip", "flip", "lost-write", "misplaced-write", "cold"}, needs: inMemory},
@@ -46,14 +52,29 @@ type harm struct {
 func (h *harm) isHarmed() bool { return h.spared != nil || h.isDoomed() }
 func (h *harm) isDoomed() bool { return len(h.doomed) > 0 }
 
-// mayFail reports whether a read may get an error. A rotten block may, if a fault keeps the good copy away.
-func (h *harm) mayFail(lo, n int, troubled bool) bool {
-	for block := lo / blockSectors; block*blockSectors < lo+n; block++ {
-		if exDoomedBlock.when(h.doomed[block]) || exRotDuringFault.when(troubled && h.rotten[block]) {
-			return true
+// mayFail reports whether a read may get an error. A rotten block may, if a fault has kept the good copy away, or that
+// copy is not in the in-sync set of a serving master.
+func (t *trial) mayFail(v *ledger, lo, n int) bool {
+	var doomed, rotten, away bool
+	var spared *machine
+	t.with(func() {
+		for block := lo / blockSectors; block*blockSectors < lo+n; block++ {
+			doomed, rotten = doomed || v.doomed[block], rotten || v.rotten[block]
 		}
-	}
-	return false
+		rotten = rotten && len(t.troubles) > 0
+		spared, away = v.spared, slices.ContainsFunc(t.troubles, v.keepsGoodCopyAway)
+	})
+	isSpared := func(s roster.Server) bool { return spared != nil && s.ID.String() == spared.name }
+	return exDoomedBlock.when(doomed) || exRotDuringFault.when(rotten && (away || !slices.ContainsFunc(t.leader(v).Config.InSync, isSpared)))
+}
+
+// keepsGoodCopyAway reports whether a fault may have struck the spared copy, or cut a damaged copy off from it. If the
+// spared copy is damaged too, the other damaged copies have its good blocks.
+func (h *harm) keepsGoodCopyAway(s *scene) bool {
+	_, damaged := h.unsummed[s.m]
+	_, mutual := h.unsummed[h.spared]
+	wide := slices.Contains(wideFaults, s.do) || s.do == "isolate" && s.with == "pair"
+	return wide || s.m == h.spared || damaged && (mutual || slices.Contains(linkFaults, s.do))
 }
 
 func (h *harm) toRewrite() (block int, ok bool) {

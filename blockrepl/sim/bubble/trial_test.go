@@ -66,7 +66,7 @@ type trial struct {
 	active   []*strike
 	watching []*watch      // the commands that run, or have ended since the last fault began
 	unsure   bool          // the outcome of a command since the last calm is unknown
-	troubled bool          // a fault has struck since the last calm
+	troubles []*scene      // the faults since the last calm, except silentFaults
 	hurry    chan struct{} // closed while clients write fast
 	hurries  int
 }
@@ -290,14 +290,16 @@ func (t *trial) strike(k kind, s *scene) {
 		t.judged.Store(false)
 		t.strange.Store(true)
 	}
-	wasTroubled := locked(t, func() bool { return t.troubled })
+	earlier := locked(t, func() []*scene { return t.troubles })
 	t.with(func() {
-		t.troubled = t.troubled || !slices.Contains(silentFaults, s.do)
+		if !slices.Contains(silentFaults, s.do) {
+			t.troubles = append(t.troubles, new(*s)) // a copy, because the fault may change s
+		}
 		t.watching = slices.DeleteFunc(t.watching, func(w *watch) bool { return w.ended })
 	})
 	undo := k.fault(t, s)
 	if undo == nil {
-		t.with(func() { t.troubled = wasTroubled }) // a skipped fault excuses nothing
+		t.with(func() { t.troubles = earlier }) // a skipped fault excuses nothing
 		t.tracef("skipped")
 		return
 	}

@@ -295,7 +295,7 @@ func (u *user) write(e *export) error {
 // verify reads sectors. It accepts an error for a block that no reachable copy may have.
 func (u *user) verify(e *export, lo, n int) error {
 	got, err := e.read(lo, n, u.patience())
-	if _, replied := errors.AsType[*nbdclient.ReplyError](err); replied && locked(u.t, func() bool { return u.v.mayFail(lo, n, u.t.troubled) }) {
+	if _, replied := errors.AsType[*nbdclient.ReplyError](err); replied && u.t.mayFail(u.v, lo, n) {
 		return nil
 	}
 	if err != nil {
