@@ -3,7 +3,7 @@ package mutants
 // storing holds the rules by which log segments appear in order, and by which locked backups are locked and can be found.
 var storing = area{"blockrepl/store/archive", []mutation{
 	{"let a log segment overtake its predecessor", test("TestSegmentsAppearInOrderWhateverFails"), edits{
-		{"turn = flying[len(flying)-1].wait", "turn = nil"},
+		{"turn = before.wait\n", "turn = nil\n"},
 	}},
 	{"send the end of an upload before its turn", test("TestHeldUploadAppearsOnlyInItsTurn"), edits{
 		{"h.send(heldBack(r))", "h.send(r)"},
@@ -31,6 +31,18 @@ var storing = area{"blockrepl/store/archive", []mutation{
 	}},
 	{"doubt an upload that began after --as-of", test("TestReceiptsDateVersionsAtCeph"), edits{
 		{"sent.After(p.at)", "sent.After(v.Time.Add(time.Hour))"},
+	}},
+	{"believe a clock that may be fast", test("TestAsOfAllowsForAFastClockAtCeph"), edits{
+		{"horizon := p.at.Add(signatureSkewMax)", "horizon := p.at"},
+	}},
+	{"let a receipt bring an older manifest back", test("TestReceiptBringsNoOlderManifestBack"), edits{
+		{"!rivalWritten.After(chosenWritten)", "!rivalWritten.After(chosenWritten.Add(24*time.Hour))"},
+	}},
+	{"let a receipt overtake its predecessor", test("TestSegmentsTravelTogetherAtCeph"), edits{
+		{"order.turn = before.waitForReceipt", ""},
+	}},
+	{"upload one log segment at a time at Ceph", test("TestSegmentsTravelTogetherAtCeph"), edits{
+		{"order.turn = before.waitForReceipt", "order.turn = turn"},
 	}},
 	{"take a proxy's refusal for a bucket without lock", test("TestAsOfRefusesAVersionThatOnlyItsWriterDates"), edits{
 		{"s.CheckLock(ctx), errNeverLocked)", "s.CheckLock(ctx), ErrNoLock)"},

@@ -49,19 +49,36 @@ func (s *bucket) writesReceipt(name string) bool {
 	return s.product.ceph.Load() && s.retention.For > 0 && getsReceipt(name)
 }
 
+// receiptOrder makes the receipts of log segments appear in the order of the segments. A segment counts from its receipt
+// on, so any other order would show --as-of a gap.
+//
+// Rejected: storing the receipt while the segment's end is held. sentHeader would then precede the receipt, so a segment
+// that is in flight at the time of --as-of would look like one whose receipt a thief has redated.
+type receiptOrder struct {
+	turn   Turn   // waits for the receipt of the segment before; nil if the store has that segment
+	stored func() // lets the next receipt go; it may be called again
+}
+
+// receiptOrderKey is the context key of an upload's receiptOrder.
+type receiptOrderKey struct{}
+
 // putReceipt stores a receipt for the content with this tag. A refusal is no error, because the backups must go on.
 // ReceiptProblem reports it.
 func (s *bucket) putReceipt(ctx context.Context, name, tag string) error {
-	// A log segment counts from its receipt on, so an early receipt would show --as-of a gap before the segment.
-	if turn, ok := ctx.Value(turnKey{}).(Turn); ok {
-		if err := turn(ctx); err != nil {
+	order, isOrdered := ctx.Value(receiptOrderKey{}).(receiptOrder)
+	if order.turn != nil {
+		if err := order.turn(ctx); err != nil {
 			return err
 		}
 	}
-	ctx = context.WithValue(ctx, bareTagKey{}, nil) // the condition is meant for the object
+	// The condition and the held end are meant for the object.
+	ctx = context.WithValue(context.WithValue(ctx, bareTagKey{}, nil), turnKey{}, nil)
 	switch err := s.Put(ctx, join(receiptsDir, name), []byte(tag), false); {
 	case err == nil:
 		s.refusedReceipt.Store(nil)
+		if isOrdered {
+			order.stored()
+		}
 	case IsRefusal(err):
 		s.refusedReceipt.Store(&err)
 	default:

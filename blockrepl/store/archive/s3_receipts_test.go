@@ -279,7 +279,8 @@ func TestReceiptsDateVersionsAtCeph(t *testing.T) {
 			t.Errorf("the receipt has the lock %v: %v", has, err)
 		}
 		t.must(t.thief.Delete(t.Context(), head))
-		if err := t.server.PutInTurn(t.Context(), head, trialContent, func(context.Context) error { return io.EOF }); err == nil {
+		never := func(context.Context) error { return io.EOF }
+		if err := t.server.PutInTurn(context.WithValue(t.Context(), receiptOrderKey{}, receiptOrder{turn: never}), head, trialContent, never); err == nil {
 			t.Error("an upload has not waited for its turn")
 		}
 		if _, err := t.thief.Get(t.Context(), receipt, 32); !errors.Is(err, ErrMissing) {

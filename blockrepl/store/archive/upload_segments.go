@@ -71,6 +71,8 @@ type segmentUpload struct {
 	recs    []*record.Record
 	isLarge bool
 
+	hasReceipt chan struct{} // closed once the store has the segment's receipt; only Ceph gets receipts
+
 	done         chan struct{} // closed once the fields below are set
 	err          error         // Invariant: nil only if the store has this segment and all earlier ones.
 	took, ending time.Duration // see stride.after
@@ -79,6 +81,18 @@ type segmentUpload struct {
 // wait is the Turn of the next segment.
 func (s *segmentUpload) wait(ctx context.Context) error {
 	select {
+	case <-s.done:
+		return s.err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// waitForReceipt is the Turn of the next segment's receipt.
+func (s *segmentUpload) waitForReceipt(ctx context.Context) error {
+	select {
+	case <-s.hasReceipt:
+		return nil
 	case <-s.done:
 		return s.err
 	case <-ctx.Done():
@@ -103,10 +117,13 @@ func (u *Uploader) sendSegments(ctx context.Context, h *Manifest, to record.Seq)
 				break
 			}
 			var turn Turn
+			order := receiptOrder{stored: sync.OnceFunc(func() { close(s.hasReceipt) })}
 			if len(flying) > 0 {
-				turn = flying[len(flying)-1].wait
+				before := flying[len(flying)-1]
+				turn = before.wait
+				order.turn = before.waitForReceipt
 			}
-			uploads.Go(func() { s.run(ctx, u.Archive, object, turn) })
+			uploads.Go(func() { s.run(context.WithValue(ctx, receiptOrderKey{}, order), u.Archive, object, turn) })
 			flying = append(flying, s)
 			from = s.To
 		}
@@ -135,7 +152,8 @@ func (u *Uploader) nextSegment(ctx context.Context, from record.Pos, to record.S
 		return nil, nil, err
 	}
 	segment, object, err := u.Archive.sealRecords(from, recs)
-	return &segmentUpload{LogSegment: segment, recs: recs, isLarge: isLargeSegment(int64(len(object))), done: make(chan struct{})}, object, err
+	return &segmentUpload{LogSegment: segment, recs: recs, isLarge: isLargeSegment(int64(len(object))),
+		hasReceipt: make(chan struct{}), done: make(chan struct{})}, object, err
 }
 
 // run stores the segment when its turn has come. turn is nil if the store has all earlier segments.

@@ -12,25 +12,30 @@ import (
 // taggedName is an object's name in its directory, and the tag of a version or of a receipt.
 type taggedName struct{ name, tag string }
 
-// receipts holds the store's time of the last receipt for each content, up to the time of --as-of.
+// receipts holds the store's time of one receipt for each content.
 type receipts map[taggedName]time.Time
 
 // of returns the time of the receipt for v, or zero.
 func (r receipts) of(v Version) time.Time { return r[taggedName{v.Name, tagAtCeph([]byte(v.tag))}] }
 
-// listReceipts lists the receipts of the objects with this prefix. Keys that may not list receipts find none.
-func (p *pastStore) listReceipts(ctx context.Context, dir, prefix string) (receipts, error) {
-	r := receipts{}
-	err := p.versioned.ListVersions(ctx, join(receiptsDir, dir), prefix, func(v Version) error {
-		if key := (taggedName{v.Name, v.tag}); !v.Time.After(p.at) && v.Time.After(r[key]) {
+// listReceipts lists the receipts of the objects with this prefix. For each content, r has the last receipt up to the time
+// of --as-of, and oldest has the first receipt of any time. Keys that may not list receipts find none.
+func (p *pastStore) listReceipts(ctx context.Context, dir, prefix string) (r, oldest receipts, err error) {
+	r, oldest = receipts{}, receipts{}
+	err = p.versioned.ListVersions(ctx, join(receiptsDir, dir), prefix, func(v Version) error {
+		key := taggedName{v.Name, v.tag}
+		if known, ok := oldest[key]; !ok || v.Time.Before(known) {
+			oldest[key] = v.Time
+		}
+		if !v.Time.After(p.at) && v.Time.After(r[key]) {
 			r[key] = v.Time
 		}
 		return nil
 	})
 	if IsRefusal(err) {
-		return nil, nil
+		return nil, nil, nil
 	}
-	return r, err
+	return r, oldest, err
 }
 
 // overlapMax is how long after a receipt another upload or an extension may still get ahead of the receipt's own upload.

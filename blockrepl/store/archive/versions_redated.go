@@ -64,14 +64,20 @@ func (p *pastStore) addRedated(ctx context.Context, dir, prefix string, found ma
 	first := firstVersions(later, losesTimes)
 	candidates := slices.DeleteFunc(slices.Collect(maps.Values(first)), isIrrelevant)
 	listed := maps.Clone(found)
+	var oldest receipts
 	if losesTimes && getsReceipt(join(dir, relevant[0].Name)) {
-		r, err := p.listReceipts(ctx, dir, prefix)
+		var r receipts
+		r, oldest, err = p.listReceipts(ctx, dir, prefix)
 		if err != nil {
 			return err
 		}
+		rivals := r.rivals(listed, relevant)
 		candidates = r.settle(found, relevant, outdated) // any of them may be doubtful, because a thief can extend every version
+		if err := p.refuseRollbacks(ctx, store.ruleForDoubt(), dir, found, rivals); err != nil {
+			return err
+		}
 	}
-	existed, err := p.redated(ctx, store, dir, found, candidates)
+	existed, err := p.redated(ctx, store, dir, found, candidates, oldest)
 	for _, v := range existed {
 		if v.ID == first[v.Name].ID {
 			found[v.Name] = v
@@ -98,16 +104,20 @@ func firstVersions(list []Version, byOrder bool) map[string]Version {
 	return first
 }
 
-// redated returns the candidates that existed at the time. found holds the versions that they have replaced.
-func (p *pastStore) redated(ctx context.Context, store redating, dir string, found map[string]Version, candidates []Version) (existed []Version, err error) {
+// redated returns the candidates that existed at the time. found holds the versions that they have replaced, and
+// oldest holds the first receipt of each content.
+func (p *pastStore) redated(ctx context.Context, store redating, dir string, found map[string]Version, candidates []Version, oldest receipts) (existed []Version, err error) {
 	err = prefetch(ctx, candidates, func(ctx context.Context, v Version) (yes bool, err error) {
 		err = withPatience(ctx, CommandPatience, func(ctx context.Context) error {
 			earliest, latest, err := store.storedBetween(ctx, join(dir, v.Name), v)
 			yes = !latest.After(p.at)
 			if err == nil && !yes && !earliest.After(p.at) {
-				yes, err = p.seemsOlder(ctx, dir, v, found[v.Name])
+				yes, err = p.seemsOlder(ctx, dir, v, found[v.Name], p.at)
 				if yes && earliest.IsZero() && path.Base(dir) != chunksDir {
 					yes, err = p.settleDoubt(ctx, store, dir, v)
+				}
+				if err == nil && !yes && earliest.IsZero() && getsReceipt(join(dir, v.Name)) {
+					err = p.refuseFastClock(ctx, store, dir, v, found[v.Name], oldest.of(v))
 				}
 			}
 			return err
@@ -135,9 +145,16 @@ func (p *pastStore) settleDoubt(ctx context.Context, store redating, dir string,
 	if rule := store.ruleForDoubt(); rule != refuseDoubtful {
 		return rule == acceptDoubtful, nil
 	}
+	return p.refuseIfReadable(ctx, dir, v, "claims to be older than --as-of")
+}
+
+// refuseIfReadable returns errDoubtful for a version that may have been redated, and from which data can come. claim says
+// why the version may have existed at the time.
+func (p *pastStore) refuseIfReadable(ctx context.Context, dir string, v Version, claim string) (unreadable bool, err error) {
 	if s, ok := p.versioned.(Lockable); ok && errors.Is(s.CheckLock(ctx), errNeverLocked) {
 		return false, nil // nobody can switch object lock off, so no lock was ever extended, and the store's time holds
 	}
+	name := join(dir, v.Name)
 	a := &Archive{Store: p.versioned.AtVersion(v.ID), Key: p.key}
 	switch path.Base(dir) {
 	case segmentsDir:
@@ -153,28 +170,28 @@ func (p *pastStore) settleDoubt(ctx context.Context, store redating, dir string,
 	if err != nil { // no data can come from this version, and a reader that needs it names the cause
 		return true, nil
 	}
-	return false, refusal{fmt.Errorf("%w: version %s of %s claims to be older than --as-of, but the store dates it %s, and it has no earlier receipt; "+
+	return false, refusal{fmt.Errorf("%w: version %s of %s %s, but the store dates it %s, and it has no earlier receipt; "+
 		"if no thief had the keys by then, give --as-of the latest time before the keys were stolen, and choose an older state with --at; "+
 		"otherwise add &doubtful=ignore to the URL of --archive, which may leave out volumes or their last writes, "+
 		"or &doubtful=accept if the store's access log shows no forged upload; see docs/thieves.md",
-		errDoubtful, v.ID, name, v.Time.UTC().Format(time.RFC3339Nano))}
+		errDoubtful, v.ID, name, claim, v.Time.UTC().Format(time.RFC3339Nano))}
 }
 
-// seemsOlder reports whether the name or the content of v says that v existed at the time. before is the version that v has
+// seemsOlder reports whether the name or the content of v says that v existed by a time. before is the version that v has
 // replaced, or zero.
-func (p *pastStore) seemsOlder(ctx context.Context, dir string, v, before Version) (bool, error) {
+func (p *pastStore) seemsOlder(ctx context.Context, dir string, v, before Version, by time.Time) (bool, error) {
 	a := &Archive{Store: p.versioned.AtVersion(v.ID), Key: p.key}
 	replaces := before.ID != "" && !before.Deleted
 	switch path.Base(dir) {
 	case segmentsDir:
 		segment, ok := parseSegment(v.Name)
-		return ok && !replaces && segment.Time <= p.at.UnixNano(), nil
+		return ok && !replaces && segment.Time <= by.UnixNano(), nil
 	case basesDir:
 		base, ok := parseBase(v.Name)
 		if base.ofSnapshot() {
 			base.Time = int64(base.From.Sum) // the snapshot's time; see Snapshot.baseName
 		}
-		return ok && !replaces && base.Time <= p.at.UnixNano(), nil
+		return ok && !replaces && base.Time <= by.UnixNano(), nil
 	case chunksDir: // a chunk's name is its checksum, so a later chunk does no harm, and reading tells a repair from a forgery
 		if !replaces {
 			return true, nil
@@ -187,7 +204,12 @@ func (p *pastStore) seemsOlder(ctx context.Context, dir string, v, before Versio
 			return true, nil
 		}
 		isReplay := written.Before(before.Time.Add(-signatureSkewMax))
-		return err == nil && !written.After(p.at) && !isReplay, err
+		if err == nil && isReplay && replaces { // before may have its time from a receipt that was renewed after v was stored
+			var previous time.Time
+			previous, err = p.writtenOrZero(ctx, dir, before)
+			isReplay = previous.IsZero() || !written.After(previous)
+		}
+		return err == nil && !written.After(by) && !isReplay, err
 	}
 	return false, nil
 }

@@ -1,0 +1,98 @@
+package archive
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// Comes from: versions_redated.go, at Ceph. Does: refuses where --as-of might otherwise show a true state that is older
+// than the one asked for. Goes to: the command, which fails.
+
+// refuseFastClock returns errDoubtful if only the writer's clock, which may have been ahead, dates v after the time.
+// before is the version that v has replaced, and receipt is the time of the first receipt for v. Both may be zero.
+func (p *pastStore) refuseFastClock(ctx context.Context, store redating, dir string, v, before Version, receipt time.Time) error {
+	if store.ruleForDoubt() != refuseDoubtful {
+		return nil
+	}
+	horizon := p.at.Add(signatureSkewMax)
+	isNear, err := p.seemsOlder(ctx, dir, v, before, horizon)
+	if err != nil || !isNear {
+		return err
+	}
+	sent, err := store.sentAt(ctx, join(dir, v.Name), v)
+	if err != nil || sent.After(horizon) {
+		return err
+	}
+	if !receipt.IsZero() { // a receipt from long after the upload was renewed or redated, so it does not date the upload
+		longBefore := receipt.Add(-overlapMax)
+		isLate := sent.Before(longBefore)
+		if sent.IsZero() { // a server's first upload lacks the header
+			isLate, err = p.seemsOlder(ctx, dir, v, before, longBefore)
+		}
+		if err != nil || !isLate {
+			return err
+		}
+	}
+	_, err = p.refuseIfReadable(ctx, dir, v, "is older than --as-of if its writer's clock was ahead")
+	return err
+}
+
+// rivals returns the versions of later that have a receipt, and the listed versions of the same objects. The contents of
+// all of them existed at the time.
+func (r receipts) rivals(listed map[string]Version, later []Version) (list []Version) {
+	seen := map[string]bool{}
+	for _, v := range later {
+		if r.of(v).IsZero() {
+			continue
+		}
+		if known, ok := listed[v.Name]; ok && !known.Deleted && !seen[v.Name] {
+			list = append(list, known)
+		}
+		seen[v.Name] = true
+		list = append(list, v)
+	}
+	return list
+}
+
+// refuseRollbacks returns errDoubtful if a rival was written after the version in found. A receipt proves that a content
+// existed, but not that it was the newest, because a renewal can be late, and an upload can fail after its receipt.
+func (p *pastStore) refuseRollbacks(ctx context.Context, rule doubtRule, dir string, found map[string]Version, rivals []Version) error {
+	if rule == acceptDoubtful || !slices.Contains([]string{manifestsDir, descriptionsDir, successorsDir}, dir) {
+		return nil // in other directories, all true versions of an object hold the same data
+	}
+	rivals = slices.DeleteFunc(rivals, func(v Version) bool { return found[v.Name].Deleted || v.tag == found[v.Name].tag })
+	read := func(ctx context.Context, v Version) (written time.Time, err error) {
+		err = withPatience(ctx, CommandPatience, func(ctx context.Context) error {
+			written, err = p.writtenOrZero(ctx, dir, v)
+			return err
+		})
+		return written, err
+	}
+	return prefetch(ctx, rivals, read, func(rival Version, rivalWritten time.Time) error {
+		chosen := found[rival.Name]
+		chosenWritten, err := read(ctx, chosen)
+		if err != nil || chosenWritten.IsZero() || !rivalWritten.After(chosenWritten) {
+			return err
+		}
+		if rule == ignoreDoubtful {
+			rival.Time = chosen.Time
+			found[rival.Name] = rival
+			return nil
+		}
+		return refusal{fmt.Errorf("%w: the receipts choose version %s of %s, but version %s was written later, and also before --as-of; "+
+			"add &doubtful=ignore to the URL of --archive to read the later one, "+
+			"or &doubtful=accept if a server's clock was set back between the two; see docs/thieves.md",
+			errDoubtful, chosen.ID, join(dir, rival.Name), rival.ID)}
+	})
+}
+
+// writtenOrZero is like Archive.writtenAt for a version, but returns zero if no data can come from the version.
+func (p *pastStore) writtenOrZero(ctx context.Context, dir string, v Version) (time.Time, error) {
+	written, err := (&Archive{Store: p.versioned.AtVersion(v.ID), Key: p.key}).writtenAt(ctx, dir, v.Name)
+	if IsDamage(err) || isUnreadable(err) || IsRefusal(err) && !isWithheld(err) {
+		return time.Time{}, nil
+	}
+	return written, err
+}
