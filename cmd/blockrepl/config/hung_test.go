@@ -51,7 +51,7 @@ func TestChecksLeaveHungImagesBehind(t *testing.T) {
 				}()
 				began := time.Now()
 				got := fmt.Sprint(tt.check(c, func() { <-repaired }))
-				if warnings := fmt.Sprint(c.SpaceWarnings()); strings.Contains(warnings, "EiB") {
+				if warnings := fmt.Sprint(c.SpaceWarnings()); strings.Contains(warnings, "needs 2097152 TiB") {
 					t.Errorf("the hung images were measured: %s", warnings)
 				}
 				if took := time.Since(began); !strings.Contains(got, tt.want) || took != tt.took {
