@@ -36,7 +36,10 @@ var storing = area{"blockrepl/store/archive", []mutation{
 		{"horizon := p.at.Add(signatureSkewMax)", "horizon := p.at"},
 	}},
 	{"let a receipt bring an older manifest back", test("TestReceiptBringsNoOlderManifestBack"), edits{
-		{"!rivalWritten.After(chosenWritten)", "!rivalWritten.After(chosenWritten.Add(24*time.Hour))"},
+		{"!rivalBy.Written.After(chosenBy.Written)", "!rivalBy.Written.After(chosenBy.Written.Add(24*time.Hour))"},
+	}},
+	{"take a race of two servers for a replay", test("TestAsOfTellsARaceOfServersFromAReplay"), edits{
+		{"first.Server != second.Server", "false"},
 	}},
 	{"let a receipt overtake its predecessor", test("TestSegmentsTravelTogetherAtCeph"), edits{
 		{"order.turn = before.waitForReceipt", ""},

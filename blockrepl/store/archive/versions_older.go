@@ -58,23 +58,28 @@ func (r receipts) rivals(listed map[string]Version, later []Version) (list []Ver
 
 // refuseRollbacks returns errDoubtful if a rival was written after the version in found. A receipt proves that a content
 // existed, but not that it was the newest, because a renewal can be late, and an upload can fail after its receipt.
-func (p *pastStore) refuseRollbacks(ctx context.Context, rule doubtRule, dir string, found map[string]Version, rivals []Version) error {
+// For outdated, see settle.
+func (p *pastStore) refuseRollbacks(ctx context.Context, rule doubtRule, dir string, found map[string]Version, rivals []Version,
+	r receipts, outdated map[taggedName]bool) error {
 	if rule == acceptDoubtful || !slices.Contains([]string{manifestsDir, descriptionsDir, successorsDir}, dir) {
 		return nil // in other directories, all true versions of an object hold the same data
 	}
 	rivals = slices.DeleteFunc(rivals, func(v Version) bool { return found[v.Name].Deleted || v.tag == found[v.Name].tag })
-	read := func(ctx context.Context, v Version) (written time.Time, err error) {
+	read := func(ctx context.Context, v Version) (by authorship, err error) {
 		err = withPatience(ctx, CommandPatience, func(ctx context.Context) error {
-			written, err = p.writtenOrZero(ctx, dir, v)
+			by, err = p.authorshipOrZero(ctx, dir, v)
 			return err
 		})
-		return written, err
+		return by, err
 	}
-	return prefetch(ctx, rivals, read, func(rival Version, rivalWritten time.Time) error {
+	return prefetch(ctx, rivals, read, func(rival Version, rivalBy authorship) error {
 		chosen := found[rival.Name]
-		chosenWritten, err := read(ctx, chosen)
-		if err != nil || chosenWritten.IsZero() || !rivalWritten.After(chosenWritten) {
+		chosenBy, err := read(ctx, chosen)
+		if err != nil || chosenBy.Written.IsZero() || !rivalBy.Written.After(chosenBy.Written) {
 			return err
+		}
+		if !outdated[taggedName{chosen.Name, chosen.tag}] && haveRaced(chosenBy, rivalBy, r.of(chosen)) {
+			return nil
 		}
 		if rule == ignoreDoubtful {
 			rival.Time = chosen.Time
@@ -88,11 +93,17 @@ func (p *pastStore) refuseRollbacks(ctx context.Context, rule doubtRule, dir str
 	})
 }
 
-// writtenOrZero is like Archive.writtenAt for a version, but returns zero if no data can come from the version.
-func (p *pastStore) writtenOrZero(ctx context.Context, dir string, v Version) (time.Time, error) {
-	written, err := (&Archive{Store: p.versioned.AtVersion(v.ID), Key: p.key}).writtenAt(ctx, dir, v.Name)
+// haveRaced reports whether two servers uploaded at the same time, so that the version written first may have arrived
+// last. Every server notices a change of the description, and tries to store it. receipt is that of the first version.
+func haveRaced(first, second authorship, receipt time.Time) bool {
+	return first.Server != second.Server && second.Written.Sub(first.Written) < overlapMax && !receipt.Before(second.Written)
+}
+
+// authorshipOrZero is like Archive.authorshipOf for a version, but returns zero if no data can come from the version.
+func (p *pastStore) authorshipOrZero(ctx context.Context, dir string, v Version) (authorship, error) {
+	by, err := (&Archive{Store: p.versioned.AtVersion(v.ID), Key: p.key}).authorshipOf(ctx, dir, v.Name)
 	if IsDamage(err) || isUnreadable(err) || IsRefusal(err) && !isWithheld(err) {
-		return time.Time{}, nil
+		return authorship{}, nil
 	}
-	return written, err
+	return by, err
 }

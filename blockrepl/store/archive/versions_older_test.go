@@ -135,6 +135,39 @@ func TestReceiptBringsNoOlderManifestBack(t *testing.T) {
 	}
 }
 
+// Bug: --as-of refused a version that had replaced another server's version, which was written a moment later.
+func TestAsOfTellsARaceOfServersFromAReplay(t *testing.T) {
+	a := &Archive{Volume: volumeID}
+	head := a.manifestName()
+	for how, c := range map[string]struct {
+		receipt  time.Duration // from the writing of the second version to the receipt of the first
+		original bool          // the first version was also stored before the second
+		want     error
+	}{
+		"race":                         {time.Second, false, nil},
+		"replay with an early receipt": {-time.Second, false, errDoubtful},
+		"replay with a late receipt":   {2 * overlapMax, true, errDoubtful},
+	} {
+		atCephModel(t, how, func(t theft, ceph *cephModel) {
+			now := time.Now()
+			first, err := a.sealManifest(&Manifest{Server: "a", Written: now.Add(-2 * time.Second)})
+			t.must(err)
+			second, err := a.sealManifest(&Manifest{Server: "b", Written: now})
+			t.must(err)
+			if c.original {
+				ceph.objects[head] = []cephVersion{{first, http.Header{}, now.Add(-time.Second)}}
+			}
+			ceph.objects[head] = append(ceph.objects[head], cephVersion{second, http.Header{}, now},
+				cephVersion{first, http.Header{}, now.Add(2 * time.Hour)}, cephVersion{time: now.Add(3 * time.Hour)})
+			ceph.objects[join(receiptsDir, head)] = []cephVersion{{content: []byte(tagAtCeph(first)), time: now.Add(c.receipt)}}
+			if c.want != nil {
+				first = nil
+			}
+			t.want(head, now.Add(time.Hour), first, c.want)
+		})
+	}
+}
+
 // uploadsToBucket sends log segments to a bucket, and keeps the manifest in memory.
 type uploadsToBucket struct {
 	Store

@@ -73,7 +73,7 @@ func (p *pastStore) addRedated(ctx context.Context, dir, prefix string, found ma
 		}
 		rivals := r.rivals(listed, relevant)
 		candidates = r.settle(found, relevant, outdated) // any of them may be doubtful, because a thief can extend every version
-		if err := p.refuseRollbacks(ctx, store.ruleForDoubt(), dir, found, rivals); err != nil {
+		if err := p.refuseRollbacks(ctx, store.ruleForDoubt(), dir, found, rivals, r, outdated); err != nil {
 			return err
 		}
 	}
@@ -205,9 +205,9 @@ func (p *pastStore) seemsOlder(ctx context.Context, dir string, v, before Versio
 		}
 		isReplay := written.Before(before.Time.Add(-signatureSkewMax))
 		if err == nil && isReplay && replaces { // before may have its time from a receipt that was renewed after v was stored
-			var previous time.Time
-			previous, err = p.writtenOrZero(ctx, dir, before)
-			isReplay = previous.IsZero() || !written.After(previous)
+			var previous authorship
+			previous, err = p.authorshipOrZero(ctx, dir, before)
+			isReplay = previous.Written.IsZero() || !written.After(previous.Written)
 		}
 		return err == nil && !written.After(by) && !isReplay, err
 	}
@@ -216,16 +216,25 @@ func (p *pastStore) seemsOlder(ctx context.Context, dir string, v, before Versio
 
 // writtenAt returns when a server wrote a manifest, a description or the note of a successor, by that server's clock.
 func (a *Archive) writtenAt(ctx context.Context, dir, name string) (time.Time, error) {
+	by, err := a.authorshipOf(ctx, dir, name)
+	return by.Written, err
+}
+
+// authorship says which server wrote a manifest, a description or the note of a successor, and when.
+type authorship struct {
+	Server  string    `json:"server"`
+	Written time.Time `json:"written"`
+}
+
+func (a *Archive) authorshipOf(ctx context.Context, dir, name string) (authorship, error) {
 	is := kindDescription
 	if dir == manifestsDir {
 		is = kindManifest
 	}
-	var content struct {
-		Written time.Time `json:"written"`
-	}
+	var content authorship
 	b, err := a.Store.Get(ctx, join(dir, name), manifestBytes+1024)
 	if err == nil {
 		err = openJSON(a.Key, is, join(dir, name), b, &content)
 	}
-	return content.Written, err
+	return content, err
 }
