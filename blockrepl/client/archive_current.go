@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"time"
 )
 
 // CurrentBackup is the answer to GET /v1/volumes/{name}/current-backup. The master answers only after its peers have
@@ -16,6 +17,8 @@ type CurrentBackup struct {
 	Number uint64 `json:"number"`
 	// Archive is nil if neither the master nor the server that was asked archives the volume.
 	Archive *ArchiveStatus `json:"archive,omitempty"`
+	// Audited is set if a server has checked the store, as CheckedBackup asks. Archive is then that server's view.
+	Audited bool `json:"audited,omitempty"`
 }
 
 // CurrentBackup returns a volume's newest sequence number, and how much of the volume its archive has. Any server
@@ -24,11 +27,12 @@ func (c *Client) CurrentBackup(ctx context.Context, volume string) (CurrentBacku
 	return c.currentBackup(ctx, volume, "current-backup")
 }
 
-// CheckedBackup is like CurrentBackup, but also has a server read where the archive ends. It fails if the store does not
-// answer, if it has lost the volume's manifest, description or newest base, or if the volume has forgotten the archive's
-// last writes. Servers before release 0.6.0 omit that check.
-func (c *Client) CheckedBackup(ctx context.Context, volume string) (CurrentBackup, error) {
-	return c.currentBackup(ctx, volume, "current-backup?check")
+// CheckedBackup is like CurrentBackup, but also has a server audit the backup, unless such an audit has begun after
+// since. It fails if the store does not answer or has lost an object, or if the volume has forgotten the archive's last
+// writes. It also fails while a long audit runs; call it again with the same since. Servers before release 0.6.0 omit
+// the check, and leave Audited false.
+func (c *Client) CheckedBackup(ctx context.Context, volume string, since time.Time) (CurrentBackup, error) {
+	return c.currentBackup(ctx, volume, fmt.Sprintf("current-backup?check&waited_ms=%d", max(time.Since(since).Milliseconds(), 0)))
 }
 
 func (c *Client) currentBackup(ctx context.Context, volume, route string) (CurrentBackup, error) {

@@ -2,6 +2,7 @@ package volume
 
 import (
 	"context"
+	"time"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -9,9 +10,10 @@ import (
 // Comes from: `backup wait` and restores. Does: notices archived writes that the volume has forgotten, because its
 // servers were put back in time (rule E2). Goes to: the commands' reports.
 
-// ArchiveEndsOutside asks the store whether the archive ends with records that this server does not have.
-func (v *Volume) ArchiveEndsOutside(ctx context.Context) (bool, error) {
-	return v.archiver.EndsOutside(ctx)
+// ArchiveEndsOutside asks the store whether the archive ends with records that this server does not have. It also
+// demands an audit that began after since; see archiver.Switch.EndsOutside.
+func (v *Volume) ArchiveEndsOutside(ctx context.Context, since time.Time) (bool, error) {
+	return v.archiver.EndsOutside(ctx, since)
 }
 
 // HasForgotten reports whether this server knows that the volume does not have the archived record at a position.

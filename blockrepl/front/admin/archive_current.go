@@ -6,11 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strconv"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -22,18 +24,31 @@ import (
 // currentBackupRoute asks a volume's master for its newest record number and the state of the volume's backup.
 var currentBackupRoute = relay.Route[relay.None, client.CurrentBackup]{Path: "GET /peer/volumes/{name}/current-backup"}
 
-// archiveEndRoute has a server read from the store where a volume's archive ends.
-var archiveEndRoute = relay.Route[relay.None, archiveEnd]{Path: "GET /peer/volumes/{name}/archive-end"}
+// archiveEndRoute has a server read from the store where a volume's archive ends, and audit the backup.
+var archiveEndRoute = relay.Route[archiveEndRequest, archiveEnd]{Path: "GET /peer/volumes/{name}/archive-end", Parameter: "request"}
+
+type archiveEndRequest struct {
+	// Waited is how long ago the audit may have begun. It is a duration because the servers' clocks may differ.
+	Waited time.Duration `json:"waited"`
+}
 
 type archiveEnd struct {
-	Outside bool   `json:"outside"`        // the server does not have the archive's last record
-	Loss    string `json:"loss,omitempty"` // the text of an archiver.ErrUnrestorable
+	Outside  bool   `json:"outside"`            // the server does not have the archive's last record
+	Loss     string `json:"loss,omitempty"`     // the text of an archiver.ErrUnrestorable
+	Auditing bool   `json:"auditing,omitempty"` // the audit has not ended yet
+	// Archive is the server's view after the audit. It is nil if the server does not archive the volume.
+	Archive *client.ArchiveStatus `json:"archive,omitempty"`
 }
 
 // archiveEndWait bounds one server's attempt to read where an archive ends.
 const archiveEndWait = 30 * time.Second
 
 func (d *API) serveCurrentBackup(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
+	waited, err := strconv.ParseUint(cmp.Or(r.URL.Query().Get("waited_ms"), "0"), 10, 40) // 40 bits fit into a Duration
+	if err != nil {
+		return fmt.Errorf("%w: waited_ms: want a number of milliseconds", server.ErrBadRequest)
+	}
+	since := time.Now().Add(-time.Duration(waited) * time.Millisecond)
 	roster := v.State().Roster
 	master := cmp.Or(roster.Master(), d.server.ID())
 	current, err := currentBackupRoute.On(v.Name(), v.UUID()).Call(r.Context(), d.server.Relay, master, relay.None{})
@@ -52,9 +67,12 @@ func (d *API) serveCurrentBackup(w http.ResponseWriter, r *http.Request, v *volu
 		current.Archive = v.Archived()
 	}
 	if r.URL.Query().Has("check") && current.Archive != nil && current.Archive.LeftOut == "" && !current.Archive.Unused {
-		if err := d.checkArchiveEnd(r.Context(), v, master); err != nil {
+		audited, err := d.checkArchiveEnd(r.Context(), v, master, since)
+		if err != nil {
 			return err
 		}
+		current.Audited = audited != nil
+		current.Archive = cmp.Or(audited, current.Archive)
 	}
 	if d.server.Scope(r.Context()).Limited() {
 		forgetHolders(current.Archive)
@@ -66,41 +84,59 @@ func (d *API) serveCurrentBackup(w http.ResponseWriter, r *http.Request, v *volu
 // checkArchiveEnd fails if the archive ends with writes that v does not have, or if no server can find that out. The
 // in-sync slaves stand in for a master that cannot reach the store, because backups go on without that master. It also
 // fails if the store has lost an object, and then asks all of them, because only the sender can replace the object.
-func (d *API) checkArchiveEnd(ctx context.Context, v *volume.Volume, master record.ServerID) (failure error) {
+//
+// It returns the view of a server whose audit began after since and has passed. That view is nil if the master runs
+// release 0.5.0, and no upgraded slave archives the volume.
+func (d *API) checkArchiveEnd(ctx context.Context, v *volume.Volume, master record.ServerID, since time.Time) (*client.ArchiveStatus, error) {
 	servers := []record.ServerID{master}
 	for _, m := range v.State().Roster.InSync {
 		if m.ID != master {
 			servers = append(servers, m.ID)
 		}
 	}
-	var loss error
+	var loss, failure error
 	for _, id := range servers {
-		end, err := archiveEndRoute.On(v.Name(), v.UUID()).Within(archiveEndWait).Call(ctx, d.server.Relay, id, relay.None{})
+		end, err := archiveEndRoute.On(v.Name(), v.UUID()).Within(archiveEndWait).Call(ctx, d.server.Relay, id, archiveEndRequest{time.Since(since)})
 		switch {
-		case id == master && isType[*relay.UnsupportedError](err): // a master of release 0.5.0 has only its memory
-			return nil
+		case isType[*relay.UnsupportedError](err): // a server of release 0.5.0 has only its memory
 		case err != nil:
 			failure = cmp.Or(failure, fmt.Errorf("%w: server %s cannot read where the archive ends: %s", replica.ErrRefused, id, err.Error()))
 		case end.Outside:
-			return fmt.Errorf("%w: the archive ends with writes that server %s does not have; if the cluster was put back in time, restart its servers", replica.ErrRefused, id)
+			return nil, fmt.Errorf("%w: the archive ends with writes that server %s does not have; if the cluster was put back in time, restart its servers", replica.ErrRefused, id)
 		case end.Loss != "":
 			loss = cmp.Or(loss, fmt.Errorf("%w: %s", replica.ErrRefused, end.Loss))
-		case loss == nil:
-			return nil
+		case loss != nil:
+		case end.Auditing:
+			return nil, fmt.Errorf("%w: %w", replica.ErrRefused, archiver.ErrAuditing)
+		case end.Archive == nil && id == master:
+			failure = fmt.Errorf("%w: server %s does not archive the volume", replica.ErrRefused, id)
+		case end.Archive == nil:
+		case end.Archive.Description != nil && len(end.Archive.Description.Snapshots) > 0:
+			loss = fmt.Errorf("%w: snapshot %s cannot be restored from the archive yet", replica.ErrRefused, end.Archive.Description.Snapshots[0])
+		default:
+			return end.Archive, nil
 		}
 	}
-	return cmp.Or(loss, failure)
+	return nil, cmp.Or(loss, failure)
 }
 
-func (d *API) readArchiveEnd(ctx context.Context, _ relay.None) (end archiveEnd, _ error) {
+func (d *API) readArchiveEnd(ctx context.Context, q archiveEndRequest) (archiveEnd, error) {
 	v, err := d.server.Host().Called(ctx)
-	if err == nil {
-		end.Outside, err = v.ArchiveEndsOutside(ctx)
+	if err != nil {
+		return archiveEnd{}, err
 	}
-	if errors.Is(err, archiver.ErrUnrestorable) {
+	outside, err := v.ArchiveEndsOutside(ctx, time.Now().Add(-max(q.Waited, 0)))
+	switch {
+	case errors.Is(err, archiver.ErrUnrestorable):
 		return archiveEnd{Loss: err.Error()}, nil
+	case errors.Is(err, archiver.ErrAuditing):
+		return archiveEnd{Auditing: true}, nil
+	case errors.Is(err, archiver.ErrIdle):
+		return archiveEnd{}, nil
+	case err != nil:
+		return archiveEnd{}, err
 	}
-	return end, err
+	return archiveEnd{Outside: outside, Archive: v.Archived()}, nil
 }
 
 func (d *API) confirmBackup(ctx context.Context, _ relay.None) (client.CurrentBackup, error) {

@@ -34,7 +34,10 @@ func (d *API) archiveRoutes() []Route {
 	}, {
 		Pattern: "GET /v1/volumes/{name}/current-backup", Action: access.Watch, forwardable: true, lookup: confirmedLookup,
 		Summary: "Show the volume's newest record, and how far its backup has come.",
-		Query:   []Parameter{{"check", Flag, "Also read the archive's end, and fail unless the volume has that record."}},
+		Query: []Parameter{
+			{"check", Flag, "Also audit the backup, and fail unless it is complete and the volume has its last record."},
+			{"waited_ms", Number, "With check: accept an audit that began within this many milliseconds before the request."},
+		},
 		Handler: query[client.CurrentBackup](d, d.serveCurrentBackup),
 	}, {
 		Pattern: "GET /v1/archive/pending-removals", Action: access.Watch, Filtered: true,

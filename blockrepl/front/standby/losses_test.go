@@ -18,8 +18,10 @@ import (
 func rareAudits(_ *site, o *server.Options) { o.Archive.Audit, o.Archive.Bases = 0, 24*time.Hour }
 
 // vouches reports whether `backup wait` would succeed.
-func (s *site) vouches() bool {
-	current, err := s.operator().CheckedBackup(s.w.t.Context(), disk)
+func (s *site) vouches() bool { return s.vouchesFor(disk, time.Now()) }
+
+func (s *site) vouchesFor(volume string, since time.Time) bool {
+	current, err := s.operator().CheckedBackup(s.w.t.Context(), volume, since)
 	st := current.Archive
 	return err == nil && st != nil && !st.Unused && st.HasAll(current.Number) && !st.Unproven && st.UnprovenSnapshot == ""
 }
@@ -33,11 +35,17 @@ func (w *world) loseAll(dirs ...string) {
 func TestBackupWaitVouchesOnlyAfterALossIsMended(t *testing.T) {
 	for name, spoil := range map[string]func(w *world){
 		"lost manifest and data": func(w *world) { w.loseAll("heads/", "chunks/") },
-		"lost base":              func(w *world) { w.loseAll("bases/") },
-		"lost bucket":            func(w *world) { w.loseAll("") },
-		"cold manifest":          func(w *world) { w.bucket.Freeze("heads/") },
-		"cold description":       func(w *world) { w.bucket.Freeze("descriptions/") },
-		"cold bucket":            func(w *world) { w.bucket.Freeze("") },
+		"lost data":              func(w *world) { w.loseAll("chunks/") },
+		"lost data, master of 0.5.0": func(w *world) {
+			w.a.Hide(w.a.masterOf(disk), "archive-end")
+			w.loseAll("chunks/")
+		},
+		"cold data":        func(w *world) { w.bucket.Freeze("volumes/" + w.a.volume(disk).UUID().String() + "/chunks/") },
+		"lost base":        func(w *world) { w.loseAll("bases/") },
+		"lost bucket":      func(w *world) { w.loseAll("") },
+		"cold manifest":    func(w *world) { w.bucket.Freeze("heads/") },
+		"cold description": func(w *world) { w.bucket.Freeze("descriptions/") },
+		"cold bucket":      func(w *world) { w.bucket.Freeze("") },
 		"damaged manifest": func(w *world) {
 			w.a.must(nil, w.bucket.At(0).Put(w.t.Context(), "heads/"+w.a.volume(disk).UUID().String(), []byte("rot"), false))
 		},

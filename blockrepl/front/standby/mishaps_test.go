@@ -269,7 +269,7 @@ func TestBackupWaitReadsWhereTheArchiveEnds(t *testing.T) {
 		a.create(disk, 8*slotApart)
 		a.put(disk, 1, 0)
 		vouches := func() bool {
-			current, err := a.operator().CheckedBackup(ctx, disk)
+			current, err := a.operator().CheckedBackup(ctx, disk, time.Now())
 			return err == nil && current.Archive.HasAll(current.Number)
 		}
 		time.Sleep(time.Minute)

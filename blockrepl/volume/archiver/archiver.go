@@ -101,7 +101,8 @@ type Archiver struct {
 	describer          *jobs.Job    // runs describeStep
 	writtenAtLastRound atomic.Int64 // State.WrittenBytes at the last round; negative before the first round
 	audited            auditState
-	losses             losses
+	demands            auditDemands
+	sharedAudit        atomic.Pointer[sharedAudit]
 	watch              archive.Watch
 	watchedBases       baseWatch
 	base               baseWork
@@ -231,6 +232,7 @@ func (a *Archiver) step(ctx context.Context) error {
 		a.v.Warn("the archive lacks records; they wait in the journal", "archive", a.o.Store.String(), "err", err)
 	}
 	a.publish(err)
+	a.demands.noteRound(a.audited.suspect != nil, err)
 	return err
 }
 
@@ -294,11 +296,11 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 	}
 	a.up.Archive = a.archive()
 	a.rank = rank
+	a.beginDemandedAudit()
 	if shares, err := a.tendSharing(ctx, now); shares {
-		return err
+		return cmp.Or(err, a.auditShared(ctx))
 	}
-	a.beginLossAudit()
-	defer a.endLossAudit()
+	defer a.endDemandedAudit(a.audited.suspect != nil)
 	if err := a.sendAll(ctx, now, firstSender(&status)); err != nil {
 		a.refreshed = time.Time{}
 		return err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 )
@@ -11,20 +12,20 @@ import (
 // Comes from: `backup wait`. Does: reads where the archive ends, because a machine that was put back in time with its
 // memory has no other sign of that. Goes to: the command's verdict, and the next round.
 
-// EndsOutside reports whether the archive ends with records that this server does not have. It returns
-// ErrUnrestorable if the store has lost an object with which a restore begins. s may be nil.
-func (s *Switch) EndsOutside(ctx context.Context) (bool, error) {
+// EndsOutside reports whether the archive ends with records that this server does not have. If it does not, the error
+// is nil only once an audit that began after since has passed. It is ErrAuditing while that audit runs, and
+// ErrUnrestorable if the store has lost an object. s may be nil.
+func (s *Switch) EndsOutside(ctx context.Context, since time.Time) (bool, error) {
 	var a *Archiver
 	if s != nil {
 		a = s.now.Load()
 	}
 	if a == nil || s.Status() == nil {
-		return false, errors.New("the server does not archive the volume")
+		return false, ErrIdle
 	}
 	stored := a.archive()
 	stored.Gate = nil // a command waits for the answer
 	shared := a.sharedState()
-	unaudited := shared == nil && a.losses.awaitAudit()
 	outside, err := stored.EndsOutside(ctx, records{a})
 	if shared != nil && errors.Is(err, archive.ErrMissing) { // an unwritten clone has no manifest
 		err = nil
@@ -38,8 +39,8 @@ func (s *Switch) EndsOutside(ctx context.Context) (bool, error) {
 	case isLoss(err):
 		a.noteLoss()
 		return false, fmt.Errorf("%w: %w", ErrUnrestorable, err)
-	case err == nil && !outside && unaudited:
-		return false, fmt.Errorf("%w: the store has lost an object, and no audit has found the backup complete since", ErrUnrestorable)
+	case err == nil && !outside:
+		return false, a.awaitAudit(ctx, since)
 	}
 	return outside, err
 }

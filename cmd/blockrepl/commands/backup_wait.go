@@ -25,7 +25,8 @@ func backupWaitCommand() *cli.Command {
 		Description: `Returns when everything written to VOLUME so far can be restored from the archive, with its
 options and named snapshots. Use it before you switch a cluster off: stop the clients first,
 so that they flush their caches. It also waits until the newest base (full backup) is proven
-equal to the volume, and the bases of its snapshots equal to those snapshots.
+equal to the volume, and the bases of its snapshots equal to those snapshots. Last, a server
+lists the backup's objects. If the store has lost one, the command waits until that is mended.
 
 The volume's master must confirm which write is the newest. While it cannot, because it or the
 server that you ask is cut off, the command keeps waiting and says why.
@@ -59,6 +60,10 @@ type awaitedBackup struct {
 	err         error
 	// unprovenAt is the highest archived or proven number at the first poll at which only the proof was missing, or 0.
 	unprovenAt uint64
+	// completeAt is when the round of polls began in which the servers first reported a complete backup, or zero. Only
+	// a later audit counts.
+	completeAt time.Time
+	audited    bool // the last successful poll rests on such an audit
 }
 
 func backupWait(c *cli.Context, a *client.Client) error {
@@ -168,8 +173,10 @@ func awaitBackups(ctx context.Context, c *cli.Context, a *client.Client, list []
 	quiet := *a
 	quiet.Passed = nil // or every forwarded poll would print a line
 	told := map[string]bool{}
+	defer remarkOnUnaudited(c, list)
 	for list = slices.Clone(list); ; {
-		inParallel(len(list), confirmsMax, func(i int) { list[i].ask(ctx, &quiet) })
+		now := time.Now() // the same for all volumes, so that clones can share an audit
+		inParallel(len(list), confirmsMax, func(i int) { list[i].ask(ctx, &quiet, now) })
 		list = slices.DeleteFunc(list, func(b *awaitedBackup) bool { return b.over })
 		doubts := map[string]string{}
 		for _, b := range list {
@@ -187,15 +194,32 @@ func awaitBackups(ctx context.Context, c *cli.Context, a *client.Client, list []
 	}
 }
 
+// remarkOnUnaudited names the volumes whose wait has succeeded by the servers' memory alone.
+func remarkOnUnaudited(c *cli.Context, list []*awaitedBackup) {
+	var names []string
+	for _, b := range list {
+		if b.over && b.err == nil && b.archive.LeftOut == "" && !b.archive.Unused && !b.audited {
+			names = append(names, b.name)
+		}
+	}
+	if len(names) > 0 {
+		fmt.Fprintf(c.App.ErrWriter, "the store was not checked for %s, because servers before release 0.6.0 answer from memory; check each volume, as with: blockrepl backup verify %s\n",
+			units.Some(names, 10), names[0])
+	}
+}
+
 // ask polls the volume's backup state, and updates b. It has the store read only before a success, so that a long wait
 // costs no requests to the store.
-func (b *awaitedBackup) ask(ctx context.Context, a *client.Client) {
+func (b *awaitedBackup) ask(ctx context.Context, a *client.Client, now time.Time) {
 	earlier := b.unconfirmed
 	b.poll(ctx, a, a.ByID(b.uuid).CurrentBackup)
 	if b.over && b.err == nil && b.archive.LeftOut == "" {
 		b.over = false
 		b.unconfirmed = cmp.Or(earlier, "the archive has not answered in time") // stays if ctx ends first
-		b.poll(ctx, a, a.ByID(b.uuid).CheckedBackup)
+		b.completeAt = cmp.Or(b.completeAt, now)
+		b.poll(ctx, a, func(ctx context.Context, name string) (client.CurrentBackup, error) {
+			return a.ByID(b.uuid).CheckedBackup(ctx, name, b.completeAt)
+		})
 	}
 }
 
@@ -226,6 +250,7 @@ func (b *awaitedBackup) note(current *client.CurrentBackup) {
 		b.confirmed = true
 	}
 	b.archive = current.Archive
+	b.audited = current.Audited
 	b.unconfirmed = ""
 	if b.archive == nil {
 		b.err = &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s does not send %s to an archive, and is not ready to take that task over from another server", current.Server, b.name),

@@ -85,6 +85,22 @@ func TestBackupWaitNeedsOneServerThatReadsTheArchive(t *testing.T) {
 	})
 }
 
+func TestBackupWaitSaysThatOldServersAnswerFromMemory(t *testing.T) {
+	atCluster(t, func(o operator) {
+		const remark = "the store was not checked for db"
+		o.do("volume create db 1MiB --servers a,b,c", 0, "")
+		o.put("db", 0, "data")
+		o.settle()
+		o.Hide(0, "archive-end")
+		if out := o.do("backup wait db", 0, "can be restored"); strings.Contains(out, remark) {
+			o.T.Errorf("no upgraded slave has checked the store: %s", out)
+		}
+		o.Hide(1, "archive-end")
+		o.Hide(2, "archive-end")
+		o.do("backup wait db", 0, remark)
+	})
+}
+
 func TestBackupWaitForAllVolumes(t *testing.T) {
 	atCluster(t, func(o operator) {
 		o.do("volume create db 1MiB --servers b,c", 0, "")
