@@ -3,52 +3,157 @@ package populate
 import (
 	"context"
 	"fmt"
+	"slices"
+	"sort"
+	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the plan of a restore. Does: finds out whether the living volume lacks the state that the archive gives
-// (rule E2). Goes to: the restore's remarks.
+// Comes from: the plan of a restore, or of a backup that is opened. Does: finds out whether the living volume
+// contradicts the state that the archive gives (rule E2). Goes to: a refusal that lists both candidates (promise 15), or
+// a remark if the request can mean only the archived state.
 
-// forgottenRoute asks whether the receiver is the master of a volume, and lacks an archived record.
-var forgottenRoute = relay.Route[archivedRecord, bool]{Path: "/peer/archive/forgotten"}
-
-type archivedRecord struct {
-	Volume record.VolumeID `json:"volume"`
-	Number record.Seq      `json:"number"`
-	Sum    uint64          `json:"sum,string"`
-}
+// forgottenRoute asks a volume's master for its objection to an archived state. Other servers answer with none.
+var forgottenRoute = relay.Route[archivedState, objection]{Path: "/peer/archive/forgotten"}
 
 // forgottenWait bounds that question, because a restore must work while the volume's servers hang.
 const forgottenWait = 2 * time.Second
 
-func (s *Service) serveForgotten(_ context.Context, q archivedRecord) (bool, error) {
-	v := s.server.VolumeByID(q.Volume)
-	return v != nil && v.State().Leads && v.HasForgotten(record.Pos{Seq: q.Number, Sum: q.Sum}), nil
+// shortIDDigits is the length from which the beginning of an id names a volume.
+const shortIDDigits = 8
+
+// archivedState is a snapshot, or else the last record of a plan.
+type archivedState struct {
+	Volume   record.VolumeID `json:"volume"`
+	Snapshot string          `json:"snapshot,omitempty"`
+	Number   record.Seq      `json:"number"`
+	Sum      uint64          `json:"sum,string"`
+	Time     int64           `json:"time,string"` // in ns since 1970
 }
 
-// forgottenByMaster returns a remark if another server is the master of the plan's volume, and lacks the planned state.
-func (s *Service) forgottenByMaster(ctx context.Context, plan *planned) []string {
-	id := plan.from.Volume
-	entry, listed := s.server.Directory().Metadata().Volume(id)
-	if !listed || plan.ofClone != nil || plan.snapshot != "" {
-		return nil
+// objection says that a server lacks an archived record, or has another snapshot under an archived snapshot's name.
+type objection struct {
+	Server  string `json:"server,omitempty"`  // "" if there is no objection
+	Serving bool   `json:"serving,omitempty"` // the server is a master that serves, so clients see its state
+	// Time is that of the server's own snapshot, or of its first record that is younger than the archived one. It is in
+	// ns since 1970, and 0 if unknown.
+	Time int64 `json:"time,string"`
+}
+
+func (s *Service) serveForgotten(_ context.Context, q archivedState) (objection, error) {
+	if v := s.server.VolumeByID(q.Volume); v != nil && v.State().Leads {
+		return objectionOf(s.server.ID(), v, q), nil
 	}
-	if v := s.server.VolumeByID(id); v != nil && (v.State().Leads || v.HasForgotten(plan.End.Pos)) { // planRequest has judged
-		return nil
+	return objection{}, nil
+}
+
+func objectionOf(self record.ServerID, v *volume.Volume, q archivedState) (o objection) {
+	if q.Snapshot == "" && v.HasForgotten(record.Pos{Seq: q.Number, Sum: q.Sum}) {
+		return objection{self.String(), v.State().Serving, firstTimeAfter(v, q.Time)}
 	}
-	servers := s.server.Directory().View().Where(directory.Seen.Works)
-	for master, forgotten := range forgottenRoute.Within(forgottenWait).Each(ctx, s.server.Relay, servers, archivedRecord{id, plan.End.Seq, plan.End.Sum}) {
-		if forgotten {
-			return []string{forgottenRemark(entry.Name, master)}
+	if q.Snapshot == "" || !v.State().Serving || v.SnapshotStore == nil {
+		return o
+	}
+	own := v.SnapshotStore.Inventory()
+	for _, b := range slices.Concat(own.Have, own.Missing) {
+		if b.Name != q.Snapshot {
+			continue
+		}
+		if b.Seq == q.Number && b.Time == q.Time {
+			return objection{}
+		}
+		o = objection{self.String(), true, b.Time}
+	}
+	return o
+}
+
+// firstTimeAfter returns the time of v's first record after the time ns. It returns 0 if there is no such record, or if
+// that record may have been trimmed.
+func firstTimeAfter(v *volume.Volume, ns int64) int64 {
+	timeOf := func(seq int) int64 {
+		recs, err := v.Records(record.Seq(seq), record.Seq(seq), 1, 0)
+		if err != nil || len(recs) == 0 {
+			return 0
+		}
+		return recs[0].Time
+	}
+	last := int(v.State().Committed)
+	before := sort.Search(last, func(i int) bool { return timeOf(i+1) > ns })
+	if before == 0 || before == last || timeOf(before) == 0 {
+		return 0
+	}
+	return timeOf(before + 1)
+}
+
+// findObjection returns the objection of the volume's master, or else that of this server's copy.
+func findObjection(ctx context.Context, s *server.Server, q archivedState) (o objection) {
+	if v := s.VolumeByID(q.Volume); v != nil {
+		o = objectionOf(s.ID(), v, q)
+		if v.State().Serving {
+			return o
 		}
 	}
-	return nil
+	if _, listed := s.Directory().Metadata().Volume(q.Volume); !listed {
+		return o
+	}
+	servers := s.Directory().View().Where(directory.Seen.Works)
+	for _, theirs := range forgottenRoute.Within(forgottenWait).Each(ctx, s.Relay, servers, q) {
+		if theirs.Serving {
+			return theirs
+		}
+		if theirs.Server != "" {
+			o = theirs
+		}
+	}
+	return o
 }
 
-func forgottenRemark(volume string, server record.ServerID) string {
-	return fmt.Sprintf("this state has writes that volume %s does not have on server %s; they may be the other side's writes of a split brain, or the forgotten writes of servers that were put back in time; see docs/damage.md", volume, server)
+// checkForgotten refuses a plan that the volume's master contradicts, unless the request can mean only the archived
+// state. It then returns a remark. source is the requested name or id. fixed is set if something other than w has chosen
+// a past state.
+func (w *wanted) checkForgotten(ctx context.Context, s *server.Server, plan *planned, source string, fixed bool) (remarks []string, _ error) {
+	end := plan.moment(plan.End)
+	if plan.snapshot == "" && end.Sum == 0 { // no record to compare
+		return nil, nil
+	}
+	id, name := plan.from.Volume, plan.from.Name
+	o := findObjection(ctx, s, archivedState{id, plan.snapshot, end.Seq, end.Sum, end.Time})
+	if o.Server == "" {
+		return nil, nil
+	}
+	archived := client.FormatTime(time.Unix(0, end.Time))
+	var remark, flags string
+	if plan.snapshot != "" {
+		remark = fmt.Sprintf("the archive's snapshot %s is not the one that volume %s has under that name on server %s, which was taken at %s",
+			plan.snapshot, name, o.Server, client.FormatTime(time.Unix(0, o.Time)))
+		flags = fmt.Sprintf("--source %s --at %s", id, plan.snapshot)
+		fixed = fixed || len(source) >= shortIDDigits && strings.HasPrefix(id.String(), source)
+	} else {
+		remark = fmt.Sprintf("this state has writes that volume %s does not have on server %s; they may be the other side's writes of a split brain, or the forgotten writes of servers that were put back in time; see docs/damage.md", name, o.Server)
+		// An id does not choose here, because both histories have the same id, and jobs ask by id for what a user has named.
+		flags = fmt.Sprintf("--source %s --at %d", id, end.Seq)
+		fixed = fixed || w.Seq != 0 || w.precedesReturn(plan, o)
+	}
+	if fixed || !o.Serving {
+		return []string{remark}, nil
+	}
+	return nil, fmt.Errorf("%w: %s; for the volume's own state, try again after `blockrepl backup wait %s`; for the archived state of %s, restore with %s",
+		server.ErrBadRequest, remark, name, archived, flags)
+}
+
+// precedesReturn reports whether the wanted time lies before the volume went back, as far as records show: either the
+// archived history reaches that time, or the master's own history begins later.
+func (w *wanted) precedesReturn(plan *planned, o objection) bool {
+	if w.Time.IsZero() {
+		return false
+	}
+	at := w.Time.UnixNano()
+	return at < o.Time || len(plan.Manifest.Timelines) > 0 && at <= plan.Manifest.End().Time
 }

@@ -65,9 +65,6 @@ func (s *Service) PlanRestore(ctx context.Context, volume string, q *client.From
 // VolumeBytes is the size that it needs.
 func (s *Service) planRestore(ctx context.Context, name string, own record.VolumeID, q *client.FromArchiveRequest) (*planned, client.FromArchiveReport, error) {
 	plan, r, err := planRequest(ctx, s.server, name, own, q, false)
-	if err == nil {
-		r.Remarks = append(r.Remarks, s.forgottenByMaster(ctx, plan)...)
-	}
 	if err == nil && q.WithSnapshots {
 		err = s.planSnapshots(ctx, q, plan, &r)
 	}
@@ -145,9 +142,11 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 	if doubt := plan.Doubt(plan.from.Manifest); doubt != "" && plan.ofClone == nil {
 		r.Remarks = append(r.Remarks, doubt)
 	}
-	if v := s.VolumeByID(plan.from.Volume); v != nil && plan.ofClone == nil && plan.snapshot == "" && v.HasForgotten(plan.End.Pos) {
-		r.Remarks = append(r.Remarks, forgottenRemark(v.Name(), s.ID()))
+	remarks, err := w.checkForgotten(ctx, s, plan, query.Name, r.Baseless != "" || !q.AsOf.IsZero())
+	if err != nil {
+		return nil, r, err
 	}
+	r.Remarks = append(r.Remarks, remarks...)
 	for _, snapshot := range e.Snapshots {
 		r.Snapshots = append(r.Snapshots, snapshot.Name)
 	}

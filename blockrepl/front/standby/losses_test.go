@@ -12,7 +12,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 func rareAudits(_ *site, o *server.Options) { o.Archive.Audit, o.Archive.Bases = 0, 24*time.Hour }
@@ -94,32 +93,6 @@ func TestSnapshotIsUnprovenUntilItsBaseIsCompared(t *testing.T) {
 		})
 		allowed.Store(a.Servers[a.masterOf(disk)].ID())
 		w.await("the proofs", a.vouches)
-	})
-}
-
-func TestEveryServerRemarksOnForgottenWrites(t *testing.T) {
-	(&world{tune: rareAudits}).begin(t, 1, 2, func(w *world) {
-		a, ctx := w.a, w.t.Context()
-		a.create(disk, 8*slotApart)
-		a.put(disk, 1, 0)
-		time.Sleep(time.Minute) // virtual time, for the record that detaches the client
-		w.await("the backup", a.vouches)
-		wantRemarks := func(want int) {
-			for i := range a.Servers {
-				r, err := a.Operator(i).PlanRestore(ctx, "back", client.FromArchiveRequest{Volume: disk})
-				if err != nil || strings.Count(fmt.Sprint(r.Remarks), "forgotten writes") != want {
-					w.t.Errorf("server %d: got %q, %v; want %d remarks", i, r.Remarks, err, want)
-				}
-			}
-		}
-		wantRemarks(0)
-		v := a.volume(disk)
-		forgotten := record.NewZero(0, slotBytes)
-		forgotten.Volume, forgotten.Origin = v.UUID(), a.Servers[0].ID()
-		forgotten.Seal(v.State().Epoch, v.Journal().Last(), time.Now().UnixNano())
-		stored := archive.Archive{Store: w.bucket.At(0), Volume: v.UUID()}
-		a.must(stored.PutRecords(ctx, v.Journal().Last(), []*record.Record{forgotten}))
-		wantRemarks(1)
 	})
 }
 

@@ -51,8 +51,11 @@ var breaks = area{"blockrepl", []mutation{
 	{"vouch for the unproven base of a snapshot", test("TestSnapshotIsUnprovenUntilItsBaseIsCompared"), edits{
 		{"st.UnprovenSnapshot = a.awaitedSnapshot()", `st.UnprovenSnapshot = ""`},
 	}},
-	{"restore forgotten writes at a slave without a remark", test("TestEveryServerRemarksOnForgottenWrites"), edits{
-		{"return []string{forgottenRemark(entry.Name, master)}", "_ = forgottenRemark(entry.Name, master)"},
+	{"restore forgotten writes as the newest state", test("TestEveryServerRefusesForgottenWritesWhileTheMasterLives"), edits{
+		{"if fixed || !o.Serving {", "if true {"},
+	}},
+	{"restore the old snapshot of a reused name", test("TestForgottenStateIsRestoredOnlyOnPurpose"), edits{
+		{"b.Seq == q.Number && b.Time == q.Time", "true"},
 	}},
 	{"forget a rebuilt manifest in a standby's restart", test("TestActivationWarnsOfARebuiltManifestAfterARestart"), edits{
 		{"return s.Rebuilt.Includes(s.Has) || theirs", "return theirs"},

@@ -1,0 +1,100 @@
+package standby_test
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+var archivedStateHint = regexp.MustCompile(`restore with --source (\S+) --at (\w+)`)
+
+func TestForgottenStateIsRestoredOnlyOnPurpose(t *testing.T) {
+	(&world{tune: rareAudits}).begin(t, 1, 1, func(w *world) {
+		a := w.a
+		a.create(disk, 8*slotApart)
+		a.put(disk, 1, 0)
+		w.await("the backup", a.vouches)
+		putBack := a.saveMachines()
+		a.put(disk, 2, slices.Repeat([]int{1}, 20)...)
+		a.snapshot(disk, client.BookmarkRequest{Name: "s"})
+		a.snapshot(disk, client.BookmarkRequest{Name: "once"})
+		time.Sleep(time.Minute) // virtual time, for the record that detaches the client
+		w.await("the backup of the snapshots", a.vouches)
+		a.wantRestored(disk, "s", row(1, 2))
+		before := instant()
+		putBack()
+		a.put(disk, 3, 2)
+		a.snapshot(disk, client.BookmarkRequest{Name: "s"})
+		after := instant()
+		for _, q := range [][2]string{{disk, "s"}, {disk, ""}, {disk, after}, {a.volume(disk).UUID().String(), after}} {
+			got, _, err := a.restore(q[0], q[1])
+			hint := archivedStateHint.FindStringSubmatch(fmt.Sprint(err))
+			if hint == nil {
+				w.t.Fatalf("%q: got %v, %v; want a refusal", q, got, err)
+			}
+			if r := a.wantRestored(hint[1], hint[2], row(1, 2)); len(r.Remarks) == 0 {
+				w.t.Errorf("%q gives no remark", hint[0])
+			}
+		}
+		a.wantRestored(disk, before, row(1, 2))
+		a.wantRestored(disk, "once", row(1, 2))
+	})
+}
+
+// The volume is idle, and its servers were put back with their memory, so no record shows when that was.
+func TestEveryServerRefusesForgottenWritesWhileTheMasterLives(t *testing.T) {
+	(&world{tune: rareAudits}).begin(t, 1, 2, func(w *world) {
+		a, ctx := w.a, w.t.Context()
+		a.create(disk, 8*slotApart)
+		a.put(disk, 1, 0)
+		time.Sleep(time.Minute) // virtual time, for the record that detaches the client
+		w.await("the backup", a.vouches)
+		want := func(i int, at string, refused bool, remarks int) {
+			w.t.Helper()
+			r, err := a.Operator(i).PlanRestore(ctx, "back", client.FromArchiveRequest{Volume: disk, To: at})
+			_, unopened := populate.PlanReading(ctx, a.Servers[i], disk, at, time.Time{})
+			for _, err := range []error{err, unopened} {
+				if (err != nil) != refused || refused && !archivedStateHint.MatchString(err.Error()) {
+					w.t.Errorf("server %d at %q: got %v, want a refusal: %t", i, at, err, refused)
+				}
+			}
+			if strings.Count(fmt.Sprint(r.Remarks), "forgotten writes") != remarks {
+				w.t.Errorf("server %d at %q: got %q, want %d remarks", i, at, r.Remarks, remarks)
+			}
+		}
+		for i := range a.Servers {
+			want(i, "", false, 0)
+		}
+		v := a.volume(disk)
+		first := time.Now()
+		between := instant()
+		second := time.Now()
+		after := instant()
+		end := v.Journal().Last()
+		for _, at := range []time.Time{first, second} {
+			forgotten := record.NewZero(0, slotBytes)
+			forgotten.Volume, forgotten.Origin = v.UUID(), a.Servers[0].ID()
+			forgotten.Seal(v.State().Epoch, end, at.UnixNano())
+			stored := archive.Archive{Store: w.bucket.At(0), Volume: v.UUID()}
+			a.must(stored.PutRecords(ctx, end, []*record.Record{forgotten}))
+			end = forgotten.Pos()
+		}
+		for i := range a.Servers {
+			want(i, "", true, 0)
+			want(i, after, true, 0)
+			want(i, between, false, 1)
+			want(i, fmt.Sprint(end.Seq), false, 1)
+		}
+		master := a.masterOf(disk)
+		a.Kill(master)
+		a.must(a.Operator(1-master).PlanRestore(ctx, "back", client.FromArchiveRequest{Volume: disk}))
+	})
+}
