@@ -14,6 +14,9 @@ var proving = area{"blockrepl", []mutation{
 	{"prefer the name in a manifest of the same instant", test("TestDescriptionNamesTheVolumeUnlessTheManifestIsOfALaterInstant"), edits{
 		{"h.Written.Sub(e.Written) > sameInstant", "h.Written.After(e.Written)"},
 	}},
+	{"vouch for a backup without a new audit", test("TestBackupWaitNoticesLostRecordsAndASnapshotsLostBase"), edits{
+		{"if a.demands.begin(time.Now()) {", "if a.demands.begin(time.Now()) && false {"},
+	}},
 	{"never compare an idle volume", test("TestProofMendsAnIdleVolumeThatChangedWithoutARecord"), edits{
 		{"f.age >= f.every+time.Duration(f.rank)*f.every/proofWaitShare", "f.age >= f.every+time.Duration(f.rank)*f.every/proofWaitShare && false"},
 	}},

@@ -12,6 +12,7 @@
 //	volume_heartbeats.go  a sign of life for each volume, for standbys of release 0.4.0
 //	base.go               copies what has changed in the image when a base is due
 //	audit.go              checks that the newest state is restorable
+//	audit_demands.go      runs an audit for `backup wait`
 //	proof.go              proves that the archive equals the volume; proof_snapshots.go does so for snapshots
 //	measure.go            computes the volume's side of that proof
 //	describe.go           keeps the description current
