@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -40,23 +41,36 @@ type archivedState struct {
 
 // objection says that a server lacks an archived record, or has another snapshot under an archived snapshot's name.
 type objection struct {
-	Server  string `json:"server,omitempty"`  // "" if there is no objection
-	Serving bool   `json:"serving,omitempty"` // the server is a master that serves, so clients see its state
+	Server string `json:"server,omitempty"` // "" if there is no objection
+	Leased bool   `json:"leased,omitempty"` // the server is a master with a lease, so clients see its state
 	// Time is that of the server's own snapshot, or of its first record that is younger than the archived one. It is in
 	// ns since 1970, and 0 if unknown.
 	Time int64 `json:"time,string"`
 }
 
-func (s *Service) serveForgotten(_ context.Context, q archivedState) (objection, error) {
+func (s *Service) serveForgotten(ctx context.Context, q archivedState) (objection, error) {
 	if v := s.server.VolumeByID(q.Volume); v != nil && v.State().Leads {
-		return objectionOf(s.server.ID(), v, q), nil
+		return confirmedObjection(ctx, s.server.ID(), v, q), nil
 	}
 	return objection{}, nil
 }
 
+// confirmedObjection is objectionOf with Leased. Only a master with a lease may cause a refusal, because a master that
+// was cut off and replaced also lacks archived records: those of its successor.
+func confirmedObjection(ctx context.Context, self record.ServerID, v *volume.Volume, q archivedState) objection {
+	o := objectionOf(self, v, q)
+	if o.Server != "" {
+		ctx, cancel := context.WithTimeout(ctx, forgottenWait/2)
+		defer cancel()
+		v.RenewLease(ctx)
+		o.Leased = v.State().Leased
+	}
+	return o
+}
+
 func objectionOf(self record.ServerID, v *volume.Volume, q archivedState) (o objection) {
 	if q.Snapshot == "" && v.HasForgotten(record.Pos{Seq: q.Number, Sum: q.Sum}) {
-		return objection{self.String(), v.State().Serving, firstTimeAfter(v, q.Time)}
+		return objection{Server: self.String(), Time: firstTimeAfter(v, q.Time)}
 	}
 	if q.Snapshot == "" || !v.State().Serving || v.SnapshotStore == nil {
 		return o
@@ -69,7 +83,7 @@ func objectionOf(self record.ServerID, v *volume.Volume, q archivedState) (o obj
 		if b.Seq == q.Number && b.Time == q.Time {
 			return objection{}
 		}
-		o = objection{self.String(), true, b.Time}
+		o = objection{Server: self.String(), Time: b.Time}
 	}
 	return o
 }
@@ -95,8 +109,8 @@ func firstTimeAfter(v *volume.Volume, ns int64) int64 {
 // findObjection returns the objection of the volume's master, or else that of this server's copy.
 func findObjection(ctx context.Context, s *server.Server, q archivedState) (o objection) {
 	if v := s.VolumeByID(q.Volume); v != nil {
-		o = objectionOf(s.ID(), v, q)
-		if v.State().Serving {
+		o = confirmedObjection(ctx, s.ID(), v, q)
+		if v.State().Leased {
 			return o
 		}
 	}
@@ -105,7 +119,7 @@ func findObjection(ctx context.Context, s *server.Server, q archivedState) (o ob
 	}
 	servers := s.Directory().View().Where(directory.Seen.Works)
 	for _, theirs := range forgottenRoute.Within(forgottenWait).Each(ctx, s.Relay, servers, q) {
-		if theirs.Serving {
+		if theirs.Leased {
 			return theirs
 		}
 		if theirs.Server != "" {
@@ -136,16 +150,16 @@ func (w *wanted) checkForgotten(ctx context.Context, s *server.Server, plan *pla
 		flags = fmt.Sprintf("--source %s --at %s", id, plan.snapshot)
 		fixed = fixed || len(source) >= shortIDDigits && strings.HasPrefix(id.String(), source)
 	} else {
-		remark = fmt.Sprintf("this state has writes that volume %s does not have on server %s; they may be the other side's writes of a split brain, or the forgotten writes of servers that were put back in time; see docs/damage.md", name, o.Server)
+		remark = fmt.Sprintf("this state has writes that volume %s does not have on server %s; they may be writes that a promotion gave up, the other side's writes of a split brain, or the forgotten writes of servers that were put back in time; see docs/damage.md", name, o.Server)
 		// An id does not choose here, because both histories have the same id, and jobs ask by id for what a user has named.
 		flags = fmt.Sprintf("--source %s --at %d", id, end.Seq)
 		fixed = fixed || w.Seq != 0 || w.precedesReturn(plan, o)
 	}
-	if fixed || !o.Serving {
+	if fixed || !o.Leased {
 		return []string{remark}, nil
 	}
 	return nil, fmt.Errorf("%w: %s; for the volume's own state, try again after `blockrepl backup wait %s`; for the archived state of %s, restore with %s",
-		server.ErrBadRequest, remark, name, archived, flags)
+		replica.ErrRefused, remark, name, archived, flags)
 }
 
 // precedesReturn reports whether the wanted time lies before the volume went back, as far as records show: either the

@@ -1,6 +1,7 @@
 package standby_test
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -39,6 +40,9 @@ func TestForgottenStateIsRestoredOnlyOnPurpose(t *testing.T) {
 			hint := archivedStateHint.FindStringSubmatch(fmt.Sprint(err))
 			if hint == nil {
 				w.t.Fatalf("%q: got %v, %v; want a refusal", q, got, err)
+			}
+			if e, ok := errors.AsType[*client.CommandError](err); !ok || e.Code != client.CodeRefused {
+				w.t.Errorf("%q: got %#v, want the code of a refusal", q, err)
 			}
 			if r := a.wantRestored(hint[1], hint[2], row(1, 2)); len(r.Remarks) == 0 {
 				w.t.Errorf("%q gives no remark", hint[0])
@@ -96,5 +100,28 @@ func TestEveryServerRefusesForgottenWritesWhileTheMasterLives(t *testing.T) {
 		master := a.masterOf(disk)
 		a.Kill(master)
 		a.must(a.Operator(1-master).PlanRestore(ctx, "back", client.FromArchiveRequest{Volume: disk}))
+	})
+}
+
+// A master that reaches no other server cannot tell forgotten writes from those of a successor.
+func TestMasterWithoutALeaseRefusesNoBackup(t *testing.T) {
+	(&world{tune: rareAudits}).begin(t, 1, 3, func(w *world) {
+		a, ctx := w.a, w.t.Context()
+		a.must(a.operator().Create(ctx, disk, client.CreateRequest{SizeBytes: 8 * slotApart, Servers: []string{"a", "b", "c"}}))
+		a.awaitHealthy(disk)
+		a.put(disk, 1, 0)
+		time.Sleep(time.Minute) // virtual time, for the record that detaches the client
+		w.await("the backup", a.vouches)
+		v, master := a.volume(disk), a.masterOf(disk)
+		a.Kill((master + 1) % 3)
+		a.Kill((master + 2) % 3)
+		w.await("the end of the lease", func() bool { return a.leader(disk) == nil })
+		end := v.Journal().Last()
+		later := record.NewZero(0, slotBytes)
+		later.Volume, later.Origin = v.UUID(), a.Servers[master].ID()
+		later.Seal(v.State().Epoch, end, time.Now().UnixNano())
+		stored := archive.Archive{Store: w.bucket.At(0), Volume: v.UUID()}
+		a.must(stored.PutRecords(ctx, end, []*record.Record{later}))
+		a.must(populate.PlanReadingChecked(ctx, a.Servers[master], disk, "", time.Time{}))
 	})
 }

@@ -52,7 +52,7 @@ var breaks = area{"blockrepl", []mutation{
 		{"st.UnprovenSnapshot = a.awaitedSnapshot()", `st.UnprovenSnapshot = ""`},
 	}},
 	{"restore forgotten writes as the newest state", test("TestEveryServerRefusesForgottenWritesWhileTheMasterLives"), edits{
-		{"if fixed || !o.Serving {", "if true {"},
+		{"if fixed || !o.Leased {", "if true {"},
 	}},
 	{"restore the old snapshot of a reused name", test("TestForgottenStateIsRestoredOnlyOnPurpose"), edits{
 		{"b.Seq == q.Number && b.Time == q.Time", "true"},
