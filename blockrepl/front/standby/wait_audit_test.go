@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
 )
 
 // chunkListings counts, delays and refuses the listings of chunks.
@@ -76,6 +77,20 @@ func TestBackupWaitOutlastsOneLongAudit(t *testing.T) {
 		if got := listings.count.Load(); got != 1 {
 			a.w.t.Errorf("got %d listings of the chunks, want 1", got)
 		}
+	})
+}
+
+// Every new audit misses the newest records here, so only the second audit of the same records can pass.
+func TestBackupWaitEndsOnABusyVolumeWhoseListingsLag(t *testing.T) {
+	withBackup(t, 1, func(a *site, _ *chunkListings) {
+		a.faults(archivetest.Faults{ListLag: 30 * time.Second})
+		since := time.Now()
+		time.Sleep(time.Millisecond) // virtual time, which a request would otherwise not take
+		a.w.await("a passed audit", func() bool {
+			a.put(disk, 3, 0)
+			current, err := a.operator().CheckedBackup(a.w.t.Context(), disk, since)
+			return err == nil && current.Audited
+		})
 	})
 }
 

@@ -300,7 +300,7 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 	if shares, err := a.tendSharing(ctx, now); shares {
 		return cmp.Or(err, a.auditShared(ctx))
 	}
-	defer a.endDemandedAudit(a.audited.suspect != nil)
+	defer a.endDemandedAudit()
 	if err := a.sendAll(ctx, now, firstSender(&status)); err != nil {
 		a.refreshed = time.Time{}
 		return err

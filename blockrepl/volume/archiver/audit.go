@@ -20,6 +20,8 @@ type auditState struct {
 	time    time.Time  // when the audit ran; zero forces the next audit
 	end     record.Pos // the archive's last record at that audit
 	suspect *suspectBase
+	// suspectBeforeDemand is set if the base was suspect already when the demanded audit began.
+	suspectBeforeDemand bool
 }
 
 const (

@@ -138,16 +138,17 @@ func (a *Archiver) awaitAudit(ctx context.Context, since time.Time) error {
 func (a *Archiver) beginDemandedAudit() {
 	if a.demands.begin(time.Now()) {
 		a.audited.time = time.Time{}
+		a.audited.suspectBeforeDemand = a.audited.suspect != nil
 		a.snapshots.checked = time.Time{}
 	}
 }
 
-// endDemandedAudit lets the server vouch once both audits have run, and the volume's audit has passed. wasSuspect says
-// that the round began with a suspect base.
-func (a *Archiver) endDemandedAudit(wasSuspect bool) {
+// endDemandedAudit lets the server vouch once both audits have run, and the volume's audit has passed.
+func (a *Archiver) endDemandedAudit() {
 	switch _, pending := a.demands.pending(); {
 	case !pending || a.audited.suspect != nil:
-	case wasSuspect: // the second audit of a suspect base omits the newer records
+	case a.audited.suspectBeforeDemand: // the second audit of a suspect base omits the records after the first
+		a.audited.suspectBeforeDemand = false
 		a.audited.time = time.Time{}
 		a.job.Wake()
 	case !a.audited.time.IsZero() && !a.snapshots.checked.IsZero():
