@@ -46,7 +46,7 @@ var breaks = area{"blockrepl", []mutation{
 		{"case end.Outside:", "case end.Outside && false:"},
 	}},
 	{"vouch without an audit after a lost manifest", test("TestBackupWaitVouchesOnlyAfterALossIsMended"), edits{
-		{"!outside && unaudited:", "!outside && unaudited && false:"},
+		{"return false, a.awaitAudit(ctx, since)", "return false, nil"},
 	}},
 	{"vouch for the unproven base of a snapshot", test("TestSnapshotIsUnprovenUntilItsBaseIsCompared"), edits{
 		{"st.UnprovenSnapshot = a.awaitedSnapshot()", `st.UnprovenSnapshot = ""`},
