@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -17,7 +18,8 @@ func (v *Volume) ArchiveEndsOutside(ctx context.Context, since time.Time) (bool,
 }
 
 // HasForgotten reports whether this server knows that the volume does not have the archived record at a position.
-func (v *Volume) HasForgotten(at record.Pos) bool {
+// The archived epochs decide if the journal is trimmed past that position.
+func (v *Volume) HasForgotten(at record.Pos, archived []archive.Epoch) bool {
 	log := v.Journal()
 	if log == nil || v.archiver == nil || at.Sum == 0 {
 		return false
@@ -25,5 +27,8 @@ func (v *Volume) HasForgotten(at record.Pos) bool {
 	if own, err := log.Position(at.Seq); err == nil {
 		return own != at
 	}
-	return at.Seq > log.Last().Seq && (v.State().Leads || v.archiver.Disagrees())
+	if at.Seq <= log.Last().Seq {
+		return v.archiver.ForksBefore(archived, at.Seq)
+	}
+	return v.State().Leads || v.archiver.Disagrees()
 }

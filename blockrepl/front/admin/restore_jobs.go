@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
+	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -68,6 +69,9 @@ func (d *API) resolveBackup(ctx context.Context, q client.ResolveBackupRequest) 
 	a, err := catalog.Resolve(query)
 	if err != nil {
 		return r, &archiveError{err}
+	}
+	if err := populate.CheckSnapshotName(ctx, d.server, &q, a.Volume); err != nil {
+		return r, err
 	}
 	return client.ResolvedBackup{UUID: a.Volume.String(), LatestUUID: a.Latest.String(), Notes: a.Notes}, nil
 }

@@ -2,6 +2,7 @@ package populate
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sort"
@@ -13,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -37,6 +39,7 @@ type archivedState struct {
 	Number   record.Seq      `json:"number"`
 	Sum      uint64          `json:"sum,string"`
 	Time     int64           `json:"time,string"` // in ns since 1970
+	Epochs   []archive.Epoch `json:"epochs,omitempty"`
 }
 
 // objection says that a server lacks an archived record, or has another snapshot under an archived snapshot's name.
@@ -69,7 +72,7 @@ func confirmedObjection(ctx context.Context, self record.ServerID, v *volume.Vol
 }
 
 func objectionOf(self record.ServerID, v *volume.Volume, q archivedState) (o objection) {
-	if q.Snapshot == "" && v.HasForgotten(record.Pos{Seq: q.Number, Sum: q.Sum}) {
+	if q.Snapshot == "" && v.HasForgotten(record.Pos{Seq: q.Number, Sum: q.Sum}, q.Epochs) {
 		return objection{Server: self.String(), Time: firstTimeAfter(v, q.Time)}
 	}
 	if q.Snapshot == "" || !v.State().Serving || v.SnapshotStore == nil {
@@ -138,7 +141,11 @@ func (w *wanted) checkForgotten(ctx context.Context, s *server.Server, plan *pla
 		return nil, nil
 	}
 	id, name := plan.from.Volume, plan.from.Name
-	o := findObjection(ctx, s, archivedState{id, plan.snapshot, end.Seq, end.Sum, end.Time})
+	q := archivedState{Volume: id, Snapshot: plan.snapshot, Number: end.Seq, Sum: end.Sum, Time: end.Time}
+	if plan.snapshot == "" && plan.ofClone == nil { // a clone's plan has the origin's manifest
+		q.Epochs = plan.Manifest.Epochs
+	}
+	o := findObjection(ctx, s, q)
 	if o.Server == "" {
 		return nil, nil
 	}
@@ -160,6 +167,24 @@ func (w *wanted) checkForgotten(ctx context.Context, s *server.Server, plan *pla
 	}
 	return nil, fmt.Errorf("%w: %s; for the volume's own state, try again after `blockrepl backup wait %s`; for the archived state of %s, restore with %s",
 		replica.ErrRefused, remark, name, archived, flags)
+}
+
+// CheckSnapshotName refuses q if it names a snapshot of the archived volume id, and the living volume has reused that
+// name. The restore that follows q cannot refuse, because it gets the id and not what the user has typed.
+func CheckSnapshotName(ctx context.Context, s *server.Server, q *client.ResolveBackupRequest, id record.VolumeID) error {
+	w, _ := parseWanted(q.At, s.Wall().Local()) // the restore reports an invalid moment
+	if w.snapshot == "" {
+		return nil
+	}
+	byID := client.FromArchiveRequest{ArchivePlace: q.ArchivePlace, Volume: id.String(), To: q.At, AcceptLoss: true}
+	plan, _, err := planRequest(ctx, s, "", record.VolumeID{}, &byID, false)
+	if errors.Is(err, server.ErrNotFound) { // the restore reports a missing snapshot
+		return nil
+	}
+	if err == nil {
+		_, err = w.checkForgotten(ctx, s, plan, q.Name, !q.AsOf.IsZero())
+	}
+	return err
 }
 
 // precedesReturn reports whether the wanted time lies before the volume went back, as far as records show: either the

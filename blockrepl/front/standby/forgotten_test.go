@@ -50,6 +50,17 @@ func TestForgottenStateIsRestoredOnlyOnPurpose(t *testing.T) {
 		}
 		a.wantRestored(disk, before, row(1, 2))
 		a.wantRestored(disk, "once", row(1, 2))
+
+		// The Kubernetes driver has a name or a claim resolved first, and then restores by id.
+		ctx, id := w.t.Context(), a.volume(disk).UUID().String()
+		for _, q := range []client.ResolveBackupRequest{{Name: disk, At: "s"}, {Among: []string{id}, At: "s"}} {
+			if _, err := a.operator().ResolveBackup(ctx, q); !archivedStateHint.MatchString(fmt.Sprint(err)) {
+				w.t.Errorf("%+v: got %v, want a refusal", q, err)
+			}
+		}
+		for _, q := range []client.ResolveBackupRequest{{Name: id, At: "s"}, {Name: id[:8], At: "s"}, {Name: disk, At: "once"}, {Name: disk, At: "none"}} {
+			a.must(a.operator().ResolveBackup(ctx, q))
+		}
 	})
 }
 
@@ -123,5 +134,33 @@ func TestMasterWithoutALeaseRefusesNoBackup(t *testing.T) {
 		stored := archive.Archive{Store: w.bucket.At(0), Volume: v.UUID()}
 		a.must(stored.PutRecords(ctx, end, []*record.Record{later}))
 		a.must(populate.PlanReadingChecked(ctx, a.Servers[master], disk, "", time.Time{}))
+	})
+}
+
+func TestForgottenWritesAreRefusedAfterTheJournalIsTrimmed(t *testing.T) {
+	(&world{tune: rareAudits}).begin(t, 1, 1, func(w *world) {
+		a, ctx := w.a, w.t.Context()
+		a.create(disk, 8*slotApart)
+		a.must(a.operator().Set(ctx, disk, client.SetRequest{KeepBytes: 1 << 16}))
+		a.put(disk, 1, 0)
+		w.await("the backup", a.vouches)
+		shared := a.volume(disk).Journal().Last()
+		putBack := a.saveMachines()
+		a.put(disk, 2, 1)
+		w.await("the backup of the write", a.vouches)
+		putBack()
+		a.put(disk, 3, slices.Repeat([]int{2}, 1000)...) // more than the journal keeps
+		time.Sleep(time.Minute)                          // virtual time, for a round of the archiver
+		v := a.volume(disk)
+		w.await("the trimming", func() bool {
+			_, err := v.Journal().Position(shared.Seq + 100)
+			return err != nil
+		})
+		if got, _, err := a.restore(disk, ""); !archivedStateHint.MatchString(fmt.Sprint(err)) {
+			w.t.Errorf("got %v, %v; want a refusal", got, err)
+		}
+		if r := a.wantRestored(disk, fmt.Sprint(shared.Seq), row(1)); strings.Contains(fmt.Sprint(r.Remarks), "forgotten writes") {
+			w.t.Errorf("a state that both histories share gives %q", r.Remarks)
+		}
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: `backup wait`. Does: reads where the archive ends, because a machine that was put back in time with its
@@ -49,4 +50,15 @@ func (s *Switch) EndsOutside(ctx context.Context, since time.Time) (bool, error)
 func (s *Switch) Disagrees() bool {
 	a := s.now.Load()
 	return a != nil && a.keepsRecords.Load() && !a.up.Agrees()
+}
+
+// ForksBefore reports whether the epochs show that the volume left an archived history before its record seq. That needs
+// no record of the journal. Epoch lists that have nothing in common prove nothing, because old epochs are pruned.
+func (s *Switch) ForksBefore(archived []archive.Epoch, seq record.Seq) bool {
+	a := s.now.Load()
+	if a == nil || a.up.Agrees() { // a stale manifest may lack the epoch of its last records
+		return false
+	}
+	common, diverged := records{a}.Common(archived, seq)
+	return diverged && common > 0
 }
