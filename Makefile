@@ -167,7 +167,7 @@ kernel vm: deps
 .PHONY: shares
 shares: deps uml
 	.ci/kernel bin/kernel qemu
-	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -p 1 -timeout $(TESTTIME) ./cmd/blockrepl/sharehost/... ./cmd/blockrepl/internal/guesttest -run TestKernel
+	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -p 1 -timeout $(TESTTIME) ./blockrepl/share/linuxhost/... ./blockrepl/sim/guesttest -run TestKernel
 	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run TestShare -skip 'NVMe|Unit'
 	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run 'TestShare.*(NVMe|Unit)'
 

@@ -15,8 +15,8 @@ import (
 const (
 	model    = "blockrepl/sim"
 	bubble   = "blockrepl/sim/bubble"
-	standby  = "blockrepl/front/standby"
-	archiver = "blockrepl/volume/archiver"
+	standby  = "blockrepl/backup/standby"
+	archiver = "blockrepl/backup/uploader"
 	e2e      = "cmd/blockrepl/e2e"
 	driver   = "deploy/csi" // a module of its own
 
@@ -26,12 +26,12 @@ const (
 
 var (
 	// withDeadlines matches the packages whose tests wait for real clients, processes or kernels.
-	withDeadlines = regexp.MustCompile(`^(nbd$|cmd/blockrepl/|deploy/)`)
+	withDeadlines = regexp.MustCompile(`^(nbd$|cmd/blockrepl/|deploy/)|/(attach|cert|term|linuxhost|guesttest)(/|$)`)
 	// withKernels matches the packages whose tests boot kernels.
-	withKernels = regexp.MustCompile(`^deploy/csi$|/(e2e|sharehost|guesttest)(/|$)`)
+	withKernels = regexp.MustCompile(`^deploy/csi$|/(e2e|linuxhost|guesttest)(/|$)`)
 	// withoutRaces matches the packages in which the race detector can find nothing, because they have one goroutine, or
 	// because their servers are other processes. The search gives the bubble steps of its own.
-	withoutRaces = regexp.MustCompile(`/(core|sim|e2e|guesttest)(/|$)|^(deploy/|\.ci/|cmd/blockrepl$)`)
+	withoutRaces = regexp.MustCompile(`/(core|sim|e2e|election|sharespec)(/|$)|^(deploy/|\.ci/|cmd/blockrepl$)`)
 )
 
 // raceSkips leaves out the checks of the source text, and two tests of the pacer whose figures depend on the order of
@@ -64,7 +64,7 @@ func gateSteps(packages []string) []step {
 		endToEnd("shares", "^TestShareTakeoverOnDebian", "", longTests, stableKernel))
 	for _, store := range []string{"ceph", "minio", "seaweedfs"} {
 		steps = append(steps, step{
-			name: "stores/" + store, pkg: "blockrepl/store/archive", command: []string{".ci/stores", store}, reads: []string{".ci/stores"}, alone: true,
+			name: "stores/" + store, pkg: "blockrepl/backup/archive", command: []string{".ci/stores", store}, reads: []string{".ci/stores"}, alone: true,
 		}.only("TestStoresKeep", "TestVolumeIsRestoredFromABucket", "TestLongListings", "TestTryFindsNoFault", "TestConcurrentSwaps", "TestBackupsAreReplaced", "TestHeldUploadAppears", "TestReceiptsDate"))
 		drill := endToEnd("thief/"+store, "", "").only("TestThiefAtARealStore")
 		drill.command, drill.reads = []string{".ci/stores", store}, []string{".ci/stores"}

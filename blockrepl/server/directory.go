@@ -4,17 +4,17 @@ import (
 	"context"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/destination"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiving"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/projects"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/shares"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/share/provision"
+	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -39,7 +39,7 @@ func (s *Server) openDirectory() (err error) {
 			return s.directory.Serve(ctx, relay.CallOf(ctx).From, q)
 		})
 		s.host.StartArchiving(s.directory.Metadata, s.directory.View)
-		s.archiving = archiving.New(s.host, s.directory, o.OpenArchive)
+		s.archiving = destination.New(s.host, s.directory, o.OpenArchive)
 	}
 	return err
 }
@@ -92,10 +92,10 @@ func (s *Server) admitPeer(ctx context.Context, l *peer.Link, path string) error
 }
 
 // Projects returns the service for the commands about projects, and for their quotas. The server must have been started.
-func (s *Server) Projects() *projects.Service { return s.projects }
+func (s *Server) Projects() *tenancy.Service { return s.projects }
 
 // Shares returns the service for the commands about shares. The server must have been started.
-func (s *Server) Shares() *shares.Service { return s.shares }
+func (s *Server) Shares() *provision.Service { return s.shares }
 
 // Membership returns this server's view of the cluster's servers. The server must have been started.
 func (s *Server) Membership() *membership.Servers { return s.membership }

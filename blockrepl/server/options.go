@@ -12,9 +12,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/destination"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiving"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
@@ -24,7 +25,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -83,7 +83,7 @@ type Options struct {
 	// Tunnel, if not nil, serves the connections that peers open with Server.DialTunnel.
 	Tunnel peer.TunnelFunc
 
-	Archive *archiver.Options // from the server's configuration; nil: the cluster's archive setting applies
+	Archive *uploader.Options // from the server's configuration; nil: the cluster's archive setting applies
 	Fleet   heal.Settings
 
 	Logger  *slog.Logger
@@ -98,8 +98,8 @@ type Options struct {
 	Net         Net
 	OpenJournal func(journal.Options) (*journal.Journal, error)
 	OpenImage   func(image.Options) (*image.Image, error)
-	OpenArchive archiving.Opener // opens the archive of the cluster's setting
-	DiskHost    disks.Host       // the host's operations on Disks and on the links to them
+	OpenArchive destination.Opener // opens the archive of the cluster's setting
+	DiskHost    disks.Host         // the host's operations on Disks and on the links to them
 	// QuiescentSweeps is how many quiescent (unused) volumes the periodic sweep visits each second; 0 means twenty.
 	// Simulators lower it.
 	QuiescentSweeps int
@@ -154,7 +154,7 @@ func (o *Options) setDefaults() {
 		o.OpenImage = image.Open
 	}
 	if o.OpenArchive == nil {
-		o.OpenArchive = (*archiver.Settings).Options
+		o.OpenArchive = (*uploader.Settings).Options
 	}
 	if o.DiskHost == nil {
 		o.DiskHost = disks.OS{Files: o.Files, Image: o.OpenImage}

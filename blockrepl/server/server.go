@@ -10,29 +10,29 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/destination"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiving"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/creation"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/follow"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/gateways"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/projects"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/shares"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/report/audit"
 	"github.com/blockrepl/blockrepl/blockrepl/report/events"
+	"github.com/blockrepl/blockrepl/blockrepl/share/arbiter"
+	"github.com/blockrepl/blockrepl/blockrepl/share/provision"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/blockrepl/team/audit"
+	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -66,16 +66,16 @@ type Server struct {
 	host       *volume.Host
 	storage    *storage.Storage
 	directory  *dirsync.Directory
-	archiving  *archiving.Service
+	archiving  *destination.Service
 	membership *membership.Servers
 	lifecycle  *lifecycle.Volumes
-	projects   *projects.Service
-	shares     *shares.Service
+	projects   *tenancy.Service
+	shares     *provision.Service
 	clocks     *trust.Clocks
 	trust      *trust.Guard
 	healer     *heal.Healer
 	follower   *follow.Follower
-	gateways   *gateways.Service
+	gateways   *arbiter.Service
 	audit      *audit.Trail
 	actors     events.Actors
 	sections   atomic.Pointer[sections]
@@ -149,10 +149,10 @@ func (s *Server) start(ctx context.Context) (err error) {
 	s.openAudit()
 	s.storage.Directory = s.directory
 	s.storage.ImageInSection = s.imageInSection
-	s.projects = projects.New(s.host, s.directory, func() { s.membership.Reconsider() })
+	s.projects = tenancy.New(s.host, s.directory, func() { s.membership.Reconsider() })
 	s.host.Quotas = s.projects
-	s.gateways = gateways.New(s.host, s.directory)
-	s.shares = shares.New(s.host, s.directory, s.gateways, s.projects.OldServers)
+	s.gateways = arbiter.New(s.host, s.directory)
+	s.shares = provision.New(s.host, s.directory, s.gateways, s.projects.OldServers)
 	s.membership = s.newMembership()
 	s.membership.Follow(s.host.Jobs)
 	if err := s.openVolumes(); err != nil {
@@ -347,7 +347,7 @@ func (s *Server) Healer() *heal.Healer { return s.healer }
 func (s *Server) Follower() *follow.Follower { return s.follower }
 
 // Gateways returns the server's side of the gateways that serve shares. The server must have been started.
-func (s *Server) Gateways() *gateways.Service { return s.gateways }
+func (s *Server) Gateways() *arbiter.Service { return s.gateways }
 
 // newLinks prepares this server's links.
 func (s *Server) newLinks() *peer.Links {

@@ -5,17 +5,17 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/destination"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiving"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: package populate. Does: opens the archive or the snapshot from which it restores or clones a volume.
 
 // ArchiveSetting returns the service that chooses this server's archive. The server must have been started.
-func (s *Server) ArchiveSetting() *archiving.Service { return s.archiving }
+func (s *Server) ArchiveSetting() *destination.Service { return s.archiving }
 
 // asOfSlack is how far the operator's clock may be ahead of the server's.
 const asOfSlack = time.Minute

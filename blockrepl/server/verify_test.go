@@ -10,14 +10,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	. "github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -314,7 +314,7 @@ func TestDamagedStateOfScrubbingIsHarmless(t *testing.T) {
 // A verify has found that b's image differs: c goes before it, wherever one server is enough.
 func TestIntactImageIsPreferredToADifferingOne(t *testing.T) {
 	store := archivetest.NewRemoteStore(t)
-	inBubble(t, 3, func(o *Options) { o.Archive = &archiver.Options{Store: store} }, func(t *testing.T, c *cluster) {
+	inBubble(t, 3, func(o *Options) { o.Archive = &uploader.Options{Store: store} }, func(t *testing.T, c *cluster) {
 		c.Volume.OnDegraded = roster.Majority
 		c.Start(0, 1, 2)
 		c.AwaitHealthy(0, 1, 2)

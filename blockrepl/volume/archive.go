@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -14,12 +15,11 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/transfer"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the volume's startup, and the sweep. Does: starts its archiver, and reports whether and how far it is
-// archived. Goes to: package archiver.
+// archived. Goes to: package uploader.
 
 // Archived returns this server's view of the volume's backups in the archive. It returns nil if this server neither
 // sends the volume to the archive nor stands by to take that over.
@@ -33,7 +33,7 @@ func (v *Volume) Archived() *client.ArchiveStatus {
 // AwaitArchived waits until the records up to number can be restored from the archive.
 func (v *Volume) AwaitArchived(ctx context.Context, number uint64) error {
 	if v.archiver != nil {
-		if err := v.archiver.Await(ctx, number); !errors.Is(err, archiver.ErrIdle) {
+		if err := v.archiver.Await(ctx, number); !errors.Is(err, uploader.ErrIdle) {
 			return err
 		}
 	}
@@ -52,12 +52,12 @@ func (v *Volume) adviseRestore(found []transfer.Finding) {
 
 // newArchiver returns the volume's archiver, or nil if the volume has no image. v.Applier and v.pointInTime must be set
 // already.
-func (v *Volume) newArchiver() *archiver.Switch {
+func (v *Volume) newArchiver() *uploader.Switch {
 	if v.Image == nil {
 		return nil
 	}
 	h := v.host
-	return archiver.NewSwitch(archiverAdapter{v}, archiver.Host{
+	return uploader.NewSwitch(archiverAdapter{v}, uploader.Host{
 		Cluster: h.Cluster, Self: h.ID, Service: h.Archiving, Jobs: v.jobs, Disk: h.Journal, Image: v.Image, Applier: v.Applier,
 		SnapshotStore: v.SnapshotStore, PointInTime: v.pointInTime, KeepBytes: v.opt.Keep, Wall: h.Wall, Logger: v.logr, Gate: h.Pacer.NewGate(pacer.Drain),
 		Recheck: func(ctx context.Context, list []record.Extent) (bool, error) { return v.Scrubber.Recheck(ctx, list) },
@@ -68,13 +68,13 @@ func (v *Volume) newArchiver() *archiver.Switch {
 }
 
 // Meter measures the volume's content, for a comparison with an archive. The volume must have an image.
-func (v *Volume) Meter() archiver.Meter { return v.archiver.Meter() }
+func (v *Volume) Meter() uploader.Meter { return v.archiver.Meter() }
 
 // archiveProofRoute tells a server the outcome of comparing a volume with its archive.
-var archiveProofRoute = relay.Route[archiver.ProofNews, struct{}]{Path: "/peer/archive/proof"}
+var archiveProofRoute = relay.Route[uploader.ProofNews, struct{}]{Path: "/peer/archive/proof"}
 
 // archiveProgressRoute returns how far the server has sent a volume to the archive.
-var archiveProgressRoute = relay.Route[archiveProgressRequest, archiver.Progress]{Path: "/peer/archive/progress"}
+var archiveProgressRoute = relay.Route[archiveProgressRequest, uploader.Progress]{Path: "/peer/archive/progress"}
 
 type archiveProgressRequest struct {
 	Volume record.VolumeID `json:"volume"`
@@ -85,13 +85,13 @@ type archiveProgressRequest struct {
 const archiveProgressWait = time.Second
 
 // archivePinRoute has a server store or release a reader's pin, for a server whose keys may only read the archive.
-var archivePinRoute = relay.Route[archiver.PinRequest, relay.None]{Path: "/peer/archive/pin", Plain: true}
+var archivePinRoute = relay.Route[uploader.PinRequest, relay.None]{Path: "/peer/archive/pin", Plain: true}
 
 // deputiesMax bounds the servers that are asked to change one pin.
 const deputiesMax = 3
 
 // askToPin calls archivePinRoute on other servers, until one succeeds.
-func (h *Host) askToPin(ctx context.Context, view directory.View, q archiver.PinRequest) error {
+func (h *Host) askToPin(ctx context.Context, view directory.View, q uploader.PinRequest) error {
 	err := errors.New("no other server answers")
 	others := view.Where(func(s directory.Seen) bool { return s.Works() && !s.Self })
 	for _, server := range others[:min(len(others), deputiesMax)] {
@@ -104,21 +104,21 @@ func (h *Host) askToPin(ctx context.Context, view directory.View, q archiver.Pin
 
 // StartArchiving adds the archive's jobs that the volumes share. It must precede Open.
 func (h *Host) StartArchiving(metadata func() *directory.Metadata, view func() directory.View) {
-	archivePinRoute.Serve(h.Relay, func(ctx context.Context, q archiver.PinRequest) (relay.None, error) {
+	archivePinRoute.Serve(h.Relay, func(ctx context.Context, q uploader.PinRequest) (relay.None, error) {
 		return relay.None{}, h.Archiving.ServePin(ctx, q)
 	})
-	askToPin := func(ctx context.Context, q archiver.PinRequest) error { return h.askToPin(ctx, view(), q) }
-	archiveProgressRoute.Serve(h.Relay, func(_ context.Context, q archiveProgressRequest) (archiver.Progress, error) {
+	askToPin := func(ctx context.Context, q uploader.PinRequest) error { return h.askToPin(ctx, view(), q) }
+	archiveProgressRoute.Serve(h.Relay, func(_ context.Context, q archiveProgressRequest) (uploader.Progress, error) {
 		return h.Archiving.Progress(q.Volume), nil
 	})
-	ask := func(ctx context.Context, server record.ServerID, id record.VolumeID) (archiver.Progress, error) {
+	ask := func(ctx context.Context, server record.ServerID, id record.VolumeID) (uploader.Progress, error) {
 		return archiveProgressRoute.Within(archiveProgressWait).Call(ctx, h.Relay, server, archiveProgressRequest{id})
 	}
-	archiveProofRoute.Serve(h.Relay, func(_ context.Context, news archiver.ProofNews) (struct{}, error) {
+	archiveProofRoute.Serve(h.Relay, func(_ context.Context, news uploader.ProofNews) (struct{}, error) {
 		h.Archiving.HearProof(news)
 		return struct{}{}, nil
 	})
-	tell := func(ctx context.Context, server record.ServerID, news archiver.ProofNews) {
+	tell := func(ctx context.Context, server record.ServerID, news uploader.ProofNews) {
 		_, _ = archiveProofRoute.Within(archiveProgressWait).Call(ctx, h.Relay, server, news) // the server also asks by itself
 	}
 	removedAt := func(id record.VolumeID) time.Time {
@@ -129,7 +129,7 @@ func (h *Host) StartArchiving(metadata func() *directory.Metadata, view func() d
 		}
 		return time.Time{}
 	}
-	h.Archiving.Follow(h.Jobs, archiver.Cluster{Self: h.ID, Incarnation: h.Data.Identity.Incarnation, AskProgress: ask, TellProof: tell, Metadata: metadata, Wall: h.Wall,
+	h.Archiving.Follow(h.Jobs, uploader.Cluster{Self: h.ID, Incarnation: h.Data.Identity.Incarnation, AskProgress: ask, TellProof: tell, Metadata: metadata, Wall: h.Wall,
 		RemovedAt: removedAt, Name: h.Cluster, Door: h.Door, Logger: h.Logger, AskToPin: askToPin})
 }
 
@@ -149,14 +149,14 @@ func (v *Volume) sweepArchiver() {
 	v.archiver.Tick()
 }
 
-// archiverAdapter implements archiver.Volume.
+// archiverAdapter implements uploader.Volume.
 type archiverAdapter struct{ *Volume }
 
 func (v archiverAdapter) Suspect() bool             { return v.Scrubber.Finding().Suspect() }
 func (v archiverAdapter) Epochs() []wire.EpochStart { return *v.published.epochs.Load() }
 
-func (v archiverAdapter) State() archiver.State {
-	return archiver.State{
+func (v archiverAdapter) State() uploader.State {
+	return uploader.State{
 		Created: v.published.uuid.Load() != nil, Loading: v.initializing.Load(), Consistent: v.published.consistent.Load(), ImageGen: v.imageGen.Load(),
 		Committed: v.published.committed(), Size: v.published.size.Load(), WrittenBytes: v.activity.writtenBytes.Load(),
 	}

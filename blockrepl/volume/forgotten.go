@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -12,7 +12,7 @@ import (
 // servers were put back in time (rule E2). Goes to: the commands' reports.
 
 // ArchiveEndsOutside asks the store whether the archive ends with records that this server does not have. It also
-// demands an audit that began after since; see archiver.Switch.EndsOutside.
+// demands an audit that began after since; see uploader.Switch.EndsOutside.
 func (v *Volume) ArchiveEndsOutside(ctx context.Context, since time.Time) (bool, error) {
 	return v.archiver.EndsOutside(ctx, since)
 }

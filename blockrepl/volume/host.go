@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/logmerge"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
@@ -30,7 +31,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -43,7 +43,7 @@ type Config struct {
 	WriteTwice, Door       bool
 	Pool                   lvm.Name
 	PeerTimeout, IOTimeout time.Duration
-	Archive                *archiver.Options
+	Archive                *uploader.Options
 	Logger                 *slog.Logger
 	Jobs                   *jobs.Runner // canceled when the server begins to stop
 	Clock                  func() replica.Time
@@ -77,7 +77,7 @@ type Host struct {
 	Quotas       Quotas
 	// Archiving holds the current settings of the archive. Config.Archive has only the settings that the server started
 	// with.
-	Archiving *archiver.Service
+	Archiving *uploader.Service
 
 	// Sections returns the [[volume]] sections of the current configuration.
 	Sections func() []datadir.Volume
@@ -125,7 +125,7 @@ type Catalog interface {
 	Meet(ctx context.Context, name string, id record.VolumeID, from record.ServerID, role roster.Role) (same bool, err error)
 }
 
-// Quotas holds volumes to the quotas of their projects. projects.Service implements it.
+// Quotas holds volumes to the quotas of their projects. tenancy.Service implements it.
 type Quotas interface {
 	// Ceilings returns the most requests and bytes per second that v may have; 0 means no ceiling. It does not block.
 	Ceilings(v *Volume) (iops, bandwidthBytes int64)
@@ -135,7 +135,7 @@ type Quotas interface {
 
 // NewHost returns a Host without volumes. It opens nothing.
 func NewHost(c Config, r *relay.Relay) *Host {
-	h := &Host{Config: c, Relay: r, scrubSlots: scrub.NewSlots(), Archiving: archiver.NewService(c.Archive)}
+	h := &Host{Config: c, Relay: r, scrubSlots: scrub.NewSlots(), Archiving: uploader.NewService(c.Archive)}
 	h.Running = c.Jobs.Context()
 	h.LVM = lvm.New(c.Pool, h.ImageDir(), c.Cluster, c.ID.String())
 	h.Pacer = pacer.NewServer(h.Monotonic)

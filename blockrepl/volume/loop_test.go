@@ -14,13 +14,13 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -332,7 +332,7 @@ func TestTwoWritersAtOneAddressAreDetected(t *testing.T) {
 // Restored data is archived once, in the first base, and not also as records.
 func TestVolumeIsArchivedWhenItIsFilled(t *testing.T) {
 	store := archivetest.NewRemoteStore(t)
-	servertest.InBubble(t, 1, func(o *server.Options) { o.Archive = &archiver.Options{Store: store} }, func(t *testing.T, c *servertest.Cluster) {
+	servertest.InBubble(t, 1, func(o *server.Options) { o.Archive = &uploader.Options{Store: store} }, func(t *testing.T, c *servertest.Cluster) {
 		c.Start(0)
 		c.Vol(0).SetInitializing(true)
 		c.Connect(0, "db1").Write(0, []byte("1"))

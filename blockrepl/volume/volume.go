@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pending"
@@ -32,7 +33,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -111,7 +111,7 @@ type Volume struct {
 	Scrubber          *scrub.Scrubber
 	pointInTime       *pointintime.Service
 	snapshotTransfers snapshotTransfers
-	archiver          *archiver.Switch // nil without an image
+	archiver          *uploader.Switch // nil without an image
 	activity          activity
 	Share             *pacer.Volume // paces the volume's clients and background copies
 

@@ -21,137 +21,137 @@ const (
 // layers is the house plan: which of our packages each may import. Tests may
 // import their own helpers besides.
 var layers = map[string][]string{
-	"nbd":                        {"nbd/internal/"},
-	"nbd/nbdclient":              {"nbd/internal/proto"}, // programs that only open a volume link it
-	"nbd/":                       {"nbd", "nbd/"},
-	"journal/record":             {},
-	"journal":                    {"journal/record"},
-	"blockrepl/core/replica":     {"journal/record", "blockrepl/core/replica/", "blockrepl/core/roster", "blockrepl/core/wire"},                                                         // wire: the messages, which are plain structs
-	"blockrepl/report/explain":   {"journal/record", "blockrepl/base/units", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster", "blockrepl/core/wire"}, // replica's findings in English
-	"blockrepl/core/roster":      {"journal/record"},
-	"blockrepl/store/image":      {"journal/record", "blockrepl/base/atomicfile", "blockrepl/core/repair", "blockrepl/store/sums"},
-	"blockrepl/store/relocate":   {"journal/record", "blockrepl/client", "blockrepl/core/placement", "blockrepl/store/image", "blockrepl/store/reservation"},
-	"blockrepl/store/staging":    {"journal/record", "blockrepl/store/image", "blockrepl/snapshot", "blockrepl/store/sums"},
-	"blockrepl/store/sums":       {"journal/record", "blockrepl/base/atomicfile"},
-	"blockrepl/store/changes":    {"journal/record", "blockrepl/base/atomicfile", "blockrepl/store/sums"},
-	"blockrepl/core/wire":        {"journal/record", "blockrepl/core/roster"},
-	"blockrepl/base/clock":       {"blockrepl/core/replica"},
-	"blockrepl/base/pending":     {},
-	"blockrepl/link/resync":      {"journal", "journal/record", "blockrepl/client", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/store/changes", "blockrepl/store/image", "blockrepl/base/pending", "blockrepl/core/wire", "blockrepl/core/repair"},
-	"blockrepl/front/admin":      {"journal", "journal/record", "blockrepl/"},
-	"blockrepl/front/admin/web":  {"journal/record", "blockrepl/link/relay", "blockrepl/client", "blockrepl/snapshot/schedule", "blockrepl/base/option", "blockrepl/base/units", "blockrepl/report/capacity", "blockrepl/report/concern", "blockrepl/report/restores", "blockrepl/report/sharing"},
-	"blockrepl/base/serial":      {},
-	"blockrepl/base/option":      {"blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/core/roster", "blockrepl/snapshot/schedule"}, // the CSI driver imports it
-	"blockrepl/base/plain":       {},
-	"blockrepl/base/pod":         {},
-	"blockrepl/base/units":       {"blockrepl/core/sizes"},
-	"blockrepl/client":           {"nbd/nbdclient"},                           // other programs import it, so it has no server code
-	"blockrepl":                  {},                                          // only the map of the floors
-	"blockrepl/server":           {"journal", "journal/", "blockrepl/"},       // but for those that import it, which the compiler sees to
-	"blockrepl/volume":           {"journal", "journal/record", "blockrepl/"}, // from the floors below
-	"blockrepl/cluster/storage":  {"journal/record", "blockrepl/"},
-	"blockrepl/cluster/creation": {"journal/record", "blockrepl/"},
-	"blockrepl/store/datadir":    {"blockrepl/core/terms", "journal", "journal/record", "blockrepl/store/changes", "blockrepl/store/sums", "blockrepl/snapshot", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/core/roster", "blockrepl/core/wire", "blockrepl/base/atomicfile"},
-	"blockrepl/store/space":      {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/store/image", "blockrepl/store/lvm", "blockrepl/core/replica", "blockrepl/core/wire"},
-	"blockrepl/store/apply":      {"journal", "journal/record", "blockrepl/store/changes", "blockrepl/store/sums", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/snapshot", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/store/space"},
-	"blockrepl/snapshot":         {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/store/image", "blockrepl/core/replica/writers"},
-	"blockrepl/base/loglimit":    {"blockrepl/core/replica"},
-	"blockrepl/cluster/balance":  {"journal/record", "blockrepl/core/directory", "blockrepl/client"},
-	"blockrepl/report/hook":      {"blockrepl/client", "blockrepl/base/loglimit"},
-	"blockrepl/report/events":    {"blockrepl/report/explain", "blockrepl/core/replica/health", "journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/roster", "blockrepl/base/loglimit", "blockrepl/core/wire", "blockrepl/base/units"},
-	"blockrepl/link/peer":        {"journal/record", "blockrepl/core/replica", "blockrepl/base/loglimit", "blockrepl/core/wire"},
-	"blockrepl/front/door":       {"blockrepl/link/relay", "nbd", "journal/record", "blockrepl/server", "blockrepl/volume", "blockrepl/client", "blockrepl/core/replica/epochs", "blockrepl/core/replica/writers"},
-	"blockrepl/front/browse":     {"nbd", "journal/record", "blockrepl/"},
-	"blockrepl/front/bench":      {"journal/record", "blockrepl/"},
-	"blockrepl/front/populate":   {"journal/record", "blockrepl/"},
-	"blockrepl/front/standby":    {"journal/record", "blockrepl/"},
-	"blockrepl/front/restorejob": {"journal/record", "blockrepl/"},
-	"blockrepl/report/restores":  {"blockrepl/client", "blockrepl/base/units"}, // the CSI driver imports it
-	"blockrepl/front/recovery":   {"journal/record", "blockrepl/"},
-	"blockrepl/front/group":      {"journal/record", "blockrepl/"},
-	"blockrepl/link/relay":       {"journal/record", "blockrepl/client", "blockrepl/link/peer", "blockrepl/base/pending", "blockrepl/core/replica", "blockrepl/core/wire"},
-	"blockrepl/base/pacer":       {"journal/record"},
-	"blockrepl/link/peer/":       {},
-	"blockrepl/sim/":             {"journal", "journal/record", "blockrepl/"},
-	"blockrepl/sim":              {"journal", "journal/record", "blockrepl/"},
-	"cmd/blockrepl/e2e":          {"blockrepl/server", "blockrepl/volume", "blockrepl/client", "journal", "journal/record", "nbd/"},
-	"bench":                      {"nbd", "nbd/", "journal", "journal/", "blockrepl/", "cmd/"},
-	"bench/floor":                {}, // a yardstick must not share our code
-	"deploy":                     {},
+	"nbd":                           {"nbd/internal/"},
+	"nbd/nbdclient":                 {"nbd/internal/proto"}, // programs that only open a volume link it
+	"nbd/":                          {"nbd", "nbd/"},
+	"journal/record":                {},
+	"journal":                       {"journal/record"},
+	"blockrepl/core/replica":        {"journal/record", "blockrepl/core/replica/", "blockrepl/core/roster", "blockrepl/core/wire"},                                                         // wire: the messages, which are plain structs
+	"blockrepl/report/explain":      {"journal/record", "blockrepl/base/units", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster", "blockrepl/core/wire"}, // replica's findings in English
+	"blockrepl/core/roster":         {"journal/record"},
+	"blockrepl/store/image":         {"journal/record", "blockrepl/base/atomicfile", "blockrepl/core/repair", "blockrepl/store/sums"},
+	"blockrepl/store/relocate":      {"journal/record", "blockrepl/client", "blockrepl/core/placement", "blockrepl/store/image", "blockrepl/store/reservation"},
+	"blockrepl/store/staging":       {"journal/record", "blockrepl/store/image", "blockrepl/snapshot", "blockrepl/store/sums"},
+	"blockrepl/store/sums":          {"journal/record", "blockrepl/base/atomicfile"},
+	"blockrepl/store/changes":       {"journal/record", "blockrepl/base/atomicfile", "blockrepl/store/sums"},
+	"blockrepl/core/wire":           {"journal/record", "blockrepl/core/roster"},
+	"blockrepl/base/clock":          {"blockrepl/core/replica"},
+	"blockrepl/base/pending":        {},
+	"blockrepl/link/resync":         {"journal", "journal/record", "blockrepl/client", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/store/changes", "blockrepl/store/image", "blockrepl/base/pending", "blockrepl/core/wire", "blockrepl/core/repair"},
+	"blockrepl/front/admin":         {"journal", "journal/record", "blockrepl/"},
+	"blockrepl/front/admin/web":     {"journal/record", "blockrepl/link/relay", "blockrepl/client", "blockrepl/snapshot/schedule", "blockrepl/base/option", "blockrepl/base/units", "blockrepl/report/capacity", "blockrepl/report/concern", "blockrepl/backup/restorewatch", "blockrepl/share/sharetext"},
+	"blockrepl/base/serial":         {},
+	"blockrepl/base/option":         {"blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/core/roster", "blockrepl/snapshot/schedule"}, // the CSI driver imports it
+	"blockrepl/base/plain":          {},
+	"blockrepl/base/pod":            {},
+	"blockrepl/base/units":          {"blockrepl/core/sizes"},
+	"blockrepl/client":              {"nbd/nbdclient"},                           // other programs import it, so it has no server code
+	"blockrepl":                     {},                                          // only the map of the floors
+	"blockrepl/server":              {"journal", "journal/", "blockrepl/"},       // but for those that import it, which the compiler sees to
+	"blockrepl/volume":              {"journal", "journal/record", "blockrepl/"}, // from the floors below
+	"blockrepl/cluster/storage":     {"journal/record", "blockrepl/"},
+	"blockrepl/cluster/creation":    {"journal/record", "blockrepl/"},
+	"blockrepl/store/datadir":       {"blockrepl/core/terms", "journal", "journal/record", "blockrepl/store/changes", "blockrepl/store/sums", "blockrepl/snapshot", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/core/roster", "blockrepl/core/wire", "blockrepl/base/atomicfile"},
+	"blockrepl/store/space":         {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/store/image", "blockrepl/store/lvm", "blockrepl/core/replica", "blockrepl/core/wire"},
+	"blockrepl/store/apply":         {"journal", "journal/record", "blockrepl/store/changes", "blockrepl/store/sums", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/snapshot", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/store/space"},
+	"blockrepl/snapshot":            {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/store/image", "blockrepl/core/replica/writers"},
+	"blockrepl/base/loglimit":       {"blockrepl/core/replica"},
+	"blockrepl/cluster/balance":     {"journal/record", "blockrepl/core/directory", "blockrepl/client"},
+	"blockrepl/report/hook":         {"blockrepl/client", "blockrepl/base/loglimit"},
+	"blockrepl/report/events":       {"blockrepl/report/explain", "blockrepl/core/replica/health", "journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/roster", "blockrepl/base/loglimit", "blockrepl/core/wire", "blockrepl/base/units"},
+	"blockrepl/link/peer":           {"journal/record", "blockrepl/core/replica", "blockrepl/base/loglimit", "blockrepl/core/wire"},
+	"blockrepl/front/door":          {"blockrepl/link/relay", "nbd", "journal/record", "blockrepl/server", "blockrepl/volume", "blockrepl/client", "blockrepl/core/replica/epochs", "blockrepl/core/replica/writers"},
+	"blockrepl/backup/browse":       {"nbd", "journal/record", "blockrepl/"},
+	"blockrepl/front/bench":         {"journal/record", "blockrepl/"},
+	"blockrepl/front/populate":      {"journal/record", "blockrepl/"},
+	"blockrepl/backup/standby":      {"journal/record", "blockrepl/"},
+	"blockrepl/backup/restorejob":   {"journal/record", "blockrepl/"},
+	"blockrepl/backup/restorewatch": {"blockrepl/client", "blockrepl/base/units"}, // the CSI driver imports it
+	"blockrepl/front/recovery":      {"journal/record", "blockrepl/"},
+	"blockrepl/front/group":         {"journal/record", "blockrepl/"},
+	"blockrepl/link/relay":          {"journal/record", "blockrepl/client", "blockrepl/link/peer", "blockrepl/base/pending", "blockrepl/core/replica", "blockrepl/core/wire"},
+	"blockrepl/base/pacer":          {"journal/record"},
+	"blockrepl/link/peer/":          {},
+	"blockrepl/sim/":                {"journal", "journal/record", "blockrepl/"},
+	"blockrepl/sim":                 {"journal", "journal/record", "blockrepl/"},
+	"cmd/blockrepl/e2e":             {"blockrepl/server", "blockrepl/volume", "blockrepl/client", "journal", "journal/record", "nbd/"},
+	"bench":                         {"nbd", "nbd/", "journal", "journal/", "blockrepl/", "cmd/"},
+	"bench/floor":                   {}, // a yardstick must not share our code
+	"deploy":                        {},
 
-	"blockrepl/core/replica/":             {"journal/record", "blockrepl/core/replica/", "blockrepl/core/roster", "blockrepl/core/wire"}, // parts of replica that need no volume, nor replica itself
-	"blockrepl/store/reclaim":             {},
-	"blockrepl/base/jobs":                 {"blockrepl/client"},
-	"blockrepl/base/backoff":              {},
-	"blockrepl/core/access":               {"blockrepl/client"},
-	"blockrepl/core/bucket":               {},
-	"blockrepl/link/throttle":             {"journal/record", "blockrepl/client", "blockrepl/core/"},
-	"blockrepl/core/stamps":               {},
-	"blockrepl/core/terms":                {"journal/record"},
-	"blockrepl/snapshot/schedule":         {},
-	"blockrepl/core/directory":            {"blockrepl/core/terms", "journal/record", "blockrepl/core/roster", "blockrepl/client", "blockrepl/core/sizes"},
-	"blockrepl/cluster/dirsync":           {"blockrepl/link/relay", "journal/record", "blockrepl/base/atomicfile", "blockrepl/core/directory", "blockrepl/store/datadir"},
-	"blockrepl/cluster/membership":        {"blockrepl/volume", "blockrepl/core/replica", "blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/base/units", "blockrepl/cluster/dirsync", "blockrepl/core/directory", "blockrepl/core/roster", "blockrepl/link/peer", "blockrepl/store/datadir"},
-	"blockrepl/core/repair":               {"journal/record"},
-	"blockrepl/link/scrub":                {"blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/base/pending", "blockrepl/core/", "blockrepl/store/image", "blockrepl/store/sums"},
-	"blockrepl/core/placement":            {"blockrepl/core/sizes"},
-	"blockrepl/core/sizes":                {},
-	"blockrepl/base/atomicfile":           {},
-	"blockrepl/store/leftover":            {"journal/record", "blockrepl/client"},
-	"blockrepl/store/disks":               {"journal/record", "blockrepl/client", "blockrepl/store/leftover", "blockrepl/base/atomicfile", "blockrepl/base/pod", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/store/lvm", "blockrepl/store/reservation"},
-	"blockrepl/store/disks/diskstest":     {"blockrepl/store/"},
-	"blockrepl/store/lvm":                 {"blockrepl/store/image"},
-	"blockrepl/cluster/archiving":         {"journal/record", "blockrepl/"},
-	"blockrepl/cluster/follow":            {"blockrepl/volume", "blockrepl/cluster/heal", "blockrepl/link/relay", "journal/record", "blockrepl/core/"},
-	"blockrepl/cluster/heal":              {"blockrepl/volume", "blockrepl/core/directory", "blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/store/relocate", "blockrepl/cluster/lifecycle", "blockrepl/core/placement", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster", "blockrepl/store/reservation"},
-	"blockrepl/cluster/lifecycle":         {"blockrepl/core/terms", "blockrepl/client", "blockrepl/core/wire", "blockrepl/volume", "blockrepl/link/relay", "blockrepl/core/replica", "blockrepl/store/leftover", "journal/record", "blockrepl/core/placement", "blockrepl/store/datadir", "blockrepl/store/disks", "blockrepl/store/lvm", "blockrepl/core/roster", "blockrepl/core/directory", "blockrepl/cluster/dirsync"},
-	"blockrepl/volume/archiver":           {"journal", "journal/record", "blockrepl/base/option", "blockrepl/base/units", "blockrepl/client", "blockrepl/core/", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/archive", "blockrepl/store/changes", "blockrepl/store/image", "blockrepl/store/sums", "blockrepl/snapshot", "blockrepl/snapshot/pointintime"},
-	"blockrepl/cluster/trust":             {"blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/base/serial", "blockrepl/core/directory"},
-	"blockrepl/report/capacity":           {"blockrepl/core/sizes", "blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement"}, // the CSI driver imports it
-	"blockrepl/report/audit":              {"journal/record", "blockrepl/client", "blockrepl/core/directory", "blockrepl/store/datadir"},
-	"blockrepl/report/concern":            {"blockrepl/client"},
-	"blockrepl/report/usage":              {"journal/record", "blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/report/capacity", "blockrepl/store/datadir"},
-	"blockrepl/cluster/projects":          {"journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/core/", "blockrepl/cluster/dirsync", "blockrepl/link/relay", "blockrepl/store/datadir", "blockrepl/volume"},
-	"blockrepl/cluster/overcommit":        {"blockrepl/base/clock", "blockrepl/client", "blockrepl/link/relay", "journal/record", "blockrepl/base/pod", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/report/capacity", "blockrepl/store/reservation"},
-	"blockrepl/store/reservation":         {"blockrepl/core/replica", "journal/record", "blockrepl/core/placement"},
-	"blockrepl/base/container":            {},
-	"blockrepl/base/logmerge":             {},
-	"blockrepl/report/timing":             {"journal/record", "blockrepl/core/"},
-	"blockrepl/store/sums/sumstest":       {"blockrepl/store/sums"},
-	"blockrepl/store/archive/archivetest": {"blockrepl/base/clock", "blockrepl/store/archive"},
-	"blockrepl/store/datadir/datadirtest": {"blockrepl/store/datadir", "blockrepl/store/image"},
-	"blockrepl/snapshot/transfer":         {"journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/snapshot", "blockrepl/store/reservation"},
-	"blockrepl/snapshot/pointintime":      {"blockrepl/snapshot/schedule", "blockrepl/store/changes", "blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/client", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/store/apply", "blockrepl/store/image", "blockrepl/snapshot"},
-	"blockrepl/store/archive":             {"journal/record", "blockrepl/client", "blockrepl/core/replica/epochs", "blockrepl/core/replica/writers", "blockrepl/core/roster", "blockrepl/core/stamps", "blockrepl/core/terms", "blockrepl/core/wire", "blockrepl/base/atomicfile", "blockrepl/store/sums"}, // knows no server: a program can read archives with it
-	"blockrepl/report/overview":           {"journal/record", "blockrepl/client", "blockrepl/report/explain"},                                                                                                                                                                                              // merges the servers' reports
+	"blockrepl/core/replica/":              {"journal/record", "blockrepl/core/replica/", "blockrepl/core/roster", "blockrepl/core/wire"}, // parts of replica that need no volume, nor replica itself
+	"blockrepl/store/reclaim":              {},
+	"blockrepl/base/jobs":                  {"blockrepl/client"},
+	"blockrepl/base/backoff":               {},
+	"blockrepl/core/access":                {"blockrepl/client"},
+	"blockrepl/core/bucket":                {},
+	"blockrepl/link/throttle":              {"journal/record", "blockrepl/client", "blockrepl/core/"},
+	"blockrepl/core/stamps":                {},
+	"blockrepl/core/terms":                 {"journal/record"},
+	"blockrepl/snapshot/schedule":          {},
+	"blockrepl/core/directory":             {"blockrepl/core/terms", "journal/record", "blockrepl/core/roster", "blockrepl/client", "blockrepl/core/sizes"},
+	"blockrepl/cluster/dirsync":            {"blockrepl/link/relay", "journal/record", "blockrepl/base/atomicfile", "blockrepl/core/directory", "blockrepl/store/datadir"},
+	"blockrepl/cluster/membership":         {"blockrepl/volume", "blockrepl/core/replica", "blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/base/units", "blockrepl/cluster/dirsync", "blockrepl/core/directory", "blockrepl/core/roster", "blockrepl/link/peer", "blockrepl/store/datadir"},
+	"blockrepl/core/repair":                {"journal/record"},
+	"blockrepl/link/scrub":                 {"blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/base/pending", "blockrepl/core/", "blockrepl/store/image", "blockrepl/store/sums"},
+	"blockrepl/core/placement":             {"blockrepl/core/sizes"},
+	"blockrepl/core/sizes":                 {},
+	"blockrepl/base/atomicfile":            {},
+	"blockrepl/store/leftover":             {"journal/record", "blockrepl/client"},
+	"blockrepl/store/disks":                {"journal/record", "blockrepl/client", "blockrepl/store/leftover", "blockrepl/base/atomicfile", "blockrepl/base/pod", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/store/lvm", "blockrepl/store/reservation"},
+	"blockrepl/store/disks/diskstest":      {"blockrepl/store/"},
+	"blockrepl/store/lvm":                  {"blockrepl/store/image"},
+	"blockrepl/backup/destination":         {"journal/record", "blockrepl/"},
+	"blockrepl/cluster/follow":             {"blockrepl/volume", "blockrepl/cluster/heal", "blockrepl/link/relay", "journal/record", "blockrepl/core/"},
+	"blockrepl/cluster/heal":               {"blockrepl/volume", "blockrepl/core/directory", "blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/store/relocate", "blockrepl/cluster/lifecycle", "blockrepl/core/placement", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster", "blockrepl/store/reservation"},
+	"blockrepl/cluster/lifecycle":          {"blockrepl/core/terms", "blockrepl/client", "blockrepl/core/wire", "blockrepl/volume", "blockrepl/link/relay", "blockrepl/core/replica", "blockrepl/store/leftover", "journal/record", "blockrepl/core/placement", "blockrepl/store/datadir", "blockrepl/store/disks", "blockrepl/store/lvm", "blockrepl/core/roster", "blockrepl/core/directory", "blockrepl/cluster/dirsync"},
+	"blockrepl/backup/uploader":            {"journal", "journal/record", "blockrepl/base/option", "blockrepl/base/units", "blockrepl/client", "blockrepl/core/", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/backup/archive", "blockrepl/store/changes", "blockrepl/store/image", "blockrepl/store/sums", "blockrepl/snapshot", "blockrepl/snapshot/pointintime"},
+	"blockrepl/cluster/trust":              {"blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/base/serial", "blockrepl/core/directory"},
+	"blockrepl/report/capacity":            {"blockrepl/core/sizes", "blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement"}, // the CSI driver imports it
+	"blockrepl/team/audit":                 {"journal/record", "blockrepl/client", "blockrepl/core/directory", "blockrepl/store/datadir"},
+	"blockrepl/report/concern":             {"blockrepl/client"},
+	"blockrepl/report/usage":               {"journal/record", "blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/report/capacity", "blockrepl/store/datadir"},
+	"blockrepl/team/tenancy":               {"journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/core/", "blockrepl/cluster/dirsync", "blockrepl/link/relay", "blockrepl/store/datadir", "blockrepl/volume"},
+	"blockrepl/cluster/overcommit":         {"blockrepl/base/clock", "blockrepl/client", "blockrepl/link/relay", "journal/record", "blockrepl/base/pod", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/report/capacity", "blockrepl/store/reservation"},
+	"blockrepl/store/reservation":          {"blockrepl/core/replica", "journal/record", "blockrepl/core/placement"},
+	"blockrepl/base/container":             {},
+	"blockrepl/base/logmerge":              {},
+	"blockrepl/report/timing":              {"journal/record", "blockrepl/core/"},
+	"blockrepl/store/sums/sumstest":        {"blockrepl/store/sums"},
+	"blockrepl/backup/archive/archivetest": {"blockrepl/base/clock", "blockrepl/backup/archive"},
+	"blockrepl/store/datadir/datadirtest":  {"blockrepl/store/datadir", "blockrepl/store/image"},
+	"blockrepl/snapshot/transfer":          {"journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/snapshot", "blockrepl/store/reservation"},
+	"blockrepl/snapshot/pointintime":       {"blockrepl/snapshot/schedule", "blockrepl/store/changes", "blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/client", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/store/apply", "blockrepl/store/image", "blockrepl/snapshot"},
+	"blockrepl/backup/archive":             {"journal/record", "blockrepl/client", "blockrepl/core/replica/epochs", "blockrepl/core/replica/writers", "blockrepl/core/roster", "blockrepl/core/stamps", "blockrepl/core/terms", "blockrepl/core/wire", "blockrepl/base/atomicfile", "blockrepl/store/sums"}, // knows no server: a program can read archives with it
+	"blockrepl/report/overview":            {"journal/record", "blockrepl/client", "blockrepl/report/explain"},                                                                                                                                                                                              // merges the servers' reports
 
 	"cmd/blockrepl":          {"cmd/blockrepl/commands"},
-	"cmd/blockrepl/commands": {"journal", "journal/record", "blockrepl/", "cmd/blockrepl/attach", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/daemon", "cmd/blockrepl/docker", "cmd/blockrepl/importer", "cmd/blockrepl/localpage", "cmd/blockrepl/redact", "cmd/blockrepl/sharehost", "cmd/blockrepl/sharehost/", "cmd/blockrepl/term"},
-	"cmd/blockrepl/daemon":   {"nbd", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/limited", "cmd/blockrepl/loopback", "cmd/blockrepl/term"},
-	"cmd/blockrepl/config":   {"cmd/blockrepl/loopback", "journal", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/term"},
-	"cmd/blockrepl/attach":   {"nbd", "nbd/nbdclient", "blockrepl/client", "cmd/blockrepl/term", "blockrepl/base/units"},
-	"cmd/blockrepl/docker":   {"nbd/nbdclient", "blockrepl/client", "blockrepl/base/option", "blockrepl/base/units", "cmd/blockrepl/attach", "cmd/blockrepl/config", "cmd/blockrepl/term", "blockrepl/base/atomicfile"},
-	"cmd/blockrepl/cert":     {"blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/base/serial", "cmd/blockrepl/term"},
-	"cmd/blockrepl/importer": {"nbd/nbdclient", "journal/record", "blockrepl/client", "blockrepl/base/", "cmd/blockrepl/term"},
-	"cmd/blockrepl/term":     {"blockrepl/base/units"},
+	"cmd/blockrepl/commands": {"journal", "journal/record", "blockrepl/", "blockrepl/front/attach", "blockrepl/base/cert", "cmd/blockrepl/config", "cmd/blockrepl/daemon", "cmd/blockrepl/docker", "cmd/blockrepl/importer", "cmd/blockrepl/localpage", "cmd/blockrepl/redact", "blockrepl/share/linuxhost", "blockrepl/share/linuxhost/", "blockrepl/base/term"},
+	"cmd/blockrepl/daemon":   {"nbd", "journal/record", "blockrepl/", "blockrepl/base/cert", "cmd/blockrepl/config", "cmd/blockrepl/limited", "cmd/blockrepl/loopback", "blockrepl/base/term"},
+	"cmd/blockrepl/config":   {"cmd/blockrepl/loopback", "journal", "journal/record", "blockrepl/", "blockrepl/base/cert", "blockrepl/base/term"},
+	"blockrepl/front/attach": {"nbd", "nbd/nbdclient", "blockrepl/client", "blockrepl/base/term", "blockrepl/base/units"},
+	"cmd/blockrepl/docker":   {"nbd/nbdclient", "blockrepl/client", "blockrepl/base/option", "blockrepl/base/units", "blockrepl/front/attach", "cmd/blockrepl/config", "blockrepl/base/term", "blockrepl/base/atomicfile"},
+	"blockrepl/base/cert":    {"blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/base/serial", "blockrepl/base/term"},
+	"cmd/blockrepl/importer": {"nbd/nbdclient", "journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/base/term"},
+	"blockrepl/base/term":    {"blockrepl/base/units"},
 
-	"blockrepl/core/share":       {"blockrepl/client"},
-	"blockrepl/cluster/gateways": {"journal/record", "blockrepl/client", "blockrepl/core/", "blockrepl/cluster/dirsync", "blockrepl/cluster/membership", "blockrepl/link/relay", "blockrepl/volume"},
+	"blockrepl/share/election": {"blockrepl/client"},
+	"blockrepl/share/arbiter":  {"journal/record", "blockrepl/client", "blockrepl/core/", "blockrepl/cluster/dirsync", "blockrepl/cluster/membership", "blockrepl/link/relay", "blockrepl/volume"},
 
-	"blockrepl/core/sharespec": {"blockrepl/client"},
-	"blockrepl/report/sharing": {"blockrepl/client"},
-	"blockrepl/cluster/shares": {"journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/core/", "blockrepl/cluster/dirsync", "blockrepl/link/relay", "blockrepl/report/sharing", "blockrepl/volume"},
-	"blockrepl/front/gateway":  {"blockrepl/client", "blockrepl/core/share"},                                                                                    // the CSI driver imports it
-	"cmd/blockrepl/sharehost":  {"blockrepl/client", "blockrepl/core/sharespec", "blockrepl/front/gateway", "cmd/blockrepl/attach", "cmd/blockrepl/sharehost/"}, // the CSI driver imports it
-	"cmd/blockrepl/sharehost/": {"blockrepl/client", "blockrepl/base/", "blockrepl/core/sharespec", "blockrepl/front/gateway", "cmd/blockrepl/sharehost/"},
+	"blockrepl/share/sharespec":  {"blockrepl/client"},
+	"blockrepl/share/sharetext":  {"blockrepl/client"},
+	"blockrepl/share/provision":  {"journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/core/", "blockrepl/cluster/dirsync", "blockrepl/link/relay", "blockrepl/share/sharetext", "blockrepl/volume"},
+	"blockrepl/share/gateway":    {"blockrepl/client", "blockrepl/share/election"},                                                                                     // the CSI driver imports it
+	"blockrepl/share/linuxhost":  {"blockrepl/client", "blockrepl/share/sharespec", "blockrepl/share/gateway", "blockrepl/front/attach", "blockrepl/share/linuxhost/"}, // the CSI driver imports it
+	"blockrepl/share/linuxhost/": {"blockrepl/client", "blockrepl/base/", "blockrepl/share/sharespec", "blockrepl/share/gateway", "blockrepl/share/linuxhost/"},
 
-	"cmd/blockrepl/internal/guesttest": {},
+	"blockrepl/sim/guesttest": {},
 
-	"cmd/blockrepl/loopback":         {},
-	"cmd/blockrepl/localpage":        {"cmd/blockrepl/loopback"},
-	"cmd/blockrepl/redact":           {"blockrepl/base/option", "cmd/blockrepl/config"},
-	"cmd/blockrepl/limited":          {"nbd", "journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/core/directory", "blockrepl/front/door", "cmd/blockrepl/cert"},
-	"cmd/blockrepl/internal/cmdtest": {"journal/record", "blockrepl/", "cmd/blockrepl/cert"},
+	"cmd/blockrepl/loopback":  {},
+	"cmd/blockrepl/localpage": {"cmd/blockrepl/loopback"},
+	"cmd/blockrepl/redact":    {"blockrepl/base/option", "cmd/blockrepl/config"},
+	"cmd/blockrepl/limited":   {"nbd", "journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/core/directory", "blockrepl/front/door", "blockrepl/base/cert"},
+	"blockrepl/sim/cmdtest":   {"journal/record", "blockrepl/", "blockrepl/base/cert"},
 }
 
 // common lists the packages that any other may import, as far as the floors allow. Package backoff
@@ -179,7 +179,7 @@ func floorOf(name string) int {
 }
 
 // pebbleUsers are the packages that may know pebble.
-var pebbleUsers = map[string]bool{"journal": true, "blockrepl/sim": true, "blockrepl/sim/servertest": true, "blockrepl/store/datadir/datadirtest": true, "blockrepl/store/disks/diskstest": true, "bench/floor": true, "cmd/blockrepl/internal/cmdtest": true}
+var pebbleUsers = map[string]bool{"journal": true, "blockrepl/sim": true, "blockrepl/sim/servertest": true, "blockrepl/store/datadir/datadirtest": true, "blockrepl/store/disks/diskstest": true, "bench/floor": true, "blockrepl/sim/cmdtest": true}
 
 // impure lists the packages that a package of pure decisions must not import.
 var impure = map[string]bool{"net": true, "os": true, "sync": true, "sync/atomic": true, "math/rand": true, "math/rand/v2": true,
@@ -209,7 +209,7 @@ func TestTidyPackages(t *testing.T) {
 				t.Errorf("%s imports %s from a higher floor", name, ours)
 			case strings.HasPrefix(imported, "github.com/cockroachdb/") && !pebbleUsers[name]:
 				t.Errorf("%s imports %s: only the journal knows pebble", name, imported)
-			case (strings.HasPrefix(name, "blockrepl/core/replica") || name == "blockrepl/core/roster" || name == "blockrepl/core/repair" || name == "blockrepl/core/bucket" || name == "blockrepl/core/share" || name == "blockrepl/core/access" || name == "blockrepl/core/directory" || name == "blockrepl/report/overview") && impure[imported]:
+			case (strings.HasPrefix(name, "blockrepl/core/replica") || name == "blockrepl/core/roster" || name == "blockrepl/core/repair" || name == "blockrepl/core/bucket" || name == "blockrepl/share/election" || name == "blockrepl/core/access" || name == "blockrepl/core/directory" || name == "blockrepl/report/overview") && impure[imported]:
 				t.Errorf("%s imports %s: decisions are pure", name, imported)
 			}
 		}

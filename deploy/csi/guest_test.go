@@ -14,7 +14,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/attach"
+	"github.com/blockrepl/blockrepl/blockrepl/front/attach"
 	"golang.org/x/sys/unix"
 )
 

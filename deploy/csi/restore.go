@@ -9,9 +9,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restorewatch"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/report/restores"
 )
 
 // Comes from: the command restore. Does: has the servers run a restore job for all volumes or for one claim, and watches
@@ -22,7 +22,7 @@ func (c *command) restore(ctx context.Context) error {
 	case c.cancel:
 		r, err := c.admin.CancelRestoreJobs(ctx, client.CancelRestoreJobsRequest{IDs: c.args, NoMajority: c.noMajority, DryRun: c.dryRun})
 		if err == nil {
-			restores.PrintCanceled(c.text(), &r, c.dryRun)
+			restorewatch.PrintCanceled(c.text(), &r, c.dryRun)
 			err = c.printJSON(r)
 		}
 		return fromServers(err)
@@ -53,7 +53,7 @@ func (c *command) runJob(ctx context.Context, q client.RestoreJobRequest) error 
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
-	w := restores.Watcher{Admin: c.admin, Request: q, Out: c.text(), Warnings: c.remarks, Cancel: "blockrepl-csi restore --cancel"}
+	w := restorewatch.Watcher{Admin: c.admin, Request: q, Out: c.text(), Warnings: c.remarks, Cancel: "blockrepl-csi restore --cancel"}
 	job, err := w.Run(ctx)
 	if job != nil {
 		err = cmp.Or(err, c.printJSON(job))

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/front/gateway"
+	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	mount "k8s.io/mount-utils"
 )

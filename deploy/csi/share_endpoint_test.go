@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/front/gateway"
+	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 )
 

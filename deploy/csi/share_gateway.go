@@ -14,15 +14,15 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/front/gateway"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/sharehost"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/sharehost/export"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/sharehost/nfs"
+	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
+	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost"
+	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/export"
+	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/nfs"
 	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 )
 
 // Comes from: the start of a node's driver. Does: offers the node as a gateway for the shares that have a port. Goes to:
-// package gateway, which decides when the node serves a share, and package sharehost, which does it.
+// package gateway, which decides when the node serves a share, and package linuxhost, which does it.
 //
 // When the driver stops, it hands its shares over to other nodes first.
 
@@ -77,7 +77,7 @@ func (g *nodeGateway) run(ctx context.Context) {
 }
 
 func (g *nodeGateway) serve(ctx context.Context, kinds map[client.ShareKind]export.Kind) error {
-	host, err := sharehost.Open(sharehost.Options{RunDir: g.runDir, NBD: g.nbd, Kinds: kinds, Layer: gatewayLayer{g.layer, g}, Log: g.log})
+	host, err := linuxhost.Open(linuxhost.Options{RunDir: g.runDir, NBD: g.nbd, Kinds: kinds, Layer: gatewayLayer{g.layer, g}, Log: g.log})
 	if err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func (g *nodeGateway) admitsToAny() bool {
 
 // gatewayHost adds to a host what Kubernetes needs: the passphrases, and the Service's endpoint.
 type gatewayHost struct {
-	*sharehost.Host
+	*linuxhost.Host
 	gateway *nodeGateway
 }
 

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/sharespec"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )

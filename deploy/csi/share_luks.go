@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/blockrepl/blockrepl/blockrepl/front/gateway"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/sharehost/export"
+	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
+	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/export"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
@@ -25,7 +25,7 @@ import (
 // headBytes is how much of a device must be zeroes before package nfs formats it.
 const headBytes = 4096
 
-// luksLayer implements sharehost.Layer.
+// luksLayer implements linuxhost.Layer.
 type luksLayer struct {
 	node *node
 	// keyDir has a file with the passphrase for each volume id. It is in memory, and outlives the process, because kubelet

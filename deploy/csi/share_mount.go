@@ -15,9 +15,9 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/sharespec"
-	"github.com/blockrepl/blockrepl/blockrepl/front/gateway"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/attach"
+	"github.com/blockrepl/blockrepl/blockrepl/front/attach"
+	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc/codes"

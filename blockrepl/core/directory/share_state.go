@@ -9,7 +9,7 @@ import (
 )
 
 // ShareState is the entry with the bytes that a share's gateway leaves to the next one, such as iSCSI's persistent
-// reservations. Only the volume's master writes it; see package gateways. A snapshot or a clone does not contain it, and
+// reservations. Only the volume's master writes it; see package arbiter. A snapshot or a clone does not contain it, and
 // a rollback does not change it. Servers of 0.4.0 cannot read this entry, so package dirsync does not send it to them.
 type ShareState struct {
 	Volume record.VolumeID `json:"volume"`

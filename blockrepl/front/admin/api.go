@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restorejob"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/standby"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/balance"
@@ -14,8 +16,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/front/group"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/front/recovery"
-	"github.com/blockrepl/blockrepl/blockrepl/front/restorejob"
-	"github.com/blockrepl/blockrepl/blockrepl/front/standby"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"

@@ -9,12 +9,12 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -34,7 +34,7 @@ type archiveEndRequest struct {
 
 type archiveEnd struct {
 	Outside  bool   `json:"outside"`            // the server does not have the archive's last record
-	Loss     string `json:"loss,omitempty"`     // the text of an archiver.ErrUnrestorable
+	Loss     string `json:"loss,omitempty"`     // the text of an uploader.ErrUnrestorable
 	Auditing bool   `json:"auditing,omitempty"` // the audit has not ended yet
 	// Archive is the server's view after the audit. It is nil if the server does not archive the volume.
 	Archive *client.ArchiveStatus `json:"archive,omitempty"`
@@ -107,7 +107,7 @@ func (d *API) checkArchiveEnd(ctx context.Context, v *volume.Volume, master reco
 			loss = cmp.Or(loss, fmt.Errorf("%w: %s", replica.ErrRefused, end.Loss))
 		case loss != nil:
 		case end.Auditing:
-			return nil, fmt.Errorf("%w: %w", replica.ErrRefused, archiver.ErrAuditing)
+			return nil, fmt.Errorf("%w: %w", replica.ErrRefused, uploader.ErrAuditing)
 		case end.Archive == nil && id == master:
 			failure = fmt.Errorf("%w: server %s does not archive the volume", replica.ErrRefused, id)
 		case end.Archive == nil:
@@ -127,11 +127,11 @@ func (d *API) readArchiveEnd(ctx context.Context, q archiveEndRequest) (archiveE
 	}
 	outside, err := v.ArchiveEndsOutside(ctx, time.Now().Add(-max(q.Waited, 0)))
 	switch {
-	case errors.Is(err, archiver.ErrUnrestorable):
+	case errors.Is(err, uploader.ErrUnrestorable):
 		return archiveEnd{Loss: err.Error()}, nil
-	case errors.Is(err, archiver.ErrAuditing):
+	case errors.Is(err, uploader.ErrAuditing):
 		return archiveEnd{Auditing: true}, nil
-	case errors.Is(err, archiver.ErrIdle):
+	case errors.Is(err, uploader.ErrIdle):
 		return archiveEnd{}, nil
 	case err != nil:
 		return archiveEnd{}, err

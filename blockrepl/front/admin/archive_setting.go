@@ -5,13 +5,13 @@ import (
 	"context"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/destination"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiving"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 )
 
 // Comes from: the routes of the cluster's archive setting, the status and the metrics. Does: passes them on. Goes to:
-// package archiving.
+// package destination.
 
 func (d *API) setArchive(ctx context.Context, q client.SetArchiveRequest) (client.SetArchiveReport, error) {
 	report, err := d.server.ArchiveSetting().Change(ctx, q)
@@ -29,11 +29,11 @@ func (d *API) archiveNotes(reports []overview.Report) []client.ArchiveNote {
 		old := &client.ArchiveUse{Server: s.Server, Door: s.Door, Source: client.ArchiveOfOldServer}
 		uses = append(uses, *cmp.Or(reports[i].Archive, old))
 	}
-	return archiving.Notes(d.server.Directory().Metadata().Archive(), uses)
+	return destination.Notes(d.server.Directory().Metadata().Archive(), uses)
 }
 
 // failsArchiveSetting reports whether this server's backups may not reach the archive of the cluster's setting.
 func (d *API) failsArchiveSetting() bool {
-	notes := archiving.Notes(d.server.Directory().Metadata().Archive(), []client.ArchiveUse{d.server.ArchiveSetting().Use()})
+	notes := destination.Notes(d.server.Directory().Metadata().Archive(), []client.ArchiveUse{d.server.ArchiveSetting().Use()})
 	return slices.ContainsFunc(notes, func(n client.ArchiveNote) bool { return n.Serious })
 }

@@ -10,13 +10,13 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/follow"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/projects"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -177,7 +177,7 @@ func (d *API) resize(ctx context.Context, v *volume.Volume, q client.ResizeReque
 	if err := volume.CheckSize(q.SizeBytes); err != nil {
 		return out, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
-	grant, err := d.server.Projects().Grant(ctx, v, projects.Change{SizeBytes: q.SizeBytes, NoMajority: q.Force || q.NoMajority, DryRun: q.DryRun})
+	grant, err := d.server.Projects().Grant(ctx, v, tenancy.Change{SizeBytes: q.SizeBytes, NoMajority: q.Force || q.NoMajority, DryRun: q.DryRun})
 	if err != nil {
 		return out, err
 	}

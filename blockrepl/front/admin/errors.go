@@ -6,12 +6,11 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/projects"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/shares"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -19,8 +18,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/share/provision"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
@@ -50,7 +50,7 @@ var errorCodes = []struct {
 	{is(volume.ErrStopped), client.CodeRefused, http.StatusServiceUnavailable},
 	{is(replica.ErrFailed), client.CodeRefused, http.StatusServiceUnavailable},
 	{isType[*archiveError], client.CodeRefused, http.StatusBadGateway},
-	{is(shares.ErrNeedsAdmin), client.CodeRefused, http.StatusForbidden},
+	{is(provision.ErrNeedsAdmin), client.CodeRefused, http.StatusForbidden},
 }
 
 // permanentError wraps a refusal that a retry cannot overcome. classify sets client.CommandError.Permanent for it.
@@ -103,14 +103,14 @@ func classify(err error) (status int, e client.CommandError) {
 	if errors.Is(err, replica.ErrNeedsFlag) {
 		e.Needs = "--force"
 	}
-	if errors.Is(err, shares.ErrNeedsAdmin) {
+	if errors.Is(err, provision.ErrNeedsAdmin) {
 		e.LacksRight = string(access.ManageShares)
 		e.Next = askAnAdmin
 	}
 	theirs, relayed := errors.AsType[*client.CommandError](err)
 	e.Overcommitted = isType[*overcommit.Error](err) || relayed && theirs.Overcommitted
-	e.OverQuota = isType[*directory.QuotaError](err) || isType[*projects.CeilingError](err) || relayed && theirs.OverQuota
-	e.Permanent = isType[permanentError](err) || isType[*projects.CeilingError](err) || relayed && theirs.Permanent
+	e.OverQuota = isType[*directory.QuotaError](err) || isType[*tenancy.CeilingError](err) || relayed && theirs.OverQuota
+	e.Permanent = isType[permanentError](err) || isType[*tenancy.CeilingError](err) || relayed && theirs.Permanent
 	for _, row := range errorCodes {
 		if row.matches(err) {
 			e.Code = row.code

@@ -7,14 +7,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 )
 
 // chosen has a value other than the default for each option that can change, except those that need tagged servers.
@@ -122,7 +122,7 @@ func TestTablesGiveTheirOptionsAndCreateOnlyOnce(t *testing.T) {
 
 func TestArchiveFollowsTheOptionsOfAnIdleVolume(t *testing.T) {
 	store := archivetest.NewRemoteStore(t)
-	archived := func(o *server.Options) { o.Archive = &archiver.Options{Store: store, Every: 2 * time.Second} }
+	archived := func(o *server.Options) { o.Archive = &uploader.Options{Store: store, Every: 2 * time.Second} }
 	servertest.InBubble(t, 1, archived, func(t *testing.T, c *servertest.Cluster) {
 		c.Start(0)
 		c.Connect(0, "db").Write(0, []byte("1"))

@@ -6,16 +6,16 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/projects"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the routes of projects; the status, the list of volumes and the metrics. Does: passes the commands on, and
-// adds the projects to those reports. Goes to: package projects.
+// adds the projects to those reports. Goes to: package tenancy.
 
 func (d *API) projectRoutes() []Route {
 	return []Route{{
@@ -29,20 +29,20 @@ func (d *API) projectRoutes() []Route {
 	}, {
 		Pattern: "POST /v1/projects/{project}/create", Action: access.ManageProjects, Changes: true,
 		Summary: "Create a project.",
-		Handler: projectCommand(d, "project create", (*projects.Service).Create),
+		Handler: projectCommand(d, "project create", (*tenancy.Service).Create),
 	}, {
 		Pattern: "POST /v1/projects/{project}/set", Action: access.ManageProjects, Changes: true,
 		Summary: "Change a project's patterns or quotas.",
-		Handler: projectCommand(d, "project set", (*projects.Service).Set),
+		Handler: projectCommand(d, "project set", (*tenancy.Service).Set),
 	}, {
 		Pattern: "POST /v1/projects/{project}/remove", Action: access.ManageProjects, Changes: true,
 		Summary: "Remove a project, but none of its volumes.",
-		Handler: projectCommand(d, "project remove", (*projects.Service).Remove),
+		Handler: projectCommand(d, "project remove", (*tenancy.Service).Remove),
 	}}
 }
 
 // projectCommand is like here, for a command about the project that the path names.
-func projectCommand[Body any](d *API, what string, do func(*projects.Service, context.Context, string, Body) (client.ProjectReport, error)) Handler {
+func projectCommand[Body any](d *API, what string, do func(*tenancy.Service, context.Context, string, Body) (client.ProjectReport, error)) Handler {
 	return raw[Body, client.ProjectReport](func(w http.ResponseWriter, r *http.Request) {
 		here(d, what, func(ctx context.Context, q Body) (client.ProjectReport, error) {
 			return do(d.server.Projects(), ctx, r.PathValue("project"), q)
@@ -58,7 +58,7 @@ func (d *API) listProjects(r *http.Request) (client.ProjectList, error) {
 func (d *API) showProject(r *http.Request) (client.ProjectDetail, error) {
 	name := r.PathValue("project")
 	if sender, _ := access.From(r.Context()); !sender.Sees(name) {
-		return client.ProjectDetail{}, projects.NotFound(name)
+		return client.ProjectDetail{}, tenancy.NotFound(name)
 	}
 	return d.server.Projects().Show(r.Context(), name)
 }
@@ -66,7 +66,7 @@ func (d *API) showProject(r *http.Request) (client.ProjectDetail, error) {
 // setWithinCeilings is like set, but refuses a limit above the ceiling of the volume's project. The servers themselves
 // use set, as for a standby that mirrors its source's options. The ceiling holds for such a volume anyway.
 func (d *API) setWithinCeilings(ctx context.Context, v *volume.Volume, q client.SetRequest) (client.SetReport, error) {
-	if err := projects.CheckCeilings(d.server.Projects().Of(v), q.IOPS, q.BandwidthBytes); err != nil {
+	if err := tenancy.CheckCeilings(d.server.Projects().Of(v), q.IOPS, q.BandwidthBytes); err != nil {
 		return client.SetReport{}, err
 	}
 	return d.set(ctx, v, q)
@@ -76,7 +76,7 @@ func (d *API) setWithinCeilings(ctx context.Context, v *volume.Volume, q client.
 func (d *API) checkCeilingsOfNew(o *volume.Options) error {
 	p, _ := d.server.Directory().Metadata().ProjectOfName(o.Name)
 	iops, bandwidthBytes := o.Template.Settings.Limits()
-	return projects.CheckCeilings(p, &iops, &bandwidthBytes)
+	return tenancy.CheckCeilings(p, &iops, &bandwidthBytes)
 }
 
 // projectFinder finds the projects of the volumes in one report, and remembers which it has found.

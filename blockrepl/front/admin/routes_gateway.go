@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"net/http"
 
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/gateways"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
-	"github.com/blockrepl/blockrepl/blockrepl/core/share"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/share/arbiter"
+	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 )
 
 // gatewayBodyMax bounds the body of a gateway's request, in bytes. A share's report has about 200 bytes, and 50 more for
@@ -20,23 +20,23 @@ const gatewayBodyMax = 8 << 20
 // commands, so the audit trail has only their refusals.
 func (d *API) gatewayRoutes() []Route {
 	return []Route{{
-		Pattern: "POST " + share.ReportPath, Action: access.ManageShares, Internal: true, Secret: true, Frequent: true, Direct: true,
+		Pattern: "POST " + election.ReportPath, Action: access.ManageShares, Internal: true, Secret: true, Frequent: true, Direct: true,
 		Summary: "Take a gateway's report, and answer with the shares and the orders of their masters.",
-		Handler: forGateway(d, (*gateways.Service).Report),
+		Handler: forGateway(d, (*arbiter.Service).Report),
 	}, {
-		Pattern: "POST " + share.WaitPath, Action: access.ManageShares, Internal: true, Frequent: true, Direct: true,
+		Pattern: "POST " + election.WaitPath, Action: access.ManageShares, Internal: true, Frequent: true, Direct: true,
 		Summary: "Wait until a gateway should report at once.",
-		Handler: forGateway(d, (*gateways.Service).Wait),
+		Handler: forGateway(d, (*arbiter.Service).Wait),
 	}, {
-		Pattern: "POST " + share.StatePath, Action: access.ManageShares, Internal: true, Secret: true, Frequent: true, Direct: true,
+		Pattern: "POST " + election.StatePath, Action: access.ManageShares, Internal: true, Secret: true, Frequent: true, Direct: true,
 		Summary: "Load or store what a share's gateway leaves to the next one.",
-		Handler: forGateway(d, (*gateways.Service).State),
+		Handler: forGateway(d, (*arbiter.Service).State),
 	}}
 }
 
 // forGateway returns the Handler of a gateway's request. It ignores unknown fields, because a gateway may be upgraded
 // before its server.
-func forGateway[Body, Answer any](d *API, do func(*gateways.Service, context.Context, Body) (Answer, error)) Handler {
+func forGateway[Body, Answer any](d *API, do func(*arbiter.Service, context.Context, Body) (Answer, error)) Handler {
 	return raw[none, none](func(w http.ResponseWriter, r *http.Request) {
 		var q Body
 		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, gatewayBodyMax)).Decode(&q); err != nil {

@@ -8,22 +8,22 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/shares"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/core/sharespec"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/share/provision"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the routes of shares; the status and the metrics. Does: passes the commands on, and adds the shares to
-// those reports. Goes to: package shares.
+// those reports. Goes to: package provision.
 //
 // Whoever may see a volume may see its share. An operator may manage the shares that have a port from the cluster's
-// range, as the CSI driver does. All other shares need the right ManageShares, which package shares checks for a share
+// range, as the CSI driver does. All other shares need the right ManageShares, which package provision checks for a share
 // that exists.
 
 func (d *API) shareRoutes() []Route {
@@ -56,23 +56,23 @@ func (d *API) shareRoutes() []Route {
 	}, {
 		Pattern: "POST /v1/volumes/{name}/share/set", Action: access.Share, Changes: true, Secret: true,
 		Summary: "Change who may use a share. A share with an address needs the right manage-shares.",
-		Handler: shareCommand(d, (*shares.Service).Set),
+		Handler: shareCommand(d, (*provision.Service).Set),
 		needs:   inBody(func(q *client.SetShareRequest, n *Needs) { n.right(access.Override, q.NoMajority) }),
 	}, {
 		Pattern: "POST /v1/volumes/{name}/share/move", Action: access.Share, Changes: true,
 		Summary: "Hand a share to another gateway. A share with an address needs the right manage-shares.",
-		Handler: shareCommand(d, (*shares.Service).Move),
+		Handler: shareCommand(d, (*provision.Service).Move),
 	}, {
 		Pattern: "POST /v1/volumes/{name}/share/remove", Action: access.Share, Changes: true,
 		Summary: "Remove a share, but not its volume. A share with an address needs the right manage-shares.",
-		Handler: shareCommand(d, (*shares.Service).Remove),
+		Handler: shareCommand(d, (*provision.Service).Remove),
 		needs:   inBody(func(q *client.RemoveShareRequest, n *Needs) { n.right(access.Override, q.Disconnect, q.NoMajority) }),
 	}}
 }
 
 // shareCommand returns the Handler of a command about an existing share. Any server runs it, so that a share can be
 // removed while its volume has no master.
-func shareCommand[Body any](d *API, do func(*shares.Service, context.Context, record.VolumeID, Body) (client.ShareReport, error)) Handler {
+func shareCommand[Body any](d *API, do func(*provision.Service, context.Context, record.VolumeID, Body) (client.ShareReport, error)) Handler {
 	return cluster(d, func(ctx context.Context, t target, q Body) (client.ShareReport, error) {
 		id, err := d.sharedVolume(ctx, t)
 		if err != nil {

@@ -8,15 +8,15 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/standby"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/projects"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/front/standby"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
+	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
@@ -77,7 +77,7 @@ func (d *API) snapshotOn(ctx context.Context, v *volume.Volume, q client.Bookmar
 	if err := pointintime.CheckRoom(list); err != nil && !q.Remove {
 		return out, fmt.Errorf("%w: %w", replica.ErrRefused, err)
 	}
-	change := projects.Change{RemovesSnapshot: q.Remove, DryRun: q.DryRun}
+	change := tenancy.Change{RemovesSnapshot: q.Remove, DryRun: q.DryRun}
 	if !q.Remove {
 		change.Snapshot = q.Name
 	}

@@ -15,15 +15,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 )
 
 var (
@@ -74,7 +74,7 @@ type teams struct {
 func withTeams(t *testing.T, f func(*testing.T, *teams)) {
 	bucket := &archivetest.Bucket{Rand: servertest.Seeded(t), Objects: map[string]archivetest.Object{}, Logf: func(string, ...any) {}}
 	withArchive := func(o *server.Options) {
-		o.Archive = &archiver.Options{Store: bucket.At(int(o.ID[0] - 'a'))}
+		o.Archive = &uploader.Options{Store: bucket.At(int(o.ID[0] - 'a'))}
 		o.Rand = rand.Uint64
 		o.PeerTimeout = 10 * time.Second
 	}

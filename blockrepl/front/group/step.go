@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/projects"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -17,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
+	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -135,7 +135,7 @@ func (s *Service) check(a *Attempt, ctx context.Context, v *volume.Volume) (Outc
 	o, err := a.check(ctx, v)
 	o.NeedsGrant = s.server.Projects().LimitsSnapshots(v)
 	if err == nil && o.NeedsGrant {
-		_, err = s.server.Projects().Grant(ctx, v, projects.Change{Snapshot: a.Name, DryRun: true})
+		_, err = s.server.Projects().Grant(ctx, v, tenancy.Change{Snapshot: a.Name, DryRun: true})
 	}
 	return o, quotaFailure(err)
 }
@@ -143,7 +143,7 @@ func (s *Service) check(a *Attempt, ctx context.Context, v *volume.Volume) (Outc
 // grant has the quota of the volume's project grant the snapshot until the step "end". It precedes the freeze, because
 // writes must not wait for the cluster's majority.
 func (s *Service) grant(a *Attempt, ctx context.Context, v *volume.Volume) (Outcome, error) {
-	_, err := s.server.Projects().Grant(ctx, v, projects.Change{Snapshot: a.Name, Attempt: a.Time})
+	_, err := s.server.Projects().Grant(ctx, v, tenancy.Change{Snapshot: a.Name, Attempt: a.Time})
 	return Outcome{}, quotaFailure(err)
 }
 

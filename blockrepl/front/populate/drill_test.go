@@ -7,14 +7,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -22,7 +22,7 @@ import (
 func withArchive(t *testing.T, f func(t *testing.T, c *servertest.Cluster, b *archivetest.Bucket)) {
 	b := &archivetest.Bucket{Rand: servertest.Seeded(t), Objects: map[string]archivetest.Object{}, Logf: func(string, ...any) {}}
 	with := func(o *server.Options) {
-		o.Archive, o.Rand, o.PeerTimeout = &archiver.Options{Store: b.At(int(o.ID[0] - 'a'))}, rand.Uint64, 10*time.Second
+		o.Archive, o.Rand, o.PeerTimeout = &uploader.Options{Store: b.At(int(o.ID[0] - 'a'))}, rand.Uint64, 10*time.Second
 	}
 	servertest.InBubble(t, 2, with, func(t *testing.T, c *servertest.Cluster) {
 		c.Start(0, 1)

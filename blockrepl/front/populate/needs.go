@@ -6,12 +6,12 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -66,7 +66,7 @@ func (s *Service) isRecoveredFrom(id, source record.VolumeID) bool {
 }
 
 // Needs returns the states of the volume of archive a that other volumes depend on. The volumes of a server that does not
-// answer count only as far as the archive describes them. Needs implements archiver.NeededFunc.
+// answer count only as far as the archive describes them. Needs implements uploader.NeededFunc.
 func (s *Service) Needs(ctx context.Context, a *archive.Archive) ([]archive.Need, error) {
 	c, err := s.catalog.get(ctx, a)
 	if err != nil {

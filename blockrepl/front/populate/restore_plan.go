@@ -8,18 +8,18 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/projects"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/core/sharespec"
 	"github.com/blockrepl/blockrepl/blockrepl/core/stamps"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -112,7 +112,7 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 		r.Options = nil
 	}
 	project, _ := s.Directory().Metadata().ProjectOfName(name)
-	r.Options = projects.WithinCeilings(project, r.Options)
+	r.Options = tenancy.WithinCeilings(project, r.Options)
 	a := &archive.Archive{Store: store, Key: key, Volume: answer.Volume}
 	plan, err := w.planInTerm(ctx, a, c.Entry(answer.Volume), &answer)
 	if err == nil {

@@ -6,19 +6,19 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 )
 
 // The volume grew after the newest base: the size that a restore needs is named before anything is read.
 func TestRestoreIntoASmallVolumeNamesTheSizeAtOnce(t *testing.T) {
 	store := archivetest.NewRemoteStore(t)
 	with := func(o *server.Options) {
-		o.Archive = &archiver.Options{Store: store, Every: 2 * time.Second, Bases: time.Hour}
+		o.Archive = &uploader.Options{Store: store, Every: 2 * time.Second, Bases: time.Hour}
 	}
 	servertest.InBubble(t, 1, with, func(t *testing.T, c *servertest.Cluster) {
 		c.Volume.Size = 4 << 20

@@ -12,12 +12,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -169,7 +169,7 @@ func TestCloneLeavesANewVolumeOfItsPartialNameAlone(t *testing.T) {
 func TestRestoreReplacesNoRunningRestoreAndNoClone(t *testing.T) {
 	b := &archivetest.Bucket{Rand: servertest.Seeded(t), Objects: map[string]archivetest.Object{}, Logf: func(string, ...any) {}}
 	with := func(o *server.Options) {
-		o.Archive, o.Rand, o.PeerTimeout = &archiver.Options{Store: b.At(int(o.ID[0] - 'a'))}, rand.Uint64, 10*time.Second
+		o.Archive, o.Rand, o.PeerTimeout = &uploader.Options{Store: b.At(int(o.ID[0] - 'a'))}, rand.Uint64, 10*time.Second
 	}
 	withTwoDays(t, false, with, func(t *testing.T, c *servertest.Cluster) {
 		time.Sleep(time.Minute) // virtual time

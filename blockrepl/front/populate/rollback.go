@@ -11,13 +11,13 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/projects"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
+	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -96,7 +96,7 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 	}
 	undo := undoName(s.server.Wall(), &all)
 	if earlier == nil {
-		grant, err := s.server.Projects().Grant(ctx, v, projects.Change{Snapshot: undo, DryRun: q.DryRun})
+		grant, err := s.server.Projects().Grant(ctx, v, tenancy.Change{Snapshot: undo, DryRun: q.DryRun})
 		if err != nil {
 			return refuse("the rollback needs a snapshot to undo it, but %w", err)
 		}

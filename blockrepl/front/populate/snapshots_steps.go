@@ -5,10 +5,10 @@ import (
 	"errors"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/projects"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
@@ -64,12 +64,12 @@ func (s *Service) serveMark(ctx context.Context, v *volume.Volume, q markRequest
 	if b.Name == "" {
 		return none, v.CommitChecked(ctx, b, &precondition)
 	}
-	change := projects.Change{RemovesSnapshot: true}
+	change := tenancy.Change{RemovesSnapshot: true}
 	if !b.Remove {
 		if b.Load == nil || b.Load.Writer != table[volume.InitIdentity] { // the mark would not end the fill
 			return none, volume.ErrAborted
 		}
-		change = projects.Change{Snapshot: b.Name}
+		change = tenancy.Change{Snapshot: b.Name}
 	}
 	grant, err := s.server.Projects().Grant(ctx, v, change)
 	if err != nil {

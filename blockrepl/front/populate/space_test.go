@@ -8,16 +8,16 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -40,7 +40,7 @@ func wantLackOfSpace(t *testing.T, what string, err error) {
 func TestRestoreAndInitRespectTheSpaceOfAnotherFill(t *testing.T) {
 	store := archivetest.NewRemoteStore(t)
 	synctest.Test(t, func(t *testing.T) {
-		c := servertest.NewDiskCluster(t, 3, func(o *server.Options) { o.Archive = &archiver.Options{Store: store} })
+		c := servertest.NewDiskCluster(t, 3, func(o *server.Options) { o.Archive = &uploader.Options{Store: store} })
 		c.Volume.Size = 1 << 20
 		c.Start(0, 1, 2)
 		c.AwaitHealthy(0, 1, 2)

@@ -9,17 +9,17 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -65,7 +65,7 @@ func TestEveryWayToFillAVolumeKeepsItThin(t *testing.T) {
 	store := archivetest.NewRemoteStore(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := servertest.NewDiskCluster(t, 1, func(o *server.Options) {
-			o.Volumes, o.Archive = nil, &archiver.Options{Store: store, Every: time.Second, Bases: time.Hour}
+			o.Volumes, o.Archive = nil, &uploader.Options{Store: store, Every: time.Second, Bases: time.Hour}
 		})
 		c.Start(0)
 		ctx, operator, disk := t.Context(), c.Operator(0), thinDisk(t)
@@ -115,7 +115,7 @@ func TestRestoreNeedsSpaceOnlyForTheData(t *testing.T) {
 	store := archivetest.NewRemoteStore(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := servertest.NewDiskCluster(t, 1, func(o *server.Options) {
-			o.Archive = &archiver.Options{Store: store, Every: time.Second, Bases: time.Hour}
+			o.Archive = &uploader.Options{Store: store, Every: time.Second, Bases: time.Hour}
 		})
 		c.Volume.Size = 1 << 30
 		c.Start(0)

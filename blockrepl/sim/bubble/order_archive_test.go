@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 )
 
 // The cluster's archive setting. Every URL leads to the trial's bucket, so no change may cost a backup.
@@ -30,13 +30,13 @@ func init() {
 func (t *trial) giveArchive(m *machine, o *server.Options) {
 	store := archive.WithRetries(t.bucket.At(m.archiveLink()), 5*time.Second, nil)
 	if !t.usesSetting {
-		o.Archive = &archiver.Options{Store: store}
+		o.Archive = &uploader.Options{Store: store}
 	}
-	o.OpenArchive = func(s *archiver.Settings) (*archiver.Options, error) {
+	o.OpenArchive = func(s *uploader.Settings) (*uploader.Options, error) {
 		if s.Key == missingKey {
 			return nil, errors.New("there is no such key file")
 		}
-		return &archiver.Options{Settings: *s, Store: store, Every: time.Duration(s.Every)}, nil
+		return &uploader.Options{Settings: *s, Store: store, Every: time.Duration(s.Every)}, nil
 	}
 }
 
@@ -48,7 +48,7 @@ func (t *trial) setFirstArchive() {
 		a, _ := t.typeLine(t.desk(), setArchive, patienceMax)
 		return map[bool]string{true: "the archive cannot be set: " + a.stderr}[a.status != 0]
 	})
-	t.with(func() { t.archiveEvery = known(archiver.DefaultEvery.String()) })
+	t.with(func() { t.archiveEvery = known(uploader.DefaultEvery.String()) })
 }
 
 func (t *trial) changeArchive(s *scene) *order {
@@ -77,7 +77,7 @@ func (t *trial) auditArchiveSetting(status *client.ClusterStatus) string {
 		setting := srv.Directory().Metadata().Archive()
 		every := absent
 		if setting.IsSet() {
-			every = cmp.Or(setting.Values["every"], archiver.DefaultEvery.String())
+			every = cmp.Or(setting.Values["every"], uploader.DefaultEvery.String())
 		}
 		if other, ok := seen.seen[t.archiveEvery]; ok && other != every {
 			seen.objectf("the archive setting has every=%s on %s, and %s elsewhere", every, m.name, other)

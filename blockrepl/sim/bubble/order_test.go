@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 // order is a command line, with what the operator expects of it. Its functions run under the trial's mutex.

@@ -10,13 +10,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/projects"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
+	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
 )
 
 // Rule N10: commands at two servers cannot together exceed a project's quota, and what a failed one was granted comes
@@ -39,7 +39,7 @@ func inShop(t *testing.T, seed uint64, body func(f *fleet)) {
 	bucket := &archivetest.Bucket{Logf: func(string, ...any) {}, Rand: generator(seed, "archive"), Objects: map[string]archivetest.Object{}}
 	inFleetOf(t, seed, 3, 1, func(m *machine) {
 		m.w.amend = func(p *process, o *server.Options) {
-			o.Archive = &archiver.Options{Store: archive.WithRetries(bucket.At(p.m.archiveLink()), 5*time.Second, nil)}
+			o.Archive = &uploader.Options{Store: archive.WithRetries(bucket.At(p.m.archiveLink()), 5*time.Second, nil)}
 		}
 	}, func(f *fleet) {
 		f.mustRun("a", fmt.Sprint("project create shop --volumes shop-* --quota ", shopQuota))
@@ -177,7 +177,7 @@ func (f *fleet) emptyShop() {
 func TestGrantOfALostMasterCountsUntilTheNextMasterGivesItBack(t *testing.T) {
 	inShop(t, seedOf(), func(f *fleet) {
 		f.at("a", func(ctx context.Context, s *server.Server) {
-			if _, err := s.Projects().Grant(ctx, s.Volume("shop-a"), projects.Change{SizeBytes: 2 << 20}); err != nil {
+			if _, err := s.Projects().Grant(ctx, s.Volume("shop-a"), tenancy.Change{SizeBytes: 2 << 20}); err != nil {
 				f.errorf("grant: %v", err)
 			}
 		})

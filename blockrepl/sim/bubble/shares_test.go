@@ -16,10 +16,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
-	"github.com/blockrepl/blockrepl/blockrepl/core/share"
-	"github.com/blockrepl/blockrepl/blockrepl/front/gateway"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/share/election"
+	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 )
 
 // withGateways runs body in a fleet whose machines all run a gateway. Server a leads the volume files.
@@ -262,10 +262,10 @@ func TestStateOfAShareIsFenced(t *testing.T) {
 		h := g.wantServed("b", time.Second, 1)
 
 		// These are requests that were stuck in a server.
-		ask := func(h *holding, number uint64) (reply share.StateReply, err error) {
-			q := share.StateRequest{VolumeID: h.name.ID, Serial: h.share.definition.Serial, Gateway: h.m.name, Token: client.InheritTenure(h.saved).Token(),
+		ask := func(h *holding, number uint64) (reply election.StateReply, err error) {
+			q := election.StateRequest{VolumeID: h.name.ID, Serial: h.share.definition.Serial, Gateway: h.m.name, Token: client.InheritTenure(h.saved).Token(),
 				Number: number, Store: true, Data: []byte("0")}
-			err = g.host("c").admin().PostAsGateway(g.ctx, share.StatePath, q, &reply)
+			err = g.host("c").admin().PostAsGateway(g.ctx, election.StatePath, q, &reply)
 			return reply, err
 		}
 		g.with(func() { h.unplugged = true })
@@ -371,7 +371,7 @@ func TestDrainWaitsForShares(t *testing.T) {
 func TestOnlyAnAdminActsAsAGateway(t *testing.T) {
 	withShare(t, "a,b", func(g *gateways) {
 		for _, id := range []access.Identity{{Role: access.Viewer}, {Role: access.Operator}, {Role: access.Admin}} {
-			for _, path := range []string{share.ReportPath, share.WaitPath, share.StatePath} {
+			for _, path := range []string{election.ReportPath, election.WaitPath, election.StatePath} {
 				w := httptest.NewRecorder()
 				g.host("a").process().door.ServeHTTP(w, httptest.NewRequestWithContext(access.With(g.ctx, id), http.MethodPost, path, strings.NewReader("{}")))
 				if refused := w.Code == http.StatusForbidden; refused == (id.Role == access.Admin) {

@@ -1,7 +1,7 @@
 package mutants
 
 // layering holds the rules by which a base that stores only the changed blocks omits none.
-var layering = area{"blockrepl/store/archive", []mutation{
+var layering = area{"blockrepl/backup/archive", []mutation{
 	{"inherit from a base that the volume has abandoned", test("TestAbandonedBaseIsNoParent"), edits{
 		{"return !epoch.IsZero() && h.epochAt(seq) == epoch", "return true"},
 		{"b.position().In(epochStarts(h.epochs), 0)", "true"},

@@ -1,7 +1,7 @@
 package mutants
 
 // expiry holds the rules by which backups stay while a reader or another volume needs them.
-var expiry = area{"blockrepl/store/archive", []mutation{
+var expiry = area{"blockrepl/backup/archive", []mutation{
 	{"delete the chunks of a reader that came late", test("TestReaderThatRacesADeleterFinishesOrNeverBegins"), edits{
 		{"return !stranded, deleteLeftovers(", "return !stranded || true, deleteLeftovers("},
 	}},

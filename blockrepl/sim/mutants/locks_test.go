@@ -1,7 +1,7 @@
 package mutants
 
 // storing holds the rules by which log segments appear in order, and by which locked backups are locked and can be found.
-var storing = area{"blockrepl/store/archive", []mutation{
+var storing = area{"blockrepl/backup/archive", []mutation{
 	{"let a log segment overtake its predecessor", test("TestSegmentsAppearInOrderWhateverFails"), edits{
 		{"turn = before.wait\n", "turn = nil\n"},
 	}},

@@ -1,7 +1,7 @@
 package mutants
 
 // quotas holds rules N9 and N10 of the directory.
-var quotas = area{"blockrepl/cluster", []mutation{
+var quotas = area{"blockrepl", []mutation{
 	{"change the projects without a promise of the majority", test("TestListOfAMinorityNeverDisplacesALaterCommand"), edits{
 		{"d.Commit(ctx, force, directory.ProjectList{Promised: ballot}.Entry()); err != nil {", "ctx.Err(); err != nil {"},
 	}},

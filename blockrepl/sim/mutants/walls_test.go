@@ -1,7 +1,7 @@
 package mutants
 
 // walls holds promise 16: nobody sees or changes a volume outside their projects.
-var walls = area{"blockrepl/front", []mutation{
+var walls = area{"blockrepl", []mutation{
 	{"find a volume's project by a former name", test("TestWalls"), edits{
 		{"return id, t.ProjectOf(name, id), nil", "return id, t.ProjectOf(name, record.VolumeID{}), nil"},
 	}},

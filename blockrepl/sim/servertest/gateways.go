@@ -59,7 +59,7 @@ func bothGateways(obstacle string) []client.ShareGateway {
 	return []client.ShareGateway{{Name: "a", Server: "a", Obstacle: obstacle}, {Name: "b", Server: "b", Obstacle: obstacle}}
 }
 
-// Status implements shares.Gateways.
+// Status implements provision.Gateways.
 func (g *Gateways) Status(_ context.Context, list []client.Share) (statuses []client.ShareStatus) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -73,13 +73,13 @@ func (g *Gateways) Status(_ context.Context, list []client.Share) (statuses []cl
 	return statuses
 }
 
-// Led implements shares.Gateways.
+// Led implements provision.Gateways.
 func (g *Gateways) Led(id record.VolumeID) (client.ShareStatus, bool) {
 	share, ok := g.server.Directory().Metadata().Share(id)
 	return g.Status(context.Background(), []client.Share{share.Share})[0], ok
 }
 
-// Check implements shares.Gateways.
+// Check implements provision.Gateways.
 func (g *Gateways) Check(context.Context, client.Share, client.ShareSecret) ([]client.ShareGateway, error) {
 	if g.Absent {
 		return nil, nil
@@ -87,7 +87,7 @@ func (g *Gateways) Check(context.Context, client.Share, client.ShareSecret) ([]c
 	return bothGateways(g.Refusal), nil
 }
 
-// Move implements shares.Gateways. It moves all shares.
+// Move implements provision.Gateways. It moves all shares.
 func (g *Gateways) Move(_ context.Context, id record.VolumeID, to string, dryRun bool) (client.ShareStatus, error) {
 	status, _ := g.Led(id)
 	status.Gateway = cmp.Or(to, map[string]string{"a": "b", "b": "a"}[status.Gateway])
@@ -102,5 +102,5 @@ func (g *Gateways) Move(_ context.Context, id record.VolumeID, to string, dryRun
 	return status, nil
 }
 
-// AwaitWithdrawal implements shares.Gateways.
+// AwaitWithdrawal implements provision.Gateways.
 func (*Gateways) AwaitWithdrawal(context.Context, record.VolumeID) error { return nil }

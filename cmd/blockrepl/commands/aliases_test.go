@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/cmdtest"
 )
 
 func TestOldSpellingsAreTranslated(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/attach"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
+	"github.com/blockrepl/blockrepl/blockrepl/front/attach"
 	"github.com/urfave/cli/v2"
 )
 

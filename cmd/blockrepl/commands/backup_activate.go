@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/report/sharing"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharetext"
 	"github.com/urfave/cli/v2"
 )
 
@@ -145,7 +145,7 @@ func printActivation(c *cli.Context, w io.Writer, r *client.ActivateReport) {
 			fmt.Fprintf(w, "  %s\n", v.Warning())
 		}
 		if v.Share != nil && v.Failure == "" {
-			fmt.Fprintf(w, "  %s\n", sharing.Dormant(v.Share))
+			fmt.Fprintf(w, "  %s\n", sharetext.Dormant(v.Share))
 		}
 	}
 	warn(w, r.Warnings...)

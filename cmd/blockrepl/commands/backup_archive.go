@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -46,8 +46,8 @@ EXAMPLES:
 
 // archiveKeysHelp lists the keys of the archive setting, each with its default.
 func archiveKeysHelp() (text string) {
-	defaults := archiver.DefaultSettings()
-	for _, key := range archiver.SettingKeys() {
+	defaults := uploader.DefaultSettings()
+	for _, key := range uploader.SettingKeys() {
 		text += fmt.Sprintf("   %s=%s\n      %s\n", key.Name, defaults.Values()[key.Name], key.Help)
 	}
 	return text
@@ -76,7 +76,7 @@ func backupArchiveSet(c *cli.Context, a *client.Client) error {
 		values[key] = value
 	}
 	// Check the values here too, so that a secret that was typed by mistake never leaves this host.
-	if _, err := archiver.ParseSettings(values); err != nil {
+	if _, err := uploader.ParseSettings(values); err != nil {
 		return term.Usagef("%w", err)
 	}
 	return changeArchive(c, a, client.SetArchiveRequest{Values: values}, "change")
@@ -150,7 +150,7 @@ func printArchiveChange(c *cli.Context, w io.Writer, r *client.SetArchiveReport)
 
 func printArchiveValues(w io.Writer, values map[string]string) {
 	t := term.NewTable(w)
-	for _, key := range archiver.SettingKeys() {
+	for _, key := range uploader.SettingKeys() {
 		if value, set := values[key.Name]; set {
 			t.Row("  "+key.Name, value)
 		}

@@ -11,14 +11,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 // settingLab is a cluster of three servers without tables [archive], whose key files and stores are in memory.
@@ -44,12 +44,12 @@ func (l *settingLab) bucketAt(url string) *archivetest.Bucket {
 	return b.(*archivetest.Bucket)
 }
 
-func (l *settingLab) open(server string, s *archiver.Settings) (*archiver.Options, error) {
+func (l *settingLab) open(server string, s *uploader.Settings) (*uploader.Options, error) {
 	b := l.bucketAt(s.URL)
 	if own, ok := l.buckets.Load(server + s.URL); ok {
 		b = own.(*archivetest.Bucket)
 	}
-	o := &archiver.Options{Settings: *s, Store: namedStore{b.At(int(server[0] - 'a')), s.URL}, Every: time.Duration(s.Every), Keep: archive.Keep{Age: time.Duration(s.Keep), Count: s.KeepBases}}
+	o := &uploader.Options{Settings: *s, Store: namedStore{b.At(int(server[0] - 'a')), s.URL}, Every: time.Duration(s.Every), Keep: archive.Keep{Age: time.Duration(s.Keep), Count: s.KeepBases}}
 	if s.Key == "" {
 		return o, nil
 	}
@@ -65,7 +65,7 @@ func inSettingLab(t *testing.T, f func(l *settingLab)) {
 	l := new(settingLab)
 	servertest.InBubble(t, 3, func(o *server.Options) {
 		o.Rand = rand.Uint64
-		o.OpenArchive = func(s *archiver.Settings) (*archiver.Options, error) { return l.open(o.ID.String(), s) }
+		o.OpenArchive = func(s *uploader.Settings) (*uploader.Options, error) { return l.open(o.ID.String(), s) }
 	}, func(_ *testing.T, c *servertest.Cluster) {
 		c.Start(0, 1, 2)
 		c.AwaitHealthy(0, 1, 2)
@@ -174,7 +174,7 @@ func TestStatusNamesServersThatDoNotUseTheArchiveSetting(t *testing.T) {
 		l.do("status", term.ExitUnhealthy, "/k1 is missing")
 		l.files.Clear()
 
-		table := archiver.DefaultSettings()
+		table := uploader.DefaultSettings()
 		table.URL = "file:///two"
 		own, _ := l.open("b", &table)
 		l.Servers[1].ArchiveSetting().UseTable(own)

@@ -3,12 +3,12 @@ package commands
 import (
 	"testing"
 
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 )
 
 // restartArchiving changes the archive's options. The servers then forget all that they have read, as in a restart.
-func (o operator) restartArchiving(change func(*archiver.Options)) {
+func (o operator) restartArchiving(change func(*uploader.Options)) {
 	for _, s := range o.Servers {
 		opt := *s.Host().Archiving.Options()
 		change(&opt)
@@ -25,7 +25,7 @@ func TestBackupsGoOnInAColdArchiveAfterARestart(t *testing.T) {
 				o.do("backup wait vol0", 0, "")
 			}
 			o.bucket.Freeze(cold)
-			o.restartArchiving(func(*archiver.Options) {})
+			o.restartArchiving(func(*uploader.Options) {})
 			o.put("vol0", 4096, "later")
 			o.do("backup wait vol0 --timeout 10m", 0, "")
 			o.do("backup restore back --source vol0", 0, "")
@@ -36,7 +36,7 @@ func TestBackupsGoOnInAColdArchiveAfterARestart(t *testing.T) {
 }
 
 func TestRemovalCountsOnlyIfTheDescriptionHasIt(t *testing.T) {
-	otherKey := func(opt *archiver.Options) { opt.Key = make([]byte, 32) }
+	otherKey := func(opt *uploader.Options) { opt.Key = make([]byte, 32) }
 	for name, spoil := range map[string]func(operator){
 		"cold manifest":    func(o operator) { o.bucket.Freeze("heads/") },
 		"cold description": func(o operator) { o.bucket.Freeze("descriptions/") },
@@ -56,7 +56,7 @@ func TestRemovalCountsOnlyIfTheDescriptionHasIt(t *testing.T) {
 				o.settle()
 				o.do("backup wait --all --timeout 1m", 0, "")
 				o.bucket.Freeze("descriptions/") // it has the removal by now
-				o.restartArchiving(func(*archiver.Options) {})
+				o.restartArchiving(func(*uploader.Options) {})
 				o.do("backup wait --all --timeout 1m", 0, "")
 			})
 		})

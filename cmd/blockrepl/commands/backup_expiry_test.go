@@ -9,18 +9,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/browse"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/front/browse"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-var keepAMinute = archiver.Options{Bases: time.Minute, Keep: archive.Keep{Age: time.Minute}}
+var keepAMinute = uploader.Options{Bases: time.Minute, Keep: archive.Keep{Age: time.Minute}}
 
-func (o operator) archiveWith(options archiver.Options) {
+func (o operator) archiveWith(options uploader.Options) {
 	for i, s := range o.Servers {
 		own := options
 		own.Store = o.bucket.At(i)
@@ -77,7 +77,7 @@ func TestUnwrittenCloneCostsNothingAndOutlivesOriginAndCluster(t *testing.T) {
 		o.Kill(1)
 		o.Start(1)
 		o.do("volume remove db --yes --disconnect", 0, "")
-		o.archiveWith(archiver.Options{Keep: archive.Keep{Removed: time.Minute}})
+		o.archiveWith(uploader.Options{Keep: archive.Keep{Removed: time.Minute}})
 		time.Sleep(4 * time.Minute) // virtual time
 		wantAll(t, o.do("backup status", 0, "shared with its origin"), "the removed volume db", "the clone twin")
 		o.do("backup remove db --yes", term.ExitRefused, "copy_clones=true")
@@ -132,14 +132,14 @@ func TestCloneGetsItsOwnBackupWhenItsOriginsCannotServe(t *testing.T) {
 			o.overwrite()
 		},
 		"lost":        func(o operator) { o.bucket.Lose("records/", func(all []string) []string { return all }) },
-		"copy_clones": func(o operator) { o.archiveWith(archiver.Options{CopyClones: new(true)}) },
+		"copy_clones": func(o operator) { o.archiveWith(uploader.Options{CopyClones: new(true)}) },
 		"different": func(o operator) {
 			a := &archive.Archive{Store: o.bucket.At(0), Volume: o.Servers[0].Volume("twin").UUID()}
 			o.Must(a.Describe(o.T.Context(), func(d *archive.Description) *archive.Description {
 				d.SameAs.Origin = archive.SharedState{Volume: d.SameAs.Origin.Volume, Number: o.Servers[0].Volume("db").State().Committed}
 				return d
 			}))
-			o.archiveWith(archiver.Options{})
+			o.archiveWith(uploader.Options{})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -181,7 +181,7 @@ func TestBackupsOfRemovedVolumesExpireOnlyWithTheSetting(t *testing.T) {
 		o.do("volume remove db --yes --disconnect", 0, "")
 		o.do("volume remove twin --yes --disconnect", 0, "")
 		time.Sleep(5 * time.Minute) // virtual time
-		o.archiveWith(archiver.Options{Keep: archive.Keep{Removed: 8 * time.Minute}})
+		o.archiveWith(uploader.Options{Keep: archive.Keep{Removed: 8 * time.Minute}})
 		time.Sleep(2 * time.Minute)
 		o.wantMonday("again", "--source twin")
 		time.Sleep(6 * time.Minute)
@@ -226,7 +226,7 @@ func (readingKeys) Delete(context.Context, string) error { return fs.ErrPermissi
 func TestServerThatMayOnlyReadPinsThroughAnother(t *testing.T) {
 	atCluster(t, func(o operator) {
 		o.archiveWith(keepAMinute)
-		o.Servers[2].Host().Archiving.Use(&archiver.Options{Store: readingKeys{o.bucket.At(2)}})
+		o.Servers[2].Host().Archiving.Use(&uploader.Options{Store: readingKeys{o.bucket.At(2)}})
 		o.do("volume create db 1MiB --servers a", 0, "")
 		o.put("db", 0, "monday's")
 		o.do("backup wait db", 0, "")

@@ -10,13 +10,13 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restorejob"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restorewatch"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/front/restorejob"
-	"github.com/blockrepl/blockrepl/blockrepl/report/restores"
-	"github.com/blockrepl/blockrepl/blockrepl/report/sharing"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharetext"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/urfave/cli/v2"
 )
@@ -253,7 +253,7 @@ func printRestore(c *cli.Context, w io.Writer, r *restoreReport) {
 		fmt.Fprintf(w, "%s would hold what it held at %s; at most %s are to be read from %s\n", r.Volume, moment, units.Bytes(r.ReadBytes), r.From)
 	}
 	if r.State == client.StateDegraded {
-		fmt.Fprintln(w, restores.NotAllInSync(r.Volume))
+		fmt.Fprintln(w, restorewatch.NotAllInSync(r.Volume))
 	}
 	if changed := option.Values(r.Options).Changed(); len(changed) > 0 {
 		fmt.Fprintln(w, "the backup has these options:", changed)
@@ -262,11 +262,11 @@ func printRestore(c *cli.Context, w io.Writer, r *restoreReport) {
 	if r.Share != nil {
 		share := *r.Share
 		share.Volume = r.Volume
-		fmt.Fprintln(w, sharing.Dormant(&share))
+		fmt.Fprintln(w, sharetext.Dormant(&share))
 	}
 	if len(r.Snapshots) > 0 {
 		place, _ := archiveOf(c) // restore has already validated the flags
-		fmt.Fprintln(w, restores.SnapshotsStay(cmp.Or(strings.Split(c.String("source"), "@")[0], r.Source), r.Snapshots, place))
+		fmt.Fprintln(w, restorewatch.SnapshotsStay(cmp.Or(strings.Split(c.String("source"), "@")[0], r.Source), r.Snapshots, place))
 	}
 }
 

@@ -7,15 +7,15 @@ import (
 	"io"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restorewatch"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/report/restores"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
 // Comes from: backup restore with --all, --with-snapshots or --cancel. Does: starts a restore job and watches it, or
-// cancels jobs. Goes to: package restores for the report, and package restorejob on the servers.
+// cancels jobs. Goes to: package restorewatch for the report, and package restorejob on the servers.
 
 func runRestoreAll(c *cli.Context, a *client.Client, q client.FromArchiveRequest, given option.Values) error {
 	if c.IsSet("source") || given[option.Label] != "" || given[option.Image] != "" {
@@ -53,7 +53,7 @@ func runRestoreJob(c *cli.Context, a *client.Client, request client.RestoreJobRe
 	if c.Bool("json") {
 		line.out = io.Discard
 	}
-	w := restores.Watcher{Admin: a, Out: line, Warnings: c.App.ErrWriter, Cancel: "blockrepl backup restore --cancel", Seen: line.note, Request: request}
+	w := restorewatch.Watcher{Admin: a, Out: line, Warnings: c.App.ErrWriter, Cancel: "blockrepl backup restore --cancel", Seen: line.note, Request: request}
 	stop := pollProgress(ctx, c.App.ErrWriter, line.show)
 	job, err := w.Run(ctx)
 	stop()
@@ -93,10 +93,10 @@ func (p *restoreProgress) Write(text []byte) (int, error) {
 }
 
 func (p *restoreProgress) show(ctx context.Context) {
-	list, _ := atServer(p.admin, "", "").Jobs(ctx, false) // ignore errors; restores.Watcher reports a failing server
+	list, _ := atServer(p.admin, "", "").Jobs(ctx, false) // ignore errors; restorewatch.Watcher reports a failing server
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	work := restores.Work(&list, &p.job)
+	work := restorewatch.Work(&list, &p.job)
 	if work == nil {
 		return
 	}
@@ -116,5 +116,5 @@ func cancelRestores(c *cli.Context, a *client.Client) error {
 	}
 	q := client.CancelRestoreJobsRequest{IDs: c.Args().Slice(), NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
 	var r client.CancelRestoreJobsReport
-	return clusterCommand(c, a.CancelRestoreJobs, q, &r, func(w io.Writer) { restores.PrintCanceled(w, &r, q.DryRun) })
+	return clusterCommand(c, a.CancelRestoreJobs, q, &r, func(w io.Writer) { restorewatch.PrintCanceled(w, &r, q.DryRun) })
 }

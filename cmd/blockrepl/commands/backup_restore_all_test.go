@@ -11,14 +11,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 // dataReads counts the reads of records and chunks, and can slow them down.
@@ -77,7 +77,7 @@ func (o operator) burnDown(n int, name string) (operator, *dataReads) {
 func (o operator) secondSite(n int, name string) (operator, *dataReads) {
 	reads := new(dataReads)
 	c := servertest.NewMemCluster(o.T, n, func(s *server.Options) {
-		s.Cluster, s.Rand, s.Archive = name, rand.Uint64, &archiver.Options{Store: countingStore{o.bucket.At(int(s.ID[0] - 'a')), reads}}
+		s.Cluster, s.Rand, s.Archive = name, rand.Uint64, &uploader.Options{Store: countingStore{o.bucket.At(int(s.ID[0] - 'a')), reads}}
 	})
 	c.Volume.Size = 2 << 20
 	all := []int{0, 1, 2}[:n]

@@ -3,7 +3,7 @@ package commands
 import (
 	"testing"
 
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 )
 
 // The same steps are a move and the way back, or a rehearsal and a removal by mistake.

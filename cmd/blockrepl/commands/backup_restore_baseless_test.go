@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 )
 
 // restoredWithoutBase returns a cluster that has restored Monday's db, as db and as copy, and stores no base of either.

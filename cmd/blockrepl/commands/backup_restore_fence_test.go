@@ -3,9 +3,9 @@ package commands
 import (
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 // afterHalfARestore runs f on a cluster in which the restore of db into vol0 was interrupted.

@@ -10,11 +10,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restorewatch"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/report/restores"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 // restoreJobs returns the restore jobs that the servers list.
@@ -211,7 +211,7 @@ func TestRestoreJobForOneVolumeTakesAnImage(t *testing.T) {
 		o.put("vol0", 0, "data")
 		o.do("backup wait vol0", 0, "can be restored")
 		q := client.RestoreJobRequest{Volume: "db", SourceUUID: o.Vol(0).UUID().String(), Options: map[string]string{"image": chosen, "servers": "a"}}
-		w := restores.Watcher{Admin: o.Operator(0), Request: q, Out: io.Discard, Warnings: io.Discard}
+		w := restorewatch.Watcher{Admin: o.Operator(0), Request: q, Out: io.Discard, Warnings: io.Discard}
 		if job, err := w.Run(o.T.Context()); err != nil {
 			o.T.Fatalf("got %+v, %v", job, err)
 		}

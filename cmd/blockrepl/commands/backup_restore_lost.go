@@ -3,8 +3,8 @@ package commands
 import (
 	"context"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restorejob"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/front/restorejob"
 	"github.com/urfave/cli/v2"
 )
 

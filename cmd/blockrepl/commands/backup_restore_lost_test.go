@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restorejob"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/front/restorejob"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 func TestRestoreAfterALossSaysWhatToTypeFirst(t *testing.T) {

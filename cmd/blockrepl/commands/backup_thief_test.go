@@ -7,17 +7,17 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // atLockedBucket runs f on two servers whose add-only keys use a bucket with versions.
-func atLockedBucket(t *testing.T, hasLock bool, opt archiver.Options, f func(o operator)) {
+func atLockedBucket(t *testing.T, hasLock bool, opt uploader.Options, f func(o operator)) {
 	b := &archivetest.Bucket{Versioned: true, AddOnly: true, NoLock: !hasLock, Rand: servertest.Seeded(t), Objects: map[string]archivetest.Object{}, Logf: func(string, ...any) {}}
 	servertest.InBubble(t, 2, func(o *server.Options) {
 		own := opt
@@ -33,7 +33,7 @@ func atLockedBucket(t *testing.T, hasLock bool, opt archiver.Options, f func(o o
 }
 
 func TestStatusSaysWhatCannotBePruned(t *testing.T) {
-	opt := archiver.Options{Bases: time.Minute, Keep: archive.Keep{Age: time.Minute, Count: 1}}
+	opt := uploader.Options{Bases: time.Minute, Keep: archive.Keep{Age: time.Minute, Count: 1}}
 	atLockedBucket(t, true, opt, func(o operator) {
 		conn := o.Connect(0, "db1")
 		for range 3 {
@@ -42,7 +42,7 @@ func TestStatusSaysWhatCannotBePruned(t *testing.T) {
 		}
 		use := func(keep archive.Keep) { // new settings forget all that the servers have found out, as a restart does
 			for i, s := range o.Servers {
-				s.Host().Archiving.Use(&archiver.Options{Store: o.bucket.Locking(i), Keep: keep})
+				s.Host().Archiving.Use(&uploader.Options{Store: o.bucket.Locking(i), Keep: keep})
 			}
 			o.settle()
 		}
@@ -59,7 +59,7 @@ func TestStatusSaysWhatCannotBePruned(t *testing.T) {
 }
 
 func TestStatusSaysThatTheBucketHasNoLock(t *testing.T) {
-	atLockedBucket(t, false, archiver.Options{Lock: archive.Retention{For: time.Hour, Mode: archive.Compliance}}, func(o operator) {
+	atLockedBucket(t, false, uploader.Options{Lock: archive.Retention{For: time.Hour, Mode: archive.Compliance}}, func(o operator) {
 		o.settle()
 		o.do("backup status", term.ExitUnhealthy, "has no object lock") // even a volume that was never written has a description
 		o.Connect(0, "db1").Write(0, []byte("data"))
@@ -70,11 +70,11 @@ func TestStatusSaysThatTheBucketHasNoLock(t *testing.T) {
 }
 
 func TestStatusSaysThatObjectsKeepTheModeGovernance(t *testing.T) {
-	atLockedBucket(t, true, archiver.Options{Lock: archive.Retention{For: time.Hour, Mode: archive.Governance}}, func(o operator) {
+	atLockedBucket(t, true, uploader.Options{Lock: archive.Retention{For: time.Hour, Mode: archive.Governance}}, func(o operator) {
 		o.put("vol0", 0, "data")
 		o.do("backup wait vol0", 0, "")
 		use := func(mode archive.LockMode) {
-			o.restartArchiving(func(opt *archiver.Options) {
+			o.restartArchiving(func(opt *uploader.Options) {
 				opt.Lock.Mode = mode
 				opt.Store = opt.Store.(archive.Lockable).WithRetention(opt.Lock)
 			})
@@ -88,7 +88,7 @@ func TestStatusSaysThatObjectsKeepTheModeGovernance(t *testing.T) {
 }
 
 func TestCommandsReadTheBucketAsItWasBeforeTheThief(t *testing.T) {
-	atLockedBucket(t, true, archiver.Options{Lock: archive.Retention{For: time.Hour, Mode: archive.Compliance}}, func(o operator) {
+	atLockedBucket(t, true, uploader.Options{Lock: archive.Retention{For: time.Hour, Mode: archive.Compliance}}, func(o operator) {
 		o.Connect(0, "db1").Write(0, []byte("data"))
 		o.do("backup wait vol0", 0, "")
 		o.settle()
@@ -142,7 +142,7 @@ func TestPruneNeedsNoCluster(t *testing.T) {
 
 // afterAudits runs f once an archive with a base and a later log segment has been audited, and shows no finding.
 func afterAudits(t *testing.T, f func(o operator, thief *archive.Archive)) {
-	atLockedBucket(t, true, archiver.Options{Audit: 5 * time.Minute}, func(o operator) {
+	atLockedBucket(t, true, uploader.Options{Audit: 5 * time.Minute}, func(o operator) {
 		for _, word := range []string{"base", "records"} {
 			o.put("vol0", 0, word)
 			o.do("backup wait vol0", 0, "")

@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 // Comes from: bench.go. Does: creates the scratch volume, asks the servers to measure, and deletes the scratch volume.

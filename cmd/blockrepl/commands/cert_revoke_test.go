@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 // refuses checks that a server opens no volume with that TLS configuration.

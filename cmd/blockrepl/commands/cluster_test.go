@@ -10,12 +10,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 // operator types commands at server a of a cluster in a bubble.
@@ -31,7 +31,7 @@ func atCluster(t *testing.T, f func(o operator)) { atClusterOf(t, 3, f) }
 func atClusterOf(t *testing.T, n int, f func(o operator)) {
 	b := &archivetest.Bucket{Rand: servertest.Seeded(t), Objects: map[string]archivetest.Object{}, Logf: func(string, ...any) {}}
 	servertest.InBubble(t, n, func(o *server.Options) {
-		o.Archive, o.Rand = &archiver.Options{Store: b.At(int(o.ID[0]-'a') % 3)}, rand.Uint64
+		o.Archive, o.Rand = &uploader.Options{Store: b.At(int(o.ID[0]-'a') % 3)}, rand.Uint64
 	}, func(_ *testing.T, c *servertest.Cluster) {
 		all := []int{0, 1, 2, 3}[:n]
 		c.Start(all...)

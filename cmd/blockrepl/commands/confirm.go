@@ -3,7 +3,7 @@ package commands
 import (
 	"fmt"
 
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/urfave/cli/v2"
 )
 

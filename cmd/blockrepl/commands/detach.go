@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/attach"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
+	"github.com/blockrepl/blockrepl/blockrepl/front/attach"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/docker"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 

@@ -11,8 +11,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/attach"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
+	"github.com/blockrepl/blockrepl/blockrepl/front/attach"
 )
 
 // devPorts returns the lowest base port, from 10809 in steps of 100, at which all servers' ports are free. If

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 // Comes from: the error of a command. Does: words it, as text or as JSON. Goes to: standard error, so that

@@ -5,9 +5,9 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -110,7 +110,7 @@ func flagsAsArguments(path, words []string) []string {
 		isSize := name == "size" && (command == "volume create" || command == "volume resize")
 		isKey := command == "volume set" && o != nil && option.Settable(o)
 		key := strings.ReplaceAll(name, "-", "_")
-		isArchiveKey := command == "backup archive set" && slices.ContainsFunc(archiver.SettingKeys(), func(k archiver.SettingKey) bool { return k.Name == key })
+		isArchiveKey := command == "backup archive set" && slices.ContainsFunc(uploader.SettingKeys(), func(k uploader.SettingKey) bool { return k.Name == key })
 		if !strings.HasPrefix(words[i], "--") || !isSize && !isKey && !isArchiveKey || !attached && (i+1 == len(words) || term.IsOption(words[i+1])) {
 			kept = append(kept, words[i])
 			continue

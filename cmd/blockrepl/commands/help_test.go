@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/urfave/cli/v2"
 )
 

@@ -11,10 +11,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/cmdtest"
 )
 
 // authorityOf reads the CA's certificate of a directory that `blockrepl cert create` made.

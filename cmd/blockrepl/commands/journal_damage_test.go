@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/cmdtest"
 )
 
 // Damage to one volume's log used to make a stopped server's whole journal unreadable.

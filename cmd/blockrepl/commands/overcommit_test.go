@@ -5,10 +5,10 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/cmdtest"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 func TestOvercommitFollowsAReloadUnlessItsVariableIsSet(t *testing.T) {

@@ -11,11 +11,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 )
 
 // scene is a cluster in one condition, seen from server a. Every scene begins with the volumes of furnish.
@@ -91,8 +91,8 @@ func (s *stage) open(t *testing.T, cluster string, servers int) {
 	s.wires = w
 	s.Cluster = servertest.NewMemCluster(t, servers, func(o *server.Options) {
 		o.Cluster, o.Volumes, o.Logger = cluster, nil, slog.New(slog.DiscardHandler)
-		o.Archive, o.Rand = &archiver.Options{Store: s.bucket.At(0)}, rand.Uint64
-		o.OpenArchive = func(*archiver.Settings) (*archiver.Options, error) { return o.Archive, nil }
+		o.Archive, o.Rand = &uploader.Options{Store: s.bucket.At(0)}, rand.Uint64
+		o.OpenArchive = func(*uploader.Settings) (*uploader.Options, error) { return o.Archive, nil }
 		o.Net = socket{o.Net, w, o.ID.String()}
 	})
 	for i := range servers {

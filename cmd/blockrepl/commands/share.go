@@ -6,10 +6,10 @@ import (
 	"io"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/sharespec"
-	"github.com/blockrepl/blockrepl/blockrepl/report/sharing"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharetext"
 	"github.com/urfave/cli/v2"
 )
 
@@ -150,7 +150,7 @@ func shareCreate(c *cli.Context, a *client.Client) error {
 		case r.Already:
 			fmt.Fprintf(w, "share %s exists already: %s\n", r.Volume, shareFact(&r.ShareStatus))
 		case q.DryRun:
-			fmt.Fprintf(w, "share %s would be created: %s; these gateways could serve it: %s\n", r.Volume, sharing.Summary(&r.Share), someOf(r.Able()))
+			fmt.Fprintf(w, "share %s would be created: %s; these gateways could serve it: %s\n", r.Volume, sharetext.Summary(&r.Share), someOf(r.Able()))
 		default:
 			fmt.Fprintf(w, "share %s is created: %s\n", r.Volume, shareFact(&r.ShareStatus))
 		}
@@ -196,9 +196,9 @@ func shareRemove(c *cli.Context, a *client.Client) error {
 	q := client.RemoveShareRequest{Disconnect: c.Bool("disconnect"), NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
 	var r client.ShareReport
 	return command(c, a.RemoveShare, c.Args().First(), q, &r, func(w io.Writer) {
-		fmt.Fprintf(w, "share %s (%s) %s removed; the volume keeps its data\n", r.Volume, sharing.Summary(&r.Share), would(c, "is", "would be"))
+		fmt.Fprintf(w, "share %s (%s) %s removed; the volume keeps its data\n", r.Volume, sharetext.Summary(&r.Share), would(c, "is", "would be"))
 		if !q.DryRun && !sharespec.IsForNodes(&r.Share) { // the CSI driver creates such a share by itself
-			fmt.Fprintln(w, "to create the same share again: "+sharing.CreateCommand(&r.Share))
+			fmt.Fprintln(w, "to create the same share again: "+sharetext.CreateCommand(&r.Share))
 		}
 	})
 }

@@ -10,9 +10,9 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/report/sharing"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharetext"
 	"github.com/urfave/cli/v2"
 )
 
@@ -69,7 +69,7 @@ func shareList(ctx context.Context, c *cli.Context, a *client.Client) error {
 		p := &page{width: term.Width(w), colour: term.UseColour(w)}
 		term.PrintLines(w, slices.Concat(p.shareTable(list.Shares), p.shareNotes(list.Shares)))
 		for i := range list.Dormant {
-			fmt.Fprintf(w, "%s: %s\n", list.Dormant[i].Volume, sharing.Dormant(&list.Dormant[i]))
+			fmt.Fprintf(w, "%s: %s\n", list.Dormant[i].Volume, sharetext.Dormant(&list.Dormant[i]))
 		}
 		warn(w, list.Incomplete)
 	})
@@ -80,7 +80,7 @@ func shareShow(ctx context.Context, c *cli.Context, a *client.Client) error {
 	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeNotFound {
 		list, _ := a.Shares(ctx) // the list only improves the advice
 		if i := slices.IndexFunc(list.Dormant, func(d client.Share) bool { return d.Volume == c.Args().First() }); i >= 0 {
-			e.Next = sharing.Dormant(&list.Dormant[i])
+			e.Next = sharetext.Dormant(&list.Dormant[i])
 		}
 	}
 	if err != nil {
@@ -94,7 +94,7 @@ func printShare(w io.Writer, s *client.ShareStatus) {
 	for _, address := range s.Clients {
 		clients = append(clients, address.String())
 	}
-	facts := [][2]string{{"share", s.Volume}, {"kind", sharing.Kind(s.Kind)}, {"address", sharing.Place(&s.ShareSpec)}, {"target", s.Target}, {"serial", s.Serial},
+	facts := [][2]string{{"share", s.Volume}, {"kind", sharetext.Kind(s.Kind)}, {"address", sharetext.Place(&s.ShareSpec)}, {"target", s.Target}, {"serial", s.Serial},
 		{"admits", admittedText(&s.Share)}}
 	if s.Address.IsValid() {
 		facts[2][1] = s.Address.String()
@@ -130,14 +130,14 @@ func printShare(w io.Writer, s *client.ShareStatus) {
 	} else {
 		t.Flush()
 	}
-	if why, _ := sharing.Trouble(s); s.Reason == "" {
+	if why, _ := sharetext.Trouble(s); s.Reason == "" {
 		warn(w, why)
 	}
 	printClientCommands(w, &s.Share)
 }
 
 func printClientCommands(w io.Writer, s *client.Share) {
-	list := sharing.ClientCommands(s)
+	list := sharetext.ClientCommands(s)
 	if len(list) > 0 {
 		fmt.Fprintln(w, "\non a Linux client, as root:")
 	}
@@ -148,7 +148,7 @@ func printClientCommands(w io.Writer, s *client.Share) {
 
 // admittedText says who may use a share.
 func admittedText(s *client.Share) string {
-	text := cmp.Or(strings.Join(sharing.Admitted(&s.ShareSpec), ", "), "nobody")
+	text := cmp.Or(strings.Join(sharetext.Admitted(&s.ShareSpec), ", "), "nobody")
 	switch {
 	case s.RootSquash:
 		return text + "; root is treated as nobody"
@@ -162,7 +162,7 @@ func admittedText(s *client.Share) string {
 
 // shareFact describes a share in one line, such as "NFS at 10.0.0.200, served by gateway a".
 func shareFact(s *client.ShareStatus) string {
-	text := sharing.Summary(&s.Share) + ", " + string(s.State)
+	text := sharetext.Summary(&s.Share) + ", " + string(s.State)
 	if s.State == client.ShareServed {
 		return text + " by gateway " + s.Gateway
 	}
@@ -170,7 +170,7 @@ func shareFact(s *client.ShareStatus) string {
 }
 
 func shareTroubleText(s *client.ShareStatus) string {
-	if why, next := sharing.Trouble(s); why != "" {
+	if why, next := sharetext.Trouble(s); why != "" {
 		return why + "; " + next
 	}
 	return ""
@@ -185,14 +185,14 @@ func (p *page) shareTable(list []client.ShareStatus) []string {
 	t.Row("SHARE", "STATE", "KIND", "ADDRESS", "GATEWAY", "CLIENTS")
 	for i := range list {
 		s := &list[i]
-		t.Row(s.Volume, p.paint(string(s.State), colours[s.State]), sharing.Kind(s.Kind), sharing.Place(&s.ShareSpec), cmp.Or(s.Gateway, "none"), strconv.Itoa(len(s.Clients)))
+		t.Row(s.Volume, p.paint(string(s.State), colours[s.State]), sharetext.Kind(s.Kind), sharetext.Place(&s.ShareSpec), cmp.Or(s.Gateway, "none"), strconv.Itoa(len(s.Clients)))
 	}
 	return t.Lines()
 }
 
 // shareNotes renders why shares are not served, and which cannot fail over.
 func (p *page) shareNotes(list []client.ShareStatus) (lines []string) {
-	notes := sharing.Notes(list)
+	notes := sharetext.Notes(list)
 	for _, n := range notes[:min(len(notes), notesMax)] {
 		if n.Unserved {
 			lines = append(lines, p.note("  ! ", someOf(n.Volumes)+": "+n.Why, term.Red)...)

@@ -10,15 +10,15 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/front/gateway"
+	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
+	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost"
+	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/export"
+	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/iscsi"
+	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/nfs"
+	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/nvme"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/sharehost"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/sharehost/export"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/sharehost/iscsi"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/sharehost/nfs"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/sharehost/nvme"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/urfave/cli/v2"
 )
@@ -51,7 +51,7 @@ EXIT STATUS:
 			&cli.StringFlag{Name: "nbd", EnvVars: config.Env("SHARES_NBD"),
 				Usage: "open volumes at `ADDR`, host:port or unix:/path (default: the config's, else " + string(localNBD) + ")"},
 			&cli.StringFlag{Name: "gateway-name", EnvVars: config.Env("SHARES_GATEWAY_NAME"), Usage: "call this gateway `NAME` (default: the id of its server)"},
-			&cli.StringFlag{Name: "run-dir", Value: sharehost.DefaultRunDir, EnvVars: config.Env("SHARES_RUN_DIR"),
+			&cli.StringFlag{Name: "run-dir", Value: linuxhost.DefaultRunDir, EnvVars: config.Env("SHARES_RUN_DIR"),
 				Usage: "keep notes and mount points in `DIR`, which a reboot must empty"},
 			&cli.BoolFlag{Name: "clean-up", Usage: "only withdraw what a gateway that crashed has left, and end"}),
 		Action: localAction(noArguments, shareServe),
@@ -66,18 +66,18 @@ func shareServe(c *cli.Context) error {
 	ctx, stop := interruptible(c)
 	defer stop()
 	if c.Bool("clean-up") { // it needs no server, so a broken configuration must not stop it
-		return withShareHost(c, "", log, func(host *sharehost.Host) error { return host.CleanUp(ctx) })
+		return withShareHost(c, "", log, func(host *linuxhost.Host) error { return host.CleanUp(ctx) })
 	}
 	admin, nbd, err := serverOfThisHost(c)
 	if err != nil {
 		return err
 	}
-	return withShareHost(c, nbd, log, func(host *sharehost.Host) error {
+	return withShareHost(c, nbd, log, func(host *linuxhost.Host) error {
 		return runGateway(ctx, gateway.Options{Name: c.String("gateway-name"), Host: host, Client: admin, Logger: log})
 	})
 }
 
-func withShareHost(c *cli.Context, nbd client.Addr, log *slog.Logger, use func(*sharehost.Host) error) error {
+func withShareHost(c *cli.Context, nbd client.Addr, log *slog.Logger, use func(*linuxhost.Host) error) error {
 	if c.String("run-dir") == "" {
 		return term.Usagef("--run-dir: want a directory")
 	}
@@ -89,8 +89,8 @@ func withShareHost(c *cli.Context, nbd client.Addr, log *slog.Logger, use func(*
 		return err
 	}
 	kinds := map[client.ShareKind]export.Kind{client.ShareNFS: nfs.New(log), client.ShareISCSI: iscsi.New(log), client.ShareNVMe: nvme.New(log)}
-	host, err := sharehost.Open(sharehost.Options{RunDir: dir, NBD: nbd, Kinds: kinds, Log: log})
-	if errors.Is(err, sharehost.ErrRunning) {
+	host, err := linuxhost.Open(linuxhost.Options{RunDir: dir, NBD: nbd, Kinds: kinds, Log: log})
+	if errors.Is(err, linuxhost.ErrRunning) {
 		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("share serve: %w", err), Next: "systemctl status blockrepl-shares"}
 	} else if err != nil {
 		return fmt.Errorf("share serve: %w", err)

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/cmdtest"
 	"golang.org/x/sys/unix"
 )
 

@@ -5,10 +5,10 @@ import (
 	"io"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 // Comes from: the capacity in a status response. Does: formats it as text. Goes to: `status`, `server list` and `disk

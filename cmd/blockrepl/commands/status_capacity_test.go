@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 func TestNearlyFullDiskWarnsButKeepsTheExitStatus(t *testing.T) {

@@ -3,8 +3,8 @@ package commands
 import (
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 // certificateNotes returns the notes on the certificates of the displayed servers, the worst first.

@@ -9,12 +9,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
 	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 // Comes from: a status response. Does: formats it with problems first, and groups volumes that share a

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 // fleetServer answers for a cluster with 200 volumes. Server c is away, and the first 30 volumes miss it.

@@ -14,10 +14,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/cmdtest"
 )
 
 func healthyStatus() *client.Status {

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/cmdtest"
 	"github.com/blockrepl/blockrepl/nbd/nbdtest"
 )
 

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/urfave/cli/v2"
 )
 

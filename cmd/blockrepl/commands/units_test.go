@@ -8,7 +8,7 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 )
 
 // The threshold is ten times what systemd-analyze calls the exposure of a unit.

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/report/sharing"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharetext"
 	"github.com/urfave/cli/v2"
 )
 
@@ -151,7 +151,7 @@ func shareCell(kind client.ShareKind) string {
 	if kind == "" {
 		return ""
 	}
-	return sharing.Kind(kind) + " share"
+	return sharetext.Kind(kind) + " share"
 }
 
 func volumeMaster(v *client.VolumeLine) string {

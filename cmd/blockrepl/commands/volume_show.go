@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
-	"github.com/blockrepl/blockrepl/blockrepl/report/sharing"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharetext"
 	"github.com/urfave/cli/v2"
 )
 
@@ -162,7 +162,7 @@ func (v *shownVolume) facts(st *client.ClusterStatus) [][2]string {
 	if v.Share != nil {
 		add("share", shareFact(v.Share))
 	} else if v.DormantShare != nil {
-		add("share", sharing.Dormant(v.DormantShare))
+		add("share", sharetext.Dormant(v.DormantShare))
 	}
 	for _, s := range v.Served {
 		if s.Clients > 0 {

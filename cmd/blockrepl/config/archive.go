@@ -4,16 +4,16 @@ import (
 	"fmt"
 	"reflect"
 
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiving"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/destination"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 )
 
 // Comes from: the [archive] section of the configuration, and the cluster's archive setting in the data directory.
 // Does: validates the section, and says which of the two applies. Goes to: package server, which uploads the records.
 
 // Archive configures the archive that receives all volumes' records outside the cluster.
-type Archive = archiver.Settings
+type Archive = uploader.Settings
 
 func (c *Config) checkArchive(p *problems) { *p = append(*p, c.Archive.Problems()...) }
 
@@ -41,9 +41,9 @@ type ArchiveInUse struct {
 // ClusterArchive returns the cluster's archive setting as this server has stored it. It has no URL if there is none, or
 // if this release cannot read it.
 func (c *Config) ClusterArchive() Archive {
-	settings, err := archiver.ParseSettings(c.directory().Archive().Values)
+	settings, err := uploader.ParseSettings(c.directory().Archive().Values)
 	if err != nil {
-		return archiver.DefaultSettings()
+		return uploader.DefaultSettings()
 	}
 	return settings
 }
@@ -67,10 +67,10 @@ func (c *Config) ArchiveInUse() ArchiveInUse {
 		use.Notes = []string{"the table [archive] overrides the cluster's archive setting on this server; to use that setting, remove the table"}
 		return use
 	}
-	if !reflect.DeepEqual(c.Archive, archiver.DefaultSettings()) {
+	if !reflect.DeepEqual(c.Archive, uploader.DefaultSettings()) {
 		use.Notes = []string{"the table [archive] has no url, so its keys are ignored, and the cluster's archive setting applies"}
 	}
-	o, err := archiving.Open(setting, (*Archive).Options)
+	o, err := destination.Open(setting, (*Archive).Options)
 	switch {
 	case err == nil:
 		use.Settings = o.Settings

@@ -5,11 +5,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/report/hook"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 // Config is a server's configuration: the defaults, overridden by the TOML file, the environment and flags.
@@ -137,7 +137,7 @@ func Default() *Config {
 		NBDTLS:      NBDTLS{Mode: "off"},
 		NBDSocket:   Socket{Mode: "0660"},
 		Hook:        Hook{Timeout: term.Duration(hook.DefaultTimeout)},
-		Archive:     archiver.DefaultSettings(),
+		Archive:     uploader.DefaultSettings(),
 	}
 }
 

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/report/hook"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"golang.org/x/sys/unix"
 )
 

@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/cmdtest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
 	"golang.org/x/sys/unix"
 )
 

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/BurntSushi/toml"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 )
 
 // Comes from: the inviting server's configuration. Does: extracts the cluster-wide settings. Goes to: the new
@@ -57,7 +57,7 @@ func (c *Config) SharedWith(archiveSetting map[string]string) (string, error) {
 	if len(c.Hook.Command) > 0 {
 		s.Hook = &c.Hook
 	}
-	if settings, err := archiver.ParseSettings(archiveSetting); err == nil && settings.URL != "" {
+	if settings, err := uploader.ParseSettings(archiveSetting); err == nil && settings.URL != "" {
 		s.ClusterArchive = &settings
 	} else if c.Archive.URL != "" {
 		s.Archive = &c.Archive

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
 )
 
 // Comes from: hostRules. Does: checks that peers and clients will accept this server's certificate; a valid

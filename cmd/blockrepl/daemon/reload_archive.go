@@ -7,8 +7,8 @@ import (
 	"reflect"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 )
 
@@ -21,7 +21,7 @@ const keyCheckWait = 15 * time.Second
 
 // readArchive returns the archive options of next, or an error if the key does not fit the archive. It returns the
 // options already in use if neither the [archive] section nor the key has changed.
-func (r *reloader) readArchive(ctx context.Context, next *config.Config) (*archiver.Options, error) {
+func (r *reloader) readArchive(ctx context.Context, next *config.Config) (*uploader.Options, error) {
 	o, err := next.Archive.Options()
 	if err != nil || o == nil || r.limited {
 		return nil, err

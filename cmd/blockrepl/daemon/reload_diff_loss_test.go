@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 func TestPreviewOfAReloadSaysThatBackupsWillGo(t *testing.T) {

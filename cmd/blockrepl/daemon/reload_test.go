@@ -13,10 +13,10 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/cmdtest"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
 )
 
 func TestReloadAppliesOnlySafeAddressChanges(t *testing.T) {

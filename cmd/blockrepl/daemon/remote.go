@@ -11,11 +11,11 @@ import (
 	"net/http"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
 )
 
 // Comes from: the peer address, after TLS negotiated the admin protocol and verified the certificate. Does:

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/attach"
+	"github.com/blockrepl/blockrepl/blockrepl/front/attach"
 	"github.com/docker/go-plugins-helpers/volume"
 )
 

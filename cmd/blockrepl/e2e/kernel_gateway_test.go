@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/guesttest"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/guesttest"
 )
 
 // gatewayTraces lists all that a gateway makes on its host.

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/guesttest"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/guesttest"
 )
 
 const (

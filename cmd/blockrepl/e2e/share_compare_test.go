@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/guesttest"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/sharehost/iscsi/iscsitest"
+	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/iscsi/iscsitest"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/guesttest"
 )
 
 // These tests compare a share with the same server of the kernel on a loop device of the gateway's host.

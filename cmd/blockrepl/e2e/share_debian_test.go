@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/guesttest"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/guesttest"
 )
 
 // TestShareTakeoverOnDebian has each of Debian's two kernels take over a share of each kind, because User-mode Linux has

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/guesttest"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/guesttest"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/guesttest"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/guesttest"
 )
 
 // The tests of shares run the whole product, with the commands and the addresses of docs/shares.md. A host is a server and

@@ -13,7 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/container"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"golang.org/x/sys/unix"
 )
 

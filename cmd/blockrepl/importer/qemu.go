@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 )
 
 // imageInfo is the part of `qemu-img info` that matters here. It describes one image of a chain of backing files.

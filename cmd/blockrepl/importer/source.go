@@ -7,7 +7,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 )
 
 // Raw is the format of a disk that is stored as it is.

@@ -8,7 +8,7 @@ import (
 	"os"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/container"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 )
 
 // openPipe opens a raw disk that arrives in order, compressed or not.

@@ -3,8 +3,8 @@ package limited
 import (
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
 )
 
 // visible returns the part of the cluster's status that a limited door (proxy) may see: its volumes, and whether

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
 	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 )
 

@@ -20,7 +20,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
 )
 
 // AccountVariable names another directory for the service account, for tests outside a pod.

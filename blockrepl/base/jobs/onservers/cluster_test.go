@@ -7,12 +7,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 )
 
 func listAt(c *servertest.Cluster, i int, all bool) client.JobList {
@@ -26,7 +26,7 @@ func listAt(c *servertest.Cluster, i int, all bool) client.JobList {
 
 func TestAnyServerListsTheObstaclesOfAllAndNamesTheMissing(t *testing.T) {
 	store := archivetest.NewRemoteStore(t)
-	archived := func(o *server.Options) { o.Archive = &archiver.Options{Store: store, Every: 2 * time.Second} }
+	archived := func(o *server.Options) { o.Archive = &uploader.Options{Store: store, Every: 2 * time.Second} }
 	servertest.InBubble(t, 3, archived, func(t *testing.T, c *servertest.Cluster) {
 		c.Start(0, 1, 2)
 		conn := c.Connect(0, "writer")

@@ -7,14 +7,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks/diskstest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 )
 
 const (
@@ -126,7 +126,7 @@ func beside(t *testing.T, start func(*servertest.Cluster), every time.Duration) 
 			d.Host = rack.Host(o.Files)
 			o.Volumes, o.DiskHost, o.Disks = nil, d, []disks.Config{{Name: "d0", Path: "/mnt/d0"}, {Name: "d1", Path: "/mnt/d1"}}
 			if d.slow.Load() {
-				o.Archive = &archiver.Options{Store: store, Every: time.Second, Bases: time.Hour}
+				o.Archive = &uploader.Options{Store: store, Every: time.Second, Bases: time.Hour}
 			}
 		}
 		c.Start(0)

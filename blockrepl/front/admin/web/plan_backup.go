@@ -7,9 +7,9 @@ import (
 	"io"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restorewatch"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/report/restores"
 )
 
 // This file has the planners of the commands for a backup or a standby.
@@ -44,12 +44,12 @@ func planRestore(ctx context.Context, in *input, p *plan) error {
 
 // runRestore starts a restore job, and reports its progress until it ends.
 func runRestore(ctx context.Context, c *client.Client, q client.RestoreJobRequest, progress progressFunc) (*client.RestoreJob, error) {
-	w := restores.Watcher{Admin: c, Request: q, Out: io.Discard, Warnings: io.Discard, Cancel: "blockrepl backup restore --cancel"}
+	w := restorewatch.Watcher{Admin: c, Request: q, Out: io.Discard, Warnings: io.Discard, Cancel: "blockrepl backup restore --cancel"}
 	w.Seen = func(job *client.RestoreJob) {
 		soon, cancel := context.WithTimeout(ctx, detailWait)
 		defer cancel()
 		list, _ := c.Jobs(soon, false) // after an error the page keeps showing the earlier progress
-		if work := restores.Work(&list, job); work != nil {
+		if work := restorewatch.Work(&list, job); work != nil {
 			progress(client.WorkStatus{DoneBytes: work.DoneBytes, TotalBytes: work.TotalBytes, LeftSeconds: work.LeftSeconds, Waits: work.Obstacle})
 		}
 	}

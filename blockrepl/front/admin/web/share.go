@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/report/sharing"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharetext"
 )
 
 // shareRow is a share as the pages show it.
@@ -17,7 +17,7 @@ type shareRow struct {
 
 func newShareRow(s *client.ShareStatus) shareRow {
 	tones := map[client.ShareState]client.VolumeState{client.ShareServed: client.StateHealthy, client.ShareUnserved: client.StateFailed}
-	return shareRow{s, sharing.Kind(s.Kind), sharing.Place(&s.ShareSpec), cmp.Or(tones[s.State], client.StateDegraded)}
+	return shareRow{s, sharetext.Kind(s.Kind), sharetext.Place(&s.ShareSpec), cmp.Or(tones[s.State], client.StateDegraded)}
 }
 
 // shareSection is the table of shares on the front page.
@@ -40,7 +40,7 @@ func newShareSection(list []client.ShareStatus) (section shareSection) {
 
 // shareTroubles returns the entries for the shares that are not served, are outdated, or cannot fail over.
 func shareTroubles(shares []client.ShareStatus) (list []*trouble) {
-	notes := sharing.Notes(shares)
+	notes := sharetext.Notes(shares)
 	for _, n := range notes[:min(len(notes), troublesMax)] {
 		t := &trouble{Of: "volume", Names: n.Volumes, Kind: client.StateHealthy, What: "one gateway", Why: n.Why, Next: n.Next}
 		if n.Unserved {
@@ -65,10 +65,10 @@ type shareDetail struct {
 func shareOf(s *client.ClusterStatus, uuid string) (_ *shareDetail, dormant string) {
 	if i := slices.IndexFunc(s.Shares, func(share client.ShareStatus) bool { return share.VolumeID == uuid }); i >= 0 {
 		share := &s.Shares[i]
-		return &shareDetail{newShareRow(share), sharing.Admitted(&share.ShareSpec), sharing.ClientCommands(&share.Share)}, ""
+		return &shareDetail{newShareRow(share), sharetext.Admitted(&share.ShareSpec), sharetext.ClientCommands(&share.Share)}, ""
 	}
 	if i := slices.IndexFunc(s.DormantShares, func(share client.Share) bool { return share.VolumeID == uuid }); i >= 0 {
-		return nil, sharing.Dormant(&s.DormantShares[i])
+		return nil, sharetext.Dormant(&s.DormantShares[i])
 	}
 	return nil, ""
 }

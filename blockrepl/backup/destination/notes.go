@@ -1,0 +1,113 @@
+package destination
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+)
+
+// Comes from: the servers' reports. Does: finds the servers that do not back up as the others do. It is pure. Goes to:
+// the status, and the command `backup archive show`.
+
+// serversNamed bounds the servers that the text of one note names.
+const serversNamed = 8
+
+// finding is a note about one server, whose reason does not name that server yet.
+type finding struct {
+	reason, next string
+	serious      bool
+}
+
+// Notes describes the servers that cannot use the cluster's setting, or that use something else. Without a setting it
+// compares the servers' own tables. Servers with the same reason share a note.
+func Notes(setting *directory.Archive, uses []client.ArchiveUse) (notes []client.ArchiveNote) {
+	uses = slices.DeleteFunc(slices.Clone(uses), func(u client.ArchiveUse) bool {
+		// A later version means that the caller's copy of the setting is outdated, and not the server's.
+		return u.Door || u.Source == client.ArchiveUnknown || u.Version > setting.Version
+	})
+	slices.SortFunc(uses, func(a, b client.ArchiveUse) int { return client.ByNumber(a.Server, b.Server) })
+	first := slices.IndexFunc(uses, func(u client.ArchiveUse) bool { return u.Source == client.ArchiveFromFile })
+	var found []finding
+	for i := range uses {
+		var f finding
+		switch {
+		case setting.IsSet():
+			f = compareWithSetting(&uses[i], setting)
+		case first >= 0:
+			f = compareWithTable(&uses[i], &uses[first])
+		}
+		if f.reason == "" {
+			continue
+		}
+		if !slices.Contains(found, f) {
+			found = append(found, f)
+			notes = append(notes, client.ArchiveNote{Next: f.next, Serious: f.serious})
+		}
+		note := &notes[slices.Index(found, f)]
+		note.Servers = append(note.Servers, uses[i].Server)
+		note.Reason = "on " + units.Some(note.Servers, serversNamed) + ", " + f.reason
+	}
+	return notes
+}
+
+func compareWithSetting(u *client.ArchiveUse, setting *directory.Archive) finding {
+	const removeTable = "remove the [archive] table from the configuration there, and reload"
+	switch {
+	case u.Source == client.ArchiveOfOldServer:
+		return finding{"release 0.4.0 ignores the cluster's archive setting, and makes backups only with an [archive] table in its file",
+			"upgrade blockrepl there", true}
+	case u.Source == client.ArchiveFromFile:
+		what, serious := difference(u, &client.ArchiveUse{Archive: setting.Address, Fingerprint: setting.Fingerprint, Values: allValues(setting)})
+		if what == "" {
+			return finding{}
+		}
+		return finding{"an [archive] table overrides the cluster's archive setting with " + what, removeTable, serious}
+	case u.Version < setting.Version:
+		return finding{"the newest archive setting has not been applied yet", "if this lasts, see blockrepl jobs", true}
+	case u.Problem != "":
+		return finding{"the cluster's archive setting cannot be used, so volumes may lose their backups in a failover: " + u.Problem,
+			"remove the cause there; the server tries again by itself", true}
+	}
+	return finding{}
+}
+
+// compareWithTable is for a cluster without a setting. Its findings are not serious, because the operator may have
+// reasons, such as a server that is only a witness, or different mount points of one directory.
+func compareWithTable(u, first *client.ArchiveUse) finding {
+	const setOne = "give all servers one setting with `blockrepl backup archive set URL`, and remove their [archive] tables"
+	switch u.Source {
+	case client.ArchiveFromNowhere:
+		return finding{reason: fmt.Sprintf("there is no archive, although server %s has one", first.Server), next: setOne}
+	case client.ArchiveFromFile:
+		if what, _ := difference(u, first); what != "" {
+			return finding{reason: fmt.Sprintf("the [archive] table differs from that of server %s by %s", first.Server, what), next: setOne}
+		}
+	}
+	return finding{}
+}
+
+// difference says how the table of u differs from want, or returns "". It is serious if the backups of the two cannot
+// continue each other. The URL and the path of the key may differ as long as they lead to the same store and key.
+func difference(u, want *client.ArchiveUse) (what string, serious bool) {
+	switch {
+	case u.Archive != want.Archive:
+		return "another archive, " + u.Archive, true
+	case u.Fingerprint != want.Fingerprint:
+		return "another encryption key", true
+	}
+	var keys []string
+	for _, key := range uploader.SettingKeys() {
+		if key.Name != "url" && key.Name != "key" && u.Values[key.Name] != want.Values[key.Name] {
+			keys = append(keys, key.Name)
+		}
+	}
+	if len(keys) == 0 {
+		return "", false
+	}
+	return "another value of " + strings.Join(keys, ", "), false
+}

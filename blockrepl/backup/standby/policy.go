@@ -1,0 +1,284 @@
+package standby
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the command backup follow. Does: checks that every server can read the archive, and stores the follow
+// policy in the directory. Goes to: arrange.go, for the first standbys.
+
+var (
+	// policyRoute runs the follow command on the acting server, because the server that received it may be a door
+	// (proxy) without the archive's files or key.
+	policyRoute = relay.Route[client.FollowRequest, client.FollowReport]{Path: "/peer/standby/follow", Long: true}
+	// probeRoute checks that a server can list the archive and, if the request names a volume, read that volume's
+	// entry.
+	probeRoute = relay.Route[probeRequest, relay.None]{Path: "/peer/standby/probe"}
+)
+
+type probeRequest struct {
+	Policy directory.Follow `json:"order"`
+	Volume record.VolumeID  `json:"volume,omitzero"`
+}
+
+// Follow starts, changes or stops the following of an archive.
+func (s *Service) Follow(ctx context.Context, q client.FollowRequest) (r client.FollowReport, err error) {
+	if err := cmp.Or(checkPatterns(q.Patterns), checkFollow(&q)); err != nil {
+		return r, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	return policyRoute.Call(ctx, s.server.Relay, cmp.Or(s.server.Directory().View().Acting().ID, s.server.ID()), q)
+}
+
+func checkFollow(q *client.FollowRequest) error {
+	switch {
+	case q.Stop && (len(q.Patterns) > 0 || q.Copies != 0 || q.Key != "" || q.Disconnect):
+		return errors.New("--stop takes nothing but the archive's URL")
+	case !q.Stop && q.URL == "":
+		return errors.New("the archive's URL is missing")
+	case q.Copies < 0 || q.Copies > option.CopiesMax:
+		return fmt.Errorf("copies %d: want 1 to %d", q.Copies, option.CopiesMax)
+	}
+	return nil
+}
+
+func checkPatterns(patterns []string) error {
+	for _, p := range patterns {
+		if _, err := path.Match(p, ""); err != nil || p == "" {
+			return fmt.Errorf("pattern %.80q is malformed; want a name, in which * and ? stand for any characters", p)
+		}
+	}
+	return nil
+}
+
+func (s *Service) setPolicy(ctx context.Context, q client.FollowRequest) (r client.FollowReport, err error) {
+	r.Archives = []string{}
+	r.Volumes = []client.FollowedVolume{}
+	if q.Stop {
+		r.Archives, err = s.stop(ctx, &q)
+		if err == nil && len(r.Archives) == 0 {
+			err = fmt.Errorf("%w: this cluster follows no such archive", server.ErrNotFound)
+		}
+		return r, err
+	}
+	policy := directory.Follow{URL: q.URL, KeyFile: q.Key, Patterns: q.Patterns, Copies: q.Copies}
+	p, err := s.open(&policy)
+	if err != nil {
+		return r, err
+	}
+	policy.ID, r.Archives = p.id(), []string{p.store.String()}
+	c, err := p.readCatalog(ctx)
+	if err != nil {
+		return r, fmt.Errorf("%w: %s cannot be followed: %s", replica.ErrRefused, p.store, firstOf(err))
+	}
+	if err := s.probeAll(ctx, &policy, c.Catalog); err != nil {
+		return r, err
+	}
+	if err := clock.Take(ctx, s.discovery.lock); err != nil {
+		return r, err
+	}
+	defer func() { <-s.discovery.lock }()
+	if err := s.store(ctx, &policy, &q); err != nil {
+		return r, err
+	}
+	if !q.DryRun {
+		s.discovery.catalogs.keep(policy.ID, c)
+	}
+	first := &pass{Service: s, policy: &policy, catalog: c, command: &q, dryRun: q.DryRun, creates: true, yields: true}
+	first.refresh(ctx)
+	if r.Warnings, err = s.leaveOldAddresses(ctx, first); err != nil {
+		return r, fmt.Errorf("%w: %s is followed, but so is its old address: %w; repeat the command", replica.ErrIncomplete, p.store, err)
+	}
+	var found directory.Findings
+	r.Volumes, found = first.run(ctx)
+	for _, w := range found.Unmet {
+		if i := slices.IndexFunc(r.Volumes, func(v client.FollowedVolume) bool { return v.SourceUUID == w.Source.String() }); i >= 0 && !w.Standby.IsZero() {
+			r.Volumes[i].Misnamed = w.Why
+		}
+	}
+	r.Warnings = append(r.Warnings, s.warnings(ctx, &policy, c.Catalog, &r)...)
+	return r, nil
+}
+
+// leaveOldAddresses handles an archive that has moved: it stops each older policy whose standbys all move to the new
+// policy. The background job then finishes the moves that the command cannot. It returns a warning about each older
+// policy that is affected.
+func (s *Service) leaveOldAddresses(ctx context.Context, p *pass) (lines []string, _ error) {
+	moves := map[record.VolumeID]bool{}
+	for _, x := range p.pairings {
+		if x.retarget {
+			moves[x.volume.ID] = true
+		}
+	}
+	for _, old := range p.here.metadata.Follows() {
+		var moved, staying []string
+		shares := false // the new archive has the source of one of the old policy's standbys
+		for _, l := range p.here.locals {
+			switch {
+			case !l.follows(&old):
+				continue
+			case moves[l.ID]:
+				moved = append(moved, l.Name)
+			case !l.Standby.Source.Removed && !slices.Contains(old.Findings.Spare, l.ID):
+				staying = append(staying, l.Name)
+			}
+			shares = shares || p.catalog.Entry(l.Standby.Source.Volume) != nil
+		}
+		address, _, _ := strings.Cut(old.URL, "?")
+		switch {
+		case old.ID == p.policy.ID || old.Stopped || !shares:
+		case len(staying) > 0:
+			lines = append(lines, fmt.Sprintf("%s still follow the earlier address of %s; to move all standbys: blockrepl backup follow --stop, and then repeat this command",
+				units.Some(staying, 5), address))
+		case len(moved) > 0:
+			old.Stopped = true
+			if err := s.store(ctx, &old, p.command); err != nil {
+				return lines, err
+			}
+			lines = append(lines, fmt.Sprintf("this address replaces the earlier one of %s, for %s", address, units.Some(moved, 5)))
+		}
+	}
+	return lines, nil
+}
+
+// followCommand returns the command line with which the operator would set this policy again.
+func followCommand(policy *directory.Follow) string {
+	words := append([]string{"blockrepl", "backup", "follow", policy.URL}, policy.Patterns...)
+	if policy.KeyFile != "" {
+		words = append(words, "--key", policy.KeyFile)
+	}
+	if policy.Copies > 0 {
+		words = append(words, "--copies", strconv.Itoa(policy.Copies))
+	}
+	for i := range words {
+		words[i] = units.ShellWord(words[i])
+	}
+	return strings.Join(words, " ")
+}
+
+// followOwnArchiveCommand returns the command line that makes this cluster follow its own archive, where it has found the
+// successors of its superseded volumes.
+func (s *Service) followOwnArchiveCommand() string {
+	own, _, err := s.server.OpenArchive(client.ArchivePlace{})
+	if err != nil { // the archive was removed from the configuration since
+		return "blockrepl backup follow URL"
+	}
+	return followCommand(&directory.Follow{URL: own.String()})
+}
+
+// firstOf returns the text of the first of several joined errors.
+func firstOf(err error) string {
+	text := err.Error()
+	first, _, _ := strings.Cut(text, "\n")
+	return first
+}
+
+// probeAll has every server read the archive, since any may become the master of a standby.
+func (s *Service) probeAll(ctx context.Context, policy *directory.Follow, c *archive.Catalog) error {
+	q := probeRequest{Policy: *policy}
+	if len(c.Entries) > 0 {
+		q.Volume = c.Entries[0].Volume
+	}
+	if err := probeRoute.All(ctx, s.server.Relay, s.workers(), q).Err(); err != nil {
+		return fmt.Errorf("%w: every server must be able to read the archive and its key: %v", replica.ErrRefused, err)
+	}
+	return nil
+}
+
+func (s *Service) probe(ctx context.Context, q probeRequest) (relay.None, error) {
+	p, err := s.open(&q.Policy)
+	if err == nil {
+		_, err = archive.CatalogDigest(ctx, p.store)
+	}
+	if err == nil && !q.Volume.IsZero() {
+		_, err = p.of(q.Volume).Entry(ctx)
+	}
+	return relay.None{}, err
+}
+
+// store gives a follow policy its next version number, and commits it to the directory on a majority of the servers.
+// The earlier findings are kept.
+func (s *Service) store(ctx context.Context, policy *directory.Follow, q *client.FollowRequest) error {
+	d := s.server.Directory()
+	if err := d.Refresh(ctx, []directory.Key{directory.FollowKey(policy.ID)}); err != nil && !q.NoMajority {
+		return fmt.Errorf("%w: %w", replica.ErrRefused, err)
+	}
+	was, _ := d.Metadata().Follow(policy.ID)
+	policy.Version = was.Version + 1
+	policy.Findings = directory.Findings{}
+	if err := policy.Entry().Check(); err != nil {
+		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	*policy, _ = policy.WithFindings(was.Findings)
+	if q.DryRun {
+		return nil
+	}
+	return d.Commit(ctx, q.NoMajority, policy.Entry())
+}
+
+// stop stops following the archive that q names, or all archives if it names none. It returns their URLs.
+func (s *Service) stop(ctx context.Context, q *client.FollowRequest) (stopped []string, err error) {
+	id := ""
+	if p, err := s.open(&directory.Follow{URL: q.URL}); err == nil {
+		id = p.id()
+	}
+	for _, policy := range s.server.Directory().Metadata().Follows() {
+		if q.URL != "" && policy.URL != q.URL && policy.ID != id {
+			continue
+		}
+		name, _, _ := strings.Cut(policy.URL, "?")
+		stopped = append(stopped, name)
+		if policy.Stopped {
+			continue
+		}
+		policy.Stopped = true
+		if err := s.store(ctx, &policy, q); err != nil {
+			return nil, err
+		}
+	}
+	return stopped, nil
+}
+
+// warnings lists where the follow command may fall short of the operator's expectation: a damaged archive, a pattern
+// without a match, or a volume that stays superseded.
+func (s *Service) warnings(ctx context.Context, policy *directory.Follow, c *archive.Catalog, r *client.FollowReport) (list []string) {
+	if c.Damage != nil {
+		list = append(list, fmt.Sprintf("a part of the archive cannot be read: %v", firstOf(c.Damage)))
+	}
+	for _, pattern := range policy.Patterns {
+		if !slices.ContainsFunc(r.Volumes, func(v client.FollowedVolume) bool {
+			return matches([]string{pattern}, v.Source) || matches([]string{pattern}, v.Volume)
+		}) {
+			list = append(list, fmt.Sprintf("no volume of another cluster matches %s yet", pattern))
+		}
+	}
+	if len(r.Volumes) == 0 && len(policy.Patterns) == 0 {
+		list = append(list, "the archive has no volume of another cluster yet")
+	}
+	for _, l := range s.pollVolumes(ctx) {
+		listed := slices.ContainsFunc(r.Volumes, func(v client.FollowedVolume) bool { return v.Volume == l.Name })
+		if l.Standby != nil && l.Standby.Phase == writers.Superseded && !listed && matches(policy.Patterns, l.Name) {
+			list = append(list, fmt.Sprintf("%s stays superseded, because its successor is not in this archive; follow the archive that cluster %s writes to, or repeat this in a minute",
+				l.Name, l.Standby.Successor.Cluster))
+		}
+	}
+	return list
+}

@@ -1,0 +1,273 @@
+package uploader_test
+
+import (
+	"bytes"
+	"errors"
+	"maps"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// slowly makes virtual time cheap.
+func slowly(o uploader.Options) func(*server.Options) {
+	return func(s *server.Options) { s.Archive, s.PeerTimeout = &o, historyPeerTimeout }
+}
+
+// entryOf waits for a minute, and returns the archived volume of that name.
+func entryOf(t *testing.T, store archive.Store, name string) *archive.Entry {
+	t.Helper()
+	time.Sleep(time.Minute) // virtual time
+	e, err := archive.Find(t.Context(), store, nil, name, record.VolumeID{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return e
+}
+
+// signOf returns what the heartbeats say of a volume.
+func signOf(t *testing.T, a *archive.Archive) archive.Sign {
+	t.Helper()
+	beats := archive.NewHeartbeats()
+	if err := beats.Poll(t.Context(), a.Store, a.Key, 0); err != nil {
+		t.Fatal(err)
+	}
+	return beats.Of(a.Volume).Sign
+}
+
+// Standbys of release 0.4.0 read no heartbeats, and would take an idle source for dead.
+func TestVolumeHeartbeatsOutlastAnUpgrade(t *testing.T) {
+	store := archivetest.NewRemoteStore(t)
+	servertest.InBubble(t, 2, slowly(uploader.Options{Store: store}), func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0, 1)
+		a := &archive.Archive{Store: store, Volume: entryOf(t, store, "vol0").Volume}
+		reload := func(oldStandbys *bool) {
+			for _, s := range c.Servers {
+				s.Host().Archiving.Use(&uploader.Options{Store: store, OldStandbys: oldStandbys})
+			}
+		}
+		want := func(when string, fresh bool) {
+			time.Sleep(3 * time.Minute) // virtual time
+			if p, err := a.VolumeHeartbeat(t.Context()); err != nil || (time.Since(p.Time) <= archive.VolumeHeartbeatEvery) != fresh {
+				t.Fatalf("%s: got %+v, %v; want a fresh pulse: %v", when, p, err, fresh)
+			}
+		}
+		c.Must(nil, a.PutVolumeHeartbeat(t.Context(), archive.VolumeHeartbeat{Time: time.Now().Add(-30*24*time.Hour + 7*time.Minute)}, time.Time{}))
+		reload(nil)
+		want("after a pulse of 0.4.0", true)
+		reload(nil)
+		want("after a reload", true)
+		want("30 days after that pulse", false)
+		reload(new(true))
+		want("on request", true)
+		reload(nil)
+		want("without the request", false)
+	})
+}
+
+// `backup remove` of release 0.4.0 takes another cluster's volume for gone after ten minutes without a pulse or a record.
+func TestIdleVolumeStaysAliveForOldClusters(t *testing.T) {
+	store := archivetest.NewRemoteStore(t)
+	servertest.InBubble(t, 2, slowly(uploader.Options{Store: store}), func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0, 1)
+		conn := c.Connect(0, "db")
+		defer conn.Close()
+		conn.Write(0, []byte("1"))
+		a := &archive.Archive{Store: store, Volume: entryOf(t, store, "vol0").Volume}
+		lastVolumeHeartbeat := func() archive.VolumeHeartbeat {
+			time.Sleep(8 * time.Minute) // virtual time
+			p, err := a.VolumeHeartbeat(t.Context())
+			if err != nil || time.Since(p.Time) > 2*time.Minute {
+				t.Fatalf("got %+v, %v; want a recent pulse", p, err)
+			}
+			return p
+		}
+		sender := lastVolumeHeartbeat().Server
+		c.Servers[sender[0]-'a'].Host().Archiving.Use(nil)
+		if p := lastVolumeHeartbeat(); p.Server == sender {
+			t.Errorf("the other server has not stepped in: %+v", p)
+		}
+	})
+}
+
+func TestDescriptionFollowsTheLifeOfAVolume(t *testing.T) {
+	store := archivetest.NewRemoteStore(t)
+	servertest.InBubble(t, 3, slowly(uploader.Options{Store: store}), func(t *testing.T, c *servertest.Cluster) {
+		ctx := t.Context()
+		c.Start(0, 1, 2)
+		op := c.Operator(0)
+		c.Must(op.Create(ctx, "db", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"b", "a"}, Witnesses: []string{"c"}, Shared: true, Label: "shop", IOPS: 50}))
+		c.Must(op.Bookmark(ctx, "db", client.BookmarkRequest{Name: "empty", KeepSeconds: 3600, Hold: true}))
+		e := entryOf(t, store, "db")
+		want := option.Values{option.Copies: "2", option.Servers: "a,b", option.Witnesses: "c", option.Shared: "yes", option.Label: "shop", option.IOPS: "50"}
+		if !maps.Equal(option.Values(e.Options).With(want), option.Values(e.Options)) || len(e.Snapshots) != 1 || !e.Snapshots[0].Held || e.Snapshots[0].Expires.IsZero() {
+			t.Errorf("got %+v, want the options %v and a held snapshot", e, want)
+		}
+		a := &archive.Archive{Store: store, Volume: e.Volume}
+		wantSign := func(when string) {
+			if s := signOf(t, a); time.Since(s.Time) > archive.HeartbeatEvery || s.Number < e.Number {
+				t.Fatalf("the sign of life of an idle volume %s: %+v", when, s)
+			}
+		}
+		for range 30 {
+			time.Sleep(10 * time.Second) // virtual time
+			wantSign("on two servers")
+		}
+		if p, err := a.VolumeHeartbeat(ctx); !errors.Is(err, archive.ErrMissing) {
+			t.Errorf("got the pulse %+v, %v; want none", p, err)
+		}
+		c.Servers[0].Host().Archiving.Use(nil)
+		time.Sleep(3 * time.Minute) // virtual time
+		wantSign("on one server")
+		if again := entryOf(t, store, "db"); !again.Written.Equal(e.Written) {
+			t.Errorf("the description of an idle volume was rewritten: %+v", again)
+		}
+
+		c.Must(op.Rename(ctx, "db", client.RenameRequest{To: "orders"}))
+		if got := entryOf(t, store, "orders"); got.Volume != e.Volume {
+			t.Errorf("after the rename: %+v", got)
+		}
+		store.Away.Store(true)
+		c.Must(op.Remove(ctx, "orders", client.RemoveRequest{}))
+		removed := time.Now()
+		time.Sleep(10 * time.Minute) // virtual time
+		store.Away.Store(false)
+		if got := entryOf(t, store, "orders"); got.Removed.Sub(removed).Abs() > time.Minute || len(got.Snapshots) != 1 {
+			t.Errorf("after a removal at %v, during an outage: %+v", removed, got)
+		}
+		c.Must(op.Restore(ctx, "orders", client.RestoreRequest{}))
+		time.Sleep(3 * time.Minute) // virtual time
+		if got := entryOf(t, store, "orders"); !got.Removed.IsZero() {
+			t.Errorf("after the undelete: %+v", got)
+		}
+
+		c.Kill(0)
+		c.Kill(1)
+		time.Sleep(time.Minute) // virtual time
+		c.Must(c.Operator(2).Remove(ctx, "orders", client.RemoveRequest{Force: true}))
+		if got := entryOf(t, store, "orders"); got.Removed.IsZero() {
+			t.Errorf("after a removal without any of its copies: %+v", got)
+		}
+	})
+}
+
+// It runs in real time, because an image in memory has no holes.
+func TestUnwrittenVolumeIsOnlyDescribed(t *testing.T) {
+	store := archivetest.NewRemoteStore(t)
+	c := servertest.NewCluster(t, 1, func(o *server.Options) { o.Archive = &uploader.Options{Store: store, Every: time.Second} })
+	c.Start(0)
+	c.Await(0, "described", func(st client.VolumeStatus) bool { return st.Archive != nil && st.Archive.HasAll(st.Committed) })
+	if e, err := archive.Find(t.Context(), store, nil, "vol0", record.VolumeID{}); err != nil || !e.Unwritten || e.Manifest != nil || e.Size != c.Volume.Size {
+		t.Errorf("got %+v, %v", e, err)
+	}
+}
+
+func TestVolumeIsLeftOutOfTheArchive(t *testing.T) {
+	store := archivetest.NewRemoteStore(t)
+	servertest.InBubble(t, 1, slowly(uploader.Options{Store: store}), func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0)
+		c.Must(c.Operator(0).Create(t.Context(), "cache", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a"}, Backup: new(false)}))
+		conn := c.Connect(0, "db")
+		defer conn.Close()
+		conn.Write(0, []byte("1"))
+		c.AwaitArchive(0)
+		c.Must(c.Operator(0).Set(t.Context(), "vol0", client.SetRequest{Backup: new(false)}))
+		before := entryOf(t, store, "vol0")
+		conn.Write(0, []byte("2"))
+		if e := entryOf(t, store, "vol0"); !e.LeftOut() || e.Manifest.End() != before.Manifest.End() || c.Vol(0).Archived().LeftOut == "" {
+			t.Errorf("with backup=no: %+v, %+v", e, c.Vol(0).Archived())
+		}
+		time.Sleep(time.Minute) // virtual time
+		if s := signOf(t, &archive.Archive{Store: store, Volume: before.Volume}); time.Since(s.Time) < 2*archive.HeartbeatEvery || s.Time.IsZero() {
+			t.Errorf("the heartbeat should only remember a volume with backup=no: %+v", s)
+		}
+		if _, err := archive.Find(t.Context(), store, nil, "cache", record.VolumeID{}); !errors.Is(err, archive.ErrMissing) {
+			t.Errorf("a volume that never had a backup: %v", err)
+		}
+		c.Must(c.Operator(0).Set(t.Context(), "vol0", client.SetRequest{Backup: new(true)}))
+		c.Await(0, "archived again", func(st client.VolumeStatus) bool { return st.Archive != nil && st.Archive.HasAll(st.Committed) })
+	})
+}
+
+// The volume's base is published when its copy ends, and that of the snapshot follows. Neither waits for the next round.
+func TestSnapshotBeforeTheFirstBaseIsArchivedAtOnce(t *testing.T) {
+	store := archivetest.NewRemoteStore(t)
+	servertest.InBubble(t, 1, func(o *server.Options) { o.PeerTimeout = historyPeerTimeout }, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0)
+		conn := c.Connect(0, "db")
+		defer conn.Close()
+		conn.Write(0, []byte("before"))
+		c.Must(c.Operator(0).Bookmark(t.Context(), "vol0", client.BookmarkRequest{Name: "early"}))
+		conn.Write(0, []byte("after"))
+		c.Servers[0].Host().Archiving.Use(&uploader.Options{Store: store, Every: time.Hour})
+		time.Sleep(time.Minute) // virtual time
+		if st := c.Vol(0).Archived(); !st.HasAll(uint64(c.Vol(0).State().Committed)) {
+			t.Errorf("after the first round: %+v, %+v", st, st.Description)
+		}
+	})
+}
+
+// The archive is set up after the first snapshot, and keeps less than the age of the others.
+func TestSnapshotsOutliveTheRecords(t *testing.T) {
+	store := archivetest.NewRemoteStore(t)
+	servertest.InBubble(t, 1, func(o *server.Options) { o.PeerTimeout = historyPeerTimeout }, func(t *testing.T, c *servertest.Cluster) {
+		ctx, r := t.Context(), servertest.Seeded(t)
+		c.Volume.Size = 2*archive.ChunkBytes + 4096
+		c.Start(0)
+		conn := c.Connect(0, "db")
+		defer conn.Close()
+		now, want := make([]byte, c.Volume.Size), map[string][]byte{}
+		write := func(chunk int64) {
+			p := servertest.Noise(r, 4096)
+			conn.Write(chunk*archive.ChunkBytes, p)
+			copy(now[chunk*archive.ChunkBytes:], p)
+		}
+		for i, name := range []string{"before", "second", "third", "removed"} {
+			write(int64(i % 3))
+			c.Must(c.Operator(0).Bookmark(ctx, "vol0", client.BookmarkRequest{Name: name}))
+			want[name] = bytes.Clone(now)
+			if i == 0 {
+				write(0)
+				c.Servers[0].Host().Archiving.Use(&uploader.Options{Store: store, Bases: time.Minute, Keep: archive.Keep{Age: 2 * time.Minute}})
+				c.Await(0, "archived", func(st client.VolumeStatus) bool { return st.Archive != nil && st.Archive.HasAll(st.Committed) })
+			}
+		}
+		var gone archive.Snapshot
+		for i := range 10 {
+			write(2)
+			if e := entryOf(t, store, "vol0"); i == 4 {
+				gone = e.Snapshots[3]
+				c.Must(c.Operator(0).Bookmark(ctx, "vol0", client.BookmarkRequest{Name: gone.Name, Remove: true}))
+			}
+		}
+		e := entryOf(t, store, "vol0")
+		a := &archive.Archive{Store: store, Volume: e.Volume}
+		if s, err := a.Overview(ctx); err != nil || len(e.Snapshots) != 3 || s.Spans[0].First.Seq <= gone.Number || len(s.Lacking(append(e.Snapshots, gone))) != 1 {
+			t.Fatalf("got %+v, %v, and snapshots %v; want three, and neither their records nor the base of the fourth", s, err, e.Snapshots)
+		}
+		for _, s := range e.Snapshots {
+			got := make(bytesSink, c.Volume.Size)
+			plan, err := a.PlanSnapshot(ctx, s)
+			if err == nil {
+				_, err = plan.Restore(ctx, got, func(int) {})
+			}
+			if err != nil || !bytes.Equal(got, want[s.Name]) {
+				t.Errorf("snapshot %s is not restored as it was: %v", s.Name, err)
+			}
+		}
+		if s := signOf(t, a); uint64(s.Number) != c.Status(0).Committed {
+			t.Errorf("the heartbeat lacks the last record: %+v", s)
+		}
+		if found, err := a.Verify(ctx, true, func(int, int) {}); err != nil || found.Snapshots != 3 || len(found.Damage) > 0 {
+			t.Errorf("verify: %+v, %v", found, err)
+		}
+	})
+}

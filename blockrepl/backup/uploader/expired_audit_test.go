@@ -1,0 +1,22 @@
+package uploader
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+)
+
+func TestPruningThatFailsHalfwayAsksForAnAudit(t *testing.T) {
+	for _, c := range []struct {
+		deleted int
+		err     error
+		want    bool
+	}{{1, archive.ErrLocked, true}, {0, archive.ErrLocked, false}, {1, nil, false}} {
+		a := new(Archiver)
+		err := a.notePruning(c.deleted, c.err)
+		if !errors.Is(err, c.err) || a.auditWanted.Load() != c.want {
+			t.Errorf("%+v: got %v; an audit is wanted: %v", c, err, a.auditWanted.Load())
+		}
+	}
+}

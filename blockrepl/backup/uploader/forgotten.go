@@ -1,0 +1,64 @@
+package uploader
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: `backup wait`. Does: reads where the archive ends, because a machine that was put back in time with its
+// memory has no other sign of that. Goes to: the command's verdict, and the next round.
+
+// EndsOutside reports whether the archive ends with records that this server does not have. If it does not, the error
+// is nil only once an audit that began after since has passed. It is ErrAuditing while that audit runs, and
+// ErrUnrestorable if the store has lost an object. s may be nil.
+func (s *Switch) EndsOutside(ctx context.Context, since time.Time) (bool, error) {
+	var a *Archiver
+	if s != nil {
+		a = s.now.Load()
+	}
+	if a == nil || s.Status() == nil {
+		return false, ErrIdle
+	}
+	stored := a.archive()
+	stored.Gate = nil // a command waits for the answer
+	shared := a.sharedState()
+	outside, err := stored.EndsOutside(ctx, records{a})
+	if shared != nil && errors.Is(err, archive.ErrMissing) { // an unwritten clone has no manifest
+		err = nil
+	}
+	if outside {
+		a.auditWanted.Store(true) // so that the next round reads the archive too
+	} else if err == nil {
+		err = a.readFirstObjects(ctx, stored, shared)
+	}
+	switch {
+	case isLoss(err):
+		a.noteLoss()
+		return false, fmt.Errorf("%w: %w", ErrUnrestorable, err)
+	case err == nil && !outside:
+		return false, a.awaitAudit(ctx, since)
+	}
+	return outside, err
+}
+
+// Disagrees reports whether this server archives the volume, and has not found its own history at the archive's end.
+func (s *Switch) Disagrees() bool {
+	a := s.now.Load()
+	return a != nil && a.keepsRecords.Load() && !a.up.Agrees()
+}
+
+// ForksBefore reports whether the epochs show that the volume left an archived history before its record seq. That needs
+// no record of the journal. Epoch lists that have nothing in common prove nothing, because old epochs are pruned.
+func (s *Switch) ForksBefore(archived []archive.Epoch, seq record.Seq) bool {
+	a := s.now.Load()
+	if a == nil || a.up.Agrees() { // a stale manifest may lack the epoch of its last records
+		return false
+	}
+	common, diverged := records{a}.Common(archived, seq)
+	return diverged && common > 0
+}

@@ -1,4 +1,0 @@
-package shares
-
-// CreationLock lets a test hold the lock, so that creations go on without it.
-const CreationLock = creationLock

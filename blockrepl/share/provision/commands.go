@@ -1,0 +1,220 @@
+package provision
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: share set, move and remove, on any server. Does: derives the share's next definition. Goes to: the
+// directory, or to Gateways for a move.
+
+// withdrawalWait bounds how long a removal waits for the share's gateway to let go of the volume.
+const withdrawalWait = 25 * time.Second
+
+// clientsWait bounds how long a removal waits for a new master, or the master of a new share, to learn of the clients.
+const clientsWait = 5 * time.Second
+
+// ErrNeedsAdmin marks the refusal of a command about a share that only an admin may manage.
+var ErrNeedsAdmin = errors.New("the share has an address or a port that belongs to the whole cluster")
+
+// checkRight refuses a sender who may not manage such a share. The table of routes cannot do that, because the right
+// depends on the stored share.
+func checkRight(ctx context.Context, spec *client.ShareSpec) error {
+	sender, _ := access.From(ctx)
+	if err := access.Decide(sender, access.ManageShares, access.Volume{}); err != nil && sharespec.NeedsAdmin(spec) {
+		return fmt.Errorf("%w, because %w", err, ErrNeedsAdmin)
+	}
+	return nil
+}
+
+// change replaces a share's definition by the one that derive returns, which is nil for a removal. It calls derive more
+// than once, and returns the share that results or, after a removal, the share that was.
+func (s *Service) change(ctx context.Context, id record.VolumeID, force, dryRun bool, derive func(was *directory.ShareDefinition) (*directory.ShareDefinition, error)) (share client.Share, err error) {
+	next := func() (*directory.ShareDefinition, error) {
+		t := s.dir.Metadata()
+		was := t.ShareEntry(id).Definition
+		if was == nil {
+			return nil, errNoShare(t, id)
+		}
+		if err := checkRight(ctx, &was.ShareSpec); err != nil {
+			return nil, err
+		}
+		d, err := derive(was)
+		v, _ := t.Volume(id)
+		share = cmp.Or(d, was).Of(&v)
+		return d, err
+	}
+	if !dryRun {
+		defer s.dir.Lock(ctx, "change the share of "+id.String())()
+	}
+	if err := s.dir.CatchUp(ctx, force); err != nil {
+		return share, err
+	}
+	if _, err := next(); err != nil || dryRun { // try it first, so that a refused command stores nothing
+		return share, err
+	}
+	entry, err := s.dir.PromiseShare(ctx, force, id)
+	if err != nil {
+		return share, err
+	}
+	if entry.Definition, err = next(); err != nil {
+		return share, err
+	}
+	return share, s.dir.CommitShare(ctx, force, entry)
+}
+
+// Set changes who may use a share. It stores a key that conflicts with another share's, and then returns ErrIncomplete.
+// It must not refuse that key, because two shares of one client could then never get a new one.
+func (s *Service) Set(ctx context.Context, id record.VolumeID, q client.SetShareRequest) (r client.ShareReport, err error) {
+	var conflict string
+	share, err := s.change(ctx, id, q.NoMajority, q.DryRun, func(was *directory.ShareDefinition) (*directory.ShareDefinition, error) {
+		if e := s.dir.Metadata().ShareEntry(id); e.Pending {
+			return nil, fmt.Errorf("%w: the share cannot be changed, because %s", replica.ErrRefused, s.dir.Metadata().WhyUnservable(&e))
+		}
+		d := *was
+		d.Allow = *cmp.Or(q.Allow, &d.Allow)
+		d.RootSquash = *cmp.Or(q.RootSquash, &d.RootSquash)
+		d.Initiators = *cmp.Or(q.Initiators, &d.Initiators)
+		d.Secret = *cmp.Or(q.Secret, &d.Secret)
+		d.ShareSpec = sharespec.Normalize(d.ShareSpec)
+		if err := cmp.Or(sharespec.Check(&d.ShareSpec), sharespec.CheckSecretOf(&d.ShareSpec, d.Secret)); err != nil {
+			return nil, fmt.Errorf("%w: %w", relay.ErrBadRequest, err)
+		}
+		r.Warnings = sharespec.Warnings(&d.ShareSpec, d.Secret)
+		conflict = keyConflict(s.dir.Metadata(), id, &d)
+		// An unchanged share is stored again all the same, because an earlier command may have reached only a minority.
+		r.Already = d.ShareSpec.Equal(&was.ShareSpec) && d.Secret == was.Secret
+		return &d, nil
+	})
+	if err != nil {
+		return r, err
+	}
+	if !q.DryRun && !r.Already {
+		s.emit(client.EventShareChanged, share, "the share's clients or its secret were changed")
+	}
+	r.ShareStatus, _ = s.status(ctx, id)
+	r.Share = share
+	switch {
+	case conflict == "":
+	case q.DryRun:
+		r.Warnings = append(r.Warnings, "the change would not apply yet: "+conflict)
+	default:
+		return r, fmt.Errorf("%w: share %s is changed, but its gateway may still admit clients with the old key, or with none: %s; give them the same key with `blockrepl share set`",
+			replica.ErrIncomplete, share.Volume, conflict)
+	}
+	return r, nil
+}
+
+// Move hands a share to another gateway.
+func (s *Service) Move(ctx context.Context, id record.VolumeID, q client.MoveShareRequest) (r client.ShareReport, err error) {
+	_ = s.dir.Refresh(ctx, []directory.Key{directory.ShareKey(id)}) // a move needs only the volume's majority, and not the cluster's
+	t := s.dir.Metadata()
+	e := t.ShareEntry(id)
+	if e.Definition == nil {
+		return r, errNoShare(t, id)
+	}
+	if err := checkRight(ctx, &e.Definition.ShareSpec); err != nil {
+		return r, err
+	}
+	if why := t.WhyUnservable(&e); why != "" {
+		return r, fmt.Errorf("%w: the share cannot be moved, because %s", replica.ErrRefused, why)
+	}
+	if now, _ := s.status(ctx, id); now.State == client.ShareServed && now.Gateway == q.To {
+		return client.ShareReport{ShareStatus: now, Already: true}, nil
+	}
+	r.ShareStatus, err = s.Gateways.Move(ctx, id, q.To, q.DryRun)
+	return r, err
+}
+
+// Remove removes a share, or forgets a dormant one. The volume keeps its data.
+func (s *Service) Remove(ctx context.Context, id record.VolumeID, q client.RemoveShareRequest) (r client.ShareReport, err error) {
+	if err := s.dir.CatchUp(ctx, q.NoMajority); err != nil {
+		return r, err
+	}
+	if dormant := s.dir.Metadata().DormantShare(id); dormant != nil {
+		return s.forget(ctx, id, dormant, q)
+	}
+	r.ShareStatus, _ = s.status(ctx, id)
+	for began := s.host.Clock(); needsClients(&r.ShareStatus, q) && s.host.Clock().Sub(began) < clientsWait && clock.Sleep(ctx, servedPoll); {
+		r.ShareStatus, _ = s.status(ctx, id)
+	}
+	r.Share, err = s.change(ctx, id, q.NoMajority, q.DryRun, func(*directory.ShareDefinition) (*directory.ShareDefinition, error) {
+		return nil, checkNoClients(&r.ShareStatus, q)
+	})
+	if err != nil || q.DryRun {
+		return r, err
+	}
+	s.emit(client.EventShareRemoved, r.Share, "the share was removed")
+	if err := s.awaitWithdrawal(ctx, id); err != nil {
+		return r, fmt.Errorf("%w: share %s is removed, but its gateway may still hold the volume: %v; see `blockrepl status %[2]s`", replica.ErrIncomplete, r.Volume, err)
+	}
+	r.ShareStatus = client.ShareStatus{Share: r.Share, State: client.ShareUnserved, Reason: "it was removed"}
+	return r, nil
+}
+
+// needsClients reports whether a removal lacks the list of the share's clients. A removal without a majority does not need
+// the list, because there may be no master that could supply it.
+func needsClients(status *client.ShareStatus, q client.RemoveShareRequest) bool {
+	return status.ClientsUnknown && !q.Disconnect && !q.NoMajority
+}
+
+// checkNoClients refuses a removal that could leave a client hanging.
+func checkNoClients(status *client.ShareStatus, q client.RemoveShareRequest) error {
+	var why string
+	switch {
+	case q.Disconnect:
+		return nil
+	case len(status.Clients) > 0:
+		why = fmt.Sprintf("clients are connected to share %s: %s; unmount and log out there", status.Volume, someAddresses(status.Clients))
+	case sharespec.IsForNodes(&status.Share) && status.State == client.ShareUnserved:
+		// The CSI driver removes a leftover share without Disconnect, before it deletes the volume. It would wait for ever
+		// if no node can serve the share, and Kubernetes deletes no volume whose claim has a pod.
+		return nil
+	case len(status.AwaitedClients) > 0:
+		why = fmt.Sprintf("clients may be waiting to reconnect to share %s: %s; unmount and log out there, and repeat the command when the share has been served for half a minute",
+			status.Volume, someAddresses(status.AwaitedClients))
+	case needsClients(status, q):
+		why = fmt.Sprintf("clients may be waiting for share %s, which is not served now (%s); repeat the command when the share is served", status.Volume, status.Reason)
+	default:
+		return nil
+	}
+	return fmt.Errorf("%w: %s; or, if they may hang or get errors, add --disconnect", replica.ErrRefused, why)
+}
+
+func someAddresses(addresses []netip.Addr) string {
+	var names []string
+	for _, address := range addresses {
+		names = append(names, address.String())
+	}
+	return units.Some(names, namesListedMax)
+}
+
+func (s *Service) awaitWithdrawal(ctx context.Context, id record.VolumeID) error {
+	ctx, cancel := context.WithTimeout(ctx, withdrawalWait)
+	defer cancel()
+	return s.Gateways.AwaitWithdrawal(ctx, id)
+}
+
+// forget removes a dormant share.
+func (s *Service) forget(ctx context.Context, id record.VolumeID, dormant *client.Share, q client.RemoveShareRequest) (r client.ShareReport, err error) {
+	r.ShareStatus = client.ShareStatus{Share: *dormant, State: client.ShareUnserved, Reason: "it was dormant"}
+	if err := checkRight(ctx, &dormant.ShareSpec); err != nil || q.DryRun {
+		return r, err
+	}
+	e := s.dir.Metadata().ShareEntry(id)
+	return r, s.dir.Commit(ctx, q.NoMajority, directory.Share{Volume: id, Promised: e.Promised, Dormant: directory.DormantShare{Version: e.Dormant.Version + 1}}.Entry())
+}

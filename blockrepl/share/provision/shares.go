@@ -1,0 +1,202 @@
+// Package provision carries out the commands about shares, and reports on the shares. It owns their definitions in the
+// cluster's directory (rule N11 of package core/directory). Which gateway serves a share is decided behind Gateways.
+//
+//	shares.go    Service; the lists, and the guard for a shared volume
+//	create.go    creating a share, and waiting until it is served
+//	admit.go     which volumes may get a share
+//	commands.go  changing, moving and removing a share
+//	events.go    the events of the shares whose volumes this server leads
+package provision
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync/atomic"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Gateways is what the servers know of the gateways, from their reports.
+type Gateways interface {
+	// Status asks the masters about the shares, and returns their statuses in the same order. It returns when ctx ends. A
+	// share whose master does not answer is unserved, with that reason.
+	Status(ctx context.Context, list []client.Share) []client.ShareStatus
+	// Led returns the status of a share if this server is its volume's serving master. It does not block.
+	Led(id record.VolumeID) (client.ShareStatus, bool)
+	// Check asks the running gateways whether they could serve a share that the directory does not have yet.
+	Check(ctx context.Context, share client.Share, secret client.ShareSecret) ([]client.ShareGateway, error)
+	// Move returns once the named gateway, or any other one if to is "", serves the share.
+	Move(ctx context.Context, id record.VolumeID, to string, dryRun bool) (client.ShareStatus, error)
+	// AwaitWithdrawal returns once no gateway holds the volume of a share that was removed.
+	AwaitWithdrawal(ctx context.Context, id record.VolumeID) error
+}
+
+// Service is one server's part in the shares. It is safe for concurrent use.
+type Service struct {
+	// Gateways must not change once the cluster has a share.
+	Gateways Gateways
+
+	host       *volume.Host
+	dir        *dirsync.Directory
+	oldServers func() []record.ServerID
+
+	eventJob *jobs.Job
+	watching atomic.Bool         // eventJob will run again by itself
+	seen     map[string]sighting // by the id of the volume; owned by eventJob
+}
+
+// New returns the Service of a server. oldServers returns the servers that run release 0.4.0.
+func New(host *volume.Host, dir *dirsync.Directory, gateways Gateways, oldServers func() []record.ServerID) *Service {
+	s := &Service{Gateways: gateways, host: host, dir: dir, oldServers: oldServers}
+	s.eventJob = host.Jobs.Add(jobs.Kind{Name: "watch shares", Routine: true}, s.emitEvents)
+	wake := func() {
+		if !s.watching.Load() && len(dir.Metadata().ShareEntries()) > 0 {
+			s.eventJob.Wake()
+		}
+	}
+	dir.Watch(wake)
+	wake()
+	return s
+}
+
+// Known returns the shares and the dormant shares of the volumes that pass a test. It asks the masters of those shares.
+func (s *Service) Known(ctx context.Context, wanted func(name string, id record.VolumeID) bool) (list []client.ShareStatus, dormant []client.Share) {
+	t := s.dir.Metadata()
+	list = s.statuses(ctx, t, slices.DeleteFunc(t.ShareEntries(), func(e directory.Share) bool {
+		v, _ := t.Volume(e.Volume)
+		return !wanted(v.Name, v.ID)
+	}))
+	slices.SortStableFunc(list, func(a, b client.ShareStatus) int { return client.ByNumber(a.Volume, b.Volume) })
+	for _, share := range t.DormantShares() {
+		var id record.VolumeID
+		_ = id.UnmarshalText([]byte(share.VolumeID)) // the directory has just formatted it
+		if wanted(share.Volume, id) {
+			dormant = append(dormant, share)
+		}
+	}
+	return list, dormant
+}
+
+// List is like Known, but first fetches what this server has missed.
+func (s *Service) List(ctx context.Context, wanted func(name string, id record.VolumeID) bool) client.ShareList {
+	soon, cancel := context.WithTimeout(ctx, s.host.PeerTimeout)
+	defer cancel()
+	var list client.ShareList
+	if s.dir.CatchUp(soon, false) != nil {
+		if few := s.dir.Doubt(ctx); few != nil {
+			list.Incomplete = few.Reason() + "; " + few.Next()
+		}
+	}
+	ctx, cancel = context.WithTimeout(ctx, statusWait)
+	defer cancel()
+	shares, dormant := s.Known(ctx, wanted)
+	list.Shares = append([]client.ShareStatus{}, shares...)
+	list.Dormant = dormant
+	return list
+}
+
+// Show returns the share of a volume.
+func (s *Service) Show(ctx context.Context, id record.VolumeID) (client.ShareStatus, error) {
+	list := s.List(ctx, func(_ string, other record.VolumeID) bool { return other == id })
+	switch {
+	case len(list.Shares) > 0:
+		return list.Shares[0], nil
+	case list.Incomplete != "":
+		return client.ShareStatus{}, fmt.Errorf("%w: server %s cannot know whether the volume has a share: %s", replica.ErrRefused, s.host.ID, list.Incomplete)
+	}
+	return client.ShareStatus{}, errNoShare(s.dir.Metadata(), id)
+}
+
+// status returns the status of a volume's share as this server's directory defines it, and false if there is none.
+func (s *Service) status(ctx context.Context, id record.VolumeID) (client.ShareStatus, bool) {
+	ctx, cancel := context.WithTimeout(ctx, statusWait)
+	defer cancel()
+	t := s.dir.Metadata()
+	e := t.ShareEntry(id)
+	if e.Definition == nil {
+		return client.ShareStatus{}, false
+	}
+	return s.statuses(ctx, t, []directory.Share{e})[0], true
+}
+
+// statuses returns the statuses of the shares with these entries, in any order.
+func (s *Service) statuses(ctx context.Context, t *directory.Metadata, entries []directory.Share) (list []client.ShareStatus) {
+	var servable []client.Share
+	for _, e := range entries {
+		if share, ok := t.Share(e.Volume); ok {
+			servable = append(servable, share.Share)
+		} else {
+			list = append(list, unservable(t, &e))
+		}
+	}
+	if len(servable) > 0 {
+		list = append(list, s.Gateways.Status(ctx, servable)...)
+	}
+	return list
+}
+
+// unservable returns the status of a share of which no gateway knows.
+func unservable(t *directory.Metadata, e *directory.Share) client.ShareStatus {
+	v, _ := t.Volume(e.Volume)
+	return client.ShareStatus{Share: e.Definition.Of(&v), State: client.ShareUnserved, Reason: t.WhyUnservable(e)}
+}
+
+// Led returns the shares whose volumes this server leads. It does not block.
+func (s *Service) Led() (list []client.ShareStatus) {
+	t := s.dir.Metadata()
+	for _, e := range t.ShareEntries() {
+		if v := s.host.ByID(e.Volume); v == nil || !v.State().Serving {
+			continue
+		}
+		if t.WhyUnservable(&e) != "" {
+			list = append(list, unservable(t, &e))
+		} else if status, ok := s.Gateways.Led(e.Volume); ok {
+			list = append(list, status)
+		}
+	}
+	return list
+}
+
+func errNoShare(t *directory.Metadata, id record.VolumeID) error {
+	v, _ := t.Volume(id)
+	return fmt.Errorf("%w: volume %s has no share; see `blockrepl share list`", relay.ErrNotFound, cmp.Or(v.Name, id.String()))
+}
+
+// Has reports whether a volume has a share, as far as this server knows. It does not block.
+func (s *Service) Has(id record.VolumeID) bool {
+	return s.dir.Metadata().ShareEntry(id).Definition != nil
+}
+
+// CheckUnshared returns a refusal for a command that would change a volume's content behind the clients of its share.
+func (s *Service) CheckUnshared(v *volume.Volume) error {
+	if !s.Has(v.UUID()) {
+		return nil
+	}
+	return fmt.Errorf("%w: volume %s has a share, whose clients would corrupt the changed content; unmount it on all clients, and first type: blockrepl share remove %[2]s",
+		replica.ErrRefused, v.Name())
+}
+
+// Remember makes an archived volume's share the dormant share of the volume that has been restored from it, or that
+// follows it as a standby. share may be nil.
+func (s *Service) Remember(id record.VolumeID, share *client.Share) {
+	share = sharespec.FromArchive(share)
+	if share != nil { // the volume's own entry has these, and the source's may be hidden from the volume's project
+		share = new(*share)
+		share.Volume = ""
+		share.VolumeID = ""
+	}
+	if was := s.dir.Metadata().ShareEntry(id).Dormant; !was.Share.Equal(share) {
+		// Put fails only for a zero id.
+		_ = s.dir.Put(directory.Share{Volume: id, Dormant: directory.DormantShare{Version: was.Version + 1, Share: share}}.Entry())
+	}
+}

@@ -1,0 +1,152 @@
+// Package sharetext puts a share into words for the operator, the same for the command line and the web page: what it is,
+// what is wrong with it, and which commands a client types. It is pure.
+package sharetext
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+var kindNames = map[client.ShareKind]string{client.ShareNFS: "NFS", client.ShareISCSI: "iSCSI", client.ShareNVMe: "NVMe/TCP"}
+
+// Kind returns the usual spelling of a share's protocol.
+func Kind(kind client.ShareKind) string { return cmp.Or(kindNames[kind], string(kind)) }
+
+// Place returns where clients find a share: its address, or "port N".
+func Place(s *client.ShareSpec) string {
+	if s.Address.IsValid() {
+		return s.Address.Addr().String()
+	}
+	return "port " + strconv.Itoa(s.Port)
+}
+
+// Summary returns a text such as "NFS at 10.0.0.200".
+func Summary(s *client.Share) string { return Kind(s.Kind) + " at " + Place(&s.ShareSpec) }
+
+// Admitted returns the networks or the initiators that may use a share.
+func Admitted(s *client.ShareSpec) (list []string) {
+	for _, network := range s.Allow {
+		if network.IsSingleIP() {
+			list = append(list, network.Addr().String())
+		} else {
+			list = append(list, network.String())
+		}
+	}
+	return append(list, s.Initiators...)
+}
+
+// Trouble says why a share is not served, that its gateway lacks a change, or that it could not fail over, and what to
+// do. Both are "" if all is well.
+func Trouble(s *client.ShareStatus) (why, next string) {
+	look := "see why the other gateways cannot serve it: blockrepl share show " + s.Volume
+	switch {
+	case s.State == client.ShareUnserved && len(s.Gateways) == 0:
+		return s.Reason, "check the volume, and the gateways' service blockrepl-shares: blockrepl status " + s.Volume
+	case s.State == client.ShareUnserved:
+		return s.Reason, "see what keeps each gateway from serving it: blockrepl share show " + s.Volume
+	case s.State == client.ShareServed && s.Reason != "":
+		return s.Reason, "see the log of blockrepl-shares on gateway " + s.Gateway + "; or let another gateway try: blockrepl share move " + s.Volume
+	case s.State != client.ShareServed || len(s.Able()) != 1:
+		return "", ""
+	case len(s.Gateways) == 1:
+		look = "start a gateway on another host: systemctl enable --now blockrepl-shares"
+	}
+	return fmt.Sprintf("only gateway %s can serve the share, so it cannot fail over", s.Able()[0]), look
+}
+
+// Note is one Trouble of one or several shares.
+type Note struct {
+	Volumes  []string
+	Unserved bool // otherwise the note is only a hint
+	Outdated bool // the share is served, but as it was before its last change
+	Why      string
+	Next     string // the advice for the first of the volumes
+}
+
+// Notes gathers the shares that have the same trouble. The unserved ones come first.
+func Notes(list []client.ShareStatus) (notes []Note) {
+	index := map[string]int{}
+	for _, unserved := range []bool{true, false} {
+		for i := range list {
+			s := &list[i]
+			why, next := Trouble(s)
+			if next == "" || unserved != (s.State == client.ShareUnserved) {
+				continue
+			}
+			if _, known := index[why]; !known {
+				index[why] = len(notes)
+				notes = append(notes, Note{Unserved: unserved, Outdated: !unserved && s.Reason != "", Why: why, Next: next})
+			}
+			notes[index[why]].Volumes = append(notes[index[why]].Volumes, s.Volume)
+		}
+	}
+	return notes
+}
+
+// ClientCommands returns what a Linux client types, as root, in order to use a share. USER, SECRET and KEY stand for the
+// share's secret. A share with a port has no commands, because Kubernetes mounts it.
+func ClientCommands(s *client.Share) []string {
+	if !s.Address.IsValid() {
+		return nil
+	}
+	address := s.Address.Addr().String()
+	host := address
+	if s.Address.Addr().Is6() {
+		host = "[" + address + "]"
+	}
+	switch s.Kind {
+	case client.ShareNFS:
+		return []string{fmt.Sprintf("mount -t nfs -o vers=4.2,hard %s /mnt", quote(host+":/"))}
+	case client.ShareISCSI:
+		node := fmt.Sprintf("iscsiadm -m node -T %s -p %s", s.Target, quote(host+":3260"))
+		list := []string{node + " -o new"}
+		if s.Authenticated {
+			list = append(list, node+" -o update -n node.session.auth.authmethod -v CHAP -n node.session.auth.username -v USER -n node.session.auth.password -v SECRET")
+		}
+		return append(list, node+" --login")
+	}
+	connect := fmt.Sprintf("nvme connect -t tcp -a %s -s 4420 -n %s --keep-alive-tmo 5 --reconnect-delay 1 --ctrl-loss-tmo -1", address, s.Target)
+	if s.Authenticated {
+		connect += " --dhchap-secret KEY"
+	}
+	return []string{connect}
+}
+
+// quote keeps a shell from reading the brackets of an IPv6 address as a pattern.
+func quote(word string) string {
+	if strings.Contains(word, "[") {
+		return "'" + word + "'"
+	}
+	return word
+}
+
+// CreateCommand returns the command that creates a share with the same identity, so that its clients recognize it. FILE
+// stands for the file with its secret.
+func CreateCommand(s *client.Share) string {
+	words := []string{"blockrepl share create", s.Volume, "--" + string(s.Kind)}
+	add := func(wanted bool, more ...string) {
+		if wanted {
+			words = append(words, more...)
+		}
+	}
+	add(s.Address.IsValid(), "--address", s.Address.String())
+	add(s.Port != 0, "--port", strconv.Itoa(s.Port))
+	add(len(s.Allow) > 0, "--allow", strings.Join(Admitted(&s.ShareSpec), ","))
+	add(s.RootSquash, "--root-squash")
+	add(len(s.Initiators) > 0, "--initiator", strings.Join(s.Initiators, ","))
+	add(s.BlockSize != 0, "--block-size", strconv.Itoa(s.BlockSize))
+	add(s.Authenticated && s.Kind == client.ShareISCSI, "--chap-file FILE")
+	add(s.Authenticated && s.Kind == client.ShareNVMe, "--dhchap-file FILE")
+	add(true, "--serial", s.Serial)
+	add(s.Target != "", "--target", s.Target)
+	return strings.Join(words, " ")
+}
+
+// Dormant tells the operator of the share that a restored volume or a standby had where it came from.
+func Dormant(s *client.Share) string {
+	return fmt.Sprintf("the volume's source had a share (%s), which is not served here; once that source serves it no more, type: %s", Summary(s), CreateCommand(s))
+}

@@ -1,0 +1,192 @@
+package tenancy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: project create, set, remove, list and show, on any server. Does: derives the next list of projects, or
+// reports the use. Goes to: dirsync.Directory.ChangeProjects.
+
+// namesListedMax bounds the volumes that a refusal names.
+const namesListedMax = 5
+
+// plan derives a command's list of projects, and its report, from the metadata.
+type plan func(*directory.Metadata) ([]directory.Project, client.ProjectReport, error)
+
+// Create creates a project.
+func (s *Service) Create(ctx context.Context, name string, q client.ProjectRequest) (client.ProjectReport, error) {
+	id := cmp.Or(q.ID, fmt.Sprintf("%0*x", client.ProjectIDDigits, s.host.Rand()))
+	return s.change(ctx, q.NoMajority, q.DryRun, func(t *directory.Metadata) ([]directory.Project, client.ProjectReport, error) {
+		if old := s.OldServers(); len(old) > 0 {
+			return nil, client.ProjectReport{}, fmt.Errorf("%w: release 0.4.0 knows no projects, and still runs on %s; first upgrade or retire every such server", replica.ErrRefused, roster.Listed(old))
+		}
+		if other, taken := t.ProjectWithID(id); taken {
+			return nil, client.ProjectReport{}, fmt.Errorf("%w: project %s has the id %s", replica.ErrRefused, other.Name, id)
+		}
+		return s.apply(t, directory.Project{ID: id, Name: name}, &q)
+	})
+}
+
+// Set changes the patterns or the quota of a project.
+func (s *Service) Set(ctx context.Context, name string, q client.ProjectRequest) (client.ProjectReport, error) {
+	if q.ID != "" {
+		return client.ProjectReport{}, fmt.Errorf("%w: the id of a project cannot change", relay.ErrBadRequest)
+	}
+	if p, found := s.dir.Metadata().Project(name); found && !q.DryRun {
+		defer s.dir.LockQuota(ctx, p.ID)() // so that no command uses the room that new patterns need
+	}
+	return s.change(ctx, q.NoMajority, q.DryRun, func(t *directory.Metadata) ([]directory.Project, client.ProjectReport, error) {
+		p, found := t.Project(name)
+		if !found {
+			return nil, client.ProjectReport{}, NotFound(name)
+		}
+		return s.apply(t, p, &q)
+	})
+}
+
+// Remove removes a project, but none of its volumes.
+func (s *Service) Remove(ctx context.Context, name string, q client.RemoveProjectRequest) (client.ProjectReport, error) {
+	return s.change(ctx, q.NoMajority, q.DryRun, func(t *directory.Metadata) (_ []directory.Project, r client.ProjectReport, err error) {
+		p, found := t.Project(name)
+		if !found {
+			return nil, r, NotFound(name)
+		}
+		volumes := t.Charged(p, s.host.Wall())
+		r = client.ProjectReport{Project: describe(p, volumes), Left: namesOnlyIn(volumes, nil)}
+		if len(volumes) > 0 && !q.KeepVolumes {
+			return nil, r, fmt.Errorf("%w: project %s has the volumes %s; remove them first; or, to leave them to the admins, add --keep-volumes",
+				replica.ErrRefused, name, units.Some(r.Left, namesListedMax))
+		}
+		return directory.WithoutProject(t.Projects(), p.ID), r, nil
+	})
+}
+
+// NotFound returns the error for a project that does not exist.
+func NotFound(name string) error {
+	return fmt.Errorf("%w: there is no project %.80q; see `blockrepl project list`", relay.ErrNotFound, name)
+}
+
+func (s *Service) change(ctx context.Context, noMajority, dryRun bool, derive plan) (r client.ProjectReport, err error) {
+	next := func(t *directory.Metadata) (list []directory.Project, err error) {
+		list, r, err = derive(t)
+		return list, err
+	}
+	if !dryRun {
+		err = s.dir.ChangeProjects(ctx, noMajority, s.host.Wall, next)
+	} else if err = s.dir.CatchUp(ctx, noMajority); err == nil {
+		_, err = next(s.dir.Metadata())
+	}
+	return r, err
+}
+
+// apply returns the list of projects in which was is changed as q asks. It refuses patterns that bring in more than the
+// quota allows.
+func (s *Service) apply(t *directory.Metadata, was directory.Project, q *client.ProjectRequest) (_ []directory.Project, r client.ProjectReport, err error) {
+	p := was
+	if q.Patterns != nil {
+		p.Patterns = q.Patterns
+	}
+	p.Quota = q.AppliedTo(was.Quota)
+	if err := cmp.Or(p.Check(), option.Of(&client.SetRequest{IOPS: q.IOPS, BandwidthBytes: q.BandwidthBytes}).Check()); err != nil {
+		return nil, r, fmt.Errorf("%w: %w", relay.ErrBadRequest, err)
+	}
+	list, err := directory.WithProject(t.Projects(), p)
+	if err != nil {
+		return nil, r, fmt.Errorf("%w: %w", replica.ErrRefused, err)
+	}
+	now := s.host.Wall()
+	before := t.Charged(was, now)
+	after := t.Charged(p, now)
+	r = client.ProjectReport{Project: describe(p, after), Entered: namesOnlyIn(after, before), Left: namesOnlyIn(before, after)}
+	earlier := directory.Total(before)
+	growth := client.ProjectUse{SizeBytes: r.Use.SizeBytes - earlier.SizeBytes, Volumes: r.Use.Volumes - earlier.Volumes, Snapshots: r.Use.Snapshots - earlier.Snapshots}
+	if over, refused := errors.AsType[*directory.QuotaError](t.CheckGrowth(p, growth, now)); refused {
+		over.Advice = fmt.Sprintf("the patterns bring in %s: narrow the patterns, or give a larger quota with them", units.Some(r.Entered, namesListedMax))
+		return nil, r, over
+	}
+	return list, r, nil
+}
+
+// namesOnlyIn returns the names of the volumes in list that other lacks.
+func namesOnlyIn(list, other []client.ProjectVolume) (names []string) {
+	known := map[string]bool{}
+	for _, v := range other {
+		known[v.UUID] = true
+	}
+	for _, v := range list {
+		if !known[v.UUID] {
+			names = append(names, v.Name)
+		}
+	}
+	return names
+}
+
+func describe(p directory.Project, volumes []client.ProjectVolume) client.Project {
+	return client.Project{Name: p.Name, ID: p.ID, Patterns: slices.Clone(p.Patterns), Quota: p.Quota, Use: directory.Total(volumes)}
+}
+
+// OldServers returns the servers of the cluster that run release 0.4.0, or ran it when they were last seen.
+func (s *Service) OldServers() []record.ServerID {
+	return s.dir.View().Peers().Where(func(peer directory.Seen) bool {
+		if link := s.host.Links.To(peer.ID); link != nil {
+			return !link.Can(wire.CanKeepProjects)
+		}
+		known, _ := s.dir.Metadata().Server(peer.ID)
+		return known.Version > 0 && !wire.CanKeepProjects.In(known.Wire)
+	})
+}
+
+// Known returns the projects whose names pass a test, with their use as this server knows it. It asks nobody.
+func (s *Service) Known(wanted func(name string) bool) (list []client.Project) {
+	t := s.dir.Metadata()
+	projects := slices.DeleteFunc(slices.Clone(t.Projects()), func(p directory.Project) bool { return !wanted(p.Name) })
+	for i, volumes := range t.ChargedToEach(projects, s.host.Wall()) {
+		list = append(list, describe(projects[i], volumes))
+	}
+	return list
+}
+
+// List is like Known, but first fetches what this server has missed.
+func (s *Service) List(ctx context.Context, wanted func(name string) bool) client.ProjectList {
+	incomplete := s.catchUp(ctx)
+	return client.ProjectList{Projects: append([]client.Project{}, s.Known(wanted)...), Incomplete: incomplete}
+}
+
+// Show returns a project with its volumes.
+func (s *Service) Show(ctx context.Context, name string) (client.ProjectDetail, error) {
+	incomplete := s.catchUp(ctx)
+	t := s.dir.Metadata()
+	p, found := t.Project(name)
+	if !found {
+		return client.ProjectDetail{}, NotFound(name)
+	}
+	volumes := t.Charged(p, s.host.Wall())
+	return client.ProjectDetail{Project: describe(p, volumes), Volumes: volumes, Incomplete: incomplete}, nil
+}
+
+// catchUp fetches the entries that this server has missed. It returns why the directory may still lack some, or "".
+func (s *Service) catchUp(ctx context.Context) (incomplete string) {
+	soon, cancel := context.WithTimeout(ctx, s.host.PeerTimeout)
+	defer cancel()
+	if s.dir.CatchUp(soon, false) == nil {
+		return ""
+	}
+	if few := s.dir.Doubt(ctx); few != nil {
+		return few.Reason() + "; " + few.Next()
+	}
+	return ""
+}
