@@ -1,20 +1,47 @@
-// Package blockrepl holds no code. Its folders are the floors of the replicator, from the top. Imports go
-// down only.
+// Package blockrepl holds no code. Its folders are the floors of the replicator, and three features.
+//
+// # The replicator
+//
+// The floors are listed from the top. Imports go down only.
 //
 //	sim/      simulators that try to break the promises
-//	front/    requests that drive a server: admin, door, populate, group
+//	front/    requests that drive a server: admin, door, attach, populate, group
 //	server/   starts, connects and stops the parts of one server
 //	cluster/  volumes across servers: dirsync, lifecycle, heal, storage, ...
-//	volume/   Volume, Conn and the loop that runs the state machine; archiver
+//	volume/   Volume, Conn and the loop that runs the state machine
 //	link/     traffic between servers: peer, relay, resync, scrub, throttle
 //	report/   words for the operator: explain, overview, events, ...
-//	store/    a server's disks: image, apply, disks, archive, ...
-//	base/     small tools: atomicfile, clock, loglimit, pending, units, ...
+//	store/    a server's disks: image, apply, disks, datadir, ...
+//	base/     small tools: atomicfile, cert, clock, jobs, term, units, ...
 //	core/     decisions, without I/O: replica, roster, wire, placement, ...
 //	client/   the library for other programs
 //
 // The folder snapshot/ gathers the code for snapshots, and so spans three floors: packages pointintime and transfer
 // belong to the floor of volume/, package snapshot to that of store/, and package schedule to that of core/.
+//
+// # Features
+//
+// A feature has one folder. It imports the replicator, and package server plugs it in.
+//
+//	backup/           backups, restores and standbys
+//	  archive         backups in a directory or a bucket
+//	  destination     the cluster's choice of an archive
+//	  uploader        sends a running volume to the archive
+//	  browse          opens a backup as a read-only disk
+//	  restorejob      restores many volumes, as a job of the servers
+//	  restorewatch    starts and watches that job from a client
+//	  standby         follows the archive of another cluster
+//	share/            volumes over NFS, iSCSI and NVMe/TCP
+//	  sharespec       checks the definition of a share
+//	  provision       creates, changes, removes and lists shares
+//	  election        decides which gateway serves a share, without I/O
+//	  arbiter         the servers' side of that election
+//	  gateway         the side of a host that serves shares
+//	  linuxhost       that host's addresses and kernel servers
+//	  sharetext       puts a share into words
+//	team/             several teams on one cluster
+//	  tenancy         projects and their quotas
+//	  audit           who has changed what, and who was refused
 //
 // # Packages for other programs
 //
