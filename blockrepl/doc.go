@@ -5,7 +5,9 @@
 // The floors are listed from the top. Imports go down only.
 //
 //	sim/      simulators that try to break the promises
-//	front/    requests that drive a server: admin, door, attach, populate, group
+//	plugs/    the list of the features that a server gets
+//	front/    requests that drive a server: admin, volumeops, clusterops, door, attach, populate, group
+//	operation/ how a command or a query is declared, and called from Go
 //	server/   starts, connects and stops the parts of one server
 //	cluster/  volumes across servers: dirsync, lifecycle, heal, storage, ...
 //	volume/   Volume, Conn and the loop that runs the state machine
@@ -21,7 +23,7 @@
 //
 // # Features
 //
-// A feature has one folder. It imports the replicator, and package server plugs it in.
+// A feature has one folder. It imports the replicator, and package plugs lists its operation.Plug.
 //
 //	backup/           backups, restores and standbys
 //	  archive         backups in a directory or a bucket

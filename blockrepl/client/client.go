@@ -99,6 +99,8 @@ type CommandError struct {
 	Text string `json:"error"` // one line
 	Next string `json:"next"`  // advice for the operator, or ""
 	Code string `json:"code"`  // CodeRefused, …; "" if the response is not from a blockrepl server
+	// Cause says why the request has failed. It is "" if the server does not know, or is older than 0.6.0.
+	Cause Cause `json:"cause,omitempty"`
 	// Needs is the flag that would override the refusal, as in PromoteReport.
 	Needs string `json:"needs,omitempty"`
 	// Overcommitted is set if the request was refused because it would exceed a disk's overcommit limit.
@@ -189,7 +191,7 @@ func (c *Client) open(ctx context.Context, method, path string, in io.Reader) (i
 				return nil, err
 			}
 		}
-		return nil, &NoAnswerError{Addr: c.addr, Command: method == http.MethodPost, Err: err}
+		return nil, &NoAnswerError{Addr: c.addr, Command: method != http.MethodGet, Err: err}
 	}
 	if resp.StatusCode/100 == 2 {
 		if by := resp.Header.Get(ServerHeader); by != "" && by != c.Server && c.Passed != nil && method != http.MethodGet {
@@ -208,7 +210,7 @@ func refusal(resp *http.Response, method string) error {
 		e = &CommandError{Text: fmt.Sprintf("the answer is %s: %q", resp.Status, bytes.TrimSpace(text)),
 			Next: "is that a server's address for commands? the `metrics` address accepts no commands"}
 	}
-	if e.Code == "" && method == http.MethodPost && resp.StatusCode >= http.StatusInternalServerError {
+	if e.Code == "" && method != http.MethodGet && resp.StatusCode >= http.StatusInternalServerError {
 		// A 5xx response without a code leaves the outcome unknown. It may come from a proxy that has already passed
 		// the command on, or be a server's answer that was cut short.
 		return &CommandError{Text: "the outcome is unknown: " + e.Text, Next: "to find out: blockrepl status", Code: CodeTimeout}

@@ -72,6 +72,9 @@ func (c auditCluster) asServer(ctx context.Context) context.Context {
 	return access.With(ctx, access.OfServer(c.s.opt.ID.String()))
 }
 
+// DeclareEvents says which kinds of events each command causes, for ActFor.
+func (s *Server) DeclareEvents(causes map[string][]client.EventKind) { s.actors.Declare(causes) }
+
 // ActFor notes that this server works on the command in the identity of ctx, so that the command's events name their
 // actor. The caller must call end, and says there whether the work may have had an effect.
 func (s *Server) ActFor(ctx context.Context) (end func(effect bool)) {

@@ -12,7 +12,7 @@ import (
 
 // floors are the folders of the replicator, from the top. A package imports from its own floor and from those
 // further down this list.
-var floors = []string{"sim", "front", "server", "cluster", "volume", "link", "report", "store", "base", "core", "client"}
+var floors = []string{"sim", "plugs", "front", "operation", "server", "cluster", "volume", "link", "report", "store", "base", "core", "client"}
 
 // otherFloors has the packages whose floor is not their folder. The folder snapshot gathers one subject, so it spans
 // three floors. Package backoff imports nothing, so the client may use it too.
@@ -86,7 +86,7 @@ var unplugged = []string{
 
 func TestTidyReplicatorImportsNoFeature(t *testing.T) {
 	// The server plugs the features in, the page shows them, and the simulators test them.
-	exempt := []string{"blockrepl/server", "blockrepl/front/admin/web", "blockrepl/sim"}
+	exempt := []string{"blockrepl/plugs", "blockrepl/server", "blockrepl/front/admin/web", "blockrepl/sim"}
 	seen := map[string]bool{}
 	forbid(t, "the replicator knows no feature", func(name, imported string) bool {
 		edge := name + " imports " + imported

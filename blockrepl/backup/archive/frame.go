@@ -12,7 +12,10 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"net/http"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -23,7 +26,7 @@ import (
 var ErrCorrupt = errors.New("object is damaged")
 
 // ErrKey means that the key is missing or wrong.
-var ErrKey = errors.New("this is not the archive's key")
+var ErrKey = fault.Kind{Cause: client.CauseWrongKey, Status: http.StatusBadRequest, Code: client.CodeBadRequest}.New("this is not the archive's key")
 
 // kind is an object's type. Zero is invalid.
 type kind uint8

@@ -4,10 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/url"
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
 // Store holds objects, which are named by slash-separated paths. Its methods are safe for concurrent use and
@@ -50,7 +54,7 @@ type Object struct {
 
 var (
 	// ErrMissing means that the store has no object of that name.
-	ErrMissing = errors.New("there is no such object")
+	ErrMissing = fault.Kind{Cause: client.CauseNotFound, Status: http.StatusNotFound, Code: client.CodeNotFound}.New("there is no such object")
 	// ErrExists means that a conditional write found another object in place.
 	ErrExists = errors.New("there is such an object already")
 	// ErrCold means that an object cannot be read until it is thawed. It is no damage, because nothing is lost.

@@ -1,14 +1,12 @@
 package admin
 
 import (
-	"fmt"
 	"log/slog"
 	"net/http"
 	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorejob"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/standby"
-	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/balance"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin/web"
@@ -16,9 +14,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/front/group"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/front/recovery"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
-	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // Comes from: the program that runs a server. Does: builds the API, and the services that its routes use. Goes to:
@@ -44,6 +41,7 @@ type Options struct {
 // API is the http.Handler of a server's admin API. It is safe for concurrent use.
 type API struct {
 	server   *server.Server
+	host     *operation.Host
 	populate *populate.Service
 	restores *restorejob.Service
 	standby  *standby.Service
@@ -54,7 +52,7 @@ type API struct {
 	page     http.Handler
 	opt      Options
 
-	routes []Route
+	routes []operation.Route
 	router *http.ServeMux
 	// programHandlers maps the Pattern of a row of programRoutes to the http.HandlerFunc that Handle has given it.
 	programHandlers sync.Map
@@ -68,11 +66,14 @@ type API struct {
 
 // New returns the API of a server, which need not be started yet. The API also handles commands that peers
 // forward.
-func New(s *server.Server, o Options) *API {
+func New(s *server.Server, o Options, features ...operation.Feature) *API {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	d := &API{server: s, populate: populate.New(s), restores: restorejob.New(s), opt: o, pollSlots: make(chan struct{}, pollsMax)}
+	d := &API{server: s, opt: o, pollSlots: make(chan struct{}, pollsMax)}
+	d.host = &operation.Host{Server: s, Log: o.Logger, Front: d}
+	d.populate = operation.Shared(d.host, populate.New)
+	d.restores = restorejob.New(s)
 	d.balancer = d.newBalancer()
 	d.populate.Resize = d.resize
 	d.standby = standby.New(s, d.resize)
@@ -80,37 +81,16 @@ func New(s *server.Server, o Options) *API {
 	d.bench = bench.New(s)
 	d.groups = group.New(s, o.Logger)
 	d.recovery = recovery.New(s)
+	d.plugIn(features)
+	for _, p := range d.host.Plugs {
+		if p.Start != nil {
+			p.Start()
+		}
+	}
 	d.routes = d.table()
+	s.DeclareEvents(operation.EventsOf(d.routes))
 	d.router = newRouter(d.routes)
 	d.serveRoutes()
 	s.SetHandler(d)
 	return d
-}
-
-func (d *API) find(w http.ResponseWriter, r *http.Request) *volume.Volume {
-	t := targetOf(r)
-	v, err := d.mustBeLocal(t)
-	if err == nil {
-		return v
-	}
-	var names []string
-	scope := d.server.Scope(r.Context())
-	for _, v := range d.server.Volumes() {
-		if scope.HasVolume(v.Name(), v.UUID()) {
-			names = append(names, v.Name())
-		}
-	}
-	status, e := classify(err)
-	if len(names) > 0 {
-		e.Next = "its volumes are: " + units.Some(names, namesListedMax)
-	}
-	if q := r.URL.Query(); !q.Has(relay.Passed) && !q.Has(relay.Sought) {
-		if has, ok := d.holder(r.Context(), t, false); ok {
-			e.Next = fmt.Sprintf("server %s has it: add --server %[1]s", has)
-		} else if why := d.server.Lifecycle().WhyMissing(r.Context(), t.name, t.id); why != nil {
-			status, e = classify(why)
-		}
-	}
-	answerError(w, status, e)
-	return nil
 }

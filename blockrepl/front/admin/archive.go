@@ -8,10 +8,12 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 )
@@ -20,7 +22,7 @@ import (
 // Goes to: JSON.
 
 // inArchive returns the Handler of a query that reads the archive which its parameters name, or else the server's own.
-func inArchive[Answer any](d *API, do func(context.Context, archive.Store, archive.Key, *http.Request) (Answer, error)) Handler {
+func inArchive[Answer any](d *API, do func(context.Context, archive.Store, archive.Key, *http.Request) (Answer, error)) operation.Handler {
 	return get(func(r *http.Request) (found Answer, err error) {
 		q := r.URL.Query()
 		asOf, err := asOfIn(r)
@@ -60,6 +62,11 @@ func withHint(err error, hint string) error {
 type archiveError struct{ error }
 
 func (e *archiveError) Unwrap() error { return e.error }
+
+// FaultKind implements fault.Carrier.
+func (*archiveError) FaultKind() fault.Kind {
+	return fault.Kind{Cause: client.CauseArchive, Status: http.StatusBadGateway}
+}
 
 func (d *API) listArchive(ctx context.Context, store archive.Store, key archive.Key, r *http.Request) (client.ArchiveList, error) {
 	list := client.ArchiveList{Archive: store.String(), Volumes: []client.ArchiveVolume{}}

@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -77,7 +78,7 @@ func (d *API) serveCurrentBackup(w http.ResponseWriter, r *http.Request, v *volu
 	if d.server.Scope(r.Context()).Limited() {
 		forgetHolders(current.Archive)
 	}
-	answer(w, current)
+	operation.Answer(w, current)
 	return nil
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -21,16 +22,16 @@ import (
 func (d *API) serveRemoveBackup(w http.ResponseWriter, r *http.Request) {
 	var q client.RemoveBackupRequest
 	var report client.RemoveBackupReport
-	err := readBody(http.MaxBytesReader(w, r.Body, bodyMax), &q)
+	err := operation.ReadBody(http.MaxBytesReader(w, r.Body, operation.BodyMax), &q)
 	if err == nil {
 		report, err = d.removeBackup(r.Context(), &q)
 	}
 	if err != nil {
-		d.opt.Logger.Warn(failureMessage(err), "command", "backup remove", "volume", q.Volume, "err", err)
+		d.opt.Logger.Warn(operation.FailureMessage(err), "command", "backup remove", "volume", q.Volume, "err", err)
 	} else if report.Done {
 		d.opt.Logger.Info("command done", "command", "backup remove", "volume", report.Volume, "uuid", report.UUID)
 	}
-	answerOrRefuse(w, report, err)
+	operation.AnswerOrRefuse(w, report, err)
 }
 
 func (d *API) removeBackup(ctx context.Context, q *client.RemoveBackupRequest) (r client.RemoveBackupReport, err error) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/destination"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 )
 
@@ -16,7 +17,7 @@ import (
 func (d *API) setArchive(ctx context.Context, q client.SetArchiveRequest) (client.SetArchiveReport, error) {
 	report, err := d.server.ArchiveSetting().Change(ctx, q)
 	if err == nil && report.Archive != "" {
-		addAuditArgument(ctx, "archive", report.Archive) // unlike the request's URL, this address has no secrets
+		operation.InputOf(ctx).AuditArguments["archive"] = report.Archive // unlike the request's URL, this address has no secrets
 	}
 	return report, err
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/team/audit"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -23,19 +25,19 @@ import (
 // the trail. Goes to: package audit.
 
 // auditRoutes returns the route of the audit trail.
-func (d *API) auditRoutes() []Route {
-	return []Route{{
+func (d *API) auditRoutes() []operation.Route {
+	return []operation.Route{{
 		Pattern: "GET " + client.AuditPath, Action: access.See, Filtered: true,
 		Summary: "List one page of the audit trail: the commands that have changed something, and the refused requests.",
-		Query: []Parameter{
-			{"since", Text, "Only the commands that began at this time or later, such as 2026-01-31T15:04:05Z."},
-			{"until", Text, "Only the commands that began at this time or earlier."},
-			{"volume", Text, "Only the commands about the volume with this name or uuid."},
-			{"project", Text, "Only the commands about this project or its volumes."},
-			{"actor", Text, "Only the commands of the sender with this name or uid, or of a plugin whose claim contains this text."},
-			{"after", Text, "Where the page begins: the field cursor of an earlier page or entry."},
-			{"cursors", Flag, "Give each entry its cursor."},
-			{"last", Number, "Only so many of the newest entries, at most 500."},
+		Query: []operation.Parameter{
+			{"since", operation.Text, "Only the commands that began at this time or later, such as 2026-01-31T15:04:05Z."},
+			{"until", operation.Text, "Only the commands that began at this time or earlier."},
+			{"volume", operation.Text, "Only the commands about the volume with this name or uuid."},
+			{"project", operation.Text, "Only the commands about this project or its volumes."},
+			{"actor", operation.Text, "Only the commands of the sender with this name or uid, or of a plugin whose claim contains this text."},
+			{"after", operation.Text, "Where the page begins: the field cursor of an earlier page or entry."},
+			{"cursors", operation.Flag, "Give each entry its cursor."},
+			{"last", operation.Number, "Only so many of the newest entries, at most 500."},
 		},
 		Handler: get(d.readAudit),
 	}}
@@ -83,6 +85,8 @@ func (d *API) records(q *Request) bool {
 	switch {
 	case d.server.Audit() == nil: // the server has not started
 		return false
+	case q.step:
+		return q.Outcome.Denied != nil
 	case q.ForwardedBy.IsZero():
 		return true
 	}
@@ -90,48 +94,31 @@ func (d *API) records(q *Request) bool {
 	return l != nil && !l.Can(wire.CanKeepAudit)
 }
 
-// isCommand reports whether q may change something.
-func isCommand(q *Request) bool {
-	switch body := q.Body.(type) {
-	case *client.FenceRequest:
-		return body.Token != 0 // otherwise it only asks for the token
-	case *client.ReconnectRequest:
-		return false // it is the last step of a resize, which has its own entry
+// beginAudit records the beginning of an admitted command. It returns ctx with the command in its identity.
+func (d *API) beginAudit(ctx context.Context, q *Request) context.Context {
+	_, q.isCommand = q.Route.Command(q.Body)
+	if !q.isCommand || d.server.Audit() == nil {
+		return ctx
 	}
-	return q.Route.Changes && !q.DryRun
-}
-
-// beginAudit records the beginning of an admitted command. It returns r with the command in its identity.
-func (d *API) beginAudit(r *http.Request, q *Request) *http.Request {
-	if !isCommand(q) || d.server.Audit() == nil {
-		return r
-	}
-	q.audited.entry, q.audited.withheld = d.entryOf(r, q)
-	id, _ := access.From(r.Context())
+	q.audited.entry, q.audited.withheld = d.entryOf(q)
+	id, _ := access.From(ctx)
 	id.Command = q.audited.entry.Command
 	id.Volumes = nil
 	for _, v := range q.audited.entry.Volumes {
 		id.Volumes = append(id.Volumes, audit.Name(v.Name))
 	}
-	r = r.WithContext(access.With(r.Context(), id))
-	q.audited.endWork = d.server.ActFor(r.Context())
+	ctx = access.With(ctx, id)
+	q.audited.endWork = d.server.ActFor(ctx)
 	// Anybody may try to join, and must not be able to cause an fsync with each attempt.
 	q.audited.begun = d.records(q) && q.Route.Action != access.Enter
 	if q.audited.begun {
 		d.server.Audit().Begin(q.audited.entry)
 	}
-	return r
-}
-
-// addAuditArgument adds an argument that has no secrets to the entry of the command that is running in ctx, if any.
-func addAuditArgument(ctx context.Context, name, value string) {
-	if q, ok := ctx.Value(requestKey{}).(*Request); ok && q.audited.entry != nil {
-		q.audited.entry.Args[name] = value
-	}
+	return ctx
 }
 
 // endAudit records a command's outcome, or that any other request was refused.
-func (d *API) endAudit(r *http.Request, q *Request) {
+func (d *API) endAudit(q *Request) {
 	outcome := client.OutcomeDone
 	switch {
 	case q.Outcome.Denied != nil: // the answer may be a success, which pretends that the volume is gone
@@ -145,15 +132,16 @@ func (d *API) endAudit(r *http.Request, q *Request) {
 	if a.endWork != nil {
 		a.endWork(outcome != client.OutcomeRefused)
 	}
-	denied := q.Outcome.Denied != nil || q.Outcome.Status == http.StatusForbidden
+	denied := q.Outcome.Denied != nil || q.Outcome.Status == http.StatusForbidden && !q.Route.Adapter // an adapter's call has its own entry
 	if !a.begun && !(d.records(q) && (denied || a.entry != nil)) {
 		return
 	}
 	if a.entry == nil {
-		a.entry, a.withheld = d.entryOf(r, q)
+		a.entry, a.withheld = d.entryOf(q)
 	}
 	e := a.entry
 	e.Outcome = outcome
+	maps.Copy(e.Args, q.input.AuditArguments)
 	if failure := q.Outcome.Failure; failure != nil {
 		e.Code = failure.Code
 		if !a.withheld {
@@ -186,29 +174,29 @@ func (d *API) RecordRefusal(r *http.Request, why string) {
 	q.Identity.For = claimOf(r)
 	r.Body = nil // the body of such a request is not meant to be read
 	d.describe(q, d.match(r), r)
-	d.endAudit(r, q)
+	d.endAudit(q)
 }
 
 // entryOf describes a request, and reports whether it has withheld an argument.
-func (d *API) entryOf(r *http.Request, q *Request) (e *audit.Entry, withheld bool) {
+func (d *API) entryOf(q *Request) (e *audit.Entry, withheld bool) {
 	t := d.server.Directory().Metadata()
 	e = &audit.Entry{Sender: audit.ScopeOf(q.Identity, t)}
 	e.Actor = audit.ActorOf(q.Identity)
-	e.Command = commandName(q)
+	e.Command, _ = q.Route.Command(q.Body)
 	e.Args, withheld = audit.Arguments(q.Body)
-	if at := r.PathValue("server"); at != "" {
+	if at := cmp.Or(q.Server, q.input.Path["server"]); at != "" {
 		e.Args["at_server"] = audit.Name(at)
 	}
 	for _, p := range q.Route.Query {
-		if p.Type == Flag && r.URL.Query().Has(p.Name) {
+		if p.Type == operation.Flag && q.input.Query.Has(p.Name) {
 			e.Args[p.Name] = "true"
 		}
 	}
 	for _, named := range q.Volumes {
 		e.Volumes = append(e.Volumes, d.auditVolume(t, named))
 	}
-	if _, rest, ok := strings.Cut(r.URL.Path, "/projects/"); ok && strings.Contains(q.Route.Pattern, "{project}") {
-		e.Project, _, _ = strings.Cut(rest, "/")
+	if strings.Contains(q.Route.Pattern, "{project}") {
+		e.Project = q.input.Path["project"]
 		project, _ := t.Project(e.Project)
 		e.ProjectID = project.ID
 		e.Args["project"] = audit.Name(e.Project)
@@ -217,17 +205,17 @@ func (d *API) entryOf(r *http.Request, q *Request) (e *audit.Entry, withheld boo
 }
 
 // auditVolume finds a named volume in this server's directory. It asks no other server.
-func (d *API) auditVolume(t *directory.Metadata, named Named) client.AuditVolume {
+func (d *API) auditVolume(t *directory.Metadata, named operation.Named) client.AuditVolume {
 	var id record.VolumeID
-	if id.UnmarshalText([]byte(cmp.Or(named.UUID, named.Name))) == nil && (named.UUID != "" || named.Naming == Archived) {
+	if id.UnmarshalText([]byte(cmp.Or(named.UUID, named.Name))) == nil && (named.UUID != "" || named.Naming == operation.Archived) {
 		return audit.VolumeOf(t, named.Name, id)
 	}
 	id = record.VolumeID{}
-	if named.Naming == Living || named.Naming == LivingOrRemoved {
+	if named.Naming == operation.Living || named.Naming == operation.LivingOrRemoved {
 		id, _ = d.server.Lifecycle().Guess(named.Name) // zero if no volume has the name, or several
 	}
 	name, suffix, _ := strings.Cut(named.Name, "~")
-	if id.IsZero() && (named.Naming == Removed || named.Naming == LivingOrRemoved && suffix != "") {
+	if id.IsZero() && (named.Naming == operation.Removed || named.Naming == operation.LivingOrRemoved && suffix != "") {
 		removed := t.Removals(name)
 		if i := slices.IndexFunc(removed, func(v directory.Volume) bool { return strings.HasPrefix(v.ID.String(), suffix) }); i >= 0 {
 			id = removed[i].ID
@@ -240,7 +228,7 @@ func (d *API) auditVolume(t *directory.Metadata, named Named) client.AuditVolume
 func (d *API) addNewIDs(e *audit.Entry, q *Request) {
 	for i, named := range q.Volumes {
 		v := &e.Volumes[i]
-		if v.UUID != "" || named.Naming != NewName && named.Naming != Living {
+		if v.UUID != "" || named.Naming != operation.NewName && named.Naming != operation.Living {
 			continue
 		}
 		if id, _ := d.server.Lifecycle().Guess(named.Name); !id.IsZero() {
@@ -250,57 +238,4 @@ func (d *API) addNewIDs(e *audit.Entry, q *Request) {
 	if project, ok := d.server.Directory().Metadata().Project(e.Project); ok && e.ProjectID == "" {
 		e.ProjectID = project.ID
 	}
-}
-
-// commandNames names the routes whose commands are not called by the words of their paths.
-var commandNames = map[string]string{
-	"volume restore": "volume undelete", "volume forget": "volume member exclude", "volume verify": "volume scrub",
-	"volume rollback": "snapshot rollback", "volume from-archive": "backup restore", "volume drill": "backup drill",
-	"volume drop": "journal drop", "server volume clone": "volume clone", "recover": "volume recover", "import": "volume import",
-	"retire": "server retire", "cordon": "server cordon", "drain": "server drain", "heal": "server heal", "level": "server balance",
-	"invite": "server invite", "drain-disk": "disk drain", "discard-image": "disk discard",
-	"certificates install": "cert install", "certificate install": "cert install",
-	"volume share create": "share create", "volume share set": "share set", "volume share move": "share move", "volume share remove": "share remove",
-}
-
-// commandPaths is like commandNames, for the routes whose paths package client names.
-var commandPaths = map[string]string{
-	client.RestoreJobsPath: "backup restore start", client.CancelRestoreJobsPath: "backup restore cancel", client.RemoveBackupPath: "backup remove",
-	client.FollowPath: "backup follow", client.ActivatePath: "backup activate", client.RevocationsPath: "cert revoke",
-}
-
-// commandName names a request as the command line does. A query is named by its route's pattern.
-func commandName(q *Request) string {
-	switch body := q.Body.(type) {
-	case *client.BookmarkRequest:
-		return snapshotCommand(body.Remove, body.Existing, body.Hold)
-	case *client.GroupBookmarkRequest:
-		return snapshotCommand(body.Remove, false, body.Hold)
-	}
-	if !q.Route.Changes {
-		return cmp.Or(q.Route.Pattern, "unknown request")
-	}
-	var words []string
-	for part := range strings.SplitSeq(strings.TrimPrefix(q.Route.Path(), "/v1/"), "/") {
-		if part == "volumes" || part == "servers" || part == "projects" {
-			part = strings.TrimSuffix(part, "s")
-		}
-		if !strings.HasPrefix(part, "{") {
-			words = append(words, part)
-		}
-	}
-	name := strings.Join(words, " ")
-	return cmp.Or(commandPaths[q.Route.Path()], commandNames[name], name)
-}
-
-func snapshotCommand(remove, existing, hold bool) string {
-	switch {
-	case remove:
-		return "snapshot remove"
-	case existing && hold:
-		return "snapshot hold"
-	case existing:
-		return "snapshot release"
-	}
-	return "snapshot create"
 }

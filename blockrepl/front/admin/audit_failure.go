@@ -4,75 +4,17 @@ import (
 	"encoding/json"
 	"net/http"
 	"reflect"
-	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
 // Comes from: the report of a command that is answered with status 200. Does: finds the failures that such a report
 // holds. Goes to: Outcome.Failure, and from there to the audit trail.
 
-// failureIn returns the failure that a report describes, or nil.
-func failureIn(report any) *client.CommandError {
-	var all volumeOutcomes
-	switch r := report.(type) {
-	case client.PromoteReport:
-		if !r.Allowed {
-			return &client.CommandError{Text: r.Reason, Code: client.CodeRefused}
-		}
-	case client.DrillReport:
-		if !r.Passed {
-			return &client.CommandError{Text: "the drill has failed: " + r.Failure, Code: client.CodeIncomplete}
-		}
-		if r.CleanupError != "" {
-			return &client.CommandError{Text: r.CleanupError, Code: client.CodeIncomplete}
-		}
-	case client.ActivateReport:
-		for _, v := range r.Volumes {
-			all.add(v.Volume, v.Failure, v.Outcome, !v.Already && v.Skipped == "")
-		}
-	case client.FollowReport:
-		all.changed = true // the cluster follows the archive, even if no standby could be made
-		for _, v := range r.Volumes {
-			all.add(v.Volume, v.Failure, v.Outcome, true)
-		}
-	}
-	return all.failure()
-}
-
-// volumeOutcomes sums up a command that treats each volume by itself.
-type volumeOutcomes struct {
-	failures         []string
-	changed, unknown bool
-}
-
-// add adds one volume. changes says whether the command has changed the volume unless it has failed.
-func (o *volumeOutcomes) add(volume, failure string, outcome client.Outcome, changes bool) {
-	if failure == "" {
-		o.changed = o.changed || changes
-		return
-	}
-	o.failures = append(o.failures, volume+": "+failure)
-	o.changed = o.changed || outcome != client.OutcomeRefused
-	o.unknown = o.unknown || outcome == client.OutcomeUnknown
-}
-
-func (o *volumeOutcomes) failure() *client.CommandError {
-	outcome := client.OutcomeRefused
-	switch {
-	case len(o.failures) == 0:
-		return nil
-	case o.unknown:
-		outcome = client.OutcomeUnknown
-	case o.changed:
-		outcome = client.OutcomeIncomplete
-	}
-	return &client.CommandError{Text: strings.Join(o.failures, "; "), Code: outcome.Code()}
-}
-
 // failureOfClone returns the failure of a clone that has left a partial volume, and therefore was not refused.
 func failureOfClone(failed *client.CloneError) *client.CommandError {
-	if _, cause := classify(failed.Err); client.OutcomeOf(&cause) == client.OutcomeUnknown {
+	if _, cause := operation.Classify(failed.Err); client.OutcomeOf(&cause) == client.OutcomeUnknown {
 		return &client.CommandError{Text: failed.Error(), Code: client.CodeTimeout}
 	}
 	return &client.CommandError{Text: failed.Error(), Code: client.CodeIncomplete}
@@ -85,6 +27,6 @@ func noteForwardedFailure(q *Request, status int, answer []byte) {
 	}
 	report := reflect.New(q.Route.Answer)
 	if err := json.Unmarshal(answer, report.Interface()); err == nil {
-		q.Outcome.Failure = failureIn(report.Elem().Interface())
+		q.Outcome.Failure = operation.FailureIn(report.Elem().Interface())
 	}
 }

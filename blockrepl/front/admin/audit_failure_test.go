@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
 func TestFailureInAReportIsTheOutcome(t *testing.T) {
@@ -23,13 +24,13 @@ func TestFailureInAReportIsTheOutcome(t *testing.T) {
 		client.OutcomeUnknown:    {refused, unknown},
 	} {
 		report := client.ActivateReport{Volumes: volumes}
-		d := &API{opt: Options{Logger: slog.New(slog.DiscardHandler)}}
-		route := &Route{Changes: true, Handler: here(d, "backup activate", func(context.Context, client.ActivateRequest) (client.ActivateReport, error) {
+		d := &API{host: &operation.Host{Log: slog.New(slog.DiscardHandler)}}
+		route := &operation.Route{Changes: true, Handler: operation.Here("backup activate", func(context.Context, client.ActivateRequest) (client.ActivateReport, error) {
 			return report, nil
 		})}
-		local := &Request{Route: route}
-		ctx := context.WithValue(t.Context(), requestKey{}, local)
-		route.serve(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, http.MethodPost, "/", nil))
+		local := &Request{Route: route, input: d.newInput(route, "", nil)}
+		d.Serve(httptest.NewRecorder(), httptest.NewRequestWithContext(local.attach(t.Context()), http.MethodPost, "/", nil), route.Handler)
+		local.Outcome.Failure = local.input.Failure
 		forwarded := &Request{Route: route}
 		answer, _ := json.Marshal(report)
 		noteForwardedFailure(forwarded, http.StatusOK, answer)
@@ -53,11 +54,11 @@ func TestCloneThatLeavesAPartialVolumeIsNotRefused(t *testing.T) {
 }
 
 func TestOnlyADrillThatHasPassedIsDone(t *testing.T) {
-	if failure := failureIn(client.DrillReport{Passed: true}); failure != nil {
+	if failure := operation.FailureIn(client.DrillReport{Passed: true}); failure != nil {
 		t.Errorf("a drill that has passed counts as %v", failure)
 	}
 	for _, report := range []client.DrillReport{{Failure: "a block differs"}, {Passed: true, CleanupError: "the scratch volume stays"}} {
-		if failure := failureIn(report); failure == nil || client.OutcomeOf(failure) != client.OutcomeIncomplete {
+		if failure := operation.FailureIn(report); failure == nil || client.OutcomeOf(failure) != client.OutcomeIncomplete {
 			t.Errorf("%+v counts as %v, want incomplete", report, failure)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/group"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -34,7 +35,7 @@ type listQuery struct {
 
 func (d *API) serveRoutes() {
 	r := d.server.Relay
-	r.SetClassifier(classify)
+	r.SetClassifier(operation.Classify)
 	d.populate.Serve()
 	d.groups.Serve(func(a group.Attempt) error {
 		return checkSnapshot(client.BookmarkRequest{Name: a.Name, KeepSeconds: a.KeepSeconds})
@@ -74,12 +75,12 @@ func (d *API) serveRoutes() {
 }
 
 // serveCommand serves a command that a peer sends on its own initiative, and logs the command's failure.
-func serveCommand[Request, Report any](d *API, rt relay.Route[Request, Report], what string, do func(context.Context, target, Request) (Report, error)) {
+func serveCommand[Request, Report any](d *API, rt relay.Route[Request, Report], what string, do func(context.Context, operation.Target, Request) (Report, error)) {
 	rt.Serve(d.server.Relay, func(ctx context.Context, q Request) (Report, error) {
 		about := relay.CallOf(ctx).Volume
-		report, err := do(ctx, target{name: about.Name, id: about.ID}, q)
+		report, err := do(ctx, operation.Target{Name: about.Name, ID: about.ID}, q)
 		if err != nil {
-			d.opt.Logger.Warn(failureMessage(err), "command", what, "volume", about.Name, "err", err)
+			d.opt.Logger.Warn(operation.FailureMessage(err), "command", what, "volume", about.Name, "err", err)
 		}
 		return report, err
 	})
@@ -87,9 +88,9 @@ func serveCommand[Request, Report any](d *API, rt relay.Route[Request, Report], 
 
 // onLocal adapts a command that needs the *volume.Volume on this server. The adapted command fails if this server lacks
 // the volume.
-func onLocal[Request, Report any](d *API, do func(context.Context, *volume.Volume, Request) (Report, error)) func(context.Context, target, Request) (Report, error) {
-	return func(ctx context.Context, t target, q Request) (none Report, err error) {
-		v, err := d.mustBeLocal(t)
+func onLocal[Request, Report any](d *API, do func(context.Context, *volume.Volume, Request) (Report, error)) func(context.Context, operation.Target, Request) (Report, error) {
+	return func(ctx context.Context, t operation.Target, q Request) (none Report, err error) {
+		v, err := d.host.MustBeLocal(t)
 		if err != nil {
 			return none, err
 		}

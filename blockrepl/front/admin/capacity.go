@@ -5,6 +5,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
 // Comes from: this server's disks, and a poll of the cluster. Does: gives their figures metric names. Goes to: the
@@ -17,12 +18,12 @@ const capacityExporters = 3
 // space exports the figures in s as metrics whose names begin with prefix. The parameter of names the disks in the help
 // texts.
 func (e exporter) space(prefix, of string, s client.DiskSpace) {
-	e.gauge(prefix+"_size_bytes", float64(s.SizeBytes), "The size of "+of+".")
-	e.gauge(prefix+"_free_bytes", float64(s.FreeBytes), "The free space of "+of+".")
-	e.gauge(prefix+"_promised_bytes", float64(s.PromisedBytes), "The full sizes of the copies on "+of+".")
+	e.Gauge(prefix+"_size_bytes", float64(s.SizeBytes), "The size of "+of+".")
+	e.Gauge(prefix+"_free_bytes", float64(s.FreeBytes), "The free space of "+of+".")
+	e.Gauge(prefix+"_promised_bytes", float64(s.PromisedBytes), "The full sizes of the copies on "+of+".")
 	for by, bytes := range map[string]int64{"images": s.ImageBytes, "bookmarks": s.BookmarkBytes, "journals": s.JournalBytes,
 		"removed": s.RemovedBytes, "other": s.OtherBytes} {
-		e.with("by", by).gauge(prefix+"_used_bytes", float64(bytes), "The space of "+of+" that is used by: images, snapshots, journals, removed, other.")
+		e.with("by", by).Gauge(prefix+"_used_bytes", float64(bytes), "The space of "+of+" that is used by: images, snapshots, journals, removed, other.")
 	}
 }
 
@@ -32,29 +33,29 @@ func (d *API) exportCapacity(ctx context.Context, e exporter) {
 	disks, _ := d.server.Storage().DiskUsage(ctx)
 	for _, disk := range disks {
 		e := e.with("disk", disk.Name)
-		e.with("state", string(disk.State)).gauge("disk_state", 1, "1 for the state that the disk is in: ok, draining, closed, failed, journal.")
+		e.with("state", string(disk.State)).Gauge("disk_state", 1, "1 for the state that the disk is in: ok, draining, closed, failed, journal.")
 		if disk.State == client.DiskFailed {
 			continue
 		}
 		e.space("disk", "the disk", disk.DiskSpace)
-		e.gauge("disk_overcommit", disk.Overcommit, "The overcommit limit: the full sizes of the disk's copies may add up to this multiple of its size; 0: no limit.")
-		e.gauge("disk_growth_bytes", float64(disk.GrowthBytes), "The change of the disk's used space in the last day.")
-		e.gauge("disk_largest_volume_bytes", float64(disk.LargestBytes), "The largest new volume of which the disk would take a copy.")
+		e.Gauge("disk_overcommit", disk.Overcommit, "The overcommit limit: the full sizes of the disk's copies may add up to this multiple of its size; 0: no limit.")
+		e.Gauge("disk_growth_bytes", float64(disk.GrowthBytes), "The change of the disk's used space in the last day.")
+		e.Gauge("disk_largest_volume_bytes", float64(disk.LargestBytes), "The largest new volume of which the disk would take a copy.")
 	}
 	if len(disks) == 0 || !d.exportsCluster() {
 		return
 	}
 	c := d.PollStatus(ctx, "").Capacity
 	e.space("cluster", "the cluster's disks", c.DiskSpace)
-	e.gauge("cluster_largest_volume_bytes", float64(c.LargestBytes), "The largest volume that can be created.")
-	e.gauge("cluster_uncounted", float64(len(c.Uncounted)), "Servers and disks that the cluster's figures omit.")
+	e.Gauge("cluster_largest_volume_bytes", float64(c.LargestBytes), "The largest volume that can be created.")
+	e.Gauge("cluster_uncounted", float64(len(c.Uncounted)), "Servers and disks that the cluster's figures omit.")
 	if c.Loss != nil {
-		e.gauge("cluster_largest_server_fits", oneIf(c.Loss.Fits), "1 if the copies of the server with the most data would fit on the others.")
+		e.Gauge("cluster_largest_server_fits", operation.OneIf(c.Loss.Fits), "1 if the copies of the server with the most data would fit on the others.")
 	}
 	for _, t := range c.Tags {
 		e := e.with("tag", t.Tag)
 		e.space("tag", "the disks with the tag", t.DiskSpace)
-		e.gauge("tag_largest_volume_bytes", float64(t.LargestBytes), "The largest volume that can be created with the tag.")
+		e.Gauge("tag_largest_volume_bytes", float64(t.LargestBytes), "The largest volume that can be created with the tag.")
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
@@ -23,7 +24,7 @@ func (d *API) serveClone(w http.ResponseWriter, r *http.Request) {
 	if q := r.URL.Query(); q.Has("wait") && !q.Has(relay.Passed) {
 		d.clone(w, r)
 	} else {
-		step(d, d.populate.CreatePartial).serve(w, r)
+		d.Serve(w, r, step(d, d.populate.CreatePartial))
 	}
 }
 
@@ -34,52 +35,52 @@ func (d *API) serveCloneAt(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	r.SetPathValue("path", "volumes/"+r.PathValue("name")+"/clone")
-	d.named(w, r)
+	d.PassOn(w, r)
 }
 
 // step returns the Handler for one step of a clone. It runs the step on this server, or forwards it to a server that
 // has the volume.
-func step[Body, Report any](d *API, do func(context.Context, *volume.Volume, Body) (Report, error)) Handler {
-	return cluster(d, func(ctx context.Context, t target, q Body) (none Report, err error) {
-		v, err := d.mustBeLocal(t)
+func step[Body, Report any](d *API, do func(context.Context, *volume.Volume, Body) (Report, error)) operation.Handler {
+	return operation.AboutVolume(func(ctx context.Context, t operation.Target, q Body) (none Report, err error) {
+		v, err := d.host.MustBeLocal(t)
 		if err != nil {
-			return none, cmp.Or(d.server.Lifecycle().WhyMissing(ctx, t.name, t.id), err)
+			return none, cmp.Or(d.server.Lifecycle().WhyMissing(ctx, t.Name, t.ID), err)
 		}
 		return do(ctx, v, q)
-	}, d.isLocal)
+	}, d.host.IsLocal)
 }
 
 // clone runs a whole clone and streams its progress, one client.CloneUpdate per line.
 func (d *API) clone(w http.ResponseWriter, r *http.Request) {
 	var q client.CloneRequest
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, bodyMax))
-	if err = cmp.Or(err, readBody(bytes.NewReader(body), &q)); err != nil {
-		refuse(w, err)
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, operation.BodyMax))
+	if err = cmp.Or(err, operation.ReadBody(bytes.NewReader(body), &q)); err != nil {
+		operation.Refuse(w, err)
 		return
 	}
-	t := targetOf(r)
-	from := populate.CloneSource{Name: t.name, ID: t.id, Server: r.PathValue("server"), Replace: r.URL.Query().Has("replace")}
+	t := operation.InputOf(r.Context()).Target
+	from := populate.CloneSource{Name: t.Name, ID: t.ID, Server: r.PathValue("server"), Replace: r.URL.Query().Has("replace")}
 	report, err := d.populate.Clone(r.Context(), from, q, func(report client.CloneReport, work client.WorkStatus) {
-		answer(w, client.CloneUpdate{CloneReport: report, Work: &work})
+		operation.Answer(w, client.CloneUpdate{CloneReport: report, Work: &work})
 		_ = http.NewResponseController(w).Flush() // if the client has gone, the context ends
 	})
 	last := client.CloneUpdate{CloneReport: report}
 	if failed, ok := errors.AsType[*client.CloneError](err); ok {
-		_, e := classify(failed.Err)
+		_, e := operation.Classify(failed.Err)
 		last.Copied = failed.Copied
 		last.Failure = &e
-		requestOf(r).Outcome.Failure = failureOfClone(failed)
+		operation.InputOf(r.Context()).Failure = failureOfClone(failed)
 	} else if err != nil {
-		refuse(w, err)
+		operation.Refuse(w, err)
 		return
 	}
-	answer(w, last)
+	operation.Answer(w, last)
 }
 
 func serveRestored(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
 	has, err := populate.Restored(r.Context(), v)
 	if err == nil {
-		answer(w, has)
+		operation.Answer(w, has)
 	}
 	return err
 }

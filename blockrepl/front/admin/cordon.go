@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -153,8 +154,8 @@ func (d *API) exportCordons(out exporter) {
 		c := membership.CordonAt(e, now)
 		if c.Closed() || e.ID == d.server.ID() {
 			out := out.with("server", e.ID.String())
-			out.gauge("server_cordoned", oneIf(c.Closed()), "1 for each server that is cordoned or in maintenance, even if it is down; otherwise 0, only for the server that reports.")
-			out.gauge("server_maintenance_end_timestamp_seconds", timestamp(c.MaintenanceUntil), "When the maintenance of a cordoned server ends; 0: the server is not in maintenance.")
+			out.Gauge("server_cordoned", operation.OneIf(c.Closed()), "1 for each server that is cordoned or in maintenance, even if it is down; otherwise 0, only for the server that reports.")
+			out.Gauge("server_maintenance_end_timestamp_seconds", timestamp(c.MaintenanceUntil), "When the maintenance of a cordoned server ends; 0: the server is not in maintenance.")
 		}
 	}
 }

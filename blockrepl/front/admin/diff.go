@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"strconv"
 
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
@@ -22,6 +23,6 @@ func serveDiff(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
 	if err != nil {
 		return err
 	}
-	answer(w, report)
+	operation.Answer(w, report)
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
 // Events returns the events stored on all servers, as far as the identity in ctx may see them.
@@ -19,9 +20,9 @@ func (d *API) eventLog(w http.ResponseWriter, r *http.Request) {
 	params := r.URL.Query()
 	q, err := client.ParseEventQuery(params)
 	if err != nil {
-		answerError(w, http.StatusBadRequest, client.CommandError{Text: err.Error(), Code: client.CodeBadRequest})
+		operation.AnswerError(w, http.StatusBadRequest, client.CommandError{Text: err.Error(), Code: client.CodeBadRequest})
 		return
 	}
 	all := d.server.EventLog(r.Context(), &q, params.Has("here") || params.Has(relay.Passed))
-	answer(w, d.viewOf(r.Context()).eventLog(all))
+	operation.Answer(w, d.viewOf(r.Context()).eventLog(all))
 }

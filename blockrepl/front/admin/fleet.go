@@ -8,6 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -26,8 +27,8 @@ func (d *API) level(h *heal.Healer, ctx context.Context, q client.LevelRequest) 
 }
 
 // fleetCommand returns the Handler of a command that the server's healer runs.
-func fleetCommand[Body, Report any](d *API, what string, do func(*heal.Healer, context.Context, Body) (Report, error)) Handler {
-	return here(d, what, func(ctx context.Context, q Body) (Report, error) {
+func fleetCommand[Body, Report any](d *API, what string, do func(*heal.Healer, context.Context, Body) (Report, error)) operation.Handler {
+	return operation.Here(what, func(ctx context.Context, q Body) (Report, error) {
 		report, err := do(d.server.Healer(), ctx, q)
 		if err == nil {
 			d.opt.Logger.Info("command done", "command", what, "request", fmt.Sprintf("%+v", q))

@@ -1,87 +1,68 @@
 package admin
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net/http"
 	"net/url"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: a command that another server must run, or a request addressed to one. Does: forwards it
 // through package relay. Goes to: the caller, with the answering server's name.
 
-// elsewhere returns the server to which err redirects the request, or zero.
-func elsewhere(r *http.Request, err error) record.ServerID {
-	if e, ok := errors.AsType[*replica.ElsewhereError](err); ok && !r.URL.Query().Has(relay.Passed) {
-		return e.Server
-	}
-	return record.ServerID{}
-}
-
-// forwardToHolder forwards the request to a peer that has the volume, if this server lacks the volume. It reports
-// whether it has forwarded the request. param is relay.Passed, or relay.Sought if the peer may forward the request once
-// more.
-func (d *API) forwardToHolder(w http.ResponseWriter, r *http.Request, param string, body []byte) bool {
-	t := targetOf(r)
-	q := r.URL.Query()
-	if d.isLocal(t) || q.Has(relay.Passed) || q.Has(relay.Sought) {
-		return false
-	}
-	to, ok := d.holder(r.Context(), t, false)
-	if ok {
-		q.Set(param, d.server.ID().String())
-		if t.named {
-			q.Set(client.UUIDParameter, t.id.String())
-		}
-		d.forwardTo(w, r, to, r.URL.EscapedPath()+"?"+q.Encode(), body, "")
-	}
-	return ok
-}
-
-// forwardTo forwards a request to server to, and copies that server's answer to w. why prefixes the error if the server is
-// unreachable.
-func (d *API) forwardTo(w http.ResponseWriter, r *http.Request, to record.ServerID, path string, body []byte, why string) {
-	status, text, err := d.server.Forward(r.Context(), to, r.Method, path, body)
-	if _, lost := errors.AsType[*relay.NoReplyError](err); lost && r.Method != http.MethodGet {
+// send has another server answer a request, and returns that answer undecoded.
+func (d *API) send(ctx context.Context, method string, f operation.Forward, body []byte) (status int, text []byte, err error) {
+	status, text, err = d.server.Forward(ctx, f.To, method, f.URI, body)
+	if _, lost := errors.AsType[*relay.NoReplyError](err); lost && method != http.MethodGet {
 		e := client.CommandError{Text: "the outcome is unknown: " + err.Error() + "; the command may still take effect; the status shows whether it did", Code: client.CodeTimeout}
-		if name := r.PathValue("name"); name != "" {
+		if name := operation.InputOf(ctx).Target.Name; name != "" {
 			e.Next = "blockrepl status " + name
 		}
-		answerError(w, http.StatusGatewayTimeout, e)
-		return
+		return 0, nil, &operation.Failure{Status: http.StatusGatewayTimeout, Body: e}
 	}
 	if err != nil {
-		answerError(w, http.StatusBadGateway, client.CommandError{Text: why + err.Error(), Code: client.CodeRefused})
+		e := client.CommandError{Text: f.Why + err.Error(), Code: client.CodeRefused, Cause: client.CauseUnavailable}
+		return 0, nil, &operation.Failure{Status: http.StatusBadGateway, Body: e}
+	}
+	return status, text, nil
+}
+
+// forwardTo forwards a request, and copies the other server's answer to w.
+func (d *API) forwardTo(w http.ResponseWriter, r *http.Request, f operation.Forward, body []byte) {
+	status, text, err := d.send(r.Context(), r.Method, f, body)
+	if err != nil {
+		operation.Refuse(w, err)
 		return
 	}
 	noteForwardedFailure(requestOf(r), status, text)
 	w.Header().Set("Content-Type", mediaType)
-	w.Header().Set(client.ServerHeader, to.String())
+	w.Header().Set(client.ServerHeader, f.To.String())
 	w.WriteHeader(status)
 	_, _ = w.Write(text) // fails only if the caller has gone
 }
 
-// named serves a request addressed to a specific server.
-func (d *API) named(w http.ResponseWriter, r *http.Request) {
+// PassOn serves a request addressed to a specific server.
+func (d *API) PassOn(w http.ResponseWriter, r *http.Request) {
 	to, err := record.ParseServerID(r.PathValue("server"))
 	var body []byte
 	if err == nil {
-		body, err = io.ReadAll(http.MaxBytesReader(w, r.Body, bodyMax))
+		body, err = io.ReadAll(http.MaxBytesReader(w, r.Body, operation.BodyMax))
 	}
 	if err != nil {
-		answerError(w, http.StatusBadRequest, client.CommandError{Text: err.Error(), Code: client.CodeBadRequest})
+		operation.AnswerError(w, http.StatusBadRequest, client.CommandError{Text: err.Error(), Code: client.CodeBadRequest})
 		return
 	}
 	there := passedURL(r)
 	q := r.URL.Query()
 	q.Set(relay.Passed, d.server.ID().String())
 	there.RawQuery = q.Encode()
-	d.forwardTo(w, r, to, there.RequestURI(), body, "")
+	d.forwardTo(w, r, operation.Forward{To: to, URI: there.RequestURI()}, body)
 }
 
 // passedURL returns the URL, without its query, that a request to /v1/servers/{server}/{path...} has at that server.

@@ -9,12 +9,14 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"reflect"
+	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -24,16 +26,19 @@ import (
 // Request is a request with its route, its sender and, once it is answered, its outcome.
 type Request struct {
 	// Route is the request's row. For /v1/servers/{server}/PATH it is the row of /v1/PATH.
-	Route    *Route
+	Route    *operation.Route
 	Identity access.Identity
 	// Body points to the decoded body, of the type Route.Request. It is nil without a body that can be decoded.
 	Body any
-	Needs
+	operation.Needs
 	DryRun      bool
 	Server      string          // the server that the path names, or ""
 	ForwardedBy record.ServerID // zero if the request came straight from a client or from the page
 	Outcome     Outcome
 
+	input     *operation.Input
+	isCommand bool  // the request is admitted, and may change something
+	step      bool  // the request is a step of a command that the audit trail has already
 	undecoded error // why Body is nil although the route has one
 	checked   checked
 	audited   audited
@@ -58,9 +63,26 @@ type requestKey struct{}
 // requestOf returns the request that a handler is serving.
 func requestOf(r *http.Request) *Request { return r.Context().Value(requestKey{}).(*Request) }
 
+// attach returns the context in which q is served.
+func (q *Request) attach(ctx context.Context) context.Context {
+	return operation.WithInput(context.WithValue(access.With(ctx, q.Identity), requestKey{}, q), q.input)
+}
+
+func (d *API) newInput(route *operation.Route, name string, query url.Values) *operation.Input {
+	return &operation.Input{Host: d.host, Route: route, Target: operation.Target{Name: name}, Query: query,
+		Path: map[string]string{}, AuditArguments: map[string]string{}}
+}
+
+// addPathValues adds the values in the path of r, which has matched route.
+func addPathValues(values map[string]string, route *operation.Route, r *http.Request) {
+	for _, found := range pathParameter.FindAllStringSubmatch(route.Pattern, -1) {
+		values[found[1]] = r.PathValue(found[1])
+	}
+}
+
 // unknownRoute stands in for the row of a request that matches none. Only an admin learns that there is no such route,
 // or may have the request passed to a newer server that knows it.
-var unknownRoute = Route{Action: access.ManageServers, lookup: noLookup}
+var unknownRoute = operation.Route{Action: access.ManageServers, Lookup: operation.NoLookup}
 
 // ServeHTTP implements http.Handler. The request's context must carry an access.Identity, or the sender counts as a
 // stranger.
@@ -69,23 +91,26 @@ func (d *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	q.Identity, _ = access.From(r.Context())
 	q.Identity.At = cmp.Or(q.Identity.At, d.server.ID().String())
 	q.Identity.For = cmp.Or(q.Identity.For, claimOf(r))
-	r = r.WithContext(context.WithValue(access.With(r.Context(), q.Identity), requestKey{}, q))
+	r = r.WithContext(r.Context()) // a copy, because match and describe change it
 	route := d.match(r)
 	d.describe(q, route, r)
+	r = r.WithContext(q.attach(r.Context()))
 	out := &outcomeWriter{ResponseWriter: w}
 	defer func() {
+		q.Outcome.Failure = cmp.Or(q.Outcome.Failure, q.input.Failure)
 		out.note(&q.Outcome)
 		d.finish(r, q)
 	}()
 	q.Outcome.Denied = d.authorize(r.Context(), q)
 	if q.Outcome.Denied != nil {
-		d.deny(out, r, q)
+		absent, err := deny(q, r.Method)
+		operation.AnswerOrRefuse(out, absent, err)
 		return
 	}
 	if isDirectCertificate(q) && r.Method != http.MethodGet && q.Route.Action != access.Enter && !q.Route.Frequent {
 		d.opt.Logger.Info("command from another host", "addr", q.Identity.From, "name", q.Identity.Name, "command", r.URL.Path)
 	}
-	r = d.beginAudit(r, q)
+	r = r.WithContext(d.beginAudit(r.Context(), q))
 	if d.opt.Intercept != nil && d.opt.Intercept(out, r, q) {
 		return
 	}
@@ -98,7 +123,7 @@ func (d *API) finish(r *http.Request, q *Request) {
 		d.opt.Logger.Warn("command from another host refused", "addr", q.Identity.From, "role", q.Identity.Role, "name", q.Identity.Name,
 			"command", r.URL.Path, "err", q.Outcome.Denied)
 	}
-	d.endAudit(r, q)
+	d.endAudit(q)
 	if d.opt.Finished != nil {
 		d.opt.Finished(q)
 	}
@@ -110,14 +135,14 @@ func isDirectCertificate(q *Request) bool {
 }
 
 // match returns the route of r, or &unknownRoute, and sets the path values of r.
-func (d *API) match(r *http.Request) *Route {
+func (d *API) match(r *http.Request) *operation.Route {
 	m := &matched{route: &unknownRoute}
 	d.router.ServeHTTP(m, r)
 	return m.route
 }
 
 // newRouter returns the router for match. Its handlers only say which route a request has.
-func newRouter(routes []Route) *http.ServeMux {
+func newRouter(routes []operation.Route) *http.ServeMux {
 	router := http.NewServeMux()
 	for i := range routes {
 		router.HandleFunc(routes[i].Pattern, func(w http.ResponseWriter, _ *http.Request) { w.(*matched).route = &routes[i] })
@@ -126,35 +151,38 @@ func newRouter(routes []Route) *http.ServeMux {
 }
 
 // matched receives a route from the router. It discards what the router answers to a request without one.
-type matched struct{ route *Route }
+type matched struct{ route *operation.Route }
 
 func (*matched) Header() http.Header         { return http.Header{} }
 func (*matched) WriteHeader(int)             {}
 func (*matched) Write(p []byte) (int, error) { return len(p), nil }
 
 // describe fills in what r asks for. It leaves the body of r for the handler to read again.
-func (d *API) describe(q *Request, route *Route, r *http.Request) {
+func (d *API) describe(q *Request, route *operation.Route, r *http.Request) {
 	q.Route = route
 	name := r.PathValue("name")
-	if route.Pattern == passOnPattern || route.Pattern == cloneAtPattern {
+	q.input = d.newInput(route, name, r.URL.Query())
+	addPathValues(q.input.Path, route, r)
+	if strings.Contains(route.Pattern, "/v1/servers/{server}/") {
 		q.Server = r.PathValue("server")
 	}
 	if route.Pattern == passOnPattern { // check the request here too, because a server of 0.4.0 would not
 		inner := &http.Request{Method: r.Method, URL: passedURL(r)}
 		q.Route = d.match(inner)
 		name = inner.PathValue("name")
+		addPathValues(q.input.Path, q.Route, inner)
 	}
 	if q.Route.Request != nil && r.Body != nil {
-		text, err := io.ReadAll(io.LimitReader(r.Body, bodyMax))
+		text, err := io.ReadAll(io.LimitReader(r.Body, operation.BodyMax))
 		r.Body = rereadBody{io.MultiReader(bytes.NewReader(text), r.Body), r.Body}
 		body := reflect.New(q.Route.Request).Interface()
-		q.undecoded = cmp.Or(err, readBody(bytes.NewReader(text), body))
+		q.undecoded = cmp.Or(err, operation.ReadBody(bytes.NewReader(text), body))
 		if q.undecoded == nil {
 			q.Body = body
-			q.DryRun = isDryRun(body)
+			q.DryRun = operation.IsDryRun(body)
 		}
 	}
-	q.Needs = q.Route.needsOf(name, r.URL.Query(), q.Body)
+	q.Needs = q.Route.NeedsOf(name, r.URL.Query(), q.Body)
 }
 
 // rereadBody is a request's body whose beginning has been read once.
@@ -164,8 +192,11 @@ type rereadBody struct {
 }
 
 // dispatch runs the handler of an admitted request.
-func (d *API) dispatch(w http.ResponseWriter, r *http.Request, route *Route) {
-	serve := route.serve
+func (d *API) dispatch(w http.ResponseWriter, r *http.Request, route *operation.Route) {
+	serve := route.Serve
+	if route.Run != nil {
+		serve = func(w http.ResponseWriter, r *http.Request) { d.Serve(w, r, route.Handler) }
+	}
 	if h, ok := d.programHandlers.Load(route.Pattern); ok {
 		serve = h.(http.HandlerFunc)
 	}
@@ -177,12 +208,8 @@ func (d *API) dispatch(w http.ResponseWriter, r *http.Request, route *Route) {
 		http.NotFound(w, r)
 		return
 	}
-	err := checkUUID(r)
-	if err == nil {
-		r, err = d.identify(r, route)
-	}
-	if err != nil {
-		refuse(w, err)
+	if err := d.identify(r.Context(), requestOf(r)); err != nil {
+		operation.Refuse(w, err)
 		return
 	}
 	serve(w, r)
@@ -191,7 +218,7 @@ func (d *API) dispatch(w http.ResponseWriter, r *http.Request, route *Route) {
 // Handle gives a row of programRoutes its handler. Until then the route answers "not found".
 func (d *API) Handle(pattern string, h http.HandlerFunc) {
 	for i := range d.routes {
-		if d.routes[i].Pattern == pattern && d.routes[i].serve == nil {
+		if d.routes[i].Pattern == pattern && d.routes[i].Serve == nil && d.routes[i].Run == nil {
 			d.programHandlers.Store(pattern, h)
 			return
 		}
@@ -239,11 +266,7 @@ func (w *outcomeWriter) note(o *Outcome) {
 	}
 }
 
-func readBody(body io.Reader, into any) error {
-	dec := json.NewDecoder(body)
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(into); err != nil && !errors.Is(err, io.EOF) {
-		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
-	}
-	return nil
+func isType[E error](err error) bool {
+	_, ok := errors.AsType[E](err)
+	return ok
 }

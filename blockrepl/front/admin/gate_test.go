@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/plugs"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
@@ -27,7 +28,7 @@ func TestEachServerSeesTheRouteTheSenderAndTheOutcomeOfARequest(t *testing.T) {
 				defer mu.Unlock()
 				seen = append(seen, fmt.Sprintf("%s: %s at %s, %s %v: %d failed=%t denied=%t by=%s", s.ID(), q.Identity, q.Identity.At, q.Route.Action, q.Volumes,
 					q.Outcome.Status, q.Outcome.Failure != nil, q.Outcome.Denied != nil, q.Outcome.AnsweredBy))
-			}}))
+			}}, plugs.All()...))
 		}
 		eve := access.Identity{Kind: access.Certificate, Name: "eve", Role: access.Admin}
 		wall := access.Identity{Kind: access.Certificate, Name: "wall", Role: access.Viewer}

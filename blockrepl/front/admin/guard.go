@@ -9,6 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin/web"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
 // Comes from: the admin and metrics addresses. Does: rejects forbidden requests and limits the size of the
@@ -26,7 +27,7 @@ func NewServer(h http.Handler, onRefusal func(r *http.Request, why string)) *htt
 			if onRefusal != nil {
 				onRefusal(r, text)
 			}
-			answerError(w, status, client.CommandError{Text: text, Next: next, Code: client.CodeRefused})
+			operation.AnswerError(w, status, client.CommandError{Text: text, Next: next, Code: client.CodeRefused})
 		}
 		switch {
 		case !directHost(r.Host):
@@ -41,7 +42,7 @@ func NewServer(h http.Handler, onRefusal func(r *http.Request, why string)) *htt
 		case r.Method == http.MethodPost && !strings.HasPrefix(r.Header.Get("Content-Type"), mediaType):
 			refused(http.StatusUnsupportedMediaType, "want Content-Type: "+mediaType, "")
 		default:
-			r.Body = http.MaxBytesReader(w, r.Body, bodyMax)
+			r.Body = http.MaxBytesReader(w, r.Body, operation.BodyMax)
 			h.ServeHTTP(w, r)
 		}
 	}))
@@ -49,7 +50,7 @@ func NewServer(h http.Handler, onRefusal func(r *http.Request, why string)) *htt
 
 // Refuse answers a request that its sender may not make.
 func Refuse(w http.ResponseWriter, text, next string) {
-	answerError(w, http.StatusForbidden, client.CommandError{Text: text, Next: next, Code: client.CodeRefused})
+	operation.AnswerError(w, http.StatusForbidden, client.CommandError{Text: text, Next: next, Code: client.CodeRefused})
 }
 
 // NewMetricsServer returns an HTTP server for the routes that are marked as Monitoring. Every sender is an anonymous

@@ -3,8 +3,6 @@ package admin
 import "time"
 
 const (
-	// bodyMax bounds the body of a command, in bytes.
-	bodyMax = 64 << 10
 	// recordsMax is the page size of the journal endpoint, in records.
 	recordsMax = 1000
 	// forgetTimeout bounds how long forget waits for the other in-sync servers to record the exclusion.
@@ -15,8 +13,6 @@ const (
 	// pollWait bounds the wait for the peers' reports; a slower peer is reported as not answering.
 	reportWait = time.Second
 	pollWait   = 1500 * time.Millisecond
-	// namesListedMax bounds the volumes that an error names. A client reads only 64 KiB of an error.
-	namesListedMax = 20
 	// pollsMax bounds the polls of the whole cluster that run at once. Further polls wait.
 	pollsMax = 4
 )

@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -24,20 +25,20 @@ func (d *API) serveList(w http.ResponseWriter, r *http.Request) {
 	case q.Has(client.OnlyParameter):
 		keys, err := parseKeys(q)
 		if err != nil {
-			refuse(w, err)
+			operation.Refuse(w, err)
 			return
 		}
-		answer(w, view.list(d.listNamed(r.Context(), view.keys(keys))))
+		operation.Answer(w, view.list(d.listNamed(r.Context(), view.keys(keys))))
 	case q.Has(client.LimitParameter) || q.Has(client.AfterParameter) || q.Has(client.NameParameter):
 		page, err := parsePage(q)
 		if err != nil {
-			refuse(w, err)
+			operation.Refuse(w, err)
 			return
 		}
 		page.scope = view.Scope
-		answer(w, view.list(d.listPage(r.Context(), &page)))
+		operation.Answer(w, view.list(d.listPage(r.Context(), &page)))
 	default:
-		answer(w, view.list(d.list(r.Context(), q.Has("here"))))
+		operation.Answer(w, view.list(d.list(r.Context(), q.Has("here"))))
 	}
 }
 
@@ -47,8 +48,7 @@ func (d *API) list(ctx context.Context, here bool) client.VolumeList {
 		return d.volumeList(ctx, &selection{})
 	}
 	list, _ := d.listFrom(ctx, &selection{}, d.server.Linked())
-	d.addProjectsToList(&list, true)
-	d.addSharesToList(&list)
+	d.addFeaturesToList(&list, true)
 	return list
 }
 
@@ -56,8 +56,7 @@ func (d *API) listPage(ctx context.Context, q *pageQuery) client.VolumeList {
 	s := selectPage(d.server.Directory().Metadata(), q)
 	list, silent := d.listFrom(ctx, &s, roster.Without(d.server.Linked(), q.silent...))
 	list.Next = nextPage(&s, append(silent, q.silent...))
-	d.addProjectsToList(&list, true)
-	d.addSharesToList(&list)
+	d.addFeaturesToList(&list, true)
 	return list
 }
 
@@ -76,8 +75,7 @@ func (d *API) listNamed(ctx context.Context, keys []string) (list client.VolumeL
 		return !slices.Contains(keys, v.Name) && !slices.Contains(keys, v.UUID)
 	})
 	list.Removed = slices.DeleteFunc(list.Removed, func(v client.KeptVolume) bool { return !slices.Contains(keys, v.UUID) })
-	d.addProjectsToList(&list, false)
-	d.addSharesToList(&list)
+	d.addFeaturesToList(&list, false)
 	return list
 }
 
@@ -214,4 +212,14 @@ func mergeVolumes(self string, own, theirs []client.VolumeLine) []client.VolumeL
 		}
 	}
 	return merged
+}
+
+func (d *API) addFeaturesToList(list *client.VolumeList, whole bool) {
+	d.addProjectsToList(list, whole)
+	d.addSharesToList(list)
+	for _, p := range d.host.Plugs {
+		if p.List != nil {
+			p.List(list, whole)
+		}
+	}
 }

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"context"
 	"net/http"
-	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -47,7 +47,7 @@ func (metrics) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
 func (m metrics) Collect(ch chan<- prometheus.Metric) {
-	e := exporter{ch: ch, descs: map[string]*prometheus.Desc{}}
+	e := exporter{operation.NewMetrics(ch)}
 	st := m.Status(context.Background())
 	m.exportVolumes(e, &st)
 	m.exportServer(e, &st)
@@ -55,42 +55,17 @@ func (m metrics) Collect(ch chan<- prometheus.Metric) {
 	m.exportProjects(e, &st)
 	m.exportShares(e)
 	m.exportCapacity(context.Background(), e)
-}
-
-// exporter sends the samples of one scrape, with its labels.
-type exporter struct {
-	ch             chan<- prometheus.Metric
-	descs          map[string]*prometheus.Desc // the metrics' descriptors, by name
-	labels, values []string
-}
-
-// with returns an exporter with one more label.
-func (e exporter) with(label, value string) exporter {
-	e.labels, e.values = append(slices.Clip(e.labels), label), append(slices.Clip(e.values), value)
-	return e
-}
-
-func (e exporter) gauge(name string, value float64, help string) {
-	e.send(prometheus.GaugeValue, name, value, help)
-}
-
-func (e exporter) counter(name string, value float64, help string) {
-	e.send(prometheus.CounterValue, name, value, help)
-}
-
-func (e exporter) send(kind prometheus.ValueType, name string, value float64, help string) {
-	if e.descs[name] == nil {
-		e.descs[name] = prometheus.NewDesc("blockrepl_"+name, help, e.labels, nil)
+	for _, p := range m.host.Plugs {
+		if p.Metrics != nil {
+			p.Metrics(e.Metrics, &st)
+		}
 	}
-	e.ch <- prometheus.MustNewConstMetric(e.descs[name], kind, value, e.values...)
 }
 
-func oneIf(b bool) float64 {
-	if b {
-		return 1
-	}
-	return 0
-}
+// exporter exports the parts of a status.
+type exporter struct{ operation.Metrics }
+
+func (e exporter) with(label, value string) exporter { return exporter{e.With(label, value)} }
 
 // timestamp returns t as Unix time, or 0 for the zero time.
 func timestamp(t time.Time) float64 { return float64(max(0, t.Unix())) }
@@ -98,20 +73,20 @@ func timestamp(t time.Time) float64 { return float64(max(0, t.Unix())) }
 func (d *API) exportServer(e exporter, st *client.Status) {
 	use := d.server.Usage()
 	snapshots := d.server.Storage().SnapshotSpace()
-	e.gauge("lost_volumes", float64(len(membership.Lost(d.server.Directory().Metadata())[d.server.ID()])), "Volumes that this server held before it came back empty, and still lacks.")
-	e.gauge("archive_setting_unmet", oneIf(d.failsArchiveSetting()), "1 if this server cannot use the cluster's archive setting, or its file names another archive or key.")
-	e.gauge("standbys_missing", float64(len(st.MissingStandbys)), "Volumes of the followed archives that have no standby in this cluster.")
-	e.gauge("bookmarks_bytes", float64(snapshots.Named), "Bytes of overwritten data that are kept for the named snapshots of all volumes.")
-	e.gauge("bookmarks_at_risk", oneIf(snapshots.AtRisk()), "1 if the journal's disk has little space left for named snapshots.")
-	e.gauge("ring_bytes", float64(use.RingBytes), "Memory that holds recent records.")
-	e.gauge("journal_free_bytes", float64(use.JournalFree), "Bytes that the journal can still reserve for new records.")
-	e.gauge("journal_disk_bytes", float64(use.JournalDisk), "Bytes that the journal takes on disk.")
+	e.Gauge("lost_volumes", float64(len(membership.Lost(d.server.Directory().Metadata())[d.server.ID()])), "Volumes that this server held before it came back empty, and still lacks.")
+	e.Gauge("archive_setting_unmet", operation.OneIf(d.failsArchiveSetting()), "1 if this server cannot use the cluster's archive setting, or its file names another archive or key.")
+	e.Gauge("standbys_missing", float64(len(st.MissingStandbys)), "Volumes of the followed archives that have no standby in this cluster.")
+	e.Gauge("bookmarks_bytes", float64(snapshots.Named), "Bytes of overwritten data that are kept for the named snapshots of all volumes.")
+	e.Gauge("bookmarks_at_risk", operation.OneIf(snapshots.AtRisk()), "1 if the journal's disk has little space left for named snapshots.")
+	e.Gauge("ring_bytes", float64(use.RingBytes), "Memory that holds recent records.")
+	e.Gauge("journal_free_bytes", float64(use.JournalFree), "Bytes that the journal can still reserve for new records.")
+	e.Gauge("journal_disk_bytes", float64(use.JournalDisk), "Bytes that the journal takes on disk.")
 	for id, n := range use.LinkFlaps {
-		e.with("peer", id.String()).counter("peer_link_flaps_total", float64(n), "Links to the peer that broke soon after they were up.")
+		e.with("peer", id.String()).Counter("peer_link_flaps_total", float64(n), "Links to the peer that broke soon after they were up.")
 	}
 	for _, door := range []string{"nbd", "peers"} {
 		if end := client.FirstEnd(st.Certificates, door); !end.IsZero() {
-			e.with("door", door).gauge("certificate_left_days", time.Until(end).Hours()/24, "Days until the first certificate of this door (proxy) expires.")
+			e.with("door", door).Gauge("certificate_left_days", time.Until(end).Hours()/24, "Days until the first certificate of this door (proxy) expires.")
 		}
 	}
 }
@@ -138,61 +113,61 @@ func (d *API) exportVolumes(e exporter, st *client.Status) {
 		e.with("volume", name).state(client.StateUnreachable, true)
 	}
 	for _, v := range d.server.Volumes() {
-		v.CollectTimings(e.ch)
+		v.CollectTimings(e.Samples)
 		read, written, resynced := v.Traffic()
 		e.with("volume", v.Name()).traffic(read, written, resynced, v.Reflinked())
 	}
 }
 
 func (e exporter) traffic(read, written, resynced, reflinked uint64) {
-	e.counter("volume_read_bytes_total", float64(read), "Bytes that clients here have read.")
-	e.counter("volume_written_bytes_total", float64(written), "Bytes that clients here have written.")
-	e.counter("volume_resync_sent_bytes_total", float64(resynced), "Bytes of this server's image that were sent to servers in resync.")
-	e.counter("volume_cloned_bytes_total", float64(reflinked), "Bytes that the image took from the journal by sharing blocks (reflink), without writing them again.")
+	e.Counter("volume_read_bytes_total", float64(read), "Bytes that clients here have read.")
+	e.Counter("volume_written_bytes_total", float64(written), "Bytes that clients here have written.")
+	e.Counter("volume_resync_sent_bytes_total", float64(resynced), "Bytes of this server's image that were sent to servers in resync.")
+	e.Counter("volume_cloned_bytes_total", float64(reflinked), "Bytes that the image took from the journal by sharing blocks (reflink), without writing them again.")
 }
 
 var volumeStates = []client.VolumeState{client.StateHealthy, client.StateDegraded, client.StateCatchingUp, client.StateResyncing,
 	client.StateSuspended, client.StateDiverged, client.StateSplitBrain, client.StateFailed, client.StateUnreachable}
 
 func (e exporter) state(s client.VolumeState, is bool) {
-	e.with("state", string(s)).gauge("volume_state", oneIf(is), "1 for the state that the volume is in on this server.")
+	e.with("state", string(s)).Gauge("volume_state", operation.OneIf(is), "1 for the state that the volume is in on this server.")
 }
 
 func (e exporter) volume(v *client.VolumeStatus) {
 	for _, s := range volumeStates {
 		e.state(s, v.State == s)
 	}
-	e.with("label", v.Label).gauge("volume_info", 1, "1, with the volume's label, which may be empty.")
-	e.gauge("volume_master", oneIf(v.Role == "master"), "1 where this server is the volume's master.")
-	e.gauge("volume_size_bytes", float64(v.SizeBytes), "The volume's size.")
+	e.with("label", v.Label).Gauge("volume_info", 1, "1, with the volume's label, which may be empty.")
+	e.Gauge("volume_master", operation.OneIf(v.Role == "master"), "1 where this server is the volume's master.")
+	e.Gauge("volume_size_bytes", float64(v.SizeBytes), "The volume's size.")
 	for what, n := range map[string]uint64{"last": v.Last, "durable": v.Durable, "committed": v.Committed,
 		"applied": v.Applied, "checkpoint": v.Checkpoint, "first_kept": v.FirstKept} {
-		e.with("what", what).gauge("volume_number", float64(n), "Record numbers of the volume on this server: last, durable, committed, applied, checkpoint, first_kept.")
+		e.with("what", what).Gauge("volume_number", float64(n), "Record numbers of the volume on this server: last, durable, committed, applied, checkpoint, first_kept.")
 	}
-	e.gauge("volume_in_sync_servers", float64(len(v.InSync)), "Servers whose acknowledgement a write waits for.")
-	e.gauge("volume_member_servers", float64(len(v.Members)), "Servers that hold the volume.")
-	e.gauge("volume_journal_bytes", float64(v.JournalBytes), "Bytes of kept records.")
-	e.gauge("volume_clients", float64(len(v.Clients)), "Connected clients.")
+	e.Gauge("volume_in_sync_servers", float64(len(v.InSync)), "Servers whose acknowledgement a write waits for.")
+	e.Gauge("volume_member_servers", float64(len(v.Members)), "Servers that hold the volume.")
+	e.Gauge("volume_journal_bytes", float64(v.JournalBytes), "Bytes of kept records.")
+	e.Gauge("volume_clients", float64(len(v.Clients)), "Connected clients.")
 	var reads, writes uint64
 	for _, c := range v.Clients {
 		reads += c.Reads
 		writes += c.Writes
 	}
 	for kind, n := range map[string]uint64{"read": reads, "write": writes} {
-		e.with("kind", kind).gauge("volume_client_requests", float64(n), "Requests of the clients that are connected now.")
+		e.with("kind", kind).Gauge("volume_client_requests", float64(n), "Requests of the clients that are connected now.")
 	}
 	for kind, n := range v.Counters {
-		e.with("kind", kind).counter("volume_events_total", float64(n), "Count of the volume's events on this server, by kind.")
+		e.with("kind", kind).Counter("volume_events_total", float64(n), "Count of the volume's events on this server, by kind.")
 	}
 	if v.Resync != nil {
-		e.gauge("volume_resync_done_bytes", float64(v.Resync.DoneBytes), "Bytes of the image compared by the resync that runs.")
+		e.Gauge("volume_resync_done_bytes", float64(v.Resync.DoneBytes), "Bytes of the image compared by the resync that runs.")
 	}
-	e.gauge("volume_verify_different_bytes", float64(cmp.Or(v.Verify, &client.VerifyFinding{}).DifferentBytes), "Bytes that differ from another copy, and that no scrub could repair.")
+	e.Gauge("volume_verify_different_bytes", float64(cmp.Or(v.Verify, &client.VerifyFinding{}).DifferentBytes), "Bytes that differ from another copy, and that no scrub could repair.")
 	if s := v.Scrub; s != nil {
-		e.gauge("volume_scrubbed_timestamp_seconds", timestamp(s.Checked), "When the last scrub of this copy ended; 0: never.")
-		e.gauge("volume_lost_bytes", float64(s.LostBytes), "Damaged bytes that no copy in sync has.")
-		e.gauge("volume_rotting", oneIf(s.Rotting), "1 while this copy's disk keeps damaging blocks.")
-		e.counter("volume_repaired_blocks_total", float64(s.RepairedBlocks), "Blocks of this copy that were damaged, and fetched from another.")
+		e.Gauge("volume_scrubbed_timestamp_seconds", timestamp(s.Checked), "When the last scrub of this copy ended; 0: never.")
+		e.Gauge("volume_lost_bytes", float64(s.LostBytes), "Damaged bytes that no copy in sync has.")
+		e.Gauge("volume_rotting", operation.OneIf(s.Rotting), "1 while this copy's disk keeps damaging blocks.")
+		e.Counter("volume_repaired_blocks_total", float64(s.RepairedBlocks), "Blocks of this copy that were damaged, and fetched from another.")
 	}
 }
 
@@ -202,11 +177,11 @@ func (e exporter) snapshots(v *client.VolumeStatus) {
 		reach = map[string]float64{"wanted": float64(h.WantedSeconds), "bookmarks": age(h.Since), "any": age(h.ExactSince)}
 	}
 	for to, seconds := range reach {
-		e.with("to", to).gauge("volume_history_seconds", seconds, "How far back the volume can be rolled: as configured; to automatic snapshots; to any moment.")
+		e.with("to", to).Gauge("volume_history_seconds", seconds, "How far back the volume can be rolled: as configured; to automatic snapshots; to any moment.")
 	}
 	lacked := cmp.Or(v.Bookmarks, &client.BookmarkStatus{})
-	e.gauge("volume_bookmarks_missing", float64(lacked.Missing), "Named snapshots whose content is missing or damaged on this server.")
-	e.gauge("volume_bookmarks_lost", float64(len(lacked.Lost)), "Named snapshots whose content no copy has.")
+	e.Gauge("volume_bookmarks_missing", float64(lacked.Missing), "Named snapshots whose content is missing or damaged on this server.")
+	e.Gauge("volume_bookmarks_lost", float64(len(lacked.Lost)), "Named snapshots whose content no copy has.")
 }
 
 // age returns the seconds since t, or 0 for the zero time.
@@ -222,13 +197,13 @@ func (e exporter) peers(v *client.VolumeStatus, self string) {
 	for _, p := range v.Peers {
 		e.with("server", p.Server).waits(p.Waits)
 		e := e.with("peer", p.Server)
-		e.with("state", p.State).gauge("peer_live", oneIf(p.State == "live"), "1 where the peer is live, as this server sees it.")
+		e.with("state", p.State).Gauge("peer_live", operation.OneIf(p.State == "live"), "1 where the peer is live, as this server sees it.")
 		if v.Role != "master" || p.Role == client.RoleWitness { // only the master knows the lag, and a witness gets no records
 			continue
 		}
-		e.gauge("peer_lag_records", float64(p.LagRecords), "Records that the peer lacks; only the master reports it.")
-		e.gauge("peer_lag_bytes", float64(p.LagBytes), "Their bytes.")
-		e.gauge("peer_lag_seconds", p.LagSeconds, "Age of the oldest record that the peer lacks.")
+		e.Gauge("peer_lag_records", float64(p.LagRecords), "Records that the peer lacks; only the master reports it.")
+		e.Gauge("peer_lag_bytes", float64(p.LagBytes), "Their bytes.")
+		e.Gauge("peer_lag_seconds", p.LagSeconds, "Age of the oldest record that the peer lacks.")
 	}
 }
 
@@ -238,9 +213,9 @@ func (e exporter) waits(w *client.WaitStatus) {
 		return
 	}
 	for quantile, milli := range map[string]float64{"0.5": w.MedianMilli, "0.99": w.P99Milli} {
-		e.with("quantile", quantile).gauge("server_wait_seconds", milli/1000, "How long writes waited for the server's journal in the last minute; only the master reports it.")
+		e.with("quantile", quantile).Gauge("server_wait_seconds", milli/1000, "How long writes waited for the server's journal in the last minute; only the master reports it.")
 	}
-	e.gauge("server_wait_mean_seconds", w.MeanMilli/1000, "The same, on average.")
+	e.Gauge("server_wait_mean_seconds", w.MeanMilli/1000, "The same, on average.")
 }
 
 // standby exports the state of a standby or a superseded volume. s is nil for any other volume.
@@ -249,16 +224,16 @@ func (e exporter) standby(s *client.StandbyStatus) {
 		return
 	}
 	superseded := s.State == client.StandbySuperseded
-	e.gauge("volume_superseded", oneIf(superseded), "1 if another cluster has activated a standby of the volume; 0 for a standby.")
+	e.Gauge("volume_superseded", operation.OneIf(superseded), "1 if another cluster has activated a standby of the volume; 0 for a standby.")
 	if superseded {
 		return
 	}
-	e.gauge("standby_moment_timestamp_seconds", timestamp(s.Time), "The time of the source's state that the standby holds; 0: the standby's first copy is not complete.")
+	e.Gauge("standby_moment_timestamp_seconds", timestamp(s.Time), "The time of the source's state that the standby holds; 0: the standby's first copy is not complete.")
 	e.proof(s.Proof)
 	if s.Measured {
-		e.gauge("standby_lag_seconds", s.LagSeconds, "How far the standby is behind its source's last report in the archive; only the standby's master reports it.")
-		e.gauge("standby_silent_seconds", s.SilentSeconds, "How long ago the standby's source last reported to the archive. An idle source reports once a minute.")
-		e.gauge("standby_late", oneIf(s.Late), "1 if the standby has been behind, failing or without word from its source for five minutes, or lacks its source's name.")
+		e.Gauge("standby_lag_seconds", s.LagSeconds, "How far the standby is behind its source's last report in the archive; only the standby's master reports it.")
+		e.Gauge("standby_silent_seconds", s.SilentSeconds, "How long ago the standby's source last reported to the archive. An idle source reports once a minute.")
+		e.Gauge("standby_late", operation.OneIf(s.Late), "1 if the standby has been behind, failing or without word from its source for five minutes, or lacks its source's name.")
 	}
 }
 
@@ -268,21 +243,21 @@ func (e exporter) archive(a *client.ArchiveStatus) {
 		return
 	}
 	if d := a.Description; d != nil {
-		e.gauge("archive_description_lag_seconds", d.LagSeconds, "For how long the archive has lacked the volume's options or a named snapshot.")
+		e.Gauge("archive_description_lag_seconds", d.LagSeconds, "For how long the archive has lacked the volume's options or a named snapshot.")
 	}
-	e.gauge("archive_lag_seconds", a.LagSeconds, "For how long the volume's archive has lacked records.")
-	e.gauge("archive_lag_records", float64(a.LagRecords), "Records that it lacks.")
-	e.gauge("archive_baseless_seconds", a.BaselessSeconds, "For how long nothing of the volume could be restored from the archive; 0 while a base (full backup) is being made.")
-	e.gauge("archive_oldest_timestamp_seconds", timestamp(a.Oldest), "The earliest moment to which the archive can restore the volume; 0: there is none.")
-	e.gauge("archive_expired_bases", float64(a.ExpiredBases), "Bases (full backups) that have expired and are still in the archive.")
+	e.Gauge("archive_lag_seconds", a.LagSeconds, "For how long the volume's archive has lacked records.")
+	e.Gauge("archive_lag_records", float64(a.LagRecords), "Records that it lacks.")
+	e.Gauge("archive_baseless_seconds", a.BaselessSeconds, "For how long nothing of the volume could be restored from the archive; 0 while a base (full backup) is being made.")
+	e.Gauge("archive_oldest_timestamp_seconds", timestamp(a.Oldest), "The earliest moment to which the archive can restore the volume; 0: there is none.")
+	e.Gauge("archive_expired_bases", float64(a.ExpiredBases), "Bases (full backups) that have expired and are still in the archive.")
 	if l := a.Lock; l != nil {
-		e.gauge("archive_locked_until_timestamp_seconds", timestamp(l.Until), "When the object lock of the volume's backups ends unless it is extended; 0: not known yet.")
-		e.gauge("archive_lock_problem", oneIf(l.Problem != ""), "1 if that lock is missing or about to lapse.")
-		e.counter("archive_lock_requests_total", float64(l.Requests), "Requests that have extended that lock.")
+		e.Gauge("archive_locked_until_timestamp_seconds", timestamp(l.Until), "When the object lock of the volume's backups ends unless it is extended; 0: not known yet.")
+		e.Gauge("archive_lock_problem", operation.OneIf(l.Problem != ""), "1 if that lock is missing or about to lapse.")
+		e.Counter("archive_lock_requests_total", float64(l.Requests), "Requests that have extended that lock.")
 	}
 	e.proof(a.Proof)
-	e.counter("archive_failures_total", float64(a.Failures), "Failed attempts to send the volume's records to the archive.")
-	e.counter("archive_gaps_total", float64(a.Gaps), "Times that records were lost before they reached the archive.")
+	e.Counter("archive_failures_total", float64(a.Failures), "Failed attempts to send the volume's records to the archive.")
+	e.Counter("archive_gaps_total", float64(a.Gaps), "Times that records were lost before they reached the archive.")
 }
 
 // proof exports whether a volume's backup, or the standby that the volume is, was proven right.
@@ -290,17 +265,17 @@ func (e exporter) proof(p *client.Proof) {
 	if p == nil {
 		return
 	}
-	e.gauge("proof_timestamp_seconds", timestamp(p.Time), "When the backup or the standby was last proven equal to its volume; 0: never.")
-	e.gauge("proof_overdue", oneIf(p.Overdue), "1 if that was more than a day ago.")
-	e.gauge("proof_differs", oneIf(p.Unmended()), "1 while the backup or the standby is known to differ from its volume.")
-	e.gauge("proof_differences", float64(len(p.Differences)), "The differences that the status lists, mended ones included.")
+	e.Gauge("proof_timestamp_seconds", timestamp(p.Time), "When the backup or the standby was last proven equal to its volume; 0: never.")
+	e.Gauge("proof_overdue", operation.OneIf(p.Overdue), "1 if that was more than a day ago.")
+	e.Gauge("proof_differs", operation.OneIf(p.Unmended()), "1 while the backup or the standby is known to differ from its volume.")
+	e.Gauge("proof_differences", float64(len(p.Differences)), "The differences that the status lists, mended ones included.")
 }
 
 // limits exports the limits of a volume's clients, and their effect.
 func (e exporter) limits(l *client.LimitStatus) {
-	e.gauge("volume_limit_iops", float64(l.IOPS), "Requests per second that all clients may make together; 0: no limit.")
-	e.gauge("volume_limit_bandwidth_bytes", float64(l.BandwidthBytes), "Bytes per second that all clients together may read and write; 0: no limit.")
-	e.gauge("volume_limited", oneIf(l.Limited), "1 while requests wait for a limit; the master reports this for all servers.")
-	e.counter("volume_limit_waits_total", float64(l.Waits), "Requests of clients here that have waited for a limit.")
-	e.counter("volume_limit_wait_seconds_total", l.WaitSeconds, "Their time of waiting.")
+	e.Gauge("volume_limit_iops", float64(l.IOPS), "Requests per second that all clients may make together; 0: no limit.")
+	e.Gauge("volume_limit_bandwidth_bytes", float64(l.BandwidthBytes), "Bytes per second that all clients together may read and write; 0: no limit.")
+	e.Gauge("volume_limited", operation.OneIf(l.Limited), "1 while requests wait for a limit; the master reports this for all servers.")
+	e.Counter("volume_limit_waits_total", float64(l.Waits), "Requests of clients here that have waited for a limit.")
+	e.Counter("volume_limit_wait_seconds_total", l.WaitSeconds, "Their time of waiting.")
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/report/timing"
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
@@ -19,7 +20,7 @@ type scrape func(exporter)
 func (scrape) Describe(chan<- *prometheus.Desc) {}
 
 func (s scrape) Collect(ch chan<- prometheus.Metric) {
-	s(exporter{ch: ch, descs: map[string]*prometheus.Desc{}})
+	s(exporter{operation.NewMetrics(ch)})
 }
 
 func registryOf(s scrape) *prometheus.Registry {
@@ -104,7 +105,7 @@ func TestBriefTotalsCountEachRequestOnce(t *testing.T) {
 	uuids := map[string]string{"v": "1", "w": "2"}
 	b := newBrief(registryOf(func(e exporter) {
 		for name, times := range volumes {
-			times.Collect(name, e.ch)
+			times.Collect(name, e.Samples)
 		}
 	}), func() map[string]string { return uuids })
 	write := func(names string) {

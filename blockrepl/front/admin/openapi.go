@@ -2,6 +2,7 @@ package admin
 
 import (
 	"cmp"
+	"fmt"
 	"net/http"
 	"regexp"
 	"strings"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/google/jsonschema-go/jsonschema"
 )
 
@@ -41,12 +43,13 @@ var errorAnswers = []struct{ status, name, meaning string }{
 var pathParameter = regexp.MustCompile(`\{(\w+)\}`)
 
 // pathParameters describes the parameters in paths.
-var pathParameters = map[string]string{"name": "The volume's name.", "server": "The server's id.", "project": "The project's name.", "id": "The job's id."}
+var pathParameters = map[string]string{"name": "The volume's name.", "server": "The server's id.", "project": "The project's name.",
+	"snapshot": "The snapshot's name.", "id": "The job's id."}
 
 // openAPIRoutes returns the route of the API's description.
-func (d *API) openAPIRoutes() []Route {
-	document := sync.OnceValues(func() (object, error) { return OpenAPI(d.server.Version()) })
-	return []Route{{
+func (d *API) openAPIRoutes() []operation.Route {
+	document := sync.OnceValues(func() (object, error) { return OpenAPI(d.server.Version(), d.routes) })
+	return []operation.Route{{
 		Pattern: "GET " + OpenAPIPath, Action: access.See, Filtered: true, AtDoor: true,
 		Summary: "Describe this API.",
 		Handler: get(func(*http.Request) (object, error) { return document() }),
@@ -54,10 +57,10 @@ func (d *API) openAPIRoutes() []Route {
 }
 
 // OpenAPI returns the description of all routes that are meant for programs, for encoding as JSON.
-func OpenAPI(version string) (map[string]any, error) {
+func OpenAPI(version string, routes []operation.Route) (map[string]any, error) {
 	types := newSchemas()
 	paths := map[string]object{}
-	for _, rt := range Routes() {
+	for _, rt := range routes {
 		if rt.Internal {
 			continue
 		}
@@ -68,7 +71,7 @@ func OpenAPI(version string) (map[string]any, error) {
 	}
 	failures := object{}
 	for _, e := range errorAnswers {
-		failures[e.name] = object{"description": e.meaning, "content": content(mediaType, types.of(typeOf[client.CommandError]()))}
+		failures[e.name] = object{"description": e.meaning, "content": content(mediaType, types.of(operation.TypeOf[client.CommandError]()))}
 	}
 	return object{
 		"openapi":  "3.1.0",
@@ -84,7 +87,7 @@ func OpenAPI(version string) (map[string]any, error) {
 	}, types.err
 }
 
-func operationOf(rt *Route, types *schemas) object {
+func operationOf(rt *operation.Route, types *schemas) object {
 	answers := object{"200": successOf(rt, types)}
 	for _, e := range errorAnswers {
 		answers[e.status] = object{"$ref": "#/components/responses/" + e.name}
@@ -96,6 +99,10 @@ func operationOf(rt *Route, types *schemas) object {
 		"x-blockrepl-action": rt.Action,
 		"parameters":         parametersOf(rt),
 		"responses":          answers,
+	}
+	if rt.ReplacedBy != "" {
+		op["deprecated"] = true
+		op["description"] = fmt.Sprintf("%s Replaced by `%s`.", op["description"], rt.ReplacedBy)
 	}
 	switch {
 	case rt.RequestMedia != "":
@@ -109,7 +116,7 @@ func operationOf(rt *Route, types *schemas) object {
 
 // operationID derives the name of a generated function from a route: POST /v1/volumes/{name}/create becomes
 // postVolumesCreate, and GET /v1/projects/{project} becomes getProjectsByProject.
-func operationID(rt *Route) string {
+func operationID(rt *operation.Route) string {
 	path := strings.TrimPrefix(rt.Path(), "/v1")
 	if strings.HasSuffix(path, "}") {
 		last := strings.LastIndex(path, "{")
@@ -122,7 +129,7 @@ func operationID(rt *Route) string {
 	return id
 }
 
-func parametersOf(rt *Route) []object {
+func parametersOf(rt *operation.Route) []object {
 	list := []object{}
 	for _, found := range pathParameter.FindAllStringSubmatch(rt.Path(), -1) {
 		list = append(list, object{"name": found[1], "in": "path", "required": true, "description": pathParameters[found[1]], "schema": object{"type": "string"}})
@@ -130,9 +137,9 @@ func parametersOf(rt *Route) []object {
 	for _, p := range rt.Parameters() {
 		schema := object{"type": "string"}
 		switch p.Type {
-		case Number:
+		case operation.Number:
 			schema = object{"type": "integer", "minimum": 0}
-		case Flag:
+		case operation.Flag:
 			schema = object{"type": "boolean", "enum": []bool{true}} // even the value false would set the flag
 		}
 		list = append(list, object{"name": p.Name, "in": "query", "required": strings.HasSuffix(p.Summary, "Required."), "description": p.Summary, "schema": schema})
@@ -140,7 +147,7 @@ func parametersOf(rt *Route) []object {
 	return list
 }
 
-func successOf(rt *Route, types *schemas) object {
+func successOf(rt *operation.Route, types *schemas) object {
 	schema := &jsonschema.Schema{Type: "string"}
 	meaning := "The request has succeeded."
 	if rt.Answer != nil {
@@ -152,18 +159,18 @@ func successOf(rt *Route, types *schemas) object {
 	}
 	for _, other := range rt.Also {
 		schema.AnyOf = append(schema.AnyOf, types.of(other))
-		if other == typeOf[client.CloneUpdate]() {
+		if other == operation.TypeOf[client.CloneUpdate]() {
 			meaning += " A stream has one CloneUpdate on each line. If the clone fails meanwhile, the last line says so, although the status is 200."
 		}
 	}
 	if rt.Answer != nil && rt.AnswerMedia != "" {
 		meaning += " The answer is a stream, and the schema describes each of its lines."
 	}
-	if rt.Answer == typeOf[client.PromoteReport]() {
+	if rt.Answer == operation.TypeOf[client.PromoteReport]() {
 		meaning = "The server has judged the request. It has refused the request unless the field allowed is true."
 	}
 	bodies := content(cmp.Or(rt.AnswerMedia, mediaType), schema)
-	if rt.Answer == typeOf[client.JournalRecord]() { // the answer to raw=1
+	if rt.Answer == operation.TypeOf[client.JournalRecord]() { // the answer to raw=1
 		bodies["application/octet-stream"] = object{"schema": &jsonschema.Schema{Type: "string", Format: "binary"}}
 	}
 	return object{"description": meaning, "content": bodies}

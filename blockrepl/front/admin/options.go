@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -70,7 +71,7 @@ func (d *API) set(ctx context.Context, v *volume.Volume, q client.SetRequest) (o
 			return change
 		})
 		if len(res.Why) > 0 && res.Why[0].Why == health.WhyFewVoters {
-			return out, permanentError{err}
+			return out, fault.Kind{Cause: client.CauseState, Permanent: true}.Wrap(err)
 		}
 		if err != nil {
 			return out, err

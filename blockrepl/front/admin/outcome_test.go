@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
@@ -33,7 +34,7 @@ func TestRefusedMeansThatNothingHappened(t *testing.T) {
 		{&directory.NoMajorityError{Voters: 3}, client.CodeRefused},
 		{replica.ErrFailed, client.CodeRefused},
 	} {
-		if _, e := classify(c.err); e.Code != c.code || c.code != client.CodeRefused && strings.HasPrefix(e.Text, "refused") {
+		if _, e := operation.Classify(c.err); e.Code != c.code || c.code != client.CodeRefused && strings.HasPrefix(e.Text, "refused") {
 			t.Errorf("%v: got %+v, want code %s", c.err, e, c.code)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -33,7 +34,7 @@ type checked struct {
 // volumeOf returns the volume that element i of q.Volumes means, with its project.
 func (d *API) volumeOf(ctx context.Context, q *Request, i int) (access.Volume, error) {
 	n := q.Volumes[i]
-	v := access.Volume{Name: cmp.Or(n.Name, n.UUID), New: n.Naming == NewName}
+	v := access.Volume{Name: cmp.Or(n.Name, n.UUID), New: n.Naming == operation.NewName}
 	if !q.Identity.Limited() {
 		return v, nil
 	}
@@ -44,22 +45,22 @@ func (d *API) volumeOf(ctx context.Context, q *Request, i int) (access.Volume, e
 	var project directory.Project
 	var err error
 	switch {
-	case n.Naming == NewName:
+	case n.Naming == operation.NewName:
 		project, err = d.projectOfNewName(ctx, q, n.Name)
-	case n.Naming == Removed:
+	case n.Naming == operation.Removed:
 		found.name, project, err = d.findRemoved(ctx, n)
 		if err == nil {
 			return d.nameOfRestored(ctx, q, found.name)
 		}
 	case n.UUID != "":
 		project, err = d.findByUUID(ctx, n)
-	case n.Naming == LivingOrRemoved && strings.Contains(n.Name, "~"):
+	case n.Naming == operation.LivingOrRemoved && strings.Contains(n.Name, "~"):
 		found.name, project, err = d.findRemoved(ctx, n)
 		if errors.Is(err, access.ErrHidden) {
-			found.id, project, err = d.findNamesake(ctx, n.Name, q.Route.lookup)
+			found.id, project, err = d.findNamesake(ctx, n.Name, q.Route.Lookup)
 		}
 	default:
-		found.id, project, err = d.findLiving(ctx, n.Name, q.Route.lookup)
+		found.id, project, err = d.findLiving(ctx, n.Name, q.Route.Lookup)
 	}
 	if i == 0 {
 		found.done = true
@@ -102,7 +103,7 @@ func (d *API) projectOfNewName(ctx context.Context, q *Request, name string) (di
 }
 
 // findLiving returns the volume that has a name. The id is zero for a volume that awaits its creation.
-func (d *API) findLiving(ctx context.Context, name string, how lookup) (id record.VolumeID, project directory.Project, err error) {
+func (d *API) findLiving(ctx context.Context, name string, how operation.Lookup) (id record.VolumeID, project directory.Project, err error) {
 	if !d.server.Scope(ctx).HasName(name) {
 		return id, project, access.ErrHidden
 	}
@@ -114,7 +115,7 @@ func (d *API) findLiving(ctx context.Context, name string, how lookup) (id recor
 	switch holders := t.Holders(name); {
 	case errors.Is(err, lifecycle.ErrUnconfirmed):
 		// As for an admin, most commands go on with the volume that this server's directory lists.
-		if how == confirmedLookup || len(holders) != 1 || isForeign(holders[0].ID) {
+		if how == operation.ConfirmedLookup || len(holders) != 1 || isForeign(holders[0].ID) {
 			return id, project, err
 		}
 		id = holders[0].ID
@@ -128,7 +129,7 @@ func (d *API) findLiving(ctx context.Context, name string, how lookup) (id recor
 
 // findNamesake is like findLiving, for NAME~UUID. Unless several living volumes have the name, that means a former copy
 // of the volume, which only an admin may see or delete.
-func (d *API) findNamesake(ctx context.Context, name string, how lookup) (id record.VolumeID, project directory.Project, err error) {
+func (d *API) findNamesake(ctx context.Context, name string, how operation.Lookup) (id record.VolumeID, project directory.Project, err error) {
 	id, project, err = d.findLiving(ctx, name, how)
 	plain, _, _ := strings.Cut(name, "~")
 	if err == nil && len(d.server.Directory().Metadata().Holders(plain)) < 2 {
@@ -138,7 +139,7 @@ func (d *API) findNamesake(ctx context.Context, name string, how lookup) (id rec
 }
 
 // findByUUID returns the project of the living or removed volume with n.UUID.
-func (d *API) findByUUID(ctx context.Context, n Named) (none directory.Project, err error) {
+func (d *API) findByUUID(ctx context.Context, n operation.Named) (none directory.Project, err error) {
 	var id record.VolumeID
 	if err := id.UnmarshalText([]byte(n.UUID)); err != nil {
 		return none, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
@@ -158,7 +159,7 @@ func (d *API) findByUUID(ctx context.Context, n Named) (none directory.Project, 
 
 // findRemoved returns NAME~UUID of the sender's volume that was last removed under n.Name. That name may be NAME~UUID
 // itself.
-func (d *API) findRemoved(ctx context.Context, n Named) (name string, project directory.Project, err error) {
+func (d *API) findRemoved(ctx context.Context, n operation.Named) (name string, project directory.Project, err error) {
 	plain, _, _ := strings.Cut(n.Name, "~")
 	stale := d.server.Directory().RefreshRemoved(ctx, plain)
 	t := d.server.Directory().Metadata()

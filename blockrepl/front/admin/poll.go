@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -33,17 +34,17 @@ func (d *API) status(w http.ResponseWriter, r *http.Request) {
 	case q.Has("cluster") && q.Has(client.OnlyParameter):
 		keys, err := parseKeys(q)
 		if err != nil {
-			refuse(w, err)
+			operation.Refuse(w, err)
 			return
 		}
 		named := client.StatusQuery{Volumes: view.keys(keys), Detail: q.Get("detail"), AllServers: q.Has(client.AllServersParameter)}
-		answer(w, view.cluster(d.pollNamed(r.Context(), named)))
+		operation.Answer(w, view.cluster(d.pollNamed(r.Context(), named)))
 	case q.Has("cluster"):
-		answer(w, withDoors{d}.PollStatus(r.Context(), q.Get("detail")))
+		operation.Answer(w, withDoors{d}.PollStatus(r.Context(), q.Get("detail")))
 	case q.Has("volume"):
-		answer(w, view.status(d.statusOf(r.Context(), volume.StatusQuery{Volume: q.Get("volume"), Space: relay.Flag(q.Has("space"))})))
+		operation.Answer(w, view.status(d.statusOf(r.Context(), volume.StatusQuery{Volume: q.Get("volume"), Space: relay.Flag(q.Has("space"))})))
 	default:
-		answer(w, view.status(d.Status(r.Context())))
+		operation.Answer(w, view.status(d.Status(r.Context())))
 	}
 }
 
@@ -182,6 +183,11 @@ func (d *API) poll(ctx context.Context, of *scope) (client.ClusterStatus, []over
 	d.markConflicts(&out)
 	d.addProjectsToStatus(&out, whole)
 	d.addSharesToStatus(&out, &shares)
+	for _, p := range d.host.Plugs {
+		if p.ClusterStatus != nil {
+			p.ClusterStatus(ctx, &out, reports, whole)
+		}
+	}
 	if !of.Brief {
 		out.ArchiveNotes = d.archiveNotes(reports)
 		out.Capacity = capacity.Of(&out)

@@ -9,16 +9,17 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
 // A mutex or block profile collects for contentionDefault, unless the request has seconds=N. contentionMax bounds N.
 const contentionDefault, contentionMax = 10 * time.Second, 10 * time.Minute
 
 // profileRoutes returns the routes of Go's profiles. They answer "not found" unless Options.Pprof is set.
-func (d *API) profileRoutes() []Route {
-	row := func(name string, serve http.HandlerFunc) Route {
-		return Route{Pattern: "/debug/pprof/" + name, Action: access.ManageServers, Internal: true, Summary: "Serve a profile of the server's process.",
-			Handler: raw[none, none](func(w http.ResponseWriter, r *http.Request) {
+func (d *API) profileRoutes() []operation.Route {
+	row := func(name string, serve http.HandlerFunc) operation.Route {
+		return operation.Route{Pattern: "/debug/pprof/" + name, Action: access.ManageServers, Internal: true, Summary: "Serve a profile of the server's process.",
+			Handler: operation.Raw[operation.None, operation.None](func(w http.ResponseWriter, r *http.Request) {
 				if !d.opt.Pprof {
 					http.NotFound(w, r)
 					return
@@ -26,7 +27,7 @@ func (d *API) profileRoutes() []Route {
 				serve(w, r)
 			})}
 	}
-	return []Route{
+	return []operation.Route{
 		row("", pprof.Index),
 		row("profile", pprof.Profile),
 		row("trace", pprof.Trace),

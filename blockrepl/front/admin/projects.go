@@ -9,6 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -17,8 +18,8 @@ import (
 // Comes from: the routes of projects; the status, the list of volumes and the metrics. Does: passes the commands on, and
 // adds the projects to those reports. Goes to: package tenancy.
 
-func (d *API) projectRoutes() []Route {
-	return []Route{{
+func (d *API) projectRoutes() []operation.Route {
+	return []operation.Route{{
 		Pattern: "GET /v1/projects", Action: access.See, Filtered: true,
 		Summary: "List the projects that the sender may see, with their quotas and use.",
 		Handler: get(d.listProjects),
@@ -27,26 +28,27 @@ func (d *API) projectRoutes() []Route {
 		Summary: "Show a project with its volumes.",
 		Handler: get(d.showProject),
 	}, {
+		Name:    "project create",
 		Pattern: "POST /v1/projects/{project}/create", Action: access.ManageProjects, Changes: true,
 		Summary: "Create a project.",
 		Handler: projectCommand(d, "project create", (*tenancy.Service).Create),
 	}, {
+		Name:    "project set",
 		Pattern: "POST /v1/projects/{project}/set", Action: access.ManageProjects, Changes: true,
 		Summary: "Change a project's patterns or quotas.",
 		Handler: projectCommand(d, "project set", (*tenancy.Service).Set),
 	}, {
+		Name:    "project remove",
 		Pattern: "POST /v1/projects/{project}/remove", Action: access.ManageProjects, Changes: true,
 		Summary: "Remove a project, but none of its volumes.",
 		Handler: projectCommand(d, "project remove", (*tenancy.Service).Remove),
 	}}
 }
 
-// projectCommand is like here, for a command about the project that the path names.
-func projectCommand[Body any](d *API, what string, do func(*tenancy.Service, context.Context, string, Body) (client.ProjectReport, error)) Handler {
-	return raw[Body, client.ProjectReport](func(w http.ResponseWriter, r *http.Request) {
-		here(d, what, func(ctx context.Context, q Body) (client.ProjectReport, error) {
-			return do(d.server.Projects(), ctx, r.PathValue("project"), q)
-		}).serve(w, r)
+// projectCommand is like operation.Here, for a command about the project that the path names.
+func projectCommand[Body any](d *API, what string, do func(*tenancy.Service, context.Context, string, Body) (client.ProjectReport, error)) operation.Handler {
+	return operation.Here(what, func(ctx context.Context, q Body) (client.ProjectReport, error) {
+		return do(d.server.Projects(), ctx, operation.InputOf(ctx).Path["project"], q)
 	})
 }
 
@@ -149,9 +151,9 @@ func (d *API) exportProjects(e exporter, st *client.Status) {
 	for _, p := range d.server.Projects().Known(func(string) bool { return true }) {
 		e := e.with("project", p.Name)
 		export := func(what string, used, limit int64, help string) {
-			e.gauge("project_"+what, float64(used), help+" that count against the project's quota.")
+			e.Gauge("project_"+what, float64(used), help+" that count against the project's quota.")
 			if limit > 0 {
-				e.gauge("project_quota_"+what, float64(limit), help+" that the project may have.")
+				e.Gauge("project_quota_"+what, float64(limit), help+" that the project may have.")
 			}
 		}
 		export("size_bytes", p.Use.SizeBytes, p.Quota.SizeBytes, "Bytes of volumes")
@@ -160,7 +162,7 @@ func (d *API) exportProjects(e exporter, st *client.Status) {
 	}
 	for i := range st.Volumes {
 		if v := &st.Volumes[i]; v.Project != "" {
-			e.with("volume", v.Name).with("project", v.Project).gauge("volume_project", 1, "1 for the project that the volume belongs to.")
+			e.with("volume", v.Name).with("project", v.Project).Gauge("volume_project", 1, "1 for the project that the volume belongs to.")
 		}
 	}
 }

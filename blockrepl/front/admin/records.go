@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -210,7 +211,7 @@ func (d *API) journalInfo(w http.ResponseWriter, _ *http.Request, v *volume.Volu
 	}
 	info, err := infoOf(v.Name(), log, d.epochOf)
 	if err == nil {
-		answer(w, info)
+		operation.Answer(w, info)
 	}
 	return err
 }
@@ -232,7 +233,7 @@ func journalVerify(w http.ResponseWriter, r *http.Request, v *volume.Volume) err
 	}
 	rep, err := log.Verify(r.Context(), nil)
 	if err == nil {
-		answer(w, VerifyOf(v.Name(), &rep))
+		operation.Answer(w, VerifyOf(v.Name(), &rep))
 	}
 	return err
 }

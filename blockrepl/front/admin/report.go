@@ -106,6 +106,11 @@ func (d *API) report(ctx context.Context, q *reportQuery) (client.Status, overvi
 	if err := d.server.Audit().Trouble(); err != nil {
 		addTrouble(&r.Server, "the audit trail cannot be written: "+err.Error(), "on "+st.Server+": free space in the data directory, or repair its disk")
 	}
+	for _, p := range d.host.Plugs {
+		if p.Report != nil {
+			p.Report(&r)
+		}
+	}
 	if why, next := d.standby.Trouble(); why != "" {
 		addTrouble(&r.Server, why, next)
 	}
@@ -163,6 +168,11 @@ func (d *API) about() client.Status {
 	st := client.Status{Cluster: d.server.Cluster(), Server: d.server.ID().String(), Version: d.server.Version(), Volumes: []client.VolumeStatus{}}
 	st.MissingStandbys = d.standby.Missing()
 	st.HeldRemovals = d.server.Host().Archiving.HeldRemovals()
+	for _, p := range d.host.Plugs {
+		if p.Status != nil {
+			p.Status(&st)
+		}
+	}
 	if d.opt.Certificates != nil {
 		st.Certificates = d.opt.Certificates()
 	}
@@ -241,6 +251,11 @@ func (d *API) inspect(ctx context.Context, v *volume.Volume) (client.VolumeStatu
 	words := diagnose(&there, &here, &status, away)
 	diagnose(&st, &here, &status, say)
 	d.addStandby(v, &st, &words)
+	for _, p := range d.host.Plugs {
+		if p.VolumeStatus != nil {
+			p.VolumeStatus(v, &st, &words)
+		}
+	}
 	for what, n := range here.Counters {
 		st.Counters[what] += n
 	}

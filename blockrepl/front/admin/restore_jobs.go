@@ -9,6 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -19,28 +20,28 @@ import (
 func (d *API) startRestoreJob(w http.ResponseWriter, r *http.Request) {
 	var q client.RestoreJobRequest
 	var job client.RestoreJob
-	err := readBody(http.MaxBytesReader(w, r.Body, bodyMax), &q)
+	err := operation.ReadBody(http.MaxBytesReader(w, r.Body, operation.BodyMax), &q)
 	if err == nil {
 		job, err = d.restores.Start(r.Context(), q)
 	}
 	if err == nil {
 		if job.ID != "" {
-			addAuditArgument(r.Context(), "job", job.ID)
+			operation.InputOf(r.Context()).AuditArguments["job"] = job.ID
 		}
 		if job.ID != "" && !job.Joined {
 			d.opt.Logger.Info("restore job started", "job", job.ID, "archive", job.Archive)
 		}
-		answer(w, job)
+		operation.Answer(w, job)
 		return
 	}
 	d.opt.Logger.Warn("command refused", "command", "backup restore --all", "err", err)
-	status, refusal := classify(err)
+	status, refusal := operation.Classify(err)
 	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Error() == err.Error() {
 		// Keep the advice in its own field, instead of as part of the text.
 		refusal.Text = e.Text
 		refusal.Next = e.Next
 	}
-	answerError(w, status, refusal)
+	operation.AnswerError(w, status, refusal)
 }
 
 func (d *API) resolveBackup(ctx context.Context, q client.ResolveBackupRequest) (r client.ResolvedBackup, err error) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
 // Comes from: gate.go, with a request's route, sender and needs. Does: has package access decide, and words the
@@ -51,7 +52,7 @@ func (d *API) authorize(ctx context.Context, q *Request) error {
 }
 
 // hiddenError means that one of a request's volumes is outside the sender's projects, or does not exist.
-type hiddenError struct{ Named }
+type hiddenError struct{ operation.Named }
 
 func (e hiddenError) Error() string {
 	return fmt.Sprintf("volume %q: %v", cmp.Or(e.Name, e.UUID), access.ErrHidden)
@@ -66,7 +67,7 @@ func decide(q *Request, volumeOf func(int) (access.Volume, error)) error {
 	var first access.Volume
 	wholeCluster := len(q.Volumes) == 0
 	for i, named := range q.Volumes {
-		if named.Naming == Archived { // only the handler can find a backup, among those that the sender may see
+		if named.Naming == operation.Archived { // only the handler can find a backup, among those that the sender may see
 			wholeCluster = true
 			continue
 		}
@@ -92,33 +93,31 @@ func decide(q *Request, volumeOf func(int) (access.Volume, error)) error {
 		}
 	}
 	// A body that cannot be decoded here may name anything to a newer server, to which the request may be forwarded.
-	if q.Route.needs.body != nil && id.Role != access.Admin {
+	if q.Route.Needs.Body != nil && id.Role != access.Admin {
 		return q.undecoded
 	}
 	return nil
 }
 
-// deny answers a request that authorize has refused.
-func (d *API) deny(w http.ResponseWriter, r *http.Request, q *Request) {
+// deny returns the answer to a request that authorize has refused.
+func deny(q *Request, method string) (any, error) {
 	err := q.Outcome.Denied
 	if e, ok := errors.AsType[*Denial](err); ok {
-		answerError(w, http.StatusForbidden, client.CommandError{Text: e.Text, Next: e.Next, Code: client.CodeRefused, Permanent: e.Total})
-		return
+		return nil, &operation.Failure{Status: http.StatusForbidden,
+			Body: client.CommandError{Text: e.Text, Next: e.Next, Code: client.CodeRefused, Cause: client.CauseForbidden, Permanent: e.Total}}
 	}
 	if e, ok := errors.AsType[hiddenError](err); ok {
-		answerAbsent(w, q.Route, e.Named)
-		return
+		return answerAbsent(q.Route, e.Named)
 	}
 	id := q.Identity
 	viewer := id.Kind == access.Certificate && id.Role == access.Viewer && !id.Limited()
 	refused, ok := errors.AsType[*access.RefusedError](err)
 	if !ok {
-		refuse(w, err)
-		return
+		return nil, err
 	}
-	e := client.CommandError{Text: err.Error(), Next: AdminAdvice, Code: client.CodeRefused, LacksRight: string(refused.Action)}
+	e := client.CommandError{Text: err.Error(), Next: AdminAdvice, Code: client.CodeRefused, Cause: client.CauseForbidden, LacksRight: string(refused.Action)}
 	switch {
-	case viewer && r.Method == http.MethodGet:
+	case viewer && method == http.MethodGet:
 		e.Text = fmt.Sprintf("the certificate of %s shows the status of volumes, and no more", id.Name)
 	case viewer:
 		e.Text = fmt.Sprintf("the certificate of %s is for viewing only", id.Name)
@@ -127,23 +126,23 @@ func (d *API) deny(w http.ResponseWriter, r *http.Request, q *Request) {
 	case id.Limited():
 		e.Next = askAnAdmin
 	}
-	answerError(w, http.StatusForbidden, e)
+	return nil, &operation.Failure{Status: http.StatusForbidden, Body: e}
 }
 
 // answerAbsent answers a sender who is limited to projects, and has named a volume that is not in them. It is the only
 // answer to such a request, so the sender cannot tell a foreign volume from one that does not exist.
-func answerAbsent(w http.ResponseWriter, route *Route, n Named) {
-	if route.absent != nil {
-		answer(w, route.absent)
-		return
+func answerAbsent(route *operation.Route, n operation.Named) (any, error) {
+	if route.Absent != nil {
+		return route.Absent, nil
 	}
 	kind := "volume"
-	if n.Naming == Removed {
+	if n.Naming == operation.Removed {
 		kind = "removed volume"
 	}
 	text := fmt.Sprintf("there is no %s %.80q", kind, cmp.Or(n.Name, n.UUID))
 	if n.Name != "" && n.UUID != "" {
 		text += fmt.Sprintf(" with the uuid %.40q", n.UUID)
 	}
-	answerError(w, http.StatusNotFound, client.CommandError{Text: text, Next: "see `blockrepl volume list`", Code: client.CodeNotFound})
+	return nil, &operation.Failure{Status: http.StatusNotFound,
+		Body: client.CommandError{Text: text, Next: "see `blockrepl volume list`", Code: client.CodeNotFound, Cause: client.CauseNotFound}}
 }

@@ -8,37 +8,38 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
 // archiveRoutes returns the routes about backups, restores and standbys.
-func (d *API) archiveRoutes() []Route {
-	address := Parameter{"url", Text, "The address of another archive than the server's own."}
-	key := Parameter{"key", Text, "The path of that archive's key file, on the server's host."}
-	asOf := Parameter{"as_of", Text, "Read a bucket with versioning as it was at this time, such as 2026-01-31T15:04:00Z."}
-	return []Route{{
+func (d *API) archiveRoutes() []operation.Route {
+	address := operation.Parameter{"url", operation.Text, "The address of another archive than the server's own."}
+	key := operation.Parameter{"key", operation.Text, "The path of that archive's key file, on the server's host."}
+	asOf := operation.Parameter{"as_of", operation.Text, "Read a bucket with versioning as it was at this time, such as 2026-01-31T15:04:00Z."}
+	return []operation.Route{{
 		Pattern: "GET /v1/archive", Action: access.See, Filtered: true,
 		Summary: "List the volumes in the archive, and the periods that can be restored.",
-		Query:   []Parameter{{"volume", Text, "Only the volumes with this name or uuid."}, address, key, asOf},
+		Query:   []operation.Parameter{{"volume", operation.Text, "Only the volumes with this name or uuid."}, address, key, asOf},
 		Handler: inArchive(d, d.listArchive),
-		needs:   inQuery(func(q url.Values, n *Needs) { n.right(access.NamePath, q.Has("url"), q.Has("key")) }),
+		Needs:   operation.InQuery(func(q url.Values, n *operation.Needs) { n.Right(access.NamePath, q.Has("url"), q.Has("key")) }),
 	}, {
 		Pattern: "GET /v1/archive/verify", Action: access.See, Filtered: true,
 		Summary: "Check that a volume's backups are complete.",
-		Query:   []Parameter{{"volume", Text, "The volume's name or uuid. Required."}, {"data", Flag, "Also download and check all data."}, address, key, asOf},
+		Query:   []operation.Parameter{{"volume", operation.Text, "The volume's name or uuid. Required."}, {"data", operation.Flag, "Also download and check all data."}, address, key, asOf},
 		Handler: inArchive(d, d.verifyArchive),
-		needs: inQuery(func(q url.Values, n *Needs) {
-			n.volume(Archived, q.Get("volume"))
-			n.right(access.Read, q.Has("data"))
-			n.right(access.NamePath, q.Has("url"), q.Has("key"))
+		Needs: operation.InQuery(func(q url.Values, n *operation.Needs) {
+			n.Volume(operation.Archived, q.Get("volume"))
+			n.Right(access.Read, q.Has("data"))
+			n.Right(access.NamePath, q.Has("url"), q.Has("key"))
 		}),
 	}, {
-		Pattern: "GET /v1/volumes/{name}/current-backup", Action: access.Watch, forwardable: true, lookup: confirmedLookup,
+		Pattern: "GET /v1/volumes/{name}/current-backup", Action: access.Watch, Forwardable: true, Lookup: operation.ConfirmedLookup,
 		Summary: "Show the volume's newest record, and how far its backup has come.",
-		Query: []Parameter{
-			{"check", Flag, "Also audit the backup, and fail unless it is complete and the volume has its last record."},
-			{"waited_ms", Number, "With check: accept an audit that began within this many milliseconds before the request."},
+		Query: []operation.Parameter{
+			{"check", operation.Flag, "Also audit the backup, and fail unless it is complete and the volume has its last record."},
+			{"waited_ms", operation.Number, "With check: accept an audit that began within this many milliseconds before the request."},
 		},
-		Handler: query[client.CurrentBackup](d, d.serveCurrentBackup),
+		Handler: operation.RawOnVolume[client.CurrentBackup](d.serveCurrentBackup),
 	}, {
 		Pattern: "GET /v1/archive/pending-removals", Action: access.Watch, Filtered: true,
 		Summary: "List the removed volumes that the archive may still show as existing.",
@@ -46,42 +47,44 @@ func (d *API) archiveRoutes() []Route {
 	}, {
 		Pattern: "POST " + client.ResolveBackupPath, Action: access.Restore, Filtered: true,
 		Summary: "Find out which archived volume a name and a time mean.",
-		Handler: here(d, "resolve a backup", d.resolveBackup),
-		needs: inBody(func(q *client.ResolveBackupRequest, n *Needs) {
-			n.volume(Archived, q.Name)
+		Handler: operation.Here("resolve a backup", d.resolveBackup),
+		Needs: operation.InBody(func(q *client.ResolveBackupRequest, n *operation.Needs) {
+			n.Volume(operation.Archived, q.Name)
 			for _, uuid := range q.Among {
-				n.uuid(Archived, uuid)
+				n.UUID(operation.Archived, uuid)
 			}
-			n.place(q.ArchivePlace)
+			n.Place(q.ArchivePlace)
 		}),
 	}, {
-		Pattern: "POST /v1/volumes/{name}/plan-restore", Action: access.Restore, Filtered: true, pathNames: NewName, lookup: noLookup,
+		Pattern: "POST /v1/volumes/{name}/plan-restore", Action: access.Restore, Filtered: true, PathNames: operation.NewName, Lookup: operation.NoLookup,
 		Summary: "Plan the restore of a backup into a volume that does not exist yet.",
-		Handler: cluster(d, func(ctx context.Context, t target, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
-			return d.populate.PlanRestore(ctx, t.name, &q)
+		Handler: operation.AboutVolume(func(ctx context.Context, t operation.Target, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
+			return d.populate.PlanRestore(ctx, t.Name, &q)
 		}, nil),
-		needs: inBody(restoreNeeds),
+		Needs: operation.InBody(restoreNeeds),
 	}, {
-		Pattern: "POST /v1/volumes/{name}/from-archive", Action: access.Restore, Filtered: true, Changes: true, lookup: confirmedLookup,
+		Name: "backup restore", Events: []client.EventKind{client.EventRestored},
+		Pattern: "POST /v1/volumes/{name}/from-archive", Action: access.Restore, Filtered: true, Changes: true, Lookup: operation.ConfirmedLookup,
 		Summary: "Restore a backup into an unused volume.",
-		Handler: command(d, unlessStandby(d.populate.FromArchive)),
-		needs:   inBody(restoreNeeds),
+		Handler: operation.OnVolume(operation.UnlessStandby(d.populate.FromArchive)),
+		Needs:   operation.InBody(restoreNeeds),
 	}, {
 		Pattern: "GET /v1/volumes/{name}/restored", Action: access.Watch,
 		Summary: "Show what a restore into the volume would overwrite.",
-		Handler: query[client.Restored](d, serveRestored),
+		Handler: operation.RawOnVolume[client.Restored](serveRestored),
 	}, {
+		Name:    "backup restore start",
 		Pattern: "POST " + client.RestoreJobsPath, Action: access.Restore, Filtered: true, Changes: true,
 		Summary: "Start a job that restores one volume or many.",
-		Handler: raw[client.RestoreJobRequest, client.RestoreJob](d.startRestoreJob),
-		needs: inBody(func(q *client.RestoreJobRequest, n *Needs) {
+		Handler: operation.Raw[client.RestoreJobRequest, client.RestoreJob](d.startRestoreJob),
+		Needs: operation.InBody(func(q *client.RestoreJobRequest, n *operation.Needs) {
 			if q.SourceUUID != "" { // otherwise the job chooses among all volumes of the archive
-				n.volume(NewName, q.Volume)
-				n.uuid(Archived, q.SourceUUID)
+				n.Volume(operation.NewName, q.Volume)
+				n.UUID(operation.Archived, q.SourceUUID)
 			}
-			n.place(q.ArchivePlace)
-			n.options(q.Options)
-			n.right(access.Override, q.AcceptLoss, q.IgnoreSpace, q.NoMajority)
+			n.Place(q.ArchivePlace)
+			n.Options(q.Options)
+			n.Right(access.Override, q.AcceptLoss, q.IgnoreSpace, q.NoMajority)
 		}),
 	}, {
 		Pattern: "GET " + client.RestoreJobsPath + "/{id}", Action: access.Watch, Filtered: true,
@@ -90,20 +93,25 @@ func (d *API) archiveRoutes() []Route {
 			return d.restores.Job(r.Context(), r.PathValue("id"))
 		}),
 	}, {
+		Name:    "backup restore cancel",
 		Pattern: "POST " + client.CancelRestoreJobsPath, Action: access.Restore, Filtered: true, Changes: true,
 		Summary: "Cancel restore jobs.",
-		Handler: here(d, "backup restore --cancel", d.restores.Cancel),
-		needs:   inBody(func(q *client.CancelRestoreJobsRequest, n *Needs) { n.right(access.Override, q.NoMajority) }),
+		Handler: operation.Here("backup restore --cancel", d.restores.Cancel),
+		Needs:   operation.InBody(func(q *client.CancelRestoreJobsRequest, n *operation.Needs) { n.Right(access.Override, q.NoMajority) }),
 	}, {
-		Pattern: "POST /v1/volumes/{name}/drill", Action: access.Restore, Changes: true, forwardable: true, lookup: confirmedLookup,
+		Name:    "backup drill",
+		Pattern: "POST /v1/volumes/{name}/drill", Action: access.Restore, Changes: true, Forwardable: true, Lookup: operation.ConfirmedLookup,
 		Summary: "Restore the volume's backup into a temporary volume, and check it.",
-		Handler: command(d, d.populate.Drill),
-		needs:   inBody(func(q *client.DrillRequest, n *Needs) { n.right(access.Override, q.Force, q.IgnoreSpace, q.NoMajority) }),
+		Handler: operation.OnVolume(d.populate.Drill),
+		Needs: operation.InBody(func(q *client.DrillRequest, n *operation.Needs) {
+			n.Right(access.Override, q.Force, q.IgnoreSpace, q.NoMajority)
+		}),
 	}, {
+		Name:    "backup remove",
 		Pattern: "POST " + client.RemoveBackupPath, Action: access.ManageArchive, Changes: true,
 		Summary: "Delete the backups of a volume that no longer exists.",
-		Handler: raw[client.RemoveBackupRequest, client.RemoveBackupReport](d.serveRemoveBackup),
-		needs:   inBody(func(q *client.RemoveBackupRequest, n *Needs) { n.volume(Archived, q.Volume) }),
+		Handler: operation.Raw[client.RemoveBackupRequest, client.RemoveBackupReport](d.serveRemoveBackup),
+		Needs:   operation.InBody(func(q *client.RemoveBackupRequest, n *operation.Needs) { n.Volume(operation.Archived, q.Volume) }),
 	}, {
 		Pattern: "GET " + client.ArchiveSettingPath, Action: access.ManageArchive,
 		Summary: "Show the cluster's archive setting, and which archive each server uses.",
@@ -112,33 +120,36 @@ func (d *API) archiveRoutes() []Route {
 		}),
 	}, {
 		// The body counts as secret, because a refused request may have a secret in the place of a path.
+		Name:    "archive setting",
 		Pattern: "POST " + client.ArchiveSettingPath, Action: access.ManageArchive, Changes: true, Secret: true,
 		Summary: "Change or clear the cluster's archive setting, after the servers have tried it.",
-		Handler: here(d, "backup archive set", d.setArchive),
+		Handler: operation.Here("backup archive set", d.setArchive),
 	}, {
+		Name:    "backup follow",
 		Pattern: "POST " + client.FollowPath, Action: access.ManageArchive, Changes: true,
 		Summary: "Keep standbys of the volumes in an archive, or stop that.",
-		Handler: here(d, "backup follow", d.standby.Follow),
+		Handler: operation.Here("backup follow", d.standby.Follow),
 	}, {
 		// An activation is for admins, because it may create and rename the standbys of every project.
+		Name: "backup activate", Events: []client.EventKind{client.EventActivated},
 		Pattern: "POST " + client.ActivatePath, Action: access.ManageArchive, Changes: true,
 		Summary: "Make standbys writable.",
-		Handler: here(d, "backup activate", d.standby.Activate),
-		needs: inBody(func(q *client.ActivateRequest, n *Needs) {
+		Handler: operation.Here("backup activate", d.standby.Activate),
+		Needs: operation.InBody(func(q *client.ActivateRequest, n *operation.Needs) {
 			for _, name := range q.Volumes {
-				n.volume(Living, name)
+				n.Volume(operation.Living, name)
 			}
-			n.right(access.Override, q.IgnoreArchive, q.AcceptLoss)
+			n.Right(access.Override, q.IgnoreArchive, q.AcceptLoss)
 		}),
 	}}
 }
 
-func restoreNeeds(q *client.FromArchiveRequest, n *Needs) {
-	n.volume(Archived, cmp.Or(q.Volume, n.Volumes[0].Name))
+func restoreNeeds(q *client.FromArchiveRequest, n *operation.Needs) {
+	n.Volume(operation.Archived, cmp.Or(q.Volume, n.Volumes[0].Name))
 	if q.As != nil {
-		n.volume(NewName, q.As.Name)
-		n.options(q.As.Options)
+		n.Volume(operation.NewName, q.As.Name)
+		n.Options(q.As.Options)
 	}
-	n.place(q.ArchivePlace)
-	n.right(access.Override, q.AcceptLoss, q.IgnoreSpace)
+	n.Place(q.ArchivePlace)
+	n.Right(access.Override, q.AcceptLoss, q.IgnoreSpace)
 }

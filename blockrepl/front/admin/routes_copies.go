@@ -1,64 +1,77 @@
 package admin
 
 import (
+	"context"
 	"net/url"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // copyRoutes returns the routes about a volume's copies: its master, its members, their images and their journals.
-func (d *API) copyRoutes() []Route {
-	return []Route{{
-		Pattern: "POST /v1/volumes/{name}/promote", Action: access.ManageCopies, Changes: true, lookup: masterlessLookup,
+func (d *API) copyRoutes() []operation.Route {
+	return []operation.Route{{
+		Name: "volume promote", Events: []client.EventKind{client.EventMaster},
+		Pattern: "POST /v1/volumes/{name}/promote", Action: access.ManageCopies, Changes: true, Lookup: operation.MasterlessLookup,
 		Summary: "Make this server the volume's master.",
-		Query:   []Parameter{{client.AutomaticParameter, Flag, "Do not note the master as an operator's choice."}},
-		Handler: command(d, d.promote),
+		Query:   []operation.Parameter{{client.AutomaticParameter, operation.Flag, "Do not note the master as an operator's choice."}},
+		Handler: operation.OnVolume(func(ctx context.Context, v *volume.Volume, q client.PromoteRequest) (client.PromoteReport, error) {
+			q.Automatic = operation.InputOf(ctx).Query.Has(client.AutomaticParameter)
+			return d.promote(ctx, v, q)
+		}),
 	}, {
-		Pattern: "POST /v1/volumes/{name}/forget", Action: access.ManageCopies, Changes: true, forwardable: true, lookup: masterlessLookup,
+		Name: "volume member exclude", Events: []client.EventKind{client.EventExcluded},
+		Pattern: "POST /v1/volumes/{name}/forget", Action: access.ManageCopies, Changes: true, Forwardable: true, Lookup: operation.MasterlessLookup,
 		Summary: "Stop waiting for a server's copy of the volume.",
-		Handler: command(d, d.forget),
+		Handler: operation.OnVolume(d.forget),
 	}, {
-		Pattern: "POST /v1/volumes/{name}/resolve", Action: access.ManageCopies, Changes: true, forwardable: true, lookup: masterlessLookup,
+		Name: "volume resolve", Events: []client.EventKind{client.EventMaster, client.EventSplitOver},
+		Pattern: "POST /v1/volumes/{name}/resolve", Action: access.ManageCopies, Changes: true, Forwardable: true, Lookup: operation.MasterlessLookup,
 		Summary: "End a split brain by keeping one server's side.",
-		Handler: command(d, d.resolve),
+		Handler: operation.OnVolume(d.resolve),
 	}, {
-		Pattern: "POST /v1/volumes/{name}/member", Action: access.ManageCopies, Changes: true, forwardable: true,
+		Name: "volume member", Events: []client.EventKind{client.EventMember, client.EventMemberGone},
+		Pattern: "POST /v1/volumes/{name}/member", Action: access.ManageCopies, Changes: true, Forwardable: true,
 		Summary: "Add a server to the volume, change its role, or remove it.",
-		Handler: command(d, d.member),
+		Handler: operation.OnVolume(d.member),
 	}, {
+		Name:    "volume scrub",
 		Pattern: "POST /v1/volumes/{name}/verify", Action: access.ManageCopies, Changes: true,
 		Summary: "Compare the volume's copies, and repair them if asked.",
-		Handler: command(d, d.verify),
+		Handler: operation.OnVolume(d.verify).Around(d.verifyElsewhere),
 	}, {
-		Pattern: "POST /v1/volumes/{name}/drop", Action: access.ManageCopies, Changes: true, lookup: masterlessLookup,
+		Name:    "journal drop",
+		Pattern: "POST /v1/volumes/{name}/drop", Action: access.ManageCopies, Changes: true, Lookup: operation.MasterlessLookup,
 		Summary: "Delete a quarantine of this server's journal.",
-		Handler: command(d, d.drop),
+		Handler: operation.OnVolume(d.drop),
 	}, {
+		Name: "volume recover", Events: []client.EventKind{client.EventRestored},
 		Pattern: "POST /v1/recover", Action: access.ManageCopies, Changes: true,
 		Summary: "Rebuild a volume from an image that a server has found.",
-		Handler: here(d, "volume recover", d.recovery.Recover),
-		needs:   inBody(func(q *client.RecoverRequest, n *Needs) { n.volume(NewName, q.Volume) }),
+		Handler: operation.Here("volume recover", d.recovery.Recover),
+		Needs:   operation.InBody(func(q *client.RecoverRequest, n *operation.Needs) { n.Volume(operation.NewName, q.Volume) }),
 	}, {
 		Pattern: "GET /v1/volumes/{name}/journal", Action: access.See,
 		Summary: "Stream the records of this server's journal.",
-		Query: []Parameter{
-			{"from", Number, "The first record's number."},
-			{"to", Number, "The last record's number."},
-			{"limit", Number, "The most records."},
-			{"quarantine", Text, "Read this quarantine in place of the journal."},
-			{"data", Number, "If 1, include the payloads."},
-			{"raw", Number, "If 1, send the records' own bytes in place of JSON."},
+		Query: []operation.Parameter{
+			{"from", operation.Number, "The first record's number."},
+			{"to", operation.Number, "The last record's number."},
+			{"limit", operation.Number, "The most records."},
+			{"quarantine", operation.Text, "Read this quarantine in place of the journal."},
+			{"data", operation.Number, "If 1, include the payloads."},
+			{"raw", operation.Number, "If 1, send the records' own bytes in place of JSON."},
 		},
-		Handler: query[client.JournalRecord](d, streamJournal).answering("application/x-ndjson"),
-		needs:   inQuery(func(q url.Values, n *Needs) { n.right(access.Read, q.Has("data"), q.Has("raw")) }),
+		Handler: operation.RawOnVolume[client.JournalRecord](streamJournal).Answering("application/x-ndjson"),
+		Needs:   operation.InQuery(func(q url.Values, n *operation.Needs) { n.Right(access.Read, q.Has("data"), q.Has("raw")) }),
 	}, {
 		Pattern: "GET /v1/volumes/{name}/journal/info", Action: access.See,
 		Summary: "Describe this server's journal of the volume.",
-		Handler: query[client.JournalInfo](d, d.journalInfo),
+		Handler: operation.RawOnVolume[client.JournalInfo](d.journalInfo),
 	}, {
 		Pattern: "GET /v1/volumes/{name}/journal/verify", Action: access.See,
 		Summary: "Check the checksums of this server's journal of the volume.",
-		Handler: query[client.JournalVerify](d, journalVerify),
+		Handler: operation.RawOnVolume[client.JournalVerify](journalVerify),
 	}}
 }

@@ -7,6 +7,7 @@ import (
 	"net/http"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/share/arbiter"
 	"github.com/blockrepl/blockrepl/blockrepl/share/election"
@@ -18,8 +19,8 @@ const gatewayBodyMax = 8 << 20
 
 // gatewayRoutes returns the routes that the gateways of shares use. Their answers hold the shares' secrets. They are no
 // commands, so the audit trail has only their refusals.
-func (d *API) gatewayRoutes() []Route {
-	return []Route{{
+func (d *API) gatewayRoutes() []operation.Route {
+	return []operation.Route{{
 		Pattern: "POST " + election.ReportPath, Action: access.ManageShares, Internal: true, Secret: true, Frequent: true, Direct: true,
 		Summary: "Take a gateway's report, and answer with the shares and the orders of their masters.",
 		Handler: forGateway(d, (*arbiter.Service).Report),
@@ -36,14 +37,14 @@ func (d *API) gatewayRoutes() []Route {
 
 // forGateway returns the Handler of a gateway's request. It ignores unknown fields, because a gateway may be upgraded
 // before its server.
-func forGateway[Body, Answer any](d *API, do func(*arbiter.Service, context.Context, Body) (Answer, error)) Handler {
-	return raw[none, none](func(w http.ResponseWriter, r *http.Request) {
+func forGateway[Body, Answer any](d *API, do func(*arbiter.Service, context.Context, Body) (Answer, error)) operation.Handler {
+	return operation.Raw[operation.None, operation.None](func(w http.ResponseWriter, r *http.Request) {
 		var q Body
 		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, gatewayBodyMax)).Decode(&q); err != nil {
-			refuse(w, fmt.Errorf("%w: %w", server.ErrBadRequest, err))
+			operation.Refuse(w, fmt.Errorf("%w: %w", server.ErrBadRequest, err))
 			return
 		}
 		reply, err := do(d.server.Gateways(), r.Context(), q)
-		answerOrRefuse(w, reply, err)
+		operation.AnswerOrRefuse(w, reply, err)
 	})
 }

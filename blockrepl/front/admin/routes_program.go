@@ -5,38 +5,45 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
 // programRoutes returns the routes that need the server's configuration, keys or NBD clients. The program that runs
 // the server gives them their handlers, with API.Handle.
-func programRoutes() []Route {
-	return []Route{{
+func programRoutes() []operation.Route {
+	return []operation.Route{{
 		Pattern: "GET /v1/config", Action: access.See, Direct: true, AtDoor: true,
 		Summary: "Show the configuration that this server runs with.",
-		Handler: byProgram[none, none]().answering("application/toml"),
+		Handler: byProgram[operation.None, operation.None]().Answering("application/toml"),
 	}, {
 		Pattern: "GET /v1/dependents", Action: access.See, Direct: true, AtDoor: true,
 		Summary: "List the clients that a restart of this server may disconnect for good.",
-		Handler: byProgram[none, []string](),
+		Handler: byProgram[operation.None, []string](),
 	}, {
+		Name:    "reconnect",
 		Pattern: "POST " + client.ReconnectPath, Action: access.Resize, Changes: true, Direct: true, AtDoor: true,
 		Summary: "Close the connections to a volume that have asked to learn a new size by reconnecting.",
+		Cases: []operation.Case{
+			operation.Unaudited(func(*client.ReconnectRequest) bool { return true }), // the last step of a resize, which has its own entry
+		},
 		Handler: byProgram[client.ReconnectRequest, client.ReconnectReport](),
-		needs:   inBody(func(q *client.ReconnectRequest, n *Needs) { n.volume(Living, q.Volume) }),
+		Needs:   operation.InBody(func(q *client.ReconnectRequest, n *operation.Needs) { n.Volume(operation.Living, q.Volume) }),
 	}, {
 		Pattern: "GET " + client.ImportPath, Action: access.Import, Filtered: true, Internal: true,
 		Summary: "Find out whether this server takes imports.",
-		Handler: byProgram[none, none](),
+		Handler: byProgram[operation.None, operation.None](),
 	}, {
+		Name:    "volume import",
 		Pattern: "POST " + client.ImportPath, Action: access.Import, Changes: true,
 		Summary: "Write pieces of data to an unfinished volume.",
-		Query: []Parameter{{"volume", Text, "The volume's name, which ends in .partial. Required."}, {client.UUIDParameter, Text, "The volume's uuid. Required."},
-			{"reserve_bytes", Text, "Reserve the space for this much data at once, and for further data as it arrives. Stop if a server lacks the space."}},
-		Handler: Handler{RequestMedia: client.ImportMediaType, Answer: typeOf[client.ImportReport]()},
-		needs: inQuery(func(q url.Values, n *Needs) {
-			n.Volumes = append(n.Volumes, Named{Living, q.Get("volume"), q.Get(client.UUIDParameter)})
+		Query: []operation.Parameter{{"volume", operation.Text, "The volume's name, which ends in .partial. Required."}, {client.UUIDParameter, operation.Text, "The volume's uuid. Required."},
+			{"reserve_bytes", operation.Text, "Reserve the space for this much data at once, and for further data as it arrives. Stop if a server lacks the space."}},
+		Handler: operation.Handler{RequestMedia: client.ImportMediaType, Answer: operation.TypeOf[client.ImportReport]()},
+		Needs: operation.InQuery(func(q url.Values, n *operation.Needs) {
+			n.Volumes = append(n.Volumes, operation.Named{operation.Living, q.Get("volume"), q.Get(client.UUIDParameter)})
 		}),
 	}, {
+		Name:    "server invite",
 		Pattern: "POST /v1/invite", Action: access.ManageServers, Changes: true, Secret: true, Internal: true, Direct: true,
 		Summary: "Store the invitation of a new server.",
 		Handler: byProgram[client.InviteRequest, client.InviteReport](),
@@ -45,6 +52,7 @@ func programRoutes() []Route {
 		Summary: "Check an invitation without storing it.",
 		Handler: byProgram[client.InviteRequest, client.InviteReport](),
 	}, {
+		Name:    "join",
 		Pattern: "POST " + client.JoinPath, Action: access.Enter, Changes: true, Secret: true, Internal: true, Direct: true,
 		Summary: "Join the cluster with an invitation's token.",
 		Handler: byProgram[client.JoinRequest, client.JoinReport](),
@@ -55,20 +63,22 @@ func programRoutes() []Route {
 	}, {
 		Pattern: "GET /v1/certificates/doors", Action: access.ManageCertificates, Internal: true,
 		Summary: "List the limited doors, whose certificates a renewal includes.",
-		Handler: byProgram[none, []string](),
+		Handler: byProgram[operation.None, []string](),
 	}, {
 		Pattern: "POST /v1/certificates/{server}/request", Action: access.ManageCertificates, Internal: true,
 		Summary: "Fetch a named server's signing request.",
-		Handler: byProgram[none, client.SigningRequest](),
+		Handler: byProgram[operation.None, client.SigningRequest](),
 	}, {
+		Name: "cert install", Events: []client.EventKind{client.EventCertificateRenewed},
 		Pattern: "POST /v1/certificates/{server}/install", Action: access.ManageCertificates, Changes: true, Internal: true,
 		Summary: "Install a named server's new certificate.",
 		Handler: byProgram[client.SignedCertificate, struct{}](),
 	}, {
 		Pattern: "POST /v1/certificate/request", Action: access.Renew, Internal: true, AtDoor: true,
 		Summary: "Make this server's signing request.",
-		Handler: byProgram[none, client.SigningRequest](),
+		Handler: byProgram[operation.None, client.SigningRequest](),
 	}, {
+		Name: "cert install", Events: []client.EventKind{client.EventCertificateRenewed},
 		Pattern: "POST /v1/certificate/install", Action: access.Renew, Changes: true, Internal: true, AtDoor: true,
 		Summary: "Install this server's new certificate.",
 		Handler: byProgram[client.SignedCertificate, struct{}](),

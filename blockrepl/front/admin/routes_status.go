@@ -8,30 +8,31 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin/web"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 )
 
 // statusRoutes returns the routes that show the whole cluster: its status, lists, events, metrics and page.
-func (d *API) statusRoutes() []Route {
+func (d *API) statusRoutes() []operation.Route {
 	metrics := sync.OnceValue(d.metrics)
-	page := raw[none, none](func(w http.ResponseWriter, r *http.Request) { d.page.ServeHTTP(w, r) })
-	only := Parameter{client.OnlyParameter, Text, "Only the volumes with these names or uuids, separated by commas."}
-	return []Route{{
+	page := operation.Raw[operation.None, operation.None](func(w http.ResponseWriter, r *http.Request) { d.page.ServeHTTP(w, r) })
+	only := operation.Parameter{client.OnlyParameter, operation.Text, "Only the volumes with these names or uuids, separated by commas."}
+	return []operation.Route{{
 		Pattern: "GET /healthz", Action: access.Enter, Monitoring: true, AtDoor: true,
 		Summary: "Check that the server's process runs.",
-		Handler: raw[none, none](func(w http.ResponseWriter, _ *http.Request) { healthz(w) }).answering("text/plain"),
+		Handler: operation.Raw[operation.None, operation.None](func(w http.ResponseWriter, _ *http.Request) { healthz(w) }).Answering("text/plain"),
 	}, {
 		Pattern: "GET /v1/status", Action: access.See, Filtered: true, Monitoring: true, AtDoor: true,
 		Summary: "Show the status of this server and its volumes, or of the whole cluster.",
-		Query: []Parameter{
-			{"cluster", Flag, "Ask all servers, and answer with the status of the cluster."},
-			{"detail", Text, "With cluster: the volume that gets its full status."},
+		Query: []operation.Parameter{
+			{"cluster", operation.Flag, "Ask all servers, and answer with the status of the cluster."},
+			{"detail", operation.Text, "With cluster: the volume that gets its full status."},
 			only,
-			{client.AllServersParameter, Flag, "With cluster and only: ask every server, and not only the volumes' members."},
-			{"volume", Text, "Without cluster: only this volume."},
-			{"space", Flag, "With volume: add the space that it uses."},
+			{client.AllServersParameter, operation.Flag, "With cluster and only: ask every server, and not only the volumes' members."},
+			{"volume", operation.Text, "Without cluster: only this volume."},
+			{"space", operation.Flag, "With volume: add the space that it uses."},
 		},
-		Handler: raw[none, client.Status](d.status).or(typeOf[client.ClusterStatus]()),
+		Handler: operation.Raw[operation.None, client.Status](d.status).Or(operation.TypeOf[client.ClusterStatus]()),
 	}, {
 		Pattern: "GET /v1/report", Action: access.See, Internal: true,
 		Summary: "Show this server's part of the cluster's status.",
@@ -42,23 +43,23 @@ func (d *API) statusRoutes() []Route {
 	}, {
 		Pattern: "GET " + client.OfferPath, Action: access.See, Filtered: true, Internal: true,
 		Summary: "Show the space that the disks have for new volumes.",
-		Query: []Parameter{
-			{"copies", Number, "The copies of each volume."},
-			{"tag", Text, "A tag that their disks must have. May be repeated."},
-			{"apart", Text, "The label in which the places of their servers must differ."},
+		Query: []operation.Parameter{
+			{"copies", operation.Number, "The copies of each volume."},
+			{"tag", operation.Text, "A tag that their disks must have. May be repeated."},
+			{"apart", operation.Text, "The label in which the places of their servers must differ."},
 		},
 		Handler: get(d.offer),
 	}, {
 		Pattern: "GET /v1/volumes", Action: access.See, Filtered: true,
 		Summary: "List the volumes, and the removed ones that can be restored.",
-		Query: []Parameter{
+		Query: []operation.Parameter{
 			only,
-			{client.NameParameter, Text, "Only the volumes whose name or label contains this text, or matches this pattern."},
-			{client.LimitParameter, Number, "The most volumes on one page."},
-			{client.AfterParameter, Text, "Where the page begins: the field next of the previous page."},
-			{"here", Flag, "Only the volumes of this server."},
+			{client.NameParameter, operation.Text, "Only the volumes whose name or label contains this text, or matches this pattern."},
+			{client.LimitParameter, operation.Number, "The most volumes on one page."},
+			{client.AfterParameter, operation.Text, "Where the page begins: the field next of the previous page."},
+			{"here", operation.Flag, "Only the volumes of this server."},
 		},
-		Handler: raw[none, client.VolumeList](d.serveList),
+		Handler: operation.Raw[operation.None, client.VolumeList](d.serveList),
 	}, {
 		Pattern: "GET /v1/events", Action: access.See, Filtered: true, AtDoor: true,
 		Summary: "List this server's recent events.",
@@ -68,17 +69,17 @@ func (d *API) statusRoutes() []Route {
 	}, {
 		Pattern: "GET /v1/events/log", Action: access.See, Filtered: true, AtDoor: true,
 		Summary: "List the stored events of all servers.",
-		Query: []Parameter{
-			{"volume", Text, "Only the events of this volume."},
-			{"since", Text, "Only the events since this time, such as 2026-01-31T15:04:05Z."},
-			{"after", Text, "SERVER:ID. Only that server's later events. May be given once for each server."},
-			{"here", Flag, "Only the events of this server."},
+		Query: []operation.Parameter{
+			{"volume", operation.Text, "Only the events of this volume."},
+			{"since", operation.Text, "Only the events since this time, such as 2026-01-31T15:04:05Z."},
+			{"after", operation.Text, "SERVER:ID. Only that server's later events. May be given once for each server."},
+			{"here", operation.Flag, "Only the events of this server."},
 		},
-		Handler: raw[none, client.EventLog](d.eventLog),
+		Handler: operation.Raw[operation.None, client.EventLog](d.eventLog),
 	}, {
 		Pattern: "GET /v1/jobs", Action: access.Watch, Filtered: true, AtDoor: true,
 		Summary: "List the background jobs of all servers.",
-		Query:   []Parameter{{"all", Flag, "Include the housekeeping jobs that neither fail nor hang."}},
+		Query:   []operation.Parameter{{"all", operation.Flag, "Include the housekeeping jobs that neither fail nor hang."}},
 		Handler: get(func(r *http.Request) (client.JobList, error) {
 			all := d.server.Jobs(r.Context(), r.URL.Query().Has("all"), r.URL.Query().Has(relay.Passed))
 			return d.viewOf(r.Context()).jobs(all, d.restores.Visible(r.Context())), nil
@@ -86,17 +87,17 @@ func (d *API) statusRoutes() []Route {
 	}, {
 		Pattern: "GET /metrics", Action: access.See, Filtered: true, Monitoring: true, AtDoor: true,
 		Summary: "Show this server's metrics for Prometheus.",
-		Query:   []Parameter{{"brief", Flag, "Fewer series for each volume."}},
-		Handler: raw[none, none](func(w http.ResponseWriter, r *http.Request) { metrics().ServeHTTP(w, r) }).answering("text/plain"),
+		Query:   []operation.Parameter{{"brief", operation.Flag, "Fewer series for each volume."}},
+		Handler: operation.Raw[operation.None, operation.None](func(w http.ResponseWriter, r *http.Request) { metrics().ServeHTTP(w, r) }).Answering("text/plain"),
 	}, {
 		Pattern: "GET /{$}", Action: access.Watch, Internal: true, Monitoring: true,
 		Summary: "Show the page.",
-		Handler: page.answering("text/html"),
+		Handler: page.Answering("text/html"),
 	}, {
 		// A form changes nothing by itself. The page sends its command to the API, with the identity of the browser.
 		Pattern: "POST /{$}", Action: access.Watch, Internal: true,
 		Summary: "Preview or confirm a form of the page.",
-		Handler: page.answering("text/html"),
+		Handler: page.Answering("text/html"),
 	}, {
 		Pattern: "GET " + web.Path, Action: access.Watch, Internal: true, Monitoring: true,
 		Summary: "Serve the page's assets and updates.",

@@ -8,10 +8,12 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/blockrepl/plugs"
 )
 
 func TestEveryRouteIsDescribed(t *testing.T) {
-	routes := Routes()
+	routes := Routes(plugs.All()...)
 	newRouter(routes) // panics if two patterns conflict
 	for _, rt := range routes {
 		switch {
@@ -19,10 +21,14 @@ func TestEveryRouteIsDescribed(t *testing.T) {
 			t.Errorf("%s has the unknown action %q", rt.Pattern, rt.Action)
 		case !strings.HasSuffix(rt.Summary, "."):
 			t.Errorf("%s has no sentence as its summary", rt.Pattern)
-		case rt.needs.body != nil && rt.needs.body != rt.Request:
-			t.Errorf("%s reads a %v, but looks for its needs in a %v", rt.Pattern, rt.Request, rt.needs.body)
+		case rt.Needs.Body != nil && rt.Needs.Body != rt.Request:
+			t.Errorf("%s reads a %v, but looks for its needs in a %v", rt.Pattern, rt.Request, rt.Needs.Body)
 		case rt.Changes && (rt.Method() == "GET" || rt.Action == access.See || rt.Action == access.Watch || rt.Monitoring):
 			t.Errorf("%s changes something, but is open to readers", rt.Pattern)
+		case rt.Changes && rt.Name == "":
+			t.Errorf("%s has no name for the audit trail", rt.Pattern)
+		case rt.ReplacedBy != "" && !slices.ContainsFunc(routes, func(other operation.Route) bool { return other.Pattern == rt.ReplacedBy }):
+			t.Errorf("%s is replaced by %s, which does not exist", rt.Pattern, rt.ReplacedBy)
 		case !rt.Internal && rt.Answer == nil && rt.AnswerMedia == "":
 			t.Errorf("%s is meant for programs, but does not say what it answers", rt.Pattern)
 		}
@@ -34,8 +40,8 @@ func TestOverridesAndPathsNeedAnAdmin(t *testing.T) {
 	adminFields := []string{"Force", "NoMajority", "Disconnect", "Image", "URL", "Key", "Path"}
 	operator := access.Identity{Role: access.Operator}
 	checked := 0
-	for _, rt := range Routes() {
-		if rt.Request == nil || !operator.Has(rt.Action) {
+	for _, rt := range Routes(plugs.All()...) {
+		if rt.Request == nil || rt.Adapter || !operator.Has(rt.Action) {
 			continue
 		}
 		for _, f := range reflect.VisibleFields(rt.Request) {
@@ -49,7 +55,7 @@ func TestOverridesAndPathsNeedAnAdmin(t *testing.T) {
 				field.SetString("x")
 			}
 			checked++
-			needs := rt.needsOf("v", url.Values{}, body.Interface())
+			needs := rt.NeedsOf("v", url.Values{}, body.Interface())
 			if !slices.ContainsFunc(needs.Rights, func(a access.Action) bool { return !operator.Has(a) }) {
 				t.Errorf("%s lets an operator set %s", rt.Pattern, f.Name)
 			}

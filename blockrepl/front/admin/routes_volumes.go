@@ -3,135 +3,149 @@ package admin
 import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
 // cloneAtPattern is the route of a clone whose first step runs on a named server.
 const cloneAtPattern = "POST /v1/servers/{server}/volumes/{name}/clone"
 
 // volumeRoutes returns the routes that a volume's user needs.
-func (d *API) volumeRoutes() []Route {
-	cloneQuery := []Parameter{
-		{"wait", Flag, "Run the whole clone, and stream its progress as one JSON object a line. Otherwise only NAME.partial is created."},
-		{"replace", Flag, "With wait: the clone may replace an unfinished one of that name."},
+func (d *API) volumeRoutes() []operation.Route {
+	cloneQuery := []operation.Parameter{
+		{"wait", operation.Flag, "Run the whole clone, and stream its progress as one JSON object a line. Otherwise only NAME.partial is created."},
+		{"replace", operation.Flag, "With wait: the clone may replace an unfinished one of that name."},
 	}
-	cloneNeeds := inBody(func(q *client.CloneRequest, n *Needs) {
-		n.volume(NewName, q.To)
-		n.options(q.Options)
-		n.right(access.Override, q.Force, q.IgnoreSpace, q.NoMajority)
+	cloneNeeds := operation.InBody(func(q *client.CloneRequest, n *operation.Needs) {
+		n.Volume(operation.NewName, q.To)
+		n.Options(q.Options)
+		n.Right(access.Override, q.Force, q.IgnoreSpace, q.NoMajority)
 	})
-	return []Route{{
-		Pattern: "POST /v1/volumes/{name}/create", Action: access.Create, Changes: true, pathNames: NewName, lookup: noLookup,
+	return []operation.Route{{
+		Name: "volume create", Events: []client.EventKind{client.EventCreated},
+		Pattern: "POST /v1/volumes/{name}/create", Action: access.Create, Changes: true, PathNames: operation.NewName, Lookup: operation.NoLookup,
 		Summary: "Create a volume.",
-		Handler: cluster(d, d.create, nil),
-		needs: inBody(func(q *client.CreateRequest, n *Needs) {
-			n.uuid(Living, q.CloneOf)
+		Handler: operation.AboutVolume(d.create, nil),
+		Needs: operation.InBody(func(q *client.CreateRequest, n *operation.Needs) {
+			n.UUID(operation.Living, q.CloneOf)
 			// An import gives NAME.partial the image file that NAME would get by default, which names no place.
-			n.right(access.NamePath, q.Image != "" && q.Image != access.BaseName(n.Volumes[0].Name)+".img")
-			n.right(access.Override, q.Force, q.IgnoreSpace, q.NoMajority)
+			n.Right(access.NamePath, q.Image != "" && q.Image != access.BaseName(n.Volumes[0].Name)+".img")
+			n.Right(access.Override, q.Force, q.IgnoreSpace, q.NoMajority)
 		}),
 	}, {
-		Pattern: "POST /v1/volumes/{name}/remove", Action: access.Remove, Changes: true, pathNames: LivingOrRemoved, lookup: noLookup,
+		Name: "volume remove", Events: []client.EventKind{client.EventRemoved},
+		Pattern: "POST /v1/volumes/{name}/remove", Action: access.Remove, Changes: true, PathNames: operation.LivingOrRemoved, Lookup: operation.NoLookup,
 		Summary: "Remove a volume.",
-		Handler: cluster(d, d.remove, d.removesHere),
-		needs: inBody(func(q *client.RemoveRequest, n *Needs) {
-			n.right(access.ManageCopies, q.Copy)
-			n.right(access.Override, q.Force, q.Disconnect, q.NoMajority, q.AcceptLoss)
+		Handler: operation.AboutVolume(d.remove, d.removesHere),
+		Needs: operation.InBody(func(q *client.RemoveRequest, n *operation.Needs) {
+			n.Right(access.ManageCopies, q.Copy)
+			n.Right(access.Override, q.Force, q.Disconnect, q.NoMajority, q.AcceptLoss)
 		}),
 	}, {
-		Pattern: "POST /v1/volumes/{name}/restore", Action: access.Restore, Changes: true, pathNames: Removed, lookup: noLookup,
+		Name: "volume undelete", Events: []client.EventKind{client.EventRestored},
+		Pattern: "POST /v1/volumes/{name}/restore", Action: access.Restore, Changes: true, PathNames: operation.Removed, Lookup: operation.NoLookup,
 		Summary: "Bring back a volume that was removed a short time ago.",
-		Handler: d.lastRemoved(cluster(d, d.restore, func(t target) bool { return d.server.Lifecycle().Restores(t.name) })),
-		needs:   inBody(func(q *client.RestoreRequest, n *Needs) { n.right(access.Override, q.Force) }),
+		Handler: operation.AboutVolume(d.restore, func(t operation.Target) bool { return d.server.Lifecycle().Restores(t.Name) }).Around(d.lastRemoved),
+		Needs:   operation.InBody(func(q *client.RestoreRequest, n *operation.Needs) { n.Right(access.Override, q.Force) }),
 	}, {
-		Pattern: "POST /v1/volumes/{name}/rename", Action: access.Rename, Changes: true, lookup: confirmedLookup,
+		Name: "volume rename", Events: []client.EventKind{client.EventRenamed},
+		Pattern: "POST /v1/volumes/{name}/rename", Action: access.Rename, Changes: true, Lookup: operation.ConfirmedLookup,
 		Summary: "Rename a volume.",
-		Handler: cluster(d, d.renameForOperator, d.isLocal),
-		needs: inBody(func(q *client.RenameRequest, n *Needs) {
-			n.volume(NewName, q.To)
-			n.right(access.Override, q.Force)
+		Handler: operation.AboutVolume(d.renameForOperator, d.host.IsLocal),
+		Needs: operation.InBody(func(q *client.RenameRequest, n *operation.Needs) {
+			n.Volume(operation.NewName, q.To)
+			n.Right(access.Override, q.Force)
 		}),
 	}, {
-		Pattern: "POST /v1/volumes/{name}/resize", Action: access.Resize, Changes: true, forwardable: true, repeatable: true,
+		Name: "volume resize", Events: []client.EventKind{client.EventResized},
+		Pattern: "POST /v1/volumes/{name}/resize", Action: access.Resize, Changes: true, Forwardable: true, Repeatable: true,
 		Summary: "Enlarge a volume.",
-		Handler: command(d, unlessStandby(d.resize)),
-		needs: inBody(func(q *client.ResizeRequest, n *Needs) {
-			n.right(access.Override, q.Force, q.IgnoreSpace, q.NoMajority)
+		Handler: operation.OnVolume(operation.UnlessStandby(d.resize)),
+		Needs: operation.InBody(func(q *client.ResizeRequest, n *operation.Needs) {
+			n.Right(access.Override, q.Force, q.IgnoreSpace, q.NoMajority)
 		}),
 	}, {
-		Pattern: "POST /v1/volumes/{name}/set", Action: access.Set, Changes: true, forwardable: true, repeatable: true,
+		Name: "volume set", Events: []client.EventKind{client.EventOptions, client.EventSettings, client.EventPlacement},
+		Pattern: "POST /v1/volumes/{name}/set", Action: access.Set, Changes: true, Forwardable: true, Repeatable: true,
 		Summary: "Change a volume's options.",
-		Handler: command(d, d.setWithinCeilings),
+		Handler: operation.OnVolume(d.setWithinCeilings),
 	}, {
-		Pattern: "POST /v1/volumes/{name}/init", Action: access.Import, Changes: true, lookup: confirmedLookup,
+		Name:    "volume init",
+		Pattern: "POST /v1/volumes/{name}/init", Action: access.Import, Changes: true, Lookup: operation.ConfirmedLookup,
 		Summary: "Give a volume its first content.",
-		Handler: command(d, unlessStandby(unlessShared(d, d.init))),
-		needs: inBody(func(q *client.InitRequest, n *Needs) {
-			n.right(access.NamePath, q.From != "")
-			n.right(access.Override, q.Raw, q.IgnoreSpace)
+		Handler: operation.OnVolume(operation.UnlessStandby(unlessShared(d, d.init))),
+		Needs: operation.InBody(func(q *client.InitRequest, n *operation.Needs) {
+			n.Right(access.NamePath, q.From != "")
+			n.Right(access.Override, q.Raw, q.IgnoreSpace)
 		}),
 	}, {
-		Pattern: "POST /v1/volumes/{name}/fence", Action: access.Attach, Changes: true, forwardable: true,
-		Summary: "Show or raise a client's fencing token.",
-		Handler: command(d, unlessStandby(d.fence)),
-	}, {
-		Pattern: "POST /v1/volumes/{name}/admit", Action: access.Attach, Changes: true, forwardable: true,
-		Summary: "Let a barred client write again.",
-		Handler: command(d, d.admitClient),
-	}, {
-		Pattern: "GET /v1/volumes/{name}/presence", Action: access.See, pathNames: LivingOrRemoved, lookup: noLookup,
+		Pattern: "GET /v1/volumes/{name}/presence", Action: access.See, PathNames: operation.LivingOrRemoved, Lookup: operation.NoLookup,
 		Summary: "Find out whether a volume is gone from all servers.",
-		Handler: raw[none, client.Presence](d.presence),
-		absent:  client.Presence{Gone: true, Silent: []string{}},
+		Handler: operation.Raw[operation.None, client.Presence](d.presence),
+		Absent:  client.Presence{Gone: true, Silent: []string{}},
 	}, {
-		Pattern: "POST /v1/volumes/{name}/bookmark", Action: access.Snapshot, Changes: true, forwardable: true, repeatable: true,
+		Name:    "snapshot create",
+		Pattern: "POST /v1/volumes/{name}/bookmark", Action: access.Snapshot, Changes: true, Forwardable: true, Repeatable: true,
 		Summary: "Take, hold, release or remove a snapshot.",
-		Handler: command(d, d.snapshot),
+		Cases: []operation.Case{
+			operation.When(func(q *client.BookmarkRequest) bool { return q.Remove }, "snapshot remove", client.EventBookmarkRemoved),
+			operation.When(func(q *client.BookmarkRequest) bool { return q.Existing && q.Hold }, "snapshot hold"),
+			operation.When(func(q *client.BookmarkRequest) bool { return q.Existing }, "snapshot release"),
+		},
+		Handler: operation.OnVolume(d.snapshot),
 	}, {
+		Name:    "snapshot create",
 		Pattern: "POST /v1/bookmarks", Action: access.Snapshot, Changes: true,
 		Summary: "Take or remove a snapshot of several volumes at one instant.",
-		Handler: here(d, "bookmark", d.snapshotGroup),
-		needs: inBody(func(q *client.GroupBookmarkRequest, n *Needs) {
+		Cases: []operation.Case{
+			operation.When(func(q *client.GroupBookmarkRequest) bool { return q.Remove }, "snapshot remove", client.EventBookmarkRemoved),
+		},
+		Handler: operation.Here("bookmark", d.snapshotGroup),
+		Needs: operation.InBody(func(q *client.GroupBookmarkRequest, n *operation.Needs) {
 			for _, name := range q.Volumes {
-				n.volume(Living, name)
+				n.Volume(operation.Living, name)
 			}
 		}),
 	}, {
-		Pattern: "GET /v1/volumes/{name}/bookmarks", Action: access.See, forwardable: true,
+		Pattern: "GET /v1/volumes/{name}/bookmarks", Action: access.See, Forwardable: true,
 		Summary: "List a volume's snapshots.",
-		Query:   []Parameter{{"at", Text, "Also find this moment: a record's number, a time, or an age such as -15m."}},
-		Handler: query[client.BookmarkList](d, serveSnapshots),
+		Query:   []operation.Parameter{{"at", operation.Text, "Also find this moment: a record's number, a time, or an age such as -15m."}},
+		Handler: operation.RawOnVolume[client.BookmarkList](serveSnapshots),
 	}, {
-		Pattern: "GET /v1/volumes/{name}/diff", Action: access.See, forwardable: true,
+		Pattern: "GET /v1/volumes/{name}/diff", Action: access.See, Forwardable: true,
 		Summary: "List the ranges that differ between two states of a volume.",
-		Query: []Parameter{
-			{"from", Text, "The earlier snapshot. Required. NAME@NUMBER names a removed snapshot of Kubernetes or Proxmox; the list then also has later changes."},
-			{"to", Text, "The later snapshot. Without it, the present."},
-			{"off", Number, "The offset in bytes at which the list begins."},
+		Query: []operation.Parameter{
+			{"from", operation.Text, "The earlier snapshot. Required. NAME@NUMBER names a removed snapshot of Kubernetes or Proxmox; the list then also has later changes."},
+			{"to", operation.Text, "The later snapshot. Without it, the present."},
+			{"off", operation.Number, "The offset in bytes at which the list begins."},
 		},
-		Handler: query[client.DiffReport](d, serveDiff),
+		Handler: operation.RawOnVolume[client.DiffReport](serveDiff),
 	}, {
-		Pattern: "POST /v1/volumes/{name}/rollback", Action: access.RollBack, Changes: true, forwardable: true, lookup: confirmedLookup,
+		Name: "snapshot rollback", Events: []client.EventKind{client.EventRolledBack},
+		Pattern: "POST /v1/volumes/{name}/rollback", Action: access.RollBack, Changes: true, Forwardable: true, Lookup: operation.ConfirmedLookup,
 		Summary: "Return a volume to a snapshot or an earlier moment.",
-		Handler: command(d, unlessStandby(unlessShared(d, d.populate.RollBack))),
-		needs: inBody(func(q *client.RollbackRequest, n *Needs) {
-			n.right(access.Override, q.Force, q.AcceptLoss, q.IgnoreSpace, q.Disconnect)
+		Handler: operation.OnVolume(operation.UnlessStandby(unlessShared(d, d.populate.RollBack))),
+		Needs: operation.InBody(func(q *client.RollbackRequest, n *operation.Needs) {
+			n.Right(access.Override, q.Force, q.AcceptLoss, q.IgnoreSpace, q.Disconnect)
 		}),
 	}, {
-		Pattern: "POST /v1/volumes/{name}/clone", Action: access.Clone, Changes: true, lookup: confirmedLookup,
+		Name: "volume clone", Events: []client.EventKind{client.EventCreated, client.EventRemoved, client.EventRenamed},
+		Pattern: "POST /v1/volumes/{name}/clone", Action: access.Clone, Changes: true, Lookup: operation.ConfirmedLookup,
 		Summary: "Make a new volume from a snapshot or an earlier moment.",
 		Query:   cloneQuery,
-		Handler: raw[client.CloneRequest, client.CloneReport](d.serveClone).or(typeOf[client.CloneUpdate]()),
-		needs:   cloneNeeds,
+		Handler: operation.Raw[client.CloneRequest, client.CloneReport](d.serveClone).Or(operation.TypeOf[client.CloneUpdate]()),
+		Needs:   cloneNeeds,
 	}, {
-		Pattern: cloneAtPattern, Action: access.Clone, Changes: true, Internal: true, lookup: noLookup,
+		Name: "volume clone", Events: []client.EventKind{client.EventCreated, client.EventRemoved, client.EventRenamed},
+		Pattern: cloneAtPattern, Action: access.Clone, Changes: true, Internal: true, Lookup: operation.NoLookup,
 		Summary: "Clone a volume as a named server has it.",
 		Query:   cloneQuery,
-		Handler: raw[client.CloneRequest, client.CloneReport](d.serveCloneAt).or(typeOf[client.CloneUpdate]()),
-		needs:   cloneNeeds,
+		Handler: operation.Raw[client.CloneRequest, client.CloneReport](d.serveCloneAt).Or(operation.TypeOf[client.CloneUpdate]()),
+		Needs:   cloneNeeds,
 	}, {
+		Name:    "volume fill",
 		Pattern: "POST /v1/volumes/{name}/fill", Action: access.Clone, Changes: true, Internal: true,
 		Summary: "Copy the next part of a clone's content.",
 		Handler: step(d, d.populate.Fill),
-		needs:   inBody(func(q *client.FillRequest, n *Needs) { n.volume(Living, q.Source) }),
+		Needs:   operation.InBody(func(q *client.FillRequest, n *operation.Needs) { n.Volume(operation.Living, q.Source) }),
 	}}
 }

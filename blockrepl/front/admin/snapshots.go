@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
@@ -87,7 +88,7 @@ func (d *API) snapshotOn(ctx context.Context, v *volume.Volume, q client.Bookmar
 	}
 	defer grant.End(ctx)
 	if q.DryRun {
-		status, err := d.servingStatus(ctx, v)
+		status, err := d.host.ServingStatus(ctx, v)
 		b := client.Bookmark{Name: q.Name, Seq: uint64(v.State().Committed), Time: d.server.Wall().UTC(), SizeBytes: status.Size, LeftSeconds: q.KeepSeconds, Held: q.Hold}
 		b.Servers = roster.Strings(roster.IDs(status.Config.InSync))
 		if q.Remove {
@@ -178,6 +179,6 @@ func serveSnapshots(w http.ResponseWriter, r *http.Request, v *volume.Volume) er
 	}
 	list := v.PointInTime().SnapshotsAt(r.Context(), at)
 	list.Stale = v.PointInTime().IsStale(r.Context(), &list)
-	answer(w, pointintime.WithMissing(list))
+	operation.Answer(w, pointintime.WithMissing(list))
 	return nil
 }

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"context"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -11,17 +10,6 @@ import (
 
 // Comes from: the table of routes, and report.go. Does: keeps commands off standbys, and adds their state to the
 // status. Goes to: package standby.
-
-// unlessStandby wraps an operator's command so that it is refused if the volume is a standby. A witness skips the
-// check, because it never learns of an activation. It forwards or refuses the command as for any other volume.
-func unlessStandby[Body, Report any](do func(context.Context, *volume.Volume, Body) (Report, error)) func(context.Context, *volume.Volume, Body) (Report, error) {
-	return func(ctx context.Context, v *volume.Volume, q Body) (none Report, err error) {
-		if err := v.CheckNoStandby(); err != nil && v.State().HasCopy {
-			return none, err
-		}
-		return do(ctx, v, q)
-	}
-}
 
 // addStandby adds the standby's state and problems to a volume's status st, and to away, the explanation that is worded
 // for other servers.

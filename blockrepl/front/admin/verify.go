@@ -1,18 +1,17 @@
 package admin
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -45,27 +44,25 @@ func (d *API) diagnosisForAll(ctx context.Context, v *volume.Volume) *diagnosis 
 	return &diagnosis{VolumeStatus: &st, say: explain.Speaker{Volume: v.Name(), Self: d.server.ID(), Passes: d.server.Passes, Away: true}}
 }
 
-// verifyElsewhere has another server run a verify (scrub) request, and reports whether it did. That is needed if this
+// verifyElsewhere has another server run a verify (scrub) request in place of next. That is needed if this
 // server has no copy, or if the request accepts another server's image. A request that is addressed to this server is
 // not forwarded, and fails here.
-func (d *API) verifyElsewhere(w http.ResponseWriter, r *http.Request, body []byte) bool {
-	t := targetOf(r)
+func (d *API) verifyElsewhere(ctx context.Context, in *operation.Input, next operation.Run) (any, error) {
+	t := in.Target
 	self := d.server.ID().String()
-	var q client.VerifyRequest
-	if r.URL.Query().Has(relay.Passed) || readBody(bytes.NewReader(body), &q) != nil {
-		return false
+	q := *in.Body.(*client.VerifyRequest)
+	if in.Query.Has(relay.Passed) || in.Undecoded != nil {
+		return next(ctx, in)
 	}
-	if st, ok := d.Volume(r.Context(), t.name); ok && (len(st.Roster) == 0 || slices.Contains(copies(st.Roster), self) && cmp.Or(q.Accept, self) == self) {
-		return false
+	if st, ok := d.Volume(ctx, t.Name); ok && (len(st.Roster) == 0 || slices.Contains(copies(st.Roster), self) && cmp.Or(q.Accept, self) == self) {
+		return next(ctx, in)
 	}
-	poll := d.PollStatus(r.Context(), "")
-	v := poll.ClusterVolume(t.name)
-	if v == nil || !t.id.IsZero() && t.id.String() != v.UUID {
-		return false
+	poll := d.PollStatus(ctx, "")
+	v := poll.ClusterVolume(t.Name)
+	if v == nil || !t.ID.IsZero() && t.ID.String() != v.UUID {
+		return next(ctx, in)
 	}
-	report, err := d.verifyAtCopy(r.Context(), v, q)
-	answerOrRefuse(w, report, err)
-	return true
+	return d.verifyAtCopy(ctx, v, q)
 }
 
 // verifyAtCopy sends a verify request to the volume's copies one after another, the master first, until one succeeds. A
@@ -81,13 +78,14 @@ func (d *API) verifyAtCopy(ctx context.Context, v *client.ClusterVolume, q clien
 		order = order[:min(1, len(order))]
 	}
 	var failure error
-	t := target{name: v.Name}
-	_ = t.id.UnmarshalText([]byte(v.UUID)) // without a valid uuid, the request goes by the name
+	in := *operation.InputOf(ctx)
+	in.Target = operation.Target{Name: v.Name}
+	_ = in.Target.ID.UnmarshalText([]byte(v.UUID)) // without a valid uuid, the request goes by the name
 	for _, name := range order {
 		var r client.VerifyReport
 		id, err := record.ParseServerID(name)
 		if err == nil {
-			r, err = relay.Post[client.VerifyReport](ctx, d.server.Relay, id, d.forwardedPath(t, "verify"), q)
+			r, err = relay.Post[client.VerifyReport](ctx, d.server.Relay, id, in.PassTo(id, "").URI, q)
 		}
 		if err == nil {
 			r.Server = name

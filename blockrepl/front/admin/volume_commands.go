@@ -12,14 +12,15 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: volume create, rename, remove and restore, which any server accepts. Does: parses
 // the request, or forwards it to a server that has the volume. Goes to: package lifecycle.
 
-func (d *API) create(ctx context.Context, t target, q client.CreateRequest) (out client.CreateReport, err error) {
-	name := t.name
+func (d *API) create(ctx context.Context, t operation.Target, q client.CreateRequest) (out client.CreateReport, err error) {
+	name := t.Name
 	o, err := newOptions(name, &q)
 	if err == nil {
 		err = cmp.Or(d.checkNotDraining(o.All()...), d.checkCeilingsOfNew(&o))
@@ -47,17 +48,17 @@ func (d *API) create(ctx context.Context, t target, q client.CreateRequest) (out
 
 // removesHere reports whether this server handles a request to remove a volume instead of forwarding it. Package
 // lifecycle may still pass the removal to the master.
-func (d *API) removesHere(t target) bool {
-	return d.server.Volume(t.name) != nil && t.id.IsZero() || d.isLocal(t) || strings.Contains(t.name, "~") && d.server.Lifecycle().Keeps(t.name)
+func (d *API) removesHere(t operation.Target) bool {
+	return d.server.Volume(t.Name) != nil && t.ID.IsZero() || d.host.IsLocal(t) || strings.Contains(t.Name, "~") && d.server.Lifecycle().Keeps(t.Name)
 }
 
-func (d *API) remove(ctx context.Context, t target, q client.RemoveRequest) (out client.RemoveReport, err error) {
+func (d *API) remove(ctx context.Context, t operation.Target, q client.RemoveRequest) (out client.RemoveReport, err error) {
 	skip := lifecycle.Override{Clients: q.Force || q.Disconnect, Majority: q.Force || q.NoMajority, Loss: q.Force || q.AcceptLoss}
-	kept, err := d.server.Lifecycle().RemoveWith(ctx, lifecycle.Removal{Name: t.name, ID: t.id, Skip: skip, Copy: q.Copy, DryRun: q.DryRun})
+	kept, err := d.server.Lifecycle().RemoveWith(ctx, lifecycle.Removal{Name: t.Name, ID: t.ID, Skip: skip, Copy: q.Copy, DryRun: q.DryRun})
 	if err != nil {
 		return out, err
 	}
-	out.Volume = t.name
+	out.Volume = t.Name
 	if kept {
 		out.KeptSeconds = int64(lifecycle.RemovedKept.Seconds())
 	}
@@ -66,8 +67,8 @@ func (d *API) remove(ctx context.Context, t target, q client.RemoveRequest) (out
 
 // renameForOperator is like rename, but first checks whether the operator may rename the volume if it is a standby. The
 // servers themselves rename standbys through server.RenameRoute, without that check.
-func (d *API) renameForOperator(ctx context.Context, t target, q client.RenameRequest) (out client.RenameReport, err error) {
-	if v := d.local(t); v != nil {
+func (d *API) renameForOperator(ctx context.Context, t operation.Target, q client.RenameRequest) (out client.RenameReport, err error) {
+	if v := d.host.Local(t); v != nil {
 		if err := d.standby.CheckRename(v, q.To); err != nil {
 			return out, err
 		}
@@ -78,38 +79,33 @@ func (d *API) renameForOperator(ctx context.Context, t target, q client.RenameRe
 	return out, err
 }
 
-func (d *API) rename(ctx context.Context, t target, q client.RenameRequest) (out client.RenameReport, err error) {
-	also, err := d.server.Lifecycle().Rename(ctx, t.name, t.id, q)
+func (d *API) rename(ctx context.Context, t operation.Target, q client.RenameRequest) (out client.RenameReport, err error) {
+	also, err := d.server.Lifecycle().Rename(ctx, t.Name, t.ID, q)
 	return client.RenameReport{Volume: q.To, OldNames: append([]string{}, also...)}, err
 }
 
 // lastRemoved wraps next so that the name in a request means the volume that was most recently removed under that name.
 // It runs before the request is forwarded to a server that keeps the volume.
-func (d *API) lastRemoved(next Handler) Handler {
-	wrapped := next
-	wrapped.serve = func(w http.ResponseWriter, r *http.Request) {
-		name, err := d.server.Lifecycle().LastRemoved(r.Context(), r.PathValue("name"))
-		if err != nil {
-			refuse(w, err)
-			return
-		}
-		r.SetPathValue("name", name)
-		next.serve(w, r)
+func (d *API) lastRemoved(ctx context.Context, in *operation.Input, next operation.Run) (any, error) {
+	name, err := d.server.Lifecycle().LastRemoved(ctx, in.Target.Name)
+	if err != nil {
+		return nil, err
 	}
-	return wrapped
+	in.Target.Name = name
+	return next(ctx, in)
 }
 
-func (d *API) restore(ctx context.Context, t target, q client.RestoreRequest) (out client.RestoreReport, err error) {
-	reservation, err := d.server.Storage().ReserveForRestore(ctx, t.name, q.DryRun)
+func (d *API) restore(ctx context.Context, t operation.Target, q client.RestoreRequest) (out client.RestoreReport, err error) {
+	reservation, err := d.server.Storage().ReserveForRestore(ctx, t.Name, q.DryRun)
 	if err != nil {
 		return out, err
 	}
 	if q.DryRun {
-		out.Volume, err = d.server.Lifecycle().PlanRestore(ctx, t.name, q.Force)
+		out.Volume, err = d.server.Lifecycle().PlanRestore(ctx, t.Name, q.Force)
 		out.Warning = reservation.Warning
 		return out, err
 	}
-	out.Volume, err = d.server.Lifecycle().Restore(ctx, t.name, q.Force)
+	out.Volume, err = d.server.Lifecycle().Restore(ctx, t.Name, q.Force)
 	reservation.End(ctx, err)
 	if err != nil {
 		return out, err
@@ -123,7 +119,7 @@ func (d *API) restore(ctx context.Context, t target, q client.RestoreRequest) (o
 
 // presence serves GET /v1/volumes/{name}/presence?uuid=.
 func (d *API) presence(w http.ResponseWriter, r *http.Request) {
-	t := targetOf(r)
-	p := d.server.Lifecycle().Presence(r.Context(), t.name, t.id)
-	answer(w, client.Presence{Gone: p.Gone, Silent: roster.Strings(p.Silent)})
+	t := operation.InputOf(r.Context()).Target
+	p := d.server.Lifecycle().Presence(r.Context(), t.Name, t.ID)
+	operation.Answer(w, client.Presence{Gone: p.Gone, Silent: roster.Strings(p.Silent)})
 }

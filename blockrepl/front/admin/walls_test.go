@@ -21,6 +21,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/blockrepl/plugs"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -177,7 +179,7 @@ func (w *teams) populate() {
 
 // bodyFor returns a plausible body of a route, which names s wherever it can. It goes by the names of the fields, so that
 // it also fits the routes that are added later.
-func bodyFor(rt *admin.Route, s subject) string {
+func bodyFor(rt *operation.Route, s subject) string {
 	if rt.Request == nil {
 		return ""
 	}
@@ -213,12 +215,12 @@ func bodyFor(rt *admin.Route, s subject) string {
 }
 
 // passesOn reports whether the route passes any request on to another server. callsOf makes that a request for the status.
-func passesOn(rt *admin.Route) bool { return strings.HasSuffix(rt.Pattern, "{path...}") }
+func passesOn(rt *operation.Route) bool { return strings.HasSuffix(rt.Pattern, "{path...}") }
 
 type call struct{ method, path, body string }
 
 // callsOf returns requests to a route about s: one without parameters, and one for each parameter that selects volumes.
-func callsOf(rt *admin.Route, s subject) (calls []call) {
+func callsOf(rt *operation.Route, s subject) (calls []call) {
 	path := strings.NewReplacer("{name}", url.PathEscape(s.name), "{id}", s.job, "{server}", "a", "{path...}", "status", "{$}", "",
 		"{project}", cmp.Or(s.project, "shop")).Replace(rt.Path())
 	key := url.QueryEscape(cmp.Or(s.uuid, s.name))
@@ -238,7 +240,7 @@ func callsOf(rt *admin.Route, s subject) (calls []call) {
 		}
 	}
 	for _, query := range queries {
-		if s.uuid != "" && slices.ContainsFunc(rt.Parameters(), func(p admin.Parameter) bool { return p.Name == client.UUIDParameter }) {
+		if s.uuid != "" && slices.ContainsFunc(rt.Parameters(), func(p operation.Parameter) bool { return p.Name == client.UUIDParameter }) {
 			query += "&uuid=" + s.uuid
 		}
 		calls = append(calls, call{cmp.Or(rt.Method(), http.MethodGet), path + "?" + query, bodyFor(rt, s)})
@@ -287,7 +289,7 @@ func TestWalls(t *testing.T) {
 		w.populate()
 		before := w.foreignState()
 		requests := 0
-		for _, rt := range admin.Routes() {
+		for _, rt := range admin.Routes(plugs.All()...) {
 			done := map[call]bool{}
 			for _, s := range w.subjects {
 				twins := callsOf(&rt, s.twin())
@@ -311,7 +313,7 @@ func TestWalls(t *testing.T) {
 
 // checkLimitedRoles sends c as the operator and as the viewer of project shop, in every way. twin is the same request
 // about a volume that does not exist. It returns the number of requests.
-func (w *teams) checkLimitedRoles(t *testing.T, rt *admin.Route, s subject, c, twin call) (requests int) {
+func (w *teams) checkLimitedRoles(t *testing.T, rt *operation.Route, s subject, c, twin call) (requests int) {
 	// A request that takes a name in the project learns whether that name is free, and may name a backup besides.
 	takesName := (rt.Action == access.Create || strings.HasSuffix(rt.Pattern, "/plan-restore")) && !strings.HasPrefix(s.absent, "blog-")
 	for _, id := range []access.Identity{shopOperator, shopViewer} {
@@ -394,9 +396,9 @@ func (w *teams) checkUnlimitedRoles(t *testing.T) {
 		apis = append(apis, admin.New(s, admin.Options{Intercept: func(w http.ResponseWriter, _ *http.Request, _ *admin.Request) bool {
 			w.WriteHeader(http.StatusNoContent)
 			return true
-		}}))
+		}}, plugs.All()...))
 	}
-	for _, rt := range admin.Routes() {
+	for _, rt := range admin.Routes(plugs.All()...) {
 		for _, s := range w.subjects {
 			c := callsOf(&rt, s)[0]
 			for _, role := range []access.Role{access.Admin, access.Viewer, ""} {

@@ -49,8 +49,13 @@ func forwardDecoded[Answer any](ctx context.Context, r *Relay, to record.ServerI
 	if err != nil {
 		return a, err
 	}
-	err = decodeReply(to, &wire.Answer{Status: uint16(status), Body: body}, &a)
+	err = DecodeForwarded(to, status, body, &a)
 	return a, err
+}
+
+// DecodeForwarded decodes an answer that Forward has returned, or returns the error in it.
+func DecodeForwarded(from record.ServerID, status int, body []byte, into any) error {
+	return decodeReply(from, &wire.Answer{Status: uint16(status), Body: body}, into)
 }
 
 // SetHandler sets the admin handler that serves forwarded requests.

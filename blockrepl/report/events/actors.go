@@ -20,35 +20,19 @@ import (
 // aftermath is how long a command's events may follow its end on this server.
 const aftermath = 2 * time.Second
 
-// causes lists the kinds of events that each command causes. The commands are named as in the audit trail.
-var causes = map[string][]client.EventKind{
-	"volume create":         {client.EventCreated},
-	"volume clone":          {client.EventCreated, client.EventRemoved, client.EventRenamed},
-	"volume remove":         {client.EventRemoved},
-	"volume undelete":       {client.EventRestored},
-	"volume recover":        {client.EventRestored},
-	"volume rename":         {client.EventRenamed},
-	"volume resize":         {client.EventResized},
-	"volume set":            {client.EventOptions, client.EventSettings, client.EventPlacement},
-	"volume promote":        {client.EventMaster},
-	"volume resolve":        {client.EventMaster, client.EventSplitOver},
-	"volume member":         {client.EventMember, client.EventMemberGone},
-	"volume member exclude": {client.EventExcluded},
-	"snapshot remove":       {client.EventBookmarkRemoved},
-	"snapshot rollback":     {client.EventRolledBack},
-	"backup restore":        {client.EventRestored},
-	"backup activate":       {client.EventActivated},
-	"server cordon":         {client.EventCordoned, client.EventMaintenance, client.EventUncordoned},
-	"server drain":          {client.EventDraining, client.EventUndrained},
-	"disk drain":            {client.EventDiskDraining, client.EventDiskUndrained},
-	"cert revoke":           {client.EventCertificateRevoked},
-	"cert install":          {client.EventCertificateRenewed},
-}
-
 // Actors knows for whom this server is working. The zero value is ready to use, and safe for concurrent use.
 type Actors struct {
 	mu   sync.Mutex
 	work map[string]*work
+	// causes lists the kinds of events that each command causes. The commands are named as in the audit trail.
+	causes map[string][]client.EventKind
+}
+
+// Declare says which kinds of events each command causes.
+func (a *Actors) Declare(causes map[string][]client.EventKind) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.causes = causes
 }
 
 // work is what one actor does with one command.
@@ -65,12 +49,12 @@ func (w *work) isOver() bool { return w.running == 0 && time.Since(w.ended) > af
 // Begin notes that the server works on the command in id. The caller must call end, and says there whether the work may
 // have had an effect.
 func (a *Actors) Begin(actor string, id access.Identity) (end func(effect bool)) {
-	if causes[id.Command] == nil {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.causes[id.Command] == nil {
 		return func(bool) {}
 	}
 	key := strings.Join(append([]string{actor, id.Command}, id.Volumes...), "\n")
-	a.mu.Lock()
-	defer a.mu.Unlock()
 	if a.work == nil {
 		a.work = map[string]*work{}
 	}
@@ -99,7 +83,7 @@ func (a *Actors) Of(e *client.StateChange) string {
 	defer a.mu.Unlock()
 	for _, w := range a.work {
 		switch {
-		case w.isOver() || !slices.Contains(causes[w.command], e.Kind):
+		case w.isOver() || !slices.Contains(a.causes[w.command], e.Kind):
 		case len(w.volumes) > 0 && !slices.ContainsFunc(w.volumes, isVolume):
 		case w.running > 0:
 			running = append(running, w.actor)

@@ -3,12 +3,13 @@ package provision
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
+	"net/http"
 	"net/netip"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
@@ -29,7 +30,9 @@ const withdrawalWait = 25 * time.Second
 const clientsWait = 5 * time.Second
 
 // ErrNeedsAdmin marks the refusal of a command about a share that only an admin may manage.
-var ErrNeedsAdmin = errors.New("the share has an address or a port that belongs to the whole cluster")
+var ErrNeedsAdmin = fault.Kind{
+	Cause: client.CauseForbidden, Status: http.StatusForbidden, LacksRight: string(access.ManageShares), Next: "ask an admin of the cluster",
+}.New("the share has an address or a port that belongs to the whole cluster")
 
 // checkRight refuses a sender who may not manage such a share. The table of routes cannot do that, because the right
 // depends on the stored share.

@@ -20,6 +20,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/plugs"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -133,7 +134,7 @@ func (m *machine) start(prepare func(*process)) error {
 	if m.w.serve != nil {
 		m.w.serve(p)
 	} else {
-		p.door = admin.New(srv, admin.Options{})
+		p.door = admin.New(srv, admin.Options{}, plugs.All()...)
 		p.commands = p.door
 	}
 	p.disk.slow.Store(int64(m.w.slow))

@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/plugs"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -109,7 +110,7 @@ func (w *world) removeOthers() {
 	servers := make([]*server.Server, len(w.machines))
 	for i, m := range w.machines {
 		servers[i] = m.process().srv
-		admin.New(servers[i], admin.Options{})
+		admin.New(servers[i], admin.Options{}, plugs.All()...)
 	}
 	for _, s := range servers {
 		for _, v := range s.Volumes() {

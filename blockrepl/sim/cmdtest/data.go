@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/plugs"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -45,7 +46,7 @@ func TwoVolumesWith(t *testing.T, end func(*server.Server) error) (data, uuid st
 		}
 		c.Close()
 	}
-	st, _ := admin.New(s, admin.Options{}).Volume(t.Context(), "vol0")
+	st, _ := admin.New(s, admin.Options{}, plugs.All()...).Volume(t.Context(), "vol0")
 	uuid = st.UUID
 	if err := end(s); err != nil {
 		t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/plugs"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
@@ -41,7 +42,7 @@ func AsRoot(ctx context.Context) context.Context {
 func APIOf(s *server.Server) API {
 	api, ok := apis.Load(s)
 	if !ok {
-		api, _ = apis.LoadOrStore(s, admin.New(s, admin.Options{}))
+		api, _ = apis.LoadOrStore(s, admin.New(s, admin.Options{}, plugs.All()...))
 	}
 	return API{api.(*admin.API)}
 }

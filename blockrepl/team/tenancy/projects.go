@@ -22,6 +22,7 @@ import (
 	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
@@ -116,6 +117,11 @@ func (s *Service) Ceilings(v *volume.Volume) (iops, bandwidthBytes int64) {
 type CeilingError struct{ text string }
 
 func (e *CeilingError) Error() string { return e.text }
+
+// FaultKind implements fault.Carrier.
+func (*CeilingError) FaultKind() fault.Kind {
+	return fault.Kind{Cause: client.CauseOverQuota, Permanent: true}
+}
 
 // CheckCeilings returns a *CeilingError if a limit that is asked for is above the ceiling of project p. A limit may be
 // nil.

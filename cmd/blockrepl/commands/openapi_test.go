@@ -19,6 +19,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/plugs"
 	"github.com/getkin/kin-openapi/openapi3"
 	"github.com/google/jsonschema-go/jsonschema"
 )
@@ -43,7 +44,7 @@ type response struct {
 }
 
 var described = sync.OnceValue(func() *description {
-	document, err := admin.OpenAPI("test")
+	document, err := admin.OpenAPI("test", admin.Routes(plugs.All()...))
 	d := &description{router: http.NewServeMux()}
 	if err == nil {
 		d.text, err = json.Marshal(document)
@@ -119,7 +120,7 @@ func TestOpenAPIDocumentIsValid(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, rt := range admin.Routes() {
+	for _, rt := range admin.Routes(plugs.All()...) {
 		if !rt.Internal && document.Paths.Value(rt.Path()).GetOperation(rt.Method()).Extensions["x-blockrepl-action"] != string(rt.Action) {
 			t.Errorf("%s does not name its action", rt.Pattern)
 		}
@@ -169,7 +170,7 @@ func (seen *endings) checkAnswer(t *testing.T, r *http.Request, resp *http.Respo
 
 // checkRoutes wants a successful answer of each route for programs.
 func (seen *endings) checkRoutes(t *testing.T) {
-	for _, rt := range admin.Routes() {
+	for _, rt := range admin.Routes(plugs.All()...) {
 		if _, ok := seen.Load(succeeded{rt.Pattern}); !ok && !rt.Internal && !slices.Contains(slices.Concat(daemonRoutes, neverSucceeding), rt.Pattern) {
 			t.Errorf("no answer of %s was checked: add a line to clusterLines that succeeds, or a request to untypedRequests", rt.Pattern)
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/plugs"
 	"github.com/blockrepl/blockrepl/blockrepl/report/hook"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
@@ -220,7 +221,7 @@ func (d *process) startServing(ctx context.Context, open *listeners) (err error)
 	if d.reloads.limited {
 		options.Intercept = d.answerAsLimitedDoor
 	}
-	d.api = admin.New(d.server, options)
+	d.api = admin.New(d.server, options, plugs.All()...)
 	close(d.serving)
 	d.reloads.keys.attach(d.nbd, d.server.Trust())
 	(&renewals{keys: d.reloads.keys, server: d.server}).register(d.api)

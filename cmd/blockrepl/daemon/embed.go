@@ -5,6 +5,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
+	"github.com/blockrepl/blockrepl/blockrepl/plugs"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/nbd"
@@ -24,7 +25,7 @@ func Embed(server *server.Server, cfg *config.Config, log *slog.Logger) (*Embedd
 	if err != nil {
 		return nil, err
 	}
-	r.api = admin.New(server, admin.Options{Certificates: r.keys.certificates})
+	r.api = admin.New(server, admin.Options{Certificates: r.keys.certificates}, plugs.All()...)
 	r.server = server
 	r.invited.log = log
 	r.keys.attach(nil, server.Trust())

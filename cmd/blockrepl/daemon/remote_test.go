@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/plugs"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
@@ -23,7 +24,7 @@ func TestCertificatePermissions(t *testing.T) {
 			w.WriteHeader(http.StatusNoContent)
 			return true
 		}
-		checkCertificatePermissions(t, admin.New(c.Servers[0], admin.Options{Intercept: admitted}))
+		checkCertificatePermissions(t, admin.New(c.Servers[0], admin.Options{Intercept: admitted}, plugs.All()...))
 	})
 }
 

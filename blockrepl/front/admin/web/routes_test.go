@@ -7,12 +7,13 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin/web"
+	"github.com/blockrepl/blockrepl/blockrepl/plugs"
 )
 
 func TestEachButtonHasTheRightOfItsRoute(t *testing.T) {
 	router := http.NewServeMux()
 	rights := map[string]access.Action{}
-	for _, route := range admin.Routes() {
+	for _, route := range admin.Routes(plugs.All()...) {
 		router.Handle(route.Pattern, http.NotFoundHandler())
 		rights[route.Pattern] = route.Action
 	}

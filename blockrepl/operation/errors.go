@@ -1,33 +1,32 @@
-package admin
+package operation
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
 	"strings"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
-	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
-	"github.com/blockrepl/blockrepl/blockrepl/share/provision"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
-	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // Comes from: any handler that fails. Does: maps the error to a code and an HTTP status. Goes to: the caller, as
 // a client.CommandError.
 
-// errorCodes classifies errors. The first match wins, and an error without one is a refusal. An incomplete command
+// errorCodes classifies the replicator's own errors; any other error carries a fault.Kind. The first match wins,
+// and an error without one is a refusal. An incomplete command
 // comes before its possible causes, because their codes tell the client that nothing has changed.
 var errorCodes = []struct {
 	matches func(error) bool
@@ -43,20 +42,11 @@ var errorCodes = []struct {
 	{is(server.ErrBadRequest), client.CodeBadRequest, http.StatusBadRequest},
 	{is(server.ErrNotFound), client.CodeNotFound, http.StatusNotFound},
 	{ends(client.OutcomeUnknown), client.CodeTimeout, http.StatusGatewayTimeout},
-	{is(archive.ErrKey), client.CodeBadRequest, http.StatusBadRequest},
 	{is(terms.ErrSeveral), client.CodeBadRequest, http.StatusBadRequest},
-	{is(archive.ErrMissing), client.CodeNotFound, http.StatusNotFound},
 	{is(pointintime.ErrDamaged), client.CodeDamaged, http.StatusInternalServerError},
 	{is(volume.ErrStopped), client.CodeRefused, http.StatusServiceUnavailable},
 	{is(replica.ErrFailed), client.CodeRefused, http.StatusServiceUnavailable},
-	{isType[*archiveError], client.CodeRefused, http.StatusBadGateway},
-	{is(provision.ErrNeedsAdmin), client.CodeRefused, http.StatusForbidden},
 }
-
-// permanentError wraps a refusal that a retry cannot overcome. classify sets client.CommandError.Permanent for it.
-type permanentError struct{ error }
-
-func (e permanentError) Unwrap() error { return e.error }
 
 func is(target error) func(error) bool { return func(err error) bool { return errors.Is(err, target) } }
 
@@ -81,13 +71,16 @@ func stoppedBeforeEffect(err error) bool {
 	if !errors.Is(err, volume.ErrStopped) {
 		return false
 	}
-	_, e := classify(err)
+	_, e := Classify(err)
 	return e.Code == client.CodeRefused
 }
 
-// classify returns the HTTP status and the response body for an error. A refusal relayed from another server keeps its
+// Classify returns the HTTP status and the response body for an error. A refusal relayed from another server keeps its
 // code.
-func classify(err error) (status int, e client.CommandError) {
+func Classify(err error) (status int, e client.CommandError) {
+	if f, ok := err.(*Failure); ok {
+		return f.Status, f.Body
+	}
 	e.Text = err.Error()
 	for _, kind := range []error{server.ErrBadRequest, server.ErrNotFound} {
 		e.Text = strings.TrimPrefix(e.Text, kind.Error()+": ") // drop the prefix, because e.Code says the same
@@ -103,19 +96,23 @@ func classify(err error) (status int, e client.CommandError) {
 	if errors.Is(err, replica.ErrNeedsFlag) {
 		e.Needs = "--force"
 	}
-	if errors.Is(err, provision.ErrNeedsAdmin) {
-		e.LacksRight = string(access.ManageShares)
-		e.Next = askAnAdmin
-	}
+	kind := fault.KindOf(err)
+	e.LacksRight = kind.LacksRight
+	e.Next = cmp.Or(kind.Next, e.Next)
+	e.Cause = causeOf(err)
 	theirs, relayed := errors.AsType[*client.CommandError](err)
 	e.Overcommitted = isType[*overcommit.Error](err) || relayed && theirs.Overcommitted
-	e.OverQuota = isType[*directory.QuotaError](err) || isType[*tenancy.CeilingError](err) || relayed && theirs.OverQuota
-	e.Permanent = isType[permanentError](err) || isType[*tenancy.CeilingError](err) || relayed && theirs.Permanent
+	e.OverQuota = isType[*directory.QuotaError](err) || kind.Cause == client.CauseOverQuota || relayed && theirs.OverQuota
+	e.Permanent = kind.Permanent || relayed && theirs.Permanent
 	for _, row := range errorCodes {
 		if row.matches(err) {
 			e.Code = row.code
 			return row.status, e
 		}
+	}
+	if kind.Status != 0 {
+		e.Code = cmp.Or(kind.Code, client.CodeRefused)
+		return kind.Status, e
 	}
 	e.Code = client.CodeRefused
 	if relayed && theirs.Code != "" {
@@ -129,32 +126,41 @@ func classify(err error) (status int, e client.CommandError) {
 	return http.StatusConflict, e
 }
 
-// failureMessage returns the log's message for a command that has ended with err.
-func failureMessage(err error) string {
+// FailureMessage returns the log's message for a command that has ended with err.
+func FailureMessage(err error) string {
 	if client.IsRefusal(err) {
 		return "command refused"
 	}
 	return "command failed, and may have taken effect"
 }
 
-// refuse sends the answer for an error.
-func refuse(w http.ResponseWriter, err error) {
-	status, e := classify(err)
-	answerError(w, status, e)
-}
-
-// refuseWithAdvice is like refuse, and adds the advice for the volume's state where that may be the cause.
-func (d *API) refuseWithAdvice(ctx context.Context, w http.ResponseWriter, v *volume.Volume, err error) {
-	httpStatus, e := classify(err)
+// withAdvice classifies err, and adds the advice for the volume's state where that may be the cause.
+func (h *Host) withAdvice(ctx context.Context, v *volume.Volume, err error) error {
+	httpStatus, e := Classify(err)
 	// Add no advice if a flag is needed, because the advice would suggest the same command without the flag.
 	if e.Needs == "" && !e.OverQuota && e.Code != client.CodeBadRequest && e.Code != client.CodeNotFound {
 		// Advice for a healthy volume, such as about a slow server, is unrelated to the refusal.
 		if status, err := v.StatusSoon(ctx); err == nil && status.State != health.Healthy {
-			_, e.Next = explain.Status(&status, d.server.Passes)
+			_, e.Next = explain.Status(&status, h.Server.Passes)
 			if status.State == health.SplitBrain && e.Code == client.CodeRefused {
 				e.Code = client.CodeSplitBrain
 			}
 		}
 	}
-	answerError(w, httpStatus, e)
+	return &Failure{httpStatus, e}
+}
+
+// Failure is an error that has been classified. Unless it is wrapped, it is answered as it is.
+type Failure struct {
+	Status int
+	Body   client.CommandError
+}
+
+func (f *Failure) Error() string { return f.Body.Error() }
+func (f *Failure) Unwrap() error { return &f.Body }
+
+// FailureOf classifies err.
+func FailureOf(err error) *Failure {
+	status, e := Classify(err)
+	return &Failure{status, e}
 }

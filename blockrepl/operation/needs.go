@@ -1,4 +1,4 @@
-package admin
+package operation
 
 import (
 	"net/url"
@@ -11,7 +11,7 @@ import (
 )
 
 // Comes from: a request's path, query and body. Does: lists the volumes that the request names, and the rights that its
-// flags need. Goes to: the access check in gate.go.
+// flags need. Goes to: the access check of package admin.
 
 // Naming says among which volumes a name or a uuid is looked up.
 type Naming int
@@ -41,60 +41,62 @@ type Needs struct {
 	Rights []access.Action
 }
 
-// volume adds a volume, unless the request has left its name out.
-func (n *Needs) volume(naming Naming, name string) {
+// Volume adds a volume, unless the request has left its name out.
+func (n *Needs) Volume(naming Naming, name string) {
 	if name != "" {
 		n.Volumes = append(n.Volumes, Named{Naming: naming, Name: name})
 	}
 }
 
-// uuid is like volume, for a volume that the request names by its uuid.
-func (n *Needs) uuid(naming Naming, uuid string) {
+// UUID is like Volume, for a volume that the request names by its uuid.
+func (n *Needs) UUID(naming Naming, uuid string) {
 	if uuid != "" {
 		n.Volumes = append(n.Volumes, Named{Naming: naming, UUID: uuid})
 	}
 }
 
-// right adds a right if any of the conditions holds.
-func (n *Needs) right(action access.Action, conditions ...bool) {
+// Right adds a right if any of the conditions holds.
+func (n *Needs) Right(action access.Action, conditions ...bool) {
 	if slices.Contains(conditions, true) && !slices.Contains(n.Rights, action) {
 		n.Rights = append(n.Rights, action)
 	}
 }
 
-// place adds the right that it takes to name an archive other than the cluster's own.
-func (n *Needs) place(p client.ArchivePlace) { n.right(access.NamePath, p.URL != "", p.Key != "") }
+// Place adds the right that it takes to name an archive other than the cluster's own.
+func (n *Needs) Place(p client.ArchivePlace) { n.Right(access.NamePath, p.URL != "", p.Key != "") }
 
-// options adds the right that it takes to give a new volume's image a path.
-func (n *Needs) options(values map[string]string) {
-	n.right(access.NamePath, values[option.Image] != "")
+// Options adds the right that it takes to give a new volume's image a path.
+func (n *Needs) Options(values map[string]string) {
+	n.Right(access.NamePath, values[option.Image] != "")
 }
 
-// needsFunc adds to Needs what a request's query or body names. inQuery and inBody make one.
-type needsFunc struct {
-	body reflect.Type // the type of body that add reads, or nil
+// NeedsFunc adds to Needs what a request's query or body names. InQuery and InBody make one.
+type NeedsFunc struct {
+	Body reflect.Type // the type of body that add reads, or nil
 	add  func(query url.Values, body any, n *Needs)
 }
 
-func inQuery(add func(url.Values, *Needs)) needsFunc {
-	return needsFunc{add: func(query url.Values, _ any, n *Needs) { add(query, n) }}
+// InQuery finds the needs in a request's query.
+func InQuery(add func(url.Values, *Needs)) NeedsFunc {
+	return NeedsFunc{add: func(query url.Values, _ any, n *Needs) { add(query, n) }}
 }
 
-func inBody[Body any](add func(*Body, *Needs)) needsFunc {
-	return needsFunc{reflect.TypeFor[Body](), func(_ url.Values, body any, n *Needs) {
+// InBody finds the needs in a request's body.
+func InBody[Body any](add func(*Body, *Needs)) NeedsFunc {
+	return NeedsFunc{reflect.TypeFor[Body](), func(_ url.Values, body any, n *Needs) {
 		if q, ok := body.(*Body); ok { // only an admin gets on with a body that cannot be decoded
 			add(q, n)
 		}
 	}}
 }
 
-// needsOf returns what a request to the route needs. name is the value of {name} in its path.
-func (rt *Route) needsOf(name string, query url.Values, body any) (n Needs) {
+// NeedsOf returns what a request to the route needs. name is the value of {name} in its path.
+func (rt *Route) NeedsOf(name string, query url.Values, body any) (n Needs) {
 	if name != "" {
-		n.Volumes = []Named{{rt.pathNames, name, query.Get(client.UUIDParameter)}}
+		n.Volumes = []Named{{rt.PathNames, name, query.Get(client.UUIDParameter)}}
 	}
-	if rt.needs.add != nil {
-		rt.needs.add(query, body, &n)
+	if rt.Needs.add != nil {
+		rt.Needs.add(query, body, &n)
 	}
 	return n
 }

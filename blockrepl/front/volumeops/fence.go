@@ -1,4 +1,4 @@
-package admin
+package volumeops
 
 import (
 	"context"
@@ -14,15 +14,15 @@ import (
 // fence reports a client's highest fencing token. If q.Token is set, fence first raises the token to that value, so
 // that the client's connections with lower tokens can no longer write. It runs on the master, because another copy may
 // be resyncing.
-func (d *API) fence(ctx context.Context, v *volume.Volume, q client.FenceRequest) (out client.FenceReport, err error) {
+func (s *service) fence(ctx context.Context, v *volume.Volume, q client.FenceRequest) (out client.FenceReport, err error) {
 	if q.Client, err = identityOf(q.Client); err != nil {
 		return out, err
 	}
-	status, err := d.servingStatus(ctx, v)
+	status, err := s.host.ServingStatus(ctx, v)
 	if err != nil {
 		return out, err
 	}
-	if master := status.Config.Master(); master != d.server.ID() && !master.IsZero() {
+	if master := status.Config.Master(); master != s.host.Server.ID() && !master.IsZero() {
 		return out, &replica.ElsewhereError{Server: master}
 	}
 	if q.Token != 0 {
@@ -39,7 +39,7 @@ func (d *API) fence(ctx context.Context, v *volume.Volume, q client.FenceRequest
 }
 
 // admitClient lifts the bar on a client's name.
-func (d *API) admitClient(ctx context.Context, v *volume.Volume, q client.AdmitRequest) (out client.AdmitReport, err error) {
+func (s *service) admitClient(ctx context.Context, v *volume.Volume, q client.AdmitRequest) (out client.AdmitReport, err error) {
 	identity, err := identityOf(q.Client)
 	if err != nil {
 		return out, err

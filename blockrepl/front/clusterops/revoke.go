@@ -1,4 +1,4 @@
-package admin
+package clusterops
 
 import (
 	"context"
@@ -16,15 +16,15 @@ import (
 // another CA may have a name that blockrepl would not accept.
 const holderNameMax = 253
 
-func (d *API) revoke(ctx context.Context, q client.RevokeRequest) (none client.RevokeReport, err error) {
+func (s *service) revoke(ctx context.Context, q client.RevokeRequest) (none client.RevokeReport, err error) {
 	id, _ := record.ParseServerID(q.Name) // an invalid name yields the zero id, which no server has
 	switch {
 	case (q.Name == "") == (q.Certificate == nil) || len(q.Name) > holderNameMax:
 		return none, fmt.Errorf("%w: name a holder or a certificate", server.ErrBadRequest)
 	case !slices.Contains([]string{"", client.HolderServer, client.HolderClient, client.HolderAdmin, client.HolderOperator, client.HolderView}, q.Role):
 		return none, fmt.Errorf("%w: role %.20q: want server, client, admin, operator or view", server.ErrBadRequest, q.Role)
-	case q.OnlyServer && !d.server.Trust().Knows(id):
+	case q.OnlyServer && !s.host.Server.Trust().Knows(id):
 		return none, fmt.Errorf("%w: no server %q in the cluster", server.ErrNotFound, q.Name)
 	}
-	return d.server.Trust().Revoke(ctx, &q)
+	return s.host.Server.Trust().Revoke(ctx, &q)
 }

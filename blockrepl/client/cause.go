@@ -1,0 +1,34 @@
+package client
+
+import "errors"
+
+// Cause says why a request has failed, more exactly than CommandError.Code. Later releases may add causes.
+type Cause string
+
+// The causes of failures.
+const (
+	CauseInvalid       Cause = "invalid"        // the request is malformed
+	CauseNotFound      Cause = "not_found"      // the object does not exist
+	CauseExists        Cause = "exists"         // the name is taken
+	CauseAmbiguous     Cause = "ambiguous"      // several objects have the name
+	CauseCannotShrink  Cause = "cannot_shrink"  // the volume is larger than the requested size
+	CauseHeld          Cause = "held"           // the snapshot is held
+	CauseInUse         Cause = "in_use"         // clients or other objects use the object
+	CauseUnavailable   Cause = "unavailable"    // a server that the request needs is down or not ready
+	CauseNoSpace       Cause = "no_space"       // a disk lacks the space
+	CauseOverQuota     Cause = "over_quota"     // a project's quota would be exceeded
+	CauseForbidden     Cause = "forbidden"      // the sender lacks a right
+	CauseNeedsOverride Cause = "needs_override" // a safety check has failed, which the request may override
+	CauseDamaged       Cause = "damaged"        // stored data is damaged
+	CauseWrongKey      Cause = "wrong_key"      // the key is not the archive's
+	CauseArchive       Cause = "archive"        // the archive cannot be read or written
+	CauseState         Cause = "state"          // the object's state forbids the request in another way
+)
+
+// CauseOf returns the cause that a server has given for err, or "". Servers before 0.6.0 give none.
+func CauseOf(err error) Cause {
+	if e, ok := errors.AsType[*CommandError](err); ok {
+		return e.Cause
+	}
+	return ""
+}

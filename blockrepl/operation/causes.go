@@ -1,0 +1,64 @@
+package operation
+
+import (
+	"cmp"
+	"net/http"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+)
+
+// causes has the causes of the replicator's own errors that carry no fault.Kind. The first match wins.
+var causes = []struct {
+	matches func(error) bool
+	cause   client.Cause
+}{
+	{isType[*overcommit.Error], client.CauseNoSpace},
+	{isType[*directory.QuotaError], client.CauseOverQuota},
+	{isType[*directory.NoMajorityError], client.CauseUnavailable},
+	{isType[*relay.UnreachableError], client.CauseUnavailable},
+	{is(lifecycle.ErrUnconfirmed), client.CauseUnavailable},
+	{is(volume.ErrStopped), client.CauseUnavailable},
+	{is(replica.ErrFailed), client.CauseUnavailable},
+	{is(pointintime.ErrStale), client.CauseUnavailable},
+	{is(pointintime.ErrDamaged), client.CauseDamaged},
+	{isType[*lifecycle.ConflictError], client.CauseAmbiguous},
+	{is(terms.ErrSeveral), client.CauseAmbiguous},
+	{is(server.ErrExists), client.CauseExists},
+	{is(server.ErrBadRequest), client.CauseInvalid},
+	{is(server.ErrNotFound), client.CauseNotFound},
+	{is(replica.ErrNeedsFlag), client.CauseNeedsOverride},
+	{is(replica.ErrRefused), client.CauseState},
+}
+
+// causeOf returns the cause of err, or "" if err does not say it.
+func causeOf(err error) client.Cause {
+	if cause := cmp.Or(fault.KindOf(err).Cause, client.CauseOf(err)); cause != "" {
+		return cause
+	}
+	for _, row := range causes {
+		if row.matches(err) {
+			return row.cause
+		}
+	}
+	return ""
+}
+
+// unknownUnlessExplained gives err an unknown outcome if it would count as a refusal only by default.
+func unknownUnlessExplained(err error) error {
+	f := FailureOf(err)
+	if f.Body.Code == client.CodeRefused && f.Body.Cause == "" {
+		f.Status = http.StatusInternalServerError
+		f.Body.Code = client.OutcomeUnknown.Code()
+	}
+	return f
+}

@@ -1,0 +1,92 @@
+package operation
+
+import (
+	"context"
+	"log/slog"
+	"net/http"
+	"reflect"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+)
+
+// Feature returns a feature's Plug for one server. It must not use the Host yet, because the routes are also listed
+// without a server.
+type Feature func(*Host) Plug
+
+// Plug is what a feature adds to a server. Only Routes is required.
+type Plug struct {
+	// Start makes the feature's services, and serves its calls between servers. The server need not be started yet.
+	Start func()
+	// Routes returns the feature's declarations. It is called after Start, or without Start to describe the API.
+	Routes func() []Route
+	// Guards has the feature's objections to the operations of other features, by Route.Name.
+	Guards map[string]Guard
+
+	// Status adds to this server's status, which has no volumes yet.
+	Status func(*client.Status)
+	// VolumeStatus adds to the status of a local volume, and to its explanation for other servers.
+	VolumeStatus func(v *volume.Volume, st *client.VolumeStatus, away *overview.Words)
+	// Report adds to this server's answer to a poll.
+	Report func(*overview.Report)
+	// ClusterStatus adds to the result of a poll. whole is set if the poll was about all volumes.
+	ClusterStatus func(ctx context.Context, st *client.ClusterStatus, reports []overview.Report, whole bool)
+	// List adds to a list of volumes. whole is set unless the list is a selection.
+	List func(list *client.VolumeList, whole bool)
+	// Metrics exports the feature's samples of one scrape.
+	Metrics func(Metrics, *client.Status)
+}
+
+// Guard may refuse an operation on the server that is about to run it. v is nil if that server lacks the volume.
+type Guard func(ctx context.Context, v *volume.Volume, in *Input) error
+
+// Host is the server that features are plugged into.
+type Host struct {
+	Server *server.Server
+	Log    *slog.Logger
+	Front
+	Plugs []Plug
+
+	shared map[reflect.Type]any
+}
+
+// Front is what features need from the API that serves them.
+type Front interface {
+	// Status returns the status of all local volumes, and Volume that of one.
+	Status(ctx context.Context) client.Status
+	Volume(ctx context.Context, name string) (client.VolumeStatus, bool)
+	// PollStatus returns the status of the cluster, with the full status of the volume detail.
+	PollStatus(ctx context.Context, detail string) client.ClusterStatus
+	// Invoke implements Call. request and report are pointers.
+	Invoke(ctx context.Context, name string, at At, request, report any) error
+	// Serve answers the request of a Raw handler with another handler.
+	Serve(w http.ResponseWriter, r *http.Request, h Handler)
+	// PassOn has the server in the path value "server" answer r, at /v1/ and the path value "path".
+	PassOn(w http.ResponseWriter, r *http.Request)
+}
+
+// Shared returns the server's one service of type T, and builds it on first use. Only a Plug's Start may call it.
+func Shared[T any](h *Host, build func(*server.Server) T) T {
+	if h.shared == nil {
+		h.shared = map[reflect.Type]any{}
+	}
+	key := reflect.TypeFor[T]()
+	if h.shared[key] == nil {
+		h.shared[key] = build(h.Server)
+	}
+	return h.shared[key].(T)
+}
+
+// checkGuards returns the first objection of a feature to the operation.
+func (h *Host) checkGuards(ctx context.Context, v *volume.Volume, in *Input) error {
+	for i := range h.Plugs {
+		if guard := h.Plugs[i].Guards[in.Route.Name]; guard != nil {
+			if err := guard(ctx, v, in); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

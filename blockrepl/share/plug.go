@@ -1,0 +1,19 @@
+// Package share declares the operations on shares.
+package share
+
+import (
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
+)
+
+// service runs the operations on one server.
+type service struct{ host *operation.Host }
+
+// Plug is the package's operation.Feature.
+func Plug(h *operation.Host) operation.Plug {
+	s := &service{host: h}
+	return operation.Plug{Routes: s.routes}
+}
+
+func (s *service) routes() []operation.Route {
+	return nil
+}
