@@ -88,7 +88,7 @@ func TestLaggingServerAdmitsNoClientDuringARollback(t *testing.T) {
 		master, slave, thaw := c.Vol(0), c.Vol(1), make(chan struct{})
 		slave.OnLoop(func() { <-thaw })
 		synctest.Wait()
-		master.Post(replica.Snapshot{Snapshot: writers.Snapshot{Name: "undo", RollbackTo: 1}})
+		master.Post(replica.CommitMark{Command: writers.Rollback{Name: "undo", To: 1}.Begin()})
 		synctest.Wait()
 		go func() {
 			synctest.Wait() // until Connect waits for the loop
@@ -105,7 +105,7 @@ func TestNoReadIsAnsweredOnceARollbackHasBegun(t *testing.T) {
 		c.Start(0, 1)
 		c.AwaitHealthy(0, 1)
 		conns := []*servertest.Conn{c.Connect(0, "vm"), c.Connect(1, "vm")}
-		c.Vol(0).Post(replica.Snapshot{Snapshot: writers.Snapshot{Name: "undo", RollbackTo: 1}})
+		c.Vol(0).Post(replica.CommitMark{Command: writers.Rollback{Name: "undo", To: 1}.Begin()})
 		synctest.Wait()
 		for i, conn := range conns {
 			if served, _ := conn.ReadNow(make([]byte, 512), 0); served {

@@ -44,7 +44,7 @@ func settle(b *testing.B, v *volume.Volume) {
 
 func takeSnapshot(b *testing.B, v *volume.Volume, name string, keep time.Duration) {
 	if _, err := v.Command(b.Context(), func(id uint64) replica.Event {
-		return replica.Snapshot{ID: id, Snapshot: writers.Snapshot{Name: name, Keep: keep}}
+		return replica.CommitMark{ID: id, Command: writers.Snapshot{Name: name, Keep: keep}.Mark()}
 	}); err != nil {
 		b.Fatal(err)
 	}

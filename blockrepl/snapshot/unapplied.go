@@ -32,7 +32,7 @@ func (p *Store) WillTake(applied record.Seq) bool {
 		if err != nil {
 			return true
 		}
-		b := writers.SnapshotOf(rec)
+		b := writers.CommandOf(rec)
 		return b != nil && !b.Remove && !b.Done && b.Existing == ""
 	})
 }

@@ -8,8 +8,8 @@ import (
 
 func TestSnapshotThatIsOnlyInTheJournalIsFoundAndSkipped(t *testing.T) {
 	r := fileRig(t, 1<<20)
-	for _, b := range []writers.Snapshot{{Name: "a"}, {Name: "b", Remove: true}, writers.ChangeHold("a", true), writers.NoSnapshot} {
-		r.record(writers.MarkPayload{Detach: true, Snapshot: &b}.Record())
+	for _, b := range []writers.Command{{Name: "a"}, {Name: "b", Remove: true}, writers.ChangeHold("a", true), writers.NoCommand} {
+		r.record(writers.MarkPayload{Detach: true, Command: &b}.Record())
 	}
 	if before, after := r.WillTake(0), r.WillTake(1); !before || after {
 		t.Errorf("WillTake is %v before the snapshot's record, and %v after it", before, after)

@@ -16,7 +16,7 @@ import (
 // DeclareBreak commits a break, so that the archive gets a base (full backup) that inherits nothing from earlier ones.
 // Any copy that follows a master may call it.
 func (v *Volume) DeclareBreak(ctx context.Context, why string) error {
-	_, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Snapshot{ID: id, Snapshot: writers.Break(why)} })
+	_, err := v.Command(ctx, func(id uint64) replica.Event { return replica.CommitMark{ID: id, Command: writers.Break(why)} })
 	if err != nil {
 		return fmt.Errorf("ask for a full backup, because %s: %w", why, err)
 	}

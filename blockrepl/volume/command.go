@@ -49,7 +49,7 @@ func (v *Volume) CommandOnce(ctx context.Context, make func(id uint64) replica.E
 	defer v.results.Drop(id)
 	ev := make(id)
 	switch ev.(type) {
-	case replica.Snapshot, replica.Resize:
+	case replica.CommitMark, replica.Resize:
 		_, err = v.confirm(ctx, replica.Confirm{Wait: v.confirmWait(), Master: true})
 	case replica.SetOptions, replica.SetMember:
 		_, err = v.confirm(ctx, replica.Confirm{Wait: v.confirmWait()})
@@ -76,7 +76,7 @@ func (v *Volume) CommandOnce(ctx context.Context, make func(id uint64) replica.E
 
 // showsOutcome returns the blockrepl subcommand with which the operator can see whether ev has taken effect.
 func showsOutcome(ev replica.Event) string {
-	if _, ok := ev.(replica.Snapshot); ok { // a rollback begins with a snapshot too
+	if _, ok := ev.(replica.CommitMark); ok { // a rollback begins with a snapshot too
 		return "snapshot list"
 	}
 	return "status"
@@ -110,11 +110,11 @@ func (v *Volume) RenewLease(ctx context.Context) {
 	}
 }
 
-// CommitChecked commits a snapshot record. The master refuses the record if the volume's state no longer matches the
+// CommitChecked commits a command's mark. The master refuses the record if the volume's state no longer matches the
 // precondition, which the command got from Confirm.
-func (v *Volume) CommitChecked(ctx context.Context, b writers.Snapshot, precondition *writers.Precondition) error {
+func (v *Volume) CommitChecked(ctx context.Context, b writers.Command, precondition *writers.Precondition) error {
 	_, err := v.Command(ctx, func(id uint64) replica.Event {
-		return replica.Snapshot{ID: id, Snapshot: b, Precondition: precondition}
+		return replica.CommitMark{ID: id, Command: b, Precondition: precondition}
 	})
 	return err
 }

@@ -35,12 +35,12 @@ func (v *Volume) CommitShareState(ctx context.Context, version writers.ShareStat
 }
 
 // commitPromptly commits a mark for which clients wait. Unlike Command, it does not wait until all voters have answered.
-func (v *Volume) commitPromptly(ctx context.Context, mark writers.Snapshot) error {
+func (v *Volume) commitPromptly(ctx context.Context, mark writers.Command) error {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	id, answer := v.results.Ask()
 	defer v.results.Drop(id)
-	_, err := v.await(ctx, id, replica.Snapshot{ID: id, Snapshot: mark}, answer)
+	_, err := v.await(ctx, id, replica.CommitMark{ID: id, Command: mark}, answer)
 	return err
 }
 

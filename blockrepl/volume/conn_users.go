@@ -92,7 +92,7 @@ func (v *Volume) AwaitUsers(ctx context.Context, atOnce bool) (u Users, err erro
 // CommitUnused is like CommitChecked, for a record that must not commit while a client is attached, as for a rollback.
 // seen is the result of an earlier AwaitUsers. The master checks for clients again while it keeps new ones out, except
 // those that accept stale reads at a slave.
-func (v *Volume) CommitUnused(ctx context.Context, b writers.Snapshot, precondition *writers.Precondition, seen *Users) error {
+func (v *Volume) CommitUnused(ctx context.Context, b writers.Command, precondition *writers.Precondition, seen *Users) error {
 	id, answer := v.results.Ask()
 	defer v.results.Drop(id)
 	defer v.in.post(replica.Withdraw{ID: id})

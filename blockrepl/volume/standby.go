@@ -51,9 +51,9 @@ func (v *Volume) awaitsActivation() bool {
 // CommitStandby replaces the volume's standby state by next, in one record with the change of snapshots b. next.Seq
 // must be that of the state to replace. It returns the stored state once the record is applied here. Only the master
 // may call it. precondition may be nil.
-func (v *Volume) CommitStandby(ctx context.Context, next writers.Standby, b writers.Snapshot, precondition *writers.Precondition) (*writers.Standby, error) {
+func (v *Volume) CommitStandby(ctx context.Context, next writers.Standby, b writers.Command, precondition *writers.Precondition) (*writers.Standby, error) {
 	_, err := v.Command(ctx, func(id uint64) replica.Event {
-		return replica.Snapshot{ID: id, Snapshot: b, Precondition: precondition, Standby: &next}
+		return replica.CommitMark{ID: id, Command: b, Precondition: precondition, Standby: &next}
 	})
 	if err != nil {
 		return nil, err

@@ -171,7 +171,7 @@ func (p *Plan) checkSnapshot(ctx context.Context, s Snapshot) error {
 
 // isTakenBy reports whether record r has the snapshot's time. A standby's copy has the time of its original.
 func (s Snapshot) isTakenBy(r *record.Record) bool {
-	mark := writers.SnapshotOf(r)
+	mark := writers.CommandOf(r)
 	return r.Time == s.Time.UnixNano() || mark != nil && mark.Taken == s.Time.UnixNano()
 }
 

@@ -59,7 +59,7 @@ func TestPlanStopsBeforeARollbackInAnArchiveOf040(t *testing.T) {
 	}
 	w.baseOf040()
 	w.writeAs("vm")
-	began := w.mark(writers.MarkPayload{Detach: true, Snapshot: &writers.Snapshot{Name: "undo", RollbackTo: 1}})
+	began := w.mark(writers.MarkPayload{Detach: true, Command: new(writers.Rollback{Name: "undo", To: 1}.Begin())})
 	half := w.writeAs(writers.RollbackIdentity)
 	w.baseOf040()
 	halfTime := time.Unix(0, w.clock)
@@ -67,7 +67,7 @@ func TestPlanStopsBeforeARollbackInAnArchiveOf040(t *testing.T) {
 	w.send(0, false)
 	want(a.PlanNewest(ctx))(began)
 
-	ended := w.mark(writers.MarkPayload{Detach: true, Snapshot: &writers.Snapshot{Name: "undo", Done: true}})
+	ended := w.mark(writers.MarkPayload{Detach: true, Command: new(writers.Rollback{Name: "undo"}.End())})
 	w.send(0, false)
 	p, err := a.PlanNewest(ctx)
 	want(p, err)(ended)
@@ -115,7 +115,7 @@ func TestBaseWaitsForTheEndOfAFillAndTheListOmitsIt(t *testing.T) {
 		}
 	}
 	w.base()
-	began := w.mark(writers.MarkPayload{Detach: true, Snapshot: &writers.Snapshot{Name: "undo", RollbackTo: 1}})
+	began := w.mark(writers.MarkPayload{Detach: true, Command: new(writers.Rollback{Name: "undo", To: 1}.Begin())})
 	fills = []writers.Span{{Kind: writers.FillRollback, Began: began}}
 	w.writeAs(writers.RollbackIdentity)
 	w.send(0, false)
@@ -124,7 +124,7 @@ func TestBaseWaitsForTheEndOfAFillAndTheListOmitsIt(t *testing.T) {
 	}
 	wantMoments(first, began)
 
-	fills[0].Ended = w.mark(writers.MarkPayload{Detach: true, Snapshot: &writers.Snapshot{Name: "undo", Done: true}})
+	fills[0].Ended = w.mark(writers.MarkPayload{Detach: true, Command: new(writers.Rollback{Name: "undo"}.End())})
 	last := w.writeAs("vm")
 	w.send(0, false)
 	if b, _, err := w.copying.Finish(t.Context(), Keep{}); err != nil || !b.Consistent {

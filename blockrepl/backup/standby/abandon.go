@@ -23,7 +23,7 @@ func (x *session) checkPosition(ctx context.Context) error {
 	if err != nil || !accepted && !lostConsistent && !lostDirty {
 		return err
 	}
-	return x.commit(ctx, writers.NoSnapshot, func(s *writers.Standby) {
+	return x.commit(ctx, writers.NoCommand, func(s *writers.Standby) {
 		if (accepted || lostConsistent) && s.Has.Volume == s.Source.Volume {
 			s.Has.Void = true
 		}

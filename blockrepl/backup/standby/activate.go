@@ -220,10 +220,10 @@ func (x *session) patience() time.Duration {
 
 // decide returns the standby state whose commit activates v, and the rollback that must go with it, if any. It returns
 // an error if v cannot be activated.
-func (s *Service) decide(ctx context.Context, v *volume.Volume, state *writers.Standby, q *client.ActivateRequest, incomplete string) (next writers.Standby, b writers.Snapshot, err error) {
+func (s *Service) decide(ctx context.Context, v *volume.Volume, state *writers.Standby, q *client.ActivateRequest, incomplete string) (next writers.Standby, b writers.Command, err error) {
 	now := s.server.Wall()
 	next = *state
-	b = writers.NoSnapshot
+	b = writers.NoCommand
 	next.Phase = writers.Active
 	next.Generation = state.Generation + 1
 	next.Activated = now.UnixNano()
@@ -253,7 +253,7 @@ func (s *Service) decide(ctx context.Context, v *volume.Volume, state *writers.S
 		return next, b, fmt.Errorf("%w: the standby is between two states of its source%s, and no server that answers has the earlier, consistent state: %v", replica.ErrRefused, incomplete, err)
 	}
 	next.Phase = writers.Activating
-	return next, writers.Snapshot{Name: "standby-mixed", RollbackTo: record.Seq(consistent.Seq)}, nil
+	return next, writers.Rollback{Name: "standby-mixed", To: record.Seq(consistent.Seq)}.Begin(), nil
 }
 
 // awaitActivation waits until the activation of v is committed and its rollback, if any, has ended, so that v accepts
@@ -285,7 +285,7 @@ func (s *Service) finishActivation(ctx context.Context, v *volume.Volume) error 
 	}
 	next.Phase = writers.Active
 	next.Activated = s.server.Wall().UnixNano()
-	_, err := v.CommitStandby(ctx, next, writers.Snapshot{Name: writers.ConsistentSnapshot, Remove: true}, nil)
+	_, err := v.CommitStandby(ctx, next, writers.Snapshot{Name: writers.ConsistentSnapshot, Remove: true}.Mark(), nil)
 	return err
 }
 

@@ -95,7 +95,7 @@ func TestHalfARollbackIsNoMoment(t *testing.T) {
 			}
 			return nil, err
 		})
-		a.must(nil, v.PointInTime().CommitSnapshot(w.t.Context(), writers.Snapshot{Name: "undo", RollbackTo: record.Seq(a.snapshots("db")["good"].Seq)}))
+		a.must(nil, v.CommitChecked(w.t.Context(), writers.Rollback{Name: "undo", To: record.Seq(a.snapshots("db")["good"].Seq)}.Begin(), nil))
 		time.Sleep(5 * time.Minute) // a base is due meanwhile
 		half, at := v.State().Committed, instant()
 		a.wantRestored("db", "", row(2, 2))
@@ -126,7 +126,7 @@ func TestInterruptedInitIsNoMomentUntilItIsRepeated(t *testing.T) {
 		b.awaitFollowed(a, "db")
 
 		v := a.volume("db")
-		a.must(nil, v.PointInTime().CommitSnapshot(ctx, writers.BeginLoad()))
+		a.must(nil, v.CommitChecked(ctx, writers.BeginLoad(), nil))
 		conn, err := v.AttachSelf(ctx, volume.InitIdentity, 0, 1<<60)
 		a.must(conn, err)
 		a.must(nil, (&servertest.Conn{Conn: conn, Cluster: a.Cluster}).Change(volume.OpTrim, 0, nil, slotBytes))

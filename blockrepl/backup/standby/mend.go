@@ -118,7 +118,7 @@ func (x *session) storeProof(ctx context.Context, p client.Proof) error {
 		return err
 	}
 	notes := uploader.ProofNotes("the standby", proofOf(x.state).Differences, p.Differences)
-	if err := x.commit(ctx, writers.NoSnapshot, func(s *writers.Standby) { s.Proof = encoded }); err != nil {
+	if err := x.commit(ctx, writers.NoCommand, func(s *writers.Standby) { s.Proof = encoded }); err != nil {
 		return err
 	}
 	for _, n := range notes {

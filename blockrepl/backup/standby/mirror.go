@@ -65,19 +65,19 @@ func IsCopy(s *writers.Standby, b snapshot.Snapshot) bool {
 	return s.Copied(b.Seq, b.Source)
 }
 
-func (x *session) changeSnapshots(ctx context.Context, b writers.Snapshot) error {
+func (x *session) changeSnapshots(ctx context.Context, b writers.Command) error {
 	return x.commit(ctx, b, func(*writers.Standby) {})
 }
 
 // take snapshots the standby, whose content now equals that of the source's snapshot b. It does nothing if the name is
 // taken by anything but an older or a wrong copy, or if the standby has too many snapshots.
-func (x *session) take(ctx context.Context, b writers.Snapshot) error {
+func (x *session) take(ctx context.Context, b writers.Command) error {
 	have, there := x.find(b.Name)
 	switch {
 	case there && (have.Time == b.Taken && !x.isWrong(have) || !IsCopy(x.state, have) || have.Source > b.Source):
 		return nil
 	case there: // the copy is wrong, or the source has reused the name for a newer snapshot
-		if err := x.changeSnapshots(ctx, writers.Snapshot{Name: b.Name, Remove: true}); err != nil {
+		if err := x.changeSnapshots(ctx, writers.Snapshot{Name: b.Name, Remove: true}.Mark()); err != nil {
 			return err
 		}
 	case len(x.named()) >= snapshot.NamedMax-1: // keep the last free slot for ConsistentSnapshot
@@ -95,7 +95,7 @@ func (x *session) followRemovals(ctx context.Context) error {
 		}
 		var err error
 		if theirs, gone := x.source.Snapshot(have.Name); gone != nil || theirs.Time.UnixNano() != have.Time {
-			err = x.changeSnapshots(ctx, writers.Snapshot{Name: have.Name, Remove: true})
+			err = x.changeSnapshots(ctx, writers.Snapshot{Name: have.Name, Remove: true}.Mark())
 		} else if theirs.Held != have.Held() && !snapshot.AlwaysHeld(have.Name) {
 			err = x.changeSnapshots(ctx, writers.ChangeHold(have.Name, theirs.Held))
 		}
@@ -212,8 +212,8 @@ func (x *session) visit(ctx context.Context, s archive.Snapshot) error {
 }
 
 // copyOf returns the standby's copy of the source's snapshot s.
-func (x *session) copyOf(s archive.Snapshot) writers.Snapshot {
-	b := writers.Snapshot{Name: s.Name, Hold: s.Held, Source: s.Number, Taken: s.Time.UnixNano()}
+func (x *session) copyOf(s archive.Snapshot) writers.Command {
+	b := writers.Snapshot{Name: s.Name, Hold: s.Held, Source: s.Number, Taken: s.Time.UnixNano()}.Mark()
 	if !s.Expires.IsZero() {
 		b.Keep = retentionOfCopy(max(1, s.Expires.Sub(x.server.Wall())))
 	}
@@ -258,7 +258,7 @@ func (x *session) followOptions(ctx context.Context) (notes []string, err error)
 	if maps.Equal(adopted, x.state.Source.Options) {
 		return notes, nil
 	}
-	return notes, x.commit(ctx, writers.NoSnapshot, func(s *writers.Standby) { s.Source.Options = adopted })
+	return notes, x.commit(ctx, writers.NoCommand, func(s *writers.Standby) { s.Source.Options = adopted })
 }
 
 // noteName stores the source's name in the standby's state, once the standby has the same name. The rename itself is
@@ -268,7 +268,7 @@ func (x *session) noteName(ctx context.Context) error {
 	if name == x.state.Source.Name || name != x.v.Name() {
 		return nil
 	}
-	return x.commit(ctx, writers.NoSnapshot, func(s *writers.Standby) { s.Source.Name = name })
+	return x.commit(ctx, writers.NoCommand, func(s *writers.Standby) { s.Source.Name = name })
 }
 
 // isRenamed reports whether the standby's name differs from its source's and should be changed. If the policy is

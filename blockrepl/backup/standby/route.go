@@ -51,7 +51,7 @@ func isConsistent(s *writers.Standby, x writers.DirtyInterval) bool {
 // momentOf returns the source's state after a record. known is a state near it, which may lie in the same epoch.
 func momentOf(s *writers.Standby, r *record.Record, known writers.Moment) writers.Moment {
 	m := writers.Moment{Volume: s.Source.Volume, Seq: r.Seq, Sum: r.Sum, Epoch: r.Epoch, Time: r.Time, Break: known.Break}
-	if b := writers.SnapshotOf(r); b != nil && b.Break != "" {
+	if b := writers.CommandOf(r); b != nil && b.Break != "" {
 		m.Break = r.Seq
 	}
 	if r.Kind == record.KindEpoch {
@@ -83,7 +83,7 @@ type batch struct {
 	after   writers.DirtyInterval
 	// snapshot is set if the last record takes a snapshot that the standby should copy, and the content is consistent
 	// at that record.
-	snapshot *writers.Snapshot
+	snapshot *writers.Command
 }
 
 // nextBatch returns the first batch of recs, which must begin right after the From of the standby's dirty interval. The
@@ -96,7 +96,7 @@ func nextBatch(s *writers.Standby, recs []*record.Record) (b batch, err error) {
 		if r.Kind == record.KindMark {
 			m, _ = writers.ReadMark(r) // ignore an unreadable mark (control record), as the source did
 		}
-		taken := writers.SnapshotOf(r)
+		taken := writers.CommandOf(r)
 		switch {
 		case m.Standby.IsStandby() && r.Seq > s.Source.Since:
 			err = errSourceFollows
@@ -119,7 +119,7 @@ func nextBatch(s *writers.Standby, recs []*record.Record) (b batch, err error) {
 		}
 		b.after.SetFilling(fill)
 		if taken != nil && !taken.Remove && !taken.Done && isFollowed(taken.Name) && b.after.From == b.after.Upto && !fill.Spoils(r.Seq) {
-			b.snapshot = &writers.Snapshot{Name: taken.Name, Keep: retentionOfCopy(taken.Keep), Hold: taken.Hold, Source: r.Seq, Taken: cmp.Or(taken.Taken, r.Time)}
+			b.snapshot = new(writers.Snapshot{Name: taken.Name, Keep: retentionOfCopy(taken.Keep), Hold: taken.Hold, Source: r.Seq, Taken: cmp.Or(taken.Taken, r.Time)}.Mark())
 			return b, nil
 		}
 	}

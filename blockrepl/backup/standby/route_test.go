@@ -14,11 +14,11 @@ func TestBatchesEndAtConsistentStates(t *testing.T) {
 	recs := []*record.Record{
 		record.NewResize(1 << 20), // 1
 		record.NewResize(2 << 20), // 2
-		mark(writers.MarkPayload{Snapshot: &writers.Snapshot{Name: "monday"}}), // 3
+		mark(writers.MarkPayload{Command: new(writers.Snapshot{Name: "monday"}.Mark())}), // 3
 		record.NewResize(3 << 20), // 4
-		mark(writers.MarkPayload{Snapshot: &writers.Snapshot{Name: "undo", RollbackTo: 3}}),                           // 5
-		mark(writers.MarkPayload{Snapshot: &writers.Snapshot{Name: "undo", Done: true}}),                              // 6
-		mark(writers.MarkPayload{Snapshot: &writers.NoSnapshot, Standby: &writers.Standby{Phase: writers.Following}}), // 7
+		mark(writers.MarkPayload{Command: new(writers.Rollback{Name: "undo", To: 3}.Begin())}),                      // 5
+		mark(writers.MarkPayload{Command: new(writers.Rollback{Name: "undo"}.End())}),                               // 6
+		mark(writers.MarkPayload{Command: &writers.NoCommand, Standby: &writers.Standby{Phase: writers.Following}}), // 7
 	}
 	var last record.Pos
 	for _, r := range recs {

@@ -146,7 +146,7 @@ func (x *session) attach(ctx context.Context) (err error) {
 
 // commit flushes all writes so far, and then commits the standby's state as modified by change, together with the
 // snapshot operation b.
-func (x *session) commit(ctx context.Context, b writers.Snapshot, change func(*writers.Standby)) error {
+func (x *session) commit(ctx context.Context, b writers.Command, change func(*writers.Standby)) error {
 	if err := x.attach(ctx); err != nil {
 		return err
 	}
@@ -165,10 +165,10 @@ func (x *session) commit(ctx context.Context, b writers.Snapshot, change func(*w
 // storeDirtyInterval commits that the standby's content now lies within known, and may be inconsistent. If the content
 // was consistent, it also takes the snapshot that an activation would roll back to. It must precede each run of writes.
 func (x *session) storeDirtyInterval(ctx context.Context, known writers.DirtyInterval) error {
-	b := writers.NoSnapshot
+	b := writers.NoCommand
 	begins := x.state.DirtyInterval == nil && x.state.Has != writers.Moment{}
 	if begins {
-		b = writers.Snapshot{Name: writers.ConsistentSnapshot, Hold: true}
+		b = writers.Snapshot{Name: writers.ConsistentSnapshot, Hold: true}.Mark()
 	}
 	if err := x.commit(ctx, b, func(s *writers.Standby) { s.DirtyInterval = &known }); err != nil || !begins {
 		return err
@@ -177,7 +177,7 @@ func (x *session) storeDirtyInterval(ctx context.Context, known writers.DirtyInt
 		return nil
 	}
 	err := fmt.Errorf("the snapshot %s, which must keep the last consistent state, cannot be taken; remove one from `blockrepl snapshot list %s`", b.Name, x.v.Name())
-	return errors.Join(err, x.commit(ctx, writers.NoSnapshot, func(s *writers.Standby) { s.DirtyInterval = nil }))
+	return errors.Join(err, x.commit(ctx, writers.NoCommand, func(s *writers.Standby) { s.DirtyInterval = nil }))
 }
 
 // settle stores the position that the writes have reached. If that position is consistent, it ends the dirty interval
@@ -186,9 +186,9 @@ func (x *session) settle(ctx context.Context, reached writers.DirtyInterval) err
 	if !isConsistent(x.state, reached) {
 		return x.storeDirtyInterval(ctx, reached)
 	}
-	b := writers.NoSnapshot
+	b := writers.NoCommand
 	if x.state.DirtyInterval != nil {
-		b = writers.Snapshot{Name: writers.ConsistentSnapshot, Remove: true}
+		b = writers.Snapshot{Name: writers.ConsistentSnapshot, Remove: true}.Mark()
 	}
 	return x.commit(ctx, b, func(s *writers.Standby) {
 		s.Proof = proofAfterMove(s, reached.From)
@@ -222,7 +222,7 @@ func (x *session) noteSource(ctx context.Context) error {
 	if next.Rebuilt == was.Rebuilt && next.Generation == was.Generation && next.Source.Since == was.Source.Since && next.Source.Removed == was.Source.Removed && next.Source.Renamed == was.Source.Renamed {
 		return nil
 	}
-	return x.commit(ctx, writers.NoSnapshot, func(s *writers.Standby) { *s = next })
+	return x.commit(ctx, writers.NoCommand, func(s *writers.Standby) { *s = next })
 }
 
 // tail returns the archived records whose replay brings the standby to an exact state of the source, or nil if there

@@ -194,7 +194,7 @@ func TestStandbyWaitsOutARollbackOfItsSource(t *testing.T) {
 			}
 			return nil, err
 		})
-		a.must(nil, v.PointInTime().CommitSnapshot(w.t.Context(), writers.Snapshot{Name: "undo", RollbackTo: record.Seq(a.snapshots("db")["good"].Seq)}))
+		a.must(nil, v.CommitChecked(w.t.Context(), writers.Rollback{Name: "undo", To: record.Seq(a.snapshots("db")["good"].Seq)}.Begin(), nil))
 		w.await("half of the rollback at the standby", func() bool { return b.content("db", "") == row(2) })
 		if got := b.activate(client.ActivateRequest{All: true})[0]; !strings.Contains(got.Incomplete, "rollback") {
 			w.t.Errorf("activation: %+v", got)
@@ -443,15 +443,15 @@ func TestMasterRefusesAStaleFollower(t *testing.T) {
 		consistent, next := *v.Standby(), *v.Standby()
 		next.DirtyInterval = &writers.DirtyInterval{}
 		conn = attach()
-		stored, err := v.CommitStandby(ctx, next, writers.NoSnapshot, nil)
+		stored, err := v.CommitStandby(ctx, next, writers.NoCommand, nil)
 		b.must(stored, err)
-		if _, err := v.CommitStandby(ctx, consistent, writers.NoSnapshot, nil); err == nil {
+		if _, err := v.CommitStandby(ctx, consistent, writers.NoCommand, nil); err == nil {
 			t.Fatal("a state has replaced one that its sender had not seen")
 		}
 		conn.Close()
 		time.Sleep(time.Second)
 		consistent.Seq = stored.Seq
-		if _, err := v.CommitStandby(ctx, consistent, writers.NoSnapshot, nil); err == nil {
+		if _, err := v.CommitStandby(ctx, consistent, writers.NoCommand, nil); err == nil {
 			t.Error("a follower that is no longer the writer has ended a stretch")
 		}
 	})

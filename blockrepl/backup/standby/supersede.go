@@ -155,7 +155,7 @@ func (s *Service) supersede(ctx context.Context, v *volume.Volume, by *writers.S
 	}
 	next.Phase = writers.Superseded
 	next.Successor = by
-	if _, err = v.CommitStandby(ctx, next, writers.NoSnapshot, nil); err == nil && !same {
+	if _, err = v.CommitStandby(ctx, next, writers.NoCommand, nil); err == nil && !same {
 		v.PostNote(&replica.Note{Text: replica.NoteSuperseded, Args: []any{"cluster", by.Cluster, "successor", by.Volume.String()}, Warn: true})
 	}
 	return err

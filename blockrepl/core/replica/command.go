@@ -9,7 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: Resize and Snapshot, here or forwarded by a slave. Does: numbers the command's record at once, or
+// Comes from: Resize and CommitMark, here or forwarded by a slave. Does: numbers the command's record at once, or
 // refuses it. Goes to: store.go; commit.go answers the command.
 //
 // A client waits for its write, so a write is queued and resent until it is numbered. An operator gives up, and
@@ -33,14 +33,14 @@ func (r *Replica) resize(ev Resize) {
 
 func shrinks(size int64) health.Reason { return health.Fact(health.WhyShrinks, size) }
 
-// snapshot handles a Snapshot command by offering its record to the master. The record takes effect when the applier
+// commitMark handles a CommitMark command by offering its record to the master. The record takes effect when the applier
 // reaches it.
-func (r *Replica) snapshot(ev Snapshot) {
+func (r *Replica) commitMark(ev CommitMark) {
 	if ev.RollbackTo != 0 && r.role() != wire.RoleMaster { // refuse a rollback: only the master has checked that no client is attached
 		r.refuse(ev.ID, health.Fact(health.WhyOtherMaster))
 		return
 	}
-	r.offer(ev.ID, writers.MarkPayload{Detach: true, Snapshot: &ev.Snapshot, Precondition: ev.Precondition, Standby: ev.Standby}.Record())
+	r.offer(ev.ID, writers.MarkPayload{Detach: true, Command: &ev.Command, Precondition: ev.Precondition, Standby: ev.Standby}.Record())
 }
 
 // offer passes a command's record to the current master, which may be this server. It refuses the command if there is
@@ -87,7 +87,7 @@ func notNow(cause health.Reason) health.Reason {
 
 // isCommand reports whether a forwarded record is that of a command.
 func isCommand(rec *record.Record) bool {
-	return rec.Kind == record.KindResize || writers.SnapshotOf(rec) != nil
+	return rec.Kind == record.KindResize || writers.CommandOf(rec) != nil
 }
 
 // orderCommand numbers a command's record on the master, or refuses it. The record goes ahead of the queued writes,
@@ -124,7 +124,7 @@ func (r *Replica) outdated(rec *record.Record) health.Reason {
 		return why
 	}
 	switch b := m.Precondition; {
-	case m.Snapshot.RollbackTo != 0 && rec.Origin != r.cfg.Self, b != nil && (b.Epoch != r.epoch() || b.AsOf < r.master.start):
+	case m.Command.RollbackTo != 0 && rec.Origin != r.cfg.Self, b != nil && (b.Epoch != r.epoch() || b.AsOf < r.master.start):
 		return health.Fact(health.WhyOtherMaster)
 	case b == nil:
 	case r.master.snapshots.Outdates(b):

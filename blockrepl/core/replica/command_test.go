@@ -13,11 +13,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-func snapshotWith(b writers.Snapshot, precondition *writers.Precondition) func(uint64) Event {
-	return func(id uint64) Event { return Snapshot{ID: id, Snapshot: b, Precondition: precondition} }
+func snapshotWith(b writers.Command, precondition *writers.Precondition) func(uint64) Event {
+	return func(id uint64) Event { return CommitMark{ID: id, Command: b, Precondition: precondition} }
 }
 
-var rollBack = writers.Snapshot{Name: "undo", RollbackTo: 1}
+var rollBack = writers.Rollback{Name: "undo", To: 1}.Begin()
 
 // begin issues a command without waiting for its result.
 func (n *node) begin(make func(id uint64) Event) uint64 {
@@ -76,8 +76,8 @@ func TestCommandIsNeverSentAgain(t *testing.T) {
 	for _, at := range []string{"a", "c"} {
 		for _, command := range []func(uint64) Event{
 			snapshotWith(rollBack, nil),
-			snapshotWith(writers.Snapshot{Name: "m"}, nil),
-			snapshotWith(writers.Snapshot{Name: "m", Remove: true}, nil),
+			snapshotWith(writers.Snapshot{Name: "m"}.Mark(), nil),
+			snapshotWith(writers.Snapshot{Name: "m", Remove: true}.Mark(), nil),
 			snapshotWith(writers.ChangeHold("m", false), nil),
 			func(id uint64) Event { return Resize{ID: id, Size: 2 << 20} },
 		} {
@@ -105,7 +105,7 @@ func TestSuspendedMasterRefusesCommands(t *testing.T) {
 	c := three(t, roster.Suspend)
 	c.kill("c")
 	for _, at := range []string{"a", "b"} {
-		if res := c.node(at).command(snapshotWith(writers.Snapshot{Name: "m"}, nil)); res == nil || !errors.Is(res.Err, ErrRefused) || res.Why[0].Why != health.WhyNotNow {
+		if res := c.node(at).command(snapshotWith(writers.Snapshot{Name: "m"}.Mark(), nil)); res == nil || !errors.Is(res.Err, ErrRefused) || res.Why[0].Why != health.WhyNotNow {
 			t.Errorf("at %s: got %+v, want a refusal for now", at, res)
 		}
 	}
@@ -138,7 +138,7 @@ func TestCommandIsNumberedWhileTheImageIsStuck(t *testing.T) {
 		}
 		a.mustComplete(a.write(conn, 0, "y"))
 		precondition := n.precondition()
-		n.begin(snapshotWith(writers.Snapshot{Name: "m", Remove: true}, precondition.For("m")))
+		n.begin(snapshotWith(writers.Snapshot{Name: "m", Remove: true}.Mark(), precondition.For("m")))
 		c.pass(time.Second)
 		if last := a.log[len(a.log)-1]; !isCommand(last) || a.r.commit != last.Seq || n.r.applied >= precondition.AsOf {
 			t.Errorf("at %s: the last record is %v, %d are committed and %d applied", at, last.Kind, a.r.commit, n.r.applied)
@@ -148,7 +148,7 @@ func TestCommandIsNumberedWhileTheImageIsStuck(t *testing.T) {
 
 func TestRecordIsCheckedAgainstItsPrecondition(t *testing.T) {
 	take := func(name string) func(*cluster) {
-		return func(c *cluster) { c.node("c").must(snapshotWith(writers.Snapshot{Name: name}, nil)) }
+		return func(c *cluster) { c.node("c").must(snapshotWith(writers.Snapshot{Name: name}.Mark(), nil)) }
 	}
 	for _, tc := range []struct {
 		name, at  string
@@ -177,7 +177,7 @@ func TestRecordIsCheckedAgainstItsPrecondition(t *testing.T) {
 		precondition.Unused = true
 		tc.meanwhile(c)
 		c.pass(time.Second)
-		res := n.command(snapshotWith(writers.Snapshot{Name: "m", Remove: true}, precondition.For("m")))
+		res := n.command(snapshotWith(writers.Snapshot{Name: "m", Remove: true}.Mark(), precondition.For("m")))
 		if res == nil || errors.Is(res.Err, ErrRefused) != tc.refused {
 			t.Errorf("%s: got %+v, want refused = %t", tc.name, res, tc.refused)
 		}
@@ -199,7 +199,7 @@ func TestLateResizeDoesNotShrink(t *testing.T) {
 func TestMasterRefusesResentCommands(t *testing.T) {
 	sealed := record.NewResize(2 << 20)
 	sealed.Time = 1
-	for _, rec := range []*record.Record{sealed, writers.MarkPayload{Detach: true, Snapshot: &rollBack}.Record()} {
+	for _, rec := range []*record.Record{sealed, writers.MarkPayload{Detach: true, Command: &rollBack}.Record()} {
 		c := three(t, roster.Majority)
 		b := c.node("b")
 		b.r.pending = append(b.r.pending, b.r.own(&Op{Rec: rec}, 0))

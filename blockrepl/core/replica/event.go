@@ -214,10 +214,10 @@ type Resize struct {
 	Epoch record.Epoch
 }
 
-// Snapshot: the operator creates or removes a snapshot.
-type Snapshot struct {
+// CommitMark: a command, such as a snapshot or a rollback, is to be recorded in a mark.
+type CommitMark struct {
 	ID uint64
-	writers.Snapshot
+	writers.Command
 	Precondition *writers.Precondition // nil if the command has checked nothing
 	Standby      *writers.Standby      // the standby's new state, or nil; see writers.MarkPayload
 }
@@ -333,7 +333,7 @@ func (ev Resolve) take(r *Replica)        { r.resolve(ev) }
 func (ev Confirm) take(r *Replica)        { r.confirm(ev) }
 func (ev Withdraw) take(r *Replica)       { r.withdraw(ev.ID) }
 func (ev Resize) take(r *Replica)         { r.resize(ev) }
-func (ev Snapshot) take(r *Replica)       { r.snapshot(ev) }
+func (ev CommitMark) take(r *Replica)     { r.commitMark(ev) }
 func (ev KeepOut) take(r *Replica)        { r.keepOut(ev) }
 func (ev Freeze) take(r *Replica)         { r.freeze(ev) }
 func (ev Thaw) take(r *Replica)           { r.thaw(ev) }

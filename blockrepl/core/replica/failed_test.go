@@ -14,7 +14,7 @@ func TestFailedServerAnswersEveryCommand(t *testing.T) {
 	a.step(Failed{What: "journal", Err: io.ErrShortWrite})
 	const id = 1 << 40
 	for _, ev := range []Event{
-		Promote{ID: id}, Forget{ID: id}, Resolve{ID: id}, Resize{ID: id}, Snapshot{ID: id}, Freeze{ID: id}, Thaw{ID: id},
+		Promote{ID: id}, Forget{ID: id}, Resolve{ID: id}, Resize{ID: id}, CommitMark{ID: id}, Freeze{ID: id}, Thaw{ID: id},
 		SetOptions{ID: id}, Move{ID: id}, SetMember{ID: id}, InitStart{ID: id}, Init{ID: id}, Confirm{ID: id},
 	} {
 		delete(a.results, id)

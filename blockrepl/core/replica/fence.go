@@ -77,7 +77,7 @@ func (r *Replica) barsOfOtherSide(identities []string) *writers.Bars {
 func (r *Replica) numberBars() {
 	if l := r.losers; l.bars != nil && l.epoch == r.epoch() {
 		b := l.bars.Mark()
-		r.number(r.mark(writers.MarkPayload{Detach: true, Snapshot: &b}, nil, 0).Rec)
+		r.number(r.mark(writers.MarkPayload{Detach: true, Command: &b}, nil, 0).Rec)
 	}
 	r.losers = losers{}
 }

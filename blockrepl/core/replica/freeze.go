@@ -63,7 +63,7 @@ func (r *Replica) thaw(ev Thaw) {
 	case !r.inService(): // a handover has begun, and the successor may already know the journal's end
 		r.result(Result{ID: ev.ID, Err: ErrThawed})
 	default:
-		rec := r.own(&Op{Rec: writers.MarkPayload{Detach: true, Snapshot: ev.Snapshot}.Record()}, 0).Rec
+		rec := r.own(&Op{Rec: writers.MarkPayload{Detach: true, Command: new(ev.Snapshot.Mark())}.Record()}, 0).Rec
 		rec.Time = ev.Group
 		r.number(rec)
 		f.snapshot = rec.Seq

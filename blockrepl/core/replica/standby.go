@@ -49,7 +49,7 @@ func (r *Replica) isConsistentStandby() bool {
 // refusedByStandby returns why the volume's standby phase forbids a command's control record m, or the zero Reason.
 func (r *Replica) refusedByStandby(m *writers.MarkPayload, origin record.ServerID) health.Reason {
 	s := r.standby()
-	b := m.Snapshot
+	b := m.Command
 	if next := m.Standby; next != nil {
 		follower := r.clientMaps.Numbered.Rival(writers.FollowerIdentity, true)
 		switch {
@@ -75,5 +75,5 @@ func (r *Replica) snapshotsInconsistentState(rec *record.Record) bool {
 		return false
 	}
 	m, _ := writers.ReadMark(rec) // cannot fail: this server made the record, or isCommand has parsed it
-	return m.Standby == nil && !m.Snapshot.Remove && !m.Snapshot.Done
+	return m.Standby == nil && !m.Command.Remove && !m.Command.Done
 }

@@ -228,7 +228,7 @@ func (r *Replica) stepFailed(ev Event) {
 		failed(ev.ID)
 	case Resize:
 		failed(ev.ID)
-	case Snapshot:
+	case CommitMark:
 		failed(ev.ID)
 	case KeepOut:
 		failed(ev.ID)

@@ -129,7 +129,7 @@ func (r *Replica) numbering() bool {
 func (r *Replica) number(rec *record.Record) {
 	rec.Volume = r.hard.State.UUID
 	rec.Seal(r.epoch(), r.last, cmp.Or(rec.Time, r.wall))
-	if b := writers.SnapshotOf(rec); b != nil {
+	if b := writers.CommandOf(rec); b != nil {
 		r.master.snapshots.Add(rec.Seq, b, r.clientMaps.Numbered.Rollback)
 	}
 	r.push(rec)

@@ -96,7 +96,7 @@ func (d *API) snapshotOn(ctx context.Context, v *volume.Volume, q client.Bookmar
 		}
 		return client.BookmarkReport{Volume: v.Name(), Bookmark: b}, err
 	}
-	order := writers.Snapshot{Name: q.Name, Keep: time.Duration(q.KeepSeconds) * time.Second, Remove: q.Remove, UnlessHeld: q.UnlessHeld, Hold: q.Hold}
+	order := writers.Snapshot{Name: q.Name, Keep: time.Duration(q.KeepSeconds) * time.Second, Remove: q.Remove, UnlessHeld: q.UnlessHeld, Hold: q.Hold}.Mark()
 	if err := v.CommitChecked(ctx, order, precondition.For(q.Name)); err != nil {
 		return out, err
 	}

@@ -254,7 +254,7 @@ func endLoad(ctx context.Context, v *volume.Volume, conn *volume.Conn) error {
 	if err != nil {
 		return err
 	}
-	return v.PointInTime().CommitSnapshot(ctx, writers.EndLoad(gen))
+	return v.CommitChecked(ctx, writers.EndLoad(gen), nil)
 }
 
 // checkOverwrite rejects a volume that holds a client's data. Otherwise it returns the identities that have attached to

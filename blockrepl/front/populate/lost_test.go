@@ -63,7 +63,7 @@ func TestRollbackAcceptsTheLossOfADamagedBlock(t *testing.T) {
 		withRottenSnapshot(t, func(t *testing.T, c *servertest.Cluster, old, now []byte) {
 			to := c.Vol(0).PointInTime().Snapshots()[0].Seq
 			if stalled {
-				c.Must(nil, c.Vol(0).PointInTime().CommitSnapshot(t.Context(), writers.Snapshot{Name: "undo", RollbackTo: to}))
+				c.Must(nil, c.Vol(0).CommitChecked(t.Context(), writers.Rollback{Name: "undo", To: to}.Begin(), nil))
 				advice := fmt.Sprintf("blockrepl snapshot rollback vol0@%d --accept-loss", to)
 				c.Await(0, "naming the way out", func(s client.VolumeStatus) bool { return strings.Contains(s.Next, advice) })
 			}
@@ -83,7 +83,7 @@ func TestRollbackAcceptsTheLossOfADamagedBlock(t *testing.T) {
 func TestRollbackThatStallsAtDamageNamesTheWayOut(t *testing.T) {
 	withRottenSnapshot(t, func(t *testing.T, c *servertest.Cluster, _, now []byte) {
 		v := c.Vol(0)
-		c.Must(nil, v.PointInTime().CommitSnapshot(t.Context(), writers.Snapshot{Name: "undo", RollbackTo: v.PointInTime().Snapshots()[0].Seq}))
+		c.Must(nil, v.CommitChecked(t.Context(), writers.Rollback{Name: "undo", To: v.PointInTime().Snapshots()[0].Seq}.Begin(), nil))
 		c.Await(0, "naming the way out", func(s client.VolumeStatus) bool {
 			return strings.Contains(s.Next, "blockrepl snapshot rollback vol0@undo")
 		})

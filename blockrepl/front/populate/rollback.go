@@ -119,7 +119,7 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 		return refuse("server %s has space for %d MiB of what %s holds now, and up to %d MiB would be kept, to undo the rollback; free some space on the disk of its journal; or, if clients may have to wait until there is space, add --ignore-space",
 			id, n>>20, v.Name(), r.Bytes>>20)
 	}
-	order := writers.Snapshot{Name: undo, RollbackTo: record.Seq(r.To.Seq), AcceptLoss: q.AcceptLoss}
+	order := writers.Rollback{Name: undo, To: record.Seq(r.To.Seq), AcceptLoss: q.AcceptLoss}.Begin()
 	if disconnect {
 		order.Bars = users.Bars()
 		err = v.CommitChecked(ctx, order, precondition.For(r.To.Name))
@@ -137,7 +137,7 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 		}
 		// End the earlier rollback explicitly, because versions before 0.2.0 would otherwise run both rollbacks in
 		// turn.
-		if err := v.PointInTime().CommitSnapshot(ctx, earlier.End()); err != nil {
+		if err := v.CommitChecked(ctx, earlier.End(), nil); err != nil {
 			// Only a warning, because the new rollback has begun.
 			v.Warn("an earlier rollback, which a new rollback has replaced, could not be marked as ended", "bookmark", earlier.Name, "err", err)
 		}

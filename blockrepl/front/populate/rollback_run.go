@@ -103,7 +103,7 @@ func writeBack(ctx context.Context, v *volume.Volume, b *writers.Rollback, targe
 	if err = errors.Join(err, conn.Close()); err != nil {
 		return err
 	}
-	if err := v.PointInTime().CommitSnapshot(ctx, b.End()); err != nil {
+	if err := v.CommitChecked(ctx, b.End(), nil); err != nil {
 		return err
 	}
 	v.PostNote(&replica.Note{Text: replica.NoteRolledBack, Args: []any{"bookmark", old.Name, "seq", old.Seq, "before", b.Name}})

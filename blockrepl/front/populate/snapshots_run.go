@@ -133,7 +133,7 @@ func (r *restore) keepSnapshots(ctx context.Context) ([]client.Bookmark, error) 
 		var err error
 		switch i := slices.IndexFunc(kept, func(o client.Bookmark) bool { return o.Name == b.Name }); {
 		case i < 0 && !b.Automatic:
-			err = r.commitMark(ctx, writers.Snapshot{Name: b.Name, Remove: true})
+			err = r.commitMark(ctx, writers.Snapshot{Name: b.Name, Remove: true}.Mark())
 		case i >= 0 && b.Held != r.plan.series[i].Snapshot.Held:
 			err = r.commitMark(ctx, writers.ChangeHold(b.Name, !b.Held))
 		}
@@ -223,8 +223,8 @@ func (r *restore) loadStage(ctx context.Context, stage *archive.Stage, wrote fun
 }
 
 // markOfSnapshot returns the mark that takes s again, and ends the fill of the attachment writer.
-func markOfSnapshot(s archive.Snapshot, writer record.Seq, now time.Time) writers.Snapshot {
-	b := writers.Snapshot{Name: s.Name, Hold: s.Held, Source: s.Number, Taken: s.Time.UnixNano(), Load: &writers.Load{Writer: writer}}
+func markOfSnapshot(s archive.Snapshot, writer record.Seq, now time.Time) writers.Command {
+	b := writers.Snapshot{Name: s.Name, Hold: s.Held, Source: s.Number, Taken: s.Time.UnixNano()}.EndingLoad(writer)
 	if !s.Expires.IsZero() {
 		b.Keep = max(1, s.Expires.Sub(now))
 	}

@@ -21,8 +21,8 @@ var (
 )
 
 type markRequest struct {
-	Job  string           `json:"job"`
-	Mark writers.Snapshot `json:"mark"`
+	Job  string          `json:"job"`
+	Mark writers.Command `json:"mark"`
 }
 
 type growRequest struct {
@@ -41,7 +41,7 @@ func hereOrAtMaster[Request any](ctx context.Context, r *restore, rt relay.Route
 	return err
 }
 
-func (r *restore) commitMark(ctx context.Context, b writers.Snapshot) error {
+func (r *restore) commitMark(ctx context.Context, b writers.Command) error {
 	return hereOrAtMaster(ctx, r, markStep, r.serveMark, markRequest{r.job.ID, b})
 }
 

@@ -72,7 +72,7 @@ func (c *Cluster) ConnectTo(i int, volume string) *Conn {
 func (c *Cluster) Snapshot(i int, name string) {
 	c.T.Helper()
 	if _, err := c.Vol(i).Command(c.T.Context(), func(id uint64) replica.Event {
-		return replica.Snapshot{ID: id, Snapshot: writers.Snapshot{Name: name}}
+		return replica.CommitMark{ID: id, Command: writers.Snapshot{Name: name}.Mark()}
 	}); err != nil {
 		c.T.Fatalf("snapshot %s by way of %s: %v", name, c.Addrs[i].ID, err)
 	}

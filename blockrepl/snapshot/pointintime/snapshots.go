@@ -160,8 +160,8 @@ func merged[V any](all, own map[string]V) map[string]V {
 	return all
 }
 
-// CommitSnapshot commits a record that takes or removes a snapshot, or starts or ends a rollback.
+// CommitSnapshot commits a record that takes or removes a snapshot.
 func (t *Service) CommitSnapshot(ctx context.Context, b writers.Snapshot) error {
-	_, err := t.v.Command(ctx, func(id uint64) replica.Event { return replica.Snapshot{ID: id, Snapshot: b} })
+	_, err := t.v.Command(ctx, func(id uint64) replica.Event { return replica.CommitMark{ID: id, Command: b.Mark()} })
 	return err
 }

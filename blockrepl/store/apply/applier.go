@@ -277,7 +277,7 @@ func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, faile
 	recs = recs[:fits(recs, BytesMax)]
 	// A resize is applied in a batch of its own, because a batch that runs out of space is retried from its start. So
 	// is a snapshot record, because the image must be exactly at its number.
-	if i := slices.IndexFunc(recs, func(rec *record.Record) bool { return rec.Kind == record.KindResize || writers.SnapshotOf(rec) != nil }); i >= 0 {
+	if i := slices.IndexFunc(recs, func(rec *record.Record) bool { return rec.Kind == record.KindResize || writers.CommandOf(rec) != nil }); i >= 0 {
 		recs = recs[:max(1, i)]
 	}
 	recs = a.limitErasing(recs)

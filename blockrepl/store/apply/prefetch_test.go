@@ -189,7 +189,7 @@ func (d *coldDisk) writes(n, length int) (recs []*record.Record) {
 }
 
 func (d *coldDisk) snapshot() []*record.Record {
-	return d.seal(writers.MarkPayload{Detach: true, Snapshot: &writers.Snapshot{Name: "one"}}.Record())
+	return d.seal(writers.MarkPayload{Detach: true, Command: new(writers.Snapshot{Name: "one"}.Mark())}.Record())
 }
 
 func (d *coldDisk) arrive(recs []*record.Record) {

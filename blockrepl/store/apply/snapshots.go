@@ -24,7 +24,7 @@ func (a *Applier) keep(from record.Seq) *failure {
 
 // snapshot takes, updates or removes a snapshot if rec is a snapshot record.
 func (a *Applier) snapshot(rec *record.Record) *failure {
-	b := writers.SnapshotOf(rec)
+	b := writers.CommandOf(rec)
 	switch {
 	case b == nil || a.snapshotStore == nil:
 		return nil
@@ -59,7 +59,7 @@ func (a *Applier) removeSnapshotsEarly(from, to record.Seq) {
 		if unreadable != nil {
 			return
 		}
-		if b := writers.SnapshotOf(rec); b != nil && (b.Remove && b.Name != snapshot.NoHistory || b.Existing != "") && a.snapshot(rec) != nil {
+		if b := writers.CommandOf(rec); b != nil && (b.Remove && b.Name != snapshot.NoHistory || b.Existing != "") && a.snapshot(rec) != nil {
 			return
 		}
 	}

@@ -257,5 +257,5 @@ func (s *Service) TakeScheduled(ctx context.Context, v *volume.Volume, name stri
 		return err
 	}
 	defer g.End(ctx)
-	return v.CommitChecked(ctx, writers.Snapshot{Name: name}, precondition)
+	return v.CommitChecked(ctx, writers.Snapshot{Name: name}.Mark(), precondition)
 }

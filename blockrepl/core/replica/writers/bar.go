@@ -49,7 +49,7 @@ func BarsFor(identities []string) *Bars {
 }
 
 // Mark returns the mark payload that carries b, and changes no snapshot.
-func (b *Bars) Mark() Snapshot { return Snapshot{Done: true, Bars: b} }
+func (b *Bars) Mark() Command { return Command{Done: true, Bars: b} }
 
 // IsBarred reports whether the client identity may write only with a token.
 func (t *ClientMap) IsBarred(identity string) bool {

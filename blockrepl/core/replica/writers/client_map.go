@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -51,29 +50,6 @@ type ClientMap struct {
 	bytes    int       // size of Entries; 0: not counted yet
 }
 
-// Rollback describes a rollback in progress, during which the volume is inconsistent and unavailable to clients.
-// It is immutable.
-type Rollback struct {
-	Name string     // the snapshot taken at the start of the rollback
-	To   record.Seq // the number whose state is being restored
-	// Mixed is set if the snapshot Name is inconsistent too, because the rollback began during an unfinished rollback,
-	// load (see FillLoad) or DirtyInterval.
-	Mixed      bool `json:",omitempty"`
-	AcceptLoss bool `json:",omitempty"` // write zeroes in place of old content that no server can read
-}
-
-// Undo returns the name of the snapshot that undoes the rollback, or "" if that snapshot is inconsistent.
-func (b *Rollback) Undo() string {
-	if b.Mixed {
-		return ""
-	}
-	return b.Name
-}
-
-// End returns the payload of the mark that ends the rollback. The mark also removes the snapshot taken at the
-// rollback's start if that is inconsistent.
-func (b *Rollback) End() Snapshot { return Snapshot{Name: b.Name, Done: !b.Mixed, Remove: b.Mixed} }
-
 // Entry is one client identity's newest attachment.
 type Entry struct {
 	Identity string
@@ -87,7 +63,7 @@ type Entry struct {
 	Route uint64 `json:"-"`
 }
 
-// MarkPayload is the payload of a mark, a control record that attaches or detaches a client, or changes a snapshot.
+// MarkPayload is the payload of a mark, a control record that attaches or detaches a client, or carries a Command.
 type MarkPayload struct {
 	Detach   bool   `json:"detach,omitempty"` // ends the record's attachment
 	Identity string `json:"identity,omitempty"`
@@ -105,17 +81,17 @@ type MarkPayload struct {
 	// Route identifies an attach request from a door (proxy), so that the door recognizes its attachment after losing
 	// the answer.
 	Route uint64 `json:"route,omitempty"`
-	// Snapshot is sent with Detach set and no attachment, so that servers without snapshot support treat the
+	// Command is sent with Detach set and no attachment, so that servers without snapshot support treat the
 	// mark as a no-op.
-	Snapshot *Snapshot `json:"bookmark,omitempty"`
-	// Precondition, if not nil, makes Snapshot conditional. A master of 0.3.0 ignores it.
+	Command *Command `json:"bookmark,omitempty"`
+	// Precondition, if not nil, makes Command conditional. A master of 0.3.0 ignores it.
 	Precondition *Precondition `json:"basis,omitempty"`
-	// Standby replaces the client map's standby state, atomically with the change in Snapshot. If no snapshot is to
-	// change, Snapshot is NoSnapshot.
+	// Standby replaces the client map's standby state, atomically with the change in Command. If no snapshot is to
+	// change, Command is NoCommand.
 	Standby *Standby `json:"standby,omitempty"`
 	// Passive is set in an attach mark that ends no fill; see passive.go.
 	Passive bool `json:"passive,omitempty"`
-	// Writes is the generation of a passive attachment that is about to write. Like Snapshot, it is sent with Detach set
+	// Writes is the generation of a passive attachment that is about to write. Like Command, it is sent with Detach set
 	// and no attachment.
 	Writes record.Seq `json:"writes,omitempty"`
 }
@@ -133,61 +109,6 @@ func (m *MarkPayload) Displaces(holder *Entry, through record.ServerID) bool {
 		return m.Takeover && m.Route != holder.Route
 	}
 	return m.Takeover && (through != holder.Server || m.Token != holder.Token)
-}
-
-// Snapshot is the part of a mark that takes or removes a snapshot. A new snapshot is the volume's state at the mark's
-// record number.
-type Snapshot struct {
-	Name   string        `json:"name"`
-	Keep   time.Duration `json:"keep,omitempty"` // how long the snapshot is kept; 0: until it is removed
-	Remove bool          `json:"remove,omitempty"`
-	// UnlessHeld makes Remove spare a held snapshot. Servers before 0.4.0 ignore it.
-	UnlessHeld bool `json:"unless_held,omitempty"`
-	// RollbackTo starts a rollback to that number. The volume is inconsistent until a record with the same name
-	// sets Done or Remove.
-	RollbackTo record.Seq `json:"back,omitempty"`
-	Done       bool       `json:"done,omitempty"`
-	// AcceptLoss lets the rollback write zeroes in place of old content that no server can read. A master of release
-	// 0.3.0 ignores the field, and its rollback stalls at such content.
-	AcceptLoss bool `json:"accept_loss,omitempty"`
-	// Hold protects the snapshot from everything but a removal by its name.
-	Hold bool `json:"hold,omitempty"`
-	// Existing names an existing snapshot whose hold is set to the value of Hold; see ChangeHold.
-	Existing string `json:"existing,omitempty"`
-	// Source and Taken are set if a standby copies a snapshot of its source volume. They are the original snapshot's
-	// record number, and its time in ns since 1970.
-	Source record.Seq `json:"source,omitempty"`
-	Taken  int64      `json:"taken,omitempty"`
-	// Load makes the record the first or the last of the two marks that enclose the writes of `volume init`, which
-	// writes a volume's initial content.
-	Load *Load `json:"load,omitempty"`
-	// ShareState records a version of the state of the volume's share; see ShareState.Mark.
-	ShareState *ShareState `json:"share_state,omitempty"`
-	// Break is the reason of a break; see the function Break.
-	Break string `json:"break,omitempty"`
-	// Bars bars the clients that the command disconnects, or admits a client again.
-	Bars *Bars `json:"bars,omitempty"`
-}
-
-// NoSnapshot changes no snapshot, on a server of any version.
-var NoSnapshot = Snapshot{Done: true}
-
-// ChangeHold returns the mark payload that holds or releases an existing snapshot. The payload has no Name and has Done
-// set, so that a server of a release without holds does nothing.
-func ChangeHold(name string, hold bool) Snapshot {
-	return Snapshot{Existing: name, Hold: hold, Done: true}
-}
-
-// SnapshotOf returns the snapshot in a record, or nil.
-func SnapshotOf(r *record.Record) *Snapshot {
-	if r.Kind != record.KindMark || r.Attachment != 0 {
-		return nil
-	}
-	m, err := ReadMark(r)
-	if err != nil || !m.Detach {
-		return nil
-	}
-	return m.Snapshot
 }
 
 // Record encodes the mark as an unsealed record.
@@ -302,11 +223,11 @@ func (t *ClientMap) Apply(c *Change, shared bool) {
 		t.Size = cmp.Or(c.size, t.Size)
 		return
 	case m.Detach:
-		if m.Snapshot != nil && c.attachment == 0 {
-			t.snapshot(m.Snapshot, c.at)
-			if m.Snapshot.Bars != nil {
-				t.applyBars(m.Snapshot.Bars)
-				t.noteArrivals(m.Snapshot.Bars)
+		if m.Command != nil && c.attachment == 0 {
+			t.command(m.Command, c.at)
+			if m.Command.Bars != nil {
+				t.applyBars(m.Command.Bars)
+				t.noteArrivals(m.Command.Bars)
 			}
 			if m.Standby != nil {
 				t.setStandby(*m.Standby, c.Seq, c.at)
@@ -345,8 +266,8 @@ func (t *ClientMap) put(e Entry) {
 	t.trimArrivals()
 }
 
-// snapshot records the start or end of a rollback, a break, or a version of a share's state.
-func (t *ClientMap) snapshot(b *Snapshot, at int64) {
+// command records the start or end of a rollback, a break, or a version of a share's state.
+func (t *ClientMap) command(b *Command, at int64) {
 	switch {
 	case b.Break != "":
 		t.Breaks = t.Breaks.with(t.AsOf)

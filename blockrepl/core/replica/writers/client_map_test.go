@@ -71,14 +71,14 @@ func TestRollbackEndsEveryAttachmentPermanently(t *testing.T) {
 		{Identity: "counts", Gen: 2, Token: 7, Attached: true},
 		{Identity: "none", Gen: 3, Attached: true},
 	}}
-	change := func(seq record.Seq, b Snapshot) {
-		rec := MarkPayload{Detach: true, Snapshot: &b}.Record()
+	change := func(seq record.Seq, b Command) {
+		rec := MarkPayload{Detach: true, Command: &b}.Record()
 		rec.Volume = record.VolumeID{1}
 		rec.Seal(record.Epoch{Counter: 1, Server: record.MustServerID("a")}, record.Pos{Seq: seq - 1}, int64(now))
 		c, _ := ChangeOf(rec)
 		tab.Apply(&c, false)
 	}
-	change(10, Snapshot{Name: "before", RollbackTo: 5})
+	change(10, Command{Name: "before", RollbackTo: 5})
 	for name, want := range map[string]uint64{"clock": now, "counts": 8, "none": 0} {
 		if got := tab.Token(name); got != want {
 			t.Errorf("token of %s: %d, want %d", name, got, want)
@@ -90,8 +90,8 @@ func TestRollbackEndsEveryAttachmentPermanently(t *testing.T) {
 	if tab.Rollback == nil || *tab.Rollback != (Rollback{Name: "before", To: 5}) {
 		t.Errorf("the way back is %+v", tab.Rollback)
 	}
-	change(11, Snapshot{Name: "again", RollbackTo: 10})
-	change(12, Snapshot{Name: "before", Done: true})
+	change(11, Command{Name: "again", RollbackTo: 10})
+	change(12, Command{Name: "before", Done: true})
 	if tab.Rollback == nil || *tab.Rollback != (Rollback{Name: "again", To: 10, Mixed: true}) {
 		t.Errorf("the second way back is %+v", tab.Rollback)
 	}

@@ -11,7 +11,7 @@ import (
 // are never restored, cloned or activated (rule H2).
 //
 //	fill               begins with                     ends with
-//	rollback           Snapshot.RollbackTo             Rollback.End
+//	rollback           Rollback.Begin                  Rollback.End
 //	init               BeginLoad                       EndLoad
 //	restore, clone     a Job                           the Job with Done
 //	import             the attach of ImportIdentity    its detach, or a snapshot
@@ -67,11 +67,11 @@ type Load struct {
 
 // BeginLoad returns the mark (control record) that announces that `volume init` will attach and write the volume's
 // initial content.
-func BeginLoad() Snapshot { return Snapshot{Done: true, Load: &Load{}} }
+func BeginLoad() Command { return Command{Done: true, Load: &Load{}} }
 
 // EndLoad returns the mark (control record) that follows the last write of `volume init`, and so declares the initial
 // content complete. writer is the generation of the attachment that wrote the content.
-func EndLoad(writer record.Seq) Snapshot { return Snapshot{Done: true, Load: &Load{Writer: writer}} }
+func EndLoad(writer record.Seq) Command { return Command{Done: true, Load: &Load{Writer: writer}} }
 
 // Fill describes the fill that is in progress (open) at one record number. It is zero if no fill is.
 type Fill struct {
@@ -127,7 +127,7 @@ func (f Fill) after(c *Change) Fill {
 		if !f.Marked && c.attachment == uint64(f.Writer) {
 			next.Writer = 0
 		}
-	case m.Snapshot != nil:
+	case m.Command != nil:
 		next.command(m)
 	}
 	if !next.IsOpen() {
@@ -168,7 +168,7 @@ func (f *Fill) attach(m *MarkPayload, gen record.Seq) {
 }
 
 func (f *Fill) command(m *MarkPayload) {
-	b := m.Snapshot
+	b := m.Command
 	switch {
 	case b.RollbackTo != 0: // a rollback overwrites what an interrupted load has left
 		f.Rollback = b.Name
@@ -297,7 +297,7 @@ func (t *ClientMap) noteFill(c *Change) {
 	now := was.after(c)
 	// A new snapshot ends a fill that would end with a detach. An init of release 0.4.0 may have lost its detach, and
 	// every later snapshot would then count as inconsistent.
-	if m := c.mark; m != nil && m.Snapshot != nil && !m.Snapshot.Done && !m.Snapshot.Remove && !now.AwaitsMark() {
+	if m := c.mark; m != nil && m.Command != nil && !m.Command.Done && !m.Command.Remove && !now.AwaitsMark() {
 		now = Fill{}
 	}
 	if now == was {

@@ -14,8 +14,8 @@ func script(t *testing.T, words []string) (recs []*record.Record) {
 	var last record.Pos
 	var gen record.Seq
 	var clientMap ClientMap
-	command := func(b Snapshot, s *Standby) *record.Record {
-		return MarkPayload{Detach: true, Snapshot: &b, Standby: s}.Record()
+	command := func(b Command, s *Standby) *record.Record {
+		return MarkPayload{Detach: true, Command: &b, Standby: s}.Record()
 	}
 	phase := func(p Phase) *Standby {
 		s := Standby{}
@@ -36,7 +36,7 @@ func script(t *testing.T, words []string) (recs []*record.Record) {
 		case "passive":
 			r, gen = MarkPayload{Identity: name, Takeover: true, Passive: true}.Record(), last.Seq+1
 		case "bar":
-			r = MarkPayload{Detach: true, Snapshot: new(BarsFor([]string{name}).Mark())}.Record()
+			r = MarkPayload{Detach: true, Command: new(BarsFor([]string{name}).Mark())}.Record()
 		case "writes":
 			r = MarkPayload{Detach: true, Writes: gen}.Record()
 		case "own":
@@ -50,24 +50,24 @@ func script(t *testing.T, words []string) (recs []*record.Record) {
 			r = MarkPayload{Detach: true}.Record()
 			r.Attachment = uint64(gen)
 		case "back":
-			r = command(Snapshot{Name: name, RollbackTo: 1}, nil)
+			r = command(Command{Name: name, RollbackTo: 1}, nil)
 		case "done":
-			r = command(Snapshot{Name: name, Done: true}, nil)
+			r = command(Command{Name: name, Done: true}, nil)
 		case "remove":
-			r = command(Snapshot{Name: name, Remove: true}, nil)
+			r = command(Command{Name: name, Remove: true}, nil)
 		case "snapshot":
-			r = command(Snapshot{Name: name}, nil)
+			r = command(Command{Name: name}, nil)
 		case "load":
 			r = command(BeginLoad(), nil)
 		case "loaded":
 			writer, _ := strconv.Atoi(name)
 			r = command(EndLoad(record.Seq(writer)), nil)
 		case "follow":
-			r = command(NoSnapshot, phase(Following))
+			r = command(NoCommand, phase(Following))
 		case "activating":
-			r = command(Snapshot{Name: name, RollbackTo: 1}, phase(Activating))
+			r = command(Command{Name: name, RollbackTo: 1}, phase(Activating))
 		case "active":
-			r = command(NoSnapshot, phase(Active))
+			r = command(NoCommand, phase(Active))
 		default:
 			t.Fatalf("unknown word %q", word)
 		}

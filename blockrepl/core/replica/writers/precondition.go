@@ -44,7 +44,7 @@ type recentSnapshot struct {
 
 // Add notes that record seq makes the snapshot change b. running is the rollback in progress before that record, or
 // nil.
-func (r *Recent) Add(seq record.Seq, b *Snapshot, running *Rollback) {
+func (r *Recent) Add(seq record.Seq, b *Command, running *Rollback) {
 	if b.Break != "" || b.ShareState != nil || b.Bars != nil && b.Name == "" { // it changes no snapshot
 		return
 	}

@@ -17,8 +17,8 @@ type ShareState struct {
 	Number  uint64       `json:"number"`
 }
 
-// Mark returns the mark payload that records s. A server of release 0.4.0 takes it for NoSnapshot.
-func (s ShareState) Mark() Snapshot { return Snapshot{Done: true, ShareState: &s} }
+// Mark returns the mark payload that records s. A server of release 0.4.0 takes it for NoCommand.
+func (s ShareState) Mark() Command { return Command{Done: true, ShareState: &s} }
 
 // IsLaterThan reports whether s is a later version than o.
 func (s *ShareState) IsLaterThan(o *ShareState) bool {

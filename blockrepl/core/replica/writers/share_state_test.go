@@ -14,7 +14,7 @@ func TestClientMapKeepsTheNewestVersionOfAShareState(t *testing.T) {
 	)
 	epoch := record.Epoch{Counter: 3, Server: record.MustServerID("a")}
 	markOf := func(created int64, number uint64) MarkPayload {
-		return MarkPayload{Detach: true, Snapshot: new(ShareState{created, epoch, number}.Mark())}
+		return MarkPayload{Detach: true, Command: new(ShareState{created, epoch, number}.Mark())}
 	}
 	var m ClientMap
 	apply := func(payload MarkPayload) { m.Apply(&Change{Seq: m.AsOf + 1, mark: &payload}, false) }
@@ -32,7 +32,7 @@ func TestClientMapKeepsTheNewestVersionOfAShareState(t *testing.T) {
 	}
 
 	var recent Recent
-	recent.Add(2, markOf(8, 2).Snapshot, nil)
+	recent.Add(2, markOf(8, 2).Command, nil)
 	if recent.Outdates(&Precondition{AsOf: 1}) {
 		t.Error("the mark has outdated the precondition of a command")
 	}
