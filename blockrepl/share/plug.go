@@ -11,7 +11,7 @@ type service struct{ host *operation.Host }
 // Plug is the package's operation.Feature.
 func Plug(h *operation.Host) operation.Plug {
 	s := &service{host: h}
-	return operation.Plug{Routes: s.routes}
+	return operation.Plug{Routes: s.routes, Guards: s.guards()}
 }
 
 func (s *service) routes() []operation.Route {

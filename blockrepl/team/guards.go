@@ -1,0 +1,33 @@
+package team
+
+import (
+	"context"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+)
+
+// guards returns the objections to a limit above the ceiling of the volume's project. Calls between servers skip them, as
+// for a standby that mirrors its source's options. The ceiling holds for such a volume anyway.
+func (s *service) guards() map[string]operation.Guard {
+	return map[string]operation.Guard{"volume create": s.checkCeilingsOfNew, "volume set": s.checkCeilings}
+}
+
+func (s *service) checkCeilingsOfNew(_ context.Context, _ *volume.Volume, in *operation.Input) error {
+	q, ok := in.Body.(*client.CreateRequest)
+	if !ok { // a resource, whose call is checked in its place
+		return nil
+	}
+	p, _ := s.host.Server.Directory().Metadata().ProjectOfName(in.Target.Name)
+	return tenancy.CheckCeilings(p, &q.IOPS, &q.BandwidthBytes)
+}
+
+func (s *service) checkCeilings(_ context.Context, v *volume.Volume, in *operation.Input) error {
+	q, ok := in.Body.(*client.SetRequest)
+	if !ok || v == nil { // a resource, whose call is checked in its place
+		return nil
+	}
+	return tenancy.CheckCeilings(s.host.Server.Projects().Of(v), q.IOPS, q.BandwidthBytes)
+}
