@@ -241,17 +241,25 @@ func isDryRun(request []byte) bool {
 	return json.Unmarshal(request, &q) == nil && q.DryRun
 }
 
-func post[Report any](ctx context.Context, c *Client, path string, request any) (report Report, err error) {
+func post[Report any](ctx context.Context, c *Client, path string, request any) (Report, error) {
+	return send[Report](ctx, c, http.MethodPost, path, request)
+}
+
+// send sends a command and returns its report. A DELETE has no body.
+func send[Report any](ctx context.Context, c *Client, method, path string, request any) (report Report, err error) {
 	text, err := json.Marshal(request)
 	if err != nil {
 		return report, fmt.Errorf("encode request: %w", err)
+	}
+	if method == http.MethodDelete {
+		text = nil
 	}
 	if c.Passed != nil && isDryRun(text) {
 		quiet := *c
 		quiet.Passed = nil
 		c = &quiet
 	}
-	body, err := c.open(ctx, http.MethodPost, path, bytes.NewReader(text))
+	body, err := c.open(ctx, method, path, bytes.NewReader(text))
 	if err != nil {
 		return report, err
 	}

@@ -64,36 +64,12 @@ func (d *API) serveRoutes() {
 	})
 	volume.StatusRoute.Serve(r, func(ctx context.Context, q volume.StatusQuery) (client.Status, error) { return d.statusOf(ctx, q), nil })
 
-	serveCommand(d, server.RemoveRoute, "volume remove", d.remove)
-	serveCommand(d, server.RenameRoute, "volume rename", d.rename)
-	serveCommand(d, server.SetRoute, "set", onLocal(d, d.set))
-	serveCommand(d, server.SnapshotRoute, "bookmark", onLocal(d, d.snapshot))
-	serveCommand(d, volume.PromoteRoute, "promote", onLocal(d, func(ctx context.Context, v *volume.Volume, q client.PromoteRequest) (client.PromoteReport, error) {
+	operation.ServeCommand(d.host, server.RemoveRoute, "volume remove", d.remove)
+	operation.ServeCommand(d.host, server.RenameRoute, "volume rename", d.rename)
+	operation.ServeCommand(d.host, server.SetRoute, "set", operation.OnLocal(d.host, d.set))
+	operation.ServeCommand(d.host, server.SnapshotRoute, "bookmark", operation.OnLocal(d.host, d.snapshot))
+	operation.ServeCommand(d.host, volume.PromoteRoute, "promote", operation.OnLocal(d.host, func(ctx context.Context, v *volume.Volume, q client.PromoteRequest) (client.PromoteReport, error) {
 		q.Automatic = true
 		return d.promote(ctx, v, q)
 	}))
-}
-
-// serveCommand serves a command that a peer sends on its own initiative, and logs the command's failure.
-func serveCommand[Request, Report any](d *API, rt relay.Route[Request, Report], what string, do func(context.Context, operation.Target, Request) (Report, error)) {
-	rt.Serve(d.server.Relay, func(ctx context.Context, q Request) (Report, error) {
-		about := relay.CallOf(ctx).Volume
-		report, err := do(ctx, operation.Target{Name: about.Name, ID: about.ID}, q)
-		if err != nil {
-			d.opt.Logger.Warn(operation.FailureMessage(err), "command", what, "volume", about.Name, "err", err)
-		}
-		return report, err
-	})
-}
-
-// onLocal adapts a command that needs the *volume.Volume on this server. The adapted command fails if this server lacks
-// the volume.
-func onLocal[Request, Report any](d *API, do func(context.Context, *volume.Volume, Request) (Report, error)) func(context.Context, operation.Target, Request) (Report, error) {
-	return func(ctx context.Context, t operation.Target, q Request) (none Report, err error) {
-		v, err := d.host.MustBeLocal(t)
-		if err != nil {
-			return none, err
-		}
-		return do(ctx, v, q)
-	}
 }
