@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Feature returns a feature's Plug for one server. It must not use the Host yet, because the routes are also listed
@@ -24,6 +25,8 @@ type Plug struct {
 	Routes func() []Route
 	// Guards has the feature's objections to the operations of other features, by Route.Name.
 	Guards map[string]Guard
+	// Audit returns the Recorder of a command or of a forbidden request.
+	Audit func(*Attempt) Recorder
 
 	// Status adds to this server's status, which has no volumes yet.
 	Status func(*client.Status)
@@ -31,6 +34,8 @@ type Plug struct {
 	VolumeStatus func(v *volume.Volume, st *client.VolumeStatus, away *overview.Words)
 	// Report adds to this server's answer to a poll.
 	Report func(*overview.Report)
+	// Poll asks other servers about the wanted volumes while a poll runs. It returns what adds the answers to the result.
+	Poll func(ctx context.Context, wanted func(name string, id record.VolumeID) bool) func(*client.ClusterStatus)
 	// ClusterStatus adds to the result of a poll. whole is set if the poll was about all volumes.
 	ClusterStatus func(ctx context.Context, st *client.ClusterStatus, reports []overview.Report, whole bool)
 	// List adds to a list of volumes. whole is set unless the list is a selection.

@@ -2,6 +2,8 @@
 package share
 
 import (
+	"slices"
+
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
@@ -11,9 +13,9 @@ type service struct{ host *operation.Host }
 // Plug is the package's operation.Feature.
 func Plug(h *operation.Host) operation.Plug {
 	s := &service{host: h}
-	return operation.Plug{Routes: s.routes, Guards: s.guards()}
+	return operation.Plug{Routes: s.routes, Guards: s.guards(), Poll: s.poll, List: s.addSharesToList, Metrics: s.exportShares}
 }
 
 func (s *service) routes() []operation.Route {
-	return nil
+	return slices.Concat(s.gatewayRoutes(), s.shareRoutes())
 }

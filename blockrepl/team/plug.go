@@ -2,6 +2,8 @@
 package team
 
 import (
+	"slices"
+
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
@@ -11,9 +13,10 @@ type service struct{ host *operation.Host }
 // Plug is the package's operation.Feature.
 func Plug(h *operation.Host) operation.Plug {
 	s := &service{host: h}
-	return operation.Plug{Routes: s.routes, Guards: s.guards()}
+	return operation.Plug{Routes: s.routes, Guards: s.guards(), Audit: s.newRecorder,
+		ClusterStatus: s.addProjectsToStatus, List: s.addProjectsToList, Metrics: s.exportProjects}
 }
 
 func (s *service) routes() []operation.Route {
-	return nil
+	return slices.Concat(s.projectRoutes(), s.auditRoutes())
 }

@@ -1,13 +1,10 @@
-package admin
+package team
 
 import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
-	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 
@@ -21,198 +18,135 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: gate.go, before and after each request. Does: describes the commands and the refused requests, and serves
-// the trail. Goes to: package audit.
+// Comes from: the API, before and after a request. Does: describes the commands and the refused requests.
+// Goes to: package audit.
 
-// auditRoutes returns the route of the audit trail.
-func (d *API) auditRoutes() []operation.Route {
-	return []operation.Route{{
-		Pattern: "GET " + client.AuditPath, Action: access.See, Filtered: true,
-		Summary: "List one page of the audit trail: the commands that have changed something, and the refused requests.",
-		Query: []operation.Parameter{
-			{"since", operation.Text, "Only the commands that began at this time or later, such as 2026-01-31T15:04:05Z."},
-			{"until", operation.Text, "Only the commands that began at this time or earlier."},
-			{"volume", operation.Text, "Only the commands about the volume with this name or uuid."},
-			{"project", operation.Text, "Only the commands about this project or its volumes."},
-			{"actor", operation.Text, "Only the commands of the sender with this name or uid, or of a plugin whose claim contains this text."},
-			{"after", operation.Text, "Where the page begins: the field cursor of an earlier page or entry."},
-			{"cursors", operation.Flag, "Give each entry its cursor."},
-			{"last", operation.Number, "Only so many of the newest entries, at most 500."},
-		},
-		Handler: get(d.readAudit),
-	}}
-}
-
-func (d *API) readAudit(r *http.Request) (client.AuditTrail, error) {
-	q, err := client.ParseAuditQuery(r.URL.Query())
-	if err != nil {
-		return client.AuditTrail{}, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
-	}
-	t := d.server.Directory().Metadata()
-	reader := audit.ScopeOf(requestOf(r).Identity, t)
-	reader.HasLost = func(uuid string) bool {
-		_, listed := t.Volume(parseUUID(uuid))
-		project, _ := t.ProjectOfVolume(parseUUID(uuid))
-		return listed && !slices.Contains(reader.Projects, project.ID)
-	}
-	page, err := d.server.Audit().Read(r.Context(), q, reader)
-	if errors.Is(err, audit.ErrCursor) {
-		err = fmt.Errorf("%w: %w", server.ErrBadRequest, err)
-	}
-	return page, err
-}
-
-// audited is what a Request needs for the audit trail.
-type audited struct {
+// recorder writes the entry of one request. It implements operation.Recorder.
+type recorder struct {
+	*service
+	q        *operation.Attempt
 	entry    *audit.Entry // nil unless the request is an admitted command
 	withheld bool         // the entry lacks an argument, which the text of an error may quote
 	begun    bool         // the trail has the beginning
 	endWork  func(effect bool)
 }
 
-// claimOf returns what the sender of r claims to act for.
-func claimOf(r *http.Request) string {
-	text := r.Header.Get(client.OnBehalfOfHeader)
-	if plain, err := url.PathUnescape(text); err == nil {
-		text = plain
-	}
-	return audit.Name(text)
+func (s *service) newRecorder(q *operation.Attempt) operation.Recorder {
+	return &recorder{service: s, q: q}
 }
 
 // records reports whether this server records q. That is the task of the server that a client has asked, because only
 // that server sees every command and every outcome. A server of 0.4.0 cannot do it, so the next server does.
-func (d *API) records(q *Request) bool {
+func (s *service) records(q *operation.Attempt, denied error) bool {
 	switch {
-	case d.server.Audit() == nil: // the server has not started
+	case s.host.Server.Audit() == nil: // the server has not started
 		return false
-	case q.step:
-		return q.Outcome.Denied != nil
+	case q.Step:
+		return denied != nil
 	case q.ForwardedBy.IsZero():
 		return true
 	}
-	l := d.server.Host().Links.To(q.ForwardedBy)
+	l := s.host.Server.Host().Links.To(q.ForwardedBy)
 	return l != nil && !l.Can(wire.CanKeepAudit)
 }
 
-// beginAudit records the beginning of an admitted command. It returns ctx with the command in its identity.
-func (d *API) beginAudit(ctx context.Context, q *Request) context.Context {
-	_, q.isCommand = q.Route.Command(q.Body)
-	if !q.isCommand || d.server.Audit() == nil {
+// Begin records the beginning of an admitted command. It returns ctx with the command in its identity.
+func (r *recorder) Begin(ctx context.Context) context.Context {
+	if r.host.Server.Audit() == nil {
 		return ctx
 	}
-	q.audited.entry, q.audited.withheld = d.entryOf(q)
+	r.entry, r.withheld = r.entryOf(r.q)
 	id, _ := access.From(ctx)
-	id.Command = q.audited.entry.Command
+	id.Command = r.entry.Command
 	id.Volumes = nil
-	for _, v := range q.audited.entry.Volumes {
+	for _, v := range r.entry.Volumes {
 		id.Volumes = append(id.Volumes, audit.Name(v.Name))
 	}
 	ctx = access.With(ctx, id)
-	q.audited.endWork = d.server.ActFor(ctx)
+	r.endWork = r.host.Server.ActFor(ctx)
 	// Anybody may try to join, and must not be able to cause an fsync with each attempt.
-	q.audited.begun = d.records(q) && q.Route.Action != access.Enter
-	if q.audited.begun {
-		d.server.Audit().Begin(q.audited.entry)
+	r.begun = r.records(r.q, nil) && r.q.Route.Action != access.Enter
+	if r.begun {
+		r.host.Server.Audit().Begin(r.entry)
 	}
 	return ctx
 }
 
-// endAudit records a command's outcome, or that any other request was refused.
-func (d *API) endAudit(q *Request) {
-	outcome := client.OutcomeDone
-	switch {
-	case q.Outcome.Denied != nil: // the answer may be a success, which pretends that the volume is gone
-		outcome = client.OutcomeRefused
-	case q.Outcome.Failure != nil:
-		outcome = client.OutcomeOf(q.Outcome.Failure)
-	case q.Outcome.Unanswered:
-		outcome = client.OutcomeUnknown
+// End records a command's outcome, or that any other request was refused.
+func (r *recorder) End(end operation.Ending) {
+	if r.endWork != nil {
+		r.endWork(end.Outcome != client.OutcomeRefused)
 	}
-	a := &q.audited
-	if a.endWork != nil {
-		a.endWork(outcome != client.OutcomeRefused)
-	}
-	denied := q.Outcome.Denied != nil || q.Outcome.Status == http.StatusForbidden && !q.Route.Adapter // an adapter's call has its own entry
-	if !a.begun && !(d.records(q) && (denied || a.entry != nil)) {
+	if !r.begun && !r.records(r.q, end.Denied) {
 		return
 	}
-	if a.entry == nil {
-		a.entry, a.withheld = d.entryOf(q)
+	if r.entry == nil {
+		r.entry, r.withheld = r.entryOf(r.q)
 	}
-	e := a.entry
-	e.Outcome = outcome
-	maps.Copy(e.Args, q.input.AuditArguments)
-	if failure := q.Outcome.Failure; failure != nil {
+	e := r.entry
+	e.Outcome = end.Outcome
+	maps.Copy(e.Args, r.q.Input.AuditArguments)
+	if failure := end.Failure; failure != nil {
 		e.Code = failure.Code
-		if !a.withheld {
+		if !r.withheld {
 			e.Error = failure.Text
 		}
 	}
-	if q.Outcome.Denied != nil && !errors.Is(q.Outcome.Denied, server.ErrBadRequest) {
-		e.Error = q.Outcome.Denied.Error() // the true reason, which quotes no argument but a volume's name
+	if end.Denied != nil && !errors.Is(end.Denied, server.ErrBadRequest) {
+		e.Error = end.Denied.Error() // the true reason, which quotes no argument but a volume's name
 	}
-	if outcome != client.OutcomeRefused {
-		d.addNewIDs(e, q)
+	if end.Outcome != client.OutcomeRefused {
+		r.addNewIDs(e, r.q)
 	}
 	// A team must not be able to tell a foreign volume from one that does not exist, so it sees the attempts on neither.
 	isUnknown := func(v client.AuditVolume) bool {
-		_, listed := d.server.Directory().Metadata().Volume(parseUUID(v.UUID))
+		_, listed := r.host.Server.Directory().Metadata().Volume(parseUUID(v.UUID))
 		return !listed
 	}
-	e.Hidden = isType[hiddenError](q.Outcome.Denied) || (denied || e.Code == client.CodeNotFound) && slices.ContainsFunc(e.Volumes, isUnknown)
-	if a.begun {
-		d.server.Audit().End(e)
+	e.Hidden = end.Hidden || (end.Forbidden || e.Code == client.CodeNotFound) && slices.ContainsFunc(e.Volumes, isUnknown)
+	if r.begun {
+		r.host.Server.Audit().End(e)
 	} else {
-		d.server.Audit().Record(e)
+		r.host.Server.Audit().Record(e)
 	}
-}
-
-// RecordRefusal records a request that was refused before it reached the API. r's context carries its sender.
-func (d *API) RecordRefusal(r *http.Request, why string) {
-	q := &Request{Outcome: Outcome{Failure: &client.CommandError{Text: why, Code: client.CodeRefused}, Denied: &Denial{Text: why}}}
-	q.Identity, _ = access.From(r.Context())
-	q.Identity.For = claimOf(r)
-	r.Body = nil // the body of such a request is not meant to be read
-	d.describe(q, d.match(r), r)
-	d.endAudit(q)
 }
 
 // entryOf describes a request, and reports whether it has withheld an argument.
-func (d *API) entryOf(q *Request) (e *audit.Entry, withheld bool) {
-	t := d.server.Directory().Metadata()
+func (s *service) entryOf(q *operation.Attempt) (e *audit.Entry, withheld bool) {
+	t := s.host.Server.Directory().Metadata()
 	e = &audit.Entry{Sender: audit.ScopeOf(q.Identity, t)}
 	e.Actor = audit.ActorOf(q.Identity)
 	e.Command, _ = q.Route.Command(q.Body)
 	e.Args, withheld = audit.Arguments(q.Body)
-	if at := cmp.Or(q.Server, q.input.Path["server"]); at != "" {
+	if at := cmp.Or(q.Server, q.Input.Path["server"]); at != "" {
 		e.Args["at_server"] = audit.Name(at)
 	}
 	for _, p := range q.Route.Query {
-		if p.Type == operation.Flag && q.input.Query.Has(p.Name) {
+		if p.Type == operation.Flag && q.Input.Query.Has(p.Name) {
 			e.Args[p.Name] = "true"
 		}
 	}
 	for _, named := range q.Volumes {
-		e.Volumes = append(e.Volumes, d.auditVolume(t, named))
+		e.Volumes = append(e.Volumes, s.auditVolume(t, named))
 	}
 	if strings.Contains(q.Route.Pattern, "{project}") {
-		e.Project = q.input.Path["project"]
+		e.Project = q.Input.Path["project"]
 		project, _ := t.Project(e.Project)
 		e.ProjectID = project.ID
 		e.Args["project"] = audit.Name(e.Project)
 	}
-	return e, withheld || q.undecoded != nil
+	return e, withheld || q.Undecoded
 }
 
 // auditVolume finds a named volume in this server's directory. It asks no other server.
-func (d *API) auditVolume(t *directory.Metadata, named operation.Named) client.AuditVolume {
+func (s *service) auditVolume(t *directory.Metadata, named operation.Named) client.AuditVolume {
 	var id record.VolumeID
 	if id.UnmarshalText([]byte(cmp.Or(named.UUID, named.Name))) == nil && (named.UUID != "" || named.Naming == operation.Archived) {
 		return audit.VolumeOf(t, named.Name, id)
 	}
 	id = record.VolumeID{}
 	if named.Naming == operation.Living || named.Naming == operation.LivingOrRemoved {
-		id, _ = d.server.Lifecycle().Guess(named.Name) // zero if no volume has the name, or several
+		id, _ = s.host.Server.Lifecycle().Guess(named.Name) // zero if no volume has the name, or several
 	}
 	name, suffix, _ := strings.Cut(named.Name, "~")
 	if id.IsZero() && (named.Naming == operation.Removed || named.Naming == operation.LivingOrRemoved && suffix != "") {
@@ -225,17 +159,25 @@ func (d *API) auditVolume(t *directory.Metadata, named operation.Named) client.A
 }
 
 // addNewIDs adds the ids of the volumes and the project that a command has made or renamed.
-func (d *API) addNewIDs(e *audit.Entry, q *Request) {
+func (s *service) addNewIDs(e *audit.Entry, q *operation.Attempt) {
 	for i, named := range q.Volumes {
 		v := &e.Volumes[i]
 		if v.UUID != "" || named.Naming != operation.NewName && named.Naming != operation.Living {
 			continue
 		}
-		if id, _ := d.server.Lifecycle().Guess(named.Name); !id.IsZero() {
+		if id, _ := s.host.Server.Lifecycle().Guess(named.Name); !id.IsZero() {
 			v.UUID = id.String()
 		}
 	}
-	if project, ok := d.server.Directory().Metadata().Project(e.Project); ok && e.ProjectID == "" {
+	if project, ok := s.host.Server.Directory().Metadata().Project(e.Project); ok && e.ProjectID == "" {
 		e.ProjectID = project.ID
 	}
+}
+
+// parseUUID returns zero for a text that is no uuid.
+func parseUUID(text string) (id record.VolumeID) {
+	if id.UnmarshalText([]byte(text)) != nil {
+		return record.VolumeID{}
+	}
+	return id
 }

@@ -89,3 +89,12 @@ func cleanCopy(v reflect.Value) reflect.Value {
 	clean(c)
 	return c
 }
+
+// Cut is like Text, but keeps only so many bytes, and marks a cut with an ellipsis.
+func Cut(text string, most int) string {
+	text = Text(text[:min(len(text), most+1)])
+	if len(text) <= most {
+		return text
+	}
+	return strings.ToValidUTF8(text[:most], "") + "…"
+}

@@ -215,8 +215,6 @@ func mergeVolumes(self string, own, theirs []client.VolumeLine) []client.VolumeL
 }
 
 func (d *API) addFeaturesToList(list *client.VolumeList, whole bool) {
-	d.addProjectsToList(list, whole)
-	d.addSharesToList(list)
 	for _, p := range d.host.Plugs {
 		if p.List != nil {
 			p.List(list, whole)

@@ -52,8 +52,6 @@ func (m metrics) Collect(ch chan<- prometheus.Metric) {
 	m.exportVolumes(e, &st)
 	m.exportServer(e, &st)
 	m.exportCordons(e)
-	m.exportProjects(e, &st)
-	m.exportShares(e)
 	m.exportCapacity(context.Background(), e)
 	for _, p := range m.host.Plugs {
 		if p.Metrics != nil {

@@ -157,11 +157,14 @@ func (d *API) poll(ctx context.Context, of *scope) (client.ClusterStatus, []over
 	soon, cancel := context.WithTimeout(ctx, pollWait)
 	defer cancel()
 	before := d.server.Directory().Metadata()
-	var shares client.ShareList
+	additions := make([]func(*client.ClusterStatus), len(d.host.Plugs))
+	wanted := func(name string, id record.VolumeID) bool { return of.Volumes.has(name, id.String()) }
 	var asking sync.WaitGroup
-	asking.Go(func() {
-		shares.Shares, shares.Dormant = d.server.Shares().Known(soon, func(name string, id record.VolumeID) bool { return of.Volumes.has(name, id.String()) })
-	})
+	for i, p := range d.host.Plugs {
+		if p.Poll != nil {
+			asking.Go(func() { additions[i] = p.Poll(soon, wanted) })
+		}
+	}
 	own, reports, away := d.ask(soon, of)
 	asking.Wait()
 	list := append([]overview.Report{}, reports...)
@@ -181,13 +184,15 @@ func (d *API) poll(ctx context.Context, of *scope) (client.ClusterStatus, []over
 		}
 	}
 	d.markConflicts(&out)
-	d.addProjectsToStatus(&out, whole)
-	d.addSharesToStatus(&out, &shares)
-	for _, p := range d.host.Plugs {
+	for i, p := range d.host.Plugs {
+		if add := additions[i]; add != nil {
+			add(&out)
+		}
 		if p.ClusterStatus != nil {
 			p.ClusterStatus(ctx, &out, reports, whole)
 		}
 	}
+	explainIgnored(out.Servers)
 	if !of.Brief {
 		out.ArchiveNotes = d.archiveNotes(reports)
 		out.Capacity = capacity.Of(&out)

@@ -67,12 +67,12 @@ func (d *API) volumeRoutes() []operation.Route {
 		Name: "volume set", Events: []client.EventKind{client.EventOptions, client.EventSettings, client.EventPlacement},
 		Pattern: "POST /v1/volumes/{name}/set", Action: access.Set, Changes: true, Forwardable: true, Repeatable: true,
 		Summary: "Change a volume's options.",
-		Handler: operation.OnVolume(d.setWithinCeilings),
+		Handler: operation.OnVolume(d.set),
 	}, {
 		Name:    "volume init",
 		Pattern: "POST /v1/volumes/{name}/init", Action: access.Import, Changes: true, Lookup: operation.ConfirmedLookup,
 		Summary: "Give a volume its first content.",
-		Handler: operation.OnVolume(operation.UnlessStandby(unlessShared(d, d.init))),
+		Handler: operation.OnVolume(operation.UnlessStandby(d.init)),
 		Needs: operation.InBody(func(q *client.InitRequest, n *operation.Needs) {
 			n.Right(access.NamePath, q.From != "")
 			n.Right(access.Override, q.Raw, q.IgnoreSpace)
@@ -123,7 +123,7 @@ func (d *API) volumeRoutes() []operation.Route {
 		Name: "snapshot rollback", Events: []client.EventKind{client.EventRolledBack},
 		Pattern: "POST /v1/volumes/{name}/rollback", Action: access.RollBack, Changes: true, Forwardable: true, Lookup: operation.ConfirmedLookup,
 		Summary: "Return a volume to a snapshot or an earlier moment.",
-		Handler: operation.OnVolume(operation.UnlessStandby(unlessShared(d, d.populate.RollBack))),
+		Handler: operation.OnVolume(operation.UnlessStandby(d.populate.RollBack)),
 		Needs: operation.InBody(func(q *client.RollbackRequest, n *operation.Needs) {
 			n.Right(access.Override, q.Force, q.AcceptLoss, q.IgnoreSpace, q.Disconnect)
 		}),

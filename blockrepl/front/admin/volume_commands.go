@@ -23,7 +23,7 @@ func (d *API) create(ctx context.Context, t operation.Target, q client.CreateReq
 	name := t.Name
 	o, err := newOptions(name, &q)
 	if err == nil {
-		err = cmp.Or(d.checkNotDraining(o.All()...), d.checkCeilingsOfNew(&o))
+		err = d.checkNotDraining(o.All()...)
 	}
 	o.NoMajority = q.Force || q.NoMajority
 	if err == nil && q.DryRun {

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/plain"
 )
 
 // Comes from: the decoded body of a request. Does: decides which of its fields the trail may store. Goes to: an entry.
@@ -40,7 +42,7 @@ func Arguments(body any) (args map[string]string, withheld bool) {
 
 func addArgument(args map[string]string, name string, v reflect.Value) {
 	if networks, ok := networksIn(v); ok {
-		args[name] = cut(networks, textBytesMax)
+		args[name] = plain.Cut(networks, textBytesMax)
 		return
 	}
 	switch v.Kind() {
@@ -101,7 +103,7 @@ func textOf(field string, v reflect.Value) string {
 	if (field == "url" || strings.Contains(text, "://")) && (strings.ContainsAny(text, "@?#") || !strings.Contains(text, "://")) {
 		return Withheld
 	}
-	return cut(text, textBytesMax)
+	return plain.Cut(text, textBytesMax)
 }
 
 func lastPart(name string) string { return name[strings.LastIndex(name, ".")+1:] }

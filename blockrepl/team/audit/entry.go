@@ -85,21 +85,13 @@ func VolumeOf(t *directory.Metadata, name string, id record.VolumeID) client.Aud
 }
 
 // Name returns a name that comes from a client as printable text of bounded length.
-func Name(name string) string { return cut(name, nameBytesMax) }
-
-func cut(text string, most int) string {
-	text = plain.Text(text[:min(len(text), most+1)])
-	if len(text) <= most {
-		return text
-	}
-	return strings.ToValidUTF8(text[:most], "") + "…"
-}
+func Name(name string) string { return plain.Cut(name, nameBytesMax) }
 
 // encode returns e as JSON of bounded length, in which all text is printable.
 func (e Entry) encode() []byte {
 	e.Actor.Name = Name(e.Actor.Name)
 	e.Actor.From = Name(e.Actor.From)
-	e.Error = cut(e.Error, textBytesMax)
+	e.Error = plain.Cut(e.Error, textBytesMax)
 	most := volumesMax
 	if e.Outcome == client.OutcomeRefused || e.Sender.Limited {
 		most = fewVolumesMax

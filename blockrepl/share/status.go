@@ -1,0 +1,54 @@
+package share
+
+import (
+	"context"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// poll asks the masters about the shares of the wanted volumes.
+func (s *service) poll(ctx context.Context, wanted func(name string, id record.VolumeID) bool) func(*client.ClusterStatus) {
+	var list client.ShareList
+	list.Shares, list.Dormant = s.host.Server.Shares().Known(ctx, wanted)
+	return func(st *client.ClusterStatus) { s.addSharesToStatus(st, &list) }
+}
+
+// addSharesToStatus adds the shares to st, and marks the servers that ignore them.
+func (s *service) addSharesToStatus(st *client.ClusterStatus, list *client.ShareList) {
+	st.Shares = list.Shares
+	st.DormantShares = list.Dormant
+	if len(list.Shares) == 0 {
+		return
+	}
+	old := roster.Strings(s.host.Server.Projects().OldServers())
+	for i := range st.Servers {
+		st.Servers[i].IgnoresShares = slices.Contains(old, st.Servers[i].Server)
+	}
+}
+
+// addSharesToList marks the volumes that have a share.
+func (s *service) addSharesToList(list *client.VolumeList, _ bool) {
+	t := s.host.Server.Directory().Metadata()
+	for i := range list.Volumes {
+		v := &list.Volumes[i]
+		var id record.VolumeID
+		_ = id.UnmarshalText([]byte(v.UUID)) // a volume without a uuid has no share
+		if share := t.ShareEntry(id).Definition; share != nil {
+			v.Share = share.Kind
+		}
+	}
+}
+
+// exportShares exports the shares whose volumes this server leads. Only the master knows what their gateways do.
+func (s *service) exportShares(e operation.Metrics, _ *client.Status) {
+	for _, share := range s.host.Server.Shares().Led() {
+		e := e.With("volume", share.Volume).With("protocol", string(share.Kind))
+		e.Gauge("share_served", operation.OneIf(share.State == client.ShareServed), "1 if a gateway serves the volume's share.")
+		e.Gauge("share_gateways", float64(len(share.Able())), "Gateways that could serve the share, including the one that does.")
+		e.Gauge("share_clients", float64(len(share.Clients)), "Clients that are connected to the share.")
+	}
+}

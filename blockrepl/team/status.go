@@ -1,0 +1,96 @@
+package team
+
+import (
+	"context"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// projectFinder finds the projects of the volumes in one report, and remembers which it has found.
+type projectFinder struct {
+	metadata *directory.Metadata
+	found    map[string]bool
+}
+
+// newProjectFinder returns nil if the cluster has no project.
+func (s *service) newProjectFinder() *projectFinder {
+	metadata := s.host.Server.Directory().Metadata()
+	if len(metadata.Projects()) == 0 {
+		return nil
+	}
+	return &projectFinder{metadata, map[string]bool{}}
+}
+
+// of returns the name of a volume's project, or "". It goes by the volume's name only if the directory does not list
+// the uuid, as for a volume that awaits its creation.
+func (f *projectFinder) of(name, uuid string) string {
+	var id record.VolumeID
+	_ = id.UnmarshalText([]byte(uuid)) // a volume without a uuid is not listed
+	p, _ := f.metadata.ProjectOfVolume(id)
+	if _, listed := f.metadata.Volume(id); !listed {
+		p, _ = f.metadata.ProjectOfName(name)
+	}
+	f.found[p.Name] = true
+	return p.Name
+}
+
+// addProjectsToStatus names the project of each volume in st, and lists those projects or, with all, every project. It
+// also marks the servers that ignore the projects.
+func (s *service) addProjectsToStatus(_ context.Context, st *client.ClusterStatus, _ []overview.Report, all bool) {
+	f := s.newProjectFinder()
+	if f == nil {
+		return
+	}
+	for i := range st.ClusterVolumes {
+		v := &st.ClusterVolumes[i]
+		v.Project = f.of(v.Name, v.UUID)
+	}
+	st.Projects = s.host.Server.Projects().Known(func(name string) bool { return all || f.found[name] })
+	old := roster.Strings(s.host.Server.Projects().OldServers())
+	for i := range st.Servers {
+		st.Servers[i].IgnoresProjects = slices.Contains(old, st.Servers[i].Server)
+	}
+}
+
+// addProjectsToList is like addProjectsToStatus, for a list of volumes.
+func (s *service) addProjectsToList(list *client.VolumeList, all bool) {
+	f := s.newProjectFinder()
+	if f == nil {
+		return
+	}
+	for i := range list.Volumes {
+		v := &list.Volumes[i]
+		v.Project = f.of(v.Name, v.UUID)
+	}
+	for i := range list.Removed {
+		v := &list.Removed[i]
+		v.Project = f.of("", v.UUID) // never by the name, which another project may have now
+	}
+	list.Projects = s.host.Server.Projects().Known(func(name string) bool { return all || f.found[name] })
+}
+
+func (s *service) exportProjects(e operation.Metrics, st *client.Status) {
+	for _, p := range s.host.Server.Projects().Known(func(string) bool { return true }) {
+		e := e.With("project", p.Name)
+		export := func(what string, used, limit int64, help string) {
+			e.Gauge("project_"+what, float64(used), help+" that count against the project's quota.")
+			if limit > 0 {
+				e.Gauge("project_quota_"+what, float64(limit), help+" that the project may have.")
+			}
+		}
+		export("size_bytes", p.Use.SizeBytes, p.Quota.SizeBytes, "Bytes of volumes")
+		export("volumes", p.Use.Volumes, p.Quota.Volumes, "Volumes")
+		export("snapshots", p.Use.Snapshots, p.Quota.Snapshots, "Snapshots")
+	}
+	for i := range st.Volumes {
+		if v := &st.Volumes[i]; v.Project != "" {
+			e.With("volume", v.Name).With("project", v.Project).Gauge("volume_project", 1, "1 for the project that the volume belongs to.")
+		}
+	}
+}

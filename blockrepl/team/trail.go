@@ -1,0 +1,53 @@
+package team
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/team/audit"
+)
+
+// auditRoutes returns the route of the audit trail.
+func (s *service) auditRoutes() []operation.Route {
+	return []operation.Route{{
+		Pattern: "GET " + client.AuditPath, Action: access.See, Filtered: true,
+		Summary: "List one page of the audit trail: the commands that have changed something, and the refused requests.",
+		Query: []operation.Parameter{
+			{"since", operation.Text, "Only the commands that began at this time or later, such as 2026-01-31T15:04:05Z."},
+			{"until", operation.Text, "Only the commands that began at this time or earlier."},
+			{"volume", operation.Text, "Only the commands about the volume with this name or uuid."},
+			{"project", operation.Text, "Only the commands about this project or its volumes."},
+			{"actor", operation.Text, "Only the commands of the sender with this name or uid, or of a plugin whose claim contains this text."},
+			{"after", operation.Text, "Where the page begins: the field cursor of an earlier page or entry."},
+			{"cursors", operation.Flag, "Give each entry its cursor."},
+			{"last", operation.Number, "Only so many of the newest entries, at most 500."},
+		},
+		Handler: operation.Get(s.readAudit),
+	}}
+}
+
+func (s *service) readAudit(ctx context.Context, in *operation.Input) (client.AuditTrail, error) {
+	q, err := client.ParseAuditQuery(in.Query)
+	if err != nil {
+		return client.AuditTrail{}, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	t := s.host.Server.Directory().Metadata()
+	sender, _ := access.From(ctx)
+	reader := audit.ScopeOf(sender, t)
+	reader.HasLost = func(uuid string) bool {
+		_, listed := t.Volume(parseUUID(uuid))
+		project, _ := t.ProjectOfVolume(parseUUID(uuid))
+		return listed && !slices.Contains(reader.Projects, project.ID)
+	}
+	page, err := s.host.Server.Audit().Read(ctx, q, reader)
+	if errors.Is(err, audit.ErrCursor) {
+		err = fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	return page, err
+}
