@@ -43,6 +43,9 @@ type ServerStatus struct {
 	Volumes   int          `json:"volumes"`    // how many volumes the server is a member of
 	Leads     int          `json:"leads"`      // how many volumes the server is the master of
 	Links     []LinkStatus `json:"links"`
+	// Findings are the values from which Reason and Next are rendered. Status.Findings also covers the servers that have
+	// only those texts.
+	Findings []Finding `json:"findings,omitempty"`
 	// LinksOmitted counts the healthy links, which Links omits in a cluster of more than seven servers.
 	LinksOmitted int `json:"links_omitted,omitempty"`
 	// Place and Tags come from the server's configuration, and guide the placement of volumes.
@@ -115,6 +118,8 @@ type ClusterVolume struct {
 	// Reason explains State, and Next is the advice. Both call every server by its id, so they make sense on any host.
 	Reason string `json:"reason"`
 	Next   string `json:"next"`
+	// Findings are the values from which Reason, Next and Reasons are rendered.
+	Findings []Finding `json:"findings,omitempty"`
 	// Reasons splits Reason into its parts. It is nil if no part has a ReasonKind, or if the server runs release 0.4.0.
 	Reasons []Reason `json:"reasons,omitempty"`
 	// Server is the server that reported State: the master, if it responds. It is "" for an unreachable volume.

@@ -18,6 +18,9 @@ type Status struct {
 	MissingStandbys []MissingStandby `json:"missing_standbys,omitempty"`
 	// HeldRemovals lists the cluster's removed volumes whose backups stay in the archive although keep_removed has passed.
 	HeldRemovals []HeldBackups `json:"held_removals,omitempty"`
+	// Findings lists everything in this status that the operator should know; in a ClusterStatus, that of the whole
+	// cluster. A server of release 0.5.0 sends none.
+	Findings []Finding `json:"findings,omitempty"`
 }
 
 // Status returns the status of the server's volumes.
@@ -62,6 +65,8 @@ type VolumeStatus struct {
 	State     VolumeState `json:"state"`
 	Reason    string      `json:"reason"`
 	Next      string      `json:"next"` // the suggested next command, or ""
+	// Findings are the values from which Reason, Next and LocalReason are rendered.
+	Findings []Finding `json:"findings,omitempty"`
 	// LocalReason is the part of Reason that concerns this server's own disks and clients.
 	LocalReason string `json:"local_reason,omitempty"`
 	// Facts holds details that Reason omits, such as epochs. Its format is not stable.
