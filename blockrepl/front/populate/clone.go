@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -37,33 +38,34 @@ const partTime = 2 * time.Second
 // The steps of a clone, each sent to a server that has the volume. createPartialStep addresses the source volume, and
 // the others the partial volume NAME.partial. In the routes, "draft" means a staging image.
 var (
-	createPartialStep     = step[client.CloneRequest, client.CloneReport]("clone")
-	reserveStep           = step[ReserveRequest, ReserveReport]("reserve")
-	stageStep             = step[StageRequest, client.FillReport]("draft")
-	fetchStagingImageStep = step[FetchStagingImageRequest, client.FillReport]("fetch-draft")
-	createCloneStep       = step[CreateCloneRequest, CreateCloneReport]("create-clone")
-	fillStep              = step[client.FillRequest, client.FillReport]("fill")
+	createPartialStep     = Step[client.CloneRequest, client.CloneReport]("clone")
+	reserveStep           = Step[ReserveRequest, ReserveReport]("reserve")
+	stageStep             = Step[StageRequest, client.FillReport]("draft")
+	fetchStagingImageStep = Step[FetchStagingImageRequest, client.FillReport]("fetch-draft")
+	createCloneStep       = Step[CreateCloneRequest, CreateCloneReport]("create-clone")
+	fillStep              = Step[client.FillRequest, client.FillReport]("fill")
 )
 
-func step[Request, Report any](name string) relay.Route[Request, Report] {
+// Step returns the route of a long step that is addressed to a volume.
+func Step[Request, Report any](name string) relay.Route[Request, Report] {
 	return relay.Route[Request, Report]{Path: "/v1/volumes/{name}/" + name, Long: true}
 }
 
 // Serve registers the handlers for the steps of clones and restores. They also run the steps that this server sends to
 // itself.
 func (s *Service) Serve() {
-	serveStep(s, createPartialStep, s.CreatePartial)
-	serveStep(s, reserveStep, s.Reserve)
-	serveStep(s, stageStep, s.Stage)
-	serveStep(s, fetchStagingImageStep, s.FetchStagingImage)
-	serveStep(s, createCloneStep, s.CreateClone)
-	serveStep(s, fillStep, s.Fill)
-	serveStep(s, markStep, s.serveMark)
-	serveStep(s, growStep, s.serveGrow)
-	serveStep(s, noteStep, serveNote)
-	serveStep(s, progressStep, s.serveProgress)
-	serveStep(s, beginStep, s.serveBegin)
-	serveStep(s, batchStep, s.serveBatch)
+	ServeStep(s, createPartialStep, s.CreatePartial)
+	ServeStep(s, reserveStep, s.Reserve)
+	ServeStep(s, stageStep, s.Stage)
+	ServeStep(s, fetchStagingImageStep, s.FetchStagingImage)
+	ServeStep(s, createCloneStep, s.CreateClone)
+	ServeStep(s, fillStep, s.Fill)
+	ServeStep(s, markStep, s.serveMark)
+	ServeStep(s, growStep, s.serveGrow)
+	ServeStep(s, noteStep, serveNote)
+	ServeStep(s, progressStep, s.serveProgress)
+	ServeStep(s, beginStep, s.serveBegin)
+	ServeStep(s, batchStep, s.serveBatch)
 	forgottenRoute.Serve(s.server.Relay, s.serveForgotten)
 	needsRoute.Serve(s.server.Relay, s.localNeeds)
 	s.server.Host().Archiving.OnPrune(s.Needs)
@@ -72,7 +74,8 @@ func (s *Service) Serve() {
 	})
 }
 
-func serveStep[Request, Report any](s *Service, rt relay.Route[Request, Report], run func(context.Context, *volume.Volume, Request) (Report, error)) {
+// ServeStep registers run as the handler of a step on the server of s.
+func ServeStep[Request, Report any](s *Service, rt relay.Route[Request, Report], run func(context.Context, *volume.Volume, Request) (Report, error)) {
 	rt.Serve(s.server.Relay, func(ctx context.Context, q Request) (none Report, err error) {
 		v, err := s.server.Host().Called(ctx)
 		if about := relay.CallOf(ctx).Volume; err != nil {
@@ -149,7 +152,7 @@ func (s *Service) Clone(ctx context.Context, from CloneSource, q client.CloneReq
 // clone its name.
 func (c *clone) run(ctx context.Context, q *client.CloneRequest, progress func(client.CloneReport, client.WorkStatus)) (client.CloneReport, error) {
 	c.noMajority = q.Force || q.NoMajority
-	job, end := c.s.startJob(ctx, kindClone, c.sourceID, c.Bookmark.Seq, q.At)
+	job, end := c.s.StartJob(ctx, writers.JobClone, c.sourceID, c.Bookmark.Seq, q.At)
 	defer end()
 	copied, err := c.reserve(ctx, job)
 	if err != nil {

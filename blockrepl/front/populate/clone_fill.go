@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -25,7 +26,7 @@ func (c *clone) fill(ctx context.Context, ignoreSpace bool, progress func(done i
 	for _, id := range c.Servers {
 		servers = append(servers, record.MustServerID(id))
 	}
-	release, err := c.s.reserveData(ctx, c.partialID, servers, c.dataBytes(), ignoreSpace)
+	release, err := c.s.ReserveData(ctx, c.partialID, servers, c.dataBytes(), ignoreSpace)
 	if err != nil {
 		return err
 	}
@@ -78,7 +79,7 @@ func (s *Service) Fill(ctx context.Context, v *volume.Volume, q client.FillReque
 		return r, err
 	}
 	defer old.Close()
-	conn, err := v.AttachSelf(ctx, volume.InitIdentity, uint64(job.Gen), writerGenerations(table).fence())
+	conn, err := v.AttachSelf(ctx, volume.InitIdentity, uint64(job.Gen), WriterGenerations(table).fence())
 	if err != nil {
 		return r, err
 	}
@@ -87,7 +88,7 @@ func (s *Service) Fill(ctx context.Context, v *volume.Volume, q client.FillReque
 		return r, err
 	}
 	if r.Next == size && q.Job != "" {
-		return r, complete(ctx, v, q.Job)
+		return r, Complete(ctx, v, q.Job)
 	}
 	if table, err = v.Writers(ctx); err == nil {
 		_, err = s.jobOf(ctx, v, table, &q)
@@ -100,9 +101,9 @@ func (s *Service) Fill(ctx context.Context, v *volume.Volume, q client.FillReque
 
 // jobOf returns the clone job that a fill request belongs to, provided that this job may write to v. An external
 // program that requests the steps itself sends no job id, and names the source volume instead.
-func (s *Service) jobOf(ctx context.Context, v *volume.Volume, table writerGenerations, q *client.FillRequest) (*Job, error) {
+func (s *Service) jobOf(ctx context.Context, v *volume.Volume, table WriterGenerations, q *client.FillRequest) (*Job, error) {
 	if q.Job != "" {
-		return ownedBy(v, table, q.Job)
+		return OwnedBy(v, table, q.Job)
 	}
 	source, err := s.locate(ctx, q.Source, "")
 	if err != nil {
@@ -111,8 +112,8 @@ func (s *Service) jobOf(ctx context.Context, v *volume.Volume, table writerGener
 	if !s.server.Scope(ctx).HasVolume(q.Source, source.ID) { // the volume has left the sender's projects since the access check
 		return nil, fmt.Errorf("%w: there is no volume %q", server.ErrNotFound, q.Source)
 	}
-	j := s.describeJob(kindClone, source.ID, q.Seq, "")
-	return &j, s.admit(ctx, v, table, &j)
+	j := s.describeJob(writers.JobClone, source.ID, q.Seq, "")
+	return &j, s.Admit(ctx, v, table, &j)
 }
 
 // openSource opens the state of the source volume that job j copies.

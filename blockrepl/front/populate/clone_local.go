@@ -1,7 +1,6 @@
 package populate
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -10,11 +9,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -103,39 +102,32 @@ func (c *clone) fromStagingImages(ctx context.Context, force bool, progress func
 	}
 	if err == nil { // the clone is created in spite of these servers, and a resync must not fill their disks then
 		var release func()
-		release, err = c.s.reserveData(ctx, c.partialID, c.cramped, c.dataBytes(), force)
+		release, err = c.s.ReserveData(ctx, c.partialID, c.cramped, c.dataBytes(), force)
 		defer release()
 	}
-	if lacksSpace(err) && !force {
-		c.dropStagingImages(ctx)
+	if LacksSpace(err) && !force {
+		c.s.DropStagingImages(ctx, c.partial())
 		return false, err
 	}
 	if err != nil {
 		c.s.server.Logger().Info("the servers cannot copy a clone locally, so it is copied through the journal, which is slower", "volume", c.Volume, "reason", err)
-		c.dropStagingImages(ctx)
+		c.s.DropStagingImages(ctx, c.partial())
 		return false, nil
 	}
 	err = c.create(ctx, CreateCloneRequest{InitialMembers: initialMembers, HistorySeconds: c.HistorySeconds, NoMajority: c.noMajority})
 	return err == nil, err
 }
 
-// create asks the first of q.InitialMembers, in the order of c.Servers, to create the volume from the staging images.
+// partial describes the clone's partial volume.
+func (c *clone) partial() *Partial {
+	return &Partial{ID: c.partialID, Name: c.Partial, FinalName: c.Volume, Job: c.job, Members: c.roster, Servers: c.Servers}
+}
+
+// create creates the clone from the staging images, and completes its report.
 func (c *clone) create(ctx context.Context, q CreateCloneRequest) error {
-	id := cloneID(c.partialID, c.job)
-	first := ""
-	for _, server := range c.Servers {
-		if slices.Contains(q.InitialMembers, record.MustServerID(server)) {
-			first = cmp.Or(first, server)
-		}
-	}
-	q.Job = c.job
-	q.Name = c.Volume
-	r, err := call(ctx, c, createCloneStep, first, q)
+	id, r, err := c.s.CreateFromStagingImages(ctx, c.partial(), q)
 	if err != nil {
-		if !c.awaitOutcome(ctx, id) {
-			return notCreated{err}
-		}
-		r.Servers = c.Servers // the volume was created, and only the reply was lost
+		return err
 	}
 	c.UUID = id.String()
 	c.Servers = r.Servers
@@ -145,29 +137,11 @@ func (c *clone) create(ctx context.Context, q CreateCloneRequest) error {
 	return nil
 }
 
-// lacksSpace reports whether a step has failed for lack of space. That is a step's only refusal that a flag can
+// LacksSpace reports whether a step has failed for lack of space. That is a step's only refusal that a flag can
 // override, so any refusal that names a flag counts.
-func lacksSpace(err error) bool {
+func LacksSpace(err error) bool {
 	refusal, ok := errors.AsType[*client.CommandError](err)
 	return ok && refusal.Needs != "" || errors.Is(err, replica.ErrNeedsFlag)
-}
-
-// notCreated wraps the error of a failed attempt to create a volume from staging images. A new job may try again.
-type notCreated struct{ error }
-
-func (e notCreated) Unwrap() error { return e.error }
-
-// awaitOutcome is called after a request to create volume id has failed or got no reply. It waits until the creation
-// has committed or is undone, and reports which.
-func (c *clone) awaitOutcome(ctx context.Context, id record.VolumeID) (committed bool) {
-	ctx, cancel := context.WithTimeout(ctx, createTimeout)
-	defer cancel()
-	for clock.Sleep(ctx, retryDelay) {
-		if at, err := c.s.server.Lifecycle().Locate(ctx, c.Volume, id); err != nil || at.Usable {
-			return err == nil
-		}
-	}
-	return false
 }
 
 // stageResult is one server's progress with its staging image.
@@ -210,7 +184,7 @@ func (c *clone) stageAll(ctx context.Context, progress func(done int64)) ([]reco
 				return nil, n.err
 			}
 			t.note(n)
-			if lacksSpace(n.err) {
+			if LacksSpace(n.err) {
 				c.cramped = append(c.cramped, n.server)
 			}
 			delete(fetching, n.server)
@@ -282,16 +256,6 @@ func (c *clone) stageAt(ctx context.Context, id record.ServerID, updates chan<- 
 	}
 }
 
-// dropStagingImages deletes the staging images on all members, to free their space. An image that it misses is deleted
-// when the partial volume is renamed.
-func (c *clone) dropStagingImages(ctx context.Context) {
-	var servers []record.ServerID
-	for _, m := range c.roster {
-		servers = append(servers, m.ID)
-	}
-	stageStep.On(c.Partial, c.partialID).Within(runningWait).All(ctx, c.s.server.Relay, servers, StageRequest{Job: c.job, Name: c.Volume, Drop: true})
-}
-
 // tally tracks the members' progress, and decides without I/O when enough staging images are complete to create the
 // clone.
 type tally struct {
@@ -316,7 +280,7 @@ func (t *tally) note(n stageResult) {
 	t.done[n.server] = n.done
 	if n.err != nil {
 		delete(t.done, n.server)
-		if t.failure == nil || lacksSpace(n.err) {
+		if t.failure == nil || LacksSpace(n.err) {
 			t.failure = n.err
 		}
 	}
@@ -356,8 +320,8 @@ func (t *tally) initialMembers() (list []record.ServerID) {
 	return list
 }
 
-// owningJob returns the job with that id, provided that it owns the partial volume v.
-func owningJob(ctx context.Context, v *volume.Volume, id, name string) (*Job, error) {
+// OwningJob returns the job with that id, provided that it owns the partial volume v.
+func OwningJob(ctx context.Context, v *volume.Volume, id, name string) (*Job, error) {
 	if !client.ValidName(name) {
 		return nil, fmt.Errorf("%w: name %q: %w", server.ErrBadRequest, name, volume.ErrName)
 	}
@@ -365,26 +329,26 @@ func owningJob(ctx context.Context, v *volume.Volume, id, name string) (*Job, er
 	if err != nil {
 		return nil, err
 	}
-	return ownedBy(v, table, id)
+	return OwnedBy(v, table, id)
 }
 
 // Stage copies the snapshot into this server's staging image for the partial volume v. It returns after partTime, with
 // the offset that it has reached.
 func (s *Service) Stage(ctx context.Context, v *volume.Volume, q StageRequest) (r client.FillReport, err error) {
-	job, err := owningJob(ctx, v, q.Job, q.Name)
+	job, err := OwningJob(ctx, v, q.Job, q.Name)
 	if err != nil {
 		return r, err
 	}
 	if q.Drop {
 		return r, s.server.Storage().StagingImages().Drop(ctx, v.UUID())
 	}
-	r.Next, err = s.server.Storage().AdvanceStagingImage(ctx, specOf(v, job, q.Name), record.Seq(job.Seq), partTime)
-	return r, s.explainSpace(err)
+	r.Next, err = s.server.Storage().AdvanceStagingImage(ctx, SpecOf(v, job, q.Name), record.Seq(job.Seq), partTime)
+	return r, s.ExplainSpace(err)
 }
 
 // FetchStagingImage is like Stage, for a server that lacks the snapshot and reads it from another server.
 func (s *Service) FetchStagingImage(ctx context.Context, v *volume.Volume, q FetchStagingImageRequest) (r client.FillReport, err error) {
-	job, err := owningJob(ctx, v, q.Job, q.Name)
+	job, err := OwningJob(ctx, v, q.Job, q.Name)
 	if err != nil {
 		return r, err
 	}
@@ -394,12 +358,12 @@ func (s *Service) FetchStagingImage(ctx context.Context, v *volume.Volume, q Fet
 		return r, err
 	}
 	defer old.Close()
-	r.Next, err = s.server.Storage().FetchStagingImage(ctx, specOf(v, job, q.Name), old, partTime)
-	return r, s.explainSpace(err)
+	r.Next, err = s.server.Storage().FetchStagingImage(ctx, SpecOf(v, job, q.Name), old, partTime)
+	return r, s.ExplainSpace(err)
 }
 
-// explainSpace adds advice for the operator to an error that says that a staging image does not fit.
-func (s *Service) explainSpace(err error) error {
+// ExplainSpace adds advice for the operator to an error that says that a staging image does not fit.
+func (s *Service) ExplainSpace(err error) error {
 	if !errors.Is(err, image.ErrNoSpace) {
 		return err
 	}
@@ -412,7 +376,7 @@ func (s *Service) explainSpace(err error) error {
 func (s *Service) CreateClone(ctx context.Context, v *volume.Volume, q CreateCloneRequest) (r CreateCloneReport, err error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), createTimeout)
 	defer cancel()
-	job, err := owningJob(ctx, v, q.Job, q.Name)
+	job, err := OwningJob(ctx, v, q.Job, q.Name)
 	if err != nil {
 		return r, err
 	}
@@ -423,7 +387,7 @@ func (s *Service) CreateClone(ctx context.Context, v *volume.Volume, q CreateClo
 	st := &status.Config
 	o := volume.Options{Name: q.Name, UUID: cloneID(v.UUID(), job.ID), Size: status.Size, OnDegraded: st.OnDegraded, Keep: st.Keep,
 		Shared: st.Shared, Placement: st.Placement, Template: datadir.Template{Source: job.Source, Settings: st.Settings.Chosen(), Replaces: v.UUID()}}
-	if job.Kind == kindClone { // a restored volume has its origin in q.Settings instead
+	if job.Kind == writers.JobClone { // a restored volume has its origin in q.Settings instead
 		o.Template.Began = clonedFrom(job.Source, job.Seq)
 	}
 	o.History = time.Duration(q.HistorySeconds) * time.Second
@@ -467,14 +431,14 @@ func (s *Service) sweepPartial(ctx context.Context, v *volume.Volume) {
 	ctx, cancel := context.WithTimeout(ctx, createTimeout)
 	defer cancel()
 	table, _ := v.Writers(ctx) // after an error the map is empty, so no owner is found below
-	job := writerGenerations(table).owner()
-	if job == nil || writerGenerations(table).client() != "" {
+	job := WriterGenerations(table).Owner()
+	if job == nil || WriterGenerations(table).Client() != "" {
 		return
 	}
 	if e, _ := s.server.Lifecycle().Entry(cloneID(v.UUID(), job.ID)); e.State != datadir.EntryLiving {
 		return
 	}
-	if status, err := v.StatusSoon(ctx); err == nil && status.Serving && !s.runsAt(ctx, job.Server, job.ID) {
+	if status, err := v.StatusSoon(ctx); err == nil && status.Serving && !s.RunsAt(ctx, job.Server, job.ID) {
 		s.deletePartial(ctx, v)
 	}
 }

@@ -60,7 +60,7 @@ func (s *Service) CreatePartial(ctx context.Context, v *volume.Volume, q client.
 		return r, fmt.Errorf("%w: server %v has %s", server.ErrExists, at, q.To)
 	}
 	if at, err := s.locate(ctx, r.Partial, ""); err == nil {
-		job := s.describeJob(kindClone, v.UUID(), r.Bookmark.Seq, q.At)
+		job := s.describeJob(writers.JobClone, v.UUID(), r.Bookmark.Seq, q.At)
 		return r, s.findPartial(ctx, &at, &job, &r)
 	}
 	return r, s.newPartial(ctx, v, &q, given, &r)
@@ -78,7 +78,7 @@ func (s *Service) findPartial(ctx context.Context, at *lifecycle.Location, job *
 	if err != nil {
 		return err
 	}
-	if copies := copiesOf(&status); len(copies) > 0 {
+	if copies := CopiesOf(&status); len(copies) > 0 {
 		r.Servers = copies
 	}
 	if err := checkPartial(p, r.Partial, r.Bookmark.SizeBytes); err != nil {
@@ -88,11 +88,11 @@ func (s *Service) findPartial(ctx context.Context, at *lifecycle.Location, job *
 	if err != nil {
 		return err
 	}
-	return s.admit(ctx, p, table, job)
+	return s.Admit(ctx, p, table, job)
 }
 
-// copiesOf returns the servers that have a copy of a volume, master first.
-func copiesOf(status *replica.Status) (names []string) {
+// CopiesOf returns the servers that have a copy of a volume, master first.
+func CopiesOf(status *replica.Status) (names []string) {
 	for _, m := range status.Config.Members {
 		switch {
 		case m.ID == status.Config.Master():
@@ -246,7 +246,7 @@ type ReserveReport struct {
 
 // Reserve makes a job the owner of the partial volume v.
 func (s *Service) Reserve(ctx context.Context, v *volume.Volume, q ReserveRequest) (r ReserveReport, err error) {
-	if stored, ok := writers.ParseJob(q.Job.identity()); !ok || Job(stored) != q.Job || q.Job.Kind != kindClone || len(q.Job.identity()) > jobBytesMax {
+	if stored, ok := writers.ParseJob(q.Job.identity()); !ok || Job(stored) != q.Job || q.Job.Kind != writers.JobClone || len(q.Job.identity()) > jobBytesMax {
 		return r, fmt.Errorf("%w: job %q", server.ErrBadRequest, q.Job.identity())
 	}
 	if _, err := v.ImageSize(); err != nil {
@@ -259,7 +259,7 @@ func (s *Service) Reserve(ctx context.Context, v *volume.Volume, q ReserveReques
 		return r, err
 	}
 	status, err := v.StatusSoon(ctx)
-	r.Servers, r.Members, r.Absent = copiesOf(&status), status.Config.Members, roster.Strings(status.Config.OutOfSync())
+	r.Servers, r.Members, r.Absent = CopiesOf(&status), status.Config.Members, roster.Strings(status.Config.OutOfSync())
 	return r, err
 }
 

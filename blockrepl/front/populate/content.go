@@ -4,11 +4,12 @@ import (
 	"context"
 	"iter"
 
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package standby. Does: presents a connection as the content that an archive.Patcher changes. Goes to:
+// Comes from: packages restorer and standby. Does: presents a connection as the content that an archive.Patcher changes. Goes to:
 // writer.go.
 
 // Content implements archive.Content on a connection to a volume, except for the method Resize. It is not safe for
@@ -32,6 +33,18 @@ func (c *Content) Write(p []byte, off int64) error {
 // Zero starts to punch a hole of n bytes at off. As with Write, the error may be that of an earlier change.
 func (c *Content) Zero(off, n int64) error {
 	return c.w.submit(c.ctx, volume.OpHole, off, n, nil)
+}
+
+// CopyOld starts the changes that make the range x equal to the old content.
+func (c *Content) CopyOld(ctx context.Context, old *pointintime.Reader, x record.Extent) error {
+	for x.Len() > 0 {
+		done, err := c.w.copyOld(ctx, old, x.Lo, x.Hi)
+		if err != nil {
+			return err
+		}
+		x.Lo += done.bytes
+	}
+	return nil
 }
 
 // Flush waits until all changes are committed.

@@ -70,12 +70,10 @@ func (s *Service) Drill(ctx context.Context, v *volume.Volume, q client.DrillReq
 			d.servers = append(d.servers, m.ID)
 		}
 	}
-	_, running := s.running.LoadOrStore(d.name, ctx)
-	if !running {
-		defer s.running.Delete(d.name)
-	}
+	end, running := s.StartOnce(ctx, d.name)
+	defer end()
 	// Ask the other members too, because a former master may still be running a drill.
-	runsThere := func(id record.ServerID) bool { return id != status.Self && s.runsAt(ctx, id, d.name) }
+	runsThere := func(id record.ServerID) bool { return id != status.Self && s.RunsAt(ctx, id, d.name) }
 	if running || slices.ContainsFunc(status.Config.MemberIDs(), runsThere) {
 		return r, fmt.Errorf("%w: a drill of %s is already running", replica.ErrRefused, v.Name())
 	}
@@ -244,8 +242,8 @@ func commonHole(ctx context.Context, old *pointintime.Reader, conn *volume.Conn,
 func (d *drill) removeLeftovers(ctx context.Context) error {
 	at, _ := d.locate(ctx, d.name, "") // at.ID stays zero if no scratch volume is left
 	if v := d.server.Volume(d.name); v != nil {
-		if table, err := v.Writers(ctx); err == nil && writerGenerations(table).client() != "" {
-			return fmt.Errorf("%w; rename it, or if nobody needs it: blockrepl volume remove %s", writerGenerations(table).checkUnused(d.name), d.name)
+		if table, err := v.Writers(ctx); err == nil && WriterGenerations(table).Client() != "" {
+			return fmt.Errorf("%w; rename it, or if nobody needs it: blockrepl volume remove %s", WriterGenerations(table).CheckUnused(d.name), d.name)
 		}
 	}
 	return d.cleanUp(ctx, at.ID, 0)

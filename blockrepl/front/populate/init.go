@@ -24,7 +24,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the init command, and restore.go. Does: loads initial content into a volume that
+// Comes from: the init command, and package restorer. Does: loads initial content into a volume that
 // no client has used. Goes to: the image if the volume has not been created yet; otherwise a
 // writer, since a single server creates its volumes empty at its first start.
 
@@ -41,13 +41,13 @@ func Init(ctx context.Context, s *server.Server, v *volume.Volume, q client.Init
 	if q.DryRun {
 		return planInit(ctx, v, q)
 	}
-	return v.Init(ctx, q.Content, loader{v: v, open: func() (*content, error) {
+	return v.Init(ctx, q.Content, loader{v: v, open: func() (*Source, error) {
 		src, size, err := openSource(v, q.From, q.Raw)
 		if err != nil {
 			return nil, err
 		}
-		return &content{from: q.From, close: src.Close, copy: func(ctx context.Context, put func(image.Change) error, _ func() error) error {
-			space := s.Storage().NewFill(v.UUID(), storage.CopiesInSync(v), needOf(q.IgnoreSpace))
+		return &Source{From: q.From, close: src.Close, Copy: func(ctx context.Context, put func(image.Change) error, _ func() error) error {
+			space := s.Storage().NewFill(v.UUID(), storage.CopiesInSync(v), NeedOf(q.IgnoreSpace))
 			defer space.Release(ctx)
 			written := int64(0)
 			return copySource(ctx, v, src, size, func(c image.Change) error {
@@ -75,7 +75,7 @@ func planInit(ctx context.Context, v *volume.Volume, q client.InitRequest) (clie
 	if !r.Existed {
 		return r, nil
 	}
-	table, err := checkOverwrite(ctx, v)
+	table, err := CheckOverwrite(ctx, v)
 	if err != nil {
 		return r, err
 	}
@@ -83,34 +83,41 @@ func planInit(ctx context.Context, v *volume.Volume, q client.InitRequest) (clie
 }
 
 // checkNoJob refuses an init of a volume that holds a clone or an unfinished restore.
-func checkNoJob(v *volume.Volume, table writerGenerations) error {
-	if owner := table.owner(); isClone(v, table) || owner != nil && (owner.Kind != kindRestore || !owner.Done) {
+func checkNoJob(v *volume.Volume, table WriterGenerations) error {
+	if owner := table.Owner(); isClone(v, table) || owner != nil && (owner.Kind != writers.JobRestore || !owner.Done) {
 		return refuseOverwrite("holds a clone or an unfinished restore")
 	}
 	return nil
 }
 
-// content is an open file or archive to load.
-type content struct {
-	from string // names the source in messages
-	// copy calls put with the non-zero data. Later changes overwrite earlier ones. put must not retain the
+// Source is an open file or archive to load.
+type Source struct {
+	From string // names the source in messages
+	// Copy calls put with the non-zero data. Later changes overwrite earlier ones. put must not retain the
 	// data. flush makes the changes so far durable; it is nil where an interrupted load cannot be resumed.
-	copy    func(ctx context.Context, put func(image.Change) error, flush func() error) error
+	Copy    func(ctx context.Context, put func(image.Change) error, flush func() error) error
 	close   func() error // may be nil
-	resumes bool         // copy continues an earlier attempt instead of starting from an empty volume; loader.reserve may set it
+	Resumes bool         // Copy continues an earlier attempt instead of starting from an empty volume; the reserve of Load may set it
 }
 
-func (c *content) end() {
+func (c *Source) end() {
 	if c.close != nil {
 		_ = c.close() // the source was only read, so the error does not matter
 	}
+}
+
+// Load copies src into v for a job. If v exists already, it first calls reserve, which makes the job the owner of v
+// and returns the job's id.
+func Load(ctx context.Context, v *volume.Volume, src *Source, reserve func(context.Context) (string, error)) error {
+	_, err := v.Init(ctx, client.InitCopy, loader{v, func() (*Source, error) { return src, nil }, reserve})
+	return err
 }
 
 // loader copies the content of a file or an archive into a volume, for an init or a restore. It implements
 // volume.Loader.
 type loader struct {
 	v    *volume.Volume
-	open func() (*content, error)
+	open func() (*Source, error)
 	// reserve, if set, makes a restore the owner of an existing volume, and returns the id of its job.
 	reserve func(context.Context) (string, error)
 }
@@ -122,20 +129,20 @@ func (l loader) LoadImage(ctx context.Context, img *image.Image) error {
 	}
 	defer c.end()
 	if err := img.ZeroAll(ctx, nil); err != nil {
-		return l.incomplete(err)
+		return Incomplete(l.v, err)
 	}
-	return l.incomplete(c.copy(ctx, func(change image.Change) error {
+	return Incomplete(l.v, c.Copy(ctx, func(change image.Change) error {
 		return l.v.Share.Populate.Do(ctx, int64(len(change.Data)), func() error { return img.Apply([]image.Change{change}) })
 	}, nil))
 }
 
-// incomplete wraps an error that occurred after the first write, to warn that the volume holds only a part of the
+// Incomplete wraps an error that occurred after the first write, to warn that the volume holds only a part of the
 // content. It returns nil for nil.
-func (l loader) incomplete(err error) error {
+func Incomplete(v *volume.Volume, err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("%w: volume %s holds only a part of the content, so do not use it: %w", replica.ErrIncomplete, l.v.Name(), err)
+	return fmt.Errorf("%w: volume %s holds only a part of the content, so do not use it: %w", replica.ErrIncomplete, v.Name(), err)
 }
 
 func (l loader) LoadVolume(ctx context.Context) error {
@@ -150,38 +157,38 @@ func (l loader) LoadVolume(ctx context.Context) error {
 	}
 	defer conn.Close()
 	w := &writer{conn: conn}
-	if !c.resumes { // the trim discards the content of an earlier attempt
+	if !c.Resumes { // the trim discards the content of an earlier attempt
 		if err := cmp.Or(w.submit(ctx, volume.OpTrim, 0, conn.Size(), nil), w.flush()); err != nil {
-			return l.incomplete(fmt.Errorf("init from %s: %w", c.from, err))
+			return Incomplete(l.v, fmt.Errorf("init from %s: %w", c.From, err))
 		}
 	}
-	err = c.copy(ctx, func(change image.Change) error {
+	err = c.Copy(ctx, func(change image.Change) error {
 		if err := w.change(ctx, change); err != nil {
-			return fmt.Errorf("init from %s: write before byte %d: %w; run it again", c.from, change.Off, err)
+			return fmt.Errorf("init from %s: write before byte %d: %w; run it again", c.From, change.Off, err)
 		}
 		return nil
 	}, w.flush)
 	if last := w.flush(); err == nil && last != nil {
-		err = fmt.Errorf("init from %s: write: %w; run it again", c.from, last)
+		err = fmt.Errorf("init from %s: write: %w; run it again", c.From, last)
 	}
 	if err != nil {
-		return l.incomplete(err)
+		return Incomplete(l.v, err)
 	}
 	if job == "" {
 		if err := endLoad(ctx, l.v, conn); err != nil {
-			return fmt.Errorf("%w: volume %s has the content of %s, but may count as unfinished; run the command again: %w", replica.ErrIncomplete, l.v.Name(), c.from, err)
+			return fmt.Errorf("%w: volume %s has the content of %s, but may count as unfinished; run the command again: %w", replica.ErrIncomplete, l.v.Name(), c.From, err)
 		}
 	}
 	if err = conn.Close(); err == nil && job != "" {
-		return lastStepFailed(l.v, complete(ctx, l.v, job))
+		return LastStepFailed(l.v, Complete(ctx, l.v, job))
 	}
 	l.v.AwaitRelease(ctx)
-	return lastStepFailed(l.v, err)
+	return LastStepFailed(l.v, err)
 }
 
-// lastStepFailed wraps an error that occurred after all content for v was written, because a refusal would tell the
+// LastStepFailed wraps an error that occurred after all content for v was written, because a refusal would tell the
 // client that nothing has changed. It returns nil for nil.
-func lastStepFailed(v *volume.Volume, err error) error {
+func LastStepFailed(v *volume.Volume, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -191,7 +198,7 @@ func lastStepFailed(v *volume.Volume, err error) error {
 // attach connects to the volume as its writer, unless the volume holds data that would be lost. job is the id of the
 // restore's job, or "" for an init.
 func (l loader) attach(ctx context.Context) (conn *volume.Conn, job string, err error) {
-	table, err := checkOverwrite(ctx, l.v)
+	table, err := CheckOverwrite(ctx, l.v)
 	if err != nil {
 		return nil, "", err
 	}
@@ -203,32 +210,32 @@ func (l loader) attach(ctx context.Context) (conn *volume.Conn, job string, err 
 			return nil, "", err
 		}
 		conn, err = l.v.AttachSelf(ctx, volume.InitIdentity, 0, table.fence())
-		return conn, "", l.incomplete(err)
+		return conn, "", Incomplete(l.v, err)
 	}
 	if job, err = l.reserve(ctx); err != nil {
 		return nil, "", err
 	}
-	conn, err = attachJob(ctx, l.v, job)
+	conn, err = AttachJob(ctx, l.v, job)
 	return conn, job, err
 }
 
-// attachJob connects the restore job with that id to v as its writer, provided that the job still owns v.
-func attachJob(ctx context.Context, v *volume.Volume, job string) (*volume.Conn, error) {
+// AttachJob connects the restore job with that id to v as its writer, provided that the job still owns v.
+func AttachJob(ctx context.Context, v *volume.Volume, job string) (*volume.Conn, error) {
 	table, err := v.Writers(ctx)
 	if err != nil {
 		return nil, err
 	}
-	owner, err := ownedBy(v, table, job)
+	owner, err := OwnedBy(v, table, job)
 	if err != nil {
 		return nil, err
 	}
-	return v.AttachSelf(ctx, volume.InitIdentity, uint64(owner.Gen), writerGenerations(table).fence())
+	return v.AttachSelf(ctx, volume.InitIdentity, uint64(owner.Gen), WriterGenerations(table).fence())
 }
 
 // beginLoad commits the mark (control record) that declares the volume's content unfinished until endLoad. The mark is
 // refused if anybody has attached since the caller read table, because it would then declare that client's writes
 // unfinished.
-func beginLoad(ctx context.Context, v *volume.Volume, table writerGenerations) error {
+func beginLoad(ctx context.Context, v *volume.Volume, table WriterGenerations) error {
 	precondition, err := v.Confirm(ctx)
 	if err != nil {
 		return err
@@ -257,10 +264,10 @@ func endLoad(ctx context.Context, v *volume.Volume, conn *volume.Conn) error {
 	return v.CommitChecked(ctx, writers.EndLoad(gen), nil)
 }
 
-// checkOverwrite rejects a volume that holds a client's data. Otherwise it returns the identities that have attached to
+// CheckOverwrite rejects a volume that holds a client's data. Otherwise it returns the identities that have attached to
 // the volume. The data of an earlier init may be overwritten, because that init may have been interrupted or used the
 // wrong file.
-func checkOverwrite(ctx context.Context, v *volume.Volume) (table writerGenerations, err error) {
+func CheckOverwrite(ctx context.Context, v *volume.Volume) (table WriterGenerations, err error) {
 	conn, err := v.ConnectSelf(ctx, volume.InitIdentity)
 	if err != nil {
 		return nil, err
@@ -269,10 +276,10 @@ func checkOverwrite(ctx context.Context, v *volume.Volume) (table writerGenerati
 	if table, err = v.Writers(ctx); err != nil {
 		return nil, err
 	}
-	if name := table.client(); name != "" {
+	if name := table.Client(); name != "" {
 		return nil, refuseOverwrite(fmt.Sprintf("client %q has written to it", name))
 	}
-	if len(table) > 0 || isRestoredFromStagingImages(v, table) {
+	if len(table) > 0 || IsRestoredFromStagingImages(v, table) {
 		return table, nil
 	}
 	empty, err := conn.IsZero(ctx)

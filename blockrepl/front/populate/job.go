@@ -14,12 +14,6 @@ import (
 // Comes from: a volume's client map. Does: decides, without I/O, which clone or restore owns the volume, and whether
 // another may follow it. Goes to: reserve.go.
 
-// The kinds of jobs.
-const (
-	kindClone   = writers.JobClone
-	kindRestore = writers.JobRestore
-)
-
 // Job is one run of a clone or restore command that fills a volume. It is stored as a client identity in the volume's
 // client map; package writers defines that form.
 type Job writers.Job
@@ -34,25 +28,25 @@ const (
 
 func (j *Job) identity() string { return (*writers.Job)(j).Identity() }
 
-// writerGenerations maps each client identity that has attached to a volume to its newest generation, the number of the
+// WriterGenerations maps each client identity that has attached to a volume to its newest generation, the number of the
 // record that registered the attachment.
-type writerGenerations map[string]record.Seq
+type WriterGenerations map[string]record.Seq
 
-// owner returns the newest clone or restore job that has attached to the volume, or nil.
-func (t writerGenerations) owner() *Job { return (*Job)(writers.Owner(t)) }
+// Owner returns the newest clone or restore job that has attached to the volume, or nil.
+func (t WriterGenerations) Owner() *Job { return (*Job)(writers.Owner(t)) }
 
 // fence returns the lowest generation above all those in t. Passed to AttachSelf, it makes the attachment fail if
 // anybody has attached since t was read.
-func (t writerGenerations) fence() (gen record.Seq) {
+func (t WriterGenerations) fence() (gen record.Seq) {
 	for _, g := range t {
 		gen = max(gen, g)
 	}
 	return gen + 1
 }
 
-// client returns the identity of a client that has written to the volume, or "". Clones, restores and inits do not
+// Client returns the identity of a client that has written to the volume, or "". Clones, restores and inits do not
 // count as clients.
-func (t writerGenerations) client() string {
+func (t WriterGenerations) Client() string {
 	for _, identity := range slices.Sorted(maps.Keys(t)) {
 		if _, isJob := writers.ParseJob(identity); !isJob && identity != volume.InitIdentity && identity != writers.PassiveIdentity {
 			return identity
@@ -61,9 +55,9 @@ func (t writerGenerations) client() string {
 	return ""
 }
 
-// checkUnused rejects a volume that a real client has written to.
-func (t writerGenerations) checkUnused(volume string) error {
-	if name := t.client(); name != "" {
+// CheckUnused rejects a volume that a real client has written to.
+func (t WriterGenerations) CheckUnused(volume string) error {
+	if name := t.Client(); name != "" {
 		return fmt.Errorf("%w: client %q has written to volume %s", replica.ErrRefused, name, volume)
 	}
 	return nil
@@ -74,7 +68,7 @@ func (j *Job) mayFollow(earlier *Job) bool {
 	switch {
 	case j.Kind != earlier.Kind:
 		return false
-	case j.Kind == kindRestore:
+	case j.Kind == writers.JobRestore:
 		return true // a restore begins by discarding everything, and operators try one point in time after another
 	case j.Source != earlier.Source:
 		return false

@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -20,13 +21,13 @@ import (
 )
 
 // Comes from: the restore command, with a plan from restore_plan.go. Does: replays an archive into an unused volume.
-// Goes to: restore_local.go if a new volume may replace the unused one; otherwise the loader of init.go, and
+// Goes to: restore_local.go if a new volume may replace the unused one; otherwise populate.Load, and
 // restore_note.go.
 
-// restore is one run of FromArchive.
-type restore struct {
+// restoration is one run of FromArchive.
+type restoration struct {
 	*Service
-	content
+	source Source
 	v      *volume.Volume // the destination; after a restore from staging images the new volume, or nil if this server has yet to add it
 	plan   *planned
 	job    Job
@@ -54,7 +55,7 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 	if err != nil {
 		return r, err
 	}
-	if err := writerGenerations(table).checkUnused(v.Name()); err != nil {
+	if err := WriterGenerations(table).CheckUnused(v.Name()); err != nil {
 		return r, fmt.Errorf("%w, and a restore never overwrites such a volume; restore it under another name: blockrepl backup restore NEW --source %s; or roll it back: blockrepl snapshot rollback %s@NAME|TIME", err, cmp.Or(q.Volume, v.Name()), v.Name())
 	}
 	if q.As != nil {
@@ -66,7 +67,7 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 	if err != nil {
 		return r, err
 	}
-	if err := checkSnapshotsOf(v, writerGenerations(table).owner(), plan); err != nil {
+	if err := checkSnapshotsOf(v, WriterGenerations(table).Owner(), plan); err != nil {
 		return r, err
 	}
 	inStages := q.WithSnapshots && resumable(v) && (len(plan.series) > 1 || hasRestoredSnapshots(v) || size < r.VolumeBytes)
@@ -74,12 +75,12 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 		return r, fmt.Errorf("%w: volume %s has %d bytes, and the archived volume had %d; enlarge it first: blockrepl volume resize %s %d", replica.ErrRefused, v.Name(), size, need, v.Name(), need)
 	}
 	r.VolumeBytes = max(r.VolumeBytes, size)
-	job, endJob := s.startJob(ctx, kindRestore, plan.from.Volume, r.Number, q.To)
+	job, endJob := s.StartJob(ctx, writers.JobRestore, plan.from.Volume, r.Number, q.To)
 	defer endJob()
-	if err := s.admit(ctx, v, table, &job); err != nil {
+	if err := s.Admit(ctx, v, table, &job); err != nil {
 		return r, err
 	}
-	run := &restore{Service: s, v: v, plan: plan, job: job, report: &r, ignoreSpace: ignoresSpace(ctx, &q), inStages: inStages}
+	run := &restoration{Service: s, v: v, plan: plan, job: job, report: &r, ignoreSpace: ignoresSpace(ctx, &q), inStages: inStages}
 	if q.DryRun {
 		run.warnOfJournalLoad(ctx, run.dataBytes(ctx))
 		return r, nil
@@ -114,7 +115,7 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 
 // rememberShare gives the restored volume the archived volume's share as a dormant one. target is the volume that the
 // request has named. A restore from staging images makes another volume.
-func (r *restore) rememberShare(target record.VolumeID) {
+func (r *restoration) rememberShare(target record.VolumeID) {
 	if r.report.UUID != "" {
 		_ = target.UnmarshalText([]byte(r.report.UUID)) // this package has formatted it
 	}
@@ -123,10 +124,10 @@ func (r *restore) rememberShare(target record.VolumeID) {
 
 // throughJournal restores by writing the content to the volume as a client would, so that every write passes through
 // the journal.
-func (r *restore) throughJournal(ctx context.Context) error {
+func (r *restoration) throughJournal(ctx context.Context) error {
 	v := r.v
 	dataBytes := r.dataBytes(ctx)
-	release, err := r.reserveData(ctx, v.UUID(), storage.CopiesInSync(v), dataBytes, r.ignoreSpace)
+	release, err := r.ReserveData(ctx, v.UUID(), storage.CopiesInSync(v), dataBytes, r.ignoreSpace)
 	if err != nil {
 		return err
 	}
@@ -135,8 +136,8 @@ func (r *restore) throughJournal(ctx context.Context) error {
 	if r.inStages {
 		err = r.loadSeries(ctx)
 	} else {
-		r.content = content{from: r.report.From, copy: r.replay}
-		_, err = v.Init(ctx, client.InitCopy, loader{v, func() (*content, error) { return &r.content, nil }, r.begin})
+		r.source = Source{From: r.report.From, Copy: r.replay}
+		err = Load(ctx, v, &r.source, r.begin)
 	}
 	if err != nil {
 		return err
@@ -145,14 +146,14 @@ func (r *restore) throughJournal(ctx context.Context) error {
 		return fmt.Errorf("%w: volume %s has its content, but no record of its origin; type the command again: %w", replica.ErrIncomplete, v.Name(), err)
 	}
 	if status, err := v.StatusSoon(ctx); err == nil { // an error is ignored, because the restore has already succeeded
-		r.report.UUID, r.report.State, r.report.Servers = status.Config.UUID.String(), client.VolumeState(status.State), copiesOf(&status)
+		r.report.UUID, r.report.State, r.report.Servers = status.Config.UUID.String(), client.VolumeState(status.State), CopiesOf(&status)
 	}
 	return nil
 }
 
 // finalNote returns the roster settings for a completely restored volume of that name. They record which archived
 // volume it continues, and clear the restore's progress.
-func (r *restore) finalNote(name string) roster.Settings {
+func (r *restoration) finalNote(name string) roster.Settings {
 	origin := archive.Origin{Volume: r.job.Source, Number: record.Seq(r.report.Number), Time: r.server.Wall(), SameName: isNamedAfter(name, r.plan.from.Name)}
 	// A restore also replaces a lost source if it uses the name that the source had at the restored time. That does not
 	// apply to a source that still lives in this cluster, because such a source has given the name up.
@@ -171,37 +172,27 @@ func isNamedAfter(name, source string) bool {
 	return strings.TrimSuffix(name, client.PartialSuffix) == source
 }
 
-// reserveFor makes the restore's job the owner of the volume, and returns the previous owner. It may be called twice,
-// because a restore falls back from staging images to writing through the journal.
-func (r *restore) reserveFor(ctx context.Context) (earlier *Job, err error) {
-	err = recordJob(ctx, r.v, func(table writerGenerations) (*Job, error) {
-		earlier = table.owner()
-		return &r.job, r.admit(ctx, r.v, table, &r.job)
-	})
-	return earlier, err
-}
-
 // begin reserves the volume for this restore, and decides whether to resume the previous job's work. It returns the id
 // of this restore's job.
-func (r *restore) begin(ctx context.Context) (string, error) {
-	earlier, err := r.reserveFor(ctx)
+func (r *restoration) begin(ctx context.Context) (string, error) {
+	earlier, err := r.TakeOver(ctx, r.v, &r.job)
 	if err != nil {
 		return "", err
 	}
 	settings := r.v.State().Roster.Settings
-	r.resumes = resumable(r.v) && r.plan.Resume(r.job.markOf(earlier, settings))
-	r.report.Resumed = r.resumes
-	if !r.resumes && settings.Get(roster.KeyContinues) == "" {
+	r.source.Resumes = resumable(r.v) && r.plan.Resume(markOf(&r.job, earlier, settings))
+	r.report.Resumed = r.source.Resumes
+	if !r.source.Resumes && settings.Get(roster.KeyContinues) == "" {
 		return r.job.ID, nil
 	}
 	return r.job.ID, r.mustNote(ctx, r.v, progressNote(&r.job, r.plan.Plan).With(roster.KeyContinues, ""))
 }
 
 // replay passes the archived content to put, and notes the progress now and then if the restore can be resumed. It
-// serves as the function content.copy.
-func (r *restore) replay(ctx context.Context, put func(image.Change) error, flush func() error) error {
+// serves as the function Source.Copy.
+func (r *restoration) replay(ctx context.Context, put func(image.Change) error, flush func() error) error {
 	to := r.destination(put)
-	if flush != nil && (r.resumes || resumable(r.v)) {
+	if flush != nil && (r.source.Resumes || resumable(r.v)) {
 		return r.read(ctx, to, r.noteNowAndThen(ctx, flush, func() roster.Settings { return progressNote(&r.job, r.plan.Plan) }))
 	}
 	to.front = make([]byte, min(frontBytes, r.report.SizeBytes))
@@ -209,7 +200,7 @@ func (r *restore) replay(ctx context.Context, put func(image.Change) error, flus
 }
 
 // read replays the archive into to, according to the plan. It calls stepped after each step of the plan.
-func (r *restore) read(ctx context.Context, to *restoreSink, stepped func()) error {
+func (r *restoration) read(ctx context.Context, to *restoreSink, stepped func()) error {
 	work := r.v.BeginWork("restore", r.report.ReadBytes)
 	from := r.report.From
 	defer work.End()
@@ -251,7 +242,7 @@ type restoreSink struct {
 
 // destination returns the receiver for the content of this restore. It assumes that the volume holds only zeroes,
 // unless the restore resumes an earlier run.
-func (r *restore) destination(put func(image.Change) error) *restoreSink {
+func (r *restoration) destination(put func(image.Change) error) *restoreSink {
 	to := &restoreSink{put: put, size: r.report.VolumeBytes}
 	if r.report.Resumed {
 		to.blankFrom = to.size

@@ -81,7 +81,7 @@ func TestRestoreResumesAtTheStagingImageThatLagsMost(t *testing.T) {
 		servers = append(servers, record.ServerID{byte('a' + i)})
 		found[servers[i]] = staging.Progress{Note: note}
 	}
-	kept, mark := (&Job{At: "-1h", Seq: 9}).resumption(servers, found, func(mark string) int { return len(mark) })
+	kept, mark := resumption(&Job{At: "-1h", Seq: 9}, servers, found, func(mark string) int { return len(mark) })
 	if !slices.Equal(kept, servers[:3]) || mark != "xx" {
 		t.Errorf("servers %v continue at %q", kept, mark)
 	}

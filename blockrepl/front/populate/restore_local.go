@@ -39,6 +39,9 @@ import (
 // only the general limit of a call, because it waits for an fsync of the whole staging image.
 const batchTimeouts = 10
 
+// progressWait bounds a call of progressStep. The staging image of a slower member is not continued.
+const progressWait = 3 * time.Second
+
 // beginRequest is the request of beginStep.
 type beginRequest struct {
 	Job  string `json:"job"`
@@ -58,11 +61,11 @@ func (s *Service) serveProgress(ctx context.Context, v *volume.Volume, _ relay.N
 }
 
 func (s *Service) serveBegin(ctx context.Context, v *volume.Volume, q beginRequest) (relay.None, error) {
-	job, err := owningJob(ctx, v, q.Job, q.Name)
+	job, err := OwningJob(ctx, v, q.Job, q.Name)
 	if err == nil {
-		err = s.server.Storage().StagingImages().Begin(ctx, specOf(v, job, q.Name), q.Start)
+		err = s.server.Storage().StagingImages().Begin(ctx, SpecOf(v, job, q.Name), q.Start)
 	}
-	return relay.None{}, s.explainSpace(err)
+	return relay.None{}, s.ExplainSpace(err)
 }
 
 func (s *Service) serveBatch(ctx context.Context, v *volume.Volume, encoded relay.Bytes) (relay.None, error) {
@@ -74,10 +77,6 @@ func (s *Service) serveBatch(ctx context.Context, v *volume.Volume, encoded rela
 		v.Share.Populate.Served()
 	}
 	return relay.None{}, s.server.Storage().StagingImages().Put(ctx, b)
-}
-
-func specOf(partial *volume.Volume, j *Job, name string) staging.Spec {
-	return staging.Spec{Key: partial.UUID(), Volume: cloneID(partial.UUID(), j.ID), Name: name, Source: j.Source}
 }
 
 // allStage reports whether every linked server can take part in a restore into staging images, which needs TLS.
@@ -99,7 +98,7 @@ func (s *Service) checkFinal(ctx context.Context, v *volume.Volume, final *clien
 // mayStage reports whether the restore may use staging images, and replace the partial volume with a new volume called
 // name. The partial volume must be empty, must not be pinned to its server, and must not use the image file that the
 // new volume will need.
-func (r *restore) mayStage(table writerGenerations, name string) bool {
+func (r *restoration) mayStage(table WriterGenerations, name string) bool {
 	_, written := table[volume.InitIdentity]
 	return r.allStage() && !written && !wire.Prefilled(r.v.UUID()) && r.v.Pinned() == "" &&
 		filepath.Base(r.v.Local().Image) != filepath.Base(datadir.ImageFile("", name))
@@ -108,79 +107,79 @@ func (r *restore) mayStage(table writerGenerations, name string) bool {
 // fromStagingImages restores into a staging image on each member, and creates the final volume from those images. It
 // returns false and no error if too few members can begin a staging image, and the partial volume must be filled
 // instead.
-func (r *restore) fromStagingImages(ctx context.Context, final *client.FinalVolume) (made bool, err error) {
-	if _, err := checkOverwrite(ctx, r.v); err != nil {
+func (r *restoration) fromStagingImages(ctx context.Context, final *client.FinalVolume) (made bool, err error) {
+	if _, err := CheckOverwrite(ctx, r.v); err != nil {
 		return false, err
 	}
-	if _, err := r.reserveFor(ctx); err != nil {
+	if _, err := r.TakeOver(ctx, r.v, &r.job); err != nil {
 		return false, err
 	}
 	status, err := r.v.StatusSoon(ctx)
 	if err != nil {
 		return false, err
 	}
-	c := &clone{s: r.Service, partialID: r.v.UUID(), roster: status.Config.Members, job: r.job.ID}
-	c.Volume, c.Partial, c.Servers = final.Name, r.v.Name(), copiesOf(&status)
-	f := r.newFeed(ctx, c)
-	if err := r.beginStagingImages(ctx, c, f); err != nil {
-		if lacksSpace(err) && !r.ignoreSpace {
-			c.dropStagingImages(ctx)
+	p := &Partial{ID: r.v.UUID(), Name: r.v.Name(), FinalName: final.Name, Job: r.job.ID, Members: status.Config.Members, Servers: CopiesOf(&status)}
+	f := r.newFeed(ctx, p)
+	if err := r.beginStagingImages(ctx, p, f); err != nil {
+		if LacksSpace(err) && !r.ignoreSpace {
+			r.DropStagingImages(ctx, p)
 			return false, err
 		}
 		if ctx.Err() == nil {
 			r.server.Logger().Info("the servers cannot write a restore directly into their images, so it is written through the journal, which is slower", "volume", final.Name, "reason", err)
-			c.dropStagingImages(ctx)
+			r.DropStagingImages(ctx, p)
 		}
 		r.plan.Rewind()
 		return false, ctx.Err()
 	}
 	initialMembers, err := r.feedAll(ctx, f)
 	if err != nil {
-		return false, loader{v: r.v}.incomplete(err)
+		return false, Incomplete(r.v, err)
 	}
 	settings := r.finalNote(final.Name).With(roster.KeyRestoredAt, url.QueryEscape(r.job.At))
-	create := CreateCloneRequest{InitialMembers: c.withWitnesses(initialMembers), Settings: settings, Options: option.Values(final.Options).Only(option.IsLate)}
-	if err := c.create(ctx, create); err != nil {
-		return false, lastStepFailed(r.v, err)
+	create := CreateCloneRequest{InitialMembers: r.withWitnesses(p, initialMembers), Settings: settings, Options: option.Values(final.Options).Only(option.IsLate)}
+	id, created, err := r.CreateFromStagingImages(ctx, p, create)
+	if err != nil {
+		return false, LastStepFailed(r.v, err)
 	}
 	r.report.Volume = final.Name
-	r.report.UUID = c.UUID
-	r.report.Servers = c.Servers
+	r.report.UUID = id.String()
+	r.report.Servers = created.Servers
 	r.report.State = client.StateHealthy
-	if len(c.Absent) > 0 {
+	if len(created.Absent) > 0 {
 		r.report.State = client.StateDegraded
 	}
-	r.v = r.server.VolumeByID(c.partialID)
+	r.v = r.server.VolumeByID(id)
 	return true, nil
 }
 
 // withWitnesses returns the new volume's initial members: those in staged, which have a staging image, and the
 // witnesses that this server has a link to.
-func (c *clone) withWitnesses(staged []record.ServerID) (initialMembers []record.ServerID) {
-	for _, m := range c.roster {
-		if slices.Contains(staged, m.ID) || m.Role == roster.Witness && slices.Contains(c.s.server.Linked(), m.ID) {
+func (s *Service) withWitnesses(p *Partial, staged []record.ServerID) (initialMembers []record.ServerID) {
+	for _, m := range p.Members {
+		if slices.Contains(staged, m.ID) || m.Role == roster.Witness && slices.Contains(s.server.Linked(), m.ID) {
 			initialMembers = append(initialMembers, m.ID)
 		}
 	}
 	return initialMembers
 }
 
-// newFeed returns a feed that sends the restored content to the members of c that hold a copy. Asynchronous copies are
+// newFeed returns a feed that sends the restored content to the members of p that hold a copy. Asynchronous copies are
 // left out and get a resync later, because they would slow the restore down.
-func (r *restore) newFeed(ctx context.Context, c *clone) *feed {
-	f := &feed{ctx: ctx, spec: specOf(r.v, &r.job, c.Volume), gate: &r.v.Share.Populate, self: r.server.ID()}
+func (r *restoration) newFeed(ctx context.Context, p *Partial) *feed {
+	f := &feed{ctx: ctx, spec: SpecOf(r.v, &r.job, p.FinalName), gate: &r.v.Share.Populate, self: r.server.ID()}
 	var all []record.ServerID
-	for _, m := range c.roster {
+	for _, m := range p.Members {
 		all = append(all, m.ID)
 		if m.Role == roster.Copy {
 			f.servers = append(f.servers, m.ID)
 		}
 	}
 	f.enough = func(servers []record.ServerID) bool {
-		return roster.CanFound(c.roster, roster.Without(all, c.withWitnesses(servers)...))
+		return roster.CanFound(p.Members, roster.Without(all, r.withWitnesses(p, servers)...))
 	}
 	f.send = func(ctx context.Context, to record.ServerID, batch []byte) error {
-		step := batchStep.On(c.Partial, c.partialID)
+		step := batchStep.On(p.Name, p.ID)
 		if !isLast(batch) {
 			step = step.Within(batchTimeouts * r.server.Host().PeerTimeout)
 		}
@@ -192,12 +191,12 @@ func (r *restore) newFeed(ctx context.Context, c *clone) *feed {
 
 // beginStagingImages has each server of f begin a staging image, or continue one from an earlier run. It drops the
 // servers that fail from f.
-func (r *restore) beginStagingImages(ctx context.Context, c *clone, f *feed) error {
+func (r *restoration) beginStagingImages(ctx context.Context, p *Partial, f *feed) error {
 	found := map[record.ServerID]staging.Progress{}
-	for _, a := range progressStep.On(c.Partial, c.partialID).Within(runningWait).All(ctx, r.server.Relay, f.servers, relay.None{}) {
+	for _, a := range progressStep.On(p.Name, p.ID).Within(progressWait).All(ctx, r.server.Relay, f.servers, relay.None{}) {
 		found[a.From] = a.Answer
 	}
-	kept, mark := r.job.resumption(f.servers, found, r.plan.StepsOf)
+	kept, mark := resumption(&r.job, f.servers, found, r.plan.StepsOf)
 	start := staging.Start{SizeBytes: r.report.VolumeBytes, DataBytes: r.dataBytes(ctx)}
 	r.report.Resumed = f.enough(kept) && r.plan.Resume(mark)
 	if r.report.Resumed {
@@ -210,9 +209,9 @@ func (r *restore) beginStagingImages(ctx context.Context, c *clone, f *feed) err
 		if r.report.Resumed {
 			start.Keep = found[id].Volume
 		}
-		_, err := beginStep.On(c.Partial, c.partialID).Within(batchTimeouts*r.server.Host().PeerTimeout).
-			Call(ctx, r.server.Relay, id, beginRequest{Job: r.job.ID, Name: c.Volume, Start: start})
-		if lacksSpace(err) && !r.ignoreSpace { // without a staging image, a resync would fill that server's disk
+		_, err := beginStep.On(p.Name, p.ID).Within(batchTimeouts*r.server.Host().PeerTimeout).
+			Call(ctx, r.server.Relay, id, beginRequest{Job: r.job.ID, Name: p.FinalName, Start: start})
+		if LacksSpace(err) && !r.ignoreSpace { // without a staging image, a resync would fill that server's disk
 			return err
 		}
 		f.note(id, err)
@@ -230,14 +229,14 @@ type stagingNote struct {
 	Mark string `json:"mark"`
 }
 
-func (r *restore) stagingNote() string {
+func (r *restoration) stagingNote() string {
 	text, _ := json.Marshal(stagingNote{r.job.At, r.job.Seq, r.plan.Mark()}) // cannot fail for strings and a number
 	return string(text)
 }
 
 // resumption returns the servers whose staging images job j can continue, and the progress mark of the image that lags
 // most. stepsOf is archive.Plan.StepsOf.
-func (j *Job) resumption(servers []record.ServerID, found map[record.ServerID]staging.Progress, stepsOf func(string) int) (kept []record.ServerID, mark string) {
+func resumption(j *Job, servers []record.ServerID, found map[record.ServerID]staging.Progress, stepsOf func(string) int) (kept []record.ServerID, mark string) {
 	for _, id := range servers {
 		var n stagingNote
 		if json.Unmarshal([]byte(found[id].Note), &n) != nil || n.At != j.At || n.Seq > j.Seq || stepsOf(n.Mark) == 0 {
@@ -252,7 +251,7 @@ func (j *Job) resumption(servers []record.ServerID, found map[record.ServerID]st
 }
 
 // feedAll replays the archive into the staging images, and returns the servers whose images are complete afterwards.
-func (r *restore) feedAll(ctx context.Context, f *feed) ([]record.ServerID, error) {
+func (r *restoration) feedAll(ctx context.Context, f *feed) ([]record.ServerID, error) {
 	r.plan.Gate = r.v.Share.Populate.Stage()
 	noted := time.Now()
 	err := r.read(ctx, r.destination(f.put), func() {
@@ -276,15 +275,4 @@ func restoredFromStagingImages(settings roster.Settings, r *client.Restored) {
 		r.Number = uint64(o.Number)
 		r.Done = true
 	}
-}
-
-// isRestoredFromStagingImages reports whether a restore has created v from staging images, and no job has filled v
-// since.
-func isRestoredFromStagingImages(v *volume.Volume, table writerGenerations) bool {
-	return wire.Prefilled(v.UUID()) && table.owner() == nil && v.State().Roster.Settings.Get(roster.KeyContinues) != ""
-}
-
-// isClone reports whether a clone has created v from staging images. No later job may overwrite such a volume.
-func isClone(v *volume.Volume, table writerGenerations) bool {
-	return wire.Prefilled(v.UUID()) && table.owner() == nil && !isRestoredFromStagingImages(v, table)
 }

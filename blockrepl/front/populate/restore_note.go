@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -23,7 +24,7 @@ import (
 // job that was cut off can make the restore start over, but can never corrupt the content.
 
 // noteStep changes settings of a volume, at its master.
-var noteStep = step[roster.Settings, relay.None]("note-restore")
+var noteStep = Step[roster.Settings, relay.None]("note-restore")
 
 const (
 	// The interval between two notes of a restore's progress is a tenth of the restore's time so far, within these
@@ -32,6 +33,8 @@ const (
 	// noteTimeouts bounds how long mustNote retries, as a multiple of the peer timeout. That is long enough for a new
 	// master to take over.
 	noteTimeouts = 10
+	// notePause separates the attempts of mustNote.
+	notePause = 100 * time.Millisecond
 )
 
 func serveNote(ctx context.Context, v *volume.Volume, changes roster.Settings) (relay.None, error) {
@@ -55,7 +58,7 @@ func (s *Service) mustNote(ctx context.Context, v *volume.Volume, changes roster
 		if err == nil {
 			return nil
 		}
-		if !clock.Sleep(ctx, recordPause) {
+		if !clock.Sleep(ctx, notePause) {
 			return fmt.Errorf("note the restore in volume %s: %w", v.Name(), err)
 		}
 	}
@@ -71,7 +74,7 @@ func progressNote(j *Job, plan *archive.Plan) roster.Settings {
 
 // noteNowAndThen returns a function to call after each step of a plan. From time to time it flushes the writes, and notes
 // the progress.
-func (r *restore) noteNowAndThen(ctx context.Context, flush func() error, progress func() roster.Settings) func() {
+func (r *restoration) noteNowAndThen(ctx context.Context, flush func() error, progress func() roster.Settings) func() {
 	began := time.Now()
 	noted := began
 	return func() {
@@ -83,7 +86,7 @@ func (r *restore) noteNowAndThen(ctx context.Context, flush func() error, progre
 }
 
 // markOf returns the progress mark in settings if restore job j may resume the earlier job from there, or else "".
-func (j *Job) markOf(earlier *Job, settings roster.Settings) string {
+func markOf(j, earlier *Job, settings roster.Settings) string {
 	id, mark, _ := strings.Cut(settings.Get(roster.KeyRestoring), ",")
 	if earlier == nil || earlier.ID != id || earlier.At != j.At || earlier.Seq > j.Seq {
 		return ""
@@ -103,13 +106,13 @@ func Restored(ctx context.Context, v *volume.Volume) (r client.Restored, err err
 	if err != nil {
 		return r, err
 	}
-	r.Client = writerGenerations(table).client()
-	if j := writerGenerations(table).owner(); j != nil && j.Kind == kindRestore {
+	r.Client = WriterGenerations(table).Client()
+	if j := WriterGenerations(table).Owner(); j != nil && j.Kind == writers.JobRestore {
 		r.SourceUUID = j.Source.String()
 		r.To = j.At
 		r.Number = j.Seq
 		r.Done = j.Done && (r.Client != "" || v.State().Roster.Settings.Get(roster.KeyContinues) != "")
-	} else if isRestoredFromStagingImages(v, table) {
+	} else if IsRestoredFromStagingImages(v, table) {
 		restoredFromStagingImages(v.State().Roster.Settings, &r)
 	}
 	r.WithSnapshots = r.Done && v.State().Roster.Settings.Get(roster.KeyRestoring) == withSnapshotsNote

@@ -49,26 +49,26 @@ func checkSnapshotsOf(v *volume.Volume, earlier *Job, plan *planned) error {
 }
 
 // loadSeries fills the volume with all stages of the plan, and declares the job complete.
-func (r *restore) loadSeries(ctx context.Context) error {
-	space := r.server.Storage().NewFill(r.v.UUID(), storage.CopiesInSync(r.v), needOf(r.ignoreSpace))
+func (r *restoration) loadSeries(ctx context.Context) error {
+	space := r.server.Storage().NewFill(r.v.UUID(), storage.CopiesInSync(r.v), NeedOf(r.ignoreSpace))
 	defer space.Release(ctx)
 	if err := space.ReserveForSnapshots(ctx, r.plan.cost.Old); err != nil {
-		return explainLack(err)
+		return ExplainLack(err)
 	}
-	if _, err := checkOverwrite(ctx, r.v); err != nil {
+	if _, err := CheckOverwrite(ctx, r.v); err != nil {
 		return err
 	}
-	earlier, err := r.reserveFor(ctx)
+	earlier, err := r.TakeOver(ctx, r.v, &r.job)
 	if err != nil {
 		return err
 	}
 	if err := r.loadStages(ctx, earlier); err != nil {
-		return loader{v: r.v}.incomplete(err)
+		return Incomplete(r.v, err)
 	}
-	return lastStepFailed(r.v, complete(ctx, r.v, r.job.ID))
+	return LastStepFailed(r.v, Complete(ctx, r.v, r.job.ID))
 }
 
-func (r *restore) loadStages(ctx context.Context, earlier *Job) error {
+func (r *restoration) loadStages(ctx context.Context, earlier *Job) error {
 	series := r.plan.series
 	kept, err := r.keepSnapshots(ctx)
 	if err != nil {
@@ -123,7 +123,7 @@ func keptStages(stages archive.Series, have []client.Bookmark) (kept []client.Bo
 
 // keepSnapshots returns the snapshots of earlier runs with which this run can continue. It gives them the holds that the
 // archive shows now, and removes the other named snapshots.
-func (r *restore) keepSnapshots(ctx context.Context) ([]client.Bookmark, error) {
+func (r *restoration) keepSnapshots(ctx context.Context) ([]client.Bookmark, error) {
 	if _, err := r.v.Confirm(ctx); err != nil {
 		return nil, err
 	}
@@ -145,23 +145,23 @@ func (r *restore) keepSnapshots(ctx context.Context) ([]client.Bookmark, error) 
 }
 
 // firstStagePrefix precedes the plan's mark in a note of progress. It keeps a restore of another state from using the note.
-func (r *restore) firstStagePrefix() string {
+func (r *restoration) firstStagePrefix() string {
 	return fmt.Sprintf("%s%d:", volume.StagesWord, r.plan.series[0].Snapshot.Number)
 }
 
-func (r *restore) firstStageNote() roster.Settings {
+func (r *restoration) firstStageNote() roster.Settings {
 	return roster.Settings("").With(roster.KeyRestoring, r.job.ID+","+r.firstStagePrefix()+r.plan.series[0].Mark())
 }
 
 // resumeFirstStage continues the first stage where the earlier job has stopped. That job must not have got beyond the
 // stage, which shows in the fill that is still open.
-func (r *restore) resumeFirstStage(earlier *Job) bool {
-	mark, same := strings.CutPrefix(r.job.markOf(earlier, r.v.State().Roster.Settings), r.firstStagePrefix())
+func (r *restoration) resumeFirstStage(earlier *Job) bool {
+	mark, same := strings.CutPrefix(markOf(&r.job, earlier, r.v.State().Roster.Settings), r.firstStagePrefix())
 	fill := r.v.Fills().Now()
 	return same && fill.IsOpen() && fill.Began <= earlier.Gen && r.plan.series[0].Resume(mark)
 }
 
-func (r *restore) writeFirstStage(ctx context.Context, to *growingContent) (archive.TimedPos, error) {
+func (r *restoration) writeFirstStage(ctx context.Context, to *growingContent) (archive.TimedPos, error) {
 	if !r.report.Resumed {
 		if err := to.Zero(0, to.Size()); err != nil {
 			return archive.TimedPos{}, err
@@ -172,17 +172,15 @@ func (r *restore) writeFirstStage(ctx context.Context, to *growingContent) (arch
 }
 
 // revert takes the content back to the volume's own snapshot b.
-func (r *restore) revert(ctx context.Context, to *growingContent, b client.Bookmark) error {
+func (r *restoration) revert(ctx context.Context, to *growingContent, b client.Bookmark) error {
 	old, err := r.v.PointInTime().OpenSnapshot(ctx, b)
 	if err != nil {
 		return err
 	}
 	defer old.Close()
 	for x, err := range old.Changed(ctx) {
-		for err == nil && x.Len() > 0 {
-			var done copied
-			done, err = to.w.copyOld(ctx, old, x.Lo, x.Hi)
-			x.Lo += done.bytes
+		if err == nil {
+			err = to.CopyOld(ctx, old, x)
 		}
 		if err != nil {
 			return fmt.Errorf("go back to snapshot %s: %w", b.Name, err)
@@ -195,16 +193,16 @@ func (r *restore) revert(ctx context.Context, to *growingContent, b client.Bookm
 }
 
 // loadStage runs write within a fill, and then takes the stage's snapshot. The fill of the last stage stays open.
-func (r *restore) loadStage(ctx context.Context, stage *archive.Stage, wrote func(int), write func(*growingContent) (archive.TimedPos, error)) error {
+func (r *restoration) loadStage(ctx context.Context, stage *archive.Stage, wrote func(int), write func(*growingContent) (archive.TimedPos, error)) error {
 	if err := r.commitMark(ctx, writers.BeginLoad()); err != nil {
 		return err
 	}
-	conn, err := attachJob(ctx, r.v, r.job.ID)
+	conn, err := AttachJob(ctx, r.v, r.job.ID)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	to := &growingContent{NewContent(ctx, conn), r, wrote}
+	to := &growingContent{NewContent(ctx, conn), ctx, conn, r, wrote}
 	end, err := write(to)
 	if err = cmp.Or(err, to.Flush()); err != nil {
 		return err
@@ -232,7 +230,7 @@ func markOfSnapshot(s archive.Snapshot, writer record.Seq, now time.Time) writer
 }
 
 // checkKept returns an error if the volume lacks one of the planned snapshots, which a full disk may have cost.
-func (r *restore) checkKept(ctx context.Context) error {
+func (r *restoration) checkKept(ctx context.Context) error {
 	if _, err := r.v.Confirm(ctx); err != nil {
 		return err
 	}
@@ -249,7 +247,9 @@ func (r *restore) checkKept(ctx context.Context) error {
 // snapshot has its own size.
 type growingContent struct {
 	*Content
-	r     *restore
+	ctx   context.Context // the connection's context
+	conn  *volume.Conn
+	r     *restoration
 	wrote func(bytes int)
 }
 
@@ -266,6 +266,6 @@ func (g *growingContent) Resize(size int64) error {
 			return fmt.Errorf("grow to %d bytes: %w", size, err)
 		}
 	}
-	_, err := g.w.conn.SizeNow(g.ctx) // waits until the resize is applied
+	_, err := g.conn.SizeNow(g.ctx) // waits until the resize is applied
 	return err
 }

@@ -16,8 +16,8 @@ import (
 // within the project's quota. Goes to: the volume's log.
 
 var (
-	markStep = step[markRequest, relay.None]("restore-mark")
-	growStep = step[growRequest, relay.None]("restore-grow")
+	markStep = Step[markRequest, relay.None]("restore-mark")
+	growStep = Step[growRequest, relay.None]("restore-grow")
 )
 
 type markRequest struct {
@@ -32,7 +32,7 @@ type growRequest struct {
 
 // hereOrAtMaster runs a step on this server, or on the master if a quota demands that. It does not always ask the master,
 // because a master of release 0.5.0 lacks the step.
-func hereOrAtMaster[Request any](ctx context.Context, r *restore, rt relay.Route[Request, relay.None],
+func hereOrAtMaster[Request any](ctx context.Context, r *restoration, rt relay.Route[Request, relay.None],
 	serve func(context.Context, *volume.Volume, Request) (relay.None, error), q Request) error {
 	_, err := serve(ctx, r.v, q)
 	if master, elsewhere := errors.AsType[*replica.ElsewhereError](err); elsewhere {
@@ -41,7 +41,7 @@ func hereOrAtMaster[Request any](ctx context.Context, r *restore, rt relay.Route
 	return err
 }
 
-func (r *restore) commitMark(ctx context.Context, b writers.Command) error {
+func (r *restoration) commitMark(ctx context.Context, b writers.Command) error {
 	return hereOrAtMaster(ctx, r, markStep, r.serveMark, markRequest{r.job.ID, b})
 }
 
@@ -57,7 +57,7 @@ func (s *Service) serveMark(ctx context.Context, v *volume.Volume, q markRequest
 	if err != nil {
 		return none, err
 	}
-	if _, err := ownedBy(v, table, q.Job); err != nil {
+	if _, err := OwnedBy(v, table, q.Job); err != nil {
 		return none, err
 	}
 	b := q.Mark
@@ -83,7 +83,7 @@ func (s *Service) serveMark(ctx context.Context, v *volume.Volume, q markRequest
 func (s *Service) serveGrow(ctx context.Context, v *volume.Volume, q growRequest) (none relay.None, err error) {
 	table, err := v.Writers(ctx)
 	if err == nil {
-		_, err = ownedBy(v, table, q.Job)
+		_, err = OwnedBy(v, table, q.Job)
 	}
 	if err == nil {
 		_, err = s.Resize(ctx, v, client.ResizeRequest{SizeBytes: q.SizeBytes, IgnoreSpace: true})
