@@ -1,6 +1,6 @@
 // Package browse opens moments of the archive as read-only disks, without restoring them.
 //
-// A request names a volume and a moment as a restore does, and package populate plans it as a restore. The server needs
+// A request names a volume and a moment as a restore does, and package restorer plans it as a restore. The server needs
 // no copy of the volume, only access to the archive. Like a restore, it keeps pruning from deleting what it
 // reads, and writes to the archive only for that and to mark a damaged chunk.
 //

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
-	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 )
 
@@ -106,7 +106,7 @@ func (l *Library) OpenAsOf(ctx context.Context, name, at string, asOf time.Time)
 // find resolves a request to a moment, and adds one user to that moment. It begins to open the moment if necessary.
 func (l *Library) find(ctx context.Context, name, at string, asOf time.Time) (_ *moment, remarks []string, _ error) {
 	if !isPin(at) {
-		plan, p, err := l.plan(ctx, name, at, asOf, populate.PlanReading)
+		plan, p, err := l.plan(ctx, name, at, asOf, restorer.PlanReading)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -120,7 +120,7 @@ func (l *Library) find(ctx context.Context, name, at string, asOf time.Time) (_ 
 	if m, _ := l.use(p, nil); m != nil {
 		return m, nil, nil
 	}
-	plan, err := l.planPin(ctx, p, populate.PlanReading)
+	plan, err := l.planPin(ctx, p, restorer.PlanReading)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -128,10 +128,10 @@ func (l *Library) find(ctx context.Context, name, at string, asOf time.Time) (_ 
 	return m, nil, err
 }
 
-// planner is populate.PlanReading or populate.PlanReadingChecked.
-type planner func(ctx context.Context, s *server.Server, name, at string, asOf time.Time) (*populate.Reading, error)
+// planner is restorer.PlanReading or restorer.PlanReadingChecked.
+type planner func(ctx context.Context, s *server.Server, name, at string, asOf time.Time) (*restorer.Reading, error)
 
-func (l *Library) plan(ctx context.Context, name, at string, asOf time.Time, how planner) (*populate.Reading, pin, error) {
+func (l *Library) plan(ctx context.Context, name, at string, asOf time.Time, how planner) (*restorer.Reading, pin, error) {
 	if err := clock.Take(ctx, l.plans); err != nil {
 		return nil, pin{}, err
 	}
@@ -151,7 +151,7 @@ func (l *Library) plan(ctx context.Context, name, at string, asOf time.Time, how
 	return plan, p, err
 }
 
-func (l *Library) planPin(ctx context.Context, want pin, how planner) (*populate.Reading, error) {
+func (l *Library) planPin(ctx context.Context, want pin, how planner) (*restorer.Reading, error) {
 	plan, found, err := l.plan(ctx, want.volume.String(), want.moment(), want.asOfTime(), how)
 	if err == nil && found != want {
 		return nil, fmt.Errorf("the archive no longer has the backed-up state %s; in its place it has %s", want, found)
@@ -161,7 +161,7 @@ func (l *Library) planPin(ctx context.Context, want pin, how planner) (*populate
 
 // use adds a user to the moment of pin p. If that moment is not open, use opens it according to plan, or returns nil if
 // plan is nil.
-func (l *Library) use(p pin, plan *populate.Reading) (*moment, error) {
+func (l *Library) use(p pin, plan *restorer.Reading) (*moment, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	m := l.moments[p]
@@ -183,7 +183,7 @@ func (l *Library) use(p pin, plan *populate.Reading) (*moment, error) {
 }
 
 // beginLocked adds a moment, and opens it in the background.
-func (l *Library) beginLocked(p pin, plan *populate.Reading) (*moment, error) {
+func (l *Library) beginLocked(p pin, plan *restorer.Reading) (*moment, error) {
 	for _, other := range l.moments {
 		if len(l.moments) >= OpenMax && other.users == 0 {
 			l.dropLocked(other)
@@ -235,7 +235,7 @@ func (l *Library) runPin(ctx context.Context, m *moment) {
 }
 
 // openPinned pins what a plan reads, and then opens its view.
-func (l *Library) openPinned(ctx context.Context, m *moment, plan *populate.Reading) (*archive.View, error) {
+func (l *Library) openPinned(ctx context.Context, m *moment, plan *restorer.Reading) (*archive.View, error) {
 	done := make(chan error, 1)
 	select {
 	case m.repins <- repin{plan.Plan, done}:
@@ -248,7 +248,7 @@ func (l *Library) openPinned(ctx context.Context, m *moment, plan *populate.Read
 	return plan.Open(ctx, l.cache)
 }
 
-func (l *Library) open(ctx context.Context, m *moment, plan *populate.Reading) {
+func (l *Library) open(ctx context.Context, m *moment, plan *restorer.Reading) {
 	defer close(m.ready)
 	began := time.Now()
 	view, err := l.openPinned(ctx, m, plan)
@@ -317,7 +317,7 @@ func (l *Library) replan(ctx context.Context, m *moment, failed *archive.View) *
 	if now := m.view.Load(); now != failed || !m.replanned.IsZero() && time.Since(m.replanned) < replanEvery {
 		return now
 	}
-	plan, err := l.planPin(ctx, m.pin, populate.PlanReadingChecked)
+	plan, err := l.planPin(ctx, m.pin, restorer.PlanReadingChecked)
 	var view *archive.View
 	if err == nil {
 		view, err = l.openPinned(ctx, m, plan)

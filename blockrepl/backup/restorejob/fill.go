@@ -14,7 +14,7 @@ import (
 
 // Comes from: run.go, for each attempt at a volume. Does: creates NAME.partial, has one of its members fill it, sets
 // its options and renames it, unless that member has replaced it by NAME. Goes to: the admin API, and from there to
-// package populate.
+// package restorer.
 
 // attempts records what the earlier attempts to restore one volume have done, for the next attempt.
 type attempts struct {

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -75,7 +75,7 @@ func TestEveryServerRefusesForgottenWritesWhileTheMasterLives(t *testing.T) {
 		want := func(i int, at string, refused bool, remarks int) {
 			w.t.Helper()
 			r, err := a.Operator(i).PlanRestore(ctx, "back", client.FromArchiveRequest{Volume: disk, To: at})
-			_, unopened := populate.PlanReading(ctx, a.Servers[i], disk, at, time.Time{})
+			_, unopened := restorer.PlanReading(ctx, a.Servers[i], disk, at, time.Time{})
 			for _, err := range []error{err, unopened} {
 				if (err != nil) != refused || refused && !archivedStateHint.MatchString(err.Error()) {
 					w.t.Errorf("server %d at %q: got %v, want a refusal: %t", i, at, err, refused)
@@ -133,7 +133,7 @@ func TestMasterWithoutALeaseRefusesNoBackup(t *testing.T) {
 		later.Seal(v.State().Epoch, end, time.Now().UnixNano())
 		stored := archive.Archive{Store: w.bucket.At(0), Volume: v.UUID()}
 		a.must(stored.PutRecords(ctx, end, []*record.Record{later}))
-		a.must(populate.PlanReadingChecked(ctx, a.Servers[master], disk, "", time.Time{}))
+		a.must(restorer.PlanReadingChecked(ctx, a.Servers[master], disk, "", time.Time{}))
 	})
 }
 

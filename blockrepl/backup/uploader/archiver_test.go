@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
@@ -83,17 +84,17 @@ func TestVolumeIsRestoredOnAClusterThatLostEverything(t *testing.T) {
 		c.Start(0, 1)
 		c.AwaitHealthy(0, 1)
 		s := store.Store.String()
-		if r, err := populate.New(servertest.ServerOf(c.Vol(0))).FromArchive(t.Context(), c.Vol(0), client.FromArchiveRequest{ArchivePlace: client.ArchivePlace{URL: s}, DryRun: true}); err != nil || r.Done || r.Number <= number {
+		if r, err := restorer.New(populate.New(servertest.ServerOf(c.Vol(0))), nil).FromArchive(t.Context(), c.Vol(0), client.FromArchiveRequest{ArchivePlace: client.ArchivePlace{URL: s}, DryRun: true}); err != nil || r.Done || r.Number <= number {
 			t.Fatalf("dry run: %+v %v", r, err)
 		}
-		if r, err := populate.New(servertest.ServerOf(c.Vol(0))).FromArchive(t.Context(), c.Vol(0), client.FromArchiveRequest{ArchivePlace: client.ArchivePlace{URL: s}}); err != nil || !r.Done {
+		if r, err := restorer.New(populate.New(servertest.ServerOf(c.Vol(0))), nil).FromArchive(t.Context(), c.Vol(0), client.FromArchiveRequest{ArchivePlace: client.ArchivePlace{URL: s}}); err != nil || !r.Done {
 			t.Fatalf("restore: %+v %v", r, err)
 		}
 		c.WantVolume(held, 0, 1)
 		cl := c.Connect(0, "db1")
 		cl.Write(0, held[:512])
 		cl.Close()
-		if _, err := populate.New(servertest.ServerOf(c.Vol(0))).FromArchive(t.Context(), c.Vol(0), client.FromArchiveRequest{ArchivePlace: client.ArchivePlace{URL: s}}); err == nil {
+		if _, err := restorer.New(populate.New(servertest.ServerOf(c.Vol(0))), nil).FromArchive(t.Context(), c.Vol(0), client.FromArchiveRequest{ArchivePlace: client.ArchivePlace{URL: s}}); err == nil {
 			t.Error("an archive replaced what a client had written")
 		}
 	})
@@ -111,7 +112,7 @@ func TestVolumeIsRestoredOnAClusterThatLostEverything(t *testing.T) {
 	c.Start(0, 1)
 	c.AwaitLinks(0, 1)
 	to := client.FromArchiveRequest{ArchivePlace: client.ArchivePlace{URL: store.Store.String()}, To: strconv.FormatUint(number, 10)}
-	if r, err := populate.New(servertest.ServerOf(c.Vol(0))).FromArchive(t.Context(), c.Vol(0), to); err != nil || r.Number != number {
+	if r, err := restorer.New(populate.New(servertest.ServerOf(c.Vol(0))), nil).FromArchive(t.Context(), c.Vol(0), to); err != nil || r.Number != number {
 		t.Fatalf("restore number %d: %+v %v", number, r, err)
 	}
 	c.AwaitHealthy(0, 1)

@@ -28,7 +28,7 @@ const (
 	KeyFetched    = "fetched"       // the servers that recently got a copy because the writer is there; see package follow
 	KeyBackup     = "backup"        // "no" leaves the volume out of the archive
 	KeyContinues  = "continues"     // the archive.Origin of a restored volume
-	KeyRestoring  = "restoring"     // how far a restore has come; see package populate
+	KeyRestoring  = "restoring"     // how far a restore has come; see package restorer
 	KeyRestoredAt = "restored_at"   // a restore's point in time as requested, escaped; set if the volume was made from staging images
 )
 

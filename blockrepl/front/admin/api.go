@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorejob"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/standby"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/balance"
@@ -43,6 +44,7 @@ type API struct {
 	server   *server.Server
 	host     *operation.Host
 	populate *populate.Service
+	restorer *restorer.Service
 	restores *restorejob.Service
 	standby  *standby.Service
 	balancer *balance.Balancer
@@ -75,7 +77,7 @@ func New(s *server.Server, o Options, features ...operation.Feature) *API {
 	d.populate = operation.Shared(d.host, populate.New)
 	d.restores = restorejob.New(s)
 	d.balancer = d.newBalancer()
-	d.populate.Resize = d.resize
+	d.restorer = restorer.New(d.populate, d.resize)
 	d.standby = standby.New(s, d.resize)
 	d.page = web.New(withDoors{d})
 	d.bench = bench.New(s)

@@ -71,7 +71,7 @@ func (d *API) removeBackup(ctx context.Context, q *client.RemoveBackupRequest) (
 	} else if err != nil {
 		return r, &archiveError{err}
 	}
-	u, err := a.RemoveUnneeded(ctx, e.Name, d.server.ID().String(), archive.Keep{Needed: d.populate.Needs}, q.DryRun)
+	u, err := a.RemoveUnneeded(ctx, e.Name, d.server.ID().String(), archive.Keep{Needed: d.restorer.Needs}, q.DryRun)
 	switch {
 	case err != nil && u.Objects > 0 && !q.DryRun:
 		return r, fmt.Errorf("%w: only some backups of %s are deleted: %w; type the same command again", replica.ErrIncomplete, e.Name, err)

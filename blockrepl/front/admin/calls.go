@@ -37,6 +37,7 @@ func (d *API) serveRoutes() {
 	r := d.server.Relay
 	r.SetClassifier(operation.Classify)
 	d.populate.Serve()
+	d.restorer.Serve()
 	d.groups.Serve(func(a group.Attempt) error {
 		return checkSnapshot(client.BookmarkRequest{Name: a.Name, KeepSeconds: a.KeepSeconds})
 	})

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -78,7 +79,7 @@ func (d *API) clone(w http.ResponseWriter, r *http.Request) {
 }
 
 func serveRestored(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
-	has, err := populate.Restored(r.Context(), v)
+	has, err := restorer.Restored(r.Context(), v)
 	if err == nil {
 		operation.Answer(w, has)
 	}

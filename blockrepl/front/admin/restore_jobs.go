@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"net/http"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
-	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -71,7 +71,7 @@ func (d *API) resolveBackup(ctx context.Context, q client.ResolveBackupRequest) 
 	if err != nil {
 		return r, &archiveError{err}
 	}
-	if err := populate.CheckSnapshotName(ctx, d.server, &q, a.Volume); err != nil {
+	if err := restorer.CheckSnapshotName(ctx, d.server, &q, a.Volume); err != nil {
 		return r, err
 	}
 	return client.ResolvedBackup{UUID: a.Volume.String(), LatestUUID: a.Latest.String(), Notes: a.Notes}, nil

@@ -59,14 +59,14 @@ func (d *API) archiveRoutes() []operation.Route {
 		Pattern: "POST /v1/volumes/{name}/plan-restore", Action: access.Restore, Filtered: true, PathNames: operation.NewName, Lookup: operation.NoLookup,
 		Summary: "Plan the restore of a backup into a volume that does not exist yet.",
 		Handler: operation.AboutVolume(func(ctx context.Context, t operation.Target, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
-			return d.populate.PlanRestore(ctx, t.Name, &q)
+			return d.restorer.PlanRestore(ctx, t.Name, &q)
 		}, nil),
 		Needs: operation.InBody(restoreNeeds),
 	}, {
 		Name: "backup restore", Events: []client.EventKind{client.EventRestored},
 		Pattern: "POST /v1/volumes/{name}/from-archive", Action: access.Restore, Filtered: true, Changes: true, Lookup: operation.ConfirmedLookup,
 		Summary: "Restore a backup into an unused volume.",
-		Handler: operation.OnVolume(operation.UnlessStandby(d.populate.FromArchive)),
+		Handler: operation.OnVolume(operation.UnlessStandby(d.restorer.FromArchive)),
 		Needs:   operation.InBody(restoreNeeds),
 	}, {
 		Pattern: "GET /v1/volumes/{name}/restored", Action: access.Watch,
@@ -102,7 +102,7 @@ func (d *API) archiveRoutes() []operation.Route {
 		Name:    "backup drill",
 		Pattern: "POST /v1/volumes/{name}/drill", Action: access.Restore, Changes: true, Forwardable: true, Lookup: operation.ConfirmedLookup,
 		Summary: "Restore the volume's backup into a temporary volume, and check it.",
-		Handler: operation.OnVolume(d.populate.Drill),
+		Handler: operation.OnVolume(d.restorer.Drill),
 		Needs: operation.InBody(func(q *client.DrillRequest, n *operation.Needs) {
 			n.Right(access.Override, q.Force, q.IgnoreSpace, q.NoMajority)
 		}),

@@ -51,7 +51,7 @@ func Step[Request, Report any](name string) relay.Route[Request, Report] {
 	return relay.Route[Request, Report]{Path: "/v1/volumes/{name}/" + name, Long: true}
 }
 
-// Serve registers the handlers for the steps of clones and restores. They also run the steps that this server sends to
+// Serve registers the handlers for the steps of clones. They also run the steps that this server sends to
 // itself.
 func (s *Service) Serve() {
 	ServeStep(s, createPartialStep, s.CreatePartial)
@@ -60,15 +60,6 @@ func (s *Service) Serve() {
 	ServeStep(s, fetchStagingImageStep, s.FetchStagingImage)
 	ServeStep(s, createCloneStep, s.CreateClone)
 	ServeStep(s, fillStep, s.Fill)
-	ServeStep(s, markStep, s.serveMark)
-	ServeStep(s, growStep, s.serveGrow)
-	ServeStep(s, noteStep, serveNote)
-	ServeStep(s, progressStep, s.serveProgress)
-	ServeStep(s, beginStep, s.serveBegin)
-	ServeStep(s, batchStep, s.serveBatch)
-	forgottenRoute.Serve(s.server.Relay, s.serveForgotten)
-	needsRoute.Serve(s.server.Relay, s.localNeeds)
-	s.server.Host().Archiving.OnPrune(s.Needs)
 	runsRoute.Serve(s.server.Relay, func(ctx context.Context, _ relay.None) (bool, error) {
 		return s.Runs(relay.CallOf(ctx).Volume.Name), nil
 	})

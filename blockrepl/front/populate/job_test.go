@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -20,17 +19,6 @@ func TestStoredJobOfVersion1IsRead(t *testing.T) {
 	}
 	if table := (WriterGenerations{strings.Replace(stored, " 1 ", " 2 ", 1): 1}); table.Owner() != nil || table.Client() == "" {
 		t.Error("a job of an unknown version does not protect the volume as a client does")
-	}
-}
-
-// Rosters store these settings, so they must stay readable.
-func TestStoredSettingsOfARestoreFromStagingImagesAreRead(t *testing.T) {
-	const source = "01020000-0000-0000-0000-000000000000"
-	const stored = "continues=" + source + ":12:1769871840:true restored_at=2026-01-31+15%3A04%2B01%3A00"
-	var got client.Restored
-	restoredFromStagingImages(stored, &got)
-	if want := (client.Restored{SourceUUID: source, To: "2026-01-31 15:04+01:00", Number: 12, Done: true}); got != want {
-		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
 

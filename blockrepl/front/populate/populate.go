@@ -1,10 +1,10 @@
 // Package populate replaces the content of a volume with that of a snapshot (clone.go,
-// rollback.go), an archive (restore.go) or a file (init.go). drill.go rehearses a restore.
+// rollback.go) or a file (init.go). Package restorer uses the same means for an archive.
 //
 // It connects to the volume as an ordinary client (writer.go), so its writes are numbered,
 // replicated, fenced and paced like any others. The exception is a volume that has not been created
 // yet: init and restore write its image directly, the servers of a clone's source copy it
-// locally (clone_local.go), and a restore under a new name fills each server's image (restore_local.go).
+// locally (clone_local.go), and a restore under a new name fills each server's image (partial.go).
 // Old content is read through
 // [pointintime.Reader], on whichever server has it.
 //
@@ -14,23 +14,16 @@
 package populate
 
 import (
-	"context"
 	"sync"
 
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
-	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// Service runs clones, rollbacks, restores and drills on one server. It is safe for concurrent use.
+// Service runs clones and rollbacks on one server, and knows its running jobs. It is safe for concurrent use.
 type Service struct {
-	// Resize carries out the command `volume resize`. It must be set before a restore with snapshots.
-	Resize func(context.Context, *volume.Volume, client.ResizeRequest) (client.ResizeReport, error)
-
 	server  *server.Server
 	placing chan struct{} // a lock, held while a clone chooses its servers
 	running sync.Map      // id of a job, or name of a drill → its context.Context
-	catalog cachedCatalog
 }
 
 // New returns the Service of a server, and registers it to carry out the server's rollbacks.
@@ -40,3 +33,6 @@ func New(server *server.Server) *Service {
 	server.Storage().OnPartial(s.sweepPartial)
 	return s
 }
+
+// Server returns the server that s belongs to.
+func (s *Service) Server() *server.Server { return s.server }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
@@ -67,8 +68,8 @@ func TestRestoreAndInitRespectTheSpaceOfAnotherFill(t *testing.T) {
 		}
 		c.Must(a.FromArchive(ctx, "forced", client.FromArchiveRequest{Volume: "vol0", IgnoreSpace: true}))
 		// A program of release 0.5.0 sends no field for its --ignore-space, which only an admin could use.
-		restorer, old := populate.New(c.Servers[0]), client.FromArchiveRequest{Volume: "vol0"}
-		c.Must(restorer.FromArchive(ctx, c.Servers[0].Volume("released"), old))
+		old := client.FromArchiveRequest{Volume: "vol0"}
+		c.Must(restorer.New(populate.New(c.Servers[0]), nil).FromArchive(ctx, c.Servers[0].Volume("released"), old))
 		release()
 		for _, err := range fillAll() {
 			c.Must(nil, err)

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,13 +11,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
-	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
-	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -108,33 +104,6 @@ func TestEveryWayToFillAVolumeKeepsItThin(t *testing.T) {
 		conn.Close()
 		c.Must(servertest.Command[client.RollbackReport](ctx, c.Vol(0), "rollback", `{"to":"before","force":true}`))
 		wantThin(c, "vol0", disk)
-	})
-}
-
-func TestRestoreNeedsSpaceOnlyForTheData(t *testing.T) {
-	store := archivetest.NewRemoteStore(t)
-	synctest.Test(t, func(t *testing.T) {
-		c := servertest.NewDiskCluster(t, 1, func(o *server.Options) {
-			o.Archive = &uploader.Options{Store: store, Every: time.Second, Bases: time.Hour}
-		})
-		c.Volume.Size = 1 << 30
-		c.Start(0)
-		conn := c.Connect(0, "db1")
-		conn.Write(0, []byte("1"))
-		c.AwaitArchive(0)
-		conn.Write(8<<20, bytes.Repeat([]byte("compressible"), 5<<20/12+1))
-		conn.Write(16<<20, make([]byte, 8<<20))
-		c.AwaitArchive(0)
-		plan, err := c.Operator(0).PlanRestore(t.Context(), "new", client.FromArchiveRequest{Volume: "vol0"})
-		if err != nil || plan.DataBytes < 5<<20 || plan.DataBytes > 10<<20 {
-			t.Fatalf("the plan has %d bytes of data: %v", plan.DataBytes, err)
-		}
-		q := client.CreateRequest{SizeBytes: 15 << 40, DataBytes: plan.DataBytes, DryRun: true}
-		c.Must(c.Operator(0).Create(t.Context(), "new", q))
-		c.Must(c.Servers[0].Healer().Reservations.Take("other", reservation.SpaceRequest{On: disks.Data, Request: placement.Request{Bytes: 1 << 60}}))
-		if _, err := c.Operator(0).Create(t.Context(), "new", q); err == nil || !strings.Contains(err.Error(), "for the volume's data; add --ignore-space") {
-			t.Errorf("got %v, want a lack of space", err)
-		}
 	})
 }
 

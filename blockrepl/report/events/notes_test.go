@@ -20,7 +20,7 @@ import (
 func TestEveryNoteHasAKindOrIsExempt(t *testing.T) {
 	found := map[string]bool{}
 	var sources strings.Builder
-	for _, dir := range []string{"../../core/replica", "../../front/populate", "../../backup/standby", "../../server", "../../volume", "../../backup/uploader", "../../snapshot/pointintime", "../../cluster/storage", "../../link/scrub"} {
+	for _, dir := range []string{"../../core/replica", "../../front/populate", "../../backup/restorer", "../../backup/standby", "../../server", "../../volume", "../../backup/uploader", "../../snapshot/pointintime", "../../cluster/storage", "../../link/scrub"} {
 		paths, err := filepath.Glob(filepath.Join(dir, "*.go"))
 		if err != nil {
 			t.Fatal(err)

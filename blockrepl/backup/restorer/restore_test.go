@@ -1,17 +1,24 @@
-package populate_test
+package restorer_test
 
 import (
+	"bytes"
+	"errors"
 	"math/rand/v2"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 )
 
 // The volume grew after the newest base: the size that a restore needs is named before anything is read.
@@ -25,7 +32,7 @@ func TestRestoreIntoASmallVolumeNamesTheSizeAtOnce(t *testing.T) {
 		c.Start(0)
 		c.Connect(0, "db1").Write(0, []byte("1"))
 		c.AwaitArchive(0)
-		if _, err := resize(c, 0, 8<<20, false); err != nil {
+		if _, err := servertest.Command[client.ResizeReport](t.Context(), c.Vol(0), "resize", `{"size_bytes":8388608}`); err != nil {
 			t.Fatal(err)
 		}
 		if st := c.AwaitArchive(0); st.Bases != 1 {
@@ -37,7 +44,7 @@ func TestRestoreIntoASmallVolumeNamesTheSizeAtOnce(t *testing.T) {
 		c.Start(0)
 		c.AwaitHealthy(0)
 		for _, dry := range []bool{true, false} {
-			_, err := populate.New(servertest.ServerOf(c.Vol(0))).FromArchive(t.Context(), c.Vol(0), client.FromArchiveRequest{ArchivePlace: client.ArchivePlace{URL: store.String()}, DryRun: dry})
+			_, err := restorer.New(populate.New(servertest.ServerOf(c.Vol(0))), nil).FromArchive(t.Context(), c.Vol(0), client.FromArchiveRequest{ArchivePlace: client.ArchivePlace{URL: store.String()}, DryRun: dry})
 			if err == nil || !strings.Contains(err.Error(), "blockrepl volume resize vol0 8388608") {
 				t.Errorf("restore, dry %v: %v; want the size that it needs", dry, err)
 			}
@@ -49,7 +56,7 @@ func TestRefusalOfAVolumeInUseAdvisesAWholeRollbackCommand(t *testing.T) {
 	servertest.InBubble(t, 1, nil, func(t *testing.T, c *servertest.Cluster) {
 		c.Start(0)
 		c.Connect(0, "db1").Write(0, []byte("1"))
-		_, err := populate.New(servertest.ServerOf(c.Vol(0))).FromArchive(t.Context(), c.Vol(0), client.FromArchiveRequest{})
+		_, err := restorer.New(populate.New(servertest.ServerOf(c.Vol(0))), nil).FromArchive(t.Context(), c.Vol(0), client.FromArchiveRequest{})
 		if err == nil || !strings.Contains(err.Error(), "blockrepl snapshot rollback vol0@") {
 			t.Errorf("got %v", err)
 		}
@@ -64,4 +71,38 @@ func TestRestoreWhoseLastStepIsRefusedIsIncomplete(t *testing.T) {
 		_, err := c.Operator(0).FromArchive(t.Context(), "new.partial", client.FromArchiveRequest{Volume: "vol0", As: &client.FinalVolume{Name: "new"}})
 		wantCode(t, err, client.CodeIncomplete, "the last step has failed")
 	})
+}
+
+func TestRestoreNeedsSpaceOnlyForTheData(t *testing.T) {
+	store := archivetest.NewRemoteStore(t)
+	synctest.Test(t, func(t *testing.T) {
+		c := servertest.NewDiskCluster(t, 1, func(o *server.Options) {
+			o.Archive = &uploader.Options{Store: store, Every: time.Second, Bases: time.Hour}
+		})
+		c.Volume.Size = 1 << 30
+		c.Start(0)
+		conn := c.Connect(0, "db1")
+		conn.Write(0, []byte("1"))
+		c.AwaitArchive(0)
+		conn.Write(8<<20, bytes.Repeat([]byte("compressible"), 5<<20/12+1))
+		conn.Write(16<<20, make([]byte, 8<<20))
+		c.AwaitArchive(0)
+		plan, err := c.Operator(0).PlanRestore(t.Context(), "new", client.FromArchiveRequest{Volume: "vol0"})
+		if err != nil || plan.DataBytes < 5<<20 || plan.DataBytes > 10<<20 {
+			t.Fatalf("the plan has %d bytes of data: %v", plan.DataBytes, err)
+		}
+		q := client.CreateRequest{SizeBytes: 15 << 40, DataBytes: plan.DataBytes, DryRun: true}
+		c.Must(c.Operator(0).Create(t.Context(), "new", q))
+		c.Must(c.Servers[0].Healer().Reservations.Take("other", reservation.SpaceRequest{On: disks.Data, Request: placement.Request{Bytes: 1 << 60}}))
+		if _, err := c.Operator(0).Create(t.Context(), "new", q); err == nil || !strings.Contains(err.Error(), "for the volume's data; add --ignore-space") {
+			t.Errorf("got %v, want a lack of space", err)
+		}
+	})
+}
+
+func wantCode(t *testing.T, err error, code, text string) {
+	t.Helper()
+	if e, ok := errors.AsType[*client.CommandError](err); !ok || e.Code != code || !strings.Contains(e.Text, text) {
+		t.Errorf("got %+v, want %s with %q", e, code, text)
+	}
 }

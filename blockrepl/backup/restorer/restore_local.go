@@ -1,4 +1,4 @@
-package populate
+package restorer
 
 import (
 	"cmp"
@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -61,11 +62,11 @@ func (s *Service) serveProgress(ctx context.Context, v *volume.Volume, _ relay.N
 }
 
 func (s *Service) serveBegin(ctx context.Context, v *volume.Volume, q beginRequest) (relay.None, error) {
-	job, err := OwningJob(ctx, v, q.Job, q.Name)
+	job, err := populate.OwningJob(ctx, v, q.Job, q.Name)
 	if err == nil {
-		err = s.server.Storage().StagingImages().Begin(ctx, SpecOf(v, job, q.Name), q.Start)
+		err = s.server.Storage().StagingImages().Begin(ctx, populate.SpecOf(v, job, q.Name), q.Start)
 	}
-	return relay.None{}, s.ExplainSpace(err)
+	return relay.None{}, s.populate.ExplainSpace(err)
 }
 
 func (s *Service) serveBatch(ctx context.Context, v *volume.Volume, encoded relay.Bytes) (relay.None, error) {
@@ -98,7 +99,7 @@ func (s *Service) checkFinal(ctx context.Context, v *volume.Volume, final *clien
 // mayStage reports whether the restore may use staging images, and replace the partial volume with a new volume called
 // name. The partial volume must be empty, must not be pinned to its server, and must not use the image file that the
 // new volume will need.
-func (r *restoration) mayStage(table WriterGenerations, name string) bool {
+func (r *restoration) mayStage(table populate.WriterGenerations, name string) bool {
 	_, written := table[volume.InitIdentity]
 	return r.allStage() && !written && !wire.Prefilled(r.v.UUID()) && r.v.Pinned() == "" &&
 		filepath.Base(r.v.Local().Image) != filepath.Base(datadir.ImageFile("", name))
@@ -108,39 +109,39 @@ func (r *restoration) mayStage(table WriterGenerations, name string) bool {
 // returns false and no error if too few members can begin a staging image, and the partial volume must be filled
 // instead.
 func (r *restoration) fromStagingImages(ctx context.Context, final *client.FinalVolume) (made bool, err error) {
-	if _, err := CheckOverwrite(ctx, r.v); err != nil {
+	if _, err := populate.CheckOverwrite(ctx, r.v); err != nil {
 		return false, err
 	}
-	if _, err := r.TakeOver(ctx, r.v, &r.job); err != nil {
+	if _, err := r.populate.TakeOver(ctx, r.v, &r.job); err != nil {
 		return false, err
 	}
 	status, err := r.v.StatusSoon(ctx)
 	if err != nil {
 		return false, err
 	}
-	p := &Partial{ID: r.v.UUID(), Name: r.v.Name(), FinalName: final.Name, Job: r.job.ID, Members: status.Config.Members, Servers: CopiesOf(&status)}
+	p := &populate.Partial{ID: r.v.UUID(), Name: r.v.Name(), FinalName: final.Name, Job: r.job.ID, Members: status.Config.Members, Servers: populate.CopiesOf(&status)}
 	f := r.newFeed(ctx, p)
 	if err := r.beginStagingImages(ctx, p, f); err != nil {
-		if LacksSpace(err) && !r.ignoreSpace {
-			r.DropStagingImages(ctx, p)
+		if populate.LacksSpace(err) && !r.ignoreSpace {
+			r.populate.DropStagingImages(ctx, p)
 			return false, err
 		}
 		if ctx.Err() == nil {
 			r.server.Logger().Info("the servers cannot write a restore directly into their images, so it is written through the journal, which is slower", "volume", final.Name, "reason", err)
-			r.DropStagingImages(ctx, p)
+			r.populate.DropStagingImages(ctx, p)
 		}
 		r.plan.Rewind()
 		return false, ctx.Err()
 	}
 	initialMembers, err := r.feedAll(ctx, f)
 	if err != nil {
-		return false, Incomplete(r.v, err)
+		return false, populate.Incomplete(r.v, err)
 	}
 	settings := r.finalNote(final.Name).With(roster.KeyRestoredAt, url.QueryEscape(r.job.At))
-	create := CreateCloneRequest{InitialMembers: r.withWitnesses(p, initialMembers), Settings: settings, Options: option.Values(final.Options).Only(option.IsLate)}
-	id, created, err := r.CreateFromStagingImages(ctx, p, create)
+	create := populate.CreateCloneRequest{InitialMembers: r.withWitnesses(p, initialMembers), Settings: settings, Options: option.Values(final.Options).Only(option.IsLate)}
+	id, created, err := r.populate.CreateFromStagingImages(ctx, p, create)
 	if err != nil {
-		return false, LastStepFailed(r.v, err)
+		return false, populate.LastStepFailed(r.v, err)
 	}
 	r.report.Volume = final.Name
 	r.report.UUID = id.String()
@@ -155,7 +156,7 @@ func (r *restoration) fromStagingImages(ctx context.Context, final *client.Final
 
 // withWitnesses returns the new volume's initial members: those in staged, which have a staging image, and the
 // witnesses that this server has a link to.
-func (s *Service) withWitnesses(p *Partial, staged []record.ServerID) (initialMembers []record.ServerID) {
+func (s *Service) withWitnesses(p *populate.Partial, staged []record.ServerID) (initialMembers []record.ServerID) {
 	for _, m := range p.Members {
 		if slices.Contains(staged, m.ID) || m.Role == roster.Witness && slices.Contains(s.server.Linked(), m.ID) {
 			initialMembers = append(initialMembers, m.ID)
@@ -166,8 +167,8 @@ func (s *Service) withWitnesses(p *Partial, staged []record.ServerID) (initialMe
 
 // newFeed returns a feed that sends the restored content to the members of p that hold a copy. Asynchronous copies are
 // left out and get a resync later, because they would slow the restore down.
-func (r *restoration) newFeed(ctx context.Context, p *Partial) *feed {
-	f := &feed{ctx: ctx, spec: SpecOf(r.v, &r.job, p.FinalName), gate: &r.v.Share.Populate, self: r.server.ID()}
+func (r *restoration) newFeed(ctx context.Context, p *populate.Partial) *feed {
+	f := &feed{ctx: ctx, spec: populate.SpecOf(r.v, &r.job, p.FinalName), gate: &r.v.Share.Populate, self: r.server.ID()}
 	var all []record.ServerID
 	for _, m := range p.Members {
 		all = append(all, m.ID)
@@ -191,7 +192,7 @@ func (r *restoration) newFeed(ctx context.Context, p *Partial) *feed {
 
 // beginStagingImages has each server of f begin a staging image, or continue one from an earlier run. It drops the
 // servers that fail from f.
-func (r *restoration) beginStagingImages(ctx context.Context, p *Partial, f *feed) error {
+func (r *restoration) beginStagingImages(ctx context.Context, p *populate.Partial, f *feed) error {
 	found := map[record.ServerID]staging.Progress{}
 	for _, a := range progressStep.On(p.Name, p.ID).Within(progressWait).All(ctx, r.server.Relay, f.servers, relay.None{}) {
 		found[a.From] = a.Answer
@@ -211,7 +212,7 @@ func (r *restoration) beginStagingImages(ctx context.Context, p *Partial, f *fee
 		}
 		_, err := beginStep.On(p.Name, p.ID).Within(batchTimeouts*r.server.Host().PeerTimeout).
 			Call(ctx, r.server.Relay, id, beginRequest{Job: r.job.ID, Name: p.FinalName, Start: start})
-		if LacksSpace(err) && !r.ignoreSpace { // without a staging image, a resync would fill that server's disk
+		if populate.LacksSpace(err) && !r.ignoreSpace { // without a staging image, a resync would fill that server's disk
 			return err
 		}
 		f.note(id, err)
@@ -236,7 +237,7 @@ func (r *restoration) stagingNote() string {
 
 // resumption returns the servers whose staging images job j can continue, and the progress mark of the image that lags
 // most. stepsOf is archive.Plan.StepsOf.
-func resumption(j *Job, servers []record.ServerID, found map[record.ServerID]staging.Progress, stepsOf func(string) int) (kept []record.ServerID, mark string) {
+func resumption(j *populate.Job, servers []record.ServerID, found map[record.ServerID]staging.Progress, stepsOf func(string) int) (kept []record.ServerID, mark string) {
 	for _, id := range servers {
 		var n stagingNote
 		if json.Unmarshal([]byte(found[id].Note), &n) != nil || n.At != j.At || n.Seq > j.Seq || stepsOf(n.Mark) == 0 {

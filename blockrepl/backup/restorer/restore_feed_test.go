@@ -1,4 +1,4 @@
-package populate
+package restorer
 
 import (
 	"bytes"
@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/staging"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -81,7 +82,7 @@ func TestRestoreResumesAtTheStagingImageThatLagsMost(t *testing.T) {
 		servers = append(servers, record.ServerID{byte('a' + i)})
 		found[servers[i]] = staging.Progress{Note: note}
 	}
-	kept, mark := resumption(&Job{At: "-1h", Seq: 9}, servers, found, func(mark string) int { return len(mark) })
+	kept, mark := resumption(&populate.Job{At: "-1h", Seq: 9}, servers, found, func(mark string) int { return len(mark) })
 	if !slices.Equal(kept, servers[:3]) || mark != "xx" {
 		t.Errorf("servers %v continue at %q", kept, mark)
 	}

@@ -1,4 +1,4 @@
-package populate
+package restorer
 
 import (
 	"bytes"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -24,6 +25,9 @@ import (
 // The drill runs on the master, which serializes the drills of a volume and cleans up even if the command is
 // killed. The snapshot and the scratch volume are named after the volume's UUID, so the next drill finds whatever
 // a crashed server left behind.
+
+// compareBytes is how much of the two volumes a drill compares at a time.
+const compareBytes = 1 << 20
 
 const (
 	// drillSnapshotKeep is the time after which the snapshot of a drill expires, in case the server crashes and no
@@ -70,10 +74,10 @@ func (s *Service) Drill(ctx context.Context, v *volume.Volume, q client.DrillReq
 			d.servers = append(d.servers, m.ID)
 		}
 	}
-	end, running := s.StartOnce(ctx, d.name)
+	end, running := s.populate.StartOnce(ctx, d.name)
 	defer end()
 	// Ask the other members too, because a former master may still be running a drill.
-	runsThere := func(id record.ServerID) bool { return id != status.Self && s.RunsAt(ctx, id, d.name) }
+	runsThere := func(id record.ServerID) bool { return id != status.Self && s.populate.RunsAt(ctx, id, d.name) }
 	if running || slices.ContainsFunc(status.Config.MemberIDs(), runsThere) {
 		return r, fmt.Errorf("%w: a drill of %s is already running", replica.ErrRefused, v.Name())
 	}
@@ -198,8 +202,8 @@ func (d *drill) compare(ctx context.Context, scratch *volume.Volume, snapshot cl
 	size := d.report.SizeBytes
 	work := scratch.BeginWork("compare", size)
 	defer work.End()
-	got := make([]byte, chunkBytes)
-	want := make([]byte, chunkBytes)
+	got := make([]byte, compareBytes)
+	want := make([]byte, compareBytes)
 	for off, n := int64(0), int64(0); off < size; off += n {
 		work.Reach(off)
 		if n, err = commonHole(ctx, old, conn, off, size); err != nil {
@@ -207,7 +211,7 @@ func (d *drill) compare(ctx context.Context, scratch *volume.Volume, snapshot cl
 		} else if n > 0 {
 			continue
 		}
-		n = min(chunkBytes, size-off)
+		n = min(compareBytes, size-off)
 		err := conn.Gate().Do(ctx, n, func() error {
 			return errors.Join(ctx.Err(), old.ReadAt(ctx, want[:n], off), conn.ReadSparse(ctx, got[:n], off))
 		})
@@ -240,10 +244,10 @@ func commonHole(ctx context.Context, old *pointintime.Reader, conn *volume.Conn,
 
 // removeLeftovers deletes the scratch volume and the snapshot of a drill whose server crashed.
 func (d *drill) removeLeftovers(ctx context.Context) error {
-	at, _ := d.locate(ctx, d.name, "") // at.ID stays zero if no scratch volume is left
+	at, _ := d.server.Lifecycle().Locate(ctx, d.name, record.VolumeID{}) // at.ID stays zero if no scratch volume is left
 	if v := d.server.Volume(d.name); v != nil {
-		if table, err := v.Writers(ctx); err == nil && WriterGenerations(table).Client() != "" {
-			return fmt.Errorf("%w; rename it, or if nobody needs it: blockrepl volume remove %s", WriterGenerations(table).CheckUnused(d.name), d.name)
+		if table, err := v.Writers(ctx); err == nil && populate.WriterGenerations(table).Client() != "" {
+			return fmt.Errorf("%w; rename it, or if nobody needs it: blockrepl volume remove %s", populate.WriterGenerations(table).CheckUnused(d.name), d.name)
 		}
 	}
 	return d.cleanUp(ctx, at.ID, 0)

@@ -1,4 +1,4 @@
-package populate
+package restorer
 
 import (
 	"cmp"
@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -37,7 +38,7 @@ func hasRestoredSnapshots(v *volume.Volume) bool {
 }
 
 // checkSnapshotsOf refuses a restore that would leave the snapshots of another restore in v, or cannot add its own.
-func checkSnapshotsOf(v *volume.Volume, earlier *Job, plan *planned) error {
+func checkSnapshotsOf(v *volume.Volume, earlier *populate.Job, plan *planned) error {
 	switch {
 	case len(plan.snapshotStages()) > 0 && !resumable(v):
 		return fmt.Errorf("%w: volume %s exists, and only a new volume can be restored with snapshots; choose another name", replica.ErrRefused, v.Name())
@@ -50,25 +51,25 @@ func checkSnapshotsOf(v *volume.Volume, earlier *Job, plan *planned) error {
 
 // loadSeries fills the volume with all stages of the plan, and declares the job complete.
 func (r *restoration) loadSeries(ctx context.Context) error {
-	space := r.server.Storage().NewFill(r.v.UUID(), storage.CopiesInSync(r.v), NeedOf(r.ignoreSpace))
+	space := r.server.Storage().NewFill(r.v.UUID(), storage.CopiesInSync(r.v), populate.NeedOf(r.ignoreSpace))
 	defer space.Release(ctx)
 	if err := space.ReserveForSnapshots(ctx, r.plan.cost.Old); err != nil {
-		return ExplainLack(err)
+		return populate.ExplainLack(err)
 	}
-	if _, err := CheckOverwrite(ctx, r.v); err != nil {
+	if _, err := populate.CheckOverwrite(ctx, r.v); err != nil {
 		return err
 	}
-	earlier, err := r.TakeOver(ctx, r.v, &r.job)
+	earlier, err := r.populate.TakeOver(ctx, r.v, &r.job)
 	if err != nil {
 		return err
 	}
 	if err := r.loadStages(ctx, earlier); err != nil {
-		return Incomplete(r.v, err)
+		return populate.Incomplete(r.v, err)
 	}
-	return LastStepFailed(r.v, Complete(ctx, r.v, r.job.ID))
+	return populate.LastStepFailed(r.v, populate.Complete(ctx, r.v, r.job.ID))
 }
 
-func (r *restoration) loadStages(ctx context.Context, earlier *Job) error {
+func (r *restoration) loadStages(ctx context.Context, earlier *populate.Job) error {
 	series := r.plan.series
 	kept, err := r.keepSnapshots(ctx)
 	if err != nil {
@@ -155,7 +156,7 @@ func (r *restoration) firstStageNote() roster.Settings {
 
 // resumeFirstStage continues the first stage where the earlier job has stopped. That job must not have got beyond the
 // stage, which shows in the fill that is still open.
-func (r *restoration) resumeFirstStage(earlier *Job) bool {
+func (r *restoration) resumeFirstStage(earlier *populate.Job) bool {
 	mark, same := strings.CutPrefix(markOf(&r.job, earlier, r.v.State().Roster.Settings), r.firstStagePrefix())
 	fill := r.v.Fills().Now()
 	return same && fill.IsOpen() && fill.Began <= earlier.Gen && r.plan.series[0].Resume(mark)
@@ -197,12 +198,12 @@ func (r *restoration) loadStage(ctx context.Context, stage *archive.Stage, wrote
 	if err := r.commitMark(ctx, writers.BeginLoad()); err != nil {
 		return err
 	}
-	conn, err := AttachJob(ctx, r.v, r.job.ID)
+	conn, err := populate.AttachJob(ctx, r.v, r.job.ID)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	to := &growingContent{NewContent(ctx, conn), ctx, conn, r, wrote}
+	to := &growingContent{populate.NewContent(ctx, conn), ctx, conn, r, wrote}
 	end, err := write(to)
 	if err = cmp.Or(err, to.Flush()); err != nil {
 		return err
@@ -246,7 +247,7 @@ func (r *restoration) checkKept(ctx context.Context) error {
 // growingContent is the archive.Content of a restore with snapshots. The volume grows as its original did, so that each
 // snapshot has its own size.
 type growingContent struct {
-	*Content
+	*populate.Content
 	ctx   context.Context // the connection's context
 	conn  *volume.Conn
 	r     *restoration

@@ -1,4 +1,4 @@
-package populate
+package restorer
 
 import (
 	"cmp"
@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -27,10 +28,10 @@ import (
 // restoration is one run of FromArchive.
 type restoration struct {
 	*Service
-	source Source
+	source populate.Source
 	v      *volume.Volume // the destination; after a restore from staging images the new volume, or nil if this server has yet to add it
 	plan   *planned
-	job    Job
+	job    populate.Job
 	report *client.FromArchiveReport
 
 	ignoreSpace bool
@@ -55,7 +56,7 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 	if err != nil {
 		return r, err
 	}
-	if err := WriterGenerations(table).CheckUnused(v.Name()); err != nil {
+	if err := populate.WriterGenerations(table).CheckUnused(v.Name()); err != nil {
 		return r, fmt.Errorf("%w, and a restore never overwrites such a volume; restore it under another name: blockrepl backup restore NEW --source %s; or roll it back: blockrepl snapshot rollback %s@NAME|TIME", err, cmp.Or(q.Volume, v.Name()), v.Name())
 	}
 	if q.As != nil {
@@ -67,7 +68,7 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 	if err != nil {
 		return r, err
 	}
-	if err := checkSnapshotsOf(v, WriterGenerations(table).Owner(), plan); err != nil {
+	if err := checkSnapshotsOf(v, populate.WriterGenerations(table).Owner(), plan); err != nil {
 		return r, err
 	}
 	inStages := q.WithSnapshots && resumable(v) && (len(plan.series) > 1 || hasRestoredSnapshots(v) || size < r.VolumeBytes)
@@ -75,9 +76,9 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 		return r, fmt.Errorf("%w: volume %s has %d bytes, and the archived volume had %d; enlarge it first: blockrepl volume resize %s %d", replica.ErrRefused, v.Name(), size, need, v.Name(), need)
 	}
 	r.VolumeBytes = max(r.VolumeBytes, size)
-	job, endJob := s.StartJob(ctx, writers.JobRestore, plan.from.Volume, r.Number, q.To)
+	job, endJob := s.populate.StartJob(ctx, writers.JobRestore, plan.from.Volume, r.Number, q.To)
 	defer endJob()
-	if err := s.Admit(ctx, v, table, &job); err != nil {
+	if err := s.populate.Admit(ctx, v, table, &job); err != nil {
 		return r, err
 	}
 	run := &restoration{Service: s, v: v, plan: plan, job: job, report: &r, ignoreSpace: ignoresSpace(ctx, &q), inStages: inStages}
@@ -127,7 +128,7 @@ func (r *restoration) rememberShare(target record.VolumeID) {
 func (r *restoration) throughJournal(ctx context.Context) error {
 	v := r.v
 	dataBytes := r.dataBytes(ctx)
-	release, err := r.ReserveData(ctx, v.UUID(), storage.CopiesInSync(v), dataBytes, r.ignoreSpace)
+	release, err := r.populate.ReserveData(ctx, v.UUID(), storage.CopiesInSync(v), dataBytes, r.ignoreSpace)
 	if err != nil {
 		return err
 	}
@@ -136,8 +137,8 @@ func (r *restoration) throughJournal(ctx context.Context) error {
 	if r.inStages {
 		err = r.loadSeries(ctx)
 	} else {
-		r.source = Source{From: r.report.From, Copy: r.replay}
-		err = Load(ctx, v, &r.source, r.begin)
+		r.source = populate.Source{From: r.report.From, Copy: r.replay}
+		err = populate.Load(ctx, v, &r.source, r.begin)
 	}
 	if err != nil {
 		return err
@@ -146,7 +147,7 @@ func (r *restoration) throughJournal(ctx context.Context) error {
 		return fmt.Errorf("%w: volume %s has its content, but no record of its origin; type the command again: %w", replica.ErrIncomplete, v.Name(), err)
 	}
 	if status, err := v.StatusSoon(ctx); err == nil { // an error is ignored, because the restore has already succeeded
-		r.report.UUID, r.report.State, r.report.Servers = status.Config.UUID.String(), client.VolumeState(status.State), CopiesOf(&status)
+		r.report.UUID, r.report.State, r.report.Servers = status.Config.UUID.String(), client.VolumeState(status.State), populate.CopiesOf(&status)
 	}
 	return nil
 }
@@ -175,7 +176,7 @@ func isNamedAfter(name, source string) bool {
 // begin reserves the volume for this restore, and decides whether to resume the previous job's work. It returns the id
 // of this restore's job.
 func (r *restoration) begin(ctx context.Context) (string, error) {
-	earlier, err := r.TakeOver(ctx, r.v, &r.job)
+	earlier, err := r.populate.TakeOver(ctx, r.v, &r.job)
 	if err != nil {
 		return "", err
 	}
@@ -189,7 +190,7 @@ func (r *restoration) begin(ctx context.Context) (string, error) {
 }
 
 // replay passes the archived content to put, and notes the progress now and then if the restore can be resumed. It
-// serves as the function Source.Copy.
+// serves as the function populate.Source.Copy.
 func (r *restoration) replay(ctx context.Context, put func(image.Change) error, flush func() error) error {
 	to := r.destination(put)
 	if flush != nil && (r.source.Resumes || resumable(r.v)) {

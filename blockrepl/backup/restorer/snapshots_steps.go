@@ -1,4 +1,4 @@
-package populate
+package restorer
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -16,8 +17,8 @@ import (
 // within the project's quota. Goes to: the volume's log.
 
 var (
-	markStep = Step[markRequest, relay.None]("restore-mark")
-	growStep = Step[growRequest, relay.None]("restore-grow")
+	markStep = populate.Step[markRequest, relay.None]("restore-mark")
+	growStep = populate.Step[growRequest, relay.None]("restore-grow")
 )
 
 type markRequest struct {
@@ -57,7 +58,7 @@ func (s *Service) serveMark(ctx context.Context, v *volume.Volume, q markRequest
 	if err != nil {
 		return none, err
 	}
-	if _, err := OwnedBy(v, table, q.Job); err != nil {
+	if _, err := populate.OwnedBy(v, table, q.Job); err != nil {
 		return none, err
 	}
 	b := q.Mark
@@ -83,10 +84,10 @@ func (s *Service) serveMark(ctx context.Context, v *volume.Volume, q markRequest
 func (s *Service) serveGrow(ctx context.Context, v *volume.Volume, q growRequest) (none relay.None, err error) {
 	table, err := v.Writers(ctx)
 	if err == nil {
-		_, err = OwnedBy(v, table, q.Job)
+		_, err = populate.OwnedBy(v, table, q.Job)
 	}
 	if err == nil {
-		_, err = s.Resize(ctx, v, client.ResizeRequest{SizeBytes: q.SizeBytes, IgnoreSpace: true})
+		_, err = s.resize(ctx, v, client.ResizeRequest{SizeBytes: q.SizeBytes, IgnoreSpace: true})
 	}
 	return none, err
 }

@@ -1,4 +1,4 @@
-package populate
+package restorer
 
 import (
 	"cmp"
@@ -64,7 +64,7 @@ type sentBatch struct {
 }
 
 // put adds a change to the next batch, unless the staging images already have its data. It serves as the argument put
-// of Source.Copy.
+// of populate.Source.Copy.
 func (f *feed) put(c image.Change) error {
 	if c.Kind == record.KindWrite && f.isKnown(c) {
 		return nil

@@ -1,4 +1,4 @@
-package populate_test
+package restorer_test
 
 import (
 	"context"

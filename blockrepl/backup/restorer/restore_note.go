@@ -1,4 +1,4 @@
-package populate
+package restorer
 
 import (
 	"cmp"
@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
@@ -24,7 +25,7 @@ import (
 // job that was cut off can make the restore start over, but can never corrupt the content.
 
 // noteStep changes settings of a volume, at its master.
-var noteStep = Step[roster.Settings, relay.None]("note-restore")
+var noteStep = populate.Step[roster.Settings, relay.None]("note-restore")
 
 const (
 	// The interval between two notes of a restore's progress is a tenth of the restore's time so far, within these
@@ -68,7 +69,7 @@ func (s *Service) mustNote(ctx context.Context, v *volume.Volume, changes roster
 // other volume keeps the volume's first frontBytes in memory until the end, and an interruption loses them.
 func resumable(v *volume.Volume) bool { return strings.HasSuffix(v.Name(), client.PartialSuffix) }
 
-func progressNote(j *Job, plan *archive.Plan) roster.Settings {
+func progressNote(j *populate.Job, plan *archive.Plan) roster.Settings {
 	return roster.Settings("").With(roster.KeyRestoring, j.ID+","+plan.Mark())
 }
 
@@ -86,7 +87,7 @@ func (r *restoration) noteNowAndThen(ctx context.Context, flush func() error, pr
 }
 
 // markOf returns the progress mark in settings if restore job j may resume the earlier job from there, or else "".
-func markOf(j, earlier *Job, settings roster.Settings) string {
+func markOf(j, earlier *populate.Job, settings roster.Settings) string {
 	id, mark, _ := strings.Cut(settings.Get(roster.KeyRestoring), ",")
 	if earlier == nil || earlier.ID != id || earlier.At != j.At || earlier.Seq > j.Seq {
 		return ""
@@ -106,13 +107,13 @@ func Restored(ctx context.Context, v *volume.Volume) (r client.Restored, err err
 	if err != nil {
 		return r, err
 	}
-	r.Client = WriterGenerations(table).Client()
-	if j := WriterGenerations(table).Owner(); j != nil && j.Kind == writers.JobRestore {
+	r.Client = populate.WriterGenerations(table).Client()
+	if j := populate.WriterGenerations(table).Owner(); j != nil && j.Kind == writers.JobRestore {
 		r.SourceUUID = j.Source.String()
 		r.To = j.At
 		r.Number = j.Seq
 		r.Done = j.Done && (r.Client != "" || v.State().Roster.Settings.Get(roster.KeyContinues) != "")
-	} else if IsRestoredFromStagingImages(v, table) {
+	} else if populate.IsRestoredFromStagingImages(v, table) {
 		restoredFromStagingImages(v.State().Roster.Settings, &r)
 	}
 	r.WithSnapshots = r.Done && v.State().Roster.Settings.Get(roster.KeyRestoring) == withSnapshotsNote
