@@ -4,6 +4,8 @@
 // Its parts are packages:
 //
 //	commands  the command line: help, flags and output
+//	setup     a new server's configuration and keys: setup, invite, join
+//	authority the work of the CA's host: create, list, renew and revoke certificates
 //	daemon    a running server: listeners, NBD exports, reload, invitations
 //	attach    the kernel's NBD client, kept attached across failovers
 //	config    the configuration file, flags and environment, and their validation

@@ -23,7 +23,7 @@
 //	list.go             the list of volumes
 //	selection.go        which volumes a request for either means, and which servers it needs
 //	trouble.go          adds the problems of this server's disks and clients to the status
-//	records.go          records and quarantines, also for a stopped server's journal
+//	records.go          records and quarantines
 //	metrics.go          the status as numbers
 //	metrics_brief.go    the same for many volumes
 //	guard.go            the HTTP servers: checks against foreign web pages, and limits

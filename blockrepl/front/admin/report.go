@@ -19,6 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
+	"github.com/blockrepl/blockrepl/blockrepl/store/journaltool"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -227,7 +228,7 @@ func (d *API) inspect(ctx context.Context, v *volume.Volume) (client.VolumeStatu
 	if log := v.Journal(); log != nil {
 		st.JournalBytes = log.Bytes()
 		st.FirstKept = uint64(log.First())
-		if qs, err := quarantines(log, d.epochOf); err == nil {
+		if qs, err := journaltool.Quarantines(log, d.epochOf); err == nil {
 			st.Quarantines = qs
 		}
 	}

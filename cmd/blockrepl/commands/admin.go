@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -239,15 +238,6 @@ func (w *target) certificateDir() (string, error) {
 		return "", term.Usagef("--host: name the directory with your certificate, --certificates DIR: %w", err)
 	}
 	return filepath.Join(dir, "blockrepl"), nil
-}
-
-// plainHost validates a host without a port, and strips the brackets from an IPv6 address.
-func plainHost(text string) (string, error) {
-	host := strings.TrimSuffix(strings.TrimPrefix(text, "["), "]")
-	if host == "" || client.Addr(net.JoinHostPort(host, client.PeersPort)).Check() != nil || strings.ContainsAny(host, "\"\\") {
-		return "", fmt.Errorf("%q is not an address: use a host without a port, such as 10.0.0.1 or 2001:db8::1", text)
-	}
-	return host, nil
 }
 
 // configuredTarget reads from the configuration file at path which server to contact. It decodes only the keys it

@@ -19,6 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/setup"
 )
 
 // settingLab is a cluster of three servers without tables [archive], whose key files and stores are in memory.
@@ -237,7 +238,7 @@ func TestJoiningServerNeedsTheFilesOfTheSettingAndInheritsNoTable(t *testing.T) 
 		t.Fatal(err)
 	}
 	tables, err := shared.Tables()
-	if files := prerequisitesOf(&shared).files; err != nil || strings.Contains(tables, "archive") || strings.Join(files, " ") != "/none/key /none/credentials" {
+	if files := setup.PrerequisitesOf(&shared).Files; err != nil || strings.Contains(tables, "archive") || strings.Join(files, " ") != "/none/key /none/credentials" {
 		t.Errorf("got the files %q and the tables %q, %v", files, tables, err)
 	}
 }

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -14,7 +12,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/authority"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/setup"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/urfave/cli/v2"
 )
@@ -88,68 +88,30 @@ func runCert(c *cli.Context) error {
 		return err
 	}
 	dir := c.String("dir")
-	var missing, there []cert.Request
-	made := []string{}
-	for _, r := range requests { // check every directory before writing any certificate
-		path := filepath.Join(dir, r.Dir)
-		_, err := os.Lstat(path)
-		switch {
-		case err != nil:
-			missing, made = append(missing, r), append(made, path)
-		case r.Listed:
-			there = append(there, r)
-		default:
-			return term.Usagef("cert create: %s exists, and nothing is overwritten: move it away to renew it", path)
-		}
-	}
-	kept, err := cert.CheckExisting(dir, cluster, there)
-	if err != nil {
+	r, err := authority.Create(dir, cluster, requests, c.Duration("valid"), c.Bool("dry-run"))
+	if err != nil && r.Changed {
+		return afterChange(err)
+	} else if err != nil {
 		return err
 	}
-	valid := c.Duration("valid")
-	if valid < time.Hour {
-		return term.Usagef("cert create: --valid %s: want at least 1h", valid)
-	}
-	if c.Bool("dry-run") {
-		return planCerts(c, dir, made, kept)
-	}
-	ca, err := cert.OpenOrCreateCA(filepath.Join(dir, "ca"), cluster, 2*valid)
-	if err != nil {
-		return err
-	}
-	for i, r := range missing {
-		if err := ca.Issue(made[i], cluster, r, valid); err != nil && (ca.Created || i > 0) {
-			return afterChange(err)
-		} else if err != nil {
-			return err
-		}
-	}
-	if own, known := ca.Cluster(); known && own != cluster && len(made) > 0 { // only warn, because two clusters may share a CA
+	if r.ForeignCA {
 		fmt.Fprintf(c.App.ErrWriter, "blockrepl: warning: the CA in %s belongs to cluster %s, not %s; the new certificates work only with servers of %[3]s that trust this CA\n"+
-			"next: delete %s, and repeat the command with --cluster %[2]s, or with the --dir that has the CA of %[3]s\n", dir, own, cluster, strings.Join(made, " and "))
+			"next: delete %s, and repeat the command with --cluster %[2]s, or with the --dir that has the CA of %[3]s\n", dir, r.CACluster, cluster, strings.Join(r.Paths, " and "))
 	}
-	return output(c, certReport(dir, ca.Created, made, kept), func(w io.Writer) { showCerts(w, dir, ca, missing, kept) })
+	report := map[string]any{"ca": r.CA, "ca_made": r.CAMade, "made": r.Paths, "kept": keptPaths(r.Kept)}
+	if c.Bool("dry-run") && !c.Bool("json") {
+		return showCertPlan(c.App.Writer, &r)
+	}
+	return output(c, report, func(w io.Writer) { showCerts(w, &r) })
 }
 
-// certReport returns the output of `cert create --json`.
-func certReport(dir string, caMade bool, made []string, kept []cert.Existing) map[string]any {
-	return map[string]any{"ca": filepath.Join(dir, "ca", "ca-cert.pem"), "ca_made": caMade, "made": made, "kept": keptPaths(kept)}
-}
-
-// planCerts is the dry run of `cert create`: it prints the certificates that would be made and kept.
-func planCerts(c *cli.Context, dir string, made []string, kept []cert.Existing) error {
-	caPath := filepath.Join(dir, "ca", "ca-cert.pem")
-	newCA := !exists(caPath)
-	if _, err := cert.OpenCA(caPath, filepath.Join(dir, "ca", "ca-key.pem")); err != nil && !newCA {
-		return term.Usagef("cert create: %w", err)
+// showCertPlan prints the certificates that would be made and kept.
+func showCertPlan(w io.Writer, r *authority.Created) error {
+	made := r.Paths
+	if r.CAMade {
+		made = append([]string{"the CA " + r.CA}, made...)
 	}
-	if c.Bool("json") {
-		return term.PrintJSON(c.App.Writer, certReport(dir, newCA, made, kept))
-	}
-	if newCA {
-		made = slices.Insert(made, 0, "the CA "+caPath)
-	}
-	_, err := fmt.Fprintf(c.App.Writer, "would make %s; would keep %s\n", term.OrNone(strings.Join(made, ", ")), term.OrNone(strings.Join(keptPaths(kept), ", ")))
+	_, err := fmt.Fprintf(w, "would make %s; would keep %s\n", term.OrNone(strings.Join(made, ", ")), term.OrNone(strings.Join(keptPaths(r.Kept), ", ")))
 	return err
 }
 
@@ -193,7 +155,7 @@ func certRequests(c *cli.Context) (cluster string, requests []cert.Request, err 
 			if host, _, err := net.SplitHostPort(h); err == nil {
 				h = host
 			}
-			if h, err = plainHost(h); err != nil {
+			if h, err = setup.PlainHost(h); err != nil {
 				return "", nil, term.Usagef("cert create: --for-server %q: %w", s, err)
 			}
 			r.Hosts = append(r.Hosts, h)
@@ -271,18 +233,17 @@ func certProjects(c *cli.Context) ([]string, error) {
 	return projects, nil
 }
 
-func showCerts(w io.Writer, dir string, ca *cert.Authority, requests []cert.Request, kept []cert.Existing) {
-	caPath := filepath.Join(dir, "ca", "ca-cert.pem")
-	if ca.Created {
-		fmt.Fprintf(w, "made the CA %s; keep ca-key.pem, beside it, off the servers\n", caPath)
+func showCerts(w io.Writer, created *authority.Created) {
+	if created.CAMade {
+		fmt.Fprintf(w, "made the CA %s; keep ca-key.pem, beside it, off the servers\n", created.CA)
 	} else {
-		fmt.Fprintf(w, "used the CA %s\n", caPath)
+		fmt.Fprintf(w, "used the CA %s\n", created.CA)
 	}
-	for _, k := range kept {
+	for _, k := range created.Kept {
 		fmt.Fprintf(w, "kept %s, which ends %s%s\n", k.Path, k.Cert.NotAfter.UTC().Format("2006-01-02"), k.HostWarning())
 	}
-	for _, r := range requests {
-		path := filepath.Join(dir, r.Dir)
+	for i, r := range created.Made {
+		path := created.Paths[i]
 		switch r.Role {
 		case client.HolderServer:
 			fmt.Fprintf(w, "made %s; on server %s:\n   blockrepl serve --config FILE --nbd-tls require --nbd-tls-certificates DIR --peer-tls-certificates DIR\n", path, r.Name)

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/authority"
 	"github.com/urfave/cli/v2"
 )
 
@@ -41,54 +41,22 @@ EXIT STATUS:
 	}
 }
 
-// certificateList is the output of `cert list`.
-type certificateList struct {
-	Certificates []cert.Listed `json:"certificates"`
-	Incomplete   []string      `json:"incomplete,omitempty"` // reasons why the list may be incomplete
-}
-
 func certList(ctx context.Context, c *cli.Context, a *client.Client) error {
 	if c.Bool("revoked") {
 		return certRevoked(ctx, c, a)
 	}
-	dirs := []string{"/etc/blockrepl/certs", "pki"}
+	var dirs []string
 	if c.IsSet("dir") {
 		dirs = []string{c.String("dir")}
 	}
-	list := certificateList{Certificates: []cert.Listed{}}
-	for _, dir := range dirs {
-		found, errs := cert.FindIssued(dir, time.Now())
-		list.Certificates = append(list.Certificates, found...)
-		for _, err := range errs {
-			list.Incomplete = append(list.Incomplete, err.Error())
-		}
-	}
-	files := len(list.Certificates)
-	if files == 0 && c.IsSet("dir") {
-		return term.Usagef("cert list: there is no readable certificate in %s", dirs[0])
-	} else if files == 0 {
-		list.Incomplete = append(list.Incomplete, "the certificates of clients and admins are missing: run this as root on the host that has the CA, or name its directory with --dir")
-	}
-	var st client.ClusterStatus
-	revoked, err := revocations(ctx, a)
-	if err == nil {
-		st, err = a.ClusterStatus(ctx, "")
-	}
-	if err != nil && files == 0 {
+	list, err := authority.List(ctx, a, dirs)
+	if err != nil {
 		return err
-	} else if err != nil {
-		list.Incomplete = append(list.Incomplete, "it is unknown which certificates are revoked or in use: "+err.Error())
 	}
-	for _, s := range st.Servers {
-		if !s.Answers {
-			list.Incomplete = append(list.Incomplete, "server "+s.Server+" does not answer, so its certificate may be missing")
-		}
-	}
-	list.Certificates = cert.Complete(list.Certificates, st.Servers, revoked)
-	return output(c, list, list.print)
+	return output(c, list, func(w io.Writer) { showCertList(w, &list) })
 }
 
-func (l *certificateList) print(w io.Writer) {
+func showCertList(w io.Writer, l *authority.Listing) {
 	t := term.NewTable(w)
 	t.Row("NAME", "ROLE", "STATE", "ISSUED", "ENDS", "USED BY", "FILE")
 	day := func(at time.Time) string {

@@ -19,6 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/cmdtest"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/authority"
 	"github.com/blockrepl/blockrepl/nbd/nbdtest"
 )
 
@@ -175,7 +176,7 @@ func TestRenewalKeepsClientsAndOutlastsACrash(t *testing.T) {
 		t.Error("the renewal disconnected a client")
 	}
 	_, renewed := c.open("b")
-	if time.Until(renewed.NotAfter) < setupValid-time.Hour || slices.Equal(renewed.RawSubjectPublicKeyInfo, old.RawSubjectPublicKeyInfo) {
+	if time.Until(renewed.NotAfter) < authority.Validity-time.Hour || slices.Equal(renewed.RawSubjectPublicKeyInfo, old.RawSubjectPublicKeyInfo) {
 		t.Errorf("the new certificate ends %v, or has the old key", renewed.NotAfter)
 	}
 	b := c.servers["b"]
@@ -223,7 +224,7 @@ func TestExpiredCertificatesAreShownAndRenewedWithoutLinks(t *testing.T) {
 }
 
 func TestLimitedDoorThatWasOffUntilItsCertificateExpiredIsRenewed(t *testing.T) {
-	c := newCertified(t, "a", setupValid)
+	c := newCertified(t, "a", authority.Validity)
 	c.start("a")
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -318,7 +319,7 @@ func TestRenewalExtendsAnExpiredCA(t *testing.T) {
 		t.Fatal(err)
 	}
 	for id, s := range c.servers {
-		c.issue(filepath.Join(s.dir, "pki"), cert.ServerRequest(id, "127.0.0.1"), setupValid)
+		c.issue(filepath.Join(s.dir, "pki"), cert.ServerRequest(id, "127.0.0.1"), authority.Validity)
 	}
 	c.start("ab")
 	c.do("b", "status", term.ExitUnhealthy, `the certificate of the CA "blockrepl CA lab" at server b ended`)

@@ -3,19 +3,14 @@ package commands
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"maps"
-	"os"
-	"path/filepath"
-	"slices"
 	"strings"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/authority"
 	"github.com/urfave/cli/v2"
 )
 
@@ -62,38 +57,9 @@ func certRevoke(ctx context.Context, c *cli.Context, a *client.Client) error {
 	if err != nil {
 		return err
 	}
-	known, err := revocations(ctx, a)
+	r, err := authority.Revoke(ctx, a, c.String("dir"), q)
 	if err != nil {
 		return err
-	}
-	dir := c.String("dir")
-	issued := issuedHolders(dir)
-	var unknown error // the error to return if no server or door has this name either
-	if q.Name != "" && q.Role == "" {
-		st, err := a.ClusterStatus(ctx, "")
-		if err != nil {
-			return err
-		}
-		holders := knownHolders(issued, st.Servers, known)
-		if q.Role, err = roleOfHolder(q.Name, holders[q.Name]); err != nil {
-			return err
-		}
-		q.OnlyServer = holders[q.Name] == nil && exists(filepath.Join(dir, "ca"))
-		if q.OnlyServer {
-			unknown = term.Usagef("cert revoke: %q is no server or door (proxy), and has no certificate in %s%s; if the name is right, add --role client, admin, operator or view",
-				q.Name, dir, term.DidYouMean(q.Name, slices.Sorted(maps.Keys(holders))))
-		}
-	}
-	q.Now = time.Now()
-	r, err := a.Revoke(ctx, q)
-	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeNotFound && unknown != nil {
-		return unknown
-	}
-	if err != nil {
-		return err
-	}
-	if slices.Contains(issued[q.Name], r.Revocation.Role) {
-		r.Unseen = false
 	}
 	err = output(c, r, func(w io.Writer) {
 		if !q.DryRun {
@@ -136,68 +102,6 @@ func revokeRequest(c *cli.Context) (q client.RevokeRequest, err error) {
 	return q, nil
 }
 
-// revocations fetches the cluster's list of revoked certificates. If the server does not support the request, the error
-// says what to do.
-func revocations(ctx context.Context, a *client.Client) ([]client.Revocation, error) {
-	list, err := a.Revocations(ctx)
-	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == "" {
-		e.Text = "this address knows no revocations: " + e.Text
-		e.Next = "upgrade the server, or ask another server at its admin address"
-	}
-	return list, err
-}
-
-// knownHolders maps the name of each known certificate holder to its roles. It merges the servers, the revocations and
-// the certificates issued on this host. Servers do not know their clients' names, so only the CA's directory can expose
-// a mistyped client name.
-func knownHolders(issued map[string][]string, servers []client.ServerStatus, revoked []client.Revocation) map[string][]string {
-	holders := map[string][]string{}
-	for i := range servers {
-		holders[servers[i].Server] = []string{client.HolderServer}
-	}
-	for _, r := range revoked {
-		holders[r.Name] = append(holders[r.Name], r.Role)
-	}
-	for name, roles := range issued {
-		holders[name] = append(holders[name], roles...)
-	}
-	return holders
-}
-
-// issuedHolders returns the roles of each holder that has a certificate in the CA's directory.
-func issuedHolders(dir string) map[string][]string {
-	holders := map[string][]string{}
-	entries, _ := os.ReadDir(dir) // most hosts have no CA directory
-	for _, e := range entries {
-		role, holder, ok := strings.Cut(e.Name(), "-")
-		if !ok || !e.IsDir() || !slices.Contains([]string{client.HolderServer, client.HolderClient, client.HolderAdmin, client.HolderOperator, client.HolderView}, role) {
-			continue
-		}
-		for _, file := range []string{"client-cert.pem", "server-cert.pem"} {
-			if certs, err := cert.LoadCertificates(filepath.Join(dir, e.Name(), file)); err == nil {
-				holder = cmp.Or(client.HolderOf(certs[0]).Name, holder) // prefer the certificate's name: client-db1.old belongs to db1
-			}
-		}
-		holders[holder] = append(holders[holder], role)
-	}
-	return holders
-}
-
-// roleOfHolder chooses the role to revoke among the known roles of a certificate holder. It returns "" to leave the
-// choice to the server, and an error if the user must choose.
-func roleOfHolder(name string, known []string) (string, error) {
-	roles := slices.Compact(slices.Sorted(slices.Values(known)))
-	switch {
-	case len(roles) > 1 && roles[0] == "" && !slices.Contains(roles, client.HolderServer):
-		return "", nil
-	case len(roles) > 1:
-		return "", term.Usagef("cert revoke: several holders are called %s; choose with --role %s", name, strings.Join(slices.DeleteFunc(roles, func(r string) bool { return r == "" }), " or --role "))
-	case len(roles) == 1:
-		return roles[0], nil
-	}
-	return "", nil
-}
-
 func showRevoked(w io.Writer, r *client.RevokeReport) {
 	if r.Unseen {
 		fmt.Fprintf(w, "warning: no certificate of %s is known here, so check the name\nif it is right, the servers now refuse %s\n", r.Revocation.Name, r.Revocation.Text())
@@ -216,7 +120,7 @@ func showRevoked(w io.Writer, r *client.RevokeReport) {
 }
 
 func certRevoked(ctx context.Context, c *cli.Context, a *client.Client) error {
-	list, err := revocations(ctx, a)
+	list, err := authority.Revocations(ctx, a)
 	switch {
 	case err != nil:
 		return err

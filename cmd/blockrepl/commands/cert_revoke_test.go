@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/authority"
 )
 
 // refuses checks that a server opens no volume with that TLS configuration.
@@ -23,7 +24,7 @@ func (c *certified) refuses(at string, cfg *tls.Config, why string) {
 }
 
 func TestRevokedClientIsClosedAndRefusedEverywhere(t *testing.T) {
-	c := newCertified(t, "abc", setupValid)
+	c := newCertified(t, "abc", authority.Validity)
 	c.start("abc")
 	runUntil(t, "healthy", "volume", "list", "--admin", c.servers["a"].admin) // its table waits for a majority
 	c.await("b", "ac")
@@ -69,7 +70,7 @@ func TestRevokedClientIsClosedAndRefusedEverywhere(t *testing.T) {
 }
 
 func TestRevocationOfAnUnknownNameWarns(t *testing.T) {
-	c := newCertified(t, "a", setupValid)
+	c := newCertified(t, "a", authority.Validity)
 	c.start("a")
 	conn, _ := c.open("a")
 	defer conn.Conn.Close()
@@ -105,7 +106,7 @@ func TestRevocationThatAServerIgnoresExitsWith4(t *testing.T) {
 }
 
 func TestRevokedServerStaysOutUntilItHasANewCertificate(t *testing.T) {
-	c := newCertified(t, "ab", setupValid)
+	c := newCertified(t, "ab", authority.Validity)
 	c.start("ab")
 	c.await("a", "b")
 	b := c.servers["b"]
@@ -127,13 +128,13 @@ func TestRevokedServerStaysOutUntilItHasANewCertificate(t *testing.T) {
 	runUntil(t, "may be revoked", "status", "--admin", b.admin, "--on", "b")
 	c.do("a", "cert renew b --dir "+c.pki, term.ExitError, "is revoked")
 	c.do("b", "cert renew a --dir "+c.pki, term.ExitError, "is revoked")
-	c.issue(filepath.Join(b.dir, "pki"), cert.ServerRequest("b", "127.0.0.1"), setupValid)
+	c.issue(filepath.Join(b.dir, "pki"), cert.ServerRequest("b", "127.0.0.1"), authority.Validity)
 	b.reload()
 	c.await("a", "b")
 }
 
 func TestReplacedServerOpensNoVolume(t *testing.T) {
-	c := newCertified(t, "ab", setupValid)
+	c := newCertified(t, "ab", authority.Validity)
 	c.start("ab")
 	c.await("a", "b")
 	runUntil(t, "revoked", "cert", "revoke", "b", "--older", "--admin", c.servers["a"].admin) // succeeds once the certificate of b is known
@@ -143,7 +144,7 @@ func TestReplacedServerOpensNoVolume(t *testing.T) {
 	if err := os.RemoveAll(filepath.Join(b.dir, "data")); err != nil {
 		t.Fatal(err)
 	}
-	c.issue(filepath.Join(b.dir, "pki"), cert.ServerRequest("b", "127.0.0.1"), setupValid)
+	c.issue(filepath.Join(b.dir, "pki"), cert.ServerRequest("b", "127.0.0.1"), authority.Validity)
 	c.start("b")
 	runUntil(t, "replaced", "cert", "revoked", "--admin", c.servers["a"].admin)
 	c.refuses("a", old, "another machine has replaced")

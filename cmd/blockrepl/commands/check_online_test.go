@@ -6,11 +6,12 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/cmdtest"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/authority"
 )
 
 // The manual tests the archive's settings before the reload that applies them.
 func TestArchiveIsTriedWhileTheServerRuns(t *testing.T) {
-	c := newCertified(t, "a", setupValid)
+	c := newCertified(t, "a", authority.Validity)
 	c.start("a")
 	file, store := c.servers["a"].conf, t.TempDir()
 	c.write(file, append(cmdtest.ReadFile(t, file), "[archive]\nurl = \"file://"+store+"\"\n"...))

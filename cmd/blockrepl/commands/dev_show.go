@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/front/attach"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 )
 
 // devPorts returns the lowest base port, from 10809 in steps of 100, at which all servers' ports are free. If
@@ -48,7 +49,7 @@ func typedName() string {
 	if err != nil {
 		return name
 	}
-	if found, err := exec.LookPath(name); err == nil && sameFile(found, self) {
+	if found, err := exec.LookPath(name); err == nil && datadir.SameFile(found, self) {
 		return name
 	}
 	if cwd, err := os.Getwd(); err == nil {

@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
+
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/setup"
 )
 
 func TestSetParsesPlacementOptions(t *testing.T) {
@@ -34,7 +36,7 @@ func TestBadPlacementKeysAreRejected(t *testing.T) {
 		`tags = ["a,b"]`:           `tag "a,b"`,
 		`moves_per_cluster = 0`:    "at least 1",
 	} {
-		if _, err := checkedConfig("cluster = \"lab\"\nid = \"a\"\n" + line); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := setup.ParseConfig("cluster = \"lab\"\nid = \"a\"\n" + line); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %s", line, err, want)
 		}
 	}

@@ -3,22 +3,16 @@ package commands
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"net"
-	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
-	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/daemon"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/setup"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/urfave/cli/v2"
 )
@@ -98,33 +92,17 @@ func invite(ctx context.Context, c *cli.Context, a *client.Client) error {
 	if err != nil {
 		return err
 	}
-	running, err := daemon.RunningConfig(ctx, a)
-	if err != nil {
-		return err
-	}
-	if running.PeerTLS.Cert == "" {
-		return &term.Failure{Code: term.ExitRefused, Err: daemon.NoPeerTLSError(running.ID)}
-	}
-	ca, keys, err := keysFor(c.String("dir"), running.Cluster, id, addr, limit)
-	if err != nil {
-		return err
-	}
-	token := client.NewJoinToken(ca.Cert)
 	valid := c.Duration("valid")
-	send := a.Invite
-	if c.Bool("dry-run") {
-		send = a.PlanInvite
-	}
-	r, err := send(ctx, client.InviteRequest{Server: id, Addr: string(addr), Keys: string(keys), Proof: token.Proof(), ValidSeconds: int64(valid.Seconds()),
-		Force: forced(c, "no-majority")})
+	r, err := setup.Invite(ctx, a, setup.Invitation{Dir: c.String("dir"), Server: id, Addr: addr, Limit: limit, Valid: valid,
+		NoMajority: forced(c, "no-majority"), DryRun: c.Bool("dry-run")})
 	if err != nil {
 		return err
 	}
 	if c.Bool("dry-run") {
-		return conclude(c, inviteReport{Server: id}, fmt.Sprintf("server %s at %s would be invited to cluster %s, for %s", id, addr, running.Cluster, term.Duration(valid)), nil)
+		return conclude(c, inviteReport{Server: id}, fmt.Sprintf("server %s at %s would be invited to cluster %s, for %s", id, addr, r.Cluster, term.Duration(valid)), nil)
 	}
-	return output(c, inviteReport{id, r.Addr, token.Text(), time.Now().Add(valid).UTC().Truncate(time.Second)}, func(w io.Writer) {
-		fmt.Fprintf(w, "on the host of server %s, within %s, type:\n   blockrepl join %s %s\n", id, term.Duration(valid), r.Addr, token.Text())
+	return output(c, inviteReport{id, r.Addr, r.Token.Text(), time.Now().Add(valid).UTC().Truncate(time.Second)}, func(w io.Writer) {
+		fmt.Fprintf(w, "on the host of server %s, within %s, type:\n   blockrepl join %s %s\n", id, term.Duration(valid), r.Addr, r.Token.Text())
 	})
 }
 
@@ -146,37 +124,4 @@ func doorLimit(c *cli.Context) (limit cert.Limit, err error) {
 		}
 	}
 	return limit, nil
-}
-
-// keysFor issues a new server's certificate with the CA in dir, and leaves no copy on disk.
-func keysFor(dir, cluster, id string, addr client.Addr, limit cert.Limit) (ca *cert.Authority, keys []byte, err error) {
-	ca, err = cert.OpenCA(filepath.Join(dir, "ca", "ca-cert.pem"), filepath.Join(dir, "ca", "ca-key.pem"))
-	switch {
-	case errors.Is(err, fs.ErrNotExist) && pod.Inside():
-		return nil, nil, term.Usagef("server invite: the servers of the Helm chart need no invitation: add a node to Kubernetes, and its server joins. To replace a dead one, also type: kubectl delete node NAME")
-	case errors.Is(err, fs.ErrNotExist):
-		return nil, nil, term.Usagef("server invite: the key of the cluster's CA is not in %s: type this on the host where `blockrepl setup` was typed, or name the directory to which it was moved, with --dir", filepath.Join(dir, "ca"))
-	case errors.Is(err, fs.ErrPermission):
-		return nil, nil, term.Usagef("server invite: %w: run as root", err)
-	case err != nil:
-		return nil, nil, term.Usagef("server invite: %w", err)
-	}
-	temp, err := os.MkdirTemp(dir, ".invite-")
-	if err != nil {
-		return nil, nil, fmt.Errorf("server invite: %w", err)
-	}
-	defer os.RemoveAll(temp) // if this fails, only the owner can read the leftovers
-	host, _, err := net.SplitHostPort(string(addr))
-	if err != nil {
-		return nil, nil, term.Usagef("server invite: %w", err)
-	}
-	own := filepath.Join(temp, "server-"+id)
-	request := cert.ServerRequest(id, host)
-	request.Limit = limit
-	request.Addr = string(addr)
-	if err := ca.Issue(own, cluster, request, setupValid); err != nil {
-		return nil, nil, fmt.Errorf("server invite: %w", err)
-	}
-	keys, err = readKeyFiles(own)
-	return ca, keys, err
 }

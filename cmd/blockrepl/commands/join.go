@@ -1,24 +1,19 @@
 package commands
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net"
-	"net/url"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/daemon"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/setup"
 	"github.com/urfave/cli/v2"
 )
 
@@ -75,15 +70,11 @@ func join(c *cli.Context) error {
 	if err != nil {
 		return term.Usagef("join: %w", err)
 	}
-	p := &plan{Dir: c.String("dir"), Systemd: underSystemd()}
-	if p.Dir, err = filepath.Abs(p.Dir); err != nil {
-		return term.Usagef("join: --dir: %w", err)
-	}
-	configFile := filepath.Join(p.Dir, "blockrepl.toml")
-	// Check local preconditions before spending the token.
-	if err := errors.Join(absent(configFile), absent(filepath.Join(p.Dir, "pki"))); err != nil {
+	p, err := setup.ForJoin(c.String("dir"))
+	if err != nil {
 		return err
 	}
+	configFile := p.ConfigFile()
 	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
 	defer cancel()
 	if c.Bool("dry-run") {
@@ -92,43 +83,28 @@ func join(c *cli.Context) error {
 			_, err = fmt.Fprintf(c.App.Writer, "would write %s and the keys beside it: server %s of cluster %s; the token is still unused\n", configFile, r.Server, r.Cluster)
 		}
 		if err == nil && !c.Bool("door") {
-			printDiskSections(c.App.Writer, findDisks(), &r, configFile)
+			printDiskSections(c.App.Writer, setup.FindDisks(), &r, configFile)
 		}
 		return err
 	}
-	if _, _, err := serverUserIDs(); err != nil {
-		return err
-	}
-	if err := makeReadable(p.Dir); err != nil {
-		return fmt.Errorf("join: %w", err)
-	}
-	r, err := client.Join(ctx, addr, token)
+	r, err := p.Join(ctx, addr, token, c.Bool("door"))
 	if err != nil {
 		return err
-	}
-	limit, limited := cert.LimitIn([]byte(r.Keys))
-	door := limited || c.Bool("door")
-	text, shared, err := p.joined(&r, door)
-	if err == nil {
-		err = install(p.Dir, text, []byte(r.Keys))
-	}
-	if err != nil {
-		return fmt.Errorf("join: %w; the token works only once: %s", err, daemon.InviteAgain)
 	}
 	fmt.Fprintf(c.App.Writer, "wrote %s and the keys beside it: server %s of cluster %s\n", configFile, r.Server, r.Cluster)
-	if limit.Operator {
-		fmt.Fprintf(c.App.Writer, "note: this door (proxy) opens only %s; commands and plugins on this host manage them, as operator %s\n", limit, r.Server)
-	} else if limited {
-		fmt.Fprintf(c.App.Writer, "note: this door (proxy) opens only %s, and gives no commands to the cluster; type administrative commands on a server\n", limit)
+	if r.Limit.Operator {
+		fmt.Fprintf(c.App.Writer, "note: this door (proxy) opens only %s; commands and plugins on this host manage them, as operator %s\n", r.Limit, r.Server)
+	} else if r.Limited {
+		fmt.Fprintf(c.App.Writer, "note: this door (proxy) opens only %s, and gives no commands to the cluster; type administrative commands on a server\n", r.Limit)
 	}
-	p.printClientNote(c.App.Writer, p.Hosts[0])
+	printClientNote(c.App.Writer, p, p.Hosts[0])
 	host, _, _ := net.SplitHostPort(string(addr)) // validated by RemoteAddr
-	printPrerequisites(c.App.Writer, &shared, host, p.Systemd)
-	if !door {
-		printDiskSections(c.App.Writer, findDisks(), &r, configFile)
+	printPrerequisites(c.App.Writer, &r.Settings, host, p.Systemd)
+	if !r.Door {
+		printDiskSections(c.App.Writer, setup.FindDisks(), &r.JoinReport, configFile)
 	}
 	fmt.Fprintf(c.App.Writer, "\nnext, here:\n   %s\n", startCommand(configFile))
-	if door {
+	if r.Door {
 		fmt.Fprintln(c.App.Writer, "then, to use a volume:\n   blockrepl attach /dev/nbd0 VOLUME 127.0.0.1:10809")
 		return nil
 	}
@@ -136,70 +112,12 @@ func join(c *cli.Context) error {
 	return nil
 }
 
-// joined renders the joining server's configuration, including the cluster-wide settings.
-func (p *plan) joined(r *client.JoinReport, door bool) (text string, shared config.Shared, err error) {
-	host, _, err := net.SplitHostPort(string(r.Addr))
-	if err == nil {
-		shared, err = config.ParseShared(r.Shared)
-	}
-	if err != nil {
-		return "", shared, err
-	}
-	if shared.Mode == "" { // the other servers accept clients without TLS, so this one must too
-		shared.Mode = "allow"
-		shared.CA = config.SharedCA
-	}
-	p.Cluster = r.Cluster
-	p.OpenNBD = !r.LocalNBD
-	p.Hosts = []planHost{{r.Server, host, door}}
-	s := serverPlan{plan: p, Self: p.Hosts[0], Shared: shared}
-	for _, o := range append(r.Servers, client.ServerAddress{Server: r.Server, Addr: r.Addr}) {
-		s.Servers = append(s.Servers, config.Server{ID: o.Server, Addr: o.Addr})
-	}
-	if t := term.Duration(time.Duration(r.PeerTimeoutMS) * time.Millisecond); t != config.Default().PeerTimeout || r.FixedTimeout {
-		s.PeerTimeout = t.String()
-	}
-	text, err = s.text()
-	return text, shared, err
-}
-
-// prerequisites lists what the cluster's shared settings need on a joining host, apart from the configuration file.
-type prerequisites struct {
-	files       []string // files that the settings name and this host lacks
-	directory   string   // the directory of a file:// archive, or ""
-	credentials bool     // the archive's S3 credentials must be set in the environment
-}
-
-func prerequisitesOf(s *config.Shared) (p prerequisites) {
-	if s.CA != config.SharedCA {
-		p.files = append(p.files, s.CA)
-	}
-	if s.Hook != nil && len(s.Hook.Command) > 0 {
-		p.files = append(p.files, s.Hook.Command[0])
-	}
-	if archive := cmp.Or(s.Archive, s.ClusterArchive); archive != nil {
-		p.files = append(p.files, archive.Key)
-		switch u, err := url.Parse(archive.URL); {
-		case err != nil:
-		case u.Scheme == "file":
-			p.directory = u.Path
-		case u.Scheme == "s3":
-			file := u.Query().Get("credentials")
-			p.files = append(p.files, file)
-			p.credentials = file == ""
-		}
-	}
-	p.files = slices.DeleteFunc(p.files, func(path string) bool { return path == "" || exists(path) })
-	return p
-}
-
 // printPrerequisites prints the steps required before the server can start. host is an existing server to
 // copy from.
 func printPrerequisites(w io.Writer, s *config.Shared, host string, systemd bool) {
-	p := prerequisitesOf(s)
-	mount := p.directory != "" && !exists(p.directory)
-	grant := p.directory != "" && systemd
-	if len(p.files) == 0 && !mount && !grant && !p.credentials {
+	p := setup.PrerequisitesOf(s)
+	grant := p.Directory != "" && systemd
+	if len(p.Files) == 0 && !p.Unmounted && !grant && !p.Credentials {
 		return
 	}
 	at := host
@@ -207,19 +125,19 @@ func printPrerequisites(w io.Writer, s *config.Shared, host string, systemd bool
 		at = "[" + host + "]"
 	}
 	fmt.Fprint(w, "\nfirst, here, provide what the configuration names and this host lacks:\n")
-	for _, path := range p.files {
+	for _, path := range p.Files {
 		fmt.Fprintf(w, "   mkdir -p %s && scp -p root@%s:%s %[1]s/\n", units.ShellWord(filepath.Dir(path)), at, units.ShellWord(path))
 		if systemd && (s.Hook == nil || path != s.Hook.Command[0]) {
-			fmt.Fprintf(w, "   chown %s %s\n", setupUser, units.ShellWord(path))
+			fmt.Fprintf(w, "   chown %s %s\n", setup.User, units.ShellWord(path))
 		}
 	}
-	if mount {
-		fmt.Fprintf(w, "   mount the disk of the archive as on %s, so that there is %s\n", host, p.directory)
+	if p.Unmounted {
+		fmt.Fprintf(w, "   mount the disk of the archive as on %s, so that there is %s\n", host, p.Directory)
 	}
 	if grant {
-		fmt.Fprintf(w, "   let the server write there, by `systemctl edit blockrepl`: ReadWritePaths=%s below [Service]\n", p.directory)
+		fmt.Fprintf(w, "   let the server write there, by `systemctl edit blockrepl`: ReadWritePaths=%s below [Service]\n", p.Directory)
 	}
-	if p.credentials {
+	if p.Credentials {
 		how := "in the server's environment"
 		if systemd {
 			how = "by `systemctl edit blockrepl`"

@@ -8,18 +8,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
-	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 )
 
 // Comes from: join, which writes a configuration without [[disk]] sections. Does: names the disks of this host, which
 // the server would leave unused. Goes to: the operator, who decides whether to add them, because a disk may belong to
 // another server or program.
-
-func findDisks() []disks.Candidate {
-	return disks.Discover(disks.OS{Files: datadir.OSFiles{}}, config.DisksDir)
-}
 
 // printDiskSections prints, for each found disk, a [[disk]] section that the operator can paste into the configuration.
 func printDiskSections(w io.Writer, found []disks.Candidate, joined *client.JoinReport, configFile string) {

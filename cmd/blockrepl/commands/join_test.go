@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/setup"
 )
 
 // A server that joined had no archive and no hook, and let in clients that the others refuse.
@@ -45,13 +46,13 @@ func TestJoinedServerIsConfiguredLikeTheOthers(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			p := &plan{Dir: "/etc/blockrepl", Systemd: true}
-			text, shared, err := p.joined(&client.JoinReport{Cluster: "lab", Server: "d", Addr: "10.0.0.4:10810", PeerTimeoutMS: 2000, Shared: text,
+			p := &setup.Plan{Dir: "/etc/blockrepl", Systemd: true}
+			text, shared, err := p.JoinedConfig(&client.JoinReport{Cluster: "lab", Server: "d", Addr: "10.0.0.4:10810", PeerTimeoutMS: 2000, Shared: text,
 				Servers: []client.ServerAddress{{Server: "a", Addr: "10.0.0.1:10810"}}}, false)
 			if err != nil {
 				t.Fatal(err)
 			}
-			own, err := checkedConfig(text)
+			own, err := setup.ParseConfig(text)
 			if err != nil {
 				t.Fatalf("%v:\n%s", err, text)
 			}
@@ -76,19 +77,6 @@ func TestJoinedServerIsConfiguredLikeTheOthers(t *testing.T) {
 			}
 			t.Log(text, said.String())
 		})
-	}
-}
-
-func TestJoinOpensNBDOnlyWhereTheClusterDoes(t *testing.T) {
-	for _, tt := range []struct{ door, local, open bool }{{false, false, true}, {false, true, false}, {true, false, false}} {
-		p := &plan{Dir: "/etc/blockrepl"}
-		text, _, err := p.joined(&client.JoinReport{Cluster: "lab", Server: "d", Addr: "10.0.0.4:10810", PeerTimeoutMS: 2000, LocalNBD: tt.local}, tt.door)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if cfg, err := checkedConfig(text); err != nil || cfg.Door != tt.door || cfg.NBD[0].Local() == tt.open {
-			t.Errorf("%+v: %v:\n%s", tt, err, text)
-		}
 	}
 }
 

@@ -17,7 +17,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/journaltool"
 	"github.com/urfave/cli/v2"
 )
 
@@ -115,8 +116,8 @@ func withoutJSON(flags []cli.Flag) []cli.Flag {
 // showLast is how many of the newest records `journal show` prints when no range is given.
 const showLast = 20
 
-func journalList(c *cli.Context, s journalSource, _ []string) error {
-	list, err := s.infos(c.Context)
+func journalList(c *cli.Context, s journaltool.Source, _ []string) error {
+	list, err := s.Infos(c.Context)
 	if err != nil {
 		return err
 	}
@@ -127,19 +128,19 @@ func journalList(c *cli.Context, s journalSource, _ []string) error {
 	return term.QuietExit(term.ExitUnhealthy)
 }
 
-func journalShow(c *cli.Context, s journalSource, args []string) error {
+func journalShow(c *cli.Context, s journaltool.Source, args []string) error {
 	q, err := newRecordQuery(c, s, args, showLast)
 	if err != nil {
 		return err
 	}
 	p := &recordPrinter{w: c.App.Writer, json: c.Bool("json")}
-	return s.records(c.Context, q, p.print)
+	return s.Records(c.Context, q, p.print)
 }
 
 // newRecordQuery parses VOLUME [FROM [TO]] and the flags. Without FROM it selects the last records of the
 // log, or a whole quarantine.
-func newRecordQuery(c *cli.Context, s journalSource, args []string, last uint64) (recordQuery, error) {
-	q := recordQuery{args[0], client.JournalQuery{Quarantine: c.String("quarantine"), Data: c.Bool("payload")}}
+func newRecordQuery(c *cli.Context, s journaltool.Source, args []string, last uint64) (journaltool.Query, error) {
+	q := journaltool.Query{Volume: args[0], JournalQuery: client.JournalQuery{Quarantine: c.String("quarantine"), Data: c.Bool("payload")}}
 	var n [2]uint64
 	for i, arg := range args[1:] {
 		var err error
@@ -155,49 +156,12 @@ func newRecordQuery(c *cli.Context, s journalSource, args []string, last uint64)
 	}
 	q.From = n[0]
 	q.To = n[1]
-	info, err := s.info(c.Context, q.volume)
-	if q.Quarantine != "" {
-		if f, ok := errors.AsType[*term.Failure](err); ok && f.Code == term.ExitUnhealthy {
-			return q, nil // a damaged log's quarantines (set-aside records) may still be intact
-		}
-		if err == nil {
-			err = checkQuarantined(&info, &q)
-		}
-		return q, err
-	}
-	switch {
-	case err != nil:
-		return q, err
-	case info.First > info.Last:
-		return q, fmt.Errorf("journal: no records of volume %s are kept at present; the next one is %d", q.volume, info.First)
-	case q.From == 0:
-		q.From = max(info.First, info.Last-min(info.Last, last-1))
-		q.To = info.Last
-	case q.From < info.First || q.From > info.Last:
-		return q, fmt.Errorf("journal: volume %s has no record %d; it keeps %d to %d", q.volume, q.From, info.First, info.Last)
-	}
-	q.To = min(q.To, info.Last)
-	return q, nil
+	return journaltool.Resolve(c.Context, s, q, last)
 }
 
-// checkQuarantined returns an error unless the quarantine exists and overlaps the requested range.
-func checkQuarantined(info *client.JournalInfo, q *recordQuery) error {
-	var names []string
-	for _, have := range info.Quarantines {
-		if have.ID == q.Quarantine && q.From != 0 && (q.To < have.First || q.From > have.Last) {
-			return fmt.Errorf("journal: quarantine %s has no record %d; it has %d to %d", have.ID, q.From, have.First, have.Last)
-		}
-		if have.ID == q.Quarantine {
-			return nil
-		}
-		names = append(names, have.ID)
-	}
-	return fmt.Errorf("journal: volume %s has no quarantine %q; there are: %s", q.volume, q.Quarantine, term.OrNone(strings.Join(names, " ")))
-}
-
-func journalVerify(c *cli.Context, s journalSource, args []string) error {
+func journalVerify(c *cli.Context, s journaltool.Source, args []string) error {
 	damaged := false
-	err := s.verify(c.Context, append(args, "")[0], func(r *client.JournalVerify) error {
+	err := s.Verify(c.Context, append(args, "")[0], func(r *client.JournalVerify) error {
 		damaged = damaged || r.Damaged > 0
 		return printVerify(c.App.Writer, c.Bool("json"), r)
 	})
@@ -207,7 +171,7 @@ func journalVerify(c *cli.Context, s journalSource, args []string) error {
 	return err
 }
 
-func journalDump(c *cli.Context, s journalSource, args []string) (err error) {
+func journalDump(c *cli.Context, s journaltool.Source, args []string) (err error) {
 	q, err := newRecordQuery(c, s, args, math.MaxUint64)
 	if err != nil {
 		return err
@@ -217,7 +181,7 @@ func journalDump(c *cli.Context, s journalSource, args []string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, finish()) }()
-	return s.dump(c.Context, q, out)
+	return s.Dump(c.Context, q, out)
 }
 
 func journalDrop(c *cli.Context, a *client.Client) error {
@@ -226,11 +190,7 @@ func journalDrop(c *cli.Context, a *client.Client) error {
 	drop := a.DropQuarantine
 	if c.Bool("dry-run") {
 		drop = func(ctx context.Context, volume string, q client.DropRequest) (client.DropReport, error) {
-			info, err := a.JournalInfo(ctx, volume)
-			if err == nil {
-				err = checkQuarantined(&info, &recordQuery{volume, client.JournalQuery{Quarantine: q.Quarantine}})
-			}
-			return client.DropReport{Volume: volume, Quarantine: q.Quarantine}, err
+			return journaltool.PlanDrop(ctx, a, volume, q)
 		}
 	}
 	return command(c, drop, c.Args().First(), request, &r, func(w io.Writer) {
@@ -297,7 +257,7 @@ func printInfos(w io.Writer, list []client.JournalInfo) {
 	for _, v := range list {
 		if v.Damage != "" {
 			t.Row(v.Volume, v.UUID, "?", "?", "?")
-			t.Line("  DAMAGED: " + strings.ReplaceAll(v.Damage, "\n", "; ") + "; " + config.DamagedLogHint(v.Volume == v.UUID))
+			t.Line("  DAMAGED: " + strings.ReplaceAll(v.Damage, "\n", "; ") + "; " + datadir.DamagedLogHint(v.Volume == v.UUID))
 		} else {
 			t.Row(v.Volume, v.UUID, fmt.Sprint(v.First), fmt.Sprint(v.Last), fmt.Sprint(v.Bytes))
 		}
@@ -330,6 +290,39 @@ func printVerify(w io.Writer, asJSON bool, r *client.JournalVerify) error {
 	_, err := fmt.Fprintf(w, "%s: %s, %d in quarantines: %s\n", r.Volume, kept, r.Quarantined, verdict)
 	for _, d := range r.Damage {
 		fmt.Fprintf(w, "   %s\n", d)
+	}
+	return err
+}
+
+// journalAction runs do on a stopped server's journal if the first argument is a data directory, and otherwise on that
+// of the running server. args describes the remaining arguments.
+func journalAction(args arguments, do func(c *cli.Context, s journaltool.Source, args []string) error) cli.ActionFunc {
+	running := adminAction(arguments{args.least, args.most, term.OrNone(args.names) + ", after DATA for a stopped server"}, func(c *cli.Context, a *client.Client) error {
+		return do(c, &journaltool.Running{Server: a, Timeout: c.Duration("timeout"), Explain: orStopped}, c.Args().Slice())
+	})
+	stopped := localAction(arguments{args.least + 1, args.most + 1, strings.TrimSpace("DATA " + args.names)}, func(c *cli.Context) error {
+		s, err := journaltool.OpenStopped(c.Args().First())
+		if err != nil {
+			return err
+		}
+		defer s.Close()
+		return do(c, s, c.Args().Tail())
+	})
+	return func(c *cli.Context) error {
+		if journaltool.IsDataDir(c.Args().First()) {
+			return stopped(c)
+		}
+		return running(c)
+	}
+}
+
+// orStopped suggests reading the data directory if the server is unreachable.
+func orStopped(err error) error {
+	if e, ok := errors.AsType[*client.NoAnswerError](err); ok {
+		if f := noAnswer(e); f.Code == term.ExitUnreachable {
+			f.Next += "; or name the data directory of a stopped server"
+			return f
+		}
 	}
 	return err
 }

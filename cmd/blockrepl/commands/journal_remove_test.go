@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/cmdtest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/journaltool"
 )
 
 func TestJournalRemoveForgetsARetiredVolume(t *testing.T) {
@@ -61,9 +62,9 @@ func TestJournalRemoveForgetsARetiredVolume(t *testing.T) {
 }
 
 func TestJournalRemoveListsOnlyWhatWasThere(t *testing.T) {
-	r := removeReport{JournalInfo: client.JournalInfo{Volume: "vol0", UUID: "1a2b", First: 8, Last: 7, Quarantines: make([]client.QuarantineStatus, 1)}, Removed: true}
+	r := journaltool.RemoveReport{JournalInfo: client.JournalInfo{Volume: "vol0", UUID: "1a2b", First: 8, Last: 7, Quarantines: make([]client.QuarantineStatus, 1)}, Removed: true}
 	var got strings.Builder
-	r.print(&got)
+	printRemoval(&got, &r)
 	want := "removed vol0 (1a2b) from the journal: its saved state, 1 quarantine\n"
 	if got.String() != want {
 		t.Errorf("got %q, want %q", got.String(), want)

@@ -23,6 +23,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/redact"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/setup"
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sys/unix"
 )
@@ -140,7 +141,7 @@ func collectReport(c *cli.Context) *bugReport {
 		text, err := readEnd(path)
 		r.add(fmt.Sprintf("log-%d.txt", i+1), text, err)
 	}
-	if underSystemd() {
+	if setup.UnderSystemd() {
 		text, err := systemdLog(c.Context, c.Duration("timeout"))
 		r.add("log.txt", text, err)
 	} else if !c.IsSet("log-file") {

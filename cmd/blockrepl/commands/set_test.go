@@ -9,10 +9,11 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/authority"
 )
 
 func TestSetAndStatusWarnOfATagThatNoDiskHas(t *testing.T) {
-	c := newCertified(t, "a", setupValid)
+	c := newCertified(t, "a", authority.Validity)
 	c.start("a")
 	runUntil(t, "healthy", "volume", "list", "--admin", c.servers["a"].admin)
 	const warning = "no disk has the tag SSD"
@@ -26,7 +27,7 @@ func TestSetAndStatusWarnOfATagThatNoDiskHas(t *testing.T) {
 }
 
 func TestCommandsTakeOptionsAsTypedAndWarnOfSlips(t *testing.T) {
-	c := newCertified(t, "a", setupValid)
+	c := newCertified(t, "a", authority.Validity)
 	c.start("a")
 	runUntil(t, "healthy", "volume", "list", "--admin", c.servers["a"].admin)
 	c.do("a", "volume create db 1M --history 1w --bookmarks daily=7 --scrub_every 1m --iops 2k --label shop --tag off", term.ExitOK, "warning: scrub_every=1m is read as 1 minute")

@@ -1,19 +1,15 @@
 package commands
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
-	"net"
-	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/setup"
 	"github.com/urfave/cli/v2"
-	"golang.org/x/sys/unix"
 )
 
 // Comes from: a host that has the program and nothing else. Does: writes the configuration and
@@ -62,31 +58,11 @@ EXIT STATUS:
 			&cli.StringFlag{Name: "from", Usage: "install the `FILE` that setup on the first host made for this host"},
 			dryRunFlag(),
 		},
-		Action: setup,
+		Action: runSetup,
 	}
 }
 
-// plan describes the cluster to set up.
-type plan struct {
-	Cluster, Volume, Size string // Volume is "" for an empty cluster
-	Dir                   string // the directory of the configuration, on each host
-	Hosts                 []planHost
-	OpenNBD               bool // servers, but not doors (proxies), accept NBD clients from other hosts
-	Systemd               bool
-}
-
-type planHost struct {
-	ID, Host string
-	Door     bool
-}
-
-// At returns the host's address with a port. It is exported for the template.
-func (h planHost) At(port string) string { return net.JoinHostPort(h.Host, port) }
-
-// certs returns the directory on the first host that holds the CA and the keys of all servers.
-func (p *plan) certs() string { return filepath.Join(p.Dir, "certs") }
-
-func setup(c *cli.Context) error {
+func runSetup(c *cli.Context) error {
 	if from := c.String("from"); from != "" {
 		if err := term.CheckArgs(c, 0, 0, ""); err != nil {
 			return err
@@ -97,7 +73,7 @@ func setup(c *cli.Context) error {
 		}
 		return setupFrom(c.App.Writer, from, dir, c.Bool("dry-run"))
 	}
-	p := &plan{Cluster: c.String("cluster"), Volume: c.String("volume"), Size: c.String("size"), Dir: c.String("dir"), OpenNBD: c.Bool("open-nbd"), Systemd: underSystemd()}
+	p := &setup.Plan{Cluster: c.String("cluster"), Volume: c.String("volume"), Size: c.String("size"), Dir: c.String("dir"), OpenNBD: c.Bool("open-nbd"), Systemd: setup.UnderSystemd()}
 	addresses := c.Args().Slice()
 	if c.Bool("no-volume") {
 		if c.IsSet("size") || c.IsSet("volume") {
@@ -109,10 +85,10 @@ func setup(c *cli.Context) error {
 	if (len(addresses) == 0 || lacksSize()) && term.IsTerminal(c.App.Reader) {
 		q := term.NewPrompt(c.App.Reader, c.App.Writer)
 		if len(addresses) == 0 {
-			addresses = strings.Fields(q.Ask("Addresses of all servers, this host's first (such as 10.0.0.1 10.0.0.2 10.0.0.3):", checkSetupHosts))
+			addresses = strings.Fields(q.Ask("Addresses of all servers, this host's first (such as 10.0.0.1 10.0.0.2 10.0.0.3):", setup.CheckServers))
 		}
 		if lacksSize() {
-			p.Size = q.Ask("Size of the volume (such as 100GiB):", checkSetupSize)
+			p.Size = q.Ask("Size of the volume (such as 100GiB):", setup.CheckSize)
 		}
 		if q.Err != nil {
 			return fmt.Errorf("setup: %w", q.Err)
@@ -121,87 +97,63 @@ func setup(c *cli.Context) error {
 	if len(addresses) == 0 || lacksSize() {
 		return term.Usagef("setup: needs --size SIZE and the addresses of all servers, this host's first; --no-volume needs no size; see `%s --help`", c.Command.HelpName)
 	}
-	err := checkSetupHosts(strings.Join(addresses, " "))
+	err := setup.CheckServers(strings.Join(addresses, " "))
 	if !c.Bool("no-volume") {
-		err = errors.Join(err, checkSetupSize(p.Size), checkNewVolume(p.Volume))
+		err = errors.Join(err, setup.CheckSize(p.Size), checkNewVolume(p.Volume))
 	}
 	if err != nil {
 		return term.Usagef("setup: %w", err)
 	}
-	all := slices.Concat(addresses, c.StringSlice("door"))
-	if len(all) > setupHostsMax {
-		return term.Usagef("setup: at most %d hosts are allowed; add more later with `blockrepl server invite`", setupHostsMax)
+	if err := p.SetHosts(addresses, c.StringSlice("door")); err != nil {
+		return err
 	}
-	if err := checkHosts(slices.Clone(all)); err != nil {
-		return term.Usagef("setup: --door: %w", err)
-	}
-	for i, text := range all {
-		host, _ := plainHost(text) // validated above
-		p.Hosts = append(p.Hosts, planHost{string(rune('a' + i)), host, i >= len(addresses)})
-	}
-	return p.write(c.App.Writer, c.Bool("dry-run"))
+	return writeSetup(c.App.Writer, p, c.Bool("dry-run"))
 }
 
-// setupServersMax bounds the servers of the first volume. Further servers join later.
-const setupServersMax = 7
-
-// setupHostsMax bounds the servers and doors (proxies) of a new cluster together, because setup gives each a single
-// letter as its id.
-const setupHostsMax = 26
-
-// checkSetupHosts validates the addresses of the first volume's servers.
-func checkSetupHosts(text string) error {
-	hosts := strings.Fields(text)
-	if len(hosts) == 0 || len(hosts) > setupServersMax {
-		return fmt.Errorf("give the addresses of 1 to %d servers", setupServersMax)
-	}
-	return checkHosts(hosts)
-}
-
-// checkHosts validates and normalizes addresses. The first must belong to this host.
-func checkHosts(hosts []string) error {
-	for i, text := range hosts {
-		h, err := plainHost(text)
-		if err != nil {
-			return err
-		}
-		if slices.Contains(hosts[:i], h) {
-			return fmt.Errorf("%s is named twice", h)
-		}
-		hosts[i] = h
-	}
-	ln, err := net.Listen("tcp", net.JoinHostPort(hosts[0], "0"))
-	if errors.Is(err, unix.EADDRNOTAVAIL) {
-		return fmt.Errorf("%s is not an address of this host; the first one must be", hosts[0])
-	}
+func writeSetup(w io.Writer, p *setup.Plan, dryRun bool) error {
+	text, err := p.Write(dryRun)
 	if err != nil {
-		return fmt.Errorf("the first address must be this host's: %w", err)
+		return err
 	}
-	defer ln.Close()
-	if at, ok := ln.Addr().(*net.TCPAddr); ok && at.IP.IsLoopback() && len(hosts) > 1 {
-		return fmt.Errorf("the other servers cannot reach %s, which is on loopback here (%s): use an address in their network", hosts[0], at.IP)
+	if dryRun {
+		_, err := fmt.Fprintf(w, "would write the keys of %s below %s, and this %s:\n\n%s", term.Count(uint64(len(p.Hosts)), "server"), p.Certs(), p.ConfigFile(), text)
+		return err
+	}
+	printNextSteps(w, p)
+	return nil
+}
+
+func setupFrom(w io.Writer, path, dir string, dryRun bool) error {
+	piped := path == "-"
+	if piped {
+		path = "/dev/stdin"
+	}
+	cfg, configFile, err := setup.InstallBundle(path, dir, dryRun)
+	if err != nil {
+		return err
+	}
+	if dryRun {
+		_, err := fmt.Fprintf(w, "would write %s and the keys beside it: server %s of cluster %s\n", configFile, cfg.ID, cfg.Cluster)
+		return err
+	}
+	fmt.Fprintf(w, "wrote %s and the keys beside it: server %s of cluster %s\n", configFile, cfg.ID, cfg.Cluster)
+	if !piped || dir != "" { // otherwise setup on the first host has printed the start command
+		fmt.Fprintf(w, "\nnext, here:\n   %s\n", startCommand(configFile))
 	}
 	return nil
 }
 
-func checkSetupSize(text string) error {
-	size, err := config.ParseSize(text)
-	return cmp.Or(err, size.CheckVolume())
-}
-
-// underSystemd makes the same check as sd_booted(3).
-func underSystemd() bool { return exists("/run/systemd/system") }
-
 // startCommand returns the command that starts the server and, under systemd, enables it at boot.
 func startCommand(config string) string {
-	if underSystemd() {
+	if setup.UnderSystemd() {
 		return "systemctl enable --now blockrepl"
 	}
 	return "blockrepl serve --config " + config
 }
 
 // printNextSteps prints a summary and the commands to run next.
-func (p *plan) printNextSteps(w io.Writer, configFile string) {
+func printNextSteps(w io.Writer, p *setup.Plan) {
+	configFile := p.ConfigFile()
 	volume := "no volume"
 	last := "create a volume, or restore those of a lost cluster:\n   blockrepl volume create NAME SIZE\n   blockrepl backup restore --all --archive URL --key FILE"
 	if p.Volume != "" {
@@ -216,16 +168,16 @@ func (p *plan) printNextSteps(w io.Writer, configFile string) {
 		}
 	}
 	if len(p.Hosts) > 1 {
-		fmt.Fprintf(w, "note: %s has the keys of the CA and of all servers: once they run, move it to a safe place\n", p.certs())
+		fmt.Fprintf(w, "note: %s has the keys of the CA and of all servers: once they run, move it to a safe place\n", p.Certs())
 	}
-	p.printClientNote(w, p.Hosts[0])
+	printClientNote(w, p, p.Hosts[0])
 	fmt.Fprintln(w, "\nnext, here:")
 	for _, h := range p.Hosts[1:] {
 		there := "blockrepl setup --from -"
 		if p.Systemd {
 			there = "'" + there + " && " + startCommand(configFile) + "'"
 		}
-		fmt.Fprintf(w, "   ssh root@%s %s <%s\n", h.Host, there, p.bundle(h))
+		fmt.Fprintf(w, "   ssh root@%s %s <%s\n", h.Host, there, p.Bundle(h))
 	}
 	fmt.Fprintln(w, "   "+startCommand(configFile))
 	if len(p.Hosts) > 1 && !p.Systemd {
@@ -235,7 +187,7 @@ func (p *plan) printNextSteps(w io.Writer, configFile string) {
 }
 
 // printClientNote explains how clients reach the volumes, given the NBD addresses of host h.
-func (p *plan) printClientNote(w io.Writer, h planHost) {
+func printClientNote(w io.Writer, p *setup.Plan, h setup.Host) {
 	if p.OpenNBD && !h.Door {
 		fmt.Fprintf(w, "note: anyone who reaches %s may write; [nbd_tls] in the configuration restricts that\n", h.At("10809"))
 		return

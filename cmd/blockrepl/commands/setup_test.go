@@ -11,13 +11,14 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/setup"
 )
 
 // planOf returns a plan for the given hosts.
-func planOf(dir string, hosts ...string) *plan {
-	p := &plan{Cluster: "lab", Volume: "vol0", Size: "1GiB", Dir: dir}
+func planOf(dir string, hosts ...string) *setup.Plan {
+	p := &setup.Plan{Cluster: "lab", Volume: "vol0", Size: "1GiB", Dir: dir}
 	for i, h := range hosts {
-		p.Hosts = append(p.Hosts, planHost{string(rune('a' + i)), h, false})
+		p.Hosts = append(p.Hosts, setup.Host{ID: string(rune('a' + i)), Host: h})
 	}
 	return p
 }
@@ -28,12 +29,12 @@ func TestSetupOutputPassesCheck(t *testing.T) {
 		p := planOf(dir, "192.0.2.1", "192.0.2.2", "2001:db8::3")
 		p.Systemd = systemd
 		var out bytes.Buffer
-		if err := p.write(&out, false); err != nil {
+		if err := writeSetup(&out, p, false); err != nil {
 			t.Fatal(err)
 		}
 		files := []string{filepath.Join(dir, "blockrepl.toml")}
 		for _, h := range p.Hosts[1:] {
-			if !strings.Contains(out.String(), "<"+p.bundle(h)+"\n") {
+			if !strings.Contains(out.String(), "<"+p.Bundle(h)+"\n") {
 				t.Errorf("no command for %s:\n%s", h.Host, &out)
 			}
 			// As if that host had the directory for itself.
@@ -43,7 +44,7 @@ func TestSetupOutputPassesCheck(t *testing.T) {
 				}
 			}
 			files[len(files)-1] += "-before-" + h.ID
-			if code, out, errs := runHere(t, "setup", "--from", p.bundle(h)); code != term.ExitOK || !strings.Contains(out, "server "+h.ID) {
+			if code, out, errs := runHere(t, "setup", "--from", p.Bundle(h)); code != term.ExitOK || !strings.Contains(out, "server "+h.ID) {
 				t.Fatalf("setup --from: exit %d: %s%s", code, out, errs)
 			}
 			files = append(files, filepath.Join(dir, "blockrepl.toml"))
@@ -76,13 +77,13 @@ func TestSetupOutputPassesCheck(t *testing.T) {
 func TestSetupFromInstallsBelowDir(t *testing.T) {
 	first := filepath.Join(t.TempDir(), "etc")
 	p := planOf(first+"/", "192.0.2.1", "192.0.2.2")
-	if err := p.write(&bytes.Buffer{}, false); err != nil {
+	if err := writeSetup(&bytes.Buffer{}, p, false); err != nil {
 		t.Fatal(err)
 	}
 	here := t.TempDir()
 	t.Chdir(here)
 	for _, want := range []int{term.ExitOK, term.ExitUsage} { // the second would overwrite
-		if code, out, errs := runHere(t, "setup", "--from", p.bundle(p.Hosts[1]), "--dir", "new/etc"); code != want {
+		if code, out, errs := runHere(t, "setup", "--from", p.Bundle(p.Hosts[1]), "--dir", "new/etc"); code != want {
 			t.Fatalf("exit %d, want %d: %s%s", code, want, out, errs)
 		}
 	}
@@ -108,7 +109,7 @@ func TestSetupOverwritesNothing(t *testing.T) {
 		if err := os.WriteFile(path, []byte("mine"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if err := planOf(dir, "192.0.2.1").write(&bytes.Buffer{}, false); asFailure(err).Code != term.ExitUsage || !strings.Contains(err.Error(), path) {
+		if err := writeSetup(&bytes.Buffer{}, planOf(dir, "192.0.2.1"), false); asFailure(err).Code != term.ExitUsage || !strings.Contains(err.Error(), path) {
 			t.Errorf("with %s there: %v", name, err)
 		}
 		entries, err := os.ReadDir(dir)
@@ -124,7 +125,7 @@ func TestSetupOverwritesNothing(t *testing.T) {
 func TestSetupRefusesUnworkableInput(t *testing.T) {
 	dir := t.TempDir()
 	broken := filepath.Join(dir, "broken.setup")
-	if err := planOf(filepath.Join(dir, "etc"), "192.0.2.1", "192.0.2.2").write(&bytes.Buffer{}, false); err != nil {
+	if err := writeSetup(&bytes.Buffer{}, planOf(filepath.Join(dir, "etc"), "192.0.2.1", "192.0.2.2"), false); err != nil {
 		t.Fatal(err)
 	}
 	text, err := os.ReadFile(filepath.Join(dir, "etc/certs/server-b.setup"))
@@ -157,7 +158,7 @@ func TestSetupRefusesUnworkableInput(t *testing.T) {
 		}
 	}
 	for _, name := range []string{"new", "other"} {
-		if exists(filepath.Join(dir, name)) {
+		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {
 			t.Errorf("a refused setup made %s", name)
 		}
 	}
@@ -166,13 +167,13 @@ func TestSetupRefusesUnworkableInput(t *testing.T) {
 func TestSetupRepeatsAQuestionUntilTheAnswerIsValid(t *testing.T) {
 	var out bytes.Buffer
 	q := term.NewPrompt(strings.NewReader("much\n\n 2GiB \n"), &out)
-	if got := q.Ask("Size?", checkSetupSize); got != "2GiB" || q.Err != nil {
+	if got := q.Ask("Size?", setup.CheckSize); got != "2GiB" || q.Err != nil {
 		t.Errorf("%q, %v", got, q.Err)
 	}
 	if n := strings.Count(out.String(), "Size?"); n != 3 {
 		t.Errorf("asked %d times:\n%s", n, &out)
 	}
-	if got := q.Ask("More?", checkSetupSize); got != "" || q.Err == nil {
+	if got := q.Ask("More?", setup.CheckSize); got != "" || q.Err == nil {
 		t.Errorf("after the end of the input: %q, %v", got, q.Err)
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/cmdtest"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/setup"
 )
 
 func readDoc(t *testing.T, name string) string {
@@ -161,11 +162,11 @@ func TestTidyArchitectureReferencesExist(t *testing.T) {
 func TestTidyExampleListsAllKeys(t *testing.T) {
 	const doc = "deploy/examples/all-keys.toml"
 	text := readDoc(t, doc)
-	cfg, err := checkedConfig(text)
+	cfg, err := setup.ParseConfig(text)
 	if err != nil {
 		t.Fatal(err)
 	}
-	want, err := checkedConfig("cluster = \"lab\"\nid = \"a\"\n[[volume]]\nname = \"vol0\"\nsize = \"100GiB\"\n")
+	want, err := setup.ParseConfig("cluster = \"lab\"\nid = \"a\"\n[[volume]]\nname = \"vol0\"\nsize = \"100GiB\"\n")
 	if err != nil {
 		t.Fatal(err)
 	}

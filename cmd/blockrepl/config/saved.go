@@ -84,7 +84,7 @@ func (c *Config) checkLogs(logs []datadir.NamedLog) []error {
 	for _, n := range logs {
 		if n.Name == n.Log.Volume().String() {
 			nameless = true
-			p.add(fmt.Errorf("a volume whose name is damaged, %s: %w; %s", n.Name, n.Err, DamagedLogHint(true)))
+			p.add(fmt.Errorf("a volume whose name is damaged, %s: %w; %s", n.Name, n.Err, datadir.DamagedLogHint(true)))
 		}
 	}
 	created, _ := c.Catalog()
@@ -96,10 +96,10 @@ func (c *Config) checkLogs(logs []datadir.NamedLog) []error {
 		}
 		if i >= 0 {
 			err := logs[i].Err
-			next := DamagedLogHint(false)
+			next := datadir.DamagedLogHint(false)
 			if err == nil {
 				_, want, err = datadir.LoadSaved(logs[i].Log)
-				next = DamagedLogHint(true)
+				next = datadir.DamagedLogHint(true)
 			}
 			if err != nil {
 				p.add(fmt.Errorf("volume %q: %w; %s", v.Name, err, next))
@@ -124,14 +124,4 @@ func (c *Config) checkLogs(logs []datadir.NamedLog) []error {
 		}
 	}
 	return p
-}
-
-// DamagedLogHint returns the advice for a volume whose log in the journal is damaged as a whole. nameless means that
-// the volume's name is lost too. The server then cannot record anything in the log, and stops treating volumes without
-// a log as new.
-func DamagedLogHint(nameless bool) string {
-	if nameless {
-		return "the server starts without this volume: put the data directory back; or, if other servers in sync have all its volumes, start with an empty one, which they fill"
-	}
-	return "the server sets aside what is damaged when it starts; then this volume must be resynced there"
 }

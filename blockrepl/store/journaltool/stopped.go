@@ -1,4 +1,4 @@
-package commands
+package journaltool
 
 import (
 	"context"
@@ -11,70 +11,20 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
-	"github.com/urfave/cli/v2"
 )
 
-// recordQuery selects records of a volume's journal. Without a range it selects all records of a quarantine, where the
-// server has set diverged records aside.
-type recordQuery struct {
-	volume string // the volume's name, or on a stopped server also its uuid
-	client.JournalQuery
-}
-
-// journalSource is a server's journal, stopped or running.
-type journalSource interface {
-	infos(ctx context.Context) ([]client.JournalInfo, error)
-	info(ctx context.Context, volume string) (client.JournalInfo, error)
-	records(ctx context.Context, q recordQuery, f func(*client.JournalRecord) error) error
-	// dump writes the selected records in their stored encoding.
-	dump(ctx context.Context, q recordQuery, w io.Writer) error
-	verify(ctx context.Context, volume string, f func(*client.JournalVerify) error) error
-}
-
-// journalAction runs do on a stopped server's journal if the first argument is a data directory, and otherwise on that
-// of the running server. args describes the remaining arguments.
-func journalAction(args arguments, do func(c *cli.Context, s journalSource, args []string) error) cli.ActionFunc {
-	running := adminAction(arguments{args.least, args.most, term.OrNone(args.names) + ", after DATA for a stopped server"}, func(c *cli.Context, a *client.Client) error {
-		return do(c, &runningJournal{a, c.Duration("timeout")}, c.Args().Slice())
-	})
-	stopped := localAction(arguments{args.least + 1, args.most + 1, strings.TrimSpace("DATA " + args.names)}, func(c *cli.Context) error {
-		s, err := openStopped(c.Args().First())
-		if err != nil {
-			return err
-		}
-		defer s.close()
-		return do(c, s, c.Args().Tail())
-	})
-	return func(c *cli.Context) error {
-		if isDataDir(c.Args().First()) {
-			return stopped(c)
-		}
-		return running(c)
-	}
-}
-
-// isDataDir reports whether arg is a data directory rather than a volume name, which cannot contain a slash.
-func isDataDir(arg string) bool {
-	if arg == "" {
-		return false
-	}
-	_, err := os.Stat(datadir.JournalDir(arg))
-	return err == nil || strings.Contains(arg, "/") || strings.HasPrefix(arg, ".")
-}
-
-// stoppedJournal reads the journal's files directly, holding their lock.
-type stoppedJournal struct {
+// Stopped reads the journal's files directly, holding their lock.
+type Stopped struct {
 	data    string
 	dir     string // of the journal's files
 	journal *journal.Journal
 }
 
-func openStopped(data string) (*stoppedJournal, error) {
+// OpenStopped opens the journal of the data directory data for reading.
+func OpenStopped(data string) (*Stopped, error) {
 	dir, err := datadir.FindJournal(datadir.OSFiles{}, data)
 	if err != nil {
 		return nil, fmt.Errorf("journal: %w", err)
@@ -91,14 +41,14 @@ func openStopped(data string) (*stoppedJournal, error) {
 	if err != nil {
 		return nil, fmt.Errorf("journal: %w", err)
 	}
-	return &stoppedJournal{data: data, dir: dir, journal: j}, nil
+	return &Stopped{data: data, dir: dir, journal: j}, nil
 }
 
-// close closes the journal and releases its lock. It ignores errors, because the journal was only read.
-func (s *stoppedJournal) close() { _ = s.journal.Close() }
+// Close closes the journal and releases its lock. It ignores errors, because the journal was only read.
+func (s *Stopped) Close() { _ = s.journal.Close() }
 
 // logs returns the volumes' logs sorted by name.
-func (s *stoppedJournal) logs() ([]datadir.NamedLog, error) {
+func (s *Stopped) logs() ([]datadir.NamedLog, error) {
 	logs, err := datadir.NamedLogs(s.journal)
 	if err != nil { // fail, because a partial list would look complete
 		return nil, fmt.Errorf("journal: %w", err)
@@ -109,7 +59,7 @@ func (s *stoppedJournal) logs() ([]datadir.NamedLog, error) {
 	return logs, nil
 }
 
-func (s *stoppedJournal) log(volume string) (*datadir.NamedLog, error) {
+func (s *Stopped) log(volume string) (*datadir.NamedLog, error) {
 	logs, err := s.logs()
 	if err != nil {
 		return nil, err
@@ -124,14 +74,15 @@ func (s *stoppedJournal) log(volume string) (*datadir.NamedLog, error) {
 	return nil, fmt.Errorf("journal: %s has no volume %q%s", s.data, volume, term.DidYouMean(volume, names))
 }
 
-func (s *stoppedJournal) infos(context.Context) ([]client.JournalInfo, error) {
+// Infos implements Source.
+func (s *Stopped) Infos(context.Context) ([]client.JournalInfo, error) {
 	logs, err := s.logs()
 	if err != nil {
 		return nil, err
 	}
 	list := []client.JournalInfo{}
 	for i := range logs {
-		info, err := admin.InfoOf(&logs[i])
+		info, err := infoOf(&logs[i])
 		if err != nil {
 			return nil, fmt.Errorf("journal: volume %s: %w", logs[i].Name, err)
 		}
@@ -140,29 +91,32 @@ func (s *stoppedJournal) infos(context.Context) ([]client.JournalInfo, error) {
 	return list, nil
 }
 
-func (s *stoppedJournal) info(_ context.Context, volume string) (client.JournalInfo, error) {
+// Info implements Source.
+func (s *Stopped) Info(_ context.Context, volume string) (client.JournalInfo, error) {
 	log, err := s.log(volume)
 	if err == nil && log.Err != nil {
-		err = &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("journal: volume %s: %w", log.Name, log.Err), Next: config.DamagedLogHint(log.Name == log.Log.Volume().String())}
+		err = &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("journal: volume %s: %w", log.Name, log.Err), Next: datadir.DamagedLogHint(log.Name == log.Log.Volume().String())}
 	}
 	if err != nil {
 		return client.JournalInfo{}, err
 	}
-	info, err := admin.InfoOf(log)
+	info, err := infoOf(log)
 	info.Volume = volume // as it was typed, which may be the uuid
 	return info, err
 }
 
-func (s *stoppedJournal) dump(_ context.Context, q recordQuery, w io.Writer) error {
+// Dump implements Source.
+func (s *Stopped) Dump(_ context.Context, q Query, w io.Writer) error {
 	return s.raw(q, func(r *record.Record) error {
 		_, err := w.Write(r.Raw)
 		return err
 	})
 }
 
-func (s *stoppedJournal) records(_ context.Context, q recordQuery, f func(*client.JournalRecord) error) error {
+// Records implements Source.
+func (s *Stopped) Records(_ context.Context, q Query, f func(*client.JournalRecord) error) error {
 	return s.raw(q, func(rec *record.Record) error {
-		r, err := admin.RecordOf(rec, q.Data)
+		r, err := RecordOf(rec, q.Data)
 		if err != nil {
 			return fmt.Errorf("record %d: %w", rec.Seq, err)
 		}
@@ -171,8 +125,8 @@ func (s *stoppedJournal) records(_ context.Context, q recordQuery, f func(*clien
 }
 
 // raw calls f for each record that q selects, in its stored form.
-func (s *stoppedJournal) raw(q recordQuery, f func(*record.Record) error) error {
-	named, err := s.log(q.volume)
+func (s *Stopped) raw(q Query, f func(*record.Record) error) error {
+	named, err := s.log(q.Volume)
 	if err != nil {
 		return err
 	}
@@ -187,7 +141,7 @@ func (s *stoppedJournal) raw(q recordQuery, f func(*record.Record) error) error 
 	return nil
 }
 
-func readQuarantine(log *journal.Log, q recordQuery, f func(*record.Record) error) error {
+func readQuarantine(log *journal.Log, q Query, f func(*record.Record) error) error {
 	err := log.ReadQuarantine(q.Quarantine, func(r *record.Record) error {
 		if q.From != 0 && (uint64(r.Seq) < q.From || uint64(r.Seq) > q.To) {
 			return nil
@@ -205,7 +159,8 @@ func readQuarantine(log *journal.Log, q recordQuery, f func(*record.Record) erro
 	return errors.Join(fmt.Errorf("journal: %w; there are: %s", err, term.OrNone(strings.Join(names, " "))), listErr)
 }
 
-func (s *stoppedJournal) verify(ctx context.Context, volume string, f func(*client.JournalVerify) error) error {
+// Verify implements Source.
+func (s *Stopped) Verify(ctx context.Context, volume string, f func(*client.JournalVerify) error) error {
 	logs, err := s.logs()
 	if err != nil {
 		return err
@@ -224,7 +179,7 @@ func (s *stoppedJournal) verify(ctx context.Context, volume string, f func(*clie
 		} else if report, err := l.Log.Verify(ctx, nil); err != nil {
 			return err
 		} else {
-			r = admin.VerifyOf(l.Name, &report)
+			r = VerifyOf(l.Name, &report)
 		}
 		if err := f(&r); err != nil {
 			return err

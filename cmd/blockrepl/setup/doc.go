@@ -1,0 +1,3 @@
+// Package setup writes a server's configuration and keys: for a new cluster (Plan.Write, InstallBundle), or for a host
+// that joins a running one (Invite, Join). It overwrites nothing, starts nothing and prints nothing.
+package setup
