@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 )
 
 // A snapshot, called a bookmark in this API, names a past state of a volume, which can be read while the volume is in
@@ -174,10 +176,7 @@ func ParseMoment(at string, now time.Time) (Moment, error) {
 		return Moment{Seq: seq}, nil
 	}
 	if ago, isAgo := strings.CutPrefix(at, "-"); isAgo {
-		days, isDays := strings.CutSuffix(ago, "d")
-		if n, err := strconv.ParseUint(days, 10, 16); isDays && err == nil {
-			return Moment{Time: now.Add(-time.Duration(n) * 24 * time.Hour)}, nil
-		} else if d, err := time.ParseDuration(ago); err == nil && d >= 0 {
+		if d, ok := parse.Duration(ago); ok && d >= 0 {
 			return Moment{Time: now.Add(-d)}, nil
 		}
 	}

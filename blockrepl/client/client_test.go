@@ -23,8 +23,8 @@ func TestClientImportsNoServerCode(t *testing.T) {
 		t.Fatalf("go list: %v: %s", err, out)
 	}
 	const ours = "github.com/blockrepl/blockrepl/"
-	want := []string{ours + "blockrepl/base/backoff", "github.com/pojntfx/go-nbd/pkg/protocol", ours + "nbd/internal/proto", ours + "nbd/nbdclient", ours + "blockrepl/client"}
-	if got := strings.Fields(string(out)); !slices.Equal(got, want) {
+	want := []string{ours + "blockrepl/base/backoff", ours + "blockrepl/base/parse", "github.com/pojntfx/go-nbd/pkg/protocol", ours + "nbd/internal/proto", ours + "nbd/nbdclient", ours + "blockrepl/client"}
+	if got := slices.Sorted(strings.FieldsSeq(string(out))); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
 		t.Errorf("beside the standard library the package needs %v, want %v", got, want)
 	}
 }

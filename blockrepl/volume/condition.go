@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -52,7 +52,7 @@ func (h *Host) serveCondition(ctx context.Context, q StatusQuery) (c client.Volu
 	r := &status.Config.Roster
 	c = client.VolumeStatus{UUID: status.Config.UUID.String(), State: here.adjustState(client.VolumeState(status.State), status.Role == wire.RoleMaster), SizeBytes: status.Size,
 		Roster: Members(r), Verify: here.Verify, Scrub: here.Scrub, Bookmarks: here.Snapshots, Resync: v.Resyncing(),
-		Placement: &client.Placement{Tags: placement.Split(r.Tags), HealAfterSeconds: int64(r.HealAfter.Seconds())}}
+		Placement: &client.Placement{Tags: parse.List(r.Tags), HealAfterSeconds: int64(r.HealAfter.Seconds())}}
 	if c.Bookmarks == nil && v.snapshotTransfers.ListUnknown() {
 		c.Bookmarks = &client.BookmarkStatus{Missing: 1} // so that nobody discards snapshots on this copy's word
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -36,7 +37,7 @@ func (h *Host) NeedsDisk(path string) bool {
 // SpaceRequestOf returns the request for disk space for a volume's new image. The request prefers the disk on which
 // space is reserved for the volume. Otherwise a clone prefers the disk of its source, if files can share blocks there.
 func (h *Host) SpaceRequestOf(volume record.VolumeID, size int64, tags string, source record.VolumeID) reservation.SpaceRequest {
-	c := reservation.SpaceRequest{Volume: volume, Request: placement.Request{SizeBytes: size, Tags: placement.Split(tags)}, Insist: true}
+	c := reservation.SpaceRequest{Volume: volume, Request: placement.Request{SizeBytes: size, Tags: parse.List(tags)}, Insist: true}
 	c.ReservedDisk = h.Reservations.ReservedByVolume()[volume].Disk
 	if v := h.ByID(source); !source.IsZero() && v != nil && v.Image != nil && h.Disks.Shares(v.opt.Image) {
 		c.NearDisk = h.Disks.Of(v.opt.Image)

@@ -15,10 +15,10 @@ import (
 var floors = []string{"sim", "plugs", "front", "operation", "server", "cluster", "volume", "link", "report", "store", "base", "core", "client"}
 
 // otherFloors has the packages whose floor is not their folder. The folder snapshot gathers one subject, so it spans
-// three floors. Package backoff imports nothing, so the client may use it too.
+// three floors. Packages backoff and parse import nothing, so the client may use them too.
 var otherFloors = map[string]string{
 	"snapshot/pointintime": "volume", "snapshot/transfer": "volume", "snapshot": "store", "snapshot/schedule": "core",
-	"base/backoff": "client",
+	"base/backoff": "client", "base/parse": "client",
 }
 
 // features are the folders that stand beside the floors.
@@ -127,7 +127,7 @@ func TestTidyPromisedPackagesStayLight(t *testing.T) {
 		"nbd/nbdtest":      {"nbd", "blockrepl/base/backoff"},
 		"journal":          {"journal/record"},
 		"journal/record":   {},
-		"blockrepl/client": {"nbd/nbdclient", "nbd/internal", "blockrepl/base/backoff"},
+		"blockrepl/client": {"nbd/nbdclient", "nbd/internal", "blockrepl/base/backoff", "blockrepl/base/parse"},
 		"bench/floor":      {},
 	} {
 		for linked, by := range all.linkedBy(t, name) {

@@ -20,6 +20,7 @@ const adminDefault = "unix:/run/blockrepl/admin.sock," + string(client.DefaultAd
 // parseAddrs reads addresses that are separated by commas.
 func parseAddrs(text string) (addrs []client.Addr, err error) {
 	for word := range strings.SplitSeq(text, ",") {
+		word = strings.TrimSpace(word) // not parse.List, because a socket's path may contain spaces
 		addrs, err = append(addrs, client.Addr(word)), errors.Join(err, client.Addr(word).Check())
 	}
 	return addrs, err

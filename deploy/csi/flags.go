@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
-	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
@@ -89,7 +89,7 @@ func (f *commandFlags) defineCommon(set *flag.FlagSet) {
 	set.BoolVar(&f.dryRun, "dry-run", false, "")
 	set.BoolVar(&f.json, "json", false, "")
 	set.Func("timeout", "", func(text string) error {
-		timeout, ok := units.ParseDuration(text)
+		timeout, ok := parse.Duration(text)
 		if !ok || timeout <= 0 {
 			return errors.New("want a time such as 90s or 2h")
 		}

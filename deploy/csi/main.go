@@ -155,7 +155,7 @@ func parseOptions(args []string, getenv func(string) string) (o options, err err
 	}
 	if o.shares != "" && o.node != "" {
 		for text := range strings.SplitSeq(*addresses, ",") {
-			address, err := netip.ParseAddr(text)
+			address, err := netip.ParseAddr(strings.TrimSpace(text))
 			if err != nil {
 				return o, fmt.Errorf("--addresses %q: want this node's IP addresses", *addresses)
 			}

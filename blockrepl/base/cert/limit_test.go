@@ -27,7 +27,7 @@ func TestLimitMatchesWholeNames(t *testing.T) {
 			t.Errorf("%q: got %v, want %v", name, got, want)
 		}
 	}
-	for _, text := range []string{"", "web-*,", "[a-z]", `a\b`, "a b"} {
+	for _, text := range []string{"", "web-*,", "[a-z]", `a\b`, "a, ,b"} {
 		if _, err := access.ParsePatterns(text); err == nil {
 			t.Errorf("%q is accepted", text)
 		}

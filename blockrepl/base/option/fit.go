@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 )
 
 // Fit chooses the options for a volume that is restored from an archive. The result has the given options, plus each
@@ -81,7 +83,7 @@ func (f *fitting) withCopyCount() Values {
 	if !f.v.isOn(Servers) {
 		return f.v
 	}
-	return f.v.With(Values{Copies: strconv.Itoa(len(splitList(f.v[Servers])))})
+	return f.v.With(Values{Copies: strconv.Itoa(len(parse.List(f.v[Servers])))})
 }
 
 // fitMembers reduces the archived options to either a list of servers or a number of copies. It drops lists that name a
@@ -89,7 +91,7 @@ func (f *fitting) withCopyCount() Values {
 func (f *fitting) fitMembers(given Values, servers []string) {
 	lacks := func(names ...string) string {
 		for _, name := range names {
-			for _, id := range splitList(f.v[name]) {
+			for _, id := range parse.List(f.v[name]) {
 				if f.v.isOn(name) && !slices.Contains(servers, id) {
 					return "this cluster has no server " + id
 				}

@@ -13,6 +13,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -30,30 +31,13 @@ type kind interface {
 	format(value any) string
 }
 
-// meansOff reports whether text is one of the words that turn off a numeric, time or schedule option. Options that take
-// a name or a label accept only "off", because the other words could be real names.
-func meansOff(text string) bool {
-	return slices.Contains([]string{Off, "0", "no", "none", "false", "never", "disabled"}, strings.ToLower(text))
-}
-
-// meansEndless reports whether text asks for no bound, as "unlimited" does. Such a word turns a limit or an interval
-// off, but for a retention it means the longest time.
-func meansEndless(text string) bool {
-	return slices.Contains([]string{"unlimited", "infinite", "forever"}, strings.ToLower(text))
-}
-
 // nameWarning returns a warning if the user gave a tag or label such as "none" or "unlimited", and otherwise "". The
 // user probably meant to lift the restriction, but the word would become a name that the servers must have.
 func nameWarning(what, text string) string {
-	if meansOff(text) || meansEndless(text) {
+	if parse.MeansOff(text) || parse.MeansEndless(text) {
 		return "the name of a " + what + " that the servers must have; for no restriction type off"
 	}
 	return ""
-}
-
-// splitList splits a list at commas and spaces.
-func splitList(text string) []string {
-	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
 }
 
 type copies struct{}
@@ -80,9 +64,9 @@ type period struct {
 var inMinutes = regexp.MustCompile(`^(\d+) *([mM])$`)
 
 func (p period) parse(text string) (any, string, error) {
-	d, ok := units.ParseDuration(text)
-	switch off := meansOff(text) || meansEndless(text) || ok && d == 0; {
-	case p.retention && meansEndless(text):
+	d, ok := parse.Duration(strings.ToLower(text)) // "6M" counts as minutes, with the warning below
+	switch off := parse.MeansOff(text) || parse.MeansEndless(text) || ok && d == 0; {
+	case p.retention && parse.MeansEndless(text):
 		return int64(p.most / time.Second), units.Period(p.most) + ", the longest time", nil
 	case off && p.zeroMisleads && (ok || text == "0"):
 		return int64(0), "off (never), not as at once; the shortest time is " + units.Period(p.least), nil
@@ -135,7 +119,7 @@ var (
 
 func (requests) parse(text string) (any, string, error) {
 	number := strings.TrimSpace(strings.TrimSuffix(strings.TrimSuffix(strings.ToLower(text), "/s"), "iops"))
-	if meansOff(number) || meansEndless(number) {
+	if parse.MeansOff(number) || parse.MeansEndless(number) {
 		return int64(0), "", nil
 	}
 	if grouped.MatchString(number) {
@@ -172,7 +156,7 @@ var (
 
 func (rate) parse(text string) (any, string, error) {
 	amount := perSecond.ReplaceAllString(text, "")
-	if meansOff(amount) || meansEndless(amount) {
+	if parse.MeansOff(amount) || parse.MeansEndless(amount) {
 		return int64(0), "", nil
 	}
 	divisor := int64(1)
@@ -205,13 +189,13 @@ type plan struct{}
 var beforeCount = regexp.MustCompile(`\s*[:=]\s*`)
 
 func (plan) parse(text string) (any, string, error) {
-	if meansOff(text) {
+	if parse.MeansOff(text) {
 		return "", "", nil
 	}
-	if meansEndless(text) {
+	if parse.MeansEndless(text) {
 		return nil, "", fmt.Errorf("a schedule keeps at most %d snapshots; want one such as hourly:24,daily:365, or off", schedule.KeptMax)
 	}
-	words := splitList(beforeCount.ReplaceAllString(strings.ToLower(strings.ReplaceAll(text, ";", ",")), ":"))
+	words := parse.List(beforeCount.ReplaceAllString(strings.ToLower(strings.ReplaceAll(text, ";", ",")), ":"))
 	if len(words) == 0 {
 		return nil, "", errors.New("want a schedule such as hourly:24,daily:7, or off")
 	}
@@ -226,7 +210,7 @@ type choice []string
 
 func (c choice) parse(text string) (any, string, error) {
 	word := strings.ToLower(text)
-	if meansOff(word) {
+	if parse.MeansOff(word) {
 		word = Off
 	}
 	if !slices.Contains(c, word) {
@@ -256,7 +240,7 @@ func (yesNo) format(value any) string { return map[bool]string{true: "yes", fals
 type servers struct{}
 
 func (servers) parse(text string) (any, string, error) {
-	ids := splitList(text)
+	ids := parse.List(text)
 	if len(ids) == 0 {
 		return nil, "", errors.New("want the ids of servers, such as a,b,c")
 	}
@@ -269,7 +253,7 @@ func (servers) format(value any) string { return strings.Join(value.([]string), 
 type tags struct{}
 
 func (tags) parse(text string) (any, string, error) {
-	list := splitList(text)
+	list := parse.List(text)
 	switch {
 	case strings.EqualFold(text, Off):
 		return []string{}, "", nil

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 )
 
@@ -112,7 +112,7 @@ func PlacementOf(p roster.Placement) *client.Placement {
 	if p == (roster.Placement{}) {
 		return nil
 	}
-	return &client.Placement{HealAfterSeconds: int64(p.HealAfter.Seconds()), Tags: placement.Split(p.Tags), Apart: p.Apart}
+	return &client.Placement{HealAfterSeconds: int64(p.HealAfter.Seconds()), Tags: parse.List(p.Tags), Apart: p.Apart}
 }
 
 // Stored holds volume options in the types that the roster uses. A zero or nil field means that the option was not

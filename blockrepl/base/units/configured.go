@@ -4,19 +4,21 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 )
 
 // Duration is a time.Duration, written "2s" in the configuration.
 type Duration time.Duration
 
 // ErrDuration says how a Duration is written.
-var ErrDuration = errors.New(`use a number with ms, s, m or h, such as "2s", "500ms" or "1m"`)
+var ErrDuration = errors.New(`use a number with ms, s, m, h or d, such as "2s", "500ms" or "7d"`)
 
-// UnmarshalText parses the format of time.ParseDuration. It rejects a number without a unit, which is ambiguous. The
+// UnmarshalText parses the format of parse.Duration. It rejects a number without a unit, which is ambiguous. The
 // TOML decoder also passes numbers as text.
 func (d *Duration) UnmarshalText(text []byte) error {
-	parsed, err := time.ParseDuration(string(text))
-	if err != nil {
+	parsed, ok := parse.Duration(string(text))
+	if !ok {
 		return fmt.Errorf("duration %q: %w", text, ErrDuration)
 	}
 	*d = Duration(parsed)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
@@ -115,7 +116,7 @@ func (h *Healer) copies(ctx context.Context, match func(Image) bool) (list []rel
 	}
 	known := map[record.VolumeID]relocate.Copy{}
 	for _, o := range observe(ctx, h.find(ids...)) {
-		c := relocate.Copy{Tags: placement.Split(o.status.Config.Tags), SizeBytes: o.status.Size}
+		c := relocate.Copy{Tags: parse.List(o.status.Config.Tags), SizeBytes: o.status.Size}
 		if o.status.State == health.FailedHere {
 			c.Unreadable = "its image has failed"
 		} else {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -440,7 +441,7 @@ func (o *observed) event(kind client.EventKind, m roster.Move, text, reason stri
 // describe converts the volume to a placement.Volume. It leaves DataBytes zero.
 func (o *observed) describe() *placement.Volume {
 	r := &o.status.Config
-	v := &placement.Volume{Name: o.Name(), SizeBytes: o.status.Size, Tags: placement.Split(r.Tags), Apart: r.Apart}
+	v := &placement.Volume{Name: o.Name(), SizeBytes: o.status.Size, Tags: parse.List(r.Tags), Apart: r.Apart}
 	lists := map[roster.Role]*[]string{roster.Copy: &v.Copies, roster.Witness: &v.Witnesses, roster.Async: &v.Async}
 	for _, m := range r.Members {
 		if list := lists[m.Role]; list != nil {

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -31,7 +32,7 @@ func (l *Volumes) PlaceNear(ctx context.Context, e *datadir.Entry, force bool, s
 }
 
 func (l *Volumes) place(ctx context.Context, e *datadir.Entry, q placement.Request, copies, witnesses int, force bool, servers []placement.Server, rng *rand.Rand) error {
-	q.Tags = placement.Split(e.Placement.Tags)
+	q.Tags = parse.List(e.Placement.Tags)
 	q.Apart = e.Placement.Apart
 	if !filepath.IsAbs(e.Image) { // an image that the operator has placed lies on none of the disks
 		q.SizeBytes = e.Size

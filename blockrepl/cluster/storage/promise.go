@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
-	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -52,7 +52,7 @@ func (h guardServer) SpaceRequest(p *overcommit.Promise) (c reservation.SpaceReq
 // promiseOf returns the space to reserve for a new volume. needed is false if the operator has chosen the image's path,
 // or if the volume is a finished clone, which takes over the space of its NAME.partial volume.
 func promiseOf(e *datadir.Entry) (p overcommit.Promise, needed bool) {
-	p = overcommit.Promise{Volume: e.UUID, SizeBytes: e.Size, Tags: placement.Split(e.Placement.Tags), Source: e.Template.Source}
+	p = overcommit.Promise{Volume: e.UUID, SizeBytes: e.Size, Tags: parse.List(e.Placement.Tags), Source: e.Template.Source}
 	return p, !filepath.IsAbs(e.Image) && !wire.Prefilled(e.UUID)
 }
 
@@ -105,7 +105,7 @@ func (s *Storage) ReserveForMember(ctx context.Context, v *volume.Volume, id rec
 		return overcommit.Reservation{}, nil
 	}
 	d, _ := s.Directory.Metadata().Volume(v.UUID()) // ask the directory too, because a witness does not know the volume's size
-	p := overcommit.Promise{Volume: v.UUID(), SizeBytes: max(v.State().Size, v.Options().Size, d.Size), Tags: placement.Split(r.Placement.Tags), DataBytes: 1}
+	p := overcommit.Promise{Volume: v.UUID(), SizeBytes: max(v.State().Size, v.Options().Size, d.Size), Tags: parse.List(r.Placement.Tags), DataBytes: 1}
 	if v.Image != nil && v.State().Consistent { // without a consistent local copy, the new member asks the master for the amount later
 		p.DataBytes = max(1, v.DataBytes())
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -160,7 +161,7 @@ func (s *Storage) needsSpace(e *datadir.Entry, path string) (bytes int64, err er
 func (s *Storage) shares(v *volume.Volume, path, tags string) bool {
 	switch {
 	case s.host.Disks.Several():
-		return hasTags(placement.FindDisk(s.host.Reservations.Forecast(record.VolumeID{}).Disks(), s.sharingDisk(v)), s.ownTags(), placement.Split(tags))
+		return hasTags(placement.FindDisk(s.host.Reservations.Forecast(record.VolumeID{}).Disks(), s.sharingDisk(v)), s.ownTags(), parse.List(tags))
 	case s.host.Disks.Linked(v.Path()):
 		return s.sharingDisk(v) != ""
 	}

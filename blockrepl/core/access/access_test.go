@@ -73,7 +73,7 @@ func TestContextWithoutIdentityHasNoRights(t *testing.T) {
 }
 
 func TestPatternsMatchNames(t *testing.T) {
-	p, err := ParsePatterns("web-*,db?")
+	p, err := ParsePatterns("web-*, db?")
 	if err != nil {
 		t.Fatal(err)
 	}

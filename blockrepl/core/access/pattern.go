@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
@@ -16,9 +17,12 @@ const PatternsMax = 32
 // Patterns match no name.
 type Patterns []string
 
-// ParsePatterns parses patterns that are separated by commas.
+// ParsePatterns parses patterns that are separated by commas or spaces.
 func ParsePatterns(text string) (Patterns, error) {
-	p := Patterns(strings.Split(text, ","))
+	p := Patterns(parse.List(text))
+	if strings.Contains(","+strings.Join(strings.Fields(text), "")+",", ",,") {
+		p = append(p, "") // for Check to refuse, because a script's unset variable may have left the gap
+	}
 	if err := p.Check(); err != nil {
 		return nil, err
 	}

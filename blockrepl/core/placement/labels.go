@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 )
 
 // The labels of a server's place (location) by which placement always spreads a volume's members. Any other label
@@ -60,7 +62,7 @@ func CheckPlace(place map[string]string) error {
 // ParsePlace parses a place such as "zone=north,rack=r7".
 func ParsePlace(text string) (map[string]string, error) {
 	place := map[string]string{}
-	for _, pair := range Split(text) {
+	for _, pair := range parse.List(text) {
 		label, value, ok := strings.Cut(pair, "=")
 		if _, twice := place[label]; !ok || twice {
 			return nil, fmt.Errorf("place %q: want each label once, as in zone=north,rack=r7", text)
@@ -68,9 +70,4 @@ func ParsePlace(text string) (map[string]string, error) {
 		place[label] = value
 	}
 	return place, CheckPlace(place)
-}
-
-// Split splits a list at commas and spaces.
-func Split(text string) []string {
-	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' || r == ' ' })
 }

@@ -32,7 +32,7 @@ func TestCloneLeavesTheServersOfItsSourceOnlyIfTheyAreFuller(t *testing.T) {
 		{"zones stay apart", "a zone=n; b zone=s volumes=5; c zone=w volumes=5; d zone=n; e zone=s", true, "a c e"},
 	} {
 		for seed := range uint64(20) {
-			if got := strings.Join(placeClone(t, parse(c.servers), c.spread, seed), " "); got != c.want {
+			if got := strings.Join(placeClone(t, parseServers(c.servers), c.spread, seed), " "); got != c.want {
 				t.Errorf("%s: got %s, want %s (seed %d)", c.name, got, c.want, seed)
 			}
 		}
@@ -40,7 +40,7 @@ func TestCloneLeavesTheServersOfItsSourceOnlyIfTheyAreFuller(t *testing.T) {
 }
 
 func TestFortyClonesSpreadOverSixServers(t *testing.T) {
-	servers := parse("a volumes=1; b volumes=1; c volumes=1; d; e; f")
+	servers := parseServers("a volumes=1; b volumes=1; c volumes=1; d; e; f")
 	copies := map[string]int{}
 	for seed := range uint64(40) {
 		for _, id := range placeClone(t, servers, true, seed) {

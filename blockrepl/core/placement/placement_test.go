@@ -12,8 +12,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 )
 
-// parse reads servers such as "a zone=n ssd used=50; b busy". Every disk has 100 bytes.
-func parse(text string) (servers []Server) {
+// parseServers reads servers such as "a zone=n ssd used=50; b busy". Every disk has 100 bytes.
+func parseServers(text string) (servers []Server) {
 	for line := range strings.SplitSeq(text, ";") {
 		words := strings.Fields(line)
 		s := Server{ID: words[0], Place: map[string]string{}, Load: Load{TotalBytes: 100, FreeBytes: 100}}
@@ -76,7 +76,7 @@ func TestChoose(t *testing.T) {
 	} {
 		outcomes, rng := map[string]bool{}, rand.New(rand.NewPCG(1, 1))
 		for range 100 {
-			id, err := Choose(parse(c.servers), c.q, rng)
+			id, err := Choose(parseServers(c.servers), c.q, rng)
 			if err != nil {
 				id = err.Error()
 			}
@@ -185,7 +185,7 @@ func TestLevelConverges(t *testing.T) {
 func TestPlansRespectSpaceTagsAndFixedMembers(t *testing.T) {
 	volumes := slices.Repeat([]Volume{{SizeBytes: 60, DataBytes: 60, Copies: []string{"a"}, Tags: []string{"ssd"}}}, 3)
 	volumes[0].Fixed = map[string]string{"a": "pinned"}
-	servers := parse("a; b ssd; c")
+	servers := parseServers("a; b ssd; c")
 	plan := Drain(servers, volumes, "a", seeded(t))
 	if got, want := fmt.Sprintln(plan[0].Err, plan[1].To, plan[2].Err), "pinned b no other server fits: too little space (b), no tag ssd (c)\n"; got != want {
 		t.Errorf("drain: got %q, want %q", got, want)

@@ -28,7 +28,7 @@ func TestReplace(t *testing.T) {
 			"no other server fits: too little space beside former copies or removed volumes (d), draining (e), no tag ssd (w)"},
 	} {
 		v := Volume{DataBytes: 10, Tags: []string{"ssd"}, Copies: []string{"a", "c"}, Witnesses: []string{"w"}}
-		step, err := v.Replace(parse("a ssd; c ssd; "+k.servers), k.m, rand.New(rand.NewPCG(1, 1)))
+		step, err := v.Replace(parseServers("a ssd; c ssd; "+k.servers), k.m, rand.New(rand.NewPCG(1, 1)))
 		got := step.From + " to " + step.To
 		if err != nil {
 			got = err.Error()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/urfave/cli/v2"
@@ -89,8 +90,8 @@ func (r *pruneReport) add(p archive.Pruned) {
 
 // newPruner checks the flags of `backup prune`, and opens the archive.
 func newPruner(c *cli.Context) (p *archive.Pruner, err error) {
-	age, isDuration := units.ParseDuration(c.String("keep"))
-	removed, removedIsDuration := units.ParseDuration(c.String("keep-removed"))
+	age, isDuration := parse.Duration(c.String("keep"))
+	removed, removedIsDuration := parse.Duration(c.String("keep-removed"))
 	switch {
 	case c.String("archive") == "":
 		return nil, term.Usagef("backup prune: name the archive with --archive URL")

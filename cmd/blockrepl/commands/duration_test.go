@@ -13,7 +13,7 @@ import (
 
 // Bug: an option that was set to a number without a unit was "parse error".
 func TestEveryDurationOptionDescribesItsFormat(t *testing.T) {
-	const want = `use a number with ms, s, m or h, such as "2s", "500ms" or "1m"; see`
+	const want = `use a number with ms, s, m, h or d, such as "2s", "500ms" or "7d"; see`
 	tried := 0
 	walk(newApp(io.Discard, io.Discard).Commands, nil, func(words []string, c *cli.Command) {
 		for _, f := range c.Flags {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -84,7 +85,7 @@ func cordonRequest(c *cli.Context, undo bool) (client.CordonRequest, error) {
 	q := client.CordonRequest{Servers: c.Args().Slice(), All: c.Bool("all"), Undo: undo, NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
 	q.AcceptOutage = c.Bool("accept-outage")
 	text := c.String("maintenance")
-	length, valid := units.ParseDuration(text)
+	length, valid := parse.Duration(text)
 	switch {
 	case q.All == (len(q.Servers) > 0):
 		return q, term.Usagef("server %s: give either SERVER or --all", c.Command.Name)

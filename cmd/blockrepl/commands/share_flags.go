@@ -8,6 +8,7 @@ import (
 	"os"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/urfave/cli/v2"
 )
@@ -98,7 +99,7 @@ func setShareRequest(c *cli.Context) (q client.SetShareRequest, err error) {
 
 // flagValues returns the values of a flag that may be repeated, and that may have several values with commas between them.
 func flagValues(c *cli.Context, flag string) []string {
-	return strings.FieldsFunc(strings.Join(c.StringSlice(flag), ","), func(r rune) bool { return r == ',' })
+	return parse.List(strings.Join(c.StringSlice(flag), ","))
 }
 
 func allowedNetworks(c *cli.Context) (list []netip.Prefix, err error) {

@@ -122,7 +122,7 @@ func TestConfigurationMistakesAreNamed(t *testing.T) {
 		{"log", "cluster", "log = \"xml\"\ncluster", "want text or json"},
 		{"log level", "cluster", "log_level = \"loud\"\ncluster", "want debug, info, warn or error"},
 		{"timeout", "cluster", "peer_timeout = \"1ms\"\ncluster", "want 100ms to 10m"},
-		{"timeout without unit", "cluster", "peer_timeout = \"2\"\ncluster", `duration "2": use a number with ms, s, m or h, such as "2s", "500ms" or "1m"`},
+		{"timeout without unit", "cluster", "peer_timeout = \"2\"\ncluster", `duration "2": use a number with ms, s, m, h or d, such as "2s", "500ms" or "7d"`},
 		{"timeout that is a number", "cluster", "io_timeout = 60\ncluster", `key "io_timeout": duration "60": use a number with ms`},
 		{"timeout without quotes", "cluster", "peer_timeout = 2s # short\ncluster", `:2: put a number with a unit in quotes, such as "2s"`},
 		{"one address without brackets", `nbd     = [`, `nbd = "127.0.0.1:1" #`, `key "nbd": want a list`},

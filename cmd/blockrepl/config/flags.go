@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
@@ -103,7 +104,7 @@ func (c *Config) overrideLists(ctx *cli.Context) error {
 		c.Overcommit = limit
 	}
 	if text := ctx.String("tags"); text != "" {
-		c.Tags = placement.Split(text)
+		c.Tags = parse.List(text)
 	}
 	if list := values(ctx, "nbd"); len(list) > 0 {
 		c.NBD = nil

@@ -12,8 +12,9 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 )
 
@@ -117,12 +118,12 @@ func parseOptions(args []string) (o options, err error) {
 	flags.IntVar(&o.metricsPort, "metrics-port", 10812, "")
 	flags.StringVar(&o.probe, "probe", "127.0.0.1:10815", "")
 	flags.Func("storage-nodes", "", func(text string) (err error) {
-		o.storageNodes, err = parseLabels(placement.Split(text))
+		o.storageNodes, err = parseLabels(parse.List(text))
 		return err
 	})
 	settings := flags.String("settings", "", "")
-	flags.DurationVar(&o.retireAfter, "retire-after", time.Minute, "")
-	flags.DurationVar(&o.upgradeWait, "upgrade-wait", 24*time.Hour, "")
+	flags.TextVar((*units.Duration)(&o.retireAfter), "retire-after", units.Duration(time.Minute), "")
+	flags.TextVar((*units.Duration)(&o.upgradeWait), "upgrade-wait", units.Duration(units.Day), "")
 	flags.IntVar(&o.user, "user", 65532, "")
 	flags.BoolVar(&o.version, "version", false, "")
 	if err := flags.Parse(args); err != nil || o.version {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 )
 
@@ -63,7 +64,7 @@ func (n *node) place() map[string]string {
 }
 
 func (n *node) tags() ([]string, error) {
-	tags := placement.Split(n.Metadata.Annotations[tagsAnnotation])
+	tags := parse.List(n.Metadata.Annotations[tagsAnnotation])
 	if err := placement.CheckTags(tags); err != nil {
 		return nil, fmt.Errorf("the annotation %s of node %s: %w", tagsAnnotation, n.Metadata.Name, err)
 	}
