@@ -49,7 +49,12 @@ func retirements(s *client.ClusterStatus, away []string, removed string) (steps 
 	var removals, restores []string // commands for the volumes that lose every copy; restore --all leaves those out once they are removed
 	for i := range s.ClusterVolumes {
 		v := &s.ClusterVolumes[i]
-		switch more, survives := overview.Abandon(s, v); {
+		advice, survives := overview.Abandon(s, v)
+		var more []string
+		for _, step := range advice {
+			more = append(more, step.Text)
+		}
+		switch {
 		case v.State == client.StateUnreachable:
 		case !survives:
 			removals, restores = append(removals, more...), append(restores, "blockrepl backup restore "+v.Name)

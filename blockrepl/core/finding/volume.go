@@ -77,9 +77,20 @@ func OfVolume(v *client.ClusterVolume) List {
 	if len(v.Findings) > 0 || v.Reason == "" && v.Next == "" {
 		return slices.Clone(v.Findings)
 	}
-	l := FromReasons(v.State, v.Reason, v.Reasons)
-	l[0].Next = Quote(v.Next)
-	return l.AboutVolume(v.Name, v.State)
+	return FromReasons(v.State, v.Reason, v.Reasons).Advised(v.State, Quote(v.Next)).AboutVolume(v.Name, v.State)
+}
+
+// Advised returns the list with next as its first advice. That is for advice which answers a volume's state as a whole.
+func (l List) Advised(state client.VolumeState, next client.Advice) List {
+	switch {
+	case next.Text == "" || next.Text == l.Next().Text:
+		return l
+	case len(l) == 0:
+		return List{New(KindOfState(state), "", next)}
+	}
+	l = slices.Clone(l)
+	l[0].Next = next
+	return l
 }
 
 // Reasons renders the findings in the form of release 0.5.0. It returns nil if that release knows none of their kinds.

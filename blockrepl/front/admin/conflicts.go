@@ -2,11 +2,11 @@ package admin
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -46,14 +46,11 @@ func (d *API) markConflicts(s *client.ClusterStatus) {
 		for _, name := range names {
 			if v := &s.ClusterVolumes[i]; len(holders[name]) > 1 {
 				c := lifecycle.ConflictError{Name: name, IDs: holders[name]}
-				v.Reason = strings.TrimSuffix(c.Reason()+"; "+v.Reason, "; ")
-				v.Next = "rename one: blockrepl volume rename " + name + "~" + v.UUID[:8] + " NAME"
-				if v.Reasons != nil {
-					v.Reasons = append([]client.Reason{{Text: c.Reason()}}, v.Reasons...)
-				}
+				next := finding.Advise("rename one: %v", finding.Run("volume rename", name+"~"+v.UUID[:8], "NAME"))
 				if v.State == client.StateHealthy {
 					v.State = client.StateDegraded
 				}
+				finding.SetVolume(v, slices.Insert(finding.OfVolume(v), 0, finding.New(finding.NameConflict, c.Reason(), next)))
 			}
 		}
 	}

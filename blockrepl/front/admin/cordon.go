@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -122,8 +123,10 @@ func refuseOutages(poll *client.ClusterStatus, leaving []string, outages []overv
 
 // explainMaintenance rewrites the reason and the advice for a server that is down during its announced maintenance.
 func explainMaintenance(s *client.ServerStatus) {
-	s.Reason = "the server is away for its maintenance: " + s.Reason
-	s.Next = fmt.Sprintf("start the server when the work is done, then: blockrepl server uncordon %s", s.Server)
+	amendAbsence(s, func(f *client.Finding) {
+		f.Text = "the server is away for its maintenance: " + f.Text
+		f.Next = finding.Advise("start the server when the work is done, then: %v", finding.Run("server uncordon", s.Server))
+	})
 }
 
 // addCordons adds each server's cordon to the result of a poll. It reads this server's directory, which also knows the

@@ -1,12 +1,12 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -62,15 +62,19 @@ func (t *diagnosis) move(m *client.CopyMove) {
 	if m == nil {
 		return
 	}
+	next := finding.None
 	text := m.From + " is queued for replacement"
 	switch {
 	case m.State == client.MoveBlocked:
 		text = m.From + " is not being replaced: " + m.Reason
-		t.Words.Next = cmp.Or(m.Next, t.Words.Next)
+		if m.Next != "" {
+			t.list = t.list.WithoutAdvice()
+			next = finding.Quote(m.Next)
+		}
 	case m.State == client.MoveRunning:
 		text = m.To + " is replacing " + m.From
 		if t.State == client.StateDegraded && m.Reason == "" {
-			t.Words.Next = ""
+			t.list = t.list.WithoutAdvice()
 		}
 		if m.Reason != "" {
 			text += ", but " + m.Reason
@@ -78,5 +82,5 @@ func (t *diagnosis) move(m *client.CopyMove) {
 	case m.LeftSeconds > 0:
 		text = fmt.Sprintf("%s will be replaced within %d min", m.From, (m.LeftSeconds+59)/60)
 	}
-	t.Seen = append(t.Seen, text)
+	t.list = append(t.list, finding.New(finding.Replacement, text, next))
 }

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // explainIgnored words the trouble of the servers that the plugs have marked as too old for a feature.
@@ -9,11 +10,12 @@ func explainIgnored(servers []client.ServerStatus) {
 	for i := range servers {
 		s := &servers[i]
 		if s.IgnoresProjects {
-			addTrouble(s, "it runs release 0.4.0, which ignores the projects and their quotas", "upgrade blockrepl on server "+s.Server)
+			finding.AddToServer(s, finding.New(finding.IgnoredProjects, "it runs release 0.4.0, which ignores the projects and their quotas",
+				finding.Manual("upgrade blockrepl on server "+s.Server)))
 		}
 		if s.IgnoresShares {
-			addTrouble(s, "it runs release 0.4.0, so a share stops while that server is its volume's master, and other clients can write to the volume there",
-				"upgrade blockrepl on server "+s.Server+", or remove the shares")
+			finding.AddToServer(s, finding.New(finding.IgnoredProjects, "it runs release 0.4.0, so a share stops while that server is its volume's master, and other clients can write to the volume there",
+				finding.Manual("upgrade blockrepl on server "+s.Server+", or remove the shares")))
 		}
 	}
 }

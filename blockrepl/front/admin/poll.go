@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
@@ -137,7 +138,7 @@ func noteClock(s *client.ServerStatus, off trust.Offset) {
 		next = fmt.Sprintf("either may be wrong: synchronize the clocks of servers %s and %s, for example with NTP", off.Of, s.Server)
 	}
 	s.ClockAheadSeconds = off.Ahead.Round(time.Second).Seconds()
-	addTrouble(s, "its clock is "+off.String(), next)
+	finding.AddToServer(s, finding.New(finding.WrongClock, "its clock is "+off.String(), finding.Manual(next)))
 }
 
 // PollStatus collects the status of all servers and volumes. Unresponsive servers are listed as such. The volume
@@ -179,7 +180,7 @@ func (d *API) poll(ctx context.Context, of *scope) (client.ClusterStatus, []over
 			// A partial poll adds this advice only if a volume is unreachable without the server, because
 			// otherwise the advice depends on volumes that were not polled.
 			if whole || overview.IsMissed(&out, s.Server) {
-				s.Next += "; " + overview.IfGone(&out, s.Server)
+				amendAbsence(s, func(f *client.Finding) { f.Next = finding.Join("; ", f.Next, overview.IfGone(&out, s.Server)) })
 			}
 		}
 	}
@@ -204,6 +205,17 @@ func (d *API) poll(ctx context.Context, of *scope) (client.ClusterStatus, []over
 		v.Detail = d.detail(ctx, &own, v)
 	}
 	return out, reports
+}
+
+// amendAbsence changes the finding that says why a server has sent no report.
+func amendAbsence(s *client.ServerStatus, amend func(*client.Finding)) {
+	list := finding.OfServer(s)
+	for i := range list {
+		if list[i].Kind == finding.ServerDown || list[i].Kind == finding.ServerNotAsked {
+			amend(&list[i])
+		}
+	}
+	finding.SetServer(s, list)
 }
 
 // ask collects the reports of this server and the others. away lists the servers that sent none.

@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/pace"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -96,16 +97,13 @@ func (d *API) report(ctx context.Context, q *reportQuery) (client.Status, overvi
 	r.Server.UpSeconds = int64(use.Up.Seconds())
 	r.Server.FreeBytes = use.DataFree
 	r.SetLinks(d.server.Links())
-	r.Server.Reason, r.Server.Next = d.fullDisks(d.server.Host().All())
-	if why, next := d.server.Disks().Troubles(); len(why) > 0 {
-		r.Server.Reason = strings.TrimSuffix(strings.Join(why, "; ")+"; "+r.Server.Reason, "; ")
-		r.Server.Next = strings.TrimSuffix("on "+st.Server+": "+strings.Join(slices.Compact(next), "; ")+"; "+r.Server.Next, "; ")
-	}
+	finding.SetServer(&r.Server, slices.Concat(d.unusableDisks(), d.fullDisks(d.server.Host().All())))
 	if why, next := d.server.Storage().Leftovers.Troubles(); why != "" {
-		addTrouble(&r.Server, why, "on "+st.Server+": "+next)
+		finding.AddToServer(&r.Server, finding.New(finding.FoundImage, why, finding.Quote("on "+st.Server+": "+next)))
 	}
 	if err := d.server.Audit().Trouble(); err != nil {
-		addTrouble(&r.Server, "the audit trail cannot be written: "+err.Error(), "on "+st.Server+": free space in the data directory, or repair its disk")
+		finding.AddToServer(&r.Server, finding.New(finding.FailingAudit, "the audit trail cannot be written: "+err.Error(),
+			finding.Manual("on "+st.Server+": free space in the data directory, or repair its disk")))
 	}
 	for _, p := range d.host.Plugs {
 		if p.Report != nil {
@@ -113,12 +111,10 @@ func (d *API) report(ctx context.Context, q *reportQuery) (client.Status, overvi
 		}
 	}
 	if why, next := d.standby.Trouble(); why != "" {
-		addTrouble(&r.Server, why, next)
+		finding.AddToServer(&r.Server, finding.New(finding.FailingFollow, why, finding.Quote(next)))
 	}
 	if !q.Brief {
-		if why, next := snapshotRisk(d.server.Storage().SnapshotSpace()); why != "" {
-			addTrouble(&r.Server, why, next)
-		}
+		finding.AddToServer(&r.Server, snapshotRisk(d.server.Storage().SnapshotSpace())...)
 	}
 	for i, v := range volumes {
 		w := &r.Volumes[i]
@@ -129,39 +125,44 @@ func (d *API) report(ctx context.Context, q *reportQuery) (client.Status, overvi
 	return st, r
 }
 
-// addTrouble appends a reason and its advice to those of a server.
-func addTrouble(s *client.ServerStatus, why, next string) {
-	s.Reason = strings.TrimPrefix(s.Reason+"; "+why, "; ")
-	s.Next = strings.TrimPrefix(s.Next+"; "+next, "; ")
+// unusableDisks returns a finding for each of this server's disks that has failed or is not configured.
+func (d *API) unusableDisks() (list finding.List) {
+	why, next := d.server.Disks().Troubles()
+	for i := range why {
+		list = append(list, finding.New(finding.UnusableDisk, why[i], finding.Advise("on %s: %v", d.server.ID(), finding.Quote(next[i]))))
+	}
+	return list
 }
 
 // fullDisks describes this server's full disks and what to do about them, worded for a reader on another server. A full
 // disk is reported for the server, because it affects all local volumes.
-func (d *API) fullDisks(volumes []*volume.Volume) (why, next string) {
+func (d *API) fullDisks(volumes []*volume.Volume) (list finding.List) {
 	full := d.server.Host().FullDisks()
 	if len(full) == 0 || len(volumes) == 0 {
-		return "", ""
+		return nil
 	}
 	here := volumes[0].Local()
-	whys := make([]string, len(full))
 	here.Kept = d.server.Host().LargestRemoved()
-	for i, f := range full {
-		whys[i] = fmt.Sprintf("the disk of %s is full: %s are free, and writes need %s", f.Path, units.BytesInText(f.Free), units.BytesInText(f.Need))
+	for _, f := range full {
+		why := fmt.Sprintf("the disk of %s is full: %s are free, and writes need %s", f.Path, units.BytesInText(f.Free), units.BytesInText(f.Need))
+		list = append(list, finding.New(finding.FullDisk, why, finding.None))
 	}
-	return strings.Join(whys, "; "), spaceAdvice(explain.Speaker{Self: d.server.ID(), Away: true}, &here, full[0].Path)
+	list[0].Next = spaceAdvice(explain.Speaker{Self: d.server.ID(), Away: true}, &here, full[0].Path)
+	return list
 }
 
 // snapshotRisk warns that a server's disk will soon have no space for its named snapshots.
-func snapshotRisk(o reclaim.Outlook) (why, next string) {
+func snapshotRisk(o reclaim.Outlook) finding.List {
 	if !o.AtRisk() {
-		return "", ""
+		return nil
 	}
 	then := "the oldest are dropped"
 	if o.Held {
 		then = "snapshots that are not held are dropped, and then writes wait"
 	}
-	return fmt.Sprintf("snapshots take %s, and the journal's disk has %s left for them; after that %s", units.BytesInText(o.Named), units.BytesInText(o.Left()), then),
-		"add space, or remove the oldest snapshots; see `blockrepl snapshot list " + o.Largest + "`"
+	why := fmt.Sprintf("snapshots take %s, and the journal's disk has %s left for them; after that %s", units.BytesInText(o.Named), units.BytesInText(o.Left()), then)
+	next := finding.Advise("add space, or remove the oldest snapshots; see `%v`", finding.Run("snapshot list", o.Largest))
+	return finding.List{finding.New(finding.SnapshotsAtRisk, why, next)}
 }
 
 // about returns this server's status without its volumes.
@@ -212,8 +213,8 @@ func (d *API) inspect(ctx context.Context, v *volume.Volume) (client.VolumeStatu
 		if errors.Is(err, context.DeadlineExceeded) {
 			why = "the volume does not answer: it waits for a disk, or this server is overloaded"
 		}
-		st.Reason, st.Next = say.Text(why), say.Text(next)
-		return st, overview.Words{Seen: []string{away.Text(why)}, Next: away.Text(next)}
+		finding.SetCopy(&st, finding.List{finding.New(finding.Failed, say.Text(why), finding.Manual(say.Text(next)))})
+		return st, overview.WordsOf(finding.New(finding.Failed, away.Text(why), finding.Manual(away.Text(next))))
 	}
 	copyStatus(&st, &status)
 	if m, ok := status.Config.Member(d.server.ID()); ok && m.Role == roster.Witness {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/transfer"
@@ -26,7 +27,7 @@ func (t *diagnosis) snapshots(found []transfer.Finding) {
 		if f.Next != "" {
 			t.State, next = client.StateDegraded, t.say.Text(f.NextAt+"%s", f.Next)
 		}
-		t.add(t.say.Text(f.WhyAt+"%s", f.Why), next)
+		t.add(finding.MissingSnapshot, t.say.Text(f.WhyAt+"%s", f.Why), finding.Quote(next))
 	}
 }
 

@@ -1,9 +1,8 @@
 package admin
 
 import (
-	"strings"
-
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
@@ -16,13 +15,7 @@ import (
 func (d *API) addStandby(v *volume.Volume, st *client.VolumeStatus, away *overview.Words) {
 	status, why, next := d.standby.Status(v)
 	st.Standby = status
-	if len(why) == 0 {
-		return
-	}
-	st.Reason = strings.TrimPrefix(st.Reason+"; "+strings.Join(why, "; "), "; ")
-	away.Seen = append(away.Seen, why...)
-	if st.Next == "" {
-		st.Next = next
-		away.Next = next
+	for _, text := range why {
+		overview.AddFindings(st, away, finding.New(finding.KindOfStandby(status), text, finding.Quote(next)))
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
@@ -28,31 +29,28 @@ const (
 // archiveLate is the archive lag above which the status warns. A shorter lag may be just a restart.
 const archiveLate = 5 * time.Minute
 
-// diagnosis builds the reasons and advice of a volume's status. The embedded status supplies the other facts.
+// diagnosis builds the findings of a volume's status. The embedded status supplies the other facts.
 type diagnosis struct {
 	*client.VolumeStatus
-	say explain.Speaker
-	overview.Words
+	say  explain.Speaker
+	list finding.List
 }
 
-// diagnose sets the state, reasons and advice in st, and returns the texts. It starts with the state
+// diagnose sets the state and the findings in st, and returns the latter for a report. It starts with the state
 // machine's findings and then applies local problems, the worst last.
 func diagnose(st *client.VolumeStatus, here *volume.Local, status *replica.Status, say explain.Speaker) overview.Words {
 	t := &diagnosis{VolumeStatus: st, say: say}
-	t.State, t.Words.Next = client.VolumeState(status.State), say.Advice(status.Next)
-	if len(status.Reasons) > 0 {
-		t.Seen = []string{say.Reasons(status.Reasons)}
-		t.SetParts(t.Seen[0], typedReasons(say, status.Reasons)...)
-	}
+	t.State = client.VolumeState(status.State)
+	t.list = say.Findings(status)
 	if slices.ContainsFunc(status.Reasons, func(r health.Reason) bool { return r.Why == health.WhyRemoved }) {
 		// Replace the advice to edit the configuration, because the volume need not come from a [[volume]] section.
-		t.Words.Next = fmt.Sprintf("blockrepl volume remove %s --copy %s", t.Name, say.Self)
+		t.list = t.list.Advised(t.State, finding.Run("volume remove", t.Name, "--copy", say.Self.String()))
 	}
 	t.move(st.Move)
 	// Local problems override only these states, because the other states already carry advice.
 	fine := st.State == client.StateHealthy || st.State == client.StateDegraded || st.State == client.StateResyncing
 	if fine && here.JournalFull {
-		t.replaceStatus(client.StateSuspended, say.Text(journalFull), spaceAdvice(say, here, here.DataDir))
+		t.replaceStatus(client.StateSuspended, finding.NoSpace, say.Text(journalFull), spaceAdvice(say, here, here.DataDir))
 	}
 	// A new master whose image is full reports only that it waits for its disk, so the full image is reported for that
 	// reason too.
@@ -60,9 +58,9 @@ func diagnose(st *client.VolumeStatus, here *volume.Local, status *replica.Statu
 	switch {
 	case !here.ImageFull || !fine && !waits:
 	case here.GoesBack:
-		t.replaceStatus(client.StateSuspended, say.Text("{at}the volume is going back to a snapshot, and finds no space to keep its previous content, which is needed to undo the rollback"), spaceAdvice(say, here, here.DataDir))
+		t.replaceStatus(client.StateSuspended, finding.NoSpace, say.Text("{at}the volume is going back to a snapshot, and finds no space to keep its previous content, which is needed to undo the rollback"), spaceAdvice(say, here, here.DataDir))
 	default:
-		t.replaceStatus(client.StateSuspended, say.Text("the image's disk has no space for committed writes; reads on this server wait until there is space"), spaceAdvice(say, here, here.ImagePlace))
+		t.replaceStatus(client.StateSuspended, finding.NoSpace, say.Text("the image's disk has no space for committed writes; reads on this server wait until there is space"), spaceAdvice(say, here, here.ImagePlace))
 	}
 	if fine && t.leads() && here.GoesBack {
 		t.rollback(here.RollbackStall)
@@ -75,29 +73,14 @@ func diagnose(st *client.VolumeStatus, here *volume.Local, status *replica.Statu
 	t.snapshots(here.SnapshotFindings)
 	t.missing(here.Missing)
 	if here.Clash != "" {
-		t.add(say.Text("{at}%s", here.Clash), "")
+		t.add(finding.ClientClash, say.Text("{at}%s", here.Clash), finding.None)
 	}
 	if why := archiveTrouble(st.Archive); why != "" {
-		t.add(say.Text("{at}%s", why), "blockrepl backup status")
+		t.add(finding.LateArchive, say.Text("{at}%s", why), finding.Run("backup status"))
 		st.Archive.Late = true
 	}
-	st.Reason = t.Words.Reason()
-	st.Next = t.Words.Next
-	st.LocalReason = strings.Join(t.Local, "; ")
-	return t.Words
-}
-
-// typedReasons converts each of the state machine's reasons into a client.Reason of its own.
-func typedReasons(say explain.Speaker, reasons []health.Reason) (parts []client.Reason) {
-	for i, r := range reasons {
-		part := client.Reason{Text: say.Reasons(reasons[i : i+1])}
-		if r.Why == health.WhyOutOfSync && len(r.Servers) == 1 {
-			part.Kind = client.ReasonOutOfSync
-			part.Server = r.Servers[0].String()
-		}
-		parts = append(parts, part)
-	}
-	return parts
+	finding.SetCopy(st, t.list)
+	return overview.WordsOf(st.Findings...)
 }
 
 // archiveTrouble returns why a volume's archive needs attention, or "". Among the servers that can reach the archive,
@@ -136,58 +119,75 @@ func archiveLateness(a *client.ArchiveStatus) string {
 // rollback explains why clients cannot attach during a rollback.
 func (t *diagnosis) rollback(lost *volume.RollbackStall) {
 	if lost == nil {
-		t.add("the volume is going back to an earlier state; clients are let in when the rollback has finished", "")
+		t.add(finding.Rollback, "the volume is going back to an earlier state; clients are let in when the rollback has finished", finding.None)
 		return
 	}
-	var next []string
+	var next []client.Advice
+	undo := finding.Run("snapshot rollback", t.Name+"@"+lost.Undo)
 	if len(lost.Silent) > 0 {
-		next = append(next, fmt.Sprintf("start %s, or repair the network to it: then the rollback continues by itself", strings.Join(lost.Silent, " or ")))
+		next = append(next, finding.Advise("start %s, or repair the network to it: then the rollback continues by itself", strings.Join(lost.Silent, " or ")))
 	}
 	damaged := lost.Lost.Len() > 0
 	switch {
 	case lost.Undo != "" && next != nil:
-		next = append(next, fmt.Sprintf("if that server is gone for good, bring back what the volume held before: blockrepl snapshot rollback %s@%s", t.Name, lost.Undo))
+		next = append(next, finding.Advise("if that server is gone for good, bring back what the volume held before: %v", finding.Asserting("that server is gone for good", undo)))
 	case lost.Undo != "":
-		next = append(next, fmt.Sprintf("bring back what the volume held before: blockrepl snapshot rollback %s@%s", t.Name, lost.Undo))
+		next = append(next, finding.Advise("bring back what the volume held before: %v", undo))
 	case lost.Others:
-		next = append(next, fmt.Sprintf("go back to another snapshot: blockrepl snapshot list %s", t.Name))
+		next = append(next, finding.Advise("go back to another snapshot: %v", finding.Run("snapshot list", t.Name)))
 	case next == nil && !damaged:
-		next = append(next, fmt.Sprintf("restore the volume from an archive or a backup as another volume. This one holds a mixture of two states; to look for files in it: blockrepl snapshot rollback %s@-0s --accept-loss", t.Name))
+		next = append(next, finding.Advise("restore the volume from an archive or a backup as another volume. This one holds a mixture of two states; to look for files in it: %v",
+			finding.Asserting("you accept a mixture of two states", finding.Run("snapshot rollback", t.Name+"@-0s", "--accept-loss"))))
 	}
 	why := "no server that answers can show"
 	switch {
 	case damaged:
-		next = append(next, fmt.Sprintf("to finish the rollback with zeroes in place of the damaged blocks: blockrepl snapshot rollback %s@%d --accept-loss", t.Name, lost.To))
+		next = append(next, finding.Advise("to finish the rollback with zeroes in place of the damaged blocks: %v",
+			finding.Asserting("you accept zeroes in place of the damaged blocks", finding.Run("snapshot rollback", fmt.Sprintf("%s@%d", t.Name, lost.To), "--accept-loss"))))
 		why = fmt.Sprintf("is damaged at offset %d on every server that answers", lost.Lost.Lo)
 	case lost.Cause != "":
 		why = "cannot be read: " + lost.Cause
 	}
-	t.replaceStatus(client.StateSuspended, fmt.Sprintf("no client is let in: the volume is going back to what it held at record number %d, which %s", lost.To, why), strings.Join(next, "; "))
+	t.replaceStatus(client.StateSuspended, finding.Rollback, fmt.Sprintf("no client is let in: the volume is going back to what it held at record number %d, which %s", lost.To, why), finding.Join("; ", next...))
 }
 
 // spaceAdvice returns advice on freeing space at path. It also suggests deleting a removed volume for good, because
 // such a volume keeps its space for days.
-func spaceAdvice(say explain.Speaker, here *volume.Local, path string) string {
+func spaceAdvice(say explain.Speaker, here *volume.Local, path string) client.Advice {
 	next := say.Text(makeSpace, path)
 	if pool, ok := strings.CutPrefix(path, lvm.Prefix); ok {
 		next = say.Text("{on}free some space in thin pool %s, for example with lvextend", pool)
 	}
-	if here.Kept != "" {
-		next += fmt.Sprintf("; or, if nobody will ever need the removed volume %s again: blockrepl volume remove %s", here.Kept, here.Kept)
+	if here.Kept == "" {
+		return finding.Manual(next)
 	}
-	return next
+	return finding.Advise("%s; or, %v", next, finding.If("nobody will ever need the removed volume "+here.Kept+" again", finding.Run("volume remove", here.Kept)))
 }
 
-// replaceStatus replaces the volume's state, all its reasons and its advice with the given ones.
-func (t *diagnosis) replaceStatus(state client.VolumeState, why, next string) {
+// replaceStatus replaces the volume's state, and all its findings by one.
+func (t *diagnosis) replaceStatus(state client.VolumeState, kind client.FindingKind, why string, next client.Advice) {
 	t.State = state
-	t.Words = overview.Words{Local: []string{why}, Next: next}
+	t.list = nil
+	t.add(kind, why, next)
 }
 
-// add appends a reason, and sets the advice if there is none yet.
-func (t *diagnosis) add(why, next string) {
-	t.Local = append(t.Local, why)
-	t.Words.Next = cmp.Or(t.Words.Next, next)
+// add appends a finding about this server's own disks or clients.
+func (t *diagnosis) add(kind client.FindingKind, why string, next client.Advice) {
+	f := finding.New(kind, why, next)
+	f.Local = true
+	f.Server = t.say.Self.String()
+	t.list = append(t.list, f)
+}
+
+// overrule is like add, but withdraws the advice of the earlier findings.
+func (t *diagnosis) overrule(kind client.FindingKind, why string, next client.Advice) {
+	t.list = t.list.WithoutAdvice()
+	t.add(kind, why, next)
+}
+
+// promoteOn returns the advice to promote one of the servers.
+func (t *diagnosis) promoteOn(servers []string) client.Advice {
+	return finding.On(servers, finding.Run("volume promote", t.Name))
 }
 
 // others returns the volume's in-sync servers, except the given server.
@@ -203,21 +203,22 @@ func (t *diagnosis) late(here *volume.Local) {
 	if here.Late == "" {
 		return
 	}
-	next := t.say.Text("make the image available: the server opens it by itself within %s; if its path is wrong, correct the configuration and restart this server", here.Retry)
+	next := finding.Manual(t.say.Text("make the image available: the server opens it by itself within %s; if its path is wrong, correct the configuration and restart this server", here.Retry))
 	if here.DiskNext != "" {
-		next = t.say.Text("{at}%s", here.DiskNext)
+		next = finding.Quote(t.say.Text("{at}%s", here.DiskNext))
 	}
 	if others := t.others(t.say.Self.String()); t.leads() && len(others) > 0 {
-		next += fmt.Sprintf("; or promote another one that is in sync (%s): blockrepl volume promote %s --server %s", strings.Join(others, " "), t.Name, others[0])
+		next = finding.Advise("%v; or promote another one that is in sync (%s): %v", next, strings.Join(others, " "), finding.Run("volume promote", t.Name, "--server", others[0]))
 	}
-	why := t.say.Text("{at}%s", here.Late)
-	t.replaceStatus(t.State, why, next)
-	if fault := here.DiskFault; fault != nil {
-		parts := []client.Reason{{Kind: client.ReasonDisk, Server: t.say.Self.String(), Disk: fault.Disk, Text: t.say.Text("{at}%s", fault.Why), Next: next}}
-		if fault.Obstacle != "" {
-			parts = append(parts, client.Reason{Text: fault.Obstacle})
-		}
-		t.SetParts(why, parts...)
+	fault := here.DiskFault
+	if fault == nil {
+		t.replaceStatus(t.State, finding.ImageUnavailable, t.say.Text("{at}%s", here.Late), next)
+		return
+	}
+	t.replaceStatus(t.State, finding.Disk, t.say.Text("{at}%s", fault.Why), next)
+	t.list[0].Disk = fault.Disk
+	if fault.Obstacle != "" {
+		t.add(finding.ImageUnavailable, fault.Obstacle, finding.None)
 	}
 }
 
@@ -225,7 +226,7 @@ func (t *diagnosis) late(here *volume.Local) {
 // machine's reason, which distrusts the image until the scan ends.
 func (t *diagnosis) unseen(here *volume.Local, reasons []health.Reason) {
 	if here.Unseen != "" && slices.ContainsFunc(reasons, func(r health.Reason) bool { return r.Why == health.WhyNotBelieved && r.Text == here.Unseen }) {
-		t.replaceStatus(client.StateSuspended, t.say.Text("this server reads its image %s to see whether it is blank; then the volume comes into being by itself", here.Image), "")
+		t.replaceStatus(client.StateSuspended, finding.ImageUnavailable, t.say.Text("this server reads its image %s to see whether it is blank; then the volume comes into being by itself", here.Image), finding.None)
 	}
 }
 
@@ -235,13 +236,12 @@ func (t *diagnosis) hang(here *volume.Local) {
 	if here.Hangs == 0 || t.State != client.StateHealthy && t.State != client.StateDegraded && t.State != client.StateCatchingUp {
 		return
 	}
-	next := t.say.Text("repair the disk, then restart this server")
+	next := finding.Manual(t.say.Text("repair the disk, then restart this server"))
 	if others := t.others(t.Master); t.leads() && len(others) > 0 {
-		next = fmt.Sprintf("on another server in sync (%s): blockrepl volume promote %s; then %s", strings.Join(others, " "), t.Name, next)
+		next = finding.Advise("on another server in sync (%s): %v; then %v", strings.Join(others, " "), t.promoteOn(others), next)
 	}
 	t.State = client.StateSuspended
-	t.Words.Next = ""
-	t.add(t.say.Text("this server's image has not answered for %v; reads here wait for it, and in the end writes wait too", here.Hangs), next)
+	t.overrule(finding.ImageUnavailable, t.say.Text("this server's image has not answered for %v; reads here wait for it, and in the end writes wait too", here.Hangs), next)
 }
 
 // missing reports the files that this server would lack at its next start. Their advice replaces any other, because
@@ -251,8 +251,7 @@ func (t *diagnosis) missing(list []volume.Missing) {
 		if t.State == client.StateHealthy {
 			t.State = client.StateDegraded
 		}
-		t.Words.Next = ""
-		t.add(t.say.Text("{at}%s", m.Why), t.say.Text("{on}%s", m.Next))
+		t.overrule(finding.MissingFiles, t.say.Text("{at}%s", m.Why), finding.Quote(t.say.Text("{on}%s", m.Next)))
 	}
 }
 
@@ -262,8 +261,8 @@ func (t *diagnosis) unreadable(u *volume.Unreadable) {
 		return
 	}
 	if u.Reads > 0 {
-		t.add(t.say.Text("%d reads of this server's image failed, and no other server could answer them; the last error: %s", u.Reads, u.Last),
-			t.say.Text("bring another server in sync, then replace the disk of this server"))
+		t.add(finding.Damage, t.say.Text("%d reads of this server's image failed, and no other server could answer them; the last error: %s", u.Reads, u.Last),
+			finding.Manual(t.say.Text("bring another server in sync, then replace the disk of this server")))
 	}
 	waits := func(p client.PeerStatus) bool {
 		return p.Server == u.Stuck.String() && p.State == health.Resync.String()
@@ -272,9 +271,9 @@ func (t *diagnosis) unreadable(u *volume.Unreadable) {
 		return
 	}
 	// This overrides other advice, because nothing else unblocks the resync.
-	t.Words.Next = "write over these bytes from a client (what they held is lost), and the resync continues by itself"
+	next := finding.Manual("write over these bytes from a client (what they held is lost), and the resync continues by itself")
 	if others := t.others(t.Master); len(others) > 0 {
-		t.Words.Next = fmt.Sprintf("on another server in sync (%s), which has these bytes: blockrepl volume promote %s; then replace the disk of %s", strings.Join(others, " "), t.Name, t.Master)
+		next = finding.Advise("on another server in sync (%s), which has these bytes: %v; then replace the disk of %s", strings.Join(others, " "), t.promoteOn(others), t.Master)
 	}
-	t.add(fmt.Sprintf("the resync of %s cannot pass some unreadable bytes: %s", u.Stuck, u.Why), "")
+	t.overrule(finding.Damage, fmt.Sprintf("the resync of %s cannot pass some unreadable bytes: %s", u.Stuck, u.Why), next)
 }

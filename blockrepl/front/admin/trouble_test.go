@@ -62,10 +62,10 @@ func TestProblemsNameTheirServerWhenShownRemotely(t *testing.T) {
 		home := diagnose(&st, &c.here, c.status, say)
 		say.Away = true
 		away := diagnose(&st, &c.here, c.status, say)
-		if strings.Contains(home.Reason(), "zeta") || len(home.Local) != 1 || st.LocalReason != away.Reason() {
-			t.Errorf("%s: at home it says %q, %q", c.name, home.Reason(), st.LocalReason)
+		if strings.Contains(home.Findings.Reason(), "zeta") || len(home.Local) != 1 || st.LocalReason != away.Findings.Reason() {
+			t.Errorf("%s: at home it says %q, %q", c.name, home.Findings.Reason(), st.LocalReason)
 		}
-		if text := away.Reason() + "; " + away.Next; !strings.Contains(away.Reason(), "zeta") || regexp.MustCompile(`\b(this server|here)\b|\{`).MatchString(text) {
+		if text := away.Findings.Reason() + "; " + away.Next; !strings.Contains(away.Findings.Reason(), "zeta") || regexp.MustCompile(`\b(this server|here)\b|\{`).MatchString(text) {
 			t.Errorf("%s: elsewhere it says %q", c.name, text)
 		}
 	}

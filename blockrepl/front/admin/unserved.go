@@ -3,6 +3,7 @@ package admin
 import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 )
@@ -23,17 +24,14 @@ func (d *API) unserved(st *client.Status, s *selection) (words []overview.Words)
 		v := client.VolumeStatus{Name: u.Name, UUID: u.State.UUID.String(), SizeBytes: u.State.Size, Role: "failed", State: client.StateFailed,
 			Epoch: u.State.Epoch.String(), Authority: "operator", Clients: []client.ClientStatus{}, InSync: []string{}, Members: []string{},
 			Roster: []client.MemberStatus{}, Peers: []client.PeerStatus{}}
-		var there overview.Words
-		v.Reason, v.Next = whyUnserved(&u, say)
-		why, next := whyUnserved(&u, away)
-		there.Seen = []string{why}
-		there.Next = next
+		finding.SetCopy(&v, finding.List{whyUnserved(&u, say)})
 		st.Volumes = append(st.Volumes, v)
-		words = append(words, there)
+		words = append(words, overview.WordsOf(whyUnserved(&u, away)))
 	}
 	return words
 }
 
-func whyUnserved(u *storage.Unserved, say explain.Speaker) (why, next string) {
-	return say.Text("{at}it takes no part: %s", u.Why.Error()), say.Text("{on}copy this file from another server of the volume, and restart this one")
+func whyUnserved(u *storage.Unserved, say explain.Speaker) client.Finding {
+	return finding.New(finding.Failed, say.Text("{at}it takes no part: %s", u.Why.Error()),
+		finding.Manual(say.Text("{on}copy this file from another server of the volume, and restart this one")))
 }

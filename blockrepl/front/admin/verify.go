@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
@@ -128,7 +129,7 @@ func (t *diagnosis) scrubbed(here *volume.Local) {
 	}
 	degraded := func(why, next string) {
 		t.State = client.StateDegraded
-		t.add(t.say.Text("{at}%s", why), next)
+		t.add(finding.Damage, t.say.Text("{at}%s", why), finding.Quote(next))
 	}
 	if s := t.Scrub; s != nil && s.LostBytes > 0 {
 		degraded(fmt.Sprintf("reads of %s fail, because no copy in sync has them intact", rangesText(s.Lost, s.LostBytes)), t.lostAdvice(t.say.Self.String()))

@@ -6,19 +6,22 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// commands maps each kind of advice that is a command to the command line that the operator should type.
-var commands = map[health.Do]string{
-	health.DoStatus:    "blockrepl status {volume}",
-	health.DoPromote:   "blockrepl volume promote {volume}",
-	health.DoForget:    "blockrepl volume member exclude {volume} {id}",
-	health.DoTakeBack:  "blockrepl volume member exclude {volume} {id} --undo",
-	health.DoResolve:   "blockrepl volume resolve {volume} --winner {id}",
-	health.DoInit:      "blockrepl volume init {volume}",
-	health.DoAddMember: "blockrepl volume member add {volume} {id}",
+// operations maps each kind of advice that is a command to its operation, and to the arguments after the volume's name.
+var operations = map[health.Do]client.AdviceStep{
+	health.DoStatus:    {Operation: "status"},
+	health.DoPromote:   {Operation: "volume promote"},
+	health.DoForget:    {Operation: "volume member exclude", Arguments: []string{"{id}"}},
+	health.DoTakeBack:  {Operation: "volume member exclude", Arguments: []string{"{id}", "--undo"}},
+	health.DoResolve:   {Operation: "volume resolve", Arguments: []string{"--winner", "{id}"}},
+	health.DoInit:      {Operation: "volume init"},
+	health.DoAddMember: {Operation: "volume member add", Arguments: []string{"{id}"}},
 }
 
 // acts maps each kind of advice that is not a command to the text that the operator reads.
@@ -47,34 +50,71 @@ var acts = map[health.Do]string{
 }
 
 // Advice formats advice as one line, with "or" between alternatives and "then" between steps.
-func (s Speaker) Advice(list []health.Advice) string {
-	var b strings.Builder
+func (s Speaker) Advice(list []health.Advice) string { return s.Next(list).Text }
+
+// Next is like Advice, but also returns the operations with their arguments.
+func (s Speaker) Next(list []health.Advice) (all client.Advice) {
 	for i := range list {
 		if i > 0 && list[i].Then && list[i-1].Do == health.DoStop {
 			s.Passes = nil // The previous step stops this server, so it cannot forward the commands of later steps.
 		}
-		text := s.advice(&list[i])
-		switch {
-		case i == 0:
-		case list[i].Then:
-			b.WriteString("; then ")
-		case commands[list[i].Do] != "" && condition(&list[i], "") != "":
-			b.WriteString("; or, ")
-		default:
-			b.WriteString("; or ")
+		separator := "; or "
+		if list[i].Then {
+			separator = "; then "
+		} else if operations[list[i].Do].Operation != "" && condition(&list[i], "") != "" {
+			separator = "; or, "
 		}
-		b.WriteString(text)
+		all = finding.Join(separator, all, s.advice(&list[i]))
 	}
-	return b.String()
+	return all
 }
 
-// advice formats one step of a list of advice for the operator.
-func (s Speaker) advice(a *health.Advice) string {
-	text := cmp.Or(acts[a.Do], string(a.Do))
-	if command, ok := commands[a.Do]; ok {
-		where, flags := s.place(a)
-		text = strings.Join(slices.Concat([]string{before(a, s.list(a.Off, "and"), where) + command}, a.Flags, flags), " ")
+// advice returns one step of a list of advice.
+func (s Speaker) advice(a *health.Advice) client.Advice {
+	step, ok := operations[a.Do]
+	if !ok {
+		return finding.Quote(s.fill(cmp.Or(acts[a.Do], string(a.Do)), a))
 	}
+	arguments := []string{s.Volume}
+	for _, word := range step.Arguments {
+		arguments = append(arguments, s.fill(word, a))
+	}
+	where, flags := s.place(a)
+	run := finding.Run(step.Operation, slices.Concat(arguments, a.Flags, flags)...)
+	if flags == nil {
+		run = finding.On(s.targets(a), run)
+	}
+	off := s.list(a.Off, "and")
+	return finding.Advise("%s%v", s.fill(before(a, off, where), a), finding.Asserting(s.fill(assertion(a, off), a), run))
+}
+
+// targets returns the servers of which one must get the advised command, or nil if they are not known.
+func (s Speaker) targets(a *health.Advice) []string {
+	switch {
+	case a.Do == health.DoResolve:
+		return roster.Strings(a.Servers[:1])
+	case len(a.At) > 0:
+		return roster.Strings(a.At)
+	case a.Highest || s.Self.IsZero():
+		return nil
+	}
+	return []string{s.Self.String()}
+}
+
+// assertion returns the fact that the operator asserts by running the advised command, or "". off names the servers of
+// a.Off.
+func assertion(a *health.Advice, off string) string {
+	if fact := unverifiable(a, off); fact != "" {
+		return fact
+	}
+	if what := purpose(a); what != "" && (a.Loss || a.Do == health.DoResolve || a.Do == health.DoInit) {
+		return "you want to " + what
+	}
+	return ""
+}
+
+// fill replaces the placeholders in a template about a.
+func (s Speaker) fill(text string, a *health.Advice) string {
 	first := ""
 	id := ""
 	other := ""
@@ -154,15 +194,24 @@ func (s Speaker) place(a *health.Advice) (where string, flags []string) {
 // condition returns the clause that precedes an advised command and says when or why to run it, or "". off names the
 // servers of a.Off.
 func condition(a *health.Advice, off string) string {
-	switch what := purpose(a); {
-	case len(a.Off) == 1:
-		return "if " + off + " is off for good"
-	case len(a.Off) > 1:
-		return "if " + off + " are off for good"
-	case !a.Lost.IsZero():
-		return "if the earlier data of " + a.Lost.String() + " is gone for good"
-	case what != "" && (!a.Then || a.Do == health.DoResolve):
+	if fact := unverifiable(a, off); fact != "" {
+		return "if " + fact
+	}
+	if what := purpose(a); what != "" && (!a.Then || a.Do == health.DoResolve) {
 		return "to " + what
+	}
+	return ""
+}
+
+// unverifiable returns what must be true of other servers before the operator acts, or "".
+func unverifiable(a *health.Advice, off string) string {
+	switch {
+	case len(a.Off) == 1:
+		return off + " is off for good"
+	case len(a.Off) > 1:
+		return off + " are off for good"
+	case !a.Lost.IsZero():
+		return "the earlier data of " + a.Lost.String() + " is gone for good"
 	}
 	return ""
 }

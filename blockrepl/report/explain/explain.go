@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -33,6 +35,34 @@ type Speaker struct {
 func Status(v *replica.Status, passes func(record.ServerID) bool) (reason, next string) {
 	s := Speaker{Volume: v.Name, Self: v.Self, Passes: passes}
 	return s.Reasons(v.Reasons), s.Advice(v.Next)
+}
+
+// Findings returns a finding for each reason for a volume's state. The first has the advice.
+func (s Speaker) Findings(v *replica.Status) (list finding.List) {
+	state := client.VolumeState(v.State)
+	for i := range v.Reasons {
+		r := &v.Reasons[i]
+		f := finding.New(kindOf(r, state), s.reason(r), finding.None)
+		if f.Kind != finding.KindOfState(state) {
+			f.Server = r.Servers[0].String()
+		}
+		list = append(list, f)
+	}
+	return list.Advised(state, s.Next(v.Next))
+}
+
+// kindsAboutServer has the reasons that get a kind of their own if they are about one server.
+var kindsAboutServer = map[health.Why]client.FindingKind{
+	health.WhyOutOfSync: finding.OutOfSync,
+	health.WhySlow:      finding.SlowServer,
+	health.WhyNoSpace:   finding.NoSpace,
+}
+
+func kindOf(r *health.Reason, state client.VolumeState) client.FindingKind {
+	if kind, ok := kindsAboutServer[r.Why]; ok && len(r.Servers) == 1 {
+		return kind
+	}
+	return finding.KindOfState(state)
 }
 
 // Detail formats one reason for the log or a peer. The zero Reason yields "".

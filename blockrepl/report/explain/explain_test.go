@@ -165,11 +165,9 @@ func TestRefusalGivesReasonAndAdvice(t *testing.T) {
 func TestRemoteSentencesNeverSayThisServer(t *testing.T) {
 	away := speaker
 	away.Away = true
-	for _, table := range []map[health.Do]string{commands, acts} {
-		for do, text := range table {
-			if got := away.template(text); strings.Contains(strings.ToLower(got), "this server") {
-				t.Errorf("%s: %s", do, got)
-			}
+	for do, text := range acts {
+		if got := away.template(text); strings.Contains(strings.ToLower(got), "this server") {
+			t.Errorf("%s: %s", do, got)
 		}
 	}
 	for why, text := range reasons {
@@ -223,14 +221,14 @@ func TestEveryKindHasASentence(t *testing.T) {
 				t.Fatal(err)
 			}
 			do := health.Do(kind)
-			if typed == "Why" && reasons[health.Why(kind)] == "" && details[health.Why(kind)] == "" || typed == "Do" && acts[do] == "" && commands[do] == "" {
+			if typed == "Why" && reasons[health.Why(kind)] == "" && details[health.Why(kind)] == "" || typed == "Do" && acts[do] == "" && operations[do].Operation == "" {
 				t.Errorf("%s has no sentence", v.Names[0].Name)
 			}
 			return true
 		})
 	}
-	if found < len(reasons)+len(details)+len(acts)+len(commands) {
-		t.Errorf("found %d kinds; %d reasons, %d details, %d acts and %d commands have sentences", found, len(reasons), len(details), len(acts), len(commands))
+	if found < len(reasons)+len(details)+len(acts)+len(operations) {
+		t.Errorf("found %d kinds; %d reasons, %d details, %d acts and %d operations have sentences", found, len(reasons), len(details), len(acts), len(operations))
 	}
 	for _, text := range reasons {
 		if got := speaker.reason(&health.Reason{Why: health.WhyFailed, Text: text}); got != text {

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // foundListed is the maximum number of found images that the reason in a server's status lists. A found image is one
@@ -43,11 +43,10 @@ func AddFound(s *client.ClusterStatus) {
 		if len(list) == 0 || v.State == client.StateUnreachable || v.State == client.StateHealthy || v.State == client.StateDegraded {
 			continue
 		}
-		v.Reason = strings.TrimPrefix(v.Reason+"; "+lastImages(list), "; ")
-		if v.Reasons != nil {
-			v.Reasons = append(v.Reasons, client.Reason{Text: lastImages(list)})
-		}
-		v.Next = strings.TrimSuffix(fmt.Sprintf("unless a copy in sync has kept its journal: blockrepl volume recover %s; otherwise %s", v.Name, v.Next), "; otherwise ")
+		known := finding.OfVolume(v)
+		recovery := finding.Asserting("no copy in sync has kept its journal", finding.Run("volume recover", v.Name))
+		next := finding.Join("; otherwise ", finding.Advise("unless a copy in sync has kept its journal: %v", recovery), known.Next())
+		finding.SetVolume(v, append(known.WithoutAdvice(), finding.New(finding.KindOfState(v.State), lastImages(list), next)))
 	}
 	for i := range s.Servers {
 		var orphans []client.FoundImage
@@ -74,9 +73,8 @@ func addForgotten(s *client.ClusterStatus, f *client.FoundImage) bool {
 		return true
 	}
 	name := slices.MaxFunc(list, func(a, b client.FoundImage) int { return a.Since.Compare(b.Since) }).Volume
-	v := client.ClusterVolume{Name: name, UUID: f.UUID, SizeBytes: f.SizeBytes, State: client.StateUnreachable,
-		Reason: "no server that answers has it in its data directory; " + lastImages(list), Next: recoverAdvice(name),
-		Epoch: record.Epoch{}.String(), InSync: []string{}, Roster: []client.MemberStatus{}, Served: []client.ServedStatus{}}
+	k := Known{Name: name, UUID: f.UUID, SizeBytes: f.SizeBytes, Members: []client.MemberStatus{}}
+	v := k.entry("no server that answers has it in its data directory; "+lastImages(list), recoverAdvice(name))
 	switch at := slices.IndexFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return v.Name == name }); {
 	case at < 0:
 		s.ClusterVolumes = append(s.ClusterVolumes, v)
@@ -89,8 +87,8 @@ func addForgotten(s *client.ClusterStatus, f *client.FoundImage) bool {
 	return true
 }
 
-func recoverAdvice(name string) string {
-	return "if the data directories are lost: blockrepl volume recover " + name
+func recoverAdvice(name string) client.Advice {
+	return finding.If("the data directories are lost", finding.Run("volume recover", name))
 }
 
 // nameOrphans adds the found images that belong to no listed volume to the reason in a server's status, and advises the
@@ -99,7 +97,7 @@ func nameOrphans(s *client.ClusterStatus, server *client.ServerStatus, orphans [
 	if len(orphans) == 0 {
 		return
 	}
-	var parts []string
+	var found finding.List
 	for _, f := range orphans[:min(len(orphans), foundListed)] {
 		of := f.Volume
 		switch {
@@ -112,17 +110,19 @@ func nameOrphans(s *client.ClusterStatus, server *client.ServerStatus, orphans [
 		case f.Fate == client.FateGivenUp:
 			of += ", which was given up"
 		}
-		parts = append(parts, fmt.Sprintf("%s on disk %s may be the last image of %s", f.Path, f.Disk, of))
+		image := finding.New(finding.FoundImage, fmt.Sprintf("%s on disk %s may be the last image of %s", f.Path, f.Disk, of), finding.None)
+		image.Disk = f.Disk
+		found = append(found, image)
 	}
 	if more := len(orphans) - foundListed; more > 0 {
-		parts = append(parts, fmt.Sprintf("`blockrepl disk list` names %d more", more))
+		found = append(found, finding.New(finding.FoundImage, fmt.Sprintf("`blockrepl disk list` names %d more", more), finding.None))
 	}
 	name := orphans[0].Volume
 	if name == "" || s.ClusterVolume(name) != nil {
 		name = freeName(s, name)
 	}
-	server.Reason = strings.TrimPrefix(server.Reason+"; "+strings.Join(parts, "; "), "; ")
-	server.Next = strings.TrimPrefix(fmt.Sprintf("%s; to make it a volume: blockrepl volume recover %s --from %s", server.Next, name, orphans[0].Path), "; ")
+	found[0].Next = finding.Advise("to make it a volume: %v", finding.Run("volume recover", name, "--from", orphans[0].Path))
+	finding.AddToServer(server, found...)
 }
 
 // freeName returns a name that no volume has.

@@ -3,25 +3,25 @@ package overview
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // IfGone returns the advice for a server that nobody can reach, in case it never returns.
-func IfGone(s *client.ClusterStatus, server string) string {
+func IfGone(s *client.ClusterStatus, server string) client.Advice {
 	var member, async *client.ClusterVolume
 	spare := false
 	for i := range s.ClusterVolumes {
 		v := &s.ClusterVolumes[i]
 		if v.State == client.StateUnreachable && isMember(v, server) {
-			return fmt.Sprintf("volume %s is unreachable without it", v.Name)
+			return finding.Advise("volume %s is unreachable without it", v.Name)
 		}
 		if slices.Equal(v.InSync, []string{server}) { // healing has nothing to copy from
-			return fmt.Sprintf("the server has the only current copy of %s", v.Name)
+			return finding.Advise("the server has the only current copy of %s", v.Name)
 		}
 		if v.State == client.StateSuspended && slices.Contains(v.InSync, server) { // healing needs a master that serves
-			return fmt.Sprintf("if it is gone for good, first follow the advice for volume %s, which waits for it", v.Name)
+			return finding.Advise("if it is gone for good, first follow the advice for volume %s, which waits for it", v.Name)
 		}
 		if isMember(v, server) {
 			member = v
@@ -31,25 +31,31 @@ func IfGone(s *client.ClusterStatus, server string) string {
 			async = v
 		}
 	}
-	heal := fmt.Sprintf("blockrepl server heal %s --all-volumes; then: blockrepl server retire %[1]s", server)
+	const gone = "it is gone for good"
+	retire := finding.Run("server retire", server)
+	heal := finding.Advise("%v; then: %v", finding.Run("server heal", server, "--all-volumes"), retire)
+	ifGone := func(format string, args ...any) client.Advice {
+		return finding.Asserting(gone, finding.Advise("if "+gone+", "+format, args...))
+	}
 	switch away, lacks := Away(s); {
 	case member == nil && lacks:
-		return fmt.Sprintf("if it is gone for good: blockrepl server retire %s --no-majority", server)
+		return finding.If(gone, finding.Run("server retire", server, "--no-majority"))
 	case member == nil:
-		return "if it is gone for good: blockrepl server retire " + server
+		return finding.If(gone, retire)
 	case lacks && len(away) > 1: // neither a move nor an invitation gets a majority
 		steps, _ := Abandon(s, member)
-		return fmt.Sprintf("if %s are gone for good, take them out of each volume, beginning with: %s", join(away), strings.Join(steps, "; "))
+		fact := join(away) + " are gone for good"
+		return finding.Advise("if %s, take them out of each volume, beginning with: %v", fact, finding.Asserting(fact, finding.Join("; ", steps...)))
 	case async != nil: // healing leaves asynchronous copies to the operator
-		return fmt.Sprintf("if it is gone for good, first remove its asynchronous copy: blockrepl volume member remove %s %s", async.Name, server)
+		return ifGone("first remove its asynchronous copy: %v", finding.Run("volume member remove", async.Name, server))
 	case !spare:
-		replace := fmt.Sprintf("replace its machine: blockrepl server invite %s ADDRESS", server)
+		replace := finding.Advise("replace its machine: %v", finding.Run("server invite", server, "ADDRESS"))
 		if i := slices.IndexFunc(s.Servers, func(o client.ServerStatus) bool { return o.Draining && couldReplace(s, &o, server) }); i >= 0 {
-			return fmt.Sprintf("if it is gone for good, end a drain: blockrepl server undrain %s; then: %s; or instead %s", s.Servers[i].Server, heal, replace)
+			return ifGone("end a drain: %v; then: %v; or instead %v", finding.Run("server undrain", s.Servers[i].Server), heal, replace)
 		}
-		return "if it is gone for good, " + replace + "; if it is gone for good and gets no new machine, add a server, and: " + heal
+		return ifGone("%v; if it is gone for good and gets no new machine, add a server, and: %v", replace, heal)
 	}
-	return "if it is gone for good: " + heal
+	return finding.If(gone, heal)
 }
 
 // Away returns the voting servers that are not running, and whether the running ones lack a majority. Doors (proxies)
@@ -68,10 +74,10 @@ func Away(s *client.ClusterStatus) (away []string, lacksMajority bool) {
 
 // Abandon returns the commands that remove the absent servers (see Away) from volume v, so that those servers can be
 // retired. If no copy of v would be left, the only command removes the volume, and survives is false.
-func Abandon(s *client.ClusterStatus, v *client.ClusterVolume) (steps []string, survives bool) {
+func Abandon(s *client.ClusterStatus, v *client.ClusterVolume) (steps []client.Advice, survives bool) {
 	away, _ := Away(s)
-	add := func(format string, args ...any) {
-		steps = append(steps, "blockrepl volume "+fmt.Sprintf(format, args...))
+	add := func(operation string, arguments ...string) {
+		steps = append(steps, finding.Run(operation, arguments...))
 	}
 	var lost, awaited, current, copies []string
 	var votes, votesLeft, votersLeft int
@@ -95,18 +101,18 @@ func Abandon(s *client.ClusterStatus, v *client.ClusterVolume) (steps []string, 
 			awaited = awaited[:min(1, len(awaited))]
 		}
 		for _, id := range awaited {
-			add("member exclude %s %s --no-majority", v.Name, id)
+			add("volume member exclude", v.Name, id, "--no-majority")
 		}
 	case len(current) > 0:
-		add("promote %s --server %s --old-master-dead", v.Name, current[0])
+		add("volume promote", v.Name, "--server", current[0], "--old-master-dead")
 	case len(copies) > 0:
-		add("promote %s --server %s --accept-loss", v.Name, copies[0])
+		add("volume promote", v.Name, "--server", copies[0], "--accept-loss")
 	default:
-		add("remove %s --no-majority", v.Name)
+		add("volume remove", v.Name, "--no-majority")
 		return steps, false
 	}
 	if len(lost) > 0 && v.OnDegraded == "majority" && votersLeft < 3 {
-		add("set %s on_degraded=suspend", v.Name)
+		add("volume set", v.Name, "on_degraded=suspend")
 	}
 	fullCopies := 0
 	for _, m := range v.Roster {
@@ -118,9 +124,9 @@ func Abandon(s *client.ClusterStatus, v *client.ClusterVolume) (steps []string, 
 		}
 		fullCopies -= count(m.Role == client.RoleCopy)
 		if m.Role == client.RoleCopy && fullCopies <= 1 {
-			add("member remove %s %s --yes", v.Name, m.Server) // --yes confirms that at most one full copy is left
+			add("volume member remove", v.Name, m.Server, "--yes") // --yes confirms that at most one full copy is left
 		} else {
-			add("member remove %s %s", v.Name, m.Server)
+			add("volume member remove", v.Name, m.Server)
 		}
 	}
 	return steps, true
@@ -146,7 +152,7 @@ func BeforeRetiring(s *client.ClusterStatus, server string, v *client.ClusterVol
 	drain := "blockrepl server drain " + server
 	switch {
 	case !slices.ContainsFunc(s.Servers, func(o client.ServerStatus) bool { return o.Server == server && o.Runs() }):
-		return fmt.Sprintf("start it and type `%s` first; %s", drain, IfGone(s, server))
+		return fmt.Sprintf("start it and type `%s` first; %s", drain, IfGone(s, server).Text)
 	case !hasSpare(s, v):
 		return fmt.Sprintf("no other server can take its place, so add one with `blockrepl server invite` and type `%s` first; to keep fewer copies instead, see `blockrepl volume member remove --help`", drain)
 	}

@@ -25,7 +25,7 @@ func TestAdviceForADeadServerFitsItsVolumes(t *testing.T) {
 		}
 		s := client.ClusterStatus{ClusterVolumes: []client.ClusterVolume{v},
 			Servers: []client.ServerStatus{{Server: "a", Answers: true}, {Server: "b", Answers: true}, {Server: "c"}, {Server: "d", Answers: true, Door: true}}}
-		if got := IfGone(&s, "c"); got != c.want {
+		if got := IfGone(&s, "c").Text; got != c.want {
 			t.Errorf("members %s, in sync %s: %q, want %q", c.members, c.inSync, got, c.want)
 		}
 	}
@@ -37,12 +37,12 @@ func TestAdviceEndsADrainThatLeavesNoSpare(t *testing.T) {
 		Servers:        []client.ServerStatus{{Server: "a", Answers: true, Draining: true}, {Server: "b", Answers: true, Draining: true}, {Server: "c"}},
 	}
 	const want = "if it is gone for good, end a drain: blockrepl server undrain b; then: blockrepl server heal c --all-volumes; then: blockrepl server retire c"
-	if got := IfGone(&s, "c"); !strings.HasPrefix(got, want) {
+	if got := IfGone(&s, "c").Text; !strings.HasPrefix(got, want) {
 		t.Errorf("%q does not begin with %q", got, want)
 	}
 	wide := client.ClusterVolume{Name: "wide", InSync: []string{"a"}, Roster: []client.MemberStatus{{Server: "a"}, {Server: "b"}, {Server: "c"}}}
 	s.ClusterVolumes = append([]client.ClusterVolume{wide}, s.ClusterVolumes...)
-	if got := IfGone(&s, "c"); !strings.Contains(got, "add a server") {
+	if got := IfGone(&s, "c").Text; !strings.Contains(got, "add a server") {
 		t.Errorf("no server can take all volumes, but the advice is %q", got)
 	}
 }

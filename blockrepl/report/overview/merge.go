@@ -3,11 +3,11 @@ package overview
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -105,13 +105,11 @@ func merge(all []statement) client.ClusterVolume {
 		v.Limits.Waits = 0
 		v.Limits.WaitSeconds = 0
 	}
-	words := first.words()
+	findings := first.Away.findings(first.State)
 	if other := rival(all); other != nil {
 		v.State = client.StateSplitBrain
-		words = Words{
-			Seen: []string{fmt.Sprintf("%s and %s both lead, each without the other", first.by, other.by)},
-			Next: fmt.Sprintf("stop the clients, then repair the network between %s and %s", first.by, other.by),
-		}
+		findings = finding.List{finding.New(finding.SplitBrain, fmt.Sprintf("%s and %s both lead, each without the other", first.by, other.by),
+			finding.Advise("stop the clients, then repair the network between %s and %s", first.by, other.by))}
 	}
 	for i := range all {
 		w := &all[i]
@@ -140,12 +138,10 @@ func merge(all []statement) client.ClusterVolume {
 			v.Served = append(v.Served, w.Served)
 		}
 		if i > 0 {
-			add(&v, &words, w)
+			findings = add(&v, findings, w)
 		}
 	}
-	v.Reason = words.Reason()
-	v.Next = words.Next
-	v.Reasons = words.reasons()
+	finding.SetVolume(&v, findings)
 	v.MasterStays, v.Hint = following(&v, all)
 	slices.SortFunc(v.Scrubs, func(a, b client.ServerScrub) int { return strings.Compare(a.Server, b.Server) })
 	slices.SortFunc(v.Disks, func(a, b client.CopyDisk) int { return strings.Compare(a.Server, b.Server) })
@@ -182,35 +178,32 @@ func rival(all []statement) *statement {
 	return nil
 }
 
-// add adds to words the problems that only w's server knows: those of its disks and clients, or that it is not a
+// add appends to known the problems that only w's server knows: those of its disks and clients, or that it is not a
 // member. Such a problem can make v degraded. Problems of links and lags are left out, because the master's view of
 // them is better.
-func add(v *client.ClusterVolume, words *Words, w *statement) {
-	own := w.words()
+func add(v *client.ClusterVolume, known finding.List, w *statement) finding.List {
+	own := w.Away.findings(w.State)
+	news := own.Local()
 	nonMember := w.member() == "" && w.State != client.StateHealthy
-	if len(own.Local) == 0 && (w.State == client.StateFailed || nonMember) {
-		own.Local = own.Seen
+	if len(news) == 0 && (w.State == client.StateFailed || nonMember) {
+		news = own
 	}
-	news := slices.DeleteFunc(own.Local, func(why string) bool { return slices.Contains(words.Seen, why) || slices.Contains(words.Local, why) })
+	news = news.Where(func(f client.Finding) bool {
+		return !slices.ContainsFunc(known, func(k client.Finding) bool { return k.Text == f.Text })
+	})
 	if len(news) == 0 {
-		return
+		return known
 	}
-	words.Local = append(words.Local, news...)
-	words.Next = cmp.Or(words.Next, own.Next)
-	for _, text := range news {
-		words.SetParts(text, own.Parts[text]...)
+	for i := range news {
+		news[i].Server = cmp.Or(news[i].Server, w.by)
+	}
+	if known.Next().Text == "" {
+		news = news.Advised(w.State, own.Next())
 	}
 	if v.State == client.StateHealthy && w.State != client.StateHealthy && !nonMember {
 		v.State = client.StateDegraded
 	}
-}
-
-// words returns a copy of the reasons and advice that the server has worded for a reader on another server.
-func (s *statement) words() Words {
-	if s.Away == nil {
-		return Words{}
-	}
-	return Words{slices.Clone(s.Away.Seen), slices.Clone(s.Away.Local), s.Away.Next, maps.Clone(s.Away.Parts)}
+	return append(known, news...)
 }
 
 // addWaits adds to sum how much the volume's IOPS and bandwidth limits have delayed requests on one server. Either

@@ -3,6 +3,7 @@
 // in, data out.
 //
 //	overview.go Report: the view of one server, built from its status
+//	words.go    Words: findings on their way between servers
 //	merge.go    Volumes: one entry per volume
 //	servers.go  Servers: which are there, and which links are missing between them
 //	gone.go     IfGone: what to do about servers that never return
@@ -11,9 +12,6 @@
 package overview
 
 import (
-	"slices"
-	"strings"
-
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
@@ -66,49 +64,6 @@ type Word struct {
 	Placement   *client.Placement         `json:"placement,omitempty"`
 	OnDegraded  string                    `json:"on_degraded,omitempty"`
 }
-
-// Words explains a volume's state and advises the operator.
-type Words struct {
-	Seen  []string `json:"seen,omitempty"`  // reasons that any server may know
-	Local []string `json:"local,omitempty"` // reasons that concern one server's own disks and clients
-	Next  string   `json:"next,omitempty"`
-	// Parts maps some texts of Seen and Local to the same reasons in machine-readable form. A server of release 0.4.0
-	// sends none.
-	Parts map[string][]client.Reason `json:"parts,omitempty"`
-}
-
-// SetParts stores parts as the machine-readable form of a text of Seen or Local. It does nothing unless one of the
-// parts has a Kind.
-func (w *Words) SetParts(text string, parts ...client.Reason) {
-	if !slices.ContainsFunc(parts, hasKind) {
-		return
-	}
-	if w.Parts == nil {
-		w.Parts = map[string][]client.Reason{}
-	}
-	w.Parts[text] = parts
-}
-
-func hasKind(r client.Reason) bool { return r.Kind != "" }
-
-// reasons returns Seen and Local in machine-readable form, for client.ClusterVolume.Reasons. It returns nil if none of
-// them has a Kind.
-func (w *Words) reasons() (list []client.Reason) {
-	for _, text := range slices.Concat(w.Seen, w.Local) {
-		if parts, typed := w.Parts[text]; typed {
-			list = append(list, parts...)
-		} else {
-			list = append(list, client.Reason{Text: text})
-		}
-	}
-	if !slices.ContainsFunc(list, hasKind) {
-		return nil
-	}
-	return list
-}
-
-// Reason joins all reasons into one line.
-func (w *Words) Reason() string { return strings.Join(slices.Concat(w.Seen, w.Local), "; ") }
 
 // Of builds a server's report from its status. Fields that the status lacks stay zero; Served has only the
 // connection count.

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // Servers returns the status of the servers that sent reports and of the absent servers in away, sorted by id. A
@@ -65,9 +66,9 @@ func link(s *client.ServerStatus, l client.LinkStatus) {
 	if l.Reason != "" {
 		why += ": " + l.Reason
 	}
-	if s.Reason != "" {
-		why = s.Reason + "; " + why
+	next := finding.None
+	if s.Next == "" {
+		next = finding.Quote(cmp.Or(l.Next, "repair the network between "+s.Server+" and "+l.Server))
 	}
-	s.Reason = why
-	s.Next = cmp.Or(s.Next, l.Next, "repair the network between "+s.Server+" and "+l.Server)
+	finding.AddToServer(s, finding.New(finding.BrokenLink, why, next))
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -81,17 +82,18 @@ func unreachable(k *Known, servers []client.ServerStatus) client.ClusterVolume {
 			away = append(away, m.Server)
 		}
 	}
-	var why, next []string
+	var why []string
+	var next []client.Advice
 	if len(away) > 0 {
-		why, next = append(why, "no answer from "+join(away)), append(next, "start "+join(away))
+		why, next = append(why, "no answer from "+join(away)), append(next, finding.Manual("start "+join(away)))
 	}
 	if len(refused) > 0 {
 		why = append(why, "the link to "+join(refused)+" is refused")
-		next = append(next, "repair the refused link to "+join(refused)+" (`blockrepl status` says how)")
+		next = append(next, finding.Advise("repair the refused link to %s (`%v` says how)", join(refused), finding.Run("status")))
 	}
 	if len(empty) > 0 {
 		why = append(why, "the volume is missing from the data directory of "+join(empty))
-		next = append(next, "restart "+join(empty)+" with the data disk mounted")
+		next = append(next, finding.Advise("restart %s with the data disk mounted", join(empty)))
 	}
 	if len(retired) > 0 {
 		why = append(why, "the cluster has retired "+join(retired))
@@ -99,11 +101,17 @@ func unreachable(k *Known, servers []client.ServerStatus) client.ClusterVolume {
 	if images := foundIn(servers, k.UUID); len(images) > 0 {
 		why, next = append(why, lastImages(images)), append(next, recoverAdvice(k.Name))
 	} else {
-		next = append(next, fmt.Sprintf("if its data is lost for good: blockrepl volume remove %s --no-majority", k.Name))
+		next = append(next, finding.If("its data is lost for good", finding.Run("volume remove", k.Name, "--no-majority")))
 	}
-	return client.ClusterVolume{Name: k.Name, UUID: k.UUID, SizeBytes: k.SizeBytes, State: client.StateUnreachable,
-		Reason: "no server that answers has it: " + strings.Join(why, "; "), Next: strings.Join(next, "; "),
+	return k.entry("no server that answers has it: "+strings.Join(why, "; "), finding.Join("; ", next...))
+}
+
+// entry returns the entry for k in the cluster's status, with the state unreachable.
+func (k *Known) entry(why string, next client.Advice) client.ClusterVolume {
+	v := client.ClusterVolume{Name: k.Name, UUID: k.UUID, SizeBytes: k.SizeBytes, State: client.StateUnreachable,
 		Epoch: record.Epoch{}.String(), InSync: []string{}, Roster: k.Members, Served: []client.ServedStatus{}}
+	finding.SetVolume(&v, finding.List{finding.New(finding.Unreachable, why, next)})
+	return v
 }
 
 func join(ids []string) string { return strings.Join(ids, ", ") }
@@ -122,6 +130,9 @@ func CameBackEmpty(s *client.ServerStatus, lost []string) {
 	if more := len(lost) - namesListed; more > 0 {
 		why += fmt.Sprintf(" and %d more", more)
 	}
-	s.Reason = strings.TrimSuffix(why+"; "+s.Reason, "; ")
-	s.Next = cmp.Or(s.Next, fmt.Sprintf("if its data disk is not mounted, stop %s, mount the disk and start it again; otherwise other copies refill it", s.Server))
+	next := finding.None
+	if s.Next == "" {
+		next = finding.Advise("if its data disk is not mounted, stop %s, mount the disk and start it again; otherwise other copies refill it", s.Server)
+	}
+	finding.SetServer(s, slices.Insert(finding.OfServer(s), 0, finding.New(finding.ServerEmpty, why, next)))
 }

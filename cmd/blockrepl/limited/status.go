@@ -5,6 +5,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // visible returns the part of the cluster's status that a limited door (proxy) may see: its volumes, and whether
@@ -15,9 +16,13 @@ func visible(all client.ClusterStatus, allows func(name string) bool) *client.Cl
 		if !allows(v.Name) {
 			continue
 		}
-		if v.Next != "" {
-			v.Next = "at a server, not at this door (proxy): " + v.Next
+		list := finding.OfVolume(&v)
+		for i := range list {
+			if f := &list[i]; f.Next.Text != "" {
+				f.Next = finding.Advise("at a server, not at this door (proxy): %v", f.Next)
+			}
 		}
+		finding.SetVolume(&v, list)
 		out.ClusterVolumes = append(out.ClusterVolumes, v)
 	}
 	for _, s := range all.Servers {
