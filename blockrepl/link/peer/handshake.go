@@ -41,7 +41,7 @@ func (ls *Links) handshake(raw net.Conn, p *server) (*Link, error) {
 	if err != nil {
 		return nil, err
 	}
-	if t, ok := conn.(*tls.Conn); ok && p == nil && t.ConnectionState().NegotiatedProtocol != "" {
+	if t, ok := conn.(*tls.Conn); ok && p == nil && isGuest(t.ConnectionState()) {
 		return nil, ls.receive(raw, conn)
 	}
 	var statusMessage io.ReadWriter = conn
@@ -76,6 +76,9 @@ var errGuest = errors.New("the connection is a guest's")
 
 // receive passes a connection that is not a link to Config.Guest.
 func (ls *Links) receive(raw, conn net.Conn) error {
+	if ls.cfg.Guest == nil {
+		return errNoGuests
+	}
 	if err := conn.SetDeadline(time.Time{}); err != nil {
 		return err
 	}
@@ -113,7 +116,7 @@ func (ls *Links) secure(ctx context.Context, conn net.Conn, dialled record.Serve
 	var t *tls.Conn
 	conn = &batcher{Conn: conn}
 	if dialled.IsZero() {
-		t = tls.Server(conn, cfg)
+		t = tls.Server(conn, admittingGuests(cfg))
 	} else {
 		cfg = cfg.Clone()
 		cfg.ServerName = dialled.String()

@@ -53,8 +53,8 @@ type Config struct {
 	Rand    func() uint64
 	Logger  *slog.Logger
 
-	// Guest receives connections that negotiated another application protocol in the TLS handshake. It is nil
-	// if TLS offers none.
+	// Guest receives connections that negotiated another application protocol in the TLS handshake, or that showed
+	// a certificate for commands. It is nil if TLS offers no such protocol.
 	Guest func(net.Conn)
 	// Tunnel serves the connections that peers open with DialTunnel. If it is nil, they are rejected.
 	Tunnel TunnelFunc
