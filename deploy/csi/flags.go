@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
@@ -58,6 +60,7 @@ func parseCommand(name string, words []string) (*commandFlags, error) {
 	if name == "restore" {
 		f.defineRestore(set, typed)
 	}
+	refuseDropped(set)
 	for len(words) > 0 {
 		if err := set.Parse(words); err != nil {
 			return nil, fmt.Errorf("%w: %w; see blockrepl-csi %s --help", errUsage, err, name)
@@ -72,6 +75,42 @@ func parseCommand(name string, words []string) (*commandFlags, error) {
 		return nil, fmt.Errorf("%w: %w", errUsage, err)
 	}
 	return f, nil
+}
+
+// refuseDropped applies the rules of term.FlagValues to all flags of set but --tags, which may be repeated.
+func refuseDropped(set *flag.FlagSet) {
+	given := term.FlagValues{}
+	set.VisitAll(func(f *flag.Flag) {
+		name := cmp.Or(oldFlags[f.Name], f.Name)
+		if o := option.Find(name); o != nil && name != "server" {
+			name = o.Flag()
+		}
+		if name != option.Tags {
+			f.Value = &singleValue{f.Value, name, given}
+		}
+	})
+}
+
+// oldFlags maps the earlier names of flags of restore to the present ones.
+var oldFlags = map[string]string{"from": "archive", "to": "at"}
+
+// singleValue is a flag's value that is also noted in given.
+type singleValue struct {
+	flag.Value
+	name  string
+	given term.FlagValues
+}
+
+func (v *singleValue) Set(text string) error {
+	return cmp.Or(v.given.Add(v.name, text), v.Value.Set(text))
+}
+
+// String is empty, because package flag also calls it on a zero value, and only for a help that is discarded.
+func (v *singleValue) String() string { return "" }
+
+func (v *singleValue) IsBoolFlag() bool {
+	b, ok := v.Value.(interface{ IsBoolFlag() bool })
+	return ok && b.IsBoolFlag()
 }
 
 func (f *commandFlags) defineAdopt(set *flag.FlagSet) {
@@ -112,7 +151,7 @@ func (f *commandFlags) defineRestore(set *flag.FlagSet, typed map[string][]strin
 	set.BoolVar(&f.noMajority, "no-majority", false, "")
 	for _, o := range option.All {
 		note := func(text string) error {
-			if o.Name != option.Tags { // tags accumulate; for any other option the last value wins
+			if o.Name != option.Tags { // tags accumulate; any other option can only repeat its value
 				typed[o.Name] = nil
 			}
 			typed[o.Name] = append(typed[o.Name], text)

@@ -460,7 +460,7 @@ func TestCommandsTakeTheFlagsOfRelease040InAnyOrder(t *testing.T) {
 	if want := "[shop/* lab/*] true-1h[file:///a /k] [copies=2 on_degraded=suspend tags=a,b shared=yes] 48h0m0s true"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
-	for _, line := range []string{"restore --all --copies many", "restore --ignore-archive", "activate --at -1h", "claims --all"} {
+	for _, line := range []string{"restore --all --copies many", "restore --at a --to b", "restore --copies 1 --copies 2", "restore --at=", "restore --ignore-archive", "activate --at -1h", "claims --all"} {
 		words := strings.Fields(line)
 		if _, err := parseCommand(words[0], words[1:]); exitStatus(err) != 2 {
 			t.Errorf("%s: got %v, want wrong usage", line, err)

@@ -18,18 +18,18 @@ import (
 //
 // Each field is a key of the table [archive] and of the command `backup archive set`, whose help shows the tag "help".
 type Settings struct {
-	URL       string         `toml:"url" help:"the archive: file:///path, or s3://bucket/prefix?endpoint=URL&credentials=FILE"` // "" disables archiving
-	Key       string         `toml:"key" help:"the file with the encryption key; without it nothing is encrypted"`
-	Every     units.Duration `toml:"every" help:"the time between two uploads of new writes"`
-	Bases     units.Duration `toml:"bases" help:"the time between two bases (full backups)"`
-	Keep      units.Duration `toml:"keep" help:"backups are deleted at this age, such as 720h; 0s keeps all"`
-	KeepBases int            `toml:"keep_bases" help:"this many bases are kept, however old they are"`
-	Prune     string         `toml:"prune" help:"who deletes expired backups: servers, or elsewhere (blockrepl backup prune)"`
-	Lock      units.Duration `toml:"lock" help:"object lock keeps each moment undeletable this long, such as 720h; 0s is off"`
-	LockMode  string         `toml:"lock_mode" help:"the mode of the object lock: compliance or governance"`
+	URL       string          `toml:"url" help:"the archive: file:///path, or s3://bucket/prefix?endpoint=URL&credentials=FILE"` // "" disables archiving
+	Key       string          `toml:"key" help:"the file with the encryption key; without it nothing is encrypted"`
+	Every     units.Duration  `toml:"every" help:"the time between two uploads of new writes"`
+	Bases     units.Duration  `toml:"bases" help:"the time between two bases (full backups)"`
+	Keep      units.Retention `toml:"keep" help:"backups are deleted at this age, such as 720h; 0s keeps all"`
+	KeepBases int             `toml:"keep_bases" help:"this many bases are kept, however old they are"`
+	Prune     string          `toml:"prune" help:"who deletes expired backups: servers, or elsewhere (blockrepl backup prune)"`
+	Lock      units.Duration  `toml:"lock" help:"object lock keeps each moment undeletable this long, such as 720h; 0s is off"`
+	LockMode  string          `toml:"lock_mode" help:"the mode of the object lock: compliance or governance"`
 	// KeepRemoved and CopyClones are nil unless they are set, so that Values has no key that release 0.5.0 does not know.
-	KeepRemoved *units.Duration `toml:"keep_removed" help:"all backups of a volume are deleted this long after its removal; 0s keeps them"`
-	CopyClones  *bool           `toml:"copy_clones" help:"true or false: whether a clone is uploaded even before its first write"`
+	KeepRemoved *units.Retention `toml:"keep_removed" help:"all backups of a volume are deleted this long after its removal; 0s keeps them"`
+	CopyClones  *bool            `toml:"copy_clones" help:"true or false: whether a clone is uploaded even before its first write"`
 	// If OldStandbys is nil, the server guesses.
 	OldStandbys *bool `toml:"old_standbys" help:"true or false: whether clusters of release 0.4.0 use the archive too"`
 }
@@ -76,7 +76,7 @@ func (s *Settings) Problems() (list []error) {
 	if d := time.Duration(s.Bases); d < time.Minute {
 		addf("archive: bases %s: want 1m or more", s.Bases)
 	}
-	if s.Keep < 0 || s.Keep > 0 && s.Keep < s.Bases {
+	if s.Keep < 0 || s.Keep > 0 && units.Duration(s.Keep) < s.Bases {
 		addf("archive: keep %s: want 0, which keeps everything, or at least %s, the time between two bases (full backups)", s.Keep, s.Bases)
 	}
 	if d := s.keepRemoved(); d != 0 && d < time.Minute {
@@ -89,7 +89,7 @@ func (s *Settings) Problems() (list []error) {
 }
 
 func (s *Settings) keepRemoved() time.Duration {
-	return time.Duration(*cmp.Or(s.KeepRemoved, new(units.Duration)))
+	return time.Duration(*cmp.Or(s.KeepRemoved, new(units.Retention)))
 }
 
 func (s *Settings) retention() archive.Retention {

@@ -30,3 +30,21 @@ func (d Duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil
 
 // String omits trailing zero units: "10m" instead of "10m0s".
 func (d Duration) String() string { return Short(time.Duration(d)) }
+
+// Retention is a Duration for which something is kept. 0 keeps it for ever.
+type Retention Duration
+
+// UnmarshalText is like that of Duration, and also takes "unlimited" and "off".
+func (r *Retention) UnmarshalText(text []byte) error {
+	if parse.MeansNoLimit(string(text)) {
+		*r = 0
+		return nil
+	}
+	return (*Duration)(r).UnmarshalText(text)
+}
+
+// MarshalText is the inverse of UnmarshalText. It writes neither words nor days, because 0.5.0 cannot read them.
+func (r Retention) MarshalText() ([]byte, error) { return Duration(r).MarshalText() }
+
+// String is like that of Duration.
+func (r Retention) String() string { return Duration(r).String() }

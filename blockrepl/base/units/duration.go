@@ -11,12 +11,12 @@ import (
 // Day is 24 hours, whatever the calendar says.
 const Day = 24 * time.Hour
 
-// ParseDays is like parse.Duration, but rejects a duration below one second, and accepts "" as 0.
+// ParseDays is like parse.Duration, but rejects a duration below one second, and accepts "" and "unlimited" as 0.
 func ParseDays(text string) (time.Duration, bool) {
 	if d, ok := parse.Duration(text); ok && d >= time.Second {
 		return d, true
 	}
-	return 0, text == ""
+	return 0, text == "" || parse.MeansNoLimit(text)
 }
 
 // Period formats a duration as a user would type it: "10m", "24h", "7d". Zero is "off".

@@ -132,6 +132,9 @@ Start here:  blockrepl dev           three servers on this host, to try it
 	}
 	walk(app.Commands, nil, func(_ []string, c *cli.Command) {
 		c.OnUsageError = usageError
+		if len(c.Flags) > 0 {
+			c.Before = checkFlags
+		}
 		c.HideHelp = true
 		c.HideHelpCommand = true
 		c.Description = term.Indent(c.Description)

@@ -67,10 +67,7 @@ func auditQueryOf(c *cli.Context) (q client.AuditQuery, err error) {
 		return q, term.Usagef("name the volume either as the argument or with --volume")
 	}
 	q.Volume += c.Args().First()
-	if q.Since, err = parsePast("--since", c.String("since"), time.Now()); err != nil {
-		return q, err
-	}
-	if q.Until, err = parsePast("--until", c.String("until"), time.Now()); err != nil {
+	if q.Since, q.Until, err = parseSpan(c.String("since"), c.String("until"), time.Now()); err != nil {
 		return q, err
 	}
 	q.Cursors = c.Bool("json") && (c.Bool("watch") || q.After != "")

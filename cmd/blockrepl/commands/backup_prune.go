@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
-	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/urfave/cli/v2"
@@ -90,8 +89,8 @@ func (r *pruneReport) add(p archive.Pruned) {
 
 // newPruner checks the flags of `backup prune`, and opens the archive.
 func newPruner(c *cli.Context) (p *archive.Pruner, err error) {
-	age, isDuration := parse.Duration(c.String("keep"))
-	removed, removedIsDuration := parse.Duration(c.String("keep-removed"))
+	age, isDuration := retentionFlag(c, "keep")
+	removed, removedIsDuration := retentionFlag(c, "keep-removed")
 	switch {
 	case c.String("archive") == "":
 		return nil, term.Usagef("backup prune: name the archive with --archive URL")
@@ -232,4 +231,10 @@ func printPruned(c *cli.Context, w io.Writer, r *pruneReport) {
 		fmt.Fprintln(w, "! "+r.Damaged)
 	}
 	fmt.Fprintf(w, "%s %s from %s\n", would(c, "deleted", "would delete"), objectsText(r.Objects, r.Bytes), r.Archive)
+}
+
+func retentionFlag(c *cli.Context, name string) (_ time.Duration, ok bool) {
+	var r units.Retention
+	err := r.UnmarshalText([]byte(c.String(name)))
+	return time.Duration(r), err == nil
 }

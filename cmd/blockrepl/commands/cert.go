@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/authority"
@@ -148,10 +149,7 @@ func certRequests(c *cli.Context) (cluster string, requests []cert.Request, err 
 		r := cert.ServerRequest(id)
 		r.Dir = "server-" + id
 		r.Listed = i >= typed
-		for _, h := range strings.Split(hosts, ",") {
-			if h == "" {
-				continue
-			}
+		for _, h := range parse.List(hosts) {
 			if host, _, err := net.SplitHostPort(h); err == nil {
 				h = host
 			}
@@ -195,10 +193,7 @@ const certProjectsMax = 64
 // projectFlag returns the projects to which --project limits a new certificate, sorted. It returns none only if the flag
 // is not given.
 func projectFlag(c *cli.Context) ([]string, error) {
-	var projects []string
-	for _, list := range c.StringSlice("project") {
-		projects = append(projects, strings.Split(list, ",")...)
-	}
+	projects := flagValues(c, "project")
 	slices.Sort(projects)
 	projects = slices.Compact(projects)
 	for _, name := range projects {

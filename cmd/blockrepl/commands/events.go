@@ -3,7 +3,6 @@ package commands
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -174,35 +173,4 @@ func (p *eventPrinter) silent(now map[string]string) {
 		}
 	}
 	p.reported = now
-}
-
-// parseSince is parsePast for the flag --since.
-func parseSince(text string, now time.Time) (time.Time, error) {
-	return parsePast("--since", text, now)
-}
-
-// parsePast parses a flag's value: a duration before now, a time of day or a date. It returns the zero time for "".
-func parsePast(flag, text string, now time.Time) (time.Time, error) {
-	if text == "" {
-		return time.Time{}, nil
-	}
-	if d, err := time.ParseDuration(text); err == nil {
-		return now.Add(-d.Abs()), nil
-	}
-	if t, err := client.ParseTime(text, now.Location()); err == nil {
-		return t, nil
-	} else if errors.Is(err, client.ErrUnclearTime) {
-		return t, term.Usagef("%s: %w", flag, err)
-	}
-	for _, form := range []string{"15:04", time.TimeOnly} {
-		if t, err := time.Parse(form, text); err == nil {
-			y, m, d := now.Date()
-			at := time.Date(y, m, d, t.Hour(), t.Minute(), t.Second(), 0, now.Location())
-			if at.After(now) { // a time later than now means yesterday
-				at = at.AddDate(0, 0, -1)
-			}
-			return at, nil
-		}
-	}
-	return time.Time{}, term.Usagef("%s %q: want a time that has passed, such as 2h, or a date and time, such as \"2026-01-31 15:04\"", flag, text)
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
@@ -57,7 +58,7 @@ EXIT STATUS:
    6 the server does not answer`,
 		Flags: adminFlags(
 			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl/certs", Usage: "the CA is in `DIR`/ca, where setup and cert create put it"},
-			&cli.StringFlag{Name: "volumes", Usage: "invite a door that opens only the volumes that match `PATTERNS`, separated by commas"},
+			&cli.StringSliceFlag{Name: "volumes", Usage: "invite a door that opens only the volumes that match `PATTERNS`, separated by commas"},
 			&cli.StringSliceFlag{Name: "project", Usage: "invite a door that opens only the volumes of project `NAME` (repeat)"},
 			&cli.BoolFlag{Name: "operator", Usage: "let the door's host manage the volumes of --project, as an operator"},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: time.Hour, Usage: "the line works for `TIME`, an hour by default"}},
@@ -119,7 +120,7 @@ func doorLimit(c *cli.Context) (limit cert.Limit, err error) {
 	case limit.Operator:
 		return limit, term.Usagef("server invite: --operator needs --project NAME, because an operator has rights only in projects")
 	case c.IsSet("volumes"):
-		if limit.Patterns, err = access.ParsePatterns(c.String("volumes")); err != nil {
+		if limit.Patterns, err = access.ParsePatterns(strings.Join(c.StringSlice("volumes"), ",")); err != nil {
 			return limit, term.Usagef("server invite: --volumes: %w", err)
 		}
 	}

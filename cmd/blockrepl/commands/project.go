@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -98,7 +99,7 @@ EXAMPLES:
 
 func projectFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "volumes", Usage: "the names of the project's volumes, as `PATTERNS` with commas between them"},
+		&cli.StringSliceFlag{Name: "volumes", Usage: "the names of the project's volumes, as `PATTERNS` with commas between them"},
 		&cli.StringFlag{Name: "quota", Usage: "the sizes of all its volumes add up to at most `SIZE`"},
 		&cli.StringFlag{Name: "max-volumes", Usage: "it has at most `N` volumes"},
 		&cli.StringFlag{Name: "max-snapshots", Usage: "all its volumes together have at most `N` snapshots"},
@@ -115,7 +116,7 @@ func projectRequest(c *cli.Context) (q client.ProjectRequest, err error) {
 		return term.Usagef("project %s: --%s: %w", c.Command.Name, flag, err)
 	}
 	if c.IsSet("volumes") {
-		if q.Patterns, err = access.ParsePatterns(c.String("volumes")); err != nil {
+		if q.Patterns, err = access.ParsePatterns(strings.Join(c.StringSlice("volumes"), ",")); err != nil {
 			return q, usage("volumes", err)
 		}
 	}
@@ -127,12 +128,15 @@ func projectRequest(c *cli.Context) (q client.ProjectRequest, err error) {
 	}{{"quota", "2TiB", units.ParseSize, &q.SizeBytes}, {"max-volumes", "50", count, &q.Volumes}, {"max-snapshots", "500", count, &q.Snapshots}} {
 		switch text := c.String(limit.flag); {
 		case !c.IsSet(limit.flag):
-		case text == option.Off:
+		case parse.MeansNoLimit(text):
 			*limit.into = new(int64)
 		default:
 			n, err := limit.parse(text)
 			if err != nil || n <= 0 { // 0 could mean "none" as well as "no limit"
 				return q, usage(limit.flag, fmt.Errorf("%q: want more than 0, such as %s, or off", text, limit.example))
+			}
+			if _, err := count(strings.TrimSpace(text)); err == nil && limit.flag == "quota" && n < units.VolumeMin {
+				return q, usage(limit.flag, fmt.Errorf("%q needs a unit, as in %dGiB", text, n))
 			}
 			*limit.into = &n
 		}

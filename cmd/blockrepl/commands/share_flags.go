@@ -6,6 +6,8 @@ import (
 	"io"
 	"net/netip"
 	"os"
+	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
@@ -146,6 +148,14 @@ func readSecretFile(path string) (string, error) {
 	return string(text), err
 }
 
+var (
+	commentLine = regexp.MustCompile(`^\s*(#|;|//)`)
+	inQuotes    = regexp.MustCompile(`^(".*"|'.*')$`)
+	// otherSyntax matches two words that are not a user and a secret: "NAME: VALUE", "user=NAME password=SECRET" and
+	// "USER:SECRET #comment". An IQN is a common user name, and has a colon of its own, after a dot.
+	otherSyntax = regexp.MustCompile(`^\s*(\S+[:=,]\s+\S|(?i:user(name)?=)|[^\s.]+:\S+\s+#)`)
+)
+
 // parseShareSecret parses a line for the initiators, and optionally one for the target. With chap, each line has a user
 // name before the secret. No error quotes the text.
 func parseShareSecret(text string, chap bool) (s client.ShareSecret, err error) {
@@ -153,15 +163,20 @@ func parseShareSecret(text string, chap bool) (s client.ShareSecret, err error) 
 	n := 0
 	for line := range strings.Lines(strings.TrimPrefix(text, "\ufeff")) { // Windows' editors begin a file with this mark
 		words := strings.Fields(line)
+		if len(words) == 0 || commentLine.MatchString(line) {
+			continue
+		}
 		if len(words) == 1 && chap {
 			words = strings.SplitN(words[0], ":", 2)
 		}
 		switch {
-		case len(words) == 0:
-			continue
+		case strings.ContainsRune(line, 0):
+			return s, errors.New("the file is not plain text; save it as UTF-8")
+		case inQuotes.MatchString(strings.TrimSpace(line)) || slices.ContainsFunc(words, inQuotes.MatchString):
+			return s, errors.New("remove the quotes from the file, because they would become a part of the secret")
 		case n == len(passwords):
 			return s, errors.New("the file has more than two lines")
-		case chap && (len(words) != 2 || words[0] == "" || words[1] == ""):
+		case chap && (len(words) != 2 || words[0] == "" || words[1] == "" || otherSyntax.MatchString(line)):
 			return s, errors.New(`want the line "USER SECRET" or "USER:SECRET" in the file`)
 		case chap:
 			users[n] = words[0]

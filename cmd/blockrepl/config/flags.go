@@ -98,7 +98,7 @@ func (c *Config) overrideLists(ctx *cli.Context) error {
 	}
 	if text := ctx.String("overcommit"); text != "" {
 		limit, err := strconv.ParseFloat(text, 64)
-		if err != nil {
+		if err != nil && !parse.MeansNoLimit(text) { // limit is 0 then, which means no limit
 			return term.Usagef("--overcommit %q: want a number, such as 1.5", text)
 		}
 		c.Overcommit = limit

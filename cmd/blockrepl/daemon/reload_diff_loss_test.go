@@ -5,14 +5,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/term"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 )
 
 func TestPreviewOfAReloadSaysThatBackupsWillGo(t *testing.T) {
 	keeping := func(days time.Duration, bases int) *config.Config {
 		c := config.Default()
-		c.Archive.URL, c.Archive.Keep, c.Archive.KeepBases = "file:///backups", term.Duration(days*24*time.Hour), bases
+		c.Archive.URL, c.Archive.Keep, c.Archive.KeepBases = "file:///backups", units.Retention(days*24*time.Hour), bases
 		return c
 	}
 	for name, c := range map[string]struct {
