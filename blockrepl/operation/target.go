@@ -6,7 +6,6 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -104,23 +103,15 @@ func (in *Input) Volume(ctx context.Context) (*volume.Volume, error) {
 	return nil, &Failure{status, e}
 }
 
-// ServingStatus returns the volume's status, or an error if a record could not be committed now.
-func (h *Host) ServingStatus(ctx context.Context, v *volume.Volume) (replica.Status, error) {
-	status, err := v.StatusSoon(ctx)
-	_, noImage := v.ImageSize()
-	switch master := status.Config.Master(); {
-	case err != nil:
-	// This server has no image, as on a witness, so it does not know the size. Redirect to the master.
-	case noImage != nil && !master.IsZero() && master != h.Server.ID():
-		err = &replica.ElsewhereError{Server: master}
-	// Do not refuse outright, because each side of a split brain that has a master still commits records.
-	case status.State == health.SplitBrain:
-		_, err = v.Confirm(ctx)
-	case status.State == health.Suspended, status.State == health.FailedHere:
-		err = fmt.Errorf("%w: volume %s accepts no changes now: its state is %s", replica.ErrRefused, v.Name(), status.State)
-	}
-	return status, err
-}
-
 // namesListedMax bounds the volumes that an error names. A client reads only 64 KiB of an error.
 const namesListedMax = 20
+
+// CheckNotDraining refuses to give a copy to a server that is being drained.
+func (h *Host) CheckNotDraining(ids ...record.ServerID) error {
+	for _, id := range ids {
+		if h.Server.Healer().Profile(id).Draining {
+			return fmt.Errorf("%w: server %s is being drained; first type `blockrepl server undrain %[2]s`", replica.ErrRefused, id)
+		}
+	}
+	return nil
+}

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"context"
 	"log/slog"
 	"net/http"
 	"sync"
@@ -12,11 +13,11 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/balance"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin/web"
 	"github.com/blockrepl/blockrepl/blockrepl/front/bench"
-	"github.com/blockrepl/blockrepl/blockrepl/front/group"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/front/recovery"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // Comes from: the program that runs a server. Does: builds the API, and the services that its routes use. Goes to:
@@ -48,7 +49,6 @@ type API struct {
 	restores *restorejob.Service
 	standby  *standby.Service
 	balancer *balance.Balancer
-	groups   *group.Service
 	recovery *recovery.Service
 	bench    *bench.Service
 	page     http.Handler
@@ -77,11 +77,10 @@ func New(s *server.Server, o Options, features ...operation.Feature) *API {
 	d.populate = operation.Shared(d.host, populate.New)
 	d.restores = restorejob.New(s)
 	d.balancer = d.newBalancer()
-	d.restorer = restorer.New(d.populate, d.resize)
-	d.standby = standby.New(s, d.resize)
+	d.restorer = restorer.New(d.populate, d.populate.Resize)
+	d.standby = standby.New(s, d.populate.Resize)
 	d.page = web.New(withDoors{d})
 	d.bench = bench.New(s)
-	d.groups = group.New(s, o.Logger)
 	d.recovery = recovery.New(s)
 	d.plugIn(features)
 	for _, p := range d.host.Plugs {
@@ -90,9 +89,17 @@ func New(s *server.Server, o Options, features ...operation.Feature) *API {
 		}
 	}
 	d.routes = d.table()
+	d.host.Plugs = append(d.host.Plugs, operation.Plug{Guards: map[string]operation.Guard{"volume rename": d.checkRename}})
 	s.DeclareEvents(operation.EventsOf(d.routes))
 	d.router = newRouter(d.routes)
 	d.serveRoutes()
 	s.SetHandler(d)
 	return d
+}
+
+func (d *API) checkRename(_ context.Context, v *volume.Volume, in *operation.Input) error {
+	if v == nil {
+		return nil
+	}
+	return d.standby.CheckRename(v, in.Body.(*client.RenameRequest).To)
 }

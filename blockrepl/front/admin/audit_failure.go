@@ -5,20 +5,11 @@ import (
 	"net/http"
 	"reflect"
 
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
 // Comes from: the report of a command that is answered with status 200. Does: finds the failures that such a report
 // holds. Goes to: Outcome.Failure, and from there to the audit trail.
-
-// failureOfClone returns the failure of a clone that has left a partial volume, and therefore was not refused.
-func failureOfClone(failed *client.CloneError) *client.CommandError {
-	if _, cause := operation.Classify(failed.Err); client.OutcomeOf(&cause) == client.OutcomeUnknown {
-		return &client.CommandError{Text: failed.Error(), Code: client.CodeTimeout}
-	}
-	return &client.CommandError{Text: failed.Error(), Code: client.CodeIncomplete}
-}
 
 // noteForwardedFailure notes the failure in a report that another server has sent.
 func noteForwardedFailure(q *Request, status int, answer []byte) {

@@ -46,13 +46,6 @@ func TestFailureInAReportIsTheOutcome(t *testing.T) {
 	}
 }
 
-func TestCloneThatLeavesAPartialVolumeIsNotRefused(t *testing.T) {
-	failed := &client.CloneError{Partial: "copy.partial", Err: &client.CommandError{Text: "the name is taken", Code: client.CodeRefused}}
-	if got := client.OutcomeOf(failureOfClone(failed)); got != client.OutcomeIncomplete {
-		t.Errorf("the outcome is %s", got)
-	}
-}
-
 func TestOnlyADrillThatHasPassedIsDone(t *testing.T) {
 	if failure := operation.FailureIn(client.DrillReport{Passed: true}); failure != nil {
 		t.Errorf("a drill that has passed counts as %v", failure)

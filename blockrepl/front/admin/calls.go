@@ -4,11 +4,9 @@ import (
 	"context"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/front/group"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
@@ -36,11 +34,7 @@ type listQuery struct {
 func (d *API) serveRoutes() {
 	r := d.server.Relay
 	r.SetClassifier(operation.Classify)
-	d.populate.Serve()
 	d.restorer.Serve()
-	d.groups.Serve(func(a group.Attempt) error {
-		return checkSnapshot(client.BookmarkRequest{Name: a.Name, KeepSeconds: a.KeepSeconds})
-	})
 	currentBackupRoute.Serve(r, d.confirmBackup)
 	archiveEndRoute.Serve(r, d.readArchiveEnd)
 	reportRoute.Serve(r, func(ctx context.Context, _ relay.None) (overview.Report, error) {
@@ -65,10 +59,6 @@ func (d *API) serveRoutes() {
 	})
 	volume.StatusRoute.Serve(r, func(ctx context.Context, q volume.StatusQuery) (client.Status, error) { return d.statusOf(ctx, q), nil })
 
-	operation.ServeCommand(d.host, server.RemoveRoute, "volume remove", d.remove)
-	operation.ServeCommand(d.host, server.RenameRoute, "volume rename", d.rename)
-	operation.ServeCommand(d.host, server.SetRoute, "set", operation.OnLocal(d.host, d.set))
-	operation.ServeCommand(d.host, server.SnapshotRoute, "bookmark", operation.OnLocal(d.host, d.snapshot))
 	operation.ServeCommand(d.host, volume.PromoteRoute, "promote", operation.OnLocal(d.host, func(ctx context.Context, v *volume.Volume, q client.PromoteRequest) (client.PromoteReport, error) {
 		q.Automatic = true
 		return d.promote(ctx, v, q)

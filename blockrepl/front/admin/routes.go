@@ -31,7 +31,6 @@ func (d *API) table() []operation.Route {
 	}
 	return slices.Concat(
 		d.statusRoutes(),
-		d.volumeRoutes(),
 		d.copyRoutes(),
 		d.archiveRoutes(),
 		d.serverRoutes(),

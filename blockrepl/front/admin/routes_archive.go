@@ -6,9 +6,11 @@ import (
 	"net/http"
 	"net/url"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // archiveRoutes returns the routes about backups, restores and standbys.
@@ -152,4 +154,12 @@ func restoreNeeds(q *client.FromArchiveRequest, n *operation.Needs) {
 	}
 	n.Place(q.ArchivePlace)
 	n.Right(access.Override, q.AcceptLoss, q.IgnoreSpace)
+}
+
+func serveRestored(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
+	has, err := restorer.Restored(r.Context(), v)
+	if err == nil {
+		operation.Answer(w, has)
+	}
+	return err
 }

@@ -18,7 +18,7 @@ func (s *service) fence(ctx context.Context, v *volume.Volume, q client.FenceReq
 	if q.Client, err = identityOf(q.Client); err != nil {
 		return out, err
 	}
-	status, err := s.host.ServingStatus(ctx, v)
+	status, err := s.host.Server.ServingStatus(ctx, v)
 	if err != nil {
 		return out, err
 	}

@@ -3,32 +3,35 @@ package volumeops
 
 import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/front/group"
+	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 )
 
 // service runs the operations on one server.
-type service struct{ host *operation.Host }
+type service struct {
+	host     *operation.Host
+	populate *populate.Service
+	groups   *group.Service
+}
 
 // Plug is the package's operation.Feature.
 func Plug(h *operation.Host) operation.Plug {
 	s := &service{host: h}
-	return operation.Plug{Routes: s.routes}
+	return operation.Plug{Start: s.start, Routes: s.routes}
 }
 
-func (s *service) routes() []operation.Route {
-	return []operation.Route{{
-		Name:    "volume fence",
-		Pattern: "POST /v1/volumes/{name}/fence", Action: access.Attach, Changes: true, Forwardable: true,
-		Summary: "Show or raise a client's fencing token.",
-		Cases: []operation.Case{
-			operation.Unaudited(func(q *client.FenceRequest) bool { return q.Token == 0 }), // it only asks for the token
-		},
-		Handler: operation.OnVolume(operation.UnlessStandby(s.fence)),
-	}, {
-		Name:    "volume admit",
-		Pattern: "POST /v1/volumes/{name}/admit", Action: access.Attach, Changes: true, Forwardable: true,
-		Summary: "Let a barred client write again.",
-		Handler: operation.OnVolume(s.admitClient),
-	}}
+// start makes the services, and serves the commands that peers send on their own initiative.
+func (s *service) start() {
+	s.populate = operation.Shared(s.host, populate.New)
+	s.groups = group.New(s.host.Server, s.host.Log)
+	s.populate.Serve()
+	s.groups.Serve(func(a group.Attempt) error {
+		return checkSnapshot(client.BookmarkRequest{Name: a.Name, KeepSeconds: a.KeepSeconds})
+	})
+	operation.ServeCommand(s.host, server.RemoveRoute, "volume remove", s.remove)
+	operation.ServeCommand(s.host, server.RenameRoute, "volume rename", s.rename)
+	operation.ServeCommand(s.host, server.SetRoute, "set", operation.OnLocal(s.host, s.set))
+	operation.ServeCommand(s.host, server.SnapshotRoute, "bookmark", operation.OnLocal(s.host, s.snapshot))
 }

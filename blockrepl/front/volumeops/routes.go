@@ -1,4 +1,4 @@
-package admin
+package volumeops
 
 import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -9,8 +9,8 @@ import (
 // cloneAtPattern is the route of a clone whose first step runs on a named server.
 const cloneAtPattern = "POST /v1/servers/{server}/volumes/{name}/clone"
 
-// volumeRoutes returns the routes that a volume's user needs.
-func (d *API) volumeRoutes() []operation.Route {
+// routes returns the routes that a volume's user needs.
+func (s *service) routes() []operation.Route {
 	cloneQuery := []operation.Parameter{
 		{"wait", operation.Flag, "Run the whole clone, and stream its progress as one JSON object a line. Otherwise only NAME.partial is created."},
 		{"replace", operation.Flag, "With wait: the clone may replace an unfinished one of that name."},
@@ -24,7 +24,7 @@ func (d *API) volumeRoutes() []operation.Route {
 		Name: "volume create", Events: []client.EventKind{client.EventCreated},
 		Pattern: "POST /v1/volumes/{name}/create", Action: access.Create, Changes: true, PathNames: operation.NewName, Lookup: operation.NoLookup,
 		Summary: "Create a volume.",
-		Handler: operation.AboutVolume(d.create, nil),
+		Handler: operation.AboutVolume(s.create, nil),
 		Needs: operation.InBody(func(q *client.CreateRequest, n *operation.Needs) {
 			n.UUID(operation.Living, q.CloneOf)
 			// An import gives NAME.partial the image file that NAME would get by default, which names no place.
@@ -35,7 +35,7 @@ func (d *API) volumeRoutes() []operation.Route {
 		Name: "volume remove", Events: []client.EventKind{client.EventRemoved},
 		Pattern: "POST /v1/volumes/{name}/remove", Action: access.Remove, Changes: true, PathNames: operation.LivingOrRemoved, Lookup: operation.NoLookup,
 		Summary: "Remove a volume.",
-		Handler: operation.AboutVolume(d.remove, d.removesHere),
+		Handler: operation.AboutVolume(s.remove, s.removesHere),
 		Needs: operation.InBody(func(q *client.RemoveRequest, n *operation.Needs) {
 			n.Right(access.ManageCopies, q.Copy)
 			n.Right(access.Override, q.Force, q.Disconnect, q.NoMajority, q.AcceptLoss)
@@ -44,13 +44,13 @@ func (d *API) volumeRoutes() []operation.Route {
 		Name: "volume undelete", Events: []client.EventKind{client.EventRestored},
 		Pattern: "POST /v1/volumes/{name}/restore", Action: access.Restore, Changes: true, PathNames: operation.Removed, Lookup: operation.NoLookup,
 		Summary: "Bring back a volume that was removed a short time ago.",
-		Handler: operation.AboutVolume(d.restore, func(t operation.Target) bool { return d.server.Lifecycle().Restores(t.Name) }).Around(d.lastRemoved),
+		Handler: operation.AboutVolume(s.restore, func(t operation.Target) bool { return s.host.Server.Lifecycle().Restores(t.Name) }).Around(s.lastRemoved),
 		Needs:   operation.InBody(func(q *client.RestoreRequest, n *operation.Needs) { n.Right(access.Override, q.Force) }),
 	}, {
 		Name: "volume rename", Events: []client.EventKind{client.EventRenamed},
 		Pattern: "POST /v1/volumes/{name}/rename", Action: access.Rename, Changes: true, Lookup: operation.ConfirmedLookup,
 		Summary: "Rename a volume.",
-		Handler: operation.AboutVolume(d.renameForOperator, d.host.IsLocal),
+		Handler: operation.AboutVolume(s.renameForOperator, s.host.IsLocal),
 		Needs: operation.InBody(func(q *client.RenameRequest, n *operation.Needs) {
 			n.Volume(operation.NewName, q.To)
 			n.Right(access.Override, q.Force)
@@ -59,7 +59,7 @@ func (d *API) volumeRoutes() []operation.Route {
 		Name: "volume resize", Events: []client.EventKind{client.EventResized},
 		Pattern: "POST /v1/volumes/{name}/resize", Action: access.Resize, Changes: true, Forwardable: true, Repeatable: true,
 		Summary: "Enlarge a volume.",
-		Handler: operation.OnVolume(operation.UnlessStandby(d.resize)),
+		Handler: operation.OnVolume(operation.UnlessStandby(s.populate.Resize)),
 		Needs: operation.InBody(func(q *client.ResizeRequest, n *operation.Needs) {
 			n.Right(access.Override, q.Force, q.IgnoreSpace, q.NoMajority)
 		}),
@@ -67,12 +67,12 @@ func (d *API) volumeRoutes() []operation.Route {
 		Name: "volume set", Events: []client.EventKind{client.EventOptions, client.EventSettings, client.EventPlacement},
 		Pattern: "POST /v1/volumes/{name}/set", Action: access.Set, Changes: true, Forwardable: true, Repeatable: true,
 		Summary: "Change a volume's options.",
-		Handler: operation.OnVolume(d.set),
+		Handler: operation.OnVolume(s.set),
 	}, {
 		Name:    "volume init",
 		Pattern: "POST /v1/volumes/{name}/init", Action: access.Import, Changes: true, Lookup: operation.ConfirmedLookup,
 		Summary: "Give a volume its first content.",
-		Handler: operation.OnVolume(operation.UnlessStandby(d.init)),
+		Handler: operation.OnVolume(operation.UnlessStandby(s.init)),
 		Needs: operation.InBody(func(q *client.InitRequest, n *operation.Needs) {
 			n.Right(access.NamePath, q.From != "")
 			n.Right(access.Override, q.Raw, q.IgnoreSpace)
@@ -80,7 +80,7 @@ func (d *API) volumeRoutes() []operation.Route {
 	}, {
 		Pattern: "GET /v1/volumes/{name}/presence", Action: access.See, PathNames: operation.LivingOrRemoved, Lookup: operation.NoLookup,
 		Summary: "Find out whether a volume is gone from all servers.",
-		Handler: operation.Raw[operation.None, client.Presence](d.presence),
+		Handler: operation.Get(s.presence),
 		Absent:  client.Presence{Gone: true, Silent: []string{}},
 	}, {
 		Name:    "snapshot create",
@@ -91,7 +91,7 @@ func (d *API) volumeRoutes() []operation.Route {
 			operation.When(func(q *client.BookmarkRequest) bool { return q.Existing && q.Hold }, "snapshot hold"),
 			operation.When(func(q *client.BookmarkRequest) bool { return q.Existing }, "snapshot release"),
 		},
-		Handler: operation.OnVolume(d.snapshot),
+		Handler: operation.OnVolume(s.snapshot),
 	}, {
 		Name:    "snapshot create",
 		Pattern: "POST /v1/bookmarks", Action: access.Snapshot, Changes: true,
@@ -99,7 +99,7 @@ func (d *API) volumeRoutes() []operation.Route {
 		Cases: []operation.Case{
 			operation.When(func(q *client.GroupBookmarkRequest) bool { return q.Remove }, "snapshot remove", client.EventBookmarkRemoved),
 		},
-		Handler: operation.Here("bookmark", d.snapshotGroup),
+		Handler: operation.Here("bookmark", s.snapshotGroup),
 		Needs: operation.InBody(func(q *client.GroupBookmarkRequest, n *operation.Needs) {
 			for _, name := range q.Volumes {
 				n.Volume(operation.Living, name)
@@ -109,7 +109,7 @@ func (d *API) volumeRoutes() []operation.Route {
 		Pattern: "GET /v1/volumes/{name}/bookmarks", Action: access.See, Forwardable: true,
 		Summary: "List a volume's snapshots.",
 		Query:   []operation.Parameter{{"at", operation.Text, "Also find this moment: a record's number, a time, or an age such as -15m."}},
-		Handler: operation.RawOnVolume[client.BookmarkList](serveSnapshots),
+		Handler: operation.GetOnVolume(listSnapshots),
 	}, {
 		Pattern: "GET /v1/volumes/{name}/diff", Action: access.See, Forwardable: true,
 		Summary: "List the ranges that differ between two states of a volume.",
@@ -118,12 +118,12 @@ func (d *API) volumeRoutes() []operation.Route {
 			{"to", operation.Text, "The later snapshot. Without it, the present."},
 			{"off", operation.Number, "The offset in bytes at which the list begins."},
 		},
-		Handler: operation.RawOnVolume[client.DiffReport](serveDiff),
+		Handler: operation.GetOnVolume(diff),
 	}, {
 		Name: "snapshot rollback", Events: []client.EventKind{client.EventRolledBack},
 		Pattern: "POST /v1/volumes/{name}/rollback", Action: access.RollBack, Changes: true, Forwardable: true, Lookup: operation.ConfirmedLookup,
 		Summary: "Return a volume to a snapshot or an earlier moment.",
-		Handler: operation.OnVolume(operation.UnlessStandby(d.populate.RollBack)),
+		Handler: operation.OnVolume(operation.UnlessStandby(s.populate.RollBack)),
 		Needs: operation.InBody(func(q *client.RollbackRequest, n *operation.Needs) {
 			n.Right(access.Override, q.Force, q.AcceptLoss, q.IgnoreSpace, q.Disconnect)
 		}),
@@ -132,20 +132,33 @@ func (d *API) volumeRoutes() []operation.Route {
 		Pattern: "POST /v1/volumes/{name}/clone", Action: access.Clone, Changes: true, Lookup: operation.ConfirmedLookup,
 		Summary: "Make a new volume from a snapshot or an earlier moment.",
 		Query:   cloneQuery,
-		Handler: operation.Raw[client.CloneRequest, client.CloneReport](d.serveClone).Or(operation.TypeOf[client.CloneUpdate]()),
+		Handler: operation.Raw[client.CloneRequest, client.CloneReport](s.serveClone).Or(operation.TypeOf[client.CloneUpdate]()),
 		Needs:   cloneNeeds,
 	}, {
 		Name: "volume clone", Events: []client.EventKind{client.EventCreated, client.EventRemoved, client.EventRenamed},
 		Pattern: cloneAtPattern, Action: access.Clone, Changes: true, Internal: true, Lookup: operation.NoLookup,
 		Summary: "Clone a volume as a named server has it.",
 		Query:   cloneQuery,
-		Handler: operation.Raw[client.CloneRequest, client.CloneReport](d.serveCloneAt).Or(operation.TypeOf[client.CloneUpdate]()),
+		Handler: operation.Raw[client.CloneRequest, client.CloneReport](s.serveCloneAt).Or(operation.TypeOf[client.CloneUpdate]()),
 		Needs:   cloneNeeds,
 	}, {
 		Name:    "volume fill",
 		Pattern: "POST /v1/volumes/{name}/fill", Action: access.Clone, Changes: true, Internal: true,
 		Summary: "Copy the next part of a clone's content.",
-		Handler: step(d, d.populate.Fill),
+		Handler: step(s, s.populate.Fill),
 		Needs:   operation.InBody(func(q *client.FillRequest, n *operation.Needs) { n.Volume(operation.Living, q.Source) }),
+	}, {
+		Name:    "volume fence",
+		Pattern: "POST /v1/volumes/{name}/fence", Action: access.Attach, Changes: true, Forwardable: true,
+		Summary: "Show or raise a client's fencing token.",
+		Cases: []operation.Case{
+			operation.Unaudited(func(q *client.FenceRequest) bool { return q.Token == 0 }), // it only asks for the token
+		},
+		Handler: operation.OnVolume(operation.UnlessStandby(s.fence)),
+	}, {
+		Name:    "volume admit",
+		Pattern: "POST /v1/volumes/{name}/admit", Action: access.Attach, Changes: true, Forwardable: true,
+		Summary: "Let a barred client write again.",
+		Handler: operation.OnVolume(s.admitClient),
 	}}
 }

@@ -1,19 +1,17 @@
-package admin
+package volumeops
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
+	"net/url"
 	"slices"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/standby"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
@@ -29,7 +27,7 @@ const snapshotTries = 3
 
 // snapshot takes, removes, holds or releases a snapshot. It starts over if the master changes between the checks and
 // the commit, because masters move automatically, and no operator would repeat a scheduled snapshot.
-func (d *API) snapshot(ctx context.Context, v *volume.Volume, q client.BookmarkRequest) (out client.BookmarkReport, err error) {
+func (s *service) snapshot(ctx context.Context, v *volume.Volume, q client.BookmarkRequest) (out client.BookmarkReport, err error) {
 	if err := checkSnapshot(q); err != nil {
 		return out, err
 	}
@@ -38,7 +36,7 @@ func (d *API) snapshot(ctx context.Context, v *volume.Volume, q client.BookmarkR
 		if err != nil {
 			return client.BookmarkReport{}, err
 		}
-		out, err = d.snapshotOn(ctx, v, q, precondition)
+		out, err = s.snapshotOn(ctx, v, q, precondition)
 		unchanged := errors.Is(err, replica.ErrRefused) && client.IsRefusal(err)
 		if !unchanged || v.State().Epoch == precondition.Epoch || try == snapshotTries {
 			return out, err
@@ -48,7 +46,7 @@ func (d *API) snapshot(ctx context.Context, v *volume.Volume, q client.BookmarkR
 
 // snapshotOn checks q against the volume's state, and commits the snapshot's record on the condition that precondition
 // still holds.
-func (d *API) snapshotOn(ctx context.Context, v *volume.Volume, q client.BookmarkRequest, precondition writers.Precondition) (out client.BookmarkReport, err error) {
+func (s *service) snapshotOn(ctx context.Context, v *volume.Volume, q client.BookmarkRequest, precondition writers.Precondition) (out client.BookmarkReport, err error) {
 	if err := v.CheckNoRollback(); err != nil {
 		return out, err // during a rollback the content is inconsistent, and any snapshot may be needed to recover
 	}
@@ -58,7 +56,7 @@ func (d *API) snapshotOn(ctx context.Context, v *volume.Volume, q client.Bookmar
 	list := v.PointInTime().AllSnapshots(ctx)
 	list = pointintime.WithMissing(list)
 	there := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == q.Name })
-	mirrored := slices.ContainsFunc(v.PointInTime().Snapshots(), func(b snapshot.Snapshot) bool { return b.Name == q.Name && standby.IsCopy(v.Standby(), b) })
+	mirrored := slices.ContainsFunc(v.PointInTime().Snapshots(), func(b snapshot.Snapshot) bool { return b.Name == q.Name && v.Standby().Copied(b.Seq, b.Source) })
 	switch {
 	case (q.Remove || q.Existing) && there < 0:
 		return out, fmt.Errorf("%w: volume %s has no snapshot %q", server.ErrNotFound, v.Name(), q.Name)
@@ -82,14 +80,14 @@ func (d *API) snapshotOn(ctx context.Context, v *volume.Volume, q client.Bookmar
 	if !q.Remove {
 		change.Snapshot = q.Name
 	}
-	grant, err := d.server.Projects().Grant(ctx, v, change)
+	grant, err := s.host.Server.Projects().Grant(ctx, v, change)
 	if err != nil {
 		return out, err
 	}
 	defer grant.End(ctx)
 	if q.DryRun {
-		status, err := d.host.ServingStatus(ctx, v)
-		b := client.Bookmark{Name: q.Name, Seq: uint64(v.State().Committed), Time: d.server.Wall().UTC(), SizeBytes: status.Size, LeftSeconds: q.KeepSeconds, Held: q.Hold}
+		status, err := s.host.Server.ServingStatus(ctx, v)
+		b := client.Bookmark{Name: q.Name, Seq: uint64(v.State().Committed), Time: s.host.Server.Wall().UTC(), SizeBytes: status.Size, LeftSeconds: q.KeepSeconds, Held: q.Hold}
 		b.Servers = roster.Strings(roster.IDs(status.Config.InSync))
 		if q.Remove {
 			b = list.Bookmarks[there]
@@ -172,13 +170,12 @@ func checkSnapshot(q client.BookmarkRequest) error {
 // keepMax bounds the time that a snapshot is kept.
 const keepMax = 100 * 365 * 24 * time.Hour
 
-func serveSnapshots(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
-	at, err := v.PointInTime().ParseMoment(r.URL.Query().Get("at"))
+func listSnapshots(ctx context.Context, v *volume.Volume, query url.Values) (client.BookmarkList, error) {
+	at, err := v.PointInTime().ParseMoment(query.Get("at"))
 	if err != nil {
-		return err
+		return client.BookmarkList{}, err
 	}
-	list := v.PointInTime().SnapshotsAt(r.Context(), at)
-	list.Stale = v.PointInTime().IsStale(r.Context(), &list)
-	operation.Answer(w, pointintime.WithMissing(list))
-	return nil
+	list := v.PointInTime().SnapshotsAt(ctx, at)
+	list.Stale = v.PointInTime().IsStale(ctx, &list)
+	return pointintime.WithMissing(list), nil
 }

@@ -1,4 +1,4 @@
-package admin_test
+package volumeops_test
 
 import (
 	"net/http"

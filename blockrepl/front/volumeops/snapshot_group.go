@@ -1,4 +1,4 @@
-package admin
+package volumeops
 
 import (
 	"context"
@@ -12,10 +12,10 @@ import (
 // the request. Goes to: package group.
 
 // snapshotGroup takes or removes a snapshot of several volumes at one instant.
-func (d *API) snapshotGroup(ctx context.Context, q client.GroupBookmarkRequest) (client.GroupBookmarkReport, error) {
-	report, err := groupSnapshot(ctx, d.groups, &q)
+func (s *service) snapshotGroup(ctx context.Context, q client.GroupBookmarkRequest) (client.GroupBookmarkReport, error) {
+	report, err := groupSnapshot(ctx, s.groups, &q)
 	if err == nil && !q.DryRun {
-		d.opt.Logger.Info("command done", "command", "bookmark", "volumes", strings.Join(q.Volumes, " "), "held_seconds", report.HeldSeconds)
+		s.host.Log.Info("command done", "command", "bookmark", "volumes", strings.Join(q.Volumes, " "), "held_seconds", report.HeldSeconds)
 	}
 	return report, err
 }

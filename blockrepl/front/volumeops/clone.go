@@ -1,4 +1,4 @@
-package admin
+package volumeops
 
 import (
 	"bytes"
@@ -8,7 +8,6 @@ import (
 	"io"
 	"net/http"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -20,39 +19,39 @@ import (
 // request by itself. Goes to: package populate.
 
 // serveClone runs a whole clone if the request has the parameter "wait", and otherwise its first step.
-func (d *API) serveClone(w http.ResponseWriter, r *http.Request) {
+func (s *service) serveClone(w http.ResponseWriter, r *http.Request) {
 	// Stream the progress only if the request was not forwarded, because the answer to a forwarded request is buffered.
 	if q := r.URL.Query(); q.Has("wait") && !q.Has(relay.Passed) {
-		d.clone(w, r)
+		s.clone(w, r)
 	} else {
-		d.Serve(w, r, step(d, d.populate.CreatePartial))
+		s.host.Serve(w, r, step(s, s.populate.CreatePartial))
 	}
 }
 
 // serveCloneAt is like serveClone, but runs the first step on the server that the path names.
-func (d *API) serveCloneAt(w http.ResponseWriter, r *http.Request) {
+func (s *service) serveCloneAt(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Query().Has("wait") { // the clone runs here, and only its first step is relayed
-		d.clone(w, r)
+		s.clone(w, r)
 		return
 	}
 	r.SetPathValue("path", "volumes/"+r.PathValue("name")+"/clone")
-	d.PassOn(w, r)
+	s.host.PassOn(w, r)
 }
 
 // step returns the Handler for one step of a clone. It runs the step on this server, or forwards it to a server that
 // has the volume.
-func step[Body, Report any](d *API, do func(context.Context, *volume.Volume, Body) (Report, error)) operation.Handler {
+func step[Body, Report any](s *service, do func(context.Context, *volume.Volume, Body) (Report, error)) operation.Handler {
 	return operation.AboutVolume(func(ctx context.Context, t operation.Target, q Body) (none Report, err error) {
-		v, err := d.host.MustBeLocal(t)
+		v, err := s.host.MustBeLocal(t)
 		if err != nil {
-			return none, cmp.Or(d.server.Lifecycle().WhyMissing(ctx, t.Name, t.ID), err)
+			return none, cmp.Or(s.host.Server.Lifecycle().WhyMissing(ctx, t.Name, t.ID), err)
 		}
 		return do(ctx, v, q)
-	}, d.host.IsLocal)
+	}, s.host.IsLocal)
 }
 
 // clone runs a whole clone and streams its progress, one client.CloneUpdate per line.
-func (d *API) clone(w http.ResponseWriter, r *http.Request) {
+func (s *service) clone(w http.ResponseWriter, r *http.Request) {
 	var q client.CloneRequest
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, operation.BodyMax))
 	if err = cmp.Or(err, operation.ReadBody(bytes.NewReader(body), &q)); err != nil {
@@ -61,7 +60,7 @@ func (d *API) clone(w http.ResponseWriter, r *http.Request) {
 	}
 	t := operation.InputOf(r.Context()).Target
 	from := populate.CloneSource{Name: t.Name, ID: t.ID, Server: r.PathValue("server"), Replace: r.URL.Query().Has("replace")}
-	report, err := d.populate.Clone(r.Context(), from, q, func(report client.CloneReport, work client.WorkStatus) {
+	report, err := s.populate.Clone(r.Context(), from, q, func(report client.CloneReport, work client.WorkStatus) {
 		operation.Answer(w, client.CloneUpdate{CloneReport: report, Work: &work})
 		_ = http.NewResponseController(w).Flush() // if the client has gone, the context ends
 	})
@@ -78,10 +77,10 @@ func (d *API) clone(w http.ResponseWriter, r *http.Request) {
 	operation.Answer(w, last)
 }
 
-func serveRestored(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
-	has, err := restorer.Restored(r.Context(), v)
-	if err == nil {
-		operation.Answer(w, has)
+// failureOfClone returns the failure of a clone that has left a partial volume, and therefore was not refused.
+func failureOfClone(failed *client.CloneError) *client.CommandError {
+	if _, cause := operation.Classify(failed.Err); client.OutcomeOf(&cause) == client.OutcomeUnknown {
+		return &client.CommandError{Text: failed.Error(), Code: client.CodeTimeout}
 	}
-	return err
+	return &client.CommandError{Text: failed.Error(), Code: client.CodeIncomplete}
 }

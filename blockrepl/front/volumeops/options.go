@@ -1,4 +1,4 @@
-package admin
+package volumeops
 
 import (
 	"cmp"
@@ -58,7 +58,7 @@ func changeOf(q *client.SetRequest) (change replica.SetOptions, history *time.Du
 	return replica.SetOptions{OnDegraded: s.OnDegraded, Keep: s.Keep, HealAfter: s.HealAfter, Tags: s.Tags, Apart: s.Apart, Settings: s.Settings}, s.History, nil
 }
 
-func (d *API) set(ctx context.Context, v *volume.Volume, q client.SetRequest) (out client.SetReport, err error) {
+func (s *service) set(ctx context.Context, v *volume.Volume, q client.SetRequest) (out client.SetReport, err error) {
 	change, history, err := changeOf(&q)
 	if err != nil {
 		return out, err
