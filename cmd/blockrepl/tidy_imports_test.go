@@ -76,10 +76,6 @@ var unplugged = []string{
 	"blockrepl/front/admin imports blockrepl/share/sharespec",
 	"blockrepl/front/admin imports blockrepl/team/audit",
 	"blockrepl/front/admin imports blockrepl/team/tenancy",
-	"blockrepl/front/group imports blockrepl/team/tenancy",
-	"blockrepl/front/populate imports blockrepl/backup/archive",
-	"blockrepl/front/populate imports blockrepl/share/sharespec",
-	"blockrepl/front/populate imports blockrepl/team/tenancy",
 	"blockrepl/volume imports blockrepl/backup/archive",
 	"blockrepl/volume imports blockrepl/backup/uploader",
 }

@@ -16,7 +16,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
-	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -133,9 +132,9 @@ func (s *Service) volume(name string, id record.VolumeID) *volume.Volume {
 // check is Attempt.check, and also refuses a volume whose project has no room for the snapshot.
 func (s *Service) check(a *Attempt, ctx context.Context, v *volume.Volume) (Outcome, error) {
 	o, err := a.check(ctx, v)
-	o.NeedsGrant = s.server.Projects().LimitsSnapshots(v)
+	o.NeedsGrant = s.server.Host().Quotas.LimitsSnapshots(v)
 	if err == nil && o.NeedsGrant {
-		_, err = s.server.Projects().Grant(ctx, v, tenancy.Change{Snapshot: a.Name, DryRun: true})
+		_, err = s.server.Host().Quotas.GrantSnapshot(ctx, v, volume.PlannedSnapshot{Name: a.Name, DryRun: true})
 	}
 	return o, quotaFailure(err)
 }
@@ -143,7 +142,7 @@ func (s *Service) check(a *Attempt, ctx context.Context, v *volume.Volume) (Outc
 // grant has the quota of the volume's project grant the snapshot until the step "end". It precedes the freeze, because
 // writes must not wait for the cluster's majority.
 func (s *Service) grant(a *Attempt, ctx context.Context, v *volume.Volume) (Outcome, error) {
-	_, err := s.server.Projects().Grant(ctx, v, tenancy.Change{Snapshot: a.Name, Attempt: a.Time})
+	_, err := s.server.Host().Quotas.GrantSnapshot(ctx, v, volume.PlannedSnapshot{Name: a.Name, Attempt: a.Time})
 	return Outcome{}, quotaFailure(err)
 }
 
@@ -151,7 +150,7 @@ func (s *Service) grant(a *Attempt, ctx context.Context, v *volume.Volume) (Outc
 func (s *Service) end(a *Attempt, ctx context.Context, v *volume.Volume) (Outcome, error) {
 	o, err := a.end(ctx, v)
 	if err == nil {
-		s.server.Projects().EndAttempt(ctx, v, a.Time)
+		s.server.Host().Quotas.EndAttempt(ctx, v, a.Time)
 	}
 	return o, err
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
-	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -96,11 +95,11 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 	}
 	undo := undoName(s.server.Wall(), &all)
 	if earlier == nil {
-		grant, err := s.server.Projects().Grant(ctx, v, tenancy.Change{Snapshot: undo, DryRun: q.DryRun})
+		endGrant, err := s.server.Host().Quotas.GrantSnapshot(ctx, v, volume.PlannedSnapshot{Name: undo, DryRun: q.DryRun})
 		if err != nil {
 			return refuse("the rollback needs a snapshot to undo it, but %w", err)
 		}
-		defer grant.End(ctx)
+		defer endGrant(ctx)
 	}
 	r.Short = shortOf(all.RoomBytes, status.Config.InSync, r.Bytes)
 	disconnect := q.Force || q.Disconnect

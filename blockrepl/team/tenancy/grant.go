@@ -242,6 +242,12 @@ func (s *Service) store(ctx context.Context, g *Grant) error {
 	return s.check(ctx, g)
 }
 
+// GrantSnapshot is Grant for a new snapshot. It returns the grant's End.
+func (s *Service) GrantSnapshot(ctx context.Context, v *volume.Volume, q volume.PlannedSnapshot) (end func(context.Context), err error) {
+	g, err := s.Grant(ctx, v, Change{Snapshot: q.Name, Attempt: q.Attempt, DryRun: q.DryRun})
+	return g.End, err
+}
+
 // TakeScheduled takes a snapshot that the schedule of v names. Errors are those of Grant and of the command.
 func (s *Service) TakeScheduled(ctx context.Context, v *volume.Volume, name string) error {
 	var precondition *writers.Precondition
