@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/destination"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/creation"
@@ -66,6 +67,7 @@ type Server struct {
 	host       *volume.Host
 	storage    *storage.Storage
 	directory  *dirsync.Directory
+	uploader   *uploader.Service
 	archiving  *destination.Service
 	membership *membership.Servers
 	lifecycle  *lifecycle.Volumes
@@ -102,9 +104,11 @@ func NewServer(o Options) (*Server, error) {
 	s.followClusterTime(runner)
 	s.host = volume.NewHost(volume.Config{
 		Cluster: o.Cluster, ID: o.ID, DataDir: o.DataDir, JournalDir: o.JournalDir, WriteTwice: o.WriteTwice, Door: o.Door, Pool: o.Pool,
-		PeerTimeout: o.PeerTimeout, IOTimeout: o.IOTimeout, Archive: o.Archive, Logger: o.Logger, Jobs: runner,
+		PeerTimeout: o.PeerTimeout, IOTimeout: o.IOTimeout, Logger: o.Logger, Jobs: runner,
 		Clock: o.Clock, Wall: s.clocks.Now, Rand: o.Rand, Files: o.Files, OpenFile: o.OpenImage, AfterStep: o.AfterStep, QuiescentSweeps: o.QuiescentSweeps,
 	}, s.Relay)
+	s.uploader = uploader.NewService(o.Archive)
+	s.host.NewTailer = s.uploader.NewTailer
 	s.host.Ring = apply.NewBudget(o.RingBytes, len(o.Volumes))
 	s.host.Sections = func() []datadir.Volume { return named(s.sections.Load().all()) }
 	s.host.JudgeSection = func(o *volume.Options) (outside, await []record.ServerID) {

@@ -7,22 +7,26 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/destination"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package populate. Does: opens the archive or the snapshot from which it restores or clones a volume.
+// Comes from: packages restorer and populate. Does: opens the archive or the snapshot from which it restores or clones a volume.
 
 // ArchiveSetting returns the service that chooses this server's archive. The server must have been started.
 func (s *Server) ArchiveSetting() *destination.Service { return s.archiving }
+
+// Uploader returns the service that sends the volumes to the archive, and holds its current settings.
+func (s *Server) Uploader() *uploader.Service { return s.uploader }
 
 // asOfSlack is how far the operator's clock may be ahead of the server's.
 const asOfSlack = time.Minute
 
 // OpenArchive opens the archive at p. The URL and the key default to the configured ones.
 func (s *Server) OpenArchive(p client.ArchivePlace) (store archive.Store, key archive.Key, err error) {
-	if o := s.host.Archiving.Options(); o != nil {
+	if o := s.uploader.Options(); o != nil {
 		store = o.Store
 		key = o.Key
 	}

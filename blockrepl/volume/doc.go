@@ -22,7 +22,7 @@
 //	          ├─ journal.Log       records, on disk; ring: the newest in memory
 //	          ├─ image.Image       the bytes that clients read
 //	          ├─ pointintime.Service snapshots and history; package transfer fetches missing snapshots
-//	          ├─ archiver.Archiver sends to the archive
+//	          ├─ Tailer            reads the journal for a feature, such as backups
 //	          └─ Conn …            one for each client's connection
 //
 // # Files
@@ -39,7 +39,7 @@
 //	status.go, reporter.go               reports to the operator
 //	pipeline.go, messages.go, pace.go    a write's way to the disks and to the peers, and its pace
 //	transfers.go, scrub.go               resyncs, and the repair of records and blocks
-//	snapshots.go, archive.go             the volume's past, here and in the archive
+//	snapshots.go, tailer.go              the volume's past, and the reader of its journal
 //
 // # Locks
 //

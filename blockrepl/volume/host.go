@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/logmerge"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
@@ -43,7 +42,6 @@ type Config struct {
 	WriteTwice, Door       bool
 	Pool                   lvm.Name
 	PeerTimeout, IOTimeout time.Duration
-	Archive                *uploader.Options
 	Logger                 *slog.Logger
 	Jobs                   *jobs.Runner // canceled when the server begins to stop
 	Clock                  func() replica.Time
@@ -75,9 +73,6 @@ type Host struct {
 	Links        *peer.Links
 	Catalog      Catalog
 	Quotas       Quotas
-	// Archiving holds the current settings of the archive. Config.Archive has only the settings that the server started
-	// with.
-	Archiving *uploader.Service
 
 	// Sections returns the [[volume]] sections of the current configuration.
 	Sections func() []datadir.Volume
@@ -86,6 +81,8 @@ type Host struct {
 	JudgeSection func(*Options) (outside, await []record.ServerID)
 	// FetchLimit returns how many volumes may fetch snapshots at a time.
 	FetchLimit func() int
+	// NewTailer, if set, returns the Tailer of a volume that opens with an image.
+	NewTailer func(Tailed) Tailer
 
 	// Logs indexes the journal's logs by volume name, as they were when the configuration was last read.
 	Logs atomic.Pointer[datadir.FoundLogs]
@@ -149,7 +146,7 @@ type PlannedSnapshot struct {
 
 // NewHost returns a Host without volumes. It opens nothing.
 func NewHost(c Config, r *relay.Relay) *Host {
-	h := &Host{Config: c, Relay: r, scrubSlots: scrub.NewSlots(), Archiving: uploader.NewService(c.Archive)}
+	h := &Host{Config: c, Relay: r, scrubSlots: scrub.NewSlots()}
 	h.Running = c.Jobs.Context()
 	h.LVM = lvm.New(c.Pool, h.ImageDir(), c.Cluster, c.ID.String())
 	h.Pacer = pacer.NewServer(h.Monotonic)

@@ -52,18 +52,6 @@ func (v *Volume) AttachSelf(ctx context.Context, identity string, token uint64, 
 	return c, nil
 }
 
-// Restoring reports whether the job that owns the volume is an unfinished restore, and no client has written.
-func (v *Volume) Restoring(ctx context.Context) bool {
-	table, _ := v.Writers(ctx) // after an error the map is empty, and the result is false
-	for identity := range table {
-		if !writers.IsPopulating(identity) {
-			return false
-		}
-	}
-	job := writers.Owner(table)
-	return job != nil && job.Kind == writers.JobRestore && !job.Done
-}
-
 // releasePoll is the interval at which AwaitRelease checks the holder.
 const releasePoll = 10 * time.Millisecond
 

@@ -350,8 +350,8 @@ func (v *Volume) noteStore(s *saved.Store) {
 		v.pointInTime.NoteSettings(s.Hard.State.Settings)
 		v.throttle.Adopt(&s.Hard.State.Roster)
 	}
-	if v.archiver != nil && (s.Cut != nil || s.Reset != nil) {
-		v.archiver.CancelTrim()
+	if v.tailer != nil && (s.Cut != nil || s.Reset != nil) {
+		v.tailer.CancelTrim()
 	}
 	if s.Cut != nil {
 		v.ring.Cut(s.Cut.Seq)
@@ -385,11 +385,11 @@ func (v *Volume) retry() {
 	}
 }
 
-// Trim discards the journal's records through upto, except those that the archive or the snapshot store still needs. It
+// Trim discards the journal's records through upto, except those that the Tailer or the snapshot store still needs. It
 // must run on the loop.
 func (v *Volume) Trim(upto record.Seq) {
-	if v.archiver != nil {
-		upto = v.archiver.LimitTrim(upto)
+	if v.tailer != nil {
+		upto = v.tailer.LimitTrim(upto)
 	}
 	if v.SnapshotStore != nil {
 		upto = v.SnapshotStore.Trim(upto)

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -25,27 +24,6 @@ func (v *Volume) Standby() *writers.Standby {
 		return s
 	}
 	return writers.Born(r.Settings.Get(roster.KeyStandby))
-}
-
-// Succeeds returns the archived volume, and the record number in it, that this volume replaced when it was activated
-// from a standby. It returns nil if the volume was never activated.
-func (v *Volume) Succeeds() *archive.Origin {
-	s := v.Standby()
-	if s == nil || s.Activated == 0 {
-		return nil
-	}
-	o := &archive.Origin{Volume: s.Source.Volume, Time: time.Unix(0, s.Activated).UTC(), Successor: true, Family: s.Family, Generation: s.Generation, Since: s.Ended}
-	if s.Has.Volume == o.Volume {
-		o.Number = s.Has.Seq
-	}
-	return o
-}
-
-// awaitsActivation reports whether the volume is a standby, or may become one again because its activation has yet to
-// commit.
-func (v *Volume) awaitsActivation() bool {
-	s := v.Standby()
-	return s.IsStandby() || s != nil && s.Ended > v.published.committed()
 }
 
 // CommitStandby replaces the volume's standby state by next, in one record with the change of snapshots b. next.Seq

@@ -96,7 +96,9 @@ func (v *Volume) Local() Local {
 			"resync_queries_dropped": v.transfers.answerer.Dropped()},
 	}
 	l.Snapshots, l.SnapshotFindings = v.snapshotTransfers.Status()
-	v.adviseRestore(l.SnapshotFindings)
+	if v.tailer != nil {
+		v.tailer.Advise(l.SnapshotFindings)
+	}
 	l.Counters["bookmark_bytes_fetched"] = v.snapshotTransfers.Received()
 	l.Counters["image_reads_failed"] = l.Unreadable.Reads + v.readErrors.lost.Load()
 	if why := v.fault.openErr.Load(); why != nil && !v.votesOnly() {

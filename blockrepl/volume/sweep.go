@@ -40,7 +40,7 @@ func (v *Volume) runSweep(ctx context.Context) {
 		v.reporter.emitStall()
 		v.pointInTime.Sweep()
 		v.snapshotTransfers.Sweep()
-		v.sweepArchiver()
+		v.sweepTailer()
 		v.Scrubber.Tick()
 		if v.Image != nil && v.host.hasRealFiles() {
 			v.file.job.Offer(0, nil)

@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pending"
@@ -111,7 +110,7 @@ type Volume struct {
 	Scrubber          *scrub.Scrubber
 	pointInTime       *pointintime.Service
 	snapshotTransfers snapshotTransfers
-	archiver          *uploader.Switch // nil without an image
+	tailer            Tailer // nil without an image
 	activity          activity
 	Share             *pacer.Volume // paces the volume's clients and background copies
 
@@ -188,7 +187,7 @@ func (v *Volume) assemble(saved saved.Start) {
 	v.throttle.Adopt(&saved.Hard.State.Roster)
 	epochs := slices.Clone(saved.Hard.Epochs)
 	v.published.epochs.Store(&epochs)
-	v.archiver = v.newArchiver()
+	v.tailer = v.newTailer()
 	v.watchSpace()
 	now := v.FreeSpace.Now()
 	saved.Free = now.Free
@@ -389,8 +388,8 @@ func (v *Volume) stop(running bool) {
 		v.Checkpointer.Close()
 		v.jobs.Stop()
 		v.snapshotTransfers.Close()
-		if v.archiver != nil {
-			v.archiver.Close()
+		if v.tailer != nil {
+			v.tailer.Close()
 		}
 	}
 	v.throttle.Close()

@@ -68,6 +68,7 @@ var unplugged = []string{
 	"blockrepl/front/admin imports blockrepl/backup/archive",
 	"blockrepl/front/admin imports blockrepl/backup/destination",
 	"blockrepl/front/admin imports blockrepl/backup/restorejob",
+	"blockrepl/front/admin imports blockrepl/backup/restorer",
 	"blockrepl/front/admin imports blockrepl/backup/standby",
 	"blockrepl/front/admin imports blockrepl/backup/uploader",
 	"blockrepl/front/admin imports blockrepl/share/arbiter",
@@ -76,8 +77,6 @@ var unplugged = []string{
 	"blockrepl/front/admin imports blockrepl/share/sharespec",
 	"blockrepl/front/admin imports blockrepl/team/audit",
 	"blockrepl/front/admin imports blockrepl/team/tenancy",
-	"blockrepl/volume imports blockrepl/backup/archive",
-	"blockrepl/volume imports blockrepl/backup/uploader",
 }
 
 func TestTidyReplicatorImportsNoFeature(t *testing.T) {

@@ -225,10 +225,10 @@ func TestPruningSparesAnOpenBackup(t *testing.T) {
 		bucket := newBucket()
 		inCluster(t, bucket, func(c *servertest.Cluster, l *browse.Library) {
 			ctx := c.T.Context()
-			o := *c.Servers[0].Host().Archiving.Options()
+			o := *c.Servers[0].Uploader().Options()
 			o.Bases = time.Minute
 			o.Keep = archive.Keep{Age: time.Minute, Count: 1, Elsewhere: elsewhere}
-			c.Servers[0].Host().Archiving.Use(&o)
+			c.Servers[0].Uploader().Use(&o)
 			expire := func() {
 				for range 4 {
 					time.Sleep(10 * time.Minute) // virtual time, and longer in all than one pin counts

@@ -82,7 +82,7 @@ func (l *Library) Open(ctx context.Context, name, at string) (*Disk, error) {
 
 // OpenAsOf is like Open, but reads the bucket as it was at the time asOf, unless that is zero. A Pin has its own time.
 func (l *Library) OpenAsOf(ctx context.Context, name, at string, asOf time.Time) (*Disk, error) {
-	if l.server.Host().Archiving.Options() == nil {
+	if l.server.Uploader().Options() == nil {
 		return nil, l.server.ArchiveSetting().WhyNone()
 	}
 	m, remarks, err := l.find(ctx, name, at, asOf)
@@ -220,7 +220,7 @@ func (l *Library) runPin(ctx context.Context, m *moment) {
 			held.Release()
 			return
 		case r := <-m.repins:
-			next, err := r.plan.Pin(ctx, l.server.Host().Archiving.Pinner(archive.Browsing, ""))
+			next, err := r.plan.Pin(ctx, l.server.Uploader().Pinner(archive.Browsing, ""))
 			r.done <- err
 			if err != nil {
 				continue

@@ -41,6 +41,7 @@ type Opener func(*uploader.Settings) (*uploader.Options, error)
 type Service struct {
 	host      *volume.Host
 	directory *dirsync.Directory
+	uploader  *uploader.Service
 	open      Opener
 	job       *jobs.Job
 	seen      atomic.Pointer[directory.Archive] // the setting for which job was last woken
@@ -64,8 +65,8 @@ type state struct {
 
 // New returns the Service of a server, and applies the setting that the server has stored. Call it before the volumes
 // open, so that their journals keep the records that the archive still lacks.
-func New(h *volume.Host, d *dirsync.Directory, open Opener) *Service {
-	s := &Service{host: h, directory: d, open: open, table: h.Archive, inUse: h.Archive, changing: make(chan struct{}, 1), applied: make(chan struct{})}
+func New(h *volume.Host, d *dirsync.Directory, up *uploader.Service, table *uploader.Options, open Opener) *Service {
+	s := &Service{host: h, directory: d, open: open, uploader: up, table: table, inUse: table, changing: make(chan struct{}, 1), applied: make(chan struct{})}
 	s.job = h.Jobs.Add(jobs.Kind{Name: "apply the archive setting", Routine: true, Retry: backoff.Between(time.Second, retryMax),
 		Warn: "this server cannot use the cluster's archive setting, so its volumes may lack backups; it keeps trying"}, s.step)
 	s.state.setting = d.Metadata().Archive()
@@ -187,7 +188,7 @@ func (s *Service) handOverLocked() {
 		return
 	}
 	s.inUse = chosen
-	s.host.Archiving.Use(chosen)
+	s.uploader.Use(chosen)
 	s.host.SweepSoon()
 	if chosen == nil {
 		s.host.Logger.Info("the server uses no archive")
@@ -198,7 +199,7 @@ func (s *Service) handOverLocked() {
 
 // Use returns which archive this server uses. It does not block.
 func (s *Service) Use() client.ArchiveUse {
-	refusal := s.host.Archiving.Refusal()
+	refusal := s.uploader.Refusal()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	use := client.ArchiveUse{Server: s.host.ID.String(), Door: s.host.Door, Source: client.ArchiveFromNowhere, Version: s.state.setting.Version}

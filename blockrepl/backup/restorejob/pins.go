@@ -17,7 +17,7 @@ func (r *run) pinAll(ctx context.Context, volumes []volumeRow, pending []int) []
 	if err != nil { // the attempts report that
 		return pins
 	}
-	by := r.server.Host().Archiving.Pinner(archive.RestoreJob, r.spec.Job)
+	by := r.server.Uploader().Pinner(archive.RestoreJob, r.spec.Job)
 	by.All = r.spec.Request.WithSnapshots
 	each(pending, lookupsMax, func(i int) {
 		a := &archive.Archive{Store: store, Key: key}

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
@@ -105,7 +106,7 @@ func (d *drill) run(ctx context.Context) error {
 	if !d.request.AsOf.IsZero() {
 		return d.runAsOf(ctx)
 	}
-	if err := d.v.AwaitArchived(ctx, 0); err != nil { // a snapshot older than the first base is not restorable
+	if err := d.awaitArchived(ctx, 0); err != nil { // a snapshot older than the first base is not restorable
 		return drillFailure{err}
 	}
 	snapshot, err := d.snapshot(ctx, client.BookmarkRequest{Name: d.name, KeepSeconds: int64(drillSnapshotKeep.Seconds())})
@@ -115,7 +116,7 @@ func (d *drill) run(ctx context.Context) error {
 	d.report.Number = snapshot.Seq
 	d.report.Time = snapshot.Time
 	d.report.SizeBytes = snapshot.SizeBytes
-	if err := d.v.AwaitArchived(ctx, snapshot.Seq); err != nil {
+	if err := d.awaitArchived(ctx, snapshot.Seq); err != nil {
 		return drillFailure{err}
 	}
 	scratch, err := d.restore(ctx, strconv.FormatUint(snapshot.Seq, 10))
@@ -280,4 +281,14 @@ func (d *drill) cleanUp(ctx context.Context, scratch record.VolumeID, number uin
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// awaitArchived waits until the records up to number can be restored from the archive.
+func (d *drill) awaitArchived(ctx context.Context, number uint64) error {
+	if up := uploader.Of(d.v); up != nil {
+		if err := up.Await(ctx, number); !errors.Is(err, uploader.ErrIdle) {
+			return err
+		}
+	}
+	return fmt.Errorf("server %s does not archive %s", d.server.ID(), d.v.Name())
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -72,7 +73,7 @@ func confirmedObjection(ctx context.Context, self record.ServerID, v *volume.Vol
 }
 
 func objectionOf(self record.ServerID, v *volume.Volume, q archivedState) (o objection) {
-	if q.Snapshot == "" && v.HasForgotten(record.Pos{Seq: q.Number, Sum: q.Sum}, q.Epochs) {
+	if q.Snapshot == "" && uploader.HasForgotten(v, record.Pos{Seq: q.Number, Sum: q.Sum}, q.Epochs) {
 		return objection{Server: self.String(), Time: firstTimeAfter(v, q.Time)}
 	}
 	if q.Snapshot == "" || !v.State().Serving || v.SnapshotStore == nil {

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -30,13 +31,13 @@ type needsRequest struct {
 }
 
 func (s *Service) localNeeds(ctx context.Context, q needsRequest) (list []archive.Need, _ error) {
-	if o := s.server.Host().Archiving.Options(); o != nil && !q.ReadsPins {
+	if o := s.server.Uploader().Options(); o != nil && !q.ReadsPins {
 		list = s.needsForOldServer(ctx, &archive.Archive{Store: o.Store, Key: o.Key, Volume: q.Source}, o.Keep)
 	}
 	for _, v := range s.server.Volumes() {
 		st := v.State()
 		standby := cmp.Or(v.Standby(), &writers.Standby{})
-		o := cmp.Or(v.Succeeds(), archive.ParseOrigin(st.Roster.Settings.Get(roster.KeyContinues)))
+		o := cmp.Or(uploader.Succeeds(v), archive.ParseOrigin(st.Roster.Settings.Get(roster.KeyContinues)))
 		archived := st.HasCopy && !st.Roster.Settings.NoBackup() && standby.Phase == writers.Active && !s.server.Lifecycle().IsStale(v)
 		if archived && o != nil && o.Volume == q.Source && o.Number > 0 {
 			list = append(list, archive.Need{Volume: v.UUID(), Name: v.Name(), Since: o.Since, Number: o.Number})

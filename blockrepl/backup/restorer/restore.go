@@ -86,7 +86,7 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 		run.warnOfJournalLoad(ctx, run.dataBytes(ctx))
 		return r, nil
 	}
-	by := s.server.Host().Archiving.Pinner(archive.Restoring, v.Name())
+	by := s.server.Uploader().Pinner(archive.Restoring, v.Name())
 	by.All = inStages
 	pin, err := plan.Pin(ctx, by)
 	if err != nil {

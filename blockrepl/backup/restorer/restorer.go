@@ -46,5 +46,5 @@ func (s *Service) Serve() {
 	populate.ServeStep(s.populate, batchStep, s.serveBatch)
 	forgottenRoute.Serve(s.server.Relay, s.serveForgotten)
 	needsRoute.Serve(s.server.Relay, s.localNeeds)
-	s.server.Host().Archiving.OnPrune(s.Needs)
+	s.server.Uploader().OnPrune(s.Needs)
 }

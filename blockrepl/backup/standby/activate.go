@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -300,7 +301,7 @@ func (s *Service) announce(ctx context.Context, v *volume.Volume) {
 	ctx, cancel := context.WithTimeout(ctx, answerWait/2)
 	defer cancel()
 	st := v.State()
-	d := archive.Description{Cluster: s.server.Cluster(), Name: v.Name(), Size: st.Size, Continues: v.Succeeds(),
+	d := archive.Description{Cluster: s.server.Cluster(), Name: v.Name(), Size: st.Size, Continues: uploader.Succeeds(v),
 		Server: s.server.ID().String(), Written: s.server.Wall().UTC(), Number: st.Committed}
 	p, err := s.open(policy)
 	if err == nil {

@@ -262,7 +262,7 @@ func TestVolumeHeartbeatsReplaceRefusedHeartbeats(t *testing.T) {
 		}
 		w.b.activate(client.ActivateRequest{All: true})
 		time.Sleep(30 * time.Second)
-		store := w.b.Servers[0].Host().Archiving.Options().Store
+		store := w.b.Servers[0].Uploader().Options().Store
 		c, err := archive.ReadCatalog(w.t.Context(), store, nil)
 		w.b.must(c, err)
 		if seen, err := c.Seen(w.t.Context(), &archive.Archive{Store: store, Volume: source.UUID()}); err != nil || time.Since(seen) > 90*time.Second {
@@ -277,7 +277,7 @@ func TestSourceIsNotTakenForGoneBehindRefusedHeartbeats(t *testing.T) {
 		if st := w.b.status("db"); !st.Standby.Late || !strings.Contains(st.Reason, "cannot read the heartbeats") {
 			w.t.Errorf("the standby: %s; %+v", st.Reason, st.Standby)
 		}
-		a := &archive.Archive{Store: w.b.Servers[0].Host().Archiving.Options().Store, Volume: w.a.volume("db").UUID()}
+		a := &archive.Archive{Store: w.b.Servers[0].Uploader().Options().Store, Volume: w.a.volume("db").UUID()}
 		if seen, err := a.Seen(w.t.Context()); !archive.IsRefusal(err) {
 			w.t.Errorf("the sign of life for `backup remove`: %v, %v", seen, err)
 		}

@@ -13,7 +13,7 @@ import (
 // may only read goes on without a pin, and catches up from a newer base if its objects are deleted.
 
 func (x *session) pinner() archive.Pinner {
-	return x.server.Host().Archiving.Pinner(archive.Following, x.v.Name())
+	return x.server.Uploader().Pinner(archive.Following, x.v.Name())
 }
 
 // pinPlan pins the base of a plan and the records after it, until the session pins something else or ends.

@@ -224,7 +224,7 @@ func (c *comparer) beginMeasuring(ctx context.Context) (*uploader.Measuring, err
 	if precedesBreak(&c.against, state) {
 		return nil, archive.ErrUnproven
 	}
-	m, err := c.v.Meter().Begin()
+	m, err := uploader.Of(c.v).Meter().Begin()
 	if err != nil {
 		return nil, err
 	}
@@ -252,7 +252,7 @@ func (c *comparer) compareCopy(ctx context.Context) error {
 	if !src.Time.Equal(s.Time) {
 		return fmt.Errorf("snapshot %s was replaced", s.Name)
 	}
-	c.Comparison, err = c.v.Meter().CompareSnapshot(ctx, src, plan, s.Number, false)
+	c.Comparison, err = uploader.Of(c.v).Meter().CompareSnapshot(ctx, src, plan, s.Number, false)
 	if err == nil && len(c.Differing) > 0 {
 		plan.Gate = c.a.Gate
 		_, c.irreplaceable = plan.Restore(ctx, nowhere{}, func(int) {})
@@ -268,7 +268,7 @@ func (nowhere) Zero(_, _ int64) error     { return nil }
 func (nowhere) Resize(int64) error        { return nil }
 
 func (c *comparer) pinner() archive.Pinner {
-	return c.server.Host().Archiving.Pinner(archive.Verifying, c.v.Name())
+	return c.server.Uploader().Pinner(archive.Verifying, c.v.Name())
 }
 
 // forgetProof makes a comparison due, because the standby's content is about to be replaced.

@@ -37,7 +37,7 @@ func (s guardedSums) Get(ctx context.Context, name string, bytesMax int) ([]byte
 // restartArchiving makes a comparison of each volume due, as a start does.
 func (s *site) restartArchiving() {
 	for _, srv := range s.running() {
-		srv.Host().Archiving.Use(new(*srv.Host().Archiving.Options()))
+		srv.Uploader().Use(new(*srv.Uploader().Options()))
 	}
 }
 

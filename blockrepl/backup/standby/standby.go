@@ -168,7 +168,7 @@ func (s *Service) open(o *directory.Follow) (p place, err error) {
 
 // keyOf returns the key for a policy's archive, which defaults to the key of the server's own archive.
 func (s *Service) keyOf(o *directory.Follow) (archive.Key, error) {
-	if own := s.server.Host().Archiving.Options(); o.KeyFile == "" && own != nil {
+	if own := s.server.Uploader().Options(); o.KeyFile == "" && own != nil {
 		return own.Key, nil
 	}
 	return archive.ReadKey(o.KeyFile)

@@ -54,7 +54,7 @@ func (found *successors) update(ctx context.Context, s *Service, p place) {
 		found.changed = now
 	}
 	if err == nil && now.Sub(found.changed) >= successorsLag && now.Sub(found.listed) < successorsEvery-discoverEvery/2 &&
-		!s.server.Host().Archiving.ServesOldStandbys() {
+		!s.server.Uploader().ServesOldStandbys() {
 		return
 	}
 	found.listed = time.Time{}

@@ -165,7 +165,7 @@ func (a *Archiver) settings() roster.Settings {
 // origin returns the archived state from which the volume began, or nil. If the volume was both restored and later
 // activated as a standby, it returns the state of the activation.
 func (a *Archiver) origin() *archive.Origin {
-	return cmp.Or(a.v.Succeeds(), archive.ParseOrigin(a.settings().Get(roster.KeyContinues)))
+	return cmp.Or(Succeeds(a.v.Volume), archive.ParseOrigin(a.settings().Get(roster.KeyContinues)))
 }
 
 // noBackup is what leftOut returns for a volume with the option backup=no.

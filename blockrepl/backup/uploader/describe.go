@@ -138,7 +138,7 @@ func replacement(stored *archive.Description, own archive.Description) *archive.
 func (a *Archiver) awaitsDescription() bool {
 	end, _ := a.up.End()
 	stored := a.stored.Load()
-	origin := a.v.Succeeds()
+	origin := Succeeds(a.v.Volume)
 	return end.Seq == 0 && origin != nil && (stored == nil || !stored.Continues.Equal(origin))
 }
 

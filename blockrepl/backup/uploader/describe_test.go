@@ -51,7 +51,7 @@ func TestVolumeHeartbeatsOutlastAnUpgrade(t *testing.T) {
 		a := &archive.Archive{Store: store, Volume: entryOf(t, store, "vol0").Volume}
 		reload := func(oldStandbys *bool) {
 			for _, s := range c.Servers {
-				s.Host().Archiving.Use(&uploader.Options{Store: store, OldStandbys: oldStandbys})
+				s.Uploader().Use(&uploader.Options{Store: store, OldStandbys: oldStandbys})
 			}
 		}
 		want := func(when string, fresh bool) {
@@ -91,7 +91,7 @@ func TestIdleVolumeStaysAliveForOldClusters(t *testing.T) {
 			return p
 		}
 		sender := lastVolumeHeartbeat().Server
-		c.Servers[sender[0]-'a'].Host().Archiving.Use(nil)
+		c.Servers[sender[0]-'a'].Uploader().Use(nil)
 		if p := lastVolumeHeartbeat(); p.Server == sender {
 			t.Errorf("the other server has not stepped in: %+v", p)
 		}
@@ -124,7 +124,7 @@ func TestDescriptionFollowsTheLifeOfAVolume(t *testing.T) {
 		if p, err := a.VolumeHeartbeat(ctx); !errors.Is(err, archive.ErrMissing) {
 			t.Errorf("got the pulse %+v, %v; want none", p, err)
 		}
-		c.Servers[0].Host().Archiving.Use(nil)
+		c.Servers[0].Uploader().Use(nil)
 		time.Sleep(3 * time.Minute) // virtual time
 		wantSign("on one server")
 		if again := entryOf(t, store, "db"); !again.Written.Equal(e.Written) {
@@ -207,7 +207,7 @@ func TestSnapshotBeforeTheFirstBaseIsArchivedAtOnce(t *testing.T) {
 		conn.Write(0, []byte("before"))
 		c.Must(c.Operator(0).Bookmark(t.Context(), "vol0", client.BookmarkRequest{Name: "early"}))
 		conn.Write(0, []byte("after"))
-		c.Servers[0].Host().Archiving.Use(&uploader.Options{Store: store, Every: time.Hour})
+		c.Servers[0].Uploader().Use(&uploader.Options{Store: store, Every: time.Hour})
 		time.Sleep(time.Minute) // virtual time
 		if st := c.Vol(0).Archived(); !st.HasAll(uint64(c.Vol(0).State().Committed)) {
 			t.Errorf("after the first round: %+v, %+v", st, st.Description)
@@ -236,7 +236,7 @@ func TestSnapshotsOutliveTheRecords(t *testing.T) {
 			want[name] = bytes.Clone(now)
 			if i == 0 {
 				write(0)
-				c.Servers[0].Host().Archiving.Use(&uploader.Options{Store: store, Bases: time.Minute, Keep: archive.Keep{Age: 2 * time.Minute}})
+				c.Servers[0].Uploader().Use(&uploader.Options{Store: store, Bases: time.Minute, Keep: archive.Keep{Age: 2 * time.Minute}})
 				c.Await(0, "archived", func(st client.VolumeStatus) bool { return st.Archive != nil && st.Archive.HasAll(st.Committed) })
 			}
 		}

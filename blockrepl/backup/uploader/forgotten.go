@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -61,4 +62,20 @@ func (s *Switch) ForksBefore(archived []archive.Epoch, seq record.Seq) bool {
 	}
 	common, diverged := records{a}.Common(archived, seq)
 	return diverged && common > 0
+}
+
+// HasForgotten reports whether this server knows that the volume does not have the archived record at a position.
+// The archived epochs decide if the journal is trimmed past that position.
+func HasForgotten(v *volume.Volume, at record.Pos, archived []archive.Epoch) bool {
+	log, s := v.Journal(), Of(v)
+	if log == nil || s == nil || at.Sum == 0 {
+		return false
+	}
+	if own, err := log.Position(at.Seq); err == nil {
+		return own != at
+	}
+	if at.Seq <= log.Last().Seq {
+		return s.ForksBefore(archived, at.Seq)
+	}
+	return v.State().Leads || s.Disagrees()
 }

@@ -64,9 +64,8 @@ type removalNote struct {
 	noted  bool      // a reader of the archive no longer finds the state from before the change
 }
 
-// Follow connects the Service to the cluster, and adds the jobs that the server's volumes share. Call it before
-// NewSwitch.
-func (s *Service) Follow(runner *jobs.Runner, c Cluster) {
+// follow connects the Service to the cluster, and adds the jobs that the server's volumes share.
+func (s *Service) follow(runner *jobs.Runner, c Cluster) {
 	s.metadata = c.Metadata
 	s.cluster = c
 	s.addSharedJobs(runner)

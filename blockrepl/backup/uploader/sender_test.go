@@ -54,7 +54,7 @@ func TestVolumesWaitCheaplyForTheirBases(t *testing.T) {
 			(&servertest.Conn{Conn: conn, Cluster: c}).Write(0, []byte("1"))
 			conn.Close()
 		}
-		c.Servers[0].Host().Archiving.Use(&uploader.Options{Store: store})
+		c.Servers[0].Uploader().Use(&uploader.Options{Store: store})
 		time.Sleep(20 * time.Minute) // virtual time
 		for i := range volumes {
 			if st := c.Servers[0].Volume(fmt.Sprint("v", i)).Archived(); st.Bases != 1 {

@@ -21,7 +21,7 @@ import (
 // Service holds the archive's settings, and the limits and jobs that all volumes of a server share.
 type Service struct {
 	options     atomic.Pointer[Options]
-	metadata    func() *directory.Metadata // returns the cluster's directory of volumes and servers; set by Follow
+	metadata    func() *directory.Metadata // returns the cluster's directory of volumes and servers; set by Start
 	needed      atomic.Pointer[NeededFunc] // returns the archived states that pruning must keep; set by OnPrune
 	sends       chan struct{}              // semaphore; held while sending records or auditing
 	bases       chan struct{}              // semaphore; held while copying a base (full backup)
@@ -30,7 +30,7 @@ type Service struct {
 	announces        chan struct{} // lock; held while writing the archive's list of new volumes
 	awaitingAnnounce sync.Map      // the record.VolumeID of each volume that waits to be added to the list of new volumes
 
-	cluster                  Cluster   // gives access to the rest of the cluster; set by Follow
+	cluster                  Cluster   // gives access to the rest of the cluster; set by Start
 	archivers                sync.Map  // record.VolumeID → *Archiver; added by Archiver.confirm
 	heartbeatJob, listingJob *jobs.Job // store the server's heartbeat, and list the descriptions; see heartbeat.go
 	baseSlots                baseSlots
@@ -112,8 +112,8 @@ type Switch struct {
 	started bool                    // owned by Tick
 }
 
-// NewSwitch returns the Switch of v, which must have an image. Its work begins with the first Tick.
-func NewSwitch(v Volume, host Host) *Switch {
+// newSwitch returns the Switch of v, which must have an image. Its work begins with the first Tick.
+func newSwitch(v Volume, host Host) *Switch {
 	s := &Switch{v: v, host: host}
 	s.replace()
 	s.job = host.Jobs.Add(jobs.Kind{Name: "apply backup settings", Routine: true}, func(context.Context) error {

@@ -222,7 +222,7 @@ func (d *API) verifyArchive(ctx context.Context, store archive.Store, key archiv
 		return out, err
 	}
 	a := &archive.Archive{Store: store, Key: key, Volume: h.Volume}
-	c, err := a.VerifyPinned(ctx, q.Has("data"), d.server.Host().Archiving.Pinner(archive.Verifying, ""))
+	c, err := a.VerifyPinned(ctx, q.Has("data"), d.server.Uploader().Pinner(archive.Verifying, ""))
 	if err != nil {
 		return out, err
 	}

@@ -126,7 +126,7 @@ func (d *API) readArchiveEnd(ctx context.Context, q archiveEndRequest) (archiveE
 	if err != nil {
 		return archiveEnd{}, err
 	}
-	outside, err := v.ArchiveEndsOutside(ctx, time.Now().Add(-max(q.Waited, 0)))
+	outside, err := uploader.Of(v).EndsOutside(ctx, time.Now().Add(-max(q.Waited, 0)))
 	switch {
 	case errors.Is(err, uploader.ErrUnrestorable):
 		return archiveEnd{Loss: err.Error()}, nil
@@ -158,7 +158,7 @@ func (d *API) confirmBackup(ctx context.Context, _ relay.None) (client.CurrentBa
 
 func (d *API) pendingRemovals(r *http.Request) (out client.PendingRemovals, _ error) {
 	scope := d.server.Scope(r.Context())
-	pending, obstacle := d.server.Host().Archiving.PendingRemovals()
+	pending, obstacle := d.server.Uploader().PendingRemovals()
 	for _, v := range pending {
 		if scope.HasBackup(v.ID, v.Project) {
 			out.Volumes = append(out.Volumes, cmp.Or(v.Name, v.ID.String()))

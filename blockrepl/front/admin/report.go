@@ -169,7 +169,7 @@ func snapshotRisk(o reclaim.Outlook) finding.List {
 func (d *API) about() client.Status {
 	st := client.Status{Cluster: d.server.Cluster(), Server: d.server.ID().String(), Version: d.server.Version(), Volumes: []client.VolumeStatus{}}
 	st.MissingStandbys = d.standby.Missing()
-	st.HeldRemovals = d.server.Host().Archiving.HeldRemovals()
+	st.HeldRemovals = d.server.Uploader().HeldRemovals()
 	for _, p := range d.host.Plugs {
 		if p.Status != nil {
 			p.Status(&st)

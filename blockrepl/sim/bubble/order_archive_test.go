@@ -83,7 +83,7 @@ func (t *trial) auditArchiveSetting(status *client.ClusterStatus) string {
 			seen.objectf("the archive setting has every=%s on %s, and %s elsewhere", every, m.name, other)
 		}
 		t.with(func() { seen.see("every of the archive setting on "+m.name, t.archiveEvery, every) })
-		if o := srv.Host().Archiving.Options(); o == nil || t.usesSetting && o.Every.String() != every {
+		if o := srv.Uploader().Options(); o == nil || t.usesSetting && o.Every.String() != every {
 			seen.objectf("%s does not use the archive setting: %+v", m.name, srv.ArchiveSetting().Use())
 		}
 	}

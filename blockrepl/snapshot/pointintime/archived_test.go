@@ -17,7 +17,7 @@ func TestStatusAdvisesARestoreOfALostSnapshot(t *testing.T) {
 	withFreeSpace(t, func(t *testing.T, c *servertest.Cluster, free *atomic.Int64) {
 		bucket := &archivetest.Bucket{Rand: servertest.Seeded(t), Objects: map[string]archivetest.Object{}, Logf: func(string, ...any) {}}
 		for i, s := range c.Servers {
-			s.Host().Archiving.Use(&uploader.Options{Store: bucket.At(i), Every: time.Second})
+			s.Uploader().Use(&uploader.Options{Store: bucket.At(i), Every: time.Second})
 		}
 		c.Connect(0, "db1").Write(0, []byte("data"))
 		c.Await(0, "archived", func(s client.VolumeStatus) bool { return s.Archive != nil && s.Archive.Bases > 0 })

@@ -80,7 +80,7 @@ func (l *settingLab) wantArchive(want string, servers ...int) {
 	l.T.Helper()
 	for _, i := range servers {
 		got := ""
-		if o := l.Servers[i].Host().Archiving.Options(); o != nil {
+		if o := l.Servers[i].Uploader().Options(); o != nil {
 			got = o.Store.String()
 		}
 		if got != want {

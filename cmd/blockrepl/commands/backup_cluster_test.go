@@ -45,7 +45,7 @@ func TestBackupListAndStatusCoverTheCluster(t *testing.T) {
 		o.Kill(2)
 		o.settle()
 		o.do("backup status", term.ExitUnhealthy, "no server reports on its backups")
-		o.Servers[0].Host().Archiving.Use(nil)
+		o.Servers[0].Uploader().Use(nil)
 		o.settle()
 		o.do("backup status --json", term.ExitUnhealthy, `"db"`)
 	})

@@ -10,9 +10,9 @@ import (
 // restartArchiving changes the archive's options. The servers then forget all that they have read, as in a restart.
 func (o operator) restartArchiving(change func(*uploader.Options)) {
 	for _, s := range o.Servers {
-		opt := *s.Host().Archiving.Options()
+		opt := *s.Uploader().Options()
 		change(&opt)
-		s.Host().Archiving.Use(&opt)
+		s.Uploader().Use(&opt)
 	}
 	o.settle()
 }

@@ -24,7 +24,7 @@ func (o operator) archiveWith(options uploader.Options) {
 	for i, s := range o.Servers {
 		own := options
 		own.Store = o.bucket.At(i)
-		s.Host().Archiving.Use(&own)
+		s.Uploader().Use(&own)
 	}
 }
 
@@ -226,7 +226,7 @@ func (readingKeys) Delete(context.Context, string) error { return fs.ErrPermissi
 func TestServerThatMayOnlyReadPinsThroughAnother(t *testing.T) {
 	atCluster(t, func(o operator) {
 		o.archiveWith(keepAMinute)
-		o.Servers[2].Host().Archiving.Use(&uploader.Options{Store: readingKeys{o.bucket.At(2)}})
+		o.Servers[2].Uploader().Use(&uploader.Options{Store: readingKeys{o.bucket.At(2)}})
 		o.do("volume create db 1MiB --servers a", 0, "")
 		o.put("db", 0, "monday's")
 		o.do("backup wait db", 0, "")

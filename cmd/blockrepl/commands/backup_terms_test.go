@@ -144,7 +144,7 @@ func TestBackupRemoveSparesThePredecessorOfARecoveredVolume(t *testing.T) {
 
 func TestPruningSparesWhatARestoredVolumeNeeds(t *testing.T) {
 	atCluster(t, func(o operator) {
-		o.Servers[0].Host().Archiving.Use(&uploader.Options{Store: o.bucket.At(0), Bases: time.Minute, Keep: archive.Keep{Age: time.Minute}})
+		o.Servers[0].Uploader().Use(&uploader.Options{Store: o.bucket.At(0), Bases: time.Minute, Keep: archive.Keep{Age: time.Minute}})
 		o.bucket.SetFaults(archivetest.Faults{NoChunks: true}, 2)
 		o.do("volume create db 1MiB --servers a", 0, "")
 		o.put("db", 0, "monday's")

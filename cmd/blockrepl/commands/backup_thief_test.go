@@ -42,7 +42,7 @@ func TestStatusSaysWhatCannotBePruned(t *testing.T) {
 		}
 		use := func(keep archive.Keep) { // new settings forget all that the servers have found out, as a restart does
 			for i, s := range o.Servers {
-				s.Host().Archiving.Use(&uploader.Options{Store: o.bucket.Locking(i), Keep: keep})
+				s.Uploader().Use(&uploader.Options{Store: o.bucket.Locking(i), Keep: keep})
 			}
 			o.settle()
 		}
