@@ -122,7 +122,7 @@ func searchSteps(packages []string) []step {
 			s := testsOf("race", pkg)
 			// The timers of a synctest bubble share one context of the detector, which crashes if two processors use it at once.
 			s.build, s.args = racing, "-test.short -test.cpu=1 "+raceSkips
-			slowest := map[string]int{"server": 8, "commands": 4, "populate": 4, "standby": 4, "snapshot": 2, "image": 2, "archive": 2}
+			slowest := map[string]int{"server": 8, "commands": 4, "populate": 4, "restorer": 2, "standby": 4, "snapshot": 2, "image": 2, "archive": 2}
 			steps = append(steps, s.inShards(slowest[path.Base(pkg)])...)
 		}
 	}

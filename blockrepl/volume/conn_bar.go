@@ -69,12 +69,12 @@ func (v *Volume) Arrive(ctx context.Context, info ClientInfo, h writers.Handshak
 	if err != nil || clients.Knows(*a) {
 		return err
 	}
-	return v.commitPromptly(ctx, (&writers.Bars{Arrives: a}).Mark())
+	return v.CommitPromptly(ctx, (&writers.Bars{Arrives: a}).Mark())
 }
 
 // Depart undoes Arrive.
 func (v *Volume) Depart(ctx context.Context, info ClientInfo, h writers.Handshake) error {
-	return v.commitPromptly(ctx, (&writers.Bars{Departs: info.arrival(h)}).Mark())
+	return v.CommitPromptly(ctx, (&writers.Bars{Departs: info.arrival(h)}).Mark())
 }
 
 func (info *ClientInfo) arrival(h writers.Handshake) *writers.Arrival {

@@ -29,13 +29,8 @@ func (v *Volume) ClientMap(ctx context.Context) (writers.ClientMap, error) {
 	return askLoop(ctx, v, func() writers.ClientMap { return v.rep.ClientMap() })
 }
 
-// CommitShareState commits a mark with the version of the state of the volume's share.
-func (v *Volume) CommitShareState(ctx context.Context, version writers.ShareState) error {
-	return v.commitPromptly(ctx, version.Mark())
-}
-
-// commitPromptly commits a mark for which clients wait. Unlike Command, it does not wait until all voters have answered.
-func (v *Volume) commitPromptly(ctx context.Context, mark writers.Command) error {
+// CommitPromptly commits a mark for which clients wait. Unlike Command, it does not wait until all voters have answered.
+func (v *Volume) CommitPromptly(ctx context.Context, mark writers.Command) error {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	id, answer := v.results.Ask()

@@ -106,7 +106,8 @@ func (s *Service) storeState(ctx context.Context, next *directory.ShareState, se
 	if v == nil {
 		return fmt.Errorf("%w: server %s no longer has the volume", replica.ErrUnknown, s.host.ID)
 	}
-	return v.CommitShareState(ctx, versionOf(next))
+	version := versionOf(next)
+	return v.CommitPromptly(ctx, version.Mark())
 }
 
 func versionOf(state *directory.ShareState) writers.ShareState {
