@@ -106,6 +106,12 @@ func TestTidyDecisionsArePure(t *testing.T) {
 	})
 }
 
+func TestTidyToolsParseNoCommandLine(t *testing.T) {
+	forbid(t, "the commands parse for it", func(name, imported string) bool {
+		return within(name, "cmd/blockrepl/setup", "cmd/blockrepl/authority", "blockrepl/store") && within(imported, "github.com/urfave")
+	})
+}
+
 func TestTidyOnlyTheJournalKnowsPebble(t *testing.T) {
 	rigs := []string{"blockrepl/sim", "blockrepl/store/datadir/datadirtest", "blockrepl/store/disks/diskstest", "bench/floor"}
 	forbid(t, "only the journal knows pebble", func(name, imported string) bool {
