@@ -86,6 +86,8 @@ type ShareStatus struct {
 	ClientsUnknown bool `json:"clients_unknown,omitempty"`
 	// Gateways are all gateways that have reported lately, including the one that holds the volume.
 	Gateways []ShareGateway `json:"gateways,omitempty"`
+	// Incomplete says why the server may have missed changes of the share. Only GET /v1/volumes/{name}/share sets it.
+	Incomplete string `json:"incomplete,omitempty"`
 }
 
 // ShareGateway is a gateway as one share sees it.

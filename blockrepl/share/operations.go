@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -32,17 +33,13 @@ func (s *service) shareRoutes() []operation.Route {
 			return s.host.Server.Shares().List(ctx, s.host.Server.Scope(ctx).HasVolume), nil
 		}),
 	}, {
-		Pattern: "GET /v1/volumes/{name}/share", Action: access.See,
+		Pattern: "GET " + sharePath, Action: access.See,
 		Summary: "Show a volume's share, and what its gateways do.",
 		Handler: operation.Get(func(ctx context.Context, in *operation.Input) (client.ShareStatus, error) {
-			id, err := s.sharedVolume(ctx, in.Target)
-			if err != nil {
-				return client.ShareStatus{}, err
-			}
-			return s.host.Server.Shares().Show(ctx, id)
+			return aboutShare(ctx, s, in.Target, func(id record.VolumeID) (client.ShareStatus, error) { return s.host.Server.Shares().Show(ctx, id) })
 		}),
 	}, {
-		Name:    "share create",
+		Name: "share create", ReplacedBy: "PUT " + sharePath,
 		Pattern: "POST /v1/volumes/{name}/share/create", Action: access.Share, Changes: true, Secret: true, Forwardable: true, Lookup: operation.ConfirmedLookup,
 		Summary: "Export a volume by NFS, iSCSI or NVMe/TCP. A share with an address needs the right manage-shares.",
 		Handler: operation.OnVolume(func(ctx context.Context, v *volume.Volume, q client.CreateShareRequest) (client.ShareReport, error) {
@@ -53,7 +50,7 @@ func (s *service) shareRoutes() []operation.Route {
 			n.Right(access.Override, q.NoMajority)
 		}),
 	}, {
-		Name:    "share set",
+		Name: "share set", ReplacedBy: "PATCH " + sharePath,
 		Pattern: "POST /v1/volumes/{name}/share/set", Action: access.Share, Changes: true, Secret: true,
 		Summary: "Change who may use a share. A share with an address needs the right manage-shares.",
 		Handler: shareCommand(s, (*provision.Service).Set),
@@ -64,7 +61,7 @@ func (s *service) shareRoutes() []operation.Route {
 		Summary: "Hand a share to another gateway. A share with an address needs the right manage-shares.",
 		Handler: shareCommand(s, (*provision.Service).Move),
 	}, {
-		Name:    "share remove",
+		Name: "share remove", ReplacedBy: "DELETE " + sharePath,
 		Pattern: "POST /v1/volumes/{name}/share/remove", Action: access.Share, Changes: true,
 		Summary: "Remove a share, but not its volume. A share with an address needs the right manage-shares.",
 		Handler: shareCommand(s, (*provision.Service).Remove),
@@ -78,12 +75,18 @@ func (s *service) shareRoutes() []operation.Route {
 // removed while its volume has no master.
 func shareCommand[Body any](s *service, do func(*provision.Service, context.Context, record.VolumeID, Body) (client.ShareReport, error)) operation.Handler {
 	return operation.AboutVolume(func(ctx context.Context, t operation.Target, q Body) (client.ShareReport, error) {
-		id, err := s.sharedVolume(ctx, t)
-		if err != nil {
-			return client.ShareReport{}, err
-		}
-		return do(s.host.Server.Shares(), ctx, id, q)
+		return aboutShare(ctx, s, t, func(id record.VolumeID) (client.ShareReport, error) { return do(s.host.Server.Shares(), ctx, id, q) })
 	}, nil)
+}
+
+// aboutShare runs do with the target's id. do may deny that the share exists only if this server can know.
+func aboutShare[Report any](ctx context.Context, s *service, t operation.Target, do func(record.VolumeID) (Report, error)) (none Report, err error) {
+	id, err := s.sharedVolume(ctx, t)
+	if err != nil {
+		return none, err
+	}
+	keys := []directory.Key{directory.VolumeKey(id), directory.ShareKey(id)}
+	return operation.UnlessIgnorant(ctx, s.host, "the volume has a share", keys, func() (Report, error) { return do(id) })
 }
 
 // sharedVolume returns the id of the volume that a request means. If no master has confirmed the name, the directory
@@ -98,8 +101,10 @@ func (s *service) sharedVolume(ctx context.Context, t operation.Target) (record.
 	switch {
 	case len(holders) == 1:
 		return holders[0].ID, nil
+	case len(holders) > 1:
+		return t.ID, fault.Because(client.CauseAmbiguous, fmt.Errorf("%w: several volumes have the name %q; see `blockrepl status`", replica.ErrRefused, t.Name))
 	case lacking: // --no-majority would not help
-		return t.ID, fmt.Errorf("%w: server %s knows no volume %q, but may have missed it: %s; %s", replica.ErrRefused, s.host.Server.ID(), t.Name, few.Reason(), few.Next())
+		return t.ID, fault.Because(client.CauseUnavailable, fmt.Errorf("%w: server %s knows no volume %q, but may have missed it: %s; %s", replica.ErrRefused, s.host.Server.ID(), t.Name, few.Reason(), few.Next()))
 	case stale != nil:
 		return t.ID, stale
 	}

@@ -18,5 +18,5 @@ func Plug(h *operation.Host) operation.Plug {
 }
 
 func (s *service) routes() []operation.Route {
-	return slices.Concat(s.projectRoutes(), s.auditRoutes())
+	return slices.Concat(s.projectRoutes(), s.resourceRoutes(), s.auditRoutes())
 }

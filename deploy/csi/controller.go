@@ -94,7 +94,7 @@ func (c *controller) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeReques
 		}
 		// A share is left if a VolumeAttachment was deleted by force. The servers refuse to remove it while it is mounted.
 		if share := s.shareOf(v); share != nil && sharespec.IsForNodes(&share.Share) {
-			if err := c.removeShare(ctx, v, &share.Share, client.RemoveShareRequest{}); err != nil {
+			if err := c.removeShare(ctx, v, &share.Share); err != nil {
 				return err
 			}
 		}

@@ -2,12 +2,12 @@ package main
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"net/netip"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/share/nodelist"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -15,7 +15,7 @@ import (
 
 // A file system that several nodes write is an NFS share with a port:
 //
-//  1. The first ControllerPublishVolume creates the share, and each one adds its node to the share's list (this file). The
+//  1. The first ControllerPublishVolume creates the share, and each one adds its node to the share's list (nodelist). The
 //     share gets a Service (share_service.go).
 //  2. Each node's driver is a gateway (share_gateway.go). The one that serves the share points the Service at its own
 //     node (share_endpoint.go).
@@ -60,71 +60,45 @@ func (c *controller) publishShare(ctx context.Context, v *client.ClusterVolume, 
 	if c.services == nil {
 		return nil, errNoShares
 	}
-	share, err := c.admit(ctx, v, client.ShareSpec{
-		Kind: client.ShareNFS, Port: client.AnySharePort, FileSystem: fs, Encrypted: encrypted, Initiators: []string{shareNode(node)},
-	})
+	r, err := nodelist.Send(ctx, c.admin.ByID(v.UUID), v.Name, client.ShareNodesRequest{Add: shareNode(node), FileSystem: fs, Encrypted: encrypted})
 	if err != nil {
-		return nil, err
+		return nil, rpcError(err, codes.FailedPrecondition)
 	}
-	address, err := c.services.ensure(ctx, &share)
+	address, err := c.services.ensure(ctx, &r.Share)
 	if err != nil {
 		return nil, status.Errorf(codes.Unavailable, "create the Service of volume %s: %v", v.Name, err)
 	}
-	return map[string]string{volumeKey: v.Name, serialKey: share.Serial, addressKey: address.String()}, nil
-}
-
-// admit adds the nodes of spec to the volume's share. If the volume has no share, it gets one with that spec.
-func (c *controller) admit(ctx context.Context, v *client.ClusterVolume, spec client.ShareSpec) (client.Share, error) {
-	admin := c.admin.ByID(v.UUID)
-	create := func() (client.ShareReport, error) {
-		return admin.CreateShare(ctx, v.Name, client.CreateShareRequest{ShareSpec: spec, Secret: client.ShareSecret{Password: rand.Text()}, NoWait: true})
-	}
-	share, err := c.readShare(ctx, v)
-	switch {
-	case err != nil:
-		return client.Share{}, err
-	case share == nil:
-		report, err := create()
-		return report.Share, rpcError(err, codes.FailedPrecondition)
-	case !sharespec.IsForNodes(&share.Share):
-		return client.Share{}, status.Errorf(codes.FailedPrecondition, "volume %s has a share outside Kubernetes; first type `blockrepl share remove %[1]s`", v.Name)
-	}
-	report, err := admin.SetShare(ctx, v.Name, client.SetShareRequest{Initiators: new(slices.Concat(share.Initiators, spec.Initiators))})
-	if err != nil && share.Gateway == "" {
-		// A share whose creation was interrupted cannot be changed, but it can be created again. The servers refuse that
-		// for any other share.
-		if created, failed := create(); failed == nil {
-			return created.Share, nil
-		}
-	}
-	return report.Share, rpcError(err, codes.FailedPrecondition)
+	return map[string]string{volumeKey: v.Name, serialKey: r.Share.Serial, addressKey: address.String()}, nil
 }
 
 // unpublishShare takes a node, or all nodes if node is "", off the volume's share. It removes a share that has no node left.
 func (c *controller) unpublishShare(ctx context.Context, v *client.ClusterVolume, node string) error {
-	share, err := c.readShare(ctx, v)
-	if err != nil || share == nil || !sharespec.IsForNodes(&share.Share) {
-		return err
+	q := client.ShareNodesRequest{RemoveAll: true}
+	if node != "" {
+		q = client.ShareNodesRequest{Remove: shareNode(node)}
 	}
-	others := slices.DeleteFunc(slices.Clone(share.Initiators), func(name string) bool { return node == "" || name == shareNode(node) })
-	if len(others) == 0 {
-		return c.removeShare(ctx, v, &share.Share, client.RemoveShareRequest{Disconnect: true})
+	r, err := nodelist.Send(ctx, c.admin.ByID(v.UUID), v.Name, q)
+	if r.Removed {
+		c.removeService(ctx, v, &r.Share)
 	}
-	_, err = c.admin.ByID(v.UUID).SetShare(ctx, v.Name, client.SetShareRequest{Initiators: &others})
 	return rpcError(err, codes.Unavailable)
 }
 
-func (c *controller) removeShare(ctx context.Context, v *client.ClusterVolume, share *client.Share, q client.RemoveShareRequest) error {
-	if _, err := c.admin.ByID(v.UUID).RemoveShare(ctx, v.Name, q); err != nil {
+func (c *controller) removeShare(ctx context.Context, v *client.ClusterVolume, share *client.Share) error {
+	if _, err := c.admin.ByID(v.UUID).RemoveShare(ctx, v.Name, client.RemoveShareRequest{}); err != nil {
 		return rpcError(err, codes.FailedPrecondition)
 	}
+	c.removeService(ctx, v, share)
+	return nil
+}
+
+func (c *controller) removeService(ctx context.Context, v *client.ClusterVolume, share *client.Share) {
 	if c.services == nil {
-		return nil
+		return
 	}
 	if err := c.services.remove(ctx, serviceName(share.Serial)); err != nil {
 		c.log.Warn("the Service of a removed share is left for the next round", "volume", v.Name, "err", err)
 	}
-	return nil
 }
 
 // shareGrant is a node's permission to mount a share.

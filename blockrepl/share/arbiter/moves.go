@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -146,6 +147,8 @@ func (s *Service) beginMove(ctx context.Context, q moveRequest) (moveReply, erro
 		case reply.Again && s.host.Monotonic()-began < masterWait && clock.Sleep(ctx, pollEvery):
 		case unsure:
 			return reply, fmt.Errorf("%w: %s", replica.ErrUnknown, reply.Refusal)
+		case reply.Again:
+			return reply, fault.Because(client.CauseUnavailable, fmt.Errorf("%w: %s", replica.ErrRefused, reply.Refusal))
 		default:
 			return reply, fmt.Errorf("%w: %s", replica.ErrRefused, reply.Refusal)
 		}

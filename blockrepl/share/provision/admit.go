@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -72,8 +73,8 @@ func checkUnused(ctx context.Context, v *volume.Volume) error {
 			return err
 		}
 	}
-	return fmt.Errorf("%w: clients are attached to volume %s: %s; unmount and detach there, because a gateway must be the volume's only client",
-		replica.ErrRefused, v.Name(), units.Some(names, namesListedMax))
+	return fault.Because(client.CauseInUse, fmt.Errorf("%w: clients are attached to volume %s: %s; unmount and detach there, because a gateway must be the volume's only client",
+		replica.ErrRefused, v.Name(), units.Some(names, namesListedMax)))
 }
 
 // readContent finds out whether v has a file system, or is all zeroes.

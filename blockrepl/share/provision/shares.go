@@ -15,6 +15,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
@@ -22,6 +23,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharetext"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -110,9 +112,12 @@ func (s *Service) Show(ctx context.Context, id record.VolumeID) (client.ShareSta
 	list := s.List(ctx, func(_ string, other record.VolumeID) bool { return other == id })
 	switch {
 	case len(list.Shares) > 0:
+		list.Shares[0].Incomplete = list.Incomplete
 		return list.Shares[0], nil
 	case list.Incomplete != "":
-		return client.ShareStatus{}, fmt.Errorf("%w: server %s cannot know whether the volume has a share: %s", replica.ErrRefused, s.host.ID, list.Incomplete)
+		return client.ShareStatus{}, fault.Because(client.CauseUnavailable, fmt.Errorf("%w: server %s cannot know whether the volume has a share: %s", replica.ErrRefused, s.host.ID, list.Incomplete))
+	case len(list.Dormant) > 0:
+		return client.ShareStatus{}, fault.Kind{Cause: client.CauseNotFound, Next: sharetext.Dormant(&list.Dormant[0])}.Wrap(errNoShare(s.dir.Metadata(), id))
 	}
 	return client.ShareStatus{}, errNoShare(s.dir.Metadata(), id)
 }
@@ -182,8 +187,8 @@ func (s *Service) CheckUnshared(v *volume.Volume) error {
 	if !s.Has(v.UUID()) {
 		return nil
 	}
-	return fmt.Errorf("%w: volume %s has a share, whose clients would corrupt the changed content; unmount it on all clients, and first type: blockrepl share remove %[2]s",
-		replica.ErrRefused, v.Name())
+	return fault.Because(client.CauseInUse, fmt.Errorf("%w: volume %s has a share, whose clients would corrupt the changed content; unmount it on all clients, and first type: blockrepl share remove %[2]s",
+		replica.ErrRefused, v.Name()))
 }
 
 // Remember makes an archived volume's share the dormant share of the volume that has been restored from it, or that

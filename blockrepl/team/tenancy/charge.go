@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -30,7 +32,7 @@ const (
 )
 
 func errNotMaster(v *volume.Volume) error {
-	return fmt.Errorf("%w: the master of volume %s is changing, so its project's quota cannot be checked; try again", replica.ErrRefused, v.Name())
+	return fault.Because(client.CauseUnavailable, fmt.Errorf("%w: the master of volume %s is changing, so its project's quota cannot be checked; try again", replica.ErrRefused, v.Name()))
 }
 
 // publishAll is the job that publishes the charges of the volumes that this server leads.

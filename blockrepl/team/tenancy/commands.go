@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -35,7 +36,7 @@ func (s *Service) Create(ctx context.Context, name string, q client.ProjectReque
 			return nil, client.ProjectReport{}, fmt.Errorf("%w: release 0.4.0 knows no projects, and still runs on %s; first upgrade or retire every such server", replica.ErrRefused, roster.Listed(old))
 		}
 		if other, taken := t.ProjectWithID(id); taken {
-			return nil, client.ProjectReport{}, fmt.Errorf("%w: project %s has the id %s", replica.ErrRefused, other.Name, id)
+			return nil, client.ProjectReport{}, fault.Because(client.CauseExists, fmt.Errorf("%w: project %s has the id %s", replica.ErrRefused, other.Name, id))
 		}
 		return s.apply(t, directory.Project{ID: id, Name: name}, &q)
 	})
@@ -43,9 +44,6 @@ func (s *Service) Create(ctx context.Context, name string, q client.ProjectReque
 
 // Set changes the patterns or the quota of a project.
 func (s *Service) Set(ctx context.Context, name string, q client.ProjectRequest) (client.ProjectReport, error) {
-	if q.ID != "" {
-		return client.ProjectReport{}, fmt.Errorf("%w: the id of a project cannot change", relay.ErrBadRequest)
-	}
 	if p, found := s.dir.Metadata().Project(name); found && !q.DryRun {
 		defer s.dir.LockQuota(ctx, p.ID)() // so that no command uses the room that new patterns need
 	}
@@ -53,6 +51,9 @@ func (s *Service) Set(ctx context.Context, name string, q client.ProjectRequest)
 		p, found := t.Project(name)
 		if !found {
 			return nil, client.ProjectReport{}, NotFound(name)
+		}
+		if q.ID != "" && q.ID != p.ID {
+			return nil, client.ProjectReport{}, fmt.Errorf("%w: the id of a project cannot change", relay.ErrBadRequest)
 		}
 		return s.apply(t, p, &q)
 	})
@@ -68,8 +69,8 @@ func (s *Service) Remove(ctx context.Context, name string, q client.RemoveProjec
 		volumes := t.Charged(p, s.host.Wall())
 		r = client.ProjectReport{Project: describe(p, volumes), Left: namesOnlyIn(volumes, nil)}
 		if len(volumes) > 0 && !q.KeepVolumes {
-			return nil, r, fmt.Errorf("%w: project %s has the volumes %s; remove them first; or, to leave them to the admins, add --keep-volumes",
-				replica.ErrRefused, name, units.Some(r.Left, namesListedMax))
+			return nil, r, fault.Because(client.CauseInUse, fmt.Errorf("%w: project %s has the volumes %s; remove them first; or, to leave them to the admins, add --keep-volumes",
+				replica.ErrRefused, name, units.Some(r.Left, namesListedMax)))
 		}
 		return directory.WithoutProject(t.Projects(), p.ID), r, nil
 	})
@@ -103,6 +104,9 @@ func (s *Service) apply(t *directory.Metadata, was directory.Project, q *client.
 	p.Quota = q.AppliedTo(was.Quota)
 	if err := cmp.Or(p.Check(), option.Of(&client.SetRequest{IOPS: q.IOPS, BandwidthBytes: q.BandwidthBytes}).Check()); err != nil {
 		return nil, r, fmt.Errorf("%w: %w", relay.ErrBadRequest, err)
+	}
+	if other, taken := t.Project(p.Name); taken && other.ID != p.ID {
+		return nil, r, fault.Because(client.CauseExists, fmt.Errorf("%w: there is a project %s already", replica.ErrRefused, p.Name))
 	}
 	list, err := directory.WithProject(t.Projects(), p)
 	if err != nil {

@@ -3,7 +3,6 @@ package commands
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -77,16 +76,13 @@ func shareList(ctx context.Context, c *cli.Context, a *client.Client) error {
 
 func shareShow(ctx context.Context, c *cli.Context, a *client.Client) error {
 	s, err := a.Share(ctx, c.Args().First())
-	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeNotFound {
-		list, _ := a.Shares(ctx) // the list only improves the advice
-		if i := slices.IndexFunc(list.Dormant, func(d client.Share) bool { return d.Volume == c.Args().First() }); i >= 0 {
-			e.Next = sharetext.Dormant(&list.Dormant[i])
-		}
-	}
 	if err != nil {
 		return err
 	}
-	return output(c, s, func(w io.Writer) { printShare(w, &s) })
+	return output(c, s, func(w io.Writer) {
+		printShare(w, &s)
+		warn(w, s.Incomplete)
+	})
 }
 
 func printShare(w io.Writer, s *client.ShareStatus) {

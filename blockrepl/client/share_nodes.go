@@ -1,0 +1,33 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+)
+
+// ShareNodesRequest is the body of POST /v1/volumes/{name}/share/nodes. It has one of Add, Remove and RemoveAll.
+type ShareNodesRequest struct {
+	Add        string `json:"add,omitempty"`         // the node to admit; the first one creates the share
+	Remove     string `json:"remove,omitempty"`      // the node to disconnect; the last one removes the share
+	RemoveAll  bool   `json:"remove_all,omitempty"`  // disconnect all nodes, and remove the share
+	FileSystem string `json:"file_system,omitempty"` // for a new share, as in ShareSpec
+	Encrypted  bool   `json:"encrypted,omitempty"`   // for a new share, as in ShareSpec
+}
+
+// ShareNodesReport is the response to a ShareNodesRequest.
+type ShareNodesReport struct {
+	Share   Share `json:"share,omitzero"`    // zero if there was no share to take a node off
+	Removed bool  `json:"removed,omitempty"` // the request has removed the share
+}
+
+// ChangeShareNodes changes the nodes that may mount a Kubernetes claim. With a server before 0.6.0, it changes nothing and
+// returns errors.ErrUnsupported.
+func (c *Client) ChangeShareNodes(ctx context.Context, volume string, q ShareNodesRequest) (ShareNodesReport, error) {
+	report, err := command[ShareNodesReport](ctx, c, volume, "share/nodes", q)
+	// Only an admin learns that a route is unknown. Any other sender is told that it lacks this right.
+	if e, ok := errors.AsType[*CommandError](err); lacksRoute(err) || ok && e.LacksRight == "manage-servers" {
+		err = fmt.Errorf("%w: %w", errors.ErrUnsupported, err)
+	}
+	return report, err
+}
