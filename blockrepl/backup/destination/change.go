@@ -288,7 +288,8 @@ func (s *Service) store(ctx context.Context, was, next *directory.Archive, q *cl
 		return nil, err
 	}
 	// Store even an unchanged setting, because a server that is away may have the setting of a command that has failed.
-	version, err := s.directory.ChangeArchive(ctx, q.NoMajority, was, *next)
+	register := dirsync.Register[directory.Archive]{Directory: s.directory, Force: q.NoMajority}
+	version, err := register.Replace(ctx, *was, *next)
 	if err != nil {
 		return nil, err
 	}

@@ -120,7 +120,7 @@ func TestLongVolumeFitsIntoItsRow(t *testing.T) {
 	v.Reason, v.Notes = strings.Repeat("<", 1<<20), slices.Repeat([]string{strings.Repeat("n", 5000)}, 40)
 	v.Snapshots = append(slices.Repeat([]string{strings.Repeat("s", 64)}, 1000), "newest")
 	e := newSpec(0, "job").volumeEntry(0, v)
-	if err := e.Check(); err != nil || !strings.Contains(string(e.Restore.Body), "newest") {
+	if err := e.Check(); err != nil || !strings.Contains(string(directory.As[directory.Restore](e).Body), "newest") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -403,7 +403,10 @@ func (s *Service) stop(ctx context.Context, q stopRequest) (plans []string, err 
 	s.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(all)) {
 		work := all[id]
-		ended := slices.ContainsFunc(q.Ended, func(e directory.Entry) bool { return e.Restore != nil && e.Restore.Job == id })
+		ended := slices.ContainsFunc(q.Ended, func(e directory.Entry) bool {
+			row := directory.As[directory.Restore](e)
+			return row != nil && row.Job == id
+		})
 		if work.planning && (q.AllPlans || slices.Contains(q.Plans, id)) && maySee(operatorOf(ctx), work.operator) {
 			plans = append(plans, id)
 		} else if !ended {

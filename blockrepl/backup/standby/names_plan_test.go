@@ -101,11 +101,11 @@ func TestFindingsFitThePolicyAndNeverUndoIt(t *testing.T) {
 		t.Error("the same findings are a change")
 	}
 	cleared, _ := full.WithFindings(directory.Findings{})
-	if got := full.Entry().Merge(cleared.Entry()).Follow; len(got.Findings.Unmet) > 0 || cleared.Entry().Overtakes(policy.Entry()) {
+	if got := directory.As[directory.Follow](full.Entry().Merge(cleared.Entry())); len(got.Findings.Unmet) > 0 || cleared.Entry().Overtakes(policy.Entry()) {
 		t.Error("newer findings lose, or count as another command")
 	}
 	policy.Version, policy.Stopped = 2, true
-	if !full.Entry().Merge(policy.Entry()).Follow.Stopped {
+	if !directory.As[directory.Follow](full.Entry().Merge(policy.Entry())).Stopped {
 		t.Error("findings have undone the operator's change")
 	}
 }

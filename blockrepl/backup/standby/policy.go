@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -149,8 +150,7 @@ func (s *Service) leaveOldAddresses(ctx context.Context, p *pass) (lines []strin
 			lines = append(lines, fmt.Sprintf("%s still follow the earlier address of %s; to move all standbys: blockrepl backup follow --stop, and then repeat this command",
 				units.Some(staying, 5), address))
 		case len(moved) > 0:
-			old.Stopped = true
-			if err := s.store(ctx, &old, p.command); err != nil {
+			if err := s.stopPolicy(ctx, old.ID, p.command); err != nil {
 				return lines, err
 			}
 			lines = append(lines, fmt.Sprintf("this address replaces the earlier one of %s, for %s", address, units.Some(moved, 5)))
@@ -214,24 +214,43 @@ func (s *Service) probe(ctx context.Context, q probeRequest) (relay.None, error)
 	return relay.None{}, err
 }
 
-// store gives a follow policy its next version number, and commits it to the directory on a majority of the servers.
-// The earlier findings are kept.
-func (s *Service) store(ctx context.Context, policy *directory.Follow, q *client.FollowRequest) error {
-	d := s.server.Directory()
-	if err := d.Refresh(ctx, []directory.Key{directory.FollowKey(policy.ID)}); err != nil && !q.NoMajority {
-		return fmt.Errorf("%w: %w", replica.ErrRefused, err)
-	}
-	was, _ := d.Metadata().Follow(policy.ID)
-	policy.Version = was.Version + 1
-	policy.Findings = directory.Findings{}
+// store stores a follow policy on a majority of the servers, and sets its version. The earlier findings are kept.
+func (s *Service) store(ctx context.Context, policy *directory.Follow, q *client.FollowRequest) (err error) {
 	if err := policy.Entry().Check(); err != nil {
 		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
-	*policy, _ = policy.WithFindings(was.Findings)
-	if q.DryRun {
-		return nil
+	policy.Version, err = s.changePolicy(ctx, policy.ID, q, func(was directory.Follow) directory.Follow {
+		*policy, _ = policy.WithFindings(was.Findings)
+		return *policy
+	})
+	return err
+}
+
+// stopPolicy stops a policy. It stores even one that is stopped already, because an earlier command may have reached only
+// a minority.
+func (s *Service) stopPolicy(ctx context.Context, id string, q *client.FollowRequest) error {
+	_, err := s.changePolicy(ctx, id, q, func(policy directory.Follow) directory.Follow {
+		policy.Stopped = true
+		policy, _ = policy.WithFindings(policy.Findings) // the entry must still fit
+		return policy
+	})
+	return err
+}
+
+// changePolicy replaces the newest policy with that id by the one that derive makes of it, and returns the new version.
+func (s *Service) changePolicy(ctx context.Context, id string, q *client.FollowRequest, derive func(was directory.Follow) directory.Follow) (version uint64, err error) {
+	d := s.server.Directory()
+	if err := d.Refresh(ctx, []directory.Key{directory.FollowKey(id)}); err != nil && !q.NoMajority {
+		return 0, fmt.Errorf("%w: %w", replica.ErrRefused, err)
 	}
-	return d.Commit(ctx, q.NoMajority, policy.Entry())
+	if q.DryRun {
+		return 0, nil
+	}
+	register := dirsync.Register[directory.Follow]{Directory: d, Force: q.NoMajority}
+	return register.Change(ctx, func(t *directory.Metadata) (directory.Follow, error) {
+		was, _ := t.Follow(id)
+		return derive(was), nil
+	})
 }
 
 // stop stops following the archive that q names, or all archives if it names none. It returns their URLs.
@@ -246,11 +265,7 @@ func (s *Service) stop(ctx context.Context, q *client.FollowRequest) (stopped []
 		}
 		name, _, _ := strings.Cut(policy.URL, "?")
 		stopped = append(stopped, name)
-		if policy.Stopped {
-			continue
-		}
-		policy.Stopped = true
-		if err := s.store(ctx, &policy, q); err != nil {
+		if err := s.stopPolicy(ctx, policy.ID, q); err != nil {
 			return nil, err
 		}
 	}

@@ -36,10 +36,6 @@ func (storedError) OutcomeUnknown() bool { return true }
 // has missed a change of the projects learns of it from the majority.
 var projectsKey = []directory.Key{directory.ProjectsKey}
 
-// registerKeys asks for the entries that have ballots. A command that has a ballot promised so learns their newest values
-// from the servers that promise.
-var registerKeys = []directory.Key{directory.ProjectsKey, directory.ArchiveKey}
-
 var errCannotSave = errors.New("cannot save the directory")
 
 // CheckMajority returns a *directory.NoMajorityError unless a majority is linked.
@@ -61,13 +57,18 @@ func (d *Directory) Commit(ctx context.Context, force bool, entries ...directory
 // the claims (locks) on those names; otherwise the error is a *directory.TakenError. Other servers may have stored the
 // entries even then.
 func (d *Directory) CommitNames(ctx context.Context, force bool, claims []directory.Claim, entries ...directory.Entry) error {
+	return d.commit(ctx, force, claims, nil, entries)
+}
+
+// commit is like CommitNames. Each server that stores the entries then returns its entries with the keys in learn.
+func (d *Directory) commit(ctx context.Context, force bool, claims []directory.Claim, learn []directory.Key, entries []directory.Entry) error {
 	if err := check(entries); err != nil {
 		return err
 	}
 	if err := d.CheckMajority(); err != nil && !force {
 		return err
 	}
-	q := &Request{Claims: claims, Entries: entries, Durable: true, Keys: keysToLearn(entries)}
+	q := &Request{Claims: claims, Entries: d.Metadata().WithOwners(entries), Durable: true, Keys: slices.Compact(slices.Concat(projectsKey, learn))}
 	voters := d.Voters() // read first, because applying the entries may change the voters
 	if taken := d.apply(d.opt.ID, q); taken != nil {
 		return taken
@@ -91,8 +92,21 @@ func (d *Directory) CommitNames(ctx context.Context, force bool, claims []direct
 	if errors.Is(err, errCannotSave) {
 		return fmt.Errorf("%w: %w", ErrStored, err)
 	}
-	if err == nil && slices.ContainsFunc(entries, func(e directory.Entry) bool { now, ok := d.Metadata().Get(e.Key()); return ok && now.Overtakes(e) }) {
+	if err == nil && slices.ContainsFunc(entries, func(e directory.Entry) bool { _, overtaken := d.Metadata().Overtaker(e); return overtaken }) {
 		return ErrOvertaken
+	}
+	return err
+}
+
+// AsRefusal turns the error of a Commit into a refusal. It is for entries that only prepare a command, so that the
+// command has had no effect even if some servers have stored them.
+func AsRefusal(err error) error {
+	if few, ok := errors.AsType[*directory.NoMajorityError](err); ok {
+		few.Stored = false
+		return few
+	}
+	if errors.Is(err, ErrStored) {
+		return errors.New("this server cannot save the cluster's directory; see its log")
 	}
 	return err
 }
@@ -192,7 +206,7 @@ func (d *Directory) CheckStays(id record.ServerID) error {
 
 // StoreAt stores entries on the disks of those servers that are linked, and returns the ones that have them.
 func (d *Directory) StoreAt(ctx context.Context, servers []record.ServerID, entries ...directory.Entry) []record.ServerID {
-	return slices.Collect(maps.Keys(d.collect(ctx, servers, &Request{Entries: entries, Durable: true})))
+	return slices.Collect(maps.Keys(d.collect(ctx, servers, &Request{Entries: d.Metadata().WithOwners(entries), Durable: true})))
 }
 
 // collect sends q to the linked servers, and returns the answers that arrive within the peer timeout.

@@ -201,6 +201,16 @@ func (d *Directory) announceLocked() {
 	d.saver.WakeIn(d.opt.PeerTimeout / 2)
 }
 
+// entriesOf returns the entries with these keys, except those that have been deleted.
+func entriesOf(t *directory.Metadata, keys map[directory.Key]bool) (entries []directory.Entry) {
+	for key := range keys {
+		if e, ok := t.Get(key); ok {
+			entries = append(entries, e)
+		}
+	}
+	return entries
+}
+
 func check(entries []directory.Entry) error {
 	for _, e := range entries {
 		if err := e.Check(); err != nil {

@@ -38,11 +38,12 @@ type world struct {
 
 type node struct {
 	*Directory
-	w     *world
-	id    record.ServerID
-	files datadirtest.Files
-	jobs  *jobs.Runner
-	loses atomic.Pointer[func(*Request) bool] // if set, it chooses the requests of this node that never arrive
+	w      *world
+	id     record.ServerID
+	files  datadirtest.Files
+	jobs   *jobs.Runner
+	random atomic.Uint64                       // what Options.Rand returns
+	loses  atomic.Pointer[func(*Request) bool] // if set, it chooses the requests of this node that never arrive
 }
 
 func inWorld(t *testing.T, n int, f func(*world)) {
@@ -65,7 +66,7 @@ func inWorld(t *testing.T, n int, f func(*world)) {
 func (n *node) start() {
 	began := time.Now()
 	n.jobs = jobs.New(slog.New(slog.DiscardHandler))
-	d, err := Open(Options{ID: n.id, Host: n, Jobs: n.jobs, Data: "/", Files: n.files, PeerTimeout: time.Second, Rand: func() uint64 { return 0 },
+	d, err := Open(Options{ID: n.id, Host: n, Jobs: n.jobs, Data: "/", Files: n.files, PeerTimeout: time.Second, Rand: n.random.Load,
 		Clock: func() time.Duration { return time.Since(began) }, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		n.w.t.Fatal(err)

@@ -33,9 +33,9 @@ func Path(data string) string { return filepath.Join(data, "directory") }
 
 // line is one line of the file.
 type line struct {
-	Format int  `json:"format,omitempty"`
-	Merged bool `json:"merged,omitempty"`
-	directory.Entry
+	Format int             `json:"format,omitempty"`
+	Merged bool            `json:"merged,omitempty"`
+	Entry  directory.Entry `json:"-"` // if it is set, it is the whole line
 }
 
 // file tracks the state of DATA/directory on disk.
@@ -111,11 +111,18 @@ func parseLine(b []byte) (l line, ok bool) {
 	b, whole := bytes.CutSuffix(b, []byte("\n"))
 	sum, text, _ := bytes.Cut(b, []byte(" "))
 	ok = whole && string(sum) == fmt.Sprintf("%0*x", sumDigits, xxh3.Hash(text)) && json.Unmarshal(text, &l) == nil
-	return l, ok && (l.Entry == directory.Entry{} || l.Check() == nil)
+	if ok && l == (line{}) {
+		ok = l.Entry.UnmarshalJSON(text) == nil && l.Entry.Check() == nil
+	}
+	return l, ok
 }
 
 func appendLine(b []byte, l line) []byte {
-	text, err := json.Marshal(l)
+	var content any = l
+	if l.Entry != (directory.Entry{}) {
+		content = l.Entry
+	}
+	text, err := json.Marshal(content)
 	if err != nil {
 		panic(fmt.Sprintf("blockrepl: bug: encode a line of the directory: %v", err))
 	}
@@ -137,10 +144,7 @@ func (f *file) write(t *directory.Metadata, keys map[directory.Key]bool, merged 
 		b = appendLine(b, line{Format: format})
 		entries = slices.Collect(t.All())
 	} else {
-		for key := range keys {
-			e, _ := t.Get(key)
-			entries = append(entries, e)
-		}
+		entries = entriesOf(t, keys)
 	}
 	for _, e := range entries {
 		b = appendLine(b, line{Entry: e})

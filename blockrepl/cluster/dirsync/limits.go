@@ -24,6 +24,9 @@ const (
 	lockWait     = 10 * time.Second
 	lockPauseMin = 4 * time.Millisecond
 	lockPauseMax = 100 * time.Millisecond
+	// ballotsMax bounds the ballots that one command tries before it is refused. The first may be too low only because
+	// this server has missed a change.
+	ballotsMax = 3
 	// outdatedMin is the number of outdated lines below which the file is never rewritten.
 	outdatedMin = 1024
 )

@@ -2,8 +2,6 @@ package dirsync
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -19,46 +17,11 @@ func (d *Directory) ChangeProjects(ctx context.Context, force bool, now func() t
 	if err := d.CatchUp(ctx, force); err != nil {
 		return err
 	}
-	if _, err := change(d.Metadata()); err != nil { // try it first, so that a refused command stores nothing
-		return err
-	}
-	ballot := directory.Ballot{Number: d.Metadata().ProjectList().Promised.Number + 1, Token: d.opt.Rand()}
-	if err := d.Commit(ctx, force, directory.ProjectList{Promised: ballot}.Entry()); err != nil {
-		return AsRefusal(err)
-	}
-	t := d.Metadata()
-	list, err := change(t)
-	if err != nil {
-		return err
-	}
-	entry := t.ProjectList().Next(ballot, list, now()).Entry()
-	if err := d.commitPromised(ctx, force, entry); err != nil {
-		return err
-	}
-	d.Tell(ctx, d.View().Peers().Where(directory.Seen.Linked), entry) // so that the next command meets the change at any server
-	return nil
-}
-
-// commitPromised is Commit for an entry whose ballot a majority has promised. If another command overtakes the entry, the
-// outcome is unknown, because that command may have built on the entry.
-func (d *Directory) commitPromised(ctx context.Context, force bool, entry directory.Entry) error {
-	err := d.Commit(ctx, force, entry)
-	if errors.Is(err, ErrOvertaken) || err != nil && ctx.Err() != nil {
-		return fmt.Errorf("%w: %w", ErrStored, err)
-	}
-	return err
-}
-
-// AsRefusal turns the error of a Commit into a refusal. It is for entries that only prepare a command, so that the
-// command has had no effect even if some servers have stored them.
-func AsRefusal(err error) error {
-	if few, ok := errors.AsType[*directory.NoMajorityError](err); ok {
-		few.Stored = false
-		return few
-	}
-	if errors.Is(err, ErrStored) {
-		return errors.New("this server cannot save the cluster's directory; see its log")
-	}
+	register := Register[directory.ProjectList]{Directory: d, Force: force, Tell: true}
+	_, err := register.Change(ctx, func(t *directory.Metadata) (directory.ProjectList, error) {
+		list, err := change(t)
+		return t.ProjectList().Next(list, now()), err
+	})
 	return err
 }
 

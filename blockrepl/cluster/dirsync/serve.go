@@ -78,7 +78,7 @@ func (d *Directory) Serve(ctx context.Context, from record.ServerID, q *Request)
 		r.Entries, r.Next = t.Differing(q.Sums, q.From, batchMax)
 	}
 	for _, sent := range q.Entries {
-		if e, ok := t.Get(sent.Key()); ok && q.Durable && e.Overtakes(sent) {
+		if e, ok := t.Overtaker(sent); ok && q.Durable {
 			r.Entries = append(r.Entries, e)
 		}
 	}

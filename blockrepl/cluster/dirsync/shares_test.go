@@ -15,19 +15,19 @@ import (
 
 func TestShareOfAnOvertakenCommandIsNotReportedAsStored(t *testing.T) {
 	inWorld(t, 3, func(w *world) {
-		id := record.VolumeID{1}
-		first, err := w.nodes[0].PromiseShare(w.t.Context(), false, id)
+		share := directory.Share{Volume: record.VolumeID{1}}
+		first, err := promise(w.nodes[0], share)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if err := w.nodes[1].CatchUp(w.t.Context(), false); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := w.nodes[1].PromiseShare(w.t.Context(), false, id); err != nil {
+		if _, err := promise(w.nodes[1], share); err != nil {
 			t.Fatal(err)
 		}
-		first.Definition = &directory.ShareDefinition{Serial: "1"}
-		if err := w.nodes[0].CommitShare(w.t.Context(), false, first); !errors.Is(err, ErrOvertaken) {
+		share.Definition = &directory.ShareDefinition{Serial: "1"}
+		if err := first.Store(w.t.Context(), share); !errors.Is(err, ErrOvertaken) {
 			t.Errorf("got %v, want that the command was overtaken", err)
 		}
 	})
@@ -71,7 +71,7 @@ func TestStoredStateOfAShareIsRead(t *testing.T) {
 	if err := earlier.Epoch.UnmarshalText([]byte("1.a")); err != nil {
 		t.Fatal(err)
 	}
-	if _, changed := metadata.Merge(earlier.Entry()); len(changed) > 0 || !earlier.Entry().IsAfter040() {
+	if _, changed := metadata.Merge(earlier.Entry()); len(changed) > 0 || earlier.Entry().Since() != directory.Since050 {
 		t.Errorf("the entry of an earlier master has won, or would be sent to 0.4.0")
 	}
 }

@@ -152,13 +152,8 @@ func (d *Directory) startExchangeLocked(id record.ServerID, p *peer) {
 
 // exchange sends changes to a peer and, with fetch, compares digests.
 func (d *Directory) exchange(ctx context.Context, to record.ServerID, p *peer, keys map[directory.Key]bool, fetch, offer bool) error {
-	var entries []directory.Entry
-	for key := range keys {
-		e, _ := d.Metadata().Get(key)
-		entries = append(entries, e)
-	}
 	intact := false
-	err := d.send(ctx, to, entries)
+	err := d.send(ctx, to, entriesOf(d.Metadata(), keys))
 	if err == nil && fetch {
 		intact, err = d.compare(ctx, to, offer)
 	}

@@ -73,6 +73,8 @@ func (s *Servers) Retire(ctx context.Context, id record.ServerID, force bool) er
 		if e.ID.IsZero() || e.State == directory.Retired {
 			return e, fmt.Errorf("%w: no server %s in the cluster", relay.ErrNotFound, id)
 		}
+		// Outrank also the cordon of a command that has failed, of which the majority knows only the promise.
+		e.Cordon.Version = directory.KindOf[directory.Server]().NextNumber(s.opt.Directory.Metadata(), e) - 1
 		return retired(e), nil
 	})
 }
@@ -85,7 +87,8 @@ func (s *Servers) change(ctx context.Context, id record.ServerID, force bool, ed
 	}
 	defer s.unlock()
 	d := s.opt.Directory
-	if err := s.refresh(ctx, []directory.Key{directory.ServerKey(id)}, force); err != nil {
+	key := directory.ServerKey(id)
+	if err := s.refresh(ctx, []directory.Key{key, directory.PromiseKey(key)}, force); err != nil {
 		return err
 	}
 	e, err := edit(s.Entry(id))

@@ -32,7 +32,6 @@ func (s *Servers) CordonAtStart() uint64 { return s.cordonAtStart }
 
 // cordoned returns the cordon that results from applying the request q to c.
 func cordoned(c directory.Cordon, q *client.CordonRequest, now time.Time) directory.Cordon {
-	c.Version++
 	switch {
 	case q.Undo:
 		// Ending the maintenance of all servers keeps lasting cordons, such as that of a distant server.
@@ -76,19 +75,24 @@ func (s *Servers) Cordon(ctx context.Context, q client.CordonRequest, now time.T
 			return r, err
 		}
 	}
-	var entries, undo []directory.Entry
-	for _, e := range selected {
-		previous := e.Cordon
-		e.Cordon = cordoned(e.Cordon, &q, now)
-		previous.Version = e.Cordon.Version + 1
-		undo = append(undo, directory.Server{ID: e.ID, Cordon: previous}.Entry())
-		entries = append(entries, directory.Server{ID: e.ID, Cordon: e.Cordon}.Entry())
-		r.Servers = append(r.Servers, client.ServerCordon{Server: e.ID.String(), Cordon: CordonAt(e, now)})
+	var previous []directory.Server
+	derive := func(t *directory.Metadata) (next []directory.Server, _ error) {
+		previous = cordonsOf(t, selected)
+		r.Servers = nil
+		for _, e := range previous {
+			e.Cordon = cordoned(e.Cordon, &q, now)
+			next = append(next, e)
+			r.Servers = append(r.Servers, client.ServerCordon{Server: e.ID.String(), Cordon: CordonAt(e, now)})
+		}
+		return next, nil
 	}
 	if q.DryRun {
-		return r, nil
+		_, err = derive(d.Metadata())
+		return r, err
 	}
-	if err := d.Commit(ctx, q.NoMajority, entries...); err != nil {
+	register := dirsync.Register[directory.Server]{Directory: d, Force: q.NoMajority}
+	version, err := register.ChangeAll(ctx, derive)
+	if err != nil {
 		return r, err
 	}
 	var refusal error
@@ -99,13 +103,34 @@ func (s *Servers) Cordon(ctx context.Context, q client.CordonRequest, now time.T
 		refusal = check()
 	}
 	if refusal != nil {
-		entries = undo
-		if err := d.Commit(ctx, q.NoMajority, undo...); err != nil {
+		undo := func(t *directory.Metadata) ([]directory.Server, error) { return takenBack(t, previous, version) }
+		if _, err := register.ChangeAll(ctx, undo); err != nil {
 			return r, fmt.Errorf("%w: the cordon could not be taken back (%v), although %v", dirsync.ErrStored, err, refusal)
 		}
 	}
+	var entries []directory.Entry
+	for _, e := range cordonsOf(d.Metadata(), selected) {
+		entries = append(entries, e.Entry())
+	}
 	d.StoreAt(ctx, all, entries...) // send the change to all servers, because the next command may be typed at any of them
 	return r, refusal
+}
+
+// cordonsOf returns the entries that t has for servers, with nothing but their cordons.
+func cordonsOf(t *directory.Metadata, servers []directory.Server) (list []directory.Server) {
+	for _, e := range servers {
+		stored, _ := t.Server(e.ID)
+		list = append(list, directory.Server{ID: e.ID, Cordon: stored.Cordon})
+	}
+	return list
+}
+
+// takenBack returns the cordons that undo the change with that version. It refuses to undo a later command's change.
+func takenBack(t *directory.Metadata, previous []directory.Server, version uint64) ([]directory.Server, error) {
+	if slices.ContainsFunc(cordonsOf(t, previous), func(e directory.Server) bool { return e.Cordon.Version != version }) {
+		return nil, dirsync.ErrOvertaken
+	}
+	return previous, nil
 }
 
 // selectServers returns the entries that a request names.

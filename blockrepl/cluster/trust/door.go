@@ -126,7 +126,7 @@ func (g *Guard) Doors() []string {
 	t := g.opt.Directory.Metadata()
 	ids := []string{}
 	for e := range t.All() {
-		if c := e.Credential; c != nil && g.IsDoor(c.Server) && t.Revokes(c.Certificate()) == nil {
+		if c := directory.As[directory.Credential](e); c != nil && g.IsDoor(c.Server) && t.Revokes(c.Certificate()) == nil {
 			ids = append(ids, c.Server.String())
 		}
 	}

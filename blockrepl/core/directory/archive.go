@@ -10,9 +10,6 @@ const ArchiveKey Key = "archive"
 
 // Archive is the cluster's archive setting, which says where the servers send backups. It holds no secrets, only the
 // paths of their files. Servers of 0.4.0 cannot read this entry, so package dirsync does not send it to those servers.
-//
-// Like ProjectList, the entry is a register with ballots. So a setting that only a minority has stored never displaces
-// the setting of a later command.
 type Archive struct {
 	Promised Ballot `json:"promised,omitzero"` // the higher one wins a merge
 	// Version and Token are the ballot of the command that has stored this setting.
@@ -28,8 +25,29 @@ type Archive struct {
 	Fingerprint string `json:"fingerprint,omitempty"`
 }
 
+func init() {
+	Define(Kind[Archive]{
+		Name:      "archive",
+		Since:     Since050,
+		Key:       func(*Archive) Key { return ArchiveKey },
+		Check:     (*Archive).check,
+		Merge:     (*Archive).merge,
+		Overtakes: func(stored, sent *Archive) bool { return stored.Promised.Compare(sent.Promised) > 0 },
+		Ballots: &Ballots[Archive]{
+			Stamp: func(a *Archive, b Ballot) {
+				a.Promised = b
+				a.Version = b.Number
+				a.Token = b.Token
+			},
+			Version:  func(a *Archive) uint64 { return a.Version },
+			Promise:  func(_ *Archive, b Ballot) Archive { return Archive{Promised: b} },
+			Promised: func(a *Archive) Ballot { return a.Promised },
+		},
+	})
+}
+
 // Entry returns a as an entry of the directory.
-func (a Archive) Entry() Entry { return Entry{Archive: &a} }
+func (a Archive) Entry() Entry { return EntryOf(a) }
 
 // IsSet reports whether the setting names an archive.
 func (a *Archive) IsSet() bool { return len(a.Values) > 0 }
@@ -40,9 +58,9 @@ func (a *Archive) Ballot() Ballot { return Ballot{Number: a.Version, Token: a.To
 func (a *Archive) merge(o *Archive) Archive {
 	first := *a
 	second := *o
-	first.Promised = slices.MaxFunc([]Ballot{a.Promised, o.Promised}, Ballot.compare)
+	first.Promised = slices.MaxFunc([]Ballot{a.Promised, o.Promised}, Ballot.Compare)
 	second.Promised = first.Promised
-	return later(a.Ballot().compare(o.Ballot()), first, second)
+	return Later(a.Ballot().Compare(o.Ballot()), first, second)
 }
 
 func (a *Archive) check() error {
@@ -59,7 +77,7 @@ var noArchive = new(Archive)
 // until the entry changes, and the setting must not be modified.
 func (t *Metadata) Archive() *Archive {
 	if e, ok := t.Get(ArchiveKey); ok {
-		return e.Archive
+		return As[Archive](e)
 	}
 	return noArchive
 }

@@ -35,6 +35,16 @@ type Revocation struct {
 	Replaced bool      `json:"replaced,omitempty"` // another machine has taken the server's id
 }
 
+func init() {
+	Define(Kind[Revocation]{
+		Name:  "revoked",
+		Since: Since040,
+		Key:   (*Revocation).key,
+		Check: (*Revocation).check,
+		Merge: func(a, b *Revocation) Revocation { return *Later(a.Until.Compare(b.Until), a, b) },
+	})
+}
+
 // RevocationKey returns the key of a single certificate's revocation.
 func RevocationKey(serial string) Key { return Key("certificate " + serial) }
 
@@ -48,7 +58,7 @@ func (r *Revocation) key() Key {
 }
 
 // Entry returns r as an entry of the directory.
-func (r Revocation) Entry() Entry { return Entry{Revoked: &r} }
+func (r Revocation) Entry() Entry { return EntryOf(r) }
 
 func (r *Revocation) check() error {
 	if (r.Serial == "") == r.Until.IsZero() || r.Serial == "" && r.Name == "" {
@@ -76,7 +86,7 @@ func (c Certificate) Keys() []Key {
 func (t *Metadata) Revokes(c Certificate) *Revocation {
 	for _, key := range c.Keys() {
 		e, _ := t.Get(key)
-		if r := e.Revoked; r != nil && r.Name == c.Name && (r.Serial != "" || !c.Issued.After(r.Until)) {
+		if r := As[Revocation](e); r != nil && r.Name == c.Name && (r.Serial != "" || !c.Issued.After(r.Until)) {
 			return r
 		}
 	}
@@ -102,11 +112,21 @@ type Credential struct {
 	Addr        string             `json:"addr,omitempty"` // the address of a limited door, which has no other entry
 }
 
+func init() {
+	Define(Kind[Credential]{
+		Name:  "credential",
+		Since: Since040,
+		Key:   func(c *Credential) Key { return CredentialKey(c.Server) },
+		Check: (*Credential).check,
+		Merge: (*Credential).merge,
+	})
+}
+
 // CredentialKey returns the key of a server's credential.
 func CredentialKey(id record.ServerID) Key { return Key("credential " + id.String()) }
 
 // Entry returns c as an entry of the directory.
-func (c Credential) Entry() Entry { return Entry{Credential: &c} }
+func (c Credential) Entry() Entry { return EntryOf(c) }
 
 // Certificate returns the certificate that c describes.
 func (c Credential) Certificate() Certificate {
@@ -114,7 +134,7 @@ func (c Credential) Certificate() Certificate {
 }
 
 func (c *Credential) merge(o *Credential) Credential {
-	return later(cmp.Compare(c.Version, o.Version), *c, *o)
+	return Later(cmp.Compare(c.Version, o.Version), *c, *o)
 }
 
 func (c *Credential) check() error {
@@ -126,10 +146,7 @@ func (c *Credential) check() error {
 
 // Credential returns a server's credential.
 func (t *Metadata) Credential(id record.ServerID) (Credential, bool) {
-	if e, ok := t.Get(CredentialKey(id)); ok {
-		return *e.Credential, true
-	}
-	return Credential{}, false
+	return Lookup[Credential](t, CredentialKey(id))
 }
 
 // Announce returns the entries that record c as its server's credential. The new version is at least c.Version.

@@ -28,7 +28,7 @@ func randomEntry(r *rand.Rand) Entry {
 	word := func() string { return string(rune('x' + r.IntN(3))) }
 	switch r.IntN(7) {
 	case 5, 6:
-		s := Share{Volume: living(0, "").ID, Promised: Ballot{Number: r.Uint64N(3)}, Version: Ballot{Number: 1 + r.Uint64N(2)}, Pending: r.IntN(2) == 0,
+		s := Share{Volume: living(2, "").ID, Promised: Ballot{Number: r.Uint64N(3)}, Version: Ballot{Number: 1 + r.Uint64N(2)}, Pending: r.IntN(2) == 0,
 			Dormant: DormantShare{Version: r.Uint64N(2), Share: &client.Share{Serial: word()}}}
 		if r.IntN(3) > 0 {
 			s.Definition = &ShareDefinition{Serial: word()}

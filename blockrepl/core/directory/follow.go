@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -55,9 +54,9 @@ func (f Follow) WithFindings(found Findings) (next Follow, changed bool) {
 	next = f
 	next.Findings = Findings{Number: f.Findings.Number, Omitted: found.Omitted}
 	const reserve = 100 // bytes for the JSON names of the lists, and for numbers that grow
-	room := EntryBytesMax - len(encode(next.Entry())) - reserve
+	room := EntryBytesMax - len(Encode(next.Entry())) - reserve
 	fits := func(item any) bool {
-		room -= len(encode(item)) + 1
+		room -= len(Encode(item)) + 1
 		return room >= 0
 	}
 	for _, w := range found.Unmet {
@@ -73,18 +72,37 @@ func (f Follow) WithFindings(found Findings) (next Follow, changed bool) {
 			next.Findings.Spare = append(next.Findings.Spare, id)
 		}
 	}
-	changed = compareEncoded(next.Findings, f.Findings) != 0
+	changed = CompareEncoded(next.Findings, f.Findings) != 0
 	if changed {
 		next.Findings.Number++
 	}
 	return next, changed
 }
 
+// allPolicies is the word under which the index lists every policy.
+const allPolicies = "all"
+
+func init() {
+	Define(Kind[Follow]{
+		Name:      "follow",
+		Since:     Since040,
+		Key:       func(f *Follow) Key { return FollowKey(f.ID) },
+		Check:     (*Follow).check,
+		Merge:     func(a, b *Follow) Follow { return *Later(a.compare(b), a, b) },
+		Overtakes: func(stored, sent *Follow) bool { return stored.comparePolicies(sent) > 0 },
+		Index:     func(*Follow) []string { return []string{allPolicies} },
+		Ballots: &Ballots[Follow]{
+			Stamp:   func(f *Follow, b Ballot) { f.Version = b.Number },
+			Version: func(f *Follow) uint64 { return f.Version },
+		},
+	})
+}
+
 // FollowKey returns the key of the standby policy with that id.
 func FollowKey(id string) Key { return Key("follow " + id) }
 
 // Entry returns f as an entry of the directory.
-func (f Follow) Entry() Entry { return Entry{Follow: &f} }
+func (f Follow) Entry() Entry { return EntryOf(f) }
 
 func (f *Follow) compare(o *Follow) int {
 	return cmp.Or(f.comparePolicies(o), cmp.Compare(f.Findings.Number, o.Findings.Number))
@@ -96,7 +114,7 @@ func (f *Follow) comparePolicies(o *Follow) int {
 	b := *o
 	a.Findings = Findings{}
 	b.Findings = Findings{}
-	return cmp.Or(cmp.Compare(a.Version, b.Version), compareEncoded(a, b))
+	return cmp.Or(cmp.Compare(a.Version, b.Version), CompareEncoded(a, b))
 }
 
 func (f *Follow) check() error {
@@ -108,21 +126,8 @@ func (f *Follow) check() error {
 
 // Follow returns the standby policy with that id.
 func (t *Metadata) Follow(id string) (Follow, bool) {
-	if e, ok := t.Get(FollowKey(id)); ok {
-		return *e.Follow, true
-	}
-	return Follow{}, false
+	return Lookup[Follow](t, FollowKey(id))
 }
 
 // Follows returns the standby policies sorted by id, stopped ones included.
-func (t *Metadata) Follows() (list []Follow) {
-	for _, id := range t.follows {
-		f, _ := t.Follow(id)
-		list = append(list, f)
-	}
-	return list
-}
-
-func (t *Metadata) addFollow(id string) {
-	t.follows = slices.Sorted(slices.Values(append(slices.Clone(t.follows), id)))
-}
+func (t *Metadata) Follows() []Follow { return Find[Follow](t, allPolicies) }

@@ -27,17 +27,11 @@ const (
 type Metadata struct {
 	buckets [Buckets]map[Key]row
 	sums    Sums
-	holders index             // the volumes by the names that they hold
-	named   index             // the volumes by Volume.Name and Volume.SectionName, in any state
-	shares  index             // the volumes by Share.indexKeys
+	index   index
 	servers []record.ServerID // ascending
-	follows []string          // the ids of the standby policies, ascending
 	len     int
 	trust   uint64 // counts the changes of server entries and revocations, which can make a certificate invalid
 }
-
-// index maps each name to the ids of its volumes, in ascending order.
-type index [Buckets]map[string][]record.VolumeID
 
 type row struct {
 	Entry
@@ -50,46 +44,86 @@ type Sums [Buckets]uint64
 func bucketOf[S ~string](s S) int { return int(xxh3.HashString(string(s)) % Buckets) }
 
 // Merge returns a new Metadata with the entries merged in, and the entries that changed as a result. It returns t
-// itself if nothing changed. The entries must have passed Check.
+// itself if nothing changed. It deletes the entries that become obsolete, and ignores those that are (rule N13). The
+// entries must have passed Check.
 func (t *Metadata) Merge(entries ...Entry) (next *Metadata, changed []Entry) {
 	next = t
-	var own struct{ buckets, holders, named, shares [Buckets]bool } // the maps that next no longer shares with t
+	var own unshared
 	for _, e := range entries {
 		key := e.Key()
-		b := bucketOf(key)
-		was, known := next.buckets[b][key]
+		was, known := next.buckets[bucketOf(key)][key]
 		if known {
 			e = was.Merge(e)
 		}
-		sum := xxh3.Hash(encode(e))
-		if known && sum == was.sum || !known && next.len >= EntriesMax {
+		sum := xxh3.Hash(Encode(e))
+		if known && sum == was.sum || !known && next.len >= EntriesMax || next.isObsolete(e) {
 			continue
 		}
 		if next == t {
 			next = new(*t)
 		}
-		unshare(&next.buckets[b], &own.buckets[b])[key] = row{e, sum}
-		next.sums[b] += sum - was.sum
+		next.replace(key, row{e, sum}, &own)
+		next.deleteObsolete(key, &own)
 		changed = append(changed, e)
-		if !known {
-			next.len++
-		}
-		if e.Server != nil || e.Revoked != nil {
+		if e.Server != nil || As[Revocation](e) != nil {
 			next.trust++
 		}
-		if e.Volume != nil {
-			before := cmp.Or(was.Volume, new(Volume))
-			next.holders.move(e.Volume.ID, before.Names(), e.Volume.Names(), &own.holders)
-			next.named.move(e.Volume.ID, before.recordedNames(), e.Volume.recordedNames(), &own.named)
-		} else if e.Server != nil && !known {
+		if e.Server != nil && !known {
 			next.servers = slices.SortedFunc(slices.Values(append(slices.Clone(next.servers), e.Server.ID)), record.ServerID.Compare)
-		} else if e.Follow != nil && !known {
-			next.addFollow(e.Follow.ID)
-		} else if e.Share != nil {
-			next.shares.move(e.Share.Volume, was.Share.indexKeys(), e.Share.indexKeys(), &own.shares)
 		}
 	}
 	return next, changed
+}
+
+// unshared marks the maps that a new Metadata no longer shares with the one that it was copied from.
+type unshared struct{ buckets, index [Buckets]bool }
+
+// replace sets the row of a key, or deletes it if now is zero.
+func (t *Metadata) replace(key Key, now row, own *unshared) {
+	b := bucketOf(key)
+	rows := unshare(&t.buckets[b], &own.buckets[b])
+	was := rows[key]
+	t.len -= len(rows)
+	if now == (row{}) {
+		delete(rows, key)
+	} else {
+		rows[key] = now
+	}
+	t.len += len(rows)
+	t.sums[b] += now.sum - was.sum
+	t.index.move(key, was.terms(), now.terms(), &own.index)
+}
+
+func (t *Metadata) deleteObsolete(owner Key, own *unshared) {
+	for _, key := range t.index.keys(ownedBy(owner)) {
+		if e, _ := t.Get(key); t.isObsolete(e) {
+			t.replace(key, row{}, own)
+		}
+	}
+}
+
+func (t *Metadata) isObsolete(e Entry) bool {
+	_, obsolete := e.kind().obsoletedBy(t, e.value())
+	return obsolete
+}
+
+// WithOwners returns entries, preceded by their owners. A server that gets this list does not judge an entry obsolete by
+// an outdated owner.
+func (t *Metadata) WithOwners(entries []Entry) (list []Entry) {
+	for _, e := range entries {
+		if owner, known := e.kind().owner(t, e.value()); known && !slices.Contains(list, owner) {
+			list = append(list, owner)
+		}
+	}
+	return append(list, entries...)
+}
+
+// Overtaker returns the entry that supersedes a command's change: a later version, or an owner that makes it obsolete.
+func (t *Metadata) Overtaker(sent Entry) (Entry, bool) {
+	if stored, ok := t.Get(sent.Key()); ok && stored.Overtakes(sent) {
+		return stored, true
+	}
+	return sent.kind().obsoletedBy(t, sent.value())
 }
 
 // unshare replaces the shared map *m by a private copy, unless *own says that it is one already. It returns the copy.
@@ -104,34 +138,8 @@ func unshare[K comparable, V any](m *map[K]V, own *bool) map[K]V {
 	return *m
 }
 
-// recordedNames returns the keys of a volume in Metadata.named.
-func (v *Volume) recordedNames() []string {
-	return slices.DeleteFunc([]string{v.Name, v.SectionName}, func(name string) bool { return name == "" })
-}
-
-// move lists a volume under the names in now, in place of those in was.
-func (x *index) move(id record.VolumeID, was, now []string, own *[Buckets]bool) {
-	if slices.Equal(was, now) {
-		return
-	}
-	for _, name := range slices.Concat(now, was) {
-		b := bucketOf(name)
-		m := unshare(&x[b], &own[b])
-		at, listed := slices.BinarySearchFunc(m[name], id, func(a, b record.VolumeID) int { return bytes.Compare(a[:], b[:]) })
-		switch wanted := slices.Contains(now, name); {
-		case wanted == listed:
-		case wanted:
-			m[name] = slices.Concat(m[name][:at], []record.VolumeID{id}, m[name][at:])
-		case len(m[name]) == 1:
-			delete(m, name)
-		default:
-			m[name] = slices.Concat(m[name][:at], m[name][at+1:])
-		}
-	}
-}
-
 // ChangedSince yields the entries that are new or different in t compared with an earlier version. It looks only into
-// the buckets whose digests differ.
+// the buckets whose digests differ. It does not yield deleted entries.
 func (t *Metadata) ChangedSince(earlier *Metadata) iter.Seq[Entry] {
 	return func(yield func(Entry) bool) {
 		for b := range t.buckets {
@@ -154,6 +162,15 @@ func (t *Metadata) Len() int { return t.len }
 func (t *Metadata) Get(key Key) (Entry, bool) {
 	r, ok := t.buckets[bucketOf(key)][key]
 	return r.Entry, ok
+}
+
+// Lookup returns the value of the entry with a key, or the zero value.
+func Lookup[T any](t *Metadata, key Key) (value T, found bool) {
+	e, _ := t.Get(key)
+	if stored := As[T](e); stored != nil {
+		return *stored, true
+	}
+	return value, false
 }
 
 // All yields the entries in no particular order.
@@ -195,19 +212,12 @@ func (t *Metadata) VolumesWhere(test func(*Volume) bool) (list []Volume) {
 
 // Holders returns the volumes that hold a name, as their present name or as a former name that clients still use. They
 // are sorted by id.
-func (t *Metadata) Holders(name string) (list []Volume) {
-	for _, id := range t.holders[bucketOf(name)][name] {
-		v, _ := t.Volume(id)
-		list = append(list, v)
-	}
-	return list
-}
+func (t *Metadata) Holders(name string) []Volume { return Find[Volume](t, holdsName+name) }
 
 // Former returns a volume that had a name and has given it up, by a removal or a rename. If there are several, it
 // prefers a living volume.
 func (t *Metadata) Former(name string) (former Volume, found bool) {
-	for _, id := range t.named[bucketOf(name)][name] {
-		v, _ := t.Volume(id)
+	for _, v := range Find[Volume](t, recordsName+name) {
 		if v.Change == 0 || v.State == New || v.State == Living && v.Name == name {
 			continue
 		}
@@ -221,8 +231,8 @@ func (t *Metadata) Former(name string) (former Volume, found bool) {
 
 // Removals returns the volumes that were removed under a name, deleted ones included, the highest Removal first.
 func (t *Metadata) Removals(name string) (list []Volume) {
-	for _, id := range t.named[bucketOf(name)][name] {
-		if v, _ := t.Volume(id); v.Name == name && (v.State == Removed || v.State == Gone) {
+	for _, v := range Find[Volume](t, recordsName+name) {
+		if v.Name == name && (v.State == Removed || v.State == Gone) {
 			list = append(list, v)
 		}
 	}
@@ -256,8 +266,8 @@ func (t *Metadata) TrustChanges() uint64 { return t.trust }
 // Revocations returns the revocations sorted by key.
 func (t *Metadata) Revocations() (list []Revocation) {
 	for e := range t.All() {
-		if e.Revoked != nil {
-			list = append(list, *e.Revoked)
+		if r := As[Revocation](e); r != nil {
+			list = append(list, *r)
 		}
 	}
 	slices.SortFunc(list, func(a, b Revocation) int { return cmp.Compare(a.key(), b.key()) })

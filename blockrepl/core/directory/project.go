@@ -33,10 +33,6 @@ type Project struct {
 
 // ProjectList is the one entry that holds all projects (rule N9). A merge keeps one whole list, so it cannot combine
 // patterns that overlap. Servers of 0.4.0 cannot read this entry.
-//
-// The entry is a register as in CASPaxos. A command first has a majority store a new Promised, and so learns the newest
-// list. It then stores its list with that ballot as Version, and fails if a higher ballot was promised meanwhile. So a
-// list that only a minority has stored never displaces the list of a later command.
 type ProjectList struct {
 	Promised Ballot    `json:"promised"` // the higher one wins a merge
 	Version  Ballot    `json:"version,omitzero"`
@@ -47,30 +43,40 @@ type ProjectList struct {
 	Forgotten time.Time        `json:"forgotten,omitzero"`
 }
 
-// Ballot orders the commands that change the projects, the archive setting or a share. Token is random, and tells
-// concurrent commands apart.
-type Ballot struct {
-	Number uint64 `json:"number"`
-	Token  uint64 `json:"token"`
-}
-
-func (b Ballot) compare(o Ballot) int {
-	return cmp.Or(cmp.Compare(b.Number, o.Number), cmp.Compare(b.Token, o.Token))
+func init() {
+	Define(Kind[ProjectList]{
+		Name:      "projects",
+		Since:     Since050,
+		Key:       func(*ProjectList) Key { return ProjectsKey },
+		Check:     (*ProjectList).check,
+		Large:     true,
+		Merge:     (*ProjectList).merge,
+		Overtakes: func(stored, sent *ProjectList) bool { return stored.Promised.Compare(sent.Promised) > 0 },
+		Ballots: &Ballots[ProjectList]{
+			Stamp: func(l *ProjectList, b Ballot) {
+				l.Promised = b
+				l.Version = b
+			},
+			Version:  func(l *ProjectList) uint64 { return l.Version.Number },
+			Promise:  func(_ *ProjectList, b Ballot) ProjectList { return ProjectList{Promised: b} },
+			Promised: func(l *ProjectList) Ballot { return l.Promised },
+		},
+	})
 }
 
 // Entry returns l as an entry of the directory.
-func (l ProjectList) Entry() Entry { return Entry{Projects: &l} }
+func (l ProjectList) Entry() Entry { return EntryOf(l) }
 
 func (l *ProjectList) merge(o *ProjectList) ProjectList {
-	order := l.Version.compare(o.Version)
+	order := l.Version.Compare(o.Version)
 	if order == 0 {
-		order = cmp.Or(compareEncoded(l.Projects, o.Projects), compareEncoded(l.Removed, o.Removed), l.Forgotten.Compare(o.Forgotten))
+		order = cmp.Or(CompareEncoded(l.Projects, o.Projects), CompareEncoded(l.Removed, o.Removed), l.Forgotten.Compare(o.Forgotten))
 	}
 	merged := *l
 	if order < 0 {
 		merged = *o
 	}
-	merged.Promised = slices.MaxFunc([]Ballot{l.Promised, o.Promised}, Ballot.compare)
+	merged.Promised = slices.MaxFunc([]Ballot{l.Promised, o.Promised}, Ballot.Compare)
 	return merged
 }
 
@@ -130,10 +136,8 @@ func WithoutProject(list []Project, id string) []Project {
 
 // ProjectList returns the entry that lists the projects. It is zero if the cluster has never had a project.
 func (t *Metadata) ProjectList() ProjectList {
-	if e, ok := t.Get(ProjectsKey); ok {
-		return *e.Projects
-	}
-	return ProjectList{}
+	list, _ := Lookup[ProjectList](t, ProjectsKey)
+	return list
 }
 
 // Projects returns the projects, sorted by name. The caller must not modify them.

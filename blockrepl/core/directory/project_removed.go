@@ -2,6 +2,7 @@ package directory
 
 import (
 	"encoding/json"
+	"math"
 	"slices"
 	"time"
 )
@@ -20,9 +21,9 @@ type RemovedProject struct {
 	Time  time.Time `json:"time"`           // when it was removed
 }
 
-// Next returns the list that follows l, if a command with this ballot changes the projects at the time now.
-func (l ProjectList) Next(ballot Ballot, projects []Project, now time.Time) ProjectList {
-	next := ProjectList{Promised: ballot, Version: ballot, Removed: slices.Clone(l.Removed), Forgotten: l.Forgotten}
+// Next returns the list that follows l, if a command changes the projects at the time now.
+func (l ProjectList) Next(projects []Project, now time.Time) ProjectList {
+	next := ProjectList{Removed: slices.Clone(l.Removed), Forgotten: l.Forgotten}
 	has := func(list []Project, id string) bool {
 		return slices.ContainsFunc(list, func(p Project) bool { return p.ID == id })
 	}
@@ -45,7 +46,10 @@ func (l ProjectList) Next(ballot Ballot, projects []Project, now time.Time) Proj
 	return next
 }
 
+// isTooLong reports whether the list may exceed its entry, once it has its ballot.
 func (l ProjectList) isTooLong() bool {
+	l.Version = Ballot{Number: math.MaxUint64, Token: math.MaxUint64}
+	l.Promised = l.Version
 	encoded, _ := json.Marshal(l.Entry()) // Entry.Check reports an error
 	return len(encoded) > largeEntryBytesMax
 }

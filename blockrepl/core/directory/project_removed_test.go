@@ -11,10 +11,10 @@ import (
 func TestForgottenRemovalStillKeepsOldCertificatesOut(t *testing.T) {
 	var l ProjectList
 	for i := range removedProjectsMax + 1 {
-		l = l.Next(Ballot{Number: 1}, []Project{{ID: fmt.Sprint(i), Name: fmt.Sprint("p", i)}}, at(0))
-		l = l.Next(Ballot{Number: 1}, nil, at(int64(100+i)))
+		l = l.Next([]Project{{ID: fmt.Sprint(i), Name: fmt.Sprint("p", i)}}, at(0))
+		l = l.Next(nil, at(int64(100+i)))
 	}
-	l = l.Next(Ballot{Number: 1}, []Project{{ID: "new", Name: "p0"}}, at(900))
+	l = l.Next([]Project{{ID: "new", Name: "p0"}}, at(900))
 	if len(l.Removed) != removedProjectsMax || !l.Projects[0].Since.Equal(at(100)) {
 		t.Errorf("%d removals are kept, and the new project is %+v", len(l.Removed), l.Projects[0])
 	}
@@ -22,7 +22,7 @@ func TestForgottenRemovalStillKeepsOldCertificatesOut(t *testing.T) {
 
 func TestRemovalsMakeRoomForProjects(t *testing.T) {
 	l := ProjectList{Removed: []RemovedProject{{Name: strings.Repeat("x", 500), Time: at(100)}}}
-	l = l.Next(Ballot{Number: 1}, []Project{{Name: strings.Repeat("y", largeEntryBytesMax-400)}}, at(900))
+	l = l.Next([]Project{{Name: strings.Repeat("y", largeEntryBytesMax-400)}}, at(900))
 	if l.isTooLong() || !l.Forgotten.Equal(at(100)) {
 		t.Errorf("%d removals are kept, and those until %v are forgotten", len(l.Removed), l.Forgotten)
 	}

@@ -54,7 +54,7 @@ func TestMergeKeepsOneWholeListOfProjectsAndTheHighestPromise(t *testing.T) {
 	want := ProjectList{Promised: Ballot{Number: 5}, Version: Ballot{Number: 2, Token: 2}}.Entry()
 	for _, got := range []Entry{older.Merge(newer), newer.Merge(older)} {
 		if !reflect.DeepEqual(got, want) {
-			t.Errorf("got %+v, want %+v", got.Projects, want.Projects)
+			t.Errorf("got %+v, want %+v", As[ProjectList](got), As[ProjectList](want))
 		}
 	}
 }

@@ -34,7 +34,7 @@ func mergeCharges(a, b Charge) Charge {
 	if a == b { // the usual case, which needs no encoding to break the tie
 		return a
 	}
-	return later(cmp.Or(a.Epoch.Compare(b.Epoch), cmp.Compare(a.Version, b.Version)), a, b)
+	return Later(cmp.Or(a.Epoch.Compare(b.Epoch), cmp.Compare(a.Version, b.Version)), a, b)
 }
 
 // QuotaError is the refusal of a command that would take a project above a quota.
@@ -184,8 +184,7 @@ func (p *Project) ownsPrevious(v *Volume) bool {
 // isSectionDone reports whether v only reserves the quota for a [[volume]] section, and that section has made its
 // volume, which has another id.
 func (t *Metadata) isSectionDone(v *Volume) bool {
-	return v.SectionName != "" && slices.ContainsFunc(t.named[bucketOf(v.Name)][v.Name], func(id record.VolumeID) bool {
-		other, _ := t.Volume(id)
+	return v.SectionName != "" && slices.ContainsFunc(Find[Volume](t, recordsName+v.Name), func(other Volume) bool {
 		return other.State != New && other.SectionName == v.SectionName
 	})
 }

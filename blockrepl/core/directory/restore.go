@@ -7,9 +7,8 @@ import (
 	"fmt"
 )
 
-// RestoreSlots bounds the restore jobs that the directory holds. Entries are never deleted, so a new job takes the slot
-// of a job that has ended, and overwrites its rows. Each PersistentVolumeClaim that Kubernetes restores by itself is a
-// job.
+// RestoreSlots bounds the restore jobs that the directory holds. A new job takes the slot of a job that has ended,
+// whose rows are then deleted. Each PersistentVolumeClaim that Kubernetes restores by itself is a job.
 const RestoreSlots = 256
 
 // Restore is one row of a restore job. Row 0 is the job's spec, and each further row is a volume. Servers of 0.4.0
@@ -30,15 +29,28 @@ type Restore struct {
 	Body json.RawMessage `json:"body"`
 }
 
+func init() {
+	Define(Kind[Restore]{
+		Name:      "restore",
+		Since:     Since050,
+		Key:       func(r *Restore) Key { return RestoreKey(r.Slot, r.Row) },
+		Check:     (*Restore).check,
+		Merge:     func(a, b *Restore) Restore { return *Later(a.compare(b), a, b) },
+		Overtakes: func(stored, sent *Restore) bool { return stored.compare(sent) > 0 },
+		Owner:     func(r *Restore) Key { return RestoreKey(r.Slot, 0) },
+		Obsolete:  func(r *Restore, spec Entry) bool { return r.Run < As[Restore](spec).Run },
+	})
+}
+
 // RestoreKey returns the key of a row.
 func RestoreKey(slot, row int) Key { return Key(fmt.Sprintf("restore %d %d", slot, row)) }
 
 // Entry returns r as an entry of the directory.
-func (r Restore) Entry() Entry { return Entry{Restore: &r} }
+func (r Restore) Entry() Entry { return EntryOf(r) }
 
 func (r *Restore) compare(o *Restore) int {
-	return cmp.Or(cmp.Compare(r.Run, o.Run), cmp.Compare(r.Job, o.Job), compareFlags(r.Ended, o.Ended),
-		cmp.Compare(r.Takeovers, o.Takeovers), cmp.Compare(r.Version, o.Version), compareEncoded(r, o))
+	return cmp.Or(cmp.Compare(r.Run, o.Run), cmp.Compare(r.Job, o.Job), CompareFlags(r.Ended, o.Ended),
+		cmp.Compare(r.Takeovers, o.Takeovers), cmp.Compare(r.Version, o.Version), CompareEncoded(r, o))
 }
 
 func (r *Restore) check() error {
@@ -53,8 +65,5 @@ func (r *Restore) check() error {
 
 // Restore returns a row of the restore job in a slot.
 func (t *Metadata) Restore(slot, row int) (Restore, bool) {
-	if e, ok := t.Get(RestoreKey(slot, row)); ok {
-		return *e.Restore, true
-	}
-	return Restore{}, false
+	return Lookup[Restore](t, RestoreKey(slot, row))
 }

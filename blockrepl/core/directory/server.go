@@ -64,6 +64,21 @@ type Profile struct {
 	Wire uint16 `json:"wire,omitempty"`
 }
 
+func init() {
+	Define(Kind[Server]{
+		Name:      "server",
+		Since:     Since040,
+		Key:       func(s *Server) Key { return ServerKey(s.ID) },
+		Check:     (*Server).check,
+		Merge:     (*Server).merge,
+		Overtakes: (*Server).overtakes,
+		Ballots: &Ballots[Server]{ // the setting is the cordon
+			Stamp:   func(s *Server, b Ballot) { s.Cordon.Version = b.Number },
+			Version: func(s *Server) uint64 { return s.Cordon.Version },
+		},
+	})
+}
+
 // ServerKey returns the key of a server's entry.
 func ServerKey(id record.ServerID) Key { return Key("server " + id.String()) }
 
@@ -79,17 +94,24 @@ func (s Server) Awaited() bool { return s.State == Invited && s.Version == 0 }
 
 func (s Standing) compare(o Standing) int {
 	return cmp.Or(cmp.Compare(s.Change, o.Change), cmp.Compare(slices.Index(serverStates, s.State), slices.Index(serverStates, o.State)),
-		compareEncoded(s, o))
+		CompareEncoded(s, o))
 }
 
 func (c Cordon) compare(o Cordon) int {
-	return cmp.Or(cmp.Compare(c.Version, o.Version), compareEncoded(c, o))
+	return cmp.Or(cmp.Compare(c.Version, o.Version), CompareEncoded(c, o))
 }
 
 func (s *Server) merge(o *Server) Server {
-	return Server{ID: s.ID, Standing: later(s.compare(o.Standing), s.Standing, o.Standing),
-		Profile: later(cmp.Or(cmp.Compare(s.Term, o.Term), cmp.Compare(s.Version, o.Version)), s.Profile, o.Profile),
-		Cordon:  later(s.Cordon.compare(o.Cordon), s.Cordon, o.Cordon)}
+	return Server{ID: s.ID, Standing: Later(s.compare(o.Standing), s.Standing, o.Standing),
+		Profile: Later(cmp.Or(cmp.Compare(s.Term, o.Term), cmp.Compare(s.Version, o.Version)), s.Profile, o.Profile),
+		Cordon:  Later(s.Cordon.compare(o.Cordon), s.Cordon, o.Cordon)}
+}
+
+func (s *Server) overtakes(o *Server) bool {
+	if o.Change == 0 && o.Cordon.Version > 0 { // o changes only the cordon
+		return s.Cordon.compare(o.Cordon) > 0
+	}
+	return o.Change > 0 && s.Standing.compare(o.Standing) > 0
 }
 
 func (s *Server) check() error {

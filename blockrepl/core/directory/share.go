@@ -15,7 +15,7 @@ import (
 
 // Share is the entry of a volume's share. Servers of 0.4.0 cannot read it, so package dirsync does not send it to them.
 //
-// Like ProjectList, the entry is a register with ballots. A creation stores its definition twice under one ballot: first
+// The entry is a setting (rule N14). A creation stores its definition twice under one ballot: first
 // as pending, and for good once no other share has shown the same address, port, serial or target (rule N11).
 type Share struct {
 	Volume     record.VolumeID  `json:"volume"`
@@ -55,25 +55,57 @@ type ServableShare struct {
 	Version   uint64          // grows with each change of the share
 }
 
-// These are the keys of Metadata.shares, besides those of ShareDefinition.exclusive.
+// These are the words by which Find finds a share, besides those of ShareDefinition.exclusive.
 const (
 	definedShares = "defined"
 	dormantShares = "dormant"
 )
 
+func init() {
+	Define(Kind[Share]{
+		Name:      "share",
+		Since:     Since050,
+		Key:       func(s *Share) Key { return ShareKey(s.Volume) },
+		Check:     (*Share).check,
+		Large:     true,
+		Index:     (*Share).indexWords,
+		Owner:     func(s *Share) Key { return VolumeKey(s.Volume) },
+		Obsolete:  func(_ *Share, owner Entry) bool { return owner.Volume.State == Gone },
+		Merge:     (*Share).merge,
+		Overtakes: func(stored, sent *Share) bool { return stored.Promised.Compare(sent.Promised) > 0 },
+		Ballots: &Ballots[Share]{
+			Floor: ballotFloor,
+			Stamp: func(s *Share, b Ballot) {
+				s.Promised = b
+				s.Version = b
+			},
+			Version:  func(s *Share) uint64 { return s.Version.Number },
+			Promise:  func(s *Share, b Ballot) Share { return Share{Volume: s.Volume, Promised: b} },
+			Promised: func(s *Share) Ballot { return s.Promised },
+		},
+	})
+}
+
+// ballotFloor gives each life of a volume its own range of ballots. A volume that is Gone can still be undeleted from a
+// member that has kept its data. Its next share must then outrank the deleted entry, which an absent server may have.
+func ballotFloor(t *Metadata, s *Share) uint64 {
+	v, _ := t.Volume(s.Volume)
+	return v.Removal << 32
+}
+
 // ShareKey returns the key of the entry of a volume's share.
 func ShareKey(id record.VolumeID) Key { return Key("share " + id.String()) }
 
 // Entry returns s as an entry of the directory.
-func (s Share) Entry() Entry { return Entry{Share: &s} }
+func (s Share) Entry() Entry { return EntryOf(s) }
 
 func (s *Share) merge(o *Share) Share {
 	merged := *s
-	if cmp.Or(s.Version.compare(o.Version), compareFlags(o.Pending, s.Pending), compareEncoded(s.Definition, o.Definition)) < 0 {
+	if cmp.Or(s.Version.Compare(o.Version), CompareFlags(o.Pending, s.Pending), CompareEncoded(s.Definition, o.Definition)) < 0 {
 		merged = *o
 	}
-	merged.Promised = slices.MaxFunc([]Ballot{s.Promised, o.Promised}, Ballot.compare)
-	merged.Dormant = later(cmp.Compare(s.Dormant.Version, o.Dormant.Version), s.Dormant, o.Dormant)
+	merged.Promised = slices.MaxFunc([]Ballot{s.Promised, o.Promised}, Ballot.Compare)
+	merged.Dormant = Later(cmp.Compare(s.Dormant.Version, o.Dormant.Version), s.Dormant, o.Dormant)
 	return merged
 }
 
@@ -85,12 +117,11 @@ func (s *Share) check() error {
 	return nil
 }
 
-// indexKeys returns the keys of the entry in Metadata.shares. s may be nil.
-func (s *Share) indexKeys() (keys []string) {
-	if s != nil && s.Definition != nil {
+func (s *Share) indexWords() (keys []string) {
+	if s.Definition != nil {
 		keys = append(s.Definition.exclusive(), definedShares)
 	}
-	if s != nil && s.Dormant.Share != nil {
+	if s.Dormant.Share != nil {
 		keys = append(keys, dormantShares)
 	}
 	return keys
@@ -117,11 +148,10 @@ func (d *ShareDefinition) Of(v *Volume) client.Share {
 // ShareEntry returns the entry of a volume's share. Its Definition is nil unless the volume lives and has a share,
 // which may be pending. The caller must not modify the definition.
 func (t *Metadata) ShareEntry(id record.VolumeID) Share {
-	e, ok := t.Get(ShareKey(id))
+	s, ok := Lookup[Share](t, ShareKey(id))
 	if !ok {
 		return Share{Volume: id}
 	}
-	s := *e.Share
 	if v, _ := t.Volume(id); s.Definition != nil && (v.State != Living || v.Removal != s.Definition.Removal) {
 		s.Definition = nil
 	}
@@ -137,11 +167,11 @@ type ShareRival struct {
 // ShareRivals returns the shares of other volumes than id that conflict with a definition. They may be pending.
 func (t *Metadata) ShareRivals(id record.VolumeID, d *ShareDefinition) (rivals []ShareRival) {
 	for _, what := range d.exclusive() {
-		for _, other := range t.shares[bucketOf(what)][what] {
-			if other == id {
+		for _, other := range Find[Share](t, what) {
+			if other.Volume == id {
 				continue
 			}
-			if s := t.ShareEntry(other); s.Definition != nil {
+			if s := t.ShareEntry(other.Volume); s.Definition != nil {
 				rivals = append(rivals, ShareRival{s, what})
 			}
 		}
@@ -184,8 +214,8 @@ func (t *Metadata) WhyUnservable(s *Share) string {
 
 // ShareEntries returns the entries of the volumes that have a share, servable or not, sorted by the volume's id.
 func (t *Metadata) ShareEntries() (list []Share) {
-	for _, id := range t.shares[bucketOf(definedShares)][definedShares] {
-		if s := t.ShareEntry(id); s.Definition != nil {
+	for _, found := range Find[Share](t, definedShares) {
+		if s := t.ShareEntry(found.Volume); s.Definition != nil {
 			list = append(list, s)
 		}
 	}
@@ -204,8 +234,8 @@ func (t *Metadata) Share(id record.VolumeID) (ServableShare, bool) {
 
 // Shares returns the shares that gateways may serve, sorted by name.
 func (t *Metadata) Shares() (list []ServableShare) {
-	for _, id := range t.shares[bucketOf(definedShares)][definedShares] {
-		if s, ok := t.Share(id); ok {
+	for _, found := range Find[Share](t, definedShares) {
+		if s, ok := t.Share(found.Volume); ok {
 			list = append(list, s)
 		}
 	}
@@ -228,8 +258,8 @@ func (t *Metadata) DormantShare(id record.VolumeID) *client.Share {
 
 // DormantShares returns the result of DormantShare for all volumes, sorted by name.
 func (t *Metadata) DormantShares() (list []client.Share) {
-	for _, id := range t.shares[bucketOf(dormantShares)][dormantShares] {
-		if s := t.DormantShare(id); s != nil {
+	for _, found := range Find[Share](t, dormantShares) {
+		if s := t.DormantShare(found.Volume); s != nil {
 			list = append(list, *s)
 		}
 	}

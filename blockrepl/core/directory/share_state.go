@@ -25,11 +25,25 @@ type ShareState struct {
 	Data  []byte `json:"data,omitempty"`
 }
 
+func init() {
+	Define(Kind[ShareState]{
+		Name:      "share_state",
+		Since:     Since050,
+		Key:       func(s *ShareState) Key { return ShareStateKey(s.Volume) },
+		Check:     (*ShareState).check,
+		Large:     true,
+		Merge:     func(a, b *ShareState) ShareState { return *Later(a.compare(b), a, b) },
+		Overtakes: func(stored, sent *ShareState) bool { return stored.compare(sent) > 0 },
+		Owner:     func(s *ShareState) Key { return VolumeKey(s.Volume) },
+		Obsolete:  func(_ *ShareState, owner Entry) bool { return owner.Volume.State == Gone },
+	})
+}
+
 // ShareStateKey returns the key of the state of a volume's share.
 func ShareStateKey(id record.VolumeID) Key { return Key("share state " + id.String()) }
 
 // Entry returns s as an entry of the directory.
-func (s ShareState) Entry() Entry { return Entry{ShareState: &s} }
+func (s ShareState) Entry() Entry { return EntryOf(s) }
 
 func (s *ShareState) compare(o *ShareState) int {
 	return cmp.Or(s.Epoch.Compare(o.Epoch), cmp.Compare(s.Number, o.Number))
@@ -44,8 +58,6 @@ func (s *ShareState) check() error {
 
 // ShareState returns the state of a volume's share, or the zero value.
 func (t *Metadata) ShareState(id record.VolumeID) ShareState {
-	if e, ok := t.Get(ShareStateKey(id)); ok {
-		return *e.ShareState
-	}
-	return ShareState{}
+	state, _ := Lookup[ShareState](t, ShareStateKey(id))
+	return state
 }

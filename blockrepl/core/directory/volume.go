@@ -175,12 +175,12 @@ func (s Seats) CompareRoster(epoch record.Epoch, number uint64) int {
 
 // Compare orders two namings of a volume. Of concurrent changes, a removal wins.
 func (n Naming) Compare(o Naming) int {
-	order := cmp.Or(cmp.Compare(n.Change, o.Change), compareFlags(o.State == New, n.State == New), compareFlags(o.Pending, n.Pending),
+	order := cmp.Or(cmp.Compare(n.Change, o.Change), CompareFlags(o.State == New, n.State == New), CompareFlags(o.Pending, n.Pending),
 		cmp.Compare(slices.Index(volumeStates, n.State), slices.Index(volumeStates, o.State)))
 	if order != 0 {
 		return order
 	}
-	return compareEncoded(n, o)
+	return CompareEncoded(n, o)
 }
 
 // Names returns the names that no other volume may take.
@@ -216,6 +216,18 @@ func NamingIn(r *roster.Roster) (n Naming, ok bool) {
 	return Naming{Change: number, Name: names[0], Also: names[1:], State: Living}, err == nil
 }
 
+func init() {
+	Define(Kind[Volume]{
+		Name:      "volume",
+		Since:     Since040,
+		Key:       func(v *Volume) Key { return VolumeKey(v.ID) },
+		Check:     (*Volume).check,
+		Merge:     (*Volume).merge,
+		Overtakes: (*Volume).overtakes,
+		Index:     (*Volume).indexWords,
+	})
+}
+
 // VolumeKey returns the key of a volume's entry.
 func VolumeKey(id record.VolumeID) Key { return Key("volume " + id.String()) }
 
@@ -223,10 +235,35 @@ func VolumeKey(id record.VolumeID) Key { return Key("volume " + id.String()) }
 func (v Volume) Entry() Entry { return Entry{Volume: &v} }
 
 func (v *Volume) merge(o *Volume) Volume {
-	return Volume{ID: v.ID, Naming: later(v.Naming.Compare(o.Naming), v.Naming, o.Naming), Size: max(v.Size, o.Size), SectionName: max(v.SectionName, o.SectionName),
+	return Volume{ID: v.ID, Naming: Later(v.Naming.Compare(o.Naming), v.Naming, o.Naming), Size: max(v.Size, o.Size), SectionName: max(v.SectionName, o.SectionName),
 		Removal: max(v.Removal, o.Removal), Overruled: slices.MaxFunc([]record.Epoch{v.Overruled, o.Overruled}, record.Epoch.Compare),
-		Seats: later(v.CompareRoster(o.Epoch, o.Number), v.Seats, o.Seats), Terms: terms.Newest(terms.Merge(v.Terms, o.Terms), termsMax),
+		Seats: Later(v.CompareRoster(o.Epoch, o.Number), v.Seats, o.Seats), Terms: terms.Newest(terms.Merge(v.Terms, o.Terms), termsMax),
 		Charge: mergeCharges(v.Charge, o.Charge), Replaces: laterID(v.Replaces, o.Replaces)}
+}
+
+func (v *Volume) overtakes(o *Volume) bool {
+	a := v.Naming
+	b := o.Naming
+	a.Pending = false
+	b.Pending = false
+	return a.Compare(b) > 0
+}
+
+// The words by which Find finds a volume are these prefixes, followed by a name.
+const (
+	holdsName   = "holds "   // one of Naming.Names
+	recordsName = "records " // Name or SectionName, in any state
+)
+
+func (v *Volume) indexWords() []string {
+	words := []string{recordsName + v.Name}
+	if v.SectionName != "" {
+		words = append(words, recordsName+v.SectionName)
+	}
+	for _, name := range v.Names() {
+		words = append(words, holdsName+name)
+	}
+	return words
 }
 
 func (v *Volume) check() error {

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -47,19 +48,18 @@ func checkRight(ctx context.Context, spec *client.ShareSpec) error {
 // change replaces a share's definition by the one that derive returns, which is nil for a removal. It calls derive more
 // than once, and returns the share that results or, after a removal, the share that was.
 func (s *Service) change(ctx context.Context, id record.VolumeID, force, dryRun bool, derive func(was *directory.ShareDefinition) (*directory.ShareDefinition, error)) (share client.Share, err error) {
-	next := func() (*directory.ShareDefinition, error) {
-		t := s.dir.Metadata()
+	next := func(t *directory.Metadata) (entry directory.Share, _ error) {
 		was := t.ShareEntry(id).Definition
 		if was == nil {
-			return nil, errNoShare(t, id)
+			return entry, errNoShare(t, id)
 		}
 		if err := checkRight(ctx, &was.ShareSpec); err != nil {
-			return nil, err
+			return entry, err
 		}
 		d, err := derive(was)
 		v, _ := t.Volume(id)
 		share = cmp.Or(d, was).Of(&v)
-		return d, err
+		return directory.Share{Volume: id, Definition: d}, err
 	}
 	if !dryRun {
 		defer s.dir.Lock(ctx, "change the share of "+id.String())()
@@ -67,17 +67,16 @@ func (s *Service) change(ctx context.Context, id record.VolumeID, force, dryRun 
 	if err := s.dir.CatchUp(ctx, force); err != nil {
 		return share, err
 	}
-	if _, err := next(); err != nil || dryRun { // try it first, so that a refused command stores nothing
-		return share, err
+	if dryRun {
+		_, err = next(s.dir.Metadata())
+	} else {
+		_, err = s.register(force).Change(ctx, next)
 	}
-	entry, err := s.dir.PromiseShare(ctx, force, id)
-	if err != nil {
-		return share, err
-	}
-	if entry.Definition, err = next(); err != nil {
-		return share, err
-	}
-	return share, s.dir.CommitShare(ctx, force, entry)
+	return share, err
+}
+
+func (s *Service) register(force bool) dirsync.Register[directory.Share] {
+	return dirsync.Register[directory.Share]{Directory: s.dir, Force: force, Tell: true}
 }
 
 // Set changes who may use a share. It stores a key that conflicts with another share's, and then returns ErrIncomplete.

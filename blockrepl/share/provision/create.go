@@ -217,7 +217,8 @@ func (c *creation) store(ctx context.Context) (already bool, err error) {
 	if already, err := c.plan(ctx); err != nil || already { // try it first, so that a refused command stores nothing
 		return already, err
 	}
-	entry, err := c.dir.PromiseShare(ctx, force, c.v.UUID())
+	entry := directory.Share{Volume: c.v.UUID()}
+	round, err := c.register(force).Promise(ctx, entry)
 	if err != nil {
 		return false, err
 	}
@@ -227,9 +228,9 @@ func (c *creation) store(ctx context.Context) (already bool, err error) {
 	pending := entry
 	pending.Pending = true
 	pending.Definition = new(c.planned)
-	if err := c.reserve(ctx, pending); err != nil {
+	if err := c.reserve(ctx, round, pending); err != nil {
 		// The entry without a definition wins over the pending one. If too few servers store it now, it spreads later.
-		_ = c.dir.CommitShare(context.WithoutCancel(ctx), true, entry)
+		round.Withdraw(ctx, entry)
 		return false, err
 	}
 	entry.Definition = pending.Definition
@@ -237,11 +238,11 @@ func (c *creation) store(ctx context.Context) (already bool, err error) {
 		c.dormant = dormant.Share
 		entry.Dormant.Version = dormant.Version + 1
 	}
-	err = c.dir.CommitShare(context.WithoutCancel(ctx), force, entry)
+	err = round.Store(context.WithoutCancel(ctx), entry)
 	if err != nil && c.dir.Metadata().ShareEntry(entry.Volume).Pending { // the majority was lost before anything was sent
 		entry.Definition = nil
 		entry.Dormant = directory.DormantShare{}
-		_ = c.dir.CommitShare(context.WithoutCancel(ctx), true, entry)
+		round.Withdraw(ctx, entry)
 	}
 	if err == nil {
 		c.emit(client.EventShareCreated, c.share(), "the share was created")
@@ -251,9 +252,9 @@ func (c *creation) store(ctx context.Context) (already bool, err error) {
 
 // reserve stores the share as pending, which holds its address and keeps new writers off the volume. It then repeats
 // the checks that another command or a client may have raced with. Every error is a refusal.
-func (c *creation) reserve(ctx context.Context, pending directory.Share) error {
-	if err := c.dir.Commit(ctx, c.q.NoMajority, pending.Entry()); err != nil {
-		return dirsync.AsRefusal(err)
+func (c *creation) reserve(ctx context.Context, round *dirsync.Round[directory.Share], pending directory.Share) error {
+	if err := round.Reserve(ctx, pending); err != nil {
+		return err
 	}
 	if err := c.dir.CatchUp(ctx, c.q.NoMajority); err != nil {
 		return err

@@ -3,7 +3,7 @@ package mutants
 // names holds rules N1 to N6 of the directory.
 var names = area{"blockrepl", []mutation{
 	{"let a stale master's report undo a removal", test("TestOneAuthorityCannotUndoAnother"), edits{
-		{"Naming: later(v.Naming.Compare(o.Naming), v.Naming, o.Naming)", "Naming: later(v.CompareRoster(o.Epoch, o.Number), v.Naming, o.Naming)"},
+		{"Naming: Later(v.Naming.Compare(o.Naming), v.Naming, o.Naming)", "Naming: Later(v.CompareRoster(o.Epoch, o.Number), v.Naming, o.Naming)"},
 	}},
 	{"pass a volume's label on to its clone", test("TestLabelStaysTextAndTouchesNoOtherKey"), edits{
 		{` + KeyLabel + "= "`, ""},

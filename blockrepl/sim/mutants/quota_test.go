@@ -3,7 +3,7 @@ package mutants
 // quotas holds rules N9 and N10 of the directory.
 var quotas = area{"blockrepl", []mutation{
 	{"change the projects without a promise of the majority", test("TestListOfAMinorityNeverDisplacesALaterCommand"), edits{
-		{"d.Commit(ctx, force, directory.ProjectList{Promised: ballot}.Entry()); err != nil {", "ctx.Err(); err != nil {"},
+		{"d.commit(ctx, r.Force, nil, keys, kind.Promises(ballot, settings))", "ctx.Err()"},
 	}},
 	{"judge a quota by the own directory", test("TestReservationSeesARivalThatCameAfterItsFirstCheck"), edits{
 		{"	if err := d.CatchUp(ctx, force); err != nil {\n		return err\n	}\n	return d.Metadata().CheckEntering", "	if err := ctx.Err(); err != nil {\n		return err\n	}\n	return d.Metadata().CheckEntering"},

@@ -10,7 +10,7 @@ const (
 // certificates holds rule N7.
 var certificates = area{"blockrepl", []mutation{
 	{"N7: let an earlier revocation undo a later one", test(revocationTable), edits{
-		{"later(e.Revoked.Until.Compare(o.Revoked.Until),", "later(o.Revoked.Until.Compare(e.Revoked.Until),"},
+		{"Later(a.Until.Compare(b.Until),", "Later(b.Until.Compare(a.Until),"},
 	}},
 	{"N7: revoke a holder's later certificates too", test(revocationTable), edits{
 		{`(r.Serial != "" || !c.Issued.After(r.Until))`, "true"},

@@ -16,6 +16,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 )
 
 const (
@@ -257,8 +258,8 @@ func TestShareOfALostClusterIsDormantAndKeepsItsIdentity(t *testing.T) {
 		o.do("backup drill vm1", 0, "")
 		o.settle()
 		for e := range o.Servers[0].Directory().Metadata().All() {
-			if e.Share != nil && e.Share.Volume.String() != want.VolumeID {
-				t.Errorf("the drill has left the entry %+v", e.Share)
+			if share := directory.As[directory.Share](e); share != nil && share.Volume.String() != want.VolumeID {
+				t.Errorf("the drill has left the entry %+v", share)
 			}
 		}
 		standby, _ := o.secondSite(1, "standby")

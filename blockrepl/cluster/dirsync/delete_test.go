@@ -1,0 +1,73 @@
+package dirsync
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// removedOnce returns the entry of the samples' volume after its first removal.
+func removedOnce(change uint64, state directory.VolumeState) directory.Entry {
+	return directory.Volume{ID: record.VolumeID{1}, Removal: 1, Naming: directory.Naming{Change: change, Name: "v", State: state}}.Entry()
+}
+
+func TestAbsentServerBringsNoDeletedEntryBack(t *testing.T) {
+	row := func(row int, run uint64) directory.Entry {
+		return directory.Restore{Row: row, Run: run, Job: "1", Body: []byte("{}")}.Entry()
+	}
+	for name, c := range map[string]struct{ entry, keeps, deletes directory.Entry }{
+		"share":       {samples()["share"].entry(3, 0), removedOnce(1, directory.Removed), removedOnce(1, directory.Gone)},
+		"share_state": {samples()["share_state"].entry(3, 0), removedOnce(1, directory.Removed), removedOnce(1, directory.Gone)},
+		"restore":     {row(7, 1), row(0, 1), row(0, 2)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, 3, func(w *world) {
+				a, absent := w.nodes[0], w.nodes[2]
+				w.must(a.Put(c.entry, c.keeps))
+				w.heal(c.entry)
+				before := a.Metadata()
+				absent.connect(false, a)
+				w.must(a.Commit(w.t.Context(), false, c.deletes))
+				if err := absent.Commit(w.t.Context(), false, c.entry); !errors.Is(err, ErrOvertaken) {
+					t.Errorf("storing the deleted entry: %v", err)
+				}
+				w.heal(c.deletes)
+				want, _ := new(directory.Metadata).Merge(c.deletes)
+				if got := a.Metadata(); got.Len() != 1 || got.Digest() != want.Digest() {
+					t.Errorf("%d entries are left, or the digest is wrong", got.Len())
+				}
+				if _, kept := before.Get(c.entry.Key()); !kept {
+					t.Error("the earlier metadata has changed")
+				}
+			})
+		})
+	}
+}
+
+func TestEntryIsDeletedBeforeItIsSavedOrSent(t *testing.T) {
+	inWorld(t, 2, func(w *world) {
+		w.must(w.nodes[0].Commit(w.t.Context(), false, removedOnce(1, directory.Removed)))
+		w.must(w.nodes[0].Put(samples()["share"].entry(1, 0), removedOnce(1, directory.Gone)))
+		w.heal(removedOnce(1, directory.Gone))
+	})
+}
+
+func TestShareOfAnUndeletedVolumeOutranksTheDeletedEntry(t *testing.T) {
+	inWorld(t, 3, func(w *world) {
+		a, b, absent := w.nodes[0], w.nodes[1], w.nodes[2]
+		share := samples()["share"]
+		w.must(a.Put(share.entry(9, 2)))
+		w.heal(share.entry(9, 2))
+		absent.connect(false, a, b)
+		w.must(a.Commit(w.t.Context(), false, removedOnce(1, directory.Gone)))
+		w.must(a.Merge(a.id, []directory.Entry{removedOnce(2, directory.Living)})) // b misses the undeletion
+		want, err := share.change(a, 0, func() {})
+		w.must(err)
+		if _, stored := b.Metadata().Get(want.Key()); !stored {
+			t.Error("b has acknowledged the share, but lacks it")
+		}
+		w.heal(want)
+	})
+}
