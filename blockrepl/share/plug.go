@@ -1,4 +1,12 @@
 // Package share declares the operations on shares.
+//
+//	operations.go  list, show, create, set, move and remove; package provision has their rules
+//	resource.go    a share as a resource, with PUT, PATCH and DELETE
+//	nodes.go       the nodes of a Kubernetes claim; package nodelist has the steps
+//	caller.go      the calls by which those two reach the operations
+//	gateways.go    the requests of gateways, which package arbiter answers
+//	guards.go      what other features may not do to a shared volume
+//	status.go      shares in the status, the list of volumes and the metrics
 package share
 
 import (

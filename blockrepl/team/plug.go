@@ -1,4 +1,11 @@
 // Package team declares the operations on projects and the audit trail.
+//
+//	projects.go  list, show, create, set and remove; package tenancy has their rules
+//	resource.go  a project as a resource, with PUT, PATCH and DELETE
+//	guards.go    the ceilings for a volume's limits
+//	status.go    projects in the status, the list of volumes and the metrics
+//	recorder.go  describes commands and refusals; package audit stores them
+//	trail.go     reads the audit trail
 package team
 
 import (

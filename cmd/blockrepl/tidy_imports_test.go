@@ -71,12 +71,7 @@ var unplugged = []string{
 	"blockrepl/front/admin imports blockrepl/backup/restorer",
 	"blockrepl/front/admin imports blockrepl/backup/standby",
 	"blockrepl/front/admin imports blockrepl/backup/uploader",
-	"blockrepl/front/admin imports blockrepl/share/arbiter",
-	"blockrepl/front/admin imports blockrepl/share/election",
-	"blockrepl/front/admin imports blockrepl/share/provision",
 	"blockrepl/front/admin imports blockrepl/share/sharespec",
-	"blockrepl/front/admin imports blockrepl/team/audit",
-	"blockrepl/front/admin imports blockrepl/team/tenancy",
 }
 
 func TestTidyReplicatorImportsNoFeature(t *testing.T) {

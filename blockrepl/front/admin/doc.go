@@ -11,7 +11,7 @@
 //	rights.go           the access check, and its refusals
 //	owners.go           finds the volume that a request names, and its project
 //	view.go             builds the answers for a sender who is limited to projects; view_events.go has the events and jobs
-//	audit.go            describes commands and refusals for the audit trail
+//	attempt.go          reports commands and refusals to the plug that keeps the audit trail
 //	audit_failure.go    finds the failures in reports that have the status 200
 //	openapi.go          describes the table of routes in OpenAPI
 //	handlers.go         runs a request's operation, and answers

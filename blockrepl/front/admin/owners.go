@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
@@ -39,7 +40,7 @@ func (d *API) volumeOf(ctx context.Context, q *Request, i int) (access.Volume, e
 		return v, nil
 	}
 	if d.server.Lifecycle() == nil {
-		return v, fmt.Errorf("%w: server %s is starting; try again", replica.ErrRefused, d.server.ID())
+		return v, fault.Because(client.CauseUnavailable, fmt.Errorf("%w: server %s is starting; try again", replica.ErrRefused, d.server.ID()))
 	}
 	var found checked
 	var project directory.Project
@@ -104,6 +105,11 @@ func (d *API) projectOfNewName(ctx context.Context, q *Request, name string) (di
 
 // findLiving returns the volume that has a name. The id is zero for a volume that awaits its creation.
 func (d *API) findLiving(ctx context.Context, name string, how operation.Lookup) (id record.VolumeID, project directory.Project, err error) {
+	if !d.server.Scope(ctx).HasName(name) { // this server may not have heard of a new project or pattern yet
+		if err := d.server.Directory().Refresh(ctx, []directory.Key{directory.ProjectsKey}); err != nil {
+			return id, project, d.cannotKnow(err)
+		}
+	}
 	if !d.server.Scope(ctx).HasName(name) {
 		return id, project, access.ErrHidden
 	}
@@ -145,7 +151,7 @@ func (d *API) findByUUID(ctx context.Context, n operation.Named) (none directory
 		return none, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
 	if !d.server.Scope(ctx).HasVolume("", id) { // this server may not have heard of a new volume yet
-		if err := d.server.Directory().Refresh(ctx, []directory.Key{directory.VolumeKey(id)}); err != nil {
+		if err := d.server.Directory().Refresh(ctx, []directory.Key{directory.VolumeKey(id), directory.ProjectsKey}); err != nil {
 			return none, d.cannotKnow(err)
 		}
 	}
@@ -182,5 +188,5 @@ func (d *API) cannotKnow(err error) error {
 	if few, ok := errors.AsType[*directory.NoMajorityError](err); ok { // its own text advises a flag that only an admin may use
 		why = few.Reason()
 	}
-	return fmt.Errorf("%w: server %s cannot know whether the volume exists: %s", replica.ErrRefused, d.server.ID(), why)
+	return fault.Because(client.CauseUnavailable, fmt.Errorf("%w: server %s cannot know whether the volume exists: %s", replica.ErrRefused, d.server.ID(), why))
 }

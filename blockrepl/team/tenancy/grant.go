@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -193,8 +194,8 @@ func (c *Change) explain(p directory.Project, err error) error {
 	if !lacking || c.Snapshot == "" {
 		return err
 	}
-	return fmt.Errorf("%w: the quota of snapshots of project %s cannot be checked, because %s; %s; if they are gone for good, have an admin type: blockrepl project set %[2]s --max-snapshots off --no-majority",
-		replica.ErrRefused, p.Name, few.Reason(), few.Next())
+	return fault.Because(client.CauseUnavailable, fmt.Errorf("%w: the quota of snapshots of project %s cannot be checked, because %s; %s; if they are gone for good, have an admin type: blockrepl project set %[2]s --max-snapshots off --no-majority",
+		replica.ErrRefused, p.Name, few.Reason(), few.Next()))
 }
 
 func (s *Service) awaitMastership(ctx context.Context, v *volume.Volume) error {

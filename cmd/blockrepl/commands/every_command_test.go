@@ -62,9 +62,10 @@ func TestEveryCommandAnswersTruly(t *testing.T) {
 				x := newExaminer(o, &seen)
 				o.FakeGateways()
 				x.checkPage("the scene was arranged")
-				x.askUntypedRoutes()
+				x.askUntypedRoutes(untypedRequests)
 				for line := range strings.Lines(clusterLines) {
 					x.examine(strings.TrimSpace(line))
+					x.askUntypedRoutes(untypedAfter[strings.TrimSpace(line)])
 				}
 			})
 		})

@@ -193,8 +193,16 @@ POST /v1/archive/resolve {"name":"db"}
 POST /v1/level {"dry_run":true}
 `
 
-func (x *examiner) askUntypedRoutes() {
-	for line := range strings.Lines(untypedRequests) {
+// untypedAfter has further such requests, which need the state after a line of clusterLines.
+var untypedAfter = map[string]string{
+	"share show lun":    "PATCH /v1/volumes/lun/share?dry_run {}\nDELETE /v1/volumes/lun/share?dry_run",
+	"share remove lun":  `PUT /v1/volumes/lun/share?dry_run {"kind":"iscsi","address":"10.0.0.202/24","initiators":["iqn.2026-01.com.example:a"]}`,
+	"project list":      `PUT /v1/projects/blog?dry_run {"patterns":["blog-*"]}`,
+	"project show shop": "PATCH /v1/projects/shop?dry_run {}\nDELETE /v1/projects/shop?dry_run&keep_volumes",
+}
+
+func (x *examiner) askUntypedRoutes(requests string) {
+	for line := range strings.Lines(requests) {
 		words := append(strings.Fields(line), "")
 		r, err := http.NewRequestWithContext(x.T.Context(), words[0], "http://blockrepl"+words[1], strings.NewReader(words[2]))
 		if err == nil {

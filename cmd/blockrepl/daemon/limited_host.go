@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net"
 
@@ -151,6 +152,9 @@ func isLimited(q *client.InviteRequest) bool {
 func (r *reloader) checkDoorInvite(id record.ServerID, limit cert.Limit) error {
 	for _, name := range limit.Projects {
 		if _, ok := r.server.Directory().Metadata().Project(name); !ok {
+			if few, lacking := errors.AsType[*directory.NoMajorityError](r.server.Directory().CheckMajority()); lacking {
+				return fmt.Errorf("server %s cannot know whether there is a project %.80q: %s; %s", r.server.ID(), name, few.Reason(), few.Next())
+			}
 			return fmt.Errorf("there is no project %.80q; see `blockrepl project list`", name)
 		}
 	}
