@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -102,5 +103,17 @@ func TestServerInAMinorityDeniesNoShare(t *testing.T) {
 			unavailable(alone.DeleteShare(ctx, "v", client.RemoveShareRequest{NoMajority: true}))
 		}
 		unavailable(c.Operator(2).Share(ctx, "unheard-of"))
+	})
+}
+
+func TestAnswerForADormantShareSaysHowToCreateIt(t *testing.T) {
+	withVolume(t, func(t *testing.T, c *servertest.Cluster, _ *servertest.Gateways) {
+		planned, err := c.Operator(0).PutShare(t.Context(), "v", files, client.ShareFlags{DryRun: true})
+		c.Must(nil, err)
+		c.Servers[0].Shares().Remember(c.Servers[0].Volume("v").UUID(), &planned.Share)
+		got, status := servertest.Ask[client.CommandError](t, c.Servers[0], http.MethodGet, "/v1/volumes/v/share", "")
+		if status != http.StatusNotFound || !strings.Contains(got.Next, planned.Serial) {
+			t.Errorf("got %d %+v, want 404 and a command with the serial", status, got)
+		}
 	})
 }

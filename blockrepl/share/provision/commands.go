@@ -177,6 +177,7 @@ func needsClients(status *client.ShareStatus, q client.RemoveShareRequest) bool 
 // checkNoClients refuses a removal that could leave a client hanging.
 func checkNoClients(status *client.ShareStatus, q client.RemoveShareRequest) error {
 	var why string
+	cause := client.CauseInUse
 	switch {
 	case q.Disconnect:
 		return nil
@@ -190,11 +191,12 @@ func checkNoClients(status *client.ShareStatus, q client.RemoveShareRequest) err
 		why = fmt.Sprintf("clients may be waiting to reconnect to share %s: %s; unmount and log out there, and repeat the command when the share has been served for half a minute",
 			status.Volume, someAddresses(status.AwaitedClients))
 	case needsClients(status, q):
+		cause = client.CauseUnavailable
 		why = fmt.Sprintf("clients may be waiting for share %s, which is not served now (%s); repeat the command when the share is served", status.Volume, status.Reason)
 	default:
 		return nil
 	}
-	return fmt.Errorf("%w: %s; or, if they may hang or get errors, add --disconnect", replica.ErrRefused, why)
+	return fault.Because(cause, fmt.Errorf("%w: %s; or, if they may hang or get errors, add --disconnect", replica.ErrRefused, why))
 }
 
 func someAddresses(addresses []netip.Addr) string {

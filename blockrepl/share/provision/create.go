@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
@@ -91,7 +92,7 @@ func (c *creation) plan(ctx context.Context) (already bool, err error) {
 	}
 	if e := t.ShareEntry(id); e.Definition != nil && !e.Pending {
 		if !c.asksFor(e.Definition) {
-			return false, fmt.Errorf("%w: volume %s has another share already; see `blockrepl share show %[2]s`, and change it with `share set` or remove it", replica.ErrRefused, c.v.Name())
+			return false, fault.Because(client.CauseExists, fmt.Errorf("%w: volume %s has another share already; see `blockrepl share show %[2]s`, and change it with `share set` or remove it", replica.ErrRefused, c.v.Name()))
 		}
 		c.planned = *e.Definition
 		return true, nil
@@ -148,12 +149,12 @@ func (c *creation) checkRivals(ctx context.Context) error {
 	sender, _ := access.From(ctx)
 	switch {
 	case !t.ScopeOf(sender).HasVolume(other.Name, other.ID):
-		return fmt.Errorf("%w: %s is in use by another share", replica.ErrRefused, rival.What)
+		return fault.Because(client.CauseInUse, fmt.Errorf("%w: %s is in use by another share", replica.ErrRefused, rival.What))
 	case rival.Pending:
-		return fmt.Errorf("%w: %s is in use by share %s, which is being created; if that command was interrupted: blockrepl share remove %[3]s",
-			replica.ErrRefused, rival.What, other.Name)
+		return fault.Because(client.CauseInUse, fmt.Errorf("%w: %s is in use by share %s, which is being created; if that command was interrupted: blockrepl share remove %[3]s",
+			replica.ErrRefused, rival.What, other.Name))
 	}
-	return fmt.Errorf("%w: %s is in use by share %s", replica.ErrRefused, rival.What, other.Name)
+	return fault.Because(client.CauseInUse, fmt.Errorf("%w: %s is in use by share %s", replica.ErrRefused, rival.What, other.Name))
 }
 
 // keyConflict says which shares keep an NVMe share's key from applying, or returns "".
@@ -182,9 +183,9 @@ func (c *creation) check(ctx context.Context) (status client.ShareStatus, err er
 	case err != nil:
 		return status, err
 	case len(status.Gateways) == 0 && c.q.Port != 0:
-		return status, fmt.Errorf("%w: no gateway runs that serves shares with a port; the CSI driver's node plugin is such a gateway", replica.ErrRefused)
+		return status, fault.Because(client.CauseUnavailable, fmt.Errorf("%w: no gateway runs that serves shares with a port; the CSI driver's node plugin is such a gateway", replica.ErrRefused))
 	case len(status.Gateways) == 0:
-		return status, fmt.Errorf("%w: no gateway runs; on two hosts or more, type: systemctl enable --now blockrepl-shares", replica.ErrRefused)
+		return status, fault.Because(client.CauseUnavailable, fmt.Errorf("%w: no gateway runs; on two hosts or more, type: systemctl enable --now blockrepl-shares", replica.ErrRefused))
 	case len(status.Able()) == 0 && !c.q.Encrypted: // the gateways get the passphrase only when the share exists
 		return status, fmt.Errorf("%w: no gateway can serve the share: %s", replica.ErrRefused, obstacles(status.Gateways))
 	}
@@ -280,7 +281,7 @@ func (c *creation) await(ctx context.Context, created bool) (client.ShareStatus,
 			continue
 		}
 		if !created {
-			return status, fmt.Errorf("%w: the share exists, but no gateway serves it: %s", replica.ErrRefused, why)
+			return status, fault.Because(client.CauseExists, fmt.Errorf("%w: the share exists, but no gateway serves it: %s", replica.ErrRefused, why))
 		}
 		return status, c.undo(context.WithoutCancel(ctx), id, why)
 	}
