@@ -44,7 +44,7 @@ func (f Filter) match(name, label string, state VolumeState, member bool) bool {
 }
 
 // Select returns a copy of s with only the volumes that f selects. All servers stay: their problems may
-// explain those of the volumes.
+// explain those of the volumes. So do all findings, except those about the other volumes.
 func (s *ClusterStatus) Select(f Filter) ClusterStatus {
 	in := func(roster []MemberStatus) bool {
 		return slices.ContainsFunc(roster, func(m MemberStatus) bool { return m.Server == f.Server })
@@ -54,7 +54,21 @@ func (s *ClusterStatus) Select(f Filter) ClusterStatus {
 	out.ClusterVolumes = slices.DeleteFunc(slices.Clone(s.ClusterVolumes), func(v ClusterVolume) bool { return !f.match(v.Name, v.Label, v.State, in(v.Roster)) })
 	out.NarrowShares()
 	out.MissingStandbys = slices.DeleteFunc(slices.Clone(s.MissingStandbys), func(v MissingStandby) bool { return !f.match(v.Name, "", "", false) })
+	out.Findings = slices.DeleteFunc(slices.Clone(s.Findings), func(found Finding) bool { return !out.lists(found.Subject) })
 	return out
+}
+
+// lists reports whether s has one of the subject's volumes, or the subject is something else.
+func (s *ClusterStatus) lists(subject Subject) bool {
+	switch subject.Type {
+	case SubjectVolume:
+		return slices.ContainsFunc(subject.Names, func(name string) bool {
+			return s.ClusterVolume(name) != nil || s.Servers == nil && s.Volume(name) != nil
+		})
+	case SubjectFollowed:
+		return slices.ContainsFunc(s.MissingStandbys, func(v MissingStandby) bool { return slices.Contains(subject.Names, v.Name) })
+	}
+	return true
 }
 
 // Select returns a copy of l with only the volumes that f selects. Removed volumes have neither a state nor

@@ -242,3 +242,9 @@ groups:
         for: 30m
         labels: {severity: ticket}
         annotations: {summary: "{{ $labels.cluster }}: {{ $labels.instance }}: the last day's growth fills disk {{ $labels.disk }} within a week; run blockrepl disk list"}
+      # The findings of `blockrepl status` that no rule above covers.
+      - alert: BlockreplFinding
+        expr: max by (cluster, kind, subject, name) (blockrepl_findings{kind=~"server-empty|server-trouble|link-broken|clock-wrong|disk-unusable|image-found|audit-failing|share-outdated|follow-failing|projects-ignored|shares-ignored"}) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.cluster }}: {{ $labels.subject }} {{ $labels.name }}: {{ $labels.kind }}; run blockrepl status"}

@@ -6,6 +6,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
 )
 
 // Comes from: this server's disks, and a poll of the cluster. Does: gives their figures metric names. Goes to: the
@@ -45,7 +46,9 @@ func (d *API) exportCapacity(ctx context.Context, e exporter) {
 	if len(disks) == 0 || !d.exportsCluster() {
 		return
 	}
-	c := d.PollStatus(ctx, "").Capacity
+	st := withDoors{d}.PollStatus(ctx, "")
+	e.findings(concern.Of(&st))
+	c := st.Capacity
 	e.space("cluster", "the cluster's disks", c.DiskSpace)
 	e.Gauge("cluster_largest_volume_bytes", float64(c.LargestBytes), "The largest volume that can be created.")
 	e.Gauge("cluster_uncounted", float64(len(c.Uncounted)), "Servers and disks that the cluster's figures omit.")

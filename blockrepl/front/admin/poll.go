@@ -39,13 +39,13 @@ func (d *API) status(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		named := client.StatusQuery{Volumes: view.keys(keys), Detail: q.Get("detail"), AllServers: q.Has(client.AllServersParameter)}
-		operation.Answer(w, view.cluster(d.pollNamed(r.Context(), named)))
+		operation.Answer(w, withFindings(view.cluster(d.pollNamed(r.Context(), named))))
 	case q.Has("cluster"):
-		operation.Answer(w, withDoors{d}.PollStatus(r.Context(), q.Get("detail")))
+		operation.Answer(w, withFindings(withDoors{d}.PollStatus(r.Context(), q.Get("detail"))))
 	case q.Has("volume"):
-		operation.Answer(w, view.status(d.statusOf(r.Context(), volume.StatusQuery{Volume: q.Get("volume"), Space: relay.Flag(q.Has("space"))})))
+		operation.Answer(w, withLocalFindings(view.status(d.statusOf(r.Context(), volume.StatusQuery{Volume: q.Get("volume"), Space: relay.Flag(q.Has("space"))}))))
 	default:
-		operation.Answer(w, view.status(d.Status(r.Context())))
+		operation.Answer(w, withLocalFindings(view.status(d.Status(r.Context()))))
 	}
 }
 

@@ -1,5 +1,5 @@
 // Package sharetext puts a share into words for the operator, the same for the command line and the web page: what it is,
-// what is wrong with it, and which commands a client types. It is pure.
+// and which commands a client types. It is pure.
 package sharetext
 
 import (
@@ -37,54 +37,6 @@ func Admitted(s *client.ShareSpec) (list []string) {
 		}
 	}
 	return append(list, s.Initiators...)
-}
-
-// Trouble says why a share is not served, that its gateway lacks a change, or that it could not fail over, and what to
-// do. Both are "" if all is well.
-func Trouble(s *client.ShareStatus) (why, next string) {
-	look := "see why the other gateways cannot serve it: blockrepl share show " + s.Volume
-	switch {
-	case s.State == client.ShareUnserved && len(s.Gateways) == 0:
-		return s.Reason, "check the volume, and the gateways' service blockrepl-shares: blockrepl status " + s.Volume
-	case s.State == client.ShareUnserved:
-		return s.Reason, "see what keeps each gateway from serving it: blockrepl share show " + s.Volume
-	case s.State == client.ShareServed && s.Reason != "":
-		return s.Reason, "see the log of blockrepl-shares on gateway " + s.Gateway + "; or let another gateway try: blockrepl share move " + s.Volume
-	case s.State != client.ShareServed || len(s.Able()) != 1:
-		return "", ""
-	case len(s.Gateways) == 1:
-		look = "start a gateway on another host: systemctl enable --now blockrepl-shares"
-	}
-	return fmt.Sprintf("only gateway %s can serve the share, so it cannot fail over", s.Able()[0]), look
-}
-
-// Note is one Trouble of one or several shares.
-type Note struct {
-	Volumes  []string
-	Unserved bool // otherwise the note is only a hint
-	Outdated bool // the share is served, but as it was before its last change
-	Why      string
-	Next     string // the advice for the first of the volumes
-}
-
-// Notes gathers the shares that have the same trouble. The unserved ones come first.
-func Notes(list []client.ShareStatus) (notes []Note) {
-	index := map[string]int{}
-	for _, unserved := range []bool{true, false} {
-		for i := range list {
-			s := &list[i]
-			why, next := Trouble(s)
-			if next == "" || unserved != (s.State == client.ShareUnserved) {
-				continue
-			}
-			if _, known := index[why]; !known {
-				index[why] = len(notes)
-				notes = append(notes, Note{Unserved: unserved, Outdated: !unserved && s.Reason != "", Why: why, Next: next})
-			}
-			notes[index[why]].Volumes = append(notes[index[why]].Volumes, s.Volume)
-		}
-	}
-	return notes
 }
 
 // ClientCommands returns what a Linux client types, as root, in order to use a share. USER, SECRET and KEY stand for the

@@ -237,15 +237,3 @@ func archiveSourceText(u *client.ArchiveUse) string {
 	}
 	return "nothing"
 }
-
-// archiveLines returns the notes of `status` on servers that do not back up as the others do.
-func (s *statusResponse) archiveLines(p *page) (lines []string) {
-	for _, n := range s.ArchiveNotes {
-		colour := term.Yellow
-		if n.Serious {
-			colour = term.Red
-		}
-		lines = slices.Concat(lines, p.note("! ", n.Reason, colour), p.note("  next: ", n.Next, term.Bold))
-	}
-	return lines
-}

@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
 	"github.com/urfave/cli/v2"
 )
@@ -182,11 +183,11 @@ const archiveTooLate = time.Minute
 
 func showArchives(c *cli.Context, cluster *client.ClusterStatus, list []volumeBackup) error {
 	unknown := cluster.Incomplete != "" || slices.ContainsFunc(cluster.ClusterVolumes, func(v client.ClusterVolume) bool { return v.State == client.StateUnreachable })
-	unmet := concern.Of(cluster).Has(concern.UnmetArchiveSetting)
+	unmet := concern.Of(cluster).Has(finding.UnmetArchiveSetting)
 	defer warnOfHeldRemovals(c.App.ErrWriter, cluster.HeldRemovals)
 	if !unknown && !unmet && !slices.ContainsFunc(list, func(b volumeBackup) bool { return b.Server != "" }) {
-		if c.Bool("json") {
-			return term.PrintJSON(c.App.Writer, struct{}{})
+		if err := output(c, struct{}{}, func(io.Writer) {}); err != nil {
+			return err
 		}
 		next := "to make backups: blockrepl backup archive set URL; to see what is set: blockrepl backup archive show"
 		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s sends no volume to an archive, nor does any other that answers", cluster.Server),

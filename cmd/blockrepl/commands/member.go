@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
 	"github.com/urfave/cli/v2"
 )
 
@@ -117,7 +118,7 @@ EXIT STATUS:
 				return err
 			}
 			list := s.roster()
-			if note := incompleteNote(&s.ClusterStatus); note != "" {
+			if note := concern.OfIgnorance(&s.ClusterStatus).Reason(); note != "" {
 				fmt.Fprintln(c.App.ErrWriter, "blockrepl: "+note)
 			}
 			return output(c, list, func(w io.Writer) { printMembers(w, list) })

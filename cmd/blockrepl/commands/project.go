@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
 	"github.com/urfave/cli/v2"
 )
 
@@ -209,7 +210,7 @@ func printProjectChange(c *cli.Context, w io.Writer, r *client.ProjectReport, ve
 	if len(r.Left) > 0 {
 		fmt.Fprintf(w, "%s it, and belong to no project: %s\n", would(c, "these volumes have left", "these volumes would leave"), someOf(r.Left))
 	}
-	warn(w, overQuotaText(&r.Project))
+	warn(w, concern.OfProject(&r.Project).Reason())
 }
 
 func projectRemove(c *cli.Context, a *client.Client) error {

@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
 	"github.com/urfave/cli/v2"
 )
 
@@ -82,7 +83,7 @@ func projectShow(ctx context.Context, c *cli.Context, a *client.Client) error {
 		t.Row("id", p.ID)
 		t.Row("patterns", strings.Join(p.Patterns, ","))
 		for _, q := range p.Quota.Beside(p.Use) {
-			t.Row(q.Quota, besideQuota(q))
+			t.Row(q.Quota, concern.BesideQuota(q))
 		}
 		t.Row("ceilings", ceilingsText(&p.Project))
 		t.Flush()
@@ -94,7 +95,7 @@ func projectShow(ctx context.Context, c *cli.Context, a *client.Client) error {
 			t.Row(v.Name, units.Bytes(v.SizeBytes), strconv.FormatInt(v.Snapshots, 10))
 		}
 		t.Flush()
-		warn(w, overQuotaText(&p.Project), p.Incomplete)
+		warn(w, concern.OfProject(&p.Project).Reason(), p.Incomplete)
 	})
 }
 
@@ -117,26 +118,14 @@ func printProjects(w io.Writer, list []client.Project) {
 	for _, p := range list {
 		row := []string{p.Name, strings.Join(p.Patterns, ",")}
 		for _, q := range p.Quota.Beside(p.Use) {
-			row = append(row, besideQuota(q))
+			row = append(row, concern.BesideQuota(q))
 		}
 		t.Row(append(row, ceilingsText(&p))...)
 	}
 	t.Flush()
 	for _, p := range list {
-		warn(w, overQuotaText(&p))
+		warn(w, concern.OfProject(&p).Reason())
 	}
-}
-
-// besideQuota returns a use with its limit, such as "3 of 10", or alone if there is no limit.
-func besideQuota(q client.QuotaUse) string {
-	amount := func(n int64) string { return strconv.FormatInt(n, 10) }
-	if q.Quota == client.QuotaSize {
-		amount = units.Bytes
-	}
-	if q.Limit == 0 {
-		return amount(q.Used)
-	}
-	return amount(q.Used) + " of " + amount(q.Limit)
 }
 
 func ceilingsText(p *client.Project) string {
@@ -147,26 +136,12 @@ func ceilingsText(p *client.Project) string {
 func useText(p *client.Project) string {
 	var parts []string
 	for _, q := range p.Quota.Beside(p.Use) {
-		parts = append(parts, q.Quota+" "+besideQuota(q))
+		parts = append(parts, q.Quota+" "+concern.BesideQuota(q))
 	}
 	if ceilings := units.Limits(p.Quota.IOPS, p.Quota.BandwidthBytes); ceilings != "" {
 		return strings.Join(parts, ", ") + "; each volume gets at most " + ceilings
 	}
 	return strings.Join(parts, ", ")
-}
-
-// overQuotaText says which quotas a project is above, or returns "".
-func overQuotaText(p *client.Project) string {
-	var parts []string
-	for _, q := range p.Quota.Beside(p.Use) {
-		if q.IsExceeded() {
-			parts = append(parts, q.Quota+" "+besideQuota(q))
-		}
-	}
-	if len(parts) == 0 {
-		return ""
-	}
-	return fmt.Sprintf("project %s is over its quota, and cannot grow: %s", p.Name, strings.Join(parts, ", "))
 }
 
 // projectFact returns the line of `volume show` about the project of that name, or "" for no project.
@@ -175,15 +150,4 @@ func projectFact(name string, list []client.Project) string {
 		return name + ": " + useText(&list[i])
 	}
 	return name
-}
-
-// projectLines returns the lines of the status about the projects that are over their quota.
-func (s *statusResponse) projectLines(p *page) (lines []string) {
-	for _, project := range s.Projects {
-		if text := overQuotaText(&project); text != "" {
-			next := "remove volumes or snapshots of the project, or raise its quota; see: blockrepl project show " + project.Name
-			lines = slices.Concat(lines, p.note("! ", text, term.Yellow), p.note("  next: ", next, term.Bold))
-		}
-	}
-	return lines
 }

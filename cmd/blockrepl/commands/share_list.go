@@ -11,6 +11,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
+	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharetext"
 	"github.com/urfave/cli/v2"
 )
@@ -126,7 +128,7 @@ func printShare(w io.Writer, s *client.ShareStatus) {
 	} else {
 		t.Flush()
 	}
-	if why, _ := sharetext.Trouble(s); s.Reason == "" {
+	if why := concern.OfShare(s).Reason(); s.Reason == "" {
 		warn(w, why)
 	}
 	printClientCommands(w, &s.Share)
@@ -166,8 +168,8 @@ func shareFact(s *client.ShareStatus) string {
 }
 
 func shareTroubleText(s *client.ShareStatus) string {
-	if why, next := sharetext.Trouble(s); why != "" {
-		return why + "; " + next
+	if found := concern.OfShare(s); found.Reason() != "" {
+		return found.Reason() + "; " + found.Next().Text
 	}
 	return ""
 }
@@ -188,14 +190,14 @@ func (p *page) shareTable(list []client.ShareStatus) []string {
 
 // shareNotes renders why shares are not served, and which cannot fail over.
 func (p *page) shareNotes(list []client.ShareStatus) (lines []string) {
-	notes := sharetext.Notes(list)
+	notes := concern.OfShares(list)
 	for _, n := range notes[:min(len(notes), notesMax)] {
-		if n.Unserved {
-			lines = append(lines, p.note("  ! ", someOf(n.Volumes)+": "+n.Why, term.Red)...)
+		if n.Kind == finding.UnservedShare {
+			lines = append(lines, p.note("  ! ", someOf(n.Subject.Names)+": "+n.Text, term.Red)...)
 		} else {
-			lines = append(lines, p.note("    ", "hint for "+someOf(n.Volumes)+": "+n.Why, "")...)
+			lines = append(lines, p.note("    ", "hint for "+someOf(n.Subject.Names)+": "+n.Text, "")...)
 		}
-		lines = append(lines, p.note("    next: ", n.Next, term.Bold)...)
+		lines = append(lines, p.note("    next: ", n.Next.Text, term.Bold)...)
 	}
 	if len(notes) > notesMax {
 		lines = append(lines, fmt.Sprintf("    and %d more like these", len(notes)-notesMax))

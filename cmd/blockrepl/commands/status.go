@@ -9,7 +9,6 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
 	"github.com/urfave/cli/v2"
 )
 
@@ -39,6 +38,7 @@ server that answers has it).
 --watch redraws until Ctrl-C, with requests and bytes a second and what has changed.
 --json prints the answer to GET /v1/status?cluster, with --watch as one object a line:
 "volumes" is what the asked server sees, "servers" and "cluster_volumes" are the cluster.
+"findings" lists each problem with its kind, subject, severity and next operations.
 
 EXAMPLES:
    blockrepl status
@@ -179,6 +179,7 @@ func (s *statusResponse) narrow() error {
 
 // json returns the value for --json, without the cluster fields if s covers one server.
 func (s *statusResponse) json() any {
+	s.Findings = s.decisive()
 	if s.isCluster() {
 		return &s.ClusterStatus
 	}
@@ -190,23 +191,4 @@ func (s *statusResponse) print(w io.Writer, asJSON bool) error {
 		return term.PrintJSON(w, s.json())
 	}
 	return term.PrintLines(w, s.lines(&page{width: term.Width(w), colour: term.UseColour(w)}))
-}
-
-// exit returns nil if the status shows no problem, and otherwise an error that only sets the exit status for the worst
-// problem.
-func (s *statusResponse) exit() error {
-	aboutSomeVolumes := s.volume != "" || s.filters()
-	concerns := slices.DeleteFunc(concern.Of(&s.ClusterStatus), func(k concern.Kind) bool {
-		// Ignore a certificate that is only due for renewal, the servers' archive settings and the projects' quotas if
-		// specific volumes were asked for, because these must not stop a script that waits for those volumes.
-		return s.ignoreArchive && k.CanWait() || aboutSomeVolumes && (k == concern.DueCertificate || k == concern.UnmetArchiveSetting || k == concern.OverQuota ||
-			k == concern.IgnoredProjects || k == concern.IgnoredShares)
-	})
-	switch {
-	case concerns.Has(concern.SplitBrain):
-		return term.QuietExit(term.ExitSplitBrain)
-	case len(concerns) > 0:
-		return term.QuietExit(term.ExitUnhealthy)
-	}
-	return nil
 }

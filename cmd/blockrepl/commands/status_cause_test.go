@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 func TestStatusShowsAFailedDiskOnce(t *testing.T) {
@@ -21,7 +22,10 @@ func TestStatusShowsAFailedDiskOnce(t *testing.T) {
 			reasons = append(reasons, client.Reason{Text: strings.TrimPrefix(local, "; ")})
 		}
 		s.ClusterVolumes = append(s.ClusterVolumes, client.ClusterVolume{Name: name, State: client.StateDegraded, Reason: seen + "; c: " + why + local, Reasons: reasons, Next: advice})
-		s.Volumes = append(s.Volumes, client.VolumeStatus{Name: name, State: client.StateFailed, Reason: why + local, Next: next})
+		own := client.VolumeStatus{Name: name, State: client.StateFailed}
+		finding.SetCopy(&own, finding.List{finding.New(finding.Disk, why, finding.Manual(next)),
+			finding.New(finding.ImageUnavailable, strings.TrimPrefix(local, "; "), finding.None)})
+		s.Volumes = append(s.Volumes, own)
 	}
 	volume("db", "c is not in sync: image: apply image /d1/db.img: input/output error", "", "c: "+next)
 	volume("web", "c is not in sync: image: "+why, "", "c: "+next+"; or promote another one")

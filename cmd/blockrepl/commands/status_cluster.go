@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
 	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
@@ -47,13 +48,17 @@ func (p *page) note(prefix, text, colour string) (lines []string) {
 
 // lines renders the whole status.
 func (s *statusResponse) lines(p *page) []string {
+	found := concern.Of(&s.ClusterStatus)
+	certificates := p.findingLines(found.Only(finding.ExpiredCertificate, finding.DueCertificate, finding.ExpiringCertificate, finding.OldClients))
+	quotas := p.findingLines(found.Only(finding.OverQuota))
+	notes := p.findingLines(found.Only(finding.UnmetArchiveSetting, finding.DifferentArchive, finding.Incomplete))
 	switch {
 	case !s.isCluster():
-		return slices.Concat(serverLines(&s.Status, p), s.standbyLines(), s.certificateLines(p))
+		return slices.Concat(serverLines(&s.Status, p), s.standbyLines(), certificates)
 	case s.volume != "":
-		return slices.Concat(s.detail(p), s.shareLines(p), s.standbyLines(), s.projectLines(p), s.certificateLines(p))
+		return slices.Concat(s.detail(p), s.shareLines(p), s.standbyLines(), quotas, certificates)
 	}
-	return slices.Concat(s.head(p), s.volumes(p), s.shareLines(p), s.standbyLines(), s.archiveLines(p), p.note("! ", incompleteNote(&s.ClusterStatus), term.Yellow), s.capacityLines(p), s.projectLines(p), s.certificateLines(p))
+	return slices.Concat(s.head(p), s.volumes(p), s.shareLines(p), s.standbyLines(), notes, s.capacityLines(p), quotas, certificates)
 }
 
 func serverLines(st *client.Status, p *page) []string {
@@ -371,8 +376,7 @@ func (s *statusResponse) detail(p *page) []string {
 	d := &st.Volumes[0]
 	// Take the state from the cluster's view, which also reflects the other servers' reports.
 	d.State = v.State
-	d.Reason = v.Reason
-	d.Next = v.Next
+	finding.SetCopy(d, finding.OfVolume(v))
 	d.Resync = nil
 	d.Quarantines = nil
 	d.Limits = nil
@@ -399,14 +403,6 @@ func (s *statusResponse) detail(p *page) []string {
 		lines = append(lines, fmt.Sprintf("  %s writes/s, %s reads/s, %s/s", writes, reads, bytes))
 	}
 	return lines
-}
-
-// incompleteNote warns that a list of volumes may be incomplete, or returns "".
-func incompleteNote(s *client.ClusterStatus) string {
-	if s.Incomplete == "" {
-		return ""
-	}
-	return fmt.Sprintf("server %s cannot know all volumes: %s", s.Server, s.Incomplete)
 }
 
 // incompleteStatusError returns the error for a volume that is not in the status but may exist, because the status is

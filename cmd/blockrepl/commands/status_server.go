@@ -3,13 +3,13 @@ package commands
 import (
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // This file renders a single server's view of its volumes.
@@ -43,11 +43,12 @@ func withoutRepeats(v *client.VolumeStatus, earlier []client.VolumeStatus) *clie
 	if v.State != client.StateFailed || v.Reason == "" {
 		return v
 	}
-	cause, _, _ := strings.Cut(v.Reason, "; ")
+	list := finding.OfCopy(v)
 	for i := range earlier {
-		if e := &earlier[i]; e.State == v.State && strings.HasPrefix(e.Reason+"; ", cause+"; ") {
+		if e := &earlier[i]; e.State == v.State && e.Reason != "" && finding.OfCopy(e)[0].Text == list[0].Text {
 			v = new(*v)
-			v.Reason = "the same cause as for " + e.Name + v.Reason[len(cause):]
+			list[0].Text = "the same cause as for " + e.Name
+			v.Reason = list.Reason()
 			if v.Next == e.Next {
 				v.Next = ""
 			}

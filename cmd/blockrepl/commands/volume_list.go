@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharetext"
 	"github.com/urfave/cli/v2"
 )
@@ -63,7 +64,7 @@ func volumeList(ctx context.Context, c *cli.Context, a *client.Client) error {
 		return term.PrintJSON(w, list)
 	}
 	printTroubles(w, cluster.Servers)
-	if note := incompleteNote(&cluster); note != "" {
+	if note := concern.OfIgnorance(&cluster).Reason(); note != "" {
 		fmt.Fprintln(w, "! "+note)
 	} else if len(list.Volumes) == 0 {
 		fmt.Fprintln(w, sel.noVolumes("no volumes; to make one: blockrepl volume create NAME SIZE"))

@@ -23,6 +23,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
+	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 )
@@ -361,6 +362,7 @@ func (c *Cluster) Status(ctx context.Context, own client.Status, detail string) 
 	}
 	a.Status.Status = own
 	a.Status.Servers = append(a.Status.Servers, c.OwnStatus(own.Certificates))
+	a.Status.Findings = concern.Of(a.Status)
 	return a.Status, nil
 }
 

@@ -65,7 +65,8 @@ func showCluster(r *http.Request, now *sample) *frame {
 		return failure(r, now, http.StatusBadRequest, err.Error())
 	}
 	l.Events = now.shown
-	l.Troubles = slices.Concat(l.Troubles, shareTroubles(s.Shares), archiveTroubles(s.ArchiveNotes), missingStandbyTroubles(s.MissingStandbys), unhealableTroubles(s.Capacity))
+	found := concern.Of(s)
+	l.Troubles = slices.Concat(l.Troubles, entriesOf(concern.OfShares(s.Shares)), clusterTroubles(found))
 	p := &clusterPage{listing: l, Volumes: len(s.ClusterVolumes), All: s.Servers}
 	unhealthy := 0
 	up := 0
@@ -100,9 +101,8 @@ func showCluster(r *http.Request, now *sample) *frame {
 	case unhealthy > 0:
 		state = fmt.Sprintf("%d not healthy", unhealthy)
 	}
-	concerns := concern.Of(s)
-	p.Summary = fmt.Sprintf("%d of %s answer; %s, %s%s", up, count(len(p.All), "server"), count(p.Volumes, "volume"), state, concerns.Summary())
-	p.NeedsYou = len(concerns) > 0
+	p.Summary = fmt.Sprintf("%d of %s answer; %s, %s%s", up, count(len(p.All), "server"), count(p.Volumes, "volume"), state, found.Summary())
+	p.NeedsYou = concern.NeedsOperator(found)
 	p.Well = !p.NeedsYou && !l.Alarming()
 	title := s.Cluster + ": healthy" // the browser's tab shows the health at a glance
 	switch {

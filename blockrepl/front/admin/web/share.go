@@ -38,23 +38,6 @@ func newShareSection(list []client.ShareStatus) (section shareSection) {
 	return section
 }
 
-// shareTroubles returns the entries for the shares that are not served, are outdated, or cannot fail over.
-func shareTroubles(shares []client.ShareStatus) (list []*trouble) {
-	notes := sharetext.Notes(shares)
-	for _, n := range notes[:min(len(notes), troublesMax)] {
-		t := &trouble{Of: "volume", Names: n.Volumes, Kind: client.StateHealthy, What: "one gateway", Why: n.Why, Next: n.Next}
-		if n.Unserved {
-			t.Kind = client.StateFailed
-			t.What = "share not served"
-		} else if n.Outdated {
-			t.Kind = client.StateDegraded
-			t.What = "share outdated"
-		}
-		list = append(list, t)
-	}
-	return list
-}
-
 // shareDetail is the section about the share on a volume's page.
 type shareDetail struct {
 	shareRow

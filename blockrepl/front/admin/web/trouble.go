@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
 )
 
@@ -84,73 +85,69 @@ func troubles(servers []client.ServerStatus, groups []client.VolumeGroup) (list 
 			more += len(t.Names)
 		}
 	}
-	return slices.Concat(certificateTroubles(servers), away, ailing, volumes), more
+	// Certificates come first, because an expired one keeps servers from answering.
+	return slices.Concat(entriesOf(concern.OfCertificates(servers)), away, ailing, volumes), more
 }
 
 // toneOf returns the colour and the label of a volume's entry. A volume whose copies are healthy may still need the
 // operator.
 func toneOf(v *client.ClusterVolume) (tone client.VolumeState, what string) {
-	switch concerns := concern.OfVolume(v.State, v.ArchiveLate, v.Standby); {
-	case v.State != client.StateHealthy || len(concerns) == 0:
+	switch found := concern.OfVolume(v); {
+	case v.State != client.StateHealthy || !concern.NeedsOperator(found):
 		return v.State, string(v.State)
-	case concerns.Has(concern.Superseded):
+	case found.Has(finding.Superseded):
 		return client.StateFailed, "superseded"
-	case concerns.Has(concern.LateArchive):
+	case found.Has(finding.LateArchive):
 		return client.StateDegraded, "backup is late"
 	}
 	return client.StateDegraded, "standby needs a look"
 }
 
-// certificateTroubles returns the entries for certificates that expire soon or have expired. They come first on the
-// page, because an expired certificate keeps servers from answering.
-func certificateTroubles(servers []client.ServerStatus) (list []*trouble) {
-	for _, n := range client.CertificateNotes(servers) {
-		t := &trouble{Of: "server", Names: n.Servers, Kind: client.StateHealthy, What: "certificate ends", Why: n.Reason, Next: n.Next}
-		switch n.State {
-		case client.CertificateDue:
-			t.Kind = client.StateDegraded
-		case client.CertificateEnded:
-			t.Kind = client.StateFailed
-			t.What = "certificate ended"
-		}
-		if n.OldClients {
-			t.What = "clients use the old CA"
+// clusterTroubles returns the entries for the findings that only the front page shows.
+func clusterTroubles(found finding.List) []*trouble {
+	return slices.Concat(
+		entriesOf(found.Only(finding.UnmetArchiveSetting, finding.DifferentArchive)),
+		entriesOf(found.Where(func(f client.Finding) bool { return f.Subject.Type == client.SubjectFollowed })),
+		entriesOf(found.Only(finding.Incomplete)),
+		entriesOf(found.Only(finding.OverQuota)),
+		entriesOf(found.Only(finding.Unhealable)))
+}
+
+// findingLabels has the labels of the findings that get an entry of their own.
+var findingLabels = map[client.FindingKind]string{
+	finding.ExpiredCertificate:  "certificate ended",
+	finding.DueCertificate:      "certificate ends",
+	finding.ExpiringCertificate: "certificate ends",
+	finding.OldClients:          "clients use the old CA",
+	finding.UnservedShare:       "share not served",
+	finding.OutdatedShare:       "share outdated",
+	finding.LoneGateway:         "one gateway",
+	finding.UnmetArchiveSetting: "backups at risk",
+	finding.DifferentArchive:    "archive differs",
+	finding.MissingStandby:      "no standby",
+	finding.Incomplete:          "volumes unknown",
+	finding.OverQuota:           "over quota",
+	finding.Unhealable:          "may not heal",
+}
+
+// severityTones has the colour of each severity.
+var severityTones = map[client.Severity]client.VolumeState{
+	client.SeverityHint:     client.StateHealthy,
+	client.SeverityNotice:   client.StateDegraded,
+	client.SeverityWarning:  client.StateDegraded,
+	client.SeverityError:    client.StateFailed,
+	client.SeverityCritical: client.StateFailed,
+}
+
+// entriesOf returns an entry for each of the first troublesMax findings.
+func entriesOf(found finding.List) (list []*trouble) {
+	for _, f := range found[:min(len(found), troublesMax)] {
+		t := &trouble{Of: string(f.Subject.Type), Names: f.Subject.Names, Kind: severityTones[f.Severity], What: findingLabels[f.Kind], Why: f.Text, Next: f.Next.Text}
+		if f.Subject.Type != client.SubjectServer && f.Subject.Type != client.SubjectVolume { // it has no page to link to
+			t.Of = strings.ReplaceAll(t.Of, "-", " ") + " " + strings.Join(t.Names, ", ")
+			t.Names = nil
 		}
 		list = append(list, t)
-	}
-	return list
-}
-
-// archiveTroubles returns the entries for servers that do not back up as the others do.
-func archiveTroubles(notes []client.ArchiveNote) (list []*trouble) {
-	for _, n := range notes[:min(len(notes), troublesMax)] {
-		t := &trouble{Of: "server", Names: n.Servers, Kind: client.StateHealthy, What: "archive differs", Why: n.Reason, Next: n.Next}
-		if n.Serious {
-			t.Kind = client.StateDegraded
-			t.What = "backups at risk"
-		}
-		list = append(list, t)
-	}
-	return list
-}
-
-// missingStandbyTroubles returns the entries for volumes of a followed archive that have no standby in this cluster.
-// Such a volume has no page to link to.
-func missingStandbyTroubles(missing []client.MissingStandby) (list []*trouble) {
-	for _, v := range missing[:min(len(missing), troublesMax)] {
-		list = append(list, &trouble{Of: "followed volume " + v.Name, Kind: client.StateDegraded, What: "no standby", Why: v.Reason})
-	}
-	return list
-}
-
-// unhealableTroubles returns the entries for volumes whose options leave no spare server to replace a lost member. c
-// may be nil.
-func unhealableTroubles(c *client.Capacity) (list []*trouble) {
-	if c == nil {
-		return nil
-	}
-	for _, u := range c.Unhealable[:min(len(c.Unhealable), troublesMax)] {
-		list = append(list, &trouble{Of: "volume", Names: u.Volumes, Kind: client.StateHealthy, What: "may not heal", Why: u.Reason, Next: u.Next})
 	}
 	return list
 }
@@ -204,22 +201,18 @@ var placeholder = regexp.MustCompile(` [A-Z]{2,}( |$)`)
 // Complete reports whether the command is free of placeholders such as VOLUME.
 func (p piece) Complete() bool { return !placeholder.MatchString(p.Command) }
 
-// command matches a command within advice, up to the next punctuation.
-var command = regexp.MustCompile("blockrepl [a-z]+[^;,`()]*")
-
 // commands splits advice into text and commands.
 func commands(next string) (pieces []piece) {
-	for next != "" {
-		at := command.FindStringIndex(next)
-		if at == nil {
-			return append(pieces, piece{Text: next})
+	end := 0
+	for _, span := range finding.Commands(next) {
+		if span[0] > end {
+			pieces = append(pieces, piece{Text: next[end:span[0]]})
 		}
-		if at[0] > 0 {
-			pieces = append(pieces, piece{Text: next[:at[0]]})
-		}
-		text := strings.TrimRight(next[at[0]:at[1]], " ")
-		pieces = append(pieces, piece{Command: text})
-		next = next[at[0]+len(text):]
+		end = span[1]
+		pieces = append(pieces, piece{Command: next[span[0]:end]})
+	}
+	if end < len(next) {
+		pieces = append(pieces, piece{Text: next[end:]})
 	}
 	return pieces
 }

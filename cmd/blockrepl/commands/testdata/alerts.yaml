@@ -200,3 +200,15 @@ tests:
             exp_annotations:
               summary: "second: old: another cluster has activated a standby of it, so it takes no new writers; run blockrepl status"
               volumes: "old "
+  - name: a finding that several servers export is one alert, unless its kind has an alert of its own
+    interval: 15s
+    input_series:
+      - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="clock-wrong",level="notice",subject="server",name="c"}', values: '1x100'}
+      - {series: 'blockrepl_findings{cluster="lab",instance="b",kind="clock-wrong",level="notice",subject="server",name="c"}', values: '1x100'}
+      - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="server-down",level="notice",subject="server",name="d"}', values: '1x100'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: BlockreplFinding
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: lab, kind: clock-wrong, subject: server, name: c}
+            exp_annotations: {summary: "lab: server c: clock-wrong; run blockrepl status"}

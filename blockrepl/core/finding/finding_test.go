@@ -1,0 +1,86 @@
+package finding
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+func TestQuotedAdviceHasTheStepsThatItWasBuiltFrom(t *testing.T) {
+	for _, want := range []client.Advice{
+		Manual("upgrade blockrepl on server a"),
+		Advise("see `%v`, and wait", Run("status")),
+		Run("volume recover", "db", "--from", "/mnt/bob's disk (old); 2/db.img"),
+		Run("backup follow", "URL", "--volumes", "a,b"),
+		Advise("start c; %v; or see: %v", If("it is gone", Advise("%v; then: %v", Run("server heal", "c"), Run("server retire", "c"))), Run("volume member list", "db")),
+	} {
+		if got := Quote(want.Text); fmt.Sprintf("%q", fields(got)) != fmt.Sprintf("%q", fields(want)) {
+			t.Errorf("%s: got %q, want %q", want.Text, fields(got), fields(want))
+		}
+	}
+}
+
+func fields(a client.Advice) (list []any) {
+	for _, s := range a.Steps {
+		list = append(list, s.Operation, s.Arguments, s.If)
+	}
+	return list
+}
+
+func TestStepNamesItsFactAndItsPlaceholders(t *testing.T) {
+	got := If("c is lost", Run("server invite", "c", "ADDRESS"))
+	want := client.Advice{Text: "if c is lost: blockrepl server invite c ADDRESS",
+		Steps: []client.AdviceStep{{Operation: "server invite", Arguments: []string{"c", "ADDRESS"}, If: "c is lost", Placeholders: []string{"ADDRESS"}}}}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got %#v", got)
+	}
+}
+
+func TestTextOfAnOlderServerSurvivesFurtherFindings(t *testing.T) {
+	s := client.ServerStatus{Server: "a", Answers: true, Reason: "one; two", Next: "mend it"}
+	AddToServer(&s, New(WrongClock, "three", Manual("set it")), New(BrokenLink, "four", None))
+	if s.Reason != "one; two; three; four" || s.Next != "mend it; set it" || len(s.Findings) != 3 || s.Findings[0].Kind != ServerTrouble {
+		t.Errorf("got %+v", s)
+	}
+}
+
+func TestSeverityFollowsTheStateOnlyForItsCauses(t *testing.T) {
+	l := List{New(Damage, "", None), New(LateArchive, "", None), {Kind: "of-a-later-release", Severity: client.SeverityNotice}}
+	for state, want := range map[client.VolumeState]string{
+		client.StateHealthy: "hint warning notice", client.StateDegraded: "error warning notice", client.StateSplitBrain: "critical warning notice",
+	} {
+		l = l.AboutVolume("db", state)
+		if got := fmt.Sprintf("%s %s %s", l[0].Severity, l[1].Severity, l[2].Severity); got != want {
+			t.Errorf("%s: got %s, want %s", state, got, want)
+		}
+	}
+}
+
+func TestEveryKindIsInTheManualAndHasAnAlert(t *testing.T) {
+	read := func(path string) string {
+		text, err := os.ReadFile("../../../" + path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(text)
+	}
+	manual, rules := read("docs/findings.md"), read("deploy/grafana/alerts.yaml")
+	general := strings.Split(regexp.MustCompile(`blockrepl_findings\{kind=~"(.*?)"`).FindStringSubmatch(rules)[1], "|")
+	for _, d := range Kinds {
+		row := regexp.MustCompile(fmt.Sprintf("(?m)^\\| `%s` \\| %s \\|.*\\| (\\w*) \\|$", d.Kind, cmp.Or(d.Severity, "by state"))).FindStringSubmatch(manual)
+		switch {
+		case row == nil:
+			t.Errorf("the manual lacks %s with its severity", d.Kind)
+		case row[1] == "" && (d.Severity == client.SeverityHint || d.Kind == ServerNotAsked): // links without TLS are a choice
+		case !strings.Contains(rules, "- alert: Blockrepl"+row[1]+"\n"), (row[1] == "Finding") != slices.Contains(general, string(d.Kind)):
+			t.Errorf("%s does not raise the alert %q", d.Kind, row[1])
+		}
+	}
+}

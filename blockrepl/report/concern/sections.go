@@ -1,0 +1,128 @@
+package concern
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
+)
+
+// This file judges the sections of a status that report facts, and carry no findings of their own.
+
+// OfCertificates returns the findings about the servers' certificates, the worst first.
+func OfCertificates(servers []client.ServerStatus) (list finding.List) {
+	for _, n := range client.CertificateNotes(servers) {
+		kind := finding.ExpiringCertificate
+		switch {
+		case n.OldClients:
+			kind = finding.OldClients
+		case n.State == client.CertificateEnded:
+			kind = finding.ExpiredCertificate
+		case n.State == client.CertificateDue:
+			kind = finding.DueCertificate
+		}
+		list = append(list, finding.About(finding.New(kind, n.Reason, finding.Quote(n.Next)), client.SubjectServer, n.Servers...))
+	}
+	return list
+}
+
+// OfShare returns a finding if a share is not served, its gateway lacks a change, or it could not fail over.
+func OfShare(s *client.ShareStatus) finding.List {
+	found := func(kind client.FindingKind, why string, next client.Advice) finding.List {
+		return finding.List{finding.About(finding.New(kind, why, next), client.SubjectVolume, s.Volume)}
+	}
+	show := finding.Run("share show", s.Volume)
+	look := finding.Advise("see why the other gateways cannot serve it: %v", show)
+	switch {
+	case s.State == client.ShareUnserved && len(s.Gateways) == 0:
+		return found(finding.UnservedShare, s.Reason, finding.Advise("check the volume, and the gateways' service blockrepl-shares: %v", finding.Run("status", s.Volume)))
+	case s.State == client.ShareUnserved:
+		return found(finding.UnservedShare, s.Reason, finding.Advise("see what keeps each gateway from serving it: %v", show))
+	case s.State == client.ShareServed && s.Reason != "":
+		return found(finding.OutdatedShare, s.Reason,
+			finding.Advise("see the log of blockrepl-shares on gateway %s; or let another gateway try: %v", s.Gateway, finding.Run("share move", s.Volume)))
+	case s.State != client.ShareServed || len(s.Able()) != 1:
+		return nil
+	case len(s.Gateways) == 1:
+		look = finding.Manual("start a gateway on another host: systemctl enable --now blockrepl-shares")
+	}
+	return found(finding.LoneGateway, fmt.Sprintf("only gateway %s can serve the share, so it cannot fail over", s.Able()[0]), look)
+}
+
+// OfShares gathers the shares that have the same finding, for display. The advice is that for the first of them. The
+// unserved shares come first.
+func OfShares(shares []client.ShareStatus) finding.List {
+	var list finding.List
+	for i := range shares {
+		for _, f := range OfShare(&shares[i]) {
+			if at := slices.IndexFunc(list, func(o client.Finding) bool { return o.Kind == f.Kind && o.Text == f.Text }); at >= 0 {
+				list[at].Subject.Names = append(list[at].Subject.Names, shares[i].Volume)
+			} else {
+				list = append(list, f)
+			}
+		}
+	}
+	return append(list.Only(finding.UnservedShare), list.Only(finding.OutdatedShare, finding.LoneGateway)...)
+}
+
+// OfProject returns a finding if a project is above one of its quotas.
+func OfProject(p *client.Project) finding.List {
+	var parts []string
+	for _, q := range p.Quota.Beside(p.Use) {
+		if q.IsExceeded() {
+			parts = append(parts, q.Quota+" "+BesideQuota(q))
+		}
+	}
+	if len(parts) == 0 {
+		return nil
+	}
+	f := finding.New(finding.OverQuota, fmt.Sprintf("project %s is over its quota, and cannot grow: %s", p.Name, strings.Join(parts, ", ")),
+		finding.Advise("remove volumes or snapshots of the project, or raise its quota; see: %v", finding.Run("project show", p.Name)))
+	return finding.List{finding.About(f, client.SubjectProject, p.Name)}
+}
+
+// BesideQuota returns a use with its limit, such as "3 of 10", or alone if there is no limit.
+func BesideQuota(q client.QuotaUse) string {
+	amount := func(n int64) string { return strconv.FormatInt(n, 10) }
+	if q.Quota == client.QuotaSize {
+		amount = units.Bytes
+	}
+	if q.Limit == 0 {
+		return amount(q.Used)
+	}
+	return amount(q.Used) + " of " + amount(q.Limit)
+}
+
+func ofBackups(s *client.ClusterStatus) (list finding.List) {
+	for _, n := range s.ArchiveNotes {
+		kind := finding.DifferentArchive
+		if n.Serious {
+			kind = finding.UnmetArchiveSetting
+		}
+		list = append(list, finding.About(finding.New(kind, n.Reason, finding.Quote(n.Next)), client.SubjectServer, n.Servers...))
+	}
+	for _, v := range s.MissingStandbys {
+		list = append(list, finding.About(finding.New(finding.MissingStandby, v.Reason, finding.None), client.SubjectFollowed, v.Name))
+	}
+	return list
+}
+
+// ofCapacity returns the findings about space. c may be nil.
+func ofCapacity(c *client.Capacity) (list finding.List) {
+	if c == nil {
+		return nil
+	}
+	for _, w := range c.Warnings {
+		f := finding.New(finding.FillingDisk, w.Text, finding.Quote(w.Next))
+		f.Disk = w.Disk
+		list = append(list, finding.About(f, client.SubjectServer, w.Server))
+	}
+	for _, u := range c.Unhealable {
+		list = append(list, finding.About(finding.New(finding.Unhealable, u.Reason, finding.Quote(u.Next)), client.SubjectVolume, u.Volumes...))
+	}
+	return list
+}
