@@ -1,11 +1,13 @@
 package operation
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -14,14 +16,30 @@ import (
 // BodyMax bounds the body of a command, in bytes.
 const BodyMax = 64 << 10
 
-// ReadBody decodes a request, and rejects unknown fields.
+// ReadBody decodes a request. It rejects unknown and repeated fields, and anything after the request. The caller bounds
+// body.
 func ReadBody(body io.Reader, into any) error {
-	dec := json.NewDecoder(body)
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(into); err != nil && !errors.Is(err, io.EOF) {
+	text, err := io.ReadAll(body)
+	text = bytes.TrimSpace(text)
+	if err == nil && len(text) > 0 {
+		err = decodeStrictly(text, into)
+	}
+	if err != nil {
 		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
 	return nil
+}
+
+func decodeStrictly(text []byte, into any) error {
+	dec := json.NewDecoder(bytes.NewReader(text))
+	dec.DisallowUnknownFields()
+	if err := dec.Decode(into); err != nil {
+		return err
+	}
+	if dec.InputOffset() < int64(len(text)) {
+		return errors.New("the body continues after its JSON value")
+	}
+	return checkKeys(json.NewDecoder(bytes.NewReader(text)), strings.ToLower) // package json ignores the case of fields
 }
 
 // AnswerOrRefuse sends the report, or the error if there is one.

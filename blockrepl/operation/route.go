@@ -67,7 +67,8 @@ type ParameterType string
 const (
 	Text   ParameterType = "text"
 	Number ParameterType = "number"
-	Flag   ParameterType = "flag" // counts if it is present, whatever its value
+	Flag   ParameterType = "flag" // counts if it is present; ReadQuery removes one that is false
+	List   ParameterType = "list" // a text that may be repeated
 )
 
 // Method returns the route's HTTP method, or "" if the route takes every method.

@@ -40,6 +40,7 @@ type Request struct {
 	isCommand bool  // the request is admitted, and may change something
 	step      bool  // the request is a step of a command that the audit trail has already
 	undecoded error // why Body is nil although the route has one
+	dropped   error // why the request is refused: its route would ignore a part of it
 	checked   checked
 	audited   audited
 }
@@ -111,6 +112,10 @@ func (d *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		d.opt.Logger.Info("command from another host", "addr", q.Identity.From, "name", q.Identity.Name, "command", r.URL.Path)
 	}
 	r = r.WithContext(d.beginAudit(r.Context(), q))
+	if q.dropped != nil {
+		operation.Refuse(out, q.dropped)
+		return
+	}
 	if d.opt.Intercept != nil && d.opt.Intercept(out, r, q) {
 		return
 	}
@@ -182,7 +187,40 @@ func (d *API) describe(q *Request, route *operation.Route, r *http.Request) {
 			q.DryRun = operation.IsDryRun(body)
 		}
 	}
+	q.dropped = checkInput(q, r)
 	q.Needs = q.Route.NeedsOf(name, r.URL.Query(), q.Body)
+}
+
+// checkInput returns an error if the route would ignore a part of r, and removes the flags that are false from r. It
+// leaves the page, the probes and the profiles alone, because browsers and monitors add parameters of their own. It
+// does the same for a peer's GET, which may be a call of another release.
+func checkInput(q *Request, r *http.Request) error {
+	rt := q.Route
+	if !strings.Contains(rt.Pattern, " /v1/") || r.Method == http.MethodGet && !q.ForwardedBy.IsZero() {
+		return nil
+	}
+	query, err := rt.ReadQuery(r.URL.RawQuery)
+	if err != nil {
+		return err
+	}
+	if len(query) != len(q.input.Query) {
+		q.input.Query = query
+		r.URL = new(*r.URL)
+		r.URL.RawQuery = query.Encode()
+	}
+	switch {
+	case rt.Internal, rt.RequestMedia != "", r.Body == nil:
+	case rt.Request == nil:
+		var text bytes.Buffer
+		err := operation.ReadBody(io.TeeReader(io.LimitReader(r.Body, operation.BodyMax), &text), new(operation.None))
+		r.Body = rereadBody{io.MultiReader(&text, r.Body), r.Body}
+		if err != nil {
+			return fmt.Errorf("%w; this route takes no body, only parameters in the query", err)
+		}
+	case rt.Serve == nil && rt.Run == nil: // the program's handlers skip unknown fields
+		return q.undecoded
+	}
+	return nil
 }
 
 // rereadBody is a request's body whose beginning has been read once.

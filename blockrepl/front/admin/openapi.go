@@ -140,7 +140,7 @@ func parametersOf(rt *operation.Route) []object {
 		case operation.Number:
 			schema = object{"type": "integer", "minimum": 0}
 		case operation.Flag:
-			schema = object{"type": "boolean", "enum": []bool{true}} // even the value false would set the flag
+			schema = object{"type": "boolean"}
 		}
 		list = append(list, object{"name": p.Name, "in": "query", "required": strings.HasSuffix(p.Summary, "Required."), "description": p.Summary, "schema": schema})
 	}

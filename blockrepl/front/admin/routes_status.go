@@ -45,7 +45,7 @@ func (d *API) statusRoutes() []operation.Route {
 		Summary: "Show the space that the disks have for new volumes.",
 		Query: []operation.Parameter{
 			{"copies", operation.Number, "The copies of each volume."},
-			{"tag", operation.Text, "A tag that their disks must have. May be repeated."},
+			{"tag", operation.List, "A tag that their disks must have. May be repeated."},
 			{"apart", operation.Text, "The label in which the places of their servers must differ."},
 		},
 		Handler: get(d.offer),
@@ -72,16 +72,17 @@ func (d *API) statusRoutes() []operation.Route {
 		Query: []operation.Parameter{
 			{"volume", operation.Text, "Only the events of this volume."},
 			{"since", operation.Text, "Only the events since this time, such as 2026-01-31T15:04:05Z."},
-			{"after", operation.Text, "SERVER:ID. Only that server's later events. May be given once for each server."},
+			{"after", operation.List, "SERVER:ID. Only that server's later events. May be given once for each server."},
 			{"here", operation.Flag, "Only the events of this server."},
 		},
 		Handler: operation.Raw[operation.None, client.EventLog](d.eventLog),
 	}, {
 		Pattern: "GET /v1/jobs", Action: access.Watch, Filtered: true, AtDoor: true,
 		Summary: "List the background jobs of all servers.",
-		Query:   []operation.Parameter{{"all", operation.Flag, "Include the housekeeping jobs that neither fail nor hang."}},
+		Query: []operation.Parameter{{"all", operation.Flag, "Include the housekeeping jobs that neither fail nor hang."},
+			{"here", operation.Flag, "Only the jobs of this server."}},
 		Handler: get(func(r *http.Request) (client.JobList, error) {
-			all := d.server.Jobs(r.Context(), r.URL.Query().Has("all"), r.URL.Query().Has(relay.Passed))
+			all := d.server.Jobs(r.Context(), r.URL.Query().Has("all"), r.URL.Query().Has(relay.Passed) || r.URL.Query().Has("here"))
 			return d.viewOf(r.Context()).jobs(all, d.restores.Visible(r.Context())), nil
 		}),
 	}, {

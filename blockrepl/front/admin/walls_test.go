@@ -230,9 +230,17 @@ func callsOf(rt *operation.Route, s subject) (calls []call) {
 		case "volume", client.NameParameter:
 			queries = append(queries, p.Name+"="+key)
 		case client.OnlyParameter, "detail":
-			queries = append(queries, p.Name+"="+key+"&cluster")
+			query := p.Name + "=" + key
+			if path == "/v1/status" {
+				query += "&cluster"
+			}
+			queries = append(queries, query)
 		case "from":
-			queries = append(queries, "from=snap")
+			if p.Type == operation.Number {
+				queries = append(queries, "from=1")
+			} else {
+				queries = append(queries, "from=snap")
+			}
 		case client.LimitParameter:
 			queries = append(queries, p.Name+"=1")
 		case "cluster", "here", "all", "brief", "wait":

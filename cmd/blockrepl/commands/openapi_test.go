@@ -250,7 +250,11 @@ func TestCurlReachesTheAPI(t *testing.T) {
 	}
 	options := []string{"", "", asJSON + `'{"volume":"vol0"}'`, "-H 'Content-Type: " + client.ImportMediaType + "' -d ''"}
 	for i, pattern := range daemonRoutes {
-		status, contentType, body := ask("admin-eve", options[i], strings.Fields(pattern)[1]+"?volume=new.partial&uuid="+partial.UUID)
+		path := strings.Fields(pattern)[1]
+		if path == client.ImportPath {
+			path += "?volume=new.partial&uuid=" + partial.UUID
+		}
+		status, contentType, body := ask("admin-eve", options[i], path)
 		if err := described().check(pattern, status, contentType, []byte(body)); err != nil || status != http.StatusOK {
 			t.Errorf("%s: %v\n%d %s", pattern, err, status, body)
 		}
