@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/share/provision"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -85,7 +86,7 @@ func aboutShare[Report any](ctx context.Context, s *service, t operation.Target,
 	if err != nil {
 		return none, err
 	}
-	keys := []directory.Key{directory.VolumeKey(id), directory.ShareKey(id)}
+	keys := []directory.Key{directory.VolumeKey(id), sharemeta.ShareKey(id)}
 	return operation.UnlessIgnorant(ctx, s.host, "the volume has a share", keys, func() (Report, error) { return do(id) })
 }
 

@@ -7,6 +7,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -37,7 +38,7 @@ func (s *service) addSharesToList(list *client.VolumeList, _ bool) {
 		v := &list.Volumes[i]
 		var id record.VolumeID
 		_ = id.UnmarshalText([]byte(v.UUID)) // a volume without a uuid has no share
-		if share := t.ShareEntry(id).Definition; share != nil {
+		if share := sharemeta.EntryIn(t, id).Definition; share != nil {
 			v.Share = share.Kind
 		}
 	}

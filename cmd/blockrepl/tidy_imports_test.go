@@ -94,6 +94,7 @@ func TestTidyDecisionsArePure(t *testing.T) {
 	pure := []string{
 		"blockrepl/core/access", "blockrepl/core/bucket", "blockrepl/core/directory", "blockrepl/core/repair",
 		"blockrepl/core/replica", "blockrepl/core/roster", "blockrepl/report/overview", "blockrepl/share/election",
+		"blockrepl/backup/backupmeta", "blockrepl/share/sharemeta",
 	}
 	impure := []string{"net", "os", "sync", "sync/atomic", "math/rand", "math/rand/v2", "crypto/rand", "syscall", "golang.org/x/sys/unix", "log/slog"}
 	forbid(t, "decisions are pure", func(name, imported string) bool {

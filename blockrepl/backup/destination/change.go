@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -41,8 +42,8 @@ var (
 )
 
 type tryRequest struct {
-	Setting directory.Archive `json:"setting"`
-	Dir     string            `json:"dir"` // for archive.JoinTrial
+	Setting backupmeta.Archive `json:"setting"`
+	Dir     string             `json:"dir"` // for archive.JoinTrial
 }
 
 func (s *Service) serveRoutes() {
@@ -71,10 +72,10 @@ func (s *Service) Show(ctx context.Context) client.ArchiveSetting {
 	shown.Servers = s.uses(ctx, 0, s.host.PeerTimeout)
 	if few := s.directory.Doubt(ctx); few != nil {
 		shown.Incomplete = few.Reason() + "; " + few.Next()
-	} else if err := s.directory.Refresh(ctx, []directory.Key{directory.ArchiveKey}); err != nil {
+	} else if err := s.directory.Refresh(ctx, []directory.Key{backupmeta.ArchiveKey}); err != nil {
 		shown.Incomplete = "the server could not ask half of the cluster for the newest setting"
 	}
-	setting := s.directory.Metadata().Archive()
+	setting := backupmeta.ArchiveIn(s.directory.Metadata())
 	shown.Version = setting.Version
 	shown.Values = allValues(setting)
 	shown.Notes = Notes(setting, shown.Servers)
@@ -135,7 +136,7 @@ func (s *Service) change(ctx context.Context, q client.SetArchiveRequest) (r cli
 	if err := s.checkMajority(uses); err != nil && !q.NoMajority {
 		return r, err
 	}
-	next := &directory.Archive{Version: was.Version + 1}
+	next := &backupmeta.Archive{Version: was.Version + 1}
 	holdsBackups := false
 	if !q.Clear {
 		o, err := s.prepare(was, next, q.Values)
@@ -164,11 +165,11 @@ func (s *Service) change(ctx context.Context, q client.SetArchiveRequest) (r cli
 }
 
 // present returns the newest setting that a majority knows.
-func (s *Service) present(ctx context.Context, q *client.SetArchiveRequest) (*directory.Archive, error) {
-	if err := s.directory.Refresh(ctx, []directory.Key{directory.ArchiveKey}); err != nil && !q.NoMajority {
+func (s *Service) present(ctx context.Context, q *client.SetArchiveRequest) (*backupmeta.Archive, error) {
+	if err := s.directory.Refresh(ctx, []directory.Key{backupmeta.ArchiveKey}); err != nil && !q.NoMajority {
 		return nil, fmt.Errorf("%w: %w", replica.ErrRefused, err)
 	}
-	setting := s.directory.Metadata().Archive()
+	setting := backupmeta.ArchiveIn(s.directory.Metadata())
 	if q.IfVersion != nil && *q.IfVersion != setting.Version {
 		return nil, fmt.Errorf("%w: %w", replica.ErrRefused, dirsync.ErrOvertaken)
 	}
@@ -198,7 +199,7 @@ func (s *Service) checkMajority(uses []client.ArchiveUse) error {
 }
 
 // prepare fills in next from the present setting and the changes, and opens its archive.
-func (s *Service) prepare(was, next *directory.Archive, changes map[string]string) (*uploader.Options, error) {
+func (s *Service) prepare(was, next *backupmeta.Archive, changes map[string]string) (*uploader.Options, error) {
 	values, settings, err := nextValues(was.Values, changes)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", lifecycle.ErrBadRequest, err)
@@ -219,7 +220,7 @@ func (s *Service) prepare(was, next *directory.Archive, changes map[string]strin
 // try tests a new setting. Each linked server that may hold volumes reads its own files, finds an object that this
 // server has stored, and stores one itself. Then this server alone runs the full trial, which uploads 32 MiB and reads
 // the catalog. The text of an error begins with the servers on which the setting has failed.
-func (s *Service) try(ctx context.Context, next *directory.Archive, o *uploader.Options, uses []client.ArchiveUse) (tried, warnings []string, err error) {
+func (s *Service) try(ctx context.Context, next *backupmeta.Archive, o *uploader.Options, uses []client.ArchiveUse) (tried, warnings []string, err error) {
 	var servers []record.ServerID
 	for _, u := range uses {
 		id, err := record.ParseServerID(u.Server)
@@ -282,13 +283,13 @@ func (s *Service) holdsBackups(ctx context.Context, o *uploader.Options) (bool, 
 
 // store commits the change from was to next, and waits until the linked servers have applied it. It returns a warning
 // for each server that has not.
-func (s *Service) store(ctx context.Context, was, next *directory.Archive, q *client.SetArchiveRequest) (warnings []string, _ error) {
+func (s *Service) store(ctx context.Context, was, next *backupmeta.Archive, q *client.SetArchiveRequest) (warnings []string, _ error) {
 	q.IfVersion = &was.Version // the trial may have taken minutes
 	if _, err := s.present(ctx, q); err != nil {
 		return nil, err
 	}
 	// Store even an unchanged setting, because a server that is away may have the setting of a command that has failed.
-	register := dirsync.Register[directory.Archive]{Directory: s.directory, Force: q.NoMajority}
+	register := dirsync.Register[backupmeta.Archive]{Directory: s.directory, Force: q.NoMajority}
 	version, err := register.Replace(ctx, *was, *next)
 	if err != nil {
 		return nil, err

@@ -6,10 +6,10 @@ import (
 	"maps"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 )
 
 // Comes from: change.go. Does: computes the next setting, and says what the change does to existing backups. It is
@@ -52,7 +52,7 @@ func nextValues(present, changes map[string]string) (map[string]string, uploader
 }
 
 // allValues returns the values of a setting together with the defaults. It is empty if there is no setting.
-func allValues(setting *directory.Archive) map[string]string {
+func allValues(setting *backupmeta.Archive) map[string]string {
 	values := map[string]string{}
 	if setting.IsSet() {
 		defaults := uploader.DefaultSettings()
@@ -63,13 +63,13 @@ func allValues(setting *directory.Archive) map[string]string {
 }
 
 // isSame reports whether two settings differ in nothing but their versions.
-func isSame(a, b *directory.Archive) bool {
+func isSame(a, b *backupmeta.Archive) bool {
 	return a.Fingerprint == b.Fingerprint && maps.Equal(allValues(a), allValues(b))
 }
 
 // consequences says what the change from was to next does to existing backups. holdsBackups says whether the archive of
 // next already has backups of this cluster's volumes.
-func consequences(was, next *directory.Archive, holdsBackups bool) (list []string) {
+func consequences(was, next *backupmeta.Archive, holdsBackups bool) (list []string) {
 	// A key that only a later release knows leaves the defaults here, which keep the most.
 	before, _ := uploader.ParseSettings(was.Values)
 	after, _ := uploader.ParseSettings(next.Values)
@@ -130,7 +130,7 @@ func lockConsequences(before, after *uploader.Settings) (list []string) {
 }
 
 // passedOver returns warnings about the servers that will not use the setting next, or have not tried it.
-func passedOver(next *directory.Archive, uses []client.ArchiveUse) (warnings []string) {
+func passedOver(next *backupmeta.Archive, uses []client.ArchiveUse) (warnings []string) {
 	servers := map[client.ArchiveSource][]string{}
 	for _, u := range uses {
 		if !u.Door {

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 )
 
 // Comes from: the servers' reports. Does: finds the servers that do not back up as the others do. It is pure. Goes to:
@@ -25,7 +25,7 @@ type finding struct {
 
 // Notes describes the servers that cannot use the cluster's setting, or that use something else. Without a setting it
 // compares the servers' own tables. Servers with the same reason share a note.
-func Notes(setting *directory.Archive, uses []client.ArchiveUse) (notes []client.ArchiveNote) {
+func Notes(setting *backupmeta.Archive, uses []client.ArchiveUse) (notes []client.ArchiveNote) {
 	uses = slices.DeleteFunc(slices.Clone(uses), func(u client.ArchiveUse) bool {
 		// A later version means that the caller's copy of the setting is outdated, and not the server's.
 		return u.Door || u.Source == client.ArchiveUnknown || u.Version > setting.Version
@@ -55,7 +55,7 @@ func Notes(setting *directory.Archive, uses []client.ArchiveUse) (notes []client
 	return notes
 }
 
-func compareWithSetting(u *client.ArchiveUse, setting *directory.Archive) finding {
+func compareWithSetting(u *client.ArchiveUse, setting *backupmeta.Archive) finding {
 	const removeTable = "remove the [archive] table from the configuration there, and reload"
 	switch {
 	case u.Source == client.ArchiveOfOldServer:

@@ -5,13 +5,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 )
 
 func TestNotesNameServersThatBackUpDifferently(t *testing.T) {
-	setting := &directory.Archive{Version: 2, Values: map[string]string{"url": "file:///a"}, Address: "file:///a", Fingerprint: "1"}
-	none := new(directory.Archive)
+	setting := &backupmeta.Archive{Version: 2, Values: map[string]string{"url": "file:///a"}, Address: "file:///a", Fingerprint: "1"}
+	none := new(backupmeta.Archive)
 	table := func(address, fingerprint, keep string) client.ArchiveUse {
 		values := allValues(setting)
 		values["url"] = "spelled otherwise"
@@ -25,7 +25,7 @@ func TestNotesNameServersThatBackUpDifferently(t *testing.T) {
 	old := client.ArchiveUse{Source: client.ArchiveOfOldServer}
 	nowhere := client.ArchiveUse{Source: client.ArchiveFromNowhere}
 	for name, c := range map[string]struct {
-		setting *directory.Archive
+		setting *backupmeta.Archive
 		uses    []client.ArchiveUse
 		want    string // the servers of each note, and whether the note is serious
 	}{
@@ -52,8 +52,8 @@ func TestNotesNameServersThatBackUpDifferently(t *testing.T) {
 }
 
 func TestConsequencesKnowPruneAndLock(t *testing.T) {
-	setting := func(words string) *directory.Archive {
-		s := &directory.Archive{Version: 2, Values: map[string]string{"url": "s3://b/p"}, Address: "s3://b/p"}
+	setting := func(words string) *backupmeta.Archive {
+		s := &backupmeta.Archive{Version: 2, Values: map[string]string{"url": "s3://b/p"}, Address: "s3://b/p"}
 		for word := range strings.FieldsSeq(words) {
 			key, value, _ := strings.Cut(word, "=")
 			s.Values[key] = value

@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
-	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
@@ -44,8 +44,8 @@ type Service struct {
 	uploader  *uploader.Service
 	open      Opener
 	job       *jobs.Job
-	seen      atomic.Pointer[directory.Archive] // the setting for which job was last woken
-	changing  chan struct{}                     // lock; held while this server carries out a change of the setting
+	seen      atomic.Pointer[backupmeta.Archive] // the setting for which job was last woken
+	changing  chan struct{}                      // lock; held while this server carries out a change of the setting
 
 	mu      sync.Mutex        // guards the fields below; never held during I/O
 	table   *uploader.Options // from the server's configuration; nil if that names no archive
@@ -56,7 +56,7 @@ type Service struct {
 
 // state is what a server has made of the cluster's setting.
 type state struct {
-	setting *directory.Archive
+	setting *backupmeta.Archive
 	options *uploader.Options // nil if there is no setting, or if it could not be opened
 	reached bool              // the store has answered since options was opened
 	shared  bool              // another server has found an object that this server has stored
@@ -69,14 +69,14 @@ func New(h *volume.Host, d *dirsync.Directory, up *uploader.Service, table *uplo
 	s := &Service{host: h, directory: d, open: open, uploader: up, table: table, inUse: table, changing: make(chan struct{}, 1), applied: make(chan struct{})}
 	s.job = h.Jobs.Add(jobs.Kind{Name: "apply the archive setting", Routine: true, Retry: backoff.Between(time.Second, retryMax),
 		Warn: "this server cannot use the cluster's archive setting, so its volumes may lack backups; it keeps trying"}, s.step)
-	s.state.setting = d.Metadata().Archive()
+	s.state.setting = backupmeta.ArchiveIn(d.Metadata())
 	s.seen.Store(s.state.setting)
 	if s.state.setting.IsSet() {
 		s.publish(s.reopen())
 		s.job.Wake()
 	}
 	d.Watch(func() {
-		setting := d.Metadata().Archive()
+		setting := backupmeta.ArchiveIn(d.Metadata())
 		if earlier := s.seen.Swap(setting); earlier != setting {
 			s.job.Wake()
 		}
@@ -84,6 +84,9 @@ func New(h *volume.Host, d *dirsync.Directory, up *uploader.Service, table *uplo
 	s.serveRoutes()
 	return s
 }
+
+// Stored returns the cluster's setting as this server knows it.
+func (s *Service) Stored() *backupmeta.Archive { return backupmeta.ArchiveIn(s.directory.Metadata()) }
 
 // Table returns the archive that the server's configuration names, or nil.
 func (s *Service) Table() *uploader.Options {
@@ -133,7 +136,7 @@ func (s *Service) reopen() state {
 	s.mu.Lock()
 	was := s.state
 	s.mu.Unlock()
-	next := state{setting: s.directory.Metadata().Archive()}
+	next := state{setting: backupmeta.ArchiveIn(s.directory.Metadata())}
 	if !next.setting.IsSet() {
 		return next
 	}
@@ -148,7 +151,7 @@ func (s *Service) reopen() state {
 
 // Open opens the archive of the cluster's setting on this host, without contacting the store. If only the credentials
 // file is unusable, it returns the options together with the error, because each request reads that file again.
-func Open(setting *directory.Archive, open Opener) (*uploader.Options, error) {
+func Open(setting *backupmeta.Archive, open Opener) (*uploader.Options, error) {
 	settings, err := uploader.ParseSettings(setting.Values)
 	if err != nil {
 		return nil, fmt.Errorf("%w; a server of a later release may have set it, so upgrade this server", err)

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -40,7 +41,7 @@ const (
 // spec describes a restore job as a whole. It is stored as row 0 of the job's slot in the directory; the further rows
 // are the job's volumes.
 type spec struct {
-	directory.Restore // Body is not kept up to date; entry encodes specBody anew
+	backupmeta.Restore // Body is not kept up to date; entry encodes specBody anew
 	specBody
 }
 
@@ -99,7 +100,7 @@ func (v *volumeRow) fail(err error) {
 
 // specsIn returns the restore jobs in the directory's metadata, ordered by slot, including those that have ended.
 func specsIn(t *directory.Metadata) (list []*spec) {
-	for slot := range directory.RestoreSlots {
+	for slot := range backupmeta.RestoreSlots {
 		if o := specAt(t, slot); o != nil {
 			list = append(list, o)
 		}
@@ -109,7 +110,7 @@ func specsIn(t *directory.Metadata) (list []*spec) {
 
 // specAt returns the job in a slot, or nil if there is none that this program can read.
 func specAt(t *directory.Metadata, slot int) *spec {
-	row, ok := t.Restore(slot, 0)
+	row, ok := backupmeta.RestoreIn(t, slot, 0)
 	o := &spec{Restore: row}
 	if !ok || json.Unmarshal(row.Body, &o.specBody) != nil || o.Format != formatOf(&o.Request) {
 		return nil
@@ -129,8 +130,8 @@ func runningIn(t *directory.Metadata) []*spec {
 }
 
 func specKeys() (keys []directory.Key) {
-	for slot := range directory.RestoreSlots {
-		keys = append(keys, directory.RestoreKey(slot, 0))
+	for slot := range backupmeta.RestoreSlots {
+		keys = append(keys, backupmeta.RestoreKey(slot, 0))
 	}
 	return keys
 }
@@ -152,7 +153,7 @@ func (o spec) end(canceled bool, now time.Time) *spec {
 // volumeEntry returns the directory entry for the job's volume with that index. It shortens texts and lists that would
 // not fit in an entry.
 func (o *spec) volumeEntry(index int, v volumeRow) directory.Entry {
-	row := directory.Restore{Slot: o.Slot, Row: index + 1, Run: o.Run, Job: o.Job, Takeovers: o.Takeovers}
+	row := backupmeta.Restore{Slot: o.Slot, Row: index + 1, Run: o.Run, Job: o.Job, Takeovers: o.Takeovers}
 	if !v.isPending() {
 		row.Version = hasOutcome
 	}
@@ -188,9 +189,9 @@ func clip(text string) string {
 func (o *spec) volumesIn(t *directory.Metadata) (list []volumeRow, missing []directory.Key) {
 	for i := range o.Volumes {
 		var v volumeRow
-		row, _ := t.Restore(o.Slot, i+1)
+		row, _ := backupmeta.RestoreIn(t, o.Slot, i+1)
 		if row.Run != o.Run || row.Job != o.Job || json.Unmarshal(row.Body, &v) != nil {
-			missing = append(missing, directory.RestoreKey(o.Slot, i+1))
+			missing = append(missing, backupmeta.RestoreKey(o.Slot, i+1))
 		}
 		list = append(list, v)
 	}
@@ -200,7 +201,7 @@ func (o *spec) volumesIn(t *directory.Metadata) (list []volumeRow, missing []dir
 // countPending returns the number of volumes without an outcome. It decodes no row, so it is cheap.
 func (o *spec) countPending(t *directory.Metadata) (n int) {
 	for i := range o.Volumes {
-		if row, _ := t.Restore(o.Slot, i+1); row.Job != o.Job || row.Version != hasOutcome {
+		if row, _ := backupmeta.RestoreIn(t, o.Slot, i+1); row.Job != o.Job || row.Version != hasOutcome {
 			n++
 		}
 	}
@@ -249,8 +250,8 @@ func chooseSlot(t *directory.Metadata, now time.Time) (slot int, ok bool) {
 	if i := slices.IndexFunc(ended, func(o *spec) bool { return now.Sub(o.EndedAt) > endedKept }); i >= 0 {
 		return ended[i].Slot, true
 	}
-	for slot := range directory.RestoreSlots {
-		if _, used := t.Restore(slot, 0); !used {
+	for slot := range backupmeta.RestoreSlots {
+		if _, used := backupmeta.RestoreIn(t, slot, 0); !used {
 			return slot, true
 		}
 	}
@@ -265,7 +266,7 @@ func chooseSlot(t *directory.Metadata, now time.Time) (slot int, ok bool) {
 // halfway has left such rows without the job's first row, its spec.
 func nextRun(t *directory.Metadata, slot, volumes int) (run uint64) {
 	for i := range volumes + 1 {
-		row, _ := t.Restore(slot, i)
+		row, _ := backupmeta.RestoreIn(t, slot, i)
 		run = max(run, row.Run)
 	}
 	return run + 1

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -79,7 +80,7 @@ func TestJobWithSnapshotsHasAFormatThatOlderServersLeaveAlone(t *testing.T) {
 }
 
 func newSpec(slot int, job string) *spec {
-	return &spec{directory.Restore{Slot: slot, Run: 1, Job: job}, specBody{Format: rowFormat}}
+	return &spec{backupmeta.Restore{Slot: slot, Run: 1, Job: job}, specBody{Format: rowFormat}}
 }
 
 func TestTakeoverCannotUndoACancellation(t *testing.T) {
@@ -96,7 +97,7 @@ func TestNewJobSparesRunningAndJustEndedOnes(t *testing.T) {
 		return newSpec(slot, "job").end(false, now.Add(-ago)).entry()
 	}
 	var running []directory.Entry
-	for slot := range directory.RestoreSlots {
+	for slot := range backupmeta.RestoreSlots {
 		running = append(running, newSpec(slot, "job").entry())
 	}
 	for _, c := range []struct {
@@ -120,7 +121,7 @@ func TestLongVolumeFitsIntoItsRow(t *testing.T) {
 	v.Reason, v.Notes = strings.Repeat("<", 1<<20), slices.Repeat([]string{strings.Repeat("n", 5000)}, 40)
 	v.Snapshots = append(slices.Repeat([]string{strings.Repeat("s", 64)}, 1000), "newest")
 	e := newSpec(0, "job").volumeEntry(0, v)
-	if err := e.Check(); err != nil || !strings.Contains(string(directory.As[directory.Restore](e).Body), "newest") {
+	if err := e.Check(); err != nil || !strings.Contains(string(directory.As[backupmeta.Restore](e).Body), "newest") {
 		t.Errorf("got %v", err)
 	}
 }

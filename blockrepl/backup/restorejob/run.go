@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
@@ -74,7 +75,7 @@ func (s *Service) runUntilStopped(ctx context.Context, listed *jobs.Job, due *sp
 	delete(s.fresh, due.Job)
 	s.mu.Unlock()
 	// After a restart this server may not know yet that the job was canceled, or taken over.
-	if err := s.refresh(ctx, append(due.volumeKeys(), directory.RestoreKey(due.Slot, 0))); err != nil {
+	if err := s.refresh(ctx, append(due.volumeKeys(), backupmeta.RestoreKey(due.Slot, 0))); err != nil {
 		return err
 	}
 	o := specAt(d.Metadata(), due.Slot)

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -26,7 +27,7 @@ const (
 	// planWait bounds the planning, which reads the description and the lists of every archived volume.
 	planWait = time.Hour
 	// plansMax bounds the jobs that one server plans at a time.
-	plansMax = directory.RestoreSlots
+	plansMax = backupmeta.RestoreSlots
 	// rowsAtOnce bounds the rows of a job that one message to the directory carries. A row has at most 16 KiB.
 	rowsAtOnce = 256
 	// claimPause is the mean pause between two attempts to get the cluster-wide lock (claim) for starting a job.
@@ -194,7 +195,7 @@ func (s *Service) store(ctx context.Context, id string, o *spec, volumes []volum
 	}
 	slot, free := chooseSlot(d.Metadata(), s.server.Wall())
 	if !free {
-		return client.RestoreJob{}, refusal(fmt.Sprintf("%d restore jobs are running already", directory.RestoreSlots), "see blockrepl jobs, and try again when one has ended")
+		return client.RestoreJob{}, refusal(fmt.Sprintf("%d restore jobs are running already", backupmeta.RestoreSlots), "see blockrepl jobs, and try again when one has ended")
 	}
 	o.Slot = slot
 	o.Job = id
@@ -252,7 +253,7 @@ func (s *Service) storeVolumes(ctx context.Context, o *spec, volumes []volumeRow
 
 func (o *spec) volumeKeys() (keys []directory.Key) {
 	for i := range o.Volumes {
-		keys = append(keys, directory.RestoreKey(o.Slot, i+1))
+		keys = append(keys, backupmeta.RestoreKey(o.Slot, i+1))
 	}
 	return keys
 }
@@ -404,7 +405,7 @@ func (s *Service) stop(ctx context.Context, q stopRequest) (plans []string, err 
 	for _, id := range slices.Sorted(maps.Keys(all)) {
 		work := all[id]
 		ended := slices.ContainsFunc(q.Ended, func(e directory.Entry) bool {
-			row := directory.As[directory.Restore](e)
+			row := directory.As[backupmeta.Restore](e)
 			return row != nil && row.Job == id
 		})
 		if work.planning && (q.AllPlans || slices.Contains(q.Plans, id)) && maySee(operatorOf(ctx), work.operator) {

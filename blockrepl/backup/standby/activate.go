@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -92,7 +93,7 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, request act
 		r = activation(v.Name(), v.UUID(), state)
 		r.Rebuilt = state.Rebuilt.Includes(state.Has)
 		r.Already = state.Phase == writers.Active
-		r.Share = s.server.Directory().Metadata().DormantShare(v.UUID())
+		r.Share = sharemeta.DormantIn(s.server.Directory().Metadata(), v.UUID())
 		if q.DryRun {
 			return r, nil
 		}
@@ -129,7 +130,7 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, request act
 	r.WrongBlocks = wrong != "" || incomplete == errUnchecked.Error()
 	r.WrongCopies = wrongCopies(state)
 	r.Rebuilt = f.restsOnRebuiltManifest(state)
-	r.Share = s.server.Directory().Metadata().DormantShare(v.UUID())
+	r.Share = sharemeta.DormantIn(s.server.Directory().Metadata(), v.UUID())
 	if answered != nil {
 		r.Lacks = answered.lacking()
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -103,19 +104,19 @@ func (a *activating) secondArrangement() (q arrangeRequest, needed bool) {
 
 // concerns reports whether the command's patterns select the archived volume whose missing or misnamed standby w
 // describes.
-func (a *activating) concerns(w directory.Wish) bool { return matches(a.q.Volumes, nameOf(w)) }
+func (a *activating) concerns(w backupmeta.Wish) bool { return matches(a.q.Volumes, nameOf(w)) }
 
 // wishOf returns the finding that the standby l lacks its source's name, if there is such a finding.
-func (a *activating) wishOf(l *local) (directory.Wish, bool) {
-	if i := slices.IndexFunc(a.found.Unmet, func(w directory.Wish) bool { return w.Standby == l.ID }); i >= 0 {
+func (a *activating) wishOf(l *local) (backupmeta.Wish, bool) {
+	if i := slices.IndexFunc(a.found.Unmet, func(w backupmeta.Wish) bool { return w.Standby == l.ID }); i >= 0 {
 		return a.found.Unmet[i], true
 	}
-	return directory.Wish{}, false
+	return backupmeta.Wish{}, false
 }
 
 // isClaimed reports whether an archived volume has this name and still lacks a standby of the same name.
 func (a *activating) isClaimed(name string) bool {
-	return slices.ContainsFunc(a.found.Unmet, func(w directory.Wish) bool { return w.Name == name })
+	return slices.ContainsFunc(a.found.Unmet, func(w backupmeta.Wish) bool { return w.Name == name })
 }
 
 func isIDOf(word string, l *local) bool {
@@ -140,7 +141,7 @@ func (a *activating) selection(ctx context.Context) (list []local) {
 	locals := a.pollVolumes(ctx)
 	here := newSite(a.server.Directory().Metadata(), locals)
 	for _, v := range here.metadata.Volumes(directory.Living) {
-		if len(here.metadata.Follows()) > 0 && here.isSilent(v.ID) {
+		if len(backupmeta.Follows(here.metadata)) > 0 && here.isSilent(v.ID) {
 			list = append(list, local{ID: v.ID, Name: v.Name})
 		}
 	}
@@ -159,7 +160,7 @@ func (a *activating) selection(ctx context.Context) (list []local) {
 // should have one.
 func (a *activating) checkSelection(list []local) error {
 	for _, word := range a.q.Volumes {
-		wanted := slices.ContainsFunc(a.found.Unmet, func(w directory.Wish) bool { return matches([]string{word}, nameOf(w)) })
+		wanted := slices.ContainsFunc(a.found.Unmet, func(w backupmeta.Wish) bool { return matches([]string{word}, nameOf(w)) })
 		if !wanted && !slices.ContainsFunc(list, func(l local) bool { return a.selects(word, &l) }) {
 			return fmt.Errorf("%w: no standby is called %s; see `blockrepl status`", server.ErrNotFound, word)
 		}

@@ -10,10 +10,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -45,7 +45,7 @@ type discovery struct {
 // pass is one attempt to create and rename standbys until the cluster matches a follow policy.
 type pass struct {
 	*Service
-	policy  *directory.Follow
+	policy  *backupmeta.Follow
 	catalog *catalog              // nil if the archive cannot be read
 	command *client.FollowRequest // nil unless the operator's follow command runs this pass
 	dryRun  bool
@@ -64,7 +64,7 @@ type pass struct {
 
 // run renames and creates standbys, and stores what is still wrong. If the pass may create standbys, report has an
 // entry for each archived volume that it has dealt with. The caller holds discovery.lock.
-func (p *pass) run(ctx context.Context) (report []client.FollowedVolume, found directory.Findings) {
+func (p *pass) run(ctx context.Context) (report []client.FollowedVolume, found backupmeta.Findings) {
 	p.why = map[record.VolumeID]string{}
 	p.refresh(ctx)
 	p.settleNames(ctx)
@@ -85,7 +85,7 @@ func (p *pass) refresh(ctx context.Context) {
 	locals := p.pollVolumes(ctx) // poll first, so that the metadata also lists every volume that the poll has missed
 	p.here = newSite(p.server.Directory().Metadata(), locals)
 	p.layout = newLayout(p.here)
-	if stored, ok := p.here.metadata.Follow(p.policy.ID); ok {
+	if stored, ok := backupmeta.FollowIn(p.here.metadata, p.policy.ID); ok {
 		p.policy.Findings = stored.Findings
 	}
 	var sources []source
@@ -141,10 +141,10 @@ func (p *pass) updateNames(report []client.FollowedVolume) {
 
 // storeFindings works out which standbys are missing, misnamed or spare, and stores that list with the policy if it has
 // changed. It returns the full list, although the directory may have room for only a part.
-func (p *pass) storeFindings(ctx context.Context) directory.Findings {
+func (p *pass) storeFindings(ctx context.Context) backupmeta.Findings {
 	found := p.naming.findings(p.policy, p.layout, p.why)
 	d := p.server.Directory()
-	stored, ok := d.Metadata().Follow(p.policy.ID)
+	stored, ok := backupmeta.FollowIn(d.Metadata(), p.policy.ID)
 	if !ok || p.dryRun || ctx.Err() != nil { // a canceled poll has missed volumes, so its findings are not stored
 		return found
 	}
@@ -160,7 +160,7 @@ func (p *pass) storeFindings(ctx context.Context) directory.Findings {
 // catalog.
 type policyError struct {
 	error
-	policy directory.Follow
+	policy backupmeta.Follow
 }
 
 // discover creates and renames standbys for all followed archives. It is a periodic job that works only on the acting
@@ -170,7 +170,7 @@ func (s *Service) discover(ctx context.Context) error {
 		return nil
 	}
 	var unread, unmet error
-	for _, policy := range s.server.Directory().Metadata().Follows() {
+	for _, policy := range backupmeta.Follows(s.server.Directory().Metadata()) {
 		if policy.Stopped {
 			continue
 		}
@@ -197,12 +197,12 @@ func (s *Service) discover(ctx context.Context) error {
 }
 
 // runWithLock takes discovery.lock, and then runs the pass with the newest policy and catalog.
-func (p *pass) runWithLock(ctx context.Context) (report []client.FollowedVolume, found directory.Findings, _ error) {
+func (p *pass) runWithLock(ctx context.Context) (report []client.FollowedVolume, found backupmeta.Findings, _ error) {
 	if err := clock.Take(ctx, p.discovery.lock); err != nil {
 		return nil, found, err
 	}
 	defer func() { <-p.discovery.lock }()
-	if now, ok := p.server.Directory().Metadata().Follow(p.policy.ID); ok {
+	if now, ok := backupmeta.FollowIn(p.server.Directory().Metadata(), p.policy.ID); ok {
 		p.policy = &now
 	}
 	if p.catalog != nil {
@@ -214,7 +214,7 @@ func (p *pass) runWithLock(ctx context.Context) (report []client.FollowedVolume,
 
 // nameOf returns the name of the archived volume that w is about, or the beginning of its UUID if the name is
 // unreadable.
-func nameOf(w directory.Wish) string { return cmp.Or(w.Name, fmt.Sprintf("%.8s", w.Source)) }
+func nameOf(w backupmeta.Wish) string { return cmp.Or(w.Name, fmt.Sprintf("%.8s", w.Source)) }
 
 // Trouble returns why this server cannot tell whether each volume of a followed archive has a standby, and advice for
 // the operator. Both are "" if all is well.
@@ -228,7 +228,7 @@ func (s *Service) Trouble() (why, next string) {
 
 // Missing returns the volumes of the followed archives that have no standby, as last found.
 func (s *Service) Missing() (list []client.MissingStandby) {
-	for _, policy := range s.server.Directory().Metadata().Follows() {
+	for _, policy := range backupmeta.Follows(s.server.Directory().Metadata()) {
 		if policy.Stopped {
 			continue
 		}
@@ -265,7 +265,7 @@ type arrangeRequest struct {
 // arrangement is the answer of arrangeRoute: the standbys' names, and what is still wrong after the renames and
 // creations.
 type arrangement struct {
-	directory.Findings
+	backupmeta.Findings
 	// Names holds each standby's name after the renames, or in a dry run the name that it would get.
 	Names map[record.VolumeID]string `json:"names,omitempty"`
 	// Planned lists the sources that would get a standby, in a dry run.
@@ -283,9 +283,9 @@ type arrangement struct {
 func (s *Service) arrange(ctx context.Context, q arrangeRequest) (r arrangement, _ error) {
 	s.discovery.activations.Add(1)
 	defer s.discovery.activations.Add(-1)
-	policies := s.server.Directory().Metadata().Follows()
+	policies := backupmeta.Follows(s.server.Directory().Metadata())
 	locals := s.pollVolumes(ctx)
-	policies = slices.DeleteFunc(policies, func(o directory.Follow) bool {
+	policies = slices.DeleteFunc(policies, func(o backupmeta.Follow) bool {
 		return o.Stopped && !slices.ContainsFunc(locals, func(l local) bool { return l.follows(&o) })
 	})
 	catalogs := make([]*catalog, len(policies))
@@ -311,7 +311,7 @@ func (s *Service) arrange(ctx context.Context, q arrangeRequest) (r arrangement,
 		for _, v := range report {
 			if q.DryRun && v.Action == client.FollowCreates && v.Failure == "" && v.Volume == v.Source {
 				r.Planned = append(r.Planned, v.Source)
-				found.Unmet = slices.DeleteFunc(found.Unmet, func(w directory.Wish) bool { return w.Source.String() == v.SourceUUID })
+				found.Unmet = slices.DeleteFunc(found.Unmet, func(w backupmeta.Wish) bool { return w.Source.String() == v.SourceUUID })
 			}
 		}
 		r.Unmet, r.Spare, r.Omitted = append(r.Unmet, found.Unmet...), append(r.Spare, found.Spare...), r.Omitted+found.Omitted

@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
@@ -369,11 +369,11 @@ func (s *Service) CheckRename(v *volume.Volume, to string) error {
 	if !state.IsStandby() || state.Source.Removed {
 		return nil
 	}
-	policy, known := s.server.Directory().Metadata().Follow(state.Source.Archive)
+	policy, known := backupmeta.FollowIn(s.server.Directory().Metadata(), state.Source.Archive)
 	if !known || policy.Stopped || slices.Contains(policy.Findings.Spare, v.UUID()) {
 		return nil
 	}
-	wanted := slices.ContainsFunc(policy.Findings.Unmet, func(w directory.Wish) bool { return w.Standby == v.UUID() && w.Name == to })
+	wanted := slices.ContainsFunc(policy.Findings.Unmet, func(w backupmeta.Wish) bool { return w.Standby == v.UUID() && w.Name == to })
 	if wanted || to == v.Name() {
 		return nil
 	}
@@ -383,12 +383,12 @@ func (s *Service) CheckRename(v *volume.Volume, to string) error {
 
 // describeName adds to st whether the standby is spare or lacks its source's name, as the policy's findings say. It
 // returns the explanation and the advice for the operator.
-func describeName(st *client.StandbyStatus, v *volume.Volume, policy *directory.Follow) (why []string, next string) {
+func describeName(st *client.StandbyStatus, v *volume.Volume, policy *backupmeta.Follow) (why []string, next string) {
 	if slices.Contains(policy.Findings.Spare, v.UUID()) {
 		st.Spare = true
 		return []string{"the standby is not needed, because " + whySpare}, "if nobody needs it: blockrepl volume remove " + v.Name()
 	}
-	i := slices.IndexFunc(policy.Findings.Unmet, func(w directory.Wish) bool { return w.Standby == v.UUID() })
+	i := slices.IndexFunc(policy.Findings.Unmet, func(w backupmeta.Wish) bool { return w.Standby == v.UUID() })
 	if i < 0 || policy.Stopped {
 		return nil, ""
 	}
@@ -400,6 +400,6 @@ func describeName(st *client.StandbyStatus, v *volume.Volume, policy *directory.
 
 const whySpare = "the standby's source was replaced, or has another standby, so this standby is not needed"
 
-func whyMisnamed(w directory.Wish) string {
+func whyMisnamed(w backupmeta.Wish) string {
 	return fmt.Sprintf("the standby's source is called %s, but the standby cannot take that name: %s", w.Name, w.Why)
 }

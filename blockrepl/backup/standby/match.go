@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -30,7 +31,7 @@ type local struct {
 }
 
 // follows reports whether the volume is a standby of a source in the policy's archive.
-func (l *local) follows(policy *directory.Follow) bool {
+func (l *local) follows(policy *backupmeta.Follow) bool {
 	return l.Standby.IsStandby() && l.Standby.Source.Archive == policy.ID
 }
 
@@ -171,7 +172,7 @@ type pairing struct {
 
 // pair returns the plan for each archived volume that the policy covers. command is set for the operator's follow
 // command, which alone may take standbys away from another running policy.
-func pair(policy *directory.Follow, sources []source, here *site, command bool) (list []pairing) {
+func pair(policy *backupmeta.Follow, sources []source, here *site, command bool) (list []pairing) {
 	paired := map[record.VolumeID]bool{}
 	for _, e := range sources {
 		kin := cmp.Or(here.byFamily[e.Family()], here.bySource[e.Volume])
@@ -192,7 +193,7 @@ func pair(policy *directory.Follow, sources []source, here *site, command bool) 
 
 // pairNew plans a standby for an archived volume that seems to have none. It sets the field wait if a volume without an
 // answering server or without a master might already be that standby.
-func pairNew(policy *directory.Follow, e source, here *site) pairing {
+func pairNew(policy *backupmeta.Follow, e source, here *site) pairing {
 	p := pairing{source: e, action: client.FollowCreates}
 	suspects := []record.VolumeID{e.Family()}
 	for _, v := range slices.Concat(here.metadata.Holders(e.Name), here.metadata.Holders(asideName(e.Name, e.Volume))) {
@@ -230,7 +231,7 @@ func yields(s *writers.Standby, generation int, to record.VolumeID, theirs int) 
 
 // pairKin returns the plan for an archived volume e and the local volume kin of the same family. It returns false if
 // kin is not to follow e.
-func pairKin(policy *directory.Follow, e source, here *site, kin *local, command bool) (pairing, bool) {
+func pairKin(policy *backupmeta.Follow, e source, here *site, kin *local, command bool) (pairing, bool) {
 	p := pairing{source: e, action: client.FollowKeeps, volume: kin}
 	s := kin.Standby
 	_, generation := lineage(kin.ID, s)
@@ -248,7 +249,7 @@ func pairKin(policy *directory.Follow, e source, here *site, kin *local, command
 		p.retarget = true
 		return p, e.Generation() > generation
 	}
-	old, known := here.metadata.Follow(s.Source.Archive)
+	old, known := backupmeta.FollowIn(here.metadata, s.Source.Archive)
 	p.retarget = !kin.follows(policy) // the same source under another policy means that the archive has a new address
 	return p, !p.retarget || !policy.Stopped && (known && old.Stopped || command && wanted)
 }

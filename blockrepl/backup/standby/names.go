@@ -6,8 +6,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -19,7 +19,7 @@ func asideName(name string, id record.VolumeID) string { return fmt.Sprintf("%.5
 
 // naming lists the standbys that a follow policy requires, and their names.
 type naming struct {
-	wishes []directory.Wish // one for each source that should have a standby, sorted by name
+	wishes []backupmeta.Wish // one for each source that should have a standby, sorted by name
 	// spare holds the standbys that are not entitled to a source's name, although their source was not removed: it was
 	// replaced, or has another standby.
 	spare []record.VolumeID
@@ -29,7 +29,7 @@ type naming struct {
 }
 
 // wishesOfArchive returns the standbys and names that the policy requires, according to the archive's catalog.
-func wishesOfArchive(policy *directory.Follow, sources []source, pairings []pairing, here *site) naming {
+func wishesOfArchive(policy *backupmeta.Follow, sources []source, pairings []pairing, here *site) naming {
 	var n naming
 	known := map[record.VolumeID]bool{}
 	paired := map[record.VolumeID]bool{}
@@ -41,17 +41,17 @@ func wishesOfArchive(policy *directory.Follow, sources []source, pairings []pair
 		l := p.volume
 		switch {
 		case p.action == client.FollowCreates:
-			w := directory.Wish{Name: e.Name, Source: e.Volume}
-			if i := slices.IndexFunc(policy.Findings.Unmet, func(w directory.Wish) bool { return w.Source == e.Volume && here.isSilent(w.Standby) }); i >= 0 {
+			w := backupmeta.Wish{Name: e.Name, Source: e.Volume}
+			if i := slices.IndexFunc(policy.Findings.Unmet, func(w backupmeta.Wish) bool { return w.Source == e.Volume && here.isSilent(w.Standby) }); i >= 0 {
 				w.Standby = policy.Findings.Unmet[i].Standby
 			}
 			n.wishes = append(n.wishes, w)
 		case !l.follows(policy):
 		// Under a stopped policy, keep a name that the operator may have given the standby.
 		case e.named && policy.Stopped && l.Standby.Source.Name == e.Name:
-			paired[l.ID], n.wishes = true, append(n.wishes, directory.Wish{Name: l.Name, Source: e.Volume, Standby: l.ID})
+			paired[l.ID], n.wishes = true, append(n.wishes, backupmeta.Wish{Name: l.Name, Source: e.Volume, Standby: l.ID})
 		case e.named:
-			paired[l.ID], n.wishes = true, append(n.wishes, directory.Wish{Name: e.Name, Source: e.Volume, Standby: l.ID})
+			paired[l.ID], n.wishes = true, append(n.wishes, backupmeta.Wish{Name: e.Name, Source: e.Volume, Standby: l.ID})
 		case !e.Removed.IsZero():
 			paired[l.ID] = true
 		}
@@ -71,12 +71,12 @@ func wishesOfArchive(policy *directory.Follow, sources []source, pairings []pair
 // wishesAsFound returns the required standbys and names when the archive cannot be read. It assumes that each standby
 // has the right name, unless the policy's stored findings or the standby's own state give another. renamed holds newer
 // names of sources, by standby.
-func wishesAsFound(policy *directory.Follow, here *site, renamed map[record.VolumeID]string) naming {
+func wishesAsFound(policy *backupmeta.Follow, here *site, renamed map[record.VolumeID]string) naming {
 	var n naming
 	for i := range here.locals {
 		l := &here.locals[i]
 		if name := renamed[l.ID]; l.follows(policy) && name != "" {
-			n.wishes = append(n.wishes, directory.Wish{Name: name, Source: l.Standby.Source.Volume, Standby: l.ID})
+			n.wishes = append(n.wishes, backupmeta.Wish{Name: name, Source: l.Standby.Source.Volume, Standby: l.ID})
 		} else if l.follows(policy) {
 			n.addAsFound(policy, l, here)
 		}
@@ -100,18 +100,18 @@ func wishesAsFound(policy *directory.Follow, here *site, renamed map[record.Volu
 
 // addAsFound adds the standby l to n without the archive's help. The wanted name comes from the policy's stored
 // findings, or else from l's own state.
-func (n *naming) addAsFound(policy *directory.Follow, l *local, here *site) {
+func (n *naming) addAsFound(policy *backupmeta.Follow, l *local, here *site) {
 	from := l.Standby.Source
 	switch {
 	case from.Removed:
 	case here.isSecond(l) || slices.Contains(policy.Findings.Spare, l.ID):
 		n.spare = append(n.spare, l.ID)
 	default:
-		w := directory.Wish{Name: l.Name, Source: from.Volume, Standby: l.ID}
+		w := backupmeta.Wish{Name: l.Name, Source: from.Volume, Standby: l.ID}
 		if l.Name == from.Name { // if they differ, the acting server has renamed the standby since, and may know a newer name
 			w.Name = cmp.Or(from.Renamed, l.Name)
 		}
-		if i := slices.IndexFunc(policy.Findings.Unmet, func(u directory.Wish) bool { return u.Standby == l.ID || u.Source == from.Volume }); i >= 0 {
+		if i := slices.IndexFunc(policy.Findings.Unmet, func(u backupmeta.Wish) bool { return u.Standby == l.ID || u.Source == from.Volume }); i >= 0 {
 			w.Name = cmp.Or(policy.Findings.Unmet[i].Name, w.Name)
 		}
 		n.wishes = append(n.wishes, w)
@@ -119,7 +119,7 @@ func (n *naming) addAsFound(policy *directory.Follow, l *local, here *site) {
 }
 
 func (n naming) sorted() naming {
-	slices.SortFunc(n.wishes, func(a, b directory.Wish) int {
+	slices.SortFunc(n.wishes, func(a, b backupmeta.Wish) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), slices.Compare(a.Source[:], b.Source[:]))
 	})
 	slices.SortFunc(n.spare, func(a, b record.VolumeID) int { return slices.Compare(a[:], b[:]) })
@@ -128,8 +128,8 @@ func (n naming) sorted() naming {
 
 // claims groups the wishes by the name that they ask for. If several sources have the same name, no standby is renamed
 // to it.
-func (n *naming) claims() map[string][]directory.Wish {
-	all := map[string][]directory.Wish{}
+func (n *naming) claims() map[string][]backupmeta.Wish {
+	all := map[string][]backupmeta.Wish{}
 	for _, w := range n.wishes {
 		if w.Name != "" {
 			all[w.Name] = append(all[w.Name], w)
@@ -205,7 +205,7 @@ func (y *layout) reserve(e source) string {
 
 // planRenames returns the layout in which each standby has its source's name if that is possible, and no standby has the
 // name of another source. It breaks a cycle by moving one standby aside first.
-func (n *naming) planRenames(policy *directory.Follow, here *site) *layout {
+func (n *naming) planRenames(policy *backupmeta.Follow, here *site) *layout {
 	y := newLayout(here)
 	claims := n.claims()
 	wanted := map[record.VolumeID]string{}
@@ -243,8 +243,8 @@ func (n *naming) planRenames(policy *directory.Follow, here *site) *layout {
 
 // findings lists the sources that have no standby under their name in the layout y, each with a reason, and the spare
 // standbys. why holds the failures of renames and creations, by standby or else by source.
-func (n *naming) findings(policy *directory.Follow, y *layout, why map[record.VolumeID]string) directory.Findings {
-	found := directory.Findings{Spare: n.spare, Omitted: n.omitted}
+func (n *naming) findings(policy *backupmeta.Follow, y *layout, why map[record.VolumeID]string) backupmeta.Findings {
+	found := backupmeta.Findings{Spare: n.spare, Omitted: n.omitted}
 	claims := n.claims()
 	earlier := map[record.VolumeID]string{}
 	for _, w := range policy.Findings.Unmet {
@@ -278,7 +278,7 @@ const (
 )
 
 // whyHeld returns the message for a standby that cannot take name because the volume holder occupies it.
-func (y *layout) whyHeld(name string, holder record.VolumeID, policy *directory.Follow) string {
+func (y *layout) whyHeld(name string, holder record.VolumeID, policy *backupmeta.Follow) string {
 	v, _ := y.here.metadata.Volume(holder)
 	if slices.Contains(v.Also, name) {
 		return fmt.Sprintf("clients still use that name for volume %s; detach them", v.Name)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -27,7 +28,7 @@ func standbyOf(id, source byte, name string) local {
 
 // The sources permute their names. Some are removed, and some names belong to the cluster's own volumes.
 func TestRenamesReachEveryFreeNameAndThenRest(t *testing.T) {
-	policy := &directory.Follow{ID: "order"}
+	policy := &backupmeta.Follow{ID: "order"}
 	for seed := range uint64(500) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		have, want := rng.Perm(8), rng.Perm(8)
@@ -41,7 +42,7 @@ func TestRenamesReachEveryFreeNameAndThenRest(t *testing.T) {
 				l.Standby, own[l.Name] = nil, true
 			case 1: // its source was removed
 			default:
-				n.wishes = append(n.wishes, directory.Wish{Name: fmt.Sprint("v", want[i]), Source: l.Standby.Source.Volume, Standby: l.ID})
+				n.wishes = append(n.wishes, backupmeta.Wish{Name: fmt.Sprint("v", want[i]), Source: l.Standby.Source.Volume, Standby: l.ID})
 			}
 			locals = append(locals, l)
 		}
@@ -55,7 +56,7 @@ func TestRenamesReachEveryFreeNameAndThenRest(t *testing.T) {
 		after := n.planRenames(policy, siteOf(locals))
 		unmet := n.findings(policy, after, nil).Unmet
 		for _, w := range n.wishes {
-			listed := slices.ContainsFunc(unmet, func(u directory.Wish) bool { return u.Standby == w.Standby })
+			listed := slices.ContainsFunc(unmet, func(u backupmeta.Wish) bool { return u.Standby == w.Standby })
 			if named := locals[w.Standby[0]-1].Name == w.Name; named == own[w.Name] || listed == named {
 				t.Fatalf("seed %d: %+v: has the name: %t, listed: %t", seed, w, named, listed)
 			}
@@ -70,7 +71,7 @@ func TestRenamesReachEveryFreeNameAndThenRest(t *testing.T) {
 func TestSecondStandbyOfASourceIsSpare(t *testing.T) {
 	first, second := standbyOf(1, 9, "db"), standbyOf(2, 9, "db-09010000")
 	first.Standby.Source.Name = "db"
-	n := wishesAsFound(&directory.Follow{ID: "order"}, siteOf([]local{first, second}), nil)
+	n := wishesAsFound(&backupmeta.Follow{ID: "order"}, siteOf([]local{first, second}), nil)
 	if len(n.wishes) != 1 || n.wishes[0].Standby != first.ID || !slices.Equal(n.spare, []record.VolumeID{second.ID}) {
 		t.Errorf("got %+v", n)
 	}
@@ -80,17 +81,17 @@ func TestNameThatAFollowerHasSeenUndoesNoLaterRename(t *testing.T) {
 	for has, want := range map[string]string{"live": "tmp", "test": "test"} {
 		l := standbyOf(1, 9, has)
 		l.Standby.Source.Name, l.Standby.Source.Renamed = "live", "tmp"
-		if n := wishesAsFound(&directory.Follow{ID: "order"}, siteOf([]local{l}), nil); n.wishes[0].Name != want {
+		if n := wishesAsFound(&backupmeta.Follow{ID: "order"}, siteOf([]local{l}), nil); n.wishes[0].Name != want {
 			t.Errorf("the standby %s: got %+v, want the name %s", has, n.wishes, want)
 		}
 	}
 }
 
 func TestFindingsFitThePolicyAndNeverUndoIt(t *testing.T) {
-	policy := directory.Follow{ID: "order", Version: 1, URL: "file:///a"}
-	var found directory.Findings
+	policy := backupmeta.Follow{ID: "order", Version: 1, URL: "file:///a"}
+	var found backupmeta.Findings
 	for i := range 1000 {
-		found.Unmet = append(found.Unmet, directory.Wish{Name: fmt.Sprint("v", i), Why: strings.Repeat("<", 1000)})
+		found.Unmet = append(found.Unmet, backupmeta.Wish{Name: fmt.Sprint("v", i), Why: strings.Repeat("<", 1000)})
 		found.Spare = append(found.Spare, record.VolumeID{})
 	}
 	full, changed := policy.WithFindings(found)
@@ -100,12 +101,12 @@ func TestFindingsFitThePolicyAndNeverUndoIt(t *testing.T) {
 	if _, changed := full.WithFindings(found); changed {
 		t.Error("the same findings are a change")
 	}
-	cleared, _ := full.WithFindings(directory.Findings{})
-	if got := directory.As[directory.Follow](full.Entry().Merge(cleared.Entry())); len(got.Findings.Unmet) > 0 || cleared.Entry().Overtakes(policy.Entry()) {
+	cleared, _ := full.WithFindings(backupmeta.Findings{})
+	if got := directory.As[backupmeta.Follow](full.Entry().Merge(cleared.Entry())); len(got.Findings.Unmet) > 0 || cleared.Entry().Overtakes(policy.Entry()) {
 		t.Error("newer findings lose, or count as another command")
 	}
 	policy.Version, policy.Stopped = 2, true
-	if !directory.As[directory.Follow](full.Entry().Merge(policy.Entry())).Stopped {
+	if !directory.As[backupmeta.Follow](full.Entry().Merge(policy.Entry())).Stopped {
 		t.Error("findings have undone the operator's change")
 	}
 }

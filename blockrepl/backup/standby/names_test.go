@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -428,7 +429,7 @@ func TestStandbysFollowTheArchiveToANewAddress(t *testing.T) {
 		}
 		b.awaitFollowed(a, "db")
 		b.want("db", "", row(2))
-		for _, policy := range b.Servers[0].Directory().Metadata().Follows() {
+		for _, policy := range backupmeta.Follows(b.Servers[0].Directory().Metadata()) {
 			if policy.Stopped == (policy.URL == url) {
 				w.t.Errorf("order: %+v", policy)
 			}

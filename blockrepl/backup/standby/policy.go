@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
@@ -37,8 +38,8 @@ var (
 )
 
 type probeRequest struct {
-	Policy directory.Follow `json:"order"`
-	Volume record.VolumeID  `json:"volume,omitzero"`
+	Policy backupmeta.Follow `json:"order"`
+	Volume record.VolumeID   `json:"volume,omitzero"`
 }
 
 // Follow starts, changes or stops the following of an archive.
@@ -80,7 +81,7 @@ func (s *Service) setPolicy(ctx context.Context, q client.FollowRequest) (r clie
 		}
 		return r, err
 	}
-	policy := directory.Follow{URL: q.URL, KeyFile: q.Key, Patterns: q.Patterns, Copies: q.Copies}
+	policy := backupmeta.Follow{URL: q.URL, KeyFile: q.Key, Patterns: q.Patterns, Copies: q.Copies}
 	p, err := s.open(&policy)
 	if err != nil {
 		return r, err
@@ -108,7 +109,7 @@ func (s *Service) setPolicy(ctx context.Context, q client.FollowRequest) (r clie
 	if r.Warnings, err = s.leaveOldAddresses(ctx, first); err != nil {
 		return r, fmt.Errorf("%w: %s is followed, but so is its old address: %w; repeat the command", replica.ErrIncomplete, p.store, err)
 	}
-	var found directory.Findings
+	var found backupmeta.Findings
 	r.Volumes, found = first.run(ctx)
 	for _, w := range found.Unmet {
 		if i := slices.IndexFunc(r.Volumes, func(v client.FollowedVolume) bool { return v.SourceUUID == w.Source.String() }); i >= 0 && !w.Standby.IsZero() {
@@ -129,7 +130,7 @@ func (s *Service) leaveOldAddresses(ctx context.Context, p *pass) (lines []strin
 			moves[x.volume.ID] = true
 		}
 	}
-	for _, old := range p.here.metadata.Follows() {
+	for _, old := range backupmeta.Follows(p.here.metadata) {
 		var moved, staying []string
 		shares := false // the new archive has the source of one of the old policy's standbys
 		for _, l := range p.here.locals {
@@ -160,7 +161,7 @@ func (s *Service) leaveOldAddresses(ctx context.Context, p *pass) (lines []strin
 }
 
 // followCommand returns the command line with which the operator would set this policy again.
-func followCommand(policy *directory.Follow) string {
+func followCommand(policy *backupmeta.Follow) string {
 	words := append([]string{"blockrepl", "backup", "follow", policy.URL}, policy.Patterns...)
 	if policy.KeyFile != "" {
 		words = append(words, "--key", policy.KeyFile)
@@ -181,7 +182,7 @@ func (s *Service) followOwnArchiveCommand() string {
 	if err != nil { // the archive was removed from the configuration since
 		return "blockrepl backup follow URL"
 	}
-	return followCommand(&directory.Follow{URL: own.String()})
+	return followCommand(&backupmeta.Follow{URL: own.String()})
 }
 
 // firstOf returns the text of the first of several joined errors.
@@ -192,7 +193,7 @@ func firstOf(err error) string {
 }
 
 // probeAll has every server read the archive, since any may become the master of a standby.
-func (s *Service) probeAll(ctx context.Context, policy *directory.Follow, c *archive.Catalog) error {
+func (s *Service) probeAll(ctx context.Context, policy *backupmeta.Follow, c *archive.Catalog) error {
 	q := probeRequest{Policy: *policy}
 	if len(c.Entries) > 0 {
 		q.Volume = c.Entries[0].Volume
@@ -215,11 +216,11 @@ func (s *Service) probe(ctx context.Context, q probeRequest) (relay.None, error)
 }
 
 // store stores a follow policy on a majority of the servers, and sets its version. The earlier findings are kept.
-func (s *Service) store(ctx context.Context, policy *directory.Follow, q *client.FollowRequest) (err error) {
+func (s *Service) store(ctx context.Context, policy *backupmeta.Follow, q *client.FollowRequest) (err error) {
 	if err := policy.Entry().Check(); err != nil {
 		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
-	policy.Version, err = s.changePolicy(ctx, policy.ID, q, func(was directory.Follow) directory.Follow {
+	policy.Version, err = s.changePolicy(ctx, policy.ID, q, func(was backupmeta.Follow) backupmeta.Follow {
 		*policy, _ = policy.WithFindings(was.Findings)
 		return *policy
 	})
@@ -229,7 +230,7 @@ func (s *Service) store(ctx context.Context, policy *directory.Follow, q *client
 // stopPolicy stops a policy. It stores even one that is stopped already, because an earlier command may have reached only
 // a minority.
 func (s *Service) stopPolicy(ctx context.Context, id string, q *client.FollowRequest) error {
-	_, err := s.changePolicy(ctx, id, q, func(policy directory.Follow) directory.Follow {
+	_, err := s.changePolicy(ctx, id, q, func(policy backupmeta.Follow) backupmeta.Follow {
 		policy.Stopped = true
 		policy, _ = policy.WithFindings(policy.Findings) // the entry must still fit
 		return policy
@@ -238,17 +239,17 @@ func (s *Service) stopPolicy(ctx context.Context, id string, q *client.FollowReq
 }
 
 // changePolicy replaces the newest policy with that id by the one that derive makes of it, and returns the new version.
-func (s *Service) changePolicy(ctx context.Context, id string, q *client.FollowRequest, derive func(was directory.Follow) directory.Follow) (version uint64, err error) {
+func (s *Service) changePolicy(ctx context.Context, id string, q *client.FollowRequest, derive func(was backupmeta.Follow) backupmeta.Follow) (version uint64, err error) {
 	d := s.server.Directory()
-	if err := d.Refresh(ctx, []directory.Key{directory.FollowKey(id)}); err != nil && !q.NoMajority {
+	if err := d.Refresh(ctx, []directory.Key{backupmeta.FollowKey(id)}); err != nil && !q.NoMajority {
 		return 0, fmt.Errorf("%w: %w", replica.ErrRefused, err)
 	}
 	if q.DryRun {
 		return 0, nil
 	}
-	register := dirsync.Register[directory.Follow]{Directory: d, Force: q.NoMajority}
-	return register.Change(ctx, func(t *directory.Metadata) (directory.Follow, error) {
-		was, _ := t.Follow(id)
+	register := dirsync.Register[backupmeta.Follow]{Directory: d, Force: q.NoMajority}
+	return register.Change(ctx, func(t *directory.Metadata) (backupmeta.Follow, error) {
+		was, _ := backupmeta.FollowIn(t, id)
 		return derive(was), nil
 	})
 }
@@ -256,10 +257,10 @@ func (s *Service) changePolicy(ctx context.Context, id string, q *client.FollowR
 // stop stops following the archive that q names, or all archives if it names none. It returns their URLs.
 func (s *Service) stop(ctx context.Context, q *client.FollowRequest) (stopped []string, err error) {
 	id := ""
-	if p, err := s.open(&directory.Follow{URL: q.URL}); err == nil {
+	if p, err := s.open(&backupmeta.Follow{URL: q.URL}); err == nil {
 		id = p.id()
 	}
-	for _, policy := range s.server.Directory().Metadata().Follows() {
+	for _, policy := range backupmeta.Follows(s.server.Directory().Metadata()) {
 		if q.URL != "" && policy.URL != q.URL && policy.ID != id {
 			continue
 		}
@@ -274,7 +275,7 @@ func (s *Service) stop(ctx context.Context, q *client.FollowRequest) (stopped []
 
 // warnings lists where the follow command may fall short of the operator's expectation: a damaged archive, a pattern
 // without a match, or a volume that stays superseded.
-func (s *Service) warnings(ctx context.Context, policy *directory.Follow, c *archive.Catalog, r *client.FollowReport) (list []string) {
+func (s *Service) warnings(ctx context.Context, policy *backupmeta.Follow, c *archive.Catalog, r *client.FollowReport) (list []string) {
 	if c.Damage != nil {
 		list = append(list, fmt.Sprintf("a part of the archive cannot be read: %v", firstOf(c.Damage)))
 	}

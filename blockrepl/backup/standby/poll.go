@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -82,7 +83,7 @@ func atMaster[Request, Report any](ctx context.Context, s *Service, rt relay.Rou
 type catalog struct {
 	*archive.Catalog
 	// unreadable holds a finding, without a name, for each archived volume that is too damaged to be listed.
-	unreadable []directory.Wish
+	unreadable []backupmeta.Wish
 	// undescribed holds the activated standbys whose description is missing, so that they look like new volumes.
 	undescribed     []record.VolumeID
 	digest, version uint64    // the digest of the store's listings, and the policy's version, when the catalog was read
@@ -132,7 +133,7 @@ type reading struct {
 }
 
 // readCatalog returns the catalog of a policy's archive, from the cache if the archive has not changed.
-func (s *Service) readCatalog(ctx context.Context, policy *directory.Follow, how reading) (*catalog, error) {
+func (s *Service) readCatalog(ctx context.Context, policy *backupmeta.Follow, how reading) (*catalog, error) {
 	p, err := s.open(policy)
 	if err != nil {
 		return nil, err
@@ -192,7 +193,7 @@ func (p place) readCatalog(ctx context.Context) (c *catalog, err error) {
 	}
 	for _, id := range slices.SortedFunc(maps.Keys(c.Unreadable), func(a, b record.VolumeID) int { return slices.Compare(a[:], b[:]) }) {
 		c.damaged = true
-		c.unreadable = append(c.unreadable, directory.Wish{Source: id, Why: "it cannot be read: " + firstOf(c.Unreadable[id])})
+		c.unreadable = append(c.unreadable, backupmeta.Wish{Source: id, Why: "it cannot be read: " + firstOf(c.Unreadable[id])})
 	}
 	c.undescribed, err = p.undescribedSuccessors(ctx, c.Catalog)
 	return c, err

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -98,7 +99,7 @@ func (p *pass) carryOut(ctx context.Context, x *pairing, r *client.FollowedVolum
 
 // create creates a standby for the source from. The volume's first roster (membership) already marks it as a standby,
 // so no client can ever attach in between.
-func (s *Service) create(ctx context.Context, policy *directory.Follow, from source, first *writers.Standby, q *client.FollowRequest, r *client.FollowedVolume) error {
+func (s *Service) create(ctx context.Context, policy *backupmeta.Follow, from source, first *writers.Standby, q *client.FollowRequest, r *client.FollowedVolume) error {
 	dataBytes := sync.OnceValue(func() int64 { return s.dataBytesOf(ctx, policy, from) })
 	// plan prefers servers with space for the whole size. Otherwise the source's data must fit.
 	plan := func(o *volume.Options) error {

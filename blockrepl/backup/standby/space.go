@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -28,7 +29,7 @@ const (
 
 // dataBytesOf returns the bytes of data in the source's newest base (full backup), and at least 1. It returns 1 after
 // an error, because the space is checked again before the standby copies anything.
-func (s *Service) dataBytesOf(ctx context.Context, policy *directory.Follow, from source) int64 {
+func (s *Service) dataBytesOf(ctx context.Context, policy *backupmeta.Follow, from source) int64 {
 	p, err := s.open(policy)
 	if err != nil {
 		return 1

@@ -47,10 +47,10 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -146,7 +146,7 @@ func (p place) id() string {
 // open opens the archive of a follow policy, or the server's own archive for the zero policy. Calls to the store give
 // up soon, because the jobs repeat them, and an activation must not wait for a store that is gone. The key is read each
 // time, so that the operator can correct the key file.
-func (s *Service) open(o *directory.Follow) (p place, err error) {
+func (s *Service) open(o *backupmeta.Follow) (p place, err error) {
 	at := client.ArchivePlace{URL: o.URL, Key: o.KeyFile}
 	if own, _, err := s.server.OpenArchive(client.ArchivePlace{}); err == nil && own.String() == o.URL {
 		at.URL = "" // o.URL is the server's own archive as `backup status` prints it, so use the configured credentials
@@ -167,7 +167,7 @@ func (s *Service) open(o *directory.Follow) (p place, err error) {
 }
 
 // keyOf returns the key for a policy's archive, which defaults to the key of the server's own archive.
-func (s *Service) keyOf(o *directory.Follow) (archive.Key, error) {
+func (s *Service) keyOf(o *backupmeta.Follow) (archive.Key, error) {
 	if own := s.server.Uploader().Options(); o.KeyFile == "" && own != nil {
 		return own.Key, nil
 	}
@@ -175,8 +175,8 @@ func (s *Service) keyOf(o *directory.Follow) (archive.Key, error) {
 }
 
 // policyOf returns the follow policy that names a standby's archive.
-func (s *Service) policyOf(state *writers.Standby) (*directory.Follow, error) {
-	o, ok := s.server.Directory().Metadata().Follow(state.Source.Archive)
+func (s *Service) policyOf(state *writers.Standby) (*backupmeta.Follow, error) {
+	o, ok := backupmeta.FollowIn(s.server.Directory().Metadata(), state.Source.Archive)
 	if !ok {
 		return nil, fmt.Errorf("server %s does not know which archive to follow; repeat `blockrepl backup follow URL`", s.server.ID())
 	}

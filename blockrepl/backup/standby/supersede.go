@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
-	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -76,7 +76,7 @@ func (found *successors) update(ctx context.Context, s *Service, p place) {
 }
 
 func (s *Service) findSuccessors(ctx context.Context) error {
-	p, err := s.open(&directory.Follow{})
+	p, err := s.open(&backupmeta.Follow{})
 	if err != nil || !slices.ContainsFunc(s.server.Volumes(), func(v *volume.Volume) bool { return v.State().HasCopy && !v.Standby().IsStandby() }) {
 		return nil // there is no archive, or no volume that could be superseded
 	}

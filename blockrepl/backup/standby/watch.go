@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
-	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
@@ -58,7 +58,7 @@ func (all *watches) of(policy string) *watch {
 
 // keep returns the watch for the policy o, whose archive is open at p. It makes a new watch if the address or the key
 // has changed. The watch of a policy that is not stored yet is not cached.
-func (all *watches) keep(o *directory.Follow, url string, p place) *watch {
+func (all *watches) keep(o *backupmeta.Follow, url string, p place) *watch {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	w := all.byPolicy[o.ID]

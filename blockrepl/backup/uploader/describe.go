@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 )
 
 // Comes from: a job of its own, so that a backlog of records does not delay it. Does: keeps the volume's description
@@ -65,11 +66,11 @@ func (a *Archiver) own(ctx context.Context) (d archive.Description, ok bool) {
 	project, _ := metadata.ProjectOfName(cmp.Or(entry.Name, d.Name))
 	d.ProjectID = project.ID
 	d.Project = project.Name
-	d.Share = metadata.DormantShare(a.v.UUID())
-	if share, ok := metadata.Share(a.v.UUID()); ok {
+	d.Share = sharemeta.DormantIn(metadata, a.v.UUID())
+	if share, ok := sharemeta.ServableIn(metadata, a.v.UUID()); ok {
 		d.Share = &share.Share
 	}
-	d.StateVersion.Share = metadata.ShareEntry(a.v.UUID()).Version.Number
+	d.StateVersion.Share = sharemeta.EntryIn(metadata, a.v.UUID()).Version.Number
 	for _, s := range a.namedSnapshots() {
 		d.Snapshots = append(d.Snapshots, s.Snapshot)
 	}

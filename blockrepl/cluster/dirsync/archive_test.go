@@ -4,15 +4,16 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 )
 
-func archiveAt(url string) directory.Archive {
-	return directory.Archive{Values: map[string]string{"url": url}, Address: url}
+func archiveAt(url string) backupmeta.Archive {
+	return backupmeta.Archive{Values: map[string]string{"url": url}, Address: url}
 }
 
-func (n *node) replaceArchive(was *directory.Archive, next directory.Archive) (uint64, error) {
-	return Register[directory.Archive]{Directory: n.Directory}.Replace(n.w.t.Context(), *was, next)
+func (n *node) replaceArchive(was *backupmeta.Archive, next backupmeta.Archive) (uint64, error) {
+	return Register[backupmeta.Archive]{Directory: n.Directory}.Replace(n.w.t.Context(), *was, next)
 }
 
 func TestArchiveSettingOfAMinorityNeverDisplacesALaterCommand(t *testing.T) {
@@ -20,21 +21,21 @@ func TestArchiveSettingOfAMinorityNeverDisplacesALaterCommand(t *testing.T) {
 		a := w.nodes[0]
 		b := w.nodes[1]
 		// The new setting of a reaches no other server, neither by the command nor by a later fetch.
-		a.loses.Store(new(func(*Request) bool { return a.Metadata().Archive().IsSet() }))
-		if _, err := a.replaceArchive(a.Metadata().Archive(), archiveAt("file:///the-longer-one")); err == nil {
+		a.loses.Store(new(func(*Request) bool { return backupmeta.ArchiveIn(a.Metadata()).IsSet() }))
+		if _, err := a.replaceArchive(backupmeta.ArchiveIn(a.Metadata()), archiveAt("file:///the-longer-one")); err == nil {
 			t.Error("the command has succeeded without a majority")
 		}
 		a.connect(false, w.nodes...)
-		if err := b.Refresh(w.t.Context(), []directory.Key{directory.ArchiveKey}); err != nil { // as the command does
+		if err := b.Refresh(w.t.Context(), []directory.Key{backupmeta.ArchiveKey}); err != nil { // as the command does
 			t.Fatal(err)
 		}
-		if _, err := b.replaceArchive(b.Metadata().Archive(), archiveAt("file:///b")); err != nil {
+		if _, err := b.replaceArchive(backupmeta.ArchiveIn(b.Metadata()), archiveAt("file:///b")); err != nil {
 			t.Fatal(err)
 		}
 		a.loses.Store(nil)
 		a.connect(true, w.nodes...)
 		for _, n := range w.nodes {
-			if got := n.Metadata().Archive(); got.Address != "file:///b" {
+			if got := backupmeta.ArchiveIn(n.Metadata()); got.Address != "file:///b" {
 				t.Errorf("%s has %+v", n.id, got)
 			}
 		}
@@ -43,12 +44,12 @@ func TestArchiveSettingOfAMinorityNeverDisplacesALaterCommand(t *testing.T) {
 
 func TestArchiveSettingIsNotChangedFromAnOutdatedOne(t *testing.T) {
 	inWorld(t, 3, func(w *world) {
-		was := w.nodes[0].Metadata().Archive()
+		was := backupmeta.ArchiveIn(w.nodes[0].Metadata())
 		if _, err := w.nodes[1].replaceArchive(was, archiveAt("file:///b")); err != nil {
 			t.Fatal(err)
 		}
 		_, err := w.nodes[0].replaceArchive(was, archiveAt("file:///a"))
-		if got := w.nodes[0].Metadata().Archive(); !errors.Is(err, ErrOvertaken) || errors.Is(err, ErrStored) || got.Address != "file:///b" {
+		if got := backupmeta.ArchiveIn(w.nodes[0].Metadata()); !errors.Is(err, ErrOvertaken) || errors.Is(err, ErrStored) || got.Address != "file:///b" {
 			t.Errorf("got %v and %+v", err, got)
 		}
 	})

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -15,7 +16,7 @@ func removedOnce(change uint64, state directory.VolumeState) directory.Entry {
 
 func TestAbsentServerBringsNoDeletedEntryBack(t *testing.T) {
 	row := func(row int, run uint64) directory.Entry {
-		return directory.Restore{Row: row, Run: run, Job: "1", Body: []byte("{}")}.Entry()
+		return backupmeta.Restore{Row: row, Run: run, Job: "1", Body: []byte("{}")}.Entry()
 	}
 	for name, c := range map[string]struct{ entry, keeps, deletes directory.Entry }{
 		"share":       {samples()["share"].entry(3, 0), removedOnce(1, directory.Removed), removedOnce(1, directory.Gone)},

@@ -17,6 +17,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -351,7 +352,7 @@ func TestStoredArchiveSettingIsRead(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := metadata.Archive(); got.Version != 2 || got.Values["keep"] != "720h" || got.Values["url"] != "file:///mnt/backup" ||
+	if got := backupmeta.ArchiveIn(metadata); got.Version != 2 || got.Values["keep"] != "720h" || got.Values["url"] != "file:///mnt/backup" ||
 		got.Address != "file:///mnt/backup" || got.Fingerprint != "0123456789abcdef" || got.Token != 7 || got.Promised != (directory.Ballot{Number: 3, Token: 9}) {
 		t.Errorf("got %+v", got)
 	}

@@ -5,13 +5,15 @@ import (
 	"reflect"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 )
 
 func TestNewKindsOfEntriesAreHiddenFromServersOf040(t *testing.T) {
-	entries := []directory.Entry{directory.Follow{ID: "1", URL: "file:///a"}.Entry(), directory.Restore{Job: "1", Body: json.RawMessage("{}")}.Entry(),
-		directory.Archive{Version: 1}.Entry(), directory.ProjectList{Projects: []directory.Project{shop}}.Entry(),
-		directory.Share{Pending: true}.Entry()}
+	entries := []directory.Entry{backupmeta.Follow{ID: "1", URL: "file:///a"}.Entry(), backupmeta.Restore{Job: "1", Body: json.RawMessage("{}")}.Entry(),
+		backupmeta.Archive{Version: 1}.Entry(), directory.ProjectList{Projects: []directory.Project{shop}}.Entry(),
+		sharemeta.Share{Pending: true}.Entry()}
 	for _, sent := range []any{&Request{Entries: entries, Durable: true}, &Reply{Entries: entries, Counts: true}} {
 		text, err := json.Marshal(sent)
 		if err != nil {

@@ -15,7 +15,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -77,18 +79,18 @@ func samples() map[string]sample {
 		"projects": sampleOf(func(_ uint64, c int) directory.ProjectList {
 			return directory.ProjectList{Projects: []directory.Project{{ID: shop.ID, Name: word(c), Patterns: shop.Patterns}}}
 		}),
-		"archive": sampleOf(func(_ uint64, c int) directory.Archive { return archiveAt(word(c)) }),
-		"follow": sampleOf(func(_ uint64, c int) directory.Follow {
-			return directory.Follow{ID: "x", URL: word(c), Stopped: c > 0}
+		"archive": sampleOf(func(_ uint64, c int) backupmeta.Archive { return archiveAt(word(c)) }),
+		"follow": sampleOf(func(_ uint64, c int) backupmeta.Follow {
+			return backupmeta.Follow{ID: "x", URL: word(c), Stopped: c > 0}
 		}),
-		"restore": sampleOf(func(v uint64, c int) directory.Restore {
-			return directory.Restore{Job: "1", Version: v, Body: directory.Encode(word(c))}
+		"restore": sampleOf(func(v uint64, c int) backupmeta.Restore {
+			return backupmeta.Restore{Job: "1", Version: v, Body: directory.Encode(word(c))}
 		}),
-		"share": sampleOf(func(_ uint64, c int) directory.Share {
-			return directory.Share{Volume: id, Definition: &directory.ShareDefinition{Serial: word(c)}}
+		"share": sampleOf(func(_ uint64, c int) sharemeta.Share {
+			return sharemeta.Share{Volume: id, Definition: &sharemeta.ShareDefinition{Serial: word(c)}}
 		}),
-		"share_state": sampleOf(func(v uint64, c int) directory.ShareState {
-			return directory.ShareState{Volume: id, Number: v, Data: []byte(word(c))}
+		"share_state": sampleOf(func(v uint64, c int) sharemeta.ShareState {
+			return sharemeta.ShareState{Volume: id, Number: v, Data: []byte(word(c))}
 		}),
 	}
 }

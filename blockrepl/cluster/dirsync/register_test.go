@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 )
@@ -14,13 +15,13 @@ func promise[T any](n *node, setting T) (*Round[T], error) {
 
 func TestChangeBuildsOnWhatAServerOf050StoredWithoutAPromise(t *testing.T) {
 	inWorld(t, 3, func(w *world) {
-		old := directory.Follow{ID: "x", URL: "u", Version: 5, Copies: 2}
+		old := backupmeta.Follow{ID: "x", URL: "u", Version: 5, Copies: 2}
 		for _, n := range w.nodes[1:] {
 			w.must(n.Merge(n.id, []directory.Entry{old.Entry()}))
 		}
-		_, err := Register[directory.Follow]{Directory: w.nodes[0].Directory}.Change(w.t.Context(), func(t *directory.Metadata) (directory.Follow, error) {
-			was, _ := t.Follow("x")
-			return directory.Follow{ID: "x", URL: "u", Copies: was.Copies + 1}, nil
+		_, err := Register[backupmeta.Follow]{Directory: w.nodes[0].Directory}.Change(w.t.Context(), func(t *directory.Metadata) (backupmeta.Follow, error) {
+			was, _ := backupmeta.FollowIn(t, "x")
+			return backupmeta.Follow{ID: "x", URL: "u", Copies: was.Copies + 1}, nil
 		})
 		w.must(err)
 		w.heal(parseEntry(t, `{"follow":{"id":"x","version":6,"url":"u","copies":3}}`))
@@ -29,9 +30,9 @@ func TestChangeBuildsOnWhatAServerOf050StoredWithoutAPromise(t *testing.T) {
 
 func TestSettingIsNotStoredUnderThePromiseForAnother(t *testing.T) {
 	inWorld(t, 1, func(w *world) {
-		round, err := promise(w.nodes[0], directory.Follow{ID: "x"})
+		round, err := promise(w.nodes[0], backupmeta.Follow{ID: "x"})
 		w.must(err)
-		if err := round.Store(w.t.Context(), directory.Follow{ID: "y", URL: "u"}); !errors.Is(err, ErrOvertaken) || w.nodes[0].Metadata().Len() != 1 {
+		if err := round.Store(w.t.Context(), backupmeta.Follow{ID: "y", URL: "u"}); !errors.Is(err, ErrOvertaken) || w.nodes[0].Metadata().Len() != 1 {
 			t.Errorf("got %v and %d entries", err, w.nodes[0].Metadata().Len())
 		}
 	})

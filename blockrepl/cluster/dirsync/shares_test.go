@@ -9,13 +9,14 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 func TestShareOfAnOvertakenCommandIsNotReportedAsStored(t *testing.T) {
 	inWorld(t, 3, func(w *world) {
-		share := directory.Share{Volume: record.VolumeID{1}}
+		share := sharemeta.Share{Volume: record.VolumeID{1}}
 		first, err := promise(w.nodes[0], share)
 		if err != nil {
 			t.Fatal(err)
@@ -26,7 +27,7 @@ func TestShareOfAnOvertakenCommandIsNotReportedAsStored(t *testing.T) {
 		if _, err := promise(w.nodes[1], share); err != nil {
 			t.Fatal(err)
 		}
-		share.Definition = &directory.ShareDefinition{Serial: "1"}
+		share.Definition = &sharemeta.ShareDefinition{Serial: "1"}
 		if err := first.Store(w.t.Context(), share); !errors.Is(err, ErrOvertaken) {
 			t.Errorf("got %v, want that the command was overtaken", err)
 		}
@@ -39,16 +40,16 @@ func TestStoredSharesAreRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	id := record.VolumeID{1}
-	want := []directory.ServableShare{{ID: id, SizeBytes: 1 << 20, Version: 2, Secret: client.ShareSecret{User: "esx", Password: "twelve-chars"},
+	want := []sharemeta.ServableShare{{ID: id, SizeBytes: 1 << 20, Version: 2, Secret: client.ShareSecret{User: "esx", Password: "twelve-chars"},
 		Share: client.Share{Volume: "vm1", VolumeID: id.String(), Serial: "0123456789abcdef0123456789abcdef", Target: "iqn.2026-01.example:vm1", Authenticated: true,
 			ShareSpec: client.ShareSpec{Kind: client.ShareISCSI, Address: netip.MustParsePrefix("10.0.0.201/24"), Initiators: []string{"iqn.2026-01.example:esx"}, BlockSize: 4096}}}}
-	if got := metadata.Shares(); !reflect.DeepEqual(got, want) {
+	if got := sharemeta.AllServable(metadata); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
-	if got := metadata.ShareEntry(record.VolumeID{2}); !got.Pending || got.Definition.Port != 20500 || len(got.Definition.Allow) != 1 {
+	if got := sharemeta.EntryIn(metadata, record.VolumeID{2}); !got.Pending || got.Definition.Port != 20500 || len(got.Definition.Allow) != 1 {
 		t.Errorf("the pending share is %+v", got)
 	}
-	if got := metadata.DormantShares(); len(got) != 1 || got[0].Volume != "restored" || got[0].Kind != client.ShareNFS {
+	if got := sharemeta.AllDormant(metadata); len(got) != 1 || got[0].Volume != "restored" || got[0].Kind != client.ShareNFS {
 		t.Errorf("the dormant shares are %+v", got)
 	}
 }
@@ -58,11 +59,11 @@ func TestStoredStateOfAShareIsRead(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := directory.ShareState{Volume: record.VolumeID{1}, Number: 7, Created: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), Token: 99, Call: 4, Data: []byte("reserved")}
+	want := sharemeta.ShareState{Volume: record.VolumeID{1}, Number: 7, Created: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), Token: 99, Call: 4, Data: []byte("reserved")}
 	if err := want.Epoch.UnmarshalText([]byte("2.b")); err != nil {
 		t.Fatal(err)
 	}
-	if got := metadata.ShareState(want.Volume); !reflect.DeepEqual(got, want) {
+	if got := sharemeta.StateIn(metadata, want.Volume); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	// The unfinished store of an earlier master may have a higher number.

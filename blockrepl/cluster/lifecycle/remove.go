@@ -351,7 +351,7 @@ func (l *Volumes) mayRemove(ctx context.Context, id record.VolumeID, d *director
 	if d.ID.IsZero() || d.State != directory.Living && !d.Pending {
 		return l.errNoLonger(id)
 	}
-	if l.Directory.Metadata().ShareEntry(id).Definition != nil {
+	if l.HasShare != nil && l.HasShare(id) {
 		return fmt.Errorf("%w: volume %s has a share; first type: blockrepl share remove %[2]s", ErrInUse, d.Name)
 	}
 	master := at.Master

@@ -130,6 +130,8 @@ type Options struct {
 	Wall        func() time.Time // for displayed timestamps
 	Logger      *slog.Logger
 	Emit        func(client.StateChange) // must not block
+	// HasShare, unless it is nil, reports whether a share keeps a volume from being removed.
+	HasShare func(record.VolumeID) bool
 }
 
 // Images handles the images whose path is a link to another place, such as one of the server's disks.

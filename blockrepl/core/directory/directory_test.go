@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -26,14 +25,9 @@ func metadataOf(entries ...Entry) *Metadata {
 // randomEntry draws from few values, so that versions tie.
 func randomEntry(r *rand.Rand) Entry {
 	word := func() string { return string(rune('x' + r.IntN(3))) }
-	switch r.IntN(7) {
-	case 5, 6:
-		s := Share{Volume: living(2, "").ID, Promised: Ballot{Number: r.Uint64N(3)}, Version: Ballot{Number: 1 + r.Uint64N(2)}, Pending: r.IntN(2) == 0,
-			Dormant: DormantShare{Version: r.Uint64N(2), Share: &client.Share{Serial: word()}}}
-		if r.IntN(3) > 0 {
-			s.Definition = &ShareDefinition{Serial: word()}
-		}
-		return s.Entry()
+	switch r.IntN(6) {
+	case 5:
+		return EntryOf(Promise{Setting: "x", Number: 1 + r.Uint64N(2), Token: r.Uint64N(3)})
 	case 0:
 		v := living(r.IntN(2), word())
 		v.Change, v.State, v.Pending, v.Size = r.Uint64N(2), volumeStates[r.IntN(4)], r.IntN(2) == 0, r.Int64N(3)

@@ -30,11 +30,11 @@ func (d *API) archiveNotes(reports []overview.Report) []client.ArchiveNote {
 		old := &client.ArchiveUse{Server: s.Server, Door: s.Door, Source: client.ArchiveOfOldServer}
 		uses = append(uses, *cmp.Or(reports[i].Archive, old))
 	}
-	return destination.Notes(d.server.Directory().Metadata().Archive(), uses)
+	return destination.Notes(d.server.ArchiveSetting().Stored(), uses)
 }
 
 // failsArchiveSetting reports whether this server's backups may not reach the archive of the cluster's setting.
 func (d *API) failsArchiveSetting() bool {
-	notes := destination.Notes(d.server.Directory().Metadata().Archive(), []client.ArchiveUse{d.server.ArchiveSetting().Use()})
+	notes := destination.Notes(d.server.ArchiveSetting().Stored(), []client.ArchiveUse{d.server.ArchiveSetting().Use()})
 	return slices.ContainsFunc(notes, func(n client.ArchiveNote) bool { return n.Serious })
 }

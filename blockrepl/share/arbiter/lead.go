@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/share/election"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -179,7 +180,7 @@ func (s *Service) decide(ctx context.Context, id record.VolumeID, change func(*l
 
 // Led returns the status of a share if this server is its volume's serving master. It does not block.
 func (s *Service) Led(id record.VolumeID) (client.ShareStatus, bool) {
-	servable, defined := s.dir.Metadata().Share(id)
+	servable, defined := sharemeta.ServableIn(s.dir.Metadata(), id)
 	v := s.host.ByID(id)
 	if !defined || v == nil {
 		return client.ShareStatus{}, false

@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/share/election"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -157,7 +158,7 @@ func (s *Service) beginMove(ctx context.Context, q moveRequest) (moveReply, erro
 
 func (s *Service) serveMove(ctx context.Context, q moveRequest) (moveReply, error) {
 	reply := moveReply{Refusal: "the volume has no master that serves it", Again: true}
-	servable, defined := s.dir.Metadata().Share(q.Volume)
+	servable, defined := sharemeta.ServableIn(s.dir.Metadata(), q.Volume)
 	if !defined {
 		return moveReply{Refusal: "the volume's master knows no share of it", Again: true}, nil
 	}

@@ -29,6 +29,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/share/election"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -82,7 +83,7 @@ func New(host *volume.Host, dir *dirsync.Directory) *Service {
 	usersRoute.Serve(host.Relay, s.serveUsers)
 	s.job = host.Jobs.Add(jobs.Kind{Name: "assign shares", Routine: true, Gap: jobGap}, s.step)
 	wake := func() {
-		if s.hadShares.Load() || len(dir.Metadata().ShareEntries()) > 0 {
+		if s.hadShares.Load() || len(sharemeta.Entries(dir.Metadata())) > 0 {
 			s.job.Wake()
 		}
 	}
@@ -98,7 +99,7 @@ func (s *Service) shares() *definitions {
 		return d
 	}
 	d := &definitions{of: t, ids: map[string]record.VolumeID{}}
-	for _, servable := range t.Shares() {
+	for _, servable := range sharemeta.AllServable(t) {
 		d.list = append(d.list, election.Definition{Share: servable.Share, Secret: servable.Secret, SizeBytes: servable.SizeBytes})
 		d.ids[servable.VolumeID] = servable.ID
 	}

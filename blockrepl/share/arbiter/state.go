@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/share/election"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -57,12 +58,12 @@ func (s *Service) serveState(ctx context.Context, q election.StateRequest) (repl
 		return reply, nil
 	}
 	alone := s.dir.CheckMajority() != nil
-	err = s.dir.Refresh(ctx, []directory.Key{directory.ShareKey(id), directory.ShareStateKey(id)})
+	err = s.dir.Refresh(ctx, []directory.Key{sharemeta.ShareKey(id), sharemeta.ShareStateKey(id)})
 	if _, few := errors.AsType[*directory.NoMajorityError](err); err != nil && !(few && alone) {
 		return reply, err
 	}
 	t := s.dir.Metadata()
-	definition := t.ShareEntry(id).Definition
+	definition := sharemeta.EntryIn(t, id).Definition
 	if definition == nil || definition.Serial != q.Serial {
 		if q.Store && !alone { // the share was removed, so nobody will load the bytes
 			return reply, nil
@@ -72,7 +73,7 @@ func (s *Service) serveState(ctx context.Context, q election.StateRequest) (repl
 	if why := whyStateIsOutdated(t, &before); why != "" && !q.Store { // a store needs no earlier bytes
 		return reply, fmt.Errorf("%w: %s", replica.ErrRefused, why)
 	}
-	next, err := nextState(t.ShareState(id), &q, definition, &before)
+	next, err := nextState(sharemeta.StateIn(t, id), &q, definition, &before)
 	if err != nil {
 		return reply, err
 	}
@@ -94,7 +95,7 @@ func (s *Service) serveState(ctx context.Context, q election.StateRequest) (repl
 }
 
 // storeState stores the entry, and then its version. With alone it does without the cluster's majority.
-func (s *Service) storeState(ctx context.Context, next *directory.ShareState, seen *sight, alone bool) error {
+func (s *Service) storeState(ctx context.Context, next *sharemeta.ShareState, seen *sight, alone bool) error {
 	if err := s.dir.Commit(ctx, alone, next.Entry()); err != nil {
 		return err
 	}
@@ -110,17 +111,17 @@ func (s *Service) storeState(ctx context.Context, next *directory.ShareState, se
 	return v.CommitPromptly(ctx, version.Mark())
 }
 
-func versionOf(state *directory.ShareState) writers.ShareState {
+func versionOf(state *sharemeta.ShareState) writers.ShareState {
 	return writers.ShareState{Created: state.Created.UnixNano(), Epoch: state.Epoch, Number: state.Number}
 }
 
 // whyStateIsOutdated returns "" unless the directory lacks the version of a share's state that the volume's log names.
 func whyStateIsOutdated(t *directory.Metadata, seen *sight) string {
-	definition := t.ShareEntry(seen.id).Definition
+	definition := sharemeta.EntryIn(t, seen.id).Definition
 	if seen.stored == nil || definition == nil || seen.stored.Created != definition.Created.UnixNano() {
 		return ""
 	}
-	state := t.ShareState(seen.id)
+	state := sharemeta.StateIn(t, seen.id)
 	if !seen.stored.IsLaterThan(new(versionOf(&state))) {
 		return ""
 	}
@@ -129,11 +130,11 @@ func whyStateIsOutdated(t *directory.Metadata, seen *sight) string {
 }
 
 // nextState returns the entry that a request stores in place of was.
-func nextState(was directory.ShareState, q *election.StateRequest, definition *directory.ShareDefinition, seen *sight) (directory.ShareState, error) {
+func nextState(was sharemeta.ShareState, q *election.StateRequest, definition *sharemeta.ShareDefinition, seen *sight) (sharemeta.ShareState, error) {
 	if was.Token == q.Token && was.Call > q.Number {
 		return was, fmt.Errorf("%w: a later request of the gateway has overtaken this one", replica.ErrRefused)
 	}
-	next := directory.ShareState{Volume: seen.id, Epoch: seen.Epoch, Number: was.Number + 1, Created: definition.Created, Token: q.Token, Call: q.Number}
+	next := sharemeta.ShareState{Volume: seen.id, Epoch: seen.Epoch, Number: was.Number + 1, Created: definition.Created, Token: q.Token, Call: q.Number}
 	switch {
 	case q.Store:
 		next.Data = q.Data

@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -47,9 +48,9 @@ func checkRight(ctx context.Context, spec *client.ShareSpec) error {
 
 // change replaces a share's definition by the one that derive returns, which is nil for a removal. It calls derive more
 // than once, and returns the share that results or, after a removal, the share that was.
-func (s *Service) change(ctx context.Context, id record.VolumeID, force, dryRun bool, derive func(was *directory.ShareDefinition) (*directory.ShareDefinition, error)) (share client.Share, err error) {
-	next := func(t *directory.Metadata) (entry directory.Share, _ error) {
-		was := t.ShareEntry(id).Definition
+func (s *Service) change(ctx context.Context, id record.VolumeID, force, dryRun bool, derive func(was *sharemeta.ShareDefinition) (*sharemeta.ShareDefinition, error)) (share client.Share, err error) {
+	next := func(t *directory.Metadata) (entry sharemeta.Share, _ error) {
+		was := sharemeta.EntryIn(t, id).Definition
 		if was == nil {
 			return entry, errNoShare(t, id)
 		}
@@ -59,7 +60,7 @@ func (s *Service) change(ctx context.Context, id record.VolumeID, force, dryRun 
 		d, err := derive(was)
 		v, _ := t.Volume(id)
 		share = cmp.Or(d, was).Of(&v)
-		return directory.Share{Volume: id, Definition: d}, err
+		return sharemeta.Share{Volume: id, Definition: d}, err
 	}
 	if !dryRun {
 		defer s.dir.Lock(ctx, "change the share of "+id.String())()
@@ -75,17 +76,17 @@ func (s *Service) change(ctx context.Context, id record.VolumeID, force, dryRun 
 	return share, err
 }
 
-func (s *Service) register(force bool) dirsync.Register[directory.Share] {
-	return dirsync.Register[directory.Share]{Directory: s.dir, Force: force, Tell: true}
+func (s *Service) register(force bool) dirsync.Register[sharemeta.Share] {
+	return dirsync.Register[sharemeta.Share]{Directory: s.dir, Force: force, Tell: true}
 }
 
 // Set changes who may use a share. It stores a key that conflicts with another share's, and then returns ErrIncomplete.
 // It must not refuse that key, because two shares of one client could then never get a new one.
 func (s *Service) Set(ctx context.Context, id record.VolumeID, q client.SetShareRequest) (r client.ShareReport, err error) {
 	var conflict string
-	share, err := s.change(ctx, id, q.NoMajority, q.DryRun, func(was *directory.ShareDefinition) (*directory.ShareDefinition, error) {
-		if e := s.dir.Metadata().ShareEntry(id); e.Pending {
-			return nil, fmt.Errorf("%w: the share cannot be changed, because %s", replica.ErrRefused, s.dir.Metadata().WhyUnservable(&e))
+	share, err := s.change(ctx, id, q.NoMajority, q.DryRun, func(was *sharemeta.ShareDefinition) (*sharemeta.ShareDefinition, error) {
+		if e := sharemeta.EntryIn(s.dir.Metadata(), id); e.Pending {
+			return nil, fmt.Errorf("%w: the share cannot be changed, because %s", replica.ErrRefused, sharemeta.WhyUnservable(s.dir.Metadata(), &e))
 		}
 		d := *was
 		d.Allow = *cmp.Or(q.Allow, &d.Allow)
@@ -123,16 +124,16 @@ func (s *Service) Set(ctx context.Context, id record.VolumeID, q client.SetShare
 
 // Move hands a share to another gateway.
 func (s *Service) Move(ctx context.Context, id record.VolumeID, q client.MoveShareRequest) (r client.ShareReport, err error) {
-	_ = s.dir.Refresh(ctx, []directory.Key{directory.ShareKey(id)}) // a move needs only the volume's majority, and not the cluster's
+	_ = s.dir.Refresh(ctx, []directory.Key{sharemeta.ShareKey(id)}) // a move needs only the volume's majority, and not the cluster's
 	t := s.dir.Metadata()
-	e := t.ShareEntry(id)
+	e := sharemeta.EntryIn(t, id)
 	if e.Definition == nil {
 		return r, errNoShare(t, id)
 	}
 	if err := checkRight(ctx, &e.Definition.ShareSpec); err != nil {
 		return r, err
 	}
-	if why := t.WhyUnservable(&e); why != "" {
+	if why := sharemeta.WhyUnservable(t, &e); why != "" {
 		return r, fmt.Errorf("%w: the share cannot be moved, because %s", replica.ErrRefused, why)
 	}
 	if now, _ := s.status(ctx, id); now.State == client.ShareServed && now.Gateway == q.To {
@@ -147,14 +148,14 @@ func (s *Service) Remove(ctx context.Context, id record.VolumeID, q client.Remov
 	if err := s.dir.CatchUp(ctx, q.NoMajority); err != nil {
 		return r, err
 	}
-	if dormant := s.dir.Metadata().DormantShare(id); dormant != nil {
+	if dormant := sharemeta.DormantIn(s.dir.Metadata(), id); dormant != nil {
 		return s.forget(ctx, id, dormant, q)
 	}
 	r.ShareStatus, _ = s.status(ctx, id)
 	for began := s.host.Clock(); needsClients(&r.ShareStatus, q) && s.host.Clock().Sub(began) < clientsWait && clock.Sleep(ctx, servedPoll); {
 		r.ShareStatus, _ = s.status(ctx, id)
 	}
-	r.Share, err = s.change(ctx, id, q.NoMajority, q.DryRun, func(*directory.ShareDefinition) (*directory.ShareDefinition, error) {
+	r.Share, err = s.change(ctx, id, q.NoMajority, q.DryRun, func(*sharemeta.ShareDefinition) (*sharemeta.ShareDefinition, error) {
 		return nil, checkNoClients(&r.ShareStatus, q)
 	})
 	if err != nil || q.DryRun {
@@ -219,6 +220,6 @@ func (s *Service) forget(ctx context.Context, id record.VolumeID, dormant *clien
 	if err := checkRight(ctx, &dormant.ShareSpec); err != nil || q.DryRun {
 		return r, err
 	}
-	e := s.dir.Metadata().ShareEntry(id)
-	return r, s.dir.Commit(ctx, q.NoMajority, directory.Share{Volume: id, Promised: e.Promised, Dormant: directory.DormantShare{Version: e.Dormant.Version + 1}}.Entry())
+	e := sharemeta.EntryIn(s.dir.Metadata(), id)
+	return r, s.dir.Commit(ctx, q.NoMajority, sharemeta.Share{Volume: id, Promised: e.Promised, Dormant: sharemeta.DormantShare{Version: e.Dormant.Version + 1}}.Entry())
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -44,7 +45,7 @@ type creation struct {
 	*Service
 	v       *volume.Volume
 	q       client.CreateShareRequest // normalized
-	planned directory.ShareDefinition
+	planned sharemeta.ShareDefinition
 	dormant *client.Share // the dormant share that the new one has replaced, or nil
 }
 
@@ -90,14 +91,14 @@ func (c *creation) plan(ctx context.Context) (already bool, err error) {
 	if listed.State != directory.Living {
 		return false, fmt.Errorf("%w: volume %s is being created or removed", replica.ErrRefused, c.v.Name())
 	}
-	if e := t.ShareEntry(id); e.Definition != nil && !e.Pending {
+	if e := sharemeta.EntryIn(t, id); e.Definition != nil && !e.Pending {
 		if !c.asksFor(e.Definition) {
 			return false, fault.Because(client.CauseExists, fmt.Errorf("%w: volume %s has another share already; see `blockrepl share show %[2]s`, and change it with `share set` or remove it", replica.ErrRefused, c.v.Name()))
 		}
 		c.planned = *e.Definition
 		return true, nil
 	}
-	d := directory.ShareDefinition{ShareSpec: c.q.ShareSpec, Secret: c.q.Secret, Created: c.host.Wall().UTC(), Removal: listed.Removal}
+	d := sharemeta.ShareDefinition{ShareSpec: c.q.ShareSpec, Secret: c.q.Secret, Created: c.host.Wall().UTC(), Removal: listed.Removal}
 	d.Serial = cmp.Or(c.q.Serial, c.planned.Serial, fmt.Sprintf("%016x%016x", c.host.Rand(), c.host.Rand()|1))
 	d.Target = cmp.Or(c.q.Target, sharespec.Target(d.Kind, listed.Name, d.Serial))
 	if d.Port == client.AnySharePort {
@@ -110,7 +111,7 @@ func (c *creation) plan(ctx context.Context) (already bool, err error) {
 }
 
 // asksFor reports whether the request would create a share with this definition.
-func (c *creation) asksFor(d *directory.ShareDefinition) bool {
+func (c *creation) asksFor(d *sharemeta.ShareDefinition) bool {
 	spec := c.q.ShareSpec
 	if spec.Port == client.AnySharePort {
 		spec.Port = d.Port
@@ -124,9 +125,9 @@ func (c *creation) freePort(t *directory.Metadata) (int, error) {
 	const count = client.SharePortLast - client.SharePortFirst + 1
 	first := cmp.Or(c.planned.Port, client.SharePortFirst+int(c.host.Rand()%count))
 	for i := range count {
-		var trial directory.ShareDefinition
+		var trial sharemeta.ShareDefinition
 		trial.Port = client.SharePortFirst + (first-client.SharePortFirst+i)%count
-		if len(t.ShareRivals(c.v.UUID(), &trial)) == 0 {
+		if len(sharemeta.Rivals(t, c.v.UUID(), &trial)) == 0 {
 			return trial.Port, nil
 		}
 	}
@@ -140,7 +141,7 @@ func (c *creation) checkRivals(ctx context.Context) error {
 	if conflict := keyConflict(t, c.v.UUID(), &c.planned); conflict != "" {
 		return fmt.Errorf("%w: %s; use the same key", replica.ErrRefused, conflict)
 	}
-	rivals := t.ShareRivals(c.v.UUID(), &c.planned)
+	rivals := sharemeta.Rivals(t, c.v.UUID(), &c.planned)
 	if len(rivals) == 0 {
 		return nil
 	}
@@ -158,8 +159,8 @@ func (c *creation) checkRivals(ctx context.Context) error {
 }
 
 // keyConflict says which shares keep an NVMe share's key from applying, or returns "".
-func keyConflict(t *directory.Metadata, id record.VolumeID, d *directory.ShareDefinition) string {
-	rivals := t.KeyRivals(id, d)
+func keyConflict(t *directory.Metadata, id record.VolumeID, d *sharemeta.ShareDefinition) string {
+	rivals := sharemeta.KeyRivals(t, id, d)
 	if len(rivals) == 0 {
 		return ""
 	}
@@ -218,7 +219,7 @@ func (c *creation) store(ctx context.Context) (already bool, err error) {
 	if already, err := c.plan(ctx); err != nil || already { // try it first, so that a refused command stores nothing
 		return already, err
 	}
-	entry := directory.Share{Volume: c.v.UUID()}
+	entry := sharemeta.Share{Volume: c.v.UUID()}
 	round, err := c.register(force).Promise(ctx, entry)
 	if err != nil {
 		return false, err
@@ -235,14 +236,14 @@ func (c *creation) store(ctx context.Context) (already bool, err error) {
 		return false, err
 	}
 	entry.Definition = pending.Definition
-	if dormant := c.dir.Metadata().ShareEntry(entry.Volume).Dormant; dormant.Share != nil {
+	if dormant := sharemeta.EntryIn(c.dir.Metadata(), entry.Volume).Dormant; dormant.Share != nil {
 		c.dormant = dormant.Share
 		entry.Dormant.Version = dormant.Version + 1
 	}
 	err = round.Store(context.WithoutCancel(ctx), entry)
-	if err != nil && c.dir.Metadata().ShareEntry(entry.Volume).Pending { // the majority was lost before anything was sent
+	if err != nil && sharemeta.EntryIn(c.dir.Metadata(), entry.Volume).Pending { // the majority was lost before anything was sent
 		entry.Definition = nil
-		entry.Dormant = directory.DormantShare{}
+		entry.Dormant = sharemeta.DormantShare{}
 		round.Withdraw(ctx, entry)
 	}
 	if err == nil {
@@ -253,7 +254,7 @@ func (c *creation) store(ctx context.Context) (already bool, err error) {
 
 // reserve stores the share as pending, which holds its address and keeps new writers off the volume. It then repeats
 // the checks that another command or a client may have raced with. Every error is a refusal.
-func (c *creation) reserve(ctx context.Context, round *dirsync.Round[directory.Share], pending directory.Share) error {
+func (c *creation) reserve(ctx context.Context, round *dirsync.Round[sharemeta.Share], pending sharemeta.Share) error {
 	if err := round.Reserve(ctx, pending); err != nil {
 		return err
 	}
@@ -289,7 +290,7 @@ func (c *creation) await(ctx context.Context, created bool) (client.ShareStatus,
 
 // undo removes the share that no gateway has served, brings back the dormant share, and returns the command's error.
 func (c *creation) undo(ctx context.Context, id record.VolumeID, why string) error {
-	_, err := c.change(ctx, id, c.q.NoMajority, false, func(was *directory.ShareDefinition) (*directory.ShareDefinition, error) {
+	_, err := c.change(ctx, id, c.q.NoMajority, false, func(was *sharemeta.ShareDefinition) (*sharemeta.ShareDefinition, error) {
 		if was.Serial != c.planned.Serial {
 			return nil, relay.ErrNotFound
 		}

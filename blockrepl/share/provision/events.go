@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharetext"
 )
 
@@ -64,7 +65,7 @@ func (s *Service) emitEvents(context.Context) error {
 		}
 	}
 	s.watching.Store(false) // first, so that a share which is created meanwhile wakes the job
-	if len(s.dir.Metadata().ShareEntries()) > 0 {
+	if len(sharemeta.Entries(s.dir.Metadata())) > 0 {
 		s.watching.Store(true)
 		s.eventJob.Pause(watchEvery)
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharetext"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -62,7 +63,7 @@ func New(host *volume.Host, dir *dirsync.Directory, gateways Gateways, oldServer
 	s := &Service{Gateways: gateways, host: host, dir: dir, oldServers: oldServers}
 	s.eventJob = host.Jobs.Add(jobs.Kind{Name: "watch shares", Routine: true}, s.emitEvents)
 	wake := func() {
-		if !s.watching.Load() && len(dir.Metadata().ShareEntries()) > 0 {
+		if !s.watching.Load() && len(sharemeta.Entries(dir.Metadata())) > 0 {
 			s.eventJob.Wake()
 		}
 	}
@@ -74,12 +75,12 @@ func New(host *volume.Host, dir *dirsync.Directory, gateways Gateways, oldServer
 // Known returns the shares and the dormant shares of the volumes that pass a test. It asks the masters of those shares.
 func (s *Service) Known(ctx context.Context, wanted func(name string, id record.VolumeID) bool) (list []client.ShareStatus, dormant []client.Share) {
 	t := s.dir.Metadata()
-	list = s.statuses(ctx, t, slices.DeleteFunc(t.ShareEntries(), func(e directory.Share) bool {
+	list = s.statuses(ctx, t, slices.DeleteFunc(sharemeta.Entries(t), func(e sharemeta.Share) bool {
 		v, _ := t.Volume(e.Volume)
 		return !wanted(v.Name, v.ID)
 	}))
 	slices.SortStableFunc(list, func(a, b client.ShareStatus) int { return client.ByNumber(a.Volume, b.Volume) })
-	for _, share := range t.DormantShares() {
+	for _, share := range sharemeta.AllDormant(t) {
 		var id record.VolumeID
 		_ = id.UnmarshalText([]byte(share.VolumeID)) // the directory has just formatted it
 		if wanted(share.Volume, id) {
@@ -127,18 +128,18 @@ func (s *Service) status(ctx context.Context, id record.VolumeID) (client.ShareS
 	ctx, cancel := context.WithTimeout(ctx, statusWait)
 	defer cancel()
 	t := s.dir.Metadata()
-	e := t.ShareEntry(id)
+	e := sharemeta.EntryIn(t, id)
 	if e.Definition == nil {
 		return client.ShareStatus{}, false
 	}
-	return s.statuses(ctx, t, []directory.Share{e})[0], true
+	return s.statuses(ctx, t, []sharemeta.Share{e})[0], true
 }
 
 // statuses returns the statuses of the shares with these entries, in any order.
-func (s *Service) statuses(ctx context.Context, t *directory.Metadata, entries []directory.Share) (list []client.ShareStatus) {
+func (s *Service) statuses(ctx context.Context, t *directory.Metadata, entries []sharemeta.Share) (list []client.ShareStatus) {
 	var servable []client.Share
 	for _, e := range entries {
-		if share, ok := t.Share(e.Volume); ok {
+		if share, ok := sharemeta.ServableIn(t, e.Volume); ok {
 			servable = append(servable, share.Share)
 		} else {
 			list = append(list, unservable(t, &e))
@@ -151,19 +152,19 @@ func (s *Service) statuses(ctx context.Context, t *directory.Metadata, entries [
 }
 
 // unservable returns the status of a share of which no gateway knows.
-func unservable(t *directory.Metadata, e *directory.Share) client.ShareStatus {
+func unservable(t *directory.Metadata, e *sharemeta.Share) client.ShareStatus {
 	v, _ := t.Volume(e.Volume)
-	return client.ShareStatus{Share: e.Definition.Of(&v), State: client.ShareUnserved, Reason: t.WhyUnservable(e)}
+	return client.ShareStatus{Share: e.Definition.Of(&v), State: client.ShareUnserved, Reason: sharemeta.WhyUnservable(t, e)}
 }
 
 // Led returns the shares whose volumes this server leads. It does not block.
 func (s *Service) Led() (list []client.ShareStatus) {
 	t := s.dir.Metadata()
-	for _, e := range t.ShareEntries() {
+	for _, e := range sharemeta.Entries(t) {
 		if v := s.host.ByID(e.Volume); v == nil || !v.State().Serving {
 			continue
 		}
-		if t.WhyUnservable(&e) != "" {
+		if sharemeta.WhyUnservable(t, &e) != "" {
 			list = append(list, unservable(t, &e))
 		} else if status, ok := s.Gateways.Led(e.Volume); ok {
 			list = append(list, status)
@@ -179,7 +180,7 @@ func errNoShare(t *directory.Metadata, id record.VolumeID) error {
 
 // Has reports whether a volume has a share, as far as this server knows. It does not block.
 func (s *Service) Has(id record.VolumeID) bool {
-	return s.dir.Metadata().ShareEntry(id).Definition != nil
+	return sharemeta.EntryIn(s.dir.Metadata(), id).Definition != nil
 }
 
 // CheckUnshared returns a refusal for a command that would change a volume's content behind the clients of its share.
@@ -200,8 +201,8 @@ func (s *Service) Remember(id record.VolumeID, share *client.Share) {
 		share.Volume = ""
 		share.VolumeID = ""
 	}
-	if was := s.dir.Metadata().ShareEntry(id).Dormant; !was.Share.Equal(share) {
+	if was := sharemeta.EntryIn(s.dir.Metadata(), id).Dormant; !was.Share.Equal(share) {
 		// Put fails only for a zero id.
-		_ = s.dir.Put(directory.Share{Volume: id, Dormant: directory.DormantShare{Version: was.Version + 1, Share: share}}.Entry())
+		_ = s.dir.Put(sharemeta.Share{Volume: id, Dormant: sharemeta.DormantShare{Version: was.Version + 1, Share: share}}.Entry())
 	}
 }

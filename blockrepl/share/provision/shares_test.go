@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/share/provision"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
@@ -50,7 +51,7 @@ func race(c *servertest.Cluster, q client.CreateShareRequest) (created int) {
 	}
 	time.Sleep(10 * time.Second) // virtual time, in which the directory spreads
 	for _, s := range c.Servers {
-		if got := len(s.Directory().Metadata().ShareEntries()); got != created {
+		if got := len(sharemeta.Entries(s.Directory().Metadata())); got != created {
 			c.T.Errorf("server %s has %d shares, and %d commands have succeeded", s.ID(), got, created)
 		}
 	}
@@ -82,7 +83,7 @@ func TestClusterHandsOutFreePorts(t *testing.T) {
 			t.Fatalf("%d shares were created, want 3", created)
 		}
 		ports := map[int]bool{}
-		for _, s := range c.Servers[1].Directory().Metadata().Shares() {
+		for _, s := range sharemeta.AllServable(c.Servers[1].Directory().Metadata()) {
 			ports[s.Port] = s.Port >= client.SharePortFirst && s.Port <= client.SharePortLast
 		}
 		again, err := a.CreateShare(ctx, "v1", atAnyPort)

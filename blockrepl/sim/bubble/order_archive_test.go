@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -74,7 +75,7 @@ func (t *trial) auditArchiveSetting(status *client.ClusterStatus) string {
 	}
 	for _, m := range t.awake() {
 		srv := m.process().srv
-		setting := srv.Directory().Metadata().Archive()
+		setting := backupmeta.ArchiveIn(srv.Directory().Metadata())
 		every := absent
 		if setting.IsSet() {
 			every = cmp.Or(setting.Values["every"], uploader.DefaultEvery.String())

@@ -15,11 +15,11 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
-	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 )
 
 // withGateways runs body in a fleet whose machines all run a gateway. Server a leads the volume files.
@@ -249,11 +249,11 @@ func TestShareThatHangsStallsNoOther(t *testing.T) {
 func TestStateOfAShareIsFenced(t *testing.T) {
 	withShare(t, "a,b,c", func(g *gateways) {
 		old := g.wantServed("a", 0, 0)
-		var late directory.ShareState
+		var late sharemeta.ShareState
 		g.with(func() { g.hosts[1].unplugged = true }) // so that its client stores nothing
 		g.mustRun("a", "share move files b")
 		g.at("c", func(_ context.Context, s *server.Server) {
-			late = s.Directory().Metadata().ShareState(s.Volume("files").UUID())
+			late = sharemeta.StateIn(s.Directory().Metadata(), s.Volume("files").UUID())
 		})
 		if client.SameTenure(late.Token, client.InheritTenure(old.saved).Token()) {
 			g.errorf("the new holder has loaded the state without fencing the stores of the old one: %+v", late)

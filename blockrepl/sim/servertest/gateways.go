@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -75,7 +76,7 @@ func (g *Gateways) Status(_ context.Context, list []client.Share) (statuses []cl
 
 // Led implements provision.Gateways.
 func (g *Gateways) Led(id record.VolumeID) (client.ShareStatus, bool) {
-	share, ok := g.server.Directory().Metadata().Share(id)
+	share, ok := sharemeta.ServableIn(g.server.Directory().Metadata(), id)
 	return g.Status(context.Background(), []client.Share{share.Share})[0], ok
 }
 

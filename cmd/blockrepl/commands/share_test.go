@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 )
 
 const (
@@ -51,7 +52,7 @@ func TestShareIsSeenEverywhereAndItsSecretNowhere(t *testing.T) {
 		create := "share create vm1" + asISCSI + " --chap-file " + secretFile(t, "esx:"+chapSecret+"\r\n")
 		all := o.do(create, 0, "share vm1 is created: iSCSI at 10.0.0.201, served by gateway a")
 		wantAll(t, all, "-p 10.0.0.201:3260 --login", "-v SECRET")
-		if got := o.Servers[2].Directory().Metadata().Shares(); len(got) != 1 || got[0].Secret != (client.ShareSecret{User: "esx", Password: chapSecret}) {
+		if got := sharemeta.AllServable(o.Servers[2].Directory().Metadata()); len(got) != 1 || got[0].Secret != (client.ShareSecret{User: "esx", Password: chapSecret}) {
 			t.Errorf("gateways would get %+v", got)
 		}
 		all += o.do(create, 0, "exists already")
@@ -239,7 +240,7 @@ func TestShareOfALostClusterIsDormantAndKeepsItsIdentity(t *testing.T) {
 			t.Helper()
 			site.do("status vm1", 0, "the volume's source had a share")
 			site.do("volume show vm1", 0, "--serial "+want.Serial)
-			if served := site.Servers[0].Directory().Metadata().Shares(); len(served) > 0 {
+			if served := sharemeta.AllServable(site.Servers[0].Directory().Metadata()); len(served) > 0 {
 				t.Errorf("gateways would serve %+v", served)
 			}
 			create := strings.Replace(createLineIn(o.T, advice), "FILE", chap, 1)
@@ -258,7 +259,7 @@ func TestShareOfALostClusterIsDormantAndKeepsItsIdentity(t *testing.T) {
 		o.do("backup drill vm1", 0, "")
 		o.settle()
 		for e := range o.Servers[0].Directory().Metadata().All() {
-			if share := directory.As[directory.Share](e); share != nil && share.Volume.String() != want.VolumeID {
+			if share := directory.As[sharemeta.Share](e); share != nil && share.Volume.String() != want.VolumeID {
 				t.Errorf("the drill has left the entry %+v", share)
 			}
 		}

@@ -5,6 +5,7 @@ import (
 	"reflect"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/destination"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 )
@@ -41,7 +42,7 @@ type ArchiveInUse struct {
 // ClusterArchive returns the cluster's archive setting as this server has stored it. It has no URL if there is none, or
 // if this release cannot read it.
 func (c *Config) ClusterArchive() Archive {
-	settings, err := uploader.ParseSettings(c.directory().Archive().Values)
+	settings, err := uploader.ParseSettings(backupmeta.ArchiveIn(c.directory()).Values)
 	if err != nil {
 		return uploader.DefaultSettings()
 	}
@@ -58,7 +59,7 @@ func (c *Config) EffectiveArchive() Archive {
 
 // ArchiveInUse returns the archive that the server uses, and checks the files that the cluster's setting names.
 func (c *Config) ArchiveInUse() ArchiveInUse {
-	setting := c.directory().Archive()
+	setting := backupmeta.ArchiveIn(c.directory())
 	use := ArchiveInUse{Settings: c.Archive}
 	if !setting.IsSet() {
 		return use

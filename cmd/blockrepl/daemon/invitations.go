@@ -16,6 +16,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -204,7 +205,7 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 	cfg := r.cfg.Load()
 	out := client.JoinReport{Cluster: cfg.Cluster, PeerTimeoutMS: time.Duration(cfg.PeerTimeout).Milliseconds(), FixedTimeout: cfg.FixedTimeout}
 	out.LocalNBD = !slices.ContainsFunc(cfg.NBD, func(a client.Addr) bool { return !a.Local() })
-	shared, err := cfg.SharedWith(r.server.Directory().Metadata().Archive().Values)
+	shared, err := cfg.SharedWith(backupmeta.ArchiveIn(r.server.Directory().Metadata()).Values)
 	if err != nil {
 		r.log.Warn("cannot send the cluster-wide settings to the new server", "err", err)
 	}

@@ -10,7 +10,7 @@ import (
 // can become the master before that entry has reached its server. So the log records the entry's version, by which every
 // master can tell whether it has the newest state.
 
-// ShareState names a version of the state of a volume's share; see directory.ShareState. It is immutable.
+// ShareState names a version of the state of a volume's share; see sharemeta.ShareState. It is immutable.
 type ShareState struct {
 	Created int64        `json:"created"` // when the share was created, in ns since 1970
 	Epoch   record.Epoch `json:"epoch"`

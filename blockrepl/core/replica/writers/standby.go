@@ -74,7 +74,7 @@ func (r Rebuilt) Includes(m Moment) bool {
 
 // Source is the volume that a standby follows, as last seen.
 type Source struct {
-	Archive string          `json:"archive"` // the id of a directory.Follow
+	Archive string          `json:"archive"` // the id of a backupmeta.Follow
 	Volume  record.VolumeID `json:"volume"`
 	Name    string          `json:"name,omitempty"` // the source's name; set once the standby has that name too
 	// Renamed is the source's new name until the standby has been renamed too. Servers of release 0.4.0 drop the field.

@@ -1,4 +1,4 @@
-package directory
+package sharemeta
 
 import (
 	"cmp"
@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -19,8 +20,8 @@ import (
 // as pending, and for good once no other share has shown the same address, port, serial or target (rule N11).
 type Share struct {
 	Volume     record.VolumeID  `json:"volume"`
-	Promised   Ballot           `json:"promised,omitzero"` // the higher one wins a merge
-	Version    Ballot           `json:"version,omitzero"`
+	Promised   directory.Ballot `json:"promised,omitzero"` // the higher one wins a merge
+	Version    directory.Ballot `json:"version,omitzero"`
 	Pending    bool             `json:"pending,omitempty"`
 	Definition *ShareDefinition `json:"definition,omitempty"` // nil if the volume has no share
 	Dormant    DormantShare     `json:"dormant,omitzero"`     // merges by itself
@@ -62,50 +63,50 @@ const (
 )
 
 func init() {
-	Define(Kind[Share]{
+	directory.Define(directory.Kind[Share]{
 		Name:      "share",
-		Since:     Since050,
-		Key:       func(s *Share) Key { return ShareKey(s.Volume) },
+		Since:     directory.Since050,
+		Key:       func(s *Share) directory.Key { return ShareKey(s.Volume) },
 		Check:     (*Share).check,
 		Large:     true,
 		Index:     (*Share).indexWords,
-		Owner:     func(s *Share) Key { return VolumeKey(s.Volume) },
-		Obsolete:  func(_ *Share, owner Entry) bool { return owner.Volume.State == Gone },
+		Owner:     func(s *Share) directory.Key { return directory.VolumeKey(s.Volume) },
+		Obsolete:  func(_ *Share, owner directory.Entry) bool { return owner.Volume.State == directory.Gone },
 		Merge:     (*Share).merge,
 		Overtakes: func(stored, sent *Share) bool { return stored.Promised.Compare(sent.Promised) > 0 },
-		Ballots: &Ballots[Share]{
+		Ballots: &directory.Ballots[Share]{
 			Floor: ballotFloor,
-			Stamp: func(s *Share, b Ballot) {
+			Stamp: func(s *Share, b directory.Ballot) {
 				s.Promised = b
 				s.Version = b
 			},
 			Version:  func(s *Share) uint64 { return s.Version.Number },
-			Promise:  func(s *Share, b Ballot) Share { return Share{Volume: s.Volume, Promised: b} },
-			Promised: func(s *Share) Ballot { return s.Promised },
+			Promise:  func(s *Share, b directory.Ballot) Share { return Share{Volume: s.Volume, Promised: b} },
+			Promised: func(s *Share) directory.Ballot { return s.Promised },
 		},
 	})
 }
 
 // ballotFloor gives each life of a volume its own range of ballots. A volume that is Gone can still be undeleted from a
 // member that has kept its data. Its next share must then outrank the deleted entry, which an absent server may have.
-func ballotFloor(t *Metadata, s *Share) uint64 {
+func ballotFloor(t *directory.Metadata, s *Share) uint64 {
 	v, _ := t.Volume(s.Volume)
 	return v.Removal << 32
 }
 
 // ShareKey returns the key of the entry of a volume's share.
-func ShareKey(id record.VolumeID) Key { return Key("share " + id.String()) }
+func ShareKey(id record.VolumeID) directory.Key { return directory.Key("share " + id.String()) }
 
 // Entry returns s as an entry of the directory.
-func (s Share) Entry() Entry { return EntryOf(s) }
+func (s Share) Entry() directory.Entry { return directory.EntryOf(s) }
 
 func (s *Share) merge(o *Share) Share {
 	merged := *s
-	if cmp.Or(s.Version.Compare(o.Version), CompareFlags(o.Pending, s.Pending), CompareEncoded(s.Definition, o.Definition)) < 0 {
+	if cmp.Or(s.Version.Compare(o.Version), directory.CompareFlags(o.Pending, s.Pending), directory.CompareEncoded(s.Definition, o.Definition)) < 0 {
 		merged = *o
 	}
-	merged.Promised = slices.MaxFunc([]Ballot{s.Promised, o.Promised}, Ballot.Compare)
-	merged.Dormant = Later(cmp.Compare(s.Dormant.Version, o.Dormant.Version), s.Dormant, o.Dormant)
+	merged.Promised = slices.MaxFunc([]directory.Ballot{s.Promised, o.Promised}, directory.Ballot.Compare)
+	merged.Dormant = directory.Later(cmp.Compare(s.Dormant.Version, o.Dormant.Version), s.Dormant, o.Dormant)
 	return merged
 }
 
@@ -140,19 +141,19 @@ func (d *ShareDefinition) exclusive() []string {
 }
 
 // Of returns the share that the definition describes, without its secret.
-func (d *ShareDefinition) Of(v *Volume) client.Share {
+func (d *ShareDefinition) Of(v *directory.Volume) client.Share {
 	return client.Share{Volume: v.Name, VolumeID: v.ID.String(), ShareSpec: d.ShareSpec, Serial: d.Serial, Target: d.Target,
 		Authenticated: d.Secret != client.ShareSecret{}}
 }
 
-// ShareEntry returns the entry of a volume's share. Its Definition is nil unless the volume lives and has a share,
+// EntryIn returns the entry of a volume's share. Its Definition is nil unless the volume lives and has a share,
 // which may be pending. The caller must not modify the definition.
-func (t *Metadata) ShareEntry(id record.VolumeID) Share {
-	s, ok := Lookup[Share](t, ShareKey(id))
+func EntryIn(t *directory.Metadata, id record.VolumeID) Share {
+	s, ok := directory.Lookup[Share](t, ShareKey(id))
 	if !ok {
 		return Share{Volume: id}
 	}
-	if v, _ := t.Volume(id); s.Definition != nil && (v.State != Living || v.Removal != s.Definition.Removal) {
+	if v, _ := t.Volume(id); s.Definition != nil && (v.State != directory.Living || v.Removal != s.Definition.Removal) {
 		s.Definition = nil
 	}
 	return s
@@ -164,14 +165,14 @@ type ShareRival struct {
 	What string // such as "address 10.0.0.200"
 }
 
-// ShareRivals returns the shares of other volumes than id that conflict with a definition. They may be pending.
-func (t *Metadata) ShareRivals(id record.VolumeID, d *ShareDefinition) (rivals []ShareRival) {
+// Rivals returns the shares of other volumes than id that conflict with a definition. They may be pending.
+func Rivals(t *directory.Metadata, id record.VolumeID, d *ShareDefinition) (rivals []ShareRival) {
 	for _, what := range d.exclusive() {
-		for _, other := range Find[Share](t, what) {
+		for _, other := range directory.Find[Share](t, what) {
 			if other.Volume == id {
 				continue
 			}
-			if s := t.ShareEntry(other.Volume); s.Definition != nil {
+			if s := EntryIn(t, other.Volume); s.Definition != nil {
 				rivals = append(rivals, ShareRival{s, what})
 			}
 		}
@@ -181,12 +182,12 @@ func (t *Metadata) ShareRivals(id record.VolumeID, d *ShareDefinition) (rivals [
 
 // KeyRivals returns the names of the other volumes whose NVMe shares admit a client of d with another key, or with none.
 // Linux keeps one key for each client, so one gateway cannot serve d together with such a share.
-func (t *Metadata) KeyRivals(id record.VolumeID, d *ShareDefinition) (names []string) {
+func KeyRivals(t *directory.Metadata, id record.VolumeID, d *ShareDefinition) (names []string) {
 	if d.Kind != client.ShareNVMe {
 		return nil
 	}
 	isAdmitted := func(initiator string) bool { return slices.Contains(d.Initiators, initiator) }
-	for _, s := range t.ShareEntries() {
+	for _, s := range Entries(t) {
 		other := s.Definition
 		if s.Volume != id && other.Kind == d.Kind && other.Secret != d.Secret && slices.ContainsFunc(other.Initiators, isAdmitted) {
 			v, _ := t.Volume(s.Volume)
@@ -199,11 +200,11 @@ func (t *Metadata) KeyRivals(id record.VolumeID, d *ShareDefinition) (names []st
 
 // WhyUnservable says why no gateway may serve a share, or returns "". s must have a definition. Of the shares that
 // conflict because commands were forced without a majority, only the oldest may be served (rule N11).
-func (t *Metadata) WhyUnservable(s *Share) string {
+func WhyUnservable(t *directory.Metadata, s *Share) string {
 	if s.Pending {
 		return "its creation has not finished; repeat `blockrepl share create`, or remove the share"
 	}
-	for _, rival := range t.ShareRivals(s.Volume, s.Definition) {
+	for _, rival := range Rivals(t, s.Volume, s.Definition) {
 		order := cmp.Or(rival.Definition.Created.Compare(s.Definition.Created), slices.Compare(rival.Volume[:], s.Volume[:]))
 		if !rival.Pending && order < 0 {
 			return fmt.Sprintf("an older share has %s too, because a command was forced without a majority; remove one of the two shares", rival.What)
@@ -212,30 +213,30 @@ func (t *Metadata) WhyUnservable(s *Share) string {
 	return ""
 }
 
-// ShareEntries returns the entries of the volumes that have a share, servable or not, sorted by the volume's id.
-func (t *Metadata) ShareEntries() (list []Share) {
-	for _, found := range Find[Share](t, definedShares) {
-		if s := t.ShareEntry(found.Volume); s.Definition != nil {
+// Entries returns the entries of the volumes that have a share, servable or not, sorted by the volume's id.
+func Entries(t *directory.Metadata) (list []Share) {
+	for _, found := range directory.Find[Share](t, definedShares) {
+		if s := EntryIn(t, found.Volume); s.Definition != nil {
 			list = append(list, s)
 		}
 	}
 	return list
 }
 
-// Share returns the share of a volume, if gateways may serve it.
-func (t *Metadata) Share(id record.VolumeID) (ServableShare, bool) {
-	s := t.ShareEntry(id)
-	if s.Definition == nil || t.WhyUnservable(&s) != "" {
+// ServableIn returns the share of a volume, if gateways may serve it.
+func ServableIn(t *directory.Metadata, id record.VolumeID) (ServableShare, bool) {
+	s := EntryIn(t, id)
+	if s.Definition == nil || WhyUnservable(t, &s) != "" {
 		return ServableShare{}, false
 	}
 	v, _ := t.Volume(id)
 	return ServableShare{Share: s.Definition.Of(&v), ID: id, Secret: s.Definition.Secret, SizeBytes: v.Size, Master: v.Master(), Version: s.Version.Number}, true
 }
 
-// Shares returns the shares that gateways may serve, sorted by name.
-func (t *Metadata) Shares() (list []ServableShare) {
-	for _, found := range Find[Share](t, definedShares) {
-		if s, ok := t.Share(found.Volume); ok {
+// AllServable returns the shares that gateways may serve, sorted by name.
+func AllServable(t *directory.Metadata) (list []ServableShare) {
+	for _, found := range directory.Find[Share](t, definedShares) {
+		if s, ok := ServableIn(t, found.Volume); ok {
 			list = append(list, s)
 		}
 	}
@@ -243,11 +244,11 @@ func (t *Metadata) Shares() (list []ServableShare) {
 	return list
 }
 
-// DormantShare returns the dormant share of a living volume that has no share, or nil.
-func (t *Metadata) DormantShare(id record.VolumeID) *client.Share {
-	s := t.ShareEntry(id)
+// DormantIn returns the dormant share of a living volume that has no share, or nil.
+func DormantIn(t *directory.Metadata, id record.VolumeID) *client.Share {
+	s := EntryIn(t, id)
 	v, _ := t.Volume(id)
-	if s.Dormant.Share == nil || s.Definition != nil || v.State != Living {
+	if s.Dormant.Share == nil || s.Definition != nil || v.State != directory.Living {
 		return nil
 	}
 	dormant := *s.Dormant.Share
@@ -256,10 +257,10 @@ func (t *Metadata) DormantShare(id record.VolumeID) *client.Share {
 	return &dormant
 }
 
-// DormantShares returns the result of DormantShare for all volumes, sorted by name.
-func (t *Metadata) DormantShares() (list []client.Share) {
-	for _, found := range Find[Share](t, dormantShares) {
-		if s := t.DormantShare(found.Volume); s != nil {
+// AllDormant returns the result of DormantIn for all volumes, sorted by name.
+func AllDormant(t *directory.Metadata) (list []client.Share) {
+	for _, found := range directory.Find[Share](t, dormantShares) {
+		if s := DormantIn(t, found.Volume); s != nil {
 			list = append(list, *s)
 		}
 	}

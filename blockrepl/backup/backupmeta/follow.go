@@ -1,10 +1,11 @@
-package directory
+package backupmeta
 
 import (
 	"cmp"
 	"errors"
 	"fmt"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -54,9 +55,9 @@ func (f Follow) WithFindings(found Findings) (next Follow, changed bool) {
 	next = f
 	next.Findings = Findings{Number: f.Findings.Number, Omitted: found.Omitted}
 	const reserve = 100 // bytes for the JSON names of the lists, and for numbers that grow
-	room := EntryBytesMax - len(Encode(next.Entry())) - reserve
+	room := directory.EntryBytesMax - len(directory.Encode(next.Entry())) - reserve
 	fits := func(item any) bool {
-		room -= len(Encode(item)) + 1
+		room -= len(directory.Encode(item)) + 1
 		return room >= 0
 	}
 	for _, w := range found.Unmet {
@@ -72,7 +73,7 @@ func (f Follow) WithFindings(found Findings) (next Follow, changed bool) {
 			next.Findings.Spare = append(next.Findings.Spare, id)
 		}
 	}
-	changed = CompareEncoded(next.Findings, f.Findings) != 0
+	changed = directory.CompareEncoded(next.Findings, f.Findings) != 0
 	if changed {
 		next.Findings.Number++
 	}
@@ -83,26 +84,26 @@ func (f Follow) WithFindings(found Findings) (next Follow, changed bool) {
 const allPolicies = "all"
 
 func init() {
-	Define(Kind[Follow]{
+	directory.Define(directory.Kind[Follow]{
 		Name:      "follow",
-		Since:     Since040,
-		Key:       func(f *Follow) Key { return FollowKey(f.ID) },
+		Since:     directory.Since040,
+		Key:       func(f *Follow) directory.Key { return FollowKey(f.ID) },
 		Check:     (*Follow).check,
-		Merge:     func(a, b *Follow) Follow { return *Later(a.compare(b), a, b) },
+		Merge:     func(a, b *Follow) Follow { return *directory.Later(a.compare(b), a, b) },
 		Overtakes: func(stored, sent *Follow) bool { return stored.comparePolicies(sent) > 0 },
 		Index:     func(*Follow) []string { return []string{allPolicies} },
-		Ballots: &Ballots[Follow]{
-			Stamp:   func(f *Follow, b Ballot) { f.Version = b.Number },
+		Ballots: &directory.Ballots[Follow]{
+			Stamp:   func(f *Follow, b directory.Ballot) { f.Version = b.Number },
 			Version: func(f *Follow) uint64 { return f.Version },
 		},
 	})
 }
 
 // FollowKey returns the key of the standby policy with that id.
-func FollowKey(id string) Key { return Key("follow " + id) }
+func FollowKey(id string) directory.Key { return directory.Key("follow " + id) }
 
 // Entry returns f as an entry of the directory.
-func (f Follow) Entry() Entry { return EntryOf(f) }
+func (f Follow) Entry() directory.Entry { return directory.EntryOf(f) }
 
 func (f *Follow) compare(o *Follow) int {
 	return cmp.Or(f.comparePolicies(o), cmp.Compare(f.Findings.Number, o.Findings.Number))
@@ -114,7 +115,7 @@ func (f *Follow) comparePolicies(o *Follow) int {
 	b := *o
 	a.Findings = Findings{}
 	b.Findings = Findings{}
-	return cmp.Or(cmp.Compare(a.Version, b.Version), CompareEncoded(a, b))
+	return cmp.Or(cmp.Compare(a.Version, b.Version), directory.CompareEncoded(a, b))
 }
 
 func (f *Follow) check() error {
@@ -124,10 +125,10 @@ func (f *Follow) check() error {
 	return nil
 }
 
-// Follow returns the standby policy with that id.
-func (t *Metadata) Follow(id string) (Follow, bool) {
-	return Lookup[Follow](t, FollowKey(id))
+// FollowIn returns the standby policy with that id.
+func FollowIn(t *directory.Metadata, id string) (Follow, bool) {
+	return directory.Lookup[Follow](t, FollowKey(id))
 }
 
 // Follows returns the standby policies sorted by id, stopped ones included.
-func (t *Metadata) Follows() []Follow { return Find[Follow](t, allPolicies) }
+func Follows(t *directory.Metadata) []Follow { return directory.Find[Follow](t, allPolicies) }

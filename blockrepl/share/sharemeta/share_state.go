@@ -1,10 +1,11 @@
-package directory
+package sharemeta
 
 import (
 	"cmp"
 	"errors"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -26,24 +27,26 @@ type ShareState struct {
 }
 
 func init() {
-	Define(Kind[ShareState]{
+	directory.Define(directory.Kind[ShareState]{
 		Name:      "share_state",
-		Since:     Since050,
-		Key:       func(s *ShareState) Key { return ShareStateKey(s.Volume) },
+		Since:     directory.Since050,
+		Key:       func(s *ShareState) directory.Key { return ShareStateKey(s.Volume) },
 		Check:     (*ShareState).check,
 		Large:     true,
-		Merge:     func(a, b *ShareState) ShareState { return *Later(a.compare(b), a, b) },
+		Merge:     func(a, b *ShareState) ShareState { return *directory.Later(a.compare(b), a, b) },
 		Overtakes: func(stored, sent *ShareState) bool { return stored.compare(sent) > 0 },
-		Owner:     func(s *ShareState) Key { return VolumeKey(s.Volume) },
-		Obsolete:  func(_ *ShareState, owner Entry) bool { return owner.Volume.State == Gone },
+		Owner:     func(s *ShareState) directory.Key { return directory.VolumeKey(s.Volume) },
+		Obsolete:  func(_ *ShareState, owner directory.Entry) bool { return owner.Volume.State == directory.Gone },
 	})
 }
 
 // ShareStateKey returns the key of the state of a volume's share.
-func ShareStateKey(id record.VolumeID) Key { return Key("share state " + id.String()) }
+func ShareStateKey(id record.VolumeID) directory.Key {
+	return directory.Key("share state " + id.String())
+}
 
 // Entry returns s as an entry of the directory.
-func (s ShareState) Entry() Entry { return EntryOf(s) }
+func (s ShareState) Entry() directory.Entry { return directory.EntryOf(s) }
 
 func (s *ShareState) compare(o *ShareState) int {
 	return cmp.Or(s.Epoch.Compare(o.Epoch), cmp.Compare(s.Number, o.Number))
@@ -56,8 +59,8 @@ func (s *ShareState) check() error {
 	return nil
 }
 
-// ShareState returns the state of a volume's share, or the zero value.
-func (t *Metadata) ShareState(id record.VolumeID) ShareState {
-	state, _ := Lookup[ShareState](t, ShareStateKey(id))
+// StateIn returns the state of a volume's share, or the zero value.
+func StateIn(t *directory.Metadata, id record.VolumeID) ShareState {
+	state, _ := directory.Lookup[ShareState](t, ShareStateKey(id))
 	return state
 }

@@ -1,17 +1,19 @@
-package directory
+package backupmeta
 
 import (
 	"errors"
 	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 )
 
 // ArchiveKey is the key of the cluster's one archive setting.
-const ArchiveKey Key = "archive"
+const ArchiveKey directory.Key = "archive"
 
 // Archive is the cluster's archive setting, which says where the servers send backups. It holds no secrets, only the
 // paths of their files. Servers of 0.4.0 cannot read this entry, so package dirsync does not send it to those servers.
 type Archive struct {
-	Promised Ballot `json:"promised,omitzero"` // the higher one wins a merge
+	Promised directory.Ballot `json:"promised,omitzero"` // the higher one wins a merge
 	// Version and Token are the ballot of the command that has stored this setting.
 	Version uint64 `json:"version"`
 	Token   uint64 `json:"token,omitempty"`
@@ -26,41 +28,43 @@ type Archive struct {
 }
 
 func init() {
-	Define(Kind[Archive]{
+	directory.Define(directory.Kind[Archive]{
 		Name:      "archive",
-		Since:     Since050,
-		Key:       func(*Archive) Key { return ArchiveKey },
+		Since:     directory.Since050,
+		Key:       func(*Archive) directory.Key { return ArchiveKey },
 		Check:     (*Archive).check,
 		Merge:     (*Archive).merge,
 		Overtakes: func(stored, sent *Archive) bool { return stored.Promised.Compare(sent.Promised) > 0 },
-		Ballots: &Ballots[Archive]{
-			Stamp: func(a *Archive, b Ballot) {
+		Ballots: &directory.Ballots[Archive]{
+			Stamp: func(a *Archive, b directory.Ballot) {
 				a.Promised = b
 				a.Version = b.Number
 				a.Token = b.Token
 			},
 			Version:  func(a *Archive) uint64 { return a.Version },
-			Promise:  func(_ *Archive, b Ballot) Archive { return Archive{Promised: b} },
-			Promised: func(a *Archive) Ballot { return a.Promised },
+			Promise:  func(_ *Archive, b directory.Ballot) Archive { return Archive{Promised: b} },
+			Promised: func(a *Archive) directory.Ballot { return a.Promised },
 		},
 	})
 }
 
 // Entry returns a as an entry of the directory.
-func (a Archive) Entry() Entry { return EntryOf(a) }
+func (a Archive) Entry() directory.Entry { return directory.EntryOf(a) }
 
 // IsSet reports whether the setting names an archive.
 func (a *Archive) IsSet() bool { return len(a.Values) > 0 }
 
 // Ballot returns the ballot of the command that has stored this setting.
-func (a *Archive) Ballot() Ballot { return Ballot{Number: a.Version, Token: a.Token} }
+func (a *Archive) Ballot() directory.Ballot {
+	return directory.Ballot{Number: a.Version, Token: a.Token}
+}
 
 func (a *Archive) merge(o *Archive) Archive {
 	first := *a
 	second := *o
-	first.Promised = slices.MaxFunc([]Ballot{a.Promised, o.Promised}, Ballot.Compare)
+	first.Promised = slices.MaxFunc([]directory.Ballot{a.Promised, o.Promised}, directory.Ballot.Compare)
 	second.Promised = first.Promised
-	return Later(a.Ballot().Compare(o.Ballot()), first, second)
+	return directory.Later(a.Ballot().Compare(o.Ballot()), first, second)
 }
 
 func (a *Archive) check() error {
@@ -73,11 +77,11 @@ func (a *Archive) check() error {
 // noArchive is the setting of a cluster that never had one.
 var noArchive = new(Archive)
 
-// Archive returns the cluster's archive setting, which has version 0 if there never was one. The pointer stays the same
+// ArchiveIn returns the cluster's archive setting, which has version 0 if there never was one. The pointer stays the same
 // until the entry changes, and the setting must not be modified.
-func (t *Metadata) Archive() *Archive {
+func ArchiveIn(t *directory.Metadata) *Archive {
 	if e, ok := t.Get(ArchiveKey); ok {
-		return As[Archive](e)
+		return directory.As[Archive](e)
 	}
 	return noArchive
 }

@@ -1,10 +1,12 @@
-package directory
+package backupmeta
 
 import (
 	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 )
 
 // RestoreSlots bounds the restore jobs that the directory holds. A new job takes the slot of a job that has ended,
@@ -30,27 +32,29 @@ type Restore struct {
 }
 
 func init() {
-	Define(Kind[Restore]{
+	directory.Define(directory.Kind[Restore]{
 		Name:      "restore",
-		Since:     Since050,
-		Key:       func(r *Restore) Key { return RestoreKey(r.Slot, r.Row) },
+		Since:     directory.Since050,
+		Key:       func(r *Restore) directory.Key { return RestoreKey(r.Slot, r.Row) },
 		Check:     (*Restore).check,
-		Merge:     func(a, b *Restore) Restore { return *Later(a.compare(b), a, b) },
+		Merge:     func(a, b *Restore) Restore { return *directory.Later(a.compare(b), a, b) },
 		Overtakes: func(stored, sent *Restore) bool { return stored.compare(sent) > 0 },
-		Owner:     func(r *Restore) Key { return RestoreKey(r.Slot, 0) },
-		Obsolete:  func(r *Restore, spec Entry) bool { return r.Run < As[Restore](spec).Run },
+		Owner:     func(r *Restore) directory.Key { return RestoreKey(r.Slot, 0) },
+		Obsolete:  func(r *Restore, spec directory.Entry) bool { return r.Run < directory.As[Restore](spec).Run },
 	})
 }
 
 // RestoreKey returns the key of a row.
-func RestoreKey(slot, row int) Key { return Key(fmt.Sprintf("restore %d %d", slot, row)) }
+func RestoreKey(slot, row int) directory.Key {
+	return directory.Key(fmt.Sprintf("restore %d %d", slot, row))
+}
 
 // Entry returns r as an entry of the directory.
-func (r Restore) Entry() Entry { return EntryOf(r) }
+func (r Restore) Entry() directory.Entry { return directory.EntryOf(r) }
 
 func (r *Restore) compare(o *Restore) int {
-	return cmp.Or(cmp.Compare(r.Run, o.Run), cmp.Compare(r.Job, o.Job), CompareFlags(r.Ended, o.Ended),
-		cmp.Compare(r.Takeovers, o.Takeovers), cmp.Compare(r.Version, o.Version), CompareEncoded(r, o))
+	return cmp.Or(cmp.Compare(r.Run, o.Run), cmp.Compare(r.Job, o.Job), directory.CompareFlags(r.Ended, o.Ended),
+		cmp.Compare(r.Takeovers, o.Takeovers), cmp.Compare(r.Version, o.Version), directory.CompareEncoded(r, o))
 }
 
 func (r *Restore) check() error {
@@ -63,7 +67,7 @@ func (r *Restore) check() error {
 	return nil
 }
 
-// Restore returns a row of the restore job in a slot.
-func (t *Metadata) Restore(slot, row int) (Restore, bool) {
-	return Lookup[Restore](t, RestoreKey(slot, row))
+// RestoreIn returns a row of the restore job in a slot.
+func RestoreIn(t *directory.Metadata, slot, row int) (Restore, bool) {
+	return directory.Lookup[Restore](t, RestoreKey(slot, row))
 }
