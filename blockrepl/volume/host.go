@@ -122,28 +122,6 @@ type Catalog interface {
 	Meet(ctx context.Context, name string, id record.VolumeID, from record.ServerID, role roster.Role) (same bool, err error)
 }
 
-// Quotas holds volumes to the quotas of their projects. tenancy.Service implements it.
-type Quotas interface {
-	// Ceilings returns the most requests and bytes per second that v may have; 0 means no ceiling. It does not block.
-	Ceilings(v *Volume) (iops, bandwidthBytes int64)
-	// TakeScheduled takes a snapshot of v, or returns a *directory.QuotaError.
-	TakeScheduled(ctx context.Context, v *Volume, name string) error
-	// LimitsSnapshots reports whether a quota limits the snapshots of v.
-	LimitsSnapshots(v *Volume) bool
-	// GrantSnapshot permits a snapshot of v, or returns a refusal. The caller calls end when its command has returned,
-	// or EndAttempt if the snapshot is one of a group.
-	GrantSnapshot(ctx context.Context, v *Volume, q PlannedSnapshot) (end func(context.Context), err error)
-	// EndAttempt gives back what an attempt at a group snapshot was granted and has not used.
-	EndAttempt(ctx context.Context, v *Volume, attempt int64)
-}
-
-// PlannedSnapshot is a snapshot that a command is about to take.
-type PlannedSnapshot struct {
-	Name    string
-	Attempt int64 // identifies the attempt at a group snapshot, or is 0
-	DryRun  bool
-}
-
 // NewHost returns a Host without volumes. It opens nothing.
 func NewHost(c Config, r *relay.Relay) *Host {
 	h := &Host{Config: c, Relay: r, scrubSlots: scrub.NewSlots()}

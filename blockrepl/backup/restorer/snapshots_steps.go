@@ -9,7 +9,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
@@ -65,14 +64,14 @@ func (s *Service) serveMark(ctx context.Context, v *volume.Volume, q markRequest
 	if b.Name == "" {
 		return none, v.CommitChecked(ctx, b, &precondition)
 	}
-	change := tenancy.Change{RemovesSnapshot: true}
+	change := volume.QuotaChange{RemovesSnapshot: true}
 	if !b.Remove {
 		if b.Load == nil || b.Load.Writer != table[volume.InitIdentity] { // the mark would not end the fill
 			return none, volume.ErrAborted
 		}
-		change = tenancy.Change{Snapshot: b.Name}
+		change = volume.QuotaChange{Snapshot: b.Name}
 	}
-	grant, err := s.server.Projects().Grant(ctx, v, change)
+	grant, err := s.server.Host().Quotas.Grant(ctx, v, change)
 	if err != nil {
 		return none, err
 	}

@@ -134,7 +134,7 @@ func (s *Service) check(a *Attempt, ctx context.Context, v *volume.Volume) (Outc
 	o, err := a.check(ctx, v)
 	o.NeedsGrant = s.server.Host().Quotas.LimitsSnapshots(v)
 	if err == nil && o.NeedsGrant {
-		_, err = s.server.Host().Quotas.GrantSnapshot(ctx, v, volume.PlannedSnapshot{Name: a.Name, DryRun: true})
+		_, err = s.server.Host().Quotas.Grant(ctx, v, volume.QuotaChange{Snapshot: a.Name, DryRun: true})
 	}
 	return o, quotaFailure(err)
 }
@@ -142,7 +142,7 @@ func (s *Service) check(a *Attempt, ctx context.Context, v *volume.Volume) (Outc
 // grant has the quota of the volume's project grant the snapshot until the step "end". It precedes the freeze, because
 // writes must not wait for the cluster's majority.
 func (s *Service) grant(a *Attempt, ctx context.Context, v *volume.Volume) (Outcome, error) {
-	_, err := s.server.Host().Quotas.GrantSnapshot(ctx, v, volume.PlannedSnapshot{Name: a.Name, Attempt: a.Time})
+	_, err := s.server.Host().Quotas.Grant(ctx, v, volume.QuotaChange{Snapshot: a.Name, Attempt: a.Time})
 	return Outcome{}, quotaFailure(err)
 }
 

@@ -10,7 +10,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
-	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -24,7 +23,7 @@ func (s *Service) Resize(ctx context.Context, v *volume.Volume, q client.ResizeR
 	if err := volume.CheckSize(q.SizeBytes); err != nil {
 		return out, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
-	grant, err := s.server.Projects().Grant(ctx, v, tenancy.Change{SizeBytes: q.SizeBytes, NoMajority: q.Force || q.NoMajority, DryRun: q.DryRun})
+	grant, err := s.server.Host().Quotas.Grant(ctx, v, volume.QuotaChange{SizeBytes: q.SizeBytes, NoMajority: q.Force || q.NoMajority, DryRun: q.DryRun})
 	if err != nil {
 		return out, err
 	}

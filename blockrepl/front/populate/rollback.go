@@ -95,11 +95,11 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 	}
 	undo := undoName(s.server.Wall(), &all)
 	if earlier == nil {
-		endGrant, err := s.server.Host().Quotas.GrantSnapshot(ctx, v, volume.PlannedSnapshot{Name: undo, DryRun: q.DryRun})
+		grant, err := s.server.Host().Quotas.Grant(ctx, v, volume.QuotaChange{Snapshot: undo, DryRun: q.DryRun})
 		if err != nil {
 			return refuse("the rollback needs a snapshot to undo it, but %w", err)
 		}
-		defer endGrant(ctx)
+		defer grant.End(ctx)
 	}
 	r.Short = shortOf(all.RoomBytes, status.Config.InSync, r.Bytes)
 	disconnect := q.Force || q.Disconnect

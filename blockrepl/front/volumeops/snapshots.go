@@ -15,7 +15,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
-	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
@@ -76,11 +75,11 @@ func (s *service) snapshotOn(ctx context.Context, v *volume.Volume, q client.Boo
 	if err := pointintime.CheckRoom(list); err != nil && !q.Remove {
 		return out, fmt.Errorf("%w: %w", replica.ErrRefused, err)
 	}
-	change := tenancy.Change{RemovesSnapshot: q.Remove, DryRun: q.DryRun}
+	change := volume.QuotaChange{RemovesSnapshot: q.Remove, DryRun: q.DryRun}
 	if !q.Remove {
 		change.Snapshot = q.Name
 	}
-	grant, err := s.host.Server.Projects().Grant(ctx, v, change)
+	grant, err := s.host.Server.Host().Quotas.Grant(ctx, v, change)
 	if err != nil {
 		return out, err
 	}

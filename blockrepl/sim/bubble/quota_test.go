@@ -16,7 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
-	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // Rule N10: commands at two servers cannot together exceed a project's quota, and what a failed one was granted comes
@@ -177,7 +177,7 @@ func (f *fleet) emptyShop() {
 func TestGrantOfALostMasterCountsUntilTheNextMasterGivesItBack(t *testing.T) {
 	inShop(t, seedOf(), func(f *fleet) {
 		f.at("a", func(ctx context.Context, s *server.Server) {
-			if _, err := s.Projects().Grant(ctx, s.Volume("shop-a"), tenancy.Change{SizeBytes: 2 << 20}); err != nil {
+			if _, err := s.Host().Quotas.Grant(ctx, s.Volume("shop-a"), volume.QuotaChange{SizeBytes: 2 << 20}); err != nil {
 				f.errorf("grant: %v", err)
 			}
 		})

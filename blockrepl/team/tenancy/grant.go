@@ -28,21 +28,10 @@ import (
 // its last step within seconds.
 const attemptKept = time.Minute
 
-// Change is what a command is about to do to a volume. It sets one of SizeBytes, Snapshot and RemovesSnapshot.
-type Change struct {
-	SizeBytes       int64  // the new size
-	Snapshot        string // the name of a new snapshot
-	RemovesSnapshot bool
-	// Attempt identifies the attempt at a group snapshot that takes Snapshot, or is 0. See EndAttempt.
-	Attempt    int64
-	NoMajority bool // without a majority, check against what the servers that answer know
-	DryRun     bool
-}
-
-// Grant is the permission for a Change. Its methods may be called on nil, which stands for a change that no project
+// Grant is the permission for a volume.QuotaChange. Its methods may be called on nil, which stands for a change that no project
 // cares about.
 type Grant struct {
-	Change
+	volume.QuotaChange
 	s     *Service
 	v     *volume.Volume
 	epoch record.Epoch
@@ -122,15 +111,19 @@ func (s *Service) LimitsSnapshots(v *volume.Volume) bool { return s.Of(v).Quota.
 // Grant checks a change of v against the quota of its project. If a quota applies, it returns a
 // *replica.ElsewhereError unless this server is the master, and a *directory.QuotaError if the project has no room.
 // Every error is a refusal. The command's record must be tied to Grant.Epoch, or to a precondition from before this call.
-func (s *Service) Grant(ctx context.Context, v *volume.Volume, c Change) (*Grant, error) {
-	if c.growth(v).SizeBytes > 0 {
+func (s *Service) Grant(ctx context.Context, v *volume.Volume, c volume.QuotaChange) (volume.Grant, error) {
+	return s.grant(ctx, v, c) // the methods of a nil *Grant work, unlike those of a nil interface
+}
+
+func (s *Service) grant(ctx context.Context, v *volume.Volume, c volume.QuotaChange) (*Grant, error) {
+	if growthOf(&c, v).SizeBytes > 0 {
 		s.learnQuotas(ctx, v)
 	}
 	if len(s.dir.Metadata().Projects()) == 0 {
 		return nil, nil
 	}
 	p := s.Of(v)
-	restricted := p.Restricts(c.growth(v))
+	restricted := p.Restricts(growthOf(&c, v))
 	if !restricted && s.mayMeetQuota(v, &c) {
 		restricted = true
 		c.NoMajority = true // no quota applies yet, so the resize needs no majority
@@ -140,24 +133,24 @@ func (s *Service) Grant(ctx context.Context, v *volume.Volume, c Change) (*Grant
 			return nil, err
 		}
 	}
-	g := &Grant{Change: c, s: s, v: v, epoch: v.State().Epoch, began: s.host.Clock()}
+	g := &Grant{QuotaChange: c, s: s, v: v, epoch: v.State().Epoch, began: s.host.Clock()}
 	switch {
 	case !restricted && c.DryRun:
 		return nil, nil
 	case !restricted: // nothing is held, and End only publishes the result
 		return &Grant{s: s, v: v}, nil
 	case c.DryRun:
-		return nil, c.explain(p, s.check(ctx, g))
+		return nil, explainChange(&c, p, s.check(ctx, g))
 	}
-	if p.Restricts(c.growth(v)) {
+	if p.Restricts(growthOf(&c, v)) {
 		defer s.dir.LockQuota(ctx, p.ID)()
 	}
 	if err := s.check(ctx, g); err != nil {
-		return nil, c.explain(p, err)
+		return nil, explainChange(&c, p, err)
 	}
 	if err := s.store(ctx, g); err != nil {
 		g.End(ctx)
-		return nil, c.explain(p, err)
+		return nil, explainChange(&c, p, err)
 	}
 	return g, nil
 }
@@ -172,15 +165,15 @@ func (s *Service) learnQuotas(ctx context.Context, v *volume.Volume) {
 
 // mayMeetQuota reports whether c is a resize during which a rename could bring v under a quota. Such a resize is granted
 // like one under a quota, so that the rename sees the new size, or the resize sees the new name.
-func (s *Service) mayMeetQuota(v *volume.Volume, c *Change) bool {
+func (s *Service) mayMeetQuota(v *volume.Volume, c *volume.QuotaChange) bool {
 	t := s.dir.Metadata()
 	_, listed := t.Volume(v.ID())
-	growth := client.ProjectUse{SizeBytes: c.growth(v).SizeBytes}
+	growth := client.ProjectUse{SizeBytes: growthOf(c, v).SizeBytes}
 	return listed && slices.ContainsFunc(t.Projects(), func(p directory.Project) bool { return p.Restricts(growth) })
 }
 
-// growth returns what the change adds to the use of a project.
-func (c *Change) growth(v *volume.Volume) (use client.ProjectUse) {
+// growthOf returns what the change adds to the use of a project.
+func growthOf(c *volume.QuotaChange, v *volume.Volume) (use client.ProjectUse) {
 	use.SizeBytes = max(0, c.SizeBytes-v.State().Size)
 	if c.Snapshot != "" {
 		use.Snapshots = 1
@@ -188,8 +181,8 @@ func (c *Change) growth(v *volume.Volume) (use client.ProjectUse) {
 	return use
 }
 
-// explain rewords a missing majority for a snapshot, because the commands about snapshots have no flag for that case.
-func (c *Change) explain(p directory.Project, err error) error {
+// explainChange rewords a missing majority for a snapshot, because the commands about snapshots have no flag for that case.
+func explainChange(c *volume.QuotaChange, p directory.Project, err error) error {
 	few, lacking := errors.AsType[*directory.NoMajorityError](err)
 	if !lacking || c.Snapshot == "" {
 		return err
@@ -224,7 +217,7 @@ func (s *Service) check(ctx context.Context, g *Grant) error {
 		return errNotMaster(g.v)
 	}
 	with, _ := t.Merge(d.Entry())
-	return with.CheckGrowthOf(&d, g.growth(g.v), s.host.Wall())
+	return with.CheckGrowthOf(&d, growthOf(&g.QuotaChange, g.v), s.host.Wall())
 }
 
 // store has a majority store the charge with g, and then checks the quota again.
@@ -243,12 +236,6 @@ func (s *Service) store(ctx context.Context, g *Grant) error {
 	return s.check(ctx, g)
 }
 
-// GrantSnapshot is Grant for a new snapshot. It returns the grant's End.
-func (s *Service) GrantSnapshot(ctx context.Context, v *volume.Volume, q volume.PlannedSnapshot) (end func(context.Context), err error) {
-	g, err := s.Grant(ctx, v, Change{Snapshot: q.Name, Attempt: q.Attempt, DryRun: q.DryRun})
-	return g.End, err
-}
-
 // TakeScheduled takes a snapshot that the schedule of v names. Errors are those of Grant and of the command.
 func (s *Service) TakeScheduled(ctx context.Context, v *volume.Volume, name string) error {
 	var precondition *writers.Precondition
@@ -259,7 +246,7 @@ func (s *Service) TakeScheduled(ctx context.Context, v *volume.Volume, name stri
 		}
 		precondition = confirmed.For(name)
 	}
-	g, err := s.Grant(ctx, v, Change{Snapshot: name})
+	g, err := s.Grant(ctx, v, volume.QuotaChange{Snapshot: name})
 	if err != nil {
 		return err
 	}

@@ -15,7 +15,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
-	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
@@ -107,7 +106,7 @@ func TestRenameSeesARunningResize(t *testing.T) {
 		o.do("project create shop --volumes shop-* --quota 2MiB", 0, "")
 		o.do("volume create free 1MiB --servers a,b,c", 0, "")
 		master := o.Servers[0]
-		resize, err := master.Projects().Grant(o.T.Context(), master.Volume("free"), tenancy.Change{SizeBytes: 3 << 20})
+		resize, err := master.Projects().Grant(o.T.Context(), master.Volume("free"), volume.QuotaChange{SizeBytes: 3 << 20})
 		o.Must(nil, err)
 		o.do("volume rename free shop-a", term.ExitRefused, "project shop has a quota of 2 MiB")
 		resize.End(o.T.Context())
