@@ -70,7 +70,8 @@ func (a *Archiver) own(ctx context.Context) (d archive.Description, ok bool) {
 	if share, ok := sharemeta.ServableIn(metadata, a.v.UUID()); ok {
 		d.Share = &share.Share
 	}
-	d.StateVersion.Share = sharemeta.EntryIn(metadata, a.v.UUID()).Version.Number
+	stored := cmp.Or(a.stored.Load(), new(archive.Description))
+	d.StateVersion.Share = sharemeta.VersionIn(metadata, a.v.UUID(), stored.StateVersion.Share)
 	for _, s := range a.namedSnapshots() {
 		d.Snapshots = append(d.Snapshots, s.Snapshot)
 	}

@@ -9,7 +9,8 @@
 //
 // # Writing
 //
-// A writer copies the part of an entry that it is the authority on, raises that part's version, and passes it to:
+// A command changes a setting through a [Register]. For other entries,
+// a writer copies the part of an entry that it is the authority on, raises that part's version, and passes it to:
 //
 //   - [Directory.Put], for what a server announces by itself. It returns at once, and the change spreads.
 //   - [Directory.Commit], for a command. It returns when a majority has the change on disk. Otherwise it returns a
@@ -42,7 +43,6 @@
 //	spread.go     pushing changes and comparing digests
 //	commit.go     asking a majority
 //	lock.go       letting commands take turns; fetching all entries from a majority
-//	archive.go    changing the archive setting
+//	register.go   changing a setting
 //	projects.go   changing the projects; checking a new volume against a quota
-//	shares.go     changing a share
 package dirsync

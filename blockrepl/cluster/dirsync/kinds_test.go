@@ -228,6 +228,7 @@ func commandIsOvertaken(w *world, s sample) {
 func serverHasMissedChanges(w *world, s sample) {
 	a, b := w.nodes[0], w.nodes[1]
 	a.connect(false, b)
+	a.random.Store(3)
 	b.random.Store(7)
 	if _, err := s.change(a, 2, a.mute); err == nil || b.Metadata().Len() > 0 {
 		w.t.Fatalf("got %v, and b has %d entries", err, b.Metadata().Len())

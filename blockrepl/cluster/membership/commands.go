@@ -73,9 +73,7 @@ func (s *Servers) Retire(ctx context.Context, id record.ServerID, force bool) er
 		if e.ID.IsZero() || e.State == directory.Retired {
 			return e, fmt.Errorf("%w: no server %s in the cluster", relay.ErrNotFound, id)
 		}
-		// Outrank also the cordon of a command that has failed, of which the majority knows only the promise.
-		e.Cordon.Version = directory.KindOf[directory.Server]().NextNumber(s.opt.Directory.Metadata(), e) - 1
-		return retired(e), nil
+		return retired(withPromisedCordon(s.opt.Directory.Metadata(), e)), nil
 	})
 }
 

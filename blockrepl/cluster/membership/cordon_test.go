@@ -66,3 +66,20 @@ func TestAllSelectsNeitherDoorsNorRetiredServers(t *testing.T) {
 		t.Errorf("a retired server: got %v", err)
 	}
 }
+
+func TestRetirementClearsTheCordonOfAFailedCommand(t *testing.T) {
+	failed := directory.Server{ID: a, Cordon: directory.Cordon{Version: 3, Lasting: true}}
+	majority, _ := new(directory.Metadata).Merge(directory.EntryOf(directory.Promise{Setting: directory.ServerKey(a), Number: 3}))
+	if got := retired(withPromisedCordon(majority, directory.Server{ID: a})).Entry().Merge(failed.Entry()); got.Server.Cordon.Lasting {
+		t.Errorf("got %+v", got.Server)
+	}
+}
+
+func TestCordonOfALaterCommandIsNotTakenBack(t *testing.T) {
+	metadata, _ := new(directory.Metadata).Merge(directory.Server{ID: a, Cordon: directory.Cordon{Version: 3}}.Entry())
+	for version, want := range map[uint64]bool{2: false, 3: true} {
+		if _, err := takenBack(metadata, []directory.Server{{ID: a}}, version); (err == nil) != want {
+			t.Errorf("version %d: got %v", version, err)
+		}
+	}
+}

@@ -74,6 +74,13 @@ func joined(e directory.Server, id record.ServerID, addr string) directory.Serve
 	return e
 }
 
+// withPromisedCordon raises the version of e's cordon to the highest that was promised. A retirement then also clears the
+// cordon of a failed command, which only a minority has.
+func withPromisedCordon(t *directory.Metadata, e directory.Server) directory.Server {
+	e.Cordon.Version = directory.KindOf[directory.Server]().NextNumber(t, e) - 1
+	return e
+}
+
 func retired(e directory.Server) directory.Server {
 	e.Change++
 	e.Term++

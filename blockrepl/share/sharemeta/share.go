@@ -159,6 +159,13 @@ func EntryIn(t *directory.Metadata, id record.VolumeID) Share {
 	return s
 }
 
+// VersionIn returns the version of a volume's share, for comparing it with a version that was seen earlier. The result is
+// not below one that was seen before the volume's last removal, although that entry may have been deleted.
+func VersionIn(t *directory.Metadata, id record.VolumeID, seen uint64) uint64 {
+	s := EntryIn(t, id)
+	return max(s.Version.Number, min(seen, ballotFloor(t, &s)))
+}
+
 // ShareRival is another volume's share that has the same address, port, serial or target.
 type ShareRival struct {
 	Share

@@ -108,3 +108,16 @@ func TestSharesAgreeInAnyOrderOfMerging(t *testing.T) {
 		}
 	}
 }
+
+func TestDeletedEntryIsNotMistakenForALag(t *testing.T) {
+	v := living(1, "x")
+	if got := VersionIn(metadataOf(v.Entry()), v.ID, 5); got != 0 {
+		t.Errorf("a server that lags has version %d", got)
+	}
+	v.Removal++
+	undeleted := metadataOf(v.Entry())
+	next := directory.KindOf[Share]().NextNumber(undeleted, Share{Volume: v.ID})
+	if VersionIn(undeleted, v.ID, 5) != 5 || VersionIn(undeleted, v.ID, next) >= next {
+		t.Error("after an undeletion, the server lags behind the deleted share, or not behind the next one")
+	}
+}

@@ -1,9 +1,15 @@
 package mutants
 
-// quotas holds rules N9 and N10 of the directory.
+// quotas holds rules N9, N10, N13 and N14 of the directory.
 var quotas = area{"blockrepl", []mutation{
 	{"change the projects without a promise of the majority", test("TestListOfAMinorityNeverDisplacesALaterCommand"), edits{
 		{"d.commit(ctx, r.Force, nil, keys, kind.Promises(ballot, settings))", "ctx.Err()"},
+	}},
+	{"let two commands win one ballot number", test("TestEveryKindSurvivesPartitions"), edits{
+		{"if p.Number == o.Number && p.Token != o.Token {", "if false {"},
+	}},
+	{"accept an entry that was deleted", test("TestAbsentServerBringsNoDeletedEntryBack"), edits{
+		{" || next.isObsolete(e) {", " {"},
 	}},
 	{"judge a quota by the own directory", test("TestReservationSeesARivalThatCameAfterItsFirstCheck"), edits{
 		{"	if err := d.CatchUp(ctx, force); err != nil {\n		return err\n	}\n	return d.Metadata().CheckEntering", "	if err := ctx.Err(); err != nil {\n		return err\n	}\n	return d.Metadata().CheckEntering"},
