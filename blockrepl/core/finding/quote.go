@@ -18,7 +18,7 @@ var (
 	unquote   = strings.NewReplacer(`\'`, `'`, `'`, "")
 
 	// groups are the commands whose next word belongs to the operation's name.
-	groups = []string{"backup", "backup archive", "cert", "disk", "journal", "project", "server", "share", "snapshot", "volume", "volume member"}
+	groups = []string{"backup", "backup archive", "cert", "disk", "docker", "journal", "project", "server", "share", "snapshot", "volume", "volume member"}
 	// prose has the words that follow the program's name in a sentence, as in "upgrade blockrepl on server a".
 	prose = []string{"on", "there"}
 )

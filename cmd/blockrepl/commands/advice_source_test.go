@@ -59,7 +59,8 @@ func adviceInSource(t *testing.T) (built, quoted map[string][]client.AdviceStep)
 }
 
 var (
-	advises    = regexp.MustCompile("(^|: |see |then |[(`])blockrepl [a-z]")
+	// A text that only begins with the program's name may be a client's identity, or the context of a hash.
+	advises    = regexp.MustCompile("(: |see |then |[(`])blockrepl [a-z]{2}|^blockrepl (status|(backup|cert|disk|project|server|share|snapshot|volume) [a-z]{2})")
 	formatVerb = regexp.MustCompile(`%[.\d\[\]]*[a-z]`)
 )
 

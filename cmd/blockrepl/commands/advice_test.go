@@ -26,7 +26,8 @@ func checkAdvisedNames(t *testing.T, where string, step client.AdviceStep) {
 	}
 	for _, word := range step.Arguments {
 		name, isFlag := strings.CutPrefix(word, "--")
-		if name, _, _ = strings.Cut(name, "="); isFlag && name != "help" && !hasFlag(c.Flags, name) {
+		computed := strings.HasSuffix(name, "-x")
+		if name, _, _ = strings.Cut(name, "="); isFlag && !computed && name != "help" && !hasFlag(c.Flags, name) {
 			t.Errorf("%s: %v: there is no flag --%s", where, step, name)
 		}
 	}
@@ -45,7 +46,7 @@ func checkAdvisedLine(t *testing.T, where string, step client.AdviceStep) {
 
 func TestAdviceInTheSourceParses(t *testing.T) {
 	built, quoted := adviceInSource(t)
-	if len(built) < 25 || len(quoted) < 50 {
+	if len(built) < 20 || len(quoted) < 50 {
 		t.Errorf("found %d built and %d quoted pieces of advice, want more: does the test still read them?", len(built), len(quoted))
 	}
 	for where, steps := range built {

@@ -223,6 +223,7 @@ func TestTidyDashboardAndAlertsUseMetricsThatExist(t *testing.T) {
 		t.Fatal(err)
 	}
 	given := string(text) + "\nblockrepl_volume_resync_done_bytes{" + // while a resync runs
+		"\nblockrepl_findings{" + // while something is wrong
 		"\nblockrepl_certificate_left_days{" + // with TLS
 		"\nblockrepl_peer_lag_records{\nblockrepl_peer_lag_bytes{\nblockrepl_peer_lag_seconds{" + // on a master with slaves
 		"\nblockrepl_archive_lag_seconds{\nblockrepl_archive_lag_records{\nblockrepl_archive_oldest_timestamp_seconds{" + // with an archive
