@@ -83,8 +83,8 @@ func TestBasesAreMadeWithKeysThatCannotReplaceThem(t *testing.T) {
 func TestTryAcceptsAddOnlyKeysUnlessTheServersPrune(t *testing.T) {
 	s := open(t, quirkyServer(t, answers(403, "AccessDenied", func(r *http.Request) bool { return r.Method == http.MethodDelete })))
 	for _, keep := range []Keep{{}, {Age: time.Hour, Elsewhere: true}} {
-		if warnings, err := try(t.Context(), s, nil, keep, 100); err != nil || !slices.Equal(warnings, []string{AddOnlyWarning}) {
-			t.Errorf("%+v: got %q, %v", keep, warnings, err)
+		if warnings, err := try(t.Context(), s, nil, keep.Prunes(), 100); err != nil || !slices.Equal(warnings, []string{AddOnlyWarning}) {
+			t.Errorf("%+v: got %q, %v", keep.Prunes(), warnings, err)
 		}
 	}
 }

@@ -24,16 +24,21 @@ type baseReader struct {
 	size   int64
 	layers []layer
 	listed []pageRef // for a base of version 1, the directory of its only layer
-	view   *View     // the view whose cache keeps the downloads; nil for a reader that passes through the base once
+	cache  Cache     // keeps the downloads; nil for a reader that passes through the base once
 }
 
-// loadOnce returns what load returns, through the cache of r's view if it has one. key identifies the result, and bytes
+// Cache returns what load returns, or has returned for the same key. bytes estimates the size of the result.
+type Cache func(ctx context.Context, key any, bytes int64, load func(context.Context) (any, error)) (any, error)
+
+// loadOnce returns what load returns, through r's cache if it has one. key identifies the result, and bytes
 // estimates its size.
 func loadOnce[T any](ctx context.Context, r *baseReader, key any, bytes int64, load func(context.Context) (T, error)) (T, error) {
-	if r.view == nil {
+	if r.cache == nil {
 		return load(ctx)
 	}
-	return fetch(ctx, r.view, key, bytes, load)
+	loaded, err := r.cache(ctx, key, bytes, func(ctx context.Context) (any, error) { return load(ctx) })
+	value, _ := loaded.(T) // zero after an error
+	return value, err
 }
 
 // The keys under which a view caches a layer's directory and its pages. The key of a pack is its plain Sum.

@@ -27,10 +27,8 @@ func TestDeleterThatIgnoresSameAsSparesTheStateOfAClone(t *testing.T) {
 		}
 
 		name := clone.descriptionName()
-		text, err := clone.read(t.Context(), kindDescription, name, descriptionBytes)
-		p.must(nil, err)
-		text = bytes.Replace(text, []byte("same_as"), []byte("unknown"), 1)
-		p.m.list[name] = clone.Key.seal(kindDescription, name, record.CodecNone, text, len(text))
+		text := bytes.Replace(contentOf(p.m.list[name]), []byte("same_as"), []byte("unknown"), 1)
+		p.m.list[name] = forged(descriptionKind, text)
 		deleteOld(p.m)
 		p.wantRestorable(state.Number)
 	})

@@ -102,7 +102,7 @@ func TestCloneDoesNotRelyOnAPrunerElsewhere(t *testing.T) {
 	want("a day before the expiry", oldest, oneDay, true)
 
 	s := Snapshot{Name: "monday", Number: 3, Time: noon, Size: p.size}
-	ofSnapshot := p.a.planBaseOnly(&Base{Version: baseVersion}, TimedPos{record.Pos{Seq: s.Number}, s.Time.UnixNano()})
+	ofSnapshot := p.a.planBaseOnly(&Base{Version: 1}, TimedPos{record.Pos{Seq: s.Number}, s.Time.UnixNano()})
 	want("a removed snapshot", ofSnapshot, 0, true)
 	p.describe(s)
 	want("a listed snapshot", ofSnapshot, 0, false)

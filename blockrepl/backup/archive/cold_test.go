@@ -109,7 +109,9 @@ func TestColdDescriptionHidesNoOtherVolume(t *testing.T) {
 func TestColdProgressDoesNotBlockTheNextBase(t *testing.T) {
 	w, m, old := backedUp(t)
 	a, ctx := w.up[0].Archive, t.Context()
-	progress := &finishedRange{Size: w.size, Upto: w.up[0].manifest.End(), from: w.last(), end: 1}
+	progress := &finishedRange{Size: w.size, Upto: w.up[0].manifest.End()}
+	progress.from = w.last()
+	progress.end = 1
 	if err := a.putFinishedRange(ctx, progress); err != nil {
 		t.Fatal(err)
 	}

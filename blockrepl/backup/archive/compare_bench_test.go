@@ -25,26 +25,7 @@ func BenchmarkCompare(b *testing.B) {
 		b.Run(fmt.Sprint(gib, "GiB"), func(b *testing.B) {
 			s := &tollStore{meteredStore: meteredStore{memoryStore: newMemoryStore()}}
 			a := &Archive{Store: s, Key: make(Key, KeyBytes), Volume: volumeID}
-			w := layerWriter{up: &uploads{newRequests(), a, nil}}
-			r := rand.New(rand.NewPCG(1, 1))
-			volume := sums.NewTally()
-			list := make([]sums.Sum, ChunkBytes/blockBytes)
-			for i := range gib << 30 / ChunkBytes {
-				w.sums = binary.AppendUvarint(binary.AppendUvarint(append(w.sums, 0), uint64(i*ChunkBytes)), 2*ChunkBytes)
-				for j := range list {
-					list[j] = sums.Sum(r.Uint32())
-					w.sums = binary.LittleEndian.AppendUint32(w.sums, uint32(list[j]))
-				}
-				w.summed++
-				volume.Count(i*ChunkBytes/blockBytes, list)
-				if err := w.add(b.Context(), chunkPack(chunk{i, Sum{1}}, record.MaxSize)); err != nil {
-					b.Fatal(err)
-				}
-			}
-			layers, err := w.finish(b.Context(), nil, layer{})
-			if err != nil {
-				b.Fatal(err)
-			}
+			layers, volume := madeUpLayers(b, a, gib)
 			began := cpuTime()
 			for b.Loop() {
 				c, err := a.planBaseOnly(&Base{Size: gib << 30, Layers: layers}, TimedPos{}).Compare(b.Context(), &Measurement{Digests: volume.Digests}, true)
@@ -57,4 +38,29 @@ func BenchmarkCompare(b *testing.B) {
 			b.ReportMetric(float64(s.requests)/float64(b.N), "gets/op")
 		})
 	}
+}
+
+// madeUpLayers stores the index and the checksums of a full volume, but no packs.
+func madeUpLayers(b *testing.B, a *Archive, gib int64) ([]layer, *sums.Tally) {
+	w := layerWriter{up: &uploads{newRequests(), a, nil}}
+	r := rand.New(rand.NewPCG(1, 1))
+	volume := sums.NewTally()
+	list := make([]sums.Sum, ChunkBytes/blockBytes)
+	for i := range gib << 30 / ChunkBytes {
+		w.sums = binary.AppendUvarint(binary.AppendUvarint(append(w.sums, 0), uint64(i*ChunkBytes)), 2*ChunkBytes)
+		for j := range list {
+			list[j] = sums.Sum(r.Uint32())
+			w.sums = binary.LittleEndian.AppendUint32(w.sums, uint32(list[j]))
+		}
+		w.summed++
+		volume.Count(i*ChunkBytes/blockBytes, list)
+		if err := w.add(b.Context(), chunkPack(chunk{i, Sum{1}}, record.MaxSize)); err != nil {
+			b.Fatal(err)
+		}
+	}
+	layers, err := w.finish(b.Context(), nil, layer{})
+	if err != nil {
+		b.Fatal(err)
+	}
+	return layers, volume
 }

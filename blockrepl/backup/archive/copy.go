@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"time"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -160,9 +161,18 @@ var ErrEarly = errors.New("the archive lacks records that the base (full backup)
 // errBroken means that the base is useless, because records after its start are missing.
 var errBroken = errors.New("the archive got a gap in its records while the base (full backup) was made, so that base cannot be used")
 
+// Pruning is the policy that deletes expired backups after each new base. retention.Keep implements it.
+type Pruning interface {
+	// PruneAfter deletes the expired objects under the lock l, and returns their number. made is the new base, and now
+	// is the host's time.
+	PruneAfter(ctx context.Context, a *Archive, l *Lock, made BaseName, abandoned Abandonments, now time.Time) (int, error)
+	// PrunesElsewhere reports whether another process deletes the expired objects.
+	PrunesElsewhere() bool
+}
+
 // Finish publishes the base and prunes the archive according to keep. Any result but ErrEarly ends the copy.
 // If b is not nil, the base is stored and err concerns only the cleanup.
-func (c *Copy) Finish(ctx context.Context, keep Keep) (b *Base, deleted int, err error) {
+func (c *Copy) Finish(ctx context.Context, keep Pruning) (b *Base, deleted int, err error) {
 	u := c.u
 	timeline := u.manifest.Timelines[len(u.manifest.Timelines)-1]
 	if c.breaks != u.breaks || timeline.From.Seq > c.from.Seq {
@@ -190,11 +200,9 @@ func (c *Copy) Finish(ctx context.Context, keep Keep) (b *Base, deleted int, err
 		err = u.write(ctx, u.manifest)
 	}
 	if err == nil {
-		keep.made = &c.base.BaseName
-		keep.abandoned = u.manifest.Abandonments
-		deleted, err = u.Archive.Prune(ctx, c.lock, keep, u.About().Written)
+		deleted, err = keep.PruneAfter(ctx, u.Archive, c.lock, c.base.BaseName, u.manifest.Abandonments, u.About().Written)
 	}
-	if (deleted > 0 || keep.Elsewhere) && err == nil {
+	if (deleted > 0 || keep.PrunesElsewhere()) && err == nil {
 		bases, listed := u.Archive.Bases(ctx)
 		if err = listed; err == nil {
 			u.manifest.Forget(bases)

@@ -192,6 +192,7 @@ func TestWrongClocksLoseNoBases(t *testing.T) {
 
 // Retries honor Retry-After and eventually stop.
 func TestRetriesHonorRetryAfter(t *testing.T) {
+	errStore := errors.New("the store does not answer")
 	synctest.Test(t, func(t *testing.T) {
 		began, calls := time.Now(), 0
 		p := WithRetries(nil, workPatience, nil).(*retrying)

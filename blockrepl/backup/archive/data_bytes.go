@@ -87,7 +87,7 @@ func (p *Plan) BaseBytes(ctx context.Context) (int64, error) {
 	for _, l := range p.Base.Layers {
 		data := l.Cost
 		if l.Cost < l.Data && p.isSampled() {
-			data = max(data, p.dataOfChunks(ctx, p.chunksOfLayer(ctx, l), l.Data))
+			data = max(data, p.dataOfChunks(ctx, p.a.chunksOfLayer(ctx, l), l.Data))
 		}
 		bytes = min(bytes+data, p.Base.Size)
 	}
@@ -121,12 +121,12 @@ func (p *Plan) chunksBytes(ctx context.Context) (int64, error) {
 
 // chunksOfLayer lists the data objects of a layer, without the objects of its index. It returns nil if the index cannot
 // be read.
-func (p *Plan) chunksOfLayer(ctx context.Context, l layer) []Sum {
-	sums, err := p.a.objectsOf(ctx, l)
+func (a *Archive) chunksOfLayer(ctx context.Context, l layer) []Sum {
+	sums, err := a.objectsOf(ctx, l)
 	if err != nil {
 		return nil
 	}
-	pages, err := readLayerIndex(ctx, p.a, l.Directory, decodeDirectory)
+	pages, err := readLayerIndex(ctx, a, l.Directory, decodeDirectory)
 	if err != nil {
 		return nil
 	}

@@ -18,7 +18,7 @@ func TestTextOfAForeignArchiveIsPrintable(t *testing.T) {
 	dir, ctx := t.TempDir(), t.Context()
 	a := &Archive{Store: open(t, "file://"+dir), Volume: volumeID}
 	head, err := a.sealManifest(&Manifest{Cluster: evil, Name: evil, Server: evil, Timelines: []Timeline{{}}})
-	base := &Base{Version: baseVersion, Name: evil, Size: 512}
+	base := &Base{Version: 1, Name: evil, Size: 512}
 	err = errors.Join(err, a.Store.Put(ctx, a.manifestName(), head, false), a.PutBase(ctx, base),
 		a.Store.Put(ctx, join(manifestsDir, evil), head, false), os.Mkdir(filepath.Join(dir, volumesDir, evil), 0o700))
 	if err == nil {

@@ -20,7 +20,7 @@ var (
 )
 
 func described() Description {
-	return Description{Version: descriptionVersion, Volume: volumeID, Cluster: "lab", Name: "vol0", Size: 1024, Server: "a", Written: noon, Number: 3,
+	return Description{Version: 1, Volume: volumeID, Cluster: "lab", Name: "vol0", Size: 1024, Server: "a", Written: noon, Number: 3,
 		Options: map[string]string{"label": "shop/orders", "shared": "yes"}, Created: noon.Add(-time.Hour), Removed: noon,
 		Continues: &Origin{Volume: ancestor, Number: 7, Time: noon, Successor: true, Generation: 1},
 		Snapshots: []Snapshot{{Name: "first", Number: 1, Time: noon, Size: 1024, Held: true}, {Name: "second", Number: 2, Time: noon, Size: 1024, Expires: noon}}}

@@ -76,7 +76,7 @@ func TestPlanStopsBeforeARollbackInAnArchiveOf040(t *testing.T) {
 	}
 	want(a.PlanAt(ctx, halfTime, halfTime.Add(time.Hour)))(began)
 	for seq := began; seq <= ended; seq++ {
-		p, err := a.Plan(ctx, upTo(seq))
+		p, err := a.Plan(ctx, through(seq))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
 )
 
 // buckets returns the S3 servers on which a test runs. Each function returns the URL of an empty archive. If
@@ -29,18 +31,19 @@ func buckets() map[string]func(*testing.T) string {
 func realServer(t *testing.T) string {
 	t.Helper()
 	address := "s3://backups/" + rand.Text() + "?endpoint=" + os.Getenv("BLOCKREPL_TEST_S3")
-	u, err := parse(address)
+	s := withoutRetries(open(t, address))
+	u, err := url.Parse(os.Getenv("BLOCKREPL_TEST_S3"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := openS3(u)
+	owner, err := minio.New(u.Host, &minio.Options{Creds: credentials.NewEnvAWS(), Secure: u.Scheme == "https", Region: "us-east-1", MaxRetries: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	err = WithRetries(s, workPatience, nil).(*retrying).retry(ctx, func(ctx context.Context) error {
-		made := s.(*bucket).client.MakeBucket(ctx, "backups", minio.MakeBucketOptions{}) // it may exist
+	err = withPatience(ctx, workPatience, func(ctx context.Context) error {
+		made := owner.MakeBucket(ctx, "backups", minio.MakeBucketOptions{}) // it may exist
 		if err := s.Put(ctx, "ready", []byte{1}, false); err != nil {
 			return fmt.Errorf("%v; creating the bucket: %v", err, made) // not wrapped, so that a refusal is retried too
 		}

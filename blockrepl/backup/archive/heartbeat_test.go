@@ -120,7 +120,7 @@ func TestHeartbeatsAreFoundAndStaySmall(t *testing.T) {
 				if perHour := s.bytes.Load() / 13; perHour > 200<<10 {
 					t.Errorf("%d bytes were read in an hour", perHour)
 				}
-				names, err := listStamps(t.Context(), s.Store, heartbeatsDir)
+				names, err := listObjects(t.Context(), s.Store, heartbeatsDir)
 				if err != nil || len(names) > 8 && !s.blind && !s.locked {
 					t.Errorf("the store has %v, %v", names, err)
 				}

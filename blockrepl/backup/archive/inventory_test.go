@@ -80,7 +80,9 @@ func TestOldManifestLosesNothing(t *testing.T) {
 		last := w.up[0]
 		for range 5 { // both send, in overlapping parts
 			w.writes(w.r.IntN(30) + 1)
-			w.up[1].manifest, w.up[1].stored, w.up[1].object = last.manifest.clone(), last.stored, last.object
+			w.up[1].manifest = last.manifest.clone()
+			w.up[1].stored = last.stored
+			w.up[1].object = last.object
 			w.send(w.r.IntN(2), false)
 			if w.r.IntN(3) == 0 {
 				w.setManifest(old)

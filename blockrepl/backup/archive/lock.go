@@ -71,6 +71,11 @@ func (a *Archive) Lock(ctx context.Context, server string) (*Lock, error) {
 	return acquireLock(ctx, &Lock{a: a, server: server})
 }
 
+// LockToDelete is Lock for a holder that announces from the start that it deletes chunks.
+func (a *Archive) LockToDelete(ctx context.Context, server string) (*Lock, error) {
+	return acquireLock(ctx, &Lock{a: a, server: server, deletes: true})
+}
+
 func acquireLock(ctx context.Context, l *Lock) (*Lock, error) {
 	l.deleting = make(chan struct{}, 1)
 	if err := l.take(ctx); err != nil {

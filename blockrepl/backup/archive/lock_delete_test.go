@@ -66,7 +66,7 @@ func TestPausedDeleterStopsOnlyIfABaseWasStoredMeanwhile(t *testing.T) {
 			return err
 		},
 		"pruner": func(ctx context.Context, a *Archive) error {
-			return (&Pruner{Store: a.Store, Age: oneDay, needs: newDescribedNeeds()}).pruneBackups(ctx, a, new(Pruned))
+			return begun(&Pruner{Store: a.Store, Age: oneDay}).pruneBackups(ctx, a, new(Pruned))
 		},
 		"removal": func(ctx context.Context, a *Archive) error {
 			_, err := a.RemoveUnneeded(ctx, "vol0", "b", Keep{}, false)
@@ -78,7 +78,7 @@ func TestPausedDeleterStopsOnlyIfABaseWasStoredMeanwhile(t *testing.T) {
 	} {
 		for _, want := range []error{nil, errOvertaken} {
 			inPrunable(t, func(t *testing.T, p *prunable) {
-				pause := p.overtake
+				pause := func() { p.overtake() }
 				if want == nil {
 					pause = func() { time.Sleep(lockFor) } // virtual time
 				}
@@ -93,7 +93,7 @@ func TestPausedDeleterStopsOnlyIfABaseWasStoredMeanwhile(t *testing.T) {
 
 func TestDeletionThatArrivesAfterANewBaseIsReported(t *testing.T) {
 	inPrunable(t, func(t *testing.T, p *prunable) {
-		l, err := (&Archive{Store: pausing{p.m, "delete", chunksDir, p.overtake}, Volume: volumeID}).Lock(t.Context(), "b")
+		l, err := (&Archive{Store: pausing{p.m, "delete", chunksDir, func() { p.overtake() }}, Volume: volumeID}).Lock(t.Context(), "b")
 		p.must(nil, err)
 		if err := l.delete(t.Context(), p.a.chunkName(p.bases[0].chunks[0].sum)); !errors.Is(err, errOvertaken) {
 			t.Errorf("got %v, want errOvertaken", err)

@@ -20,7 +20,9 @@ func TestStoppingServerReleasesItsLock(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := (&Copy{lock: lock}).Cancel(running); err != nil {
+	c := new(Copy)
+	c.lock = lock
+	if err := c.Cancel(running); err != nil {
 		t.Errorf("release: %v", err)
 	}
 	if _, err := a.Lock(t.Context(), "c"); err != nil {
@@ -59,7 +61,7 @@ func (s stopping) Delete(ctx context.Context, name string) error {
 func TestInterruptedHolderKeepsItsLockOnlyIfItWasDeleting(t *testing.T) {
 	holders := map[string]func(context.Context, *Archive) error{
 		"pruner": func(ctx context.Context, a *Archive) error {
-			return (&Pruner{Store: a.Store, Age: oneDay, needs: newDescribedNeeds()}).pruneBackups(ctx, a, new(Pruned))
+			return begun(&Pruner{Store: a.Store, Age: oneDay}).pruneBackups(ctx, a, new(Pruned))
 		},
 		"removal": func(ctx context.Context, a *Archive) error {
 			_, err := a.RemoveUnneeded(ctx, "vol0", "b", Keep{}, false)
@@ -127,6 +129,9 @@ func TestNoServerBeginsABaseSoonAfterAnUnansweredDeletion(t *testing.T) {
 
 // Never change this text, because every later release must understand it.
 func TestStoredLockKeepsItsFormat(t *testing.T) {
+	if releasedSuffix != ".released" {
+		t.Errorf("got the suffix %s", releasedSuffix)
+	}
 	var l lockJSON
 	if err := decodeJSON([]byte(`{"server":"b","seconds":180,"deletes":true}`), &l); err != nil || l != (lockJSON{"b", 180, true}) {
 		t.Errorf("got %+v, %v", l, err)

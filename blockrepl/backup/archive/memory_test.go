@@ -3,7 +3,10 @@ package archive
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
+	"encoding/binary"
 	"errors"
+	"fmt"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -50,9 +53,12 @@ func (m *memoryStore) Get(_ context.Context, name string, bytesMax int) ([]byte,
 		return nil, ErrMissing
 	}
 	if m.cold[name] && !m.thawed {
-		return nil, refusal{ErrCold}
+		return nil, Refusal(ErrCold)
 	}
-	return readAll(bytes.NewReader(b), bytesMax, 0)
+	if len(b) > bytesMax {
+		return nil, fmt.Errorf("%w: it has more than %d bytes", ErrCorrupt, bytesMax)
+	}
+	return bytes.Clone(b), nil
 }
 
 func (m *memoryStore) GetRange(_ context.Context, name string, off int64, n int) ([]byte, error) {
@@ -62,9 +68,9 @@ func (m *memoryStore) GetRange(_ context.Context, name string, off int64, n int)
 	case !there:
 		return nil, ErrMissing
 	case m.cold[name] && !m.thawed:
-		return nil, refusal{ErrCold}
+		return nil, Refusal(ErrCold)
 	case int64(len(b)) < off+int64(n):
-		return nil, errShort(off + int64(n))
+		return nil, fmt.Errorf("%w: it has fewer than %d bytes", ErrCorrupt, off+int64(n))
 	default:
 		return bytes.Clone(b[off:][:n]), nil
 	}
@@ -84,13 +90,13 @@ func (m *memoryStore) tagOf(b []byte) string {
 	if m.unconditional {
 		return "x"
 	}
-	return tagOf(b)
+	return fmt.Sprintf("%x", sha256.Sum256(b))
 }
 
 func (m *memoryStore) Swap(_ context.Context, name string, b []byte, tag string) (string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if had, there := m.list[name]; !m.unconditional && (there != (tag != "") || there && tagOf(had) != tag) {
+	if had, there := m.list[name]; !m.unconditional && (there != (tag != "") || there && m.tagOf(had) != tag) {
 		return "", ErrExists
 	}
 	m.list[name], m.time[name] = bytes.Clone(b), time.Now()
@@ -194,3 +200,26 @@ func (f *failing) Delete(ctx context.Context, name string) error {
 	}
 	return errors.Join(f.Store.Delete(ctx, name), f.fail())
 }
+
+// names returns the full names of the objects below dir, in order.
+func (m *memoryStore) names(dir string) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(m.list)), func(name string) bool { return !strings.HasPrefix(name, dir+"/") })
+}
+
+// The kinds of objects that tests forge, as package archive documents them.
+const (
+	chunkKind       = 4
+	pinKind         = 5
+	descriptionKind = 7
+)
+
+// forged returns an object of an archive that is neither compressed nor encrypted.
+func forged(kind byte, content []byte) []byte {
+	header := binary.LittleEndian.AppendUint64([]byte{'B', 'R', 'A', 1, kind, 0, 0, 0}, uint64(len(content)))
+	b := slices.Concat(header, make([]byte, 32), content)
+	sum := sha256.Sum256(b)
+	return append(b, sum[:]...)
+}
+
+// contentOf returns the content of an object that is neither compressed nor encrypted.
+func contentOf(object []byte) []byte { return object[48 : len(object)-sha256.Size] }

@@ -512,3 +512,8 @@ func TestLostRecordsAfterTheFirstBaseAreNotSkipped(t *testing.T) {
 		t.Errorf("%d numbers were restored, %d refused", restored, refused)
 	}
 }
+
+// through includes the records up to a number.
+func through(number record.Seq) Until {
+	return func(seq record.Seq, _ int64) bool { return seq <= number }
+}

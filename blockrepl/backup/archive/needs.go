@@ -105,3 +105,8 @@ func (c *Catalog) CheckVersions(ctx context.Context, a *Archive) error {
 	}
 	return nil
 }
+
+// needsIn returns the Keep.Needed that goes by the catalog c.
+func (c *Catalog) needsIn() func(context.Context, *Archive) ([]Need, error) {
+	return func(ctx context.Context, a *Archive) ([]Need, error) { return c.Needs(ctx, a) }
+}

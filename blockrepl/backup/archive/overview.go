@@ -159,7 +159,6 @@ func (a *Archive) Verify(ctx context.Context, data bool, progress func(done, tot
 		return nil, err
 	}
 	c := new(Checked)
-	s := new(Overview)
 	if e.Damage != nil {
 		c.damaged(e.Damage)
 	}
@@ -170,7 +169,14 @@ func (a *Archive) Verify(ctx context.Context, data bool, progress func(done, tot
 		c.Snapshots = len(e.Snapshots)
 		return c, nil
 	}
-	if e.Manifest != nil {
+	return a.VerifyObjects(ctx, c, &e.Description, e.Manifest, data, progress)
+}
+
+// VerifyObjects adds to c what it finds of the volume's own objects, and returns c. h is nil if the volume has no
+// manifest. If data is set, it reads all objects and reports its progress.
+func (a *Archive) VerifyObjects(ctx context.Context, c *Checked, d *Description, h *Manifest, data bool, progress func(done, total int)) (_ *Checked, err error) {
+	s := new(Overview)
+	if h != nil {
 		if s, err = a.Overview(ctx); err != nil {
 			return nil, err
 		}
@@ -198,12 +204,12 @@ func (a *Archive) Verify(ctx context.Context, data bool, progress func(done, tot
 			check(name, fmt.Sprintf("base of number %d", name.At.Seq))
 		}
 	}
-	for _, x := range e.Snapshots {
+	for _, x := range d.Snapshots {
 		switch own := slices.Contains(s.own, x.baseName()); {
 		case own && check(x.baseName(), "snapshot "+x.Name) || s.includes(x.Number):
 			c.Snapshots++
 		// A snapshot after the archive's end is no damage, because its records are still to be uploaded.
-		case !own && !e.SameAs.Covers(x.Number) && len(s.Spans) > 0 && x.Number < s.Spans[len(s.Spans)-1].Last.Seq:
+		case !own && !d.SameAs.Covers(x.Number) && len(s.Spans) > 0 && x.Number < s.Spans[len(s.Spans)-1].Last.Seq:
 			c.damaged(fmt.Errorf("snapshot %s has no base, and the records up to its record number, %d, are missing; the servers store a base (full backup) while they have the snapshot", x.Name, x.Number))
 		}
 	}

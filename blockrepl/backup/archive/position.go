@@ -106,11 +106,17 @@ func (a *Archive) descends(ctx context.Context, chain []LogSegment, at record.Po
 
 // Continues reports whether the plan's base descends from the state at a position. h is the volume's manifest, or nil.
 func (p *Plan) Continues(ctx context.Context, h *Manifest, from epochs.Position) (bool, error) {
-	if h == nil || from.Seq > p.Base.From.Seq {
+	return p.a.BaseContinues(ctx, p.Base, p.chain, p.Manifest, h, from)
+}
+
+// BaseContinues reports whether base b, which lies on chain in the manifest planned, descends from the state at a
+// position. h is the volume's stored manifest, or nil.
+func (a *Archive) BaseContinues(ctx context.Context, b *Base, chain []LogSegment, planned, h *Manifest, from epochs.Position) (bool, error) {
+	if h == nil || from.Seq > b.From.Seq {
 		return false, nil
 	}
-	if starts := epochStarts(h.Epochs); !from.In(starts, 0) || !p.Base.position().In(starts, 0) {
+	if starts := epochStarts(h.Epochs); !from.In(starts, 0) || !b.position().In(starts, 0) {
 		return false, nil
 	}
-	return p.a.descends(ctx, p.chain, from.Pos, slices.Concat(h.Abandonments, p.Manifest.Abandonments))
+	return a.descends(ctx, chain, from.Pos, slices.Concat(h.Abandonments, planned.Abandonments))
 }

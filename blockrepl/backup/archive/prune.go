@@ -54,6 +54,16 @@ func (k Keep) Expired(bases []BaseName, now time.Time) int {
 	return max(0, len(old)-extra)
 }
 
+// PrunesElsewhere implements archive.Pruning.
+func (k Keep) PrunesElsewhere() bool { return k.Elsewhere }
+
+// PruneAfter implements archive.Pruning.
+func (k Keep) PruneAfter(ctx context.Context, a *Archive, l *Lock, made BaseName, abandoned Abandonments, now time.Time) (int, error) {
+	k.made = &made
+	k.abandoned = abandoned
+	return a.Prune(ctx, l, k, now)
+}
+
 // Prune deletes expired objects and returns their number. It deletes a base before its chunks and records, so
 // a crash can leave garbage but never an incomplete base.
 //

@@ -97,7 +97,8 @@ func TestPruningSparesTheNewBaseBeforeItIsListed(t *testing.T) {
 	if left, err := a.Bases(ctx); err != nil || slices.Contains(left, known[0]) {
 		t.Fatalf("nothing was pruned: %v, %v", left, err)
 	}
-	if err := a.Audit(ctx, b.BaseName, w.up[0].manifest.End(), new(Watch)); err != nil {
+	end, _ := w.up[0].End()
+	if err := a.Audit(ctx, b.BaseName, end, new(Watch)); err != nil {
 		t.Error(err)
 	}
 }
@@ -107,7 +108,7 @@ func TestPruningGoesOnWithoutALayersListOfObjects(t *testing.T) {
 	ctx, a := t.Context(), w.up[0].Archive
 	w.scatter(3, 1<<20)
 	b := w.nextBase(Keep{})
-	sums, err := a.objectsOf(ctx, b.Layers[1])
+	sums, err := a.objectsToKeep(ctx, b.Layers[1])
 	if err != nil {
 		t.Fatal(err)
 	}

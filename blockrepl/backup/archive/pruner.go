@@ -315,7 +315,7 @@ func (p *Pruner) Remove(ctx context.Context, c *Catalog, e *Entry) (Usage, error
 	if err := c.CheckVersions(ctx, a); err != nil {
 		return Usage{}, err
 	}
-	return a.RemoveUnneeded(ctx, e.Name, newPrunerName(), Keep{Elsewhere: true, Needed: c.Needs}, p.DryRun)
+	return a.RemoveUnneeded(ctx, e.Name, newPrunerName(), Keep{Elsewhere: true, Needed: c.needsIn()}, p.DryRun)
 }
 
 // checkEnded returns ErrNeeded unless the archive shows that nobody backs the volume up any more. A lost cluster cannot

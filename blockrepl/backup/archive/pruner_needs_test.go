@@ -48,7 +48,9 @@ func TestPrunerSparesAPinThatADescriptionReplacesBetweenTwoVolumes(t *testing.T)
 	pin := p.pin(p.planOldest(p.m))
 	p.describeClone(time.Time{})
 	pin.Release()
-	if err := (&Pruner{Store: p.m, Age: oneDay, needs: g}).pruneBackups(t.Context(), p.a, new(Pruned)); err != nil || !p.hasOldest() {
+	pruner := &Pruner{Store: p.m, Age: oneDay}
+	pruner.needs = g
+	if err := pruner.pruneBackups(t.Context(), p.a, new(Pruned)); err != nil || !p.hasOldest() {
 		t.Errorf("got %v, want that the clone's state stays", err)
 	}
 }
@@ -68,7 +70,7 @@ func TestPrunerListsNoDescriptionsUnlessABaseHasExpired(t *testing.T) {
 	p := newPrunable(t)
 	for _, expired := range []bool{true, false} {
 		s := &descriptionListings{Store: p.m}
-		pruner := &Pruner{Store: s, Age: 5 * oneDay / 2, needs: newDescribedNeeds()}
+		pruner := begun(&Pruner{Store: s, Age: 5 * oneDay / 2})
 		if err := pruner.pruneBackups(t.Context(), pruner.archive(volumeID), new(Pruned)); err != nil || (s.count > 0) != expired {
 			t.Errorf("bases have expired: %v; got %d listings, %v", expired, s.count, err)
 		}
@@ -91,7 +93,13 @@ func (s chunkListings) List(ctx context.Context, dir, after string, visit func(O
 func TestPrunerSparesANeedThatBeginsWhileItListsTheGarbage(t *testing.T) {
 	p := newPrunable(t)
 	s := chunkListings{p.m, sync.OnceFunc(func() { p.describeClone(time.Time{}) })}
-	pruner := &Pruner{Store: s, Age: oneDay, needs: newDescribedNeeds()}
+	pruner := begun(&Pruner{Store: s, Age: oneDay})
 	p.must(nil, pruner.pruneBackups(t.Context(), pruner.archive(volumeID), new(Pruned)))
 	p.wantRestorable(p.bases[0].At.Seq + 1)
+}
+
+// begun returns p as Prune prepares it.
+func begun(p *Pruner) *Pruner {
+	p.needs = newDescribedNeeds()
+	return p
 }

@@ -67,7 +67,7 @@ func (p *prunable) prune(dryRun bool) Pruned {
 
 func (p *prunable) wantRestorable(number record.Seq) {
 	p.t.Helper()
-	plan, err := p.a.Plan(p.t.Context(), upTo(number))
+	plan, err := p.a.Plan(p.t.Context(), through(number))
 	if got := restored(p.t, plan, err); !bytes.Equal(got[:blockBytes], p.at(number)[:blockBytes]) {
 		p.t.Errorf("number %d has another content", number)
 	}
@@ -104,11 +104,11 @@ func TestPrunerIsNotFooledByAThief(t *testing.T) {
 	}{
 		"adds empty bases that are dated long ago": {deleted: 2, attack: func(p *prunable) {
 			for i := range int64(5) {
-				_ = p.a.PutBase(t.Context(), &Base{BaseName: BaseName{At: p.last(), From: p.last(), Time: i}, Version: baseVersion, Size: p.size})
+				_ = p.a.PutBase(t.Context(), &Base{BaseName: BaseName{At: p.last(), From: p.last(), Time: i}, Version: 1, Size: p.size})
 			}
 		}},
 		"empties the base that must stay": {deleted: 1, attack: func(p *prunable) {
-			_ = p.a.PutBase(t.Context(), &Base{BaseName: p.bases[2].BaseName, Version: baseVersion, Size: p.size})
+			_ = p.a.PutBase(t.Context(), &Base{BaseName: p.bases[2].BaseName, Version: 1, Size: p.size})
 		}},
 		"spoils its chunk":       {suspect: true, attack: func(p *prunable) { spoil(p, p.a.chunkName(p.bases[2].chunks[0].sum)) }},
 		"deletes its chunk":      {suspect: true, attack: func(p *prunable) { delete(p.m.list, p.a.chunkName(p.bases[2].chunks[0].sum)) }},
@@ -151,7 +151,7 @@ func TestPrunerWaitsForABaseAndSparesARestore(t *testing.T) {
 	if r := p.prune(false); err != nil || !errors.Is(r.Err, ErrLocked) || r.Bases != 0 {
 		t.Fatalf("beside a base: got %+v, %v", r, err)
 	}
-	plan, err := p.a.Plan(t.Context(), upTo(p.bases[1].At.Seq))
+	plan, err := p.a.Plan(t.Context(), through(p.bases[1].At.Seq))
 	if err := errors.Join(err, lock.Release(t.Context())); err != nil {
 		t.Fatal(err)
 	}
@@ -182,7 +182,7 @@ func TestStoredPinsAndNotesKeepTheirNames(t *testing.T) {
 		!slices.Equal(got.add, []string{"0000000000000008-0000000000000001.gone"}) || !slices.Contains(got.drop, pins[2].Name) {
 		t.Errorf("got %+v", got)
 	}
-	if name := join(retainedDir, retainedName(now, allRetained)); name != "retained/0000000077359400.all" || releasedSuffix != ".released" {
-		t.Errorf("got %s and %s", name, releasedSuffix)
+	if name := join(retainedDir, retainedName(now, allRetained)); name != "retained/0000000077359400.all" {
+		t.Errorf("got %s", name)
 	}
 }

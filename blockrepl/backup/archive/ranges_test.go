@@ -34,8 +34,15 @@ func TestStoresReadRanges(t *testing.T) {
 }
 
 func TestTryWarnsOfAStoreThatRefusesRanges(t *testing.T) {
-	trial := &trial{store: open(t, quirkyServer(t, answers(400, "NotImplemented", has("Range")))), dir: "check"}
-	if err := trial.storeOnce(t.Context()); err != nil || len(trial.warnings) != 1 {
-		t.Errorf("got %v and the warnings %q, want one warning", err, trial.warnings)
+	s := open(t, quirkyServer(t, answers(400, "NotImplemented", has("Range"))))
+	if warnings, err := tryStoring(t, s); err != nil || len(warnings) != 1 {
+		t.Errorf("got %v and the warnings %q, want one warning", err, warnings)
 	}
+}
+
+// tryStoring runs the part of a trial that stores and reads one object.
+func tryStoring(t *testing.T, s Store) (warnings []string, err error) {
+	trial := &trial{store: s, dir: "check"}
+	err = trial.storeOnce(t.Context())
+	return trial.warnings, err
 }

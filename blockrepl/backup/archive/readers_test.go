@@ -31,7 +31,7 @@ func (p *prunable) pin(plan *Plan) *Pin {
 
 // planOldest plans a state that needs the oldest base and a record, through the store s.
 func (p *prunable) planOldest(s Store) *Plan {
-	plan, err := (&Archive{Store: s, Volume: volumeID}).Plan(p.t.Context(), upTo(p.bases[0].At.Seq+1))
+	plan, err := (&Archive{Store: s, Volume: volumeID}).Plan(p.t.Context(), through(p.bases[0].At.Seq+1))
 	p.must(nil, err)
 	return plan
 }
@@ -66,14 +66,14 @@ func eachDeleter(t *testing.T, test func(t *testing.T, fresh func() (p *prunable
 			if err != nil {
 				return err
 			}
-			_, err = a.Prune(ctx, l, Keep{Age: time.Second, Needed: catalogOf(a).Needs}, time.Now().Add(oneDay))
+			_, err = a.Prune(ctx, l, Keep{Age: time.Second, Needed: catalogOf(a).needsIn()}, time.Now().Add(oneDay))
 			return errors.Join(err, l.Release(ctx))
 		},
 		"a pruner": func(ctx context.Context, a *Archive) error {
-			return (&Pruner{Store: a.Store, Age: oneDay, needs: newDescribedNeeds()}).pruneBackups(ctx, a, new(Pruned))
+			return begun(&Pruner{Store: a.Store, Age: oneDay}).pruneBackups(ctx, a, new(Pruned))
 		},
 		"a removal": func(ctx context.Context, a *Archive) error {
-			_, err := a.RemoveUnneeded(ctx, "vol0", "a", Keep{Needed: catalogOf(a).Needs}, false)
+			_, err := a.RemoveUnneeded(ctx, "vol0", "a", Keep{Needed: catalogOf(a).needsIn()}, false)
 			return err
 		},
 		"an expiry whose clock is ahead": func(ctx context.Context, a *Archive) error {
@@ -205,7 +205,7 @@ func TestStoredPinKeepsItsFormat(t *testing.T) {
 		`damaged`: {},
 	} {
 		name := join(a.dir(pinsDir), "0000000000000007-00000000000000ff.restore")
-		_ = a.Store.Put(t.Context(), name, a.Key.seal(kindLock, name, record.CodecNone, []byte(text), len(text)), false)
+		_ = a.Store.Put(t.Context(), name, forged(pinKind, []byte(text)), false)
 		if got, err := a.Readers(t.Context()); err != nil || len(got) != 1 || got[0].reader != want || got[0].Number != 7 {
 			t.Errorf("%s: got %+v, %v", text, got, err)
 		}

@@ -22,7 +22,7 @@ func TestRestoreWarnsOfWhatARebuiltManifestHasForgotten(t *testing.T) {
 		u.ChangeProof(time.Now(), func(p *Proof) { p.NoteVolume(base, w.last(), new(Comparison), time.Now()) })
 		w.send(1, false)
 		for seq := earlier; seq <= w.commit; seq++ {
-			p, err := u.Archive.Plan(t.Context(), upTo(seq))
+			p, err := u.Archive.Plan(t.Context(), through(seq))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -78,7 +78,7 @@ func (a *Archive) RemoveUnneeded(ctx context.Context, name, server string, keep 
 // an error. It asks again once the bases are gone, for a reader that has come just before (see readers.go). The manifest
 // and the description go last, so that a repeated call still finds the volume by its name.
 func (a *Archive) removeIf(ctx context.Context, server string, check func(time.Time) error) (u Usage, err error) {
-	l, err := acquireLock(ctx, &Lock{a: a, server: server, deletes: true})
+	l, err := a.LockToDelete(ctx, server)
 	if err != nil {
 		return u, err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -81,7 +82,7 @@ func TestRetentionCostsOneRequestForEachObjectAndPeriod(t *testing.T) {
 	_ = m.Put(t.Context(), a.chunkName(sum), []byte("pay"), false)
 	now = now.Add(want.Period())
 	extend(third)
-	if marks, err := a.damageMarks(t.Context()); err != nil || marks[sum].IsZero() {
+	if marks, err := listParsed(t.Context(), a, damagedDir, parseSum); err != nil || !slices.Contains(marks, sum) {
 		t.Errorf("an overwritten chunk is not marked for repair: %v, %v", marks, err)
 	}
 }
@@ -94,14 +95,14 @@ func TestRetentionFindsAnOverwrittenChunkUnderALaterBase(t *testing.T) {
 	m.age(time.Hour)
 	w.scatter(3, 1<<20)
 	later := w.nextBase(Keep{})
-	_ = m.Put(t.Context(), a.chunkName(sum), make([]byte, 2*chunkMin), false)
+	_ = m.Put(t.Context(), a.chunkName(sum), make([]byte, 160), false)
 	m.time[a.chunkName(sum)] = m.time[join(a.dir(basesDir), later.name())].Add(-time.Minute) // the thief came between the bases
 
 	r := &Retainer{Retention: Retention{For: 30 * oneDay, Mode: Compliance}}
 	if _, err := r.Extend(t.Context(), a, Living{Base: &later.BaseName}, time.Now()); err != nil {
 		t.Fatal(err)
 	}
-	if marks, err := a.damageMarks(t.Context()); err != nil || len(marks) != 1 || marks[sum].IsZero() {
+	if marks, err := listParsed(t.Context(), a, damagedDir, parseSum); err != nil || len(marks) != 1 || !slices.Contains(marks, sum) {
 		t.Errorf("got the marks %v, %v; want one for the overwritten chunk", marks, err)
 	}
 }

@@ -65,6 +65,9 @@ func WithRetries(s Store, wait time.Duration, notify func(error)) Store {
 	return &retrying{s, wait, notify}
 }
 
+// Refusal marks err as a refusal, which is not retried.
+func Refusal(err error) error { return refusal{err} }
+
 // IsRefusal reports whether the store answers, but does not allow the request, as under a bucket's policy.
 func IsRefusal(err error) bool {
 	_, refused := errors.AsType[refusal](err)

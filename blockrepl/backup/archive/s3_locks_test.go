@@ -269,7 +269,7 @@ func TestAsOfFindsVersionsWhoseLocksWereExtendedLater(t *testing.T) {
 		return a.segmentName(p)
 	}
 	chunkName := a.chunkName(a.Key.sum(trialContent))
-	chunk, junk := a.Key.seal(kindChunk, chunkName, 0, trialContent, len(trialContent)), []byte("pay")
+	chunk, junk := forged(chunkKind, trialContent), []byte("pay")
 	for what, c := range map[string]struct {
 		name     string
 		versions []datedVersion
@@ -311,7 +311,7 @@ func TestAsOfRefusesAVersionThatOnlyItsWriterDates(t *testing.T) {
 	a := &Archive{Store: forged, Volume: volumeID}
 	small(t, a)
 	describe(t, a, described())
-	if err := a.PutBase(t.Context(), &Base{BaseName: Snapshot{Number: 2, Time: noon}.baseName(), Version: baseVersion, Size: 1024}); err != nil {
+	if err := a.PutBase(t.Context(), &Base{BaseName: Snapshot{Number: 2, Time: noon}.baseName(), Version: 1, Size: 1024}); err != nil {
 		t.Fatal(err)
 	}
 	tried := 0

@@ -20,7 +20,7 @@ func TestRefusedOverwriteIsNeverASuccess(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, swapped := s.Swap(t.Context(), "head", []byte{2}, tag)
-		_, tried := try(t.Context(), s, nil, Keep{}, 1024)
+		_, tried := TryRequests(t.Context(), s, false, 1024)
 		for what, err := range map[string]error{"Swap": swapped, "Put": s.Put(t.Context(), "head", []byte{2}, false), "Try": tried} {
 			if statusOf(err) != status {
 				t.Errorf("%s: got %v, want the store's answer %d", what, err, status)

@@ -62,6 +62,12 @@ type receiptOrder struct {
 // receiptOrderKey is the context key of an upload's receiptOrder.
 type receiptOrderKey struct{}
 
+// WithReceiptOrder returns the context for the upload of a log segment whose receipt must wait for turn, which may be
+// nil. The store calls stored, perhaps more than once, when it has the receipt.
+func WithReceiptOrder(ctx context.Context, turn Turn, stored func()) context.Context {
+	return context.WithValue(ctx, receiptOrderKey{}, receiptOrder{turn: turn, stored: stored})
+}
+
 // putReceipt stores a receipt for the content with this tag. A refusal is no error, because the backups must go on.
 // ReceiptProblem reports it.
 func (s *bucket) putReceipt(ctx context.Context, name, tag string) error {
@@ -87,10 +93,10 @@ func (s *bucket) putReceipt(ctx context.Context, name, tag string) error {
 	return nil
 }
 
-// ReceiptProblem says why the store has refused the last receipt that was sent through a.Store, or returns "". It does not
+// ReceiptProblem says why the store has refused the last receipt that was sent through store, or returns "". It does not
 // contact the store.
-func (a *Archive) ReceiptProblem() string {
-	s, ok := withoutRetries(a.Store).(*bucket)
+func ReceiptProblem(store Store) string {
+	s, ok := withoutRetries(store).(*bucket)
 	if !ok {
 		return ""
 	}

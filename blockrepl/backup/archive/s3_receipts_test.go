@@ -280,7 +280,7 @@ func TestReceiptsDateVersionsAtCeph(t *testing.T) {
 		}
 		t.must(t.thief.Delete(t.Context(), head))
 		never := func(context.Context) error { return io.EOF }
-		if err := t.server.PutInTurn(context.WithValue(t.Context(), receiptOrderKey{}, receiptOrder{turn: never}), head, trialContent, never); err == nil {
+		if err := t.server.PutInTurn(WithReceiptOrder(t.Context(), never, nil), head, trialContent, never); err == nil {
 			t.Error("an upload has not waited for its turn")
 		}
 		if _, err := t.thief.Get(t.Context(), receipt, 32); !errors.Is(err, ErrMissing) {
@@ -306,7 +306,7 @@ func TestRefusedReceiptIsReportedUntilOneIsStored(t *testing.T) {
 			if err := a.Store.Put(t.Context(), a.manifestName(), trialContent, false); err != nil {
 				t.Fatal(err)
 			}
-			if got := a.ReceiptProblem(); (got != "") != refused {
+			if got := ReceiptProblem(a.Store); (got != "") != refused {
 				t.Errorf("refused %v: got the problem %q", refused, got)
 			}
 		}

@@ -68,7 +68,7 @@ func TestRefusalNamesTheRequiredRegion(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Try(t.Context(), a, nil, Keep{}); err == nil || !strings.Contains(err.Error(), "region=garage") {
+	if _, err := Try(t.Context(), a, nil, false); err == nil || !strings.Contains(err.Error(), "region=garage") {
 		t.Errorf("%v, want the region", err)
 	}
 }

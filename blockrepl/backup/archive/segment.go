@@ -219,3 +219,9 @@ func (a *Archive) passes(ctx context.Context, chain []LogSegment, at record.Pos)
 	}
 	return recs[at.Seq-p.From.Seq-1].Sum == at.Sum, nil
 }
+
+// OpensSegment reports whether stored is the intact object of the log segment with this name.
+func (k Key) OpensSegment(name string, stored []byte) bool {
+	_, err := k.open(kindRecords, name, slices.Clone(stored), segmentBytes)
+	return err == nil
+}

@@ -93,7 +93,7 @@ func (s *SeriesStore) Get(ctx context.Context, name string, bytesMax int) ([]byt
 		return stored, err
 	}
 	// A segment that was damaged in transit is not kept, because its reader asks again.
-	if _, err := s.key.open(kindRecords, name, bytes.Clone(stored), segmentBytes); err == nil {
+	if s.key.OpensSegment(name, stored) {
 		s.keep(recentObject{name, bytes.Clone(stored)})
 	}
 	return stored, nil

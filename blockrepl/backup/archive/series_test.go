@@ -39,7 +39,7 @@ func TestSeriesMovesOnlyTheDifferences(t *testing.T) {
 			}
 			w.scatter(10, 2*ChunkBytes)
 			w.send(0, false)
-			plan, err := w.up[0].Archive.Plan(ctx, upTo(w.commit))
+			plan, err := w.up[0].Archive.Plan(ctx, through(w.commit))
 			if err == nil {
 				series, err = series.With(ctx, plan, Snapshot{})
 			}

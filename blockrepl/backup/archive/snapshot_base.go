@@ -79,7 +79,7 @@ func (u *Uploader) Covers(ctx context.Context, list []Snapshot, breaks writers.B
 	}
 	inv.Segments = slices.DeleteFunc(segments, func(p LogSegment) bool { return cold[p] })
 	chains := index(inv.Segments)
-	for _, timeline := range u.manifest.Timelines {
+	for _, timeline := range u.Timelines() {
 		if err := a.coverAlong(ctx, inv, chains.to(timeline.To.Pos, timeline.From.Seq), timeline, list, breaks, covers); err != nil {
 			return nil, err
 		}

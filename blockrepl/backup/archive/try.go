@@ -36,19 +36,33 @@ var topDirs = []string{manifestsDir, descriptionsDir, newVolumesDir, successorsD
 const trialVolume = "ffffffffffffffffffffffffffffffff"
 
 // Try sends the store every kind of request that the servers will send, and checks that the key opens the existing
-// volumes. It leaves nothing behind if the keys may delete, which they must if keep.Prunes. The warnings name the
+// volumes. It leaves nothing behind if the keys may delete, which they must if prunes is set. The warnings name the
 // shortcomings with which backups still work.
-func Try(ctx context.Context, s Store, k Key, keep Keep) (warnings []string, err error) {
-	return try(ctx, s, k, keep, largestObject)
+func Try(ctx context.Context, s Store, k Key, prunes bool) (warnings []string, err error) {
+	return try(ctx, s, k, prunes, largestObject)
 }
 
-func try(ctx context.Context, s Store, k Key, keep Keep, largeBytes int) (warnings []string, err error) {
+func try(ctx context.Context, s Store, k Key, prunes bool, largeBytes int) (warnings []string, err error) {
+	warnings, err = TryRequests(ctx, s, prunes, largeBytes)
+	if err != nil {
+		return nil, err
+	}
+	c, err := ReadCatalog(ctx, s, k)
+	if err == nil && errors.Is(c.Damage, ErrKey) {
+		err = c.Damage
+	}
+	return warnings, err
+}
+
+// TryRequests sends the store every kind of request that the servers will send, with objects of up to largeBytes. If
+// prunes is set, the keys must be allowed to delete. The warnings name the shortcomings with which backups still work.
+func TryRequests(ctx context.Context, s Store, prunes bool, largeBytes int) (warnings []string, err error) {
 	volumes, err := s.Dirs(ctx, volumesDir)
 	if err != nil {
 		return nil, err
 	}
 	volume := append(volumes, trialVolume)[0] // prefer an existing volume's directory, because it may belong to another user
-	t := &trial{store: s, prunes: keep.Prunes()}
+	t := &trial{store: s, prunes: prunes}
 	if err := t.in(ctx, join(volumesDir, volume), t.storeOnce, t.replace, t.storeLarge(largeBytes), t.list); err != nil {
 		return nil, err
 	}
@@ -57,9 +71,5 @@ func try(ctx context.Context, s Store, k Key, keep Keep, largeBytes int) (warnin
 			return nil, err
 		}
 	}
-	c, err := ReadCatalog(ctx, s, k)
-	if err == nil && errors.Is(c.Damage, ErrKey) {
-		err = c.Damage
-	}
-	return t.warnings, err
+	return t.warnings, nil
 }

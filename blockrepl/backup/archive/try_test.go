@@ -9,7 +9,6 @@ import (
 	"os"
 	"strings"
 	"testing"
-	"time"
 )
 
 // othersFiles denies writes to the volumes' directories.
@@ -28,7 +27,7 @@ func TestTryLeavesNothingAndFindsAWrongKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := try(t.Context(), s, nil, Keep{Age: time.Hour}, 100); err != nil {
+	if _, err := try(t.Context(), s, nil, true, 100); err != nil {
 		t.Fatal(err)
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) != 0 {
@@ -41,16 +40,16 @@ func TestTryLeavesNothingAndFindsAWrongKey(t *testing.T) {
 	w.base()
 	w.base()
 	a := w.up[0].Archive
-	if _, err := try(t.Context(), a.Store, a.Key, Keep{Age: time.Hour}, 100); err != nil {
+	if _, err := try(t.Context(), a.Store, a.Key, true, 100); err != nil {
 		t.Errorf("with its key: %v", err)
 	}
-	if _, err := try(t.Context(), a.Store, bytes.Repeat([]byte{2}, KeyBytes), Keep{Age: time.Hour}, 100); !errors.Is(err, ErrKey) {
+	if _, err := try(t.Context(), a.Store, bytes.Repeat([]byte{2}, KeyBytes), true, 100); !errors.Is(err, ErrKey) {
 		t.Errorf("with another key: %v", err)
 	}
-	if _, err := try(t.Context(), othersFiles{a.Store}, a.Key, Keep{Age: time.Hour}, 100); !errors.Is(err, fs.ErrPermission) {
+	if _, err := try(t.Context(), othersFiles{a.Store}, a.Key, true, 100); !errors.Is(err, fs.ErrPermission) {
 		t.Errorf("what is there is another user's: %v", err)
 	}
-	if _, err := Try(t.Context(), open(t, "file://"+dir+"/none"), nil, Keep{}); !errors.Is(err, errUnmounted) {
+	if _, err := Try(t.Context(), open(t, "file://"+dir+"/none"), nil, false); err == nil || !strings.Contains(err.Error(), "the archive's directory does not exist") {
 		t.Errorf("a directory that is not there: %v", err)
 	}
 }
@@ -59,7 +58,7 @@ func TestTryFindsNoFaultWithGoodStores(t *testing.T) {
 	for name, address := range buckets() {
 		t.Run(name, func(t *testing.T) {
 			s := open(t, address(t))
-			if warnings, err := Try(t.Context(), s, nil, Keep{}); err != nil || len(warnings) > 0 {
+			if warnings, err := Try(t.Context(), s, nil, false); err != nil || len(warnings) > 0 {
 				t.Errorf("got %q, %v", warnings, err)
 			}
 			if c, err := ReadCatalog(t.Context(), s, nil); err != nil || c.Damage != nil || len(c.Entries) > 0 {
@@ -94,7 +93,7 @@ func TestTryFindsWhatWouldHinderBackups(t *testing.T) {
 		"deletes nothing":       {quirk: answers(204, "", is("DELETE", "")), fails: "after it was deleted"},
 		"limits the size":       {quirk: answers(413, "EntityTooLarge", func(r *http.Request) bool { return r.ContentLength >= large }), fails: "MiB"},
 	} {
-		warnings, err := try(t.Context(), open(t, quirkyServer(t, c.quirk)), nil, Keep{Age: time.Hour}, large)
+		warnings, err := try(t.Context(), open(t, quirkyServer(t, c.quirk)), nil, true, large)
 		if (err == nil) != (c.fails == "") || err != nil && !strings.Contains(err.Error(), c.fails) {
 			t.Errorf("%s: got the error %v, want %q", name, err, c.fails)
 		}

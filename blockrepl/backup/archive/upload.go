@@ -201,6 +201,9 @@ func (u *Uploader) End() (TimedPos, bool) {
 	return timeline.To, seen
 }
 
+// Timelines returns all timelines as of the last Refresh. The caller must not change them.
+func (u *Uploader) Timelines() []Timeline { return u.manifest.Timelines }
+
 // Timeline is like End, but returns the whole newest timeline.
 func (u *Uploader) Timeline() (Timeline, bool) {
 	u.mu.Lock()

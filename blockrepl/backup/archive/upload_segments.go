@@ -116,14 +116,14 @@ func (u *Uploader) sendSegments(ctx context.Context, h *Manifest, to record.Seq)
 				unread = err
 				break
 			}
-			var turn Turn
-			order := receiptOrder{stored: sync.OnceFunc(func() { close(s.hasReceipt) })}
+			var turn, receiptTurn Turn
+			receiptStored := sync.OnceFunc(func() { close(s.hasReceipt) })
 			if len(flying) > 0 {
 				before := flying[len(flying)-1]
 				turn = before.wait
-				order.turn = before.waitForReceipt
+				receiptTurn = before.waitForReceipt
 			}
-			uploads.Go(func() { s.run(context.WithValue(ctx, receiptOrderKey{}, order), u.Archive, object, turn) })
+			uploads.Go(func() { s.run(WithReceiptOrder(ctx, receiptTurn, receiptStored), u.Archive, object, turn) })
 			flying = append(flying, s)
 			from = s.To
 		}

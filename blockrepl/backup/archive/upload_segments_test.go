@@ -172,11 +172,14 @@ func TestSegmentsStaySmallWhereLargeOnesDoNotHelp(t *testing.T) {
 			t.Errorf("%s: got %v, want %v", name, c.from, c.want)
 		}
 	}
+}
+
+func TestSegmentsShrinkAfterTheStoreRefusesALargeOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, d := distantWorld(t, 1)
 		d.trip = func(size int) (_, _ time.Duration, err error) {
 			if size > 10<<20 {
-				err = refusal{errors.New("too large")}
+				err = Refusal(errors.New("too large"))
 			}
 			return 0, time.Second, err
 		}
@@ -211,7 +214,10 @@ func TestHeldUploadTravelsBeforeItsTurn(t *testing.T) {
 		var received int64
 		s := bucketAt(t, func(_ http.ResponseWriter, r *http.Request) { received, _ = io.Copy(io.Discard, r.Body) })
 		began := time.Now()
-		_ = s.PutInTurn(t.Context(), "x", make([]byte, 1<<20), new(segmentUpload).wait)
+		_ = s.PutInTurn(t.Context(), "x", make([]byte, 1<<20), func(ctx context.Context) error {
+			<-ctx.Done()
+			return context.Cause(ctx)
+		})
 		if received < 1<<20-heldBytes || received >= 1<<20 || time.Since(began) != heldMax {
 			t.Errorf("the store has received %d bytes in %v", received, time.Since(began))
 		}

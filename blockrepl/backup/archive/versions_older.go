@@ -86,10 +86,10 @@ func (p *pastStore) refuseRollbacks(ctx context.Context, rule doubtRule, dir str
 			found[rival.Name] = rival
 			return nil
 		}
-		return refusal{fmt.Errorf("%w: the receipts choose version %s of %s, but version %s was written later, and also before --as-of; "+
+		return Refusal(fmt.Errorf("%w: the receipts choose version %s of %s, but version %s was written later, and also before --as-of; "+
 			"add &doubtful=ignore to the URL of --archive to read the later one, "+
 			"or &doubtful=accept if a server's clock was set back between the two; see docs/thieves.md",
-			errDoubtful, chosen.ID, join(dir, rival.Name), rival.ID)}
+			errDoubtful, chosen.ID, join(dir, rival.Name), rival.ID))
 	})
 }
 

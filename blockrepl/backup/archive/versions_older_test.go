@@ -3,6 +3,7 @@ package archive
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
@@ -50,7 +51,9 @@ func TestAsOfAllowsForAFastClockAtCeph(t *testing.T) {
 		for how, want := range map[string]error{"no receipt": errDoubtful, "renewed receipt": errDoubtful, "redated receipt": errDoubtful,
 			"later upload": ErrMissing, "later first upload": ErrMissing, "much later": ErrMissing} {
 			atCephModel(t, how+" of "+name, func(t theft, ceph *cephModel) {
-				written, _ := a.writtenAt(t.Context(), path.Dir(name), path.Base(name))
+				var fields struct{ Written time.Time }
+				_ = json.Unmarshal(contentOf(content), &fields) // segments and bases have their time in their name
+				written := fields.Written
 				switch path.Base(path.Dir(name)) {
 				case segmentsDir:
 					segment, _ := parseSegment(path.Base(name))

@@ -170,11 +170,11 @@ func (p *pastStore) refuseIfReadable(ctx context.Context, dir string, v Version,
 	if err != nil { // no data can come from this version, and a reader that needs it names the cause
 		return true, nil
 	}
-	return false, refusal{fmt.Errorf("%w: version %s of %s %s, but the store dates it %s, and it has no earlier receipt; "+
+	return false, Refusal(fmt.Errorf("%w: version %s of %s %s, but the store dates it %s, and it has no earlier receipt; "+
 		"if no thief had the keys by then, give --as-of the latest time before the keys were stolen, and choose an older state with --at; "+
 		"otherwise add &doubtful=ignore to the URL of --archive, which may leave out volumes or their last writes, "+
 		"or &doubtful=accept if the store's access log shows no forged upload; see docs/thieves.md",
-		errDoubtful, v.ID, name, claim, v.Time.UTC().Format(time.RFC3339Nano))}
+		errDoubtful, v.ID, name, claim, v.Time.UTC().Format(time.RFC3339Nano)))
 }
 
 // seemsOlder reports whether the name or the content of v says that v existed by a time. before is the version that v has

@@ -143,7 +143,7 @@ type written struct {
 func (v *View) readWritten(ctx context.Context, p []byte, piece update) error {
 	x := v.pages[sort.Search(len(v.pages), func(i int) bool { return v.pages[i].first > piece.seq })-1]
 	segment := v.segments[sort.Search(len(v.segments), func(i int) bool { return v.segments[i].To.Seq >= piece.seq })]
-	list, err := fetch(ctx, v, x.first, int64(x.bytes)+int64(x.plainBytes), func(ctx context.Context) ([]written, error) { return v.loadPage(ctx, segment, x) })
+	list, err := fetch(ctx, v, x.first, int64(x.bytes)+int64(x.plainBytes), func(ctx context.Context) ([]written, error) { return v.a.loadPage(ctx, segment, x) })
 	if err != nil {
 		return err
 	}
@@ -156,12 +156,12 @@ func (v *View) readWritten(ctx context.Context, p []byte, piece update) error {
 }
 
 // loadPage downloads and decodes a page. It fetches a damaged page a second time, in case the damage occurred in transit.
-func (v *View) loadPage(ctx context.Context, segment *viewSegment, x page) ([]written, error) {
-	name := v.a.segmentName(segment.LogSegment)
+func (a *Archive) loadPage(ctx context.Context, segment *viewSegment, x page) ([]written, error) {
+	name := a.segmentName(segment.LogSegment)
 	for range 2 {
-		b, err := v.a.Store.GetRange(ctx, name, frameHeader+int64(x.off), int(x.bytes))
-		if err == nil && v.a.Key != nil {
-			err = v.decrypt(ctx, segment, b, int(x.off))
+		b, err := a.Store.GetRange(ctx, name, frameHeader+int64(x.off), int(x.bytes))
+		if err == nil && a.Key != nil {
+			err = a.decrypt(ctx, segment, b, int(x.off))
 		}
 		if err != nil {
 			return nil, err
@@ -181,10 +181,10 @@ func (v *View) loadPage(ctx context.Context, segment *viewSegment, x page) ([]wr
 
 // decrypt decrypts in place the bytes at off in a log segment's content. It does not authenticate them: the checksum of
 // their page does that.
-func (v *View) decrypt(ctx context.Context, segment *viewSegment, b []byte, off int) error {
+func (a *Archive) decrypt(ctx context.Context, segment *viewSegment, b []byte, off int) error {
 	salt := segment.salt.Load()
 	if salt == nil {
-		read, err := v.a.Store.GetRange(ctx, v.a.segmentName(segment.LogSegment), frameHeader-saltBytes, saltBytes)
+		read, err := a.Store.GetRange(ctx, a.segmentName(segment.LogSegment), frameHeader-saltBytes, saltBytes)
 		if err != nil {
 			return err
 		}
@@ -193,7 +193,7 @@ func (v *View) decrypt(ctx context.Context, segment *viewSegment, b []byte, off 
 	}
 	// GCM encrypts in counter mode, and counts the blocks of the content from 2 (NIST SP 800-38D, section 7.1).
 	counter := binary.BigEndian.AppendUint32(append([]byte(nil), zeroNonce[:]...), uint32(2+off/aes.BlockSize))
-	stream := cipher.NewCTR(v.a.Key.block(salt[:]), counter)
+	stream := cipher.NewCTR(a.Key.block(salt[:]), counter)
 	skipped := make([]byte, off%aes.BlockSize)
 	stream.XORKeyStream(skipped, skipped)
 	stream.XORKeyStream(b, b)

@@ -84,6 +84,11 @@ func fetch[V any](ctx context.Context, v *View, what any, bytes int64, load func
 	}
 }
 
+// loadCached is the archive.Cache of the view's base.
+func (v *View) loadCached(ctx context.Context, what any, bytes int64, load func(context.Context) (any, error)) (any, error) {
+	return fetch(ctx, v, what, bytes, load)
+}
+
 // claim returns the item of a key. If the item is new, the caller must load it.
 func (c *ViewCache) claim(key cacheKey, bytes int64) (_ *cached, isNew bool) {
 	c.mu.Lock()

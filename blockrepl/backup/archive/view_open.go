@@ -33,7 +33,7 @@ func (p *Plan) Open(ctx context.Context, cache *ViewCache) (*View, error) {
 	o := &opening{plan: p, summaries: map[LogSegment]summary{},
 		View: &View{id: cache.views.Add(1), a: a, base: p.Base, cache: cache, size: p.Base.Size, at: TimedPos{p.Base.From, p.Base.Time}}}
 	o.reader = a.openBase(p.Base)
-	o.reader.view = o.View
+	o.reader.cache = o.View.loadCached
 	err := o.readIndexes(ctx)
 	if err == nil {
 		err = o.enterAll(ctx)

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -38,7 +37,7 @@ func (w *world) checkViews(n record.Seq, at TimedPos, want []byte) {
 		if byTime {
 			return a.PlanAt(ctx, then, time.Now())
 		}
-		return a.Plan(ctx, upTo(n))
+		return a.Plan(ctx, through(n))
 	}
 	near := a.Near(n, time.Time{})
 	if byTime {
@@ -168,7 +167,7 @@ func (s *synthetic) hollowSegment(like summary, records int, bytes int64) {
 
 // base stores a base that is all zeroes.
 func (s *synthetic) base() {
-	b := &Base{BaseName: BaseName{At: s.end.Pos, From: s.end.Pos, Time: s.end.Time}, Version: baseVersion, Name: "vol0", Size: s.size, Consistent: true}
+	b := &Base{BaseName: BaseName{At: s.end.Pos, From: s.end.Pos, Time: s.end.Time}, Version: 1, Name: "vol0", Size: s.size, Consistent: true}
 	if err := s.a.PutBase(s.t.Context(), b); err != nil {
 		s.t.Fatal(err)
 	}
@@ -184,7 +183,7 @@ func (s *synthetic) manifest() {
 }
 
 func (s *synthetic) names(dir string) []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(s.memory.list)), func(name string) bool { return !strings.HasPrefix(name, s.a.dir(dir)+"/") })
+	return s.memory.names(s.a.dir(dir))
 }
 
 func newest(t *testing.T, a *Archive) *Plan {
@@ -268,7 +267,7 @@ func TestViewOfABusyDayDownloadsLittle(t *testing.T) {
 func TestSenderStoresAnIndexForManySegmentsAndNoneWhileIdle(t *testing.T) {
 	store := newMemoryStore()
 	w := newWorld(t, seeds.Next(t), nil, store)
-	u, s := w.up[0], &synthetic{a: w.up[0].Archive, memory: store}
+	u, a := w.up[0], w.up[0].Archive
 	round := func() {
 		if err := u.Refresh(t.Context()); err != nil {
 			t.Fatal(err)
@@ -284,16 +283,16 @@ func TestSenderStoresAnIndexForManySegmentsAndNoneWhileIdle(t *testing.T) {
 		round()
 		round()
 	}
-	if got := len(s.names(indexDir)); got != 2 {
-		t.Fatalf("got %d indexes for %d parts, want 2", got, len(s.names(segmentsDir)))
+	if got := len(store.names(a.dir(indexDir))); got != 2 {
+		t.Fatalf("got %d indexes for %d parts, want 2", got, len(store.names(a.dir(segmentsDir))))
 	}
 	kept := []BaseName{{From: record.Pos{Seq: indexAfterSegments + 3}}}
-	err := s.a.pruneSegments(t.Context(), kept, func(dir, name string) error { return store.Delete(t.Context(), join(s.a.dir(dir), name)) })
-	if got := len(s.names(indexDir)); err != nil || got != 1 {
+	err := a.pruneSegments(t.Context(), kept, func(dir, name string) error { return store.Delete(t.Context(), join(a.dir(dir), name)) })
+	if got := len(store.names(a.dir(indexDir))); err != nil || got != 1 {
 		t.Errorf("after a pruning: got %d indexes, %v; want the one that still has parts", got, err)
 	}
-	if _, err := s.a.RemoveUnneeded(t.Context(), "vol0", "a", Keep{}, false); err != nil || len(s.names(indexDir)) != 0 {
-		t.Errorf("after a removal: got the indexes %v, %v", s.names(indexDir), err)
+	if _, err := a.RemoveUnneeded(t.Context(), "vol0", "a", Keep{}, false); err != nil || len(store.names(a.dir(indexDir))) != 0 {
+		t.Errorf("after a removal: got the indexes %v, %v", store.names(a.dir(indexDir)), err)
 	}
 }
 

@@ -140,7 +140,7 @@ func (a *Archiver) lockStatusLocked(now time.Time) *client.ArchiveLock {
 		has = archive.ObjectLock{}
 	}
 	return &client.ArchiveLock{Mode: string(has.Mode), Seconds: int64(a.o.Lock.For.Seconds()), Until: has.Until,
-		Requests: r.retainer.Requests.Load(), Problem: cmp.Or(lockProblem(a.o.Lock, r.since, has, failed, now), a.archive().ReceiptProblem())}
+		Requests: r.retainer.Requests.Load(), Problem: cmp.Or(lockProblem(a.o.Lock, r.since, has, failed, now), archive.ReceiptProblem(a.archive().Store))}
 }
 
 // showsNoLock reports whether err shows that objects lack their lock, rather than that the store does not answer.

@@ -168,5 +168,5 @@ func (o *Options) Try(ctx context.Context) (warnings []string, err error) {
 			return nil, fmt.Errorf("the setting lock cannot work: %w", err)
 		}
 	}
-	return archive.Try(ctx, o.Store, o.Key, o.Keep)
+	return archive.Try(ctx, o.Store, o.Key, o.Keep.Prunes())
 }

@@ -42,10 +42,10 @@ var storing = area{"blockrepl/backup/archive", []mutation{
 		{"first.Server != second.Server", "false"},
 	}},
 	{"let a receipt overtake its predecessor", test("TestSegmentsTravelTogetherAtCeph"), edits{
-		{"order.turn = before.waitForReceipt", ""},
+		{"receiptTurn = before.waitForReceipt", ""},
 	}},
 	{"upload one log segment at a time at Ceph", test("TestSegmentsTravelTogetherAtCeph"), edits{
-		{"order.turn = before.waitForReceipt", "order.turn = turn"},
+		{"receiptTurn = before.waitForReceipt", "receiptTurn = turn"},
 	}},
 	{"take a proxy's refusal for a bucket without lock", test("TestAsOfRefusesAVersionThatOnlyItsWriterDates"), edits{
 		{"s.CheckLock(ctx), errNeverLocked)", "s.CheckLock(ctx), ErrNoLock)"},
