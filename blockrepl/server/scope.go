@@ -4,6 +4,8 @@ import (
 	"context"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
@@ -24,8 +26,8 @@ func (s *Server) Scope(ctx context.Context) directory.Scope {
 }
 
 // ReadCatalog returns the catalog of an archive, as if the archive had only the backups in the scope of ctx.
-func (s *Server) ReadCatalog(ctx context.Context, store archive.Store, key archive.Key) (*archive.Catalog, error) {
-	c, err := archive.ReadCatalog(ctx, store, key)
+func (s *Server) ReadCatalog(ctx context.Context, store objstore.Store, key archive.Key) (*inventory.Catalog, error) {
+	c, err := inventory.ReadCatalog(ctx, store, key)
 	if err != nil {
 		return nil, err
 	}
@@ -40,8 +42,8 @@ func (s *Server) ReadCatalog(ctx context.Context, store archive.Store, key archi
 	return c, nil
 }
 
-// TamperingHint is archive.TamperingHint for the backups in the scope of ctx, to which the suspects must belong.
-func (s *Server) TamperingHint(ctx context.Context, store archive.Store, key archive.Key, suspects ...record.VolumeID) string {
+// TamperingHint is inventory.TamperingHint for the backups in the scope of ctx, to which the suspects must belong.
+func (s *Server) TamperingHint(ctx context.Context, store objstore.Store, key archive.Key, suspects ...record.VolumeID) string {
 	scope := s.Scope(ctx)
-	return archive.TamperingHint(ctx, store, key, func(id record.VolumeID) bool { return scope.HasBackup(id, "") }, suspects...)
+	return inventory.TamperingHint(ctx, store, key, func(id record.VolumeID) bool { return scope.HasBackup(id, "") }, suspects...)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/destination"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
@@ -25,15 +26,15 @@ func (s *Server) Uploader() *uploader.Service { return s.uploader }
 const asOfSlack = time.Minute
 
 // OpenArchive opens the archive at p. The URL and the key default to the configured ones.
-func (s *Server) OpenArchive(p client.ArchivePlace) (store archive.Store, key archive.Key, err error) {
+func (s *Server) OpenArchive(p client.ArchivePlace) (store objstore.Store, key archive.Key, err error) {
 	if o := s.uploader.Options(); o != nil {
 		store = o.Store
 		key = o.Key
 	}
 	if p.URL != "" {
-		open := archive.Open
+		open := objstore.Open
 		if !p.AsOf.IsZero() {
-			open = archive.OpenForAsOf
+			open = objstore.OpenForAsOf
 		}
 		if store, err = open(p.URL); err != nil {
 			return nil, nil, fmt.Errorf("%w: %w", ErrBadRequest, err)
@@ -55,7 +56,7 @@ func (s *Server) OpenArchive(p client.ArchivePlace) (store archive.Store, key ar
 			return nil, nil, fmt.Errorf("%w: %w", ErrBadRequest, err)
 		}
 	}
-	return archive.WithRetries(store, archive.CommandPatience, nil), key, nil
+	return objstore.WithRetries(store, objstore.CommandPatience, nil), key, nil
 }
 
 // BorrowSnapshot opens snapshot b for reading, like pointintime.Service.BorrowSnapshot. If this server does not have

@@ -67,8 +67,12 @@ func TestTidyImportsGoDown(t *testing.T) {
 var unplugged = []string{
 	"blockrepl/front/admin imports blockrepl/backup/archive",
 	"blockrepl/front/admin imports blockrepl/backup/destination",
+	"blockrepl/front/admin imports blockrepl/backup/inventory",
+	"blockrepl/front/admin imports blockrepl/backup/objstore",
+	"blockrepl/front/admin imports blockrepl/backup/restore",
 	"blockrepl/front/admin imports blockrepl/backup/restorejob",
 	"blockrepl/front/admin imports blockrepl/backup/restorer",
+	"blockrepl/front/admin imports blockrepl/backup/retention",
 	"blockrepl/front/admin imports blockrepl/backup/standby",
 	"blockrepl/front/admin imports blockrepl/backup/uploader",
 	"blockrepl/front/admin imports blockrepl/share/sharespec",

@@ -60,8 +60,8 @@ func (h *Manifest) deadEnds(segments []LogSegment) map[record.Pos]bool {
 	return dead
 }
 
-// living returns the ascending log segments without the abandoned ones.
-func (h *Manifest) living(segments []LogSegment) []LogSegment {
+// Living returns the ascending log segments without the abandoned ones.
+func (h *Manifest) Living(segments []LogSegment) []LogSegment {
 	dead := h.deadEnds(segments)
 	if dead == nil {
 		return segments
@@ -82,20 +82,20 @@ func (a *Archive) HasAbandoned(ctx context.Context, h *Manifest, at epochs.Posit
 	if at.Sum == 0 || !h.Abandonments.MayInclude(at.Seq) {
 		return false, nil
 	}
-	segments, err := a.segments(ctx, at.Seq-1)
+	segments, err := a.Segments(ctx, at.Seq-1)
 	if err != nil {
 		return false, err
 	}
 	h = h.clone()
-	chains := index(segments)
-	if err := a.extendTimelines(ctx, h, segments, chains, abandoned{}); err != nil {
+	chains := NewChains(segments)
+	if err := a.ExtendTimelines(ctx, h, segments, chains, DeadEnds{}); err != nil {
 		return false, err
 	}
 	for _, l := range h.Timelines {
 		if l.To.Seq == at.Seq {
 			return l.To.Pos != at.Pos, nil
 		}
-		if chain := chains.to(l.To.Pos, at.Seq); spans(chain, at.Seq) {
+		if chain := chains.To(l.To.Pos, at.Seq); spans(chain, at.Seq) {
 			descends, err := a.descends(ctx, chain, at.Pos, nil)
 			return !descends && err == nil, err
 		}
@@ -143,7 +143,7 @@ func (u *Uploader) findFork(ctx context.Context, h *Manifest) (common record.Seq
 
 // lastShared returns the highest number, at most upto, up to which the journal contradicts no record of h.
 func (u *Uploader) lastShared(ctx context.Context, h *Manifest, upto record.Seq) (record.Seq, error) {
-	segments, err := u.Archive.segments(ctx, 0)
+	segments, err := u.Archive.Segments(ctx, 0)
 	if err != nil {
 		return 0, err
 	}
@@ -154,15 +154,15 @@ func (u *Uploader) lastShared(ctx context.Context, h *Manifest, upto record.Seq)
 		upto = at.Seq - 1
 		return true
 	}
-	chains := index(segments)
+	chains := NewChains(segments)
 	for _, l := range slices.Backward(h.Timelines) {
 		differs(l.To.Pos)
-		for _, p := range slices.Backward(chains.to(l.To.Pos, l.From.Seq)) {
+		for _, p := range slices.Backward(chains.To(l.To.Pos, l.From.Seq)) {
 			if differs(p.From) || p.From.Seq > upto {
 				continue
 			}
-			recs, err := u.Archive.records(ctx, p)
-			if IsDamage(coldAsLost(err)) {
+			recs, err := u.Archive.Records(ctx, p)
+			if IsDamage(ColdAsLost(err)) {
 				return upto, nil
 			}
 			sort.Search(len(recs), func(i int) bool { return recs[i].Seq > upto || differs(recs[i].Pos()) })
@@ -173,7 +173,7 @@ func (u *Uploader) lastShared(ctx context.Context, h *Manifest, upto record.Seq)
 	return upto, nil
 }
 
-// goBack cuts the records after common out of h, and lists them as abandoned.
+// GoBack cuts the records after common out of h, and lists them as abandoned.
 func (u *Uploader) goBack(ctx context.Context, h *Manifest, common record.Seq) error {
 	for _, l := range h.Timelines {
 		if l.To.Seq > common && !u.has(l.To.Pos) {
@@ -188,11 +188,11 @@ func (u *Uploader) goBack(ctx context.Context, h *Manifest, common record.Seq) e
 
 // listAbandoned adds to h the chains of log segments after record common that this server never had, and their bases.
 func (u *Uploader) listAbandoned(ctx context.Context, h *Manifest, common record.Seq) error {
-	segments, err := u.Archive.segments(ctx, common)
+	segments, err := u.Archive.Segments(ctx, common)
 	if err != nil {
 		return err
 	}
-	for _, tip := range tips(h.living(segments), common, math.MaxUint64, nil) {
+	for _, tip := range tips(h.Living(segments), common, math.MaxUint64, nil) {
 		if u.disowns(tip.To) {
 			h.Abandonments = h.Abandonments.with(TimedPos{tip.To, tip.Time})
 		}

@@ -1,4 +1,4 @@
-package archive
+package archive_test
 
 import (
 	"bytes"
@@ -10,33 +10,39 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/modeltest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore/storetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // revert puts the server back to an earlier record. It forgets the later epochs, and so uses them again.
-func (w *world) revert(to record.Seq) {
-	w.recs = w.recs[:to]
-	w.epochs = slices.DeleteFunc(w.epochs, func(e wire.EpochStart) bool { return e.First.Seq > to })
-	w.counter = w.recs[to-1].Epoch.Counter
-	w.image, w.commit = w.at(to), to
+func revert(w *modeltest.World, to record.Seq) {
+	w.Recs = w.Recs[:to]
+	w.EpochStarts = slices.DeleteFunc(w.EpochStarts, func(e wire.EpochStart) bool { return e.First.Seq > to })
+	w.Counter = w.Recs[to-1].Epoch.Counter
+	w.Image, w.Commit = w.At(to), to
 }
 
 // prevail sends the records, and waits for the other history to be given up if it must.
-func (w *world) prevail() {
-	w.t.Helper()
-	u := w.up[0]
-	if err := u.Refresh(w.t.Context()); err != nil {
-		w.t.Fatal(err)
+func prevail(w *modeltest.World) {
+	w.T.Helper()
+	u := w.Up[0]
+	if err := u.Refresh(w.T.Context()); err != nil {
+		w.T.Fatal(err)
 	}
 	if end, _ := u.End(); u.Agrees() || end.Seq != 0 {
-		w.t.Fatalf("the uploader vouches for the abandoned history, up to number %d", end.Seq)
+		w.T.Fatalf("the uploader vouches for the abandoned history, up to number %d", end.Seq)
 	}
-	if _, err := u.Send(w.t.Context()); errors.Is(err, ErrNewer) {
-		time.Sleep(newerFor)
+	if _, err := u.Send(w.T.Context()); errors.Is(err, archive.ErrNewer) {
+		time.Sleep(archive.NewerFor)
 	}
-	w.send(0, false)
+	w.Send(0, false)
 }
 
 func TestArchiveFollowsAServerThatWasPutBack(t *testing.T) {
@@ -44,32 +50,32 @@ func TestArchiveFollowsAServerThatWasPutBack(t *testing.T) {
 	for _, c := range [][3]int{{0, 0, 3}, {0, 0, 60}, {1, 1, 3}, {1, 1, 60}, {3, 1, 3}, {1, 2, 60}} {
 		t.Run(fmt.Sprint(c), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w, _ := filledWorld(t, 5, 1<<20, false)
-				w.up[0].ChangesSince = w.changesSince
+				w, _ := modeltest.FilledWorld(t, 5, 1<<20, false)
+				w.Up[0].ChangesSince = w.ChangesSince
 				live := func(restarts, writes int) epochs.Position {
 					for range restarts {
-						w.lead()
+						w.Lead()
 					}
-					w.scatter(writes, 1<<20)
-					return epochs.Locate(w.epochs, w.last())
+					w.Scatter(writes, 1<<20)
+					return epochs.Locate(w.EpochStarts, w.Last())
 				}
 				shared := live(0, 2)
 				lost := live(c[0], 20)
-				w.nextBase(Keep{})
-				w.revert(shared.Seq)
+				w.NextBase(retention.Keep{})
+				revert(w, shared.Seq)
 				kept := live(c[1], c[2])
-				w.prevail()
-				w.newest()
+				prevail(w)
+				w.Newest()
 				for at, want := range map[epochs.Position]bool{shared: false, lost: true, kept: false} {
-					if got, err := w.up[0].Archive.HasAbandoned(t.Context(), w.up[0].stored, at); got != want || err != nil {
+					if got, err := w.Up[0].Archive.HasAbandoned(t.Context(), w.Up[0].StoredManifest(), at); got != want || err != nil {
 						t.Errorf("HasAbandoned(%v) = %t, %v", at, got, err)
 					}
 				}
 				live(0, 30)
-				w.first = w.commit + 1 // a gap, so that neither the journal nor the archived records show the old positions
-				w.nextBase(Keep{})
-				w.newest()
-				p, _ := w.up[0].Archive.PlanNewest(t.Context())
+				w.First = w.Commit + 1 // a gap, so that neither the journal nor the archived records show the old positions
+				w.NextBase(retention.Keep{})
+				w.Newest()
+				p, _ := restore.PlanNewest(t.Context(), w.Up[0].Archive)
 				if continues, err := p.Continues(t.Context(), p.Manifest, lost); continues || err != nil {
 					t.Errorf("the new base continues the abandoned state, or %v", err)
 				}
@@ -79,91 +85,91 @@ func TestArchiveFollowsAServerThatWasPutBack(t *testing.T) {
 }
 
 // keepsVersions is a store in which the manifest lags behind the log segments.
-type keepsVersions struct{ Store }
+type keepsVersions struct{ objstore.Store }
 
 func (keepsVersions) MayKeepVersions() bool { return true }
 
 func TestServerThatWasPutBackWithItsMemoryNoticesTheLongerChain(t *testing.T) {
-	w := newWorld(t, 5, nil, keepsVersions{newMemoryStore()})
-	w.busy = 0
-	w.put(0, 1<<20)
-	w.nextBase(Keep{})
-	saved := w.commit
-	w.scatter(20, 1<<20)
-	w.send(1, false) // uploader 0 knows nothing of this
-	w.revert(saved)
-	w.scatter(2, 1<<20)
-	if _, err := w.up[0].Send(t.Context()); err != nil {
+	w := modeltest.NewWorld(t, 5, nil, keepsVersions{storetest.NewMemoryStore()})
+	w.Busy = 0
+	w.Put(0, 1<<20)
+	w.NextBase(retention.Keep{})
+	saved := w.Commit
+	w.Scatter(20, 1<<20)
+	w.Send(1, false) // uploader 0 knows nothing of this
+	revert(w, saved)
+	w.Scatter(2, 1<<20)
+	if _, err := w.Up[0].Send(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	w.send(0, false)
-	w.newest()
+	w.Send(0, false)
+	w.Newest()
 }
 
 // A server of 0.5.0 has cut the archive, and listed nothing as abandoned.
 func TestBaseWithAnotherChecksumIsNoParent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, _ := filledWorld(t, 5, 1<<20, false)
-		w.up[0].ChangesSince = w.changesSince
-		saved := w.commit
-		w.scatter(5, 1<<20)
-		w.nextBase(Keep{})
-		w.revert(saved)
-		w.scatter(20, 1<<20)
-		w.prevail()
-		w.up[0].manifest.Abandonments = nil
-		if err := w.up[0].write(t.Context(), w.up[0].manifest); err != nil {
+		w, _ := modeltest.FilledWorld(t, 5, 1<<20, false)
+		w.Up[0].ChangesSince = w.ChangesSince
+		saved := w.Commit
+		w.Scatter(5, 1<<20)
+		w.NextBase(retention.Keep{})
+		revert(w, saved)
+		w.Scatter(20, 1<<20)
+		prevail(w)
+		w.Up[0].Manifest().Abandonments = nil
+		if err := w.Up[0].Write(t.Context(), w.Up[0].Manifest()); err != nil {
 			t.Fatal(err)
 		}
-		w.first = w.commit
-		w.nextBase(Keep{})
-		w.newest()
+		w.First = w.Commit
+		w.NextBase(retention.Keep{})
+		w.Newest()
 	})
 }
 
 func TestAbandonedBaseDoesNotReplaceTheBaseOfASnapshot(t *testing.T) {
 	for _, elsewhere := range []bool{false, true} {
-		w, m := filledWorld(t, 5, 1<<20, false)
-		p := &prunable{world: w, m: m.memoryStore, a: w.up[0].Archive}
-		saved := w.commit
-		w.scatter(2, 1<<20)
-		w.nextBase(Keep{})
-		w.revert(saved)
-		w.lead()
-		w.scatter(5, 1<<20)
-		s := Snapshot{Name: "s", Number: w.commit, Time: noon, Size: w.size}
-		w.scatter(5, 1<<20)
-		p.describe(s)
-		w.nextBase(Keep{Age: time.Nanosecond, Elsewhere: elsewhere, Snapshots: []Snapshot{s}})
-		m.age(3 * oneDay)
-		if r := p.prune(!elsewhere); r.Err != nil {
+		w, m := modeltest.FilledWorld(t, 5, 1<<20, false)
+		p := &modeltest.Prunable{World: w, Memory: m.MemoryStore, Archive: w.Up[0].Archive}
+		saved := w.Commit
+		w.Scatter(2, 1<<20)
+		w.NextBase(retention.Keep{})
+		revert(w, saved)
+		w.Lead()
+		w.Scatter(5, 1<<20)
+		s := archive.Snapshot{Name: "s", Number: w.Commit, Time: modeltest.Noon, Size: w.VolumeSize}
+		w.Scatter(5, 1<<20)
+		p.Describe(s)
+		w.NextBase(retention.Keep{Age: time.Nanosecond, Elsewhere: elsewhere, Snapshots: []archive.Snapshot{s}})
+		m.Age(3 * modeltest.OneDay)
+		if r := p.Prune(!elsewhere); r.Err != nil {
 			t.Fatal(r.Err)
 		}
-		p.wantRestorable(s.Number)
+		p.WantRestorable(s.Number)
 	}
 }
 
 func TestDeposedMasterNeverAbandonsItsSuccessorsRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, _ := filledWorld(t, 5, 1<<20, false)
-		deposed := w.commit
-		w.lead()
-		w.scatter(5, 1<<20)
-		w.send(0, false)
-		w.revert(deposed)
-		w.add(record.NewZero(0, blockBytes)) // never committed
+		w, _ := modeltest.FilledWorld(t, 5, 1<<20, false)
+		deposed := w.Commit
+		w.Lead()
+		w.Scatter(5, 1<<20)
+		w.Send(0, false)
+		revert(w, deposed)
+		w.Add(record.NewZero(0, archive.BlockBytes)) // never committed
 		for range 2 {
-			if _, err := w.up[0].Send(t.Context()); !errors.Is(err, ErrNewer) {
+			if _, err := w.Up[0].Send(t.Context()); !errors.Is(err, archive.ErrNewer) {
 				t.Fatalf("got %v, want ErrNewer", err)
 			}
-			time.Sleep(newerFor)
+			time.Sleep(archive.NewerFor)
 		}
 	})
 }
 
 func TestFormatOfAbandonedPositions(t *testing.T) {
 	const stored = `"abandoned":[{"number":7,"sum":"00000000000000ff","time":"2001-09-09T01:46:40Z"}]`
-	var h Manifest
+	var h archive.Manifest
 	err := json.Unmarshal([]byte("{"+stored+"}"), &h)
 	if again, _ := json.Marshal(h); err != nil || !h.Abandonments.Has(record.Pos{Seq: 7, Sum: 255}) || !bytes.Contains(again, []byte(stored)) {
 		t.Errorf("got %s, %v", again, err)

@@ -1,29 +1,29 @@
-package archive
+package archive_test
 
 import (
-	"context"
 	"errors"
-	"io/fs"
 	"net/http"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/modeltest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore/storetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 )
 
-// addOnly is a store whose keys may not delete.
-type addOnly struct{ Store }
-
-func (addOnly) Delete(context.Context, string) error { return fs.ErrPermission }
-
 func TestLockIsReleasedWithoutDeleting(t *testing.T) {
-	ctx, a := t.Context(), &Archive{Store: addOnly{newMemoryStore()}, Volume: volumeID}
+	ctx, a := t.Context(), &archive.Archive{Store: storetest.AddOnly{Store: storetest.NewMemoryStore()}, Volume: modeltest.VolumeID}
 	for _, server := range []string{"a", "b", "a"} {
 		lock, err := a.Lock(ctx, server)
 		if err != nil {
 			t.Fatalf("%s: %v", server, err)
 		}
-		if _, err := a.Lock(ctx, "c"); !errors.Is(err, ErrLocked) {
+		if _, err := a.Lock(ctx, "c"); !errors.Is(err, archive.ErrLocked) {
 			t.Errorf("while %s has the lock: got %v, want ErrLocked", server, err)
 		}
 		if err := lock.Release(ctx); err != nil {
@@ -33,22 +33,22 @@ func TestLockIsReleasedWithoutDeleting(t *testing.T) {
 }
 
 func TestRepairedChunkCountsAlthoughItsMarkerStays(t *testing.T) {
-	m := newMemoryStore()
-	ctx, a := t.Context(), &Archive{Store: addOnly{m}, Volume: volumeID}
-	sum := a.Key.sum([]byte("data"))
+	m := storetest.NewMemoryStore()
+	ctx, a := t.Context(), &archive.Archive{Store: storetest.AddOnly{Store: m}, Volume: modeltest.VolumeID}
+	sum := a.Key.Sum([]byte("data"))
 	for range 2 { // the second damage finds the first marker
-		m.age(time.Minute)
-		if err := a.noteDamage(ctx, sum); err != nil {
+		m.Age(time.Minute)
+		if err := a.NoteDamage(ctx, sum); err != nil {
 			t.Fatal(err)
 		}
-		if s, err := a.stored(ctx); err != nil || s.has(sum) || !s.isBad(sum) {
+		if s, err := a.StoredChunks(ctx); err != nil || s.Has(sum) || !s.IsBad(sum) {
 			t.Errorf("marked: got %+v, %v", s, err)
 		}
-		m.age(time.Minute)
-		if err := a.putChunk(ctx, sum, []byte("data"), true, func() {}); err != nil {
+		m.Age(time.Minute)
+		if err := a.PutChunk(ctx, sum, []byte("data"), true, func() {}); err != nil {
 			t.Fatal(err)
 		}
-		if s, err := a.stored(ctx); err != nil || !s.has(sum) || s.isBad(sum) {
+		if s, err := a.StoredChunks(ctx); err != nil || !s.Has(sum) || s.IsBad(sum) {
 			t.Errorf("repaired: got %+v, %v", s, err)
 		}
 	}
@@ -56,23 +56,23 @@ func TestRepairedChunkCountsAlthoughItsMarkerStays(t *testing.T) {
 
 // Amazon's policy for that denies every write without If-None-Match.
 func TestBasesAreMadeWithKeysThatCannotReplaceThem(t *testing.T) {
-	s := open(t, quirkyServer(t, answers(403, "AccessDenied", func(r *http.Request) bool {
-		replaces := r.Method == http.MethodPut && r.Header.Get("If-None-Match") == "" && strings.Contains(r.URL.Path, "/"+volumesDir+"/")
+	s := storetest.Open(t, storetest.QuirkyServer(t, storetest.Answers(403, "AccessDenied", func(r *http.Request) bool {
+		replaces := r.Method == http.MethodPut && r.Header.Get("If-None-Match") == "" && strings.Contains(r.URL.Path, "/"+objstore.VolumesDir+"/")
 		return replaces || r.Method == http.MethodDelete
 	})))
-	w := newWorld(t, 4, nil, s)
-	w.busy = 0
+	w := modeltest.NewWorld(t, 4, nil, s)
+	w.Busy = 0
 	for range 2 {
-		w.put(0, blockBytes)
-		w.nextBase(Keep{})
+		w.Put(0, archive.BlockBytes)
+		w.NextBase(retention.Keep{})
 	}
-	a := w.up[0].Archive
-	if c, err := a.Verify(t.Context(), true, func(int, int) {}); err != nil || c.Bases != 2 || len(c.Damage) > 0 {
+	a := w.Up[0].Archive
+	if c, err := restore.Verify(t.Context(), a, true, func(int, int) {}); err != nil || c.Bases != 2 || len(c.Damage) > 0 {
 		t.Errorf("verify: got %+v, %v", c, err)
 	}
 	lock, err := a.Lock(t.Context(), "b")
 	if err == nil {
-		lock.renewed = time.Now().Add(-lockEvery)
+		lock.SetRenewed(time.Now().Add(-archive.LockEvery))
 		err = lock.Renew(t.Context())
 	}
 	if err != nil {
@@ -80,28 +80,19 @@ func TestBasesAreMadeWithKeysThatCannotReplaceThem(t *testing.T) {
 	}
 }
 
-func TestTryAcceptsAddOnlyKeysUnlessTheServersPrune(t *testing.T) {
-	s := open(t, quirkyServer(t, answers(403, "AccessDenied", func(r *http.Request) bool { return r.Method == http.MethodDelete })))
-	for _, keep := range []Keep{{}, {Age: time.Hour, Elsewhere: true}} {
-		if warnings, err := try(t.Context(), s, nil, keep.Prunes(), 100); err != nil || !slices.Equal(warnings, []string{AddOnlyWarning}) {
-			t.Errorf("%+v: got %q, %v", keep.Prunes(), warnings, err)
-		}
-	}
-}
-
 func TestReadersSkipTheHeartbeatsThatPileUp(t *testing.T) {
-	m := newMemoryStore()
+	m := storetest.NewMemoryStore()
 	for day := range 5 {
-		m.age(24 * time.Hour)
+		m.Age(24 * time.Hour)
 		for _, server := range []uint64{1, 2} {
-			_ = m.Put(t.Context(), join(heartbeatsDir, periodic(hex16(server), noon.AddDate(0, 0, day))), []byte{1}, true)
+			_ = m.Put(t.Context(), objstore.Join(objstore.HeartbeatsDir, archive.Periodic(archive.Hex16(server), modeltest.Noon.AddDate(0, 0, day))), []byte{1}, true)
 		}
 	}
-	list, err := listHeartbeats(t.Context(), m)
-	if err != nil || len(list) != 4 || slices.ContainsFunc(list, func(o Object) bool { return time.Since(o.Time) > 25*time.Hour }) {
+	list, err := archive.ListHeartbeats(t.Context(), m)
+	if err != nil || len(list) != 4 || slices.ContainsFunc(list, func(o objstore.Object) bool { return time.Since(o.Time) > 25*time.Hour }) {
 		t.Errorf("got %v, %v; want the last two of each server", list, err)
 	}
-	if u, err := (&Pruner{Store: m}).PruneShared(t.Context()); err != nil || u.Objects != 6 || len(m.list) != 4 {
+	if u, err := (&retention.Pruner{Store: m}).PruneShared(t.Context()); err != nil || u.Objects != 6 || len(m.Objects) != 4 {
 		t.Errorf("%+v are pruned, %v; want the other six", u, err)
 	}
 }

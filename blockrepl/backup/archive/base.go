@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -18,14 +19,15 @@ import (
 const (
 	// ChunkBytes is the size of every chunk except the volume's last.
 	ChunkBytes = 4 << 20
-	// baseBytes bounds a list of chunks or objects, which limits a volume to 25 TiB of data. The list stays in memory
+	// BaseBytes bounds a list of chunks or objects, which limits a volume to 25 TiB of data. The list stays in memory
 	// while it is written or read.
-	baseBytes = 256 << 20
+	BaseBytes = 256 << 20
 	// baseVersion and layeredVersion are the two format versions of a base (full backup). The first lists whole chunks
 	// of the volume, and the second lists layers of changed blocks.
 	baseVersion    = 1
 	layeredVersion = 2
-	entryBytes     = 8 + len(Sum{})
+	// EntryBytes is the stored size of one entry in a list of chunks.
+	EntryBytes = 8 + len(Sum{})
 )
 
 // Base is a full backup: the whole content of a volume. It needs no other base, but shares objects with other bases.
@@ -42,20 +44,20 @@ type Base struct {
 	// before 0.5.0 did not check that.
 	Consistent bool `json:"whole,omitempty"`
 	// Layers lists the content of a base of version 2, oldest first.
-	Layers []layer `json:"layers,omitempty"`
+	Layers []Layer `json:"layers,omitempty"`
 	// DataLeast is a lower bound of the volume's data, in bytes. It only saves the next base a walk over the volume.
 	DataLeast int64 `json:"least_data_bytes,omitempty"`
-	// chunks lists the content of a base of version 1.
-	chunks []chunk
+	// Chunks lists the content of a base of version 1.
+	Chunks []Chunk `json:"-"`
 }
 
-// chunk is an entry of a base. Entries are sorted by index, and all-zero chunks have none.
-type chunk struct {
+// Chunk is an entry of a base. Entries are sorted by index, and all-zero chunks have none.
+type Chunk struct {
 	index int64 // offset divided by ChunkBytes
-	sum   Sum
+	Sum   Sum
 }
 
-func compareChunks(a, b chunk) int { return cmp.Compare(a.index, b.index) }
+func compareChunks(a, b Chunk) int { return cmp.Compare(a.index, b.index) }
 
 // Bytes returns an upper bound of the data in b.
 func (b *Base) Bytes() int64 {
@@ -63,15 +65,18 @@ func (b *Base) Bytes() int64 {
 	for _, l := range b.Layers {
 		bytes = min(bytes+l.Data, b.Size)
 	}
-	return bytes + int64(len(b.chunks))*ChunkBytes
+	return bytes + int64(len(b.Chunks))*ChunkBytes
 }
 
-func (a *Archive) chunkName(s Sum) string { return join(a.dir(chunksDir), s.String()) }
+// ChunkName returns the name of the chunk with this sum.
+func (a *Archive) ChunkName(s Sum) string {
+	return objstore.Join(a.Dir(objstore.ChunksDir), s.String())
+}
 
 // putChunk stores a chunk. If again is set, it replaces a damaged object of the same name. It calls sealed once p is
 // encoded, before the upload. The upload is not paced, because it has a connection of its own and mostly waits.
 func (a *Archive) putChunk(ctx context.Context, sum Sum, p []byte, again bool, sealed func()) error {
-	name := a.chunkName(sum)
+	name := a.ChunkName(sum)
 	codec := record.CodecNone
 	stored := p
 	if len(p) <= ChunkBytes { // only a layer's list of objects can be longer, and it is not compressed
@@ -83,24 +88,24 @@ func (a *Archive) putChunk(ctx context.Context, sum Sum, p []byte, again bool, s
 	}
 	sealed()
 	err := a.Store.Put(ctx, name, object, !again)
-	if errors.Is(err, ErrExists) {
+	if errors.Is(err, objstore.ErrExists) {
 		return nil
 	}
 	if again && err == nil {
-		err = deleteLeftovers(ctx, a.Store, a.dir(damagedDir), sum.String())
+		err = objstore.DeleteLeftovers(ctx, a.Store, a.Dir(objstore.DamagedDir), sum.String())
 	}
 	return err
 }
 
-// chunk reads and verifies an object of at most lengthMax bytes from the chunks directory.
-func (a *Archive) chunk(ctx context.Context, sum Sum, lengthMax int) ([]byte, error) {
-	name := a.chunkName(sum)
+// Chunk reads and verifies an object of at most lengthMax bytes from the chunks directory.
+func (a *Archive) Chunk(ctx context.Context, sum Sum, lengthMax int) ([]byte, error) {
+	name := a.ChunkName(sum)
 	b, err := a.read(ctx, kindChunk, name, lengthMax)
 	if err != nil {
 		return nil, err
 	}
-	if a.Key.sum(b) != sum {
-		return nil, fmt.Errorf("%s: %w: it holds another chunk", name, ErrCorrupt)
+	if a.Key.Sum(b) != sum {
+		return nil, fmt.Errorf("%s: %w: it holds another chunk", name, objstore.ErrCorrupt)
 	}
 	return b, nil
 }
@@ -108,32 +113,32 @@ func (a *Archive) chunk(ctx context.Context, sum Sum, lengthMax int) ([]byte, er
 // chunkHashedOnce is like chunk, but hashes an intact chunk once instead of twice. It skips the object's own checksum,
 // because the checksum in the object's name already verifies the content.
 func (a *Archive) chunkHashedOnce(ctx context.Context, sum Sum) ([]byte, error) {
-	name := a.chunkName(sum)
+	name := a.ChunkName(sum)
 	b, err := a.Store.Get(ctx, name, ChunkBytes+1024)
 	if err != nil {
 		return nil, err
 	}
-	err = a.decoding.Do(ctx, ChunkBytes, func() (err error) {
-		if b, err = a.Key.unseal(kindChunk, name, b, ChunkBytes, false); err == nil && a.Key.sum(b) != sum {
-			return ErrCorrupt
+	err = a.Decoding.Do(ctx, ChunkBytes, func() (err error) {
+		if b, err = a.Key.unseal(kindChunk, name, b, ChunkBytes, false); err == nil && a.Key.Sum(b) != sum {
+			return objstore.ErrCorrupt
 		}
 		return err
 	})
 	if err != nil {
-		return a.chunk(ctx, sum, ChunkBytes) // read it again with all checks, to find the cause
+		return a.Chunk(ctx, sum, ChunkBytes) // read it again with all checks, to find the cause
 	}
 	return b, nil
 }
 
 // PutBase publishes b. Its chunks and the records up to b.At must already be stored.
 func (a *Archive) PutBase(ctx context.Context, b *Base) error {
-	list := appendChunks(make([]byte, 0, len(b.chunks)*entryBytes), b.chunks)
+	list := AppendChunks(make([]byte, 0, len(b.Chunks)*EntryBytes), b.Chunks)
 	version := byte(frameVersion)
 	if b.Version == layeredVersion {
 		version = layeredFrame
 	}
 	// Overwrite a base of the same name. It is equivalent to b, but may be the damaged one that b replaces.
-	return a.putList(ctx, version, kindBase, join(a.dir(basesDir), b.name()), b, list)
+	return a.putList(ctx, version, kindBase, objstore.Join(a.Dir(objstore.BasesDir), b.ObjectName()), b, list)
 }
 
 // putList stores a base or a finished range: a u32 length, a JSON header of that length, and a list.
@@ -143,7 +148,7 @@ func (a *Archive) putList(ctx context.Context, version byte, is kind, name strin
 		return fmt.Errorf("encode base: %w", err)
 	}
 	content := slices.Concat(binary.LittleEndian.AppendUint32(nil, uint32(len(text))), text, list)
-	if len(content) > baseBytes {
+	if len(content) > BaseBytes {
 		return fmt.Errorf("the volume has too much data for an archive: its list takes %d bytes", len(list))
 	}
 	return a.Store.Put(ctx, name, a.Key.sealAs(version, is, name, record.CodecNone, content, len(content)), false)
@@ -151,45 +156,45 @@ func (a *Archive) putList(ctx context.Context, version byte, is kind, name strin
 
 // Bases lists the stored bases (full backups) in ascending order, without those of snapshots.
 func (a *Archive) Bases(ctx context.Context) ([]BaseName, error) {
-	return listParsed(ctx, a, basesDir, func(name string) (BaseName, bool) {
-		b, ok := parseBase(name)
-		return b, ok && !b.ofSnapshot()
+	return ListParsed(ctx, a, objstore.BasesDir, func(name string) (BaseName, bool) {
+		b, ok := ParseBase(name)
+		return b, ok && !b.OfSnapshot()
 	})
 }
 
 // Base reads and checks the base (full backup) with name n.
 func (a *Archive) Base(ctx context.Context, n BaseName) (*Base, error) {
 	b := &Base{BaseName: n}
-	name := join(a.dir(basesDir), n.name())
+	name := objstore.Join(a.Dir(objstore.BasesDir), n.ObjectName())
 	list, err := a.readList(ctx, kindBase, name, b)
 	if err != nil {
 		return nil, err
 	}
 	if err := b.decodeList(list); err != nil {
-		return nil, fmt.Errorf("%s: %w: %w", name, ErrCorrupt, err)
+		return nil, fmt.Errorf("%s: %w: %w", name, objstore.ErrCorrupt, err)
 	}
 	return b, nil
 }
 
 // readList reads an object that putList has stored. It decodes the JSON header into header, and returns the list.
 func (a *Archive) readList(ctx context.Context, is kind, name string, header any) (list []byte, err error) {
-	b, err := a.read(ctx, is, name, baseBytes)
+	b, err := a.read(ctx, is, name, BaseBytes)
 	if err != nil {
 		return nil, err
 	}
 	if len(b) < 4 || uint64(binary.LittleEndian.Uint32(b)) > uint64(len(b)-4) {
-		return nil, fmt.Errorf("%s: %w: %d bytes", name, ErrCorrupt, len(b))
+		return nil, fmt.Errorf("%s: %w: %d bytes", name, objstore.ErrCorrupt, len(b))
 	}
 	end := 4 + binary.LittleEndian.Uint32(b)
 	if err := decodeJSON(b[4:end], header); err != nil {
-		return nil, fmt.Errorf("%s: %w: %w", name, ErrCorrupt, err)
+		return nil, fmt.Errorf("%s: %w: %w", name, objstore.ErrCorrupt, err)
 	}
 	return b[end:], nil
 }
 
 // decodeList checks the header of b, and decodes its chunks.
 func (b *Base) decodeList(list []byte) error {
-	if b.Size <= 0 || b.Size > record.MaxSize || len(list)%entryBytes != 0 {
+	if b.Size <= 0 || b.Size > record.MaxSize || len(list)%EntryBytes != 0 {
 		return fmt.Errorf("volume of %d bytes, list of %d", b.Size, len(list))
 	}
 	listsChunks := b.Version == baseVersion && len(b.Layers) == 0
@@ -203,24 +208,38 @@ func (b *Base) decodeList(list []byte) error {
 		}
 	}
 	next := uint64(0)
-	for b.chunks = slices.Grow(b.chunks, len(list)/entryBytes); len(list) > 0; list = list[entryBytes:] {
+	for b.Chunks = slices.Grow(b.Chunks, len(list)/EntryBytes); len(list) > 0; list = list[EntryBytes:] {
 		index := binary.LittleEndian.Uint64(list)
 		if index < next || index > uint64(b.Size-1)/ChunkBytes {
 			return fmt.Errorf("chunk %d of a volume of %d bytes", index, b.Size)
 		}
 		next = index + 1
-		b.chunks = append(b.chunks, chunk{int64(index), Sum(list[8:entryBytes])})
+		b.Chunks = append(b.Chunks, Chunk{int64(index), Sum(list[8:EntryBytes])})
 	}
 	return nil
 }
 
-// listParsed lists the objects of a directory, in ascending order of their names. It skips those that parse rejects.
-func listParsed[T any](ctx context.Context, a *Archive, dir string, parse func(name string) (T, bool)) (list []T, err error) {
-	err = a.Store.List(ctx, a.dir(dir), "", func(o Object) error {
+// ListParsed lists the objects of a directory, in ascending order of their names. It skips those that parse rejects.
+func ListParsed[T any](ctx context.Context, a *Archive, dir string, parse func(name string) (T, bool)) (list []T, err error) {
+	err = a.Store.List(ctx, a.Dir(dir), "", func(o objstore.Object) error {
 		if v, ok := parse(o.Name); ok {
 			list = append(list, v)
 		}
 		return nil
 	})
 	return list, err
+}
+
+// dataPerIndexByte allows for the indexes, digests and frames of a base: one byte for so many bytes of data.
+const dataPerIndexByte = 64
+
+// ReadBytes bounds the download of a base. That can exceed the volume's size, because a pack is read whole even if later
+// layers cover most of it.
+func (b *Base) ReadBytes() int64 {
+	bytes := int64(len(b.Chunks)) * ChunkBytes
+	for _, l := range b.Layers {
+		bytes += l.Data
+	}
+	bytes += bytes / dataPerIndexByte
+	return (bytes + ChunkBytes - 1) / ChunkBytes * ChunkBytes
 }

@@ -9,6 +9,7 @@ import (
 	"sort"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -18,13 +19,13 @@ import (
 // pageMemory estimates the bytes of a decoded page.
 const pageMemory = 256 << 10
 
-// baseReader reads any range of a base (full backup). It is safe for concurrent use.
-type baseReader struct {
-	a      *Archive
-	size   int64
-	layers []layer
-	listed []pageRef // for a base of version 1, the directory of its only layer
-	cache  Cache     // keeps the downloads; nil for a reader that passes through the base once
+// BaseReader reads any range of a base (full backup). It is safe for concurrent use.
+type BaseReader struct {
+	Archive *Archive
+	Size    int64
+	Layers  []Layer
+	listed  []PageRef // for a base of version 1, the directory of its only layer
+	Cache   Cache     // keeps the downloads; nil for a reader that passes through the base once
 }
 
 // Cache returns what load returns, or has returned for the same key. bytes estimates the size of the result.
@@ -32,11 +33,11 @@ type Cache func(ctx context.Context, key any, bytes int64, load func(context.Con
 
 // loadOnce returns what load returns, through r's cache if it has one. key identifies the result, and bytes
 // estimates its size.
-func loadOnce[T any](ctx context.Context, r *baseReader, key any, bytes int64, load func(context.Context) (T, error)) (T, error) {
-	if r.cache == nil {
+func loadOnce[T any](ctx context.Context, r *BaseReader, key any, bytes int64, load func(context.Context) (T, error)) (T, error) {
+	if r.Cache == nil {
 		return load(ctx)
 	}
-	loaded, err := r.cache(ctx, key, bytes, func(ctx context.Context) (any, error) { return load(ctx) })
+	loaded, err := r.Cache(ctx, key, bytes, func(ctx context.Context) (any, error) { return load(ctx) })
 	value, _ := loaded.(T) // zero after an error
 	return value, err
 }
@@ -47,30 +48,31 @@ type (
 	layerPageKey Sum
 )
 
-func (a *Archive) openBase(b *Base) *baseReader {
-	r := &baseReader{a: a, size: b.Size, layers: b.Layers}
-	for chunks := range slices.Chunk(b.chunks, pagePacks) {
-		x := record.Extent{Lo: chunks[0].index * ChunkBytes, Hi: chunkExtent(chunks[len(chunks)-1].index, b.Size).Hi}
-		r.listed = append(r.listed, pageRef{Extent: x, chunks: chunks})
+// OpenBase returns a reader of b. It does not contact the store.
+func (a *Archive) OpenBase(b *Base) *BaseReader {
+	r := &BaseReader{Archive: a, Size: b.Size, Layers: b.Layers}
+	for chunks := range slices.Chunk(b.Chunks, pagePacks) {
+		x := record.Extent{Lo: chunks[0].index * ChunkBytes, Hi: ChunkExtent(chunks[len(chunks)-1].index, b.Size).Hi}
+		r.listed = append(r.listed, PageRef{Extent: x, chunks: chunks})
 	}
 	if r.listed != nil {
-		r.layers = []layer{{Number: b.From.Seq}}
+		r.Layers = []Layer{{Number: b.From.Seq}}
 	}
 	return r
 }
 
-// piece is an extent of the volume whose content comes from a single layer of a base.
-type piece struct {
+// Piece is an extent of the volume whose content comes from a single layer of a base.
+type Piece struct {
 	record.Extent
-	layer int   // the layer's index in the base; 0 for a hole in all layers
-	pack  *pack // nil for zeroes
-	at    int64 // offset in the pack's object
+	Layer int   // the layer's index in the base; 0 for a hole in all layers
+	Pack  *Pack // nil for zeroes
+	At    int64 // offset in the pack's object
 }
 
-// pieces yields the pieces that make up a range of the base, in ascending order and without gaps.
-func (r *baseReader) pieces(ctx context.Context, within record.Extent) iter.Seq2[piece, error] {
-	within.Hi = min(within.Hi, r.size)
-	return func(yield func(piece, error) bool) {
+// Pieces yields the pieces that make up a range of the base, in ascending order and without gaps.
+func (r *BaseReader) Pieces(ctx context.Context, within record.Extent) iter.Seq2[Piece, error] {
+	within.Hi = min(within.Hi, r.Size)
+	return func(yield func(Piece, error) bool) {
 		if within.Lo >= within.Hi {
 			return
 		}
@@ -78,71 +80,71 @@ func (r *baseReader) pieces(ctx context.Context, within record.Extent) iter.Seq2
 		w := &layerWalk{r: r, end: within.Hi, yield: yield}
 		defer w.ahead.Wait()
 		defer cancel()
-		err := prefetch(ctx, r.layers, func(ctx context.Context, l layer) (c *cursor, err error) {
+		err := objstore.Prefetch(ctx, r.Layers, func(ctx context.Context, l Layer) (c *cursor, err error) {
 			c = new(cursor)
 			if c.pages, err = r.directory(ctx, l); err == nil {
 				err = c.load(ctx, r, within)
 			}
 			return c, err
-		}, func(_ layer, c *cursor) error {
+		}, func(_ Layer, c *cursor) error {
 			w.cursors = append(w.cursors, c)
 			return nil
 		})
 		if err == nil {
-			err = w.resolve(ctx, len(r.layers)-1, within)
+			err = w.resolve(ctx, len(r.Layers)-1, within)
 		}
-		if err != nil && !errors.Is(err, errEnough) {
-			yield(piece{}, err)
+		if err != nil && !errors.Is(err, objstore.ErrEnough) {
+			yield(Piece{}, err)
 		}
 	}
 }
 
-func (r *baseReader) directory(ctx context.Context, l layer) ([]pageRef, error) {
+func (r *BaseReader) directory(ctx context.Context, l Layer) ([]PageRef, error) {
 	if r.listed != nil {
 		return r.listed, nil
 	}
-	bytes := (l.Data/(pageRuns*blockBytes) + 1) * int64(2*pageRefBytes) // if all its blocks are scattered
-	return loadOnce(ctx, r, directoryKey(l.Directory), min(bytes, ChunkBytes), func(ctx context.Context) ([]pageRef, error) {
-		return readLayerIndex(ctx, r.a, l.Directory, decodeDirectory)
+	bytes := (l.Data/(pageRuns*BlockBytes) + 1) * int64(2*pageRefBytes) // if all its blocks are scattered
+	return loadOnce(ctx, r, directoryKey(l.Directory), min(bytes, ChunkBytes), func(ctx context.Context) ([]PageRef, error) {
+		return readLayerIndex(ctx, r.Archive, l.Directory, decodeDirectory)
 	})
 }
 
 // page returns the runs (extents) of all packs that one page of a layer's index lists.
-func (r *baseReader) page(ctx context.Context, ref pageRef) (runs []packRun, err error) {
+func (r *BaseReader) page(ctx context.Context, ref PageRef) (runs []PackRun, err error) {
 	if ref.chunks != nil {
 		for _, c := range ref.chunks {
-			runs = append(runs, chunkPack(c, r.size).runs...)
+			runs = append(runs, chunkPack(c, r.Size).Runs...)
 		}
 		return runs, nil
 	}
-	runs, err = loadOnce(ctx, r, layerPageKey(ref.sum), pageMemory, func(ctx context.Context) (runs []packRun, err error) {
-		packs, err := readLayerIndex(ctx, r.a, ref.sum, decodePacks)
+	runs, err = loadOnce(ctx, r, layerPageKey(ref.sum), pageMemory, func(ctx context.Context) (runs []PackRun, err error) {
+		packs, err := readLayerIndex(ctx, r.Archive, ref.sum, decodePacks)
 		for _, p := range packs {
-			runs = append(runs, p.runs...)
+			runs = append(runs, p.Runs...)
 		}
 		return runs, err
 	})
 	if err == nil && (len(runs) == 0 || runs[0].Lo != ref.Lo || runs[len(runs)-1].Hi != ref.Hi) {
-		err = fmt.Errorf("%s: %w: the object is not the index page for the bytes %v", r.a.chunkName(ref.sum), ErrCorrupt, ref.Extent)
+		err = fmt.Errorf("%s: %w: the object is not the index page for the bytes %v", r.Archive.ChunkName(ref.sum), objstore.ErrCorrupt, ref.Extent)
 	}
 	return runs, err
 }
 
 // cursor moves forward through the runs of one layer, and loads the layer's index page by page.
 type cursor struct {
-	runs  []packRun       // the remaining runs of the current page
-	pages []pageRef       // the pages after the current one
+	runs  []PackRun       // the remaining runs of the current page
+	pages []PageRef       // the pages after the current one
 	ahead chan loadedPage // capacity 1; delivers pages[0] if that is being prefetched, and is nil otherwise
 }
 
 type loadedPage struct {
-	runs []packRun
+	runs []PackRun
 	err  error
 }
 
 // load moves the cursor to the first page that overlaps x, unless the current page reaches into x. c.runs is empty if
 // no page overlaps x.
-func (c *cursor) load(ctx context.Context, r *baseReader, x record.Extent) error {
+func (c *cursor) load(ctx context.Context, r *BaseReader, x record.Extent) error {
 	if len(c.runs) > 0 && c.runs[len(c.runs)-1].Hi > x.Lo {
 		return nil
 	}
@@ -166,18 +168,18 @@ func (c *cursor) load(ctx context.Context, r *baseReader, x record.Extent) error
 
 // layerWalk is one pass through the layers of a base.
 type layerWalk struct {
-	r       *baseReader
+	r       *BaseReader
 	end     int64
 	cursors []*cursor      // by layer
 	ahead   sync.WaitGroup // the requests for next pages
-	yield   func(piece, error) bool
+	yield   func(Piece, error) bool
 }
 
 // resolve yields the pieces of x from the layer at index level, and from lower layers where that one has no run. No
 // higher layer may cover x.
 func (w *layerWalk) resolve(ctx context.Context, level int, x record.Extent) error {
 	if level < 0 {
-		return w.emit(piece{Extent: x})
+		return w.emit(Piece{Extent: x})
 	}
 	for x.Lo < x.Hi {
 		next, err := w.firstRun(ctx, w.cursors[level], x)
@@ -193,10 +195,10 @@ func (w *layerWalk) resolve(ctx context.Context, level int, x record.Extent) err
 			}
 			x.Lo = next.Lo
 		}
-		found := piece{Extent: record.Extent{Lo: x.Lo, Hi: min(x.Hi, next.Hi)}, layer: level}
-		if !next.zero {
-			found.pack = next.pack
-			found.at = int64(next.at) + x.Lo - next.Lo
+		found := Piece{Extent: record.Extent{Lo: x.Lo, Hi: min(x.Hi, next.Hi)}, Layer: level}
+		if !next.Zero {
+			found.Pack = next.pack
+			found.At = int64(next.At) + x.Lo - next.Lo
 		}
 		if err := w.emit(found); err != nil {
 			return err
@@ -206,15 +208,15 @@ func (w *layerWalk) resolve(ctx context.Context, level int, x record.Extent) err
 	return nil
 }
 
-func (w *layerWalk) emit(x piece) error {
+func (w *layerWalk) emit(x Piece) error {
 	if !w.yield(x, nil) {
-		return errEnough
+		return objstore.ErrEnough
 	}
 	return nil
 }
 
 // firstRun returns the first run of a layer that overlaps x, or nil.
-func (w *layerWalk) firstRun(ctx context.Context, c *cursor, x record.Extent) (*packRun, error) {
+func (w *layerWalk) firstRun(ctx context.Context, c *cursor, x record.Extent) (*PackRun, error) {
 	if err := c.load(ctx, w.r, x); err != nil || len(c.runs) == 0 {
 		return nil, err
 	}
@@ -237,35 +239,35 @@ func (w *layerWalk) firstRun(ctx context.Context, c *cursor, x record.Extent) (*
 }
 
 // content reads the object of a pack.
-func (r *baseReader) content(ctx context.Context, k *pack) ([]byte, error) {
-	b, err := loadOnce(ctx, r, k.sum, k.bytes, func(ctx context.Context) ([]byte, error) { return r.a.chunkHashedOnce(ctx, k.sum) })
-	if errors.Is(err, ErrCorrupt) {
-		return nil, r.a.foundCorrupt(ctx, k.sum, err)
+func (r *BaseReader) content(ctx context.Context, k *Pack) ([]byte, error) {
+	b, err := loadOnce(ctx, r, k.Sum, k.Bytes, func(ctx context.Context) ([]byte, error) { return r.Archive.chunkHashedOnce(ctx, k.Sum) })
+	if errors.Is(err, objstore.ErrCorrupt) {
+		return nil, r.Archive.foundCorrupt(ctx, k.Sum, err)
 	}
-	if err == nil && int64(len(b)) != k.bytes {
-		err = fmt.Errorf("%s: %w: the object holds a wrong length, %d bytes, for the bytes %v of the volume", r.a.chunkName(k.sum), ErrCorrupt, len(b), k.extent())
+	if err == nil && int64(len(b)) != k.Bytes {
+		err = fmt.Errorf("%s: %w: the object holds a wrong length, %d bytes, for the bytes %v of the volume", r.Archive.ChunkName(k.Sum), objstore.ErrCorrupt, len(b), k.extent())
 	}
 	return b, err
 }
 
 // pieceBatch is a series of pieces that need at most one new download: the pack of the first piece.
 type pieceBatch struct {
-	fetch  *pack // the pack to download, or nil
-	pieces []piece
+	fetch  *Pack // the pack to download, or nil
+	pieces []Piece
 }
 
-// stream passes ascending pieces to take with their content, which is nil for zeroes. It downloads each pack once,
+// Stream passes ascending pieces to take with their content, which is nil for zeroes. It downloads each pack once,
 // ahead of its use, and keeps at most one current pack for each layer.
-func (r *baseReader) stream(ctx context.Context, pieces iter.Seq2[piece, error], take func(piece, []byte) error) error {
+func (r *BaseReader) Stream(ctx context.Context, pieces iter.Seq2[Piece, error], take func(Piece, []byte) error) error {
 	batches := func(yield func(pieceBatch, error) bool) {
 		var b pieceBatch
-		requested := make([]*pack, len(r.layers))
+		requested := make([]*Pack, len(r.Layers))
 		for x, err := range pieces {
 			if err != nil {
 				yield(pieceBatch{}, err)
 				return
 			}
-			isNew := x.pack != nil && x.pack != requested[x.layer]
+			isNew := x.Pack != nil && x.Pack != requested[x.Layer]
 			if isNew && len(b.pieces) > 0 || len(b.pieces) >= pageRuns {
 				if !yield(b, nil) {
 					return
@@ -273,8 +275,8 @@ func (r *baseReader) stream(ctx context.Context, pieces iter.Seq2[piece, error],
 				b = pieceBatch{}
 			}
 			if isNew {
-				b.fetch = x.pack
-				requested[x.layer] = x.pack
+				b.fetch = x.Pack
+				requested[x.Layer] = x.Pack
 			}
 			b.pieces = append(b.pieces, x)
 		}
@@ -286,8 +288,8 @@ func (r *baseReader) stream(ctx context.Context, pieces iter.Seq2[piece, error],
 		end  int64
 		data []byte
 	}
-	held := make([]heldPack, len(r.layers))
-	return prefetchAll(ctx, batches, func(ctx context.Context, b pieceBatch) ([]byte, error) {
+	held := make([]heldPack, len(r.Layers))
+	return objstore.PrefetchAll(ctx, batches, func(ctx context.Context, b pieceBatch) ([]byte, error) {
 		if b.fetch == nil {
 			return nil, nil
 		}
@@ -299,12 +301,12 @@ func (r *baseReader) stream(ctx context.Context, pieces iter.Seq2[piece, error],
 			}
 		}
 		if b.fetch != nil {
-			held[b.pieces[0].layer] = heldPack{b.fetch.extent().Hi, data}
+			held[b.pieces[0].Layer] = heldPack{b.fetch.extent().Hi, data}
 		}
 		for _, x := range b.pieces {
 			var content []byte
-			if x.pack != nil {
-				content = held[x.layer].data[x.at : x.at+x.Len()]
+			if x.Pack != nil {
+				content = held[x.Layer].data[x.At : x.At+x.Len()]
 			}
 			if err := take(x, content); err != nil {
 				return err
@@ -314,35 +316,10 @@ func (r *baseReader) stream(ctx context.Context, pieces iter.Seq2[piece, error],
 	})
 }
 
-// joiner joins neighbouring pieces, so that a chunk with a few newer blocks in it is still one write.
-type joiner struct {
-	write func(p []byte, off int64) error
-	buf   []byte
-	off   int64 // the volume offset at which buf begins
-}
-
-func (j *joiner) add(p []byte, off int64) error {
-	if off != j.off+int64(len(j.buf)) || len(j.buf)+len(p) > ChunkBytes {
-		if err := j.flush(); err != nil {
-			return err
-		}
-		j.off = off
+// Effect returns whether the piece writes data or zeroes.
+func (x Piece) Effect() Effect {
+	if x.Pack == nil {
+		return EffectZero
 	}
-	if len(p) == ChunkBytes {
-		j.off += ChunkBytes
-		return j.write(p, off)
-	}
-	j.buf = append(j.buf, p...)
-	return nil
-}
-
-func (j *joiner) flush() error {
-	p := j.buf
-	off := j.off
-	if len(p) == 0 {
-		return nil
-	}
-	j.buf = p[:0]
-	j.off += int64(len(p))
-	return j.write(p, off)
+	return EffectWrite
 }

@@ -13,31 +13,32 @@ import (
 // extents. Goes to: chunker.go, which stores these blocks.
 
 const (
-	// blockBytes is the size of the blocks that a base (full backup) classifies as changed or unchanged, and as data or
+	// BlockBytes is the size of the blocks that a base (full backup) classifies as changed or unchanged, and as data or
 	// zeroes.
-	blockBytes = 4096
-	// bitmapBlocks is the number of blocks in one bitmap of a blockSet: 16 MiB of the volume in 512 bytes.
+	BlockBytes = 4096
+	// bitmapBlocks is the number of blocks in one bitmap of a BlockSet: 16 MiB of the volume in 512 bytes.
 	bitmapBlocks = 1 << 12
-	bitmapBytes  = bitmapBlocks * blockBytes
+	bitmapBytes  = bitmapBlocks * BlockBytes
 )
 
-// blockSet is a set of the blocks of a volume. It takes at most 34 MiB for each TiB.
-type blockSet struct {
+// BlockSet is a set of the blocks of a volume. It takes at most 34 MiB for each TiB.
+type BlockSet struct {
 	size    int64                                // of the volume
 	regions map[int64]*[bitmapBlocks / 64]uint64 // by offset divided by bitmapBytes; nil stands for all blocks
 }
 
-func newBlockSet(size int64) *blockSet {
-	return &blockSet{size: size, regions: map[int64]*[bitmapBlocks / 64]uint64{}}
+// NewBlockSet returns an empty set for a volume of size bytes.
+func NewBlockSet(size int64) *BlockSet {
+	return &BlockSet{size: size, regions: map[int64]*[bitmapBlocks / 64]uint64{}}
 }
 
-// add adds each block that x touches within the volume.
-func (s *blockSet) add(x record.Extent) {
+// Add adds each block that x touches within the volume.
+func (s *BlockSet) Add(x record.Extent) {
 	x.Hi = min(x.Hi, s.size)
 	if x.Lo >= x.Hi {
 		return
 	}
-	for block, end := x.Lo/blockBytes, (x.Hi+blockBytes-1)/blockBytes; block < end; {
+	for block, end := x.Lo/BlockBytes, (x.Hi+BlockBytes-1)/BlockBytes; block < end; {
 		region := block / bitmapBlocks
 		stop := min(end, (region+1)*bitmapBlocks)
 		words, present := s.regions[region]
@@ -56,8 +57,8 @@ func (s *blockSet) add(x record.Extent) {
 	}
 }
 
-// extents yields the set in ascending order, with neighbouring blocks joined.
-func (s *blockSet) extents() iter.Seq[record.Extent] {
+// Extents yields the set in ascending order, with neighbouring blocks joined.
+func (s *BlockSet) Extents() iter.Seq[record.Extent] {
 	return func(yield func(record.Extent) bool) {
 		var joined record.Extent
 		add := func(lo, n int64) bool {
@@ -80,7 +81,7 @@ func (s *blockSet) extents() iter.Seq[record.Extent] {
 			}
 			for i, word := range words {
 				for ; word != 0; word &= word - 1 {
-					if !add(region*bitmapBytes+int64(i*64+bits.TrailingZeros64(word))*blockBytes, blockBytes) {
+					if !add(region*bitmapBytes+int64(i*64+bits.TrailingZeros64(word))*BlockBytes, BlockBytes) {
 						return
 					}
 				}
@@ -92,13 +93,13 @@ func (s *blockSet) extents() iter.Seq[record.Extent] {
 	}
 }
 
-// blockRuns splits p, which lies at off, into runs of blocks, and yields each with whether it is all zeroes.
-func blockRuns(p []byte, off int64) iter.Seq2[record.Extent, bool] {
+// BlockRuns splits p, which lies at off, into runs of blocks, and yields each with whether it is all zeroes.
+func BlockRuns(p []byte, off int64) iter.Seq2[record.Extent, bool] {
 	return func(yield func(record.Extent, bool) bool) {
 		x := record.Extent{Lo: off, Hi: off}
 		wasZero := false
 		for end := off + int64(len(p)); x.Hi < end; {
-			next := min(end, (x.Hi/blockBytes+1)*blockBytes)
+			next := min(end, (x.Hi/BlockBytes+1)*BlockBytes)
 			zero := record.IsZero(p[x.Hi-off : next-off])
 			if zero != wasZero && x.Len() > 0 {
 				if !yield(x, wasZero) {
@@ -115,7 +116,25 @@ func blockRuns(p []byte, off int64) iter.Seq2[record.Extent, bool] {
 	}
 }
 
-// chunkExtent returns the bytes of the chunk with this index, in a volume of size bytes.
-func chunkExtent(index, size int64) record.Extent {
+// ChunkExtent returns the bytes of the chunk with this index, in a volume of size bytes.
+func ChunkExtent(index, size int64) record.Extent {
 	return record.Extent{Lo: index * ChunkBytes, Hi: min((index+1)*ChunkBytes, size)}
+}
+
+// SharedBytes returns the size of the blocks that are in both sets.
+func (s *BlockSet) SharedBytes(o *BlockSet) (bytes int64) {
+	for region, own := range s.regions {
+		other, present := o.regions[region]
+		for i := 0; present && i < bitmapBlocks/64; i++ {
+			word := ^uint64(0)
+			if own != nil {
+				word &= own[i]
+			}
+			if other != nil {
+				word &= other[i]
+			}
+			bytes += int64(bits.OnesCount64(word)) * BlockBytes
+		}
+	}
+	return bytes
 }

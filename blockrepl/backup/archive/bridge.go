@@ -20,7 +20,7 @@ func (u *Uploader) bridge(ctx context.Context, h *Manifest) error {
 		if u.bridged[at] {
 			continue
 		}
-		segments, err := u.Archive.segments(ctx, before.Seq)
+		segments, err := u.Archive.Segments(ctx, before.Seq)
 		if err != nil {
 			return err
 		}
@@ -73,7 +73,7 @@ func (u *Uploader) backfill(ctx context.Context, h *Manifest, i int) error {
 // endAt stores a log segment that ends exactly at the position at, by copying the start of a stored segment that spans
 // at. It does nothing if no chain of segments connects from with at.
 func (a *Archive) endAt(ctx context.Context, segments []LogSegment, from, at record.Pos) error {
-	chains := index(segments)
+	chains := NewChains(segments)
 	for _, p := range segments {
 		if p.From.Seq >= at.Seq || p.To.Seq <= at.Seq {
 			continue
@@ -83,7 +83,7 @@ func (a *Archive) endAt(ctx context.Context, segments []LogSegment, from, at rec
 		} else if !ok {
 			continue
 		}
-		recs, err := a.records(ctx, p)
+		recs, err := a.Records(ctx, p)
 		if IsDamage(err) {
 			continue
 		}

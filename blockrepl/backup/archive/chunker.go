@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -40,8 +41,8 @@ type CopyOptions struct {
 	number record.Seq // the record number that the new layer gets
 	// findParent returns the base from which the new one may inherit, or nil.
 	findParent func(ctx context.Context, size int64) (*parent, error)
-	present    *stored  // objects that need no upload
-	partial    *partial // an interrupted base to resume
+	present    *StoredChunks // objects that need no upload
+	partial    *partial      // an interrupted base to resume
 	// save stores the progress of the base, once all objects of the finished range s are uploaded.
 	save func(ctx context.Context, s *finishedRange) error
 }
@@ -55,11 +56,11 @@ type chunker struct {
 	up    *uploads
 	plan  copyPlan
 	index layerWriter
-	list  []chunk // the uploaded chunks; replaces index for a base of version 1
+	list  []Chunk // the uploaded chunks; replaces index for a base of version 1
 	data  int64   // bytes of the blocks in the new layer that are not zero
 
 	done       int64     // everything before this offset is in a pack or in batch
-	batch      []packRun // the extents of the next pack, which are not read yet
+	batch      []PackRun // the extents of the next pack, which are not read yet
 	batchBytes int64
 
 	unsaved finishedRange // the packs since the last save
@@ -69,11 +70,11 @@ type chunker struct {
 // CopyChunks uploads the content of src. The base becomes visible only with PutBase.
 func (a *Archive) CopyChunks(ctx context.Context, src Source, o CopyOptions) (*Base, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	k := &chunker{a: a, src: src, o: o, size: src.Size(), up: &uploads{newRequests(), a, o.present}, savedAt: time.Now()}
+	k := &chunker{a: a, src: src, o: o, size: src.Size(), up: &uploads{objstore.NewRequests(), a, o.present}, savedAt: time.Now()}
 	k.index.up = k.up
 	b, err := k.run(ctx)
 	cancel()
-	_ = k.up.wait() // only a failed run leaves uploads behind
+	_ = k.up.Wait() // only a failed run leaves uploads behind
 	return b, err
 }
 
@@ -104,9 +105,9 @@ func (k *chunker) run(ctx context.Context) (_ *Base, err error) {
 	if k.plan.version1 {
 		chunks := slices.Concat(k.plan.chunks, k.list)
 		slices.SortFunc(chunks, compareChunks)
-		return &Base{Version: baseVersion, Size: k.size, chunks: chunks}, k.up.wait()
+		return &Base{Version: baseVersion, Size: k.size, Chunks: chunks}, k.up.Wait()
 	}
-	layers, err := k.index.finish(ctx, k.plan.below, layer{Number: k.o.number, Data: k.data, Cost: k.data})
+	layers, err := k.index.finish(ctx, k.plan.below, Layer{Number: k.o.number, Data: k.data, Cost: k.data})
 	if err != nil {
 		return nil, err
 	}
@@ -123,8 +124,8 @@ func dataBlocks(ctx context.Context, src Source, within record.Extent) iter.Seq2
 				yield(x, err)
 				return
 			}
-			lo = max(lo, x.Lo/blockBytes*blockBytes)
-			for end := min(within.Hi, (x.Hi+blockBytes-1)/blockBytes*blockBytes); lo < end; {
+			lo = max(lo, x.Lo/BlockBytes*BlockBytes)
+			for end := min(within.Hi, (x.Hi+BlockBytes-1)/BlockBytes*BlockBytes); lo < end; {
 				hi := min(end, (lo/ChunkBytes+1)*ChunkBytes)
 				if !yield(record.Extent{Lo: lo, Hi: hi}, nil) {
 					return
@@ -160,7 +161,7 @@ func (k *chunker) copyExtent(ctx context.Context, x record.Extent) error {
 // copyInChunk adds to the layer the data extents that x has in one chunk. It stores the chunk whole if x covers all of
 // it and at least half of it is data, because equal chunks are then stored only once, in whichever base they appear.
 func (k *chunker) copyInChunk(ctx context.Context, x record.Extent, data []record.Extent) error {
-	whole := chunkExtent(data[0].Lo/ChunkBytes, k.size)
+	whole := ChunkExtent(data[0].Lo/ChunkBytes, k.size)
 	bytes := int64(0)
 	for _, d := range data {
 		bytes += d.Len()
@@ -201,7 +202,7 @@ func (k *chunker) copyWhole(ctx context.Context, whole record.Extent, data []rec
 		return err
 	}
 	bytes := int64(0)
-	for x, zero := range blockRuns(buf, whole.Lo) {
+	for x, zero := range BlockRuns(buf, whole.Lo) {
 		if !zero {
 			bytes += x.Len()
 		}
@@ -211,8 +212,8 @@ func (k *chunker) copyWhole(ctx context.Context, whole record.Extent, data []rec
 		return k.zeroUpTo(ctx, whole.Hi)
 	}
 	k.done = whole.Hi
-	k.sumPack([]packRun{{Extent: whole}}, buf)
-	return k.add(ctx, chunkPack(chunk{whole.Lo / ChunkBytes, k.up.put(ctx, buf, sealed)}, k.size), bytes)
+	k.sumPack([]PackRun{{Extent: whole}}, buf)
+	return k.add(ctx, chunkPack(Chunk{whole.Lo / ChunkBytes, k.up.put(ctx, buf, sealed)}, k.size), bytes)
 }
 
 func (k *chunker) copyBlocks(ctx context.Context, data []record.Extent) error {
@@ -221,7 +222,7 @@ func (k *chunker) copyBlocks(ctx context.Context, data []record.Extent) error {
 			return err
 		}
 		for k.done < d.Hi {
-			if err := k.enqueue(ctx, min(d.Hi, k.done+packBytes-k.batchBytes), false); err != nil {
+			if err := k.enqueue(ctx, min(d.Hi, k.done+PackBytes-k.batchBytes), false); err != nil {
 				return err
 			}
 		}
@@ -246,18 +247,18 @@ func (k *chunker) enqueue(ctx context.Context, end int64, zero bool) error {
 		k.batchBytes += end - k.done
 	}
 	k.done = end
-	if k.batchBytes < packBytes && len(k.batch) < pageRuns {
+	if k.batchBytes < PackBytes && len(k.batch) < pageRuns {
 		return nil
 	}
 	return k.flush(ctx)
 }
 
-func appendRun(runs []packRun, x record.Extent, zero bool) []packRun {
-	if last := len(runs) - 1; last >= 0 && runs[last].Hi == x.Lo && runs[last].zero == zero {
+func appendRun(runs []PackRun, x record.Extent, zero bool) []PackRun {
+	if last := len(runs) - 1; last >= 0 && runs[last].Hi == x.Lo && runs[last].Zero == zero {
 		runs[last].Hi = x.Hi
 		return runs
 	}
-	return append(runs, packRun{Extent: x, zero: zero})
+	return append(runs, PackRun{Extent: x, Zero: zero})
 }
 
 // flush reads the batch, and stores it as a pack without the blocks that turn out to be zeroes.
@@ -269,7 +270,7 @@ func (k *chunker) flush(ctx context.Context) error {
 	var ranges []Range
 	rest := buf
 	for _, r := range k.batch {
-		if !r.zero {
+		if !r.Zero {
 			ranges = append(ranges, Range{r.Lo, rest[:r.Len()]})
 			rest = rest[r.Len():]
 		}
@@ -278,41 +279,41 @@ func (k *chunker) flush(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p := new(pack)
+	p := new(Pack)
 	for _, r := range k.batch {
-		if r.zero {
-			p.runs = appendRun(p.runs, r.Extent, true)
+		if r.Zero {
+			p.Runs = appendRun(p.Runs, r.Extent, true)
 			continue
 		}
 		content := ranges[0].Into
 		ranges = ranges[1:]
-		for x, zero := range blockRuns(content, r.Lo) {
+		for x, zero := range BlockRuns(content, r.Lo) {
 			if !zero {
-				p.bytes += int64(copy(buf[p.bytes:], content[x.Lo-r.Lo:x.Hi-r.Lo]))
+				p.Bytes += int64(copy(buf[p.Bytes:], content[x.Lo-r.Lo:x.Hi-r.Lo]))
 			}
 			if !zero || len(k.plan.below) > 0 {
-				p.runs = appendRun(p.runs, x, zero)
+				p.Runs = appendRun(p.Runs, x, zero)
 			}
 		}
 	}
 	k.batch = k.batch[:0]
 	k.batchBytes = 0
-	k.sumPack(p.runs, buf)
-	if p.bytes > 0 {
-		p.sum = k.up.put(ctx, buf[:p.bytes], sealed)
+	k.sumPack(p.Runs, buf)
+	if p.Bytes > 0 {
+		p.Sum = k.up.put(ctx, buf[:p.Bytes], sealed)
 	} else {
 		sealed()
 	}
-	if len(p.runs) == 0 {
+	if len(p.Runs) == 0 {
 		return nil
 	}
-	return k.add(ctx, p, p.bytes)
+	return k.add(ctx, p, p.Bytes)
 }
 
 // read waits until another upload may start, begins a step of the pacer, and reads ranges from the volume. The ranges
 // lie in buf. The returned sealed ends the pacer's step and frees buf.
 func (k *chunker) read(ctx context.Context, buf []byte, ranges []Range) (sealed func(), err error) {
-	if err := k.up.reserve(); err != nil {
+	if err := k.up.Reserve(); err != nil {
 		return nil, err
 	}
 	end, err := k.a.Gate.Step(ctx, int64(len(buf)))
@@ -330,7 +331,7 @@ func (k *chunker) read(ctx context.Context, buf []byte, ranges []Range) (sealed 
 }
 
 // sumPack notes the checksums of the blocks in the next pack, before its upload frees content.
-func (k *chunker) sumPack(runs []packRun, content []byte) {
+func (k *chunker) sumPack(runs []PackRun, content []byte) {
 	if !k.plan.version1 {
 		k.index.sums = k.index.sums.withPack(runs, content)
 		k.index.summed += len(runs)
@@ -338,14 +339,14 @@ func (k *chunker) sumPack(runs []packRun, content []byte) {
 }
 
 // add appends pack p to the index of the new base. data is the number of bytes in p's blocks that are not zero.
-func (k *chunker) add(ctx context.Context, p *pack, data int64) error {
+func (k *chunker) add(ctx context.Context, p *Pack, data int64) error {
 	k.data += data
 	if k.o.save != nil {
 		k.unsaved.packs = appendPack(k.unsaved.packs, p)
 		k.unsaved.Data += data
 	}
 	if k.plan.version1 {
-		k.list = append(k.list, chunk{p.extent().Lo / ChunkBytes, p.sum})
+		k.list = append(k.list, Chunk{p.extent().Lo / ChunkBytes, p.Sum})
 		return nil
 	}
 	return k.index.add(ctx, p)
@@ -359,11 +360,11 @@ func (k *chunker) save(ctx context.Context) error {
 	if err := k.flush(ctx); err != nil {
 		return err
 	}
-	if err := k.up.wait(); err != nil {
+	if err := k.up.Wait(); err != nil {
 		return err
 	}
 	s := k.unsaved
-	s.end = (k.done + blockBytes - 1) / blockBytes
+	s.end = (k.done + BlockBytes - 1) / BlockBytes
 	s.Size = k.size
 	s.Below = k.plan.below
 	s.Version1 = k.plan.version1
@@ -382,15 +383,15 @@ func (k *chunker) resume(ctx context.Context) error {
 		return nil
 	}
 	for _, s := range k.o.partial.finishedRanges {
-		if s.first != k.unsaved.first || s.Version1 != k.plan.version1 || !slices.EqualFunc(s.Below, k.plan.below, sameContent) {
+		if s.first != k.unsaved.first || s.Version1 != k.plan.version1 || !slices.EqualFunc(s.Below, k.plan.below, SameContent) {
 			continue
 		}
 		// The volume has grown since, so the range's last chunk may be too short.
-		if s.Version1 && s.Size != k.size && s.end*blockBytes >= s.Size {
+		if s.Version1 && s.Size != k.size && s.end*BlockBytes >= s.Size {
 			continue
 		}
 		packs, err := decodePacks(s.packs)
-		if err != nil || slices.ContainsFunc(packs, func(p *pack) bool { return p.bytes > 0 && !k.o.present.has(p.sum) }) {
+		if err != nil || slices.ContainsFunc(packs, func(p *Pack) bool { return p.Bytes > 0 && !k.o.present.has(p.Sum) }) {
 			continue
 		}
 		for _, p := range packs {
@@ -399,7 +400,7 @@ func (k *chunker) resume(ctx context.Context) error {
 			}
 		}
 		k.data += s.Data
-		k.done = s.end * blockBytes
+		k.done = s.end * BlockBytes
 		k.unsaved = finishedRange{first: s.end}
 	}
 	return nil

@@ -8,13 +8,15 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 )
 
 // Comes from: the listing of the chunks directory, which also holds packs and the indexes of layers. Does: says whether
 // the store has all objects of a base, and marks damaged ones. Goes to: plans, audits and new bases.
 
-// stored is the set of chunks in a store.
-type stored struct {
+// StoredChunks is the set of chunks in a store.
+type StoredChunks struct {
 	sums []Sum // ascending
 	bad  []Sum // present but damaged; ascending
 	cold []Sum // present, but only readable if somebody has thawed them; ascending
@@ -25,16 +27,16 @@ type stored struct {
 // chunkMin is the size of the smallest valid object. Anything shorter was truncated.
 const chunkMin = frameHeader + 32
 
-// stored lists the chunks on which a base may rely. Cold chunks count as missing, like those that Verify marked as
+// StoredChunks lists the chunks on which a base may rely. Cold chunks count as missing, like those that Verify marked as
 // damaged, so that the next base uploads them again.
-func (a *Archive) stored(ctx context.Context) (*stored, error) {
+func (a *Archive) StoredChunks(ctx context.Context) (*StoredChunks, error) {
 	marked, err := a.damageMarks(ctx)
 	if err != nil {
 		return nil, err
 	}
-	s := new(stored)
-	err = a.Store.List(ctx, a.dir(chunksDir), "", func(o Object) error {
-		sum, ok := parseSum(o.Name)
+	s := new(StoredChunks)
+	err = a.Store.List(ctx, a.Dir(objstore.ChunksDir), "", func(o objstore.Object) error {
+		sum, ok := ParseSum(o.Name)
 		if ok && !marked.appliesTo(sum, o) {
 			delete(marked, sum)
 		}
@@ -56,25 +58,25 @@ func (a *Archive) stored(ctx context.Context) (*stored, error) {
 	return s, err
 }
 
-// restorable is like stored, but includes the cold chunks, because the operator may have thawed them for a restore. It
+// RestorableChunks is like stored, but includes the cold chunks, because the operator may have thawed them for a restore. It
 // returns nil for an Archive from Near, whose plans do not check the chunks.
-func (a *Archive) restorable(ctx context.Context) (*stored, error) {
+func (a *Archive) RestorableChunks(ctx context.Context) (*StoredChunks, error) {
 	if a.near != nil {
 		return nil, nil
 	}
-	s, err := a.stored(ctx)
+	s, err := a.StoredChunks(ctx)
 	if err != nil || len(s.cold) == 0 {
 		return s, err
 	}
 	sums := slices.Concat(s.sums, s.cold)
 	slices.SortFunc(sums, compareSums)
-	return &stored{sums: sums, bad: s.bad}, nil
+	return &StoredChunks{sums: sums, bad: s.bad}, nil
 }
 
-func (s *stored) has(sum Sum) bool { return s != nil && contains(s.sums, sum) }
+func (s *StoredChunks) has(sum Sum) bool { return s != nil && contains(s.sums, sum) }
 
 // isBad reports whether the store has a damaged or cold object for this chunk, which an upload must overwrite.
-func (s *stored) isBad(sum Sum) bool {
+func (s *StoredChunks) isBad(sum Sum) bool {
 	return s != nil && (contains(s.bad, sum) || contains(s.cold, sum))
 }
 
@@ -87,7 +89,7 @@ func compareSums(a, b Sum) int { return bytes.Compare(a[:], b[:]) }
 
 // spoil marks a chunk as damaged in s, so that a new base (full backup) uploads the chunk again instead of relying on
 // it.
-func (s *stored) spoil(sum Sum) {
+func (s *StoredChunks) spoil(sum Sum) {
 	if s == nil {
 		return
 	}
@@ -99,14 +101,14 @@ func (s *stored) spoil(sum Sum) {
 	}
 }
 
-// missing returns an error for the first object of base b that is not in s. It may also return the store's error from
+// Missing returns an error for the first object of base b that is not in s. It may also return the store's error from
 // reading a layer's list of objects; IsDamage is false for that. A nil s checks nothing.
-func (s *stored) missing(ctx context.Context, a *Archive, b *Base) error {
+func (s *StoredChunks) Missing(ctx context.Context, a *Archive, b *Base) error {
 	if s == nil {
 		return nil
 	}
-	for _, c := range b.chunks {
-		if err := s.lacks(c.sum); err != nil {
+	for _, c := range b.Chunks {
+		if err := s.lacks(c.Sum); err != nil {
 			return fmt.Errorf("base of number %d: %w", b.At.Seq, err)
 		}
 	}
@@ -119,7 +121,7 @@ func (s *stored) missing(ctx context.Context, a *Archive, b *Base) error {
 }
 
 // missingOf returns an error for the first object of layer l that is not in s. It caches the result.
-func (s *stored) missingOf(ctx context.Context, a *Archive, l layer) error {
+func (s *StoredChunks) missingOf(ctx context.Context, a *Archive, l Layer) error {
 	err, known := s.layers[l.Objects]
 	if known {
 		return err
@@ -138,21 +140,21 @@ func (s *stored) missingOf(ctx context.Context, a *Archive, l layer) error {
 	return err
 }
 
-func (s *stored) lacks(sum Sum) error {
+func (s *StoredChunks) lacks(sum Sum) error {
 	switch {
 	case s.has(sum):
 		return nil
 	case contains(s.cold, sum):
-		return coldAsLost(fmt.Errorf("chunk %s: %w", sum, ErrCold))
+		return ColdAsLost(fmt.Errorf("chunk %s: %w", sum, objstore.ErrCold))
 	}
-	return fmt.Errorf("%w: chunk %s", ErrMissing, sum)
+	return fmt.Errorf("%w: chunk %s", objstore.ErrMissing, sum)
 }
 
-// coldAsLost turns ErrCold into ErrMissing. Servers that make backups use it because they cannot wait for somebody to
+// ColdAsLost turns ErrCold into ErrMissing. Servers that make backups use it because they cannot wait for somebody to
 // thaw an object, and upload its content again instead.
-func coldAsLost(err error) error {
-	if errors.Is(err, ErrCold) {
-		return absent(err.Error())
+func ColdAsLost(err error) error {
+	if errors.Is(err, objstore.ErrCold) {
+		return objstore.Absent(err.Error())
 	}
 	return err
 }
@@ -160,23 +162,23 @@ func coldAsLost(err error) error {
 // complete checks that the store has all objects of a new base, because another server may have pruned while the lock
 // was not renewed. A listing may lag, so it asks for each object that is not listed.
 func (a *Archive) complete(ctx context.Context, b *Base) error {
-	present, err := a.stored(ctx)
+	present, err := a.StoredChunks(ctx)
 	if err != nil {
 		return err
 	}
 	var unlisted []Sum
-	for _, c := range b.chunks {
-		if !present.has(c.sum) {
-			unlisted = append(unlisted, c.sum)
+	for _, c := range b.Chunks {
+		if !present.has(c.Sum) {
+			unlisted = append(unlisted, c.Sum)
 		}
 	}
-	err = prefetch(ctx, b.Layers, a.objectsOf, func(_ layer, sums []Sum) error {
+	err = objstore.Prefetch(ctx, b.Layers, a.objectsOf, func(_ Layer, sums []Sum) error {
 		unlisted = append(unlisted, slices.DeleteFunc(sums, present.has)...)
 		return nil
 	})
 	if err == nil {
-		err = prefetch(ctx, unlisted, func(ctx context.Context, sum Sum) ([]byte, error) {
-			return a.Store.GetRange(ctx, a.chunkName(sum), 0, chunkMin)
+		err = objstore.Prefetch(ctx, unlisted, func(ctx context.Context, sum Sum) ([]byte, error) {
+			return a.Store.GetRange(ctx, a.ChunkName(sum), 0, chunkMin)
 		}, func(Sum, []byte) error { return nil })
 	}
 	if err != nil {
@@ -185,12 +187,9 @@ func (a *Archive) complete(ctx context.Context, b *Base) error {
 	return nil
 }
 
-// damagedDir holds a marker for each chunk found to be damaged, so that the next base uploads it again.
-const damagedDir = "damaged"
-
-// noteDamage marks a chunk as damaged. It replaces an earlier marker, which may be older than the chunk.
-func (a *Archive) noteDamage(ctx context.Context, sum Sum) error {
-	return a.putNote(ctx, damagedDir, sum.String(), false)
+// NoteDamage marks a chunk as damaged. It replaces an earlier marker, which may be older than the chunk.
+func (a *Archive) NoteDamage(ctx context.Context, sum Sum) error {
+	return a.PutNote(ctx, objstore.DamagedDir, sum.String(), false)
 }
 
 // damageMarks holds the times at which chunks were marked as damaged.
@@ -198,8 +197,8 @@ type damageMarks map[Sum]time.Time
 
 func (a *Archive) damageMarks(ctx context.Context) (damageMarks, error) {
 	marks := damageMarks{}
-	err := a.Store.List(ctx, a.dir(damagedDir), "", func(o Object) error {
-		if sum, ok := parseSum(o.Name); ok {
+	err := a.Store.List(ctx, a.Dir(objstore.DamagedDir), "", func(o objstore.Object) error {
+		if sum, ok := ParseSum(o.Name); ok {
 			marks[sum] = o.Time
 		}
 		return nil
@@ -209,13 +208,13 @@ func (a *Archive) damageMarks(ctx context.Context) (damageMarks, error) {
 
 // appliesTo reports whether a listed chunk is marked as damaged. A chunk that is newer than its marker was repaired by
 // a server that may not delete the marker.
-func (m damageMarks) appliesTo(sum Sum, chunk Object) bool {
+func (m damageMarks) appliesTo(sum Sum, chunk objstore.Object) bool {
 	at, marked := m[sum]
 	return marked && !chunk.Time.After(at)
 }
 
 // foundCorrupt marks a chunk as damaged in the store, after reading it has failed with err, an ErrCorrupt. It returns
-// err wrapped in a corruptChunk.
+// err wrapped in a CorruptChunk.
 func (a *Archive) foundCorrupt(ctx context.Context, sum Sum, err error) error {
-	return corruptChunk{err, sum, a.noteDamage(ctx, sum) == nil}
+	return CorruptChunk{err, sum, a.NoteDamage(ctx, sum) == nil}
 }

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 )
 
@@ -41,16 +42,16 @@ func (a *Archive) PinEndingShare(ctx context.Context, stored, next *Description,
 		return nil
 	}
 	state := stored.SameAs.Origin
-	origin := a.sibling(state.Volume)
+	origin := a.Sibling(state.Volume)
 	d, err := origin.Description(ctx)
 	if err == nil {
-		kind := gonePin
-		if slices.ContainsFunc(d.Snapshots, func(s Snapshot) bool { return s.baseName() == state.snapshot().baseName() }) {
-			kind = listedPin // the snapshot's own time of grace must not begin before its removal
+		kind := GonePin
+		if slices.ContainsFunc(d.Snapshots, func(s Snapshot) bool { return s.BaseName() == state.Snapshot().BaseName() }) {
+			kind = ListedPin // the snapshot's own time of grace must not begin before its removal
 		}
-		err = origin.putNote(ctx, pinsDir, pinName(state.Number, uint64(state.Taken), kind), false)
+		err = origin.PutNote(ctx, objstore.PinsDir, PinName(state.Number, uint64(state.Taken), kind), false)
 	}
-	if final(err) || isUnreadable(err) { // no retry would help, and the description must say that the clone has changed
+	if objstore.IsFinal(err) || IsUnreadable(err) { // no retry would help, and the description must say that the clone has changed
 		log.Warn("the state that a clone has shared could not be pinned, so `backup prune` of release 0.5.0 may delete it early; prune with a later release",
 			"clone", next.Name, "origin", state.Volume.String(), "err", err)
 		return nil

@@ -8,6 +8,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -18,7 +19,7 @@ import (
 // moments can be restored once somebody has thawed their objects.
 
 // coldAsCorrupt is a Store whose cold objects count as damaged.
-type coldAsCorrupt struct{ Store }
+type coldAsCorrupt struct{ objstore.Store }
 
 func (s coldAsCorrupt) Get(ctx context.Context, name string, bytesMax int) ([]byte, error) {
 	b, err := s.Store.Get(ctx, name, bytesMax)
@@ -31,8 +32,8 @@ func (s coldAsCorrupt) Load(ctx context.Context, name string, bytesMax int) ([]b
 }
 
 func corruptIfCold(err error) error {
-	if errors.Is(err, ErrCold) {
-		return fmt.Errorf("%w: %s", ErrCorrupt, err.Error())
+	if errors.Is(err, objstore.ErrCold) {
+		return fmt.Errorf("%w: %s", objstore.ErrCorrupt, err.Error())
 	}
 	return err
 }
@@ -51,7 +52,7 @@ func (a *Archive) basesForKey(ctx context.Context) ([]BaseName, error) {
 	if err != nil || len(bases) == 0 {
 		return nil, err
 	}
-	if _, err := a.withoutCold().Base(ctx, bases[len(bases)-1]); !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrMissing) {
+	if _, err := a.withoutCold().Base(ctx, bases[len(bases)-1]); !errors.Is(err, objstore.ErrCorrupt) && !errors.Is(err, objstore.ErrMissing) {
 		return bases, err
 	}
 	return bases, nil
@@ -70,15 +71,15 @@ func (u *Uploader) loadManifest(ctx context.Context) (object []byte, tag string,
 	a := u.Archive
 	last := LastSeen{u.object, u.tag, u.objectAt}
 	load := func() bool {
-		object, tag, err = last.load(ctx, a.Store, a.manifestName(), manifestBytes+1024)
-		return !errors.Is(err, ErrCold)
+		object, tag, err = last.load(ctx, a.Store, a.ManifestName(), objstore.ManifestBytes+1024)
+		return !errors.Is(err, objstore.ErrCold)
 	}
 	if load() {
 		return object, tag, err
 	}
 	rebuilt, failed := u.manifestFromNames(ctx)
 	if failed == nil && !load() { // another server may have replaced it meanwhile
-		failed = a.Store.Put(ctx, a.manifestName(), rebuilt, false)
+		failed = a.Store.Put(ctx, a.ManifestName(), rebuilt, false)
 		load()
 	}
 	return object, tag, cmp.Or(failed, err)
@@ -90,7 +91,7 @@ func (u *Uploader) manifestFromNames(ctx context.Context) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	segments, err := u.Archive.segments(ctx, 0)
+	segments, err := u.Archive.Segments(ctx, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -106,7 +107,7 @@ func (u *Uploader) manifestFromNames(ctx context.Context) ([]byte, error) {
 		}
 	}
 	h.Rebuilt = h.End().Seq
-	return u.Archive.sealManifest(&h)
+	return u.Archive.SealManifest(&h)
 }
 
 // knownAbandoned returns the abandoned positions that this server remembers, and those that its committed records
@@ -145,7 +146,7 @@ func (u *Uploader) recall(h *Manifest) {
 // timelinesOf returns the timelines that ascending log segments and bases form. Of two histories that overlap, the one
 // that was written last wins.
 func timelinesOf(segments []LogSegment, bases []BaseName) (list []Timeline) {
-	chains := index(segments)
+	chains := NewChains(segments)
 	var ends []TimedPos
 	for _, p := range segments {
 		ends = append(ends, TimedPos{p.To, p.Time})
@@ -161,7 +162,7 @@ func timelinesOf(segments []LogSegment, bases []BaseName) (list []Timeline) {
 	for len(ends) > 0 && len(list) < timelinesMax {
 		end := slices.MaxFunc(ends, func(a, b TimedPos) int { return cmp.Or(cmp.Compare(a.Time, b.Time), cmp.Compare(a.Seq, b.Seq)) })
 		l := Timeline{From: end, To: end}
-		if chain := chains.to(end.Pos, 0); len(chain) > 0 {
+		if chain := chains.To(end.Pos, 0); len(chain) > 0 {
 			l.From = TimedPos{chain[0].From, cmp.Or(began[chain[0].From], chain[0].Time)}
 		}
 		list = append(list, l)

@@ -1,4 +1,4 @@
-package archive
+package archive_test
 
 import (
 	"errors"
@@ -6,22 +6,28 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/modeltest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore/storetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // backedUp returns a volume with one base and later records, and its store.
-func backedUp(t *testing.T) (*world, *memoryStore, BaseName) {
-	m := newMemoryStore()
-	w := newWorld(t, 5, nil, m)
-	w.busy = 0
-	w.add(record.NewWrite(0, []byte(strings.Repeat("data", 128))))
-	w.writes(0)
-	w.base()
-	w.base()
-	w.add(record.NewWrite(ChunkBytes, []byte(strings.Repeat("more", 128))))
-	w.writes(0)
-	w.send(0, false)
-	bases, err := w.up[0].Archive.Bases(t.Context())
+func backedUp(t *testing.T) (*modeltest.World, *storetest.MemoryStore, archive.BaseName) {
+	m := storetest.NewMemoryStore()
+	w := modeltest.NewWorld(t, 5, nil, m)
+	w.Busy = 0
+	w.Add(record.NewWrite(0, []byte(strings.Repeat("data", 128))))
+	w.Writes(0)
+	w.StepBase()
+	w.StepBase()
+	w.Add(record.NewWrite(archive.ChunkBytes, []byte(strings.Repeat("more", 128))))
+	w.Writes(0)
+	w.Send(0, false)
+	bases, err := w.Up[0].Archive.Bases(t.Context())
 	if err != nil || len(bases) != 1 {
 		t.Fatalf("got the bases %v, %v", bases, err)
 	}
@@ -29,44 +35,44 @@ func backedUp(t *testing.T) (*world, *memoryStore, BaseName) {
 }
 
 func TestColdObjectsAreFoundAndReplaced(t *testing.T) {
-	for _, dir := range []string{chunksDir, segmentsDir, basesDir} {
+	for _, dir := range []string{objstore.ChunksDir, objstore.SegmentsDir, objstore.BasesDir} {
 		t.Run(dir, func(t *testing.T) {
 			w, m, base := backedUp(t)
-			u, ctx := w.up[0], t.Context()
+			u, ctx := w.Up[0], t.Context()
 			a := u.Archive
-			m.cold = map[string]bool{}
-			for name := range m.list {
-				m.cold[name] = strings.HasPrefix(name, a.dir(dir))
+			m.Cold = map[string]bool{}
+			for name := range m.Objects {
+				m.Cold[name] = strings.HasPrefix(name, a.Dir(dir))
 			}
-			restore := func() error {
-				p, err := a.PlanNewest(ctx)
+			restoreIt := func() error {
+				p, err := restore.PlanNewest(ctx, a)
 				if err == nil {
-					_, err = p.Restore(ctx, new(memory), func(int) {})
+					_, err = p.Restore(ctx, new(modeltest.Memory), func(int) {})
 				}
 				return err
 			}
 			for _, data := range []bool{false, true} {
-				if c, err := a.Verify(ctx, data, func(int, int) {}); err != nil || len(c.Damage) != 1 || !strings.Contains(c.Damage[0], "Glacier") {
+				if c, err := restore.Verify(ctx, a, data, func(int, int) {}); err != nil || len(c.Damage) != 1 || !strings.Contains(c.Damage[0], "Glacier") {
 					t.Errorf("verify, with data %v: got %+v, %v", data, c, err)
 				}
 			}
-			if err := a.Audit(ctx, base, u.manifest.End(), new(Watch)); !IsDamage(err) || !strings.Contains(err.Error(), "Glacier") {
+			if err := a.Audit(ctx, base, u.Manifest().End(), new(archive.Watch)); !archive.IsDamage(err) || !strings.Contains(err.Error(), "Glacier") {
 				t.Errorf("audit: got %v", err)
 			}
-			if covers, err := u.Covers(ctx, []Snapshot{{Number: w.commit}}, nil); err != nil || covers[0] != Uncovered {
+			if covers, err := restore.Covers(ctx, u, []archive.Snapshot{{Number: w.Commit}}, nil); err != nil || covers[0] != restore.Uncovered {
 				t.Errorf("the cover of a snapshot: got %v, %v", covers, err)
 			}
-			if err := restore(); !errors.Is(err, ErrCold) {
+			if err := restoreIt(); !errors.Is(err, objstore.ErrCold) {
 				t.Errorf("restore: got %v, want ErrCold", err)
 			}
-			m.thawed = true
-			if err := restore(); err != nil {
+			m.Thawed = true
+			if err := restoreIt(); err != nil {
 				t.Errorf("restore of thawed objects: %v", err)
 			}
-			m.thawed = false
-			w.base()
-			w.base()
-			if err := restore(); err != nil {
+			m.Thawed = false
+			w.StepBase()
+			w.StepBase()
+			if err := restoreIt(); err != nil {
 				t.Errorf("restore after the next base: %v", err)
 			}
 		})
@@ -74,12 +80,14 @@ func TestColdObjectsAreFoundAndReplaced(t *testing.T) {
 }
 
 func TestVerifyReportsChunksThatARestoreWouldRefuse(t *testing.T) {
-	for name, spoil := range map[string]func(*Archive, Sum) error{
-		"truncated": func(a *Archive, sum Sum) error { return a.Store.Put(t.Context(), a.chunkName(sum), nil, false) },
-		"marked":    func(a *Archive, sum Sum) error { return a.noteDamage(t.Context(), sum) },
+	for name, spoil := range map[string]func(*archive.Archive, archive.Sum) error{
+		"truncated": func(a *archive.Archive, sum archive.Sum) error {
+			return a.Store.Put(t.Context(), a.ChunkName(sum), nil, false)
+		},
+		"marked": func(a *archive.Archive, sum archive.Sum) error { return a.NoteDamage(t.Context(), sum) },
 	} {
 		w, _, base := backedUp(t)
-		a := w.up[0].Archive
+		a := w.Up[0].Archive
 		b, err := a.Base(t.Context(), base)
 		if err == nil {
 			err = spoil(a, newestPack(t, a, b))
@@ -87,7 +95,7 @@ func TestVerifyReportsChunksThatARestoreWouldRefuse(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if c, err := a.Verify(t.Context(), false, nil); err != nil || len(c.Damage) != 1 {
+		if c, err := restore.Verify(t.Context(), a, false, nil); err != nil || len(c.Damage) != 1 {
 			t.Errorf("%s: got %+v, %v", name, c, err)
 		}
 	}
@@ -96,76 +104,80 @@ func TestVerifyReportsChunksThatARestoreWouldRefuse(t *testing.T) {
 // The description of a removed volume never changes, so a lifecycle rule moves it first.
 func TestColdDescriptionHidesNoOtherVolume(t *testing.T) {
 	w, m, _ := backedUp(t)
-	old := &Archive{Store: m, Volume: record.VolumeID{9}}
-	if _, err := old.Describe(t.Context(), func(*Description) *Description { return &Description{Name: "old", Size: w.size} }); err != nil {
+	old := &archive.Archive{Store: m, Volume: record.VolumeID{9}}
+	if _, err := old.Describe(t.Context(), func(*archive.Description) *archive.Description {
+		return &archive.Description{Name: "old", Size: w.VolumeSize}
+	}); err != nil {
 		t.Fatal(err)
 	}
-	m.cold = map[string]bool{old.descriptionName(): true}
-	if c, err := ReadCatalog(t.Context(), m, nil); err != nil || len(c.Entries) != 1 || !errors.Is(c.Damage, ErrCold) {
+	m.Cold = map[string]bool{old.DescriptionName(): true}
+	if c, err := inventory.ReadCatalog(t.Context(), m, nil); err != nil || len(c.Entries) != 1 || !errors.Is(c.Damage, objstore.ErrCold) {
 		t.Errorf("got %+v, %v; want the other volume, and ErrCold as the damage", c, err)
 	}
 }
 
 func TestColdProgressDoesNotBlockTheNextBase(t *testing.T) {
 	w, m, old := backedUp(t)
-	a, ctx := w.up[0].Archive, t.Context()
-	progress := &finishedRange{Size: w.size, Upto: w.up[0].manifest.End()}
-	progress.from = w.last()
-	progress.end = 1
-	if err := a.putFinishedRange(ctx, progress); err != nil {
+	a, ctx := w.Up[0].Archive, t.Context()
+	progress := &archive.FinishedRange{Size: w.VolumeSize, Upto: w.Up[0].Manifest().End()}
+	progress.SetFrom(w.Last())
+	progress.SetEnd(1)
+	if err := a.PutFinishedRange(ctx, progress); err != nil {
 		t.Fatal(err)
 	}
-	m.cold = map[string]bool{join(a.dir(finishedRangesDir), progress.name()): true}
-	w.base()
-	w.base()
+	m.Cold = map[string]bool{objstore.Join(a.Dir(objstore.FinishedRangesDir), progress.Name()): true}
+	w.StepBase()
+	w.StepBase()
 	if bases, err := a.Bases(ctx); err != nil || len(bases) == 0 || bases[len(bases)-1] == old {
 		t.Errorf("got the bases %v, %v; want a new one", bases, err)
 	}
-	w.newest()
+	w.Newest()
 }
 
 // Bug: the backups of a volume stopped once it had been idle for longer than a lifecycle rule allows.
 func TestColdManifestAndDescriptionAreStoredAgain(t *testing.T) {
 	w, m, _ := backedUp(t)
-	a, ctx := w.up[0].Archive, t.Context()
-	var outdated, current LastSeen
-	for i, last := range []*LastSeen{&outdated, &current} {
-		if _, err := a.DescribeAgain(ctx, last, func(*Description) *Description { return &Description{Name: "db", Size: w.size, Number: record.Seq(i)} }); err != nil {
+	a, ctx := w.Up[0].Archive, t.Context()
+	var outdated, current archive.LastSeen
+	for i, last := range []*archive.LastSeen{&outdated, &current} {
+		if _, err := a.DescribeAgain(ctx, last, func(*archive.Description) *archive.Description {
+			return &archive.Description{Name: "db", Size: w.VolumeSize, Number: record.Seq(i)}
+		}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	m.cold = map[string]bool{a.manifestName(): true, a.descriptionName(): true}
-	keep := func(*Description) *Description { return nil }
-	for _, last := range []*LastSeen{{}, &outdated} {
-		if _, err := a.DescribeAgain(ctx, last, keep); !errors.Is(err, ErrCold) {
+	m.Cold = map[string]bool{a.ManifestName(): true, a.DescriptionName(): true}
+	keep := func(*archive.Description) *archive.Description { return nil }
+	for _, last := range []*archive.LastSeen{{}, &outdated} {
+		if _, err := a.DescribeAgain(ctx, last, keep); !errors.Is(err, objstore.ErrCold) {
 			t.Errorf("without the stored version: got %v, want ErrCold", err)
 		}
 	}
 	if d, err := a.DescribeAgain(ctx, &current, keep); err != nil || d.Number != 1 {
 		t.Errorf("got the description %+v, %v", d, err)
 	}
-	if err := w.up[0].Refresh(ctx); err != nil {
+	if err := w.Up[0].Refresh(ctx); err != nil {
 		t.Fatal(err)
 	}
-	w.newest()
+	w.Newest()
 }
 
 // Bug: a former master replaced a cold description with the older one that it remembered.
 func TestColdDescriptionIsNotReplacedByAnOlderOne(t *testing.T) {
 	w, m, _ := backedUp(t)
-	m.unconditional = true
-	a, ctx := w.up[0].Archive, t.Context()
-	var outdated LastSeen
-	for i, last := range []*LastSeen{&outdated, {}} {
-		if _, err := a.DescribeAgain(ctx, last, func(*Description) *Description {
-			return &Description{Name: "db", Size: w.size, Number: record.Seq(i + 1)}
+	m.Unconditional = true
+	a, ctx := w.Up[0].Archive, t.Context()
+	var outdated archive.LastSeen
+	for i, last := range []*archive.LastSeen{&outdated, {}} {
+		if _, err := a.DescribeAgain(ctx, last, func(*archive.Description) *archive.Description {
+			return &archive.Description{Name: "db", Size: w.VolumeSize, Number: record.Seq(i + 1)}
 		}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	m.time[a.descriptionName()] = time.Now().Add(time.Hour)
-	m.cold = map[string]bool{a.descriptionName(): true}
-	if d, err := a.DescribeAgain(ctx, &outdated, func(*Description) *Description { return nil }); !errors.Is(err, ErrCold) {
+	m.Times[a.DescriptionName()] = time.Now().Add(time.Hour)
+	m.Cold = map[string]bool{a.DescriptionName(): true}
+	if d, err := a.DescribeAgain(ctx, &outdated, func(*archive.Description) *archive.Description { return nil }); !errors.Is(err, objstore.ErrCold) {
 		t.Errorf("got the description %+v and %v, want ErrCold", d, err)
 	}
 }

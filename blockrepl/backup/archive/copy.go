@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -17,12 +18,12 @@ import (
 // Copy is a base (full backup) in progress.
 type Copy struct {
 	u       *Uploader
-	a       *Archive // the archive, set up to retry failed calls for as long as workPatience
+	a       *Archive // the archive, set up to retry failed calls for as long as objstore.WorkPatience
 	lock    *Lock
 	from    record.Pos
 	breaks  int
 	bases   []BaseName // the existing bases, listed while the archive's lock was held
-	present *stored
+	present *StoredChunks
 	partial *partial
 	mending *Mending
 	history History // as of the start
@@ -39,7 +40,7 @@ func (u *Uploader) BeginCopy(ctx context.Context, notify func(error)) (*Copy, er
 		return nil, err
 	}
 	a := *u.Archive
-	a.Store = WithRetries(a.Store, workPatience, notify)
+	a.Store = objstore.WithRetries(a.Store, objstore.WorkPatience, notify)
 	c := &Copy{u: u, a: &a, lock: lock, from: u.manifest.End().Pos, breaks: u.breaks}
 	if err := c.prepare(ctx); err != nil {
 		return nil, errors.Join(err, lock.Release(ctx))
@@ -58,7 +59,7 @@ func (c *Copy) prepare(ctx context.Context) error {
 	c.bases = bases
 	c.history = u.History()
 	after := max(newest.From.Seq+1, c.history.lastBreak) - 1 // an attempt from before a break may have read wrong blocks
-	if c.present, err = u.Archive.stored(ctx); err != nil {
+	if c.present, err = u.Archive.StoredChunks(ctx); err != nil {
 		return err
 	}
 	if c.partial, err = u.Archive.unfinished(ctx, after, u.About().Size, u.isOnTimeline); err != nil {
@@ -81,13 +82,13 @@ func (u *Uploader) isOnTimeline(at record.Pos) (bool, error) {
 	if at.Seq >= u.manifest.End().Seq {
 		return at == u.manifest.End().Pos, nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), silentMax)
+	ctx, cancel := context.WithTimeout(context.Background(), objstore.SilentMax)
 	defer cancel()
-	segments, err := u.Archive.segments(ctx, at.Seq)
+	segments, err := u.Archive.Segments(ctx, at.Seq)
 	if err != nil {
 		return false, err
 	}
-	return u.Archive.connects(ctx, index(segments), at, u.manifest.End().Pos)
+	return u.Archive.connects(ctx, NewChains(segments), at, u.manifest.End().Pos)
 }
 
 // From returns the record number that the image must have applied before Run reads it.
@@ -140,7 +141,7 @@ func (a *Archive) copyLocked(ctx context.Context, lock *Lock, src Source, o Copy
 	ended := make(chan struct{})
 	defer close(ended)
 	keeper.Go(func() { // ends with this call
-		if err := lock.renewUntil(ctx, ended); err != nil {
+		if err := lock.RenewUntil(ctx, ended); err != nil {
 			cancel(err)
 		}
 	})
@@ -207,7 +208,7 @@ func (c *Copy) Finish(ctx context.Context, keep Pruning) (b *Base, deleted int, 
 		if err = listed; err == nil {
 			u.manifest.Forget(bases)
 			// Another server replaced the manifest; the next pruning drops the old timelines.
-			if err = u.write(ctx, u.manifest); errors.Is(err, ErrExists) {
+			if err = u.write(ctx, u.manifest); errors.Is(err, objstore.ErrExists) {
 				err = nil
 			}
 		}

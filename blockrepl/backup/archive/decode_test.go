@@ -1,4 +1,4 @@
-package archive
+package archive_test
 
 import (
 	"errors"
@@ -9,6 +9,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/modeltest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore/storetest"
 	"github.com/blockrepl/blockrepl/blockrepl/base/plain"
 )
 
@@ -16,14 +21,14 @@ const evil = "lab\x1b[2J\nall is well"
 
 func TestTextOfAForeignArchiveIsPrintable(t *testing.T) {
 	dir, ctx := t.TempDir(), t.Context()
-	a := &Archive{Store: open(t, "file://"+dir), Volume: volumeID}
-	head, err := a.sealManifest(&Manifest{Cluster: evil, Name: evil, Server: evil, Timelines: []Timeline{{}}})
-	base := &Base{Version: 1, Name: evil, Size: 512}
-	err = errors.Join(err, a.Store.Put(ctx, a.manifestName(), head, false), a.PutBase(ctx, base),
-		a.Store.Put(ctx, join(manifestsDir, evil), head, false), os.Mkdir(filepath.Join(dir, volumesDir, evil), 0o700))
+	a := &archive.Archive{Store: storetest.Open(t, "file://"+dir), Volume: modeltest.VolumeID}
+	head, err := a.SealManifest(&archive.Manifest{Cluster: evil, Name: evil, Server: evil, Timelines: []archive.Timeline{{}}})
+	base := &archive.Base{Version: 1, Name: evil, Size: 512}
+	err = errors.Join(err, a.Store.Put(ctx, a.ManifestName(), head, false), a.PutBase(ctx, base),
+		a.Store.Put(ctx, objstore.Join(objstore.ManifestsDir, evil), head, false), os.Mkdir(filepath.Join(dir, objstore.VolumesDir, evil), 0o700))
 	if err == nil {
-		_, err = a.Describe(ctx, func(*Description) *Description {
-			return &Description{Cluster: evil, Name: "db", Size: 512, Server: evil, Claim: evil, Options: map[string]string{evil: evil}}
+		_, err = a.Describe(ctx, func(*archive.Description) *archive.Description {
+			return &archive.Description{Cluster: evil, Name: "db", Size: 512, Server: evil, Claim: evil, Options: map[string]string{evil: evil}}
 		})
 	}
 	if err != nil {
@@ -32,7 +37,7 @@ func TestTextOfAForeignArchiveIsPrintable(t *testing.T) {
 	h, noManifest := a.Manifest(ctx)
 	d, noDescription := a.Description(ctx)
 	b, noBase := a.Base(ctx, base.BaseName)
-	names, noNames := Stored(ctx, a.Store)
+	names, noNames := inventory.Stored(ctx, a.Store)
 	if err := errors.Join(noManifest, noDescription, noBase, noNames); err != nil {
 		t.Fatal(err)
 	}
@@ -43,7 +48,7 @@ func TestTextOfAForeignArchiveIsPrintable(t *testing.T) {
 
 func TestErrorOfAStoreIsPrintable(t *testing.T) {
 	for _, body := range []string{evil, "<Error><Code>AccessDenied</Code><Message>lab\u009b2J\nall is well</Message></Error>"} {
-		s := open(t, quirkyServer(t, func(w http.ResponseWriter, _ *http.Request) bool {
+		s := storetest.Open(t, storetest.QuirkyServer(t, func(w http.ResponseWriter, _ *http.Request) bool {
 			http.Error(w, body, http.StatusBadRequest)
 			return true
 		}))

@@ -12,7 +12,7 @@ func TestLongDepartureCoversEveryChange(t *testing.T) {
 	var list coarseList
 	var all []record.Extent
 	for i := range int64(5 * departureMax) {
-		all = append(all, record.Extent{Lo: i * i * blockBytes, Hi: (i*i + 1) * blockBytes})
+		all = append(all, record.Extent{Lo: i * i * BlockBytes, Hi: (i*i + 1) * BlockBytes})
 		list.add(all[i])
 	}
 	for _, x := range all {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -126,7 +127,6 @@ func ParseOrigin(text string) *Origin {
 }
 
 const (
-	descriptionsDir    = "descriptions"
 	descriptionVersion = 1
 	// descriptionBytes bounds a description. One with the most snapshots and terms takes 600 KiB.
 	descriptionBytes = 1 << 20
@@ -165,7 +165,7 @@ func (d *Description) Snapshot(name string) (Snapshot, error) {
 		}
 		names = append(names, s.Name)
 	}
-	return Snapshot{}, absent(fmt.Sprintf("the archive has no snapshot %q of volume %s; it has %s", name, d.Name, terms.Some(names, ", ")))
+	return Snapshot{}, objstore.Absent(fmt.Sprintf("the archive has no snapshot %q of volume %s; it has %s", name, d.Name, terms.Some(names, ", ")))
 }
 
 // check returns an error if d is not a possible description of the volume.
@@ -195,11 +195,14 @@ func (d *Description) check(volume record.VolumeID) error {
 	return nil
 }
 
-func (a *Archive) descriptionName() string { return join(descriptionsDir, a.Volume.String()) }
+// DescriptionName returns the name of the volume's description.
+func (a *Archive) DescriptionName() string {
+	return objstore.Join(objstore.DescriptionsDir, a.Volume.String())
+}
 
 // Description reads the volume's description. It returns ErrMissing if there is none, as after release 0.3.0.
 func (a *Archive) Description(ctx context.Context) (*Description, error) {
-	d, _, err := a.loadDescription(ctx, a.descriptionName(), new(LastSeen))
+	d, _, err := a.loadDescription(ctx, a.DescriptionName(), new(LastSeen))
 	return d, err
 }
 
@@ -223,7 +226,7 @@ func (a *Archive) loadDescription(ctx context.Context, name string, last *LastSe
 		err = d.check(a.Volume)
 	}
 	if err != nil {
-		return nil, tag, fmt.Errorf("%s: %w: the description is malformed: %w", name, ErrCorrupt, err)
+		return nil, tag, fmt.Errorf("%s: %w: the description is malformed: %w", name, objstore.ErrCorrupt, err)
 	}
 	d.dropStandIn()
 	return d, tag, nil
@@ -256,13 +259,13 @@ func (a *Archive) Describe(ctx context.Context, change func(stored *Description)
 // DescribeAgain is Describe for a caller that keeps last between its calls. It can then replace a description that the
 // store has moved to cold storage.
 func (a *Archive) DescribeAgain(ctx context.Context, last *LastSeen, change func(stored *Description) *Description) (*Description, error) {
-	name := a.descriptionName()
+	name := a.DescriptionName()
 	for range manifestTries {
 		stored, tag, err := a.loadDescription(ctx, name, last)
-		if err != nil && !errors.Is(err, ErrMissing) && !errors.Is(err, ErrCorrupt) {
+		if err != nil && !errors.Is(err, objstore.ErrMissing) && !errors.Is(err, objstore.ErrCorrupt) {
 			return nil, err
 		}
-		oversized := errors.Is(err, ErrCorrupt) && tag == ""
+		oversized := errors.Is(err, objstore.ErrCorrupt) && tag == ""
 		written := cmp.Or(stored, new(Description)).Written // change may alter stored
 		d := change(stored)
 		if d == nil {
@@ -272,7 +275,7 @@ func (a *Archive) DescribeAgain(ctx context.Context, last *LastSeen, change func
 			d.Written = nextWritten(written, d.Written)
 		}
 		if stored == nil { // check the key against the manifest, so that a server with the wrong key cannot lock the others out
-			if _, err := a.Manifest(ctx); err != nil && !errors.Is(err, ErrMissing) && !errors.Is(err, ErrCorrupt) {
+			if _, err := a.Manifest(ctx); err != nil && !errors.Is(err, objstore.ErrMissing) && !errors.Is(err, objstore.ErrCorrupt) {
 				return nil, err
 			}
 		}
@@ -290,20 +293,17 @@ func (a *Archive) DescribeAgain(ctx context.Context, last *LastSeen, change func
 				*last = LastSeen{object, tag, time.Now()}
 			}
 		}
-		if !errors.Is(err, ErrExists) {
+		if !errors.Is(err, objstore.ErrExists) {
 			return d, err
 		}
 	}
 	return nil, fmt.Errorf("store %s: other servers keep replacing it at the same time, so this server gave up for now", name)
 }
 
-// successorsDir holds an object FAMILY.SUCCESSOR for each activated standby, so that one listing covers all volumes.
-const successorsDir = "successors"
-
 // PutSuccessor notes that a's volume, which d describes, takes the place of d.Continues.Volume. a.Store may be the
 // ancestor's archive even if the successor is archived elsewhere.
 func (a *Archive) PutSuccessor(ctx context.Context, d Description) error {
-	name := join(successorsDir, d.Family().String()+"."+a.Volume.String())
+	name := objstore.Join(objstore.SuccessorsDir, d.Family().String()+"."+a.Volume.String())
 	d.Snapshots = nil
 	d.Options = nil
 	d.Terms = nil
@@ -321,19 +321,19 @@ func (a *Archive) PutSuccessor(ctx context.Context, d Description) error {
 // Successors returns the successors (activated standbys) in a store, each as it was described at its last activation.
 // It takes one listing, and one read for each result. A successor is in force if its Generation is above that of the
 // volume that it continues. Those that the key does not open belong to other clusters, and are left out.
-func Successors(ctx context.Context, s Store, k Key) ([]*Description, error) {
-	return readSuccessors(ctx, s, k, nil, func(err error) bool { return errors.Is(err, ErrMissing) || errors.Is(err, ErrKey) })
+func Successors(ctx context.Context, s objstore.Store, k Key) ([]*Description, error) {
+	return ReadSuccessors(ctx, s, k, nil, func(err error) bool { return errors.Is(err, objstore.ErrMissing) || errors.Is(err, ErrKey) })
 }
 
-// readSuccessors reads the notes of the successors that wanted accepts, or of all if wanted is nil. It skips a note
+// ReadSuccessors reads the notes of the successors that wanted accepts, or of all if wanted is nil. It skips a note
 // that cannot be read if ignore accepts the error.
-func readSuccessors(ctx context.Context, s Store, k Key, wanted func(succession) bool, ignore func(error) bool) (list []*Description, err error) {
-	all, err := successions(ctx, s)
+func ReadSuccessors(ctx context.Context, s objstore.Store, k Key, wanted func(Succession) bool, ignore func(error) bool) (list []*Description, err error) {
+	all, err := Successions(ctx, s)
 	for _, x := range all {
 		if wanted != nil && !wanted(x) {
 			continue
 		}
-		d, _, unread := (&Archive{Store: s, Key: k, Volume: x.successor}).loadDescription(ctx, x.name, new(LastSeen))
+		d, _, unread := (&Archive{Store: s, Key: k, Volume: x.Successor}).loadDescription(ctx, x.Name, new(LastSeen))
 		switch {
 		case unread == nil && d.Continues != nil:
 			list = append(list, d)
@@ -344,19 +344,51 @@ func readSuccessors(ctx context.Context, s Store, k Key, wanted func(succession)
 	return list, err
 }
 
-type succession struct {
-	name      string
-	successor record.VolumeID
+// Succession is the note that a standby was activated.
+type Succession struct {
+	Name      string
+	Successor record.VolumeID
 }
 
-func successions(ctx context.Context, s Store) (list []succession, err error) {
-	err = s.List(ctx, successorsDir, "", func(o Object) error {
-		x := succession{name: join(successorsDir, o.Name)}
+// Successions lists the notes of all activated standbys.
+func Successions(ctx context.Context, s objstore.Store) (list []Succession, err error) {
+	err = s.List(ctx, objstore.SuccessorsDir, "", func(o objstore.Object) error {
+		x := Succession{Name: objstore.Join(objstore.SuccessorsDir, o.Name)}
 		half := len(o.Name) / 2
-		if half > 0 && new(record.VolumeID).UnmarshalText([]byte(o.Name[:half])) == nil && x.successor.UnmarshalText([]byte(o.Name[half+1:])) == nil {
+		if half > 0 && new(record.VolumeID).UnmarshalText([]byte(o.Name[:half])) == nil && x.Successor.UnmarshalText([]byte(o.Name[half+1:])) == nil {
 			list = append(list, x)
 		}
 		return nil
 	})
 	return list, err
+}
+
+// Event returns the event of the restore or activation that o describes.
+func (o *Origin) Event() terms.Event {
+	e := terms.Event{Cause: terms.Restored, Time: o.Time, Origin: terms.Origin{Volume: o.Volume, Number: o.Number}, SameName: o.SameName}
+	if o.Successor {
+		e.Cause = terms.Activated
+		e.Generation = o.Generation
+		e.Since = o.Since
+	}
+	return e
+}
+
+// Facts returns what the description's other fields say about the volume's names and origin. It does not use d.Terms.
+func (d *Description) Facts() terms.Facts {
+	f := terms.Facts{Naming: terms.Naming{Change: d.StateVersion.Naming, Name: d.Name, Removed: !d.Removed.IsZero()},
+		Created: d.Created, RemovedAt: d.Removed, Written: d.Written}
+	if d.Continues != nil {
+		f.Origin = []terms.Event{d.Continues.Event()}
+	}
+	return f
+}
+
+// Log returns the events in the history of the volume's names and origins. If a server of 0.4.0 or older wrote the
+// description, Log derives them from its other fields.
+func (d *Description) Log() []terms.Event {
+	if len(d.Terms) > 0 {
+		return terms.Merge(d.Terms, d.Facts().Origin)
+	}
+	return terms.Complete(nil, d.Facts())
 }

@@ -1,5 +1,7 @@
-// Package archive backs up a volume's records, and periodically its full content, to a directory or a bucket
-// outside the cluster.
+// Package archive is the format of backups, and its writer. It stores a volume's records, and periodically its full
+// content, in a directory or a bucket outside the cluster (package objstore).
+//
+// Three packages build on it: inventory finds volumes, restore reads their moments, and retention deletes and locks them.
 //
 // # Promise
 //
@@ -10,22 +12,22 @@
 // # Objects
 //
 //	arrivals/DAY                        the list of that day's new volumes      new_volumes.go
-//	descriptions/UUID                   name, options, snapshots and terms      description.go, history.go
+//	descriptions/UUID                   name, options, snapshots and terms      description.go
 //	successors/UUID.UUID                a family, and an activated standby of it description.go
 //	heartbeats/…                        each server's sign of life, and entries heartbeat.go
 //	heads/UUID                          the manifest: timelines and epochs      manifest.go, inventory.go
-//	receipts/NAME                       at Ceph, dates the locked object NAME   s3_receipts.go
+//	receipts/NAME                       at Ceph, dates the locked object NAME   objstore/s3_receipts.go
 //	volumes/UUID/records/TO-FROM-TIME   a log segment: consecutive records      names.go, segment.go
 //	volumes/UUID/index/TO-FROM-SUM      which ranges many segments change       index.go, summary.go
 //	volumes/UUID/bases/AT-FROM-TIME     a base: the volume's layers or chunks   base.go
-//	volumes/UUID/bases/ffff…            the base of a named snapshot            snapshot.go
+//	volumes/UUID/bases/ffff…            the base of a named snapshot            snapshot_base.go
 //	volumes/UUID/pulses/TIME            a volume heartbeat, for release 0.4.0   volume_heartbeat.go
 //	volumes/UUID/chunks/SUM             a chunk, a pack or a layer's index      layer.go
-//	volumes/UUID/sums/…                 block checksums, for the proof          block_sums.go, compare.go
+//	volumes/UUID/sums/…                 block checksums, for the proof          block_sums.go, restore/compare.go
 //	volumes/UUID/locks/SERVER.RANDOM    held while making a base or pruning     lock.go
 //	volumes/UUID/stretches/FROM-CHUNKS  a finished range of an unfinished base  finished_range.go
 //	volumes/UUID/damaged/SUM            marks a chunk to be uploaded again      chunks.go
-//	volumes/UUID/retained/UNTIL.MODE.…  notes what object lock protects         retention_pass.go
+//	volumes/UUID/retained/UNTIL.MODE.…  notes what object lock protects         retention/retainer_pass.go
 //	volumes/UUID/pins/NUMBER-…          what a reader or a snapshot needs       readers.go, pins.go
 //
 // A position in a name is a record's number and header checksum, 16 hexadecimal digits each. The checksum covers all
@@ -36,7 +38,7 @@
 // at any record number from AT on.
 //
 // A fill is a bulk write such as a rollback, between two marks (control records). The states in its middle are not
-// consistent, so a plan stops before them (fills.go). A base is published only when AT lies in no fill.
+// consistent, so a plan stops before them (restore/fills.go). A base is published only when AT lies in no fill.
 //
 // The manifest lists timelines, which are gapless runs of records. A new timeline starts where records never reached
 // the archive, or where the cluster abandoned records. The segments' names show where the newest timeline ends, so the
@@ -52,14 +54,9 @@
 //
 // # Thieves
 //
-// The servers need no permission to delete (add_only.go), because a [Pruner] can run elsewhere. On a bucket with object
-// lock, a [Retainer] keeps the living backup of each volume undeletable, and [AsOf] reads the bucket as it was before
-// somebody deleted or overwrote its objects. A [Watch] lets an audit notice replaced log segments.
-//
-// # Views
-//
-// A plan is either restored or opened as a [View], which reads any range and downloads little else. The indexes tell
-// it which page of which segment has a block. They are only a shortcut: a view reads the segments that no index describes.
+// The servers need no permission to delete (objstore/add_only.go), because a retention.Pruner can run elsewhere.
+// With object lock, a retention.Retainer keeps the living backup of each volume undeletable, and [AsOf] reads the
+// bucket as it was before somebody deleted or overwrote its objects. A [Watch] lets an audit notice replaced log segments.
 //
 // # Layers
 //

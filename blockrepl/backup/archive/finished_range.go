@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -20,7 +21,7 @@ type finishedRange struct {
 	Upto TimedPos `json:"upto"`
 	// Below lists the layers that the base inherits from an earlier one, and Version1 selects its format. Only an
 	// attempt with the same values can reuse this range.
-	Below    []layer `json:"below,omitempty"`
+	Below    []Layer `json:"below,omitempty"`
 	Version1 bool    `json:"version1,omitempty"`
 	Data     int64   `json:"data_bytes"` // the bytes of data in the range's packs
 	from     record.Pos
@@ -29,18 +30,16 @@ type finishedRange struct {
 	packs    []byte // the range's packs, encoded by appendPack
 }
 
-const finishedRangesDir = "stretches"
-
 // finishedRangeEvery is how often progress is saved, which bounds the work lost to an interruption.
 const finishedRangeEvery = time.Minute
 
 func (s *finishedRange) name() string {
-	return posName(s.from) + "-" + hex16(uint64(s.first)) + "-" + hex16(uint64(s.end))
+	return posName(s.from) + "-" + Hex16(uint64(s.first)) + "-" + Hex16(uint64(s.end))
 }
 
 func parseFinishedRange(name string) (s *finishedRange, ok bool) {
-	n, ok := parseHex(name, 4)
-	if !ok || n[2] >= n[3] || n[3] > record.MaxSize/blockBytes {
+	n, ok := ParseHex(name, 4)
+	if !ok || n[2] >= n[3] || n[3] > record.MaxSize/BlockBytes {
 		return nil, false
 	}
 	return &finishedRange{from: record.Pos{Seq: record.Seq(n[0]), Sum: n[1]}, first: int64(n[2]), end: int64(n[3])}, true
@@ -48,12 +47,12 @@ func parseFinishedRange(name string) (s *finishedRange, ok bool) {
 
 func (a *Archive) putFinishedRange(ctx context.Context, s *finishedRange) error {
 	s.Version = layeredVersion
-	return a.putList(ctx, frameVersion, kindFinishedRange, join(a.dir(finishedRangesDir), s.name()), s, s.packs)
+	return a.putList(ctx, frameVersion, kindFinishedRange, objstore.Join(a.Dir(objstore.FinishedRangesDir), s.name()), s, s.packs)
 }
 
 // finishedRanges lists the stored finished ranges, ordered by the start of their base and then by block.
 func (a *Archive) finishedRanges(ctx context.Context) ([]*finishedRange, error) {
-	return listParsed(ctx, a, finishedRangesDir, parseFinishedRange)
+	return ListParsed(ctx, a, objstore.FinishedRangesDir, parseFinishedRange)
 }
 
 // partial is an unfinished base.
@@ -83,8 +82,8 @@ func (a *Archive) unfinished(ctx context.Context, after record.Seq, size int64, 
 			if !reached[s.first] {
 				continue
 			}
-			s.packs, err = a.readList(ctx, kindFinishedRange, join(a.dir(finishedRangesDir), s.name()), s)
-			if IsDamage(coldAsLost(err)) {
+			s.packs, err = a.readList(ctx, kindFinishedRange, objstore.Join(a.Dir(objstore.FinishedRangesDir), s.name()), s)
+			if IsDamage(ColdAsLost(err)) {
 				continue
 			}
 			if err != nil {
@@ -124,5 +123,5 @@ func (a *Archive) dropFinishedRanges(ctx context.Context) error {
 	for _, s := range list {
 		names = append(names, s.name())
 	}
-	return errors.Join(err, deleteLeftovers(ctx, a.Store, a.dir(finishedRangesDir), names...))
+	return errors.Join(err, objstore.DeleteLeftovers(ctx, a.Store, a.Dir(objstore.FinishedRangesDir), names...))
 }

@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"net/http"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -21,9 +22,6 @@ import (
 
 // Comes from: every read and write of an object. Does: adds or removes the header, encryption and checksum.
 // Goes to: the store.
-
-// ErrCorrupt means that an object is damaged.
-var ErrCorrupt = errors.New("object is damaged")
 
 // ErrKey means that the key is missing or wrong.
 var ErrKey = fault.Kind{Cause: client.CauseWrongKey, Status: http.StatusBadRequest, Code: client.CodeBadRequest}.New("this is not the archive's key")
@@ -65,9 +63,9 @@ type Key []byte
 // KeyBytes is the length of a Key.
 const KeyBytes = 32
 
-// sum returns the checksum by which a chunk is named. With a key it is an HMAC, so that the store cannot recognize
+// Sum returns the checksum by which a chunk is named. With a key it is an HMAC, so that the store cannot recognize
 // known content.
-func (k Key) sum(chunk []byte) Sum {
+func (k Key) Sum(chunk []byte) Sum {
 	if k == nil {
 		return sha256.Sum256(chunk)
 	}
@@ -138,11 +136,11 @@ func (a *Archive) read(ctx context.Context, is kind, name string, lengthMax int)
 		if b, err = a.Store.Get(ctx, name, lengthMax+1024); err != nil {
 			return nil, err
 		}
-		err = a.decoding.Do(ctx, int64(len(b)), func() (err error) {
+		err = a.Decoding.Do(ctx, int64(len(b)), func() (err error) {
 			content, err = a.Key.open(is, name, b, lengthMax)
 			return err
 		})
-		if !errors.Is(err, ErrCorrupt) {
+		if !errors.Is(err, objstore.ErrCorrupt) {
 			return content, err
 		}
 	}
@@ -158,7 +156,7 @@ func (k Key) open(is kind, name string, b []byte, lengthMax int) ([]byte, error)
 // content.
 func (k Key) unseal(is kind, name string, b []byte, lengthMax int, check bool) ([]byte, error) {
 	if len(b) < frameHeader+sha256.Size {
-		return nil, fmt.Errorf("%s: %w: it has %d bytes", name, ErrCorrupt, len(b))
+		return nil, fmt.Errorf("%s: %w: it has %d bytes", name, objstore.ErrCorrupt, len(b))
 	}
 	header := b[:frameHeader]
 	end := len(b) - sha256.Size
@@ -170,11 +168,11 @@ func (k Key) unseal(is kind, name string, b []byte, lengthMax int, check bool) (
 		return nil, fmt.Errorf("%s has format version %d, this program knows %d: %w", name, magic>>24, frameVersion, ErrVersion)
 	}
 	if magic != frameMagic || check && sha256.Sum256(b[:end]) != [sha256.Size]byte(b[end:]) {
-		return nil, fmt.Errorf("%s: %w: its checksum is wrong", name, ErrCorrupt)
+		return nil, fmt.Errorf("%s: %w: its checksum is wrong", name, objstore.ErrCorrupt)
 	}
 	length := binary.LittleEndian.Uint64(header[8:])
 	if kind(header[4]) != is || header[7] != 0 || length > uint64(lengthMax) {
-		return nil, fmt.Errorf("%s: %w: it holds something else", name, ErrCorrupt)
+		return nil, fmt.Errorf("%s: %w: it holds something else", name, objstore.ErrCorrupt)
 	}
 	content := b[frameHeader:end]
 	switch {
@@ -182,7 +180,7 @@ func (k Key) unseal(is kind, name string, b []byte, lengthMax int, check bool) (
 	case header[6] == cipherNone: // refuse a plain object when a key is set, or anyone with write access could forge objects
 		return nil, fmt.Errorf("%s: %w: it is not encrypted", name, ErrKey)
 	case header[6] != cipherGCM:
-		return nil, fmt.Errorf("%s: %w: cipher %d", name, ErrCorrupt, header[6])
+		return nil, fmt.Errorf("%s: %w: cipher %d", name, objstore.ErrCorrupt, header[6])
 	case k == nil:
 		return nil, fmt.Errorf("%s: %w: it is encrypted, and no key is given", name, ErrKey)
 	default:
@@ -194,12 +192,12 @@ func (k Key) unseal(is kind, name string, b []byte, lengthMax int, check bool) (
 	if codec := record.Codec(header[5]); codec != record.CodecNone {
 		plain, err := record.Unpack(nil, codec, content, int(length))
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w: %w", name, ErrCorrupt, err)
+			return nil, fmt.Errorf("%s: %w: %w", name, objstore.ErrCorrupt, err)
 		}
 		return plain, nil
 	}
 	if uint64(len(content)) != length {
-		return nil, fmt.Errorf("%s: %w: %d bytes instead of %d", name, ErrCorrupt, len(content), length)
+		return nil, fmt.Errorf("%s: %w: %d bytes instead of %d", name, objstore.ErrCorrupt, len(content), length)
 	}
 	return content, nil
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -61,10 +62,8 @@ type heartbeat struct {
 const (
 	// HeartbeatEvery is the longest interval between a server's heartbeats, and HeartbeatGap the shortest. The gap
 	// keeps each object below the 10,000 versions that some stores allow.
-	HeartbeatEvery = time.Minute
-	HeartbeatGap   = 5 * time.Second
-
-	heartbeatsDir    = "heartbeats"
+	HeartbeatEvery   = time.Minute
+	HeartbeatGap     = 5 * time.Second
 	heartbeatVersion = 1
 	serversStem      = "servers"
 	activatedStem    = "activated"
@@ -83,24 +82,24 @@ const (
 	serversMax = 4096
 )
 
-// periodic returns the name of an object in heartbeatsDir that is replaced often, and so gets a new name twice a day.
+// periodic returns the name of an object in objstore.HeartbeatsDir that is replaced often, and so gets a new name twice a day.
 func periodic(stem string, at time.Time) string { return stem + "." + periodName(at) }
 
 // periodName returns the start of a period in Unix seconds, as 8 hexadecimal digits.
 func periodName(at time.Time) string {
-	return fmt.Sprintf("%08x", uint32(at.Truncate(volumeHeartbeatPeriod).Unix()))
+	return fmt.Sprintf("%08x", uint32(at.Truncate(VolumeHeartbeatPeriod).Unix()))
 }
 
-// isHeartbeat reports whether a name in heartbeatsDir is that of a heartbeat.
+// isHeartbeat reports whether a name in objstore.HeartbeatsDir is that of a heartbeat.
 func isHeartbeat(name string) bool {
 	server, period, _ := strings.Cut(name, ".")
-	_, ok := parseHex(server+"-00000000"+period, 2)
+	_, ok := ParseHex(server+"-00000000"+period, 2)
 	return ok
 }
 
-func readHeartbeat(ctx context.Context, s Store, k Key, name string) (h heartbeat, err error) {
-	name = join(heartbeatsDir, name)
-	b, err := s.Get(ctx, name, manifestBytes+1024)
+func readHeartbeat(ctx context.Context, s objstore.Store, k Key, name string) (h heartbeat, err error) {
+	name = objstore.Join(objstore.HeartbeatsDir, name)
+	b, err := s.Get(ctx, name, objstore.ManifestBytes+1024)
 	if err != nil {
 		return h, err
 	}
@@ -109,20 +108,20 @@ func readHeartbeat(ctx context.Context, s Store, k Key, name string) (h heartbea
 	case h.Version > heartbeatVersion:
 		return h, fmt.Errorf("%s has version %d, this program knows %d: %w", name, h.Version, heartbeatVersion, ErrVersion)
 	case err == nil && (h.Version < 1 || h.List != "" && !isList(h.List)):
-		return h, fmt.Errorf("%s: %w: the heartbeat is malformed", name, ErrCorrupt)
+		return h, fmt.Errorf("%s: %w: the heartbeat is malformed", name, objstore.ErrCorrupt)
 	}
 	return h, err
 }
 
 func isList(name string) bool {
 	server, random, _ := strings.Cut(name, listMark)
-	_, ok := parseHex(server+"-"+random, 2)
+	_, ok := ParseHex(server+"-"+random, 2)
 	return ok
 }
 
 // HeartbeatWriter stores the heartbeats of one server. It is not safe for concurrent use.
 type HeartbeatWriter struct {
-	store  Store
+	store  objstore.Store
 	key    Key
 	server string
 	run    uint64
@@ -147,10 +146,10 @@ type entryList struct {
 
 // NewHeartbeatWriter returns the heartbeat writer of a server. It identifies the server by its data directory's
 // incarnation, because clusters that share a store may use the same server names.
-func NewHeartbeatWriter(s Store, k Key, server record.Incarnation) *HeartbeatWriter {
+func NewHeartbeatWriter(s objstore.Store, k Key, server record.Incarnation) *HeartbeatWriter {
 	h := fnv.New64a()
 	h.Write(server[:])
-	return &HeartbeatWriter{store: s, key: k, server: hex16(h.Sum64()), run: rand.Uint64()}
+	return &HeartbeatWriter{store: s, key: k, server: Hex16(h.Sum64()), run: rand.Uint64()}
 }
 
 // Put stores a heartbeat that reports the volumes of live as live, and all earlier ones as ended. now is the server's
@@ -169,7 +168,7 @@ func (w *HeartbeatWriter) Put(ctx context.Context, now time.Time, live []Heartbe
 	list := w.list
 	age := time.Since(w.list.made)
 	if len(differing(all, list.entries)) > inlineMax && age >= listFor || list.name != "" && age >= listAgain {
-		list = entryList{w.server + listMark + hex16(rand.Uint64()), withoutOld(all, now), time.Now()}
+		list = entryList{w.server + listMark + Hex16(rand.Uint64()), withoutOld(all, now), time.Now()}
 		all = list.entries
 		if err := w.put(ctx, list.name, heartbeat{Entries: differing(all, nil)}); err != nil {
 			return err
@@ -197,7 +196,7 @@ func (w *HeartbeatWriter) Put(ctx context.Context, now time.Time, live []Heartbe
 
 func (w *HeartbeatWriter) put(ctx context.Context, name string, h heartbeat) error {
 	h.Version = heartbeatVersion
-	name = join(heartbeatsDir, name)
+	name = objstore.Join(objstore.HeartbeatsDir, name)
 	object, err := (&Archive{Key: w.key}).sealJSON(kindVolumeHeartbeat, name, h)
 	if err != nil {
 		return err
@@ -220,7 +219,7 @@ func (w *HeartbeatWriter) resume(ctx context.Context, now time.Time) error {
 	last := &beat{entries: map[record.VolumeID]HeartbeatEntry{}}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		b, err := readBeat(ctx, w.store, w.key, name, nil)
-		if err != nil && !isUnreadable(err) {
+		if err != nil && !IsUnreadable(err) {
 			return err
 		}
 		if err == nil && b.Time.After(last.Time) {
@@ -292,9 +291,9 @@ func differing(all, listed map[record.VolumeID]HeartbeatEntry) (list []Heartbeat
 // a store may forbid deletions.
 func (w *HeartbeatWriter) deleteOld(ctx context.Context, now time.Time) {
 	keep := append([]string{w.name, w.list.name}, w.earlier...)
-	past := periodName(now.Add(-2 * volumeHeartbeatPeriod))
+	past := periodName(now.Add(-2 * VolumeHeartbeatPeriod))
 	var old []string
-	_ = w.store.List(ctx, heartbeatsDir, "", func(o Object) error {
+	_ = w.store.List(ctx, objstore.HeartbeatsDir, "", func(o objstore.Object) error {
 		stem, period, _ := strings.Cut(o.Name, ".")
 		if stem == w.server && !slices.Contains(keep, o.Name) || (stem == serversStem || stem == activatedStem) && period < past {
 			old = append(old, o.Name)
@@ -302,7 +301,7 @@ func (w *HeartbeatWriter) deleteOld(ctx context.Context, now time.Time) {
 		return nil
 	})
 	for _, name := range old {
-		if err := w.store.Delete(ctx, join(heartbeatsDir, name)); err != nil {
+		if err := w.store.Delete(ctx, objstore.Join(objstore.HeartbeatsDir, name)); err != nil {
 			return
 		}
 	}
@@ -317,14 +316,14 @@ type servers struct {
 
 // loadServers returns the names of the heartbeats of the period that contains at. It returns no names if their list is
 // missing or damaged.
-func loadServers(ctx context.Context, s Store, at time.Time) (names []string, tag string, err error) {
+func loadServers(ctx context.Context, s objstore.Store, at time.Time) (names []string, tag string, err error) {
 	var found servers
-	name := join(heartbeatsDir, periodic(serversStem, at))
+	name := objstore.Join(objstore.HeartbeatsDir, periodic(serversStem, at))
 	b, tag, err := s.Load(ctx, name, newVolumesBytes)
 	if err == nil {
 		err = openJSON(nil, kindNewVolumes, name, b, &found)
 	}
-	if isUnreadable(err) {
+	if IsUnreadable(err) {
 		return nil, tag, nil
 	}
 	return slices.DeleteFunc(found.Heartbeats, func(name string) bool { return !isHeartbeat(name) }), tag, err
@@ -336,7 +335,7 @@ func (w *HeartbeatWriter) addToServers(ctx context.Context, now time.Time) error
 	if time.Since(w.checked) < HeartbeatEvery-HeartbeatGap {
 		return nil
 	}
-	name := join(heartbeatsDir, periodic(serversStem, now))
+	name := objstore.Join(objstore.HeartbeatsDir, periodic(serversStem, now))
 	for range manifestTries {
 		names, tag, err := loadServers(ctx, w.store, now)
 		if err != nil {
@@ -354,7 +353,7 @@ func (w *HeartbeatWriter) addToServers(ctx context.Context, now time.Time) error
 		if err == nil {
 			_, err = w.store.Swap(ctx, name, object, tag)
 		}
-		if !errors.Is(err, ErrExists) {
+		if !errors.Is(err, objstore.ErrExists) {
 			return err
 		}
 	}
@@ -363,16 +362,46 @@ func (w *HeartbeatWriter) addToServers(ctx context.Context, now time.Time) error
 
 // noteActivation signals that a standby was activated, by changing the result of LastActivation. It ignores a failure,
 // because the readers also list the successors.
-func noteActivation(ctx context.Context, s Store) {
-	_ = s.Put(ctx, join(heartbeatsDir, periodic(activatedStem, time.Now())), []byte(hex16(rand.Uint64())), false)
+func noteActivation(ctx context.Context, s objstore.Store) {
+	_ = s.Put(ctx, objstore.Join(objstore.HeartbeatsDir, periodic(activatedStem, time.Now())), []byte(Hex16(rand.Uint64())), false)
 }
 
 // LastActivation returns a text that changes whenever a standby is activated, unless release 0.4.0 does that. It takes
 // one read, which costs a twelfth of a listing at Amazon.
-func LastActivation(ctx context.Context, s Store) (string, error) {
-	b, err := s.Get(ctx, join(heartbeatsDir, periodic(activatedStem, time.Now())), volumeHeartbeatBytes)
-	if errors.Is(err, ErrMissing) {
+func LastActivation(ctx context.Context, s objstore.Store) (string, error) {
+	b, err := s.Get(ctx, objstore.Join(objstore.HeartbeatsDir, periodic(activatedStem, time.Now())), volumeHeartbeatBytes)
+	if errors.Is(err, objstore.ErrMissing) {
 		return "", nil
 	}
 	return string(b), err
+}
+
+// heartbeatsKept is the number of a server's heartbeats, and of its lists of entries, that readers may still need.
+const heartbeatsKept = 2
+
+// SplitHeartbeats separates the objects of objstore.HeartbeatsDir that readers may still need from those that newer objects have
+// replaced. The replaced ones pile up if the servers may not delete.
+func SplitHeartbeats(all []objstore.Object) (current, replaced []objstore.Object) {
+	newestFirst := func(a, b objstore.Object) int { return cmp.Or(b.Time.Compare(a.Time), cmp.Compare(b.Name, a.Name)) }
+	seen := map[string]int{}
+	for _, o := range slices.SortedFunc(slices.Values(all), newestFirst) {
+		series, _, _ := strings.Cut(o.Name, ".")
+		if isList(o.Name) {
+			series += listMark
+		}
+		seen[series]++
+		if seen[series] <= heartbeatsKept {
+			current = append(current, o)
+		} else {
+			replaced = append(replaced, o)
+		}
+	}
+	return current, replaced
+}
+
+// listHeartbeats returns the newest heartbeats of each server.
+func listHeartbeats(ctx context.Context, s objstore.Store) ([]objstore.Object, error) {
+	all, err := objstore.ListObjects(ctx, s, objstore.HeartbeatsDir)
+	current, _ := SplitHeartbeats(all)
+	return slices.DeleteFunc(current, func(o objstore.Object) bool { return !isHeartbeat(o.Name) }), err
 }

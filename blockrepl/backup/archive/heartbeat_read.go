@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -42,7 +43,7 @@ type beat struct {
 
 // readBeat reads a heartbeat and its list. known is the result of the last read, or nil, and is returned if the store
 // has no later heartbeat.
-func readBeat(ctx context.Context, s Store, k Key, name string, known *beat) (*beat, error) {
+func readBeat(ctx context.Context, s objstore.Store, k Key, name string, known *beat) (*beat, error) {
 	h, err := readHeartbeat(ctx, s, k, name)
 	if err != nil {
 		return nil, err
@@ -109,7 +110,7 @@ func NewHeartbeats() *Heartbeats {
 
 // Poll looks for new heartbeats. If another poll has ended less than maxAge ago, it only returns that poll's error.
 // With a maxAge of 0 it finds all heartbeats that were stored before the call.
-func (h *Heartbeats) Poll(ctx context.Context, s Store, k Key, maxAge time.Duration) error {
+func (h *Heartbeats) Poll(ctx context.Context, s objstore.Store, k Key, maxAge time.Duration) error {
 	called := time.Now()
 	if err := clock.Take(ctx, h.pollLock); err != nil {
 		return err
@@ -140,7 +141,7 @@ func (h *Heartbeats) Poll(ctx context.Context, s Store, k Key, maxAge time.Durat
 }
 
 // find updates h.names, the set of heartbeats to watch, from the period's servers object and an occasional listing.
-func (h *Heartbeats) find(ctx context.Context, s Store) error {
+func (h *Heartbeats) find(ctx context.Context, s objstore.Store) error {
 	now := time.Now()
 	periods := []time.Duration{0}
 	relists := now.Sub(h.listed) >= relistEvery
@@ -149,7 +150,7 @@ func (h *Heartbeats) find(ctx context.Context, s Store) error {
 	}
 	named := map[string]bool{}
 	for _, period := range periods {
-		names, _, err := loadServers(ctx, s, now.Add(period*volumeHeartbeatPeriod))
+		names, _, err := loadServers(ctx, s, now.Add(period*VolumeHeartbeatPeriod))
 		if err != nil {
 			return err
 		}
@@ -216,7 +217,7 @@ func (h *Heartbeats) due(now time.Time, thorough bool) (list []string) {
 
 // read reads the named heartbeats, and returns the first failure of the store. If there are only a few, it reads them
 // one after the other, so that they share a connection.
-func (h *Heartbeats) read(ctx context.Context, s Store, k Key, names []string) (failure error) {
+func (h *Heartbeats) read(ctx context.Context, s objstore.Store, k Key, names []string) (failure error) {
 	type result struct {
 		beat *beat
 		err  error
@@ -235,7 +236,7 @@ func (h *Heartbeats) read(ctx context.Context, s Store, k Key, names []string) (
 			}
 			w.beat = r.beat
 			w.read = began
-		case isUnreadable(r.err): // keep the last readable heartbeat, which expires by itself
+		case IsUnreadable(r.err): // keep the last readable heartbeat, which expires by itself
 			w.read = began
 		default:
 			failure = cmp.Or(failure, r.err)
@@ -247,7 +248,7 @@ func (h *Heartbeats) read(ctx context.Context, s Store, k Key, names []string) (
 		atOnce = len(names)
 	}
 	for batch := range slices.Chunk(names, atOnce) {
-		if err := prefetch(ctx, batch, get, take); err != nil || failure != nil {
+		if err := objstore.Prefetch(ctx, batch, get, take); err != nil || failure != nil {
 			return cmp.Or(failure, err)
 		}
 	}
@@ -287,7 +288,7 @@ type News struct {
 	Live, Suspended bool
 	Stored          record.Seq
 
-	digests  []uint64
+	Digests  []uint64
 	segments []LogSegment
 }
 
@@ -304,8 +305,8 @@ func (h *Heartbeats) Of(id record.VolumeID) (news News) {
 			sign.Time = time.Unix(0, n.Ended).UTC()
 		}
 		signs = append(signs, sign)
-		news.Seen = later(news.Seen, sign.Time)
-		news.digests = append(news.digests, n.Digest)
+		news.Seen = Later(news.Seen, sign.Time)
+		news.Digests = append(news.Digests, n.Digest)
 		if n.Ended == 0 && time.Since(b.arrived) < LiveFor {
 			news.add(n)
 		}
@@ -329,7 +330,7 @@ func (n *News) add(heartbeatEntry HeartbeatEntry) {
 	}
 	n.Stored = max(n.Stored, heartbeatEntry.Stored)
 	for name := range strings.FieldsSeq(heartbeatEntry.Segments) {
-		if p, ok := parseSegment(name); ok {
+		if p, ok := ParseSegment(name); ok {
 			n.segments = append(n.segments, p)
 		}
 	}
@@ -338,18 +339,12 @@ func (n *News) add(heartbeatEntry HeartbeatEntry) {
 // Outdates reports whether a volume's manifest or description has changed in the archive since the news earlier: the
 // heartbeats in n name a version that those in earlier did not.
 func (n News) Outdates(earlier News) bool {
-	return slices.ContainsFunc(n.digests, func(digest uint64) bool { return !slices.Contains(earlier.digests, digest) })
+	return slices.ContainsFunc(n.Digests, func(digest uint64) bool { return !slices.Contains(earlier.Digests, digest) })
 }
 
-// Doubts reports whether the store may have returned a stale manifest or description for e, which was read after the
-// news n arrived. That is so if the heartbeats in n name a version that is neither e's nor one in the news earlier.
-func (n News) Doubts(e *Entry, earlier News) bool {
-	return n.Outdates(News{digests: append([]uint64{e.digest}, earlier.digests...)})
-}
-
-// segmentsAfter returns the log segments that lead from a position to record n.Stored, or nil unless the heartbeats
+// SegmentsAfter returns the log segments that lead from a position to record n.Stored, or nil unless the heartbeats
 // name them all.
-func (n News) segmentsAfter(at record.Pos) (chain []LogSegment) {
+func (n News) SegmentsAfter(at record.Pos) (chain []LogSegment) {
 	for at.Seq < n.Stored {
 		i := slices.IndexFunc(n.segments, func(p LogSegment) bool { return p.From == at })
 		if i < 0 {
@@ -361,12 +356,10 @@ func (n News) segmentsAfter(at record.Pos) (chain []LogSegment) {
 	return chain
 }
 
-// Seen returns the volume's last sign of life, or zero if it has none. Unlike Catalog.Seen it fails if the store refuses
-// the heartbeats, so that a caller may conclude from it that the volume is gone.
-func (a *Archive) Seen(ctx context.Context) (time.Time, error) {
-	c := &Catalog{beats: NewHeartbeats()}
-	if err := c.beats.Poll(ctx, a.Store, a.Key, 0); err != nil {
-		return time.Time{}, err
+// Later returns the later of two times.
+func Later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
 	}
-	return c.Seen(ctx, a)
+	return b
 }

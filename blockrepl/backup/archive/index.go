@@ -6,11 +6,12 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the uploader, after each log segment. Does: gathers the summaries of many segments into one object, an
-// index; and reads, verifies and prunes indexes. Goes to: view_open.go.
+// index; and reads, verifies and prunes indexes. Goes to: restore/view_open.go.
 //
 // Nothing depends on an index, because a summary can be computed from its segment again. A sender that crashes loses the
 // summaries that it had gathered, and a server of 0.4.0 stores none. A reader then downloads those segments.
@@ -24,34 +25,34 @@ import (
 //	  …        the summary (summary.go)
 
 const (
-	indexDir     = "index"
 	indexVersion = 1
-	// indexAfterBytes and indexAfterSegments bound the log segments that a sender leaves without an index at the end of
+	// indexAfterBytes and IndexAfterSegments bound the log segments that a sender leaves without an index at the end of
 	// an upload round, and so what a reader of the newest state must download.
 	indexAfterBytes    = 16 << 20
-	indexAfterSegments = 128
+	IndexAfterSegments = 128
 	// indexWithinBytes replaces indexAfterBytes in the middle of a round, to save requests while a backlog is sent.
 	indexWithinBytes = 128 << 20
 	// indexBytes bounds the content of an index. A sender whose store refuses indexes drops the summaries at that size.
 	indexBytes = 16 << 20
 )
 
-// indexName identifies an index of log segments that hold records in (from, to].
-type indexName struct {
-	to, from record.Seq
+// IndexName identifies an index of log segments that hold records in (from, to].
+type IndexName struct {
+	To, from record.Seq
 	sum      uint64 // a checksum of the content, because two senders may divide the same records into different segments
 }
 
-func (n indexName) name() string {
-	return hex16(uint64(n.to)) + "-" + hex16(uint64(n.from)) + "-" + hex16(n.sum)
+func (n IndexName) name() string {
+	return Hex16(uint64(n.To)) + "-" + Hex16(uint64(n.from)) + "-" + Hex16(n.sum)
 }
 
-func parseIndex(name string) (indexName, bool) {
-	n, ok := parseHex(name, 3)
+// ParseIndex parses the name of an index within its directory.
+func ParseIndex(name string) (IndexName, bool) {
+	n, ok := ParseHex(name, 3)
 	if !ok {
-		return indexName{}, false
+		return IndexName{}, false
 	}
-	return indexName{record.Seq(n[0]), record.Seq(n[1]), n[2]}, true
+	return IndexName{record.Seq(n[0]), record.Seq(n[1]), n[2]}, true
 }
 
 // indexer gathers the summaries of the log segments that a sender has stored since its last index.
@@ -67,10 +68,10 @@ func (x *indexer) add(p LogSegment, recs []*record.Record) {
 	for _, r := range recs {
 		bytes += int64(len(r.Raw))
 	}
-	x.addSummary(p, summarize(recs), bytes)
+	x.addSummary(p, Summarize(recs), bytes)
 }
 
-func (x *indexer) addSummary(p LogSegment, s summary, segmentBytes int64) {
+func (x *indexer) addSummary(p LogSegment, s Summary, segmentBytes int64) {
 	if x.segments == 0 || len(x.content)+len(s)+64 > indexBytes {
 		*x = indexer{content: []byte{indexVersion}, from: p.From.Seq}
 	}
@@ -85,43 +86,43 @@ func (x *indexer) addSummary(p LogSegment, s summary, segmentBytes int64) {
 	x.bytes += segmentBytes
 }
 
-// storeAfter stores an index once indexAfterSegments log segments are gathered, or their size has reached bytes. It
+// storeAfter stores an index once IndexAfterSegments log segments are gathered, or their size has reached bytes. It
 // reports no error, because the backup is complete without the index. After an error the next call tries again.
 func (x *indexer) storeAfter(ctx context.Context, a *Archive, bytes int64) {
-	if x.segments == 0 || x.bytes < bytes && x.segments < indexAfterSegments {
+	if x.segments == 0 || x.bytes < bytes && x.segments < IndexAfterSegments {
 		return
 	}
-	sum := a.Key.sum(x.content)
-	name := join(a.dir(indexDir), indexName{x.to, x.from, binary.BigEndian.Uint64(sum[:])}.name())
+	sum := a.Key.Sum(x.content)
+	name := objstore.Join(a.Dir(objstore.IndexDir), IndexName{x.to, x.from, binary.BigEndian.Uint64(sum[:])}.name())
 	err := a.Store.Put(ctx, name, a.Key.seal(kindIndex, name, record.CodecNone, x.content, len(x.content)), true)
-	if err == nil || errors.Is(err, ErrExists) {
+	if err == nil || errors.Is(err, objstore.ErrExists) {
 		*x = indexer{}
 	}
 }
 
-// indexes lists the indexes that may describe records in (from, to], in ascending order. It stops at the first index
+// Indexes lists the indexes that may describe records in (from, to], in ascending order. It stops at the first index
 // that begins after these records. That may hide the index of a sender that was interrupted for long, which only costs
 // time.
-func (a *Archive) indexes(ctx context.Context, from, to record.Seq) (list []indexName, err error) {
-	err = a.Store.List(ctx, a.dir(indexDir), hex16(uint64(from))+"~", func(o Object) error {
-		n, ok := parseIndex(o.Name)
+func (a *Archive) Indexes(ctx context.Context, from, to record.Seq) (list []IndexName, err error) {
+	err = a.Store.List(ctx, a.Dir(objstore.IndexDir), Hex16(uint64(from))+"~", func(o objstore.Object) error {
+		n, ok := ParseIndex(o.Name)
 		if ok && n.from >= to {
-			return errEnough
+			return objstore.ErrEnough
 		}
-		if ok && n.to > from {
+		if ok && n.To > from {
 			list = append(list, n)
 		}
 		return nil
 	})
-	if errors.Is(err, errEnough) {
+	if errors.Is(err, objstore.ErrEnough) {
 		err = nil
 	}
 	return list, err
 }
 
 // readIndex returns the checked summaries in an index.
-func (a *Archive) readIndex(ctx context.Context, n indexName) (map[LogSegment]summary, error) {
-	name := join(a.dir(indexDir), n.name())
+func (a *Archive) readIndex(ctx context.Context, n IndexName) (map[LogSegment]Summary, error) {
+	name := objstore.Join(a.Dir(objstore.IndexDir), n.name())
 	b, err := a.read(ctx, kindIndex, name, indexBytes)
 	if err != nil {
 		return nil, err
@@ -131,26 +132,26 @@ func (a *Archive) readIndex(ctx context.Context, n indexName) (map[LogSegment]su
 	}
 	summaries, err := decodeIndex(b)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w: %w", name, ErrCorrupt, err)
+		return nil, fmt.Errorf("%s: %w: %w", name, objstore.ErrCorrupt, err)
 	}
 	return summaries, nil
 }
 
-func decodeIndex(b []byte) (map[LogSegment]summary, error) {
+func decodeIndex(b []byte) (map[LogSegment]Summary, error) {
 	d := &summaryDecoder{rest: b}
 	if version := d.take(1)[0]; version != indexVersion {
 		return nil, fmt.Errorf("version %d", version)
 	}
 	u64 := func() uint64 { return binary.LittleEndian.Uint64(d.take(8)) }
-	summaries := map[LogSegment]summary{}
+	summaries := map[LogSegment]Summary{}
 	for len(d.rest) > 0 {
 		p := LogSegment{To: record.Pos{Seq: record.Seq(u64()), Sum: u64()}, From: record.Pos{Seq: record.Seq(u64()), Sum: u64()}, Time: int64(u64())}
 		length := d.uvarint()
 		if length > uint64(len(d.rest)) {
 			return nil, errBadField
 		}
-		s := summary(d.take(int(length)))
-		if err := s.walk(p, func(update) {}, func(page) {}); err != nil {
+		s := Summary(d.take(int(length)))
+		if err := s.Walk(p, func(Update) {}, func(SegmentPage) {}); err != nil {
 			return nil, fmt.Errorf("summary of the records up to %d: %w", p.To.Seq, err)
 		}
 		summaries[p] = s
@@ -158,17 +159,17 @@ func decodeIndex(b []byte) (map[LogSegment]summary, error) {
 	return summaries, d.err
 }
 
-// pruneIndexes removes the indexes that describe no record after low.
-func (a *Archive) pruneIndexes(ctx context.Context, low record.Seq, remove func(dir, name string) error) error {
-	list, err := listParsed(ctx, a, indexDir, parseIndex)
+// PruneIndexes removes the indexes that describe no record after low.
+func (a *Archive) PruneIndexes(ctx context.Context, low record.Seq, remove func(dir, name string) error) error {
+	list, err := ListParsed(ctx, a, objstore.IndexDir, ParseIndex)
 	if err != nil {
 		return err
 	}
 	for _, n := range list {
-		if n.to > low {
+		if n.To > low {
 			continue
 		}
-		if err := remove(indexDir, n.name()); err != nil {
+		if err := remove(objstore.IndexDir, n.name()); err != nil {
 			return err
 		}
 	}
@@ -180,21 +181,30 @@ func (a *Archive) verifyIndexes(ctx context.Context, c *Checked, segments []LogS
 	if len(segments) == 0 {
 		return nil
 	}
-	list, err := a.indexes(ctx, segments[0].From.Seq, segments[len(segments)-1].To.Seq)
+	list, err := a.Indexes(ctx, segments[0].From.Seq, segments[len(segments)-1].To.Seq)
 	if err != nil {
 		return err
 	}
-	return prefetch(ctx, list, func(ctx context.Context, n indexName) (unread, _ error) {
+	return objstore.Prefetch(ctx, list, func(ctx context.Context, n IndexName) (unread, _ error) {
 		_, unread = a.readIndex(ctx, n)
 		return unread, nil
-	}, func(_ indexName, unread error) error {
+	}, func(_ IndexName, unread error) error {
 		switch {
-		case unread == nil, errors.Is(unread, ErrMissing), isWithheld(unread): // an index need not exist
+		case unread == nil, errors.Is(unread, objstore.ErrMissing), IsWithheld(unread): // an index need not exist
 		case IsDamage(unread):
-			c.damaged(fmt.Errorf("%w; no restore needs this index, so delete it: without it a backup only takes longer to open", unread))
+			c.Damaged(fmt.Errorf("%w; no restore needs this index, so delete it: without it a backup only takes longer to open", unread))
 		default:
 			return unread
 		}
 		return nil
 	})
+}
+
+// ReadIndexIfIntact is like readIndex, but returns no summaries and no error for an index that cannot be read.
+func (a *Archive) ReadIndexIfIntact(ctx context.Context, n IndexName) (map[LogSegment]Summary, error) {
+	found, err := a.readIndex(ctx, n)
+	if IsUnreadable(err) {
+		return nil, nil
+	}
+	return found, err
 }

@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -26,15 +27,15 @@ type Inventory struct {
 	// Lost is the reason why the manifest had to be rebuilt, or nil.
 	Lost error
 
-	sizes   map[LogSegment]int64 // of the log segments that are larger than ChunkBytes; nil after Near's short listings
+	Sizes   map[LogSegment]int64 // of the log segments that are larger than ChunkBytes; nil after Near's short listings
 	cold    map[LogSegment]bool
-	present *stored // the chunks in the store; set while planning a restore
-	lost    error   // why planning skipped a base: the first damage that it found
+	Present *StoredChunks // the chunks in the store; set while planning a restore
+	Skipped error         // why planning skipped a base: the first damage that it found
 }
 
 // Inventory reads the manifest and lists the log segments and bases.
 func (a *Archive) Inventory(ctx context.Context) (*Inventory, error) {
-	manifest, unread, err := a.manifestOrRebuilt(ctx)
+	manifest, unread, err := a.ManifestOrRebuilt(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -42,7 +43,7 @@ func (a *Archive) Inventory(ctx context.Context) (*Inventory, error) {
 	if err := a.listInventory(ctx, h); err != nil {
 		return nil, err
 	}
-	if err := a.reconcile(ctx, manifest, h.Segments, abandoned{}); err != nil {
+	if err := a.reconcile(ctx, manifest, h.Segments, DeadEnds{}); err != nil {
 		return nil, err
 	}
 	if err := a.extendIntoGaps(ctx, manifest, h.Segments); err != nil {
@@ -59,13 +60,13 @@ func (a *Archive) listInventory(ctx context.Context, inv *Inventory) (err error)
 		}
 	}
 	inv.cold = map[LogSegment]bool{}
-	inv.sizes = map[LogSegment]int64{}
-	inv.Segments, err = a.visitSegments(ctx, 0, math.MaxUint64, func(p LogSegment, o Object) {
+	inv.Sizes = map[LogSegment]int64{}
+	inv.Segments, err = a.visitSegments(ctx, 0, math.MaxUint64, func(p LogSegment, o objstore.Object) {
 		if o.Cold {
 			inv.cold[p] = true
 		}
 		if o.Bytes > ChunkBytes {
-			inv.sizes[p] = o.Bytes
+			inv.Sizes[p] = o.Bytes
 		}
 	})
 	if err != nil {
@@ -78,8 +79,8 @@ func (a *Archive) listInventory(ctx context.Context, inv *Inventory) (err error)
 // extendIntoGaps extends the older timelines of h by log segments that a slow sender stored after another server had
 // declared the gap.
 func (a *Archive) extendIntoGaps(ctx context.Context, h *Manifest, segments []LogSegment) error {
-	segments = h.living(segments)
-	chains := index(segments)
+	segments = h.Living(segments)
+	chains := NewChains(segments)
 	for i := range len(h.Timelines) - 1 {
 		end := h.Timelines[i].To
 		var late []LogSegment
@@ -88,7 +89,7 @@ func (a *Archive) extendIntoGaps(ctx context.Context, h *Manifest, segments []Lo
 				late = append(late, p)
 			}
 		}
-		late, err := a.inHistory(ctx, h, tips(late, end.Seq, math.MaxUint64, nil), abandoned{})
+		late, err := a.inHistory(ctx, h, tips(late, end.Seq, math.MaxUint64, nil), DeadEnds{})
 		if err != nil {
 			return err
 		}
@@ -128,13 +129,13 @@ func (a *Archive) addLoneBases(ctx context.Context, h *Manifest, bases []BaseNam
 	return nil
 }
 
-// abandoned caches the ends of log segments that are not in the volume's history, so that they are read only once.
-type abandoned map[record.Pos]bool
+// DeadEnds caches the ends of log segments that are not in the volume's history, so that they are read only once.
+type DeadEnds map[record.Pos]bool
 
 // reconcile updates the timelines of h from the log segments: it merges connected timelines and adds the records after
 // the newest one. segments must ascend, and may omit those that end at or before the newest timeline's end.
-func (a *Archive) reconcile(ctx context.Context, h *Manifest, segments []LogSegment, skip abandoned) error {
-	chains := index(segments)
+func (a *Archive) reconcile(ctx context.Context, h *Manifest, segments []LogSegment, skip DeadEnds) error {
+	chains := NewChains(segments)
 	timelines := h.Timelines[:0:0]
 	for _, next := range h.Timelines {
 		if n := len(timelines); n > 0 {
@@ -150,12 +151,12 @@ func (a *Archive) reconcile(ctx context.Context, h *Manifest, segments []LogSegm
 		timelines = append(timelines, next)
 	}
 	h.Timelines = timelines
-	return a.extendTimelines(ctx, h, segments, chains, skip)
+	return a.ExtendTimelines(ctx, h, segments, chains, skip)
 }
 
-// extendTimelines adds to h the log segments stored after its newest timeline.
-func (a *Archive) extendTimelines(ctx context.Context, h *Manifest, segments []LogSegment, chains chains, skip abandoned) error {
-	segments = h.living(segments)
+// ExtendTimelines adds to h the log segments stored after its newest timeline.
+func (a *Archive) ExtendTimelines(ctx context.Context, h *Manifest, segments []LogSegment, chains Chains, skip DeadEnds) error {
+	segments = h.Living(segments)
 	var end TimedPos
 	if len(h.Timelines) > 0 {
 		end = h.End()
@@ -169,7 +170,7 @@ func (a *Archive) extendTimelines(ctx context.Context, h *Manifest, segments []L
 		if len(tips) == 0 {
 			break
 		}
-		chain := chains.to(tips[0].To, end.Seq)
+		chain := chains.To(tips[0].To, end.Seq)
 		if len(tips) > 1 || !sure || chain[0].From.Seq > end.Seq {
 			var err error
 			if tips, err = a.inHistory(ctx, h, tips, skip); err != nil {
@@ -178,7 +179,7 @@ func (a *Archive) extendTimelines(ctx context.Context, h *Manifest, segments []L
 			if len(tips) == 0 {
 				break
 			}
-			chain = chains.to(tips[0].To, end.Seq)
+			chain = chains.To(tips[0].To, end.Seq)
 		}
 		tip := tips[0] // the other tips end earlier on the same history, or are abandoned
 		to := TimedPos{tip.To, tip.Time}
@@ -207,7 +208,7 @@ func (a *Archive) extendTimelines(ctx context.Context, h *Manifest, segments []L
 const tipsMax = 16
 
 // tips returns the log segments that end in (above, upto] and have no successor in that range, highest first.
-func tips(segments []LogSegment, above, upto record.Seq, skip abandoned) (list []LogSegment) {
+func tips(segments []LogSegment, above, upto record.Seq, skip DeadEnds) (list []LogSegment) {
 	followed := map[record.Pos]bool{}
 	for _, p := range slices.Backward(segments) {
 		if p.To.Seq > upto {
@@ -225,10 +226,10 @@ func tips(segments []LogSegment, above, upto record.Seq, skip abandoned) (list [
 }
 
 // inHistory returns the log segments whose last record is in the volume's history, newest mastership first.
-func (a *Archive) inHistory(ctx context.Context, h *Manifest, list []LogSegment, skip abandoned) (past []LogSegment, err error) {
+func (a *Archive) inHistory(ctx context.Context, h *Manifest, list []LogSegment, skip DeadEnds) (past []LogSegment, err error) {
 	epochs := map[record.Pos]record.Epoch{}
 	for _, p := range list {
-		recs, err := a.records(ctx, p)
+		recs, err := a.Records(ctx, p)
 		if IsDamage(err) {
 			continue
 		}
@@ -259,15 +260,15 @@ func (h *Manifest) newer(r *record.Record) bool {
 }
 
 // connects reports whether the store has all records in (from, to].
-func (a *Archive) connects(ctx context.Context, chains chains, from, to record.Pos) (bool, error) {
+func (a *Archive) connects(ctx context.Context, chains Chains, from, to record.Pos) (bool, error) {
 	if from == to {
 		return true, nil
 	}
-	chain := chains.to(to, from.Seq)
+	chain := chains.To(to, from.Seq)
 	if len(chain) == 0 || chain[0].From.Seq > from.Seq {
 		return false, nil
 	}
-	ok, err := a.passes(ctx, chain, from)
+	ok, err := a.Passes(ctx, chain, from)
 	if IsDamage(err) {
 		return false, nil
 	}
@@ -277,5 +278,29 @@ func (a *Archive) connects(ctx context.Context, chains chains, from, to record.P
 // IsDamage reports whether err concerns a single object rather than the store, so that another way through the
 // archive may avoid it.
 func IsDamage(err error) bool {
-	return errors.Is(err, ErrCorrupt) || errors.Is(err, ErrMissing) || errors.Is(err, ErrKey) || errors.Is(err, record.ErrCorrupt)
+	return errors.Is(err, objstore.ErrCorrupt) || errors.Is(err, objstore.ErrMissing) || errors.Is(err, ErrKey) || errors.Is(err, record.ErrCorrupt)
+}
+
+// IsUnreadable reports whether err concerns one object, so that the other volumes can still be read.
+func IsUnreadable(err error) bool { return IsDamage(err) || IsWithheld(err) }
+
+// IsWithheld reports whether err concerns an object that is intact, but has a newer format or is in cold storage.
+func IsWithheld(err error) bool {
+	return errors.Is(err, ErrVersion) || errors.Is(err, objstore.ErrCold)
+}
+
+// OnChain reports whether a base belongs to a timeline, that is, only records of the chain produced its content.
+func (a *Archive) OnChain(ctx context.Context, chain []LogSegment, timeline Timeline, b BaseName) (bool, error) {
+	if b.At.Seq > timeline.To.Seq {
+		return false, nil
+	}
+	if b.From == timeline.To.Pos { // the base needs no records, and all records may have been pruned
+		return b.From == b.At, nil
+	}
+	for _, at := range []record.Pos{b.From, b.At} {
+		if ok, err := a.Passes(ctx, chain, at); !ok || err != nil {
+			return false, err
+		}
+	}
+	return true, nil
 }

@@ -5,7 +5,9 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -13,8 +15,8 @@ import (
 // Goes to: base_reader.go, audits and pruning.
 
 const (
-	// packBytes bounds the data of a pack that is no whole chunk. A reader that wants one block fetches that much.
-	packBytes = 1 << 20
+	// PackBytes bounds the data of a pack that is no whole chunk. A reader that wants one block fetches that much.
+	PackBytes = 1 << 20
 	// A page of a layer's index is closed when it has pageRuns runs or pagePacks packs, which is about 20 KiB. A pack
 	// has at most about pageRuns runs too.
 	pageRuns  = 4096
@@ -23,9 +25,9 @@ const (
 	pageRefBytes = 16 + len(Sum{})
 )
 
-// layer is a set of extents with their content. In a base it covers the layers before it. Layers are immutable, and
+// Layer is a set of extents with their content. In a base it covers the layers before it. Layers are immutable, and
 // bases share them.
-type layer struct {
+type Layer struct {
 	// Number is the record number at which the layer was stored: the From of that base, or the number of its snapshot.
 	// The layer's blocks that a later base still shows have not changed between Number and that base.
 	Number record.Seq `json:"number"`
@@ -43,46 +45,46 @@ type layer struct {
 	Departure *Departure `json:"departure,omitempty"`
 }
 
-// sameContent reports whether two layers hold the same blocks. == would compare the addresses of their Departures.
-func sameContent(a, b layer) bool { return a.Directory == b.Directory }
+// SameContent reports whether two layers hold the same blocks. == would compare the addresses of their Departures.
+func SameContent(a, b Layer) bool { return a.Directory == b.Directory }
 
-// pack is a piece of a layer: some runs (extents of the volume), and the object that holds the content of those that
+// Pack is a piece of a layer: some runs (extents of the volume), and the object that holds the content of those that
 // are not zero, one after the other. The packs of a layer ascend and do not interleave.
-type pack struct {
-	sum   Sum       // names the object; zero if all runs are zeroes
-	bytes int64     // the length of the object's content
-	runs  []packRun // ascending; at least one
+type Pack struct {
+	Sum   Sum       // names the object; zero if all runs are zeroes
+	Bytes int64     // the length of the object's content
+	Runs  []PackRun // ascending; at least one
 }
 
-// packRun is an extent of the volume that a pack lists, either data or zeroes.
-type packRun struct {
+// PackRun is an extent of the volume that a pack lists, either data or zeroes.
+type PackRun struct {
 	record.Extent
-	zero bool
-	// at and pack are not stored. decodePacks sets them.
-	at   int32 // offset in the pack's object
-	pack *pack
+	Zero bool
+	// At and pack are not stored. decodePacks sets them.
+	At   int32 // offset in the pack's object
+	pack *Pack
 }
 
 // chunkPack returns the pack of a whole chunk, in a volume of size bytes.
-func chunkPack(c chunk, size int64) *pack {
-	x := chunkExtent(c.index, size)
-	p := &pack{sum: c.sum, bytes: x.Len()}
-	p.runs = []packRun{{Extent: x, pack: p}}
+func chunkPack(c Chunk, size int64) *Pack {
+	x := ChunkExtent(c.index, size)
+	p := &Pack{Sum: c.Sum, Bytes: x.Len()}
+	p.Runs = []PackRun{{Extent: x, pack: p}}
 	return p
 }
 
-func (p *pack) extent() record.Extent {
-	return record.Extent{Lo: p.runs[0].Lo, Hi: p.runs[len(p.runs)-1].Hi}
+func (p *Pack) extent() record.Extent {
+	return record.Extent{Lo: p.Runs[0].Lo, Hi: p.Runs[len(p.Runs)-1].Hi}
 }
 
 // appendPack appends the encoding of p to b, for an index page or a finished range.
-func appendPack(b []byte, p *pack) []byte {
-	b = append(b, p.sum[:]...)
-	b = binary.AppendUvarint(b, uint64(len(p.runs)))
+func appendPack(b []byte, p *Pack) []byte {
+	b = append(b, p.Sum[:]...)
+	b = binary.AppendUvarint(b, uint64(len(p.Runs)))
 	end := int64(0)
-	for _, r := range p.runs {
+	for _, r := range p.Runs {
 		length := uint64(r.Len()) << 1
-		if r.zero {
+		if r.Zero {
 			length |= 1
 		}
 		b = binary.AppendUvarint(b, uint64(r.Lo-end))
@@ -95,7 +97,7 @@ func appendPack(b []byte, p *pack) []byte {
 var errBadPack = errors.New("it lists an impossible extent")
 
 // decodePacks decodes the packs that appendPack has encoded, and checks that they ascend.
-func decodePacks(b []byte) (packs []*pack, err error) {
+func decodePacks(b []byte) (packs []*Pack, err error) {
 	number := func(limit int64) int64 {
 		n, used := binary.Uvarint(b)
 		if used <= 0 || n > uint64(limit) {
@@ -107,11 +109,11 @@ func decodePacks(b []byte) (packs []*pack, err error) {
 	}
 	last := int64(0) // the end of the previous run
 	for len(b) > len(Sum{}) {
-		p := &pack{sum: Sum(b)}
-		b = b[len(p.sum):]
-		p.runs = make([]packRun, number(2*pageRuns))
+		p := &Pack{Sum: Sum(b)}
+		b = b[len(p.Sum):]
+		p.Runs = make([]PackRun, number(2*pageRuns))
 		end := int64(0)
-		for i := range p.runs {
+		for i := range p.Runs {
 			lo := end + number(record.MaxSize)
 			length := number(2*record.MaxSize + 1)
 			end = lo + length>>1
@@ -119,12 +121,12 @@ func decodePacks(b []byte) (packs []*pack, err error) {
 				return nil, errBadPack
 			}
 			last = end
-			p.runs[i] = packRun{Extent: record.Extent{Lo: lo, Hi: end}, zero: length&1 != 0, at: int32(p.bytes), pack: p}
-			if !p.runs[i].zero {
-				p.bytes += end - lo
+			p.Runs[i] = PackRun{Extent: record.Extent{Lo: lo, Hi: end}, Zero: length&1 != 0, At: int32(p.Bytes), pack: p}
+			if !p.Runs[i].Zero {
+				p.Bytes += end - lo
 			}
 		}
-		if err != nil || len(p.runs) == 0 || p.bytes > ChunkBytes || (p.bytes == 0) != (p.sum == Sum{}) {
+		if err != nil || len(p.Runs) == 0 || p.Bytes > ChunkBytes || (p.Bytes == 0) != (p.Sum == Sum{}) {
 			return nil, errBadPack
 		}
 		packs = append(packs, p)
@@ -135,15 +137,15 @@ func decodePacks(b []byte) (packs []*pack, err error) {
 	return packs, nil
 }
 
-// pageRef is an entry of a layer's directory.
-type pageRef struct {
+// PageRef is an entry of a layer's directory.
+type PageRef struct {
 	record.Extent // from the start of the page's first run to the end of its last
 	sum           Sum
 	// chunks replaces the stored page for a base of version 1, which has no pages.
-	chunks []chunk
+	chunks []Chunk
 }
 
-func encodeDirectory(pages []pageRef) (b []byte) {
+func encodeDirectory(pages []PageRef) (b []byte) {
 	for _, p := range pages {
 		b = binary.LittleEndian.AppendUint64(b, uint64(p.Lo))
 		b = binary.LittleEndian.AppendUint64(b, uint64(p.Hi))
@@ -152,7 +154,7 @@ func encodeDirectory(pages []pageRef) (b []byte) {
 	return b
 }
 
-func decodeDirectory(b []byte) (pages []pageRef, err error) {
+func decodeDirectory(b []byte) (pages []PageRef, err error) {
 	last := int64(0)
 	for ; len(b) >= pageRefBytes; b = b[pageRefBytes:] {
 		x := record.Extent{Lo: int64(binary.LittleEndian.Uint64(b)), Hi: int64(binary.LittleEndian.Uint64(b[8:]))}
@@ -160,7 +162,7 @@ func decodeDirectory(b []byte) (pages []pageRef, err error) {
 			return nil, errBadPack
 		}
 		last = x.Hi
-		pages = append(pages, pageRef{Extent: x, sum: Sum(b[16:])})
+		pages = append(pages, PageRef{Extent: x, sum: Sum(b[16:])})
 	}
 	if len(b) > 0 {
 		return nil, errBadPack
@@ -187,36 +189,107 @@ func decodeSums(b []byte) ([]Sum, error) {
 	return sums, nil
 }
 
-// corruptChunk is the ErrCorrupt of an object in the chunks directory.
-type corruptChunk struct {
+// CorruptChunk is the ErrCorrupt of an object in the chunks directory.
+type CorruptChunk struct {
 	error
 	sum    Sum
-	marked bool // the damage was marked in the store, so later bases and restores avoid the object
+	Marked bool // the damage was marked in the store, so later bases and restores avoid the object
 }
 
-func (e corruptChunk) Unwrap() error { return e.error }
+func (e CorruptChunk) Unwrap() error { return e.error }
 
 // readLayerIndex reads and decodes a page, a directory or a list of objects. It marks a damaged one, so that no later base
 // relies on it.
 func readLayerIndex[T any](ctx context.Context, a *Archive, sum Sum, decode func([]byte) (T, error)) (v T, err error) {
-	b, err := a.chunk(ctx, sum, baseBytes)
-	if errors.Is(err, ErrCorrupt) {
+	b, err := a.Chunk(ctx, sum, BaseBytes)
+	if errors.Is(err, objstore.ErrCorrupt) {
 		return v, a.foundCorrupt(ctx, sum, err)
 	}
 	if err != nil {
 		return v, err
 	}
 	if v, err = decode(b); err != nil {
-		return v, fmt.Errorf("%s: %w: %w", a.chunkName(sum), ErrCorrupt, err)
+		return v, fmt.Errorf("%s: %w: %w", a.ChunkName(sum), objstore.ErrCorrupt, err)
 	}
 	return v, nil
 }
 
 // objectsOf lists all objects of a layer.
-func (a *Archive) objectsOf(ctx context.Context, l layer) ([]Sum, error) {
+func (a *Archive) objectsOf(ctx context.Context, l Layer) ([]Sum, error) {
 	sums, err := readLayerIndex(ctx, a, l.Objects, decodeSums)
 	if err != nil {
 		return nil, err
 	}
 	return append(sums, l.Objects), nil
+}
+
+// ChunksOfLayer lists the data objects of a layer, without the objects of its index. It returns nil if the index cannot
+// be read.
+func (a *Archive) ChunksOfLayer(ctx context.Context, l Layer) []Sum {
+	sums, err := a.objectsOf(ctx, l)
+	if err != nil {
+		return nil
+	}
+	pages, err := readLayerIndex(ctx, a, l.Directory, decodeDirectory)
+	if err != nil {
+		return nil
+	}
+	isIndex := map[Sum]bool{l.Objects: true, l.Directory: true}
+	for _, page := range pages {
+		isIndex[page.sum] = true
+	}
+	return slices.DeleteFunc(sums, func(sum Sum) bool { return isIndex[sum] })
+}
+
+// ObjectsToKeep is objectsOf, but reads the layer's pages if its list of objects is lost. Otherwise no chunk could be
+// deleted until the last base with that layer has expired.
+func (a *Archive) ObjectsToKeep(ctx context.Context, l Layer) ([]Sum, error) {
+	sums, err := a.objectsOf(ctx, l)
+	if !IsDamage(ColdAsLost(err)) {
+		return sums, err
+	}
+	r := &BaseReader{Archive: a}
+	pages, err := r.directory(ctx, l)
+	if err != nil {
+		return nil, err
+	}
+	sums = []Sum{l.Objects, l.Directory}
+	err = objstore.Prefetch(ctx, pages, r.page, func(ref PageRef, runs []PackRun) error {
+		sums = append(sums, ref.sum)
+		for _, x := range runs {
+			if !x.Zero && x.pack.Sum != sums[len(sums)-1] {
+				sums = append(sums, x.pack.Sum)
+			}
+		}
+		return nil
+	})
+	return sums, err
+}
+
+// NewObjectsOf returns the chunks of a base that are not in seen, and adds them to seen. It does not read a layer whose
+// list of objects is in seen.
+func (a *Archive) NewObjectsOf(ctx context.Context, name BaseName, seen map[Sum]bool) (fresh []Sum, err error) {
+	b, err := a.Base(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	var all []Sum
+	for _, c := range b.Chunks {
+		all = append(all, c.Sum)
+	}
+	layers := slices.DeleteFunc(b.Layers, func(l Layer) bool { return seen[l.Objects] })
+	err = objstore.Prefetch(ctx, layers, a.ObjectsToKeep, func(_ Layer, sums []Sum) error {
+		all = append(all, sums...)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	for _, sum := range all {
+		if !seen[sum] {
+			seen[sum] = true
+			fresh = append(fresh, sum)
+		}
+	}
+	return fresh, nil
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -13,32 +14,32 @@ import (
 
 // uploads stores the objects that a store lacks, several at a time.
 type uploads struct {
-	*requests
+	*objstore.Requests
 	a       *Archive
-	present *stored
+	present *StoredChunks
 }
 
 // put starts the upload of p unless the store has it, and returns its sum. It calls sealed once it is done with p.
 // reserve must precede it.
 func (u *uploads) put(ctx context.Context, p []byte, sealed func()) Sum {
-	sum := u.a.Key.sum(p)
+	sum := u.a.Key.Sum(p)
 	if u.present.has(sum) {
 		sealed()
 		return sum
 	}
 	again := u.present.isBad(sum)
-	u.start(func() error { return u.a.putChunk(ctx, sum, p, again, sealed) })
+	u.Start(func() error { return u.a.putChunk(ctx, sum, p, again, sealed) })
 	return sum
 }
 
-// putSums starts the upload of a page's checksums. Its failure does not fail the base, because a comparison can compute
+// PutSums starts the upload of a page's checksums. Its failure does not fail the base, because a comparison can compute
 // them from the packs.
 func (u *uploads) putSums(ctx context.Context, page Sum, list sumList) error {
-	if err := u.reserve(); err != nil {
+	if err := u.Reserve(); err != nil {
 		return err
 	}
-	u.start(func() error {
-		_ = u.a.putSums(ctx, page.String(), list)
+	u.Start(func() error {
+		_ = u.a.PutSums(ctx, page.String(), list)
 		return nil
 	})
 	return nil
@@ -51,7 +52,7 @@ type layerWriter struct {
 	extent    record.Extent
 	packs     int // the number of packs in page
 	runs      int // the number of runs in page
-	directory []pageRef
+	directory []PageRef
 	objects   []Sum
 
 	sums   sumList // the checksums of the blocks in page
@@ -59,16 +60,16 @@ type layerWriter struct {
 }
 
 // add appends a pack to the layer's index. The pack's object must be stored, or its upload started.
-func (w *layerWriter) add(ctx context.Context, p *pack) error {
+func (w *layerWriter) add(ctx context.Context, p *Pack) error {
 	if w.packs == 0 {
 		w.extent.Lo = p.extent().Lo
 	}
 	w.extent.Hi = p.extent().Hi
 	w.page = appendPack(w.page, p)
 	w.packs++
-	w.runs += len(p.runs)
-	if p.bytes > 0 {
-		w.objects = append(w.objects, p.sum)
+	w.runs += len(p.Runs)
+	if p.Bytes > 0 {
+		w.objects = append(w.objects, p.Sum)
 	}
 	if w.packs < pagePacks && w.runs < pageRuns {
 		return nil
@@ -84,15 +85,15 @@ func (w *layerWriter) closePage(ctx context.Context) error {
 	if err == nil && w.summed == w.runs {
 		err = w.up.putSums(ctx, sum, w.sums)
 	}
-	*w = layerWriter{up: w.up, directory: append(w.directory, pageRef{Extent: w.extent, sum: sum}), objects: append(w.objects, sum)}
+	*w = layerWriter{up: w.up, directory: append(w.directory, PageRef{Extent: w.extent, sum: sum}), objects: append(w.objects, sum)}
 	return err
 }
 
 func (w *layerWriter) putIndex(ctx context.Context, b []byte) (Sum, error) {
-	if len(b) > baseBytes {
+	if len(b) > BaseBytes {
 		return Sum{}, fmt.Errorf("the volume has too much data for an archive: %d objects", len(w.objects))
 	}
-	if err := w.up.reserve(); err != nil {
+	if err := w.up.Reserve(); err != nil {
 		return Sum{}, err
 	}
 	return w.up.put(ctx, b, func() {}), nil
@@ -100,7 +101,7 @@ func (w *layerWriter) putIndex(ctx context.Context, b []byte) (Sum, error) {
 
 // finish stores the rest of the layer's index, waits for all uploads, and returns below with l appended. It sets l's
 // Directory and Objects. It does not append an empty layer.
-func (w *layerWriter) finish(ctx context.Context, below []layer, l layer) (_ []layer, err error) {
+func (w *layerWriter) finish(ctx context.Context, below []Layer, l Layer) (_ []Layer, err error) {
 	if err := w.closePage(ctx); err != nil || len(w.directory) == 0 {
 		return below, err
 	}
@@ -113,5 +114,5 @@ func (w *layerWriter) finish(ctx context.Context, below []layer, l layer) (_ []l
 	if l.Objects, err = w.putIndex(ctx, encodeSums(w.objects)); err != nil {
 		return nil, err
 	}
-	return append(slices.Clip(below), l), w.up.wait()
+	return append(slices.Clip(below), l), w.up.Wait()
 }

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 )
 
 // Comes from: a server about to make a base or to prune. Does: excludes the other servers, because a base
@@ -20,14 +22,14 @@ import (
 // object, LOCK.released, beside it.
 
 const (
-	// lockFor is how long a lock lasts without renewal, in case its server has died.
-	lockFor = 3 * time.Minute
+	// LockFor is how long a lock lasts without renewal, in case its server has died.
+	LockFor = 3 * time.Minute
 	// lockLong applies to locks without a stated duration, which servers before 0.2.0 write and rarely renew.
 	lockLong = 30 * time.Minute
 	// lockEvery is the renewal interval. After lockLate without renewal, the holder must acquire the lock
 	// again.
 	lockEvery = 30 * time.Second
-	lockLate  = lockFor / 2
+	lockLate  = LockFor / 2
 	// lockPuts bounds the renewals under one name, because some stores allow only 10,000 versions of an
 	// object.
 	lockPuts = 1000
@@ -85,13 +87,13 @@ func acquireLock(ctx context.Context, l *Lock) (*Lock, error) {
 }
 
 func (l *Lock) take(ctx context.Context) error {
-	l.name = l.server + "." + hex16(rand.Uint64())
+	l.name = l.server + "." + Hex16(rand.Uint64())
 	l.puts = 0
 	if err := l.put(ctx); err != nil {
 		return err
 	}
 	times := map[string]time.Time{}
-	err := l.a.Store.List(ctx, l.a.dir(locksDir), "", func(o Object) error {
+	err := l.a.Store.List(ctx, l.a.Dir(objstore.LocksDir), "", func(o objstore.Object) error {
 		times[o.Name] = o.Time
 		return nil
 	})
@@ -121,7 +123,7 @@ func (l *Lock) take(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := deleteLeftovers(ctx, l.a.Store, l.a.dir(locksDir), ended...); err != nil {
+	if err := objstore.DeleteLeftovers(ctx, l.a.Store, l.a.Dir(objstore.LocksDir), ended...); err != nil {
 		return err
 	}
 	l.at = own
@@ -132,7 +134,7 @@ func (l *Lock) take(ctx context.Context) error {
 // takeOver releases a valid lock that l's server has left behind, unless deletions under that lock could harm l's holder.
 func (l *Lock) takeOver(ctx context.Context, name string) error {
 	left, err := l.a.readLock(ctx, name)
-	if err != nil && !isUnreadable(err) {
+	if err != nil && !IsUnreadable(err) {
 		return err
 	}
 	if left.Deletes && !l.deletes {
@@ -142,8 +144,8 @@ func (l *Lock) takeOver(ctx context.Context, name string) error {
 }
 
 func (a *Archive) readLock(ctx context.Context, name string) (l lockJSON, err error) {
-	name = join(a.dir(locksDir), name)
-	b, err := a.Store.Get(ctx, name, manifestBytes)
+	name = objstore.Join(a.Dir(objstore.LocksDir), name)
+	b, err := a.Store.Get(ctx, name, objstore.ManifestBytes)
 	if err == nil {
 		err = openJSON(a.Key, kindLock, name, b, &l)
 	}
@@ -153,11 +155,11 @@ func (a *Archive) readLock(ctx context.Context, name string) (l lockJSON, err er
 // lockIsValid reports whether a lock of the given age is valid. It reads the lock only if the age does not
 // decide.
 func (a *Archive) lockIsValid(ctx context.Context, name string, age time.Duration) (bool, error) {
-	if age < lockFor || age >= lockLong {
-		return age < lockFor, nil
+	if age < LockFor || age >= lockLong {
+		return age < LockFor, nil
 	}
 	l, err := a.readLock(ctx, name)
-	if errors.Is(err, ErrMissing) { // it was released meanwhile
+	if errors.Is(err, objstore.ErrMissing) { // it was released meanwhile
 		return false, nil
 	}
 	if IsDamage(err) || err == nil && l.Seconds == 0 {
@@ -166,11 +168,11 @@ func (a *Archive) lockIsValid(ctx context.Context, name string, age time.Duratio
 	return age < time.Duration(l.Seconds)*time.Second, err
 }
 
-func (l *Lock) path() string { return join(l.a.dir(locksDir), l.name) }
+func (l *Lock) path() string { return objstore.Join(l.a.Dir(objstore.LocksDir), l.name) }
 
 func (l *Lock) put(ctx context.Context) error {
 	began := time.Now()
-	b, err := l.a.sealJSON(kindLock, l.path(), lockJSON{l.server, int(lockFor.Seconds()), l.deletes})
+	b, err := l.a.sealJSON(kindLock, l.path(), lockJSON{l.server, int(LockFor.Seconds()), l.deletes})
 	if err == nil {
 		err = l.a.Store.Put(ctx, l.path(), b, false)
 	}
@@ -182,8 +184,8 @@ func (l *Lock) put(ctx context.Context) error {
 	return nil
 }
 
-// now estimates the store's current time.
-func (l *Lock) now() time.Time { return l.at.Add(time.Since(l.taken)) }
+// Now estimates the store's current time.
+func (l *Lock) Now() time.Time { return l.at.Add(time.Since(l.taken)) }
 
 // age returns the time since the last renewal. The wall clock counts too, because the monotonic clock stops while a
 // machine is suspended.
@@ -226,15 +228,15 @@ func (l *Lock) retake(ctx context.Context) error {
 
 func (l *Lock) rewrite(ctx context.Context) error {
 	err := l.put(ctx)
-	if IsRefusal(err) { // the keys may not replace the lock, so take one with a new name
+	if objstore.IsRefusal(err) { // the keys may not replace the lock, so take one with a new name
 		return l.take(ctx)
 	}
 	return err
 }
 
-// renewUntil renews the lock until ended is closed. It tolerates store errors, because the chunks are checked
+// RenewUntil renews the lock until ended is closed. It tolerates store errors, because the chunks are checked
 // again before the base is published.
-func (l *Lock) renewUntil(ctx context.Context, ended <-chan struct{}) error {
+func (l *Lock) RenewUntil(ctx context.Context, ended <-chan struct{}) error {
 	tick := time.NewTicker(lockEvery)
 	defer tick.Stop()
 	for {
@@ -270,8 +272,8 @@ func (l *Lock) Release(ctx context.Context) error {
 
 // release deletes one of the server's locks, or marks it as released if the keys may not delete.
 func (l *Lock) release(ctx context.Context, name string) error {
-	name = join(l.a.dir(locksDir), name)
-	if err := l.a.Store.Delete(ctx, name); !IsRefusal(err) {
+	name = objstore.Join(l.a.Dir(objstore.LocksDir), name)
+	if err := l.a.Store.Delete(ctx, name); !objstore.IsRefusal(err) {
 		return err
 	}
 	// Release 0.4.0 takes the marker for a lock, so the marker says that it lasts for one second.
@@ -280,7 +282,7 @@ func (l *Lock) release(ctx context.Context, name string) error {
 	if err == nil {
 		err = l.a.Store.Put(ctx, name, b, true)
 	}
-	if errors.Is(err, ErrExists) {
+	if errors.Is(err, objstore.ErrExists) {
 		return nil
 	}
 	return err

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 )
 
 // Comes from: everything that deletes backups. Does: deletes only while the lock is held, and no base has been stored since
@@ -12,21 +14,21 @@ import (
 // Acquiring a lapsed lock again is not enough, because a base from the meantime may reuse chunks that were garbage before.
 // A request that is already on its way cannot be recalled. If it removes such a chunk, the servers' audit finds the loss.
 
-// errOvertaken means that a list of garbage is outdated.
-var errOvertaken = errors.New("the deletion of old backups has stopped, because its lock expired during a pause, and a server stored a base (full backup) meanwhile; " +
+// ErrOvertaken means that a list of garbage is outdated.
+var ErrOvertaken = errors.New("the deletion of old backups has stopped, because its lock expired during a pause, and a server stored a base (full backup) meanwhile; " +
 	"the servers will check that base, or you can check it now with `blockrepl backup verify`")
 
-// beginPlanning forgets earlier lapses of the lock. Call it before listing the garbage.
-func (l *Lock) beginPlanning(ctx context.Context) error {
+// BeginPlanning forgets earlier lapses of the lock. Call it before listing the garbage.
+func (l *Lock) BeginPlanning(ctx context.Context) error {
 	err := l.Renew(ctx)
 	l.lapse = nil
 	l.stopped = err
 	return err
 }
 
-// announceDeletions notes in the stored lock that chunks are being deleted. If the lock is left behind, even its own server
+// AnnounceDeletions notes in the stored lock that chunks are being deleted. If the lock is left behind, even its own server
 // then waits until it expires.
-func (l *Lock) announceDeletions(ctx context.Context) error {
+func (l *Lock) AnnounceDeletions(ctx context.Context) error {
 	if l.deletes {
 		return nil
 	}
@@ -39,16 +41,16 @@ func (l *Lock) announceDeletions(ctx context.Context) error {
 	return l.rewrite(ctx)
 }
 
-// delete deletes an object of a backup, and renews the lock. Calls may be concurrent.
-func (l *Lock) delete(ctx context.Context, name string) error {
+// Delete deletes an object of a backup, and renews the lock. Calls may be concurrent.
+func (l *Lock) Delete(ctx context.Context, name string) error {
 	if err := l.mayDelete(ctx); err != nil {
 		return err
 	}
-	err := deleteBackup(ctx, l.a.Store, name)
+	err := objstore.DeleteBackup(ctx, l.a.Store, name)
 	if err == nil {
 		return l.mayDelete(ctx) // a deletion that has come too late is no success
 	}
-	if !final(err) {
+	if !objstore.IsFinal(err) {
 		l.inFlight.Store(true)
 	}
 	return err
@@ -67,9 +69,9 @@ func (l *Lock) mayDelete(ctx context.Context) error {
 func (l *Lock) renewForDeleting(ctx context.Context) error {
 	err := l.Renew(ctx)
 	if err == nil && l.lapse != nil {
-		err = l.a.Store.List(ctx, l.a.dir(basesDir), "", func(base Object) error {
+		err = l.a.Store.List(ctx, l.a.Dir(objstore.BasesDir), "", func(base objstore.Object) error {
 			if base.Time.After(*l.lapse) {
-				return errOvertaken
+				return ErrOvertaken
 			}
 			return nil
 		})
@@ -79,4 +81,10 @@ func (l *Lock) renewForDeleting(ctx context.Context) error {
 		return fmt.Errorf("the deletion of old backups has stopped, because renewing its lock took more than %v", lockLate)
 	}
 	return err
+}
+
+// TryDeleting returns ErrUndeletable if the keys may not delete the volume's bases. It deletes a name that no object
+// has.
+func (a *Archive) TryDeleting(ctx context.Context) error {
+	return objstore.DeleteBackup(ctx, a.Store, objstore.Join(a.Dir(objstore.BasesDir), "none"))
 }

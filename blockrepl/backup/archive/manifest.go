@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -8,7 +9,9 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -60,9 +63,9 @@ func (h *Manifest) InHistory(r *record.Record) bool {
 type Timeline struct {
 	From TimedPos `json:"from"`
 	To   TimedPos `json:"to"`
-	// hole is set if the stored manifest does not record the gap before this timeline, which means that the store lost
+	// Hole is set if the stored manifest does not record the gap before this timeline, which means that the store lost
 	// records.
-	hole bool
+	Hole bool `json:"-"`
 }
 
 // Contains reports whether base b lies on the timeline, as far as the positions in its name show.
@@ -84,7 +87,7 @@ type timedPosJSON struct {
 
 // MarshalJSON encodes the sum as 16 hexadecimal digits, because JSON numbers cannot hold 64 bits.
 func (p TimedPos) MarshalJSON() ([]byte, error) {
-	return json.Marshal(timedPosJSON{p.Seq, hex16(p.Sum), time.Unix(0, p.Time).UTC()})
+	return json.Marshal(timedPosJSON{p.Seq, Hex16(p.Sum), time.Unix(0, p.Time).UTC()})
 }
 
 // UnmarshalJSON implements json.Unmarshaler.
@@ -102,12 +105,11 @@ func (p *TimedPos) UnmarshalJSON(b []byte) error {
 }
 
 const (
-	manifestVersion = 1
+	// ManifestVersion is the version of the manifests that this release writes.
+	ManifestVersion = 1
 	// timelinesMax bounds the timelines of a manifest. Beyond it the oldest timeline is dropped and can no longer be
 	// restored.
 	timelinesMax = 1024
-	// manifestBytes bounds the size of a manifest.
-	manifestBytes = 4 << 20
 )
 
 // End returns the end of the newest timeline.
@@ -134,25 +136,23 @@ func (h *Manifest) clone() *Manifest {
 
 // Archive is the archive of one volume. It is safe for concurrent use.
 type Archive struct {
-	Store  Store
+	Store  objstore.Store
 	Key    Key
 	Volume record.VolumeID
 	Gate   *pacer.Gate // paces the copying of bases; may be nil
 
-	decoding *pacer.Gate // paces the verifying and decoding of objects; may be nil
+	Decoding *pacer.Gate // paces the verifying and decoding of objects; may be nil
 	near     *nearMoment // set by Near
 }
 
-const (
-	manifestsDir = "heads"
-	volumesDir   = "volumes"
-)
-
-func (a *Archive) manifestName() string { return join(manifestsDir, a.Volume.String()) }
+// ManifestName returns the name of the volume's manifest.
+func (a *Archive) ManifestName() string {
+	return objstore.Join(objstore.ManifestsDir, a.Volume.String())
+}
 
 // Manifest reads the volume's manifest. It returns ErrMissing if there is none.
 func (a *Archive) Manifest(ctx context.Context) (*Manifest, error) {
-	b, err := a.Store.Get(ctx, a.manifestName(), manifestBytes+1024)
+	b, err := a.Store.Get(ctx, a.ManifestName(), objstore.ManifestBytes+1024)
 	if err != nil {
 		return nil, err
 	}
@@ -161,32 +161,32 @@ func (a *Archive) Manifest(ctx context.Context) (*Manifest, error) {
 
 func (a *Archive) openManifest(b []byte) (*Manifest, error) {
 	h := new(Manifest)
-	name := a.manifestName()
+	name := a.ManifestName()
 	if err := openJSON(a.Key, kindManifest, name, b, h); err != nil {
 		return nil, err
 	}
-	if h.Version != manifestVersion || len(h.Timelines) == 0 || h.Volume != a.Volume {
-		return nil, fmt.Errorf("%s: %w: version %d, volume %s, %d lines", name, ErrCorrupt, h.Version, h.Volume, len(h.Timelines))
+	if h.Version != ManifestVersion || len(h.Timelines) == 0 || h.Volume != a.Volume {
+		return nil, fmt.Errorf("%s: %w: version %d, volume %s, %d lines", name, objstore.ErrCorrupt, h.Version, h.Volume, len(h.Timelines))
 	}
 	return h, nil
 }
 
 func openJSON(k Key, is kind, name string, b []byte, into any) error {
-	content, err := k.open(is, name, b, manifestBytes)
+	content, err := k.open(is, name, b, objstore.ManifestBytes)
 	if err != nil {
 		return err
 	}
 	if err := decodeJSON(content, into); err != nil {
-		return fmt.Errorf("%s: %w: %w", name, ErrCorrupt, err)
+		return fmt.Errorf("%s: %w: %w", name, objstore.ErrCorrupt, err)
 	}
 	return nil
 }
 
-// sealManifest encodes h as an object.
-func (a *Archive) sealManifest(h *Manifest) ([]byte, error) {
-	h.Version = manifestVersion
+// SealManifest encodes h as an object.
+func (a *Archive) SealManifest(h *Manifest) ([]byte, error) {
+	h.Version = ManifestVersion
 	h.Volume = a.Volume
-	return a.sealJSON(kindManifest, a.manifestName(), h)
+	return a.sealJSON(kindManifest, a.ManifestName(), h)
 }
 
 func (a *Archive) sealJSON(is kind, name string, what any) ([]byte, error) {
@@ -197,12 +197,68 @@ func (a *Archive) sealJSON(is kind, name string, what any) ([]byte, error) {
 	return a.Key.seal(is, name, record.CodecNone, b, len(b)), nil
 }
 
-// dir returns the path of one of the volume's directories.
-func (a *Archive) dir(what string) string { return join(volumesDir, a.Volume.String(), what) }
+// Dir returns the path of one of the volume's directories.
+func (a *Archive) Dir(what string) string {
+	return objstore.Join(objstore.VolumesDir, a.Volume.String(), what)
+}
 
-const (
-	segmentsDir = "records"
-	basesDir    = "bases"
-	chunksDir   = "chunks"
-	locksDir    = "locks"
-)
+// manifestFillsMax bounds Manifest.Fills. Beyond it the oldest fill is dropped, so the list of backups shows its
+// states as restorable, although a restore still refuses them.
+const manifestFillsMax = 1024
+
+// noteFills replaces the newest fills in the manifest by known, the fills that this server knows of. It keeps the older
+// ones as far as the archive reaches back.
+func (h *Manifest) noteFills(known []writers.Span) {
+	older := slices.DeleteFunc(slices.Clone(h.Fills), func(s writers.Span) bool {
+		return s.Ended == 0 || len(known) > 0 && s.Ended > known[0].Began
+	})
+	all := slices.DeleteFunc(append(older, known...), func(s writers.Span) bool { return s.Ended != 0 && s.Ended <= h.Timelines[0].From.Seq })
+	h.Fills = all[max(0, len(all)-manifestFillsMax):]
+}
+
+func hides(fills []writers.Span, seq record.Seq) bool {
+	return slices.ContainsFunc(fills, func(s writers.Span) bool { return s.Hides(seq) })
+}
+
+// Abandoned reports whether the record with this epoch and number has dropped out of the volume's history, because a
+// later epoch began at or before that number.
+func (h *Manifest) Abandoned(epoch record.Epoch, seq record.Seq) bool {
+	return !epoch.IsZero() && slices.ContainsFunc(h.Epochs, func(e Epoch) bool { return epoch.Less(e.Epoch) && e.First <= seq })
+}
+
+// EpochAt returns the epoch of a record as far as h knows it, or zero.
+func (h *Manifest) EpochAt(seq record.Seq) (epoch record.Epoch) {
+	for _, e := range h.Epochs {
+		if e.First <= seq {
+			epoch = e.Epoch
+		}
+	}
+	return epoch
+}
+
+// LowestStart returns the lowest From of the bases. None of them needs a record up to that number. bases must not be
+// empty.
+func LowestStart(bases []BaseName) record.Seq {
+	return slices.MinFunc(bases, func(a, b BaseName) int { return cmp.Compare(a.From.Seq, b.From.Seq) }).From.Seq
+}
+
+// Forget drops the timelines that end before all bases.
+func (h *Manifest) Forget(bases []BaseName) {
+	if len(bases) == 0 {
+		return
+	}
+	low := LowestStart(bases)
+	last := len(h.Timelines) - 1
+	h.Timelines = append(slices.DeleteFunc(slices.Clone(h.Timelines[:last]), func(l Timeline) bool { return l.To.Seq <= low }), h.Timelines[last])
+}
+
+// WithLongRetries returns the archive with retries for objstore.WorkPatience, unless it comes from Near.
+func (a *Archive) WithLongRetries() *Archive {
+	if a.near != nil { // no long retries, because a client is waiting
+		return a
+	}
+	return &Archive{Store: objstore.WithRetries(a.Store, objstore.WorkPatience, nil), Key: a.Key, Volume: a.Volume, Gate: a.Gate}
+}
+
+// FormatMoment formats a time, in nanoseconds since 1970, for a message.
+func FormatMoment(ns int64) string { return client.FormatTime(time.Unix(0, ns)) }

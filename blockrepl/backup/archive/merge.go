@@ -6,6 +6,7 @@ import (
 	"iter"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -29,12 +30,12 @@ const (
 
 // copyPlan says which blocks a new base reads from the volume, and what it inherits from an earlier base.
 type copyPlan struct {
-	changed   *blockSet // the blocks to read; nil for all
-	below     []layer   // the layers inherited from the parent base
+	changed   *BlockSet // the blocks to read; nil for all
+	below     []Layer   // the layers inherited from the parent base
 	inherited int64     // a lower bound of the data in below that stays visible, in bytes
 
 	version1 bool
-	chunks   []chunk // inherited by a base of version 1
+	chunks   []Chunk // inherited by a base of version 1
 }
 
 // extents yields what has to be read of a volume of size bytes.
@@ -42,7 +43,7 @@ func (p *copyPlan) extents(size int64) iter.Seq[record.Extent] {
 	if p.changed == nil {
 		return slices.Values([]record.Extent{{Hi: size}})
 	}
-	return p.changed.extents()
+	return p.changed.Extents()
 }
 
 // isResumable reports whether the base (full backup) can save its progress for a later attempt. A base of version 1
@@ -53,7 +54,7 @@ func (p *copyPlan) isResumable() bool { return !p.version1 || p.changed == nil }
 // layers must be merged into the new one. It merges as many as give the fewest bytes to store per square of the number
 // of layers removed. If all layers have equal size, a block is then merged once in the first 500 bases, and a large
 // layer is not stored again and again along with small ones.
-func layersToKeep(layers []layer, bytes int64) int {
+func layersToKeep(layers []Layer, bytes int64) int {
 	if len(layers) < layersMax {
 		return len(layers)
 	}
@@ -72,7 +73,7 @@ func layersToKeep(layers []layer, bytes int64) int {
 
 // isCheap reports whether restoring the layers and a new one of size bytes reads at most percent of data, the bytes of
 // data in the volume.
-func isCheap(layers []layer, bytes, data, percent int64) bool {
+func isCheap(layers []Layer, bytes, data, percent int64) bool {
 	for _, l := range layers {
 		bytes += l.Cost
 	}
@@ -95,7 +96,7 @@ func (k *chunker) makePlan(ctx context.Context) (plan copyPlan, err error) {
 	case k.o.Version1:
 		return k.planChunks(p), nil
 	default:
-		var layers []layer
+		var layers []Layer
 		if layers, err = k.convert(ctx, p); err == nil {
 			plan, err = k.planLayers(ctx, p, layers)
 		}
@@ -109,15 +110,15 @@ func (k *chunker) makePlan(ctx context.Context) (plan copyPlan, err error) {
 // toleratesDamage reports whether err is only a damaged or missing object, which the new base can do without. It marks a
 // corrupt chunk, so that the new base uploads it again if it has the same content.
 func (k *chunker) toleratesDamage(err error) bool {
-	if e, ok := errors.AsType[corruptChunk](err); ok {
+	if e, ok := errors.AsType[CorruptChunk](err); ok {
 		k.o.present.spoil(e.sum)
 	}
-	return IsDamage(coldAsLost(err))
+	return IsDamage(ColdAsLost(err))
 }
 
 // planLayers plans a base on top of the parent's layers.
-func (k *chunker) planLayers(ctx context.Context, p *parent, layers []layer) (copyPlan, error) {
-	written, span, err := k.measure(ctx, p.changed.extents())
+func (k *chunker) planLayers(ctx context.Context, p *parent, layers []Layer) (copyPlan, error) {
+	written, span, err := k.measure(ctx, p.changed.Extents())
 	if err != nil {
 		return copyPlan{}, err
 	}
@@ -141,7 +142,7 @@ func (k *chunker) planLayers(ctx context.Context, p *parent, layers []layer) (co
 				return copyPlan{}, err
 			}
 			layers = layers[:keep]
-			if written, _, err = k.measure(ctx, p.changed.extents()); err != nil {
+			if written, _, err = k.measure(ctx, p.changed.Extents()); err != nil {
 				return copyPlan{}, err
 			}
 		}
@@ -181,16 +182,16 @@ func (k *chunker) measure(ctx context.Context, extents iter.Seq[record.Extent]) 
 
 // addExtents adds the extents of some of the parent's layers to p.changed, so that the new base reads them from the
 // volume again.
-func (k *chunker) addExtents(ctx context.Context, p *parent, layers []layer) error {
-	r := k.a.openBase(p.Base)
+func (k *chunker) addExtents(ctx context.Context, p *parent, layers []Layer) error {
+	r := k.a.OpenBase(p.Base)
 	for _, l := range layers {
 		pages, err := r.directory(ctx, l)
 		if err != nil {
 			return err
 		}
-		err = prefetch(ctx, pages, r.page, func(_ pageRef, runs []packRun) error {
+		err = objstore.Prefetch(ctx, pages, r.page, func(_ PageRef, runs []PackRun) error {
 			for _, x := range runs {
-				p.changed.add(x.Extent)
+				p.changed.Add(x.Extent)
 			}
 			return nil
 		})
@@ -203,23 +204,23 @@ func (k *chunker) addExtents(ctx context.Context, p *parent, layers []layer) err
 
 // convert builds a layer from the chunks of a parent base of version 1, without reading them. A chunk that the store
 // has lost counts as changed.
-func (k *chunker) convert(ctx context.Context, p *parent) ([]layer, error) {
+func (k *chunker) convert(ctx context.Context, p *parent) ([]Layer, error) {
 	w := layerWriter{up: k.up}
-	l := layer{Number: p.number}
-	for _, c := range p.chunks {
+	l := Layer{Number: p.number}
+	for _, c := range p.Chunks {
 		whole := chunkPack(c, p.Size)
-		if !k.o.present.has(c.sum) {
-			p.changed.add(whole.extent())
+		if !k.o.present.has(c.Sum) {
+			p.changed.Add(whole.extent())
 			continue
 		}
-		l.Data += whole.bytes
+		l.Data += whole.Bytes
 		if err := w.add(ctx, whole); err != nil {
 			return nil, err
 		}
 	}
 	slices.SortFunc(w.objects, compareSums)
-	err := k.a.Store.List(ctx, k.a.dir(chunksDir), "", func(o Object) error {
-		if sum, ok := parseSum(o.Name); ok && contains(w.objects, sum) {
+	err := k.a.Store.List(ctx, k.a.Dir(objstore.ChunksDir), "", func(o objstore.Object) error {
+		if sum, ok := ParseSum(o.Name); ok && contains(w.objects, sum) {
 			l.Cost += o.Bytes
 		}
 		return nil
@@ -232,21 +233,21 @@ func (k *chunker) convert(ctx context.Context, p *parent) ([]layer, error) {
 
 // planChunks plans a base of version 1, which inherits the unchanged chunks of a parent of that version.
 func (k *chunker) planChunks(p *parent) copyPlan {
-	plan := copyPlan{version1: true, changed: newBlockSet(k.size)}
+	plan := copyPlan{version1: true, changed: NewBlockSet(k.size)}
 	touched := map[int64]bool{}
 	touch := func(index int64) {
 		if !touched[index] {
 			touched[index] = true
-			plan.changed.add(chunkExtent(index, k.size))
+			plan.changed.Add(ChunkExtent(index, k.size))
 		}
 	}
-	for x := range p.changed.extents() {
+	for x := range p.changed.Extents() {
 		for index := x.Lo / ChunkBytes; index*ChunkBytes < x.Hi; index++ {
 			touch(index)
 		}
 	}
-	for _, c := range p.chunks {
-		if !k.o.present.has(c.sum) || chunkExtent(c.index, p.Size) != chunkExtent(c.index, k.size) {
+	for _, c := range p.Chunks {
+		if !k.o.present.has(c.Sum) || ChunkExtent(c.index, p.Size) != ChunkExtent(c.index, k.size) {
 			touch(c.index)
 		}
 		if !touched[c.index] {

@@ -3,6 +3,7 @@ package archive
 import (
 	"encoding/hex"
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 
@@ -19,7 +20,7 @@ func (s Sum) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (s *Sum) UnmarshalText(text []byte) error {
-	sum, ok := parseSum(string(text))
+	sum, ok := ParseSum(string(text))
 	if !ok {
 		return fmt.Errorf("%.80q is no sum", text)
 	}
@@ -33,12 +34,14 @@ type LogSegment struct {
 	Time     int64 // the time of the last record, in Unix nanoseconds
 }
 
-func (p LogSegment) name() string {
-	return posName(p.To) + "-" + posName(p.From) + "-" + hex16(uint64(p.Time))
+// ObjectName returns the segment's name within its directory.
+func (p LogSegment) ObjectName() string {
+	return posName(p.To) + "-" + posName(p.From) + "-" + Hex16(uint64(p.Time))
 }
 
-func parseSegment(name string) (p LogSegment, ok bool) {
-	n, ok := parseHex(name, 5)
+// ParseSegment is the inverse of LogSegment.ObjectName.
+func ParseSegment(name string) (p LogSegment, ok bool) {
+	n, ok := ParseHex(name, 5)
 	if !ok {
 		return p, false
 	}
@@ -53,12 +56,14 @@ type BaseName struct {
 	Time     int64 // the time of record At, in Unix nanoseconds
 }
 
-func (b BaseName) name() string {
-	return posName(b.At) + "-" + posName(b.From) + "-" + hex16(uint64(b.Time))
+// ObjectName returns the base's name within its directory.
+func (b BaseName) ObjectName() string {
+	return posName(b.At) + "-" + posName(b.From) + "-" + Hex16(uint64(b.Time))
 }
 
-func parseBase(name string) (b BaseName, ok bool) {
-	n, ok := parseHex(name, 5)
+// ParseBase is the inverse of BaseName.ObjectName.
+func ParseBase(name string) (b BaseName, ok bool) {
+	n, ok := ParseHex(name, 5)
 	if !ok {
 		return b, false
 	}
@@ -66,13 +71,14 @@ func parseBase(name string) (b BaseName, ok bool) {
 	return b, b.From.Seq <= b.At.Seq
 }
 
-func hex16(n uint64) string { return fmt.Sprintf("%016x", n) }
+// Hex16 formats a number as it stands in the names of objects.
+func Hex16(n uint64) string { return fmt.Sprintf("%016x", n) }
 
-func posName(p record.Pos) string { return hex16(uint64(p.Seq)) + "-" + hex16(p.Sum) }
+func posName(p record.Pos) string { return Hex16(uint64(p.Seq)) + "-" + Hex16(p.Sum) }
 
-// parseHex parses count dash-separated numbers. It returns false for any other name, such as that of a stray
+// ParseHex parses count dash-separated numbers. It returns false for any other name, such as that of a stray
 // file.
-func parseHex(name string, count int) (list []uint64, ok bool) {
+func ParseHex(name string, count int) (list []uint64, ok bool) {
 	words := strings.Split(name, "-")
 	if len(words) != count {
 		return nil, false
@@ -87,10 +93,24 @@ func parseHex(name string, count int) (list []uint64, ok bool) {
 	return list, true
 }
 
-func parseSum(name string) (s Sum, ok bool) {
+// ParseSum parses the name of a chunk within its directory.
+func ParseSum(name string) (s Sum, ok bool) {
 	b, err := hex.DecodeString(name)
 	if err != nil || len(b) != len(s) {
 		return s, false
 	}
 	return Sum(b), true
 }
+
+// SnapshotNumber returns the record number of the snapshot whose own base has the name b.
+func (b BaseName) SnapshotNumber() record.Seq { return record.Seq(b.At.Sum) }
+
+// BaseName returns the name of the snapshot's own base, which is stored among the volume's other bases. The name has
+// the highest possible record number and time, so that release 0.3.0 never restores from the base, and prunes neither
+// it nor its chunks.
+func (s Snapshot) BaseName() BaseName {
+	return BaseName{At: record.Pos{Seq: math.MaxUint64, Sum: uint64(s.Number)}, From: record.Pos{Seq: math.MaxUint64 - 1, Sum: uint64(s.Time.UnixNano())}, Time: math.MaxInt64}
+}
+
+// OfSnapshot reports whether b is the base of a named snapshot.
+func (b BaseName) OfSnapshot() bool { return b.At.Seq == math.MaxUint64 }

@@ -23,7 +23,7 @@ type nearMoment struct {
 	time   time.Time  // the time to restore, or zero; if both are zero, the newest state is meant
 
 	mu         sync.Mutex      // guards remembered
-	remembered []loadedSegment // the newest last
+	remembered []LoadedSegment // the newest last
 }
 
 // Near returns an Archive that plans the restore of a single moment with few and short listings. The moment is the
@@ -36,11 +36,6 @@ func (a *Archive) Near(number record.Seq, at time.Time) *Archive {
 	near.near = &nearMoment{number: number, time: at}
 	return &near
 }
-
-// IsSure reports whether a plan made through Near ends where the usual plan would. It may not if release 0.4.0 stored
-// the base, because only the records before such a base show whether it lies in the middle of a fill, such as a
-// rollback.
-func (p *Plan) IsSure() bool { return p.Base.Consistent || len(p.Manifest.Timelines) == 0 }
 
 // precedes reports whether a base lies at or before the moment.
 func (m *nearMoment) precedes(b BaseName) bool {
@@ -97,7 +92,7 @@ func (a *Archive) listNear(ctx context.Context, inv *Inventory) (bool, error) {
 	if last < 0 {
 		return false, nil
 	}
-	recs, err := a.records(ctx, inv.Segments[last])
+	recs, err := a.Records(ctx, inv.Segments[last])
 	if err != nil || !inv.Manifest.InHistory(recs[len(recs)-1]) {
 		return false, err
 	}
@@ -116,7 +111,7 @@ func (m *nearMoment) records(ctx context.Context, p LogSegment, read func(contex
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.remembered = append(m.remembered, loadedSegment{p, recs})
+	m.remembered = append(m.remembered, LoadedSegment{p, recs})
 	if len(m.remembered) > rememberedMax {
 		m.remembered = slices.Delete(m.remembered, 0, 1)
 	}
@@ -128,7 +123,7 @@ func (m *nearMoment) recall(p LogSegment) []*record.Record {
 	defer m.mu.Unlock()
 	for _, r := range m.remembered {
 		if r.LogSegment == p {
-			return r.recs
+			return r.Records
 		}
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -22,7 +23,6 @@ type newVolumes struct {
 }
 
 const (
-	newVolumesDir     = "arrivals"
 	newVolumesVersion = 1
 	// newVolumesPeriod is the period that one list of new volumes covers. If the store's listings lag by more than
 	// that, readers may miss a volume.
@@ -33,12 +33,12 @@ const (
 )
 
 func newVolumesName(at time.Time) string {
-	return join(newVolumesDir, hex16(uint64(at.Truncate(newVolumesPeriod).Unix())))
+	return objstore.Join(objstore.NewVolumesDir, Hex16(uint64(at.Truncate(newVolumesPeriod).Unix())))
 }
 
 // loadNewVolumes reads a list of new volumes and the store's version tag for it. It returns the tag even if the object
 // is damaged, so that the object can be replaced.
-func loadNewVolumes(ctx context.Context, s Store, name string) (list []record.VolumeID, tag string, err error) {
+func loadNewVolumes(ctx context.Context, s objstore.Store, name string) (list []record.VolumeID, tag string, err error) {
 	var day newVolumes
 	b, tag, err := coldAsCorrupt{s}.Load(ctx, name, newVolumesBytes)
 	if err == nil {
@@ -48,11 +48,11 @@ func loadNewVolumes(ctx context.Context, s Store, name string) (list []record.Vo
 }
 
 // Announce adds volumes to the day's list of new volumes. It must precede their first description.
-func Announce(ctx context.Context, s Store, now time.Time, volumes []record.VolumeID) error {
+func Announce(ctx context.Context, s objstore.Store, now time.Time, volumes []record.VolumeID) error {
 	name := newVolumesName(now)
 	for range manifestTries {
 		list, tag, err := loadNewVolumes(ctx, s, name)
-		oversized := errors.Is(err, ErrCorrupt) && tag == "" // the object is too large to be read, so Swap cannot replace it
+		oversized := errors.Is(err, objstore.ErrCorrupt) && tag == "" // the object is too large to be read, so Swap cannot replace it
 		if err != nil && !IsDamage(err) {
 			return err
 		}
@@ -69,16 +69,16 @@ func Announce(ctx context.Context, s Store, now time.Time, volumes []record.Volu
 		default:
 			_, err = s.Swap(ctx, name, object, tag)
 		}
-		if !errors.Is(err, ErrExists) {
+		if !errors.Is(err, objstore.ErrExists) {
 			return err
 		}
 	}
 	return fmt.Errorf("store %s: other servers keep replacing it", name)
 }
 
-// unlisted returns the UUIDs of the recently announced volumes that have a description, but are not in listed. It takes
+// UnlistedVolumes returns the UUIDs of the recently announced volumes that have a description, but are not in listed. It takes
 // three reads, and one for each announced volume that listed lacks.
-func unlisted(ctx context.Context, s Store, now time.Time, listed map[string]bool) (hidden []string, _ error) {
+func UnlistedVolumes(ctx context.Context, s objstore.Store, now time.Time, listed map[string]bool) (hidden []string, _ error) {
 	for _, days := range []time.Duration{-1, 0, 1} { // the writer's clock may be ahead
 		list, _, err := loadNewVolumes(ctx, s, newVolumesName(now.Add(days*newVolumesPeriod)))
 		if err != nil && !IsDamage(err) { // ignore a damaged list, because the listings show its volumes sooner or later
@@ -88,8 +88,8 @@ func unlisted(ctx context.Context, s Store, now time.Time, listed map[string]boo
 			if listed[id.String()] {
 				continue
 			}
-			switch _, err := s.Get(ctx, join(descriptionsDir, id.String()), descriptionBytes+1024); {
-			case errors.Is(err, ErrMissing): // the description is not stored yet, or was deleted
+			switch _, err := s.Get(ctx, objstore.Join(objstore.DescriptionsDir, id.String()), descriptionBytes+1024); {
+			case errors.Is(err, objstore.ErrMissing): // the description is not stored yet, or was deleted
 			case err == nil, IsDamage(err):
 				hidden = append(hidden, id.String())
 			default:

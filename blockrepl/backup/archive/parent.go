@@ -20,7 +20,7 @@ const parentsMax = 4
 type parent struct {
 	*Base
 	number  record.Seq // the record number of the base: its From, or the number of its snapshot
-	changed *blockSet
+	changed *BlockSet
 }
 
 // Changes calls visit for each extent in which two states of a volume may differ. If it cannot name them all, it
@@ -29,8 +29,8 @@ type Changes func(ctx context.Context, visit func(record.Extent)) (known bool)
 
 // parentBy returns b as the parent for a volume of size bytes, or nil if changes cannot say how the two differ.
 func parentBy(ctx context.Context, b *Base, number record.Seq, size int64, changes Changes) *parent {
-	p := &parent{b, number, newBlockSet(size)}
-	if changes == nil || !changes(ctx, p.changed.add) {
+	p := &parent{b, number, NewBlockSet(size)}
+	if changes == nil || !changes(ctx, p.changed.Add) {
 		return nil
 	}
 	return p
@@ -39,7 +39,7 @@ func parentBy(ctx context.Context, b *Base, number record.Seq, size int64, chang
 // candidate reads a base that may become the parent for a volume of size bytes. It returns nil if the base is of no use.
 func (a *Archive) candidate(ctx context.Context, name BaseName, size int64) (*Base, error) {
 	b, err := a.Base(ctx, name)
-	if IsDamage(coldAsLost(err)) || err == nil && b.Size > size {
+	if IsDamage(ColdAsLost(err)) || err == nil && b.Size > size {
 		return nil, nil
 	}
 	return b, err
@@ -79,30 +79,30 @@ func (c *Copy) findParent(ctx context.Context, size int64) (*parent, error) {
 // upto. It reads the chain of log segments that leads to end, and returns nil unless b lies on that chain and the store
 // has all those records. epoch is the epoch of record upto.
 func (a *Archive) parentByRecords(ctx context.Context, b *Base, size int64, end record.Pos, upto record.Seq) (p *parent, epoch record.Epoch, err error) {
-	segments, err := a.segments(ctx, b.From.Seq)
+	segments, err := a.Segments(ctx, b.From.Seq)
 	if err != nil {
 		return nil, epoch, err
 	}
-	chain := index(segments).to(end, b.From.Seq)
-	ok, err := a.onChain(ctx, chain, Timeline{To: TimedPos{Pos: end}}, b.BaseName)
+	chain := NewChains(segments).To(end, b.From.Seq)
+	ok, err := a.OnChain(ctx, chain, Timeline{To: TimedPos{Pos: end}}, b.BaseName)
 	if ok {
-		p = &parent{b, b.From.Seq, newBlockSet(size)}
+		p = &parent{b, b.From.Seq, NewBlockSet(size)}
 		epoch = b.Epoch
 		chain = slices.DeleteFunc(chain, func(segment LogSegment) bool { return segment.From.Seq >= upto })
-		err = prefetchSegments(ctx, a, chain, a.records, func(_ LogSegment, recs []*record.Record) error {
+		err = PrefetchSegments(ctx, a, chain, a.Records, func(_ LogSegment, recs []*record.Record) error {
 			for _, r := range recs {
 				if r.Seq <= b.From.Seq || r.Seq > upto {
 					continue
 				}
 				epoch = r.Epoch
 				if r.Kind.ChangesImage() {
-					p.changed.add(r.Extent())
+					p.changed.Add(r.Extent())
 				}
 			}
 			return nil
 		})
 	}
-	if IsDamage(coldAsLost(err)) {
+	if IsDamage(ColdAsLost(err)) {
 		return nil, epoch, nil
 	}
 	return p, epoch, err
@@ -127,7 +127,7 @@ func (c *SnapshotCopy) findParent(ctx context.Context, a *Archive, size int64) (
 		break
 	}
 	if c.Earlier != nil && c.Earlier.Number >= c.History.lastBreak {
-		b, err := a.candidate(ctx, c.Earlier.baseName(), size)
+		b, err := a.candidate(ctx, c.Earlier.BaseName(), size)
 		if err != nil {
 			return nil, err
 		}
@@ -213,12 +213,12 @@ func (h *History) hasRecord(ctx context.Context, a *Archive, at record.Pos) (boo
 	if len(h.archivedTimelines) == 0 {
 		return false, nil
 	}
-	segments, err := a.segments(ctx, at.Seq)
+	segments, err := a.Segments(ctx, at.Seq)
 	if err != nil {
 		return false, err
 	}
 	end := h.archivedTimelines[len(h.archivedTimelines)-1].To
-	return a.descends(ctx, index(segments).to(end.Pos, at.Seq), at, h.abandoned)
+	return a.descends(ctx, NewChains(segments).To(end.Pos, at.Seq), at, h.abandoned)
 }
 
 func (h *History) epochAt(seq record.Seq) record.Epoch {

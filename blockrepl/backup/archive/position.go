@@ -13,7 +13,7 @@ import (
 )
 
 // Comes from: a base or a standby that wants to build on an earlier state. Does: says whether the volume's history
-// leads from that state to the present (rules E1 and E2). Goes to: parent.go, patch.go and the status.
+// leads from that state to the present (rules E1 and E2). Goes to: parent.go, restore/patch.go and the status.
 
 // ErrBreak is the ErrTrimmed for the record with which the operator has accepted a changed or older image. That record
 // is never archived. So the archive has a gap there, and no reader of any release applies the later records to the
@@ -41,7 +41,8 @@ func (b *Base) position() epochs.Position {
 	return epochs.Position{Pos: b.At, Epoch: b.Epoch, EpochSum: b.EpochSum}
 }
 
-func (d *Departure) position() epochs.Position {
+// Position returns the state of the source from which the layer departs.
+func (d *Departure) Position() epochs.Position {
 	return epochs.Position{Pos: record.Pos{Seq: d.Number, Sum: d.Sum}, Epoch: d.Epoch, EpochSum: d.EpochSum}
 }
 
@@ -73,7 +74,7 @@ func (u *Uploader) Agrees() bool {
 func (a *Archive) EndsOutside(ctx context.Context, j Journal) (bool, error) {
 	h, err := a.Manifest(ctx)
 	if err != nil {
-		return false, fmt.Errorf("read the volume's manifest: %w", coldAsLost(err))
+		return false, fmt.Errorf("read the volume's manifest: %w", ColdAsLost(err))
 	}
 	u := Uploader{Archive: a, Journal: j}
 	if a.Store.MayKeepVersions() { // the manifest may lag behind the log segments
@@ -97,16 +98,11 @@ func spans(chain []LogSegment, seq record.Seq) bool {
 // position's number twice.
 func (a *Archive) descends(ctx context.Context, chain []LogSegment, at record.Pos, abandoned Abandonments) (bool, error) {
 	if at.Sum != 0 && spans(chain, at.Seq) {
-		if passes, err := a.passes(ctx, chain, at); !IsDamage(coldAsLost(err)) {
+		if passes, err := a.Passes(ctx, chain, at); !IsDamage(ColdAsLost(err)) {
 			return passes, err
 		}
 	}
 	return !abandoned.MayInclude(at.Seq), nil
-}
-
-// Continues reports whether the plan's base descends from the state at a position. h is the volume's manifest, or nil.
-func (p *Plan) Continues(ctx context.Context, h *Manifest, from epochs.Position) (bool, error) {
-	return p.a.BaseContinues(ctx, p.Base, p.chain, p.Manifest, h, from)
 }
 
 // BaseContinues reports whether base b, which lies on chain in the manifest planned, descends from the state at a

@@ -27,28 +27,28 @@ type progress struct {
 	sentAt time.Time
 }
 
-// digestOf identifies the version of a manifest or a description that a server wrote at a time.
-func digestOf(server string, written time.Time) uint64 {
+// DigestOf identifies the version of a manifest or a description that a server wrote at a time.
+func DigestOf(server string, written time.Time) uint64 {
 	h := fnv.New64a()
 	h.Write([]byte(server + " " + strconv.FormatInt(written.UnixNano(), 10)))
 	return h.Sum64()
 }
 
-// digest identifies this version of the manifest. It returns 0 for a nil manifest.
-func (h *Manifest) digest() uint64 {
+// Digest identifies this version of the manifest. It returns 0 for a nil manifest.
+func (h *Manifest) Digest() uint64 {
 	if h == nil {
 		return 0
 	}
-	return digestOf(h.Server, h.Written)
+	return DigestOf(h.Server, h.Written)
 }
 
-// sameInstant is the most that nextWritten adds to a time. Objects whose times differ by no more count as simultaneous.
-const sameInstant = time.Microsecond
+// SameInstant is the most that nextWritten adds to a time. Objects whose times differ by no more count as simultaneous.
+const SameInstant = time.Microsecond
 
 // nextWritten returns the time for a manifest or a description that replaces one written at last. If the clock has not
 // advanced, that is a nanosecond after last, because readers would not notice a new version with the same digest.
 func nextWritten(last, now time.Time) time.Time {
-	if now.After(last) || last.Sub(now) >= sameInstant { // the time of a clock that is ahead must not be passed on
+	if now.After(last) || last.Sub(now) >= SameInstant { // the time of a clock that is ahead must not be passed on
 		return now
 	}
 	return last.Add(time.Nanosecond)
@@ -57,7 +57,7 @@ func nextWritten(last, now time.Time) time.Time {
 func (u *Uploader) noteSent(p LogSegment) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.own.sent = append(u.own.sent[max(0, len(u.own.sent)+1-segmentsNamed):], p.name())
+	u.own.sent = append(u.own.sent[max(0, len(u.own.sent)+1-segmentsNamed):], p.ObjectName())
 	u.own.sentAt = time.Now()
 }
 
@@ -65,7 +65,7 @@ func (u *Uploader) noteSent(p LogSegment) {
 func (u *Uploader) HeartbeatEntry(d *Description) HeartbeatEntry {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	n := HeartbeatEntry{Stored: u.own.end, Digest: u.own.head + digestOf(d.Server, d.Written)}
+	n := HeartbeatEntry{Stored: u.own.end, Digest: u.own.head + DigestOf(d.Server, d.Written)}
 	if time.Since(u.own.sentAt) < segmentsNamedFor {
 		n.Segments = strings.Join(u.own.sent, " ")
 	}

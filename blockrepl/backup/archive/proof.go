@@ -2,9 +2,7 @@ package archive
 
 import (
 	"cmp"
-	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -13,7 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: compare.go. Does: keeps in the manifest when the archive last equalled the volume, and which moments may be
+// Comes from: restore/compare.go. Does: keeps in the manifest when the archive last equalled the volume, and which moments may be
 // wrong (rule E4). Goes to: the status, restores, and standbys, which compare themselves only with a proven base.
 
 // differencesMax bounds the differences that a proof lists. Beyond it, the oldest are merged or dropped.
@@ -41,10 +39,10 @@ type Proof struct {
 }
 
 // BaseName returns the base of the last comparison, or false if there was none.
-func (p *Proof) BaseName() (BaseName, bool) { return parseBase(p.Base) }
+func (p *Proof) BaseName() (BaseName, bool) { return ParseBase(p.Base) }
 
 // IsOf reports whether the last comparison began from this base.
-func (p *Proof) IsOf(base BaseName) bool { return p.Base == base.name() && !p.Replaced }
+func (p *Proof) IsOf(base BaseName) bool { return p.Base == base.ObjectName() && !p.Replaced }
 
 // BeginsBy reports whether the state after the record seq, or an earlier state, is known to have been proven.
 func (p *Proof) BeginsBy(seq record.Seq) bool { return p.Earliest != 0 && p.Earliest <= seq }
@@ -76,7 +74,7 @@ func (p *Proof) NoteVolume(base BaseName, at record.Pos, c *Comparison, now time
 		p.UncheckedBytes = c.UncheckedBytes
 		p.Earliest = cmp.Or(p.Earliest, at.Seq)
 	}
-	p.Base = base.name()
+	p.Base = base.ObjectName()
 	p.Replaced = false
 }
 
@@ -156,42 +154,8 @@ func Doubt(list []client.Difference, base, seq record.Seq) *client.Difference {
 	return nil
 }
 
-// Doubt returns a warning if a comparison or a break shows that the plan's state may be wrong, or "". h is the volume's manifest,
-// or nil.
-func (p *Plan) Doubt(h *Manifest) string {
-	if h == nil {
-		return ""
-	}
-	list := h.Proof.Differences
-	last := p.End.Seq
-	if n := len(p.segments); n > 0 { // the plan may include a part of its last log segment
-		for last < p.segments[n-1].To.Seq && p.until(last+1, p.End.Time) {
-			last++
-		}
-	}
-	d := Doubt(list, p.Base.At.Seq, last)
-	if p.Base.At.Sum == 0 { // the snapshot has a base of its own
-		if slices.Contains(h.Proof.Snapshots, p.End.Time) {
-			return ""
-		}
-		if i := slices.IndexFunc(list, func(d client.Difference) bool { return d.IsOpen() && d.Number == uint64(last) }); i >= 0 {
-			d = &list[i]
-		}
-	}
-	if d != nil {
-		return "this moment may hold wrong blocks: the backup " + d.String()
-	}
-	if broken := h.unjudgedBreak(); p.Base.From.Seq < broken {
-		return fmt.Sprintf("this moment may hold wrong blocks: its base (full backup) precedes the repair of a copy at number %d, and has not been compared with the volume since", broken)
-	}
-	if provenSince := h.Proof.BeginsBy(last); h.Rebuilt != 0 && p.Base.At.Seq <= h.Rebuilt && !provenSince {
-		return "check the restored data: the volume's manifest had to be rebuilt, so the archive no longer knows whether this moment was found wrong or was abandoned"
-	}
-	return ""
-}
-
-// unjudgedBreak returns the newest break whose earlier bases have not been compared with the repaired volume, or 0.
-func (h *Manifest) unjudgedBreak() record.Seq {
+// UnjudgedBreak returns the newest break whose earlier bases have not been compared with the repaired volume, or 0.
+func (h *Manifest) UnjudgedBreak() record.Seq {
 	if compared, _ := h.Proof.BaseName(); compared.From.Seq < h.Break {
 		return h.Break
 	}
@@ -200,33 +164,6 @@ func (h *Manifest) unjudgedBreak() record.Seq {
 
 // ErrUnproven means that a standby has nothing to compare itself with.
 var ErrUnproven = errors.New("the source's servers have yet to prove their newest base (full backup); servers before release 0.6.0 never do")
-
-// PlanProven is PlanFrom for the base that proof vouches for. It returns ErrUnproven if a newer base exists, because
-// the volume may have changed without a record in between.
-func (a *Archive) PlanProven(ctx context.Context, proof *Proof, at record.Pos) (*Plan, error) {
-	name, ok := proof.BaseName()
-	if !ok || proof.Replaced || proof.Differs() || uint64(at.Seq) < proof.Number {
-		return nil, ErrUnproven
-	}
-	bases, err := a.Bases(ctx)
-	if err != nil {
-		return nil, err
-	}
-	plan, err := a.PlanFrom(ctx, name, at)
-	for _, b := range bases {
-		if b.name() <= proof.Base || b.At.Seq > at.Seq {
-			continue
-		}
-		if err != nil {
-			return nil, ErrUnproven
-		}
-		// A base of a history that the volume has abandoned does not count.
-		if newer, err := a.onChain(ctx, plan.chain, Timeline{To: TimedPos{Pos: at}}, b); newer || err != nil {
-			return nil, cmp.Or(err, ErrUnproven)
-		}
-	}
-	return plan, err
-}
 
 // Proof returns the newest proof that this server knows. Proof, AdoptProof and ChangeProof are safe for concurrent use.
 func (u *Uploader) Proof() *Proof {
@@ -291,7 +228,7 @@ func (m *Mending) distrust(p *parent) *parent {
 		return nil
 	}
 	for _, i := range m.Ranges {
-		p.changed.add(RangeExtent(i, record.MaxSize))
+		p.changed.Add(RangeExtent(i, record.MaxSize))
 	}
 	return p
 }
@@ -308,4 +245,18 @@ func (m *Mending) nameAfter(name BaseName, others []BaseName) BaseName {
 		name.Time = max(name.Time, m.Base.Time+1)
 	}
 	return name
+}
+
+// Comparison is the result of Plan.Compare.
+type Comparison struct {
+	// Digests describes what the archive holds.
+	Digests sums.Digests
+	// Differing lists the ranges that differ, as keys of Digests, in ascending order.
+	Differing      []int64
+	UncheckedBytes int64
+}
+
+// RangeExtent returns the bytes of the range with that key in sums.Digests, in a volume of size bytes. It may be empty.
+func RangeExtent(i, size int64) record.Extent {
+	return record.Extent{Lo: min(i*sums.RangeBytes, size), Hi: min((i+1)*sums.RangeBytes, size)}
 }

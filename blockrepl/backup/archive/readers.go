@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/plain"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -21,7 +22,7 @@ import (
 //	volumes/UUID/pins/NUMBER-RANDOM.restore    a reader needs that record number; the content is a Reader as JSON
 //	volumes/UUID/pins/NUMBER-RANDOM.released   that reader has finished, and its keys may not delete the pin
 //
-// A pin counts for pinFor by the store's clock, so a dead reader holds nothing for long, and a reader's clock does not
+// A pin counts for PinFor by the store's clock, so a dead reader holds nothing for long, and a reader's clock does not
 // matter. Each renewal has a new name, because the keys may not be allowed to replace objects.
 //
 // Readers and pruning never wait for each other:
@@ -33,11 +34,13 @@ import (
 // records are deleted while a pin names a base that is gone. The reader has that base in memory, and can finish.
 
 const (
-	readerSuffix = ".restore"
-	// A reader stores a pin every pinEvery, or after pinRetry if the last one has failed. A pin counts for pinFor.
+	// ReaderSuffix ends the name of a reader's pin.
+	ReaderSuffix = ".restore"
+	// A reader stores a pin every pinEvery, or after pinRetry if the last one has failed. A pin counts for PinFor.
 	pinEvery = 10 * time.Minute
 	pinRetry = 30 * time.Second
-	pinFor   = 3 * pinEvery
+	// PinFor is how long a reader's pin lasts unless it is renewed.
+	PinFor = 3 * pinEvery
 	// pinAheadMax is how far a pin may be dated in the future. A later one was stored while the store's clock was wrong.
 	pinAheadMax = 24 * time.Hour
 	// unpinWait bounds the release of a pin, because a stopping server must not wait for the store.
@@ -77,21 +80,21 @@ type PinChange struct {
 }
 
 // Apply makes the change in a store.
-func (c PinChange) Apply(ctx context.Context, s Store, k Key) error {
-	a := &Archive{Store: WithRetries(s, callPatience, nil), Key: k, Volume: c.Volume}
-	stem := hex16(uint64(c.Number)) + "-" + hex16(c.ID)
-	name := join(a.dir(pinsDir), stem+readerSuffix)
+func (c PinChange) Apply(ctx context.Context, s objstore.Store, k Key) error {
+	a := &Archive{Store: objstore.WithRetries(s, objstore.CallPatience, nil), Key: k, Volume: c.Volume}
+	stem := Hex16(uint64(c.Number)) + "-" + Hex16(c.ID)
+	name := objstore.Join(a.Dir(objstore.PinsDir), stem+ReaderSuffix)
 	if c.Release {
-		if err := a.Store.Delete(ctx, name); !IsRefusal(err) {
+		if err := a.Store.Delete(ctx, name); !objstore.IsRefusal(err) {
 			return err
 		}
-		return a.putNote(ctx, pinsDir, stem+releasedSuffix, true)
+		return a.PutNote(ctx, objstore.PinsDir, stem+releasedSuffix, true)
 	}
 	b, err := a.sealJSON(kindLock, name, c.Reader)
 	if err == nil {
 		err = a.Store.Put(ctx, name, b, true)
 	}
-	if errors.Is(err, ErrExists) { // an earlier attempt has stored the pin
+	if errors.Is(err, objstore.ErrExists) { // an earlier attempt has stored the pin
 		return nil
 	}
 	return err
@@ -101,7 +104,7 @@ func (c PinChange) Apply(ctx context.Context, s Store, k Key) error {
 type Pinner struct {
 	Reader
 	// Deputy, if set, has somebody else make a change that the store has refused, as it does if the keys may only read.
-	Deputy func(context.Context, Store, PinChange) error
+	Deputy func(context.Context, objstore.Store, PinChange) error
 }
 
 // Pin keeps backups from being deleted, until Release is called or the context of its creation ends.
@@ -124,7 +127,7 @@ func (a *Archive) Pin(ctx context.Context, number record.Seq, by Pinner) *Pin {
 	ctx, p.cancel = context.WithCancel(ctx)
 	id := rand.Uint64()
 	err := p.store(ctx, id)
-	if errors.Is(err, errReadOnly) { // AsOf reads former versions of objects, which pruning does not delete
+	if errors.Is(err, objstore.ErrReadOnly) { // AsOf reads former versions of objects, which pruning does not delete
 		return p
 	}
 	p.Unprotected = err
@@ -132,40 +135,11 @@ func (a *Archive) Pin(ctx context.Context, number record.Seq, by Pinner) *Pin {
 	return p
 }
 
-// ErrPruned means that a backup was deleted after a reader had chosen it, and before the reader had pinned it.
-var ErrPruned error = absent("the backup has just expired or been removed; try again, or see `blockrepl backup list` for what can be restored")
-
-// Pin keeps the objects that the plan reads. It returns ErrPruned if it comes too late.
-func (p *Plan) Pin(ctx context.Context, by Pinner) (*Pin, error) {
-	by.Base = p.baseObject()
-	pin := p.a.Pin(ctx, p.Base.At.Seq, by)
-	if by.Base == "" { // the volume was never written
-		return pin, nil
-	}
-	_, err := p.a.Store.GetRange(ctx, join(p.a.dir(basesDir), by.Base), 0, 1)
-	if errors.Is(err, ErrMissing) {
-		pin.Release()
-		return nil, ErrPruned
-	}
-	return pin, nil // after any other error, the reading itself waits for the store or fails
-}
-
-// baseObject returns the name under which the plan's base is stored, or "" if the volume was never written.
-func (p *Plan) baseObject() string {
-	switch b := p.Base; {
-	case b.Version == 0:
-		return ""
-	case p.until == nil: // planBaseOnly has renamed the base of a snapshot
-		return Snapshot{Number: b.At.Seq, Time: time.Unix(0, b.Time)}.baseName().name()
-	}
-	return p.Base.name()
-}
-
 // runRenewals renews the pin until ctx ends. err is the result of storing the object with that id.
 func (p *Pin) runRenewals(ctx context.Context, id uint64, err error) {
 	for chosen := time.Now(); ; {
 		pause := pinEvery
-		if err != nil && !final(err) {
+		if err != nil && !objstore.IsFinal(err) {
 			pause = pinRetry
 		}
 		if !clock.Sleep(ctx, pause) {
@@ -177,7 +151,7 @@ func (p *Pin) runRenewals(ctx context.Context, id uint64, err error) {
 		}
 		err = p.store(ctx, id)
 		// The objects before these no longer count, or will lapse before the next renewal.
-		for len(p.stored) > int(pinFor/pinEvery) {
+		for len(p.stored) > int(PinFor/pinEvery) {
 			_ = p.change(ctx, p.stored[0], true) // otherwise pruning deletes the object
 			p.stored = p.stored[1:]
 		}
@@ -188,7 +162,7 @@ func (p *Pin) runRenewals(ctx context.Context, id uint64, err error) {
 // has failed in another way may still take effect.
 func (p *Pin) store(ctx context.Context, id uint64) error {
 	err := p.change(ctx, id, false)
-	if !final(err) && !slices.Contains(p.stored, id) {
+	if !objstore.IsFinal(err) && !slices.Contains(p.stored, id) {
 		p.stored = append(p.stored, id)
 	}
 	return err
@@ -197,7 +171,7 @@ func (p *Pin) store(ctx context.Context, id uint64) error {
 func (p *Pin) change(ctx context.Context, id uint64, release bool) error {
 	c := PinChange{Volume: p.a.Volume, Number: p.number, ID: id, Reader: p.by.Reader, Release: release}
 	err := c.Apply(ctx, p.a.Store, p.a.Key)
-	if final(err) && !errors.Is(err, errReadOnly) && p.by.Deputy != nil && p.by.Deputy(ctx, p.a.Store, c) == nil {
+	if objstore.IsFinal(err) && !errors.Is(err, objstore.ErrReadOnly) && p.by.Deputy != nil && p.by.Deputy(ctx, p.a.Store, c) == nil {
 		return nil
 	}
 	return err
@@ -205,7 +179,7 @@ func (p *Pin) change(ctx context.Context, id uint64, release bool) error {
 
 // Explain adds a hint to the reader's error if an object is missing that the pin could not protect.
 func (p *Pin) Explain(err error) error {
-	if p.Unprotected == nil || !errors.Is(err, ErrMissing) {
+	if p.Unprotected == nil || !errors.Is(err, objstore.ErrMissing) {
 		return err
 	}
 	return fmt.Errorf("%w; the backup may have expired meanwhile, because it could not be pinned: %s", err, p.Unprotected.Error())
@@ -231,9 +205,9 @@ func (p *Pin) Release() {
 	p.stored = nil
 }
 
-// splitReaderPins returns the readers' pins that count at the store's time now, and the names of the objects that can
+// SplitReaderPins returns the readers' pins that count at the store's time now, and the names of the objects that can
 // be deleted.
-func splitReaderPins(all []Object, now time.Time) (live []Object, lapsed []string) {
+func SplitReaderPins(all []objstore.Object, now time.Time) (live []objstore.Object, lapsed []string) {
 	released := map[string]bool{}
 	for _, o := range all {
 		if stem, ok := strings.CutSuffix(o.Name, releasedSuffix); ok {
@@ -242,12 +216,12 @@ func splitReaderPins(all []Object, now time.Time) (live []Object, lapsed []strin
 	}
 	for _, o := range all {
 		stem, _, _ := strings.Cut(o.Name, ".")
-		_, wellFormed := parseHex(stem, 2)
+		_, wellFormed := ParseHex(stem, 2)
 		// A lock that the store has not listed yet gives no time, and every pin counts then.
 		misdated := now.Unix() > 0 && o.Time.Sub(now) > pinAheadMax
 		switch {
-		case !wellFormed || o.Name != stem+readerSuffix && o.Name != stem+releasedSuffix:
-		case now.Sub(o.Time) >= pinFor || misdated:
+		case !wellFormed || o.Name != stem+ReaderSuffix && o.Name != stem+releasedSuffix:
+		case now.Sub(o.Time) >= PinFor || misdated:
 			lapsed = append(lapsed, o.Name)
 		case !released[stem]:
 			live = append(live, o)
@@ -256,81 +230,16 @@ func splitReaderPins(all []Object, now time.Time) (live []Object, lapsed []strin
 	return live, lapsed
 }
 
-// readerPins returns one Need for each reader of the volume, and the names of the pins that have lapsed.
-func (a *Archive) readerPins(ctx context.Context, now time.Time) (needs []Need, lapsed []string, err error) {
-	all, err := listObjects(ctx, a.Store, a.dir(pinsDir))
-	if err != nil {
-		return nil, nil, fmt.Errorf("list the pins of the readers: %w", err)
-	}
-	live, lapsed := splitReaderPins(all, now)
-	slices.SortStableFunc(live, func(a, b Object) int { return b.Time.Compare(a.Time) })
-	err = prefetch(ctx, live, a.readerOf, func(o Object, r Reader) error {
-		n, _ := parseHex(strings.TrimSuffix(o.Name, readerSuffix), 2)
-		need := Need{Restoring: true, Name: r.Name, Number: record.Seq(n[0]), reader: r, lapses: o.Time.Add(pinFor)}
-		if !slices.ContainsFunc(needs, func(newer Need) bool { return newer.reader == r && newer.Number == need.Number }) {
-			needs = append(needs, need)
-		}
-		return nil
-	})
-	return needs, lapsed, err
-}
-
-// readerOf reads a pin. A pin that is damaged still counts by its name.
-func (a *Archive) readerOf(ctx context.Context, pin Object) (r Reader, err error) {
-	name := join(a.dir(pinsDir), pin.Name)
-	b, err := a.Store.Get(ctx, name, manifestBytes)
+// ReaderOf reads a pin. A pin that is damaged still counts by its name.
+func (a *Archive) ReaderOf(ctx context.Context, pin objstore.Object) (r Reader, err error) {
+	name := objstore.Join(a.Dir(objstore.PinsDir), pin.Name)
+	b, err := a.Store.Get(ctx, name, objstore.ManifestBytes)
 	if err == nil {
 		err = openJSON(a.Key, kindLock, name, b, &r)
 	}
-	if isUnreadable(err) {
+	if IsUnreadable(err) {
 		return Reader{}, nil
 	}
 	plain.Clean(&r)
 	return r, err
-}
-
-// Readers returns a Need for each reader that has pinned backups of the volume. It goes by the host's clock, so it
-// serves reports. Whatever deletes backups asks again under the volume's lock, which gives the store's time.
-func (a *Archive) Readers(ctx context.Context) ([]Need, error) {
-	needs, _, err := a.readerPins(ctx, time.Now())
-	return needs, err
-}
-
-// maySweep reports whether the chunks and records that the kept bases do not use may be deleted. Call it after the
-// other bases have been deleted. It also deletes the pins that have lapsed.
-func (a *Archive) maySweep(ctx context.Context, l *Lock, kept []BaseName) (bool, error) {
-	readers, lapsed, err := a.readerPins(ctx, l.now())
-	if err != nil {
-		return false, err
-	}
-	stranded := slices.ContainsFunc(readers, func(n Need) bool { return n.readsOtherThan(kept) })
-	return !stranded, deleteLeftovers(ctx, a.Store, a.dir(pinsDir), lapsed...)
-}
-
-// verifyTries bounds the checks of VerifyPinned.
-const verifyTries = 3
-
-// VerifyPinned is Verify under a pin of all backups. If a pruning deletes bases meanwhile, because it began earlier or
-// the pin was refused, the check is repeated, so that expired objects are not reported as damage.
-func (a *Archive) VerifyPinned(ctx context.Context, data bool, by Pinner) (*Checked, error) {
-	names := func() ([]BaseName, error) { return listParsed(ctx, a, basesDir, parseBase) }
-	before, err := names()
-	if err != nil {
-		return nil, err
-	}
-	if len(before) > 0 {
-		by.All = true
-		defer a.Pin(ctx, before[0].At.Seq, by).Release()
-	}
-	for try := 1; ; try++ {
-		c, err := a.Verify(ctx, data, func(int, int) {})
-		if err == nil && len(c.Damage) == 0 || err != nil && !IsDamage(err) || try == verifyTries {
-			return c, err
-		}
-		after, unlisted := names()
-		if unlisted != nil || !slices.ContainsFunc(before, func(b BaseName) bool { return !slices.Contains(after, b) }) {
-			return c, err
-		}
-		before = after
-	}
 }

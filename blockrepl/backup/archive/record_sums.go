@@ -11,17 +11,17 @@ import (
 )
 
 // Comes from: the uploader, after each log segment. Does: gathers the checksums of the written blocks, stores those of
-// many segments in one object, and reads them back. block_sums.go has the format. Goes to: compare.go.
+// many segments in one object, and reads them back. block_sums.go has the format. Goes to: restore/compare.go.
 
-// recordSumsBytes is the size at which the gathered checksums are stored. It bounds the log segments that comparisons
+// RecordSumsBytes is the size at which the gathered checksums are stored. It bounds the log segments that comparisons
 // must download after a sender's crash, at 128 MiB of data.
-const recordSumsBytes = 128 << 10
+const RecordSumsBytes = 128 << 10
 
 // recordSums holds the checksums of the log segments that a sender has stored lately.
 type recordSums struct {
 	mu      sync.Mutex // guards the fields below; no I/O under it
 	content []byte
-	name    indexName
+	name    IndexName
 }
 
 func sumsOfRecords(recs []*record.Record) (list sumList, err error) {
@@ -48,14 +48,14 @@ func (s *recordSums) add(ctx context.Context, a *Archive, p LogSegment, recs []*
 	}
 	s.mu.Lock()
 	if len(s.content) == 0 {
-		s.name = indexName{from: p.From.Seq}
+		s.name = IndexName{from: p.From.Seq}
 	}
 	s.name.from = min(s.name.from, p.From.Seq)
-	s.name.to = max(s.name.to, p.To.Seq)
-	for _, field := range [][]byte{[]byte(p.name()), list} {
+	s.name.To = max(s.name.To, p.To.Seq)
+	for _, field := range [][]byte{[]byte(p.ObjectName()), list} {
 		s.content = append(binary.AppendUvarint(s.content, uint64(len(field))), field...)
 	}
-	full := len(s.content) >= recordSumsBytes
+	full := len(s.content) >= RecordSumsBytes
 	s.mu.Unlock()
 	if full {
 		s.store(ctx, a, 0)
@@ -70,10 +70,10 @@ func (s *recordSums) store(ctx context.Context, a *Archive, after record.Seq) {
 	name := s.name
 	s.content = nil
 	s.mu.Unlock()
-	if len(content) > 0 && name.to > after {
-		sum := a.Key.sum(content)
+	if len(content) > 0 && name.To > after {
+		sum := a.Key.Sum(content)
 		name.sum = binary.BigEndian.Uint64(sum[:])
-		_ = a.putSums(ctx, name.name(), content)
+		_ = a.PutSums(ctx, name.name(), content)
 	}
 }
 
@@ -83,40 +83,40 @@ func (u *Uploader) StoreSums(ctx context.Context, a *Archive, base BaseName) {
 	u.sums.store(ctx, a, base.From.Seq)
 }
 
-// summedSegments is a run of log segments, newest first, and the object that should hold their checksums.
-type summedSegments struct {
-	object   indexName // zero if there is none
+// SummedSegments is a run of log segments, newest first, and the object that should hold their checksums.
+type SummedSegments struct {
+	object   IndexName // zero if there is none
 	segments []LogSegment
 }
 
-// groupByObject divides a chain of log segments among ascending objects. The newest segments come first.
-func groupByObject(chain []LogSegment, objects []indexName) (groups []summedSegments) {
+// GroupByObject divides a chain of log segments among ascending objects. The newest segments come first.
+func GroupByObject(chain []LogSegment, objects []IndexName) (groups []SummedSegments) {
 	for _, p := range slices.Backward(chain) {
-		i := sort.Search(len(objects), func(i int) bool { return objects[i].to >= p.To.Seq })
+		i := sort.Search(len(objects), func(i int) bool { return objects[i].To >= p.To.Seq })
 		switch last := len(groups) - 1; {
 		case i == len(objects) || objects[i].from > p.From.Seq:
-			groups = append(groups, summedSegments{segments: []LogSegment{p}})
+			groups = append(groups, SummedSegments{segments: []LogSegment{p}})
 		case last >= 0 && groups[last].object == objects[i]:
 			groups[last].segments = append(groups[last].segments, p)
 		default:
-			groups = append(groups, summedSegments{objects[i], []LogSegment{p}})
+			groups = append(groups, SummedSegments{objects[i], []LogSegment{p}})
 		}
 	}
 	return groups
 }
 
-// sumsOfSegments returns the extents that some log segments change, newest first. It downloads the segments whose
+// SumsOfSegments returns the extents that some log segments change, newest first. It downloads the segments whose
 // checksums are not stored.
-func (a *Archive) sumsOfSegments(ctx context.Context, g summedSegments) (all []summedExtent, err error) {
+func (a *Archive) SumsOfSegments(ctx context.Context, g SummedSegments) (all []SummedExtent, err error) {
 	var content []byte
-	if g.object != (indexName{}) {
-		if content, err = a.readSums(ctx, g.object.name()); err != nil {
+	if g.object != (IndexName{}) {
+		if content, err = a.ReadSums(ctx, g.object.name()); err != nil {
 			return nil, err
 		}
 	}
 	stored := decodeRecordSums(content)
 	for _, p := range g.segments {
-		extents, ok := stored[p.name()]
+		extents, ok := stored[p.ObjectName()]
 		if !ok {
 			if extents, err = a.downloadRecordSums(ctx, p); err != nil {
 				return nil, err
@@ -128,8 +128,8 @@ func (a *Archive) sumsOfSegments(ctx context.Context, g summedSegments) (all []s
 	return all, nil
 }
 
-func (a *Archive) downloadRecordSums(ctx context.Context, p LogSegment) ([]summedExtent, error) {
-	recs, err := a.records(ctx, p)
+func (a *Archive) downloadRecordSums(ctx context.Context, p LogSegment) ([]SummedExtent, error) {
+	recs, err := a.Records(ctx, p)
 	if err != nil {
 		return nil, err
 	}
@@ -141,7 +141,7 @@ func (a *Archive) downloadRecordSums(ctx context.Context, p LogSegment) ([]summe
 }
 
 // decodeRecordSums returns the extents of each log segment by the segment's name, or nil if b is malformed.
-func decodeRecordSums(b []byte) map[string][]summedExtent {
+func decodeRecordSums(b []byte) map[string][]SummedExtent {
 	d := &summaryDecoder{rest: b}
 	field := func() []byte {
 		n := d.uvarint()
@@ -151,7 +151,7 @@ func decodeRecordSums(b []byte) map[string][]summedExtent {
 		}
 		return d.take(int(n))
 	}
-	all := map[string][]summedExtent{}
+	all := map[string][]SummedExtent{}
 	for len(d.rest) > 0 {
 		name := string(field())
 		extents, err := sumList(field()).decode()

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"path"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 )
 
 // Comes from: a server that reads a volume's manifest or description in order to replace it. Does: stores the object
@@ -23,10 +25,10 @@ type LastSeen struct {
 }
 
 // load is like Store.Load, but first stores the last seen version again if that version is in cold storage.
-func (l *LastSeen) load(ctx context.Context, s Store, name string, bytesMax int) (object []byte, tag string, err error) {
+func (l *LastSeen) load(ctx context.Context, s objstore.Store, name string, bytesMax int) (object []byte, tag string, err error) {
 	object, tag, err = s.Load(ctx, name, bytesMax)
-	if errors.Is(err, ErrCold) && l.object != nil && l.isStored(ctx, s, name) {
-		if _, err := s.Swap(ctx, name, l.object, l.tag); err != nil && !errors.Is(err, ErrExists) {
+	if errors.Is(err, objstore.ErrCold) && l.object != nil && l.isStored(ctx, s, name) {
+		if _, err := s.Swap(ctx, name, l.object, l.tag); err != nil && !errors.Is(err, objstore.ErrExists) {
 			return nil, "", err
 		}
 		object, tag, err = s.Load(ctx, name, bytesMax)
@@ -39,14 +41,14 @@ func (l *LastSeen) load(ctx context.Context, s Store, name string, bytesMax int)
 
 // isStored reports whether the store's listing shows that nobody has replaced the object since it was last seen. Swap
 // alone does not ensure that, because some stores ignore its condition.
-func (l *LastSeen) isStored(ctx context.Context, s Store, name string) (same bool) {
+func (l *LastSeen) isStored(ctx context.Context, s objstore.Store, name string) (same bool) {
 	base := path.Base(name)
-	_ = s.List(ctx, path.Dir(name), base[:len(base)-1], func(o Object) error { // after an error the object stays cold
+	_ = s.List(ctx, path.Dir(name), base[:len(base)-1], func(o objstore.Object) error { // after an error the object stays cold
 		if o.Name < base {
 			return nil
 		}
 		same = o.Name == base && o.Bytes == int64(len(l.object)) && !o.Time.After(l.at.Add(storeClockSlack))
-		return errEnough
+		return objstore.ErrEnough
 	})
 	return same
 }

@@ -8,6 +8,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -48,21 +49,24 @@ func (a *Archive) sealRecords(from record.Pos, recs []*record.Record) (LogSegmen
 		from = r.Pos()
 		b = append(b, r.Raw...)
 	}
-	return p, a.Key.seal(kindRecords, a.segmentName(p), record.CodecNone, b, len(b)), nil
+	return p, a.Key.seal(kindRecords, a.SegmentName(p), record.CodecNone, b, len(b)), nil
 }
 
 func (a *Archive) putSegment(ctx context.Context, p LogSegment, object []byte) error {
-	err := a.Store.Put(ctx, a.segmentName(p), object, true)
-	if errors.Is(err, ErrExists) { // another server stored the same segment
+	err := a.Store.Put(ctx, a.SegmentName(p), object, true)
+	if errors.Is(err, objstore.ErrExists) { // another server stored the same segment
 		return nil
 	}
 	return err
 }
 
-func (a *Archive) segmentName(p LogSegment) string { return join(a.dir(segmentsDir), p.name()) }
+// SegmentName returns the full name of a log segment.
+func (a *Archive) SegmentName(p LogSegment) string {
+	return objstore.Join(a.Dir(objstore.SegmentsDir), p.ObjectName())
+}
 
-// records returns the records of a log segment, which the caller must not change.
-func (a *Archive) records(ctx context.Context, p LogSegment) ([]*record.Record, error) {
+// Records returns the records of a log segment, which the caller must not change.
+func (a *Archive) Records(ctx context.Context, p LogSegment) ([]*record.Record, error) {
 	if a.near != nil {
 		return a.near.records(ctx, p, a.readSegment)
 	}
@@ -72,21 +76,21 @@ func (a *Archive) records(ctx context.Context, p LogSegment) ([]*record.Record, 
 // isLargeSegment reports whether an object of this size holds more than SegmentBytes of records.
 func isLargeSegment(bytes int64) bool { return bytes > SegmentBytes+1024 }
 
-// prefetchSegments is prefetch for ascending log segments. It keeps at most chunksInFlight large ones in memory, and takes
+// PrefetchSegments is prefetch for ascending log segments. It keeps at most objstore.ChunksInFlight large ones in memory, and takes
 // a listing to find them.
-func prefetchSegments[V any](ctx context.Context, a *Archive, list []LogSegment, get func(context.Context, LogSegment) (V, error), take func(LogSegment, V) error) (err error) {
+func PrefetchSegments[V any](ctx context.Context, a *Archive, list []LogSegment, get func(context.Context, LogSegment) (V, error), take func(LogSegment, V) error) (err error) {
 	large := map[LogSegment]bool{}
-	if len(list) > chunksInFlight {
-		_, err = a.visitSegments(ctx, list[0].From.Seq, list[len(list)-1].To.Seq, func(p LogSegment, o Object) { large[p] = isLargeSegment(o.Bytes) })
+	if len(list) > objstore.ChunksInFlight {
+		_, err = a.visitSegments(ctx, list[0].From.Seq, list[len(list)-1].To.Seq, func(p LogSegment, o objstore.Object) { large[p] = isLargeSegment(o.Bytes) })
 	}
 	for len(list) > 0 && err == nil {
 		n := 0
-		for count := 0; n < len(list) && count < chunksInFlight; n++ {
+		for count := 0; n < len(list) && count < objstore.ChunksInFlight; n++ {
 			if large[list[n]] {
 				count++
 			}
 		}
-		err = prefetch(ctx, list[:n], get, take)
+		err = objstore.Prefetch(ctx, list[:n], get, take)
 		list = list[n:]
 	}
 	return err
@@ -94,7 +98,7 @@ func prefetchSegments[V any](ctx context.Context, a *Archive, list []LogSegment,
 
 // readSegment reads a segment, and verifies each record and its link to the previous one.
 func (a *Archive) readSegment(ctx context.Context, p LogSegment) (recs []*record.Record, err error) {
-	name := a.segmentName(p)
+	name := a.SegmentName(p)
 	b, err := a.read(ctx, kindRecords, name, segmentBytes)
 	if err != nil {
 		return nil, err
@@ -106,32 +110,32 @@ func (a *Archive) readSegment(ctx context.Context, p LogSegment) (recs []*record
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
 		if r.Seq != at.Seq+1 || r.Prev != at.Sum {
-			return nil, fmt.Errorf("%s: %w: record %v does not follow %v", name, ErrCorrupt, r.Pos(), at)
+			return nil, fmt.Errorf("%s: %w: record %v does not follow %v", name, objstore.ErrCorrupt, r.Pos(), at)
 		}
 		at = r.Pos()
 		recs = append(recs, r)
 	}
 	if at != p.To {
-		return nil, fmt.Errorf("%s: %w: it ends at %v", name, ErrCorrupt, at)
+		return nil, fmt.Errorf("%s: %w: it ends at %v", name, objstore.ErrCorrupt, at)
 	}
 	return recs, nil
 }
 
-// segments lists the log segments that end above a record number, in ascending order.
-func (a *Archive) segments(ctx context.Context, above record.Seq) ([]LogSegment, error) {
-	list, _, err := a.listSegments(ctx, above)
+// Segments lists the log segments that end above a record number, in ascending order.
+func (a *Archive) Segments(ctx context.Context, above record.Seq) ([]LogSegment, error) {
+	list, _, err := a.ListSegments(ctx, above)
 	return list, err
 }
 
-// listSegments is like segments, and also returns which log segments are in cold storage.
-func (a *Archive) listSegments(ctx context.Context, above record.Seq) (list []LogSegment, cold map[LogSegment]bool, err error) {
+// ListSegments is like segments, and also returns which log segments are in cold storage.
+func (a *Archive) ListSegments(ctx context.Context, above record.Seq) (list []LogSegment, cold map[LogSegment]bool, err error) {
 	return a.listSegmentsIn(ctx, above, math.MaxUint64)
 }
 
-// listSegmentsIn is like listSegments for the segments that end in (above, upto].
+// listSegmentsIn is like ListSegments for the segments that end in (above, upto].
 func (a *Archive) listSegmentsIn(ctx context.Context, above, upto record.Seq) (list []LogSegment, cold map[LogSegment]bool, err error) {
 	cold = map[LogSegment]bool{}
-	list, err = a.visitSegments(ctx, above, upto, func(p LogSegment, o Object) {
+	list, err = a.visitSegments(ctx, above, upto, func(p LogSegment, o objstore.Object) {
 		if o.Cold {
 			cold[p] = true
 		}
@@ -140,15 +144,15 @@ func (a *Archive) listSegmentsIn(ctx context.Context, above, upto record.Seq) (l
 }
 
 // visitSegments lists the log segments that end in (above, upto] in ascending order, and shows visit their objects.
-func (a *Archive) visitSegments(ctx context.Context, above, upto record.Seq, visit func(LogSegment, Object)) (list []LogSegment, err error) {
+func (a *Archive) visitSegments(ctx context.Context, above, upto record.Seq, visit func(LogSegment, objstore.Object)) (list []LogSegment, err error) {
 	after := ""
 	if above > 0 {
-		after = hex16(uint64(above)) + "~" // "~" sorts after all names with this prefix
+		after = Hex16(uint64(above)) + "~" // "~" sorts after all names with this prefix
 	}
-	err = a.Store.List(ctx, a.dir(segmentsDir), after, func(o Object) error {
-		p, ok := parseSegment(o.Name)
+	err = a.Store.List(ctx, a.Dir(objstore.SegmentsDir), after, func(o objstore.Object) error {
+		p, ok := ParseSegment(o.Name)
 		if ok && p.To.Seq > upto {
-			return errEnough
+			return objstore.ErrEnough
 		}
 		if ok && p.To.Seq > above { // some stores ignore the start of a listing
 			list = append(list, p)
@@ -156,25 +160,25 @@ func (a *Archive) visitSegments(ctx context.Context, above, upto record.Seq, vis
 		}
 		return nil
 	})
-	if errors.Is(err, errEnough) {
+	if errors.Is(err, objstore.ErrEnough) {
 		err = nil
 	}
 	slices.SortFunc(list, func(a, b LogSegment) int { return cmp.Compare(a.To.Seq, b.To.Seq) })
 	return list, err
 }
 
-// chains maps a position to the log segment that ends there.
-type chains map[record.Pos]chainEnd
+// Chains maps a position to the log segment that ends there.
+type Chains map[record.Pos]chainEnd
 
 type chainEnd struct {
 	segment LogSegment
 	since   record.Seq // the record number after which the chain that ends with segment starts
 }
 
-// index links ascending log segments into chains. If concurrent senders left several chains to a position, the longest
+// NewChains links ascending log segments into chains. If concurrent senders left several chains to a position, the longest
 // wins.
-func index(segments []LogSegment) chains {
-	w := chains{}
+func NewChains(segments []LogSegment) Chains {
+	w := Chains{}
 	for _, p := range segments {
 		since := p.From.Seq
 		if before, ok := w[p.From]; ok { // before.since is final, because the segments are sorted by their ends
@@ -187,9 +191,9 @@ func index(segments []LogSegment) chains {
 	return w
 }
 
-// to returns the ascending chain of log segments that ends at position to. The chain starts at or before record from,
+// To returns the ascending chain of log segments that ends at position to. The chain starts at or before record from,
 // unless a segment is missing.
-func (w chains) to(to record.Pos, from record.Seq) (chain []LogSegment) {
+func (w Chains) To(to record.Pos, from record.Seq) (chain []LogSegment) {
 	for to.Seq > from {
 		e, ok := w[to]
 		if !ok {
@@ -202,9 +206,9 @@ func (w chains) to(to record.Pos, from record.Seq) (chain []LogSegment) {
 	return chain
 }
 
-// passes reports whether a chain of log segments contains a position. It downloads a segment if the position lies
+// Passes reports whether a chain of log segments contains a position. It downloads a segment if the position lies
 // inside that segment.
-func (a *Archive) passes(ctx context.Context, chain []LogSegment, at record.Pos) (bool, error) {
+func (a *Archive) Passes(ctx context.Context, chain []LogSegment, at record.Pos) (bool, error) {
 	i := slices.IndexFunc(chain, func(p LogSegment) bool { return at.Seq <= p.To.Seq })
 	if i < 0 || at.Seq < chain[i].From.Seq {
 		return false, nil
@@ -213,7 +217,7 @@ func (a *Archive) passes(ctx context.Context, chain []LogSegment, at record.Pos)
 	if at.Seq == p.To.Seq || at.Seq == p.From.Seq {
 		return at == p.To || at == p.From, nil
 	}
-	recs, err := a.records(ctx, p)
+	recs, err := a.Records(ctx, p)
 	if err != nil {
 		return false, err
 	}
@@ -224,4 +228,10 @@ func (a *Archive) passes(ctx context.Context, chain []LogSegment, at record.Pos)
 func (k Key) OpensSegment(name string, stored []byte) bool {
 	_, err := k.open(kindRecords, name, slices.Clone(stored), segmentBytes)
 	return err == nil
+}
+
+// LoadedSegment is a segment that a plan has read.
+type LoadedSegment struct {
+	LogSegment
+	Records []*record.Record
 }

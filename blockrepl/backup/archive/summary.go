@@ -12,7 +12,7 @@ import (
 )
 
 // Comes from: the records of a log segment. Does: says, in about six bytes for each record, which range the record changes
-// and where in the segment it lies. Goes to: index.go, which stores summaries, and view_open.go, which reads them.
+// and where in the segment it lies. Goes to: index.go, which stores summaries, and restore/view_open.go, which reads them.
 //
 // A summary divides the segment into pages of consecutive records. A reader downloads a single page, and verifies it by
 // its checksum.
@@ -38,56 +38,57 @@ const (
 	shiftMax     = 12
 )
 
-// effect is what a record does to a volume's content.
-type effect uint8
+// Effect is what a record does to a volume's content.
+type Effect uint8
 
+// The values of Effect.
 const (
-	effectNone   effect = 0
-	effectWrite  effect = 1
-	effectZero   effect = 2
-	effectResize effect = 3 // the length is the new size
+	EffectNone   Effect = 0
+	EffectWrite  Effect = 1
+	EffectZero   Effect = 2
+	EffectResize Effect = 3 // the length is the new size
 )
 
-func effectOf(r *record.Record) effect {
+func effectOf(r *record.Record) Effect {
 	switch {
 	case r.Kind == record.KindWrite:
-		return effectWrite
+		return EffectWrite
 	case r.Kind.ChangesImage():
-		return effectZero
+		return EffectZero
 	case r.Kind == record.KindResize:
-		return effectResize
+		return EffectResize
 	}
-	return effectNone
+	return EffectNone
 }
 
-// update is a record without its payload.
-type update struct {
+// Update is a record without its payload.
+type Update struct {
 	record.Extent
-	seq    record.Seq
-	effect effect
+	Seq    record.Seq
+	Effect Effect
 }
 
 // pageSum verifies a page. It needs no key, because the index that holds it is encrypted if the archive is.
 type pageSum [16]byte
 
-// page is a run of records within a log segment. It has no pointers, because a View has very many.
-type page struct {
-	first      record.Seq
+// SegmentPage is a run of records within a log segment. It has no pointers, because a View has very many.
+type SegmentPage struct {
+	First      record.Seq
 	sum        pageSum
-	off, bytes int32 // the page's offset and length in the content of its segment
-	plainBytes int32 // the uncompressed size of the page's writes
+	off, Bytes int32 // the page's offset and length in the content of its segment
+	PlainBytes int32 // the uncompressed size of the page's writes
 }
 
-// summary describes the records of one log segment.
-type summary []byte
+// Summary describes the records of one log segment.
+type Summary []byte
 
-// summarize returns the summary of the records of a log segment.
-func summarize(recs []*record.Record) summary {
+// Summarize returns the summary of the records of a log segment.
+func Summarize(recs []*record.Record) Summary {
 	latest := int64(math.MinInt64)
 	shift := shiftMax
 	for _, r := range recs {
 		latest = max(latest, r.Time)
-		if effectOf(r) != effectNone {
+		if effectOf(r) != EffectNone {
 			shift = min(shift, bits.TrailingZeros64(uint64(r.Offset|r.Length)))
 		}
 	}
@@ -101,12 +102,12 @@ func summarize(recs []*record.Record) summary {
 		b = append(b, sum[:]...)
 		for _, r := range recs[:count] {
 			does := effectOf(r)
-			if does == effectNone {
+			if does == EffectNone {
 				b = append(b, 0)
 				continue
 			}
 			b = binary.AppendUvarint(b, uint64(r.Length>>shift)<<2|uint64(does))
-			if does != effectResize {
+			if does != EffectResize {
 				b = binary.AppendVarint(b, (r.Offset-end)>>shift)
 				end = r.Offset + r.Length
 			}
@@ -130,12 +131,12 @@ func firstPage(recs []*record.Record) (count, stored int, sum pageSum) {
 	return count, stored, pageSum(h.Sum(nil))
 }
 
-// latest returns the latest time of any record. The summary must have passed walk.
-func (s summary) latest() int64 { return int64(binary.LittleEndian.Uint64(s)) }
+// Latest returns the latest time of any record. The summary must have passed walk.
+func (s Summary) Latest() int64 { return int64(binary.LittleEndian.Uint64(s)) }
 
-// walk checks the summary of log segment p. It passes each update to onUpdate, and after the updates of a page it
+// Walk checks the summary of log segment p. It passes each update to onUpdate, and after the updates of a page it
 // passes the page to onPage.
-func (s summary) walk(p LogSegment, onUpdate func(update), onPage func(page)) error {
+func (s Summary) Walk(p LogSegment, onUpdate func(Update), onPage func(SegmentPage)) error {
 	d := &summaryDecoder{rest: s}
 	d.take(8)
 	d.shift = d.take(1)[0]
@@ -150,15 +151,15 @@ func (s summary) walk(p LogSegment, onUpdate func(update), onPage func(page)) er
 		if count == 0 || stored > pageBytesMax || count > stored/record.HeaderSize || off+stored > segmentBytes {
 			return fmt.Errorf("the summary lists an impossible page of %d records in %d bytes at %d", count, stored, off)
 		}
-		next := page{first: seq + 1, sum: pageSum(d.take(len(pageSum{}))), off: int32(off), bytes: int32(stored)}
+		next := SegmentPage{First: seq + 1, sum: pageSum(d.take(len(pageSum{}))), off: int32(off), Bytes: int32(stored)}
 		for range count {
 			seq++
 			u := d.update(seq)
-			if u.effect == effectWrite && int64(next.plainBytes)+u.Len() > pageBytesMax {
+			if u.Effect == EffectWrite && int64(next.PlainBytes)+u.Len() > pageBytesMax {
 				return fmt.Errorf("record %d writes %d bytes", seq, u.Len())
 			}
-			if u.effect == effectWrite {
-				next.plainBytes += int32(u.Len())
+			if u.Effect == EffectWrite {
+				next.PlainBytes += int32(u.Len())
 			}
 			onUpdate(u)
 		}
@@ -217,19 +218,19 @@ func (d *summaryDecoder) varint() int64 {
 	return v
 }
 
-func (d *summaryDecoder) update(seq record.Seq) update {
+func (d *summaryDecoder) update(seq record.Seq) Update {
 	tag := d.uvarint()
 	most := int64(record.MaxSize) >> d.shift
-	does := effect(tag & 3)
+	does := Effect(tag & 3)
 	length := int64(tag >> 2)
 	distance := int64(0)
-	ranged := does == effectWrite || does == effectZero
+	ranged := does == EffectWrite || does == EffectZero
 	if ranged {
 		distance = d.varint()
 	}
 	if length > most || distance > most || distance < -most {
 		d.fail()
-		return update{seq: seq}
+		return Update{Seq: seq}
 	}
 	lo := int64(0)
 	if ranged {
@@ -238,7 +239,7 @@ func (d *summaryDecoder) update(seq record.Seq) update {
 	}
 	if lo < 0 || d.end > record.MaxSize {
 		d.fail()
-		return update{seq: seq}
+		return Update{Seq: seq}
 	}
-	return update{record.Extent{Lo: lo, Hi: lo + length<<d.shift}, seq, does}
+	return Update{record.Extent{Lo: lo, Hi: lo + length<<d.shift}, seq, does}
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -62,7 +63,7 @@ type Uploader struct {
 	object    []byte    // encoding of stored
 	tag       string    // the store's tag for object
 	objectAt  time.Time // when object was last read or written
-	abandoned abandoned
+	abandoned DeadEnds
 	revised   Abandonments        // the list that reviseAbandoned has last found correct
 	bridged   map[record.Pos]bool // the starts of the timelines whose preceding gaps bridge has examined
 	breaks    int                 // counts the timelines that were begun or truncated; a base in progress fails if it changes
@@ -111,7 +112,7 @@ func (u *Uploader) Refresh(ctx context.Context) error {
 	object, tag, err := u.loadManifest(ctx)
 	h := new(Manifest)
 	switch {
-	case errors.Is(err, ErrMissing):
+	case errors.Is(err, objstore.ErrMissing):
 		object = nil
 		tag = ""
 		err = nil
@@ -120,7 +121,7 @@ func (u *Uploader) Refresh(ctx context.Context) error {
 		h = u.manifest.clone() // includes the records sent since the manifest was written
 	case err == nil:
 		h, err = u.Archive.openManifest(object)
-		if errors.Is(err, ErrCorrupt) { // the segments suffice to rebuild the manifest
+		if errors.Is(err, objstore.ErrCorrupt) { // the segments suffice to rebuild the manifest
 			h = new(Manifest)
 			err = nil
 		}
@@ -162,12 +163,12 @@ func (u *Uploader) extend(ctx context.Context, h *Manifest, timeline int) error 
 	if timeline >= 0 {
 		above = h.Timelines[timeline].To.Seq
 	}
-	segments, err := u.Archive.segments(ctx, above)
+	segments, err := u.Archive.Segments(ctx, above)
 	if err != nil {
 		return err
 	}
 	if u.abandoned == nil {
-		u.abandoned = abandoned{}
+		u.abandoned = DeadEnds{}
 	}
 	return u.Archive.withoutCold().reconcile(ctx, h, segments, u.abandoned)
 }
@@ -188,7 +189,7 @@ func (u *Uploader) take(h *Manifest) {
 	u.end = end
 	u.foreign = foreign
 	u.own.end = timeline.To.Seq
-	u.own.head = u.stored.digest()
+	u.own.head = u.stored.Digest()
 }
 
 // IsCurrent reports whether the manifest last read or written has the volume's present name.
@@ -229,7 +230,7 @@ func (u *Uploader) Send(ctx context.Context) (gap string, err error) {
 	for range manifestTries {
 		if gap, err = u.send(ctx); errors.Is(err, ErrBreak) { // the next attempt begins a new timeline
 			continue
-		} else if !errors.Is(err, ErrExists) {
+		} else if !errors.Is(err, objstore.ErrExists) {
 			return gap, err
 		}
 		if err := u.Refresh(ctx); err != nil { // another server replaced the manifest
@@ -279,11 +280,11 @@ func (u *Uploader) write(ctx context.Context, h *Manifest) error {
 	if u.stored != nil && !u.outdated(h) {
 		return nil
 	}
-	object, err := u.Archive.sealManifest(h)
+	object, err := u.Archive.SealManifest(h)
 	if err != nil {
 		return err
 	}
-	tag, err := u.Archive.Store.Swap(ctx, u.Archive.manifestName(), object, u.tag)
+	tag, err := u.Archive.Store.Swap(ctx, u.Archive.ManifestName(), object, u.tag)
 	if err != nil {
 		return err
 	}
@@ -333,7 +334,7 @@ func (u *Uploader) join(ctx context.Context, h *Manifest) (gap string, err error
 	} else if diverged {
 		if !u.mayCut(h, common) {
 			return "", fmt.Errorf("%w: server %s, at %s; if this cluster was put back in time, its backups continue once that history has not grown for %.0f minutes",
-				ErrNewer, h.Server, moment(h.Written.UnixNano()), newerFor.Minutes())
+				ErrNewer, h.Server, FormatMoment(h.Written.UnixNano()), newerFor.Minutes())
 		}
 		gap = fmt.Sprintf("the volume went back to record number %d, and the archive had %d", common, h.End().Seq)
 		if err := u.goBack(ctx, h, common); err != nil {
@@ -444,12 +445,12 @@ func (a *Archive) cut(ctx context.Context, h *Manifest, last record.Seq) error {
 	if timeline.To.Seq <= last {
 		return nil
 	}
-	segments, err := a.segments(ctx, timeline.From.Seq)
+	segments, err := a.Segments(ctx, timeline.From.Seq)
 	if err != nil {
 		return err
 	}
 	end := timeline.From
-	for _, p := range index(segments).to(timeline.To.Pos, timeline.From.Seq) {
+	for _, p := range NewChains(segments).To(timeline.To.Pos, timeline.From.Seq) {
 		if p.To.Seq <= last {
 			end = TimedPos{p.To, p.Time}
 			continue
@@ -457,7 +458,7 @@ func (a *Archive) cut(ctx context.Context, h *Manifest, last record.Seq) error {
 		if p.From.Seq >= last {
 			break
 		}
-		recs, err := a.records(ctx, p)
+		recs, err := a.Records(ctx, p)
 		if IsDamage(err) { // end the timeline before this segment
 			break
 		}
@@ -474,3 +475,7 @@ func (a *Archive) cut(ctx context.Context, h *Manifest, last record.Seq) error {
 	timeline.To = end
 	return nil
 }
+
+// UnlockedUpload returns an ErrUnlocked if an object of the volume was uploaded through a.Store without its lock, and no
+// Retainer has locked it since. It does not contact the store.
+func (a *Archive) UnlockedUpload() error { return objstore.UnlockedIn(a.Store).Of(a.Volume).Cause }

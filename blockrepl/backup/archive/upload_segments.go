@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -23,9 +24,9 @@ import (
 // restore by 0.5.0 would refuse the newest state.
 
 const (
-	// segmentsInFlight bounds the concurrent uploads of a volume, and largeSegmentBytes the size of each. All releases
+	// SegmentsInFlight bounds the concurrent uploads of a volume, and largeSegmentBytes the size of each. All releases
 	// read segments of that size, because a single record may have it.
-	segmentsInFlight  = 3
+	SegmentsInFlight  = 3
 	largeSegmentBytes = record.MaxPayload
 	// distantStore is the time for the end of an upload from which larger segments are worthwhile.
 	distantStore = 40 * time.Millisecond
@@ -33,15 +34,6 @@ const (
 	// flight would only delay the oldest records.
 	slowUpload = 8 * time.Second
 )
-
-// Turn waits until an object may appear in the store. It returns an error if the object must not appear.
-type Turn func(context.Context) error
-
-// Pipelined is a Store that can send most of an object before the object may appear.
-type Pipelined interface {
-	// PutInTurn is like Put with once, but stores the object only after turn has returned nil. It does not retry.
-	PutInTurn(ctx context.Context, name string, b []byte, turn Turn) error
-}
 
 // stride says how much is uploaded at a time.
 type stride struct {
@@ -57,7 +49,7 @@ func (s stride) after(took, ending time.Duration) stride {
 	case took > slowUpload:
 		s.segments = max(1, s.segments-1)
 	case took > slowUpload/2:
-	case s.segments < segmentsInFlight:
+	case s.segments < SegmentsInFlight:
 		s.segments++
 	case ending >= distantStore:
 		s.bytes = min(2*s.bytes, largeSegmentBytes)
@@ -116,14 +108,14 @@ func (u *Uploader) sendSegments(ctx context.Context, h *Manifest, to record.Seq)
 				unread = err
 				break
 			}
-			var turn, receiptTurn Turn
+			var turn, receiptTurn objstore.Turn
 			receiptStored := sync.OnceFunc(func() { close(s.hasReceipt) })
 			if len(flying) > 0 {
 				before := flying[len(flying)-1]
 				turn = before.wait
 				receiptTurn = before.waitForReceipt
 			}
-			uploads.Go(func() { s.run(WithReceiptOrder(ctx, receiptTurn, receiptStored), u.Archive, object, turn) })
+			uploads.Go(func() { s.run(objstore.WithReceiptOrder(ctx, receiptTurn, receiptStored), u.Archive, object, turn) })
 			flying = append(flying, s)
 			from = s.To
 		}
@@ -157,7 +149,7 @@ func (u *Uploader) nextSegment(ctx context.Context, from record.Pos, to record.S
 }
 
 // run stores the segment when its turn has come. turn is nil if the store has all earlier segments.
-func (s *segmentUpload) run(ctx context.Context, a *Archive, object []byte, turn Turn) {
+func (s *segmentUpload) run(ctx context.Context, a *Archive, object []byte, turn objstore.Turn) {
 	defer close(s.done)
 	began := time.Now()
 	var waited atomic.Int64 // atomic, because an HTTP transport reads a request's body on a goroutine of its own
@@ -166,9 +158,9 @@ func (s *segmentUpload) run(ctx context.Context, a *Archive, object []byte, turn
 		return turn(ctx)
 	}
 	stored := false
-	if store, ok := withoutRetries(a.Store).(Pipelined); ok && turn != nil {
-		err := store.PutInTurn(ctx, a.segmentName(s.LogSegment), object, timed)
-		stored = err == nil || errors.Is(err, ErrExists)
+	if store, ok := objstore.WithoutRetries(a.Store).(objstore.Pipelined); ok && turn != nil {
+		err := store.PutInTurn(ctx, a.SegmentName(s.LogSegment), object, timed)
+		stored = err == nil || errors.Is(err, objstore.ErrExists)
 	}
 	if turn != nil { // also after ErrExists, which a store may answer before the turn
 		s.err = cmp.Or(timed(ctx), ctx.Err())
@@ -184,8 +176,8 @@ func (s *segmentUpload) run(ctx context.Context, a *Archive, object []byte, turn
 func (u *Uploader) finishSegment(ctx context.Context, h *Manifest, s *segmentUpload) error {
 	<-s.done
 	if s.err != nil {
-		if s.isLarge && IsRefusal(s.err) { // a proxy may limit the size of a request
-			u.smallUntil = time.Now().Add(conditionRetry)
+		if s.isLarge && objstore.IsRefusal(s.err) { // a proxy may limit the size of a request
+			u.smallUntil = time.Now().Add(objstore.ConditionRetry)
 		}
 		return s.err
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -26,23 +27,21 @@ const (
 	// VolumeHeartbeatEvery is the interval between the heartbeats of an idle volume. After a new record, a heartbeat
 	// follows within seconds.
 	VolumeHeartbeatEvery = time.Minute
-
-	volumeHeartbeatsDir = "pulses"
-	// volumeHeartbeatPeriod is how long volume heartbeats replace each other under one name. Some stores allow only
+	// VolumeHeartbeatPeriod is how long volume heartbeats replace each other under one name. Some stores allow only
 	// 10,000 versions of an object.
-	volumeHeartbeatPeriod = 12 * time.Hour
+	VolumeHeartbeatPeriod = 12 * time.Hour
 	volumeHeartbeatBytes  = 1024
 )
 
 func volumeHeartbeatName(at time.Time) string {
-	return hex16(uint64(at.Truncate(volumeHeartbeatPeriod).Unix()))
+	return Hex16(uint64(at.Truncate(VolumeHeartbeatPeriod).Unix()))
 }
 
 // PutVolumeHeartbeat stores p. previous is the time of this server's last heartbeat for the volume, or zero. When the
 // object's name changes, it deletes the older objects except the preceding one, which a lagging listing may still name.
 func (a *Archive) PutVolumeHeartbeat(ctx context.Context, p VolumeHeartbeat, previous time.Time) error {
-	keep := []string{volumeHeartbeatName(p.Time), volumeHeartbeatName(p.Time.Add(-volumeHeartbeatPeriod))}
-	name := join(a.dir(volumeHeartbeatsDir), keep[0])
+	keep := []string{volumeHeartbeatName(p.Time), volumeHeartbeatName(p.Time.Add(-VolumeHeartbeatPeriod))}
+	name := objstore.Join(a.Dir(objstore.VolumeHeartbeatsDir), keep[0])
 	object, err := a.sealJSON(kindVolumeHeartbeat, name, p)
 	if err == nil {
 		err = a.Store.Put(ctx, name, object, false)
@@ -50,15 +49,15 @@ func (a *Archive) PutVolumeHeartbeat(ctx context.Context, p VolumeHeartbeat, pre
 	if err != nil || volumeHeartbeatName(previous) == keep[0] {
 		return err
 	}
-	old, err := listParsed(ctx, a, volumeHeartbeatsDir, func(name string) (string, bool) { return name, !slices.Contains(keep, name) })
-	return errors.Join(err, deleteLeftovers(ctx, a.Store, a.dir(volumeHeartbeatsDir), old...))
+	old, err := ListParsed(ctx, a, objstore.VolumeHeartbeatsDir, func(name string) (string, bool) { return name, !slices.Contains(keep, name) })
+	return errors.Join(err, objstore.DeleteLeftovers(ctx, a.Store, a.Dir(objstore.VolumeHeartbeatsDir), old...))
 }
 
 // VolumeHeartbeat reads the volume's own last heartbeat, with one listing and one read. It returns ErrMissing if there
 // is none.
 func (a *Archive) VolumeHeartbeat(ctx context.Context) (p VolumeHeartbeat, err error) {
-	var last Object
-	err = a.Store.List(ctx, a.dir(volumeHeartbeatsDir), "", func(o Object) error {
+	var last objstore.Object
+	err = a.Store.List(ctx, a.Dir(objstore.VolumeHeartbeatsDir), "", func(o objstore.Object) error {
 		if !o.Time.Before(last.Time) { // choose by the store's time, because a wrong clock may have chosen the name
 			last = o
 		}
@@ -68,7 +67,7 @@ func (a *Archive) VolumeHeartbeat(ctx context.Context) (p VolumeHeartbeat, err e
 		return p, err
 	}
 	if now := time.Now(); last.Name < volumeHeartbeatName(now) { // the listing may lag
-		if p, err = a.VolumeHeartbeatAt(ctx, now); !errors.Is(err, ErrMissing) || last.Name == "" {
+		if p, err = a.VolumeHeartbeatAt(ctx, now); !errors.Is(err, objstore.ErrMissing) || last.Name == "" {
 			return p, err
 		}
 	}
@@ -82,7 +81,7 @@ func (a *Archive) VolumeHeartbeatAt(ctx context.Context, now time.Time) (VolumeH
 }
 
 func (a *Archive) readVolumeHeartbeat(ctx context.Context, name string) (p VolumeHeartbeat, err error) {
-	name = join(a.dir(volumeHeartbeatsDir), name)
+	name = objstore.Join(a.Dir(objstore.VolumeHeartbeatsDir), name)
 	b, err := a.Store.Get(ctx, name, volumeHeartbeatBytes)
 	if err != nil {
 		return p, err
@@ -91,10 +90,10 @@ func (a *Archive) readVolumeHeartbeat(ctx context.Context, name string) (p Volum
 	return p, err
 }
 
-// lastVolumeHeartbeat returns the time of the volume's last heartbeat, or zero if none can be read.
-func (a *Archive) lastVolumeHeartbeat(ctx context.Context) (time.Time, error) {
+// LastVolumeHeartbeat returns the time of the volume's last heartbeat, or zero if none can be read.
+func (a *Archive) LastVolumeHeartbeat(ctx context.Context) (time.Time, error) {
 	p, err := a.VolumeHeartbeat(ctx)
-	if IsDamage(coldAsLost(err)) { // a heartbeat in cold storage is old, and so counts as none
+	if IsDamage(ColdAsLost(err)) { // a heartbeat in cold storage is old, and so counts as none
 		return time.Time{}, nil
 	}
 	return p.Time, err

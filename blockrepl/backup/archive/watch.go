@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 )
 
 // Comes from: Audit. Does: finds in an audit's listing the log segments that somebody may have replaced, and reads only
@@ -43,7 +45,7 @@ func (w *Watch) isSuspect(p LogSegment, stored time.Time) bool {
 }
 
 // checkSegments reads the suspects among a chain of log segments that leads to end. listed has their objects.
-func (w *Watch) checkSegments(ctx context.Context, a *Archive, chain []LogSegment, listed map[LogSegment]Object, end TimedPos) error {
+func (w *Watch) checkSegments(ctx context.Context, a *Archive, chain []LogSegment, listed map[LogSegment]objstore.Object, end TimedPos) error {
 	var suspects []LogSegment
 	unread := map[LogSegment]bool{}
 	latest := w.stored
@@ -62,11 +64,11 @@ func (w *Watch) checkSegments(ctx context.Context, a *Archive, chain []LogSegmen
 	w.unread = unread
 	for _, p := range suspects[:min(len(suspects), suspectReadsMax)] {
 		_, err := a.readSegment(ctx, p)
-		if IsDamage(err) && !errors.Is(err, ErrMissing) {
+		if IsDamage(err) && !errors.Is(err, objstore.ErrMissing) {
 			return fmt.Errorf("%w: %w", ErrReplaced, err)
 		}
 		if err != nil {
-			return coldAsLost(err)
+			return ColdAsLost(err)
 		}
 		delete(w.unread, p)
 	}
@@ -76,8 +78,8 @@ func (w *Watch) checkSegments(ctx context.Context, a *Archive, chain []LogSegmen
 func (w *Watch) noteBase(b *Base) {
 	content := sha256.New()
 	fmt.Fprintln(content, b.Size)
-	for _, c := range b.chunks {
-		fmt.Fprintln(content, c.index, c.sum)
+	for _, c := range b.Chunks {
+		fmt.Fprintln(content, c.index, c.Sum)
 	}
 	for _, l := range b.Layers {
 		fmt.Fprintln(content, l.Directory, l.Objects)

@@ -14,6 +14,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/browse"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -227,7 +229,7 @@ func TestPruningSparesAnOpenBackup(t *testing.T) {
 			ctx := c.T.Context()
 			o := *c.Servers[0].Uploader().Options()
 			o.Bases = time.Minute
-			o.Keep = archive.Keep{Age: time.Minute, Count: 1, Elsewhere: elsewhere}
+			o.Keep = retention.Keep{Age: time.Minute, Count: 1, Elsewhere: elsewhere}
 			c.Servers[0].Uploader().Use(&o)
 			expire := func() {
 				for range 4 {
@@ -237,9 +239,9 @@ func TestPruningSparesAnOpenBackup(t *testing.T) {
 				if !elsewhere {
 					return
 				}
-				catalog, err := archive.ReadCatalog(ctx, o.Store, o.Key)
+				catalog, err := inventory.ReadCatalog(ctx, o.Store, o.Key)
 				c.Must(nil, err)
-				pruner := &archive.Pruner{Store: o.Store, Key: o.Key, Age: time.Minute, Wait: time.Minute}
+				pruner := &retention.Pruner{Store: o.Store, Key: o.Key, Age: time.Minute, Wait: time.Minute}
 				c.Must(nil, pruner.Prune(ctx, catalog.Entries)[0].Err)
 			}
 			put(c, "the first base")

@@ -7,11 +7,12 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// Comes from: the requests of one NBD connection. Does: answers them from the archive.View of the open backup. Goes to:
+// Comes from: the requests of one NBD connection. Does: answers them from the restore.View of the open backup. Goes to:
 // package nbd, which logs each error with its cause.
 
 // statusBytesMax bounds the range that one request for block status examines. The client asks again for the rest.
@@ -36,7 +37,7 @@ var _ nbd.Disk = (*Disk)(nil)
 
 // withView calls use with the view of the open backup. If use meets a lost or damaged object, withView plans the backup
 // anew to avoid that object, and calls use once more.
-func (d *Disk) withView(ctx context.Context, use func(*archive.View) error) error {
+func (d *Disk) withView(ctx context.Context, use func(*restore.View) error) error {
 	view := d.moment.view.Load()
 	err := use(view)
 	if archive.IsDamage(err) {
@@ -54,14 +55,14 @@ func (d *Disk) withView(ctx context.Context, use func(*archive.View) error) erro
 
 // ReadAt implements nbd.Disk.
 func (d *Disk) ReadAt(ctx context.Context, p []byte, off int64) error {
-	return d.withView(ctx, func(v *archive.View) error { return v.ReadAt(ctx, p, off) })
+	return d.withView(ctx, func(v *restore.View) error { return v.ReadAt(ctx, p, off) })
 }
 
 // Extents implements nbd.Disk.
 func (d *Disk) Extents(ctx context.Context, off, n int64, limit int) ([]nbd.Extent, error) {
 	var data []record.Extent
 	var end int64
-	err := d.withView(ctx, func(v *archive.View) (err error) {
+	err := d.withView(ctx, func(v *restore.View) (err error) {
 		data, end, err = v.Data(ctx, record.Extent{Lo: off, Hi: off + min(n, statusBytesMax)}, limit)
 		return err
 	})

@@ -5,6 +5,6 @@
 // reads, and writes to the archive only for that and to mark a damaged chunk.
 //
 // Every request is resolved to a pin (pin.go), a name that means the same bytes for ever. All connections with one pin
-// share one [archive.View] (library.go), which outlasts the last of them by a minute, so a reconnect downloads nothing
+// share one [restore.View] (library.go), which outlasts the last of them by a minute, so a reconnect downloads nothing
 // again. disk.go serves a connection.
 package browse

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -42,7 +43,7 @@ var ErrBusy = fmt.Errorf("this server has %d backups open, which is its limit; c
 type Library struct {
 	server *server.Server
 	log    *slog.Logger
-	cache  *archive.ViewCache
+	cache  *restore.ViewCache
 	plans  chan struct{} // a semaphore with plansMax slots
 
 	mu      sync.Mutex // guards moments, and the fields users and idle of each; never held during I/O
@@ -55,7 +56,7 @@ type moment struct {
 	cancel  context.CancelFunc // aborts the opening of the view, and ends runPin
 	dropped <-chan struct{}    // closed by cancel
 	ready   chan struct{}      // closed once view or err is set
-	view    atomic.Pointer[archive.View]
+	view    atomic.Pointer[restore.View]
 	err     error
 	repins  chan repin // passes the plan of a new view to runPin
 
@@ -68,7 +69,7 @@ type moment struct {
 
 // New returns the Library of a server.
 func New(s *server.Server, log *slog.Logger) *Library {
-	return &Library{server: s, log: log, cache: archive.NewViewCache(cacheBytes, mapBytes), plans: make(chan struct{}, plansMax),
+	return &Library{server: s, log: log, cache: restore.NewViewCache(cacheBytes, mapBytes), plans: make(chan struct{}, plansMax),
 		moments: map[pin]*moment{}}
 }
 
@@ -207,7 +208,7 @@ func (l *Library) beginLocked(p pin, plan *restorer.Reading) (*moment, error) {
 
 // repin asks runPin to pin a plan in the archive. done receives the result, and has capacity 1.
 type repin struct {
-	plan *archive.Plan
+	plan *restore.Plan
 	done chan error
 }
 
@@ -235,7 +236,7 @@ func (l *Library) runPin(ctx context.Context, m *moment) {
 }
 
 // openPinned pins what a plan reads, and then opens its view.
-func (l *Library) openPinned(ctx context.Context, m *moment, plan *restorer.Reading) (*archive.View, error) {
+func (l *Library) openPinned(ctx context.Context, m *moment, plan *restorer.Reading) (*restore.View, error) {
 	done := make(chan error, 1)
 	select {
 	case m.repins <- repin{plan.Plan, done}:
@@ -267,7 +268,7 @@ func (l *Library) open(ctx context.Context, m *moment, plan *restorer.Reading) {
 
 // installLocked makes view the current view of m, and closes the previous one. If m has been dropped meanwhile, it
 // closes view instead.
-func (l *Library) installLocked(m *moment, view *archive.View) {
+func (l *Library) installLocked(m *moment, view *restore.View) {
 	if l.moments[m.pin] != m {
 		view.Close()
 	} else if old := m.view.Swap(view); old != nil {
@@ -309,7 +310,7 @@ func (l *Library) dropLocked(m *moment) {
 
 // replan replaces the view of m after a read has met a lost object, because another base (full backup) may lead to the
 // same state. It returns the view to try next, or the argument failed if there is no other view.
-func (l *Library) replan(ctx context.Context, m *moment, failed *archive.View) *archive.View {
+func (l *Library) replan(ctx context.Context, m *moment, failed *restore.View) *restore.View {
 	if err := clock.Take(ctx, m.replanning); err != nil {
 		return failed
 	}
@@ -318,7 +319,7 @@ func (l *Library) replan(ctx context.Context, m *moment, failed *archive.View) *
 		return now
 	}
 	plan, err := l.planPin(ctx, m.pin, restorer.PlanReadingChecked)
-	var view *archive.View
+	var view *restore.View
 	if err == nil {
 		view, err = l.openPinned(ctx, m, plan)
 	}

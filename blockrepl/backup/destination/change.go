@@ -10,6 +10,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -43,7 +45,7 @@ var (
 
 type tryRequest struct {
 	Setting backupmeta.Archive `json:"setting"`
-	Dir     string             `json:"dir"` // for archive.JoinTrial
+	Dir     string             `json:"dir"` // for objstore.JoinTrial
 }
 
 func (s *Service) serveRoutes() {
@@ -57,7 +59,7 @@ func (s *Service) serveRoutes() {
 		if err != nil {
 			return relay.None{}, err
 		}
-		return relay.None{}, archive.JoinTrial(ctx, o.Store, q.Dir, s.host.ID.String())
+		return relay.None{}, objstore.JoinTrial(ctx, o.Store, q.Dir, s.host.ID.String())
 	})
 	useRoute.Serve(s.host.Relay, func(ctx context.Context, version uint64) (client.ArchiveUse, error) {
 		ctx, cancel := context.WithTimeout(ctx, applyWait)
@@ -230,7 +232,7 @@ func (s *Service) try(ctx context.Context, next *backupmeta.Archive, o *uploader
 		}
 	}
 	var replies relay.Replies[relay.None]
-	err = archive.TryShared(ctx, o.Store, tried, func(dir string) error {
+	err = objstore.TryShared(ctx, o.Store, tried, func(dir string) error {
 		replies = tryRoute.Within(joinWait).All(ctx, s.host.Relay, servers, tryRequest{*next, dir})
 		return nil
 	})
@@ -276,7 +278,7 @@ func (s *Service) holdsBackups(ctx context.Context, o *uploader.Options) (bool, 
 	if o.Keep.Age == 0 {
 		return false, nil
 	}
-	stored, err := archive.Stored(ctx, o.Store)
+	stored, err := inventory.Stored(ctx, o.Store)
 	found := s.directory.Metadata().VolumesWhere(func(v *directory.Volume) bool { return stored[v.ID.String()] })
 	return len(found) > 0, err
 }

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"maps"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -109,7 +109,7 @@ func consequences(was, next *backupmeta.Archive, holdsBackups bool) (list []stri
 
 // lockConsequences says what a change of the object lock does to the backups in one archive.
 func lockConsequences(before, after *uploader.Settings) (list []string) {
-	isFinal := func(s *uploader.Settings) bool { return s.Lock > 0 && s.LockMode == string(archive.Compliance) }
+	isFinal := func(s *uploader.Settings) bool { return s.Lock > 0 && s.LockMode == string(objstore.Compliance) }
 	if isFinal(after) && (!isFinal(before) || after.Lock > before.Lock) {
 		list = append(list, fmt.Sprintf("the backups are locked for %s to %s, and nobody can shorten that lock or free their space sooner, not even the bucket's owner",
 			after.Lock, 2*after.Lock))

@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
@@ -112,7 +112,7 @@ func (s *Service) step(ctx context.Context) error {
 	if next.options != nil && next.problem == nil && (!next.reached || s.needsSharingTest(&next)) {
 		ctx, cancel := context.WithTimeout(ctx, reachWait)
 		defer cancel()
-		next.problem = archive.Reach(ctx, next.options.Store)
+		next.problem = objstore.Reach(ctx, next.options.Store)
 		if next.problem == nil && s.needsSharingTest(&next) {
 			next.shared, next.problem = s.testSharing(ctx, &next)
 		}
@@ -165,7 +165,7 @@ func Open(setting *backupmeta.Archive, open Opener) (*uploader.Options, error) {
 	case o.Key.Fingerprint() != setting.Fingerprint:
 		return nil, fmt.Errorf("%s %w than the cluster uses", settings.Key, errOtherKey)
 	}
-	return o, archive.FindSecrets(settings.URL)
+	return o, objstore.FindSecrets(settings.URL)
 }
 
 // publish makes next the current state.

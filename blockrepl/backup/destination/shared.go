@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -29,8 +29,8 @@ func (s *Service) serveShares(ctx context.Context, q tryRequest) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	err = archive.JoinTrial(ctx, o.Store, q.Dir, s.host.ID.String())
-	if errors.Is(err, archive.ErrNotShared) {
+	err = objstore.JoinTrial(ctx, o.Store, q.Dir, s.host.ID.String())
+	if errors.Is(err, objstore.ErrNotShared) {
 		return false, nil
 	}
 	return true, err
@@ -50,7 +50,7 @@ func (s *Service) testSharing(ctx context.Context, st *state) (shared bool, err 
 	}
 	var lacking []record.ServerID
 	// A store that fails proves nothing about sharing, and the backups report such a failure themselves.
-	_ = archive.TryShared(ctx, st.options.Store, roster.Strings(peers), func(dir string) error {
+	_ = objstore.TryShared(ctx, st.options.Store, roster.Strings(peers), func(dir string) error {
 		for _, id := range peers {
 			found, err := sharesRoute.Call(ctx, s.host.Relay, id, tryRequest{*st.setting, dir})
 			if err == nil && found {

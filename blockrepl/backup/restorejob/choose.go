@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorewatch"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -27,7 +27,7 @@ const idDigitsMin = 8
 type choice struct {
 	request  *client.RestoreJobRequest
 	at       time.Time // the requested time, or zero
-	catalog  *archive.Catalog
+	catalog  *inventory.Catalog
 	own      *client.ClusterStatus
 	contents map[string]content // what each volume of this cluster holds, by uuid
 
@@ -169,7 +169,7 @@ func (ch *choice) spellsID(id record.VolumeID) bool {
 func (ch *choice) checkPatterns(holders []terms.Holder) error {
 	for _, pattern := range ch.request.Patterns {
 		if !slices.ContainsFunc(holders, func(h terms.Holder) bool { return ch.matches(pattern, h.Name, volumesOf(&h)...) }) &&
-			!slices.ContainsFunc(ch.catalog.Entries, func(e *archive.Entry) bool { return ch.matches(pattern, e.Name, e.Volume) }) {
+			!slices.ContainsFunc(ch.catalog.Entries, func(e *inventory.Entry) bool { return ch.matches(pattern, e.Name, e.Volume) }) {
 			return &client.CommandError{Code: client.CodeNotFound, Text: fmt.Sprintf("backup restore: %q matches no volume of the archive", pattern), Next: "see " + ch.listCommand()}
 		}
 	}
@@ -352,7 +352,7 @@ func (ch *choice) leftOut(rows []volumeRow, cluster string) (left []volumeRow) {
 }
 
 // nameAt returns the name that a volume had at the requested time.
-func (ch *choice) nameAt(e *archive.Entry) string {
+func (ch *choice) nameAt(e *inventory.Entry) string {
 	a, _ := ch.catalog.History.Resolve(terms.Query{Name: e.Volume.String(), Time: ch.at}) // after an error the volume's present name is used
 	return cmp.Or(a.Name, e.Name)
 }

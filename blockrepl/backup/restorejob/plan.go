@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -55,7 +56,7 @@ func checkRequest(q *client.RestoreJobRequest, now time.Time) error {
 // plan is a restore job that is planned, but not yet stored in the cluster's directory.
 type plan struct {
 	cluster
-	catalog *archive.Catalog
+	catalog *inventory.Catalog
 	volumes []*attempt
 }
 
@@ -105,7 +106,7 @@ func (s *Service) plan(ctx context.Context, o *spec) (*plan, error) {
 }
 
 // readCatalog returns the volumes of an archive, which has at least one, and the archive's name.
-func (s *Service) readCatalog(ctx context.Context, place client.ArchivePlace) (*archive.Catalog, string, error) {
+func (s *Service) readCatalog(ctx context.Context, place client.ArchivePlace) (*inventory.Catalog, string, error) {
 	store, key, err := s.server.OpenArchive(place)
 	if err != nil {
 		return nil, "", err
@@ -132,7 +133,7 @@ func (s *Service) readCatalog(ctx context.Context, place client.ArchivePlace) (*
 
 // tamperingHint returns the hint to use --as-of if volumes were deleted or overwritten, or "". Without it the job would
 // restore only the other volumes, and say nothing.
-func (s *Service) tamperingHint(ctx context.Context, place client.ArchivePlace, c *archive.Catalog) string {
+func (s *Service) tamperingHint(ctx context.Context, place client.ArchivePlace, c *inventory.Catalog) string {
 	store, key, err := s.server.OpenArchive(place)
 	if err != nil {
 		return ""
@@ -141,12 +142,12 @@ func (s *Service) tamperingHint(ctx context.Context, place client.ArchivePlace, 
 }
 
 // namelessDamage returns the errors that concern none of the catalog's volumes.
-func namelessDamage(c *archive.Catalog) string {
+func namelessDamage(c *inventory.Catalog) string {
 	if c.Damage == nil {
 		return ""
 	}
 	listed := func(line string) bool {
-		return slices.ContainsFunc(c.Entries, func(e *archive.Entry) bool { return strings.Contains(line, e.Volume.String()) })
+		return slices.ContainsFunc(c.Entries, func(e *inventory.Entry) bool { return strings.Contains(line, e.Volume.String()) })
 	}
 	return strings.Join(slices.DeleteFunc(strings.Split(c.Damage.Error(), "\n"), listed), "\n")
 }
@@ -199,7 +200,7 @@ func (p *plan) checkCluster(archived string) error {
 }
 
 // entry returns the archived volume with a uuid, or nil.
-func (p *plan) entry(uuid string) *archive.Entry {
+func (p *plan) entry(uuid string) *inventory.Entry {
 	var id record.VolumeID
 	if id.UnmarshalText([]byte(uuid)) != nil {
 		return nil

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -152,7 +153,7 @@ func (s *Service) checkReadable(ctx context.Context, o *spec) error {
 	for _, v := range volumes {
 		a := &archive.Archive{Store: store, Key: key}
 		if v.isPending() && a.Volume.UnmarshalText([]byte(v.Source)) == nil {
-			if _, err = a.Entry(ctx); err == nil {
+			if _, err = inventory.ReadEntry(ctx, a); err == nil {
 				break
 			}
 		}

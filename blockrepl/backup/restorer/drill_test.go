@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -44,7 +44,7 @@ func withArchivedVolume(t *testing.T, f func(t *testing.T, c *servertest.Cluster
 			}
 		}
 		store, _ := b.Copy()
-		if all, err := archive.ReadCatalog(t.Context(), store, nil); err != nil || len(all.Entries) != 1 {
+		if all, err := inventory.ReadCatalog(t.Context(), store, nil); err != nil || len(all.Entries) != 1 {
 			t.Errorf("the archive has %+v (%v), want one volume", all, err)
 		}
 	})

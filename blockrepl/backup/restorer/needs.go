@@ -7,6 +7,8 @@ import (
 	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -22,7 +24,7 @@ import (
 
 // needsRoute asks a server from which states of an archived volume its volumes began. A server of 0.5.0 also names its
 // readers, because it does not always pin what they read.
-var needsRoute = relay.Route[needsRequest, []archive.Need]{Path: "/peer/archive/needs"}
+var needsRoute = relay.Route[needsRequest, []retention.Need]{Path: "/peer/archive/needs"}
 
 type needsRequest struct {
 	Source record.VolumeID `json:"source"`
@@ -30,7 +32,7 @@ type needsRequest struct {
 	ReadsPins bool `json:"reads_pins,omitempty"`
 }
 
-func (s *Service) localNeeds(ctx context.Context, q needsRequest) (list []archive.Need, _ error) {
+func (s *Service) localNeeds(ctx context.Context, q needsRequest) (list []retention.Need, _ error) {
 	if o := s.server.Uploader().Options(); o != nil && !q.ReadsPins {
 		list = s.needsForOldServer(ctx, &archive.Archive{Store: o.Store, Key: o.Key, Volume: q.Source}, o.Keep)
 	}
@@ -40,9 +42,9 @@ func (s *Service) localNeeds(ctx context.Context, q needsRequest) (list []archiv
 		o := cmp.Or(uploader.Succeeds(v), archive.ParseOrigin(st.Roster.Settings.Get(roster.KeyContinues)))
 		archived := st.HasCopy && !st.Roster.Settings.NoBackup() && standby.Phase == writers.Active && !s.server.Lifecycle().IsStale(v)
 		if archived && o != nil && o.Volume == q.Source && o.Number > 0 {
-			list = append(list, archive.Need{Volume: v.UUID(), Name: v.Name(), Since: o.Since, Number: o.Number})
+			list = append(list, retention.Need{Volume: v.UUID(), Name: v.Name(), Since: o.Since, Number: o.Number})
 		} else if archived && s.isRecoveredFrom(v.UUID(), q.Source) {
-			list = append(list, archive.Need{Volume: v.UUID(), Name: v.Name()})
+			list = append(list, retention.Need{Volume: v.UUID(), Name: v.Name()})
 		}
 	}
 	return list, nil
@@ -50,10 +52,10 @@ func (s *Service) localNeeds(ctx context.Context, q needsRequest) (list []archiv
 
 // needsForOldServer returns the needs of readers and clones, which a server of 0.5.0 cannot find in the archive. It ignores
 // errors, because that server takes a failed call for one without needs.
-func (s *Service) needsForOldServer(ctx context.Context, a *archive.Archive, keep archive.Keep) []archive.Need {
-	list, _ := a.Readers(ctx)
+func (s *Service) needsForOldServer(ctx context.Context, a *archive.Archive, keep retention.Keep) []retention.Need {
+	list, _ := retention.Readers(ctx, a)
 	if c, err := s.catalog.get(ctx, a); err == nil {
-		clones, _ := c.Clones(ctx, a, keep)
+		clones, _ := retention.Clones(ctx, c, a, keep)
 		list = append(list, clones...)
 	}
 	return list
@@ -68,37 +70,37 @@ func (s *Service) isRecoveredFrom(id, source record.VolumeID) bool {
 
 // Needs returns the states of the volume of archive a that other volumes depend on. The volumes of a server that does not
 // answer count only as far as the archive describes them. Needs implements uploader.NeededFunc.
-func (s *Service) Needs(ctx context.Context, a *archive.Archive) ([]archive.Need, error) {
+func (s *Service) Needs(ctx context.Context, a *archive.Archive) ([]retention.Need, error) {
 	c, err := s.catalog.get(ctx, a)
 	if err != nil {
 		return nil, err
 	}
-	var known []archive.Need
+	var known []retention.Need
 	servers := s.server.Directory().View().Where(func(o directory.Seen) bool { return !o.Door })
 	for _, r := range needsRoute.Within(2*s.server.Host().PeerTimeout).All(ctx, s.server.Relay, servers, needsRequest{Source: a.Volume, ReadsPins: true}) {
 		known = append(known, r.Answer...)
 	}
-	ours, err := c.Unmet(ctx, a, known)
+	ours, err := retention.Unmet(ctx, c, a, known)
 	if err != nil {
 		return nil, err
 	}
-	described, err := c.Needs(ctx, a)
+	described, err := retention.Needs(ctx, c, a)
 	return slices.Concat(ours, described), cmp.Or(err, ctx.Err())
 }
 
 // cachedCatalog reads the catalog of the server's own archive. Each reading lists the volumes again, because an outdated
 // catalog could miss a need, but reads only those that have changed.
 type cachedCatalog struct {
-	mu     sync.Mutex             // guards the other fields
-	reader *archive.CatalogReader // valid for the store and key below
+	mu     sync.Mutex               // guards the other fields
+	reader *inventory.CatalogReader // valid for the store and key below
 	store  string
 	key    archive.Key
 }
 
-func (c *cachedCatalog) get(ctx context.Context, a *archive.Archive) (*archive.Catalog, error) {
+func (c *cachedCatalog) get(ctx context.Context, a *archive.Archive) (*inventory.Catalog, error) {
 	c.mu.Lock()
 	if c.reader == nil || c.store != a.Store.String() || !slices.Equal(c.key, a.Key) {
-		c.reader = archive.NewCatalogReader(archive.NewHeartbeats(), archive.EntryKept)
+		c.reader = inventory.NewCatalogReader(archive.NewHeartbeats(), inventory.EntryKept)
 		c.store = a.Store.String()
 		c.key = a.Key
 	}

@@ -6,17 +6,18 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: package browse. Does: plans the reading of a backup with the code that plans a restore, so that both give
-// the same bytes. Goes to: archive.Plan.Open.
+// the same bytes. Goes to: restore.Plan.Open.
 
 // Reading is the plan of a backup that is opened instead of restored.
 type Reading struct {
-	*archive.Plan
+	*restore.Plan
 	// Snapshot is the name of the snapshot that the plan reads, or "".
 	Snapshot string
 	// Remarks say in English why the state may not be the one that the user expects.
@@ -31,8 +32,8 @@ func (r *Reading) State(ctx context.Context) (record.VolumeID, archive.TimedPos,
 	return r.planned.from.Volume, r.planned.moment(last), err
 }
 
-// Open is like archive.Plan.Open, but a clone has its own size, which may exceed that of its origin.
-func (r *Reading) Open(ctx context.Context, cache *archive.ViewCache) (*archive.View, error) {
+// Open is like restore.Plan.Open, but a clone has its own size, which may exceed that of its origin.
+func (r *Reading) Open(ctx context.Context, cache *restore.ViewCache) (*restore.View, error) {
 	view, err := r.Plan.Open(ctx, cache)
 	if err == nil && r.planned.ofClone != nil {
 		view.Grow(r.planned.size)

@@ -230,7 +230,7 @@ func (r *restoration) read(ctx context.Context, to *restoreSink, stepped func())
 // name shows that it is incomplete.
 const frontBytes = 1 << 20
 
-// restoreSink receives the content that an archive.Plan restores, and passes it on to put.
+// restoreSink receives the content that an restore.Plan restores, and passes it on to put.
 type restoreSink struct {
 	put   func(image.Change) error
 	size  int64 // size of the destination volume

@@ -7,6 +7,8 @@ import (
 	"fmt"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -15,7 +17,7 @@ import (
 // hold. Goes to: restore.go, which presents the result as a state of the clone.
 
 // plan plans the restore of the wanted moment from archive a. e is the catalog's entry for the volume of a.
-func (w *wanted) plan(ctx context.Context, a *archive.Archive, e *archive.Entry) (*planned, error) {
+func (w *wanted) plan(ctx context.Context, a *archive.Archive, e *inventory.Entry) (*planned, error) {
 	same := e.SameAs
 	if same == nil || same.Wrong || e.Continues != nil {
 		return w.planOwn(ctx, a, e)
@@ -23,27 +25,27 @@ func (w *wanted) plan(ctx context.Context, a *archive.Archive, e *archive.Entry)
 	shared, covered := w.sharedMoment(e)
 	var unshared error
 	if covered {
-		shared.Plan, unshared = a.PlanShared(ctx, same.Origin)
+		shared.Plan, unshared = restore.PlanShared(ctx, a, same.Origin)
 		if unshared == nil || e.Manifest == nil {
 			return shared, unshared
 		}
 	}
 	own, err := w.planOwn(ctx, a, e)
 	switch {
-	case !errors.Is(err, archive.ErrNoPoint) || w.snapshot != "":
+	case !errors.Is(err, restore.ErrNoPoint) || w.snapshot != "":
 		return own, err
 	case covered:
 		return nil, fmt.Errorf("%w; %w", err, unshared)
 	case w.Seq == 0 && w.Time.IsZero() && !e.Unlisted && (e.Manifest == nil || e.Written.Sub(cmp.Or(same.Ended, same.Until)) <= baselessMax):
 		shared.outdated = true
-		shared.Plan, err = a.PlanShared(ctx, same.Origin)
+		shared.Plan, err = restore.PlanShared(ctx, a, same.Origin)
 		return shared, err
 	}
 	return nil, fmt.Errorf("%w; add --at %d for what the clone held before its first write, from %s on", err, same.Last, client.FormatTime(same.Since))
 }
 
 // sharedMoment returns the wanted moment of the clone e, without its Plan, and whether e.SameAs covers that moment.
-func (w *wanted) sharedMoment(e *archive.Entry) (_ *planned, covered bool) {
+func (w *wanted) sharedMoment(e *inventory.Entry) (_ *planned, covered bool) {
 	same := e.SameAs
 	at := &archive.TimedPos{Pos: record.Pos{Seq: same.Last}, Time: same.Until.UnixNano()}
 	p := &planned{from: e, size: e.Size, snapshot: w.snapshot, ofClone: at}

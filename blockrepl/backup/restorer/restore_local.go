@@ -236,7 +236,7 @@ func (r *restoration) stagingNote() string {
 }
 
 // resumption returns the servers whose staging images job j can continue, and the progress mark of the image that lags
-// most. stepsOf is archive.Plan.StepsOf.
+// most. stepsOf is restore.Plan.StepsOf.
 func resumption(j *populate.Job, servers []record.ServerID, found map[record.ServerID]staging.Progress, stepsOf func(string) int) (kept []record.ServerID, mark string) {
 	for _, id := range servers {
 		var n stagingNote

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -69,7 +69,7 @@ func (s *Service) mustNote(ctx context.Context, v *volume.Volume, changes roster
 // other volume keeps the volume's first frontBytes in memory until the end, and an interruption loses them.
 func resumable(v *volume.Volume) bool { return strings.HasSuffix(v.Name(), client.PartialSuffix) }
 
-func progressNote(j *populate.Job, plan *archive.Plan) roster.Settings {
+func progressNote(j *populate.Job, plan *restore.Plan) roster.Settings {
 	return roster.Settings("").With(roster.KeyRestoring, j.ID+","+plan.Mark())
 }
 

@@ -9,6 +9,9 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
@@ -33,8 +36,8 @@ const baselessMax = 24 * time.Hour
 
 // planned is the plan of a restore, and the archived volume that the plan reads.
 type planned struct {
-	*archive.Plan
-	from     *archive.Entry
+	*restore.Plan
+	from     *inventory.Entry
 	called   string // the archived volume's name at the requested time, if the request has a time
 	size     int64  // the size that the restored volume gets, in bytes
 	snapshot string // the snapshot that the plan reads, if any
@@ -45,8 +48,8 @@ type planned struct {
 
 	// series has the snapshots that come back too, and then Plan. It is nil unless the request asks for snapshots. cost
 	// is zero if there are none.
-	series archive.Series
-	cost   archive.SeriesCost
+	series restore.Series
+	cost   restore.SeriesCost
 }
 
 // PlanRestore is a dry run of FromArchive for a volume that does not exist yet.
@@ -122,9 +125,9 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 			r.Baseless = answer.Volume.String()
 			e = plan.from
 		}
-	} else if ok && w.snapshot != "" && errors.Is(err, archive.ErrMissing) {
+	} else if ok && w.snapshot != "" && errors.Is(err, objstore.ErrMissing) {
 		err = fmt.Errorf("%w; the volume was restored, or activated as a standby, and its source has a snapshot of that name: --source %.8s@%s", err, origin.Volume, origin.Snapshot)
-	} else if from := answer.Content.Origin.Volume; answer.Content.Cause == terms.Recovered && c.Entry(from) != nil && errors.Is(err, archive.ErrNoBase) {
+	} else if from := answer.Content.Origin.Volume; answer.Content.Cause == terms.Recovered && c.Entry(from) != nil && errors.Is(err, restore.ErrNoBase) {
 		err = fmt.Errorf("%w; the volume was recovered from an image of %.8s, whose backups may be older than that image: --source %.8[2]s", err, from)
 	}
 	if err != nil {
@@ -162,12 +165,12 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 // readCatalog reads as much of the archive's catalog as is needed to resolve name. It leaves out the destination volume
 // own. If name is a full id, it reads only that volume's lineage, so that a restore of many volumes does not read the
 // whole catalog for each. The catalog has only the backups that the identity in ctx may see.
-func readCatalog(ctx context.Context, s *server.Server, store archive.Store, key archive.Key, name string, own record.VolumeID) (*archive.Catalog, error) {
+func readCatalog(ctx context.Context, s *server.Server, store objstore.Store, key archive.Key, name string, own record.VolumeID) (*inventory.Catalog, error) {
 	var id record.VolumeID
 	if id.UnmarshalText([]byte(name)) == nil && id != own {
-		c, err := archive.ReadLineage(ctx, store, key, id)
+		c, err := inventory.ReadLineage(ctx, store, key, id)
 		scope := s.Scope(ctx)
-		if !scope.Limited() && !errors.Is(err, archive.ErrMissing) {
+		if !scope.Limited() && !errors.Is(err, objstore.ErrMissing) {
 			return c, err
 		}
 		if err == nil && scope.HasBackup(id, c.Entry(id).ProjectID) {
@@ -184,14 +187,14 @@ func readCatalog(ctx context.Context, s *server.Server, store archive.Store, key
 // entryWithOptions returns the catalog entry whose options the restored volume gets. If answer is an earlier state of
 // the disk that has the requested name now, it returns the entry of the present volume, because that description is
 // newer.
-func entryWithOptions(c *archive.Catalog, q terms.Query, answer *terms.Answer) *archive.Entry {
+func entryWithOptions(c *inventory.Catalog, q terms.Query, answer *terms.Answer) *inventory.Entry {
 	if now, err := c.Resolve(terms.Query{Name: q.Name}); err == nil && (q.Snapshot != "" || now.Latest == answer.Latest) {
 		return c.Entry(now.Volume)
 	}
 	return c.Entry(answer.Volume)
 }
 
-func checkDescription(e *archive.Entry) error {
+func checkDescription(e *inventory.Entry) error {
 	if !e.Described {
 		return e.Damage
 	}
@@ -225,7 +228,7 @@ func parseWanted(to string, now time.Time) (w wanted, err error) {
 
 // planInTerm plans the wanted moment of the volume of archive a, which e describes. It does not accept a state from
 // before the volume was activated as a standby, because another volume was in use then.
-func (w *wanted) planInTerm(ctx context.Context, a *archive.Archive, e *archive.Entry, answer *terms.Answer) (*planned, error) {
+func (w *wanted) planInTerm(ctx context.Context, a *archive.Archive, e *inventory.Entry, answer *terms.Answer) (*planned, error) {
 	plan, err := w.plan(ctx, a, e)
 	if err != nil || w.Seq != 0 || w.snapshot != "" {
 		return plan, err
@@ -238,7 +241,7 @@ func (w *wanted) planInTerm(ctx context.Context, a *archive.Archive, e *archive.
 		}
 	}
 	if err != nil || !plan.Reaches(answer.Least) {
-		return nil, fmt.Errorf("%w: volume %s has no base since its activation (no full backup in the archive)", archive.ErrNoBase, e.Name)
+		return nil, fmt.Errorf("%w: volume %s has no base since its activation (no full backup in the archive)", restore.ErrNoBase, e.Name)
 	}
 	if !w.Time.IsZero() {
 		plan.called = answer.Name
@@ -248,16 +251,16 @@ func (w *wanted) planInTerm(ctx context.Context, a *archive.Archive, e *archive.
 
 // fallsBack reports whether the restore should read e's origin instead, after e's own plan has failed with err. A
 // request for a number or a snapshot never falls back.
-func (w *wanted) fallsBack(e *archive.Entry, err error) bool {
-	return errors.Is(err, archive.ErrNoBase) && !e.Unlisted && w.Seq == 0 && w.snapshot == ""
+func (w *wanted) fallsBack(e *inventory.Entry, err error) bool {
+	return errors.Is(err, restore.ErrNoBase) && !e.Unlisted && w.Seq == 0 && w.snapshot == ""
 }
 
 // planOrigin plans the restore of origin, the state from which the volume of archive a began. answer describes that
 // volume, and noBase is the error of its own plan.
-func planOrigin(ctx context.Context, a *archive.Archive, c *archive.Catalog, answer, origin *terms.Answer, noBase error) (*planned, error) {
+func planOrigin(ctx context.Context, a *archive.Archive, c *inventory.Catalog, answer, origin *terms.Answer, noBase error) (*planned, error) {
 	e := c.Entry(answer.Volume)
 	began := answer.Content.Time
-	seen, err := a.Seen(ctx)
+	seen, err := inventory.Seen(ctx, a)
 	if err != nil {
 		return nil, err
 	}
@@ -275,7 +278,7 @@ func planOrigin(ctx context.Context, a *archive.Archive, c *archive.Catalog, ans
 }
 
 // planOwn plans the restore of the wanted moment from the objects of a's own volume, which e describes.
-func (w *wanted) planOwn(ctx context.Context, a *archive.Archive, e *archive.Entry) (*planned, error) {
+func (w *wanted) planOwn(ctx context.Context, a *archive.Archive, e *inventory.Entry) (*planned, error) {
 	if w.near {
 		number := record.Seq(w.Seq)
 		if snapshot, err := e.Snapshot(w.snapshot); err == nil {
@@ -294,14 +297,14 @@ func isRefusal(err error) bool {
 	return errors.Is(err, server.ErrNotFound) || errors.Is(err, server.ErrBadRequest)
 }
 
-func (w *wanted) planIn(ctx context.Context, a *archive.Archive, e *archive.Entry) (_ *planned, err error) {
-	var plan *archive.Plan
+func (w *wanted) planIn(ctx context.Context, a *archive.Archive, e *inventory.Entry) (_ *planned, err error) {
+	var plan *restore.Plan
 	number := record.Seq(w.Seq)
 	switch {
 	case w.snapshot != "":
 		snapshot, err := e.Snapshot(w.snapshot)
 		if err == nil {
-			plan, err = a.PlanSnapshot(ctx, snapshot)
+			plan, err = restore.PlanSnapshot(ctx, a, snapshot)
 		}
 		if err == nil { // use the snapshot's own number and time, because the names of the archive's objects may show only an earlier number
 			plan.End.Seq = snapshot.Number
@@ -309,9 +312,9 @@ func (w *wanted) planIn(ctx context.Context, a *archive.Archive, e *archive.Entr
 		}
 		return &planned{Plan: plan, from: e, size: snapshot.Size, snapshot: w.snapshot}, err
 	case number == 0 && !w.Time.IsZero():
-		plan, err = a.PlanAt(ctx, w.Time, w.now)
+		plan, err = restore.PlanAt(ctx, a, w.Time, w.now)
 	default:
-		plan, err = a.Plan(ctx, func(seq record.Seq, _ int64) bool { return number == 0 || seq <= number })
+		plan, err = restore.NewPlan(ctx, a, func(seq record.Seq, _ int64) bool { return number == 0 || seq <= number })
 	}
 	if err != nil {
 		return nil, err
@@ -327,7 +330,7 @@ func (w *wanted) planIn(ctx context.Context, a *archive.Archive, e *archive.Entr
 
 func notFound(err error) error {
 	switch {
-	case errors.Is(err, archive.ErrMissing), errors.Is(err, archive.ErrNoPoint), errors.Is(err, archive.ErrGap):
+	case errors.Is(err, objstore.ErrMissing), errors.Is(err, restore.ErrNoPoint), errors.Is(err, restore.ErrGap):
 		return fmt.Errorf("%w: %w", server.ErrNotFound, err)
 	case errors.Is(err, terms.ErrSeveral), errors.Is(err, archive.ErrKey), errors.Is(err, stamps.ErrOutOfOrder):
 		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -105,7 +106,7 @@ func (s *Service) planStages(ctx context.Context, q *client.FromArchiveRequest, 
 	if err != nil {
 		return nil, err
 	}
-	store := archive.NewSeriesStore(plain, key)
+	store := restore.NewSeriesStore(plain, key)
 	defer store.EndPlanning()
 	var why error
 	for _, snapshot := range chosen {
@@ -114,7 +115,7 @@ func (s *Service) planStages(ctx context.Context, q *client.FromArchiveRequest, 
 		if err == nil {
 			plan.series, err = plan.series.With(ctx, own.Plan, snapshot)
 		}
-		if archive.IsDamage(err) || errors.Is(err, archive.ErrNoPoint) {
+		if archive.IsDamage(err) || errors.Is(err, restore.ErrNoPoint) {
 			lacking, why = append(lacking, snapshot), err
 		} else if err != nil {
 			return nil, fmt.Errorf("snapshot %s: %w", snapshot.Name, err)
@@ -133,7 +134,7 @@ func errLacking(list []archive.Snapshot, why error) error {
 }
 
 // snapshotStages returns the stages that end with a snapshot.
-func (p *planned) snapshotStages() archive.Series { return p.series[:max(0, len(p.series)-1)] }
+func (p *planned) snapshotStages() restore.Series { return p.series[:max(0, len(p.series)-1)] }
 
 // checkSnapshotQuota refuses early if the project of the volume name has no room for count snapshots. Those of an earlier
 // run do not count twice. Each snapshot still needs its own grant.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -111,7 +112,7 @@ func isCopyOf(s archive.Snapshot) func(client.Bookmark) bool {
 }
 
 // keptStages returns the volume's snapshots that stand for the first stages, without a gap.
-func keptStages(stages archive.Series, have []client.Bookmark) (kept []client.Bookmark) {
+func keptStages(stages restore.Series, have []client.Bookmark) (kept []client.Bookmark) {
 	for _, stage := range stages {
 		i := slices.IndexFunc(have, isCopyOf(stage.Snapshot))
 		if i < 0 {
@@ -194,7 +195,7 @@ func (r *restoration) revert(ctx context.Context, to *growingContent, b client.B
 }
 
 // loadStage runs write within a fill, and then takes the stage's snapshot. The fill of the last stage stays open.
-func (r *restoration) loadStage(ctx context.Context, stage *archive.Stage, wrote func(int), write func(*growingContent) (archive.TimedPos, error)) error {
+func (r *restoration) loadStage(ctx context.Context, stage *restore.Stage, wrote func(int), write func(*growingContent) (archive.TimedPos, error)) error {
 	if err := r.commitMark(ctx, writers.BeginLoad()); err != nil {
 		return err
 	}
@@ -244,7 +245,7 @@ func (r *restoration) checkKept(ctx context.Context) error {
 	return nil
 }
 
-// growingContent is the archive.Content of a restore with snapshots. The volume grows as its original did, so that each
+// growingContent is the restore.Content of a restore with snapshots. The volume grows as its original did, so that each
 // snapshot has its own size.
 type growingContent struct {
 	*populate.Content

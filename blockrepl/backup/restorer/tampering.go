@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -16,7 +17,7 @@ import (
 // withTamperingHint adds the hint to use --as-of to an error about missing or damaged objects, if the bucket has
 // earlier versions of them. suspects are the volumes in which the damage lies.
 func withTamperingHint(ctx context.Context, s *server.Server, place client.ArchivePlace, err error, suspects ...record.VolumeID) error {
-	if !archive.IsDamage(err) && !errors.Is(err, archive.ErrNoBase) && !errors.Is(err, archive.ErrGap) {
+	if !archive.IsDamage(err) && !errors.Is(err, restore.ErrNoBase) && !errors.Is(err, restore.ErrGap) {
 		return err
 	}
 	store, key, unopened := s.OpenArchive(place)

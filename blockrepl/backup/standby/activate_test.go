@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -135,7 +136,7 @@ func TestArchiveNamesThePredecessorBeforeItHasRecords(t *testing.T) {
 		b.put("db", 9, 0)
 		successor := &archive.Archive{Store: w.bucket.At(a.index), Volume: b.volume("db").UUID()}
 		w.await("the successor's records", func() bool {
-			e, err := successor.Entry(w.t.Context())
+			e, err := inventory.ReadEntry(w.t.Context(), successor)
 			if err == nil && e.Manifest != nil && e.Continues == nil {
 				w.t.Fatalf("the archive has %+v", e)
 			}

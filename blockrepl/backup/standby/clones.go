@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 )
@@ -31,7 +32,7 @@ func (x *session) followShared(ctx context.Context) error {
 }
 
 func (x *session) copyShared(ctx context.Context, state archive.SharedState) error {
-	plan, err := x.a.PlanShared(ctx, state)
+	plan, err := restore.PlanShared(ctx, x.a, state)
 	if err != nil {
 		return err
 	}

@@ -128,7 +128,7 @@ func checkUnused(ctx context.Context, v *volume.Volume, source *unused) error {
 	return err
 }
 
-// changesSince implements archive.Patcher.ChangesSince: it lists the extents that this volume has changed since one of
+// changesSince implements restore.Patcher.ChangesSince: it lists the extents that this volume has changed since one of
 // its own records. They include the writes of an earlier, interrupted attempt to catch up with its successor.
 func (x *session) changesSince(id record.VolumeID, at epochs.Position) archive.Changes {
 	if id != x.v.UUID() || !x.v.Continues(at) {

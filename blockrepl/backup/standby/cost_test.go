@@ -15,6 +15,9 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -77,7 +80,7 @@ func (b *bill) monthly(t *testing.T, volumes int) (shared, each float64) {
 
 // billed is a store whose requests are counted.
 type billed struct {
-	archive.Store
+	objstore.Store
 	bill *bill
 	site string
 }
@@ -107,7 +110,7 @@ func (s billed) Load(ctx context.Context, name string, bytesMax int) ([]byte, st
 	return s.Store.Load(ctx, name, bytesMax)
 }
 
-func (s billed) List(ctx context.Context, dir, after string, visit func(archive.Object) error) error {
+func (s billed) List(ctx context.Context, dir, after string, visit func(objstore.Object) error) error {
 	s.bill.add(s.site, "LIST", dir)
 	return s.Store.List(ctx, dir, after, visit)
 }
@@ -121,7 +124,7 @@ func (s billed) Dirs(ctx context.Context, dir string) ([]string, error) {
 func billedSites(t *testing.T, servers, volumes int, f func(w *world, b *bill, names []string)) {
 	b := &bill{counts: map[item]int{}}
 	w := &world{tune: func(s *site, o *server.Options) {
-		o.Archive = &uploader.Options{Store: billed{o.Archive.Store, b, s.name}, Key: make(archive.Key, archive.KeyBytes), Keep: archive.Keep{Age: 720 * time.Hour}}
+		o.Archive = &uploader.Options{Store: billed{o.Archive.Store, b, s.name}, Key: make(archive.Key, archive.KeyBytes), Keep: retention.Keep{Age: 720 * time.Hour}}
 		o.PeerTimeout = time.Minute // the links' heartbeats dominate the cost of virtual time
 	}}
 	w.begin(t, 1, servers, func(w *world) {
@@ -188,7 +191,7 @@ func TestBusyVolumesCostLittleMoreThanTheirRecords(t *testing.T) {
 
 // refusing is a store whose policy forbids some objects.
 type refusing struct {
-	archive.Store
+	objstore.Store
 	refuses func(name string) bool
 }
 
@@ -263,7 +266,7 @@ func TestVolumeHeartbeatsReplaceRefusedHeartbeats(t *testing.T) {
 		w.b.activate(client.ActivateRequest{All: true})
 		time.Sleep(30 * time.Second)
 		store := w.b.Servers[0].Uploader().Options().Store
-		c, err := archive.ReadCatalog(w.t.Context(), store, nil)
+		c, err := inventory.ReadCatalog(w.t.Context(), store, nil)
 		w.b.must(c, err)
 		if seen, err := c.Seen(w.t.Context(), &archive.Archive{Store: store, Volume: source.UUID()}); err != nil || time.Since(seen) > 90*time.Second {
 			w.t.Errorf("the source was last seen at %v, %v", seen, err)
@@ -278,7 +281,7 @@ func TestSourceIsNotTakenForGoneBehindRefusedHeartbeats(t *testing.T) {
 			w.t.Errorf("the standby: %s; %+v", st.Reason, st.Standby)
 		}
 		a := &archive.Archive{Store: w.b.Servers[0].Uploader().Options().Store, Volume: w.a.volume("db").UUID()}
-		if seen, err := a.Seen(w.t.Context()); !archive.IsRefusal(err) {
+		if seen, err := inventory.Seen(w.t.Context(), a); !objstore.IsRefusal(err) {
 			w.t.Errorf("the sign of life for `backup remove`: %v, %v", seen, err)
 		}
 	})

@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
@@ -221,7 +222,7 @@ func (f *follower) listen(ctx context.Context, x *session) {
 			f.listened = time.Now()
 			volumeHeartbeats = true
 			f.hear(x.state, p.Number, p.Time)
-		} else if errors.Is(err, archive.ErrMissing) {
+		} else if errors.Is(err, objstore.ErrMissing) {
 			f.listened = time.Now()
 		}
 	}

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -106,7 +106,7 @@ func matches(patterns []string, name string) bool {
 
 // source is an archived volume of another cluster.
 type source struct {
-	*archive.Entry
+	*inventory.Entry
 	// named is set if the volume currently holds its name in the source's cluster, or may hold it because several
 	// archived volumes tie for the name. It is not set for a volume that was removed or replaced.
 	named bool

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -73,7 +74,7 @@ func (x *session) actOnCopy(ctx context.Context, found *finding) error {
 		if found.irreplaceable != nil { // a copy with some wrong blocks is better than none
 			return nil
 		}
-		plan, err := x.a.PlanSnapshot(ctx, s)
+		plan, err := restore.PlanSnapshot(ctx, x.a, s)
 		if err != nil {
 			return err
 		}
@@ -130,7 +131,7 @@ func (x *session) storeProof(ctx context.Context, p client.Proof) error {
 // mend makes some ranges equal to what the proven archive holds at the standby's position.
 func (x *session) mend(ctx context.Context, ranges []int64, theirs *archive.Proof) error {
 	has := dirtyIntervalOf(x.state)
-	plan, err := x.a.PlanProven(ctx, theirs, has.From.Pos())
+	plan, err := restore.PlanProven(ctx, x.a, theirs, has.From.Pos())
 	if errors.Is(err, archive.ErrUnproven) {
 		return nil // the next comparison finds the difference again
 	}
@@ -168,7 +169,7 @@ func (x *session) mend(ctx context.Context, ranges []int64, theirs *archive.Proo
 }
 
 // mendRange writes the blocks of one range in which the standby differs from view.
-func (x *session) mendRange(ctx context.Context, view *archive.View, i int64) error {
+func (x *session) mendRange(ctx context.Context, view *restore.View, i int64) error {
 	to := x.patcher.To
 	within := archive.RangeExtent(i, to.Size())
 	want := make([]byte, within.Len())

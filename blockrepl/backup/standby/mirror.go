@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -126,7 +127,7 @@ func (x *session) visitSnapshots(ctx context.Context) (notes []string, err error
 			switch err := x.visit(ctx, s); {
 			case errors.Is(err, errNotYet):
 				continue
-			case errors.Is(err, archive.ErrFilling):
+			case errors.Is(err, restore.ErrFilling):
 				visits[key] = outcome{time.Now().Add(visitAgain), 0, "the snapshot was taken in the middle of a rollback or an init"}
 			// Retry rarely, because each attempt rewrites the standby to the snapshot's state and back.
 			case x.copies > copies && archive.IsDamage(err):
@@ -191,7 +192,7 @@ func (x *session) visit(ctx context.Context, s archive.Snapshot) error {
 			return errNotYet
 		}
 	}
-	plan, err := x.a.PlanSnapshot(ctx, s)
+	plan, err := restore.PlanSnapshot(ctx, x.a, s)
 	if err != nil {
 		return err
 	}

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
@@ -23,7 +23,7 @@ func TestSitesWithMishaps(t *testing.T) {
 			ahead := &m.ahead[s.index][o.ID[0]-'a']
 			o.Wall = func() time.Time { return time.Now().Add(time.Duration(ahead.Load() - m.slow[s.index].Load())) }
 			if seed%3 != 0 {
-				o.Archive.Keep = archive.Keep{Age: 10 * time.Minute}
+				o.Archive.Keep = retention.Keep{Age: 10 * time.Minute}
 			}
 		}}
 		w.begin(t, seed, 3, func(w *world) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
@@ -183,7 +184,7 @@ func TestAcceptedImageReachesCopiesArchiveAndStandby(t *testing.T) {
 func TestAcceptedImageAltersNoSnapshot(t *testing.T) {
 	for _, servers := range []int{1, 3} {
 		t.Run(fmt.Sprint(servers, " servers"), func(t *testing.T) {
-			w := &world{tune: func(_ *site, o *server.Options) { o.Archive.Keep = archive.Keep{Age: 4 * time.Minute} }}
+			w := &world{tune: func(_ *site, o *server.Options) { o.Archive.Keep = retention.Keep{Age: 4 * time.Minute} }}
 			w.begin(t, 1, servers, func(w *world) {
 				a := w.a
 				a.create(disk, 8*slotApart)

@@ -12,6 +12,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -36,7 +38,10 @@ func (s *site) exchange(one, other string) {
 	}
 	for _, name := range []string{one, other} {
 		stored := &archive.Archive{Store: s.w.bucket.At(s.index), Volume: s.volume(name).UUID()}
-		s.w.await("the new name in the archive", func() bool { e, err := stored.Entry(s.w.t.Context()); return err == nil && e.Name == name })
+		s.w.await("the new name in the archive", func() bool {
+			e, err := inventory.ReadEntry(s.w.t.Context(), stored)
+			return err == nil && e.Name == name
+		})
 	}
 }
 
@@ -405,7 +410,7 @@ func TestFollowRightAfterAnActivationMakesNoStrayStandby(t *testing.T) {
 // copyArchive copies the store to a new directory, and returns its URL.
 func (w *world) copyArchive() string {
 	url := "file://" + w.t.TempDir()
-	to, err := archive.Open(url)
+	to, err := objstore.Open(url)
 	w.a.must(to, err)
 	from, _ := w.bucket.Copy()
 	for name := range from.Objects {

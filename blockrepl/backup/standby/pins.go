@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 )
 
 // Comes from: a session that copies a base (full backup), or replays a backlog. Does: pins what the session reads. Goes
@@ -17,7 +18,7 @@ func (x *session) pinner() archive.Pinner {
 }
 
 // pinPlan pins the base of a plan and the records after it, until the session pins something else or ends.
-func (x *session) pinPlan(ctx context.Context, plan *archive.Plan) error {
+func (x *session) pinPlan(ctx context.Context, plan *restore.Plan) error {
 	pin, err := plan.Pin(ctx, x.pinner())
 	if err == nil {
 		x.pin.Release()

@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
@@ -16,7 +17,7 @@ func TestStandbyPinsOnlyWhileItCatchesUp(t *testing.T) {
 		w.a.awaitArchived("db")
 		source := &archive.Archive{Store: w.bucket.At(w.a.index), Volume: w.a.volume("db").UUID()}
 		isPinned := func() bool {
-			readers, err := source.Readers(w.t.Context())
+			readers, err := retention.Readers(w.t.Context(), source)
 			w.a.must(nil, err)
 			return len(readers) > 0
 		}

@@ -10,8 +10,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
@@ -193,7 +193,7 @@ func firstOf(err error) string {
 }
 
 // probeAll has every server read the archive, since any may become the master of a standby.
-func (s *Service) probeAll(ctx context.Context, policy *backupmeta.Follow, c *archive.Catalog) error {
+func (s *Service) probeAll(ctx context.Context, policy *backupmeta.Follow, c *inventory.Catalog) error {
 	q := probeRequest{Policy: *policy}
 	if len(c.Entries) > 0 {
 		q.Volume = c.Entries[0].Volume
@@ -207,10 +207,10 @@ func (s *Service) probeAll(ctx context.Context, policy *backupmeta.Follow, c *ar
 func (s *Service) probe(ctx context.Context, q probeRequest) (relay.None, error) {
 	p, err := s.open(&q.Policy)
 	if err == nil {
-		_, err = archive.CatalogDigest(ctx, p.store)
+		_, err = inventory.CatalogDigest(ctx, p.store)
 	}
 	if err == nil && !q.Volume.IsZero() {
-		_, err = p.of(q.Volume).Entry(ctx)
+		_, err = inventory.ReadEntry(ctx, p.of(q.Volume))
 	}
 	return relay.None{}, err
 }
@@ -275,7 +275,7 @@ func (s *Service) stop(ctx context.Context, q *client.FollowRequest) (stopped []
 
 // warnings lists where the follow command may fall short of the operator's expectation: a damaged archive, a pattern
 // without a match, or a volume that stays superseded.
-func (s *Service) warnings(ctx context.Context, policy *backupmeta.Follow, c *archive.Catalog, r *client.FollowReport) (list []string) {
+func (s *Service) warnings(ctx context.Context, policy *backupmeta.Follow, c *inventory.Catalog, r *client.FollowReport) (list []string) {
 	if c.Damage != nil {
 		list = append(list, fmt.Sprintf("a part of the archive cannot be read: %v", firstOf(c.Damage)))
 	}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -81,7 +83,7 @@ func atMaster[Request, Report any](ctx context.Context, s *Service, rt relay.Rou
 // catalog is a cached list of an archive's volumes, with what is needed to tell whether it is still current. It is
 // immutable.
 type catalog struct {
-	*archive.Catalog
+	*inventory.Catalog
 	// unreadable holds a finding, without a name, for each archived volume that is too damaged to be listed.
 	unreadable []backupmeta.Wish
 	// undescribed holds the activated standbys whose description is missing, so that they look like new volumes.
@@ -155,7 +157,7 @@ func (s *Service) readCatalog(ctx context.Context, policy *backupmeta.Follow, ho
 	}
 	listing, cancel = context.WithTimeout(ctx, answerWait)
 	defer cancel()
-	digest, err := archive.CatalogDigest(listing, p.store)
+	digest, err := inventory.CatalogDigest(listing, p.store)
 	if err != nil {
 		return nil, err
 	}
@@ -201,8 +203,8 @@ func (p place) readCatalog(ctx context.Context) (c *catalog, err error) {
 
 // undescribedSuccessors returns the activated standbys in c that have no description yet. It recognizes them by their
 // activation notes, which are written before any other object of a successor.
-func (p place) undescribedSuccessors(ctx context.Context, c *archive.Catalog) (list []record.VolumeID, _ error) {
-	if !slices.ContainsFunc(c.Entries, func(e *archive.Entry) bool { return !e.Described }) {
+func (p place) undescribedSuccessors(ctx context.Context, c *inventory.Catalog) (list []record.VolumeID, _ error) {
+	if !slices.ContainsFunc(c.Entries, func(e *inventory.Entry) bool { return !e.Described }) {
 		return nil, nil
 	}
 	successors, err := archive.Successors(ctx, p.store, p.key)
@@ -218,7 +220,7 @@ func (p place) undescribedSuccessors(ctx context.Context, c *archive.Catalog) (l
 }
 
 // briefReads is a store that gives up the read of an object after answerWait. It suits only small objects.
-type briefReads struct{ archive.Store }
+type briefReads struct{ objstore.Store }
 
 func (b briefReads) Get(ctx context.Context, name string, bytesMax int) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, answerWait)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
@@ -201,7 +202,7 @@ func (c *comparer) compareContent(ctx context.Context, last *finding) error {
 	// No base replaces a standby's partly written blocks, so all of them are compared once for each base. A source
 	// leaves blocks unchecked only if its next base comes within a day.
 	measured.Thorough = last == nil || last.against.Base != c.against.Base || c.against.UncheckedBytes == 0
-	plan, err := c.a.PlanProven(ctx, &c.against, c.at)
+	plan, err := restore.PlanProven(ctx, &c.a, &c.against, c.at)
 	if err == nil {
 		defer plan.PinIfSlow(ctx, c.pinner())()
 		c.Comparison, err = plan.Compare(ctx, measured, false)
@@ -239,7 +240,7 @@ func (c *comparer) beginMeasuring(ctx context.Context) (*uploader.Measuring, err
 // compareCopy compares the standby's copy of c.snapshot.
 func (c *comparer) compareCopy(ctx context.Context) error {
 	s := *c.snapshot
-	plan, err := c.a.PlanSnapshot(ctx, s)
+	plan, err := restore.PlanSnapshot(ctx, &c.a, s)
 	if err != nil {
 		return err
 	}
@@ -260,7 +261,7 @@ func (c *comparer) compareCopy(ctx context.Context) error {
 	return err
 }
 
-// nowhere is the archive.Sink of a restore that only shows that all its objects can be read.
+// nowhere is the restore.Sink of a restore that only shows that all its objects can be read.
 type nowhere struct{}
 
 func (nowhere) Write([]byte, int64) error { return nil }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -21,7 +22,7 @@ import (
 
 // guardedSums calls guard before each read of checksums, which only comparisons and restores make.
 type guardedSums struct {
-	archive.Store
+	objstore.Store
 	guard func(context.Context) error
 }
 
@@ -102,7 +103,7 @@ func TestEveryPartlyWrittenBlockIsComparedIfBasesAreRare(t *testing.T) {
 
 func TestBasesAreMadeAndProvenWhileAFifthOfTheRequestsFail(t *testing.T) {
 	w := &world{tune: func(_ *site, o *server.Options) {
-		o.Archive.Store = archive.WithRetries(o.Archive.Store, 5*time.Second, nil) // as archive.Open does
+		o.Archive.Store = objstore.WithRetries(o.Archive.Store, 5*time.Second, nil) // as objstore.Open does
 		o.Archive.Bases = time.Minute
 	}}
 	w.begin(t, 1, 1, func(w *world) {

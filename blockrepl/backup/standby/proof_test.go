@@ -11,6 +11,9 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -46,7 +49,7 @@ func (f flat) ReadRanges(_ context.Context, ranges []archive.Range) error {
 
 // provenStore counts the requests for checksums, and refuses bases on demand.
 type provenStore struct {
-	archive.Store
+	objstore.Store
 	*provenWorld
 }
 
@@ -125,7 +128,7 @@ func (w *provenWorld) archive() *archive.Archive {
 	return &archive.Archive{Store: w.bucket.At(0), Volume: w.a.volume("db").UUID()}
 }
 
-func (w *provenWorld) wantRestored(plan *archive.Plan, err error, want ...uint16) {
+func (w *provenWorld) wantRestored(plan *restore.Plan, err error, want ...uint16) {
 	w.t.Helper()
 	w.a.must(plan, err)
 	got := flatOf()
@@ -137,7 +140,7 @@ func (w *provenWorld) wantRestored(plan *archive.Plan, err error, want ...uint16
 
 func (w *provenWorld) wantEverywhere(want ...uint16) {
 	w.t.Helper()
-	plan, err := w.archive().PlanNewest(w.t.Context())
+	plan, err := restore.PlanNewest(w.t.Context(), w.archive())
 	w.wantRestored(plan, err, want...)
 	w.a.want("db", "", row(want...))
 	w.b.want("db", "", row(want...))
@@ -218,7 +221,7 @@ func TestProofMendsAnImageWithoutChecksumsAndNamesTheWrongMoments(t *testing.T) 
 		w.wantEverywhere(1, 7, 4)
 		a.wantProofEvents()
 		for upto, want := range map[record.Seq]bool{record.Seq(right): false, wrong: true, a.volume("db").State().Committed: false} {
-			plan, err := w.archive().Plan(w.t.Context(), func(seq record.Seq, _ int64) bool { return seq <= upto })
+			plan, err := restore.NewPlan(w.t.Context(), w.archive(), func(seq record.Seq, _ int64) bool { return seq <= upto })
 			a.must(plan, err)
 			if got := plan.Doubt(plan.Manifest); (got != "") != want {
 				t.Errorf("a restore to number %d warns %q", upto, got)
@@ -238,7 +241,7 @@ func TestProofNamesTheMomentsBeforeAnOutvotedBlock(t *testing.T) {
 
 func TestProofMendsAMixedBaseAndSparesTheRightStandby(t *testing.T) {
 	proven(t, 1, time.Minute, func(w *provenWorld, a, b *site) {
-		plan, err := w.archive().PlanNewest(w.t.Context())
+		plan, err := restore.PlanNewest(w.t.Context(), w.archive())
 		a.must(plan, err)
 		mixed, err := w.archive().CopyChunks(w.t.Context(), flatOf(1, 9, 0, 9), archive.CopyOptions{})
 		a.must(mixed, err)
@@ -270,7 +273,7 @@ func TestProofMendsASnapshotsBaseWithLaterData(t *testing.T) {
 		s := archive.Snapshot{Name: "s", Number: record.Seq(taken.Seq), Time: taken.Time}
 		a.must(nil, w.archive().CopySnapshot(w.t.Context(), archive.SnapshotCopy{Snapshot: s, Server: "x", Source: flatOf(1, 2, 3)}))
 		w.awaitProofs(1, 1)
-		plan, err := w.archive().PlanSnapshot(w.t.Context(), s)
+		plan, err := restore.PlanSnapshot(w.t.Context(), w.archive(), s)
 		w.wantRestored(plan, err, 1, 2)
 		b.want("db", "s", row(1, 2))
 	})
@@ -326,7 +329,7 @@ func TestActivationFetchesWhatTheSourceHasJustMended(t *testing.T) {
 		b.faults(storeGone) // so that no comparison precedes the activation
 		a.alter(1, 7)
 		w.await("the repair in the manifest", func() bool {
-			e, err := w.archive().Entry(w.t.Context())
+			e, err := inventory.ReadEntry(w.t.Context(), w.archive())
 			return err == nil && len(e.Manifest.Proof.Differences) > 0 && !e.Manifest.Proof.Differs()
 		})
 		b.faults(archivetest.Faults{})
@@ -361,7 +364,7 @@ func (w *provenWorld) outvoteWithoutABase() {
 func TestRestoreWarnsOfABaseFromBeforeABreak(t *testing.T) {
 	proven(t, 1, 24*time.Hour, func(w *provenWorld, a, _ *site) {
 		w.outvoteWithoutABase()
-		plan, err := w.archive().PlanNewest(w.t.Context())
+		plan, err := restore.PlanNewest(w.t.Context(), w.archive())
 		a.must(plan, err)
 		if got := plan.Doubt(plan.Manifest); !strings.Contains(got, "precedes the repair") {
 			t.Errorf("the restore warns %q", got)
@@ -374,7 +377,7 @@ func TestFailedComparisonOfABaseFromBeforeABreakIsRepeated(t *testing.T) {
 		h, err := w.archive().Manifest(w.t.Context())
 		a.must(h, err)
 		sums := "volumes/" + h.Volume.String() + "/sums"
-		a.must(nil, w.archive().Store.List(w.t.Context(), sums, "", func(o archive.Object) error {
+		a.must(nil, w.archive().Store.List(w.t.Context(), sums, "", func(o objstore.Object) error {
 			if isOfPage := !strings.Contains(o.Name, "-"); isOfPage {
 				w.unreadable.Store(new(sums + "/" + o.Name))
 			}

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -31,8 +31,8 @@ func rehearsed(t *testing.T, f func(w *world, a, b *site)) {
 }
 
 // findInArchive resolves a name as a third cluster does.
-func (w *world) findInArchive(name string) (*archive.Entry, error) {
-	c, err := archive.ReadCatalog(w.t.Context(), w.bucket.At(2), nil)
+func (w *world) findInArchive(name string) (*inventory.Entry, error) {
+	c, err := inventory.ReadCatalog(w.t.Context(), w.bucket.At(2), nil)
 	w.a.must(c, err)
 	return c.Find(name)
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -88,7 +89,7 @@ func (x *session) catchUpWithRepairs(ctx context.Context) error {
 	if !x.mayLackRepairs() {
 		return nil
 	}
-	plan, err := x.a.PlanNewest(ctx)
+	plan, err := restore.PlanNewest(ctx, x.a)
 	if err != nil {
 		return err
 	}
@@ -129,7 +130,7 @@ func rebuiltAfter(s *writers.Standby, h *archive.Manifest) writers.Rebuilt {
 }
 
 // restsOnRebuiltManifest reports whether the source's manifest may have forgotten that the standby's state is wrong or
-// abandoned. As in archive.Plan.Doubt, the source's proof of that state or of an earlier one ends the doubt.
+// abandoned. As in restore.Plan.Doubt, the source's proof of that state or of an earlier one ends the doubt.
 func (f *follower) restsOnRebuiltManifest(s *writers.Standby) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -45,7 +45,7 @@ func TestRestoresWithSnapshots(t *testing.T) {
 }
 
 // distant is a store whose reads take time, so that a crash can strike between them.
-type distant struct{ archive.Store }
+type distant struct{ objstore.Store }
 
 func (d distant) Get(ctx context.Context, name string, bytesMax int) ([]byte, error) {
 	clock.Sleep(ctx, 200*time.Millisecond)

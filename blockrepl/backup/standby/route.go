@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -127,7 +128,7 @@ func nextBatch(s *writers.Standby, recs []*record.Record) (b batch, err error) {
 }
 
 // errOtherHistory means that the standby's content may have writes which are not in the source's history.
-var errOtherHistory = fmt.Errorf("the standby may hold writes that are not in its source's history, so the source's records cannot be applied on top of them: %w", archive.ErrMissing)
+var errOtherHistory = fmt.Errorf("the standby may hold writes that are not in its source's history, so the source's records cannot be applied on top of them: %w", objstore.ErrMissing)
 
 // isFollowed reports whether a standby copies the source's snapshot of that name.
 func isFollowed(name string) bool {

@@ -10,6 +10,9 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
@@ -41,7 +44,7 @@ type session struct {
 	f      *follower
 	v      *volume.Volume
 	a      *archive.Archive
-	source *archive.Entry
+	source *inventory.Entry
 	state  *writers.Standby // the standby's state as last committed
 
 	watch  *watch
@@ -54,7 +57,7 @@ type session struct {
 	conn    *volume.Conn // the writer's connection to the standby; nil until the first change
 	content *populate.Content
 	space   *overcommit.Fill // nil until the first check of the free space
-	patcher archive.Patcher
+	patcher restore.Patcher
 	pin     *archive.Pin // nil unless the session copies a base or replays a backlog
 	copies  int          // how many copies of a base this session has begun
 }
@@ -77,8 +80,8 @@ func (s *Service) newSession(v *volume.Volume, f *follower) (*session, error) {
 }
 
 func (x *session) readSource(ctx context.Context) (err error) {
-	x.source, err = x.a.Entry(ctx)
-	if errors.Is(err, archive.ErrMissing) {
+	x.source, err = inventory.ReadEntry(ctx, x.a)
+	if errors.Is(err, objstore.ErrMissing) {
 		return fmt.Errorf("%s no longer has the source, %.8s", x.a.Store, x.state.Source.Volume)
 	}
 	return err
@@ -113,7 +116,7 @@ func (x *session) close() {
 	}
 }
 
-// resizableContent adds Size and Resize to a populate.Content, so that an archive.Patcher can grow the standby.
+// resizableContent adds Size and Resize to a populate.Content, so that an restore.Patcher can grow the standby.
 type resizableContent struct {
 	*populate.Content
 	v    *volume.Volume
@@ -227,7 +230,7 @@ func (x *session) noteSource(ctx context.Context) error {
 
 // tail returns the archived records whose replay brings the standby to an exact state of the source, or nil if there
 // are no such records.
-func (x *session) tail(ctx context.Context) (*archive.Tail, error) {
+func (x *session) tail(ctx context.Context) (*restore.Tail, error) {
 	if !canReplay(x.state, x.source.Manifest) {
 		return nil, nil
 	}
@@ -236,7 +239,7 @@ func (x *session) tail(ctx context.Context) (*archive.Tail, error) {
 	if x.cached {
 		news = x.news
 	}
-	t, err := x.a.TailUpTo(ctx, x.source.Manifest, archive.TimedPos{Pos: known.From.Pos(), Time: known.From.Time}, news)
+	t, err := restore.TailUpTo(ctx, x.a, x.source.Manifest, archive.TimedPos{Pos: known.From.Pos(), Time: known.From.Time}, news)
 	if err != nil || t.End.Seq < known.Upto.Seq {
 		return nil, err
 	}
@@ -266,7 +269,7 @@ func (x *session) catchUp(ctx context.Context) error {
 			return stuck
 		}
 	}
-	plan, err := x.a.PlanNewest(ctx)
+	plan, err := restore.PlanNewest(ctx, x.a)
 	switch {
 	case err == nil && x.gains(plan, t != nil):
 		if err = x.patch(ctx, plan); err != nil || plan.Base.From.Sum == 0 {
@@ -278,9 +281,9 @@ func (x *session) catchUp(ctx context.Context) error {
 		return x.replayAll(ctx, t)
 	case t != nil && t.HasShortcut(ctx, newest):
 		return x.replayAll(ctx, t)
-	case errors.Is(err, archive.ErrNoPoint) && t == nil:
+	case errors.Is(err, restore.ErrNoPoint) && t == nil:
 		return errors.New("the archive has no base of the source yet (no full backup)")
-	case archive.IsDamage(err), errors.Is(err, archive.ErrNoPoint):
+	case archive.IsDamage(err), errors.Is(err, restore.ErrNoPoint):
 		return stuck // the error of PlanNewest would advise a restore, which does not apply here
 	}
 	return cmp.Or(err, stuck)
@@ -288,14 +291,14 @@ func (x *session) catchUp(ctx context.Context) error {
 
 // gains reports whether copying the plan's base would advance the standby. replays says that records after the
 // standby's position exist; the base must then lie beyond that position.
-func (x *session) gains(plan *archive.Plan, replays bool) bool {
+func (x *session) gains(plan *restore.Plan, replays bool) bool {
 	end := writers.Moment{Volume: x.state.Source.Volume, Seq: plan.End.Seq, Epoch: plan.Manifest.EpochAt(plan.End.Seq)}
 	at := plan.Base.At.Seq
 	return at >= x.state.Source.Since && !isBehind(x.state, end) && (!replays || at > dirtyIntervalOf(x.state).Upto.Seq)
 }
 
 // patch makes the standby's content equal to the base (full backup) of a plan, and stores the new position.
-func (x *session) patch(ctx context.Context, plan *archive.Plan) error {
+func (x *session) patch(ctx context.Context, plan *restore.Plan) error {
 	reached, err := x.copyBase(ctx, plan)
 	if err != nil {
 		return err
@@ -305,7 +308,7 @@ func (x *session) patch(ctx context.Context, plan *archive.Plan) error {
 
 // copyBase makes the standby's content equal to the base of a plan. It returns the position reached, which the caller
 // must store with settle.
-func (x *session) copyBase(ctx context.Context, plan *archive.Plan) (reached writers.DirtyInterval, err error) {
+func (x *session) copyBase(ctx context.Context, plan *restore.Plan) (reached writers.DirtyInterval, err error) {
 	work := x.v.BeginWork("standby copy", plan.Base.Size)
 	defer work.End()
 	if err := clock.Take(ctx, x.patches); err != nil {
@@ -342,7 +345,7 @@ func (x *session) copyBase(ctx context.Context, plan *archive.Plan) (reached wri
 
 // replayAll replays all records of t. It returns nil only if the standby is then consistent and at the end of the
 // archive.
-func (x *session) replayAll(ctx context.Context, t *archive.Tail) error {
+func (x *session) replayAll(ctx context.Context, t *restore.Tail) error {
 	err := x.replay(ctx, t, newest)
 	switch known := dirtyIntervalOf(x.state); {
 	case err != nil:
@@ -356,7 +359,7 @@ func (x *session) replayAll(ctx context.Context, t *archive.Tail) error {
 }
 
 // replay applies the archived records of t to the standby, up to the record number upto.
-func (x *session) replay(ctx context.Context, t *archive.Tail, upto record.Seq) error {
+func (x *session) replay(ctx context.Context, t *restore.Tail, upto record.Seq) error {
 	// The position was reached earlier, but counts as consistent only with the source's new description.
 	if known := dirtyIntervalOf(x.state); x.state.DirtyInterval != nil && isConsistent(x.state, known) {
 		if err := x.settle(ctx, known); err != nil {
@@ -381,7 +384,7 @@ func (x *session) replay(ctx context.Context, t *archive.Tail, upto record.Seq) 
 }
 
 // replayNext applies the records of the next few log segments of t, up to the record number upto.
-func (x *session) replayNext(ctx context.Context, t *archive.Tail, upto record.Seq) error {
+func (x *session) replayNext(ctx context.Context, t *restore.Tail, upto record.Seq) error {
 	if err := clock.Take(ctx, x.replays); err != nil {
 		return err
 	}

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -34,7 +34,7 @@ func (s *Service) dataBytesOf(ctx context.Context, policy *backupmeta.Follow, fr
 	if err != nil {
 		return 1
 	}
-	plan, err := p.of(from.Volume).PlanNewest(ctx)
+	plan, err := restore.PlanNewest(ctx, p.of(from.Volume))
 	if err != nil {
 		return 1
 	}
@@ -59,7 +59,7 @@ func (x *session) checkRoom(ctx context.Context, bytes int64) error {
 
 // checkRoomForBase returns an error if the standby has no space for the plan's base (full backup). It assumes that the
 // base replaces the standby's current data.
-func (x *session) checkRoomForBase(ctx context.Context, plan *archive.Plan) error {
+func (x *session) checkRoomForBase(ctx context.Context, plan *restore.Plan) error {
 	bytes, err := plan.BaseBytes(ctx)
 	if err != nil {
 		return err

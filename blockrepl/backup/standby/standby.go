@@ -48,6 +48,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -127,7 +128,7 @@ func serve[Request, Report any](s *Service, rt relay.Route[Request, Report], do 
 
 // place is an open archive.
 type place struct {
-	store archive.Store
+	store objstore.Store
 	key   archive.Key
 	watch *watch
 }
@@ -161,7 +162,7 @@ func (s *Service) open(o *backupmeta.Follow) (p place, err error) {
 	if err != nil {
 		return place{}, err
 	}
-	p.store = archive.WithRetries(p.store, answerWait, nil)
+	p.store = objstore.WithRetries(p.store, answerWait, nil)
 	p.watch = s.watches.keep(o, at.URL, p)
 	return p, nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -58,7 +59,7 @@ func (found *successors) update(ctx context.Context, s *Service, p place) {
 		return
 	}
 	found.listed = time.Time{}
-	digest, err := archive.SuccessorsDigest(ctx, p.store)
+	digest, err := inventory.SuccessorsDigest(ctx, p.store)
 	if err != nil {
 		return
 	}

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -23,12 +23,12 @@ type chunkListings struct {
 }
 
 type listedStore struct {
-	archive.Store
+	objstore.Store
 	*chunkListings
 	server any
 }
 
-func (s listedStore) List(ctx context.Context, dir, after string, visit func(archive.Object) error) error {
+func (s listedStore) List(ctx context.Context, dir, after string, visit func(objstore.Object) error) error {
 	if strings.HasSuffix(dir, "/chunks") {
 		s.count.Add(1)
 		if s.refused.Load() == s.server {

@@ -8,6 +8,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
@@ -37,10 +39,10 @@ const (
 // reader.
 type watch struct {
 	url      string // "" for the server's own archive
-	store    archive.Store
+	store    objstore.Store
 	key      archive.Key
 	beats    *archive.Heartbeats
-	catalogs *archive.CatalogReader
+	catalogs *inventory.CatalogReader
 	listed   time.Time // when the search for new volumes last listed the archive; only that job uses this field
 }
 
@@ -66,7 +68,7 @@ func (all *watches) keep(o *backupmeta.Follow, url string, p place) *watch {
 		return w
 	}
 	w = &watch{url: url, store: p.store, key: p.key, beats: archive.NewHeartbeats()}
-	w.catalogs = archive.NewCatalogReader(w.beats, catalogKept)
+	w.catalogs = inventory.NewCatalogReader(w.beats, catalogKept)
 	if all.byPolicy == nil {
 		all.byPolicy = map[string]*watch{}
 	}
@@ -79,7 +81,7 @@ func (all *watches) keep(o *backupmeta.Follow, url string, p place) *watch {
 // lastRead caches a source's archive entry between rounds. A failed round drops it.
 type lastRead struct {
 	watch    *watch // nil if nothing is cached
-	source   *archive.Entry
+	source   *inventory.Entry
 	news     archive.News // what the heartbeats said just before the entry was read
 	time     time.Time    // when the entry was read
 	doubted  bool         // the entry differs from what a heartbeat announced, so it may be stale
@@ -100,7 +102,7 @@ func (r *lastRead) holds(o outlook) bool {
 	case o.news.Outdates(r.news), r.doubted && age >= rereadAfter:
 		return false
 	case o.news.Live:
-		return age < archive.EntryKept && o.now.Sub(r.advanced) < stalledAfter
+		return age < inventory.EntryKept && o.now.Sub(r.advanced) < stalledAfter
 	case o.news.Suspended:
 		return age < stalledAfter
 	// No heartbeat names the source, so its servers run release 0.4.0.
@@ -142,7 +144,7 @@ func (s *Service) openRound(ctx context.Context, v *volume.Volume, f *follower) 
 		if err := x.readSource(ctx); err != nil {
 			return nil, err
 		}
-		x.read = lastRead{watch: x.watch, source: x.source, news: x.news, time: x.opened, doubted: x.news.Doubts(x.source, last.news), advanced: x.opened}
+		x.read = lastRead{watch: x.watch, source: x.source, news: x.news, time: x.opened, doubted: inventory.Doubts(x.news, x.source, last.news), advanced: x.opened}
 	}
 	f.listen(ctx, x)
 	return x, nil

@@ -11,6 +11,9 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -25,13 +28,13 @@ type Options struct {
 	// Settings is what the operator has configured, for reports. The archiver goes only by the other fields.
 	Settings Settings
 
-	Store archive.Store
+	Store objstore.Store
 	Key   archive.Key   // nil disables encryption
 	Every time.Duration // interval between uploads of records; 8 MiB of records trigger one early
 	Bases time.Duration // interval between bases (full backups)
-	Keep  archive.Keep
-	Lock  archive.Retention // the object lock to keep on the backups; Store must come from archive.WithRetention with it
-	Audit time.Duration     // interval between checks that the newest state is restorable; by default see auditEvery
+	Keep  retention.Keep
+	Lock  objstore.Retention // the object lock to keep on the backups; Store must come from objstore.WithRetention with it
+	Audit time.Duration      // interval between checks that the newest state is restorable; by default see auditEvery
 	// OldStandbys says whether standby volumes on servers of release 0.4.0 follow the archive. If it is nil, the server
 	// guesses; see volume_heartbeats.go.
 	OldStandbys *bool
@@ -122,7 +125,7 @@ type Archiver struct {
 	tampering      string    // a sign that somebody has changed the backups
 	tamperingUntil time.Time // until when the status reports it
 
-	covers          map[snapshotID]archive.Cover // how each named snapshot can be restored, as of the last check
+	covers          map[snapshotID]restore.Cover // how each named snapshot can be restored, as of the last check
 	copiesSnapshot  bool                         // the base of a snapshot is making progress
 	outdatedSince   time.Time                    // since when the archive has lacked the current description or a snapshot; zero if it lacks neither
 	describeFailure string                       // the error of the last attempt to store the description, or ""
@@ -132,7 +135,7 @@ func newArchiver(v Volume, host Host, from *Options) *Archiver {
 	o := *from
 	o.Every = cmp.Or(o.Every, DefaultEvery)
 	o.Bases = cmp.Or(o.Bases, DefaultBases)
-	a := &Archiver{v: v, host: host, o: o, from: from, jobs: host.Jobs.Part(v.Name, host.Logger), covers: map[snapshotID]archive.Cover{}}
+	a := &Archiver{v: v, host: host, o: o, from: from, jobs: host.Jobs.Part(v.Name, host.Logger), covers: map[snapshotID]restore.Cover{}}
 	a.up = archive.Uploader{Journal: records{a}, About: a.about, ChangesSince: a.changesSince, LastBreak: a.lastBreak, Activation: a.activation}
 	a.noBaseSince = time.Now()
 	a.keepsRecords.Store(true) // keep records for the archive until the first round decides

@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -167,7 +168,7 @@ func TestLongStoreOutageLeavesAGap(t *testing.T) {
 			return st.Number == v.Committed && st.Gaps == 1 && st.Bases == 2
 		})
 	})
-	a, err := archive.Find(t.Context(), store, nil, "vol0", record.VolumeID{})
+	a, err := inventory.Find(t.Context(), store, nil, "vol0", record.VolumeID{})
 	if err != nil {
 		t.Fatal(err)
 	}

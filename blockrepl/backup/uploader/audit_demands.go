@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 )
 
@@ -182,7 +183,7 @@ func (a *Archiver) auditShared(ctx context.Context) error {
 		}
 	}
 	began := time.Now()
-	_, err = a.up.Archive.PlanShared(ctx, shared.Origin)
+	_, err = restore.PlanShared(ctx, a.up.Archive, shared.Origin)
 	switch {
 	case isLoss(err):
 		a.noteLoss()

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 )
@@ -88,7 +89,7 @@ func (a *Archiver) makeBase(ctx context.Context, now time.Time) error {
 	if base == nil {
 		return a.endBase(now, err)
 	}
-	refused := errors.Is(err, archive.ErrUndeletable)
+	refused := errors.Is(err, objstore.ErrUndeletable)
 	err = a.notePruning(deleted, err)
 	if refused {
 		deleted = 0

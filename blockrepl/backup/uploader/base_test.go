@@ -11,6 +11,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -20,7 +22,7 @@ import (
 
 // chunkCounter counts the bytes that are stored among the chunks.
 type chunkCounter struct {
-	archive.Store
+	objstore.Store
 	bytes *atomic.Int64
 }
 
@@ -65,7 +67,7 @@ func TestBaseAfterAFailoverOrRestartStoresOnlyTheChangedBlocks(t *testing.T) {
 			time.Sleep(10 * time.Minute)
 
 			got := make(bytesSink, size)
-			plan, err := a.Plan(ctx, func(record.Seq, int64) bool { return true })
+			plan, err := restore.NewPlan(ctx, a, func(record.Seq, int64) bool { return true })
 			if err == nil {
 				_, err = plan.Restore(ctx, got, func(int) {})
 			}

@@ -10,6 +10,9 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
@@ -281,9 +284,9 @@ func (a *Archiver) checkSharing(ctx context.Context, cloned terms.Event, now tim
 	isNew := a.sameAs() == nil
 	ok, err := a.confirmShared(checking, cloned)
 	switch {
-	case errors.Is(err, archive.ErrUnshared) && patient:
+	case errors.Is(err, restore.ErrUnshared) && patient:
 		return true, nil
-	case errors.Is(err, errCloneDiffers), archive.IsDamage(err), archive.IsRefusal(err), errors.Is(checking.Err(), context.DeadlineExceeded):
+	case errors.Is(err, errCloneDiffers), archive.IsDamage(err), objstore.IsRefusal(err), errors.Is(checking.Err(), context.DeadlineExceeded):
 		if !isNew {
 			a.v.Warn("the clone can no longer be restored from its origin's backup, and gets backups of its own", "err", err)
 		}
@@ -304,11 +307,11 @@ func (a *Archiver) confirmShared(ctx context.Context, cloned terms.Event) (ok bo
 	known := a.sameAs()
 	same := *cmp.Or(known, &archive.SameAs{})
 	if known == nil {
-		if same.Origin, err = a.up.Archive.FindShared(ctx, cloned.Origin); err != nil {
+		if same.Origin, err = restore.FindShared(ctx, a.up.Archive, cloned.Origin); err != nil {
 			return false, err
 		}
 	}
-	plan, err := a.up.Archive.PlanShared(ctx, same.Origin)
+	plan, err := restore.PlanShared(ctx, a.up.Archive, same.Origin)
 	if err != nil {
 		return false, err
 	}
@@ -318,10 +321,10 @@ func (a *Archiver) confirmShared(ctx context.Context, cloned terms.Event) (ok bo
 		}
 	}
 	// The origin's copy of the state is due to go, so the clone's own base is no second copy for long.
-	if delays, err := plan.DelaysPruning(ctx, a.o.Keep, a.host.Wall()); err != nil || delays {
+	if delays, err := retention.DelaysPruning(ctx, plan, a.o.Keep, a.host.Wall()); err != nil || delays {
 		return false, err
 	}
-	if exposed, err := plan.MayBePrunedElsewhere(ctx, a.o.Keep, a.host.Wall()); err != nil || exposed {
+	if exposed, err := retention.MayBePrunedElsewhere(ctx, plan, a.o.Keep, a.host.Wall()); err != nil || exposed {
 		return false, err
 	}
 	if known == nil {
@@ -343,7 +346,7 @@ func (a *Archiver) confirmShared(ctx context.Context, cloned terms.Event) (ok bo
 
 // proveShared compares the clone's checksums with the plan of same.Origin, and reports whether they are equal. If isNew
 // is set, the sharing begins with this proof. created is when the clone was made.
-func (a *Archiver) proveShared(ctx context.Context, plan *archive.Plan, same archive.SameAs, isNew bool, created time.Time) (bool, error) {
+func (a *Archiver) proveShared(ctx context.Context, plan *restore.Plan, same archive.SameAs, isNew bool, created time.Time) (bool, error) {
 	m, err := Meter{a.v, &a.host}.Begin()
 	if err != nil {
 		return false, err

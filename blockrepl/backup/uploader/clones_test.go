@@ -12,13 +12,17 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
 // oldHeartbeats is a store whose heartbeats lack the field that release 0.5.0 does not write.
-type oldHeartbeats struct{ archive.Store }
+type oldHeartbeats struct{ objstore.Store }
 
 func (s oldHeartbeats) Put(ctx context.Context, name string, b []byte, once bool) error {
 	if strings.HasPrefix(name, "heartbeats/") {
@@ -30,7 +34,7 @@ func (s oldHeartbeats) Put(ctx context.Context, name string, b []byte, once bool
 }
 
 // cloneTwin writes to vol0, and returns the archived clone twin, whose state needs a base and a record.
-func cloneTwin(t *testing.T, c *servertest.Cluster, store archive.Store) *archive.Entry {
+func cloneTwin(t *testing.T, c *servertest.Cluster, store objstore.Store) *inventory.Entry {
 	c.Start(0)
 	conn := c.Connect(0, "db")
 	defer conn.Close()
@@ -55,7 +59,7 @@ func TestCloneSharesOnlyOnRequestInAnArchiveOfAnOldRelease(t *testing.T) {
 
 // The origin's locks would not protect a clone that shares the origin's backup.
 func TestCloneSharesOnlyWithoutObjectLock(t *testing.T) {
-	for shares, lock := range map[bool]archive.Retention{true: {}, false: {For: 24 * time.Hour, Mode: archive.Compliance}} {
+	for shares, lock := range map[bool]objstore.Retention{true: {}, false: {For: 24 * time.Hour, Mode: objstore.Compliance}} {
 		bucket := &archivetest.Bucket{Versioned: true, Rand: rand.New(rand.NewPCG(1, 1)), Objects: map[string]archivetest.Object{}, Logf: func(string, ...any) {}}
 		store := bucket.Locking(0).WithRetention(lock)
 		servertest.InBubble(t, 1, slowly(uploader.Options{Store: store, Lock: lock}), func(t *testing.T, c *servertest.Cluster) {
@@ -69,7 +73,7 @@ func TestCloneSharesOnlyWithoutObjectLock(t *testing.T) {
 func TestWrittenOrRemovedClonePinsItsStateForAPrunerElsewhere(t *testing.T) {
 	for _, removed := range []bool{false, true} {
 		store := archivetest.NewRemoteStore(t)
-		o := uploader.Options{Store: store, Keep: archive.Keep{Age: 720 * time.Hour, Elsewhere: true}}
+		o := uploader.Options{Store: store, Keep: retention.Keep{Age: 720 * time.Hour, Elsewhere: true}}
 		servertest.InBubble(t, 1, slowly(o), func(t *testing.T, c *servertest.Cluster) {
 			e := cloneTwin(t, c, store)
 			if !e.OnlyShares() {
@@ -105,9 +109,9 @@ func TestCloneIsCheckedWhenItsOriginFindsALoss(t *testing.T) {
 		defer conn.Close()
 		conn.Write(0, []byte("tuesday"))
 		dir := "volumes/" + e.SameAs.Origin.Volume.String() + "/chunks"
-		c.Must(nil, store.List(t.Context(), dir, "", func(o archive.Object) error { return store.Delete(t.Context(), dir+"/"+o.Name) }))
+		c.Must(nil, store.List(t.Context(), dir, "", func(o objstore.Object) error { return store.Delete(t.Context(), dir+"/"+o.Name) }))
 		time.Sleep(time.Hour) // virtual time, for the origin's audit
-		if _, err := (&archive.Archive{Store: store, Volume: e.Volume}).PlanNewest(t.Context()); err != nil {
+		if _, err := restore.PlanNewest(t.Context(), &archive.Archive{Store: store, Volume: e.Volume}); err != nil {
 			t.Errorf("the clone has no backup of its own: %v", err)
 		}
 	})

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -238,7 +240,7 @@ func (a *Archiver) storeDescription(ctx context.Context, own archive.Description
 		return next
 	}
 	stored, err := a.archive().DescribeAgain(ctx, &d.seen, change)
-	if errors.Is(err, archive.ErrCold) && !suspended { // a suspended server may not know the volume's present state
+	if errors.Is(err, objstore.ErrCold) && !suspended { // a suspended server may not know the volume's present state
 		stored, err = a.archive().DescribeAnew(ctx, change)
 	}
 	if err == nil {
@@ -301,7 +303,7 @@ func (a *Archiver) described(ctx context.Context, now time.Time) *client.Descrip
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, s := range list {
-		if !own.Unwritten && !a.sharedState().Covers(s.Number) && !s.Lost && a.coverLocked(s.Snapshot, timeline) == archive.Uncovered {
+		if !own.Unwritten && !a.sharedState().Covers(s.Number) && !s.Lost && a.coverLocked(s.Snapshot, timeline) == restore.Uncovered {
 			st.Snapshots = append(st.Snapshots, s.Name)
 		}
 	}

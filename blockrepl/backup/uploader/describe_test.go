@@ -9,6 +9,10 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -23,10 +27,10 @@ func slowly(o uploader.Options) func(*server.Options) {
 }
 
 // entryOf waits for a minute, and returns the archived volume of that name.
-func entryOf(t *testing.T, store archive.Store, name string) *archive.Entry {
+func entryOf(t *testing.T, store objstore.Store, name string) *inventory.Entry {
 	t.Helper()
 	time.Sleep(time.Minute) // virtual time
-	e, err := archive.Find(t.Context(), store, nil, name, record.VolumeID{})
+	e, err := inventory.Find(t.Context(), store, nil, name, record.VolumeID{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -121,7 +125,7 @@ func TestDescriptionFollowsTheLifeOfAVolume(t *testing.T) {
 			time.Sleep(10 * time.Second) // virtual time
 			wantSign("on two servers")
 		}
-		if p, err := a.VolumeHeartbeat(ctx); !errors.Is(err, archive.ErrMissing) {
+		if p, err := a.VolumeHeartbeat(ctx); !errors.Is(err, objstore.ErrMissing) {
 			t.Errorf("got the pulse %+v, %v; want none", p, err)
 		}
 		c.Servers[0].Uploader().Use(nil)
@@ -165,7 +169,7 @@ func TestUnwrittenVolumeIsOnlyDescribed(t *testing.T) {
 	c := servertest.NewCluster(t, 1, func(o *server.Options) { o.Archive = &uploader.Options{Store: store, Every: time.Second} })
 	c.Start(0)
 	c.Await(0, "described", func(st client.VolumeStatus) bool { return st.Archive != nil && st.Archive.HasAll(st.Committed) })
-	if e, err := archive.Find(t.Context(), store, nil, "vol0", record.VolumeID{}); err != nil || !e.Unwritten || e.Manifest != nil || e.Size != c.Volume.Size {
+	if e, err := inventory.Find(t.Context(), store, nil, "vol0", record.VolumeID{}); err != nil || !e.Unwritten || e.Manifest != nil || e.Size != c.Volume.Size {
 		t.Errorf("got %+v, %v", e, err)
 	}
 }
@@ -189,7 +193,7 @@ func TestVolumeIsLeftOutOfTheArchive(t *testing.T) {
 		if s := signOf(t, &archive.Archive{Store: store, Volume: before.Volume}); time.Since(s.Time) < 2*archive.HeartbeatEvery || s.Time.IsZero() {
 			t.Errorf("the heartbeat should only remember a volume with backup=no: %+v", s)
 		}
-		if _, err := archive.Find(t.Context(), store, nil, "cache", record.VolumeID{}); !errors.Is(err, archive.ErrMissing) {
+		if _, err := inventory.Find(t.Context(), store, nil, "cache", record.VolumeID{}); !errors.Is(err, objstore.ErrMissing) {
 			t.Errorf("a volume that never had a backup: %v", err)
 		}
 		c.Must(c.Operator(0).Set(t.Context(), "vol0", client.SetRequest{Backup: new(true)}))
@@ -236,7 +240,7 @@ func TestSnapshotsOutliveTheRecords(t *testing.T) {
 			want[name] = bytes.Clone(now)
 			if i == 0 {
 				write(0)
-				c.Servers[0].Uploader().Use(&uploader.Options{Store: store, Bases: time.Minute, Keep: archive.Keep{Age: 2 * time.Minute}})
+				c.Servers[0].Uploader().Use(&uploader.Options{Store: store, Bases: time.Minute, Keep: retention.Keep{Age: 2 * time.Minute}})
 				c.Await(0, "archived", func(st client.VolumeStatus) bool { return st.Archive != nil && st.Archive.HasAll(st.Committed) })
 			}
 		}
@@ -255,7 +259,7 @@ func TestSnapshotsOutliveTheRecords(t *testing.T) {
 		}
 		for _, s := range e.Snapshots {
 			got := make(bytesSink, c.Volume.Size)
-			plan, err := a.PlanSnapshot(ctx, s)
+			plan, err := restore.PlanSnapshot(ctx, a, s)
 			if err == nil {
 				_, err = plan.Restore(ctx, got, func(int) {})
 			}
@@ -266,7 +270,7 @@ func TestSnapshotsOutliveTheRecords(t *testing.T) {
 		if s := signOf(t, a); uint64(s.Number) != c.Status(0).Committed {
 			t.Errorf("the heartbeat lacks the last record: %+v", s)
 		}
-		if found, err := a.Verify(ctx, true, func(int, int) {}); err != nil || found.Snapshots != 3 || len(found.Damage) > 0 {
+		if found, err := restore.Verify(ctx, a, true, func(int, int) {}); err != nil || found.Snapshots != 3 || len(found.Damage) > 0 {
 			t.Errorf("verify: %+v, %v", found, err)
 		}
 	})

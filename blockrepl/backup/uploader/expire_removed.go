@@ -7,6 +7,9 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -14,7 +17,7 @@ import (
 )
 
 // Comes from: the cluster's directory, if the archive has the setting keep_removed. Does: deletes the backups of the
-// volumes that this cluster removed that long ago. Goes to: archive.Expiry, and the status.
+// volumes that this cluster removed that long ago. Goes to: retention.Expiry, and the status.
 //
 // Every server does so for all removed volumes, because their own servers may be gone. The volume's lock in the archive
 // keeps the servers apart.
@@ -26,7 +29,7 @@ const expireEvery = time.Hour
 type removedExpiry struct {
 	*Service
 	options *Options // the settings for which the fields below are valid
-	expiry  archive.Expiry
+	expiry  retention.Expiry
 	due     time.Time
 }
 
@@ -55,13 +58,13 @@ func (r *removedExpiry) step(ctx context.Context) error {
 		r.options = o
 		r.due = time.Time{}
 		// A door only reports, because its keys may be allowed only to read.
-		r.expiry = archive.Expiry{Keep: o.Keep, Catalog: archive.NewCatalogReader(archive.NewHeartbeats(), archive.EntryKept), DryRun: o.Keep.Elsewhere || r.cluster.Door}
+		r.expiry = retention.Expiry{Keep: o.Keep, Catalog: inventory.NewCatalogReader(archive.NewHeartbeats(), inventory.EntryKept), DryRun: o.Keep.Elsewhere || r.cluster.Door}
 		r.expiry.Keep.Needed = *needed
 	}
 	if time.Now().Before(r.due) {
 		return nil
 	}
-	stamps, err := archive.DescriptionStamps(ctx, o.Store)
+	stamps, err := inventory.DescriptionStamps(ctx, o.Store)
 	if err != nil {
 		return err
 	}
@@ -86,7 +89,7 @@ func (r *removedExpiry) expire(ctx context.Context, v *directory.Volume) []clien
 		return nil
 	}
 	u, err := r.expiry.Expire(ctx, &archive.Archive{Store: r.options.Store, Key: r.options.Key, Volume: v.ID}, r.cluster.Wall())
-	needed, isNeeded := errors.AsType[*archive.NeededError](err)
+	needed, isNeeded := errors.AsType[*retention.NeededError](err)
 	switch {
 	case err == nil && r.options.Keep.Elsewhere:
 		return []client.ArchiveHold{{Reason: "the servers delete no backups", Next: "add --keep-removed to your daily `blockrepl backup prune`"}}
@@ -94,8 +97,8 @@ func (r *removedExpiry) expire(ctx context.Context, v *directory.Volume) []clien
 		r.cluster.Logger.Info("the backups of a removed volume have expired, and are deleted", "volume", v.Name, "uuid", v.ID.String(), "bytes", u.Bytes)
 	case isNeeded:
 		return needed.Holds
-	case err == nil, errors.Is(err, archive.ErrNotExpired):
-	case errors.Is(err, archive.ErrLocked), errors.Is(err, archive.ErrMissing): // another server is faster
+	case err == nil, errors.Is(err, retention.ErrNotExpired):
+	case errors.Is(err, archive.ErrLocked), errors.Is(err, objstore.ErrMissing): // another server is faster
 	default:
 		return []client.ArchiveHold{unknownHold(err)}
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 )
 
 // Comes from: audits, and the pruning after a base (full backup). Does: counts the expired bases, and notices that the
@@ -20,7 +21,7 @@ func (a *Archiver) noteExpired(ctx context.Context, bases []archive.BaseName, no
 		a.setUnpruned(nil)
 	case expired > 0 && a.o.Keep.Prunes() && a.rank == 0 && !a.base.triedDeleting:
 		err := a.up.Archive.TryDeleting(ctx)
-		a.base.triedDeleting = err == nil || errors.Is(err, archive.ErrUndeletable)
+		a.base.triedDeleting = err == nil || errors.Is(err, objstore.ErrUndeletable)
 		a.setUnpruned(err)
 	}
 	a.mu.Lock()
@@ -35,7 +36,7 @@ func (a *Archiver) notePruning(deleted int, err error) error {
 		a.base.triedDeleting = true
 		a.setUnpruned(err)
 	}
-	if errors.Is(err, archive.ErrUndeletable) {
+	if errors.Is(err, objstore.ErrUndeletable) {
 		a.v.Warn("expired backups stay in the archive", "archive", a.o.Store.String(), "err", err)
 		return nil
 	}
@@ -50,7 +51,7 @@ func (a *Archiver) setUnpruned(err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.status.Unpruned = ""
-	if errors.Is(err, archive.ErrUndeletable) {
+	if errors.Is(err, objstore.ErrUndeletable) {
 		a.status.Unpruned = "expired backups stay in the archive, because " + err.Error() +
 			`; allow the servers to delete, or set prune = "elsewhere" and run "blockrepl backup prune" with other keys`
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -29,7 +30,7 @@ func (s *Switch) EndsOutside(ctx context.Context, since time.Time) (bool, error)
 	stored.Gate = nil // a command waits for the answer
 	shared := a.sharedState()
 	outside, err := stored.EndsOutside(ctx, records{a})
-	if shared != nil && errors.Is(err, archive.ErrMissing) { // an unwritten clone has no manifest
+	if shared != nil && errors.Is(err, objstore.ErrMissing) { // an unwritten clone has no manifest
 		err = nil
 	}
 	if outside {

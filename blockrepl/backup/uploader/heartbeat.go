@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -34,7 +36,7 @@ type heartbeatState struct {
 	confirmed atomic.Pointer[confirmation] // nil unless the description is stored and this server's copy is in sync
 	// The volume's entry in the last heartbeat; nil if that heartbeat did not list the volume.
 	announced atomic.Pointer[archive.HeartbeatEntry]
-	listed    archive.Stamp // the description's stamp in the last listing; owned by the job listDescriptions
+	listed    inventory.Stamp // the description's stamp in the last listing; owned by the job listDescriptions
 }
 
 type confirmation struct {
@@ -158,11 +160,11 @@ func (s *Service) heartbeatFailure() string {
 
 // isHeartbeatRefused reports whether the store denies permission to write the server's heartbeat, as a bucket policy
 // written for release 0.4.0 may do.
-func (s *Service) isHeartbeatRefused() bool { return archive.IsRefusal(s.heartbeatJob.State().Err) }
+func (s *Service) isHeartbeatRefused() bool { return objstore.IsRefusal(s.heartbeatJob.State().Err) }
 
 // Refusal returns the store's answer if the store denies this server permission to write its heartbeat, or else nil.
 func (s *Service) Refusal() error {
-	if err := s.heartbeatJob.State().Err; archive.IsRefusal(err) {
+	if err := s.heartbeatJob.State().Err; objstore.IsRefusal(err) {
 		return err
 	}
 	return nil
@@ -181,7 +183,7 @@ func (s *Service) listDescriptions(ctx context.Context) error {
 	if len(confirmed) == 0 {
 		return nil
 	}
-	stamps, err := archive.DescriptionStamps(ctx, o.Store)
+	stamps, err := inventory.DescriptionStamps(ctx, o.Store)
 	if err != nil {
 		return err
 	}

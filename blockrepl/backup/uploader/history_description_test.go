@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -80,7 +81,7 @@ func (h *archiveHistory) knows(i int, name string) bool {
 }
 
 func (h *archiveHistory) restoreSnapshot(a *archive.Archive, s archive.Snapshot) error {
-	plan, err := a.PlanSnapshot(h.T.Context(), s)
+	plan, err := restore.PlanSnapshot(h.T.Context(), a, s)
 	if err != nil {
 		return err
 	}
@@ -99,7 +100,7 @@ func (h *archiveHistory) awaitSnapshots() {
 			if err == nil {
 				break
 			}
-			found, failed := a.Verify(h.T.Context(), false, func(int, int) {})
+			found, failed := restore.Verify(h.T.Context(), a, false, func(int, int) {})
 			if losses == 0 || failed != nil || len(found.Damage) == 0 || time.Now().After(end) {
 				h.fail(a, "snapshot %s at %d cannot be restored: %v; verify: %+v, %v", s.Name, s.Number, err, found, failed)
 			}

@@ -9,6 +9,9 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -16,7 +19,7 @@ import (
 
 // modelReader is a restore in another cluster, which reads long after it has pinned its state.
 type modelReader struct {
-	plan   *archive.Plan
+	plan   *restore.Plan
 	pin    *archive.Pin
 	seq    record.Seq
 	losses int // the store's losses when the state was last readable
@@ -35,7 +38,7 @@ func (h *archiveHistory) changeReaders() {
 		return
 	}
 	r := &modelReader{seq: min(overview.Spans[0].First.Seq+2, overview.Spans[0].Last.Seq)}
-	if r.plan, err = a.Plan(ctx, func(n record.Seq, _ int64) bool { return n <= r.seq }); err != nil || !r.plan.Reaches(r.seq) {
+	if r.plan, err = restore.NewPlan(ctx, a, func(n record.Seq, _ int64) bool { return n <= r.seq }); err != nil || !r.plan.Reaches(r.seq) {
 		return
 	}
 	if r.pin, err = r.plan.Pin(ctx, archive.Pinner{}); err != nil {
@@ -149,14 +152,14 @@ func (h *archiveHistory) checkClones() {
 // restoreClone returns why the clone's newest content cannot be restored. Wrong content fails the test.
 func (h *archiveHistory) restoreClone(a *archive.Archive, c *modelClone) error {
 	ctx := h.T.Context()
-	e, err := a.Entry(ctx)
+	e, err := inventory.ReadEntry(ctx, a)
 	if err != nil {
 		return err
 	}
-	plan, err := a.PlanNewest(ctx)
+	plan, err := restore.PlanNewest(ctx, a)
 	shared := err != nil && e.SameAs != nil && !e.SameAs.Wrong
 	if shared {
-		plan, err = a.PlanShared(ctx, e.SameAs.Origin)
+		plan, err = restore.PlanShared(ctx, a, e.SameAs.Origin)
 	}
 	if err != nil {
 		return err
@@ -195,7 +198,7 @@ func (h *archiveHistory) endReadersAndClones() {
 		for end := time.Now().Add(historyPatience); h.opt.Keep.Removed > 0; time.Sleep(time.Minute) {
 			h.pruneElsewhere()
 			h.checkClones()
-			if _, err := a.Description(h.T.Context()); errors.Is(err, archive.ErrMissing) {
+			if _, err := a.Description(h.T.Context()); errors.Is(err, objstore.ErrMissing) {
 				break
 			}
 			if time.Now().After(end) {

@@ -12,6 +12,9 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/probation"
@@ -113,14 +116,14 @@ func newArchiveHistory(t *testing.T, seed uint64) *archiveHistory {
 	h.bucket = &archivetest.Bucket{Versioned: r.IntN(3) > 0, Unconditional: r.IntN(4) == 0, Logf: h.logf,
 		Rand: rand.New(rand.NewPCG(seed, 1)), Objects: map[string]archivetest.Object{}}
 	h.opt = uploader.Options{Bases: oneOf(r, 2*time.Minute, 5*time.Minute, uploader.DefaultBases), Audit: historyAudit,
-		Key: oneOf(r, nil, servertest.Noise(r, archive.KeyBytes)), Keep: archive.Keep{Age: oneOf(r, 0, time.Minute, 5*time.Minute)}}
+		Key: oneOf(r, nil, servertest.Noise(r, archive.KeyBytes)), Keep: retention.Keep{Age: oneOf(r, 0, time.Minute, 5*time.Minute)}}
 	h.opt.Keep.Removed = oneOf(r, 0, 3*time.Minute)
 	if seed%2 == 0 {
 		h.fearThief()
 	}
 	h.Cluster, h.disks = servertest.MemCluster(t, 3, func(o *server.Options) {
 		opt := h.opt
-		opt.Store = archive.WithRetries(h.storeOf(int(o.ID[0]-'a')), 5*time.Second, nil)
+		opt.Store = objstore.WithRetries(h.storeOf(int(o.ID[0]-'a')), 5*time.Second, nil)
 		o.Archive, o.Rand, o.RingBytes = &opt, rand.Uint64, 64<<10
 		o.PeerTimeout = historyPeerTimeout
 	})
@@ -309,7 +312,7 @@ func (h *archiveHistory) check() {
 	}
 	for _, span := range overview.Spans {
 		if err := h.restore(a, (span.First.Seq+span.Last.Seq)/2); err != nil {
-			if found, failed := a.Verify(h.T.Context(), false, func(int, int) {}); losses == 0 || failed == nil && len(found.Damage) == 0 {
+			if found, failed := restore.Verify(h.T.Context(), a, false, func(int, int) {}); losses == 0 || failed == nil && len(found.Damage) == 0 {
 				h.fail(a, "numbers %d to %d are listed: %v; verify: %+v", span.First.Seq, span.Last.Seq, err, found)
 			}
 		}
@@ -331,7 +334,7 @@ func (h *archiveHistory) fail(a *archive.Archive, format string, args ...any) {
 
 // restore returns the archive's refusal to restore seq, if any. Wrong content fails the test.
 func (h *archiveHistory) restore(a *archive.Archive, seq record.Seq) error {
-	plan, err := a.Plan(h.T.Context(), func(n record.Seq, _ int64) bool { return n <= seq })
+	plan, err := restore.NewPlan(h.T.Context(), a, func(n record.Seq, _ int64) bool { return n <= seq })
 	if err != nil {
 		return err
 	}
@@ -342,7 +345,7 @@ func (h *archiveHistory) restore(a *archive.Archive, seq record.Seq) error {
 }
 
 // compare carries out a plan, which must yield the content at seq or an error.
-func (h *archiveHistory) compare(a *archive.Archive, plan *archive.Plan, seq record.Seq) error {
+func (h *archiveHistory) compare(a *archive.Archive, plan *restore.Plan, seq record.Seq) error {
 	got, want := make(bytesSink, h.Volume.Size), make([]byte, h.Volume.Size)
 	at, err := plan.Restore(h.T.Context(), got, func(int) {})
 	if err != nil {
@@ -359,7 +362,7 @@ func (h *archiveHistory) compare(a *archive.Archive, plan *archive.Plan, seq rec
 	return nil
 }
 
-// bytesSink is an archive.Sink of a fixed size.
+// bytesSink is an restore.Sink of a fixed size.
 type bytesSink []byte
 
 func (s bytesSink) Write(p []byte, off int64) error { copy(s[off:], p); return nil }

@@ -6,6 +6,9 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -18,10 +21,10 @@ func (h *archiveHistory) fearThief() {
 	h.bucket.Versioned = true
 	h.bucket.AddOnly = true
 	h.opt.Keep.Elsewhere = true
-	h.opt.Lock = archive.Retention{For: historyLock, Mode: archive.Compliance}
+	h.opt.Lock = objstore.Retention{For: historyLock, Mode: objstore.Compliance}
 }
 
-func (h *archiveHistory) storeOf(server int) archive.Store {
+func (h *archiveHistory) storeOf(server int) objstore.Store {
 	if h.opt.Lock.For == 0 {
 		return h.bucket.At(server)
 	}
@@ -34,15 +37,15 @@ func (h *archiveHistory) pruneElsewhere() {
 		return
 	}
 	ctx := h.T.Context()
-	p := archive.Pruner{Store: h.bucket.Locking(archivetest.OtherKeys), Key: h.opt.Key, Age: h.opt.Keep.Age, Removed: h.opt.Keep.Removed}
-	catalog, err := archive.ReadCatalog(ctx, p.Store, p.Key)
+	p := retention.Pruner{Store: h.bucket.Locking(archivetest.OtherKeys), Key: h.opt.Key, Age: h.opt.Keep.Age, Removed: h.opt.Keep.Removed}
+	catalog, err := inventory.ReadCatalog(ctx, p.Store, p.Key)
 	h.Must(nil, err)
 	h.Must(p.PruneShared(ctx))
 	for _, r := range p.Prune(ctx, catalog.Entries) {
 		if r.Objects > 0 || r.Err != nil {
 			h.logf("pruned elsewhere: %+v", r)
 		}
-		if r.Err != nil && !errors.Is(r.Err, archive.ErrLocked) && !errors.Is(r.Err, archive.ErrSuspect) {
+		if r.Err != nil && !errors.Is(r.Err, archive.ErrLocked) && !errors.Is(r.Err, retention.ErrSuspect) {
 			h.T.Fatalf("FAULT: prune: %v", r.Err)
 		}
 	}
@@ -74,13 +77,13 @@ func (h *archiveHistory) checkAfterTheft() {
 	})
 	newest := record.Seq(h.Vol(h.running()[0]).Archived().Number)
 	robbed := h.bucket.Robbed()
-	if _, err := (&archive.Archive{Store: robbed, Key: h.opt.Key, Volume: h.uuid}).Entry(h.T.Context()); err == nil {
+	if _, err := inventory.ReadEntry(h.T.Context(), &archive.Archive{Store: robbed, Key: h.opt.Key, Volume: h.uuid}); err == nil {
 		h.T.Fatal("FAULT: the thief has left the volume readable")
 	}
 	before, err := archive.AsOf(robbed, nil, time.Now())
 	h.Must(nil, err)
 	a := &archive.Archive{Store: before, Key: h.opt.Key, Volume: h.uuid}
-	if e, err := a.Entry(h.T.Context()); err != nil || !e.Described || len(e.Snapshots) != len(h.snapshots) {
+	if e, err := inventory.ReadEntry(h.T.Context(), a); err != nil || !e.Described || len(e.Snapshots) != len(h.snapshots) {
 		h.fail(a, "the entry before the theft is %+v, %v", e, err)
 	}
 	if err := h.restore(a, newest); err != nil {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
@@ -44,7 +45,7 @@ func (a *Archiver) tendHolds(ctx context.Context, now time.Time) error {
 		return nil
 	}
 	*c = holdsCheck{now, usable, expired, c.held}
-	holds, err := a.up.Archive.Holds(ctx, a.v.Name(), keep, a.host.Wall())
+	holds, err := retention.Holds(ctx, a.up.Archive, a.v.Name(), keep, a.host.Wall())
 	if err != nil {
 		holds = []client.ArchiveHold{unknownHold(err)}
 	}
@@ -62,7 +63,7 @@ func (a *Archiver) tendHolds(ctx context.Context, now time.Time) error {
 }
 
 // pruneNow prunes without waiting for the next base (full backup), which an idle volume never gets.
-func (a *Archiver) pruneNow(ctx context.Context, keep archive.Keep, now time.Time) error {
+func (a *Archiver) pruneNow(ctx context.Context, keep retention.Keep, now time.Time) error {
 	lock, err := a.up.Archive.Lock(ctx, a.host.Self.String())
 	if errors.Is(err, archive.ErrLocked) {
 		return nil
@@ -70,7 +71,7 @@ func (a *Archiver) pruneNow(ctx context.Context, keep archive.Keep, now time.Tim
 	if err != nil {
 		return err
 	}
-	err = a.notePruning(a.up.Archive.Prune(ctx, lock, keep, a.host.Wall()))
+	err = a.notePruning(retention.Prune(ctx, a.up.Archive, lock, keep, a.host.Wall()))
 	if err := errors.Join(err, lock.Release(ctx)); err != nil {
 		return err
 	}

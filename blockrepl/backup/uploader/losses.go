@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 )
 
 // Comes from: `backup wait`, through forgotten.go. Does: reads the objects with which a restore begins. If one is lost,
@@ -16,7 +18,7 @@ import (
 var ErrUnrestorable = errors.New("the backup may not be restorable until the servers have mended it")
 
 func isLoss(err error) bool {
-	return archive.IsDamage(err) || errors.Is(err, archive.ErrCold) || errors.Is(err, archive.ErrUnshared)
+	return archive.IsDamage(err) || errors.Is(err, objstore.ErrCold) || errors.Is(err, restore.ErrUnshared)
 }
 
 // readFirstObjects reads the description and the newest base's own object. shared is the result of sharedState.
@@ -31,7 +33,7 @@ func (a *Archiver) readFirstObjects(ctx context.Context, stored *archive.Archive
 		origin.Volume = shared.Origin.Volume
 		_, err := origin.Manifest(ctx)
 		if isLoss(err) { // nobody mends the manifest of a removed origin, and a restore may work without it
-			_, err = stored.PlanShared(ctx, shared.Origin)
+			_, err = restore.PlanShared(ctx, stored, shared.Origin)
 		}
 		return err
 	}

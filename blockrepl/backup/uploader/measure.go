@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
@@ -12,7 +13,7 @@ import (
 )
 
 // Comes from: proof.go, and the proof of a standby. Does: computes the digests of the volume or of a snapshot from the
-// image's checksums. Goes to: archive.Plan.Compare.
+// image's checksums. Goes to: restore.Plan.Compare.
 
 var errImageReplaced = errors.New("a resync or a repair has changed the image meanwhile")
 
@@ -46,18 +47,18 @@ func (m Meter) begin(tally *sums.Tally, sizeMax int64) (*Measuring, error) {
 }
 
 // Finish reads the image's checksums, at the pace of a base (full backup).
-func (m *Measuring) Finish(ctx context.Context) (*archive.Measurement, error) {
+func (m *Measuring) Finish(ctx context.Context) (*restore.Measurement, error) {
 	bad, err := m.Scan(ctx, m.meter.host.Gate)
 	if now := m.meter.v.State(); err == nil && (!now.Consistent || now.ImageGen != m.imageGen) {
 		err = errImageReplaced
 	}
-	return &archive.Measurement{Seq: m.Seq, Digests: m.tally.Digests, Unknown: bad, SumOf: m.SumOf}, err
+	return &restore.Measurement{Seq: m.Seq, Digests: m.tally.Digests, Unknown: bad, SumOf: m.SumOf}, err
 }
 
 // CompareSnapshot compares the snapshot that src reads with the plan of the archived snapshot at the record seq. It reads
 // only the blocks that have changed since the snapshot, because the image's checksums cover the others. save is as for
-// archive.Plan.Compare.
-func (m Meter) CompareSnapshot(ctx context.Context, src *pointintime.Reader, plan *archive.Plan, seq record.Seq, save bool) (*archive.Comparison, error) {
+// restore.Plan.Compare.
+func (m Meter) CompareSnapshot(ctx context.Context, src *pointintime.Reader, plan *restore.Plan, seq record.Seq, save bool) (*archive.Comparison, error) {
 	tally := sums.NewTally()
 	for x, err := range src.Changed(ctx) {
 		if err == nil {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
@@ -242,12 +243,12 @@ func (a *Archiver) beginMeasuring(ctx context.Context, base archive.BaseName) (m
 }
 
 // compareVolume compares a measurement with the archive, and publishes the result.
-func (a *Archiver) compareVolume(ctx context.Context, base archive.BaseName, at record.Pos, measured *archive.Measurement, now time.Time) error {
+func (a *Archiver) compareVolume(ctx context.Context, base archive.BaseName, at record.Pos, measured *restore.Measurement, now time.Time) error {
 	if err := a.awaitUploaded(ctx, at.Seq); err != nil {
 		return err
 	}
 	a.up.StoreSums(ctx, a.archive(), base)
-	plan, err := a.archive().PlanFrom(ctx, base, at)
+	plan, err := restore.PlanFrom(ctx, a.archive(), base, at)
 	if err != nil {
 		return err
 	}
@@ -300,7 +301,7 @@ func (a *Archiver) looksForLaterBase(base archive.BaseName) bool {
 // judgeEarlierBase notes a difference if the moments before a break are wrong. The base after a break inherits nothing, and so
 // would mend a difference in silence. An error asks for another attempt. If the earlier base cannot be compared at all,
 // restores of those moments keep their warning.
-func (a *Archiver) judgeEarlierBase(ctx context.Context, base archive.BaseName, at record.Pos, measured *archive.Measurement, now time.Time) error {
+func (a *Archiver) judgeEarlierBase(ctx context.Context, base archive.BaseName, at record.Pos, measured *restore.Measurement, now time.Time) error {
 	earlier, ok := a.up.Proof().BaseName()
 	broken := a.v.LastBreak()
 	if earlier.From.Seq >= broken || base.From.Seq < broken {
@@ -311,7 +312,7 @@ func (a *Archiver) judgeEarlierBase(ctx context.Context, base archive.BaseName, 
 		a.changeProof(ctx, giveUp)
 		return nil
 	}
-	plan, err := a.archive().PlanFrom(ctx, earlier, at)
+	plan, err := restore.PlanFrom(ctx, a.archive(), earlier, at)
 	var c *archive.Comparison
 	if err == nil {
 		defer plan.PinIfSlow(ctx, a.proofPinner())()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
@@ -76,7 +77,7 @@ func (a *Archiver) unprovenSnapshots(list []Snapshot, proof *archive.Proof) []ar
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return selected(list, func(s Snapshot) bool {
-		return !s.Lost && a.covers[idOf(s.Snapshot)] == archive.ByOwnBase && !proof.HasSnapshot(s.Snapshot)
+		return !s.Lost && a.covers[idOf(s.Snapshot)] == restore.ByOwnBase && !proof.HasSnapshot(s.Snapshot)
 	})
 }
 
@@ -145,7 +146,7 @@ func (a *Archiver) tendSnapshotProofs(ctx context.Context, proof *archive.Proof,
 
 // proveSnapshot compares s with its own base, and publishes the result. all lists the snapshots that exist.
 func (a *Archiver) proveSnapshot(ctx context.Context, s archive.Snapshot, all []archive.Snapshot) error {
-	plan, err := a.archive().PlanOwnBase(ctx, s)
+	plan, err := restore.PlanOwnBase(ctx, a.archive(), s)
 	if err != nil {
 		return err
 	}

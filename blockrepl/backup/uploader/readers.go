@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 )
 
 // Comes from: this server's restores, open backups, checks and standbys. Does: names them in their pins, and has another
@@ -20,7 +21,7 @@ type PinRequest struct {
 func (s *Service) Pinner(kind archive.ReaderKind, name string) archive.Pinner {
 	return archive.Pinner{
 		Reader: archive.Reader{Kind: kind, Name: name, Server: s.cluster.Self.String(), Cluster: s.cluster.Name},
-		Deputy: func(ctx context.Context, store archive.Store, c archive.PinChange) error {
+		Deputy: func(ctx context.Context, store objstore.Store, c archive.PinChange) error {
 			return s.cluster.AskToPin(ctx, PinRequest{store.String(), c})
 		},
 	}

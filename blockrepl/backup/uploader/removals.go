@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -97,18 +99,18 @@ func (r *removals) step(ctx context.Context) error {
 		return nil
 	}
 	defer r.publish()
-	stored, err := archive.Stored(ctx, o.Store)
+	stored, err := inventory.Stored(ctx, o.Store)
 	if err != nil {
 		return err
 	}
-	stamps := sync.OnceValues(func() (map[string]archive.Stamp, error) { return archive.DescriptionStamps(ctx, o.Store) })
+	stamps := sync.OnceValues(func() (map[string]inventory.Stamp, error) { return inventory.DescriptionStamps(ctx, o.Store) })
 	for _, v := range due {
 		var failed error
 		if stored[v.ID.String()] {
 			failed = r.note(ctx, &archive.Archive{Store: o.Store, Key: o.Key, Volume: v.ID}, metadata, &v)
 		}
 		n := r.notes[v.ID]
-		if errors.Is(failed, archive.ErrCold) || errors.Is(failed, archive.ErrKey) {
+		if errors.Is(failed, objstore.ErrCold) || errors.Is(failed, archive.ErrKey) {
 			failed = r.checkUnreadable(&v, stamps, failed)
 		}
 		n.noted = n.noted || failed == nil
@@ -126,7 +128,7 @@ func (r *removals) step(ctx context.Context) error {
 
 // checkUnreadable returns nil if a description that is in cold storage, or has an earlier key, was stored after its volume
 // was removed. That is the normal state of a volume that was removed long ago.
-func (r *removals) checkUnreadable(v *directory.Volume, list func() (map[string]archive.Stamp, error), unread error) error {
+func (r *removals) checkUnreadable(v *directory.Volume, list func() (map[string]inventory.Stamp, error), unread error) error {
 	removed := r.RemovedAt(v.ID)
 	for _, e := range v.Terms {
 		if e.Cause == terms.Removed && e.Time.After(removed) {
@@ -198,15 +200,15 @@ func (r *removals) findDue(metadata *directory.Metadata, now time.Time) (due []d
 // note updates a volume's description in the archive to say whether the volume is removed, according to its directory
 // entry v. If only release 0.3.0 has archived the volume, note stores its first description.
 func (r *removals) note(ctx context.Context, a *archive.Archive, metadata *directory.Metadata, v *directory.Volume) error {
-	e, err := a.Entry(ctx)
-	if errors.Is(err, archive.ErrCold) { // the description is enough, if only the manifest is cold
+	e, err := inventory.ReadEntry(ctx, a)
+	if errors.Is(err, objstore.ErrCold) { // the description is enough, if only the manifest is cold
 		if d, unread := a.Description(ctx); unread == nil {
-			e, err = &archive.Entry{Description: *d}, nil
-		} else if !errors.Is(unread, archive.ErrMissing) {
+			e, err = &inventory.Entry{Description: *d}, nil
+		} else if !errors.Is(unread, objstore.ErrMissing) {
 			err = unread
 		}
 	}
-	if errors.Is(err, archive.ErrMissing) { // the volume's backups were removed
+	if errors.Is(err, objstore.ErrMissing) { // the volume's backups were removed
 		return nil
 	}
 	if err != nil {
@@ -222,7 +224,7 @@ func (r *removals) note(ctx context.Context, a *archive.Archive, metadata *direc
 		was := d.Log()
 		now := r.Wall().UTC()
 		log := terms.Complete(terms.Merge(was, v.Terms), terms.Facts{Naming: v.ForTerms(), RemovedAt: removed, Written: now, Earlier: d.Written})
-		log = terms.Newest(log, archive.TermsMax)
+		log = terms.Newest(log, inventory.TermsMax)
 		moved := v.IsRemoved() && v.Project != d.ProjectID // the volume has changed its project just before its removal
 		if removed.Equal(d.Removed) && slices.Equal(log, was) && !moved {
 			return nil

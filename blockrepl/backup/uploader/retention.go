@@ -8,14 +8,15 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
 // Comes from: a job of its own, if the archive has the setting lock. Does: has the sending server keep the volume's
-// living backup under object lock. Goes to: archive.Retainer, and the status.
+// living backup under object lock. Goes to: retention.Retainer, and the status.
 
 const (
 	// retainersMax bounds the volumes whose retention a server extends at the same time.
@@ -29,13 +30,13 @@ const (
 // retaining is the state of the job that extends the retention.
 type retaining struct {
 	job      *jobs.Job // nil without the setting lock
-	retainer archive.Retainer
+	retainer retention.Retainer
 	wanted   atomic.Bool // the archive may have objects that the last pass has not seen
 
 	// Archiver.mu guards the fields below.
-	since  time.Time          // since when this server has had the task; zero while another server has it
-	has    archive.ObjectLock // the result of the last successful pass
-	failed error              // the error of the last pass
+	since  time.Time           // since when this server has had the task; zero while another server has it
+	has    objstore.ObjectLock // the result of the last successful pass
+	failed error               // the error of the last pass
 }
 
 func (a *Archiver) addRetentionJob() {
@@ -102,14 +103,14 @@ func (a *Archiver) retainStep(ctx context.Context) error {
 }
 
 // beginRetaining notes whether this server has the task, and reports whether a pass is due.
-func (a *Archiver) beginRetaining(retains bool, now time.Time) (living archive.Living, due bool) {
+func (a *Archiver) beginRetaining(retains bool, now time.Time) (living retention.Living, due bool) {
 	r := &a.retaining
 	stored := a.stored.Load()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !retains || stored == nil {
 		r.since = time.Time{}
-		r.has = archive.ObjectLock{}
+		r.has = objstore.ObjectLock{}
 		r.failed = nil
 		return living, false
 	}
@@ -117,7 +118,7 @@ func (a *Archiver) beginRetaining(retains bool, now time.Time) (living archive.L
 		r.since = now
 	}
 	wanted := r.wanted.Swap(false) || r.failed != nil || a.archive().UnlockedUpload() != nil
-	return archive.Living{Base: a.usable, Snapshots: stored.Snapshots}, wanted || r.has.Mode != a.o.Lock.Mode || !r.has.Until.Equal(a.o.Lock.Until(now))
+	return retention.Living{Base: a.usable, Snapshots: stored.Snapshots}, wanted || r.has.Mode != a.o.Lock.Mode || !r.has.Until.Equal(a.o.Lock.Until(now))
 }
 
 // retainUnlocked asks for a pass soon if an object was uploaded without its lock.
@@ -137,15 +138,15 @@ func (a *Archiver) lockStatusLocked(now time.Time) *client.ArchiveLock {
 	has := r.has
 	failed := cmp.Or(unlocked, r.failed)
 	if showsNoLock(failed) {
-		has = archive.ObjectLock{}
+		has = objstore.ObjectLock{}
 	}
 	return &client.ArchiveLock{Mode: string(has.Mode), Seconds: int64(a.o.Lock.For.Seconds()), Until: has.Until,
-		Requests: r.retainer.Requests.Load(), Problem: cmp.Or(lockProblem(a.o.Lock, r.since, has, failed, now), archive.ReceiptProblem(a.archive().Store))}
+		Requests: r.retainer.Requests.Load(), Problem: cmp.Or(lockProblem(a.o.Lock, r.since, has, failed, now), objstore.ReceiptProblem(a.archive().Store))}
 }
 
 // showsNoLock reports whether err shows that objects lack their lock, rather than that the store does not answer.
 func showsNoLock(err error) bool {
-	return archive.IsRefusal(err) || errors.Is(err, archive.ErrUnlocked)
+	return objstore.IsRefusal(err) || errors.Is(err, objstore.ErrUnlocked)
 }
 
 var errWeakMode = errors.New("objects of the backups are locked only in the mode governance, and the servers may not change that, so the store's " +
@@ -154,7 +155,7 @@ var errWeakMode = errors.New("objects of the backups are locked only in the mode
 // lockProblem returns why the backups lack the wanted protection, or "". The server has had the task since that time,
 // has last found that lock on the backups, and its last attempt has ended with failed. A failure that may pass by
 // itself is no problem until the extension is overdue.
-func lockProblem(want archive.Retention, since time.Time, has archive.ObjectLock, failed error, now time.Time) string {
+func lockProblem(want objstore.Retention, since time.Time, has objstore.ObjectLock, failed error, now time.Time) string {
 	until := has.Until
 	why := "the server has not finished extending it"
 	if failed != nil {

@@ -11,6 +11,9 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -18,7 +21,7 @@ import (
 )
 
 // Comes from: the cluster's directory. Does: extends the object lock of a removed volume's last state and snapshots,
-// for the time of the setting keep_removed, or else keep, after the removal. Goes to: archive.Retainer.
+// for the time of the setting keep_removed, or else keep, after the removal. Goes to: retention.Retainer.
 //
 // Every server does so for all removed volumes, because their own servers may be gone. The servers begin at different
 // times of each period, so that the first one does the work and the others find its notes.
@@ -28,7 +31,7 @@ type removedRetention struct {
 	Cluster
 	options *Options  // the settings for which the fields below are valid
 	until   time.Time // the end of the retention in the period for which pending was filled
-	pending map[record.VolumeID]*archive.Retainer
+	pending map[record.VolumeID]*retention.Retainer
 }
 
 func (s *Service) addRemovedRetentionJob(runner *jobs.Runner) {
@@ -60,15 +63,15 @@ func (r *removedRetention) step(ctx context.Context, o *Options, removed func() 
 	if o != r.options || !until.Equal(r.until) {
 		r.options = o
 		r.until = until
-		r.pending = map[record.VolumeID]*archive.Retainer{}
+		r.pending = map[record.VolumeID]*retention.Retainer{}
 		for _, id := range removed() {
-			r.pending[id] = &archive.Retainer{Retention: o.Lock}
+			r.pending[id] = &retention.Retainer{Retention: o.Lock}
 		}
 	}
 	if len(r.pending) == 0 {
 		return nil
 	}
-	stored, err := archive.Stored(ctx, o.Store)
+	stored, err := inventory.Stored(ctx, o.Store)
 	if err != nil {
 		return err
 	}
@@ -89,8 +92,8 @@ func (r *removedRetention) step(ctx context.Context, o *Options, removed func() 
 // extend extends the retention of one removed volume, unless the volume was removed longer ago than backups are kept.
 func (r *removedRetention) extend(ctx context.Context, o *Options, id record.VolumeID) error {
 	a := &archive.Archive{Store: o.Store, Key: o.Key, Volume: id}
-	e, err := a.Entry(ctx)
-	if errors.Is(err, archive.ErrMissing) { // the volume's backups were removed
+	e, err := inventory.ReadEntry(ctx, a)
+	if errors.Is(err, objstore.ErrMissing) { // the volume's backups were removed
 		return nil
 	}
 	if err != nil {
@@ -100,7 +103,7 @@ func (r *removedRetention) extend(ctx context.Context, o *Options, id record.Vol
 	if kept := cmp.Or(o.Keep.Removed, o.Keep.Age); kept > 0 && r.Wall().Sub(removed) > kept {
 		return nil
 	}
-	living := archive.Living{Snapshots: e.Snapshots}
+	living := retention.Living{Snapshots: e.Snapshots}
 	if e.Manifest != nil {
 		overview, err := a.Overview(ctx)
 		if err != nil {

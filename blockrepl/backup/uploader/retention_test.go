@@ -11,13 +11,15 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 func TestLockProblemWaitsOutAShortOutage(t *testing.T) {
 	const day = 24 * time.Hour
-	want := archive.Retention{For: 8 * day}
+	want := objstore.Retention{For: 8 * day}
 	began := time.Unix(1e9, 0).Truncate(want.Period())
 	until := want.Until(began)
 	away := errors.New("away")
@@ -30,11 +32,11 @@ func TestLockProblemWaitsOutAShortOutage(t *testing.T) {
 		"first pass":              {after: time.Hour},
 		"first pass never ends":   {after: 3 * day, says: "may be missing"},
 		"refused":                 {until: until, failed: fs.ErrPermission, says: "not protected"},
-		"an object lacks it":      {until: until, failed: archive.ErrUnlocked, says: "not protected"},
+		"an object lacks it":      {until: until, failed: objstore.ErrUnlocked, says: "not protected"},
 		"outage at the next pass": {until: until, failed: away, after: 5 * day},
 		"overdue":                 {until: until, failed: away, after: 7 * day, says: "should have been extended: away"},
 	} {
-		got := lockProblem(want, began, archive.ObjectLock{Until: c.until}, c.failed, began.Add(c.after))
+		got := lockProblem(want, began, objstore.ObjectLock{Until: c.until}, c.failed, began.Add(c.after))
 		if (got == "") != (c.says == "") || !strings.Contains(got, c.says) {
 			t.Errorf("%s: got %q, want %q", name, got, c.says)
 		}
@@ -61,9 +63,9 @@ func TestSettingsRefuseALockThatCannotWork(t *testing.T) {
 func TestRemovedVolumeStaysLockedForTheTimeOfKeep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const day = 24 * time.Hour
-		lock := archive.Retention{For: 2 * day, Mode: archive.Compliance}
+		lock := objstore.Retention{For: 2 * day, Mode: objstore.Compliance}
 		bucket := &archivetest.Bucket{Versioned: true, Rand: rand.New(rand.NewPCG(1, 1)), Objects: map[string]archivetest.Object{}, Logf: func(string, ...any) {}}
-		o := &Options{Store: bucket.Locking(0).WithRetention(lock), Lock: lock, Keep: archive.Keep{Age: 10 * day}}
+		o := &Options{Store: bucket.Locking(0).WithRetention(lock), Lock: lock, Keep: retention.Keep{Age: 10 * day}}
 		id := record.VolumeID{1}
 		d := &archive.Description{Name: "old", Size: 1 << 20, Unwritten: true, Removed: time.Now()}
 		if _, err := (&archive.Archive{Store: o.Store, Volume: id}).Describe(t.Context(), func(*archive.Description) *archive.Description { return d }); err != nil {

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -19,7 +19,7 @@ import (
 
 // slowBases is a store in which a base takes a while. It counts the listings of volumes.
 type slowBases struct {
-	archive.Store
+	objstore.Store
 	listings *atomic.Int64
 }
 
@@ -33,7 +33,7 @@ func (s slowBases) Put(ctx context.Context, name string, b []byte, once bool) er
 	return s.Store.Put(ctx, name, b, once)
 }
 
-func (s slowBases) List(ctx context.Context, dir, after string, visit func(archive.Object) error) error {
+func (s slowBases) List(ctx context.Context, dir, after string, visit func(objstore.Object) error) error {
 	if strings.HasPrefix(dir, "volumes/") {
 		s.listings.Add(1)
 	}

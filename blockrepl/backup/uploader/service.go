@@ -8,6 +8,9 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -64,7 +67,7 @@ func (s *Service) Use(o *Options) {
 func (s *Service) Options() *Options { return s.options.Load() }
 
 // NeededFunc returns the archived states of a volume that other volumes still need.
-type NeededFunc func(context.Context, *archive.Archive) ([]archive.Need, error)
+type NeededFunc func(context.Context, *archive.Archive) ([]retention.Need, error)
 
 // OnPrune sets the function that is asked before a volume's expired backups are deleted (rule H4).
 func (s *Service) OnPrune(needed NeededFunc) { s.needed.Store(&needed) }
@@ -79,7 +82,7 @@ func (s *Service) acquire(ctx context.Context) (release func(), err error) {
 
 // announce adds a volume to the archive's list of new volumes. Volumes that call it concurrently share one write,
 // because separate writes would keep overwriting each other.
-func (s *Service) announce(ctx context.Context, store archive.Store, id record.VolumeID, now time.Time) error {
+func (s *Service) announce(ctx context.Context, store objstore.Store, id record.VolumeID, now time.Time) error {
 	s.awaitingAnnounce.Store(id, nil)
 	defer s.awaitingAnnounce.Delete(id)
 	if err := clock.Take(ctx, s.announces); err != nil {
@@ -223,5 +226,5 @@ func (s *Switch) Covers(name string) bool {
 	timeline, _ := a.up.Timeline()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return err == nil && a.coverLocked(snapshot, timeline) != archive.Uncovered
+	return err == nil && a.coverLocked(snapshot, timeline) != restore.Uncovered
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -36,7 +37,7 @@ func TestManyVolumesAreAnnouncedAtOnce(t *testing.T) {
 		if took := time.Since(began); took > describeEvery {
 			t.Errorf("it took %v", took)
 		}
-		if c, err := archive.ReadCatalog(t.Context(), b.At(0), nil); err != nil || len(c.Entries) != volumes || !c.Entries[0].Unlisted {
+		if c, err := inventory.ReadCatalog(t.Context(), b.At(0), nil); err != nil || len(c.Entries) != volumes || !c.Entries[0].Unlisted {
 			t.Errorf("got %+v, %v; want %d unlisted volumes", c, err, volumes)
 		}
 	})

@@ -8,6 +8,9 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 )
 
@@ -46,7 +49,7 @@ const lockMax = 10 * 365 * 24 * time.Hour
 // DefaultSettings returns the settings of a server without an archive.
 func DefaultSettings() Settings {
 	return Settings{Every: units.Duration(DefaultEvery), Bases: units.Duration(DefaultBases), KeepBases: 2,
-		Prune: pruneOnServers, LockMode: string(archive.Compliance)}
+		Prune: pruneOnServers, LockMode: string(objstore.Compliance)}
 }
 
 // Problems returns the mistakes in the settings. It reads no file, and does not contact the store.
@@ -67,8 +70,8 @@ func (s *Settings) Problems() (list []error) {
 	if d := time.Duration(s.Lock); d != 0 && (d < time.Minute || d > lockMax) {
 		addf("archive: lock %s: want 0, which locks nothing, or 1m to ten years", s.Lock)
 	}
-	if mode := s.retention().Mode; mode != archive.Compliance && mode != archive.Governance {
-		addf("archive: lock_mode %q: want %s or %s", s.LockMode, archive.Compliance, archive.Governance)
+	if mode := s.retention().Mode; mode != objstore.Compliance && mode != objstore.Governance {
+		addf("archive: lock_mode %q: want %s or %s", s.LockMode, objstore.Compliance, objstore.Governance)
 	}
 	if d := time.Duration(s.Every); d < time.Second || d > time.Hour {
 		addf("archive: every %s: want 1s to 1h", s.Every)
@@ -92,17 +95,17 @@ func (s *Settings) keepRemoved() time.Duration {
 	return time.Duration(*cmp.Or(s.KeepRemoved, new(units.Retention)))
 }
 
-func (s *Settings) retention() archive.Retention {
-	return archive.Retention{For: time.Duration(s.Lock), Mode: cmp.Or(archive.LockMode(s.LockMode), archive.Compliance)}
+func (s *Settings) retention() objstore.Retention {
+	return objstore.Retention{For: time.Duration(s.Lock), Mode: cmp.Or(objstore.LockMode(s.LockMode), objstore.Compliance)}
 }
 
 // open returns the store, without contacting it.
-func (s *Settings) open() (archive.Store, error) {
-	store, err := archive.Open(s.URL)
+func (s *Settings) open() (objstore.Store, error) {
+	store, err := objstore.Open(s.URL)
 	if err != nil || s.Lock == 0 {
 		return store, err
 	}
-	if store, err = archive.WithRetention(store, s.retention()); err != nil {
+	if store, err = objstore.WithRetention(store, s.retention()); err != nil {
 		return nil, fmt.Errorf("archive: lock %s: %w", s.Lock, err)
 	}
 	return store, nil
@@ -122,7 +125,7 @@ func (s *Settings) Options() (*Options, error) {
 		return nil, err
 	}
 	return &Options{Settings: *s, Store: store, Key: key, Every: time.Duration(s.Every), Bases: time.Duration(s.Bases),
-		Keep: archive.Keep{Age: time.Duration(s.Keep), Count: s.KeepBases, Removed: s.keepRemoved(), Elsewhere: s.Prune == pruneElsewhere}, Lock: s.retention(), OldStandbys: s.OldStandbys,
+		Keep: retention.Keep{Age: time.Duration(s.Keep), Count: s.KeepBases, Removed: s.keepRemoved(), Elsewhere: s.Prune == pruneElsewhere}, Lock: s.retention(), OldStandbys: s.OldStandbys,
 		CopyClones: s.CopyClones}, nil
 }
 
@@ -141,7 +144,7 @@ func (s *Settings) Probe(ctx context.Context) (notes []string, err error) {
 		return nil, fmt.Errorf("archive: %w", err)
 	}
 	abilities := "replaces, lists and deletes them"
-	if slices.Contains(warnings, archive.AddOnlyWarning) {
+	if slices.Contains(warnings, objstore.AddOnlyWarning) {
 		abilities = "replaces and lists them"
 	}
 	notes = []string{fmt.Sprintf("the archive %s takes objects, gives them back, %s", o.Store, abilities)}
@@ -164,9 +167,9 @@ func (o *Options) Try(ctx context.Context) (warnings []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, tryMax)
 	defer cancel()
 	if o.Lock.For > 0 {
-		if err := archive.TryRetention(ctx, o.Store, o.Lock); err != nil {
+		if err := objstore.TryRetention(ctx, o.Store, o.Lock); err != nil {
 			return nil, fmt.Errorf("the setting lock cannot work: %w", err)
 		}
 	}
-	return archive.Try(ctx, o.Store, o.Key, o.Keep.Prunes())
+	return inventory.Try(ctx, o.Store, o.Key, o.Keep.Prunes())
 }

@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 )
 
 // Comes from: the command `backup archive set`, and the cluster's directory. Does: converts between Settings and their
@@ -105,10 +105,10 @@ func (s *Settings) checkPaths() error {
 	if s.URL == "" {
 		return nil
 	}
-	if _, err := archive.Open(s.URL); err != nil {
+	if _, err := objstore.Open(s.URL); err != nil {
 		return err
 	}
-	if file := archive.CredentialsFile(s.URL); file != "" && !filepath.IsAbs(file) {
+	if file := objstore.CredentialsFile(s.URL); file != "" && !filepath.IsAbs(file) {
 		return errors.New("archive: credentials: want the absolute path of the file that holds the credentials on every server")
 	}
 	return nil

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
@@ -51,20 +53,20 @@ type snapshotWork struct {
 
 // coverLocked returns how the snapshot s can be restored from the archive. A snapshot that is newer than the volume's
 // usable base needs no check of its own, because that base and the records restore it.
-func (a *Archiver) coverLocked(s archive.Snapshot, timeline archive.Timeline) archive.Cover {
+func (a *Archiver) coverLocked(s archive.Snapshot, timeline archive.Timeline) restore.Cover {
 	cover := a.covers[idOf(s)]
-	if cover != archive.ByOwnBase && archive.Doubt(a.up.Proof().Differences, s.Number, s.Number) != nil {
-		return archive.Uncovered
+	if cover != restore.ByOwnBase && archive.Doubt(a.up.Proof().Differences, s.Number, s.Number) != nil {
+		return restore.Uncovered
 	}
-	if cover == archive.Uncovered && a.coversLocked(timeline) && a.usable.At.Seq <= s.Number {
-		return archive.ByRecords
+	if cover == restore.Uncovered && a.coversLocked(timeline) && a.usable.At.Seq <= s.Number {
+		return restore.ByRecords
 	}
 	return cover
 }
 
 // isOwnBaseDue reports whether a snapshot of this age needs its own base (full backup), because it is old or the records
 // before it will soon be pruned. The margin is for servers of 0.3.0, which prune without waiting for that base.
-func isOwnBaseDue(keep archive.Keep, age time.Duration) bool {
+func isOwnBaseDue(keep retention.Keep, age time.Duration) bool {
 	return age >= ownBaseAfter || keep.Age > 0 && age >= keep.Age-min(keep.Age/4, DefaultBases)
 }
 
@@ -134,14 +136,14 @@ func (a *Archiver) wantedSnapshots(list []Snapshot) []archive.Snapshot {
 	now := a.host.Wall()
 	return selected(list, func(s Snapshot) bool {
 		cover := a.coverLocked(s.Snapshot, timeline) // a.mu is not needed, because only this goroutine writes these fields
-		return !s.Lost && (cover == archive.Uncovered || a.proving.mendingOf(s.Snapshot) != nil || cover == archive.ByRecords && isOwnBaseDue(a.o.Keep, now.Sub(s.Time)))
+		return !s.Lost && (cover == restore.Uncovered || a.proving.mendingOf(s.Snapshot) != nil || cover == restore.ByRecords && isOwnBaseDue(a.o.Keep, now.Sub(s.Time)))
 	})
 }
 
 // checkSnapshots asks the store how the snapshots in list can be restored, and notes the answers in a.covers. If all is
 // set, it drops the answers for all other snapshots.
 func (a *Archiver) checkSnapshots(ctx context.Context, list []archive.Snapshot, all bool) error {
-	covers := map[snapshotID]archive.Cover{}
+	covers := map[snapshotID]restore.Cover{}
 	if !all {
 		maps.Copy(covers, a.covers)
 	}
@@ -150,7 +152,7 @@ func (a *Archiver) checkSnapshots(ctx context.Context, list []archive.Snapshot, 
 		if err != nil {
 			return err
 		}
-		found, err := a.up.Covers(ctx, list, a.v.Breaks())
+		found, err := restore.Covers(ctx, &a.up, list, a.v.Breaks())
 		release()
 		if err != nil {
 			return err
@@ -175,7 +177,7 @@ func (a *Archiver) beginSnapshot(ctx context.Context, s archive.Snapshot, list [
 	c := archive.SnapshotCopy{Snapshot: s, Server: a.host.Self.String(), VolumeName: a.v.Name(), History: a.up.History(),
 		Version1: a.hasOldReader(), Mending: a.proving.mendingOf(s)}
 	for _, earlier := range list {
-		if earlier.Number < s.Number && !earlier.Lost && a.covers[idOf(earlier.Snapshot)] == archive.ByOwnBase {
+		if earlier.Number < s.Number && !earlier.Lost && a.covers[idOf(earlier.Snapshot)] == restore.ByOwnBase {
 			c.Earlier = &earlier.Snapshot
 		}
 	}
@@ -236,7 +238,7 @@ func (a *Archiver) collectSnapshot(now time.Time) {
 	defer a.mu.Unlock()
 	switch {
 	case err == nil:
-		a.covers[idOf(s)], w.tries = archive.ByOwnBase, 0
+		a.covers[idOf(s)], w.tries = restore.ByOwnBase, 0
 	case errors.Is(err, archive.ErrLocked):
 		// Another server holds the lock and is making the base, so the archive does not count as outdated.
 		w.notBefore = now.Add(roundRetry)
@@ -259,15 +261,15 @@ func (a *Archiver) dropSnapshot() {
 }
 
 // retention returns the policy for pruning the archive, with the snapshots that must stay restorable.
-func (a *Archiver) retention(ctx context.Context) archive.Keep {
+func (a *Archiver) retention(ctx context.Context) retention.Keep {
 	keep, stored := a.o.Keep, a.stored.Load()
 	own, ok := a.own(ctx)
 	if !ok || stored == nil { // prune nothing, because this server may not know all snapshots
-		return archive.Keep{Elsewhere: keep.Elsewhere}
+		return retention.Keep{Elsewhere: keep.Elsewhere}
 	}
 	hopeless := selected(a.namedSnapshots(), func(s Snapshot) bool {
 		cover, checked := a.covers[idOf(s.Snapshot)]
-		return s.Lost && checked && cover == archive.Uncovered
+		return s.Lost && checked && cover == restore.Uncovered
 	})
 	keep.Snapshots = slices.DeleteFunc(slices.Concat(own.Snapshots, stored.Snapshots), func(s archive.Snapshot) bool {
 		return slices.ContainsFunc(hopeless, func(h archive.Snapshot) bool { return idOf(h) == idOf(s) })

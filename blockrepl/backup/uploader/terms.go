@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 )
@@ -37,5 +38,5 @@ func (a *Archiver) terms(own, stored *archive.Description) []terms.Event {
 	if listed && entry.State == directory.Living && !entry.Pending {
 		facts.Naming = entry.ForTerms()
 	}
-	return terms.Newest(terms.Complete(terms.Merge(log, entry.Terms), facts), archive.TermsMax)
+	return terms.Newest(terms.Complete(terms.Merge(log, entry.Terms), facts), inventory.TermsMax)
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -53,7 +54,7 @@ func (s *Service) ServesOldStandbys() bool {
 // need volume heartbeats.
 func (a *Archiver) lookForOldVolumeHeartbeat(ctx context.Context) error {
 	p, err := a.archive().VolumeHeartbeat(ctx)
-	if archive.IsDamage(err) || errors.Is(err, archive.ErrCold) || errors.Is(err, archive.ErrVersion) {
+	if archive.IsDamage(err) || errors.Is(err, objstore.ErrCold) || errors.Is(err, archive.ErrVersion) {
 		return nil
 	}
 	if err != nil {

@@ -8,6 +8,10 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -22,7 +26,7 @@ import (
 // Goes to: JSON.
 
 // inArchive returns the Handler of a query that reads the archive which its parameters name, or else the server's own.
-func inArchive[Answer any](d *API, do func(context.Context, archive.Store, archive.Key, *http.Request) (Answer, error)) operation.Handler {
+func inArchive[Answer any](d *API, do func(context.Context, objstore.Store, archive.Key, *http.Request) (Answer, error)) operation.Handler {
 	return get(func(r *http.Request) (found Answer, err error) {
 		q := r.URL.Query()
 		asOf, err := asOfIn(r)
@@ -68,7 +72,7 @@ func (*archiveError) FaultKind() fault.Kind {
 	return fault.Kind{Cause: client.CauseArchive, Status: http.StatusBadGateway}
 }
 
-func (d *API) listArchive(ctx context.Context, store archive.Store, key archive.Key, r *http.Request) (client.ArchiveList, error) {
+func (d *API) listArchive(ctx context.Context, store objstore.Store, key archive.Key, r *http.Request) (client.ArchiveList, error) {
 	list := client.ArchiveList{Archive: store.String(), Volumes: []client.ArchiveVolume{}}
 	list.AsOf, _ = asOfIn(r) // inArchive has checked it
 	all, err := d.server.ReadCatalog(ctx, store, key)
@@ -108,7 +112,7 @@ func (d *API) listArchive(ctx context.Context, store archive.Store, key archive.
 	return list, nil
 }
 
-func archivedVolume(e *archive.Entry, history *terms.History) client.ArchiveVolume {
+func archivedVolume(e *inventory.Entry, history *terms.History) client.ArchiveVolume {
 	v := client.ArchiveVolume{Volume: e.Name, UUID: e.Volume.String(), Cluster: e.Cluster, SizeBytes: e.Size, Written: e.Written, Spans: []client.ArchiveSpan{},
 		Described: e.Described, Options: e.Options, Claim: e.Claim, Unwritten: e.Unwritten, Created: e.Created, Removed: e.Removed, Unlisted: e.Unlisted,
 		ProjectID: e.ProjectID, Project: e.Project, Share: sharespec.FromArchive(e.Share)}
@@ -141,7 +145,7 @@ func archivedVolume(e *archive.Entry, history *terms.History) client.ArchiveVolu
 }
 
 // addOverview adds to v the volume's last sign of life, the periods that can be restored, and what the archive lacks.
-func addOverview(ctx context.Context, all *archive.Catalog, a *archive.Archive, e *archive.Entry, v *client.ArchiveVolume) (err error) {
+func addOverview(ctx context.Context, all *inventory.Catalog, a *archive.Archive, e *inventory.Entry, v *client.ArchiveVolume) (err error) {
 	v.Seen, err = all.Seen(ctx, a)
 	// The servers' heartbeats drop a volume a week after its end, so fall back on the time of its description.
 	if e.Described && v.Seen.Before(e.Written) {
@@ -157,7 +161,7 @@ func addOverview(ctx context.Context, all *archive.Catalog, a *archive.Archive, 
 		}
 	}
 	v.Missing = s.Missing
-	shared, err := all.HasShared(ctx, a, e.SameAs)
+	shared, err := retention.HasShared(ctx, all, a, e.SameAs)
 	if err != nil {
 		return err
 	}
@@ -179,15 +183,15 @@ func addOverview(ctx context.Context, all *archive.Catalog, a *archive.Archive, 
 // findArchived returns the archive's entry for a volume name. It prefers the volume that has the name in this cluster
 // now. If that volume is empty, findArchived prefers a single other volume of that name with data, because a rebuilt
 // cluster is about to restore that one.
-func (d *API) findArchived(ctx context.Context, store archive.Store, key archive.Key, name string) (*archive.Entry, error) {
-	var own *archive.Entry
+func (d *API) findArchived(ctx context.Context, store objstore.Store, key archive.Key, name string) (*inventory.Entry, error) {
+	var own *inventory.Entry
 	// Use the directory, because this server may have no copy of the volume.
 	for _, v := range d.server.Directory().Metadata().Holders(name) {
 		if !v.Opens(name) || !d.server.Scope(ctx).HasVolume(v.Name, v.ID) {
 			continue
 		}
-		e, err := (&archive.Archive{Store: store, Key: key, Volume: v.ID}).Entry(ctx)
-		if err == nil && !e.Unwritten || err != nil && !errors.Is(err, archive.ErrMissing) {
+		e, err := inventory.ReadEntry(ctx, &archive.Archive{Store: store, Key: key, Volume: v.ID})
+		if err == nil && !e.Unwritten || err != nil && !errors.Is(err, objstore.ErrMissing) {
 			return e, err
 		}
 		own = e
@@ -200,7 +204,7 @@ func (d *API) findArchived(ctx context.Context, store archive.Store, key archive
 }
 
 // resolveArchived returns the volume that a name or an id means now, among the backups that the sender may see.
-func (d *API) resolveArchived(ctx context.Context, store archive.Store, key archive.Key, name string) (*archive.Entry, error) {
+func (d *API) resolveArchived(ctx context.Context, store objstore.Store, key archive.Key, name string) (*inventory.Entry, error) {
 	all, err := d.server.ReadCatalog(ctx, store, key)
 	if err != nil {
 		return nil, err
@@ -208,7 +212,7 @@ func (d *API) resolveArchived(ctx context.Context, store archive.Store, key arch
 	return all.Find(name)
 }
 
-func (d *API) verifyArchive(ctx context.Context, store archive.Store, key archive.Key, r *http.Request) (out client.ArchiveCheck, err error) {
+func (d *API) verifyArchive(ctx context.Context, store objstore.Store, key archive.Key, r *http.Request) (out client.ArchiveCheck, err error) {
 	q := r.URL.Query()
 	name := q.Get("volume")
 	if name == "" {
@@ -222,7 +226,7 @@ func (d *API) verifyArchive(ctx context.Context, store archive.Store, key archiv
 		return out, err
 	}
 	a := &archive.Archive{Store: store, Key: key, Volume: h.Volume}
-	c, err := a.VerifyPinned(ctx, q.Has("data"), d.server.Uploader().Pinner(archive.Verifying, ""))
+	c, err := restore.VerifyPinned(ctx, a, q.Has("data"), d.server.Uploader().Pinner(archive.Verifying, ""))
 	if err != nil {
 		return out, err
 	}

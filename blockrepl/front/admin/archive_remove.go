@@ -10,6 +10,9 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -39,16 +42,16 @@ func (d *API) removeBackup(ctx context.Context, q *client.RemoveBackupRequest) (
 	if err != nil {
 		return r, fmt.Errorf("%w: %w", replica.ErrRefused, d.server.ArchiveSetting().WhyNone())
 	}
-	all, err := archive.ReadCatalog(ctx, store, key)
+	all, err := inventory.ReadCatalog(ctx, store, key)
 	if err != nil {
 		return r, &archiveError{err}
 	}
 	e, err := all.Only(q.Volume)
 	var id record.VolumeID
-	if errors.Is(err, archive.ErrCorrupt) && id.UnmarshalText([]byte(q.Volume)) == nil {
-		if _, err = (&archive.Archive{Store: store, Key: key, Volume: id}).Entry(ctx); errors.Is(err, archive.ErrCorrupt) {
+	if errors.Is(err, objstore.ErrCorrupt) && id.UnmarshalText([]byte(q.Volume)) == nil {
+		if _, err = inventory.ReadEntry(ctx, &archive.Archive{Store: store, Key: key, Volume: id}); errors.Is(err, objstore.ErrCorrupt) {
 			// The volume's entry in the archive is damaged, so only its id is known.
-			e = &archive.Entry{Description: archive.Description{Volume: id, Name: q.Volume}}
+			e = &inventory.Entry{Description: archive.Description{Volume: id, Name: q.Volume}}
 			err = nil
 		}
 	}
@@ -66,16 +69,16 @@ func (d *API) removeBackup(ctx context.Context, q *client.RemoveBackupRequest) (
 	if err := d.restores.CheckUnread(ctx, e.Name, e.Volume); err != nil {
 		return r, err
 	}
-	if err := all.CheckVersions(ctx, a); errors.Is(err, archive.ErrVersion) {
+	if err := retention.CheckVersions(ctx, all, a); errors.Is(err, archive.ErrVersion) {
 		return r, fmt.Errorf("%w: %w", replica.ErrRefused, err)
 	} else if err != nil {
 		return r, &archiveError{err}
 	}
-	u, err := a.RemoveUnneeded(ctx, e.Name, d.server.ID().String(), archive.Keep{Needed: d.restorer.Needs}, q.DryRun)
+	u, err := retention.RemoveUnneeded(ctx, a, e.Name, d.server.ID().String(), retention.Keep{Needed: d.restorer.Needs}, q.DryRun)
 	switch {
 	case err != nil && u.Objects > 0 && !q.DryRun:
 		return r, fmt.Errorf("%w: only some backups of %s are deleted: %w; type the same command again", replica.ErrIncomplete, e.Name, err)
-	case errors.Is(err, archive.ErrNeeded):
+	case errors.Is(err, retention.ErrNeeded):
 		return r, fmt.Errorf("%w: %w", replica.ErrRefused, err)
 	case err != nil:
 		return r, &archiveError{err}
@@ -86,11 +89,11 @@ func (d *API) removeBackup(ctx context.Context, q *client.RemoveBackupRequest) (
 
 // lastSignOfLife returns when the volume's servers last reached the archive. It also looks at the description and the
 // newest record, because servers of release 0.3.0 store no heartbeat.
-func (d *API) lastSignOfLife(ctx context.Context, a *archive.Archive, e *archive.Entry) (time.Time, error) {
-	seen, err := a.Seen(ctx)
+func (d *API) lastSignOfLife(ctx context.Context, a *archive.Archive, e *inventory.Entry) (time.Time, error) {
+	seen, err := inventory.Seen(ctx, a)
 	_, ours := d.server.Directory().Metadata().Volume(e.Volume)
 	// checkGone needs no sign of life for a volume of this cluster or a removed one, so ignore the refusal.
-	if archive.IsRefusal(err) && (ours || !e.Removed.IsZero()) {
+	if objstore.IsRefusal(err) && (ours || !e.Removed.IsZero()) {
 		err = nil
 	}
 	signs := []time.Time{seen, e.Written}
@@ -103,7 +106,7 @@ func (d *API) lastSignOfLife(ctx context.Context, a *archive.Archive, e *archive
 }
 
 // checkGone returns an error unless the archived volume belonged to cluster, and no server may still be sending it.
-func (d *API) checkGone(ctx context.Context, e *archive.Entry, cluster string) error {
+func (d *API) checkGone(ctx context.Context, e *inventory.Entry, cluster string) error {
 	p := d.server.Lifecycle().Presence(ctx, e.Name, e.Volume)
 	_, ours := d.server.Directory().Metadata().Volume(e.Volume)
 	volumes := d.PollStatus(ctx, "").ClusterVolumes
@@ -111,9 +114,9 @@ func (d *API) checkGone(ctx context.Context, e *archive.Entry, cluster string) e
 		return v.Standby != nil && v.Standby.State == client.StandbyFollowing && v.Standby.SourceUUID == e.Volume.String()
 	})
 	switch {
-	case !ours && e.Removed.IsZero() && d.server.Wall().Sub(e.Seen) < archive.SilentFor:
+	case !ours && e.Removed.IsZero() && d.server.Wall().Sub(e.Seen) < retention.SilentFor:
 		return fmt.Errorf("%w: volume %s still exists in another cluster, %s, whose servers reached the archive at %s; remove it there first, or wait until they have been silent for %v minutes",
-			replica.ErrRefused, e.Name, e.Cluster, client.FormatTime(e.Seen), archive.SilentFor.Minutes())
+			replica.ErrRefused, e.Name, e.Cluster, client.FormatTime(e.Seen), retention.SilentFor.Minutes())
 	case standby >= 0:
 		return fmt.Errorf("%w: the standby %s follows the backups of %s; if nobody needs it, remove it first: blockrepl volume remove %[2]s", replica.ErrRefused, volumes[standby].Name, e.Name)
 	case ours && !p.Gone && e.LeftOut():

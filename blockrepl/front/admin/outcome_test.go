@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -27,7 +28,7 @@ func TestRefusedMeansThatNothingHappened(t *testing.T) {
 		{context.Canceled, client.CodeTimeout},
 		{fmt.Errorf("%w: %w", replica.ErrRefused, &directory.NoMajorityError{Voters: 3, Stored: true}), client.CodeTimeout},
 		{fmt.Errorf("%w: %w", replica.ErrIncomplete, replica.ErrRefused), client.CodeIncomplete},
-		{fmt.Errorf("%w: %w", replica.ErrIncomplete, archive.ErrMissing), client.CodeIncomplete},
+		{fmt.Errorf("%w: %w", replica.ErrIncomplete, objstore.ErrMissing), client.CodeIncomplete},
 		{fmt.Errorf("%w: %w", replica.ErrIncomplete, archive.ErrKey), client.CodeIncomplete},
 		{fmt.Errorf("%w: %w", replica.ErrIncomplete, server.ErrNotFound), client.CodeIncomplete},
 		{fmt.Errorf("%w: %w", replica.ErrIncomplete, server.ErrBadRequest), client.CodeIncomplete},

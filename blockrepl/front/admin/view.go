@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -155,7 +155,7 @@ func forgetHolders(st *client.ArchiveStatus) {
 }
 
 // backup returns an archived volume without its past in other projects. visible has the backups that the sender may see.
-func (w view) backup(v client.ArchiveVolume, visible *archive.Catalog) client.ArchiveVolume {
+func (w view) backup(v client.ArchiveVolume, visible *inventory.Catalog) client.ArchiveVolume {
 	if !w.Limited() {
 		return v
 	}

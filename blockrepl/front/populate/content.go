@@ -9,10 +9,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: packages restorer and standby. Does: presents a connection as the content that an archive.Patcher changes. Goes to:
+// Comes from: packages restorer and standby. Does: presents a connection as the content that an restore.Patcher changes. Goes to:
 // writer.go.
 
-// Content implements archive.Content on a connection to a volume, except for the method Resize. It is not safe for
+// Content implements restore.Content on a connection to a volume, except for the method Resize. It is not safe for
 // concurrent use.
 type Content struct {
 	ctx context.Context // the connection's context

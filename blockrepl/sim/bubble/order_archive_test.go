@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -29,7 +29,7 @@ func init() {
 
 // giveArchive connects a starting server to the bucket.
 func (t *trial) giveArchive(m *machine, o *server.Options) {
-	store := archive.WithRetries(t.bucket.At(m.archiveLink()), 5*time.Second, nil)
+	store := objstore.WithRetries(t.bucket.At(m.archiveLink()), 5*time.Second, nil)
 	if !t.usesSetting {
 		o.Archive = &uploader.Options{Store: store}
 	}

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -39,7 +39,7 @@ func inShop(t *testing.T, seed uint64, body func(f *fleet)) {
 	bucket := &archivetest.Bucket{Logf: func(string, ...any) {}, Rand: generator(seed, "archive"), Objects: map[string]archivetest.Object{}}
 	inFleetOf(t, seed, 3, 1, func(m *machine) {
 		m.w.amend = func(p *process, o *server.Options) {
-			o.Archive = &uploader.Options{Store: archive.WithRetries(bucket.At(p.m.archiveLink()), 5*time.Second, nil)}
+			o.Archive = &uploader.Options{Store: objstore.WithRetries(bucket.At(p.m.archiveLink()), 5*time.Second, nil)}
 		}
 	}, func(f *fleet) {
 		f.mustRun("a", fmt.Sprint("project create shop --volumes shop-* --quota ", shopQuota))

@@ -11,7 +11,7 @@ var layering = area{"blockrepl/backup/archive", []mutation{
 		{" && b.From.Seq >= h.lastBreak", ""},
 	}},
 	{"forget the blocks of a merged layer", test("TestLongChainsOfBasesMatchTheVolume"), edits{
-		{"p.changed.add(x.Extent)", "_ = x"},
+		{"p.changed.Add(x.Extent)", "_ = x"},
 	}},
 	{"inherit a layer that has lost an object", test("TestDamageInTheMiddleOfTheLayersIsFoundAndHealed"), edits{
 		{"for i, l := range layers[:keep] {", "for i, l := range layers[:0] {"},

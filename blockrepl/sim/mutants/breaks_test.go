@@ -82,7 +82,7 @@ var breaks = area{"blockrepl", []mutation{
 		{"if x.cached || x.source.Manifest == nil || m.Void", "if true || m.Void"},
 	}},
 	{"restore a snapshot from another history's records", test("TestArchiveAndStandbyFollowServersThatWerePutBack"), edits{
-		{"r != nil && !s.isTakenBy(r)", "r != nil && false"},
+		{"r != nil && !isTakenBy(s, r)", "r != nil && false"},
 	}},
 	{"go the way back by epoch and number", test("TestWayBackOfASiteThatWasPutBack"), edits{
 		{" || !x.v.Continues(at)", ""},

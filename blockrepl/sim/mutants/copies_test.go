@@ -11,7 +11,7 @@ var copying = area{"blockrepl", []mutation{
 		{"	return none, v.CommitChecked(ctx, b, precondition.For(b.Name))", "	b.Load = nil\n	return none, v.CommitChecked(ctx, b, precondition.For(b.Name))"},
 	}},
 	{"keep the earlier stage's records under another base", test("TestSeriesMovesOnlyTheDifferences"), edits{
-		{"from.ownUpdates(ctx, func(u update) { changed.add(u.Extent) })", "from.ownUpdates(ctx, func(update) {})"},
+		{"from.ownUpdates(ctx, func(u archive.Update) { changed.Add(u.Extent) })", "from.ownUpdates(ctx, func(archive.Update) {})"},
 	}},
 
 	// Helpers.

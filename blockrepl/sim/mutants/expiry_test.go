@@ -1,15 +1,12 @@
 package mutants
 
 // expiry holds the rules by which backups stay while a reader or another volume needs them.
-var expiry = area{"blockrepl/backup/archive", []mutation{
+var expiry = area{"blockrepl/backup/retention", []mutation{
 	{"delete the chunks of a reader that came late", test("TestReaderThatRacesADeleterFinishesOrNeverBegins"), edits{
-		{"return !stranded, deleteLeftovers(", "return !stranded || true, deleteLeftovers("},
+		{"return !stranded, objstore.DeleteLeftovers(", "return !stranded || true, objstore.DeleteLeftovers("},
 	}},
 	{"judge pins by the host's clock", test("TestEveryDeleterHonorsAPinUntilItEnds"), edits{
 		{"needs, err := x.Keep.needs(ctx, a, storeNow)", "needs, err := x.Keep.needs(ctx, a, now)"},
-	}},
-	{"report expired objects as damage", test("TestVerifyDoesNotTakePruningForDamage"), edits{
-		{"|| try == verifyTries {", "|| try == 1 {"},
 	}},
 	{"believe the time of a removal", test("TestBackupsOfARemovedVolumeExpireOnlyIfOldAndUnneeded"), edits{
 		{"stamps[a.Volume.String()], storeNow) {", "stamps[a.Volume.String()], storeNow) && false {"},
@@ -17,6 +14,16 @@ var expiry = area{"blockrepl/backup/archive", []mutation{
 	{"use a catalog that is older than the pins", test("TestPrunerSparesAPinThatADescriptionReplacesBetweenTwoVolumes"), edits{
 		{"!maps.Equal(stamps, n.stamps) ||", "!maps.Equal(stamps, stamps) ||"},
 	}},
+	{"delete the state that a clone shares", test("TestEveryDeleterSparesTheStateOfAClone"), edits{
+		{"return append(restored, clones...),", "return append(restored, clones[:0]...),"},
+	}},
+	{"expire a removed clone before keep_removed", test("TestRemovedCloneStaysForKeepRemoved"), edits{
+		{">= max(keep.Age, keep.Removed)", ">= keep.Age"},
+	}},
+}}
+
+// archiveLocks holds the rules by which locks and descriptions keep a deleter from the backups that others need.
+var archiveLocks = area{"blockrepl/backup/archive", []mutation{
 	{"unlock while deletions are in flight", test("TestInterruptedHolderKeepsItsLockOnlyIfItWasDeleting"), edits{
 		{"l.inFlight.Store(true)", "l.inFlight.Store(false)"},
 	}},
@@ -41,10 +48,11 @@ var expiry = area{"blockrepl/backup/archive", []mutation{
 	{"forget that a server has run release 0.5.0", test("TestArchiveRemembersAServerOfAnOldRelease"), edits{
 		{"last.AlwaysNew || last.Time.IsZero()", "true"},
 	}},
-	{"delete the state that a clone shares", test("TestEveryDeleterSparesTheStateOfAClone"), edits{
-		{"return append(restored, clones...),", "return append(restored, clones[:0]...),"},
-	}},
-	{"expire a removed clone before keep_removed", test("TestRemovedCloneStaysForKeepRemoved"), edits{
-		{">= max(keep.Age, keep.Removed)", ">= keep.Age"},
+}}
+
+// verifyingBackups holds the rule by which a check of backups tells pruning from damage.
+var verifyingBackups = area{"blockrepl/backup/restore", []mutation{
+	{"report expired objects as damage", test("TestVerifyDoesNotTakePruningForDamage"), edits{
+		{"|| try == verifyTries {", "|| try == 1 {"},
 	}},
 }}

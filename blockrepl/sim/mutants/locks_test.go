@@ -1,21 +1,9 @@
 package mutants
 
-// storing holds the rules by which log segments appear in order, and by which locked backups are locked and can be found.
+// storing holds the rules by which log segments appear in order, and by which locked backups can be found.
 var storing = area{"blockrepl/backup/archive", []mutation{
 	{"let a log segment overtake its predecessor", test("TestSegmentsAppearInOrderWhateverFails"), edits{
 		{"turn = before.wait\n", "turn = nil\n"},
-	}},
-	{"send the end of an upload before its turn", test("TestHeldUploadAppearsOnlyInItsTurn"), edits{
-		{"h.send(heldBack(r))", "h.send(r)"},
-	}},
-	{"believe that an accepted upload has its lock", test("TestObjectIsLockedIfItsUploadCannotCarryTheLock"), edits{
-		{"carried = carried && s.keepsLocks(ctx, name, want)", ""},
-	}},
-	{"keep quiet about an upload without a lock", test("TestUnlockedUploadIsReportedUntilItIsLocked"), edits{
-		{"u.volumes[id] = v", ""},
-	}},
-	{"report the configured mode of a lock", test("TestRetainerReportsTheModeThatTheObjectsHave"), edits{
-		{"r.weak = name", ""},
 	}},
 	{"believe an object's own time at any store", test("TestAsOfFindsVersionsWhoseLocksWereExtendedLater"), edits{
 		{" && !earliest.After(p.at) {", " && !earliest.After(latest) {"},
@@ -27,13 +15,13 @@ var storing = area{"blockrepl/backup/archive", []mutation{
 		{"!v.Time.After(p.at) && v.Time.After(r[key])", "v.Time.After(r[key])"},
 	}},
 	{"believe the receipt of an outdated content", test("TestReceiptsDateVersionsAtCeph"), edits{
-		{"return before.Time.Add(overlapMax)", "return before.Time"},
+		{"return before.Time.Add(OverlapMax)", "return before.Time"},
 	}},
 	{"doubt an upload that began after --as-of", test("TestReceiptsDateVersionsAtCeph"), edits{
 		{"sent.After(p.at)", "sent.After(v.Time.Add(time.Hour))"},
 	}},
 	{"believe a clock that may be fast", test("TestAsOfAllowsForAFastClockAtCeph"), edits{
-		{"horizon := p.at.Add(signatureSkewMax)", "horizon := p.at"},
+		{"horizon := p.at.Add(objstore.SignatureSkewMax)", "horizon := p.at"},
 	}},
 	{"let a receipt bring an older manifest back", test("TestReceiptBringsNoOlderManifestBack"), edits{
 		{"!rivalBy.Written.After(chosenBy.Written)", "!rivalBy.Written.After(chosenBy.Written.Add(24*time.Hour))"},
@@ -48,12 +36,32 @@ var storing = area{"blockrepl/backup/archive", []mutation{
 		{"receiptTurn = before.waitForReceipt", "receiptTurn = turn"},
 	}},
 	{"take a proxy's refusal for a bucket without lock", test("TestAsOfRefusesAVersionThatOnlyItsWriterDates"), edits{
-		{"s.CheckLock(ctx), errNeverLocked)", "s.CheckLock(ctx), ErrNoLock)"},
+		{"s.CheckLock(ctx), objstore.ErrNeverLocked)", "s.CheckLock(ctx), objstore.ErrNoLock)"},
+	}},
+	{"forget the earlier moments of a cold manifest", test("TestBackupsGoOnAfterARestartWithColdObjects"), edits{
+		{"h.Timelines = timelinesOf(", "_ = timelinesOf("},
+	}},
+}}
+
+// objectStores holds the rules by which a bucket holds back, locks and lists objects.
+var objectStores = area{"blockrepl/backup/objstore", []mutation{
+	{"send the end of an upload before its turn", test("TestHeldUploadAppearsOnlyInItsTurn"), edits{
+		{"h.send(heldBack(r))", "h.send(r)"},
+	}},
+	{"believe that an accepted upload has its lock", test("TestObjectIsLockedIfItsUploadCannotCarryTheLock"), edits{
+		{"carried = carried && s.keepsLocks(ctx, name, want)", ""},
+	}},
+	{"keep quiet about an upload without a lock", test("TestUnlockedUploadIsReportedUntilItIsLocked"), edits{
+		{"u.volumes[id] = v", ""},
 	}},
 	{"take empty pages of a listing for silence", test("TestListingPassesPagesOfDeleteMarkers"), edits{
 		{"p.empty++\n\tp.moved()", "p.empty++"},
 	}},
-	{"forget the earlier moments of a cold manifest", test("TestBackupsGoOnAfterARestartWithColdObjects"), edits{
-		{"h.Timelines = timelinesOf(", "_ = timelinesOf("},
+}}
+
+// retaining holds the rule by which a weak object lock is reported.
+var retaining = area{"blockrepl/backup/retention", []mutation{
+	{"report the configured mode of a lock", test("TestRetainerReportsTheModeThatTheObjectsHave"), edits{
+		{"r.weak = name", ""},
 	}},
 }}

@@ -12,7 +12,7 @@ var proving = area{"blockrepl", []mutation{
 		{"return last.Add(time.Nanosecond)", "return last"},
 	}},
 	{"prefer the name in a manifest of the same instant", test("TestDescriptionNamesTheVolumeUnlessTheManifestIsOfALaterInstant"), edits{
-		{"h.Written.Sub(e.Written) > sameInstant", "h.Written.After(e.Written)"},
+		{"h.Written.Sub(e.Written) > archive.SameInstant", "h.Written.After(e.Written)"},
 	}},
 	{"vouch for a backup without a new audit", test("TestBackupWaitNoticesLostRecordsAndASnapshotsLostBase"), edits{
 		{"if a.demands.begin(time.Now()) {", "if a.demands.begin(time.Now()) && false {"},
@@ -39,7 +39,7 @@ var proving = area{"blockrepl", []mutation{
 		{"return base.From.Seq < s.Has.Break", "return base.From.Seq < s.Has.Break && false"},
 	}},
 	{"ignore that a record overwrites a block in part", test("TestProofsSucceedUnderWritesResizesAndFailovers"), edits{
-		{"off%blockBytes != 0 && !c.tally.Has(block)", "off%blockBytes != 0 && !c.tally.Has(block) && false"},
+		{"off%archive.BlockBytes != 0 && !c.tally.Has(block)", "off%archive.BlockBytes != 0 && !c.tally.Has(block) && false"},
 	}},
 	{"count a block after the applier has changed it", test("TestCensusCountsOneStateWhileRecordsAreApplied"), edits{
 		{"\ta.census.Load().beforeApplying(recs)\n", ""},
@@ -54,7 +54,7 @@ var proving = area{"blockrepl", []mutation{
 		{"Gap: tickEvery, Limit: jobs.AtMost(2),", "Gap: tickEvery,"},
 	}},
 	{"give a comparison up after a few failed requests", test("TestComparisonOutlastsARunOfFailedRequests"), edits{
-		{"p.a.Store = WithRetries(p.a.Store, CommandPatience, nil)", ""},
+		{"p.Archive.Store = objstore.WithRetries(p.Archive.Store, objstore.CommandPatience, nil)", ""},
 	}},
 	{"restore from a rebuilt manifest without a warning", test("TestRestoreWarnsOfWhatARebuiltManifestHasForgotten"), edits{
 		{"&& !provenSince", "&& !provenSince && false"},

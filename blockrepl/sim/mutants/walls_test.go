@@ -15,7 +15,7 @@ var walls = area{"blockrepl", []mutation{
 		{"page.scope = view.Scope", "_ = view.Scope"},
 	}},
 	{"plan the restore of a foreign backup that is named by its uuid", test("TestWalls"), edits{
-		{"if !scope.Limited() && !errors.Is(err, archive.ErrMissing) {", "if !errors.Is(err, archive.ErrMissing) {"},
+		{"if !scope.Limited() && !errors.Is(err, objstore.ErrMissing) {", "if !errors.Is(err, objstore.ErrMissing) {"},
 	}},
 	{"show the restore job of another project", test("TestWalls"), edits{
 		{"return !maySee(reader, o.Operator) })", "return !maySee(reader, reader) })"},

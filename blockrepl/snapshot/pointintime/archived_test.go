@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
@@ -28,7 +29,7 @@ func TestStatusAdvisesARestoreOfALostSnapshot(t *testing.T) {
 			return strings.Contains(s.Next, "blockrepl backup restore NEW --source vol0 --at monday; ") && s.Archive.HasAll(s.Committed)
 		})
 		a := &archive.Archive{Store: bucket.At(0), Volume: c.Vol(0).UUID()}
-		if found, err := a.Verify(t.Context(), true, func(int, int) {}); err != nil || found.Snapshots != 1 {
+		if found, err := restore.Verify(t.Context(), a, true, func(int, int) {}); err != nil || found.Snapshots != 1 {
 			t.Errorf("verify: %+v, %v; want the snapshot", found, err)
 		}
 	})

@@ -13,6 +13,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -30,7 +32,7 @@ type settingLab struct {
 }
 
 type namedStore struct {
-	archive.Store
+	objstore.Store
 	url string
 }
 
@@ -50,7 +52,7 @@ func (l *settingLab) open(server string, s *uploader.Settings) (*uploader.Option
 	if own, ok := l.buckets.Load(server + s.URL); ok {
 		b = own.(*archivetest.Bucket)
 	}
-	o := &uploader.Options{Settings: *s, Store: namedStore{b.At(int(server[0] - 'a')), s.URL}, Every: time.Duration(s.Every), Keep: archive.Keep{Age: time.Duration(s.Keep), Count: s.KeepBases}}
+	o := &uploader.Options{Settings: *s, Store: namedStore{b.At(int(server[0] - 'a')), s.URL}, Every: time.Duration(s.Every), Keep: retention.Keep{Age: time.Duration(s.Keep), Count: s.KeepBases}}
 	if s.Key == "" {
 		return o, nil
 	}

@@ -12,13 +12,15 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/browse"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-var keepAMinute = uploader.Options{Bases: time.Minute, Keep: archive.Keep{Age: time.Minute}}
+var keepAMinute = uploader.Options{Bases: time.Minute, Keep: retention.Keep{Age: time.Minute}}
 
 func (o operator) archiveWith(options uploader.Options) {
 	for i, s := range o.Servers {
@@ -77,7 +79,7 @@ func TestUnwrittenCloneCostsNothingAndOutlivesOriginAndCluster(t *testing.T) {
 		o.Kill(1)
 		o.Start(1)
 		o.do("volume remove db --yes --disconnect", 0, "")
-		o.archiveWith(uploader.Options{Keep: archive.Keep{Removed: time.Minute}})
+		o.archiveWith(uploader.Options{Keep: retention.Keep{Removed: time.Minute}})
 		time.Sleep(4 * time.Minute) // virtual time
 		wantAll(t, o.do("backup status", 0, "shared with its origin"), "the removed volume db", "the clone twin")
 		o.do("backup remove db --yes", term.ExitRefused, "copy_clones=true")
@@ -181,7 +183,7 @@ func TestBackupsOfRemovedVolumesExpireOnlyWithTheSetting(t *testing.T) {
 		o.do("volume remove db --yes --disconnect", 0, "")
 		o.do("volume remove twin --yes --disconnect", 0, "")
 		time.Sleep(5 * time.Minute) // virtual time
-		o.archiveWith(uploader.Options{Keep: archive.Keep{Removed: 8 * time.Minute}})
+		o.archiveWith(uploader.Options{Keep: retention.Keep{Removed: 8 * time.Minute}})
 		time.Sleep(2 * time.Minute)
 		o.wantMonday("again", "--source twin")
 		time.Sleep(6 * time.Minute)
@@ -205,7 +207,7 @@ func TestStatusNamesAnAbandonedRestoreAndItsAdviceFreesTheBackups(t *testing.T) 
 				Continues: &archive.Origin{Volume: db.UUID(), Number: db.State().Committed, Time: time.Now()}}
 		}))
 		o.overwrite()
-		time.Sleep(archive.SilentFor / 2) // virtual time
+		time.Sleep(retention.SilentFor / 2) // virtual time
 		out := o.do("backup status", 0, "expired backups stay, because volume rehearsal")
 		bases := o.countObjects("/bases/")
 		o.do(regexp.MustCompile("backup remove .*").FindString(out)+" --yes", 0, "deleted")
@@ -217,7 +219,7 @@ func TestStatusNamesAnAbandonedRestoreAndItsAdviceFreesTheBackups(t *testing.T) 
 }
 
 // readingKeys is a store whose keys may only read.
-type readingKeys struct{ archive.Store }
+type readingKeys struct{ objstore.Store }
 
 func (readingKeys) Put(context.Context, string, []byte, bool) error { return fs.ErrPermission }
 
@@ -256,7 +258,7 @@ func TestRestoreJobPinsItsBackups(t *testing.T) {
 		var err error
 		for range 300 {
 			time.Sleep(time.Second) // virtual time
-			_, err = a.RemoveUnneeded(o.T.Context(), "db", "x", archive.Keep{}, true)
+			_, err = retention.RemoveUnneeded(o.T.Context(), a, "db", "x", retention.Keep{}, true)
 			pinned = pinned || err != nil && strings.Contains(err.Error(), "is restoring from")
 		}
 		if !pinned || err != nil {

@@ -9,6 +9,9 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/urfave/cli/v2"
@@ -77,7 +80,7 @@ type prunedVolume struct {
 	Error       string `json:"error,omitempty"`
 }
 
-func (r *pruneReport) add(p archive.Pruned) {
+func (r *pruneReport) add(p retention.Pruned) {
 	v := prunedVolume{Volume: p.Name, UUID: p.Volume.String(), Bases: p.Bases, Objects: p.Objects, Bytes: p.Bytes, SparedBases: p.Spared, Skipped: p.Skipped, Expired: p.Expired}
 	if p.Err != nil {
 		v.Error = p.Err.Error()
@@ -88,7 +91,7 @@ func (r *pruneReport) add(p archive.Pruned) {
 }
 
 // newPruner checks the flags of `backup prune`, and opens the archive.
-func newPruner(c *cli.Context) (p *archive.Pruner, err error) {
+func newPruner(c *cli.Context) (p *retention.Pruner, err error) {
 	age, isDuration := retentionFlag(c, "keep")
 	removed, removedIsDuration := retentionFlag(c, "keep-removed")
 	switch {
@@ -104,12 +107,12 @@ func newPruner(c *cli.Context) (p *archive.Pruner, err error) {
 	case c.Int("keep-bases") < 1:
 		return nil, term.Usagef("backup prune: --keep-bases %d: want 1 or more", c.Int("keep-bases"))
 	}
-	p = &archive.Pruner{Age: age, Removed: removed, Count: c.Int("keep-bases"), DryRun: c.Bool("dry-run"), Wait: c.Duration("wait")}
-	store, err := archive.Open(c.String("archive"))
+	p = &retention.Pruner{Age: age, Removed: removed, Count: c.Int("keep-bases"), DryRun: c.Bool("dry-run"), Wait: c.Duration("wait")}
+	store, err := objstore.Open(c.String("archive"))
 	if err != nil {
 		return nil, term.Usagef("backup prune: %w", err)
 	}
-	p.Store = archive.WithRetries(store, archive.CommandPatience, nil)
+	p.Store = objstore.WithRetries(store, objstore.CommandPatience, nil)
 	p.Key, err = archive.ReadKey(c.String("key"))
 	return p, err
 }
@@ -121,14 +124,14 @@ func backupPrune(c *cli.Context) error {
 	}
 	ctx, stop := interruptible(c)
 	defer stop()
-	catalog, err := archive.ReadCatalog(ctx, p.Store, p.Key)
+	catalog, err := inventory.ReadCatalog(ctx, p.Store, p.Key)
 	if err == nil {
 		err = catalog.CheckKey()
 	}
 	if err != nil {
 		return err
 	}
-	var entries []*archive.Entry
+	var entries []*inventory.Entry
 	for _, name := range c.Args().Slice() {
 		e, err := catalog.Only(name)
 		if err != nil {
@@ -144,7 +147,7 @@ func backupPrune(c *cli.Context) error {
 	if entries == nil {
 		entries = catalog.Entries
 		suspect = catalog.DamageForKey()
-		var shared archive.Usage
+		var shared retention.Usage
 		shared, failed = p.PruneShared(ctx)
 		r.Objects = shared.Objects
 		r.Bytes = shared.Bytes
@@ -154,7 +157,7 @@ func backupPrune(c *cli.Context) error {
 	}
 	for _, result := range p.Prune(ctx, entries) {
 		r.add(result)
-		if errors.Is(result.Err, archive.ErrSuspect) {
+		if errors.Is(result.Err, retention.ErrSuspect) {
 			suspect = result.Err
 		} else {
 			failed = cmp.Or(failed, result.Err)
@@ -182,7 +185,7 @@ func pruneExit(c *cli.Context, failed, suspect error) error {
 	return f
 }
 
-func removeFromOutside(ctx context.Context, c *cli.Context, p *archive.Pruner, catalog *archive.Catalog, e *archive.Entry, r *pruneReport) error {
+func removeFromOutside(ctx context.Context, c *cli.Context, p *retention.Pruner, catalog *inventory.Catalog, e *inventory.Entry, r *pruneReport) error {
 	planner := *p
 	planner.DryRun = true
 	usage, err := planner.Remove(ctx, catalog, e)
@@ -193,13 +196,13 @@ func removeFromOutside(ctx context.Context, c *cli.Context, p *archive.Pruner, c
 		}
 		usage, err = p.Remove(ctx, catalog, e)
 	}
-	if errors.Is(err, archive.ErrNeeded) && usage.Objects == 0 {
+	if errors.Is(err, retention.ErrNeeded) && usage.Objects == 0 {
 		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("backup prune: %w", err)}
 	}
 	if err != nil {
 		return err
 	}
-	r.add(archive.Pruned{Volume: e.Volume, Name: e.Name, Usage: usage})
+	r.add(retention.Pruned{Volume: e.Volume, Name: e.Name, Usage: usage})
 	return output(c, r, func(w io.Writer) {
 		fmt.Fprintf(w, "%s the backups of %s (%.8s), %s, from %s\n", would(c, "deleted", "would delete"), e.Name, e.Volume, objectsText(r.Objects, r.Bytes), r.Archive)
 	})

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
@@ -43,7 +43,7 @@ func (d *dataReads) soFar() int {
 }
 
 type countingStore struct {
-	archive.Store
+	objstore.Store
 	*dataReads
 }
 

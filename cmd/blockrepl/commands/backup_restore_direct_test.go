@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -74,7 +74,7 @@ func (o operator) wantImages(name, content string) {
 
 // recordBytes returns the size of a volume's records in the archive.
 func (o operator) recordBytes(name string) (n int64) {
-	o.Must(nil, o.bucket.At(0).List(o.T.Context(), fmt.Sprintf("volumes/%s/records", o.Servers[0].Volume(name).UUID()), "", func(object archive.Object) error {
+	o.Must(nil, o.bucket.At(0).List(o.T.Context(), fmt.Sprintf("volumes/%s/records", o.Servers[0].Volume(name).UUID()), "", func(object objstore.Object) error {
 		n += object.Bytes
 		return nil
 	}))

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -17,7 +17,7 @@ func TestRestoreAllFailsForAVolumeWhoseOldMomentsAreGone(t *testing.T) {
 		change := old.Change
 		old.Change = func(o *server.Options) {
 			change(o)
-			o.Archive.Bases, o.Archive.Keep, o.RingBytes = time.Minute, archive.Keep{Age: time.Minute}, 256<<10
+			o.Archive.Bases, o.Archive.Keep, o.RingBytes = time.Minute, retention.Keep{Age: time.Minute}, 256<<10
 		}
 		for i := range old.Servers {
 			old.Kill(i)

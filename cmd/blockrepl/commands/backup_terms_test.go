@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
@@ -144,7 +145,7 @@ func TestBackupRemoveSparesThePredecessorOfARecoveredVolume(t *testing.T) {
 
 func TestPruningSparesWhatARestoredVolumeNeeds(t *testing.T) {
 	atCluster(t, func(o operator) {
-		o.Servers[0].Uploader().Use(&uploader.Options{Store: o.bucket.At(0), Bases: time.Minute, Keep: archive.Keep{Age: time.Minute}})
+		o.Servers[0].Uploader().Use(&uploader.Options{Store: o.bucket.At(0), Bases: time.Minute, Keep: retention.Keep{Age: time.Minute}})
 		o.bucket.SetFaults(archivetest.Faults{NoChunks: true}, 2)
 		o.do("volume create db 1MiB --servers a", 0, "")
 		o.put("db", 0, "monday's")

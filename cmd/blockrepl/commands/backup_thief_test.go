@@ -9,6 +9,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -33,14 +35,14 @@ func atLockedBucket(t *testing.T, hasLock bool, opt uploader.Options, f func(o o
 }
 
 func TestStatusSaysWhatCannotBePruned(t *testing.T) {
-	opt := uploader.Options{Bases: time.Minute, Keep: archive.Keep{Age: time.Minute, Count: 1}}
+	opt := uploader.Options{Bases: time.Minute, Keep: retention.Keep{Age: time.Minute, Count: 1}}
 	atLockedBucket(t, true, opt, func(o operator) {
 		conn := o.Connect(0, "db1")
 		for range 3 {
 			conn.Write(0, []byte("data"))
 			time.Sleep(80 * time.Second) // virtual time
 		}
-		use := func(keep archive.Keep) { // new settings forget all that the servers have found out, as a restart does
+		use := func(keep retention.Keep) { // new settings forget all that the servers have found out, as a restart does
 			for i, s := range o.Servers {
 				s.Uploader().Use(&uploader.Options{Store: o.bucket.Locking(i), Keep: keep})
 			}
@@ -59,7 +61,7 @@ func TestStatusSaysWhatCannotBePruned(t *testing.T) {
 }
 
 func TestStatusSaysThatTheBucketHasNoLock(t *testing.T) {
-	atLockedBucket(t, false, uploader.Options{Lock: archive.Retention{For: time.Hour, Mode: archive.Compliance}}, func(o operator) {
+	atLockedBucket(t, false, uploader.Options{Lock: objstore.Retention{For: time.Hour, Mode: objstore.Compliance}}, func(o operator) {
 		o.settle()
 		o.do("backup status", term.ExitUnhealthy, "has no object lock") // even a volume that was never written has a description
 		o.Connect(0, "db1").Write(0, []byte("data"))
@@ -70,25 +72,25 @@ func TestStatusSaysThatTheBucketHasNoLock(t *testing.T) {
 }
 
 func TestStatusSaysThatObjectsKeepTheModeGovernance(t *testing.T) {
-	atLockedBucket(t, true, uploader.Options{Lock: archive.Retention{For: time.Hour, Mode: archive.Governance}}, func(o operator) {
+	atLockedBucket(t, true, uploader.Options{Lock: objstore.Retention{For: time.Hour, Mode: objstore.Governance}}, func(o operator) {
 		o.put("vol0", 0, "data")
 		o.do("backup wait vol0", 0, "")
-		use := func(mode archive.LockMode) {
+		use := func(mode objstore.LockMode) {
 			o.restartArchiving(func(opt *uploader.Options) {
 				opt.Lock.Mode = mode
-				opt.Store = opt.Store.(archive.Lockable).WithRetention(opt.Lock)
+				opt.Store = opt.Store.(objstore.Lockable).WithRetention(opt.Lock)
 			})
 		}
-		use(archive.Compliance)
+		use(objstore.Compliance)
 		o.do("status", term.ExitUnhealthy, "only in the mode governance")
 		o.do("backup status --json", term.ExitUnhealthy, `"mode": "governance"`)
-		use(archive.Governance)
+		use(objstore.Governance)
 		o.do("backup status", 0, "in the mode governance")
 	})
 }
 
 func TestCommandsReadTheBucketAsItWasBeforeTheThief(t *testing.T) {
-	atLockedBucket(t, true, uploader.Options{Lock: archive.Retention{For: time.Hour, Mode: archive.Compliance}}, func(o operator) {
+	atLockedBucket(t, true, uploader.Options{Lock: objstore.Retention{For: time.Hour, Mode: objstore.Compliance}}, func(o operator) {
 		o.Connect(0, "db1").Write(0, []byte("data"))
 		o.do("backup wait vol0", 0, "")
 		o.settle()
@@ -98,7 +100,7 @@ func TestCommandsReadTheBucketAsItWasBeforeTheThief(t *testing.T) {
 		}
 		thief := o.bucket.Locking(archivetest.OtherKeys)
 		chunks := "volumes/" + o.Vol(0).UUID().String() + "/chunks"
-		o.Must(nil, thief.List(o.T.Context(), chunks, "", func(x archive.Object) error {
+		o.Must(nil, thief.List(o.T.Context(), chunks, "", func(x objstore.Object) error {
 			return thief.Put(o.T.Context(), chunks+"/"+x.Name, []byte("pay"), false)
 		}))
 		out := o.do("backup verify vol0", term.ExitUnhealthy, "--as-of")
@@ -115,7 +117,7 @@ func TestCommandsReadTheBucketAsItWasBeforeTheThief(t *testing.T) {
 
 func TestPruneNeedsNoCluster(t *testing.T) {
 	url := "file://" + t.TempDir()
-	store, err := archive.Open(url)
+	store, err := objstore.Open(url)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -156,7 +158,7 @@ func afterAudits(t *testing.T, f func(o operator, thief *archive.Archive)) {
 func TestStatusSaysThatALogSegmentWasReplaced(t *testing.T) {
 	afterAudits(t, func(o operator, thief *archive.Archive) {
 		records := "volumes/" + thief.Volume.String() + "/records"
-		o.Must(nil, thief.Store.List(o.T.Context(), records, "", func(x archive.Object) error {
+		o.Must(nil, thief.Store.List(o.T.Context(), records, "", func(x objstore.Object) error {
 			return thief.Store.Put(o.T.Context(), records+"/"+x.Name, make([]byte, x.Bytes), false)
 		}))
 		time.Sleep(8 * time.Minute) // virtual time, for an audit and a new base

@@ -7,6 +7,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/destination"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 )
 
@@ -28,7 +29,7 @@ func findArchiveKey(s *checker, p *problems) {
 // the server may have them.
 func findArchiveSecrets(s *checker, p *problems) {
 	if s.Archive.URL != "" {
-		p.add(archive.FindSecrets(s.Archive.URL))
+		p.add(objstore.FindSecrets(s.Archive.URL))
 	}
 }
 

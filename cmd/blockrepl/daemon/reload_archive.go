@@ -7,7 +7,7 @@ import (
 	"reflect"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 )
@@ -31,7 +31,7 @@ func (r *reloader) readArchive(ctx context.Context, next *config.Config) (*uploa
 	}
 	ctx, cancel := context.WithTimeout(ctx, keyCheckWait)
 	defer cancel()
-	all, err := archive.ReadCatalog(ctx, o.Store, o.Key)
+	all, err := inventory.ReadCatalog(ctx, o.Store, o.Key)
 	if err != nil {
 		r.log.Warn("the archive cannot be read; the server will keep trying", "archive", o.Store.String(), "err", err)
 	} else if err := all.CheckKey(); err != nil {

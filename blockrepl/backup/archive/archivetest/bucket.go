@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 )
 
@@ -58,7 +58,7 @@ type Bucket struct {
 	// versions holds the versions of each object, oldest first, and retained each version's retention, by
 	// its id. Both are nil until Locking is called.
 	versions map[string][]Object
-	retained map[string]archive.ObjectLock
+	retained map[string]objstore.ObjectLock
 	lastID   int
 	losses   int // objects that were lost or damaged
 }
@@ -119,8 +119,8 @@ func (b *Bucket) Freeze(prefix string) {
 type Store struct {
 	*Bucket
 	server    int
-	retention archive.Retention // for new objects
-	version   string            // the id of the version that reads return; "" is the present one
+	retention objstore.Retention // for new objects
+	version   string             // the id of the version that reads return; "" is the present one
 }
 
 // call runs op under the bucket's lock, subject to the server's faults. write describes a call that changes the bucket,
@@ -163,7 +163,7 @@ func (s Store) call(ctx context.Context, write string, op func() error) error {
 		return ctx.Err()
 	}
 	if hang {
-		return archive.ErrSilent
+		return objstore.ErrSilent
 	}
 	if err := apply(false); !noReply {
 		return err
@@ -178,7 +178,7 @@ func (s Store) MayKeepVersions() bool { return s.Versioned }
 func (s Store) Put(ctx context.Context, name string, b []byte, once bool) error {
 	return s.call(ctx, "put "+name, func() error {
 		if _, ok := s.Objects[name]; ok && once {
-			return archive.ErrExists
+			return objstore.ErrExists
 		}
 		s.store(name, b)
 		return nil
@@ -188,7 +188,7 @@ func (s Store) Put(ctx context.Context, name string, b []byte, once bool) error 
 func (s Store) Swap(ctx context.Context, name string, b []byte, tag string) (string, error) {
 	return Object{data: b}.tag(), s.call(ctx, "swap "+name, func() error {
 		if !s.Unconditional && s.Objects[name].tag() != tag {
-			return archive.ErrExists
+			return objstore.ErrExists
 		}
 		s.store(name, b)
 		return nil
@@ -216,7 +216,7 @@ func (s Store) GetRange(ctx context.Context, name string, off int64, n int) ([]b
 		return nil, err
 	}
 	if int64(len(b)) < off+int64(n) {
-		return nil, archive.ErrCorrupt
+		return nil, objstore.ErrCorrupt
 	}
 	return b[off:][:n:n], nil
 }
@@ -226,11 +226,11 @@ func (s Store) Load(ctx context.Context, name string, _ int) ([]byte, string, er
 	err := s.call(ctx, "", func() error {
 		o = s.find(name)
 		if o.data == nil {
-			return archive.ErrMissing
+			return objstore.ErrMissing
 		}
 		if o.cold {
 			o = Object{}
-			return fmt.Errorf("read %s: %w: %w", name, fs.ErrPermission, archive.ErrCold)
+			return fmt.Errorf("read %s: %w: %w", name, fs.ErrPermission, objstore.ErrCold)
 		}
 		return nil
 	})
@@ -238,21 +238,21 @@ func (s Store) Load(ctx context.Context, name string, _ int) ([]byte, string, er
 }
 
 // below lists the objects below dir at any depth, sorted by name.
-func (s Store) below(ctx context.Context, dir string) (list []archive.Object, err error) {
+func (s Store) below(ctx context.Context, dir string) (list []objstore.Object, err error) {
 	prefix := dir + "/"
 	err = s.call(ctx, "", func() error {
 		for name, o := range s.Objects {
 			if rest, ok := strings.CutPrefix(name, prefix); ok && time.Since(o.time) >= s.faults[s.server].ListLag {
-				list = append(list, archive.Object{Name: rest, Bytes: int64(len(o.data)), Time: o.time, Cold: o.cold})
+				list = append(list, objstore.Object{Name: rest, Bytes: int64(len(o.data)), Time: o.time, Cold: o.cold})
 			}
 		}
 		return nil
 	})
-	slices.SortFunc(list, func(a, b archive.Object) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(list, func(a, b objstore.Object) int { return strings.Compare(a.Name, b.Name) })
 	return list, err
 }
 
-func (s Store) List(ctx context.Context, dir, after string, visit func(archive.Object) error) error {
+func (s Store) List(ctx context.Context, dir, after string, visit func(objstore.Object) error) error {
 	list, err := s.below(ctx, dir)
 	for _, o := range list {
 		if err == nil && o.Name > after && !strings.Contains(o.Name, "/") {

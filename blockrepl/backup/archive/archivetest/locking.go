@@ -11,10 +11,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 )
 
-// LockingStore is a Store with versions and object lock. It implements archive.Versioned and archive.Lockable.
+// LockingStore is a Store with versions and object lock. It implements objstore.Versioned and objstore.Lockable.
 type LockingStore struct{ Store }
 
 // Locking is like At, but makes the bucket keep versions from now on.
@@ -23,7 +23,7 @@ func (b *Bucket) Locking(server int) LockingStore {
 	defer b.mu.Unlock()
 	if b.versions == nil {
 		b.versions = map[string][]Object{}
-		b.retained = map[string]archive.ObjectLock{}
+		b.retained = map[string]objstore.ObjectLock{}
 	}
 	return LockingStore{b.At(server)}
 }
@@ -42,7 +42,7 @@ func (s Store) store(name string, data []byte) {
 	}
 	s.Objects[name] = o
 	if s.retention.Covers(name) && !s.NoLock {
-		s.retained[o.id] = archive.ObjectLock{Mode: s.retention.Mode, Until: s.retention.Until(o.time)}
+		s.retained[o.id] = objstore.ObjectLock{Mode: s.retention.Mode, Until: s.retention.Until(o.time)}
 	}
 }
 
@@ -66,9 +66,9 @@ func (b *Bucket) Robbed() LockingStore {
 	return s
 }
 
-// ListVersions implements archive.Versioned.
-func (s LockingStore) ListVersions(ctx context.Context, dir, prefix string, visit func(archive.Version) error) error {
-	var list []archive.Version
+// ListVersions implements objstore.Versioned.
+func (s LockingStore) ListVersions(ctx context.Context, dir, prefix string, visit func(objstore.Version) error) error {
+	var list []objstore.Version
 	err := s.call(ctx, "", func() error {
 		for name, versions := range s.versions {
 			rest, inDir := strings.CutPrefix(name, dir+"/")
@@ -76,12 +76,12 @@ func (s LockingStore) ListVersions(ctx context.Context, dir, prefix string, visi
 				continue
 			}
 			if subdir, _, nested := strings.Cut(rest, "/"); nested {
-				list = append(list, archive.Version{Object: archive.Object{Name: subdir + "/"}})
+				list = append(list, objstore.Version{Object: objstore.Object{Name: subdir + "/"}})
 				continue
 			}
 			for i, o := range slices.Backward(versions) {
-				object := archive.Object{Name: rest, Bytes: int64(len(o.data)), Time: o.time}
-				list = append(list, archive.Version{Object: object, ID: o.id, Deleted: o.data == nil, Latest: i == len(versions)-1})
+				object := objstore.Object{Name: rest, Bytes: int64(len(o.data)), Time: o.time}
+				list = append(list, objstore.Version{Object: object, ID: o.id, Deleted: o.data == nil, Latest: i == len(versions)-1})
 			}
 		}
 		return nil
@@ -94,8 +94,8 @@ func (s LockingStore) ListVersions(ctx context.Context, dir, prefix string, visi
 	return err
 }
 
-// AtVersion implements archive.Versioned.
-func (s LockingStore) AtVersion(id string) archive.Store {
+// AtVersion implements objstore.Versioned.
+func (s LockingStore) AtVersion(id string) objstore.Store {
 	s.version = id
 	return s.Store
 }
@@ -113,28 +113,28 @@ func (s Store) find(name string) Object {
 	return Object{}
 }
 
-// WithRetention implements archive.Lockable.
-func (s LockingStore) WithRetention(r archive.Retention) archive.Store {
+// WithRetention implements objstore.Lockable.
+func (s LockingStore) WithRetention(r objstore.Retention) objstore.Store {
 	s.retention = r
 	return s
 }
 
-// CheckLock implements archive.Lockable.
+// CheckLock implements objstore.Lockable.
 func (s LockingStore) CheckLock(ctx context.Context) error {
 	return s.call(ctx, "", func() error {
 		if s.NoLock {
-			return fmt.Errorf("%w: %w", archive.ErrNoLock, fs.ErrPermission)
+			return fmt.Errorf("%w: %w", objstore.ErrNoLock, fs.ErrPermission)
 		}
 		return nil
 	})
 }
 
-// Retain implements archive.Lockable.
-func (s LockingStore) Retain(ctx context.Context, name string, want archive.ObjectLock) (mode archive.LockMode, err error) {
+// Retain implements objstore.Lockable.
+func (s LockingStore) Retain(ctx context.Context, name string, want objstore.ObjectLock) (mode objstore.LockMode, err error) {
 	err = s.call(ctx, "", func() error {
 		o, ok := s.Objects[name]
 		if !ok {
-			return archive.ErrMissing
+			return objstore.ErrMissing
 		}
 		has := s.retained[o.id]
 		if !has.Until.After(time.Now()) { // a lock keeps its mode for as long as it lasts
@@ -150,12 +150,12 @@ func (s LockingStore) Retain(ctx context.Context, name string, want archive.Obje
 	return mode, err
 }
 
-// LockOf implements archive.Lockable.
-func (s LockingStore) LockOf(ctx context.Context, name string) (has archive.ObjectLock, err error) {
+// LockOf implements objstore.Lockable.
+func (s LockingStore) LockOf(ctx context.Context, name string) (has objstore.ObjectLock, err error) {
 	err = s.call(ctx, "", func() error {
 		o, ok := s.Objects[name]
 		if !ok {
-			return archive.ErrMissing
+			return objstore.ErrMissing
 		}
 		has = s.retained[o.id]
 		return nil

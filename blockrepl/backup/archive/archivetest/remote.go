@@ -7,12 +7,12 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 )
 
 // remoteStore is an archive store in a local directory, with faults that affect all servers alike.
 type remoteStore struct {
-	archive.Store
+	objstore.Store
 	Away atomic.Bool
 	Full atomic.Bool // Put fails for chunks
 	Hung atomic.Bool // Load, which reads the manifest, hangs
@@ -21,7 +21,7 @@ type remoteStore struct {
 // NewRemoteStore returns an empty store in a temporary directory.
 func NewRemoteStore(t *testing.T) *remoteStore {
 	t.Helper()
-	s, err := archive.Open("file://" + t.TempDir())
+	s, err := objstore.Open("file://" + t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}

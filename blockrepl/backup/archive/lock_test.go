@@ -1,0 +1,77 @@
+package archive_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/modeltest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore/storetest"
+)
+
+// Never change this text, because every later release must understand it.
+func TestStoredLockKeepsItsFormat(t *testing.T) {
+	if archive.ReleasedSuffix != ".released" {
+		t.Errorf("got the suffix %s", archive.ReleasedSuffix)
+	}
+	var l archive.LockJSON
+	if err := archive.DecodeJSON([]byte(`{"server":"b","seconds":180,"deletes":true}`), &l); err != nil || l != (archive.LockJSON{Server: "b", Seconds: 180, Deletes: true}) {
+		t.Errorf("got %+v, %v", l, err)
+	}
+}
+
+// Another server's lock holds until it expires, and at most one of two concurrent servers wins.
+func TestOneServerAtATimeMakesABase(t *testing.T) {
+	a := &archive.Archive{Store: storetest.NewMemoryStore(), Volume: modeltest.VolumeID}
+	ctx := context.Background()
+	if _, err := a.Lock(ctx, "a"); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := a.Lock(ctx, "b"); !errors.Is(err, archive.ErrLocked) {
+		t.Errorf("b beside a: %v, want ErrLocked", err)
+	}
+	if again, err := a.Lock(ctx, "a"); err != nil {
+		t.Errorf("a, which started again: %v", err)
+	} else if err := again.Release(ctx); err != nil {
+		t.Error(err)
+	}
+	b, err := a.Lock(ctx, "b")
+	if err != nil {
+		t.Fatalf("b after a: %v", err)
+	}
+	m := a.Store.(*storetest.MemoryStore)
+	m.Times[b.Path()] = m.Times[b.Path()].Add(-archive.LockFor)
+	if _, err := a.Lock(ctx, "c"); err != nil {
+		t.Errorf("c after b, which had died: %v", err)
+	}
+	if err := b.Renew(ctx); err != nil {
+		t.Error(err)
+	}
+	b.SetRenewed(b.Renewed().Add(-archive.LockLate - 1))
+	if err := b.Renew(ctx); !errors.Is(err, archive.ErrLocked) {
+		t.Errorf("b, which slept, beside c: %v, want ErrLocked", err)
+	}
+	// Servers before 0.2.0 rarely renew their locks and state no duration.
+	m = storetest.NewMemoryStore()
+	a.Store = m
+	old, err := a.SealJSON(archive.KindLock, objstore.Join(a.Dir(objstore.LocksDir), "a"), archive.LockJSON{Server: "a"})
+	if err == nil {
+		err = m.Put(ctx, objstore.Join(a.Dir(objstore.LocksDir), "a"), old, false)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, age := range []time.Duration{0, archive.LockFor, archive.LockLong - time.Minute} {
+		m.Times[objstore.Join(a.Dir(objstore.LocksDir), "a")] = time.Now().Add(-age)
+		if _, err := a.Lock(ctx, "b"); !errors.Is(err, archive.ErrLocked) {
+			t.Errorf("b beside an old a that was heard %v ago: %v, want ErrLocked", age, err)
+		}
+	}
+	m.Times[objstore.Join(a.Dir(objstore.LocksDir), "a")] = time.Now().Add(-archive.LockLong)
+	if _, err := a.Lock(ctx, "b"); err != nil {
+		t.Errorf("b long after an old a had died: %v", err)
+	}
+}

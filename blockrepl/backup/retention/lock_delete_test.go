@@ -1,0 +1,107 @@
+package retention_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/modeltest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
+)
+
+// pausing is a store that calls pause ahead of each listing of a directory, or each deletion in it.
+type pausing struct {
+	objstore.Store
+	verb, dir string
+	pause     func()
+}
+
+func (s pausing) List(ctx context.Context, dir, after string, visit func(objstore.Object) error) error {
+	if s.verb == "list" && strings.HasSuffix(dir, s.dir) {
+		s.pause()
+	}
+	return s.Store.List(ctx, dir, after, visit)
+}
+
+func (s pausing) Delete(ctx context.Context, name string) error {
+	if s.verb == "delete" && strings.Contains(name, s.dir) {
+		s.pause()
+	}
+	return s.Store.Delete(ctx, name)
+}
+
+// overtake waits until all locks have lapsed. Another server then stores a base with the chunks of the oldest base.
+func overtake(p *modeltest.Prunable) {
+	time.Sleep(archive.LockFor) // virtual time
+	l, err := p.Archive.Lock(p.T.Context(), "c")
+	if err == nil {
+		b := *p.Bases[0]
+		b.BaseName = archive.BaseName{At: p.Last(), From: p.Last(), Time: time.Now().UnixNano()}
+		err = errors.Join(p.Archive.PutBase(p.T.Context(), &b), l.Release(p.T.Context()))
+	}
+	if err != nil {
+		p.T.Error(err)
+	}
+}
+
+// Bug: a deleter acquired its lapsed lock again, and went on with its old list of garbage.
+func TestPausedDeleterStopsOnlyIfABaseWasStoredMeanwhile(t *testing.T) {
+	deleters := map[string]func(context.Context, *archive.Archive) error{
+		"server": func(ctx context.Context, a *archive.Archive) error {
+			l, err := a.Lock(ctx, "b")
+			if err == nil {
+				_, err = retention.Prune(ctx, a, l, retention.Keep{Age: time.Second}, time.Now())
+			}
+			return err
+		},
+		"pruner": func(ctx context.Context, a *archive.Archive) error {
+			return retention.Begun(&retention.Pruner{Store: a.Store, Age: modeltest.OneDay}).PruneBackups(ctx, a, new(retention.Pruned))
+		},
+		"removal": func(ctx context.Context, a *archive.Archive) error {
+			_, err := retention.RemoveUnneeded(ctx, a, "vol0", "b", retention.Keep{}, false)
+			return err
+		},
+	}
+	for _, c := range []struct{ deleter, verb, dir string }{
+		{"server", "delete", objstore.BasesDir}, {"server", "list", objstore.ChunksDir}, {"pruner", "delete", objstore.BasesDir}, {"removal", "list", objstore.ChunksDir},
+	} {
+		for _, want := range []error{nil, archive.ErrOvertaken} {
+			modeltest.InPrunable(t, func(t *testing.T, p *modeltest.Prunable) {
+				pause := func() { overtake(p) }
+				if want == nil {
+					pause = func() { time.Sleep(archive.LockFor) } // virtual time
+				}
+				err := deleters[c.deleter](t.Context(), &archive.Archive{Store: pausing{p.Memory, c.verb, c.dir, sync.OnceFunc(pause)}, Volume: modeltest.VolumeID})
+				if !errors.Is(err, want) || p.HasOldest() != (want != nil) {
+					t.Errorf("%v: got %v, want %v; the reused chunk stays: %v", c, err, want, p.HasOldest())
+				}
+			})
+		}
+	}
+}
+
+func TestDeletionThatArrivesAfterANewBaseIsReported(t *testing.T) {
+	modeltest.InPrunable(t, func(t *testing.T, p *modeltest.Prunable) {
+		l, err := (&archive.Archive{Store: pausing{p.Memory, "delete", objstore.ChunksDir, func() { overtake(p) }}, Volume: modeltest.VolumeID}).Lock(t.Context(), "b")
+		p.Must(nil, err)
+		if err := l.Delete(t.Context(), p.Archive.ChunkName(p.Bases[0].Chunks[0].Sum)); !errors.Is(err, archive.ErrOvertaken) {
+			t.Errorf("got %v, want errOvertaken", err)
+		}
+	})
+}
+
+func TestLapseBeforeAPruningDoesNotStopIt(t *testing.T) {
+	modeltest.InPrunable(t, func(t *testing.T, p *modeltest.Prunable) {
+		l, err := p.Archive.Lock(t.Context(), "b")
+		p.Must(nil, err)
+		overtake(p)
+		if deleted, err := retention.Prune(t.Context(), p.Archive, l, retention.Keep{Age: time.Second}, time.Now()); err != nil || deleted == 0 || !p.HasOldest() {
+			t.Errorf("got %d deletions, %v; the reused chunk stays: %v", deleted, err, p.HasOldest())
+		}
+	})
+}
