@@ -16,7 +16,9 @@ type GroupBookmarkRequest struct {
 	// Remove removes the snapshot from the volumes that have it, instead of taking it. The error has CodeNotFound if no
 	// volume has it.
 	Remove bool `json:"remove,omitempty"`
-	DryRun bool `json:"dry_run,omitempty"` // run the checks and change nothing
+	// UnlessHeld makes Remove refuse if the snapshot of any volume is held. Servers before release 0.6.0 reject this field.
+	UnlessHeld bool `json:"unless_held,omitempty"`
+	DryRun     bool `json:"dry_run,omitempty"` // run the checks and change nothing
 }
 
 // GroupBookmarkReport is the response to a GroupBookmarkRequest.

@@ -256,6 +256,17 @@ type RollbackRequest struct {
 	// Servers of release 0.3.0 reject these fields.
 	IgnoreSpace bool `json:"ignore_space,omitempty"`
 	Disconnect  bool `json:"disconnect,omitempty"`
+	// ToSeq, unless it is 0, is the RollbackReport.To.Seq of a dry run. The rollback is refused if To means another state
+	// by now, as after a snapshot's name was reused. Servers before release 0.6.0 reject this field.
+	ToSeq uint64 `json:"to_seq,omitempty"`
+}
+
+// CheckTarget returns the refusal of a rollback whose To has led to another state than ToSeq demands.
+func (q *RollbackRequest) CheckTarget(found *Bookmark) error {
+	if q.ToSeq == 0 || q.ToSeq == found.Seq {
+		return nil
+	}
+	return &CommandError{Text: q.To + " no longer means the moment that was shown; nothing was changed", Code: CodeRefused, Cause: CauseState}
 }
 
 // RollbackReport is the response to a RollbackRequest.
@@ -287,5 +298,18 @@ type RollbackReport struct {
 // Rollback restores a volume to its content at a snapshot. The master does the work, and resumes it after a
 // crash.
 func (c *Client) Rollback(ctx context.Context, volume string, q RollbackRequest) (RollbackReport, error) {
-	return command[RollbackReport](ctx, c, volume, "rollback", q)
+	r, err := command[RollbackReport](ctx, c, volume, "rollback", q)
+	if e, ok := errors.AsType[*CommandError](err); !ok || !e.lacksField("to_seq") {
+		return r, err
+	}
+	// An older server cannot check the target, so check it here, by a dry run.
+	plain := q
+	plain.ToSeq = 0
+	plain.DryRun = true
+	r, err = command[RollbackReport](ctx, c, volume, "rollback", plain)
+	if err := cmp.Or(err, q.CheckTarget(&r.To)); err != nil || q.DryRun {
+		return r, err
+	}
+	plain.DryRun = false
+	return command[RollbackReport](ctx, c, volume, "rollback", plain)
 }

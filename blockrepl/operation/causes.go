@@ -27,6 +27,8 @@ var causes = []struct {
 	{isType[*directory.NoMajorityError], client.CauseUnavailable},
 	{isType[*relay.UnreachableError], client.CauseUnavailable},
 	{is(lifecycle.ErrUnconfirmed), client.CauseUnavailable},
+	{is(lifecycle.ErrUnreachable), client.CauseUnavailable},
+	{is(lifecycle.ErrStopped), client.CauseUnavailable},
 	{is(volume.ErrStopped), client.CauseUnavailable},
 	{is(replica.ErrFailed), client.CauseUnavailable},
 	{is(pointintime.ErrStale), client.CauseUnavailable},
@@ -37,6 +39,7 @@ var causes = []struct {
 	{is(server.ErrBadRequest), client.CauseInvalid},
 	{is(server.ErrNotFound), client.CauseNotFound},
 	{is(replica.ErrNeedsFlag), client.CauseNeedsOverride},
+	{is(lifecycle.ErrInUse), client.CauseState}, // it marks every refusal of package lifecycle
 	{is(replica.ErrRefused), client.CauseState},
 }
 

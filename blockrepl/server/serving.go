@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -22,7 +24,7 @@ func (s *Server) ServingStatus(ctx context.Context, v *volume.Volume) (replica.S
 	case status.State == health.SplitBrain:
 		_, err = v.Confirm(ctx)
 	case status.State == health.Suspended, status.State == health.FailedHere:
-		err = fmt.Errorf("%w: volume %s accepts no changes now: its state is %s", replica.ErrRefused, v.Name(), status.State)
+		err = fault.Because(client.CauseUnavailable, fmt.Errorf("%w: volume %s accepts no changes now: its state is %s", replica.ErrRefused, v.Name(), status.State))
 	}
 	return status, err
 }

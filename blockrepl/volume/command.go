@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
@@ -87,7 +88,7 @@ func (v *Volume) await(ctx context.Context, id uint64, ev replica.Event, answer 
 	v.in.post(ev)
 	select {
 	case res := <-answer:
-		return res, explain.Speaker{Volume: v.Name()}.Refusal(&res)
+		return res, withCause(explain.Speaker{Volume: v.Name()}.Refusal(&res), res.Why)
 	case <-ctx.Done():
 		v.in.post(replica.Withdraw{ID: id})
 		return replica.Result{}, fmt.Errorf("volume %s: %w: %w", v.Name(), replica.ErrTimeout, ctx.Err())
@@ -181,4 +182,21 @@ func (v *Volume) Resolve(ctx context.Context, q client.ResolveRequest) (replica.
 	return v.Command(ctx, func(id uint64) replica.Event {
 		return replica.Resolve{ID: id, AcceptLoss: q.AcceptLoss, DryRun: q.DryRun, Disconnect: losers}
 	})
+}
+
+// withCause gives the state machine's refusal the cause that its first reason stands for.
+func withCause(err error, why []health.Reason) error {
+	if len(why) == 0 {
+		return err
+	}
+	switch why[0].Why {
+	case health.WhyShrinks:
+		return fault.Because(client.CauseCannotShrink, err)
+	case health.WhyAttachedSince:
+		return fault.Because(client.CauseInUse, err)
+	case health.WhyNotNow, health.WhyUnconfirmed, health.WhyNoMasterAnswers, health.WhyNoLease, health.WhyOtherMaster,
+		health.WhyNoMaster, health.WhyNoMajority, health.WhyCutOff, health.WhyWaitsFor:
+		return fault.Because(client.CauseUnavailable, err)
+	}
+	return err
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -107,7 +108,7 @@ func (v *Volume) CommitUnused(ctx context.Context, b writers.Command, preconditi
 	}
 	u.awaited = slices.DeleteFunc(u.awaited, func(name string) bool { return slices.Contains(seen.gone, name) })
 	if why := u.Refusal(); why != "" {
-		return fmt.Errorf("%w: %s", replica.ErrRefused, why)
+		return fault.Because(client.CauseInUse, fmt.Errorf("%w: %s", replica.ErrRefused, why))
 	}
 	precondition.Unused = true
 	return v.CommitChecked(ctx, b, precondition)

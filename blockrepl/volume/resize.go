@@ -106,7 +106,7 @@ func (v *Volume) askSizeOf(ctx context.Context, status *replica.Status, id recor
 	l := v.host.Links.To(id)
 	switch {
 	case l == nil && status.Role != wire.RoleMaster && !absent:
-		return SizeAnswer{wire.SizeAnswer{Reason: fmt.Sprintf("there is no link to that server from here, ask the master %v", status.Config.Master())}, id, false, false}
+		return SizeAnswer{wire.SizeAnswer{Reason: fmt.Sprintf("there is no link to that server from here, ask the master %v", status.Config.Master())}, id, false, true}
 	case l == nil:
 		return unknown("there is no link to that server, bring it back")
 	}

@@ -129,7 +129,7 @@ type Volume struct {
 	jobs     *jobs.Runner  // has all goroutines but the loop
 	created  chan struct{} // closed by the loop once the volume exists and its size is known
 	loopDone chan struct{}
-	fault    fault
+	fault    faultState
 }
 
 // newVolume opens a volume without starting it. On error it still returns the volume, in a failed state that
@@ -158,7 +158,7 @@ func (v *Volume) openWith(o opener, logs *datadir.FoundLogs) error {
 func bareVolume(h *Host, opt Options) *Volume {
 	v := &Volume{
 		host: h, tag: opt.Tag(), opt: opt, in: newInbox(), began: time.Now(), loopDone: make(chan struct{}), created: make(chan struct{}),
-		fault: fault{happened: make(chan struct{})}, woken: make(chan struct{}, 1),
+		fault: faultState{happened: make(chan struct{})}, woken: make(chan struct{}, 1),
 	}
 	v.times = timing.New()
 	v.throttle = v.newThrottle()
@@ -240,8 +240,8 @@ func (v *Volume) start() {
 // newJobs returns a new job runner for the volume, or for a component of it that stops its jobs separately.
 func (v *Volume) newJobs() *jobs.Runner { return v.host.Jobs.Part(v.Name, v.logr) }
 
-// fault is a volume's failure on this server, which lasts until the volume is reopened.
-type fault struct {
+// faultState is a volume's failure on this server, which lasts until the volume is reopened.
+type faultState struct {
 	journal, image sync.Once
 	reason         atomic.Pointer[string] // of the first failure; nil before
 	inJournal      atomic.Bool
@@ -253,7 +253,7 @@ type fault struct {
 
 // record notes a failure of the image or the journal. It calls the function first only on the first failure of each of
 // the two.
-func (f *fault) record(what string, err error, first func(why string)) {
+func (f *faultState) record(what string, err error, first func(why string)) {
 	once := &f.journal
 	if what == "image" {
 		once = &f.image
@@ -273,13 +273,13 @@ func (f *fault) record(what string, err error, first func(why string)) {
 }
 
 // onlyImage reports whether the image has failed, and the journal has not.
-func (f *fault) onlyImage() bool { return f.reason.Load() != nil && !f.inJournal.Load() }
+func (f *faultState) onlyImage() bool { return f.reason.Load() != nil && !f.inJournal.Load() }
 
 // openFailed notes a failed attempt to open the image.
-func (f *fault) openFailed(e *failure) { f.openErr.Store(new(e.what + ": " + e.err.Error())) }
+func (f *faultState) openFailed(e *failure) { f.openErr.Store(new(e.what + ": " + e.err.Error())) }
 
 // retrying reports whether the image could not be opened, and is being retried.
-func (f *fault) retrying() bool { return f.openErr.Load() != nil }
+func (f *faultState) retrying() bool { return f.openErr.Load() != nil }
 
 // fail reports a journal or image failure to the state machine, once each. It disconnects all clients itself,
 // because the state machine does not track read-only ones.

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -111,7 +113,7 @@ func (l *Volumes) WhyMissing(ctx context.Context, name string, id record.VolumeI
 // the fact in question, for the error's text.
 func (l *Volumes) doubt(ctx context.Context, what string) error {
 	if few := l.Directory.Doubt(ctx); few != nil {
-		return fmt.Errorf("server %s cannot know whether %s: %s; %s", l.ID, what, few.Reason(), few.Next())
+		return fault.Because(client.CauseUnavailable, fmt.Errorf("server %s cannot know whether %s: %s; %s", l.ID, what, few.Reason(), few.Next()))
 	}
 	return nil
 }

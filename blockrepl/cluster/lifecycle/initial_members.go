@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -32,7 +34,7 @@ func (l *Volumes) ChooseInitialMembers(ctx context.Context, e *datadir.Entry) er
 		why = "every server must examine the image " + e.Image + " first"
 	}
 	if why != "" {
-		return fmt.Errorf("no link to server %s, and %s; start %[1]s, or choose other servers", roster.Names(silent), why)
+		return fault.Because(client.CauseUnavailable, fmt.Errorf("no link to server %s, and %s; start %[1]s, or choose other servers", roster.Names(silent), why))
 	}
 	first := roster.Without(e.Servers, silent...)[0]
 	e.Servers = append([]record.ServerID{first}, roster.Without(e.Servers, first)...)

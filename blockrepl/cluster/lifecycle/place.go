@@ -8,7 +8,9 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -60,7 +62,11 @@ func (l *Volumes) place(ctx context.Context, e *datadir.Entry, q placement.Reque
 		case refusal != nil && len(servers) == 1:
 			return refusal
 		default:
-			return fmt.Errorf("volume %s needs %d servers, but %s can have it: %w", e.Name, copies+witnesses, only(running(servers, names)), cmp.Or(refusal, err))
+			err = fmt.Errorf("volume %s needs %d servers, but %s can have it: %w", e.Name, copies+witnesses, only(running(servers, names)), cmp.Or(refusal, err))
+			if refusal == nil && slices.ContainsFunc(servers, func(s placement.Server) bool { return s.Away }) {
+				return fault.Because(client.CauseUnavailable, err)
+			}
+			return err
 		}
 		for i, err := range errs {
 			if s := placement.Find(servers, names[i]); err != nil && ids[i] != l.ID && !l.answers(ids[i]) {

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -352,7 +354,7 @@ func (l *Volumes) mayRemove(ctx context.Context, id record.VolumeID, d *director
 		return l.errNoLonger(id)
 	}
 	if l.HasShare != nil && l.HasShare(id) {
-		return fmt.Errorf("%w: volume %s has a share; first type: blockrepl share remove %[2]s", ErrInUse, d.Name)
+		return fault.Because(client.CauseInUse, fmt.Errorf("%w: volume %s has a share; first type: blockrepl share remove %[2]s", ErrInUse, d.Name))
 	}
 	master := at.Master
 	members := at.Members
@@ -375,14 +377,14 @@ func (l *Volumes) mayRemove(ctx context.Context, id record.VolumeID, d *director
 func (l *Volumes) checkAnswering(d *directory.Volume, at *Location, master record.ServerID, members []record.ServerID) error {
 	const next = "or, if it is gone for good, add --no-majority"
 	if _, here := l.own(d.ID); at.rank() < fromMember && !(here && d.Has(l.ID)) {
-		return fmt.Errorf("%w: none of the servers of volume %s serves it (%s); start one of them; %s", ErrInUse, d.Name, roster.Listed(members), next)
+		return fault.Because(client.CauseUnavailable, fmt.Errorf("%w: none of the servers of volume %s serves it (%s); start one of them; %s", ErrInUse, d.Name, roster.Listed(members), next))
 	}
 	if !master.IsZero() && !l.answers(master) {
-		return fmt.Errorf("%w: the master %s of volume %s does not answer, and may have clients; start that server; %s", ErrInUse, master, d.Name, next)
+		return fault.Because(client.CauseUnavailable, fmt.Errorf("%w: the master %s of volume %s does not answer, and may have clients; start that server; %s", ErrInUse, master, d.Name, next))
 	}
 	if !at.Leased && !d.Blocks(l.answers) {
-		return fmt.Errorf("%w: most servers of volume %s do not answer (%s), and may have clients; start them; or, if they are gone for good, add --no-majority",
-			ErrInUse, d.Name, roster.Listed(slices.DeleteFunc(slices.Clone(members), l.answers)))
+		return fault.Because(client.CauseUnavailable, fmt.Errorf("%w: most servers of volume %s do not answer (%s), and may have clients; start them; or, if they are gone for good, add --no-majority",
+			ErrInUse, d.Name, roster.Listed(slices.DeleteFunc(slices.Clone(members), l.answers))))
 	}
 	return nil
 }
@@ -399,7 +401,7 @@ func inUse(volume string, clients []string) error {
 		return nil
 	}
 	slices.Sort(clients)
-	return fmt.Errorf("%w: clients are attached to volume %s: %v; unmount and detach there; or, if these clients are gone for good, add --disconnect", ErrInUse, volume, slices.Compact(clients))
+	return fault.Because(client.CauseInUse, fmt.Errorf("%w: clients are attached to volume %s: %v; unmount and detach there; or, if these clients are gone for good, add --disconnect", ErrInUse, volume, slices.Compact(clients)))
 }
 
 // Expire deducts passed from the retention of each removed volume, and deletes those that have expired. It spares

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -138,11 +139,11 @@ func (l *Volumes) mayRename(ctx context.Context, d *directory.Volume, at *Locati
 	case d.Name == q.To:
 		return fmt.Errorf("%w: %s has that name already", ErrBadRequest, q.To)
 	case len(d.Also) >= alsoMax && !slices.Contains(d.Also, q.To):
-		return fmt.Errorf("%w: clients are still attached to volume %s by %d old names; detach some", ErrInUse, d.Name, alsoMax)
+		return fault.Because(client.CauseInUse, fmt.Errorf("%w: clients are still attached to volume %s by %d old names; detach some", ErrInUse, d.Name, alsoMax))
 	}
 	away := slices.DeleteFunc(slices.Clone(at.Members), l.answers)
 	if !q.Force && !at.Leased && !d.Blocks(l.answers) {
-		return fmt.Errorf("%w: most servers of volume %s do not answer (%s): start them; if they are gone for good, add --no-majority", ErrInUse, d.Name, roster.Listed(away))
+		return fault.Because(client.CauseUnavailable, fmt.Errorf("%w: most servers of volume %s do not answer (%s): start them; if they are gone for good, add --no-majority", ErrInUse, d.Name, roster.Listed(away)))
 	}
 	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
 	defer cancel()

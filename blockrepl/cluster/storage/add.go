@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -196,7 +198,7 @@ func (s *Storage) checkFits(e *datadir.Entry, place string, need, free int64) er
 	if e.Template.Settings.Get(roster.KeyStandby) != "" { // a standby is not created by a command, so there is no flag to add
 		advice = "see what takes the space: blockrepl disk list"
 	}
-	return lifecycle.Errorf("server %s: %s lacks %d MiB %s; %s", s.host.ID, place, missing>>20+1, what, advice)
+	return fault.Because(client.CauseNoSpace, lifecycle.Errorf("server %s: %s lacks %d MiB %s; %s", s.host.ID, place, missing>>20+1, what, advice))
 }
 
 // isBlankFile reports whether a file has a size but no data. A [[volume]] section that is deleted before its volume is

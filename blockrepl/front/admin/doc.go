@@ -16,7 +16,6 @@
 //	openapi.go          describes the table of routes in OpenAPI
 //	handlers.go         runs a request's operation, and answers
 //	commands.go         one function for each command
-//	volume_commands.go  commands that concern several servers, or a volume that is not there yet
 //	forward.go          passes a request on to the server that must answer it
 //	report.go           the status of a volume, and the report of a promotion
 //	poll.go             the status of the whole cluster

@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -159,10 +160,15 @@ func (s *Service) Remove(ctx context.Context, q *client.GroupBookmarkRequest) (c
 		}
 		masters[name] = master
 	}
+	if q.UnlessHeld {
+		if err := s.checkNoneHeld(ctx, q, ids, masters); err != nil {
+			return report, err
+		}
+	}
 	var failures []string
 	outcome := replica.ErrRefused
 	for _, name := range q.Volumes {
-		one, err := server.SnapshotRoute.On(name, ids[name]).Command(ctx, s.server.Relay, masters[name], client.BookmarkRequest{Name: q.Name, Remove: true, DryRun: q.DryRun})
+		one, err := server.SnapshotRoute.On(name, ids[name]).Command(ctx, s.server.Relay, masters[name], client.BookmarkRequest{Name: q.Name, Remove: true, UnlessHeld: q.UnlessHeld, DryRun: q.DryRun})
 		if e, ok := errors.AsType[*client.CommandError](err); err == nil {
 			report.Bookmarks = append(report.Bookmarks, one)
 		} else if !ok || e.Code != client.CodeNotFound {
@@ -182,4 +188,24 @@ func (s *Service) Remove(ctx context.Context, q *client.GroupBookmarkRequest) (c
 		return report, fmt.Errorf("%w: none of the volumes has a snapshot %q", server.ErrNotFound, q.Name)
 	}
 	return report, nil
+}
+
+// checkNoneHeld refuses to remove a group of which any snapshot is held, so that the group stays whole.
+func (s *Service) checkNoneHeld(ctx context.Context, q *client.GroupBookmarkRequest, ids map[string]record.VolumeID, masters map[string]record.ServerID) error {
+	var held, steps []string
+	for _, name := range q.Volumes {
+		plan, err := server.SnapshotRoute.On(name, ids[name]).Command(ctx, s.server.Relay, masters[name], client.BookmarkRequest{Name: q.Name, Remove: true, DryRun: true})
+		if e, ok := errors.AsType[*client.CommandError](err); err != nil && (!ok || e.Code != client.CodeNotFound) {
+			return fmt.Errorf("volume %s: %w", name, err)
+		}
+		if plan.Bookmark.Held {
+			held = append(held, name)
+			steps = append(steps, "blockrepl snapshot release "+name+"@"+q.Name)
+		}
+	}
+	if len(held) == 0 {
+		return nil
+	}
+	kind := fault.Kind{Cause: client.CauseHeld, Next: "if nobody needs it, release it first: " + strings.Join(steps, "; ")}
+	return kind.New(fmt.Sprintf("snapshot %s of %s is held", q.Name, strings.Join(held, " ")))
 }

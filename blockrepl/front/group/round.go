@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -22,17 +23,28 @@ import (
 
 // failure explains why a step failed for a volume.
 type failure struct {
-	Text      string `json:"text"`
-	Next      string `json:"next,omitempty"`
-	Code      string `json:"code,omitempty"` // a client.CommandError.Code; "" means client.CodeRefused
-	Transient bool   `json:"transient,omitempty"`
-	OverQuota bool   `json:"over_quota,omitempty"`
+	Text      string       `json:"text"`
+	Next      string       `json:"next,omitempty"`
+	Code      string       `json:"code,omitempty"` // a client.CommandError.Code; "" means client.CodeRefused
+	Transient bool         `json:"transient,omitempty"`
+	OverQuota bool         `json:"over_quota,omitempty"`
+	Cause     client.Cause `json:"cause,omitempty"` // "" if the other fields tell it, or if the server runs release 0.5.0
 }
 
 func (f *failure) Error() string { return f.Text }
 
 func (f *failure) refusal() *client.CommandError {
-	return &client.CommandError{Text: "no snapshot was taken: " + f.Text, Next: f.Next, Code: cmp.Or(f.Code, client.CodeRefused), OverQuota: f.OverQuota}
+	return &client.CommandError{Text: "no snapshot was taken: " + f.Text, Next: f.Next, Code: cmp.Or(f.Code, client.CodeRefused), OverQuota: f.OverQuota, Cause: f.cause()}
+}
+
+func (f *failure) cause() client.Cause {
+	switch {
+	case f.OverQuota:
+		return client.CauseOverQuota
+	case f.Transient:
+		return client.CauseUnavailable
+	}
+	return cmp.Or(f.Cause, client.CauseState)
 }
 
 // transient returns a failure that may be over at the next attempt.
@@ -105,7 +117,10 @@ func (r *round) findMasters(ctx context.Context, volumes []string, outcomes []Ou
 		master, err := r.s.locate(ctx, name, r.IDs)
 		switch {
 		case errors.Is(err, server.ErrNotFound):
-			outcomes[i].Failure = &failure{Text: fmt.Sprintf("no server that answers has a volume %q", name), Next: "see `blockrepl volume list`", Code: client.CodeNotFound}
+			outcomes[i].Failure = &failure{Text: fmt.Sprintf("no server that answers has a volume %q", name), Next: "see `blockrepl volume list`", Code: client.CodeNotFound, Cause: client.CauseNotFound}
+			if errors.Is(err, lifecycle.ErrUnreachable) {
+				outcomes[i].Failure.Cause = client.CauseUnavailable
+			}
 		case err != nil:
 			outcomes[i].Failure = transient(name, err)
 		}

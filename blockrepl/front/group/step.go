@@ -264,6 +264,6 @@ func checkConsistent(v *volume.Volume) error {
 }
 
 func exists(volume string, b *client.Bookmark) *failure {
-	return &failure{Text: fmt.Sprintf("volume %s has a snapshot %q of %s", volume, b.Name, client.FormatTime(b.Time)),
+	return &failure{Cause: client.CauseExists, Text: fmt.Sprintf("volume %s has a snapshot %q of %s", volume, b.Name, client.FormatTime(b.Time)),
 		Next: fmt.Sprintf("choose another name, or if you no longer need that snapshot: blockrepl snapshot remove %s@%s", volume, b.Name)}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -46,7 +47,7 @@ func (s *Service) planResize(ctx context.Context, v *volume.Volume, q client.Res
 		return out, err
 	}
 	if q.SizeBytes < status.Size {
-		return out, fmt.Errorf("%w: the volume has %d bytes; shrinking would cut off data", replica.ErrRefused, status.Size)
+		return out, fault.Because(client.CauseCannotShrink, fmt.Errorf("%w: the volume has %d bytes; shrinking would cut off data", replica.ErrRefused, status.Size))
 	}
 	out, _, err = s.mayResize(ctx, v, q) // a dry run reserves no space, so there is no reservation to end
 	return out, err
@@ -90,10 +91,18 @@ func (s *Service) mayResize(ctx context.Context, v *volume.Volume, q client.Resi
 	doubts := strings.Join(perhaps, "; ")
 	switch {
 	case len(never) > 0:
-		return out, reservation, fmt.Errorf("%w: not every server can have %d bytes, or be asked whether it can: %s", replica.ErrRefused, size, strings.Join(append(never, perhaps...), "; "))
+		cause := client.CauseUnavailable
+		if slices.ContainsFunc(answers, func(a volume.SizeAnswer) bool { return !a.OK && !a.Force && !a.Silent }) {
+			cause = client.CauseNoSpace
+		}
+		return out, reservation, fault.Because(cause, fmt.Errorf("%w: not every server can have %d bytes, or be asked whether it can: %s", replica.ErrRefused, size, strings.Join(append(never, perhaps...), "; ")))
 	case len(flags) > 0 && !q.Force:
-		return out, reservation, fmt.Errorf("%w: %s; a copy that cannot grow fails, and a volume can never shrink again; add %s if all of them will have space for %d bytes",
-			replica.ErrRefused, doubts, strings.Join(slices.Compact(slices.Sorted(slices.Values(flags))), " "), size)
+		cause := client.CauseNoSpace
+		if slices.Contains(flags, "--no-majority") {
+			cause = client.CauseUnavailable
+		}
+		return out, reservation, fault.Because(cause, fmt.Errorf("%w: %s; a copy that cannot grow fails, and a volume can never shrink again; add %s if all of them will have space for %d bytes",
+			replica.ErrRefused, doubts, strings.Join(slices.Compact(slices.Sorted(slices.Values(flags))), " "), size))
 	}
 	out.Warning = strings.Join(append(perhaps, absent...), "; ")
 	reservation, err = s.server.Storage().ReserveForSize(ctx, v, size, present, q.DryRun)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -35,14 +36,14 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 	if err != nil {
 		return r, err
 	}
-	refuse := func(text string, args ...any) (client.RollbackReport, error) {
-		return r, fmt.Errorf("%w: "+text, append([]any{replica.ErrRefused}, args...)...)
+	refuse := func(cause client.Cause, text string, args ...any) (client.RollbackReport, error) {
+		return r, fault.Because(cause, fmt.Errorf("%w: "+text, append([]any{replica.ErrRefused}, args...)...))
 	}
 	if m := status.Config.Master(); m != s.server.ID() && !m.IsZero() {
 		return r, &replica.ElsewhereError{Server: m}
 	}
 	if _, err := v.ImageSize(); err != nil || !status.Serving {
-		return refuse("volume %s has no master that serves it", v.Name())
+		return refuse(client.CauseUnavailable, "volume %s has no master that serves it", v.Name())
 	}
 	precondition, err := v.Confirm(ctx)
 	if err != nil {
@@ -71,6 +72,9 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 	}
 	defer back.Close()
 	r.To, r.Records = back.Bookmark, uint64(v.State().Committed)-back.Seq
+	if err := q.CheckTarget(&r.To); err != nil {
+		return r, err
+	}
 	// The same rollback is already pending: a retry, perhaps after a lost reply.
 	if earlier != nil && uint64(earlier.To) == r.To.Seq && (earlier.AcceptLoss || !q.AcceptLoss) {
 		r.Undo = earlier.Undo()
@@ -91,13 +95,13 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 		return r, err
 	}
 	if err := pointintime.CheckRoom(all); err != nil && earlier == nil { // not while a rollback runs, because no snapshot can be removed then
-		return refuse("the rollback needs a snapshot to undo it, but %w", err)
+		return r, fmt.Errorf("%w: the rollback needs a snapshot to undo it, but %w", replica.ErrRefused, err)
 	}
 	undo := undoName(s.server.Wall(), &all)
 	if earlier == nil {
 		grant, err := s.server.Host().Quotas.Grant(ctx, v, volume.QuotaChange{Snapshot: undo, DryRun: q.DryRun})
 		if err != nil {
-			return refuse("the rollback needs a snapshot to undo it, but %w", err)
+			return r, fmt.Errorf("%w: the rollback needs a snapshot to undo it, but %w", replica.ErrRefused, err)
 		}
 		defer grant.End(ctx)
 	}
@@ -112,10 +116,10 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 		return r, nil
 	}
 	if why := users.Refusal(); why != "" && !disconnect {
-		return refuse("%s", why)
+		return refuse(client.CauseInUse, "%s", why)
 	}
 	if id, n := least(r.Short); id != "" && !q.Force && !q.IgnoreSpace {
-		return refuse("server %s has space for %d MiB of what %s holds now, and up to %d MiB would be kept, to undo the rollback; free some space on the disk of its journal; or, if clients may have to wait until there is space, add --ignore-space",
+		return refuse(client.CauseNoSpace, "server %s has space for %d MiB of what %s holds now, and up to %d MiB would be kept, to undo the rollback; free some space on the disk of its journal; or, if clients may have to wait until there is space, add --ignore-space",
 			id, n>>20, v.Name(), r.Bytes>>20)
 	}
 	order := writers.Rollback{Name: undo, To: record.Seq(r.To.Seq), AcceptLoss: q.AcceptLoss}.Begin()

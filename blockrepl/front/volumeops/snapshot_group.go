@@ -21,7 +21,7 @@ func (s *service) snapshotGroup(ctx context.Context, q client.GroupBookmarkReque
 }
 
 func groupSnapshot(ctx context.Context, groups *group.Service, q *client.GroupBookmarkRequest) (none client.GroupBookmarkReport, err error) {
-	if err := checkSnapshot(client.BookmarkRequest{Name: q.Name, KeepSeconds: q.KeepSeconds, Remove: q.Remove, Hold: q.Hold}); err != nil {
+	if err := checkSnapshot(client.BookmarkRequest{Name: q.Name, KeepSeconds: q.KeepSeconds, Remove: q.Remove, UnlessHeld: q.UnlessHeld, Hold: q.Hold}); err != nil {
 		return none, err
 	}
 	if err := group.CheckVolumes(q.Volumes); err != nil {

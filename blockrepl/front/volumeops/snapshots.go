@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -67,10 +68,10 @@ func (s *service) snapshotOn(ctx context.Context, v *volume.Volume, q client.Boo
 		return out, heldError(v, q.Name)
 	// Do not advise removing the existing snapshot, because its removal would be refused.
 	case !q.Remove && there >= 0 && (mirrored || list.Bookmarks[there].Held):
-		return out, fmt.Errorf("%w: there is a snapshot %q of %s; take another name", replica.ErrRefused, q.Name, client.FormatTime(list.Bookmarks[there].Time))
+		return out, fault.Because(client.CauseExists, fmt.Errorf("%w: there is a snapshot %q of %s; take another name", replica.ErrRefused, q.Name, client.FormatTime(list.Bookmarks[there].Time)))
 	case !q.Remove && there >= 0:
-		return out, fmt.Errorf("%w: there is a snapshot %q of %s; take another name; or, if nobody needs that snapshot, remove it first: blockrepl snapshot remove %s@%s",
-			replica.ErrRefused, q.Name, client.FormatTime(list.Bookmarks[there].Time), v.Name(), q.Name)
+		return out, fault.Because(client.CauseExists, fmt.Errorf("%w: there is a snapshot %q of %s; take another name; or, if nobody needs that snapshot, remove it first: blockrepl snapshot remove %s@%s",
+			replica.ErrRefused, q.Name, client.FormatTime(list.Bookmarks[there].Time), v.Name(), q.Name))
 	}
 	if err := pointintime.CheckRoom(list); err != nil && !q.Remove {
 		return out, fmt.Errorf("%w: %w", replica.ErrRefused, err)
@@ -129,9 +130,9 @@ func isHeld(ctx context.Context, v *volume.Volume, b client.Bookmark) bool {
 
 func heldError(v *volume.Volume, name string) error {
 	if snapshot.AlwaysHeld(name) {
-		return fmt.Errorf("%w: snapshot %s belongs to Kubernetes or Proxmox, and is always held; delete it there", replica.ErrRefused, name)
+		return fault.Because(client.CauseHeld, fmt.Errorf("%w: snapshot %s belongs to Kubernetes or Proxmox, and is always held; delete it there", replica.ErrRefused, name))
 	}
-	return fmt.Errorf("%w: snapshot %s of %s is held; if nobody needs it, release it first: blockrepl snapshot release %[3]s@%[2]s", replica.ErrRefused, name, v.Name())
+	return fault.Because(client.CauseHeld, fmt.Errorf("%w: snapshot %s of %s is held; if nobody needs it, release it first: blockrepl snapshot release %[3]s@%[2]s", replica.ErrRefused, name, v.Name()))
 }
 
 // changeHold puts a hold on the snapshot b if q.Hold is set, and releases the hold otherwise.

@@ -170,15 +170,7 @@ func changeSnapshot(c *cli.Context, a *client.Client, volumes []string, q client
 		return changeGroup(c, a, volumes, q)
 	}
 	ask := func(ctx context.Context, volume string, q client.BookmarkRequest) (client.BookmarkReport, error) {
-		r, err := a.Bookmark(ctx, volume, q)
-		if e, ok := errors.AsType[*client.CommandError](err); !ok || e.Code != client.CodeBadRequest || !q.UnlessHeld {
-			return r, err
-		}
-		if err := refuseHeld(ctx, a, volumes, q.Name); err != nil { // a server of 0.3.0 rejects UnlessHeld, so check for a hold here
-			return r, err
-		}
-		q.UnlessHeld = false
-		return a.Bookmark(ctx, volume, q)
+		return sparingHeld(ctx, a, volumes, &q, func() (client.BookmarkReport, error) { return a.Bookmark(ctx, volume, q) })
 	}
 	var r client.BookmarkReport
 	return command(c, ask, volumes[0], q, &r, func(w io.Writer) { printChange(c, w, volumes[0], &q, &r) })
@@ -206,12 +198,9 @@ func printChange(c *cli.Context, w io.Writer, volume string, q *client.BookmarkR
 
 func changeGroup(c *cli.Context, a *client.Client, volumes []string, q client.BookmarkRequest) error {
 	ask := func(ctx context.Context, q client.BookmarkRequest) (client.GroupBookmarkReport, error) {
-		if q.UnlessHeld {
-			if err := refuseHeld(ctx, a, volumes, q.Name); err != nil {
-				return client.GroupBookmarkReport{}, err
-			}
-		}
-		return a.GroupBookmark(ctx, client.GroupBookmarkRequest{Volumes: volumes, Name: q.Name, KeepSeconds: q.KeepSeconds, Remove: q.Remove, Hold: q.Hold, DryRun: q.DryRun})
+		return sparingHeld(ctx, a, volumes, &q, func() (client.GroupBookmarkReport, error) {
+			return a.GroupBookmark(ctx, client.GroupBookmarkRequest{Volumes: volumes, Name: q.Name, KeepSeconds: q.KeepSeconds, Remove: q.Remove, UnlessHeld: q.UnlessHeld, Hold: q.Hold, DryRun: q.DryRun})
+		})
 	}
 	var r client.GroupBookmarkReport
 	return clusterCommand(c, ask, q, &r, func(w io.Writer) {
@@ -225,6 +214,20 @@ func changeGroup(c *cli.Context, a *client.Client, volumes []string, q client.Bo
 		}
 		fmt.Fprintf(w, "%s %s of %s %s\n", snapshotWord(c), q.Name, strings.Join(changed, " "), outcome)
 	})
+}
+
+// sparingHeld calls send, which sends *q. If an older server rejects UnlessHeld, it checks the holds itself, and sends the
+// request again without that field.
+func sparingHeld[Report any](ctx context.Context, a *client.Client, volumes []string, q *client.BookmarkRequest, send func() (Report, error)) (Report, error) {
+	r, err := send()
+	if e, ok := errors.AsType[*client.CommandError](err); !ok || e.Code != client.CodeBadRequest || !strings.Contains(e.Text, "unknown field") || !q.UnlessHeld {
+		return r, err
+	}
+	if err := refuseHeld(ctx, a, volumes, q.Name); err != nil {
+		return r, err
+	}
+	q.UnlessHeld = false
+	return send()
 }
 
 // heldOf returns the volumes whose snapshot of that name is held.

@@ -113,11 +113,8 @@ func confirmRollback(ctx context.Context, a *client.Client, volume string, q *cl
 		return nil // this rollback only abandons a stalled one, and reads no old content
 	}
 	q.To = shown.To.Name
-	now, err := a.Rollback(ctx, volume, *q)
-	if err == nil && now.To.Seq != shown.To.Seq {
-		err = &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("snapshot rollback: %s no longer means the moment that was shown; nothing was changed", q.To), Next: "type the command again"}
-	}
-	return err
+	q.ToSeq = shown.To.Seq
+	return nil
 }
 
 func wouldChange(r *client.RollbackReport) string {

@@ -7,25 +7,38 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
+// The server is of release 0.5.0, which cannot check the moment itself.
 func TestConfirmedRollbackGoesToTheMomentThatWasShown(t *testing.T) {
 	for _, retaken := range []bool{false, true} {
-		to, asked := client.Bookmark{Name: "monday", Seq: 5, Servers: []string{"a"}}, ""
+		to, asked, rolledBack := client.Bookmark{Name: "monday", Seq: 5, Servers: []string{"a"}}, "", false
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			var q client.RollbackRequest
+			if err := json.NewDecoder(r.Body).Decode(&q); err != nil || q.ToSeq != 0 {
+				operation.AnswerError(w, http.StatusBadRequest, client.CommandError{Code: client.CodeBadRequest, Text: `json: unknown field "to_seq"`})
+				return
+			}
 			asked = r.URL.Query().Get(client.UUIDParameter)
-			_ = json.NewEncoder(w).Encode(client.RollbackReport{UUID: "u", To: to}) // the client reports a failure
+			rolledBack = rolledBack || !q.DryRun
+			operation.Answer(w, client.RollbackReport{UUID: "u", To: to})
 		}))
+		a := client.New(client.Addr(server.Listener.Addr().String()))
 		q := client.RollbackRequest{To: "-15m", DryRun: true}
-		err := confirmRollback(t.Context(), client.New(client.Addr(server.Listener.Addr().String())), "vol0", &q, func(*client.RollbackReport) error {
+		err := confirmRollback(t.Context(), a, "vol0", &q, func(*client.RollbackReport) error {
 			if retaken {
 				to.Seq++
 			}
 			return nil
 		})
+		if err == nil {
+			q.DryRun = false
+			_, err = a.Rollback(t.Context(), "vol0", q)
+		}
 		server.Close()
-		if (err != nil) != retaken || q.To != "monday" || asked != "u" {
-			t.Errorf("snapshot taken again %v: to %q, uuid %q, %v", retaken, q.To, asked, err)
+		if (err != nil) != retaken || rolledBack == retaken || q.To != "monday" || asked != "u" {
+			t.Errorf("snapshot taken again %v: rolled back %v, to %q, uuid %q, %v", retaken, rolledBack, q.To, asked, err)
 		}
 	}
 }

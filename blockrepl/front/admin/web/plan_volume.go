@@ -120,7 +120,8 @@ func planRollback(ctx context.Context, in *input, p *plan) error {
 	q := client.RollbackRequest{To: in.moment()}
 	q.Disconnect, q.IgnoreSpace, q.Force = in.overrides(disconnect, ignoreSpace)
 	r, err := dryRun(ctx, in, p, in.byUUID().Rollback, in.Volume.Name, &q, &q.DryRun)
-	q.To = r.To.Name                                                     // roll back to the previewed state, however late the operator confirms
+	q.To = r.To.Name // roll back to the previewed state, however late the operator confirms
+	q.ToSeq = r.To.Seq
 	p.Command = in.command("snapshot rollback", in.Volume.Name+"@"+q.To) // without --yes, so that the command also asks for the volume's name
 	p.Danger = "This discards everything written since then. The current state is kept as a snapshot while the disks have space."
 	if len(r.Attached) > 0 && !q.Disconnect && !q.Force {

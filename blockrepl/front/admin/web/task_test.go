@@ -127,7 +127,7 @@ func TestRollbackNeedsTheNameAndKeepsThePreviewedMoment(t *testing.T) {
 		wantPage(t, o.send("POST", task, "confirm=other"), 422, "blockrepl snapshot rollback fine@41 --disconnect --admin &#39;unix:/run/a b.sock&#39;")
 		o.wantRan()
 		o.send("POST", task, "confirm=fine")
-		o.wantRan(`{"to":"41","dry_run":false,"force":false,"disconnect":true}`)
+		o.wantRan(`{"to":"41","dry_run":false,"force":false,"disconnect":true,"to_seq":41}`)
 	})
 }
 
