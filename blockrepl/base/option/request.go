@@ -15,7 +15,7 @@ import (
 
 // Request is any request of the admin API that carries volume options. An option has the same JSON name in all of them.
 type Request interface {
-	client.CreateRequest | client.SetRequest | client.CloneRequest
+	client.CreateRequest | client.SetRequest | client.CloneRequest | client.VolumeResource
 }
 
 // fields returns the fields of *q that carry an option.

@@ -11,6 +11,7 @@
 package option
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -174,6 +175,17 @@ func Any(*Option) bool { return true }
 
 // Settable selects the options that `volume set` changes.
 func Settable(o *Option) bool { return o.Change == BySet }
+
+// CheckSettable returns an error that says how the option changes, unless `volume set` changes it.
+func (o *Option) CheckSettable() error {
+	switch o.Change {
+	case BySet:
+		return nil
+	case Never:
+		return fmt.Errorf("%s is fixed when a volume is created", o.Name)
+	}
+	return fmt.Errorf(`%s is changed by "blockrepl %s"`, o.Name, o.Change)
+}
 
 // IsLate selects the options that a clone, import or restore sets only after it has written the volume's content.
 func IsLate(o *Option) bool { return o.Late }

@@ -55,6 +55,9 @@ func (s subject) twin() subject {
 	return twin
 }
 
+// needsDryRun reports whether project shop may rightly change something under the name of s.
+func (s subject) needsDryRun() bool { return s.absent == "" || !strings.HasPrefix(s.name, "blog-") }
+
 // disguise replaces the subject's own words in an answer, which may repeat them.
 func (s subject) disguise(answer string) string {
 	for _, word := range []string{s.uuid, s.name, s.project, s.job} {
@@ -185,11 +188,13 @@ func bodyFor(rt *operation.Route, s subject) string {
 	}
 	key := cmp.Or(s.uuid, s.name)
 	values := map[string]any{"Volume": key, "Volumes": []string{s.name}, "Source": s.name, "Name": "other", "IDs": []string{s.job},
-		"SizeBytes": int64(2 << 20), "Client": "client", "Content": client.InitZero, "DryRun": s.absent == "" || !strings.HasPrefix(s.name, "blog-")}
+		"SizeBytes": int64(2 << 20), "Client": "client", "Content": client.InitZero, "DryRun": s.needsDryRun()}
 	switch reflect.Zero(rt.Request).Interface().(type) {
 	case client.CloneRequest, client.RenameRequest:
 		values["At"] = "snap"
 		values["To"] = "shop-new"
+	case client.VolumeResource, client.SnapshotResource:
+		values = map[string]any{"SizeBytes": new(int64(2 << 20)), "Held": new(true)}
 	case client.RollbackRequest:
 		values["To"] = "snap"
 	case client.ResolveBackupRequest:
@@ -221,7 +226,7 @@ type call struct{ method, path, body string }
 
 // callsOf returns requests to a route about s: one without parameters, and one for each parameter that selects volumes.
 func callsOf(rt *operation.Route, s subject) (calls []call) {
-	path := strings.NewReplacer("{name}", url.PathEscape(s.name), "{id}", s.job, "{server}", "a", "{path...}", "status", "{$}", "",
+	path := strings.NewReplacer("{name}", url.PathEscape(s.name), "{id}", s.job, "{server}", "a", "{snapshot}", "snap", "{path...}", "status", "{$}", "",
 		"{project}", cmp.Or(s.project, "shop")).Replace(rt.Path())
 	key := url.QueryEscape(cmp.Or(s.uuid, s.name))
 	queries := []string{""}
@@ -250,6 +255,9 @@ func callsOf(rt *operation.Route, s subject) (calls []call) {
 	for _, query := range queries {
 		if s.uuid != "" && slices.ContainsFunc(rt.Parameters(), func(p operation.Parameter) bool { return p.Name == client.UUIDParameter }) {
 			query += "&uuid=" + s.uuid
+		}
+		if s.needsDryRun() && slices.Contains(rt.Query, operation.DryRun) {
+			query += "&dry_run"
 		}
 		calls = append(calls, call{cmp.Or(rt.Method(), http.MethodGet), path + "?" + query, bodyFor(rt, s)})
 	}

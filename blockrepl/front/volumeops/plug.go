@@ -19,7 +19,7 @@ type service struct {
 // Plug is the package's operation.Feature.
 func Plug(h *operation.Host) operation.Plug {
 	s := &service{host: h}
-	return operation.Plug{Start: s.start, Routes: s.routes}
+	return operation.Plug{Start: s.start, Routes: func() []operation.Route { return append(s.routes(), s.resources()...) }}
 }
 
 // start makes the services, and serves the commands that peers send on their own initiative.

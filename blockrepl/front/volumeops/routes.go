@@ -6,6 +6,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
+const bookmarksPattern = "GET /v1/volumes/{name}/bookmarks"
+
 // cloneAtPattern is the route of a clone whose first step runs on a named server.
 const cloneAtPattern = "POST /v1/servers/{server}/volumes/{name}/clone"
 
@@ -23,7 +25,7 @@ func (s *service) routes() []operation.Route {
 	return []operation.Route{{
 		Name: "volume create", Events: []client.EventKind{client.EventCreated},
 		Pattern: "POST /v1/volumes/{name}/create", Action: access.Create, Changes: true, PathNames: operation.NewName, Lookup: operation.NoLookup,
-		Summary: "Create a volume.",
+		Summary: "Create a volume.", ReplacedBy: "PUT " + volumePath,
 		Handler: operation.AboutVolume(s.create, nil),
 		Needs: operation.InBody(func(q *client.CreateRequest, n *operation.Needs) {
 			n.UUID(operation.Living, q.CloneOf)
@@ -34,7 +36,7 @@ func (s *service) routes() []operation.Route {
 	}, {
 		Name: "volume remove", Events: []client.EventKind{client.EventRemoved},
 		Pattern: "POST /v1/volumes/{name}/remove", Action: access.Remove, Changes: true, PathNames: operation.LivingOrRemoved, Lookup: operation.NoLookup,
-		Summary: "Remove a volume.",
+		Summary: "Remove a volume.", ReplacedBy: "DELETE " + volumePath,
 		Handler: operation.AboutVolume(s.remove, s.removesHere),
 		Needs: operation.InBody(func(q *client.RemoveRequest, n *operation.Needs) {
 			n.Right(access.ManageCopies, q.Copy)
@@ -49,7 +51,7 @@ func (s *service) routes() []operation.Route {
 	}, {
 		Name: "volume rename", Events: []client.EventKind{client.EventRenamed},
 		Pattern: "POST /v1/volumes/{name}/rename", Action: access.Rename, Changes: true, Lookup: operation.ConfirmedLookup,
-		Summary: "Rename a volume.",
+		Summary: "Rename a volume.", ReplacedBy: "PATCH " + volumePath,
 		Handler: operation.AboutVolume(s.renameForOperator, s.host.IsLocal),
 		Needs: operation.InBody(func(q *client.RenameRequest, n *operation.Needs) {
 			n.Volume(operation.NewName, q.To)
@@ -58,7 +60,7 @@ func (s *service) routes() []operation.Route {
 	}, {
 		Name: "volume resize", Events: []client.EventKind{client.EventResized},
 		Pattern: "POST /v1/volumes/{name}/resize", Action: access.Resize, Changes: true, Forwardable: true, Repeatable: true,
-		Summary: "Enlarge a volume.",
+		Summary: "Enlarge a volume.", ReplacedBy: "PATCH " + volumePath,
 		Handler: operation.OnVolume(operation.UnlessStandby(s.populate.Resize)),
 		Needs: operation.InBody(func(q *client.ResizeRequest, n *operation.Needs) {
 			n.Right(access.Override, q.Force, q.IgnoreSpace, q.NoMajority)
@@ -66,7 +68,7 @@ func (s *service) routes() []operation.Route {
 	}, {
 		Name: "volume set", Events: []client.EventKind{client.EventOptions, client.EventSettings, client.EventPlacement},
 		Pattern: "POST /v1/volumes/{name}/set", Action: access.Set, Changes: true, Forwardable: true, Repeatable: true,
-		Summary: "Change a volume's options.",
+		Summary: "Change a volume's options.", ReplacedBy: "PATCH " + volumePath,
 		Handler: operation.OnVolume(s.set),
 	}, {
 		Name:    "volume init",
@@ -85,7 +87,7 @@ func (s *service) routes() []operation.Route {
 	}, {
 		Name:    "snapshot create",
 		Pattern: "POST /v1/volumes/{name}/bookmark", Action: access.Snapshot, Changes: true, Forwardable: true, Repeatable: true,
-		Summary: "Take, hold, release or remove a snapshot.",
+		Summary: "Take, hold, release or remove a snapshot.", ReplacedBy: "PUT " + snapshotPath,
 		Cases: []operation.Case{
 			operation.When(func(q *client.BookmarkRequest) bool { return q.Remove }, "snapshot remove", client.EventBookmarkRemoved),
 			operation.When(func(q *client.BookmarkRequest) bool { return q.Existing && q.Hold }, "snapshot hold"),
@@ -106,7 +108,7 @@ func (s *service) routes() []operation.Route {
 			}
 		}),
 	}, {
-		Pattern: "GET /v1/volumes/{name}/bookmarks", Action: access.See, Forwardable: true,
+		Pattern: bookmarksPattern, Action: access.See, Forwardable: true,
 		Summary: "List a volume's snapshots.",
 		Query:   []operation.Parameter{{"at", operation.Text, "Also find this moment: a record's number, a time, or an age such as -15m."}},
 		Handler: operation.GetOnVolume(listSnapshots),

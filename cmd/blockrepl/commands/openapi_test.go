@@ -195,6 +195,15 @@ POST /v1/level {"dry_run":true}
 
 // untypedAfter has further such requests, which need the state after a line of clusterLines.
 var untypedAfter = map[string]string{
+	"snapshot create db@two": `GET /v1/volumes/db
+PUT /v1/volumes/planned?dry_run {"size_bytes":1048576}
+PATCH /v1/volumes/db?dry_run {"label":"x"}
+DELETE /v1/volumes/db?dry_run&disconnect
+GET /v1/volumes/db/snapshots
+GET /v1/volumes/db/snapshots/two
+PUT /v1/volumes/db/snapshots/planned?dry_run {}
+PATCH /v1/volumes/db/snapshots/two?dry_run {"held":true}
+DELETE /v1/volumes/db/snapshots/two?dry_run`,
 	"share show lun":    "PATCH /v1/volumes/lun/share?dry_run {}\nDELETE /v1/volumes/lun/share?dry_run",
 	"share remove lun":  `PUT /v1/volumes/lun/share?dry_run {"kind":"iscsi","address":"10.0.0.202/24","initiators":["iqn.2026-01.com.example:a"]}`,
 	"project list":      `PUT /v1/projects/blog?dry_run {"patterns":["blog-*"]}`,

@@ -176,10 +176,8 @@ func parseSet(words []string) (in option.Input, err error) {
 			err = errors.New(`the size is changed by "blockrepl volume resize"`)
 		case o == nil:
 			err = fmt.Errorf("unknown option %q%s; you can set: %s", key, term.DidYouMean(key, keys), strings.Join(keys, ", "))
-		case o.Change == option.Never:
-			err = fmt.Errorf("%s is fixed when a volume is created", o.Name)
-		case o.Change != option.BySet:
-			err = fmt.Errorf(`%s is changed by "blockrepl %s"`, o.Name, o.Change)
+		case !option.Settable(o):
+			err = o.CheckSettable()
 		default:
 			err = in.Add(key, value)
 		}

@@ -1,0 +1,80 @@
+package client
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+)
+
+// VolumeResource is a volume at /v1/volumes/{name}, as it is written and read. A field that is absent gets its default
+// in a PUT, and stays unchanged in a PATCH. A GET returns every field but Image. docs/options.md explains the options.
+type VolumeResource struct {
+	Name      string `json:"name,omitempty"`       // another name in a PATCH renames the volume
+	SizeBytes *int64 `json:"size_bytes,omitempty"` // required in a PUT; it can only grow
+
+	Copies    *int64   `json:"copies,omitempty"`   // the number of synchronous copies; a PATCH cannot change it
+	Servers   []string `json:"servers,omitzero"`   // the servers with those copies; a PATCH cannot change them, but healing can
+	Witnesses []string `json:"witnesses,omitzero"` // the servers that only vote; a PATCH cannot change them
+	Async     []string `json:"async,omitzero"`     // the servers with asynchronous copies; a PATCH cannot change them
+	Shared    *bool    `json:"shared,omitempty"`   // several clients may write at once; a PATCH cannot change it
+	Image     *string  `json:"image,omitempty"`    // the path of the data on each server; only for a PUT
+
+	OnDegraded        *string   `json:"on_degraded,omitempty"`         // suspend, continue or majority
+	KeepBytes         *int64    `json:"keep_bytes,omitempty"`          // the recent writes that are kept for a server that is down
+	HistorySeconds    *int64    `json:"history_seconds,omitempty"`     // how long every past moment stays available; 0 is off
+	Bookmarks         *string   `json:"bookmarks,omitempty"`           // the schedule of snapshots, such as "hourly:24,daily:7"; "" is off
+	ScrubEverySeconds *int64    `json:"scrub_every_seconds,omitempty"` // the interval between checks of all data; 0 is off
+	Follow            *string   `json:"follow,omitempty"`              // what moves to the writer's server: master, copy or off
+	IOPS              *int64    `json:"iops,omitempty"`                // the limit of requests per second; 0 is off
+	BandwidthBytes    *int64    `json:"bandwidth_bytes,omitempty"`     // the limit of bytes per second; 0 is off
+	HealAfterSeconds  *int64    `json:"heal_after_seconds,omitempty"`  // when an absent member is replaced; 0 is off
+	Tags              *[]string `json:"tags,omitempty"`                // the tags that a server needs to get a copy
+	Apart             *string   `json:"apart,omitempty"`               // the label in which the servers' places must differ; "" is off
+	Backup            *bool     `json:"backup,omitempty"`              // whether the servers back the volume up
+	Label             *string   `json:"label,omitempty"`               // what the volume is for
+
+	UUID  string      `json:"uuid,omitempty"`  // read-only; a PATCH with another volume's uuid is refused
+	State VolumeState `json:"state,omitempty"` // the volume's health; read-only
+}
+
+// ChangeFlags are the flags of a request that changes a volume or a snapshot. The zero value is the safe choice.
+type ChangeFlags struct {
+	DryRun      bool // run the checks, and return the resource as it would be
+	IgnoreSpace bool // PutVolume, PatchVolume: skip the check for free space
+	NoMajority  bool // PutVolume, PatchVolume, DeleteVolume: proceed although servers do not answer
+	AcceptLoss  bool // PatchVolume: a shorter history or schedule may delete snapshots
+	Disconnect  bool // DeleteVolume: disconnect the attached clients
+}
+
+func (f ChangeFlags) query() string {
+	return flags(map[string]bool{"dry_run": f.DryRun, "ignore_space": f.IgnoreSpace, "no_majority": f.NoMajority,
+		"accept_loss": f.AcceptLoss, "disconnect": f.Disconnect})
+}
+
+// GetVolume reads a volume. The error has CauseNotFound only if the volume certainly does not exist.
+func (c *Client) GetVolume(ctx context.Context, name string) (VolumeResource, error) {
+	return needsResources(get[VolumeResource](ctx, c, volumeResourcePath(name)))
+}
+
+// PutVolume creates a volume. It never replaces one: the error has CauseExists if the name is taken.
+func (c *Client) PutVolume(ctx context.Context, name string, v VolumeResource, f ChangeFlags) (VolumeResource, error) {
+	return needsResources(send[VolumeResource](ctx, c, http.MethodPut, volumeResourcePath(name)+f.query(), v))
+}
+
+// PatchVolume changes the fields that are set in v. The error has CauseCannotShrink if the volume is larger than v.
+func (c *Client) PatchVolume(ctx context.Context, name string, v VolumeResource, f ChangeFlags) (VolumeResource, error) {
+	return needsResources(send[VolumeResource](ctx, c, http.MethodPatch, volumeResourcePath(name)+f.query(), v))
+}
+
+// DeleteVolume removes a volume, which Restore can bring back for some days. The error has CauseInUse if the volume has
+// clients or a share.
+func (c *Client) DeleteVolume(ctx context.Context, name string, f ChangeFlags) (RemoveReport, error) {
+	return needsResources(send[RemoveReport](ctx, c, http.MethodDelete, volumeResourcePath(name)+f.query(), nil))
+}
+
+func volumeResourcePath(name string) string { return "/v1/volumes/" + url.PathEscape(name) }
+
+// needsResources explains the refusal of a server before release 0.6.0.
+func needsResources[Answer any](answer Answer, err error) (Answer, error) {
+	return answer, explainNoRoute(err, "does not serve volumes and snapshots as resources")
+}
