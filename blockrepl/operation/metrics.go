@@ -2,6 +2,7 @@ package operation
 
 import (
 	"slices"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 )
@@ -48,3 +49,6 @@ func OneIf(b bool) float64 {
 	}
 	return 0
 }
+
+// Timestamp returns t as Unix time, or 0 for the zero time.
+func Timestamp(t time.Time) float64 { return float64(max(0, t.Unix())) }

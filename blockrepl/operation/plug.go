@@ -38,6 +38,12 @@ type Plug struct {
 	Poll func(ctx context.Context, wanted func(name string, id record.VolumeID) bool) func(*client.ClusterStatus)
 	// ClusterStatus adds to the result of a poll. whole is set if the poll was about all volumes.
 	ClusterStatus func(ctx context.Context, st *client.ClusterStatus, reports []overview.Report, whole bool)
+	// Compare adds how the servers differ to the result of a poll, unless the poll is brief.
+	Compare func(st *client.ClusterStatus, reports []overview.Report)
+	// VisibleJobs returns the ids of the feature's jobs that are about no single volume, and that the sender may see.
+	VisibleJobs func(context.Context) []string
+	// Line adds to a local volume's line in a list.
+	Line func(*volume.Volume, *client.VolumeLine)
 	// List adds to a list of volumes. whole is set unless the list is a selection.
 	List func(list *client.VolumeList, whole bool)
 	// Metrics exports the feature's samples of one scrape.

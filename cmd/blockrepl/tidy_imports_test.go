@@ -63,35 +63,12 @@ func TestTidyImportsGoDown(t *testing.T) {
 	})
 }
 
-// unplugged lists the imports of features that the replicator has yet to lose. Add nothing to it.
-var unplugged = []string{
-	"blockrepl/front/admin imports blockrepl/backup/archive",
-	"blockrepl/front/admin imports blockrepl/backup/destination",
-	"blockrepl/front/admin imports blockrepl/backup/inventory",
-	"blockrepl/front/admin imports blockrepl/backup/objstore",
-	"blockrepl/front/admin imports blockrepl/backup/restore",
-	"blockrepl/front/admin imports blockrepl/backup/restorejob",
-	"blockrepl/front/admin imports blockrepl/backup/restorer",
-	"blockrepl/front/admin imports blockrepl/backup/retention",
-	"blockrepl/front/admin imports blockrepl/backup/standby",
-	"blockrepl/front/admin imports blockrepl/backup/uploader",
-	"blockrepl/front/admin imports blockrepl/share/sharespec",
-}
-
 func TestTidyReplicatorImportsNoFeature(t *testing.T) {
 	// The server plugs the features in, the page shows them, and the simulators test them.
 	exempt := []string{"blockrepl/plugs", "blockrepl/server", "blockrepl/front/admin/web", "blockrepl/sim"}
-	seen := map[string]bool{}
 	forbid(t, "the replicator knows no feature", func(name, imported string) bool {
-		edge := name + " imports " + imported
-		seen[edge] = true
-		return floorOf(name) >= 0 && !within(name, exempt...) && within(imported, features...) && !slices.Contains(unplugged, edge)
+		return floorOf(name) >= 0 && !within(name, exempt...) && within(imported, features...)
 	})
-	for _, edge := range unplugged {
-		if !seen[edge] {
-			t.Errorf("remove %q from unplugged", edge)
-		}
-	}
 }
 
 func TestTidyDecisionsArePure(t *testing.T) {

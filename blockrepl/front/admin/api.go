@@ -1,23 +1,17 @@
 package admin
 
 import (
-	"context"
 	"log/slog"
 	"net/http"
 	"sync"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/restorejob"
-	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
-	"github.com/blockrepl/blockrepl/blockrepl/backup/standby"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/balance"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin/web"
 	"github.com/blockrepl/blockrepl/blockrepl/front/bench"
-	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/front/recovery"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
-	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // Comes from: the program that runs a server. Does: builds the API, and the services that its routes use. Goes to:
@@ -44,10 +38,6 @@ type Options struct {
 type API struct {
 	server   *server.Server
 	host     *operation.Host
-	populate *populate.Service
-	restorer *restorer.Service
-	restores *restorejob.Service
-	standby  *standby.Service
 	balancer *balance.Balancer
 	recovery *recovery.Service
 	bench    *bench.Service
@@ -74,11 +64,7 @@ func New(s *server.Server, o Options, features ...operation.Feature) *API {
 	}
 	d := &API{server: s, opt: o, pollSlots: make(chan struct{}, pollsMax)}
 	d.host = &operation.Host{Server: s, Log: o.Logger, Front: d}
-	d.populate = operation.Shared(d.host, populate.New)
-	d.restores = restorejob.New(s)
 	d.balancer = d.newBalancer()
-	d.restorer = restorer.New(d.populate, d.populate.Resize)
-	d.standby = standby.New(s, d.populate.Resize)
 	d.page = web.New(withDoors{d})
 	d.bench = bench.New(s)
 	d.recovery = recovery.New(s)
@@ -89,17 +75,9 @@ func New(s *server.Server, o Options, features ...operation.Feature) *API {
 		}
 	}
 	d.routes = d.table()
-	d.host.Plugs = append(d.host.Plugs, operation.Plug{Guards: map[string]operation.Guard{"volume rename": d.checkRename}})
 	s.DeclareEvents(operation.EventsOf(d.routes))
 	d.router = newRouter(d.routes)
 	d.serveRoutes()
 	s.SetHandler(d)
 	return d
-}
-
-func (d *API) checkRename(_ context.Context, v *volume.Volume, in *operation.Input) error {
-	if v == nil {
-		return nil
-	}
-	return d.standby.CheckRename(v, in.Body.(*client.RenameRequest).To)
 }

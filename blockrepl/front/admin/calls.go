@@ -34,9 +34,6 @@ type listQuery struct {
 func (d *API) serveRoutes() {
 	r := d.server.Relay
 	r.SetClassifier(operation.Classify)
-	d.restorer.Serve()
-	currentBackupRoute.Serve(r, d.confirmBackup)
-	archiveEndRoute.Serve(r, d.readArchiveEnd)
 	reportRoute.Serve(r, func(ctx context.Context, _ relay.None) (overview.Report, error) {
 		_, report := d.report(ctx, &reportQuery{})
 		return report, nil

@@ -145,8 +145,11 @@ func (d *API) volumeList(ctx context.Context, s *selection) client.VolumeList {
 		all.Go(func() {
 			list.Volumes[i] = volumeLine(ctx, v)
 			list.Volumes[i].Project = d.server.Projects().Of(v).Name
-			standby, _, _ := d.standby.Status(v)
-			list.Volumes[i].Standby = standby.StateOrNone()
+			for _, p := range d.host.Plugs {
+				if p.Line != nil {
+					p.Line(v, &list.Volumes[i])
+				}
+			}
 		})
 	}
 	all.Wait()

@@ -65,15 +65,10 @@ type exporter struct{ operation.Metrics }
 
 func (e exporter) with(label, value string) exporter { return exporter{e.With(label, value)} }
 
-// timestamp returns t as Unix time, or 0 for the zero time.
-func timestamp(t time.Time) float64 { return float64(max(0, t.Unix())) }
-
 func (d *API) exportServer(e exporter, st *client.Status) {
 	use := d.server.Usage()
 	snapshots := d.server.Storage().SnapshotSpace()
 	e.Gauge("lost_volumes", float64(len(membership.Lost(d.server.Directory().Metadata())[d.server.ID()])), "Volumes that this server held before it came back empty, and still lacks.")
-	e.Gauge("archive_setting_unmet", operation.OneIf(d.failsArchiveSetting()), "1 if this server cannot use the cluster's archive setting, or its file names another archive or key.")
-	e.Gauge("standbys_missing", float64(len(st.MissingStandbys)), "Volumes of the followed archives that have no standby in this cluster.")
 	e.Gauge("bookmarks_bytes", float64(snapshots.Named), "Bytes of overwritten data that are kept for the named snapshots of all volumes.")
 	e.Gauge("bookmarks_at_risk", operation.OneIf(snapshots.AtRisk()), "1 if the journal's disk has little space left for named snapshots.")
 	e.Gauge("ring_bytes", float64(use.RingBytes), "Memory that holds recent records.")
@@ -103,8 +98,6 @@ func (d *API) exportVolumes(e exporter, st *client.Status) {
 		e.volume(v)
 		e.snapshots(v)
 		e.peers(v, st.Server)
-		e.archive(v.Archive)
-		e.standby(v.Standby)
 		e.limits(cmp.Or(v.Limits, &client.LimitStatus{}))
 	}
 	for name := range unreachable {
@@ -162,7 +155,7 @@ func (e exporter) volume(v *client.VolumeStatus) {
 	}
 	e.Gauge("volume_verify_different_bytes", float64(cmp.Or(v.Verify, &client.VerifyFinding{}).DifferentBytes), "Bytes that differ from another copy, and that no scrub could repair.")
 	if s := v.Scrub; s != nil {
-		e.Gauge("volume_scrubbed_timestamp_seconds", timestamp(s.Checked), "When the last scrub of this copy ended; 0: never.")
+		e.Gauge("volume_scrubbed_timestamp_seconds", operation.Timestamp(s.Checked), "When the last scrub of this copy ended; 0: never.")
 		e.Gauge("volume_lost_bytes", float64(s.LostBytes), "Damaged bytes that no copy in sync has.")
 		e.Gauge("volume_rotting", operation.OneIf(s.Rotting), "1 while this copy's disk keeps damaging blocks.")
 		e.Counter("volume_repaired_blocks_total", float64(s.RepairedBlocks), "Blocks of this copy that were damaged, and fetched from another.")
@@ -214,59 +207,6 @@ func (e exporter) waits(w *client.WaitStatus) {
 		e.with("quantile", quantile).Gauge("server_wait_seconds", milli/1000, "How long writes waited for the server's journal in the last minute; only the master reports it.")
 	}
 	e.Gauge("server_wait_mean_seconds", w.MeanMilli/1000, "The same, on average.")
-}
-
-// standby exports the state of a standby or a superseded volume. s is nil for any other volume.
-func (e exporter) standby(s *client.StandbyStatus) {
-	if s == nil {
-		return
-	}
-	superseded := s.State == client.StandbySuperseded
-	e.Gauge("volume_superseded", operation.OneIf(superseded), "1 if another cluster has activated a standby of the volume; 0 for a standby.")
-	if superseded {
-		return
-	}
-	e.Gauge("standby_moment_timestamp_seconds", timestamp(s.Time), "The time of the source's state that the standby holds; 0: the standby's first copy is not complete.")
-	e.proof(s.Proof)
-	if s.Measured {
-		e.Gauge("standby_lag_seconds", s.LagSeconds, "How far the standby is behind its source's last report in the archive; only the standby's master reports it.")
-		e.Gauge("standby_silent_seconds", s.SilentSeconds, "How long ago the standby's source last reported to the archive. An idle source reports once a minute.")
-		e.Gauge("standby_late", operation.OneIf(s.Late), "1 if the standby has been behind, failing or without word from its source for five minutes, or lacks its source's name.")
-	}
-}
-
-// archive exports the state of a volume's archive, if it has one.
-func (e exporter) archive(a *client.ArchiveStatus) {
-	if a == nil || a.LeftOut != "" {
-		return
-	}
-	if d := a.Description; d != nil {
-		e.Gauge("archive_description_lag_seconds", d.LagSeconds, "For how long the archive has lacked the volume's options or a named snapshot.")
-	}
-	e.Gauge("archive_lag_seconds", a.LagSeconds, "For how long the volume's archive has lacked records.")
-	e.Gauge("archive_lag_records", float64(a.LagRecords), "Records that it lacks.")
-	e.Gauge("archive_baseless_seconds", a.BaselessSeconds, "For how long nothing of the volume could be restored from the archive; 0 while a base (full backup) is being made.")
-	e.Gauge("archive_oldest_timestamp_seconds", timestamp(a.Oldest), "The earliest moment to which the archive can restore the volume; 0: there is none.")
-	e.Gauge("archive_expired_bases", float64(a.ExpiredBases), "Bases (full backups) that have expired and are still in the archive.")
-	if l := a.Lock; l != nil {
-		e.Gauge("archive_locked_until_timestamp_seconds", timestamp(l.Until), "When the object lock of the volume's backups ends unless it is extended; 0: not known yet.")
-		e.Gauge("archive_lock_problem", operation.OneIf(l.Problem != ""), "1 if that lock is missing or about to lapse.")
-		e.Counter("archive_lock_requests_total", float64(l.Requests), "Requests that have extended that lock.")
-	}
-	e.proof(a.Proof)
-	e.Counter("archive_failures_total", float64(a.Failures), "Failed attempts to send the volume's records to the archive.")
-	e.Counter("archive_gaps_total", float64(a.Gaps), "Times that records were lost before they reached the archive.")
-}
-
-// proof exports whether a volume's backup, or the standby that the volume is, was proven right.
-func (e exporter) proof(p *client.Proof) {
-	if p == nil {
-		return
-	}
-	e.Gauge("proof_timestamp_seconds", timestamp(p.Time), "When the backup or the standby was last proven equal to its volume; 0: never.")
-	e.Gauge("proof_overdue", operation.OneIf(p.Overdue), "1 if that was more than a day ago.")
-	e.Gauge("proof_differs", operation.OneIf(p.Unmended()), "1 while the backup or the standby is known to differ from its volume.")
-	e.Gauge("proof_differences", float64(len(p.Differences)), "The differences that the status lists, mended ones included.")
 }
 
 // limits exports the limits of a volume's clients, and their effect.

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/report/timing"
@@ -53,8 +54,9 @@ func TestBriefMetricsServeTheAlertsAndTheDashboard(t *testing.T) {
 		e.volume(v)
 		e.snapshots(v)
 		e.peers(v, "a")
-		e.archive(&client.ArchiveStatus{Description: &client.DescriptionStatus{}})
-		e.standby(&client.StandbyStatus{Measured: true, Late: true})
+		v.Archive = &client.ArchiveStatus{Description: &client.DescriptionStatus{}}
+		v.Standby = &client.StandbyStatus{Measured: true, Late: true}
+		backup.ExportVolume(e.Metrics, v)
 		e.limits(&client.LimitStatus{})
 		e.traffic(1, 1, 1, 1)
 	})

@@ -195,7 +195,11 @@ func (d *API) poll(ctx context.Context, of *scope) (client.ClusterStatus, []over
 	}
 	explainIgnored(out.Servers)
 	if !of.Brief {
-		out.ArchiveNotes = d.archiveNotes(reports)
+		for _, p := range d.host.Plugs {
+			if p.Compare != nil {
+				p.Compare(&out, reports)
+			}
+		}
 		out.Capacity = capacity.Of(&out)
 		if !whole {
 			out.Capacity.Loss = nil // the forecast for a lost server needs the copies of all volumes

@@ -75,7 +75,6 @@ func (d *API) report(ctx context.Context, q *reportQuery) (client.Status, overvi
 	}
 	r.Server.Disks = disks
 	r.Server.Unfit = unfit
-	r.Archive = new(d.server.ArchiveSetting().Use())
 	r.KnowsCordons = true
 	r.CordonAtStart = d.server.Membership().CordonAtStart()
 	profile := d.server.Healer().Profile(d.server.ID())
@@ -109,9 +108,6 @@ func (d *API) report(ctx context.Context, q *reportQuery) (client.Status, overvi
 		if p.Report != nil {
 			p.Report(&r)
 		}
-	}
-	if why, next := d.standby.Trouble(); why != "" {
-		finding.AddToServer(&r.Server, finding.New(finding.FailingFollow, why, finding.Quote(next)))
 	}
 	if !q.Brief {
 		finding.AddToServer(&r.Server, snapshotRisk(d.server.Storage().SnapshotSpace())...)
@@ -168,8 +164,6 @@ func snapshotRisk(o reclaim.Outlook) finding.List {
 // about returns this server's status without its volumes.
 func (d *API) about() client.Status {
 	st := client.Status{Cluster: d.server.Cluster(), Server: d.server.ID().String(), Version: d.server.Version(), Volumes: []client.VolumeStatus{}}
-	st.MissingStandbys = d.standby.Missing()
-	st.HeldRemovals = d.server.Uploader().HeldRemovals()
 	for _, p := range d.host.Plugs {
 		if p.Status != nil {
 			p.Status(&st)
@@ -252,7 +246,6 @@ func (d *API) inspect(ctx context.Context, v *volume.Volume) (client.VolumeStatu
 	there := st
 	words := diagnose(&there, &here, &status, away)
 	diagnose(&st, &here, &status, say)
-	d.addStandby(v, &st, &words)
 	for _, p := range d.host.Plugs {
 		if p.VolumeStatus != nil {
 			p.VolumeStatus(v, &st, &words)

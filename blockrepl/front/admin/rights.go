@@ -18,9 +18,6 @@ import (
 // AdminAdvice is the advice for a sender who lacks a right.
 const AdminAdvice = "use an admin's certificate, which `blockrepl cert create --for-admin NAME` makes"
 
-// askAnAdmin is the advice for a sender who is limited to projects, and who can do nothing about a problem.
-const askAnAdmin = "ask an admin of the cluster"
-
 // Denial is a listener's reason for refusing the sender of a request, such as a certificate of another cluster.
 type Denial struct {
 	Text, Next string
@@ -124,7 +121,7 @@ func deny(q *Request, method string) (any, error) {
 	case refused.Volume.New && id.Has(refused.Action):
 		e.Next = "choose a name that matches a pattern in `blockrepl project list`"
 	case id.Limited():
-		e.Next = askAnAdmin
+		e.Next = operation.AskAnAdmin
 	}
 	return nil, &operation.Failure{Status: http.StatusForbidden, Body: e}
 }

@@ -32,7 +32,6 @@ func (d *API) table() []operation.Route {
 	return slices.Concat(
 		d.statusRoutes(),
 		d.copyRoutes(),
-		d.archiveRoutes(),
 		d.serverRoutes(),
 		d.openAPIRoutes(),
 		d.profileRoutes(),

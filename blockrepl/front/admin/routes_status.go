@@ -83,7 +83,13 @@ func (d *API) statusRoutes() []operation.Route {
 			{"here", operation.Flag, "Only the jobs of this server."}},
 		Handler: get(func(r *http.Request) (client.JobList, error) {
 			all := d.server.Jobs(r.Context(), r.URL.Query().Has("all"), r.URL.Query().Has(relay.Passed) || r.URL.Query().Has("here"))
-			return d.viewOf(r.Context()).jobs(all, d.restores.Visible(r.Context())), nil
+			var visible []string
+			for _, p := range d.host.Plugs {
+				if p.VisibleJobs != nil {
+					visible = append(visible, p.VisibleJobs(r.Context())...)
+				}
+			}
+			return d.viewOf(r.Context()).jobs(all, visible), nil
 		}),
 	}, {
 		Pattern: "GET /metrics", Action: access.See, Filtered: true, Monitoring: true, AtDoor: true,

@@ -4,9 +4,9 @@ import (
 	"context"
 	"slices"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
@@ -116,10 +116,10 @@ func (w view) server(s *client.ServerStatus, volumes []client.ClusterVolume) cli
 	// The server's own reason and advice may name any volume.
 	if !s.Answers {
 		own.Reason = "the server does not answer"
-		own.Next = askAnAdmin
+		own.Next = operation.AskAnAdmin
 	} else if s.Reason != "" {
 		own.Reason = "the server has a problem that only an admin can see"
-		own.Next = askAnAdmin
+		own.Next = operation.AskAnAdmin
 	}
 	for i := range volumes {
 		v := &volumes[i]
@@ -137,51 +137,13 @@ func (w view) server(s *client.ServerStatus, volumes []client.ClusterVolume) cli
 // server calls it for its own copies, because the sender's identity travels with a poll.
 func forgetOtherVolumes(st *client.VolumeStatus, here *volume.Local) {
 	here.Kept = ""
-	forgetHolders(st.Archive)
+	operation.ForgetHolders(st.Archive)
 	if len(here.Missing) > 0 {
-		here.Missing = []volume.Missing{{Why: "files that the server needs were deleted or moved", Next: askAnAdmin}}
+		here.Missing = []volume.Missing{{Why: "files that the server needs were deleted or moved", Next: operation.AskAnAdmin}}
 	}
 	if st.Move != nil && st.Move.Next != "" {
-		st.Move.Next = askAnAdmin
+		st.Move.Next = operation.AskAnAdmin
 	}
-}
-
-// forgetHolders hides who keeps a volume's expired backups, because that may be a volume of another project. st may be nil.
-func forgetHolders(st *client.ArchiveStatus) {
-	if st != nil && st.Held != nil {
-		st.Held = new(*st.Held)
-		st.Held.Holds = []client.ArchiveHold{{Reason: "a reader, a snapshot or another volume needs them", Next: askAnAdmin}}
-	}
-}
-
-// backup returns an archived volume without its past in other projects. visible has the backups that the sender may see.
-func (w view) backup(v client.ArchiveVolume, visible *inventory.Catalog) client.ArchiveVolume {
-	if !w.Limited() {
-		return v
-	}
-	isForeign := func(uuid string) bool { return visible.Entry(parseUUID(uuid)) == nil && !w.has("", uuid) }
-	project, _ := w.metadata.ProjectOfBackup(parseUUID(v.UUID), v.ProjectID) // the description may lag behind a move
-	v.Project = project.Name
-	v.ProjectID = project.ID
-	if v.Continues != nil && isForeign(v.Continues.UUID) {
-		v.Continues = nil
-	}
-	v.Terms = where(v.Terms, func(t client.ArchiveTerm) bool { return t.Name == v.Volume || w.HasName(t.Name) })
-	for i := range v.Terms {
-		if isForeign(v.Terms[i].OriginUUID) {
-			v.Terms[i].OriginUUID = ""
-		}
-	}
-	// The archive may not have heard of the rename that has brought the volume into the project.
-	if now, listed := w.metadata.Volume(parseUUID(v.UUID)); listed && now.Name != v.Volume && !w.HasName(v.Volume) {
-		v.Terms = where(v.Terms, func(t client.ArchiveTerm) bool { return t.Name != v.Volume })
-		v.Volume = now.Name
-	}
-	if v.Share != nil {
-		v.Share = new(*v.Share)
-		v.Share.Volume = v.Volume
-	}
-	return v
 }
 
 // metrics returns a Gatherer for the series of the sender's volumes and projects. uuids returns the uuids of this

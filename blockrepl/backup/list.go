@@ -1,10 +1,11 @@
-package admin
+package backup
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
@@ -26,16 +27,16 @@ import (
 // Goes to: JSON.
 
 // inArchive returns the Handler of a query that reads the archive which its parameters name, or else the server's own.
-func inArchive[Answer any](d *API, do func(context.Context, objstore.Store, archive.Key, *http.Request) (Answer, error)) operation.Handler {
-	return get(func(r *http.Request) (found Answer, err error) {
-		q := r.URL.Query()
-		asOf, err := asOfIn(r)
+func inArchive[Answer any](s *service, do func(context.Context, objstore.Store, archive.Key, url.Values) (Answer, error)) operation.Handler {
+	return operation.Get(func(ctx context.Context, in *operation.Input) (found Answer, err error) {
+		q := in.Query
+		asOf, err := asOfIn(q)
 		if err != nil {
 			return found, err
 		}
-		store, key, err := d.server.OpenArchive(client.ArchivePlace{URL: q.Get("url"), Key: q.Get("key"), AsOf: asOf})
+		store, key, err := s.host.Server.OpenArchive(client.ArchivePlace{URL: q.Get("url"), Key: q.Get("key"), AsOf: asOf})
 		if err == nil {
-			found, err = do(r.Context(), store, key, r)
+			found, err = do(ctx, store, key, q)
 		}
 		if err != nil {
 			return found, &archiveError{err}
@@ -45,8 +46,8 @@ func inArchive[Answer any](d *API, do func(context.Context, objstore.Store, arch
 }
 
 // asOfIn returns the request's parameter as_of, or zero without it.
-func asOfIn(r *http.Request) (at time.Time, err error) {
-	if q := r.URL.Query(); q.Has("as_of") {
+func asOfIn(q url.Values) (at time.Time, err error) {
+	if q.Has("as_of") {
 		if at, err = time.Parse(time.RFC3339Nano, q.Get("as_of")); err != nil {
 			return at, fmt.Errorf("%w: as_of %q: want a time such as 2026-01-31T15:04:00Z", server.ErrBadRequest, q.Get("as_of"))
 		}
@@ -72,10 +73,10 @@ func (*archiveError) FaultKind() fault.Kind {
 	return fault.Kind{Cause: client.CauseArchive, Status: http.StatusBadGateway}
 }
 
-func (d *API) listArchive(ctx context.Context, store objstore.Store, key archive.Key, r *http.Request) (client.ArchiveList, error) {
+func (s *service) listArchive(ctx context.Context, store objstore.Store, key archive.Key, q url.Values) (client.ArchiveList, error) {
 	list := client.ArchiveList{Archive: store.String(), Volumes: []client.ArchiveVolume{}}
-	list.AsOf, _ = asOfIn(r) // inArchive has checked it
-	all, err := d.server.ReadCatalog(ctx, store, key)
+	list.AsOf, _ = asOfIn(q) // inArchive has checked it
+	all, err := s.host.Server.ReadCatalog(ctx, store, key)
 	if err == nil {
 		err = all.CheckKey()
 	}
@@ -85,8 +86,9 @@ func (d *API) listArchive(ctx context.Context, store objstore.Store, key archive
 	if all.Damage != nil {
 		list.Damaged = all.Damage.Error()
 	}
-	name := r.URL.Query().Get("volume")
-	view := d.viewOf(ctx)
+	name := q.Get("volume")
+	scope := s.host.Server.Scope(ctx)
+	metadata := s.host.Server.Directory().Metadata()
 	suspects := all.Suspects()
 	for _, e := range all.Entries {
 		if name != "" && !e.Matches(name) {
@@ -99,12 +101,12 @@ func (d *API) listArchive(ctx context.Context, store objstore.Store, key archive
 		case err != nil:
 			return list, err
 		}
-		list.Volumes = append(list.Volumes, view.backup(v, all))
+		list.Volumes = append(list.Volumes, withinScope(scope, metadata, v, all))
 		if len(v.Missing) > 0 || len(v.Spans) == 0 && !v.Unwritten {
 			suspects = append(suspects, e.Volume)
 		}
 	}
-	list.Tampering = d.server.TamperingHint(ctx, store, key, suspects...)
+	list.Tampering = s.host.Server.TamperingHint(ctx, store, key, suspects...)
 	if name != "" && len(list.Volumes) == 0 {
 		_, err := all.Only(name) // called for its error, which lists the archived volumes
 		return list, withHint(err, list.Tampering)
@@ -183,11 +185,11 @@ func addOverview(ctx context.Context, all *inventory.Catalog, a *archive.Archive
 // findArchived returns the archive's entry for a volume name. It prefers the volume that has the name in this cluster
 // now. If that volume is empty, findArchived prefers a single other volume of that name with data, because a rebuilt
 // cluster is about to restore that one.
-func (d *API) findArchived(ctx context.Context, store objstore.Store, key archive.Key, name string) (*inventory.Entry, error) {
+func (s *service) findArchived(ctx context.Context, store objstore.Store, key archive.Key, name string) (*inventory.Entry, error) {
 	var own *inventory.Entry
 	// Use the directory, because this server may have no copy of the volume.
-	for _, v := range d.server.Directory().Metadata().Holders(name) {
-		if !v.Opens(name) || !d.server.Scope(ctx).HasVolume(v.Name, v.ID) {
+	for _, v := range s.host.Server.Directory().Metadata().Holders(name) {
+		if !v.Opens(name) || !s.host.Server.Scope(ctx).HasVolume(v.Name, v.ID) {
 			continue
 		}
 		e, err := inventory.ReadEntry(ctx, &archive.Archive{Store: store, Key: key, Volume: v.ID})
@@ -196,7 +198,7 @@ func (d *API) findArchived(ctx context.Context, store objstore.Store, key archiv
 		}
 		own = e
 	}
-	e, err := d.resolveArchived(ctx, store, key, name)
+	e, err := s.resolveArchived(ctx, store, key, name)
 	if own != nil && (err != nil || !e.Removed.IsZero()) {
 		return own, nil
 	}
@@ -204,37 +206,36 @@ func (d *API) findArchived(ctx context.Context, store objstore.Store, key archiv
 }
 
 // resolveArchived returns the volume that a name or an id means now, among the backups that the sender may see.
-func (d *API) resolveArchived(ctx context.Context, store objstore.Store, key archive.Key, name string) (*inventory.Entry, error) {
-	all, err := d.server.ReadCatalog(ctx, store, key)
+func (s *service) resolveArchived(ctx context.Context, store objstore.Store, key archive.Key, name string) (*inventory.Entry, error) {
+	all, err := s.host.Server.ReadCatalog(ctx, store, key)
 	if err != nil {
 		return nil, err
 	}
 	return all.Find(name)
 }
 
-func (d *API) verifyArchive(ctx context.Context, store objstore.Store, key archive.Key, r *http.Request) (out client.ArchiveCheck, err error) {
-	q := r.URL.Query()
+func (s *service) verifyArchive(ctx context.Context, store objstore.Store, key archive.Key, q url.Values) (out client.ArchiveCheck, err error) {
 	name := q.Get("volume")
 	if name == "" {
 		return out, fmt.Errorf("%w: name a volume", server.ErrBadRequest)
 	}
-	h, err := d.findArchived(ctx, store, key, name)
+	h, err := s.findArchived(ctx, store, key, name)
 	if archive.IsDamage(err) {
-		err = withHint(err, d.server.TamperingHint(ctx, store, key))
+		err = withHint(err, s.host.Server.TamperingHint(ctx, store, key))
 	}
 	if err != nil {
 		return out, err
 	}
 	a := &archive.Archive{Store: store, Key: key, Volume: h.Volume}
-	c, err := restore.VerifyPinned(ctx, a, q.Has("data"), d.server.Uploader().Pinner(archive.Verifying, ""))
+	c, err := restore.VerifyPinned(ctx, a, q.Has("data"), s.host.Server.Uploader().Pinner(archive.Verifying, ""))
 	if err != nil {
 		return out, err
 	}
 	out = client.ArchiveCheck{Volume: h.Name, Records: c.Segments, Bases: c.Bases, Chunks: c.Chunks, Snapshots: c.Snapshots, ReadBytes: c.Bytes, Damage: []string{}}
 	out.Damage = append(out.Damage, c.Damage...)
-	out.AsOf, _ = asOfIn(r) // inArchive has checked it
+	out.AsOf, _ = asOfIn(q) // inArchive has checked it
 	if len(c.Damage) > 0 {
-		out.Tampering = d.server.TamperingHint(ctx, store, key, h.Volume)
+		out.Tampering = s.host.Server.TamperingHint(ctx, store, key, h.Volume)
 	}
 	return out, nil
 }

@@ -1,11 +1,10 @@
-package admin
+package backup
 
 import (
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"time"
 
@@ -16,31 +15,15 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the command backup remove. Does: makes sure that the volume is gone. Goes to: package archive.
 
-func (d *API) serveRemoveBackup(w http.ResponseWriter, r *http.Request) {
-	var q client.RemoveBackupRequest
-	var report client.RemoveBackupReport
-	err := operation.ReadBody(http.MaxBytesReader(w, r.Body, operation.BodyMax), &q)
-	if err == nil {
-		report, err = d.removeBackup(r.Context(), &q)
-	}
+func (s *service) removeBackup(ctx context.Context, q client.RemoveBackupRequest) (r client.RemoveBackupReport, err error) {
+	store, key, err := s.host.Server.OpenArchive(client.ArchivePlace{})
 	if err != nil {
-		d.opt.Logger.Warn(operation.FailureMessage(err), "command", "backup remove", "volume", q.Volume, "err", err)
-	} else if report.Done {
-		d.opt.Logger.Info("command done", "command", "backup remove", "volume", report.Volume, "uuid", report.UUID)
-	}
-	operation.AnswerOrRefuse(w, report, err)
-}
-
-func (d *API) removeBackup(ctx context.Context, q *client.RemoveBackupRequest) (r client.RemoveBackupReport, err error) {
-	store, key, err := d.server.OpenArchive(client.ArchivePlace{})
-	if err != nil {
-		return r, fmt.Errorf("%w: %w", replica.ErrRefused, d.server.ArchiveSetting().WhyNone())
+		return r, fmt.Errorf("%w: %w", replica.ErrRefused, s.host.Server.ArchiveSetting().WhyNone())
 	}
 	all, err := inventory.ReadCatalog(ctx, store, key)
 	if err != nil {
@@ -59,14 +42,14 @@ func (d *API) removeBackup(ctx context.Context, q *client.RemoveBackupRequest) (
 		return r, &archiveError{cmp.Or(err, all.Damage)}
 	}
 	a := &archive.Archive{Store: store, Key: key, Volume: e.Volume}
-	if e.Seen, err = d.lastSignOfLife(ctx, a, e); err != nil {
+	if e.Seen, err = s.lastSignOfLife(ctx, a, e); err != nil {
 		return r, &archiveError{err}
 	}
-	if err := d.checkGone(ctx, e, cmp.Or(q.Cluster, d.server.Cluster())); err != nil {
+	if err := s.checkGone(ctx, e, cmp.Or(q.Cluster, s.host.Server.Cluster())); err != nil {
 		return r, err
 	}
 	// A job has no pins while it waits for a server to run it, or while a server of 0.5.0 runs it.
-	if err := d.restores.CheckUnread(ctx, e.Name, e.Volume); err != nil {
+	if err := s.restores.CheckUnread(ctx, e.Name, e.Volume); err != nil {
 		return r, err
 	}
 	if err := retention.CheckVersions(ctx, all, a); errors.Is(err, archive.ErrVersion) {
@@ -74,7 +57,7 @@ func (d *API) removeBackup(ctx context.Context, q *client.RemoveBackupRequest) (
 	} else if err != nil {
 		return r, &archiveError{err}
 	}
-	u, err := retention.RemoveUnneeded(ctx, a, e.Name, d.server.ID().String(), retention.Keep{Needed: d.restorer.Needs}, q.DryRun)
+	u, err := retention.RemoveUnneeded(ctx, a, e.Name, s.host.Server.ID().String(), retention.Keep{Needed: s.restorer.Needs}, q.DryRun)
 	switch {
 	case err != nil && u.Objects > 0 && !q.DryRun:
 		return r, fmt.Errorf("%w: only some backups of %s are deleted: %w; type the same command again", replica.ErrIncomplete, e.Name, err)
@@ -83,15 +66,18 @@ func (d *API) removeBackup(ctx context.Context, q *client.RemoveBackupRequest) (
 	case err != nil:
 		return r, &archiveError{err}
 	}
+	if !q.DryRun {
+		s.host.Log.Info("command done", "command", "backup remove", "volume", e.Name, "uuid", e.Volume.String())
+	}
 	return client.RemoveBackupReport{Volume: e.Name, UUID: e.Volume.String(), Archive: store.String(), Objects: u.Objects, Bytes: u.Bytes,
 		Snapshots: len(e.Snapshots), Done: !q.DryRun}, nil
 }
 
 // lastSignOfLife returns when the volume's servers last reached the archive. It also looks at the description and the
 // newest record, because servers of release 0.3.0 store no heartbeat.
-func (d *API) lastSignOfLife(ctx context.Context, a *archive.Archive, e *inventory.Entry) (time.Time, error) {
+func (s *service) lastSignOfLife(ctx context.Context, a *archive.Archive, e *inventory.Entry) (time.Time, error) {
 	seen, err := inventory.Seen(ctx, a)
-	_, ours := d.server.Directory().Metadata().Volume(e.Volume)
+	_, ours := s.host.Server.Directory().Metadata().Volume(e.Volume)
 	// checkGone needs no sign of life for a volume of this cluster or a removed one, so ignore the refusal.
 	if objstore.IsRefusal(err) && (ours || !e.Removed.IsZero()) {
 		err = nil
@@ -106,15 +92,15 @@ func (d *API) lastSignOfLife(ctx context.Context, a *archive.Archive, e *invento
 }
 
 // checkGone returns an error unless the archived volume belonged to cluster, and no server may still be sending it.
-func (d *API) checkGone(ctx context.Context, e *inventory.Entry, cluster string) error {
-	p := d.server.Lifecycle().Presence(ctx, e.Name, e.Volume)
-	_, ours := d.server.Directory().Metadata().Volume(e.Volume)
-	volumes := d.PollStatus(ctx, "").ClusterVolumes
+func (s *service) checkGone(ctx context.Context, e *inventory.Entry, cluster string) error {
+	p := s.host.Server.Lifecycle().Presence(ctx, e.Name, e.Volume)
+	_, ours := s.host.Server.Directory().Metadata().Volume(e.Volume)
+	volumes := s.host.PollStatus(ctx, "").ClusterVolumes
 	standby := slices.IndexFunc(volumes, func(v client.ClusterVolume) bool {
 		return v.Standby != nil && v.Standby.State == client.StandbyFollowing && v.Standby.SourceUUID == e.Volume.String()
 	})
 	switch {
-	case !ours && e.Removed.IsZero() && d.server.Wall().Sub(e.Seen) < retention.SilentFor:
+	case !ours && e.Removed.IsZero() && s.host.Server.Wall().Sub(e.Seen) < retention.SilentFor:
 		return fmt.Errorf("%w: volume %s still exists in another cluster, %s, whose servers reached the archive at %s; remove it there first, or wait until they have been silent for %v minutes",
 			replica.ErrRefused, e.Name, e.Cluster, client.FormatTime(e.Seen), retention.SilentFor.Minutes())
 	case standby >= 0:

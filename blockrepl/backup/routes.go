@@ -1,9 +1,8 @@
-package admin
+package backup
 
 import (
 	"cmp"
 	"context"
-	"net/http"
 	"net/url"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
@@ -13,8 +12,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// archiveRoutes returns the routes about backups, restores and standbys.
-func (d *API) archiveRoutes() []operation.Route {
+// routes returns the routes about backups, restores and standbys.
+func (s *service) routes() []operation.Route {
 	address := operation.Parameter{"url", operation.Text, "The address of another archive than the server's own."}
 	key := operation.Parameter{"key", operation.Text, "The path of that archive's key file, on the server's host."}
 	asOf := operation.Parameter{"as_of", operation.Text, "Read a bucket with versioning as it was at this time, such as 2026-01-31T15:04:00Z."}
@@ -22,13 +21,13 @@ func (d *API) archiveRoutes() []operation.Route {
 		Pattern: "GET /v1/archive", Action: access.See, Filtered: true,
 		Summary: "List the volumes in the archive, and the periods that can be restored.",
 		Query:   []operation.Parameter{{"volume", operation.Text, "Only the volumes with this name or uuid."}, address, key, asOf},
-		Handler: inArchive(d, d.listArchive),
+		Handler: inArchive(s, s.listArchive),
 		Needs:   operation.InQuery(func(q url.Values, n *operation.Needs) { n.Right(access.NamePath, q.Has("url"), q.Has("key")) }),
 	}, {
 		Pattern: "GET /v1/archive/verify", Action: access.See, Filtered: true,
 		Summary: "Check that a volume's backups are complete.",
 		Query:   []operation.Parameter{{"volume", operation.Text, "The volume's name or uuid. Required."}, {"data", operation.Flag, "Also download and check all data."}, address, key, asOf},
-		Handler: inArchive(d, d.verifyArchive),
+		Handler: inArchive(s, s.verifyArchive),
 		Needs: operation.InQuery(func(q url.Values, n *operation.Needs) {
 			n.Volume(operation.Archived, q.Get("volume"))
 			n.Right(access.Read, q.Has("data"))
@@ -41,15 +40,15 @@ func (d *API) archiveRoutes() []operation.Route {
 			{"check", operation.Flag, "Also audit the backup, and fail unless it is complete and the volume has its last record."},
 			{"waited_ms", operation.Number, "With check: accept an audit that began within this many milliseconds before the request."},
 		},
-		Handler: operation.RawOnVolume[client.CurrentBackup](d.serveCurrentBackup),
+		Handler: operation.RawOnVolume[client.CurrentBackup](s.serveCurrentBackup),
 	}, {
 		Pattern: "GET /v1/archive/pending-removals", Action: access.Watch, Filtered: true,
 		Summary: "List the removed volumes that the archive may still show as existing.",
-		Handler: get(d.pendingRemovals),
+		Handler: operation.Get(s.pendingRemovals),
 	}, {
 		Pattern: "POST " + client.ResolveBackupPath, Action: access.Restore, Filtered: true,
 		Summary: "Find out which archived volume a name and a time mean.",
-		Handler: operation.Here("resolve a backup", d.resolveBackup),
+		Handler: operation.Here("resolve a backup", s.resolveBackup),
 		Needs: operation.InBody(func(q *client.ResolveBackupRequest, n *operation.Needs) {
 			n.Volume(operation.Archived, q.Name)
 			for _, uuid := range q.Among {
@@ -61,24 +60,26 @@ func (d *API) archiveRoutes() []operation.Route {
 		Pattern: "POST /v1/volumes/{name}/plan-restore", Action: access.Restore, Filtered: true, PathNames: operation.NewName, Lookup: operation.NoLookup,
 		Summary: "Plan the restore of a backup into a volume that does not exist yet.",
 		Handler: operation.AboutVolume(func(ctx context.Context, t operation.Target, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
-			return d.restorer.PlanRestore(ctx, t.Name, &q)
+			return s.restorer.PlanRestore(ctx, t.Name, &q)
 		}, nil),
 		Needs: operation.InBody(restoreNeeds),
 	}, {
 		Name: "backup restore", Events: []client.EventKind{client.EventRestored},
 		Pattern: "POST /v1/volumes/{name}/from-archive", Action: access.Restore, Filtered: true, Changes: true, Lookup: operation.ConfirmedLookup,
 		Summary: "Restore a backup into an unused volume.",
-		Handler: operation.OnVolume(operation.UnlessStandby(d.restorer.FromArchive)),
+		Handler: operation.OnVolume(operation.UnlessStandby(s.restorer.FromArchive)),
 		Needs:   operation.InBody(restoreNeeds),
 	}, {
 		Pattern: "GET /v1/volumes/{name}/restored", Action: access.Watch,
 		Summary: "Show what a restore into the volume would overwrite.",
-		Handler: operation.RawOnVolume[client.Restored](serveRestored),
+		Handler: operation.GetOnVolume(func(ctx context.Context, v *volume.Volume, _ url.Values) (client.Restored, error) {
+			return restorer.Restored(ctx, v)
+		}),
 	}, {
 		Name:    "backup restore start",
 		Pattern: "POST " + client.RestoreJobsPath, Action: access.Restore, Filtered: true, Changes: true,
 		Summary: "Start a job that restores one volume or many.",
-		Handler: operation.Raw[client.RestoreJobRequest, client.RestoreJob](d.startRestoreJob),
+		Handler: operation.Here("backup restore --all", s.startRestoreJob),
 		Needs: operation.InBody(func(q *client.RestoreJobRequest, n *operation.Needs) {
 			if q.SourceUUID != "" { // otherwise the job chooses among all volumes of the archive
 				n.Volume(operation.NewName, q.Volume)
@@ -91,20 +92,20 @@ func (d *API) archiveRoutes() []operation.Route {
 	}, {
 		Pattern: "GET " + client.RestoreJobsPath + "/{id}", Action: access.Watch, Filtered: true,
 		Summary: "Show the progress of a restore job.",
-		Handler: get(func(r *http.Request) (client.RestoreJob, error) {
-			return d.restores.Job(r.Context(), r.PathValue("id"))
+		Handler: operation.Get(func(ctx context.Context, in *operation.Input) (client.RestoreJob, error) {
+			return s.restores.Job(ctx, in.Path["id"])
 		}),
 	}, {
 		Name:    "backup restore cancel",
 		Pattern: "POST " + client.CancelRestoreJobsPath, Action: access.Restore, Filtered: true, Changes: true,
 		Summary: "Cancel restore jobs.",
-		Handler: operation.Here("backup restore --cancel", d.restores.Cancel),
+		Handler: operation.Here("backup restore --cancel", s.restores.Cancel),
 		Needs:   operation.InBody(func(q *client.CancelRestoreJobsRequest, n *operation.Needs) { n.Right(access.Override, q.NoMajority) }),
 	}, {
 		Name:    "backup drill",
 		Pattern: "POST /v1/volumes/{name}/drill", Action: access.Restore, Changes: true, Forwardable: true, Lookup: operation.ConfirmedLookup,
 		Summary: "Restore the volume's backup into a temporary volume, and check it.",
-		Handler: operation.OnVolume(d.restorer.Drill),
+		Handler: operation.OnVolume(s.restorer.Drill),
 		Needs: operation.InBody(func(q *client.DrillRequest, n *operation.Needs) {
 			n.Right(access.Override, q.Force, q.IgnoreSpace, q.NoMajority)
 		}),
@@ -112,31 +113,31 @@ func (d *API) archiveRoutes() []operation.Route {
 		Name:    "backup remove",
 		Pattern: "POST " + client.RemoveBackupPath, Action: access.ManageArchive, Changes: true,
 		Summary: "Delete the backups of a volume that no longer exists.",
-		Handler: operation.Raw[client.RemoveBackupRequest, client.RemoveBackupReport](d.serveRemoveBackup),
+		Handler: operation.Here("backup remove", s.removeBackup),
 		Needs:   operation.InBody(func(q *client.RemoveBackupRequest, n *operation.Needs) { n.Volume(operation.Archived, q.Volume) }),
 	}, {
 		Pattern: "GET " + client.ArchiveSettingPath, Action: access.ManageArchive,
 		Summary: "Show the cluster's archive setting, and which archive each server uses.",
-		Handler: get(func(r *http.Request) (client.ArchiveSetting, error) {
-			return d.server.ArchiveSetting().Show(r.Context()), nil
+		Handler: operation.Get(func(ctx context.Context, _ *operation.Input) (client.ArchiveSetting, error) {
+			return s.host.Server.ArchiveSetting().Show(ctx), nil
 		}),
 	}, {
 		// The body counts as secret, because a refused request may have a secret in the place of a path.
 		Name:    "archive setting",
 		Pattern: "POST " + client.ArchiveSettingPath, Action: access.ManageArchive, Changes: true, Secret: true,
 		Summary: "Change or clear the cluster's archive setting, after the servers have tried it.",
-		Handler: operation.Here("backup archive set", d.setArchive),
+		Handler: operation.Here("backup archive set", s.setArchive),
 	}, {
 		Name:    "backup follow",
 		Pattern: "POST " + client.FollowPath, Action: access.ManageArchive, Changes: true,
 		Summary: "Keep standbys of the volumes in an archive, or stop that.",
-		Handler: operation.Here("backup follow", d.standby.Follow),
+		Handler: operation.Here("backup follow", s.standby.Follow),
 	}, {
 		// An activation is for admins, because it may create and rename the standbys of every project.
 		Name: "backup activate", Events: []client.EventKind{client.EventActivated},
 		Pattern: "POST " + client.ActivatePath, Action: access.ManageArchive, Changes: true,
 		Summary: "Make standbys writable.",
-		Handler: operation.Here("backup activate", d.standby.Activate),
+		Handler: operation.Here("backup activate", s.standby.Activate),
 		Needs: operation.InBody(func(q *client.ActivateRequest, n *operation.Needs) {
 			for _, name := range q.Volumes {
 				n.Volume(operation.Living, name)
@@ -154,12 +155,4 @@ func restoreNeeds(q *client.FromArchiveRequest, n *operation.Needs) {
 	}
 	n.Place(q.ArchivePlace)
 	n.Right(access.Override, q.AcceptLoss, q.IgnoreSpace)
-}
-
-func serveRestored(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
-	has, err := restorer.Restored(r.Context(), v)
-	if err == nil {
-		operation.Answer(w, has)
-	}
-	return err
 }

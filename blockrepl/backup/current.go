@@ -1,4 +1,4 @@
-package admin
+package backup
 
 import (
 	"cmp"
@@ -44,16 +44,16 @@ type archiveEnd struct {
 // archiveEndWait bounds one server's attempt to read where an archive ends.
 const archiveEndWait = 30 * time.Second
 
-func (d *API) serveCurrentBackup(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
+func (s *service) serveCurrentBackup(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
 	waited, err := strconv.ParseUint(cmp.Or(r.URL.Query().Get("waited_ms"), "0"), 10, 40) // 40 bits fit into a Duration
 	if err != nil {
 		return fmt.Errorf("%w: waited_ms: want a number of milliseconds", server.ErrBadRequest)
 	}
 	since := time.Now().Add(-time.Duration(waited) * time.Millisecond)
 	roster := v.State().Roster
-	master := cmp.Or(roster.Master(), d.server.ID())
-	current, err := currentBackupRoute.On(v.Name(), v.UUID()).Call(r.Context(), d.server.Relay, master, relay.None{})
-	if isType[*relay.UnsupportedError](err) {
+	master := cmp.Or(roster.Master(), s.host.Server.ID())
+	current, err := currentBackupRoute.On(v.Name(), v.UUID()).Call(r.Context(), s.host.Server.Relay, master, relay.None{})
+	if _, old := errors.AsType[*relay.UnsupportedError](err); old {
 		http.NotFound(w, r) // Answer as a master of release 0.4.0 would, so that the client falls back on another request.
 		return nil
 	}
@@ -68,15 +68,15 @@ func (d *API) serveCurrentBackup(w http.ResponseWriter, r *http.Request, v *volu
 		current.Archive = v.Archived()
 	}
 	if r.URL.Query().Has("check") && current.Archive != nil && current.Archive.LeftOut == "" && !current.Archive.Unused {
-		audited, err := d.checkArchiveEnd(r.Context(), v, master, since)
+		audited, err := s.checkArchiveEnd(r.Context(), v, master, since)
 		if err != nil {
 			return err
 		}
 		current.Audited = audited != nil
 		current.Archive = cmp.Or(audited, current.Archive)
 	}
-	if d.server.Scope(r.Context()).Limited() {
-		forgetHolders(current.Archive)
+	if s.host.Server.Scope(r.Context()).Limited() {
+		operation.ForgetHolders(current.Archive)
 	}
 	operation.Answer(w, current)
 	return nil
@@ -88,7 +88,7 @@ func (d *API) serveCurrentBackup(w http.ResponseWriter, r *http.Request, v *volu
 //
 // It returns the view of a server whose audit began after since and has passed. That view is nil if the master runs
 // release 0.5.0, and no upgraded slave archives the volume.
-func (d *API) checkArchiveEnd(ctx context.Context, v *volume.Volume, master record.ServerID, since time.Time) (*client.ArchiveStatus, error) {
+func (s *service) checkArchiveEnd(ctx context.Context, v *volume.Volume, master record.ServerID, since time.Time) (*client.ArchiveStatus, error) {
 	servers := []record.ServerID{master}
 	for _, m := range v.State().Roster.InSync {
 		if m.ID != master {
@@ -97,9 +97,10 @@ func (d *API) checkArchiveEnd(ctx context.Context, v *volume.Volume, master reco
 	}
 	var loss, failure error
 	for _, id := range servers {
-		end, err := archiveEndRoute.On(v.Name(), v.UUID()).Within(archiveEndWait).Call(ctx, d.server.Relay, id, archiveEndRequest{time.Since(since)})
+		end, err := archiveEndRoute.On(v.Name(), v.UUID()).Within(archiveEndWait).Call(ctx, s.host.Server.Relay, id, archiveEndRequest{time.Since(since)})
+		_, old := errors.AsType[*relay.UnsupportedError](err)
 		switch {
-		case isType[*relay.UnsupportedError](err): // a server of release 0.5.0 has only its memory
+		case old: // a server of release 0.5.0 has only its memory
 		case err != nil:
 			failure = cmp.Or(failure, fmt.Errorf("%w: server %s cannot read where the archive ends: %s", replica.ErrRefused, id, err.Error()))
 		case end.Outside:
@@ -121,8 +122,8 @@ func (d *API) checkArchiveEnd(ctx context.Context, v *volume.Volume, master reco
 	return nil, cmp.Or(loss, failure)
 }
 
-func (d *API) readArchiveEnd(ctx context.Context, q archiveEndRequest) (archiveEnd, error) {
-	v, err := d.server.Host().Called(ctx)
+func (s *service) readArchiveEnd(ctx context.Context, q archiveEndRequest) (archiveEnd, error) {
+	v, err := s.host.Server.Host().Called(ctx)
 	if err != nil {
 		return archiveEnd{}, err
 	}
@@ -140,8 +141,8 @@ func (d *API) readArchiveEnd(ctx context.Context, q archiveEndRequest) (archiveE
 	return archiveEnd{Outside: outside, Archive: v.Archived()}, nil
 }
 
-func (d *API) confirmBackup(ctx context.Context, _ relay.None) (client.CurrentBackup, error) {
-	v, err := d.server.Host().Called(ctx)
+func (s *service) confirmBackup(ctx context.Context, _ relay.None) (client.CurrentBackup, error) {
+	v, err := s.host.Server.Host().Called(ctx)
 	if err != nil {
 		return client.CurrentBackup{}, err
 	}
@@ -149,16 +150,16 @@ func (d *API) confirmBackup(ctx context.Context, _ relay.None) (client.CurrentBa
 	if err != nil {
 		return client.CurrentBackup{}, err
 	}
-	if precondition.Epoch.Server != d.server.ID() { // a slave may lack the newest records
-		return client.CurrentBackup{}, fmt.Errorf("%w: server %s is no longer the master of %s", replica.ErrRefused, d.server.ID(), v.Name())
+	if precondition.Epoch.Server != s.host.Server.ID() { // a slave may lack the newest records
+		return client.CurrentBackup{}, fmt.Errorf("%w: server %s is no longer the master of %s", replica.ErrRefused, s.host.Server.ID(), v.Name())
 	}
 	number := max(precondition.AsOf, v.State().Committed)
-	return client.CurrentBackup{Server: d.server.ID().String(), UUID: v.UUID().String(), Number: uint64(number), Archive: v.Archived()}, nil
+	return client.CurrentBackup{Server: s.host.Server.ID().String(), UUID: v.UUID().String(), Number: uint64(number), Archive: v.Archived()}, nil
 }
 
-func (d *API) pendingRemovals(r *http.Request) (out client.PendingRemovals, _ error) {
-	scope := d.server.Scope(r.Context())
-	pending, obstacle := d.server.Uploader().PendingRemovals()
+func (s *service) pendingRemovals(ctx context.Context, _ *operation.Input) (out client.PendingRemovals, _ error) {
+	scope := s.host.Server.Scope(ctx)
+	pending, obstacle := s.host.Server.Uploader().PendingRemovals()
 	for _, v := range pending {
 		if scope.HasBackup(v.ID, v.Project) {
 			out.Volumes = append(out.Volumes, cmp.Or(v.Name, v.ID.String()))

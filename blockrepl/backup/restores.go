@@ -1,10 +1,9 @@
-package admin
+package backup
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -17,34 +16,31 @@ import (
 // Comes from: backup restore --all, and the CSI driver. Does: serves the requests about restore jobs, and says which
 // backup a name means. Goes to: packages restorejob and terms.
 
-func (d *API) startRestoreJob(w http.ResponseWriter, r *http.Request) {
-	var q client.RestoreJobRequest
-	var job client.RestoreJob
-	err := operation.ReadBody(http.MaxBytesReader(w, r.Body, operation.BodyMax), &q)
-	if err == nil {
-		job, err = d.restores.Start(r.Context(), q)
+func (s *service) startRestoreJob(ctx context.Context, q client.RestoreJobRequest) (client.RestoreJob, error) {
+	job, err := s.restores.Start(ctx, q)
+	if err != nil {
+		return job, keepAdvice(err)
 	}
-	if err == nil {
-		if job.ID != "" {
-			operation.InputOf(r.Context()).AuditArguments["job"] = job.ID
-		}
-		if job.ID != "" && !job.Joined {
-			d.opt.Logger.Info("restore job started", "job", job.ID, "archive", job.Archive)
-		}
-		operation.Answer(w, job)
-		return
+	if job.ID != "" {
+		operation.InputOf(ctx).AuditArguments["job"] = job.ID
 	}
-	d.opt.Logger.Warn("command refused", "command", "backup restore --all", "err", err)
-	status, refusal := operation.Classify(err)
-	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Error() == err.Error() {
-		// Keep the advice in its own field, instead of as part of the text.
-		refusal.Text = e.Text
-		refusal.Next = e.Next
+	if job.ID != "" && !job.Joined {
+		s.host.Log.Info("restore job started", "job", job.ID, "archive", job.Archive)
 	}
-	operation.AnswerError(w, status, refusal)
+	return job, nil
 }
 
-func (d *API) resolveBackup(ctx context.Context, q client.ResolveBackupRequest) (r client.ResolvedBackup, err error) {
+// keepAdvice classifies err, and keeps its advice in its own field, instead of as part of the text.
+func keepAdvice(err error) error {
+	f := operation.FailureOf(err)
+	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Error() == err.Error() {
+		f.Body.Text = e.Text
+		f.Body.Next = e.Next
+	}
+	return f
+}
+
+func (s *service) resolveBackup(ctx context.Context, q client.ResolveBackupRequest) (r client.ResolvedBackup, err error) {
 	query := terms.Query{Name: q.Name}
 	for _, uuid := range q.Among {
 		var id record.VolumeID
@@ -57,13 +53,13 @@ func (d *API) resolveBackup(ctx context.Context, q client.ResolveBackupRequest) 
 		return r, fmt.Errorf("%w: want a name, or a list of volumes", server.ErrBadRequest)
 	}
 	// Only a time matters here. The restore itself looks up a snapshot or a record number, and refuses an invalid one.
-	moment, _ := client.ParseMoment(q.At, d.server.Wall().Local())
+	moment, _ := client.ParseMoment(q.At, s.host.Server.Wall().Local())
 	query.Time = moment.Time
-	store, key, err := d.server.OpenArchive(q.ArchivePlace)
+	store, key, err := s.host.Server.OpenArchive(q.ArchivePlace)
 	if err != nil {
 		return r, err
 	}
-	catalog, err := d.server.ReadCatalog(ctx, store, key)
+	catalog, err := s.host.Server.ReadCatalog(ctx, store, key)
 	if err != nil {
 		return r, &archiveError{err}
 	}
@@ -71,7 +67,7 @@ func (d *API) resolveBackup(ctx context.Context, q client.ResolveBackupRequest) 
 	if err != nil {
 		return r, &archiveError{err}
 	}
-	if err := restorer.CheckSnapshotName(ctx, d.server, &q, a.Volume); err != nil {
+	if err := restorer.CheckSnapshotName(ctx, s.host.Server, &q, a.Volume); err != nil {
 		return r, err
 	}
 	return client.ResolvedBackup{UUID: a.Volume.String(), LatestUUID: a.Latest.String(), Notes: a.Notes}, nil

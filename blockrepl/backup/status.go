@@ -1,0 +1,37 @@
+package backup
+
+import (
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
+	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+)
+
+// Comes from: the hooks of the plug. Does: adds the archive and the standbys to the status and the list of volumes.
+
+// addStandby adds the standby's state and problems to a volume's status st, and to away, the explanation that is worded
+// for other servers.
+func (s *service) addStandby(v *volume.Volume, st *client.VolumeStatus, away *overview.Words) {
+	status, why, next := s.standby.Status(v)
+	st.Standby = status
+	for _, text := range why {
+		overview.AddFindings(st, away, finding.New(finding.KindOfStandby(status), text, finding.Quote(next)))
+	}
+}
+
+func (s *service) addToStatus(st *client.Status) {
+	st.MissingStandbys = s.standby.Missing()
+	st.HeldRemovals = s.host.Server.Uploader().HeldRemovals()
+}
+
+func (s *service) addToReport(r *overview.Report) {
+	r.Archive = new(s.host.Server.ArchiveSetting().Use())
+	if why, next := s.standby.Trouble(); why != "" {
+		finding.AddToServer(&r.Server, finding.New(finding.FailingFollow, why, finding.Quote(next)))
+	}
+}
+
+func (s *service) addToLine(v *volume.Volume, line *client.VolumeLine) {
+	status, _, _ := s.standby.Status(v)
+	line.Standby = status.StateOrNone()
+}
