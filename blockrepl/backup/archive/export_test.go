@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// The tests that use storetest or modeltest cannot be in this package, which those import. This file lends them its internals.
+// The tests that use modeltest cannot be in this package, which it links. This file lends them its internals.
 
 const (
 	DescriptionBytes   = descriptionBytes

@@ -1,6 +1,6 @@
 package inventory
 
-// The tests that use storetest or modeltest cannot be in this package, which those import. This file lends them its internals.
+// The tests that use modeltest cannot be in this package, which it links. This file lends them its internals.
 
 var (
 	TryWith          = try
