@@ -2,9 +2,12 @@ package operation
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // ServeCommand serves a command that a peer sends on its own initiative, and logs the command's failure.
@@ -29,4 +32,13 @@ func OnLocal[Request, Report any](h *Host, do func(context.Context, *volume.Volu
 		}
 		return do(ctx, v, q)
 	}
+}
+
+// ParseServer parses the id of a server in a request.
+func ParseServer(name string) (record.ServerID, error) {
+	id, err := record.ParseServerID(name)
+	if err != nil {
+		return id, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	return id, nil
 }

@@ -70,6 +70,12 @@ type Front interface {
 	Volume(ctx context.Context, name string) (client.VolumeStatus, bool)
 	// PollStatus returns the status of the cluster, with the full status of the volume detail.
 	PollStatus(ctx context.Context, detail string) client.ClusterStatus
+	// PollReports is like PollStatus, and also returns the servers' reports from which it built the status.
+	PollReports(ctx context.Context) (client.ClusterStatus, []overview.Report)
+	// Describe returns the status of v, even if v has lost its name meanwhile.
+	Describe(ctx context.Context, v *volume.Volume) client.VolumeStatus
+	// KeptBy asks a server for the removed volumes whose data it keeps.
+	KeptBy(ctx context.Context, id record.ServerID) ([]client.KeptVolume, error)
 	// Invoke implements Call. request and report are pointers.
 	Invoke(ctx context.Context, name string, at At, request, report any) error
 	// Serve answers the request of a Raw handler with another handler.
@@ -78,7 +84,8 @@ type Front interface {
 	PassOn(w http.ResponseWriter, r *http.Request)
 }
 
-// Shared returns the server's one service of type T, and builds it on first use. Only a Plug's Start may call it.
+// Shared returns the server's one service of type T, and builds it on first use. The first use must be in a
+// Plug's Start.
 func Shared[T any](h *Host, build func(*server.Server) T) T {
 	if h.shared == nil {
 		h.shared = map[reflect.Type]any{}

@@ -159,3 +159,12 @@ func (s *Servers) refresh(ctx context.Context, keys []directory.Key, force bool)
 	}
 	return err
 }
+
+// AddCordons adds each server's cordon to the result of a poll. It reads this server's directory, which also knows the
+// servers that are down.
+func (s *Servers) AddCordons(servers []client.ServerStatus, now time.Time) {
+	for i := range servers {
+		id, _ := record.ParseServerID(servers[i].Server) // an invalid name yields the zero id, which has no entry
+		servers[i].Cordon = CordonAt(s.Entry(id), now)
+	}
+}

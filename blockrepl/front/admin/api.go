@@ -6,15 +6,13 @@ import (
 	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/balance"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin/web"
-	"github.com/blockrepl/blockrepl/blockrepl/front/bench"
-	"github.com/blockrepl/blockrepl/blockrepl/front/recovery"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/journaltool"
 )
 
-// Comes from: the program that runs a server. Does: builds the API, and the services that its routes use. Goes to:
+// Comes from: the program that runs a server. Does: builds the API, and starts its plugs. Goes to:
 // gate.go, which serves the requests.
 
 // Options configures an API.
@@ -36,22 +34,17 @@ type Options struct {
 
 // API is the http.Handler of a server's admin API. It is safe for concurrent use.
 type API struct {
-	server   *server.Server
-	host     *operation.Host
-	balancer *balance.Balancer
-	recovery *recovery.Service
-	bench    *bench.Service
-	page     http.Handler
-	opt      Options
+	server *server.Server
+	host   *operation.Host
+	page   http.Handler
+	opt    Options
 
 	routes []operation.Route
 	router *http.ServeMux
 	// programHandlers maps the Pattern of a row of programRoutes to the http.HandlerFunc that Handle has given it.
 	programHandlers sync.Map
 
-	// epochs caches the epoch of each quarantine's first record. Quarantines never change, and each read of a
-	// damaged block costs pebble about 50 ms.
-	epochs sync.Map // maps a quarantineKey to the epoch as a string
+	epochs journaltool.EpochCache
 	// pollSlots is a semaphore that bounds how many polls of the whole cluster run at once.
 	pollSlots chan struct{}
 }
@@ -64,10 +57,7 @@ func New(s *server.Server, o Options, features ...operation.Feature) *API {
 	}
 	d := &API{server: s, opt: o, pollSlots: make(chan struct{}, pollsMax)}
 	d.host = &operation.Host{Server: s, Log: o.Logger, Front: d}
-	d.balancer = d.newBalancer()
 	d.page = web.New(withDoors{d})
-	d.bench = bench.New(s)
-	d.recovery = recovery.New(s)
 	d.plugIn(features)
 	for _, p := range d.host.Plugs {
 		if p.Start != nil {
@@ -81,3 +71,6 @@ func New(s *server.Server, o Options, features ...operation.Feature) *API {
 	s.SetHandler(d)
 	return d
 }
+
+// Host returns what the features are plugged into.
+func (d *API) Host() *operation.Host { return d.host }

@@ -45,7 +45,7 @@ func (d *API) serveRoutes() {
 	selectedListRoute.Serve(r, func(ctx context.Context, s selection) (client.VolumeList, error) { return d.volumeList(ctx, &s), nil })
 	removedRoute.Serve(r, func(ctx context.Context, _ relay.None) (client.VolumeList, error) { return d.keptHere(ctx), nil })
 	farReportRoute.Serve(r, func(ctx context.Context, q relay.None) (overview.Report, error) {
-		id, err := parseServer(relay.CallOf(ctx).Volume.Name)
+		id, err := operation.ParseServer(relay.CallOf(ctx).Volume.Name)
 		if err != nil {
 			return overview.Report{}, err
 		}
@@ -55,9 +55,4 @@ func (d *API) serveRoutes() {
 		return d.list(ctx, bool(q.Here)), nil
 	})
 	volume.StatusRoute.Serve(r, func(ctx context.Context, q volume.StatusQuery) (client.Status, error) { return d.statusOf(ctx, q), nil })
-
-	operation.ServeCommand(d.host, volume.PromoteRoute, "promote", operation.OnLocal(d.host, func(ctx context.Context, v *volume.Volume, q client.PromoteRequest) (client.PromoteReport, error) {
-		q.Automatic = true
-		return d.promote(ctx, v, q)
-	}))
 }

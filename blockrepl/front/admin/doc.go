@@ -4,7 +4,7 @@
 // It makes no decisions. A command becomes an event for the volume's state machine or, for disk work, a call
 // into package server. This package turns the resulting facts into text.
 //
-//	api.go              API, and the services that it uses
+//	api.go              API, and its options
 //	routes.go           the one table of routes; its rows are in routes_*.go
 //	gate.go             the way of every request: its route, its sender, its handler and its outcome
 //	invoke.go           the same way for an operation that is called from Go
@@ -15,14 +15,12 @@
 //	audit_failure.go    finds the failures in reports that have the status 200
 //	openapi.go          describes the table of routes in OpenAPI
 //	handlers.go         runs a request's operation, and answers
-//	commands.go         one function for each command
 //	forward.go          passes a request on to the server that must answer it
-//	report.go           the status of a volume, and the report of a promotion
+//	report.go           the status of a volume
 //	poll.go             the status of the whole cluster
 //	list.go             the list of volumes
 //	selection.go        which volumes a request for either means, and which servers it needs
 //	trouble.go          adds the problems of this server's disks and clients to the status
-//	records.go          records and quarantines
 //	metrics.go          the status as numbers
 //	metrics_brief.go    the same for many volumes
 //	guard.go            the HTTP servers: checks against foreign web pages, and limits

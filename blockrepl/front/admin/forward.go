@@ -8,6 +8,7 @@ import (
 	"net/url"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -68,4 +69,16 @@ func (d *API) PassOn(w http.ResponseWriter, r *http.Request) {
 // passedURL returns the URL, without its query, that a request to /v1/servers/{server}/{path...} has at that server.
 func passedURL(r *http.Request) *url.URL {
 	return &url.URL{Path: "/v1/" + r.PathValue("path")} // url.URL escapes a question mark in the path.
+}
+
+// passOnPattern is the route that passes any request on to a named server. The request needs the rights of the route
+// that it has there.
+const passOnPattern = "/v1/servers/{server}/{path...}"
+
+func (d *API) passOnRoutes() []operation.Route {
+	return []operation.Route{{
+		Pattern: passOnPattern, Action: access.ManageServers, Internal: true,
+		Summary: "Have a named server answer the request /v1/{path}.",
+		Handler: operation.Raw[operation.None, operation.None](d.PassOn),
+	}}
 }

@@ -3,10 +3,6 @@ package admin
 import "time"
 
 const (
-	// recordsMax is the page size of the journal endpoint, in records.
-	recordsMax = 1000
-	// forgetTimeout bounds how long forget waits for the other in-sync servers to record the exclusion.
-	forgetTimeout = 5 * time.Second
 	// othersWait bounds how long the list of volumes waits for other servers.
 	othersWait = 2 * time.Second
 	// reportWait bounds how long a report waits for the local volumes; a slower volume is reported as failed.

@@ -148,6 +148,11 @@ func (d *API) PollStatus(ctx context.Context, detail string) client.ClusterStatu
 	return out
 }
 
+// PollReports implements operation.Front.
+func (d *API) PollReports(ctx context.Context) (client.ClusterStatus, []overview.Report) {
+	return d.poll(ctx, d.wholeCluster(""))
+}
+
 // poll is like PollStatus, but asks only about the servers and volumes in the scope. It also returns the servers'
 // reports from which it built the status.
 func (d *API) poll(ctx context.Context, of *scope) (client.ClusterStatus, []overview.Report) {
@@ -171,7 +176,7 @@ func (d *API) poll(ctx context.Context, of *scope) (client.ClusterStatus, []over
 	list := append([]overview.Report{}, reports...)
 	out := client.ClusterStatus{Status: own, Servers: overview.Servers(list, away), ClusterVolumes: overview.Volumes(own.Server, list)}
 	d.addAbsences(&out, before, &of.reportQuery)
-	d.addCordons(out.Servers)
+	d.server.Membership().AddCordons(out.Servers, d.server.Wall())
 	for i := range out.Servers {
 		s := &out.Servers[i]
 		if s.InMaintenance() && s.Next == relay.NoLinkAdvice {

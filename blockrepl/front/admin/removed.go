@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -73,25 +72,11 @@ func (d *API) keptHere(ctx context.Context) client.VolumeList {
 	return client.VolumeList{Removed: list.RemovedOn(d.server.ID().String())}
 }
 
-// checkRemoved returns the removed volumes whose data a server keeps. Unless force is set, it fails if that
-// server is the last one to keep any of them.
-func (d *API) checkRemoved(ctx context.Context, id record.ServerID, force bool) ([]client.KeptVolume, error) {
-	if !d.server.Passes(id) {
-		return nil, nil // the server cannot be asked, so nothing can be restored from it anyway
-	}
+// KeptBy implements operation.Front.
+func (d *API) KeptBy(ctx context.Context, id record.ServerID) ([]client.KeptVolume, error) {
 	list, err := removedRoute.Call(ctx, d.server.Relay, id, relay.None{})
 	if isType[*relay.UnsupportedError](err) {
 		list, err = listRoute.Call(ctx, d.server.Relay, id, listQuery{})
 	}
-	if err != nil && !force {
-		return nil, fmt.Errorf("cannot see whether server %s keeps removed volumes: %w; try again", id, err)
-	}
-	kept := list.RemovedOn(id.String())
-	for _, k := range kept {
-		if len(k.Servers) == 1 && !force {
-			return nil, fmt.Errorf("server %s has the last reachable copy of the removed volume %s: restore it with `blockrepl volume undelete %[2]s`, "+
-				"or delete it for good with `blockrepl volume remove %[2]s`", id, k.Name)
-		}
-	}
-	return kept, nil
+	return list.RemovedOn(id.String()), err
 }

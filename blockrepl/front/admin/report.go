@@ -17,7 +17,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/pace"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/blockrepl/store/journaltool"
@@ -36,7 +35,7 @@ func (d *API) Status(ctx context.Context) client.Status {
 	st.Volumes = make([]client.VolumeStatus, len(volumes))
 	var all sync.WaitGroup
 	for i, v := range volumes {
-		all.Go(func() { st.Volumes[i] = d.volume(ctx, v) })
+		all.Go(func() { st.Volumes[i] = d.Describe(ctx, v) })
 	}
 	all.Wait()
 	d.unserved(&st, &selection{})
@@ -181,11 +180,11 @@ func (d *API) Volume(ctx context.Context, name string) (client.VolumeStatus, boo
 	if v == nil {
 		return client.VolumeStatus{}, false
 	}
-	return d.volume(ctx, v), true
+	return d.Describe(ctx, v), true
 }
 
-// volume returns a volume's status.
-func (d *API) volume(ctx context.Context, v *volume.Volume) client.VolumeStatus {
+// Describe returns a volume's status.
+func (d *API) Describe(ctx context.Context, v *volume.Volume) client.VolumeStatus {
 	st, _ := d.inspect(ctx, v)
 	return st
 }
@@ -223,7 +222,7 @@ func (d *API) inspect(ctx context.Context, v *volume.Volume) (client.VolumeStatu
 	if log := v.Journal(); log != nil {
 		st.JournalBytes = log.Bytes()
 		st.FirstKept = uint64(log.First())
-		if qs, err := journaltool.Quarantines(log, d.epochOf); err == nil {
+		if qs, err := journaltool.Quarantines(log, d.epochs.FirstEpoch); err == nil {
 			st.Quarantines = qs
 		}
 	}
@@ -268,7 +267,7 @@ func copyStatus(st *client.VolumeStatus, status *replica.Status) {
 	c := &status.Config
 	st.UUID = c.UUID.String()
 	st.SizeBytes = status.Size
-	st.Role = roleName(status.Role)
+	st.Role = explain.RoleName(status.Role)
 	st.Epoch = status.Epoch.String()
 	st.Last = uint64(status.Last)
 	st.Durable = uint64(status.Durable)
@@ -310,64 +309,3 @@ func waitStatus(w pace.Waits) *client.WaitStatus {
 }
 
 func milli(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
-
-func roleName(r wire.Role) string {
-	switch r {
-	case wire.RoleMaster:
-		return "master"
-	case wire.RoleCandidate:
-		return "candidate"
-	case wire.RoleFailed:
-		return "failed"
-	}
-	return "slave"
-}
-
-// promoteReport converts the state machine's result into a report for the operator.
-func (d *API) promoteReport(v *volume.Volume, res *replica.Result) client.PromoteReport {
-	here, r, say := v.Local(), res.Report, explain.Speaker{Volume: v.Name(), Self: d.server.ID(), Passes: d.server.Passes}
-	out := client.PromoteReport{Volume: v.Name(), Candidate: d.server.ID().String(), Servers: []client.PromoteServer{}, InSync: []string{}}
-	if res.Err == nil {
-		out.Warning = say.Reasons(res.Why)
-	}
-	out.Warning = addImageWarning(&here, v.Name(), out.Warning)
-	if r == nil {
-		return out
-	}
-	out.Graceful, out.Already, out.Allowed, out.Split, out.Reason = r.Graceful, r.Already, r.Allowed, r.Split, say.Reasons(r.Why)
-	next := "; next: "
-	if r.Needs != "" {
-		out.Needs = "--" + r.Needs
-		next = "; better: "
-	}
-	if len(r.Next) > 0 {
-		out.Reason += next + say.Advice(r.Next)
-	}
-	for _, s := range r.Servers {
-		line := client.PromoteServer{Server: s.Server.String(), Answers: s.Answers, Last: uint64(s.Last), Epoch: s.Epoch.String(), InSync: s.InSync}
-		if s.Answers {
-			line.Role = roleName(s.Role)
-		}
-		out.Servers = append(out.Servers, line)
-	}
-	out.MissingFirst = uint64(r.MissingFirst)
-	out.MissingLast = uint64(r.MissingLast)
-	if r.MissingFirst != 0 || out.Needs == "--accept-loss" {
-		since, bytes := v.Loss(r)
-		out.MissingSeconds = since.Seconds()
-		out.MissingBytes = bytes
-		if since < 0 {
-			out.MissingSeconds = client.UnknownSeconds
-		}
-	}
-	if !r.Epoch.IsZero() {
-		out.Epoch = r.Epoch.String()
-	}
-	out.InSync = roster.Strings(r.InSync)
-	if r.Already && here.JournalFull {
-		out.Already = false
-		out.Allowed = false
-		out.Reason += ", and the volume is suspended: " + say.Text(journalFull) + "; " + say.Text(makeSpace, here.DataDir)
-	}
-	return out
-}

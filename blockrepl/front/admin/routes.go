@@ -31,8 +31,7 @@ func (d *API) table() []operation.Route {
 	}
 	return slices.Concat(
 		d.statusRoutes(),
-		d.copyRoutes(),
-		d.serverRoutes(),
+		d.passOnRoutes(),
 		d.openAPIRoutes(),
 		d.profileRoutes(),
 		programRoutes(),

@@ -20,12 +20,6 @@ import (
 // Comes from: volume.Local, the state of a server's disks and clients. Does: describes local problems,
 // unless the status already shows a worse one. Goes to: the status.
 
-// Messages for a full journal, which the state machine learns of only at the next disk check.
-const (
-	journalFull = "{at}no space for the journal; new writes wait in memory"
-	makeSpace   = "{on}free some space on the file system of %s"
-)
-
 // archiveLate is the archive lag above which the status warns. A shorter lag may be just a restart.
 const archiveLate = 5 * time.Minute
 
@@ -50,7 +44,7 @@ func diagnose(st *client.VolumeStatus, here *volume.Local, status *replica.Statu
 	// Local problems override only these states, because the other states already carry advice.
 	fine := st.State == client.StateHealthy || st.State == client.StateDegraded || st.State == client.StateResyncing
 	if fine && here.JournalFull {
-		t.replaceStatus(client.StateSuspended, finding.NoSpace, say.Text(journalFull), spaceAdvice(say, here, here.DataDir))
+		t.replaceStatus(client.StateSuspended, finding.NoSpace, say.Text(explain.JournalFull), spaceAdvice(say, here, here.DataDir))
 	}
 	// A new master whose image is full reports only that it waits for its disk, so the full image is reported for that
 	// reason too.
@@ -154,7 +148,7 @@ func (t *diagnosis) rollback(lost *volume.RollbackStall) {
 // spaceAdvice returns advice on freeing space at path. It also suggests deleting a removed volume for good, because
 // such a volume keeps its space for days.
 func spaceAdvice(say explain.Speaker, here *volume.Local, path string) client.Advice {
-	next := say.Text(makeSpace, path)
+	next := say.Text(explain.MakeSpace, path)
 	if pool, ok := strings.CutPrefix(path, lvm.Prefix); ok {
 		next = say.Text("{on}free some space in thin pool %s, for example with lvextend", pool)
 	}

@@ -5,30 +5,35 @@ import (
 	"context"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/front/bench"
+	"github.com/blockrepl/blockrepl/blockrepl/front/recovery"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/blockrepl/store/journaltool"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // service runs the operations on one server.
-type service struct{ host *operation.Host }
+type service struct {
+	host     *operation.Host
+	recovery *recovery.Service
+	bench    *bench.Service
+	epochs   journaltool.EpochCache
+}
 
 // Plug is the package's operation.Feature.
 func Plug(h *operation.Host) operation.Plug {
 	s := &service{host: h}
-	return operation.Plug{Routes: s.routes}
+	return operation.Plug{Start: s.start, Routes: s.routes}
 }
 
-func (s *service) routes() []operation.Route {
-	return []operation.Route{{
-		Pattern: "GET " + client.RevocationsPath, Action: access.See,
-		Summary: "List the revoked certificates.",
-		Handler: operation.Get(func(context.Context, *operation.Input) ([]client.Revocation, error) {
-			return s.host.Server.Trust().List(), nil
-		}),
-	}, {
-		Name: "cert revoke", Events: []client.EventKind{client.EventCertificateRevoked},
-		Pattern: "POST " + client.RevocationsPath, Action: access.ManageCertificates, Changes: true,
-		Summary: "Revoke certificates.",
-		Handler: operation.Here("cert revoke", s.revoke),
-	}}
+func (s *service) start() {
+	Balancer(s.host) // registers its job
+	s.bench = bench.New(s.host.Server)
+	s.recovery = recovery.New(s.host.Server)
+	operation.ServeCommand(s.host, volume.PromoteRoute, "promote", operation.OnLocal(s.host, func(ctx context.Context, v *volume.Volume, q client.PromoteRequest) (client.PromoteReport, error) {
+		q.Automatic = true
+		return s.promote(ctx, v, q)
+	}))
 }
+
+func (s *service) routes() []operation.Route { return append(s.copyRoutes(), s.serverRoutes()...) }

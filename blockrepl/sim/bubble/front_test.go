@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/front/clusterops"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/commands"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
@@ -58,7 +59,7 @@ func (t *trial) serve(p *process) {
 		panic(err) // the trial has made its keys
 	}
 	p.door, p.commands = d.API, d.API
-	p.door.SetBalance(t.balances)
+	clusterops.Balancer(p.door.Host()).Set(t.balances)
 	p.tunnels.Store(d.Door)
 	go p.use(func(ctx context.Context) {
 		srv, err := nbd.NewServer(nbd.Options{Exports: d.Exports, Logger: slog.New(slog.DiscardHandler)})

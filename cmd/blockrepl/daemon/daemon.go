@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/front/clusterops"
 	"github.com/blockrepl/blockrepl/blockrepl/plugs"
 	"github.com/blockrepl/blockrepl/blockrepl/report/hook"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -184,7 +185,7 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 	}
 	d.notify(systemd.SdNotifyReady)
 	reloading, endReloads := context.WithCancel(ctx)
-	d.api.SetBalance(d.cfg.Balance == config.BalanceAuto)
+	clusterops.Balancer(d.api.Host()).Set(d.cfg.Balance == config.BalanceAuto)
 	d.reloads.keys.watch(d.server.Host().Jobs, d.server.Emit)
 	if outside != nil {
 		outside.Start(d.server.Host().Jobs)

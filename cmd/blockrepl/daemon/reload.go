@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/front/clusterops"
 	"github.com/blockrepl/blockrepl/blockrepl/report/hook"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
@@ -231,7 +232,7 @@ func (r *reloader) apply(ctx context.Context, next *candidate) error {
 	r.server.ArchiveSetting().UseTable(next.archive)
 	now.Archive = next.Archive
 	if next.Balance != now.Balance {
-		r.api.SetBalance(next.Balance == config.BalanceAuto)
+		clusterops.Balancer(r.api.Host()).Set(next.Balance == config.BalanceAuto)
 		changed = append(changed, "balance")
 		now.Balance = next.Balance
 	}

@@ -1,4 +1,4 @@
-package admin
+package clusterops
 
 import (
 	"context"
@@ -11,7 +11,7 @@ import (
 )
 
 // copyRoutes returns the routes about a volume's copies: its master, its members, their images and their journals.
-func (d *API) copyRoutes() []operation.Route {
+func (s *service) copyRoutes() []operation.Route {
 	return []operation.Route{{
 		Name: "volume promote", Events: []client.EventKind{client.EventMaster},
 		Pattern: "POST /v1/volumes/{name}/promote", Action: access.ManageCopies, Changes: true, Lookup: operation.MasterlessLookup,
@@ -19,38 +19,38 @@ func (d *API) copyRoutes() []operation.Route {
 		Query:   []operation.Parameter{{client.AutomaticParameter, operation.Flag, "Do not note the master as an operator's choice."}},
 		Handler: operation.OnVolume(func(ctx context.Context, v *volume.Volume, q client.PromoteRequest) (client.PromoteReport, error) {
 			q.Automatic = operation.InputOf(ctx).Query.Has(client.AutomaticParameter)
-			return d.promote(ctx, v, q)
+			return s.promote(ctx, v, q)
 		}),
 	}, {
 		Name: "volume member exclude", Events: []client.EventKind{client.EventExcluded},
 		Pattern: "POST /v1/volumes/{name}/forget", Action: access.ManageCopies, Changes: true, Forwardable: true, Lookup: operation.MasterlessLookup,
 		Summary: "Stop waiting for a server's copy of the volume.",
-		Handler: operation.OnVolume(d.forget),
+		Handler: operation.OnVolume(s.forget),
 	}, {
 		Name: "volume resolve", Events: []client.EventKind{client.EventMaster, client.EventSplitOver},
 		Pattern: "POST /v1/volumes/{name}/resolve", Action: access.ManageCopies, Changes: true, Forwardable: true, Lookup: operation.MasterlessLookup,
 		Summary: "End a split brain by keeping one server's side.",
-		Handler: operation.OnVolume(d.resolve),
+		Handler: operation.OnVolume(s.resolve),
 	}, {
 		Name: "volume member", Events: []client.EventKind{client.EventMember, client.EventMemberGone},
 		Pattern: "POST /v1/volumes/{name}/member", Action: access.ManageCopies, Changes: true, Forwardable: true,
 		Summary: "Add a server to the volume, change its role, or remove it.",
-		Handler: operation.OnVolume(d.member),
+		Handler: operation.OnVolume(s.member),
 	}, {
 		Name:    "volume scrub",
 		Pattern: "POST /v1/volumes/{name}/verify", Action: access.ManageCopies, Changes: true,
 		Summary: "Compare the volume's copies, and repair them if asked.",
-		Handler: operation.OnVolume(d.verify).Around(d.verifyElsewhere),
+		Handler: operation.OnVolume(s.verify).Around(s.verifyElsewhere),
 	}, {
 		Name:    "journal drop",
 		Pattern: "POST /v1/volumes/{name}/drop", Action: access.ManageCopies, Changes: true, Lookup: operation.MasterlessLookup,
 		Summary: "Delete a quarantine of this server's journal.",
-		Handler: operation.OnVolume(d.drop),
+		Handler: operation.OnVolume(s.drop),
 	}, {
 		Name: "volume recover", Events: []client.EventKind{client.EventRestored},
 		Pattern: "POST /v1/recover", Action: access.ManageCopies, Changes: true,
 		Summary: "Rebuild a volume from an image that a server has found.",
-		Handler: operation.Here("volume recover", d.recovery.Recover),
+		Handler: operation.Here("volume recover", s.recovery.Recover),
 		Needs:   operation.InBody(func(q *client.RecoverRequest, n *operation.Needs) { n.Volume(operation.NewName, q.Volume) }),
 	}, {
 		Pattern: "GET /v1/volumes/{name}/journal", Action: access.See,
@@ -68,10 +68,10 @@ func (d *API) copyRoutes() []operation.Route {
 	}, {
 		Pattern: "GET /v1/volumes/{name}/journal/info", Action: access.See,
 		Summary: "Describe this server's journal of the volume.",
-		Handler: operation.RawOnVolume[client.JournalInfo](d.journalInfo),
+		Handler: operation.GetOnVolume(s.journalInfo),
 	}, {
 		Pattern: "GET /v1/volumes/{name}/journal/verify", Action: access.See,
 		Summary: "Check the checksums of this server's journal of the volume.",
-		Handler: operation.RawOnVolume[client.JournalVerify](journalVerify),
+		Handler: operation.GetOnVolume(journalVerify),
 	}}
 }

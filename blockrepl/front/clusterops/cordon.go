@@ -1,4 +1,4 @@
-package admin
+package clusterops
 
 import (
 	"context"
@@ -11,17 +11,14 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
-	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
-	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: `server cordon` and `server uncordon`, the status and the metrics. Does: validates and reports. Goes to:
-// package membership.
+// Comes from: `server cordon` and `server uncordon`. Does: validates and reports. Goes to: package membership.
 
-func (d *API) cordon(ctx context.Context, q client.CordonRequest) (r client.CordonReport, err error) {
+func (s *service) cordon(ctx context.Context, q client.CordonRequest) (r client.CordonReport, err error) {
 	switch seconds := q.MaintenanceSeconds; {
 	case q.All == (len(q.Servers) > 0):
 		return r, fmt.Errorf("%w: either name the servers, or select all", server.ErrBadRequest)
@@ -31,10 +28,10 @@ func (d *API) cordon(ctx context.Context, q client.CordonRequest) (r client.Cord
 	var check func() error
 	var outages []overview.Outage
 	if q.MaintenanceSeconds > 0 && !q.All {
-		poll, reports := d.poll(ctx, d.wholeCluster(""))
+		poll, reports := s.host.PollReports(ctx)
 		check = func() error {
-			d.addCordons(poll.Servers)
-			d.dropFinishedMaintenances(poll.Servers, reports)
+			s.host.Server.Membership().AddCordons(poll.Servers, s.host.Server.Wall())
+			s.dropFinishedMaintenances(poll.Servers, reports)
 			outages = overview.Outages(&poll, q.Servers)
 			if len(outages) == 0 || q.AcceptOutage {
 				return nil
@@ -42,7 +39,7 @@ func (d *API) cordon(ctx context.Context, q client.CordonRequest) (r client.Cord
 			return refuseOutages(&poll, q.Servers, outages)
 		}
 	}
-	r, err = d.server.Membership().Cordon(ctx, q, d.server.Wall(), check)
+	r, err = s.host.Server.Membership().Cordon(ctx, q, s.host.Server.Wall(), check)
 	r.Stopping = namesOfOutages(outages)
 	if errors.Is(err, membership.ErrNoServer) {
 		return r, fmt.Errorf("%w: %w; `blockrepl server list` names the servers", server.ErrNotFound, err)
@@ -50,24 +47,24 @@ func (d *API) cordon(ctx context.Context, q client.CordonRequest) (r client.Cord
 	if err != nil || q.DryRun {
 		return r, err
 	}
-	for _, s := range r.Servers {
-		e := client.StateChange{Kind: client.EventCordoned, Text: "server " + s.Server + " is " + s.Text(), Args: map[string]string{"server": s.Server}}
+	for _, cordoned := range r.Servers {
+		e := client.StateChange{Kind: client.EventCordoned, Text: "server " + cordoned.Server + " is " + cordoned.Text(), Args: map[string]string{"server": cordoned.Server}}
 		switch {
 		case q.Undo && q.All:
 			e.Kind = client.EventUncordoned
-			e.Text = "server " + s.Server + " is no longer in maintenance"
+			e.Text = "server " + cordoned.Server + " is no longer in maintenance"
 		case q.Undo:
 			e.Kind = client.EventUncordoned
-			e.Text = "server " + s.Server + " is open to new copies again"
+			e.Text = "server " + cordoned.Server + " is open to new copies again"
 		case q.MaintenanceSeconds > 0:
 			e.Kind = client.EventMaintenance
-			e.Args["until"] = s.MaintenanceUntil.Format(time.RFC3339)
+			e.Args["until"] = cordoned.MaintenanceUntil.Format(time.RFC3339)
 		}
-		d.opt.Logger.Info("command done", "command", string(e.Kind), "peer", s.Server)
-		d.server.Emit(e)
+		s.host.Log.Info("command done", "command", string(e.Kind), "peer", cordoned.Server)
+		s.host.Server.Emit(e)
 	}
 	if !q.Undo && !q.All {
-		r.SharesLeft = d.server.Gateways().AwaitMoves(ctx, q.Servers)
+		r.SharesLeft = s.host.Server.Gateways().AwaitMoves(ctx, q.Servers)
 	}
 	return r, nil
 }
@@ -75,10 +72,10 @@ func (d *API) cordon(ctx context.Context, q client.CordonRequest) (r client.Cord
 // dropFinishedMaintenances clears the maintenance of each server that has restarted since its maintenance was
 // announced. It changes only the slice servers, and not the directory. So a script that takes the servers down one by
 // one need not uncordon each before it goes on to the next.
-func (d *API) dropFinishedMaintenances(servers []client.ServerStatus, reports []overview.Report) {
+func (s *service) dropFinishedMaintenances(servers []client.ServerStatus, reports []overview.Report) {
 	for i := range servers {
 		id, _ := record.ParseServerID(servers[i].Server) // an invalid name yields the zero id, which has no entry
-		version := d.server.Membership().Entry(id).Cordon.Version
+		version := s.host.Server.Membership().Entry(id).Cordon.Version
 		isBack := func(r overview.Report) bool {
 			return r.Server.Server == servers[i].Server && r.CordonAtStart == version
 		}
@@ -119,46 +116,4 @@ func refuseOutages(poll *client.ClusterStatus, leaving []string, outages []overv
 		return fmt.Errorf("%s; first %s; or add --accept-outage", text, strings.Join(steps, ", then "))
 	}
 	return fmt.Errorf("%s; if its clients can wait, add --accept-outage", text)
-}
-
-// explainMaintenance rewrites the reason and the advice for a server that is down during its announced maintenance.
-func explainMaintenance(s *client.ServerStatus) {
-	amendAbsence(s, func(f *client.Finding) {
-		f.Text = "the server is away for its maintenance: " + f.Text
-		f.Next = finding.Advise("start the server when the work is done, then: %v", finding.Run("server uncordon", s.Server))
-	})
-}
-
-// addCordons adds each server's cordon to the result of a poll. It reads this server's directory, which also knows the
-// servers that are down.
-func (d *API) addCordons(servers []client.ServerStatus) {
-	now := d.server.Wall()
-	for i := range servers {
-		id, _ := record.ParseServerID(servers[i].Server) // an invalid name yields the zero id, which has no entry
-		servers[i].Cordon = membership.CordonAt(d.server.Membership().Entry(id), now)
-	}
-}
-
-// cordonWarning returns a warning if a new volume has got only two members because a server is cordoned. Otherwise it
-// returns "".
-func (d *API) cordonWarning(name string, q *client.CreateRequest, members int) string {
-	for _, e := range d.server.Directory().Metadata().Servers() {
-		if members == 2 && len(q.Servers) == 0 && e.Cordon.Lasting && !e.Door {
-			return fmt.Sprintf("%s is cordoned, so %s has two copies and no witness, and does not fail over by itself; "+
-				"for a third vote: blockrepl volume member add %[2]s %[1]s --witness, then: blockrepl volume set %[2]s on_degraded=majority", e.ID, name)
-		}
-	}
-	return ""
-}
-
-func (d *API) exportCordons(out exporter) {
-	now := d.server.Wall()
-	for _, e := range d.server.Directory().Metadata().Servers() {
-		c := membership.CordonAt(e, now)
-		if c.Closed() || e.ID == d.server.ID() {
-			out := out.with("server", e.ID.String())
-			out.Gauge("server_cordoned", operation.OneIf(c.Closed()), "1 for each server that is cordoned or in maintenance, even if it is down; otherwise 0, only for the server that reports.")
-			out.Gauge("server_maintenance_end_timestamp_seconds", operation.Timestamp(c.MaintenanceUntil), "When the maintenance of a cordoned server ends; 0: the server is not in maintenance.")
-		}
-	}
 }

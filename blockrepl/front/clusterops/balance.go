@@ -1,4 +1,4 @@
-package admin
+package clusterops
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/balance"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -18,18 +19,18 @@ import (
 // seconds by default.
 const balanceCalm = 15
 
-// SetBalance turns the automatic balancing of masters on or off. It is off at first.
-func (d *API) SetBalance(on bool) { d.balancer.Set(on) }
-
-func (d *API) newBalancer() *balance.Balancer {
-	h := d.server.Host()
-	return balance.New(balanceCluster{d.server, d}, balanceCalm*h.PeerTimeout, h.Jobs, h.Logger)
+// Balancer returns the automatic balancer of masters of a server with this plug. It is off at first.
+func Balancer(host *operation.Host) *balance.Balancer {
+	return operation.Shared(host, func(s *server.Server) *balance.Balancer {
+		h := s.Host()
+		return balance.New(balanceCluster{s, host}, balanceCalm*h.PeerTimeout, h.Jobs, h.Logger)
+	})
 }
 
 // balanceCluster adapts a server to balance.Cluster.
 type balanceCluster struct {
 	*server.Server
-	api *API
+	front operation.Front
 }
 
 // View implements balance.Cluster.
@@ -37,7 +38,7 @@ func (b balanceCluster) View() directory.View { return b.Directory().View() }
 
 // PollStatus implements balance.Cluster.
 func (b balanceCluster) PollStatus(ctx context.Context) client.ClusterStatus {
-	return b.api.PollStatus(ctx, "")
+	return b.front.PollStatus(ctx, "")
 }
 
 // Promote implements balance.Cluster.

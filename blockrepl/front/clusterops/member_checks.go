@@ -1,4 +1,4 @@
-package admin
+package clusterops
 
 import (
 	"context"
@@ -14,8 +14,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: member add and member remove. Does: checks the change against the differences that verify has found.
-// Goes to: a refusal, or a warning in the report.
+// Comes from: member add and member remove. Does: checks the change against scrubs, snapshots and drains. Goes to: a
+// refusal, or a warning in the report.
 
 // checkFindings refuses a change of members that may lose the only intact copy, according to the differences that
 // scrubs have found. With accept it returns a warning instead. Role 0 removes the server.
@@ -47,4 +47,39 @@ func findingsAfterRemoval(found map[record.ServerID]*client.VerifyFinding, leave
 		x := found[id]
 		return x.Source == leaver.String() && !x.Suspect()
 	})
+}
+
+// checkSnapshots refuses to remove the last copy that has a snapshot's content. With accept, or if that copy does not
+// answer, it returns a warning instead. accept does not cover a held snapshot, because only a command that names a held
+// snapshot may remove it. Role 0 removes the server.
+func checkSnapshots(ctx context.Context, v *volume.Volume, id record.ServerID, role roster.Role, accept bool) (warning string, err error) {
+	status, err := v.StatusSoon(ctx)
+	m, member := status.Config.Member(id)
+	if err != nil || !status.Serving || !member || id == status.Self || m.Role == roster.Witness || role != 0 && role != roster.Witness {
+		return "", err
+	}
+	switch lost, held, sure := v.SnapshotTransfer().LostWithout(ctx, id); {
+	case lost == "":
+		return "", nil
+	case !sure:
+		return fmt.Sprintf("%s may be the last server with the content of %s", id, lost), nil
+	case held != "":
+		return "", fmt.Errorf("%w: only %s has the content of the held %s; wait until `blockrepl snapshot list %s` shows another server, or give it up first: blockrepl snapshot remove %[4]s@NAME",
+			replica.ErrRefused, id, held, v.Name())
+	case accept:
+		return fmt.Sprintf("this loses %s, whose content no other copy has", lost), nil
+	default:
+		return "", fmt.Errorf("%w: only %s has the content of %s; wait until `blockrepl snapshot list %s` shows another server, or add --yes to accept the loss",
+			replica.ErrRefused, id, lost, v.Name())
+	}
+}
+
+// checkNewMember refuses to add server id to the volume if that server is being drained. It accepts a server that is
+// already a member.
+func (s *service) checkNewMember(ctx context.Context, v *volume.Volume, id record.ServerID) error {
+	status, err := v.StatusSoon(ctx)
+	if _, member := status.Config.Member(id); member || err != nil {
+		return err
+	}
+	return s.host.CheckNotDraining(id)
 }

@@ -1,4 +1,4 @@
-package admin
+package clusterops
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -16,13 +17,13 @@ import (
 // Comes from: the retire command. Does: checks that no volume needs a
 // retiring server. Goes to: the server, which stores and propagates the change.
 
-func (d *API) membership() client.Membership {
+func (s *service) membership() client.Membership {
 	out := client.Membership{Linked: []string{}, Unlinked: []string{}, Retired: []string{}}
-	for _, e := range d.server.Directory().Metadata().Servers() {
+	for _, e := range s.host.Server.Directory().Metadata().Servers() {
 		list := &out.Unlinked
 		if e.State == directory.Retired {
 			list = &out.Retired
-		} else if d.server.Directory().Sees(e.ID).Linked() {
+		} else if s.host.Server.Directory().Sees(e.ID).Linked() {
 			list = &out.Linked
 		}
 		*list = append(*list, e.ID.String())
@@ -33,37 +34,37 @@ func (d *API) membership() client.Membership {
 	return out
 }
 
-func (d *API) retire(ctx context.Context, q *client.RetireRequest) (warning string, err error) {
-	id, err := parseServer(q.Server)
+func (s *service) retire(ctx context.Context, q *client.RetireRequest) (warning string, err error) {
+	id, err := operation.ParseServer(q.Server)
 	if err != nil {
 		return "", err
 	}
-	if id == d.server.ID() {
+	if id == s.host.Server.ID() {
 		return "", fmt.Errorf("server %s cannot retire itself: type this on the host of another server, or name one with --host", id)
 	}
 	noMajority := q.Force || q.NoMajority
 	acceptLoss := q.Force || q.AcceptLoss
-	if d.server.Trust().IsDoor(id) { // A door (proxy) that is not a member has only a certificate, so retiring it means revoking that.
-		_, err := d.server.Trust().Revoke(ctx, &client.RevokeRequest{Name: q.Server, Role: client.HolderServer, Force: noMajority, DryRun: q.DryRun})
+	if s.host.Server.Trust().IsDoor(id) { // A door (proxy) that is not a member has only a certificate, so retiring it means revoking that.
+		_, err := s.host.Server.Trust().Revoke(ctx, &client.RevokeRequest{Name: q.Server, Role: client.HolderServer, Force: noMajority, DryRun: q.DryRun})
 		return "", err
 	}
 	// Take the claim (a cluster-wide lock) before the poll, so that the poll's result stays true.
-	release, err := d.server.Directory().ClaimRetirement(ctx, noMajority, id)
+	release, err := s.host.Server.Directory().ClaimRetirement(ctx, noMajority, id)
 	if err != nil {
 		return "", err
 	}
 	defer release()
 	ctx, cancel := context.WithTimeout(ctx, directory.ClaimKept)
 	defer cancel()
-	poll := d.PollStatus(ctx, "")
+	poll := s.host.PollStatus(ctx, "")
 	lost, err := checkNotMember(&poll, id, acceptLoss)
 	if err == nil && !noMajority {
-		err = checkNoneHidden(&poll, id, d.mayHide)
+		err = checkNoneHidden(&poll, id, s.mayHide)
 	}
 	if err != nil {
 		return "", err
 	}
-	kept, err := d.checkRemoved(ctx, id, acceptLoss)
+	kept, err := s.checkRemoved(ctx, id, acceptLoss)
 	if err != nil {
 		return "", err
 	}
@@ -77,17 +78,17 @@ func (d *API) retire(ctx context.Context, q *client.RetireRequest) (warning stri
 	if len(lost) > 0 {
 		warnings = append(warnings, "these volumes stay unreachable until you remove them: "+strings.Join(lost, ", "))
 	}
-	if e, listed := d.server.Directory().Metadata().Server(id); q.DryRun && (!listed || e.State == directory.Retired) {
+	if e, listed := s.host.Server.Directory().Metadata().Server(id); q.DryRun && (!listed || e.State == directory.Retired) {
 		return "", fmt.Errorf("%w: no server %s in the cluster", relay.ErrNotFound, id)
 	} else if !q.DryRun {
-		err = d.server.Membership().Retire(ctx, id, noMajority)
+		err = s.host.Server.Membership().Retire(ctx, id, noMajority)
 	}
 	return strings.Join(warnings, "; "), err
 }
 
 // mayHide reports whether server id may have volumes that a poll misses if the server does not answer.
-func (d *API) mayHide(id record.ServerID) bool {
-	return d.server.Membership().MayHideVolumes(id) || d.server.Directory().Sees(id).Plain
+func (s *service) mayHide(id record.ServerID) bool {
+	return s.host.Server.Membership().MayHideVolumes(id) || s.host.Server.Directory().Sees(id).Plain
 }
 
 // checkNotMember returns an error if server id is still a member of any volume. With acceptLoss, unreachable volumes
@@ -123,4 +124,23 @@ func checkNoneHidden(s *client.ClusterStatus, id record.ServerID, mayHide func(r
 	}
 	return fmt.Errorf("servers %s do not answer, and may have volumes together with server %s: start them first; if they are gone for good, add --no-majority",
 		strings.Join(away, ", "), id)
+}
+
+// checkRemoved returns the removed volumes whose data a server keeps. Unless force is set, it fails if that
+// server is the last one to keep any of them.
+func (s *service) checkRemoved(ctx context.Context, id record.ServerID, force bool) ([]client.KeptVolume, error) {
+	if !s.host.Server.Passes(id) {
+		return nil, nil // the server cannot be asked, so nothing can be restored from it anyway
+	}
+	kept, err := s.host.KeptBy(ctx, id)
+	if err != nil && !force {
+		return nil, fmt.Errorf("cannot see whether server %s keeps removed volumes: %w; try again", id, err)
+	}
+	for _, k := range kept {
+		if len(k.Servers) == 1 && !force {
+			return nil, fmt.Errorf("server %s has the last reachable copy of the removed volume %s: restore it with `blockrepl volume undelete %[2]s`, "+
+				"or delete it for good with `blockrepl volume remove %[2]s`", id, k.Name)
+		}
+	}
+	return kept, nil
 }

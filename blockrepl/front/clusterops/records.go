@@ -1,16 +1,17 @@
-package admin
+package clusterops
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
 	"net/http"
+	"net/url"
 	"strconv"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/journaltool"
@@ -24,25 +25,6 @@ import (
 
 // errEnough stops an iteration over records early.
 var errEnough = errors.New("enough")
-
-// quarantineKey identifies a quarantine across volumes.
-type quarantineKey struct {
-	volume record.VolumeID
-	journal.Quarantine
-}
-
-// epochOf is journaltool.FirstEpoch with a cache.
-func (d *API) epochOf(l *journal.Log, q journal.Quarantine) (string, error) {
-	key := quarantineKey{l.Volume(), q}
-	if epoch, ok := d.epochs.Load(key); ok {
-		return epoch.(string), nil
-	}
-	epoch, err := journaltool.FirstEpoch(l, q)
-	if err == nil {
-		d.epochs.Store(key, epoch)
-	}
-	return epoch, err
-}
 
 // journalOf returns a volume's journal, or ErrNotFound if it has none yet.
 func journalOf(v *volume.Volume) (*journal.Log, error) {
@@ -138,26 +120,35 @@ func number(text string, unset uint64) (uint64, error) {
 	return n, nil
 }
 
-func (d *API) journalInfo(w http.ResponseWriter, _ *http.Request, v *volume.Volume) error {
+func (s *service) drop(_ context.Context, v *volume.Volume, q client.DropRequest) (client.DropReport, error) {
 	log, err := journalOf(v)
 	if err != nil {
-		return err
+		return client.DropReport{}, err
 	}
-	info, err := journaltool.LogInfo(v.Name(), log, d.epochOf)
-	if err == nil {
-		operation.Answer(w, info)
+	if err := log.DropQuarantine(q.Quarantine); errors.Is(err, journal.ErrNoQuarantine) {
+		return client.DropReport{}, fmt.Errorf("%w: %w", server.ErrNotFound, err)
+	} else if err != nil {
+		return client.DropReport{}, err
 	}
-	return err
+	return client.DropReport{Volume: v.Name(), Quarantine: q.Quarantine}, nil
 }
 
-func journalVerify(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
+func (s *service) journalInfo(_ context.Context, v *volume.Volume, _ url.Values) (client.JournalInfo, error) {
 	log, err := journalOf(v)
 	if err != nil {
-		return err
+		return client.JournalInfo{}, err
 	}
-	rep, err := log.Verify(r.Context(), nil)
-	if err == nil {
-		operation.Answer(w, journaltool.VerifyOf(v.Name(), &rep))
+	return journaltool.LogInfo(v.Name(), log, s.epochs.FirstEpoch)
+}
+
+func journalVerify(ctx context.Context, v *volume.Volume, _ url.Values) (client.JournalVerify, error) {
+	log, err := journalOf(v)
+	if err != nil {
+		return client.JournalVerify{}, err
 	}
-	return err
+	rep, err := log.Verify(ctx, nil)
+	if err != nil {
+		return client.JournalVerify{}, err
+	}
+	return journaltool.VerifyOf(v.Name(), &rep), nil
 }

@@ -1,4 +1,4 @@
-package admin
+package clusterops
 
 import (
 	"cmp"
@@ -14,11 +14,11 @@ import (
 // Comes from: GET /v1/moves. Does: adds to the report of a server the shares that it still serves, and to that of an
 // empty disk whether it can be pulled. Goes to: `server drain` and `disk drain`.
 
-func (d *API) moves(ctx context.Context, from string) (client.MoveReport, error) {
-	r, err := d.server.Healer().Moves(ctx, from)
+func (s *service) moves(ctx context.Context, from string) (client.MoveReport, error) {
+	r, err := s.host.Server.Healer().Moves(ctx, from)
 	server, disk, ok := strings.Cut(from, "/")
 	if err == nil && from != "" && !ok {
-		d.addShareMoves(ctx, &r, server)
+		s.addShareMoves(ctx, &r, server)
 	}
 	if err != nil || !ok || len(r.Moves)+len(r.Silent) > 0 {
 		return r, err
@@ -27,7 +27,7 @@ func (d *API) moves(ctx context.Context, from string) (client.MoveReport, error)
 	if err != nil {
 		return r, err
 	}
-	stays, err := d.server.Storage().DiskStays(ctx, id, disk)
+	stays, err := s.host.Server.Storage().DiskStays(ctx, id, disk)
 	if err != nil {
 		r.Silent = []string{server} // report the server as silent, so that `disk drain` asks again
 	}
@@ -37,8 +37,8 @@ func (d *API) moves(ctx context.Context, from string) (client.MoveReport, error)
 }
 
 // addShareMoves adds a move for each share that a gateway of the server holds, unless its volume has a move already.
-func (d *API) addShareMoves(ctx context.Context, r *client.MoveReport, server string) {
-	for _, held := range d.server.Gateways().HeldAt(ctx, server) {
+func (s *service) addShareMoves(ctx context.Context, r *client.MoveReport, server string) {
+	for _, held := range s.host.Server.Gateways().HeldAt(ctx, server) {
 		if slices.ContainsFunc(r.Moves, func(m client.CopyMove) bool { return m.Volume == held.Volume }) {
 			continue
 		}
