@@ -152,11 +152,35 @@ func (m Move) Carry(ctx context.Context, promote Promoter) error {
 }
 
 func refusedMove(format string, args ...any) error {
-	return &CommandError{Code: CodeRefused, Text: fmt.Sprintf(format, args...)}
+	return &CommandError{Code: CodeRefused, Cause: CauseState, Text: fmt.Sprintf(format, args...)}
+}
+
+// BalanceRequest is the body of POST /v1/balance, which hands masters over one after another, and stops at the first
+// failure. It never takes a volume from a master that does not answer.
+type BalanceRequest struct {
+	// Move is the only handover to make, such as one from a dry run. Without it, the server spreads all masters evenly.
+	Move   *Move `json:"move,omitempty"`
+	DryRun bool  `json:"dry_run,omitempty"` // only list the handovers, without checking that they are possible
+}
+
+// BalanceReport is the answer to a BalanceRequest.
+type BalanceReport struct {
+	Moves []Move `json:"moves"` // the handovers that were made, or would be
+}
+
+// Balance hands masters over. Servers before release 0.6.0 refuse it.
+func (c *Client) Balance(ctx context.Context, q BalanceRequest) (BalanceReport, error) {
+	return post[BalanceReport](ctx, c, "/v1/balance", q)
 }
 
 // Move transfers a volume's mastership; see [Move.Carry].
 func (c *Client) Move(ctx context.Context, m Move) error {
+	if c.UUID == "" { // a BalanceRequest cannot name a uuid
+		_, err := c.Balance(ctx, BalanceRequest{Move: &m})
+		if !lacksRoute(err) { // a server of release 0.5.0 leaves the steps to its client
+			return err
+		}
+	}
 	return m.Carry(ctx, func(ctx context.Context, server, volume string, q PromoteRequest) (PromoteReport, error) {
 		there := *c
 		there.Server = server

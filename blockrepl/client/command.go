@@ -52,6 +52,8 @@ type PromoteReport struct {
 	// finding in the candidate's image, even in a dry run.
 	InSync  []string `json:"in_sync"`
 	Warning string   `json:"warning"`
+	// Cause classifies the refusal, unless Allowed is set. Servers before 0.6.0 give none.
+	Cause Cause `json:"cause,omitempty"`
 }
 
 // UnknownSeconds is the value of PromoteReport.MissingSeconds if writes of any age may be missing. It is a

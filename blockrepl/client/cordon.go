@@ -2,6 +2,9 @@ package client
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"slices"
 	"time"
 )
 
@@ -53,6 +56,8 @@ type CordonRequest struct {
 	// Without it or All, such a request is refused. Servers of release 0.4.0 do not check for an outage, and reject
 	// this field.
 	AcceptOutage bool `json:"accept_outage,omitempty"`
+	// Undrain makes Undo also end the drains of the named servers, as `blockrepl server uncordon` does.
+	Undrain bool `json:"undrain,omitempty"`
 }
 
 // CordonReport is the response to a CordonRequest.
@@ -64,6 +69,8 @@ type CordonReport struct {
 	Stopping []string `json:"stopping,omitempty"`
 	// SharesLeft lists the shares that gateways on these servers still hold, because no other gateway has taken them.
 	SharesLeft []string `json:"shares_left,omitempty"`
+	// Undrained lists the servers whose drain the request has ended.
+	Undrained []string `json:"undrained,omitempty"`
 }
 
 // ServerCordon names a server, and says whether it is closed to new copies.
@@ -75,5 +82,36 @@ type ServerCordon struct {
 // Cordon closes servers to new copies, or opens them again. The servers need not be running. It does not wait for them
 // to hand over their masterships.
 func (c *Client) Cordon(ctx context.Context, q CordonRequest) (CordonReport, error) {
-	return post[CordonReport](ctx, c, "/v1/cordon", q)
+	r, err := post[CordonReport](ctx, c, "/v1/cordon", q)
+	if e, ok := errors.AsType[*CommandError](err); !ok || !q.Undo || !e.lacksField("undrain") {
+		return r, err
+	}
+	// A server of release 0.5.0 leaves the drains to its client.
+	st, err := c.ClusterStatus(ctx, "")
+	if err != nil {
+		return r, err
+	}
+	q.Undrain = false
+	r, err = post[CordonReport](ctx, c, "/v1/cordon", q)
+	if err == nil {
+		r.Undrained, err = q.EndDrains(ctx, st.Servers, c.Drain)
+	}
+	return r, err
+}
+
+// EndDrains is the step that Undrain asks for. It calls drain for each named server that is being drained, unless q is a
+// dry run, and returns those servers. An error has CodeIncomplete, because the cordons have ended before.
+func (q *CordonRequest) EndDrains(ctx context.Context, servers []ServerStatus, drain func(context.Context, DrainRequest) (MoveReport, error)) (ended []string, err error) {
+	for _, s := range servers {
+		if !s.Draining || !slices.Contains(q.Servers, s.Server) {
+			continue
+		}
+		if !q.DryRun {
+			if _, err := drain(ctx, DrainRequest{Server: s.Server, Undo: true}); err != nil {
+				return ended, &CommandError{Code: CodeIncomplete, Text: fmt.Sprintf("%s is still being drained: %v", s.Server, err)}
+			}
+		}
+		ended = append(ended, s.Server)
+	}
+	return ended, nil
 }

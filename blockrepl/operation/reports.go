@@ -12,7 +12,11 @@ func FailureIn(report any) *client.CommandError {
 	switch r := report.(type) {
 	case client.PromoteReport:
 		if !r.Allowed {
-			return &client.CommandError{Text: r.Reason, Code: client.CodeRefused}
+			return &client.CommandError{Text: r.Reason, Code: client.CodeRefused, Cause: r.Cause}
+		}
+	case client.HealReport:
+		if len(r.Servers) > 0 && len(r.Silent) > 0 {
+			return &client.CommandError{Text: "the order did not reach " + strings.Join(r.Silent, " "), Code: client.CodeIncomplete}
 		}
 	case client.DrillReport:
 		if !r.Passed {

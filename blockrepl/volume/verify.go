@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -132,7 +133,7 @@ func (v *Volume) accept(ctx context.Context) (bytes int64, err error) {
 		v.AwaitRelease(ctx)
 	}()
 	if c.readOnly {
-		return 0, fmt.Errorf("%w: a client holds the volume; detach it first", replica.ErrRefused)
+		return 0, fault.Because(client.CauseInUse, fmt.Errorf("%w: a client holds the volume; detach it first", replica.ErrRefused))
 	}
 	return v.Scrubber.Accept(ctx, func(p []byte, off int64) error {
 		done := make(chan error, 1)

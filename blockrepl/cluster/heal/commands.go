@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -137,7 +138,7 @@ func (h *Healer) Drain(ctx context.Context, q client.DrainRequest) (out client.M
 	case err != nil:
 		return out, err
 	case !link.Linked():
-		return out, fmt.Errorf("server %s is away: start it first; if it is gone for good, type `blockrepl server heal %[1]s --all-volumes`", id)
+		return out, fault.Because(client.CauseUnavailable, fmt.Errorf("server %s is away: start it first; if it is gone for good, type `blockrepl server heal %[1]s --all-volumes`", id))
 	case q.DryRun && q.Undo:
 		return out, nil
 	case !q.DryRun:
@@ -186,7 +187,7 @@ func (h *Healer) Heal(ctx context.Context, q client.HealRequest) (out client.Hea
 			return out, err
 		}
 		if link.Linked() {
-			return out, fmt.Errorf("server %s is running; to move its volumes away, type `blockrepl server drain %[1]s`", id)
+			return out, fault.Because(client.CauseState, fmt.Errorf("server %s is running; to move its volumes away, type `blockrepl server drain %[1]s`", id))
 		}
 		commands[id] = command
 	}
@@ -223,14 +224,14 @@ func (h *Healer) Level(ctx context.Context, q client.LevelRequest, attached func
 	all, masters, silent := h.collect(ctx, Query{Plan: true})
 	for _, m := range all.Local {
 		if m.State != client.MoveBlocked {
-			return client.MoveReport{}, fmt.Errorf("volume %s is still moving off %s/%s, which would distort the plan; try again when it is done", m.Volume, m.From, m.FromDisk)
+			return client.MoveReport{}, fault.Because(client.CauseState, fmt.Errorf("volume %s is still moving off %s/%s, which would distort the plan; try again when it is done", m.Volume, m.From, m.FromDisk))
 		}
 	}
 	var volumes []placement.Volume
 	ids := map[string]record.VolumeID{}
 	for _, v := range all.Led {
 		if m := v.Move; m != nil && (m.State == client.MoveRunning || m.Cause == roster.Balance.String()) {
-			return client.MoveReport{}, fmt.Errorf("volume %s is still moving off %s, which would distort the plan; try again when it is done", v.Name, m.From)
+			return client.MoveReport{}, fault.Because(client.CauseState, fmt.Errorf("volume %s is still moving off %s, which would distort the plan; try again when it is done", v.Name, m.From))
 		}
 		if !v.Healthy || v.Move != nil {
 			continue

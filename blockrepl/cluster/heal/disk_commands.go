@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -26,7 +27,7 @@ func (h *Healer) askDisk(ctx context.Context, server string, rt relay.Route[Disk
 	case link.Door:
 		return id, r, fmt.Errorf("%w: server %s is only a door (proxy), and has no disks", lifecycle.ErrNotFound, id)
 	case !link.Linked():
-		return id, r, fmt.Errorf("server %s is away: start it first; if it is gone for good, type `blockrepl server heal %[1]s --all-volumes`", id)
+		return id, r, fault.Because(client.CauseUnavailable, fmt.Errorf("server %s is away: start it first; if it is gone for good, type `blockrepl server heal %[1]s --all-volumes`", id))
 	}
 	r, err = ask(ctx, h, rt, id, q)
 	return id, r, err

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
@@ -41,15 +42,15 @@ func (s *Servers) CheckJoin(id record.ServerID, addr string, force bool) error {
 	taken := slices.IndexFunc(servers, func(a peer.ServerAddr) bool { return a.Addr == addr && a.ID != id })
 	switch {
 	case !s.opt.Links.Listens():
-		return fmt.Errorf("server %s does not listen for others: restart it, and see its log", s.opt.ID)
+		return fault.Because(client.CauseState, fmt.Errorf("server %s does not listen for others: restart it, and see its log", s.opt.ID))
 	case client.Addr(own).Local() && !client.Addr(addr).Local():
-		return fmt.Errorf("others cannot reach server %s at %s: give it an address of their network, in a [[server]] table of its own configuration, and reload it", s.opt.ID, own)
+		return fault.Because(client.CauseState, fmt.Errorf("others cannot reach server %s at %s: give it an address of their network, in a [[server]] table of its own configuration, and reload it", s.opt.ID, own))
 	case id == s.opt.ID || s.opt.Links.To(id) != nil:
-		return fmt.Errorf("there is a server %s, and it runs: choose another id, or stop it if the new one is to take its place", id)
+		return fault.Because(client.CauseExists, fmt.Errorf("there is a server %s, and it runs: choose another id, or stop it if the new one is to take its place", id))
 	case taken >= 0:
-		return fmt.Errorf("server %s has the address %s: give server %s one of its own", servers[taken].ID, addr, id)
+		return fault.Because(client.CauseExists, fmt.Errorf("server %s has the address %s: give server %s one of its own", servers[taken].ID, addr, id))
 	case !s.opt.Links.Knows(id) && known >= MaxServers:
-		return fmt.Errorf("the cluster has %d servers, and no more than %d are allowed", known, MaxServers)
+		return fault.Because(client.CauseState, fmt.Errorf("the cluster has %d servers, and no more than %d are allowed", known, MaxServers))
 	case force:
 		return nil
 	}

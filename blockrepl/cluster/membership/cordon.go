@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -151,7 +152,7 @@ func selectServers(entries []directory.Server, q *client.CordonRequest) (selecte
 // refresh fetches what a majority knows of the keys, before a command changes them.
 func (s *Servers) refresh(ctx context.Context, keys []directory.Key, force bool) error {
 	if s.Entry(s.opt.ID).State == directory.Retired {
-		return fmt.Errorf("server %s is retired: type this on another server", s.opt.ID)
+		return fault.Because(client.CauseState, fmt.Errorf("server %s is retired: type this on another server", s.opt.ID))
 	}
 	err := s.opt.Directory.Refresh(ctx, keys)
 	if _, few := errors.AsType[*directory.NoMajorityError](err); few && force {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -27,7 +28,7 @@ func (g *Guard) Revoke(ctx context.Context, q *client.RevokeRequest) (report cli
 		return report, err
 	}
 	if r.Role == directory.ServerRole && r.Name == g.opt.ID.String() {
-		return report, fmt.Errorf("server %s cannot revoke its own certificate: type this on the host of another server, or name one with --host", r.Name)
+		return report, fault.Because(client.CauseState, fmt.Errorf("server %s cannot revoke its own certificate: type this on the host of another server, or name one with --host", r.Name))
 	}
 	report.Unseen = r.Serial == "" && !g.hasSeen(r) // before the revocation closes the connections
 	report.Revocation = listed(r)
@@ -51,10 +52,10 @@ func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r directory.
 	if q.Certificate != nil {
 		cert, err := x509.ParseCertificate(q.Certificate)
 		if err != nil {
-			return r, fmt.Errorf("read the certificate: %w", err)
+			return r, fault.Because(client.CauseInvalid, fmt.Errorf("read the certificate: %w", err))
 		}
 		if cert.IsCA {
-			return r, errors.New("a CA cannot be revoked; docs/tls.md says how to replace it")
+			return r, fault.Because(client.CauseInvalid, errors.New("a CA cannot be revoked; docs/tls.md says how to replace it"))
 		}
 		c := describe(cert)
 		return directory.Revocation{Serial: c.Serial, Role: c.Role, Name: c.Name, Ends: cert.NotAfter}, nil
@@ -71,7 +72,7 @@ func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r directory.
 	}
 	if q.Older {
 		if used.Ends.IsZero() {
-			return r, fmt.Errorf("no server %s has said which certificate it uses, so --older cannot tell which certificate to keep valid", q.Name)
+			return r, fault.Because(client.CauseState, fmt.Errorf("no server %s has said which certificate it uses, so --older cannot tell which certificate to keep valid", q.Name))
 		}
 		r.Until = used.Issued.Add(-1)
 		return r, nil
@@ -79,8 +80,8 @@ func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r directory.
 	var agreed bool
 	r.Until, agreed = g.now(ctx)
 	if !agreed && !q.Force && !q.IgnoreClocks {
-		return r, fmt.Errorf("the servers' clocks differ by an hour or more: correct them, or add --ignore-clocks, which also revokes every certificate that %s is issued until %s",
-			q.Name, r.Until.UTC().Format(time.RFC3339))
+		return r, fault.Because(client.CauseNeedsOverride, fmt.Errorf("the servers' clocks differ by an hour or more: correct them, or add --ignore-clocks, which also revokes every certificate that %s is issued until %s",
+			q.Name, r.Until.UTC().Format(time.RFC3339)))
 	}
 	// Also cover certificates that the CA dated later, because its clock may be ahead of the servers' clocks. The
 	// caller's clock counts too, because the caller often runs on the CA's host.

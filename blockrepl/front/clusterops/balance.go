@@ -2,18 +2,54 @@ package clusterops
 
 import (
 	"context"
+	"fmt"
+	"net/url"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/balance"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package balance. Does: gives the balancer a view of the cluster, and carries out the handovers of masters
-// that it decides on.
+// Comes from: `server balance`, and package balance. Does: gives the balancer a view of the cluster, and carries out the
+// handovers of masters.
+
+func (s *service) spreadMasters(ctx context.Context, q client.BalanceRequest) (client.BalanceReport, error) {
+	r := client.BalanceReport{Moves: []client.Move{}}
+	if q.Move != nil {
+		r.Moves = append(r.Moves, *q.Move)
+	} else {
+		poll := s.host.PollStatus(ctx, "")
+		r.Moves = append(r.Moves, poll.Moves()...)
+	}
+	if q.DryRun {
+		return r, nil
+	}
+	for i, m := range r.Moves {
+		err := m.Carry(ctx, s.promoteAt)
+		if err != nil && i > 0 && client.OutcomeOf(err) != client.OutcomeUnknown {
+			err = fmt.Errorf("%w: %d of %d masters have moved: %w", replica.ErrIncomplete, i, len(r.Moves), err)
+		}
+		if err != nil {
+			return r, err
+		}
+	}
+	return r, nil
+}
+
+// promoteAt is the client.Promoter for an operator's request, so the audit trail gets each promotion.
+func (s *service) promoteAt(ctx context.Context, to, name string, q client.PromoteRequest) (client.PromoteReport, error) {
+	id, err := operation.ParseServer(to)
+	if err != nil {
+		return client.PromoteReport{}, err
+	}
+	at := operation.At{Volume: name, Server: id, Query: url.Values{client.AutomaticParameter: {""}}}
+	return operation.Call[client.PromoteReport](ctx, s.host, "volume promote", at, q)
+}
 
 // balanceCalm is how long the cluster must be healthy before masters move, in multiples of peer_timeout: 30
 // seconds by default.

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
@@ -18,10 +19,20 @@ import (
 
 // Comes from: `server cordon` and `server uncordon`. Does: validates and reports. Goes to: package membership.
 
-func (s *service) cordon(ctx context.Context, q client.CordonRequest) (r client.CordonReport, err error) {
+func (s *service) cordon(ctx context.Context, q client.CordonRequest) (client.CordonReport, error) {
+	r, err := s.changeCordons(ctx, q)
+	if err == nil && q.Undrain {
+		r.Undrained, err = q.EndDrains(ctx, s.host.PollStatus(ctx, "").Servers, s.host.Server.Healer().Drain)
+	}
+	return r, err
+}
+
+func (s *service) changeCordons(ctx context.Context, q client.CordonRequest) (r client.CordonReport, err error) {
 	switch seconds := q.MaintenanceSeconds; {
 	case q.All == (len(q.Servers) > 0):
 		return r, fmt.Errorf("%w: either name the servers, or select all", server.ErrBadRequest)
+	case q.Undrain && !q.Undo:
+		return r, fmt.Errorf("%w: the field undrain needs the field undo", server.ErrBadRequest)
 	case seconds < 0 || seconds > int64(client.MaintenanceMax.Seconds()) || q.Undo && seconds != 0 || q.All && !q.Undo && seconds == 0:
 		return r, fmt.Errorf("%w: a maintenance of %d seconds: want at most %v; the field all needs a time, and the field undo allows none", server.ErrBadRequest, seconds, client.MaintenanceMax)
 	}
@@ -113,7 +124,7 @@ func refuseOutages(poll *client.ClusterStatus, leaving []string, outages []overv
 		steps = append(steps, "wait until `blockrepl status` is healthy")
 	}
 	if len(steps) > 0 {
-		return fmt.Errorf("%s; first %s; or add --accept-outage", text, strings.Join(steps, ", then "))
+		return fault.Because(client.CauseNeedsOverride, fmt.Errorf("%s; first %s; or add --accept-outage", text, strings.Join(steps, ", then ")))
 	}
-	return fmt.Errorf("%s; if its clients can wait, add --accept-outage", text)
+	return fault.Because(client.CauseNeedsOverride, fmt.Errorf("%s; if its clients can wait, add --accept-outage", text))
 }

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
@@ -35,7 +36,7 @@ func checkFindings(ctx context.Context, v *volume.Volume, id record.ServerID, ro
 		}
 	}
 	if warning != "" && !accept {
-		return "", fmt.Errorf("%w: %s; repair it first as `blockrepl status %s` advises, or add --accept-damage", replica.ErrRefused, warning, v.Name())
+		return "", fault.Because(client.CauseNeedsOverride, fmt.Errorf("%w: %s; repair it first as `blockrepl status %s` advises, or add --accept-damage", replica.ErrRefused, warning, v.Name()))
 	}
 	return warning, nil
 }
@@ -64,13 +65,13 @@ func checkSnapshots(ctx context.Context, v *volume.Volume, id record.ServerID, r
 	case !sure:
 		return fmt.Sprintf("%s may be the last server with the content of %s", id, lost), nil
 	case held != "":
-		return "", fmt.Errorf("%w: only %s has the content of the held %s; wait until `blockrepl snapshot list %s` shows another server, or give it up first: blockrepl snapshot remove %[4]s@NAME",
-			replica.ErrRefused, id, held, v.Name())
+		return "", fault.Because(client.CauseHeld, fmt.Errorf("%w: only %s has the content of the held %s; wait until `blockrepl snapshot list %s` shows another server, or give it up first: blockrepl snapshot remove %[4]s@NAME",
+			replica.ErrRefused, id, held, v.Name()))
 	case accept:
 		return fmt.Sprintf("this loses %s, whose content no other copy has", lost), nil
 	default:
-		return "", fmt.Errorf("%w: only %s has the content of %s; wait until `blockrepl snapshot list %s` shows another server, or add --yes to accept the loss",
-			replica.ErrRefused, id, lost, v.Name())
+		return "", fault.Because(client.CauseNeedsOverride, fmt.Errorf("%w: only %s has the content of %s; wait until `blockrepl snapshot list %s` shows another server, or add --yes to accept the loss",
+			replica.ErrRefused, id, lost, v.Name()))
 	}
 }
 

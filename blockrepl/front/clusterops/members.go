@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -20,6 +21,9 @@ import (
 // Comes from: the commands of `volume member`. Does: sends them to the volume's loop. Goes to: their reports.
 
 func (s *service) forget(ctx context.Context, v *volume.Volume, q client.ForgetRequest) (out client.ForgetReport, err error) {
+	if q.Force && q.Undo {
+		return out, fmt.Errorf("%w: the fields force and undo exclude each other", server.ErrBadRequest)
+	}
 	server, err := operation.ParseServer(q.Server)
 	if err != nil {
 		return out, err
@@ -80,7 +84,7 @@ func (s *service) member(ctx context.Context, v *volume.Volume, q client.MemberR
 	defer func() { reservation.End(ctx, err) }()
 	if role != 0 {
 		if err := s.host.Server.CheckReach(id); err != nil {
-			return out, fmt.Errorf("%w: %w", replica.ErrRefused, err)
+			return out, fault.Because(client.CauseUnavailable, fmt.Errorf("%w: %w", replica.ErrRefused, err))
 		}
 		if err := s.checkNewMember(ctx, v, id); err != nil {
 			return out, err

@@ -35,10 +35,21 @@ func (s *service) promote(ctx context.Context, v *volume.Volume, q client.Promot
 	if barred && report.Allowed && !report.Already {
 		s.barPromotion(ctx, v, &report)
 	}
+	report.Cause = causeOfRefusal(&report)
 	if report.Allowed && !q.DryRun && !q.Automatic {
 		report.Warning = strings.Trim(report.Warning+"; "+s.keepPromoted(ctx, v), "; ")
 	}
 	return report, nil
+}
+
+func causeOfRefusal(r *client.PromoteReport) client.Cause {
+	switch {
+	case r.Allowed:
+		return ""
+	case r.Needs != "":
+		return client.CauseNeedsOverride
+	}
+	return client.CauseState
 }
 
 func (s *service) resolve(ctx context.Context, v *volume.Volume, q client.ResolveRequest) (client.PromoteReport, error) {

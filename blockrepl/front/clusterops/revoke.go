@@ -21,6 +21,8 @@ func (s *service) revoke(ctx context.Context, q client.RevokeRequest) (none clie
 	switch {
 	case (q.Name == "") == (q.Certificate == nil) || len(q.Name) > holderNameMax:
 		return none, fmt.Errorf("%w: name a holder or a certificate", server.ErrBadRequest)
+	case q.Certificate != nil && (q.Role != "" || q.Older):
+		return none, fmt.Errorf("%w: the field certificate allows neither role nor older", server.ErrBadRequest)
 	case !slices.Contains([]string{"", client.HolderServer, client.HolderClient, client.HolderAdmin, client.HolderOperator, client.HolderView}, q.Role):
 		return none, fmt.Errorf("%w: role %.20q: want server, client, admin, operator or view", server.ErrBadRequest, q.Role)
 	case q.OnlyServer && !s.host.Server.Trust().Knows(id):

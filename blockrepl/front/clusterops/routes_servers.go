@@ -24,7 +24,7 @@ func (s *service) serverRoutes() []operation.Route {
 			return client.RetireReport{Server: q.Server, Warning: warning}, err
 		}),
 	}, {
-		Name: "server cordon", Events: []client.EventKind{client.EventCordoned, client.EventMaintenance, client.EventUncordoned},
+		Name: "server cordon", Events: []client.EventKind{client.EventCordoned, client.EventMaintenance, client.EventUncordoned, client.EventUndrained},
 		Pattern: "POST /v1/cordon", Action: access.ManageServers, Changes: true,
 		Summary: "Keep new copies off servers, begin their maintenance, or end both.",
 		Handler: operation.Here("cordon", s.cordon),
@@ -32,7 +32,7 @@ func (s *service) serverRoutes() []operation.Route {
 		Name: "server drain", Events: []client.EventKind{client.EventDraining, client.EventUndrained},
 		Pattern: "POST /v1/drain", Action: access.ManageServers, Changes: true,
 		Summary: "Move all copies off a server.",
-		Handler: fleetCommand(s, "drain", (*heal.Healer).Drain),
+		Handler: fleetCommand(s, "drain", s.drain),
 	}, {
 		Name: "disk drain", Events: []client.EventKind{client.EventDiskDraining, client.EventDiskUndrained},
 		Pattern: "POST /v1/drain-disk", Action: access.ManageServers, Changes: true,
@@ -48,6 +48,11 @@ func (s *service) serverRoutes() []operation.Route {
 		Pattern: "POST /v1/level", Action: access.ManageServers, Changes: true,
 		Summary: "Move copies from fuller servers to emptier ones.",
 		Handler: fleetCommand(s, "level", s.level),
+	}, {
+		Name:    "server balance",
+		Pattern: "POST /v1/balance", Action: access.ManageServers, Changes: true, Adapter: true,
+		Summary: "Spread the masters of the volumes over the servers.",
+		Handler: operation.Here("balance", s.spreadMasters),
 	}, {
 		Pattern: "GET /v1/moves", Action: access.See, AtDoor: true,
 		Summary: "List the moves of copies that are planned or running.",

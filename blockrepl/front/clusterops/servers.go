@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -40,7 +41,7 @@ func (s *service) retire(ctx context.Context, q *client.RetireRequest) (warning 
 		return "", err
 	}
 	if id == s.host.Server.ID() {
-		return "", fmt.Errorf("server %s cannot retire itself: type this on the host of another server, or name one with --host", id)
+		return "", fault.Because(client.CauseState, fmt.Errorf("server %s cannot retire itself: type this on the host of another server, or name one with --host", id))
 	}
 	noMajority := q.Force || q.NoMajority
 	acceptLoss := q.Force || q.AcceptLoss
@@ -98,9 +99,9 @@ func checkNotMember(s *client.ClusterStatus, id record.ServerID, acceptLoss bool
 		switch v := &s.ClusterVolumes[i]; {
 		case !slices.ContainsFunc(v.Roster, func(m client.MemberStatus) bool { return m.Server == id.String() }):
 		case v.State != client.StateUnreachable:
-			return nil, fmt.Errorf("server %s has a part in volume %s: %s", id, v.Name, overview.BeforeRetiring(s, id.String(), v))
+			return nil, fault.Because(client.CauseInUse, fmt.Errorf("server %s has a part in volume %s: %s", id, v.Name, overview.BeforeRetiring(s, id.String(), v)))
 		case !acceptLoss:
-			return nil, fmt.Errorf("server %s has a part in volume %s, which is unreachable: %s; or, to give up the copies on %[1]s, add --accept-loss", id, v.Name, v.Next)
+			return nil, fault.Because(client.CauseNeedsOverride, fmt.Errorf("server %s has a part in volume %s, which is unreachable: %s; or, to give up the copies on %[1]s, add --accept-loss", id, v.Name, v.Next))
 		default:
 			unreachable = append(unreachable, v.Name)
 		}
@@ -120,10 +121,10 @@ func checkNoneHidden(s *client.ClusterStatus, id record.ServerID, mayHide func(r
 	case 0:
 		return nil
 	case 1:
-		return fmt.Errorf("server %s does not answer, and may have volumes together with server %s: start it first; if it is gone for good, add --no-majority", away[0], id)
+		return fault.Because(client.CauseUnavailable, fmt.Errorf("server %s does not answer, and may have volumes together with server %s: start it first; if it is gone for good, add --no-majority", away[0], id))
 	}
-	return fmt.Errorf("servers %s do not answer, and may have volumes together with server %s: start them first; if they are gone for good, add --no-majority",
-		strings.Join(away, ", "), id)
+	return fault.Because(client.CauseUnavailable, fmt.Errorf("servers %s do not answer, and may have volumes together with server %s: start them first; if they are gone for good, add --no-majority",
+		strings.Join(away, ", "), id))
 }
 
 // checkRemoved returns the removed volumes whose data a server keeps. Unless force is set, it fails if that
@@ -134,12 +135,12 @@ func (s *service) checkRemoved(ctx context.Context, id record.ServerID, force bo
 	}
 	kept, err := s.host.KeptBy(ctx, id)
 	if err != nil && !force {
-		return nil, fmt.Errorf("cannot see whether server %s keeps removed volumes: %w; try again", id, err)
+		return nil, fault.Because(client.CauseUnavailable, fmt.Errorf("cannot see whether server %s keeps removed volumes: %w; try again", id, err))
 	}
 	for _, k := range kept {
 		if len(k.Servers) == 1 && !force {
-			return nil, fmt.Errorf("server %s has the last reachable copy of the removed volume %s: restore it with `blockrepl volume undelete %[2]s`, "+
-				"or delete it for good with `blockrepl volume remove %[2]s`", id, k.Name)
+			return nil, fault.Because(client.CauseNeedsOverride, fmt.Errorf("server %s has the last reachable copy of the removed volume %s: restore it with `blockrepl volume undelete %[2]s`, "+
+				"or delete it for good with `blockrepl volume remove %[2]s`", id, k.Name))
 		}
 	}
 	return kept, nil

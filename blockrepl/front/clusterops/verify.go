@@ -3,10 +3,10 @@ package clusterops
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -87,5 +87,5 @@ func (s *service) verifyAtCopy(ctx context.Context, v *client.ClusterVolume, q c
 			failure = err
 		}
 	}
-	return out, cmp.Or(failure, errors.New("no server has a copy of volume "+v.Name))
+	return out, cmp.Or(failure, fault.Kind{Cause: client.CauseUnavailable}.New("no server has a copy of volume "+v.Name))
 }

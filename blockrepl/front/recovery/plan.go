@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
@@ -41,8 +42,8 @@ type plan struct {
 	Warnings []string        `json:"warnings,omitempty"`
 }
 
-func refuse(format string, args ...any) error {
-	return fmt.Errorf("%w: %s", lifecycle.ErrInUse, fmt.Sprintf(format, args...))
+func refuse(cause client.Cause, format string, args ...any) error {
+	return fault.Because(cause, fmt.Errorf("%w: %s", lifecycle.ErrInUse, fmt.Sprintf(format, args...)))
 }
 
 // identify returns one image of the volume that q means, among the images that match q's name or path. If they belong
@@ -55,7 +56,7 @@ func identify(q *client.RecoverRequest, matches []storage.Found) (storage.Found,
 	for _, fate := range []client.Fate{client.FateLiving, client.FateOverruled, client.FateUnknown, client.FateGivenUp, client.FateRemoved, ""} {
 		like := slices.DeleteFunc(slices.Clone(matches), func(f storage.Found) bool { return f.Fate != fate })
 		if slices.ContainsFunc(like, func(f storage.Found) bool { return f.Owner != like[0].Owner }) {
-			return storage.Found{}, refuse("several volumes were called %s; choose an image with --from: %s", q.Volume, listed(like))
+			return storage.Found{}, refuse(client.CauseAmbiguous, "several volumes were called %s; choose an image with --from: %s", q.Volume, listed(like))
 		}
 		if len(like) > 0 {
 			return like[0], nil
@@ -108,18 +109,18 @@ func decide(q *client.RecoverRequest, f *facts) (p plan, err error) {
 	ended := p.Image.Fate == client.FateRemoved || p.Image.Fate == client.FateGivenUp
 	switch replaces := !living || !p.GiveUp.IsZero(); {
 	case !p.GiveUp.IsZero() && f.serving:
-		return p, refuse("volume %s is running; to look into the image, give it another name: blockrepl volume recover NAME --from %s", q.Volume, p.Image.Path)
+		return p, refuse(client.CauseExists, "volume %s is running; to look into the image, give it another name: blockrepl volume recover NAME --from %s", q.Volume, p.Image.Path)
 	case !p.GiveUp.IsZero() && len(f.journals) > 0 && !q.AcceptLoss:
-		return p, refuse("server %s has a copy of %s with its journal and snapshots; `blockrepl volume promote %[2]s --server %[1]s --dry-run` says which writes that copy lacks; to give the copy up and use the image, add --accept-loss", f.journals[0], q.Volume)
+		return p, refuse(client.CauseNeedsOverride, "server %s has a copy of %s with its journal and snapshots; `blockrepl volume promote %[2]s --server %[1]s --dry-run` says which writes that copy lacks; to give the copy up and use the image, add --accept-loss", f.journals[0], q.Volume)
 	case replaces && len(silent) > 0 && !q.NoMajority:
-		return p, refuse("no answer from %s, which may have a newer copy of %s; start %[1]s; or, if that is gone for good, add --no-majority", roster.Names(silent), q.Volume)
+		return p, refuse(client.CauseUnavailable, "no answer from %s, which may have a newer copy of %s; start %[1]s; or, if that is gone for good, add --no-majority", roster.Names(silent), q.Volume)
 	case ended && len(f.silent) > 0 && q.From == "" && !q.NoMajority:
-		return p, refuse("the image of %s is that of a removed volume, and there is no answer from %s, which may have a later volume of that name; start %[2]s; or, to use this image, add --from %s",
+		return p, refuse(client.CauseUnavailable, "the image of %s is that of a removed volume, and there is no answer from %s, which may have a later volume of that name; start %[2]s; or, to use this image, add --from %s",
 			q.Volume, roster.Names(f.silent), p.Image.Path)
 	case len(later) > 0 && q.From == "":
-		return p, refuse("it is unknown which image of %s is newer; choose one with --from: %s", q.Volume, listed(append(later, p.Image)))
+		return p, refuse(client.CauseAmbiguous, "it is unknown which image of %s is newer; choose one with --from: %s", q.Volume, listed(append(later, p.Image)))
 	case p.Image.Standing == client.StandingPartial && !q.AcceptLoss:
-		return p, refuse("%s was still being filled with data, so parts of it are old or missing; to use it nevertheless, add --accept-loss", p.Image.Path)
+		return p, refuse(client.CauseNeedsOverride, "%s was still being filled with data, so parts of it are old or missing; to use it nevertheless, add --accept-loss", p.Image.Path)
 	case replaces:
 		p.Others = slices.DeleteFunc(slices.Clone(f.images), func(im storage.Found) bool {
 			return im.Server == p.Image.Server || slices.ContainsFunc(later, func(l storage.Found) bool { return l.Path == im.Path })

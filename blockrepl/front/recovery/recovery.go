@@ -132,7 +132,7 @@ func (s *Service) Recover(ctx context.Context, q client.RecoverRequest) (r clien
 	}
 	f := s.ask(ctx, query{Path: one.Path, Volume: one.Owner})
 	if !slices.ContainsFunc(f.images, func(im storage.Found) bool { return im.Path == one.Path }) {
-		return r, refuse("server %s has stopped answering, or has begun to use %s; try again", one.Server, one.Path)
+		return r, refuse(client.CauseUnavailable, "server %s has stopped answering, or has begun to use %s; try again", one.Server, one.Path)
 	}
 	f.listed, _ = s.server.Directory().Metadata().Volume(one.Owner)
 	p, err := decide(&q, &f)

@@ -67,8 +67,10 @@ func ledByA(volumes ...string) client.ClusterStatus {
 
 func TestBalanceIsIncompleteAfterAMove(t *testing.T) {
 	st, moved := ledByA("v0", "v1", "v2", "v3"), client.PromoteReport{Allowed: true, Graceful: true}
-	replies{"status": {st}, "promote": {refusedReply}}.wantFailure(t, "server balance", term.ExitRefused, client.CodeRefused, "not now")
-	replies{"status": {st}, "promote": {moved, moved, refusedReply}}.wantFailure(t, "server balance", term.ExitRefused, client.CodeIncomplete, "not now")
+	replies{"status": {st}, "balance": {client.BalanceReport{}, refusedReply}}.wantFailure(t, "server balance", term.ExitRefused, client.CodeIncomplete, "not now")
+	noRoute := &client.CommandError{Text: "404 page not found"} // as from release 0.5.0
+	replies{"status": {st}, "balance": {noRoute}, "promote": {refusedReply}}.wantFailure(t, "server balance", term.ExitRefused, client.CodeRefused, "not now")
+	replies{"status": {st}, "balance": {noRoute}, "promote": {moved, moved, refusedReply}}.wantFailure(t, "server balance", term.ExitRefused, client.CodeIncomplete, "not now")
 
 	const line = "server balance --move-copies"
 	plan, none := client.MoveReport{Moves: []client.CopyMove{{Volume: "v0", From: "a", To: "c"}}}, client.MoveReport{}
@@ -172,4 +174,11 @@ func TestRecoverAllNamesAVolumeThatWasGivenUp(t *testing.T) {
 
 func TestUnreadableReportIsAnUnknownOutcome(t *testing.T) {
 	replies{"member": {"no report"}}.wantFailure(t, "volume member add db c", term.ExitError, client.CodeTimeout, "")
+}
+
+func TestUncordonEndsTheDrainItselfAtAnOlderServer(t *testing.T) {
+	older := &client.CommandError{Code: client.CodeBadRequest, Text: `json: unknown field "undrain"`}
+	st := client.ClusterStatus{Servers: []client.ServerStatus{{Server: "c", Draining: true}}}
+	replies{"status": {st}, "cordon": {older, client.CordonReport{}}, "drain": {refusedReply}}.
+		wantFailure(t, "server uncordon c", term.ExitError, client.CodeIncomplete, "c is still being drained")
 }

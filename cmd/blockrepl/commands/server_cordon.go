@@ -83,6 +83,7 @@ EXIT STATUS:
 
 func cordonRequest(c *cli.Context, undo bool) (client.CordonRequest, error) {
 	q := client.CordonRequest{Servers: c.Args().Slice(), All: c.Bool("all"), Undo: undo, NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
+	q.Undrain = undo && !q.All
 	q.AcceptOutage = c.Bool("accept-outage")
 	text := c.String("maintenance")
 	length, valid := parse.Duration(text)
@@ -103,9 +104,8 @@ type cordonOutcome struct {
 	client.CordonReport
 	// Leaving lists the volumes whose master is a server in maintenance that has yet to hand over. Staying lists those
 	// that no other copy can take over.
-	Leaving   []string `json:"leaving,omitempty"`
-	Staying   []string `json:"staying,omitempty"`
-	Undrained []string `json:"undrained,omitempty"` // the servers whose drain was ended by uncordon
+	Leaving []string `json:"leaving,omitempty"`
+	Staying []string `json:"staying,omitempty"`
 }
 
 func cordonServers(c *cli.Context, a *client.Client) error {
@@ -129,8 +129,6 @@ func cordonServers(c *cli.Context, a *client.Client) error {
 	switch {
 	case err != nil:
 		err = &term.Failure{Code: asFailure(err).Code, Err: fmt.Errorf("the server has accepted the command, but then gave no status: %w", err), Next: "repeat the command"}
-	case undo:
-		err = out.undrain(ctx, a, &st, &q)
 	case q.MaintenanceSeconds > 0:
 		err = out.awaitMasters(ctx, a, &st, !q.DryRun && !c.Bool("no-wait"))
 	}
@@ -138,22 +136,6 @@ func cordonServers(c *cli.Context, a *client.Client) error {
 		err = afterChange(err)
 	}
 	return cmp.Or(err, output(c, out, func(w io.Writer) { out.print(c, w, &st, undo) }))
-}
-
-// undrain ends the drains of the servers that q names.
-func (o *cordonOutcome) undrain(ctx context.Context, a *client.Client, st *client.ClusterStatus, q *client.CordonRequest) error {
-	for _, s := range st.Servers {
-		if !s.Draining || !slices.Contains(q.Servers, s.Server) {
-			continue
-		}
-		if !q.DryRun {
-			if _, err := a.Drain(ctx, client.DrainRequest{Server: s.Server, Undo: true}); err != nil {
-				return fmt.Errorf("%s is still being drained: %v", s.Server, err)
-			}
-		}
-		o.Undrained = append(o.Undrained, s.Server)
-	}
-	return nil
 }
 
 // awaitMasters lists the volumes that the servers in maintenance still lead, in Leaving and Staying. If wait is set, it

@@ -65,7 +65,10 @@ func drainServer(c *cli.Context, a *client.Client) error {
 	case err != nil:
 		return err
 	case q.DryRun && !undo:
-		if r.Removed, err = removedOn(c, a, q.Server); err != nil {
+		if len(r.Removed) == 0 { // a server of release 0.5.0 never lists them
+			r.Removed, err = removedOn(c, a, q.Server)
+		}
+		if err != nil {
 			return err
 		}
 		if len(r.Removed) > 0 && !c.Bool("json") {

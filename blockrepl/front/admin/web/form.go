@@ -217,7 +217,6 @@ type form struct {
 	Confirm     string   // the name that the user types to confirm a dangerous command: the volume's, or else the cluster's
 	Patterns    []string // the names that the user can give to a new volume; nil if the user can give any name
 	Error       string
-	draining    bool // the server that the command acts on is being drained
 }
 
 // newForm returns the form that values describe, or an error page if its command, volume or server does not exist,
@@ -254,7 +253,6 @@ func newForm(r *http.Request, now *sample, values url.Values) (*form, *frame) {
 			if now.servers[name] == nil {
 				return nil, noServer(r, now, name)
 			}
-			f.draining = now.servers[name].Draining
 		case "source":
 			f.Title = fmt.Sprintf("%s the backup %.8s", a.Verb, name)
 			f.Back = "?archive"

@@ -38,18 +38,12 @@ func planDrain(verb string) planner {
 func planCordon(verb string) planner {
 	return func(ctx context.Context, in *input, p *plan) error {
 		q := client.CordonRequest{Servers: []string{in.text("server")}, Undo: verb == "uncordon"}
+		q.Undrain = q.Undo
 		if !q.Undo {
 			q.MaintenanceSeconds = in.seconds("maintenance")
 		}
 		p.Command = in.command("server "+verb, q.Servers...)
-		cordon := func(ctx context.Context, _ string, q client.CordonRequest) (client.CordonReport, error) {
-			r, err := in.at("").Cordon(ctx, q)
-			if err == nil && q.Undo && !q.DryRun && in.draining { // uncordon also ends a drain, as on the command line
-				_, err = in.at("").Drain(ctx, client.DrainRequest{Server: q.Servers[0], Undo: true})
-			}
-			return r, err
-		}
-		_, err := dryRun(ctx, in, p, cordon, "", &q, &q.DryRun)
+		_, err := dryRun(ctx, in, p, forCluster(in.at("").Cordon), "", &q, &q.DryRun)
 		return err
 	}
 }

@@ -264,7 +264,7 @@ func TestEachButtonShowsItsCommandAndSendsItsRequest(t *testing.T) {
 		{"do=undrain-disk&server=c&disk=ssd", "disk undrain c/ssd", `{"server":"c","disk":"ssd","undo":true}`, client.MoveReport{}, false},
 		{"do=undrain&server=c", "server undrain c", `{"server":"c","undo":true}`, client.MoveReport{}, false},
 		{"do=cordon&server=c&maintenance=4h", "server cordon c --maintenance 4h", `{"servers":["c"],"maintenance_seconds":14400}`, cordoned, false},
-		{"do=uncordon&server=c", "server uncordon c", `{"servers":["c"],"undo":true}`, cordoned, false},
+		{"do=uncordon&server=c", "server uncordon c", `{"servers":["c"],"undo":true,"undrain":true}`, cordoned, false},
 	} {
 		asOperator(t, func(t *testing.T, o *operator) {
 			o.report, o.result = c.report, c.report
@@ -279,12 +279,4 @@ func TestEachButtonShowsItsCommandAndSendsItsRequest(t *testing.T) {
 			wantPage(t, o.send("GET", task, ""), 200, ">done<")
 		})
 	}
-}
-
-func TestUncordonEndsADrainToo(t *testing.T) {
-	asOperator(t, func(t *testing.T, o *operator) {
-		o.status.Servers[1].Draining, o.report, o.result = true, client.CordonReport{}, client.CordonReport{}
-		o.send("POST", o.preview("do=uncordon&server=c"), "")
-		o.wantRan(`{"servers":["c"],"undo":true}`, `{"server":"c","undo":true}`)
-	})
 }
