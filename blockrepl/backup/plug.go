@@ -5,7 +5,7 @@
 //	current.go   how far a volume's backup has come
 //	restores.go  restores, which package restorejob orchestrates
 //	remove.go    deletes the backups of a volume that is gone
-//	setting.go   the cluster's archive setting
+//	setting.go   the cluster's archive setting; resource.go serves it with PUT, PATCH and DELETE
 //	status.go    backups and standbys in the status; metrics.go has their metrics
 package backup
 
@@ -34,7 +34,8 @@ func Plug(h *operation.Host) operation.Plug {
 	s := &service{host: h}
 	return operation.Plug{
 		Start:        s.start,
-		Routes:       s.routes,
+		Ready:        func() { s.restores.Tend() },
+		Routes:       func() []operation.Route { return append(s.routes(), resourceRoutes()...) },
 		Guards:       map[string]operation.Guard{"volume rename": s.checkRename},
 		Status:       s.addToStatus,
 		VolumeStatus: s.addStandby,
@@ -49,7 +50,7 @@ func Plug(h *operation.Host) operation.Plug {
 func (s *service) start() {
 	srv := s.host.Server
 	filler := operation.Shared(s.host, populate.New)
-	s.restores = restorejob.New(srv)
+	s.restores = restorejob.New(s.host)
 	s.restorer = restorer.New(filler, filler.Resize)
 	s.standby = standby.New(srv, filler.Resize)
 	s.restorer.Serve()

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -62,7 +63,7 @@ func (s *service) removeBackup(ctx context.Context, q client.RemoveBackupRequest
 	case err != nil && u.Objects > 0 && !q.DryRun:
 		return r, fmt.Errorf("%w: only some backups of %s are deleted: %w; type the same command again", replica.ErrIncomplete, e.Name, err)
 	case errors.Is(err, retention.ErrNeeded):
-		return r, fmt.Errorf("%w: %w", replica.ErrRefused, err)
+		return r, fault.Because(client.CauseInUse, fmt.Errorf("%w: %w", replica.ErrRefused, err))
 	case err != nil:
 		return r, &archiveError{err}
 	}
@@ -101,17 +102,17 @@ func (s *service) checkGone(ctx context.Context, e *inventory.Entry, cluster str
 	})
 	switch {
 	case !ours && e.Removed.IsZero() && s.host.Server.Wall().Sub(e.Seen) < retention.SilentFor:
-		return fmt.Errorf("%w: volume %s still exists in another cluster, %s, whose servers reached the archive at %s; remove it there first, or wait until they have been silent for %v minutes",
-			replica.ErrRefused, e.Name, e.Cluster, client.FormatTime(e.Seen), retention.SilentFor.Minutes())
+		return fault.Because(client.CauseInUse, fmt.Errorf("%w: volume %s still exists in another cluster, %s, whose servers reached the archive at %s; remove it there first, or wait until they have been silent for %v minutes",
+			replica.ErrRefused, e.Name, e.Cluster, client.FormatTime(e.Seen), retention.SilentFor.Minutes()))
 	case standby >= 0:
-		return fmt.Errorf("%w: the standby %s follows the backups of %s; if nobody needs it, remove it first: blockrepl volume remove %[2]s", replica.ErrRefused, volumes[standby].Name, e.Name)
+		return fault.Because(client.CauseInUse, fmt.Errorf("%w: the standby %s follows the backups of %s; if nobody needs it, remove it first: blockrepl volume remove %[2]s", replica.ErrRefused, volumes[standby].Name, e.Name))
 	case ours && !p.Gone && e.LeftOut():
 	case !p.Gone && len(p.Silent) > 0:
-		return fmt.Errorf("%w: volume %s may still exist, since no answer came from %s; start those servers", replica.ErrRefused, e.Name, roster.Names(p.Silent))
+		return fault.Because(client.CauseUnavailable, fmt.Errorf("%w: volume %s may still exist, since no answer came from %s; start those servers", replica.ErrRefused, e.Name, roster.Names(p.Silent)))
 	case !p.Gone:
-		return fmt.Errorf("%w: volume %s still exists, and keeps its backups; the archive's setting keep says for how long they are kept", replica.ErrRefused, e.Name)
+		return fault.Because(client.CauseInUse, fmt.Errorf("%w: volume %s still exists, and keeps its backups; the archive's setting keep says for how long they are kept", replica.ErrRefused, e.Name))
 	case e.Cluster != cluster && e.Cluster != "": // a rebuilt manifest may name no cluster
-		return fmt.Errorf("%w: the backups of %s were made by cluster %s; if that cluster no longer has the volume, add --cluster %[3]s", replica.ErrRefused, e.Name, e.Cluster)
+		return fault.Because(client.CauseNeedsOverride, fmt.Errorf("%w: the backups of %s were made by cluster %s; if that cluster no longer has the volume, add --cluster %[3]s", replica.ErrRefused, e.Name, e.Cluster))
 	}
 	return nil
 }

@@ -4,17 +4,66 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restorejob"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: backup restore --all, and the CSI driver. Does: serves the requests about restore jobs, and says which
-// backup a name means. Goes to: packages restorejob and terms.
+// Comes from: backup restore and backup drill, the page, and the CSI driver. Does: serves the requests about restores,
+// and says which backup a name means. Goes to: packages restorejob, restorer and terms.
+
+// serveRestore restores one volume, and streams one client.RestoreUpdate per line.
+func (s *service) serveRestore(w http.ResponseWriter, r *http.Request) {
+	in := operation.InputOf(r.Context())
+	var q client.RestoreBackupRequest
+	if err := operation.ReadBody(http.MaxBytesReader(w, r.Body, operation.BodyMax), &q); err != nil {
+		operation.Refuse(w, err)
+		return
+	}
+	if err := option.Values(q.Options).Check(); err != nil {
+		operation.Refuse(w, fmt.Errorf("%w: %w", server.ErrBadRequest, err))
+		return
+	}
+	streaming := false
+	report, err := restorejob.Attend(r.Context(), restorejob.OnHost(s.host), in.Target.Name, in.Query.Get(client.UUIDParameter), q, func(u client.RestoreUpdate) {
+		streaming = true
+		operation.Answer(w, u)
+		_ = http.NewResponseController(w).Flush() // if the client has gone, the context ends
+	})
+	if err != nil && !streaming && report == nil {
+		operation.Refuse(w, keepAdvice(err))
+		return
+	}
+	if err != nil {
+		in.Failure = &keepAdvice(err).Body
+	}
+	operation.Answer(w, client.RestoreUpdate{Report: report, Failure: in.Failure})
+}
+
+func (s *service) drill(ctx context.Context, v *volume.Volume, q client.DrillRequest) (r client.DrillReport, err error) {
+	if !q.DryRun {
+		return s.restorer.Drill(ctx, v, q)
+	}
+	roster := v.State().Roster
+	if master := roster.Master(); master != s.host.Server.ID() && !master.IsZero() {
+		return r, &replica.ElsewhereError{Server: master}
+	}
+	status := s.host.Describe(ctx, v)
+	r, err = restorejob.PlanDrill(ctx, restorejob.OnHost(s.host)("", ""), &status, q)
+	if err != nil {
+		return r, keepAdvice(err)
+	}
+	return r, nil
+}
 
 func (s *service) startRestoreJob(ctx context.Context, q client.RestoreJobRequest) (client.RestoreJob, error) {
 	job, err := s.restores.Start(ctx, q)
@@ -31,7 +80,7 @@ func (s *service) startRestoreJob(ctx context.Context, q client.RestoreJobReques
 }
 
 // keepAdvice classifies err, and keeps its advice in its own field, instead of as part of the text.
-func keepAdvice(err error) error {
+func keepAdvice(err error) *operation.Failure {
 	f := operation.FailureOf(err)
 	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Error() == err.Error() {
 		f.Body.Text = e.Text

@@ -70,6 +70,18 @@ func (s *service) routes() []operation.Route {
 		Handler: operation.OnVolume(operation.UnlessStandby(s.restorer.FromArchive)),
 		Needs:   operation.InBody(restoreNeeds),
 	}, {
+		Name:    "backup restore",
+		Pattern: "POST /v1/volumes/{name}/restore-backup", Action: access.Restore, Filtered: true, Changes: true, Internal: true,
+		PathNames: operation.NewName, Lookup: operation.NoLookup,
+		Summary: "Restore one volume, create it if necessary, and stream the steps as one JSON object a line. Programs start a job instead.",
+		Handler: operation.Raw[client.RestoreBackupRequest, client.RestoreUpdate](s.serveRestore),
+		Needs: operation.InBody(func(q *client.RestoreBackupRequest, n *operation.Needs) {
+			n.Volume(operation.Archived, cmp.Or(q.Source, n.Volumes[0].Name))
+			n.Place(q.ArchivePlace)
+			n.Options(q.Options)
+			n.Right(access.Override, q.AcceptLoss, q.IgnoreSpace)
+		}),
+	}, {
 		Pattern: "GET /v1/volumes/{name}/restored", Action: access.Watch,
 		Summary: "Show what a restore into the volume would overwrite.",
 		Handler: operation.GetOnVolume(func(ctx context.Context, v *volume.Volume, _ url.Values) (client.Restored, error) {
@@ -105,7 +117,7 @@ func (s *service) routes() []operation.Route {
 		Name:    "backup drill",
 		Pattern: "POST /v1/volumes/{name}/drill", Action: access.Restore, Changes: true, Forwardable: true, Lookup: operation.ConfirmedLookup,
 		Summary: "Restore the volume's backup into a temporary volume, and check it.",
-		Handler: operation.OnVolume(s.restorer.Drill),
+		Handler: operation.OnVolume(s.drill),
 		Needs: operation.InBody(func(q *client.DrillRequest, n *operation.Needs) {
 			n.Right(access.Override, q.Force, q.IgnoreSpace, q.NoMajority)
 		}),
@@ -125,8 +137,9 @@ func (s *service) routes() []operation.Route {
 		// The body counts as secret, because a refused request may have a secret in the place of a path.
 		Name:    "archive setting",
 		Pattern: "POST " + client.ArchiveSettingPath, Action: access.ManageArchive, Changes: true, Secret: true,
-		Summary: "Change or clear the cluster's archive setting, after the servers have tried it.",
-		Handler: operation.Here("backup archive set", s.setArchive),
+		ReplacedBy: "PATCH " + client.ArchiveSettingPath,
+		Summary:    "Change or clear the cluster's archive setting, after the servers have tried it.",
+		Handler:    operation.Here("backup archive set", s.setArchive),
 	}, {
 		Name:    "backup follow",
 		Pattern: "POST " + client.FollowPath, Action: access.ManageArchive, Changes: true,

@@ -3,6 +3,8 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"net/url"
 	"time"
 )
@@ -342,11 +344,19 @@ func (c *Client) PlanRestore(ctx context.Context, volume string, q FromArchiveRe
 
 // FromArchive restores an archived volume into an existing volume that no client has written to.
 func (c *Client) FromArchive(ctx context.Context, volume string, q FromArchiveRequest) (FromArchiveReport, error) {
+	return q.Send(func(q FromArchiveRequest) (FromArchiveReport, error) {
+		return command[FromArchiveReport](ctx, c, volume, "from-archive", q)
+	})
+}
+
+// Send sets CheckSpace, and calls send. It repeats the call without the fields about space if the server runs release
+// 0.5.0, which makes no such check. Only callers that do not use a Client need it.
+func (q FromArchiveRequest) Send(send func(FromArchiveRequest) (FromArchiveReport, error)) (FromArchiveReport, error) {
 	q.CheckSpace = !q.IgnoreSpace
-	r, err := command[FromArchiveReport](ctx, c, volume, "from-archive", q)
-	if rejectsField(err, "check_space") || rejectsField(err, "ignore_space") { // a server of release 0.5.0 makes no such check
+	r, err := send(q)
+	if rejectsField(err, "check_space") || rejectsField(err, "ignore_space") || predates(err, lacksOverrides) {
 		q.CheckSpace, q.IgnoreSpace = false, false
-		r, err = command[FromArchiveReport](ctx, c, volume, "from-archive", q)
+		r, err = send(q)
 	}
 	return r, explainNoSnapshots(err)
 }
@@ -363,6 +373,9 @@ type DrillRequest struct {
 	// AsOf, if set, restores the newest state that the bucket had at that time. The volume has changed since, so the
 	// drill checks the backup's checksums, but compares nothing.
 	AsOf time.Time `json:"as_of,omitzero"`
+	// DryRun checks the restore and the creation of the scratch volume, and changes nothing. If the volume's master is
+	// older than 0.6.0, Client.Drill returns errors.ErrUnsupported.
+	DryRun bool `json:"dry_run,omitempty"`
 }
 
 // DrillReport is the answer to a DrillRequest.
@@ -390,7 +403,11 @@ type DrillReport struct {
 // Drill restores a volume's current state from its archive into a scratch volume, compares the two, and deletes
 // the scratch volume. The server cleans up even if ctx ends first.
 func (c *Client) Drill(ctx context.Context, volume string, q DrillRequest) (DrillReport, error) {
-	return command[DrillReport](ctx, c, volume, "drill", q)
+	r, err := command[DrillReport](ctx, c, volume, "drill", q)
+	if predates(err, lacksDryRun) {
+		err = fmt.Errorf("%w: %w", errors.ErrUnsupported, err)
+	}
+	return r, err
 }
 
 // DrillName returns the name of the scratch volume and the snapshot for a drill of the volume with this UUID.

@@ -29,6 +29,18 @@ func (e *CommandError) lacksField(name string) bool {
 	return e.Code == CodeBadRequest && strings.Contains(e.Text, `unknown field "`+name+`"`)
 }
 
+// What explainNoField says that an older server lacks.
+const (
+	lacksOverrides = "can only override all checks at once"
+	lacksDryRun    = "has no dry run for this command"
+)
+
+// predates reports whether explainNoField has made err for that lack.
+func predates(err error, lack string) bool {
+	e, ok := errors.AsType[*CommandError](err)
+	return ok && e.Code == CodeRefused && strings.Contains(e.Text, lack)
+}
+
 // explainNoField turns an older server's complaint about an unknown request field into advice to upgrade. It returns
 // any other e unchanged.
 func explainNoField(e *CommandError) error {
@@ -42,9 +54,9 @@ func explainNoField(e *CommandError) error {
 	}
 	switch {
 	case slices.ContainsFunc([]string{"ignore_space", "no_majority", "disconnect", "accept_loss", "ignore_clocks"}, e.lacksField):
-		return older("can only override all checks at once", "upgrade it; or, to override them all, add --force")
+		return older(lacksOverrides, "upgrade it; or, to override them all, add --force")
 	case e.lacksField("dry_run"):
-		return older("has no dry run for this command", "upgrade it first")
+		return older(lacksDryRun, "upgrade it first")
 	}
 	return e
 }
@@ -54,6 +66,13 @@ func explainNoField(e *CommandError) error {
 func lacksRoute(err error) bool {
 	e, refused := errors.AsType[*CommandError](err)
 	return refused && e.Code == ""
+}
+
+// lacksTeamRoute is like lacksRoute, for a route that is not only for admins. Only an admin learns that a route is
+// unknown. Any other sender is told that it lacks a right.
+func lacksTeamRoute(err error) bool {
+	e, refused := errors.AsType[*CommandError](err)
+	return lacksRoute(err) || refused && e.LacksRight == "manage-servers"
 }
 
 // explainNoRoute turns an older server's refusal of an unknown URL path into advice to upgrade, and returns any other

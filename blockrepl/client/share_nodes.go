@@ -25,8 +25,7 @@ type ShareNodesReport struct {
 // returns errors.ErrUnsupported.
 func (c *Client) ChangeShareNodes(ctx context.Context, volume string, q ShareNodesRequest) (ShareNodesReport, error) {
 	report, err := command[ShareNodesReport](ctx, c, volume, "share/nodes", q)
-	// Only an admin learns that a route is unknown. Any other sender is told that it lacks this right.
-	if e, ok := errors.AsType[*CommandError](err); lacksRoute(err) || ok && e.LacksRight == "manage-servers" {
+	if lacksTeamRoute(err) {
 		err = fmt.Errorf("%w: %w", errors.ErrUnsupported, err)
 	}
 	return report, err

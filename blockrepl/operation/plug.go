@@ -21,6 +21,8 @@ type Feature func(*Host) Plug
 type Plug struct {
 	// Start makes the feature's services, and serves its calls between servers. The server need not be started yet.
 	Start func()
+	// Ready starts the feature's background work. Only from then on may it Call operations.
+	Ready func()
 	// Routes returns the feature's declarations. It is called after Start, or without Start to describe the API.
 	Routes func() []Route
 	// Guards has the feature's objections to the operations of other features, by Route.Name.
@@ -76,6 +78,8 @@ type Front interface {
 	Describe(ctx context.Context, v *volume.Volume) client.VolumeStatus
 	// KeptBy asks a server for the removed volumes whose data it keeps.
 	KeptBy(ctx context.Context, id record.ServerID) ([]client.KeptVolume, error)
+	// VisibleStatus returns the status of the cluster as the sender may see it. Without q.Volumes it has all volumes.
+	VisibleStatus(ctx context.Context, q client.StatusQuery) client.ClusterStatus
 	// Invoke implements Call. request and report are pointers.
 	Invoke(ctx context.Context, name string, at At, request, report any) error
 	// Serve answers the request of a Raw handler with another handler.

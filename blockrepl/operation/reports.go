@@ -19,7 +19,7 @@ func FailureIn(report any) *client.CommandError {
 			return &client.CommandError{Text: "the order did not reach " + strings.Join(r.Silent, " "), Code: client.CodeIncomplete}
 		}
 	case client.DrillReport:
-		if !r.Passed {
+		if r.Failure != "" {
 			return &client.CommandError{Text: "the drill has failed: " + r.Failure, Code: client.CodeIncomplete}
 		}
 		if r.CleanupError != "" {

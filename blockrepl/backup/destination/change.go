@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
@@ -121,7 +122,7 @@ func (s *Service) Change(ctx context.Context, q client.SetArchiveRequest) (r cli
 			return r, err
 		}
 	}
-	return r, fmt.Errorf("%w: this door reaches no server that knows the archive setting: start the servers, or upgrade them", replica.ErrRefused)
+	return r, fault.Because(client.CauseUnavailable, fmt.Errorf("%w: this door reaches no server that knows the archive setting: start the servers, or upgrade them", replica.ErrRefused))
 }
 
 func (s *Service) change(ctx context.Context, q client.SetArchiveRequest) (r client.SetArchiveReport, err error) {
@@ -146,10 +147,10 @@ func (s *Service) change(ctx context.Context, q client.SetArchiveRequest) (r cli
 			return r, err
 		}
 		if r.Tried, r.Warnings, err = s.try(ctx, next, o, uses); err != nil {
-			return r, fmt.Errorf("%w: nothing was changed, because the setting does not work %v", replica.ErrRefused, err)
+			return r, fault.Because(client.CauseArchive, fmt.Errorf("%w: nothing was changed, because the setting does not work %v", replica.ErrRefused, err))
 		}
 		if holdsBackups, err = s.holdsBackups(ctx, o); err != nil {
-			return r, fmt.Errorf("%w: nothing was changed, because the archive cannot be listed: %v", replica.ErrRefused, err)
+			return r, fault.Because(client.CauseArchive, fmt.Errorf("%w: nothing was changed, because the archive cannot be listed: %v", replica.ErrRefused, err))
 		}
 	}
 	r.Archive = next.Address
@@ -208,7 +209,7 @@ func (s *Service) prepare(was, next *backupmeta.Archive, changes map[string]stri
 	}
 	o, err := s.open(&settings)
 	if err != nil {
-		return nil, fmt.Errorf("%w: nothing was changed, because the setting does not work on server %s: %v", replica.ErrRefused, s.host.ID, err)
+		return nil, fault.Because(client.CauseArchive, fmt.Errorf("%w: nothing was changed, because the setting does not work on server %s: %v", replica.ErrRefused, s.host.ID, err))
 	}
 	next.Values = values
 	next.Address = o.Store.String()

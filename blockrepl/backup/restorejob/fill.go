@@ -5,16 +5,29 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Comes from: run.go, for each attempt at a volume. Does: creates NAME.partial, has one of its members fill it, sets
-// its options and renames it, unless that member has replaced it by NAME. Goes to: the admin API, and from there to
-// package restorer.
+// Comes from: run.go and attended.go, with a prepared attempt. Does: creates NAME.partial, has one of its members fill
+// it, sets its options and renames it, unless that member has replaced it by NAME. Goes to: operations.go, and from
+// there to package restorer.
+
+// driver is the side of an attempt that differs between a job and a restore whose sender waits.
+type driver interface {
+	// awaitTurn waits until the attempt may remove and create volumes.
+	awaitTurn(context.Context) (end func(), err error)
+	created(*attempt, *client.CreateReport)
+	// chooseReader returns the member that reads the archive. release is called when that has ended.
+	chooseReader(*attempt) (server string, release func(), err error)
+	filled(*attempt, *client.FromArchiveReport)
+}
+
+// setPause is the pause between two tries to set the options of a filled volume.
+const setPause = 200 * time.Millisecond
 
 // attempts records what the earlier attempts to restore one volume have done, for the next attempt.
 type attempts struct {
@@ -48,79 +61,36 @@ func (h *attempts) code() string {
 	return ""
 }
 
-// try makes one attempt to restore a volume. It sets the volume's outcome, or returns an error.
-func (r *run) try(ctx context.Context, at *attempt) error {
-	if at.status == nil {
-		status, err := r.admin.ClusterStatus(ctx, "")
-		if err != nil {
-			return err
-		}
-		at.status = &status
-	}
-	if err := at.prepare(ctx); err != nil || !at.isPending() {
-		return err
-	}
-	if err := r.create(ctx, at); err != nil {
+// carryOut takes the steps of a prepared attempt.
+func (at *attempt) carryOut(ctx context.Context, d driver) error {
+	if err := at.create(ctx, d); err != nil {
 		return err
 	}
 	name := at.into
 	if at.way != wayKeep {
-		done, err := r.fill(ctx, at)
+		done, err := at.fill(ctx, d)
 		if err != nil {
 			return err
 		}
-		at.Number = done.Number
-		at.Time = done.Time
-		at.Resumed = done.Resumed
-		at.State = done.State
-		at.note(done.Warnings...)
-		if with := done.WithSnapshots; with != nil {
-			at.RestoredSnapshots = len(with.Names)
-			at.note(with.Notes...)
-		}
+		d.filled(at, &done)
 		name = cmp.Or(done.Volume, name)
 		at.UUID = cmp.Or(done.UUID, at.UUID)
 	}
-	if err := at.history.noteLastChange(at.finish(ctx, name)); err != nil {
+	// A volume that has its content is completed even after an interruption.
+	if err := at.history.noteLastChange(at.finish(context.WithoutCancel(ctx), name)); err != nil {
 		return err
 	}
 	at.Outcome = client.RestoreRestored
 	return nil
 }
 
-// finish completes a volume that has all its content, and is called name now. It sets the options that had to wait for
-// the content, and then renames the volume to its final name.
-func (at *attempt) finish(ctx context.Context, name string) error {
-	ctx, cancel := context.WithTimeout(ctx, requestWait)
-	defer cancel()
-	a := atServer(at.admin, "", at.UUID)
-	var late option.Values
-	switch {
-	case at.isNew && name != at.Volume: // otherwise the member has already created the volume with its final name and options
-		late = at.options.Only(option.IsLate).Changed()
-	case !at.isNew && at.Existed:
-		var unmet []string
-		late, unmet = OptionsOfExisting(ctx, a, name, at.plan.Options, at.request.Options)
-		at.note(unmet...)
-	}
-	if len(late) > 0 {
-		if _, err := a.Set(ctx, name, late.Set()); err != nil {
-			return fmt.Errorf("%s has its content, but lacks some options: %w", name, err)
-		}
-	}
-	if !at.isNew || name == at.Volume {
-		return nil
-	}
-	_, err := a.Rename(ctx, name, client.RenameRequest{To: at.Volume})
-	return err
-}
-
 // create removes the volumes that are in the way, and creates the partial volume unless that exists.
-func (r *run) create(ctx context.Context, at *attempt) error {
-	if err := clock.Take(ctx, r.creating); err != nil {
+func (at *attempt) create(ctx context.Context, d driver) error {
+	end, err := d.awaitTurn(ctx)
+	if err != nil {
 		return err
 	}
-	defer func() { <-r.creating }()
+	defer end()
 	for _, v := range at.replaces {
 		if err := at.remove(ctx, v); err != nil {
 			return err
@@ -136,14 +106,12 @@ func (r *run) create(ctx context.Context, at *attempt) error {
 		q.SizeBytes = at.snapshots().FirstSizeBytes
 		q.DataBytes = min(q.DataBytes, q.SizeBytes)
 	}
-	if q.Image == "" && (!at.plan.Direct || at.RestoredSnapshots > 0) && r.spec.Operator == nil { // only an admin may name an image
-		q.Image = at.Volume + ".img" // name the image file after the final volume, because the rename does not move the file
+	q.Image = cmp.Or(q.Image, at.image)
+	made, err := at.reach("", "").Create(ctx, at.into, q)
+	if err == nil {
+		d.created(at, &made)
 	}
-	made, err := r.admin.Create(ctx, at.into, q)
 	at.UUID, at.Servers = made.UUID, slices.DeleteFunc(made.Servers, func(id string) bool { return slices.Contains(made.Absent, id) })
-	if len(made.Absent) > 0 {
-		at.note("the volume is degraded until its data has reached " + strings.Join(made.Absent, " and "))
-	}
 	return at.history.noteChange(err)
 }
 
@@ -153,7 +121,7 @@ func (at *attempt) remove(ctx context.Context, v *client.ClusterVolume) error {
 	var unchanged bool
 	lost := v.State == client.StateUnreachable
 	if lost {
-		status, err := at.admin.StatusOf(ctx, client.StatusQuery{Volumes: []string{v.UUID}})
+		status, err := at.reach("", "").StatusOf(ctx, client.StatusQuery{Volumes: []string{v.UUID}})
 		if err != nil {
 			return err
 		}
@@ -169,27 +137,22 @@ func (at *attempt) remove(ctx context.Context, v *client.ClusterVolume) error {
 	if !unchanged {
 		return refusal(fmt.Sprintf("the volume %s of this cluster has changed since the job began", v.Name), "")
 	}
-	_, err := atServer(at.admin, "", v.UUID).Remove(ctx, v.Name, client.RemoveRequest{NoMajority: lost})
+	_, err := at.reach("", v.UUID).Remove(ctx, v.Name, client.RemoveRequest{NoMajority: lost})
 	return at.history.noteChange(err)
 }
 
 // fill has a member read the archive into the volume.
-func (r *run) fill(ctx context.Context, at *attempt) (client.FromArchiveReport, error) {
-	members := slices.DeleteFunc(slices.Clone(at.Servers), func(id string) bool { return r.spec.Blind[id] != "" })
-	if len(members) == 0 {
-		return client.FromArchiveReport{}, cannotRead(at.Servers, r.spec.Blind)
+func (at *attempt) fill(ctx context.Context, d driver) (done client.FromArchiveReport, err error) {
+	server, release, err := d.chooseReader(at)
+	if err != nil {
+		return done, err
 	}
-	if len(members) > 1 {
-		members = slices.DeleteFunc(members, func(id string) bool { return id == at.history.failedAt })
-	}
-	// Not if the operator has chosen an image, which must stay where it is.
-	if at.plan.Direct && at.isNew && at.request.Options[option.Image] == "" {
+	defer release()
+	if at.into != at.Volume && at.isNew && at.isDirect() {
 		at.q.As = &client.FinalVolume{Name: at.Volume, Options: at.options.Only(option.IsLate).Changed()}
 	}
 	at.q.IgnoreSpace = at.request.IgnoreSpace
-	server, release := r.assign(at, members)
-	defer release()
-	done, err := atServer(r.admin, server, at.UUID).FromArchive(ctx, at.into, at.q)
+	done, err = at.reach(server, at.UUID).FromArchive(ctx, at.into, at.q)
 	if err != nil {
 		at.history.failedAt = server
 		at.history.changed = at.history.changed || codeOf(err) != client.CodeRefused // any error but a refusal may come after a part was written
@@ -197,20 +160,51 @@ func (r *run) fill(ctx context.Context, at *attempt) (client.FromArchiveReport, 
 	return done, at.history.noteLastChange(err)
 }
 
-// assign chooses the member that is filling the fewest volumes, and records that it fills the volume of at. release
-// removes that record.
-func (r *run) assign(at *attempt, members []string) (server string, release func()) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	fills := map[string]int{}
-	for _, other := range r.fillers {
-		fills[other]++
+// isDirect reports whether the servers may replace the partial volume. An image that the operator has chosen must stay
+// where it is.
+func (at *attempt) isDirect() bool { return at.plan.Direct && at.request.Options[option.Image] == "" }
+
+// finish completes a volume that has all its content, and is called name now. It sets the options that had to wait for
+// the content, and then renames the volume to its final name.
+func (at *attempt) finish(ctx context.Context, name string) error {
+	a := at.reach("", at.UUID)
+	var late option.Values
+	switch {
+	case at.isNew && name == at.into: // otherwise the member has already created the volume with its final name and options
+		late = at.options.Only(option.IsLate).Changed()
+	case !at.isNew && at.Existed:
+		archived, unmet := at.archived()
+		var kept []string
+		late, kept = optionsOfExisting(ctx, a, name, archived, at.request.Options)
+		at.note(append(kept, unmet...)...)
 	}
-	server = slices.MinFunc(members, func(a, b string) int { return fills[a] - fills[b] })
-	r.fillers[at] = server
-	return server, func() {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		delete(r.fillers, at)
+	if at.request.DryRun {
+		return nil
+	}
+	if err := setLate(ctx, a, name, late); err != nil || !at.isNew || name == at.Volume {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestWait)
+	defer cancel()
+	_, err := a.Rename(ctx, name, client.RenameRequest{To: at.Volume})
+	return err
+}
+
+// setLate sets the options of a filled volume. It tries for up to requestWait.
+func setLate(ctx context.Context, a Operations, volume string, late option.Values) error {
+	if len(late) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestWait)
+	defer cancel()
+	for {
+		_, err := a.Set(ctx, volume, late.Set())
+		if err == nil {
+			return nil
+		}
+		if client.IsPermanent(err) || !clock.Sleep(ctx, setPause) {
+			return &client.CommandError{Code: client.OutcomeOf(err).Code(), Cause: client.CauseOf(err),
+				Text: fmt.Sprintf("%s has its content, but lacks some options: %v", volume, err), Next: late.Command(volume)}
+		}
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 )
 
-// Comes from: plan.go, and the command that restores one volume. Does: decides, without I/O, whether lost servers stand
+// Comes from: plan.go, and attended.go. Does: decides, without I/O, whether lost servers stand
 // in the way of a restore. Goes to: the refusal.
 
 // CheckLosses returns an error if lost servers block a restore: they hold a volume of that name, or the cluster lacks
@@ -37,7 +37,7 @@ func CheckLosses(s *client.ClusterStatus, volume string) error {
 	if len(away) > 0 {
 		next = fmt.Sprintf("start %s; or, if they are gone for good: ", strings.Join(away, ", "))
 	}
-	return refusal("backup restore: "+strings.Join(why, "; "), next+strings.Join(steps, "; ")+"; then repeat this command")
+	return unavailable("backup restore: "+strings.Join(why, "; "), next+strings.Join(steps, "; ")+"; then repeat this command")
 }
 
 // stepsMax limits the advice for lost servers: once it has this many commands, it adds none for further volumes.

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: a request of an identity that is limited to projects. Does: makes its job act with that identity's rights,
@@ -19,9 +20,9 @@ func operatorOf(ctx context.Context) *access.Identity {
 }
 
 // actingFor returns the context for the work of the job.
-func (o *spec) actingFor(ctx context.Context) context.Context {
-	if o.Operator == nil {
-		return ctx
+func (o *spec) actingFor(ctx context.Context, self record.ServerID) context.Context {
+	if o.Operator == nil { // an admin's job is the server's own work
+		return access.With(ctx, access.OfServer(self.String()))
 	}
 	return access.With(ctx, *o.Operator)
 }

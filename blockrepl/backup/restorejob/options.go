@@ -11,13 +11,13 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 )
 
-// Comes from: a job, and the command that restores one volume. Does: decides which of its archived options a restored
+// Comes from: a job, and attended.go. Does: decides which of its archived options a restored
 // volume gets, and explains those that are left out. Goes to: the requests that create and change the volume, and the
 // report.
 
-// ArchivedOptions returns the volume options that the backup has recorded. If the volume is restored under another
+// archivedOptions returns the volume options that the backup has recorded. If the volume is restored under another
 // name, the label is left out and unmet says so, because the label tells people and programs which volume this is.
-func ArchivedOptions(r *client.FromArchiveReport, given option.Values) (archived option.Values, unmet []string) {
+func archivedOptions(r *client.FromArchiveReport, given option.Values) (archived option.Values, unmet []string) {
 	archived = option.Values(r.Options).With(nil)
 	if label := archived.Only(func(o *option.Option) bool { return o.Name == option.Label }).Changed(); len(label) > 0 && r.Source != r.Volume && given[option.Label] == "" {
 		delete(archived, option.Label)
@@ -29,14 +29,14 @@ func ArchivedOptions(r *client.FromArchiveReport, given option.Values) (archived
 // smallVolumeBytes is the size of a volume that is planned only in order to test its options.
 const smallVolumeBytes = 1 << 20
 
-// TrialName returns the name for FitOptions if the restore continues in the partial volume with that uuid. It is the name
+// trialName returns the name for fitOptions if the restore continues in the partial volume with that uuid. It is the name
 // of a drill's scratch volume, because an operator may plan that volume, and because it counts against no quota. The
 // partial volume already holds its share of the quota.
-func TrialName(partialUUID string) string { return client.DrillName(partialUUID) }
+func trialName(partialUUID string) string { return client.DrillName(partialUUID) }
 
-// FitOptions returns the archived and given options that a new volume can have in this cluster; see option.Fit. It
+// fitOptions returns the archived and given options that a new volume can have in this cluster; see option.Fit. It
 // tests them with dry runs of the request create, so no volume may have the name yet.
-func FitOptions(ctx context.Context, a *client.Client, s *client.ClusterStatus, name string, create client.CreateRequest, archived, given option.Values) (option.Values, []string, error) {
+func fitOptions(ctx context.Context, a Operations, s *client.ClusterStatus, name string, create client.CreateRequest, archived, given option.Values) (option.Values, []string, error) {
 	var servers []string
 	for i := range s.Servers {
 		if !s.Servers[i].Door {
@@ -59,10 +59,10 @@ func FitOptions(ctx context.Context, a *client.Client, s *client.ClusterStatus, 
 	})
 }
 
-// OptionsOfExisting returns the options to set on a volume that existed before the restore: the given options, and the
+// optionsOfExisting returns the options to set on a volume that existed before the restore: the given options, and the
 // archived options for which the volume has no value of its own. unmet names the other archived options, apart from the
 // volume's servers.
-func OptionsOfExisting(ctx context.Context, a *client.Client, volume string, archived, given option.Values) (set option.Values, unmet []string) {
+func optionsOfExisting(ctx context.Context, a Operations, volume string, archived, given option.Values) (set option.Values, unmet []string) {
 	given = given.Only(option.Settable)
 	if len(archived) == 0 {
 		return given, nil
@@ -87,8 +87,8 @@ func OptionsOfExisting(ctx context.Context, a *client.Client, volume string, arc
 	return set.With(given), unmet
 }
 
-// MissingWrites returns a sentence for each sign that the volume had newer writes than the plan restores.
-func MissingWrites(r *client.FromArchiveReport) (notes []string) {
+// missingWrites returns a sentence for each sign that the volume had newer writes than the plan restores.
+func missingWrites(r *client.FromArchiveReport) (notes []string) {
 	if r.Baseless != "" {
 		return []string{fmt.Sprintf("%.8s has no base (full backup) in the archive, so this is the state from which it began: that of %.8s; all that was written to it since is missing", r.Baseless, r.SourceUUID)}
 	}

@@ -73,11 +73,11 @@ func (p *plan) pending() []*attempt {
 
 // plan plans every volume that the request in o selects, and fills in the fields of o that the planning determines.
 func (s *Service) plan(ctx context.Context, o *spec) (*plan, error) {
-	status, err := s.admin.ClusterStatus(ctx, "")
+	status, err := s.reach("", "").ClusterStatus(ctx, "")
 	if err != nil {
 		return nil, err
 	}
-	p := &plan{cluster: cluster{admin: s.admin, request: &o.Request, status: &status}}
+	p := &plan{cluster: cluster{reach: s.reach, request: &o.Request, status: &status}}
 	if p.catalog, o.Archive, err = s.readCatalog(ctx, o.Request.ArchivePlace); err != nil {
 		return nil, err
 	}
@@ -119,10 +119,10 @@ func (s *Service) readCatalog(ctx context.Context, place client.ArchivePlace) (*
 	case errors.Is(err, archive.ErrKey):
 		return nil, "", err
 	case err != nil:
-		return nil, "", refusal(err.Error(), "") // a timeout is a refusal too, because nothing was changed
+		return nil, "", &client.CommandError{Code: client.CodeRefused, Cause: client.CauseArchive, Text: err.Error()} // a timeout is a refusal too, because nothing was changed
 	case len(catalog.Entries) == 0 && catalog.Damage != nil:
 		first, _, _ := strings.Cut(catalog.Damage.Error(), "\n")
-		return nil, "", &client.CommandError{Code: client.CodeDamaged, Text: fmt.Sprintf("backup restore: no volume of %s can be read: %s", store, first),
+		return nil, "", &client.CommandError{Code: client.CodeDamaged, Cause: client.CauseDamaged, Text: fmt.Sprintf("backup restore: no volume of %s can be read: %s", store, first),
 			Next: s.server.TamperingHint(ctx, store, key, catalog.Suspects()...)}
 	case len(catalog.Entries) == 0:
 		return nil, "", &client.CommandError{Code: client.CodeNotFound, Text: fmt.Sprintf("backup restore: %s lists no volume", store),
@@ -215,7 +215,7 @@ func (p *plan) prepare(ctx context.Context, at *attempt, confirm bool) {
 	if err == nil && at.isPending() && confirm {
 		byName := at.q
 		byName.Volume = at.Volume
-		_, err = p.admin.PlanRestore(ctx, at.Volume, byName)
+		_, err = p.reach("", "").PlanRestore(ctx, at.Volume, byName)
 	}
 	unplanned := at.plan.SourceUUID == "" && codeOf(err) != client.CodeRefused || at.plan.Baseless != ""
 	if at.isPending() && unplanned && p.entry(at.Source).Unlisted {
@@ -238,7 +238,7 @@ func (p *plan) checkReaders(ctx context.Context) (map[string]string, error) {
 	probe := pending[0]
 	holders := runningHolders(p.status)
 	each(holders, lookupsMax, func(id string) {
-		if _, err := atServer(p.admin, id, "").PlanRestore(ctx, probe.Volume, probe.q); err != nil {
+		if _, err := p.reach(id, "").PlanRestore(ctx, probe.Volume, probe.q); err != nil {
 			mu.Lock()
 			defer mu.Unlock()
 			blind[id] = err.Error()

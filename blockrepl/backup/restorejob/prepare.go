@@ -55,7 +55,7 @@ type content struct {
 
 // cluster holds a restore job's request, and the state of the cluster as the job last saw it.
 type cluster struct {
-	admin    *client.Client
+	reach    Reach
 	request  *client.RestoreJobRequest
 	status   *client.ClusterStatus
 	contents map[string]content // what each volume holds, by uuid; set only while planning, because an attempt asks anew
@@ -74,14 +74,14 @@ func (c *cluster) ask(ctx context.Context, v *client.ClusterVolume) (has content
 	serving := []client.VolumeState{client.StateHealthy, client.StateDegraded, client.StateCatchingUp, client.StateResyncing}
 	switch {
 	case v.State == client.StateUnreachable:
-		has.err = refusal(fmt.Sprintf("the volume %s of this cluster is unreachable: %s", v.Name, v.Reason),
+		has.err = unavailable(fmt.Sprintf("the volume %s of this cluster is unreachable: %s", v.Name, v.Reason),
 			"start the volume's servers; or, if its data is lost for good, add --no-majority, which removes it")
 	case len(v.InSync) == 0 || !slices.Contains(serving, v.State):
-		has.err = refusal(fmt.Sprintf("the volume %s of this cluster is %s: %s", v.Name, v.State, v.Reason), v.Next)
+		has.err = unavailable(fmt.Sprintf("the volume %s of this cluster is %s: %s", v.Name, v.State, v.Reason), v.Next)
 	default:
 		ctx, cancel := context.WithTimeout(ctx, requestWait)
 		defer cancel()
-		has.Restored, has.err = atServer(c.admin, cmp.Or(v.Master, v.InSync[0]), v.UUID).Restored(ctx, v.Name)
+		has.Restored, has.err = c.reach(cmp.Or(v.Master, v.InSync[0]), v.UUID).Restored(ctx, v.Name)
 	}
 	return has
 }
@@ -97,6 +97,7 @@ type attempt struct {
 	plan     client.FromArchiveReport
 	isNew    bool // the restore creates the volume by way of NAME.partial, with the options below
 	options  option.Values
+	image    string // the new volume's image file, unless the request names one; "" leaves the choice to the servers
 	way      way
 	into     string                  // the volume that is filled: Volume, or its partial volume
 	replaces []*client.ClusterVolume // volumes to remove first, because they are blank or unreachable and have a needed name
@@ -153,7 +154,7 @@ func (at *attempt) prepare(ctx context.Context) (err error) {
 		}
 		return nil
 	}
-	at.plan, err = at.admin.PlanRestore(ctx, at.Volume, at.q)
+	at.plan, err = at.reach("", "").PlanRestore(ctx, at.Volume, at.q)
 	if own != nil && at.Source != at.SourceUUID && (err != nil || at.plan.SourceUUID != has.SourceUUID) {
 		at.markPresent(own) // own was restored from another source, and is the newest volume of its name
 		return nil
@@ -171,7 +172,7 @@ func (at *attempt) prepare(ctx context.Context) (err error) {
 		at.note(at.plan.Warnings...)
 	}
 	at.note(at.plan.Remarks...)
-	at.note(MissingWrites(&at.plan)...)
+	at.note(missingWrites(&at.plan)...)
 	if share := at.plan.Share; share != nil {
 		at.note(fmt.Sprintf("the volume had a share (%s), which a restore does not create; see `blockrepl share list`", sharetext.Summary(share)))
 	}
@@ -237,7 +238,7 @@ func (at *attempt) prepareExisting(ctx context.Context, there *client.ClusterVol
 	at.Existed = true
 	dry := at.q
 	dry.DryRun = true
-	_, err = atServer(at.admin, at.Servers[0], at.UUID).FromArchive(ctx, at.into, dry)
+	_, err = at.reach(at.Servers[0], at.UUID).FromArchive(ctx, at.into, dry)
 	return err
 }
 
@@ -270,21 +271,17 @@ func (at *attempt) prepareNew(ctx context.Context, old *client.ClusterVolume) (e
 		if err := at.preparePartial(ctx, partial); err != nil {
 			return err
 		}
-		free = TrialName(partial.UUID)
+		free = trialName(partial.UUID)
 		given = given.Only(option.Except(option.Image)) // the existing partial volume is already using that image
 	}
 	if at.lost != nil { // This is a dry run while servers are lost, so no volume could be created yet.
 		return nil
 	}
-	archived := option.Values(at.plan.Options)
-	unmet := []string(nil)
-	if at.request.Volume != "" {
-		archived, unmet = ArchivedOptions(&at.plan, at.request.Options)
-	}
+	archived, unmet := at.archived()
 	create := at.createRequest()
 	// Skip the check, because the partial or replaced volumes already hold the space.
 	create.IgnoreSpace = create.IgnoreSpace || at.way != wayCreate || len(at.replaces) > 0
-	options, unfit, err := FitOptions(ctx, at.admin, at.status, free, create, archived, given)
+	options, unfit, err := fitOptions(ctx, at.reach("", ""), at.status, free, create, archived, given)
 	at.options = options
 	if at.way == wayCreate || at.isPlan() { // otherwise the existing partial volume keeps its options, so these notes do not apply
 		at.note(append(unfit, unmet...)...)
@@ -320,4 +317,12 @@ func (at *attempt) preparePartial(ctx context.Context, partial *client.ClusterVo
 
 func (at *attempt) createRequest() client.CreateRequest {
 	return client.CreateRequest{SizeBytes: at.plan.VolumeBytes, DataBytes: at.plan.DataBytes, IgnoreSpace: at.request.IgnoreSpace}
+}
+
+// archived returns the options of the backup that the volume may get.
+func (at *attempt) archived() (options option.Values, unmet []string) {
+	if at.request.Volume == "" {
+		return at.plan.Options, nil
+	}
+	return archivedOptions(&at.plan, at.request.Options)
 }

@@ -60,7 +60,7 @@ func TestStoredJobKeepsTheRightsOfItsOperator(t *testing.T) {
 		t.Fatal(err)
 	}
 	o := specAt(metadataOf(stored), 0)
-	if id := operatorOf(o.actingFor(t.Context())); id == nil || id.String() != "operator ann" || !slices.Equal(id.Projects, []string{"shop"}) {
+	if id := operatorOf(o.actingFor(t.Context(), o.Server)); id == nil || id.String() != "operator ann" || !slices.Equal(id.Projects, []string{"shop"}) {
 		t.Errorf("the job acts for %+v", id)
 	}
 	if got, _ := json.Marshal(o.entry()); string(got) != strings.TrimSpace(string(text)) {

@@ -56,7 +56,7 @@ type run struct {
 // run works on a restore job, as the step function that package jobs calls. After an error that package calls run
 // again, which continues with the volumes that are still pending.
 func (s *Service) run(parent context.Context, listed *jobs.Job, due *spec) error {
-	ctx, end := s.begin(due.actingFor(parent), due.Job, false)
+	ctx, end := s.begin(due.actingFor(parent, s.server.ID()), due.Job, false)
 	defer end()
 	err := s.runUntilStopped(ctx, listed, due)
 	if ctx.Err() != nil {
@@ -86,7 +86,7 @@ func (s *Service) runUntilStopped(ctx context.Context, listed *jobs.Job, due *sp
 	if err != nil {
 		return err
 	}
-	status, err := s.admin.ClusterStatus(ctx, "")
+	status, err := s.reach("", "").ClusterStatus(ctx, "")
 	if err != nil {
 		return err
 	}
@@ -162,7 +162,7 @@ func (r *run) restore(ctx context.Context, v *volumeRow) {
 	status := r.status
 	pause := time.Duration(0)
 	for ctx.Err() == nil {
-		at := &attempt{volumeRow: *v, cluster: cluster{admin: r.admin, request: &r.spec.Request, status: status}, history: &history}
+		at := &attempt{volumeRow: *v, cluster: cluster{reach: r.reach, request: &r.spec.Request, status: status}, history: &history}
 		err := r.try(ctx, at)
 		if err == nil {
 			*v = at.volumeRow

@@ -1,4 +1,4 @@
-// Package restorejob restores many volumes from an archive, as a job of the servers.
+// Package restorejob orchestrates restores from an archive, mostly as jobs of the servers.
 //
 // # Promise
 //
@@ -20,7 +20,8 @@
 //   - J7. The job of an operator sends every request with that operator's identity, so it reads and changes only the
 //     operator's projects. Another operator or limited viewer knows of the job only if it has all those projects.
 //
-// The job acts through the admin API of its own server, because a member of 0.4.0 accepts those requests too.
+// A job and a restore of one volume whose sender waits (Attend) differ in what they may overwrite, and in who repeats a
+// failed attempt. Both carry an attempt out with the steps of fill.go.
 //
 // # Files
 //
@@ -31,23 +32,23 @@
 //	tend.go     starts, stops and takes over the jobs that the directory lists
 //	run.go      runs one job: its volumes side by side, their retries, and the progress
 //	prepare.go  decides how to restore one volume, given what the cluster has now
-//	fill.go     carries that out
+//	attended.go decides that for a sender who waits
+//	fill.go     carries either out; operations.go has its calls
+//	drill.go    the dry run of a drill
 //	options.go  the options that a restored volume gets
 //	losses.go   what to type first if servers are lost; pure
 package restorejob
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"io"
-	"net/http"
 	"sync"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"golang.org/x/sync/errgroup"
 )
@@ -65,7 +66,7 @@ const (
 // Service is one server's part in restore jobs. It is safe for concurrent use.
 type Service struct {
 	server *server.Server
-	admin  *client.Client // calls this server's own admin API
+	reach  Reach
 	// runs is the background queue that runs the jobs from dueRuns, and takeovers the queue for those from
 	// dueTakeovers.
 	runs, takeovers *jobs.Job
@@ -84,13 +85,12 @@ type active struct {
 	done     chan struct{} // closed when the work has stopped
 }
 
-// New starts the Service of a server, which need not be started yet.
-func New(srv *server.Server) *Service {
-	s := &Service{server: srv, active: map[string]*active{}, fresh: map[string]bool{}}
-	s.admin = client.NewWithTransport(client.Addr("server "+srv.ID().String()), ownAPI{srv})
+// New returns the Service of a server, which need not be started yet.
+func New(h *operation.Host) *Service {
+	srv := h.Server
+	s := &Service{server: srv, reach: OnHost(h), active: map[string]*active{}, fresh: map[string]bool{}}
 	stopRoute.Serve(srv.Relay, s.stop)
 	hasLinkRoute.Serve(srv.Relay, s.hasLinkTo)
-	s.startTending()
 	return s
 }
 
@@ -113,40 +113,6 @@ func (s *Service) begin(parent context.Context, id string, planning bool) (_ con
 	}
 }
 
-// ownAPI passes requests to the admin API of a server in the same process.
-type ownAPI struct{ server *server.Server }
-
-// RoundTrip implements http.RoundTripper.
-func (api ownAPI) RoundTrip(r *http.Request) (_ *http.Response, err error) {
-	var body []byte
-	if r.Body != nil {
-		defer r.Body.Close()
-		if body, err = io.ReadAll(r.Body); err != nil {
-			return nil, err
-		}
-	}
-	if err := r.Context().Err(); err != nil {
-		return nil, err
-	}
-	ctx := r.Context()
-	if operatorOf(ctx) == nil { // an admin's job is the server's own work
-		ctx = access.With(ctx, access.OfServer(api.server.ID().String()))
-	}
-	status, answer, err := api.server.Forward(ctx, api.server.ID(), r.Method, r.URL.RequestURI(), body)
-	if err != nil {
-		return nil, err
-	}
-	return &http.Response{StatusCode: status, Status: http.StatusText(status), Body: io.NopCloser(bytes.NewReader(answer))}, nil
-}
-
-// atServer returns a client that addresses the volume with that uuid at one server. A command is forwarded to the
-// volume's master only if server is "".
-func atServer(a *client.Client, server, uuid string) *client.Client {
-	a = a.ByID(uuid)
-	a.Server = server
-	return a
-}
-
 // each calls do for the elements of a list, limit at a time, and waits for all.
 func each[T any](list []T, limit int, do func(T)) {
 	var all errgroup.Group
@@ -164,7 +130,12 @@ func shortID(uuid string) string { return uuid[:min(8, len(uuid))] }
 
 // refusal returns an error that promises that nothing was changed.
 func refusal(text, next string) error {
-	return &client.CommandError{Code: client.CodeRefused, Text: text, Next: next}
+	return &client.CommandError{Code: client.CodeRefused, Cause: client.CauseState, Text: text, Next: next}
+}
+
+// unavailable is like refusal, for servers that are down.
+func unavailable(text, next string) error {
+	return &client.CommandError{Code: client.CodeRefused, Cause: client.CauseUnavailable, Text: text, Next: next}
 }
 
 // codeOf returns the code of a server's error, or "".

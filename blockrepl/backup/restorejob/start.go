@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -54,16 +55,16 @@ func (s *Service) Start(ctx context.Context, q client.RestoreJobRequest) (client
 	}
 	o := &spec{specBody: specBody{Format: formatOf(&q), Request: q, TypedAt: typedAt, Operator: operatorOf(ctx)}}
 	if q.DryRun {
-		return s.dryRun(ctx, o)
+		return s.dryRun(o.actingFor(ctx, s.server.ID()), o)
 	}
 	var job client.RestoreJob
 	result := make(chan error, 1)
 	if !s.server.Host().Jobs.Go(func(ctx context.Context) {
 		var err error
-		job, err = s.start(o.actingFor(ctx), o)
+		job, err = s.start(o.actingFor(ctx, s.server.ID()), o)
 		result <- err
 	}) {
-		return client.RestoreJob{}, fmt.Errorf("%w: server %s is stopping", replica.ErrRefused, s.server.ID())
+		return client.RestoreJob{}, fault.Because(client.CauseUnavailable, fmt.Errorf("%w: server %s is stopping", replica.ErrRefused, s.server.ID()))
 	}
 	select {
 	case err := <-result:
@@ -216,7 +217,7 @@ func (s *Service) store(ctx context.Context, id string, o *spec, volumes []volum
 // notStarted turns an error that occurred before the job's spec was stored into a refusal. Volume rows that were stored
 // by then have no effect without the spec.
 func notStarted(err error) error {
-	return refusal("the restore job cannot be stored: "+err.Error(), "")
+	return unavailable("the restore job cannot be stored: "+err.Error(), "")
 }
 
 // claimStart makes this the only command of the cluster that is starting a job.
@@ -293,7 +294,7 @@ func (s *Service) volumesOf(ctx context.Context, o *spec) ([]volumeRow, error) {
 	}
 	volumes, missing = o.volumesIn(s.server.Directory().Metadata())
 	if len(missing) > 0 {
-		return nil, refusal(fmt.Sprintf("the servers that answer lack %d volumes of the job %s", len(missing), o.Job),
+		return nil, unavailable(fmt.Sprintf("the servers that answer lack %d volumes of the job %s", len(missing), o.Job),
 			"start the other servers; or cancel the job, and repeat the restore: blockrepl backup restore --cancel "+o.Job)
 	}
 	return volumes, nil
@@ -330,10 +331,10 @@ func (s *Service) CheckUnread(ctx context.Context, name string, id record.Volume
 		if few, ok := errors.AsType[*directory.NoMajorityError](err); ok {
 			why = few.Reason() + "; " + few.Next()
 		}
-		return fmt.Errorf("%w: server %s cannot know whether a restore is reading the backups of %s: %s", replica.ErrRefused, s.server.ID(), name, why)
+		return fault.Because(client.CauseUnavailable, fmt.Errorf("%w: server %s cannot know whether a restore is reading the backups of %s: %s", replica.ErrRefused, s.server.ID(), name, why))
 	}
 	if job := readerOf(s.server.Directory().Metadata(), id.String()); job != "" {
-		return fmt.Errorf("%w: the job %s is restoring from the backups of %s; wait for it, or stop it: blockrepl backup restore --cancel %[2]s", replica.ErrRefused, job, name)
+		return fault.Because(client.CauseInUse, fmt.Errorf("%w: the job %s is restoring from the backups of %s; wait for it, or stop it: blockrepl backup restore --cancel %[2]s", replica.ErrRefused, job, name))
 	}
 	return nil
 }
@@ -343,7 +344,7 @@ func (s *Service) Cancel(ctx context.Context, q client.CancelRestoreJobsRequest)
 	r.Jobs = []client.RestoreJob{}
 	d := s.server.Directory()
 	if err := s.refresh(ctx, specKeys()); err != nil && !q.NoMajority {
-		return r, refusal(err.Error(), "to cancel the jobs that this server knows of, add --no-majority")
+		return r, unavailable(err.Error(), "to cancel the jobs that this server knows of, add --no-majority")
 	}
 	// Stop the jobs that are being planned first, so that none of them starts after the running jobs are listed below.
 	r.Planning, _ = s.stopAll(ctx, stopRequest{Plans: q.IDs, AllPlans: len(q.IDs) == 0, DryRun: q.DryRun})

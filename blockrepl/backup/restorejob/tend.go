@@ -35,7 +35,8 @@ func (s *Service) hasLinkTo(_ context.Context, id record.ServerID) (bool, error)
 	return s.server.Directory().Sees(id).Linked(), nil
 }
 
-func (s *Service) startTending() {
+// Tend begins to run and take over the jobs that the directory lists.
+func (s *Service) Tend() {
 	runner := s.server.Host().Jobs
 	retry := backoff.Between(time.Second, retryPauseMax)
 	s.runs = runner.Queue(jobs.Kind{Name: "find restore jobs", Routine: true, Gap: tendGap},

@@ -69,6 +69,11 @@ func New(s *server.Server, o Options, features ...operation.Feature) *API {
 	d.router = newRouter(d.routes)
 	d.serveRoutes()
 	s.SetHandler(d)
+	for _, p := range d.host.Plugs {
+		if p.Ready != nil {
+			p.Ready()
+		}
+	}
 	return d
 }
 

@@ -175,3 +175,13 @@ func (w view) metrics(all prometheus.Gatherer, uuids func() map[string]string) p
 		return own, err
 	})
 }
+
+// VisibleStatus implements operation.Front.
+func (d *API) VisibleStatus(ctx context.Context, q client.StatusQuery) client.ClusterStatus {
+	if len(q.Volumes) == 0 {
+		return withDoors{d}.PollStatus(ctx, q.Detail)
+	}
+	view := d.viewOf(ctx)
+	q.Volumes = view.keys(q.Volumes)
+	return view.cluster(d.pollNamed(ctx, q))
+}

@@ -331,7 +331,7 @@ func TestWalls(t *testing.T) {
 // about a volume that does not exist. It returns the number of requests.
 func (w *teams) checkLimitedRoles(t *testing.T, rt *operation.Route, s subject, c, twin call) (requests int) {
 	// A request that takes a name in the project learns whether that name is free, and may name a backup besides.
-	takesName := (rt.Action == access.Create || strings.HasSuffix(rt.Pattern, "/plan-restore")) && !strings.HasPrefix(s.absent, "blog-")
+	takesName := (rt.Action == access.Create || rt.Action == access.Restore && rt.PathNames == operation.NewName) && !strings.HasPrefix(s.absent, "blog-")
 	for _, id := range []access.Identity{shopOperator, shopViewer} {
 		for way := range ways {
 			// The first server refuses whatever the role lacks, and both roles see the same, so one way is enough then.

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restorejob"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -43,6 +44,9 @@ EXIT STATUS:
 		Action: adminAction(oneVolume, archiveDrill),
 	}
 }
+
+// findWait is the timeout for looking up a volume in the cluster.
+const findWait = 30 * time.Second
 
 func archiveDrill(c *cli.Context, a *client.Client) error {
 	if _, err := asOfTime(c); err != nil {
@@ -81,36 +85,18 @@ func drillRequest(c *cli.Context) client.DrillRequest {
 	return client.DrillRequest{AsOf: asOf, Force: force, IgnoreSpace: only(c, "ignore-space", force), NoMajority: only(c, "no-majority", force)}
 }
 
-// planDrill is the dry run of `backup drill`. It has the volume's master check both steps: the restore, and the
-// creation of the scratch volume.
+// planDrill is the dry run of `backup drill`.
 func planDrill(c *cli.Context, master *client.Client, v *client.VolumeStatus) error {
-	master = master.ByID("")
-	plan := func(ctx context.Context, scratch string, q client.CreateRequest) (client.DrillReport, error) {
-		none := &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("backup drill: %s has no backup", v.Name), Next: "blockrepl backup status"}
-		if v.State == client.StateSplitBrain {
-			none.Code = term.ExitSplitBrain
-			none.Next = v.Next
+	plan := func(ctx context.Context, volume string, q client.DrillRequest) (client.DrillReport, error) {
+		q.DryRun = true
+		r, err := master.Drill(ctx, volume, q)
+		if errors.Is(err, errors.ErrUnsupported) {
+			return restorejob.PlanDrill(ctx, master.ByID(""), v, q)
 		}
-		if v.Archive == nil || v.Archive.Unused {
-			return client.DrillReport{}, none
-		}
-		if why := v.Archive.LeftOut; why != "" {
-			return client.DrillReport{}, &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("backup drill: %s is not archived: %s", v.Name, why)}
-		}
-		r, err := master.PlanRestore(ctx, scratch, client.FromArchiveRequest{ArchivePlace: client.ArchivePlace{AsOf: drillRequest(c).AsOf}, Volume: v.UUID})
-		if r.Baseless != "" {
-			return client.DrillReport{}, none
-		}
-		if err == nil {
-			q.DataBytes = r.DataBytes
-			_, err = master.Create(ctx, scratch, q)
-		}
-		return client.DrillReport{Volume: v.Name, Number: r.Number, Time: r.Time, SizeBytes: v.SizeBytes, Servers: q.Servers}, err
+		return r, err
 	}
 	var r client.DrillReport
-	d := drillRequest(c)
-	q := client.CreateRequest{SizeBytes: v.SizeBytes, Servers: v.InSync, Force: d.Force, IgnoreSpace: d.IgnoreSpace, NoMajority: d.NoMajority, DryRun: true}
-	return command(c, plan, client.DrillName(v.UUID), q, &r, func(w io.Writer) {
+	return command(c, plan, v.Name, drillRequest(c), &r, func(w io.Writer) {
 		fmt.Fprintf(w, "%s would be restored into a scratch volume of %s on %s, and compared; its backup reaches record number %d, %s\n",
 			r.Volume, units.Bytes(r.SizeBytes), strings.Join(r.Servers, " "), r.Number, client.FormatTime(r.Time))
 	})

@@ -141,7 +141,7 @@ func TestImportIsIncompleteAfterItHasDeletedAnEarlierOne(t *testing.T) {
 func TestRestoreIsIncompleteAfterTheCreate(t *testing.T) {
 	answers := func(st client.ClusterStatus, fill any) replies {
 		return replies{"status": {st}, "volumes": {client.VolumeList{}}, "plan-restore": {client.FromArchiveReport{Direct: true}},
-			"create": {client.CreateReport{}}, "from-archive": {fill}, "rename": {refusedReply}}
+			"create": {client.CreateReport{}}, "restore-backup": {&client.CommandError{Text: "404 page not found"}}, "from-archive": {fill}, "rename": {refusedReply}}
 	}
 	answers(ledByA(), refusedReply).wantFailure(t, "backup restore db", term.ExitError, client.CodeIncomplete, "not now")
 	answers(ledByA("db.partial"), refusedReply).wantFailure(t, "backup restore db", term.ExitRefused, client.CodeRefused, "not now")

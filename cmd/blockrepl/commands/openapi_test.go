@@ -196,6 +196,12 @@ POST /v1/level {"dry_run":true}
 
 // untypedAfter has further such requests, which need the state after a line of clusterLines.
 var untypedAfter = map[string]string{
+	"backup restore back --source db": `POST /v1/volumes/back/from-archive {"volume":"db","dry_run":true}
+POST /v1/volumes/new/plan-restore {"volume":"db"}`,
+	"backup archive set file:///memory": `PUT /v1/archive/setting?dry_run {"values":{"url":"file:///memory"}}
+PATCH /v1/archive/setting?dry_run {}
+DELETE /v1/archive/setting?dry_run&accept_consequences`,
+
 	"snapshot create db@two": `GET /v1/volumes/db
 PUT /v1/volumes/planned?dry_run {"size_bytes":1048576}
 PATCH /v1/volumes/db?dry_run {"label":"x"}

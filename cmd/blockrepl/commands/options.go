@@ -2,16 +2,11 @@ package commands
 
 import (
 	"cmp"
-	"context"
 	"flag"
-	"fmt"
 	"strings"
-	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/urfave/cli/v2"
 )
 
@@ -94,29 +89,4 @@ func readOptions(c *cli.Context, selected option.Filter) (option.Values, error) 
 	}
 	warn(c.App.ErrWriter, in.Warnings...)
 	return in.Values, nil
-}
-
-// lateWait is how long setLate keeps trying to set a volume's options, and latePause is the pause between its attempts.
-const (
-	lateWait  = 30 * time.Second
-	latePause = 200 * time.Millisecond
-)
-
-// setLate sets the late options, which a volume gets only once it has been filled. It retries for up to lateWait, and
-// Ctrl-C does not cancel it.
-func setLate(c *cli.Context, a *client.Client, volume string, late option.Values) error {
-	if len(late) == 0 {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), lateWait)
-	defer cancel()
-	for {
-		_, err := a.Set(ctx, volume, late.Set())
-		if err == nil {
-			return nil
-		}
-		if client.IsPermanent(err) || !clock.Sleep(ctx, latePause) {
-			return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("%s has its content, but lacks some options: %w", volume, err), Next: late.Command(volume)}
-		}
-	}
 }

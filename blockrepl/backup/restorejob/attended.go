@@ -1,0 +1,208 @@
+package restorejob
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: backup restore VOLUME. Does: prepares and drives a single attempt, while the sender waits. Unlike a job, it
+// removes no volume: it fills the named one in place unless a client has written to it. Goes to: fill.go.
+
+// attended drives the attempt of Attend.
+type attended struct {
+	tell    func(client.RestoreUpdate)
+	warned  map[string]bool
+	changed bool // a volume was created or filled
+	done    client.FromArchiveReport
+}
+
+// Attend restores one volume, as client.Client.RestoreBackup describes. If uuid is not "", the volume must have it.
+func Attend(ctx context.Context, reach Reach, volume, uuid string, q client.RestoreBackupRequest, tell func(client.RestoreUpdate)) (*client.RestoreBackupReport, error) {
+	soon, cancel := context.WithTimeout(ctx, requestWait)
+	defer cancel()
+	status, err := reach("", "").ClusterStatus(soon, "")
+	if err != nil {
+		return nil, err
+	}
+	request := &client.RestoreJobRequest{Volume: volume, Options: q.Options, IgnoreSpace: q.IgnoreSpace, DryRun: q.DryRun}
+	at := &attempt{
+		cluster: cluster{reach: reach, request: request, status: &status, lost: CheckLosses(&status, volume)},
+		history: new(attempts),
+		q:       client.FromArchiveRequest{ArchivePlace: q.ArchivePlace, Volume: q.Source, To: q.At, AcceptLoss: q.AcceptLoss, DryRun: q.DryRun},
+		into:    volume,
+	}
+	at.Volume = volume
+	// A dry run continues, so that the operator can see what the archive has before giving the lost servers up.
+	if at.lost != nil && !q.DryRun {
+		return nil, at.lost
+	}
+	d := &attended{tell: tell, warned: map[string]bool{}}
+	err = d.prepare(ctx, at, uuid)
+	if err == nil && !(q.DryRun && at.isNew) {
+		err = at.carryOut(ctx, d)
+	}
+	switch {
+	case err == nil:
+		return d.report(at), at.lost
+	case at.lost != nil:
+		d.warn(err.Error())
+		return nil, at.lost
+	case d.changed:
+		return nil, afterChange(err)
+	}
+	return nil, err
+}
+
+func (d *attended) prepare(ctx context.Context, at *attempt, uuid string) error {
+	there := at.status.ClusterVolume(at.Volume)
+	if uuid != "" {
+		there = at.status.VolumeByID(uuid)
+	}
+	switch {
+	case at.lost != nil || there == nil && uuid == "":
+		return d.prepareNew(ctx, at)
+	case there == nil:
+		return refusal("backup restore: no server that answers has a volume with that uuid", "see `blockrepl volume list`")
+	}
+	at.Existed = true
+	d.fillExisting(at, there, option.Settable)
+	return nil
+}
+
+// fillExisting directs the attempt at a volume that exists. applies selects the given options that can still be set.
+func (d *attended) fillExisting(at *attempt, v *client.ClusterVolume, applies func(*option.Option) bool) {
+	if _, fixed := option.Values(at.request.Options).Split(applies); len(fixed) > 0 {
+		d.warn(fmt.Sprintf("%s exists, so these options have no effect now: %v", at.into, fixed))
+	}
+	at.way = wayFill
+	at.Servers = v.InSync
+	if v.UUID != (record.VolumeID{}).String() { // a volume from a [[volume]] section has no uuid until it is created
+		at.UUID = v.UUID
+	}
+}
+
+// prepareNew plans a new volume, which may continue in the partial volume of an interrupted restore.
+func (d *attended) prepareNew(ctx context.Context, at *attempt) (err error) {
+	at.isNew = true
+	if at.plan, err = at.reach("", "").PlanRestore(ctx, at.Volume, at.q); err != nil {
+		return err
+	}
+	d.done = at.plan
+	at.q.Volume = cmp.Or(at.plan.Baseless, at.plan.SourceUUID, at.q.Volume)
+	var partial *client.ClusterVolume
+	if at.isDirect() && client.ValidName(at.Volume+client.PartialSuffix) {
+		at.into += client.PartialSuffix
+		partial = at.status.ClusterVolume(at.into)
+	}
+	trial, create := at.Volume, at.createRequest()
+	if partial != nil {
+		if err := at.checkSameSource(ctx, partial); err != nil {
+			return err
+		}
+		d.fillExisting(at, partial, option.IsLate)
+		trial = trialName(partial.UUID)
+		create.IgnoreSpace = true // the partial volume already holds the space
+	}
+	at.options = at.request.Options
+	if archived, unmet := at.archived(); len(archived) > 0 && at.lost == nil {
+		at.options, at.Notes, err = fitOptions(ctx, at.reach("", ""), at.status, trial, create, archived, at.request.Options)
+		if err != nil {
+			return err
+		}
+		at.note(unmet...)
+	}
+	d.warn(at.plan.Warnings...)
+	return nil
+}
+
+// checkSameSource returns an error if the partial volume was left by a restore of another backup, because it then has
+// that backup's size and options. If the volume does not answer, the restore itself reports why.
+func (at *attempt) checkSameSource(ctx context.Context, partial *client.ClusterVolume) error {
+	has, err := at.reach(partial.Master, partial.UUID).Restored(ctx, partial.Name)
+	if other := err == nil && has.SourceUUID != "" && has.SourceUUID != at.plan.SourceUUID; !other {
+		return nil
+	}
+	return &client.CommandError{Code: client.CodeRefused, Cause: client.CauseExists,
+		Text: fmt.Sprintf("%s belongs to a restore of another backup, %.8s", partial.Name, has.SourceUUID),
+		Next: "if nobody needs it: blockrepl volume remove " + partial.Name}
+}
+
+func (*attended) awaitTurn(context.Context) (end func(), err error) { return func() {}, nil }
+
+func (d *attended) created(at *attempt, made *client.CreateReport) {
+	d.changed = true
+	d.remarkf("%s was created with %s on %s", at.into, units.Bytes(made.SizeBytes), strings.Join(made.Servers, " "))
+	if len(made.Absent) > 0 {
+		d.remarkf("warning: %s is degraded until it has reached %s", at.Volume, strings.Join(made.Absent, " and "))
+	}
+}
+
+// chooseReader prefers the server that was asked, because the request's paths are meant for its host.
+func (d *attended) chooseReader(at *attempt) (server string, release func(), err error) {
+	server = at.status.Server
+	own := at.status.Volume(at.into) // a witness, which holds no data, reports a size of 0
+	if len(at.Servers) > 0 && !slices.Contains(at.Servers, server) && (own == nil || own.SizeBytes == 0) {
+		server = at.Servers[0]
+		d.remarkf("server %s has no copy of %s: server %s reads the archive", at.status.Server, at.into, server)
+	}
+	if !at.request.DryRun {
+		d.tell(client.RestoreUpdate{Filling: at.into, Server: server})
+	}
+	return server, func() {}, nil
+}
+
+func (d *attended) filled(at *attempt, done *client.FromArchiveReport) {
+	d.changed = !at.request.DryRun
+	d.done = *done
+	d.warn(done.Warnings...)
+	if !at.isNew { // the member has planned the restore
+		at.plan = *done
+	}
+}
+
+func (d *attended) report(at *attempt) *client.RestoreBackupReport {
+	r := d.done
+	if at.isNew {
+		r.Volume = at.Volume
+		// Only the plan has looked the backup up by its name, and the volume has got the plan's options.
+		r.Remarks, r.Options, r.Source, r.Snapshots = at.plan.Remarks, at.plan.Options, at.plan.Source, at.plan.Snapshots
+		r.DataBytes = at.plan.DataBytes // only the plan estimates the amount of data
+	}
+	return &client.RestoreBackupReport{FromArchiveReport: r, Notes: slices.Concat(at.Notes, missingWrites(&r))}
+}
+
+func (d *attended) remarkf(format string, args ...any) {
+	d.tell(client.RestoreUpdate{Remark: fmt.Sprintf(format, args...)})
+}
+
+// warn tells each warning once.
+func (d *attended) warn(warnings ...string) {
+	for _, text := range warnings {
+		if !d.warned[text] {
+			d.tell(client.RestoreUpdate{Warning: text})
+		}
+		d.warned[text] = true
+	}
+}
+
+// afterChange turns a refusal into the failure of a restore that has changed something.
+func afterChange(err error) error {
+	if !client.IsRefusal(err) {
+		return err
+	}
+	incomplete := client.CommandError{Text: err.Error()}
+	if e, ok := errors.AsType[*client.CommandError](err); ok {
+		incomplete = *e
+	}
+	incomplete.Code = client.CodeIncomplete
+	return &incomplete
+}

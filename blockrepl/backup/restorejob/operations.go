@@ -1,0 +1,95 @@
+package restorejob
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: every step of a restore. Does: calls the step's operation. Goes to: package operation.
+
+// Operations are the steps of a restore. A *client.Client has them too, so that a command can run the same sequence for
+// a server that is too old to run it.
+type Operations interface {
+	ClusterStatus(ctx context.Context, detail string) (client.ClusterStatus, error)
+	StatusOf(ctx context.Context, q client.StatusQuery) (client.ClusterStatus, error)
+	Restored(ctx context.Context, volume string) (client.Restored, error)
+	Create(ctx context.Context, volume string, q client.CreateRequest) (client.CreateReport, error)
+	Set(ctx context.Context, volume string, q client.SetRequest) (client.SetReport, error)
+	Rename(ctx context.Context, volume string, q client.RenameRequest) (client.RenameReport, error)
+	Remove(ctx context.Context, volume string, q client.RemoveRequest) (client.RemoveReport, error)
+	PlanRestore(ctx context.Context, volume string, q client.FromArchiveRequest) (client.FromArchiveReport, error)
+	FromArchive(ctx context.Context, volume string, q client.FromArchiveRequest) (client.FromArchiveReport, error)
+}
+
+// Reach returns the operations that run on one server, and address only the volume with that uuid. Either may be "".
+// An operation is forwarded to the volume's master only if server is "".
+type Reach func(server, uuid string) Operations
+
+// OnHost returns the Reach that calls the operations of h with the identity in each call's context.
+func OnHost(h *operation.Host) Reach {
+	return func(server, uuid string) Operations { return caller{host: h, server: server, uuid: uuid} }
+}
+
+// caller implements Operations with Go calls.
+type caller struct {
+	host         *operation.Host
+	server, uuid string
+}
+
+func call[Report, Request any](ctx context.Context, c caller, name, volume string, q Request) (none Report, err error) {
+	at := operation.At{Volume: volume, Step: true}
+	if c.server != "" {
+		at.Server, err = record.ParseServerID(c.server)
+	}
+	if c.uuid != "" && err == nil {
+		err = at.ID.UnmarshalText([]byte(c.uuid))
+	}
+	if err != nil {
+		return none, operation.FailureOf(fmt.Errorf("%w: %w", server.ErrBadRequest, err))
+	}
+	return operation.Call[Report](ctx, c.host, name, at, q)
+}
+
+func (c caller) ClusterStatus(ctx context.Context, detail string) (client.ClusterStatus, error) {
+	return c.StatusOf(ctx, client.StatusQuery{Detail: detail})
+}
+
+func (c caller) StatusOf(ctx context.Context, q client.StatusQuery) (client.ClusterStatus, error) {
+	status := c.host.VisibleStatus(ctx, q)
+	return status, ctx.Err() // an interrupted poll shows running servers as lost
+}
+
+func (c caller) Restored(ctx context.Context, volume string) (client.Restored, error) {
+	return call[client.Restored](ctx, c, "GET /v1/volumes/{name}/restored", volume, operation.None{})
+}
+
+func (c caller) Create(ctx context.Context, volume string, q client.CreateRequest) (client.CreateReport, error) {
+	return call[client.CreateReport](ctx, c, "volume create", volume, q)
+}
+
+func (c caller) Set(ctx context.Context, volume string, q client.SetRequest) (client.SetReport, error) {
+	return call[client.SetReport](ctx, c, "volume set", volume, q)
+}
+
+func (c caller) Rename(ctx context.Context, volume string, q client.RenameRequest) (client.RenameReport, error) {
+	return call[client.RenameReport](ctx, c, "volume rename", volume, q)
+}
+
+func (c caller) Remove(ctx context.Context, volume string, q client.RemoveRequest) (client.RemoveReport, error) {
+	return call[client.RemoveReport](ctx, c, "volume remove", volume, q)
+}
+
+func (c caller) PlanRestore(ctx context.Context, volume string, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
+	return call[client.FromArchiveReport](ctx, c, "POST /v1/volumes/{name}/plan-restore", volume, q)
+}
+
+func (c caller) FromArchive(ctx context.Context, volume string, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
+	return q.Send(func(q client.FromArchiveRequest) (client.FromArchiveReport, error) {
+		return call[client.FromArchiveReport](ctx, c, "backup restore", volume, q)
+	})
+}

@@ -1,0 +1,125 @@
+package commands
+
+import (
+	"bytes"
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// commandLog notes the commands that reach a server. If noRoute is set, it answers as release 0.5.0 does.
+type commandLog struct {
+	operator
+	noRoute *client.CommandError
+	verbs   []string
+}
+
+func (l *commandLog) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Method == http.MethodGet {
+		return l.operator.RoundTrip(r)
+	}
+	verb := path.Base(r.URL.Path)
+	l.verbs = append(l.verbs, verb)
+	body, _ := io.ReadAll(r.Body) // it is in memory
+	r.Body = io.NopCloser(bytes.NewReader(body))
+	var refused *client.CommandError
+	if verb == "restore-backup" {
+		refused = l.noRoute
+	}
+	for _, field := range map[string][]string{"drill": {`"dry_run"`}, "from-archive": {`"check_space"`, `"ignore_space"`}}[verb] {
+		if l.noRoute != nil && bytes.Contains(body, []byte(field)) {
+			refused = &client.CommandError{Code: client.CodeBadRequest, Text: "json: unknown field " + field}
+		}
+	}
+	if refused == nil {
+		return l.operator.RoundTrip(r)
+	}
+	rec := httptest.NewRecorder()
+	rec.WriteHeader(http.StatusBadRequest)
+	err := json.NewEncoder(rec).Encode(refused)
+	return rec.Result(), err
+}
+
+func TestRestoreAndDrillAreOneRequestUnlessTheServerIsOld(t *testing.T) {
+	afterLoss(t, func(o operator, _ *dataReads, content string) {
+		for name, noRoute := range map[string]*client.CommandError{
+			"new":  nil,
+			"old":  {Text: "404 page not found"},
+			"team": {Text: "lacks the right", Code: client.CodeRefused, LacksRight: "manage-servers"},
+		} {
+			log := &commandLog{operator: o, noRoute: noRoute}
+			run := func(line string) string {
+				var out bytes.Buffer
+				env := Env{Stdout: &out, Stderr: &out, Transport: func(client.Addr) http.RoundTripper { return log }}
+				if code := Run(o.T.Context(), strings.Fields(line), env); code != 0 {
+					o.T.Fatalf("%s: exit %d:\n%s", line, code, &out)
+				}
+				return out.String()
+			}
+			wantAll(o.T, run("backup restore "+name+" --ignore-space --source db"), name+".partial was created with", name+" holds what it held")
+			o.want(name, 0, content)
+			o.do("backup wait "+name+" --timeout 5m", 0, "can be restored")
+			wantAll(o.T, run("backup drill "+name+" --dry-run"), "would be restored into a scratch volume")
+			if slices.Equal(log.verbs, []string{"restore-backup", "drill"}) != (noRoute == nil) {
+				o.T.Errorf("%s: the commands have sent %q", name, log.verbs)
+			}
+		}
+	})
+}
+
+func TestArchiveSettingIsAResource(t *testing.T) {
+	inSettingLab(t, func(l *settingLab) {
+		ctx, a := l.T.Context(), l.Operator(1)
+		refused := func(want client.Cause) func(any, error) {
+			return func(_ any, err error) {
+				l.T.Helper()
+				if client.CauseOf(err) != want || !client.IsRefusal(err) {
+					l.T.Fatalf("got %v with the cause %q, want %q", err, client.CauseOf(err), want)
+				}
+			}
+		}
+		with := func(key, value string) client.ArchiveSpec {
+			return client.ArchiveSpec{Values: map[string]string{key: value}}
+		}
+		safe, accept := client.ArchiveFlags{}, client.ArchiveFlags{AcceptConsequences: true}
+		one := with("url", "file:///one")
+		refused(client.CauseNotFound)(a.GetArchive(ctx))
+		refused(client.CauseNotFound)(a.PatchArchive(ctx, one, safe))
+		refused(client.CauseInvalid)(a.PutArchive(ctx, with("every", "7s"), safe))
+		l.Must(a.PutArchive(ctx, one, client.ArchiveFlags{DryRun: true}))
+		l.wantArchive("", 0, 1, 2)
+
+		first, err := a.PutArchive(ctx, one, safe)
+		l.Must(nil, err)
+		if got, err := a.PatchArchive(ctx, with("every", "7s"), safe); err != nil || got.Values["every"] != "7s" || got.Values["url"] != "file:///one" {
+			l.T.Fatalf("after PATCH: %v, %v", got.Values, err)
+		}
+		if _, err := a.PatchArchive(ctx, client.ArchiveSpec{Version: &first.Version}, safe); !client.IsRefusal(err) {
+			l.T.Fatalf("a change of an outdated version: %v", err)
+		}
+		if got, err := a.PutArchive(ctx, one, safe); err != nil || got.Values["every"] != first.Values["every"] {
+			l.T.Fatalf("after PUT: %v, %v", got.Values, err)
+		}
+		l.files.Store("b/k1", 0)
+		refused(client.CauseArchive)(a.PatchArchive(ctx, with("key", "/k1"), accept))
+		refused(client.CauseNeedsOverride)(a.PatchArchive(ctx, with("url", "file:///two"), safe))
+		refused(client.CauseNeedsOverride)(a.DeleteArchive(ctx, safe))
+		l.wantArchive("file:///one", 0, 1, 2)
+		l.Must(a.DeleteArchive(ctx, accept))
+		l.wantArchive("", 0, 1, 2)
+		refused(client.CauseNotFound)(a.DeleteArchive(ctx, accept))
+
+		l.Kill(0)
+		l.Kill(2)
+		l.settle()
+		refused(client.CauseUnavailable)(a.GetArchive(ctx))
+		refused(client.CauseUnavailable)(a.DeleteArchive(ctx, accept))
+	})
+}
