@@ -29,7 +29,7 @@ func (c *command) restore(ctx context.Context) error {
 	case c.all && c.source != "":
 		return fmt.Errorf("%w: --source is about one Kubernetes claim, and does not go with --all", errUsage)
 	case !c.all:
-		return c.restoreOne(ctx)
+		return c.restoreClaim(ctx)
 	}
 	q, err := c.request(c.at)
 	if err != nil {
@@ -64,9 +64,9 @@ func (c *command) runJob(ctx context.Context, q client.RestoreJobRequest) error 
 // claimPattern matches NAMESPACE/NAME as Kubernetes allows them.
 var claimPattern = regexp.MustCompile(`^([a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?)/([a-z0-9](?:[-.a-z0-9]{0,251}[a-z0-9])?)$`)
 
-// restoreOne makes a new volume and claim from a backup. The volume's name is a hash of the request, so that a repeated
+// restoreClaim makes a new volume and claim from a backup. The volume's name is a hash of the request, so that a repeated
 // command finds the same volume, and a command for another point in time changes no volume that is in use.
-func (c *command) restoreOne(ctx context.Context) error {
+func (c *command) restoreClaim(ctx context.Context) error {
 	if len(c.args) != 1 || !claimPattern.MatchString(c.args[0]) {
 		return fmt.Errorf("%w: restore needs --all, or the new Kubernetes claim as NAMESPACE/NAME; see blockrepl-csi restore --help", errUsage)
 	}
