@@ -102,12 +102,14 @@ func writeSetting(ctx context.Context, in *operation.Input, was client.ArchiveSe
 	return in.Host.Server.ArchiveSetting().Show(ctx), nil
 }
 
+var settingOp = operation.RefTo[client.SetArchiveRequest, client.SetArchiveReport]("archive setting")
+
 // changeSetting calls the operation, unless the change has consequences that the sender has not accepted.
 func changeSetting(ctx context.Context, in *operation.Input, q client.SetArchiveRequest) (client.SetArchiveReport, error) {
 	q.NoMajority = in.Flag("no_majority")
 	if !in.Flag("accept_consequences") {
 		q.DryRun = true
-		plan, err := operation.Call[client.SetArchiveReport](ctx, in.Host, "archive setting", in.At(), q)
+		plan, err := operation.Call(ctx, in.Host, settingOp, in.At(), q)
 		if err == nil && len(plan.Consequences) > 0 {
 			err = fault.Because(client.CauseNeedsOverride, fmt.Errorf("%w: this change affects existing backups, so it needs accept_consequences: %s",
 				replica.ErrRefused, strings.Join(plan.Consequences, "; ")))
@@ -117,5 +119,5 @@ func changeSetting(ctx context.Context, in *operation.Input, q client.SetArchive
 		}
 	}
 	q.DryRun = in.Flag("dry_run")
-	return operation.Call[client.SetArchiveReport](ctx, in.Host, "archive setting", in.At(), q)
+	return operation.Call(ctx, in.Host, settingOp, in.At(), q)
 }

@@ -22,13 +22,11 @@ type At struct {
 	Step bool
 }
 
-// Call runs the operation with that Name, or the query with that Pattern, for the access.Identity in ctx. It passes the
+// Call runs the operation or the query op for the access.Identity in ctx. It passes the
 // same access check, guards and audit as a request over HTTP, and is forwarded if another server must run it. A query's
-// request is None{}. Every error wraps a *client.CommandError. Call panics if no such operation has these types.
-//
-// Operations are called by name, so that features need not import each other.
-func Call[Report, Request any](ctx context.Context, h *Host, name string, at At, q Request) (report Report, err error) {
-	err = h.Invoke(ctx, name, at, &q, &report)
+// request is None{}. Every error wraps a *client.CommandError.
+func Call[Report, Request any](ctx context.Context, h *Host, op Ref[Request, Report], at At, q Request) (report Report, err error) {
+	err = h.Invoke(ctx, op.signature, at, &q, &report)
 	return report, err
 }
 

@@ -81,7 +81,7 @@ type Front interface {
 	// VisibleStatus returns the status of the cluster as the sender may see it. Without q.Volumes it has all volumes.
 	VisibleStatus(ctx context.Context, q client.StatusQuery) client.ClusterStatus
 	// Invoke implements Call. request and report are pointers.
-	Invoke(ctx context.Context, name string, at At, request, report any) error
+	Invoke(ctx context.Context, op Signature, at At, request, report any) error
 	// Serve answers the request of a Raw handler with another handler.
 	Serve(w http.ResponseWriter, r *http.Request, h Handler)
 	// PassOn has the server in the path value "server" answer r, at /v1/ and the path value "path".

@@ -13,6 +13,13 @@ import (
 // projectPath is the path of a project as a resource.
 const projectPath = "/v1/projects/{project}"
 
+// The operations that this package calls.
+var (
+	createOp = operation.RefTo[client.ProjectRequest, client.ProjectReport]("project create")
+	setOp    = operation.RefTo[client.ProjectRequest, client.ProjectReport]("project set")
+	removeOp = operation.RefTo[client.RemoveProjectRequest, client.ProjectReport]("project remove")
+)
+
 func (s *service) resourceRoutes() []operation.Route {
 	noMajority := operation.Parameter{Name: "no_majority", Type: operation.Flag, Summary: "Proceed without a majority of the servers."}
 	return []operation.Route{{
@@ -38,20 +45,20 @@ func (s *service) resourceRoutes() []operation.Route {
 }
 
 func (s *service) put(ctx context.Context, in *operation.Input, spec client.ProjectSpec) (client.Project, error) {
-	return s.write(ctx, "project create", in, &spec)
+	return s.write(ctx, createOp, in, &spec)
 }
 
 func (s *service) patch(ctx context.Context, in *operation.Input, spec client.ProjectSpec) (client.Project, error) {
-	return s.write(ctx, "project set", in, &spec)
+	return s.write(ctx, setOp, in, &spec)
 }
 
-// write calls the named operation with the request that spec stands for.
-func (s *service) write(ctx context.Context, command string, in *operation.Input, spec *client.ProjectSpec) (client.Project, error) {
+// write calls op with the request that spec stands for.
+func (s *service) write(ctx context.Context, op operation.Ref[client.ProjectRequest, client.ProjectReport], in *operation.Input, spec *client.ProjectSpec) (client.Project, error) {
 	if name := in.Path["project"]; spec.Name != "" && spec.Name != name {
 		return client.Project{}, fmt.Errorf("%w: the body names project %.80q, and the path %.80q; a project cannot be renamed", server.ErrBadRequest, spec.Name, name)
 	}
 	quota := &spec.Quota
-	report, err := operation.Call[client.ProjectReport](ctx, s.host, command, in.At(), client.ProjectRequest{
+	report, err := operation.Call(ctx, s.host, op, in.At(), client.ProjectRequest{
 		ID: spec.ID, Patterns: spec.Patterns, NoMajority: in.Flag("no_majority"), DryRun: in.Flag("dry_run"),
 		SizeBytes: quota.SizeBytes, Volumes: quota.Volumes, Snapshots: quota.Snapshots, IOPS: quota.IOPS, BandwidthBytes: quota.BandwidthBytes,
 	})
@@ -59,6 +66,6 @@ func (s *service) write(ctx context.Context, command string, in *operation.Input
 }
 
 func (s *service) delete(ctx context.Context, in *operation.Input, _ operation.None) (client.ProjectReport, error) {
-	return operation.Call[client.ProjectReport](ctx, s.host, "project remove", in.At(),
+	return operation.Call(ctx, s.host, removeOp, in.At(),
 		client.RemoveProjectRequest{KeepVolumes: in.Flag("keep_volumes"), NoMajority: in.Flag("no_majority"), DryRun: in.Flag("dry_run")})
 }

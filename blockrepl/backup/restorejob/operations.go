@@ -35,13 +35,24 @@ func OnHost(h *operation.Host) Reach {
 	return func(server, uuid string) Operations { return caller{host: h, server: server, uuid: uuid} }
 }
 
+// The operations that this package calls.
+var (
+	createOp   = operation.RefTo[client.CreateRequest, client.CreateReport]("volume create")
+	setOp      = operation.RefTo[client.SetRequest, client.SetReport]("volume set")
+	renameOp   = operation.RefTo[client.RenameRequest, client.RenameReport]("volume rename")
+	removeOp   = operation.RefTo[client.RemoveRequest, client.RemoveReport]("volume remove")
+	restoredOp = operation.RefTo[operation.None, client.Restored]("GET /v1/volumes/{name}/restored")
+	planOp     = operation.RefTo[client.FromArchiveRequest, client.FromArchiveReport]("POST /v1/volumes/{name}/plan-restore")
+	restoreOp  = operation.RefTo[client.FromArchiveRequest, client.FromArchiveReport]("backup restore")
+)
+
 // caller implements Operations with Go calls.
 type caller struct {
 	host         *operation.Host
 	server, uuid string
 }
 
-func call[Report, Request any](ctx context.Context, c caller, name, volume string, q Request) (none Report, err error) {
+func call[Report, Request any](ctx context.Context, c caller, op operation.Ref[Request, Report], volume string, q Request) (none Report, err error) {
 	at := operation.At{Volume: volume, Step: true}
 	if c.server != "" {
 		at.Server, err = record.ParseServerID(c.server)
@@ -52,7 +63,7 @@ func call[Report, Request any](ctx context.Context, c caller, name, volume strin
 	if err != nil {
 		return none, operation.FailureOf(fmt.Errorf("%w: %w", server.ErrBadRequest, err))
 	}
-	return operation.Call[Report](ctx, c.host, name, at, q)
+	return operation.Call(ctx, c.host, op, at, q)
 }
 
 func (c caller) ClusterStatus(ctx context.Context, detail string) (client.ClusterStatus, error) {
@@ -65,31 +76,31 @@ func (c caller) StatusOf(ctx context.Context, q client.StatusQuery) (client.Clus
 }
 
 func (c caller) Restored(ctx context.Context, volume string) (client.Restored, error) {
-	return call[client.Restored](ctx, c, "GET /v1/volumes/{name}/restored", volume, operation.None{})
+	return call(ctx, c, restoredOp, volume, operation.None{})
 }
 
 func (c caller) Create(ctx context.Context, volume string, q client.CreateRequest) (client.CreateReport, error) {
-	return call[client.CreateReport](ctx, c, "volume create", volume, q)
+	return call(ctx, c, createOp, volume, q)
 }
 
 func (c caller) Set(ctx context.Context, volume string, q client.SetRequest) (client.SetReport, error) {
-	return call[client.SetReport](ctx, c, "volume set", volume, q)
+	return call(ctx, c, setOp, volume, q)
 }
 
 func (c caller) Rename(ctx context.Context, volume string, q client.RenameRequest) (client.RenameReport, error) {
-	return call[client.RenameReport](ctx, c, "volume rename", volume, q)
+	return call(ctx, c, renameOp, volume, q)
 }
 
 func (c caller) Remove(ctx context.Context, volume string, q client.RemoveRequest) (client.RemoveReport, error) {
-	return call[client.RemoveReport](ctx, c, "volume remove", volume, q)
+	return call(ctx, c, removeOp, volume, q)
 }
 
 func (c caller) PlanRestore(ctx context.Context, volume string, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
-	return call[client.FromArchiveReport](ctx, c, "POST /v1/volumes/{name}/plan-restore", volume, q)
+	return call(ctx, c, planOp, volume, q)
 }
 
 func (c caller) FromArchive(ctx context.Context, volume string, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
 	return q.Send(func(q client.FromArchiveRequest) (client.FromArchiveReport, error) {
-		return call[client.FromArchiveReport](ctx, c, "backup restore", volume, q)
+		return call(ctx, c, restoreOp, volume, q)
 	})
 }

@@ -24,8 +24,12 @@ import (
 // Goes to: the operation's Run, here or on another server.
 
 // Invoke implements operation.Front.
-func (d *API) Invoke(ctx context.Context, name string, at operation.At, request, report any) error {
-	q := d.describeCall(ctx, d.callable(name, request, report), at, request)
+func (d *API) Invoke(ctx context.Context, op operation.Signature, at operation.At, request, report any) error {
+	route := d.callable(op)
+	if route == nil {
+		return operation.FailureOf(fmt.Errorf("server %s lacks the operation %q", d.server.ID(), op.Name))
+	}
+	q := d.describeCall(ctx, route, at, request)
 	ctx = q.attach(ctx)
 	q.Outcome.Unanswered = true
 	defer d.endAudit(q)
@@ -41,16 +45,14 @@ func (d *API) Invoke(ctx context.Context, name string, at operation.At, request,
 	return nil
 }
 
-// callable returns the operation with that name or pattern, and with the types to which request and report point.
-func (d *API) callable(name string, request, report any) *operation.Route {
+// callable returns the route of op, or nil if its feature is not plugged in.
+func (d *API) callable(op operation.Signature) *operation.Route {
 	for i := range d.routes {
-		rt := &d.routes[i]
-		if (rt.Name == name || rt.Pattern == name) && rt.Run != nil && !rt.Adapter &&
-			reflect.TypeOf(request).Elem() == cmp.Or(rt.Request, reflect.TypeFor[operation.None]()) && reflect.TypeOf(report).Elem() == rt.Answer {
-			return rt
+		if op.Matches(&d.routes[i]) {
+			return &d.routes[i]
 		}
 	}
-	panic(fmt.Sprintf("blockrepl: bug: no operation %q takes a %T and reports a %T", name, request, report))
+	return nil
 }
 
 // describeCall is like describe, for a call.

@@ -21,6 +21,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
+var snapshotOp = operation.RefTo[client.BookmarkRequest, client.BookmarkReport]("snapshot create")
+
 // withFeature starts two servers, and gives the first an API with one more feature.
 func withFeature(c *servertest.Cluster, plug operation.Plug) (api servertest.API, host *operation.Host) {
 	c.Start(0, 1)
@@ -38,7 +40,7 @@ func noteRoutes() []operation.Route {
 	return []operation.Route{{
 		Name: "note create", Pattern: pattern, Action: access.Snapshot, Changes: true, Adapter: true,
 		Handler: operation.Resource(func(ctx context.Context, in *operation.Input, _ operation.None) (client.BookmarkReport, error) {
-			return operation.Call[client.BookmarkReport](ctx, in.Host, "snapshot create", in.At(), client.BookmarkRequest{Name: in.Path["snapshot"]})
+			return operation.Call(ctx, in.Host, snapshotOp, in.At(), client.BookmarkRequest{Name: in.Path["snapshot"]})
 		}),
 	}, {
 		Pattern: "POST /v1/note", Action: access.Snapshot, ReplacedBy: pattern,
@@ -67,7 +69,7 @@ func TestCallsAndResourcesPassTheRightsGuardsAndAuditOfARoute(t *testing.T) {
 			{root, "far", operation.At{Volume: "none", Server: c.Servers[1].ID()}, client.CauseNotFound},
 			{viewer, "denied", operation.At{Volume: "vol0"}, client.CauseForbidden},
 		} {
-			_, err := operation.Call[client.BookmarkReport](tt.ctx, host, "snapshot create", tt.at, client.BookmarkRequest{Name: tt.name})
+			_, err := operation.Call(tt.ctx, host, snapshotOp, tt.at, client.BookmarkRequest{Name: tt.name})
 			if got := client.CauseOf(err); got != tt.want || (err == nil) != (tt.want == "") {
 				t.Errorf("call %s: got %v with cause %q, want %q", tt.name, err, got, tt.want)
 			}

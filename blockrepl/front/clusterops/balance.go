@@ -41,6 +41,8 @@ func (s *service) spreadMasters(ctx context.Context, q client.BalanceRequest) (c
 	return r, nil
 }
 
+var promoteOp = operation.RefTo[client.PromoteRequest, client.PromoteReport]("volume promote")
+
 // promoteAt is the client.Promoter for an operator's request, so the audit trail gets each promotion.
 func (s *service) promoteAt(ctx context.Context, to, name string, q client.PromoteRequest) (client.PromoteReport, error) {
 	id, err := operation.ParseServer(to)
@@ -48,7 +50,7 @@ func (s *service) promoteAt(ctx context.Context, to, name string, q client.Promo
 		return client.PromoteReport{}, err
 	}
 	at := operation.At{Volume: name, Server: id, Query: url.Values{client.AutomaticParameter: {""}}}
-	return operation.Call[client.PromoteReport](ctx, s.host, "volume promote", at, q)
+	return operation.Call(ctx, s.host, promoteOp, at, q)
 }
 
 // balanceCalm is how long the cluster must be healthy before masters move, in multiples of peer_timeout: 30

@@ -24,6 +24,17 @@ const (
 	snapshotPath  = snapshotsPath + "/{snapshot}"
 )
 
+// The operations that this package calls.
+var (
+	createOp    = operation.RefTo[client.CreateRequest, client.CreateReport]("volume create")
+	resizeOp    = operation.RefTo[client.ResizeRequest, client.ResizeReport]("volume resize")
+	setOp       = operation.RefTo[client.SetRequest, client.SetReport]("volume set")
+	renameOp    = operation.RefTo[client.RenameRequest, client.RenameReport]("volume rename")
+	removeOp    = operation.RefTo[client.RemoveRequest, client.RemoveReport]("volume remove")
+	snapshotOp  = operation.RefTo[client.BookmarkRequest, client.BookmarkReport]("snapshot create")
+	snapshotsOp = operation.RefTo[operation.None, client.BookmarkList](bookmarksPattern)
+)
+
 // The flags that override a check.
 var (
 	ignoreSpace = operation.Parameter{Name: "ignore_space", Type: operation.Flag, Summary: "Skip the check for free space."}
@@ -103,8 +114,8 @@ func (s *service) locate(ctx context.Context, t operation.Target) (at lifecycle.
 
 // call runs an operation on a volume that locate has found. The operation's "not found" may only mean that one server
 // has lost sight of the volume, so call reports it as "unavailable". A repeated request finds out which is true.
-func call[Report, Request any](ctx context.Context, s *service, name string, at operation.At, q Request) (Report, error) {
-	report, err := operation.Call[Report](ctx, s.host, name, at, q)
+func call[Report, Request any](ctx context.Context, s *service, op operation.Ref[Request, Report], at operation.At, q Request) (Report, error) {
+	report, err := operation.Call(ctx, s.host, op, at, q)
 	if e, ok := errors.AsType[*client.CommandError](err); ok && client.IsRefusal(e) && (e.Code == client.CodeNotFound || e.Cause == client.CauseUnavailable) {
 		err = operation.Unavailable(err)
 	}

@@ -20,7 +20,7 @@ func snapshotOf(at operation.At, b *client.Bookmark) client.SnapshotResource {
 
 // currentSnapshots lists a volume's snapshots, and fails if the list may be outdated.
 func (s *service) currentSnapshots(ctx context.Context, at operation.At) (client.BookmarkList, error) {
-	list, err := call[client.BookmarkList](ctx, s, bookmarksPattern, at, operation.None{})
+	list, err := call(ctx, s, snapshotsOp, at, operation.None{})
 	if err == nil && list.Stale {
 		err = operation.Unavailable(fmt.Errorf("no master can confirm the snapshots of volume %s; see `blockrepl status %[1]s`", at.Volume))
 	}
@@ -122,6 +122,6 @@ func (s *service) deleteSnapshot(ctx context.Context, in *operation.Input, _ ope
 func (s *service) changeSnapshot(ctx context.Context, in *operation.Input, at operation.At, q client.BookmarkRequest) (client.SnapshotResource, error) {
 	q.Name = in.Path["snapshot"]
 	q.DryRun = in.Flag(operation.DryRun.Name)
-	r, err := call[client.BookmarkReport](ctx, s, "snapshot create", at, q)
+	r, err := call(ctx, s, snapshotOp, at, q)
 	return snapshotOf(at, &r.Bookmark), err
 }

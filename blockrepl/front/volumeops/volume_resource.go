@@ -58,7 +58,7 @@ func (s *service) putVolume(ctx context.Context, in *operation.Input, want clien
 	q.DryRun = in.Flag(operation.DryRun.Name)
 	q.IgnoreSpace = in.Flag(ignoreSpace.Name)
 	q.NoMajority = in.Flag(noMajority.Name)
-	made, err := call[client.CreateReport](ctx, s, "volume create", operation.At{Volume: t.Name}, q)
+	made, err := call(ctx, s, createOp, operation.At{Volume: t.Name}, q)
 	if err != nil {
 		return v, orCause(client.CauseState, err) // a creation that is refused removes what it has made
 	}
@@ -92,7 +92,7 @@ func (s *service) patchVolume(ctx context.Context, in *operation.Input, want cli
 	if *next.SizeBytes != *have.SizeBytes {
 		edits = append(edits, edit{"size", func(dryRun bool) error {
 			q := client.ResizeRequest{SizeBytes: *next.SizeBytes, IgnoreSpace: in.Flag(ignoreSpace.Name), NoMajority: in.Flag(noMajority.Name), DryRun: dryRun}
-			_, err := call[client.ResizeReport](ctx, s, "volume resize", at, q)
+			_, err := call(ctx, s, resizeOp, at, q)
 			if q.SizeBytes < *have.SizeBytes {
 				return orCause(client.CauseCannotShrink, err)
 			}
@@ -106,7 +106,7 @@ func (s *service) patchVolume(ctx context.Context, in *operation.Input, want cli
 	}
 	if next.Name != have.Name { // last, so that a request that has failed halfway can be repeated at the same path
 		edits = append(edits, edit{"name", func(dryRun bool) error {
-			_, err := call[client.RenameReport](ctx, s, "volume rename", at, client.RenameRequest{To: next.Name, Force: in.Flag(noMajority.Name), DryRun: dryRun})
+			_, err := call(ctx, s, renameOp, at, client.RenameRequest{To: next.Name, Force: in.Flag(noMajority.Name), DryRun: dryRun})
 			return err
 		}})
 	}
@@ -126,7 +126,7 @@ func (s *service) setOptions(ctx context.Context, at operation.At, values option
 	}
 	q := values.Set()
 	q.DryRun = dryRun
-	_, err := call[client.SetReport](ctx, s, "volume set", at, q)
+	_, err := call(ctx, s, setOp, at, q)
 	return err
 }
 
@@ -169,5 +169,5 @@ func (s *service) deleteVolume(ctx context.Context, in *operation.Input, _ opera
 	if err != nil && !givesUp {
 		return client.RemoveReport{}, err
 	}
-	return call[client.RemoveReport](ctx, s, "volume remove", operation.At{Volume: in.Target.Name, ID: cmp.Or(found.ID, in.Target.ID)}, q)
+	return call(ctx, s, removeOp, operation.At{Volume: in.Target.Name, ID: cmp.Or(found.ID, in.Target.ID)}, q)
 }
