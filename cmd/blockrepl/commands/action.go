@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sync/errgroup"
 )
@@ -37,7 +38,7 @@ var (
 // localAction returns a command's action, which checks the number of arguments and then calls do.
 func localAction(args arguments, do cli.ActionFunc) cli.ActionFunc {
 	return func(c *cli.Context) error {
-		if err := term.CheckArgs(c, args.least, args.most, args.names); err != nil {
+		if err := cmdline.CheckArgs(c, args.least, args.most, args.names); err != nil {
 			return err
 		}
 		return do(c)

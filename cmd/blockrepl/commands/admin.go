@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/urfave/cli/v2"
 )
@@ -33,7 +34,7 @@ func adminFlags(more ...cli.Flag) []cli.Flag {
 			Usage: "`DIR` with the certificate for --host (default: the config's, else ~/.config/blockrepl)"},
 		&cli.StringFlag{Name: "server", Usage: "pass the command on to server `ID`, and print that server's answer"},
 		config.FileFlag(),
-		&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "give up after `TIME`"}},
+		&cmdline.DurationFlag{DurationFlag: cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "give up after `TIME`"}},
 		jsonFlag(),
 	}, more...)
 }
@@ -117,7 +118,7 @@ func printOutcome(c *cli.Context, err error) {
 // withTimeout changes the default of --timeout for a long-running command.
 func withTimeout(flags []cli.Flag, d time.Duration) []cli.Flag {
 	for _, f := range flags {
-		if t, ok := f.(*term.DurationFlag); ok && t.Name == "timeout" {
+		if t, ok := f.(*cmdline.DurationFlag); ok && t.Name == "timeout" {
 			t.Value = d
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/term"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/urfave/cli/v2"
 )
@@ -110,7 +110,7 @@ func (l *line) wantsJSON() bool { return slices.Contains(l.options, "json") }
 // translate parses a command line, and replaces the commands and flags of release 0.3.0 with their current spellings.
 func translate(commands []*cli.Command, words []string) (l line) {
 	help := 0 // the number of words before the command; 1 if help comes first
-	if len(words) > 0 && term.AsksForHelp(words[0]) {
+	if len(words) > 0 && cmdline.AsksForHelp(words[0]) {
 		help = 1
 		l.flags = []string{"--help"}
 	} else if len(words) > 0 && words[0] == "--version" {
@@ -150,7 +150,7 @@ func (a *alias) matches(words []string) bool {
 	if len(words) == len(old) {
 		return os.Getenv(config.EnvPrefix+"CONFIG") != ""
 	}
-	return term.IsOption(words[len(old)]) && !slices.ContainsFunc(words, func(word string) bool { return term.IsOption(word) && term.AsksForHelp(word) })
+	return cmdline.IsOption(words[len(old)]) && !slices.ContainsFunc(words, func(word string) bool { return cmdline.IsOption(word) && cmdline.AsksForHelp(word) })
 }
 
 // translateOptions renames the options in words, and sorts the words into l.options and l.arguments.
@@ -160,7 +160,7 @@ func (l *line) translateOptions(words []string) {
 			l.arguments = append(l.arguments, words[i+1:]...)
 			return
 		}
-		if !term.IsOption(words[i]) {
+		if !cmdline.IsOption(words[i]) {
 			l.arguments = append(l.arguments, words[i])
 			continue
 		}
@@ -170,7 +170,7 @@ func (l *line) translateOptions(words []string) {
 			name = now
 		}
 		l.options, l.flags = append(l.options, name), append(l.flags, words[i])
-		if l.command != nil && term.TakesValue(l.command.Flags, words[i]) {
+		if l.command != nil && cmdline.TakesValue(l.command.Flags, words[i]) {
 			i++
 			l.flags = append(l.flags, words[i:min(i+1, len(words))]...)
 			l.lacksValue = i == len(words)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
 )
 
@@ -65,7 +66,7 @@ func bookmark(c *cli.Context, a *client.Client) error {
 	args := c.Args().Slice()
 	switch verb := c.Args().First(); {
 	case verb == "list":
-		if err := term.CheckArgs(c, 2, 2, "VOLUME"); err != nil {
+		if err := cmdline.CheckArgs(c, 2, 2, "VOLUME"); err != nil {
 			return err
 		}
 		err := listSnapshots(c, a, args[1])
@@ -75,12 +76,12 @@ func bookmark(c *cli.Context, a *client.Client) error {
 	case verb == "remove" && (len(args) != 2 || !isVolume(c, a, verb)):
 		return removeBookmark(c, a)
 	case (verb == "hold" || verb == "release") && (!isVolume(c, a, verb) || len(args) == 3 && hasSnapshot(c, a, args[1], args[2])):
-		if err := term.CheckArgs(c, 3, 3, "VOLUME and NAME"); err != nil {
+		if err := cmdline.CheckArgs(c, 3, 3, "VOLUME and NAME"); err != nil {
 			return err
 		}
 		return changeSnapshot(c, a, args[1:2], client.BookmarkRequest{Name: args[2], Existing: true, Hold: verb == "hold"})
 	}
-	if err := term.CheckArgs(c, 2, math.MaxInt, "VOLUME and NAME"); err != nil {
+	if err := cmdline.CheckArgs(c, 2, math.MaxInt, "VOLUME and NAME"); err != nil {
 		return err
 	}
 	return createSnapshot(c, a, args[:len(args)-1], args[len(args)-1], c.String("keep"))
@@ -103,7 +104,7 @@ func hasSnapshot(c *cli.Context, a *client.Client, volume, name string) bool {
 // removeBookmark removes a snapshot (bookmark) as release 0.3.0 did, even if the snapshot is held. On a terminal it
 // asks before it removes a held one.
 func removeBookmark(c *cli.Context, a *client.Client) error {
-	if err := term.CheckArgs(c, 3, math.MaxInt, "VOLUME and NAME"); err != nil {
+	if err := cmdline.CheckArgs(c, 3, math.MaxInt, "VOLUME and NAME"); err != nil {
 		return err
 	}
 	volumes := c.Args().Slice()[1 : c.NArg()-1]

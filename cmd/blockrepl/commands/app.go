@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
 )
 
@@ -87,7 +88,7 @@ func Run(ctx context.Context, args []string, env Env) int {
 	case completing:
 		term.PrintLines(app.Writer, candidates(ctx, app, &in.line))
 		return term.ExitOK
-	case term.ShowHelp(env.Stdout, app, in.words):
+	case cmdline.ShowHelp(env.Stdout, app, in.words):
 		return term.ExitOK
 	}
 	return in.report(app.RunContext(ctx, append([]string{app.Name}, in.ordered()...)))
@@ -106,7 +107,7 @@ func newApp(stdout, stderr io.Writer) *cli.App {
 		Name:      "blockrepl",
 		Usage:     "a disk that outlives any one machine",
 		UsageText: "blockrepl COMMAND [options] [arguments]",
-		Description: term.Indent(`Several servers each hold a full copy of a volume; a client attaches it over NBD.
+		Description: cmdline.Indent(`Several servers each hold a full copy of a volume; a client attaches it over NBD.
 Every completed write is on disk on every in-sync server.
 
 Start here:  blockrepl dev           three servers on this host, to try it
@@ -114,7 +115,7 @@ Start here:  blockrepl dev           three servers on this host, to try it
              blockrepl serve -c FILE a server
              blockrepl status        how it is doing`),
 		HideVersion:        true,
-		HideHelp:           true, // term.ShowHelp prints help; cli's own help flag is a global that every run writes
+		HideHelp:           true, // cmdline.ShowHelp prints help; cli's own help flag is a global that every run writes
 		HideHelpCommand:    true,
 		Writer:             stdout,
 		ErrWriter:          stderr,
@@ -126,7 +127,7 @@ Start here:  blockrepl dev           three servers on this host, to try it
 			if word := c.Args().First(); word != "" {
 				return term.Usagef("unknown command %q%s; `blockrepl --help` lists them", word, guess(c.App.Commands, nil, word))
 			}
-			term.ShowHelp(c.App.Writer, c.App, []string{"--help"})
+			cmdline.ShowHelp(c.App.Writer, c.App, []string{"--help"})
 			return nil
 		},
 	}
@@ -137,7 +138,7 @@ Start here:  blockrepl dev           three servers on this host, to try it
 		}
 		c.HideHelp = true
 		c.HideHelpCommand = true
-		c.Description = term.Indent(c.Description)
+		c.Description = cmdline.Indent(c.Description)
 	})
 	return app
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
 )
 
@@ -49,7 +50,7 @@ EXIT STATUS:
 			&cli.StringFlag{Name: "keep", Usage: "keep every moment of the last `TIME`, such as 30d; 0s keeps all backups"},
 			&cli.IntFlag{Name: "keep-bases", Value: 2, Usage: "keep `N` of the bases (full backups) that are older than --keep"},
 			&cli.StringFlag{Name: "keep-removed", Value: "0s", Usage: "delete all backups of a volume `TIME` after its removal"},
-			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "wait", Value: 4 * time.Minute, Usage: "wait up to `TIME` for volumes that a server has locked"}},
+			&cmdline.DurationFlag{DurationFlag: cli.DurationFlag{Name: "wait", Value: 4 * time.Minute, Usage: "wait up to `TIME` for volumes that a server has locked"}},
 			&cli.BoolFlag{Name: "remove", Usage: "delete all backups of the removed VOLUME"},
 			yesFlag(), dryRunFlag(), jsonFlag(),
 		},

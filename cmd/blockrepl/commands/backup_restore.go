@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharetext"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
 )
 
@@ -126,7 +127,7 @@ func restore(c *cli.Context, a *client.Client) error {
 func checkRestoredName(c *cli.Context) error {
 	switch volume := c.Args().First(); {
 	case c.NArg() != 1:
-		return term.CheckArgs(c, 1, 1, "VOLUME, or --all")
+		return cmdline.CheckArgs(c, 1, 1, "VOLUME, or --all")
 	case strings.ContainsAny(volume, "*?[") || c.IsSet("cluster") || c.IsSet("no-majority"):
 		return term.Usagef("backup restore: patterns, --cluster and --no-majority need --all")
 	case strings.Contains(volume, "@"):

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/bench"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/urfave/cli/v2"
 )
@@ -50,7 +51,7 @@ EXIT STATUS:
    3 refused, for example for lack of space or of access   6 the server does not answer`,
 		Flags: adminFlags(append(optionFlags(choosesScratchServers, nil),
 			&cli.StringFlag{Name: "size", Value: "1GiB", Usage: "the `SIZE` of the scratch volume"},
-			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "time", Value: 5 * time.Second, Usage: "run each of the five loads for `TIME`"}},
+			&cmdline.DurationFlag{DurationFlag: cli.DurationFlag{Name: "time", Value: 5 * time.Second, Usage: "run each of the five loads for `TIME`"}},
 			&cli.IntFlag{Name: "requests", Value: bench.RequestsMax, Usage: "end a load early after `N` requests"},
 			ignoreSpaceFlag(),
 			dryRunFlag(),

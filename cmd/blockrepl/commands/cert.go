@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/authority"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/setup"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -75,7 +76,7 @@ EXIT STATUS:
 			&cli.StringSliceFlag{Name: "for-operator", Usage: "`NAME` of an operator, who manages the volumes of --project (repeat)"},
 			&cli.StringSliceFlag{Name: "for-viewer", Aliases: []string{"for-view"}, Usage: "`NAME` of a viewer, who sees the status and changes nothing (repeat)"},
 			&cli.StringSliceFlag{Name: "project", Usage: "limit the operators, viewers and clients to project `NAME` (repeat)"},
-			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: 5 * 365 * 24 * time.Hour, Usage: "certificates are valid for `TIME`, five years by default; the CA twice as long"}},
+			&cmdline.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: 5 * 365 * 24 * time.Hour, Usage: "certificates are valid for `TIME`, five years by default; the CA twice as long"}},
 			jsonFlag(),
 			dryRunFlag(),
 		},

@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/authority"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
 )
 
@@ -42,7 +43,7 @@ EXIT STATUS:
    6 the server does not answer`,
 		Flags: adminFlags(
 			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl/certs", Usage: "the CA is in `DIR`/ca, where setup and cert create put it"},
-			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: authority.Validity, Usage: "the certificates are valid for `TIME`, five years by default"}},
+			&cmdline.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: authority.Validity, Usage: "the certificates are valid for `TIME`, five years by default"}},
 			&cli.StringFlag{Name: "old-ca", Usage: "also renew certificates that a CA in `FILE` signed"},
 			dryRunFlag(),
 		),

@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/authority"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
 )
 
@@ -89,7 +90,7 @@ func revokeRequest(c *cli.Context) (q client.RevokeRequest, err error) {
 		if strings.Contains(q.Name, "/") {
 			return q, term.Usagef("cert revoke: %q is a path: name the holder, or give the certificate with --file", q.Name)
 		}
-		return q, term.CheckArgs(c, 1, 1, "NAME")
+		return q, cmdline.CheckArgs(c, 1, 1, "NAME")
 	}
 	if c.NArg() > 0 || q.Role != "" || q.Older {
 		return q, term.Usagef("cert revoke: --file takes no NAME, --role or --older")

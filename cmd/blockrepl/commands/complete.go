@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
 )
 
@@ -31,7 +31,7 @@ func candidates(ctx context.Context, app *cli.App, l *line) (words []string) {
 		return visibleNames(l.command.Subcommands)
 	}
 	last := l.words[len(l.words)-1]
-	if term.TakesValue(l.command.Flags, last) && term.IsOption(last) {
+	if cmdline.TakesValue(l.command.Flags, last) && cmdline.IsOption(last) {
 		return nil
 	}
 	if strings.HasPrefix(last, "-") && !hasFlag(l.command.Flags, strings.TrimLeft(last, "-")) {

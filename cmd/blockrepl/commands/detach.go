@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/front/attach"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/docker"
 	"github.com/urfave/cli/v2"
 )
@@ -44,7 +45,7 @@ func detach(c *cli.Context) error {
 	if c.Bool("at-shutdown") {
 		return detachAtShutdown(c)
 	}
-	if err := term.CheckArgs(c, 1, 1, "DEVICE"); err != nil {
+	if err := cmdline.CheckArgs(c, 1, 1, "DEVICE"); err != nil {
 		return err
 	}
 	if c.Bool("dry-run") {
@@ -54,7 +55,7 @@ func detach(c *cli.Context) error {
 }
 
 func detachAtShutdown(c *cli.Context) error {
-	if err := term.CheckArgs(c, 0, 0, ""); err != nil {
+	if err := cmdline.CheckArgs(c, 0, 0, ""); err != nil {
 		return err
 	}
 	devices := attach.OfContainers(docker.Prefix)

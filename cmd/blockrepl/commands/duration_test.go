@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
 )
 
@@ -20,7 +21,7 @@ func TestEveryDurationOptionDescribesItsFormat(t *testing.T) {
 			if _, ok := f.(*cli.DurationFlag); ok {
 				t.Errorf("%v --%s is the library's own", words, f.Names()[0])
 			}
-			d, ok := f.(*term.DurationFlag)
+			d, ok := f.(*cmdline.DurationFlag)
 			if !ok {
 				continue
 			}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
 )
 
@@ -40,7 +41,7 @@ func misreadFlag(flags []cli.Flag, words []string) error {
 	given := term.FlagValues{}
 	for i := 0; i < len(words); i++ {
 		name, value, attached := strings.Cut(strings.TrimLeft(words[i], "-"), "=")
-		if term.TakesValue(flags, words[i]) && i+1 < len(words) {
+		if cmdline.TakesValue(flags, words[i]) && i+1 < len(words) {
 			i++
 			value = words[i]
 		} else if !attached {

@@ -8,6 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
 )
 
@@ -111,7 +112,7 @@ func flagsAsArguments(path, words []string) []string {
 		isKey := command == "volume set" && o != nil && option.Settable(o)
 		key := strings.ReplaceAll(name, "-", "_")
 		isArchiveKey := command == "backup archive set" && slices.ContainsFunc(uploader.SettingKeys(), func(k uploader.SettingKey) bool { return k.Name == key })
-		if !strings.HasPrefix(words[i], "--") || !isSize && !isKey && !isArchiveKey || !attached && (i+1 == len(words) || term.IsOption(words[i+1])) {
+		if !strings.HasPrefix(words[i], "--") || !isSize && !isKey && !isArchiveKey || !attached && (i+1 == len(words) || cmdline.IsOption(words[i+1])) {
 			kept = append(kept, words[i])
 			continue
 		}

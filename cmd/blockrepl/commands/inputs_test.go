@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
 )
 
@@ -32,7 +33,7 @@ func TestNoCommandDropsARepeatedFlag(t *testing.T) {
 		for _, f := range command.Flags {
 			name := f.Names()[0]
 			values := []string{"0", "1"}
-			if _, ok := f.(*term.DurationFlag); ok {
+			if _, ok := f.(*cmdline.DurationFlag); ok {
 				values[1] = "7d"
 			}
 			var got []string

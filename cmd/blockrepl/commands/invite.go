@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/setup"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -61,7 +62,7 @@ EXIT STATUS:
 			&cli.StringSliceFlag{Name: "volumes", Usage: "invite a door that opens only the volumes that match `PATTERNS`, separated by commas"},
 			&cli.StringSliceFlag{Name: "project", Usage: "invite a door that opens only the volumes of project `NAME` (repeat)"},
 			&cli.BoolFlag{Name: "operator", Usage: "let the door's host manage the volumes of --project, as an operator"},
-			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: time.Hour, Usage: "the line works for `TIME`, an hour by default"}},
+			&cmdline.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: time.Hour, Usage: "the line works for `TIME`, an hour by default"}},
 			noMajorityFlag(), dryRunFlag(),
 		),
 		Action: queryAction(exactly("SERVER", "ADDRESS"), invite),

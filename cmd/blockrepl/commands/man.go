@@ -7,7 +7,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/term"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
 )
 
@@ -53,8 +53,8 @@ func man(c *cli.Context) error {
 // "blockrepl-journal-show".
 func manPages(app *cli.App) (map[string]string, error) {
 	pages := map[string]string{}
-	exits := term.AppHelp[strings.Index(term.AppHelp, "\nEXIT STATUS:"):]
-	top := &cli.Command{Usage: app.Usage, UsageText: app.UsageText, Description: app.Description + "\n" + term.Indent(exits), Subcommands: app.Commands}
+	exits := cmdline.AppHelp[strings.Index(cmdline.AppHelp, "\nEXIT STATUS:"):]
+	top := &cli.Command{Usage: app.Usage, UsageText: app.UsageText, Description: app.Description + "\n" + cmdline.Indent(exits), Subcommands: app.Commands}
 	return pages, addManPages(pages, app.Name, top, "The examples in /usr/share/doc/blockrepl or /usr/local/share/doc/blockrepl")
 }
 
@@ -83,7 +83,7 @@ func addManPages(pages map[string]string, name string, c *cli.Command, seeAlso s
 			return err
 		}
 	}
-	for i, o := range term.OptionTexts(c.VisibleFlags()) {
+	for i, o := range cmdline.OptionTexts(c.VisibleFlags()) {
 		if i == 0 {
 			b.WriteString("\n# OPTIONS\n")
 		}

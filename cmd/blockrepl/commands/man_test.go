@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/term"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
 )
 
@@ -63,7 +63,7 @@ func TestManualPagesRenderTheHelpVerbatim(t *testing.T) {
 			t.Fatalf("%v: groff: %v: %s", words, err, &errs)
 		}
 		lines := strings.Split(c.UsageText+"\n"+c.Description, "\n")
-		for _, o := range term.OptionTexts(c.VisibleFlags()) {
+		for _, o := range cmdline.OptionTexts(c.VisibleFlags()) {
 			lines = append(lines, strings.Join(o.Names, ", ")+" "+o.Value+" "+o.Usage)
 		}
 		page := squeeze(string(out))

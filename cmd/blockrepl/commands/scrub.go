@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
 )
 
@@ -60,7 +61,7 @@ func verify(c *cli.Context, a *client.Client) error {
 	if c.Bool("all") {
 		least = 0
 	}
-	if err := term.CheckArgs(c, least, least, "VOLUME or --all"); err != nil {
+	if err := cmdline.CheckArgs(c, least, least, "VOLUME or --all"); err != nil {
 		return err
 	}
 	q := client.VerifyRequest{Repair: c.Bool("repair"), From: c.String("winner"), Accept: c.String("accept"), DryRun: c.Bool("dry-run")}

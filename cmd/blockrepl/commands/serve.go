@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/daemon"
 	"github.com/urfave/cli/v2"
@@ -58,7 +59,7 @@ EXIT STATUS:
 }
 
 func serve(c *cli.Context) error {
-	if err := term.CheckArgs(c, 0, 0, ""); err != nil {
+	if err := cmdline.CheckArgs(c, 0, 0, ""); err != nil {
 		return err
 	}
 	o := daemon.Options{

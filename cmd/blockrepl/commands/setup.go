@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/setup"
 	"github.com/urfave/cli/v2"
@@ -64,7 +65,7 @@ EXIT STATUS:
 
 func runSetup(c *cli.Context) error {
 	if from := c.String("from"); from != "" {
-		if err := term.CheckArgs(c, 0, 0, ""); err != nil {
+		if err := cmdline.CheckArgs(c, 0, 0, ""); err != nil {
 			return err
 		}
 		dir := ""

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
 )
 
@@ -106,7 +107,7 @@ func snapshotAction(most int, do func(c *cli.Context, a *client.Client, volumes 
 		if len(args) == 2 && !strings.Contains(args[0]+args[1], "@") {
 			return term.Usagef("%s: a snapshot is written VOLUME@NAME: %s %s@%s", commandName(c), c.Command.HelpName, args[0], args[1])
 		}
-		if err := term.CheckArgs(c, 1, most, "VOLUME@NAME"); err != nil {
+		if err := cmdline.CheckArgs(c, 1, most, "VOLUME@NAME"); err != nil {
 			return err
 		}
 		var volumes []string

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
 )
 
@@ -169,7 +170,7 @@ func walk(commands []*cli.Command, path []string, visit func(path []string, c *c
 // that lead to that command.
 func descend(commands []*cli.Command, words []string) (c *cli.Command, path []string) {
 	for _, word := range words {
-		next := term.FindCommand(commands, word)
+		next := cmdline.FindCommand(commands, word)
 		if next == nil {
 			break
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
 )
 
@@ -75,7 +76,7 @@ func TestAFlagHasOneMeaning(t *testing.T) {
 		if path == "serve" || path == "check" { // their flags are the keys of the configuration
 			return
 		}
-		for _, o := range term.OptionTexts(c.VisibleFlags()) {
+		for _, o := range cmdline.OptionTexts(c.VisibleFlags()) {
 			name, text := strings.TrimLeft(o.Names[0], "-"), defaults.ReplaceAllString(o.Usage, "")
 			if name == "force" {
 				t.Errorf("%s shows --force; name the check that is overridden", path)

@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
 )
 
@@ -50,7 +51,7 @@ func volumeRecover(c *cli.Context, a *client.Client) error {
 	if c.Bool("all") && (c.NArg() > 0 || c.IsSet("from")) {
 		return term.Usagef("volume recover: --all takes neither a VOLUME nor --from")
 	}
-	if err := term.CheckArgs(c, 1, 1, "VOLUME, or --all"); err != nil && !c.Bool("all") {
+	if err := cmdline.CheckArgs(c, 1, 1, "VOLUME, or --all"); err != nil && !c.Bool("all") {
 		return err
 	}
 	q := client.RecoverRequest{Volume: c.Args().First(), From: c.String("from"), NoMajority: c.Bool("no-majority"), AcceptLoss: c.Bool("accept-loss"), DryRun: c.Bool("dry-run")}

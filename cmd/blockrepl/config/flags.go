@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
 )
 
@@ -45,8 +46,8 @@ func Flags() []cli.Flag {
 		&cli.StringFlag{Name: "overcommit", EnvVars: Env("OVERCOMMIT"), Usage: "copies on a disk may add up to `N` times its size (default: no limit)"},
 		&cli.StringFlag{Name: "log", EnvVars: Env("LOG"), Usage: "log as `text` or json (default: text)"},
 		&cli.StringFlag{Name: "log-level", EnvVars: Env("LOG_LEVEL"), Usage: "`debug`, info, warn or error (default: info)"},
-		&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "peer-timeout", EnvVars: Env("PEER_TIMEOUT"), Usage: "`TIME` after which a silent server counts as down (default: 2s, and from 0.5s if its whole host is silent)"}},
-		&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "io-timeout", EnvVars: Env("IO_TIMEOUT"), Usage: "`TIME` a request waits for a master before its connection is closed (default: 1m)"}},
+		&cmdline.DurationFlag{DurationFlag: cli.DurationFlag{Name: "peer-timeout", EnvVars: Env("PEER_TIMEOUT"), Usage: "`TIME` after which a silent server counts as down (default: 2s, and from 0.5s if its whole host is silent)"}},
+		&cmdline.DurationFlag{DurationFlag: cli.DurationFlag{Name: "io-timeout", EnvVars: Env("IO_TIMEOUT"), Usage: "`TIME` a request waits for a master before its connection is closed (default: 1m)"}},
 		&cli.StringFlag{Name: "nbd-tls", EnvVars: Env("NBD_TLS"), Usage: "TLS for NBD clients: `off`, allow or require (default: off)"},
 		&cli.StringFlag{Name: "nbd-tls-certificates", EnvVars: Env("NBD_TLS_CERTIFICATES"), Usage: "`DIR` with ca-cert.pem, server-cert.pem, server-key.pem"},
 		&cli.StringFlag{Name: "peer-tls-certificates", EnvVars: Env("PEER_TLS_CERTIFICATES"), Usage: "`DIR` with ca-cert.pem, server-cert.pem, server-key.pem, for TLS between servers"},

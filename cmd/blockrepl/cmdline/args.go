@@ -1,10 +1,12 @@
-package term
+package cmdline
 
 import (
 	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 )
 
 // IsOption reports whether a word of the command line is an option. "-" is a file, and "-15m" a time.
@@ -34,9 +36,9 @@ func CheckArgs(c *cli.Context, least, most int, names string) error {
 	name := strings.TrimPrefix(c.Command.HelpName, "blockrepl ")
 	switch n := c.NArg(); {
 	case n < least:
-		return Usagef("%s: needs %s; see `%s --help`", name, names, c.Command.HelpName)
+		return term.Usagef("%s: needs %s; see `%s --help`", name, names, c.Command.HelpName)
 	case n > most:
-		return Usagef("%s: too many arguments, from %q on; it takes %s", name, c.Args().Get(most), OrNone(names))
+		return term.Usagef("%s: too many arguments, from %q on; it takes %s", name, c.Args().Get(most), term.OrNone(names))
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-package term
+package cmdline
 
 import (
 	"fmt"
@@ -8,6 +8,8 @@ import (
 	"text/template"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 )
 
 // AppHelp is the template of the program's help.
@@ -161,7 +163,7 @@ func OptionTexts(flags []cli.Flag) (list []OptionText) {
 			o.Value = ""
 		}
 		if dd, ok := f.(*DurationFlag); ok && dd.Value != 0 {
-			o.Usage += fmt.Sprintf(" (default: %s)", Duration(dd.Value))
+			o.Usage += fmt.Sprintf(" (default: %s)", units.Duration(dd.Value))
 		} else if !ok && d.TakesValue() && d.GetDefaultText() != "" {
 			o.Usage += fmt.Sprintf(" (default: %s)", strings.Trim(d.GetDefaultText(), `"`))
 		}
