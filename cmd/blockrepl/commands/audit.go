@@ -37,7 +37,7 @@ host: "2026-01-31", "2026-01-31 15:04", 15:04.
 --json prints one object a line. --watch --json is for a log collector: it prints the whole
 trail, and then each command when it ends. Each line has a "cursor". Start again with --after
 and the cursor of the last line that was stored, at any server, to get every further entry
-exactly once.
+exactly once. With --last, the cursors begin at the newest of those entries.
 
 EXAMPLES:
    blockrepl audit vol0 --since 24h
@@ -74,8 +74,8 @@ func auditQueryOf(c *cli.Context) (q client.AuditQuery, err error) {
 	switch {
 	case c.IsSet("last") && (q.Last < 1 || q.Last > client.AuditPageMax):
 		return q, term.Usagef("--last %d: want a number from 1 to %d", q.Last, client.AuditPageMax)
-	case q.Last > 0 && (q.Cursors || q.After != ""):
-		return q, term.Usagef("--last cannot be combined with --after, or with --watch --json; use --since")
+	case q.Last > 0 && q.After != "":
+		return q, term.Usagef("--last cannot be combined with --after; use --since")
 	case c.Bool("watch") && !q.Until.IsZero():
 		return q, term.Usagef("--watch has no end, so it cannot be combined with --until")
 	case c.Bool("watch") && !q.Cursors && q.Last == 0 && q.After == "" && q.Since.IsZero():
@@ -146,7 +146,7 @@ func (r *auditReader) printNew(ctx context.Context) error {
 	var list []client.AuditEntry
 	for q, more := r.q, true; more; {
 		asking, cancel := context.WithTimeout(ctx, r.c.Duration("timeout"))
-		page, err := r.admin.Audit(asking, q)
+		page, err := r.page(asking, q)
 		cancel()
 		if err != nil {
 			return err
@@ -173,6 +173,20 @@ func (r *auditReader) printNew(ctx context.Context) error {
 		r.q = q
 	}
 	return nil
+}
+
+// page asks for one page. The entries that q.Last selects are sorted by time, and no cursor lies between them. So only
+// the newest gets one, that of the page.
+func (r *auditReader) page(ctx context.Context, q client.AuditQuery) (client.AuditTrail, error) {
+	backlog := q.Cursors && q.Last > 0
+	if backlog {
+		q.Cursors = false
+	}
+	page, err := r.admin.Audit(ctx, q)
+	if n := len(page.Entries); backlog && n > 0 {
+		page.Entries[n-1].Cursor = page.Cursor
+	}
+	return page, err
 }
 
 func (r *auditReader) warn(missing []string) {

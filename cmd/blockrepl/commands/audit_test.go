@@ -128,6 +128,26 @@ func TestAuditWatchContinuesBehindACursor(t *testing.T) {
 	})
 }
 
+func TestAuditWatchAsJSONBeginsWithTheLastEntries(t *testing.T) {
+	atCluster(t, func(o operator) {
+		for _, name := range []string{"one", "two"} {
+			o.do("snapshot create vol0@"+name, 0, "")
+			o.settle()
+		}
+		ctx, cancel := context.WithTimeout(o.T.Context(), 5*time.Second)
+		defer cancel()
+		time.AfterFunc(2*time.Second, func() { o.try("snapshot create vol0@three") })
+		list := auditEntries(o.T, o.typedIn(ctx, "audit", "--watch", "--json", "--last", "1"))
+		if len(list) != 2 || list[0].Args["name"] != "two" || list[1].Cursor == "" {
+			o.T.Fatalf("got %+v, want two, and three with a cursor", list)
+		}
+		rest := auditEntries(o.T, o.typedIn(o.T.Context(), "audit", "--json", "--after", list[0].Cursor))
+		if len(rest) != 1 || rest[0].Args["name"] != "three" {
+			o.T.Errorf("after two: got %+v, want three", rest)
+		}
+	})
+}
+
 // refusingLater passes on one request, and refuses all further ones.
 type refusingLater struct {
 	operator
