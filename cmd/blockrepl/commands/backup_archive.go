@@ -76,8 +76,14 @@ func backupArchiveSet(c *cli.Context, a *client.Client) error {
 		values[key] = value
 	}
 	// Check the values here too, so that a secret that was typed by mistake never leaves this host.
-	if _, err := uploader.ParseSettings(values); err != nil {
+	settings, err := uploader.ParseSettings(values)
+	if err != nil {
 		return term.Usagef("%w", err)
+	}
+	for key, spelled := range settings.Values() {
+		if values[key] != "" {
+			values[key] = spelled // a server of 0.5.0 reads 720h, but not 30d
+		}
 	}
 	return changeArchive(c, a, client.SetArchiveRequest{Values: values}, "change")
 }

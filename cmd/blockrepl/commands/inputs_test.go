@@ -1,10 +1,13 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
+	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -132,5 +135,25 @@ func TestAPIAnswersWithoutALPN(t *testing.T) {
 		if answer.StatusCode != want {
 			t.Errorf("%s: got %s, want %d", holder, answer.Status, want)
 		}
+	}
+}
+
+// archiveRecorder keeps the request that it gets, and never answers.
+type archiveRecorder struct{ client.SetArchiveRequest }
+
+func (a *archiveRecorder) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Method == http.MethodGet {
+		return nil, io.EOF
+	}
+	return nil, cmp.Or(json.NewDecoder(r.Body).Decode(&a.SetArchiveRequest), io.EOF)
+}
+
+// Bug: a server of 0.5.0 refused the spellings that only the command knew.
+func TestArchiveTimesAreSentAsEveryReleaseReadsThem(t *testing.T) {
+	var got archiveRecorder
+	Run(t.Context(), strings.Fields("backup archive set keep=unlimited lock=30d bases= --yes"),
+		Env{Stdout: io.Discard, Stderr: io.Discard, Transport: func(client.Addr) http.RoundTripper { return &got }})
+	if want := map[string]string{"keep": "0s", "lock": "720h", "bases": ""}; !maps.Equal(got.Values, want) {
+		t.Errorf("got %v, want %v", got.Values, want)
 	}
 }
