@@ -20,15 +20,20 @@ func runsAsService(c *cli.Command) bool {
 	return c.Name == "serve" || c.Name == "check" || c.Name == "attach"
 }
 
+// overridable are the flags that say how a command reaches a server, waits and prints. Wrappers give them a default that
+// their callers override, so the last value counts, with a warning.
+var overridable = []string{"admin", "host", "certificates", "config", "timeout", "json"}
+
 // checkFlags is the Before of every command that has flags.
 func checkFlags(c *cli.Context) error {
-	err := misreadFlag(c.Command.Flags, invocationOf(c).flags)
-	switch {
-	case err == nil:
-	case runsAsService(c.Command):
-		warn(c.App.ErrWriter, err.Error())
-	default:
-		return term.Usagef("%s: %w", commandName(c), err)
+	for _, f := range c.Command.Flags {
+		switch err := misreadFlag(f, c.Command.Flags, invocationOf(c).flags); {
+		case err == nil:
+		case runsAsService(c.Command) || slices.Contains(overridable, f.Names()[0]):
+			warn(c.App.ErrWriter, err.Error())
+		default:
+			return term.Usagef("%s: %w", commandName(c), err)
+		}
 	}
 	return nil
 }
@@ -36,8 +41,8 @@ func checkFlags(c *cli.Context) error {
 // octal matches a number whose leading zero changes what package flag reads: 010 would be 8.
 var octal = regexp.MustCompile(`^[+-]?0+[1-9]\d`)
 
-// misreadFlag returns an error for the first of words, the flags and values of a line, that would not count as typed.
-func misreadFlag(flags []cli.Flag, words []string) error {
+// misreadFlag returns an error if f, one of flags, would not count as it is typed in words, the flags and values of a line.
+func misreadFlag(f cli.Flag, flags []cli.Flag, words []string) error {
 	given := term.FlagValues{}
 	for i := 0; i < len(words); i++ {
 		name, value, attached := strings.Cut(strings.TrimLeft(words[i], "-"), "=")
@@ -47,11 +52,10 @@ func misreadFlag(flags []cli.Flag, words []string) error {
 		} else if !attached {
 			value = "true"
 		}
-		at := slices.IndexFunc(flags, func(f cli.Flag) bool { return slices.Contains(f.Names(), name) })
-		if at < 0 {
+		if !slices.Contains(f.Names(), name) {
 			continue
 		}
-		switch flags[at].(type) {
+		switch f.(type) {
 		case *cli.StringSliceFlag:
 			continue
 		case *cli.IntFlag:
@@ -59,7 +63,7 @@ func misreadFlag(flags []cli.Flag, words []string) error {
 				return fmt.Errorf("--%s %s: leave out the leading zero, which makes the number octal", name, value)
 			}
 		}
-		if err := given.Add(flags[at].Names()[0], value); err != nil {
+		if err := given.Add(f.Names()[0], value); err != nil {
 			return err
 		}
 	}

@@ -45,7 +45,7 @@ func TestNoCommandDropsARepeatedFlag(t *testing.T) {
 				return nil
 			})
 			said := fmt.Sprint(err)
-			if runsAsService(command) {
+			if runsAsService(command) || slices.Contains(overridable, name) {
 				said = warnings
 			}
 			if !slices.Equal(got, values) && !strings.Contains(said, "--"+name+" is given twice") {
@@ -58,7 +58,8 @@ func TestNoCommandDropsARepeatedFlag(t *testing.T) {
 func TestFlagsThatWouldBeMisreadAreRefused(t *testing.T) {
 	for line, want := range map[string]string{
 		"audit --last 010": "octal", "backup restore db --at=": "--at is empty", "backup restore db --to a --at b": "--at is given twice",
-		"audit --last 10 --last=10 --json --json": "<nil>",
+		"audit --last 10 --last=10 --json --json": "<nil>", "audit --timeout 1s --timeout 2s": "<nil>",
+		"audit --timeout 1s --timeout 2s --last 1 --last 2": "--last is given twice",
 	} {
 		_, err := runWith(t, strings.Fields(line), func(*cli.Context) error { return nil })
 		if !strings.Contains(fmt.Sprint(err), want) {
