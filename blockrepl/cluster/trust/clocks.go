@@ -113,7 +113,22 @@ type Offset struct {
 
 // Offsets compares the clocks now, and returns those that are off.
 func (c *Clocks) Offsets(ctx context.Context) map[record.ServerID]Offset {
-	r := c.compare(ctx)
+	return c.offsetsIn(c.compare(ctx))
+}
+
+// LastOffsets is like Offsets, but uses the last comparison and does not block. It requests a new one if that is too old.
+func (c *Clocks) LastOffsets() map[record.ServerID]Offset {
+	last := c.last.Load()
+	if last == nil || c.opt.Clock() >= last.until {
+		c.Recheck()
+	}
+	if last == nil {
+		return nil
+	}
+	return c.offsetsIn(last)
+}
+
+func (c *Clocks) offsetsIn(r *comparison) map[record.ServerID]Offset {
 	right := r.now
 	of := record.ServerID{}
 	if !r.majority {

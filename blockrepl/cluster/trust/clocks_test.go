@@ -44,6 +44,11 @@ func TestClusterTimeFollowsTheMajority(t *testing.T) {
 			named := ""
 			for _, hours = range c.rounds {
 				named = fmt.Sprint(clocks.Offsets(t.Context()))
+				hours[0]++ // a new comparison would see this
+				if last := fmt.Sprint(clocks.LastOffsets()); last != named {
+					t.Errorf("%s: the last offsets are %s, want %s", name, last, named)
+				}
+				hours[0]--
 				time.Sleep(time.Hour)
 			}
 			if got := time.Until(clocks.Now()); got != time.Duration(c.want)*time.Hour || named != c.named {

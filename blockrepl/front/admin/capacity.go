@@ -46,7 +46,13 @@ func (d *API) exportCapacity(ctx context.Context, e exporter) {
 	if len(disks) == 0 || !d.exportsCluster() {
 		return
 	}
-	st := withDoors{d}.PollStatus(ctx, "")
+	ctx, cancel := context.WithTimeout(ctx, scrapeWait)
+	defer cancel()
+	st := d.PollStatus(ctx, "")
+	if ctx.Err() != nil { // a poll that was cut short takes running servers for absent
+		return
+	}
+	d.addClocksAndDoors(&st, d.server.Clocks().LastOffsets())
 	e.findings(concern.Of(&st))
 	c := st.Capacity
 	e.space("cluster", "the cluster's disks", c.DiskSpace)

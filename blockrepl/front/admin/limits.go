@@ -11,6 +11,9 @@ const (
 	pollWait   = 1500 * time.Millisecond
 	// pollsMax bounds the polls of the whole cluster that run at once. Further polls wait.
 	pollsMax = 4
+	// scrapeWait bounds the poll for the metrics, with its wait for other polls. After it, a scrape omits the cluster's
+	// figures.
+	scrapeWait = 3 * pollWait
 )
 
 // Bounds of the HTTP servers.

@@ -119,6 +119,12 @@ func (d withDoors) pollAllServers(ctx context.Context, of *scope) client.Cluster
 	if few != nil && slices.ContainsFunc(st.Servers, func(s client.ServerStatus) bool { return !s.Runs() }) {
 		st.Incomplete = few.Reason() + "; " + few.Next()
 	}
+	d.addClocksAndDoors(&st, clocks)
+	return st
+}
+
+// addClocksAndDoors adds the wrong clocks and the limited doors to st. It asks no server.
+func (d *API) addClocksAndDoors(st *client.ClusterStatus, clocks map[record.ServerID]trust.Offset) {
 	for i := range st.Servers {
 		id, _ := record.ParseServerID(st.Servers[i].Server)
 		if off, wrong := clocks[id]; wrong {
@@ -128,7 +134,6 @@ func (d withDoors) pollAllServers(ctx context.Context, of *scope) client.Cluster
 	if d.opt.LimitedDoors != nil {
 		st.Servers = append(st.Servers, d.opt.LimitedDoors()...)
 	}
-	return st
 }
 
 // noteClock adds to a server's status that its clock is wrong, and advises synchronizing it.
