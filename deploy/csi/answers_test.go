@@ -15,6 +15,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
@@ -231,5 +232,14 @@ func TestNodeRegistersOnceItsServerHasStarted(t *testing.T) {
 	n := &node{name: "one", cluster: cluster{admin: client.New(client.Addr("unix:" + dir + "/admin"))}}
 	if got := must(n.NodeGetInfo(ctx, nil))(t).NodeId; got != "a/one" {
 		t.Errorf("got %s", got)
+	}
+}
+
+// Bug: the reasons were split again after they were joined, so a later one was taken for advice and dropped.
+func TestStateNamesEveryFinding(t *testing.T) {
+	v := client.ClusterVolume{Name: "db", State: client.StateDegraded}
+	finding.SetVolume(&v, finding.List{{Text: "a is silent"}, {Text: "b is full: add --force"}})
+	if got, want := stateText(&v), "volume db is degraded: a is silent; b is full; see `blockrepl status db`"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
