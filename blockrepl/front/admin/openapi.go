@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin/apischema"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/google/jsonschema-go/jsonschema"
 )
@@ -58,7 +59,7 @@ func (d *API) openAPIRoutes() []operation.Route {
 
 // OpenAPI returns the description of all routes that are meant for programs, for encoding as JSON.
 func OpenAPI(version string, routes []operation.Route) (map[string]any, error) {
-	types := newSchemas()
+	types := apischema.New()
 	paths := map[string]object{}
 	for _, rt := range routes {
 		if rt.Internal {
@@ -71,8 +72,9 @@ func OpenAPI(version string, routes []operation.Route) (map[string]any, error) {
 	}
 	failures := object{}
 	for _, e := range errorAnswers {
-		failures[e.name] = object{"description": e.meaning, "content": content(mediaType, types.of(operation.TypeOf[client.CommandError]()))}
+		failures[e.name] = object{"description": e.meaning, "content": content(mediaType, types.Of(operation.TypeOf[client.CommandError]()))}
 	}
+	named, err := types.Named()
 	return object{
 		"openapi":  "3.1.0",
 		"info":     object{"title": "blockrepl", "version": cmp.Or(version, "unknown"), "description": apiDescription},
@@ -80,14 +82,14 @@ func OpenAPI(version string, routes []operation.Route) (map[string]any, error) {
 		"security": []object{{}, {"certificate": []string{}}},
 		"paths":    paths,
 		"components": object{
-			"schemas":         types.named,
+			"schemas":         named,
 			"responses":       failures,
 			"securitySchemes": object{"certificate": object{"type": "mutualTLS", "description": "A certificate from `blockrepl cert create`."}},
 		},
-	}, types.err
+	}, err
 }
 
-func operationOf(rt *operation.Route, types *schemas) object {
+func operationOf(rt *operation.Route, types *apischema.Set) object {
 	answers := object{"200": successOf(rt, types)}
 	for _, e := range errorAnswers {
 		answers[e.status] = object{"$ref": "#/components/responses/" + e.name}
@@ -109,7 +111,7 @@ func operationOf(rt *operation.Route, types *schemas) object {
 		op["requestBody"] = object{"required": true, "content": content(rt.RequestMedia, &jsonschema.Schema{Type: "string", Format: "binary"}),
 			"description": "A series of pieces: the offset in 8 bytes and the length in 4, both little-endian, and then up to 1 MiB of data."}
 	case rt.Request != nil:
-		op["requestBody"] = object{"required": true, "content": content(mediaType, types.ofRequest(rt.Request))}
+		op["requestBody"] = object{"required": true, "content": content(mediaType, types.OfRequest(rt.Request))}
 	}
 	return op
 }
@@ -147,18 +149,18 @@ func parametersOf(rt *operation.Route) []object {
 	return list
 }
 
-func successOf(rt *operation.Route, types *schemas) object {
+func successOf(rt *operation.Route, types *apischema.Set) object {
 	schema := &jsonschema.Schema{Type: "string"}
 	meaning := "The request has succeeded."
 	if rt.Answer != nil {
-		schema = types.of(rt.Answer)
+		schema = types.Of(rt.Answer)
 	}
 	if len(rt.Also) > 0 {
 		schema = &jsonschema.Schema{AnyOf: []*jsonschema.Schema{schema}}
 		meaning += " The parameters select the type of the answer."
 	}
 	for _, other := range rt.Also {
-		schema.AnyOf = append(schema.AnyOf, types.of(other))
+		schema.AnyOf = append(schema.AnyOf, types.Of(other))
 		if other == operation.TypeOf[client.CloneUpdate]() {
 			meaning += " A stream has one CloneUpdate on each line. If the clone fails meanwhile, the last line says so, although the status is 200."
 		}

@@ -1,4 +1,9 @@
-package admin
+// Package apischema derives the JSON schemas of the API's types. Reflection gives their shapes. The comments and constants
+// Of package client give the descriptions, the enums and the required fields of requests; package gen has the rules.
+// After a change to them, run:
+//
+//	go generate ./blockrepl/front/admin/apischema
+package apischema
 
 import (
 	"encoding"
@@ -13,38 +18,42 @@ import (
 )
 
 // Comes from: the types in the table of routes. Does: has package jsonschema derive their schemas, and gives each struct a
-// name, so that a generator makes one type of it. Goes to: the components of the document in openapi.go.
+// name, so that a generator makes one type of it. Goes to: the components of the document in package admin.
 
 const schemaPrefix = "#/components/schemas/"
 
-// schemas collects the schemas of named structs.
-type schemas struct {
+// Set collects the schemas of named structs.
+type Set struct {
 	named map[string]*jsonschema.Schema
 	types map[string]reflect.Type // by the names in named
 	err   error
 }
 
-func newSchemas() *schemas {
-	return &schemas{named: map[string]*jsonschema.Schema{}, types: map[string]reflect.Type{}}
+// New returns an empty set.
+func New() *Set {
+	return &Set{named: map[string]*jsonschema.Schema{}, types: map[string]reflect.Type{}}
 }
 
-// of returns the schema of a type, which is a reference if the type is a named struct.
-func (s *schemas) of(t reflect.Type) *jsonschema.Schema {
+// Named returns the schemas that references point to, and an error if a type could not be described.
+func (s *Set) Named() (map[string]*jsonschema.Schema, error) { return s.named, s.err }
+
+// Of returns the schema of a type, which is a reference if the type is a named struct.
+func (s *Set) Of(t reflect.Type) *jsonschema.Schema {
 	if special := s.special(t); special != nil {
 		return special
 	}
 	return s.derive(t)
 }
 
-// ofRequest is like of, but makes all fields optional, because a server takes a missing field for its zero value.
-func (s *schemas) ofRequest(t reflect.Type) *jsonschema.Schema {
-	schema := s.of(t)
+// OfRequest is like of, but makes all fields optional, because a server takes a missing field for its zero value.
+func (s *Set) OfRequest(t reflect.Type) *jsonschema.Schema {
+	schema := s.Of(t)
 	s.walk(schema, true, func(part *jsonschema.Schema) { part.Required = nil })
 	return schema
 }
 
 // special returns the schema of a type that the library must not derive in place, or nil.
-func (s *schemas) special(t reflect.Type) *jsonschema.Schema {
+func (s *Set) special(t reflect.Type) *jsonschema.Schema {
 	switch {
 	case t == reflect.TypeFor[time.Time]():
 		return &jsonschema.Schema{Type: "string", Format: "date-time"}
@@ -53,12 +62,12 @@ func (s *schemas) special(t reflect.Type) *jsonschema.Schema {
 	case t.Kind() == reflect.Pointer:
 		return nil
 	case reflect.PointerTo(t).Implements(reflect.TypeFor[json.Marshaler]()):
-		s.err = errors.Join(s.err, fmt.Errorf("describe %v: it writes its own JSON, so it needs a case in schemas.special", t))
+		s.err = errors.Join(s.err, fmt.Errorf("describe %v: it writes its own JSON, so it needs a case in Set.special", t))
 		return &jsonschema.Schema{}
 	case reflect.PointerTo(t).Implements(reflect.TypeFor[encoding.TextMarshaler]()):
 		return &jsonschema.Schema{Type: "string"}
 	case t.Kind() == reflect.Slice: // the library would take a struct with a list of its own type for a cycle
-		return &jsonschema.Schema{Types: []string{"null", "array"}, Items: s.of(t.Elem())}
+		return &jsonschema.Schema{Types: []string{"null", "array"}, Items: s.Of(t.Elem())}
 	case t.Kind() != reflect.Struct || t.Name() == "":
 		return nil
 	}
@@ -74,7 +83,7 @@ func (s *schemas) special(t reflect.Type) *jsonschema.Schema {
 }
 
 // derive has the library derive the schema of t, with the special schemas for its parts.
-func (s *schemas) derive(t reflect.Type) *jsonschema.Schema {
+func (s *Set) derive(t reflect.Type) *jsonschema.Schema {
 	specials := map[reflect.Type]*jsonschema.Schema{}
 	s.findSpecials(t, specials)
 	if t.Kind() == reflect.Struct {
@@ -94,7 +103,7 @@ func (s *schemas) derive(t reflect.Type) *jsonschema.Schema {
 }
 
 // findSpecials adds the special schemas of the types that t consists of.
-func (s *schemas) findSpecials(t reflect.Type, specials map[reflect.Type]*jsonschema.Schema) {
+func (s *Set) findSpecials(t reflect.Type, specials map[reflect.Type]*jsonschema.Schema) {
 	var parts []reflect.Type
 	switch t.Kind() {
 	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
@@ -132,7 +141,7 @@ func adjust(schema *jsonschema.Schema) {
 }
 
 // walk calls visit for a schema and its parts. With follow it also visits the schemas that they refer to.
-func (s *schemas) walk(schema *jsonschema.Schema, follow bool, visit func(*jsonschema.Schema)) {
+func (s *Set) walk(schema *jsonschema.Schema, follow bool, visit func(*jsonschema.Schema)) {
 	if schema == nil {
 		return
 	}
