@@ -19,7 +19,7 @@ type ArchiveStatus struct {
 	// Number is the sequence number of the last record in the archive, and Newest is that record's time.
 	Number     uint64    `json:"number"`
 	Newest     time.Time `json:"newest"`
-	LagRecords uint64    `json:"lag_records"`
+	LagRecords uint64    `json:"lag_records"` // how many records wait for their upload
 	LagSeconds float64   `json:"lag_seconds"` // how long records have been waiting for their upload
 	// Late is set if the backup lags or fails badly enough that this server mentions it in the volume's Reason.
 	Late bool `json:"late,omitempty"`
@@ -32,7 +32,7 @@ type ArchiveStatus struct {
 	Unseen bool `json:"unseen,omitempty"`
 	// Oldest is the earliest restorable moment, or zero if there is none.
 	Oldest time.Time `json:"oldest"`
-	Bases  int       `json:"bases"`
+	Bases  int       `json:"bases"` // how many full backups the archive has
 	// BehindGap is set if the newest archived records follow a gap or depend on lost objects. They cannot be restored
 	// until the next base (full backup) is complete.
 	BehindGap bool `json:"behind_gap,omitempty"`
@@ -41,8 +41,8 @@ type ArchiveStatus struct {
 	// BaselessSeconds is how long the newest records have lacked a full backup from which to restore them. It is 0
 	// while a full backup is making progress.
 	BaselessSeconds float64 `json:"baseless_seconds"`
-	Failure         string  `json:"failure"` // why the last attempt to archive failed; "" if it succeeded
-	Failures        uint64  `json:"failures"`
+	Failure         string  `json:"failure"`  // why the last attempt to archive failed; "" if it succeeded
+	Failures        uint64  `json:"failures"` // counts this server's failed attempts to archive
 	// Gaps counts the gaps in the archived records since this server started, and Gap is the reason for the last one.
 	Gaps uint64 `json:"gaps"`
 	Gap  string `json:"gap"`
@@ -99,11 +99,11 @@ func (a *ArchiveStatus) HasAll(number uint64) bool {
 
 // ArchiveVolume describes an archived volume.
 type ArchiveVolume struct {
-	Volume    string    `json:"volume"`
-	UUID      string    `json:"uuid"`
-	Cluster   string    `json:"cluster"`
-	SizeBytes int64     `json:"size_bytes"`
-	Written   time.Time `json:"written"` // when the volume's manifest or description was last written
+	Volume    string    `json:"volume"`     // the volume's name
+	UUID      string    `json:"uuid"`       // the volume's uuid, which a rename does not change
+	Cluster   string    `json:"cluster"`    // the cluster that has made the backups
+	SizeBytes int64     `json:"size_bytes"` // the volume's size
+	Written   time.Time `json:"written"`    // when the volume's manifest or description was last written
 	// Described is false if the archive has no description of the volume, because only servers of release 0.3.0 have
 	// archived it. The fields between here and Spans are then unknown.
 	Described bool `json:"described,omitempty"`
@@ -140,11 +140,11 @@ type ArchiveVolume struct {
 
 // ArchiveSnapshot is a named snapshot of an archived volume.
 type ArchiveSnapshot struct {
-	Name      string    `json:"name"`
-	Number    uint64    `json:"number"`
-	Time      time.Time `json:"time"`
-	SizeBytes int64     `json:"size_bytes"`
-	Held      bool      `json:"held,omitempty"`
+	Name      string    `json:"name"`             // the snapshot's name
+	Number    uint64    `json:"number"`           // the sequence number of its last record
+	Time      time.Time `json:"time"`             // when it was taken
+	SizeBytes int64     `json:"size_bytes"`       // the volume's size at that time
+	Held      bool      `json:"held,omitempty"`   // the snapshot is protected from expiring
 	Expires   time.Time `json:"expires,omitzero"` // an estimate
 	// Lacking is set if the snapshot cannot be restored, because the archive has neither a full backup of it nor the
 	// records that lead to it.
@@ -153,15 +153,15 @@ type ArchiveSnapshot struct {
 
 // ArchiveOrigin names the archived state from which a volume began.
 type ArchiveOrigin struct {
-	UUID      string    `json:"uuid"`
-	Number    uint64    `json:"number"`
+	UUID      string    `json:"uuid"`                // the uuid of the earlier volume
+	Number    uint64    `json:"number"`              // the sequence number of the state in that volume
 	Time      time.Time `json:"time,omitzero"`       // of the restore or the activation
 	Successor bool      `json:"successor,omitempty"` // the volume began as an activated standby, not as a plain restore
 }
 
 // ArchiveTerm is a period in which an archived volume had one name, and no other volume had taken its place.
 type ArchiveTerm struct {
-	Name string `json:"name"`
+	Name string `json:"name"` // the volume's name in this period
 	// How says how the period began: the volume was created, imported, cloned, renamed, undeleted, restored, activated
 	// or recovered.
 	How   string    `json:"how"`
@@ -173,17 +173,17 @@ type ArchiveTerm struct {
 
 // ArchiveSpan is a range in which the volume can be restored to any record.
 type ArchiveSpan struct {
-	FirstNumber uint64    `json:"first_number"`
-	LastNumber  uint64    `json:"last_number"`
-	First       time.Time `json:"first"`
-	Last        time.Time `json:"last"`
-	Bases       int       `json:"bases"` // 0 for the moments of a clone that are restored from its origin's backups
+	FirstNumber uint64    `json:"first_number"` // the sequence number of the earliest state
+	LastNumber  uint64    `json:"last_number"`  // the sequence number of the latest state
+	First       time.Time `json:"first"`        // the time of the earliest state
+	Last        time.Time `json:"last"`         // the time of the latest state
+	Bases       int       `json:"bases"`        // 0 for the moments of a clone that are restored from its origin's backups
 }
 
 // ArchiveList is the answer to GET /v1/archive.
 type ArchiveList struct {
-	Archive string          `json:"archive"`
-	Volumes []ArchiveVolume `json:"volumes"`
+	Archive string          `json:"archive"`           // the archive's location
+	Volumes []ArchiveVolume `json:"volumes"`           // the archived volumes that the sender may see
 	Damaged string          `json:"damaged,omitempty"` // errors of unreadable volumes
 	// Tampering is set if objects were deleted or overwritten, and says how to read their earlier versions.
 	Tampering string    `json:"tampering,omitempty"`
@@ -192,7 +192,7 @@ type ArchiveList struct {
 
 // ArchivePlace identifies an archive. The zero value selects the one in the server's configuration.
 type ArchivePlace struct {
-	URL string `json:"url,omitempty"`
+	URL string `json:"url,omitempty"` // the archive's location; "" means the server's own archive
 	Key string `json:"key,omitempty"` // the path of the archive's key file, on the server's host
 	// AsOf, if set, reads a bucket with versioning as it was at that time, before objects were deleted or overwritten.
 	AsOf time.Time `json:"as_of,omitzero"`
@@ -224,13 +224,13 @@ func (c *Client) Archives(ctx context.Context, at ArchivePlace, volume string) (
 
 // ArchiveCheck is the answer to GET /v1/archive/verify.
 type ArchiveCheck struct {
-	Volume    string   `json:"volume"`
-	Records   int      `json:"record_objects"`
-	Bases     int      `json:"bases"`
-	Chunks    int      `json:"chunks"`
+	Volume    string   `json:"volume"`              // the volume's name
+	Records   int      `json:"record_objects"`      // how many records were checked
+	Bases     int      `json:"bases"`               // how many full backups were checked
+	Chunks    int      `json:"chunks"`              // how many chunks of full backups were checked
 	Snapshots int      `json:"snapshots,omitempty"` // how many named snapshots can be restored
-	ReadBytes int64    `json:"read_bytes"`
-	Damage    []string `json:"damage"` // the first 100 findings
+	ReadBytes int64    `json:"read_bytes"`          // how much was read from the archive
+	Damage    []string `json:"damage"`              // the first 100 findings
 	// Tampering and AsOf are as in ArchiveList.
 	Tampering string    `json:"tampering,omitempty"`
 	AsOf      time.Time `json:"as_of,omitzero"`
@@ -255,7 +255,7 @@ type FromArchiveRequest struct {
 	// To is the state to restore: a snapshot's name, a sequence number, a time such as 2026-01-31T15:04, or an age such
 	// as -15m. Empty selects the newest state.
 	To     string `json:"to,omitempty"`
-	DryRun bool   `json:"dry_run,omitempty"`
+	DryRun bool   `json:"dry_run,omitempty"` // run the checks, and change nothing
 	// AcceptLoss restores a volume even if its archived description is damaged; the volume's options are then lost.
 	// Servers of release 0.3.0 reject this field.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
@@ -276,14 +276,14 @@ type FromArchiveRequest struct {
 
 // FinalVolume describes the volume that replaces the temporary volume NAME.partial at the end of a restore.
 type FinalVolume struct {
-	Name string `json:"name"`
+	Name string `json:"name"` // the name of the restored volume
 	// Options are added to those of the partial volume: history, snapshots, scrubs, limits and label.
 	Options map[string]string `json:"options,omitempty"`
 }
 
 // FromArchiveReport is the answer to a FromArchiveRequest.
 type FromArchiveReport struct {
-	Volume    string    `json:"volume"`
+	Volume    string    `json:"volume"`     // the name of the target volume
 	From      string    `json:"from"`       // the archive
 	Number    uint64    `json:"number"`     // the sequence number of the last record restored; the real restore may get further than a dry run
 	Time      time.Time `json:"time"`       // of record Number
@@ -318,7 +318,7 @@ type FromArchiveReport struct {
 	Warnings []string `json:"warnings,omitempty"`
 	// WithSnapshots is set if the request has that field. Snapshots then lists only those that stay in the archive.
 	WithSnapshots *RestoredSnapshots `json:"with_snapshots,omitempty"`
-	Done          bool               `json:"done"`
+	Done          bool               `json:"done"` // the volume was restored; false after a dry run
 	// Direct is set in the answer to PlanRestore if all responding servers support FromArchiveRequest.As.
 	Direct bool `json:"direct,omitempty"`
 	// VolumeBytes is the size of the target volume, existing or planned.
@@ -328,12 +328,12 @@ type FromArchiveReport struct {
 	DataBytes int64 `json:"data_bytes,omitempty"`
 	// The remaining fields are set only if Done is. State is the target's state, and Servers lists its
 	// copies, master first.
-	UUID         string      `json:"uuid,omitempty"`
+	UUID         string      `json:"uuid,omitempty"` // the uuid of the target volume, once the restore is done
 	State        VolumeState `json:"state,omitempty"`
 	Servers      []string    `json:"servers,omitempty"`
 	WrittenBytes int64       `json:"written_bytes,omitempty"` // omits zeroes; a block that was written twice counts twice
-	Seconds      float64     `json:"seconds,omitempty"`
-	Resumed      bool        `json:"resumed,omitempty"` // this restore continued an earlier, interrupted attempt
+	Seconds      float64     `json:"seconds,omitempty"`       // how long the restore took
+	Resumed      bool        `json:"resumed,omitempty"`       // this restore continued an earlier, interrupted attempt
 }
 
 // PlanRestore is a dry run of FromArchive for a volume that does not exist yet.
@@ -380,7 +380,7 @@ type DrillRequest struct {
 
 // DrillReport is the answer to a DrillRequest.
 type DrillReport struct {
-	Volume string `json:"volume"`
+	Volume string `json:"volume"` // the volume's name
 	// Passed is set if the restored volume was identical to the original. Otherwise Failure has the reason.
 	Passed  bool   `json:"passed"`
 	Failure string `json:"failure,omitempty"`
@@ -391,7 +391,7 @@ type DrillReport struct {
 	Time         time.Time `json:"time"`
 	SizeBytes    int64     `json:"size_bytes"`
 	Servers      []string  `json:"servers,omitempty"` // the servers of the scratch volume
-	WrittenBytes int64     `json:"written_bytes"`
+	WrittenBytes int64     `json:"written_bytes"`     // how much data the trial restore has written
 	// RestoreSeconds is the duration of the restore alone, and Seconds that of the whole drill.
 	RestoreSeconds float64 `json:"restore_seconds"`
 	Seconds        float64 `json:"seconds"`

@@ -12,7 +12,7 @@ import (
 // can.
 type CurrentBackup struct {
 	Server string `json:"server"` // the master
-	UUID   string `json:"uuid"`
+	UUID   string `json:"uuid"`   // the volume's uuid, which a rename does not change
 	// Number is a sequence number at or above that of every write that was acknowledged before the request.
 	Number uint64 `json:"number"`
 	// Archive is nil if neither the master nor the server that was asked archives the volume.

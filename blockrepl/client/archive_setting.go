@@ -13,8 +13,8 @@ type ArchiveSetting struct {
 	Version uint64 `json:"version"`
 	// Values holds the keys of the table [archive] as text, defaults included. It is empty if there is no setting.
 	Values  map[string]string `json:"values"`
-	Servers []ArchiveUse      `json:"servers"`
-	Notes   []ArchiveNote     `json:"notes,omitempty"`
+	Servers []ArchiveUse      `json:"servers"`         // which archive each server uses
+	Notes   []ArchiveNote     `json:"notes,omitempty"` // the servers that do not back up as the others do
 	// Incomplete says why the setting may be outdated. It is "" if the queried server reaches half of the cluster.
 	Incomplete string `json:"incomplete,omitempty"`
 }
@@ -33,9 +33,9 @@ const (
 
 // ArchiveUse says which archive one server uses.
 type ArchiveUse struct {
-	Server string        `json:"server"`
+	Server string        `json:"server"`         // the server's id
 	Door   bool          `json:"door,omitempty"` // a door (proxy) makes no backups, so it needs no archive
-	Source ArchiveSource `json:"source"`
+	Source ArchiveSource `json:"source"`         // where the server's setting comes from
 	// Version is that of the cluster's setting as this server has applied it.
 	Version uint64 `json:"version,omitempty"`
 	// Archive is the address of the archive in use, or "". Fingerprint identifies its key without revealing it, and is
@@ -50,9 +50,9 @@ type ArchiveUse struct {
 
 // ArchiveNote describes servers that do not back up as the others do.
 type ArchiveNote struct {
-	Servers []string `json:"servers"`
-	Reason  string   `json:"reason"`
-	Next    string   `json:"next"`
+	Servers []string `json:"servers"` // the ids of the servers
+	Reason  string   `json:"reason"`  // how they differ, for people
+	Next    string   `json:"next"`    // advice for the operator, or ""
 	// Serious is set if the cluster has an archive setting, and backups by these servers may not reach that archive.
 	Serious bool `json:"serious,omitempty"`
 }
@@ -65,8 +65,8 @@ type SetArchiveRequest struct {
 	Clear bool `json:"clear,omitempty"`
 	// IfVersion, if set, has the request refused unless the setting still has that version.
 	IfVersion  *uint64 `json:"if_version,omitempty"`
-	NoMajority bool    `json:"no_majority,omitempty"`
-	DryRun     bool    `json:"dry_run,omitempty"` // the servers try the setting, and nothing changes
+	NoMajority bool    `json:"no_majority,omitempty"` // proceed without a majority of the servers
+	DryRun     bool    `json:"dry_run,omitempty"`     // the servers try the setting, and nothing changes
 }
 
 // SetArchiveReport describes a change of the cluster's archive setting that was made, or would be.
@@ -80,8 +80,8 @@ type SetArchiveReport struct {
 	Tried   []string          `json:"tried,omitempty"` // the servers that have tried the setting
 	// Consequences says what the change does to existing backups. Ask the operator before a change that has any.
 	Consequences []string `json:"consequences,omitempty"`
-	Warnings     []string `json:"warnings,omitempty"`
-	Done         bool     `json:"done"` // false in a dry run
+	Warnings     []string `json:"warnings,omitempty"` // what the operator should know, as texts for people
+	Done         bool     `json:"done"`               // false in a dry run
 }
 
 const lacksArchiveSetting = "has no archive setting for the cluster"

@@ -26,15 +26,15 @@ type AuditEntry struct {
 	ID     string    `json:"id"`     // unique in the cluster
 	Time   time.Time `json:"time"`   // when the command began
 	Server string    `json:"server"` // the server that received the command
-	Actor  Actor     `json:"actor"`
+	Actor  Actor     `json:"actor"`  // who has sent the command
 	// Command names the command as the command line does, such as "snapshot rollback".
 	Command string        `json:"command"`
-	Volumes []AuditVolume `json:"volumes,omitempty"`
+	Volumes []AuditVolume `json:"volumes,omitempty"` // the volumes that the command named
 	// Project is the project that the command was about, or else the first project among Volumes.
 	Project string `json:"project,omitempty"`
 	// Args holds the request's fields by their names in the API. A field that may hold a secret has the value "(withheld)".
 	Args    map[string]string `json:"args,omitempty"`
-	Outcome Outcome           `json:"outcome"`
+	Outcome Outcome           `json:"outcome"` // how the command has ended
 	// Code and Error are those of a CommandError. Error is left out if it may quote a withheld argument.
 	Code  string `json:"code,omitempty"`
 	Error string `json:"error,omitempty"`
@@ -47,19 +47,19 @@ type AuditEntry struct {
 
 // AuditVolume is a volume as it was when a command named it.
 type AuditVolume struct {
-	Name      string `json:"name,omitempty"`
-	UUID      string `json:"uuid,omitempty"` // "" if no volume had the name
-	Project   string `json:"project,omitempty"`
-	ProjectID string `json:"project_id,omitempty"`
+	Name      string `json:"name,omitempty"`       // the volume's name at that time
+	UUID      string `json:"uuid,omitempty"`       // "" if no volume had the name
+	Project   string `json:"project,omitempty"`    // the name of its project, or ""
+	ProjectID string `json:"project_id,omitempty"` // tells that project from others of the same name
 }
 
 // Actor says who has sent a command.
 type Actor struct {
 	// Kind is certificate, local (a user of the server's host), anonymous, server, client (of NBD) or signal.
 	Kind string `json:"kind"`
-	Name string `json:"name,omitempty"`
-	UID  *int   `json:"uid,omitempty"` // of a local user
-	Role string `json:"role,omitempty"`
+	Name string `json:"name,omitempty"` // the sender's name, such as that in its certificate
+	UID  *int   `json:"uid,omitempty"`  // of a local user
+	Role string `json:"role,omitempty"` // the role that gave the sender its rights
 	From string `json:"from,omitempty"` // the sender's address
 	// For is what the sender claims to act for; see OnBehalfOf. No server has checked it.
 	For string `json:"for,omitempty"`

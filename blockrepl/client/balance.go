@@ -10,9 +10,9 @@ import (
 
 // Move transfers a volume's mastership from one server to another.
 type Move struct {
-	Volume string `json:"volume"`
-	From   string `json:"from"`
-	To     string `json:"to"`
+	Volume string `json:"volume"` // required: the volume's name
+	From   string `json:"from"`   // the server that is the master before
+	To     string `json:"to"`     // required: the server that is the master afterwards
 }
 
 // Leads returns, for each responding server, the number of volumes of which it is the master.

@@ -7,8 +7,8 @@ const GroupMax = 64
 
 // GroupBookmarkRequest is the body of POST /v1/bookmarks.
 type GroupBookmarkRequest struct {
-	Volumes []string `json:"volumes"` // 1 to GroupMax, each once
-	Name    string   `json:"name"`
+	Volumes []string `json:"volumes"` // required: 1 to GroupMax, each once
+	Name    string   `json:"name"`    // required: the snapshot's name in every volume
 	// KeepSeconds is how long the snapshots are kept; 0 means until they are removed.
 	KeepSeconds int64 `json:"keep_seconds,omitempty"`
 	// Hold protects the new snapshots from expiring and from being dropped for space; see Bookmark.Held.
@@ -23,7 +23,7 @@ type GroupBookmarkRequest struct {
 
 // GroupBookmarkReport is the response to a GroupBookmarkRequest.
 type GroupBookmarkReport struct {
-	Name      string           `json:"name"`
+	Name      string           `json:"name"`      // the snapshot's name in every volume
 	Bookmarks []BookmarkReport `json:"bookmarks"` // in the order of the request
 	// HeldSeconds is the longest time for which the writes to any of the volumes were blocked while the snapshots were
 	// taken.

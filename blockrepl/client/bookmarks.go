@@ -20,9 +20,9 @@ import (
 // Bookmark describes a snapshot, or a point in time between two snapshots. The Name of such a point is its sequence
 // number.
 type Bookmark struct {
-	Name      string    `json:"name"`
-	Seq       uint64    `json:"seq"` // the sequence number of the last record that the snapshot includes
-	Time      time.Time `json:"time"`
+	Name      string    `json:"name"`       // the snapshot's name, or the sequence number of a point in time
+	Seq       uint64    `json:"seq"`        // the sequence number of the last record that the snapshot includes
+	Time      time.Time `json:"time"`       // the moment that it shows
 	SizeBytes int64     `json:"size_bytes"` // the volume's size at that time
 	// LeftSeconds is the minimum remaining retention; 0 means until removed. The snapshot is dropped earlier if the
 	// disk has no space for old contents. For a held snapshot the countdown stops at 1, and the snapshot expires once
@@ -66,7 +66,7 @@ func ValidBookmark(s string) bool {
 
 // BookmarkRequest is the body of POST /v1/volumes/{name}/bookmark.
 type BookmarkRequest struct {
-	Name string `json:"name"`
+	Name string `json:"name"` // required: the snapshot's name
 	// KeepSeconds is the retention; 0 means until removed.
 	KeepSeconds int64 `json:"keep_seconds,omitempty"`
 	Remove      bool  `json:"remove,omitempty"` // remove the snapshot instead of taking it
@@ -82,8 +82,8 @@ type BookmarkRequest struct {
 
 // BookmarkReport is the response to a BookmarkRequest.
 type BookmarkReport struct {
-	Volume   string   `json:"volume"`
-	Bookmark Bookmark `json:"bookmark"`
+	Volume   string   `json:"volume"`   // the volume's name
+	Bookmark Bookmark `json:"bookmark"` // the snapshot that the request was about
 }
 
 // Bookmark takes or removes a snapshot. The snapshot has the same sequence number on all servers, and clients may keep
@@ -94,7 +94,7 @@ func (c *Client) Bookmark(ctx context.Context, volume string, q BookmarkRequest)
 
 // BookmarkList is the answer to GET /v1/volumes/{name}/bookmarks.
 type BookmarkList struct {
-	Volume    string     `json:"volume"`
+	Volume    string     `json:"volume"`    // the volume's name
 	Bookmarks []Bookmark `json:"bookmarks"` // the oldest first
 	// Missing and Damaged are set only between servers. They list the named snapshots whose content a server
 	// lacks, or cannot read in full.
@@ -152,7 +152,7 @@ type BookmarkStatus struct {
 
 // HistoryStatus is how far back a server's automatic history reaches.
 type HistoryStatus struct {
-	WantedSeconds int64 `json:"wanted_seconds"`
+	WantedSeconds int64 `json:"wanted_seconds"` // how far back the volume's option history asks it to reach
 	// Since is the time of the oldest automatic snapshot. Every moment after ExactSince is available. Either
 	// may be zero if the disk is full.
 	Since      time.Time `json:"since,omitzero"`
@@ -246,9 +246,9 @@ func (l *BookmarkList) names() string {
 
 // RollbackRequest is the body of POST /v1/volumes/{name}/rollback.
 type RollbackRequest struct {
-	To     string `json:"to"` // the name of a snapshot, or a Moment
-	DryRun bool   `json:"dry_run"`
-	Force  bool   `json:"force"` // proceed even if clients are attached
+	To     string `json:"to"`      // required: the name of a snapshot, or a Moment
+	DryRun bool   `json:"dry_run"` // run the checks, and change nothing
+	Force  bool   `json:"force"`   // proceed even if clients are attached
 	// AcceptLoss writes zeroes in place of old content that no server can read. Servers before release 0.4.0 reject
 	// this field.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
@@ -271,9 +271,9 @@ func (q *RollbackRequest) CheckTarget(found *Bookmark) error {
 
 // RollbackReport is the response to a RollbackRequest.
 type RollbackReport struct {
-	Volume string   `json:"volume"`
+	Volume string   `json:"volume"`         // the volume's name
 	UUID   string   `json:"uuid,omitempty"` // of the volume
-	To     Bookmark `json:"to"`
+	To     Bookmark `json:"to"`             // the snapshot or moment to which the volume returns
 	// Extents, Bytes and Records measure the changes since the state To. They are upper bounds, because a rewritten
 	// extent may hold the same data.
 	Extents int    `json:"extents"`

@@ -31,13 +31,13 @@ const certificateNotice = 30 * 24 * time.Hour
 
 // CertificateStatus describes a certificate that a server uses: its own, or that of a CA.
 type CertificateStatus struct {
-	Name   string           `json:"name"`
-	CA     bool             `json:"ca,omitempty"`
-	Uses   []string         `json:"uses"` // the connections that use the certificate: "peers", "nbd"
-	File   string           `json:"file"` // on the server's host
-	Begins time.Time        `json:"begins"`
-	Ends   time.Time        `json:"ends"`
-	State  CertificateState `json:"state"`
+	Name   string           `json:"name"`         // the name of the certificate's holder
+	CA     bool             `json:"ca,omitempty"` // it is the certificate of a certificate authority
+	Uses   []string         `json:"uses"`         // the connections that use the certificate: "peers", "nbd"
+	File   string           `json:"file"`         // on the server's host
+	Begins time.Time        `json:"begins"`       // when it becomes valid
+	Ends   time.Time        `json:"ends"`         // when it expires
+	State  CertificateState `json:"state"`        // whether it is valid, and how near its end is
 	// Spare marks a trusted CA that did not sign the server's certificate. Its State is never worse than
 	// CertificateEnding.
 	Spare bool `json:"spare,omitempty"`

@@ -98,7 +98,7 @@ const (
 type CommandError struct {
 	Text string `json:"error"` // one line
 	Next string `json:"next"`  // advice for the operator, or ""
-	Code string `json:"code"`  // CodeRefused, …; "" if the response is not from a blockrepl server
+	Code string `json:"code"`  // classifies the failure: one of the Code constants; "" if the response is not from a blockrepl server
 	// Cause says why the request has failed. It is "" if the server does not know, or is older than 0.6.0.
 	Cause Cause `json:"cause,omitempty"`
 	// Needs is the flag that would override the refusal, as in PromoteReport.

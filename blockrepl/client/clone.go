@@ -18,7 +18,7 @@ const PartialSuffix = ".partial"
 // CloneRequest is the body of POST /v1/volumes/{name}/clone.
 type CloneRequest struct {
 	At string `json:"at"` // a snapshot or moment; see BookmarkList.Find
-	To string `json:"to"` // the new volume's name
+	To string `json:"to"` // required: the new volume's name
 	// Servers, Witnesses and Async name the servers that get a copy of the clone, only a vote, or an asynchronous copy.
 	// They default to those of the source.
 	Servers   []string `json:"servers,omitempty"`
@@ -49,9 +49,9 @@ type CloneRequest struct {
 
 // CloneReport describes a clone.
 type CloneReport struct {
-	Volume   string   `json:"volume"`
-	Source   string   `json:"source"`
-	Bookmark Bookmark `json:"bookmark"`
+	Volume   string   `json:"volume"`   // the clone's name
+	Source   string   `json:"source"`   // the name of the volume that is cloned
+	Bookmark Bookmark `json:"bookmark"` // the snapshot or moment that the clone starts from
 	// UUID identifies the clone, and SourceUUID its source.
 	UUID       string `json:"uuid,omitempty"`
 	SourceUUID string `json:"source_uuid,omitempty"`
@@ -69,18 +69,18 @@ type CloneReport struct {
 // FillRequest is the body of POST /v1/volumes/{name}/fill, which copies one range of a snapshot into an unfinished
 // clone.
 type FillRequest struct {
-	Source string `json:"source"`
-	Seq    uint64 `json:"seq"` // the snapshot's sequence number
+	Source string `json:"source"` // the volume that is cloned
+	Seq    uint64 `json:"seq"`    // the snapshot's sequence number
 	// Servers lists the servers that can read the source volume as of Seq.
 	Servers []string `json:"servers"`
-	Offset  int64    `json:"offset"`
+	Offset  int64    `json:"offset"` // the first byte to copy
 	// Job is set by the server that runs the clone. It names the clone's reservation, which then identifies the source.
 	Job string `json:"job,omitempty"`
 }
 
 // FillReport answers a FillRequest. All bytes below Next have been copied.
 type FillReport struct {
-	Next int64 `json:"next"`
+	Next int64 `json:"next"` // the offset for the next request
 }
 
 // CloneError reports an unfinished clone. Repeat Clone to resume it, or remove the volume Partial to abandon it.
@@ -105,9 +105,9 @@ func (e *CloneError) Unwrap() error { return e.Err }
 // Every line but the last reports progress in Work.
 type CloneUpdate struct {
 	CloneReport
-	Work    *WorkStatus   `json:"work,omitempty"`
-	Failure *CommandError `json:"failure,omitempty"`
-	Copied  bool          `json:"copied,omitempty"` // all data was copied, and only the clone's final rename failed
+	Work    *WorkStatus   `json:"work,omitempty"`    // the progress; absent from the last line
+	Failure *CommandError `json:"failure,omitempty"` // why the clone has failed; only in the last line
+	Copied  bool          `json:"copied,omitempty"`  // all data was copied, and only the clone's final rename failed
 }
 
 // Clone creates a volume with the content of a snapshot, and returns when the volume is ready for use. Until then its

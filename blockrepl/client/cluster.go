@@ -32,17 +32,17 @@ type ClusterStatus struct {
 // ServerStatus is the status of one server. For an unresponsive server, only Server, Reason, Next, Lost and Listed are
 // known, plus the last known values of the fields from Place to Cordon.
 type ServerStatus struct {
-	Server    string       `json:"server"`
-	Answers   bool         `json:"answers"`
-	Linked    bool         `json:"linked"` // the server is connected, but cannot or may not be queried over that connection
-	Reason    string       `json:"reason"` // why the server does not answer, which of its disks are full, or which links it lacks
-	Next      string       `json:"next"`   // advice for the operator
-	Version   string       `json:"version"`
+	Server    string       `json:"server"`     // the server's id
+	Answers   bool         `json:"answers"`    // the server has answered this poll
+	Linked    bool         `json:"linked"`     // the server is connected, but cannot or may not be queried over that connection
+	Reason    string       `json:"reason"`     // why the server does not answer, which of its disks are full, or which links it lacks
+	Next      string       `json:"next"`       // advice for the operator
+	Version   string       `json:"version"`    // the release of blockrepl that the server runs
 	UpSeconds int64        `json:"up_seconds"` // since its start
 	FreeBytes int64        `json:"free_bytes"` // in the file system of its data directory
 	Volumes   int          `json:"volumes"`    // how many volumes the server is a member of
 	Leads     int          `json:"leads"`      // how many volumes the server is the master of
-	Links     []LinkStatus `json:"links"`
+	Links     []LinkStatus `json:"links"`      // its links to the other servers
 	// Findings are the values from which Reason and Next are rendered. Status.Findings also covers the servers that have
 	// only those texts.
 	Findings []Finding `json:"findings,omitempty"`
@@ -92,10 +92,10 @@ type ServerStatus struct {
 
 // LinkStatus is a server's link to another one.
 type LinkStatus struct {
-	Server    string `json:"server"`
-	Up        bool   `json:"up"`
-	UpSeconds int64  `json:"up_seconds"`
-	Reason    string `json:"reason"` // why the link is down or unstable
+	Server    string `json:"server"`     // the server at the other end
+	Up        bool   `json:"up"`         // the two servers are connected
+	UpSeconds int64  `json:"up_seconds"` // for how long they have been connected
+	Reason    string `json:"reason"`     // why the link is down or unstable
 	// Next is the advice if one server refuses the other, and otherwise empty.
 	Next string `json:"next,omitempty"`
 }
@@ -105,16 +105,16 @@ func (l LinkStatus) Healthy() bool { return l.Up && l.Reason == "" }
 
 // ServerArchive is the state of a volume's backup, together with the server that reports it.
 type ServerArchive struct {
-	Server string `json:"server"`
+	Server string `json:"server"` // the server's id
 	ArchiveStatus
 }
 
 // ClusterVolume is the combined view of a volume from all its servers.
 type ClusterVolume struct {
-	Name      string      `json:"name"`
-	UUID      string      `json:"uuid"`
-	SizeBytes int64       `json:"size_bytes"`
-	State     VolumeState `json:"state"`
+	Name      string      `json:"name"`       // the volume's name
+	UUID      string      `json:"uuid"`       // the volume's uuid, which a rename does not change
+	SizeBytes int64       `json:"size_bytes"` // the volume's size
+	State     VolumeState `json:"state"`      // the volume's health
 	// Reason explains State, and Next is the advice. Both call every server by its id, so they make sense on any host.
 	Reason string `json:"reason"`
 	Next   string `json:"next"`
@@ -124,18 +124,18 @@ type ClusterVolume struct {
 	Reasons []Reason `json:"reasons,omitempty"`
 	// Server is the server that reported State: the master, if it responds. It is "" for an unreachable volume.
 	Server      string             `json:"server"`
-	Master      string             `json:"master"` // "" if no master is known
-	Epoch       string             `json:"epoch"`
-	InSync      []string           `json:"in_sync"`
-	Roster      []MemberStatus     `json:"roster"`
-	Shared      bool               `json:"shared"`
-	Holder      string             `json:"holder"`
-	Slowest     *ServerWait        `json:"slowest,omitempty"` // nil while nothing is written
-	Lags        []ServerLag        `json:"lags,omitempty"`    // connected servers that lack records
-	Resyncs     []ServerResync     `json:"resyncs,omitempty"`
-	Scrubs      []ServerScrub      `json:"scrubs,omitempty"` // one for each copy whose server answers
-	Quarantines []ServerQuarantine `json:"quarantines,omitempty"`
-	Served      []ServedStatus     `json:"served"` // client traffic on each server that answers and holds a copy
+	Master      string             `json:"master"`                // "" if no master is known
+	Epoch       string             `json:"epoch"`                 // identifies the term of the volume's master
+	InSync      []string           `json:"in_sync"`               // the servers whose copies have every completed write
+	Roster      []MemberStatus     `json:"roster"`                // the members and their roles
+	Shared      bool               `json:"shared"`                // several clients may write at the same time
+	Holder      string             `json:"holder"`                // the client that has the sole right to write, or ""
+	Slowest     *ServerWait        `json:"slowest,omitempty"`     // nil while nothing is written
+	Lags        []ServerLag        `json:"lags,omitempty"`        // connected servers that lack records
+	Resyncs     []ServerResync     `json:"resyncs,omitempty"`     // the resyncs that are running
+	Scrubs      []ServerScrub      `json:"scrubs,omitempty"`      // one for each copy whose server answers
+	Quarantines []ServerQuarantine `json:"quarantines,omitempty"` // the sets of diverged records that were set aside
+	Served      []ServedStatus     `json:"served"`                // client traffic on each server that answers and holds a copy
 	// Label is a text that says what the volume is for. It is unknown for an unreachable volume.
 	Label string `json:"label,omitempty"`
 	// OnDegraded is the policy for a copy that falls silent: suspend, continue or majority. It is unknown for an
@@ -184,38 +184,38 @@ func (v *ClusterVolume) Clients() (n int) {
 
 // ServerWait is how long writes waited for a server.
 type ServerWait struct {
-	Server string `json:"server"`
+	Server string `json:"server"` // the server's id
 	WaitStatus
 }
 
 // ServerLag is how far a server is behind.
 type ServerLag struct {
-	Server  string  `json:"server"`
-	Records uint64  `json:"records"`
-	Bytes   int64   `json:"bytes"`
+	Server  string  `json:"server"`  // the server's id
+	Records uint64  `json:"records"` // how many records the server lacks
+	Bytes   int64   `json:"bytes"`   // the size of those records
 	Seconds float64 `json:"seconds"` // age of the oldest record that the server lacks
 }
 
 // ServerResync is the progress of a server's resync.
 type ServerResync struct {
-	Server string `json:"server"`
+	Server string `json:"server"` // the server's id
 	ResyncStatus
 }
 
 // ServerQuarantine is a set of diverged records that one server has set aside.
 type ServerQuarantine struct {
-	Server string `json:"server"`
+	Server string `json:"server"` // the server's id
 	QuarantineStatus
 }
 
 // ServedStatus counts a volume's client traffic on one server since it started.
 type ServedStatus struct {
-	Server       string `json:"server"`
-	Clients      int    `json:"clients"` // current connections
-	Reads        uint64 `json:"reads"`
-	Writes       uint64 `json:"writes"` // includes trims
-	ReadBytes    uint64 `json:"read_bytes"`
-	WrittenBytes uint64 `json:"written_bytes"`
+	Server       string `json:"server"`        // the server's id
+	Clients      int    `json:"clients"`       // current connections
+	Reads        uint64 `json:"reads"`         // the number of read requests
+	Writes       uint64 `json:"writes"`        // includes trims
+	ReadBytes    uint64 `json:"read_bytes"`    // the data that clients have read
+	WrittenBytes uint64 `json:"written_bytes"` // the data that clients have written
 }
 
 // ClusterStatus returns the state of all servers and volumes. An unresponsive server is listed as such, and

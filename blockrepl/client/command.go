@@ -7,9 +7,9 @@ import "context"
 
 // PromoteRequest is the body of POST /v1/volumes/{name}/promote, sent to the server that is to become master.
 type PromoteRequest struct {
-	DryRun        bool `json:"dry_run"`
+	DryRun        bool `json:"dry_run"`         // run the checks, and change nothing
 	OldMasterDead bool `json:"old_master_dead"` // the operator asserts that the old master is dead
-	AcceptLoss    bool `json:"accept_loss"`
+	AcceptLoss    bool `json:"accept_loss"`     // continue although completed writes may be missing
 	// AcceptDamage promotes a server whose image a verify has found to differ.
 	AcceptDamage bool `json:"accept_damage,omitempty"`
 	// Automatic marks a promotion that a program chose. After any other promotion, a master that normally follows the
@@ -30,15 +30,15 @@ func (q PromoteRequest) Route() string {
 
 // PromoteReport is the response to a PromoteRequest or a ResolveRequest. --dry-run prints it.
 type PromoteReport struct {
-	Volume    string          `json:"volume"`
-	Candidate string          `json:"candidate"`
-	Graceful  bool            `json:"graceful"` // the old master answers and steps down itself
-	Already   bool            `json:"already"`  // the candidate is already the master; nothing changes
-	Allowed   bool            `json:"allowed"`
+	Volume    string          `json:"volume"`      // the volume's name
+	Candidate string          `json:"candidate"`   // the server that is to become master
+	Graceful  bool            `json:"graceful"`    // the old master answers and steps down itself
+	Already   bool            `json:"already"`     // the candidate is already the master; nothing changes
+	Allowed   bool            `json:"allowed"`     // the promotion was made, or would be; false means that it is refused
 	Split     bool            `json:"split_brain"` // refused until the split brain is resolved
 	Needs     string          `json:"needs"`       // the flag that would override the refusal, or ""
-	Reason    string          `json:"reason"`
-	Servers   []PromoteServer `json:"servers"`
+	Reason    string          `json:"reason"`      // explains the verdict, for people
+	Servers   []PromoteServer `json:"servers"`     // what the candidate knows about each server
 	// MissingFirst..MissingLast are the records that could be lost, as far as the responding servers know; 0
 	// if none can be missing. MissingBytes estimates their size, and is 0 if unknown. All writes at risk,
 	// including those unknown to these servers, happened in the last MissingSeconds, which may be UnknownSeconds.
@@ -65,11 +65,11 @@ func (r PromoteReport) MissesAnyAge() bool { return r.MissingSeconds >= UnknownS
 
 // PromoteServer is one line of the report.
 type PromoteServer struct {
-	Server  string `json:"server"`
-	Answers bool   `json:"answers"`
-	Role    string `json:"role"`
-	Last    uint64 `json:"last"`
-	Epoch   string `json:"epoch"`
+	Server  string `json:"server"`  // the server's id
+	Answers bool   `json:"answers"` // the server answers the candidate
+	Role    string `json:"role"`    // master, slave, candidate or failed; "" if it does not answer
+	Last    uint64 `json:"last"`    // the sequence number of the last record
+	Epoch   string `json:"epoch"`   // the master's term, as this server has reported it
 	InSync  bool   `json:"in_sync"` // in the newest roster known to a responding server
 }
 
@@ -81,8 +81,8 @@ func (c *Client) Promote(ctx context.Context, volume string, q PromoteRequest) (
 
 // ForgetRequest is the body of POST /v1/volumes/{name}/forget, handled by the master.
 type ForgetRequest struct {
-	Server string `json:"server"`
-	Force  bool   `json:"force"` // proceed even without a majority of the members
+	Server string `json:"server"` // required: the server to exclude, or to take back
+	Force  bool   `json:"force"`  // proceed even without a majority of the members
 	// Undo returns the server to the in-sync set as soon as it has caught up, without the usual trial period
 	// (probation).
 	Undo   bool `json:"undo,omitempty"`
@@ -93,10 +93,10 @@ type ForgetRequest struct {
 // promoted now, and notes if it was the last other in-sync copy. InSync is empty if reading it timed out.
 // Waits explains why writes are still blocked, for example by another missing server, or is "".
 type ForgetReport struct {
-	Volume  string   `json:"volume"`
-	InSync  []string `json:"in_sync"`
-	Waits   string   `json:"waits"`
-	Warning string   `json:"warning"`
+	Volume  string   `json:"volume"`  // the volume's name
+	InSync  []string `json:"in_sync"` // the servers that are in sync now; empty if reading them timed out
+	Waits   string   `json:"waits"`   // why writes are still blocked, or ""
+	Warning string   `json:"warning"` // names the server that must not be promoted now
 }
 
 // Forget takes a server out of the in-sync set, so that no write waits for it.
@@ -106,7 +106,7 @@ func (c *Client) Forget(ctx context.Context, volume string, q ForgetRequest) (Fo
 
 // ResolveRequest is the body of POST /v1/volumes/{name}/resolve, handled by the server whose side is kept.
 type ResolveRequest struct {
-	Keep string `json:"keep"`
+	Keep string `json:"keep"` // required: the server whose side is kept
 	// AcceptLoss accepts the loss of writes that only unreachable servers of the kept side may have.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
 	// Force proceeds even if clients are attached to the discarded side.
@@ -121,7 +121,7 @@ func (c *Client) Resolve(ctx context.Context, volume string, q ResolveRequest) (
 
 // ResizeRequest is the body of POST /v1/volumes/{name}/resize, sent to any server.
 type ResizeRequest struct {
-	SizeBytes int64 `json:"size_bytes"`
+	SizeBytes int64 `json:"size_bytes"` // required: the new size; a volume cannot shrink
 	// Force proceeds even if a server lacks the disk space for the full size, or is unreachable.
 	Force bool `json:"force"`
 	// DryRun runs the checks and changes nothing.
@@ -136,7 +136,7 @@ type ResizeRequest struct {
 // option unchanged.
 type SetRequest struct {
 	OnDegraded string `json:"on_degraded"` // suspend, continue, majority
-	KeepBytes  int64  `json:"keep_bytes"`
+	KeepBytes  int64  `json:"keep_bytes"`  // the limit on the records kept for absent servers
 	// HistorySeconds is how long every past moment stays available. 0 disables history; nil leaves it
 	// unchanged.
 	HistorySeconds *int64 `json:"history_seconds,omitempty"`
@@ -149,15 +149,15 @@ type SetRequest struct {
 	Claim *string `json:"claim,omitempty"`
 	// The next three fields set when an absent member is replaced, and which servers may get a copy; see Placement. nil
 	// leaves an option unchanged; a pointer to 0, an empty list or "" turns it off.
-	HealAfterSeconds *int64    `json:"heal_after_seconds,omitempty"`
-	Tags             *[]string `json:"tags,omitzero"`
-	Apart            *string   `json:"apart,omitempty"`
+	HealAfterSeconds *int64    `json:"heal_after_seconds,omitempty"` // how long a member may be away before it is replaced; 0 turns that off
+	Tags             *[]string `json:"tags,omitzero"`                // the tags that a server or disk needs to get a copy; an empty list allows all
+	Apart            *string   `json:"apart,omitempty"`              // a key of the servers' location, such as zone, in which all members must differ; "" turns that off
 	// The next four fields set the interval of scrubs, the snapshot schedule and the two rate limits; see Settings. nil
 	// leaves an option unchanged; a pointer to 0 or "" turns it off.
-	ScrubEverySeconds *int64  `json:"scrub_every_seconds,omitempty"`
-	Bookmarks         *string `json:"bookmarks,omitempty"`
-	IOPS              *int64  `json:"iops,omitempty"`
-	BandwidthBytes    *int64  `json:"bandwidth_bytes,omitempty"`
+	ScrubEverySeconds *int64  `json:"scrub_every_seconds,omitempty"` // the interval of scrubs; 0 turns them off
+	Bookmarks         *string `json:"bookmarks,omitempty"`           // the schedule of automatic snapshots; "" turns it off
+	IOPS              *int64  `json:"iops,omitempty"`                // the limit on requests per second; 0 removes it
+	BandwidthBytes    *int64  `json:"bandwidth_bytes,omitempty"`     // the limit on bytes per second; 0 removes it
 	// Follow is "master", "copy" or "off"; see Settings.Follow. Setting any value also unpins a master that an earlier
 	// Promote has chosen.
 	Follow string `json:"follow,omitempty"`
@@ -187,10 +187,10 @@ type Settings struct {
 // SetReport holds a volume's options after a SetRequest. If reading them back timed out, the options that the request
 // did not change are zero.
 type SetReport struct {
-	Volume     string `json:"volume"`
-	OnDegraded string `json:"on_degraded"`
-	KeepBytes  int64  `json:"keep_bytes"`
-	Label      string `json:"label,omitempty"`
+	Volume     string `json:"volume"`          // the volume's name
+	OnDegraded string `json:"on_degraded"`     // the policy for a copy that falls silent: suspend, continue or majority
+	KeepBytes  int64  `json:"keep_bytes"`      // the limit on the records kept for absent servers
+	Label      string `json:"label,omitempty"` // says what the volume is for
 	// HistorySeconds is set if history is enabled or was just changed.
 	HistorySeconds *int64     `json:"history_seconds,omitempty"`
 	Placement      *Placement `json:"placement,omitempty"` // nil if none of its options is set
@@ -205,9 +205,9 @@ func (c *Client) Set(ctx context.Context, volume string, q SetRequest) (SetRepor
 // MemberRequest is the body of POST /v1/volumes/{name}/member, handled by the master. It adds a server,
 // changes its role or removes it.
 type MemberRequest struct {
-	Server string `json:"server"`
-	Role   string `json:"role"` // RoleCopy, RoleWitness, RoleAsync; "": it is removed
-	DryRun bool   `json:"dry_run"`
+	Server string `json:"server"`  // required: the server to add, change or remove
+	Role   string `json:"role"`    // the server's new part: one of the Role constants; "" removes it
+	DryRun bool   `json:"dry_run"` // run the checks, and change nothing
 	// Yes proceeds even if the master is then left with the only full copy.
 	Yes bool `json:"yes,omitempty"`
 	// AcceptDamage proceeds even if the change may spread the damage that a verify found, or remove an intact copy.
@@ -223,9 +223,9 @@ const (
 
 // MemberReport holds the outcome of a MemberRequest and the volume's members.
 type MemberReport struct {
-	Volume string         `json:"volume"`
-	Done   bool           `json:"done"` // false: it was a dry run
-	Note   string         `json:"note"`
+	Volume string         `json:"volume"` // the volume's name
+	Done   bool           `json:"done"`   // false: it was a dry run
+	Note   string         `json:"note"`   // what the change means, with any warnings, for people
 	Roster []MemberStatus `json:"roster"` // as it would be, after a dry run; empty if reading it timed out
 	// Needs is "--yes" after a dry run if the command itself would be refused without MemberRequest.Yes.
 	Needs string `json:"needs,omitempty"`
@@ -238,9 +238,9 @@ func (c *Client) Member(ctx context.Context, volume string, q MemberRequest) (Me
 
 // ResizeReport is the response to a ResizeRequest. Warning lists the checks that Force overrode, if any.
 type ResizeReport struct {
-	Volume    string `json:"volume"`
-	SizeBytes int64  `json:"size_bytes"`
-	Warning   string `json:"warning"`
+	Volume    string `json:"volume"`     // the volume's name
+	SizeBytes int64  `json:"size_bytes"` // the volume's size
+	Warning   string `json:"warning"`    // the checks that the request has overridden, or ""
 	// State is StateDegraded if a copy is absent, which Warning then names, and otherwise "".
 	State VolumeState `json:"state,omitempty"`
 	// Overpromised names a disk that is heavily overcommitted, or is "".
@@ -257,7 +257,7 @@ const ReconnectPath = "/v1/reconnect"
 
 // ReconnectRequest is the body of POST /v1/reconnect.
 type ReconnectRequest struct {
-	Volume string `json:"volume"`
+	Volume string `json:"volume"` // required: the volume's name
 }
 
 // ReconnectReport is the response to a ReconnectRequest.
@@ -274,7 +274,7 @@ func (c *Client) Reconnect(ctx context.Context, q ReconnectRequest) (ReconnectRe
 // InitRequest is the body of POST /v1/volumes/{name}/init, sent to the server that provides the initial
 // content.
 type InitRequest struct {
-	Content string `json:"content"` // InitKeep, InitZero or InitCopy
+	Content string `json:"content"` // required: what the volume starts with: one of the Init constants
 	From    string `json:"from"`    // with InitCopy: a path on the server's host
 	// Raw accepts content that looks like a compressed file or a format such as qcow2. A server of release 0.3.0 always
 	// accepts such content, but rejects this field.
@@ -293,9 +293,9 @@ const (
 
 // InitReport is the response to an InitRequest.
 type InitReport struct {
-	Volume    string `json:"volume"`
-	Content   string `json:"content"`
-	SizeBytes int64  `json:"size_bytes"`
+	Volume    string `json:"volume"`            // the volume's name
+	Content   string `json:"content"`           // the kind of initial content, as in the request
+	SizeBytes int64  `json:"size_bytes"`        // the volume's size
 	Existed   bool   `json:"existed,omitempty"` // the volume existed and was empty; every in-sync server now has the content
 }
 
@@ -320,30 +320,30 @@ type VerifyRequest struct {
 
 // VerifyReport is the answer to a VerifyRequest.
 type VerifyReport struct {
-	Volume         string `json:"volume"`
+	Volume         string `json:"volume"`           // the volume's name
 	Server         string `json:"server,omitempty"` // the server that ran the verify
 	Source         string `json:"source"`           // the master
-	ComparedBytes  int64  `json:"compared_bytes"`
-	DifferentBytes int64  `json:"different_bytes"`
-	Repaired       bool   `json:"repaired"` // all differing blocks were corrected
+	ComparedBytes  int64  `json:"compared_bytes"`   // how much of the volume was checked
+	DifferentBytes int64  `json:"different_bytes"`  // how much was damaged, or differed between the copies
+	Repaired       bool   `json:"repaired"`         // all differing blocks were corrected
 	// Different lists the first 64 differing extents in ascending order, of all copies.
 	Different     []DifferentExtent `json:"different"`
-	RepairedBytes int64             `json:"repaired_bytes,omitempty"`
+	RepairedBytes int64             `json:"repaired_bytes,omitempty"` // how much was corrected
 	// Left describes the differences that remain, or is nil. Reason explains them, and Next is the advice.
 	Left   *VerifyFinding `json:"left,omitempty"`
 	Reason string         `json:"reason,omitempty"`
 	Next   string         `json:"next,omitempty"`
 	// Copies holds the result of each copy.
 	Copies []VerifiedCopy `json:"copies,omitempty"`
-	Others []VerifyReport `json:"others,omitempty"`
+	Others []VerifyReport `json:"others,omitempty"` // not filled by this release; see Copies
 	// AcceptedBytes counts the changed bytes that were written to the volume because of VerifyRequest.Accept.
 	AcceptedBytes int64 `json:"accepted_bytes,omitempty"`
 }
 
 // DifferentExtent is a range of bytes of the volume.
 type DifferentExtent struct {
-	Offset int64 `json:"offset"`
-	Length int64 `json:"length"`
+	Offset int64 `json:"offset"` // the first byte of the range
+	Length int64 `json:"length"` // the length in bytes
 }
 
 // Verify checks, compares and repairs all copies of a volume. Each reads all its data.
@@ -353,13 +353,13 @@ func (c *Client) Verify(ctx context.Context, volume string, q VerifyRequest) (Ve
 
 // DropRequest is the body of POST /v1/volumes/{name}/drop, sent to the server that has the quarantine.
 type DropRequest struct {
-	Quarantine string `json:"quarantine"`
+	Quarantine string `json:"quarantine"` // required: the quarantine's id, as the status lists it
 }
 
 // DropReport is the response to a DropRequest.
 type DropReport struct {
-	Volume     string `json:"volume"`
-	Quarantine string `json:"quarantine"`
+	Volume     string `json:"volume"`     // the volume's name
+	Quarantine string `json:"quarantine"` // the quarantine's id, as the status lists it
 }
 
 // DropQuarantine permanently deletes a quarantine: diverged records that a server has set aside, as after a split

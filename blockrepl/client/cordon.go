@@ -43,7 +43,7 @@ const MaintenanceMax = 90 * 24 * time.Hour
 
 // CordonRequest is the body of POST /v1/cordon.
 type CordonRequest struct {
-	Servers []string `json:"servers,omitempty"`
+	Servers []string `json:"servers,omitempty"` // the ids of the servers; needed unless All is set
 	// All selects every server except the doors (proxies), in place of Servers. It can only begin or end a
 	// maintenance, not set a cordon.
 	All bool `json:"all,omitempty"`
@@ -51,7 +51,7 @@ type CordonRequest struct {
 	MaintenanceSeconds int64 `json:"maintenance_seconds,omitempty"`
 	Undo               bool  `json:"undo,omitempty"`        // ends the cordon and the maintenance
 	NoMajority         bool  `json:"no_majority,omitempty"` // proceed without a majority of the servers
-	DryRun             bool  `json:"dry_run,omitempty"`
+	DryRun             bool  `json:"dry_run,omitempty"`     // run the checks, and change nothing
 	// AcceptOutage begins a maintenance even if some volumes would become unavailable while the servers are down.
 	// Without it or All, such a request is refused. Servers of release 0.4.0 do not check for an outage, and reject
 	// this field.
@@ -75,7 +75,7 @@ type CordonReport struct {
 
 // ServerCordon names a server, and says whether it is closed to new copies.
 type ServerCordon struct {
-	Server string `json:"server"`
+	Server string `json:"server"` // the server's id
 	Cordon
 }
 

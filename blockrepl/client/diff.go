@@ -16,10 +16,10 @@ type DiffRequest struct {
 // DiffReport lists the changes between two moments. It is the response to GET
 // /v1/volumes/{name}/diff?from=…&to=…&off=….
 type DiffReport struct {
-	Volume string   `json:"volume"`
-	From   Bookmark `json:"from"` // the earlier of the two moments
-	To     Bookmark `json:"to"`   // the later moment; if it has no name, the present
-	Bytes  int64    `json:"bytes"`
+	Volume string   `json:"volume"` // the volume's name
+	From   Bookmark `json:"from"`   // the earlier of the two moments
+	To     Bookmark `json:"to"`     // the later moment; if it has no name, the present
+	Bytes  int64    `json:"bytes"`  // the total length of the listed extents
 	// Extents lists the ranges written in between, in ascending order. Their data may be unchanged.
 	Extents []DifferentExtent `json:"extents"`
 	// Next is the offset of the next page, or 0 after the last. Client.Diff fetches all pages.

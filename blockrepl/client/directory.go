@@ -21,7 +21,7 @@ const (
 // Directory lists the servers of a volume. A server sends it as JSON in the NBD description of an export whose name has
 // the option "servers".
 type Directory struct {
-	ID      string `json:"id"`
+	ID      string `json:"id"`      // identifies the volume
 	Servers []Addr `json:"servers"` // the NBD addresses of the copies that answered
 }
 

@@ -18,7 +18,7 @@ type EventLog struct {
 
 // ServerEvents holds the events of one server.
 type ServerEvents struct {
-	Server string        `json:"server"`
+	Server string        `json:"server"`          // the server's id
 	Error  string        `json:"error,omitempty"` // why the server was not asked, or has not answered
 	Last   int64         `json:"last"`            // the newest StateChange.ID in the server's log
 	Events []StateChange `json:"events"`          // the oldest first

@@ -7,11 +7,11 @@ import (
 
 // StateChange is an event of a server or of one of its volumes.
 type StateChange struct {
-	Time   time.Time         `json:"time"`
-	Volume string            `json:"volume"` // "" for an event of the server itself
-	Text   string            `json:"text"`   // for people
-	Warn   bool              `json:"warn,omitempty"`
-	Args   map[string]string `json:"args,omitempty"`
+	Time   time.Time         `json:"time"`           // when it happened, by the server's clock
+	Volume string            `json:"volume"`         // "" for an event of the server itself
+	Text   string            `json:"text"`           // for people
+	Warn   bool              `json:"warn,omitempty"` // the event is a warning
+	Args   map[string]string `json:"args,omitempty"` // the event's details for programs; the keys depend on Kind
 	// Kind classifies the event for programs. It is empty for minor events that only add detail.
 	Kind EventKind `json:"kind,omitempty"`
 	// Actor names the sender of the command that has caused the event. It is "" if the servers have acted by themselves.

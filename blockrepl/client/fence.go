@@ -4,7 +4,7 @@ import "context"
 
 // FenceRequest is the body of POST /v1/volumes/{name}/fence, which any server accepts.
 type FenceRequest struct {
-	Client string `json:"client"`
+	Client string `json:"client"` // required: the client's identity
 	// Token raises the client's fencing token to this value, unless the token is higher already. With 0 the request
 	// changes nothing.
 	Token uint64 `json:"token,omitempty"`
@@ -12,8 +12,8 @@ type FenceRequest struct {
 
 // FenceReport is the response to a FenceRequest. It reflects every write and fence that completed before.
 type FenceReport struct {
-	Volume string `json:"volume"`
-	Token  uint64 `json:"token"` // the client's highest token; 0 if it has never written
+	Volume string `json:"volume"` // the volume's name
+	Token  uint64 `json:"token"`  // the client's highest token; 0 if it has never written
 	// TakenBy names another client that has attached since Token was last used. No connection is then admitted with
 	// Token.
 	TakenBy string `json:"taken_by,omitempty"`
@@ -29,15 +29,15 @@ func (c *Client) Fence(ctx context.Context, volume string, q FenceRequest) (Fenc
 
 // AdmitRequest is the body of POST /v1/volumes/{name}/admit, which any server accepts.
 type AdmitRequest struct {
-	Client string `json:"client"`
-	DryRun bool   `json:"dry_run,omitempty"`
+	Client string `json:"client"`            // required: the client's identity
+	DryRun bool   `json:"dry_run,omitempty"` // run the checks, and change nothing
 }
 
 // AdmitReport is the response to an AdmitRequest.
 type AdmitReport struct {
-	Volume    string `json:"volume"`
-	WasBarred bool   `json:"was_barred"`
-	Token     uint64 `json:"token"` // the client's highest token; 0 if it has never used one
+	Volume    string `json:"volume"`     // the volume's name
+	WasBarred bool   `json:"was_barred"` // the client was barred before the request
+	Token     uint64 `json:"token"`      // the client's highest token; 0 if it has never used one
 }
 
 // Admit lets a client write without a token again, after a takeover or a command has cut it off and barred its name.

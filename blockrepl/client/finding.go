@@ -8,9 +8,9 @@ import (
 // Finding is something that a server has observed, and that the operator should know. The texts Reason and Next of a
 // volume or a server are rendered from its findings.
 type Finding struct {
-	Kind     FindingKind `json:"kind"`
-	Subject  Subject     `json:"subject"`
-	Severity Severity    `json:"severity"`
+	Kind     FindingKind `json:"kind"`             // classifies the finding for programs
+	Subject  Subject     `json:"subject"`          // what the finding is about
+	Severity Severity    `json:"severity"`         // how urgently it needs the operator
 	Server   string      `json:"server,omitempty"` // the server whose copy of the volume the finding is about
 	Disk     string      `json:"disk,omitempty"`   // the disk that the finding is about
 	Local    bool        `json:"local,omitempty"`  // the finding concerns one server's own disks or clients
@@ -24,7 +24,7 @@ type FindingKind string
 
 // Subject is what a finding is about.
 type Subject struct {
-	Type  SubjectType `json:"type"`
+	Type  SubjectType `json:"type"`  // the kind of object that the names refer to
 	Names []string    `json:"names"` // several, if they share the finding
 }
 

@@ -17,15 +17,15 @@ type Placement struct {
 
 // CopyMove is the replacement of one member of a volume: planned, waiting or under way.
 type CopyMove struct {
-	Volume string `json:"volume"`
-	From   string `json:"from"`
+	Volume string `json:"volume"`       // the volume's name
+	From   string `json:"from"`         // the server that gives up its part
 	To     string `json:"to,omitempty"` // "" until a server is chosen
 	// FromDisk and ToDisk are set where the disk is known and matters. A move between two disks of one server has
 	// that server as both From and To.
 	FromDisk  string    `json:"from_disk,omitempty"`
 	ToDisk    string    `json:"to_disk,omitempty"`
-	Cause     string    `json:"cause"` // heal, drain or balance
-	State     MoveState `json:"state"`
+	Cause     string    `json:"cause"`            // heal, drain or balance
+	State     MoveState `json:"state"`            // how far the move has come
 	Reason    string    `json:"reason,omitempty"` // why the move is waiting or blocked
 	Next      string    `json:"next,omitempty"`   // advice for the operator
 	DataBytes int64     `json:"data_bytes"`       // how much there is to copy; 0 for a witness
@@ -47,7 +47,7 @@ const (
 
 // MoveReport lists moves, by volume.
 type MoveReport struct {
-	Moves []CopyMove `json:"moves"`
+	Moves []CopyMove `json:"moves"` // the moves that are planned, waiting, blocked or running
 	// Silent lists the connected servers that did not answer. Moves lacks the volumes of which those servers are the
 	// master.
 	Silent []string `json:"silent,omitempty"`
@@ -68,9 +68,9 @@ func (c *Client) CopyMoves(ctx context.Context, from string) (MoveReport, error)
 
 // DrainRequest is the body of POST /v1/drain.
 type DrainRequest struct {
-	Server string `json:"server"`
-	DryRun bool   `json:"dry_run,omitempty"`
-	Undo   bool   `json:"undo,omitempty"` // the server accepts volumes again
+	Server string `json:"server"`            // required: the server's id
+	DryRun bool   `json:"dry_run,omitempty"` // run the checks, and change nothing
+	Undo   bool   `json:"undo,omitempty"`    // the server accepts volumes again
 }
 
 // Drain starts moving all volumes off a server, and returns without waiting. Only a dry run reports moves.
@@ -80,10 +80,10 @@ func (c *Client) Drain(ctx context.Context, q DrainRequest) (MoveReport, error) 
 
 // DiskDrainRequest is the body of POST /v1/drain-disk.
 type DiskDrainRequest struct {
-	Server string `json:"server"`
-	Disk   string `json:"disk"`
-	DryRun bool   `json:"dry_run,omitempty"`
-	Undo   bool   `json:"undo,omitempty"` // the disk accepts copies again
+	Server string `json:"server"`            // required: the server's id
+	Disk   string `json:"disk"`              // required: the disk's name on its server
+	DryRun bool   `json:"dry_run,omitempty"` // run the checks, and change nothing
+	Undo   bool   `json:"undo,omitempty"`    // the disk accepts copies again
 }
 
 // DrainDisk starts moving all copies off a disk, and returns without waiting. Only a dry run reports moves.
@@ -114,7 +114,7 @@ func (c *Client) Heal(ctx context.Context, q HealRequest) (HealReport, error) {
 
 // LevelRequest is the body of POST /v1/level.
 type LevelRequest struct {
-	DryRun bool `json:"dry_run,omitempty"`
+	DryRun bool `json:"dry_run,omitempty"` // run the checks, and change nothing
 }
 
 // Level starts moving copies from the fullest disks to the emptiest, and returns without waiting.

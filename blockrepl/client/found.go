@@ -18,21 +18,21 @@ const (
 // FoundImage is a volume image on a server's disk that belongs to another data directory. That happens if the server
 // was reinstalled, or the disk comes from another server.
 type FoundImage struct {
-	Server    string `json:"server"`
-	Disk      string `json:"disk"`
-	Path      string `json:"path"`
-	UsedBytes int64  `json:"used_bytes"`
+	Server    string `json:"server"`     // the server's id
+	Disk      string `json:"disk"`       // the disk's name on its server
+	Path      string `json:"path"`       // where the image lies on its server
+	UsedBytes int64  `json:"used_bytes"` // the space that the image takes on the disk
 	// Undescribed says why the disk has no usable description of the image, or is "". If it is set, the following
 	// fields are zero.
 	Undescribed string `json:"undescribed,omitempty"`
 
-	Cluster   string    `json:"cluster,omitempty"` // set only if the image comes from another cluster
-	Volume    string    `json:"volume,omitempty"`  // the volume's present name, if the cluster knows it
-	UUID      string    `json:"uuid,omitempty"`
-	SizeBytes int64     `json:"size_bytes,omitempty"`
-	Standing  Standing  `json:"standing,omitempty"`
-	Since     time.Time `json:"since,omitzero"` // when the image's description was written
-	Fate      Fate      `json:"fate,omitempty"`
+	Cluster   string    `json:"cluster,omitempty"`    // set only if the image comes from another cluster
+	Volume    string    `json:"volume,omitempty"`     // the volume's present name, if the cluster knows it
+	UUID      string    `json:"uuid,omitempty"`       // the volume's uuid, which a rename does not change
+	SizeBytes int64     `json:"size_bytes,omitempty"` // the volume's size
+	Standing  Standing  `json:"standing,omitempty"`   // how current the copy was when it was last described
+	Since     time.Time `json:"since,omitzero"`       // when the image's description was written
+	Fate      Fate      `json:"fate,omitempty"`       // what has become of its volume
 }
 
 // Found returns the found images of all the server's disks.
@@ -59,21 +59,21 @@ const (
 
 // RecoverRequest is the body of POST /v1/recover.
 type RecoverRequest struct {
-	Volume string `json:"volume"`
+	Volume string `json:"volume"` // required: the name of the volume to make; it also selects the image unless From is set
 	// From is the FoundImage.Path of the image to use. By default it is the newest one of the volume.
 	From       string `json:"from,omitempty"`
 	NoMajority bool   `json:"no_majority,omitempty"` // proceed although servers do not answer
 	// AcceptLoss allows an image with StandingPartial, and gives up any copy of the volume that still has its journal.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
-	DryRun     bool `json:"dry_run,omitempty"`
+	DryRun     bool `json:"dry_run,omitempty"` // run the checks, and change nothing
 }
 
 // RecoverReport is the answer to a RecoverRequest.
 type RecoverReport struct {
-	Volume  string     `json:"volume"`
+	Volume  string     `json:"volume"`         // the volume's name
 	UUID    string     `json:"uuid,omitempty"` // the volume's new id; "" in a dry run
-	Image   FoundImage `json:"image"`
-	Members []string   `json:"members"`
+	Image   FoundImage `json:"image"`          // the image from which the volume is made
+	Members []string   `json:"members"`        // the ids of the volume's servers
 	// Warnings name the writes, servers and options that the recovered volume lacks, beyond the writes in the lost
 	// journal.
 	Warnings []string `json:"warnings,omitempty"`
@@ -86,9 +86,9 @@ func (c *Client) Recover(ctx context.Context, q RecoverRequest) (RecoverReport, 
 
 // DiscardRequest is the body of POST /v1/discard-image.
 type DiscardRequest struct {
-	Path       string `json:"path"`                  // the path of the image to delete, as the status lists it in FoundImage.Path
+	Path       string `json:"path"`                  // required: the path of the image to delete, as the status lists it in FoundImage.Path
 	AcceptLoss bool   `json:"accept_loss,omitempty"` // delete the image even if it may be the last one of its volume
-	DryRun     bool   `json:"dry_run,omitempty"`
+	DryRun     bool   `json:"dry_run,omitempty"`     // run the checks, and change nothing
 }
 
 // DiscardImage deletes a found image.

@@ -13,8 +13,8 @@ type Reason struct {
 	Kind   ReasonKind `json:"kind,omitempty"`   // "" for a reason that has only its text
 	Server string     `json:"server,omitempty"` // the server whose copy the reason is about
 	Disk   string     `json:"disk,omitempty"`   // the disk of that server
-	Text   string     `json:"text"`
-	Next   string     `json:"next,omitempty"` // the advice for this reason alone
+	Text   string     `json:"text"`             // the reason, for people
+	Next   string     `json:"next,omitempty"`   // the advice for this reason alone
 }
 
 // ReasonKind says what a Reason is about. Later releases may add kinds.

@@ -36,7 +36,7 @@ const (
 
 // ImportReport is the response to an import. The server sends it once all the data is durable.
 type ImportReport struct {
-	WrittenBytes int64 `json:"written_bytes"`
+	WrittenBytes int64 `json:"written_bytes"` // how much data the request has written
 }
 
 // pieces marks a request body as import data, so that Client.open sends it as ImportMediaType and not as JSON.

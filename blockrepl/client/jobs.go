@@ -34,22 +34,22 @@ func (l *JobList) Add(server string, jobs []Job, err error) {
 
 // Job is a piece of work that a server is doing, or waiting to do.
 type Job struct {
-	Server string   `json:"server"`
-	Kind   string   `json:"kind"` // such as resync, move, scrub, clone or restore
-	Volume string   `json:"volume,omitempty"`
+	Server string   `json:"server"`           // the server's id
+	Kind   string   `json:"kind"`             // such as resync, move, scrub, clone or restore
+	Volume string   `json:"volume,omitempty"` // the volume that the job works on, or ""
 	Detail string   `json:"detail,omitempty"` // for people, such as "from b"
-	State  JobState `json:"state"`
+	State  JobState `json:"state"`            // whether the job runs or waits
 	// Routine marks housekeeping. It is listed only on request, or while it fails or hangs.
 	Routine bool `json:"routine,omitempty"`
 
-	DoneBytes      int64   `json:"done_bytes,omitempty"`
-	TotalBytes     int64   `json:"total_bytes,omitempty"` // 0 if the job does not report progress
-	RunningSeconds float64 `json:"running_seconds,omitempty"`
-	LeftSeconds    float64 `json:"left_seconds,omitempty"` // 0: not known
+	DoneBytes      int64   `json:"done_bytes,omitempty"`      // how much of the work is done
+	TotalBytes     int64   `json:"total_bytes,omitempty"`     // 0 if the job does not report progress
+	RunningSeconds float64 `json:"running_seconds,omitempty"` // for how long the job has been running
+	LeftSeconds    float64 `json:"left_seconds,omitempty"`    // 0: not known
 
-	Obstacle       string  `json:"obstacle,omitempty"` // why the job is stalled, or why its last attempt failed
-	Failures       int     `json:"failures,omitempty"` // consecutive failed attempts
-	NextTrySeconds float64 `json:"next_try_seconds,omitempty"`
+	Obstacle       string  `json:"obstacle,omitempty"`         // why the job is stalled, or why its last attempt failed
+	Failures       int     `json:"failures,omitempty"`         // consecutive failed attempts
+	NextTrySeconds float64 `json:"next_try_seconds,omitempty"` // the time until the next attempt
 }
 
 // JobState says whether a job is running.

@@ -87,15 +87,15 @@ type InviteRequest struct {
 	// Keys holds the CA's certificate, the new server's certificate and its private key, as PEM blocks. The inviting
 	// server keeps them in memory only.
 	Keys         string `json:"keys"`
-	Proof        []byte `json:"proof"`
-	ValidSeconds int64  `json:"valid_seconds"`
+	Proof        []byte `json:"proof"`         // what the server checks the secret of the joining server against
+	ValidSeconds int64  `json:"valid_seconds"` // for how long the invitation can be used
 	// Force lets the server join although no majority of the servers answers.
 	Force bool `json:"force,omitempty"`
 }
 
 // InviteReport holds the address that the new server must contact.
 type InviteReport struct {
-	Addr Addr `json:"addr"`
+	Addr Addr `json:"addr"` // the address of the inviting server
 }
 
 // Invite registers an invitation for a new server.
@@ -121,17 +121,17 @@ const JoinPath = "/v1/join"
 
 // JoinRequest is the body of POST JoinPath.
 type JoinRequest struct {
-	Secret []byte `json:"secret"`
+	Secret []byte `json:"secret"` // the secret from the invitation
 }
 
 // JoinReport holds the configuration for a new server.
 type JoinReport struct {
-	Cluster       string          `json:"cluster"`
-	Server        string          `json:"server"`
-	Addr          Addr            `json:"addr"`
-	Servers       []ServerAddress `json:"servers"` // the peers to list in its configuration
-	Keys          string          `json:"keys"`    // the CA's certificate, the new server's certificate and its private key, as PEM
-	PeerTimeoutMS int64           `json:"peer_timeout_ms"`
+	Cluster       string          `json:"cluster"`         // the cluster's name
+	Server        string          `json:"server"`          // the new server's id
+	Addr          Addr            `json:"addr"`            // where the new server listens for the others
+	Servers       []ServerAddress `json:"servers"`         // the peers to list in its configuration
+	Keys          string          `json:"keys"`            // the CA's certificate, the new server's certificate and its private key, as PEM
+	PeerTimeoutMS int64           `json:"peer_timeout_ms"` // the setting peer_timeout, in milliseconds
 	// FixedTimeout is set if the operator has configured peer_timeout explicitly, even to its default value.
 	FixedTimeout bool `json:"fixed_timeout,omitempty"`
 	// Shared holds the other cluster-wide settings as TOML, which the blockrepl command writes and reads. It
@@ -143,8 +143,8 @@ type JoinReport struct {
 
 // ServerAddress is where a server listens for the others.
 type ServerAddress struct {
-	Server string `json:"server"`
-	Addr   Addr   `json:"addr"`
+	Server string `json:"server"` // the server's id
+	Addr   Addr   `json:"addr"`   // the server's peer address
 }
 
 // Join redeems an invitation at the server that issued it. It sends the secret only after the server has
@@ -194,7 +194,7 @@ func (t JoinToken) verify(chain []*x509.Certificate) error {
 
 // RetireRequest is the body of POST /v1/retire.
 type RetireRequest struct {
-	Server string `json:"server"`
+	Server string `json:"server"` // required: the server's id
 	// Force proceeds even if no majority of the servers answers, or if the server to retire is a member of an
 	// unreachable volume or has the last copy of a removed volume.
 	Force bool `json:"force,omitempty"`
@@ -207,16 +207,16 @@ type RetireRequest struct {
 
 // RetireReport confirms that the server has left the cluster.
 type RetireReport struct {
-	Server  string `json:"server"`
+	Server  string `json:"server"`            // the server's id
 	Warning string `json:"warning,omitempty"` // what the retired server still holds, and which servers have yet to learn of its retirement
 }
 
 // Membership is the response to GET /v1/membership: the sorted ids of the cluster's servers, as the queried server
 // knows them without asking any other.
 type Membership struct {
-	Linked   []string `json:"linked"` // the servers connected to the queried one, and that server itself unless it is retired
-	Unlinked []string `json:"unlinked"`
-	Retired  []string `json:"retired"`
+	Linked   []string `json:"linked"`   // the servers connected to the queried one, and that server itself unless it is retired
+	Unlinked []string `json:"unlinked"` // the servers to which the queried server has no link
+	Retired  []string `json:"retired"`  // the servers that have left the cluster for good
 }
 
 // Membership lists the cluster's present and former servers.

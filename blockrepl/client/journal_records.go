@@ -17,46 +17,46 @@ import (
 // uncompressed; quarantine=NAME reads a tail that was set aside. With raw=1 the
 // answer is the records as they are stored, without a limit.
 type JournalRecord struct {
-	Seq         uint64    `json:"seq"`
-	Epoch       string    `json:"epoch"`
-	Kind        string    `json:"kind"`
-	Offset      int64     `json:"offset"`
-	Length      int64     `json:"length"` // bytes, uncompressed
-	Codec       string    `json:"codec"`
-	StoredBytes uint32    `json:"stored_bytes"`
-	Time        time.Time `json:"time"`
-	Origin      string    `json:"origin"`
-	Attachment  uint64    `json:"attachment,omitempty"`
-	Operation   uint64    `json:"operation,omitempty"`
-	PayloadSum  string    `json:"payload_sum"` // CRC-32C, hex
-	Prev        string    `json:"prev"`        // header checksum of the previous record, hex
-	Sum         string    `json:"sum"`         // header checksum, hex
-	Data        []byte    `json:"data,omitempty"`
+	Seq         uint64    `json:"seq"`                  // the record's sequence number
+	Epoch       string    `json:"epoch"`                // the term of the master that has numbered the record
+	Kind        string    `json:"kind"`                 // what the record does, such as a write
+	Offset      int64     `json:"offset"`               // the first byte of the volume that it concerns
+	Length      int64     `json:"length"`               // bytes, uncompressed
+	Codec       string    `json:"codec"`                // how the payload is compressed
+	StoredBytes uint32    `json:"stored_bytes"`         // the payload's size as it is stored
+	Time        time.Time `json:"time"`                 // when the record was made
+	Origin      string    `json:"origin"`               // the server at which the request arrived
+	Attachment  uint64    `json:"attachment,omitempty"` // identifies the client's connection at that server
+	Operation   uint64    `json:"operation,omitempty"`  // numbers the request, so that a repeated one is recognized
+	PayloadSum  string    `json:"payload_sum"`          // CRC-32C, hex
+	Prev        string    `json:"prev"`                 // header checksum of the previous record, hex
+	Sum         string    `json:"sum"`                  // header checksum, hex
+	Data        []byte    `json:"data,omitempty"`       // the uncompressed payload; only with data=1
 }
 
 // JournalInfo is the response to GET /v1/volumes/{name}/journal/info.
 type JournalInfo struct {
-	Volume      string             `json:"volume"`
-	UUID        string             `json:"uuid"`
-	First       uint64             `json:"first"`
-	Last        uint64             `json:"last"`
-	Sum         string             `json:"sum"` // checksum of the last record, hex
-	Bytes       int64              `json:"bytes"`
-	Quarantines []QuarantineStatus `json:"quarantines"`
+	Volume      string             `json:"volume"`           // the volume's name
+	UUID        string             `json:"uuid"`             // the volume's uuid, which a rename does not change
+	First       uint64             `json:"first"`            // the sequence number of the first record
+	Last        uint64             `json:"last"`             // the sequence number of the last record
+	Sum         string             `json:"sum"`              // checksum of the last record, hex
+	Bytes       int64              `json:"bytes"`            // the size of the records that the journal keeps
+	Quarantines []QuarantineStatus `json:"quarantines"`      // the sets of diverged records that were set aside
 	Damage      string             `json:"damage,omitempty"` // set if the journal is damaged; no records are known then
 }
 
 // JournalVerify is the response to GET /v1/volumes/{name}/journal/verify. The server reads every record in the journal
 // and verifies its checksums, while it keeps serving.
 type JournalVerify struct {
-	Volume      string   `json:"volume"`
-	First       uint64   `json:"first"`
-	Last        uint64   `json:"last"`
-	Records     int64    `json:"records"`
-	Bytes       int64    `json:"bytes"`
-	Damaged     int64    `json:"damaged"`
-	Quarantined int64    `json:"quarantined"`
-	Damage      []string `json:"damage,omitempty"`
+	Volume      string   `json:"volume"`           // the volume's name
+	First       uint64   `json:"first"`            // the sequence number of the first record
+	Last        uint64   `json:"last"`             // the sequence number of the last record
+	Records     int64    `json:"records"`          // how many records are intact
+	Bytes       int64    `json:"bytes"`            // the total size of the intact records
+	Damaged     int64    `json:"damaged"`          // how many records are damaged, missing or not chained
+	Quarantined int64    `json:"quarantined"`      // how many intact records lie in quarantines
+	Damage      []string `json:"damage,omitempty"` // describes the damage, for people
 }
 
 // recordLineMax bounds one line of the answer, in bytes: a payload of 32 MiB in base64, and

@@ -11,9 +11,9 @@ import (
 
 // KeptVolume is a removed volume that can be restored. Two values decoded from equal responses compare equal with ==.
 type KeptVolume struct {
-	Name        string `json:"name"` // the name with a part of the UUID, as Client.Restore accepts it
-	UUID        string `json:"uuid"`
-	SizeBytes   int64  `json:"size_bytes"`
+	Name        string `json:"name"`         // the name with a part of the UUID, as Client.Restore accepts it
+	UUID        string `json:"uuid"`         // the volume's uuid, which a rename does not change
+	SizeBytes   int64  `json:"size_bytes"`   // the volume's size
 	KeptSeconds int64  `json:"kept_seconds"` // remaining retention
 	// Copy marks a former member's leftover copy. It is outdated, and cannot be restored.
 	Copy bool `json:"copy,omitempty"`

@@ -10,20 +10,20 @@ import (
 
 // CreateRequest is the body of POST /v1/volumes/{name}/create.
 type CreateRequest struct {
-	SizeBytes int64 `json:"size_bytes"`
+	SizeBytes int64 `json:"size_bytes"` // required: the volume's size
 	// Servers lists the servers that get a copy; the first is the initial master. If it is empty, the cluster chooses
 	// them.
 	Servers   []string `json:"servers,omitempty"`
-	Witnesses []string `json:"witnesses,omitempty"`
-	Async     []string `json:"async,omitempty"`
+	Witnesses []string `json:"witnesses,omitempty"` // the servers that vote and hold no data
+	Async     []string `json:"async,omitempty"`     // the servers with a copy that no write waits for
 	// OnDegraded is suspend, continue or majority; "": majority with three servers or more that
 	// vote, else suspend.
 	OnDegraded string `json:"on_degraded,omitempty"`
 	KeepBytes  int64  `json:"keep_bytes,omitempty"` // 0: the default
 	// HistorySeconds is how long every past moment stays available; 0 disables history.
 	HistorySeconds int64  `json:"history_seconds,omitempty"`
-	Shared         bool   `json:"shared,omitempty"`
-	Image          string `json:"image,omitempty"` // the same path on every server; "": below its data directory
+	Shared         bool   `json:"shared,omitempty"` // several clients may write at the same time
+	Image          string `json:"image,omitempty"`  // the same path on every server; "": below its data directory
 	// Force proceeds even if a server lacks the disk space for the full size, or without a majority of the cluster's servers.
 	Force bool `json:"force,omitempty"`
 	// Copies, Tags and Apart guide the choice of servers if Servers is empty; see Placement. The default is three
@@ -66,13 +66,13 @@ type CreateRequest struct {
 
 // CreateReport describes the new volume, which is ready for use.
 type CreateReport struct {
-	Volume     string   `json:"volume"`
-	UUID       string   `json:"uuid"`
-	SizeBytes  int64    `json:"size_bytes"`
-	Servers    []string `json:"servers"`
-	Witnesses  []string `json:"witnesses"`
-	Async      []string `json:"async"`
-	OnDegraded string   `json:"on_degraded"`
+	Volume     string   `json:"volume"`      // the volume's name
+	UUID       string   `json:"uuid"`        // the volume's uuid, which a rename does not change
+	SizeBytes  int64    `json:"size_bytes"`  // the volume's size
+	Servers    []string `json:"servers"`     // the servers that hold a copy
+	Witnesses  []string `json:"witnesses"`   // the servers that vote and hold no data
+	Async      []string `json:"async"`       // the servers with a copy that no write waits for
+	OnDegraded string   `json:"on_degraded"` // the policy for a copy that falls silent: suspend, continue or majority
 
 	Placement *Placement `json:"placement,omitempty"` // nil if none of its options is set
 	// Warning names a disk that is heavily overcommitted, or is "".
@@ -106,7 +106,7 @@ func (c *Client) Create(ctx context.Context, volume string, q CreateRequest) (Cr
 
 // RenameRequest is the body of POST /v1/volumes/{name}/rename.
 type RenameRequest struct {
-	To string `json:"to"`
+	To string `json:"to"` // required: the new name
 	// Force proceeds without a majority of the cluster's servers.
 	Force  bool `json:"force,omitempty"`
 	DryRun bool `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
@@ -114,7 +114,7 @@ type RenameRequest struct {
 
 // RenameReport is the response to a RenameRequest.
 type RenameReport struct {
-	Volume string `json:"volume"`
+	Volume string `json:"volume"` // the volume's new name
 	// OldNames lists the volume's former names, which stay valid until the clients that use them have detached.
 	OldNames []string `json:"old_names"`
 }
@@ -142,7 +142,7 @@ type RemoveRequest struct {
 
 // RemoveReport is the response to a RemoveRequest.
 type RemoveReport struct {
-	Volume string `json:"volume"`
+	Volume string `json:"volume"` // the volume's name
 	// KeptSeconds is how long Restore can bring the volume back; 0 if nothing was kept.
 	KeptSeconds int64 `json:"kept_seconds"`
 }
@@ -160,7 +160,7 @@ type RestoreRequest struct {
 
 // RestoreReport is the response to a RestoreRequest.
 type RestoreReport struct {
-	Volume string `json:"volume"`
+	Volume string `json:"volume"`          // the volume's name
 	Waits  string `json:"waits,omitempty"` // why clients cannot use the volume yet, or ""
 	// Warning names a disk that is heavily overcommitted, or is "".
 	Warning string `json:"warning,omitempty"`
@@ -185,13 +185,13 @@ type VolumeList struct {
 
 // VolumeLine is a volume in a list.
 type VolumeLine struct {
-	Name      string      `json:"name"`
-	UUID      string      `json:"uuid"`
-	SizeBytes int64       `json:"size_bytes"`
-	State     VolumeState `json:"state"`
-	Master    string      `json:"master"` // "" when there is none
-	InSync    []string    `json:"in_sync"`
-	Members   []string    `json:"members"`
+	Name      string      `json:"name"`            // the volume's name
+	UUID      string      `json:"uuid"`            // the volume's uuid, which a rename does not change
+	SizeBytes int64       `json:"size_bytes"`      // the volume's size
+	State     VolumeState `json:"state"`           // the volume's health
+	Master    string      `json:"master"`          // "" when there is none
+	InSync    []string    `json:"in_sync"`         // the servers whose copies have every completed write
+	Members   []string    `json:"members"`         // the ids of the volume's servers
 	Label     string      `json:"label,omitempty"` // a text that says what the volume is for
 	// Claim is a note from which an orchestrator's driver, such as the CSI driver, rebuilds its objects for the volume:
 	// at most 512 bytes of printable ASCII without spaces. Restored volumes and standbys inherit the note, and clones

@@ -9,20 +9,20 @@ import (
 
 // Project is a set of volume names that one team uses, with its quota.
 type Project struct {
-	Name string `json:"name"`
+	Name string `json:"name"` // the project's name
 	// ID tells the project from an earlier or later one of the same name. Removed volumes and backups belong to the
 	// project with the ID that they have recorded.
 	ID       string       `json:"id"`
 	Patterns []string     `json:"patterns"` // names of volumes, in which * stands for any characters and ? for one
-	Quota    ProjectQuota `json:"quota"`
-	Use      ProjectUse   `json:"use"`
+	Quota    ProjectQuota `json:"quota"`    // the project's limits
+	Use      ProjectUse   `json:"use"`      // what counts against those limits now
 }
 
 // ProjectQuota holds the limits of a project. 0 means no limit.
 type ProjectQuota struct {
 	SizeBytes int64 `json:"size_bytes,omitempty"` // the sum of the volumes' sizes
-	Volumes   int64 `json:"volumes,omitempty"`
-	Snapshots int64 `json:"snapshots,omitempty"` // of all volumes together, without the automatic snapshots of a history
+	Volumes   int64 `json:"volumes,omitempty"`    // the most volumes that the project may have
+	Snapshots int64 `json:"snapshots,omitempty"`  // of all volumes together, without the automatic snapshots of a history
 	// IOPS and BandwidthBytes are ceilings for each volume's limits, per second. A volume without a limit of its own
 	// gets the ceiling.
 	IOPS           int64 `json:"iops,omitempty"`
@@ -31,9 +31,9 @@ type ProjectQuota struct {
 
 // ProjectUse is what counts against a project's quota: its living volumes, and what running commands have been granted.
 type ProjectUse struct {
-	SizeBytes int64 `json:"size_bytes"`
-	Volumes   int64 `json:"volumes"`
-	Snapshots int64 `json:"snapshots"`
+	SizeBytes int64 `json:"size_bytes"` // the sum of the volumes' sizes
+	Volumes   int64 `json:"volumes"`    // the number of volumes
+	Snapshots int64 `json:"snapshots"`  // the number of snapshots, without the automatic ones of a history
 }
 
 // The quotas that a project can exceed.
@@ -93,25 +93,25 @@ type ProjectDetail struct {
 
 // ProjectVolume is what one volume adds to the use of its project.
 type ProjectVolume struct {
-	Name      string `json:"name"`
-	UUID      string `json:"uuid"`
-	SizeBytes int64  `json:"size_bytes"`
-	Snapshots int64  `json:"snapshots"`
+	Name      string `json:"name"`       // the volume's name
+	UUID      string `json:"uuid"`       // the volume's uuid, which a rename does not change
+	SizeBytes int64  `json:"size_bytes"` // the volume's size
+	Snapshots int64  `json:"snapshots"`  // how many of its snapshots count against the quota
 }
 
 // ProjectRequest is the body of POST /v1/projects/{project}/create and /set. A field that is left out stays as it is,
 // and a limit of 0 means no limit.
 type ProjectRequest struct {
-	Patterns       []string `json:"patterns,omitempty"` // replaces all patterns
-	SizeBytes      *int64   `json:"size_bytes,omitempty"`
-	Volumes        *int64   `json:"volumes,omitempty"`
-	Snapshots      *int64   `json:"snapshots,omitempty"`
-	IOPS           *int64   `json:"iops,omitempty"`
-	BandwidthBytes *int64   `json:"bandwidth_bytes,omitempty"`
+	Patterns       []string `json:"patterns,omitempty"`        // replaces all patterns
+	SizeBytes      *int64   `json:"size_bytes,omitempty"`      // the limit on the sum of the volumes' sizes; 0 removes it
+	Volumes        *int64   `json:"volumes,omitempty"`         // the limit on the number of volumes; 0 removes it
+	Snapshots      *int64   `json:"snapshots,omitempty"`       // the limit on the snapshots of all volumes together; 0 removes it
+	IOPS           *int64   `json:"iops,omitempty"`            // the ceiling for a volume's requests per second; 0 removes it
+	BandwidthBytes *int64   `json:"bandwidth_bytes,omitempty"` // the ceiling for a volume's bytes per second; 0 removes it
 	// ID gives a new project the id of an earlier one, and so that project's removed volumes and backups.
 	ID         string `json:"id,omitempty"`
 	NoMajority bool   `json:"no_majority,omitempty"` // proceed without a majority of the servers
-	DryRun     bool   `json:"dry_run,omitempty"`
+	DryRun     bool   `json:"dry_run,omitempty"`     // run the checks, and change nothing
 }
 
 // AppliedTo returns quota with the limits that the request sets.
@@ -125,7 +125,7 @@ type RemoveProjectRequest struct {
 	// KeepVolumes removes a project that has volumes. They stay, and belong to no project.
 	KeepVolumes bool `json:"keep_volumes,omitempty"`
 	NoMajority  bool `json:"no_majority,omitempty"` // proceed without a majority of the servers
-	DryRun      bool `json:"dry_run,omitempty"`
+	DryRun      bool `json:"dry_run,omitempty"`     // run the checks, and change nothing
 }
 
 // ProjectReport is the response to a command that creates, changes or removes a project.

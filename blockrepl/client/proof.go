@@ -29,7 +29,7 @@ type Proof struct {
 
 // Difference describes the moments at which a backup or a standby differed from its volume.
 type Difference struct {
-	Found  time.Time `json:"found"`
+	Found  time.Time `json:"found"`           // when a comparison found the difference
 	Mended time.Time `json:"mended,omitzero"` // zero until a comparison has confirmed the repair
 	Bytes  int64     `json:"bytes"`           // the size of the ranges of 4 MiB in which at least one block differed
 	// Snapshot is set if only the backup or the copy of this snapshot differed. Once that is mended, no moment is wrong.

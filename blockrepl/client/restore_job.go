@@ -37,32 +37,32 @@ type RestoreJobRequest struct {
 	Options map[string]string `json:"options,omitempty"`
 	// AcceptLoss restores a volume whose description is damaged, without its options.
 	AcceptLoss  bool `json:"accept_loss,omitempty"`
-	IgnoreSpace bool `json:"ignore_space,omitempty"`
+	IgnoreSpace bool `json:"ignore_space,omitempty"` // restore even if a server lacks the space for the data
 	// WithSnapshots is as in FromArchiveRequest. A server of release 0.5.0 neither starts, shows nor takes over such a job.
 	WithSnapshots bool `json:"with_snapshots,omitempty"`
 	// NoMajority lets the job replace existing volumes of the same names that are unreachable when the job starts.
 	NoMajority bool `json:"no_majority,omitempty"`
-	DryRun     bool `json:"dry_run,omitempty"`
+	DryRun     bool `json:"dry_run,omitempty"` // run the checks, and change nothing
 }
 
 // RestoreJob is the state of a restore job, and the output of `blockrepl backup restore --all --json`.
 type RestoreJob struct {
-	Archive string             `json:"archive"`
-	Cluster string             `json:"cluster"`      // the cluster that wrote the backups
-	At      string             `json:"at,omitempty"` // the requested moment, in a form that does not depend on the current time
-	Volumes []RestoreJobVolume `json:"volumes"`
+	Archive string             `json:"archive"`           // the archive's location
+	Cluster string             `json:"cluster"`           // the cluster that wrote the backups
+	At      string             `json:"at,omitempty"`      // the requested moment, in a form that does not depend on the current time
+	Volumes []RestoreJobVolume `json:"volumes"`           // the selected volumes, each with its outcome
 	Damaged string             `json:"damaged,omitempty"` // errors of volumes whose names cannot be read
 	// Tampering is as in ArchiveList.
 	Tampering string `json:"tampering,omitempty"`
 
 	// ID is "" after a dry run, and if there was nothing to do.
 	ID     string          `json:"job,omitempty"`
-	State  RestoreJobState `json:"state"`
+	State  RestoreJobState `json:"state"`            // whether the job still runs, or how it has ended
 	Server string          `json:"server,omitempty"` // the server that runs the job, or ran it last
 	// Joined is set if a job for the same request was already running. This is then that job, and no new one was
 	// started.
 	Joined   bool     `json:"joined,omitempty"`
-	Warnings []string `json:"warnings,omitempty"`
+	Warnings []string `json:"warnings,omitempty"` // what the operator should know, as texts for people
 	// Refusal is set in a dry run if lost servers would keep the job from starting.
 	Refusal *CommandError `json:"refusal,omitempty"`
 }
@@ -93,16 +93,16 @@ const (
 
 // RestoreJobVolume is one archived volume in a RestoreJob.
 type RestoreJobVolume struct {
-	Volume     string         `json:"volume"`
-	SourceUUID string         `json:"source_uuid"`
-	Outcome    RestoreOutcome `json:"outcome"`
-	Reason     string         `json:"reason,omitempty"`
-	Next       string         `json:"next,omitempty"`
-	UUID       string         `json:"uuid,omitempty"`
-	Number     uint64         `json:"number,omitempty"`
-	Time       time.Time      `json:"time,omitzero"`
-	Servers    []string       `json:"servers,omitempty"`
-	Resumed    bool           `json:"resumed,omitempty"`
+	Volume     string         `json:"volume"`              // the volume's name
+	SourceUUID string         `json:"source_uuid"`         // the uuid of the archived volume
+	Outcome    RestoreOutcome `json:"outcome"`             // what the job has done with the volume so far
+	Reason     string         `json:"reason,omitempty"`    // explains the outcome, for people
+	Next       string         `json:"next,omitempty"`      // advice for the operator, or ""
+	UUID       string         `json:"uuid,omitempty"`      // the uuid of the restored volume
+	Number     uint64         `json:"number,omitempty"`    // the sequence number of the restored state
+	Time       time.Time      `json:"time,omitzero"`       // the time of the restored state
+	Servers    []string       `json:"servers,omitempty"`   // the servers with a copy of the restored volume
+	Resumed    bool           `json:"resumed,omitempty"`   // the restore has continued an interrupted attempt
 	Snapshots  []string       `json:"snapshots,omitempty"` // named snapshots that stay in the archive and are not restored
 	Notes      []string       `json:"notes,omitempty"`     // options that this cluster cannot satisfy, and writes that are missing
 	// RestoredSnapshots counts the snapshots that come back with the volume.
@@ -137,9 +137,9 @@ func (c *Client) RestoreJob(ctx context.Context, id string) (RestoreJob, error) 
 // CancelRestoreJobsRequest stops restore jobs. Completely restored volumes stay. Partly restored volumes stay too, and
 // a later job resumes them.
 type CancelRestoreJobsRequest struct {
-	IDs        []string `json:"jobs,omitempty"` // empty means every running job
-	NoMajority bool     `json:"no_majority,omitempty"`
-	DryRun     bool     `json:"dry_run,omitempty"`
+	IDs        []string `json:"jobs,omitempty"`        // empty means every running job
+	NoMajority bool     `json:"no_majority,omitempty"` // proceed without a majority of the servers
+	DryRun     bool     `json:"dry_run,omitempty"`     // run the checks, and change nothing
 }
 
 // CancelRestoreJobsReport answers a CancelRestoreJobsRequest.
@@ -147,7 +147,7 @@ type CancelRestoreJobsReport struct {
 	Jobs []RestoreJob `json:"jobs"` // the jobs that were running
 	// Planning has the ids of the jobs that were still being planned, and so had changed nothing.
 	Planning []string `json:"planning,omitempty"`
-	Warnings []string `json:"warnings,omitempty"`
+	Warnings []string `json:"warnings,omitempty"` // what the operator should know, as texts for people
 }
 
 // CancelRestoreJobs cancels restore jobs, and returns when they have stopped.
@@ -168,7 +168,7 @@ type ResolveBackupRequest struct {
 
 // ResolvedBackup answers a ResolveBackupRequest.
 type ResolvedBackup struct {
-	UUID string `json:"uuid"`
+	UUID string `json:"uuid"` // the uuid of the archived volume
 	// LatestUUID identifies the volume that has since replaced the volume UUID. It equals UUID if none has.
 	LatestUUID string   `json:"latest_uuid"`
 	Notes      []string `json:"notes,omitempty"` // for the operator

@@ -15,9 +15,9 @@ type Restored struct {
 	Client string `json:"client,omitempty"`
 	// The remaining fields describe the last restore into the volume. SourceUUID is "" if there was none.
 	SourceUUID string `json:"source_uuid,omitempty"`
-	To         string `json:"to,omitempty"` // the state that the restore requested: a snapshot, a number, a time or an age
-	Number     uint64 `json:"number,omitempty"`
-	Done       bool   `json:"done,omitempty"`
+	To         string `json:"to,omitempty"`     // the state that the restore requested: a snapshot, a number, a time or an age
+	Number     uint64 `json:"number,omitempty"` // the sequence number of the state that the last restore chose
+	Done       bool   `json:"done,omitempty"`   // the last restore is complete
 	// WithSnapshots is set if that restore is done, and had FromArchiveRequest.WithSnapshots.
 	WithSnapshots bool `json:"with_snapshots,omitempty"`
 }

@@ -10,7 +10,7 @@ const RevocationsPath = "/v1/revocations"
 
 // RevokeRequest asks to revoke all certificates that a holder has been issued so far, or a single certificate.
 type RevokeRequest struct {
-	Name string `json:"name,omitempty"`
+	Name string `json:"name,omitempty"` // the holder's name; needed unless Certificate is set
 	// Role is the holder's role, such as HolderClient. "" means the server called Name or, if there is no such server,
 	// that name in every other role.
 	Role        string    `json:"role,omitempty"`
@@ -28,7 +28,7 @@ type RevokeRequest struct {
 
 // RevokeReport confirms a revocation.
 type RevokeReport struct {
-	Revocation Revocation `json:"revocation"`
+	Revocation Revocation `json:"revocation"`         // the certificates that are refused from now on
 	Away       []string   `json:"away,omitempty"`     // absent servers, which learn of the revocation when they return
 	Ignoring   []string   `json:"ignoring,omitempty"` // servers too old to enforce it; only a server of release 0.3.0 with older peers sets this
 	// Unseen is set if the server knows no certificate of that holder. The name may be mistyped, but it may also belong
@@ -46,11 +46,11 @@ const (
 // Revocation describes certificates that the cluster refuses. If Serial and Until are both unset, it covers all of the
 // holder's certificates.
 type Revocation struct {
-	Name   string    `json:"name"`
+	Name   string    `json:"name"`             // the holder's name
 	Role   string    `json:"role"`             // "" means every role except server
 	Serial string    `json:"serial,omitempty"` // of a single certificate, in hexadecimal
 	Until  time.Time `json:"until,omitzero"`   // certificates issued up to this time are revoked
-	Cause  string    `json:"cause"`
+	Cause  string    `json:"cause"`            // why they are refused: one of the Cause constants
 }
 
 // Text describes the certificates in words.

@@ -26,13 +26,13 @@ type ScrubStatus struct {
 
 // ServerScrub names a server, with the result of checking and repairing its copy of a volume.
 type ServerScrub struct {
-	Server string `json:"server"`
+	Server string `json:"server"` // the server's id
 	ScrubStatus
 }
 
 // VerifiedCopy is one copy's part in a VerifyReport.
 type VerifiedCopy struct {
-	Server string `json:"server"`
+	Server string `json:"server"` // the server's id
 	// Skipped says why the copy was not checked to the end, or is "".
 	Skipped string `json:"skipped,omitempty"`
 	// WrongBytes counts the bytes that were damaged, unreadable or outvoted, and Wrong lists their first 64 extents.

@@ -17,7 +17,7 @@ const (
 
 // ShareSpec is what an operator says about a share: its kind, where clients find it, and who may use it.
 type ShareSpec struct {
-	Kind ShareKind `json:"kind"`
+	Kind ShareKind `json:"kind"` // the protocol by which clients reach the share
 	// Address is the floating address with the length of its network's prefix, such as 10.0.0.200/24.
 	Address netip.Prefix `json:"address,omitzero"`
 	// Port takes the place of Address for an NFS share in Kubernetes. The gateway then listens at this port of its own
@@ -49,8 +49,8 @@ type ShareSecret struct {
 // Share is a volume that one host at a time, its gateway, exports by NFS, iSCSI or NVMe/TCP. A volume has at most one
 // share, and the share has the volume's name.
 type Share struct {
-	Volume   string `json:"volume"`
-	VolumeID string `json:"volume_id"`
+	Volume   string `json:"volume"`    // the volume's name
+	VolumeID string `json:"volume_id"` // the volume's uuid
 	ShareSpec
 	// Serial is 32 hexadecimal digits that never change. The WWN, the NVMe namespace's UUID and NFS's file handles
 	// derive from it.
@@ -74,7 +74,7 @@ const (
 // ShareStatus is a share together with what its gateways do.
 type ShareStatus struct {
 	Share
-	State   ShareState `json:"state"`
+	State   ShareState `json:"state"`             // whether a gateway serves the share
 	Reason  string     `json:"reason,omitempty"`  // why the share is not served, or is served without its last change
 	Gateway string     `json:"gateway,omitempty"` // the name of the gateway that holds the volume
 	Since   time.Time  `json:"since,omitzero"`    // when that gateway took the volume
@@ -92,7 +92,7 @@ type ShareStatus struct {
 
 // ShareGateway is a gateway as one share sees it.
 type ShareGateway struct {
-	Name   string `json:"name"`
+	Name   string `json:"name"`   // the gateway's name
 	Server string `json:"server"` // the server on the gateway's host
 	// Obstacle says why this gateway cannot serve the share, such as a missing kernel module. It is "" if it can.
 	Obstacle string `json:"obstacle,omitempty"`

@@ -35,7 +35,7 @@ type ShareList struct {
 // nothing, and succeeds again.
 type CreateShareRequest struct {
 	ShareSpec
-	Secret ShareSecret `json:"secret,omitzero"`
+	Secret ShareSecret `json:"secret,omitzero"` // the credentials with which initiators log in
 	// Serial and Target give the share the identity of an earlier share, so that its clients recognize it. The cluster
 	// chooses them if they are empty.
 	Serial string `json:"serial,omitempty"`
@@ -44,38 +44,38 @@ type CreateShareRequest struct {
 	// and removes the share again if none does.
 	NoWait     bool `json:"no_wait,omitempty"`
 	NoMajority bool `json:"no_majority,omitempty"` // proceed without a majority of the servers
-	DryRun     bool `json:"dry_run,omitempty"`
+	DryRun     bool `json:"dry_run,omitempty"`     // run the checks, and change nothing
 }
 
 // SetShareRequest is the body of POST /v1/volumes/{name}/share/set. A field that is nil stays as it is. A list replaces
 // the whole list, and an empty Secret removes the secret.
 type SetShareRequest struct {
-	Allow      *[]netip.Prefix `json:"allow,omitempty"` // only a share with a Port may have an empty list
-	RootSquash *bool           `json:"root_squash,omitempty"`
-	Initiators *[]string       `json:"initiators,omitempty"`
-	Secret     *ShareSecret    `json:"secret,omitempty"`
+	Allow      *[]netip.Prefix `json:"allow,omitempty"`       // only a share with a Port may have an empty list
+	RootSquash *bool           `json:"root_squash,omitempty"` // NFS: a client's root is treated as nobody
+	Initiators *[]string       `json:"initiators,omitempty"`  // the IQNs or NQNs that may log in
+	Secret     *ShareSecret    `json:"secret,omitempty"`      // the credentials with which initiators log in
 	NoMajority bool            `json:"no_majority,omitempty"` // proceed without a majority of the servers
-	DryRun     bool            `json:"dry_run,omitempty"`
+	DryRun     bool            `json:"dry_run,omitempty"`     // run the checks, and change nothing
 }
 
 // MoveShareRequest is the body of POST /v1/volumes/{name}/share/move.
 type MoveShareRequest struct {
-	To     string `json:"to,omitempty"` // the name of a gateway; "" lets the cluster choose another one
-	DryRun bool   `json:"dry_run,omitempty"`
+	To     string `json:"to,omitempty"`      // the name of a gateway; "" lets the cluster choose another one
+	DryRun bool   `json:"dry_run,omitempty"` // run the checks, and change nothing
 }
 
 // RemoveShareRequest is the body of POST /v1/volumes/{name}/share/remove.
 type RemoveShareRequest struct {
 	Disconnect bool `json:"disconnect,omitempty"`  // proceed although clients use the share, or may wait for it
 	NoMajority bool `json:"no_majority,omitempty"` // proceed without a majority of the servers
-	DryRun     bool `json:"dry_run,omitempty"`
+	DryRun     bool `json:"dry_run,omitempty"`     // run the checks, and change nothing
 }
 
 // ShareReport is the response to a command that creates, changes, moves or removes a share.
 type ShareReport struct {
 	ShareStatus
-	Already  bool     `json:"already,omitempty"` // the share was as the command asks, so nothing has changed
-	Warnings []string `json:"warnings,omitempty"`
+	Already  bool     `json:"already,omitempty"`  // the share was as the command asks, so nothing has changed
+	Warnings []string `json:"warnings,omitempty"` // what the operator should know, as texts for people
 }
 
 // Able returns the names of the gateways that could serve the share.

@@ -37,8 +37,8 @@ func (s *StandbyStatus) StateOrNone() StandbyState {
 
 // StandbyStatus describes a standby, or a superseded volume.
 type StandbyStatus struct {
-	State   StandbyState `json:"state"`
-	Archive string       `json:"archive,omitempty"`
+	State   StandbyState `json:"state"`             // how the volume stands to its source
+	Archive string       `json:"archive,omitempty"` // the location of the archive that it follows
 	// SourceUUID identifies the volume that the standby follows. On a superseded volume it identifies the successor.
 	// SourceCluster may be "".
 	SourceUUID    string `json:"source_uuid"`
@@ -81,7 +81,7 @@ type MissingStandby struct {
 	// entry that summarizes many further volumes.
 	Name       string `json:"name"`
 	SourceUUID string `json:"source_uuid"`
-	Reason     string `json:"reason"`
+	Reason     string `json:"reason"` // why it has no standby, for people
 }
 
 // The URL paths of the standby commands. Any server accepts them, except servers of release 0.3.0.
@@ -97,18 +97,18 @@ type FollowRequest struct {
 	// Patterns select volumes by name, as path.Match does. Without any, all are followed.
 	Patterns []string `json:"patterns,omitempty"`
 	Copies   int      `json:"copies,omitempty"` // how many copies a new standby gets; 0 means as many as its source has
-	Stop     bool     `json:"stop,omitempty"`
+	Stop     bool     `json:"stop,omitempty"`   // stop following the archive
 	// Disconnect cuts off the clients of a superseded volume that is to become a standby.
 	Disconnect bool `json:"disconnect,omitempty"`
-	NoMajority bool `json:"no_majority,omitempty"`
-	DryRun     bool `json:"dry_run,omitempty"`
+	NoMajority bool `json:"no_majority,omitempty"` // proceed without a majority of the servers
+	DryRun     bool `json:"dry_run,omitempty"`     // run the checks, and change nothing
 }
 
 // FollowReport answers a FollowRequest.
 type FollowReport struct {
-	Archives []string         `json:"archives"` // the archive of the request, or all archives if the request stops all
-	Volumes  []FollowedVolume `json:"volumes"`
-	Warnings []string         `json:"warnings,omitempty"`
+	Archives []string         `json:"archives"`           // the archive of the request, or all archives if the request stops all
+	Volumes  []FollowedVolume `json:"volumes"`            // what the request does about each archived volume
+	Warnings []string         `json:"warnings,omitempty"` // what the operator should know, as texts for people
 }
 
 // FollowAction is what a FollowRequest does about one archived volume.
@@ -123,17 +123,17 @@ const (
 
 // FollowedVolume is one line of a FollowReport.
 type FollowedVolume struct {
-	Volume        string       `json:"volume"` // the standby's name in this cluster
-	Source        string       `json:"source"` // the source's name in the archive
-	SourceUUID    string       `json:"source_uuid"`
-	SourceCluster string       `json:"source_cluster"`
-	SizeBytes     int64        `json:"size_bytes"`
-	Action        FollowAction `json:"action"`
+	Volume        string       `json:"volume"`             // the standby's name in this cluster
+	Source        string       `json:"source"`             // the source's name in the archive
+	SourceUUID    string       `json:"source_uuid"`        // the uuid of the archived volume
+	SourceCluster string       `json:"source_cluster"`     // the cluster that backs the volume up
+	SizeBytes     int64        `json:"size_bytes"`         // the volume's size
+	Action        FollowAction `json:"action"`             // what the request does about the volume
 	Snapshot      string       `json:"snapshot,omitempty"` // the snapshot that keeps the content of a converted superseded volume
 	Unmet         []string     `json:"unmet,omitempty"`    // the source's options that this cluster cannot satisfy
 	Misnamed      string       `json:"misnamed,omitempty"` // why the standby cannot be activated under the name Source
-	Failure       string       `json:"failure,omitempty"`
-	Outcome       Outcome      `json:"outcome,omitempty"` // set with Failure
+	Failure       string       `json:"failure,omitempty"`  // why that has failed, or ""
+	Outcome       Outcome      `json:"outcome,omitempty"`  // set with Failure
 }
 
 // Follow starts, changes or stops the following of an archive. It does not wait for the standbys to copy their content.
@@ -154,19 +154,19 @@ type ActivateRequest struct {
 	// AcceptLoss reactivates a superseded volume with its own content. Its successor in the other cluster is then
 	// superseded in turn.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
-	DryRun     bool `json:"dry_run,omitempty"`
+	DryRun     bool `json:"dry_run,omitempty"` // run the checks, and change nothing
 }
 
 // ActivateReport answers an ActivateRequest.
 type ActivateReport struct {
-	Volumes  []Activation `json:"volumes"`
-	Warnings []string     `json:"warnings,omitempty"`
+	Volumes  []Activation `json:"volumes"`            // the outcome for each volume
+	Warnings []string     `json:"warnings,omitempty"` // what the operator should know, as texts for people
 }
 
 // Activation is the outcome for one volume.
 type Activation struct {
-	Volume string `json:"volume"`
-	UUID   string `json:"uuid"`
+	Volume string `json:"volume"` // the volume's name
+	UUID   string `json:"uuid"`   // the volume's uuid, which a rename does not change
 	// SourceUUID, Number and Time identify the state that the activated volume has. SourceUUID equals UUID if the
 	// volume kept its own content.
 	SourceUUID string    `json:"source_uuid,omitempty"`

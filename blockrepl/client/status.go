@@ -8,10 +8,10 @@ import (
 // Status is the response to GET /v1/status and the output of `blockrepl status --json`. The shape is stable:
 // fields are added, never renamed.
 type Status struct {
-	Cluster string         `json:"cluster"`
-	Server  string         `json:"server"`
-	Version string         `json:"version"`
-	Volumes []VolumeStatus `json:"volumes"`
+	Cluster string         `json:"cluster"` // the cluster's name
+	Server  string         `json:"server"`  // the server that answers
+	Version string         `json:"version"` // the release of blockrepl that the server runs
+	Volumes []VolumeStatus `json:"volumes"` // the volumes of which this server is a member
 	// Certificates lists the server's own certificates and those of its CAs.
 	Certificates []CertificateStatus `json:"certificates,omitempty"`
 	// MissingStandbys lists the standbys that the whole cluster lacks. Every server reports the same list.
@@ -58,38 +58,38 @@ const (
 
 // VolumeStatus is one volume as one server sees it.
 type VolumeStatus struct {
-	Name      string      `json:"name"`
-	UUID      string      `json:"uuid"`
+	Name      string      `json:"name"`       // the volume's name
+	UUID      string      `json:"uuid"`       // the volume's uuid, which a rename does not change
 	SizeBytes int64       `json:"size_bytes"` // 0 on a witness, which does not track it
 	Role      string      `json:"role"`       // master, slave, candidate, failed
-	State     VolumeState `json:"state"`
-	Reason    string      `json:"reason"`
-	Next      string      `json:"next"` // the suggested next command, or ""
+	State     VolumeState `json:"state"`      // the volume's health
+	Reason    string      `json:"reason"`     // explains State, for people
+	Next      string      `json:"next"`       // the suggested next command, or ""
 	// Findings are the values from which Reason, Next and LocalReason are rendered.
 	Findings []Finding `json:"findings,omitempty"`
 	// LocalReason is the part of Reason that concerns this server's own disks and clients.
 	LocalReason string `json:"local_reason,omitempty"`
 	// Facts holds details that Reason omits, such as epochs. Its format is not stable.
 	Facts      string   `json:"facts,omitempty"`
-	Epoch      string   `json:"epoch"`
-	Last       uint64   `json:"last"`
-	Durable    uint64   `json:"durable"`
-	Committed  uint64   `json:"committed"`
-	Applied    uint64   `json:"applied"`
-	Checkpoint uint64   `json:"checkpoint"`
-	FirstKept  uint64   `json:"first_kept"`
-	InSync     []string `json:"in_sync"`
-	Members    []string `json:"members"`
+	Epoch      string   `json:"epoch"`      // identifies the term of the volume's master
+	Last       uint64   `json:"last"`       // the sequence number of the last record that this server has
+	Durable    uint64   `json:"durable"`    // the number of the last record that is synced to the server's journal
+	Committed  uint64   `json:"committed"`  // the number of the last record that every server in sync is known to have
+	Applied    uint64   `json:"applied"`    // the number of the last record that is written to the server's image
+	Checkpoint uint64   `json:"checkpoint"` // the number of the record up to which the image is synced
+	FirstKept  uint64   `json:"first_kept"` // the number of the oldest record in the journal
+	InSync     []string `json:"in_sync"`    // the servers whose copies have every completed write
+	Members    []string `json:"members"`    // the ids of the volume's servers
 	// Roster lists the members and their roles.
 	Roster       []MemberStatus `json:"roster"`
-	Votes        VoteStatus     `json:"votes"`
-	Master       string         `json:"master"`
-	Authority    string         `json:"authority"` // who may replace the master: "operator", or a "majority" of the servers
-	OnDegraded   string         `json:"on_degraded"`
-	KeepBytes    int64          `json:"keep_bytes"` // limit on the records kept for absent servers
-	Shared       bool           `json:"shared"`
-	Holder       string         `json:"holder"`
-	JournalBytes int64          `json:"journal_bytes"`
+	Votes        VoteStatus     `json:"votes"`         // whether a majority of the members answers
+	Master       string         `json:"master"`        // the master's id, or "" if none is known
+	Authority    string         `json:"authority"`     // who may replace the master: "operator", or a "majority" of the servers
+	OnDegraded   string         `json:"on_degraded"`   // the policy for a copy that falls silent: suspend, continue or majority
+	KeepBytes    int64          `json:"keep_bytes"`    // limit on the records kept for absent servers
+	Shared       bool           `json:"shared"`        // several clients may write at the same time
+	Holder       string         `json:"holder"`        // the client that has the sole right to write, or ""
+	JournalBytes int64          `json:"journal_bytes"` // the size of the volume's records in this server's journal
 	// Label says what the volume is for, such as NAMESPACE/CLAIM: printable text of at most 128 bytes. Origin is a note
 	// of at most 32 bytes, by which the program that created the volume recognizes its own request. A clone inherits
 	// neither.
@@ -119,12 +119,12 @@ type VolumeStatus struct {
 	// Verify is set while this image differs from another copy and no scrub could repair the difference. The finding
 	// survives a restart.
 	Verify      *VerifyFinding     `json:"verify,omitempty"`
-	Quarantines []QuarantineStatus `json:"quarantines,omitempty"`
+	Quarantines []QuarantineStatus `json:"quarantines,omitempty"` // the sets of diverged records that were set aside
 	// Archive is nil unless this server uploads the volume to the archive, or stands by to take over the upload.
 	Archive  *ArchiveStatus    `json:"archive,omitempty"`
 	Counters map[string]uint64 `json:"counters"` // requests_sent, requests_served, records_early, records_duplicate, forwards, resync_bytes, …
-	Clients  []ClientStatus    `json:"clients"`
-	Peers    []PeerStatus      `json:"peers"`
+	Clients  []ClientStatus    `json:"clients"`  // the NBD connections at this server
+	Peers    []PeerStatus      `json:"peers"`    // the other members, as this server sees them
 
 	// Standby is nil unless the volume is a standby, or is superseded.
 	Standby *StandbyStatus `json:"standby,omitempty"`
@@ -149,46 +149,46 @@ type SpaceStatus struct {
 
 // MemberStatus is one server of a volume.
 type MemberStatus struct {
-	Server string `json:"server"`
-	Role   string `json:"role"` // RoleCopy, RoleWitness or RoleAsync
-	Votes  bool   `json:"votes"`
-	InSync bool   `json:"in_sync"`
+	Server string `json:"server"`  // the server's id
+	Role   string `json:"role"`    // the server's part in the volume: one of the Role constants
+	Votes  bool   `json:"votes"`   // the server counts towards a majority
+	InSync bool   `json:"in_sync"` // its copy has every completed write
 }
 
 // VoteStatus shows whether enough servers respond to change the master or the in-sync set.
 type VoteStatus struct {
-	Answer int `json:"answer"`
-	Of     int `json:"of"`
-	Needed int `json:"needed"`
+	Answer int `json:"answer"` // how many voting members answer
+	Of     int `json:"of"`     // how many members vote
+	Needed int `json:"needed"` // how many votes are a majority
 }
 
 // ClientStatus is one NBD connection.
 type ClientStatus struct {
-	Addr     string    `json:"addr"`
-	Identity string    `json:"identity"`
-	Since    time.Time `json:"since"`
-	Reads    uint64    `json:"reads"`
-	Writes   uint64    `json:"writes"`
-	ReadOnly bool      `json:"read_only"`
+	Addr     string    `json:"addr"`      // the client's address
+	Identity string    `json:"identity"`  // the name by which the volume knows the client
+	Since    time.Time `json:"since"`     // when it connected
+	Reads    uint64    `json:"reads"`     // the number of its read requests
+	Writes   uint64    `json:"writes"`    // the number of its write requests
+	ReadOnly bool      `json:"read_only"` // the connection cannot write
 }
 
 // PeerStatus is another server as this one sees it. Durable, Applied and the
 // lags are known to the master only.
 type PeerStatus struct {
-	Server     string  `json:"server"`
-	State      string  `json:"state"` // down, probe, catch-up, live, resync
-	Reason     string  `json:"reason"`
+	Server     string  `json:"server"`          // the server's id
+	State      string  `json:"state"`           // down, probe, catch-up, live, resync
+	Reason     string  `json:"reason"`          // explains State, for people
 	Facts      string  `json:"facts,omitempty"` // details that Reason omits, such as epochs; the format is not stable
 	Link       string  `json:"link"`            // why the link is down or unstable, as seen from this server, or ""
 	SinceMilli int64   `json:"since_ms"`        // how long the peer has been in this state
-	InSync     bool    `json:"in_sync"`
-	Role       string  `json:"role"` // copy, witness, async
-	Durable    uint64  `json:"durable"`
-	Applied    uint64  `json:"applied"`
-	LagRecords uint64  `json:"lag_records"`
-	LagBytes   int64   `json:"lag_bytes"`
-	LagSeconds float64 `json:"lag_seconds"` // age of the oldest record that the peer lacks
-	LinkFlaps  uint64  `json:"link_flaps"`  // connections to the peer that broke soon after they were made, since this server's start
+	InSync     bool    `json:"in_sync"`         // its copy has every completed write
+	Role       string  `json:"role"`            // copy, witness, async
+	Durable    uint64  `json:"durable"`         // the number of the last record that is synced to the server's journal
+	Applied    uint64  `json:"applied"`         // the number of the last record that is written to the server's image
+	LagRecords uint64  `json:"lag_records"`     // how many records it lacks
+	LagBytes   int64   `json:"lag_bytes"`       // the size of those records
+	LagSeconds float64 `json:"lag_seconds"`     // age of the oldest record that the peer lacks
+	LinkFlaps  uint64  `json:"link_flaps"`      // connections to the peer that broke soon after they were made, since this server's start
 	// Waits is how long writes waited for the peer's acknowledgement. It is nil unless the reporting server
 	// is the master, the peer is in sync, and there were writes in the last minute.
 	Waits *WaitStatus `json:"waits,omitempty"`
@@ -196,37 +196,37 @@ type PeerStatus struct {
 
 // WaitStatus is how long writes waited for one server in the last minute.
 type WaitStatus struct {
-	Writes      uint64  `json:"writes"`
-	MeanMilli   float64 `json:"mean_ms"`
-	MedianMilli float64 `json:"p50_ms"`
-	P99Milli    float64 `json:"p99_ms"`
+	Writes      uint64  `json:"writes"`  // how many writes were measured
+	MeanMilli   float64 `json:"mean_ms"` // the mean, in milliseconds
+	MedianMilli float64 `json:"p50_ms"`  // the median, in milliseconds
+	P99Milli    float64 `json:"p99_ms"`  // the 99th percentile, in milliseconds
 }
 
 // ResyncStatus is the progress of a resync.
 type ResyncStatus struct {
-	Source      string  `json:"source"`
-	DoneBytes   int64   `json:"done_bytes"`
-	TotalBytes  int64   `json:"total_bytes"`
-	SentBytes   int64   `json:"sent_bytes"` // differing bytes transferred
-	LeftSeconds float64 `json:"left_seconds"`
+	Source      string  `json:"source"`       // the server whose image is copied
+	DoneBytes   int64   `json:"done_bytes"`   // how much of the work is done
+	TotalBytes  int64   `json:"total_bytes"`  // the size of the whole work
+	SentBytes   int64   `json:"sent_bytes"`   // differing bytes transferred
+	LeftSeconds float64 `json:"left_seconds"` // an estimate of the time until the end
 }
 
 // WorkStatus is the progress of a command that reads or writes a large part of an image.
 type WorkStatus struct {
-	What        string  `json:"what"` // verify, init, resize, archive or restore; or look, which checks whether a new image is blank
-	DoneBytes   int64   `json:"done_bytes"`
-	TotalBytes  int64   `json:"total_bytes"`
-	LeftSeconds float64 `json:"left_seconds"`
+	What        string  `json:"what"`            // verify, init, resize, archive or restore; or look, which checks whether a new image is blank
+	DoneBytes   int64   `json:"done_bytes"`      // how much of the work is done
+	TotalBytes  int64   `json:"total_bytes"`     // the size of the whole work
+	LeftSeconds float64 `json:"left_seconds"`    // an estimate of the time until the end
 	Waits       string  `json:"waits,omitempty"` // why the work is stalled, such as an unresponsive archive
 }
 
 // VerifyFinding describes the differences that a verify found between this server's image and that of Source.
 type VerifyFinding struct {
-	Source         string            `json:"source"` // normally the master at the time of the verify
-	Number         uint64            `json:"number"` // the sequence number of the last record applied when the verify ended
-	Time           time.Time         `json:"time"`
-	DifferentBytes int64             `json:"different_bytes"`
-	Different      []DifferentExtent `json:"different"` // the first 64 ranges that differ, in ascending order
+	Source         string            `json:"source"`          // normally the master at the time of the verify
+	Number         uint64            `json:"number"`          // the sequence number of the last record applied when the verify ended
+	Time           time.Time         `json:"time"`            // when the differences were found
+	DifferentBytes int64             `json:"different_bytes"` // how much of the image differs
+	Different      []DifferentExtent `json:"different"`       // the first 64 ranges that differ, in ascending order
 
 	// The remaining fields give the result of the vote among the copies.
 	SourceDamagedBytes int64 `json:"source_damaged_bytes,omitempty"` // bytes in which Source was outvoted, but not repaired
@@ -242,8 +242,8 @@ func (f *VerifyFinding) Suspect() bool {
 
 // QuarantineStatus describes a quarantine: diverged records from the end of a server's journal that were set aside.
 type QuarantineStatus struct {
-	ID    string `json:"id"`
-	First uint64 `json:"first"`
-	Last  uint64 `json:"last"`
-	Epoch string `json:"epoch"`
+	ID    string `json:"id"`    // names the quarantine in commands
+	First uint64 `json:"first"` // the sequence number of the first record
+	Last  uint64 `json:"last"`  // the sequence number of the last record
+	Epoch string `json:"epoch"` // the master's term of the first record
 }
