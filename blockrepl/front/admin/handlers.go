@@ -3,13 +3,13 @@ package admin
 import (
 	"bytes"
 	"cmp"
+	"fmt"
 	"io"
 	"net/http"
 	"reflect"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 )
 
 // Comes from: gate.go, with an admitted request. Does: decodes it, runs its operation, and answers. Goes to: the
@@ -34,7 +34,7 @@ func (d *API) Serve(w http.ResponseWriter, r *http.Request, h operation.Handler)
 		var err error
 		body, err = io.ReadAll(http.MaxBytesReader(w, r.Body, operation.BodyMax))
 		if err != nil {
-			operation.Refuse(w, fault.Because(client.CauseInvalid, err))
+			operation.Refuse(w, fmt.Errorf("%w: %w", server.ErrBadRequest, err))
 			return
 		}
 		in.Body = reflect.New(h.Request).Interface()

@@ -1,11 +1,9 @@
 package volumeops
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
-	"io"
 	"net/http"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -53,8 +51,7 @@ func step[Body, Report any](s *service, do func(context.Context, *volume.Volume,
 // clone runs a whole clone and streams its progress, one client.CloneUpdate per line.
 func (s *service) clone(w http.ResponseWriter, r *http.Request) {
 	var q client.CloneRequest
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, operation.BodyMax))
-	if err = cmp.Or(err, operation.ReadBody(bytes.NewReader(body), &q)); err != nil {
+	if err := operation.ReadBody(http.MaxBytesReader(w, r.Body, operation.BodyMax), &q); err != nil {
 		operation.Refuse(w, err)
 		return
 	}

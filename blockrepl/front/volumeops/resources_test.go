@@ -4,11 +4,13 @@ import (
 	"encoding/json"
 	"net/http"
 	"reflect"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
@@ -174,5 +176,16 @@ func TestRollbackRefusesASnapshotThatWasTakenAgain(t *testing.T) {
 		c.Must(a.DeleteSnapshot(ctx, "db", "last", safely))
 		c.Must(a.PutSnapshot(ctx, "db", "last", client.SnapshotResource{}, safely))
 		c.WantCause(client.CauseState)(a.Rollback(ctx, "db", q))
+	})
+}
+
+func TestOversizedBodyIsABadRequest(t *testing.T) {
+	withVolume(t, func(t *testing.T, c *servertest.Cluster, _ *client.Client, _ client.VolumeResource) {
+		for _, path := range []string{"/v1/bookmarks", "/v1/volumes/db/set", "/v1/volumes/db/clone?wait"} {
+			e, status := servertest.Ask[client.CommandError](t, c.Servers[0], http.MethodPost, path, strings.Repeat(" ", operation.BodyMax+1))
+			if status != http.StatusBadRequest || e.Code != client.CodeBadRequest || !strings.Contains(e.Text, "too large") {
+				t.Errorf("%s: %d %+v", path, status, e)
+			}
+		}
 	})
 }
