@@ -103,6 +103,9 @@ func Shared[T any](h *Host, build func(*server.Server) T) T {
 
 // checkGuards returns the first objection of a feature to the operation.
 func (h *Host) checkGuards(ctx context.Context, v *volume.Volume, in *Input) error {
+	if in.Route.Adapter { // its calls are checked in its place
+		return nil
+	}
 	for i := range h.Plugs {
 		if guard := h.Plugs[i].Guards[in.Route.Name]; guard != nil {
 			if err := guard(ctx, v, in); err != nil {

@@ -36,7 +36,7 @@ type Route struct {
 	// backup. The handler must then build its answer from what that identity may see.
 	Filtered bool
 	// Adapter marks a route that changes things only through Calls, which check the further rights and are audited in
-	// its place. See Resource.
+	// its place. It gets an entry only for a failure of its own, and no Guard sees it. See Resource.
 	Adapter bool
 	// ReplacedBy is the Pattern of the route that programs should use instead. OpenAPI marks this one as deprecated.
 	ReplacedBy string

@@ -48,14 +48,20 @@ func putShare(ctx context.Context, in *operation.Input, q client.ShareSettings) 
 	if differs(q.Volume, name) {
 		return r, fmt.Errorf("%w: the body names volume %.80q, and the path %.80q", server.ErrBadRequest, q.Volume, name)
 	}
-	r, err = callerOf(in).CreateShare(ctx, name, client.CreateShareRequest{
+	create := client.CreateShareRequest{
 		ShareSpec: client.ShareSpec{
 			Kind: q.Kind, Address: q.Address, Port: q.Port, FileSystem: q.FileSystem, Encrypted: *cmp.Or(q.Encrypted, new(false)), BlockSize: q.BlockSize,
 			Allow: q.Allow, RootSquash: *cmp.Or(q.RootSquash, new(false)), Initiators: q.Initiators,
 		},
 		Secret: *cmp.Or(q.Secret, new(client.ShareSecret)), Serial: q.Serial, Target: q.Target,
-		NoWait: in.Flag("no_wait"), NoMajority: in.Flag("no_majority"), DryRun: in.Flag("dry_run"),
-	})
+		NoWait: in.Flag("no_wait"), NoMajority: in.Flag("no_majority"), DryRun: true,
+	}
+	// Begin with a dry run, because the operation accepts a repetition, and the audit trail would list that as done.
+	r, err = callerOf(in).CreateShare(ctx, name, create)
+	if err == nil && !r.Already && !in.Flag("dry_run") {
+		create.DryRun = false
+		r, err = callerOf(in).CreateShare(ctx, name, create)
+	}
 	if err == nil && r.Already {
 		err = fault.Because(client.CauseExists, fmt.Errorf("%w: volume %s has this share already", replica.ErrRefused, r.Volume))
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
@@ -114,6 +115,32 @@ func TestAnswerForADormantShareSaysHowToCreateIt(t *testing.T) {
 		got, status := servertest.Ask[client.CommandError](t, c.Servers[0], http.MethodGet, "/v1/volumes/v/share", "")
 		if status != http.StatusNotFound || !strings.Contains(got.Next, planned.Serial) {
 			t.Errorf("got %d %+v, want 404 and a command with the serial", status, got)
+		}
+	})
+}
+
+func TestEachChangeOfAResourceHasOneTrueAuditEntry(t *testing.T) {
+	withVolume(t, func(t *testing.T, c *servertest.Cluster, _ *servertest.Gateways) {
+		ctx, a := t.Context(), c.Operator(2)
+		passed := *a
+		passed.Server = "b"
+		fixed := client.ShareSettings{Kind: client.ShareISCSI}
+		c.WantCause(client.CauseNotFound)(a.DeleteShare(ctx, "v", client.RemoveShareRequest{}))
+		c.Must(a.PutShare(ctx, "v", files, plain))
+		c.WantCause(client.CauseExists)(a.PutShare(ctx, "v", files, plain))
+		c.WantCause(client.CauseInvalid)(a.PatchShare(ctx, "v", fixed, client.ShareFlags{DryRun: true}))
+		c.WantCause(client.CauseInvalid)(passed.PatchShare(ctx, "v", fixed, plain))
+		synctest.Wait()
+		trail, _ := servertest.Ask[client.AuditTrail](t, c.Servers[2], http.MethodGet, client.AuditPath, "")
+		var got []string
+		for _, e := range trail.Entries {
+			if verb, ok := strings.CutPrefix(e.Command, "share "); ok {
+				got = append(got, verb+" "+string(e.Outcome))
+			}
+		}
+		slices.Sort(got)
+		if want := []string{"create done", "create refused", "remove refused", "set refused"}; !slices.Equal(got, want) {
+			t.Errorf("the trail has %q, want %q", got, want)
 		}
 	})
 }

@@ -16,18 +16,12 @@ func (s *service) guards() map[string]operation.Guard {
 }
 
 func (s *service) checkCeilingsOfNew(_ context.Context, _ *volume.Volume, in *operation.Input) error {
-	q, ok := in.Body.(*client.CreateRequest)
-	if !ok { // a resource, whose call is checked in its place
-		return nil
-	}
+	q := in.Body.(*client.CreateRequest)
 	p, _ := s.host.Server.Directory().Metadata().ProjectOfName(in.Target.Name)
 	return tenancy.CheckCeilings(p, &q.IOPS, &q.BandwidthBytes)
 }
 
 func (s *service) checkCeilings(_ context.Context, v *volume.Volume, in *operation.Input) error {
-	q, ok := in.Body.(*client.SetRequest)
-	if !ok || v == nil { // a resource, whose call is checked in its place
-		return nil
-	}
+	q := in.Body.(*client.SetRequest)
 	return tenancy.CheckCeilings(s.host.Server.Projects().Of(v), q.IOPS, q.BandwidthBytes)
 }

@@ -121,6 +121,9 @@ func (s *service) entryOf(q *operation.Attempt) (e *audit.Entry, withheld bool) 
 	if at := cmp.Or(q.Server, q.Input.Path["server"]); at != "" {
 		e.Args["at_server"] = audit.Name(at)
 	}
+	if snapshot := q.Input.Path["snapshot"]; snapshot != "" {
+		e.Args["name"] = audit.Name(snapshot)
+	}
 	for _, p := range q.Route.Query {
 		if p.Type == operation.Flag && q.Input.Query.Has(p.Name) {
 			e.Args[p.Name] = "true"

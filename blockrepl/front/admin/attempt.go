@@ -9,6 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: gate.go and invoke.go, before and after each request. Does: picks the commands and the refused requests,
@@ -32,6 +33,9 @@ func claimOf(r *http.Request) string {
 func (d *API) recordersOf(q *Request) (recorders audited) {
 	attempt := &operation.Attempt{Route: q.Route, Input: q.input, Identity: q.Identity, Body: q.Body, Undecoded: q.undecoded != nil,
 		Volumes: q.Volumes, Server: q.Server, ForwardedBy: q.ForwardedBy, Step: q.step}
+	if failedAsAdapter(q) {
+		attempt.ForwardedBy = record.ServerID{} // like its calls, an adapter is recorded where it runs
+	}
 	for _, p := range d.host.Plugs {
 		if p.Audit != nil {
 			recorders = append(recorders, p.Audit(attempt))
@@ -56,12 +60,18 @@ func (d *API) beginAudit(ctx context.Context, q *Request) context.Context {
 func (d *API) endAudit(q *Request) {
 	end := endingOf(q)
 	recorders := q.audited
-	if !q.isCommand && end.Forbidden {
+	if !q.isCommand && (end.Forbidden || failedAsAdapter(q)) {
 		recorders = d.recordersOf(q)
 	}
 	for _, r := range recorders {
 		r.End(end)
 	}
+}
+
+// failedAsAdapter reports whether an adapter's change has failed on this server, and no entry of its calls says so.
+func failedAsAdapter(q *Request) bool {
+	changes := q.Route.Adapter && q.Route.Changes && !q.DryRun && !q.input.Flag(operation.DryRun.Name)
+	return changes && q.Outcome.Failure != nil && q.Outcome.AnsweredBy == "" && !q.callFailed.Load()
 }
 
 func endingOf(q *Request) operation.Ending {

@@ -12,6 +12,7 @@ import (
 	"net/url"
 	"reflect"
 	"strings"
+	"sync/atomic"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
@@ -43,6 +44,8 @@ type Request struct {
 	dropped   error // why the request is refused: its route would ignore a part of it
 	checked   checked
 	audited   audited
+	// callFailed is set once the audit trail has the failure of one of the request's calls.
+	callFailed atomic.Bool
 }
 
 // Outcome says how a request has ended.

@@ -30,9 +30,16 @@ func (d *API) Invoke(ctx context.Context, op operation.Signature, at operation.A
 		return operation.FailureOf(fmt.Errorf("server %s lacks the operation %q", d.server.ID(), op.Name))
 	}
 	q := d.describeCall(ctx, route, at, request)
+	caller, _ := ctx.Value(requestKey{}).(*Request)
+	q.step = at.Step || caller != nil && caller.isCommand
 	ctx = q.attach(ctx)
 	q.Outcome.Unanswered = true
-	defer d.endAudit(q)
+	defer func() {
+		d.endAudit(q)
+		if caller != nil && q.Outcome.Failure != nil && (q.isCommand || endingOf(q).Forbidden) {
+			caller.callFailed.Store(true)
+		}
+	}()
 	err := d.invoke(ctx, q, at.Server, report)
 	q.Outcome.Unanswered = false
 	if err != nil {
@@ -60,8 +67,6 @@ func (d *API) describeCall(ctx context.Context, route *operation.Route, at opera
 	q := &Request{Route: route, input: d.newInput(route, at.Volume, url.Values{})}
 	q.Identity, _ = access.From(ctx)
 	q.Identity.At = cmp.Or(q.Identity.At, d.server.ID().String())
-	caller, _ := ctx.Value(requestKey{}).(*Request)
-	q.step = at.Step || caller != nil && caller.isCommand
 	in := q.input
 	maps.Copy(in.Path, at.Path)
 	maps.Copy(in.Query, at.Query)
