@@ -7,10 +7,8 @@
 //	setup     a new server's configuration and keys: setup, invite, join
 //	authority the work of the CA's host: create, list, renew and revoke certificates
 //	daemon    a running server: listeners, NBD exports, reload, invitations
-//	attach    the kernel's NBD client, kept attached across failovers
 //	config    the configuration file, flags and environment, and their validation
-//	cert      certificates and TLS configurations
-//	term      tables, the live screen, help, and errors with an exit status
+//	cmdline   arguments, flags for durations, and the layout of help
 //
 // # Exit status
 //

@@ -85,7 +85,8 @@ func TestTidyDecisionsArePure(t *testing.T) {
 
 func TestTidyToolsParseNoCommandLine(t *testing.T) {
 	forbid(t, "the commands parse for it", func(name, imported string) bool {
-		return within(name, "cmd/blockrepl/setup", "cmd/blockrepl/authority", "blockrepl/store") && within(imported, "github.com/urfave")
+		return within(name, "cmd/blockrepl/setup", "cmd/blockrepl/authority", "blockrepl") &&
+			within(imported, "github.com/urfave", "cmd/blockrepl/cmdline")
 	})
 }
 
