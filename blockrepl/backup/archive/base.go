@@ -54,7 +54,7 @@ type Base struct {
 // Chunk is an entry of a base. Entries are sorted by index, and all-zero chunks have none.
 type Chunk struct {
 	index int64 // offset divided by ChunkBytes
-	Sum   Sum
+	Sum   Sum   // of the content; it names the chunk's object
 }
 
 func compareChunks(a, b Chunk) int { return cmp.Compare(a.index, b.index) }

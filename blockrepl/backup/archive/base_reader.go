@@ -21,9 +21,9 @@ const pageMemory = 256 << 10
 
 // BaseReader reads any range of a base (full backup). It is safe for concurrent use.
 type BaseReader struct {
-	Archive *Archive
-	Size    int64
-	Layers  []Layer
+	Archive *Archive  // holds the base's objects
+	Size    int64     // of the volume, in bytes
+	Layers  []Layer   // oldest first
 	listed  []PageRef // for a base of version 1, the directory of its only layer
 	Cache   Cache     // keeps the downloads; nil for a reader that passes through the base once
 }

@@ -42,7 +42,7 @@ type sumList []byte
 // SummedExtent is an entry of a sumList.
 type SummedExtent struct {
 	record.Extent
-	Seq  record.Seq
+	Seq  record.Seq // the record that wrote the extent, or 0 in a base
 	zero bool
 	sums []byte
 }

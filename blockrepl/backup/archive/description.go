@@ -346,8 +346,8 @@ func ReadSuccessors(ctx context.Context, s objstore.Store, k Key, wanted func(Su
 
 // Succession is the note that a standby was activated.
 type Succession struct {
-	Name      string
-	Successor record.VolumeID
+	Name      string          // of the note's object, with its directory
+	Successor record.VolumeID // the activated standby
 }
 
 // Successions lists the notes of all activated standbys.

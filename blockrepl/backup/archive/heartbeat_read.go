@@ -288,7 +288,7 @@ type News struct {
 	Live, Suspended bool
 	Stored          record.Seq
 
-	Digests  []uint64
+	Digests  []uint64 // one for each reporting server; it changes with the manifest or description
 	segments []LogSegment
 }
 

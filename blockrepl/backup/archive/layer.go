@@ -59,7 +59,7 @@ type Pack struct {
 // PackRun is an extent of the volume that a pack lists, either data or zeroes.
 type PackRun struct {
 	record.Extent
-	Zero bool
+	Zero bool // the run is zeroes, and takes no space in the pack's object
 	// At and pack are not stored. decodePacks sets them.
 	At   int32 // offset in the pack's object
 	pack *Pack

@@ -233,5 +233,5 @@ func (k Key) OpensSegment(name string, stored []byte) bool {
 // LoadedSegment is a segment that a plan has read.
 type LoadedSegment struct {
 	LogSegment
-	Records []*record.Record
+	Records []*record.Record // ascending
 }

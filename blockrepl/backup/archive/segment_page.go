@@ -23,8 +23,8 @@ type PagedSegment struct {
 
 // Payload is the uncompressed payload of a record, which is empty unless the record is a write.
 type Payload struct {
-	Off  int64
-	Data []byte
+	Off  int64  // in the volume, in bytes
+	Data []byte // what the record writes at Off
 }
 
 // LoadPage downloads and decodes a page. It fetches a damaged page a second time, in case the damage occurred in transit.

@@ -64,8 +64,8 @@ func effectOf(r *record.Record) Effect {
 // Update is a record without its payload.
 type Update struct {
 	record.Extent
-	Seq    record.Seq
-	Effect Effect
+	Seq    record.Seq // the record's number
+	Effect Effect     // what the record does to the volume
 }
 
 // pageSum verifies a page. It needs no key, because the index that holds it is encrypted if the archive is.
@@ -73,7 +73,7 @@ type pageSum [16]byte
 
 // SegmentPage is a run of records within a log segment. It has no pointers, because a View has very many.
 type SegmentPage struct {
-	First      record.Seq
+	First      record.Seq // the number of the page's first record
 	sum        pageSum
 	off, Bytes int32 // the page's offset and length in the content of its segment
 	PlainBytes int32 // the uncompressed size of the page's writes

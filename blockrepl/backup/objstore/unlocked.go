@@ -25,8 +25,8 @@ type UnlockedUploads struct {
 // UnlockedOfVolume holds the unlocked uploads of one volume.
 type UnlockedOfVolume struct {
 	Names []string // of the first objects
-	Count int
-	Cause error // for the last object
+	Count int      // of all objects, also those beyond Names
+	Cause error    // for the last object
 }
 
 // UnlockedIn returns the unlocked uploads of a store. Only a bucket has any.

@@ -249,7 +249,7 @@ const slowAfter = time.Minute
 // PinIfSlow pins the plan from slowAfter on, until release is called. A short comparison stores no pin, because it is
 // cheap to repeat if its objects are pruned.
 func (p *Plan) PinIfSlow(ctx context.Context, by archive.Pinner) (release func()) {
-	own := &Plan{Base: p.Base, until: p.until, Archive: new(*p.Archive)} // Restore changes p.a
+	own := &Plan{Base: p.Base, until: p.until, Archive: new(*p.Archive)} // Restore changes p.Archive
 	ctx, cancel := context.WithCancel(ctx)
 	var pin *archive.Pin
 	var pinning sync.WaitGroup

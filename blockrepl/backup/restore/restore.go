@@ -45,7 +45,7 @@ type Plan struct {
 	sizes    map[archive.LogSegment]int64 // of the segments to replay that are larger than ChunkBytes
 	until    Until
 	check    func(*record.Record) error // nil, or may refuse a record that until includes
-	Archive  *archive.Archive
+	Archive  *archive.Archive           // holds the objects; Restore changes its Store and Decoding
 
 	reached reached
 }

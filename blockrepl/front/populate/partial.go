@@ -17,12 +17,12 @@ import (
 
 // Partial is a partial volume that a job has reserved.
 type Partial struct {
-	ID        record.VolumeID
+	ID        record.VolumeID // of the partial volume; the final one gets another
 	Name      string
-	FinalName string // the name of the volume that is to replace it
-	Job       string // the id of its owner
-	Members   []roster.Member
-	Servers   []string // the servers with a copy, master first
+	FinalName string          // the name of the volume that is to replace it
+	Job       string          // the id of its owner
+	Members   []roster.Member // including witnesses
+	Servers   []string        // the servers with a copy, master first
 }
 
 // SpecOf describes the staging image that job j makes for a volume called name.

@@ -14,11 +14,11 @@ const Validity = 5 * 365 * 24 * time.Hour
 
 // Created is what Create has made, or would make in a dry run.
 type Created struct {
-	CA     string // the path of the CA's certificate
-	CAMade bool
-	Made   []cert.Request
-	Paths  []string // the directory of each of Made
-	Kept   []cert.Existing
+	CA     string          // the path of the CA's certificate
+	CAMade bool            // the CA is new
+	Made   []cert.Request  // the requests that had no directory
+	Paths  []string        // the directory of each of Made
+	Kept   []cert.Existing // the certificates that existed already
 	// ForeignCA is set if the CA that has signed belongs to another cluster, CACluster. That is no error, because two
 	// clusters may share a CA.
 	ForeignCA bool

@@ -52,10 +52,10 @@ type RenewOutcome struct {
 
 // RenewOptions configure a Renewal.
 type RenewOptions struct {
-	Dir          string // the CA is in Dir/ca
-	OldCA        string // a file with further CAs that may have signed the current certificates, or ""
-	CheckClients bool   // afterwards, look for connected clients that still use a former CA
-	Valid        time.Duration
+	Dir          string        // the CA is in Dir/ca
+	OldCA        string        // a file with further CAs that may have signed the current certificates, or ""
+	CheckClients bool          // afterwards, look for connected clients that still use a former CA
+	Valid        time.Duration // how long the new certificates are valid
 	Timeout      time.Duration // of each request
 	DryRun       bool          // collect the signing requests, but sign nothing
 	// Explain words the error of one server for the report. It is called concurrently.

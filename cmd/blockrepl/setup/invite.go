@@ -20,20 +20,20 @@ import (
 
 // Invitation describes a server to invite.
 type Invitation struct {
-	Dir        string // the CA is in Dir/ca
-	Server     string
-	Addr       client.Addr // where the others reach the new server
-	Limit      cert.Limit
+	Dir        string        // the CA is in Dir/ca
+	Server     string        // the new server's id
+	Addr       client.Addr   // where the others reach the new server
+	Limit      cert.Limit    // what a limited door may open; zero for any other server
 	Valid      time.Duration // how long the token works
-	NoMajority bool
-	DryRun     bool
+	NoMajority bool          // invite even if no majority of the servers answers
+	DryRun     bool          // check the invitation, but deposit nothing
 }
 
 // Invited is what the new server needs to join.
 type Invited struct {
 	Cluster string
-	Addr    client.Addr // of the inviting server
-	Token   client.JoinToken
+	Addr    client.Addr      // of the inviting server
+	Token   client.JoinToken // a secret that works once
 }
 
 // Invite issues a new server's certificate, and deposits it with the running server a.

@@ -32,8 +32,8 @@ func ForJoin(dir string) (*Plan, error) {
 type Joined struct {
 	client.JoinReport
 	Settings config.Shared // cluster-wide settings
-	Door     bool
-	Limited  bool // the invitation has set Limit
+	Door     bool          // the server is a door (proxy), by request or because it is Limited
+	Limited  bool          // the invitation has set Limit
 	Limit    cert.Limit
 }
 

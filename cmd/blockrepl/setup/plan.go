@@ -23,8 +23,8 @@ type Plan struct {
 
 // Host is a server or door of a Plan.
 type Host struct {
-	ID, Host string
-	Door     bool
+	ID, Host string // the server's id, and its host's name or address
+	Door     bool   // a proxy, which holds no copies
 }
 
 // At returns the host's address with a port. It is exported for the template.

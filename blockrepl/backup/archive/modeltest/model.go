@@ -35,17 +35,17 @@ type World struct {
 	Recs        []*record.Record // number i+1
 	EpochStarts []wire.EpochStart
 	First       record.Seq // lowest number that the journal has
-	Commit      record.Seq
-	Image       []byte // at commit
+	Commit      record.Seq // the last committed record
+	Image       []byte     // at commit
 	VolumeSize  int64
-	Busy        int // 0 disables writes during a base
-	Counter     uint64
-	Clock       int64
+	Busy        int    // 0 disables writes during a base
+	Counter     uint64 // of the current epoch
+	Clock       int64  // the time of the last record, in Unix nanoseconds
 	Store       *storetest.Failing
-	Up          [2]*archive.Uploader
-	Copying     *archive.Copy
-	Version1    bool  // a member runs 0.4.0
-	BytesRead   int64 // bytes that bases have read
+	Up          [2]*archive.Uploader // the uploaders of two servers
+	Copying     *archive.Copy        // the unfinished base, or nil
+	Version1    bool                 // a member runs 0.4.0
+	BytesRead   int64                // bytes that bases have read
 }
 
 var (

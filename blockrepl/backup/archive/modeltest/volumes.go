@@ -131,8 +131,8 @@ func noiseOf(r *rand.Rand, n int64) []byte {
 
 // ThinVolume has equal runs of data, far apart. It is a Source, and a Sink that only counts.
 type ThinVolume struct {
-	Bytes, Runs, RunBytes int64
-	Read, Written, Calls  int64
+	Bytes, Runs, RunBytes int64 // the size, and the number and length of the runs
+	Read, Written, Calls  int64 // bytes read and written, and calls of Data and Zero
 }
 
 func (v *ThinVolume) Size() int64 { return v.Bytes }

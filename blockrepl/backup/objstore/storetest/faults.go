@@ -21,7 +21,7 @@ func (AddOnly) Delete(context.Context, string) error { return fs.ErrPermission }
 // TollStore counts all that is read.
 type TollStore struct {
 	MeteredStore
-	Requests int
+	Requests int // calls of Get
 }
 
 func (s *TollStore) Get(ctx context.Context, name string, bytesMax int) ([]byte, error) {
@@ -33,14 +33,14 @@ func (s *TollStore) Get(ctx context.Context, name string, bytesMax int) ([]byte,
 	return b, err
 }
 
-// MeteredStore counts the bytes of chunks and bases that are read, and the requests in flight. Each takes delay.
+// MeteredStore counts the bytes of chunks and bases that are read, and the requests in flight. Each takes Delay.
 type MeteredStore struct {
 	*MemoryStore
 	Delay time.Duration
 
 	mu                 sync.Mutex
-	Fetched            int64
-	flying, MostFlying int
+	Fetched            int64 // in bytes
+	flying, MostFlying int   // requests in flight: now, and at the peak
 }
 
 func (m *MeteredStore) request() {
@@ -144,7 +144,7 @@ func (f *Failing) Delete(ctx context.Context, name string) error {
 // Metered is a Store that counts what a reader downloads.
 type Metered struct {
 	objstore.Store
-	Bytes, Requests, Listed atomic.Int64
+	Bytes, Requests, Listed atomic.Int64 // Listed counts objects; Bytes includes their listings
 }
 
 func (m *Metered) count(b []byte, err error) ([]byte, error) {

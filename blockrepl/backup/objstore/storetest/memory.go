@@ -19,10 +19,10 @@ type MemoryStore struct {
 	Versioned     bool // like a bucket with versions
 	Unconditional bool // Swap ignores the tag
 
-	Mu      sync.Mutex
-	Objects map[string][]byte
-	Times   map[string]time.Time
-	Cold    map[string]bool // the objects in a class such as Glacier
+	Mu      sync.Mutex           // guards the maps
+	Objects map[string][]byte    // by name
+	Times   map[string]time.Time // when each object was stored
+	Cold    map[string]bool      // the objects in a class such as Glacier
 	// Thawed lets cold objects be read.
 	Thawed bool
 }
