@@ -63,15 +63,9 @@ func gateSteps(packages []string) []step {
 		endToEnd("kernel/multipath", "", "", longTests, stableKernel).only("TestKernelMultipath"),
 		endToEnd("shares", "^TestShareTakeoverOnDebian", "", longTests, stableKernel))
 	for _, store := range []string{"ceph", "minio", "seaweedfs"} {
-		atStore := func(pkg string) step {
-			return step{
-				name: "stores/" + store + "/" + pkg, pkg: "blockrepl/backup/" + pkg, command: []string{".ci/stores", store}, reads: []string{".ci/stores"}, alone: true,
-			}
-		}
-		steps = append(steps,
-			atStore("objstore").only("TestStoresKeep", "TestLongListings", "TestConcurrentSwaps", "TestBackupsAreReplaced", "TestReceiptsDate"),
-			atStore("archive").only("TestVolumeIsRestoredFromABucket", "TestHeldUploadAppears"),
-			atStore("inventory").only("TestTryFindsNoFault"))
+		steps = append(steps, step{
+			name: "stores/" + store, pkg: "blockrepl/backup/objstore", command: []string{".ci/stores", store}, reads: []string{".ci/stores"}, alone: true,
+		}.only("TestStoresKeep", "TestVolumeIsRestoredFromABucket", "TestLongListings", "TestTryFindsNoFault", "TestConcurrentSwaps", "TestBackupsAreReplaced", "TestHeldUploadAppears", "TestReceiptsDate"))
 		drill := endToEnd("thief/"+store, "", "").only("TestThiefAtARealStore")
 		drill.command, drill.reads = []string{".ci/stores", store}, []string{".ci/stores"}
 		steps = append(steps, drill)

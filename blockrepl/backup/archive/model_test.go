@@ -188,26 +188,3 @@ func TestLostRecordsAfterTheFirstBaseAreNotSkipped(t *testing.T) {
 		t.Errorf("%d numbers were restored, %d refused", restored, refused)
 	}
 }
-
-func TestVolumeIsRestoredFromABucket(t *testing.T) {
-	key := archive.Key(bytes.Repeat([]byte{3}, archive.KeyBytes))
-	for name, address := range storetest.Buckets() {
-		for kind, key := range map[string]archive.Key{"plain": nil, "encrypted": key} {
-			t.Run(name+" "+kind, func(t *testing.T) {
-				w := modeltest.NewWorld(t, 12, key, storetest.Open(t, address(t)))
-				for range 200 {
-					w.Write()
-				}
-				w.StepBase()
-				for range 20 {
-					w.Write()
-				}
-				w.StepBase()
-				upload(w)
-				if w.Check() == 0 {
-					t.Error("nothing was restored")
-				}
-			})
-		}
-	}
-}

@@ -1,11 +1,9 @@
 package archive_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"os"
 	"testing"
@@ -93,24 +91,6 @@ func TestSegmentsShrinkAfterTheStoreRefusesALargeOne(t *testing.T) {
 			t.Errorf("behind a proxy with a limit: got %v and then %v", refused, err)
 		}
 	})
-}
-
-func TestHeldUploadAppearsOnlyInItsTurn(t *testing.T) {
-	for kind, address := range storetest.Buckets() {
-		t.Run(kind, func(t *testing.T) {
-			s := storetest.Open(t, address(t))
-			for _, size := range []int{1, 1 << 20, 9 << 20} {
-				name, content := fmt.Sprint("x/", size), bytes.Repeat([]byte{7}, size)
-				for _, earlier := range []error{io.EOF, nil} {
-					err := objstore.WithoutRetries(s).(objstore.Pipelined).PutInTurn(t.Context(), name, content, func(context.Context) error { return earlier })
-					got, unread := s.Get(t.Context(), name, size)
-					if earlier != nil && (err == nil || !errors.Is(unread, objstore.ErrMissing)) || earlier == nil && (err != nil || !bytes.Equal(got, content)) {
-						t.Errorf("%s, after a turn with %v: the upload gives %v, and the store has %d bytes, %v", name, earlier, err, len(got), unread)
-					}
-				}
-			}
-		})
-	}
 }
 
 func TestReadersHoldFewLargeSegments(t *testing.T) {

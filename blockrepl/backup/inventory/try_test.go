@@ -63,20 +63,6 @@ func TestTryLeavesNothingAndFindsAWrongKey(t *testing.T) {
 	}
 }
 
-func TestTryFindsNoFaultWithGoodStores(t *testing.T) {
-	for name, address := range storetest.Buckets() {
-		t.Run(name, func(t *testing.T) {
-			s := storetest.Open(t, address(t))
-			if warnings, err := inventory.Try(t.Context(), s, nil, false); err != nil || len(warnings) > 0 {
-				t.Errorf("got %q, %v", warnings, err)
-			}
-			if c, err := inventory.ReadCatalog(t.Context(), s, nil); err != nil || c.Damage != nil || len(c.Entries) > 0 {
-				t.Errorf("afterwards the catalog is %+v, %v", c, err)
-			}
-		})
-	}
-}
-
 func TestTryFindsWhatWouldHinderBackups(t *testing.T) {
 	is := func(method, part string) func(*http.Request) bool {
 		return func(r *http.Request) bool { return r.Method == method && strings.Contains(r.URL.String(), part) }
