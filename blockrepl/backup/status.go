@@ -15,7 +15,7 @@ func (s *service) addStandby(v *volume.Volume, st *client.VolumeStatus, away *ov
 	status, why, next := s.standby.Status(v)
 	st.Standby = status
 	for _, text := range why {
-		overview.AddFindings(st, away, finding.New(finding.KindOfStandby(status), text, finding.Quote(next)))
+		overview.AddFindings(st, away, finding.New(finding.KindOfStandby(status), text, next))
 	}
 }
 
@@ -27,7 +27,7 @@ func (s *service) addToStatus(st *client.Status) {
 func (s *service) addToReport(r *overview.Report) {
 	r.Archive = new(s.host.Server.ArchiveSetting().Use())
 	if why, next := s.standby.Trouble(); why != "" {
-		finding.AddToServer(&r.Server, finding.New(finding.FailingFollow, why, finding.Quote(next)))
+		finding.AddToServer(&r.Server, finding.New(finding.FailingFollow, why, next))
 	}
 }
 

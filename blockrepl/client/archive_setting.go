@@ -55,6 +55,8 @@ type ArchiveNote struct {
 	Next    string   `json:"next"`    // advice for the operator, or ""
 	// Serious is set if the cluster has an archive setting, and backups by these servers may not reach that archive.
 	Serious bool `json:"serious,omitempty"`
+	// Advice is Next with its operations. It may be absent, and servers of 0.5.0 never send it.
+	Advice *Advice `json:"advice,omitempty"`
 }
 
 // SetArchiveRequest changes or clears the cluster's archive setting.

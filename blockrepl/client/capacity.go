@@ -77,6 +77,8 @@ type Unhealable struct {
 	Volumes []string `json:"volumes"` // the names of the volumes
 	Reason  string   `json:"reason"`  // why no other server fits, for people
 	Next    string   `json:"next"`    // advice for the operator, or ""
+	// Advice is Next with its operations. It may be absent, and servers of 0.5.0 never send it.
+	Advice *Advice `json:"advice,omitempty"`
 }
 
 // Offer is the space available for new volumes that have the given number of copies. Unlike DiskSpace, it counts a
@@ -119,6 +121,8 @@ type DiskWarning struct {
 	Kind   string `json:"kind"`   // what the warning is about: one of the Warn constants
 	Text   string `json:"text"`   // the warning, for people
 	Next   string `json:"next"`   // advice for the operator, or ""
+	// Advice is Next with its operations. It may be absent, and servers of 0.5.0 never send it.
+	Advice *Advice `json:"advice,omitempty"`
 }
 
 // The kinds of DiskWarning.

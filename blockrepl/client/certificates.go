@@ -76,7 +76,8 @@ type CertificateNote struct {
 	Servers      []string
 	State        CertificateState
 	Reason, Next string
-	OldClients   bool // the note is about clients that use a former CA; State is then CertificateEnding
+	OldClients   bool   // the note is about clients that use a former CA; State is then CertificateEnding
+	Advice       Advice // Next with its operations
 }
 
 // CertificateNotes returns the notes on the servers' certificates, the worst first.
@@ -88,6 +89,7 @@ func CertificateNotes(servers []ServerStatus) (notes []CertificateNote) {
 	type group struct {
 		servers []string
 		first   time.Time
+		advice  Advice
 	}
 	groups := map[kind]*group{}
 	for i := range servers {
@@ -95,12 +97,13 @@ func CertificateNotes(servers []ServerStatus) (notes []CertificateNote) {
 			if c.State == CertificateValid {
 				continue
 			}
-			k := kind{state: c.State, next: c.advice()}
+			advice := c.advice()
+			k := kind{state: c.State, next: advice.Text}
 			if c.CA {
 				k.ca = c.Name
 			}
 			if groups[k] == nil {
-				groups[k] = &group{first: c.Ends}
+				groups[k] = &group{first: c.Ends, advice: advice}
 			}
 			g := groups[k]
 			g.servers = append(g.servers, servers[i].Server)
@@ -111,7 +114,7 @@ func CertificateNotes(servers []ServerStatus) (notes []CertificateNote) {
 	}
 	for k, g := range groups {
 		names := slices.Compact(g.servers)
-		notes = append(notes, CertificateNote{Servers: names, State: k.state, Reason: endText(k.state, k.ca, names, g.first), Next: k.next})
+		notes = append(notes, CertificateNote{Servers: names, State: k.state, Reason: endText(k.state, k.ca, names, g.first), Next: k.next, Advice: g.advice})
 	}
 	slices.SortFunc(notes, func(a, b CertificateNote) int {
 		return cmp.Or(slices.Index(certificateStates, b.State)-slices.Index(certificateStates, a.State), cmp.Compare(a.Reason, b.Reason))
@@ -140,19 +143,22 @@ func oldClientsNote(servers []ServerStatus) []CertificateNote {
 	if more := len(names) - shown; more > 0 {
 		n.Reason += fmt.Sprintf(" and %d more", more)
 	}
+	n.Advice.Text = n.Next
 	return []CertificateNote{n}
 }
 
 // advice tells the operator how to replace the certificate. It suggests `cert renew` only for the certificates between
 // servers, because that command replaces no others.
-func (c *CertificateStatus) advice() string {
+func (c *CertificateStatus) advice() Advice {
 	switch {
 	case c.Spare:
-		return "replace the certificates that this CA signed, then remove it from " + c.File + " and reload the server"
+		return Advice{Text: "replace the certificates that this CA signed, then remove it from " + c.File + " and reload the server"}
 	case slices.Contains(c.Uses, "peers"):
-		return "on the host that has the CA, type: blockrepl cert renew"
+		renew := AdviceStep{Operation: "cert renew"}
+		return Advice{Text: "on the host that has the CA, type: " + renew.String(), Steps: []AdviceStep{renew}}
 	}
-	return "replace " + c.File + " and reload the server; `blockrepl cert create` makes certificates"
+	// The command is no step, because its arguments are not known.
+	return Advice{Text: "replace " + c.File + " and reload the server; `blockrepl cert create` makes certificates"}
 }
 
 // endText returns a sentence that says when the servers' certificates expire, or their CA's certificate if ca is not

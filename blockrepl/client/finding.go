@@ -56,7 +56,7 @@ const (
 type Advice struct {
 	// Text is the whole advice. It includes manual work, and says which steps are alternatives.
 	Text  string       `json:"text"`
-	Steps []AdviceStep `json:"steps,omitempty"` // the operations that Text names, in its order
+	Steps []AdviceStep `json:"steps,omitempty"` // the operations that Text advises, in its order
 }
 
 // AdviceStep is an operation with its arguments.

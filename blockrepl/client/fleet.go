@@ -32,6 +32,8 @@ type CopyMove struct {
 	// LeftSeconds is the time until heal_after runs out or, for a running move in a MoveReport, until its
 	// copying ends. It is 0 if unknown.
 	LeftSeconds int64 `json:"left_seconds,omitempty"`
+	// Advice is Next with its operations. It may be absent, and servers of 0.5.0 never send it.
+	Advice *Advice `json:"advice,omitempty"`
 }
 
 // MoveState is how far a CopyMove has progressed.

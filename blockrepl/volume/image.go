@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/report/usage"
@@ -291,8 +292,8 @@ func (v *Volume) Copy() usage.Copy {
 }
 
 // explainClosed adds the present state of the image's disk to the reason why the image is not open. next is the
-// operator's next step, or "" if the disk works.
-func (v *Volume) explainClosed(reason string) (why, next string, fault *DiskFault) {
+// operator's next step, and is empty if the disk works.
+func (v *Volume) explainClosed(reason string) (why string, next client.Advice, fault *DiskFault) {
 	at := v.host.Disks.Locate(v.opt.Image)
 	obstacle := v.host.Rescuer.Obstacle(v.opt.Image)
 	e, ok := errors.AsType[*disks.Error](at.Err)
@@ -316,14 +317,15 @@ func (v *Volume) explainClosed(reason string) (why, next string, fault *DiskFaul
 
 // explainLoss tells the operator that a copy was lost when its disk was replaced, and that no server can supply the
 // data for a rebuild. next says what to do.
-func (v *Volume) explainLoss(at disks.Location) (why, next string) {
+func (v *Volume) explainLoss(at disks.Location) (why string, next client.Advice) {
 	r := v.State().Roster
 	others := roster.Without(r.Copies(), v.host.ID)
-	next = fmt.Sprintf("if the old disk still works, %s; otherwise give the volume up: blockrepl volume remove %s --disconnect --no-majority; then restore it from an archive or a backup",
-		disks.PutBack(at), v.Name())
+	next = finding.Advise("if the old disk still works, %s; otherwise give the volume up: %v; then restore it from an archive or a backup",
+		disks.PutBack(at), finding.Asserting("you give the volume up", finding.Run("volume remove", v.Name(), "--disconnect", "--no-majority")))
 	if len(others) == 0 {
 		return fmt.Sprintf("the volume is lost: its only copy was on disk %s, which was replaced by an empty one", at.Disk), next
 	}
 	return fmt.Sprintf("disk %s was replaced by an empty one, and no server serves the volume, so the copy cannot be rebuilt", at.Disk),
-		fmt.Sprintf("bring back a copy (%s); `blockrepl volume promote %s --dry-run` there says whether it can lead. If none is left: %s", roster.Names(others), v.Name(), next)
+		finding.Advise("bring back a copy (%s); `%v` there says whether it can lead. If none is left: %v", roster.Names(others),
+			finding.On(roster.Strings(others), finding.Run("volume promote", v.Name(), "--dry-run")), next)
 }

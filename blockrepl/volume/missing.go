@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
@@ -38,7 +39,10 @@ const (
 )
 
 // Missing tells the operator about files that were deleted or moved, and that the server's next start would lack.
-type Missing struct{ Why, Next string }
+type Missing struct {
+	Why  string
+	Next client.Advice
+}
 
 // fileWatch holds the result of the last check for missing files. The result is nil if none was missing.
 type fileWatch struct{ missing atomic.Pointer[Missing] }
@@ -61,7 +65,7 @@ func (v *Volume) newImageWatch() *imageWatch {
 func (w *fileWatch) note(m *Missing) bool { return w.missing.Swap(m) == nil && m != nil }
 
 func missingEvent(m *Missing) client.StateChange {
-	return client.StateChange{Kind: client.EventFileMissing, Text: m.Why, Warn: true, Args: map[string]string{"reason": m.Why, "next": m.Next}}
+	return client.StateChange{Kind: client.EventFileMissing, Text: m.Why, Warn: true, Args: map[string]string{"reason": m.Why, "next": m.Next.Text}}
 }
 
 // hasRealFiles is false for files in memory, which have no other owner who could delete them.
@@ -118,7 +122,7 @@ func (v *Volume) keepImageInPlace(ctx context.Context) error {
 	case standing == image.Deleted:
 		v.saveImage(ctx, path)
 	case err != nil:
-		v.imageMissing(fmt.Sprintf("the image is no longer at %s, and the next start would not find it: %v", path, err), "put the image back, or mount its disk again")
+		v.imageMissing(fmt.Sprintf("the image is no longer at %s, and the next start would not find it: %v", path, err), finding.Manual("put the image back, or mount its disk again"))
 	default:
 		v.file.note(nil)
 	}
@@ -189,7 +193,7 @@ func (v *Volume) restoreImageNames() error {
 func (v *Volume) saveImage(ctx context.Context, path string) {
 	why := fmt.Sprintf("the image %s was deleted, and is lost if this server stops", path)
 	if v.file.missing.Load() == nil {
-		v.imageMissing(why+"; it is being saved", "keep the server running")
+		v.imageMissing(why+"; it is being saved", finding.Manual("keep the server running"))
 	}
 	if v.Image.Moving() { // a move to another disk is under way, and saves the image too
 		return
@@ -204,9 +208,9 @@ func (v *Volume) saveImage(ctx context.Context, path string) {
 		return
 	}
 	v.file.job.Pause(min(10*time.Since(began), saveRetryMax))
-	next := "keep the server running, and remove that obstacle: it tries again by itself"
+	next := finding.Manual("keep the server running, and remove that obstacle: it tries again by itself")
 	if disk := v.host.Disks.Of(v.opt.Image); disk != "" && v.host.Disks.Several() {
-		next += fmt.Sprintf("; or save the copy elsewhere: blockrepl disk drain %s/%s", v.host.ID, disk)
+		next = finding.Advise("%v; or save the copy elsewhere: %v", next, finding.Run("disk drain", v.host.ID.String()+"/"+disk))
 	}
 	v.imageMissing(fmt.Sprintf("%s; it cannot be saved: %v", why, err), next)
 }
@@ -236,7 +240,7 @@ func (v *Volume) copyImage(ctx context.Context, path string) (aside string, err 
 	return twin.Aside, err
 }
 
-func (v *Volume) imageMissing(why, next string) {
+func (v *Volume) imageMissing(why string, next client.Advice) {
 	if m := (&Missing{why, next}); v.file.note(m) {
 		v.logr.Error("the image is not at its path", "reason", why)
 		v.emit(missingEvent(m))
@@ -285,7 +289,7 @@ func (h *Host) checkFiles(context.Context) error {
 	}
 	m := describeMissing(slices.DeleteFunc(state, isNew), slices.DeleteFunc(sums, isNew))
 	if h.files.note(m) {
-		h.Logger.Error("files of the server are missing, and its next start needs them", "reason", m.Why, "next", m.Next)
+		h.Logger.Error("files of the server are missing, and its next start needs them", "reason", m.Why, "next", m.Next.Text)
 		h.Emit(missingEvent(m))
 	}
 	return nil
@@ -295,11 +299,11 @@ func describeMissing(state, sums []string) *Missing {
 	switch {
 	case len(state) > 0:
 		return &Missing{"files that the next start needs were deleted or moved: " + units.Some(state, missingNamed),
-			"keep the server running, and move them back if they still exist. Otherwise back up each volume that no unharmed server has in sync, " +
-				"or copy its image away if it has failed; only then start this server with an empty data directory"}
+			finding.Manual("keep the server running, and move them back if they still exist. Otherwise back up each volume that no unharmed server has in sync, " +
+				"or copy its image away if it has failed; only then start this server with an empty data directory")}
 	case len(sums) > 0:
 		return &Missing{"checksums were deleted or moved: " + units.Some(sums, missingNamed),
-			"run `blockrepl volume scrub VOLUME` while the server still has them open; then restart it, and a scrub makes them anew"}
+			finding.Advise("run `%v` while the server still has them open; then restart it, and a scrub makes them anew", finding.Run("volume scrub", "VOLUME"))}
 	}
 	return nil
 }

@@ -44,7 +44,7 @@ type Local struct {
 
 	Retry         time.Duration         // the longest interval between attempts to open the image
 	Late          string                // the last error from opening the image, while that is being retried
-	DiskNext      string                // the operator's next step, if the image's disk is the cause of Late
+	DiskNext      client.Advice         // the operator's next step, if the image's disk is the cause of Late
 	DiskFault     *DiskFault            // the error in Late in structured form, if it comes from the image's disk
 	Unseen        string                // why the image is distrusted, while it is being scanned for content
 	JournalFull   bool                  // numbered records are waiting in memory for space

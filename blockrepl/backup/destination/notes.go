@@ -9,6 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // Comes from: the servers' reports. Does: finds the servers that do not back up as the others do. It is pure. Goes to:
@@ -17,10 +18,11 @@ import (
 // serversNamed bounds the servers that the text of one note names.
 const serversNamed = 8
 
-// finding is a note about one server, whose reason does not name that server yet.
-type finding struct {
-	reason, next string
-	serious      bool
+// remark is a note about one server, whose reason does not name that server yet.
+type remark struct {
+	reason  string
+	next    client.Advice
+	serious bool
 }
 
 // Notes describes the servers that cannot use the cluster's setting, or that use something else. Without a setting it
@@ -32,9 +34,9 @@ func Notes(setting *backupmeta.Archive, uses []client.ArchiveUse) (notes []clien
 	})
 	slices.SortFunc(uses, func(a, b client.ArchiveUse) int { return client.ByNumber(a.Server, b.Server) })
 	first := slices.IndexFunc(uses, func(u client.ArchiveUse) bool { return u.Source == client.ArchiveFromFile })
-	var found []finding
+	var reasons []string
 	for i := range uses {
-		var f finding
+		var f remark
 		switch {
 		case setting.IsSet():
 			f = compareWithSetting(&uses[i], setting)
@@ -44,51 +46,51 @@ func Notes(setting *backupmeta.Archive, uses []client.ArchiveUse) (notes []clien
 		if f.reason == "" {
 			continue
 		}
-		if !slices.Contains(found, f) {
-			found = append(found, f)
-			notes = append(notes, client.ArchiveNote{Next: f.next, Serious: f.serious})
+		if !slices.Contains(reasons, f.reason) {
+			reasons = append(reasons, f.reason)
+			notes = append(notes, client.ArchiveNote{Next: f.next.Text, Advice: &f.next, Serious: f.serious})
 		}
-		note := &notes[slices.Index(found, f)]
+		note := &notes[slices.Index(reasons, f.reason)]
 		note.Servers = append(note.Servers, uses[i].Server)
 		note.Reason = "on " + units.Some(note.Servers, serversNamed) + ", " + f.reason
 	}
 	return notes
 }
 
-func compareWithSetting(u *client.ArchiveUse, setting *backupmeta.Archive) finding {
+func compareWithSetting(u *client.ArchiveUse, setting *backupmeta.Archive) remark {
 	const removeTable = "remove the [archive] table from the configuration there, and reload"
 	switch {
 	case u.Source == client.ArchiveOfOldServer:
-		return finding{"release 0.4.0 ignores the cluster's archive setting, and makes backups only with an [archive] table in its file",
-			"upgrade blockrepl there", true}
+		return remark{"release 0.4.0 ignores the cluster's archive setting, and makes backups only with an [archive] table in its file",
+			finding.Manual("upgrade blockrepl there"), true}
 	case u.Source == client.ArchiveFromFile:
 		what, serious := difference(u, &client.ArchiveUse{Archive: setting.Address, Fingerprint: setting.Fingerprint, Values: allValues(setting)})
 		if what == "" {
-			return finding{}
+			return remark{}
 		}
-		return finding{"an [archive] table overrides the cluster's archive setting with " + what, removeTable, serious}
+		return remark{"an [archive] table overrides the cluster's archive setting with " + what, finding.Manual(removeTable), serious}
 	case u.Version < setting.Version:
-		return finding{"the newest archive setting has not been applied yet", "if this lasts, see blockrepl jobs", true}
+		return remark{"the newest archive setting has not been applied yet", finding.Advise("if this lasts, see %v", finding.Run("jobs")), true}
 	case u.Problem != "":
-		return finding{"the cluster's archive setting cannot be used, so volumes may lose their backups in a failover: " + u.Problem,
-			"remove the cause there; the server tries again by itself", true}
+		return remark{"the cluster's archive setting cannot be used, so volumes may lose their backups in a failover: " + u.Problem,
+			finding.Manual("remove the cause there; the server tries again by itself"), true}
 	}
-	return finding{}
+	return remark{}
 }
 
 // compareWithTable is for a cluster without a setting. Its findings are not serious, because the operator may have
 // reasons, such as a server that is only a witness, or different mount points of one directory.
-func compareWithTable(u, first *client.ArchiveUse) finding {
-	const setOne = "give all servers one setting with `blockrepl backup archive set URL`, and remove their [archive] tables"
+func compareWithTable(u, first *client.ArchiveUse) remark {
+	setOne := finding.Advise("give all servers one setting with `%v`, and remove their [archive] tables", finding.Run("backup archive set", "URL"))
 	switch u.Source {
 	case client.ArchiveFromNowhere:
-		return finding{reason: fmt.Sprintf("there is no archive, although server %s has one", first.Server), next: setOne}
+		return remark{reason: fmt.Sprintf("there is no archive, although server %s has one", first.Server), next: setOne}
 	case client.ArchiveFromFile:
 		if what, _ := difference(u, first); what != "" {
-			return finding{reason: fmt.Sprintf("the [archive] table differs from that of server %s by %s", first.Server, what), next: setOne}
+			return remark{reason: fmt.Sprintf("the [archive] table differs from that of server %s by %s", first.Server, what), next: setOne}
 		}
 	}
-	return finding{}
+	return remark{}
 }
 
 // difference says how the table of u differs from want, or returns "". It is serious if the backups of the two cannot

@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -217,13 +218,13 @@ func (p *pass) runWithLock(ctx context.Context) (report []client.FollowedVolume,
 func nameOf(w backupmeta.Wish) string { return cmp.Or(w.Name, fmt.Sprintf("%.8s", w.Source)) }
 
 // Trouble returns why this server cannot tell whether each volume of a followed archive has a standby, and advice for
-// the operator. Both are "" if all is well.
-func (s *Service) Trouble() (why, next string) {
+// the operator. Both are empty if all is well.
+func (s *Service) Trouble() (why string, next client.Advice) {
 	st := s.discovery.job.State()
 	if e, ok := errors.AsType[policyError](st.Err); ok && st.Failures >= troubleAfter {
-		return "volumes of a followed archive may lack a standby: " + e.Error(), "remove the cause; to see whether it is gone: " + followCommand(&e.policy) + " --dry-run"
+		return "volumes of a followed archive may lack a standby: " + e.Error(), finding.Advise("remove the cause; to see whether it is gone: %v", followCommand(&e.policy, "--dry-run"))
 	}
-	return "", ""
+	return "", finding.None
 }
 
 // Missing returns the volumes of the followed archives that have no standby, as last found.

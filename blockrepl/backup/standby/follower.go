@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
@@ -306,15 +307,16 @@ func (h *sourceProgress) measure(st *client.StandbyStatus, state *writers.Standb
 
 // Status describes a standby or a superseded volume, and returns nil for any other volume. why and next are the
 // explanation and the advice for the fields Reason and Next of the volume's status.
-func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []string, next string) {
+func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []string, next client.Advice) {
 	state := v.Standby()
 	if state == nil || state.Phase == writers.Active || !v.State().HasCopy {
-		return nil, nil, ""
+		return nil, nil, finding.None
 	}
 	if by := state.Successor; by != nil {
 		st = &client.StandbyStatus{State: client.StandbySuperseded, SourceUUID: by.Volume.String(), SourceCluster: by.Cluster, Time: timeOf(by.Activated), Late: true}
 		return st, []string{fmt.Sprintf("cluster %s activated a standby of this volume at %s, so the volume here takes no new writers", by.Cluster, client.FormatTime(st.Time))},
-			fmt.Sprintf("stop its clients, and follow the archive of cluster %s: %s; or, to give up what was written there: blockrepl backup activate %s --accept-loss", by.Cluster, s.followOwnArchiveCommand(), v.Name())
+			finding.Advise("stop its clients, and follow the archive of cluster %s: %v; or, to give up what was written there: %v", by.Cluster, s.followOwnArchiveCommand(),
+				finding.Asserting("you give up what was written in cluster "+by.Cluster, finding.Run("backup activate", v.Name(), "--accept-loss")))
 	}
 	st = &client.StandbyStatus{State: client.StandbyFollowing, SourceUUID: state.Source.Volume.String(), Removed: state.Source.Removed}
 	st.Proof = new(proofOf(state))
@@ -324,7 +326,7 @@ func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []stri
 	}
 	if st.Removed {
 		why = []string{"the standby's source was removed"}
-		next = "if nobody needs it: blockrepl volume remove " + v.Name()
+		next = finding.If("nobody needs it", finding.Run("volume remove", v.Name()))
 	}
 	policy, err := s.policyOf(state)
 	if err == nil && state.Phase == writers.Following && !st.Removed {
@@ -335,7 +337,7 @@ func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []stri
 		st.State = client.StandbyActivating
 	case err == nil && policy.Stopped:
 		st.State = client.StandbyStopped
-		why, next = append(why, "the standby no longer follows its source"), followCommand(policy)+"; or: blockrepl backup activate "+v.Name()
+		why, next = append(why, "the standby no longer follows its source"), finding.Join("; or: ", followCommand(policy), finding.Run("backup activate", v.Name()))
 	case v.State().Leads:
 		f := s.followerOf(v)
 		f.mu.Lock()
@@ -349,15 +351,16 @@ func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []stri
 		if late := f.measure(st, state, s.server.Wall()); late != "" && !st.Spare {
 			st.Late = true
 			why = append(why, late)
-			next = "check the archive and the source's cluster; or, if that cluster is lost: blockrepl backup activate --all"
+			next = finding.Advise("check the archive and the source's cluster; or, %v", finding.If("that cluster is lost", finding.Run("backup activate", "--all")))
 			if lacksRoom(f.failure) {
-				next = "free space on its disks, or add a disk; the standby then continues by itself"
+				next = finding.Manual("free space on its disks, or add a disk; the standby then continues by itself")
 			}
 			if lacksQuota(f.failure) {
-				next = "make room in the quota of its project; the standby then continues by itself"
+				next = finding.Manual("make room in the quota of its project; the standby then continues by itself")
 			}
 			if f.leftOut {
-				next = "in the source's cluster: blockrepl volume set " + cmp.Or(state.Source.Name, v.Name()) + " backup=yes"
+				// This is no step, because a program would run it in this cluster.
+				next = finding.Manual("in the source's cluster: " + finding.Run("volume set", cmp.Or(state.Source.Name, v.Name()), "backup=yes").Text)
 			}
 		}
 	}
@@ -384,19 +387,19 @@ func (s *Service) CheckRename(v *volume.Volume, to string) error {
 
 // describeName adds to st whether the standby is spare or lacks its source's name, as the policy's findings say. It
 // returns the explanation and the advice for the operator.
-func describeName(st *client.StandbyStatus, v *volume.Volume, policy *backupmeta.Follow) (why []string, next string) {
+func describeName(st *client.StandbyStatus, v *volume.Volume, policy *backupmeta.Follow) (why []string, next client.Advice) {
 	if slices.Contains(policy.Findings.Spare, v.UUID()) {
 		st.Spare = true
-		return []string{"the standby is not needed, because " + whySpare}, "if nobody needs it: blockrepl volume remove " + v.Name()
+		return []string{"the standby is not needed, because " + whySpare}, finding.If("nobody needs it", finding.Run("volume remove", v.Name()))
 	}
 	i := slices.IndexFunc(policy.Findings.Unmet, func(w backupmeta.Wish) bool { return w.Standby == v.UUID() })
 	if i < 0 || policy.Stopped {
-		return nil, ""
+		return nil, finding.None
 	}
 	w := policy.Findings.Unmet[i]
 	st.WantedName = w.Name
 	st.Late = true
-	return []string{whyMisnamed(w)}, ""
+	return []string{whyMisnamed(w)}, finding.None
 }
 
 const whySpare = "the standby's source was replaced, or has another standby, so this standby is not needed"

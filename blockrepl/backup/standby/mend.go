@@ -28,7 +28,7 @@ import (
 const differenceKept = 30 * 24 * time.Hour
 
 // actOn stores the result of a comparison, and mends a difference. theirs is the source's present proof.
-func (x *session) actOn(ctx context.Context, found *finding, theirs *archive.Proof) error {
+func (x *session) actOn(ctx context.Context, found *proofResult, theirs *archive.Proof) error {
 	if found.snapshot != nil {
 		return x.actOnCopy(ctx, found)
 	}
@@ -58,7 +58,7 @@ func (x *session) actOn(ctx context.Context, found *finding, theirs *archive.Pro
 }
 
 // actOnCopy is actOn for the copy of a snapshot. It marks a wrong copy, so that the next round copies the snapshot again.
-func (x *session) actOnCopy(ctx context.Context, found *finding) error {
+func (x *session) actOnCopy(ctx context.Context, found *proofResult) error {
 	s := *found.snapshot
 	taken := s.Time.UnixNano()
 	have, there := x.find(s.Name)

@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -161,26 +162,23 @@ func (s *Service) leaveOldAddresses(ctx context.Context, p *pass) (lines []strin
 }
 
 // followCommand returns the command line with which the operator would set this policy again.
-func followCommand(policy *backupmeta.Follow) string {
-	words := append([]string{"blockrepl", "backup", "follow", policy.URL}, policy.Patterns...)
+func followCommand(policy *backupmeta.Follow, flags ...string) client.Advice {
+	words := append([]string{policy.URL}, policy.Patterns...)
 	if policy.KeyFile != "" {
 		words = append(words, "--key", policy.KeyFile)
 	}
 	if policy.Copies > 0 {
 		words = append(words, "--copies", strconv.Itoa(policy.Copies))
 	}
-	for i := range words {
-		words[i] = units.ShellWord(words[i])
-	}
-	return strings.Join(words, " ")
+	return finding.Run("backup follow", append(words, flags...)...)
 }
 
 // followOwnArchiveCommand returns the command line that makes this cluster follow its own archive, where it has found the
 // successors of its superseded volumes.
-func (s *Service) followOwnArchiveCommand() string {
+func (s *Service) followOwnArchiveCommand() client.Advice {
 	own, _, err := s.server.OpenArchive(client.ArchivePlace{})
 	if err != nil { // the archive was removed from the configuration since
-		return "blockrepl backup follow URL"
+		return finding.Run("backup follow", "URL")
 	}
 	return followCommand(&backupmeta.Follow{URL: own.String()})
 }

@@ -28,8 +28,8 @@ var errMoving = errors.New("the standby is between two states of its source")
 
 // proofState is what a follower remembers of its comparisons. follower.mu guards it.
 type proofState struct {
-	found   *finding       // the result that the next round must act on, or nil
-	equal   *finding       // the last comparison of the present content, if it found no difference
+	found   *proofResult   // the result that the next round must act on, or nil
+	equal   *proofResult   // the last comparison of the present content, if it found no difference
 	copies  map[int64]bool // by their times, the snapshots whose copies are proven
 	failure string
 	source  client.Proof // the source's proof of the archive
@@ -47,8 +47,8 @@ func (p *proofState) noteManifest(h *archive.Manifest) {
 	}
 }
 
-// finding is the result of one comparison.
-type finding struct {
+// proofResult is the result of one comparison.
+type proofResult struct {
 	*archive.Comparison
 	began    record.Seq        // Standby.Began, which tells whether the standby still follows the same source
 	snapshot *archive.Snapshot // nil for the present content
@@ -62,7 +62,7 @@ type finding struct {
 }
 
 // isAgainst reports whether the comparison f has used the source's present proof. f may be nil.
-func (f *finding) isAgainst(p *archive.Proof) bool {
+func (f *proofResult) isAgainst(p *archive.Proof) bool {
 	return f != nil && f.against.Base == p.Base && f.against.Number == p.Number && f.against.Digest == p.Digest
 }
 
@@ -97,7 +97,7 @@ func (x *session) tendProof(ctx context.Context) error {
 	case theirs.Time.IsZero() || theirs.Differs() || uint64(x.state.Has.Seq) < theirs.Number || precedesBreak(&theirs, x.state):
 		return nil
 	}
-	c := &comparer{Service: x.Service, f: f, v: x.v, a: *x.a, finding: finding{began: x.state.Began, against: theirs}}
+	c := &comparer{Service: x.Service, f: f, v: x.v, a: *x.a, proofResult: proofResult{began: x.state.Began, against: theirs}}
 	if !last.equal.isAgainst(&theirs) || time.Since(last.equal.ended) >= uploader.ProofEvery {
 		c.offer(func(ctx context.Context) error { return c.compareContent(ctx, last.equal) })
 	} else if doubted := x.doubtedCopy(&theirs, last.copies); doubted != nil {
@@ -138,7 +138,7 @@ type comparer struct {
 	f *follower
 	v *volume.Volume
 	a archive.Archive
-	finding
+	proofResult
 }
 
 // offer runs compare as the job's next step, unless the job is running or pausing.
@@ -168,7 +168,7 @@ func (c *comparer) offer(compare func(context.Context) error) {
 		if c.irreplaceable != nil {
 			f.proof.failure = fmt.Sprintf("the wrong copy of snapshot %s stays, because the archive cannot supply that snapshot: %v", c.snapshot.Name, c.irreplaceable)
 		}
-		f.proof.found = &c.finding
+		f.proof.found = &c.proofResult
 		c.Digests = nil // they are large, and no longer needed
 		if len(c.Differing) > 0 {
 			return uploader.ErrDiffers
@@ -179,7 +179,7 @@ func (c *comparer) offer(compare func(context.Context) error) {
 
 // compareContent compares the standby's present content. It asks the store only if the content equals neither what the
 // source has proven nor what the comparison last, which may be nil, has proven.
-func (c *comparer) compareContent(ctx context.Context, last *finding) error {
+func (c *comparer) compareContent(ctx context.Context, last *proofResult) error {
 	m, err := c.beginMeasuring(ctx)
 	if err != nil {
 		return err

@@ -2,12 +2,12 @@ package uploader
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
@@ -43,7 +43,8 @@ func Of(v *volume.Volume) *Switch {
 func (s *Switch) Advise(found []transfer.Finding) {
 	for i, f := range found {
 		if f.GivesUp != "" && s.Covers(f.GivesUp) {
-			found[i].Next = fmt.Sprintf("the archive has the snapshot only until the snapshot is removed, so first save it as a volume: blockrepl backup restore NEW --source %s --at %s; %s", s.v.Name(), f.GivesUp, f.Next)
+			found[i].Next = finding.Advise("the archive has the snapshot only until the snapshot is removed, so first save it as a volume: %v; %v",
+				finding.Run("backup restore", "NEW", "--source", s.v.Name(), "--at", f.GivesUp), f.Next)
 		}
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -116,7 +118,8 @@ type Decision struct {
 	Rank       Rank
 	Successors []record.ServerID
 	Left       time.Duration // the time left to wait, if Action is Wait
-	Why, Next  string
+	Why        string
+	Next       client.Advice
 }
 
 // Decide returns the master's next step for the volume's members.
@@ -225,7 +228,7 @@ func (f *Facts) lost(m roster.Member) Decision {
 	expected := m.Incarnation.IsZero() && !m.Votes // the operator added this member before its server first started
 	if c.Slow && m.Role == roster.Copy && after != 0 && c.For >= after {
 		why := fmt.Sprintf("%s is still catching up, and is kept while it makes progress", m.ID)
-		return Decision{Action: Block, Move: roster.Move{From: m.ID, Cause: roster.Heal}, Why: why, Next: "wait, or replace it: " + byHand(f.Name, m.ID)}
+		return Decision{Action: Block, Move: roster.Move{From: m.ID, Cause: roster.Heal}, Why: why, Next: finding.Advise("wait, or replace it: %v", byHand(f.Name, m.ID))}
 	}
 	if c.Trouble == "" || m.Role == roster.Async || after == 0 && c.Command != CommandAll || expected && c.Command == 0 {
 		return Decision{}
@@ -246,7 +249,7 @@ func (f *Facts) lost(m roster.Member) Decision {
 	case c.Outage != "" && c.Maintenance == 0:
 		d.Action = Block
 		d.Why = c.Outage
-		d.Next = "restore those servers' network or power; if they are gone for good: blockrepl server heal"
+		d.Next = finding.Advise("restore those servers' network or power; %v", finding.If("they are gone for good", finding.Run("server heal")))
 	case left > 0:
 		d.Action = Wait
 		d.Left = left
@@ -260,39 +263,40 @@ func (f *Facts) trouble(id record.ServerID) string {
 
 // obstacle returns why m cannot be replaced now, and what the operator can do about it. why is "" if there is no
 // obstacle.
-func (f *Facts) obstacle(m roster.Member) (why, next string) {
+func (f *Facts) obstacle(m roster.Member) (why string, next client.Advice) {
 	switch {
 	case f.Split: // the members on the other side of the split only seem to be away
-		return "the split brain must be resolved first", ""
+		return "the split brain must be resolved first", finding.None
 	case m.Role == roster.Async:
 		return "asynchronous copies are placed by the operator", byHand(f.Name, m.ID)
 	case f.Pinned != "" && m.Role == roster.Copy:
 		return f.Pinned, byHand(f.Name, m.ID)
 	case len(f.Roster.Members) >= replica.MembersMax:
-		return fmt.Sprintf("a volume cannot have more than %d members", replica.MembersMax), fmt.Sprintf("blockrepl volume member remove %s %s", f.Name, m.ID)
+		return fmt.Sprintf("a volume cannot have more than %d members", replica.MembersMax), finding.Run("volume member remove", f.Name, m.ID.String())
 	}
 	return f.absentVoter(m.ID)
 }
 
 // byHand returns the commands that replace a member.
-func byHand(volume string, id record.ServerID) string {
-	return fmt.Sprintf("blockrepl volume member add %s SERVER, then blockrepl volume member remove %[1]s %s", volume, id)
+func byHand(volume string, id record.ServerID) client.Advice {
+	return finding.Join(", then ", finding.Run("volume member add", volume, "SERVER"), finding.Run("volume member remove", volume, id.String()))
 }
 
 // absentVoter returns why the replacement of from could not complete because a voting member is away or has failed, or
 // "". See roster.Roster.Advance.
-func (f *Facts) absentVoter(from record.ServerID) (why, next string) {
+func (f *Facts) absentVoter(from record.ServerID) (why string, next client.Advice) {
 	for _, m := range f.Roster.Members {
 		switch {
 		case f.Members[m.ID].Trouble.votes() || !m.Votes:
 		case f.Roster.HasInSync(m.ID):
 			// No advice here: the volume's status gives its own, and knows whether the server is off.
-			return fmt.Sprintf("writes wait for %s", m.ID), ""
+			return fmt.Sprintf("writes wait for %s", m.ID), finding.None
 		case f.Members[from].Trouble.votes():
-			return fmt.Sprintf("%s must return or be replaced first", m.ID), fmt.Sprintf("start %s; if it is gone for good: blockrepl server heal %[1]s --all-volumes", m.ID)
+			return fmt.Sprintf("%s must return or be replaced first", m.ID),
+				finding.Advise("start %s; if it is gone for good: %v", m.ID, finding.Asserting(m.ID.String()+" is gone for good", finding.Run("server heal", m.ID.String(), "--all-volumes")))
 		}
 	}
-	return "", ""
+	return "", finding.None
 }
 
 // supervise decides on the move in progress. other is the most urgent need of the remaining members.
@@ -307,7 +311,7 @@ func (f *Facts) supervise(other *Decision) Decision {
 		// The new member is ready, so only the removal of the old member is left.
 		d.Action = Continue
 		d.Why = f.Awaited
-		d.Next = f.AwaitedNext
+		d.Next = finding.Manual(f.AwaitedNext)
 	case to.Trouble != "" && (target.Votes || to.Command != 0 || to.Stalled >= f.patience(to)):
 		d.Why = f.stall(move.To)
 	case f.Suspect && move.Cause != roster.Heal:
@@ -327,7 +331,7 @@ func (f *Facts) supervise(other *Decision) Decision {
 		d.Why, d.Next = f.absentVoter(move.From)
 		if to.Trouble != "" {
 			d.Why = f.stall(move.To)
-			d.Next = ""
+			d.Next = finding.None
 		} else if to.Slow && d.Why == "" {
 			d.Why = fmt.Sprintf("%s has been copying for %v", move.To, to.For.Round(time.Minute))
 		}

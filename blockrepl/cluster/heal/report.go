@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
@@ -81,6 +82,13 @@ func copyMove(volume string, m roster.Move, state client.MoveState) *client.Copy
 	return &client.CopyMove{Volume: volume, From: m.From.String(), To: m.To.String(), Cause: m.Cause.String(), State: state}
 }
 
+func advise(m *client.CopyMove, next client.Advice) {
+	if next.Text != "" {
+		m.Next = next.Text
+		m.Advice = &next
+	}
+}
+
 func (l *ledVolume) report() *client.CopyMove {
 	d := &l.decision
 	if d.Move.Cause == 0 {
@@ -88,19 +96,19 @@ func (l *ledVolume) report() *client.CopyMove {
 	}
 	m := copyMove(l.Name(), d.Move, client.MoveWaiting)
 	switch {
-	case d.Action == Block || d.Action == Continue && (d.Next != "" || d.Why != "" && l.status.State == health.Suspended):
+	case d.Action == Block || d.Action == Continue && (d.Next.Text != "" || d.Why != "" && l.status.State == health.Suspended):
 		m.State = client.MoveBlocked
 		m.Reason = d.Why
-		m.Next = d.Next
+		advise(m, d.Next)
 	case l.failing():
 		m.Reason = l.failure.Error()
 		m.State = client.MoveBlocked
 		switch none, _ := errors.AsType[*placement.NoServerError](l.failure); {
 		case none == nil:
 		case none.Removed != "":
-			m.Next = fmt.Sprintf("set the old copy aside: blockrepl volume remove %s --copy %s", l.Name(), none.Removed)
+			advise(m, finding.Advise("set the old copy aside: %v", finding.Run("volume remove", l.Name(), "--copy", none.Removed)))
 		case none.Kept != "":
-			m.Next = fmt.Sprintf("add space; or, if you will never restore %s: blockrepl volume remove %[1]s", none.Kept)
+			advise(m, finding.Advise("add space; or, %v", finding.If("you will never restore "+none.Kept, finding.Run("volume remove", none.Kept))))
 		}
 	case errors.Is(l.failure, errVetting):
 		m.Reason = l.failure.Error()

@@ -28,7 +28,7 @@ func (h *Healer) slotRequestLocked() (c SlotRequest) {
 	for id, l := range h.led {
 		d := &l.decision
 		// A stalled move gives up its slot, because it copies nothing and must not keep other volumes from healing.
-		stalled := d.Action == Continue && d.Next != "" && l.caughtUp(d.Move.To)
+		stalled := d.Action == Continue && d.Next.Text != "" && l.caughtUp(d.Move.To)
 		if !d.Move.To.IsZero() && !stalled || d.Action == Start && l.tasks.Busy || !l.filling.IsZero() {
 			c.Running = append(c.Running, id)
 		}

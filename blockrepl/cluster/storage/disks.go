@@ -20,8 +20,8 @@ func (s *Storage) emitDiskChange(d disks.Disk) {
 		e.Warn = true
 		e.Args["state"] = string(d.State)
 		e.Args["reason"] = d.Why
-		e.Args["next"] = d.Next
-		s.host.Logger.Error("a disk cannot be used", "disk", d.Name, "state", string(d.State), "reason", d.Why, "next", d.Next)
+		e.Args["next"] = d.Next.Text
+		s.host.Logger.Error("a disk cannot be used", "disk", d.Name, "state", string(d.State), "reason", d.Why, "next", d.Next.Text)
 	} else {
 		s.host.Logger.Info("a disk works again", "disk", d.Name)
 	}

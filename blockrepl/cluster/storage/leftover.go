@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -111,9 +112,9 @@ func (h leftoverHost) Images() (list []leftover.Image) {
 		}
 		listed, _ := s.Directory.Metadata().Volume(id)
 		im := leftover.Image{Kind: leftover.OldImage, Handle: old.Handle, Volume: id, Disk: old.Disk, Away: old.Err != nil, Absent: old.Absent,
-			Title: fmt.Sprintf("the old image of %s on disk %s", cmp.Or(listed.Name, id.String()), old.Disk), Delete: "rm " + old.Path}
+			Title: fmt.Sprintf("the old image of %s on disk %s", cmp.Or(listed.Name, id.String()), old.Disk), Delete: finding.Manual("rm " + old.Path)}
 		if lv, thin := lvm.Target(old.Path); thin {
-			im.Delete = "lvremove " + lv.String()
+			im.Delete = finding.Manual("lvremove " + lv.String())
 		}
 		list = append(list, im)
 	}
@@ -126,8 +127,8 @@ func (h leftoverHost) Images() (list []leftover.Image) {
 			listed, _ := s.Directory.Metadata().Volume(e.UUID)
 			list = append(list, leftover.Image{Kind: leftover.FormerCopy, Handle: handle, Volume: e.UUID, Disk: at.Disk, Away: at.Err != nil, Absent: at.Lost,
 				Due: lifecycle.IsDue(&e), Title: "the former copy " + e.Aside(e.Name),
-				Delete: fmt.Sprintf("blockrepl volume remove %s --copy %s --accept-loss", e.Aside(e.Name), s.host.ID),
-				Rejoin: fmt.Sprintf("blockrepl volume member add %s %s", cmp.Or(listed.Name, e.Name), s.host.ID)})
+				Delete: finding.Run("volume remove", e.Aside(e.Name), "--copy", s.host.ID.String(), "--accept-loss"),
+				Rejoin: finding.Run("volume member add", cmp.Or(listed.Name, e.Name), s.host.ID.String())})
 		}
 	}
 	for _, f := range s.Found() {

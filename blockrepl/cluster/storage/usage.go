@@ -62,7 +62,7 @@ func (h usageServer) Disks() (list []client.DiskStatus) {
 		case d.Err() != nil:
 			st.State = client.DiskFailed
 			st.Reason = d.Err().Error()
-			st.Next = d.Next
+			st.Next = d.Next.Text
 		case d.Draining || draining:
 			st.State = client.DiskDraining
 		case d.Closed != "":

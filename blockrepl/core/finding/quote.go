@@ -33,8 +33,16 @@ func Commands(text string) (spans [][2]int) {
 	return spans
 }
 
-// Quote returns advice that has arrived as text: from a server of release 0.5.0, in an error, or in a field such as
-// client.CopyMove.Next. It reads the steps from the text. Code that knows the operation calls Run instead.
+// Sent returns the advice of a report that has both forms. A server of release 0.5.0 sends only the text.
+func Sent(advice *client.Advice, text string) client.Advice {
+	if advice == nil {
+		return Quote(text)
+	}
+	return *advice
+}
+
+// Quote returns advice that has arrived as text: from a server of release 0.5.0, or in the error of a call or a link.
+// It reads the steps from the text. Code that knows the operation calls Run instead.
 func Quote(text string) client.Advice {
 	advice := client.Advice{Text: text}
 	fact := ""

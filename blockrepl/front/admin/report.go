@@ -97,7 +97,7 @@ func (d *API) report(ctx context.Context, q *reportQuery) (client.Status, overvi
 	r.SetLinks(d.server.Links())
 	finding.SetServer(&r.Server, slices.Concat(d.unusableDisks(), d.fullDisks(d.server.Host().All())))
 	if why, next := d.server.Storage().Leftovers.Troubles(); why != "" {
-		finding.AddToServer(&r.Server, finding.New(finding.FoundImage, why, finding.Quote("on "+st.Server+": "+next)))
+		finding.AddToServer(&r.Server, finding.New(finding.FoundImage, why, finding.Advise("on %s: %v", st.Server, next)))
 	}
 	if err := d.server.Audit().Trouble(); err != nil {
 		finding.AddToServer(&r.Server, finding.New(finding.FailingAudit, "the audit trail cannot be written: "+err.Error(),
@@ -124,7 +124,7 @@ func (d *API) report(ctx context.Context, q *reportQuery) (client.Status, overvi
 func (d *API) unusableDisks() (list finding.List) {
 	why, next := d.server.Disks().Troubles()
 	for i := range why {
-		list = append(list, finding.New(finding.UnusableDisk, why[i], finding.Advise("on %s: %v", d.server.ID(), finding.Quote(next[i]))))
+		list = append(list, finding.New(finding.UnusableDisk, why[i], finding.Advise("on %s: %v", d.server.ID(), next[i])))
 	}
 	return list
 }

@@ -15,10 +15,11 @@ func (t *diagnosis) snapshots(found []transfer.Finding) {
 		return
 	}
 	for _, f := range found {
-		next := ""
-		if f.Next != "" {
-			t.State, next = client.StateDegraded, t.say.Text(f.NextAt+"%s", f.Next)
+		next := f.Next
+		if f.Next.Text != "" {
+			t.State = client.StateDegraded
+			next.Text = t.say.Text(f.NextAt+"%s", next.Text)
 		}
-		t.add(finding.MissingSnapshot, t.say.Text(f.WhyAt+"%s", f.Why), finding.Quote(next))
+		t.add(finding.MissingSnapshot, t.say.Text(f.WhyAt+"%s", f.Why), next)
 	}
 }

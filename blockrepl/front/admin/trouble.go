@@ -198,8 +198,8 @@ func (t *diagnosis) late(here *volume.Local) {
 		return
 	}
 	next := finding.Manual(t.say.Text("make the image available: the server opens it by itself within %s; if its path is wrong, correct the configuration and restart this server", here.Retry))
-	if here.DiskNext != "" {
-		next = finding.Quote(t.say.Text("{at}%s", here.DiskNext))
+	if here.DiskNext.Text != "" {
+		next = finding.Advise("%s%v", t.say.Text("{at}"), here.DiskNext)
 	}
 	if others := t.others(t.say.Self.String()); t.leads() && len(others) > 0 {
 		next = finding.Advise("%v; or promote another one that is in sync (%s): %v", next, strings.Join(others, " "), finding.Run("volume promote", t.Name, "--server", others[0]))
@@ -245,7 +245,7 @@ func (t *diagnosis) missing(list []volume.Missing) {
 		if t.State == client.StateHealthy {
 			t.State = client.StateDegraded
 		}
-		t.overrule(finding.MissingFiles, t.say.Text("{at}%s", m.Why), finding.Quote(t.say.Text("{on}%s", m.Next)))
+		t.overrule(finding.MissingFiles, t.say.Text("{at}%s", m.Why), finding.Advise("%s%v", t.say.Text("{on}"), m.Next))
 	}
 }
 

@@ -18,9 +18,9 @@ func (t *diagnosis) scrubbed(here *volume.Local) {
 	if t.State != client.StateHealthy && t.State != client.StateDegraded {
 		return
 	}
-	degraded := func(why, next string) {
+	degraded := func(why string, next client.Advice) {
 		t.State = client.StateDegraded
-		t.add(finding.Damage, t.say.Text("{at}%s", why), finding.Quote(next))
+		t.add(finding.Damage, t.say.Text("{at}%s", why), next)
 	}
 	if s := t.Scrub; s != nil && s.LostBytes > 0 {
 		degraded(fmt.Sprintf("reads of %s fail, because no copy in sync has them intact", explain.Ranges(s.Lost, s.LostBytes)), explain.LostAdvice(t.VolumeStatus, t.say.Self.String()))
@@ -29,7 +29,7 @@ func (t *diagnosis) scrubbed(here *volume.Local) {
 		degraded(explain.Difference(x)+": "+explain.Verdict(x), explain.Remedy(t.VolumeStatus, t.say.Self, x))
 	}
 	if s := t.Scrub; s != nil && s.Rotting {
-		degraded(fmt.Sprintf("the disk keeps damaging blocks; %d were repaired", s.RepairedBlocks), "replace the disk: blockrepl server drain "+t.say.Self.String())
+		degraded(fmt.Sprintf("the disk keeps damaging blocks; %d were repaired", s.RepairedBlocks), finding.Advise("replace the disk: %v", finding.Run("server drain", t.say.Self.String())))
 	}
 }
 
@@ -46,7 +46,7 @@ func (t *diagnosis) move(m *client.CopyMove) {
 		text = m.From + " is not being replaced: " + m.Reason
 		if m.Next != "" {
 			t.list = t.list.WithoutAdvice()
-			next = finding.Quote(m.Next)
+			next = finding.Sent(m.Advice, m.Next)
 		}
 	case m.State == client.MoveRunning:
 		text = m.To + " is replacing " + m.From

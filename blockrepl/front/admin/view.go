@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/prometheus/client_golang/prometheus"
@@ -139,10 +140,11 @@ func forgetOtherVolumes(st *client.VolumeStatus, here *volume.Local) {
 	here.Kept = ""
 	operation.ForgetHolders(st.Archive)
 	if len(here.Missing) > 0 {
-		here.Missing = []volume.Missing{{Why: "files that the server needs were deleted or moved", Next: operation.AskAnAdmin}}
+		here.Missing = []volume.Missing{{Why: "files that the server needs were deleted or moved", Next: finding.Manual(operation.AskAnAdmin)}}
 	}
 	if st.Move != nil && st.Move.Next != "" {
 		st.Move.Next = operation.AskAnAdmin
+		st.Move.Advice = new(finding.Manual(operation.AskAnAdmin))
 	}
 }
 

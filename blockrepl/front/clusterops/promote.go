@@ -126,7 +126,7 @@ func (s *service) barPromotion(ctx context.Context, v *volume.Volume, r *client.
 	r.Warning = ""
 	r.Reason = "verify found a difference in this server's image, and clients and new copies would get the differing bytes"
 	if st := s.host.Describe(ctx, v); st.Verify != nil {
-		r.Reason = fmt.Sprintf("%s: %s; better: %s", explain.Difference(st.Verify), explain.Verdict(st.Verify), explain.Remedy(&st, s.host.Server.ID(), st.Verify))
+		r.Reason = fmt.Sprintf("%s: %s; better: %s", explain.Difference(st.Verify), explain.Verdict(st.Verify), explain.Remedy(&st, s.host.Server.ID(), st.Verify).Text)
 	}
 }
 

@@ -26,11 +26,11 @@ func (s *service) verify(ctx context.Context, v *volume.Volume, q client.VerifyR
 	if i := slices.IndexFunc(r.Copies, func(c client.VerifiedCopy) bool { return c.LostBytes > 0 }); i >= 0 {
 		damaged := &r.Copies[i]
 		r.Reason = fmt.Sprintf("%s of server %s are damaged, and no other copy could supply them", units.Bytes(damaged.LostBytes), damaged.Server)
-		r.Next = explain.LostAdvice(new(s.host.Describe(ctx, v)), damaged.Server)
+		r.Next = explain.LostAdvice(new(s.host.Describe(ctx, v)), damaged.Server).Text
 	}
 	if x := r.Left; x != nil {
 		r.Reason = explain.Verdict(x)
-		r.Next = explain.Remedy(new(s.host.Describe(ctx, v)), s.host.Server.ID(), x)
+		r.Next = explain.Remedy(new(s.host.Describe(ctx, v)), s.host.Server.ID(), x).Text
 	}
 	return r, nil
 }

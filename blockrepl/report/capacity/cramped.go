@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // cramped warns about each disk of a server that a single thin volume could fill by growing. `volume create` refuses
@@ -27,9 +28,10 @@ func cramped(s *client.ServerStatus, volumes []client.ClusterVolume) (list []cli
 			}
 		}
 		if name != "" {
+			next := finding.Manual("writes wait once the disk is full; add space, or accept the risk with `overcommit` in the server's configuration")
 			list = append(list, client.DiskWarning{Server: s.Server, Disk: d.Name, Kind: client.WarnPromised,
 				Text: fmt.Sprintf("volume %s can grow by %s, but disk %s/%s has only %s free", name, units.Bytes(most), s.Server, d.Name, units.Bytes(d.FreeBytes)),
-				Next: "writes wait once the disk is full; add space, or accept the risk with `overcommit` in the server's configuration"})
+				Next: next.Text, Advice: &next})
 		}
 	}
 	return list

@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 )
 
@@ -74,10 +75,10 @@ func Warnings(s *client.ServerStatus) (list []client.DiskWarning) {
 			continue
 		}
 		name := s.Server + "/" + d.Name
-		warn := func(kind, text, next string) {
-			list = append(list, client.DiskWarning{Server: s.Server, Disk: d.Name, Kind: kind, Text: text, Next: next})
+		warn := func(kind, text string, next client.Advice) {
+			list = append(list, client.DiskWarning{Server: s.Server, Disk: d.Name, Kind: kind, Text: text, Next: next.Text, Advice: &next})
 		}
-		const makeSpace = "add space, or see what takes the space: blockrepl disk list"
+		makeSpace := finding.Advise("add space, or see what takes the space: %v", finding.Run("disk list"))
 		if Percent(d.DiskSpace) >= FullPercent {
 			warn(client.WarnFull, fmt.Sprintf("disk %s is %d%% full, with %s free", name, Percent(d.DiskSpace), units.Bytes(d.FreeBytes)), makeSpace)
 		}
@@ -85,9 +86,9 @@ func Warnings(s *client.ServerStatus) (list []client.DiskWarning) {
 			warn(client.WarnGrowth, fmt.Sprintf("disk %s grew by %s in the last day, and at that rate is full %s", name, units.Bytes(d.GrowthBytes), inDays(d.FreeBytes/d.GrowthBytes)), makeSpace)
 		}
 		if text := Overpromised(s.Server, ForPlacement(d)); text != "" {
-			next := "writes wait once the disk is full; add space, or limit new volumes with `overcommit` in the server's configuration"
+			next := finding.Manual("writes wait once the disk is full; add space, or limit new volumes with `overcommit` in the server's configuration")
 			if d.Overcommit > 0 {
-				next = "add space, remove volumes, or move copies to emptier disks: blockrepl server balance --move-copies"
+				next = finding.Advise("add space, remove volumes, or move copies to emptier disks: %v", finding.Run("server balance", "--move-copies"))
 			}
 			warn(client.WarnPromised, text, next)
 		}

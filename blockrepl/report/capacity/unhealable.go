@@ -1,12 +1,12 @@
 package capacity
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 )
 
@@ -16,17 +16,20 @@ func Unhealable(st *client.ClusterStatus) (list []client.Unhealable) {
 	servers, tags := labelled(st.Servers)
 	for i := range st.ClusterVolumes {
 		v := &st.ClusterVolumes[i]
-		reason, next := unmet(v, servers, tags)
+		reason, remedy, options := unmet(v, servers, tags)
 		if reason == "" {
 			continue
 		}
 		at := slices.IndexFunc(list, func(u client.Unhealable) bool { return u.Reason == reason })
+		name := "VOLUME"
 		if at < 0 {
+			name = v.Name
 			at = len(list)
-			list = append(list, client.Unhealable{Reason: reason, Next: fmt.Sprintf(next, v.Name)})
-		} else {
-			list[at].Next = fmt.Sprintf(next, "VOLUME")
+			list = append(list, client.Unhealable{Reason: reason})
 		}
+		next := finding.Advise("%s, or type: %v", remedy, finding.Run("volume set", append([]string{name}, options...)...))
+		list[at].Next = next.Text
+		list[at].Advice = &next
 		list[at].Volumes = append(list[at].Volumes, v.Name)
 	}
 	return list
@@ -56,15 +59,16 @@ func labelled(all []client.ServerStatus) (servers []placement.Server, tags []str
 	return servers, tags
 }
 
-// unmet returns why the options of v leave no server for a copy, or "". next is a format that takes the volume's name.
-func unmet(v *client.ClusterVolume, servers []placement.Server, tags []string) (reason, next string) {
+// unmet returns why the options of v leave no server for a copy, or "". Either the manual remedy helps, or
+// setting the returned options.
+func unmet(v *client.ClusterVolume, servers []placement.Server, tags []string) (reason, remedy string, options []string) {
 	p := v.Placement
 	if p == nil || len(p.Tags) == 0 && p.Apart == "" {
-		return "", ""
+		return "", "", nil
 	}
 	for _, tag := range p.Tags {
 		if !slices.Contains(tags, tag) {
-			return "no disk has the tag " + tag + inUse(tags), "give disks that tag, or type: blockrepl volume set %s tags=TAGS"
+			return "no disk has the tag " + tag + inUse(tags), "give disks that tag", []string{"tags=TAGS"}
 		}
 	}
 	hasAll := func(s placement.Server) bool {
@@ -72,14 +76,14 @@ func unmet(v *client.ClusterVolume, servers []placement.Server, tags []string) (
 		return err == nil
 	}
 	if !slices.ContainsFunc(servers, hasAll) {
-		return "no disk has all of the tags " + strings.Join(p.Tags, ","), "give disks all of them, or type: blockrepl volume set %s tags=TAGS"
+		return "no disk has all of the tags " + strings.Join(p.Tags, ","), "give disks all of them", []string{"tags=TAGS"}
 	}
 	if p.Apart != "" && !slices.ContainsFunc(servers, func(s placement.Server) bool { return s.Place[p.Apart] != "" }) {
-		return "no server has the label " + p.Apart + " in its place", "add it to the place of each server, or type: blockrepl volume set %s apart=off"
+		return "no server has the label " + p.Apart + " in its place", "add it to the place of each server", []string{"apart=off"}
 	}
 	volume := describe(v)
 	if p.HealAfterSeconds == 0 || !volume.Barred(servers) {
-		return "", ""
+		return "", "", nil
 	}
 	var wants, off []string
 	if len(p.Tags) > 0 {
@@ -88,7 +92,7 @@ func unmet(v *client.ClusterVolume, servers []placement.Server, tags []string) (
 	if p.Apart != "" {
 		wants, off = append(wants, "apart="+p.Apart), append(off, "apart=off")
 	}
-	return "no spare server meets " + strings.Join(wants, " and "), "add a server that meets these options, or type: blockrepl volume set %s " + strings.Join(off, " ")
+	return "no spare server meets " + strings.Join(wants, " and "), "add a server that meets these options", off
 }
 
 func inUse(tags []string) string {

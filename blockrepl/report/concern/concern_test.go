@@ -67,3 +67,13 @@ func TestFilterDropsTheFindingsOfOtherVolumes(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
+
+func TestAdviceIsParsedOnlyIfItsStepsAreNotSent(t *testing.T) {
+	for advice, want := range map[string]int{`null`: 1, `{"text":"see blockrepl jobs"}`: 0} {
+		note := `[{"next":"see blockrepl jobs","advice":` + advice + `}]`
+		list := Of(statusOf(t, `"archive_notes":`+note+`,"capacity":{"warnings":`+note+`,"unhealable":`+note+`}`))
+		if got := list.Where(func(f client.Finding) bool { return len(f.Next.Steps) == want }); len(got) != 3 {
+			t.Errorf("%s: got %+v, want three findings with %d steps", advice, list, want)
+		}
+	}
+}

@@ -25,7 +25,7 @@ func OfCertificates(servers []client.ServerStatus) (list finding.List) {
 		case n.State == client.CertificateDue:
 			kind = finding.DueCertificate
 		}
-		list = append(list, finding.About(finding.New(kind, n.Reason, finding.Quote(n.Next)), client.SubjectServer, n.Servers...))
+		list = append(list, finding.About(finding.New(kind, n.Reason, n.Advice), client.SubjectServer, n.Servers...))
 	}
 	return list
 }
@@ -103,7 +103,7 @@ func ofBackups(s *client.ClusterStatus) (list finding.List) {
 		if n.Serious {
 			kind = finding.UnmetArchiveSetting
 		}
-		list = append(list, finding.About(finding.New(kind, n.Reason, finding.Quote(n.Next)), client.SubjectServer, n.Servers...))
+		list = append(list, finding.About(finding.New(kind, n.Reason, finding.Sent(n.Advice, n.Next)), client.SubjectServer, n.Servers...))
 	}
 	for _, v := range s.MissingStandbys {
 		list = append(list, finding.About(finding.New(finding.MissingStandby, v.Reason, finding.None), client.SubjectFollowed, v.Name))
@@ -117,12 +117,12 @@ func ofCapacity(c *client.Capacity) (list finding.List) {
 		return nil
 	}
 	for _, w := range c.Warnings {
-		f := finding.New(finding.FillingDisk, w.Text, finding.Quote(w.Next))
+		f := finding.New(finding.FillingDisk, w.Text, finding.Sent(w.Advice, w.Next))
 		f.Disk = w.Disk
 		list = append(list, finding.About(f, client.SubjectServer, w.Server))
 	}
 	for _, u := range c.Unhealable {
-		list = append(list, finding.About(finding.New(finding.Unhealable, u.Reason, finding.Quote(u.Next)), client.SubjectVolume, u.Volumes...))
+		list = append(list, finding.About(finding.New(finding.Unhealable, u.Reason, finding.Sent(u.Advice, u.Next)), client.SubjectVolume, u.Volumes...))
 	}
 	return list
 }

@@ -31,7 +31,7 @@ var acts = map[health.Do]string{
 	health.DoStart:        "{start}",
 	health.DoStartMore:    "start or repair more servers",
 	health.DoStartAll:     "find out why servers restart, and start all of them",
-	health.DoReach:        "see whether one is the master, on {any}: blockrepl status {volume}; then {start}, or repair the network",
+	health.DoReach:        "{start}, or repair the network",
 	health.DoRestart:      "repair or restart {server}",
 	health.DoCheck:        "check the disk of {server} and the network to it",
 	health.DoCheckDisk:    "check this server's disk",
@@ -73,7 +73,12 @@ func (s Speaker) Next(list []health.Advice) (all client.Advice) {
 func (s Speaker) advice(a *health.Advice) client.Advice {
 	step, ok := operations[a.Do]
 	if !ok {
-		return finding.Quote(s.fill(cmp.Or(acts[a.Do], string(a.Do)), a))
+		act := finding.Manual(s.fill(cmp.Or(acts[a.Do], string(a.Do)), a))
+		if a.Do == health.DoReach {
+			look := finding.On(roster.Strings(a.Servers), finding.Run("status", s.Volume))
+			return finding.Advise("see whether one is the master, on %s: %v; then %v", s.list(a.Servers, "or"), look, act)
+		}
+		return act
 	}
 	arguments := []string{s.Volume}
 	for _, word := range step.Arguments {

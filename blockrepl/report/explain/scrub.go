@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -25,12 +26,13 @@ func Copies(roster []client.MemberStatus) (ids []string) {
 
 // LostAdvice returns the next step for blocks that fail their checksums on a server, and that no copy in sync has. A
 // mount of the image causes that too. Accepting the image is advised only if no absent copy could have the blocks.
-func LostAdvice(st *client.VolumeStatus, server string) string {
+func LostAdvice(st *client.VolumeStatus, server string) client.Advice {
 	const rewrite = "otherwise write these bytes again, for example by restoring their files"
 	if slices.ContainsFunc(Copies(st.Roster), func(id string) bool { return id != server && !slices.Contains(st.InSync, id) }) {
-		return "start any copy that is down; " + rewrite
+		return finding.Manual("start any copy that is down; " + rewrite)
 	}
-	return fmt.Sprintf("if the image was mounted or changed while %s was stopped, accept it: blockrepl volume scrub %s --accept %[1]s; %[3]s", server, st.Name, rewrite)
+	fact := "the image was mounted or changed while " + server + " was stopped"
+	return finding.Advise("if %s, accept it: %v; %s", fact, finding.Asserting(fact, finding.Run("volume scrub", st.Name, "--accept", server)), rewrite)
 }
 
 // Ranges names the first extents of a list that covers total bytes.
@@ -63,9 +65,10 @@ func Verdict(x *client.VerifyFinding) string {
 }
 
 // Remedy returns the operator's next step for a difference that a scrub on the server self found and could not repair.
-func Remedy(st *client.VolumeStatus, self record.ServerID, x *client.VerifyFinding) string {
-	again := "blockrepl volume scrub " + st.Name
-	byHand := fmt.Sprintf("check the files through %s and through %s, since each serves its own copy; then name the intact one: %s --repair --winner SERVER", self, x.Source, again)
+func Remedy(st *client.VolumeStatus, self record.ServerID, x *client.VerifyFinding) client.Advice {
+	again := finding.Run("volume scrub", st.Name)
+	byHand := finding.Advise("check the files through %s and through %s, since each serves its own copy; then name the intact one: %v", self, x.Source,
+		finding.Asserting("the copy on SERVER is intact", finding.Run("volume scrub", st.Name, "--repair", "--winner", "SERVER")))
 	absent := slices.DeleteFunc(slices.Clone(x.Absent), func(id string) bool { return !slices.Contains(st.Members, id) })
 	down := slices.DeleteFunc(slices.Clone(absent), func(id string) bool {
 		return !slices.ContainsFunc(st.Peers, func(p client.PeerStatus) bool { return p.Server == id && p.State == "down" })
@@ -74,9 +77,9 @@ func Remedy(st *client.VolumeStatus, self record.ServerID, x *client.VerifyFindi
 	case !x.Suspect():
 		return again
 	case len(down) > 0:
-		return fmt.Sprintf("start %s, whose copy is needed for a majority; then %s", strings.Join(down, " and "), again)
+		return finding.Advise("start %s, whose copy is needed for a majority; then %v", strings.Join(down, " and "), again)
 	case len(absent) > 0:
-		return fmt.Sprintf("wait until %s has caught up, then %s; or %s", strings.Join(absent, " and "), again, byHand)
+		return finding.Advise("wait until %s has caught up, then %v; or %v", strings.Join(absent, " and "), again, byHand)
 	}
 	return byHand
 }

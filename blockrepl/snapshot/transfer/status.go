@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -79,7 +80,8 @@ func (k *Manager) describe(j *client.Job) {
 // Finding is a line of the status about snapshots that this server lacks. Why states the problem. Next is advice for
 // the operator, and is empty if the snapshots are being fetched.
 type Finding struct {
-	Why, Next string
+	Why  string
+	Next client.Advice
 	// WhyAt and NextAt are prefixes for Why and Next, such as "{at}", or "". Package explain replaces them by words
 	// that name this server.
 	WhyAt, NextAt string
@@ -118,30 +120,32 @@ func status(volume string, lacked []snapshot.Snapshot, fates map[record.Seq]fate
 		}
 	}
 	var found []Finding
-	add := func(list []snapshot.Snapshot, whyAt, nextAt string, describe func(what string, first fate) (why, next string)) {
+	add := func(list []snapshot.Snapshot, whyAt, nextAt string, describe func(what string, first fate) (why string, next client.Advice)) {
 		if len(list) > 0 {
 			why, next := describe(names(list), fates[list[0].Seq])
 			found = append(found, Finding{Why: why, Next: next, WhyAt: whyAt, NextAt: nextAt})
 		}
 	}
-	add(lost, "", "", func(what string, _ fate) (string, string) {
+	add(lost, "", "", func(what string, _ fate) (string, client.Advice) {
 		return "no copy has the content of " + what + ", which is lost",
-			fmt.Sprintf("start a server that had a copy, if one is left; to accept the loss: blockrepl snapshot remove %s@%s", volume, lost[0].Name)
+			finding.Advise("start a server that had a copy, if one is left; to accept the loss: %v",
+				finding.Asserting("you accept the loss", finding.Run("snapshot remove", volume+"@"+lost[0].Name)))
 	})
-	add(beyond, "{at}", "", func(what string, _ fate) (string, string) {
+	add(beyond, "{at}", "", func(what string, _ fate) (string, client.Advice) {
 		return fmt.Sprintf("%s may be damaged, and no server that answers has an intact copy", what),
-			fmt.Sprintf("copy what is still readable, then: blockrepl snapshot remove %s@%s", volume, beyond[0].Name)
+			finding.Advise("copy what is still readable, then: %v",
+				finding.Asserting("you have copied what is still readable", finding.Run("snapshot remove", volume+"@"+beyond[0].Name)))
 	})
 	for i, list := range slices.DeleteFunc([][]snapshot.Snapshot{lost, beyond}, func(l []snapshot.Snapshot) bool { return len(l) == 0 }) {
 		found[i].GivesUp = list[0].Name
 	}
-	add(unsure, "{at}", "", func(what string, f fate) (string, string) {
-		next := fmt.Sprintf("start %s, or repair its disk or the network", roster.Names(f.unsure))
+	add(unsure, "{at}", "", func(what string, f fate) (string, client.Advice) {
+		next := finding.Advise("start %s, or repair its disk or the network", roster.Names(f.unsure))
 		if f.former {
-			next += "; if the server is gone for good: blockrepl server retire " + f.unsure[0].String()
+			next = finding.Join("; ", next, retireIfGone(f.unsure[0]))
 		}
 		if f.plain {
-			next = "configure [peer_tls]: snapshots travel only over TLS"
+			next = finding.Manual("configure [peer_tls]: snapshots travel only over TLS")
 		}
 		return fmt.Sprintf("%s cannot be fetched: only %s may have the content", what, roster.Names(f.unsure)), next
 	})
@@ -149,18 +153,22 @@ func status(volume string, lacked []snapshot.Snapshot, fates map[record.Seq]fate
 	return st, found
 }
 
+func retireIfGone(id record.ServerID) client.Advice {
+	return finding.If("the server is gone for good", finding.Run("server retire", id.String()))
+}
+
 // describe returns the status line for missing snapshots that have a source, and advice if fetching them fails.
-func (p progress) describe(what string, _ fate) (why, next string) {
+func (p progress) describe(what string, _ fate) (why string, next client.Advice) {
 	_, full := errors.AsType[*spaceError](p.obstacle)
 	switch {
 	case full || errors.Is(p.obstacle, errDroppedAgain):
-		next = "free space on the journal's disk, or remove snapshots that you no longer need"
+		next = finding.Manual("free space on the journal's disk, or remove snapshots that you no longer need")
 	case p.obstacle != nil:
-		next = "look at the server's log"
+		next = finding.Manual("look at the server's log")
 	case p.name == "":
-		return "waiting to fetch " + what, ""
+		return "waiting to fetch " + what, finding.None
 	default:
-		return fmt.Sprintf("fetching %s; %d %% of %s came from %s", what, 100*p.done/cmp.Or(p.total, 1), p.name, p.source), ""
+		return fmt.Sprintf("fetching %s; %d %% of %s came from %s", what, 100*p.done/cmp.Or(p.total, 1), p.name, p.source), finding.None
 	}
 	return fmt.Sprintf("%s cannot be fetched: %v", what, p.obstacle), next
 }

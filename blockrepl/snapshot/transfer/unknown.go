@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -52,7 +53,7 @@ func (k *Manager) listFindings() []Finding {
 		return nil
 	}
 	return []Finding{{Why: fmt.Sprintf("snapshots may be missing, because only %s may have their list", roster.Names(servers)),
-		Next: fmt.Sprintf("start %s, or repair or replace its disk; if the server is gone for good: blockrepl server retire %s", roster.Names(servers), servers[0])}}
+		Next: finding.Advise("start %s, or repair or replace its disk; %v", roster.Names(servers), retireIfGone(servers[0]))}}
 }
 
 // noCopyInSyncKnowsList reports whether this copy is in sync, and all such copies have said that their lists are unknown.

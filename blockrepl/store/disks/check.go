@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 )
 
@@ -53,13 +54,13 @@ func Check(o Options, list []Config) (problems []error, notes []string) {
 	on := map[uint64]string{s.fileSystemOf("/"): "the operating system"}
 	on[data.FileSystem] = "the data directory"
 	for i, d := range s.disks {
-		found := inspection{Condition: Condition{Hung, d.Place() + " does not answer", "look for the cause in the kernel's log"}}
+		found := inspection{Condition: Condition{Hung, d.Place() + " does not answer", finding.Manual("look for the cause in the kernel's log")}}
 		select {
 		case found = <-answers[i]:
 		case <-time.After(max(time.Until(end), tryTimeout)):
 		}
 		if found.State != OK {
-			problems = append(problems, fmt.Errorf("%w; %s", &Error{d.Name, found.Condition}, found.Next))
+			problems = append(problems, fmt.Errorf("%w; %s", &Error{d.Name, found.Condition}, found.Next.Text))
 			continue
 		}
 		if other := on[found.FileSystem]; other != "" && found.FileSystem != 0 {
@@ -88,7 +89,7 @@ func (s *Set) inspect(d *disk) (found inspection) {
 	found.State = OK
 	if d.lvm != nil {
 		if err := d.lvm.CheckPool(); err != nil {
-			found.Condition = Condition{Missing, err.Error(), "see docs/lvm.md"}
+			found.Condition = Condition{Missing, err.Error(), finding.Manual("see docs/lvm.md")}
 		}
 		_, found.hint, _ = d.lvm.Images()
 		return found

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
 // ErrUnknown means that the server has no disk of that name.
@@ -23,8 +25,9 @@ const (
 
 // Condition is a disk's state. Unless that is OK, Why is its cause and Next the operator's next step.
 type Condition struct {
-	State     State
-	Why, Next string
+	State State
+	Why   string
+	Next  client.Advice
 }
 
 // Disk is the state of one disk at one moment.

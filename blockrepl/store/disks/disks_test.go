@@ -95,7 +95,7 @@ func TestDirectoryIsUsedOnlyIfItHoldsTheDisk(t *testing.T) {
 		{"after the loss of the data directory", "", with("a", "d0", other), other},
 	} {
 		v := judge(label{"lab", "a", "d0", c.known}, "/d0", &c.seen, map[string]string{"d1": "/d1"})
-		if got := string(v.State) + v.id; got != c.want || v.State != "" && (v.relabel || v.Next == "") {
+		if got := string(v.State) + v.id; got != c.want || v.State != "" && (v.relabel || v.Next.Text == "") {
 			t.Errorf("%s: %+v, want %q", c.name, v, c.want)
 		}
 	}
@@ -265,7 +265,7 @@ func TestTwoNamesForOneDirectoryGiveOneDisk(t *testing.T) {
 		must(t, os.Symlink(list[0].Path, list[1].Path))
 		s := start(t, o, list)
 		time.Sleep(2 * o.PeerTimeout)
-		if why, next := s.Troubles(); len(why) != 1 || !strings.Contains(why[0], "holds disk") || !strings.Contains(next[0], "a directory of its own") {
+		if why, next := s.Troubles(); len(why) != 1 || !strings.Contains(why[0], "holds disk") || !strings.Contains(next[0].Text, "a directory of its own") {
 			t.Errorf("troubles: %q, %q", why, next)
 		}
 	})

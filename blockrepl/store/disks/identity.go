@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 )
 
@@ -172,7 +173,7 @@ type verdict struct {
 // was never seen. others has the paths or pools of the server's other disks, by name.
 func judge(want label, dir string, s *dirContent, others map[string]string) verdict {
 	refuse := func(state State, next, format string, args ...any) verdict {
-		return verdict{Condition: Condition{state, fmt.Sprintf(format, args...), next}}
+		return verdict{Condition: Condition{state, fmt.Sprintf(format, args...), finding.Manual(next)}}
 	}
 	mount := fmt.Sprintf("mount disk %s at %s", want.Name, dir)
 	l := s.label

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -105,7 +106,7 @@ func (s *Set) locate(l link) (Location, *disk, *gate) {
 		case d.id == l.id:
 			return Location{Disk: d.Name, Place: d.Place(), Err: d.Err()}, nil, nil
 		case slices.Contains(d.former, l.id):
-			return Location{d.Name, d.Place(), true, &Error{d.Name, Condition{Missing, "the disk was replaced by an empty one", "wait until the copy is rebuilt"}}}, nil, nil
+			return Location{d.Name, d.Place(), true, &Error{d.Name, Condition{Missing, "the disk was replaced by an empty one", finding.Manual("wait until the copy is rebuilt")}}}, nil, nil
 		}
 	}
 	return Location{Lost: !unseen, Err: fmt.Errorf("%s is on a disk that this server does not know: %s", l.target, pod.Reload("add its [[disk]] table"))}, nil, nil

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // Comes from: the probe, and check. Does: notices a directory that is taken for a disk while that disk is not mounted,
@@ -57,13 +58,13 @@ func (s *Set) judgeWithMounts(want label, dir string, seen *dirContent, others m
 	case v.relabel && v.id == "": // dir would be labeled as a new, empty disk
 		if point := s.o.Mounts.unmounted(dir); point != "" {
 			return verdict{Condition: Condition{Missing, fmt.Sprintf("%s has a line for %s, but nothing is mounted there", s.o.Mounts.Wanted, point),
-				fmt.Sprintf("mount %s, or remove that line", point)}}
+				finding.Advise("mount %s, or remove that line", point)}}
 		}
 	case v.State == Missing && slices.Contains(s.readBare(), want.ID):
 		if point := s.coveringMount(dir); point != "" {
 			return verdict{Condition: Condition{Missing,
 				fmt.Sprintf("the disk's images were made while nothing was mounted at %s, and are now hidden beneath the file system that is mounted there", point),
-				fmt.Sprintf("stop the server, and copy the images onto that file system: umount %[1]s && mv %[1]s %[2]s && mkdir %[1]s && mount %[1]s && cp -a --sparse=always %[2]s/. %[1]s",
+				finding.Advise("stop the server, and copy the images onto that file system: umount %[1]s && mv %[1]s %[2]s && mkdir %[1]s && mount %[1]s && cp -a --sparse=always %[2]s/. %[1]s",
 					units.ShellWord(point), units.ShellWord(point+".old"))}}
 		}
 	}

@@ -69,7 +69,7 @@ func TestBareMountPointIsWarnedOfAndNamedWhenAMountHidesIt(t *testing.T) {
 			must(t, os.Mkdir(point, 0o700))
 			o.Host = mountedAt{o.Host, point}
 			d, _ := start(t, o, list).Get(list[0].Name)
-			if d.State != Missing || !strings.Contains(d.Why, "hidden beneath") || !strings.Contains(d.Next, "umount "+point+" ") || strings.Contains(d.Next, markerName) {
+			if d.State != Missing || !strings.Contains(d.Why, "hidden beneath") || !strings.Contains(d.Next.Text, "umount "+point+" ") || strings.Contains(d.Next.Text, markerName) {
 				t.Errorf("mounted above the disk: %v; got %+v", above, d.Condition)
 			}
 		}

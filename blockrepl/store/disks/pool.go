@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 )
 
@@ -36,11 +37,11 @@ func (s *Set) probePool(d *disk, c *Config) (Condition, error) {
 	}
 	switch {
 	case errors.Is(err, lvm.ErrUnprivileged):
-		return Condition{Failed, err.Error(), "grant the privileges for LVM, and restart the server"}, nil
+		return Condition{Failed, err.Error(), finding.Manual("grant the privileges for LVM, and restart the server")}, nil
 	case errors.Is(err, lvm.ErrInactive):
-		return Condition{Failed, err.Error(), "correct the cause that lvm names, see lvmthin(7); the server then activates the pool by itself"}, nil
+		return Condition{Failed, err.Error(), finding.Manual("correct the cause that lvm names, see lvmthin(7); the server then activates the pool by itself")}, nil
 	case err != nil:
-		return Condition{Missing, err.Error(), "attach the disk of the pool, or create the pool again if it is lost; the server notices either by itself"}, nil
+		return Condition{Missing, err.Error(), finding.Manual("attach the disk of the pool, or create the pool again if it is lost; the server notices either by itself")}, nil
 	}
 	if err := d.lvm.Probe(c.Pool); err != nil {
 		return Condition{}, err

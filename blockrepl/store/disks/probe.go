@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 )
 
@@ -87,8 +89,9 @@ func (s *Set) awaitProbe(ctx context.Context, d *disk) (probeResult, bool) {
 	}
 }
 
-func repairAdvice(server string, c *Config) string {
-	return fmt.Sprintf("look for the cause in the kernel's log; the server uses the disk again once it works. To give it up: blockrepl disk drain %s/%s", server, c.Name)
+func repairAdvice(server string, c *Config) client.Advice {
+	return finding.Advise("look for the cause in the kernel's log; the server uses the disk again once it works. To give it up: %v",
+		finding.Asserting("you give the disk up", finding.Run("disk drain", server+"/"+c.Name)))
 }
 
 // note sets the disk's condition to a probe's result. A disk that works again is not used before its abandoned calls
@@ -157,15 +160,15 @@ func (s *Set) failure(c *Config, err error) Condition {
 	next := repairAdvice(s.o.Server, c)
 	switch {
 	case errors.Is(err, fs.ErrPermission) && pod.Inside(): // the Helm chart's user has only a uid
-		next = fmt.Sprintf("give %s and its content to the server's user, as in: chown -R 65532 %[1]s", c.Path)
+		next = finding.Advise("give %s and its content to the server's user, as in: chown -R 65532 %[1]s", c.Path)
 	case errors.Is(err, fs.ErrPermission):
-		next = fmt.Sprintf("give %s and its content to the server's user, as in: chown -R blockrepl %[1]s", c.Path)
+		next = finding.Advise("give %s and its content to the server's user, as in: chown -R blockrepl %[1]s", c.Path)
 	case errors.Is(err, syscall.EROFS) && pod.Inside():
-		next = fmt.Sprintf("if the node's kernel log shows errors, repair the file system and mount it again; otherwise make %s writable in the Helm value servers.volumeMounts", c.Path)
+		next = finding.Advise("if the node's kernel log shows errors, repair the file system and mount it again; otherwise make %s writable in the Helm value servers.volumeMounts", c.Path)
 	case errors.Is(err, syscall.EROFS):
-		next = fmt.Sprintf("if the kernel's log shows errors, repair the file system and mount it again; otherwise add ReadWritePaths=%s with `systemctl edit blockrepl`, and restart the server", c.Path)
+		next = finding.Advise("if the kernel's log shows errors, repair the file system and mount it again; otherwise add ReadWritePaths=%s with `systemctl edit blockrepl`, and restart the server", c.Path)
 	case errors.Is(err, syscall.ENOTDIR):
-		next = pod.Reload("correct its path")
+		next = finding.Manual(pod.Reload("correct its path"))
 	}
 	return Condition{Failed, err.Error(), next}
 }
@@ -195,7 +198,7 @@ func (s *Set) probeDir(ctx context.Context, d *disk, c *Config) (Condition, erro
 	}
 	dir := imageDirOf(c.Path, v.id)
 	if err = s.writeProbe(filepath.Join(dir, probeName)); errors.Is(err, fs.ErrNotExist) {
-		return Condition{Missing, dir + " does not exist", fmt.Sprintf("put the directory back; if its images are lost, type: rm %s && touch %s", filepath.Join(c.Path, labelName), filepath.Join(c.Path, markerName))}, nil
+		return Condition{Missing, dir + " does not exist", finding.Advise("put the directory back; if its images are lost, type: rm %s && touch %s", filepath.Join(c.Path, labelName), filepath.Join(c.Path, markerName))}, nil
 	}
 	return Condition{State: OK}, err
 }
@@ -220,7 +223,7 @@ func (s *Set) drawID() string { return fmt.Sprintf("%012x", s.o.Rand()>>16) }
 func (s *Set) writeLabel(want label, dir string, others map[string]string) (verdict, error) {
 	lock, err := s.o.Host.Lock(filepath.Join(dir, labelName+".lock"))
 	if errors.Is(err, datadir.ErrInUse) {
-		return verdict{Condition: Condition{Wrong, dir + " is being labeled as another disk", "give each disk a directory of its own"}}, nil
+		return verdict{Condition: Condition{Wrong, dir + " is being labeled as another disk", finding.Manual("give each disk a directory of its own")}}, nil
 	}
 	if err != nil {
 		return verdict{}, err

@@ -18,8 +18,8 @@ func TestAdviceForAFailedDiskSuitsAHostOrAPod(t *testing.T) {
 		{"10.96.0.1", syscall.EACCES, "chown -R 65532 /srv/one"},
 	} {
 		t.Setenv("KUBERNETES_SERVICE_HOST", c.kubernetes)
-		if got := new(Set).failure(&Config{Name: "one", Path: "/srv/one"}, c.err); !strings.Contains(got.Next, c.want) {
-			t.Errorf("%v: got %q, want %q", c.err, got.Next, c.want)
+		if got := new(Set).failure(&Config{Name: "one", Path: "/srv/one"}, c.err); !strings.Contains(got.Next.Text, c.want) {
+			t.Errorf("%v: got %q, want %q", c.err, got.Next.Text, c.want)
 		}
 	}
 }
@@ -28,10 +28,10 @@ func TestAdviceInAPodNamesTheHelmValueInsteadOfAReload(t *testing.T) {
 	for kubernetes, want := range map[string]string{"": "reload the server", "10.96.0.1": "servers.settings"} {
 		t.Setenv("KUBERNETES_SERVICE_HOST", kubernetes)
 		wrong := func(id string, found label) string {
-			return judge(label{"lab", "a", "d0", id}, "/d0", &dirContent{label: &found}, map[string]string{"d1": "/d1"}).Next
+			return judge(label{"lab", "a", "d0", id}, "/d0", &dirContent{label: &found}, map[string]string{"d1": "/d1"}).Next.Text
 		}
 		for _, got := range []string{
-			new(Set).failure(&Config{Name: "d0", Path: "/d0"}, syscall.ENOTDIR).Next,
+			new(Set).failure(&Config{Name: "d0", Path: "/d0"}, syscall.ENOTDIR).Next.Text,
 			wrong("1", label{"lab", "b", "d0", "2"}), wrong("", label{"lab", "a", "d1", "2"}), wrong("1", label{"lab", "a", "d1", "2"}),
 		} {
 			if !strings.HasSuffix(got, want) {

@@ -16,6 +16,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -167,7 +169,7 @@ func (r *diskEntry) config() Config {
 
 func (s *Set) newDisk(c Config) *disk {
 	d := &disk{probed: make(chan struct{}), wake: make(chan struct{}, 1), sweeps: make(chan chan struct{}, 1), gate: newGate(), reported: OK, allocated: map[string]int64{}}
-	d.Condition = Condition{Hung, c.Place() + " has not answered yet", "wait, or look for the cause in the kernel's log"}
+	d.Condition = Condition{Hung, c.Place() + " has not answered yet", finding.Manual("wait, or look for the cause in the kernel's log")}
 	d.Config = c
 	d.gate.giveUp(d.Err())
 	if !c.Pool.IsZero() {
@@ -452,7 +454,7 @@ func (s *Set) data() Disk {
 		d.FreeBytes, d.TotalBytes, err = s.o.LVM.Space(s.o.Pool)
 	}
 	if err != nil {
-		d.Condition = Condition{Failed, err.Error(), "look for the cause in the server's log"}
+		d.Condition = Condition{Failed, err.Error(), finding.Manual("look for the cause in the server's log")}
 	}
 	return d
 }
@@ -472,14 +474,14 @@ func (s *Set) unmeasuredData() Disk {
 }
 
 // Troubles returns, for each disk that needs the operator, the problem and the next step. It does no disk I/O.
-func (s *Set) Troubles() (why, next []string) {
+func (s *Set) Troubles() (why []string, next []client.Advice) {
 	for _, d := range s.all() {
 		switch now, _ := s.current(d); {
 		case now.State != OK:
 			why, next = append(why, now.Err().Error()), append(next, now.Next)
 		case now.Closed != "":
 			why = append(why, fmt.Sprintf("disk %s at %s holds copies, but has no [[disk]] table", now.Name, now.Place()))
-			next = append(next, pod.Reload("put its table back"))
+			next = append(next, finding.Manual(pod.Reload("put its table back")))
 		}
 	}
 	return why, next

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // intact is the case of an image on a, whose volume is healthy on a, its master b, and c.
@@ -75,17 +76,17 @@ func TestImageGoesOnlyIfAllItMayHaveIsIntactElsewhere(t *testing.T) {
 func TestFormerCopyWithASnapshotIsAdvisedToRejoin(t *testing.T) {
 	master := Report{Server: "a", VolumeStatus: client.VolumeStatus{Role: "master", State: client.StateDegraded, InSync: []string{"a"}}}
 	master.Bookmarks = &client.BookmarkStatus{Missing: 1}
-	im := Image{Kind: FormerCopy, Title: "the former copy", Rejoin: "blockrepl volume member add db b"}
+	im := Image{Kind: FormerCopy, Title: "the former copy", Rejoin: finding.Run("volume member add", "db", "b"), Delete: finding.Run("volume remove", "db")}
 	k := Manager{examinations: map[string]examination{"": {Image: im, objection: MayGo(Case{Kind: FormerCopy, Holder: "b", Reports: []Report{master}})}}}
-	if _, next := k.Troubles(); !strings.Contains(next, im.Rejoin) {
-		t.Errorf("the advice is %q", next)
+	if _, next := k.Troubles(); !strings.Contains(next.Text, im.Rejoin.Text) || len(next.Steps) != 1 {
+		t.Errorf("the advice is %+v", next)
 	}
 }
 
 func TestFormerCopyOfARemovedVolumeIsAdvisedToWait(t *testing.T) {
-	im := Image{Kind: FormerCopy, Title: "the former copy", Delete: "blockrepl volume remove db --copy b --accept-loss", Due: true}
+	im := Image{Kind: FormerCopy, Title: "the former copy", Delete: finding.Run("volume remove", "db", "--copy", "b", "--accept-loss"), Due: true}
 	k := Manager{examinations: map[string]examination{"": {Image: im, objection: MayGo(Case{Kind: FormerCopy, Fate: Restorable})}}}
-	if _, next := k.Troubles(); !strings.HasPrefix(next, "wait") || !strings.HasSuffix(next, im.Delete) {
-		t.Errorf("the advice is %q", next)
+	if _, next := k.Troubles(); !strings.HasPrefix(next.Text, "wait") || !strings.HasSuffix(next.Text, im.Delete.Text) || next.Steps[0].If == "" {
+		t.Errorf("the advice is %+v", next)
 	}
 }

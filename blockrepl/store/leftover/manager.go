@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -42,9 +44,10 @@ type Image struct {
 	Volume record.VolumeID
 	Disk   string
 	// Title names the image in a sentence for the operator. Delete is the command that the operator types to delete it.
-	Title, Delete string
+	Title  string
+	Delete client.Advice
 	// Rejoin is the command that makes a former copy a member again.
-	Rejoin string
+	Rejoin client.Advice
 	// Away is set while the image's disk cannot be used. Absent is set if the image seems to be gone. Due is set once
 	// the image has been kept for as long as its kind normally is.
 	Away, Absent, Due bool
@@ -275,11 +278,11 @@ func (k *Manager) RetainedOn(ctx context.Context, disk string) (Retained, bool) 
 const namesMax = 3
 
 // Troubles tells the operator about the kept images that their volumes need, or that are overdue for deletion: why they
-// are kept, and what to do next. Both results are "" if there is no such image.
-func (k *Manager) Troubles() (why, next string) {
+// are kept, and what to do next. Both results are empty if there is no such image.
+func (k *Manager) Troubles() (why string, next client.Advice) {
 	retained := slices.DeleteFunc(k.Retained(), func(h Retained) bool { return !h.Needed && (!h.Due || h.Kind == FoundImage) })
 	if len(retained) == 0 {
-		return "", ""
+		return "", finding.None
 	}
 	var parts []string
 	for _, h := range retained[:min(len(retained), namesMax)] {
@@ -288,17 +291,19 @@ func (k *Manager) Troubles() (why, next string) {
 	if more := len(retained) - namesMax; more > 0 {
 		parts = append(parts, fmt.Sprintf("%d more images are kept", more))
 	}
+	// A command against which the text warns is no step.
 	switch h := retained[0]; {
 	case h.Away:
-		next = fmt.Sprintf("bring disk %s back, so that the other copies can fetch data from its image", h.Disk)
-	case h.Snapshots && h.Rejoin != "":
-		next = fmt.Sprintf("make the server a member again, so that the other servers can fetch its snapshots: %s (`%s` would destroy them)", h.Rejoin, h.Delete)
+		next = finding.Advise("bring disk %s back, so that the other copies can fetch data from its image", h.Disk)
+	case h.Snapshots && h.Rejoin.Text != "":
+		next = finding.Advise("make the server a member again, so that the other servers can fetch its snapshots: %v (`%s` would destroy them)", h.Rejoin, h.Delete.Text)
 	case h.Objection == *errRemoved:
-		next = "wait until the removed volume expires; if its servers have lost their data, import this last image, or destroy it: " + h.Delete
+		next = finding.Advise("wait until the removed volume expires; if its servers have lost their data, import this last image, or destroy it: %v",
+			finding.Asserting("you want to destroy the last image", h.Delete))
 	case h.Kind == FoundImage:
-		next = "make the volume healthy"
+		next = finding.Manual("make the volume healthy")
 	default:
-		next = fmt.Sprintf("make the volume healthy, and the server deletes the image by itself (`%s` would destroy the data that only this image has)", h.Delete)
+		next = finding.Advise("make the volume healthy, and the server deletes the image by itself (`%s` would destroy the data that only this image has)", h.Delete.Text)
 	}
 	return strings.Join(parts, "; "), next
 }

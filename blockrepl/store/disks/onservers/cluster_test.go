@@ -196,7 +196,7 @@ func TestDiskOfAnIdleCopyFailsAloneAndCatchesUpWhenItReturns(t *testing.T) {
 				}
 				l.await("the status names the disk and the next step", func() bool {
 					st := l.status(0, "hit")
-					return strings.Contains(st.Reason, "disk "+hit) && strings.Contains(st.Next, d.Next)
+					return strings.Contains(st.Reason, "disk "+hit) && strings.Contains(st.Next, d.Next.Text)
 				})
 				if got := l.create("new", roster.Placement{}); got == hit {
 					t.Errorf("a new copy went onto %s", got)
@@ -309,8 +309,8 @@ func TestWithoutHealingACopyWaitsUntilItsDiskIsDrainedOrReplaced(t *testing.T) {
 			}
 			if replaced {
 				fresh := l.rack.Add(pathOf(hit), driveBytes)
-				if d := l.state(hit, disks.Missing); !strings.HasSuffix(d.Next, "touch "+pathOf(hit)+"/blockrepl-replace") || fresh.Changes() > 0 {
-					t.Fatalf("next: %q; %d changes to the new disk", d.Next, fresh.Changes())
+				if d := l.state(hit, disks.Missing); !strings.HasSuffix(d.Next.Text, "touch "+pathOf(hit)+"/blockrepl-replace") || fresh.Changes() > 0 {
+					t.Fatalf("next: %q; %d changes to the new disk", d.Next.Text, fresh.Changes())
 				}
 				l.Must(fresh.Files().Create("/blockrepl-replace"))
 				l.state(hit, disks.OK)
