@@ -14,7 +14,7 @@ func explainIgnored(servers []client.ServerStatus) {
 				finding.Manual("upgrade blockrepl on server "+s.Server)))
 		}
 		if s.IgnoresShares {
-			finding.AddToServer(s, finding.New(finding.IgnoredProjects, "it runs release 0.4.0, so a share stops while that server is its volume's master, and other clients can write to the volume there",
+			finding.AddToServer(s, finding.New(finding.IgnoredShares, "it runs release 0.4.0, so a share stops while that server is its volume's master, and other clients can write to the volume there",
 				finding.Manual("upgrade blockrepl on server "+s.Server+", or remove the shares")))
 		}
 	}

@@ -54,3 +54,12 @@ func TestStepsOfABlockedMoveReachAnAdminButNoTeam(t *testing.T) {
 		t.Errorf("a team sees %s, %v", text, err)
 	}
 }
+
+// Bug: a server that ignored the shares was also said to ignore the projects.
+func TestIgnoredSharesHaveTheirOwnKind(t *testing.T) {
+	servers := []client.ServerStatus{{Server: "c", IgnoresShares: true}}
+	explainIgnored(servers)
+	if got := servers[0].Findings; len(got) != 1 || got[0].Kind != finding.IgnoredShares {
+		t.Errorf("got %+v, want %s", got, finding.IgnoredShares)
+	}
+}
