@@ -3,6 +3,7 @@ package commands
 import (
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
@@ -45,7 +46,7 @@ func withoutRepeats(v *client.VolumeStatus, earlier []client.VolumeStatus) *clie
 	}
 	list := finding.OfCopy(v)
 	for i := range earlier {
-		if e := &earlier[i]; e.State == v.State && e.Reason != "" && finding.OfCopy(e)[0].Text == list[0].Text {
+		if e := &earlier[i]; e.State == v.State && e.Reason != "" && strings.HasPrefix(e.Reason, list[0].Text) && finding.OfCopy(e)[0].Text == list[0].Text {
 			v = new(*v)
 			list[0].Text = "the same cause as for " + e.Name
 			v.Reason = list.Reason()
