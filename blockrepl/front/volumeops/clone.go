@@ -74,10 +74,24 @@ func (s *service) clone(w http.ResponseWriter, r *http.Request) {
 	operation.Answer(w, last)
 }
 
+// cloneWhole runs a whole clone. If ctx belongs to a job, that job gets the progress.
+func (s *service) cloneWhole(ctx context.Context, t operation.Target, q client.CloneRequest) (client.CloneReport, error) {
+	report, err := s.populate.Clone(ctx, populate.CloneSource{Name: t.Name, ID: t.ID, Replace: true}, q, func(_ client.CloneReport, work client.WorkStatus) {
+		if id, ok := ctx.Value(jobKey{}).(string); ok {
+			s.jobs.setWork(id, work)
+		}
+	})
+	if failed, ok := errors.AsType[*client.CloneError](err); ok {
+		return report, failureOfClone(failed)
+	}
+	return report, err
+}
+
 // failureOfClone returns the failure of a clone that has left a partial volume, and therefore was not refused.
 func failureOfClone(failed *client.CloneError) *client.CommandError {
-	if _, cause := operation.Classify(failed.Err); client.OutcomeOf(&cause) == client.OutcomeUnknown {
-		return &client.CommandError{Text: failed.Error(), Code: client.CodeTimeout}
+	_, cause := operation.Classify(failed.Err)
+	if client.OutcomeOf(&cause) == client.OutcomeUnknown {
+		return &client.CommandError{Text: failed.Error(), Code: client.CodeTimeout, Cause: cause.Cause}
 	}
-	return &client.CommandError{Text: failed.Error(), Code: client.CodeIncomplete}
+	return &client.CommandError{Text: failed.Error(), Code: client.CodeIncomplete, Cause: cause.Cause}
 }

@@ -2,6 +2,8 @@
 package volumeops
 
 import (
+	"context"
+
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/group"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
@@ -14,6 +16,7 @@ type service struct {
 	host     *operation.Host
 	populate *populate.Service
 	groups   *group.Service
+	jobs     jobTable
 }
 
 // Plug is the package's operation.Feature.
@@ -27,6 +30,7 @@ func (s *service) start() {
 	s.populate = operation.Shared(s.host, populate.New)
 	s.groups = group.New(s.host.Server, s.host.Log)
 	s.populate.Serve()
+	jobRoute.Serve(s.host.Server.Relay, func(_ context.Context, id string) (jobState, error) { return s.jobs.get(id), nil })
 	s.groups.Serve(func(a group.Attempt) error {
 		return checkSnapshot(client.BookmarkRequest{Name: a.Name, KeepSeconds: a.KeepSeconds})
 	})

@@ -32,6 +32,8 @@ var (
 	renameOp    = operation.RefTo[client.RenameRequest, client.RenameReport]("volume rename")
 	removeOp    = operation.RefTo[client.RemoveRequest, client.RemoveReport]("volume remove")
 	snapshotOp  = operation.RefTo[client.BookmarkRequest, client.BookmarkReport]("snapshot create")
+	cloneOp     = operation.RefTo[client.CloneRequest, client.CloneReport]("volume clone")
+	rollbackOp  = operation.RefTo[client.RollbackRequest, client.RollbackReport]("snapshot rollback")
 	snapshotsOp = operation.RefTo[operation.None, client.BookmarkList](bookmarksPattern)
 )
 

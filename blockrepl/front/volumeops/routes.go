@@ -124,7 +124,7 @@ func (s *service) routes() []operation.Route {
 	}, {
 		Name: "snapshot rollback", Events: []client.EventKind{client.EventRolledBack},
 		Pattern: "POST /v1/volumes/{name}/rollback", Action: access.RollBack, Changes: true, Forwardable: true, Lookup: operation.ConfirmedLookup,
-		Summary: "Return a volume to a snapshot or an earlier moment.",
+		Summary: "Return a volume to a snapshot or an earlier moment.", ReplacedBy: rollbacksPattern,
 		Handler: operation.OnVolume(operation.UnlessStandby(s.populate.RollBack)),
 		Needs: operation.InBody(func(q *client.RollbackRequest, n *operation.Needs) {
 			n.Right(access.Override, q.Force, q.AcceptLoss, q.IgnoreSpace, q.Disconnect)
@@ -132,7 +132,7 @@ func (s *service) routes() []operation.Route {
 	}, {
 		Name: "volume clone", Events: []client.EventKind{client.EventCreated, client.EventRemoved, client.EventRenamed},
 		Pattern: "POST /v1/volumes/{name}/clone", Action: access.Clone, Changes: true, Lookup: operation.ConfirmedLookup,
-		Summary: "Make a new volume from a snapshot or an earlier moment.",
+		Summary: "Make a new volume from a snapshot or an earlier moment.", ReplacedBy: clonesPattern,
 		Query:   cloneQuery,
 		Handler: operation.Raw[client.CloneRequest, client.CloneReport](s.serveClone).Or(operation.TypeOf[client.CloneUpdate]()),
 		Needs:   cloneNeeds,
@@ -143,6 +143,26 @@ func (s *service) routes() []operation.Route {
 		Query:   cloneQuery,
 		Handler: operation.Raw[client.CloneRequest, client.CloneReport](s.serveCloneAt).Or(operation.TypeOf[client.CloneUpdate]()),
 		Needs:   cloneNeeds,
+	}, {
+		Name:    "volume clone",
+		Pattern: "POST /v1/volumes/{name}/whole-clone", Action: access.Clone, Changes: true, Internal: true, Lookup: operation.ConfirmedLookup,
+		Summary: "Run a whole clone, as a job does.",
+		Handler: operation.AboutVolume(s.cloneWhole, nil),
+		Needs:   cloneNeeds,
+	}, {
+		Name:    "volume clone",
+		Pattern: clonesPattern, Action: access.Clone, Changes: true, Adapter: true, Lookup: operation.ConfirmedLookup,
+		Summary: "Start a job that makes a new volume from a snapshot or an earlier moment.",
+		Handler: operation.Resource(s.startClone),
+	}, {
+		Name:    "snapshot rollback",
+		Pattern: rollbacksPattern, Action: access.RollBack, Changes: true, Adapter: true, Lookup: operation.ConfirmedLookup,
+		Summary: "Start a job that returns a volume to a snapshot or an earlier moment.",
+		Handler: operation.Resource(s.startRollback),
+	}, {
+		Pattern: "GET /v1/jobs/{id}", Action: access.Watch, Filtered: true,
+		Summary: "Read the job of a clone or a rollback. If the job has failed, the answer is its error.",
+		Handler: operation.Get(s.getJob),
 	}, {
 		Name:    "volume fill",
 		Pattern: "POST /v1/volumes/{name}/fill", Action: access.Clone, Changes: true, Internal: true,

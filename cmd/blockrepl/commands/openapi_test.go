@@ -208,6 +208,9 @@ PATCH /v1/volumes/db?dry_run {"label":"x"}
 DELETE /v1/volumes/db?dry_run&disconnect
 GET /v1/volumes/db/snapshots
 GET /v1/volumes/db/snapshots/two
+POST /v1/volumes/db/clones {"at":"two","to":"planned","dry_run":true}
+POST /v1/volumes/db/rollbacks {"to":"two","dry_run":true}
+GET /v1/jobs/{id}
 PUT /v1/volumes/db/snapshots/planned?dry_run {}
 PATCH /v1/volumes/db/snapshots/two?dry_run {"held":true}
 DELETE /v1/volumes/db/snapshots/two?dry_run`,
@@ -218,15 +221,19 @@ DELETE /v1/volumes/db/snapshots/two?dry_run`,
 }
 
 func (x *examiner) askUntypedRoutes(requests string) {
+	var last struct{ ID string } // {id} stands for the id in an earlier answer
 	for line := range strings.Lines(requests) {
-		words := append(strings.Fields(line), "")
+		words := append(strings.Fields(strings.Replace(line, "{id}", last.ID, 1)), "")
 		r, err := http.NewRequestWithContext(x.T.Context(), words[0], "http://blockrepl"+words[1], strings.NewReader(words[2]))
+		var answer *http.Response
 		if err == nil {
-			_, err = x.RoundTrip(r)
+			answer, err = x.RoundTrip(r)
 		}
 		if err != nil {
 			x.T.Fatal(err)
 		}
+		_ = json.NewDecoder(answer.Body).Decode(&last) // not every answer is JSON
+		answer.Body.Close()
 	}
 }
 
