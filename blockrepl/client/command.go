@@ -258,6 +258,8 @@ const ReconnectPath = "/v1/reconnect"
 // ReconnectRequest is the body of POST /v1/reconnect.
 type ReconnectRequest struct {
 	Volume string `json:"volume"` // required: the volume's name
+	// SizeBytes, unless it is 0, spares the connections that have this size already. Servers before release 0.6.0 ignore it.
+	SizeBytes int64 `json:"size_bytes,omitempty"`
 }
 
 // ReconnectReport is the response to a ReconnectRequest.

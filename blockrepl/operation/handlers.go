@@ -23,6 +23,9 @@ type Handler struct {
 	// At most one of Run and Serve is set. Without either, the program serves the route.
 	Run   Run
 	Serve http.HandlerFunc
+	// Finish, if not nil, is the last step of a command that has succeeded. It runs on the server that the sender has asked,
+	// wherever Run has ended up.
+	Finish func(*Input)
 }
 
 // Run runs an admitted request. It returns the report, or a Forward if another server must run the request.
@@ -55,6 +58,12 @@ func (h Handler) Or(answer reflect.Type) Handler {
 func (h Handler) Around(do func(ctx context.Context, in *Input, next Run) (any, error)) Handler {
 	next := h.Run
 	h.Run = func(ctx context.Context, in *Input) (any, error) { return do(ctx, in, next) }
+	return h
+}
+
+// Finishing returns h with its Finish.
+func (h Handler) Finishing(do func(*Input)) Handler {
+	h.Finish = do
 	return h
 }
 

@@ -61,6 +61,8 @@ type Host struct {
 	Log    *slog.Logger
 	Front
 	Plugs []Plug
+	// Reconnect does what client.Client.Reconnect asks for. It is nil if the program serves no NBD clients.
+	Reconnect func(client.ReconnectRequest) client.ReconnectReport
 
 	shared map[reflect.Type]any
 }

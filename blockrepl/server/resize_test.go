@@ -145,10 +145,14 @@ func TestResizeAtAnUnlinkedSlaveDefersToTheMaster(t *testing.T) {
 		c.AwaitHealthy(0, 1, 2)
 		c.Kill(1)
 		synctest.Wait() // b stays in sync, since the policy is suspend
-		_, err := c.resize(2, 2*servertest.VolumeSize, true)
+		slave := c.Operator(2)
+		slave.Server = "c" // otherwise it would pass the request to the master
+		_, err := slave.Resize(t.Context(), c.Volume.Name, client.ResizeRequest{SizeBytes: 2 * servertest.VolumeSize, Force: true})
 		c.wantRefused(err, "server b: there is no link to that server from here, ask the master a")
-		_, err = c.resize(0, 2*servertest.VolumeSize, false)
-		c.wantRefused(err, "server b: there is no link to that server", "add --no-majority if")
+		for _, asked := range []int{0, 2} {
+			_, err = c.resize(asked, 2*servertest.VolumeSize, false)
+			c.wantRefused(err, "server b: there is no link to that server", "add --no-majority if")
+		}
 	})
 }
 

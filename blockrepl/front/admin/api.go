@@ -25,6 +25,8 @@ type Options struct {
 	MaxConnections int
 	// Certificates returns the certificates that the server depends on, for the status and the metrics. It may be nil.
 	Certificates func() []client.CertificateStatus
+	// Reconnect becomes operation.Host.Reconnect. It may be nil.
+	Reconnect func(client.ReconnectRequest) client.ReconnectReport
 	// Intercept, if not nil, sees each request that has passed the access check. If it reports true, it has answered the
 	// request in place of the route's handler.
 	Intercept func(http.ResponseWriter, *http.Request, *Request) bool
@@ -56,7 +58,7 @@ func New(s *server.Server, o Options, features ...operation.Feature) *API {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	d := &API{server: s, opt: o, pollSlots: make(chan struct{}, pollsMax)}
-	d.host = &operation.Host{Server: s, Log: o.Logger, Front: d}
+	d.host = &operation.Host{Server: s, Log: o.Logger, Front: d, Reconnect: o.Reconnect}
 	d.page = web.New(withDoors{d})
 	d.plugIn(features)
 	for _, p := range d.host.Plugs {

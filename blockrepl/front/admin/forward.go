@@ -42,6 +42,9 @@ func (d *API) forwardTo(w http.ResponseWriter, r *http.Request, f operation.Forw
 		return
 	}
 	noteForwardedFailure(requestOf(r), status, text)
+	if status == http.StatusOK {
+		requestOf(r).finishCommand()
+	}
 	w.Header().Set("Content-Type", mediaType)
 	w.Header().Set(client.ServerHeader, f.To.String())
 	w.WriteHeader(status)

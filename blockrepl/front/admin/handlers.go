@@ -51,6 +51,14 @@ func (d *API) Serve(w http.ResponseWriter, r *http.Request, h operation.Handler)
 	case operation.None: // there is no body, or the handler has written it
 	default:
 		in.Failure = cmp.Or(in.Failure, operation.FailureIn(result))
+		requestOf(r).finishCommand()
 		operation.Answer(w, result)
+	}
+}
+
+// finishCommand runs the Handler.Finish of a request that has succeeded.
+func (q *Request) finishCommand() {
+	if finish := q.input.Route.Finish; finish != nil && q.Body != nil && !q.DryRun && q.ForwardedBy.IsZero() {
+		finish(q.input)
 	}
 }

@@ -48,6 +48,7 @@ func (d *API) Invoke(ctx context.Context, op operation.Signature, at operation.A
 		q.Outcome.Failure = &f.Body
 		return f
 	}
+	q.finishCommand()
 	q.Outcome.Failure = cmp.Or(q.input.Failure, operation.FailureIn(reflect.ValueOf(report).Elem().Interface()))
 	return nil
 }

@@ -2,6 +2,7 @@ package volumeops_test
 
 import (
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"reflect"
 	"strings"
@@ -186,6 +187,27 @@ func TestOversizedBodyIsABadRequest(t *testing.T) {
 			if status != http.StatusBadRequest || e.Code != client.CodeBadRequest || !strings.Contains(e.Text, "too large") {
 				t.Errorf("%s: %d %+v", path, status, e)
 			}
+		}
+	})
+}
+
+func TestResizeReconnectsTheClientsOfTheServerThatWasAsked(t *testing.T) {
+	withVolume(t, func(t *testing.T, c *servertest.Cluster, a *client.Client, _ client.VolumeResource) {
+		var got []string
+		for _, s := range c.Servers {
+			servertest.APIOf(s).Host().Reconnect = func(q client.ReconnectRequest) (none client.ReconnectReport) {
+				got = append(got, fmt.Sprintf("%s %s %d", s.ID(), q.Volume, q.SizeBytes>>20))
+				return none
+			}
+		}
+		ctx := t.Context()
+		c.WantCause(client.CauseCannotShrink)(a.Resize(ctx, "db", client.ResizeRequest{SizeBytes: 1 << 20}))
+		c.Must(a.Resize(ctx, "db", client.ResizeRequest{SizeBytes: 3 << 20, DryRun: true}))
+		c.Must(a.Resize(ctx, "db", client.ResizeRequest{SizeBytes: 4 << 20}))
+		c.Must(a.PatchVolume(ctx, "db", client.VolumeResource{SizeBytes: new(int64(5 << 20))}, safely))
+		c.Must(c.Operator(0).Resize(ctx, "db", client.ResizeRequest{SizeBytes: 6 << 20}))
+		if want := []string{"d db 4", "d db 5", "a db 6"}; !reflect.DeepEqual(got, want) {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	})
 }

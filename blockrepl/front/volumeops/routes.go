@@ -61,7 +61,7 @@ func (s *service) routes() []operation.Route {
 		Name: "volume resize", Events: []client.EventKind{client.EventResized},
 		Pattern: "POST /v1/volumes/{name}/resize", Action: access.Resize, Changes: true, Forwardable: true, Repeatable: true,
 		Summary: "Enlarge a volume.", ReplacedBy: "PATCH " + volumePath,
-		Handler: operation.OnVolume(operation.UnlessStandby(s.populate.Resize)),
+		Handler: operation.OnVolume(operation.UnlessStandby(s.resize)).Finishing(s.announceSize),
 		Needs: operation.InBody(func(q *client.ResizeRequest, n *operation.Needs) {
 			n.Right(access.Override, q.Force, q.IgnoreSpace, q.NoMajority)
 		}),

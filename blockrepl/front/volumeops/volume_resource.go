@@ -42,11 +42,7 @@ func (s *service) readVolume(ctx context.Context, t operation.Target) (v client.
 		return v, at, operation.Unavailable(fmt.Errorf("no master can confirm the state of volume %s; see `blockrepl status %[1]s`", name))
 	}
 	v = resourceOf(&all.Volumes[0])
-	at = operation.At{Volume: v.Name, ID: found.ID}
-	if v.State != client.StateHealthy { // only the master can judge a member that is away
-		at.Server = master
-	}
-	return v, at, nil
+	return v, operation.At{Volume: v.Name, ID: found.ID}, nil
 }
 
 func (s *service) putVolume(ctx context.Context, in *operation.Input, want client.VolumeResource) (v client.VolumeResource, err error) {

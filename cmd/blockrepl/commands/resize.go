@@ -49,7 +49,8 @@ func resize(c *cli.Context, a *client.Client) error {
 	grow := func(ctx context.Context, volume string, q client.ResizeRequest) (client.ResizeReport, error) {
 		r, err := a.Resize(ctx, volume, q)
 		if err == nil && !q.DryRun {
-			_, _ = a.Reconnect(ctx, client.ReconnectRequest{Volume: volume}) // ignore errors, because the resize has succeeded either way
+			// Only a server of 0.5.0 and a limited door, which runs no operation, still have connections to close.
+			_, _ = a.Reconnect(ctx, client.ReconnectRequest{Volume: volume, SizeBytes: r.SizeBytes}) // ignore errors, because the resize has succeeded either way
 		}
 		return r, err
 	}

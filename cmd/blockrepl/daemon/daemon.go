@@ -218,7 +218,7 @@ func (d *process) startServing(ctx context.Context, open *listeners) (err error)
 		return err
 	}
 	options := admin.Options{Logger: d.log, Pprof: d.cfg.Pprof, MaxConnections: d.cfg.Limits.Capacity().Connections,
-		Certificates: d.reloads.keys.certificates, LimitedDoors: d.limitedDoors}
+		Certificates: d.reloads.keys.certificates, LimitedDoors: d.limitedDoors, Reconnect: d.reloads.admission.reconnect}
 	if d.reloads.limited {
 		options.Intercept = d.answerAsLimitedDoor
 	}

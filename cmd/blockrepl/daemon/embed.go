@@ -25,7 +25,7 @@ func Embed(server *server.Server, cfg *config.Config, log *slog.Logger) (*Embedd
 	if err != nil {
 		return nil, err
 	}
-	r.api = admin.New(server, admin.Options{Certificates: r.keys.certificates}, plugs.All()...)
+	r.api = admin.New(server, admin.Options{Certificates: r.keys.certificates, Reconnect: r.admission.reconnect}, plugs.All()...)
 	r.server = server
 	r.invited.log = log
 	r.keys.attach(nil, server.Trust())

@@ -154,7 +154,7 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 	if err != nil {
 		return nil, info, err
 	}
-	if err := e.register(ctx, c, &t.Request, !info.ReadOnly); err != nil {
+	if err := e.register(ctx, c, &t.Request, !info.ReadOnly, info.Size); err != nil {
 		return nil, info, errors.Join(err, d.Close())
 	}
 	if want := &t.Export; want.Queues > 1 {
@@ -174,8 +174,8 @@ func (t *target) offer(info nbd.Info) nbd.Info {
 
 // register tracks an open export until ctx ends, so that its connection is closed if the client loses its permission or
 // its certificate is revoked.
-func (e *exports) register(ctx context.Context, c *nbd.Client, r *door.Request, writes bool) error {
-	s := &session{Request: r, client: c, writes: writes}
+func (e *exports) register(ctx context.Context, c *nbd.Client, r *door.Request, writes bool, sizeBytes int64) error {
+	s := &session{Request: r, client: c, writes: writes, sizeBytes: sizeBytes}
 	if c.TLS && e.keys != nil {
 		s.keysAtConnect = e.keys.now().clients
 	}

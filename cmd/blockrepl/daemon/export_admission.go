@@ -41,6 +41,7 @@ type session struct {
 	*door.Request // permissions are checked against the volume name in Export, even after a rename
 	client        door.Client
 	writes        bool
+	sizeBytes     int64      // the size that the client was told; 0 if that is not known
 	keysAtConnect *cert.Keys // the server's TLS keys at the time when the client connected; nil without TLS
 }
 

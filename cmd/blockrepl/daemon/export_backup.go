@@ -96,7 +96,7 @@ func (e *exports) openBackup(ctx context.Context, c *nbd.Client, name string) (n
 		return nil, nbd.Info{}, err
 	}
 	request := &door.Request{Export: client.ExportName(want), Addr: c.Addr, TLS: c.TLS, TLSName: c.TLSName}
-	if err := e.register(ctx, c, request, false); err != nil {
+	if err := e.register(ctx, c, request, false, 0); err != nil {
 		return nil, nbd.Info{}, errors.Join(err, disk.Close())
 	}
 	return disk, e.backupInfo(&want, disk), nil

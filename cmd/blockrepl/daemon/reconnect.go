@@ -23,12 +23,18 @@ func (a *admission) serveReconnect(w http.ResponseWriter, req *http.Request) {
 		admin.Refuse(w, err.Error(), "")
 		return
 	}
-	var r client.ReconnectReport
+	reply(w, a.reconnect(q))
+}
+
+func (a *admission) reconnect(q client.ReconnectRequest) (r client.ReconnectReport) {
 	for _, s := range a.list() {
+		if q.SizeBytes != 0 && s.sizeBytes >= q.SizeBytes {
+			continue
+		}
 		if s.Via.IsZero() && s.Export.Reconnects && s.Export.Volume == q.Volume && s.Export.At == "" && !s.Export.Backup {
 			s.client.Abort(errResized)
 			r.Connections++
 		}
 	}
-	reply(w, r)
+	return r
 }

@@ -23,12 +23,8 @@ func planCreate(ctx context.Context, in *input, p *plan) (err error) {
 
 func planGrow(ctx context.Context, in *input, p *plan) error {
 	q := client.ResizeRequest{SizeBytes: in.size()}
-	server := ""
 	q.IgnoreSpace, q.NoMajority, q.Force = in.overrides(ignoreSpace, noMajority)
-	if in.Volume.State != client.StateHealthy {
-		server = in.Volume.Master // only the master accepts a resize while a member is away
-	}
-	_, err := dryRun(ctx, in, p, in.at(server).Resize, in.Volume.Name, &q, &q.DryRun)
+	_, err := dryRun(ctx, in, p, in.at("").Resize, in.Volume.Name, &q, &q.DryRun)
 	p.Command = in.command("volume resize", in.Volume.Name, in.text("size"))
 	return err
 }
