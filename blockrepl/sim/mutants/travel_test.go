@@ -49,7 +49,7 @@ var snapshotTransfer = area{"blockrepl", []mutation{
 
 	// B2: a loss is reported.
 	{"stay healthy without a snapshot", test("TestLostSnapshotIsReportedUntilItIsRemoved"), edits{
-		{"t.State, next = client.StateDegraded, t.say", "next = t.say"},
+		{"t.State = client.StateDegraded\n\t\t\tnext.Text = t.say", "next.Text = t.say"},
 	}},
 	{"call a snapshot lost while its server is away", test("TestLostSnapshotIsReportedUntilItIsRemoved"), edits{
 		{"w.lost = !b.Damaged && len(w.unsure) == 0", "w.lost = !b.Damaged"},
