@@ -2,10 +2,12 @@ package dirsync
 
 import (
 	"errors"
+	"os"
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -50,7 +52,9 @@ func TestAbsentServerBringsNoDeletedEntryBack(t *testing.T) {
 func TestEntryIsDeletedBeforeItIsSavedOrSent(t *testing.T) {
 	inWorld(t, 2, func(w *world) {
 		w.must(w.nodes[0].Commit(w.t.Context(), false, removedOnce(1, directory.Removed)))
-		w.must(w.nodes[0].Put(samples()["share"].entry(1, 0), removedOnce(1, directory.Gone)))
+		old := backupmeta.Restore{Row: 7, Run: 1, Job: "1", Body: []byte("{}")}.Entry()
+		next := backupmeta.Restore{Run: 2, Job: "2", Body: []byte("{}")}.Entry()
+		w.must(w.nodes[0].Put(samples()["share"].entry(1, 0), removedOnce(1, directory.Gone), old, next))
 		w.heal(removedOnce(1, directory.Gone))
 	})
 }
@@ -71,4 +75,24 @@ func TestShareOfAnUndeletedVolumeOutranksTheDeletedEntry(t *testing.T) {
 		}
 		w.heal(want)
 	})
+}
+
+// Bug: a restart lost an acknowledged share, if the file listed it before the undeletion of its volume.
+func TestShareOfAnUndeletedVolumeIsReadFromAnyLine(t *testing.T) {
+	share := samples()["share"].entry(1, 0)
+	text := appendLine(nil, line{Format: format})
+	for _, e := range []directory.Entry{removedOnce(1, directory.Gone), share, removedOnce(2, directory.Living)} {
+		text = appendLine(text, line{Entry: e})
+	}
+	data := t.TempDir()
+	if err := os.WriteFile(Path(data), text, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	stored, err := Read(data, datadir.OSFiles{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, kept := stored.Get(share.Key()); !kept {
+		t.Error("the share is lost")
+	}
 }

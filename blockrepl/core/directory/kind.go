@@ -53,6 +53,7 @@ type anyKind interface {
 	merge(a, b any) Entry
 	overtakes(stored, sent any) bool
 	terms(value any) []term
+	isOwned() bool
 	owner(t *Metadata, value any) (Entry, bool)
 	obsoletedBy(t *Metadata, value any) (Entry, bool)
 }
@@ -99,6 +100,8 @@ func (k *Kind[T]) terms(value any) (list []term) {
 	}
 	return list
 }
+
+func (k *Kind[T]) isOwned() bool { return k.Owner != nil }
 
 func (k *Kind[T]) owner(t *Metadata, value any) (Entry, bool) {
 	if k.Owner == nil {

@@ -49,7 +49,7 @@ func bucketOf[S ~string](s S) int { return int(xxh3.HashString(string(s)) % Buck
 func (t *Metadata) Merge(entries ...Entry) (next *Metadata, changed []Entry) {
 	next = t
 	var own unshared
-	for _, e := range entries {
+	for e := range ownersFirst(entries) {
 		key := e.Key()
 		was, known := next.buckets[bucketOf(key)][key]
 		if known {
@@ -73,6 +73,20 @@ func (t *Metadata) Merge(entries ...Entry) (next *Metadata, changed []Entry) {
 		}
 	}
 	return next, changed
+}
+
+// ownersFirst yields the entries that have an owner after all others, so that none is judged by an outdated owner. Files
+// and messages list their entries in any order.
+func ownersFirst(entries []Entry) iter.Seq[Entry] {
+	return func(yield func(Entry) bool) {
+		for _, owned := range []bool{false, true} {
+			for _, e := range entries {
+				if e.kind().isOwned() == owned && !yield(e) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // unshared marks the maps that a new Metadata no longer shares with the one that it was copied from.

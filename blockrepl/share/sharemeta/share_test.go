@@ -95,10 +95,12 @@ func TestSharesAgreeInAnyOrderOfMerging(t *testing.T) {
 		}
 		want := metadataOf(list...)
 		r.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
+		if metadataOf(list...).Digest() != want.Digest() {
+			t.Fatalf("seed %d: the order within one file or message matters", seed)
+		}
 		got, _ := metadataOf(list[:2]...).Merge(slices.Collect(metadataOf(list[1:]...).All())...)
-		if len(history) == len(states) { // a server that never saw the volume as gone has deleted nothing, so they must talk
+		if len(history) == len(states) { // a server that saw the volume as gone must fetch what it has deleted
 			got, _ = got.Merge(slices.Collect(want.All())...)
-			want, _ = want.Merge(slices.Collect(got.All())...)
 		}
 		if _, kept := got.Get(ShareKey(v.ID)); got.Digest() != want.Digest() || kept == (v.State == directory.Gone) {
 			t.Fatalf("seed %d: the tables differ, or the share of a %s volume is kept: %t", seed, v.State, kept)
