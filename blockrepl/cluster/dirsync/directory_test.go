@@ -45,6 +45,7 @@ type node struct {
 	jobs   *jobs.Runner
 	random atomic.Uint64                       // what Options.Rand returns
 	loses  atomic.Pointer[func(*Request) bool] // if set, it chooses the requests of this node that never arrive
+	old    atomic.Bool                         // like a server of 0.5.0, the node receives no entries of later kinds
 }
 
 func inWorld(t *testing.T, n int, f func(*world)) {
@@ -126,7 +127,15 @@ func (n *node) Ask(ctx context.Context, to record.ServerID, q *Request) (Reply, 
 	if err := json.Unmarshal(b, &sent); err != nil {
 		return Reply{}, err
 	}
-	return n.w.nodes[slices.IndexFunc(n.w.nodes, func(o *node) bool { return o.id == to })].Serve(ctx, n.id, &sent)
+	receiver := n.w.nodes[slices.IndexFunc(n.w.nodes, func(o *node) bool { return o.id == to })]
+	sent.Entries = slices.DeleteFunc(sent.Entries, receiver.ignores)
+	r, err := receiver.Serve(ctx, n.id, &sent)
+	r.Entries = slices.DeleteFunc(r.Entries, n.ignores)
+	return r, err
+}
+
+func (n *node) ignores(e directory.Entry) bool {
+	return n.old.Load() && e.Since() == directory.Since060
 }
 
 func volume(id int, name string) directory.Entry {

@@ -3,6 +3,7 @@ package dirsync
 import (
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -47,4 +48,43 @@ func TestStoredPromiseIsRead(t *testing.T) {
 	if got, _ := directory.Lookup[directory.Promise](metadata, "promise/server b"); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
+}
+
+func TestExchangesStayRareWhileAServerOf050LacksThePromises(t *testing.T) {
+	inWorld(t, 2, func(w *world) {
+		a, old := w.nodes[0], w.nodes[1]
+		old.old.Store(true)
+		want, err := samples()["server"].change(a, 1, func() {})
+		w.must(err)
+		const longestPause = pauseTimeoutsMax * time.Second
+		time.Sleep(10 * longestPause)
+		before := w.asked.Load()
+		time.Sleep(10 * longestPause)
+		// Each server begins one comparison in a pause, which takes three requests of its own and two of the peer's.
+		if got := w.asked.Load() - before; got > 2*11*5 || a.Metadata().Digest() == old.Metadata().Digest() {
+			t.Errorf("%d requests in ten pauses, or the digests agree", got)
+		}
+		w.must(errors.Join(a.CatchUp(w.t.Context(), false), old.CatchUp(w.t.Context(), false)))
+		old.old.Store(false)
+		w.heal(want)
+	})
+}
+
+func TestForcedChangeOfOneOfTwoServersOutranksTheOthersFailedChange(t *testing.T) {
+	inWorld(t, 2, func(w *world) {
+		a, b := w.nodes[0], w.nodes[1]
+		follow := samples()["follow"]
+		if _, err := follow.change(a, 2, a.mute); err == nil {
+			w.t.Fatal("the change has succeeded on one of two servers")
+		}
+		a.connect(false, b)
+		before := b.Metadata()
+		if _, err := follow.change(b, 0, func() {}); !is[*directory.NoMajorityError](err) || b.Metadata() != before {
+			w.t.Fatalf("got %v, want a refusal that leaves no promise", err)
+		}
+		forced := Register[backupmeta.Follow]{Directory: b.Directory, Force: true}
+		_, err := forced.Replace(w.t.Context(), backupmeta.Follow{}, backupmeta.Follow{ID: "x", URL: "u"})
+		w.must(err)
+		w.heal(backupmeta.Follow{ID: "x", URL: "u", Version: 2}.Entry())
+	})
 }
