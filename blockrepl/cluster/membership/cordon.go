@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
@@ -88,9 +89,13 @@ func (s *Servers) Cordon(ctx context.Context, q client.CordonRequest, now time.T
 		return next, nil
 	}
 	if q.DryRun {
+		if err := d.CheckMajority(); err != nil && !q.NoMajority { // half of the servers were enough to refresh
+			return r, err
+		}
 		_, err = derive(d.Metadata())
 		return r, err
 	}
+	defer d.Lock(ctx, lockName(selected))()
 	register := dirsync.Register[directory.Server]{Directory: d, Force: q.NoMajority}
 	version, err := register.ChangeAll(ctx, derive)
 	if err != nil {
@@ -115,6 +120,16 @@ func (s *Servers) Cordon(ctx context.Context, q client.CordonRequest, now time.T
 	}
 	d.StoreAt(ctx, all, entries...) // send the change to all servers, because the next command may be typed at any of them
 	return r, refusal
+}
+
+// lockName names the lock of the commands for these servers. A tool may type the same command on all hosts at once, and
+// their ballots would overtake each other.
+func lockName(servers []directory.Server) string {
+	words := []string{"change the cordons of"}
+	for _, e := range servers {
+		words = append(words, e.ID.String())
+	}
+	return strings.Join(words, " ")
 }
 
 // cordonsOf returns the entries that t has for servers, with nothing but their cordons.

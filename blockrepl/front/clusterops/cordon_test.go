@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
@@ -196,6 +197,72 @@ func TestServerThatIsBackFromItsMaintenanceCountsAgain(t *testing.T) {
 			if err := announce("b", true); err != nil {
 				t.Errorf("round %d, after c is back: %v", round, err)
 			}
+		}
+	})
+}
+
+// Bug: both commands stored the same version, and the cordon won the tie.
+func TestCordonThatMissedItsMajorityLosesToALaterUncordon(t *testing.T) {
+	servertest.InBubble(t, 3, nil, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
+		time.Sleep(time.Minute) // for the servers' entries
+		id := c.Servers[1].ID()
+		isCordoned := func(metadata *directory.Metadata) bool {
+			e, _ := metadata.Server(id)
+			return e.Cordon.Lasting
+		}
+		heal := c.CutDirectory(2, isCordoned)
+		if _, err := c.Operator(2).Cordon(t.Context(), client.CordonRequest{Servers: []string{"b"}}); err == nil || client.IsRefusal(err) {
+			t.Fatalf("got %v, want an unknown outcome", err)
+		}
+		c.Must(c.Operator(0).Cordon(t.Context(), client.CordonRequest{Servers: []string{"b"}, Undo: true}))
+		if !isCordoned(c.Servers[2].Directory().Metadata()) {
+			t.Fatal("c lacks the cordon before the partition has ended")
+		}
+		heal()
+		time.Sleep(time.Minute) // for the exchanges that have failed
+		for _, s := range c.Servers {
+			if isCordoned(s.Directory().Metadata()) {
+				t.Errorf("%s has the cordon", s.ID())
+			}
+		}
+	})
+}
+
+func TestAllHostsMayTypeTheSameCordonAtOnce(t *testing.T) {
+	servertest.InBubble(t, 3, nil, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
+		time.Sleep(time.Minute) // for the servers' entries
+		for round := range 10 {
+			var commands sync.WaitGroup
+			for i := range c.Servers {
+				commands.Go(func() {
+					c.Must(c.Operator(i).Cordon(t.Context(), client.CordonRequest{Servers: []string{"c"}, Undo: round%2 == 1}))
+				})
+			}
+			commands.Wait()
+		}
+	})
+}
+
+func TestOneOfTwoServersCordonsOnlyByForce(t *testing.T) {
+	servertest.InBubble(t, 2, nil, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
+		c.Kill(1)
+		time.Sleep(time.Minute) // for the link to end
+		for _, dryRun := range []bool{true, false} {
+			q := client.CordonRequest{Servers: []string{"a"}, DryRun: dryRun}
+			if _, err := c.Operator(0).Cordon(t.Context(), q); !client.IsRefusal(err) {
+				t.Errorf("dry run %t: got %v, want a refusal", dryRun, err)
+			}
+			if _, left := c.Servers[0].Directory().Metadata().Get(directory.PromiseKey(directory.ServerKey(c.Servers[0].ID()))); left {
+				t.Error("a refusal or a dry run has left a promise")
+			}
+			q.NoMajority = true
+			c.Must(c.Operator(0).Cordon(t.Context(), q))
 		}
 	})
 }
