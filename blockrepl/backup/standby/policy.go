@@ -239,12 +239,13 @@ func (s *Service) stopPolicy(ctx context.Context, id string, q *client.FollowReq
 // changePolicy replaces the newest policy with that id by the one that derive makes of it, and returns the new version.
 func (s *Service) changePolicy(ctx context.Context, id string, q *client.FollowRequest, derive func(was backupmeta.Follow) backupmeta.Follow) (version uint64, err error) {
 	d := s.server.Directory()
-	if err := d.Refresh(ctx, []directory.Key{backupmeta.FollowKey(id)}); err != nil && !q.NoMajority {
+	if err := cmp.Or(d.Refresh(ctx, []directory.Key{backupmeta.FollowKey(id)}), d.CheckMajority()); err != nil && !q.NoMajority {
 		return 0, fmt.Errorf("%w: %w", replica.ErrRefused, err)
 	}
 	if q.DryRun {
 		return 0, nil
 	}
+	defer d.Lock(ctx, "change the policy "+id)()
 	register := dirsync.Register[backupmeta.Follow]{Directory: d, Force: q.NoMajority}
 	return register.Change(ctx, func(t *directory.Metadata) (backupmeta.Follow, error) {
 		was, _ := backupmeta.FollowIn(t, id)
@@ -254,6 +255,9 @@ func (s *Service) changePolicy(ctx context.Context, id string, q *client.FollowR
 
 // stop stops following the archive that q names, or all archives if it names none. It returns their URLs.
 func (s *Service) stop(ctx context.Context, q *client.FollowRequest) (stopped []string, err error) {
+	if err := s.server.Directory().CatchUp(ctx, q.NoMajority); err != nil { // this server may have missed a policy
+		return nil, fmt.Errorf("%w: %w", replica.ErrRefused, err)
+	}
 	id := ""
 	if p, err := s.open(&backupmeta.Follow{URL: q.URL}); err == nil {
 		id = p.id()
