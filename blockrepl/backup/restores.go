@@ -39,6 +39,9 @@ func (s *service) serveRestore(w http.ResponseWriter, r *http.Request) {
 		operation.Answer(w, u)
 		_ = http.NewResponseController(w).Flush() // if the client has gone, the context ends
 	})
+	if report != nil { // the request's name may mean another backup later
+		in.AuditArguments["source_uuid"] = report.SourceUUID
+	}
 	if err != nil && !streaming && report == nil {
 		operation.Refuse(w, keepAdvice(err))
 		return

@@ -25,6 +25,8 @@ func FailureIn(report any) *client.CommandError {
 		if r.CleanupError != "" {
 			return &client.CommandError{Text: r.CleanupError, Code: client.CodeIncomplete}
 		}
+	case client.RestoreUpdate:
+		return r.Failure
 	case client.ActivateReport:
 		for _, v := range r.Volumes {
 			all.add(v.Volume, v.Failure, v.Outcome, !v.Already && v.Skipped == "")

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"bytes"
 	"encoding/json"
 	"net/http"
 	"reflect"
@@ -15,6 +16,10 @@ import (
 func noteForwardedFailure(q *Request, status int, answer []byte) {
 	if status != http.StatusOK || !q.Route.Changes || q.Route.Answer == nil {
 		return
+	}
+	if !json.Valid(answer) { // a stream has its outcome in its last line
+		answer = bytes.TrimSpace(answer)
+		answer = answer[bytes.LastIndexByte(answer, '\n')+1:]
 	}
 	report := reflect.New(q.Route.Answer)
 	if err := json.Unmarshal(answer, report.Interface()); err == nil {

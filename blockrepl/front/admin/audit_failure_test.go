@@ -56,3 +56,17 @@ func TestOnlyADrillThatHasPassedIsDone(t *testing.T) {
 		}
 	}
 }
+
+// A restore with --server that failed after its first step was recorded as done.
+func TestLastLineOfAForwardedStreamIsTheOutcome(t *testing.T) {
+	for _, last := range []client.RestoreUpdate{{Report: new(client.RestoreBackupReport)}, {Failure: &client.CommandError{Text: "no chunk"}}} {
+		stream := httptest.NewRecorder()
+		operation.Answer(stream, client.RestoreUpdate{Filling: "db.partial"})
+		operation.Answer(stream, last)
+		q := &Request{Route: &operation.Route{Changes: true, Handler: operation.Raw[client.RestoreBackupRequest, client.RestoreUpdate](nil)}}
+		noteForwardedFailure(q, http.StatusOK, stream.Body.Bytes())
+		if (q.Outcome.Failure == nil) != (last.Failure == nil) {
+			t.Errorf("got the failure %v, want %v", q.Outcome.Failure, last.Failure)
+		}
+	}
+}

@@ -123,3 +123,16 @@ func TestArchiveSettingIsAResource(t *testing.T) {
 		refused(client.CauseUnavailable)(a.DeleteArchive(ctx, accept))
 	})
 }
+
+func TestAuditNamesTheBackupThatWasRestored(t *testing.T) {
+	atCluster(t, func(o operator) {
+		o.Connect(0, "first").Write(0, []byte("data"))
+		o.do("backup wait vol0", 0, "")
+		o.do("backup restore plain --source vol0", 0, "")
+		o.do("backup restore whole --source vol0 --with-snapshots", 0, "")
+		o.settle()
+		for _, name := range []string{"plain", "whole"} {
+			o.do("audit "+name, 0, "source_uuid="+o.Servers[0].Volume("vol0").UUID().String())
+		}
+	})
+}
