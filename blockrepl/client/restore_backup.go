@@ -36,6 +36,7 @@ type RestoreUpdate struct {
 	Warning string               `json:"warning,omitempty"` // for the operator
 	Filling string               `json:"filling,omitempty"` // the volume that is written from now on
 	Server  string               `json:"server,omitempty"`  // with Filling: the server that reads the archive
+	Filled  bool                 `json:"filled,omitempty"`  // the volume has its content, so an interruption no longer stops the restore
 	Report  *RestoreBackupReport `json:"report,omitempty"`  // what was restored, or would be
 	Failure *CommandError        `json:"failure,omitempty"` // why the restore has failed
 }

@@ -162,12 +162,18 @@ func (d *attended) chooseReader(at *attempt) (server string, release func(), err
 
 func (d *attended) filled(at *attempt, done *client.FromArchiveReport) {
 	d.changed = !at.request.DryRun
+	if d.changed {
+		d.tell(client.RestoreUpdate{Filled: true})
+	}
 	d.done = *done
 	d.warn(done.Warnings...)
 	if !at.isNew { // the member has planned the restore
 		at.plan = *done
 	}
 }
+
+// finishing ignores an interruption, because nobody would repeat the attempt.
+func (*attended) finishing(ctx context.Context) context.Context { return context.WithoutCancel(ctx) }
 
 func (d *attended) report(at *attempt) *client.RestoreBackupReport {
 	r := d.done

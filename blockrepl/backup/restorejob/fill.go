@@ -24,6 +24,8 @@ type driver interface {
 	// chooseReader returns the member that reads the archive. release is called when that has ended.
 	chooseReader(*attempt) (server string, release func(), err error)
 	filled(*attempt, *client.FromArchiveReport)
+	// finishing returns the context for the steps that follow once the volume has its content.
+	finishing(context.Context) context.Context
 }
 
 // setPause is the pause between two tries to set the options of a filled volume.
@@ -76,8 +78,7 @@ func (at *attempt) carryOut(ctx context.Context, d driver) error {
 		name = cmp.Or(done.Volume, name)
 		at.UUID = cmp.Or(done.UUID, at.UUID)
 	}
-	// A volume that has its content is completed even after an interruption.
-	if err := at.history.noteLastChange(at.finish(context.WithoutCancel(ctx), name)); err != nil {
+	if err := at.history.noteLastChange(at.finish(d.finishing(ctx), name)); err != nil {
 		return err
 	}
 	at.Outcome = client.RestoreRestored

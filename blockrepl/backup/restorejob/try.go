@@ -80,3 +80,6 @@ func (r *run) filled(at *attempt, done *client.FromArchiveReport) {
 		at.note(with.Notes...)
 	}
 }
+
+// finishing keeps ctx, because a job must stop when it is canceled or taken over, or when its server stops.
+func (*run) finishing(ctx context.Context) context.Context { return ctx }

@@ -2,6 +2,7 @@ package commands
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"io"
 	"net/http"
@@ -10,7 +11,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
@@ -135,4 +138,48 @@ func TestAuditNamesTheBackupThatWasRestored(t *testing.T) {
 			o.do("audit "+name, 0, "source_uuid="+o.Servers[0].Volume("vol0").UUID().String())
 		}
 	})
+}
+
+// brokenStream answers with lines, and then hangs or closes the connection. Without lines it answers nothing.
+type brokenStream struct {
+	lines string
+	hangs bool
+}
+
+func (s brokenStream) RoundTrip(r *http.Request) (*http.Response, error) {
+	if s.lines == "" {
+		<-r.Context().Done()
+		return nil, r.Context().Err()
+	}
+	if r.Method == http.MethodGet {
+		return replies{"volumes": {client.VolumeList{}}}.RoundTrip(r)
+	}
+	rest, end := io.Pipe()
+	context.AfterFunc(r.Context(), func() { end.Close() })
+	if !s.hangs {
+		end.Close()
+	}
+	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(io.MultiReader(strings.NewReader(s.lines), rest))}, nil
+}
+
+func TestRestoreWithoutALastLineClaimsOnlyWhatItKnows(t *testing.T) {
+	const filling = `{"filling":"db.partial"}`
+	for name, c := range map[string]struct {
+		stream brokenStream
+		status int
+		text   string
+	}{
+		"the server hangs":          {brokenStream{}, term.ExitUnreachable, "look at the server's log"},
+		"the server dies":           {brokenStream{lines: filling}, term.ExitUnreachable, unknownOutcomeHint},
+		"a timeout during the fill": {brokenStream{filling, true}, term.ExitError, "volume remove db.partial"},
+		"a timeout after the fill":  {brokenStream{filling + `{"filled":true}`, true}, term.ExitUnreachable, unknownOutcomeHint},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var out bytes.Buffer
+			env := Env{Stdout: &out, Stderr: &out, Transport: func(client.Addr) http.RoundTripper { return c.stream }}
+			if got := Run(t.Context(), strings.Fields("backup restore db"), env); got != c.status || !strings.Contains(out.String(), c.text) {
+				t.Errorf("%s: got status %d, want %d with %q:\n%s", name, got, c.status, c.text, &out)
+			}
+		})
+	}
 }

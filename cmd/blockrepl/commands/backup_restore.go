@@ -142,6 +142,9 @@ func checkRestoredName(c *cli.Context) error {
 func watchRestore(c *cli.Context, a *client.Client, volume string, q client.RestoreBackupRequest) error {
 	ctx, cancel := untilTimeout(c)
 	defer cancel()
+	if err := checkAnswers(ctx, a, volume); err != nil {
+		return err
+	}
 	filling := ""
 	stopProgress := func() {}
 	show := func(u client.RestoreUpdate) {
@@ -151,6 +154,8 @@ func watchRestore(c *cli.Context, a *client.Client, volume string, q client.Rest
 			warn(c.App.ErrWriter, u.Warning)
 		case u.Remark != "":
 			fmt.Fprintln(term.Remarks(c.App.ErrWriter), u.Remark)
+		case u.Filled:
+			filling = ""
 		case u.Filling != "":
 			stopProgress()
 			filling = u.Filling
@@ -177,6 +182,18 @@ func watchRestore(c *cli.Context, a *client.Client, volume string, q client.Rest
 			Next: fmt.Sprintf("type the same command again, or give it up: blockrepl volume remove %s", filling)})
 	}
 	return err
+}
+
+// checkAnswers fails if the server is silent for findWait, because the restore itself would wait for days. The restore
+// reports any other error.
+func checkAnswers(ctx context.Context, a *client.Client, volume string) error {
+	ctx, cancel := context.WithTimeout(ctx, findWait)
+	defer cancel()
+	_, err := a.VolumesOf(ctx, volume)
+	if _, silent := errors.AsType[*client.NoAnswerError](err); silent {
+		return err
+	}
+	return nil
 }
 
 // reachOf sends the steps of a restore one by one, for a server before 0.6.0.
