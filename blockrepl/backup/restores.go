@@ -76,6 +76,9 @@ func (s *service) startRestoreJob(ctx context.Context, q client.RestoreJobReques
 	if job.ID != "" {
 		operation.InputOf(ctx).AuditArguments["job"] = job.ID
 	}
+	if q.Source != "" && len(job.Volumes) == 1 {
+		operation.InputOf(ctx).AuditArguments["source_uuid"] = job.Volumes[0].SourceUUID
+	}
 	if job.ID != "" && !job.Joined {
 		s.host.Log.Info("restore job started", "job", job.ID, "archive", job.Archive)
 	}

@@ -93,9 +93,10 @@ func (s *service) routes() []operation.Route {
 		Summary: "Start a job that restores one volume or many.",
 		Handler: operation.Here("backup restore --all", s.startRestoreJob),
 		Needs: operation.InBody(func(q *client.RestoreJobRequest, n *operation.Needs) {
-			if q.SourceUUID != "" { // otherwise the job chooses among all volumes of the archive
+			if q.SourceUUID != "" || q.Source != "" { // otherwise the job chooses among all volumes of the archive
 				n.Volume(operation.NewName, q.Volume)
 				n.UUID(operation.Archived, q.SourceUUID)
+				n.Volume(operation.Archived, q.Source)
 			}
 			n.Place(q.ArchivePlace)
 			n.Options(q.Options)

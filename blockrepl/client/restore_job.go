@@ -40,6 +40,9 @@ type RestoreJobRequest struct {
 	IgnoreSpace bool `json:"ignore_space,omitempty"` // restore even if a server lacks the space for the data
 	// WithSnapshots is as in FromArchiveRequest. A server of release 0.5.0 neither starts, shows nor takes over such a job.
 	WithSnapshots bool `json:"with_snapshots,omitempty"`
+	// Source is an alternative to SourceUUID: a name or an id in the archive, which the server looks up. The remarks of
+	// that lookup are among the answer's Warnings.
+	Source string `json:"source,omitempty"`
 	// NoMajority lets the job replace existing volumes of the same names that are unreachable when the job starts.
 	NoMajority bool `json:"no_majority,omitempty"`
 	DryRun     bool `json:"dry_run,omitempty"` // run the checks, and change nothing
@@ -124,6 +127,9 @@ func (c *Client) StartRestoreJob(ctx context.Context, q RestoreJobRequest) (Rest
 	if lacksRoute(err) {
 		return job, &CommandError{Code: CodeRefused, Text: "the server runs an older version, which " + lacksRestoreJobs + "; nothing was changed",
 			Next: "upgrade and restart it, ask a server that is upgraded, or use the program of the server's own version"}
+	}
+	if rejectsField(err, "source") {
+		return job, &CommandError{Code: CodeRefused, Text: "the server runs an older version, which needs the uuid of a job's source", Next: "upgrade and restart it"}
 	}
 	return job, explainNoSnapshots(err)
 }

@@ -26,9 +26,11 @@ import (
 // volumes are restored to the same moment.
 func checkRequest(q *client.RestoreJobRequest, now time.Time) error {
 	options := option.Values(q.Options)
-	one := q.Volume != "" || q.SourceUUID != ""
+	one := q.Volume != "" || q.SourceUUID != "" || q.Source != ""
 	switch {
-	case one && (!client.ValidName(q.Volume) || new(record.VolumeID).UnmarshalText([]byte(q.SourceUUID)) != nil):
+	case q.Source != "" && q.SourceUUID != "":
+		return errors.New("give source or source_uuid, but not both")
+	case one && (!client.ValidName(q.Volume) || q.Source == "" && new(record.VolumeID).UnmarshalText([]byte(q.SourceUUID)) != nil):
 		return fmt.Errorf("a restore of one volume needs a valid name and the uuid of its source, not %.80q and %.80q", q.Volume, q.SourceUUID)
 	case one && (len(q.Patterns) > 0 || q.Cluster != "" || q.NoMajority):
 		return errors.New("backup restore: patterns, --cluster and --no-majority need --all")
@@ -51,6 +53,20 @@ func checkRequest(q *client.RestoreJobRequest, now time.Time) error {
 		q.At = client.Moment{Time: m.Time.Truncate(time.Second)}.String()
 	}
 	return cmp.Or(options.Check(), options.CheckMembers())
+}
+
+// findSource replaces the request's Source by a uuid, because a name may pass to another volume while the job runs.
+func (s *Service) findSource(ctx context.Context, q *client.RestoreJobRequest) (remarks []string, _ error) {
+	if q.Source == "" {
+		return nil, nil
+	}
+	found, err := s.reach("", "").PlanRestore(ctx, q.Volume, client.FromArchiveRequest{ArchivePlace: q.ArchivePlace, Volume: q.Source, To: q.At, AcceptLoss: q.AcceptLoss})
+	if err != nil {
+		return nil, err
+	}
+	q.Source = ""
+	q.SourceUUID = cmp.Or(found.Baseless, found.SourceUUID)
+	return found.Remarks, nil
 }
 
 // plan is a restore job that is planned, but not yet stored in the cluster's directory.

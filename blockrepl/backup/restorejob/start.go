@@ -1,6 +1,7 @@
 package restorejob
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -75,6 +76,10 @@ func (s *Service) Start(ctx context.Context, q client.RestoreJobRequest) (client
 }
 
 func (s *Service) dryRun(ctx context.Context, o *spec) (client.RestoreJob, error) {
+	remarks, err := s.findSource(ctx, &o.Request)
+	if err != nil {
+		return client.RestoreJob{}, err
+	}
 	p, err := s.plan(ctx, o)
 	if err != nil {
 		return client.RestoreJob{}, err
@@ -89,6 +94,7 @@ func (s *Service) dryRun(ctx context.Context, o *spec) (client.RestoreJob, error
 		}
 	}
 	job := o.report(volumes)
+	job.Warnings = append(job.Warnings, remarks...)
 	job.Refusal, _ = errors.AsType[*client.CommandError](p.lost)
 	if same != nil {
 		job.Warnings = append(job.Warnings, fmt.Sprintf("the job %s is running for the same request, so the command would only watch it", same.Job))
@@ -109,6 +115,24 @@ func (s *Service) start(ctx context.Context, o *spec) (client.RestoreJob, error)
 	defer listed.End()
 	listed.About("", "job "+id+": planning")
 
+	remarks, err := s.findSource(ctx, &o.Request)
+	if err := cmp.Or(checkPlanning(ctx), err); err != nil {
+		return client.RestoreJob{}, err
+	}
+	job, err := s.joinOrPlan(ctx, id, o)
+	job.Warnings = append(job.Warnings, remarks...)
+	return job, err
+}
+
+// checkPlanning returns a refusal if the planning's context has ended.
+func checkPlanning(ctx context.Context) error {
+	if ctx.Err() != nil {
+		return refusal("the restore was canceled or timed out while it was planned, and nothing was changed", "")
+	}
+	return nil
+}
+
+func (s *Service) joinOrPlan(ctx context.Context, id string, o *spec) (client.RestoreJob, error) {
 	if s.server.Directory().CheckMajority() == nil { // without a majority the planning below fails, and says what to type
 		_ = s.server.Directory().Refresh(ctx, specKeys()) // the error is ignored, because s.store refreshes again and fails then
 		if same := s.sameJob(o); same != nil {
@@ -116,10 +140,7 @@ func (s *Service) start(ctx context.Context, o *spec) (client.RestoreJob, error)
 		}
 	}
 	p, err := s.plan(ctx, o)
-	if ctx.Err() != nil {
-		return client.RestoreJob{}, refusal("the restore was canceled or timed out while it was planned, and nothing was changed", "")
-	}
-	if err != nil {
+	if err := cmp.Or(checkPlanning(ctx), err); err != nil {
 		return client.RestoreJob{}, err
 	}
 	return s.store(ctx, id, o, p.rows())

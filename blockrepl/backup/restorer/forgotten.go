@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -166,8 +167,8 @@ func (w *wanted) checkForgotten(ctx context.Context, s *server.Server, plan *pla
 	if fixed || !o.Leased {
 		return []string{remark}, nil
 	}
-	return nil, fmt.Errorf("%w: %s; for the volume's own state, try again when its backup has caught up, which `blockrepl status %s` shows; for the archived state of %s, restore with %s",
-		replica.ErrRefused, remark, name, archived, flags)
+	return nil, fault.Because(client.CauseAmbiguous, fmt.Errorf("%w: %s; for the volume's own state, try again after `blockrepl backup wait %s`; for the archived state of %s, restore with %s",
+		replica.ErrRefused, remark, name, archived, flags))
 }
 
 // CheckSnapshotName refuses q if it names a snapshot of the archived volume id, and the living volume has reused that

@@ -58,6 +58,15 @@ func TestForgottenStateIsRestoredOnlyOnPurpose(t *testing.T) {
 				w.t.Errorf("%+v: got %v, want a refusal", q, err)
 			}
 		}
+		job := client.RestoreJobRequest{Volume: "back", Source: disk, At: "s"}
+		if _, err := a.operator().StartRestoreJob(ctx, job); client.CauseOf(err) != client.CauseAmbiguous {
+			w.t.Errorf("a job for the name: got %v, want a refusal", err)
+		}
+		job.Source = id
+		job.DryRun = true
+		if got, err := a.operator().StartRestoreJob(ctx, job); err != nil || len(got.Warnings) == 0 {
+			w.t.Errorf("a job for the id: got %+v, %v; want a warning", got, err)
+		}
 		for _, q := range []client.ResolveBackupRequest{{Name: id, At: "s"}, {Name: id[:8], At: "s"}, {Name: disk, At: "once"}, {Name: disk, At: "none"}} {
 			a.must(a.operator().ResolveBackup(ctx, q))
 		}

@@ -201,6 +201,7 @@ func bodyFor(rt *operation.Route, s subject) string {
 		values["Name"] = key
 	case client.RestoreJobRequest:
 		values["Volume"] = ""
+		values["Source"] = ""
 		values["Patterns"] = []string{s.name}
 		if s.uuid != "" {
 			values = map[string]any{"Volume": "shop-new", "SourceUUID": s.uuid, "DryRun": values["DryRun"]}

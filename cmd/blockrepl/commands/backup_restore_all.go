@@ -28,16 +28,9 @@ func runRestoreAll(c *cli.Context, a *client.Client, q client.FromArchiveRequest
 
 // restoreWithSnapshots restores one volume as a job, so that the servers continue it after a restart.
 func restoreWithSnapshots(c *cli.Context, a *client.Client, volume string, q client.FromArchiveRequest, given option.Values) error {
-	ctx, cancel := untilTimeout(c)
-	defer cancel()
-	plan, err := a.PlanRestore(ctx, volume, q)
-	if err != nil {
-		return err
-	}
-	term.PrintLines(term.Remarks(c.App.ErrWriter), plan.Remarks)
 	request := jobRequest(c, q, given)
 	request.Volume = volume
-	request.SourceUUID = cmp.Or(plan.Baseless, plan.SourceUUID)
+	request.Source = cmp.Or(q.Volume, volume)
 	return runRestoreJob(c, a, request)
 }
 
