@@ -39,7 +39,15 @@ func planRestore(ctx context.Context, in *input, p *plan) error {
 			return errors.New("the cluster has this volume already as " + v.Volume + "; to restore the backup beside it, choose another name")
 		}
 	}
-	return restoreFailure(&job)
+	if err := restoreFailure(&job); err != nil || !client.ValidBookmark(q.At) {
+		return err
+	}
+	// The id comes from a link, so it does not show that the user wants the older of two snapshots with that name.
+	_, err = c.ResolveBackup(ctx, client.ResolveBackupRequest{Among: []string{q.SourceUUID}, At: q.At})
+	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeNotFound { // only its id finds this backup
+		return nil
+	}
+	return err
 }
 
 // runRestore starts a restore job, and reports its progress until it ends.

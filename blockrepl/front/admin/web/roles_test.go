@@ -197,3 +197,14 @@ func CommandsOfForms(t *testing.T, visit func(do string, right access.Action, r 
 		})
 	}
 }
+
+func TestRestoreOfAReusedSnapshotNameIsRefused(t *testing.T) {
+	asOperator(t, func(t *testing.T, o *operator) {
+		const form = "do=restore&source=u1&name=old&at=monday"
+		o.report = client.RestoreJob{Volumes: []client.RestoreJobVolume{{Volume: "old", Outcome: client.RestorePlanned}}}
+		o.preview(form)
+		o.wantRan(`{"among":["u1"],"at":"monday"}`)
+		o.result = &client.CommandError{Code: client.CodeRefused, Cause: client.CauseAmbiguous, Text: "monday is not the one"}
+		wantPage(t, o.send("POST", "", form), 422, "monday is not the one")
+	})
+}
