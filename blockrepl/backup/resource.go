@@ -94,7 +94,11 @@ func existingSetting(ctx context.Context, in *operation.Input) (client.ArchiveSe
 
 // writeSetting applies q to the setting was, and returns what the setting then is, or would be.
 func writeSetting(ctx context.Context, in *operation.Input, was client.ArchiveSetting, q client.ArchiveSpec) (client.ArchiveSetting, error) {
-	r, err := changeSetting(ctx, in, client.SetArchiveRequest{Values: q.Values, IfVersion: cmp.Or(q.Version, &was.Version)})
+	version := cmp.Or(q.Version, &was.Version)
+	if *version == was.Version { // GET shows the defaults too, and an older server may not know their keys
+		maps.DeleteFunc(q.Values, func(key, value string) bool { return value != "" && value == was.Values[key] })
+	}
+	r, err := changeSetting(ctx, in, client.SetArchiveRequest{Values: q.Values, IfVersion: version})
 	if err != nil || !r.Done {
 		was.Values = r.Values
 		return was, err

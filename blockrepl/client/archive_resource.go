@@ -12,6 +12,11 @@ type ArchiveSpec struct {
 	Values map[string]string `json:"values,omitempty"`
 	// Version, if set, has the request refused unless the setting still has that version.
 	Version *uint64 `json:"version,omitempty"`
+
+	// Servers, Notes and Incomplete are ignored, so that an ArchiveSetting can be sent back as it was read.
+	Servers    []ArchiveUse  `json:"servers,omitempty"`
+	Notes      []ArchiveNote `json:"notes,omitempty"`
+	Incomplete string        `json:"incomplete,omitempty"`
 }
 
 // ArchiveFlags holds the query flags of a change to the archive setting.

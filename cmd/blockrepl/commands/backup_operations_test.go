@@ -13,8 +13,10 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
 // commandLog notes the commands that reach a server. If noRoute is set, it answers as release 0.5.0 does.
@@ -101,6 +103,15 @@ func TestArchiveSettingIsAResource(t *testing.T) {
 
 		first, err := a.PutArchive(ctx, one, safe)
 		l.Must(nil, err)
+		for _, method := range []string{http.MethodPatch, http.MethodPut} {
+			read, written := httptest.NewRecorder(), httptest.NewRecorder()
+			api := servertest.APIOf(l.Servers[1])
+			api.ServeHTTP(read, httptest.NewRequestWithContext(ctx, http.MethodGet, client.ArchiveSettingPath, nil))
+			api.ServeHTTP(written, httptest.NewRequestWithContext(ctx, method, client.ArchiveSettingPath, read.Body))
+			if stored := backupmeta.ArchiveIn(l.Servers[1].Directory().Metadata()).Values; written.Code != http.StatusOK || len(stored) != 1 {
+				l.T.Fatalf("%s of what GET gave has stored %v: %s", method, stored, written.Body)
+			}
+		}
 		if got, err := a.PatchArchive(ctx, with("every", "7s"), safe); err != nil || got.Values["every"] != "7s" || got.Values["url"] != "file:///one" {
 			l.T.Fatalf("after PATCH: %v, %v", got.Values, err)
 		}
