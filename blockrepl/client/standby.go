@@ -134,6 +134,7 @@ type FollowedVolume struct {
 	Misnamed      string       `json:"misnamed,omitempty"` // why the standby cannot be activated under the name Source
 	Failure       string       `json:"failure,omitempty"`  // why that has failed, or ""
 	Outcome       Outcome      `json:"outcome,omitempty"`  // set with Failure
+	Cause         Cause        `json:"cause,omitempty"`    // the cause of Failure, if it is known
 }
 
 // Follow starts, changes or stops the following of an archive. It does not wait for the standbys to copy their content.
@@ -181,6 +182,7 @@ type Activation struct {
 	// Outcome is set with Failure. After OutcomeUnknown the volume may be active. OutcomeIncomplete is also reported
 	// for a source that has no standby, in which case UUID is "", and for a source whose standby has another name.
 	Outcome Outcome `json:"outcome,omitempty"`
+	Cause   Cause   `json:"cause,omitempty"` // the cause of Failure, if it is known
 	// Share is the volume's dormant share, or nil; see ShareList.
 	Share *Share `json:"share,omitempty"`
 	// WrongBlocks is set if the volume may differ from what its source held at Number. Incomplete then says why.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
@@ -80,7 +81,7 @@ func (s *Service) Drill(ctx context.Context, v *volume.Volume, q client.DrillReq
 	// Ask the other members too, because a former master may still be running a drill.
 	runsThere := func(id record.ServerID) bool { return id != status.Self && s.populate.RunsAt(ctx, id, d.name) }
 	if running || slices.ContainsFunc(status.Config.MemberIDs(), runsThere) {
-		return r, fmt.Errorf("%w: a drill of %s is already running", replica.ErrRefused, v.Name())
+		return r, fault.Because(client.CauseInUse, fmt.Errorf("%w: a drill of %s is already running", replica.ErrRefused, v.Name()))
 	}
 	if err := d.removeLeftovers(ctx); err != nil {
 		return r, fmt.Errorf("clean up after an earlier drill: %w", err)

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
@@ -110,7 +111,7 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 		r.Source = answer.Name
 	}
 	if err := checkDescription(e); err != nil && !q.AcceptLoss {
-		return nil, r, fmt.Errorf("%w: the description of volume %s cannot be used: %w; add --accept-loss to restore its content without its options", replica.ErrRefused, e.Name, err)
+		return nil, r, fault.Because(client.CauseDamaged, fmt.Errorf("%w: the description of volume %s cannot be used: %w; add --accept-loss to restore its content without its options", replica.ErrRefused, e.Name, err))
 	} else if err != nil {
 		r.Options = nil
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -42,7 +43,7 @@ func hasRestoredSnapshots(v *volume.Volume) bool {
 func checkSnapshotsOf(v *volume.Volume, earlier *populate.Job, plan *planned) error {
 	switch {
 	case len(plan.snapshotStages()) > 0 && !resumable(v):
-		return fmt.Errorf("%w: volume %s exists, and only a new volume can be restored with snapshots; choose another name", replica.ErrRefused, v.Name())
+		return fault.Because(client.CauseExists, fmt.Errorf("%w: volume %s exists, and only a new volume can be restored with snapshots; choose another name", replica.ErrRefused, v.Name()))
 	case hasRestoredSnapshots(v) && (plan.series == nil || earlier == nil || earlier.Source != plan.from.Volume):
 		return fmt.Errorf("%w: volume %s holds an unfinished restore with snapshots; repeat that restore with --with-snapshots; or give it up: blockrepl volume remove %[2]s",
 			replica.ErrRefused, v.Name())

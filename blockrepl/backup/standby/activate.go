@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -244,15 +245,15 @@ func (s *Service) decide(ctx context.Context, v *volume.Volume, state *writers.S
 		return next, b, fmt.Errorf("%w: the standby's first copy is not complete%s; repeat this when the archive answers; or, if nobody needs it: blockrepl volume remove %s",
 			replica.ErrRefused, incomplete, v.Name())
 	case next.Has.Volume == v.UUID() && !q.AcceptLoss:
-		return next, b, fmt.Errorf("%w: the volume lacks what its successor has written%s; follow the archive of the successor (the standby that was activated elsewhere), and wait until `blockrepl status` shows no lag; or, to give those writes up: blockrepl backup activate %s --accept-loss",
-			replica.ErrRefused, incomplete, v.Name())
+		return next, b, fault.Because(client.CauseNeedsOverride, fmt.Errorf("%w: the volume lacks what its successor has written%s; follow the archive of the successor (the standby that was activated elsewhere), and wait until `blockrepl status` shows no lag; or, to give those writes up: blockrepl backup activate %s --accept-loss",
+			replica.ErrRefused, incomplete, v.Name()))
 	case state.DirtyInterval == nil:
 		return next, b, nil
 	}
 	list := v.PointInTime().AllSnapshots(ctx)
 	consistent, err := list.Find(writers.ConsistentSnapshot, now)
 	if err != nil {
-		return next, b, fmt.Errorf("%w: the standby is between two states of its source%s, and no server that answers has the earlier, consistent state: %v", replica.ErrRefused, incomplete, err)
+		return next, b, fault.Because(client.CauseUnavailable, fmt.Errorf("%w: the standby is between two states of its source%s, and no server that answers has the earlier, consistent state: %v", replica.ErrRefused, incomplete, err))
 	}
 	next.Phase = writers.Activating
 	return next, writers.Rollback{Name: "standby-mixed", To: record.Seq(consistent.Seq)}.Begin(), nil

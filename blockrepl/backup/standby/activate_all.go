@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -248,6 +249,7 @@ func (a *activating) activate(ctx context.Context, l *local) activated {
 		return earlier
 	}
 	about.Failure = err.Error()
+	about.Cause = operation.FailureOf(err).Body.Cause
 	about.Outcome = client.OutcomeOf(err)
 	if begun := l.Standby != nil && (l.Standby.Phase == writers.Activating || l.Standby.Phase == writers.Active); begun && client.IsRefusal(err) {
 		about.Outcome = client.OutcomeUnknown // the activation has begun, and the next master may finish it

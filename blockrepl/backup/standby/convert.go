@@ -6,6 +6,8 @@ import (
 	"fmt"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -94,7 +96,7 @@ func checkSuperseded(ctx context.Context, v *volume.Volume, disconnect bool) (*w
 	}
 	users, err := v.AwaitUsers(ctx, disconnect)
 	if why := users.Refusal(); err == nil && why != "" && !disconnect {
-		return nil, fmt.Errorf("%w: %s", replica.ErrRefused, why)
+		return nil, fault.Because(client.CauseInUse, fmt.Errorf("%w: %s", replica.ErrRefused, why))
 	}
 	if !disconnect {
 		return nil, err
@@ -123,7 +125,7 @@ func checkUnused(ctx context.Context, v *volume.Volume, source *unused) error {
 		fits, err = conn.IsZero(ctx)
 	}
 	if err == nil && !fits {
-		return fmt.Errorf("%w: volume %s is in use, or does not fit its source (in size, or in the option shared)", replica.ErrRefused, v.Name())
+		return fault.Because(client.CauseExists, fmt.Errorf("%w: volume %s is in use, or does not fit its source (in size, or in the option shared)", replica.ErrRefused, v.Name()))
 	}
 	return err
 }

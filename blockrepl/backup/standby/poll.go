@@ -13,6 +13,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -69,7 +71,7 @@ func (s *Service) pollVolumes(ctx context.Context) []local {
 }
 
 func errNoMaster(l *local) error {
-	return fmt.Errorf("volume %s has no master that serves it; see `blockrepl status %[1]s`", l.Name)
+	return fault.Because(client.CauseUnavailable, fmt.Errorf("volume %s has no master that serves it; see `blockrepl status %[1]s`", l.Name))
 }
 
 // atMaster calls a route on a volume's master.

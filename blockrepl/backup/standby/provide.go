@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
@@ -44,6 +45,7 @@ func (p *pass) provide(ctx context.Context) (report []client.FollowedVolume, cha
 	each(len(list), creationsMax, func(i int) {
 		if err := p.carryOut(ctx, &list[i], &report[i]); err != nil {
 			report[i].Failure, report[i].Outcome = err.Error(), client.OutcomeOf(err)
+			report[i].Cause = operation.FailureOf(err).Body.Cause
 		}
 	})
 	for i, x := range list {

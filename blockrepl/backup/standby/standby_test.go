@@ -340,7 +340,7 @@ func TestSupersededVolumeSparesItsClientsAndAdmitsNoOther(t *testing.T) {
 			t.Errorf("follow with a client: %+v, %v", r, err)
 		}
 		leave(attached)
-		if got := a.activate(client.ActivateRequest{All: true})[0]; !strings.Contains(got.Failure, "--accept-loss") {
+		if got := a.activate(client.ActivateRequest{All: true})[0]; !strings.Contains(got.Failure, "--accept-loss") || got.Cause != client.CauseNeedsOverride {
 			t.Errorf("activation without a flag: %+v", got)
 		}
 		if time.Sleep(time.Minute); a.status("db").Standby.State != client.StandbySuperseded {
