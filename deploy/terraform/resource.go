@@ -1,0 +1,169 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/hashicorp/terraform-plugin-framework/attr"
+	"github.com/hashicorp/terraform-plugin-framework/diag"
+	"github.com/hashicorp/terraform-plugin-framework/path"
+	"github.com/hashicorp/terraform-plugin-framework/resource"
+	"github.com/hashicorp/terraform-plugin-framework/resource/schema"
+	"github.com/hashicorp/terraform-plugin-framework/tfsdk"
+)
+
+// managed is the resource of one kind.
+type managed struct {
+	*kind
+	cluster *cluster
+}
+
+func (m *managed) Metadata(_ context.Context, req resource.MetadataRequest, resp *resource.MetadataResponse) {
+	resp.TypeName = req.ProviderTypeName + "_" + m.name
+}
+
+func (m *managed) Schema(_ context.Context, _ resource.SchemaRequest, resp *resource.SchemaResponse) {
+	resp.Schema.Attributes = map[string]schema.Attribute{}
+	for name, f := range m.fields {
+		resp.Schema.Attributes[name] = f.attribute()
+	}
+}
+
+// ModifyPlan keeps the values that the configuration leaves out, and has the servers check an update.
+func (m *managed) ModifyPlan(ctx context.Context, req resource.ModifyPlanRequest, resp *resource.ModifyPlanResponse) {
+	if req.State.Raw.IsNull() || req.Plan.Raw.IsNull() {
+		return
+	}
+	for name, f := range m.fields {
+		var have, want attr.Value
+		at := path.Root(name)
+		resp.Diagnostics.Append(req.State.GetAttribute(ctx, at, &have)...)
+		resp.Diagnostics.Append(req.Config.GetAttribute(ctx, at, &want)...)
+		switch {
+		case resp.Diagnostics.HasError():
+			return
+		case f.isComputed() && want.IsNull():
+			resp.Diagnostics.Append(resp.Plan.SetAttribute(ctx, at, have)...)
+		case f.role == identity && !want.Equal(have):
+			resp.RequiresReplace.Append(at)
+		}
+	}
+	q := m.change(objectOf(req.State.Raw), objectOf(resp.Plan.Raw))
+	if len(q.body) == 0 || len(resp.RequiresReplace) > 0 || !resp.Plan.Raw.IsFullyKnown() {
+		return
+	}
+	q.flags.DryRun = true
+	_, err := m.cluster.ask(ctx, m.patch, q)
+	if cause := client.CauseOf(err); cause == client.CauseInvalid || cause == client.CauseCannotShrink {
+		resp.Diagnostics.Append(m.failure("change", err))
+	} else if err != nil { // another change of the same plan may remove the obstacle, as a larger quota does
+		resp.Diagnostics.AddWarning("The change of the "+m.name+" may fail", err.Error())
+	}
+}
+
+// change returns the request that turns state into plan.
+func (m *managed) change(state, plan object) request {
+	return request{state, m.fields.changes(state, plan), client.ChangeFlags{AcceptLoss: plan["accept_loss"] == true, IgnoreSpace: plan["ignore_space"] == true}}
+}
+
+// Create stores nothing after an error. Terraform would mark the resource as tainted, and the next apply would destroy it.
+func (m *managed) Create(ctx context.Context, req resource.CreateRequest, resp *resource.CreateResponse) {
+	plan := objectOf(req.Plan.Raw)
+	q := m.change(nil, plan)
+	q.at = plan
+	answer, err := m.cluster.ask(ctx, m.put, q)
+	if err != nil {
+		if client.CauseOf(err) == client.CauseExists || !client.IsRefusal(err) {
+			err = fmt.Errorf("%w\n\nIf the %s exists and is yours, import it with the id %s", err, m.name, m.importForm())
+		}
+		resp.Diagnostics.Append(m.failure("create", err))
+		return
+	}
+	resp.Diagnostics.Append(m.save(ctx, &resp.State, resp.Private, m.fields.refreshed(plan, answer, answer), answer)...)
+}
+
+func (m *managed) Read(ctx context.Context, req resource.ReadRequest, resp *resource.ReadResponse) {
+	state := objectOf(req.State.Raw)
+	answer, err := m.cluster.ask(ctx, m.get, request{at: state})
+	switch {
+	case client.CauseOf(err) == client.CauseNotFound:
+		resp.State.RemoveResource(ctx)
+	case err != nil:
+		resp.Diagnostics.Append(m.failure("read", err))
+	default:
+		state = m.fields.refreshed(state, lastSeen(ctx, req.Private), answer)
+		resp.Diagnostics.Append(m.save(ctx, &resp.State, resp.Private, state, answer)...)
+	}
+}
+
+func (m *managed) Update(ctx context.Context, req resource.UpdateRequest, resp *resource.UpdateResponse) {
+	plan, seen := objectOf(req.Plan.Raw), lastSeen(ctx, req.Private)
+	q := m.change(objectOf(req.State.Raw), plan)
+	if len(q.body) > 0 {
+		answer, err := m.cluster.ask(ctx, m.patch, q)
+		if err != nil {
+			resp.Diagnostics.Append(m.failure("change", err))
+			return
+		}
+		seen = m.fields.seenAfter(seen, q.body, answer)
+	}
+	resp.Diagnostics.Append(m.save(ctx, &resp.State, resp.Private, plan, seen)...)
+}
+
+func (m *managed) Delete(ctx context.Context, req resource.DeleteRequest, resp *resource.DeleteResponse) {
+	_, err := m.cluster.ask(ctx, m.delete, request{at: objectOf(req.State.Raw)})
+	if err != nil && client.CauseOf(err) != client.CauseNotFound {
+		resp.Diagnostics.Append(m.failure("remove", err))
+	}
+}
+
+func (m *managed) ImportState(ctx context.Context, req resource.ImportStateRequest, resp *resource.ImportStateResponse) {
+	parts := strings.Split(req.ID, "/")
+	if len(parts) != len(m.importID) || slices.Contains(parts, "") {
+		resp.Diagnostics.Append(m.failure("import", fmt.Errorf("id %q: want %s", req.ID, m.importForm())))
+		return
+	}
+	for i, name := range m.importID {
+		resp.Diagnostics.Append(resp.State.SetAttribute(ctx, path.Root(name), parts[i])...)
+	}
+}
+
+func (m *managed) importForm() string { return strings.ToUpper(strings.Join(m.importID, "/")) }
+
+func (m *managed) failure(verb string, err error) diag.Diagnostic {
+	summary := "Cannot " + verb + " the " + m.name
+	if cause := client.CauseOf(err); cause != "" {
+		summary += " (" + string(cause) + ")"
+	}
+	return diag.NewErrorDiagnostic(summary, err.Error())
+}
+
+// private is the part of a resource's state that Terraform does not show.
+type private interface {
+	GetKey(ctx context.Context, key string) ([]byte, diag.Diagnostics)
+	SetKey(ctx context.Context, key string, value []byte) diag.Diagnostics
+}
+
+// seenKey is the private key of the servers' last answer; see fields.refreshed.
+const seenKey = "seen"
+
+// lastSeen returns nil if no readable answer is stored. A refresh then takes every value from the cluster.
+func lastSeen(ctx context.Context, p private) object {
+	stored, _ := p.GetKey(ctx, seenKey)
+	seen, _ := convert[object](json.RawMessage(stored))
+	return seen
+}
+
+func (m *managed) save(ctx context.Context, to *tfsdk.State, p private, state, seen object) diag.Diagnostics {
+	stored, err := json.Marshal(seen)
+	err = cmp.Or(err, state.storeIn(to))
+	if err != nil {
+		return diag.Diagnostics{m.failure("record", err)}
+	}
+	return p.SetKey(ctx, seenKey, stored)
+}

@@ -1,0 +1,218 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+func startApplied(t *testing.T) *rig {
+	r := startRig(t)
+	r.apply("create project.shop", "create volume.db", "create volume.files", "create snapshot.first", "create share.db", "create share.files")
+	return r
+}
+
+func TestChangesKeepTheVolume(t *testing.T) {
+	r := startApplied(t)
+	was := r.volume("shop-db")
+	r.equal("16777216 2000 orders [fast ssd] 3600", *was.SizeBytes, *was.IOPS, *was.Label, *was.Tags, *was.HistorySeconds)
+	r.equal("served true true", r.share("shop-db").State, r.share("shop-db").Authenticated, r.share("files").RootSquash)
+	if strings.Contains(r.tofu("show"), "twelve-letters") {
+		t.Error("OpenTofu shows the secret")
+	}
+
+	t.Log("a volume grows together with its quota, and keeps its options")
+	r.edit("16 *", "80 *")
+	r.fails("apply -auto-approve", "(over_quota)")
+	r.edit("48 *", "96 *")
+	r.apply("update project.shop", "update volume.db")
+	r.equal("83886080 2000", *r.volume("shop-db").SizeBytes, *r.volume("shop-db").IOPS)
+
+	t.Log("what a volume cannot do is an error of the plan")
+	r.edit("80 *", "8 *")
+	r.fails("plan", "(cannot_shrink)")
+	r.fails("apply -auto-approve", "(cannot_shrink)")
+	r.edit("8 *", "80 *")
+	for _, line := range []string{"shared = true", "copies = 2", `servers = ["a"]`, "iops = -1", `follow = "nobody"`} {
+		r.edit("iops = 2000", line)
+		r.fails("plan", "(invalid)")
+		r.edit(line, "iops = 2000")
+	}
+
+	t.Log("zero values are sent, and a rename keeps the snapshot and the share")
+	r.edit("iops = 2000", "iops = 0")
+	r.edit(`"orders"`, `""`)
+	r.edit(`["ssd", "fast"]`, "[]")
+	r.edit(`"shop-db"`, `"shop-orders"`)
+	r.edit("quota_volumes = 5", "quota_volumes = 0")
+	r.edit("root_squash = true", "root_squash = false")
+	r.edit("secret =", "# secret =")
+	r.tofu("plan")
+	r.equal("2000 true", *r.volume("shop-db").IOPS, r.share("files").RootSquash)
+	r.apply("update project.shop", "update volume.db", "update share.db", "update share.files")
+	v := r.volume("shop-orders")
+	r.equal(was.UUID+" 0  []", v.UUID, *v.IOPS, *v.Label, *v.Tags)
+	r.equal("false false 0", r.share("shop-orders").Authenticated, r.share("files").RootSquash, must(r.admin.GetProject(t.Context(), "shop"))(t).Quota.Volumes)
+
+	t.Log("a loss of history needs consent, and another address replaces only the share")
+	r.edit("history_seconds = 3600", "history_seconds = 0")
+	r.fails("apply -auto-approve", "(needs_override)")
+	r.edit("history_seconds = 0", "history_seconds = 0\naccept_loss = true")
+	r.edit("192.0.2.200", "192.0.2.202")
+	r.apply("update volume.db", "replace share.db")
+	r.equal("0 192.0.2.202/24", *r.volume("shop-orders").HistorySeconds, r.share("shop-orders").Address)
+}
+
+func TestDriftIsUndone(t *testing.T) {
+	r := startApplied(t)
+	id := r.volume("shop-db").UUID
+	r.blockrepl("volume set shop-db iops=500 bandwidth=100MiB")
+	r.blockrepl("volume rename shop-db shop-other")
+	must(r.admin.PatchShare(t.Context(), "shop-other", client.ShareSettings{Secret: &client.ShareSecret{}}, client.ShareFlags{}))(t)
+	must(r.admin.PatchProject(t.Context(), "shop", client.ProjectSpec{Patterns: []string{"shop-*"}}, client.ProjectFlags{}))(t)
+	must(r.admin.DeleteSnapshot(t.Context(), "shop-other", "first", client.ChangeFlags{}))(t)
+	r.apply("update project.shop", "update volume.db", "update share.db", "create snapshot.first")
+	v := r.volume("shop-db")
+	r.equal(id+" 2000 104857600 true", v.UUID, *v.IOPS, *v.BandwidthBytes, r.share("shop-db").Authenticated)
+
+	t.Log("a change between a plan and its apply is noticed afterwards")
+	r.edit(`"orders"`, `"carts"`)
+	r.tofu("plan -out saved")
+	r.blockrepl("volume set shop-db iops=500")
+	r.tofu("apply saved")
+	r.apply("update volume.db")
+
+	t.Log("a stranger's volume that has taken the name is not adopted")
+	must(r.admin.DeleteShare(t.Context(), "files", client.RemoveShareRequest{}))(t)
+	must(r.admin.DeleteVolume(t.Context(), "files", client.ChangeFlags{}))(t)
+	r.blockrepl("volume create files 8MiB")
+	r.fails("apply -auto-approve", "(exists)", "import it")
+	r.equal("8388608", *r.volume("files").SizeBytes)
+	must(r.admin.DeleteVolume(t.Context(), "files", client.ChangeFlags{}))(t)
+	r.apply("create volume.files", "create share.files")
+
+	t.Log("other members are no drift")
+	r.blockrepl("volume member remove files b --yes")
+	r.apply()
+}
+
+func TestImportReplacesNothing(t *testing.T) {
+	r := startApplied(t)
+	check(t, os.Remove(r.path("terraform.tfstate")))
+	r.fails("import blockrepl_snapshot.first first", "VOLUME/NAME")
+	r.fails("import blockrepl_volume.db missing", "non-existent")
+	var imports string
+	for to, id := range map[string]string{"project.shop": "shop", "volume.db": "shop-db", "volume.files": "files",
+		"snapshot.first": "shop-db/first", "share.db": "shop-db", "share.files": "files"} {
+		imports += fmt.Sprintf("import {\nto = blockrepl_%s\nid = %q\n}\n", to, id)
+	}
+	r.write("imports.tf", imports)
+	// The updates record the configuration's spellings, and what is never read back.
+	r.apply("import project.shop", "update volume.db", "update volume.files", "import snapshot.first", "update share.db", "import share.files")
+}
+
+func TestOutageForgetsNothing(t *testing.T) {
+	r := startApplied(t)
+	was := r.tofu("state list")
+	r.kill("b")
+	r.tofu("plan -detailed-exitcode")
+	r.kill("c")
+	r.await("a knows that it is alone", func() bool {
+		_, err := r.admin.GetProject(t.Context(), "shop")
+		return client.CauseOf(err) == client.CauseUnavailable
+	})
+	r.fails("plan", "project (unavailable)", "volume (unavailable)")
+
+	// Without a configuration, one failed read does not keep OpenTofu from reading the other resources.
+	check(t, os.Rename(r.path("main.tf"), r.path("aside")))
+	r.fails("apply -refresh-only -auto-approve", "project (unavailable)", "volume (unavailable)", "snapshot (unavailable)", "share (unavailable)")
+	r.kill("a")
+	r.fails("apply -refresh-only -auto-approve", "Cannot read")
+	r.fails("destroy -refresh=false -auto-approve", "Cannot remove")
+	r.equal(strings.TrimSpace(was), r.tofu("state list"))
+
+	check(t, os.Rename(r.path("aside"), r.path("main.tf")))
+	r.start("a", "b", "c")
+	r.apply()
+}
+
+func TestDestroyStopsAtHoldsAndClients(t *testing.T) {
+	r := startApplied(t)
+	r.edit("held = false", "held = true")
+	r.apply("update snapshot.first")
+	r.fails("destroy -auto-approve", "(held)")
+	must(r.admin.PatchSnapshot(t.Context(), "shop-db", "first", client.SnapshotResource{Held: new(false)}, client.ChangeFlags{}))(t)
+	must(r.admin.DeleteSnapshot(t.Context(), "shop-db", "first", client.ChangeFlags{}))(t)
+
+	disk := must(client.Open(t.Context(), "shop-db", client.Addr("unix:"+r.path("a.nbd"))))(t)
+	r.fails("destroy -refresh=false -auto-approve", "volume (in_use)")
+	check(t, disk.Close())
+	r.tofu("destroy -auto-approve")
+	_, err := r.admin.GetProject(t.Context(), "shop")
+	r.equal("not_found 0", client.CauseOf(err), len(must(r.admin.ClusterStatus(t.Context(), ""))(t).ClusterVolumes))
+}
+
+func TestOperatorManagesManyVolumesAtOnce(t *testing.T) {
+	r := startRig(t)
+	must(r.admin.PutProject(t.Context(), "shop", client.ProjectSpec{Patterns: []string{"shop-*"}, Quota: client.ProjectQuotaSpec{IOPS: new(int64(1000))}}, client.ProjectFlags{}))(t)
+	r.certify("--for-operator", "ann", "--project", "shop")
+	r.write("main.tf", `provider "blockrepl" { certificates = "certs/operator-ann" }
+		resource "blockrepl_volume" "v" {
+			count = 10
+			name = "shop-${count.index}"
+			size_bytes = 1048576
+			copies = 1 + count.index % 3
+		}
+		resource "blockrepl_snapshot" "s" {
+			count = 10
+			volume_id = blockrepl_volume.v[count.index % 3].id
+			name = "s${count.index}"
+			keep_seconds = 3600
+		}`)
+	r.tofu("apply -auto-approve")
+	must(r.admin.DeleteVolume(t.Context(), "shop-9", client.ChangeFlags{}))(t)
+	r.apply("create volume.v[9]")
+
+	t.Log("a volume whose former name has left the project is still found")
+	must(r.admin.PatchProject(t.Context(), "shop", client.ProjectSpec{Patterns: []string{"shop-*", "cart"}}, client.ProjectFlags{}))(t)
+	r.blockrepl("volume rename shop-0 cart")
+	patterns := []string{"cart"}
+	for i := 1; i < 10; i++ {
+		patterns = append(patterns, fmt.Sprint("shop-", i))
+	}
+	must(r.admin.PatchProject(t.Context(), "shop", client.ProjectSpec{Patterns: patterns}, client.ProjectFlags{}))(t)
+	r.edit(`"shop-${`, `count.index == 0 ? "cart" : "shop-${`)
+	r.apply()
+	r.tofu("destroy -auto-approve")
+	r.equal("0", len(must(r.admin.ClusterStatus(t.Context(), ""))(t).ClusterVolumes))
+}
+
+func TestExampleOfTheManualIsValid(t *testing.T) {
+	r := startRig(t)
+	_, example, _ := strings.Cut(string(must(os.ReadFile("../../docs/terraform.md"))(t)), "```hcl\n")
+	example, _, found := strings.Cut(example, "```")
+	if !found {
+		t.Fatal("the page has no example")
+	}
+	r.write("provider.tf", "")
+	r.write("main.tf", example)
+	r.edit(`host = "10.0.0.1"`, fmt.Sprintf("admin = %q", r.admin.Addr()))
+	r.tofu("plan")
+}
+
+func TestVolumeHasEveryFieldOfTheAPI(t *testing.T) {
+	known := map[string]bool{"state": true} // health is no part of a configuration
+	for name := range volumes.fields {
+		known[cmp.Or(volumeNames[name], name)] = true
+	}
+	for f := range reflect.TypeFor[client.VolumeResource]().Fields() {
+		if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); !known[name] {
+			t.Errorf("blockrepl_volume lacks %s", name)
+		}
+	}
+}
