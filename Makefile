@@ -198,11 +198,13 @@ fmt:
 vet:
 	go vet ./... ./.ci/report ./.ci/campaign
 	go vet -C deploy/csi ./...
+	go vet -C deploy/terraform ./...
 
 ## lint: staticcheck with staticcheck.conf
 lint:
 	go run $(STATICCHECK) ./... ./.ci/report ./.ci/campaign
 	go run -C deploy/csi $(STATICCHECK) ./...
+	go run -C deploy/terraform $(STATICCHECK) ./...
 
 ## api: programs written against the released commits still compile
 api:
@@ -220,6 +222,14 @@ cross:
 ## install: the program, units, manual pages, completion and examples below PREFIX; starts nothing
 install: build
 	deploy/packages/install.sh bin/blockrepl '$(PREFIX)' '$(DESTDIR)'
+
+## install-terraform: the provider for Terraform and OpenTofu, in the directory PLUGINS, where both look for it
+.PHONY: install-terraform
+PLUGINS ?= $(HOME)/.terraform.d/plugins
+# The version loses its suffix, because a prerelease is installed only if the configuration names it.
+PROVIDER_DIR = terraform.local/blockrepl/blockrepl/$(firstword $(subst -, ,$(VERSION)))/$(shell go env GOOS)_$(shell go env GOARCH)
+install-terraform:
+	go build -C deploy/terraform -ldflags '-s -w' -o '$(abspath $(PLUGINS))/$(PROVIDER_DIR)/terraform-provider-blockrepl' .
 
 ## packages: .deb and .rpm for both architectures, in bin/packages
 packages: build cross

@@ -18,7 +18,8 @@ const (
 	standby  = "blockrepl/backup/standby"
 	archiver = "blockrepl/backup/uploader"
 	e2e      = "cmd/blockrepl/e2e"
-	driver   = "deploy/csi" // a module of its own
+	driver   = "deploy/csi"       // a module of its own
+	provider = "deploy/terraform" // likewise
 
 	longTests    = "BLOCKREPL_CAMPAIGN=1"
 	stableKernel = "BLOCKREPL_KERNEL=old"
@@ -149,6 +150,9 @@ func testsOf(part, pkg string, env ...string) step {
 	switch {
 	case pkg == "cmd/blockrepl", pkg == "blockrepl/sim/mutants", pkg == ".ci/campaign":
 		s.reads = []string{"."} // they run go or git on the whole source
+	case pkg == provider:
+		s.name, s.program = "terraform", true
+		s.command, s.reads = []string{".ci/tofu"}, []string{".ci/tofu", provider, "docs/terraform.md"}
 	case s.alone:
 		s.reads = []string{"deploy", "Makefile", path.Join(pkg, "testdata")}
 	}

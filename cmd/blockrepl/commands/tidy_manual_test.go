@@ -106,17 +106,26 @@ func TestTidyPagesAreListedInTheReadme(t *testing.T) {
 	}
 }
 
-// A quoted word with an underscore is a key of the configuration or of the set command.
+// A quoted word with an underscore is a key of the configuration or of the set command. On a page for programs, it may
+// also be a field, a parameter or a cause of a resource.
 func TestTidyPagesNameKeysThatExist(t *testing.T) {
 	var keys []string
 	for _, table := range [][]string{nil, {"nbd_tls"}, {"nbd_tls", "client"}, {"peer_tls"}, {"nbd_socket"}, {"limits"}, {"hook"}, {"archive"}, {"server"}, {"volume"}} {
 		keys = append(keys, config.Keys(table)...)
+	}
+	forPrograms := []string{"docs/api.md", "docs/projects.md", "docs/shares.md", "docs/terraform.md"}
+	source := readDoc(t, "deploy/terraform/kinds.go")
+	for _, name := range []string{"cause", "project_resource", "share", "share_resource", "snapshot_resource", "volume_resource"} {
+		source += readDoc(t, "blockrepl/client/"+name+".go")
 	}
 	found := 0
 	for _, doc := range manual(t) {
 		for _, m := range regexp.MustCompile("`\\[*([a-z]+(?:_[a-z]+)+)[^`]*`").FindAllStringSubmatch(readDoc(t, doc), -1) {
 			if strings.HasPrefix(m[1], "blockrepl_") {
 				continue // a metric
+			}
+			if slices.Contains(forPrograms, doc) && regexp.MustCompile(`"`+m[1]+`[",]`).MatchString(source) {
+				continue
 			}
 			if found++; !slices.Contains(keys, m[1]) {
 				t.Errorf("%s: no key %s", doc, m[1])
