@@ -25,8 +25,8 @@ const apiDescription = `The admin API of a blockrepl server. Any server answers 
 Reach it through the server's unix socket or admin address, or with a certificate at the server's peer address. The ` +
 	`header Host must be an IP address, "localhost" or "blockrepl". A POST needs the header Content-Type, even without a body.
 
-Every field of a request is optional unless the route needs it, and an unknown field is refused. Later releases may add ` +
-	`fields to answers. x-blockrepl-action is the right that a route needs.`
+A request may leave out each field that is not marked as required, and an unknown field is refused. Later releases may add ` +
+	`fields to answers, and values to enums. x-blockrepl-action is the right that a route needs.`
 
 // object is a part of the document.
 type object = map[string]any

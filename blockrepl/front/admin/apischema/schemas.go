@@ -27,11 +27,13 @@ type Set struct {
 	named map[string]*jsonschema.Schema
 	types map[string]reflect.Type // by the names in named
 	err   error
+	// required has the fields that a request must have, by the schemas in named.
+	required map[*jsonschema.Schema][]string
 }
 
 // New returns an empty set.
 func New() *Set {
-	return &Set{named: map[string]*jsonschema.Schema{}, types: map[string]reflect.Type{}}
+	return &Set{named: map[string]*jsonschema.Schema{}, types: map[string]reflect.Type{}, required: map[*jsonschema.Schema][]string{}}
 }
 
 // Named returns the schemas that references point to, and an error if a type could not be described.
@@ -45,10 +47,11 @@ func (s *Set) Of(t reflect.Type) *jsonschema.Schema {
 	return s.derive(t)
 }
 
-// OfRequest is like of, but makes all fields optional, because a server takes a missing field for its zero value.
+// OfRequest is like Of, but requires only the fields whose comments say so, because a server takes a missing field for
+// its zero value.
 func (s *Set) OfRequest(t reflect.Type) *jsonschema.Schema {
 	schema := s.Of(t)
-	s.walk(schema, true, func(part *jsonschema.Schema) { part.Required = nil })
+	s.walk(schema, true, func(part *jsonschema.Schema) { part.Required = s.required[part] })
 	return schema
 }
 
@@ -74,7 +77,9 @@ func (s *Set) special(t reflect.Type) *jsonschema.Schema {
 	switch other := s.types[t.Name()]; other {
 	case nil:
 		s.types[t.Name()] = t
-		s.named[t.Name()] = s.derive(t)
+		schema := s.derive(t)
+		s.required[schema] = describe(schema, t)
+		s.named[t.Name()] = schema
 	case t:
 	default:
 		s.err = errors.Join(s.err, fmt.Errorf("describe %v: %v has the same name", t, other))
