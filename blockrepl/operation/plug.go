@@ -32,7 +32,9 @@ type Plug struct {
 
 	// Status adds to this server's status, which has no volumes yet.
 	Status func(*client.Status)
-	// VolumeStatus adds to the status of a local volume, and to its explanation for other servers.
+	// VolumeFacts adds to the status of a local volume before the volume is asked, so also if it hangs.
+	VolumeFacts func(*volume.Volume, *client.VolumeStatus)
+	// VolumeStatus adds to the status of a local volume that answers, and to its explanation for other servers.
 	VolumeStatus func(v *volume.Volume, st *client.VolumeStatus, away *overview.Words)
 	// Report adds to this server's answer to a poll.
 	Report func(*overview.Report)

@@ -21,6 +21,7 @@ type service struct{ host *operation.Host }
 func Plug(h *operation.Host) operation.Plug {
 	s := &service{host: h}
 	return operation.Plug{Routes: s.routes, Guards: s.guards(), Audit: s.newRecorder,
+		Report: s.addAuditTrouble, VolumeFacts: s.addProjectToVolume, Line: s.addProjectToLine,
 		ClusterStatus: s.addProjectsToStatus, List: s.addProjectsToList, Metrics: s.exportProjects}
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -73,6 +74,14 @@ func (s *service) addProjectsToList(list *client.VolumeList, all bool) {
 		v.Project = f.of("", v.UUID) // never by the name, which another project may have now
 	}
 	list.Projects = s.host.Server.Projects().Known(func(name string) bool { return all || f.found[name] })
+}
+
+func (s *service) addProjectToVolume(v *volume.Volume, st *client.VolumeStatus) {
+	st.Project = s.host.Server.Projects().Of(v).Name
+}
+
+func (s *service) addProjectToLine(v *volume.Volume, line *client.VolumeLine) {
+	line.Project = s.host.Server.Projects().Of(v).Name
 }
 
 func (s *service) exportProjects(e operation.Metrics, st *client.Status) {

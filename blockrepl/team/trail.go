@@ -8,7 +8,9 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/team/audit"
 )
@@ -50,4 +52,11 @@ func (s *service) readAudit(ctx context.Context, in *operation.Input) (client.Au
 		err = fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
 	return page, err
+}
+
+func (s *service) addAuditTrouble(r *overview.Report) {
+	if err := s.host.Server.Audit().Trouble(); err != nil {
+		finding.AddToServer(&r.Server, finding.New(finding.FailingAudit, "the audit trail cannot be written: "+err.Error(),
+			finding.Manual("on "+s.host.Server.ID().String()+": free space in the data directory, or repair its disk")))
+	}
 }

@@ -144,7 +144,6 @@ func (d *API) volumeList(ctx context.Context, s *selection) client.VolumeList {
 	for i, v := range volumes {
 		all.Go(func() {
 			list.Volumes[i] = volumeLine(ctx, v)
-			list.Volumes[i].Project = d.server.Projects().Of(v).Name
 			for _, p := range d.host.Plugs {
 				if p.Line != nil {
 					p.Line(v, &list.Volumes[i])

@@ -99,10 +99,6 @@ func (d *API) report(ctx context.Context, q *reportQuery) (client.Status, overvi
 	if why, next := d.server.Storage().Leftovers.Troubles(); why != "" {
 		finding.AddToServer(&r.Server, finding.New(finding.FoundImage, why, finding.Advise("on %s: %v", st.Server, next)))
 	}
-	if err := d.server.Audit().Trouble(); err != nil {
-		finding.AddToServer(&r.Server, finding.New(finding.FailingAudit, "the audit trail cannot be written: "+err.Error(),
-			finding.Manual("on "+st.Server+": free space in the data directory, or repair its disk")))
-	}
 	for _, p := range d.host.Plugs {
 		if p.Report != nil {
 			p.Report(&r)
@@ -198,7 +194,12 @@ func (d *API) inspect(ctx context.Context, v *volume.Volume) (client.VolumeStatu
 	here := v.Local()
 	st := client.VolumeStatus{Name: v.Name(), Role: "failed", State: client.StateFailed, Authority: "operator", Clients: here.Clients,
 		InSync: []string{}, Members: []string{}, Roster: []client.MemberStatus{}, Peers: []client.PeerStatus{}, SizeBytes: here.SizeBytes,
-		Work: here.Work, Disk: v.CopyDisk(), Project: d.server.Projects().Of(v).Name}
+		Work: here.Work, Disk: v.CopyDisk()}
+	for _, p := range d.host.Plugs {
+		if p.VolumeFacts != nil {
+			p.VolumeFacts(v, &st)
+		}
+	}
 	status, err := v.StatusSoon(ctx)
 	if err != nil {
 		why := "{at}" + strings.ReplaceAll(err.Error(), "%", "%%")
