@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -90,7 +91,7 @@ func (s *Service) setPolicy(ctx context.Context, q client.FollowRequest) (r clie
 	policy.ID, r.Archives = p.id(), []string{p.store.String()}
 	c, err := p.readCatalog(ctx)
 	if err != nil {
-		return r, fmt.Errorf("%w: %s cannot be followed: %s", replica.ErrRefused, p.store, firstOf(err))
+		return r, fault.Because(client.CauseArchive, fmt.Errorf("%w: %s cannot be followed: %s", replica.ErrRefused, p.store, firstOf(err)))
 	}
 	if err := s.probeAll(ctx, &policy, c.Catalog); err != nil {
 		return r, err
@@ -197,7 +198,7 @@ func (s *Service) probeAll(ctx context.Context, policy *backupmeta.Follow, c *in
 		q.Volume = c.Entries[0].Volume
 	}
 	if err := probeRoute.All(ctx, s.server.Relay, s.workers(), q).Err(); err != nil {
-		return fmt.Errorf("%w: every server must be able to read the archive and its key: %v", replica.ErrRefused, err)
+		return fault.Because(client.CauseArchive, fmt.Errorf("%w: every server must be able to read the archive and its key: %v", replica.ErrRefused, err))
 	}
 	return nil
 }

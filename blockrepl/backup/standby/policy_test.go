@@ -1,6 +1,8 @@
 package standby_test
 
 import (
+	"context"
+	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -8,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 )
 
 func hasStopped(metadata *directory.Metadata) bool {
@@ -77,6 +80,22 @@ func TestOneOfTwoServersChangesAPolicyOnlyByForce(t *testing.T) {
 				q.NoMajority = true
 				b.must(b.operator().Follow(w.t.Context(), q))
 			}
+		}
+	})
+}
+
+func TestFollowNamesTheArchiveAsTheCauseIfAServerCannotReadIt(t *testing.T) {
+	withArchive(t, 3, func(w *world, b *site) {
+		for _, srv := range b.running() {
+			srv.Intercept(func(_ context.Context, call relay.Call, serve func() error) error {
+				if call.Path == "/peer/standby/probe" {
+					return errors.New("access denied")
+				}
+				return serve()
+			})
+		}
+		if _, err := b.operator().Follow(w.t.Context(), client.FollowRequest{URL: "memory"}); client.CauseOf(err) != client.CauseArchive {
+			w.t.Errorf("got %v with the cause %q", err, client.CauseOf(err))
 		}
 	})
 }
