@@ -24,7 +24,7 @@ import (
 // runLoop is the volume's event loop. It feeds all events to the state machine, one batch (a round) at a time.
 //
 // Rejected: running a round in whichever goroutine has the input. A hung volume would block a link that others share,
-// and ARCHITECTURE.md shows how little that would gain.
+// and README.md shows how little that would gain.
 func (v *Volume) runLoop() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()

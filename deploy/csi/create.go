@@ -20,7 +20,7 @@ import (
 //  2. Without a source, createEmpty asks the servers for the volume, with its master near the pod.
 //  3. With one, clone does the work. A source volume gets a temporary snapshot
 //     (sourceSnapshot). createEmpty makes NAME.partial. The servers copy the snapshot's content, and NAME takes its
-//     place when that is complete: see "The walk of a clone" in ARCHITECTURE.md.
+//     place when that is complete: see "The walk of a clone" in blockrepl/front/populate/README.md.
 //  4. finish grows the volume to the requested size, and sets the options that setLast selects.
 //
 // A pod then gets the volume through grant.go, stage.go and publish.go.

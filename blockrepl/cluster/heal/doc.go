@@ -13,7 +13,7 @@
 //
 // # The walk of a heal
 //
-// Healer.round in healer.go runs these steps, which ARCHITECTURE.md explains:
+// Healer.round in healer.go runs these steps, which README.md explains:
 //
 //	1  absence.go  every member counts how long the others have been out of sync
 //	2  decide.go   heal_after has run out, and the master decides to replace one

@@ -17,7 +17,7 @@
 //
 // # Mastership
 //
-// Package roster defines which server may lead (rules R1 to R10). Rules M1 to M14 are in ARCHITECTURE.md. A
+// Package roster defines which server may lead (rules R1 to R10). Rules M1 to M14 are in README.md. A
 // server is a slave until it wins an epoch:
 //
 //	takeover.go   notices that no master leads

@@ -22,8 +22,8 @@
 //	edit.go       the changes that a master can propose
 //	move.go       replacing a member, step by step
 //
-// The code cites each rule where it enforces it, and the tests break each rule once. Rules M1 to M11 are in
-// ARCHITECTURE.md.
+// The code cites each rule where it enforces it, and the tests break each rule once. Rules M1 to M14 are in
+// ../replica/README.md.
 //
 // # Rules
 //
