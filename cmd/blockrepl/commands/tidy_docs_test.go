@@ -35,14 +35,17 @@ type names struct {
 	files    []string
 	declared map[string]bool
 	in       map[string]map[string]bool // by file
+	literals map[string]bool            // the one-word strings and JSON names outside tests
 }
 
 // declaration finds those at the top, and in groups and structs.
 var declaration = regexp.MustCompile(`(?m)^(?:(?:func (?:\([^)]*\) )?|type |var |const )(\w+)|\t(\w+) +(?:=|[\w.*\[\]]+(?:[ \t]|$)))`)
 
+var wordLiteral = regexp.MustCompile(`"([\w.]+)[",]`)
+
 func sourceNames(t *testing.T) names {
 	t.Helper()
-	n := names{declared: map[string]bool{}, in: map[string]map[string]bool{}}
+	n := names{declared: map[string]bool{}, in: map[string]map[string]bool{}, literals: map[string]bool{}}
 	err := filepath.WalkDir(repository, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() && d.Name() == ".git" {
 			return errorOrSkip(err)
@@ -62,6 +65,11 @@ func sourceNames(t *testing.T) names {
 			n.declared[name], here[name] = true, true
 		}
 		n.in[filepath.ToSlash(rel)] = here
+		if !strings.HasSuffix(path, "_test.go") {
+			for _, m := range wordLiteral.FindAllSubmatch(text, -1) {
+				n.literals[string(m[1])] = true
+			}
+		}
 		return err
 	})
 	if err != nil {
@@ -103,54 +111,89 @@ func (n *names) hasDir(word string) bool {
 }
 
 var (
-	quoted     = regexp.MustCompile("`([^`\n]+)`")
-	identifier = regexp.MustCompile(`^(?:\w+\.)?([A-Za-z]\w*)$`)
+	quoted      = regexp.MustCompile("`([^`\n]+)`")
+	identifier  = regexp.MustCompile(`^(?:\w+\.)?([A-Za-z]\w*)$`)
+	packagePath = regexp.MustCompile(`^(?:go doc \./)?([a-z]\w*(?:/[a-z]\w*)+)$`)
 	// listed are the lines of tables and numbered lists, which name the sources' words.
 	listed = regexp.MustCompile(`^(?:\||\d+\. |   )`)
 )
 
-// placed is a file and the names that follow it, which it is said to hold.
-var placed = regexp.MustCompile("`([\\w/]+\\.go)`((?:,? `[a-z]\\w*`)+)")
+// These find a file and the names that follow it, which it is said to hold.
+var (
+	placed      = regexp.MustCompile("`([\\w/]+\\.go)` \\(?(`[\\w.]+`(?:, `\\w+`)*)")
+	placedInRow = regexp.MustCompile("`([\\w/]+\\.go)`((?:,? `[a-z]\\w*`)+)")
+)
 
-// checkPlaces checks that each file in a table row holds the names listed after it.
-func (n *names) checkPlaces(t *testing.T, line string) {
+// checkPlaces checks that each file in a line holds the names listed after it.
+func (n *names) checkPlaces(t *testing.T, page, line string) {
 	t.Helper()
-	if !strings.HasPrefix(line, "|") {
-		return
+	places := placed.FindAllStringSubmatch(line, -1)
+	if strings.HasPrefix(line, "|") {
+		places = append(places, placedInRow.FindAllStringSubmatch(line, -1)...)
 	}
-	for _, m := range placed.FindAllStringSubmatch(line, -1) {
+	for _, m := range places {
 		for _, name := range quoted.FindAllStringSubmatch(m[2], -1) {
-			if !n.has(m[1], name[1]) {
-				t.Errorf("%s holds no %s: %q", m[1], name[1], line)
+			if !n.has(m[1], identifier.ReplaceAllString(name[1], "$1")) {
+				t.Errorf("%s: %s holds no %s: %q", page, m[1], name[1], line)
 			}
 		}
 	}
 }
 
-// Every file, test and function that ARCHITECTURE.md or the list of tests names must exist.
+// undeclaredWords look like names of the source, and are none.
+var undeclaredWords = []string{
+	"suspend", "continue", "majority", "bandwidth", "heal_after", "on_degraded", "reconnects", "scrub_every", // options and values
+	"vol0", "scrub_rate_bytes", // examples
+	"bin/campaign", "bin/release", "SHA256SUMS", // make writes them
+	"testing/synctest", "omitempty", "du", "df", "cowextsize", "EEXIST", "ENOENT", // Go and Linux
+	"FAILED_PRECONDITION", "INVALID_ARGUMENT", "NOT_FOUND", "OUT_OF_RANGE", "RESOURCE_EXHAUSTED", "UNAVAILABLE", // gRPC
+}
+
+// checkWords checks the quoted files, packages and names in a line, and returns their number.
+func (n *names) checkWords(t *testing.T, page, line string) (found int) {
+	t.Helper()
+	for _, m := range quoted.FindAllStringSubmatch(line, -1) {
+		word := m[1]
+		if strings.HasPrefix(word, "Test") {
+			word, _, _ = strings.Cut(word, "/") // a subtest is not declared
+		}
+		var exists bool
+		switch {
+		case strings.HasSuffix(word, ".go"), strings.HasSuffix(word, ".md"), strings.HasSuffix(word, ".txt"):
+			exists = n.hasFile(word)
+		case packagePath.MatchString(word):
+			exists = n.hasFile(packagePath.ReplaceAllString(word, "$1"))
+		case strings.HasPrefix(word, "Test"), listed.MatchString(line) && identifier.MatchString(word):
+			isStoredName := page == "blockrepl/store/README.md" && n.literals[word]
+			exists = isStoredName || n.declared[identifier.ReplaceAllString(word, "$1")] || n.hasDir(word)
+		default:
+			continue
+		}
+		found++
+		if !exists && !slices.Contains(undeclaredWords, word) {
+			t.Errorf("%s: nothing is called %s: %q", page, word, line)
+		}
+	}
+	return found
+}
+
+// Every file, package, test and function that a page about the code names must exist.
 func TestTidyArchitectureReferencesExist(t *testing.T) {
 	n := sourceNames(t)
-	for _, key := range append(config.Keys(nil), "suspend", "continue", "majority") {
+	for _, key := range config.Keys(nil) {
 		n.declared[key] = true // words of the configuration are no names of the source's
 	}
+	pages := []string{"ARCHITECTURE.md", ".github/CONTRIBUTING.md", "deploy/csi/README.md"}
+	for _, page := range developersPages(t) {
+		if strings.HasPrefix(page, "blockrepl/") {
+			pages = append(pages, page)
+		}
+	}
 	found := 0
-	for _, line := range strings.Split(readDoc(t, "ARCHITECTURE.md")+readDoc(t, "blockrepl/sim/README.md"), "\n") {
-		n.checkPlaces(t, line)
-		for _, m := range quoted.FindAllStringSubmatch(line, -1) {
-			word := m[1]
-			if strings.HasPrefix(word, "Test") {
-				word, _, _ = strings.Cut(word, "/") // a subtest is not declared
-			}
-			switch {
-			case strings.HasSuffix(word, ".go"), strings.HasSuffix(word, ".md"), strings.HasSuffix(word, ".txt"):
-				if found++; !n.hasFile(word) {
-					t.Errorf("no file %s: %q", word, line)
-				}
-			case strings.HasPrefix(word, "Test"), listed.MatchString(line) && identifier.MatchString(word):
-				if found++; !n.declared[identifier.ReplaceAllString(word, "$1")] && !n.hasDir(word) {
-					t.Errorf("nothing is called %s: %q", word, line)
-				}
-			}
+	for _, page := range pages {
+		for _, line := range strings.Split(readDoc(t, page), "\n") {
+			n.checkPlaces(t, page, line)
+			found += n.checkWords(t, page, line)
 		}
 	}
 	if found < 100 {

@@ -31,7 +31,7 @@ func manual(t *testing.T) []string {
 // developersPages returns the README.md files below the repository's root.
 func developersPages(t *testing.T) (pages []string) {
 	t.Helper()
-	for _, pattern := range []string{"bench", "deploy", "deploy/*", "blockrepl/*", "blockrepl/*/*"} {
+	for _, pattern := range []string{"bench", "deploy", "deploy/*", "blockrepl", "blockrepl/*", "blockrepl/*/*"} {
 		found, err := fs.Glob(os.DirFS(repository), pattern+"/README.md")
 		if err != nil || len(found) == 0 {
 			t.Fatalf("no README.md in %s: %v", pattern, err)
@@ -58,7 +58,7 @@ func anchors(text string) []string {
 
 func TestTidyPageLinksResolve(t *testing.T) {
 	found := 0
-	for _, doc := range slices.Concat(manual(t), developersPages(t), []string{"ARCHITECTURE.md", "CHANGES.md"}) {
+	for _, doc := range slices.Concat(manual(t), developersPages(t), []string{"ARCHITECTURE.md", "CHANGES.md", ".github/CONTRIBUTING.md"}) {
 		for _, m := range link.FindAllStringSubmatch(readDoc(t, doc), -1) {
 			if strings.Contains(m[1], "://") {
 				continue
