@@ -97,6 +97,7 @@ func TestDriftIsUndone(t *testing.T) {
 	r.apply("create volume.files", "create share.files")
 
 	t.Log("other members are no drift")
+	r.blockrepl("volume set files on_degraded=suspend")
 	r.blockrepl("volume member remove files b --yes")
 	r.apply()
 }
