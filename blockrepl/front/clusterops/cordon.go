@@ -31,8 +31,8 @@ func (s *service) changeCordons(ctx context.Context, q client.CordonRequest) (r 
 	switch seconds := q.MaintenanceSeconds; {
 	case q.All == (len(q.Servers) > 0):
 		return r, fmt.Errorf("%w: either name the servers, or select all", server.ErrBadRequest)
-	case q.Undrain && !q.Undo:
-		return r, fmt.Errorf("%w: the field undrain needs the field undo", server.ErrBadRequest)
+	case q.Undrain && (!q.Undo || q.All):
+		return r, fmt.Errorf("%w: the field undrain needs the fields undo and servers", server.ErrBadRequest)
 	case seconds < 0 || seconds > int64(client.MaintenanceMax.Seconds()) || q.Undo && seconds != 0 || q.All && !q.Undo && seconds == 0:
 		return r, fmt.Errorf("%w: a maintenance of %d seconds: want at most %v; the field all needs a time, and the field undo allows none", server.ErrBadRequest, seconds, client.MaintenanceMax)
 	}

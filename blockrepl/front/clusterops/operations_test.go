@@ -11,26 +11,18 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
-func wantCause(t *testing.T, want client.Cause) func(any, error) {
-	return func(_ any, err error) {
-		t.Helper()
-		if got := client.CauseOf(err); got != want {
-			t.Errorf("got the cause %q (%v), want %q", got, err, want)
-		}
-	}
-}
-
 func TestRefusalsHaveTheirCauses(t *testing.T) {
 	servertest.InBubble(t, 3, nil, func(t *testing.T, c *servertest.Cluster) {
 		c.Start(0, 1, 2)
 		c.AwaitHealthy(0, 1, 2)
 		ctx, a := t.Context(), c.Operator(0)
-		wantCause(t, client.CauseState)(a.Retire(ctx, client.RetireRequest{Server: "a"}))
-		wantCause(t, client.CauseInUse)(a.Retire(ctx, client.RetireRequest{Server: "b"}))
-		wantCause(t, client.CauseState)(a.Heal(ctx, client.HealRequest{Servers: []string{"b"}}))
-		wantCause(t, client.CauseInvalid)(a.Forget(ctx, "vol0", client.ForgetRequest{Server: "b", Force: true, Undo: true}))
-		wantCause(t, client.CauseInvalid)(a.Cordon(ctx, client.CordonRequest{Servers: []string{"b"}, Undrain: true}))
-		wantCause(t, client.CauseNeedsOverride)(a.Cordon(ctx, client.CordonRequest{Servers: []string{"b", "c"}, MaintenanceSeconds: 60}))
+		c.WantCause(client.CauseState)(a.Retire(ctx, client.RetireRequest{Server: "a"}))
+		c.WantCause(client.CauseInUse)(a.Retire(ctx, client.RetireRequest{Server: "b"}))
+		c.WantCause(client.CauseState)(a.Heal(ctx, client.HealRequest{Servers: []string{"b"}}))
+		c.WantCause(client.CauseInvalid)(a.Forget(ctx, "vol0", client.ForgetRequest{Server: "b", Force: true, Undo: true}))
+		c.WantCause(client.CauseInvalid)(a.Cordon(ctx, client.CordonRequest{Servers: []string{"b"}, Undrain: true}))
+		c.WantCause(client.CauseInvalid)(a.Cordon(ctx, client.CordonRequest{All: true, Undo: true, Undrain: true}))
+		c.WantCause(client.CauseNeedsOverride)(a.Cordon(ctx, client.CordonRequest{Servers: []string{"b", "c"}, MaintenanceSeconds: 60}))
 		if _, err := a.Revoke(ctx, client.RevokeRequest{Certificate: []byte{1}, Older: true}); err == nil || !strings.Contains(err.Error(), "nor older") {
 			t.Errorf("one certificate, and older ones: got %v", err)
 		}
@@ -38,7 +30,7 @@ func TestRefusalsHaveTheirCauses(t *testing.T) {
 		c.Kill(2)
 		time.Sleep(time.Minute)
 		b := c.Operator(1)
-		wantCause(t, client.CauseUnavailable)(b.Drain(ctx, client.DrainRequest{Server: "c"}))
+		c.WantCause(client.CauseUnavailable)(b.Drain(ctx, client.DrainRequest{Server: "c"}))
 		if r, err := b.Promote(ctx, "vol0", client.PromoteRequest{}); err != nil || r.Cause != client.CauseNeedsOverride {
 			t.Errorf("a promotion in a minority: got %+v, %v", r, err)
 		}
