@@ -1,5 +1,5 @@
 // Package apischema derives the JSON schemas of the API's types. Reflection gives their shapes. The comments and constants
-// Of package client give the descriptions, the enums and the required fields of requests; package gen has the rules.
+// of package client give the descriptions, the enums and the required fields of requests; package gen has the rules.
 // After a change to them, run:
 //
 //	go generate ./blockrepl/front/admin/apischema
