@@ -175,8 +175,8 @@ func (v *Volume) Resolve(ctx context.Context, q client.ResolveRequest) (replica.
 		}
 		if len(attached) > 0 && !q.Force {
 			slices.Sort(attached)
-			return replica.Result{}, fmt.Errorf("%w: clients are attached on the side that is given up: %s; unmount and detach there; or, if these clients are gone for good, add --disconnect",
-				replica.ErrRefused, strings.Join(attached, ", "))
+			return replica.Result{}, fault.Because(client.CauseInUse, fmt.Errorf("%w: clients are attached on the side that is given up: %s; unmount and detach there; or, if these clients are gone for good, add --disconnect",
+				replica.ErrRefused, strings.Join(attached, ", ")))
 		}
 	}
 	return v.Command(ctx, func(id uint64) replica.Event {
@@ -192,6 +192,8 @@ func withCause(err error, why []health.Reason) error {
 	switch why[0].Why {
 	case health.WhyShrinks:
 		return fault.Because(client.CauseCannotShrink, err)
+	case health.WhyOneCopy:
+		return fault.Because(client.CauseNeedsOverride, err)
 	case health.WhyAttachedSince:
 		return fault.Because(client.CauseInUse, err)
 	case health.WhyNotNow, health.WhyUnconfirmed, health.WhyNoMasterAnswers, health.WhyNoLease, health.WhyOtherMaster,

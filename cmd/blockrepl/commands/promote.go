@@ -85,7 +85,8 @@ func promote(c *cli.Context, a *client.Client) error {
 	if r.Split {
 		code = term.ExitSplitBrain
 	}
-	return &term.Failure{Code: code, Err: fmt.Errorf("promote %s on %s: %s", volume, r.Candidate, r.Reason), Next: retryHint(c, &r)}
+	refused := &client.CommandError{Text: fmt.Sprintf("promote %s on %s: %s", volume, r.Candidate, r.Reason), Code: errorCodes[code], Cause: r.Cause}
+	return &term.Failure{Code: code, Err: refused, Next: retryHint(c, &r)}
 }
 
 // retryHint returns the advice after a refused promotion: the promote command with the flags that the server requires,
