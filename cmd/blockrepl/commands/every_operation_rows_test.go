@@ -1,0 +1,456 @@
+package commands
+
+import "github.com/blockrepl/blockrepl/blockrepl/client"
+
+// operationGroup is a list of rows that are performed in one cluster, in their order.
+type operationGroup struct {
+	name  string
+	scene scene
+	rows  []operationRow
+}
+
+// operationRow is one use of an operation, written for each way that offers it. observer.expand replaces its variables.
+type operationRow struct {
+	line     string // for the terminal
+	request  string // to the operation's own route; every row has one
+	resource string // a request to an adapter
+	form     string // for the page
+
+	before   func(operator) // prepares the cluster
+	refusal  client.Cause   // "" if the operation succeeds
+	slow     bool           // the servers keep working after they have answered
+	anywhere bool           // the servers choose members or masters by chance
+	unseen   bool           // a success may change none of the observer's facts
+}
+
+// withoutARow lists the changing routes that have no row, each with the reason.
+var withoutARow = map[string]string{
+	"POST /v1/volumes/{name}/whole-clone":            "a step of the rows that clone",
+	"POST /v1/servers/{server}/volumes/{name}/clone": "the route of the rows that clone, at a named server",
+	"POST /v1/volumes/{name}/fill":                   "a step of a clone",
+	"POST /v1/volumes/{name}/share/nodes":            "an adapter for the CSI driver, which calls the operations on shares",
+
+	"POST /v1/reconnect":                     "needs a daemon: TestCurlReachesTheAPI",
+	"POST /v1/import":                        "needs a daemon: TestCurlReachesTheAPI",
+	"POST /v1/invite":                        "needs a daemon: TestServerJoinsASingleServer",
+	"POST /v1/join":                          "needs a daemon: TestServerJoinsASingleServer",
+	"POST /v1/certificate/install":           "needs a daemon: TestRenewalKeepsClientsAndOutlastsACrash",
+	"POST /v1/certificates/{server}/install": "needs a daemon: TestRenewalKeepsClientsAndOutlastsACrash",
+}
+
+var operationGroups = []operationGroup{
+	{"snapshots", sceneCalled("healthy"), []operationRow{{
+		line:     "snapshot create far@two --expire 1d",
+		request:  `POST /v1/volumes/far/bookmark {"name":"two","keep_seconds":86400}`,
+		resource: `PUT /v1/volumes/far/snapshots/two {"keep_seconds":86400}`,
+		form:     "do=snapshot&volume=far&name=two&expire=1d",
+	}, {
+		line:     "snapshot create db@kept",
+		request:  `POST /v1/volumes/db/bookmark {"name":"kept"}`,
+		resource: `PUT /v1/volumes/db/snapshots/kept {}`,
+		form:     "do=snapshot&volume=db&name=kept",
+		refusal:  client.CauseExists,
+	}, {
+		line:     "snapshot hold far@one",
+		request:  `POST /v1/volumes/far/bookmark {"name":"one","existing":true,"hold":true}`,
+		resource: `PATCH /v1/volumes/far/snapshots/one {"held":true}`,
+		form:     "do=hold&volume=far&snapshot=one",
+	}, {
+		line:     "snapshot remove far@one",
+		request:  `POST /v1/volumes/far/bookmark {"name":"one","remove":true,"unless_held":true}`,
+		resource: `DELETE /v1/volumes/far/snapshots/one`,
+		form:     "do=remove-snapshot&volume=far&snapshot=one",
+		refusal:  client.CauseHeld,
+	}, {
+		line:     "snapshot release far@one",
+		request:  `POST /v1/volumes/far/bookmark {"name":"one","existing":true}`,
+		resource: `PATCH /v1/volumes/far/snapshots/one {"held":false}`,
+		form:     "do=release&volume=far&snapshot=one",
+	}, {
+		line:     "snapshot remove far@one",
+		request:  `POST /v1/volumes/far/bookmark {"name":"one","remove":true,"unless_held":true}`,
+		resource: `DELETE /v1/volumes/far/snapshots/one`,
+		form:     "do=remove-snapshot&volume=far&snapshot=one",
+	}, {
+		line:     "snapshot hold db@none",
+		request:  `POST /v1/volumes/db/bookmark {"name":"none","existing":true,"hold":true}`,
+		resource: `PATCH /v1/volumes/db/snapshots/none {"held":true}`,
+		form:     "do=hold&volume=db&snapshot=none",
+		refusal:  client.CauseNotFound,
+	}, {
+		line:    "snapshot create db@both own@both",
+		request: `POST /v1/bookmarks {"volumes":["db","own"],"name":"both"}`,
+	}, {
+		line:    "snapshot remove db@both own@both",
+		request: `POST /v1/bookmarks {"volumes":["db","own"],"name":"both","remove":true,"unless_held":true}`,
+	}, {
+		line:     "snapshot rollback db@one --yes",
+		request:  `POST /v1/volumes/db/rollback {"to":"one"}`,
+		resource: `POST /v1/volumes/db/rollbacks {"to":"one"}`,
+		form:     "do=rollback&volume=db&at=one",
+		before:   func(o operator) { (&stage{operator: o}).write(1, "db") },
+	}, {
+		line:     "snapshot rollback db@none --yes",
+		request:  `POST /v1/volumes/db/rollback {"to":"none"}`,
+		resource: `POST /v1/volumes/db/rollbacks {"to":"none"}`,
+		form:     "do=rollback&volume=db&at=none",
+		refusal:  client.CauseInvalid,
+	}, {
+		line:     "volume clone db@one twin --servers a,b",
+		request:  `POST /v1/volumes/db/clone?wait&replace {"at":"one","to":"twin","servers":["a","b"]}`,
+		resource: `POST /v1/volumes/db/clones {"at":"one","to":"twin","servers":["a","b"]}`,
+		form:     "do=clone&volume=db&at=one&name=twin&servers=a,b",
+	}, {
+		line:     "volume clone db@one own",
+		request:  `POST /v1/volumes/db/clone?wait&replace {"at":"one","to":"own"}`,
+		resource: `POST /v1/volumes/db/clones {"at":"one","to":"own"}`,
+		form:     "do=clone&volume=db&at=one&name=own",
+		refusal:  client.CauseExists,
+	}}},
+
+	{"volumes", sceneCalled("healthy"), []operationRow{{
+		line:     "volume create new 1MiB --servers a,d",
+		request:  `POST /v1/volumes/new/create {"size_bytes":1048576,"servers":["a","d"]}`,
+		resource: `PUT /v1/volumes/new {"size_bytes":1048576,"servers":["a","d"]}`,
+		form:     "do=create&name=new&size=1MiB&servers=a,d",
+	}, {
+		line:     "volume create db 2MiB",
+		request:  `POST /v1/volumes/db/create {"size_bytes":2097152}`,
+		resource: `PUT /v1/volumes/db {"size_bytes":2097152}`,
+		form:     "do=create&name=db&size=2MiB",
+		refusal:  client.CauseExists,
+	}, {
+		line:    "volume init new --from $TMP/disk.raw",
+		request: `POST /v1/volumes/new/init {"content":"copy","from":"$TMP/disk.raw"}`,
+	}, {
+		line:     "volume resize far 2MiB",
+		request:  `POST /v1/volumes/far/resize {"size_bytes":2097152}`,
+		resource: `PATCH /v1/volumes/far {"size_bytes":2097152}`,
+		form:     "do=grow&volume=far&size=2MiB",
+	}, {
+		line:     "volume resize far 1MiB",
+		request:  `POST /v1/volumes/far/resize {"size_bytes":1048576}`,
+		resource: `PATCH /v1/volumes/far {"size_bytes":1048576}`,
+		form:     "do=grow&volume=far&size=1MiB",
+		refusal:  client.CauseCannotShrink,
+	}, {
+		line:     "volume set far label=x",
+		request:  `POST /v1/volumes/far/set {"label":"x"}`,
+		resource: `PATCH /v1/volumes/far {"label":"x"}`,
+		form:     "do=set&volume=far&label=x",
+	}, {
+		line:     "volume set db iops=2000",
+		request:  `POST /v1/volumes/db/set {"iops":2000}`,
+		resource: `PATCH /v1/volumes/db {"iops":2000}`,
+		form:     "do=limit&volume=db&iops=2000",
+	}, {
+		line:     "volume rename own mine",
+		request:  `POST /v1/volumes/own/rename {"to":"mine"}`,
+		resource: `PATCH /v1/volumes/own {"name":"mine"}`,
+	}, {
+		line:     "volume rename db far",
+		request:  `POST /v1/volumes/db/rename {"to":"far"}`,
+		resource: `PATCH /v1/volumes/db {"name":"far"}`,
+		refusal:  client.CauseExists,
+	}, {
+		line:     "volume remove far --yes",
+		request:  `POST /v1/volumes/far/remove {}`,
+		resource: `DELETE /v1/volumes/far`,
+		form:     "do=remove&volume=far",
+	}, {
+		line:     "volume undelete old",
+		request:  `POST /v1/volumes/old/restore {}`,
+		form:     "do=undelete&removed=old",
+		anywhere: true,
+	}, {
+		line:    "volume undelete none",
+		request: `POST /v1/volumes/none/restore {}`,
+		form:    "do=undelete&removed=none",
+		refusal: client.CauseNotFound,
+	}, {
+		line:     "volume remove db --yes",
+		request:  `POST /v1/volumes/db/remove {}`,
+		resource: `DELETE /v1/volumes/db`,
+		form:     "do=remove&volume=db",
+		before:   func(o operator) { o.ConnectTo(0, "db").Write(0, []byte("in use")) },
+		refusal:  client.CauseInUse,
+	}, {
+		request: `POST /v1/volumes/db/fence {"client":"client","token":$TOKEN}`,
+		unseen:  true,
+	}, {
+		line:    "volume admit db client",
+		request: `POST /v1/volumes/db/admit {"client":"client"}`,
+		unseen:  true,
+	}, {
+		line:     "volume set pair snapshots=daily:7",
+		request:  `POST /v1/volumes/pair/set {"bookmarks":"daily:7"}`,
+		resource: `PATCH /v1/volumes/pair {"bookmarks":"daily:7"}`,
+		form:     "do=schedule&volume=pair&snapshots=daily:7",
+	}}},
+
+	{"copies", sceneCalled("healthy"), []operationRow{{
+		line:    "volume scrub far",
+		request: `POST /v1/volumes/far/verify {}`,
+		unseen:  true,
+	}, {
+		line:    "volume member add db d",
+		request: `POST /v1/volumes/db/member {"server":"d","role":"copy"}`,
+		slow:    true,
+	}, {
+		line:    "volume member remove db d",
+		request: `POST /v1/volumes/db/member {"server":"d"}`,
+	}, {
+		line:    "volume member remove pair a",
+		request: `POST /v1/volumes/pair/member {"server":"a"}`,
+		refusal: client.CauseNeedsOverride,
+	}, {
+		line:    "volume promote db --server c",
+		request: `POST /v1/servers/c/volumes/db/promote {}`,
+		form:    "do=promote&volume=db&server=c",
+	}, {
+		line:    "server balance",
+		request: `POST /v1/balance {}`,
+	}, {
+		line:    "server balance --move-copies --no-wait",
+		request: `POST /v1/level {}`,
+		slow:    true, anywhere: true, unseen: true,
+	}, {
+		// The terminal's bench is a series of such loads, on a volume with a random name.
+		request: `POST /v1/volumes/` + client.ScratchPrefix + `x/bench {"block_bytes":4096,"depth":1,"span_bytes":4096,"seconds":1,"requests":4}`,
+		before:  createScratchVolume,
+		unseen:  true,
+	}}},
+
+	{"servers", sceneCalled("healthy"), []operationRow{{
+		line:    "server cordon c",
+		request: `POST /v1/cordon {"servers":["c"]}`,
+		form:    "do=cordon&server=c",
+	}, {
+		line:    "server cordon x",
+		request: `POST /v1/cordon {"servers":["x"]}`,
+		refusal: client.CauseNotFound,
+	}, {
+		line:    "server cordon b --maintenance 1h",
+		request: `POST /v1/cordon {"servers":["b"],"maintenance_seconds":3600}`,
+		form:    "do=cordon&server=b&maintenance=1h",
+		refusal: client.CauseNeedsOverride,
+	}, {
+		line:    "server uncordon c",
+		request: `POST /v1/cordon {"servers":["c"],"undo":true,"undrain":true}`,
+		form:    "do=uncordon&server=c",
+	}, {
+		line:    "server drain d --no-wait",
+		request: `POST /v1/drain {"server":"d"}`,
+		form:    "do=drain&server=d",
+		slow:    true,
+	}, {
+		line:    "server undrain d",
+		request: `POST /v1/drain {"server":"d","undo":true}`,
+		form:    "do=undrain&server=d",
+	}, {
+		line:    "server drain d --no-wait",
+		request: `POST /v1/drain {"server":"d"}`,
+		form:    "do=drain&server=d",
+	}, {
+		// It ends the drain too.
+		line:    "server uncordon d",
+		request: `POST /v1/cordon {"servers":["d"],"undo":true,"undrain":true}`,
+		form:    "do=uncordon&server=d",
+	}, {
+		line:    "server retire c",
+		request: `POST /v1/retire {"server":"c"}`,
+		refusal: client.CauseInUse,
+	}, {
+		line:    "server heal c",
+		request: `POST /v1/heal {"servers":["c"]}`,
+		refusal: client.CauseState,
+	}, {
+		line:    "server drain c --no-wait",
+		request: `POST /v1/drain {"server":"c"}`,
+		form:    "do=drain&server=c",
+		before:  func(o operator) { o.Kill(2) },
+		refusal: client.CauseUnavailable,
+	}, {
+		line:    "server heal c --all-volumes --no-wait",
+		request: `POST /v1/heal {"servers":["c"],"all_volumes":true}`,
+		slow:    true,
+	}, {
+		line:    "server retire c",
+		request: `POST /v1/retire {"server":"c"}`,
+	}, {
+		line:    "cert revoke db1 --role client",
+		request: `POST /v1/revocations {"name":"db1","role":"client"}`,
+	}, {
+		line:    "cert revoke a --role server",
+		request: `POST /v1/revocations {"name":"a","role":"server"}`,
+		refusal: client.CauseState,
+	}}},
+
+	{"minority", sceneCalled("the majority is lost"), []operationRow{{
+		line:    "volume promote pair",
+		request: `POST /v1/volumes/pair/promote {}`,
+		form:    "do=promote&volume=pair&server=a",
+		refusal: client.CauseNeedsOverride,
+	}, {
+		line:    "volume promote pair --old-master-dead",
+		request: `POST /v1/volumes/pair/promote {"old_master_dead":true}`,
+		form:    "do=promote&volume=pair&server=a&old-master-dead=on",
+	}, {
+		line:    "volume member exclude db b",
+		request: `POST /v1/volumes/db/forget {"server":"b"}`,
+		refusal: client.CauseNeedsOverride,
+	}, {
+		line:    "volume member exclude db b --no-majority",
+		request: `POST /v1/volumes/db/forget {"server":"b","force":true}`,
+	}}},
+
+	{"split brain", scene{"split brain with a client", 4, (*stage).splitWithClient}, []operationRow{{
+		line:    "volume resolve db --winner b",
+		request: `POST /v1/volumes/db/resolve {"keep":"b"}`,
+		refusal: client.CauseInUse,
+	}, {
+		line:    "volume resolve db --winner b --disconnect",
+		request: `POST /v1/volumes/db/resolve {"keep":"b","force":true}`,
+		slow:    true, anywhere: true,
+	}, {
+		line:    "journal drop db $QUARANTINE",
+		request: `POST /v1/volumes/db/drop {"quarantine":"$QUARANTINE"}`,
+	}}},
+
+	{"disks", scene{"a server is reinstalled", 4, (*stage).reinstallWithDisks}, []operationRow{{
+		line:    "disk drain b/d0 --no-wait",
+		request: `POST /v1/drain-disk {"server":"b","disk":"d0"}`,
+		form:    "do=drain-disk&server=b&disk=d0",
+	}, {
+		line:    "disk undrain b/d0",
+		request: `POST /v1/drain-disk {"server":"b","disk":"d0","undo":true}`,
+		form:    "do=undrain-disk&server=b&disk=d0",
+	}, {
+		line:    "disk drain b/none --no-wait",
+		request: `POST /v1/drain-disk {"server":"b","disk":"none"}`,
+		form:    "do=drain-disk&server=b&disk=none",
+		refusal: client.CauseNotFound,
+	}, {
+		line:    "volume recover lost",
+		request: `POST /v1/recover {"volume":"lost"}`,
+		slow:    true,
+	}, {
+		line:    "disk discard $IMAGE_junk --accept-loss",
+		request: `POST /v1/discard-image {"path":"$IMAGE_junk","accept_loss":true}`,
+		slow:    true,
+	}}},
+
+	{"backups", sceneCalled("healthy"), []operationRow{{
+		line:    "backup drill db",
+		request: `POST /v1/volumes/db/drill {}`,
+		unseen:  true,
+	}, {
+		line:    "backup restore back --source db --servers a",
+		request: `POST /v1/volumes/back/restore-backup {"source":"db","options":{"servers":"a"}}`,
+	}, {
+		line:    "backup restore whole --source db --with-snapshots --servers a",
+		request: `POST /v1/archive/restores {"volume":"whole","source":"db","with_snapshots":true,"options":{"servers":"a"}}`,
+		slow:    true,
+	}, {
+		// The page restores even one state as a job, and the terminal has no line for that.
+		request: `POST /v1/archive/restores {"volume":"again","source_uuid":"$UUID_db","options":{"servers":"a"}}`,
+		form:    "do=restore&source=$UUID_db&name=again&servers=a",
+		slow:    true,
+	}, {
+		request: `POST /v1/volumes/empty/from-archive {"volume":"db"}`,
+		before:  func(o operator) { o.do("volume create empty 1MiB --servers a", 0, "") },
+	}, {
+		line:    "backup restore --cancel",
+		request: `POST /v1/archive/restores/cancel {}`,
+		unseen:  true,
+	}, {
+		line:    "backup restore --cancel none",
+		request: `POST /v1/archive/restores/cancel {"jobs":["none"]}`,
+		refusal: client.CauseNotFound,
+	}, {
+		line:    "backup remove old --yes",
+		request: `POST /v1/archive/remove {"volume":"$BACKUP_old"}`,
+	}}},
+
+	{"standbys", sceneCalled("second site"), []operationRow{{
+		line:     "backup activate db",
+		request:  `POST /v1/archive/activate {"volumes":["db"]}`,
+		form:     "do=activate&volume=db",
+		anywhere: true,
+	}, {
+		line:    "backup follow $ARCHIVE far pair",
+		request: `POST /v1/archive/follow {"url":"$ARCHIVE","patterns":["far","pair"]}`,
+		slow:    true, anywhere: true,
+	}, {
+		line:     "backup activate --all",
+		request:  `POST /v1/archive/activate {"all":true}`,
+		form:     "do=activate-all",
+		anywhere: true,
+	}}},
+
+	{"settings", sceneCalled("healthy"), []operationRow{{
+		line:     "share create db --iscsi --address 10.0.0.201/24 --initiator iqn.2026-01.com.example:a",
+		request:  `POST /v1/volumes/db/share/create {"kind":"iscsi","address":"10.0.0.201/24","initiators":["iqn.2026-01.com.example:a"]}`,
+		resource: `PUT /v1/volumes/db/share {"kind":"iscsi","address":"10.0.0.201/24","initiators":["iqn.2026-01.com.example:a"]}`,
+	}, {
+		line:     "share set db --initiator iqn.2026-01.com.example:b",
+		request:  `POST /v1/volumes/db/share/set {"initiators":["iqn.2026-01.com.example:b"]}`,
+		resource: `PATCH /v1/volumes/db/share {"initiators":["iqn.2026-01.com.example:b"]}`,
+	}, {
+		line:    "share move db b",
+		request: `POST /v1/volumes/db/share/move {"to":"b"}`,
+	}, {
+		line:     "volume remove db --yes",
+		request:  `POST /v1/volumes/db/remove {}`,
+		resource: `DELETE /v1/volumes/db`,
+		refusal:  client.CauseInUse,
+	}, {
+		line:     "share remove db",
+		request:  `POST /v1/volumes/db/share/remove {}`,
+		resource: `DELETE /v1/volumes/db/share`,
+	}, {
+		line:     "share remove db",
+		request:  `POST /v1/volumes/db/share/remove {}`,
+		resource: `DELETE /v1/volumes/db/share`,
+		refusal:  client.CauseNotFound,
+	}, {
+		line:     "project create shop --volumes db --quota 1MiB",
+		request:  `POST /v1/projects/shop/create {"patterns":["db"],"size_bytes":1048576}`,
+		resource: `PUT /v1/projects/shop {"patterns":["db"],"quota":{"size_bytes":1048576}}`,
+	}, {
+		line:     "project create shop --volumes far",
+		request:  `POST /v1/projects/shop/create {"patterns":["far"]}`,
+		resource: `PUT /v1/projects/shop {"patterns":["far"]}`,
+		refusal:  client.CauseExists,
+	}, {
+		line:     "volume resize db 2MiB",
+		request:  `POST /v1/volumes/db/resize {"size_bytes":2097152}`,
+		resource: `PATCH /v1/volumes/db {"size_bytes":2097152}`,
+		refusal:  client.CauseOverQuota,
+	}, {
+		line:     "project set shop --max-volumes 3",
+		request:  `POST /v1/projects/shop/set {"volumes":3}`,
+		resource: `PATCH /v1/projects/shop {"quota":{"volumes":3}}`,
+	}, {
+		line:     "project set none --max-volumes 3",
+		request:  `POST /v1/projects/none/set {"volumes":3}`,
+		resource: `PATCH /v1/projects/none {"quota":{"volumes":3}}`,
+		refusal:  client.CauseNotFound,
+	}, {
+		line:     "project remove shop --keep-volumes",
+		request:  `POST /v1/projects/shop/remove {"keep_volumes":true}`,
+		resource: `DELETE /v1/projects/shop?keep_volumes`,
+	}, {
+		line:     "backup archive set file:///memory --yes",
+		request:  `POST /v1/archive/setting {"values":{"url":"file:///memory"}}`,
+		resource: `PUT /v1/archive/setting?accept_consequences {"values":{"url":"file:///memory"}}`,
+	}, {
+		line:     "backup archive set keep_bases=3 --yes",
+		request:  `POST /v1/archive/setting {"values":{"keep_bases":"3"}}`,
+		resource: `PATCH /v1/archive/setting?accept_consequences {"values":{"keep_bases":"3"}}`,
+	}, {
+		line:     "backup archive clear --yes",
+		request:  `POST /v1/archive/setting {"clear":true}`,
+		resource: `DELETE /v1/archive/setting?accept_consequences`,
+	}}},
+}
