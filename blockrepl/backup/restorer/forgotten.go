@@ -167,7 +167,7 @@ func (w *wanted) checkForgotten(ctx context.Context, s *server.Server, plan *pla
 	if fixed || !o.Leased {
 		return []string{remark}, nil
 	}
-	return nil, fault.Because(client.CauseAmbiguous, fmt.Errorf("%w: %s; for the volume's own state, try again after `blockrepl backup wait %s`; for the archived state of %s, restore with %s",
+	return nil, fault.Because(client.CauseAmbiguous, fmt.Errorf("%w: %s; for the volume's own state, try again when its backup has caught up, which `blockrepl status %s` shows; for the archived state of %s, restore with %s",
 		replica.ErrRefused, remark, name, archived, flags))
 }
 
