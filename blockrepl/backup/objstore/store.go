@@ -134,8 +134,8 @@ func ListObjects(ctx context.Context, s Store, dir string) (list []Object, err e
 // Absent is ErrMissing with a text of its own.
 type Absent string
 
-func (e Absent) Error() string        { return string(e) }
-func (e Absent) Is(target error) bool { return target == ErrMissing }
+func (e Absent) Error() string { return string(e) }
+func (e Absent) Unwrap() error { return ErrMissing }
 
 // ErrCorrupt means that an object is damaged.
 var ErrCorrupt = errors.New("object is damaged")
