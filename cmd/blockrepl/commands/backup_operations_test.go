@@ -24,6 +24,8 @@ type commandLog struct {
 	operator
 	noRoute *client.CommandError
 	verbs   []string
+	paths   string
+	answers bytes.Buffer
 }
 
 func (l *commandLog) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -32,6 +34,7 @@ func (l *commandLog) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	verb := path.Base(r.URL.Path)
 	l.verbs = append(l.verbs, verb)
+	l.paths += r.URL.Path + "\n"
 	body, _ := io.ReadAll(r.Body) // it is in memory
 	r.Body = io.NopCloser(bytes.NewReader(body))
 	var refused *client.CommandError
@@ -44,7 +47,14 @@ func (l *commandLog) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 	}
 	if refused == nil {
-		return l.operator.RoundTrip(r)
+		answer, err := l.operator.RoundTrip(r)
+		if err == nil {
+			answer.Body = struct {
+				io.Reader
+				io.Closer
+			}{io.TeeReader(answer.Body, &l.answers), answer.Body}
+		}
+		return answer, err
 	}
 	rec := httptest.NewRecorder()
 	rec.WriteHeader(http.StatusBadRequest)
@@ -68,7 +78,12 @@ func TestRestoreAndDrillAreOneRequestUnlessTheServerIsOld(t *testing.T) {
 				}
 				return out.String()
 			}
-			wantAll(o.T, run("backup restore "+name+" --ignore-space --source db"), name+".partial was created with", name+" holds what it held")
+			wantAll(o.T, run("backup restore "+name+" --ignore-space --source db"), name+" holds what it held")
+			if noRoute == nil { // the command shows this remark only on a terminal
+				wantAll(o.T, log.answers.String(), name+".partial was created with")
+			} else {
+				wantAll(o.T, log.paths, name+".partial/create")
+			}
 			o.want(name, 0, content)
 			o.do("backup wait "+name+" --timeout 5m", 0, "can be restored")
 			wantAll(o.T, run("backup drill "+name+" --dry-run"), "would be restored into a scratch volume")

@@ -212,7 +212,11 @@ func TestServeReportsErrorsBeforeChangingAnything(t *testing.T) {
 		{term.ExitError, []string{"--config", "/nonexistent/blockrepl.toml"}},
 		{term.ExitError, []string{"--cluster", "lab", "--id", "a", "--data", "/proc/nonexistent"}},
 	} {
-		code, _, errs := runHere(t, append([]string{"serve", "--data", data}, tt.args...)...)
+		line := []string{"serve"}
+		if !slices.Contains(tt.args, "--data") {
+			line = append(line, "--data", data)
+		}
+		code, _, errs := runHere(t, append(line, tt.args...)...)
 		if code != tt.want || !strings.HasPrefix(errs, "blockrepl: ") {
 			t.Errorf("%v: exit %d, want %d: %s", tt.args, code, tt.want, errs)
 		}

@@ -20,6 +20,9 @@ func TestTidyDocumentsNameCommandsAndOptionsThatExist(t *testing.T) {
 				if strings.Trim(w, "`(") != "blockrepl" || i+1 == len(words) || i > 0 && !slices.Contains([]string{"&&", "|", "--"}, words[i-1]) {
 					continue
 				}
+				if words[i+1] == "=" {
+					continue // an assignment in a Terraform configuration
+				}
 				found++
 				var typed []string
 				for _, word := range words[i+1:] {

@@ -314,8 +314,10 @@ func TestTidyDashboardAndAlertsUseMetricsThatExist(t *testing.T) {
 			t.Errorf("the manual does not explain %s", name)
 		}
 	}
-	for _, m := range regexp.MustCompile("`(blockrepl_[a-z_]+)`").FindAllStringSubmatch(pages, -1) {
-		if !slices.Contains(ours, m[1]) {
+	kinds := readDoc(t, "deploy/terraform/kinds.go")
+	for _, m := range regexp.MustCompile("`(blockrepl_([a-z_]+))`").FindAllStringSubmatch(pages, -1) {
+		isResource := strings.Contains(kinds, `name: "`+m[2]+`", importID:`)
+		if !isResource && !slices.Contains(ours, m[1]) {
 			t.Errorf("the manual: no metric %s", m[1])
 		}
 	}

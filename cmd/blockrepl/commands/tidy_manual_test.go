@@ -113,9 +113,9 @@ func TestTidyPagesNameKeysThatExist(t *testing.T) {
 	for _, table := range [][]string{nil, {"nbd_tls"}, {"nbd_tls", "client"}, {"peer_tls"}, {"nbd_socket"}, {"limits"}, {"hook"}, {"archive"}, {"server"}, {"volume"}} {
 		keys = append(keys, config.Keys(table)...)
 	}
-	forPrograms := []string{"docs/api.md", "docs/projects.md", "docs/shares.md", "docs/terraform.md"}
+	forPrograms := []string{"docs/api.md", "docs/archive.md", "docs/projects.md", "docs/shares.md", "docs/terraform.md"}
 	source := readDoc(t, "deploy/terraform/kinds.go")
-	for _, name := range []string{"cause", "project_resource", "share", "share_resource", "snapshot_resource", "volume_resource"} {
+	for _, name := range []string{"archive_resource", "cause", "project_resource", "share", "share_resource", "snapshot_resource", "volume_resource"} {
 		source += readDoc(t, "blockrepl/client/"+name+".go")
 	}
 	found := 0
