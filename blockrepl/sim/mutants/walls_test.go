@@ -21,6 +21,6 @@ var walls = area{"blockrepl", []mutation{
 		{"return !maySee(reader, o.Operator) })", "return !maySee(reader, reader) })"},
 	}},
 	{"run an operator's restore job with the rights of the server", test("TestOperatorRestoresOnlyWithinTheProject"), edits{
-		{"if operatorOf(ctx) == nil { // an admin's job", "if ctx != nil { // an admin's job"},
+		{"if o.Operator == nil { // an admin's job", "if ctx != nil { // an admin's job"},
 	}},
 }}
