@@ -3,6 +3,8 @@ package bubble
 import (
 	"context"
 	"maps"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -32,30 +34,22 @@ var played = map[string]string{
 	"journal list": "look", "journal show": "look", "journal verify": "look", "journal dump": "look",
 }
 
-// unplayed says why no fleet types the other commands. The tests of packages commands and e2e do.
-var unplayed = map[string]string{
-	"dev":             "it starts real processes",
-	"serve":           "it opens real sockets; a fleet starts its servers itself",
-	"web":             "it opens a real socket, and its buttons send the requests of other commands",
-	"setup":           "it installs files and units on the host",
-	"join":            "it dials a real socket, and installs files and units on the host",
-	"bench":           "it measures real time, and otherwise only creates, writes and removes a volume",
-	"backup prune":    "it needs no cluster; TestArchiveHistories runs its archive.Pruner beside the servers",
-	"check":           "it examines the host's configuration, ports and disks",
-	"report":          "it collects the host's logs and devices",
-	"attach":          "it needs the kernel; the clients with tokens run its client.Tenure",
-	"detach":          "it needs the kernel",
-	"volume admit":    "a barred client of a fleet sends its request; TestDisplacedNameIsBarredUntilItIsAdmitted types it",
-	"docker serve":    "it needs the kernel",
-	"docker release":  "it needs a volume that the plugin has attached",
-	"journal remove":  "it opens the real files of a stopped server",
-	"journal move":    "it opens the real files of a stopped server",
-	"disk discard":    "a fleet ends with it, for each found image",
-	"backup follow":   "it needs a second cluster; TestSites plays two",
-	"backup activate": "it needs a second cluster; TestSites plays two",
-	"share serve":     "it needs the kernel; the actions share and gateway run its gateway.Run on a simulated host",
-	"version":         "it asks no server",
-	"completion":      "it asks no server",
+// unplayedCommands says why no fleet types the other commands. The tests of packages commands and e2e do. Each reason
+// stands in its command's file.
+func unplayedCommands(t *testing.T) map[string]string {
+	directive := regexp.MustCompile(`(?m)^\s*//fleet:skip ([a-z -]+): (.+)$`)
+	files, _ := filepath.Glob("../../../cmd/blockrepl/commands/*.go") // the pattern is valid
+	reasons := map[string]string{}
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range directive.FindAllStringSubmatch(string(text), -1) {
+			reasons[m[1]] = m[2]
+		}
+	}
+	return reasons
 }
 
 // commandFlags returns the flags of each command that the program's help shows.
@@ -90,9 +84,10 @@ func pathOf(line string) string {
 }
 
 func TestFleetTypesEveryCommand(t *testing.T) {
+	unplayed := unplayedCommands(t)
 	for path := range commandFlags() {
 		if _, ok := kinds[played[path]]; ok == (unplayed[path] != "") {
-			t.Errorf("`blockrepl %s` needs either an action in kinds and a line in played, or a reason in unplayed", path)
+			t.Errorf("`blockrepl %s` needs either an action in kinds and a line in played, or `//fleet:skip %[1]s: REASON` in its file", path)
 		}
 	}
 	for _, path := range slices.Concat(slices.Collect(maps.Keys(played)), slices.Collect(maps.Keys(unplayed))) {

@@ -17,6 +17,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() {
+	//fleet:skip attach: it needs the kernel; the clients with tokens run its client.Tenure
+	register("", 180, attachCommand)
+}
+
 func attachCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "attach",

@@ -15,6 +15,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("", 80, auditCommand) }
+
 func auditCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "audit",

@@ -16,6 +16,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() {
+	//fleet:skip backup activate: it needs a second cluster; TestSites plays two
+	register("backup", 90, backupActivateCommand)
+}
+
 func backupActivateCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "activate",

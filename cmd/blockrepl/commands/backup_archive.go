@@ -16,6 +16,12 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() {
+	register("backup archive", 10, backupArchiveSetCommand)
+	register("backup archive", 20, backupArchiveShowCommand)
+	register("backup archive", 30, backupArchiveClearCommand)
+}
+
 func backupArchiveSetCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "set",

@@ -17,6 +17,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("backup", 60, backupDrillCommand) }
+
 func backupDrillCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "drill",

@@ -13,6 +13,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() {
+	//fleet:skip backup follow: it needs a second cluster; TestSites plays two
+	register("backup", 80, backupFollowCommand)
+}
+
 func backupFollowCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "follow",

@@ -14,6 +14,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("backup", 30, backupListCommand) }
+
 func backupListCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "list",

@@ -18,6 +18,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() {
+	//fleet:skip backup prune: it needs no cluster; TestArchiveHistories runs its archive.Pruner beside the servers
+	register("backup", 110, backupPruneCommand)
+}
+
 func backupPruneCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "prune",

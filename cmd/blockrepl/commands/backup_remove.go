@@ -11,6 +11,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("backup", 100, backupRemoveCommand) }
+
 func backupRemoveCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "remove",

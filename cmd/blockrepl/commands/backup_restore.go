@@ -21,6 +21,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("backup", 70, backupRestoreCommand) }
+
 func backupRestoreCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "restore",

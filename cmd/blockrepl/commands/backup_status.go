@@ -16,6 +16,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("backup", 20, backupStatusCommand) }
+
 func backupStatusCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "status",

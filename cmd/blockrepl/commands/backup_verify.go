@@ -12,6 +12,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("backup", 40, backupVerifyCommand) }
+
 func backupVerifyCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "verify",

@@ -17,6 +17,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("backup", 50, backupWaitCommand) }
+
 func backupWaitCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "wait",

@@ -16,6 +16,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("server", 90, balanceCommand) }
+
 func balanceCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "balance",

@@ -17,6 +17,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() {
+	//fleet:skip bench: it measures real time, and otherwise only creates, writes and removes a volume
+	register("", 220, benchCommand)
+}
+
 func benchCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "bench",

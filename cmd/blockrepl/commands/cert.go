@@ -21,6 +21,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("cert", 10, certCreateCommand) }
+
 func certCreateCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "create",

@@ -14,6 +14,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("cert", 20, certListCommand) }
+
 func certListCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "list",

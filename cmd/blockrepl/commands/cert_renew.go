@@ -13,6 +13,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("cert", 30, certRenewCommand) }
+
 func certRenewCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "renew",

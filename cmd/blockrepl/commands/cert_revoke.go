@@ -15,6 +15,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("cert", 40, certRevokeCommand) }
+
 func certRevokeCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "revoke",

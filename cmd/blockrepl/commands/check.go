@@ -11,6 +11,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() {
+	//fleet:skip check: it examines the host's configuration, ports and disks
+	register("", 50, checkCommand)
+}
+
 func checkCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "check",

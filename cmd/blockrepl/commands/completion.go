@@ -8,6 +8,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() {
+	//fleet:skip completion: it asks no server
+	register("", 260, completionCommand)
+}
+
 func completionCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "completion",

@@ -16,6 +16,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() {
+	//fleet:skip detach: it needs the kernel
+	register("", 190, detachCommand)
+}
+
 func detachCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "detach",

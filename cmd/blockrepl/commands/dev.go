@@ -20,6 +20,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() {
+	//fleet:skip dev: it starts real processes
+	register("", 10, devCommand)
+}
+
 func devCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "dev",

@@ -11,6 +11,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() {
+	//fleet:skip disk discard: a fleet ends with it, for each found image
+	register("disk", 40, diskDiscardCommand)
+}
+
 func diskDiscardCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "discard",

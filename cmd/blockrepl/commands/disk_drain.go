@@ -11,6 +11,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() {
+	register("disk", 20, diskDrainCommand)
+	register("disk", 30, diskUndrainCommand)
+}
+
 func diskDrainCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "drain",

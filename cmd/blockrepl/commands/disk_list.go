@@ -18,6 +18,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("disk", 10, diskListCommand) }
+
 func diskListCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "list",

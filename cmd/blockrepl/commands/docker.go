@@ -22,6 +22,13 @@ func dockerNBDFlag() cli.Flag {
 		Usage: "open volumes at `ADDR`, host:port or unix:/path (default: the config's, else " + string(localNBD) + ")"}
 }
 
+func init() {
+	//fleet:skip docker serve: it needs the kernel
+	register("docker", 10, dockerServeCommand)
+	//fleet:skip docker release: it needs a volume that the plugin has attached
+	register("docker", 20, dockerReleaseCommand)
+}
+
 func dockerServeCommand() *cli.Command {
 	flags := slices.DeleteFunc(adminFlags(), func(f cli.Flag) bool { return slices.Contains([]string{"json", "timeout", "server"}, f.Names()[0]) })
 	return &cli.Command{

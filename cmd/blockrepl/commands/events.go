@@ -17,6 +17,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("", 70, eventsCommand) }
+
 func eventsCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "events",

@@ -10,6 +10,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("server", 80, healCommand) }
+
 func healCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "heal",

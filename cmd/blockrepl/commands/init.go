@@ -12,6 +12,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("volume", 90, initCommand) }
+
 func initCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "init",

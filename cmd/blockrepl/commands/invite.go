@@ -22,6 +22,8 @@ import (
 // Comes from: an operator on the host with the CA. Does: issues a new server's certificate and deposits it
 // with a running server. Goes to: the command to run on the new host (join.go).
 
+func init() { register("server", 20, inviteCommand) }
+
 func inviteCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "invite",

@@ -15,6 +15,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("", 90, jobsCommand) }
+
 func jobsCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "jobs",

@@ -21,6 +21,11 @@ import (
 // Comes from: the line that `blockrepl server invite` printed. Does: fetches keys and configuration from the server
 // that it names, and writes them as setup does. Goes to: the operator, who starts the server.
 
+func init() {
+	//fleet:skip join: it dials a real socket, and installs files and units on the host
+	register("", 30, joinCommand)
+}
+
 func joinCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "join",

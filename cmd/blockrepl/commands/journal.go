@@ -33,6 +33,14 @@ func quarantineFlag() cli.Flag {
 	return &cli.StringFlag{Name: "quarantine", Usage: "the records of the quarantine `NAME` instead of the log's"}
 }
 
+func init() {
+	register("journal", 10, journalListCommand)
+	register("journal", 20, journalShowCommand)
+	register("journal", 30, journalVerifyCommand)
+	register("journal", 40, journalDumpCommand)
+	register("journal", 50, journalDropCommand)
+}
+
 func journalListCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "list",

@@ -9,6 +9,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() {
+	//fleet:skip journal move: it opens the real files of a stopped server
+	register("journal", 70, journalMoveCommand)
+}
+
 func journalMoveCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "move",

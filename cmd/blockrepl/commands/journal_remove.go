@@ -14,6 +14,11 @@ import (
 // Comes from: the command line. Does: removes a retired volume from a stopped server. Goes to: its journal;
 // no other command changes its content offline.
 
+func init() {
+	//fleet:skip journal remove: it opens the real files of a stopped server
+	register("journal", 60, journalRemoveCommand)
+}
+
 func journalRemoveCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "remove",

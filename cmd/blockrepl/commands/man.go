@@ -14,6 +14,8 @@ import (
 // Comes from: the commands' help texts. Does: converts them to Markdown, which urfave/cli renders as one
 // manual page per command. Goes to: `make install` and the packages.
 
+func init() { register("", 270, manCommand) }
+
 func manCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "man",

@@ -22,6 +22,12 @@ func memberFlags(more ...cli.Flag) []cli.Flag {
 	}, more...)...)
 }
 
+func init() {
+	register("volume member", 10, memberAddCommand)
+	register("volume member", 20, memberRemoveCommand)
+	register("volume member", 40, memberListCommand)
+}
+
 func memberAddCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "add",

@@ -11,6 +11,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("volume member", 30, memberExcludeCommand) }
+
 func memberExcludeCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "exclude",

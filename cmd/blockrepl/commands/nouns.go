@@ -1,6 +1,21 @@
 package commands
 
-// This file has the help texts of the command groups in tree.go, such as "volume" and "snapshot".
+// This file has the command groups, such as "volume" and "snapshot", and their help texts.
+
+func init() {
+	registerNoun("volume", 110, "create, change, repair and remove volumes", volumeHelp)
+	registerNoun("volume member", 170, "change the servers of a volume: add, remove, exclude, list", memberHelp)
+	registerNoun("snapshot", 120, "keep the state of a volume, and go back to it", snapshotHelp)
+	registerNoun("backup", 130, "set up, check and restore the backups in the archive", backupHelp)
+	registerNoun("backup archive", 10, "say where the cluster's backups go: set, show, clear", backupArchiveHelp)
+	registerNoun("server", 140, "add, empty and remove the servers of the cluster", serverHelp)
+	registerNoun("disk", 150, "list and empty the disks of the servers", diskHelp)
+	registerNoun("project", 160, "give teams their volume names and quotas", projectHelp)
+	registerNoun("cert", 170, "manage the certificates of servers, clients and admins", certHelp)
+	registerNoun("share", 200, "export volumes by NFS, iSCSI and NVMe/TCP", shareHelp)
+	registerNoun("docker", 210, "the volume plugin for Docker and Podman", dockerHelp)
+	registerNoun("journal", 240, "look into a server's journal", journalHelp)
+}
 
 const volumeExits = `
 EXIT STATUS:

@@ -32,6 +32,12 @@ The value "off" lifts a limit.`
 
 var oneProject = exactly("PROJECT")
 
+func init() {
+	register("project", 10, projectCreateCommand)
+	register("project", 40, projectSetCommand)
+	register("project", 50, projectRemoveCommand)
+}
+
 func projectCreateCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "create",

@@ -17,6 +17,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() {
+	register("project", 20, projectListCommand)
+	register("project", 30, projectShowCommand)
+}
+
 func projectListCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "list",

@@ -12,6 +12,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("volume", 140, promoteCommand) }
+
 func promoteCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "promote",

@@ -40,6 +40,11 @@ const (
 	logFilesMax = 8
 )
 
+func init() {
+	//fleet:skip report: it collects the host's logs and devices
+	register("", 230, reportCommand)
+}
+
 func reportCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "report",

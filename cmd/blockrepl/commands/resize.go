@@ -12,6 +12,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("volume", 50, resizeCommand) }
+
 func resizeCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "resize",

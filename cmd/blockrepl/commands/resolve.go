@@ -9,6 +9,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("volume", 150, resolveCommand) }
+
 func resolveCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "resolve",

@@ -8,6 +8,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("server", 70, retireCommand) }
+
 func retireCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "retire",

@@ -16,6 +16,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("volume", 130, scrubCommand) }
+
 func scrubCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "scrub",

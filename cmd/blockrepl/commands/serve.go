@@ -10,6 +10,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() {
+	//fleet:skip serve: it opens real sockets; a fleet starts its servers itself
+	register("", 40, serveCommand)
+}
+
 func serveCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "serve",

@@ -19,6 +19,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() {
+	register("server", 30, serverCordonCommand)
+	register("server", 40, serverUncordonCommand)
+}
+
 func serverCordonCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "cordon",

@@ -15,6 +15,11 @@ EXIT STATUS:
    0 done   1 an error   3 refused, or a volume cannot move; the message says why
    6 the server does not answer`
 
+func init() {
+	register("server", 50, serverDrainCommand)
+	register("server", 60, serverUndrainCommand)
+}
+
 func serverDrainCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "drain",

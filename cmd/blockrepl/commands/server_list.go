@@ -15,6 +15,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("server", 10, serverListCommand) }
+
 func serverListCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "list",

@@ -16,6 +16,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("volume", 40, setCommand) }
+
 func setCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "set",

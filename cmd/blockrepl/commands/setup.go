@@ -17,6 +17,11 @@ import (
 // the keys of its server, and a file for each other server that does the same there. Goes to:
 // the operator, who starts the servers.
 
+func init() {
+	//fleet:skip setup: it installs files and units on the host
+	register("", 20, setupCommand)
+}
+
 func setupCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "setup",

@@ -33,6 +33,13 @@ the target proves itself to its clients too.`
 // shareTimeout is the default of --timeout for the commands that wait for a gateway. It exceeds the servers' own waits.
 const shareTimeout = 4 * time.Minute
 
+func init() {
+	register("share", 10, shareCreateCommand)
+	register("share", 40, shareSetCommand)
+	register("share", 50, shareMoveCommand)
+	register("share", 60, shareRemoveCommand)
+}
+
 func shareCreateCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "create",

@@ -20,6 +20,11 @@ import (
 // shareRowsMax bounds the shares that `status` lists without --all.
 const shareRowsMax = 10
 
+func init() {
+	register("share", 20, shareListCommand)
+	register("share", 30, shareShowCommand)
+}
+
 func shareListCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "list",

@@ -26,6 +26,11 @@ import (
 // gatewayStartWait is the longest that the start of the gateway's unit waits for the server. A boot must go on without one.
 const gatewayStartWait = 10 * time.Second
 
+func init() {
+	//fleet:skip share serve: it needs the kernel; the actions share and gateway run its gateway.Run on a simulated host
+	register("share", 70, shareServeCommand)
+}
+
 func shareServeCommand() *cli.Command {
 	flags := slices.DeleteFunc(adminFlags(), func(f cli.Flag) bool { return slices.Contains([]string{"json", "timeout", "server"}, f.Names()[0]) })
 	return &cli.Command{

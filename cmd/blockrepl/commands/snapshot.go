@@ -18,6 +18,13 @@ import (
 
 // The commands that change a snapshot: create, remove, hold and release.
 
+func init() {
+	register("snapshot", 10, snapshotCreateCommand)
+	register("snapshot", 30, snapshotRemoveCommand)
+	register("snapshot", 40, snapshotHoldCommand)
+	register("snapshot", 50, snapshotReleaseCommand)
+}
+
 func snapshotCreateCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "create",

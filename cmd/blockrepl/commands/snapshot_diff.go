@@ -11,6 +11,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("snapshot", 60, snapshotDiffCommand) }
+
 func snapshotDiffCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "diff",

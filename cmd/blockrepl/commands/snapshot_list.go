@@ -18,6 +18,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("snapshot", 20, snapshotListCommand) }
+
 func snapshotListCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "list",

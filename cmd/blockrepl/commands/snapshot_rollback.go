@@ -15,6 +15,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("snapshot", 70, snapshotRollbackCommand) }
+
 func snapshotRollbackCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "rollback",

@@ -13,6 +13,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("", 60, statusCommand) }
+
 func statusCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "status",

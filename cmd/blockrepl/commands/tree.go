@@ -9,134 +9,38 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// entry is a command's place in the tree.
+type entry struct {
+	rank  int
+	build func() *cli.Command
+}
+
+// entries has the commands of each noun, and under "" those of the program itself. It changes only while the package is
+// initialized.
+var entries = map[string][]entry{}
+
+// register adds a command to a noun. Each command's file calls it from init. The help lists the commands of a noun by
+// their ranks, which leave gaps for new commands.
+func register(noun string, rank int, build func() *cli.Command) {
+	entries[noun] = append(entries[noun], entry{rank, build})
+	slices.SortStableFunc(entries[noun], func(a, b entry) int { return a.rank - b.rank })
+}
+
+// registerNoun is like register, for the noun with that path.
+func registerNoun(path string, rank int, usage, help string) {
+	parent := path[:max(0, strings.LastIndex(path, " "))]
+	register(parent, rank, func() *cli.Command { return noun(path, usage, help, commandsOf(path)...) })
+}
+
 // tree returns all commands, in the order in which the help lists them. Their spellings in release 0.3.0 are in
 // aliases.go.
-func tree() []*cli.Command {
-	return []*cli.Command{
-		devCommand(),
-		setupCommand(),
-		joinCommand(),
-		serveCommand(),
-		checkCommand(),
+func tree() []*cli.Command { return commandsOf("") }
 
-		statusCommand(),
-		eventsCommand(),
-		auditCommand(),
-		jobsCommand(),
-		webCommand(),
-
-		noun("volume", "create, change, repair and remove volumes", volumeHelp,
-			volumeCreateCommand(),
-			volumeListCommand(),
-			volumeShowCommand(),
-			setCommand(),
-			resizeCommand(),
-			volumeRenameCommand(),
-			volumeCloneCommand(),
-			volumeImportCommand(),
-			initCommand(),
-			volumeRemoveCommand(),
-			volumeUndeleteCommand(),
-			volumeRecoverCommand(),
-			scrubCommand(),
-			promoteCommand(),
-			resolveCommand(),
-			volumeAdmitCommand(),
-			noun("volume member", "change the servers of a volume: add, remove, exclude, list", memberHelp,
-				memberAddCommand(),
-				memberRemoveCommand(),
-				memberExcludeCommand(),
-				memberListCommand(),
-			),
-		),
-		noun("snapshot", "keep the state of a volume, and go back to it", snapshotHelp,
-			snapshotCreateCommand(),
-			snapshotListCommand(),
-			snapshotRemoveCommand(),
-			snapshotHoldCommand(),
-			snapshotReleaseCommand(),
-			snapshotDiffCommand(),
-			snapshotRollbackCommand(),
-		),
-		noun("backup", "set up, check and restore the backups in the archive", backupHelp,
-			noun("backup archive", "say where the cluster's backups go: set, show, clear", backupArchiveHelp,
-				backupArchiveSetCommand(),
-				backupArchiveShowCommand(),
-				backupArchiveClearCommand(),
-			),
-			backupStatusCommand(),
-			backupListCommand(),
-			backupVerifyCommand(),
-			backupWaitCommand(),
-			backupDrillCommand(),
-			backupRestoreCommand(),
-			backupFollowCommand(),
-			backupActivateCommand(),
-			backupRemoveCommand(),
-			backupPruneCommand(),
-		),
-		noun("server", "add, empty and remove the servers of the cluster", serverHelp,
-			serverListCommand(),
-			inviteCommand(),
-			serverCordonCommand(),
-			serverUncordonCommand(),
-			serverDrainCommand(),
-			serverUndrainCommand(),
-			retireCommand(),
-			healCommand(),
-			balanceCommand(),
-		),
-		noun("disk", "list and empty the disks of the servers", diskHelp,
-			diskListCommand(),
-			diskDrainCommand(),
-			diskUndrainCommand(),
-			diskDiscardCommand(),
-		),
-		noun("project", "give teams their volume names and quotas", projectHelp,
-			projectCreateCommand(),
-			projectListCommand(),
-			projectShowCommand(),
-			projectSetCommand(),
-			projectRemoveCommand(),
-		),
-		noun("cert", "manage the certificates of servers, clients and admins", certHelp,
-			certCreateCommand(),
-			certListCommand(),
-			certRenewCommand(),
-			certRevokeCommand(),
-		),
-
-		attachCommand(),
-		detachCommand(),
-		noun("share", "export volumes by NFS, iSCSI and NVMe/TCP", shareHelp,
-			shareCreateCommand(),
-			shareListCommand(),
-			shareShowCommand(),
-			shareSetCommand(),
-			shareMoveCommand(),
-			shareRemoveCommand(),
-			shareServeCommand(),
-		),
-		noun("docker", "the volume plugin for Docker and Podman", dockerHelp,
-			dockerServeCommand(),
-			dockerReleaseCommand(),
-		),
-
-		benchCommand(),
-		reportCommand(),
-		noun("journal", "look into a server's journal", journalHelp,
-			journalListCommand(),
-			journalShowCommand(),
-			journalVerifyCommand(),
-			journalDumpCommand(),
-			journalDropCommand(),
-			journalRemoveCommand(),
-			journalMoveCommand(),
-		),
-		versionCommand(),
-		completionCommand(),
-		manCommand(),
+func commandsOf(noun string) (commands []*cli.Command) {
+	for _, e := range entries[noun] {
+		commands = append(commands, e.build())
 	}
+	return slices.Clip(commands)
 }
 
 // noun returns a command, such as "volume member", that only groups its subcommands (verbs).

@@ -34,6 +34,19 @@ func eachVerb(visit func(path string, c *cli.Command)) {
 	})
 }
 
+func TestEveryRegisteredCommandHasOnePlace(t *testing.T) {
+	for noun, list := range entries {
+		if c, path := descend(tree(), strings.Fields(noun)); strings.Join(path, " ") != noun || c != nil && len(c.Subcommands) != len(list) {
+			t.Errorf("%s is registered below %q, which is no noun", list[0].build().Name, noun)
+		}
+		for i, e := range list[1:] {
+			if e.rank == list[i].rank {
+				t.Errorf("%s and %s have the same rank below %q", e.build().Name, list[i].build().Name, noun)
+			}
+		}
+	}
+}
+
 func TestWhateverChangesSomethingHasADryRun(t *testing.T) {
 	eachVerb(func(path string, c *cli.Command) {
 		if want := !slices.Contains(readOnly, path) && !slices.Contains(daemons, path); hasFlag(c.Flags, "dry-run") != want {

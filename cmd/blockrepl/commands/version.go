@@ -36,6 +36,11 @@ func builtFrom(info *debug.BuildInfo, unknown string) (version, commit, date str
 	return unknown, commit, date
 }
 
+func init() {
+	//fleet:skip version: it asks no server
+	register("", 250, versionCommand)
+}
+
 func versionCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "version",

@@ -8,6 +8,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() {
+	//fleet:skip volume admit: a barred client of a fleet sends its request; TestDisplacedNameIsBarredUntilItIsAdmitted types it
+	register("volume", 160, volumeAdmitCommand)
+}
+
 func volumeAdmitCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "admit",

@@ -14,6 +14,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("volume", 70, volumeCloneCommand) }
+
 func volumeCloneCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "clone",

@@ -15,6 +15,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("volume", 10, volumeCreateCommand) }
+
 func volumeCreateCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "create",

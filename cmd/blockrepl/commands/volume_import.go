@@ -18,6 +18,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("volume", 80, volumeImportCommand) }
+
 func volumeImportCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "import",

@@ -16,6 +16,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("volume", 20, volumeListCommand) }
+
 func volumeListCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "list",

@@ -19,6 +19,8 @@ import (
 // take.
 const recoverTimeout = time.Minute
 
+func init() { register("volume", 120, volumeRecoverCommand) }
+
 func volumeRecoverCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "recover",

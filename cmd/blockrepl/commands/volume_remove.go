@@ -10,6 +10,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("volume", 100, volumeRemoveCommand) }
+
 func volumeRemoveCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "remove",

@@ -10,6 +10,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("volume", 60, volumeRenameCommand) }
+
 func volumeRenameCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "rename",

@@ -19,6 +19,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("volume", 30, volumeShowCommand) }
+
 func volumeShowCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "show",

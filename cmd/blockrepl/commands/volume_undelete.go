@@ -8,6 +8,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() { register("volume", 110, volumeUndeleteCommand) }
+
 func volumeUndeleteCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "undelete",

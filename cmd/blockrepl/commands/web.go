@@ -20,6 +20,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() {
+	//fleet:skip web: it opens a real socket, and its buttons send the requests of other commands
+	register("", 100, webCommand)
+}
+
 func webCommand() *cli.Command {
 	flags := slices.DeleteFunc(adminFlags(), func(f cli.Flag) bool { return slices.Contains([]string{"json", "server"}, f.Names()[0]) })
 	return &cli.Command{
