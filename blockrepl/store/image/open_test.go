@@ -91,6 +91,17 @@ func TestAnImageInUseNamesItsHolder(t *testing.T) {
 		at(t, Options{Path: path})
 		inUse(t, path, "this process")
 	})
+	t.Run("a file, by this process under another name", func(t *testing.T) {
+		path := file(t)
+		at(t, Options{Path: path})
+		for _, link := range []func(string, string) error{os.Link, os.Symlink} {
+			other := filepath.Join(t.TempDir(), "other")
+			if err := link(path, other); err != nil {
+				t.Fatal(err)
+			}
+			inUse(t, other, "this process")
+		}
+	})
 	t.Run("a file, by another process", func(t *testing.T) {
 		path := file(t)
 		inUse(t, path, fmt.Sprintf("process %d (", hold(t, path)))

@@ -35,6 +35,10 @@ func ImageHangs(path string) bool {
 	path = filepath.Clean(path)
 	_, err := disks.Look(lookups, path, disks.Patiently, func() (struct{}, error) {
 		askFileSystem(path)
+		// A symlink must hang whenever its target does, or a second name for a hung image would escape findSharedImages.
+		if target, err := filepath.EvalSymlinks(path); err == nil && target != path {
+			askFileSystem(target)
+		}
 		return struct{}{}, nil
 	})
 	return err != nil

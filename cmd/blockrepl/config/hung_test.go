@@ -61,3 +61,36 @@ func TestChecksLeaveHungImagesBehind(t *testing.T) {
 		})
 	}
 }
+
+// NFS may answer the stat of a symlink's target from its cache, so that only the target's own path hangs.
+func TestReloadRefusesASecondNameForAHungImage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		used, link := filepath.Join(t.TempDir(), "used"), filepath.Join(t.TempDir(), "link")
+		if err := os.WriteFile(used, nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.Symlink(used, link); err != nil {
+			t.Fatal(err)
+		}
+		c := Default()
+		c.ID, c.Data = "a", t.TempDir()
+		for _, path := range []string{used, link} {
+			c.Volumes = append(c.Volumes, Volume{Name: filepath.Base(path), Size: 1 << 20, Servers: []string{"a"}, Image: path})
+		}
+		repaired, ask := make(chan struct{}), askFileSystem
+		askFileSystem = func(path string) {
+			if filepath.Base(path) == "used" {
+				<-repaired
+			}
+		}
+		defer func() {
+			close(repaired)
+			synctest.Wait()
+			askFileSystem, lookups = ask, new(disks.Lookups)
+		}()
+		got := fmt.Sprint(c.CheckReload(func(path string) bool { return path == used }))
+		if want := `volume "link": the file system of image`; !strings.Contains(got, want) {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	})
+}
