@@ -80,6 +80,38 @@ func TestBackupWaitOutlastsOneLongAudit(t *testing.T) {
 	})
 }
 
+// Bug: the audits of `backup wait --all` took the slots of the uploads.
+func TestUploadsGoOnWhileOtherVolumesAreAudited(t *testing.T) {
+	withBackup(t, 1, func(a *site, listings *chunkListings) {
+		all := []string{"v1", "v2", disk}
+		for _, name := range all[:2] {
+			a.create(name, 8*slotApart)
+			a.put(name, 1, 0)
+		}
+		a.backupWait(all...)
+		time.Sleep(2 * time.Minute) // virtual time, after which the server no longer reads the store
+		listings.slow.Store(true)
+		listings.count.Store(0)
+		since := time.Now()
+		time.Sleep(time.Millisecond) // virtual time, which a request would otherwise not take
+		for _, name := range all {
+			if a.vouchesFor(name, since) {
+				a.w.t.Errorf("the server vouches for %s before its audit has ended", name)
+			}
+		}
+		if got := listings.count.Load(); got != 2 {
+			a.w.t.Errorf("got %d audits at once, want 2", got)
+		}
+		a.put(disk, 3, 0)
+		a.awaitArchived(disk)
+		if took := time.Since(since); took > time.Minute {
+			a.w.t.Errorf("the write was archived after %v, want at most a minute", took)
+		}
+		listings.slow.Store(false)
+		a.backupWait(all...)
+	})
+}
+
 // Every new audit misses the newest records here, so only the second audit of the same records can pass.
 func TestBackupWaitEndsOnABusyVolumeWhoseListingsLag(t *testing.T) {
 	withBackup(t, 1, func(a *site, _ *chunkListings) {

@@ -57,7 +57,7 @@ const (
 	// senderWait, plus twice Options.Every, is how long a server lets the archive lag before it takes over the
 	// sending. It waits that long for each server that is ranked before it.
 	senderWait = 10 * time.Second
-	// sendersMax bounds the volumes that send or audit concurrently, and with them the memory used.
+	// sendersMax bounds the volumes that send or run a routine audit concurrently, and with them the memory used.
 	sendersMax = 2
 	// listingLag is how long a new object may be missing from the store's listings.
 	listingLag = time.Minute
@@ -92,12 +92,12 @@ type Archiver struct {
 	retaining            retaining
 	proving              proofWork
 
-	rank         int        // this server's place in the order of senders, as of this round; 0 is first
-	refreshed    time.Time  // when this server last read where the archive ends; zero unless it has sent all records since
-	sendersBase  record.Pos // the base that the sending server last reported in Progress.Base
-	askedSender  time.Time  // when this server last asked the sending server for its Progress
-	auditWanted  atomic.Bool
-	waitsForBase bool // guarded by Service.baseSlots
+	rank          int        // this server's place in the order of senders, as of this round; 0 is first
+	refreshed     time.Time  // when this server last read where the archive ends; zero unless it has sent all records since
+	sendersBase   record.Pos // the base that the sending server last reported in Progress.Base
+	askedSender   time.Time  // when this server last asked the sending server for its Progress
+	auditWanted   atomic.Bool
+	hasDemandSlot bool // this round holds one of Service.demandSlots
 
 	jobs               *jobs.Runner
 	job                *jobs.Job    // runs the rounds
@@ -226,7 +226,7 @@ func (a *Archiver) step(ctx context.Context) error {
 	}
 	a.writtenAtLastRound.Store(state.WrittenBytes)
 	err := a.round(ctx, time.Now())
-	a.host.Service.offerBaseSlot()
+	a.host.Service.offerSlots()
 	a.announceChange()
 	if ctx.Err() != nil {
 		return nil
@@ -300,6 +300,7 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 	a.up.Archive = a.archive()
 	a.rank = rank
 	a.beginDemandedAudit()
+	defer a.releaseDemandSlot()
 	if shares, err := a.tendSharing(ctx, now); shares {
 		return cmp.Or(err, a.auditShared(ctx))
 	}
@@ -400,10 +401,10 @@ func (a *Archiver) advanceBase(ctx context.Context, now time.Time, refreshed boo
 	if a.base.copy != nil {
 		return a.makeBase(ctx, now)
 	}
-	if !a.baseDue(now) || !a.host.Service.takeBaseSlot(a) {
+	if !a.baseDue(now) || !a.host.Service.baseSlots.take(a.job, a.host.Service.baseSlotsMax()) {
 		return nil
 	}
-	defer a.host.Service.releaseBaseSlot()
+	defer a.host.Service.baseSlots.release()
 	if !refreshed {
 		if err := a.up.Refresh(ctx); err != nil {
 			return err

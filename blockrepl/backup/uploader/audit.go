@@ -119,7 +119,7 @@ func (a *Archiver) auditBase(ctx context.Context, name archive.BaseName, now tim
 	if again {
 		end = suspect.end
 	}
-	release, err := a.host.Service.acquire(ctx)
+	release, err := a.acquireForAudit(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 )
 
 // Comes from: `backup wait`, through forgotten.go. Does: has the rounds audit the volume and its snapshots, because the
@@ -20,9 +19,10 @@ import (
 var ErrAuditing = errors.New("a server is still checking that the store has every object of the backup")
 
 const (
-	// auditWait is how long one request waits for its audit, and auditPoll is how often it looks.
+	// auditWait is how long one request waits for its audit.
 	auditWait = 5 * time.Second
-	auditPoll = 20 * time.Millisecond
+	// demandSlotsMax bounds the demanded audits that a server runs beside its uploads. Further volumes wait their turn.
+	demandSlotsMax = 2
 )
 
 // demandedAudit is an audit that serves all demands up to a ticket.
@@ -40,6 +40,8 @@ type auditDemands struct {
 	running, passed demandedAudit
 	damaged         bool  // the last audit has missed an object
 	failure         error // the error of the last round, unless a ticket was issued since
+
+	changed chan struct{} // closed when a verdict may have changed; nil if no request has waited since
 }
 
 // demand returns the ticket of an audit that begins after since. isNew is false if such an audit has begun already.
@@ -66,17 +68,21 @@ func (d *auditDemands) demandAfterLoss(now time.Time) {
 	d.issued++
 	d.lost = d.issued
 	d.since = now
+	d.signalLocked()
 }
 
-// begin reports whether there are new demands, and notes that their audit begins.
-func (d *auditDemands) begin(now time.Time) bool {
+// hasNew reports whether there are demands whose audit has not begun.
+func (d *auditDemands) hasNew() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.running.ticket == d.issued {
-		return false
-	}
+	return d.running.ticket != d.issued
+}
+
+// begin notes that the audit for all demands so far begins.
+func (d *auditDemands) begin(now time.Time) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	d.running = demandedAudit{d.issued, now}
-	return true
 }
 
 // pending reports whether an audit has begun and not passed. Listings that began after since may serve that audit.
@@ -97,11 +103,29 @@ func (d *auditDemands) pass(listed time.Time) {
 	d.damaged = false
 }
 
+// noteRound ends a round, and wakes the requests that wait for a verdict.
 func (d *auditDemands) noteRound(damaged bool, failure error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.damaged = damaged
 	d.failure = failure
+	d.signalLocked()
+}
+
+func (d *auditDemands) signalLocked() {
+	if d.changed != nil {
+		close(d.changed)
+		d.changed = nil
+	}
+}
+
+func (d *auditDemands) nextChange() <-chan struct{} {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.changed == nil {
+		d.changed = make(chan struct{})
+	}
+	return d.changed
 }
 
 // verdict returns nil if the audit that demand has promised has passed, and no object was missed since.
@@ -119,6 +143,21 @@ func (d *auditDemands) verdict(ticket uint64, since time.Time) error {
 	return ErrAuditing
 }
 
+// awaitVerdict is like verdict, but returns ErrAuditing only when ctx ends.
+func (d *auditDemands) awaitVerdict(ctx context.Context, ticket uint64, since time.Time) error {
+	for {
+		changed := d.nextChange() // before the verdict, so that no change is missed
+		if err := d.verdict(ticket, since); !errors.Is(err, ErrAuditing) {
+			return err
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return ErrAuditing
+		}
+	}
+}
+
 // awaitAudit demands an audit that begins after since, and waits briefly for its verdict.
 func (a *Archiver) awaitAudit(ctx context.Context, since time.Time) error {
 	ticket, isNew := a.demands.demand(since)
@@ -127,21 +166,34 @@ func (a *Archiver) awaitAudit(ctx context.Context, since time.Time) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, auditWait)
 	defer cancel()
-	for {
-		err := a.demands.verdict(ticket, since)
-		if !errors.Is(err, ErrAuditing) || !clock.Sleep(ctx, auditPoll) {
-			return err
-		}
-	}
+	return a.demands.awaitVerdict(ctx, ticket, since)
 }
 
-// beginDemandedAudit makes the audits of the volume and of its snapshots due if there are new demands.
+// beginDemandedAudit makes the audits of the volume and of its snapshots due if there are new demands, and a slot is free.
+// The round must call releaseDemandSlot at its end.
 func (a *Archiver) beginDemandedAudit() {
-	if a.demands.begin(time.Now()) {
+	a.hasDemandSlot = a.demands.hasNew() && a.host.Service.demandSlots.take(a.job, demandSlotsMax)
+	if a.hasDemandSlot {
+		a.demands.begin(time.Now())
 		a.audited.time = time.Time{}
 		a.audited.suspectBeforeDemand = a.audited.suspect != nil
 		a.snapshots.checked = time.Time{}
 	}
+}
+
+func (a *Archiver) releaseDemandSlot() {
+	if a.hasDemandSlot {
+		a.hasDemandSlot = false
+		a.host.Service.demandSlots.release()
+	}
+}
+
+// acquireForAudit waits for one of the uploads' slots, unless this round has a slot of its own.
+func (a *Archiver) acquireForAudit(ctx context.Context) (release func(), err error) {
+	if a.hasDemandSlot {
+		return func() {}, nil
+	}
+	return a.host.Service.acquire(ctx)
 }
 
 // endDemandedAudit lets the server vouch once both audits have run, and the volume's audit has passed.
@@ -171,7 +223,7 @@ func (a *Archiver) auditShared(ctx context.Context) error {
 	if !pending || shared == nil {
 		return nil
 	}
-	release, err := a.host.Service.acquire(ctx)
+	release, err := a.acquireForAudit(ctx)
 	if err != nil {
 		return err
 	}

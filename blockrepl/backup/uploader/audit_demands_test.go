@@ -1,9 +1,11 @@
 package uploader
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -41,4 +43,35 @@ func TestOnlyAnAuditAfterTheDemandCounts(t *testing.T) {
 	d.begin(at(11))
 	d.pass(at(12))
 	ask(6, false, nil)
+}
+
+func TestAllRequestsGetTheirVerdictAtOnce(t *testing.T) {
+	for want, end := range map[error]func(*auditDemands, context.CancelFunc){
+		nil:              func(d *auditDemands, _ context.CancelFunc) { d.pass(time.Now()); d.noteRound(false, nil) },
+		fs.ErrPermission: func(d *auditDemands, _ context.CancelFunc) { d.noteRound(false, fs.ErrPermission) },
+		ErrUnrestorable:  func(d *auditDemands, _ context.CancelFunc) { d.demandAfterLoss(time.Now()) },
+		ErrAuditing:      func(_ *auditDemands, cancel context.CancelFunc) { cancel() },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			var d auditDemands
+			since := time.Now()
+			ticket, _ := d.demand(since)
+			verdicts := make(chan error, 2)
+			for range cap(verdicts) {
+				go func() { verdicts <- d.awaitVerdict(ctx, ticket, since) }()
+			}
+			synctest.Wait()
+			d.noteRound(false, nil) // a round that has found no free slot
+			synctest.Wait()
+			d.begin(since)
+			end(&d, cancel)
+			for range cap(verdicts) {
+				if got := <-verdicts; !errors.Is(got, want) || time.Since(since) != 0 {
+					t.Errorf("got %v after %v, want %v at once", got, time.Since(since), want)
+				}
+			}
+		})
+	}
 }

@@ -2,7 +2,6 @@ package uploader
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
@@ -11,8 +10,7 @@ import (
 )
 
 // Comes from: the archiver's rounds. Does: saves requests to the store whose answers the cluster already knows. A
-// server that does not send asks the sender where the archive ends, and volumes wait for the base slot before they
-// begin a base (full backup). Goes to: archiver.go.
+// server that does not send asks the sender where the archive ends. Goes to: archiver.go.
 
 // Progress is a sending server's view of a volume's archive.
 type Progress struct {
@@ -95,50 +93,4 @@ func (a *Archiver) followSender(ctx context.Context, now time.Time, sender recor
 	}
 	a.sendersBase = p.Base
 	return true
-}
-
-// baseSlots lets one volume at a time check whether its base (full backup) is still due, and only while the server is
-// copying no base. That check needs an audit, which all waiting volumes would otherwise repeat in every round.
-type baseSlots struct {
-	mu      sync.Mutex // guards the fields below
-	taken   bool
-	waiting []*Archiver // oldest first
-}
-
-// takeBaseSlot reports whether the archiver a may begin a base (full backup) now. If so, the caller must call
-// releaseBaseSlot. If not, a is queued, and offerBaseSlot wakes it later.
-func (s *Service) takeBaseSlot(a *Archiver) bool {
-	t := &s.baseSlots
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if !t.taken && len(s.bases) < cap(s.bases) {
-		t.taken = true
-		return true
-	}
-	if !a.waitsForBase {
-		t.waiting = append(t.waiting, a)
-		a.waitsForBase = true
-	}
-	return false
-}
-
-func (s *Service) releaseBaseSlot() {
-	s.baseSlots.mu.Lock()
-	defer s.baseSlots.mu.Unlock()
-	s.baseSlots.taken = false
-}
-
-// offerBaseSlot wakes the volume that has waited longest to begin a base (full backup), if the base slot is free. Every
-// round calls it at its end.
-func (s *Service) offerBaseSlot() {
-	t := &s.baseSlots
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.taken || len(s.bases) == cap(s.bases) || len(t.waiting) == 0 {
-		return
-	}
-	next := t.waiting[0]
-	next.waitsForBase = false
-	t.waiting = t.waiting[1:]
-	next.job.Wake()
 }

@@ -36,7 +36,8 @@ type Service struct {
 	cluster                  Cluster   // gives access to the rest of the cluster; set by Start
 	archivers                sync.Map  // record.VolumeID → *Archiver; added by Archiver.confirm
 	heartbeatJob, listingJob *jobs.Job // store the server's heartbeat, and list the descriptions; see heartbeat.go
-	baseSlots                baseSlots
+	baseSlots                slotQueue // held while a round begins a base (full backup)
+	demandSlots              slotQueue // held by a round that has begun a demanded audit
 
 	removalsJob   *jobs.Job // notes removed volumes in the archive; see removals.go
 	notedRemovals atomic.Pointer[notedRemovals]

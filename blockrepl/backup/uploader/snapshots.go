@@ -148,7 +148,7 @@ func (a *Archiver) checkSnapshots(ctx context.Context, list []archive.Snapshot, 
 		maps.Copy(covers, a.covers)
 	}
 	if len(list) > 0 {
-		release, err := a.host.Service.acquire(ctx)
+		release, err := a.acquireForAudit(ctx)
 		if err != nil {
 			return err
 		}

@@ -9,12 +9,13 @@
 //	peers.go              the calls between servers
 //	service.go            the settings, which a reload may change
 //	archiver.go           the rounds of uploading, and the order of senders
-//	sender.go             what the other servers learn from the sender, and the base slot
+//	sender.go             what the other servers learn from the sender
 //	heartbeat.go          the server's sign of life, for all its volumes
 //	volume_heartbeats.go  a sign of life for each volume, for standbys of release 0.4.0
 //	base.go               copies what has changed in the image when a base is due
 //	audit.go              checks that the newest state is restorable
 //	audit_demands.go      runs an audit for `backup wait`
+//	slots.go              queues the volumes for bases and for those audits
 //	proof.go              proves that the archive equals the volume; proof_snapshots.go does so for snapshots
 //	measure.go            computes the volume's side of that proof
 //	describe.go           keeps the description current

@@ -15,7 +15,7 @@ var proving = area{"blockrepl", []mutation{
 		{"h.Written.Sub(e.Written) > archive.SameInstant", "h.Written.After(e.Written)"},
 	}},
 	{"vouch for a backup without a new audit", test("TestBackupWaitNoticesLostRecordsAndASnapshotsLostBase"), edits{
-		{"if a.demands.begin(time.Now()) {", "if a.demands.begin(time.Now()) && false {"},
+		{"a.demands.begin(time.Now())", "a.demands.begin(time.Now()) }; if false {"},
 	}},
 	{"never compare an idle volume", test("TestProofMendsAnIdleVolumeThatChangedWithoutARecord"), edits{
 		{"f.age >= f.every+time.Duration(f.rank)*f.every/proofWaitShare", "f.age >= f.every+time.Duration(f.rank)*f.every/proofWaitShare && false"},
