@@ -1,6 +1,9 @@
 package client
 
-import "context"
+import (
+	"context"
+	"strconv"
+)
 
 // Each volume command has a request, a report and a method of Client. After an error, OutcomeOf says
 // whether the command may have taken effect.
@@ -258,8 +261,9 @@ const ReconnectPath = "/v1/reconnect"
 // ReconnectRequest is the body of POST /v1/reconnect.
 type ReconnectRequest struct {
 	Volume string `json:"volume"` // required: the volume's name
-	// SizeBytes, unless it is 0, spares the connections that have this size already. Servers before release 0.6.0 ignore it.
-	SizeBytes int64 `json:"size_bytes,omitempty"`
+	// SizeBytes, unless it is 0, spares the connections that have this size already. It is sent in the query, where release
+	// 0.5.0 ignores it. That release would refuse an operator's body with an unknown field.
+	SizeBytes int64 `json:"-"`
 }
 
 // ReconnectReport is the response to a ReconnectRequest.
@@ -270,7 +274,11 @@ type ReconnectReport struct {
 // Reconnect closes the connections of the server's own clients that opened the volume with ExportName.Reconnects. Those
 // clients then reconnect and see the volume's new size, which NBD cannot announce in any other way.
 func (c *Client) Reconnect(ctx context.Context, q ReconnectRequest) (ReconnectReport, error) {
-	return post[ReconnectReport](ctx, c, ReconnectPath, q)
+	path := ReconnectPath
+	if q.SizeBytes != 0 {
+		path += "?size_bytes=" + strconv.FormatInt(q.SizeBytes, 10)
+	}
+	return post[ReconnectReport](ctx, c, path, q)
 }
 
 // InitRequest is the body of POST /v1/volumes/{name}/init, sent to the server that provides the initial

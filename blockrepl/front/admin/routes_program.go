@@ -23,6 +23,7 @@ func programRoutes() []operation.Route {
 		Name:    "reconnect",
 		Pattern: "POST " + client.ReconnectPath, Action: access.Resize, Changes: true, Direct: true, AtDoor: true,
 		Summary: "Close the connections to a volume that have asked to learn a new size by reconnecting.",
+		Query:   []operation.Parameter{{Name: "size_bytes", Type: operation.Number, Summary: "Spare the connections that have this size already."}},
 		Cases: []operation.Case{
 			operation.Unaudited(func(*client.ReconnectRequest) bool { return true }), // the last step of a resize, which has its own entry
 		},

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"strconv"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
@@ -23,6 +24,7 @@ func (a *admission) serveReconnect(w http.ResponseWriter, req *http.Request) {
 		admin.Refuse(w, err.Error(), "")
 		return
 	}
+	q.SizeBytes, _ = strconv.ParseInt(req.URL.Query().Get("size_bytes"), 10, 64) // the API has refused anything but a number
 	reply(w, a.reconnect(q))
 }
 
