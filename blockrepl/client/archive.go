@@ -225,7 +225,7 @@ func (c *Client) Archives(ctx context.Context, at ArchivePlace, volume string) (
 // ArchiveCheck is the answer to GET /v1/archive/verify.
 type ArchiveCheck struct {
 	Volume    string   `json:"volume"`              // the volume's name
-	Records   int      `json:"record_objects"`      // how many records were checked
+	Records   int      `json:"record_objects"`      // how many objects with records were checked
 	Bases     int      `json:"bases"`               // how many full backups were checked
 	Chunks    int      `json:"chunks"`              // how many chunks of full backups were checked
 	Snapshots int      `json:"snapshots,omitempty"` // how many named snapshots can be restored
