@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
@@ -112,6 +114,30 @@ func (s *service) locate(ctx context.Context, t operation.Target) (at lifecycle.
 		return at, operation.Unavailable(cmp.Or(doubt, err))
 	}
 	return at, fmt.Errorf("%w: there is no volume %q", server.ErrNotFound, t.Name)
+}
+
+// A read waits for a failover for failoverTimeouts times the peer timeout, but at most failoverWaitMax. It is repeated
+// after each failoverPause.
+const (
+	failoverTimeouts = 5
+	failoverWaitMax  = time.Minute
+	failoverPause    = 250 * time.Millisecond
+)
+
+// throughFailover repeats read while it fails as "unavailable". After a server has failed, nobody can confirm a volume's
+// state until the others have excluded or replaced that server. A server in a minority does not wait.
+func (s *service) throughFailover(ctx context.Context, read func() error) error {
+	patience, cancel := context.WithTimeout(ctx, min(failoverTimeouts*s.host.Server.Host().PeerTimeout, failoverWaitMax))
+	defer cancel()
+	for {
+		err := read()
+		if err == nil || operation.FailureOf(err).Body.Cause != client.CauseUnavailable {
+			return err
+		}
+		if s.host.Server.Lifecycle() == nil || s.host.Server.Directory().Doubt(patience) != nil || !clock.Sleep(patience, failoverPause) {
+			return err
+		}
+	}
 }
 
 // call runs an operation on a volume that locate has found. The operation's "not found" may only mean that one server

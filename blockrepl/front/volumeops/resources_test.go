@@ -211,3 +211,16 @@ func TestResizeReconnectsTheClientsOfTheServerThatWasAsked(t *testing.T) {
 		}
 	})
 }
+
+func TestReadsWaitThroughAFailover(t *testing.T) {
+	for dead := range 3 { // one of them is the master
+		for _, path := range []string{"/v1/volumes/db", "/v1/volumes/db/snapshots"} {
+			withVolume(t, func(t *testing.T, c *servertest.Cluster, _ *client.Client, _ client.VolumeResource) {
+				c.Kill(dead)
+				if answer, status := servertest.Ask[any](t, c.Servers[(dead+1)%3], http.MethodGet, path, ""); status != http.StatusOK {
+					t.Errorf("%s without server %d: %d %v", path, dead, status, answer)
+				}
+			})
+		}
+	}
+}

@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -15,29 +13,20 @@ import (
 // Comes from: /v1/volumes/{name}/snapshots. Does: reads the snapshots, and translates a change. Goes to: snapshots.go,
 // on a server that has the volume.
 
-// After a member has failed, no master can confirm a list until the volume has dropped that member. A request waits
-// up to confirmWait for that, and asks again after each confirmPause.
-const (
-	confirmWait  = 10 * time.Second
-	confirmPause = 250 * time.Millisecond
-)
-
 func snapshotOf(at operation.At, b *client.Bookmark) client.SnapshotResource {
 	return client.SnapshotResource{Name: b.Name, Held: new(b.Held), Volume: at.Volume, VolumeUUID: at.ID.String(),
 		Seq: b.Seq, Time: b.Time, SizeBytes: b.SizeBytes, LeftSeconds: b.LeftSeconds, Lost: b.Lost}
 }
 
-// currentSnapshots lists a volume's snapshots, and fails if the list may still be outdated after confirmWait.
-func (s *service) currentSnapshots(ctx context.Context, at operation.At) (client.BookmarkList, error) {
-	patience, cancel := context.WithTimeout(ctx, confirmWait)
-	defer cancel()
-	list, err := call(ctx, s, snapshotsOp, at, operation.None{})
-	for err == nil && list.Stale && clock.Sleep(patience, confirmPause) {
+// currentSnapshots lists a volume's snapshots, and fails if the list may be outdated.
+func (s *service) currentSnapshots(ctx context.Context, at operation.At) (list client.BookmarkList, err error) {
+	err = s.throughFailover(ctx, func() error {
 		list, err = call(ctx, s, snapshotsOp, at, operation.None{})
-	}
-	if err == nil && list.Stale {
-		err = operation.Unavailable(fmt.Errorf("no master can confirm the snapshots of volume %s; see `blockrepl status %[1]s`", at.Volume))
-	}
+		if err == nil && list.Stale {
+			return operation.Unavailable(fmt.Errorf("no master can confirm the snapshots of volume %s; see `blockrepl status %[1]s`", at.Volume))
+		}
+		return err
+	})
 	return list, orCause(client.CauseUnavailable, err)
 }
 

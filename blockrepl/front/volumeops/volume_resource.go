@@ -28,6 +28,15 @@ func (s *service) getVolume(ctx context.Context, in *operation.Input) (client.Vo
 
 // readVolume returns the volume t as its master knows it. A call with the returned At reaches no other volume.
 func (s *service) readVolume(ctx context.Context, t operation.Target) (v client.VolumeResource, at operation.At, err error) {
+	err = s.throughFailover(ctx, func() error {
+		v, at, err = s.askMaster(ctx, t)
+		return err
+	})
+	return v, at, err
+}
+
+// askMaster is one attempt of readVolume.
+func (s *service) askMaster(ctx context.Context, t operation.Target) (v client.VolumeResource, at operation.At, err error) {
 	found, err := s.locate(ctx, t)
 	if err != nil {
 		return v, at, err
