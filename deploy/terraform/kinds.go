@@ -71,7 +71,8 @@ type none struct{}
 
 var volumeNames = names{"id": "uuid", "snapshots": "bookmarks"}
 
-// No field of a volume is an identity, so no change of the configuration replaces a volume.
+// No field of a volume is an identity, so no change of the configuration replaces a volume. The uuid is the name in
+// the path, as in ofVolume.
 var volumes = kind{
 	name: "volume", importID: []string{"name"},
 	fields: fields{
@@ -107,10 +108,10 @@ var volumes = kind{
 		return c.PutVolume(ctx, v.Name, v, client.ChangeFlags{IgnoreSpace: q.flags.IgnoreSpace})
 	}),
 	patch: typed(volumeNames, func(ctx context.Context, c *client.Client, q request, v client.VolumeResource) (client.VolumeResource, error) {
-		return c.ByID(q.at.text("id")).PatchVolume(ctx, q.at.text("name"), v, q.flags)
+		return c.ByID(q.at.text("id")).PatchVolume(ctx, q.at.text("id"), v, q.flags)
 	}),
 	delete: typed(nil, func(ctx context.Context, c *client.Client, q request, _ none) (client.RemoveReport, error) {
-		return c.ByID(q.at.text("id")).DeleteVolume(ctx, q.at.text("name"), q.flags)
+		return c.ByID(q.at.text("id")).DeleteVolume(ctx, q.at.text("id"), q.flags)
 	}),
 }
 

@@ -189,7 +189,12 @@ func TestOperatorManagesManyVolumesAtOnce(t *testing.T) {
 	must(r.admin.PatchProject(t.Context(), "shop", client.ProjectSpec{Patterns: patterns}, client.ProjectFlags{}))(t)
 	r.edit(`"shop-${`, `count.index == 0 ? "cart" : "shop-${`)
 	r.apply()
-	r.tofu("destroy -auto-approve")
+
+	t.Log("that also holds if the state still has the former name")
+	must(r.admin.PatchProject(t.Context(), "shop", client.ProjectSpec{Patterns: []string{"shop-*", "cart"}}, client.ProjectFlags{}))(t)
+	r.blockrepl("volume rename cart shop-cart")
+	must(r.admin.PatchProject(t.Context(), "shop", client.ProjectSpec{Patterns: []string{"shop-*"}}, client.ProjectFlags{}))(t)
+	r.tofu("destroy -refresh=false -auto-approve")
 	r.equal("0", len(must(r.admin.ClusterStatus(t.Context(), ""))(t).ClusterVolumes))
 }
 

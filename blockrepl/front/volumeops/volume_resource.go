@@ -174,5 +174,5 @@ func (s *service) deleteVolume(ctx context.Context, in *operation.Input, _ opera
 	if err != nil && !givesUp {
 		return client.RemoveReport{}, err
 	}
-	return call(ctx, s, removeOp, operation.At{Volume: in.Target.Name, ID: cmp.Or(found.ID, in.Target.ID)}, q)
+	return call(ctx, s, removeOp, operation.At{Volume: cmp.Or(found.Name, in.Target.Name), ID: cmp.Or(found.ID, in.Target.ID)}, q)
 }
