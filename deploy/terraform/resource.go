@@ -92,6 +92,8 @@ func (m *managed) Read(ctx context.Context, req resource.ReadRequest, resp *reso
 	answer, err := m.cluster.ask(ctx, m.get, request{at: state})
 	switch {
 	case client.CauseOf(err) == client.CauseNotFound:
+		resp.Diagnostics.AddWarning("The "+m.name+" was not found", err.Error()+"\n\nAn apply drops it from the state. "+
+			"If it should exist, first check that the provider has the right cluster, and a certificate for the right project.")
 		resp.State.RemoveResource(ctx)
 	case err != nil:
 		resp.Diagnostics.Append(m.failure("read", err))

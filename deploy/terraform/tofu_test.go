@@ -177,6 +177,9 @@ func TestOperatorManagesManyVolumesAtOnce(t *testing.T) {
 		}`)
 	r.tofu("apply -auto-approve")
 	must(r.admin.DeleteVolume(t.Context(), "shop-9", client.ChangeFlags{}))(t)
+	if plan := r.tofu("plan"); !strings.Contains(plan, "Warning: The volume was not found") {
+		t.Errorf("the plan does not say why it creates a volume:\n%s", plan)
+	}
 	r.apply("create volume.v[9]")
 
 	t.Log("a volume whose former name has left the project is still found")
