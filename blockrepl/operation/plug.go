@@ -29,6 +29,10 @@ type Plug struct {
 	Guards map[string]Guard
 	// Audit returns the Recorder of a command or of a forbidden request.
 	Audit func(*Attempt) Recorder
+	// Cordoned waits until the feature's work has left servers that were just cordoned, and reports what stays.
+	Cordoned func(ctx context.Context, r *client.CordonReport, servers []string)
+	// Moves adds what the feature still holds on a server to the report for which a drain waits.
+	Moves func(ctx context.Context, r *client.MoveReport, server string)
 
 	// Status adds to this server's status, which has no volumes yet.
 	Status func(*client.Status)

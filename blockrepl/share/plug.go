@@ -6,6 +6,7 @@
 //	caller.go      the calls by which those two reach the operations
 //	gateways.go    the requests of gateways, which package arbiter answers
 //	guards.go      what other features may not do to a shared volume
+//	leave.go       shares in the cordon and the drain of a server
 //	status.go      shares in the status, the list of volumes and the metrics
 package share
 
@@ -21,7 +22,8 @@ type service struct{ host *operation.Host }
 // Plug is the package's operation.Feature.
 func Plug(h *operation.Host) operation.Plug {
 	s := &service{host: h}
-	return operation.Plug{Routes: s.routes, Guards: s.guards(), Poll: s.poll, List: s.addSharesToList, Metrics: s.exportShares}
+	return operation.Plug{Routes: s.routes, Guards: s.guards(), Poll: s.poll, List: s.addSharesToList, Metrics: s.exportShares,
+		Cordoned: s.awaitMoves, Moves: s.addShareMoves}
 }
 
 func (s *service) routes() []operation.Route {

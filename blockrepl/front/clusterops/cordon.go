@@ -75,7 +75,11 @@ func (s *service) changeCordons(ctx context.Context, q client.CordonRequest) (r 
 		s.host.Server.Emit(e)
 	}
 	if !q.Undo && !q.All {
-		r.SharesLeft = s.host.Server.Gateways().AwaitMoves(ctx, q.Servers)
+		for i := range s.host.Plugs {
+			if await := s.host.Plugs[i].Cordoned; await != nil {
+				await(ctx, &r, q.Servers)
+			}
+		}
 	}
 	return r, nil
 }
