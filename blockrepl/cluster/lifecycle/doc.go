@@ -30,6 +30,7 @@
 //	rename.go   Rename, and how long the old name stays valid
 //	section.go    whether a section of the configuration may create its volume
 //	remove.go   Remove; the files that are kept, and for how long
+//	discard.go  Expire; deleting those files for good
 //	restore.go  Restore
 //	namesakes.go which of several removed volumes had a name last
 //	keeper.go   lists volumes in the directory, and notices where this server lags behind it
