@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/team/quota"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -143,10 +144,10 @@ func checkSnapshotQuota(t *directory.Metadata, name string, count int, now time.
 	if p.Quota.Snapshots == 0 {
 		return nil
 	}
-	others := slices.DeleteFunc(t.Charged(p, now), func(v client.ProjectVolume) bool {
+	others := slices.DeleteFunc(quota.Charged(t, p, now), func(v client.ProjectVolume) bool {
 		return isNamedAfter(v.Name, strings.TrimSuffix(name, client.PartialSuffix))
 	})
-	use := client.QuotaUse{Quota: client.QuotaSnapshots, Limit: p.Quota.Snapshots, Used: directory.Total(others).Snapshots}
+	use := client.QuotaUse{Quota: client.QuotaSnapshots, Limit: p.Quota.Snapshots, Used: quota.Total(others).Snapshots}
 	if use.Used+int64(count) > use.Limit {
 		return &directory.QuotaError{Project: p.Name, QuotaUse: use, Wanted: int64(count)}
 	}

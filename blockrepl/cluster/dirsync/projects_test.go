@@ -10,8 +10,6 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
-	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 var (
@@ -81,42 +79,22 @@ func TestCommandThatIsOvertakenAfterItsPromiseDoesNotSucceed(t *testing.T) {
 	})
 }
 
-// The rival has lost its lock, and has stored its volume at a majority without this server.
-func TestReservationSeesARivalThatCameAfterItsFirstCheck(t *testing.T) {
+// Shop and InClusterWithShop serve the tests of package quota's use of the directory. Those stand outside this package,
+// because quota imports it.
+var Shop = shop
+
+// InClusterWithShop runs f on one of three servers. addElsewhere lists a volume on the other two only.
+func InClusterWithShop(t *testing.T, f func(t *testing.T, d *Directory, addElsewhere func(name string))) {
 	inWorld(t, 3, func(w *world) {
 		if err := w.nodes[0].create(shop, false, func() {}); err != nil {
-			t.Fatal(err)
+			w.t.Fatal(err)
 		}
-		rival := sync.OnceFunc(func() {
+		f(w.t, w.nodes[0].Directory, func(name string) {
 			for _, n := range w.nodes[1:] {
-				if err := n.Merge(n.id, []directory.Entry{volume(1, "shop-a")}); err != nil {
-					t.Error(err)
+				if err := n.Merge(n.id, []directory.Entry{volume(1, name)}); err != nil {
+					w.t.Error(err)
 				}
 			}
 		})
-		own := directory.Volume{ID: record.VolumeID{2}, Naming: directory.Naming{Name: "shop-b", State: directory.New}}
-		_, err := w.nodes[0].Reserve(w.t.Context(), false, own, func() time.Time {
-			rival()
-			return time.Now()
-		})
-		if got := w.nodes[0].Metadata().Charged(shop, time.Now()); !is[*directory.QuotaError](err) || len(got) != 1 {
-			t.Errorf("got %v, and the project has %+v", err, got)
-		}
 	})
-}
-
-func TestStoredProjectsAreRead(t *testing.T) {
-	metadata, err := Read("testdata/projects", datadir.OSFiles{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	want := shop
-	want.Quota = client.ProjectQuota{SizeBytes: 1 << 30, Volumes: 2, Snapshots: 3, IOPS: 400, BandwidthBytes: 5 << 20}
-	if got, _ := metadata.ProjectOfVolume(record.VolumeID{1}); !reflect.DeepEqual(got, want) {
-		t.Errorf("the removed volume is in %+v, want %+v", got, want)
-	}
-	wantUse := client.ProjectUse{SizeBytes: 9 << 20, Volumes: 2, Snapshots: 2}
-	if got := directory.Total(metadata.Charged(want, time.Date(2031, 1, 1, 0, 0, 0, 0, time.UTC))); got != wantUse {
-		t.Errorf("the use is %+v, want %+v", got, wantUse)
-	}
 }

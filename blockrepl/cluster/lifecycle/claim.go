@@ -126,7 +126,7 @@ func (l *Volumes) commitName(ctx context.Context, d directory.Volume, force bool
 // confirmQuota checks the quota of the project that d enters, now that a majority has stored d (rule N10). After any
 // error but a refusal the entry stays pending, and a member finishes the command.
 func (l *Volumes) confirmQuota(ctx context.Context, d directory.Volume, force bool) error {
-	err := l.Directory.CheckEntering(ctx, force, d, l.Wall)
+	err := l.Admission.CheckEntering(ctx, force, d)
 	if few, ok := errors.AsType[*directory.NoMajorityError](err); ok {
 		few.Stored = true
 	}
@@ -145,7 +145,7 @@ func (l *Volumes) takeName(ctx context.Context, change string, c directory.Claim
 	if err != nil {
 		return err
 	}
-	unlock, err := l.Directory.LockEntering(ctx, force, d, l.Wall)
+	unlock, err := l.Admission.LockEntering(ctx, force, d)
 	if err != nil {
 		release()
 		return err

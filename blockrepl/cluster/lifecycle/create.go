@@ -26,7 +26,7 @@ func (l *Volumes) Create(ctx context.Context, e datadir.Entry, ignoreSpace, noMa
 	if err != nil {
 		return err
 	}
-	releaseQuota, err := l.Directory.Reserve(ctx, noMajority, d, l.Wall)
+	releaseQuota, err := l.Admission.Reserve(ctx, noMajority, d)
 	if err != nil {
 		release()
 		return err
@@ -66,7 +66,7 @@ func (l *Volumes) newEntry(e *datadir.Entry) directory.Volume {
 
 // CheckQuota returns the refusal that Create would get from the quota of the new volume's project.
 func (l *Volumes) CheckQuota(ctx context.Context, e *datadir.Entry, noMajority bool) error {
-	return l.Directory.CheckEntering(ctx, noMajority, l.newEntry(e), l.Wall)
+	return l.Admission.CheckEntering(ctx, noMajority, l.newEntry(e))
 }
 
 // createOnInitialMembers creates a volume on all its servers but e.Absent, and returns once clients can use it. A failed creation

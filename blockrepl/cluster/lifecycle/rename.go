@@ -42,7 +42,7 @@ func (l *Volumes) Rename(ctx context.Context, name string, id record.VolumeID, r
 			err = l.Available(ctx, q.To)
 		}
 		if err == nil {
-			err = l.Directory.CheckEntering(ctx, q.Force, renamed(d, q.To), l.Wall)
+			err = l.Admission.CheckEntering(ctx, q.Force, renamed(d, q.To))
 		}
 		return nil, cmp.Or(err, l.checkMajority(q.Force))
 	}

@@ -47,7 +47,7 @@ func (l *Volumes) PlanRestore(ctx context.Context, name string, force bool) (pla
 		err = adviseRename(cmp.Or(l.Available(ctx, e.Name), misplaced), e.Name)
 	}
 	if err == nil {
-		err = l.Directory.CheckEntering(ctx, force, undeleted(l.latest(e.UUID), e.Name), l.Wall)
+		err = l.Admission.CheckEntering(ctx, force, undeleted(l.latest(e.UUID), e.Name))
 	}
 	return plain, cmp.Or(err, l.checkMajority(force))
 }

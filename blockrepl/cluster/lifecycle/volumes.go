@@ -126,12 +126,25 @@ type Options struct {
 	Directory   *dirsync.Directory
 	Files       datadir.Files
 	Images      Images
+	Admission   Admission
 	PeerTimeout time.Duration
 	Wall        func() time.Time // for displayed timestamps
 	Logger      *slog.Logger
 	Emit        func(client.StateChange) // must not block
 	// HasShare, unless it is nil, reports whether a share keeps a volume from being removed.
 	HasShare func(record.VolumeID) bool
+}
+
+// Admission decides whether a volume may enter under a name, by a creation, a rename or an undeletion. v is the entry
+// with that name. A refusal is a *directory.QuotaError.
+type Admission interface {
+	// CheckRoom judges by t alone, and CheckEntering by all that a majority has stored.
+	CheckRoom(t *directory.Metadata, v directory.Volume) error
+	CheckEntering(ctx context.Context, force bool, v directory.Volume) error
+	// LockEntering is like CheckEntering, but keeps rival commands waiting until unlock is called.
+	LockEntering(ctx context.Context, force bool, v directory.Volume) (unlock func(), err error)
+	// Reserve keeps room for a volume in the state New, for directory.ClaimKept or until release is called.
+	Reserve(ctx context.Context, force bool, v directory.Volume) (release func(), err error)
 }
 
 // Images handles the images whose path is a link to another place, such as one of the server's disks.

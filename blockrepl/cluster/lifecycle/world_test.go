@@ -25,6 +25,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/team/quota"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -132,7 +133,8 @@ func (n *node) start() {
 		Clock: func() time.Duration { return time.Duration(time.Now().UnixNano()) }, Logger: n.w.log, Unlisted: func(c directory.Claim) bool { return r.manager.HasUnlisted(c) }})
 	r.relay = relay.New(relay.Config{Self: n.id, Carry: r.carry})
 	r.relay.Intercept(r.count)
-	manager := New(Options{Relay: r.relay, Images: noLinks{}, Directory: r.dir, Emit: func(client.StateChange) {}, ID: n.id, Server: r, Jobs: r.jobs, Data: "/data", Catalog: catalog, Files: r, PeerTimeout: time.Second, Wall: time.Now, Logger: n.w.log.With("on", n.id.String())}, list)
+	manager := New(Options{Relay: r.relay, Images: noLinks{}, Directory: r.dir, Admission: quota.Ledger{Directory: r.dir, Now: time.Now},
+		Emit: func(client.StateChange) {}, ID: n.id, Server: r, Jobs: r.jobs, Data: "/data", Catalog: catalog, Files: r, PeerTimeout: time.Second, Wall: time.Now, Logger: n.w.log.With("on", n.id.String())}, list)
 	defer func() { // only now others reach it
 		n.w.mu.Lock()
 		r.manager = manager

@@ -34,7 +34,7 @@
 //	server.go       a server's entry
 //	certificate.go  revocations, and the certificate that each server uses
 //	project.go      the list of projects, and the project of a volume; project_removed.go, the removed ones
-//	quota.go        what counts against a project's quota
+//	quota.go        a volume's charge, and the refusal of a quota; package team/quota decides
 //	metadata.go     one immutable version of the metadata, with its digests; index.go, its index
 //	grants.go       claims to names and servers
 //	majority.go     counting a majority, and when a new server counts

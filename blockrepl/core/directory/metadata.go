@@ -228,10 +228,13 @@ func (t *Metadata) VolumesWhere(test func(*Volume) bool) (list []Volume) {
 // are sorted by id.
 func (t *Metadata) Holders(name string) []Volume { return Find[Volume](t, holdsName+name) }
 
+// Recorded returns the volumes, in any state, whose Name or SectionName is name. They are sorted by id.
+func (t *Metadata) Recorded(name string) []Volume { return Find[Volume](t, recordsName+name) }
+
 // Former returns a volume that had a name and has given it up, by a removal or a rename. If there are several, it
 // prefers a living volume.
 func (t *Metadata) Former(name string) (former Volume, found bool) {
-	for _, v := range Find[Volume](t, recordsName+name) {
+	for _, v := range t.Recorded(name) {
 		if v.Change == 0 || v.State == New || v.State == Living && v.Name == name {
 			continue
 		}
@@ -245,7 +248,7 @@ func (t *Metadata) Former(name string) (former Volume, found bool) {
 
 // Removals returns the volumes that were removed under a name, deleted ones included, the highest Removal first.
 func (t *Metadata) Removals(name string) (list []Volume) {
-	for _, v := range Find[Volume](t, recordsName+name) {
+	for _, v := range t.Recorded(name) {
 		if v.Name == name && (v.State == Removed || v.State == Gone) {
 			list = append(list, v)
 		}

@@ -145,17 +145,17 @@ func (t *Metadata) Projects() []Project { return t.ProjectList().Projects }
 
 // Project returns the project of that name.
 func (t *Metadata) Project(name string) (Project, bool) {
-	return t.projectWhere(func(p Project) bool { return p.Name == name })
+	return t.ProjectWhere(func(p Project) bool { return p.Name == name })
 }
 
 // ProjectWithID returns the project with that id.
 func (t *Metadata) ProjectWithID(id string) (Project, bool) {
-	return t.projectWhere(func(p Project) bool { return p.ID == id })
+	return t.ProjectWhere(func(p Project) bool { return p.ID == id })
 }
 
 // ProjectOfName returns the project to which a living volume of that name belongs.
 func (t *Metadata) ProjectOfName(volume string) (Project, bool) {
-	return t.projectWhere(func(p Project) bool { return p.Owns(volume) })
+	return t.ProjectWhere(func(p Project) bool { return p.Owns(volume) })
 }
 
 // ProjectOfVolume returns the project of a volume that the directory lists. A living volume belongs to the project of
@@ -180,7 +180,8 @@ func (t *Metadata) ProjectOfBackup(id record.VolumeID, projectID string) (Projec
 	return t.ProjectWithID(projectID)
 }
 
-func (t *Metadata) projectWhere(test func(Project) bool) (Project, bool) {
+// ProjectWhere returns the first project that passes the test.
+func (t *Metadata) ProjectWhere(test func(Project) bool) (Project, bool) {
 	list := t.Projects()
 	if i := slices.IndexFunc(list, test); i >= 0 {
 		return list[i], true

@@ -208,7 +208,7 @@ func (s *Service) checkQuota(p *plan, o *volume.Options) error {
 		former.State = directory.Removed
 		metadata, _ = metadata.Merge(former.Entry())
 	}
-	return metadata.CheckEntering(recovered, s.server.Wall())
+	return s.server.Lifecycle().Admission.CheckRoom(metadata, recovered)
 }
 
 // assignImages records the new volume's id in the description beside each image. It also downgrades the descriptions of

@@ -12,7 +12,7 @@ var quotas = area{"blockrepl", []mutation{
 		{" || next.isObsolete(e) {", " {"},
 	}},
 	{"judge a quota by the own directory", test("TestReservationSeesARivalThatCameAfterItsFirstCheck"), edits{
-		{"	if err := d.CatchUp(ctx, force); err != nil {\n		return err\n	}\n	return d.Metadata().CheckEntering", "	if err := ctx.Err(); err != nil {\n		return err\n	}\n	return d.Metadata().CheckEntering"},
+		{"	if err := l.Directory.CatchUp(ctx, force); err != nil {\n		return err\n	}\n	return l.CheckRoom", "	if err := ctx.Err(); err != nil {\n		return err\n	}\n	return l.CheckRoom"},
 	}},
 	{"leave a granted resize out of the volume's charge", test("TestGrantOfALostMasterCountsUntilTheNextMasterGivesItBack"), edits{
 		{"max(charge.SizeBytes, g.SizeBytes)", "max(charge.SizeBytes, 0)"},

@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/team/quota"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -45,7 +46,7 @@ func (s *Service) Create(ctx context.Context, name string, q client.ProjectReque
 // Set changes the patterns or the quota of a project.
 func (s *Service) Set(ctx context.Context, name string, q client.ProjectRequest) (client.ProjectReport, error) {
 	if p, found := s.dir.Metadata().Project(name); found && !q.DryRun {
-		defer s.dir.LockQuota(ctx, p.ID)() // so that no command uses the room that new patterns need
+		defer s.ledger.Lock(ctx, p.ID)() // so that no command uses the room that new patterns need
 	}
 	return s.change(ctx, q.NoMajority, q.DryRun, func(t *directory.Metadata) ([]directory.Project, client.ProjectReport, error) {
 		p, found := t.Project(name)
@@ -66,7 +67,7 @@ func (s *Service) Remove(ctx context.Context, name string, q client.RemoveProjec
 		if !found {
 			return nil, r, NotFound(name)
 		}
-		volumes := t.Charged(p, s.host.Wall())
+		volumes := quota.Charged(t, p, s.host.Wall())
 		r = client.ProjectReport{Project: describe(p, volumes), Left: namesOnlyIn(volumes, nil)}
 		if len(volumes) > 0 && !q.KeepVolumes {
 			return nil, r, fault.Because(client.CauseInUse, fmt.Errorf("%w: project %s has the volumes %s; remove them first; or, to leave them to the admins, add --keep-volumes",
@@ -113,12 +114,12 @@ func (s *Service) apply(t *directory.Metadata, was directory.Project, q *client.
 		return nil, r, fmt.Errorf("%w: %w", replica.ErrRefused, err)
 	}
 	now := s.host.Wall()
-	before := t.Charged(was, now)
-	after := t.Charged(p, now)
+	before := quota.Charged(t, was, now)
+	after := quota.Charged(t, p, now)
 	r = client.ProjectReport{Project: describe(p, after), Entered: namesOnlyIn(after, before), Left: namesOnlyIn(before, after)}
-	earlier := directory.Total(before)
+	earlier := quota.Total(before)
 	growth := client.ProjectUse{SizeBytes: r.Use.SizeBytes - earlier.SizeBytes, Volumes: r.Use.Volumes - earlier.Volumes, Snapshots: r.Use.Snapshots - earlier.Snapshots}
-	if over, refused := errors.AsType[*directory.QuotaError](t.CheckGrowth(p, growth, now)); refused {
+	if over, refused := errors.AsType[*directory.QuotaError](quota.CheckGrowth(t, p, growth, now)); refused {
 		over.Advice = fmt.Sprintf("the patterns bring in %s: narrow the patterns, or give a larger quota with them", units.Some(r.Entered, namesListedMax))
 		return nil, r, over
 	}
@@ -140,7 +141,7 @@ func namesOnlyIn(list, other []client.ProjectVolume) (names []string) {
 }
 
 func describe(p directory.Project, volumes []client.ProjectVolume) client.Project {
-	return client.Project{Name: p.Name, ID: p.ID, Patterns: slices.Clone(p.Patterns), Quota: p.Quota, Use: directory.Total(volumes)}
+	return client.Project{Name: p.Name, ID: p.ID, Patterns: slices.Clone(p.Patterns), Quota: p.Quota, Use: quota.Total(volumes)}
 }
 
 // OldServers returns the servers of the cluster that run release 0.4.0, or ran it when they were last seen.
@@ -158,7 +159,7 @@ func (s *Service) OldServers() []record.ServerID {
 func (s *Service) Known(wanted func(name string) bool) (list []client.Project) {
 	t := s.dir.Metadata()
 	projects := slices.DeleteFunc(slices.Clone(t.Projects()), func(p directory.Project) bool { return !wanted(p.Name) })
-	for i, volumes := range t.ChargedToEach(projects, s.host.Wall()) {
+	for i, volumes := range quota.ChargedToEach(t, projects, s.host.Wall()) {
 		list = append(list, describe(projects[i], volumes))
 	}
 	return list
@@ -178,7 +179,7 @@ func (s *Service) Show(ctx context.Context, name string) (client.ProjectDetail, 
 	if !found {
 		return client.ProjectDetail{}, NotFound(name)
 	}
-	volumes := t.Charged(p, s.host.Wall())
+	volumes := quota.Charged(t, p, s.host.Wall())
 	return client.ProjectDetail{Project: describe(p, volumes), Volumes: volumes, Incomplete: incomplete}, nil
 }
 

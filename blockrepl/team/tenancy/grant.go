@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/team/quota"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -123,7 +124,7 @@ func (s *Service) grant(ctx context.Context, v *volume.Volume, c volume.QuotaCha
 		return nil, nil
 	}
 	p := s.Of(v)
-	restricted := p.Restricts(growthOf(&c, v))
+	restricted := quota.Restricts(p, growthOf(&c, v))
 	if !restricted && s.mayMeetQuota(v, &c) {
 		restricted = true
 		c.NoMajority = true // no quota applies yet, so the resize needs no majority
@@ -142,8 +143,8 @@ func (s *Service) grant(ctx context.Context, v *volume.Volume, c volume.QuotaCha
 	case c.DryRun:
 		return nil, explainChange(&c, p, s.check(ctx, g))
 	}
-	if p.Restricts(growthOf(&c, v)) {
-		defer s.dir.LockQuota(ctx, p.ID)()
+	if quota.Restricts(p, growthOf(&c, v)) {
+		defer s.ledger.Lock(ctx, p.ID)()
 	}
 	if err := s.check(ctx, g); err != nil {
 		return nil, explainChange(&c, p, err)
@@ -169,7 +170,7 @@ func (s *Service) mayMeetQuota(v *volume.Volume, c *volume.QuotaChange) bool {
 	t := s.dir.Metadata()
 	_, listed := t.Volume(v.ID())
 	growth := client.ProjectUse{SizeBytes: growthOf(c, v).SizeBytes}
-	return listed && slices.ContainsFunc(t.Projects(), func(p directory.Project) bool { return p.Restricts(growth) })
+	return listed && slices.ContainsFunc(t.Projects(), func(p directory.Project) bool { return quota.Restricts(p, growth) })
 }
 
 // growthOf returns what the change adds to the use of a project.
@@ -217,7 +218,7 @@ func (s *Service) check(ctx context.Context, g *Grant) error {
 		return errNotMaster(g.v)
 	}
 	with, _ := t.Merge(d.Entry())
-	return with.CheckGrowthOf(&d, growthOf(&g.QuotaChange, g.v), s.host.Wall())
+	return quota.CheckGrowthOf(with, &d, growthOf(&g.QuotaChange, g.v), s.host.Wall())
 }
 
 // store has a majority store the charge with g, and then checks the quota again.

@@ -13,7 +13,7 @@
 //	charge.go    what a master publishes about its volumes; giving grants back
 //	sections.go  the volumes of [[volume]] sections
 //
-// Package lifecycle checks creations, renames and undeletions, with dirsync.Directory.CheckEntering.
+// Package lifecycle checks creations, renames and undeletions, with quota.Ledger.
 package tenancy
 
 import (
@@ -29,14 +29,16 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/team/quota"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Service is one server's part in the projects. It is safe for concurrent use.
 type Service struct {
-	host *volume.Host
-	dir  *dirsync.Directory
+	host   *volume.Host
+	dir    *dirsync.Directory
+	ledger quota.Ledger
 	// sectionsChanged is called when Withholds has changed its answer.
 	sectionsChanged func()
 
@@ -54,7 +56,8 @@ type Service struct {
 // New returns the Service of a server whose volumes are not open yet. Its jobs do nothing until the cluster has a
 // project.
 func New(host *volume.Host, dir *dirsync.Directory, sectionsChanged func()) *Service {
-	s := &Service{host: host, dir: dir, sectionsChanged: sectionsChanged, followed: new(directory.Metadata), grants: map[record.VolumeID][]*Grant{}}
+	s := &Service{host: host, dir: dir, ledger: quota.Ledger{Directory: dir, Now: host.Wall},
+		sectionsChanged: sectionsChanged, followed: new(directory.Metadata), grants: map[record.VolumeID][]*Grant{}}
 	s.chargeJob = host.Jobs.Add(jobs.Kind{Name: "count the use of projects", Routine: true}, s.publishAll)
 	s.sectionJob = host.Jobs.Add(jobs.Kind{Name: "reserve quota for [[volume]] tables", Routine: true, Gap: host.PeerTimeout,
 		Warn: "a volume of the configuration cannot be created yet; retrying"}, s.reserveSections)
@@ -109,8 +112,8 @@ func (s *Service) Of(v *volume.Volume) directory.Project {
 // Ceilings returns the most requests and bytes per second that the project of v allows it; 0 means no ceiling. It does
 // not block.
 func (s *Service) Ceilings(v *volume.Volume) (iops, bandwidthBytes int64) {
-	quota := s.Of(v).Quota
-	return quota.IOPS, quota.BandwidthBytes
+	q := s.Of(v).Quota
+	return q.IOPS, q.BandwidthBytes
 }
 
 // CeilingError is the refusal to give a volume a limit above its project's ceiling.

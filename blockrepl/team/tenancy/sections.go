@@ -9,6 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/team/quota"
 )
 
 // Comes from: the [[volume]] sections that list their servers, and so create their volume without a command. Does:
@@ -36,7 +37,7 @@ func (s *Service) Withholds(name string) bool {
 func needsReservation(t *directory.Metadata, name string) bool {
 	p, _ := t.ProjectOfName(name)
 	_, had := t.Former(name)
-	return p.Restricts(client.ProjectUse{SizeBytes: 1, Volumes: 1}) && !had && len(t.Holders(name)) == 0
+	return quota.Restricts(p, client.ProjectUse{SizeBytes: 1, Volumes: 1}) && !had && len(t.Holders(name)) == 0
 }
 
 // reserveSections is the job that makes and renews the reservations.
@@ -51,7 +52,7 @@ func (s *Service) reserveSections(ctx context.Context) (failure error) {
 		size := max(v.Options().Size, v.State().Size)
 		// The size is part of the id, because an entry's size never shrinks, and the operator may correct the section.
 		d := directory.Volume{ID: datadir.NameID(fmt.Sprint(name, " ", size)), Naming: directory.Naming{Name: name, State: directory.New}, Size: size, SectionName: name}
-		if _, err := s.dir.Reserve(ctx, false, d, s.host.Wall); err != nil {
+		if _, err := s.ledger.Reserve(ctx, false, d); err != nil {
 			failure = cmp.Or(failure, fmt.Errorf("volume %s: %w", name, err))
 			continue
 		}
