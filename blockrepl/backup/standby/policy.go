@@ -153,7 +153,7 @@ func (s *Service) leaveOldAddresses(ctx context.Context, p *pass) (lines []strin
 			lines = append(lines, fmt.Sprintf("%s still follow the earlier address of %s; to move all standbys: blockrepl backup follow --stop, and then repeat this command",
 				units.Some(staying, 5), address))
 		case len(moved) > 0:
-			if err := s.stopPolicy(ctx, old.ID, p.command); err != nil {
+			if err := s.stopPolicies(ctx, []string{old.ID}, p.command); err != nil {
 				return lines, err
 			}
 			lines = append(lines, fmt.Sprintf("this address replaces the earlier one of %s, for %s", address, units.Some(moved, 5)))
@@ -219,17 +219,17 @@ func (s *Service) store(ctx context.Context, policy *backupmeta.Follow, q *clien
 	if err := policy.Entry().Check(); err != nil {
 		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
-	policy.Version, err = s.changePolicy(ctx, policy.ID, q, func(was backupmeta.Follow) backupmeta.Follow {
+	policy.Version, err = s.changePolicies(ctx, []string{policy.ID}, q, func(was backupmeta.Follow) backupmeta.Follow {
 		*policy, _ = policy.WithFindings(was.Findings)
 		return *policy
 	})
 	return err
 }
 
-// stopPolicy stops a policy. It stores even one that is stopped already, because an earlier command may have reached only
-// a minority.
-func (s *Service) stopPolicy(ctx context.Context, id string, q *client.FollowRequest) error {
-	_, err := s.changePolicy(ctx, id, q, func(policy backupmeta.Follow) backupmeta.Follow {
+// stopPolicies stops policies. It stores even one that is stopped already, because an earlier command may have reached
+// only a minority.
+func (s *Service) stopPolicies(ctx context.Context, ids []string, q *client.FollowRequest) error {
+	_, err := s.changePolicies(ctx, ids, q, func(policy backupmeta.Follow) backupmeta.Follow {
 		policy.Stopped = true
 		policy, _ = policy.WithFindings(policy.Findings) // the entry must still fit
 		return policy
@@ -237,20 +237,28 @@ func (s *Service) stopPolicy(ctx context.Context, id string, q *client.FollowReq
 	return err
 }
 
-// changePolicy replaces the newest policy with that id by the one that derive makes of it, and returns the new version.
-func (s *Service) changePolicy(ctx context.Context, id string, q *client.FollowRequest, derive func(was backupmeta.Follow) backupmeta.Follow) (version uint64, err error) {
+// changePolicies replaces the newest policies with these ids by those that derive makes of them, all in one step. It
+// returns their new version.
+func (s *Service) changePolicies(ctx context.Context, ids []string, q *client.FollowRequest, derive func(was backupmeta.Follow) backupmeta.Follow) (version uint64, err error) {
 	d := s.server.Directory()
-	if err := cmp.Or(d.Refresh(ctx, []directory.Key{backupmeta.FollowKey(id)}), d.CheckMajority()); err != nil && !q.NoMajority {
+	var keys []directory.Key
+	for _, id := range ids {
+		keys = append(keys, backupmeta.FollowKey(id))
+	}
+	if err := cmp.Or(d.Refresh(ctx, keys), d.CheckMajority()); err != nil && !q.NoMajority {
 		return 0, fmt.Errorf("%w: %w", replica.ErrRefused, err)
 	}
 	if q.DryRun {
 		return 0, nil
 	}
-	defer d.Lock(ctx, "change the policy "+id)()
+	defer d.Lock(ctx, "change the follow policies")()
 	register := dirsync.Register[backupmeta.Follow]{Directory: d, Force: q.NoMajority}
-	return register.Change(ctx, func(t *directory.Metadata) (backupmeta.Follow, error) {
-		was, _ := backupmeta.FollowIn(t, id)
-		return derive(was), nil
+	return register.ChangeAll(ctx, func(t *directory.Metadata) (next []backupmeta.Follow, _ error) {
+		for _, id := range ids {
+			was, _ := backupmeta.FollowIn(t, id)
+			next = append(next, derive(was))
+		}
+		return next, nil
 	})
 }
 
@@ -263,15 +271,20 @@ func (s *Service) stop(ctx context.Context, q *client.FollowRequest) (stopped []
 	if p, err := s.open(&backupmeta.Follow{URL: q.URL}); err == nil {
 		id = p.id()
 	}
+	var ids []string
 	for _, policy := range backupmeta.Follows(s.server.Directory().Metadata()) {
 		if q.URL != "" && policy.URL != q.URL && policy.ID != id {
 			continue
 		}
 		name, _, _ := strings.Cut(policy.URL, "?")
 		stopped = append(stopped, name)
-		if err := s.stopPolicy(ctx, policy.ID, q); err != nil {
-			return nil, err
-		}
+		ids = append(ids, policy.ID)
+	}
+	if len(ids) == 0 {
+		return nil, nil
+	}
+	if err := s.stopPolicies(ctx, ids, q); err != nil {
+		return nil, err
 	}
 	return stopped, nil
 }

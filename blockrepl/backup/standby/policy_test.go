@@ -99,3 +99,25 @@ func TestFollowNamesTheArchiveAsTheCauseIfAServerCannotReadIt(t *testing.T) {
 		}
 	})
 }
+
+// Bug: a stop that lost its majority midway had stopped only some of the policies.
+func TestStopChangesAllPoliciesInOneStep(t *testing.T) {
+	withArchive(t, 3, func(w *world, b *site) {
+		d := b.Servers[0].Directory()
+		ids := []string{"x", "y"}
+		for _, id := range ids {
+			policy := backupmeta.Follow{ID: id, URL: "memory", Version: 1, Patterns: []string{"none"}}
+			b.must(nil, d.Commit(w.t.Context(), false, policy.Entry()))
+		}
+		heal := b.CutDirectory(0, hasStopped)
+		defer heal()
+		if _, err := b.Operator(0).Follow(w.t.Context(), client.FollowRequest{Stop: true}); err == nil || client.IsRefusal(err) {
+			w.t.Fatalf("got %v, want an unknown outcome", err)
+		}
+		for _, id := range ids {
+			if policy, _ := backupmeta.FollowIn(d.Metadata(), id); !policy.Stopped {
+				w.t.Errorf("policy %s is not stopped", id)
+			}
+		}
+	})
+}
