@@ -156,3 +156,29 @@ func TestOneOfTwoServersIsReplacedWithoutForce(t *testing.T) {
 		}
 	})
 }
+
+// Bug: both commands stored the same version, and the retirement won the tie.
+func TestRetirementThatMissedItsMajorityLosesToALaterJoin(t *testing.T) {
+	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
+		c.Start(0, 1, 2)
+		time.Sleep(5 * time.Second)
+		ctx, d := t.Context(), record.MustServerID("d")
+		c.Must(nil, c.Servers[0].Membership().Join(ctx, d, "d:1", false))
+		heal := c.CutDirectory(2, func(metadata *directory.Metadata) bool {
+			e, _ := metadata.Server(d)
+			return e.State == directory.Retired
+		})
+		err := c.Servers[2].Membership().Retire(ctx, d, false)
+		if few, ok := errors.AsType[*directory.NoMajorityError](err); !ok || !few.Stored {
+			t.Fatalf("got %v, want an unknown outcome", err)
+		}
+		c.Must(nil, c.Servers[0].Membership().Join(ctx, d, "d:0", false))
+		heal()
+		time.Sleep(time.Minute) // for the exchanges that have failed
+		for _, s := range c.Servers {
+			if e := s.Membership().Entry(d); e.State != directory.Invited || e.Addr != "d:0" {
+				t.Errorf("%s has %+v", s.ID(), e)
+			}
+		}
+	})
+}

@@ -92,10 +92,20 @@ func (d *Directory) commit(ctx context.Context, force bool, claims []directory.C
 	if errors.Is(err, errCannotSave) {
 		return fmt.Errorf("%w: %w", ErrStored, err)
 	}
-	if err == nil && slices.ContainsFunc(entries, func(e directory.Entry) bool { _, overtaken := d.Metadata().Overtaker(e); return overtaken }) {
-		return ErrOvertaken
+	if err != nil {
+		return err
 	}
-	return err
+	return d.checkOvertaken(entries)
+}
+
+// checkOvertaken returns ErrOvertaken if this server knows of a change that supersedes one of the entries.
+func (d *Directory) checkOvertaken(entries []directory.Entry) error {
+	for _, e := range entries {
+		if _, overtaken := d.Metadata().Overtaker(e); overtaken {
+			return ErrOvertaken
+		}
+	}
+	return nil
 }
 
 // AsRefusal turns the error of a Commit into a refusal. It is for entries that only prepare a command, so that the

@@ -16,12 +16,6 @@
 //   - [Directory.Commit], for a command. It returns when a majority has the change on disk. Otherwise it returns a
 //     *NoMajorityError of package core/directory, which names the servers to start; force does without the majority.
 //
-// For example, to retire a server:
-//
-//	s, _ := d.Metadata().Server(id)
-//	s.ID, s.Change, s.State = id, s.Change+1, directory.Retired
-//	err := d.Commit(ctx, force, s.Entry())
-//
 // # Spreading
 //
 // The server that makes a change sends it to its linked peers, which do not pass it on. Both ends of a new link

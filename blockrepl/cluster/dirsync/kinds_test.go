@@ -125,6 +125,11 @@ func TestEveryKindSurvivesPartitions(t *testing.T) {
 	all["unknown"] = sample{entry: func(version uint64, content int) directory.Entry {
 		return parseEntry(t, fmt.Sprintf(`{"eleventh": {"id":"x", "version":%d, "content":["<", %d]}}`, version, content))
 	}}
+	all["joins and retirements"] = sampleOf(func(_ uint64, c int) directory.Server {
+		states := []directory.ServerState{directory.Invited, directory.Invited, directory.Retired}
+		return directory.Server{ID: record.MustServerID("d"), Standing: directory.Standing{Change: 1, State: states[c]},
+			Profile: directory.Profile{Addr: fmt.Sprint("d:", c)}}
+	})
 	for name, s := range all {
 		run := func(story string, play func(*world, sample)) {
 			t.Run(name+"/"+story, func(t *testing.T) { inWorld(t, 3, func(w *world) { play(w, s) }) })

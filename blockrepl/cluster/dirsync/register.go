@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: every command that changes a setting. Does: agrees on the new value (rule N14). Goes to: commit.go.
@@ -21,6 +22,9 @@ type Register[T any] struct {
 	Force     bool // do without a majority
 	// Tell makes a change wait until the linked servers have it, so that the next command meets it at any server.
 	Tell bool
+	// Leaving, unless it is zero, is a server that the change locks out. It gets the change first, because this server
+	// refuses its certificate afterwards, and its answer would be missing from the majority.
+	Leaving record.ServerID
 }
 
 // Change replaces a setting by the value that derive makes of the newest metadata, and returns its version. Errors are
@@ -101,13 +105,32 @@ func (r *Round[T]) Store(ctx context.Context, values ...T) error {
 	if err != nil {
 		return err
 	}
-	err = d.Commit(ctx, r.register.Force, entries...)
+	err = r.register.commit(ctx, entries)
 	if errors.Is(err, ErrOvertaken) || err != nil && ctx.Err() != nil {
 		return fmt.Errorf("%w: %w", ErrStored, err)
 	}
 	if err == nil && r.register.Tell {
 		d.Tell(ctx, d.View().Peers().Where(directory.Seen.Linked), entries...)
 	}
+	return err
+}
+
+// commit is like Commit, but counts the answer of the Leaving server.
+func (r Register[T]) commit(ctx context.Context, entries []directory.Entry) error {
+	d := r.Directory
+	if r.Leaving.IsZero() {
+		return d.Commit(ctx, r.Force, entries...)
+	}
+	agreed := len(d.StoreAt(ctx, []record.ServerID{r.Leaving}, entries...)) > 0
+	err := d.Commit(ctx, r.Force, entries...)
+	few, ok := errors.AsType[*directory.NoMajorityError](err)
+	if !ok {
+		return err
+	}
+	if agreed && few.Stored && few.Lacking() == 1 && slices.Contains(few.Missing, r.Leaving) {
+		return d.checkOvertaken(entries)
+	}
+	few.Stored = true // the leaving server may have the entries even if its answer was lost, and would spread them
 	return err
 }
 

@@ -88,3 +88,37 @@ func TestForcedChangeOfOneOfTwoServersOutranksTheOthersFailedChange(t *testing.T
 		w.heal(backupmeta.Follow{ID: "x", URL: "u", Version: 2}.Entry())
 	})
 }
+
+func TestLeavingServerCountsUnlessItHasPromisedAHigherBallot(t *testing.T) {
+	for promised, want := range map[uint64]error{1: nil, 2: ErrOvertaken} {
+		inWorld(t, 2, func(w *world) {
+			a, b := w.nodes[0], w.nodes[1]
+			a.loses.Store(new(func(*Request) bool {
+				e, _ := a.Metadata().Server(b.id)
+				return e.State == directory.Retired
+			}))
+			retired := directory.Server{ID: b.id, Standing: directory.Standing{Change: 1, State: directory.Retired}}
+			round, err := Register[directory.Server]{Directory: a.Directory, Leaving: b.id}.Promise(w.t.Context(), retired)
+			w.must(err)
+			b.mute()
+			w.must(b.Put(directory.EntryOf(directory.Promise{Setting: directory.ServerKey(b.id), Number: promised})))
+			if err := round.Store(w.t.Context(), retired); !errors.Is(err, want) {
+				t.Errorf("ballot %d is promised: got %v, want %v", promised, err, want)
+			}
+		})
+	}
+}
+
+func TestJoinOutranksTheMovesOfTheOldMachine(t *testing.T) {
+	inWorld(t, 1, func(w *world) {
+		a := w.nodes[0]
+		w.must(a.Put(directory.Server{ID: a.id, Profile: directory.Profile{Term: 5, Version: 9, Addr: "old:1"}}.Entry()))
+		joined := directory.Server{ID: a.id, Standing: directory.Standing{Change: 1}, Profile: directory.Profile{Addr: "new:1"}}
+		round, err := promise(a, joined)
+		w.must(err)
+		w.must(round.Store(w.t.Context(), joined))
+		if got, _ := a.Metadata().Server(a.id); got.Addr != joined.Addr {
+			t.Errorf("got %+v", got)
+		}
+	})
+}

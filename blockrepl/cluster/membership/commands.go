@@ -8,13 +8,14 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: join and retire. Does: changes a server's entry on a majority (rule N2). Goes to: the links.
+// Comes from: join and retire. Does: changes a server's entry on a majority (rule N14). Goes to: the links.
 
 // MaxServers bounds the servers of a cluster, which are all linked with each other. More are refused. A volume is on
 // at most replica.MembersMax of them.
@@ -27,7 +28,8 @@ var ErrNoServer = errors.New("no such server")
 // not need a majority.
 func (s *Servers) Join(ctx context.Context, id record.ServerID, addr string, force bool) error {
 	force = force || replacesOnlyPeer(s.opt.Directory.CheckMajority(), id)
-	if err := s.change(ctx, id, force, func(e directory.Server) (directory.Server, error) { return joined(e, id, addr), nil }); err != nil {
+	register := dirsync.Register[directory.Server]{Directory: s.opt.Directory, Force: force}
+	if err := s.change(ctx, id, register, func(e directory.Server) (directory.Server, error) { return joined(e, id, addr), nil }); err != nil {
 		return fmt.Errorf("take server %s into the cluster: %w", id, err)
 	}
 	return nil
@@ -70,56 +72,39 @@ func replacesOnlyPeer(err error, id record.ServerID) bool {
 
 // Retire takes a server out of the cluster. The caller must check that no volume needs it.
 func (s *Servers) Retire(ctx context.Context, id record.ServerID, force bool) error {
-	return s.change(ctx, id, force, func(e directory.Server) (directory.Server, error) {
+	register := dirsync.Register[directory.Server]{Directory: s.opt.Directory, Force: force, Leaving: id}
+	return s.change(ctx, id, register, func(e directory.Server) (directory.Server, error) {
 		if e.ID.IsZero() || e.State == directory.Retired {
 			return e, fmt.Errorf("%w: no server %s in the cluster", relay.ErrNotFound, id)
 		}
-		return retired(withPromisedCordon(s.opt.Directory.Metadata(), e)), nil
+		return retired(e), nil
 	})
 }
 
 // change fetches a server's entry from a majority, applies edit, stores the result on a majority, and sends it to the
 // other linked servers.
-func (s *Servers) change(ctx context.Context, id record.ServerID, force bool, edit func(directory.Server) (directory.Server, error)) error {
+func (s *Servers) change(ctx context.Context, id record.ServerID, register dirsync.Register[directory.Server], edit func(directory.Server) (directory.Server, error)) error {
 	if err := s.lock(ctx); err != nil {
 		return err
 	}
 	defer s.unlock()
 	d := s.opt.Directory
 	key := directory.ServerKey(id)
-	if err := s.refresh(ctx, []directory.Key{key, directory.PromiseKey(key)}, force); err != nil {
+	if err := s.refresh(ctx, []directory.Key{key, directory.PromiseKey(key)}, register.Force); err != nil {
 		return err
 	}
-	e, err := edit(s.Entry(id))
-	if err != nil {
-		return err
+	derive := func(t *directory.Metadata) (directory.Server, error) {
+		e, _ := t.Server(id)
+		return edit(e)
 	}
-	if err := s.commit(ctx, e, force); err != nil {
+	if _, err := register.Change(ctx, derive); err != nil {
 		return err
 	}
 	var all []record.ServerID // send it to all servers, because a new server may dial any of them next
 	for _, o := range d.Metadata().Servers() {
 		all = append(all, o.ID)
 	}
-	d.StoreAt(ctx, all, e.Entry())
-	_, err = s.followLocked()
-	return err
-}
-
-// commit stores a server's entry on a majority. A retirement is sent to the retiring server first, because once this
-// server has the entry it refuses that server's certificate, and that server's answer would be missing from the
-// majority.
-func (s *Servers) commit(ctx context.Context, e directory.Server, force bool) error {
-	d := s.opt.Directory
-	agreed := e.State == directory.Retired && len(d.StoreAt(ctx, []record.ServerID{e.ID}, e.Entry())) > 0
-	err := d.Commit(ctx, force, e.Entry())
-	few, ok := errors.AsType[*directory.NoMajorityError](err)
-	if !ok || e.State != directory.Retired {
-		return err
-	}
-	if agreed && few.Stored && few.Lacking() == 1 && slices.Contains(few.Missing, e.ID) {
-		return nil
-	}
-	few.Stored = true // the retiring server may have the entry even if its answer was lost, and would spread it
+	d.StoreAt(ctx, all, s.Entry(id).Entry())
+	_, err := s.followLocked()
 	return err
 }

@@ -37,6 +37,13 @@ func TestCordonAndMaintenanceEndSeparately(t *testing.T) {
 	}
 }
 
+// stamped returns e as the register stores it next.
+func stamped(metadata *directory.Metadata, e directory.Server) directory.Server {
+	kind := directory.KindOf[directory.Server]()
+	kind.Ballots.Stamp(&e, kind.NextBallot(metadata, 0, e))
+	return e
+}
+
 func TestStoredCordonSurvivesOtherWritersOfTheEntry(t *testing.T) {
 	const stored = `{"server":{"id":"c","cordon":{"version":2,"lasting":true,"until":"2026-01-31T16:00:00Z"}}}`
 	var cordon directory.Entry
@@ -50,7 +57,8 @@ func TestStoredCordonSurvivesOtherWritersOfTheEntry(t *testing.T) {
 			t.Errorf("got %+v", e.Server)
 		}
 	}
-	gone := retired(*cordon.Server).Entry().Merge(cordon)
+	metadata, _ := new(directory.Metadata).Merge(cordon)
+	gone := stamped(metadata, retired(*cordon.Server)).Entry().Merge(cordon)
 	if gone.Server.State != directory.Retired || gone.Server.Cordon.Lasting || !gone.Overtakes(cordon) {
 		t.Errorf("after the retirement: got %+v", gone.Server)
 	}
@@ -70,7 +78,7 @@ func TestAllSelectsNeitherDoorsNorRetiredServers(t *testing.T) {
 func TestRetirementClearsTheCordonOfAFailedCommand(t *testing.T) {
 	failed := directory.Server{ID: a, Cordon: directory.Cordon{Version: 3, Lasting: true}}
 	majority, _ := new(directory.Metadata).Merge(directory.EntryOf(directory.Promise{Setting: directory.ServerKey(a), Number: 3}))
-	if got := retired(withPromisedCordon(majority, directory.Server{ID: a})).Entry().Merge(failed.Entry()); got.Server.Cordon.Lasting {
+	if got := stamped(majority, retired(directory.Server{ID: a})).Entry().Merge(failed.Entry()); got.Server.Cordon.Lasting {
 		t.Errorf("got %+v", got.Server)
 	}
 }

@@ -56,7 +56,7 @@ func announcement(e directory.Server, own directory.Profile, moved, merged bool)
 }
 
 // joined returns the directory entry that gives id to a new machine. A machine that replaces a server keeps that
-// server's vote and location until it announces its own profile.
+// server's vote and location until it announces its own profile. The register sets the versions of the entry's parts.
 func joined(e directory.Server, id record.ServerID, addr string) directory.Server {
 	if e.ID.IsZero() || e.State == directory.Retired {
 		e.State = directory.Invited
@@ -66,7 +66,6 @@ func joined(e directory.Server, id record.ServerID, addr string) directory.Serve
 	}
 	e.ID = id
 	e.Change++
-	e.Term++
 	e.Version = 0
 	e.Addr = addr
 	e.Incarnation = record.Incarnation{}
@@ -74,20 +73,10 @@ func joined(e directory.Server, id record.ServerID, addr string) directory.Serve
 	return e
 }
 
-// withPromisedCordon raises the version of e's cordon to the highest that was promised. A retirement then also clears the
-// cordon of a failed command, which only a minority has.
-func withPromisedCordon(t *directory.Metadata, e directory.Server) directory.Server {
-	e.Cordon.Version = directory.KindOf[directory.Server]().NextNumber(t, e) - 1
-	return e
-}
-
 func retired(e directory.Server) directory.Server {
 	e.Change++
-	e.Term++
 	e.State = directory.Retired
-	if e.Cordon.Version > 0 { // clear the cordon, because the id may go to another machine
-		e.Cordon = directory.Cordon{Version: e.Cordon.Version + 1}
-	}
+	e.Cordon = directory.Cordon{} // the id may go to another machine
 	return e
 }
 

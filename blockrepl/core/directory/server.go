@@ -72,11 +72,21 @@ func init() {
 		Check:     (*Server).check,
 		Merge:     (*Server).merge,
 		Overtakes: (*Server).overtakes,
-		Ballots: &Ballots[Server]{ // the setting is the cordon
-			Stamp:   func(s *Server, b Ballot) { s.Cordon.Version = b.Number },
-			Version: func(s *Server) uint64 { return s.Cordon.Version },
+		Ballots: &Ballots[Server]{
+			Stamp:   (*Server).stamp,
+			Version: func(s *Server) uint64 { return max(s.Cordon.Version, s.Change, s.Term) },
 		},
 	})
+}
+
+// stamp gives the ballot's number to the parts that a command writes. A cordon command writes only the cordon, and
+// leaves Change 0. A join or a retirement writes all three parts.
+func (s *Server) stamp(b Ballot) {
+	s.Cordon.Version = b.Number
+	if s.Change > 0 {
+		s.Change = b.Number
+		s.Term = b.Number
+	}
 }
 
 // ServerKey returns the key of a server's entry.
