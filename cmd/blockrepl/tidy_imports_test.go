@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -63,12 +64,49 @@ func TestTidyImportsGoDown(t *testing.T) {
 	})
 }
 
+// isReplicator reports whether a package must know no feature. The server plugs the features in, the page shows them,
+// and the simulators test them.
+func isReplicator(name string) bool {
+	return floorOf(name) >= 0 && !within(name, "blockrepl/plugs", "blockrepl/server", "blockrepl/front/admin/web", "blockrepl/sim")
+}
+
 func TestTidyReplicatorImportsNoFeature(t *testing.T) {
-	// The server plugs the features in, the page shows them, and the simulators test them.
-	exempt := []string{"blockrepl/plugs", "blockrepl/server", "blockrepl/front/admin/web", "blockrepl/sim"}
 	forbid(t, "the replicator knows no feature", func(name, imported string) bool {
-		return floorOf(name) >= 0 && !within(name, exempt...) && within(imported, features...)
+		return isReplicator(name) && within(imported, features...)
 	})
+}
+
+// A package needs no import in order to use a service that the server returns.
+func TestTidyReplicatorAsksTheServerForNoFeature(t *testing.T) {
+	all := readPackages(t)
+	source := func(name string) (text string) {
+		for _, file := range all[name].GoFiles {
+			content, err := os.ReadFile(filepath.Join(repository, name, file))
+			if err != nil {
+				t.Fatal(err)
+			}
+			text += string(content)
+		}
+		return text
+	}
+	var getters []string
+	for _, m := range regexp.MustCompile(`\*Server\) (\w+)\(\) \*?(\w+)\.`).FindAllStringSubmatch(source("blockrepl/server"), -1) {
+		if slices.ContainsFunc(features, func(feature string) bool { return all[feature+"/"+m[2]] != nil }) {
+			getters = append(getters, m[1])
+		}
+	}
+	if len(getters) == 0 {
+		t.Fatal("found no method of the server that returns a feature's service")
+	}
+	call := regexp.MustCompile(`\b([sS]erver|srv|s)\.(` + strings.Join(getters, "|") + `)\(\)`)
+	for name := range all {
+		if !isReplicator(name) {
+			continue
+		}
+		if found := call.FindString(source(name)); found != "" {
+			t.Errorf("%s calls %s: give operation.Plug a hook instead", name, found)
+		}
+	}
 }
 
 func TestTidyDecisionsArePure(t *testing.T) {
