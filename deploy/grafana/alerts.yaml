@@ -3,34 +3,42 @@
 groups:
   - name: blockrepl
     rules:
-      # The volumes with each kind of trouble, as the worst-off of their servers sees it.
+      # The findings of `blockrepl status`, which several servers export.
+      - record: blockrepl:finding
+        expr: max by (cluster, kind, level, subject, name) (blockrepl_findings)
+      - record: blockrepl:volume_finding
+        expr: label_replace(blockrepl:finding{subject="volume"}, "volume", "$1", "name", "(.*)")
+      # The volumes with each kind of trouble. Beside the findings, each server's own figures count, because a
+      # server of 0.5.0 exports no findings, and a scrape omits them if the poll of the cluster takes too long.
       - record: blockrepl:trouble
         labels: {kind: split-brain}
-        expr: max by (cluster, volume) (blockrepl_volume_state{state="split-brain"}) == 1
+        expr: >
+          max by (cluster, volume) (blockrepl_volume_state{state="split-brain"}) == 1
+          or max by (cluster, volume) (blockrepl:volume_finding{kind="split-brain"})
       # A server that is cut off sees every other volume as unreachable, so a copy that is scraped overrules it.
       - record: blockrepl:trouble
         labels: {kind: unreachable}
         expr: >
-          max by (cluster, volume) (blockrepl_volume_state{state="unreachable"}) == 1
+          (max by (cluster, volume) (blockrepl_volume_state{state="unreachable"}) == 1
+          or max by (cluster, volume) (blockrepl:volume_finding{kind="unreachable"}))
           unless on (cluster, volume) blockrepl_volume_number{what="last"} > 0
       - record: blockrepl:trouble
         labels: {kind: waiting}
-        expr: max by (cluster, volume) (blockrepl_volume_state{state=~"suspended|failed|diverged"}) == 1
+        expr: >
+          max by (cluster, volume) (blockrepl_volume_state{state=~"suspended|failed|diverged"}) == 1
+          or max by (cluster, volume) (blockrepl:volume_finding{kind=~"suspended|failed|diverged", level="error"})
       - record: blockrepl:trouble
         labels: {kind: no-master}
         expr: max by (cluster, volume) (blockrepl_volume_master) == 0
       - record: blockrepl:trouble
         labels: {kind: degraded}
-        expr: max by (cluster, volume) (blockrepl_volume_state{state=~"degraded|resyncing|catching-up"}) == 1
+        expr: >
+          max by (cluster, volume) (blockrepl_volume_state{state=~"degraded|resyncing|catching-up"}) == 1
+          or max by (cluster, volume) (blockrepl:volume_finding{kind=~"degraded|resyncing|catching-up|out-of-sync|disk|image-unavailable|no-space|rollback|damage|snapshot-missing|files-missing|name-conflict|replacement", level="error"})
+          unless on (cluster, volume) blockrepl:trouble{kind=~"unreachable|waiting"}
       - record: blockrepl:trouble
         labels: {kind: bookmark-lost}
         expr: max by (cluster, volume) (blockrepl_volume_bookmarks_lost) > 0
-      - record: blockrepl:trouble
-        labels: {kind: archive-late}
-        expr: >
-          min by (cluster, volume) (blockrepl_archive_lag_seconds) > 300
-          or min by (cluster, volume) (blockrepl_archive_baseless_seconds) > 300
-          or min by (cluster, volume) (blockrepl_archive_description_lag_seconds) > 300
       - record: blockrepl:trouble
         labels: {kind: archive-unlocked}
         expr: max by (cluster, volume) (blockrepl_archive_lock_problem) == 1
@@ -45,20 +53,39 @@ groups:
         labels: {kind: backup-unproven}
         expr: max by (cluster, volume) (blockrepl_proof_overdue) == 1
       - record: blockrepl:trouble
+        labels: {kind: archive-late}
+        expr: >
+          min by (cluster, volume) (blockrepl_archive_lag_seconds) > 300
+          or min by (cluster, volume) (blockrepl_archive_baseless_seconds) > 300
+          or min by (cluster, volume) (blockrepl_archive_description_lag_seconds) > 300
+          or max by (cluster, volume) (blockrepl:volume_finding{kind="archive-late"})
+          unless on (cluster, volume) blockrepl:trouble{kind=~"archive-unlocked|backup-differs|backup-unproven"}
+      - record: blockrepl:trouble
         labels: {kind: standby-silent}
         expr: max by (cluster, volume) (blockrepl_standby_late == 1 and blockrepl_standby_silent_seconds > 300)
       - record: blockrepl:trouble
         labels: {kind: standby-late}
-        expr: max by (cluster, volume) (blockrepl_standby_late == 1 unless blockrepl_standby_silent_seconds > 300)
+        expr: >
+          max by (cluster, volume) (blockrepl_standby_late == 1 unless blockrepl_standby_silent_seconds > 300)
+          or max by (cluster, volume) (blockrepl:volume_finding{kind="standby-late"})
+          unless on (cluster, volume) blockrepl:trouble{kind="standby-silent"}
       - record: blockrepl:trouble
         labels: {kind: superseded}
-        expr: max by (cluster, volume) (blockrepl_volume_superseded) == 1
+        expr: >
+          max by (cluster, volume) (blockrepl_volume_superseded) == 1
+          or max by (cluster, volume) (blockrepl:volume_finding{kind="superseded"})
+      # A server that is cut off sees no share served, so the volume's master overrules it.
       - record: blockrepl:trouble
         labels: {kind: share-unserved}
-        expr: max by (cluster, volume) (blockrepl_share_served) == 0
+        expr: >
+          max by (cluster, volume) (blockrepl_share_served) == 0
+          or max by (cluster, volume) (blockrepl:volume_finding{kind="share-unserved"})
+          unless on (cluster, volume) blockrepl_share_served == 1
       - record: blockrepl:trouble
         labels: {kind: share-alone}
-        expr: max by (cluster, volume) (blockrepl_share_gateways) == 1
+        expr: >
+          max by (cluster, volume) (blockrepl_share_gateways) == 1
+          or max by (cluster, volume) (blockrepl:volume_finding{kind="share-alone"})
       # What more than three volumes of a cluster have at once has one reason, and is one alert, without
       # the label "volume"; the annotation "volumes" lists them. Up to three have an alert each, so that none
       # that was silenced hides the next.
@@ -160,7 +187,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           volumes: *volumes
-          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: the archive has lacked records, a base, options or a snapshot for 5 minutes; run blockrepl backup status"
+          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: the archive has lacked records, a base, options or a snapshot for 5 minutes, or a backup has another problem; run blockrepl backup status"
       - alert: BlockreplArchiveUnlocked
         expr: blockrepl:alarm{kind="archive-unlocked"}
         for: 5m
@@ -242,9 +269,20 @@ groups:
         for: 30m
         labels: {severity: ticket}
         annotations: {summary: "{{ $labels.cluster }}: {{ $labels.instance }}: the last day's growth fills disk {{ $labels.disk }} within a week; run blockrepl disk list"}
-      # The findings of `blockrepl status` that no rule above covers.
+      # The findings of `blockrepl status` that no rule above reports. A server that is cut off finds all others
+      # down, so BlockreplServerDown relies on the scrapes alone.
       - alert: BlockreplFinding
-        expr: max by (cluster, kind, subject, name) (blockrepl_findings{kind=~"server-empty|server-trouble|link-broken|clock-wrong|disk-unusable|image-found|audit-failing|share-outdated|follow-failing|projects-ignored|shares-ignored"}) > 0
+        expr: >
+          max by (cluster, kind, subject, name) (blockrepl:finding{level!="hint",
+          kind!~"server-down|server-not-asked|split-brain|unreachable|suspended|failed|diverged|archive-late|standby-late|superseded|share-unserved",
+          kind!~"degraded|resyncing|catching-up|out-of-sync|disk|image-unavailable|no-space|rollback|damage|snapshot-missing|files-missing|name-conflict|replacement"}
+          unless (blockrepl:finding{kind="disk-full"} and on (cluster) ALERTS{alertname="BlockreplDiskFull"})
+          unless (blockrepl:finding{kind="snapshots-at-risk"} and on (cluster) ALERTS{alertname="BlockreplBookmarksAtRisk"})
+          unless (blockrepl:finding{kind="archive-setting-unmet"} and on (cluster) ALERTS{alertname="BlockreplArchiveSettingUnmet"})
+          unless (blockrepl:finding{kind="standby-missing"} and on (cluster) ALERTS{alertname=~"BlockreplStandby(Missing|Late)"})
+          unless (blockrepl:finding{kind="certificate-expired"} and on (cluster) ALERTS{alertname="BlockreplCertificateEnded"})
+          unless (blockrepl:finding{kind="certificate-due"} and on (cluster) ALERTS{alertname="BlockreplCertificateEnds"})
+          unless (blockrepl:finding{kind="over-quota"} and on (cluster) ALERTS{alertname="BlockreplProjectNearQuota"}))
         for: 15m
         labels: {severity: ticket}
         annotations: {summary: "{{ $labels.cluster }}: {{ $labels.subject }} {{ $labels.name }}: {{ $labels.kind }}; run blockrepl status"}

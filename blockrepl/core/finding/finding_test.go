@@ -72,14 +72,24 @@ func TestEveryKindIsInTheManualAndHasAnAlert(t *testing.T) {
 		return string(text)
 	}
 	manual, rules := read("docs/findings.md"), read("deploy/grafana/alerts.yaml")
-	general := strings.Split(regexp.MustCompile(`blockrepl_findings\{kind=~"(.*?)"`).FindStringSubmatch(rules)[1], "|")
+	kinds := func(pattern string) (list []string) {
+		for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(rules, -1) {
+			list = append(list, strings.Split(m[1], "|")...)
+		}
+		return list
+	}
+	// Prometheus sees by itself that a server is down.
+	specific := append(kinds(`finding\{kind=~?"(.*?)"`), string(ServerDown), string(Incomplete))
+	notGeneral := kinds(`kind!~"(.*?)"`)
 	for _, d := range Kinds {
 		row := regexp.MustCompile(fmt.Sprintf("(?m)^\\| `%s` \\| %s \\|.*\\| (\\w*) \\|$", d.Kind, cmp.Or(d.Severity, "by state"))).FindStringSubmatch(manual)
 		switch {
 		case row == nil:
 			t.Errorf("the manual lacks %s with its severity", d.Kind)
 		case row[1] == "" && (d.Severity == client.SeverityHint || d.Kind == ServerNotAsked): // links without TLS are a choice
-		case !strings.Contains(rules, "- alert: Blockrepl"+row[1]+"\n"), (row[1] == "Finding") != slices.Contains(general, string(d.Kind)):
+		case !strings.Contains(rules, "- alert: Blockrepl"+row[1]+"\n"),
+			row[1] == "Finding" && (d.Severity == client.SeverityHint || slices.Contains(notGeneral, string(d.Kind))),
+			d.Severity != client.SeverityHint && (row[1] == "Finding") == slices.Contains(specific, string(d.Kind)):
 			t.Errorf("%s does not raise the alert %q", d.Kind, row[1])
 		}
 	}

@@ -212,3 +212,54 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, cluster: lab, kind: clock-wrong, subject: server, name: c}
             exp_annotations: {summary: "lab: server c: clock-wrong; run blockrepl status"}
+  - name: a finding raises one alert although no server's own figures show it
+    interval: 1m
+    input_series:
+      - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="split-brain",level="critical",subject="volume",name="v0"}', values: '1x70'}
+      - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="unreachable",level="error",subject="volume",name="v1"}', values: '1x70'}
+      - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="suspended",level="error",subject="volume",name="v2"}', values: '1x70'}
+      - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="name-conflict",level="error",subject="volume",name="v3"}', values: '1x70'}
+      - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="archive-late",level="warning",subject="volume",name="v4"}', values: '1x70'}
+      - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="standby-late",level="warning",subject="volume",name="v5"}', values: '1x70'}
+      - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="superseded",level="error",subject="volume",name="v6"}', values: '1x70'}
+      - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="share-unserved",level="error",subject="volume",name="v7"}', values: '1x70'}
+      - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="share-alone",level="hint",subject="volume",name="v8"}', values: '1x70'}
+      - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="certificate-expired",level="error",subject="server",name="door"}', values: '1x70'}
+      - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="of-a-later-release",level="warning",subject="server",name="c"}', values: '1x70'}
+      - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="damage",level="hint",subject="volume",name="healthy"}', values: '1x70'}
+    promql_expr_test:
+      - expr: count by (alertname, volume, name) (ALERTS{alertstate="firing"})
+        eval_time: 65m
+        exp_samples:
+          - {labels: '{alertname="BlockreplSplitBrain",volume="v0"}', value: 1}
+          - {labels: '{alertname="BlockreplUnreachable",volume="v1"}', value: 1}
+          - {labels: '{alertname="BlockreplWaiting",volume="v2"}', value: 1}
+          - {labels: '{alertname="BlockreplDegraded",volume="v3"}', value: 1}
+          - {labels: '{alertname="BlockreplArchiveLate",volume="v4"}', value: 1}
+          - {labels: '{alertname="BlockreplStandbyLate",volume="v5"}', value: 1}
+          - {labels: '{alertname="BlockreplSuperseded",volume="v6"}', value: 1}
+          - {labels: '{alertname="BlockreplShareUnserved",volume="v7"}', value: 1}
+          - {labels: '{alertname="BlockreplShareCannotFailOver",volume="v8"}', value: 1}
+          - {labels: '{alertname="BlockreplFinding",name="door"}', value: 1}
+          - {labels: '{alertname="BlockreplFinding",name="c"}', value: 1}
+  - name: a finding raises no second alert, and none if only a server that is cut off has it
+    interval: 1m
+    input_series:
+      - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="unreachable",level="error",subject="volume",name="far"}', values: '1x70'}
+      - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="share-unserved",level="error",subject="volume",name="far"}', values: '1x70'}
+      - {series: 'blockrepl_volume_number{cluster="lab",instance="b",volume="far",what="last"}', values: '1x70'}
+      - {series: 'blockrepl_share_served{cluster="lab",instance="b",volume="far"}', values: '1x70'}
+      - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="archive-late",level="warning",subject="volume",name="open"}', values: '1x70'}
+      - {series: 'blockrepl_archive_lock_problem{cluster="lab",instance="b",volume="open"}', values: '1x70'}
+      - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="no-space",level="error",subject="volume",name="full"}', values: '1x70'}
+      - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="suspended",level="error",subject="volume",name="full"}', values: '1x70'}
+      - {series: 'blockrepl_volume_state{cluster="lab",instance="b",volume="full",state="suspended"}', values: '1x70'}
+      - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="certificate-due",level="warning",subject="server",name="b"}', values: '1x70'}
+      - {series: 'blockrepl_certificate_left_days{cluster="lab",instance="b",door="peers"}', values: '5x70'}
+    promql_expr_test:
+      - expr: count by (alertname, volume, name) (ALERTS{alertstate="firing"})
+        eval_time: 65m
+        exp_samples:
+          - {labels: '{alertname="BlockreplArchiveUnlocked",volume="open"}', value: 1}
+          - {labels: '{alertname="BlockreplWaiting",volume="full"}', value: 1}
+          - {labels: '{alertname="BlockreplCertificateEnds"}', value: 1}
