@@ -88,6 +88,8 @@ type Catalog struct {
 	History *terms.History
 	// Damage joins the errors of the volumes that could not be read, or only in part.
 	Damage error
+	// DamageWithoutEntry is the part of Damage that concerns none of the Entries.
+	DamageWithoutEntry error
 	// Newer lists the volumes whose descriptions or manifests a later release has written. Entries may lack them.
 	Newer []record.VolumeID
 	// Unreadable holds the errors of the volumes that Entries lacks, except those that the key does not open.
@@ -119,6 +121,9 @@ func (c *Catalog) add(id record.VolumeID, e *Entry, err error) error {
 	}
 	if errors.Is(err, archive.ErrVersion) {
 		c.Newer = append(c.Newer, id)
+	}
+	if e == nil {
+		c.DamageWithoutEntry = errors.Join(c.DamageWithoutEntry, err)
 	}
 	c.Damage = errors.Join(c.Damage, err)
 	return nil

@@ -106,7 +106,9 @@ func (s *Service) plan(ctx context.Context, o *spec) (*plan, error) {
 	}
 	o.Cluster = cluster
 	if o.Request.Volume == "" {
-		o.Damaged = clip(namelessDamage(p.catalog))
+		if err := p.catalog.DamageWithoutEntry; err != nil {
+			o.Damaged = clip(err.Error())
+		}
 		o.Tampering = s.tamperingHint(ctx, o.Request.ArchivePlace, p.catalog)
 	}
 	if err := p.checkCluster(cluster); err != nil {
@@ -155,17 +157,6 @@ func (s *Service) tamperingHint(ctx context.Context, place client.ArchivePlace, 
 		return ""
 	}
 	return s.server.TamperingHint(ctx, store, key, c.Suspects()...)
-}
-
-// namelessDamage returns the errors that concern none of the catalog's volumes.
-func namelessDamage(c *inventory.Catalog) string {
-	if c.Damage == nil {
-		return ""
-	}
-	listed := func(line string) bool {
-		return slices.ContainsFunc(c.Entries, func(e *inventory.Entry) bool { return strings.Contains(line, e.Volume.String()) })
-	}
-	return strings.Join(slices.DeleteFunc(strings.Split(c.Damage.Error(), "\n"), listed), "\n")
 }
 
 // askContents asks every volume of the cluster what it holds, and stores the answers in p.contents. It skips that for a
