@@ -243,3 +243,16 @@ func TestStateNamesEveryFinding(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+// Bug: the advice was joined to the error and split again, so a step was shown without the one that must precede it.
+func TestAdviceOfAnErrorIsShownWholeOrNotAtAll(t *testing.T) {
+	for next, want := range map[string]string{
+		"":              "resize: writes wait",
+		"start b; or c": "resize: writes wait; start b; or c",
+		"save it with --at; to accept the loss: remove it": "resize: writes wait",
+	} {
+		if got := errorText(fmt.Errorf("resize: %w", &client.CommandError{Text: "writes wait", Next: next})); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

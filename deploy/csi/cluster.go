@@ -164,7 +164,7 @@ func rpcError(err error, refused codes.Code) error {
 		return nil
 	}
 	code := codes.Unavailable
-	text := withoutFlags(err.Error())
+	text := errorText(err)
 	if text != err.Error() {
 		text += "; see `blockrepl status`"
 	}
@@ -187,8 +187,28 @@ var (
 	alternative = regexp.MustCompile(`^(or|then)\b`)
 )
 
-// withoutFlags removes from a server's error text the advice that names a command-line flag. The text ends up in the
+// errorText returns the text of err without the advice that names a command-line flag. The text ends up in the
 // Kubernetes events of a claim, whose reader has typed no command to which a flag could be added.
+func errorText(err error) string {
+	if e, ok := errors.AsType[*client.CommandError](err); ok {
+		if prefix, last := strings.CutSuffix(err.Error(), e.Error()); last {
+			return withoutFlags(prefix+e.Text) + usableAdvice(e.Next)
+		}
+	}
+	return withoutFlags(err.Error())
+}
+
+// usableAdvice returns next as the end of a line, or "" if it names a flag. It never returns a part of next, because a
+// step may be harmful without the one before it.
+func usableAdvice(next string) string {
+	if next == "" || flagWord.MatchString(next) {
+		return ""
+	}
+	return "; " + next
+}
+
+// withoutFlags removes the clauses that name a flag from the text of one error. Many refusals have such advice in their
+// text, and not in Next. Never pass it a list of reasons, because it would drop those that mention a flag.
 func withoutFlags(text string) string {
 	var kept []string
 	dropped := false

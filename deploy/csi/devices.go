@@ -244,8 +244,8 @@ func (ds *devices) locate(ctx context.Context, id string, since time.Time) (stri
 
 // withAdvice returns the text of an error of package attach, with the next step if it names one.
 func withAdvice(err error) string {
-	if f, ok := errors.AsType[*term.Failure](err); ok && f.Next != "" {
-		return withoutFlags(err.Error() + "; " + f.Next)
+	if f, ok := errors.AsType[*term.Failure](err); ok {
+		return errorText(err) + usableAdvice(f.Next)
 	}
-	return withoutFlags(err.Error())
+	return errorText(err)
 }

@@ -206,13 +206,13 @@ func (l *listing) attempt(ctx context.Context) error {
 func (l *listing) errorOfRanges(err error) error {
 	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeNotFound && l.baseErr != nil {
 		lookup := status.Convert(l.baseErr)
-		return status.Errorf(lookup.Code(), "%s; %s", lookup.Message(), withoutFlags(err.Error()))
+		return status.Errorf(lookup.Code(), "%s; %s", lookup.Message(), errorText(err))
 	}
 	return l.unavailable(err)
 }
 
 func (l *listing) unavailable(err error) error {
-	return status.Errorf(codes.Unavailable, "list the blocks of snapshot %s of volume %s: %s", l.target.Name, l.volume.Name, withoutFlags(err.Error()))
+	return status.Errorf(codes.Unavailable, "list the blocks of snapshot %s of volume %s: %s", l.target.Name, l.volume.Name, errorText(err))
 }
 
 // findCapacity finds the size of the device that a pod gets from the snapshot, and checks the starting offset.

@@ -225,7 +225,7 @@ func (n *node) mountWhenServed(ctx context.Context, g shareGrant, mountOnce func
 		switch {
 		case err != nil && ctx.Err() != nil:
 		case err == nil && share.State != client.ShareServed:
-			why = withoutFlags(share.Reason)
+			why = share.Reason
 		default: // also if the status is unknown, because the share may work all the same
 			if err = mountOnce(); err == nil {
 				return nil

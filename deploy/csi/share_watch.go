@@ -175,5 +175,5 @@ func (n *node) checkGrowth(ctx context.Context, id string) (*csi.NodeExpandVolum
 
 // shareText describes a share that does not work as it should.
 func shareText(share *client.ShareStatus) string {
-	return fmt.Sprintf("the share of volume %s is %s: %s; see `blockrepl share show %[1]s`", share.Volume, share.State, withoutFlags(share.Reason))
+	return fmt.Sprintf("the share of volume %s is %s: %s; see `blockrepl share show %[1]s`", share.Volume, share.State, share.Reason)
 }
