@@ -98,6 +98,8 @@ type LinkStatus struct {
 	Reason    string `json:"reason"`     // why the link is down or unstable
 	// Next is the advice if one server refuses the other, and otherwise empty.
 	Next string `json:"next,omitempty"`
+	// Advice is Next with its operations. It may be absent, and servers of 0.5.0 never send it.
+	Advice *Advice `json:"advice,omitempty"`
 }
 
 // Healthy reports whether the link is up and stable.

@@ -28,7 +28,11 @@ func (s *Server) Others() []record.ServerID { return s.host.Links.Others() }
 func (s *Server) Links() []client.LinkStatus {
 	list := []client.LinkStatus{}
 	for _, id := range s.host.Links.Others() {
-		l := client.LinkStatus{Server: id.String(), Next: s.host.Links.Advice(id)}
+		l := client.LinkStatus{Server: id.String()}
+		if next := s.host.Links.Advice(id); next.Text != "" {
+			l.Next = next.Text
+			l.Advice = &next
+		}
 		l.Reason, _ = s.host.Links.Status(id)
 		if up := s.host.Links.To(id); up != nil {
 			l.Up = true

@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -95,8 +96,7 @@ func (g *Guard) Explain(st *client.ServerStatus, id record.ServerID) {
 	}
 	if g.ShutsOut(id) {
 		e := &RefusedError{Role: client.HolderServer, Name: id.String(), Why: "is revoked"}
-		st.Reason = e.Error()
-		st.Next = e.Next()
+		finding.SetAbsent(st, e.Error(), finding.Manual(e.Next())) // no step, because the directory of the CA is not known
 	} else if t.Revokes(c.Certificate()) == nil && !c.Ends.IsZero() {
 		last := client.CertificateStatus{Name: id.String(), Uses: []string{"peers"}, Begins: c.Begins, Ends: c.Ends}
 		last.State = last.StateAt(g.opt.Wall())

@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -88,7 +89,8 @@ func (g *Guard) AddSilentDoors(list []client.ServerStatus) []client.ServerStatus
 		if slices.ContainsFunc(list, func(s client.ServerStatus) bool { return s.Server == name }) {
 			continue
 		}
-		st := client.ServerStatus{Server: name, Door: true, Links: []client.LinkStatus{}, Reason: "the limited door " + name + " does not answer", Next: DoorAdvice(name)}
+		st := client.ServerStatus{Server: name, Door: true, Links: []client.LinkStatus{}}
+		finding.SetAbsent(&st, "the limited door "+name+" does not answer", DoorAdvice(name))
 		g.Explain(&st, record.MustServerID(name))
 		if len(st.Certificates) > 0 && st.Certificates[0].State != client.CertificateValid {
 			list = append(list, st)
@@ -98,8 +100,9 @@ func (g *Guard) AddSilentDoors(list []client.ServerStatus) []client.ServerStatus
 }
 
 // DoorAdvice says how to renew a limited door that does not answer.
-func DoorAdvice(id string) string {
-	return fmt.Sprintf("start the door (proxy) and let the servers reach its port, then type: blockrepl cert renew %s; if it is gone for good: blockrepl server retire %[1]s", id)
+func DoorAdvice(id string) client.Advice {
+	return finding.Advise("start the door (proxy) and let the servers reach its port, then type: %v; if it is gone for good: %v",
+		finding.Run("cert renew", id), finding.Asserting(id+" is gone for good", finding.Run("server retire", id)))
 }
 
 // RevokedForDoors returns the revocations that a limited door must keep. A limited door has no server entries to show

@@ -255,6 +255,9 @@ func TestSilentDoorIsListedOnceItsCertificateEndsSoon(t *testing.T) {
 		if notes := client.CertificateNotes(g.AddSilentDoors(nil)); len(notes) != 1 || notes[0].State != client.CertificateDue {
 			t.Errorf("got the notes %+v", notes)
 		}
+		if found := g.AddSilentDoors(nil)[0].Findings; len(found) != 1 || found[0].Next.Steps[1].If != "b is gone for good" {
+			t.Errorf("got %+v, want one finding, whose second step names its fact", found)
+		}
 		if list := g.AddSilentDoors([]client.ServerStatus{{Server: "b", Answers: true}}); len(list) != 1 {
 			t.Errorf("a door that runs is listed twice: %+v", list)
 		}

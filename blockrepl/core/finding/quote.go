@@ -41,8 +41,8 @@ func Sent(advice *client.Advice, text string) client.Advice {
 	return *advice
 }
 
-// Quote returns advice that has arrived as text: from a server of release 0.5.0, or in the error of a call or a link.
-// It reads the steps from the text. Code that knows the operation calls Run instead.
+// Quote returns advice that a server of release 0.5.0 has sent as text. It reads the steps from the text.
+// Code that knows the operation calls Run instead.
 func Quote(text string) client.Advice {
 	advice := client.Advice{Text: text}
 	fact := ""

@@ -21,22 +21,31 @@ func SetServer(s *client.ServerStatus, l List) {
 	s.Next = Join("; ", advice...).Text
 }
 
+// SetAbsent stores why a server has sent no report, in place of its other findings. s.Linked must be final.
+func SetAbsent(s *client.ServerStatus, why string, next client.Advice) {
+	SetServer(s, List{New(kindOfServer(s), why, next)})
+}
+
+func kindOfServer(s *client.ServerStatus) client.FindingKind {
+	switch {
+	case !s.Runs():
+		return ServerDown
+	case !s.Answers:
+		return ServerNotAsked
+	}
+	return ServerTrouble
+}
+
 // AddToServer appends findings to those of a server.
 func AddToServer(s *client.ServerStatus, more ...client.Finding) {
 	SetServer(s, append(OfServer(s), more...))
 }
 
-// OfServer returns the findings of a server. A status that has only texts, because it was made from an error or by
+// OfServer returns the findings of a server. A status that has only texts, because it was made for a team or by
 // release 0.5.0, has one finding.
 func OfServer(s *client.ServerStatus) List {
 	if len(s.Findings) > 0 || s.Reason == "" {
 		return slices.Clone(s.Findings)
 	}
-	kind := ServerTrouble
-	if !s.Runs() {
-		kind = ServerDown
-	} else if !s.Answers {
-		kind = ServerNotAsked
-	}
-	return List{About(New(kind, s.Reason, Quote(s.Next)), client.SubjectServer, s.Server)}
+	return List{About(New(kindOfServer(s), s.Reason, Quote(s.Next)), client.SubjectServer, s.Server)}
 }

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -299,29 +298,34 @@ func linked(reports []overview.Report, id record.ServerID) (by record.ServerID, 
 // absent explains why a server did not report.
 func (d *API) absent(id record.ServerID, err error) client.ServerStatus {
 	last := d.server.Membership().Entry(id)
-	st := client.ServerStatus{Server: id.String(), Reason: err.Error(), Place: last.Place, Tags: last.Tags, Draining: last.Draining, Door: last.Door,
+	st := client.ServerStatus{Server: id.String(), Place: last.Place, Tags: last.Tags, Draining: last.Draining, Door: last.Door,
 		Listed: !d.server.Membership().MayHideVolumes(id)}
+	why := err.Error()
+	next := finding.None
 	if self := d.server.ID(); d.server.Membership().Entry(self).State == directory.Retired {
-		st.Reason = fmt.Sprintf("that server no longer admits server %s, which is retired: stop blockrepl on this host", self)
+		why = fmt.Sprintf("that server no longer admits server %s, which is retired: stop blockrepl on this host", self)
 	} else if e, ok := errors.AsType[*relay.UnreachableError](err); ok {
-		st.Reason = e.Why
-		st.Next = e.Next
+		why = e.Why
+		next = finding.Manual(e.Next)
 		st.Linked = e.Linked
 		if trouble, _ := d.server.Host().Links.Status(id); trouble != "" {
-			st.Next = cmp.Or(d.server.Host().Links.Advice(id), st.Next)
-			st.Reason = trouble
+			if remedy := d.server.Host().Links.Advice(id); remedy.Text != "" {
+				next = remedy
+			}
+			why = trouble
 		}
 	} else if errors.Is(err, context.DeadlineExceeded) {
-		st.Reason = fmt.Sprintf("server %s has a link, but did not answer within %v", id, pollWait)
-		st.Next = "see whether that server's host is overloaded, or a disk there hangs"
+		why = fmt.Sprintf("server %s has a link, but did not answer within %v", id, pollWait)
+		next = finding.Manual("see whether that server's host is overloaded, or a disk there hangs")
 	} else if e, ok := errors.AsType[*client.CommandError](err); ok {
 		// The server answered with an error, so it runs, but is busy or still starting.
-		st.Reason = e.Text
-		st.Next = e.Next
+		why = e.Text
+		next = finding.Manual(e.Next)
 	} else if e, ok := errors.AsType[*relay.UnknownError](err); ok {
-		st.Reason = e.Text
-		st.Next = e.Next
+		why = e.Text
+		next = finding.Manual(e.Next)
 	}
+	finding.SetAbsent(&st, why, next)
 	d.server.Trust().Explain(&st, id)
 	return st
 }

@@ -260,7 +260,7 @@ func (d *API) inspect(ctx context.Context, v *volume.Volume) (client.VolumeStatu
 // refused reports whether the link to server id is down because one side refuses the other, so that starting that
 // server would not help. It implements explain.Speaker.Refused.
 func (d *API) refused(id record.ServerID) bool {
-	return d.server.Host().Links.Advice(id) != "" || d.server.Trust().ShutsOut(id)
+	return d.server.Host().Links.Advice(id).Text != "" || d.server.Trust().ShutsOut(id)
 }
 
 // copyStatus copies the state machine's status into st.

@@ -98,13 +98,13 @@ func TestAdviceForAnUntrustedCertificateNamesTheCA(t *testing.T) {
 				}
 				sides[id] = newSide(t, buffered{n}, id, withKeys(cfg)).start()
 				time.Sleep(time.Minute)
-				if next := sides["a"].Advice(mustID("b")); id == "a" && next != "" {
+				if next := sides["a"].Advice(mustID("b")).Text; id == "a" && next != "" {
 					t.Errorf("the advice for a server that is down is %q", next)
 				}
 			}
 			other := map[string]string{"a": "b", "b": "a"}
 			for _, at := range []string{"a", strict} {
-				if next := sides[at].Advice(mustID(other[at])); !strings.Contains(next, "ca-cert.pem") {
+				if next := sides[at].Advice(mustID(other[at])).Text; !strings.Contains(next, "ca-cert.pem") {
 					t.Errorf("%s refuses, and %s advises %q", strict, at, next)
 				}
 			}

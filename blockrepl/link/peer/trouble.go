@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/loglimit"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -214,23 +216,24 @@ func (ls *Links) Status(id record.ServerID) (trouble string, flaps uint64) {
 }
 
 // Advice returns the remedy if there is no link to a peer because one of the two refuses the other. Otherwise it
-// returns "".
-func (ls *Links) Advice(id record.ServerID) string {
+// returns no advice.
+func (ls *Links) Advice(id record.ServerID) client.Advice {
 	p := ls.others()[id]
 	if p == nil || p.link.Load() != nil {
-		return ""
+		return finding.None
 	}
 	p.mu.Lock()
 	err := p.trouble.now
 	p.mu.Unlock()
 	switch _, refused := errors.AsType[*wire.RefusedError](err); {
 	case refused:
-		return "correct the cause of this refusal; the servers then connect by themselves"
+		return finding.Manual("correct the cause of this refusal; the servers then connect by themselves")
 	case expired(err):
-		return fmt.Sprintf("compare the clocks of %s and %s; if they are right: blockrepl cert renew", ls.cfg.Self, id)
-	case isDistrusted(err), isAlert(err):
-		return fmt.Sprintf("%s and %s need the same ca-cert.pem, and valid certificates from that CA: "+
+		return finding.Advise("compare the clocks of %s and %s; if they are right: %v", ls.cfg.Self, id,
+			finding.Asserting("the clocks are right", finding.Run("cert renew")))
+	case isDistrusted(err), isAlert(err): // the command is no step, because the directory of the CA is not known
+		return finding.Advise("%s and %s need the same ca-cert.pem, and valid certificates from that CA: "+
 			"replace the wrong one (blockrepl cert create --for-server ID=HOST), and reload its server", ls.cfg.Self, id)
 	}
-	return ""
+	return finding.None
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // reports parses the servers' views of vol0: "a master 3.a healthy a,b,c | reason | next", one a line.
@@ -163,6 +164,15 @@ func TestRefusedLinkIsNotBlamedOnTheNetwork(t *testing.T) {
 	got := Servers([]Report{{Server: client.ServerStatus{Server: "a", Links: []client.LinkStatus{refused}}}, {Server: client.ServerStatus{Server: "b"}}}, nil)
 	if got[0].Next != refused.Next {
 		t.Errorf("the advice is %q", got[0].Next)
+	}
+}
+
+func TestLinkKeepsTheStepsOfItsAdvice(t *testing.T) {
+	next := finding.Asserting("the clocks are right", finding.Run("cert renew")) // the text lacks the fact
+	s := client.ServerStatus{Server: "a", Answers: true}
+	link(&s, client.LinkStatus{Server: "b", Next: next.Text, Advice: &next})
+	if got := s.Findings[0].Next.Steps[0].If; got != next.Steps[0].If {
+		t.Errorf("the step asserts %q, want %q", got, next.Steps[0].If)
 	}
 }
 

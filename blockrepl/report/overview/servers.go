@@ -1,7 +1,6 @@
 package overview
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -67,8 +66,12 @@ func link(s *client.ServerStatus, l client.LinkStatus) {
 		why += ": " + l.Reason
 	}
 	next := finding.None
-	if s.Next == "" {
-		next = finding.Quote(cmp.Or(l.Next, "repair the network between "+s.Server+" and "+l.Server))
+	switch {
+	case s.Next != "":
+	case l.Next != "":
+		next = finding.Sent(l.Advice, l.Next)
+	default:
+		next = finding.Advise("repair the network between %s and %s", s.Server, l.Server)
 	}
 	finding.AddToServer(s, finding.New(finding.BrokenLink, why, next))
 }

@@ -66,12 +66,12 @@ func certRenew(c *cli.Context) error {
 	if err := checkCertOptions(c); err != nil {
 		return err
 	}
-	n, err := authority.NewRenewal(authority.RenewOptions{Dir: c.String("dir"), OldCA: c.String("old-ca"), CheckClients: c.IsSet("old-ca"),
-		Valid: c.Duration("valid"), Timeout: c.Duration("timeout"), DryRun: c.Bool("dry-run"), Explain: asFailure})
+	a, err := newAdmin(c)
 	if err != nil {
 		return err
 	}
-	a, err := newAdmin(c)
+	n, err := authority.NewRenewal(authority.RenewOptions{Dir: c.String("dir"), OldCA: c.String("old-ca"), CheckClients: c.IsSet("old-ca"),
+		Valid: c.Duration("valid"), Timeout: c.Duration("timeout"), DryRun: c.Bool("dry-run"), Explain: asFailure})
 	if err != nil {
 		return err
 	}

@@ -169,7 +169,7 @@ func (n *renewals) post(ctx context.Context, to record.ServerID, path string, bo
 	// Give separate advice for a limited door (proxy) that does not answer. Following the usual advice, that of the
 	// function unreached, would give the door a certificate for all volumes.
 	if _, refused := errors.AsType[*trust.RefusedError](err); err != nil && !refused && n.limitedDoor(to) != "" {
-		return nil, &client.CommandError{Text: "the door does not answer: " + err.Error(), Next: trust.DoorAdvice(to.String())}
+		return nil, &client.CommandError{Text: "the door does not answer: " + err.Error(), Next: trust.DoorAdvice(to.String()).Text}
 	}
 	if err != nil {
 		return nil, unreached(to, err)
