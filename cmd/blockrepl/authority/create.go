@@ -60,6 +60,18 @@ func Create(dir, cluster string, requests []cert.Request, valid time.Duration, d
 	return c, nil
 }
 
+// ClusterOf returns the name of the cluster for which the CA below dir was made, or "" if there is no such CA.
+func ClusterOf(dir string) string {
+	ca, err := cert.OpenCA(filepath.Join(dir, "ca", "ca-cert.pem"), filepath.Join(dir, "ca", "ca-key.pem"))
+	if err != nil {
+		return ""
+	}
+	if name, known := ca.Cluster(); known {
+		return name
+	}
+	return ""
+}
+
 // planCreation checks every directory before any certificate is written.
 func planCreation(dir, cluster string, requests []cert.Request) (c Created, err error) {
 	c = Created{CA: filepath.Join(dir, "ca", "ca-cert.pem"), Paths: []string{}}

@@ -70,7 +70,7 @@ EXIT STATUS:
    0 done   1 an error   2 wrong usage, or something would be overwritten`,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "dir", Value: "pki", Usage: "write below `DIR`"},
-			&cli.StringFlag{Name: "cluster", EnvVars: config.Env("CLUSTER"), Usage: "cluster `NAME`, the same as in the configuration"},
+			&cli.StringFlag{Name: "cluster", EnvVars: config.Env("CLUSTER"), Usage: "cluster `NAME`; by default that of the CA"},
 			config.FileFlag(),
 			&cli.StringSliceFlag{Name: "for-server", Usage: "a server as `ID=HOST,HOST`: names and addresses that clients use (repeat)"},
 			&cli.StringSliceFlag{Name: "for-client", Usage: "a client's `NAME` (repeat)"},
@@ -141,8 +141,11 @@ func certRequests(c *cli.Context) (cluster string, requests []cert.Request, err 
 			servers = append(servers, s.ID+"="+host)
 		}
 	}
+	if cluster == "" && !c.IsSet("cluster") {
+		cluster = authority.ClusterOf(c.String("dir"))
+	}
 	if !client.ValidName(cluster) {
-		return "", nil, term.Usagef("cert create: --cluster %q: want the cluster's name, as in the configuration", cluster)
+		return "", nil, term.Usagef("cert create: --cluster %q: want the cluster's name, as in the configuration, or the --dir that has its CA", cluster)
 	}
 	for i, s := range servers {
 		id, hosts, _ := strings.Cut(s, "=")
