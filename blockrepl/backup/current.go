@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"strconv"
 	"time"
 
@@ -50,6 +51,10 @@ func (s *service) serveCurrentBackup(w http.ResponseWriter, r *http.Request, v *
 		return fmt.Errorf("%w: waited_ms: want a number of milliseconds", server.ErrBadRequest)
 	}
 	since := time.Now().Add(-time.Duration(waited) * time.Millisecond)
+	earlier, err := earlierVerdict(r.URL.Query())
+	if err != nil {
+		return err
+	}
 	roster := v.State().Roster
 	master := cmp.Or(roster.Master(), s.host.Server.ID())
 	current, err := currentBackupRoute.On(v.Name(), v.UUID()).Call(r.Context(), s.host.Server.Relay, master, relay.None{})
@@ -67,6 +72,7 @@ func (s *service) serveCurrentBackup(w http.ResponseWriter, r *http.Request, v *
 		}
 		current.Archive = v.Archived()
 	}
+	current.Verdict = Judge(&current, earlier)
 	if r.URL.Query().Has("check") && current.Archive != nil && current.Archive.LeftOut == "" && !current.Archive.Unused {
 		audited, err := s.checkArchiveEnd(r.Context(), v, master, since)
 		if err != nil {
@@ -74,12 +80,28 @@ func (s *service) serveCurrentBackup(w http.ResponseWriter, r *http.Request, v *
 		}
 		current.Audited = audited != nil
 		current.Archive = cmp.Or(audited, current.Archive)
+		if current.Verdict.Complete { // an audit says nothing about the objects that were sent after it began
+			current.Verdict = Judge(&current, current.Verdict)
+		}
 	}
 	if s.host.Server.Scope(r.Context()).Limited() {
 		operation.ForgetHolders(current.Archive)
 	}
 	operation.Answer(w, current)
 	return nil
+}
+
+// earlierVerdict returns the goal that a request repeats, or nil in the first request of a wait.
+func earlierVerdict(query url.Values) (v *client.BackupVerdict, err error) {
+	if query.Has("number") || query.Has("unproven_at") {
+		number, errNumber := strconv.ParseUint(query.Get("number"), 10, 64)
+		unprovenAt, errUnproven := strconv.ParseUint(cmp.Or(query.Get("unproven_at"), "0"), 10, 64)
+		if errNumber != nil || errUnproven != nil {
+			return nil, fmt.Errorf("%w: number and unproven_at: want the values of the previous verdict", server.ErrBadRequest)
+		}
+		v = &client.BackupVerdict{Number: number, UnprovenAt: unprovenAt}
+	}
+	return v, nil
 }
 
 // checkArchiveEnd fails if the archive ends with writes that v does not have, or if no server can find that out. The

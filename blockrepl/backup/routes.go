@@ -37,8 +37,10 @@ func (s *service) routes() []operation.Route {
 		Pattern: "GET /v1/volumes/{name}/current-backup", Action: access.Watch, Forwardable: true, Lookup: operation.ConfirmedLookup,
 		Summary: "Show the volume's newest record, and how far its backup has come.",
 		Query: []operation.Parameter{
-			{"check", operation.Flag, "Also audit the backup, and fail unless it is complete and the volume has its last record."},
+			{"check", operation.Flag, "Also audit the backup, and fail unless the store has all its objects and the volume has its last record."},
 			{"waited_ms", operation.Number, "With check: accept an audit that began within this many milliseconds before the request."},
+			{"number", operation.Number, "The field of that name in the previous verdict. Without it, the goal is the newest write."},
+			{"unproven_at", operation.Number, "With number: the field of that name in the previous verdict."},
 		},
 		Handler: operation.RawOnVolume[client.CurrentBackup](s.serveCurrentBackup),
 	}, {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"time"
 )
 
@@ -19,12 +20,26 @@ type CurrentBackup struct {
 	Archive *ArchiveStatus `json:"archive,omitempty"`
 	// Audited is set if a server has checked the store, as CheckedBackup asks. Archive is then that server's view.
 	Audited bool `json:"audited,omitempty"`
+	// Verdict says whether a wait for the backup is over. Servers before release 0.6.0 give none.
+	Verdict *BackupVerdict `json:"verdict,omitempty"`
+}
+
+// BackupVerdict says whether a volume's backup has reached a goal. The first request of a wait sets that goal. Later
+// requests repeat it, because the backup of a busy volume never has the newest write.
+type BackupVerdict struct {
+	// Complete is set if the backup has all up to the goal, with options and named snapshots, and is proven. Only an
+	// audited answer also shows that the store has lost nothing.
+	Complete bool   `json:"complete"`
+	Obstacle string `json:"obstacle,omitempty"` // what holds the backup up, if that is known
+	Number   uint64 `json:"number"`             // the goal: the sequence number that the archive must reach
+	// UnprovenAt is the highest archived or proven number when the archive first had all up to the goal, or 0.
+	UnprovenAt uint64 `json:"unproven_at"`
 }
 
 // CurrentBackup returns a volume's newest sequence number, and how much of the volume its archive has. Any server
 // accepts the request. It fails if no master can confirm that number.
 func (c *Client) CurrentBackup(ctx context.Context, volume string) (CurrentBackup, error) {
-	return c.currentBackup(ctx, volume, "current-backup")
+	return c.PollBackup(ctx, volume, nil, nil)
 }
 
 // CheckedBackup is like CurrentBackup, but also has a server audit the backup, unless such an audit has begun after
@@ -32,10 +47,20 @@ func (c *Client) CurrentBackup(ctx context.Context, volume string) (CurrentBacku
 // writes. It also fails while a long audit runs; call it again with the same since. Servers before release 0.6.0 omit
 // the check, and leave Audited false.
 func (c *Client) CheckedBackup(ctx context.Context, volume string, since time.Time) (CurrentBackup, error) {
-	return c.currentBackup(ctx, volume, fmt.Sprintf("current-backup?check&waited_ms=%d", max(time.Since(since).Milliseconds(), 0)))
+	return c.PollBackup(ctx, volume, nil, &since)
 }
 
-func (c *Client) currentBackup(ctx context.Context, volume, route string) (CurrentBackup, error) {
+// PollBackup is like CurrentBackup, or like CheckedBackup if since is not nil. The verdict has the same goal as earlier,
+// which is nil in the first request of a wait.
+func (c *Client) PollBackup(ctx context.Context, volume string, earlier *BackupVerdict, since *time.Time) (CurrentBackup, error) {
+	var query []string
+	if since != nil {
+		query = append(query, fmt.Sprintf("check&waited_ms=%d", max(time.Since(*since).Milliseconds(), 0)))
+	}
+	if earlier != nil {
+		query = append(query, fmt.Sprintf("number=%d&unproven_at=%d", earlier.Number, earlier.UnprovenAt))
+	}
+	route := strings.TrimSuffix("current-backup?"+strings.Join(query, "&"), "?")
 	current, err := get[CurrentBackup](ctx, c, volumePath(volume, route))
 	if lacksRoute(err) {
 		return c.currentBackupOfOlderServer(ctx, volume)

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
@@ -51,17 +52,12 @@ const archivePoll = time.Second
 
 // awaitedBackup tracks one volume that `backup wait` waits for.
 type awaitedBackup struct {
-	name, uuid string
-	// number is the sequence number that the archive must reach: that of the volume's newest record when the master
-	// first answered. It is valid only if confirmed is set.
-	number      uint64
-	confirmed   bool
+	name, uuid  string
+	verdict     *client.BackupVerdict // of the last successful poll, or nil
 	archive     *client.ArchiveStatus // the backup state from the last successful poll
 	unconfirmed string                // why no master answered the last poll, or ""
 	over        bool                  // the wait has ended: the volume is archived or left out, or err is set
 	err         error
-	// unprovenAt is the highest archived or proven number at the first poll at which only the proof was missing, or 0.
-	unprovenAt uint64
 	// completeAt is when the round of polls began in which the servers first reported a complete backup, or zero. Only
 	// a later audit counts.
 	completeAt time.Time
@@ -214,20 +210,18 @@ func remarkOnUnaudited(c *cli.Context, list []*awaitedBackup) {
 // costs no requests to the store.
 func (b *awaitedBackup) ask(ctx context.Context, a *client.Client, now time.Time) {
 	earlier := b.unconfirmed
-	b.poll(ctx, a, a.ByID(b.uuid).CurrentBackup)
+	b.poll(ctx, a, nil)
 	if b.over && b.err == nil && b.archive.LeftOut == "" {
 		b.over = false
 		b.unconfirmed = cmp.Or(earlier, "the archive has not answered in time") // stays if ctx ends first
 		b.completeAt = cmp.Or(b.completeAt, now)
-		b.poll(ctx, a, func(ctx context.Context, name string) (client.CurrentBackup, error) {
-			return a.ByID(b.uuid).CheckedBackup(ctx, name, b.completeAt)
-		})
+		b.poll(ctx, a, &b.completeAt)
 	}
 }
 
-// poll updates b with one answer of request.
-func (b *awaitedBackup) poll(ctx context.Context, a *client.Client, request func(context.Context, string) (client.CurrentBackup, error)) {
-	current, err := request(ctx, b.name)
+// poll updates b with one answer. If since is not nil, the answer rests on an audit that began after it.
+func (b *awaitedBackup) poll(ctx context.Context, a *client.Client, since *time.Time) {
+	current, err := a.ByID(b.uuid).PollBackup(ctx, b.name, b.verdict, since)
 	_, silent := errors.AsType[*client.NoAnswerError](err)
 	switch {
 	case err == nil:
@@ -246,11 +240,13 @@ func (b *awaitedBackup) poll(ctx context.Context, a *client.Client, request func
 }
 
 func (b *awaitedBackup) note(current *client.CurrentBackup) {
-	if !b.confirmed {
+	if b.verdict == nil {
 		b.uuid = current.UUID
-		b.number = current.Number
-		b.confirmed = true
 	}
+	if current.Verdict == nil { // a server of release 0.5.0 leaves the verdict to its client
+		current.Verdict = backup.Judge(current, b.verdict)
+	}
+	b.verdict = current.Verdict
 	b.archive = current.Archive
 	b.audited = current.Audited
 	b.unconfirmed = ""
@@ -258,15 +254,7 @@ func (b *awaitedBackup) note(current *client.CurrentBackup) {
 		b.err = &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s does not send %s to an archive, and is not ready to take that task over from another server", current.Server, b.name),
 			Next: "see blockrepl status " + b.name + ", and docs/archive.md"}
 	}
-	b.over = b.archive == nil || b.archive.LeftOut != "" || b.archive.HasAll(b.number) && b.noteProof()
-}
-
-// noteProof reports whether the backup is proven. The proof of a state after b.unprovenAt suffices, because a busy volume
-// with frequent bases may get its next base before each comparison ends.
-func (b *awaitedBackup) noteProof() bool {
-	proven := cmp.Or(b.archive.Proof, new(client.Proof)).Number
-	b.unprovenAt = cmp.Or(b.unprovenAt, max(b.archive.Number, proven))
-	return (!b.archive.Unproven || proven > b.unprovenAt) && b.archive.UnprovenSnapshot == ""
+	b.over = b.archive == nil || b.archive.LeftOut != "" || b.verdict.Complete
 }
 
 // checkExists is called after a server has not found the volume. It returns an error if the cluster's status lacks the
@@ -293,19 +281,10 @@ func (b *awaitedBackup) outcome() string {
 
 // obstacle returns why the wait for the volume is not over, or "" if that is not known.
 func (b *awaitedBackup) obstacle() string {
-	if b.unconfirmed != "" || !b.confirmed {
+	if b.unconfirmed != "" || b.verdict == nil {
 		return fmt.Sprintf("the newest state of %s cannot be confirmed: %s", b.name, cmp.Or(b.unconfirmed, "no master has answered in time"))
 	}
-	obstacle := cmp.Or(b.archive.Failure, b.archive.Proof.Trouble("the backup"))
-	why := cmp.Or(cmp.Or(b.archive.Proof, new(client.Proof)).Failure, "see `blockrepl jobs`")
-	switch {
-	case obstacle != "":
-	case b.archive.Unproven:
-		return "the newest base (full backup) is not yet proven equal to the volume: " + why
-	case b.archive.UnprovenSnapshot != "":
-		return fmt.Sprintf("the base (full backup) of snapshot %s is not yet proven: %s", b.archive.UnprovenSnapshot, why)
-	}
-	return obstacle
+	return b.verdict.Obstacle
 }
 
 func notArchivedError(volumes, obstacle string) *term.Failure {

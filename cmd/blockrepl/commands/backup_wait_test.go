@@ -69,6 +69,21 @@ func TestBackupWaitAndStatusDoNotGoByAMasterThatIsCutOff(t *testing.T) {
 	}
 }
 
+func TestServerJudgesABackupByTheGoalOfTheWait(t *testing.T) {
+	atCluster(t, func(o operator) {
+		o.do("volume create db 1MiB --servers a,b,c", 0, "")
+		o.put("db", 0, "data")
+		o.settle()
+		o.do("backup wait db", 0, "can be restored")
+		for number, want := range map[uint64]bool{1: true, 1 << 20: false} {
+			current, err := o.Operator(1).PollBackup(o.T.Context(), "db", &client.BackupVerdict{Number: number}, nil)
+			if v := current.Verdict; err != nil || v == nil || v.Complete != want || v.Number != number {
+				o.T.Errorf("goal %d: got %+v, %v; want complete: %t", number, v, err, want)
+			}
+		}
+	})
+}
+
 // The servers' memory of the archive proves nothing, because they may have been put back in time with that memory.
 func TestBackupWaitNeedsOneServerThatReadsTheArchive(t *testing.T) {
 	atCluster(t, func(o operator) {
