@@ -33,14 +33,16 @@ func Attend(ctx context.Context, reach Reach, volume, uuid string, q client.Rest
 	if err != nil {
 		return nil, err
 	}
-	request := &client.RestoreJobRequest{Volume: volume, Options: q.Options, IgnoreSpace: q.IgnoreSpace, DryRun: q.DryRun}
+	request := &client.RestoreJobRequest{ArchivePlace: q.ArchivePlace, Volume: volume, At: q.At, AcceptLoss: q.AcceptLoss,
+		Options: q.Options, IgnoreSpace: q.IgnoreSpace, DryRun: q.DryRun}
 	at := &attempt{
 		cluster: cluster{reach: reach, request: request, status: &status, lost: CheckLosses(&status, volume)},
 		history: new(attempts),
-		q:       client.FromArchiveRequest{ArchivePlace: q.ArchivePlace, Volume: q.Source, To: q.At, AcceptLoss: q.AcceptLoss, DryRun: q.DryRun},
 		into:    volume,
 	}
 	at.Volume = volume
+	at.q = at.fillRequest(q.Source)
+	at.q.DryRun = q.DryRun
 	// A dry run continues, so that the operator can see what the archive has before giving the lost servers up.
 	if at.lost != nil && !q.DryRun {
 		return nil, at.lost
@@ -103,22 +105,17 @@ func (d *attended) prepareNew(ctx context.Context, at *attempt) (err error) {
 		at.into += client.PartialSuffix
 		partial = at.status.ClusterVolume(at.into)
 	}
-	trial, create := at.Volume, at.createRequest()
 	if partial != nil {
 		if err := at.checkSameSource(ctx, partial); err != nil {
 			return err
 		}
 		d.fillExisting(at, partial, option.IsLate)
-		trial = trialName(partial.UUID)
-		create.IgnoreSpace = true // the partial volume already holds the space
 	}
 	at.options = at.request.Options
-	if archived, unmet := at.archived(); len(archived) > 0 && at.lost == nil {
-		at.options, at.Notes, err = fitOptions(ctx, at.reach("", ""), at.status, trial, create, archived, at.request.Options)
-		if err != nil {
+	if archived, _ := at.archived(); len(archived) > 0 && at.lost == nil {
+		if at.Notes, err = at.chooseOptions(ctx, at.Volume, partial); err != nil {
 			return err
 		}
-		at.note(unmet...)
 	}
 	d.warn(at.plan.Warnings...)
 	return nil

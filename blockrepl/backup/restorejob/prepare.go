@@ -129,8 +129,7 @@ func (at *attempt) givesUp(v *client.ClusterVolume) bool {
 
 // prepare decides how the volume is restored, or gives it the outcome "present".
 func (at *attempt) prepare(ctx context.Context) (err error) {
-	at.q = client.FromArchiveRequest{ArchivePlace: at.request.ArchivePlace, Volume: at.Source, To: at.request.At, AcceptLoss: at.request.AcceptLoss,
-		WithSnapshots: at.request.WithSnapshots}
+	at.q = at.fillRequest(at.Source)
 	at.into = partialName(at.Volume, at.SourceUUID)
 	var own *client.ClusterVolume // the archived volume itself, if this cluster still has it
 	if at.request.Volume == "" {
@@ -265,28 +264,36 @@ func (at *attempt) prepareNew(ctx context.Context, old *client.ClusterVolume) (e
 		at.replaces = []*client.ClusterVolume{old}
 		at.note(fmt.Sprintf("the restored volume replaces the volume %s of this cluster, which %s", old.Name, why))
 	}
-	free := at.into
-	given := option.Values(at.request.Options)
-	if partial := at.status.ClusterVolume(at.into); partial != nil {
+	partial := at.status.ClusterVolume(at.into)
+	if partial != nil {
 		if err := at.preparePartial(ctx, partial); err != nil {
 			return err
 		}
-		free = trialName(partial.UUID)
-		given = given.Only(option.Except(option.Image)) // the existing partial volume is already using that image
 	}
 	if at.lost != nil { // This is a dry run while servers are lost, so no volume could be created yet.
 		return nil
+	}
+	notes, err := at.chooseOptions(ctx, at.into, partial)
+	if at.way == wayCreate || at.isPlan() { // otherwise the existing partial volume keeps its options, so these notes do not apply
+		at.note(notes...)
+	}
+	return err
+}
+
+// chooseOptions decides the options of a new volume, and explains those that are left out. It tries them under the name
+// free, unless an earlier attempt has left the volume partial.
+func (at *attempt) chooseOptions(ctx context.Context, free string, partial *client.ClusterVolume) (notes []string, err error) {
+	given := option.Values(at.request.Options)
+	if partial != nil {
+		free = trialName(partial.UUID)
+		given = given.Only(option.Except(option.Image)) // the existing partial volume is already using that image
 	}
 	archived, unmet := at.archived()
 	create := at.createRequest()
 	// Skip the check, because the partial or replaced volumes already hold the space.
 	create.IgnoreSpace = create.IgnoreSpace || at.way != wayCreate || len(at.replaces) > 0
-	options, unfit, err := fitOptions(ctx, at.reach("", ""), at.status, free, create, archived, given)
-	at.options = options
-	if at.way == wayCreate || at.isPlan() { // otherwise the existing partial volume keeps its options, so these notes do not apply
-		at.note(append(unfit, unmet...)...)
-	}
-	return err
+	at.options, notes, err = fitOptions(ctx, at.reach("", ""), at.status, free, create, archived, given)
+	return append(notes, unmet...), err
 }
 
 // preparePartial decides whether to fill, keep or replace a partial volume that an earlier attempt has left.
@@ -313,6 +320,12 @@ func (at *attempt) preparePartial(ctx context.Context, partial *client.ClusterVo
 	at.Servers = partial.InSync
 	at.keep(&has.Restored)
 	return nil
+}
+
+// fillRequest returns the request that plans and reads the archived volume source.
+func (at *attempt) fillRequest(source string) client.FromArchiveRequest {
+	q := at.request
+	return client.FromArchiveRequest{ArchivePlace: q.ArchivePlace, Volume: source, To: q.At, AcceptLoss: q.AcceptLoss, WithSnapshots: q.WithSnapshots}
 }
 
 func (at *attempt) createRequest() client.CreateRequest {
