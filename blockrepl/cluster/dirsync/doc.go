@@ -38,5 +38,5 @@
 //	commit.go     asking a majority
 //	lock.go       letting commands take turns; fetching all entries from a majority
 //	register.go   changing a setting
-//	projects.go   changing the projects; checking a new volume against a quota
+//	projects.go   changing the projects
 package dirsync
