@@ -21,7 +21,7 @@ var absences = area{"blockrepl", []mutation{
 		{"if e.State == directory.Retired {\n\t\t\tcontinue", "if e.State == directory.Retired && addrIn(sections, e.ID) == \"\" {\n\t\t\tcontinue"},
 	}},
 	{"retire a server without a majority", test("TestJoinAndRetireNeedAMajority"), edits{
-		{"return s.change(ctx, id, force, func(e directory.Server) (directory.Server, error) {\n", "return s.change(ctx, id, true, func(e directory.Server) (directory.Server, error) {\n"},
+		{"return s.change(ctx, id, register, func(e directory.Server) (directory.Server, error) {\n", "register.Force = true\n\treturn s.change(ctx, id, register, func(e directory.Server) (directory.Server, error) {\n"},
 	}},
 	{"count an emptied server into the majority that refills it", test("TestEmptiedServerVotesNoNameAway"), edits{
 		{" && (n[Silent] == 0 || n[Silent]+n[Forgetful] <= half)", ""},
