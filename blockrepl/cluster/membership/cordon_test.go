@@ -91,3 +91,14 @@ func TestCordonOfALaterCommandIsNotTakenBack(t *testing.T) {
 		}
 	}
 }
+
+// Bug: a cordon that was stored just after a retirement closed the next machine with that id.
+func TestOnlyAReplacementInheritsTheCordon(t *testing.T) {
+	for state, want := range map[directory.ServerState]bool{directory.Active: true, directory.Retired: false} {
+		old := directory.Server{ID: a, Standing: directory.Standing{Change: 1, State: state}, Cordon: directory.Cordon{Version: 2, Lasting: true}}
+		metadata, _ := new(directory.Metadata).Merge(old.Entry())
+		if got := stamped(metadata, joined(old, a, "a:2")).Entry().Merge(old.Entry()); got.Server.Cordon.Lasting != want {
+			t.Errorf("state %q: got %+v", state, got.Server)
+		}
+	}
+}

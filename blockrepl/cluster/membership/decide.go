@@ -60,7 +60,8 @@ func announcement(e directory.Server, own directory.Profile, moved, merged bool)
 func joined(e directory.Server, id record.ServerID, addr string) directory.Server {
 	if e.ID.IsZero() || e.State == directory.Retired {
 		e.State = directory.Invited
-		e.Profile = directory.Profile{Term: e.Term}
+		e.Profile = directory.Profile{}
+		e.Cordon = directory.Cordon{} // a cordon that raced the retirement was meant for the old machine
 	} else if !e.Awaited() {
 		e.State = directory.Active
 	}
