@@ -1,15 +1,19 @@
 package server_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -181,4 +185,36 @@ func TestRetirementThatMissedItsMajorityLosesToALaterJoin(t *testing.T) {
 			}
 		}
 	})
+}
+
+// Bug: the ballot of a cordon made a retirement fail, although the server was retired.
+func TestOvertakenRetirementSucceedsOnlyIfItStillStands(t *testing.T) {
+	d := record.MustServerID("d")
+	promise := directory.EntryOf(directory.Promise{Setting: directory.ServerKey(d), Number: 9})
+	for name, tt := range map[string]struct {
+		rival directory.Server
+		state directory.ServerState
+		err   error
+	}{
+		"cordon": {directory.Server{ID: d, Cordon: directory.Cordon{Version: 9, Lasting: true}}, directory.Retired, nil},
+		"join":   {directory.Server{ID: d, Standing: directory.Standing{Change: 9, State: directory.Invited}}, directory.Invited, dirsync.ErrStored},
+	} {
+		inBubble(t, 2, nil, func(t *testing.T, c *cluster) {
+			c.Start(0, 1)
+			time.Sleep(5 * time.Second)
+			a, b := c.Servers[0].Membership(), c.Servers[1]
+			c.Must(nil, a.Join(t.Context(), d, "d:1", false))
+			overtake := sync.OnceValue(func() error { return b.Directory().Put(promise, tt.rival.Entry()) })
+			b.Intercept(func(_ context.Context, _ relay.Call, serve func() error) error {
+				if a.Entry(d).State == directory.Retired {
+					return errors.Join(overtake(), serve())
+				}
+				return serve()
+			})
+			err := a.Retire(t.Context(), d, false)
+			if e := a.Entry(d); !errors.Is(err, tt.err) || e.State != tt.state || e.Change < 9 {
+				t.Errorf("overtaken by a %s: got %v and %+v", name, err, e)
+			}
+		})
+	}
 }

@@ -93,11 +93,7 @@ func (s *Servers) change(ctx context.Context, id record.ServerID, register dirsy
 	if err := s.refresh(ctx, []directory.Key{key, directory.PromiseKey(key)}, register.Force); err != nil {
 		return err
 	}
-	derive := func(t *directory.Metadata) (directory.Server, error) {
-		e, _ := t.Server(id)
-		return edit(e)
-	}
-	if _, err := register.Change(ctx, derive); err != nil {
+	if err := store(ctx, id, register, edit); err != nil {
 		return err
 	}
 	var all []record.ServerID // send it to all servers, because a new server may dial any of them next
@@ -107,4 +103,30 @@ func (s *Servers) change(ctx context.Context, id record.ServerID, register dirsy
 	d.StoreAt(ctx, all, s.Entry(id).Entry())
 	_, err := s.followLocked()
 	return err
+}
+
+// store changes a server's entry under a ballot. A cordon of that server can overtake the ballot without undoing the
+// change. So if an overtaken change still stands, store confirms it once under a new ballot.
+func store(ctx context.Context, id record.ServerID, register dirsync.Register[directory.Server], edit func(directory.Server) (directory.Server, error)) error {
+	var state directory.ServerState
+	version, err := register.Change(ctx, func(t *directory.Metadata) (directory.Server, error) {
+		e, _ := t.Server(id)
+		e, err := edit(e)
+		state = e.State
+		return e, err
+	})
+	if !errors.Is(err, dirsync.ErrStored) || !errors.Is(err, dirsync.ErrOvertaken) {
+		return err
+	}
+	_, unconfirmed := register.Change(ctx, func(t *directory.Metadata) (directory.Server, error) {
+		e, _ := t.Server(id)
+		if e.Change != version || e.State != state {
+			return e, dirsync.ErrOvertaken
+		}
+		return e, nil
+	})
+	if unconfirmed != nil {
+		return err // the first error says that the outcome is unknown
+	}
+	return nil
 }
