@@ -88,6 +88,8 @@ type Front interface {
 	KeptBy(ctx context.Context, id record.ServerID) ([]client.KeptVolume, error)
 	// VisibleStatus returns the status of the cluster as the sender may see it. Without q.Volumes it has all volumes.
 	VisibleStatus(ctx context.Context, q client.StatusQuery) client.ClusterStatus
+	// VisibleVolumes lists the volumes with these names or uuids, as the sender may see them.
+	VisibleVolumes(ctx context.Context, keys ...string) client.VolumeList
 	// Invoke implements Call. request and report are pointers.
 	Invoke(ctx context.Context, op Signature, at At, request, report any) error
 	// Serve answers the request of a Raw handler with another handler.

@@ -3,7 +3,6 @@ package restorejob
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -59,7 +59,7 @@ func Attend(ctx context.Context, reach Reach, volume, uuid string, q client.Rest
 		d.warn(err.Error())
 		return nil, at.lost
 	case d.changed:
-		return nil, afterChange(err)
+		return nil, operation.AfterChange(err)
 	}
 	return nil, err
 }
@@ -195,17 +195,4 @@ func (d *attended) warn(warnings ...string) {
 		}
 		d.warned[text] = true
 	}
-}
-
-// afterChange turns a refusal into the failure of a restore that has changed something.
-func afterChange(err error) error {
-	if !client.IsRefusal(err) {
-		return err
-	}
-	incomplete := client.CommandError{Text: err.Error()}
-	if e, ok := errors.AsType[*client.CommandError](err); ok {
-		incomplete = *e
-	}
-	incomplete.Code = client.CodeIncomplete
-	return &incomplete
 }

@@ -28,7 +28,7 @@ func (d *API) serveList(w http.ResponseWriter, r *http.Request) {
 			operation.Refuse(w, err)
 			return
 		}
-		operation.Answer(w, view.list(d.listNamed(r.Context(), view.keys(keys))))
+		operation.Answer(w, d.VisibleVolumes(r.Context(), keys...))
 	case q.Has(client.LimitParameter) || q.Has(client.AfterParameter) || q.Has(client.NameParameter):
 		page, err := parsePage(q)
 		if err != nil {
@@ -40,6 +40,12 @@ func (d *API) serveList(w http.ResponseWriter, r *http.Request) {
 	default:
 		operation.Answer(w, view.list(d.list(r.Context(), q.Has("here"))))
 	}
+}
+
+// VisibleVolumes implements operation.Front.
+func (d *API) VisibleVolumes(ctx context.Context, keys ...string) client.VolumeList {
+	view := d.viewOf(ctx)
+	return view.list(d.listNamed(ctx, view.keys(keys)))
 }
 
 // list returns the volumes of the cluster or, with here, of this server.

@@ -3,6 +3,7 @@ package volumeops
 
 import (
 	"context"
+	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/group"
@@ -22,7 +23,7 @@ type service struct {
 // Plug is the package's operation.Feature.
 func Plug(h *operation.Host) operation.Plug {
 	s := &service{host: h}
-	return operation.Plug{Start: s.start, Routes: func() []operation.Route { return append(s.routes(), s.resources()...) }}
+	return operation.Plug{Start: s.start, Routes: func() []operation.Route { return slices.Concat(s.routes(), s.importRoutes(), s.resources()) }}
 }
 
 // start makes the services, and serves the commands that peers send on their own initiative.

@@ -1,9 +1,21 @@
 package commands
 
+import "strings"
+
+// addLines inserts lines into clusterLines, after the line that leaves the state which they need. A command's own test
+// file calls it from init.
+func addLines(after string, lines ...string) {
+	after = "\n" + after + "\n"
+	if !strings.Contains(clusterLines, after) {
+		panic("clusterLines lacks the line" + after)
+	}
+	clusterLines = strings.Replace(clusterLines, after, after+strings.Join(lines, "\n")+"\n", 1)
+}
+
 // clusterLines are typed in each scene, in this order, so a line meets what the earlier ones have left. A line needs
 // no expected result, because the rules of every_command_test.go hold for any. $TMP is an empty directory, and
 // $ARCHIVE the address of the cluster's archive. A history comes last, because it adds records by itself.
-const clusterLines = `
+var clusterLines = `
 status
 status db
 status far
@@ -75,9 +87,6 @@ volume resize own 1000001
 volume clone db@one twin
 volume clone far@one db
 volume clone db@none odd
-volume import $TMP/disk.raw imported --servers a
-volume import $TMP/disk.raw db
-volume import $TMP/none odd
 volume init new --from $TMP/disk.raw
 volume init db --zero
 volume scrub db

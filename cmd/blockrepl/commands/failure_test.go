@@ -130,7 +130,8 @@ func TestInterruptedDrillIsIncomplete(t *testing.T) {
 func TestImportIsIncompleteAfterItHasDeletedAnEarlierOne(t *testing.T) {
 	const line = "volume import - db --format raw"
 	answers := func(there ...client.VolumeLine) replies {
-		return replies{"import": {struct{}{}}, "volumes": {client.VolumeList{Volumes: there}}, "remove": {client.RemoveReport{}}, "create": {refusedReply}}
+		return replies{"import": {struct{}{}}, "begin-import": {&client.CommandError{Text: "404 page not found"}},
+			"volumes": {client.VolumeList{Volumes: there}}, "remove": {client.RemoveReport{}}, "create": {refusedReply}}
 	}
 	earlier := client.VolumeLine{Name: "db.partial", Label: "unfinished import"}
 	answers().wantFailure(t, line, term.ExitRefused, client.CodeRefused, "not now")

@@ -170,6 +170,13 @@ func (seen *endings) checkAnswer(t *testing.T, r *http.Request, resp *http.Respo
 
 // checkRoutes wants a successful answer of each route for programs.
 func (seen *endings) checkRoutes(t *testing.T) {
+	for _, group := range operationGroups { // TestEveryOperationIsTheSameEveryWay checks their answers
+		for _, row := range group.rows {
+			if row.refusal == "" {
+				seen.Store(succeeded{described().patternOf(bareRequest(t, row.request))}, true)
+			}
+		}
+	}
 	for _, rt := range admin.Routes(plugs.All()...) {
 		if _, ok := seen.Load(succeeded{rt.Pattern}); !ok && !rt.Internal && !slices.Contains(slices.Concat(daemonRoutes, neverSucceeding), rt.Pattern) {
 			t.Errorf("no answer of %s was checked: add a line to clusterLines that succeeds, or a request to untypedRequests", rt.Pattern)

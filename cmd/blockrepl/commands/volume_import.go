@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/volumeops"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/importer"
 	"github.com/urfave/cli/v2"
 )
@@ -90,9 +91,6 @@ func volumeImport(c *cli.Context, a *client.Client) error {
 	defer source.Close()
 	r, err := im.Run(ctx, source)
 	erase()
-	if r.Restarted && !im.Create.DryRun {
-		err = afterChange(err)
-	}
 	if err != nil {
 		return err
 	}
@@ -102,9 +100,8 @@ func volumeImport(c *cli.Context, a *client.Client) error {
 // importOptions prepares an import from the command's flags and its NAME argument. It does not look at the source.
 func importOptions(c *cli.Context, a *client.Client) (*importer.Import, error) {
 	im := &importer.Import{Admin: a, Volume: c.Args().Get(1), Timeout: c.Duration("timeout")}
-	if !client.ValidName(im.Volume+client.PartialSuffix) || !client.ValidName(im.Volume) || strings.HasSuffix(im.Volume, client.PartialSuffix) {
-		return nil, term.Usagef("volume import: name %q: want 1 to %d letters, digits, dots, dashes and underscores that do not end in %s; SOURCE comes first, then NAME",
-			im.Volume, 64-len(client.PartialSuffix), client.PartialSuffix)
+	if err := volumeops.CheckImportName(im.Volume); err != nil {
+		return nil, term.Usagef("volume import: %w; SOURCE comes first, then NAME", err)
 	}
 	values, err := readOptions(c, option.Any)
 	if err != nil {

@@ -19,6 +19,23 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+func init() {
+	addLines("volume clone db@none odd",
+		"volume import $TMP/disk.raw imported --servers a",
+		"volume import $TMP/disk.raw db",
+		"volume import $TMP/none odd",
+	)
+	// These rows have no line, because the command needs a daemon for the data.
+	operationGroups = append(operationGroups, operationGroup{"imports", sceneCalled("healthy"), []operationRow{{
+		request: `POST /v1/volumes/db/begin-import {"size_bytes":1048576}`,
+		refusal: client.CauseExists,
+	}, {
+		request: `POST /v1/volumes/vm/begin-import {"size_bytes":1048576,"servers":["a"]}`,
+	}, {
+		request: `POST /v1/volumes/vm.partial/finish-import {"label":"web"}`,
+	}}})
+}
+
 // strictPair runs the servers a and b, which admit only the NBD client db1, by TLS. It returns the peer address of a, and
 // the NBD address of b.
 func strictPair(t *testing.T, pki string) (peers string, nbd client.Addr) {

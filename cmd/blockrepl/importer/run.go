@@ -5,13 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/volumeops"
 )
 
 // sectorBytes is the unit of a volume's size.
@@ -25,7 +25,7 @@ type Import struct {
 	Create client.CreateRequest
 	// Late has the options that are set once the volume is filled.
 	Late     client.SetRequest
-	Timeout  time.Duration           // bounds each admin request except the one that copies the data
+	Timeout  time.Duration           // bounds each step except the copy; the beginning and the end have two steps each
 	Progress func(client.WorkStatus) // is called during the copy; TotalBytes is 0 if unknown
 }
 
@@ -51,7 +51,6 @@ func (im *Import) Run(ctx context.Context, s *Source) (r Report, err error) {
 	r = Report{Source: s.Name, Format: s.Format, Compression: s.Compression, Piped: s.Piped(), SourceBytes: s.SizeBytes}
 	defer func() { r.SourceWarnings = s.Warnings }()
 	create := im.Create
-	create.Label = client.ImportLabel
 	if create.SizeBytes != 0 && create.SizeBytes < s.SizeBytes {
 		return r, term.Usagef("--size %s: %s has %d bytes", units.Exact(create.SizeBytes), s.Name, s.SizeBytes)
 	}
@@ -59,15 +58,9 @@ func (im *Import) Run(ctx context.Context, s *Source) (r Report, err error) {
 	if create.SizeBytes > units.VolumeMax {
 		return r, refused("", "%s has %s, but a volume at most %s", s.Name, units.Bytes(create.SizeBytes), units.Exact(units.VolumeMax))
 	}
-	if r.Restarted, err = im.prepare(ctx, partial); err != nil {
-		return r, err
-	}
-	if create.DryRun {
-		r.CreateReport, err = within(ctx, im, im.Admin.Create, im.Volume, create)
-		return r, err
-	}
-	create.Image = cmp.Or(create.Image, im.Volume+".img") // name the image file after the final volume, because a rename does not move it
-	if r.CreateReport, err = within(ctx, im, im.Admin.Create, partial, create); err != nil {
+	begun, err := im.begin(ctx, create)
+	r.CreateReport, r.Restarted = begun.CreateReport, begun.Restarted
+	if err != nil || create.DryRun {
 		return r, err
 	}
 	if err := im.fill(ctx, s, &r); err != nil {
@@ -88,9 +81,9 @@ func volumeSize(n int64) int64 {
 	return max(units.VolumeMin, (min(n, units.VolumeMax+1)+sectorBytes-1)/sectorBytes*sectorBytes)
 }
 
-// within calls ask, a command of the admin API, with the import's Timeout.
-func within[Request, Answer any](ctx context.Context, im *Import, ask func(context.Context, string, Request) (Answer, error), volume string, q Request) (Answer, error) {
-	ctx, cancel := context.WithTimeout(ctx, im.Timeout)
+// within calls ask, a command of the admin API, with a timeout.
+func within[Request, Answer any](ctx context.Context, timeout time.Duration, ask func(context.Context, string, Request) (Answer, error), volume string, q Request) (Answer, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return ask(ctx, volume, q)
 }
@@ -103,51 +96,14 @@ func incomplete(ctx context.Context, err error, what, next string) error {
 	return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("%s: %w", what, &client.CommandError{Text: err.Error(), Code: client.CodeIncomplete}), Next: next}
 }
 
-// prepare checks that the server can import, and that neither the volume's name nor partial is taken. It deletes the
-// remains of an earlier import, except in a dry run, and reports whether there were any.
-func (im *Import) prepare(ctx context.Context, partial string) (remains bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, im.Timeout)
+// begin checks that the server can import, and has it create NAME.partial.
+func (im *Import) begin(ctx context.Context, q client.CreateRequest) (volumeops.BeginImportReport, error) {
+	soon, cancel := context.WithTimeout(ctx, im.Timeout)
 	defer cancel()
-	if err := im.Admin.CheckImport(ctx); err != nil {
-		return false, err
+	if err := im.Admin.CheckImport(soon); err != nil {
+		return volumeops.BeginImportReport{}, err
 	}
-	list, err := im.Admin.VolumesOf(ctx, im.Volume, partial)
-	if err != nil {
-		return false, err
-	}
-	called := func(name string) int {
-		return slices.IndexFunc(list.Volumes, func(v client.VolumeLine) bool { return v.Name == name })
-	}
-	at := called(partial)
-	switch {
-	case called(im.Volume) >= 0:
-		return false, refused("choose another name", "there is a volume %s already, and an import replaces nothing", im.Volume)
-	case at < 0:
-		return false, nil
-	case list.Volumes[at].Label != client.ImportLabel:
-		return false, refused("choose another name; or, if nobody needs it: blockrepl volume remove "+partial,
-			"there is a volume %s, and it is no unfinished import", partial)
-	case im.Create.DryRun:
-		return true, nil
-	}
-	// Remove the partial volume by name and not by uuid, because the uuid could also reach an import that has just
-	// finished and renamed its volume.
-	_, err = im.Admin.Remove(ctx, partial, client.RemoveRequest{})
-	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeRefused {
-		return false, refused("wait for that import, or choose another name; if none runs: blockrepl volume remove "+partial,
-			"%s cannot be removed now, so another import may be filling it", partial)
-	}
-	if err != nil {
-		return false, err
-	}
-	uuid := list.Volumes[at].UUID
-	list, _ = im.Admin.VolumesOf(ctx, uuid) // delete the removed volume for good; after an error it expires like any other
-	for _, kept := range list.Removed {
-		if kept.UUID == uuid {
-			_, _ = im.Admin.Remove(ctx, kept.Name, client.RemoveRequest{})
-		}
-	}
-	return true, nil
+	return within(ctx, 2*im.Timeout, volumeops.BeginImport.Via(im.Admin, volumeops.Importer{Steps: im.Admin}.Begin), im.Volume, q)
 }
 
 // fill copies the source s into NAME.partial, the unfinished volume that r describes.
@@ -157,7 +113,7 @@ func (im *Import) fill(ctx context.Context, s *Source, r *Report) error {
 		if end > r.SizeBytes {
 			r.SizeBytes = volumeSize(end)
 			grow := client.ResizeRequest{SizeBytes: r.SizeBytes, IgnoreSpace: im.Create.IgnoreSpace, NoMajority: im.Create.NoMajority}
-			_, err = within(ctx, im, partial.Resize, r.Volume, grow)
+			_, err = within(ctx, im.Timeout, partial.Resize, r.Volume, grow)
 		}
 		return err
 	}}
@@ -198,11 +154,7 @@ func Work(what string, began time.Time, doneBytes, totalBytes int64) client.Work
 // finish sets the remaining options of the filled volume of r, and renames it.
 func (im *Import) finish(ctx context.Context, r *Report) error {
 	partial := im.Admin.ByID(r.UUID)
-	late := im.Late
-	late.Label = cmp.Or(late.Label, new(""))
-	if _, err := within(ctx, im, partial.Set, r.Volume, late); err != nil {
-		return err
-	}
-	_, err := within(ctx, im, partial.Rename, r.Volume, client.RenameRequest{To: im.Volume, Force: im.Create.NoMajority})
+	q := volumeops.FinishImportRequest{SetRequest: im.Late, NoMajority: im.Create.NoMajority}
+	_, err := within(ctx, 2*im.Timeout, volumeops.FinishImport.Via(partial, volumeops.Importer{Steps: partial}.Finish), r.Volume, q)
 	return err
 }

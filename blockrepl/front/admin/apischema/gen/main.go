@@ -1,4 +1,5 @@
-// Command gen writes comments.json for package apischema. It parses the source of package client, and compiles none of it.
+// Command gen writes comments.json for package apischema. It parses the source of package client and each feature's
+// endpoints.go, and compiles none of it.
 //
 //   - A field's description is its comment. A comment above a field also serves the following fields that it names.
 //     Names of fields and constants are spelled as in JSON.
@@ -37,7 +38,9 @@ func main() {
 func generate(dir string) (string, error) {
 	api, errAPI := parseDir(filepath.Join(dir, "../../../client"))
 	findings, errFindings := parseDir(filepath.Join(dir, "../../../core/finding")) // has the values of client.FindingKind
-	if err := errors.Join(errAPI, errFindings); err != nil {
+	features, errFeatures := parseEndpoints(filepath.Join(dir, "../../.."))
+	api = append(api, features...)
+	if err := errors.Join(errAPI, errFindings, errFeatures); err != nil {
 		return "", err
 	}
 	all, err := extract(api, constantsOf(slices.Concat(api, findings)))

@@ -30,6 +30,19 @@ func parseDir(dir string) (files []*ast.File, err error) {
 	return files, err
 }
 
+// parseEndpoints parses each endpoints.go below root. Such a file has the requests and reports of a feature.
+func parseEndpoints(root string) (files []*ast.File, err error) {
+	err = filepath.WalkDir(root, func(path string, e os.DirEntry, err error) error {
+		if err != nil || e.Name() != "endpoints.go" {
+			return err
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.ParseComments)
+		files = append(files, file)
+		return err
+	})
+	return files, err
+}
+
 // specs yields a file's declarations of one kind, each with the comment above its keyword.
 func specs[Spec ast.Spec](file *ast.File, kind token.Token) iter.Seq2[Spec, *ast.CommentGroup] {
 	return func(yield func(Spec, *ast.CommentGroup) bool) {

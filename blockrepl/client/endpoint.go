@@ -1,0 +1,30 @@
+package client
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"strings"
+)
+
+// Endpoint is the method and the path of an operation, such as "POST /v1/volumes/{name}/begin-import". It sends an
+// operation for which Client has no method. A GET sends no Request.
+type Endpoint[Request, Report any] string
+
+// Via returns a function that sends the operation through c. Its argument volume replaces {name} in the path. If the
+// server is too old to have the operation, the function calls older instead, or advises an upgrade if older is nil.
+func (e Endpoint[Request, Report]) Via(c *Client, older func(context.Context, string, Request) (Report, error)) func(ctx context.Context, volume string, q Request) (Report, error) {
+	return func(ctx context.Context, volume string, q Request) (report Report, err error) {
+		method, path, _ := strings.Cut(string(e), " ")
+		path = strings.Replace(path, "{name}", url.PathEscape(volume), 1)
+		if method == http.MethodGet {
+			report, err = get[Report](ctx, c, path)
+		} else {
+			report, err = send[Report](ctx, c, method, path, q)
+		}
+		if older != nil && lacksTeamRoute(err) {
+			return older(ctx, volume, q)
+		}
+		return report, explainNoRoute(err, "lacks this operation")
+	}
+}

@@ -1,0 +1,71 @@
+package volumeops
+
+import (
+	"context"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: `volume import`, or a program. Does: declares the beginning and the end of an import. Goes to: import.go.
+
+func (s *service) importRoutes() []operation.Route {
+	return []operation.Route{{
+		Name:    "volume import",
+		Pattern: string(BeginImport), Action: access.Create, Changes: true, Adapter: true, PathNames: operation.NewName, Lookup: operation.NoLookup,
+		Summary: "Create NAME.partial for an import, in place of an earlier import that is unfinished.",
+		Handler: operation.Resource(s.beginImport),
+	}, {
+		Name:    "volume import",
+		Pattern: string(FinishImport), Action: access.Import, Changes: true, Adapter: true, Lookup: operation.NoLookup,
+		Summary: "Give NAME.partial its options and its final name.",
+		Handler: operation.Resource(s.finishImport),
+	}}
+}
+
+func (s *service) beginImport(ctx context.Context, in *operation.Input, q client.CreateRequest) (BeginImportReport, error) {
+	r, err := Importer{importCaller{host: s.host}}.Begin(ctx, in.Target.Name, q)
+	return r, importFailure(err)
+}
+
+func (s *service) finishImport(ctx context.Context, in *operation.Input, q FinishImportRequest) (client.RenameReport, error) {
+	r, err := Importer{importCaller{s.host, in.Target.ID}}.Finish(ctx, in.Target.Name, q)
+	return r, importFailure(err)
+}
+
+// importFailure answers an Importer's error as it is, with its advice apart from its text.
+func importFailure(err error) error {
+	if e, ok := err.(*client.CommandError); ok {
+		err = &operation.Failure{Status: operation.FailureOf(e).Status, Body: *e}
+	}
+	return orCause(client.CauseState, err)
+}
+
+// importCaller implements ImportSteps with Go calls.
+type importCaller struct {
+	host *operation.Host
+	id   record.VolumeID // if set, the calls reach only this volume
+}
+
+func (c importCaller) VolumesOf(ctx context.Context, volumes ...string) (client.VolumeList, error) {
+	list := c.host.VisibleVolumes(ctx, volumes...)
+	return list, ctx.Err() // an interrupted list lacks volumes
+}
+
+func (c importCaller) Create(ctx context.Context, volume string, q client.CreateRequest) (client.CreateReport, error) {
+	return operation.Call(ctx, c.host, createOp, operation.At{Volume: volume, ID: c.id}, q)
+}
+
+func (c importCaller) Remove(ctx context.Context, volume string, q client.RemoveRequest) (client.RemoveReport, error) {
+	return operation.Call(ctx, c.host, removeOp, operation.At{Volume: volume, ID: c.id}, q)
+}
+
+func (c importCaller) Set(ctx context.Context, volume string, q client.SetRequest) (client.SetReport, error) {
+	return operation.Call(ctx, c.host, setOp, operation.At{Volume: volume, ID: c.id}, q)
+}
+
+func (c importCaller) Rename(ctx context.Context, volume string, q client.RenameRequest) (client.RenameReport, error) {
+	return operation.Call(ctx, c.host, renameOp, operation.At{Volume: volume, ID: c.id}, q)
+}

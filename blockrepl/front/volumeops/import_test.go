@@ -1,0 +1,42 @@
+package volumeops_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/volumeops"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+)
+
+func TestServerBeginsAndFinishesAnImport(t *testing.T) {
+	withVolume(t, func(t *testing.T, c *servertest.Cluster, a *client.Client, _ client.VolumeResource) {
+		ctx, begin := t.Context(), volumeops.BeginImport.Via(a, nil)
+		q := client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a"}}
+		c.Must(a.Create(ctx, "other.partial", q))
+		first, err := begin(ctx, "vm", q)
+		c.Must(first, err)
+		time.Sleep(time.Second)
+		c.WantCause(client.CauseExists)(begin(ctx, "db", q))
+		c.WantCause(client.CauseExists)(begin(ctx, "other", q))
+		c.WantCause(client.CauseInvalid)(begin(ctx, "vm.partial", q))
+		second, err := begin(ctx, "vm", q)
+		if err != nil || first.Restarted || !second.Restarted || second.Volume != "vm.partial" {
+			t.Fatalf("got %+v and %+v, %v; want the second import to replace the first", first, second, err)
+		}
+		time.Sleep(time.Second)
+
+		finish := func(name, uuid string) (client.RenameReport, error) {
+			return volumeops.FinishImport.Via(a.ByID(uuid), nil)(ctx, name, volumeops.FinishImportRequest{})
+		}
+		c.WantCause(client.CauseInvalid)(finish("db", ""))
+		if _, err := finish("vm.partial", first.UUID); err == nil {
+			t.Fatal("the first import has finished the second")
+		}
+		c.Must(finish("vm.partial", second.UUID))
+		time.Sleep(time.Second)
+		if list, err := a.VolumesOf(ctx, "vm"); err != nil || len(list.Volumes) != 1 || list.Volumes[0].Label != "" {
+			t.Errorf("got %+v, %v; want vm without a label", list.Volumes, err)
+		}
+	})
+}
