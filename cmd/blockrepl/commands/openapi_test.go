@@ -135,9 +135,6 @@ func TestOpenAPIDocumentIsValid(t *testing.T) {
 // daemonRoutes need a whole daemon, so TestCurlReachesTheAPI checks their answers.
 var daemonRoutes = []string{"GET /v1/config", "GET /v1/dependents", "POST " + client.ReconnectPath, "POST " + client.ImportPath}
 
-// neverSucceeding lists the routes of which the scenes see only the refusals, because their servers have no disks.
-var neverSucceeding = []string{"POST /v1/drain-disk", "POST /v1/discard-image", "POST /v1/recover"}
-
 // answersCheckedMax bounds the answers of one kind that are checked in each scene, because some commands poll.
 const answersCheckedMax = 10
 
@@ -178,7 +175,7 @@ func (seen *endings) checkRoutes(t *testing.T) {
 		}
 	}
 	for _, rt := range admin.Routes(plugs.All()...) {
-		if _, ok := seen.Load(succeeded{rt.Pattern}); !ok && !rt.Internal && !slices.Contains(slices.Concat(daemonRoutes, neverSucceeding), rt.Pattern) {
+		if _, ok := seen.Load(succeeded{rt.Pattern}); !ok && !rt.Internal && !slices.Contains(daemonRoutes, rt.Pattern) {
 			t.Errorf("no answer of %s was checked: add a line to clusterLines that succeeds, or a request to untypedRequests", rt.Pattern)
 		}
 	}
