@@ -126,6 +126,17 @@ func (u *Uploader) isForeign(h *Manifest) bool {
 	return diverged || u.disowns(h.End().Pos)
 }
 
+// ForgottenEnd returns the end of the archive as of the last Refresh, and reports whether the volume has forgotten that
+// record. That is so if the archive is ahead of the journal, has stopped growing, and its last master is in sync. Any
+// other master may be a successor that lives on, and is merely idle.
+func (u *Uploader) ForgottenEnd(isInSync func(record.ServerID) bool) (record.Pos, bool) {
+	h := u.manifest
+	if len(h.Timelines) == 0 || len(h.Epochs) == 0 || h.End().Seq <= u.Journal.Committed() {
+		return record.Pos{}, false
+	}
+	return h.End().Pos, u.hasStopped(h) && isInSync(h.Epochs[len(h.Epochs)-1].Epoch.Server)
+}
+
 // findFork is like diverged, but also compares checksums. A server that was put back in time together with its memory
 // begins no new epoch, so only the checksums show where it has left the archived history.
 func (u *Uploader) findFork(ctx context.Context, h *Manifest) (common record.Seq, diverged bool, err error) {

@@ -175,3 +175,26 @@ func TestFormatOfAbandonedPositions(t *testing.T) {
 		t.Errorf("got %s, %v", again, err)
 	}
 }
+
+func TestLaterRecordsAreForgottenOnlyIfTheyStopAndTheirMasterIsInSync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, _ := modeltest.FilledWorld(t, 5, 1<<20, false)
+		want := func(when string, inSync, want bool) {
+			t.Helper()
+			if _, got := w.Up[0].ForgottenEnd(func(record.ServerID) bool { return inSync }); got != want {
+				t.Errorf("%s: got %t, want %t", when, got, want)
+			}
+		}
+		saved := w.Commit
+		w.Scatter(5, 1<<20)
+		w.Send(0, false)
+		want("with all records", true, false)
+		time.Sleep(archive.NewerFor)
+		want("with all records, and idle", true, false)
+		revert(w, saved)
+		want("while the archive may grow", true, false)
+		time.Sleep(archive.NewerFor)
+		want("beside a possible successor", false, false)
+		want("with the last master in sync", true, true)
+	})
+}

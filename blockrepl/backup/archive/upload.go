@@ -415,10 +415,15 @@ func (u *Uploader) mayCut(h *Manifest, common record.Seq) bool {
 	if len(ours) > 0 && (len(h.Epochs) == 0 || h.Epochs[len(h.Epochs)-1].Epoch.Less(ours[len(ours)-1].Epoch)) {
 		return true
 	}
+	return u.hasStopped(h) && common < u.Journal.Committed()
+}
+
+// hasStopped reports whether h has had the same end in all calls of the last newerFor.
+func (u *Uploader) hasStopped(h *Manifest) bool {
 	if now := time.Now(); u.newer.end != h.End() || u.newer.since.IsZero() {
 		u.newer = newer{h.End(), now}
 	}
-	return time.Since(u.newer.since) >= newerFor && common < u.Journal.Committed()
+	return time.Since(u.newer.since) >= newerFor
 }
 
 func (u *Uploader) begin(h *Manifest, now record.Seq) error {

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -172,4 +173,33 @@ func TestForgottenWritesAreRefusedAfterTheJournalIsTrimmed(t *testing.T) {
 			w.t.Errorf("a state that both histories share gives %q", r.Remarks)
 		}
 	})
+}
+
+// The servers were put back with their memory, and no write, restart or command follows.
+func TestAuditMendsTheBackupOfAnIdleVolumeThatWasPutBack(t *testing.T) {
+	for _, servers := range []int{1, 2} {
+		t.Run(fmt.Sprint(servers, " servers"), func(t *testing.T) {
+			w := &world{tune: func(_ *site, o *server.Options) { o.Archive.Bases = 24 * time.Hour }}
+			w.begin(t, 1, servers, func(w *world) {
+				a := w.a
+				a.create(disk, 8*slotApart)
+				a.put(disk, 1, 0)
+				time.Sleep(time.Minute) // virtual time, for the record that detaches the client
+				w.await("the backup", a.vouches)
+				v := a.volume(disk)
+				shared := v.Journal().Last()
+				forgotten := record.NewZero(0, slotBytes)
+				forgotten.Volume, forgotten.Origin = v.UUID(), a.Servers[0].ID()
+				forgotten.Seal(v.State().Epoch, shared, time.Now().UnixNano())
+				stored := archive.Archive{Store: w.bucket.At(0), Volume: v.UUID()}
+				a.must(stored.PutRecords(w.t.Context(), shared, []*record.Record{forgotten}))
+				w.await("the forgotten record among the abandoned ones", func() bool {
+					h, err := stored.Manifest(w.t.Context())
+					return err == nil && h.Abandonments.Has(forgotten.Pos())
+				})
+				w.await("the mended backup", a.vouches)
+				a.wantRestored(disk, "", row(1))
+			})
+		})
+	}
 }

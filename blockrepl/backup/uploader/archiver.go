@@ -96,6 +96,7 @@ type Archiver struct {
 	refreshed     time.Time  // when this server last read where the archive ends; zero unless it has sent all records since
 	sendersBase   record.Pos // the base that the sending server last reported in Progress.Base
 	askedSender   time.Time  // when this server last asked the sending server for its Progress
+	contradicted  record.Pos // the end of the archive for which contradictForgotten has committed a record
 	auditWanted   atomic.Bool
 	hasDemandSlot bool // this round holds one of Service.demandSlots
 
@@ -307,6 +308,9 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 	defer a.endDemandedAudit()
 	if err := a.sendAll(ctx, now, firstSender(&status)); err != nil {
 		a.refreshed = time.Time{}
+		if errors.Is(err, errArchiveAhead) {
+			return cmp.Or(a.contradictForgotten(ctx, &status), err)
+		}
 		return err
 	}
 	a.tendProof(ctx, now)
@@ -459,7 +463,7 @@ func (a *Archiver) send(ctx context.Context, now time.Time) error {
 	return err
 }
 
-var errArchiveAhead = errors.New("the archive has later records than this server; if the cluster was put back in time, restart the volume's master")
+var errArchiveAhead = errors.New("the archive has later records than this server; if the cluster was put back in time and this lasts for more than 15 minutes, restart the volume's master")
 
 func (a *Archiver) setSending(sends bool) {
 	a.mu.Lock()

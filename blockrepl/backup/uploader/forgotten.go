@@ -4,16 +4,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: `backup wait`. Does: reads where the archive ends, because a machine that was put back in time with its
-// memory has no other sign of that. Goes to: the command's verdict, and the next round.
+// Comes from: `backup wait`, restores and the rounds. Does: compares the archive's end with the journal, because a machine
+// that was put back in time with its memory has no other sign of that. Goes to: the command's verdict, and the next round.
 
 // EndsOutside reports whether the archive ends with records that this server does not have. If it does not, the error
 // is nil only once an audit that began after since has passed. It is ErrAuditing while that audit runs, and
@@ -46,6 +50,24 @@ func (s *Switch) EndsOutside(ctx context.Context, since time.Time) (bool, error)
 		return false, a.awaitAudit(ctx, since)
 	}
 	return outside, err
+}
+
+// contradictForgotten has the master commit an empty record if the archive ends with records that the volume has
+// forgotten. The sender abandons only records that a committed one contradicts, and an idle volume would never get one.
+// A deposed master cannot commit the record.
+func (a *Archiver) contradictForgotten(ctx context.Context, status *replica.Status) error {
+	// Slaves ask too, so that the sender does not begin its wait for a growing archive only after the record.
+	end, forgotten := a.up.ForgottenEnd(func(id record.ServerID) bool {
+		return slices.ContainsFunc(status.Config.InSync, func(s roster.Server) bool { return s.ID == id })
+	})
+	if !forgotten || end == a.contradicted || status.Config.Master() != status.Self {
+		return nil
+	}
+	if err := a.v.CommitChecked(ctx, writers.NoCommand, nil); err != nil {
+		return fmt.Errorf("give up the archived writes that the volume has forgotten: %w", err)
+	}
+	a.contradicted = end
+	return nil
 }
 
 // Disagrees reports whether this server archives the volume, and has not found its own history at the archive's end.
