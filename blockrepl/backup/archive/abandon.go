@@ -147,9 +147,41 @@ func (u *Uploader) findFork(ctx context.Context, h *Manifest) (common record.Seq
 	upto := min(common, u.Journal.Committed())
 	shared, err := u.lastShared(ctx, h, upto)
 	if shared < upto {
+		if err == nil {
+			u.fork.Store(&fork{common: shared, end: h.End().Pos, epoch: u.newestEpoch()})
+		}
 		return shared, true, err
 	}
 	return common, diverged, err
+}
+
+// fork is a result of findFork that the epochs do not show. The uploader remembers it, because the journal may be trimmed
+// during newerFor. The forgotten records would then pass for the volume's own, with a gap after them.
+type fork struct {
+	common record.Seq // the last number that the two histories share
+	end    record.Pos // of the archived history
+	epoch  Epoch      // the journal's newest epoch at that time
+}
+
+// knownFork returns the remembered fork, or nil. Another epoch voids it, because this server may have lost a split brain.
+func (u *Uploader) knownFork() *fork {
+	if f := u.fork.Load(); f != nil && f.epoch == u.newestEpoch() {
+		return f
+	}
+	return nil
+}
+
+func (u *Uploader) newestEpoch() Epoch {
+	if list := u.Journal.Epochs(); len(list) > 0 {
+		return list[len(list)-1]
+	}
+	return Epoch{}
+}
+
+// ForkedBefore reports whether the checksums have shown that the volume left the archived history before its record seq.
+func (u *Uploader) ForkedBefore(seq record.Seq) bool {
+	f := u.knownFork()
+	return f != nil && f.common < seq && seq <= f.end.Seq
 }
 
 // lastShared returns the highest number, at most upto, up to which the journal contradicts no record of h.

@@ -198,3 +198,29 @@ func TestLaterRecordsAreForgottenOnlyIfTheyStopAndTheirMasterIsInSync(t *testing
 		want("with the last master in sync", true, true)
 	})
 }
+
+// Bug: if no epoch showed the fork, a trimmed journal made the forgotten records pass for the volume's own.
+func TestForkOutlastsTheTrimmingOfTheJournal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, _ := modeltest.FilledWorld(t, 5, 1<<20, false)
+		u, saved := w.Up[0], w.Commit
+		w.Scatter(5, 1<<20)
+		w.Send(0, false)
+		forgotten := w.Last()
+		revert(w, saved)
+		w.Scatter(20, 1<<20)
+		if _, err := u.Send(t.Context()); !errors.Is(err, archive.ErrNewer) {
+			t.Fatalf("got %v, want ErrNewer", err)
+		}
+		w.First = w.Commit
+		if u.ForkedBefore(saved) || !u.ForkedBefore(saved+1) {
+			t.Errorf("the uploader does not place the fork after number %d", saved)
+		}
+		prevail(w)
+		if !u.StoredManifest().Abandonments.Has(forgotten) || u.ForkedBefore(forgotten.Seq) {
+			t.Error("the forgotten records are not abandoned, or the fork has outlived them")
+		}
+		w.NextBase(retention.Keep{})
+		w.Newest()
+	})
+}

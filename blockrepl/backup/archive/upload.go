@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
@@ -42,8 +43,8 @@ type Journal interface {
 // ErrTrimmed means that no server has the records any longer.
 var ErrTrimmed = errors.New("no server has these records any more, so they cannot be uploaded to the archive")
 
-// Uploader sends a volume's records to its archive. Only End, Timeline, Agrees and HeartbeatEntry are safe for
-// concurrent use.
+// Uploader sends a volume's records to its archive. Only End, Timeline, Agrees, ForkedBefore and HeartbeatEntry are
+// safe for concurrent use.
 type Uploader struct {
 	Archive *Archive
 	Journal Journal
@@ -74,6 +75,7 @@ type Uploader struct {
 	lacking   time.Time // start of the wait for an unreachable peer that may have missing records
 	// smallUntil is the time until which no large log segment is sent, because the store has refused one.
 	smallUntil time.Time
+	fork       atomic.Pointer[fork] // nil unless the checksums have shown a fork before the archive's present end
 
 	mu       sync.Mutex      // guards the fields below
 	timeline Timeline        // the archive's newest timeline; zero if foreign is set
@@ -176,6 +178,9 @@ func (u *Uploader) extend(ctx context.Context, h *Manifest, timeline int) error 
 func (u *Uploader) take(h *Manifest) {
 	u.manifest = h
 	u.AdoptProof(&h.Proof)
+	if f := u.fork.Load(); f != nil && (len(h.Timelines) == 0 || f.end != h.End().Pos) {
+		u.fork.Store(nil)
+	}
 	var timeline Timeline
 	foreign := len(h.Timelines) > 0 && u.isForeign(h)
 	if len(h.Timelines) > 0 && !foreign {
@@ -375,6 +380,9 @@ func (u *Uploader) diverged(h *Manifest) (common record.Seq, diverged bool) {
 	end := h.End()
 	if at, err := u.Journal.TimedPos(end.Seq); err == nil && at.Pos == end.Pos {
 		return end.Seq, false
+	}
+	if f := u.knownFork(); f != nil && f.end == end.Pos {
+		return f.common, true
 	}
 	return u.Journal.Common(h.Epochs, end.Seq)
 }

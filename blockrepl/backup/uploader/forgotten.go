@@ -76,19 +76,20 @@ func (s *Switch) Disagrees() bool {
 	return a != nil && a.keepsRecords.Load() && !a.up.Agrees()
 }
 
-// ForksBefore reports whether the epochs show that the volume left an archived history before its record seq. That needs
-// no record of the journal. Epoch lists that have nothing in common prove nothing, because old epochs are pruned.
+// ForksBefore reports whether the epochs or an earlier round show that the volume left an archived history before its
+// record seq. That needs no record of the journal. Epoch lists that have nothing in common prove nothing, because old
+// epochs are pruned.
 func (s *Switch) ForksBefore(archived []archive.Epoch, seq record.Seq) bool {
 	a := s.now.Load()
 	if a == nil || a.up.Agrees() { // a stale manifest may lack the epoch of its last records
 		return false
 	}
 	common, diverged := records{a}.Common(archived, seq)
-	return diverged && common > 0
+	return diverged && common > 0 || a.up.ForkedBefore(seq)
 }
 
 // HasForgotten reports whether this server knows that the volume does not have the archived record at a position.
-// The archived epochs decide if the journal is trimmed past that position.
+// ForksBefore decides if the journal is trimmed past that position.
 func HasForgotten(v *volume.Volume, at record.Pos, archived []archive.Epoch) bool {
 	log, s := v.Journal(), Of(v)
 	if log == nil || s == nil || at.Sum == 0 {
