@@ -253,6 +253,60 @@ func TestProofMendsAMixedBaseAndSparesTheRightStandby(t *testing.T) {
 	})
 }
 
+// Every write is in the records, but a base has inherited the wrong blocks, and a standby has begun from that base.
+func TestProofMendsAWrongBaseAndTheStandbyThatCopiedIt(t *testing.T) {
+	for cause, wrong := range map[string][]uint16{
+		"the record of changes omits a write":   {1, 1, 0, 1, 1, 1, 1, 1},
+		"the record of changes omits a trim":    {1, 2, 1, 1, 1, 1, 1, 1},
+		"the parent is of an abandoned history": {1, 2, 0, 9, 1, 1, 1, 1, 9},
+	} {
+		t.Run(cause, func(t *testing.T) {
+			w := new(provenWorld)
+			w.tune = func(_ *site, o *server.Options) { o.Archive.Bases = time.Minute }
+			w.begin(t, 1, 1, func(*world) {
+				a, b, ctx := w.a, w.b, w.t.Context()
+				a.create("db", 8<<20)
+				a.put("db", 1, 0, 1, 2, 3, 4, 5, 6, 7)
+				a.awaitArchived("db")
+				a.put("db", 2, 1)
+				a.put("db", 0, 2)
+				base := w.awaitLastBase()
+				inherited, err := w.archive().CopyChunks(ctx, flatOf(wrong...), archive.CopyOptions{})
+				a.must(inherited, err)
+				base.Layers = inherited.Layers
+				a.must(nil, w.archive().PutBase(ctx, base))
+
+				a.faults(storeGone) // so that no repair precedes the standby's copy
+				b.follow(client.FollowRequest{})
+				b.awaitFollowed(a, "db")
+				b.want("db", "", row(wrong...))
+				a.faults(archivetest.Faults{})
+				a.put("db", 3, 0)
+				w.awaitProofs(1, 1)
+				w.wantEverywhere(3, 2, 0, 1, 1, 1, 1, 1)
+				a.wantProofEvents()
+				b.wantProofEvents()
+			})
+		})
+	}
+}
+
+// awaitLastBase returns the base that db gets after its last record, once no comparison of that base is under way.
+func (w *provenWorld) awaitLastBase() *archive.Base {
+	w.t.Helper()
+	time.Sleep(time.Minute) // virtual time, for the record that detaches the client
+	var name archive.BaseName
+	w.await("a base after the last record", func() bool {
+		h, err := w.archive().Manifest(w.t.Context())
+		w.a.must(h, err)
+		name, _ = h.Proof.BaseName()
+		return name.At.Seq == w.a.volume("db").State().Committed
+	})
+	base, err := w.archive().Base(w.t.Context(), name)
+	w.a.must(base, err)
+	return base
+}
+
 func TestProofMendsAStandbyAndItsSnapshot(t *testing.T) {
 	proven(t, 1, time.Minute, func(w *provenWorld, a, b *site) {
 		b.alter(1, 9)
