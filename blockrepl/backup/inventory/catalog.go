@@ -88,6 +88,8 @@ type Catalog struct {
 	History *terms.History
 	// Damage joins the errors of the volumes that could not be read, or only in part.
 	Damage error
+	// FirstDamage is the first error of Damage, for a message of one line.
+	FirstDamage error
 	// DamageWithoutEntry is the part of Damage that concerns none of the Entries.
 	DamageWithoutEntry error
 	// Newer lists the volumes whose descriptions or manifests a later release has written. Entries may lack them.
@@ -125,6 +127,7 @@ func (c *Catalog) add(id record.VolumeID, e *Entry, err error) error {
 	if e == nil {
 		c.DamageWithoutEntry = errors.Join(c.DamageWithoutEntry, err)
 	}
+	c.FirstDamage = cmp.Or(c.FirstDamage, err)
 	c.Damage = errors.Join(c.Damage, err)
 	return nil
 }

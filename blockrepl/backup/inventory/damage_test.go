@@ -13,6 +13,9 @@ func TestDamageOfAListedVolumeIsKeptApart(t *testing.T) {
 	if err := errors.Join(c.add(record.VolumeID{1}, &Entry{Damage: objstore.ErrCold}, nil), c.add(record.VolumeID{2}, nil, objstore.ErrCorrupt)); err != nil {
 		t.Fatal(err)
 	}
+	if got := c.FirstDamage; !errors.Is(got, objstore.ErrCold) || errors.Is(got, objstore.ErrCorrupt) {
+		t.Errorf("got %v, want only the first error", got)
+	}
 	if got := c.DamageWithoutEntry; !errors.Is(got, objstore.ErrCorrupt) || errors.Is(got, objstore.ErrCold) {
 		t.Errorf("got %v, want only the error of the volume without an entry", got)
 	}

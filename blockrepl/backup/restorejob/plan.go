@@ -139,8 +139,7 @@ func (s *Service) readCatalog(ctx context.Context, place client.ArchivePlace) (*
 	case err != nil:
 		return nil, "", &client.CommandError{Code: client.CodeRefused, Cause: client.CauseArchive, Text: err.Error()} // a timeout is a refusal too, because nothing was changed
 	case len(catalog.Entries) == 0 && catalog.Damage != nil:
-		first, _, _ := strings.Cut(catalog.Damage.Error(), "\n")
-		return nil, "", &client.CommandError{Code: client.CodeDamaged, Cause: client.CauseDamaged, Text: fmt.Sprintf("backup restore: no volume of %s can be read: %s", store, first),
+		return nil, "", &client.CommandError{Code: client.CodeDamaged, Cause: client.CauseDamaged, Text: fmt.Sprintf("backup restore: no volume of %s can be read: %v", store, catalog.FirstDamage),
 			Next: s.server.TamperingHint(ctx, store, key, catalog.Suspects()...)}
 	case len(catalog.Entries) == 0:
 		return nil, "", &client.CommandError{Code: client.CodeNotFound, Text: fmt.Sprintf("backup restore: %s lists no volume", store),

@@ -91,7 +91,7 @@ func (s *Service) setPolicy(ctx context.Context, q client.FollowRequest) (r clie
 	policy.ID, r.Archives = p.id(), []string{p.store.String()}
 	c, err := p.readCatalog(ctx)
 	if err != nil {
-		return r, fault.Because(client.CauseArchive, fmt.Errorf("%w: %s cannot be followed: %s", replica.ErrRefused, p.store, firstOf(err)))
+		return r, fault.Because(client.CauseArchive, fmt.Errorf("%w: %s cannot be followed: %v", replica.ErrRefused, p.store, err))
 	}
 	if err := s.probeAll(ctx, &policy, c.Catalog); err != nil {
 		return r, err
@@ -182,13 +182,6 @@ func (s *Service) followOwnArchiveCommand() client.Advice {
 		return finding.Run("backup follow", "URL")
 	}
 	return followCommand(&backupmeta.Follow{URL: own.String()})
-}
-
-// firstOf returns the text of the first of several joined errors.
-func firstOf(err error) string {
-	text := err.Error()
-	first, _, _ := strings.Cut(text, "\n")
-	return first
 }
 
 // probeAll has every server read the archive, since any may become the master of a standby.
@@ -293,7 +286,7 @@ func (s *Service) stop(ctx context.Context, q *client.FollowRequest) (stopped []
 // without a match, or a volume that stays superseded.
 func (s *Service) warnings(ctx context.Context, policy *backupmeta.Follow, c *inventory.Catalog, r *client.FollowReport) (list []string) {
 	if c.Damage != nil {
-		list = append(list, fmt.Sprintf("a part of the archive cannot be read: %v", firstOf(c.Damage)))
+		list = append(list, fmt.Sprintf("a part of the archive cannot be read: %v", c.FirstDamage))
 	}
 	for _, pattern := range policy.Patterns {
 		if !slices.ContainsFunc(r.Volumes, func(v client.FollowedVolume) bool {

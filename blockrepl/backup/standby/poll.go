@@ -189,7 +189,7 @@ func (p place) readCatalog(ctx context.Context) (c *catalog, err error) {
 		return nil, err
 	}
 	if len(c.Entries) == 0 && c.Damage != nil {
-		return nil, c.Damage
+		return nil, c.FirstDamage
 	}
 	for _, e := range c.Entries {
 		c.damaged = c.damaged || e.Damage != nil
@@ -197,7 +197,7 @@ func (p place) readCatalog(ctx context.Context) (c *catalog, err error) {
 	}
 	for _, id := range slices.SortedFunc(maps.Keys(c.Unreadable), func(a, b record.VolumeID) int { return slices.Compare(a[:], b[:]) }) {
 		c.damaged = true
-		c.unreadable = append(c.unreadable, backupmeta.Wish{Source: id, Why: "it cannot be read: " + firstOf(c.Unreadable[id])})
+		c.unreadable = append(c.unreadable, backupmeta.Wish{Source: id, Why: "it cannot be read: " + c.Unreadable[id].Error()})
 	}
 	c.undescribed, err = p.undescribedSuccessors(ctx, c.Catalog)
 	return c, err
