@@ -17,6 +17,7 @@ func TestQuotedAdviceHasTheStepsThatItWasBuiltFrom(t *testing.T) {
 	for _, want := range []client.Advice{
 		Manual("upgrade blockrepl on server a"),
 		Advise("see `%v`, and wait", Run("status")),
+		Advise("rejoin: %v (`blockrepl volume remove db~1 --copy d --accept-loss` would destroy them)", Run("volume member add", "db", "d")),
 		Run("volume recover", "db", "--from", "/mnt/bob's disk (old); 2/db.img"),
 		Run("backup follow", "URL", "--volumes", "a,b"),
 		Advise("start c; %v; or see: %v", If("it is gone", Advise("%v; then: %v", Run("server heal", "c"), Run("server retire", "c"))), Run("volume member list", "db")),

@@ -23,10 +23,13 @@ var (
 	prose = []string{"on", "there"}
 )
 
-// Commands returns the start and the end of each command in a text.
-func Commands(text string) (spans [][2]int) {
+// warning follows each command against which release 0.5.0 warns.
+const warning = "` would destroy"
+
+// commandsIn returns the start and the end of each command that a text advises.
+func commandsIn(text string) (spans [][2]int) {
 	for _, m := range command.FindAllStringSubmatchIndex(text, -1) {
-		if !slices.Contains(prose, text[m[2]:m[3]]) {
+		if !slices.Contains(prose, text[m[2]:m[3]]) && !strings.HasPrefix(text[m[1]:], warning) {
 			spans = append(spans, [2]int{m[0], m[1]})
 		}
 	}
@@ -47,7 +50,7 @@ func Quote(text string) client.Advice {
 	advice := client.Advice{Text: text}
 	fact := ""
 	end := 0
-	for _, span := range Commands(text) {
+	for _, span := range commandsIn(text) {
 		before := text[end:span[0]]
 		end = span[1]
 		if m := condition.FindStringSubmatch(before); m != nil {

@@ -9,16 +9,23 @@ import (
 // SetServer stores the findings of a server, and renders its texts. Unlike those of a volume, a server's problems are
 // independent of each other, so Next has the advice for all of them.
 func SetServer(s *client.ServerStatus, l List) {
-	var advice []client.Advice
 	s.Findings = nil
 	for _, f := range l {
 		s.Findings = append(s.Findings, About(f, client.SubjectServer, s.Server))
+	}
+	s.Reason = l.Reason()
+	s.Next = l.AllAdvice().Text
+}
+
+// AllAdvice joins the advice of all findings, without repetitions.
+func (l List) AllAdvice() client.Advice {
+	var advice []client.Advice
+	for _, f := range l {
 		if !slices.ContainsFunc(advice, func(a client.Advice) bool { return a.Text == f.Next.Text }) {
 			advice = append(advice, f.Next)
 		}
 	}
-	s.Reason = l.Reason()
-	s.Next = Join("; ", advice...).Text
+	return Join("; ", advice...)
 }
 
 // SetAbsent stores why a server has sent no report, in place of its other findings. s.Linked must be final.

@@ -118,7 +118,7 @@ func (s *Service) Show(ctx context.Context, id record.VolumeID) (client.ShareSta
 	case list.Incomplete != "":
 		return client.ShareStatus{}, fault.Because(client.CauseUnavailable, fmt.Errorf("%w: server %s cannot know whether the volume has a share: %s", replica.ErrRefused, s.host.ID, list.Incomplete))
 	case len(list.Dormant) > 0:
-		return client.ShareStatus{}, fault.Kind{Cause: client.CauseNotFound, Next: sharetext.Dormant(&list.Dormant[0])}.Wrap(errNoShare(s.dir.Metadata(), id))
+		return client.ShareStatus{}, fault.Kind{Cause: client.CauseNotFound, Next: sharetext.Dormant(&list.Dormant[0]).Text}.Wrap(errNoShare(s.dir.Metadata(), id))
 	}
 	return client.ShareStatus{}, errNoShare(s.dir.Metadata(), id)
 }

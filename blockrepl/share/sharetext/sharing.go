@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 var kindNames = map[client.ShareKind]string{client.ShareNFS: "NFS", client.ShareISCSI: "iSCSI", client.ShareNVMe: "NVMe/TCP"}
@@ -78,8 +79,8 @@ func quote(word string) string {
 
 // CreateCommand returns the command that creates a share with the same identity, so that its clients recognize it. FILE
 // stands for the file with its secret.
-func CreateCommand(s *client.Share) string {
-	words := []string{"blockrepl share create", s.Volume, "--" + string(s.Kind)}
+func CreateCommand(s *client.Share) client.Advice {
+	words := []string{s.Volume, "--" + string(s.Kind)}
 	add := func(wanted bool, more ...string) {
 		if wanted {
 			words = append(words, more...)
@@ -91,14 +92,14 @@ func CreateCommand(s *client.Share) string {
 	add(s.RootSquash, "--root-squash")
 	add(len(s.Initiators) > 0, "--initiator", strings.Join(s.Initiators, ","))
 	add(s.BlockSize != 0, "--block-size", strconv.Itoa(s.BlockSize))
-	add(s.Authenticated && s.Kind == client.ShareISCSI, "--chap-file FILE")
-	add(s.Authenticated && s.Kind == client.ShareNVMe, "--dhchap-file FILE")
+	add(s.Authenticated && s.Kind == client.ShareISCSI, "--chap-file", "FILE")
+	add(s.Authenticated && s.Kind == client.ShareNVMe, "--dhchap-file", "FILE")
 	add(true, "--serial", s.Serial)
 	add(s.Target != "", "--target", s.Target)
-	return strings.Join(words, " ")
+	return finding.Run("share create", words...)
 }
 
 // Dormant tells the operator of the share that a restored volume or a standby had where it came from.
-func Dormant(s *client.Share) string {
-	return fmt.Sprintf("the volume's source had a share (%s), which is not served here; once that source serves it no more, type: %s", Summary(s), CreateCommand(s))
+func Dormant(s *client.Share) client.Advice {
+	return finding.Advise("the volume's source had a share (%s), which is not served here; once that source serves it no more, type: %v", Summary(s), CreateCommand(s))
 }

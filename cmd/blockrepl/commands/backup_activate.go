@@ -150,7 +150,7 @@ func printActivation(c *cli.Context, w io.Writer, r *client.ActivateReport) {
 			fmt.Fprintf(w, "  %s\n", v.Warning())
 		}
 		if v.Share != nil && v.Failure == "" {
-			fmt.Fprintf(w, "  %s\n", sharetext.Dormant(v.Share))
+			fmt.Fprintf(w, "  %s\n", sharetext.Dormant(v.Share).Text)
 		}
 	}
 	warn(w, r.Warnings...)

@@ -225,7 +225,7 @@ func printRestore(c *cli.Context, w io.Writer, r *client.RestoreBackupReport) {
 	if r.Share != nil {
 		share := *r.Share
 		share.Volume = r.Volume
-		fmt.Fprintln(w, sharetext.Dormant(&share))
+		fmt.Fprintln(w, sharetext.Dormant(&share).Text)
 	}
 	if len(r.Snapshots) > 0 {
 		place, _ := archiveOf(c) // restore has already validated the flags

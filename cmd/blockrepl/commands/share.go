@@ -205,7 +205,7 @@ func shareRemove(c *cli.Context, a *client.Client) error {
 	return command(c, a.RemoveShare, c.Args().First(), q, &r, func(w io.Writer) {
 		fmt.Fprintf(w, "share %s (%s) %s removed; the volume keeps its data\n", r.Volume, sharetext.Summary(&r.Share), would(c, "is", "would be"))
 		if !q.DryRun && !sharespec.IsForNodes(&r.Share) { // the CSI driver creates such a share by itself
-			fmt.Fprintln(w, "to create the same share again: "+sharetext.CreateCommand(&r.Share))
+			fmt.Fprintln(w, "to create the same share again: "+sharetext.CreateCommand(&r.Share).Text)
 		}
 	})
 }

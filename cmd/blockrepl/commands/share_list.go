@@ -75,7 +75,7 @@ func shareList(ctx context.Context, c *cli.Context, a *client.Client) error {
 		p := &page{width: term.Width(w), colour: term.UseColour(w)}
 		term.PrintLines(w, slices.Concat(p.shareTable(list.Shares), p.shareNotes(list.Shares)))
 		for i := range list.Dormant {
-			fmt.Fprintf(w, "%s: %s\n", list.Dormant[i].Volume, sharetext.Dormant(&list.Dormant[i]))
+			fmt.Fprintf(w, "%s: %s\n", list.Dormant[i].Volume, sharetext.Dormant(&list.Dormant[i]).Text)
 		}
 		warn(w, list.Incomplete)
 	})

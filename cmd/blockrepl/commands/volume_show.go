@@ -164,7 +164,7 @@ func (v *shownVolume) facts(st *client.ClusterStatus) [][2]string {
 	if v.Share != nil {
 		add("share", shareFact(v.Share))
 	} else if v.DormantShare != nil {
-		add("share", sharetext.Dormant(v.DormantShare))
+		add("share", sharetext.Dormant(v.DormantShare).Text)
 	}
 	for _, s := range v.Served {
 		if s.Clients > 0 {

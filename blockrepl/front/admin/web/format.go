@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 var funcs = template.FuncMap{
@@ -20,7 +21,9 @@ var funcs = template.FuncMap{
 	"free":     freeOf,
 	"span":     span,
 	"count":    count,
-	"commands": commands,
+	"pieces":   piecesOf,
+	"sent":     finding.Sent,
+	"adviceOf": adviceOfVolume,
 	"join":     join,
 	"percent":  percent,
 	"quotas":   func(p client.Project) []client.QuotaUse { return p.Quota.Beside(p.Use) },

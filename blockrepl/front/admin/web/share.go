@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharetext"
 )
 
@@ -45,13 +46,13 @@ type shareDetail struct {
 }
 
 // shareOf returns the share of a volume, or else a note about its dormant share, if it has one.
-func shareOf(s *client.ClusterStatus, uuid string) (_ *shareDetail, dormant string) {
+func shareOf(s *client.ClusterStatus, uuid string) (_ *shareDetail, dormant client.Advice) {
 	if i := slices.IndexFunc(s.Shares, func(share client.ShareStatus) bool { return share.VolumeID == uuid }); i >= 0 {
 		share := &s.Shares[i]
-		return &shareDetail{newShareRow(share), sharetext.Admitted(&share.ShareSpec), sharetext.ClientCommands(&share.Share)}, ""
+		return &shareDetail{newShareRow(share), sharetext.Admitted(&share.ShareSpec), sharetext.ClientCommands(&share.Share)}, finding.None
 	}
 	if i := slices.IndexFunc(s.DormantShares, func(share client.Share) bool { return share.VolumeID == uuid }); i >= 0 {
 		return nil, sharetext.Dormant(&s.DormantShares[i])
 	}
-	return nil, ""
+	return nil, finding.None
 }

@@ -2,7 +2,6 @@ package web
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -24,11 +23,12 @@ const (
 
 // trouble is a problem that needs the operator's attention.
 type trouble struct {
-	Of        string // what Names are: "volume" or "server"
-	Names     []string
-	Kind      client.VolumeState // selects the entry's colour
-	What      string
-	Why, Next string
+	Of    string // what Names are: "volume" or "server"
+	Names []string
+	Kind  client.VolumeState // selects the entry's colour
+	What  string
+	Why   string
+	Next  client.Advice
 	// Degraded counts the volumes that the servers in Names leave degraded. Parts holds the entries of those volumes,
 	// and of the single servers or volumes that were merged into this entry.
 	Degraded int
@@ -47,7 +47,7 @@ func (t *trouble) More() int { return max(0, len(t.Names)-namesMax) }
 func troubles(servers []client.ServerStatus, groups []client.VolumeGroup) (list []*trouble, more int) {
 	var away, ailing []*trouble
 	for _, s := range servers {
-		t := &trouble{Of: "server", Names: []string{s.Server}, Kind: client.StateDegraded, What: "needs a look", Why: s.Reason, Next: s.Next}
+		t := &trouble{Of: "server", Names: []string{s.Server}, Kind: client.StateDegraded, What: "needs a look", Why: s.Reason, Next: finding.OfServer(&s).AllAdvice()}
 		if !s.Runs() {
 			away = append(away, t)
 			t.Kind = client.StateFailed
@@ -61,12 +61,12 @@ func troubles(servers []client.ServerStatus, groups []client.VolumeGroup) (list 
 	var volumes []*trouble
 	for _, g := range groups {
 		first := g.Volumes[0]
-		t := &trouble{Of: "volume", Why: g.Reason, Next: g.Next}
+		t := &trouble{Of: "volume", Why: g.Reason, Next: adviceOfGroup(&g)}
 		t.Kind, t.What = toneOf(first)
 		for _, v := range g.Volumes {
 			t.Names = append(t.Names, v.Name)
 		}
-		if g.Cause != "" && t.Next == "" && !slices.ContainsFunc(servers, func(s client.ServerStatus) bool { return s.Server == g.Cause }) {
+		if g.Cause != "" && g.Next == "" && !slices.ContainsFunc(servers, func(s client.ServerStatus) bool { return s.Server == g.Cause }) {
 			t.Why += "; the page of server " + g.Cause + " says why"
 		}
 		switch cause := causeOf(&g, away, ailing); {
@@ -78,7 +78,7 @@ func troubles(servers []client.ServerStatus, groups []client.VolumeGroup) (list 
 			}
 		case len(volumes) < troublesMax:
 			volumes = append(volumes, t)
-			if t.Next != first.Next { // the group's advice has a placeholder instead of a volume's name
+			if g.Next != first.Next { // the group's advice has a placeholder instead of a volume's name
 				t.Parts = eachVolume(g.Volumes)
 			}
 		default:
@@ -142,7 +142,7 @@ var severityTones = map[client.Severity]client.VolumeState{
 // entriesOf returns an entry for each of the first troublesMax findings.
 func entriesOf(found finding.List) (list []*trouble) {
 	for _, f := range found[:min(len(found), troublesMax)] {
-		t := &trouble{Of: string(f.Subject.Type), Names: f.Subject.Names, Kind: severityTones[f.Severity], What: findingLabels[f.Kind], Why: f.Text, Next: f.Next.Text}
+		t := &trouble{Of: string(f.Subject.Type), Names: f.Subject.Names, Kind: severityTones[f.Severity], What: findingLabels[f.Kind], Why: f.Text, Next: f.Next}
 		if f.Subject.Type != client.SubjectServer && f.Subject.Type != client.SubjectVolume { // it has no page to link to
 			t.Of = strings.ReplaceAll(t.Of, "-", " ") + " " + strings.Join(t.Names, ", ")
 			t.Names = nil
@@ -157,7 +157,7 @@ func entriesOf(found finding.List) (list []*trouble) {
 func eachVolume(volumes []*client.ClusterVolume) (list []*trouble) {
 	for _, v := range volumes[:min(len(volumes), troublesMax)] {
 		tone, what := toneOf(v)
-		list = append(list, &trouble{Of: "volume", Names: []string{v.Name}, Kind: tone, What: what, Next: v.Next})
+		list = append(list, &trouble{Of: "volume", Names: []string{v.Name}, Kind: tone, What: what, Next: adviceOfVolume(v)})
 	}
 	return list
 }
@@ -191,28 +191,4 @@ func causeOf(g *client.VolumeGroup, away, ailing []*trouble) *trouble {
 		}
 	}
 	return nil
-}
-
-// piece is a part of the advice for a problem: plain text, or a command to copy.
-type piece struct{ Text, Command string }
-
-var placeholder = regexp.MustCompile(` [A-Z]{2,}( |$)`)
-
-// Complete reports whether the command is free of placeholders such as VOLUME.
-func (p piece) Complete() bool { return !placeholder.MatchString(p.Command) }
-
-// commands splits advice into text and commands.
-func commands(next string) (pieces []piece) {
-	end := 0
-	for _, span := range finding.Commands(next) {
-		if span[0] > end {
-			pieces = append(pieces, piece{Text: next[end:span[0]]})
-		}
-		end = span[1]
-		pieces = append(pieces, piece{Command: next[span[0]:end]})
-	}
-	if end < len(next) {
-		pieces = append(pieces, piece{Text: next[end:]})
-	}
-	return pieces
 }

@@ -27,8 +27,8 @@ type volumePage struct {
 	Quarantines []quarantine
 	Events      []client.StateChange
 	Missing     []string
-	Share       *shareDetail // nil if the volume has no share
-	Dormant     string       // about the volume's dormant share, or ""
+	Share       *shareDetail  // nil if the volume has no share
+	Dormant     client.Advice // about the volume's dormant share, if it has one
 }
 
 // memberRow is a row of the table of members. Unknown parts are nil.

@@ -7,6 +7,7 @@
 //	detail.go    polling for the page of one volume or server
 //	cluster.go   the front page and the page of a server
 //	trouble.go   problems, one entry per cause
+//	advice.go    advice, with its steps as commands to copy
 //	table.go     the table of volumes: filtered, sorted, folded, paged
 //	volume.go    the page of a volume, with its timeline
 //	lists.go     the pages of jobs, backups and removed volumes
