@@ -113,6 +113,8 @@ type CommandError struct {
 	OverQuota bool `json:"over_quota,omitempty"`
 	// LacksRight is set if the request was refused because its sender lacks this right, such as "override".
 	LacksRight string `json:"lacks_right,omitempty"`
+	// FlagAdvice, if set, repeats a clause of the text that advises a flag. Omit that clause for users who type no command.
+	FlagAdvice string `json:"flag_advice,omitempty"`
 }
 
 // IsPermanent reports whether err is a refusal that retrying the same request cannot overcome.

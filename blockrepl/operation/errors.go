@@ -99,6 +99,7 @@ func Classify(err error) (status int, e client.CommandError) {
 	kind := fault.KindOf(err)
 	e.LacksRight = kind.LacksRight
 	e.Next = cmp.Or(kind.Next, e.Next)
+	e.FlagAdvice = fault.FlagAdviceOf(err)
 	e.Cause = causeOf(err)
 	theirs, relayed := errors.AsType[*client.CommandError](err)
 	e.Overcommitted = isType[*overcommit.Error](err) || relayed && theirs.Overcommitted

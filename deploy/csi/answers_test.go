@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -78,14 +80,14 @@ func TestLaterAddressIsNotTriedOnceAnEarlierHasAnswered(t *testing.T) {
 }
 
 func TestAdviceWithAFlagIsDropped(t *testing.T) {
-	for text, want := range map[string]string{
-		"image lacks 5 MiB to take all of it; add --force if it will have space":            "image lacks 5 MiB to take all of it",
-		"b does not answer: start it; or, if it is gone for good, add --force":              "b does not answer: start it",
-		"only server a can accept its image: add --server a":                                "only server a can accept its image",
-		"a is silent; type `blockrepl heal a --all-volumes`; then wait; b is full":          "a is silent; b is full",
-		"volume csi-a--b is degraded; start c; or, to continue without c: blockrepl forget": "volume csi-a--b is degraded; start c; or, to continue without c: blockrepl forget",
+	full := &client.CommandError{Text: "a is full; add --force; b is full; add --force", FlagAdvice: "add --force", Next: "start c"}
+	for want, err := range map[string]error{
+		"clone: a is full; b is full; start c; it is kept": fmt.Errorf("clone: %w; it is kept", full),
+		"a is silent; lvs --binary has failed":             &client.CommandError{Text: "a is silent; lvs --binary has failed"},
+		"it is held":                                       &term.Failure{Err: errors.New("it is held"), Next: "unmount it; then add --takeover"},
+		"it is busy; unmount csi-a--b":                     &term.Failure{Err: errors.New("it is busy"), Next: "unmount csi-a--b"},
 	} {
-		if got := withoutFlags(text); got != want {
+		if got := errorText(err); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
@@ -238,8 +240,8 @@ func TestNodeRegistersOnceItsServerHasStarted(t *testing.T) {
 // Bug: the reasons were split again after they were joined, so a later one was taken for advice and dropped.
 func TestStateNamesEveryFinding(t *testing.T) {
 	v := client.ClusterVolume{Name: "db", State: client.StateDegraded}
-	finding.SetVolume(&v, finding.List{{Text: "a is silent"}, {Text: "b is full: add --force"}})
-	if got, want := stateText(&v), "volume db is degraded: a is silent; b is full; see `blockrepl status db`"; got != want {
+	finding.SetVolume(&v, finding.List{{Text: "a is silent"}, {Text: "lvs --binary has failed"}})
+	if got, want := stateText(&v), "volume db is degraded: a is silent; lvs --binary has failed; see `blockrepl status db`"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

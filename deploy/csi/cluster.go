@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -181,52 +182,26 @@ func rpcError(err error, refused codes.Code) error {
 	return status.Error(code, text)
 }
 
-var (
-	flagWord = regexp.MustCompile(`(^|[\s(` + "`" + `])--[a-z]`)
-	// alternative matches a clause that continues the advice before it.
-	alternative = regexp.MustCompile(`^(or|then)\b`)
-)
+var flagWord = regexp.MustCompile(`(^|[\s(` + "`" + `])--[a-z]`)
 
 // errorText returns the text of err without the advice that names a command-line flag. The text ends up in the
-// Kubernetes events of a claim, whose reader has typed no command to which a flag could be added.
+// Kubernetes events of a claim, whose reader has typed no command to which a flag could be added. Only advice that err
+// carries as a value is omitted, and never a part of it, because a step may be harmful without the one before it.
 func errorText(err error) string {
+	var advice []string
+	if f, ok := errors.AsType[*term.Failure](err); ok {
+		advice = append(advice, f.Next)
+	}
 	if e, ok := errors.AsType[*client.CommandError](err); ok {
-		if prefix, last := strings.CutSuffix(err.Error(), e.Error()); last {
-			return withoutFlags(prefix+e.Text) + usableAdvice(e.Next)
+		advice = append(advice, e.Next, e.FlagAdvice)
+	}
+	text := err.Error()
+	for _, a := range advice {
+		if flagWord.MatchString(a) {
+			text = strings.ReplaceAll(text, "; "+a, "")
 		}
 	}
-	return withoutFlags(err.Error())
-}
-
-// usableAdvice returns next as the end of a line, or "" if it names a flag. It never returns a part of next, because a
-// step may be harmful without the one before it.
-func usableAdvice(next string) string {
-	if next == "" || flagWord.MatchString(next) {
-		return ""
-	}
-	return "; " + next
-}
-
-// withoutFlags removes the clauses that name a flag from the text of one error. Many refusals have such advice in their
-// text, and not in Next. Never pass it a list of reasons, because it would drop those that mention a flag.
-func withoutFlags(text string) string {
-	var kept []string
-	dropped := false
-	for i, clause := range strings.Split(text, "; ") {
-		at := flagWord.FindStringIndex(clause)
-		dropped = at != nil || dropped && alternative.MatchString(clause)
-		switch {
-		case !dropped:
-			kept = append(kept, clause)
-		case i == 0: // the first clause also states the problem, so keep its part before the flag
-			clause = clause[:at[0]]
-			if end := max(strings.LastIndex(clause, ": "), strings.LastIndex(clause, ", ")); end > 0 {
-				clause = clause[:end]
-			}
-			kept = append(kept, clause)
-		}
-	}
-	return strings.Join(kept, "; ")
+	return text
 }
 
 func notFound(err error) bool { return status.Code(err) == codes.NotFound }

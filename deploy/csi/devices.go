@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
-	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/attach"
 	"google.golang.org/grpc/codes"
@@ -133,7 +132,7 @@ func (ds *devices) attach(ctx context.Context, e client.ExportName, staging stri
 	case errors.Is(err, client.ErrNoVolume):
 		return nil, status.Error(codes.NotFound, err.Error())
 	case err != nil:
-		return nil, status.Error(codes.Unavailable, withAdvice(err))
+		return nil, status.Error(codes.Unavailable, errorText(err))
 	}
 	l.Locate = patient
 	return ds.keep(m, l), nil
@@ -176,7 +175,7 @@ func (ds *devices) keep(m backendID, l *attach.Local) *device {
 				ds.log.Error("device disconnected, its requests fail", "device", path, "volume", m.Volume, "err", err)
 				return
 			}
-			ds.log.Warn("device not reconnected yet", "device", path, "volume", m.Volume, "err", withAdvice(err))
+			ds.log.Warn("device not reconnected yet", "device", path, "volume", m.Volume, "err", errorText(err))
 			clock.Sleep(ctx, keepRetry)
 		}
 	})
@@ -240,12 +239,4 @@ func (ds *devices) locate(ctx context.Context, id string, since time.Time) (stri
 	default:
 		return v.Name, nil
 	}
-}
-
-// withAdvice returns the text of an error of package attach, with the next step if it names one.
-func withAdvice(err error) string {
-	if f, ok := errors.AsType[*term.Failure](err); ok {
-		return errorText(err) + usableAdvice(f.Next)
-	}
-	return errorText(err)
 }

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	mount "k8s.io/mount-utils"
 )
@@ -39,11 +38,7 @@ func (s *clusterState) healthProblemsOf(v *client.ClusterVolume) (list healthPro
 
 // stateText describes a volume that is not healthy.
 func stateText(v *client.ClusterVolume) string {
-	list := finding.OfVolume(v)
-	for i := range list {
-		list[i].Text = withoutFlags(list[i].Text) // a finding may quote an error
-	}
-	return fmt.Sprintf("volume %s is %s: %s; see `blockrepl status %[1]s`", v.Name, v.State, list.Reason())
+	return fmt.Sprintf("volume %s is %s: %s; see `blockrepl status %[1]s`", v.Name, v.State, v.Reason)
 }
 
 // inspect returns the volume with an id, and the cluster's state. Unlike find, it also returns a volume that is

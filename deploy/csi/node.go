@@ -169,7 +169,7 @@ func (n *node) NodeExpandVolume(ctx context.Context, q *csi.NodeExpandVolumeRequ
 	}
 	size, err := n.devices.local(d.backendID, d.path).Grow(ctx)
 	if err != nil {
-		return nil, status.Error(codes.Unavailable, withAdvice(err))
+		return nil, status.Error(codes.Unavailable, errorText(err))
 	}
 	if want := q.GetCapacityRange().GetRequiredBytes(); size < want {
 		return nil, status.Errorf(codes.OutOfRange, "volume %s has %d bytes, not %d; the controller must expand it first", d.Volume, size, want)

@@ -373,15 +373,18 @@ func (l *Volumes) mayRemove(ctx context.Context, id record.VolumeID, d *director
 // checkAnswering returns an error if the volume may be served by members that do not answer.
 func (l *Volumes) checkAnswering(d *directory.Volume, at *Location, master record.ServerID, members []record.ServerID) error {
 	const next = "or, if it is gone for good, add --no-majority"
+	refuse := func(why error, advice string) error {
+		return fault.Because(client.CauseUnavailable, fault.WithFlagAdvice(why, advice))
+	}
 	if _, here := l.own(d.ID); at.rank() < fromMember && !(here && d.Has(l.ID)) {
-		return fault.Because(client.CauseUnavailable, fmt.Errorf("%w: none of the servers of volume %s serves it (%s); start one of them; %s", ErrInUse, d.Name, roster.Listed(members), next))
+		return refuse(fmt.Errorf("%w: none of the servers of volume %s serves it (%s); start one of them", ErrInUse, d.Name, roster.Listed(members)), next)
 	}
 	if !master.IsZero() && !l.answers(master) {
-		return fault.Because(client.CauseUnavailable, fmt.Errorf("%w: the master %s of volume %s does not answer, and may have clients; start that server; %s", ErrInUse, master, d.Name, next))
+		return refuse(fmt.Errorf("%w: the master %s of volume %s does not answer, and may have clients; start that server", ErrInUse, master, d.Name), next)
 	}
 	if !at.Leased && !d.Blocks(l.answers) {
-		return fault.Because(client.CauseUnavailable, fmt.Errorf("%w: most servers of volume %s do not answer (%s), and may have clients; start them; or, if they are gone for good, add --no-majority",
-			ErrInUse, d.Name, roster.Listed(slices.DeleteFunc(slices.Clone(members), l.answers))))
+		return refuse(fmt.Errorf("%w: most servers of volume %s do not answer (%s), and may have clients; start them",
+			ErrInUse, d.Name, roster.Listed(slices.DeleteFunc(slices.Clone(members), l.answers))), "or, if they are gone for good, add --no-majority")
 	}
 	return nil
 }
@@ -398,5 +401,6 @@ func inUse(volume string, clients []string) error {
 		return nil
 	}
 	slices.Sort(clients)
-	return fault.Because(client.CauseInUse, fmt.Errorf("%w: clients are attached to volume %s: %v; unmount and detach there; or, if these clients are gone for good, add --disconnect", ErrInUse, volume, slices.Compact(clients)))
+	err := fmt.Errorf("%w: clients are attached to volume %s: %v; unmount and detach there", ErrInUse, volume, slices.Compact(clients))
+	return fault.Because(client.CauseInUse, fault.WithFlagAdvice(err, "or, if these clients are gone for good, add --disconnect"))
 }

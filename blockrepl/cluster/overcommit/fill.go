@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -123,7 +124,7 @@ func (f *Fill) request(unchecked bool) request {
 // WithAdvice adds the flag that overrides the check to an *Error of a Fill. It returns any other err unchanged.
 func WithAdvice(err error) error {
 	if e, lacks := errors.AsType[*Error](err); lacks {
-		return errors.New(e.Text + "; or add --ignore-space, although the writes to other volumes may then wait")
+		return fault.WithFlagAdvice(errors.New(e.Text), "or add --ignore-space, although the writes to other volumes may then wait")
 	}
 	return err
 }

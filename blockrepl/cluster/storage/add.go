@@ -191,14 +191,14 @@ func (s *Storage) checkFits(e *datadir.Entry, place string, need, free int64) er
 		return nil
 	}
 	what := "to take all of it"
-	advice := "add --ignore-space if the disk will have space"
 	if e.Template.DataBytes > 0 {
 		what = "for the volume's data"
 	}
+	err := fault.Because(client.CauseNoSpace, lifecycle.Errorf("server %s: %s lacks %d MiB %s", s.host.ID, place, missing>>20+1, what))
 	if e.Template.Settings.Get(roster.KeyStandby) != "" { // a standby is not created by a command, so there is no flag to add
-		advice = "see what takes the space: blockrepl disk list"
+		return fmt.Errorf("%w; see what takes the space: blockrepl disk list", err)
 	}
-	return fault.Because(client.CauseNoSpace, lifecycle.Errorf("server %s: %s lacks %d MiB %s; %s", s.host.ID, place, missing>>20+1, what, advice))
+	return fault.WithFlagAdvice(err, "add --ignore-space if the disk will have space")
 }
 
 // isBlankFile reports whether a file has a size but no data. A [[volume]] section that is deleted before its volume is

@@ -30,8 +30,11 @@ func (e *NoMajorityError) Error() string {
 	if e.Stored {
 		text += " (it may still take effect)"
 	}
-	return fmt.Sprintf("%s%s: %s; if they are gone for good, add --no-majority", text, e.unmergedNote(), e.Next())
+	return fmt.Sprintf("%s%s: %s; %s", text, e.unmergedNote(), e.Next(), e.FlagAdvice())
 }
+
+// FlagAdvice returns the clause of the error's text that advises a flag; see fault.FlagAdviceOf.
+func (e *NoMajorityError) FlagAdvice() string { return "if they are gone for good, add --no-majority" }
 
 // Reason says why a server that lacks the majority may have missed changes.
 func (e *NoMajorityError) Reason() string {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -37,6 +38,19 @@ func TestRefusedMeansThatNothingHappened(t *testing.T) {
 	} {
 		if _, e := operation.Classify(c.err); e.Code != c.code || c.code != client.CodeRefused && strings.HasPrefix(e.Text, "refused") {
 			t.Errorf("%v: got %+v, want code %s", c.err, e, c.code)
+		}
+	}
+}
+
+func TestFlagAdviceSurvivesWrappingAndRelaying(t *testing.T) {
+	for want, err := range map[string]error{
+		"if they are gone for good, add --no-majority": &directory.NoMajorityError{Voters: 3},
+		"or add --disconnect":                          fault.WithFlagAdvice(replica.ErrRefused, "or add --disconnect"),
+	} {
+		_, theirs := operation.Classify(fmt.Errorf("remove: %w", err))
+		_, got := operation.Classify(fmt.Errorf("server b: %w", &theirs))
+		if got.FlagAdvice != want || !strings.HasSuffix(got.Text, "; "+want) {
+			t.Errorf("got %+v, want the advice %q as a value and in the text", got, want)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
@@ -367,8 +368,8 @@ func (s *Service) ExplainSpace(err error) error {
 	if !errors.Is(err, image.ErrNoSpace) {
 		return err
 	}
-	return fmt.Errorf("%w: server %s: %w; free some space there; or add --ignore-space, although the writes to its other volumes may then wait",
-		replica.ErrNeedsFlag, s.server.ID(), err)
+	return fault.WithFlagAdvice(fmt.Errorf("%w: server %s: %w; free some space there", replica.ErrNeedsFlag, s.server.ID(), err),
+		"or add --ignore-space, although the writes to its other volumes may then wait")
 }
 
 // CreateClone creates the clone from the staging images, with the members and options of the partial volume v, and

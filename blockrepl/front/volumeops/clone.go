@@ -91,7 +91,7 @@ func (s *service) cloneWhole(ctx context.Context, t operation.Target, q client.C
 func failureOfClone(failed *client.CloneError) *client.CommandError {
 	_, cause := operation.Classify(failed.Err)
 	if client.OutcomeOf(&cause) == client.OutcomeUnknown {
-		return &client.CommandError{Text: failed.Error(), Code: client.CodeTimeout, Cause: cause.Cause}
+		return &client.CommandError{Text: failed.Error(), Code: client.CodeTimeout, Cause: cause.Cause, FlagAdvice: cause.FlagAdvice}
 	}
-	return &client.CommandError{Text: failed.Error(), Code: client.CodeIncomplete, Cause: cause.Cause}
+	return &client.CommandError{Text: failed.Error(), Code: client.CodeIncomplete, Cause: cause.Cause, FlagAdvice: cause.FlagAdvice}
 }

@@ -197,7 +197,7 @@ func checkNoClients(status *client.ShareStatus, q client.RemoveShareRequest) err
 	default:
 		return nil
 	}
-	return fault.Because(cause, fmt.Errorf("%w: %s; or, if they may hang or get errors, add --disconnect", replica.ErrRefused, why))
+	return fault.Because(cause, fault.WithFlagAdvice(fmt.Errorf("%w: %s", replica.ErrRefused, why), "or, if they may hang or get errors, add --disconnect"))
 }
 
 func someAddresses(addresses []netip.Addr) string {
