@@ -61,11 +61,6 @@ func changedFacts(before, after map[string]string) map[string]string {
 // expand replaces the variables in a row's input.
 func (ob *observer) expand(input string) string {
 	return os.Expand(input, func(name string) string {
-		if name == "TOKEN" {
-			r, err := ob.Operator(0).Fence(ob.T.Context(), "db", client.FenceRequest{Client: "client"})
-			ob.Must(nil, err)
-			return fmt.Sprint(r.Token)
-		}
 		if ob.values[name] == "" {
 			ob.T.Errorf("`%s`: $%s has no value among %q", input, name, ob.values)
 		}
@@ -125,9 +120,15 @@ func (ob *observer) noteVolume(v *client.ClusterVolume) {
 	ob.noteFailure("volume "+v.Name, err)
 	options.UUID, options.Image, options.Servers, options.Witnesses = "", nil, nil, nil
 	ob.note("volume "+v.Name, options)
+	if v.Name == "db" && v.State == client.StateHealthy && v.Standby == nil {
+		fence, err := ob.Operator(0).Fence(ob.T.Context(), v.Name, client.FenceRequest{Client: "client"})
+		ob.noteFailure("the token of db", err)
+		ob.note("token of db", fence.Token)
+	}
 	list, err := ob.Operator(0).Bookmarks(ob.T.Context(), v.Name)
 	ob.noteFailure("snapshots of "+v.Name, err)
 	for _, b := range list.Bookmarks {
+		ob.values["SEQ_"+v.Name+"_"+b.Name] = fmt.Sprint(b.Seq)
 		if !b.Automatic && b.Schedule == "" { // the clock makes the others
 			ob.note("snapshot "+v.Name+"@"+b.Name, map[string]any{"held": b.Held, "hours left": (b.LeftSeconds + 1800) / 3600})
 		}

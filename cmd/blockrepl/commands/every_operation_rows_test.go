@@ -23,21 +23,6 @@ type operationRow struct {
 	unseen   bool           // a success may change none of the observer's facts
 }
 
-// withoutARow lists the changing routes that have no row, each with the reason.
-var withoutARow = map[string]string{
-	"POST /v1/volumes/{name}/whole-clone":            "a step of the rows that clone",
-	"POST /v1/servers/{server}/volumes/{name}/clone": "the route of the rows that clone, at a named server",
-	"POST /v1/volumes/{name}/fill":                   "a step of a clone",
-	"POST /v1/volumes/{name}/share/nodes":            "an adapter for the CSI driver, which calls the operations on shares",
-
-	"POST /v1/reconnect":                     "needs a daemon: TestCurlReachesTheAPI",
-	"POST /v1/import":                        "needs a daemon: TestCurlReachesTheAPI",
-	"POST /v1/invite":                        "needs a daemon: TestServerJoinsASingleServer",
-	"POST /v1/join":                          "needs a daemon: TestServerJoinsASingleServer",
-	"POST /v1/certificate/install":           "needs a daemon: TestRenewalKeepsClientsAndOutlastsACrash",
-	"POST /v1/certificates/{server}/install": "needs a daemon: TestRenewalKeepsClientsAndOutlastsACrash",
-}
-
 var operationGroups = []operationGroup{
 	{"snapshots", sceneCalled("healthy"), []operationRow{{
 		line:     "snapshot create far@two --expire 1d",
@@ -106,6 +91,16 @@ var operationGroups = []operationGroup{
 		resource: `POST /v1/volumes/db/clones {"at":"one","to":"own"}`,
 		form:     "do=clone&volume=db&at=one&name=own",
 		refusal:  client.CauseExists,
+	}, {
+		line:    "volume clone db@one named --servers a,b --server b",
+		request: `POST /v1/servers/b/volumes/db/clone?wait&replace {"at":"one","to":"named","servers":["a","b"]}`,
+	}, {
+		request: `POST /v1/volumes/db/whole-clone {"at":"one","to":"whole","servers":["a"]}`,
+	}, {
+		request: `POST /v1/volumes/filled.partial/fill {"source":"db","seq":$SEQ_db_one,"servers":["a"]}`,
+		before: func(o operator) {
+			o.Must(o.Operator(0).Create(o.T.Context(), "filled.partial", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a"}}))
+		},
 	}}},
 
 	{"volumes", sceneCalled("healthy"), []operationRow{{
@@ -175,8 +170,7 @@ var operationGroups = []operationGroup{
 		before:   func(o operator) { o.ConnectTo(0, "db").Write(0, []byte("in use")) },
 		refusal:  client.CauseInUse,
 	}, {
-		request: `POST /v1/volumes/db/fence {"client":"client","token":$TOKEN}`,
-		unseen:  true,
+		request: `POST /v1/volumes/db/fence {"client":"client","token":7}`,
 	}, {
 		line:    "volume admit db client",
 		request: `POST /v1/volumes/db/admit {"client":"client"}`,
@@ -413,6 +407,11 @@ var operationGroups = []operationGroup{
 		request:  `POST /v1/volumes/db/share/remove {}`,
 		resource: `DELETE /v1/volumes/db/share`,
 		refusal:  client.CauseNotFound,
+	}, {
+		request: `POST /v1/volumes/claim/share/nodes {"add":"n0"}`,
+		before:  func(o operator) { o.do("volume create claim 512MiB --servers a,b,c", 0, "") },
+	}, {
+		request: `POST /v1/volumes/claim/share/nodes {"remove":"n0"}`,
 	}, {
 		line:     "project create shop --volumes db --quota 1MiB",
 		request:  `POST /v1/projects/shop/create {"patterns":["db"],"size_bytes":1048576}`,

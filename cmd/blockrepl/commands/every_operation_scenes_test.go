@@ -17,7 +17,8 @@ func (s *stage) splitWithClient() {
 	s.pause()
 	s.write(1, "db")
 	s.do("volume member exclude db b --no-majority", 0, "")
-	s.ConnectTo(0, "db").Write(0, []byte("in use"))
+	s.Volume.Name = "db"
+	s.Connect(0, "vm").Write(0, []byte("in use")) // a client that has also written at b would be disconnected
 	s.wires.isolate("")
 }
 

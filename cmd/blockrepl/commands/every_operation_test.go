@@ -27,6 +27,7 @@ import (
 // TestEveryOperationIsTheSameEveryWay performs the rows of every_operation_rows_test.go in one cluster for each way. Each
 // way must change the same facts as the bare request, be refused alike, and leave the same entries in the audit trail.
 func TestEveryOperationIsTheSameEveryWay(t *testing.T) {
+	t.Run("daemon", compareDaemonRows)
 	for i, group := range operationGroups {
 		t.Run(group.name, func(t *testing.T) {
 			if testing.Short() && i > 0 {
@@ -64,18 +65,13 @@ func TestEveryOperationHasARow(t *testing.T) {
 			}
 		}
 	}
-	excuses := maps.Clone(withoutARow)
-	for _, rt := range declaredRoutes() {
-		switch {
-		case !rt.Changes || succeeds[rt.Pattern]:
-		case excuses[rt.Pattern] == "":
-			t.Errorf("%s (%s) has no row that succeeds: add one to operationGroups", rt.Name, rt.Pattern)
-		default:
-			delete(excuses, rt.Pattern)
-		}
+	for _, row := range daemonRows {
+		succeeds[row.pattern] = succeeds[row.pattern] || row.refusal == ""
 	}
-	for pattern := range excuses {
-		t.Errorf("%s has a row, or is no changing route: remove it from withoutARow", pattern)
+	for _, rt := range declaredRoutes() {
+		if rt.Changes && !succeeds[rt.Pattern] {
+			t.Errorf("%s (%s) has no row that succeeds: add one to operationGroups", rt.Name, rt.Pattern)
+		}
 	}
 	forms := regexp.MustCompile(`"([a-z-]+)": \{\s+Verb:`).FindAllStringSubmatch(readDoc(t, "blockrepl/front/admin/web/form.go"), -1)
 	if len(forms) == 0 {
@@ -241,7 +237,10 @@ func declarationOf(t *testing.T, r *http.Request) *operation.Route {
 			routes[rt.Pattern] = &rt
 		}
 	}
-	_, pattern := router.Handler(httptest.NewRequest(r.Method, namedServer.ReplaceAllString(r.URL.Path, "/v1"), nil))
+	_, pattern := router.Handler(r)
+	if routes[pattern] == nil {
+		_, pattern = router.Handler(httptest.NewRequest(r.Method, namedServer.ReplaceAllString(r.URL.Path, "/v1"), nil))
+	}
 	if routes[pattern] == nil {
 		t.Fatalf("%s %s is no changing route", r.Method, r.URL)
 	}
