@@ -1,6 +1,7 @@
 package web
 
 import (
+	"net/http"
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -29,7 +30,9 @@ func TestOnlyTheStepsOfAdviceAreOffered(t *testing.T) {
 		{"move", "/?volume=db", func(v *client.ClusterVolume) { v.Move = &client.CopyMove{Volume: "db", Next: next.Text, Advice: &next} }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			wantPage(t, get(New(withVolume(c.volume)), c.path), 200, "type <code>blockrepl disk list</code><button", "db@NAME</code>; never blockrepl volume remove db<")
+			f := withVolume(c.volume)
+			f.api = func(*http.Request) any { return struct{}{} }
+			wantPage(t, get(New(f), c.path), 200, "type <code>blockrepl disk list</code><button", "db@NAME</code>; never blockrepl volume remove db<")
 		})
 	}
 }
