@@ -183,6 +183,10 @@ func watchRestore(c *cli.Context, a *client.Client, volume string, q client.Rest
 		return afterChange(&term.Failure{Code: term.ExitError, Err: fmt.Errorf("backup restore: interrupted, and %s is not whole (only partly restored)", volume),
 			Next: fmt.Sprintf("type the same command again, or give it up: blockrepl volume remove %s", filling)})
 	}
+	if a.Server != "" && !q.DryRun && ctx.Err() != nil && lacksAnswer(err) { // no update has told how far it came
+		return afterChange(&term.Failure{Code: term.ExitError, Err: fmt.Errorf("backup restore: interrupted, and %s may be only partly restored", volume),
+			Next: "type the same command again"})
+	}
 	return err
 }
 

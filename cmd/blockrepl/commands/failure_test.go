@@ -24,11 +24,18 @@ var (
 	timeoutReply = &client.CommandError{Code: client.CodeTimeout, Text: "the outcome is unknown"}
 )
 
+// noReply makes a request wait until its sender gives up.
+type noReply struct{}
+
 func (s replies) RoundTrip(r *http.Request) (*http.Response, error) {
 	name, rec := path.Base(r.URL.Path), httptest.NewRecorder()
 	var answer any = &client.CommandError{Code: client.CodeNotFound, Text: "the test has no answer for " + name}
 	if list := s[name]; len(list) > 0 {
 		answer, s[name] = list[0], list[min(1, len(list)-1):]
+	}
+	if answer == (noReply{}) {
+		<-r.Context().Done()
+		return nil, r.Context().Err()
 	}
 	if _, failed := answer.(*client.CommandError); failed {
 		rec.WriteHeader(http.StatusConflict)
@@ -147,6 +154,13 @@ func TestRestoreIsIncompleteAfterTheCreate(t *testing.T) {
 	answers(ledByA(), refusedReply).wantFailure(t, "backup restore db", term.ExitError, client.CodeIncomplete, "not now")
 	answers(ledByA("db.partial"), refusedReply).wantFailure(t, "backup restore db", term.ExitRefused, client.CodeRefused, "not now")
 	answers(ledByA("db.partial"), client.FromArchiveReport{Volume: "db.partial"}).wantFailure(t, "backup restore db", term.ExitError, client.CodeIncomplete, "not now")
+}
+
+func TestForwardedRestoreThatTimesOutIsIncomplete(t *testing.T) {
+	const line = "backup restore db --server b --timeout 1s"
+	answers := replies{"volumes": {client.VolumeList{}}, "restore-backup": {noReply{}}}
+	answers.wantFailure(t, line, term.ExitError, client.CodeIncomplete, "partly restored")
+	answers.wantFailure(t, line+" --dry-run", term.ExitUnreachable, client.CodeTimeout, "in time")
 }
 
 func TestCloneRollbackAndRecoverAreIncompleteAfterAChange(t *testing.T) {
