@@ -23,6 +23,7 @@ const (
 	CauseWrongKey      Cause = "wrong_key"      // the key is not the archive's
 	CauseArchive       Cause = "archive"        // the archive cannot be read or written
 	CauseState         Cause = "state"          // the object's state forbids the request in another way
+	CauseUnclassified  Cause = "unclassified"   // the failure is no explicit refusal, so whatever its code says, a change may have taken effect
 )
 
 // CauseOf returns the cause that a server has given for err, or "". Servers before 0.6.0 give none.

@@ -45,7 +45,8 @@ var causes = []struct {
 
 // causeOf returns the cause of err, or "" if err does not say it.
 func causeOf(err error) client.Cause {
-	if cause := cmp.Or(fault.KindOf(err).Cause, client.CauseOf(err)); cause != "" {
+	cause := cmp.Or(fault.KindOf(err).Cause, client.CauseOf(err))
+	if IsExplicit(cause) {
 		return cause
 	}
 	for _, row := range causes {
@@ -53,13 +54,25 @@ func causeOf(err error) client.Cause {
 			return row.cause
 		}
 	}
-	return ""
+	return cause
+}
+
+// IsExplicit reports whether cause says why a request has failed.
+func IsExplicit(cause client.Cause) bool { return cause != "" && cause != client.CauseUnclassified }
+
+// OutcomeOf is like client.OutcomeOf, but only an explicit refusal counts as one.
+func OutcomeOf(err error) client.Outcome {
+	outcome := client.OutcomeOf(err)
+	if outcome == client.OutcomeRefused && FailureOf(err).Body.Cause == client.CauseUnclassified {
+		return client.OutcomeUnknown
+	}
+	return outcome
 }
 
 // unknownUnlessExplained gives err an unknown outcome if it would count as a refusal only by default.
 func unknownUnlessExplained(err error) error {
 	f := FailureOf(err)
-	if f.Body.Code == client.CodeRefused && f.Body.Cause == "" {
+	if f.Body.Code == client.CodeRefused && !IsExplicit(f.Body.Cause) {
 		f.Status = http.StatusInternalServerError
 		f.Body.Code = client.OutcomeUnknown.Code()
 	}

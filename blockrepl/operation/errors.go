@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
@@ -26,7 +27,7 @@ import (
 // a client.CommandError.
 
 // errorCodes classifies the replicator's own errors; any other error carries a fault.Kind. The first match wins,
-// and an error without one is a refusal. An incomplete command
+// and an error without one keeps its released code "refused", with client.CauseUnclassified. An incomplete command
 // comes before its possible causes, because their codes tell the client that nothing has changed.
 var errorCodes = []struct {
 	matches func(error) bool
@@ -119,6 +120,9 @@ func Classify(err error) (status int, e client.CommandError) {
 	if relayed && theirs.Code != "" {
 		e.Code = theirs.Code
 	}
+	if !relayed && !isType[*relay.UnsupportedError](err) {
+		e.Cause = cmp.Or(e.Cause, client.CauseUnclassified)
+	}
 	for _, row := range errorCodes {
 		if row.code == e.Code && e.Code != client.CodeRefused {
 			return row.status, e
@@ -129,7 +133,7 @@ func Classify(err error) (status int, e client.CommandError) {
 
 // FailureMessage returns the log's message for a command that has ended with err.
 func FailureMessage(err error) string {
-	if client.IsRefusal(err) {
+	if OutcomeOf(err) == client.OutcomeRefused {
 		return "command refused"
 	}
 	return "command failed, and may have taken effect"

@@ -143,7 +143,7 @@ func OnVolume[Body, Report any](do func(context.Context, *volume.Volume, Body) (
 			log.Warn(FailureMessage(err), "command", what, "err", err)
 			return nil, in.Host.withAdvice(ctx, v, err)
 		}
-		if failure := FailureIn(report); failure != nil {
+		if failure := FailureIn(report, IsDryRun(&q)); failure != nil {
 			log.Warn(FailureMessage(failure), "command", what, "err", failure.Text)
 		} else if !IsDryRun(&q) {
 			log.Info("command done", "command", what)

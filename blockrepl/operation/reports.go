@@ -7,7 +7,7 @@ import (
 )
 
 // FailureIn returns the failure that a report describes, or nil.
-func FailureIn(report any) *client.CommandError {
+func FailureIn(report any, dryRun bool) *client.CommandError {
 	var all volumeOutcomes
 	switch r := report.(type) {
 	case client.PromoteReport:
@@ -24,6 +24,10 @@ func FailureIn(report any) *client.CommandError {
 		}
 		if r.CleanupError != "" {
 			return &client.CommandError{Text: r.CleanupError, Code: client.CodeIncomplete}
+		}
+	case client.RollbackReport:
+		if !r.Done && !dryRun {
+			return &client.CommandError{Text: "the rollback has begun, but has not finished", Code: client.CodeIncomplete}
 		}
 	case client.RestoreUpdate:
 		return r.Failure

@@ -66,6 +66,9 @@ func (l *Volumes) place(ctx context.Context, e *datadir.Entry, q placement.Reque
 			if refusal == nil && slices.ContainsFunc(servers, func(s placement.Server) bool { return s.Away }) {
 				return fault.Because(client.CauseUnavailable, err)
 			}
+			if refusal == nil {
+				return fault.Because(client.CauseState, err)
+			}
 			return err
 		}
 		for i, err := range errs {

@@ -80,7 +80,7 @@ func endingOf(q *Request) operation.Ending {
 	case q.Outcome.Denied != nil: // the answer may be a success, which pretends that the volume is gone
 		outcome = client.OutcomeRefused
 	case q.Outcome.Failure != nil:
-		outcome = client.OutcomeOf(q.Outcome.Failure)
+		outcome = operation.OutcomeOf(q.Outcome.Failure)
 	case q.Outcome.Unanswered:
 		outcome = client.OutcomeUnknown
 	}

@@ -23,6 +23,6 @@ func noteForwardedFailure(q *Request, status int, answer []byte) {
 	}
 	report := reflect.New(q.Route.Answer)
 	if err := json.Unmarshal(answer, report.Interface()); err == nil {
-		q.Outcome.Failure = operation.FailureIn(report.Elem().Interface())
+		q.Outcome.Failure = operation.FailureIn(report.Elem().Interface(), q.DryRun)
 	}
 }

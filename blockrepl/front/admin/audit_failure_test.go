@@ -3,12 +3,15 @@ package admin
 import (
 	"context"
 	"encoding/json"
+	"fmt"
+	"io"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
@@ -47,11 +50,11 @@ func TestFailureInAReportIsTheOutcome(t *testing.T) {
 }
 
 func TestOnlyADrillThatHasPassedIsDone(t *testing.T) {
-	if failure := operation.FailureIn(client.DrillReport{Passed: true}); failure != nil {
+	if failure := operation.FailureIn(client.DrillReport{Passed: true}, false); failure != nil {
 		t.Errorf("a drill that has passed counts as %v", failure)
 	}
 	for _, report := range []client.DrillReport{{Failure: "a block differs"}, {Passed: true, CleanupError: "the scratch volume stays"}} {
-		if failure := operation.FailureIn(report); failure == nil || client.OutcomeOf(failure) != client.OutcomeIncomplete {
+		if failure := operation.FailureIn(report, false); failure == nil || client.OutcomeOf(failure) != client.OutcomeIncomplete {
 			t.Errorf("%+v counts as %v, want incomplete", report, failure)
 		}
 	}
@@ -67,6 +70,48 @@ func TestLastLineOfAForwardedStreamIsTheOutcome(t *testing.T) {
 		noteForwardedFailure(q, http.StatusOK, stream.Body.Bytes())
 		if (q.Outcome.Failure == nil) != (last.Failure == nil) {
 			t.Errorf("got the failure %v, want %v", q.Outcome.Failure, last.Failure)
+		}
+	}
+}
+
+// A rollback that had stalled was recorded as done.
+func TestOnlyAFinishedRollbackIsDone(t *testing.T) {
+	route := &operation.Route{Changes: true, Handler: operation.Raw[client.RollbackRequest, client.RollbackReport](nil)}
+	for _, tt := range []struct {
+		done, dryRun bool
+		want         client.Outcome
+	}{{true, false, client.OutcomeDone}, {false, true, client.OutcomeDone}, {false, false, client.OutcomeIncomplete}} {
+		q := &Request{Route: route, DryRun: tt.dryRun}
+		noteForwardedFailure(q, http.StatusOK, fmt.Appendf(nil, `{"done":%t}`, tt.done))
+		if got := endingOf(q).Outcome; got != tt.want {
+			t.Errorf("%+v: got %s", tt, got)
+		}
+	}
+}
+
+func TestOnlyAnExplicitRefusalIsRecordedAsOne(t *testing.T) {
+	fail := func(w http.ResponseWriter, err error) { Fail(w, err, "") }
+	for _, tt := range []struct {
+		answer func(http.ResponseWriter, error)
+		err    error
+		want   client.Outcome
+	}{
+		{operation.Refuse, io.ErrShortWrite, client.OutcomeUnknown},
+		{operation.Refuse, fmt.Errorf("server b: %w", operation.FailureOf(io.ErrShortWrite)), client.OutcomeUnknown},
+		{operation.Refuse, fmt.Errorf("%w: %w", replica.ErrRefused, operation.FailureOf(io.ErrShortWrite)), client.OutcomeRefused},
+		{operation.Refuse, &client.CommandError{Text: "from 0.5.0", Code: client.CodeRefused}, client.OutcomeRefused},
+		{fail, replica.ErrUnknown, client.OutcomeUnknown},
+		{fail, replica.ErrRefused, client.OutcomeRefused},
+	} {
+		w := httptest.NewRecorder()
+		tt.answer(w, tt.err)
+		var e client.CommandError
+		if err := json.Unmarshal(w.Body.Bytes(), &e); err != nil || e.Code != client.CodeRefused {
+			t.Fatalf("%v: got %s, want the released code", tt.err, w.Body)
+		}
+		got := endingOf(&Request{Route: new(operation.Route), Outcome: Outcome{Failure: &e}}).Outcome
+		if got != tt.want || (e.Cause == client.CauseUnclassified) != (tt.want == client.OutcomeUnknown) {
+			t.Errorf("%v: got %s with the cause %q, want %s", tt.err, got, e.Cause, tt.want)
 		}
 	}
 }

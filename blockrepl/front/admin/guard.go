@@ -53,6 +53,16 @@ func Refuse(w http.ResponseWriter, text, next string) {
 	operation.AnswerError(w, http.StatusForbidden, client.CommandError{Text: text, Next: next, Code: client.CodeRefused})
 }
 
+// Fail answers a program's route whose work has ended with err. The released status and code are those of Refuse, so
+// the cause tells if something may have changed.
+func Fail(w http.ResponseWriter, err error, next string) {
+	e := client.CommandError{Text: err.Error(), Next: next, Code: client.CodeRefused}
+	if !client.IsRefusal(err) {
+		e.Cause = client.CauseUnclassified
+	}
+	operation.AnswerError(w, http.StatusForbidden, e)
+}
+
 // NewMetricsServer returns an HTTP server for the routes that are marked as Monitoring. Every sender is an anonymous
 // viewer.
 func NewMetricsServer(h http.Handler) *http.Server {

@@ -50,7 +50,7 @@ func (d *API) Serve(w http.ResponseWriter, r *http.Request, h operation.Handler)
 		d.forwardTo(w, r, result, body)
 	case operation.None: // there is no body, or the handler has written it
 	default:
-		in.Failure = cmp.Or(in.Failure, operation.FailureIn(result))
+		in.Failure = cmp.Or(in.Failure, operation.FailureIn(result, requestOf(r).DryRun))
 		requestOf(r).finishCommand()
 		operation.Answer(w, result)
 	}

@@ -49,7 +49,7 @@ func (d *API) Invoke(ctx context.Context, op operation.Signature, at operation.A
 		return f
 	}
 	q.finishCommand()
-	q.Outcome.Failure = cmp.Or(q.input.Failure, operation.FailureIn(reflect.ValueOf(report).Elem().Interface()))
+	q.Outcome.Failure = cmp.Or(q.input.Failure, operation.FailureIn(reflect.ValueOf(report).Elem().Interface(), q.DryRun))
 	return nil
 }
 

@@ -66,7 +66,10 @@ func (s *service) startJob(ctx context.Context, t operation.Target, do func(cont
 	}
 	ended := make(chan struct{})
 	end := func(result client.VolumeJob, err error) {
-		s.jobs.end(id, result, orCause(client.CauseState, err))
+		if operation.OutcomeOf(err) == client.OutcomeRefused {
+			err = orCause(client.CauseState, err)
+		}
+		s.jobs.end(id, result, err)
 		close(ended)
 	}
 	started := s.host.Server.Host().Jobs.Go(func(running context.Context) {

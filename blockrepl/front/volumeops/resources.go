@@ -156,7 +156,9 @@ func orCause(cause client.Cause, err error) error {
 		return err
 	}
 	f := operation.FailureOf(err)
-	f.Body.Cause = cmp.Or(f.Body.Cause, cause)
+	if !operation.IsExplicit(f.Body.Cause) {
+		f.Body.Cause = cause
+	}
 	return f
 }
 

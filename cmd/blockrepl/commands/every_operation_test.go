@@ -152,6 +152,10 @@ func (ob *observer) perform(row operationRow, w way) effect {
 
 // check returns how an effect contradicts its row, or "". Without it, all ways could agree by doing nothing.
 func (row operationRow) check(e effect) string {
+	outcome := client.OutcomeDone
+	if row.refusal != "" {
+		outcome = client.OutcomeRefused
+	}
 	switch {
 	case row.refusal == "" && e.failure != nil:
 		return fmt.Sprintf("fails: %v", e.failure)
@@ -164,7 +168,7 @@ func (row operationRow) check(e effect) string {
 	case row.refusal != "" && len(e.changes) > 0:
 		return fmt.Sprintf("is refused, but changes %q", e.changes)
 	case e.previewed != (len(e.entries) == 0),
-		slices.ContainsFunc(e.entries, func(entry client.AuditEntry) bool { return (entry.Outcome == client.OutcomeDone) != (e.failure == nil) }):
+		slices.ContainsFunc(e.entries, func(entry client.AuditEntry) bool { return entry.Outcome != outcome }):
 		return fmt.Sprintf("leaves the audit entries %q (refusal: %q, in the preview: %t)", entryTexts(e.entries, true), row.refusal, e.previewed)
 	}
 	return ""
@@ -272,7 +276,7 @@ func (x *examiner) sendRequest(text string) effect {
 	if status == http.StatusOK { // some released routes put a failure into their report
 		report := reflect.New(route.Answer)
 		err = json.Unmarshal(finalJSON(body), report.Interface())
-		e.failure = operation.FailureIn(report.Elem().Interface())
+		e.failure = operation.FailureIn(report.Elem().Interface(), false)
 	} else {
 		err = json.Unmarshal(body, &e.failure)
 	}

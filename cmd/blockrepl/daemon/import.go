@@ -52,11 +52,19 @@ func (e *exports) serveImport(w http.ResponseWriter, r *http.Request) {
 	written, err := e.runImport(c, q, bufio.NewReader(r.Body))
 	if err != nil {
 		w.Header().Set("Connection", "close") // the rest of the body is not read
-		admin.Refuse(w, fmt.Sprintf("write to volume %s: %v", q.Get("volume"), err), "")
+		if written > 0 {
+			err = partlyDone{err}
+		}
+		admin.Fail(w, fmt.Errorf("write to volume %s: %w", q.Get("volume"), err), "")
 		return
 	}
 	reply(w, client.ImportReport{WrittenBytes: written})
 }
+
+// partlyDone is the error of a request that has changed something.
+type partlyDone struct{ error }
+
+func (partlyDone) Incomplete() bool { return true }
 
 // runImport writes body to the volume that the query q names, and keeps the space for the data reserved meanwhile.
 func (e *exports) runImport(c importer, q url.Values, body io.Reader) (written int64, err error) {

@@ -123,7 +123,7 @@ func (r *reloader) invite(w http.ResponseWriter, req *http.Request) {
 	}
 	if err != nil {
 		r.log.Warn("command refused", "command", "invite", "peer", q.Server, "err", err)
-		admin.Refuse(w, err.Error(), "")
+		admin.Fail(w, err, "")
 		return
 	}
 	r.log.Info("a server is invited to join the cluster", "peer", q.Server, "addr", q.Addr, "valid", time.Duration(q.ValidSeconds)*time.Second)
@@ -232,6 +232,9 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 		}
 		if err == nil && replaces {
 			err = withCertificate(req.Context(), i, r.server.Trust().Replace)
+			if err != nil {
+				err = partlyDone{err}
+			}
 		}
 		out.Server = i.Server
 		out.Addr = client.Addr(i.Addr)
@@ -240,7 +243,7 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 	})
 	if err != nil && !errors.Is(err, errPlanned) {
 		r.log.Warn("a server may not join the cluster: its request to join was refused", "addr", req.RemoteAddr, "err", err)
-		admin.Refuse(w, err.Error(), InviteAgain)
+		admin.Fail(w, err, InviteAgain)
 		return
 	}
 	out.Servers = r.serversFor(out.Server)

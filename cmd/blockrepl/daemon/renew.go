@@ -71,7 +71,7 @@ func (n *renewals) step(do func(*http.Request, []byte) (any, error)) http.Handle
 		if e, ok := errors.AsType[*client.CommandError](err); ok {
 			admin.Refuse(w, e.Text, e.Next)
 		} else if err != nil {
-			admin.Refuse(w, err.Error(), "")
+			admin.Fail(w, err, "")
 		} else {
 			reply(w, answer)
 		}
