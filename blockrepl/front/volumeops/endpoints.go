@@ -5,7 +5,7 @@ import "github.com/blockrepl/blockrepl/blockrepl/client"
 // BeginImport comes before the data of an import, which goes to client.ImportPath.
 const BeginImport client.Endpoint[client.CreateRequest, BeginImportReport] = "POST /v1/volumes/{name}/begin-import"
 
-// FinishImport comes after the data. Its volume is NAME.partial.
+// FinishImport comes after the data. Its volume is NAME.partial, and the client must have that volume's uuid.
 const FinishImport client.Endpoint[FinishImportRequest, client.RenameReport] = "POST /v1/volumes/{name}/finish-import"
 
 // BeginImportReport describes NAME.partial, which takes the data of an import. In a dry run it describes NAME.

@@ -107,11 +107,15 @@ func importRefusal(cause client.Cause, next, format string, args ...any) error {
 	return &client.CommandError{Code: client.CodeRefused, Cause: cause, Text: fmt.Sprintf(format, args...), Next: next}
 }
 
-// Finish sets the remaining options of the filled volume partial, and gives that volume its final name.
+// Finish sets the remaining options of the filled volume partial, and gives that volume its final name. im.Steps must
+// reach only one uuid, because another import may take the name at any time.
 func (im Importer) Finish(ctx context.Context, partial string, q FinishImportRequest) (r client.RenameReport, err error) {
 	name, ok := strings.CutSuffix(partial, client.PartialSuffix)
 	if !ok {
 		return r, invalid("volume %q is no unfinished import: want a name that ends in %s", partial, client.PartialSuffix)
+	}
+	if err := im.checkUnfinished(ctx, partial); err != nil {
+		return r, err
 	}
 	q.Label = cmp.Or(q.Label, new(""))
 	if _, err := im.Steps.Set(ctx, partial, q.SetRequest); err != nil {
@@ -122,4 +126,22 @@ func (im Importer) Finish(ctx context.Context, partial string, q FinishImportReq
 		err = operation.AfterChange(err)
 	}
 	return r, err
+}
+
+// checkUnfinished refuses any volume but an unfinished import. Clones and restores have the same suffix, and a uuid
+// reaches a volume of any name.
+func (im Importer) checkUnfinished(ctx context.Context, partial string) error {
+	// An empty dry run has the master's answer, whereas a list may be stale or incomplete.
+	v, err := im.Steps.Set(ctx, partial, client.SetRequest{DryRun: true})
+	if err != nil {
+		return err
+	}
+	next := "see `blockrepl volume show " + v.Volume + "`"
+	switch {
+	case v.Volume != partial:
+		return importRefusal(client.CauseState, next, "the volume with that uuid is called %s, not %s", v.Volume, partial)
+	case v.Label != client.ImportLabel:
+		return importRefusal(client.CauseState, next, "volume %s lacks the label %q, so it may be an unfinished clone or restore", partial, client.ImportLabel)
+	}
+	return nil
 }

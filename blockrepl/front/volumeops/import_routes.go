@@ -20,8 +20,10 @@ func (s *service) importRoutes() []operation.Route {
 	}, {
 		Name:    "volume import",
 		Pattern: string(FinishImport), Action: access.Import, Changes: true, Adapter: true, Lookup: operation.NoLookup,
-		Summary: "Give NAME.partial its options and its final name.",
+		Summary: "Give NAME.partial its options and its final name. The parameter uuid is required.",
 		Handler: operation.Resource(s.finishImport),
+		// The rename checks this right too, but only after the options have changed.
+		Needs: operation.InBody(func(q *FinishImportRequest, n *operation.Needs) { n.Right(access.Override, q.NoMajority) }),
 	}}
 }
 
@@ -31,6 +33,9 @@ func (s *service) beginImport(ctx context.Context, in *operation.Input, q client
 }
 
 func (s *service) finishImport(ctx context.Context, in *operation.Input, q FinishImportRequest) (client.RenameReport, error) {
+	if in.At().ID.IsZero() {
+		return client.RenameReport{}, invalid("the parameter uuid is missing; give the uuid from the answer to begin-import")
+	}
 	r, err := Importer{importCaller{s.host, in.Target.ID}}.Finish(ctx, in.Target.Name, q)
 	return r, importFailure(err)
 }

@@ -29,7 +29,8 @@ func TestServerBeginsAndFinishesAnImport(t *testing.T) {
 		finish := func(name, uuid string) (client.RenameReport, error) {
 			return volumeops.FinishImport.Via(a.ByID(uuid), nil)(ctx, name, volumeops.FinishImportRequest{})
 		}
-		c.WantCause(client.CauseInvalid)(finish("db", ""))
+		c.WantCause(client.CauseInvalid)(finish("vm", second.UUID))
+		c.WantCause(client.CauseInvalid)(finish("vm.partial", ""))
 		if _, err := finish("vm.partial", first.UUID); err == nil {
 			t.Fatal("the first import has finished the second")
 		}
@@ -38,5 +39,22 @@ func TestServerBeginsAndFinishesAnImport(t *testing.T) {
 		if list, err := a.VolumesOf(ctx, "vm"); err != nil || len(list.Volumes) != 1 || list.Volumes[0].Label != "" {
 			t.Errorf("got %+v, %v; want vm without a label", list.Volumes, err)
 		}
+	})
+}
+
+// Bug: finish-import published a half-made clone, and renamed any volume whose uuid it got.
+func TestOnlyAnUnfinishedImportIsFinished(t *testing.T) {
+	withVolume(t, func(t *testing.T, c *servertest.Cluster, a *client.Client, db client.VolumeResource) {
+		ctx := t.Context()
+		q := client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a"}}
+		clone, err := a.Create(ctx, "clone.partial", q)
+		c.Must(clone, err)
+		vm, err := volumeops.Importer{Steps: a}.Begin(ctx, "vm", q) // as for a server of release 0.5.0
+		c.Must(vm, err)
+		time.Sleep(time.Second)
+		for name, uuid := range map[string]string{"clone.partial": clone.UUID, "new.partial": db.UUID, "other.partial": vm.UUID} {
+			c.WantCause(client.CauseState)(volumeops.FinishImport.Via(a.ByID(uuid), nil)(ctx, name, volumeops.FinishImportRequest{}))
+		}
+		c.Must(volumeops.Importer{Steps: a.ByID(vm.UUID)}.Finish(ctx, "vm.partial", volumeops.FinishImportRequest{}))
 	})
 }

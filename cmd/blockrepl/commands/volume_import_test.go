@@ -32,7 +32,7 @@ func init() {
 	}, {
 		request: `POST /v1/volumes/vm/begin-import {"size_bytes":1048576,"servers":["a"]}`,
 	}, {
-		request: `POST /v1/volumes/vm.partial/finish-import {"label":"web"}`,
+		request: `POST /v1/volumes/vm.partial/finish-import?uuid=${UUID_vm.partial} {"label":"web"}`,
 	}}})
 }
 
