@@ -26,6 +26,10 @@ type Living struct {
 	// Base is the base from which the newest state is restored. If it is nil, the last base in the store stands in.
 	Base      *archive.BaseName
 	Snapshots []archive.Snapshot
+	// SameAs is set for a clone that shares its origin's backup, or has done so.
+	SameAs *archive.SameAs
+
+	shared *archive.SharedState // if set, the volume is a clone's origin, and Base restores this state, the only one to lock
 }
 
 // redoEvery bounds how often a Retainer extends all objects again because it has found one without retention.
@@ -46,11 +50,26 @@ type Retainer struct {
 	// next attempt does not pay for them again.
 	extended      map[uint64]bool
 	extendedUntil time.Time
+
+	origin *Retainer // locks the objects that a clone shares; nil until it is needed
 }
 
 // Extend locks the objects of the living backup that no server has locked in this period yet, and checks a sample of
 // the others. It returns until when all of them are locked, and the weakest mode among them.
+//
+// If the archive lacks the state that a clone shares, Extend returns restore.ErrUnshared with the lock of the clone's own
+// objects.
 func (r *Retainer) Extend(ctx context.Context, a *archive.Archive, living Living, now time.Time) (objstore.ObjectLock, error) {
+	has, err := r.extendVolume(ctx, a, living, now)
+	mode, ofOrigin := r.extendOrigin(ctx, a, living, now) // even after an error, which may concern only one object
+	if mode.IsWeakerThan(has.Mode) {
+		has.Mode = mode
+	}
+	return has, cmp.Or(err, ofOrigin)
+}
+
+// extendVolume is Extend for the objects of a's volume alone.
+func (r *Retainer) extendVolume(ctx context.Context, a *archive.Archive, living Living, now time.Time) (objstore.ObjectLock, error) {
 	lockable, err := objstore.LockableOf(a.Store)
 	if err != nil {
 		return objstore.ObjectLock{}, err

@@ -55,8 +55,14 @@ func (p *retentionPass) toCheck(ctx context.Context) (names []string, end record
 	if len(sums) > 0 {
 		names = append(names, p.a.ChunkName(sums[rand.IntN(len(sums))]))
 	}
+	if base.OfSnapshot() {
+		return names, 0, unread
+	}
 	segments, unlisted := p.a.Segments(ctx, base.From.Seq)
 	for _, segment := range segments {
+		if shared := p.living.shared; shared != nil && segment.From.Seq >= shared.Number {
+			continue // or each clone would read the locks of all that its origin has written since
+		}
 		end = segment.To.Seq
 		if end >= p.checked {
 			names = append(names, p.a.SegmentName(segment))

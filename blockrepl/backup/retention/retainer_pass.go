@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: Retainer.Extend. Does: finds the objects of a living backup that still need their retention extended in
@@ -98,6 +99,21 @@ func (p *retentionPass) run(ctx context.Context) error {
 	if p.extended == nil {
 		p.extended = map[uint64]bool{}
 	}
+	if p.living.shared != nil {
+		err = p.extendShared(ctx, bases, ofSnapshots, noted)
+	} else {
+		err = p.extendOwn(ctx, bases, ofSnapshots, noted)
+	}
+	if err != nil {
+		return err
+	}
+	p.extended = nil
+	p.redo = false
+	return objstore.DeleteLeftovers(ctx, p.a.Store, p.a.Dir(objstore.RetainedDir), outdated...)
+}
+
+// extendOwn extends the objects that were uploaded without a lock, and those of the volume's living states.
+func (p *retentionPass) extendOwn(ctx context.Context, bases, ofSnapshots []storedBase, noted map[string]time.Time) (err error) {
 	unlocked := objstore.UnlockedIn(p.a.Store).Of(p.a.Volume)
 	if err := objstore.Prefetch(ctx, unlocked.Names, p.retainOne, p.noteExtended); err != nil {
 		return err
@@ -113,10 +129,8 @@ func (p *retentionPass) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p.extended = nil
-	p.redo = false
 	objstore.UnlockedIn(p.a.Store).Forget(p.a.Volume, unlocked)
-	return objstore.DeleteLeftovers(ctx, p.a.Store, p.a.Dir(objstore.RetainedDir), outdated...)
+	return nil
 }
 
 func (p *retentionPass) putNote(ctx context.Context, what string) error {
@@ -174,33 +188,41 @@ func (p *retentionPass) extendAll(ctx context.Context, bases, wanted []storedBas
 		return err
 	}
 	if len(ofVolume) > 0 {
-		if err := p.extendRecords(ctx, ofVolume); err != nil {
+		if err := p.extendRecords(ctx, archive.LowestStart(ofVolume), nil); err != nil {
 			return err
 		}
 	}
 	return p.putNote(ctx, allRetained)
 }
 
-func (p *retentionPass) extendRecords(ctx context.Context, bases []archive.BaseName) error {
-	segments, err := p.a.Segments(ctx, archive.LowestStart(bases))
+// extendRecords extends the records after a number, except for those that follow one of the bases in done.
+func (p *retentionPass) extendRecords(ctx context.Context, after record.Seq, done []archive.BaseName) error {
+	segments, err := p.a.Segments(ctx, after)
 	if err != nil {
 		return err
 	}
 	var names []string
 	for _, segment := range segments {
-		names = append(names, p.a.SegmentName(segment))
+		if len(done) == 0 || segment.To.Seq <= archive.LowestStart(done) {
+			names = append(names, p.a.SegmentName(segment))
+		}
 	}
 	return p.retain(ctx, names)
 }
 
 // extendNewBases extends the wanted bases that have no note, and the other bases stored since the period's first pass.
 func (p *retentionPass) extendNewBases(ctx context.Context, bases, wanted []storedBase, noted map[string]time.Time, since time.Time) error {
+	recent := slices.DeleteFunc(slices.Clone(bases), func(b storedBase) bool { return b.stored.Before(since) || slices.Contains(wanted, b) })
+	return p.extendUnnoted(ctx, bases, slices.Concat(recent, wanted), noted)
+}
+
+// extendUnnoted extends the wanted bases that have no note.
+func (p *retentionPass) extendUnnoted(ctx context.Context, bases, wanted []storedBase, noted map[string]time.Time) error {
 	hasNote := func(b storedBase) bool {
 		_, ok := noted[b.ObjectName()]
 		return ok
 	}
-	recent := slices.DeleteFunc(slices.Clone(bases), func(b storedBase) bool { return b.stored.Before(since) || slices.Contains(wanted, b) })
-	due := slices.DeleteFunc(slices.Concat(recent, wanted), hasNote)
+	due := slices.DeleteFunc(slices.Clone(wanted), hasNote)
 	if len(due) == 0 {
 		return nil
 	}

@@ -61,8 +61,7 @@ type sharing struct {
 func (a *Archiver) clonedFrom() (terms.Event, bool) {
 	entry, _ := a.host.Service.metadata().Volume(a.v.UUID())
 	i := slices.IndexFunc(entry.Terms, func(e terms.Event) bool { return e.Cause == terms.Cloned })
-	// Object lock is extended only for the origin's newest state and snapshots, so it would not protect the clone.
-	if i < 0 || a.o.CopyClones != nil && *a.o.CopyClones || a.o.Lock.For > 0 || a.hasOldReader() || a.origin() != nil {
+	if i < 0 || a.o.CopyClones != nil && *a.o.CopyClones || a.hasOldReader() || a.origin() != nil {
 		return terms.Event{}, false
 	}
 	return entry.Terms[i], true
@@ -99,7 +98,7 @@ func (a *Archiver) sameAs() *archive.SameAs {
 	if stored != nil && !next.Wrong && (stored.Last > next.Last || stored.Last < next.First) {
 		next = *stored
 	}
-	if ended.IsZero() && (stored != nil && !stored.Lasts() || a.leftOut() != "" || !a.extend(&next)) {
+	if ended.IsZero() && (stored != nil && (!stored.Lasts() || stored.Wrong) || a.leftOut() != "" || !a.extend(&next)) {
 		a.endSharing()
 	}
 	s.mu.Lock()
@@ -299,6 +298,7 @@ func (a *Archiver) checkSharing(ctx context.Context, cloned terms.Event, now tim
 		every = min(every, firstRecheck)
 	}
 	s.due = now.Add(every)
+	a.wantRetention() // the state may be restored from another base now
 	return ok, nil
 }
 
@@ -310,6 +310,8 @@ func (a *Archiver) confirmShared(ctx context.Context, cloned terms.Event) (ok bo
 		if same.Origin, err = restore.FindShared(ctx, a.up.Archive, cloned.Origin); err != nil {
 			return false, err
 		}
+	} else if stored := a.sharedState(); stored != nil {
+		same.Origin = stored.Origin // restores and locks go by the description, even if a thief has rewritten it
 	}
 	plan, err := restore.PlanShared(ctx, a.up.Archive, same.Origin)
 	if err != nil {

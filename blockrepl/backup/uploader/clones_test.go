@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -50,19 +49,6 @@ func TestCloneSharesOnlyOnRequestInAnArchiveOfAnOldRelease(t *testing.T) {
 	for shares, setting := range map[bool]*bool{false: nil, true: new(false)} {
 		store := oldHeartbeats{archivetest.NewRemoteStore(t)}
 		servertest.InBubble(t, 1, slowly(uploader.Options{Store: store, CopyClones: setting}), func(t *testing.T, c *servertest.Cluster) {
-			if e := cloneTwin(t, c, store); e.SameAs.Lasts() != shares || (e.Manifest == nil) != shares {
-				t.Errorf("got %+v; want that the clone shares: %v", e, shares)
-			}
-		})
-	}
-}
-
-// The origin's locks would not protect a clone that shares the origin's backup.
-func TestCloneSharesOnlyWithoutObjectLock(t *testing.T) {
-	for shares, lock := range map[bool]objstore.Retention{true: {}, false: {For: 24 * time.Hour, Mode: objstore.Compliance}} {
-		bucket := &archivetest.Bucket{Versioned: true, Rand: rand.New(rand.NewPCG(1, 1)), Objects: map[string]archivetest.Object{}, Logf: func(string, ...any) {}}
-		store := bucket.Locking(0).WithRetention(lock)
-		servertest.InBubble(t, 1, slowly(uploader.Options{Store: store, Lock: lock}), func(t *testing.T, c *servertest.Cluster) {
 			if e := cloneTwin(t, c, store); e.SameAs.Lasts() != shares || (e.Manifest == nil) != shares {
 				t.Errorf("got %+v; want that the clone shares: %v", e, shares)
 			}

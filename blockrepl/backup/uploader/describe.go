@@ -245,7 +245,8 @@ func (a *Archiver) storeDescription(ctx context.Context, own archive.Description
 	}
 	if err == nil {
 		waited := a.awaitsDescription()
-		if a.stored.Swap(stored) == nil {
+		before := a.stored.Swap(stored)
+		if before == nil || before.SameAs == nil && stored != nil && stored.SameAs != nil {
 			a.wantRetention()
 		}
 		if waited && !a.awaitsDescription() {

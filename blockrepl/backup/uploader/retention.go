@@ -8,7 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
@@ -37,6 +39,12 @@ type retaining struct {
 	since  time.Time           // since when this server has had the task; zero while another server has it
 	has    objstore.ObjectLock // the result of the last successful pass
 	failed error               // the error of the last pass
+	shares bool                // has includes the objects that the volume shares with its origin
+}
+
+// omitsShared reports whether the volume has begun to share its origin's backup since the last pass began.
+func (r *retaining) omitsShared(stored *archive.Description) bool {
+	return stored != nil && stored.SameAs != nil && !r.shares
 }
 
 func (a *Archiver) addRetentionJob() {
@@ -91,6 +99,13 @@ func (a *Archiver) retainStep(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return nil
 	}
+	switch {
+	case !errors.Is(err, restore.ErrUnshared):
+	case living.SameAs.Lasts():
+		a.auditWanted.Store(true) // which gives the clone backups of its own
+	default: // the clone is getting them already
+		err = nil
+	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if err == nil || showsNoLock(err) || !showsNoLock(r.failed) { // an outage of the store does not make a missing lock return
@@ -114,11 +129,14 @@ func (a *Archiver) beginRetaining(retains bool, now time.Time) (living retention
 		r.failed = nil
 		return living, false
 	}
-	if r.since.IsZero() {
+	if r.since.IsZero() || r.omitsShared(stored) {
 		r.since = now
+		r.has = objstore.ObjectLock{}
 	}
+	r.shares = stored.SameAs != nil
 	wanted := r.wanted.Swap(false) || r.failed != nil || a.archive().UnlockedUpload() != nil
-	return retention.Living{Base: a.usable, Snapshots: stored.Snapshots}, wanted || r.has.Mode != a.o.Lock.Mode || !r.has.Until.Equal(a.o.Lock.Until(now))
+	living = retention.Living{Base: a.usable, Snapshots: stored.Snapshots, SameAs: stored.SameAs}
+	return living, wanted || r.has.Mode != a.o.Lock.Mode || !r.has.Until.Equal(a.o.Lock.Until(now))
 }
 
 // retainUnlocked asks for a pass soon if an object was uploaded without its lock.
@@ -140,8 +158,12 @@ func (a *Archiver) lockStatusLocked(now time.Time) *client.ArchiveLock {
 	if showsNoLock(failed) {
 		has = objstore.ObjectLock{}
 	}
+	problem := cmp.Or(lockProblem(a.o.Lock, r.since, has, failed, now), objstore.ReceiptProblem(a.archive().Store))
+	if r.omitsShared(a.stored.Load()) {
+		has = objstore.ObjectLock{}
+	}
 	return &client.ArchiveLock{Mode: string(has.Mode), Seconds: int64(a.o.Lock.For.Seconds()), Until: has.Until,
-		Requests: r.retainer.Requests.Load(), Problem: cmp.Or(lockProblem(a.o.Lock, r.since, has, failed, now), objstore.ReceiptProblem(a.archive().Store))}
+		Requests: r.retainer.Requests.Load(), Problem: problem}
 }
 
 // showsNoLock reports whether err shows that objects lack their lock, rather than that the store does not answer.

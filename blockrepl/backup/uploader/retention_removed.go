@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
@@ -103,7 +104,7 @@ func (r *removedRetention) extend(ctx context.Context, o *Options, id record.Vol
 	if kept := cmp.Or(o.Keep.Removed, o.Keep.Age); kept > 0 && r.Wall().Sub(removed) > kept {
 		return nil
 	}
-	living := retention.Living{Snapshots: e.Snapshots}
+	living := retention.Living{Snapshots: e.Snapshots, SameAs: e.SameAs}
 	if e.Manifest != nil {
 		overview, err := a.Overview(ctx)
 		if err != nil {
@@ -114,6 +115,9 @@ func (r *removedRetention) extend(ctx context.Context, o *Options, id record.Vol
 		}
 	}
 	has, err := r.pending[id].Extend(ctx, a, living, time.Now())
+	if errors.Is(err, restore.ErrUnshared) { // the state has expired or is lost, and no retry brings it back
+		err = nil
+	}
 	if err == nil && has.Mode != o.Lock.Mode {
 		return errWeakMode
 	}
