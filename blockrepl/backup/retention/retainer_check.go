@@ -33,6 +33,9 @@ func (p *retentionPass) check(ctx context.Context) (unlocked, err error) {
 	if errors.Is(err, objstore.ErrUnlocked) {
 		return err, nil
 	}
+	if shared := p.living.shared; err == nil && shared != nil && p.checked < shared.Number && shared.Number <= end {
+		err = p.putNote(ctx, checkedNote(shared))
+	}
 	if err == nil {
 		p.checked = end
 	}

@@ -17,11 +17,14 @@ import (
 // The clone's Retainer does this itself, because the origin may be removed, or its servers may be down. The notes lie
 // with the origin's, so that all clones of a state pay for it once:
 //
-//	volumes/ORIGIN/retained/UNTIL.MODE.shared.BASE   that base is locked, and so are the records after it, if it has any
+//	volumes/ORIGIN/retained/UNTIL.MODE.shared.BASE      that base is locked, and so are the records after it, if it has any
+//	volumes/ORIGIN/retained/UNTIL.MODE.checked.NUMBER   the locks of the records that restore this state were read back
 //
 // If the origin's snapshot gets a base of its own, the origin locks that base, and the clone's next pass moves to it.
 
 const sharedRetained = "shared."
+
+func checkedNote(s *archive.SharedState) string { return "checked." + archive.Hex16(uint64(s.Number)) }
 
 // needsOrigin reports whether a living state is restored from the origin's backup, given the clone's own bases.
 func (l Living) needsOrigin(bases, ofSnapshots []storedBase) bool {
@@ -57,6 +60,9 @@ func (p *retentionPass) extendShared(ctx context.Context, bases, ofSnapshots []s
 	if p.redo {
 		noted = nil
 	}
+	if _, ok := noted[checkedNote(p.living.shared)]; ok {
+		p.checked = p.living.shared.Number
+	}
 	base := *p.living.Base
 	note := sharedRetained + base.ObjectName()
 	if _, ok := noted[note]; ok {
@@ -73,7 +79,11 @@ func (p *retentionPass) extendShared(ctx context.Context, bases, ofSnapshots []s
 	if err != nil {
 		return err
 	}
-	if err := p.markOverwritten(ctx, replaced); err != nil {
+	needed := map[archive.Sum]bool{}
+	if _, err := p.a.NewObjectsOf(ctx, base, needed); err != nil {
+		return err
+	}
+	if err := p.markOverwritten(ctx, slices.DeleteFunc(replaced, func(sum archive.Sum) bool { return !needed[sum] })); err != nil {
 		return err
 	}
 	if !base.OfSnapshot() {

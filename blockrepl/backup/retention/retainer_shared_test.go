@@ -1,9 +1,11 @@
 package retention_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -106,5 +108,50 @@ func TestCloneFindsAnOverwrittenChunkOfItsOrigin(t *testing.T) {
 	o.Must(o.extend(9, o.sharing(0)))
 	if _, err := o.extend(9, o.sharing(0)); !errors.Is(err, restore.ErrUnshared) {
 		t.Errorf("got %v, want ErrUnshared", err)
+	}
+}
+
+// At a store that redates what it extends, all chunks look replaced.
+func TestCloneReadsNoChunkOfAnotherState(t *testing.T) {
+	o := newLockedOrigin(t)
+	o.Memory.Age(time.Hour)
+	name := o.Archive.ChunkName(o.Bases[3].Chunks[0].Sum)
+	o.Must(nil, o.store.Put(t.Context(), name, make([]byte, len(o.Memory.Objects[name])), false))
+	o.Must(o.extend(9, o.sharing(0)))
+	o.Must(nil, o.store.List(t.Context(), o.Archive.Dir(objstore.DamagedDir), "", func(mark objstore.Object) error {
+		return fmt.Errorf("the clone has read the chunk %s", mark.Name)
+	}))
+}
+
+// countedLocks counts the locks that are read back.
+type countedLocks struct {
+	*lockingStore
+	reads atomic.Int64
+}
+
+func (s *countedLocks) LockOf(ctx context.Context, name string) (objstore.ObjectLock, error) {
+	s.reads.Add(1)
+	return s.lockingStore.LockOf(ctx, name)
+}
+
+func TestClonesReadTheLocksOfTheirRecordsOnce(t *testing.T) {
+	const segments = 20
+	o := newLockedOrigin(t)
+	reads := func(clone byte) int64 {
+		living, store := o.sharing(0), &countedLocks{lockingStore: o.store}
+		living.SameAs.Origin.Number = o.Commit
+		o.Must((&retention.Retainer{Retention: o.lock}).Extend(t.Context(), &archive.Archive{Store: store, Volume: record.VolumeID{clone}}, living, o.now))
+		return store.reads.Load()
+	}
+	for range 2 { // the second state has the same base, and records without a lock
+		for range segments {
+			o.Put(0, archive.BlockBytes)
+			o.Send(0, false)
+		}
+		if first, second := reads(8), reads(9); first < segments || second > segments/2 {
+			t.Errorf("the first clone reads %d locks, and the second %d", first, second)
+		}
+		note := fmt.Sprintf("volumes/%s/retained/%016x.compliance.checked.%016x", modeltest.VolumeID, o.lock.Until(o.now).Unix(), uint64(o.Commit))
+		o.Must(o.store.Get(t.Context(), note, 1024))
 	}
 }
