@@ -155,6 +155,9 @@ func (l *Volumes) takeName(ctx context.Context, change string, c directory.Claim
 	unlock()
 	if err != nil {
 		release()
+		if errors.Is(err, dirsync.ErrOvertaken) {
+			return unfinished(change, err)
+		}
 		return err
 	}
 	_, err = l.spread(ctx, d.ID)
@@ -191,8 +194,11 @@ func (l *Volumes) spread(ctx context.Context, id record.VolumeID) (applied []rec
 // error must not look like a refusal, because the change stands.
 func unfinished(change string, err error) error {
 	few, short := errors.AsType[*directory.NoMajorityError](err)
-	if err == nil || errors.Is(err, dirsync.ErrOvertaken) || short && few.Stored { // these errors already describe the outcome
+	if err == nil || short && few.Stored { // that error already describes the outcome
 		return err
+	}
+	if errors.Is(err, dirsync.ErrOvertaken) { // the other command may have undone the change, or built on it
+		return fmt.Errorf("%w: %w", replica.ErrUnknown, err)
 	}
 	return fmt.Errorf("%w: the %s has begun, and the servers will finish it: %w", ErrIncomplete, change, err)
 }

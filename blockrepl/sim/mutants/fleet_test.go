@@ -20,7 +20,7 @@ var outcomes = area{"blockrepl", []mutation{
 		{`if why := r.outdated(op.Rec); why.Why != "" {`, "if why := r.outdated(op.Rec); false {"},
 	}},
 	{"call a change refused that may still spread", test("TestRefusedChangeOfTheDirectoryChangesNothing"), edits{
-		{"if err == nil || errors.Is(err, dirsync.ErrOvertaken) || short && few.Stored {", "if true || short && few.Stored {"},
+		{"if err == nil || short && few.Stored {", "if true || short && few.Stored {"},
 		{"return ok && few.Stored\n", "return ok && few.Stored && false\n"},
 	}},
 	{"hold writes and exclude a server at two thresholds", test("TestMajorityContinuesWhateverSpaceOneServerHasLeft"), edits{
