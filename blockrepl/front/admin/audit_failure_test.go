@@ -101,6 +101,7 @@ func TestOnlyAnExplicitRefusalIsRecordedAsOne(t *testing.T) {
 		{operation.Refuse, fmt.Errorf("%w: %w", replica.ErrRefused, operation.FailureOf(io.ErrShortWrite)), client.OutcomeRefused},
 		{operation.Refuse, &client.CommandError{Text: "from 0.5.0", Code: client.CodeRefused}, client.OutcomeRefused},
 		{fail, replica.ErrUnknown, client.OutcomeUnknown},
+		{fail, operation.FailureOf(io.ErrShortWrite), client.OutcomeUnknown},
 		{fail, replica.ErrRefused, client.OutcomeRefused},
 	} {
 		w := httptest.NewRecorder()

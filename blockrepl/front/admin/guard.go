@@ -57,7 +57,7 @@ func Refuse(w http.ResponseWriter, text, next string) {
 // the cause tells if something may have changed.
 func Fail(w http.ResponseWriter, err error, next string) {
 	e := client.CommandError{Text: err.Error(), Next: next, Code: client.CodeRefused}
-	if !client.IsRefusal(err) {
+	if !client.IsRefusal(err) || client.CauseOf(err) == client.CauseUnclassified {
 		e.Cause = client.CauseUnclassified
 	}
 	operation.AnswerError(w, http.StatusForbidden, e)

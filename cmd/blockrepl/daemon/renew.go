@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -69,7 +70,7 @@ func (n *renewals) step(do func(*http.Request, []byte) (any, error)) http.Handle
 			answer, err = do(r, body)
 		}
 		if e, ok := errors.AsType[*client.CommandError](err); ok {
-			admin.Refuse(w, e.Text, e.Next)
+			admin.Fail(w, &client.CommandError{Text: e.Text, Code: e.Code, Cause: e.Cause}, e.Next)
 		} else if err != nil {
 			admin.Fail(w, err, "")
 		} else {
@@ -116,11 +117,15 @@ func (n *renewals) forwardStep(path string) func(*http.Request, []byte) (any, er
 		if err == nil && path == requestPath {
 			err = n.checkApplicant(ctx, answer)
 		}
-		if err == nil && path == installPath && n.limitedDoor(to) != "" {
+		installed := err == nil && path == installPath
+		if installed && n.limitedDoor(to) != "" {
 			err = n.recordDoor(ctx, to, body)
 		}
 		if e, refused := errors.AsType[*trust.RefusedError](err); refused {
 			err = &client.CommandError{Text: e.Error(), Next: e.Next()}
+		}
+		if installed {
+			err = operation.AfterChange(err)
 		}
 		return answer, err
 	}
