@@ -12,6 +12,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -116,7 +118,7 @@ func AsRefusal(err error) error {
 		return few
 	}
 	if errors.Is(err, ErrStored) {
-		return errors.New("this server cannot save the cluster's directory; see its log")
+		return fault.Because(client.CauseUnavailable, errors.New("this server cannot save the cluster's directory; see its log"))
 	}
 	return err
 }

@@ -253,7 +253,7 @@ func (l *Volumes) removeOwn(ctx context.Context, v Volume, members []record.Serv
 		if e.IsFormerCopy() && len(members) == 0 {
 			return true, nil // the background job has already set the copy aside
 		}
-		return false, fmt.Errorf("volume %s has just changed; try again", name)
+		return false, fault.Because(client.CauseState, fmt.Errorf("volume %s has just changed; try again", name))
 	}
 	if !ok {
 		e = v.Entry()

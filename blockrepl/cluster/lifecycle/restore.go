@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
@@ -118,7 +120,7 @@ func (l *Volumes) errFormerCopy(e *datadir.Entry) error {
 	if path := l.KeptImage(e); path != "" {
 		next += fmt.Sprintf("; if they are gone for good, copy %s on server %s into a new volume", path, l.ID)
 	}
-	return fmt.Errorf("server %s has only an outdated former copy of volume %s, which cannot be restored: %s", l.ID, e.Name, next)
+	return fault.Because(client.CauseState, fmt.Errorf("server %s has only an outdated former copy of volume %s, which cannot be restored: %s", l.ID, e.Name, next))
 }
 
 // KeptImage returns the path of a removed volume's image, or "" if this server has none. An image on a disk that does

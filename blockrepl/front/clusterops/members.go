@@ -98,7 +98,7 @@ func (s *service) member(ctx context.Context, v *volume.Volume, q client.MemberR
 			}
 			release, err := s.host.Server.Directory().Admit(v.UUID(), id)
 			if err != nil {
-				return out, err
+				return out, fault.Because(client.CauseState, err)
 			}
 			defer release()
 			if err := s.host.Server.Lifecycle().Invite(ctx, v, id, role, true); err != nil {

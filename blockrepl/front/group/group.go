@@ -173,7 +173,7 @@ func (s *Service) Remove(ctx context.Context, q *client.GroupBookmarkRequest) (c
 			report.Bookmarks = append(report.Bookmarks, one)
 		} else if !ok || e.Code != client.CodeNotFound {
 			failures = append(failures, fmt.Sprintf("volume %s: %v", name, err))
-			if !client.IsRefusal(err) {
+			if !client.IsRefusal(err) || client.CauseOf(err) == client.CauseUnclassified {
 				outcome = replica.ErrUnknown
 			}
 		}

@@ -86,7 +86,7 @@ func (im Importer) freeNames(ctx context.Context, name string, dryRun bool) (rem
 	// Remove the partial volume by name and not by uuid, because the uuid could also reach an import that has just
 	// finished and renamed its volume.
 	_, err = im.Steps.Remove(ctx, partial, client.RemoveRequest{})
-	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeRefused {
+	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeRefused && e.Cause != client.CauseUnclassified {
 		return false, importRefusal(client.CauseInUse, "wait for that import, or choose another name; if none runs: blockrepl volume remove "+partial,
 			"%s cannot be removed now, so another import may be filling it", partial)
 	}

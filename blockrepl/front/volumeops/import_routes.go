@@ -45,7 +45,7 @@ func importFailure(err error) error {
 	if e, ok := err.(*client.CommandError); ok {
 		err = &operation.Failure{Status: operation.FailureOf(e).Status, Body: *e}
 	}
-	return orCause(client.CauseState, err)
+	return orState(err)
 }
 
 // importCaller implements ImportSteps with Go calls.

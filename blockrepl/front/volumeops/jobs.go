@@ -66,10 +66,7 @@ func (s *service) startJob(ctx context.Context, t operation.Target, do func(cont
 	}
 	ended := make(chan struct{})
 	end := func(result client.VolumeJob, err error) {
-		if operation.OutcomeOf(err) == client.OutcomeRefused {
-			err = orCause(client.CauseState, err)
-		}
-		s.jobs.end(id, result, err)
+		s.jobs.end(id, result, orState(err))
 		close(ended)
 	}
 	started := s.host.Server.Host().Jobs.Go(func(running context.Context) {

@@ -162,6 +162,14 @@ func orCause(cause client.Cause, err error) error {
 	return f
 }
 
+// orState is orCause for a caller that knows nothing about the failure, so an unclassified one stays as it is.
+func orState(err error) error {
+	if operation.OutcomeOf(err) != client.OutcomeRefused {
+		return err
+	}
+	return orCause(client.CauseState, err)
+}
+
 func invalid(format string, args ...any) error {
 	return fmt.Errorf("%w: %w", server.ErrBadRequest, fmt.Errorf(format, args...))
 }

@@ -65,7 +65,7 @@ func (s *service) putVolume(ctx context.Context, in *operation.Input, want clien
 	q.NoMajority = in.Flag(noMajority.Name)
 	made, err := call(ctx, s, createOp, operation.At{Volume: t.Name}, q)
 	if err != nil {
-		return v, orCause(client.CauseState, err) // a creation that is refused removes what it has made
+		return v, orState(err)
 	}
 	if q.DryRun {
 		option.Fill(&v, option.Of(&want).Only(option.Except(option.Image)))

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -34,6 +35,9 @@ func (s *service) create(ctx context.Context, t operation.Target, q client.Creat
 		o.UUID = record.VolumeID{}
 	} else if err == nil {
 		o, err = s.host.Server.CreateVolume(ctx, o, q.Force || q.IgnoreSpace)
+	}
+	if client.IsRefusal(err) && operation.FailureOf(err).Body.Cause == client.CauseUnclassified {
+		err = fault.Because(client.CauseState, err) // CreateVolume has removed what it had made
 	}
 	if err == nil && !q.DryRun && o.History > 0 { // Set the history now, so that it has begun when the command returns.
 		err = s.host.Server.Finish(context.WithoutCancel(ctx), name, o.UUID, o.Servers, option.Values{option.History: units.Period(o.History)})
