@@ -84,7 +84,7 @@ func (c *Client) Get(ctx context.Context, path string) (io.ReadCloser, error) {
 
 // The codes of a CommandError.
 const (
-	CodeRefused    = "refused"     // the server cannot, or must not, run the command now; nothing was changed
+	CodeRefused    = "refused"     // the server cannot, or must not, run the command now; nothing was changed, unless the cause is unclassified
 	CodeSplitBrain = "split-brain" // refused until Client.Resolve has chosen a side of the split brain
 	CodeNotFound   = "not-found"   // no such volume, record or quarantine
 	CodeBadRequest = "bad-request" // the request is invalid

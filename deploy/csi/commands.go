@@ -61,7 +61,7 @@ EXAMPLES:
    blockrepl-csi adopt vm1 shop/vm1 --block
 
 EXIT STATUS:
-   0 done   1 an error, or a volume lacks its objects   2 wrong usage   3 refused, and nothing was changed
+   0 done   1 an error, or a volume lacks its objects   2 wrong usage   3 refused
    5 a split brain   6 the server has stopped answering
 `
 

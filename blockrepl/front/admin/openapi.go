@@ -34,11 +34,11 @@ type object = map[string]any
 // errorAnswers lists the usual statuses of a failed request.
 var errorAnswers = []struct{ status, name, meaning string }{
 	{"400", "BadRequest", "The request is invalid. Nothing was changed."},
-	{"403", "Forbidden", "The sender lacks a right. Nothing was changed."},
+	{"403", "Forbidden", "The sender lacks a right. Nothing was changed, unless the cause is `unclassified`."},
 	{"404", "NotFound", "There is no such volume or other object among those that the sender may see."},
-	{"409", "Refused", "The server cannot, or must not, do that now. Nothing was changed."},
+	{"409", "Refused", "The server cannot, or must not, do that now. Nothing was changed, unless the cause is `unclassified`."},
 	{"504", "Unknown", "The outcome is unknown: the command may have taken effect, or may still do so."},
-	{"default", "Failed", `The request has failed. It has changed nothing, unless the code is "incomplete" or "timeout".`},
+	{"default", "Failed", `The request has failed. It has changed nothing, unless the code is "incomplete" or "timeout", or the cause is "unclassified".`},
 }
 
 var pathParameter = regexp.MustCompile(`\{(\w+)\}`)

@@ -47,7 +47,7 @@ EXAMPLES:
 
 EXIT STATUS:
    0 done   1 an error, the rollback has stalled, or the outcome is unknown   2 wrong usage
-   3 refused, and nothing was changed   6 the server does not answer`,
+   3 refused   6 the server does not answer`,
 		Flags: withTimeout(adminFlags(
 			dryRunFlag(),
 			yesFlag(),
