@@ -115,7 +115,7 @@ func TestTidyPagesNameKeysThatExist(t *testing.T) {
 	}
 	forPrograms := []string{"docs/api.md", "docs/archive.md", "docs/projects.md", "docs/shares.md", "docs/terraform.md"}
 	source := readDoc(t, "deploy/terraform/kinds.go")
-	for _, name := range []string{"archive_resource", "cause", "project_resource", "share", "share_resource", "snapshot_resource", "volume_resource"} {
+	for _, name := range []string{"archive_current", "archive_resource", "cause", "client", "project_resource", "share", "share_resource", "snapshot_resource", "volume_resource"} {
 		source += readDoc(t, "blockrepl/client/"+name+".go")
 	}
 	found := 0
