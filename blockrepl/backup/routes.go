@@ -14,19 +14,19 @@ import (
 
 // routes returns the routes about backups, restores and standbys.
 func (s *service) routes() []operation.Route {
-	address := operation.Parameter{"url", operation.Text, "The address of another archive than the server's own."}
-	key := operation.Parameter{"key", operation.Text, "The path of that archive's key file, on the server's host."}
-	asOf := operation.Parameter{"as_of", operation.Text, "Read a bucket with versioning as it was at this time, such as 2026-01-31T15:04:00Z."}
+	address := operation.Parameter{Name: "url", Type: operation.Text, Summary: "The address of another archive than the server's own."}
+	key := operation.Parameter{Name: "key", Type: operation.Text, Summary: "The path of that archive's key file, on the server's host."}
+	asOf := operation.Parameter{Name: "as_of", Type: operation.Text, Summary: "Read a bucket with versioning as it was at this time, such as 2026-01-31T15:04:00Z."}
 	return []operation.Route{{
 		Pattern: "GET /v1/archive", Action: access.See, Filtered: true,
 		Summary: "List the volumes in the archive, and the periods that can be restored.",
-		Query:   []operation.Parameter{{"volume", operation.Text, "Only the volumes with this name or uuid."}, address, key, asOf},
+		Query:   []operation.Parameter{{Name: "volume", Type: operation.Text, Summary: "Only the volumes with this name or uuid."}, address, key, asOf},
 		Handler: inArchive(s, s.listArchive),
 		Needs:   operation.InQuery(func(q url.Values, n *operation.Needs) { n.Right(access.NamePath, q.Has("url"), q.Has("key")) }),
 	}, {
 		Pattern: "GET /v1/archive/verify", Action: access.See, Filtered: true,
 		Summary: "Check that a volume's backups are complete.",
-		Query:   []operation.Parameter{{"volume", operation.Text, "The volume's name or uuid. Required."}, {"data", operation.Flag, "Also download and check all data."}, address, key, asOf},
+		Query:   []operation.Parameter{{Name: "volume", Type: operation.Text, Summary: "The volume's name or uuid. Required."}, {Name: "data", Type: operation.Flag, Summary: "Also download and check all data."}, address, key, asOf},
 		Handler: inArchive(s, s.verifyArchive),
 		Needs: operation.InQuery(func(q url.Values, n *operation.Needs) {
 			n.Volume(operation.Archived, q.Get("volume"))
@@ -37,10 +37,10 @@ func (s *service) routes() []operation.Route {
 		Pattern: "GET /v1/volumes/{name}/current-backup", Action: access.Watch, Forwardable: true, Lookup: operation.ConfirmedLookup,
 		Summary: "Show the volume's newest record, and how far its backup has come.",
 		Query: []operation.Parameter{
-			{"check", operation.Flag, "Also audit the backup, and fail unless the store has all its objects and the volume has its last record."},
-			{"waited_ms", operation.Number, "With check: accept an audit that began within this many milliseconds before the request."},
-			{"number", operation.Number, "The field of that name in the previous verdict. Without it, the goal is the newest write."},
-			{"unproven_at", operation.Number, "With number: the field of that name in the previous verdict."},
+			{Name: "check", Type: operation.Flag, Summary: "Also audit the backup, and fail unless the store has all its objects and the volume has its last record."},
+			{Name: "waited_ms", Type: operation.Number, Summary: "With check: accept an audit that began within this many milliseconds before the request."},
+			{Name: "number", Type: operation.Number, Summary: "The field of that name in the previous verdict. Without it, the goal is the newest write."},
+			{Name: "unproven_at", Type: operation.Number, Summary: "With number: the field of that name in the previous verdict."},
 		},
 		Handler: operation.RawOnVolume[client.CurrentBackup](s.serveCurrentBackup),
 	}, {

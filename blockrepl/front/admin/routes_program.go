@@ -37,11 +37,11 @@ func programRoutes() []operation.Route {
 		Name:    "volume import",
 		Pattern: "POST " + client.ImportPath, Action: access.Import, Changes: true,
 		Summary: "Write pieces of data to an unfinished volume.",
-		Query: []operation.Parameter{{"volume", operation.Text, "The volume's name, which ends in .partial. Required."}, {client.UUIDParameter, operation.Text, "The volume's uuid. Required."},
-			{"reserve_bytes", operation.Text, "Reserve the space for this much data at once, and for further data as it arrives. Stop if a server lacks the space."}},
+		Query: []operation.Parameter{{Name: "volume", Type: operation.Text, Summary: "The volume's name, which ends in .partial. Required."}, {Name: client.UUIDParameter, Type: operation.Text, Summary: "The volume's uuid. Required."},
+			{Name: "reserve_bytes", Type: operation.Text, Summary: "Reserve the space for this much data at once, and for further data as it arrives. Stop if a server lacks the space."}},
 		Handler: operation.Handler{RequestMedia: client.ImportMediaType, Answer: operation.TypeOf[client.ImportReport]()},
 		Needs: operation.InQuery(func(q url.Values, n *operation.Needs) {
-			n.Volumes = append(n.Volumes, operation.Named{operation.Living, q.Get("volume"), q.Get(client.UUIDParameter)})
+			n.Volumes = append(n.Volumes, operation.Named{Naming: operation.Living, Name: q.Get("volume"), UUID: q.Get(client.UUIDParameter)})
 		}),
 	}, {
 		Name:    "server invite",

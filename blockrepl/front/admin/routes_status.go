@@ -16,7 +16,7 @@ import (
 func (d *API) statusRoutes() []operation.Route {
 	metrics := sync.OnceValue(d.metrics)
 	page := operation.Raw[operation.None, operation.None](func(w http.ResponseWriter, r *http.Request) { d.page.ServeHTTP(w, r) })
-	only := operation.Parameter{client.OnlyParameter, operation.Text, "Only the volumes with these names or uuids, separated by commas."}
+	only := operation.Parameter{Name: client.OnlyParameter, Type: operation.Text, Summary: "Only the volumes with these names or uuids, separated by commas."}
 	return []operation.Route{{
 		Pattern: "GET /healthz", Action: access.Enter, Monitoring: true, AtDoor: true,
 		Summary: "Check that the server's process runs.",
@@ -25,12 +25,12 @@ func (d *API) statusRoutes() []operation.Route {
 		Pattern: "GET /v1/status", Action: access.See, Filtered: true, Monitoring: true, AtDoor: true,
 		Summary: "Show the status of this server and its volumes, or of the whole cluster.",
 		Query: []operation.Parameter{
-			{"cluster", operation.Flag, "Ask all servers, and answer with the status of the cluster."},
-			{"detail", operation.Text, "With cluster: the volume that gets its full status."},
+			{Name: "cluster", Type: operation.Flag, Summary: "Ask all servers, and answer with the status of the cluster."},
+			{Name: "detail", Type: operation.Text, Summary: "With cluster: the volume that gets its full status."},
 			only,
-			{client.AllServersParameter, operation.Flag, "With cluster and only: ask every server, and not only the volumes' members."},
-			{"volume", operation.Text, "Without cluster: only this volume."},
-			{"space", operation.Flag, "With volume: add the space that it uses."},
+			{Name: client.AllServersParameter, Type: operation.Flag, Summary: "With cluster and only: ask every server, and not only the volumes' members."},
+			{Name: "volume", Type: operation.Text, Summary: "Without cluster: only this volume."},
+			{Name: "space", Type: operation.Flag, Summary: "With volume: add the space that it uses."},
 		},
 		Handler: operation.Raw[operation.None, client.Status](d.status).Or(operation.TypeOf[client.ClusterStatus]()),
 	}, {
@@ -44,9 +44,9 @@ func (d *API) statusRoutes() []operation.Route {
 		Pattern: "GET " + client.OfferPath, Action: access.See, Filtered: true, Internal: true,
 		Summary: "Show the space that the disks have for new volumes.",
 		Query: []operation.Parameter{
-			{"copies", operation.Number, "The copies of each volume."},
-			{"tag", operation.List, "A tag that their disks must have. May be repeated."},
-			{"apart", operation.Text, "The label in which the places of their servers must differ."},
+			{Name: "copies", Type: operation.Number, Summary: "The copies of each volume."},
+			{Name: "tag", Type: operation.List, Summary: "A tag that their disks must have. May be repeated."},
+			{Name: "apart", Type: operation.Text, Summary: "The label in which the places of their servers must differ."},
 		},
 		Handler: get(d.offer),
 	}, {
@@ -54,10 +54,10 @@ func (d *API) statusRoutes() []operation.Route {
 		Summary: "List the volumes, and the removed ones that can be restored.",
 		Query: []operation.Parameter{
 			only,
-			{client.NameParameter, operation.Text, "Only the volumes whose name or label contains this text, or matches this pattern."},
-			{client.LimitParameter, operation.Number, "The most volumes on one page."},
-			{client.AfterParameter, operation.Text, "Where the page begins: the field next of the previous page."},
-			{"here", operation.Flag, "Only the volumes of this server."},
+			{Name: client.NameParameter, Type: operation.Text, Summary: "Only the volumes whose name or label contains this text, or matches this pattern."},
+			{Name: client.LimitParameter, Type: operation.Number, Summary: "The most volumes on one page."},
+			{Name: client.AfterParameter, Type: operation.Text, Summary: "Where the page begins: the field next of the previous page."},
+			{Name: "here", Type: operation.Flag, Summary: "Only the volumes of this server."},
 		},
 		Handler: operation.Raw[operation.None, client.VolumeList](d.serveList),
 	}, {
@@ -70,17 +70,17 @@ func (d *API) statusRoutes() []operation.Route {
 		Pattern: "GET /v1/events/log", Action: access.See, Filtered: true, AtDoor: true,
 		Summary: "List the stored events of all servers.",
 		Query: []operation.Parameter{
-			{"volume", operation.Text, "Only the events of this volume."},
-			{"since", operation.Text, "Only the events since this time, such as 2026-01-31T15:04:05Z."},
-			{"after", operation.List, "SERVER:ID. Only that server's later events. May be given once for each server."},
-			{"here", operation.Flag, "Only the events of this server."},
+			{Name: "volume", Type: operation.Text, Summary: "Only the events of this volume."},
+			{Name: "since", Type: operation.Text, Summary: "Only the events since this time, such as 2026-01-31T15:04:05Z."},
+			{Name: "after", Type: operation.List, Summary: "SERVER:ID. Only that server's later events. May be given once for each server."},
+			{Name: "here", Type: operation.Flag, Summary: "Only the events of this server."},
 		},
 		Handler: operation.Raw[operation.None, client.EventLog](d.eventLog),
 	}, {
 		Pattern: "GET /v1/jobs", Action: access.Watch, Filtered: true, AtDoor: true,
 		Summary: "List the background jobs of all servers.",
-		Query: []operation.Parameter{{"all", operation.Flag, "Include the housekeeping jobs that neither fail nor hang."},
-			{"here", operation.Flag, "Only the jobs of this server."}},
+		Query: []operation.Parameter{{Name: "all", Type: operation.Flag, Summary: "Include the housekeeping jobs that neither fail nor hang."},
+			{Name: "here", Type: operation.Flag, Summary: "Only the jobs of this server."}},
 		Handler: get(func(r *http.Request) (client.JobList, error) {
 			all := d.server.Jobs(r.Context(), r.URL.Query().Has("all"), r.URL.Query().Has(relay.Passed) || r.URL.Query().Has("here"))
 			var visible []string
@@ -94,7 +94,7 @@ func (d *API) statusRoutes() []operation.Route {
 	}, {
 		Pattern: "GET /metrics", Action: access.See, Filtered: true, Monitoring: true, AtDoor: true,
 		Summary: "Show this server's metrics for Prometheus.",
-		Query:   []operation.Parameter{{"brief", operation.Flag, "Fewer series for each volume."}},
+		Query:   []operation.Parameter{{Name: "brief", Type: operation.Flag, Summary: "Fewer series for each volume."}},
 		Handler: operation.Raw[operation.None, operation.None](func(w http.ResponseWriter, r *http.Request) { metrics().ServeHTTP(w, r) }).Answering("text/plain"),
 	}, {
 		Pattern: "GET /{$}", Action: access.Watch, Internal: true, Monitoring: true,

@@ -16,7 +16,7 @@ func (s *service) copyRoutes() []operation.Route {
 		Name: "volume promote", Events: []client.EventKind{client.EventMaster},
 		Pattern: "POST /v1/volumes/{name}/promote", Action: access.ManageCopies, Changes: true, Lookup: operation.MasterlessLookup,
 		Summary: "Make this server the volume's master.",
-		Query:   []operation.Parameter{{client.AutomaticParameter, operation.Flag, "Do not note the master as an operator's choice."}},
+		Query:   []operation.Parameter{{Name: client.AutomaticParameter, Type: operation.Flag, Summary: "Do not note the master as an operator's choice."}},
 		Handler: operation.OnVolume(func(ctx context.Context, v *volume.Volume, q client.PromoteRequest) (client.PromoteReport, error) {
 			q.Automatic = operation.InputOf(ctx).Query.Has(client.AutomaticParameter)
 			return s.promote(ctx, v, q)
@@ -56,12 +56,12 @@ func (s *service) copyRoutes() []operation.Route {
 		Pattern: "GET /v1/volumes/{name}/journal", Action: access.See,
 		Summary: "Stream the records of this server's journal.",
 		Query: []operation.Parameter{
-			{"from", operation.Number, "The first record's number."},
-			{"to", operation.Number, "The last record's number."},
-			{"limit", operation.Number, "The most records."},
-			{"quarantine", operation.Text, "Read this quarantine in place of the journal."},
-			{"data", operation.Number, "If 1, include the payloads."},
-			{"raw", operation.Number, "If 1, send the records' own bytes in place of JSON."},
+			{Name: "from", Type: operation.Number, Summary: "The first record's number."},
+			{Name: "to", Type: operation.Number, Summary: "The last record's number."},
+			{Name: "limit", Type: operation.Number, Summary: "The most records."},
+			{Name: "quarantine", Type: operation.Text, Summary: "Read this quarantine in place of the journal."},
+			{Name: "data", Type: operation.Number, Summary: "If 1, include the payloads."},
+			{Name: "raw", Type: operation.Number, Summary: "If 1, send the records' own bytes in place of JSON."},
 		},
 		Handler: operation.RawOnVolume[client.JournalRecord](streamJournal).Answering("application/x-ndjson"),
 		Needs:   operation.InQuery(func(q url.Values, n *operation.Needs) { n.Right(access.Read, q.Has("data"), q.Has("raw")) }),

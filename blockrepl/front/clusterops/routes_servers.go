@@ -56,7 +56,7 @@ func (s *service) serverRoutes() []operation.Route {
 	}, {
 		Pattern: "GET /v1/moves", Action: access.See, AtDoor: true,
 		Summary: "List the moves of copies that are planned or running.",
-		Query:   []operation.Parameter{{"from", operation.Text, "Only the moves off this SERVER or SERVER/DISK."}},
+		Query:   []operation.Parameter{{Name: "from", Type: operation.Text, Summary: "Only the moves off this SERVER or SERVER/DISK."}},
 		Handler: operation.Get(func(ctx context.Context, in *operation.Input) (client.MoveReport, error) {
 			return s.moves(ctx, in.Query.Get("from"))
 		}),

@@ -14,8 +14,8 @@ const cloneAtPattern = "POST /v1/servers/{server}/volumes/{name}/clone"
 // routes returns the routes that a volume's user needs.
 func (s *service) routes() []operation.Route {
 	cloneQuery := []operation.Parameter{
-		{"wait", operation.Flag, "Run the whole clone, and stream its progress as one JSON object a line. Otherwise only NAME.partial is created."},
-		{"replace", operation.Flag, "With wait: the clone may replace an unfinished one of that name."},
+		{Name: "wait", Type: operation.Flag, Summary: "Run the whole clone, and stream its progress as one JSON object a line. Otherwise only NAME.partial is created."},
+		{Name: "replace", Type: operation.Flag, Summary: "With wait: the clone may replace an unfinished one of that name."},
 	}
 	cloneNeeds := operation.InBody(func(q *client.CloneRequest, n *operation.Needs) {
 		n.Volume(operation.NewName, q.To)
@@ -110,15 +110,15 @@ func (s *service) routes() []operation.Route {
 	}, {
 		Pattern: bookmarksPattern, Action: access.See, Forwardable: true,
 		Summary: "List a volume's snapshots.",
-		Query:   []operation.Parameter{{"at", operation.Text, "Also find this moment: a record's number, a time, or an age such as -15m."}},
+		Query:   []operation.Parameter{{Name: "at", Type: operation.Text, Summary: "Also find this moment: a record's number, a time, or an age such as -15m."}},
 		Handler: operation.GetOnVolume(listSnapshots),
 	}, {
 		Pattern: "GET /v1/volumes/{name}/diff", Action: access.See, Forwardable: true,
 		Summary: "List the ranges that differ between two states of a volume.",
 		Query: []operation.Parameter{
-			{"from", operation.Text, "The earlier snapshot. Required. NAME@NUMBER names a removed snapshot of Kubernetes or Proxmox; the list then also has later changes."},
-			{"to", operation.Text, "The later snapshot. Without it, the present."},
-			{"off", operation.Number, "The offset in bytes at which the list begins."},
+			{Name: "from", Type: operation.Text, Summary: "The earlier snapshot. Required. NAME@NUMBER names a removed snapshot of Kubernetes or Proxmox; the list then also has later changes."},
+			{Name: "to", Type: operation.Text, Summary: "The later snapshot. Without it, the present."},
+			{Name: "off", Type: operation.Number, Summary: "The offset in bytes at which the list begins."},
 		},
 		Handler: operation.GetOnVolume(diff),
 	}, {
