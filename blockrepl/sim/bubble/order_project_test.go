@@ -61,13 +61,13 @@ func (t *trial) projectOf(s *scene) *projectLedger {
 
 // flagsOf returns the flags that give a project these patterns and this quota, whatever it had before.
 func flagsOf(patterns []string, q client.ProjectQuota) string {
-	limit := func(n int64) string {
+	limit := func(n int64, unit string) string {
 		if n == 0 {
 			return "off"
 		}
-		return strconv.FormatInt(n, 10)
+		return strconv.FormatInt(n, 10) + unit
 	}
-	return fmt.Sprintf("--volumes %s --quota %s --max-volumes %s --max-snapshots %s", strings.Join(patterns, ","), limit(q.SizeBytes), limit(q.Volumes), limit(q.Snapshots))
+	return fmt.Sprintf("--volumes %s --quota %s --max-volumes %s --max-snapshots %s", strings.Join(patterns, ","), limit(q.SizeBytes, "B"), limit(q.Volumes, ""), limit(q.Snapshots, ""))
 }
 
 // becomes is the begin of a command that gives the project a definition with these patterns.
