@@ -61,6 +61,15 @@ func (v *Volume) CommandOnce(ctx context.Context, make func(id uint64) replica.E
 	if _, stops := ev.(replica.Stop); ctx.Err() != nil && !stops {
 		return replica.Result{}, v.givenUp()
 	}
+	res, err := v.awaitChange(ctx, id, ev, answer)
+	if errors.Is(err, replica.ErrUnknown) {
+		err = fmt.Errorf("%w; to find out, once the volume has a master that serves it: blockrepl %s %s", err, showsOutcome(ev), v.Name())
+	}
+	return res, err
+}
+
+// awaitChange is like await, for an event that changes the volume.
+func (v *Volume) awaitChange(ctx context.Context, id uint64, ev replica.Event, answer <-chan replica.Result) (replica.Result, error) {
 	down := v.fault.reason.Load() != nil || clock.IsClosed(v.loopDone)
 	res, err := v.await(ctx, id, ev, answer)
 	unanswered := err != nil && res.Err == nil
@@ -68,9 +77,6 @@ func (v *Volume) CommandOnce(ctx context.Context, make func(id uint64) replica.E
 	// command's record may have reached a peer.
 	if unanswered || !down && (errors.Is(err, replica.ErrFailed) || errors.Is(err, ErrStopped)) {
 		err = fmt.Errorf("%w: %w", replica.ErrUnknown, err)
-	}
-	if errors.Is(err, replica.ErrUnknown) {
-		err = fmt.Errorf("%w; to find out, once the volume has a master that serves it: blockrepl %s %s", err, showsOutcome(ev), v.Name())
 	}
 	return res, err
 }

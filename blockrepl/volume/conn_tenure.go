@@ -35,7 +35,7 @@ func (v *Volume) CommitPromptly(ctx context.Context, mark writers.Command) error
 	defer cancel()
 	id, answer := v.results.Ask()
 	defer v.results.Drop(id)
-	_, err := v.await(ctx, id, replica.CommitMark{ID: id, Command: mark}, answer)
+	_, err := v.awaitChange(ctx, id, replica.CommitMark{ID: id, Command: mark}, answer)
 	return err
 }
 

@@ -40,7 +40,10 @@ func (v *Volume) CommitStandby(ctx context.Context, next writers.Standby, b writ
 	if stored == nil || !v.State().Leads { // the next master may have replaced the state
 		return nil, fmt.Errorf("%w: server %s no longer leads volume %s", replica.ErrUnknown, v.host.ID, v.Name())
 	}
-	return stored, v.Applier.Reach(ctx, stored.Seq)
+	if err := v.Applier.Reach(ctx, stored.Seq); err != nil {
+		return nil, fmt.Errorf("%w: server %s has committed the change of volume %s, but has not applied it: %w", replica.ErrUnknown, v.host.ID, v.Name(), err)
+	}
+	return stored, nil
 }
 
 // CheckNoStandby returns a refusal for a command that would change a standby.

@@ -1,16 +1,19 @@
 package standby_test
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
@@ -159,5 +162,29 @@ func TestHistoryPromisesNoMomentBeforeTheActivation(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		b.put("db", 3, 0)
 		b.want("db", b.status("db").History.ExactSince.Format(time.RFC3339), row(2))
+	})
+}
+
+// Bug: the activation counted as refused, although its record was committed.
+func TestStopBetweenCommitAndApplyIsNoRefusal(t *testing.T) {
+	followed(t, 1, func(w *world, _, b *site) {
+		b.must(b.operator().Follow(w.t.Context(), client.FollowRequest{Stop: true}))
+		time.Sleep(time.Minute)
+		v := b.volume("db")
+		next := *v.Standby()
+		next.Phase = writers.Active
+		next.Generation++
+		v.Applier.Pause()
+		result := make(chan error, 1)
+		go func() {
+			_, err := v.CommitStandby(w.t.Context(), next, writers.NoCommand, nil)
+			result <- err
+		}()
+		w.await("the commit", func() bool { return v.Standby().Phase == writers.Active && v.State().Committed >= v.Standby().Seq })
+		synctest.Wait()
+		b.killAll()
+		if err := <-result; client.OutcomeOf(err) != client.OutcomeUnknown || !errors.Is(err, volume.ErrStopped) {
+			w.t.Errorf("got %v, want an unknown outcome", err)
+		}
 	})
 }
