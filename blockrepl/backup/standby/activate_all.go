@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -50,10 +51,7 @@ func (s *Service) Activate(ctx context.Context, q client.ActivateRequest) (r cli
 		return r, fmt.Errorf("%w: %w", server.ErrBadRequest, cmp.Or(err, errors.New("name the volumes, or add --all")))
 	}
 	a := &activating{Service: s, q: &q, results: map[record.VolumeID]activated{}}
-	if err := a.arrange(ctx, arrangeRequest{IgnoreArchive: q.IgnoreArchive}); err != nil {
-		return r, err
-	}
-	if err := a.checkSelection(a.selection(ctx)); err != nil {
+	if err := a.prepare(ctx); err != nil {
 		return r, err
 	}
 	a.activateSelected(ctx) // the existing standbys go first, because creating the missing ones may take long
@@ -76,10 +74,30 @@ func (s *Service) Activate(ctx context.Context, q client.ActivateRequest) (r cli
 	return r, nil
 }
 
+// prepare gives the standbys their sources' names. It first rejects an argument that would select nothing.
+func (a *activating) prepare(ctx context.Context) error {
+	// Present names need no trial, which would wait for a lost archive a second time.
+	if a.q.DryRun || a.checkSelection(ctx) != nil {
+		if err := a.arrange(ctx, arrangeRequest{IgnoreArchive: a.q.IgnoreArchive, DryRun: true}); err != nil {
+			return err
+		}
+		if err := a.checkSelection(ctx); err != nil || a.q.DryRun {
+			return err
+		}
+	}
+	if err := a.arrange(ctx, arrangeRequest{IgnoreArchive: a.q.IgnoreArchive}); err != nil {
+		return err
+	}
+	if err := a.checkSelection(ctx); err != nil {
+		return fmt.Errorf("%w: the standbys were renamed after their sources, but none was activated: %w", replica.ErrIncomplete, err)
+	}
+	return nil
+}
+
 // arrange asks the acting server, which does the cluster-wide jobs, to give the standbys their sources' names. If that
 // server fails or runs release 0.4.0, this server does the work.
 func (a *activating) arrange(ctx context.Context, q arrangeRequest) error {
-	q.DryRun = a.q.DryRun
+	q.DryRun = q.DryRun || a.q.DryRun
 	found, err := arrangeRoute.Call(ctx, a.server.Relay, cmp.Or(a.server.Directory().View().Acting().ID, a.server.ID()), q)
 	if err != nil && ctx.Err() == nil {
 		found, err = a.Service.arrange(ctx, q)
@@ -159,7 +177,11 @@ func (a *activating) selection(ctx context.Context) (list []local) {
 
 // checkSelection returns an error if an argument of the command matches neither a standby nor an archived volume that
 // should have one.
-func (a *activating) checkSelection(list []local) error {
+func (a *activating) checkSelection(ctx context.Context) error {
+	if a.q.All {
+		return nil
+	}
+	list := a.selection(ctx)
 	for _, word := range a.q.Volumes {
 		wanted := slices.ContainsFunc(a.found.Unmet, func(w backupmeta.Wish) bool { return matches([]string{word}, nameOf(w)) })
 		if !wanted && !slices.ContainsFunc(list, func(l local) bool { return a.selects(word, &l) }) {

@@ -441,3 +441,20 @@ func TestStandbysFollowTheArchiveToANewAddress(t *testing.T) {
 		}
 	})
 }
+
+// Bug: the command renamed the standbys, and then said that it had changed nothing.
+func TestActivationOfAnUnknownNameIsRefusedOnlyBeforeTheRenames(t *testing.T) {
+	for word, want := range map[string]client.Outcome{"typo": client.OutcomeRefused, "db": client.OutcomeIncomplete, "new": client.OutcomeDone} {
+		followed(t, 1, func(w *world, a, b *site) {
+			ctx := w.t.Context()
+			b.must(b.operator().Follow(ctx, client.FollowRequest{Stop: true})) // so that only the activation renames
+			a.must(a.operator().Rename(ctx, "db", client.RenameRequest{To: "new"}))
+			time.Sleep(11 * time.Minute)
+			_, err := b.operator().Activate(ctx, client.ActivateRequest{Volumes: []string{word}})
+			renamed := b.Servers[0].Volume("db") == nil
+			if client.OutcomeOf(err) != want || renamed == client.IsRefusal(err) {
+				w.t.Errorf("%s: got %v, renamed %v; want the outcome %s", word, err, renamed, want)
+			}
+		})
+	}
+}
