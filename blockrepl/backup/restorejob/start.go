@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -232,7 +233,17 @@ func (s *Service) store(ctx context.Context, id string, o *spec, volumes []volum
 	s.mu.Lock()
 	s.fresh[id] = true
 	s.mu.Unlock()
-	return o.report(volumes), d.Commit(ctx, false, o.entry())
+	return o.report(volumes), s.commitSpecs(ctx, false, o.entry())
+}
+
+// commitSpecs stores the specs that start or end jobs. If one is overtaken, the outcome is unknown, because the servers
+// may have acted on it, and the others are stored.
+func (s *Service) commitSpecs(ctx context.Context, force bool, specs ...directory.Entry) error {
+	err := s.server.Directory().Commit(ctx, force, specs...)
+	if errors.Is(err, dirsync.ErrOvertaken) {
+		return fmt.Errorf("%w: %w; see blockrepl jobs", replica.ErrUnknown, err)
+	}
+	return err
 }
 
 // notStarted turns an error that occurred before the job's spec was stored into a refusal. Volume rows that were stored
@@ -389,7 +400,10 @@ func (s *Service) Cancel(ctx context.Context, q client.CancelRestoreJobsRequest)
 	}
 	var answered []record.ServerID
 	if len(ended) > 0 && !q.DryRun {
-		if err := d.Commit(ctx, q.NoMajority, entries...); err != nil {
+		if err := s.commitSpecs(ctx, q.NoMajority, entries...); err != nil {
+			if len(r.Planning) > 0 {
+				err = fmt.Errorf("%w: the jobs that were being planned are canceled, but the others may still run: %w", replica.ErrIncomplete, err)
+			}
 			return r, err
 		}
 		_, answered = s.stopAll(ctx, stopRequest{Ended: entries})

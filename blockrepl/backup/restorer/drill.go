@@ -97,6 +97,9 @@ func (s *Service) Drill(ctx context.Context, v *volume.Volume, q client.DrillReq
 	if left := d.cleanUp(ctx, d.scratch, d.report.Number); left != nil {
 		d.report.CleanupError = left.Error()
 		v.Warn("restore drill could not clean up; the next drill retries", "err", left)
+		if err != nil { // the caller gets no report then
+			err = fmt.Errorf("%w: %w; the drill could not clean up either, which the next drill retries: %v", replica.ErrIncomplete, err, left)
+		}
 	}
 	d.report.Volume = v.Name()
 	d.report.Seconds = time.Since(began).Seconds()

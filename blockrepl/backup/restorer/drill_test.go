@@ -4,6 +4,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -11,6 +12,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
@@ -163,5 +166,23 @@ func TestStatusReportsAnUnrestorableArchive(t *testing.T) {
 		b.SetFaults(archivetest.Faults{}, 0, 1)
 		time.Sleep(10 * time.Minute)
 		check(false)
+	})
+}
+
+// Bug: the code was "refused", although the drill's snapshot stayed.
+func TestRefusedDrillThatCannotCleanUpIsIncomplete(t *testing.T) {
+	withArchive(t, func(t *testing.T, c *servertest.Cluster, _ *archivetest.Bucket) {
+		var refuses atomic.Bool
+		for _, s := range c.Servers {
+			s.Intercept(func(_ context.Context, call relay.Call, serve func() error) error {
+				if call.Path == "/peer/lifecycle-check" || refuses.Load() && call.Path == server.SnapshotRoute.Path {
+					refuses.Store(true)
+					return replica.ErrRefused
+				}
+				return serve()
+			})
+		}
+		_, err := c.Operator(0).Drill(t.Context(), "vol0", client.DrillRequest{})
+		wantCode(t, err, client.CodeIncomplete, "remove snapshot")
 	})
 }

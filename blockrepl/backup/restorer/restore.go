@@ -3,6 +3,7 @@ package restorer
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -36,6 +37,7 @@ type restoration struct {
 
 	ignoreSpace bool
 	inStages    bool // the volume passes through the states of snapshots; see snapshots_run.go
+	owns        bool // job has become the owner of the volume, so no later failure is a refusal
 }
 
 // FromArchive restores an archived state into v. If the archive's store becomes unreachable, it waits and resumes where
@@ -100,6 +102,9 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 	if !made && err == nil {
 		err = run.throughJournal(ctx)
 	}
+	if run.owns && client.IsRefusal(err) {
+		err = fmt.Errorf("%w: volume %s now holds an unfinished restore: %w", replica.ErrIncomplete, v.Name(), err)
+	}
 	if err != nil {
 		return r, withTamperingHint(ctx, s.server, q.ArchivePlace, pin.Explain(err), plan.from.Volume)
 	}
@@ -112,6 +117,16 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 		run.v.PostNote(&replica.Note{Text: replica.NoteRestored, Args: []any{"archive", r.From, "number", r.Number, "time", r.Time}})
 	}
 	return r, nil
+}
+
+// takeOver makes this restore the owner of the volume, and returns the previous owner.
+func (r *restoration) takeOver(ctx context.Context) (*populate.Job, error) {
+	earlier, err := r.populate.TakeOver(ctx, r.v, &r.job)
+	if errors.Is(err, volume.ErrStopped) { // the job's record may have reached a peer
+		return nil, fmt.Errorf("%w: %w", replica.ErrUnknown, err)
+	}
+	r.owns = r.owns || err == nil
+	return earlier, err
 }
 
 // rememberShare gives the restored volume the archived volume's share as a dormant one. target is the volume that the
@@ -176,7 +191,7 @@ func isNamedAfter(name, source string) bool {
 // begin reserves the volume for this restore, and decides whether to resume the previous job's work. It returns the id
 // of this restore's job.
 func (r *restoration) begin(ctx context.Context) (string, error) {
-	earlier, err := r.populate.TakeOver(ctx, r.v, &r.job)
+	earlier, err := r.takeOver(ctx)
 	if err != nil {
 		return "", err
 	}

@@ -112,7 +112,7 @@ func (r *restoration) fromStagingImages(ctx context.Context, final *client.Final
 	if _, err := populate.CheckOverwrite(ctx, r.v); err != nil {
 		return false, err
 	}
-	if _, err := r.populate.TakeOver(ctx, r.v, &r.job); err != nil {
+	if _, err := r.takeOver(ctx); err != nil {
 		return false, err
 	}
 	status, err := r.v.StatusSoon(ctx)

@@ -2,6 +2,7 @@ package restorer_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"math/rand/v2"
 	"strings"
@@ -10,11 +11,16 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
@@ -104,5 +110,49 @@ func wantCode(t *testing.T, err error, code, text string) {
 	t.Helper()
 	if e, ok := errors.AsType[*client.CommandError](err); !ok || e.Code != code || !strings.Contains(e.Text, text) {
 		t.Errorf("got %+v, want %s with %q", e, code, text)
+	}
+}
+
+// Bug: the code was "refused", although the restore had become the volume's owner.
+func TestRestoreThatIsRefusedAfterItsTakeoverIsIncomplete(t *testing.T) {
+	withArchive(t, func(t *testing.T, c *servertest.Cluster, _ *archivetest.Bucket) {
+		c.Must(c.Operator(0).Create(t.Context(), "new.partial", client.CreateRequest{SizeBytes: c.Volume.Size, Servers: []string{"a", "b"}}))
+		c.Servers[0].Intercept(func(_ context.Context, call relay.Call, serve func() error) error {
+			if strings.HasSuffix(call.Path, "/restore-begin") {
+				return replica.ErrNeedsFlag // as for a lack of space
+			}
+			return serve()
+		})
+		_, err := c.Operator(0).FromArchive(t.Context(), "new.partial", client.FromArchiveRequest{Volume: "vol0", CheckSpace: true, As: &client.FinalVolume{Name: "new"}})
+		wantCode(t, err, client.CodeIncomplete, "holds an unfinished restore")
+	})
+}
+
+// Bug: the code was "refused", although the servers had stored the job, or its end.
+func TestOvertakenStartOrCancellationOfAJobIsUnknown(t *testing.T) {
+	for _, cancels := range []bool{false, true} {
+		withArchive(t, func(t *testing.T, c *servertest.Cluster, b *archivetest.Bucket) {
+			b.SetFaults(archivetest.Faults{Slow: time.Second}, 0, 1) // so that the job still runs when it is canceled
+			d := c.Servers[0].Directory()
+			c.Servers[1].Intercept(func(_ context.Context, call relay.Call, serve func() error) error {
+				if q, ok := call.Request.(*dirsync.Request); ok && q.Durable {
+					for _, e := range q.Entries {
+						if row := directory.As[backupmeta.Restore](e); row != nil && row.Row == 0 && row.Ended == cancels && row.Takeovers == 0 {
+							later := *row
+							later.Ended = true
+							later.Takeovers++
+							c.Must(nil, d.Put(later.Entry()))
+						}
+					}
+				}
+				return serve()
+			})
+			_, err := c.Operator(0).StartRestoreJob(t.Context(), client.RestoreJobRequest{SourceUUID: c.Vol(0).UUID().String(), Volume: "new"})
+			if cancels {
+				c.Must(nil, err)
+				_, err = c.Operator(0).CancelRestoreJobs(t.Context(), client.CancelRestoreJobsRequest{})
+			}
+			wantCode(t, err, client.CodeTimeout, dirsync.ErrOvertaken.Error())
+		})
 	}
 }

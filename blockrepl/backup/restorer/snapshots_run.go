@@ -61,7 +61,7 @@ func (r *restoration) loadSeries(ctx context.Context) error {
 	if _, err := populate.CheckOverwrite(ctx, r.v); err != nil {
 		return err
 	}
-	earlier, err := r.populate.TakeOver(ctx, r.v, &r.job)
+	earlier, err := r.takeOver(ctx)
 	if err != nil {
 		return err
 	}
