@@ -3,6 +3,7 @@ package retention_test
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/modeltest"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
 // stopping is a store that interrupts its user at the first request for a chunk or a base that has the chosen verb.
@@ -109,5 +111,45 @@ func TestNoServerBeginsABaseSoonAfterAnUnansweredDeletion(t *testing.T) {
 		}
 		p.Memory.Age(archive.LockFor)
 		p.Must(p.Archive.Lock(ctx, "b"))
+	}
+}
+
+// failingDeletions is a store that fails to delete the objects whose names contain part.
+type failingDeletions struct {
+	objstore.Store
+	part string
+	err  error
+}
+
+func (s failingDeletions) Delete(ctx context.Context, name string) error {
+	if strings.Contains(name, s.part) {
+		return s.err
+	}
+	return s.Store.Delete(ctx, name)
+}
+
+// Bug: a removal that had counted no object was reported as refused.
+func TestRemovalIsRefusedOnlyIfNothingWasDeleted(t *testing.T) {
+	p := modeltest.NewPrunable(t)
+	for _, step := range []struct {
+		part string
+		err  error
+		want client.Outcome
+	}{
+		{objstore.BasesDir, fs.ErrPermission, client.OutcomeRefused},
+		{objstore.BasesDir, objstore.ErrSilent, client.OutcomeUnknown},
+		{p.Archive.ManifestName(), fs.ErrPermission, client.OutcomeIncomplete},
+		{p.Archive.DescriptionName(), fs.ErrPermission, client.OutcomeUnknown}, // deletes only the manifest
+	} {
+		a := &archive.Archive{Store: failingDeletions{p.Memory, step.part, step.err}, Volume: modeltest.VolumeID}
+		u, err := retention.RemoveUnneeded(t.Context(), a, "vol0", "b", retention.Keep{}, false)
+		got := client.OutcomeOf(err)
+		if u.Objects > 0 {
+			got = client.OutcomeIncomplete
+		}
+		if got != step.want || !errors.Is(err, step.err) {
+			t.Errorf("%v: got %s: %v", step, got, err)
+		}
+		p.Memory.Age(archive.LockFor)
 	}
 }

@@ -45,6 +45,16 @@ func (e *NeededError) Error() string {
 
 func (e *NeededError) Unwrap() error { return ErrNeeded }
 
+// uncountedError is the failure of a removal that may have deleted something, although its Usage is empty. A failed
+// deletion may take effect, and Usage does not count every object.
+type uncountedError struct{ error }
+
+func (e uncountedError) Error() string {
+	return "some backups may have been deleted: " + e.error.Error()
+}
+func (e uncountedError) Unwrap() error      { return e.error }
+func (uncountedError) OutcomeUnknown() bool { return true }
+
 // refuseFor returns a *NeededError if there are needs. name is the name of a's volume.
 func refuseFor(a *archive.Archive, needs []Need, name string, elsewhere bool) error {
 	var holds []client.ArchiveHold
@@ -84,8 +94,18 @@ func removeIf(ctx context.Context, a *archive.Archive, server string, check func
 	if err != nil {
 		return u, err
 	}
-	defer func() { err = errors.Join(err, l.Release(ctx)) }()
-	remove := func(name string) error { return l.Delete(ctx, name) }
+	mayHaveDeleted := false
+	defer func() {
+		err = errors.Join(err, l.Release(ctx))
+		if err != nil && mayHaveDeleted && u.Objects == 0 {
+			err = uncountedError{err}
+		}
+	}()
+	remove := func(name string) error {
+		err := l.Delete(ctx, name)
+		mayHaveDeleted = mayHaveDeleted || !errors.Is(err, objstore.ErrUndeletable)
+		return err
+	}
 	for _, dirs := range [][]string{removalOrder[:1], removalOrder[1:]} {
 		if err := check(l.Now()); err != nil {
 			return u, err
@@ -105,7 +125,7 @@ func removeIf(ctx context.Context, a *archive.Archive, server string, check func
 	}
 	for _, name := range append(last, a.ManifestName(), a.DescriptionName()) {
 		if err == nil {
-			err = l.Delete(ctx, name)
+			err = remove(name)
 		}
 	}
 	return u, err
