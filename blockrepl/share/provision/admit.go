@@ -30,36 +30,36 @@ func (s *Service) checkMaster(ctx context.Context, v *volume.Volume) error {
 	return err
 }
 
-// admit returns a refusal if v may not get such a share.
-func admit(ctx context.Context, v *volume.Volume, spec *client.ShareSpec) error {
+// admit returns a refusal if v may not get such a share. formats says that a gateway would make a file system in v.
+func admit(ctx context.Context, v *volume.Volume, spec *client.ShareSpec) (formats bool, err error) {
 	status, err := v.StatusSoon(ctx)
 	switch {
 	case err != nil:
-		return err
+		return false, err
 	case strings.HasSuffix(v.Name(), client.PartialSuffix):
-		return fmt.Errorf("%w: volume %s is an unfinished clone, import or restore", replica.ErrRefused, v.Name())
+		return false, fmt.Errorf("%w: volume %s is an unfinished clone, import or restore", replica.ErrRefused, v.Name())
 	case status.Config.Shared:
-		return fmt.Errorf("%w: volume %s has the option shared, so nothing would stop two gateways from writing to it at once; clone it to a volume without that option",
+		return false, fmt.Errorf("%w: volume %s has the option shared, so nothing would stop two gateways from writing to it at once; clone it to a volume without that option",
 			replica.ErrRefused, v.Name())
 	case v.Standby() != nil && v.Standby().Successor != nil:
-		return fmt.Errorf("%w: another cluster has taken over volume %s; see `blockrepl status %[2]s`", replica.ErrRefused, v.Name())
+		return false, fmt.Errorf("%w: another cluster has taken over volume %s; see `blockrepl status %[2]s`", replica.ErrRefused, v.Name())
 	}
 	if err := cmp.Or(v.CheckNoStandby(), v.CheckConsistent()); err != nil {
-		return err
+		return false, err
 	}
 	if err := checkUnused(ctx, v); err != nil {
-		return err
+		return false, err
 	}
 	content := sharespec.Content{SizeBytes: v.State().Size}
 	if spec.Kind == client.ShareNFS {
 		if err := readContent(ctx, v, &content); err != nil {
-			return fmt.Errorf("look for a file system in volume %s: %w", v.Name(), err)
+			return false, fmt.Errorf("look for a file system in volume %s: %w", v.Name(), err)
 		}
 	}
 	if err := sharespec.CheckContent(spec, content); err != nil {
-		return fmt.Errorf("%w: volume %s %w", replica.ErrRefused, v.Name(), err)
+		return false, fmt.Errorf("%w: volume %s %w", replica.ErrRefused, v.Name(), err)
 	}
-	return nil
+	return content.AllZeroes, nil
 }
 
 // checkUnused refuses a volume to which a client is attached. The gateway of a removed share does not count. It waits for

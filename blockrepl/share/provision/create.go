@@ -34,6 +34,8 @@ const (
 	servedPoll = 50 * time.Millisecond
 	// statusWait bounds the wait for the masters' answers about their shares.
 	statusWait = 1500 * time.Millisecond
+	// contentWait bounds the check whether a failed creation has left a file system.
+	contentWait = 30 * time.Second
 	// namesListedMax bounds the clients or gateways that a refusal names.
 	namesListedMax = 5
 	// creationLock lets creations take turns, so that they do not refuse each other. Safety does not depend on it.
@@ -47,6 +49,7 @@ type creation struct {
 	q       client.CreateShareRequest // normalized
 	planned sharemeta.ShareDefinition
 	dormant *client.Share // the dormant share that the new one has replaced, or nil
+	formats bool          // the volume was all zeroes, and a gateway makes a file system in it
 }
 
 // Create gives a volume a share. It returns a *replica.ElsewhereError unless this server is the volume's master.
@@ -175,7 +178,8 @@ func (c *creation) share() client.Share {
 // check refuses the planned share unless the volume may have it and a gateway could serve it. It returns the share's
 // status for a dry run.
 func (c *creation) check(ctx context.Context) (status client.ShareStatus, err error) {
-	if err := admit(ctx, c.v, &c.planned.ShareSpec); err != nil {
+	c.formats, err = admit(ctx, c.v, &c.planned.ShareSpec)
+	if err != nil {
 		return status, err
 	}
 	status = client.ShareStatus{Share: c.share(), State: client.ShareUnserved, Reason: "it is not created yet"}
@@ -272,6 +276,8 @@ func (c *creation) await(ctx context.Context, created bool) (client.ShareStatus,
 		status, exists := c.status(ctx, id)
 		why := cmp.Or(status.Reason, "it is "+string(status.State))
 		switch {
+		case !exists && created:
+			return status, fmt.Errorf("%w: the share was created, but another command has removed it or its volume meanwhile", replica.ErrIncomplete)
 		case !exists:
 			return status, fmt.Errorf("%w: another command has removed the share or its volume meanwhile", replica.ErrRefused)
 		case status.State == client.ShareServed || c.q.NoWait || c.q.DryRun:
@@ -304,5 +310,17 @@ func (c *creation) undo(ctx context.Context, id record.VolumeID, why string) err
 	if err != nil && !errors.Is(err, relay.ErrNotFound) {
 		return fmt.Errorf("%w: no gateway serves the new share (%s), and it may not be removed completely: %v; see `blockrepl share list`", replica.ErrIncomplete, why, err)
 	}
+	if c.formats && !c.isStillBlank(ctx) {
+		return fmt.Errorf("%w: the share was not created, because no gateway served it: %s; a gateway may have left a new file system in volume %s", replica.ErrIncomplete, why, c.v.Name())
+	}
 	return fmt.Errorf("%w: the share was not created, because no gateway served it: %s", replica.ErrRefused, why)
+}
+
+// isStillBlank reports whether the volume is known to be all zeroes.
+func (c *creation) isStillBlank(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, contentWait)
+	defer cancel()
+	var content sharespec.Content
+	err := readContent(ctx, c.v, &content)
+	return err == nil && content.AllZeroes
 }

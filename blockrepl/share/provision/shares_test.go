@@ -1,6 +1,7 @@
 package provision_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -14,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/share/provision"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // withVolumes runs f in a cluster of three servers with the volumes v0, v1 and v2, each of which another server leads.
@@ -157,5 +159,40 @@ func TestOperatorManagesOnlySharesWithAPortOfTheCluster(t *testing.T) {
 			t.Errorf("the operator sees %+v and %+v, %v; want v0 and v1", list.Shares, status.Shares, err)
 		}
 		c.Must(a.RemoveShare(ann, "v1", client.RemoveShareRequest{}))
+	})
+}
+
+// withdrawing runs a function when the gateways are to withdraw a share.
+type withdrawing struct {
+	*servertest.Gateways
+	do func()
+}
+
+func (g withdrawing) AwaitWithdrawal(context.Context, record.VolumeID) error {
+	g.do()
+	return nil
+}
+
+// Bug: the code was "refused", although a gateway had formatted the volume.
+func TestFailedCreationThatLeavesAFileSystemIsIncomplete(t *testing.T) {
+	withVolumes(t, func(t *testing.T, c *servertest.Cluster, g *servertest.Gateways) {
+		want := func(when string, outcome client.Outcome) {
+			t.Helper()
+			_, err := c.Operator(0).CreateShare(t.Context(), "v0", atAddress)
+			if client.OutcomeOf(err) != outcome || !strings.Contains(err.Error(), "no gateway served it") {
+				t.Errorf("%s: got %v, want the outcome %s", when, err, outcome)
+			}
+		}
+		g.Fail("nfsd does not start")
+		want("the volume stays blank", client.OutcomeRefused)
+		c.Servers[0].Shares().Gateways = withdrawing{g, sync.OnceFunc(func() {
+			conn := c.ConnectTo(0, "v0")
+			conn.Write(0, []byte("XFSB"))
+			conn.Leave()
+			conn.Close()
+		})}
+		want("the volume gets a file system", client.OutcomeIncomplete)
+		time.Sleep(time.Minute) // virtual time, in which the writer's attachment ends
+		want("the volume had a file system", client.OutcomeRefused)
 	})
 }
