@@ -34,7 +34,7 @@ type object = map[string]any
 // errorAnswers lists the usual statuses of a failed request.
 var errorAnswers = []struct{ status, name, meaning string }{
 	{"400", "BadRequest", "The request is invalid. Nothing was changed."},
-	{"403", "Forbidden", "The sender lacks a right. Nothing was changed, unless the cause is `unclassified`."},
+	{"403", "Forbidden", "The sender lacks a right, and nothing was changed. The upload of an import and the routes for certificates and invitations also use this status for other failures. If the cause is `unclassified`, these may have changed something."},
 	{"404", "NotFound", "There is no such volume or other object among those that the sender may see."},
 	{"409", "Refused", "The server cannot, or must not, do that now. Nothing was changed, unless the cause is `unclassified`."},
 	{"504", "Unknown", "The outcome is unknown: the command may have taken effect, or may still do so."},
