@@ -3,6 +3,7 @@ package restore
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -299,8 +300,12 @@ func (p *Plan) Doubt(h *archive.Manifest) string {
 	return ""
 }
 
+// ErrOtherHistory means that a position does not descend from the proven one, so the source has abandoned one of the two.
+var ErrOtherHistory = errors.New("the standby's history does not contain the record that its source has proven")
+
 // PlanProven is PlanFrom for the base that proof vouches for. It returns ErrUnproven if a newer base exists, because
-// the volume may have changed without a record in between.
+// the volume may have changed without a record in between. The records must pass the proven position, because an
+// abandoned history can begin at the same base, and stays in the store.
 func PlanProven(ctx context.Context, a *archive.Archive, proof *archive.Proof, at record.Pos) (*Plan, error) {
 	name, ok := proof.BaseName()
 	if !ok || proof.Replaced || proof.Differs() || uint64(at.Seq) < proof.Number {
@@ -323,5 +328,16 @@ func PlanProven(ctx context.Context, a *archive.Archive, proof *archive.Proof, a
 			return nil, cmp.Or(err, archive.ErrUnproven)
 		}
 	}
-	return plan, err
+	proven := record.Pos{Seq: record.Seq(proof.Number), Sum: proof.Sum}
+	if err != nil || proven == at {
+		return plan, err
+	}
+	passes, err := a.Passes(ctx, plan.chain, proven)
+	if err != nil {
+		return nil, err
+	}
+	if !passes {
+		return nil, fmt.Errorf("%w (number %d); the source may have been put back in time", ErrOtherHistory, proven.Seq)
+	}
+	return plan, nil
 }

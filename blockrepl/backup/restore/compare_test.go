@@ -150,6 +150,25 @@ func TestStandbyIsNotComparedWithAnOutdatedProof(t *testing.T) {
 	}
 }
 
+func TestStandbyIsNotComparedAlongAnotherHistory(t *testing.T) {
+	w, _ := modeltest.FilledWorld(t, 1, archive.BlockBytes, false)
+	base := w.NextBase(retention.Keep{}).BaseName
+	var proofs [3]archive.Proof
+	for i := range proofs {
+		w.Put(0, archive.BlockBytes)
+		proofs[i].NoteVolume(base, w.Last(), new(archive.Comparison), time.Now())
+	}
+	w.Send(0, false)
+	for _, proof := range proofs {
+		for _, want := range []error{nil, restore.ErrOtherHistory} {
+			if _, err := restore.PlanProven(t.Context(), w.Up[0].Archive, &proof, w.Last()); !errors.Is(err, want) {
+				t.Errorf("proof of record %d: got %v, want %v", proof.Number, err, want)
+			}
+			proof.Sum++ // the source has used the number again
+		}
+	}
+}
+
 func TestComparisonReadsUnderOnePercent(t *testing.T) {
 	s := &storetest.TollStore{MeteredStore: storetest.MeteredStore{MemoryStore: storetest.NewMemoryStore()}}
 	w := modeltest.NewWorld(t, 1, nil, s)
