@@ -40,6 +40,9 @@ type CreateShareRequest struct {
 	// chooses them if they are empty.
 	Serial string `json:"serial,omitempty"`
 	Target string `json:"target,omitempty"`
+	// ClientsStopped says that the clients of the earlier share with this Serial or Target have unmounted it. It is needed
+	// if that share was withdrawn under its clients, and the data differs now. Servers before 0.6.0 reject the field.
+	ClientsStopped bool `json:"clients_stopped,omitempty"`
 	// NoWait returns once the cluster has stored the share. Otherwise the server waits until a gateway serves the share,
 	// and removes the share again if none does.
 	NoWait     bool `json:"no_wait,omitempty"`

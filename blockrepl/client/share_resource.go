@@ -42,9 +42,10 @@ type ShareSettings struct {
 
 // ShareFlags are the parameters of PutShare and PatchShare.
 type ShareFlags struct {
-	NoWait     bool // do not wait until a gateway serves the new share; PatchShare never waits
-	NoMajority bool // proceed without a majority of the servers
-	DryRun     bool // run the checks, and change nothing
+	NoWait         bool // do not wait until a gateway serves the new share; PatchShare never waits
+	ClientsStopped bool // for PutShare, as in CreateShareRequest
+	NoMajority     bool // proceed without a majority of the servers
+	DryRun         bool // run the checks, and change nothing
 }
 
 const lacksShareResource = "has no PUT, PATCH or DELETE for shares"
@@ -60,7 +61,7 @@ func (c *Client) GetShare(ctx context.Context, volume string) (ShareStatus, erro
 
 // PutShare gives a volume a share. It fails with CauseExists if the volume has one, even an equal one.
 func (c *Client) PutShare(ctx context.Context, volume string, settings ShareSettings, f ShareFlags) (ShareReport, error) {
-	return c.sendShare(ctx, http.MethodPut, volume, settings, map[string]bool{"no_wait": f.NoWait, "no_majority": f.NoMajority, "dry_run": f.DryRun})
+	return c.sendShare(ctx, http.MethodPut, volume, settings, map[string]bool{"no_wait": f.NoWait, "clients_stopped": f.ClientsStopped, "no_majority": f.NoMajority, "dry_run": f.DryRun})
 }
 
 // PatchShare changes who may use a share. It fails with CauseInvalid if a fixed field differs.

@@ -48,7 +48,7 @@ func (s *service) shareRoutes() []operation.Route {
 		}),
 		Needs: operation.InBody(func(q *client.CreateShareRequest, n *operation.Needs) {
 			n.Right(access.ManageShares, sharespec.NeedsAdmin(&q.ShareSpec))
-			n.Right(access.Override, q.NoMajority)
+			n.Right(access.Override, q.NoMajority, q.ClientsStopped)
 		}),
 	}, {
 		Name: "share set", ReplacedBy: "PATCH " + sharePath,

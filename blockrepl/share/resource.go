@@ -25,6 +25,7 @@ func (s *service) resourceRoutes() []operation.Route {
 		Pattern: "PUT " + sharePath, Action: access.Share, Changes: true, Adapter: true, Secret: true, Lookup: operation.NoLookup,
 		Summary: "Export a volume by NFS, iSCSI or NVMe/TCP. A share with an address needs the right manage-shares.",
 		Query: []operation.Parameter{operation.DryRun, noMajority,
+			{Name: "clients_stopped", Type: operation.Flag, Summary: "The clients of the earlier share with this serial or target have unmounted it."},
 			{Name: "no_wait", Type: operation.Flag, Summary: "Answer once the share is stored. Otherwise it is removed again unless a gateway serves it within a minute."}},
 		Handler: operation.Resource(putShare),
 	}, {
@@ -54,7 +55,7 @@ func putShare(ctx context.Context, in *operation.Input, q client.ShareSettings) 
 			Allow: q.Allow, RootSquash: *cmp.Or(q.RootSquash, new(false)), Initiators: q.Initiators,
 		},
 		Secret: *cmp.Or(q.Secret, new(client.ShareSecret)), Serial: q.Serial, Target: q.Target,
-		NoWait: in.Flag("no_wait"), NoMajority: in.Flag("no_majority"), DryRun: true,
+		NoWait: in.Flag("no_wait"), ClientsStopped: in.Flag("clients_stopped"), NoMajority: in.Flag("no_majority"), DryRun: true,
 	}
 	// Begin with a dry run, because the operation accepts a repetition, and the audit trail would list that as done.
 	r, err = callerOf(in).CreateShare(ctx, name, create)

@@ -89,6 +89,9 @@ func samples() map[string]sample {
 		"share": sampleOf(func(_ uint64, c int) sharemeta.Share {
 			return sharemeta.Share{Volume: id, Definition: &sharemeta.ShareDefinition{Serial: word(c)}}
 		}),
+		"share_stranded": sampleOf(func(v uint64, c int) sharemeta.Stranded {
+			return sharemeta.Stranded{Volume: id, Version: v, Shares: []sharemeta.StrandedShare{{Serial: word(c)}}}
+		}),
 		"share_state": sampleOf(func(v uint64, c int) sharemeta.ShareState {
 			return sharemeta.ShareState{Volume: id, Number: v, Data: []byte(word(c))}
 		}),

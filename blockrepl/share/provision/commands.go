@@ -155,6 +155,11 @@ func (s *Service) Remove(ctx context.Context, id record.VolumeID, q client.Remov
 	for began := s.host.Clock(); needsClients(&r.ShareStatus, q) && s.host.Clock().Sub(began) < clientsWait && clock.Sleep(ctx, servedPoll); {
 		r.ShareStatus, _ = s.status(ctx, id)
 	}
+	if !q.DryRun && cmp.Or(checkRight(ctx, &r.ShareSpec), checkNoClients(&r.ShareStatus, q)) == nil {
+		if err := s.noteStranded(ctx, id, &r.ShareStatus, q.NoMajority); err != nil {
+			return r, err
+		}
+	}
 	r.Share, err = s.change(ctx, id, q.NoMajority, q.DryRun, func(*sharemeta.ShareDefinition) (*sharemeta.ShareDefinition, error) {
 		return nil, checkNoClients(&r.ShareStatus, q)
 	})

@@ -182,6 +182,11 @@ func (c *creation) check(ctx context.Context) (status client.ShareStatus, err er
 	if err != nil {
 		return status, err
 	}
+	if !c.q.ClientsStopped {
+		if err := c.checkStranded(ctx, c.v, &c.planned); err != nil {
+			return status, err
+		}
+	}
 	status = client.ShareStatus{Share: c.share(), State: client.ShareUnserved, Reason: "it is not created yet"}
 	status.Gateways, err = c.Gateways.Check(ctx, status.Share, c.q.Secret)
 	switch {
@@ -265,7 +270,13 @@ func (c *creation) reserve(ctx context.Context, round *dirsync.Round[sharemeta.S
 	if err := c.dir.CatchUp(ctx, c.q.NoMajority); err != nil {
 		return err
 	}
-	return cmp.Or(c.checkRivals(ctx), c.v.CheckConsistent(), checkUnused(ctx, c.v))
+	if err := cmp.Or(c.checkRivals(ctx), c.v.CheckConsistent(), checkUnused(ctx, c.v)); err != nil {
+		return err
+	}
+	if err := c.settleStranded(ctx, c.v.UUID(), &c.planned, c.q.ClientsStopped, c.q.NoMajority); err != nil {
+		return err
+	}
+	return c.checkStranded(ctx, c.v, &c.planned)
 }
 
 // await waits until a gateway serves the share, unless the request says not to. If none does, it removes the share again,

@@ -5,6 +5,7 @@
 //	create.go    creating a share, and waiting until it is served
 //	admit.go     which volumes may get a share
 //	commands.go  changing, moving and removing a share
+//	stranded.go  the clients that a withdrawn share has left waiting
 //	events.go    the events of the shares whose volumes this server leads
 package provision
 

@@ -3,4 +3,5 @@
 //
 //	share.go        a volume's share
 //	share_state.go  what a share's gateway leaves to the next one
+//	stranded.go     the clients that a withdrawn share has left waiting
 package sharemeta

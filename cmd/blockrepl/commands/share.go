@@ -56,6 +56,8 @@ zeroes; the gateway then formats it. No server may still run release 0.4.0.
 
 --serial and --target give the share the identity of an earlier one, so that the clients of that
 share recognize their disk or their files. Never let a client reach two shares with one serial.
+If that share was removed under its clients, and the data differs now, as after a rollback,
+unmount and log out on those clients, and then add --clients-stopped.
 
 EXAMPLES:
    blockrepl share create files --nfs --address 10.0.0.200/24 --allow 10.0.0.0/24
@@ -74,6 +76,7 @@ EXAMPLES:
 			&cli.IntFlag{Name: "block-size", DefaultText: "512", Usage: "iSCSI and NVMe: the disk's blocks have `BYTES`, 512 or 4096"},
 			&cli.StringFlag{Name: "serial", Usage: "take the `SERIAL` of an earlier share, and so its WWN or its file handles"},
 			&cli.StringFlag{Name: "target", Usage: "iSCSI and NVMe: clients log in to the target with this `NAME`"},
+			clientsStoppedFlag(),
 			&cli.BoolFlag{Name: "no-wait", Usage: "return without waiting for the result"},
 		}, shareAccessFlags()...)...), shareTimeout),
 		Action: adminAction(oneVolume, shareCreate),

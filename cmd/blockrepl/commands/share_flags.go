@@ -33,10 +33,15 @@ func shareAccessFlags() []cli.Flag {
 	}
 }
 
+func clientsStoppedFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "clients-stopped", Usage: "the clients that were left waiting have unmounted the share"}
+}
+
 func createShareRequest(c *cli.Context) (q client.CreateShareRequest, err error) {
 	q = client.CreateShareRequest{Serial: c.String("serial"), Target: c.String("target"), NoWait: c.Bool("no-wait"), NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
 	q.ShareSpec = client.ShareSpec{Port: c.Int("port"), RootSquash: c.Bool("root-squash"), FileSystem: c.String("file-system"),
 		Initiators: flagValues(c, "initiator"), BlockSize: c.Int("block-size")}
+	q.ClientsStopped = c.Bool("clients-stopped")
 	kinds := 0
 	for _, kind := range []client.ShareKind{client.ShareNFS, client.ShareISCSI, client.ShareNVMe} {
 		if c.Bool(string(kind)) {
