@@ -23,8 +23,10 @@ const (
 
 	// LIO reads nothing from a connection while it unmaps or writes zeroes, not even the initiator's pings. These limits
 	// keep one such command short.
-	unmapBytesMax     = 256 << 20
-	writeSameBytesMax = 32 << 20
+	unmapBytesMax = 256 << 20
+	// The page of block limits that newer kernels send is too short for Linux's initiator. That initiator then discards by
+	// WRITE SAME of up to 65535 blocks, and turns discard off after one refusal. So this limit must not be lower.
+	writeSameBlocksMax = 1 << 16
 
 	// firstIndex is above the indexes that targetcli gives to its backstores.
 	firstIndex = 1 << 21
@@ -93,7 +95,7 @@ func (b backstore) setBlockSize(blockSize int) error {
 	}
 	settings := []setting{
 		{"attrib/block_size", strconv.Itoa(blockSize)},
-		{"attrib/max_write_same_len", strconv.Itoa(writeSameBytesMax / blockSize)},
+		{"attrib/max_write_same_len", strconv.Itoa(writeSameBlocksMax)},
 	}
 	for _, name := range []string{"attrib/optimal_sectors", "attrib/unmap_granularity", "attrib/max_unmap_lba_count"} {
 		deviceBlocks, err := b.number(name)

@@ -79,6 +79,8 @@ func TestKernelDiskHasWhatHypervisorsNeed(t *testing.T) {
 				sg_unmap --force --lba 8 --num 8 $disk; holds 8 zero; holds 16 one
 				sg_write_same --16 --unmap --lba 16 --num 8 --xferlen $size $disk; holds 16 zero
 				dd if=%[3]s bs=$size skip=64 count=1 iflag=direct status=none | cmp - two`, disk, size, r.device)
+			// Bug: with large blocks the target refused the long discards of mkfs and fstrim.
+			r.Shell("blkdiscard -f %s; dd if=%[1]s bs=%d skip=64 count=1 iflag=direct status=none | cmp - /run/zero", disk, size)
 
 			r.share.SizeBytes *= 2
 			r.Shell("truncate -s %d /dev/shm/%s.img; losetup -c %s", r.share.SizeBytes, r.share.Volume, r.device)
