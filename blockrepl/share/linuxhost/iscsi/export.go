@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/configfs"
@@ -25,6 +26,7 @@ type runningExport struct {
 	blockSize int
 	store     backstore
 	target    target
+	share     atomic.Pointer[gateway.Share] // for discoveries
 
 	// ctx ends when the export has failed or is withdrawn. The relay then resets all connections, and accepts no more.
 	ctx        context.Context
@@ -41,6 +43,7 @@ func newExport(log *slog.Logger, request export.Request) *runningExport {
 	share := request.Share
 	e := &runningExport{log: log, address: portalOf(share), link: request.Link, blockSize: blockSizeOf(share),
 		store: backstoreOf(share.Serial), target: target(share.Target)}
+	e.share.Store(&share)
 	e.ctx, e.stop = context.WithCancelCause(context.Background())
 	return e
 }
@@ -85,7 +88,7 @@ func (e *runningExport) start(ctx context.Context, request export.Request) error
 	if err != nil {
 		return err
 	}
-	r := &relay{log: e.log, dial: e.dialTarget, recorder: e.recorder, fail: e.stop, limits: defaultTimeLimits}
+	r := &relay{log: e.log, share: e.share.Load, dial: e.dialTarget, recorder: e.recorder, fail: e.stop, limits: defaultTimeLimits}
 	e.goroutines.Go(func() { r.run(e.ctx, listener) })
 	e.goroutines.Go(func() { e.stop(e.recorder.runAudits(e.ctx)) })
 	return nil
@@ -138,6 +141,7 @@ func (e *runningExport) Update(ctx context.Context, share gateway.Share) error {
 	if portalOf(share) != e.address || target(share.Target) != e.target || blockSizeOf(share) != e.blockSize {
 		return errors.New("the address, the target's name and the block size cannot change while the share is exported")
 	}
+	e.share.Store(&share)
 	admitted, err := e.target.initiators()
 	if err != nil {
 		return err

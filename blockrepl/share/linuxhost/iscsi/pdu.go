@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"slices"
 	"strings"
 	"sync/atomic"
 )
@@ -15,11 +16,15 @@ const (
 	// loginTextBytesMax is the longest text in one PDU of a login.
 	loginTextBytesMax = 8192
 
-	opCommand       = 0x01
-	opLoginRequest  = 0x03
-	opResponse      = 0x21
-	opLoginResponse = 0x23
-	opDataIn        = 0x25
+	opCommand        = 0x01
+	opLoginRequest   = 0x03
+	opTextRequest    = 0x04
+	opLogoutRequest  = 0x06
+	opResponse       = 0x21
+	opLoginResponse  = 0x23
+	opTextResponse   = 0x24
+	opDataIn         = 0x25
+	opLogoutResponse = 0x26
 
 	persistentReserveIn  = 0x5e
 	persistentReserveOut = 0x5f
@@ -37,14 +42,35 @@ var errBadLogin = errors.New("the peer has not sent a valid iSCSI login")
 // pdu is the beginning of an iSCSI message. It has at least the header, and the whole text of a login.
 type pdu []byte
 
+// newPDU returns a PDU without digests.
+func newPDU(opcode, flags byte, task uint32, data string) pdu {
+	p := make(pdu, headerBytes+(len(data)+3)&^3)
+	p[0] = opcode
+	p[1] = flags
+	binary.BigEndian.PutUint32(p[4:], uint32(len(data)))
+	binary.BigEndian.PutUint32(p[16:], task)
+	copy(p[headerBytes:], data)
+	return p
+}
+
 func (p pdu) opcode() byte          { return p[0] & 0x3f }
 func (p pdu) extraHeaderBytes() int { return int(p[4]) * 4 }
 func (p pdu) dataBytes() int        { return int(binary.BigEndian.Uint32(p[4:]) & 0xffffff) }
 func (p pdu) task() uint32          { return binary.BigEndian.Uint32(p[16:]) }
 func (p pdu) isLogin() bool         { return p.opcode() == opLoginRequest || p.opcode() == opLoginResponse }
 
-func (p pdu) isValidLogin() bool {
-	return p.isLogin() && p.extraHeaderBytes() == 0 && p.dataBytes() <= loginTextBytesMax
+// isShort reports whether the PDU is within the limits of a login.
+func (p pdu) isShort() bool { return p.extraHeaderBytes() == 0 && p.dataBytes() <= loginTextBytesMax }
+
+// keys returns the pairs in the text of a whole short PDU.
+func (p pdu) keys() map[string]string {
+	keys := map[string]string{}
+	for pair := range strings.SplitSeq(string(p[headerBytes:][:p.dataBytes()]), "\x00") {
+		if key, value, ok := strings.Cut(pair, "="); ok {
+			keys[key] = value
+		}
+	}
+	return keys
 }
 
 func (p pdu) isReservationCommand() bool {
@@ -114,13 +140,13 @@ func (s *session) length(p pdu) int {
 	return n
 }
 
-// readFirstLogin reads the PDU with which a connection must begin.
-func readFirstLogin(from io.Reader) (pdu, error) {
+// readShort reads a short PDU without digests, which must have one of the opcodes.
+func readShort(from io.Reader, opcodes ...byte) (pdu, error) {
 	p := make(pdu, headerBytes)
 	if _, err := io.ReadFull(from, p); err != nil {
 		return nil, err
 	}
-	if p.opcode() != opLoginRequest || !p.isValidLogin() {
+	if !slices.Contains(opcodes, p.opcode()) || !p.isShort() {
 		return nil, errBadLogin
 	}
 	p = append(p, make([]byte, p.bytesWithoutDigests()-headerBytes)...)
@@ -152,7 +178,7 @@ func (s stream) run() error {
 		written := 0
 		for next+headerBytes <= filled {
 			p := pdu(buffer[next:filled])
-			if p.isLogin() && !p.isValidLogin() {
+			if p.isLogin() && !p.isShort() {
 				return errBadLogin
 			}
 			length := s.session.length(p)

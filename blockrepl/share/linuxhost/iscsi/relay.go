@@ -2,11 +2,14 @@ package iscsi
 
 import (
 	"context"
+	"io"
 	"log/slog"
 	"net"
 	"net/netip"
 	"sync"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 )
 
 const (
@@ -34,6 +37,7 @@ var defaultTimeLimits = timeLimits{login: 15 * time.Second, turn: 5 * time.Secon
 // relay accepts the initiators' connections, and connects each to LIO.
 type relay struct {
 	log      *slog.Logger
+	share    func() *gateway.Share // as of its last change
 	dial     func(ctx context.Context) (*net.TCPConn, error)
 	recorder *recorder
 	fail     func(error) // ends the export, and with it the context of run
@@ -84,8 +88,14 @@ func (r *relay) serve(ctx context.Context, initiator *net.TCPConn) {
 	}
 	defer endLogin()
 	// LIO accepts no other connection while it waits for the first PDU of one. So a silent peer must not reach it.
-	first, err := readFirstLogin(initiator)
+	first, err := readShort(initiator, opLoginRequest)
 	if err != nil {
+		return
+	}
+	if first.isDiscoveryWithCHAP() {
+		if discover(initiator, first, r.share()) == nil && initiator.CloseWrite() == nil {
+			_, _ = io.Copy(io.Discard, initiator) // an earlier reset could overtake the last reply
+		}
 		return
 	}
 	lio, err := r.dial(ctx)

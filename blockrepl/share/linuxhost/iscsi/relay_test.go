@@ -3,7 +3,6 @@ package iscsi
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -12,24 +11,15 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 )
 
 const testUnitReady = 0x00
-
-// newPDU returns a PDU without digests.
-func newPDU(opcode, flags byte, task uint32, data string) pdu {
-	p := make(pdu, headerBytes+(len(data)+3)&^3)
-	p[0] = opcode
-	p[1] = flags
-	binary.BigEndian.PutUint32(p[4:], uint32(len(data)))
-	binary.BigEndian.PutUint32(p[16:], task)
-	copy(p[headerBytes:], data)
-	return p
-}
 
 func command(task uint32, operation byte) pdu {
 	p := newPDU(opCommand, 0x80, task, "")
@@ -105,6 +95,7 @@ type relayRig struct {
 	relay       *relay
 	front, back *net.TCPListener
 	lio         *fakeLIO
+	share       atomic.Pointer[gateway.Share]
 	state       *memoryState
 	ctx         context.Context // ends when the relay fails
 }
@@ -121,7 +112,7 @@ func startRelay(t *testing.T, limits timeLimits) *relayRig {
 	must(t, err)
 	ctx, fail := context.WithCancelCause(t.Context())
 	r.ctx = ctx
-	r.relay = &relay{log: quiet, recorder: r.lio.recorder(r.state, nil), fail: fail, limits: limits}
+	r.relay = &relay{log: quiet, share: r.share.Load, recorder: r.lio.recorder(r.state, nil), fail: fail, limits: limits}
 	r.relay.dial = func(ctx context.Context) (*net.TCPConn, error) {
 		return dial(ctx, r.back.Addr().(*net.TCPAddr).AddrPort())
 	}
