@@ -138,6 +138,8 @@ const (
 	EventShareServed   EventKind = "share-served"   // a gateway has begun to serve the share, or has resumed (gateway)
 	EventShareMoved    EventKind = "share-moved"    // another gateway has taken the share over (gateway, from)
 	EventShareUnserved EventKind = "share-unserved" // no gateway has served the share for some seconds (reason)
+
+	EventShareClientExpired EventKind = "share-client-expired" // an NFS client has lost its open files and locks (client, address, gateway, reason)
 )
 
 // EventKinds are all kinds.
@@ -153,7 +155,7 @@ var EventKinds = []EventKind{
 	EventCordoned, EventMaintenance, EventUncordoned, EventMaintenanceOver,
 	EventDiskDraining, EventDiskUndrained, EventRelocated, EventNotRelocated,
 	EventCertificateEnding, EventCertificateEnded, EventCertificateRenewed, EventCertificateRevoked,
-	EventShareCreated, EventShareChanged, EventShareRemoved, EventShareServed, EventShareMoved, EventShareUnserved,
+	EventShareCreated, EventShareChanged, EventShareRemoved, EventShareServed, EventShareMoved, EventShareUnserved, EventShareClientExpired,
 }
 
 // Events returns the recent events in the server's memory, oldest first. They include minor events, but do not survive

@@ -15,6 +15,13 @@ const (
 	ShareNVMe  ShareKind = "nvme"
 )
 
+// The default and the bounds of an NFS share's lease. The default and the minimum are those of Linux.
+const (
+	ShareLeaseDefault = 90 * time.Second
+	ShareLeaseMin     = 10 * time.Second
+	ShareLeaseMax     = 10 * time.Minute
+)
+
 // ShareSpec is what an operator says about a share: its kind, where clients find it, and who may use it.
 type ShareSpec struct {
 	Kind ShareKind `json:"kind"` // the protocol by which clients reach the share
@@ -30,11 +37,22 @@ type ShareSpec struct {
 	// Encrypted says that the file system of a share with a port is inside LUKS. Only a gateway that has the passphrase can
 	// serve it.
 	Encrypted bool `json:"encrypted,omitempty"`
+	// LeaseSeconds is how long an NFS client keeps its locks without renewing them, and how long a takeover waits for an
+	// absent client. It is 10 to 600; 0 is 90.
+	LeaseSeconds int `json:"lease_seconds,omitempty"`
 
 	// Initiators are the IQNs or NQNs that may log in by iSCSI or NVMe. For a share with a port they are the names of the
 	// nodes that may mount it from any address, if they prove that they know the secret.
 	Initiators []string `json:"initiators,omitempty"`
 	BlockSize  int      `json:"block_size,omitempty"` // iSCSI and NVMe: 512 or 4096; 0 is 512
+}
+
+// Lease returns the lease of an NFS share.
+func (s *ShareSpec) Lease() time.Duration {
+	if s.LeaseSeconds == 0 {
+		return ShareLeaseDefault
+	}
+	return time.Duration(s.LeaseSeconds) * time.Second
 }
 
 // ShareSecret is what the initiators of a share must prove that they know. Only gateways can read it back.

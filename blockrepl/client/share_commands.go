@@ -59,6 +59,8 @@ type SetShareRequest struct {
 	Secret     *ShareSecret    `json:"secret,omitempty"`      // the credentials with which initiators log in
 	NoMajority bool            `json:"no_majority,omitempty"` // proceed without a majority of the servers
 	DryRun     bool            `json:"dry_run,omitempty"`     // run the checks, and change nothing
+
+	LeaseSeconds *int `json:"lease_seconds,omitempty"` // NFS: 10 to 600, or 0 for 90; a change pauses the clients like a move
 }
 
 // MoveShareRequest is the body of POST /v1/volumes/{name}/share/move.
@@ -94,7 +96,8 @@ func (s *ShareStatus) Able() (names []string) {
 // Equal reports whether two specs say the same.
 func (s *ShareSpec) Equal(o *ShareSpec) bool {
 	return s.Kind == o.Kind && s.Address == o.Address && s.Port == o.Port && slices.Equal(s.Allow, o.Allow) && s.RootSquash == o.RootSquash &&
-		s.FileSystem == o.FileSystem && s.Encrypted == o.Encrypted && slices.Equal(s.Initiators, o.Initiators) && s.BlockSize == o.BlockSize
+		s.FileSystem == o.FileSystem && s.Encrypted == o.Encrypted && slices.Equal(s.Initiators, o.Initiators) && s.BlockSize == o.BlockSize &&
+		s.LeaseSeconds == o.LeaseSeconds
 }
 
 // Equal reports whether two shares are the same. Either may be nil.

@@ -8,11 +8,12 @@ import (
 
 // ShareNodesRequest is the body of POST /v1/volumes/{name}/share/nodes. It has one of Add, Remove and RemoveAll.
 type ShareNodesRequest struct {
-	Add        string `json:"add,omitempty"`         // the node to admit; the first one creates the share
-	Remove     string `json:"remove,omitempty"`      // the node to disconnect; the last one removes the share
-	RemoveAll  bool   `json:"remove_all,omitempty"`  // disconnect all nodes, and remove the share
-	FileSystem string `json:"file_system,omitempty"` // for a new share, as in ShareSpec
-	Encrypted  bool   `json:"encrypted,omitempty"`   // for a new share, as in ShareSpec
+	Add          string `json:"add,omitempty"`           // the node to admit; the first one creates the share
+	Remove       string `json:"remove,omitempty"`        // the node to disconnect; the last one removes the share
+	RemoveAll    bool   `json:"remove_all,omitempty"`    // disconnect all nodes, and remove the share
+	FileSystem   string `json:"file_system,omitempty"`   // for a new share, as in ShareSpec
+	Encrypted    bool   `json:"encrypted,omitempty"`     // for a new share, as in ShareSpec
+	LeaseSeconds int    `json:"lease_seconds,omitempty"` // for a new share, as in ShareSpec
 }
 
 // ShareNodesReport is the response to a ShareNodesRequest.

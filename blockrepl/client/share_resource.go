@@ -25,6 +25,8 @@ type ShareSettings struct {
 	Initiators []string       `json:"initiators,omitzero"`   // all names that may log in; read back sorted, and IQNs in lower case
 	Secret     *ShareSecret   `json:"secret,omitempty"`      // write-only; an empty one removes the secret
 
+	LeaseSeconds *int `json:"lease_seconds,omitempty"` // NFS: how long a silent client keeps its locks; 10 to 600, or 0 for 90
+
 	VolumeID       string         `json:"volume_id,omitempty"`       // read-only, and ignored
 	Authenticated  bool           `json:"authenticated,omitempty"`   // read-only, and ignored
 	State          ShareState     `json:"state,omitempty"`           // read-only, and ignored

@@ -111,6 +111,9 @@ func (c *creation) run(ctx context.Context, progress func(int64)) (*csi.Volume, 
 	if c.encrypted {
 		volume.VolumeContext[encryptionKey] = luks
 	}
+	if c.lease != "" {
+		volume.VolumeContext[leaseKey] = c.lease
+	}
 	if claim != "" {
 		volume.VolumeContext[labelKey] = claim
 	}

@@ -81,7 +81,7 @@ func (c *controller) ControllerPublishVolume(ctx context.Context, q *csi.Control
 		case node == "" || s.server(server).Server == "" && !c.knows(ctx, server):
 			return status.Errorf(codes.NotFound, "node %q has no server in cluster %s", q.GetNodeId(), s.Cluster)
 		case a.exported:
-			out.PublishContext, err = c.publishShare(ctx, v, node, a.fs, q.GetVolumeContext()[encryptionKey] == luks)
+			out.PublishContext, err = c.publishShare(ctx, v, node, a.fs, q.GetVolumeContext())
 		case a.readOnly:
 		case a.shared && !v.Shared:
 			return notShared(v)

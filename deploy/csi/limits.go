@@ -135,8 +135,6 @@ const (
 	endpointRetryMax      = 2 * time.Second
 	endpointFailuresQuiet = 5
 	// endpointPatience is how long a new gateway tries to point the Service at its node, before it lets another node try. It
-	// is shorter than the minute after which nfsd ends its grace period, and gives up the locks of the waiting pods.
+	// is shorter than the time after which nfsd ends its grace period, and gives up the locks of the waiting pods.
 	endpointPatience = 30 * time.Second
-	// downAfter is how long the node of the previous gateway must be silent before it counts as down.
-	downAfter = 3 * time.Second
 )

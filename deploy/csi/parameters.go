@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -23,6 +24,8 @@ const (
 	// in the volume's context.
 	encryptionKey = "encryption"
 	luks          = "luks"
+	// leaseKey names the parameter for the lease of a claim's share. The volume's context has it under the same key.
+	leaseKey = "lease"
 )
 
 func invalid(format string, args ...any) error {
@@ -43,6 +46,7 @@ func required(fields ...string) error {
 type parameters struct {
 	copies    int // 0: the servers' default
 	encrypted bool
+	lease     string // valid, or ""
 	options   option.Values
 	settings  client.SetRequest // the mutable options; nil fields are unset
 	warnings  []string          // about values that may be mistyped
@@ -57,7 +61,7 @@ func parseParameters(fixed, mutable map[string]string) (p parameters, err error)
 	for i, given := range []map[string]string{fixed, mutable} {
 		var in option.Input
 		for _, key := range slices.Sorted(maps.Keys(given)) {
-			if o := option.Find(key); i == 1 && (key == encryptionKey || o != nil && !option.Settable(o)) {
+			if o := option.Find(key); i == 1 && (key == encryptionKey || key == leaseKey || o != nil && !option.Settable(o)) {
 				return p, invalid("parameter %s cannot change; set it in the storage class", key)
 			}
 			if err := p.add(&in, key, cmp.Or(given[key], option.Off)); err != nil {
@@ -84,8 +88,12 @@ func (p *parameters) add(in *option.Input, key, value string) error {
 		if !p.encrypted && !strings.EqualFold(value, option.Off) {
 			return fmt.Errorf("%s %q: want luks or off", key, value)
 		}
+	case key == leaseKey:
+		p.lease = value
+		_, err := sharespec.ParseLease(value)
+		return err
 	case o == nil:
-		return fmt.Errorf("%q is unknown; want %s or encryption", key, strings.Join(option.Names(option.Except(option.Shared, option.Image)), ", "))
+		return fmt.Errorf("%q is unknown; want %s, lease or encryption", key, strings.Join(option.Names(option.Except(option.Shared, option.Image)), ", "))
 	case o.Name == option.Shared:
 		return errors.New("shared does not apply; a Kubernetes claim with ReadWriteMany and volumeMode Block gets a shared volume")
 	case o.Name == option.Image:

@@ -5,20 +5,15 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"net/netip"
 	"slices"
-	"strconv"
-	"strings"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
-	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 )
 
@@ -37,12 +32,10 @@ var errNoLease = errors.New("the gateway has no lease")
 type endpoint struct {
 	gateway        *nodeGateway
 	serial, volume string
-	port           int
 	holding        string
 
 	until  atomic.Pointer[time.Time] // the end of the lease
 	leased chan struct{}             // signaled when a lease begins
-	down   atomic.Pointer[string]    // the node of the previous gateway, once it is known to be down
 	// failure is set if this holding has tried for endpointPatience, and has never pointed the slice at this node.
 	failure atomic.Pointer[error]
 
@@ -51,7 +44,7 @@ type endpoint struct {
 }
 
 func (g *nodeGateway) newEndpoint(share gateway.Share) *endpoint {
-	e := &endpoint{gateway: g, serial: share.Serial, volume: share.Volume, port: share.Port, holding: g.node + "/" + rand.Text(), leased: make(chan struct{}, 1)}
+	e := &endpoint{gateway: g, serial: share.Serial, volume: share.Volume, holding: g.node + "/" + rand.Text(), leased: make(chan struct{}, 1)}
 	e.until.Store(new(time.Time))
 	return e
 }
@@ -86,13 +79,12 @@ func (e *endpoint) run(ctx context.Context) {
 	var failingSince time.Time
 	for failures := 0; ; {
 		pause := endpointEvery
-		previous, err := e.point(ctx)
+		err := e.point(ctx)
 		switch {
 		case err == nil:
 			failures = 0
 			pointed = true
 			e.failure.Store(nil)
-			e.probe(ctx, previous)
 		case !errors.Is(err, errNoLease) && ctx.Err() == nil:
 			failures++
 			if failures == 1 {
@@ -116,10 +108,10 @@ func (e *endpoint) run(ctx context.Context) {
 	}
 }
 
-// point makes the slice lead to this node. It returns the slice as it was before, or nil if nothing has changed.
-func (e *endpoint) point(ctx context.Context) (*endpointSlice, error) {
+// point makes the slice lead to this node.
+func (e *endpoint) point(ctx context.Context) error {
 	if !e.hasLease() {
-		return nil, errNoLease
+		return errNoLease
 	}
 	ctx, cancel := context.WithTimeout(ctx, endpointWait)
 	defer cancel()
@@ -127,20 +119,20 @@ func (e *endpoint) point(ctx context.Context) (*endpointSlice, error) {
 	path := slicesPath(g.namespace) + "/" + serviceName(e.serial)
 	slice := new(endpointSlice)
 	if err := g.api.Get(ctx, path, slice); err != nil {
-		return nil, err
+		return err
 	}
 	i := slices.IndexFunc(g.addresses, func(a netip.Addr) bool { return addressType(a) == slice.AddressType })
 	if i < 0 {
-		return nil, fmt.Errorf("the Service needs an %s address, and this node has only %v", slice.AddressType, g.addresses)
+		return fmt.Errorf("the Service needs an %s address, and this node has only %v", slice.AddressType, g.addresses)
 	}
 	address := g.addresses[i].String()
 	if slice.Metadata.Annotations[holdingAnnotation] == e.holding && slice.address() == address {
-		return nil, nil
+		return nil
 	}
 	if !e.hasLease() {
-		return nil, errNoLease
+		return errNoLease
 	}
-	return slice, g.api.Do(ctx, http.MethodPatch, path, map[string]any{
+	return g.api.Do(ctx, http.MethodPatch, path, map[string]any{
 		"metadata":  map[string]any{"resourceVersion": slice.Metadata.ResourceVersion, "annotations": map[string]string{holdingAnnotation: e.holding}},
 		"endpoints": []any{map[string]any{"addresses": []string{address}, "conditions": map[string]bool{"ready": true}}},
 	}, new(struct{}))
@@ -152,27 +144,4 @@ func (s *endpointSlice) address() string {
 		return ""
 	}
 	return s.Endpoints[0].Addresses[0]
-}
-
-// probe finds out whether the node is down to which the slice has led before. That node may have had pods of the claim
-// too, and nfsd would make all others wait for them. A node that refuses the connection is up.
-func (e *endpoint) probe(ctx context.Context, previous *endpointSlice) {
-	if previous == nil || previous.address() == "" {
-		return
-	}
-	dialer := net.Dialer{Timeout: downAfter}
-	conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(previous.address(), strconv.Itoa(e.port)))
-	if err == nil {
-		conn.Close()
-	} else if !errors.Is(err, syscall.ECONNREFUSED) {
-		node, _, _ := strings.Cut(previous.Metadata.Annotations[holdingAnnotation], "/")
-		e.down.Store(&node)
-	}
-}
-
-// isDown implements export.Request.IsDown. Linux ends the identifier with the machine name, after a space or a slash.
-func (e *endpoint) isDown(clientID string) bool {
-	start, _, _ := strings.Cut(clientID, sharespec.ProofSeparator)
-	node := e.down.Load()
-	return node != nil && *node == start[strings.LastIndexAny(start, " /")+1:]
 }

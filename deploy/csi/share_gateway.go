@@ -38,9 +38,8 @@ type nodeGateway struct {
 	nbd       client.Addr
 	layer     *luksLayer
 
-	shares    atomic.Pointer[map[string]gateway.Share] // by serial; nil until the server has sent them
-	failure   atomic.Pointer[error]                    // why the gateway does not run, or nil
-	endpoints sync.Map                                 // by serial: the *endpoint of each share that this node has taken
+	shares  atomic.Pointer[map[string]gateway.Share] // by serial; nil until the server has sent them
+	failure atomic.Pointer[error]                    // why the gateway does not run, or nil
 }
 
 // runShares starts the gateway and the watch over the node's mounts of shares. Both end with ctx.
@@ -77,7 +76,7 @@ func (g *nodeGateway) run(ctx context.Context) {
 }
 
 func (g *nodeGateway) serve(ctx context.Context, kinds map[client.ShareKind]export.Kind) error {
-	host, err := linuxhost.Open(linuxhost.Options{RunDir: g.runDir, NBD: g.nbd, Kinds: kinds, Layer: gatewayLayer{g.layer, g}, Log: g.log})
+	host, err := linuxhost.Open(linuxhost.Options{RunDir: g.runDir, NBD: g.nbd, Kinds: kinds, Layer: g.layer, Log: g.log})
 	if err != nil {
 		return err
 	}
@@ -148,9 +147,7 @@ func (h gatewayHost) Take(ctx context.Context, share gateway.Share, clientName s
 	if err != nil {
 		return nil, err
 	}
-	e := h.gateway.startEndpoint(share)
-	h.gateway.endpoints.Store(share.Serial, e)
-	return gatewayHolding{holding, e}, nil
+	return gatewayHolding{holding, h.gateway.startEndpoint(share)}, nil
 }
 
 // gatewayHolding tells a share's endpoint about the gateway's lease.
@@ -186,19 +183,5 @@ func (h gatewayHolding) Silence() error {
 
 func (h gatewayHolding) Release(ctx context.Context, lost bool) error {
 	h.endpoint.stop()
-	h.endpoint.gateway.endpoints.CompareAndDelete(h.endpoint.serial, h.endpoint)
 	return h.Holding.Release(ctx, lost)
-}
-
-// gatewayLayer also tells nfsd which of its clients are down.
-type gatewayLayer struct {
-	*luksLayer
-	gateway *nodeGateway
-}
-
-func (l gatewayLayer) Open(ctx context.Context, request export.Request) (export.Request, error) {
-	if e, ok := l.gateway.endpoints.Load(request.Share.Serial); ok {
-		request.IsDown = e.(*endpoint).isDown
-	}
-	return l.luksLayer.Open(ctx, request)
 }

@@ -56,11 +56,17 @@ func (c cluster) readShare(ctx context.Context, v *client.ClusterVolume) (*clien
 }
 
 // publishShare lets a node mount the volume's share, and returns the publish context.
-func (c *controller) publishShare(ctx context.Context, v *client.ClusterVolume, node, fs string, encrypted bool) (map[string]string, error) {
+func (c *controller) publishShare(ctx context.Context, v *client.ClusterVolume, node, fs string, attributes map[string]string) (_ map[string]string, err error) {
 	if c.services == nil {
 		return nil, errNoShares
 	}
-	r, err := nodelist.Send(ctx, c.admin.ByID(v.UUID), v.Name, client.ShareNodesRequest{Add: shareNode(node), FileSystem: fs, Encrypted: encrypted})
+	q := client.ShareNodesRequest{Add: shareNode(node), FileSystem: fs, Encrypted: attributes[encryptionKey] == luks}
+	if text := attributes[leaseKey]; text != "" {
+		if q.LeaseSeconds, err = sharespec.ParseLease(text); err != nil {
+			return nil, invalid("the volume's attribute %v", err)
+		}
+	}
+	r, err := nodelist.Send(ctx, c.admin.ByID(v.UUID), v.Name, q)
 	if err != nil {
 		return nil, rpcError(err, codes.FailedPrecondition)
 	}

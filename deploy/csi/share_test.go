@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -124,11 +123,8 @@ func TestVolumeIsDeletedAlthoughNoNodeCanServeItsShare(t *testing.T) {
 func TestEarlierGatewayCannotTakeTheServiceBack(t *testing.T) {
 	k := startServicesAPI(t, "127.0.0.1")
 	api := k.client()
-	ln := must(net.Listen("tcp", "127.0.0.1:0"))(t) // only reserves the port, which the other addresses then refuse
-	defer ln.Close()
 	var share gateway.Share
 	share.Serial = strings.Repeat("0f", 16)
-	share.Port = ln.Addr().(*net.TCPAddr).Port
 	must((&services{api: api, namespace: sharesNamespace}).ensure(t.Context(), &client.Share{Serial: share.Serial}))(t)
 	holding := func(node, address string) *endpoint {
 		g := &nodeGateway{api: api, log: slog.Default(), namespace: sharesNamespace, node: node,
@@ -137,35 +133,26 @@ func TestEarlierGatewayCannotTakeTheServiceBack(t *testing.T) {
 		e.setLease(time.Now().Add(time.Hour))
 		return e
 	}
-	must(holding("one", "127.0.0.2").point(t.Context()))(t)
+	check(t, holding("one", "127.0.0.2").point(t.Context()))
 
 	// While the write of node two is on its way, the share returns to node one, whose address the slice still has.
 	late := holding("two", "127.0.0.3")
 	k.change(func(map[string]object) {
 		k.beforePatch = func() {
 			late.setLease(time.Time{})
-			if _, err := holding("one", "127.0.0.2").point(t.Context()); err != nil {
+			if err := holding("one", "127.0.0.2").point(t.Context()); err != nil {
 				t.Error(err)
 			}
 		}
 	})
 	for range 2 {
-		if _, err := late.point(t.Context()); err == nil || k.endpoint(share.Serial) != "127.0.0.2" {
+		if err := late.point(t.Context()); err == nil || k.endpoint(share.Serial) != "127.0.0.2" {
 			t.Fatalf("got %v, and the Service leads to %s", err, k.endpoint(share.Serial))
 		}
 	}
 
-	next := holding("two", "127.0.0.3")
-	previous := must(next.point(t.Context()))(t)
-	if next.probe(t.Context(), previous); next.isDown("Linux NFSv4.2 one#proof") {
-		t.Error("a node that refuses the connection counts as down")
-	}
-	next.down.Store(new("one"))
-	for id, want := range map[string]bool{"Linux NFSv4.2 one#proof": true, "Linux NFSv4.2 unique/one#proof": true, "Linux NFSv4.2 phone#one": false} {
-		if next.isDown(id) != want {
-			t.Errorf("%s: want down to be %t", id, want)
-		}
-	}
+	check(t, holding("two", "127.0.0.3").point(t.Context()))
+	check(t, wantText(k.endpoint(share.Serial), "127.0.0.3"))
 }
 
 func TestShareGetsOnlyTheMountOptionsThatSuitIt(t *testing.T) {

@@ -92,7 +92,7 @@ func abort(m *mount.MountInfo) {
 
 // pingShares regularly sends a request on each mounted share, until ctx ends, so that this node notices the death of a
 // gateway as soon as the other nodes do. Linux gives a connection up when data that it has sent stays unacknowledged for
-// one lease, which is 10 seconds. Without pings, a node that is idle or awaits an answer sends nothing until it renews its
+// nfsd's lease, which is 10 seconds. Without pings, a node that is idle or awaits an answer sends nothing until it renews its
 // lease, up to 8 seconds later. The pods of all other nodes could open no file until this node has returned.
 func (n *node) pingShares(ctx context.Context, readTable func() (mounts, error), ping func(path string) ([]*csi.VolumeUsage, error)) {
 	for clock.Sleep(ctx, pingSharesEvery) {

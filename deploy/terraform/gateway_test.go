@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
@@ -59,6 +60,7 @@ func (*holding) Update(context.Context, gateway.Share) error                { re
 func (*holding) Check() error                                               { return nil }
 func (*holding) Renew(time.Duration, []gateway.Connection) error            { return nil }
 func (*holding) Silence() error                                             { return nil }
+func (*holding) ClientLeases() election.ClientLeases                        { return election.ClientLeases{} }
 func (*holding) Connections() ([]gateway.Connection, error)                 { return nil, nil }
 
 func (h *holding) Release(context.Context, bool) error {

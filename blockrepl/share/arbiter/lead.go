@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -123,6 +124,8 @@ func (s *Service) answer(ctx context.Context, id record.VolumeID, from election.
 	r.Failure = election.Text(r.Failure)
 	r.Outdated = election.Text(r.Outdated)
 	r.Connections = r.Connections[:min(len(r.Connections), election.ConnectionsMax)]
+	var expired []election.Expiry
+	defer func() { s.emitExpiries(id, from.Gateway, expired) }() // after the mutex is released
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	l := s.ledLocked(&seen)
@@ -130,12 +133,28 @@ func (s *Service) answer(ctx context.Context, id record.VolumeID, from election.
 		return election.Order{}, nil
 	}
 	accepted := l.Hear(s.host.Monotonic(), from, r)
+	expired = l.Expiries()
 	if !accepted || !seen.Leased { // rule G7
 		return election.Order{}, nil
 	}
 	s.decideLocked(l, &seen)
 	order := l.Order(from.Gateway)
 	return order, l.Prompts()
+}
+
+// emitExpiries adds an event for each NFS client that has lost its locks.
+func (s *Service) emitExpiries(id record.VolumeID, gateway string, expired []election.Expiry) {
+	for _, e := range expired {
+		listed, _ := s.dir.Metadata().Volume(id)
+		who := strconv.Quote(e.Client)
+		args := map[string]string{"client": e.Client, "gateway": gateway, "reason": e.Reason}
+		if e.Address.IsValid() {
+			who += " at " + e.Address.String()
+			args["address"] = e.Address.String()
+		}
+		s.host.Emit(client.StateChange{Kind: client.EventShareClientExpired, Volume: listed.Name, Warn: true, Args: args,
+			Text: "NFS client " + who + " has lost any locks that it had, because " + e.Reason})
+	}
 }
 
 // decideUnreported decides about the shares on which no gateway has reported lately, and forgets the shares that this

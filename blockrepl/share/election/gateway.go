@@ -37,6 +37,8 @@ type Step struct {
 	Lease     time.Duration // for CallRenew
 	Earlier   []Connection  // for CallRenew
 	Addresses []netip.Addr  // for CallInspect: the addresses to probe
+
+	ShortRenewal bool // for CallTake: the field of the Definition to export
 }
 
 // Gateway is the state machine of one gateway for one share. The zero value is an idle gateway. Times are readings of a
@@ -63,6 +65,7 @@ type Gateway struct {
 	failure  string
 
 	clients clients
+	leases  clientLeases
 	wakeAt  time.Duration
 }
 
@@ -152,7 +155,8 @@ func (g *Gateway) nextWhileTaking(now time.Duration) Step {
 	if g.running == NoCall {
 		g.outdated = false
 		g.confirmed = false
-		return g.start(Step{Call: CallTake})
+		g.leases.beginTenure()
+		return g.start(Step{Call: CallTake, ShortRenewal: g.leases.taken != g.leases.defined})
 	}
 	if g.isDue(now, g.deadline) {
 		g.fail(now, "the takeover of the volume does not end")
@@ -163,6 +167,10 @@ func (g *Gateway) nextWhileTaking(now time.Duration) Step {
 
 func (g *Gateway) nextWhileExported(now time.Duration) Step {
 	switch lease := leaseForHost(g.leaseEnd - now); {
+	case g.leases.wanted() != g.leases.taken: // rule G15
+		g.giveUp(now, "the export restarts with another lease for its clients")
+		g.leases.restarts = true
+		return g.Next(now)
 	case g.renews && lease > 0 && g.isDue(now, g.renewAt):
 		// A lease that was rounded down is renewed again when whole seconds are left, so that it lasts until leaseEnd.
 		g.renewAt = g.leaseEnd - lease
@@ -391,6 +399,7 @@ func (g *Gateway) Report(now time.Duration, number uint64) (Report, bool) {
 		r.Connections = c.list
 		r.Connected = c.connected
 	}
+	g.leases.addTo(&r)
 	return r, c.inspected
 }
 
@@ -408,6 +417,7 @@ func (g *Gateway) Obey(now time.Duration, number uint64, sentAt time.Duration, o
 	}
 	g.staleThrough = number
 	g.clients.learn(now, order, g.phase.Holds())
+	g.leases.learn(number, order)
 	switch {
 	case order.Action == Drop:
 		g.Lose(now, order.Reason)

@@ -86,6 +86,8 @@ const (
 	GatewaysMax = 1024
 	// gatewaysKept is how long a master remembers a gateway that does not report.
 	gatewaysKept = time.Minute
+	// ExpiriesMax bounds the expired clients that wait to become events. Further ones are only in the gateway's log.
+	ExpiriesMax = 512
 	// TextMax bounds the bytes of an obstacle or a failure in a report.
 	TextMax = 500
 )

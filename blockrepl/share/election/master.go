@@ -58,6 +58,7 @@ type Master struct {
 	connections []Connection
 	digest      uint64
 	presence    presence
+	expired     []Expiry // until Expiries returns them
 	state       client.ShareState
 	reason      string
 }
@@ -115,6 +116,7 @@ func (m *Master) Hear(now time.Duration, from Sender, r Report) bool {
 	if r.Phase != g.Phase || r.Token != g.Token {
 		g.phaseSince = now
 	}
+	m.noteExpiries(g, from, r.Expired)
 	g.Sender = from
 	g.Report = r
 	g.heardAt = now
@@ -243,6 +245,7 @@ func (m *Master) Order(name string) Order {
 	g := m.gateways[i]
 	g.told = m.gistFor(i)
 	order := Order{VolumeID: m.volumeID, Action: g.told.action, Probe: g.told.probe, Moving: m.state == client.ShareMoving}
+	order.AllowsLongRenewal = m.allowsLongRenewal(g)
 	switch order.Action {
 	case Answer:
 		g.answersUntil = m.now + Lease + leaseSlack

@@ -34,10 +34,10 @@ type Reach struct {
 	Answered []netip.Addr // those of the probed addresses that answered
 }
 
-// Holding is a volume that a gateway has taken. Renew, Silence, Check and Connections never wait for the volume, and may
-// be called while another method hangs. Export, Update and Release run one at a time. Their context is canceled only after
-// Silence, and only to give the volume up; they must then return soon. The requests of a lost device must hang, and not
-// fail, until Release.
+// Holding is a volume that a gateway has taken. Renew, Silence, Check, Connections and ClientLeases never wait for the
+// volume, and may be called while another method hangs. Export, Update and Release run one at a time. Their context is
+// canceled only after Silence, and only to give the volume up; they must then return soon. The requests of a lost device
+// must hang, and not fail, until Release.
 type Holding interface {
 	// Tenure returns the text of client.Tenure.Save, by which the volume's master tells whether this holding still lasts.
 	Tenure() string
@@ -58,6 +58,8 @@ type Holding interface {
 	Silence() error
 	// Connections returns the connections that clients have to the export.
 	Connections() ([]Connection, error)
+	// ClientLeases describes the leases of NFS clients. It returns each expired client once.
+	ClientLeases() election.ClientLeases
 	// Release silences and withdraws the export, and detaches the volume. With lost, it writes nothing more and does
 	// not wait for the volume. A call that has failed may be repeated.
 	Release(ctx context.Context, lost bool) error

@@ -47,7 +47,9 @@ type stage struct {
 }
 
 func newWorker(g *gateway, definition Share) *worker {
-	return &worker{g: g, volumeID: definition.VolumeID, definition: definition, wake: make(chan struct{}, 1), results: make(chan func(time.Duration), 2)}
+	w := &worker{g: g, volumeID: definition.VolumeID, definition: definition, wake: make(chan struct{}, 1), results: make(chan func(time.Duration), 2)}
+	w.machine.Define(&definition)
+	return w
 }
 
 // tell calls a method of the machine, and wakes the worker.
@@ -68,6 +70,7 @@ func (w *worker) redefine(definition Share) (alive bool) {
 		alive = !w.ended
 		if alive && (w.machine.Removed() || !reflect.DeepEqual(definition, w.definition)) {
 			w.machine.Change(now, definition.Replaces(&w.definition))
+			w.machine.Define(&definition)
 			w.definition = definition
 		}
 	})
@@ -200,6 +203,7 @@ func (w *worker) carryOut(ctx context.Context, step *election.Step, definition S
 	switch step.Call {
 	case election.CallTake:
 		w.taken = definition
+		w.taken.ShortRenewal = step.ShortRenewal
 		w.begin(ctx, func(ctx context.Context) func(time.Duration) { return w.take(ctx, definition) })
 	case election.CallExport:
 		taken := w.taken
@@ -217,6 +221,7 @@ func (w *worker) carryOut(ctx context.Context, step *election.Step, definition S
 			return func(now time.Duration) { w.machine.Updated(now, err) }
 		})
 	case election.CallRelease:
+		w.seeLeases()
 		w.release(ctx, step.Lost)
 	case election.CallCancel:
 		w.cancel()
@@ -231,6 +236,7 @@ func (w *worker) carryOut(ctx context.Context, step *election.Step, definition S
 		err := h.Silence()
 		w.tell(func(now time.Duration) { w.machine.Silenced(now, err) })
 	case election.CallCheck:
+		w.seeLeases()
 		err := h.Check()
 		w.noteLoss()
 		open, _ := h.Connections() // without them the clients only reconnect later, which is no reason to move the share
@@ -242,6 +248,11 @@ func (w *worker) carryOut(ctx context.Context, step *election.Step, definition S
 			w.results <- func(time.Duration) { w.inspected(found) }
 		})
 	}
+}
+
+func (w *worker) seeLeases() {
+	seen := w.holding.ClientLeases()
+	w.tell(func(time.Duration) { w.machine.SeeLeases(seen) })
 }
 
 // begin runs a slow call. The function that the call returns runs in the worker's goroutine, under its mutex.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/attach"
+	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/address"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/export"
@@ -286,6 +287,13 @@ func (h *holding) Connections() ([]gateway.Connection, error) {
 		return way.Connections()
 	}
 	return nil, nil
+}
+
+func (h *holding) ClientLeases() election.ClientLeases {
+	if watcher, ok := h.currentExport().(export.LeaseWatcher); ok {
+		return watcher.ClientLeases()
+	}
+	return election.ClientLeases{}
 }
 
 func (h *holding) currentExport() export.Export {

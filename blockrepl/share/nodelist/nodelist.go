@@ -56,7 +56,8 @@ func Apply(ctx context.Context, s Shares, volume string, q client.ShareNodesRequ
 }
 
 func create(ctx context.Context, s Shares, volume string, q client.ShareNodesRequest) (client.ShareNodesReport, error) {
-	spec := client.ShareSpec{Kind: client.ShareNFS, Port: client.AnySharePort, FileSystem: q.FileSystem, Encrypted: q.Encrypted, Initiators: []string{q.Add}}
+	spec := client.ShareSpec{Kind: client.ShareNFS, Port: client.AnySharePort, FileSystem: q.FileSystem, Encrypted: q.Encrypted, Initiators: []string{q.Add},
+		LeaseSeconds: q.LeaseSeconds}
 	report, err := s.CreateShare(ctx, volume, client.CreateShareRequest{ShareSpec: spec, Secret: client.ShareSecret{Password: rand.Text()}, NoWait: true})
 	return client.ShareNodesReport{Share: report.Share}, err
 }

@@ -91,6 +91,7 @@ func (s *Service) Set(ctx context.Context, id record.VolumeID, q client.SetShare
 		d := *was
 		d.Allow = *cmp.Or(q.Allow, &d.Allow)
 		d.RootSquash = *cmp.Or(q.RootSquash, &d.RootSquash)
+		d.LeaseSeconds = *cmp.Or(q.LeaseSeconds, &d.LeaseSeconds)
 		d.Initiators = *cmp.Or(q.Initiators, &d.Initiators)
 		d.Secret = *cmp.Or(q.Secret, &d.Secret)
 		d.ShareSpec = sharespec.Normalize(d.ShareSpec)
@@ -107,7 +108,7 @@ func (s *Service) Set(ctx context.Context, id record.VolumeID, q client.SetShare
 		return r, err
 	}
 	if !q.DryRun && !r.Already {
-		s.emit(client.EventShareChanged, share, "the share's clients or its secret were changed")
+		s.emit(client.EventShareChanged, share, "the share's settings were changed")
 	}
 	r.ShareStatus, _ = s.status(ctx, id)
 	r.Share = share

@@ -67,9 +67,9 @@ func NormalizeName(kind client.ShareKind, name string) string {
 func Check(s *client.ShareSpec) error {
 	switch s.Kind {
 	case client.ShareNFS:
-		return cmp.Or(checkPlace(s), checkNFS(s))
+		return cmp.Or(checkPlace(s), checkNFS(s), checkLease(s))
 	case client.ShareISCSI, client.ShareNVMe:
-		return cmp.Or(checkPlace(s), checkBlocks(s))
+		return cmp.Or(checkPlace(s), checkBlocks(s), checkLease(s))
 	}
 	return fmt.Errorf("a share's kind is nfs, iscsi or nvme, and not %.20q", s.Kind)
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
@@ -51,7 +52,8 @@ type servedShare struct {
 	definition  gateway.Share            // as the last holder has applied it
 	holding     *holding                 // that has served the last write
 	writtenAt   time.Time
-	pause       time.Duration // the longest between two writes
+	pause       time.Duration     // the longest between two writes
+	expired     []election.Expiry // that the holder has not passed on yet
 }
 
 // candidates are the values that a read may return. They are nil if any may.
@@ -408,6 +410,11 @@ func (h *holding) Connections() ([]gateway.Connection, error) {
 		return []gateway.Connection{shareClient}, nil
 	}
 	return nil, nil
+}
+
+func (h *holding) ClientLeases() (seen election.ClientLeases) {
+	h.with(func() { seen.Expired, h.share.expired = h.share.expired, nil })
+	return seen
 }
 
 func (h *holding) Release(context.Context, bool) error {

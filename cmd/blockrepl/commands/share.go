@@ -92,6 +92,8 @@ func shareSetCommand() *cli.Command {
 name the clients that are to stay too. The gateway applies the change while the share is in use.
 Clients need a new secret at their next login, which may be the next failover.
 
+A new --lease restarts the export. The clients pause as in a move, and keep their locks.
+
 All NVMe shares of one client need the same key. While they differ, the command stores the
 change, names the shares that still need the key, and fails.
 

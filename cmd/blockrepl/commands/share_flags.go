@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"github.com/urfave/cli/v2"
 )
 
@@ -26,6 +27,7 @@ func shareAccessFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringSliceFlag{Name: "allow", Usage: "NFS: the clients' addresses or `NETWORKS`, such as 10.0.0.0/24 (repeat, or use commas)"},
 		&cli.BoolFlag{Name: "root-squash", Usage: "NFS: treat a client's root as the user nobody"},
+		&cli.StringFlag{Name: "lease", Usage: "NFS: a silent client keeps its locks for `TIME`, 10s to 10m; a new share has 90s"},
 		&cli.StringSliceFlag{Name: "initiator", Usage: "iSCSI and NVMe: the clients' `NAMES`, IQNs or NQNs (repeat, or use commas)"},
 		&cli.StringFlag{Name: "chap-file", Usage: "iSCSI: clients must know the user name and the secret in `FILE`"},
 		&cli.StringFlag{Name: "dhchap-file", Usage: "NVMe: clients must know the key in `FILE`"},
@@ -65,6 +67,11 @@ func createShareRequest(c *cli.Context) (q client.CreateShareRequest, err error)
 	if q.Allow, err = allowedNetworks(c); err != nil {
 		return q, err
 	}
+	if c.IsSet("lease") {
+		if q.LeaseSeconds, err = sharespec.ParseLease(c.String("lease")); err != nil {
+			return q, err
+		}
+	}
 	q.Secret, err = shareSecret(c)
 	return q, err
 }
@@ -95,10 +102,16 @@ func setShareRequest(c *cli.Context) (q client.SetShareRequest, err error) {
 	if c.IsSet("initiator") {
 		q.Initiators = new(append([]string{}, flagValues(c, "initiator")...))
 	}
+	if c.IsSet("lease") {
+		q.LeaseSeconds = new(int)
+		if *q.LeaseSeconds, err = sharespec.ParseLease(c.String("lease")); err != nil {
+			return q, err
+		}
+	}
 	if c.IsSet("root-squash") {
 		q.RootSquash = new(c.Bool("root-squash"))
 	}
-	if q.Secret == nil && q.Allow == nil && q.Initiators == nil && q.RootSquash == nil {
+	if q.Secret == nil && q.Allow == nil && q.Initiators == nil && q.RootSquash == nil && q.LeaseSeconds == nil {
 		return q, errors.New("give what is to change, such as --allow or --initiator")
 	}
 	return q, nil

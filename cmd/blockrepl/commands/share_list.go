@@ -104,6 +104,8 @@ func printShare(w io.Writer, s *client.ShareStatus) {
 	}
 	if s.Kind != client.ShareNFS {
 		facts = append(facts, [2]string{"block size", strconv.Itoa(cmp.Or(s.BlockSize, 512))})
+	} else {
+		facts = append(facts, [2]string{"lease", fmt.Sprintf("%.0fs", s.Lease().Seconds())})
 	}
 	facts = append(facts, [][2]string{{"state", string(s.State)}, {"reason", s.Reason}}...)
 	if s.Gateway != "" {

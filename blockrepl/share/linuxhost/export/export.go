@@ -30,9 +30,6 @@ type Request struct {
 	State  gateway.State // what must survive a takeover, and has no place on the volume
 	// IsAllZeroes reports whether the volume has never been written, or holds only zeroes.
 	IsAllZeroes func(ctx context.Context) (bool, error)
-	// IsDown, if not nil, reports whether the host of the NFS client with that identifier is known to be down. It must not
-	// block. The server cannot probe the clients of a share with a port itself, because it sees only the relay.
-	IsDown func(clientID string) bool
 }
 
 // Export is a running export.

@@ -3,6 +3,8 @@ package export
 import (
 	"context"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 )
 
 // LateListener is an Export whose server can only start to listen while the host has the share's address.
@@ -29,8 +31,10 @@ type Drainer interface {
 	Drain(ctx context.Context)
 }
 
-// LeaseWatcher is an Export that must know when its clients could not reach it.
+// LeaseWatcher is an Export whose clients have leases, so that it must know when they could not reach it.
 type LeaseWatcher interface {
 	// Renewed must be called whenever clients have been let in for the time of a lease. It never waits.
 	Renewed(lease time.Duration)
+	// ClientLeases is that of gateway.Holding.
+	ClientLeases() election.ClientLeases
 }

@@ -18,9 +18,15 @@ type nfsdClient struct {
 	id        string // its directory below nfsd's control files
 	name      []byte
 	address   netip.Addr
-	confirmed bool          // it has had a session
-	silentFor time.Duration // 0 before Linux 5.19, where nfsd itself expires every silent client
+	port      uint16 // of the connection on which it has registered
+	confirmed bool   // it has had a session
+	// silentFor also grows while the client has a request running. lapsed is set if nfsd has found the lease over and no request
+	// running. Both are zero before Linux 5.19, where nfsd itself expires every silent client.
+	silentFor time.Duration
+	lapsed    bool
 }
+
+func (c nfsdClient) saved() savedClient { return savedClient{Name: c.name, Address: c.address} }
 
 // withoutProof returns a client's name for the log. The name of a Kubernetes node ends with a secret.
 func withoutProof(name []byte) string {
@@ -50,8 +56,10 @@ func parseClient(id, info string) nfsdClient {
 		case "address":
 			address, _ := netip.ParseAddrPort(string(unquote(value)))
 			c.address = address.Addr().Unmap()
+			c.port = address.Port()
 		case "status":
 			c.confirmed = value != "unconfirmed"
+			c.lapsed = value == "courtesy" || value == "expirable"
 		case "seconds from last renew":
 			seconds, _ := strconv.Atoi(value)
 			c.silentFor = time.Duration(seconds) * time.Second
@@ -109,7 +117,7 @@ func isEmpty(path string) bool {
 	return err == io.EOF
 }
 
-// silences says for each silent client's id how long other clients have been served meanwhile. A time in which all clients are
+// silences says for each lapsed client's id how long other clients have been served meanwhile. A time in which all clients are
 // silent does not count, because the fault may then be the gateway's.
 type silences map[string]time.Duration
 
@@ -118,7 +126,7 @@ func (before silences) after(elapsed time.Duration, clients []nfsdClient) silenc
 	now := silences{}
 	served := false
 	for _, c := range clients {
-		if c.silentFor > leaseTime {
+		if c.lapsed {
 			now[c.id] = before[c.id]
 		} else if c.confirmed {
 			served = true

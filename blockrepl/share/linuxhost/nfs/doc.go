@@ -14,6 +14,9 @@
 // replies is lost, so a REMOVE, RENAME or MKDIR that was running during a crash may be executed again, and then fails. Drain
 // prevents that in a planned move.
 //
+// A client loses its locks only by its own silence (expiry.go), and not by an outage of the gateway (outage.go) or because
+// nfsd waits for the volume (backlog.go).
+//
 // All that Withdraw needs is mounted in the share's directory, so it works in a later process too:
 //
 //	netns    the network namespace

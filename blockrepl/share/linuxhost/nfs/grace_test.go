@@ -19,7 +19,7 @@ func (f logWatcher) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// Bug: after one failed attempt, the clients waited for the whole of graceTimeMax, and the log did not say why.
+// Bug: after one failed attempt, the clients waited for the whole of nfsd's grace period, and the log did not say why.
 func TestRefusedEndOfTheGracePeriodIsReportedAndRepeated(t *testing.T) {
 	dir := shareDir(t.TempDir())
 	must(t, os.Mkdir(dir.nfsd(), 0o700))
@@ -29,7 +29,7 @@ func TestRefusedEndOfTheGracePeriodIsReportedAndRepeated(t *testing.T) {
 			must(t, os.WriteFile(control, nil, 0o600))
 		}
 	}), nil))
-	s, err := newServer(log, export.Request{Dir: string(dir), IsDown: func(string) bool { return true }})
+	s, err := newServer(log, export.Request{Dir: string(dir)})
 	must(t, err)
 	defer time.AfterFunc(eventuallyMax, s.stop).Stop()
 	sockets, err := os.Create(filepath.Join(string(dir), "tcp"))

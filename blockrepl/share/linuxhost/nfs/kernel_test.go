@@ -102,7 +102,7 @@ func TestKernelPlannedMoveRepeatsNoRequestAndAwaitsNoIdleClient(t *testing.T) {
 	})
 }
 
-func TestKernelGracePeriodWaitsForIdleClientsButHardlyForDeadOnes(t *testing.T) {
+func TestKernelGracePeriodWaitsOneLeaseForAbsentClients(t *testing.T) {
 	guesttest.Campaign(t)
 	onKernel(t, func(r *rig) {
 		s := r.newShare(64)
@@ -142,12 +142,15 @@ func TestKernelGracePeriodWaitsForIdleClientsButHardlyForDeadOnes(t *testing.T) 
 		if !s.inGrace() {
 			r.Error("one share's grace period has stalled another share")
 		}
-		if took := takeOver("with a dead client"); took < graceTimeDead-time.Second || took > graceTime-time.Second {
+		if took := takeOver("with a dead client"); took < testLease || took > 3*testLease {
 			r.Errorf("a dead client was awaited for %v", took)
 		}
 		r.must(tryLock(rival))
 		if clients := s.export.(*server).ledger.current().Clients; len(clients) != 1 {
 			r.Errorf("the next takeover would await %v", clients)
+		}
+		if expired := s.export.(*server).ClientLeases().Expired; len(expired) != 1 || expired[0].Address.String() != "10.9.0.12" {
+			r.Errorf("the expired clients are %+v", expired)
 		}
 
 		// This client's host answers ARP, but its NFS does not get through.
@@ -156,7 +159,7 @@ func TestKernelGracePeriodWaitsForIdleClientsButHardlyForDeadOnes(t *testing.T) 
 		defer runtime.KeepAlive(another)
 		r.must(tryLock(another))
 		r.Shell("ip -n client14 rule add ipproto tcp blackhole")
-		if took := takeOver("with a late client"); took < leaseTime || took > graceTimeMax/2 {
+		if took := takeOver("with a late client"); took < testLease || took > 3*testLease {
 			r.Errorf("a late client was awaited for %v", took)
 		}
 	})
@@ -292,13 +295,6 @@ func TestKernelServesClientsBehindARouterAndOnItsOwnHost(t *testing.T) {
 			r.Shell("%s %s", tt.hostRoute, s.export.Listener().HostLink)
 			r.visit(near, far)
 			r.isLockedAgainst(holder, rival)
-
-			router := s.request.Share.Address.Masked().Addr().Next().Next()
-			absent := router.Next()
-			r.eventually(fmt.Sprintf("%s answers, and %s does not", router, absent), func() bool {
-				silent := s.export.(*server).network.silentNeighbors([]netip.Addr{router.Prev(), router, absent})
-				return len(silent) == 1 && silent[absent]
-			})
 		}
 
 		r.Shell("ip link add taken up type veth peer name unused; ip link add link taken name container type macvlan")

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/export"
 )
 
@@ -51,7 +52,7 @@ func must(t *testing.T, err error) {
 // takeOver returns the ledger of the next gateway, and checks who may reclaim there.
 func takeOver(t *testing.T, state *memoryState, want string) *ledger {
 	t.Helper()
-	l, err := loadLedger(t.Context(), slog.New(slog.DiscardHandler), state, testSerial)
+	l, err := loadLedger(t.Context(), slog.New(slog.DiscardHandler), state, testSerial, client.ShareLeaseMin)
 	must(t, err)
 	if got := string(bytes.Join(l.beginGrace(), []byte(" "))); got != want {
 		t.Fatalf("the clients that may reclaim are %q, want %q", got, want)

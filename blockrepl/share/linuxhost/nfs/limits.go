@@ -8,23 +8,23 @@ const (
 	// threads is how many requests of one share run at the same time.
 	threads = 16
 
-	// leaseTime is the shortest lease that nfsd allows. An idle client of Linux notices a takeover only when it renews its
-	// lease, which it does after 5 to 8.3 seconds.
-	leaseTime = 10 * time.Second
-	// graceTime is how long a missing client is awaited after a takeover. It is longer than the lease, as RFC 8881, section
-	// 8.4.2.1, demands. Linux repeats a refused OPEN after 6.3 and 12.7 seconds, so a shorter time would gain nothing unless
-	// it were below 6.3 seconds, and then clients that are alive would lose their locks.
-	graceTime = 11 * time.Second
-	// graceTimeDead takes the place of graceTime if no missing client answers ARP or neighbor discovery.
-	graceTimeDead = 5 * time.Second
-	// graceTimeMax is when nfsd ends the grace period by itself. It counts from the start of nfsd, even if no client can
-	// reach the share. It must not be much longer, because nfsd may not look for expired leases any earlier.
-	graceTimeMax = 60 * time.Second
+	// graceMargin makes the grace period longer than the lease, which RFC 8881, section 8.4.2.1, sets as its minimum.
+	graceMargin = time.Second
+	// addressWait is the time that nfsd's own grace period allows for a share that gets its address late.
+	addressWait = 40 * time.Second
 	// graceInterval is how often the grace period is looked at.
 	graceInterval = 250 * time.Millisecond
 
-	// silenceMax is how long a client may be silent while other clients are served. It then loses its locks, so that the
-	// next takeover does not wait for it. Left alone, nfsd would keep it until another client wants one of its locks.
+	// The clients and the backlog are looked at looksPerLease times in a lease, and at least every lookIntervalMax, which is
+	// well within the shortest renewal.
+	looksPerLease   = 30
+	lookIntervalMax = 3 * time.Second
+	// starvedLooks is how many further looks must find a request waiting before it counts as delayed. That is at most a tenth
+	// of the lease, and Linux renews when at least a sixth is left.
+	starvedLooks = 3
+
+	// silenceMax is how long a client may be silent beyond nfsd's lease while other clients are served. It then loses its locks,
+	// so that the next takeover does not wait for it. Left alone, nfsd would keep it until another client wants one of its locks.
 	silenceMax = 90 * time.Second
 	// upkeepInterval is how often silent clients are counted, and the host's routes are copied.
 	upkeepInterval = 10 * time.Second

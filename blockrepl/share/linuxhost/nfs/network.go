@@ -224,18 +224,23 @@ func removeLinks(dir shareDir) error {
 type connectionSummary struct {
 	established bool // there is one
 	sending     bool // one has bytes that the other end has not acknowledged
+
+	unread map[netip.AddrPort]int // by the client's end of a connection, the bytes that wait for nfsd
 }
 
 func (n *network) connections() connectionSummary {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	table, _ := io.ReadAll(io.NewSectionReader(n.sockets, 0, math.MaxInt64))
-	var summary connectionSummary
+	summary := connectionSummary{unread: map[netip.AddrPort]int{}}
 	for line := range strings.Lines(string(table)) {
-		const stateField, queuesField, established = 3, 4, "01"
+		const localField, remoteField, stateField, queuesField, established = 1, 2, 3, 4, "01"
 		if fields := strings.Fields(line); len(fields) > queuesField && fields[stateField] == established {
 			summary.established = true
 			summary.sending = summary.sending || !strings.HasPrefix(fields[queuesField], "00000000:")
+			if client, count := parseUnread(fields[localField], fields[remoteField], fields[queuesField]); count > 0 {
+				summary.unread[client] = count
+			}
 		}
 	}
 	return summary

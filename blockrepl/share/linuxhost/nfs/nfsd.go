@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -31,13 +32,13 @@ func mountControlFiles(dir shareDir) error {
 }
 
 // configureNfsd prepares nfsd to listen at an address, which the namespace need not have yet.
-func configureNfsd(dir shareDir, address netip.AddrPort) error {
+func configureNfsd(dir shareDir, address netip.AddrPort, lease, grace time.Duration) error {
 	nfsdMutex.Lock()
 	defer nfsdMutex.Unlock()
 	for _, setting := range []struct{ file, value string }{
 		{"versions", "+4.1 +4.2 -4.0 -3 -2"},
-		{"nfsv4leasetime", fmt.Sprint(leaseTime.Seconds())},
-		{"nfsv4gracetime", fmt.Sprint(graceTimeMax.Seconds())},
+		{"nfsv4leasetime", fmt.Sprint(lease.Seconds())},
+		{"nfsv4gracetime", fmt.Sprint(grace.Seconds())},
 	} {
 		if err := writeValue(dir.nfsd(setting.file), setting.value); err != nil {
 			return err

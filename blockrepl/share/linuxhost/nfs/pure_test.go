@@ -11,26 +11,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 )
 
-func TestGracePeriodLastsAsLongAsItsSlowestClientMayNeed(t *testing.T) {
-	for _, tt := range []struct {
-		missing []missingClient
-		want    time.Duration
-	}{
-		{[]missingClient{{dead: true}}, graceTimeDead},
-		{[]missingClient{{down: true}}, 0},
-		{[]missingClient{{down: true}, {}}, graceTime},
-		{[]missingClient{{dead: true}, {}}, graceTime},
-		{[]missingClient{{}, {dead: true, reclaiming: true}}, graceTimeMax},
-	} {
-		if isGraceOver(tt.want-1, tt.missing) || !isGraceOver(tt.want, tt.missing) {
-			t.Errorf("the grace period for %+v does not end after %v", tt.missing, tt.want)
-		}
-	}
-}
-
 func TestSilenceCountsOnlyWhileAnotherClientIsServed(t *testing.T) {
-	alive := nfsdClient{id: "1", confirmed: true}
-	away := func(id string) nfsdClient { return nfsdClient{id: id, confirmed: true, silentFor: time.Hour} }
+	alive := nfsdClient{id: "1", confirmed: true, silentFor: time.Hour} // a request of it has been running all that time
+	away := func(id string) nfsdClient { return nfsdClient{id: id, confirmed: true, lapsed: true} }
 	var got silences
 	for i, step := range []struct {
 		clients []nfsdClient
@@ -56,18 +39,18 @@ func TestOutageIsRecentUntilClientsHaveHadAWholeLease(t *testing.T) {
 		t.Helper()
 		for end := now.Add(d); now.Before(end); now = now.Add(time.Second) {
 			o.renew(now, lease)
-			if got := o.isRecent(now); got != want {
+			if got := o.isRecent(now, testLease); got != want {
 				t.Fatalf("at second %d: got %v, want %v", now.Unix(), got, want)
 			}
 		}
 	}
-	renewFor(2*leaseTime, false)
+	renewFor(2*testLease, false)
 	now = now.Add(lease)
-	if !o.isRecent(now) {
+	if !o.isRecent(now, testLease) {
 		t.Fatal("an outage that lasts is not recent")
 	}
-	renewFor(leaseTime, true)
-	renewFor(leaseTime, false)
+	renewFor(testLease, true)
+	renewFor(testLease, false)
 }
 
 func TestClientNameWithAnyBytesIsParsed(t *testing.T) {
@@ -77,7 +60,7 @@ status: courtesy
 seconds from last renew: 12
 name: "a: \x22b\x5cx41\x0a\xff"
 `)
-	if string(got.name) != "a: \"b\\x41\n\xff" || got.address.String() != "fd00::5" || !got.confirmed || got.silentFor != 12*time.Second {
+	if string(got.name) != "a: \"b\\x41\n\xff" || got.address.String() != "fd00::5" || got.port != 700 || !got.lapsed || !got.confirmed || got.silentFor != 12*time.Second {
 		t.Errorf("got %+v", got)
 	}
 }

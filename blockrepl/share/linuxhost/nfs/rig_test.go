@@ -28,6 +28,9 @@ import (
 // eventuallyMax bounds a wait that only a fault makes long.
 const eventuallyMax = time.Minute
 
+// testLease is the lease of a new share. It is the shortest, because tests wait for its end.
+const testLease = 10 * time.Second
+
 type rig struct {
 	*guesttest.Guest
 	kind   export.Kind
@@ -136,6 +139,7 @@ func (r *rig) newShare(sizeMiB int) *testShare {
 	share := &s.request.Share
 	share.Volume = fmt.Sprint("files", r.shares)
 	share.Serial = fmt.Sprintf("%032x", 0xabc0+r.shares)
+	share.LeaseSeconds = int(testLease.Seconds())
 	share.SizeBytes = int64(sizeMiB) << 20
 	share.Address = netip.MustParsePrefix(fmt.Sprintf("10.9.0.%d/24", 200+r.shares))
 	share.Allow = []netip.Prefix{share.Address.Masked()}
@@ -150,6 +154,7 @@ func (s *testShare) serve() {
 	s.Helper()
 	s.start()
 	s.setAddress(netlink.AddrAdd)
+	s.export.(export.LeaseWatcher).Renewed(time.Hour)
 }
 
 func (s *testShare) start() {

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/export"
 )
@@ -36,7 +37,9 @@ type server struct {
 
 	mu      sync.Mutex
 	failure error // why the export has stopped working
-	outages outages
+	leases  leases
+	grace   grace
+	expired []election.Expiry // until ClientLeases returns them
 }
 
 var _ export.Drainer = (*server)(nil)
@@ -50,14 +53,16 @@ func newServer(log *slog.Logger, request export.Request) (*server, error) {
 		return nil, err
 	}
 	s := &server{log: log, dir: shareDir(dir), request: request, resized: make(chan struct{}, 1)}
+	s.leases = leases{lease: request.Share.Lease(), renewal: request.Share.Renewal()}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	return s, nil
 }
 
 func (s *server) start(ctx context.Context) (err error) {
-	if s.ledger, err = loadLedger(ctx, s.log, s.request.State, s.request.Share.Serial); err != nil {
+	if s.ledger, err = loadLedger(ctx, s.log, s.request.State, s.request.Share.Serial, s.leases.renewal); err != nil {
 		return err
 	}
+	s.grace = newGrace(s.leases.lease, s.ledger.longestRenewal())
 	if s.volume, err = mountVolume(ctx, s.request, s.dir, s.ledger); err != nil {
 		return err
 	}
@@ -74,6 +79,7 @@ func (s *server) start(ctx context.Context) (err error) {
 	s.watching.Go(s.runGrace)
 	s.watching.Go(s.runGrowth)
 	s.watching.Go(s.runHealth)
+	s.watching.Go(s.runLeaseWatch)
 	s.watching.Go(s.runUpkeep)
 	return nil
 }
@@ -95,7 +101,7 @@ func (s *server) startNfsd() (err error) {
 	for cache := range s.access.channels {
 		s.answering.Go(func() { s.fail(s.access.serve(s.ctx, cache)) })
 	}
-	if err := configureNfsd(s.dir, s.Listener().Address); err != nil {
+	if err := configureNfsd(s.dir, s.Listener().Address, s.leases.renewal, s.grace.nfsdTime()); err != nil {
 		return err
 	}
 	s.answering.Go(func() { s.fail(track(s.ctx, s.dir, s.record, s.fail)) })
@@ -121,11 +127,9 @@ func (s *server) record(call upcall) (names [][]byte, err error) {
 	case commandCreate:
 		err = s.ledger.add(s.ctx, call.name, func() netip.Addr { return addressOf(listClients(s.dir), call.name) })
 	case commandRemove:
-		if err = s.checkExpiry(call.name); err == nil {
-			err = s.ledger.remove(s.ctx, call.name)
-		}
+		err = s.removeClient(call.name)
 	case commandGraceDone:
-		err = s.ledger.endGrace(s.ctx)
+		err = s.endGrace()
 	}
 	if errors.Is(err, errLedgerFull) {
 		s.log.Warn("a client will lose its locks at a takeover", "client", withoutProof(call.name), "err", err)
@@ -235,12 +239,7 @@ func (s *server) runUpkeep() {
 		s.fail(s.ledger.updateAddresses(s.ctx, clients))
 		warned = warned || s.warnOfLocalIO(clients)
 		silent = silent.after(upkeepInterval, clients)
-		for _, c := range clients {
-			if silent[c.id] >= silenceMax && s.ctx.Err() == nil {
-				err := writeByChild(s.dir.nfsd("clients", c.id, "ctl"), "expire")
-				s.log.Info("a silent client has lost its locks", "client", withoutProof(c.name), "address", c.address, "err", err)
-			}
-		}
+		s.expireSilent(clients, silent)
 	}
 }
 

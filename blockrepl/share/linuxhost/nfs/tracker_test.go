@@ -10,7 +10,7 @@ import (
 )
 
 // Debian's kernels refuse a client's name until the upcall is read to its end, which User-mode Linux 7.2 does not. When the
-// gateway ignored that refusal, a takeover paused the clients for the whole of graceTimeMax, and they lost their locks.
+// gateway ignored that refusal, a takeover paused the clients for the whole grace period, and they lost their locks.
 func TestKernelsOfDebianTakeTheListOfClients(t *testing.T) {
 	guesttest.Campaign(t)
 	for _, kernel := range []string{guesttest.QEMU, guesttest.QEMUOld} {
@@ -29,7 +29,7 @@ func TestKernelsOfDebianTakeTheListOfClients(t *testing.T) {
 				began := time.Now()
 				r.visit(a, b)
 				r.isLockedAgainst(holder, rival)
-				if took := time.Since(began); took > graceTimeMax/2 {
+				if took := time.Since(began); took > 3*testLease {
 					r.Errorf("the takeover has paused locking for %v", took)
 				}
 				const tracking = "NFSD: Using nfsdcld client tracking operations."

@@ -21,7 +21,7 @@ func withdraw(log *slog.Logger, dir shareDir, s *server) error {
 		return err
 	}
 	if s != nil {
-		// List the clients before stop, because stop answers a removal that the export has held back (outage.go). nfsd then
+		// List the clients before stop, because stop answers a removal that the export has held back (expiry.go). nfsd then
 		// frees that client's locks before it unlists the client, so the ledger would forget a client that must reclaim.
 		withoutState := namesWithoutState(dir)
 		s.stop()
