@@ -41,6 +41,8 @@ type Bookmark struct {
 	// Held is set if the snapshot neither expires nor is dropped for space. A server that runs out of space keeps the
 	// snapshot and counts as full.
 	Held bool `json:"held,omitempty"`
+	// AdminHeld is set if an admin has set the hold. No operator can then release the snapshot, or remove it or its volume.
+	AdminHeld bool `json:"admin_held,omitempty"`
 	// Followed is set if the volume is a standby, and this snapshot mirrors a snapshot of its source volume. The
 	// snapshot can be held, released or removed only on the source.
 	Followed bool `json:"followed,omitempty"`

@@ -77,19 +77,20 @@ func (p *Store) removeIf(name string, seq record.Seq, mayGo func(Snapshot) bool)
 
 // SetHold holds or releases the named snapshot, as record seq commands. A replayed record does not undo a later change
 // of the hold.
-func (p *Store) SetHold(name string, hold bool, seq record.Seq) error {
+func (p *Store) SetHold(name string, hold, byAdmin bool, seq record.Seq) error {
 	return p.update(func() bool {
-		return p.snapshots.setHold(hold, seq, func(b Snapshot) bool { return b.Name == name && max(b.Seq, b.HoldSeq) < seq })
+		return p.snapshots.setHold(hold, byAdmin, seq, func(b Snapshot) bool { return b.Name == name && max(b.Seq, b.HoldSeq) < seq })
 	})
 }
 
 // setHold sets or clears the hold of the first snapshot that matches, even if its content is missing on this server. It
 // reports whether a snapshot matched.
-func (s *snapshots) setHold(hold bool, seq record.Seq, matches func(Snapshot) bool) bool {
+func (s *snapshots) setHold(hold, byAdmin bool, seq record.Seq, matches func(Snapshot) bool) bool {
 	for _, list := range []*[]Snapshot{&s.List, &s.Missing} {
 		if i := slices.IndexFunc(*list, func(b Snapshot) bool { return !b.Partial && matches(b) }); i >= 0 {
 			*list = slices.Clone(*list)
 			(*list)[i].Hold = hold
+			(*list)[i].AdminHold = byAdmin
 			(*list)[i].HoldSeq = seq
 			return true
 		}
@@ -98,7 +99,7 @@ func (s *snapshots) setHold(hold bool, seq record.Seq, matches func(Snapshot) bo
 }
 
 // newerHolds returns the snapshots in theirs, another server's list, whose hold has changed without this server's
-// knowledge. A server misses such changes while it runs release 0.2.0.
+// knowledge. A server misses such changes while it runs release 0.2.0, and misses AdminHold before release 0.6.0.
 func (s *snapshots) newerHolds(theirs []Snapshot) []Snapshot {
 	own := map[record.Seq]Snapshot{}
 	for _, b := range slices.Concat(s.List, s.Missing) { // A snapshot that is being fetched is in both lists, and its entry in Missing wins.
@@ -106,6 +107,6 @@ func (s *snapshots) newerHolds(theirs []Snapshot) []Snapshot {
 	}
 	return slices.DeleteFunc(slices.Clone(theirs), func(b Snapshot) bool {
 		o := own[b.Seq]
-		return !o.Same(b) || b.HoldSeq < o.HoldSeq || b.HoldSeq == o.HoldSeq && (o.Hold || !b.Hold)
+		return !o.Same(b) || b.HoldSeq < o.HoldSeq || b.HoldSeq == o.HoldSeq && (o.Hold || !b.Hold) && (o.AdminHold || !b.AdminHold)
 	})
 }

@@ -26,7 +26,7 @@ func (r *rig) wantHeld(want string) {
 func TestReplayedReleaseDoesNotUndoALaterHold(t *testing.T) {
 	r := fileRig(t, 1<<20)
 	r.take("a")
-	if err := errors.Join(r.SetHold("a", false, 5), r.SetHold("a", true, 6), r.SetHold("a", false, 5)); err != nil {
+	if err := errors.Join(r.SetHold("a", false, false, 5), r.SetHold("a", true, false, 6), r.SetHold("a", false, false, 5)); err != nil {
 		t.Fatal(err)
 	}
 	r.wantHeld("a")
@@ -34,7 +34,7 @@ func TestReplayedReleaseDoesNotUndoALaterHold(t *testing.T) {
 
 func TestCopyLearnsTheHoldsThatItMissed(t *testing.T) {
 	from, to := twins(t)
-	if err := errors.Join(from.SetHold("a", true, 20), from.SetHold("b", true, 21), to.SetHold("b", false, 22)); err != nil {
+	if err := errors.Join(from.SetHold("a", true, false, 20), from.SetHold("b", true, false, 21), to.SetHold("b", false, false, 22)); err != nil {
 		t.Fatal(err)
 	}
 	theirs := from.Inventory().Have
@@ -57,7 +57,7 @@ func TestHeldSnapshotOutlivesItsRetentionUntilItIsReleased(t *testing.T) {
 	if over := s.deductRetention(time.Hour); len(over) > 0 {
 		t.Errorf("%+v expired", over)
 	}
-	s.setHold(false, 3, func(b Snapshot) bool { return b.Name == "here" })
+	s.setHold(false, false, 3, func(b Snapshot) bool { return b.Name == "here" })
 	if over := s.deductRetention(time.Second); len(over) != 1 || over[0].Name != "here" {
 		t.Errorf("after the release, %+v expired", over)
 	}
@@ -85,7 +85,7 @@ func TestNamesakeDoesNotReplaceAHeldSnapshot(t *testing.T) {
 func TestRemovalUnlessHeldSparesALateHoldAlsoInAReplay(t *testing.T) {
 	r := fileRig(t, 1<<20)
 	r.take("a")
-	if err := errors.Join(r.SetHold("a", true, 5), r.RemoveUnlessHeld("a", 6), r.SetHold("a", false, 7), r.RemoveUnlessHeld("a", 6)); err != nil || len(r.Snapshots()) != 1 {
+	if err := errors.Join(r.SetHold("a", true, false, 5), r.RemoveUnlessHeld("a", 6), r.SetHold("a", false, false, 7), r.RemoveUnlessHeld("a", 6)); err != nil || len(r.Snapshots()) != 1 {
 		t.Fatalf("the snapshots are %+v, %v", r.Snapshots(), err)
 	}
 	if err := r.RemoveUnlessHeld("a", 8); err != nil || len(r.Snapshots()) != 0 {
@@ -103,5 +103,26 @@ func TestLimitCostsNoNamedSnapshotAndNoRollback(t *testing.T) {
 	}
 	if gone, _ := s.take(Snapshot{Name: "undo", Seq: 2000, Back: 5}); len(gone) > 0 {
 		t.Errorf("a rollback costs %+v", gone)
+	}
+}
+
+func TestUpgradedCopyLearnsThatAHoldIsAnAdmins(t *testing.T) {
+	from, to := twins(t)
+	if err := errors.Join(from.SetHold("a", true, true, 20), to.SetHold("a", true, false, 20)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := to.Adopt(from.Inventory().Have, nil, to.Inventory().Edits); err != nil {
+		t.Fatal(err)
+	}
+	if b, _ := to.snapshots.named("a"); !b.AdminHold {
+		t.Errorf("got %+v, want an admin's hold", b)
+	}
+}
+
+func TestFormatOfAnAdminsHoldIsStable(t *testing.T) {
+	var read snapshots
+	err := read.decode([]byte(`{"version":1,"bookmarks":[{"name":"a","seq":7,"time":0,"size":512,"after":0,"hold":true,"admin_hold":true}],"passed":7,"lists":0}`))
+	if b, _ := read.named("a"); err != nil || !b.AdminHold {
+		t.Errorf("read %+v, %v", read, err)
 	}
 }

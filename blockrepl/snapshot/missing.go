@@ -84,7 +84,7 @@ func (p *Store) Adopt(named []Snapshot, ended []record.Seq, edits uint64) (bool,
 			p.snapshots.miss(b)
 		}
 		for _, b := range holds {
-			p.snapshots.setHold(b.Hold, b.HoldSeq, b.Same)
+			p.snapshots.setHold(b.Hold, b.AdminHold, b.HoldSeq, b.Same)
 		}
 	})
 	if !current {

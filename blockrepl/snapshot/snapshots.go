@@ -39,6 +39,8 @@ type Snapshot struct {
 	// that last changed Hold, or 0.
 	Hold    bool       `json:"hold,omitempty"`
 	HoldSeq record.Seq `json:"hold_seq,omitempty"`
+	// AdminHold is set if Hold is an admin's, which no operator may end.
+	AdminHold bool `json:"admin_hold,omitempty"`
 	// Source is set if a standby volume has copied this snapshot from the volume that it follows. It is the sequence
 	// number of the original snapshot, and Time is then the original's too.
 	Source record.Seq `json:"source,omitempty"`

@@ -68,7 +68,7 @@ func TestLargeSaveDropsItsOwnSnapshotsOrWaitsForAHeldOne(t *testing.T) {
 	r.write(0, 2*largeSave, 1)
 	r.take("a")
 	r.seq++
-	if err := r.SetHold("a", true, r.seq); err != nil {
+	if err := r.SetHold("a", true, false, r.seq); err != nil {
 		t.Fatal(err)
 	}
 	r.free.Store(largeSave - reclaim.Disk{}.Scarce())
@@ -76,7 +76,7 @@ func TestLargeSaveDropsItsOwnSnapshotsOrWaitsForAHeldOne(t *testing.T) {
 	if err := r.Keep(r.seq+1, trim); !errors.Is(err, image.ErrNoSpace) || r.names() != "a" || r.Bytes() != 0 {
 		t.Errorf("with a held snapshot: %v; %q are left with %d bytes", err, r.names(), r.Bytes())
 	}
-	if err := r.SetHold("a", false, r.seq+2); err != nil {
+	if err := r.SetHold("a", false, false, r.seq+2); err != nil {
 		t.Fatal(err)
 	}
 	if err := r.Keep(r.seq+1, trim); err != nil || r.names() != "" {

@@ -8,7 +8,7 @@ import (
 
 func TestSnapshotThatIsOnlyInTheJournalIsFoundAndSkipped(t *testing.T) {
 	r := fileRig(t, 1<<20)
-	for _, b := range []writers.Command{{Name: "a"}, {Name: "b", Remove: true}, writers.ChangeHold("a", true), writers.NoCommand} {
+	for _, b := range []writers.Command{{Name: "a"}, {Name: "b", Remove: true}, writers.ChangeHold("a", true, false), writers.NoCommand} {
 		r.record(writers.MarkPayload{Detach: true, Command: &b}.Record())
 	}
 	if before, after := r.WillTake(0), r.WillTake(1); !before || after {

@@ -89,6 +89,9 @@ func (c *controller) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeReques
 		if i := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return ownSnapshot(b.Name) }); i >= 0 {
 			return status.Errorf(codes.FailedPrecondition, "volume %s holds snapshot %s; delete its snapshots first", v.Name, list.Bookmarks[i].Name)
 		}
+		if err := checkAdminHolds(v, list.Bookmarks...); err != nil {
+			return err
+		}
 		if c.jobs.reads(v.UUID) {
 			return status.Errorf(codes.FailedPrecondition, "volume %s is being cloned", v.Name)
 		}

@@ -151,6 +151,9 @@ func (c *controller) deleteSnapshots(ctx context.Context, ids ...string) error {
 			if err != nil {
 				return unlessGone(err)
 			}
+			if err := checkAdminHolds(v, b); err != nil {
+				return err
+			}
 			_, err = c.admin.ByID(v.UUID).Bookmark(ctx, v.Name, client.BookmarkRequest{Name: b.Name, Remove: true})
 			return rpcError(err, codes.Unavailable)
 		})

@@ -74,6 +74,8 @@ type Snapshot struct {
 	Time   time.Time  `json:"time"`
 	Size   int64      `json:"size_bytes"`
 	Held   bool       `json:"held,omitempty"`
+	// AdminHeld is set if the hold is an admin's.
+	AdminHeld bool `json:"admin_held,omitempty"`
 	// Expires is zero if the snapshot stays until it is removed. It is an estimate, since retention counts uptime.
 	Expires time.Time `json:"expires,omitzero"`
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -131,6 +132,9 @@ func (r *restoration) keepSnapshots(ctx context.Context) ([]client.Bookmark, err
 		return nil, err
 	}
 	list := r.v.PointInTime().AllSnapshots(ctx)
+	if err := pointintime.CheckAdminHolds(ctx, r.v.Name(), pointintime.WithMissing(list).Bookmarks...); err != nil {
+		return nil, err
+	}
 	kept := keptStages(r.plan.snapshotStages(), list.Bookmarks)
 	for _, b := range slices.Concat(list.Bookmarks, list.Missing) {
 		var err error
@@ -138,7 +142,7 @@ func (r *restoration) keepSnapshots(ctx context.Context) ([]client.Bookmark, err
 		case i < 0 && !b.Automatic:
 			err = r.commitMark(ctx, writers.Snapshot{Name: b.Name, Remove: true}.Mark())
 		case i >= 0 && b.Held != r.plan.series[i].Snapshot.Held:
-			err = r.commitMark(ctx, writers.ChangeHold(b.Name, !b.Held))
+			err = r.commitMark(ctx, writers.ChangeHold(b.Name, !b.Held, r.plan.series[i].Snapshot.AdminHeld && pointintime.HoldsAsAdmin(ctx)))
 		}
 		if err != nil {
 			return nil, err
@@ -220,12 +224,13 @@ func (r *restoration) loadStage(ctx context.Context, stage *restore.Stage, wrote
 	if err != nil || writer == 0 {
 		return cmp.Or(err, volume.ErrAborted)
 	}
+	s.AdminHeld = s.AdminHeld && pointintime.HoldsAsAdmin(ctx) // an operator must be able to remove what they have restored
 	return r.commitMark(ctx, markOfSnapshot(s, writer, r.server.Wall()))
 }
 
 // markOfSnapshot returns the mark that takes s again, and ends the fill of the attachment writer.
 func markOfSnapshot(s archive.Snapshot, writer record.Seq, now time.Time) writers.Command {
-	b := writers.Snapshot{Name: s.Name, Hold: s.Held, Source: s.Number, Taken: s.Time.UnixNano()}.EndingLoad(writer)
+	b := writers.Snapshot{Name: s.Name, Hold: s.Held, AdminHold: s.AdminHeld, Source: s.Number, Taken: s.Time.UnixNano()}.EndingLoad(writer)
 	if !s.Expires.IsZero() {
 		b.Keep = max(1, s.Expires.Sub(now))
 	}

@@ -62,7 +62,7 @@ func (s *Service) convert(ctx context.Context, v *volume.Volume, q convertReques
 		err = fmt.Errorf("%w: volume %s has just been activated; see `blockrepl status %[2]s`", replica.ErrRefused, v.Name())
 	case !was.IsStandby():
 		now := s.server.Wall()
-		b = writers.Snapshot{Name: "before-standby-" + now.UTC().Format("20060102-150405"), Hold: true}.Mark()
+		b = writers.Snapshot{Name: "before-standby-" + now.UTC().Format("20060102-150405"), Hold: true, AdminHold: true}.Mark()
 		next.Yielded = now.UnixNano()
 		next.Has = writers.Moment{Volume: v.UUID(), Seq: v.State().Committed, Time: now.UnixNano()}
 		b.Bars, err = checkSuperseded(ctx, v, q.Disconnect)

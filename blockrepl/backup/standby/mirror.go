@@ -97,8 +97,8 @@ func (x *session) followRemovals(ctx context.Context) error {
 		var err error
 		if theirs, gone := x.source.Snapshot(have.Name); gone != nil || theirs.Time.UnixNano() != have.Time {
 			err = x.changeSnapshots(ctx, writers.Snapshot{Name: have.Name, Remove: true}.Mark())
-		} else if theirs.Held != have.Held() && !snapshot.AlwaysHeld(have.Name) {
-			err = x.changeSnapshots(ctx, writers.ChangeHold(have.Name, theirs.Held))
+		} else if theirs.Held != have.Held() && !snapshot.AlwaysHeld(have.Name) || theirs.AdminHeld != have.AdminHold {
+			err = x.changeSnapshots(ctx, writers.ChangeHold(have.Name, theirs.Held, theirs.AdminHeld))
 		}
 		if err != nil {
 			return err
@@ -214,7 +214,7 @@ func (x *session) visit(ctx context.Context, s archive.Snapshot) error {
 
 // copyOf returns the standby's copy of the source's snapshot s.
 func (x *session) copyOf(s archive.Snapshot) writers.Command {
-	b := writers.Snapshot{Name: s.Name, Hold: s.Held, Source: s.Number, Taken: s.Time.UnixNano()}.Mark()
+	b := writers.Snapshot{Name: s.Name, Hold: s.Held, AdminHold: s.AdminHeld, Source: s.Number, Taken: s.Time.UnixNano()}.Mark()
 	if !s.Expires.IsZero() {
 		b.Keep = retentionOfCopy(max(1, s.Expires.Sub(x.server.Wall())))
 	}

@@ -120,7 +120,7 @@ func nextBatch(s *writers.Standby, recs []*record.Record) (b batch, err error) {
 		}
 		b.after.SetFilling(fill)
 		if taken != nil && !taken.Remove && !taken.Done && isFollowed(taken.Name) && b.after.From == b.after.Upto && !fill.Spoils(r.Seq) {
-			b.snapshot = new(writers.Snapshot{Name: taken.Name, Keep: retentionOfCopy(taken.Keep), Hold: taken.Hold, Source: r.Seq, Taken: cmp.Or(taken.Taken, r.Time)}.Mark())
+			b.snapshot = new(writers.Snapshot{Name: taken.Name, Keep: retentionOfCopy(taken.Keep), Hold: taken.Hold, AdminHold: taken.AdminHold, Source: r.Seq, Taken: cmp.Or(taken.Taken, r.Time)}.Mark())
 			return b, nil
 		}
 	}

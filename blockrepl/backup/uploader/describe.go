@@ -125,7 +125,7 @@ func replacement(stored *archive.Description, own archive.Description) *archive.
 	own.SameAs = stored.SameAs.With(own.SameAs)
 	own.Unwritten = own.Unwritten && stored.Unwritten // a server with a preallocated image cannot tell that the volume was never written to
 	same := func(a, b archive.Snapshot) bool {        // ignores the exact time of expiry, because each server estimates it differently
-		return idOf(a) == idOf(b) && a.Name == b.Name && a.Held == b.Held && a.Expires.IsZero() == b.Expires.IsZero()
+		return idOf(a) == idOf(b) && a.Name == b.Name && a.Held == b.Held && a.AdminHeld == b.AdminHeld && a.Expires.IsZero() == b.Expires.IsZero()
 	}
 	if own.Cluster == stored.Cluster && own.Name == stored.Name && own.Size == stored.Size && own.Unwritten == stored.Unwritten && stored.Removed.IsZero() &&
 		own.Claim == stored.Claim && maps.Equal(own.Options, stored.Options) && slices.EqualFunc(own.Snapshots, stored.Snapshots, same) && own.Continues.Equal(stored.Continues) &&

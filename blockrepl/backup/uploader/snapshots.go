@@ -301,7 +301,7 @@ func (a *Archiver) namedSnapshots() (list []Snapshot) {
 	}
 	own := a.host.SnapshotStore.Inventory()
 	for _, b := range slices.Concat(own.Have, own.Missing) {
-		s := archive.Snapshot{Name: b.Name, Number: b.Seq, Time: time.Unix(0, b.Time).UTC(), Size: b.Size, Held: b.Held()}
+		s := archive.Snapshot{Name: b.Name, Number: b.Seq, Time: time.Unix(0, b.Time).UTC(), Size: b.Size, Held: b.Held(), AdminHeld: b.AdminHold}
 		if b.Left > 0 {
 			s.Expires = a.host.Wall().Add(b.Left).UTC().Truncate(time.Second)
 		}

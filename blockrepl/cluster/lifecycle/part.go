@@ -29,6 +29,7 @@ var (
 	unusedPart   = part[subject, relay.None]("unused")      // refuse while clients are attached
 	renamePart   = part[command, decision]("rename")        // run a rename, on the volume's master
 	removePart   = part[command, decision]("remove")        // run a removal, on the volume's master
+	removedPart  = part[subject, bool]("removed")           // is the volume removed, after the running command?
 	followPart   = part[listedEntry, relay.None]("follow")  // apply the volume's directory entry to the local copy
 	namePart     = part[command, relay.None]("name")        // refuse if another volume has the name To
 	usesPart     = part[subject, []string]("uses")          // by which old names are clients attached?
@@ -115,6 +116,7 @@ func (l *Volumes) serveParts() {
 		kept, err := l.remove(ctx, q)
 		return l.decided(q, kept, err)
 	})
+	serve(l, removedPart, l.answerRemoved)
 	serve(l, followPart, withoutAnswer(l.followListing))
 	serve(l, namePart, withoutAnswer(l.checkName))
 	serve(l, usesPart, l.usedNames)

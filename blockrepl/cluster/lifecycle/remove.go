@@ -362,6 +362,11 @@ func (l *Volumes) mayRemove(ctx context.Context, id record.VolumeID, d *director
 	if err := l.checkAnswering(d, at, master, members); err != nil && !skip.Majority {
 		return err
 	}
+	if l.CheckHolds != nil && d.State == directory.Living {
+		if err := l.CheckHolds(ctx, id, skip.Majority); err != nil {
+			return err
+		}
+	}
 	if !skip.Clients {
 		if err := l.clientsOf(ctx, datadir.Entry{Name: d.Name, UUID: d.ID}, members); err != nil {
 			return err

@@ -133,6 +133,8 @@ type Options struct {
 	Emit        func(client.StateChange) // must not block
 	// HasShare, unless it is nil, reports whether a share keeps a volume from being removed.
 	HasShare func(record.VolumeID) bool
+	// CheckHolds, unless it is nil, refuses the removal of a volume whose snapshots the sender may not delete.
+	CheckHolds func(ctx context.Context, id record.VolumeID, force bool) error
 }
 
 // Admission decides whether a volume may enter under a name, by a creation, a rename or an undeletion. v is the entry

@@ -78,7 +78,7 @@ func TestCommandIsNeverSentAgain(t *testing.T) {
 			snapshotWith(rollBack, nil),
 			snapshotWith(writers.Snapshot{Name: "m"}.Mark(), nil),
 			snapshotWith(writers.Snapshot{Name: "m", Remove: true}.Mark(), nil),
-			snapshotWith(writers.ChangeHold("m", false), nil),
+			snapshotWith(writers.ChangeHold("m", false, false), nil),
 			func(id uint64) Event { return Resize{ID: id, Size: 2 << 20} },
 		} {
 			c := three(t, roster.Majority)
@@ -159,7 +159,7 @@ func TestRecordIsCheckedAgainstItsPrecondition(t *testing.T) {
 		{"another snapshot", "b", take("other"), false},
 		{"the name is taken anew", "a", take("m"), true},
 		{"the name is taken anew, forwarded", "b", take("m"), true},
-		{"it is held", "b", func(c *cluster) { c.node("a").must(snapshotWith(writers.ChangeHold("m", true), nil)) }, true},
+		{"it is held", "b", func(c *cluster) { c.node("a").must(snapshotWith(writers.ChangeHold("m", true, false), nil)) }, true},
 		{"a rollback begins", "b", func(c *cluster) { c.node("a").must(snapshotWith(rollBack, nil)) }, true},
 		{"another master", "b", func(c *cluster) { c.node("c").must(func(id uint64) Event { return Promote{ID: id} }) }, true},
 		{"a client comes and goes", "a", func(c *cluster) {

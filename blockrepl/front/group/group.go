@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -47,6 +48,8 @@ type Attempt struct {
 	// IDs maps each volume's name to the id that the name had when the command began.
 	IDs  map[string]record.VolumeID `json:"ids,omitempty"`
 	Hold bool                       `json:"hold,omitempty"`
+	// AdminHold is that of writers.Snapshot.
+	AdminHold bool `json:"admin_hold,omitempty"`
 }
 
 // took reports whether this attempt took snapshot b. b may be nil.
@@ -72,11 +75,17 @@ func CheckVolumes(volumes []string) error {
 // attempt even after ctx has ended.
 func (s *Service) Take(ctx context.Context, q *client.GroupBookmarkRequest) (client.GroupBookmarkReport, error) {
 	ids := map[string]record.VolumeID{} // the first attempt resolves the names to these ids
+	adminHold := q.Hold && pointintime.HoldsAsAdmin(ctx)
 	for began, pause := time.Now(), pauseMin; ; pause = backoff.Between(pauseMin, pauseMax).Next(pause) {
 		// The time identifies the attempt. A random offset keeps apart two commands that read the same time from the
 		// clock.
 		at := s.server.Wall().Add(-rand.N(100 * time.Microsecond))
-		report, err := s.try(ctx, s.newRound(Attempt{at.UnixNano(), q.Name, q.KeepSeconds, q.Volumes, ids, q.Hold}), q.DryRun)
+		report, err := s.try(ctx, s.newRound(Attempt{at.UnixNano(), q.Name, q.KeepSeconds, q.Volumes, ids, q.Hold, adminHold}), q.DryRun)
+		if err == nil && adminHold && !q.DryRun {
+			for _, name := range q.Volumes {
+				err = errors.Join(err, s.server.Lifecycle().ConfirmHold(ctx, ids[name]))
+			}
+		}
 		f, failed := errors.AsType[*failure](err)
 		if !failed {
 			return report, err

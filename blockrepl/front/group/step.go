@@ -175,7 +175,7 @@ func (a *Attempt) check(ctx context.Context, v *volume.Volume) (Outcome, error) 
 		return Outcome{}, &failure{Text: err.Error()}
 	}
 	status, err := v.StatusSoon(ctx)
-	plan := &client.Bookmark{Name: a.Name, Seq: uint64(v.State().Committed), Time: time.Unix(0, a.Time).UTC(), SizeBytes: status.Size, LeftSeconds: a.KeepSeconds, Held: a.Hold}
+	plan := &client.Bookmark{Name: a.Name, Seq: uint64(v.State().Committed), Time: time.Unix(0, a.Time).UTC(), SizeBytes: status.Size, LeftSeconds: a.KeepSeconds, Held: a.Hold, AdminHeld: a.AdminHold}
 	plan.Servers = roster.Strings(roster.IDs(status.Config.InSync))
 	return Outcome{Snapshot: a.find(pointintime.WithMissing(list)), Plan: plan}, err
 }
@@ -215,7 +215,7 @@ func (a *Attempt) freeze(ctx context.Context, v *volume.Volume) (Outcome, error)
 }
 
 func (a *Attempt) take(ctx context.Context, v *volume.Volume) (Outcome, error) {
-	order := &writers.Snapshot{Name: a.Name, Keep: time.Duration(a.KeepSeconds) * time.Second, Hold: a.Hold}
+	order := &writers.Snapshot{Name: a.Name, Keep: time.Duration(a.KeepSeconds) * time.Second, Hold: a.Hold, AdminHold: a.AdminHold}
 	res, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Thaw{ID: id, Group: a.Time, Snapshot: order} })
 	if err == nil {
 		err = checkConsistent(v) // a rollback or a load may have begun since the step "check"

@@ -37,6 +37,9 @@ func (s *service) snapshot(ctx context.Context, v *volume.Volume, q client.Bookm
 			return client.BookmarkReport{}, err
 		}
 		out, err = s.snapshotOn(ctx, v, q, precondition)
+		if err == nil && q.Hold && !q.DryRun && pointintime.HoldsAsAdmin(ctx) {
+			return out, s.host.Server.Lifecycle().ConfirmHold(ctx, v.UUID())
+		}
 		unchanged := errors.Is(err, replica.ErrRefused) && client.IsRefusal(err)
 		if !unchanged || v.State().Epoch == precondition.Epoch || try == snapshotTries {
 			return out, err
@@ -57,6 +60,11 @@ func (s *service) snapshotOn(ctx context.Context, v *volume.Volume, q client.Boo
 	list = pointintime.WithMissing(list)
 	there := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == q.Name })
 	mirrored := slices.ContainsFunc(v.PointInTime().Snapshots(), func(b snapshot.Snapshot) bool { return b.Name == q.Name && v.Standby().Copied(b.Seq, b.Source) })
+	if there >= 0 && (q.Remove || q.Existing && !q.Hold) {
+		if err := pointintime.CheckAdminHolds(ctx, v.Name(), list.Bookmarks[there]); err != nil {
+			return out, err
+		}
+	}
 	switch {
 	case (q.Remove || q.Existing) && there < 0:
 		return out, fmt.Errorf("%w: volume %s has no snapshot %q", server.ErrNotFound, v.Name(), q.Name)
@@ -88,13 +96,15 @@ func (s *service) snapshotOn(ctx context.Context, v *volume.Volume, q client.Boo
 	if q.DryRun {
 		status, err := s.host.Server.ServingStatus(ctx, v)
 		b := client.Bookmark{Name: q.Name, Seq: uint64(v.State().Committed), Time: s.host.Server.Wall().UTC(), SizeBytes: status.Size, LeftSeconds: q.KeepSeconds, Held: q.Hold}
+		b.AdminHeld = q.Hold && pointintime.HoldsAsAdmin(ctx)
 		b.Servers = roster.Strings(roster.IDs(status.Config.InSync))
 		if q.Remove {
 			b = list.Bookmarks[there]
 		}
 		return client.BookmarkReport{Volume: v.Name(), Bookmark: b}, err
 	}
-	order := writers.Snapshot{Name: q.Name, Keep: time.Duration(q.KeepSeconds) * time.Second, Remove: q.Remove, UnlessHeld: q.UnlessHeld, Hold: q.Hold}.Mark()
+	order := writers.Snapshot{Name: q.Name, Keep: time.Duration(q.KeepSeconds) * time.Second, Remove: q.Remove, UnlessHeld: q.UnlessHeld, Hold: q.Hold,
+		AdminHold: pointintime.HoldsAsAdmin(ctx)}.Mark()
 	if err := v.CommitChecked(ctx, order, precondition.For(q.Name)); err != nil {
 		return out, err
 	}
@@ -137,16 +147,17 @@ func heldError(v *volume.Volume, name string) error {
 
 // changeHold puts a hold on the snapshot b if q.Hold is set, and releases the hold otherwise.
 func changeHold(ctx context.Context, v *volume.Volume, q client.BookmarkRequest, b client.Bookmark, precondition writers.Precondition) (out client.BookmarkReport, err error) {
-	if !q.Hold && snapshot.AlwaysHeld(b.Name) {
+	if !q.Hold && snapshot.AlwaysHeld(b.Name) && !b.AdminHeld {
 		return out, heldError(v, b.Name)
 	}
+	b.AdminHeld = q.Hold && (b.AdminHeld || pointintime.HoldsAsAdmin(ctx)) // an operator's hold does not replace an admin's
 	if !q.DryRun {
-		err = v.CommitChecked(ctx, writers.ChangeHold(b.Name, q.Hold), precondition.For(b.Name))
+		err = v.CommitChecked(ctx, writers.ChangeHold(b.Name, q.Hold, b.AdminHeld), precondition.For(b.Name))
 	}
 	if err == nil && q.Hold && !q.DryRun && !isHeld(ctx, v, b) {
 		return out, fmt.Errorf("%w: snapshot %s of %s was removed before it could be held", server.ErrNotFound, b.Name, v.Name())
 	}
-	b.Held = q.Hold
+	b.Held = q.Hold || snapshot.AlwaysHeld(b.Name)
 	return client.BookmarkReport{Volume: v.Name(), Bookmark: b}, err
 }
 

@@ -16,7 +16,7 @@ func (t *Service) addMissingAndDamaged(list *client.BookmarkList) {
 	own := t.o.Store.Inventory()
 	for _, b := range own.Missing {
 		list.Missing = append(list.Missing, client.Bookmark{Name: b.Name, Seq: uint64(b.Seq), Time: time.Unix(0, b.Time).UTC(),
-			SizeBytes: b.Size, LeftSeconds: int64(b.Left.Seconds()), Held: b.Held(), Lost: b.Lost, Servers: []string{}})
+			SizeBytes: b.Size, LeftSeconds: int64(b.Left.Seconds()), Held: b.Held(), AdminHeld: b.AdminHold, Lost: b.Lost, Servers: []string{}})
 	}
 	for _, b := range own.Have {
 		if b.Damaged {

@@ -38,7 +38,7 @@ func (t *Service) OwnSnapshots() client.BookmarkList {
 	}
 	for _, b := range t.Snapshots() {
 		list.Bookmarks = append(list.Bookmarks, client.Bookmark{Name: b.Name, Seq: uint64(b.Seq), Time: time.Unix(0, b.Time).UTC(),
-			SizeBytes: b.Size, LeftSeconds: leftSeconds(b), BackTo: uint64(b.Back), Automatic: b.Automatic(), Held: b.Held(), Followed: t.v.Standby().Copied(b.Seq, b.Source),
+			SizeBytes: b.Size, LeftSeconds: leftSeconds(b), BackTo: uint64(b.Back), Automatic: b.Automatic(), Held: b.Held(), AdminHeld: b.AdminHold, Followed: t.v.Standby().Copied(b.Seq, b.Source),
 			UsedBytes: t.o.Store.BytesOf(b), Servers: []string{t.o.Self.String()}})
 	}
 	if t.o.Store != nil {
@@ -147,6 +147,7 @@ func join(all, list *client.BookmarkList) {
 		have.Servers = append(have.Servers, b.Servers...)
 		have.UsedBytes = max(have.UsedBytes, b.UsedBytes)
 		have.Held = have.Held || b.Held
+		have.AdminHeld = have.AdminHeld || b.AdminHeld
 		have.LeftSeconds = max(have.LeftSeconds, b.LeftSeconds)
 	}
 }

@@ -35,12 +35,12 @@ func (a *Applier) snapshot(rec *record.Record) *failure {
 	case b.Remove:
 		return snapshotStoreFailed(a.snapshotStore.Remove(b.Name, rec.Seq))
 	case b.Existing != "":
-		return snapshotStoreFailed(a.snapshotStore.SetHold(b.Existing, b.Hold, rec.Seq))
+		return snapshotStoreFailed(a.snapshotStore.SetHold(b.Existing, b.Hold, b.AdminHold, rec.Seq))
 	case b.Done:
 		return snapshotStoreFailed(a.snapshotStore.Arrived(b.Name, rec.Seq))
 	}
 	defer a.prefetch.again(rec.Seq)
-	return snapshotStoreFailed(a.snapshotStore.Take(snapshot.Snapshot{Name: b.Name, Seq: rec.Seq, Time: cmp.Or(b.Taken, rec.Time), Left: b.Keep, Back: b.RollbackTo, Hold: b.Hold, Source: b.Source}))
+	return snapshotStoreFailed(a.snapshotStore.Take(snapshot.Snapshot{Name: b.Name, Seq: rec.Seq, Time: cmp.Or(b.Taken, rec.Time), Left: b.Keep, Back: b.RollbackTo, Hold: b.Hold, AdminHold: b.AdminHold, Source: b.Source}))
 }
 
 // removeSnapshotsEarly carries out early the removals and releases of snapshots among the committed records from..to. A

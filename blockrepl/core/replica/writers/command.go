@@ -19,7 +19,7 @@ import (
 // The kinds share one flat object because released servers read it. A kind that takes no snapshot sets Done or Remove,
 // so that a server which does not know the kind takes none either.
 type Command struct {
-	// Name, Keep, Remove, UnlessHeld, Hold, Source and Taken are the fields of Snapshot.
+	// Name, Keep, Remove, UnlessHeld, Hold, AdminHold, Source and Taken are the fields of Snapshot.
 	Name       string        `json:"name"`
 	Keep       time.Duration `json:"keep,omitempty"`
 	Remove     bool          `json:"remove,omitempty"`
@@ -32,6 +32,7 @@ type Command struct {
 	// 0.3.0 ignores the field, and its rollback stalls at such content.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
 	Hold       bool `json:"hold,omitempty"`
+	AdminHold  bool `json:"admin_hold,omitempty"`
 	// Existing names an existing snapshot whose hold is set to the value of Hold; see ChangeHold.
 	Existing string     `json:"existing,omitempty"`
 	Source   record.Seq `json:"source,omitempty"`

@@ -15,6 +15,8 @@ type Snapshot struct {
 	UnlessHeld bool
 	// Hold protects the snapshot from everything but a removal by its name.
 	Hold bool
+	// AdminHold marks the hold as an admin's, which no operator may end. Servers before 0.6.0 ignore it.
+	AdminHold bool
 	// Source and Taken are set if a standby copies a snapshot of its source volume. They are the original snapshot's
 	// record number, and its time in ns since 1970.
 	Source record.Seq
@@ -23,7 +25,7 @@ type Snapshot struct {
 
 // Mark returns the mark payload that takes or removes s.
 func (s Snapshot) Mark() Command {
-	return Command{Name: s.Name, Keep: s.Keep, Remove: s.Remove, UnlessHeld: s.UnlessHeld, Hold: s.Hold, Source: s.Source, Taken: s.Taken}
+	return Command{Name: s.Name, Keep: s.Keep, Remove: s.Remove, UnlessHeld: s.UnlessHeld, Hold: s.Hold, AdminHold: s.Hold && s.AdminHold, Source: s.Source, Taken: s.Taken}
 }
 
 // EndingLoad is like Mark, but the same record also does what EndLoad does.
@@ -35,6 +37,6 @@ func (s Snapshot) EndingLoad(writer record.Seq) Command {
 
 // ChangeHold returns the mark payload that holds or releases an existing snapshot. The payload has no Name and has Done
 // set, so that a server of a release without holds does nothing.
-func ChangeHold(name string, hold bool) Command {
-	return Command{Existing: name, Hold: hold, Done: true}
+func ChangeHold(name string, hold, byAdmin bool) Command {
+	return Command{Existing: name, Hold: hold, AdminHold: hold && byAdmin, Done: true}
 }

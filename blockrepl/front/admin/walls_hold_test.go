@@ -1,0 +1,71 @@
+package admin_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// refusedFor returns a function that checks the result of a command.
+func (w *teams) refusedFor(want client.Cause) func(any, error) {
+	return func(_ any, err error) {
+		w.T.Helper()
+		if !client.IsRefusal(err) || client.CauseOf(err) != want {
+			w.T.Errorf("got %v, want a refusal with the cause %s", err, want)
+		}
+	}
+}
+
+func TestAdminsHoldBindsAnOperator(t *testing.T) {
+	withTeams(t, func(t *testing.T, w *teams) {
+		root, b, held := t.Context(), w.Operator(1), w.refusedFor(client.CauseHeld)
+		w.create(w.shop, "shop-db")
+		w.Must(b.Bookmark(w.shop, "shop-db", client.BookmarkRequest{Name: "csi-x"}))
+		group := []string{"shop-db"}
+		for _, q := range []client.BookmarkRequest{{Name: "snap", Existing: true}, {Name: "csi-x", Existing: true}, {Name: "new"}, {Name: "group"}} {
+			q.Hold = true
+			if q.Name == "group" {
+				w.Must(b.GroupBookmark(root, client.GroupBookmarkRequest{Volumes: group, Name: q.Name, Hold: true}))
+			} else {
+				w.Must(b.Bookmark(root, "shop-db", q))
+			}
+			release := client.BookmarkRequest{Name: q.Name, Existing: true}
+			w.Must(b.Bookmark(w.shop, "shop-db", client.BookmarkRequest{Name: q.Name, Existing: true, Hold: true}))
+			held(b.Bookmark(w.shop, "shop-db", release))
+			held(b.Bookmark(w.shop, "shop-db", client.BookmarkRequest{Name: q.Name, Remove: true}))
+			if _, err := b.GroupBookmark(w.shop, client.GroupBookmarkRequest{Volumes: group, Name: q.Name, Remove: true}); !client.IsRefusal(err) {
+				t.Errorf("the removal of %s as a group gives %v", q.Name, err)
+			}
+			held(b.Remove(w.shop, "shop-db", client.RemoveRequest{DryRun: true}))
+			held(b.Remove(w.shop, "shop-db", client.RemoveRequest{}))
+			w.Must(b.Bookmark(root, "shop-db", release))
+		}
+		for _, hold := range []bool{true, false, true} {
+			w.Must(b.Bookmark(w.shop, "shop-db", client.BookmarkRequest{Name: "snap", Existing: true, Hold: hold}))
+		}
+		w.Must(b.Remove(w.shop, "shop-db", client.RemoveRequest{}))
+	})
+}
+
+func TestHoldFailsIfARemovalHasOverlookedIt(t *testing.T) {
+	withTeams(t, func(t *testing.T, w *teams) {
+		w.create(w.shop, "shop-db")
+		outcome := make(chan error, 1)
+		w.Servers[0].Lifecycle().CheckHolds = func(context.Context, record.VolumeID, bool) error {
+			go func() {
+				_, err := w.Operator(0).Bookmark(t.Context(), "shop-db", client.BookmarkRequest{Name: "snap", Existing: true, Hold: true})
+				outcome <- err
+			}()
+			time.Sleep(time.Second) // virtual time, in which the hold commits
+			return nil
+		}
+		w.Must(w.Operator(0).Remove(w.shop, "shop-db", client.RemoveRequest{}))
+		if err := <-outcome; err == nil || !strings.Contains(err.Error(), "volume undelete shop-db") {
+			t.Errorf("the hold gives %v", err)
+		}
+	})
+}
