@@ -56,3 +56,17 @@ func TestOperatorCannotDeleteAFormerCopy(t *testing.T) {
 		w.WantDay(0, "shop-db", "monday")
 	})
 }
+
+func TestOnlyAnAdminNamesACordonedServer(t *testing.T) {
+	withTeams(t, func(t *testing.T, w *teams) {
+		a, refused := w.Operator(0), w.refusedFor(client.CauseState)
+		w.create(w.shop, "shop-db")
+		w.Must(a.Cordon(t.Context(), client.CordonRequest{Servers: []string{"b"}}))
+		onB := client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"b"}}
+		refused(a.Create(w.shop, "shop-new", onB))
+		refused(a.Create(w.shop, "shop-new", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a"}, Async: []string{"b"}, DryRun: true}))
+		refused(a.Clone(w.shop, "shop-db", client.CloneRequest{At: "snap", To: "shop-new", Servers: []string{"b"}}, nil))
+		w.Must(a.Clone(w.shop, "shop-db", client.CloneRequest{At: "snap", To: "shop-copy"}, nil))
+		w.Must(a.Create(t.Context(), "shop-new", onB))
+	})
+}

@@ -140,6 +140,9 @@ func (s *Service) newPartial(ctx context.Context, v *volume.Volume, q *client.Cl
 	if err := o.Use(given.Only(option.Except(option.History, option.Snapshots))); err != nil {
 		return err
 	}
+	if err := s.server.CheckNamed(ctx, o.All()); err != nil {
+		return err
+	}
 	o.Name = r.Partial
 	o.Size = r.Bookmark.SizeBytes
 	o.NoMajority = q.Force || q.NoMajority

@@ -29,6 +29,10 @@ func (s *service) create(ctx context.Context, t operation.Target, q client.Creat
 	if err == nil {
 		err = s.host.CheckNotDraining(o.All()...)
 	}
+	// An operator's name outside the projects is the dry run of a drill, which uses the servers of the drilled volume.
+	if err == nil && (!q.DryRun || s.host.Server.Scope(ctx).HasName(name)) {
+		err = s.host.Server.CheckNamed(ctx, o.All())
+	}
 	o.NoMajority = q.Force || q.NoMajority
 	if err == nil && q.DryRun {
 		o, err = s.host.Server.PlanVolume(ctx, o, q.Force || q.IgnoreSpace)
