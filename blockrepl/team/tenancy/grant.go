@@ -106,8 +106,10 @@ func (s *Service) settle(ctx context.Context, v *volume.Volume) {
 	_ = s.dir.Commit(ctx, true, d.Entry()) // after an error the entry spreads by itself
 }
 
-// LimitsSnapshots reports whether the project of v has a quota of snapshots.
-func (s *Service) LimitsSnapshots(v *volume.Volume) bool { return s.Of(v).Quota.Snapshots > 0 }
+// LimitsSnapshots reports whether a snapshot of v needs a grant.
+func (s *Service) LimitsSnapshots(v *volume.Volume) bool {
+	return s.Of(v).Quota.Snapshots > 0 || s.mayMeetQuota(v, client.ProjectUse{Snapshots: 1})
+}
 
 // Grant checks a change of v against the quota of its project. If a quota applies, it returns a
 // *replica.ElsewhereError unless this server is the master, and a *directory.QuotaError if the project has no room.
@@ -125,9 +127,9 @@ func (s *Service) grant(ctx context.Context, v *volume.Volume, c volume.QuotaCha
 	}
 	p := s.Of(v)
 	restricted := quota.Restricts(p, growthOf(&c, v))
-	if !restricted && s.mayMeetQuota(v, &c) {
+	if !restricted && s.mayMeetQuota(v, growthOf(&c, v)) {
 		restricted = true
-		c.NoMajority = true // no quota applies yet, so the resize needs no majority
+		c.NoMajority = true // no quota applies yet, so the change needs no majority
 	}
 	if restricted || c.RemovesSnapshot && p.Quota.Snapshots > 0 {
 		if err := s.awaitMastership(ctx, v); err != nil {
@@ -164,12 +166,11 @@ func (s *Service) learnQuotas(ctx context.Context, v *volume.Volume) {
 	_ = s.dir.Refresh(ctx, []directory.Key{directory.ProjectsKey, directory.VolumeKey(v.ID())})
 }
 
-// mayMeetQuota reports whether c is a resize during which a rename could bring v under a quota. Such a resize is granted
-// like one under a quota, so that the rename sees the new size, or the resize sees the new name.
-func (s *Service) mayMeetQuota(v *volume.Volume, c *volume.QuotaChange) bool {
+// mayMeetQuota reports whether a rename could bring v under a quota that restricts a growth. Such a growth is granted
+// like one under a quota, so that the rename sees the growth, or the growing command sees the new name.
+func (s *Service) mayMeetQuota(v *volume.Volume, growth client.ProjectUse) bool {
 	t := s.dir.Metadata()
 	_, listed := t.Volume(v.ID())
-	growth := client.ProjectUse{SizeBytes: growthOf(c, v).SizeBytes}
 	return listed && slices.ContainsFunc(t.Projects(), func(p directory.Project) bool { return quota.Restricts(p, growth) })
 }
 
