@@ -110,6 +110,9 @@ type RenameRequest struct {
 	// Force proceeds without a majority of the cluster's servers.
 	Force  bool `json:"force,omitempty"`
 	DryRun bool `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
+	// KeepShares lets a volume leave its project although it has a share, whose clients keep their access. Servers
+	// before 0.6.0 reject this field.
+	KeepShares bool `json:"keep_shares,omitempty"`
 }
 
 // RenameReport is the response to a RenameRequest.

@@ -112,6 +112,9 @@ type ProjectRequest struct {
 	ID         string `json:"id,omitempty"`
 	NoMajority bool   `json:"no_majority,omitempty"` // proceed without a majority of the servers
 	DryRun     bool   `json:"dry_run,omitempty"`     // run the checks, and change nothing
+	// KeepShares lets a volume leave its project although it has a share, whose clients keep their access. Servers
+	// before 0.6.0 reject this field.
+	KeepShares bool `json:"keep_shares,omitempty"`
 }
 
 // AppliedTo returns quota with the limits that the request sets.
@@ -126,6 +129,9 @@ type RemoveProjectRequest struct {
 	KeepVolumes bool `json:"keep_volumes,omitempty"`
 	NoMajority  bool `json:"no_majority,omitempty"` // proceed without a majority of the servers
 	DryRun      bool `json:"dry_run,omitempty"`     // run the checks, and change nothing
+	// KeepShares lets a volume leave its project although it has a share, whose clients keep their access. Servers
+	// before 0.6.0 reject this field.
+	KeepShares bool `json:"keep_shares,omitempty"`
 }
 
 // ProjectReport is the response to a command that creates, changes or removes a project.

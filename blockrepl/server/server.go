@@ -157,6 +157,7 @@ func (s *Server) start(ctx context.Context) (err error) {
 	s.host.Quotas = s.projects
 	s.gateways = arbiter.New(s.host, s.directory)
 	s.shares = provision.New(s.host, s.directory, s.gateways, s.projects.OldServers)
+	s.projects.LockLeaving = s.shares.LockLeaving
 	s.membership = s.newMembership()
 	s.membership.Follow(s.host.Jobs)
 	if err := s.openVolumes(); err != nil {

@@ -29,9 +29,10 @@ func (s *Server) openCatalog() error {
 	s.lifecycle = lifecycle.New(lifecycle.Options{
 		ID: s.opt.ID, Server: lifecycleServer{s.host, s.storage}, Relay: s.Relay, Jobs: s.host.Jobs, Data: s.opt.DataDir, Catalog: s.host.Data.Catalog, Files: s.opt.Files, Images: s.host.Disks, PeerTimeout: s.opt.PeerTimeout,
 		Wall: s.opt.Wall, Logger: s.opt.Logger, Emit: s.host.Emit, Directory: s.directory,
-		Admission:  quota.Ledger{Directory: s.directory, Now: s.opt.Wall},
-		CheckHolds: s.host.CheckAdminHolds,
-		HasShare:   func(id record.VolumeID) bool { return sharemeta.EntryIn(s.directory.Metadata(), id).Definition != nil },
+		Admission:   quota.Ledger{Directory: s.directory, Now: s.opt.Wall},
+		CheckHolds:  s.host.CheckAdminHolds,
+		LockLeaving: s.shares.LockLeaving,
+		HasShare:    func(id record.VolumeID) bool { return sharemeta.EntryIn(s.directory.Metadata(), id).Definition != nil },
 	}, list)
 	s.host.Catalog = s.lifecycle
 	s.storage.Lifecycle = s.lifecycle

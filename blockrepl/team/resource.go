@@ -22,6 +22,7 @@ var (
 
 func (s *service) resourceRoutes() []operation.Route {
 	noMajority := operation.Parameter{Name: "no_majority", Type: operation.Flag, Summary: "Proceed without a majority of the servers."}
+	keepShares := operation.Parameter{Name: "keep_shares", Type: operation.Flag, Summary: "Proceed although a volume with a share leaves the project."}
 	return []operation.Route{{
 		Name:    "project create",
 		Pattern: "PUT " + projectPath, Action: access.ManageProjects, Changes: true, Adapter: true,
@@ -32,13 +33,13 @@ func (s *service) resourceRoutes() []operation.Route {
 		Name:    "project set",
 		Pattern: "PATCH " + projectPath, Action: access.ManageProjects, Changes: true, Adapter: true,
 		Summary: "Change a project's patterns or quotas.",
-		Query:   []operation.Parameter{operation.DryRun, noMajority},
+		Query:   []operation.Parameter{operation.DryRun, noMajority, keepShares},
 		Handler: operation.Resource(s.patch),
 	}, {
 		Name:    "project remove",
 		Pattern: "DELETE " + projectPath, Action: access.ManageProjects, Changes: true, Adapter: true,
 		Summary: "Remove a project, but none of its volumes.",
-		Query: []operation.Parameter{operation.DryRun, noMajority,
+		Query: []operation.Parameter{operation.DryRun, noMajority, keepShares,
 			{Name: "keep_volumes", Type: operation.Flag, Summary: "Proceed although the project has volumes. They then belong to no project."}},
 		Handler: operation.Resource(s.delete),
 	}}
@@ -59,7 +60,7 @@ func (s *service) write(ctx context.Context, op operation.Ref[client.ProjectRequ
 	}
 	quota := &spec.Quota
 	report, err := operation.Call(ctx, s.host, op, in.At(), client.ProjectRequest{
-		ID: spec.ID, Patterns: spec.Patterns, NoMajority: in.Flag("no_majority"), DryRun: in.Flag("dry_run"),
+		ID: spec.ID, Patterns: spec.Patterns, KeepShares: in.Flag("keep_shares"), NoMajority: in.Flag("no_majority"), DryRun: in.Flag("dry_run"),
 		SizeBytes: quota.SizeBytes, Volumes: quota.Volumes, Snapshots: quota.Snapshots, IOPS: quota.IOPS, BandwidthBytes: quota.BandwidthBytes,
 	})
 	return report.Project, err
@@ -67,5 +68,5 @@ func (s *service) write(ctx context.Context, op operation.Ref[client.ProjectRequ
 
 func (s *service) delete(ctx context.Context, in *operation.Input, _ operation.None) (client.ProjectReport, error) {
 	return operation.Call(ctx, s.host, removeOp, in.At(),
-		client.RemoveProjectRequest{KeepVolumes: in.Flag("keep_volumes"), NoMajority: in.Flag("no_majority"), DryRun: in.Flag("dry_run")})
+		client.RemoveProjectRequest{KeepVolumes: in.Flag("keep_volumes"), KeepShares: in.Flag("keep_shares"), NoMajority: in.Flag("no_majority"), DryRun: in.Flag("dry_run")})
 }

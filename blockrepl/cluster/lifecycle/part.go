@@ -80,6 +80,8 @@ type command struct {
 	Passed bool   `json:"passed,omitempty"` // the sender has forwarded the command to the master, so it is not forwarded again
 	// Skip names the checks that a removal skips if it does not skip all of them, as Force does.
 	Skip Override `json:"skip,omitzero"`
+	// KeepShares is that of client.RenameRequest.
+	KeepShares bool `json:"keep_shares,omitempty"`
 }
 
 // listedEntry carries the volume's entry in the directory.

@@ -34,7 +34,7 @@ func (l *Volumes) Rename(ctx context.Context, name string, id record.VolumeID, r
 			return nil, cmp.Or(err, l.errBlank(name))
 		}
 	}
-	q := command{subject: named(id.String(), id), To: r.To, Force: r.Force}
+	q := command{subject: named(id.String(), id), To: r.To, Force: r.Force, KeepShares: r.KeepShares}
 	if r.DryRun {
 		at := l.locateForCommand(ctx, id.String(), id)
 		d := l.latest(id)
@@ -44,7 +44,10 @@ func (l *Volumes) Rename(ctx context.Context, name string, id record.VolumeID, r
 		if err == nil {
 			err = l.Admission.CheckEntering(ctx, q.Force, renamed(d, q.To))
 		}
-		return nil, cmp.Or(err, l.checkMajority(q.Force))
+		if err == nil {
+			err = l.unlessShareLeaves(ctx, &d, &q, func() error { return l.checkMajority(q.Force) })
+		}
+		return nil, err
 	}
 	err = l.rename(ctx, q)
 	if v := l.Server.Volume(q.To); v != nil && err == nil {
@@ -84,13 +87,28 @@ func (l *Volumes) rename(ctx context.Context, q command) error {
 	if err := l.mayRename(ctx, &d, &at, &q); err != nil {
 		return err
 	}
-	if err := l.takeName(ctx, "rename", directory.Claim{Name: q.To, Volume: id}, renamed(d, q.To), q.Force); err != nil {
+	err = l.unlessShareLeaves(ctx, &d, &q, func() error {
+		return l.takeName(ctx, "rename", directory.Claim{Name: q.To, Volume: id}, renamed(d, q.To), q.Force)
+	})
+	if err != nil {
 		return err
 	}
 	if err := l.freeNames(context.WithoutCancel(ctx), id, new(oldNameUsers)); err != nil {
 		l.Logger.Info("the old name of a volume is not free yet; the volume is renamed, but no other volume can take the old name for now", "volume", q.To, "reason", err)
 	}
 	return nil
+}
+
+// unlessShareLeaves runs do, unless the rename q would take the share of d out of its project.
+func (l *Volumes) unlessShareLeaves(ctx context.Context, d *directory.Volume, q *command, do func() error) error {
+	if p, found := l.Directory.Metadata().ProjectOfName(d.Name); found && !p.Owns(q.To) && !q.KeepShares && l.LockLeaving != nil {
+		unlock, err := l.LockLeaving(ctx, q.Force, p.Name, func(v *directory.Volume) bool { return v.ID == d.ID })
+		if err != nil {
+			return err
+		}
+		defer unlock()
+	}
+	return do()
 }
 
 // renamed returns d with a new name. The present name becomes the last of the old names.

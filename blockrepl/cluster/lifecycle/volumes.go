@@ -133,6 +133,8 @@ type Options struct {
 	Emit        func(client.StateChange) // must not block
 	// HasShare, unless it is nil, reports whether a share keeps a volume from being removed.
 	HasShare func(record.VolumeID) bool
+	// LockLeaving, unless it is nil, refuses if a volume that leaves a project has a share, and holds off new shares.
+	LockLeaving func(ctx context.Context, force bool, project string, leaves func(*directory.Volume) bool) (unlock func(), err error)
 	// CheckHolds, unless it is nil, refuses the removal of a volume whose snapshots the sender may not delete.
 	CheckHolds func(ctx context.Context, id record.VolumeID, force bool) error
 }

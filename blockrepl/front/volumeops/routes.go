@@ -55,7 +55,7 @@ func (s *service) routes() []operation.Route {
 		Handler: operation.AboutVolume(s.renameForOperator, s.host.IsLocal),
 		Needs: operation.InBody(func(q *client.RenameRequest, n *operation.Needs) {
 			n.Volume(operation.NewName, q.To)
-			n.Right(access.Override, q.Force)
+			n.Right(access.Override, q.Force, q.KeepShares)
 		}),
 	}, {
 		Name: "volume resize", Events: []client.EventKind{client.EventResized},

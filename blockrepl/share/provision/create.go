@@ -38,7 +38,7 @@ const (
 	contentWait = 30 * time.Second
 	// namesListedMax bounds the clients or gateways that a refusal names.
 	namesListedMax = 5
-	// creationLock lets creations take turns, so that they do not refuse each other. Safety does not depend on it.
+	// creationLock lets creations take turns, so that they do not refuse each other. Rule N11 does not depend on it.
 	creationLock = "create a share"
 )
 
@@ -88,6 +88,9 @@ func (s *Service) Create(ctx context.Context, v *volume.Volume, q client.CreateS
 // plan derives the share's definition from this server's directory, and refuses a conflict with another share. It
 // reports whether the volume has the requested share already. A second call keeps what the first has chosen, if it can.
 func (c *creation) plan(ctx context.Context) (already bool, err error) {
+	if err := c.checkProject(ctx); err != nil {
+		return false, err
+	}
 	t := c.dir.Metadata()
 	id := c.v.UUID()
 	listed, _ := t.Volume(id)
@@ -270,7 +273,7 @@ func (c *creation) reserve(ctx context.Context, round *dirsync.Round[sharemeta.S
 	if err := c.dir.CatchUp(ctx, c.q.NoMajority); err != nil {
 		return err
 	}
-	if err := cmp.Or(c.checkRivals(ctx), c.v.CheckConsistent(), checkUnused(ctx, c.v)); err != nil {
+	if err := cmp.Or(c.checkProject(ctx), c.checkRivals(ctx), c.v.CheckConsistent(), checkUnused(ctx, c.v)); err != nil {
 		return err
 	}
 	if err := c.settleStranded(ctx, c.v.UUID(), &c.planned, c.q.ClientsStopped, c.q.NoMajority); err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -45,6 +46,13 @@ func (s *Service) Create(ctx context.Context, name string, q client.ProjectReque
 
 // Set changes the patterns or the quota of a project.
 func (s *Service) Set(ctx context.Context, name string, q client.ProjectRequest) (client.ProjectReport, error) {
+	if patterns := access.Patterns(q.Patterns); len(patterns) > 0 && patterns.Check() == nil && !q.KeepShares {
+		unlock, err := s.LockLeaving(ctx, q.NoMajority, name, func(v *directory.Volume) bool { return !patterns.Owns(v.Name) })
+		if err != nil {
+			return client.ProjectReport{}, err
+		}
+		defer unlock()
+	}
 	if p, found := s.dir.Metadata().Project(name); found && !q.DryRun {
 		defer s.ledger.Lock(ctx, p.ID)() // so that no command uses the room that new patterns need
 	}
@@ -62,6 +70,13 @@ func (s *Service) Set(ctx context.Context, name string, q client.ProjectRequest)
 
 // Remove removes a project, but none of its volumes.
 func (s *Service) Remove(ctx context.Context, name string, q client.RemoveProjectRequest) (client.ProjectReport, error) {
+	if q.KeepVolumes && !q.KeepShares {
+		unlock, err := s.LockLeaving(ctx, q.NoMajority, name, func(*directory.Volume) bool { return true })
+		if err != nil {
+			return client.ProjectReport{}, err
+		}
+		defer unlock()
+	}
 	return s.change(ctx, q.NoMajority, q.DryRun, func(t *directory.Metadata) (_ []directory.Project, r client.ProjectReport, err error) {
 		p, found := t.Project(name)
 		if !found {

@@ -36,6 +36,10 @@ import (
 
 // Service is one server's part in the projects. It is safe for concurrent use.
 type Service struct {
+	// LockLeaving refuses if a volume that leaves a project has a share, and holds off new shares. It must be set before
+	// the first command.
+	LockLeaving func(ctx context.Context, force bool, project string, leaves func(*directory.Volume) bool) (unlock func(), err error)
+
 	host   *volume.Host
 	dir    *dirsync.Directory
 	ledger quota.Ledger

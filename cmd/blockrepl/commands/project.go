@@ -80,7 +80,7 @@ EXAMPLES:
    blockrepl project set shop --volumes 'shop-*,cart-*' --dry-run
    blockrepl project set shop --max-iops off
 ` + volumeExits,
-		Flags:  adminFlags(projectFlags()...),
+		Flags:  adminFlags(append(projectFlags(), keepSharesFlag())...),
 		Action: adminAction(oneProject, projectSet),
 	}
 }
@@ -99,9 +99,13 @@ that has the same --project-id. A [[nbd_tls.client]] table does, so remove the n
 EXAMPLES:
    blockrepl project remove shop
 ` + volumeExits,
-		Flags:  adminFlags(&cli.BoolFlag{Name: "keep-volumes", Usage: "continue although the project has volumes; they stay"}, noMajorityFlag(), dryRunFlag()),
+		Flags:  adminFlags(&cli.BoolFlag{Name: "keep-volumes", Usage: "continue although the project has volumes; they stay"}, keepSharesFlag(), noMajorityFlag(), dryRunFlag()),
 		Action: adminAction(oneProject, projectRemove),
 	}
+}
+
+func keepSharesFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "keep-shares", Usage: "let a share leave its project; its clients keep access"}
 }
 
 func projectFlags() []cli.Flag {
@@ -118,7 +122,7 @@ func projectFlags() []cli.Flag {
 
 // projectRequest returns the request that the flags of project create or project set ask for.
 func projectRequest(c *cli.Context) (q client.ProjectRequest, err error) {
-	q = client.ProjectRequest{ID: c.String("project-id"), NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
+	q = client.ProjectRequest{ID: c.String("project-id"), KeepShares: c.Bool("keep-shares"), NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
 	usage := func(flag string, err error) error {
 		return term.Usagef("project %s: --%s: %w", c.Command.Name, flag, err)
 	}
@@ -224,7 +228,7 @@ func projectRemove(c *cli.Context, a *client.Client) error {
 	if err != nil {
 		return err
 	}
-	q := client.RemoveProjectRequest{KeepVolumes: c.Bool("keep-volumes"), NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
+	q := client.RemoveProjectRequest{KeepVolumes: c.Bool("keep-volumes"), KeepShares: c.Bool("keep-shares"), NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
 	var r client.ProjectReport
 	return oldServerKnowsNoProjects(command(c, a.RemoveProject, name, q, &r, func(w io.Writer) {
 		fmt.Fprintf(w, "project %s %s removed; its id is %s\n", r.Name, would(c, "is", "would be"), r.ID)

@@ -29,7 +29,7 @@ Afterwards change the name wherever it is used: its [[volume]] table, the client
 EXAMPLES:
    blockrepl volume rename vol1 db
 ` + volumeExits,
-		Flags: adminFlags(noMajorityFlag(), dryRunFlag()),
+		Flags: adminFlags(keepSharesFlag(), noMajorityFlag(), dryRunFlag()),
 		Action: adminAction(exactly("VOLUME", "NAME"), func(c *cli.Context, a *client.Client) error {
 			name := c.Args().First()
 			to := c.Args().Get(1)
@@ -37,7 +37,7 @@ EXAMPLES:
 				return term.Usagef("volume rename: %w", err)
 			}
 			var r client.RenameReport
-			return command(c, a.Rename, name, client.RenameRequest{To: to, DryRun: c.Bool("dry-run"), Force: forced(c, "no-majority")}, &r, func(w io.Writer) {
+			return command(c, a.Rename, name, client.RenameRequest{To: to, KeepShares: c.Bool("keep-shares"), DryRun: c.Bool("dry-run"), Force: forced(c, "no-majority")}, &r, func(w io.Writer) {
 				fmt.Fprintf(w, would(c, "%s is called %s now", "%s would be called %s"), name, to)
 				if slices.Contains(r.OldNames, name) {
 					fmt.Fprintf(w, "; its clients can continue using %s until they detach", name)
