@@ -32,8 +32,13 @@ type RevokeReport struct {
 	Away       []string   `json:"away,omitempty"`     // absent servers, which learn of the revocation when they return
 	Ignoring   []string   `json:"ignoring,omitempty"` // servers too old to enforce it; only a server of release 0.3.0 with older peers sets this
 	// Unseen is set if the server knows no certificate of that holder. The name may be mistyped, but it may also belong
-	// to a client that is not connected to this server.
+	// to a certificate that was never registered or used.
 	Unseen bool `json:"unseen,omitempty"`
+	// Revoked lists the known certificates of a person or a client that have worked until now.
+	Revoked []IssuedCertificate `json:"revoked,omitempty"`
+	// Remaining lists the known certificates of that name that still work, because the request has named one role or one
+	// certificate.
+	Remaining []IssuedCertificate `json:"remaining,omitempty"`
 }
 
 // The causes of a Revocation.

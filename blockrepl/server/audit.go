@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
@@ -102,4 +103,17 @@ func (s *Server) attribute(e *client.StateChange) {
 	s.audit.Record(&audit.Entry{AuditEntry: client.AuditEntry{Actor: actor, Command: "takeover", Outcome: client.OutcomeDone,
 		Volumes: []client.AuditVolume{audit.VolumeOf(s.directory.Metadata(), e.Volume, id)},
 		Args:    map[string]string{"holder": audit.Name(e.Args["holder"]), "server": e.Args["server"]}}})
+}
+
+// recordFirstUse records the first use of a certificate that nobody has registered. It does not block.
+func (s *Server) recordFirstUse(c client.IssuedCertificate, from string) {
+	actor := client.Actor{Kind: string(access.Certificate), Name: c.Name, Role: c.Role, From: from}
+	switch c.Role {
+	case client.HolderAdmin, client.HolderOperator:
+	case client.HolderView:
+		actor.Role = string(access.Viewer)
+	default:
+		actor = client.Actor{Kind: "client", Name: c.Name, From: from}
+	}
+	s.audit.Record(&audit.Entry{AuditEntry: client.AuditEntry{Actor: actor, Command: "cert first-use", Outcome: client.OutcomeDone, Args: trust.AuditArguments(c)}})
 }

@@ -163,7 +163,8 @@ func (s *Server) start(ctx context.Context) (err error) {
 	if err := s.openVolumes(); err != nil {
 		return err
 	}
-	s.trust = trust.New(trust.Options{Clocks: s.clocks, Incarnation: s.host.Data.Identity.Incarnation, Directory: s.directory, Logger: s.opt.Logger, PeerTimeout: s.opt.PeerTimeout})
+	s.trust = trust.New(trust.Options{Clocks: s.clocks, Incarnation: s.host.Data.Identity.Incarnation, Directory: s.directory, Logger: s.opt.Logger, PeerTimeout: s.opt.PeerTimeout,
+		FirstUse: s.recordFirstUse})
 	s.host.Links = s.newLinks()
 	s.healer = heal.New(heal.Options{Host: s.host, Servers: s.membership, Storage: s.storage, Lifecycle: s.lifecycle}, s.opt.Fleet)
 	s.storage.Healer = s.healer

@@ -11,14 +11,14 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Comes from: `cert list`. Does: merges the certificates in a CA's directory with those that the servers use and those
-// that they refuse. Goes to: the command's table.
+// Comes from: `cert list`. Does: merges the certificates in a CA's directory with those that the cluster lists, uses
+// or refuses. Goes to: the command's table.
 
 // RoleCA is the Listed.Role of an authority.
 const RoleCA = "ca"
 
-// Listed is one row of `cert list`. It describes a certificate, or a revocation whose certificates are not on this
-// host. Unknown fields are zero.
+// Listed is one row of `cert list`. It describes a certificate, or a revocation whose certificates are not
+// known. Unknown fields are zero.
 type Listed struct {
 	Name   string    `json:"name"`
 	Role   string    `json:"role"`
@@ -31,6 +31,17 @@ type Listed struct {
 	UsedBy []string `json:"used_by,omitempty"` // the servers that use the certificate
 	// Projects names the projects to which the certificate is limited.
 	Projects []string `json:"projects,omitempty"`
+	// Registered is set if the cluster's list of certificates has this one.
+	Registered bool `json:"registered,omitempty"`
+}
+
+// Is reports whether l and c describe the same certificate.
+func (l *Listed) Is(c client.IssuedCertificate) bool { return l.Serial == c.Serial && l.Name == c.Name }
+
+// IsOfWorkingHolder reports whether l describes a certificate that is not a CA's, and is not known to be expired or refused.
+func (l *Listed) IsOfWorkingHolder() bool {
+	working := []client.CertificateState{client.CertificateValid, client.CertificateEnding, client.CertificateDue}
+	return l.Role != RoleCA && slices.Contains(working, client.CertificateState(l.State))
 }
 
 // FindIssued returns the certificates in dir and its subdirectories, and the errors of unreadable ones.
@@ -59,7 +70,25 @@ func listed(c *x509.Certificate, path string, now time.Time) Listed {
 		Issued: serial.Issued(c).UTC(), Ends: c.NotAfter, State: string(life.StateAt(now)), File: path, Projects: client.ProjectsOf(c)}
 }
 
-// Complete adds the cluster's revocations and the certificates that its servers use to list, the result of FindIssued.
+// AddRegistered adds the cluster's list of certificates to list, the result of FindIssued.
+func AddRegistered(list []Listed, registered []client.IssuedCertificate) []Listed {
+	files := len(list)
+	for _, c := range registered {
+		found := false
+		for i := range files {
+			if list[i].Is(c) {
+				list[i].Registered = true
+				found = true
+			}
+		}
+		if !found {
+			list = append(list, Listed{Name: c.Name, Role: c.Role, Serial: c.Serial, Issued: c.Issued, Ends: c.Ends, State: c.State, Projects: c.Projects, Registered: true})
+		}
+	}
+	return list
+}
+
+// Complete adds the cluster's revocations and the certificates that its servers use to list, the result of AddRegistered.
 // It sorts the list by role and name.
 func Complete(list []Listed, servers []client.ServerStatus, revoked []client.Revocation) []Listed {
 	for _, r := range revoked {
@@ -95,14 +124,14 @@ func Complete(list []Listed, servers []client.ServerStatus, revoked []client.Rev
 	return list
 }
 
-// revokedBy reports whether the revocation r applies to l. It is false unless l was read from a file.
+// revokedBy reports whether the revocation r applies to l. It is false unless l's time of issue is known.
 func (l *Listed) revokedBy(r *client.Revocation) bool {
 	role := l.Role
 	if role == HolderDoor {
 		role = client.HolderServer
 	}
 	switch {
-	case l.File == "" || l.Name != r.Name || role == RoleCA:
+	case l.Issued.IsZero() || l.Name != r.Name || role == RoleCA:
 		return false
 	case r.Serial != "":
 		return l.Serial == r.Serial

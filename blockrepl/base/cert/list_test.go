@@ -51,3 +51,14 @@ func TestListMergesFilesServersAndRevocations(t *testing.T) {
 		t.Errorf("got %q\nwant %q", got, want)
 	}
 }
+
+func TestListHasARegisteredCertificateOnce(t *testing.T) {
+	now := time.Now()
+	files := []Listed{{Name: "eve", Role: client.HolderAdmin, Serial: "1", Issued: now, State: "valid", File: "eve.pem"}}
+	list := AddRegistered(files, []client.IssuedCertificate{{Name: "eve", Role: client.HolderAdmin, Serial: "1", Issued: now},
+		{Name: "ann", Role: client.HolderAdmin, Serial: "2", Issued: now}})
+	list = Complete(list, nil, []client.Revocation{{Name: "ann", Until: now, Cause: client.CauseRevoked}})
+	if len(list) != 2 || list[0].State != client.CauseRevoked || !list[1].Registered || list[1].File == "" {
+		t.Errorf("got %+v, want ann as revoked, and the file of eve as registered", list)
+	}
+}

@@ -78,6 +78,20 @@ func VerifyPeer(chain []*x509.Certificate, roots *x509.CertPool, cluster string,
 	return "", fmt.Errorf("certificate %q does not belong to a server of cluster %s", leaf.Subject.CommonName, cluster)
 }
 
+// VerifyHolder verifies a certificate of any role against the CAs of all the keys that are not nil. The certificate may
+// come from the same intermediate CA as theirs.
+func VerifyHolder(c *x509.Certificate, now time.Time, keys ...*Keys) error {
+	var cas, intermediates []*x509.Certificate
+	for _, k := range keys {
+		if k != nil {
+			cas = append(cas, k.cas...)
+			intermediates = append(intermediates, k.Chain[1:]...)
+		}
+	}
+	_, err := c.Verify(x509.VerifyOptions{Roots: poolOf(cas...), Intermediates: poolOf(intermediates...), CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
+	return err
+}
+
 var errNoCertificate = errors.New("the peer shows no certificate")
 
 // verifyChain verifies the chain without checking the holder.

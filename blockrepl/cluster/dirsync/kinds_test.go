@@ -73,6 +73,10 @@ func samples() map[string]sample {
 		"credential": sampleOf(func(v uint64, c int) directory.Credential {
 			return directory.Credential{Server: server, Version: v, Serial: word(c)}
 		}),
+		"issuance": sampleOf(func(v uint64, c int) directory.Issuance {
+			return directory.Issuance{ID: "1 ann", Version: v, Serial: "1", Name: "ann", Role: word(c)}
+		}),
+		"issuance_cutoff": sampleOf(func(v uint64, _ int) directory.IssuanceCutoff { return directory.IssuanceCutoff{Seconds: v} }),
 		"promise": sampleOf(func(v uint64, c int) directory.Promise {
 			return directory.Promise{Setting: "x", Number: v, Token: uint64(c)}
 		}),

@@ -11,6 +11,7 @@
 //	issued.go    agrees on the time of a revocation
 //	door.go      limited doors
 //	vouch.go     asks other peers about a peer's certificate
+//	holders.go   the list of who has which certificate
 //	revoke.go    the commands: revoke, list, and the replacement of a server
 package trust
 
@@ -48,6 +49,7 @@ type Directory interface {
 	Put(...directory.Entry) error
 	Commit(ctx context.Context, force bool, entries ...directory.Entry) error
 	Refresh(ctx context.Context, keys []directory.Key, names ...string) error
+	CatchUp(ctx context.Context, force bool) error
 }
 
 // Options configures a Guard.
@@ -58,6 +60,8 @@ type Options struct {
 	Directory    Directory
 	Logger       *slog.Logger
 	PeerTimeout  time.Duration
+	// FirstUse is told when a holder uses a certificate that the cluster has not listed yet. It must not block.
+	FirstUse func(c client.IssuedCertificate, from string)
 }
 
 // Guard decides which certificates a server accepts. It is safe for concurrent use.
@@ -69,6 +73,10 @@ type Guard struct {
 	pending atomic.Bool // this server's certificate may need to be announced
 
 	announcing sync.Mutex // keeps announcements in order
+
+	verify    atomic.Pointer[func(*x509.Certificate) error] // see VerifyWith
+	listing   sync.Mutex                                    // makes concurrent first uses of a certificate count as one, and guards listFails
+	listFails bool                                          // the last first use could not be listed, and the log says so
 
 	mu   sync.Mutex           // guards the fields below; no callbacks under it
 	open map[*connection]bool // bounded by the limits of links, tunnels, clients and commands
@@ -185,10 +193,20 @@ func (g *Guard) Admit(ctx context.Context, c *x509.Certificate) error {
 	if left := g.began + startWait - g.opt.Clock(); c != nil && left > 0 {
 		ctx, cancel := context.WithTimeout(ctx, left)
 		defer cancel()
-		for g.Check(c) == nil && g.opt.Directory.Refresh(ctx, describe(c).Keys()) != nil && clock.Sleep(ctx, startPoll) {
+		keys := append(describe(c).Keys(), describe(c).IssuanceKey()) // the last one, so that a use does not look like the first
+		for g.Check(c) == nil && g.opt.Directory.Refresh(ctx, keys) != nil && clock.Sleep(ctx, startPoll) {
 		}
 	}
 	return g.Check(c)
+}
+
+// Confirm is like Check, but first asks a majority for revocations. It fails if too few answer, unless force is set.
+func (g *Guard) Confirm(ctx context.Context, c *x509.Certificate, force bool) error {
+	unsure := g.opt.Directory.Refresh(ctx, describe(c).Keys())
+	if err := g.Check(c); err != nil || force {
+		return err
+	}
+	return unsure
 }
 
 // Track watches an open connection that uses the certificate c. It calls abort once when c becomes refused, which may

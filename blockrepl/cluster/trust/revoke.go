@@ -23,6 +23,9 @@ const skewMax = time.Hour
 
 // Revoke stores a revocation on a majority of the servers, and closes this server's connections that it covers.
 func (g *Guard) Revoke(ctx context.Context, q *client.RevokeRequest) (report client.RevokeReport, err error) {
+	if q.Role != directory.ServerRole {
+		_ = g.catchUp(ctx) // commit reports a missing majority
+	}
 	r, err := g.plan(ctx, q)
 	if err != nil {
 		return report, err
@@ -32,6 +35,7 @@ func (g *Guard) Revoke(ctx context.Context, q *client.RevokeRequest) (report cli
 	}
 	report.Unseen = r.Serial == "" && !g.hasSeen(r) // before the revocation closes the connections
 	report.Revocation = listed(r)
+	report.Revoked, report.Remaining = effectOf(g.opt.Directory.Metadata(), r, g.opt.Wall())
 	if err := g.commit(ctx, r, q.Force || q.NoMajority, q.DryRun); err != nil || q.DryRun {
 		return report, err
 	}
@@ -63,6 +67,9 @@ func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r directory.
 	id, _ := record.ParseServerID(q.Name) // an invalid name gives the zero id, which no server has
 	r = (directory.Revocation{Role: q.Role, Name: q.Name})
 	if r.Role == "" && g.Knows(id) {
+		if held := heldBy(g.opt.Directory.Metadata(), q.Name, g.opt.Wall()); len(held) > 0 && !q.Older {
+			return r, fault.Because(client.CauseInvalid, fmt.Errorf("several holders are called %s; choose with --role server or --role %s", q.Name, held[0].Role))
+		}
 		r.Role = directory.ServerRole
 	}
 	var used directory.Credential
@@ -89,19 +96,26 @@ func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r directory.
 	if q.Now.Sub(r.Until) < skewMax {
 		times = append(times, q.Now)
 	}
-	times = append(times, g.issueTimesInUse(r)...)
+	times = append(times, g.knownIssueTimes(r)...)
 	r.Until = slices.MaxFunc(append(times, r.Until), time.Time.Compare).UTC()
 	return r, nil
 }
 
-// issueTimesInUse returns the time of issue of each certificate with which the holder named in r is connected to this server.
-func (g *Guard) issueTimesInUse(r directory.Revocation) (issued []time.Time) {
+// knownIssueTimes returns the time of issue of each certificate of the holder named in r that the cluster lists, or with
+// which the holder is connected to this server.
+func (g *Guard) knownIssueTimes(r directory.Revocation) (issued []time.Time) {
+	add := func(c directory.Certificate) {
+		if c.Name == r.Name && (c.Role == r.Role || r.Role == "" && c.Role != directory.ServerRole) {
+			issued = append(issued, c.Issued)
+		}
+	}
+	for _, i := range g.opt.Directory.Metadata().Issuances() {
+		add(i.Certificate())
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for conn := range g.open {
-		if conn.Name == r.Name && (conn.Role == r.Role || r.Role == "" && conn.Role != directory.ServerRole) {
-			issued = append(issued, conn.Issued)
-		}
+		add(conn.Certificate)
 	}
 	return issued
 }
@@ -110,7 +124,7 @@ func (g *Guard) issueTimesInUse(r directory.Revocation) (issued []time.Time) {
 func (g *Guard) hasSeen(r directory.Revocation) bool {
 	id, _ := record.ParseServerID(r.Name) // an invalid name gives the zero id, which no server has
 	_, announced := g.opt.Directory.Metadata().Credential(id)
-	return announced && r.Role == directory.ServerRole || len(g.issueTimesInUse(r)) > 0
+	return announced && r.Role == directory.ServerRole || len(g.knownIssueTimes(r)) > 0
 }
 
 // Knows reports whether the cluster has or had a server with that id.

@@ -53,6 +53,8 @@ func (d *table) Refresh(context.Context, []directory.Key, ...string) error {
 	return d.Put(d.missed...)
 }
 
+func (d *table) CatchUp(ctx context.Context, _ bool) error { return d.Refresh(ctx, nil) }
+
 // answering returns the relay of server a. Each of its peers serves rt with f.
 func answering[Request, Answer any](rt relay.Route[Request, Answer], f func(record.ServerID) Answer) *relay.Relay {
 	return relay.New(relay.Config{Self: a, Carry: func(ctx context.Context, to record.ServerID, deliver func(context.Context, *relay.Relay)) error {

@@ -3,6 +3,7 @@ package clusterops
 
 import (
 	"context"
+	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/bench"
@@ -36,4 +37,6 @@ func (s *service) start() {
 	}))
 }
 
-func (s *service) routes() []operation.Route { return append(s.copyRoutes(), s.serverRoutes()...) }
+func (s *service) routes() []operation.Route {
+	return slices.Concat(s.copyRoutes(), s.serverRoutes(), s.issuedRoutes())
+}

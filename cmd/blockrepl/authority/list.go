@@ -13,10 +13,12 @@ import (
 type Listing struct {
 	Certificates []cert.Listed `json:"certificates"`
 	Incomplete   []string      `json:"incomplete,omitempty"` // reasons why the list may be incomplete
+	// Unregistered counts the files with a working certificate of a person or a client that the cluster does not list.
+	Unregistered int `json:"unregistered,omitempty"`
 }
 
-// List merges the certificates in dirs with those that the servers use or refuse. Without dirs it looks in the usual
-// places, which may be empty.
+// List merges the certificates in dirs with those that the cluster lists, uses or refuses. Without dirs it looks in the
+// usual places, which may be empty.
 func List(ctx context.Context, a *client.Client, dirs []string) (Listing, error) {
 	named := len(dirs) > 0
 	if !named {
@@ -34,7 +36,7 @@ func List(ctx context.Context, a *client.Client, dirs []string) (Listing, error)
 	if files == 0 && named {
 		return list, term.Usagef("cert list: there is no readable certificate in %s", dirs[0])
 	} else if files == 0 {
-		list.Incomplete = append(list.Incomplete, "the certificates of clients and admins are missing: run this as root on the host that has the CA, or name its directory with --dir")
+		list.Incomplete = append(list.Incomplete, "a certificate that was made offline is missing until its first use: to see those, run this as root on the host that has the CA, or name its directory with --dir")
 	}
 	var st client.ClusterStatus
 	revoked, err := Revocations(ctx, a)
@@ -51,6 +53,19 @@ func List(ctx context.Context, a *client.Client, dirs []string) (Listing, error)
 			list.Incomplete = append(list.Incomplete, "server "+s.Server+" does not answer, so its certificate may be missing")
 		}
 	}
-	list.Certificates = cert.Complete(list.Certificates, st.Servers, revoked)
+	var known client.IssuedList
+	if err == nil {
+		known, err = a.IssuedCertificates(ctx)
+		if err != nil {
+			known.Incomplete = []string{"the cluster's list of certificates is missing: " + err.Error()}
+		}
+	}
+	list.Incomplete = append(list.Incomplete, known.Incomplete...)
+	list.Certificates = cert.Complete(cert.AddRegistered(list.Certificates, known.Certificates), st.Servers, revoked)
+	for _, l := range list.Certificates {
+		if err == nil && !l.Registered && l.IsOfWorkingHolder() && l.Role != client.HolderServer {
+			list.Unregistered++
+		}
+	}
 	return list, nil
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Revoke has the cluster refuse a holder's certificates. If q has no role, Revoke finds it among the servers, the
-// Revocations and the certificates in dir.
+// Revoke has the cluster refuse a holder's certificates. If q has no role, it revokes a person or a client in all roles,
+// because neither the certificates in dir nor the cluster's list can show that the holder has no further one.
 func Revoke(ctx context.Context, a *client.Client, dir string, q client.RevokeRequest) (r client.RevokeReport, err error) {
 	known, err := Revocations(ctx, a)
 	if err != nil {
@@ -26,15 +26,15 @@ func Revoke(ctx context.Context, a *client.Client, dir string, q client.RevokeRe
 	issued := issuedHolders(dir)
 	var unknown error // the error to return if no server or door has this name either
 	if q.Name != "" && q.Role == "" {
-		st, err := a.ClusterStatus(ctx, "")
+		holders, err := knownHolders(ctx, a, issued, known)
 		if err != nil {
 			return r, err
 		}
-		holders := knownHolders(issued, st.Servers, known)
-		if q.Role, err = roleOfHolder(q.Name, holders[q.Name]); err != nil {
+		roles, named := holders[q.Name]
+		if q.Role, err = roleToRevoke(ctx, a, q.Name, roles); err != nil {
 			return r, err
 		}
-		q.OnlyServer = holders[q.Name] == nil && exists(filepath.Join(dir, "ca"))
+		q.OnlyServer = !named && exists(filepath.Join(dir, "ca"))
 		if q.OnlyServer {
 			unknown = term.Usagef("cert revoke: %q is no server or door (proxy), and has no certificate in %s%s; if the name is right, add --role client, admin, operator or view",
 				q.Name, dir, term.DidYouMean(q.Name, slices.Sorted(maps.Keys(holders))))
@@ -48,7 +48,7 @@ func Revoke(ctx context.Context, a *client.Client, dir string, q client.RevokeRe
 	if err != nil {
 		return r, err
 	}
-	if slices.Contains(issued[q.Name], r.Revocation.Role) {
+	if roles := issued[q.Name]; slices.Contains(roles, r.Revocation.Role) || r.Revocation.Role == "" && len(roles) > 0 {
 		r.Unseen = false
 	}
 	return r, nil
@@ -65,21 +65,28 @@ func Revocations(ctx context.Context, a *client.Client) ([]client.Revocation, er
 	return list, err
 }
 
-// knownHolders maps the name of each known certificate holder to its roles. It merges the servers, the revocations and
-// the certificates issued on this host. Servers do not know their clients' names, so only the CA's directory can expose
-// a mistyped client name.
-func knownHolders(issued map[string][]string, servers []client.ServerStatus, revoked []client.Revocation) map[string][]string {
-	holders := map[string][]string{}
-	for i := range servers {
-		holders[servers[i].Server] = []string{client.HolderServer}
+// knownHolders maps the name of each known certificate holder to its roles. It merges the servers, the cluster's list, the
+// revocations and the certificates issued on this host.
+func knownHolders(ctx context.Context, a *client.Client, issued map[string][]string, revoked []client.Revocation) (map[string][]string, error) {
+	st, err := a.ClusterStatus(ctx, "")
+	if err != nil {
+		return nil, err
 	}
+	holders := map[string][]string{}
 	for _, r := range revoked {
-		holders[r.Name] = append(holders[r.Name], r.Role)
+		holders[r.Name] = nil // a revoked role says nothing of the roles that the name has now
+	}
+	for i := range st.Servers {
+		holders[st.Servers[i].Server] = []string{client.HolderServer}
+	}
+	listed, _ := a.IssuedCertificates(ctx) // a server of 0.5.0 has no list, and a revocation needs none
+	for _, c := range listed.Certificates {
+		holders[c.Name] = append(holders[c.Name], c.Role)
 	}
 	for name, roles := range issued {
 		holders[name] = append(holders[name], roles...)
 	}
-	return holders
+	return holders, nil
 }
 
 // issuedHolders returns the roles of each holder that has a certificate in the CA's directory.
@@ -101,17 +108,24 @@ func issuedHolders(dir string) map[string][]string {
 	return holders
 }
 
-// roleOfHolder chooses the role to revoke among the known roles of a certificate holder. It returns "" to leave the
-// choice to the server, and an error if the user must choose.
-func roleOfHolder(name string, known []string) (string, error) {
-	roles := slices.Compact(slices.Sorted(slices.Values(known)))
-	switch {
-	case len(roles) > 1 && roles[0] == "" && !slices.Contains(roles, client.HolderServer):
-		return "", nil
-	case len(roles) > 1:
-		return "", term.Usagef("cert revoke: several holders are called %s; choose with --role %s", name, strings.Join(slices.DeleteFunc(roles, func(r string) bool { return r == "" }), " or --role "))
-	case len(roles) == 1:
-		return roles[0], nil
+// roleToRevoke returns client.HolderServer if only a server is known by that name, and an error if a server shares the
+// name with another holder. Otherwise it returns "", which stands for all roles of a person or a client.
+func roleToRevoke(ctx context.Context, a *client.Client, name string, known []string) (string, error) {
+	isServer := slices.Contains(known, client.HolderServer)
+	others := slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(known))), func(role string) bool { return role == client.HolderServer })
+	if !isServer && len(others) > 0 {
+		// The cluster would take "" for a retired server or a stopped door of that name, which the status does not show.
+		plan, err := a.Revoke(ctx, client.RevokeRequest{Name: name, Force: true, DryRun: true})
+		if err != nil {
+			return "", err
+		}
+		isServer = plan.Revocation.Role == client.HolderServer
 	}
-	return "", nil
+	switch {
+	case !isServer:
+		return "", nil
+	case len(others) > 0:
+		return "", term.Usagef("cert revoke: several holders are called %s; choose with --role server or --role %s", name, strings.Join(others, " or --role "))
+	}
+	return client.HolderServer, nil
 }

@@ -28,15 +28,22 @@ func adminFlags(more ...cli.Flag) []cli.Flag {
 	return append([]cli.Flag{
 		&cli.StringFlag{Name: "admin", Aliases: []string{"a"}, EnvVars: config.Env("ADMIN"),
 			Usage: "ask the server at `ADDR`, host:port or unix:/path (default: the config's, else 127.0.0.1:10811)"},
-		&cli.StringFlag{Name: "host", EnvVars: config.Env("HOST"),
-			Usage: "ask the server on another host, at `HOST` or HOST:PORT, by certificate (see `blockrepl cert create --for-admin`)"},
-		&cli.StringFlag{Name: "certificates", EnvVars: config.Env("CERTIFICATES"),
-			Usage: "`DIR` with the certificate for --host (default: the config's, else ~/.config/blockrepl)"},
+		hostFlag(), certificatesFlag(),
 		&cli.StringFlag{Name: "server", Usage: "pass the command on to server `ID`, and print that server's answer"},
 		config.FileFlag(),
 		&cmdline.DurationFlag{DurationFlag: cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "give up after `TIME`"}},
 		jsonFlag(),
 	}, more...)
+}
+
+func hostFlag() cli.Flag {
+	return &cli.StringFlag{Name: "host", EnvVars: config.Env("HOST"),
+		Usage: "ask the server on another host, at `HOST` or HOST:PORT, by certificate (see `blockrepl cert create --for-admin`)"}
+}
+
+func certificatesFlag() cli.Flag {
+	return &cli.StringFlag{Name: "certificates", EnvVars: config.Env("CERTIFICATES"),
+		Usage: "`DIR` with the certificate for --host (default: the config's, else ~/.config/blockrepl)"}
 }
 
 // unknownOutcomeHint is the hint for a command that was sent but not answered.
@@ -186,10 +193,23 @@ func targetOf(c *cli.Context) (w target, err error) {
 	case w.Host != "":
 		w.Admin = ""
 	}
-	if w.Admin != "" || w.Host != "" && w.Certificates != "" || !onThisHost(c) {
+	if !onThisHost(c) {
 		return w, nil
 	}
-	configured, err := configuredTarget(c.String("config"))
+	hostNamed := w.Host != ""
+	w, err = w.completedFrom(c.String("config"))
+	if err == nil && !hostNamed {
+		w.Admin = cmp.Or(w.Admin, client.DefaultAddr)
+	}
+	return w, err
+}
+
+// completedFrom returns w with what it lacks, as far as the configuration file at path has that.
+func (w target) completedFrom(path string) (target, error) {
+	if w.Admin != "" || w.Host != "" && w.Certificates != "" {
+		return w, nil
+	}
+	configured, err := configuredTarget(path)
 	if err != nil {
 		return w, err
 	}
@@ -248,7 +268,7 @@ func configuredTarget(path string) (w target, err error) {
 	named := path != ""
 	text, err := config.ReadText(cmp.Or(path, config.DefaultFile))
 	if err != nil && !named {
-		return target{Admin: client.DefaultAddr}, nil
+		return w, nil
 	}
 	if err == nil {
 		_, err = toml.Decode(text, &w)
@@ -260,7 +280,6 @@ func configuredTarget(path string) (w target, err error) {
 		}
 		return w, term.Usagef("config %s: %w; %s", cmp.Or(path, config.DefaultFile), err, next)
 	}
-	w.Admin = cmp.Or(w.Admin, client.DefaultAddr)
 	return w, nil
 }
 

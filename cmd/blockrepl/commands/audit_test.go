@@ -208,8 +208,8 @@ func TestRevocationEndsAWatchAndIsRecorded(t *testing.T) {
 		t.Errorf("the watch ends with %d: %s", code, &errs)
 	}
 	list := auditEntries(t, local("audit", "--actor", "eve", "--json"))
-	if len(list) != 1 || list[0].Outcome != client.OutcomeRefused || !strings.Contains(list[0].Error, "is revoked") {
-		t.Errorf("the trail has %+v, want one refusal", list)
+	if len(list) != 2 || list[0].Command != "cert first-use" || list[1].Outcome != client.OutcomeRefused || !strings.Contains(list[1].Error, "is revoked") {
+		t.Errorf("the trail has %+v, want the first use and one refusal", list)
 	}
 }
 

@@ -39,7 +39,7 @@ with the file names that blockrepl, QEMU, libnbd and nbdkit expect:
 Keys are ECDSA P-256, files have mode 0600. A server uses its certificate towards clients
 and other servers; it names the cluster and the id, so that no client can pass for a
 server. A client's name is its identity: its permissions go by it, and it holds a volume
-under that name.
+under that name. An e-mail address in lower case works as the name of a person or a client.
 
 With an admin's certificate every command works from a workstation, by --host. A viewer sees
 everything except the data of volumes, and changes nothing. Neither certificate opens a volume.
@@ -47,6 +47,10 @@ everything except the data of volumes, and changes nothing. Neither certificate 
 An operator opens and manages the volumes of the projects that --project names, and sees no
 others. --project also limits the viewers and clients of the same command. A server of 0.4.0
 refuses all such certificates.
+
+The command tells the cluster of the new certificates, for "cert list" and the audit trail, if
+--host, BLOCKREPL_ADMIN or the configuration names a server. If that fails, it only warns. The
+certificates work anyway, and the cluster then learns of each at its first use.
 
 nbdinfo and nbdcopy take a client's directory in the URI. nbdfuse and fio look in
 /etc/pki/libnbd as root, and in ~/.pki/libnbd otherwise.
@@ -79,6 +83,7 @@ EXIT STATUS:
 			&cli.StringSliceFlag{Name: "for-viewer", Aliases: []string{"for-view"}, Usage: "`NAME` of a viewer, who sees the status and changes nothing (repeat)"},
 			&cli.StringSliceFlag{Name: "project", Usage: "limit the operators, viewers and clients to project `NAME` (repeat)"},
 			&cmdline.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: 5 * 365 * 24 * time.Hour, Usage: "certificates are valid for `TIME`, five years by default; the CA twice as long"}},
+			hostFlag(), certificatesFlag(),
 			jsonFlag(),
 			dryRunFlag(),
 		},
@@ -102,11 +107,19 @@ func runCert(c *cli.Context) error {
 		fmt.Fprintf(c.App.ErrWriter, "blockrepl: warning: the CA in %s belongs to cluster %s, not %s; the new certificates work only with servers of %[3]s that trust this CA\n"+
 			"next: delete %s, and repeat the command with --cluster %[2]s, or with the --dir that has the CA of %[3]s\n", dir, r.CACluster, cluster, strings.Join(r.Paths, " and "))
 	}
-	report := map[string]any{"ca": r.CA, "ca_made": r.CAMade, "made": r.Paths, "kept": keptPaths(r.Kept)}
+	registered := registerCreated(c, &r)
+	report := map[string]any{"ca": r.CA, "ca_made": r.CAMade, "made": r.Paths, "kept": keptPaths(r.Kept), "registered": registered}
 	if c.Bool("dry-run") && !c.Bool("json") {
 		return showCertPlan(c.App.Writer, &r)
 	}
-	return output(c, report, func(w io.Writer) { showCerts(w, &r) })
+	return output(c, report, func(w io.Writer) {
+		showCerts(w, &r)
+		if registered {
+			fmt.Fprintln(w, "the cluster lists the new certificates")
+		} else if !r.CAMade && slices.ContainsFunc(r.Made, func(q cert.Request) bool { return q.Role != client.HolderServer }) {
+			fmt.Fprintln(w, "the cluster learns of a certificate at its first use; to tell it now: blockrepl cert register --dir "+dir)
+		}
+	})
 }
 
 // showCertPlan prints the certificates that would be made and kept.
@@ -174,8 +187,8 @@ func certRequests(c *cli.Context) (cluster string, requests []cert.Request, err 
 		flag := holder[0]
 		role := holder[1]
 		for _, name := range c.StringSlice(flag) {
-			if !client.ValidName(name) {
-				return "", nil, term.Usagef("cert create: --%s %q: 1 to 64 letters, digits, dots, dashes and underscores are allowed", flag, name)
+			if err := cert.CheckHolderName(name); err != nil {
+				return "", nil, term.Usagef("cert create: --%s %q: %w", flag, name, err)
 			}
 			requests = append(requests, cert.Request{Dir: role + "-" + name, Role: role, Name: name, Projects: projects})
 		}

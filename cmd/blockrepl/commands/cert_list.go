@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/plain"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/authority"
@@ -21,9 +22,9 @@ func certListCommand() *cli.Command {
 		Name:      "list",
 		Usage:     "list the certificates, when they end, and which are revoked",
 		UsageText: "blockrepl cert list [--dir DIR] [--revoked] [--json]",
-		Description: `Lists the certificates in the CA's directory, those that the running servers use, and those that
-the cluster refuses. Servers do not know the certificates of clients and admins, so type it on
-the host that has the CA. Without a server it lists only the files, and says so.
+		Description: `Lists who has which certificate, and until when. The cluster knows a certificate from "cert create"
+or "cert register", or else from its first use. The command adds the files in the CA's directory,
+if this host has it. Without a server it lists only the files, and says so.
 
 STATE is valid; ending (within 30 days); due (also in the last third of its life); ended;
 revoked; or, for a server, retired or replaced. "blockrepl cert renew" renews those of servers.
@@ -59,6 +60,7 @@ func certList(ctx context.Context, c *cli.Context, a *client.Client) error {
 }
 
 func showCertList(w io.Writer, l *authority.Listing) {
+	plain.Clean(l) // another tool's CA may put any text into a name
 	t := term.NewTable(w)
 	t.Row("NAME", "ROLE", "STATE", "ISSUED", "ENDS", "USED BY", "FILE")
 	day := func(at time.Time) string {
@@ -79,6 +81,9 @@ func showCertList(w io.Writer, l *authority.Listing) {
 		return
 	}
 	t.Flush()
+	if l.Unregistered > 0 {
+		fmt.Fprintf(w, "note: the cluster does not know %d of these certificates yet; `blockrepl cert register` tells it\n", l.Unregistered)
+	}
 	if len(l.Incomplete) > 0 {
 		fmt.Fprintln(w, "note: "+strings.Join(l.Incomplete, "\nnote: "))
 	}

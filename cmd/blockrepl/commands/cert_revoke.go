@@ -26,9 +26,13 @@ func certRevokeCommand() *cli.Command {
 admin, operator or viewer. Within seconds they open no link, volume, command or page on any
 server, and what they have opened is closed. A server that is down learns of it when it returns.
 
+A person or a client loses all roles, unless --role names one. The unused invitations that were
+sent with a revoked certificate end too. The command lists the known certificates that it has
+revoked, and warns of those that NAME can still use.
+
 A majority of the servers must store the revocation. It cannot be undone, but a certificate that
 you make afterwards for the same name is valid. The command needs no CA. On the host with the
-CA's directory, the command refuses a name that has no certificate there, unless you give --role.
+CA's directory, the command refuses a name without any known certificate, unless you give --role.
 If no certificate of NAME is known, it stores the revocation and warns that NAME may be wrong.
 
 A revoked server is cut off, as if it had failed. To keep it running after its key was copied,
@@ -36,6 +40,7 @@ renew it first and then use --older. Retiring or replacing a server revokes its 
 
 EXAMPLES:
    blockrepl cert revoke db1
+   blockrepl cert revoke ann@example.com
    blockrepl cert revoke eve --role admin
    blockrepl cert renew c && blockrepl cert revoke c --older
    blockrepl cert revoke --file pki/client-db1.old/client-cert.pem
@@ -44,7 +49,7 @@ EXIT STATUS:
    0 done   1 an error   2 wrong usage   3 refused, as without a majority
    4 stored, but a server's version ignores it   6 the server does not answer`,
 		Flags: adminFlags(
-			&cli.StringFlag{Name: "role", Usage: "NAME has this `ROLE`: server, client, admin, operator or view"},
+			&cli.StringFlag{Name: "role", Usage: "revoke only this `ROLE`: server, client, admin, operator or view"},
 			&cli.BoolFlag{Name: "older", Usage: "revoke only certificates older than the one that server NAME uses now"},
 			&cli.StringFlag{Name: "file", Usage: "revoke only the certificate in `FILE`"},
 			noMajorityFlag(), dryRunFlag(),
@@ -70,6 +75,7 @@ func certRevoke(ctx context.Context, c *cli.Context, a *client.Client) error {
 			return
 		}
 		fmt.Fprintln(w, "would revoke "+r.Revocation.Text())
+		showAffected(w, &r)
 		if r.Unseen {
 			fmt.Fprintf(w, "warning: no certificate of %s is known here, so check the name\n", r.Revocation.Name)
 		}
@@ -111,6 +117,7 @@ func showRevoked(w io.Writer, r *client.RevokeReport) {
 	} else {
 		fmt.Fprintln(w, "revoked "+r.Revocation.Text())
 	}
+	showAffected(w, r)
 	if len(r.Away) > 0 {
 		fmt.Fprintf(w, "these servers do not answer, and learn of it when they return: %s\n", strings.Join(r.Away, ", "))
 		if r.Revocation.Role == client.HolderServer {
@@ -119,6 +126,16 @@ func showRevoked(w io.Writer, r *client.RevokeReport) {
 	}
 	if len(r.Ignoring) > 0 {
 		fmt.Fprintf(w, "these servers still accept the revoked certificates until you upgrade these servers: %s\n", strings.Join(r.Ignoring, ", "))
+	}
+}
+
+// showAffected prints the holder's known certificates: those that the revocation covers, and then the others.
+func showAffected(w io.Writer, r *client.RevokeReport) {
+	for _, c := range r.Revoked {
+		fmt.Fprintln(w, "   "+c.Text())
+	}
+	for _, c := range r.Remaining {
+		warn(w, "this certificate stays valid: "+c.Text())
 	}
 }
 

@@ -40,7 +40,7 @@ func TestRevokedClientIsClosedAndRefusedEverywhere(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.do("a", "cert revoke db2 --dir "+c.pki, term.ExitUsage, "db1")
-	c.do("a", "cert revoke db1 --dir "+c.pki, term.ExitOK, "revoked all certificates of client db1", "when they return: c")
+	c.do("a", "cert revoke db1 --dir "+c.pki, term.ExitOK, "revoked all certificates of client, admin, operator or viewer db1", "when they return: c")
 	if _, err := conn.Recv(); err == nil || os.IsTimeout(err) {
 		t.Errorf("the open connection is not closed: %v", err)
 	}
@@ -67,6 +67,42 @@ func TestRevokedClientIsClosedAndRefusedEverywhere(t *testing.T) {
 	c.start("b")
 	c.issue(dir, cert.Request{Role: client.HolderClient, Name: "db1"}, time.Hour)
 	c.open("a")
+}
+
+// Bug: the command took the role from an earlier revocation or from a file, and left the person's other roles valid.
+func TestRevocationEndsAllRolesOfAPerson(t *testing.T) {
+	c := newCertified(t, "a", authority.Validity)
+	c.start("a")
+	const ann = "ann@example.com"
+	c.create("--for-operator " + ann + " --for-viewer " + ann + " --project shop" + c.as("admin-eve"))
+	c.do("a", "cert revoke "+ann+" --role operator", term.ExitOK, "stays valid: view "+ann)
+	for _, dir := range []string{t.TempDir(), c.pki} {
+		unknown := filepath.Join(t.TempDir(), "keys") // neither the cluster nor dir has this certificate
+		c.issue(unknown, cert.Request{Role: client.HolderAdmin, Name: ann}, time.Hour)
+		c.typed("cert revoke "+ann+" --dir "+dir+c.as("admin-eve"), term.ExitOK)
+		c.typed("audit --host "+c.addrs["a"]+" --certificates "+unknown, term.ExitRefused, "is revoked")
+		c.typed("audit"+c.as("view-"+ann), term.ExitRefused, "is revoked")
+	}
+}
+
+func TestRevocationEndsThePersonsInvitations(t *testing.T) {
+	c := newCertified(t, "a", authority.Validity)
+	c.start("a")
+	c.create("--for-admin ann --for-client w" + c.as("admin-eve"))
+	invite := func(holder, server, flags string) (join string) {
+		words := strings.Fields(c.typed("server invite "+server+" "+c.freeAddr()+flags+" --dir "+c.pki+c.as(holder), term.ExitOK))
+		return "join " + c.addrs["a"] + " " + words[len(words)-1] + " --dir " + t.TempDir()
+	}
+	server, door, ofEve := invite("admin-ann", "d", ""), invite("admin-ann", "v", " --volumes web-*"), invite("admin-eve", "w", " --volumes web-*")
+	c.servers["a"].end()
+	c.start("a")
+	c.do("a", "cert revoke ann --dir "+c.pki, term.ExitOK, "admin ann, until")
+	for _, line := range []string{server, server + " --dry-run", door} {
+		c.typed(line, term.ExitRefused, "comes from admin ann")
+	}
+	c.typed(ofEve, term.ExitOK)
+	c.do("a", "cert revoke w --role client", term.ExitOK)
+	c.do("a", "cert revoke w --dir "+c.pki, term.ExitUsage, "several holders") // the status does not show the stopped door
 }
 
 func TestRevocationOfAnUnknownNameWarns(t *testing.T) {

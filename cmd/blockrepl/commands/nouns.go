@@ -105,7 +105,7 @@ EXAMPLES:
 ` + volumeExits
 
 const certHelp = `"blockrepl setup" makes the CA and the first servers' certificates, and "blockrepl server invite"
-those of further servers. Type these commands on the host that has the CA. See docs/tls.md.
+those of further servers. Type create and renew on the host that has the CA. See docs/tls.md.
 
 EXAMPLES:
    blockrepl cert create --dir /etc/blockrepl/certs --cluster main --for-client db1

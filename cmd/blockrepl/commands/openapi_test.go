@@ -2,6 +2,7 @@ package commands
 
 import (
 	"bytes"
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -17,6 +18,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/plugs"
@@ -133,7 +135,7 @@ func TestOpenAPIDocumentIsValid(t *testing.T) {
 }
 
 // daemonRoutes need a whole daemon, so TestCurlReachesTheAPI checks their answers.
-var daemonRoutes = []string{"GET /v1/config", "GET /v1/dependents", "POST " + client.ReconnectPath, "POST " + client.ImportPath}
+var daemonRoutes = []string{"GET /v1/config", "GET /v1/dependents", "POST " + client.ReconnectPath, "POST " + client.ImportPath, "POST " + client.IssuedPath}
 
 // answersCheckedMax bounds the answers of one kind that are checked in each scene, because some commands poll.
 const answersCheckedMax = 10
@@ -275,7 +277,12 @@ func TestCurlReachesTheAPI(t *testing.T) {
 	if _, _, body := ask("admin-eve", asJSON+`'{"size_bytes":1048576}'`, "/v1/volumes/new.partial/create"); json.Unmarshal([]byte(body), &partial) != nil {
 		t.Fatal(body)
 	}
-	options := []string{"", "", asJSON + `'{"volume":"vol0"}'`, "-H 'Content-Type: " + client.ImportMediaType + "' -d ''"}
+	chain, err := cert.LoadCertificates(filepath.Join(pki, "view-wall", "client-cert.pem"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	options := []string{"", "", asJSON + `'{"volume":"vol0"}'`, "-H 'Content-Type: " + client.ImportMediaType + "' -d ''",
+		asJSON + `'{"certificate":"` + base64.StdEncoding.EncodeToString(chain[0].Raw) + `"}'`}
 	for i, pattern := range daemonRoutes {
 		path := strings.Fields(pattern)[1]
 		if path == client.ImportPath {

@@ -99,10 +99,15 @@ func (e *exports) shows(ctx context.Context, c *nbd.Client, name string) bool {
 	return ok
 }
 
-// admit refuses a client whose certificate is revoked.
+// admit refuses a client whose certificate is revoked, and has the cluster list any other certificate.
 func (e *exports) admit(ctx context.Context, c *nbd.Client) error {
 	if err := e.server.Trust().Admit(ctx, c.TLSCert); err != nil {
 		return fmt.Errorf("%w: %w", nbd.ErrNotPermitted, err)
+	}
+	if e.outside != nil {
+		e.outside.NoteUse(c.TLSCert)
+	} else {
+		e.server.Trust().NoteUse(c.TLSCert, c.Addr)
 	}
 	return nil
 }

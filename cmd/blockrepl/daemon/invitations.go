@@ -18,8 +18,10 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -48,10 +50,12 @@ type invitation struct {
 	client.InviteRequest           // Keys is cleared on redemption or expiry
 	Ends                 time.Time `json:"ends"`
 	Used                 time.Time `json:"used,omitzero"`
+	// Inviter is the certificate of the admin who has sent the invitation, as DER. It is nil if a local user has.
+	Inviter []byte `json:"inviter,omitempty"`
 }
 
 // add stores an invitation, replacing any earlier one for the same server.
-func (i *invitations) add(q client.InviteRequest, now time.Time) error {
+func (i *invitations) add(q client.InviteRequest, inviter []byte, now time.Time) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.list = slices.DeleteFunc(i.list, func(o *invitation) bool { return o.Server == q.Server })
@@ -59,7 +63,7 @@ func (i *invitations) add(q client.InviteRequest, now time.Time) error {
 		spent := max(0, slices.IndexFunc(i.list, func(o *invitation) bool { return o.Keys == "" }))
 		i.list = slices.Delete(i.list, spent, spent+1)
 	}
-	v := &invitation{InviteRequest: q, Ends: now.Add(time.Duration(q.ValidSeconds) * time.Second)}
+	v := &invitation{InviteRequest: q, Inviter: inviter, Ends: now.Add(time.Duration(q.ValidSeconds) * time.Second)}
 	i.list = append(i.list, v)
 	i.scheduleExpiryLocked(v, now)
 	return i.saveLocked()
@@ -69,7 +73,7 @@ func (i *invitations) add(q client.InviteRequest, now time.Time) error {
 var errNotInvited = errors.New("this server knows no invitation with that token")
 
 // redeem calls use with the invitation that matches secret, and marks it used if use succeeds.
-func (i *invitations) redeem(secret []byte, now time.Time, use func(*client.InviteRequest) error) error {
+func (i *invitations) redeem(secret []byte, now time.Time, use func(*invitation) error) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	proof := sha256.Sum256(secret)
@@ -90,7 +94,7 @@ func (i *invitations) redeem(secret []byte, now time.Time, use func(*client.Invi
 	case now.After(found.Ends):
 		return fmt.Errorf("the token for server %s expired %s ago", found.Server, term.HumanDuration(now.Sub(found.Ends)))
 	}
-	if err := use(&found.InviteRequest); err != nil {
+	if err := use(found); err != nil {
 		return err
 	}
 	found.Used = now
@@ -119,7 +123,7 @@ func (r *reloader) invite(w http.ResponseWriter, req *http.Request) {
 		err = withCertificate(req.Context(), &q, r.server.Trust().Invite)
 	}
 	if err == nil {
-		err = r.invited.add(q, time.Now())
+		err = r.invited.add(q, certificateOf(req), time.Now())
 	}
 	if err != nil {
 		r.log.Warn("command refused", "command", "invite", "peer", q.Server, "err", err)
@@ -210,7 +214,11 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 		r.log.Warn("cannot send the cluster-wide settings to the new server", "err", err)
 	}
 	out.Shared = shared
-	err = r.invited.redeem(q.Secret, time.Now(), func(i *client.InviteRequest) error {
+	err = r.invited.redeem(q.Secret, time.Now(), func(v *invitation) error {
+		if err := r.checkInviter(req.Context(), v); err != nil {
+			return err
+		}
+		i := &v.InviteRequest
 		if req.URL.Path == client.PlanJoinPath {
 			out.Server = i.Server
 			out.Addr = client.Addr(i.Addr)
@@ -248,6 +256,22 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 	}
 	out.Servers = r.serversFor(out.Server)
 	reply(w, out)
+}
+
+// checkInviter refuses an invitation if the certificate with which it was sent has been revoked since.
+func (r *reloader) checkInviter(ctx context.Context, v *invitation) error {
+	if v.Inviter == nil {
+		return nil
+	}
+	inviter, err := x509.ParseCertificate(v.Inviter)
+	if err != nil {
+		return fault.Because(client.CauseDamaged, fmt.Errorf("read who has invited server %s: %w", v.Server, err))
+	}
+	err = r.server.Trust().Confirm(ctx, inviter, v.Force)
+	if e, refused := errors.AsType[*trust.RefusedError](err); refused {
+		return fault.Because(client.CauseState, fmt.Errorf("the token for server %s is void, because it comes from %s %s, whose certificate is revoked", v.Server, e.Role, e.Name))
+	}
+	return err
 }
 
 // serversFor returns the [[server]] sections for the configuration file of the new server self: one for each other

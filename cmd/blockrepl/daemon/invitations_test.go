@@ -19,7 +19,7 @@ func TestInvitationWorksOnceAndExpires(t *testing.T) {
 	var list invitations
 	invite := func(server, secret string) {
 		proof := sha256.Sum256([]byte(secret))
-		if err := list.add(client.InviteRequest{Server: server, Keys: "keys", Proof: proof[:], ValidSeconds: 60}, now); err != nil {
+		if err := list.add(client.InviteRequest{Server: server, Keys: "keys", Proof: proof[:], ValidSeconds: 60}, nil, now); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -42,7 +42,7 @@ func TestInvitationWorksOnceAndExpires(t *testing.T) {
 		{"an expired one", "2", 61 * time.Second, nil, "for server e expired 1s ago"},
 	} {
 		keys := ""
-		err := list.redeem([]byte(tt.secret), now.Add(tt.after), func(q *client.InviteRequest) error { keys = q.Keys; return tt.fails })
+		err := list.redeem([]byte(tt.secret), now.Add(tt.after), func(q *invitation) error { keys = q.Keys; return tt.fails })
 		if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) || err == nil && keys == "" {
 			t.Errorf("%s: %v with keys %q, want %q", tt.name, err, keys, tt.want)
 		}
@@ -71,7 +71,7 @@ func TestInvitationOutlivesARestart(t *testing.T) {
 	first := start(0)
 	for _, server := range []string{"d", "e"} {
 		proof := sha256.Sum256([]byte(server))
-		if err := first.add(client.InviteRequest{Server: server, Keys: "keys of " + server, Proof: proof[:], ValidSeconds: 3600}, now); err != nil {
+		if err := first.add(client.InviteRequest{Server: server, Keys: "keys of " + server, Proof: proof[:], ValidSeconds: 3600}, nil, now); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -79,7 +79,7 @@ func TestInvitationOutlivesARestart(t *testing.T) {
 		t.Errorf("the file with the keys: %v, %v", st, err)
 	}
 	take := func(i *invitations, server string, after time.Duration) (keys string, err error) {
-		err = i.redeem([]byte(server), now.Add(after), func(q *client.InviteRequest) error { keys = q.Keys; return nil })
+		err = i.redeem([]byte(server), now.Add(after), func(q *invitation) error { keys = q.Keys; return nil })
 		return keys, err
 	}
 	if keys, err := take(start(time.Minute), "d", time.Minute); err != nil || keys != "keys of d" {
@@ -98,11 +98,11 @@ func TestOpenInvitationOutlivesManyLargeAndUsedOnes(t *testing.T) {
 	dir, now, log := t.TempDir(), time.Now(), slog.New(slog.DiscardHandler)
 	list := new(invitations)
 	list.open(dir, now, log)
-	accept := func(*client.InviteRequest) error { return nil }
+	accept := func(*invitation) error { return nil }
 	for n := range invitationsMax + 1 {
 		server := fmt.Sprint("s", n)
 		proof := sha256.Sum256([]byte(server))
-		err := list.add(client.InviteRequest{Server: server, Keys: strings.Repeat("k", 40<<10), Proof: proof[:], ValidSeconds: 3600}, now)
+		err := list.add(client.InviteRequest{Server: server, Keys: strings.Repeat("k", 40<<10), Proof: proof[:], ValidSeconds: 3600}, nil, now)
 		if err == nil && n == 1 {
 			err = list.redeem([]byte(server), now, accept)
 		}
@@ -114,5 +114,18 @@ func TestOpenInvitationOutlivesManyLargeAndUsedOnes(t *testing.T) {
 	restarted.open(dir, now, log)
 	if err := restarted.redeem([]byte("s0"), now, accept); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestStoredInviterIsRead(t *testing.T) {
+	const stored = `[{"server":"d","ends":"2026-01-01T00:00:00Z"},{"server":"e","ends":"2026-01-01T00:00:00Z","inviter":"AQID"}]`
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "invitations"), []byte(stored), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	var i invitations
+	i.open(dir, time.Now(), slog.New(slog.DiscardHandler))
+	if len(i.list) != 2 || i.list[0].Inviter != nil || string(i.list[1].Inviter) != "\x01\x02\x03" {
+		t.Errorf("got %+v", i.list)
 	}
 }

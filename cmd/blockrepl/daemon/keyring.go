@@ -94,6 +94,9 @@ func (r *keyring) attach(s *nbd.Server, guard *trust.Guard) {
 	defer r.mu.Unlock()
 	r.nbd = s
 	r.guard = guard
+	guard.VerifyWith(func(c *x509.Certificate) error {
+		return cert.VerifyHolder(c, time.Now(), r.now().peers, r.now().clients)
+	})
 	r.useLocked()
 }
 

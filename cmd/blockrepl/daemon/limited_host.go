@@ -73,6 +73,19 @@ func (h limitedHost) Distrusted() (d limited.Distrusted) {
 	return d
 }
 
+func (h limitedHost) NoteUse(der []byte, at record.ServerID) error {
+	guard := h.d.server.Trust()
+	c, err := guard.Verified(der)
+	if err != nil {
+		return err
+	}
+	if role := client.HolderOf(c).Role; role == client.HolderAdmin || role == client.HolderView {
+		return errors.New("the certificate is for commands, and opens no volume")
+	}
+	guard.NoteUse(c, "door "+at.String())
+	return nil
+}
+
 func (h limitedHost) IsCutOff() bool {
 	s := h.d.server
 	return directory.Majority(s.Directory().Voters(), func(id record.ServerID) bool { return id == s.ID() || s.CheckTunnel(id) == nil }) != nil

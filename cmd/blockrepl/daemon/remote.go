@@ -161,8 +161,19 @@ func certified(cluster string, guard *trust.Guard, next http.Handler) http.Handl
 		} else if r.URL.Path != client.RevocationsPath { // an admin who revokes their own certificate must still get the answer
 			defer guard.Track(conn.cert, func(error) { conn.abort() })()
 		}
+		if denial == nil {
+			guard.NoteUse(conn.cert, r.RemoteAddr)
+		}
 		next.ServeHTTP(w, r.WithContext(admin.WithDenial(access.With(r.Context(), id), denial)))
 	})
+}
+
+// certificateOf returns the certificate of a request's sender as DER, or nil if the sender has shown none.
+func certificateOf(r *http.Request) []byte {
+	if conn, _ := r.Context().Value(remoteKey{}).(remoteConn); conn.cert != nil {
+		return conn.cert.Raw
+	}
+	return nil
 }
 
 // abort closes the connection without sending the TLS close_notify alert, which could block.

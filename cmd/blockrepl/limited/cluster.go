@@ -69,12 +69,14 @@ type Cluster struct {
 	current bool            // the last hello was answered, so a configured server that is not in learned has left the cluster
 	last    record.ServerID // the server that gave the last final answer; it is asked first
 	// unfit holds the servers that did not answer the last hello, or said that they are cut off. They are asked last.
-	unfit map[record.ServerID]bool
+	unfit   map[record.ServerID]bool
+	uses    map[string]bool // whether a server has been told of a client's certificate, by its DER
+	usesJob *jobs.Job       // nil until Start, which may come after the first client
 }
 
 // NewCluster returns a Cluster that starts no goroutine.
 func NewCluster(o Options) *Cluster {
-	c := &Cluster{o: o, started: time.Now(), learned: Addresses{}}
+	c := &Cluster{o: o, started: time.Now(), learned: Addresses{}, uses: map[string]bool{}}
 	if text, err := os.ReadFile(filepath.Join(o.Data, serversFile)); err == nil && (json.Unmarshal(text, &c.learned) != nil || c.learned == nil) {
 		c.learned = Addresses{}
 	}
@@ -97,10 +99,14 @@ func (c *Cluster) servers() Addresses {
 }
 
 // Start adds the job that regularly sends a hello to all servers. The servers list this door as long as its hellos
-// arrive, and the door learns of new servers from their answers.
+// arrive, and the door learns of new servers from their answers. A second job reports the clients' certificates.
 func (c *Cluster) Start(runner *jobs.Runner) {
 	c.helloJob = runner.Add(jobs.Kind{Name: "greet servers", Routine: true, Warn: "no server answers this door"}, c.learn)
 	c.helloJob.Wake()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.usesJob = runner.Add(jobs.Kind{Name: "report certificates", Routine: true}, c.reportUses)
+	c.usesJob.Wake()
 }
 
 func (c *Cluster) learn(ctx context.Context) error {

@@ -83,3 +83,16 @@ func TestCertainRefusalKeepsItsFormat(t *testing.T) {
 		t.Errorf("sent %q, want %q: %v", sent.String(), golden, err)
 	}
 }
+
+// The question "used" came with 0.6.0.
+func TestReportOfACertificateKeepsItsFormatAndFits(t *testing.T) {
+	const golden = "\x00\x00\x00\x23" + `{"ask":"used","certificate":"AQID"}`
+	var sent bytes.Buffer
+	if err := send(&sent, &question{Ask: askUsed, Certificate: []byte{1, 2, 3}}); err != nil || sent.String() != golden {
+		t.Errorf("sent %q, want %q: %v", sent.String(), golden, err)
+	}
+	sent.Reset()
+	if err := send(&sent, &question{Ask: askUsed, Certificate: make([]byte, usedBytesMax)}); err != nil || sent.Len() > questionMax {
+		t.Errorf("the longest report has %d bytes: %v", sent.Len(), err)
+	}
+}

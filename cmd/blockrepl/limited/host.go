@@ -40,6 +40,9 @@ type Server interface {
 	// Await is like Admits, but a server that has just started first asks its peers for their revocations.
 	Await(ctx context.Context, c *x509.Certificate) error
 	Distrusted() Distrusted
+	// NoteUse lists the certificate, as DER, that a client has shown to a door. It verifies the certificate, because the
+	// door is not trusted.
+	NoteUse(der []byte, at record.ServerID) error
 	// IsCutOff reports whether this server lacks links to a majority of the cluster. It does not block.
 	IsCutOff() bool
 	// ProjectOf returns the project to which a volume of that name belongs now, or "". It does not block.
@@ -176,6 +179,10 @@ func (h *Host) answer(ctx context.Context, g *guard, q *question) (a answer) {
 		a.Gone = h.Server.Gone(ctx, q.Volume, q.ID)
 	case askExports:
 		a.Exports = slices.DeleteFunc(h.Server.Exports(ctx), func(name string) bool { return !g.allows(name) })
+	case askUsed:
+		if err := h.Server.NoteUse(q.Certificate, g.door); err != nil {
+			a.Refused = err.Error()
+		}
 	case askStatus:
 		if len(g.limit.Projects) > 0 { // the servers then keep other projects' names out of their advice
 			ctx = access.With(ctx, g.identity())

@@ -44,6 +44,7 @@ const (
 	askExports ask = "exports"
 	askStatus  ask = "status"
 	askTunnel  ask = "tunnel"
+	askUsed    ask = "used" // a client has shown a certificate to the door
 )
 
 type question struct {
@@ -55,6 +56,8 @@ type question struct {
 	Version   string      `json:"version,omitempty"`
 	UpSeconds int64       `json:"up_seconds,omitempty"`
 	Addr      client.Addr `json:"addr,omitempty"` // where the door accepts its certificate's renewal; not sent by 0.3.0
+
+	Certificate []byte `json:"certificate,omitempty"` // DER; set only with askUsed
 }
 
 // Addresses says where servers listen for their peers.
