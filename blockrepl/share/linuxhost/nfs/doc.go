@@ -24,6 +24,7 @@
 //	pipefs   the pipe through which nfsd asks about its clients
 //	volume   the volume's file system
 //	device   a symbolic link to the device
+//	parent   a symbolic link whose text is the index of the host's interface that has the filters of package uplink
 //
 // If these mounts end with a container, the kernel stops nfsd and removes the namespace.
 package nfs

@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/configfs"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/export"
+	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/uplink"
 )
 
 // New returns the Kind for NFS. A process needs only one.
@@ -37,6 +38,7 @@ func (d shareDir) namespace() string { return filepath.Join(string(d), "netns") 
 func (d shareDir) pipes() string     { return filepath.Join(string(d), "pipefs") }
 func (d shareDir) volume() string    { return filepath.Join(string(d), "volume") }
 func (d shareDir) device() string    { return filepath.Join(string(d), "device") }
+func (d shareDir) parent() string    { return filepath.Join(string(d), "parent") }
 
 // nfsd returns the path of one of nfsd's control files, or of their directory.
 func (d shareDir) nfsd(names ...string) string {
@@ -62,7 +64,7 @@ func (k *kind) Check(share gateway.Share) error {
 	}
 	modules := []string{"nfsd"}
 	if share.Address.IsValid() {
-		modules = append(modules, "ipvlan", "veth")
+		modules = append(modules, uplink.Modules()...)
 	}
 	// Only this list shows a built-in ext4 where there is no modprobe.
 	if known, _ := os.ReadFile("/proc/filesystems"); !slices.Contains(strings.Fields(string(known)), format.name) {

@@ -10,35 +10,38 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"strconv"
 	"strings"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/uplink"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
 
 // The interfaces of the namespace of a share with an address. A share with a port has only loopback.
 const (
-	// shareLink gets the floating address. It is an ipvlan, which uses the hardware address of the host's interface, so it also
-	// works on a bond, and in a virtual machine that may have only one hardware address.
+	// shareLink gets the floating address. It is the inner end of the uplink.
 	shareLink = "share0"
-	// localLink is one end of a veth pair. It serves the clients on the gateway's own host, which cannot reach an ipvlan.
+	// localLink is one end of a veth pair. It serves the clients on the gateway's own host, which cannot use the uplink.
 	localLink = "host0"
 )
 
 // network is the network namespace of a share.
 type network struct {
-	address  netip.Prefix // not valid for a share with a port, and then the following four are unset
+	address  netip.Prefix // not valid for a share with a port, and then the following five are unset
 	parent   int          // the index of the host's interface
 	share    int          // the index of shareLink
 	local    int          // the index of localLink
 	hostLink string       // the name of the other end of localLink
+	uplink   *uplink.Uplink
 
 	inside  *netlink.Handle
 	sockets *os.File // the namespace's table of TCP sockets
 
-	mu     sync.Mutex               // guards routes, and the reading of sockets
-	routes map[string]netlink.Route // those that copyRoutes has made, by routeKey
+	mu      sync.Mutex               // guards routes, allowed, and the reading of sockets
+	routes  map[string]netlink.Route // those that copyRoutes has made, by routeKey
+	allowed []netip.Prefix           // the networks of the clients
 }
 
 func makeNetwork(dir shareDir, address netip.Prefix, parent string) (*network, error) {
@@ -55,6 +58,9 @@ func makeNetwork(dir shareDir, address netip.Prefix, parent string) (*network, e
 }
 
 func (n *network) close() {
+	if n.uplink != nil {
+		n.uplink.Close()
+	}
 	if n.inside != nil {
 		n.inside.Close()
 	}
@@ -108,6 +114,7 @@ func settingsFor(address netip.Prefix) map[string]string {
 			settings["ipv4/conf/default/"+name] = "0"
 		}
 	case address.Addr().Is6():
+		settings["ipv6/conf/all/forwarding"] = "0"
 		for _, name := range []string{"disable_ipv6", "accept_ra", "accept_dad"} {
 			settings["ipv6/conf/default/"+name] = "0"
 		}
@@ -130,8 +137,8 @@ func (n *network) makeLinks(dir shareDir, parentName string) error {
 		return err
 	}
 	defer namespace.Close()
-	if err := n.makeShareLink(netlink.NsFd(namespace.Fd())); err != nil {
-		return fmt.Errorf("make the share's interface on %s: %w", parentName, err)
+	if err := n.makeShareLink(dir, parent, namespace); err != nil {
+		return fmt.Errorf("connect the share to %s: %w", parentName, err)
 	}
 	if err := n.makeLocalLink(netlink.NsFd(namespace.Fd())); err != nil {
 		return fmt.Errorf("make the interface for this host's own clients: %w", err)
@@ -139,31 +146,15 @@ func (n *network) makeLinks(dir shareDir, parentName string) error {
 	return nil
 }
 
-func (n *network) makeShareLink(namespace netlink.NsFd) (err error) {
-	attributes := netlink.NewLinkAttrs()
-	attributes.Name = shareLink
-	attributes.ParentIndex = n.parent
-	attributes.Namespace = namespace
-	err = netlink.LinkAdd(&netlink.IPVlan{LinkAttrs: attributes, Mode: netlink.IPVLAN_MODE_L2})
-	if errors.Is(err, unix.EBUSY) { // an interface that has macvlans cannot have ipvlans too
-		err = netlink.LinkAdd(&netlink.Macvlan{LinkAttrs: attributes, Mode: netlink.MACVLAN_MODE_BRIDGE})
+func (n *network) makeShareLink(dir shareDir, parent netlink.Link, namespace *os.File) (err error) {
+	if err := os.Symlink(strconv.Itoa(n.parent), dir.parent()); err != nil {
+		return err
 	}
+	n.uplink, err = uplink.Connect(uplink.Options{Parent: parent, Address: n.address.Addr(), Name: shareLink, Namespace: namespace, Inside: n.inside})
 	if err != nil {
 		return err
 	}
-	if n.share, err = n.setUp(shareLink); err != nil {
-		return err
-	}
-	if n.address.Addr().Is4() {
-		// The kernel drops an interface's routes with its last IPv4 address, so the interface gets one that is never used. It is
-		// random because the ipvlans of an interface must differ in their addresses.
-		unused := net.IP{127, 0, 0, 0}
-		rand.Read(unused[1:])
-		placeholder := &netlink.Addr{IPNet: &net.IPNet{IP: unused, Mask: net.CIDRMask(32, 32)}, Scope: unix.RT_SCOPE_HOST}
-		if err := n.inside.AddrAdd(linkAt(n.share), placeholder); err != nil {
-			return err
-		}
-	}
+	n.share = n.uplink.Index()
 	return n.inside.RouteAdd(&netlink.Route{LinkIndex: n.share, Dst: ipNetOf(n.address.Masked()), Scope: netlink.SCOPE_LINK})
 }
 
@@ -218,6 +209,31 @@ func removeLinks(dir shareDir) error {
 		}
 		return nil
 	})
+}
+
+// removeFilters removes what the uplink has left on the host's interface. It must follow removeLinks.
+func removeFilters(dir shareDir) error {
+	text, err := os.Readlink(dir.parent())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	parent, err := strconv.Atoi(text)
+	if err != nil {
+		return fmt.Errorf("read %s: %w", dir.parent(), err)
+	}
+	if err := uplink.Sweep(parent); err != nil {
+		return err
+	}
+	return removeFile(dir.parent())
+}
+
+// runUplink is apart from runHealth, because that may wait for the device.
+func (s *server) runUplink() {
+	for s.network.uplink != nil && pause(s.ctx, healthInterval) {
+		s.fail(s.network.uplink.Maintain())
+	}
 }
 
 // connectionSummary describes the TCP connections of a namespace.

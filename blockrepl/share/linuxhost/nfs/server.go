@@ -69,6 +69,7 @@ func (s *server) start(ctx context.Context) (err error) {
 	if s.network, err = makeNetwork(s.dir, s.request.Share.Address, s.request.Link); err != nil {
 		return err
 	}
+	s.network.setAllowed(s.request.Share.Allow)
 	s.copyRoutes()
 	if err := ctx.Err(); err != nil {
 		return err
@@ -79,6 +80,7 @@ func (s *server) start(ctx context.Context) (err error) {
 	s.watching.Go(s.runGrace)
 	s.watching.Go(s.runGrowth)
 	s.watching.Go(s.runHealth)
+	s.watching.Go(s.runUplink)
 	s.watching.Go(s.runLeaseWatch)
 	s.watching.Go(s.runUpkeep)
 	return nil
@@ -174,6 +176,7 @@ func (s *server) Listener() export.Listener {
 
 // Update implements export.Export. The file system grows in the background.
 func (s *server) Update(_ context.Context, share gateway.Share) error {
+	s.network.setAllowed(share.Allow)
 	select {
 	case s.resized <- struct{}{}:
 	default:
@@ -247,6 +250,9 @@ func (s *server) runUpkeep() {
 func (s *server) copyRoutes() {
 	if err := s.network.copyRoutes(); err != nil {
 		s.log.Warn("cannot copy the host's routes", "err", err)
+	}
+	if unrouted := s.network.unrouted(); len(unrouted) > 0 {
+		s.log.Warn("allowed clients get no answer, because the gateway has no route to them through the share's network", "clients", unrouted, "interface", s.request.Link)
 	}
 }
 

@@ -42,7 +42,7 @@ func withdraw(log *slog.Logger, dir shareDir, s *server) error {
 	if s != nil {
 		s.closeFiles()
 	}
-	return removeMounts(log, dir)
+	return errors.Join(removeMounts(log, dir), removeFilters(dir))
 }
 
 // forgetClients spares the next gateway the wait for idle clients that have nothing to reclaim.
