@@ -78,7 +78,10 @@ func shareServe(c *cli.Context) error {
 		return err
 	}
 	return withShareHost(c, nbd, log, func(host *linuxhost.Host) error {
-		return runGateway(ctx, gateway.Options{Name: c.String("gateway-name"), Host: host, Client: admin, Logger: log})
+		isShutdown := func(ctx context.Context) bool { return os.Getenv("NOTIFY_SOCKET") != "" && shuttingDown(ctx) }
+		serving, stopServing := outlastLocalClients(ctx, log, host.HasLocalClients, isShutdown)
+		defer stopServing()
+		return runGateway(serving, gateway.Options{Name: c.String("gateway-name"), Host: host, Client: admin, Logger: log})
 	})
 }
 
