@@ -134,7 +134,7 @@ const (
 
 	EventShareCreated  EventKind = "share-created"  // a command sent to this server gave the volume a share (kind, at)
 	EventShareChanged  EventKind = "share-changed"  // a command sent to this server changed who may use the share (kind, at)
-	EventShareRemoved  EventKind = "share-removed"  // a command sent to this server removed the share (kind, at)
+	EventShareRemoved  EventKind = "share-removed"  // a command sent to this server removed the share, or its volume was superseded (kind, at)
 	EventShareServed   EventKind = "share-served"   // a gateway has begun to serve the share, or has resumed (gateway)
 	EventShareMoved    EventKind = "share-moved"    // another gateway has taken the share over (gateway, from)
 	EventShareUnserved EventKind = "share-unserved" // no gateway has served the share for some seconds (reason)

@@ -102,6 +102,8 @@ type ShareStatus struct {
 	AwaitedClients []netip.Addr `json:"awaited_clients,omitempty"`
 	// ClientsUnknown is set if the share may have clients that neither list names, as just after the loss of its master.
 	ClientsUnknown bool `json:"clients_unknown,omitempty"`
+	// Stranger is the hardware address of another host that answers at the share's address, or "".
+	Stranger string `json:"stranger,omitempty"`
 	// Gateways are all gateways that have reported lately, including the one that holds the volume.
 	Gateways []ShareGateway `json:"gateways,omitempty"`
 	// Incomplete says why the server may have missed changes of the share. Only GET /v1/volumes/{name}/share sets it.

@@ -24,8 +24,8 @@ const (
 // ShareList is the response to GET /v1/shares.
 type ShareList struct {
 	Shares []ShareStatus `json:"shares"` // by name
-	// Dormant lists the shares that restored volumes and standbys had where they came from. Nobody serves them. To serve
-	// one, create it with the same Serial and Target.
+	// Dormant lists the shares that restored volumes and standbys had where they came from, and those of superseded
+	// volumes. Nobody serves them. To serve one, create it with the same Serial and Target.
 	Dormant []Share `json:"dormant,omitempty"`
 	// Incomplete says why the list may be out of date, and which servers to start, or is "".
 	Incomplete string `json:"incomplete,omitempty"`
@@ -61,6 +61,9 @@ type SetShareRequest struct {
 	DryRun     bool            `json:"dry_run,omitempty"`     // run the checks, and change nothing
 
 	LeaseSeconds *int `json:"lease_seconds,omitempty"` // NFS: 10 to 600, or 0 for 90; a change pauses the clients like a move
+	// AcceptOutage proceeds although the share or its clients may not outlast the next takeover. Servers before 0.6.0 do not
+	// check that, and reject the field.
+	AcceptOutage bool `json:"accept_outage,omitempty"`
 }
 
 // MoveShareRequest is the body of POST /v1/volumes/{name}/share/move.
@@ -142,7 +145,7 @@ func (c *Client) CreateShare(ctx context.Context, volume string, q CreateShareRe
 	return c.shareCommand(ctx, volume, "create", q)
 }
 
-// SetShare changes who may use a share. Its gateway applies the change within a second or so.
+// SetShare changes who may use a share. From 0.6.0 on, the server waits until the gateway has applied the change.
 func (c *Client) SetShare(ctx context.Context, volume string, q SetShareRequest) (ShareReport, error) {
 	if q.Allow != nil && *q.Allow == nil { // JSON would say null, which means no change
 		q.Allow = &[]netip.Prefix{}

@@ -36,6 +36,7 @@ type ShareSettings struct {
 	Clients        []netip.Addr   `json:"clients,omitempty"`         // read-only, and ignored
 	AwaitedClients []netip.Addr   `json:"awaited_clients,omitempty"` // read-only, and ignored
 	ClientsUnknown bool           `json:"clients_unknown,omitempty"` // read-only, and ignored
+	Stranger       string         `json:"stranger,omitempty"`        // read-only, and ignored
 	Gateways       []ShareGateway `json:"gateways,omitempty"`        // read-only, and ignored
 	Incomplete     string         `json:"incomplete,omitempty"`      // read-only, and ignored
 	Already        bool           `json:"already,omitempty"`         // read-only, and ignored
@@ -44,8 +45,9 @@ type ShareSettings struct {
 
 // ShareFlags are the parameters of PutShare and PatchShare.
 type ShareFlags struct {
-	NoWait         bool // do not wait until a gateway serves the new share; PatchShare never waits
+	NoWait         bool // for PutShare: do not wait until a gateway serves the new share
 	ClientsStopped bool // for PutShare, as in CreateShareRequest
+	AcceptOutage   bool // for PatchShare, as in SetShareRequest
 	NoMajority     bool // proceed without a majority of the servers
 	DryRun         bool // run the checks, and change nothing
 }
@@ -68,7 +70,7 @@ func (c *Client) PutShare(ctx context.Context, volume string, settings ShareSett
 
 // PatchShare changes who may use a share. It fails with CauseInvalid if a fixed field differs.
 func (c *Client) PatchShare(ctx context.Context, volume string, settings ShareSettings, f ShareFlags) (ShareReport, error) {
-	return c.sendShare(ctx, http.MethodPatch, volume, settings, map[string]bool{"no_majority": f.NoMajority, "dry_run": f.DryRun})
+	return c.sendShare(ctx, http.MethodPatch, volume, settings, map[string]bool{"accept_outage": f.AcceptOutage, "no_majority": f.NoMajority, "dry_run": f.DryRun})
 }
 
 // DeleteShare removes a share, but not its volume. Without Disconnect, it fails with CauseInUse while the share has clients.

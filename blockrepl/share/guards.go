@@ -3,13 +3,14 @@ package share
 import (
 	"context"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// guards returns the objections to the operations that replace a volume's content.
+// guards returns the objections to the operations that replace a volume's content, or change its size.
 func (s *service) guards() map[string]operation.Guard {
-	return map[string]operation.Guard{"volume init": s.checkUnshared, "snapshot rollback": s.checkUnshared}
+	return map[string]operation.Guard{"volume resize": s.checkResize, "volume init": s.checkUnshared, "snapshot rollback": s.checkUnshared}
 }
 
 func (s *service) checkUnshared(_ context.Context, v *volume.Volume, _ *operation.Input) error {
@@ -17,4 +18,12 @@ func (s *service) checkUnshared(_ context.Context, v *volume.Volume, _ *operatio
 		return nil
 	}
 	return s.host.Server.Shares().CheckUnshared(v)
+}
+
+func (s *service) checkResize(_ context.Context, v *volume.Volume, in *operation.Input) error {
+	q, ok := in.Body.(*client.ResizeRequest)
+	if v == nil || !ok {
+		return nil
+	}
+	return s.host.Server.Shares().CheckResize(v, q.SizeBytes)
 }

@@ -55,7 +55,9 @@ func (s *service) shareRoutes() []operation.Route {
 		Pattern: "POST /v1/volumes/{name}/share/set", Action: access.Share, Changes: true, Secret: true,
 		Summary: "Change who may use a share. A share with an address needs the right manage-shares.",
 		Handler: shareCommand(s, (*provision.Service).Set),
-		Needs:   operation.InBody(func(q *client.SetShareRequest, n *operation.Needs) { n.Right(access.Override, q.NoMajority) }),
+		Needs: operation.InBody(func(q *client.SetShareRequest, n *operation.Needs) {
+			n.Right(access.Override, q.NoMajority, q.AcceptOutage)
+		}),
 	}, {
 		Name:    "share move",
 		Pattern: "POST /v1/volumes/{name}/share/move", Action: access.Share, Changes: true,

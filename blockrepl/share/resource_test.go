@@ -113,8 +113,8 @@ func TestAnswerForADormantShareSaysHowToCreateIt(t *testing.T) {
 		c.Must(nil, err)
 		c.Servers[0].Shares().Remember(c.Servers[0].Volume("v").UUID(), &planned.Share)
 		got, status := servertest.Ask[client.CommandError](t, c.Servers[0], http.MethodGet, "/v1/volumes/v/share", "")
-		if status != http.StatusNotFound || !strings.Contains(got.Next, planned.Serial) {
-			t.Errorf("got %d %+v, want 404 and a command with the serial", status, got)
+		if status != http.StatusNotFound || !strings.Contains(got.Next, "share create v --nfs --address 10.0.0.200/24") || strings.Contains(got.Next, "--serial") {
+			t.Errorf("got %d %+v, want 404 and a command that makes old mounts stale", status, got)
 		}
 	})
 }

@@ -22,6 +22,8 @@ func (hostWithoutKernel) Probe(context.Context, gateway.Share, []netip.Addr) (ga
 	return gateway.Reach{Own: netip.MustParseAddr("192.0.2.1"), Carrier: true}, nil
 }
 
+func (hostWithoutKernel) FindStranger(context.Context, gateway.Share) (string, error) { return "", nil }
+
 func (host hostWithoutKernel) Take(_ context.Context, s gateway.Share, clientName string) (gateway.Holding, error) {
 	conn, err := net.Dial("unix", host.socket)
 	if err != nil {

@@ -41,6 +41,7 @@ const (
 	FailingAudit        client.FindingKind = "audit-failing"
 	Incomplete          client.FindingKind = "status-incomplete"
 	UnservedShare       client.FindingKind = "share-unserved"
+	ContestedShare      client.FindingKind = "share-address-conflict"
 	OutdatedShare       client.FindingKind = "share-outdated"
 	LoneGateway         client.FindingKind = "share-alone"
 	LateArchive         client.FindingKind = "archive-late"
@@ -106,6 +107,7 @@ var Kinds = []Description{
 	{Kind: FailingAudit, Severity: client.SeverityNotice},
 	{Kind: Incomplete, Severity: client.SeverityNotice},
 	{Kind: UnservedShare, Severity: client.SeverityError, Summary: "a share is not served"},
+	{Kind: ContestedShare, Severity: client.SeverityWarning, Summary: "another host has a share's address"},
 	{Kind: OutdatedShare, Severity: client.SeverityNotice},
 	{Kind: LoneGateway, Severity: client.SeverityHint},
 	{Kind: LateArchive, Severity: client.SeverityWarning, Summary: "the archive is late"},

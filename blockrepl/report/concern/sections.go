@@ -37,7 +37,12 @@ func OfShare(s *client.ShareStatus) finding.List {
 	}
 	show := finding.Run("share show", s.Volume)
 	look := finding.Advise("see why the other gateways cannot serve it: %v", show)
+	evict := finding.Manual("take the share's address from that host; or, if it serves the volume at another site, remove the share here")
 	switch {
+	case s.State == client.ShareUnserved && s.Stranger != "":
+		return found(finding.UnservedShare, s.Reason, evict)
+	case s.Stranger != "":
+		return found(finding.ContestedShare, fmt.Sprintf("another host (%s) answers at the share's address too, so the share cannot fail over", s.Stranger), evict)
 	case s.State == client.ShareUnserved && len(s.Gateways) == 0:
 		return found(finding.UnservedShare, s.Reason, finding.Advise("check the volume, and the gateways' service blockrepl-shares: %v", finding.Run("status", s.Volume)))
 	case s.State == client.ShareUnserved:
@@ -66,7 +71,7 @@ func OfShares(shares []client.ShareStatus) finding.List {
 			}
 		}
 	}
-	return append(list.Only(finding.UnservedShare), list.Only(finding.OutdatedShare, finding.LoneGateway)...)
+	return append(list.Only(finding.UnservedShare, finding.ContestedShare), list.Only(finding.OutdatedShare, finding.LoneGateway)...)
 }
 
 // OfProject returns a finding if a project is above one of its quotas.

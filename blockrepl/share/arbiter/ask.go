@@ -28,6 +28,8 @@ const (
 	// busyWait bounds how long Check waits for gateways that are still judging, while no other gateway could serve the share.
 	// A gateway loads kernel modules for its verdict, which is slow on a busy host.
 	busyWait = 2 * time.Minute
+	// noVerdict is the obstacle of a gateway that neither judges nor reports. Servers of 0.5.0 send the same text.
+	noVerdict = "it does not answer"
 )
 
 var (
@@ -54,8 +56,7 @@ func (s *Service) linked() []record.ServerID { return s.dir.View().Where(directo
 // Check asks the running gateways whether they could serve a share that the directory does not have yet. It fails if any
 // gateway finds the share's address in use.
 func (s *Service) Check(ctx context.Context, proposed client.Share, secret client.ShareSecret) (list []client.ShareGateway, err error) {
-	listed, _ := s.dir.Metadata().Volume(parseID(proposed.VolumeID))
-	definition := election.Definition{Share: proposed, Secret: secret, SizeBytes: listed.Size}
+	definition := s.proposalOf(proposed, secret)
 	began := s.host.Monotonic()
 	opinions := s.propose(ctx, definition)
 	// An encrypted share is created even if no gateway could serve it yet.
@@ -71,6 +72,11 @@ func (s *Service) Check(ctx context.Context, proposed client.Share, secret clien
 	}
 	slices.SortStableFunc(list, func(a, b client.ShareGateway) int { return cmp.Compare(a.Name, b.Name) })
 	return list, ctx.Err()
+}
+
+func (s *Service) proposalOf(share client.Share, secret client.ShareSecret) election.Definition {
+	listed, _ := s.dir.Metadata().Volume(parseID(share.VolumeID))
+	return election.Definition{Share: share, Secret: secret, SizeBytes: listed.Size}
 }
 
 // propose returns the opinions that the gateways of all servers have within verdictWait.
@@ -114,7 +120,7 @@ func (s *Service) serveProposal(ctx context.Context, definition election.Definit
 		case o.Busy:
 			o.Obstacle = "it has not finished checking its host; see whether modprobe hangs there"
 		default:
-			o.Obstacle = "it does not answer"
+			o.Obstacle = noVerdict
 		}
 		if !verdict.Skipped {
 			list = append(list, o)

@@ -55,6 +55,7 @@ func (s *Service) look(ctx context.Context, id record.VolumeID) (seen sight, lea
 	seen.Leased = err == nil && after.Leased && after.Epoch == seen.Epoch
 	seen.volume = s.describe(&clients, &after)
 	seen.stored = clients.ShareState
+	seen.volume.Superseded = sharemeta.EntryIn(s.dir.Metadata(), id).IsSuperseded(clients.Standby)
 	seen.volume.Obstacle = cmp.Or(seen.volume.Obstacle, whyStateIsOutdated(s.dir.Metadata(), &seen))
 	return seen, true
 }
@@ -123,6 +124,7 @@ func (s *Service) answer(ctx context.Context, id record.VolumeID, from election.
 	r.Obstacle = election.Text(r.Obstacle)
 	r.Failure = election.Text(r.Failure)
 	r.Outdated = election.Text(r.Outdated)
+	r.Stranger = election.Text(r.Stranger)
 	r.Connections = r.Connections[:min(len(r.Connections), election.ConnectionsMax)]
 	var expired []election.Expiry
 	defer func() { s.emitExpiries(id, from.Gateway, expired) }() // after the mutex is released

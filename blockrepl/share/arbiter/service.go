@@ -13,6 +13,7 @@
 //	state.go     the bytes that a gateway leaves to the next one
 //	moves.go     the status of shares, and planned moves
 //	ask.go       questions to all gateways: could you serve this share, have you withdrawn that one?
+//	changes.go   could the gateways start a changed share, and has its holder applied the change?
 package arbiter
 
 import (
@@ -81,6 +82,7 @@ func New(host *volume.Host, dir *dirsync.Directory) *Service {
 	moveRoute.Serve(host.Relay, s.serveMove)
 	proposalRoute.Serve(host.Relay, s.serveProposal)
 	usersRoute.Serve(host.Relay, s.serveUsers)
+	uptakeRoute.Serve(host.Relay, s.serveUptake)
 	s.job = host.Jobs.Add(jobs.Kind{Name: "assign shares", Routine: true, Gap: jobGap}, s.step)
 	wake := func() {
 		if s.hadShares.Load() || len(sharemeta.Entries(dir.Metadata())) > 0 {
@@ -100,7 +102,7 @@ func (s *Service) shares() *definitions {
 	}
 	d := &definitions{of: t, ids: map[string]record.VolumeID{}}
 	for _, servable := range sharemeta.AllServable(t) {
-		d.list = append(d.list, election.Definition{Share: servable.Share, Secret: servable.Secret, SizeBytes: servable.SizeBytes})
+		d.list = append(d.list, election.Definition{Share: servable.Share, Secret: servable.Secret, SizeBytes: servable.SizeBytes, Version: servable.Version})
 		d.ids[servable.VolumeID] = servable.ID
 	}
 	hash := sha256.New()

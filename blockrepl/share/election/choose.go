@@ -204,6 +204,8 @@ func (m *Master) Move(to string, dryRun bool) (string, error) {
 		return "", ErrGathering
 	case m.holder == nil:
 		return "", fmt.Errorf("no gateway serves the share now: %s", m.reason)
+	case m.holder.Answering && m.holder.Stranger != "":
+		return "", fmt.Errorf("no other gateway would claim the share's address, because %s", m.holder.conflict())
 	case g == nil && to == "":
 		return "", fmt.Errorf("no other gateway can serve the share%s", m.obstacles())
 	case g == nil:

@@ -43,11 +43,20 @@
 //     others, and has those name a lease of 10 seconds to the clients. No working share moves to such a gateway until
 //     all clients have learned that lease. A holder that restarts its export to change the lease gets the volume back.
 //
+// # Rules for two sites
+//
+//   - G16. A gateway claims the address only just after it has searched in vain for a stranger, which is any other host
+//     that answers there. A stranger that outlasts the lease of an earlier holder must stay silent for strangerKept.
+//   - G17. A holder that finds a stranger falls silent at once if it was cut off from its clients lately, because they may
+//     have gone to the stranger. It also leaves the address to a lasting stranger unless clients are connected.
+//   - G18. The master confirms no holder of a volume that another cluster has taken over, and orders no takeover.
+//
 // # Files
 //
 //	messages.go  what gateways and servers send each other
 //	gateway.go   Gateway: taking, exporting, answering and releasing
 //	clients.go   what a gateway knows of the clients: their connections, and whether it reaches them
+//	stranger.go  other hosts at the share's address
 //	master.go    Master: reports, the holder, and orders
 //	choose.go    which gateway takes the volume, and when a share moves
 //	presence.go  which clients wait for the share

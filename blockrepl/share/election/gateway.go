@@ -28,6 +28,8 @@ const (
 	CallCheck   // Checked
 	// CallInspect runs beside all other calls.
 	CallInspect // Inspected
+	// CallFindStranger does so too.
+	CallFindStranger // Searched
 )
 
 // Step is a call with its arguments.
@@ -64,9 +66,11 @@ type Gateway struct {
 	failedAt time.Duration
 	failure  string
 
-	clients clients
-	leases  clientLeases
-	wakeAt  time.Duration
+	clients   clients
+	floats    bool // the share has an address, and not a port
+	searching bool // CallFindStranger has no result yet
+	leases    clientLeases
+	wakeAt    time.Duration
 }
 
 // tenure is the part of a Gateway that ends with a release.
@@ -78,6 +82,7 @@ type tenure struct {
 	leaseEnd  time.Duration
 	renews    bool // the host does not know leaseEnd yet
 	answering bool // Invariant: it is set whenever the host may have the address, unless the lease has long ended.
+	watch     addressWatch
 
 	outdated       bool // the share has changed since the last CallTake or CallUpdate
 	updateFailures int
@@ -110,7 +115,7 @@ func (g *Gateway) WakeAt() time.Duration { return g.wakeAt }
 func (g *Gateway) Next(now time.Duration) Step {
 	g.wakeAt = math.MaxInt64
 	releasesCleanly := g.planned && !g.lost && g.running != CallUpdate // such a release first answers the running requests
-	if g.answering && (g.phase != Exported && !releasesCleanly || g.isDue(now, g.leaseEnd)) {
+	if g.answering && (g.phase != Exported && !releasesCleanly || g.watch.yielded || g.isDue(now, g.leaseEnd)) {
 		if g.isDue(now, g.silenceAt) {
 			return Step{Call: CallSilence}
 		}
@@ -126,6 +131,10 @@ func (g *Gateway) Next(now time.Duration) Step {
 		step = g.nextWhileExported(now)
 	case Releasing:
 		step = g.nextWhileReleasing(now)
+	}
+	if step.Call == NoCall && g.needsSearch(now) {
+		g.searching = true
+		return Step{Call: CallFindStranger}
 	}
 	if step.Call == NoCall && !g.clients.inspecting && !g.stopping && !g.removed && g.isDue(now, g.clients.inspectAt) {
 		return Step{Call: CallInspect, Addresses: g.clients.beginInspection(now, g.phase.Holds())}
@@ -171,7 +180,7 @@ func (g *Gateway) nextWhileExported(now time.Duration) Step {
 		g.giveUp(now, "the export restarts with another lease for its clients")
 		g.leases.restarts = true
 		return g.Next(now)
-	case g.renews && lease > 0 && g.isDue(now, g.renewAt):
+	case g.renews && lease > 0 && g.mayRenew(now) && g.isDue(now, g.renewAt):
 		// A lease that was rounded down is renewed again when whole seconds are left, so that it lasts until leaseEnd.
 		g.renewAt = g.leaseEnd - lease
 		g.renews = now < g.renewAt
@@ -290,6 +299,7 @@ func (g *Gateway) Updated(now time.Duration, err error) {
 	if err == nil {
 		g.updateFailures = 0
 		g.updateFailure = ""
+		g.news = true // a command may wait for the change
 	} else if g.phase == Exported {
 		g.outdated = true
 		g.updateFailures++
@@ -342,6 +352,9 @@ func (g *Gateway) Inspected(found Inspection) {
 	if g.clients.endInspection(found, g.phase.Holds()) {
 		g.news = true
 	}
+	if c := &g.clients; g.phase.Holds() && (c.misses >= missesMin || c.obstacle != "") {
+		g.watch.cutOffUntil = c.inspectedAt + cutOffKept
+	}
 }
 
 // Lose tells the gateway that another client has the volume.
@@ -357,6 +370,9 @@ func (g *Gateway) Change(now time.Duration, replaced bool) {
 	g.outdated = true
 	g.removed = false
 	g.clients.inspectAt = now
+	if g.phase == Exported { // the change may undo one that keeps failing
+		g.retryAt = now
+	}
 	if !replaced {
 		return
 	}
@@ -400,6 +416,9 @@ func (g *Gateway) Report(now time.Duration, number uint64) (Report, bool) {
 		r.Connected = c.connected
 	}
 	g.leases.addTo(&r)
+	if g.watch.lasts() {
+		r.Stranger = g.watch.stranger
+	}
 	return r, c.inspected
 }
 

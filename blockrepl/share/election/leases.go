@@ -70,6 +70,7 @@ func (l *clientLeases) beginTenure() {
 
 // Define tells the gateway the share's definition, at the start and with each Change.
 func (g *Gateway) Define(d *Definition) {
+	g.floats = d.Address.IsValid()
 	g.leases.defined = leaseTimes{}
 	if d.Kind == client.ShareNFS {
 		g.leases.defined = leaseTimes{d.Lease(), d.Renewal()}

@@ -73,6 +73,21 @@ const (
 	probedPeersMax   = 4
 )
 
+// These times govern the search for a stranger at the share's address.
+const (
+	// The pause between two searches is shortest while the previous holder may be about to fall silent, and longest while
+	// the gateway serves the share undisturbed.
+	predecessorPause = 100 * time.Millisecond
+	searchPause      = 400 * time.Millisecond
+	calmSearchPause  = 5 * time.Second
+	// freeFor is how long a search without an answer lets the gateway claim the address.
+	freeFor = 1500 * time.Millisecond
+	// strangerKept is how long a stranger must be silent. It may be another site's share, which is silent during a takeover.
+	strangerKept = time.Minute
+	// cutOffKept is how long after its return to the network a gateway yields to any stranger at once.
+	cutOffKept = 10 * time.Second
+)
+
 const (
 	// ConnectionsMax bounds the connections that are remembered for a share. Further clients reconnect after their own
 	// timeouts.

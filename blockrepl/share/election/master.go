@@ -18,12 +18,13 @@ type Volume struct {
 	AsOf uint64 // a later state has a number that is at least as high
 	// Writer is the client of the newest attachment, and Token is its fencing token. Attached is set if that attachment
 	// lasts, at a server that the master has a link to.
-	Writer   string
-	Token    uint64
-	Attached bool
-	Gateways []string // the gateways that have ever attached, the newest first
-	Copies   []string // the servers that have a copy
-	Obstacle string   // why no gateway may attach now, or ""
+	Writer     string
+	Token      uint64
+	Attached   bool
+	Gateways   []string // the gateways that have ever attached, the newest first
+	Copies     []string // the servers that have a copy
+	Obstacle   string   // why no gateway may attach now, or ""
+	Superseded bool     // another cluster has taken the volume over
 	// IsCordoned reports whether a server is cordoned, in maintenance or drained. It may be nil if none is.
 	IsCordoned func(server string) bool
 }
@@ -145,6 +146,9 @@ func (m *Master) Decide(now time.Duration, v Volume) {
 	m.reviewTaker()
 	obstacle := m.obstacle()
 	switch {
+	case m.volume.Superseded: // rule G18
+		m.taker = nil
+		m.move = move{reason: superseded}
 	case m.holder != nil:
 		m.move = m.planMove()
 	case obstacle != "":
@@ -223,7 +227,7 @@ func (m *Master) isAddressFree() bool {
 func (m *Master) gistFor(i int) gist {
 	g := m.gateways[i]
 	switch {
-	case g == m.holder && m.move.to != nil:
+	case g == m.holder && (m.move.to != nil || m.volume.Superseded):
 		return gist{action: Yield}
 	case g == m.holder && m.isAddressFree():
 		return gist{action: Answer}

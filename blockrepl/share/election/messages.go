@@ -15,6 +15,8 @@ type Definition struct {
 	client.Share
 	Secret    client.ShareSecret `json:"secret,omitzero"`
 	SizeBytes int64              `json:"size_bytes"`
+	// Version grows with each change of the share. Servers of 0.5.0 leave it out.
+	Version uint64 `json:"version,omitempty"`
 	// ShortRenewal is set by the gateway itself, while another gateway may run 0.5.0 (rule G15).
 	ShortRenewal bool `json:"-"`
 }
@@ -111,6 +113,10 @@ type Report struct {
 	Failure  string `json:"failure,omitempty"`
 	Waiting  bool   `json:"waiting,omitempty"`  // the gateway takes no order yet, because it has just failed
 	Outdated string `json:"outdated,omitempty"` // why the export does not follow a change of the share
+	// Applied is the Definition.Version that the export follows, and Stranger is another host that keeps answering at the
+	// share's address. Gateways and servers of 0.5.0 leave both out.
+	Applied  uint64 `json:"applied,omitempty"`
+	Stranger string `json:"stranger,omitempty"`
 
 	Own    netip.Addr `json:"own,omitzero"` // the host's own address on the share's network
 	Reach  Reach      `json:"reach,omitempty"`
@@ -199,6 +205,12 @@ type Verdict struct {
 	Skipped  bool   `json:"skipped,omitempty"` // the gateway serves another sort of shares
 	Obstacle string `json:"obstacle,omitempty"`
 	InUse    bool   `json:"in_use,omitempty"` // some host answers at the address
+}
+
+// Uptake says what has become of a change of a share. The zero value means that the holder has applied it.
+type Uptake struct {
+	Pending string `json:"pending,omitempty"` // what the change still waits for
+	Caveat  string `json:"caveat,omitempty"`  // why nobody will confirm the change
 }
 
 // Prompts counts how often a server has wanted a gateway to report at once.

@@ -386,6 +386,11 @@ var mishaps = []func(w *world, h *host){
 	func(_ *world, h *host) { h.exportFails = true },
 	func(_ *world, h *host) { h.exportBroken = true },
 	func(_ *world, h *host) { h.releaseHangs = true },
+	func(_ *world, h *host) { h.searchFails = true },
+	func(w *world, _ *host) {
+		w.stranger = true
+		w.after(w.upTo(8*time.Second), func() { w.stranger = false })
+	},
 	func(w *world, _ *host) { w.clientOff = !w.clientOff },
 	func(w *world, h *host) { w.attach("vm", h) },
 	func(_ *world, h *host) {

@@ -12,7 +12,10 @@ import (
 // Comes from: master.go, after each decision. Does: says whether the share is served, and why not. Goes to: the status,
 // the metrics and the events.
 
-const gathering = "the volume's master waits for the reports of the gateways"
+const (
+	gathering  = "the volume's master waits for the reports of the gateways"
+	superseded = "another cluster has taken over the volume, so its data here is out of date"
+)
 
 // namedMax bounds the gateways whose obstacles a reason names.
 const namedMax = 5
@@ -22,6 +25,12 @@ const namedMax = 5
 func (m *Master) judgeState(obstacle string) {
 	h := m.holder
 	switch {
+	case m.volume.Superseded:
+		m.state = client.ShareUnserved
+		m.reason = superseded
+	case h != nil && !h.Answering && h.Stranger != "":
+		m.state = client.ShareUnserved
+		m.reason = h.conflict() + "; the share is served again when that host has been silent for a minute"
 	case h != nil && h.Answering && m.move.to == nil:
 		m.state = client.ShareServed
 		m.reason = ""
@@ -37,6 +46,28 @@ func (m *Master) judgeState(obstacle string) {
 	case m.state != client.ShareUnserved:
 		m.state = client.ShareMoving
 		m.reason = m.progress()
+	}
+}
+
+func (g *gateway) conflict() string {
+	return fmt.Sprintf("gateway %s hears another host (%s) at the share's address", g.Gateway, g.Stranger)
+}
+
+// Uptake says what has become of a version of the share, as of the last Decide.
+func (m *Master) Uptake(version uint64) Uptake {
+	switch h := m.holder; {
+	case h == nil && m.taker == nil && m.state == client.ShareUnserved:
+		return Uptake{Caveat: "no gateway serves the share now, so the change applies at its next start"}
+	case h == nil || h.Phase != Exported:
+		return Uptake{Pending: m.progress()}
+	case h.Applied == 0:
+		return Uptake{Caveat: "gateway " + h.Gateway + " or its server runs release 0.5.0, and does not tell whether it has applied the change"}
+	case h.Applied >= version:
+		return Uptake{}
+	case h.Outdated != "":
+		return Uptake{Pending: "gateway " + h.Gateway + " says: " + h.Outdated}
+	default:
+		return Uptake{Pending: "gateway " + h.Gateway + " still has the earlier settings"}
 	}
 }
 
@@ -99,6 +130,7 @@ func (m *Master) Status() client.ShareStatus {
 	if h := m.holder; h != nil {
 		status.Gateway = h.Gateway
 		status.Since = h.Since
+		status.Stranger = h.Stranger
 		status.Clients = addressesOf(h.open(), ConnectionsMax)
 		slices.SortFunc(status.Clients, netip.Addr.Compare)
 	}

@@ -24,6 +24,7 @@ const (
 	exportTime   = 1500 * time.Millisecond
 	releaseTime  = 300 * time.Millisecond
 	probeTime    = 500 * time.Millisecond
+	searchTime   = 150 * time.Millisecond
 )
 
 var (
@@ -50,6 +51,7 @@ type world struct {
 	decidedAt time.Duration
 
 	clientOff bool
+	stranger  bool // a foreign host answers at the share's address
 	takes     int
 	servedAt  time.Duration
 	pause     time.Duration // the longest since the last call of measure
@@ -66,6 +68,7 @@ type host struct {
 	takeFails, takeHangs, takesLate   bool
 	exportFails, exportBroken         bool
 	releaseHangs                      bool
+	searchFails                       bool
 
 	// The kernel keeps these when the process dies.
 	token        uint64
@@ -217,7 +220,7 @@ func (w *world) check() {
 // start starts a gateway, which first cleans up.
 func (h *host) start() {
 	h.withdraw()
-	h.process = &process{host: h, id: h.w.rng.Uint64(), reportAt: h.w.now + h.w.upTo(ReportEvery)}
+	h.process = &process{Gateway: Gateway{floats: true}, host: h, id: h.w.rng.Uint64(), reportAt: h.w.now + h.w.upTo(ReportEvery)}
 }
 
 func (h *host) withdraw() {
@@ -357,9 +360,23 @@ func (p *process) carryOut(step Step) {
 			open = []Connection{theClient}
 		}
 		p.Checked(w.now, open, errorIf(p.exportBroken))
+	case CallFindStranger:
+		p.after(searchTime, func() { p.Searched(w.now, p.hears(), errorIf(p.searchFails)) })
 	case CallInspect:
 		p.inspect(step.Addresses)
 	}
+}
+
+// hears returns another host that answers at the share's address, or "".
+func (h *host) hears() string {
+	switch {
+	case h.offClients || h.noCarrier:
+	case h.w.stranger:
+		return "the stranger"
+	case slices.ContainsFunc(h.w.hosts, func(o *host) bool { return o != h && o.hasAddress() && !o.offClients && !o.noCarrier }):
+		return "another gateway"
+	}
+	return ""
 }
 
 func (p *process) take() {

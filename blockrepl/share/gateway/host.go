@@ -22,6 +22,9 @@ type Host interface {
 	// Probe reports which of the addresses answer on the share's network, this host included. It waits for about half a
 	// second at most. It is never called for a share with a port.
 	Probe(ctx context.Context, share Share, addresses []netip.Addr) (Reach, error)
+	// FindStranger returns the hardware address of another host that answers at the share's address, or "". It takes a
+	// fraction of a second, and is never called for a share with a port.
+	FindStranger(ctx context.Context, share Share) (string, error)
 	// Take attaches the volume under the client name, and returns once the takeover has committed. After an error nothing
 	// is left to release.
 	Take(ctx context.Context, share Share, clientName string) (Holding, error)

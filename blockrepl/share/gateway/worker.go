@@ -20,8 +20,8 @@ type worker struct {
 	g        *gateway
 	volumeID string
 	wake     chan struct{}
-	// results has the functions that give the results of calls to the machine. It has room for the one slow call and the
-	// one inspection.
+	// results has the functions that give the results of calls to the machine. It has room for the one slow call, the
+	// one inspection and the one search for a stranger.
 	results chan func(now time.Duration)
 
 	// Only the worker's goroutine uses these fields.
@@ -37,6 +37,7 @@ type worker struct {
 	machine    election.Gateway
 	definition Share
 	since      time.Time // when the volume was taken
+	applied    uint64    // the version of the share that the export follows
 	ended      bool
 }
 
@@ -47,7 +48,7 @@ type stage struct {
 }
 
 func newWorker(g *gateway, definition Share) *worker {
-	w := &worker{g: g, volumeID: definition.VolumeID, definition: definition, wake: make(chan struct{}, 1), results: make(chan func(time.Duration), 2)}
+	w := &worker{g: g, volumeID: definition.VolumeID, definition: definition, wake: make(chan struct{}, 1), results: make(chan func(time.Duration), 3)}
 	w.machine.Define(&definition)
 	return w
 }
@@ -82,6 +83,9 @@ func (w *worker) report(number uint64) (election.Report, bool) {
 	defer w.mu.Unlock()
 	r, ok := w.machine.Report(w.g.now(), number)
 	r.VolumeID = w.volumeID
+	if r.Phase == election.Exported {
+		r.Applied = w.applied
+	}
 	if r.Token != 0 {
 		r.Since = w.since
 	}
@@ -180,7 +184,7 @@ func (w *worker) show(definition *Share, now stage, reason string) {
 	case now.phase == election.Exported && now.answering:
 		log.Info("serving the share")
 	case now.phase == election.Exported && was.answering:
-		log.Warn("the volume's master does not confirm this gateway, so it no longer answers the share's clients")
+		log.Warn("the volume's master does not confirm this gateway, or another host has the share's address, so the gateway no longer answers the clients")
 	case now.phase == was.phase:
 	case now.phase == election.Taking:
 		log.Info("taking the share's volume")
@@ -210,7 +214,10 @@ func (w *worker) carryOut(ctx context.Context, step *election.Step, definition S
 		state := w.state
 		w.begin(ctx, func(ctx context.Context) func(time.Duration) {
 			err := h.Export(ctx, taken, state)
-			return func(now time.Duration) { w.machine.Exported(now, err) }
+			return func(now time.Duration) {
+				w.applied = taken.Version
+				w.machine.Exported(now, err)
+			}
 		})
 	case election.CallUpdate:
 		w.begin(ctx, func(ctx context.Context) func(time.Duration) {
@@ -218,7 +225,12 @@ func (w *worker) carryOut(ctx context.Context, step *election.Step, definition S
 			if err != nil {
 				w.g.Logger.Warn("cannot apply a change of the share or its volume; retrying", "share", definition.Volume, "err", err)
 			}
-			return func(now time.Duration) { w.machine.Updated(now, err) }
+			return func(now time.Duration) {
+				if err == nil {
+					w.applied = definition.Version
+				}
+				w.machine.Updated(now, err)
+			}
 		})
 	case election.CallRelease:
 		w.seeLeases()
@@ -241,6 +253,13 @@ func (w *worker) carryOut(ctx context.Context, step *election.Step, definition S
 		w.noteLoss()
 		open, _ := h.Connections() // without them the clients only reconnect later, which is no reason to move the share
 		w.tell(func(now time.Duration) { w.machine.Checked(now, open, err) })
+	case election.CallFindStranger:
+		w.g.active.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+			defer cancel()
+			stranger, err := w.g.Host.FindStranger(ctx, definition)
+			w.results <- func(now time.Duration) { w.machine.Searched(now, stranger, err) }
+		})
 	case election.CallInspect:
 		addresses := step.Addresses
 		w.g.active.Go(func() {

@@ -145,11 +145,24 @@ func (h *Host) Probe(ctx context.Context, share gateway.Share, addresses []netip
 	if !share.Address.IsValid() {
 		return gateway.Reach{Carrier: true}, nil
 	}
-	var floating *address.Floating
-	if held := h.holding(share.Serial); held != nil {
+	return h.prober.Probe(ctx, share.Address, h.floating(share.Serial), addresses)
+}
+
+// protocolPorts are the TCP ports at which shares with an address listen.
+var protocolPorts = map[client.ShareKind]uint16{client.ShareNFS: 2049, client.ShareISCSI: 3260, client.ShareNVMe: 4420}
+
+// FindStranger implements gateway.Host.
+func (h *Host) FindStranger(ctx context.Context, share gateway.Share) (string, error) {
+	stranger, err := h.networks.FindStranger(ctx, share.Address, protocolPorts[share.Kind], h.floating(share.Serial))
+	return stranger.String(), err
+}
+
+// floating returns the address of a share that this host has exported, or nil.
+func (h *Host) floating(serial string) (floating *address.Floating) {
+	if held := h.holding(serial); held != nil {
 		floating, _ = held.currentEntrance().(*address.Floating)
 	}
-	return h.prober.Probe(ctx, share.Address, floating, addresses)
+	return floating
 }
 
 // Take implements gateway.Host.
@@ -179,7 +192,8 @@ func (h *holding) attach(ctx context.Context, share gateway.Share, clientName st
 		return err
 	}
 	o := attach.HoldOptions{Volume: share.Volume, ID: share.VolumeID, Server: h.host.options.NBD, Client: clientName, BackendID: h.backendID, Out: logLines{h.log}}
-	if share.Kind == client.ShareNVMe { // nvmet has no setting for it, and shows the device's
+	// nvmet has no setting for the block size. LIO has one, but would then offer a last block that is only partly there.
+	if share.Kind == client.ShareNVMe || share.BlockSize != 0 && share.SizeBytes%int64(share.BlockSize) != 0 {
 		o.BlockBytes = share.BlockSize
 	}
 	if h.device, err = attach.Hold(ctx, o); err != nil {

@@ -16,13 +16,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: share set, move and remove, on any server. Does: derives the share's next definition. Goes to: the
+// Comes from: set.go, and share move and remove, on any server. Does: stores the share's next definition. Goes to: the
 // directory, or to Gateways for a move.
 
 // withdrawalWait bounds how long a removal waits for the share's gateway to let go of the volume.
@@ -63,7 +62,7 @@ func (s *Service) change(ctx context.Context, id record.VolumeID, force, dryRun 
 		return sharemeta.Share{Volume: id, Definition: d}, err
 	}
 	if !dryRun {
-		defer s.dir.Lock(ctx, "change the share of "+id.String())()
+		defer s.lockShare(ctx, id)()
 	}
 	if err := s.dir.CatchUp(ctx, force); err != nil {
 		return share, err
@@ -76,51 +75,12 @@ func (s *Service) change(ctx context.Context, id record.VolumeID, force, dryRun 
 	return share, err
 }
 
-func (s *Service) register(force bool) dirsync.Register[sharemeta.Share] {
-	return dirsync.Register[sharemeta.Share]{Directory: s.dir, Force: force, Tell: true}
+func (s *Service) lockShare(ctx context.Context, id record.VolumeID) (unlock func()) {
+	return s.dir.Lock(ctx, "change the share of "+id.String())
 }
 
-// Set changes who may use a share. It stores a key that conflicts with another share's, and then returns ErrIncomplete.
-// It must not refuse that key, because two shares of one client could then never get a new one.
-func (s *Service) Set(ctx context.Context, id record.VolumeID, q client.SetShareRequest) (r client.ShareReport, err error) {
-	var conflict string
-	share, err := s.change(ctx, id, q.NoMajority, q.DryRun, func(was *sharemeta.ShareDefinition) (*sharemeta.ShareDefinition, error) {
-		if e := sharemeta.EntryIn(s.dir.Metadata(), id); e.Pending {
-			return nil, fmt.Errorf("%w: the share cannot be changed, because %s", replica.ErrRefused, sharemeta.WhyUnservable(s.dir.Metadata(), &e))
-		}
-		d := *was
-		d.Allow = *cmp.Or(q.Allow, &d.Allow)
-		d.RootSquash = *cmp.Or(q.RootSquash, &d.RootSquash)
-		d.LeaseSeconds = *cmp.Or(q.LeaseSeconds, &d.LeaseSeconds)
-		d.Initiators = *cmp.Or(q.Initiators, &d.Initiators)
-		d.Secret = *cmp.Or(q.Secret, &d.Secret)
-		d.ShareSpec = sharespec.Normalize(d.ShareSpec)
-		if err := cmp.Or(sharespec.Check(&d.ShareSpec), sharespec.CheckSecretOf(&d.ShareSpec, d.Secret)); err != nil {
-			return nil, fmt.Errorf("%w: %w", relay.ErrBadRequest, err)
-		}
-		r.Warnings = sharespec.Warnings(&d.ShareSpec, d.Secret)
-		conflict = keyConflict(s.dir.Metadata(), id, &d)
-		// An unchanged share is stored again all the same, because an earlier command may have reached only a minority.
-		r.Already = d.ShareSpec.Equal(&was.ShareSpec) && d.Secret == was.Secret
-		return &d, nil
-	})
-	if err != nil {
-		return r, err
-	}
-	if !q.DryRun && !r.Already {
-		s.emit(client.EventShareChanged, share, "the share's settings were changed")
-	}
-	r.ShareStatus, _ = s.status(ctx, id)
-	r.Share = share
-	switch {
-	case conflict == "":
-	case q.DryRun:
-		r.Warnings = append(r.Warnings, "the change would not apply yet: "+conflict)
-	default:
-		return r, fmt.Errorf("%w: share %s is changed, but its gateway may still admit clients with the old key, or with none: %s; give them the same key with `blockrepl share set`",
-			replica.ErrIncomplete, share.Volume, conflict)
-	}
-	return r, nil
+func (s *Service) register(force bool) dirsync.Register[sharemeta.Share] {
+	return dirsync.Register[sharemeta.Share]{Directory: s.dir, Force: force, Tell: true}
 }
 
 // Move hands a share to another gateway.
@@ -152,10 +112,7 @@ func (s *Service) Remove(ctx context.Context, id record.VolumeID, q client.Remov
 	if dormant := sharemeta.DormantIn(s.dir.Metadata(), id); dormant != nil {
 		return s.forget(ctx, id, dormant, q)
 	}
-	r.ShareStatus, _ = s.status(ctx, id)
-	for began := s.host.Clock(); needsClients(&r.ShareStatus, q) && s.host.Clock().Sub(began) < clientsWait && clock.Sleep(ctx, servedPoll); {
-		r.ShareStatus, _ = s.status(ctx, id)
-	}
+	r.ShareStatus = s.statusWithClients(ctx, id, q)
 	if !q.DryRun && cmp.Or(checkRight(ctx, &r.ShareSpec), checkNoClients(&r.ShareStatus, q)) == nil {
 		if err := s.noteStranded(ctx, id, &r.ShareStatus, q.NoMajority); err != nil {
 			return r, err
@@ -173,6 +130,16 @@ func (s *Service) Remove(ctx context.Context, id record.VolumeID, q client.Remov
 	}
 	r.ShareStatus = client.ShareStatus{Share: r.Share, State: client.ShareUnserved, Reason: "it was removed"}
 	return r, nil
+}
+
+// statusWithClients returns the status of a share. It waits a little for the list of clients, if a removal needs that.
+func (s *Service) statusWithClients(ctx context.Context, id record.VolumeID, q client.RemoveShareRequest) client.ShareStatus {
+	for began := s.host.Clock(); ; {
+		status, _ := s.status(ctx, id)
+		if !needsClients(&status, q) || s.host.Clock().Sub(began) >= clientsWait || !clock.Sleep(ctx, servedPoll) {
+			return status
+		}
+	}
 }
 
 // needsClients reports whether a removal lacks the list of the share's clients. A removal without a majority does not need

@@ -64,6 +64,9 @@ func (s *Service) emitEvents(context.Context) error {
 			s.host.Emit(*e)
 		}
 	}
+	if len(s.superseded()) > 0 {
+		s.retireJob.Wake()
+	}
 	s.watching.Store(false) // first, so that a share which is created meanwhile wakes the job
 	if len(sharemeta.Entries(s.dir.Metadata())) > 0 {
 		s.watching.Store(true)

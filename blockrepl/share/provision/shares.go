@@ -4,8 +4,10 @@
 //	shares.go    Service; the lists, and the guard for a shared volume
 //	create.go    creating a share, and waiting until it is served
 //	admit.go     which volumes may get a share
-//	commands.go  changing, moving and removing a share
+//	commands.go  moving and removing a share
+//	set.go       changing a share
 //	stranded.go  the clients that a withdrawn share has left waiting
+//	superseded.go  the share of a volume that another cluster has taken over
 //	events.go    the events of the shares whose volumes this server leads
 package provision
 
@@ -23,6 +25,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharetext"
@@ -39,6 +42,10 @@ type Gateways interface {
 	Led(id record.VolumeID) (client.ShareStatus, bool)
 	// Check asks the running gateways whether they could serve a share that the directory does not have yet.
 	Check(ctx context.Context, share client.Share, secret client.ShareSecret) ([]client.ShareGateway, error)
+	// Review returns the gateways that say that they could not start a share after a change, with their reasons.
+	Review(ctx context.Context, changed client.Share, secret client.ShareSecret) []client.ShareGateway
+	// AwaitUptake returns what has become of a version of a share, once that version is no longer pending or ctx has ended.
+	AwaitUptake(ctx context.Context, id record.VolumeID, version uint64) election.Uptake
 	// Move returns once the named gateway, or any other one if to is "", serves the share.
 	Move(ctx context.Context, id record.VolumeID, to string, dryRun bool) (client.ShareStatus, error)
 	// AwaitWithdrawal returns once no gateway holds the volume of a share that was removed.
@@ -54,14 +61,16 @@ type Service struct {
 	dir        *dirsync.Directory
 	oldServers func() []record.ServerID
 
-	eventJob *jobs.Job
-	watching atomic.Bool         // eventJob will run again by itself
-	seen     map[string]sighting // by the id of the volume; owned by eventJob
+	retireJob *jobs.Job
+	eventJob  *jobs.Job
+	watching  atomic.Bool         // eventJob will run again by itself
+	seen      map[string]sighting // by the id of the volume; owned by eventJob
 }
 
 // New returns the Service of a server. oldServers returns the servers that run release 0.4.0.
 func New(host *volume.Host, dir *dirsync.Directory, gateways Gateways, oldServers func() []record.ServerID) *Service {
 	s := &Service{Gateways: gateways, host: host, dir: dir, oldServers: oldServers}
+	s.retireJob = host.Jobs.Add(jobs.Kind{Name: "retire superseded shares", Routine: true}, s.retireSuperseded)
 	s.eventJob = host.Jobs.Add(jobs.Kind{Name: "watch shares", Routine: true}, s.emitEvents)
 	wake := func() {
 		if !s.watching.Load() && len(sharemeta.Entries(dir.Metadata())) > 0 {
@@ -191,6 +200,17 @@ func (s *Service) CheckUnshared(v *volume.Volume) error {
 	}
 	return fault.Because(client.CauseInUse, fmt.Errorf("%w: volume %s has a share, whose clients would corrupt the changed content; unmount it on all clients, and first type: blockrepl share remove %[2]s",
 		replica.ErrRefused, v.Name()))
+}
+
+// CheckResize refuses a size of which a volume's share could not offer all.
+func (s *Service) CheckResize(v *volume.Volume, sizeBytes int64) error {
+	d := sharemeta.EntryIn(s.dir.Metadata(), v.UUID()).Definition
+	if d == nil || d.BlockSize == 0 || sizeBytes <= v.State().Size || sizeBytes%int64(d.BlockSize) == 0 {
+		return nil
+	}
+	block := uint64(d.BlockSize)
+	return fault.Because(client.CauseInvalid, fmt.Errorf("%w: share %s has blocks of %d bytes, so the size must be a multiple of that, such as %d",
+		replica.ErrRefused, v.Name(), block, (uint64(sizeBytes)/block+1)*block))
 }
 
 // Remember makes an archived volume's share the dormant share of the volume that has been restored from it, or that

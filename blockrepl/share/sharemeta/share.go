@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -39,8 +40,8 @@ type ShareDefinition struct {
 	Removal uint64 `json:"removal,omitempty"`
 }
 
-// DormantShare is the share that a restored volume or a standby had where it came from. It only informs the operator:
-// nobody serves it, it holds no address, and it has no secret.
+// DormantShare is the share that a restored volume or a standby had where it came from, or that a superseded volume had.
+// It only informs the operator: nobody serves it, it holds no address, and it has no secret.
 type DormantShare struct {
 	Version uint64        `json:"version"`
 	Share   *client.Share `json:"share,omitempty"`
@@ -218,6 +219,12 @@ func WhyUnservable(t *directory.Metadata, s *Share) string {
 		}
 	}
 	return ""
+}
+
+// IsSuperseded reports whether the share must become dormant, because its address now belongs to the cluster that has taken
+// over the volume. A share with a port stays, because only its own cluster's nodes reach it.
+func (s Share) IsSuperseded(volume *writers.Standby) bool {
+	return s.Definition != nil && s.Definition.Address.IsValid() && volume != nil && (volume.Successor != nil || volume.IsStandby())
 }
 
 // Entries returns the entries of the volumes that have a share, servable or not, sorted by the volume's id.

@@ -95,12 +95,19 @@ func CreateCommand(s *client.Share) client.Advice {
 	add(s.BlockSize != 0, "--block-size", strconv.Itoa(s.BlockSize))
 	add(s.Authenticated && s.Kind == client.ShareISCSI, "--chap-file", "FILE")
 	add(s.Authenticated && s.Kind == client.ShareNVMe, "--dhchap-file", "FILE")
-	add(true, "--serial", s.Serial)
+	add(s.Serial != "", "--serial", s.Serial)
 	add(s.Target != "", "--target", s.Target)
 	return finding.Run("share create", words...)
 }
 
-// Dormant tells the operator of the share that a restored volume or a standby had where it came from.
+// Dormant tells the operator how to serve a dormant share. The volume may lack what the share's clients have seen last. So an
+// NFS share gets a new serial, by which a forgotten mount fails instead of continuing. A disk must keep its serial, because
+// VMFS and multipath find it by that.
 func Dormant(s *client.Share) client.Advice {
-	return finding.Advise("the volume's source had a share (%s), which is not served here; once that source serves it no more, type: %v", Summary(s), CreateCommand(s))
+	revived := *s
+	if s.Kind == client.ShareNFS {
+		revived.Serial = ""
+	}
+	return finding.Advise("the volume has a dormant share (%s); once no other site serves it, and all its clients have unmounted and logged out, type: %v",
+		Summary(s), CreateCommand(&revived))
 }

@@ -38,9 +38,10 @@ type gateways struct {
 	*fleet
 	hosts []*shareHost // by machine
 
-	mu     sync.Mutex // guards the fields below, and the mutable ones of the types in this file
-	served map[string]*servedShare
-	count  uint64
+	mu       sync.Mutex // guards the fields below, and the mutable ones of the types in this file
+	served   map[string]*servedShare
+	count    uint64
+	stranger bool // a foreign host answers at every share's address
 }
 
 // servedShare is what the clients of a share know.
@@ -69,6 +70,8 @@ type shareHost struct {
 	loadedAt  time.Time // a check waits until then for the kernel's modules
 	spoiled   bool      // exports fail
 	stuck     string    // the volume whose export hangs
+	declines  string    // checks fail for a share with this initiator
+	updatedAt time.Time // updates fail until then
 }
 
 // gatewayLife is one process of a gateway. It implements gateway.Host.
@@ -169,7 +172,10 @@ func (l *gatewayLife) CleanUp(context.Context) error {
 	return nil
 }
 
-func (l *gatewayLife) Check(gateway.Share) error {
+func (l *gatewayLife) Check(s gateway.Share) error {
+	if slices.Contains(s.Initiators, guarded(l.gateways, func() string { return l.declines })) {
+		return errSpoiled
+	}
 	if wait := time.Until(guarded(l.gateways, func() time.Time { return l.loadedAt })); wait > 0 {
 		sleep(l.alive, wait)
 	}
@@ -195,6 +201,23 @@ func (l *gatewayLife) Probe(ctx context.Context, _ gateway.Share, addresses []ne
 		sleep(ctx, 450*time.Millisecond)
 	}
 	return reach, nil
+}
+
+func (l *gatewayLife) FindStranger(ctx context.Context, s gateway.Share) (found string, _ error) {
+	l.with(func() {
+		if l.stranger && !l.unplugged {
+			found = "the stranger"
+		}
+		for _, other := range l.hosts {
+			if share := l.served[s.Serial]; share != nil && other != l.shareHost && !l.unplugged && !other.unplugged && time.Now().Before(share.addresses[other]) {
+				found = other.m.name
+			}
+		}
+	})
+	if found == "" {
+		sleep(ctx, 150*time.Millisecond)
+	}
+	return found, nil
 }
 
 // holding implements gateway.Holding.
@@ -372,6 +395,9 @@ func (h *holding) isReached() bool {
 }
 
 func (h *holding) Update(_ context.Context, s gateway.Share) error {
+	if time.Now().Before(guarded(h.gateways, func() time.Time { return h.updatedAt })) {
+		return errSpoiled
+	}
 	h.with(func() { h.share.definition = s })
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -86,6 +87,21 @@ func (g *Gateways) Check(context.Context, client.Share, client.ShareSecret) ([]c
 		return nil, nil
 	}
 	return bothGateways(g.Refusal), nil
+}
+
+// Review implements provision.Gateways.
+func (g *Gateways) Review(context.Context, client.Share, client.ShareSecret) []client.ShareGateway {
+	if g.Refusal == "" {
+		return nil
+	}
+	return bothGateways(g.Refusal)
+}
+
+// AwaitUptake implements provision.Gateways.
+func (g *Gateways) AwaitUptake(context.Context, record.VolumeID, uint64) election.Uptake {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return election.Uptake{Pending: g.lag}
 }
 
 // Move implements provision.Gateways. It moves all shares.

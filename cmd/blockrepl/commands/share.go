@@ -89,8 +89,11 @@ func shareSetCommand() *cli.Command {
 		Usage:     "change who may use a share, or its secret",
 		UsageText: "blockrepl share set VOLUME [--allow NETWORKS] [--initiator NAMES] [options]",
 		Description: `Changes what is given, and leaves the rest. --allow and --initiator replace the whole list, so
-name the clients that are to stay too. The gateway applies the change while the share is in use.
-Clients need a new secret at their next login, which may be the next failover.
+name the clients that are to stay too. Returns when the gateway has applied the change.
+
+A change that would break the next takeover is refused. A session keeps its old secret, so log
+out on all clients before you change the secret. With --accept-outage you can change it first,
+and then log out and in again on one client after another.
 
 A new --lease restarts the export. The clients pause as in a move, and keep their locks.
 
@@ -106,7 +109,8 @@ EXAMPLES:
    blockrepl share set files --root-squash=false
    blockrepl share set vm1 --chap-file /root/vm1.chap
 ` + volumeExits,
-		Flags:  adminFlags(append(shareAccessFlags(), &cli.BoolFlag{Name: "no-secret", Usage: "iSCSI and NVMe: remove the secret"})...),
+		Flags: adminFlags(append(shareAccessFlags(), &cli.BoolFlag{Name: "no-secret", Usage: "iSCSI and NVMe: remove the secret"},
+			&cli.BoolFlag{Name: "accept-outage", Usage: "continue although the next takeover may fail, or lock clients out"})...),
 		Action: adminAction(oneVolume, shareSet),
 	}
 }

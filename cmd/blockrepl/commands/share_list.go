@@ -31,7 +31,8 @@ func shareListCommand() *cli.Command {
 		Usage:     "list the shares, and which gateway serves each",
 		UsageText: "blockrepl share list [--json]",
 		Description: `A share is served, moving to another gateway, or unserved. A dormant share is the one that a
-restored volume or a standby had where it came from; nobody serves it until you create it here.
+restored volume or a standby had where it came from, or that a superseded volume had. Nobody
+serves it until you create it here.
 "blockrepl status" ends with 4 while a share is unserved.
 
 EXAMPLES:
@@ -199,7 +200,7 @@ func (p *page) shareTable(list []client.ShareStatus) []string {
 func (p *page) shareNotes(list []client.ShareStatus) (lines []string) {
 	notes := concern.OfShares(list)
 	for _, n := range notes[:min(len(notes), notesMax)] {
-		if n.Kind == finding.UnservedShare {
+		if n.Kind == finding.UnservedShare || n.Kind == finding.ContestedShare {
 			lines = append(lines, p.note("  ! ", someOf(n.Subject.Names)+": "+n.Text, term.Red)...)
 		} else {
 			lines = append(lines, p.note("    ", "hint for "+someOf(n.Subject.Names)+": "+n.Text, "")...)
@@ -231,7 +232,7 @@ func (s *statusResponse) shareLines(p *page) (lines []string) {
 		}
 	}
 	if len(dormant) > 0 {
-		lines = append(lines, p.note("", "hint for "+someOf(dormant)+": the volume's source had a share, which is not served here; see: blockrepl share list", "")...)
+		lines = append(lines, p.note("", "hint for "+someOf(dormant)+": the volume has a dormant share, which is not served here; see: blockrepl share list", "")...)
 	}
 	return lines
 }

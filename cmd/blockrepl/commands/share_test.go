@@ -238,7 +238,7 @@ func TestShareOfALostClusterIsDormantAndKeepsItsIdentity(t *testing.T) {
 
 		recreate := func(site operator, advice string) {
 			t.Helper()
-			site.do("status vm1", 0, "the volume's source had a share")
+			site.do("status vm1", 0, "the volume has a dormant share")
 			site.do("volume show vm1", 0, "--serial "+want.Serial)
 			if served := sharemeta.AllServable(site.Servers[0].Directory().Metadata()); len(served) > 0 {
 				t.Errorf("gateways would serve %+v", served)

@@ -120,6 +120,7 @@ var findingLabels = map[client.FindingKind]string{
 	finding.ExpiringCertificate: "certificate ends",
 	finding.OldClients:          "clients use the old CA",
 	finding.UnservedShare:       "share not served",
+	finding.ContestedShare:      "address conflict",
 	finding.OutdatedShare:       "share outdated",
 	finding.LoneGateway:         "one gateway",
 	finding.UnmetArchiveSetting: "backups at risk",

@@ -48,6 +48,10 @@ func (f *Floating) runAnnouncements(ctx context.Context, earlier []gateway.Conne
 		if !clock.Sleep(ctx, pause) {
 			return
 		}
+		// After a cut of the network, another site may have the address. An announcement would take its clients away.
+		if round >= len(firstPauses) && f.isContested(ctx) {
+			continue
+		}
 		err := inNamespace(f.place.Namespace, func() error { return f.announce(ctx, earlier) })
 		if err != nil && ctx.Err() == nil && !warned {
 			warned = true

@@ -11,6 +11,7 @@
 //	connections.go   listing and destroying the clients' TCP connections
 //	socket_lists.go  how often those connections are listed
 //	probe.go         which clients this host can reach
+//	stranger.go      whether another host has the address
 //	packets.go       the packets' bytes; pure
 //	sockets.go       raw sockets and network namespaces
 package address

@@ -43,6 +43,7 @@ type Floating struct {
 	until      time.Time            // the end of the lease; zero while silent
 	since      time.Time            // when the address appeared
 	seen       []gateway.Connection // the last list of connections during a lease
+	stranger   net.HardwareAddr     // the last other host that has answered for the address during a lease
 	stop       context.CancelFunc   // ends the announcements; nil while there are none
 	closed     bool                 // Silence does nothing any more, so that it leaves no rule behind
 	announcing sync.WaitGroup

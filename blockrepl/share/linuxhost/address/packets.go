@@ -22,6 +22,8 @@ const (
 	icmp6EchoReply    = 129
 	icmp6Solicitation = 135
 	icmp6Advertise    = 136
+
+	targetHardwareOption = 2 // in an advertisement
 )
 
 // arpHeader says that an ARP packet maps IPv4 to Ethernet (RFC 826).
@@ -55,7 +57,6 @@ func solicitation(hardware net.HardwareAddr, target netip.Addr) ([]byte, netip.A
 // advertisement returns the message that replaces the hardware address of target in all caches (RFC 4861, section 4.4).
 func advertisement(hardware net.HardwareAddr, target netip.Addr) []byte {
 	const overrideFlag = 0x20
-	const targetHardwareOption = 2
 	return slices.Concat([]byte{icmp6Advertise, 0, 0, 0, overrideFlag, 0, 0, 0}, target.AsSlice(), []byte{targetHardwareOption, 1}, hardware)
 }
 
@@ -65,6 +66,23 @@ func advertised(packet []byte) (netip.Addr, bool) {
 		return netip.Addr{}, false
 	}
 	return netip.AddrFromSlice(packet[8:24])
+}
+
+// claimant returns the hardware address that an ARP packet or a neighbor advertisement names for ip, or nil.
+func claimant(packet []byte, ip netip.Addr) net.HardwareAddr {
+	if sender, _ := arpSender(packet); sender == ip {
+		return packet[8:14]
+	}
+	if target, _ := advertised(packet); target != ip {
+		return nil
+	}
+	const unit = 8 // of an option's length, in bytes
+	for options := packet[24:]; len(options) >= unit && options[1] > 0; options = options[min(len(options), unit*int(options[1])):] {
+		if options[0] == targetHardwareOption {
+			return options[2:unit]
+		}
+	}
+	return nil
 }
 
 // echoRequest returns a ping. The tag fills its identifier, its sequence number and its data, which the reply repeats.

@@ -13,7 +13,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 	"github.com/mdlayher/socket"
 	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
 )
 
 // A ping shows that IP works in both directions, but many clients ignore pings. Every client answers ARP, but ARP passes
@@ -204,12 +203,8 @@ func (p *probe) run(ctx context.Context) error {
 }
 
 func (p *probe) openPings() (conn *socket.Conn, err error) {
-	protocol := unix.IPPROTO_ICMP
-	if p.source.Is6() {
-		protocol = unix.IPPROTO_ICMPV6
-	}
 	err = inNamespace(p.namespace, func() (err error) {
-		conn, err = openRaw(p.source, protocol)
+		conn, err = openPings(p.source)
 		return err
 	})
 	return conn, err
@@ -267,12 +262,8 @@ func (p *probe) ask(pings, neighbors *socket.Conn, tag []byte) {
 			continue
 		}
 		asked[neighbor] = true
-		if neighbor.Is4() {
-			_ = send(neighbors, arpPacket(arpRequest, p.network.hardware, p.network.Own.Addr(), neighbor), arpBroadcast(p.network.index))
-		} else {
-			packet, group := solicitation(p.network.hardware, neighbor)
-			_ = send(neighbors, packet, socketAddress(group, p.network.index))
-		}
+		question, to := p.network.neighborQuestion(neighbor)
+		_ = send(neighbors, question, to)
 	}
 }
 

@@ -82,6 +82,14 @@ func openRaw(source netip.Addr, protocol int) (*socket.Conn, error) {
 	return conn, nil
 }
 
+// openPings opens a socket for pings from source.
+func openPings(source netip.Addr) (*socket.Conn, error) {
+	if source.Is6() {
+		return openRaw(source, unix.IPPROTO_ICMPV6)
+	}
+	return openRaw(source, unix.IPPROTO_ICMP)
+}
+
 // openNeighbors opens a socket for ARP or for IPv6's neighbor discovery on an interface.
 func openNeighbors(source netip.Addr, index int) (conn *socket.Conn, err error) {
 	if source.Is4() {

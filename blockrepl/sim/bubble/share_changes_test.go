@@ -1,0 +1,126 @@
+package bubble
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+func (g *gateways) exported() gateway.Share {
+	return guarded(g, func() gateway.Share { return g.only().definition })
+}
+
+func (g *gateways) wantNoAddress() {
+	if n := guarded(g, func() int { return len(g.only().addresses) }); n > 0 {
+		g.errorf("%d gateways have the share's address", n)
+	}
+}
+
+// Bug: after a rollback, the command that `share remove` prints let a waiting client continue on the old data.
+func TestWaitingClientOfAShareMeetsOnlyItsOwnData(t *testing.T) {
+	withShare(t, "a,b,c", func(g *gateways) {
+		serial, target := " --serial "+g.exported().Serial, " --target "+g.exported().Target
+		create := createShareLine("files")
+		remove := func() {
+			g.wantServed("", time.Minute, 1)
+			g.mustRun("b", "share remove files --disconnect")
+			g.with(func() { clear(g.served) })
+		}
+		g.mustRun("b", "snapshot create files@old")
+		g.mustRun("b", "share move files")
+		remove()
+		g.mustRun("b", create+serial+target) // the data is as the client has left it
+		remove()
+
+		g.mustRun("b", "volume clone files@old copy")
+		g.wantRefusal(createShareLine("copy")+serial, "another volume's share")
+		g.mustRun("b", "snapshot rollback files@old --yes --disconnect")
+		g.wantRefusal(create+serial, "10.0.0.99")
+		g.wantRefusal(create+target, "--clients-stopped")
+		g.mustRun("b", create)
+		remove() // now a gateway is the last writer again
+		g.wantRefusal(create+serial+target, "--clients-stopped")
+		g.mustRun("b", create+serial+target+" --clients-stopped")
+		remove()
+		g.mustRun("b", create+serial+target)
+	})
+}
+
+func TestShareLeavesItsAddressToAStranger(t *testing.T) {
+	withShare(t, "a,b,c", func(g *gateways) {
+		wantFinding := func(kind string) {
+			time.Sleep(15 * time.Second)
+			if a := g.runAt("b", "status --json"); a.status == 0 || !strings.Contains(a.stdout, kind) || !strings.Contains(a.stdout, "the stranger") {
+				g.errorf("the status lacks %s: %+v", kind, a)
+			}
+		}
+		g.with(func() { g.stranger = true })
+		wantFinding("share-address-conflict")
+		g.wantServed("a", 0, 0)
+		g.hosts[0].end(true)
+		wantFinding("share-unserved")
+		g.wantNoAddress()
+		g.with(func() { g.stranger = false })
+		time.Sleep(time.Minute)
+		g.wantServed("", 2*time.Minute, 1)
+	})
+}
+
+// The volume has a majority, but the cluster has none at first.
+func TestSupersededShareFallsSilentAndBecomesDormant(t *testing.T) {
+	withSpareGateways(t, "a,b", 3, func(g *gateways) {
+		g.mustRun("b", createShareLine("files"))
+		g.wantServed("a", 0, 1)
+		for _, m := range g.machines[2:] {
+			m.crash(0)
+		}
+		time.Sleep(3 * peerTimeout)
+		g.at("a", func(ctx context.Context, s *server.Server) {
+			v := s.Volume("files")
+			state := writers.Standby{Phase: writers.Superseded, Family: v.UUID(), Successor: &writers.Successor{Volume: record.VolumeID{1}, Cluster: "south", Generation: 1}}
+			if _, err := v.CommitStandby(ctx, state, writers.NoCommand, nil); err != nil {
+				g.errorf("supersede the volume: %v", err)
+			}
+		})
+		time.Sleep(2 * time.Second)
+		g.wantNoAddress()
+		g.bootAll()
+		if !g.eventually(time.Minute, func() bool {
+			list, _ := g.host("c").admin().Shares(g.ctx)
+			return len(list.Shares) == 0 && len(list.Dormant) == 1 && list.Dormant[0].Serial == g.exported().Serial
+		}) {
+			g.errorf("the share has not become dormant")
+		}
+	})
+}
+
+func TestChangeOfAShareIsCheckedAndAwaited(t *testing.T) {
+	withShare(t, "a,b,c", func(g *gateways) {
+		const set, name = "share set files --initiator ", "iqn.2026-01.example:new"
+		g.with(func() { g.hosts[0].declines = name })
+		g.wantRefusal(set+name, "on a, spoiled on purpose")
+		g.with(func() { g.hosts[0].declines, g.hosts[1].declines, g.hosts[2].declines = "", name, name })
+		g.wantRefusal(set+name, "--accept-outage")
+		g.mustRun("b", set+name+" --accept-outage --dry-run")
+
+		g.with(func() { g.hosts[1].declines, g.hosts[0].updatedAt = "", time.Now().Add(2*time.Second) })
+		if a := g.mustRun("b", set+name); !strings.Contains(a.stdout, "on c, spoiled") || !slices.Contains(g.exported().Initiators, name) {
+			g.errorf("after %+v, the export has %+v", a, g.exported())
+		}
+
+		g.with(func() { g.hosts[0].updatedAt = time.Now().Add(time.Hour) })
+		if a := g.host("b").shell(g.ctx, set+name+"er"); a.status == 0 || !strings.Contains(a.stderr, "gateway a says: spoiled") {
+			g.errorf("a change that the gateway cannot apply: %+v", a)
+		}
+		g.with(func() { g.hosts[0].updatedAt = time.Time{} })
+		g.mustRun("b", set+name+"er")
+		g.wantServed("a", 0, 0)
+	})
+}

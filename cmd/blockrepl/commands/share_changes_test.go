@@ -1,0 +1,50 @@
+package commands
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
+)
+
+// Bug: each of these changes succeeded, and ended the share at its next takeover.
+func TestChangesThatWouldBreakATakeoverAreRefused(t *testing.T) {
+	atCluster(t, func(o operator) {
+		g := o.FakeGateways()
+		first, second := " --chap-file "+secretFile(t, "esx first-secret-123"), " --chap-file "+secretFile(t, "esx other-secret-456")
+		o.do("volume create vm1 1MiB", 0, "")
+		o.do("share create vm1 --block-size 4096"+asISCSI+first, 0, "")
+		o.do("volume resize vm1 2097664", term.ExitRefused, "such as 2101248")
+		o.do("volume resize vm1 2101248", 0, "")
+
+		g.Clients = []netip.Addr{netip.MustParseAddr("10.0.0.17")}
+		o.do("share set vm1"+second, term.ExitRefused, "lock out 10.0.0.17")
+		o.do("share set vm1 --no-secret --dry-run", term.ExitRefused, "--accept-outage")
+		o.do("share set vm1"+first, 0, "is unchanged")
+		o.do("share set vm1 --accept-outage"+second, 0, "log out and in again")
+		g.Clients = nil
+		o.do("share set vm1"+first, 0, "is changed")
+	})
+}
+
+func TestActivationOfAStandbyMakesTheSourcesShareDormant(t *testing.T) {
+	atCluster(t, func(o operator) {
+		o.FakeGateways()
+		o.do("volume create vm1 1MiB", 0, "")
+		o.put("vm1", 0, "Monday")
+		o.do("share create vm1"+asISCSI, 0, "")
+		o.do("backup wait vm1", 0, "")
+		standby, _ := o.secondSite(1, "standby")
+		standby.do("backup follow "+o.bucket.At(0).String()+" vm1", 0, "")
+		standby.settle()
+		standby.do("backup activate vm1", 0, "")
+		time.Sleep(time.Minute) // virtual time, in which the first site reads the archive
+
+		create := createLineIn(o.T, o.do("share list", 0, "has a dormant share"))
+		o.do("events --json", 0, "the share is dormant")
+		o.do(create, term.ExitRefused, "another cluster has taken over")
+		o.do("backup activate vm1 --accept-loss", 0, create)
+		o.do(create, 0, "is created")
+	})
+}
