@@ -23,7 +23,7 @@ func (s *service) auditRoutes() []operation.Route {
 		Query: []operation.Parameter{
 			{Name: "since", Type: operation.Text, Summary: "Only the commands that began at this time or later, such as 2026-01-31T15:04:05Z."},
 			{Name: "until", Type: operation.Text, Summary: "Only the commands that began at this time or earlier."},
-			{Name: "volume", Type: operation.Text, Summary: "Only the commands about the volume with this name or uuid."},
+			{Name: "volume", Type: operation.Text, Summary: "Only the commands about the volume with this uuid, or the volumes that have or had this name, under any of their names."},
 			{Name: "project", Type: operation.Text, Summary: "Only the commands about this project or its volumes."},
 			{Name: "actor", Type: operation.Text, Summary: "Only the commands of the sender with this name or uid, or of a plugin whose claim contains this text."},
 			{Name: "after", Type: operation.Text, Summary: "Where the page begins: the field cursor of an earlier page or entry."},

@@ -231,6 +231,9 @@ func (t *Metadata) Holders(name string) []Volume { return Find[Volume](t, holdsN
 // Recorded returns the volumes, in any state, whose Name or SectionName is name. They are sorted by id.
 func (t *Metadata) Recorded(name string) []Volume { return Find[Volume](t, recordsName+name) }
 
+// EverNamed returns the volumes, in any state, that have name among their AllNames. They are sorted by id.
+func (t *Metadata) EverNamed(name string) []Volume { return Find[Volume](t, everNamed+name) }
+
 // Former returns a volume that had a name and has given it up, by a removal or a rename. If there are several, it
 // prefers a living volume.
 func (t *Metadata) Former(name string) (former Volume, found bool) {

@@ -253,7 +253,18 @@ func (v *Volume) overtakes(o *Volume) bool {
 const (
 	holdsName   = "holds "   // one of Naming.Names
 	recordsName = "records " // Name or SectionName, in any state
+	everNamed   = "ever "    // one of AllNames
 )
+
+// AllNames returns the volume's present name and the former ones that its entry still has, sorted.
+func (v *Volume) AllNames() []string {
+	names := []string{v.Name, v.SectionName}
+	for _, e := range v.Terms {
+		names = append(names, e.Name)
+	}
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == "" })
+}
 
 func (v *Volume) indexWords() []string {
 	words := []string{recordsName + v.Name}
@@ -262,6 +273,9 @@ func (v *Volume) indexWords() []string {
 	}
 	for _, name := range v.Names() {
 		words = append(words, holdsName+name)
+	}
+	for _, name := range v.AllNames() {
+		words = append(words, everNamed+name)
 	}
 	return words
 }

@@ -10,6 +10,7 @@
 //	arguments.go  which arguments of a command may be stored
 //	exchange.go   copies lines between servers
 //	read.go       answers a query
+//	renames.go    follows a query's volume through its renames
 //	entry.go      an entry, and what a reader who is limited to projects may see of it
 //	store.go      the files, and their index in memory
 //	line.go       the bytes of a line, and of a cursor

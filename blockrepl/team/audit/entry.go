@@ -145,17 +145,12 @@ func (e *Entry) viewFor(reader Scope) (client.AuditEntry, bool) {
 	return view, true
 }
 
-// matches reports whether q selects e.
+// matches reports whether q selects e, apart from q.Volume, which a subject checks.
 func matches(q *client.AuditQuery, e *client.AuditEntry) bool {
-	isVolume := func(v client.AuditVolume) bool {
-		return v.Name == q.Volume || access.BaseName(v.Name) == q.Volume || v.UUID == q.Volume
-	}
 	inProject := func(v client.AuditVolume) bool { return v.Project == q.Project }
 	a := &e.Actor
 	switch {
 	case e.Time.Before(q.Since), !q.Until.IsZero() && e.Time.After(q.Until):
-		return false
-	case q.Volume != "" && !slices.ContainsFunc(e.Volumes, isVolume):
 		return false
 	case q.Project != "" && e.Project != q.Project && !slices.ContainsFunc(e.Volumes, inProject):
 		return false

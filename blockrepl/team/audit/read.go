@@ -46,6 +46,7 @@ func (t *Trail) Read(ctx context.Context, q client.AuditQuery, reader Scope) (cl
 		return client.AuditTrail{}, ctx.Err()
 	}
 	r := &reading{store: t.store, q: q, reader: reader, at: at, missing: found.missing}
+	r.subject = subjectOf(t.o.Metadata(), q.Volume, reader)
 	r.page.Entries = []client.AuditEntry{}
 	if oldest := time.UnixMicro(t.cutoff()); q.Since.Before(oldest) {
 		r.q.Since = oldest
@@ -85,6 +86,7 @@ type reading struct {
 	store   *store
 	q       client.AuditQuery
 	reader  Scope
+	subject subject
 	at      position // the lines up to here have been dealt with
 	page    client.AuditTrail
 	missing []gap
@@ -221,7 +223,7 @@ func (r *reading) addUnfinished(open []beginning, writers map[string]string) {
 func (r *reading) view(l line) (client.AuditEntry, bool) {
 	// Decoding takes most of a query's time, so first look for the text that a selected entry must have.
 	has := func(text string) bool { return bytes.Contains(l.entry, []byte(text)) }
-	if r.reader.Limited && !slices.ContainsFunc(r.reader.Projects, has) || client.ValidName(r.q.Volume) && !has(r.q.Volume) {
+	if r.reader.Limited && !slices.ContainsFunc(r.reader.Projects, has) || r.subject.clues != nil && !slices.ContainsFunc(r.subject.clues, has) {
 		return client.AuditEntry{}, false
 	}
 	var stored Entry
@@ -230,5 +232,5 @@ func (r *reading) view(l line) (client.AuditEntry, bool) {
 		return client.AuditEntry{}, false
 	}
 	e, visible := stored.viewFor(r.reader)
-	return e, visible && matches(&r.q, &e)
+	return e, visible && matches(&r.q, &e) && r.subject.selects(&e)
 }

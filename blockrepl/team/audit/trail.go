@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -46,6 +47,7 @@ type Options struct {
 	Logger      *slog.Logger
 	Jobs        *jobs.Runner // for the trail alone; the trail starts and stops it
 	Cluster     Cluster
+	Metadata    func() *directory.Metadata // returns the cluster's directory, which has the former names of volumes
 	// Door is set on a door (proxy), which copies the entries of other servers only when it is asked for them.
 	Door bool
 }

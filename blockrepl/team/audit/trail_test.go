@@ -19,6 +19,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir/datadirtest"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -82,7 +83,7 @@ func inLab(t *testing.T, servers string, body func(l *lab)) {
 func (l *lab) start(name string) *Trail {
 	log := slog.New(slog.DiscardHandler)
 	t := New(Options{Server: record.MustServerID(name), Incarnation: record.Incarnation{l.disks[name].incarnation}, Data: "/data", Files: l.disks[name],
-		Wall: time.Now, Logger: log, Jobs: jobs.New(log), Cluster: links{l, name}})
+		Wall: time.Now, Logger: log, Jobs: jobs.New(log), Cluster: links{l, name}, Metadata: func() *directory.Metadata { return new(directory.Metadata) }})
 	t.store.bytesMax = [laneCount]int64{2 * fileBytes, fileBytes, fileBytes}
 	t.Start()
 	l.running.Store(name, t)

@@ -27,7 +27,7 @@ the server that received it, the sender, the command and the outcome. Every serv
 of the whole trail. If a part may be missing, for example because a server is away, the command
 says so on standard error, and ends with status 4. If the trail's bound has pushed out old
 entries, use --since to ask for later ones only. A certificate for some projects shows only
-their entries.
+their entries. VOLUME selects each volume that has or had that name, under all its names.
 
 The outcome is done, refused, incomplete, running or unknown. It is unknown if the command timed
 out, or if its server crashed meanwhile. Text after "for" is a plugin's own claim of what has

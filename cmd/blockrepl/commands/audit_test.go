@@ -76,6 +76,7 @@ func TestAuditSaysWhoDidWhat(t *testing.T) {
 			line, want string
 		}{
 			{ctx, "audit " + id, "root create done shop, eve resize done shop, eve resize refused shop, root rename done shop, tom create refused blog, root remove done blog, root undelete done blog, root rename done blog"},
+			{ctx, "audit blog-db", "root create done shop, eve resize done shop, eve resize refused shop, root rename done shop, tom create refused blog, root remove done blog, root undelete done blog, root rename done blog"},
 			{ctx, "audit --actor docker --server b", "eve resize done shop, eve resize refused shop"},
 			{ctx, "audit --project blog --actor 0 --last 2", "root undelete done blog, root rename done blog"},
 			{ctx, "audit --volume vol0", "second takeover done "},
