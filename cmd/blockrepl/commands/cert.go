@@ -114,6 +114,9 @@ func runCert(c *cli.Context) error {
 	}
 	return output(c, report, func(w io.Writer) {
 		showCerts(w, &r)
+		if invocationOf(c).oldSpelling {
+			return
+		}
 		if registered {
 			fmt.Fprintln(w, "the cluster lists the new certificates")
 		} else if !r.CAMade && slices.ContainsFunc(r.Made, func(q cert.Request) bool { return q.Role != client.HolderServer }) {
