@@ -36,6 +36,12 @@ var certificates = area{"blockrepl", []mutation{
 	{"N7: leave open what a revoked certificate has opened", test(openConnections), edits{
 		{"TrustChanges(); n != g.swept {", "TrustChanges(); n != g.swept && false {"},
 	}},
+	{"N7: miss a listed certificate from a clock that is ahead", test("TestRevocationSaysWhatItEndsAndWhatRemains"), edits{
+		{"add(i.Certificate())", "_ = i"},
+	}},
+	{"N7: confirm an inviter without a majority", test("TestConfirmFindsARevocationThatThisServerMissed"), edits{
+		{"if err := g.Check(c); err != nil || force {", "if err := g.Check(c); true {"},
+	}},
 	{"N7: admit at a start without asking", test("TestStartedServerAsksBeforeItAdmits"), edits{
 		{"c != nil && left > 0 {", "c != nil && left > 0 && false {"},
 	}},
