@@ -166,9 +166,10 @@ kernel vm: deps
 ## shares: NFS, iSCSI and NVMe/TCP on real kernels, also the tests that take too long for ci (root, Debian on amd64)
 .PHONY: shares
 shares: deps uml
-	.ci/kernel bin/kernel qemu
+	.ci/kernel bin/kernel qemu suites
 	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -p 1 -timeout $(TESTTIME) ./blockrepl/share/linuxhost/... ./blockrepl/sim/guesttest -run TestKernel
-	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run TestShare -skip 'NVMe|Unit'
+	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run TestShare -skip 'NVMe|Unit|Suites|Handover'
+	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run 'TestShare.*(Suites|Handover)'
 	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run 'TestShare.*(NVMe|Unit)'
 
 ## alerts: Prometheus' own tool reads the alerts and the dashboard's queries (needs apt)

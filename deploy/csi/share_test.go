@@ -53,7 +53,7 @@ func TestClaimHasAShareAndAServiceWhileItHasNodes(t *testing.T) {
 	k := startServicesAPI(t, "127.0.0.1")
 	r.driverEnv = k.env
 	d := r.startController("c", "--shares", sharesNamespace)
-	c := d.create(claim{name: "files", mode: many})
+	c := d.create(claim{name: "files", mode: many, parameters: map[string]string{leaseKey: "30s"}})
 	wantCode(t, "publish without a gateway", errOf(d.grant(c, "c/one")), codes.FailedPrecondition)
 	r.startFailingGateway()
 
@@ -64,6 +64,9 @@ func TestClaimHasAShareAndAServiceWhileItHasNodes(t *testing.T) {
 		}
 	}
 	r.wantNodes(c, "one", "two")
+	if got := must(r.admin.Shares(t.Context()))(t).Shares[0].LeaseSeconds; got != 30 {
+		t.Errorf("the share has a lease of %d seconds, want that of its class", got)
+	}
 	await(t, "the claim is unhealthy", func() error {
 		health := must(d.ControllerGetVolumeHealth(d.ctx(), &csi.ControllerGetVolumeHealthRequest{VolumeId: c.VolumeId}))(t)
 		return wantText(health.String(), "this is no real host")

@@ -347,8 +347,18 @@ func TestShareNFSAndISCSIOutliveEveryFault(t *testing.T) {
 			r.step(f.name, func() { r.play(f) })
 		}
 
+		const lease = 10 * time.Second // the later steps wait for its end
+		r.step("ShorterLease", func() {
+			h := r.holder("files")
+			h.awaitNfsdLease("90")
+			r.measure("the change", plannedPauseAim, func() {
+				r.must("blockrepl share set files --lease %v", lease)
+				h.awaitNfsdLease("10")
+			})
+			r.kept()
+		})
 		r.step("LockOutlivesAnOutageOfAllServers", func() {
-			const outage = 20 * time.Second // twice the lease of NFS
+			const outage = 2 * lease
 			r.connect(second, "files")
 			second.run("flock %s touch /run/stolen >/dev/null 2>&1 & echo $! >/run/waiter", file)
 			r.measure("the outage", outage+faultPauseAim, func() {
@@ -428,13 +438,17 @@ func TestShareNFSAndISCSIOutliveEveryFault(t *testing.T) {
 			r.m.awaitSteps()
 			holdLock()
 			second.powerOff()
-			pauses := r.measure("the move", faultPauseAim, func() { r.must("blockrepl share move files %s", host.name) })
+			pauses := r.measure("the move", lease+faultPauseAim, func() { r.must("blockrepl share move files %s", host.name) })
 			if pauses["/fs/other"] >= pauses[dir+"/opens"]/2 {
 				r.t.Errorf("the grace period of one share has stalled another: %v", pauses)
 			}
 			if got := r.m.run(tryLock, dir+"/lock"); got != "0\n" {
 				r.t.Errorf("another client tries the dead client's lock, and gets %q", got)
 			}
+			r.c.await(soon, "the dead client's expiry is an event", func() (bool, string) {
+				events := r.must("blockrepl events --json")
+				return strings.Contains(events, string(client.EventShareClientExpired)), events
+			})
 			r.m.endLoad("/fs/other")
 			r.m.run("umount /fs/other")
 			r.must("blockrepl share remove other --disconnect")

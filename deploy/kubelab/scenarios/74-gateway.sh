@@ -1,5 +1,5 @@
 # A pod on each node writes to a ReadWriteMany file system and holds a lock, while the gateway's node dies, is drained and is
-# upgraded. The pods must see no error, keep their locks, and pause for at most 20 seconds.
+# upgraded. The pods must see no error, keep their locks, and pause for at most 20 seconds, plus the lease if a node is dead.
 all=($(nodes))
 trap 'kubectl uncordon "${all[@]}" >/dev/null' EXIT
 # Each round writes through the locked descriptor, which fails once the lock is lost, and opens, writes and verifies a file.
@@ -19,7 +19,7 @@ unharmed() {
 	local name other
 	for name; do
 		seen=${lines[$name]}
-		pause_max=20 writes "$name"
+		pause_max=$((20 + ${awaited:-0})) writes "$name"
 		lines[$name]=$seen
 		for other; do
 			[ "$other" != "$name" ] || continue
@@ -46,7 +46,8 @@ mount_is_refused() {
 	on "$1" "dmesg --clear; ! timeout -s KILL 60 mount -i -t nfs4 -o vers=4.2,$service share:/ /mnt && dmesg | grep 'requires stronger authentication'"
 }
 
-access=ReadWriteMany claim files 100Mi
+class brief-lease 'lease: 10s'
+class=brief-lease access=ReadWriteMany claim files 100Mi
 timed "the first pod writes" join node1
 say "a node without a pod cannot mount the share"
 mount_is_refused node2
@@ -66,9 +67,9 @@ on "$victim" sync -f /var/lib/cni # containerd cannot delete a pod whose network
 idle=$(others "$victim" | sed -n 2p)
 [ -z "$idle" ] || { inside "$idle" 'touch /tmp/idle'; unharmed "$idle"; }
 power_off "$victim"
-unharmed node1
+awaited=10 unharmed node1
 [ -z "$idle" ] || inside "$idle" 'rm /tmp/idle'
-unharmed $(others "$victim")
+awaited=10 unharmed $(others "$victim")
 kubectl delete pod "$victim" --wait=false >/dev/null
 power_on "$victim"
 kubectl wait --for delete --timeout 5m "pod/$victim" >/dev/null
