@@ -44,6 +44,10 @@ func TestAdminsHoldBindsAnOperator(t *testing.T) {
 			held(b.Remove(w.shop, "shop-db", client.RemoveRequest{}))
 			w.Must(b.Bookmark(root, "shop-db", release))
 		}
+		w.Must(b.Bookmark(w.shop, "shop-db", client.BookmarkRequest{Name: "snap", Existing: true, Hold: true}))
+		w.Must(b.PatchSnapshot(root, "shop-db", "snap", client.SnapshotResource{Held: new(true)}, client.ChangeFlags{}))
+		held(b.Remove(w.shop, "shop-db", client.RemoveRequest{}))
+		w.Must(b.PatchSnapshot(root, "shop-db", "snap", client.SnapshotResource{Held: new(false)}, client.ChangeFlags{}))
 		for _, hold := range []bool{true, false, true} {
 			w.Must(b.Bookmark(w.shop, "shop-db", client.BookmarkRequest{Name: "snap", Existing: true, Hold: hold}))
 		}

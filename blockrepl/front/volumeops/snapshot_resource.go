@@ -103,8 +103,13 @@ func (s *service) patchSnapshot(ctx context.Context, in *operation.Input, want c
 		return none, invalid("keep_seconds is fixed when a snapshot is taken")
 	}
 	have, at, err := s.readSnapshot(ctx, in)
-	if err != nil || want.Held == nil || *want.Held == *have.Held {
+	if err != nil || want.Held == nil {
 		return have, err
+	}
+	// In a project, an admin's hold must replace an operator's.
+	_, inProject := s.host.Server.Directory().Metadata().ProjectOfVolume(at.ID)
+	if *want.Held == *have.Held && (!*want.Held || !inProject) {
+		return have, nil
 	}
 	return s.changeSnapshot(ctx, in, at, client.BookmarkRequest{Existing: true, Hold: *want.Held})
 }

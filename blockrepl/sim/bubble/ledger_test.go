@@ -156,6 +156,8 @@ type takenSnapshot struct {
 	*capture
 	read  bool             // by an audit
 	group []*takenSnapshot // all that the command took together, until an audit has compared them
+	// adminHeldIn is the volume of which the admin has taken it with a hold; nil once the admin tries to release it.
+	adminHeldIn *ledger
 }
 
 // ledger is the entry of one volume.

@@ -227,7 +227,9 @@ func (t *trial) removeVolume(s *scene, name string) *order {
 	t.release(name)
 	return &order{line: "volume remove " + name + " --yes", finally: resume, once: len(t.typing) > 0 || s.how == beside, begin: func() func(outcome, answer) {
 		end := s.v.state.change(absent)
+		check := t.watchAdminHolds(s, slices.Collect(maps.Values(s.v.snapshots))...)
 		return func(o outcome, _ answer) {
+			check(o)
 			end(o)
 			if o != refused {
 				s.v.removal = int(t.tick())
@@ -388,6 +390,9 @@ func (t *trial) takes(volumes []*ledger, names []string, state string) *order {
 			if v.snapshots[name] == nil {
 				v.snapshots[name] = &takenSnapshot{name: name, state: known(absent), capture: v.capture()}
 				group = append(group, v.snapshots[name])
+				if state == held && o.team == nil {
+					v.snapshots[name].adminHeldIn = v
+				}
 			}
 			v.snapshots[name].expires = strings.Contains(o.line, "--expire")
 			ends = append(ends, v.snapshots[name].state.change(state))
@@ -438,14 +443,21 @@ func (t *trial) takeGroup(*scene) *order {
 }
 
 func changeSnapshot(verb, state string) func(*trial, *scene, string, *takenSnapshot) *order {
-	return func(t *trial, _ *scene, at string, of *takenSnapshot) *order {
+	return func(t *trial, s *scene, at string, of *takenSnapshot) *order {
 		if state == present && of.expires {
 			return nil // it would go at a time that the ledger does not know
 		}
 		return &order{line: "snapshot " + verb + " " + at, begin: func() func(outcome, answer) {
 			wasHeld := of.state.is(held)
+			if state == present && t.teamOf(s) == nil {
+				of.adminHeldIn = nil
+			}
+			check := t.watchAdminHolds(s, of)
 			end, version := of.state.change(state), of.state.version
 			return func(o outcome, _ answer) {
+				if state != held {
+					check(o)
+				}
 				if o == done && state == absent && wasHeld && version == of.state.version {
 					t.errorf("the held snapshot %s was removed", at)
 				}

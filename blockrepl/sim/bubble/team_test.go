@@ -121,3 +121,14 @@ func (t *trial) checkWalls(o *order, result outcome, a answer) {
 		t.errorf("an operator of %s learns of %s from `%s`: %s %s", p.name, name, o.line, a.stdout, a.stderr)
 	}
 }
+
+// watchAdminHolds returns the check of a command that ends the holds of these snapshots: it must fail if an operator
+// types it while the admin holds one. The callers of both functions hold the mutex.
+func (t *trial) watchAdminHolds(s *scene, snapshots ...*takenSnapshot) func(outcome) {
+	snapshots = slices.DeleteFunc(snapshots, func(b *takenSnapshot) bool { return t.teamOf(s) == nil || !b.state.is(held) })
+	return func(result outcome) {
+		if result == done && slices.ContainsFunc(snapshots, func(b *takenSnapshot) bool { return b.adminHeldIn == s.v }) {
+			t.errorf("an operator has ended the admin's hold on a snapshot of %s", s.v.id())
+		}
+	}
+}
