@@ -93,6 +93,7 @@ func (c *Config) checkAddresses(p *problems) {
 	take("peers", c.Peers)
 	take("admin", c.Admin)
 	take("metrics", c.Metrics)
+	c.checkMetricsFrom(p)
 	if c.Host != "" {
 		if _, err := RemoteAddr(c.Host); err != nil {
 			p.addf("host: %w", err)

@@ -29,6 +29,8 @@ type Config struct {
 	Insecure bool          `toml:"insecure"`
 	Door     bool          `toml:"door"` // be a proxy: hold no volumes, and only serve clients
 	Pprof    bool          `toml:"pprof"`
+	// MetricsFrom lists the other hosts and networks that may read Metrics. If it is nil, every host may.
+	MetricsFrom []string `toml:"metrics_from"`
 	// WriteOnce allows images to reflink large writes from the journal, where the file system can.
 	WriteOnce bool `toml:"write_once"`
 	// Host and Certificates configure the commands run on this host, not the server. A limited door also passes

@@ -228,7 +228,8 @@ func (d *process) startServing(ctx context.Context, open *listeners) (err error)
 	(&renewals{keys: d.reloads.keys, server: d.server}).register(d.api)
 	d.exports.registerImport(d.api)
 	d.reloads.register(d.api)
-	d.http = map[string]*http.Server{"admin": newLocalServer(d.api, d.api.RecordRefusal), "metrics": admin.NewMetricsServer(d.api)}
+	d.http = map[string]*http.Server{"admin": newLocalServer(d.api, d.api.RecordRefusal), "metrics": admin.NewMetricsServer(guardMetrics(d.reloads.cfg.Load, d.api))}
+	warnOfOpenMetrics(d.server, d.reloads.cfg.Load, d.log)
 	if d.remote != nil {
 		d.http["remote"] = d.remote.server(d.cfg.Cluster, d.server.Trust(), d.api)
 	}

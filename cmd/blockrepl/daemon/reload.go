@@ -240,6 +240,10 @@ func (r *reloader) apply(ctx context.Context, next *candidate) error {
 		changed = append(changed, "certificates")
 		now.Certificates = next.Certificates
 	}
+	if !reflect.DeepEqual(next.MetricsFrom, now.MetricsFrom) { // an empty list differs from none
+		changed = append(changed, "metrics_from")
+		now.MetricsFrom = next.MetricsFrom
+	}
 	if next.LogLevel != now.LogLevel {
 		changed = append(changed, "log_level")
 		now.LogLevel = next.LogLevel

@@ -128,7 +128,7 @@ func findUnapplied(ctx context.Context, running, next *config.Config, has volume
 }
 
 // comparedElsewhere lists the keys that have their own comparison or take effect immediately.
-var comparedElsewhere = []string{"nbd", "admin", "metrics", "peers", "insecure", "nbd_tls", "peer_tls", "server", "volume", "disk", "log_level", "host",
+var comparedElsewhere = []string{"nbd", "admin", "metrics", "metrics_from", "peers", "insecure", "nbd_tls", "peer_tls", "server", "volume", "disk", "log_level", "host",
 	"certificates", "hook", "balance", "place", "tags", "moves_per_server", "moves_per_cluster", "overcommit", "archive"}
 
 // differing returns the TOML keys whose values differ between two configuration structs, except those in

@@ -29,6 +29,7 @@ nbd     = [{{if .Open}}"{{.Self.At "10809"}}", {{end}}"127.0.0.1:10809"{{if .Sys
 {{if .Systemd}}admin   = "unix:/run/blockrepl/admin.sock" # commands, for root{{else}}admin   = "127.0.0.1:10811" # commands, for root and the server's user{{end}}
 loopback = "restricted" # 127.0.0.1 admits root, the server's user and, for nbd, {{if .Systemd}}the group disk{{else}}its group{{end}}
 metrics = "{{.Self.At "10812"}}" # status for monitoring, read-only
+metrics_from = ["127.0.0.1"] # add your monitoring hosts; they see all volumes' names
 {{- if .PeerTimeout}}
 peer_timeout = "{{.PeerTimeout}}" # the same on every server
 {{- end}}
