@@ -2,12 +2,14 @@ package web
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/base/plain"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
@@ -30,16 +32,11 @@ type auditPage struct {
 // showAudit asks the server for each request, and caches nothing.
 func (p *Pages) showAudit(r *http.Request, now *sample) *frame {
 	page := &auditPage{Query: r.URL.Query(), Projects: now.status.Projects}
-	filters := url.Values{}
-	for _, name := range []string{"volume", "project", "actor", "until"} {
-		if value := strings.TrimSpace(page.Query.Get(name)); value != "" {
-			filters.Set(name, value)
-		}
-	}
-	q, err := client.ParseAuditQuery(filters)
+	q, err := auditQueryOf(page.Query, time.Now())
 	if err != nil {
 		return failure(r, now, http.StatusBadRequest, err.Error())
 	}
+	filters := q.Values()
 	q.Last = auditRowsMax
 	ctx, cancel := context.WithTimeout(r.Context(), commandWait)
 	defer cancel()
@@ -56,4 +53,35 @@ func (p *Pages) showAudit(r *http.Request, now *sample) *frame {
 	page.Entries = slices.Concat(trail.Entries, trail.Unfinished)
 	slices.SortStableFunc(page.Entries, func(a, b client.AuditEntry) int { return b.Time.Compare(a.Time) })
 	return newFrame(r, now, "auditPage", "Audit trail", page)
+}
+
+// auditQueryOf returns the query that the page's filters stand for.
+func auditQueryOf(filters url.Values, now time.Time) (q client.AuditQuery, err error) {
+	get := func(name string) string { return strings.TrimSpace(filters.Get(name)) }
+	q = client.AuditQuery{Volume: get("volume"), Project: get("project"), Actor: get("actor")}
+	if q.Since, err = timeOfFilter(get("since"), now); err != nil {
+		return q, err
+	}
+	if q.Until, err = timeOfFilter(get("until"), now); err != nil {
+		return q, err
+	}
+	if !q.Until.IsZero() && q.Until.Before(q.Since) {
+		return q, fmt.Errorf("the end %q lies before the beginning %q", get("until"), get("since"))
+	}
+	return q, nil
+}
+
+// timeOfFilter parses an age or a time. The page's script adds the browser's zone to a time, which is otherwise in UTC.
+func timeOfFilter(text string, now time.Time) (time.Time, error) {
+	if text == "" {
+		return time.Time{}, nil
+	}
+	if age, ok := parse.Duration(strings.TrimPrefix(text, "-")); ok {
+		return now.Add(-age.Abs()), nil
+	}
+	at, err := client.ParseTime(text, time.UTC)
+	if err != nil {
+		return at, fmt.Errorf("%.80q: want an age such as 2h, or a time such as 2026-01-31 15:04", text)
+	}
+	return at, nil
 }

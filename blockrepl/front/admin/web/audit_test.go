@@ -3,6 +3,7 @@ package web
 import (
 	"net/http"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -26,5 +27,10 @@ func TestAuditTrailStaysTextAndOffTheMetricsAddress(t *testing.T) {
 			t.Errorf("asked for %q", asked)
 		}
 		wantPage(t, o.send("GET", "?audit&until=x", ""), 400)
+		wantPage(t, o.send("GET", "?audit&since=1h&until=2h", ""), 400)
+		wantPage(t, o.send("GET", "?audit&since=1999-12-01+09:00&until=36h", ""), 200, `name="until" value="36h"`, "since=1999-12-01T09")
+		if !strings.Contains(asked, "since=1999-12-01T09") || !strings.Contains(asked, "until=1999-12-30T12") {
+			t.Errorf("asked for %q", asked)
+		}
 	})
 }

@@ -27,6 +27,7 @@ var funcs = template.FuncMap{
 	"join":     join,
 	"percent":  percent,
 	"quotas":   func(p client.Project) []client.QuotaUse { return p.Quota.Beside(p.Use) },
+	"filled":   filled,
 	"rounded":  func(n float64) int64 { return int64(n + 0.5) },
 	"milli":    func(n float64) string { return strconv.FormatFloat(n, 'f', 1, 64) + " ms" },
 	"utc":      func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
@@ -58,6 +59,14 @@ func count(n int, noun string) string {
 // join lists names in natural order.
 func join(names []string) string {
 	return strings.Join(slices.SortedFunc(slices.Values(names), client.ByNumber), ", ")
+}
+
+// filled returns the value of a quota's meter. Only an exceeded quota gets a value in the meter's red range, above 0.999.
+func filled(q client.QuotaUse) string {
+	if q.IsExceeded() {
+		return "1"
+	}
+	return fmt.Sprintf("%.3f", min(0.998, float64(q.Used)/float64(q.Limit)))
 }
 
 func percent(part, whole int64) string {

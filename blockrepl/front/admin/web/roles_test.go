@@ -93,7 +93,7 @@ func TestProjectsShowTheirUseBesideTheirQuota(t *testing.T) {
 	f.status.ClusterVolumes[0].Project = "shop"
 	f.status.Projects = []client.Project{{Name: "shop", Patterns: []string{"f*"},
 		Quota: client.ProjectQuota{SizeBytes: 2 << 30, Volumes: 1, IOPS: 500}, Use: client.ProjectUse{SizeBytes: 1 << 30, Volumes: 2}}}
-	wantPage(t, get(New(f), "/"), 200, "1 GiB of 2 GiB", "2 of 1", "over its quota", "500 requests/s", `"Project"><a href="./?project=shop`)
+	wantPage(t, get(New(f), "/"), 200, "1 GiB of 2 GiB", "2 of 1", `high="0.999" optimum="0" value="1"`, `value="0.500"`, "over its quota", "500 requests/s", `"Project"><a href="./?project=shop`)
 	wantPage(t, get(New(f), "/?project=shop"), 200, "?volume=fine", "!?volume=%3cimg")
 }
 

@@ -80,16 +80,20 @@ function meanings(text) {
   return [...new Set([shown - 864e5, shown + 864e5].map(behind))].filter((ms) => behind(shown + ms) === ms).map((ms) => new Date(shown + ms));
 }
 
+const timeFields = ["at", "since", "until"];
+
 main.addEventListener("input", ({ target }) => {
-  if (target.name !== "at") return;
+  if (!timeFields.includes(target.name)) return;
   const unclear = (meanings(target.value)?.length ?? 1) !== 1;
   target.setCustomValidity(unclear ? "The clocks change at that time. Add the offset, as in 2026-01-31 15:04+01:00." : "");
 });
 
 // A typed time without a zone is the browser's. Empty filters stay out of the address.
 main.addEventListener("formdata", ({ formData }) => {
-  const at = meanings(formData.get("at") ?? "")?.[0];
-  if (at) formData.set("at", at.toISOString());
+  for (const name of timeFields) {
+    const at = meanings(formData.get(name) ?? "")?.[0];
+    if (at) formData.set(name, at.toISOString());
+  }
   for (const [name, value] of [...formData]) if (value === "") formData.delete(name);
 });
 
