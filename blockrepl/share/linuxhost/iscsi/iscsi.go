@@ -99,8 +99,6 @@ func validate(share gateway.Share) error {
 		return errors.New("an iSCSI share needs an address")
 	case blockSizeOf(share) != 512 && blockSizeOf(share) != 4096:
 		return fmt.Errorf("the block size is %d, but must be 512 or 4096", share.BlockSize)
-	case share.SizeBytes%int64(blockSizeOf(share)) != 0:
-		return fmt.Errorf("the volume's size of %d bytes is no multiple of the block size %d", share.SizeBytes, blockSizeOf(share))
 	case len(share.Initiators) == 0:
 		return errors.New("no initiator may use the share")
 	}

@@ -87,7 +87,8 @@ func (r registration) options(t target) string {
 		text += ",res_all_tg_pt=1"
 	}
 	if r.Holds != 0 {
-		text += fmt.Sprintf(",res_holder=1,res_type=%02x,res_scope=00", uint8(r.Holds))
+		// LIO writes "08", but would read that as an octal number.
+		text += fmt.Sprintf(",res_holder=1,res_type=%d,res_scope=0", uint8(r.Holds))
 	}
 	return text
 }

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -94,7 +95,6 @@ func TestBadSharesAreRefusedWithoutShowingSecrets(t *testing.T) {
 		"hexadecimal":         func(s *gateway.Share) { s.Serial = "../x" },
 		"needs an address":    func(s *gateway.Share) { s.Address = netip.Prefix{} },
 		"512 or 4096":         func(s *gateway.Share) { s.BlockSize = 1024 },
-		"no multiple":         func(s *gateway.Share) { s.BlockSize = 4096; s.SizeBytes += 512 },
 		"no initiator":        func(s *gateway.Share) { s.Initiators = nil },
 		`"iqn.a/../b" is not`: func(s *gateway.Share) { s.Initiators = []string{"iqn.a/../b"} },
 		`"" is not`:           func(s *gateway.Share) { s.Target = "" },
@@ -111,6 +111,25 @@ func TestBadSharesAreRefusedWithoutShowingSecrets(t *testing.T) {
 		wantError(t, err, want)
 		if strings.Contains(err.Error(), "sesame") {
 			t.Errorf("%v shows the secret", err)
+		}
+	}
+}
+
+// Bug: after such a resize, which release 0.5.0 allows, no gateway started the share.
+func TestVolumeWithAPartialLastBlockIsServed(t *testing.T) {
+	share := testShare()
+	share.BlockSize = 4096
+	share.SizeBytes += 512
+	must(t, validate(share))
+}
+
+// Bug: the type 8 was spelled "08", which is no number for the kernel's match_int.
+func TestEveryTypeOfReservationIsSpelledAsLIOReadsIt(t *testing.T) {
+	for want := range typeNames {
+		_, rest, _ := strings.Cut(registration{Holds: want}.options("t"), "res_type=")
+		text, _, _ := strings.Cut(rest, ",")
+		if got, err := strconv.ParseUint(text, 0, 8); err != nil || reservationType(got) != want {
+			t.Errorf("the type %d is spelled %q", want, text)
 		}
 	}
 }
