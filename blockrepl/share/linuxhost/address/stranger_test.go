@@ -4,8 +4,11 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/sim/guesttest"
 )
 
 const oldHardware = "02:00:00:00:00:02"
@@ -40,6 +43,31 @@ func TestKernelFindsAStrangerAtTheAddress(t *testing.T) {
 		r.finds("that stranger is remembered", f, oldHardware)
 		r.shell("ip -n client link set old nomaster")
 		r.finds("the stranger has left", f, "")
+	})
+}
+
+func TestKernelAnnouncementsLeaveAStrangerItsClients(t *testing.T) {
+	guesttest.Campaign(t)
+	eachFamily(t, func(r *rig) {
+		f := r.floating(r.place())
+		r.shell("ip -n old address add %s dev eth0", r.withBits(200))
+		r.check(f.Renew(time.Minute, nil))
+		awaitRound := func() {
+			r.await("an announcement is due, and finds the stranger", func() bool {
+				f.mu.Lock()
+				defer f.mu.Unlock()
+				found := f.stranger != nil
+				f.stranger = nil
+				return found
+			})
+		}
+		awaitRound()
+		r.shell("ip -n client neighbour replace %s dev eth0 lladdr %s nud stale", r.ip(200), oldHardware)
+		awaitRound()
+		awaitRound()
+		if got := r.shell("ip -n client neighbour show %s", r.ip(200)); !strings.Contains(got, oldHardware) {
+			r.Errorf("the client has left the stranger: %s", got)
+		}
 	})
 }
 
