@@ -37,6 +37,11 @@ type ShareSpec struct {
 	// Encrypted says that the file system of a share with a port is inside LUKS. Only a gateway that has the passphrase can
 	// serve it.
 	Encrypted bool `json:"encrypted,omitempty"`
+	// Rules say how some of the allowed NFS clients may use the share. A rule is NETWORK=ro or NETWORK=rw, and then any of
+	// +any-port and +user=UID:GID. Only the rule with the smallest network around a client applies to that client.
+	Rules []string `json:"rules,omitempty"`
+	// LookUpGroups makes an NFS gateway take a user's groups from its own host, because a client sends only 16.
+	LookUpGroups bool `json:"look_up_groups,omitempty"`
 	// LeaseSeconds is how long an NFS client keeps its locks without renewing them, and how long a takeover waits for an
 	// absent client. It is 10 to 600; 0 is 90.
 	LeaseSeconds int `json:"lease_seconds,omitempty"`

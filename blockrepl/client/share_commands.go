@@ -53,12 +53,14 @@ type CreateShareRequest struct {
 // SetShareRequest is the body of POST /v1/volumes/{name}/share/set. A field that is nil stays as it is. A list replaces
 // the whole list, and an empty Secret removes the secret.
 type SetShareRequest struct {
-	Allow      *[]netip.Prefix `json:"allow,omitempty"`       // only a share with a Port may have an empty list
-	RootSquash *bool           `json:"root_squash,omitempty"` // NFS: a client's root is treated as nobody
-	Initiators *[]string       `json:"initiators,omitempty"`  // the IQNs or NQNs that may log in
-	Secret     *ShareSecret    `json:"secret,omitempty"`      // the credentials with which initiators log in
-	NoMajority bool            `json:"no_majority,omitempty"` // proceed without a majority of the servers
-	DryRun     bool            `json:"dry_run,omitempty"`     // run the checks, and change nothing
+	Allow        *[]netip.Prefix `json:"allow,omitempty"`          // only a share with a Port may have an empty list
+	RootSquash   *bool           `json:"root_squash,omitempty"`    // NFS: a client's root is treated as nobody
+	Rules        *[]string       `json:"rules,omitempty"`          // NFS: all rules, such as 10.0.1.0/24=ro
+	LookUpGroups *bool           `json:"look_up_groups,omitempty"` // NFS: the gateway takes a user's groups from its own host
+	Initiators   *[]string       `json:"initiators,omitempty"`     // the IQNs or NQNs that may log in
+	Secret       *ShareSecret    `json:"secret,omitempty"`         // the credentials with which initiators log in
+	NoMajority   bool            `json:"no_majority,omitempty"`    // proceed without a majority of the servers
+	DryRun       bool            `json:"dry_run,omitempty"`        // run the checks, and change nothing
 
 	LeaseSeconds *int `json:"lease_seconds,omitempty"` // NFS: 10 to 600, or 0 for 90; a change pauses the clients like a move
 	// AcceptOutage proceeds although the share or its clients may not outlast the next takeover. Servers before 0.6.0 do not
@@ -99,6 +101,7 @@ func (s *ShareStatus) Able() (names []string) {
 // Equal reports whether two specs say the same.
 func (s *ShareSpec) Equal(o *ShareSpec) bool {
 	return s.Kind == o.Kind && s.Address == o.Address && s.Port == o.Port && slices.Equal(s.Allow, o.Allow) && s.RootSquash == o.RootSquash &&
+		slices.Equal(s.Rules, o.Rules) && s.LookUpGroups == o.LookUpGroups &&
 		s.FileSystem == o.FileSystem && s.Encrypted == o.Encrypted && slices.Equal(s.Initiators, o.Initiators) && s.BlockSize == o.BlockSize &&
 		s.LeaseSeconds == o.LeaseSeconds
 }
@@ -149,6 +152,9 @@ func (c *Client) CreateShare(ctx context.Context, volume string, q CreateShareRe
 func (c *Client) SetShare(ctx context.Context, volume string, q SetShareRequest) (ShareReport, error) {
 	if q.Allow != nil && *q.Allow == nil { // JSON would say null, which means no change
 		q.Allow = &[]netip.Prefix{}
+	}
+	if q.Rules != nil && *q.Rules == nil {
+		q.Rules = &[]string{}
 	}
 	return c.shareCommand(ctx, volume, "set", q)
 }

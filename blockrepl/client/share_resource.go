@@ -20,10 +20,12 @@ type ShareSettings struct {
 	Serial     string       `json:"serial,omitempty"`      // fixed: 32 hexadecimal digits; by default the cluster chooses them
 	Target     string       `json:"target,omitempty"`      // fixed: the IQN or NQN; by default the cluster chooses it
 
-	Allow      []netip.Prefix `json:"allow,omitzero"`        // NFS: all networks that may mount the share; read back in sorted order
-	RootSquash *bool          `json:"root_squash,omitempty"` // NFS: a client's root is treated as nobody
-	Initiators []string       `json:"initiators,omitzero"`   // all names that may log in; read back sorted, and IQNs in lower case
-	Secret     *ShareSecret   `json:"secret,omitempty"`      // write-only; an empty one removes the secret
+	Allow        []netip.Prefix `json:"allow,omitzero"`           // NFS: all networks that may mount the share; read back in sorted order
+	RootSquash   *bool          `json:"root_squash,omitempty"`    // NFS: a client's root is treated as nobody
+	Rules        []string       `json:"rules,omitzero"`           // NFS: all rules, such as 10.0.1.0/24=ro; read back in sorted order
+	LookUpGroups *bool          `json:"look_up_groups,omitempty"` // NFS: the gateway takes a user's groups from its own host
+	Initiators   []string       `json:"initiators,omitzero"`      // all names that may log in; read back sorted, and IQNs in lower case
+	Secret       *ShareSecret   `json:"secret,omitempty"`         // write-only; an empty one removes the secret
 
 	LeaseSeconds *int `json:"lease_seconds,omitempty"` // NFS: how long a silent client keeps its locks; 10 to 600, or 0 for 90
 

@@ -54,6 +54,7 @@ func putShare(ctx context.Context, in *operation.Input, q client.ShareSettings) 
 		ShareSpec: client.ShareSpec{
 			Kind: q.Kind, Address: q.Address, Port: q.Port, FileSystem: q.FileSystem, Encrypted: *cmp.Or(q.Encrypted, new(false)), BlockSize: q.BlockSize,
 			Allow: q.Allow, RootSquash: *cmp.Or(q.RootSquash, new(false)), Initiators: q.Initiators, LeaseSeconds: *cmp.Or(q.LeaseSeconds, new(0)),
+			Rules: q.Rules, LookUpGroups: *cmp.Or(q.LookUpGroups, new(false)),
 		},
 		Secret: *cmp.Or(q.Secret, new(client.ShareSecret)), Serial: q.Serial, Target: q.Target,
 		NoWait: in.Flag("no_wait"), ClientsStopped: in.Flag("clients_stopped"), NoMajority: in.Flag("no_majority"), DryRun: true,
@@ -82,10 +83,13 @@ func patchShare(ctx context.Context, in *operation.Input, q client.ShareSettings
 	if err := c.id.UnmarshalText([]byte(was.VolumeID)); err != nil { // the name may pass to another volume meanwhile
 		return r, err
 	}
-	set := client.SetShareRequest{RootSquash: q.RootSquash, LeaseSeconds: q.LeaseSeconds, Secret: q.Secret, NoMajority: in.Flag("no_majority"), DryRun: in.Flag("dry_run")}
+	set := client.SetShareRequest{RootSquash: q.RootSquash, LookUpGroups: q.LookUpGroups, LeaseSeconds: q.LeaseSeconds, Secret: q.Secret, NoMajority: in.Flag("no_majority"), DryRun: in.Flag("dry_run")}
 	set.AcceptOutage = in.Flag("accept_outage")
 	if q.Allow != nil {
 		set.Allow = &q.Allow
+	}
+	if q.Rules != nil {
+		set.Rules = &q.Rules
 	}
 	if q.Initiators != nil {
 		set.Initiators = &q.Initiators

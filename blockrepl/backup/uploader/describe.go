@@ -20,6 +20,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 )
 
 // Comes from: a job of its own, so that a backlog of records does not delay it. Does: keeps the volume's description
@@ -72,6 +73,7 @@ func (a *Archiver) own(ctx context.Context) (d archive.Description, ok bool) {
 	if share, ok := sharemeta.ServableIn(metadata, a.v.UUID()); ok {
 		d.Share = &share.Share
 	}
+	d.Share = sharespec.Sealed(d.Share)
 	stored := cmp.Or(a.stored.Load(), new(archive.Description))
 	d.StateVersion.Share = sharemeta.VersionIn(metadata, a.v.UUID(), stored.StateVersion.Share)
 	for _, s := range a.namedSnapshots() {

@@ -102,7 +102,7 @@ func (s *Service) shares() *definitions {
 	}
 	d := &definitions{of: t, ids: map[string]record.VolumeID{}}
 	for _, servable := range sharemeta.AllServable(t) {
-		d.list = append(d.list, election.Definition{Share: servable.Share, Secret: servable.Secret, SizeBytes: servable.SizeBytes, Version: servable.Version})
+		d.list = append(d.list, election.Definition{Share: servable.Share, Secret: servable.Secret, SizeBytes: servable.SizeBytes, SharedVolume: servable.SharedVolume, Version: servable.Version})
 		d.ids[servable.VolumeID] = servable.ID
 	}
 	hash := sha256.New()

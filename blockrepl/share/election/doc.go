@@ -54,6 +54,7 @@
 // # Files
 //
 //	messages.go  what gateways and servers send each other
+//	encode.go    the encoding of a Definition
 //	gateway.go   Gateway: taking, exporting, answering and releasing
 //	clients.go   what a gateway knows of the clients: their connections, and whether it reaches them
 //	stranger.go  other hosts at the share's address

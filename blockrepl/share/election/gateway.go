@@ -376,7 +376,7 @@ func (g *Gateway) Change(now time.Duration, replaced bool) {
 	if !replaced {
 		return
 	}
-	g.giveUp(now, "the share was created anew")
+	g.giveUp(now, "the share was created anew, or its change needs a new export")
 	g.replaced = g.phase != Idle
 	g.failures = 0
 }

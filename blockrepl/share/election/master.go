@@ -31,7 +31,7 @@ type Volume struct {
 
 // IsHeldBy reports whether the gateway's tenure with that token is the volume's newest.
 func (v *Volume) IsHeldBy(gateway string, token uint64) bool {
-	return token != 0 && v.Writer == ClientName(gateway) && client.SameTenure(v.Token, token)
+	return token != 0 && (v.Writer == ClientName(gateway) || v.Writer == CommonClientName) && client.SameTenure(v.Token, token)
 }
 
 // Master is the master's view of one share, for one epoch of the volume. Times are readings of a monotonic clock.
@@ -175,6 +175,11 @@ func (m *Master) gathers() bool { return m.now-m.steadySince < gatherTime }
 
 // writer returns the gateway of the newest attachment, or nil if it is unknown or if that client is no gateway.
 func (m *Master) writer() *gateway {
+	if m.volume.Writer == CommonClientName {
+		if i := slices.IndexFunc(m.gateways, func(g *gateway) bool { return m.volume.IsHeldBy(g.Gateway, g.Token) }); i >= 0 {
+			return m.gateways[i]
+		}
+	}
 	if name, ok := GatewayOf(m.volume.Writer); ok {
 		return m.named(name)
 	}
@@ -211,6 +216,10 @@ func (m *Master) obstacle() string {
 func (m *Master) isAddressFree() bool {
 	if m.now < m.namesakeUntil {
 		return false
+	}
+	if m.volume.Writer == CommonClientName { // the volume does not name the earlier holders, so any gateway may be one
+		mayAnswer := func(other *gateway) bool { return other != m.holder && other.answersUntil > m.now }
+		return m.holder.Confirmed || m.now >= m.inheritedLeaseEnd() && !slices.ContainsFunc(m.gateways, mayAnswer)
 	}
 	for _, name := range m.volume.Gateways {
 		g := m.named(name)

@@ -15,6 +15,8 @@ type Definition struct {
 	client.Share
 	Secret    client.ShareSecret `json:"secret,omitzero"`
 	SizeBytes int64              `json:"size_bytes"`
+	// SharedVolume says that the volume has the option shared, so the gateway must attach as CommonClientName.
+	SharedVolume bool `json:"shared_volume,omitempty"`
 	// Version grows with each change of the share. Servers of 0.5.0 leave it out.
 	Version uint64 `json:"version,omitempty"`
 	// ShortRenewal is set by the gateway itself, while another gateway may run 0.5.0 (rule G15).
@@ -24,7 +26,7 @@ type Definition struct {
 // Replaces reports whether d differs from old in a way that a running export cannot follow.
 func (d *Definition) Replaces(old *Definition) bool {
 	return d.Serial != old.Serial || d.Target != old.Target || d.Kind != old.Kind || d.Address != old.Address || d.Port != old.Port ||
-		d.BlockSize != old.BlockSize
+		d.BlockSize != old.BlockSize || d.LookUpGroups != old.LookUpGroups
 }
 
 // Connection is a client's TCP connection to a share.
@@ -35,6 +37,10 @@ type Connection struct {
 
 // ClientName returns the name under which a gateway attaches volumes.
 func ClientName(gateway string) string { return client.ShareClientPrefix + gateway }
+
+// CommonClientName takes the place of ClientName on a volume with the option shared. There a takeover fences only the earlier
+// clients of the same name, so all gateways use this one, and their tokens tell them apart. No gateway can have its last part.
+const CommonClientName = client.ShareClientPrefix + "any/gateway"
 
 // GatewayOf returns the gateway that attaches under a client's name, or false if that client is no gateway.
 func GatewayOf(clientName string) (string, bool) {

@@ -425,6 +425,7 @@ func TestShareSurvivesRandomFaults(t *testing.T) {
 	for range *worlds {
 		seed := seeds.Next(t)
 		w := served(t, seed, 2+int(seed%3))
+		w.shared = seed%4 == 0
 		w.delay = []time.Duration{2 * tick, 100 * time.Millisecond, 700 * time.Millisecond}[w.rng.IntN(3)]
 		w.export = []time.Duration{tick, exportTime}[w.rng.IntN(2)]
 		for range 30 {

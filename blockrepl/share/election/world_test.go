@@ -51,6 +51,7 @@ type world struct {
 	decidedAt time.Duration
 
 	clientOff bool
+	shared    bool // the volume has the option shared
 	stranger  bool // a foreign host answers at the share's address
 	takes     int
 	servedAt  time.Duration
@@ -381,7 +382,11 @@ func (h *host) hears() string {
 
 func (p *process) take() {
 	if !p.takeFails {
-		p.host.token = p.w.attach(ClientName(p.name), p.host)
+		name := ClientName(p.name)
+		if p.w.shared {
+			name = CommonClientName
+		}
+		p.host.token = p.w.attach(name, p.host)
 	}
 	p.Taken(p.w.now, p.host.token, errorIf(p.takeFails))
 }

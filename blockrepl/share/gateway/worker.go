@@ -285,7 +285,11 @@ func (w *worker) begin(ctx context.Context, call func(context.Context) func(now 
 }
 
 func (w *worker) take(ctx context.Context, definition Share) func(time.Duration) {
-	h, err := w.g.Host.Take(ctx, definition, election.ClientName(w.g.Name))
+	name := election.ClientName(w.g.Name)
+	if definition.SharedVolume {
+		name = election.CommonClientName
+	}
+	h, err := w.g.Host.Take(ctx, definition, name)
 	var token uint64
 	if err == nil {
 		token = client.InheritTenure(h.Tenure()).Token()

@@ -124,7 +124,7 @@ func (h *Host) Check(share gateway.Share) error {
 func (h *Host) kindOf(share gateway.Share) (export.Kind, error) {
 	kind := h.options.Kinds[share.Kind]
 	if kind == nil {
-		return nil, fmt.Errorf("this gateway does not serve shares of the kind %q", share.Kind)
+		return nil, cmp.Or(sharespec.CheckUnsealed(share.Kind), fmt.Errorf("this gateway does not serve shares of the kind %q", share.Kind))
 	}
 	return kind, validate(share)
 }

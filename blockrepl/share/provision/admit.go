@@ -38,8 +38,8 @@ func admit(ctx context.Context, v *volume.Volume, spec *client.ShareSpec) (forma
 		return false, err
 	case strings.HasSuffix(v.Name(), client.PartialSuffix):
 		return false, fmt.Errorf("%w: volume %s is an unfinished clone, import or restore", replica.ErrRefused, v.Name())
-	case status.Config.Shared:
-		return false, fmt.Errorf("%w: volume %s has the option shared, so nothing would stop two gateways from writing to it at once; clone it to a volume without that option",
+	case status.Config.Shared && spec.Port == 0: // for a share with a port, the CSI driver fences the other writers
+		return false, fmt.Errorf("%w: volume %s has the option shared, so nothing would stop a gateway and another client from writing to it at once; clone it to a volume without that option",
 			replica.ErrRefused, v.Name())
 	case v.Standby() != nil && v.Standby().Successor != nil:
 		return false, fmt.Errorf("%w: another cluster has taken over volume %s; see `blockrepl status %[2]s`", replica.ErrRefused, v.Name())

@@ -105,6 +105,11 @@ func (c *creation) plan(ctx context.Context) (already bool, err error) {
 		return true, nil
 	}
 	d := sharemeta.ShareDefinition{ShareSpec: c.q.ShareSpec, Secret: c.q.Secret, Created: c.host.Wall().UTC(), Removal: listed.Removal}
+	status, err := c.v.StatusSoon(ctx)
+	if err != nil {
+		return false, err
+	}
+	d.SharedVolume = status.Config.Shared
 	d.Serial = cmp.Or(c.q.Serial, c.planned.Serial, fmt.Sprintf("%016x%016x", c.host.Rand(), c.host.Rand()|1))
 	d.Target = cmp.Or(c.q.Target, sharespec.Target(d.Kind, listed.Name, d.Serial))
 	if d.Port == client.AnySharePort {

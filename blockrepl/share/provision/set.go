@@ -78,6 +78,8 @@ func (a *amendment) derive(was *sharemeta.ShareDefinition) (*sharemeta.ShareDefi
 	d := *was
 	d.Allow = *cmp.Or(q.Allow, &d.Allow)
 	d.RootSquash = *cmp.Or(q.RootSquash, &d.RootSquash)
+	d.Rules = *cmp.Or(q.Rules, &d.Rules)
+	d.LookUpGroups = *cmp.Or(q.LookUpGroups, &d.LookUpGroups)
 	d.LeaseSeconds = *cmp.Or(q.LeaseSeconds, &d.LeaseSeconds)
 	d.Initiators = *cmp.Or(q.Initiators, &d.Initiators)
 	d.Secret = *cmp.Or(q.Secret, &d.Secret)

@@ -216,9 +216,8 @@ func (s *Service) CheckResize(v *volume.Volume, sizeBytes int64) error {
 // Remember makes an archived volume's share the dormant share of the volume that has been restored from it, or that
 // follows it as a standby. share may be nil.
 func (s *Service) Remember(id record.VolumeID, share *client.Share) {
-	share = sharespec.FromArchive(share)
+	share = sharespec.Sealed(sharespec.FromArchive(share))
 	if share != nil { // the volume's own entry has these, and the source's may be hidden from the volume's project
-		share = new(*share)
 		share.Volume = ""
 		share.VolumeID = ""
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -38,6 +39,10 @@ type ShareDefinition struct {
 	// Removal is Volume.Removal at the share's creation. So a share ends with its volume, and an undeleted volume does not
 	// claim an address that another share may have by then.
 	Removal uint64 `json:"removal,omitempty"`
+	// SharedVolume says that the volume has the option shared; see election.CommonClientName.
+	SharedVolume bool `json:"shared_volume,omitempty"`
+	// Stopped keeps the gateways off the volume. The share keeps its address and its state. The kind encodes this field.
+	Stopped bool `json:"-"`
 }
 
 // DormantShare is the share that a restored volume or a standby had where it came from, or that a superseded volume had.
@@ -50,11 +55,12 @@ type DormantShare struct {
 // ServableShare is a share together with what its volume's entry says.
 type ServableShare struct {
 	client.Share
-	ID        record.VolumeID
-	Secret    client.ShareSecret
-	SizeBytes int64
-	Master    record.ServerID // the server that led the volume last
-	Version   uint64          // grows with each change of the share
+	ID           record.VolumeID
+	Secret       client.ShareSecret
+	SizeBytes    int64
+	SharedVolume bool
+	Master       record.ServerID // the server that led the volume last
+	Version      uint64          // grows with each change of the share
 }
 
 // These are the words by which Find finds a share, besides those of ShareDefinition.exclusive.
@@ -244,7 +250,8 @@ func ServableIn(t *directory.Metadata, id record.VolumeID) (ServableShare, bool)
 		return ServableShare{}, false
 	}
 	v, _ := t.Volume(id)
-	return ServableShare{Share: s.Definition.Of(&v), ID: id, Secret: s.Definition.Secret, SizeBytes: v.Size, Master: v.Master(), Version: s.Version.Number}, true
+	return ServableShare{Share: s.Definition.Of(&v), ID: id, Secret: s.Definition.Secret, SizeBytes: v.Size, SharedVolume: s.Definition.SharedVolume,
+		Master: v.Master(), Version: s.Version.Number}, true
 }
 
 // AllServable returns the shares that gateways may serve, sorted by name.
@@ -266,6 +273,7 @@ func DormantIn(t *directory.Metadata, id record.VolumeID) *client.Share {
 		return nil
 	}
 	dormant := *s.Dormant.Share
+	sharespec.Unseal(&dormant.ShareSpec, false)
 	dormant.Volume = v.Name
 	dormant.VolumeID = id.String()
 	return &dormant

@@ -43,6 +43,7 @@ var (
 // specs that mean the same are equal. It puts iSCSI names in lower case, as the kernel does at a login.
 func Normalize(s client.ShareSpec) client.ShareSpec {
 	s.Allow = slices.Compact(slices.SortedFunc(slices.Values(s.Allow), netip.Prefix.Compare))
+	s.Rules = slices.Compact(slices.Sorted(slices.Values(s.Rules)))
 	var initiators []string
 	for _, name := range s.Initiators {
 		initiators = append(initiators, NormalizeName(s.Kind, name))
@@ -67,11 +68,11 @@ func NormalizeName(kind client.ShareKind, name string) string {
 func Check(s *client.ShareSpec) error {
 	switch s.Kind {
 	case client.ShareNFS:
-		return cmp.Or(checkPlace(s), checkNFS(s), checkLease(s))
+		return cmp.Or(checkPlace(s), checkNFS(s), checkRules(s), checkLease(s))
 	case client.ShareISCSI, client.ShareNVMe:
-		return cmp.Or(checkPlace(s), checkBlocks(s), checkLease(s))
+		return cmp.Or(checkPlace(s), checkBlocks(s), checkRules(s), checkLease(s))
 	}
-	return fmt.Errorf("a share's kind is nfs, iscsi or nvme, and not %.20q", s.Kind)
+	return cmp.Or(CheckUnsealed(s.Kind), fmt.Errorf("a share's kind is nfs, iscsi or nvme, and not %.20q", s.Kind))
 }
 
 func checkPlace(s *client.ShareSpec) error {
@@ -221,7 +222,12 @@ func Target(kind client.ShareKind, volume, serial string) string {
 // and the operator is shown a command with the share's texts. FromArchive also returns nil for a share of nodes, because
 // the CSI driver creates that again by itself.
 func FromArchive(s *client.Share) *client.Share {
-	if s == nil || IsForNodes(s) || s.Serial == "" || Check(&s.ShareSpec) != nil || CheckIdentity(s.Kind, s.Serial, s.Target) != nil {
+	if s == nil {
+		return nil
+	}
+	s = new(*s)
+	Unseal(&s.ShareSpec, false)
+	if IsForNodes(s) || s.Serial == "" || Check(&s.ShareSpec) != nil || CheckIdentity(s.Kind, s.Serial, s.Target) != nil {
 		return nil
 	}
 	return s

@@ -90,6 +90,8 @@ func CreateCommand(s *client.Share) client.Advice {
 	add(s.Port != 0, "--port", strconv.Itoa(s.Port))
 	add(len(s.Allow) > 0, "--allow", strings.Join(Admitted(&s.ShareSpec), ","))
 	add(s.RootSquash, "--root-squash")
+	add(len(s.Rules) > 0, "--rule", strings.Join(s.Rules, ","))
+	add(s.LookUpGroups, "--look-up-groups")
 	add(s.LeaseSeconds != 0, "--lease", strconv.Itoa(s.LeaseSeconds)+"s")
 	add(len(s.Initiators) > 0, "--initiator", strings.Join(s.Initiators, ","))
 	add(s.BlockSize != 0, "--block-size", strconv.Itoa(s.BlockSize))

@@ -30,6 +30,10 @@ line "USER SECRET" or "USER:SECRET". A secret has 12 to 254 characters; Windows 
 The file of --dhchap-file has a key from "nvme gen-dhchap-key". With a second such line,
 the target proves itself to its clients too.`
 
+const shareRuleHelp = `A rule for NFS is NETWORK=ro or NETWORK=rw. Append +any-port for clients behind NAT, and
++user=UID:GID to treat all their users as one. Only the rule with the smallest network around a
+client applies. --look-up-groups is for users with more than 16 groups.`
+
 // shareTimeout is the default of --timeout for the commands that wait for a gateway. It exceeds the servers' own waits.
 const shareTimeout = 4 * time.Minute
 
@@ -51,6 +55,8 @@ of the gateways. Only the clients that --allow or --initiator names may use the 
 
 VOLUME must have no client. For NFS it must begin with an ext4 or XFS file system, or be all
 zeroes; the gateway then formats it. No server may still run release 0.4.0.
+
+` + shareRuleHelp + `
 
 ` + shareSecretHelp + `
 
@@ -102,14 +108,20 @@ change, names the shares that still need the key, and fails.
 
 To change a share's address or kind, remove the share and create it again.
 
+` + shareRuleHelp + `
+--rule replaces all rules.
+
 ` + shareSecretHelp + `
 
 EXAMPLES:
+   blockrepl share set files --rule 10.0.0.0/24=ro,10.0.0.17=rw+user=1000:100
    blockrepl share set files --allow 10.0.0.0/24,10.0.1.17
    blockrepl share set files --root-squash=false
    blockrepl share set vm1 --chap-file /root/vm1.chap
 ` + volumeExits,
-		Flags: adminFlags(append(shareAccessFlags(), &cli.BoolFlag{Name: "no-secret", Usage: "iSCSI and NVMe: remove the secret"},
+		Flags: adminFlags(append(shareAccessFlags(),
+			&cli.BoolFlag{Name: "no-rules", Usage: "NFS: remove all rules"},
+			&cli.BoolFlag{Name: "no-secret", Usage: "iSCSI and NVMe: remove the secret"},
 			&cli.BoolFlag{Name: "accept-outage", Usage: "continue although the next takeover may fail, or lock clients out"})...),
 		Action: adminAction(oneVolume, shareSet),
 	}

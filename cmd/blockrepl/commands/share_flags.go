@@ -27,6 +27,8 @@ func shareAccessFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringSliceFlag{Name: "allow", Usage: "NFS: the clients' addresses or `NETWORKS`, such as 10.0.0.0/24 (repeat, or use commas)"},
 		&cli.BoolFlag{Name: "root-squash", Usage: "NFS: treat a client's root as the user nobody"},
+		&cli.StringSliceFlag{Name: "rule", Usage: "NFS: `RULES` for some clients, such as 10.0.0.17=ro (repeat, or use commas)"},
+		&cli.BoolFlag{Name: "look-up-groups", Usage: "NFS: take a user's groups from the gateway's host"},
 		&cli.StringFlag{Name: "lease", Usage: "NFS: a silent client keeps its locks for `TIME`, 10s to 10m; a new share has 90s"},
 		&cli.StringSliceFlag{Name: "initiator", Usage: "iSCSI and NVMe: the clients' `NAMES`, IQNs or NQNs (repeat, or use commas)"},
 		&cli.StringFlag{Name: "chap-file", Usage: "iSCSI: clients must know the user name and the secret in `FILE`"},
@@ -44,6 +46,8 @@ func createShareRequest(c *cli.Context) (q client.CreateShareRequest, err error)
 	q.ShareSpec = client.ShareSpec{Port: c.Int("port"), RootSquash: c.Bool("root-squash"), FileSystem: c.String("file-system"),
 		Initiators: flagValues(c, "initiator"), BlockSize: c.Int("block-size")}
 	q.ClientsStopped = c.Bool("clients-stopped")
+	q.Rules = flagValues(c, "rule")
+	q.LookUpGroups = c.Bool("look-up-groups")
 	kinds := 0
 	for _, kind := range []client.ShareKind{client.ShareNFS, client.ShareISCSI, client.ShareNVMe} {
 		if c.Bool(string(kind)) {
@@ -112,7 +116,16 @@ func setShareRequest(c *cli.Context) (q client.SetShareRequest, err error) {
 	if c.IsSet("root-squash") {
 		q.RootSquash = new(c.Bool("root-squash"))
 	}
-	if q.Secret == nil && q.Allow == nil && q.Initiators == nil && q.RootSquash == nil && q.LeaseSeconds == nil {
+	if c.IsSet("look-up-groups") {
+		q.LookUpGroups = new(c.Bool("look-up-groups"))
+	}
+	if c.IsSet("rule") || c.Bool("no-rules") {
+		q.Rules = new(flagValues(c, "rule"))
+		if c.Bool("no-rules") != (len(*q.Rules) == 0) { // an empty variable in a script must make nobody a writer
+			return q, errors.New("give either rules with --rule, or --no-rules")
+		}
+	}
+	if q.Rules == nil && q.LookUpGroups == nil && q.Secret == nil && q.Allow == nil && q.Initiators == nil && q.RootSquash == nil && q.LeaseSeconds == nil {
 		return q, errors.New("give what is to change, such as --allow or --initiator")
 	}
 	return q, nil
@@ -125,11 +138,9 @@ func flagValues(c *cli.Context, flag string) []string {
 
 func allowedNetworks(c *cli.Context) (list []netip.Prefix, err error) {
 	for _, text := range flagValues(c, "allow") {
-		network, err := netip.ParsePrefix(text)
-		if address, notOne := netip.ParseAddr(text); notOne == nil && address.Zone() == "" {
-			network = netip.PrefixFrom(address, address.BitLen())
-		} else if err != nil {
-			return nil, fmt.Errorf("--allow %q: want an IP address or a network, such as 10.0.0.17 or 10.0.0.0/24", text)
+		network, err := sharespec.ParseNetwork(text)
+		if err != nil {
+			return nil, fmt.Errorf("--allow %q: %w", text, err)
 		}
 		list = append(list, network)
 	}

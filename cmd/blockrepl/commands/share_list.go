@@ -155,6 +155,12 @@ func printClientCommands(w io.Writer, s *client.Share) {
 // admittedText says who may use a share.
 func admittedText(s *client.Share) string {
 	text := cmp.Or(strings.Join(sharetext.Admitted(&s.ShareSpec), ", "), "nobody")
+	if len(s.Rules) > 0 {
+		text += "; with the rules " + strings.Join(s.Rules, ", ")
+	}
+	if s.LookUpGroups {
+		text += "; the gateway looks up the users' groups"
+	}
 	switch {
 	case s.RootSquash:
 		return text + "; root is treated as nobody"

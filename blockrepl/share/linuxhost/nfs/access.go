@@ -1,6 +1,7 @@
 package nfs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 )
 
 // nfsd keeps three caches about who may use what. For an entry that it lacks, it sends a line through the cache's channel.
@@ -25,27 +27,35 @@ const (
 
 // The flags of an export, from the kernel's header linux/nfsd/export.h. Without a flag for it, an export is synchronous.
 const (
+	exportReadOnly       = 0x1
 	exportAnyPort        = 0x2
 	exportRootSquash     = 0x4
+	exportAllSquash      = 0x8
 	exportNoSubtreeCheck = 0x400
 )
 
 const nobody = 65534
+
+// accessSeparator joins a group's name to the sharespec.Access of its clients. So a request that has got its group just before
+// a change of the rules still finds its export.
+const accessSeparator = "="
 
 // rules says who may use a share, and how.
 type rules struct {
 	serial     string
 	path       string
 	allow      []netip.Prefix
+	networks   []sharespec.Rule
 	rootSquash bool
 	relayed    bool // the clients come through the relay for a share with a port, which has admitted them
 }
 
-func rulesOf(dir shareDir, share gateway.Share) rules {
+func rulesOf(dir shareDir, share gateway.Share) (rules, error) {
+	networks, err := sharespec.RulesOf(&share.ShareSpec)
 	return rules{
 		serial: strings.ToLower(share.Serial), path: dir.volume(), allow: slices.Clone(share.Allow),
-		rootSquash: share.RootSquash, relayed: !share.Address.IsValid(),
-	}
+		rootSquash: share.RootSquash, relayed: !share.Address.IsValid(), networks: networks,
+	}, err
 }
 
 // answer returns the line that answers an upcall of a cache.
@@ -53,12 +63,12 @@ func (r rules) answer(cache, upcall string, now time.Time) string {
 	key := strings.Fields(upcall)
 	value := ""
 	switch {
-	case cache == addressCache && len(key) == 2 && r.admits(key[1]):
-		value = serverName(r.serial)
+	case cache == addressCache && len(key) == 2:
+		value = r.groupOf(key[1])
 	case cache == handleCache && len(key) == 3 && r.isOwnHandle(key[1], key[2]):
 		value = escape(r.path)
 	case cache == exportCache && len(key) == 2 && key[1] == escape(r.path):
-		value = fmt.Sprintf(`%d %d %d 0 uuid \x%s`, r.flags(), nobody, nobody, r.serial)
+		value = r.optionsOf(key[0])
 	}
 	if value == "" {
 		return fmt.Sprintf("%s %d \n", strings.Join(key, " "), now.Add(refusalTime).Unix())
@@ -66,11 +76,33 @@ func (r rules) answer(cache, upcall string, now time.Time) string {
 	return fmt.Sprintf("%s %d %s\n", strings.Join(key, " "), now.Add(grantTime).Unix(), value)
 }
 
-func (r rules) admits(text string) bool {
+// groupOf returns the group of the client with an address, or "" if that client is refused.
+func (r rules) groupOf(text string) string {
 	address, err := netip.ParseAddr(text)
-	if err != nil {
-		return false
+	if err != nil || !r.admits(address) {
+		return ""
 	}
+	if given := sharespec.AccessOf(r.networks, address.Unmap()); given != (sharespec.Access{}) {
+		return serverName(r.serial) + accessSeparator + given.String()
+	}
+	return serverName(r.serial)
+}
+
+// optionsOf returns the options of the export for a group, or "" if it is no result of groupOf.
+func (r rules) optionsOf(group string) string {
+	_, text, _ := strings.Cut(group, accessSeparator)
+	given, err := sharespec.ParseAccess(cmp.Or(text, "rw"))
+	if err != nil {
+		return ""
+	}
+	if !given.OneUser {
+		given.UID = nobody
+		given.GID = nobody
+	}
+	return fmt.Sprintf(`%d %d %d 0 uuid \x%s`, r.flags(given), int32(given.UID), int32(given.GID), r.serial) // the kernel reads signed ids
+}
+
+func (r rules) admits(address netip.Addr) bool {
 	if r.relayed {
 		return address.IsLoopback()
 	}
@@ -84,12 +116,18 @@ func (r rules) isOwnHandle(kind, fsid string) bool {
 	return kind == byNumber && fsid == `\x00000000` || kind == byUUID && fsid == `\x`+r.serial
 }
 
-func (r rules) flags() int {
+func (r rules) flags(given sharespec.Access) int {
 	flags := exportNoSubtreeCheck
 	if r.rootSquash {
 		flags |= exportRootSquash
 	}
-	if r.relayed {
+	if given.ReadOnly {
+		flags |= exportReadOnly
+	}
+	if given.OneUser {
+		flags |= exportAllSquash
+	}
+	if r.relayed || given.AnyPort {
 		flags |= exportAnyPort
 	}
 	return flags
@@ -109,7 +147,15 @@ type access struct {
 }
 
 func openAccess(dir shareDir, share gateway.Share) (*access, error) {
-	return openCaches(dir, rulesOf(dir, share), addressCache, handleCache, exportCache)
+	r, err := rulesOf(dir, share)
+	if err != nil {
+		return nil, err
+	}
+	caches := []string{addressCache, handleCache, exportCache}
+	if share.LookUpGroups { // only a new export can turn it off, because nfsd awaits answers for 30 seconds after a close
+		caches = append(caches, groupCache)
+	}
+	return openCaches(dir, r, caches...)
 }
 
 func openCaches(dir shareDir, r rules, caches ...string) (*access, error) {
@@ -142,13 +188,17 @@ func (a *access) close() {
 
 // serve answers the upcalls of one cache until ctx ends.
 func (a *access) serve(ctx context.Context, cache string) error {
+	return a.eachUpcall(ctx, cache, func(upcall string) error { return a.respond(cache, upcall) })
+}
+
+func (a *access) eachUpcall(ctx context.Context, cache string, handle func(upcall string) error) error {
 	channel := a.channels[cache]
 	defer context.AfterFunc(ctx, func() { _ = channel.SetReadDeadline(time.Now()) })()
 	line := make([]byte, os.Getpagesize())
 	for {
 		n, err := readUpcall(channel, line)
 		if err == nil {
-			err = a.respond(cache, string(line[:n]))
+			err = handle(string(line[:n]))
 		}
 		if ctx.Err() != nil {
 			return nil
@@ -186,8 +236,11 @@ func (r rules) isAboutRemovedMount(cache, upcall string, err error) bool {
 func (a *access) update(share gateway.Share) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	r := rulesOf(a.dir, share)
-	if slices.Equal(r.allow, a.rules.allow) && r.rootSquash == a.rules.rootSquash {
+	r, err := rulesOf(a.dir, share)
+	if err != nil {
+		return err
+	}
+	if slices.Equal(r.networks, a.rules.networks) && slices.Equal(r.allow, a.rules.allow) && r.rootSquash == a.rules.rootSquash {
 		return nil
 	}
 	if err := a.flushLocked(addressCache, exportCache); err != nil {

@@ -1,6 +1,7 @@
 package nfs
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"fmt"
@@ -59,6 +60,11 @@ func (k *kind) Check(share gateway.Share) error {
 	}
 	for _, program := range []string{"cat", "echo"} {
 		if err := needProgram(program, "coreutils"); err != nil {
+			return err
+		}
+	}
+	if share.LookUpGroups {
+		if err := cmp.Or(needProgram("getent", "libc-bin"), needProgram("id", "coreutils")); err != nil {
 			return err
 		}
 	}

@@ -101,6 +101,10 @@ func (s *server) startNfsd() (err error) {
 		return err
 	}
 	for cache := range s.access.channels {
+		if cache == groupCache {
+			s.answering.Go(func() { s.fail(s.serveGroups()) })
+			continue
+		}
 		s.answering.Go(func() { s.fail(s.access.serve(s.ctx, cache)) })
 	}
 	if err := configureNfsd(s.dir, s.Listener().Address, s.leases.renewal, s.grace.nfsdTime()); err != nil {
