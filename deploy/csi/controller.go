@@ -198,9 +198,6 @@ func (c *controller) ValidateVolumeCapabilities(ctx context.Context, q *csi.Vali
 		if err == nil && n.shared && !v.Shared {
 			err = notShared(v)
 		}
-		if err == nil && n.exported && v.Shared {
-			err = invalid("volume %s is a block device for several nodes; clone it into a ReadWriteMany claim (PVC) with a file system", v.Name)
-		}
 		out.Message = status.Convert(err).Message()
 		if err == nil {
 			out.Confirmed = &csi.ValidateVolumeCapabilitiesResponse_Confirmed{VolumeCapabilities: q.GetVolumeCapabilities(),

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
@@ -77,15 +78,18 @@ func (c *controller) ControllerPublishVolume(ctx context.Context, q *csi.Control
 		server, node, _ := strings.Cut(q.GetNodeId(), "/")
 		writer := ownWriter(node)
 		token := uint64(0)
+		encrypted := q.GetVolumeContext()[encryptionKey] == luks
 		switch {
 		case node == "" || s.server(server).Server == "" && !c.knows(ctx, server):
 			return status.Errorf(codes.NotFound, "node %q has no server in cluster %s", q.GetNodeId(), s.Cluster)
 		case a.exported:
 			out.PublishContext, err = c.publishShare(ctx, v, node, a.fs, q.GetVolumeContext())
 		case a.readOnly:
-		case a.shared && !v.Shared:
+		case a.shared && encrypted && v.Shared:
+			return errSharedLUKS
+		case a.shared && !encrypted && !v.Shared:
 			return notShared(v)
-		case a.shared:
+		case a.shared && !encrypted:
 			token, err = c.grant(ctx, v, writer, node)
 		default:
 			writer = commonWriter
@@ -112,6 +116,9 @@ func (c cluster) knows(ctx context.Context, server string) bool {
 // refuses while another node is connected and writing. A node that has the grant but is not connected loses it, so that
 // a forgotten ControllerUnpublishVolume does not block the volume forever.
 func (c cluster) grant(ctx context.Context, v *client.ClusterVolume, writer, node string) (uint64, error) {
+	if err := c.fenceGateways(ctx, v); err != nil {
+		return 0, err
+	}
 	t, err := c.tokens(ctx, v, writer, node)
 	switch holder := activeHolder(v); {
 	case err != nil || t.granted() && !t.taken:
@@ -128,6 +135,26 @@ func (c cluster) grant(ctx context.Context, v *client.ClusterVolume, writer, nod
 		}
 	}
 	return token, c.fence(ctx, v, writer, token)
+}
+
+// fenceGateways ends the tenure of the last gateway of a shared volume, which may only hang. On any other volume the grant
+// itself does that.
+func (c cluster) fenceGateways(ctx context.Context, v *client.ClusterVolume) error {
+	if !v.Shared {
+		return nil
+	}
+	last, err := c.admin.ByID(v.UUID).Fence(ctx, v.Name, client.FenceRequest{Client: election.CommonClientName})
+	if err != nil || last.Token == 0 {
+		return rpcError(err, codes.Unavailable)
+	}
+	share, err := c.readShare(ctx, v)
+	if err != nil {
+		return err
+	}
+	if share != nil {
+		return status.Errorf(codes.FailedPrecondition, "pods use volume %s as a ReadWriteMany file system", v.Name)
+	}
+	return c.fence(ctx, v, election.CommonClientName, last.Token+1)
 }
 
 func heldByHand(v *client.ClusterVolume) error {

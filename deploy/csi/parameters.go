@@ -179,16 +179,17 @@ func (c *controller) parseNeeds(capabilities []*csi.VolumeCapability, encrypted 
 		return n, errNoShares
 	case n.exported && n.shared:
 		return n, invalid("several nodes can write to a volume's file system or to its block device, but not to both")
-	case encrypted && n.shared:
-		return n, errSharedLUKS
 	}
 	if encrypted {
 		n.minBytes += sizeLUKS
+		// One node at a time gets such a device, because two could format it at once. That is enough for a backup program,
+		// which fills a ReadWriteMany claim as a block device before it becomes a file system.
+		n.shared = false
 	}
 	return n, nil
 }
 
-var errSharedLUKS = invalid("encryption does not work with ReadWriteMany and volumeMode Block, because two nodes could format the volume at once")
+var errSharedLUKS = invalid("a volume that was created as shared cannot be encrypted, because two nodes could format the volume at once")
 
 // chooseSize returns a size within r of at least minBytes, in whole MiB if the limit allows.
 func chooseSize(r *csi.CapacityRange, minBytes int64) (int64, error) {

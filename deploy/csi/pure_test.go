@@ -101,7 +101,6 @@ func TestBadRequestsAreRefused(t *testing.T) {
 		"such as 2000":        {parameters: values{"iops": "1"}},
 		"use ext4 or xfs":     {fs: "btrfs"},
 		"needs Kubernetes":    {mode: many},
-		"format the volume":   {fs: raw, mode: many, parameters: values{"encryption": "luks"}},
 		"NODE_SINGLE_WRITER ": {mode: csi.VolumeCapability_AccessMode_MULTI_NODE_SINGLE_WRITER},
 	} {
 		c.name = "db"

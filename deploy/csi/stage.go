@@ -78,6 +78,7 @@ func (n *node) NodeStageVolume(ctx context.Context, q *csi.NodeStageVolumeReques
 	if err != nil {
 		return nil, err
 	}
+	a.shared = a.shared && passphrase == ""
 	release, err := n.locks.acquire(ctx, q.GetVolumeId())
 	if err != nil {
 		return nil, err
@@ -93,7 +94,7 @@ func parsePassphrase(q *csi.NodeStageVolumeRequest, a access) (string, error) {
 		return "", nil
 	case encryption != luks:
 		return "", invalid("encryption %q: want luks or off", encryption)
-	case a.shared:
+	case a.shared && q.GetPublishContext()[clientKey] != commonWriter:
 		return "", errSharedLUKS
 	case q.GetSecrets()[passphraseKey] == "":
 		return "", invalid("the volume is encrypted, but the node-stage secret has no key %q", passphraseKey)
