@@ -168,9 +168,10 @@ kernel vm: deps
 shares: deps uml
 	.ci/kernel bin/kernel qemu suites
 	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -p 1 -timeout $(TESTTIME) ./blockrepl/share/linuxhost/... ./blockrepl/sim/guesttest -run TestKernel
-	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run TestShare -skip 'NVMe|Unit|Suites|Handover'
+	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run TestShare -skip 'EveryChange|NVMe|Unit|Suites|Handover'
 	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run 'TestShare.*(Suites|Handover)'
-	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run 'TestShare.*(NVMe|Unit)'
+	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run 'TestShare.*(NVMe|Unit)' -skip EveryChange
+	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run 'TestShare.*EveryChange'
 
 ## alerts: Prometheus' own tool reads the alerts and the dashboard's queries (needs apt)
 alerts:

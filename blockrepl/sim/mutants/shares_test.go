@@ -1,6 +1,6 @@
 package mutants
 
-// sharing holds the rules G1 to G14 by which gateways serve a share, and those of a share's state.
+// sharing holds the rules G1 to G18 by which gateways serve a share, and those of a share's state.
 var sharing = area{"blockrepl", []mutation{
 	{"count the lease of an address from the answer", test("TestOldAnswersAreIgnored"), edits{
 		{"g.leaseEnd = sentAt + Lease", "g.leaseEnd = max(now, sentAt) + Lease"},
@@ -34,6 +34,18 @@ var sharing = area{"blockrepl", []mutation{
 	}},
 	{"load a share's state that is older than the volume's log says", test("TestShareWaitsForItsNewestState"), edits{
 		{"if !seen.stored.IsLaterThan(new(versionOf(&state))) {", "if true || !seen.stored.IsLaterThan(new(versionOf(&state))) {"},
+	}},
+	{"claim an address that a stranger answers", test("TestNoGatewayClaimsTheAddressOfAStranger"), edits{
+		{"|| now < g.watch.freeUntil", "|| now >= 0"},
+	}},
+	{"keep a stranger's address after a cut of the network", test("TestHolderThatWasCutOffYieldsToAStranger"), edits{
+		{"|| now < w.cutOffUntil ||", "||"},
+	}},
+	{"confirm the gateway of a superseded volume", test("TestShareOfASupersededVolumeIsWithdrawn"), edits{
+		{"(m.move.to != nil || m.volume.Superseded)", "m.move.to != nil"},
+	}},
+	{"serve a waiting client after a rollback", test("TestWaitingClientOfAShareMeetsOnlyItsOwnData"), edits{
+		{"case !rewritten && !share.Replaced:", "case rewritten || !share.Replaced:"},
 	}},
 	{"forget the lease of a gateway when a namesake reports", test("TestNamesakeWaitsForTheAddress"), edits{
 		{"m.namesakeUntil = max(m.namesakeUntil, g.answersUntil)", "m.namesakeUntil = min(m.namesakeUntil, g.answersUntil)"},
