@@ -43,16 +43,16 @@ func TestShareIsAResource(t *testing.T) {
 		c.WantCause(client.CauseInUse)(a.PutShare(ctx, c.Volume.Name, files, plain))
 		for _, bad := range []client.ShareSettings{
 			{Volume: "w"}, {Kind: client.ShareISCSI}, {Address: netip.MustParsePrefix("10.0.0.201/24")}, {Port: client.AnySharePort},
-			{FileSystem: "xfs"}, {Encrypted: new(true)}, {BlockSize: 512}, {Serial: "1"}, {Target: "t"}, {Allow: []netip.Prefix{}},
+			{FileSystem: "xfs"}, {Encrypted: new(true)}, {BlockSize: 512}, {Serial: "1"}, {Target: "t"}, {Allow: []netip.Prefix{}}, {LeaseSeconds: new(5)},
 		} {
 			c.WantCause(client.CauseInvalid)(a.PatchShare(ctx, "v", bad, plain))
 		}
 
-		c.Must(a.PatchShare(ctx, "v", client.ShareSettings{FileSystem: "ext4", RootSquash: new(true)}, plain))
+		c.Must(a.PatchShare(ctx, "v", client.ShareSettings{FileSystem: "ext4", RootSquash: new(true), LeaseSeconds: new(30)}, plain))
 		c.Must(a.PatchShare(ctx, "v", client.ShareSettings{RootSquash: new(false)}, client.ShareFlags{DryRun: true}))
 		read, _ := servertest.Ask[json.RawMessage](t, c.Servers[1], http.MethodGet, "/v1/volumes/v/share", "")
 		got, status := servertest.Ask[client.ShareReport](t, c.Servers[1], http.MethodPatch, "/v1/volumes/v/share", string(read))
-		if !got.Already || !got.RootSquash || !slices.Equal(got.Allow, files.Allow) {
+		if !got.Already || !got.RootSquash || got.LeaseSeconds != 30 || !slices.Equal(got.Allow, files.Allow) {
 			t.Errorf("writing back %s gives %d %+v", read, status, got)
 		}
 

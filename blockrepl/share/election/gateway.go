@@ -176,7 +176,7 @@ func (g *Gateway) nextWhileTaking(now time.Duration) Step {
 
 func (g *Gateway) nextWhileExported(now time.Duration) Step {
 	switch lease := leaseForHost(g.leaseEnd - now); {
-	case g.leases.wanted() != g.leases.taken: // rule G15
+	case g.needsRestart(): // rule G15
 		g.giveUp(now, "the export restarts with another lease for its clients")
 		g.leases.restarts = true
 		return g.Next(now)

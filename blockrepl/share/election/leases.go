@@ -77,6 +77,13 @@ func (g *Gateway) Define(d *Definition) {
 	}
 }
 
+// needsRestart reports whether the export must restart with other times. Beside a stranger it could not get its address back,
+// so it then restarts only for a change by the operator.
+func (g *Gateway) needsRestart() bool {
+	wanted, taken := g.leases.wanted(), g.leases.taken
+	return wanted.lease != taken.lease || wanted != taken && g.watch.stranger == ""
+}
+
 // SeeLeases takes what the export has said, at CallCheck and before CallRelease.
 func (g *Gateway) SeeLeases(seen ClientLeases) {
 	l := &g.leases
@@ -117,9 +124,11 @@ func (m *Master) allowsLongRenewal(g *gateway) *bool {
 	return &allKeep
 }
 
-// wouldDropLocks reports whether g would end its grace period before the holder's idle clients notice a move.
+// wouldDropLocks reports whether g would end its grace period before the holder's idle clients notice a move. That does not
+// count if the holder cannot serve them, because they would otherwise wait for ever.
 func (m *Master) wouldDropLocks(g *gateway) bool {
-	return !g.KeepsLeases && m.holder != nil && m.holder.LongRenewal
+	h := m.holder
+	return !g.KeepsLeases && h != nil && h.LongRenewal && h.Phase == Exported && h.Obstacle == "" && h.Misses == 0
 }
 
 // noteExpiries keeps the expiries that are new since the sender's last report, which g still holds.

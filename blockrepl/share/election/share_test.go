@@ -29,7 +29,8 @@ func (h *host) powerOff() {
 
 // mend ends all faults of a host.
 func (h *host) mend() {
-	*h = host{w: h.w, name: h.name, address: h.address, process: h.process, token: h.token, exported: h.exported, addressUntil: h.addressUntil, earlier: h.earlier}
+	*h = host{w: h.w, name: h.name, address: h.address, process: h.process, token: h.token, exported: h.exported, addressUntil: h.addressUntil, earlier: h.earlier,
+		old: h.old, renewal: h.renewal}
 	if h.process == nil {
 		h.start()
 	}
@@ -418,6 +419,8 @@ var mishaps = []func(w *world, h *host){
 			w.lead(h)
 		}
 	},
+	func(w *world, _ *host) { w.setLease(10 + w.rng.IntN(3)*40) },
+	func(_ *world, h *host) { h.restartAs(!h.old) },
 }
 
 // The world checks its invariants throughout. When the faults have ended, the share must be served, and stay where it is.

@@ -50,6 +50,9 @@ type world struct {
 	ledAt     time.Duration
 	decidedAt time.Duration
 
+	share Definition
+	idle  idleClient
+
 	clientOff bool
 	shared    bool // the volume has the option shared
 	stranger  bool // a foreign host answers at the share's address
@@ -63,6 +66,7 @@ type host struct {
 	name    string
 	address netip.Addr
 	process *process // nil if the gateway does not run
+	old     bool     // it runs 0.5.0
 
 	offServers, offClients, noCarrier bool
 	cordoned, serverStops             bool
@@ -74,6 +78,7 @@ type host struct {
 	// The kernel keeps these when the process dies.
 	token        uint64
 	exported     bool
+	renewal      time.Duration // of the export
 	addressUntil time.Duration
 	earlier      []Connection // as of the last announcement of the address
 }
@@ -91,6 +96,7 @@ type process struct {
 
 func newWorld(t *testing.T, seed uint64, hosts int) *world {
 	w := &world{t: t, seed: seed, rng: rand.New(rand.NewPCG(seed, 0)), events: map[time.Duration][]func(){}, delay: 2 * tick, export: exportTime}
+	w.share.Kind = client.ShareNFS
 	for i := range hosts {
 		h := &host{w: w, name: string(rune('a' + i)), address: netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)})}
 		w.hosts = append(w.hosts, h)
@@ -137,6 +143,7 @@ func (w *world) run(d time.Duration) {
 				p.step()
 			}
 		}
+		w.stepIdleClient()
 		w.check()
 	}
 }
@@ -222,6 +229,7 @@ func (w *world) check() {
 func (h *host) start() {
 	h.withdraw()
 	h.process = &process{Gateway: Gateway{floats: true}, host: h, id: h.w.rng.Uint64(), reportAt: h.w.now + h.w.upTo(ReportEvery)}
+	h.process.define()
 }
 
 func (h *host) withdraw() {
@@ -329,6 +337,7 @@ func (p *process) carryOut(step Step) {
 	}
 	switch step.Call {
 	case CallTake:
+		h.renewal = p.renewalOf(step)
 		p.when(takeTime, func() bool { return p.reachesMaster() && !p.takeHangs }, p.take, func() { p.Taken(w.now, 0, errInjected) })
 	case CallExport:
 		if h.token == 0 {
@@ -356,6 +365,7 @@ func (p *process) carryOut(step Step) {
 		h.addressUntil = 0
 		p.Silenced(w.now, nil)
 	case CallCheck:
+		p.SeeLeases(ClientLeases{LongRenewal: !p.old && max(h.renewal, w.idle.renewal) > client.ShareLeaseMin})
 		var open []Connection
 		if !w.clientOff && w.server() == h {
 			open = []Connection{theClient}
