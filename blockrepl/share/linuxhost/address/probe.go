@@ -237,12 +237,12 @@ func (p *probe) countNeighbors() {
 	p.answered = append(p.answered, counted...)
 }
 
-// nextHop returns the neighbor on the share's network through which ip is reached.
+// nextHop returns the neighbor on the share's network through which ip is reached. Routing rules may depend on the source.
 func (p *probe) nextHop(ip netip.Addr) (netip.Addr, bool) {
 	if p.share.Contains(ip) {
 		return ip, true
 	}
-	routes, err := netlink.RouteGet(ip.AsSlice())
+	routes, err := netlink.RouteGetWithOptions(ip.AsSlice(), &netlink.RouteGetOptions{SrcAddr: p.network.Own.Addr().AsSlice()})
 	if err != nil || len(routes) == 0 || routes[0].LinkIndex != p.network.index {
 		return netip.Addr{}, false
 	}

@@ -1,19 +1,24 @@
 package address
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 )
 
 const (
-	// rulePriority is the last one before the main table. The table of local addresses comes earlier, also on hosts that
-	// have moved it for a VRF.
-	rulePriority = 32765
-	// ruleProtocol marks the rules as ours, so that no other program's rule is removed. No routing daemon uses this number.
-	ruleProtocol = 109
+	// rulePriorityMax is the last priority before the main table.
+	rulePriorityMax = 32765
+	// ruleProtocol passes the rules off as the kernel's. systemd-networkd deletes all others that it has not made, whenever it
+	// configures an interface.
+	ruleProtocol = unix.RTPROT_KERNEL
+	// earlierRuleProtocol marks the rules that a gateway of 0.5.0 may have left.
+	earlierRuleProtocol = 109
 )
 
 // forwardingRule drops the clients' packets while the host does not have the address. A host that forwards, as every
@@ -38,21 +43,52 @@ func (p Place) sendingRule() *netlink.Rule {
 func blackhole() *netlink.Rule {
 	rule := netlink.NewRule()
 	rule.Type = unix.FR_ACT_BLACKHOLE
-	rule.Priority = rulePriority
 	rule.Protocol = ruleProtocol
 	return rule
 }
 
+// addRule adds a rule, unless it exists with any priority.
 func addRule(rule *netlink.Rule) error {
+	rules, err := netlink.RuleList(nl.GetIPFamily(cmp.Or(rule.Src, rule.Dst).IP))
+	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
+		return fmt.Errorf("list the routing rules: %w", err)
+	}
+	if slices.ContainsFunc(rules, func(r netlink.Rule) bool {
+		return r.Protocol == ruleProtocol && r.IifName == rule.IifName && r.Src.String() == rule.Src.String() && r.Dst.String() == rule.Dst.String()
+	}) {
+		return nil
+	}
+	rule.Priority = priorityAmong(rules)
 	if err := netlink.RuleAdd(rule); err != nil && !errors.Is(err, unix.EEXIST) {
 		return fmt.Errorf("add a routing rule: %w", err)
 	}
 	return nil
 }
 
+// priorityAmong returns a priority after the rules that find the host's own addresses, and before the others, which would
+// route the packets that must be dropped. It is as late as that allows, because the kernel numbers a rule without a priority
+// by counting down from the first one.
+func priorityAmong(rules []netlink.Rule) int {
+	earliest, latest := 0, rulePriorityMax
+	for _, rule := range rules {
+		isOfVRFs := rule.Table == unix.RT_TABLE_UNSPEC && rule.Protocol == unix.RTPROT_KERNEL && rule.IifName == ""
+		switch {
+		case rule.Table == unix.RT_TABLE_LOCAL || isOfVRFs:
+			earliest, latest = rule.Priority, rulePriorityMax
+		case rule.Table != unix.RT_TABLE_UNSPEC || rule.Goto > 0:
+			latest = min(latest, rule.Priority-1)
+		}
+	}
+	return max(earliest, latest) // among rules with one priority, the newest comes last
+}
+
+// removeRule removes a rule with any priority.
 func removeRule(rule *netlink.Rule) error {
-	if err := netlink.RuleDel(rule); err != nil && !errors.Is(err, unix.ENOENT) {
-		return fmt.Errorf("remove a routing rule: %w", err)
+	for _, protocol := range []uint8{ruleProtocol, earlierRuleProtocol} {
+		rule.Protocol = protocol
+		if err := netlink.RuleDel(rule); err != nil && !errors.Is(err, unix.ENOENT) {
+			return fmt.Errorf("remove a routing rule: %w", err)
+		}
 	}
 	return nil
 }
