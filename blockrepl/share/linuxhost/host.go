@@ -11,6 +11,7 @@
 //	notes.go     the run directory
 //	relay.go     the entrance of a share that has a port in place of an address
 //	guests.go    whom that entrance admits
+//	local_clients.go whether this host uses a share that it serves
 //
 // It needs root, the host's network, and Linux 5.14, which is the first to store an identifier with an NBD device.
 package linuxhost
