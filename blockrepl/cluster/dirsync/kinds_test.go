@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
+	"github.com/blockrepl/blockrepl/blockrepl/team/settings"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -82,6 +83,12 @@ func samples() map[string]sample {
 		}),
 		"projects": sampleOf(func(_ uint64, c int) directory.ProjectList {
 			return directory.ProjectList{Projects: []directory.Project{{ID: shop.ID, Name: word(c), Patterns: shop.Patterns}}}
+		}),
+		"project_join": sampleOf(func(_ uint64, c int) directory.ProjectJoin {
+			return directory.ProjectJoin{Pair: "00000000000000a1-00000000000000a2", Undone: c == 0}
+		}),
+		"project_revision": sampleOf(func(v uint64, c int) settings.Revision {
+			return settings.Revision{ID: shop.ID, Version: v, Project: &directory.Project{ID: shop.ID, Name: word(c), Patterns: shop.Patterns}}
 		}),
 		"archive": sampleOf(func(_ uint64, c int) backupmeta.Archive { return archiveAt(word(c)) }),
 		"follow": sampleOf(func(_ uint64, c int) backupmeta.Follow {

@@ -148,9 +148,14 @@ func (t *Metadata) Project(name string) (Project, bool) {
 	return t.ProjectWhere(func(p Project) bool { return p.Name == name })
 }
 
-// ProjectWithID returns the project with that id.
+// ProjectWithID returns the project that has this id, or is joined with it.
 func (t *Metadata) ProjectWithID(id string) (Project, bool) {
-	return t.ProjectWhere(func(p Project) bool { return p.ID == id })
+	for _, id := range t.JoinedIDs(id) {
+		if p, found := t.ProjectWhere(func(p Project) bool { return p.ID == id }); found {
+			return p, true
+		}
+	}
+	return Project{}, false
 }
 
 // ProjectOfName returns the project to which a living volume of that name belongs.

@@ -34,7 +34,7 @@ func (l ProjectList) Next(projects []Project, now time.Time) ProjectList {
 	}
 	for _, p := range projects {
 		if !has(l.Projects, p.ID) {
-			p.Since = next.sinceOfNew(p)
+			p.Since = latest(next.sinceOfNew(p), p.Since) // a project from an archive brings its own
 			next.Removed = slices.DeleteFunc(next.Removed, func(r RemovedProject) bool { return r.Name == p.Name })
 		}
 		next.Projects = append(next.Projects, p)
