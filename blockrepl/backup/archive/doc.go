@@ -17,6 +17,7 @@
 //	heartbeats/…                        each server's sign of life, and entries heartbeat.go
 //	heads/UUID                          the manifest: timelines and epochs      manifest.go, inventory.go
 //	receipts/NAME                       at Ceph, dates the locked object NAME   objstore/s3_receipts.go
+//	settings/CLUSTER-KIND-WRITER-…      a fragment: settings, or audit entries  settings.go
 //	volumes/UUID/records/TO-FROM-TIME   a log segment: consecutive records      names.go, segment.go
 //	volumes/UUID/index/TO-FROM-SUM      which ranges many segments change       index.go, summary.go
 //	volumes/UUID/bases/AT-FROM-TIME     a base: the volume's layers or chunks   base.go
@@ -84,7 +85,8 @@
 //
 //	 0  u32   magic "BRA" and the format version: 2 for a base with layers, otherwise 1
 //	 4  u8    1 manifest, 2 records, 3 base, 4 chunk, 5 lock, note or pin, 6 finished range, 7 description,
-//	          8 heartbeat of a volume or a server, 9 list of new volumes or a period's servers, 12 index, 20 checksums
+//	          8 heartbeat of a volume or a server, 9 list of new volumes or a period's servers, 12 index, 20 checksums,
+//	          21 fragment
 //	 5  u8    codec of the content, as of a record: 0 none, 1 s2
 //	 6  u8    cipher: 0 none, 1 AES-256-GCM
 //	 7  u8    zero
@@ -93,7 +95,7 @@
 //	48  …     the content, compressed, then encrypted
 //	 …  [32]  SHA-256 of all before
 //
-// Lists of new volumes, descriptions, heartbeats, manifests and locks are JSON. A base or a finished range is a u32
+// Lists of new volumes, descriptions, heartbeats, manifests, fragments and locks are JSON. A base or a finished range is a u32
 // length, a JSON header of that length, and a list. A base of version 1 lists the u64 index and [32] sum of each chunk,
 // one of version 2 has its layers in the header, and a finished range lists packs as a page does. A sum (checksum) is
 // the content's SHA-256, or its HMAC-SHA256 with a key.

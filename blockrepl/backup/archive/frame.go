@@ -41,7 +41,8 @@ const (
 	kindVolumeHeartbeat kind = 8
 	kindNewVolumes      kind = 9
 
-	kindIndex kind = 12
+	kindIndex    kind = 12
+	kindFragment kind = 21
 )
 
 const (

@@ -171,7 +171,7 @@ func (p *pastStore) seemsOlder(ctx context.Context, dir string, v, before objsto
 		}
 		b, err := a.read(ctx, kindChunk, objstore.Join(dir, v.Name), BaseBytes)
 		return err == nil && a.Key.Sum(b).String() == v.Name, err
-	case objstore.ManifestsDir, objstore.DescriptionsDir, objstore.SuccessorsDir:
+	case objstore.ManifestsDir, objstore.DescriptionsDir, objstore.SuccessorsDir, objstore.SettingsDir:
 		written, err := a.writtenAt(ctx, dir, v.Name)
 		if !replaces && IsUnreadable(err) { // the reader then names the cause, such as a wrong key
 			return true, nil
@@ -187,13 +187,13 @@ func (p *pastStore) seemsOlder(ctx context.Context, dir string, v, before objsto
 	return false, nil
 }
 
-// writtenAt returns when a server wrote a manifest, a description or the note of a successor, by that server's clock.
+// writtenAt returns when a server wrote a manifest, a description, a fragment or the note of a successor, by that server's clock.
 func (a *Archive) writtenAt(ctx context.Context, dir, name string) (time.Time, error) {
 	by, err := a.authorshipOf(ctx, dir, name)
 	return by.Written, err
 }
 
-// authorship says which server wrote a manifest, a description or the note of a successor, and when.
+// authorship says which server wrote a manifest, a description, a fragment or the note of a successor, and when.
 type authorship struct {
 	Server  string    `json:"server"`
 	Written time.Time `json:"written"`
@@ -201,8 +201,11 @@ type authorship struct {
 
 func (a *Archive) authorshipOf(ctx context.Context, dir, name string) (authorship, error) {
 	is := kindDescription
-	if dir == objstore.ManifestsDir {
+	switch dir {
+	case objstore.ManifestsDir:
 		is = kindManifest
+	case objstore.SettingsDir:
+		is = kindFragment
 	}
 	var content authorship
 	b, err := a.Store.Get(ctx, objstore.Join(dir, name), objstore.ManifestBytes+1024)

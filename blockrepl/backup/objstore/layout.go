@@ -14,10 +14,12 @@ const (
 	HeartbeatsDir   = "heartbeats"
 	// SuccessorsDir holds an object FAMILY.SUCCESSOR for each activated standby, so that one listing covers all volumes.
 	SuccessorsDir = "successors"
+	// SettingsDir holds the projects, the revocations and the audit trail of each cluster.
+	SettingsDir = "settings"
 )
 
 // TopDirs are the directories beside VolumesDir. A bucket's policy or a directory's owner may treat each differently.
-var TopDirs = []string{ManifestsDir, DescriptionsDir, NewVolumesDir, SuccessorsDir, HeartbeatsDir}
+var TopDirs = []string{ManifestsDir, DescriptionsDir, NewVolumesDir, SuccessorsDir, HeartbeatsDir, SettingsDir}
 
 // The directories of one volume, below VolumesDir.
 const (
@@ -45,7 +47,7 @@ func Join(parts ...string) string { return strings.Join(parts, "/") }
 func IsLockable(name string) bool {
 	parts := strings.Split(name, "/")
 	if len(parts) == 2 {
-		return slices.Contains([]string{ManifestsDir, DescriptionsDir, SuccessorsDir}, parts[0])
+		return slices.Contains([]string{ManifestsDir, DescriptionsDir, SuccessorsDir, SettingsDir}, parts[0])
 	}
 	return len(parts) == 4 && slices.Contains([]string{BasesDir, ChunksDir, SegmentsDir, IndexDir}, parts[2])
 }

@@ -288,7 +288,7 @@ func trialLeftovers(ctx context.Context, s objstore.Store, parent string, now ti
 	return list, nil
 }
 
-// PruneShared deletes the leftovers that belong to no volume: replaced heartbeats, and the objects of Try.
+// PruneShared deletes the leftovers that belong to no volume: replaced heartbeats and settings, and the objects of Try.
 func (p *Pruner) PruneShared(ctx context.Context) (u Usage, err error) {
 	now := time.Now()
 	all, err := objstore.ListObjects(ctx, p.Store, objstore.HeartbeatsDir)
@@ -303,6 +303,15 @@ func (p *Pruner) PruneShared(ctx context.Context) (u Usage, err error) {
 			return u, err
 		}
 		list = append(list, more...)
+	}
+	if p.Age > 0 {
+		fragments, err := archive.ListFragments(ctx, p.Store)
+		if err != nil {
+			return u, err
+		}
+		for _, fragment := range archive.DeletableFragments(fragments, now, max(p.Age, leftoverAge)) {
+			list = append(list, garbage{fragment.Name(), fragment.Bytes})
+		}
 	}
 	err = p.delete(ctx, list, nil, &u)
 	return u, err
