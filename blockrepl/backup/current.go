@@ -190,5 +190,10 @@ func (s *service) pendingRemovals(ctx context.Context, _ *operation.Input) (out 
 	if obstacle != nil && len(out.Volumes) > 0 && !scope.Limited() { // the error may name a volume of another project
 		out.Failure = obstacle.Error()
 	}
+	if len(out.Volumes) == 0 && !scope.Limited() {
+		if err := s.settings.Flush(ctx); err != nil {
+			out.Settings = err.Error()
+		}
+	}
 	return out, nil
 }

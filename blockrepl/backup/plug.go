@@ -5,6 +5,7 @@
 //	current.go   how far a volume's backup has come
 //	restores.go  restores, which package restorejob orchestrates
 //	remove.go    deletes the backups of a volume that is gone
+//	join.go      finds a project's other id in the archives
 //	setting.go   the cluster's archive setting; resource.go serves it with PUT, PATCH and DELETE
 //	status.go    backups and standbys in the status; metrics.go has their metrics
 package backup
@@ -14,6 +15,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorejob"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/settingsync"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/standby"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
@@ -27,6 +29,7 @@ type service struct {
 	restorer *restorer.Service
 	restores *restorejob.Service
 	standby  *standby.Service
+	settings *settingsync.Saver
 }
 
 // Plug is the package's operation.Feature.
@@ -53,6 +56,7 @@ func (s *service) start() {
 	s.restores = restorejob.New(s.host)
 	s.restorer = restorer.New(filler, filler.Resize)
 	s.standby = standby.New(srv, filler.Resize)
+	s.settings = settingsync.NewSaver(srv)
 	s.restorer.Serve()
 	currentBackupRoute.Serve(srv.Relay, s.confirmBackup)
 	archiveEndRoute.Serve(srv.Relay, s.readArchiveEnd)

@@ -45,7 +45,7 @@ func (s *service) routes() []operation.Route {
 		Handler: operation.RawOnVolume[client.CurrentBackup](s.serveCurrentBackup),
 	}, {
 		Pattern: "GET /v1/archive/pending-removals", Action: access.Watch, Filtered: true,
-		Summary: "List the removed volumes that the archive may still show as existing.",
+		Summary: "List the removed volumes that the archive may still show as existing, and say whether the archive lacks settings.",
 		Handler: operation.Get(s.pendingRemovals),
 	}, {
 		Pattern: "POST " + client.ResolveBackupPath, Action: access.Restore, Filtered: true,
@@ -148,6 +148,15 @@ func (s *service) routes() []operation.Route {
 		Pattern: "POST " + client.FollowPath, Action: access.ManageArchive, Changes: true,
 		Summary: "Keep standbys of the volumes in an archive, or stop that.",
 		Handler: operation.Here("backup follow", s.standby.Follow),
+	}, {
+		Name:    "project join",
+		Pattern: "POST /v1/projects/{project}/join", Action: access.ManageProjects, Changes: true,
+		Summary: "Give a project the id that another cluster has for the same project, or undo that.",
+		Handler: operation.Here("project join", s.joinProject),
+		Needs: operation.InBody(func(q *client.JoinProjectRequest, n *operation.Needs) {
+			n.Place(q.ArchivePlace)
+			n.Right(access.Override, q.NoMajority)
+		}),
 	}, {
 		// An activation is for admins, because it may create and rename the standbys of every project.
 		Name: "backup activate", Events: []client.EventKind{client.EventActivated},

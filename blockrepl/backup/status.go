@@ -29,6 +29,13 @@ func (s *service) addToReport(r *overview.Report) {
 	if why, next := s.standby.Trouble(); why != "" {
 		finding.AddToServer(&r.Server, finding.New(finding.FailingFollow, why, next))
 	}
+	for _, f := range s.standby.SettingsFindings() {
+		finding.AddToServer(&r.Server, f)
+	}
+	if err := s.settings.Trouble(); err != nil {
+		finding.AddToServer(&r.Server, finding.New(finding.UnsavedSettings, "this server cannot back up the projects, the revocations and the audit trail: "+err.Error(),
+			finding.Manual("remove the cause; the keys need the same rights in settings/ of the archive as in heads/")))
+	}
 }
 
 func (s *service) addToLine(v *volume.Volume, line *client.VolumeLine) {

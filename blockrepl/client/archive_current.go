@@ -106,6 +106,9 @@ type PendingRemovals struct {
 	// would bring them back.
 	Volumes []string `json:"volumes,omitempty"`
 	Failure string   `json:"failure,omitempty"` // why the last attempt to note the removals has failed
+	// Settings says why the archive lacks the newest projects, revocations or audit entries. The server checks that only
+	// if no removal is pending, and the sender is not limited to projects.
+	Settings string `json:"settings,omitempty"`
 }
 
 // PendingRemovals returns the removals of volumes that the server has yet to note in its archive. A server of release

@@ -27,6 +27,8 @@ type AuditEntry struct {
 	Time   time.Time `json:"time"`   // when the command began
 	Server string    `json:"server"` // the server that received the command
 	Actor  Actor     `json:"actor"`  // who has sent the command
+	// Cluster is the cluster of that server, if the entry has come from the archive of a cluster with another name.
+	Cluster string `json:"cluster,omitempty"`
 	// Command names the command as the command line does, such as "snapshot rollback".
 	Command string        `json:"command"`
 	Volumes []AuditVolume `json:"volumes,omitempty"` // the volumes that the command named
@@ -79,6 +81,9 @@ func (a Actor) String() string {
 	}
 	return text
 }
+
+// Where returns the server that received the command, as CLUSTER/SERVER for that of another cluster.
+func (e AuditEntry) Where() string { return strings.TrimPrefix(e.Cluster+"/"+e.Server, "/") }
 
 // Summary returns the command, its volumes and its arguments in one line.
 func (e *AuditEntry) Summary() string {

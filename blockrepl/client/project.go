@@ -89,6 +89,8 @@ type ProjectDetail struct {
 	Project
 	Volumes    []ProjectVolume `json:"volumes"`              // sorted by name
 	Incomplete string          `json:"incomplete,omitempty"` // as in ProjectList
+	// JoinedIDs lists the ids that other clusters have for this project.
+	JoinedIDs []string `json:"joined_ids,omitempty"`
 }
 
 // ProjectVolume is what one volume adds to the use of its project.

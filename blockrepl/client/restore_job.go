@@ -43,6 +43,8 @@ type RestoreJobRequest struct {
 	// Source is an alternative to SourceUUID: a name or an id in the archive, which the server looks up. The remarks of
 	// that lookup are among the answer's Warnings.
 	Source string `json:"source,omitempty"`
+	// VolumesOnly leaves out the archive's projects, revocations and audit trail.
+	VolumesOnly bool `json:"volumes_only,omitempty"`
 	// NoMajority lets the job replace existing volumes of the same names that are unreachable when the job starts.
 	NoMajority bool `json:"no_majority,omitempty"`
 	DryRun     bool `json:"dry_run,omitempty"` // run the checks, and change nothing
@@ -57,6 +59,8 @@ type RestoreJob struct {
 	Damaged string             `json:"damaged,omitempty"` // errors of volumes whose names cannot be read
 	// Tampering is as in ArchiveList.
 	Tampering string `json:"tampering,omitempty"`
+	// Settings is nil unless the archive has projects, revocations or audit entries that the cluster lacked.
+	Settings *AdoptedSettings `json:"settings,omitempty"`
 
 	// ID is "" after a dry run, and if there was nothing to do.
 	ID     string          `json:"job,omitempty"`

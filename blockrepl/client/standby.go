@@ -98,6 +98,8 @@ type FollowRequest struct {
 	Patterns []string `json:"patterns,omitempty"`
 	Copies   int      `json:"copies,omitempty"` // how many copies a new standby gets; 0 means as many as its source has
 	Stop     bool     `json:"stop,omitempty"`   // stop following the archive
+	// VolumesOnly leaves out the archive's projects, revocations and audit trail.
+	VolumesOnly bool `json:"volumes_only,omitempty"`
 	// Disconnect cuts off the clients of a superseded volume that is to become a standby.
 	Disconnect bool `json:"disconnect,omitempty"`
 	NoMajority bool `json:"no_majority,omitempty"` // proceed without a majority of the servers
@@ -109,6 +111,8 @@ type FollowReport struct {
 	Archives []string         `json:"archives"`           // the archive of the request, or all archives if the request stops all
 	Volumes  []FollowedVolume `json:"volumes"`            // what the request does about each archived volume
 	Warnings []string         `json:"warnings,omitempty"` // what the operator should know, as texts for people
+	// Settings is nil unless the archive has projects, revocations or audit entries that the cluster lacked.
+	Settings *AdoptedSettings `json:"settings,omitempty"`
 }
 
 // FollowAction is what a FollowRequest does about one archived volume.
@@ -162,6 +166,8 @@ type ActivateRequest struct {
 type ActivateReport struct {
 	Volumes  []Activation `json:"volumes"`            // the outcome for each volume
 	Warnings []string     `json:"warnings,omitempty"` // what the operator should know, as texts for people
+	// Settings is nil unless the archive has projects, revocations or audit entries that the cluster lacked.
+	Settings *AdoptedSettings `json:"settings,omitempty"`
 }
 
 // Activation is the outcome for one volume.

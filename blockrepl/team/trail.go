@@ -42,6 +42,9 @@ func (s *service) readAudit(ctx context.Context, in *operation.Input) (client.Au
 	t := s.host.Server.Directory().Metadata()
 	sender, _ := access.From(ctx)
 	reader := audit.ScopeOf(sender, t)
+	for _, id := range reader.Projects {
+		reader.Projects = append(reader.Projects, t.OtherIDs(id)...)
+	}
 	reader.HasLost = func(uuid string) bool {
 		_, listed := t.Volume(parseUUID(uuid))
 		project, _ := t.ProjectOfVolume(parseUUID(uuid))

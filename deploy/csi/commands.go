@@ -47,7 +47,8 @@ OPTIONS:
    --timeout TIME       stop waiting after TIME (default: 7d)
    --server ID          have this server do it
    restore:  --at TIME|SNAPSHOT  --archive URL  --key FILE  --cluster NAME  --accept-loss  --ignore-space
-             --no-majority, and the options of a volume, such as --copies; see blockrepl backup restore --help
+             --volumes-only  --no-majority, and the options of a volume, such as --copies;
+             see blockrepl backup restore --help
    activate: --ignore-archive  --accept-loss; see blockrepl backup activate --help
    adopt:    --block                   pods get a block device (default: the ext4 or XFS on it)
              --access-mode MODE        (default: ReadWriteOnce)

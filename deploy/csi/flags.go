@@ -39,6 +39,7 @@ type commandFlags struct {
 	at, source, ofCluster   string
 	cancel                  bool
 	ignoreSpace, noMajority bool
+	volumesOnly             bool
 	options                 option.Input
 }
 
@@ -147,6 +148,7 @@ func (f *commandFlags) defineRestore(set *flag.FlagSet, typed map[string][]strin
 		}
 	}
 	set.BoolVar(&f.cancel, "cancel", false, "")
+	set.BoolVar(&f.volumesOnly, "volumes-only", false, "")
 	set.BoolVar(&f.ignoreSpace, "ignore-space", false, "")
 	set.BoolVar(&f.noMajority, "no-majority", false, "")
 	for _, o := range option.All {

@@ -43,7 +43,7 @@ func (c *command) restore(ctx context.Context) error {
 func (c *command) request(at string) (client.RestoreJobRequest, error) {
 	at, err := moment(at)
 	return client.RestoreJobRequest{ArchivePlace: c.archive, At: at, Cluster: c.ofCluster, Options: c.options.Values.With(nil),
-		AcceptLoss: c.acceptLoss, IgnoreSpace: c.ignoreSpace, NoMajority: c.noMajority, DryRun: c.dryRun}, err
+		AcceptLoss: c.acceptLoss, IgnoreSpace: c.ignoreSpace, NoMajority: c.noMajority, VolumesOnly: c.volumesOnly, DryRun: c.dryRun}, err
 }
 
 // runJob starts a job, or joins the one that the same request has started, and waits for its end.

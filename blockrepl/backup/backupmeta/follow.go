@@ -19,6 +19,8 @@ type Follow struct {
 	// Patterns select the volumes that get a standby; nil selects all.
 	Patterns []string `json:"patterns,omitempty"`
 	Copies   int      `json:"copies,omitempty"` // the copies of each standby; 0: as many as its source has
+	// VolumesOnly leaves the archive's settings out. Servers of 0.5.0 drop the field.
+	VolumesOnly bool `json:"volumes_only,omitempty"`
 	// Stopped ends the policy. Its standbys stay as they are, and activating a standby still reads the archive.
 	Stopped bool `json:"stopped,omitempty"`
 	// Findings is written by the server that carries out the policy, not by the operator. Servers of 0.4.0 drop the
@@ -89,7 +91,7 @@ func init() {
 		Since:     directory.Since040,
 		Key:       func(f *Follow) directory.Key { return FollowKey(f.ID) },
 		Check:     (*Follow).check,
-		Merge:     func(a, b *Follow) Follow { return *directory.Later(a.compare(b), a, b) },
+		Merge:     (*Follow).merge,
 		Overtakes: func(stored, sent *Follow) bool { return stored.comparePolicies(sent) > 0 },
 		Index:     func(*Follow) []string { return []string{allPolicies} },
 		Ballots: &directory.Ballots[Follow]{
@@ -105,6 +107,17 @@ func FollowKey(id string) directory.Key { return directory.Key("follow " + id) }
 // Entry returns f as an entry of the directory.
 func (f Follow) Entry() directory.Entry { return directory.EntryOf(f) }
 
+// merge keeps VolumesOnly even if a server of 0.5.0 has stored later findings for the same version.
+func (f *Follow) merge(o *Follow) Follow {
+	a := *f
+	b := *o
+	if a.Version == b.Version {
+		a.VolumesOnly = a.VolumesOnly || b.VolumesOnly
+		b.VolumesOnly = a.VolumesOnly
+	}
+	return directory.Later(a.compare(&b), a, b)
+}
+
 func (f *Follow) compare(o *Follow) int {
 	return cmp.Or(f.comparePolicies(o), cmp.Compare(f.Findings.Number, o.Findings.Number))
 }
@@ -115,6 +128,8 @@ func (f *Follow) comparePolicies(o *Follow) int {
 	b := *o
 	a.Findings = Findings{}
 	b.Findings = Findings{}
+	a.VolumesOnly = false // see merge
+	b.VolumesOnly = false
 	return cmp.Or(cmp.Compare(a.Version, b.Version), directory.CompareEncoded(a, b))
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/team/quota"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -21,6 +22,9 @@ func operatorOf(ctx context.Context) *access.Identity {
 
 // actingFor returns the context for the work of the job.
 func (o *spec) actingFor(ctx context.Context, self record.ServerID) context.Context {
+	if o.bringsSettings() {
+		ctx = quota.FromArchive(ctx)
+	}
 	if o.Operator == nil { // an admin's job is the server's own work
 		return access.With(ctx, access.OfServer(self.String()))
 	}

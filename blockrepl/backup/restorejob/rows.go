@@ -57,6 +57,8 @@ type specBody struct {
 	Cluster   string           `json:"cluster"`
 	Damaged   string           `json:"damaged,omitempty"`
 	Tampering string           `json:"tampering,omitempty"`
+	// Settings says what the start of the job has taken over besides the volumes.
+	Settings *client.AdoptedSettings `json:"settings,omitempty"`
 	// Blind has the reason for each server that could not read the archive at the start.
 	Blind    map[string]string `json:"blind,omitempty"`
 	Volumes  int               `json:"volumes"` // the number of volume rows that follow row 0
@@ -221,7 +223,7 @@ func (o *spec) hasRequest(q client.RestoreJobRequest) bool {
 // report returns the job as a client sees it.
 func (o *spec) report(volumes []volumeRow) client.RestoreJob {
 	job := client.RestoreJob{Archive: o.Archive, Cluster: o.Cluster, At: o.Request.At, Damaged: o.Damaged, Tampering: o.Tampering, ID: o.Job,
-		State: client.RestoreJobRunning, Volumes: []client.RestoreJobVolume{}}
+		State: client.RestoreJobRunning, Settings: o.Settings, Volumes: []client.RestoreJobVolume{}}
 	if !o.Server.IsZero() {
 		job.Server = o.Server.String()
 	}

@@ -27,6 +27,7 @@
 //
 //	start.go    the start of a job, its report, and its cancellation
 //	plan.go     reads the archive and the cluster; choose.go selects the volumes, and is pure
+//	settings.go restores the projects, the revocations and the audit trail before a job starts
 //	operator.go the rights of a job, and who may know of it
 //	rows.go     the spec and the volumes in the directory; pure
 //	tend.go     starts, stops and takes over the jobs that the directory lists

@@ -19,6 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -85,6 +86,7 @@ func (s *Service) dryRun(ctx context.Context, o *spec) (client.RestoreJob, error
 	if err != nil {
 		return client.RestoreJob{}, err
 	}
+	o.Settings = s.adoptSettings(ctx, o, p)
 	o.Request.DryRun = false
 	volumes := p.rows()
 	same := s.sameJob(o)
@@ -144,7 +146,12 @@ func (s *Service) joinOrPlan(ctx context.Context, id string, o *spec) (client.Re
 	if err := cmp.Or(checkPlanning(ctx), err); err != nil {
 		return client.RestoreJob{}, err
 	}
-	return s.store(ctx, id, o, p.rows())
+	o.Settings = s.adoptSettings(ctx, o, p)
+	job, err := s.store(ctx, id, o, p.rows())
+	if err != nil && o.Settings != nil && len(o.Settings.Taken) > 0 {
+		err = operation.AfterChange(err)
+	}
+	return job, err
 }
 
 func (s *Service) countPlans() (n int) {

@@ -63,6 +63,23 @@ func withOutcome(job *client.RestoreJob, outcomes ...client.RestoreOutcome) []cl
 	return slices.DeleteFunc(slices.Clone(job.Volumes), func(v client.RestoreJobVolume) bool { return !slices.Contains(outcomes, v.Outcome) })
 }
 
+// PrintSettings prints what a command has taken over besides the volumes. s may be nil.
+func PrintSettings(out, warnings io.Writer, s *client.AdoptedSettings, dryRun bool) {
+	if s == nil {
+		return
+	}
+	verb := "took"
+	if dryRun {
+		verb = "would take"
+	}
+	if len(s.Taken) > 0 {
+		fmt.Fprintf(out, "%s over from the archive: %s\n", verb, strings.Join(s.Taken, ", "))
+	}
+	for _, warning := range s.Troubles() {
+		fmt.Fprintln(warnings, "warning: "+warning)
+	}
+}
+
 // printStart prints what the job is going to do.
 func (w *Watcher) printStart(job *client.RestoreJob) {
 	pending := withOutcome(job, "", client.RestorePlanned)
@@ -87,6 +104,7 @@ func (w *Watcher) printStart(job *client.RestoreJob) {
 	case job.ID != "":
 		fmt.Fprintf(w.Out, "this is the job %s, which continues if this command ends; to stop it: %s %[1]s\n", job.ID, w.Cancel)
 	}
+	PrintSettings(w.Out, w.Warnings, job.Settings, w.Request.DryRun)
 	for _, warning := range job.Warnings {
 		fmt.Fprintln(w.Warnings, "warning: "+warning)
 	}
@@ -187,6 +205,8 @@ func failureOf(job *client.RestoreJob, q *client.RestoreJobRequest) error {
 	case len(failed) > 0:
 		lines = append(lines, failedLine(failed))
 		next = "remove the causes above; then " + next
+	case job.Settings != nil && job.Settings.Failure != "":
+		lines = append(lines, "backup restore: "+job.Settings.Failure)
 	case job.Damaged == "":
 		return nil
 	}

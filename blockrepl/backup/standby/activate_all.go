@@ -62,11 +62,15 @@ func (s *Service) Activate(ctx context.Context, q client.ActivateRequest) (r cli
 		}
 	}
 	r = a.report()
+	r.Settings = a.found.Settings
 	if len(r.Volumes)+len(a.found.Planned) == 0 {
 		return r, fmt.Errorf("%w: this cluster has no standby; `blockrepl backup restore --all` brings volumes back from an archive", server.ErrNotFound)
 	}
 	if !q.All || slices.ContainsFunc(r.Volumes, func(a client.Activation) bool { return a.Failure != "" }) {
 		return r, nil
+	}
+	if r.Settings != nil && r.Settings.Failure != "" {
+		r.Warnings = append(r.Warnings, "to fetch the remaining settings, repeat `blockrepl backup follow URL`, and then type: blockrepl backup follow --stop")
 	}
 	if _, err := s.stop(ctx, &client.FollowRequest{NoMajority: true, DryRun: q.DryRun}); err != nil {
 		r.Warnings = append(r.Warnings, fmt.Sprintf("the archive is still followed: %v; to stop following it: blockrepl backup follow --stop", err))
@@ -103,6 +107,7 @@ func (a *activating) arrange(ctx context.Context, q arrangeRequest) error {
 		found, err = a.Service.arrange(ctx, q)
 	}
 	if err == nil {
+		found.Settings = cmp.Or(a.found.Settings, found.Settings)
 		a.found = found
 	}
 	return err

@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/team/quota"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -66,6 +67,7 @@ type pass struct {
 // run renames and creates standbys, and stores what is still wrong. If the pass may create standbys, report has an
 // entry for each archived volume that it has dealt with. The caller holds discovery.lock.
 func (p *pass) run(ctx context.Context) (report []client.FollowedVolume, found backupmeta.Findings) {
+	ctx = quota.FromArchive(ctx)
 	p.why = map[record.VolumeID]string{}
 	p.refresh(ctx)
 	p.settleNames(ctx)
@@ -277,6 +279,8 @@ type arrangement struct {
 	Slow bool `json:"slow,omitempty"`
 	// Unlisted names the sources that the store's listings do not show yet.
 	Unlisted []string `json:"unlisted,omitempty"`
+	// Settings says what was taken over of the archives' settings, or is nil.
+	Settings *client.AdoptedSettings `json:"settings,omitempty"`
 }
 
 // arrange serves arrangeRoute. It includes stopped policies that still have standbys, because an activation reads their
@@ -302,6 +306,7 @@ func (s *Service) arrange(ctx context.Context, q arrangeRequest) (r arrangement,
 		each(len(policies), commandsMax, func(i int) { catalogs[i], failures[i] = s.readCatalog(ctx, &policies[i], how) })
 		r.Slow = ctx.Err() != nil
 	}
+	r.Settings = s.adoptLastSettings(ctx, policies, catalogs, q.DryRun)
 	r.Names = map[record.VolumeID]string{}
 	for i := range policies {
 		p := &pass{Service: s, policy: &policies[i], catalog: catalogs[i], dryRun: q.DryRun, creates: q.Create && !policies[i].Stopped, renamed: q.Renamed}

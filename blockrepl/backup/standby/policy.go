@@ -54,7 +54,7 @@ func (s *Service) Follow(ctx context.Context, q client.FollowRequest) (r client.
 
 func checkFollow(q *client.FollowRequest) error {
 	switch {
-	case q.Stop && (len(q.Patterns) > 0 || q.Copies != 0 || q.Key != "" || q.Disconnect):
+	case q.Stop && (len(q.Patterns) > 0 || q.Copies != 0 || q.Key != "" || q.Disconnect || q.VolumesOnly):
 		return errors.New("--stop takes nothing but the archive's URL")
 	case !q.Stop && q.URL == "":
 		return errors.New("the archive's URL is missing")
@@ -83,7 +83,7 @@ func (s *Service) setPolicy(ctx context.Context, q client.FollowRequest) (r clie
 		}
 		return r, err
 	}
-	policy := backupmeta.Follow{URL: q.URL, KeyFile: q.Key, Patterns: q.Patterns, Copies: q.Copies}
+	policy := backupmeta.Follow{URL: q.URL, KeyFile: q.Key, Patterns: q.Patterns, Copies: q.Copies, VolumesOnly: q.VolumesOnly}
 	p, err := s.open(&policy)
 	if err != nil {
 		return r, err
@@ -112,7 +112,13 @@ func (s *Service) setPolicy(ctx context.Context, q client.FollowRequest) (r clie
 		return r, fmt.Errorf("%w: %s is followed, but so is its old address: %w; repeat the command", replica.ErrIncomplete, p.store, err)
 	}
 	var found backupmeta.Findings
+	// The settings go first, because a quota may have grown. They are read again when the cluster's volumes have become
+	// standbys, because only those may change their project.
+	early := s.adoptSettings(ctx, &policy, c, q.DryRun)
 	r.Volumes, found = first.run(ctx)
+	adopted := s.adoptSettings(ctx, &policy, c, q.DryRun)
+	adopted.Taken = slices.Compact(slices.Sorted(slices.Values(append(early.Taken, adopted.Taken...))))
+	r.Settings = adopted.Report()
 	for _, w := range found.Unmet {
 		if i := slices.IndexFunc(r.Volumes, func(v client.FollowedVolume) bool { return v.SourceUUID == w.Source.String() }); i >= 0 && !w.Standby.IsZero() {
 			r.Volumes[i].Misnamed = w.Why
@@ -170,6 +176,9 @@ func followCommand(policy *backupmeta.Follow, flags ...string) client.Advice {
 	}
 	if policy.Copies > 0 {
 		words = append(words, "--copies", strconv.Itoa(policy.Copies))
+	}
+	if policy.VolumesOnly {
+		words = append(words, "--volumes-only")
 	}
 	return finding.Run("backup follow", append(words, flags...)...)
 }

@@ -96,7 +96,8 @@ func (p *play) run() {
 	p.write()
 	time.Sleep(time.Duration(p.rand.IntN(30)) * time.Second)
 	p.to.follow(client.FollowRequest{})
-	for range 3 {
+	for leg := range int64(3) {
+		p.logf("a change of the project gives %v", p.changeProject(1+leg))
 		p.to.drag.Store(true)
 		for range 5 + p.rand.IntN(20) {
 			p.act()
@@ -128,6 +129,7 @@ func (p *play) run() {
 			p.seen["a restore to a time"]++
 		}
 	}
+	p.checkSettings()
 }
 
 // rest lets the volume be idle. The heartbeats alone must then keep the standby quiet, and wake it for the next write.

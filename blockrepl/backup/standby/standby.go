@@ -27,6 +27,7 @@
 //	poll.go          the cluster's volumes, and the archive's
 //	arrange.go       the acting server gives each archived volume a standby under its name; match.go and names.go decide
 //	provide.go       the acting server creates a standby
+//	settings.go      the acting server takes over the projects, the revocations and the audit trail
 //	convert.go       an existing volume becomes a standby, or gets another source
 //	follower.go      the job on a standby's master, and its status
 //	watch.go         the heartbeats of the source's servers, which say when a round must read the archive
@@ -44,11 +45,13 @@ import (
 	"fmt"
 	"hash/fnv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/settingsync"
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -90,6 +93,8 @@ type Service struct {
 	watches          watches
 	discovery        discovery
 	successors       successors
+	settingsJob      *jobs.Job
+	adopted          atomic.Pointer[settingsync.Result] // of the last step of settingsJob
 }
 
 // New starts the Service of a server, which need not be started yet.
@@ -109,6 +114,7 @@ func New(srv *server.Server, resize ResizeFunc) *Service {
 		jobs.Kind{Name: "standby", Routine: true, Every: pollEvery, Retry: retry}, s.dueFollowers)
 	s.discovery.job = runner.Add(jobs.Kind{Name: "follow archives", Routine: true, Every: discoverEvery, Retry: retry,
 		Warn: "volumes of a followed archive lack a standby"}, s.discover)
+	s.settingsJob = runner.Add(jobs.Kind{Name: "follow settings", Routine: true, Every: settingsEvery, Retry: retry}, s.followSettings)
 	s.successors.job = runner.Add(jobs.Kind{Name: "find successors", Routine: true, Every: discoverEvery}, s.findSuccessors)
 	s.successors.job.Wake()
 	return s

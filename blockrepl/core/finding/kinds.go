@@ -51,6 +51,8 @@ const (
 	LateStandby         client.FindingKind = "standby-late"
 	MissingStandby      client.FindingKind = "standby-missing"
 	FailingFollow       client.FindingKind = "follow-failing"
+	UnsavedSettings     client.FindingKind = "settings-unsaved"
+	UnfollowedSettings  client.FindingKind = "settings-unfollowed"
 	ExpiredCertificate  client.FindingKind = "certificate-expired"
 	DueCertificate      client.FindingKind = "certificate-due"
 	ExpiringCertificate client.FindingKind = "certificate-expiring"
@@ -117,6 +119,8 @@ var Kinds = []Description{
 	{Kind: LateStandby, Severity: client.SeverityWarning, Summary: "a standby is late"},
 	{Kind: MissingStandby, Severity: client.SeverityWarning, Summary: "followed volumes lack a standby under their name"},
 	{Kind: FailingFollow, Severity: client.SeverityNotice},
+	{Kind: UnsavedSettings, Severity: client.SeverityNotice},
+	{Kind: UnfollowedSettings, Severity: client.SeverityNotice},
 	{Kind: ExpiredCertificate, Severity: client.SeverityError, Summary: "a certificate has ended"},
 	{Kind: DueCertificate, Severity: client.SeverityWarning, Summary: "a certificate ends soon", General: true},
 	{Kind: ExpiringCertificate, Severity: client.SeverityHint},

@@ -9,6 +9,7 @@
 //	flood.go      bounds the refusals of one sender
 //	arguments.go  which arguments of a command may be stored
 //	exchange.go   copies lines between servers
+//	export.go     hands lines to the archive, and takes those of other clusters
 //	read.go       answers a query
 //	renames.go    follows a query's volume through its renames
 //	entry.go      an entry, and what a reader who is limited to projects may see of it

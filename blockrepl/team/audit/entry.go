@@ -120,7 +120,7 @@ func (e *Entry) viewFor(reader Scope) (client.AuditEntry, bool) {
 	if !reader.Limited {
 		return e.AuditEntry, true
 	}
-	view := client.AuditEntry{ID: e.ID, Time: e.Time, Server: e.Server, Command: e.Command, Outcome: e.Outcome, Code: e.Code,
+	view := client.AuditEntry{ID: e.ID, Time: e.Time, Server: e.Server, Cluster: e.Cluster, Command: e.Command, Outcome: e.Outcome, Code: e.Code,
 		Actor: client.Actor{Kind: e.Actor.Kind, Name: e.Actor.Name, UID: e.Actor.UID, Role: e.Actor.Role}}
 	if reader.has(e.ProjectID) {
 		view.Project = e.Project

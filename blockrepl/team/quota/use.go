@@ -3,6 +3,7 @@
 //
 //	use.go     the count and the decisions; pure
 //	ledger.go  Ledger, which admits a volume to a project by a majority
+//	adopted.go the exception for a quota that has come from an archive
 package quota
 
 import (

@@ -195,7 +195,7 @@ func (s *Service) Show(ctx context.Context, name string) (client.ProjectDetail, 
 		return client.ProjectDetail{}, NotFound(name)
 	}
 	volumes := quota.Charged(t, p, s.host.Wall())
-	return client.ProjectDetail{Project: describe(p, volumes), Volumes: volumes, Incomplete: incomplete}, nil
+	return client.ProjectDetail{Project: describe(p, volumes), JoinedIDs: t.OtherIDs(p.ID), Volumes: volumes, Incomplete: incomplete}, nil
 }
 
 // catchUp fetches the entries that this server has missed. It returns why the directory may still lack some, or "".

@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/team/quota"
+	"github.com/blockrepl/blockrepl/blockrepl/team/settings"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -217,6 +218,9 @@ func (s *Service) check(ctx context.Context, g *Grant) error {
 	}
 	if d.Charge.Epoch != g.epoch {
 		return errNotMaster(g.v)
+	}
+	if g.Snapshot == "" && g.v.Standby().IsStandby() && settings.HasAdoptedQuota(t, s.Of(g.v)) {
+		return nil // the source's cluster has granted this size
 	}
 	with, _ := t.Merge(d.Entry())
 	return quota.CheckGrowthOf(with, &d, growthOf(&g.QuotaChange, g.v), s.host.Wall())

@@ -204,7 +204,7 @@ func (r *auditReader) warn(missing []string) {
 func (r *auditReader) print(list []client.AuditEntry) error {
 	plain.Clean(&list)
 	for i := range list {
-		r.serverWidth = max(r.serverWidth, len(list[i].Server))
+		r.serverWidth = max(r.serverWidth, len(list[i].Where()))
 		r.actorWidth = min(max(r.actorWidth, len(senderText(list[i].Actor))), actorWidthMax)
 	}
 	for i := range list {
@@ -212,7 +212,7 @@ func (r *auditReader) print(list []client.AuditEntry) error {
 		if e := &list[i]; r.c.Bool("json") {
 			err = term.PrintJSONLine(r.c.App.Writer, e)
 		} else {
-			_, err = fmt.Fprintf(r.c.App.Writer, "%s  %-*s  %-*s  %s: %s\n", client.FormatTime(e.Time), r.serverWidth, e.Server,
+			_, err = fmt.Fprintf(r.c.App.Writer, "%s  %-*s  %-*s  %s: %s\n", client.FormatTime(e.Time), r.serverWidth, e.Where(),
 				r.actorWidth, senderText(e.Actor), e.Summary(), outcomeText(e))
 		}
 		if err != nil {

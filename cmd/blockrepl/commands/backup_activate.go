@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restorewatch"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
@@ -153,5 +154,6 @@ func printActivation(c *cli.Context, w io.Writer, r *client.ActivateReport) {
 			fmt.Fprintf(w, "  %s\n", sharetext.Dormant(v.Share).Text)
 		}
 	}
+	restorewatch.PrintSettings(w, w, r.Settings, c.Bool("dry-run"))
 	warn(w, r.Warnings...)
 }

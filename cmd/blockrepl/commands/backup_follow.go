@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restorewatch"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -28,6 +29,9 @@ matches. The servers keep the standbys up to date, and add new volumes by themse
 you add --stop or activate all. They only read the archive. Clients can read a standby's
 snapshots and clone them, but cannot write to it. "blockrepl status" shows the lag.
 
+The cluster also takes over the other cluster's projects, revoked certificates and audit trail.
+If other people use that cluster, add --volumes-only, because a revocation goes by the name.
+
 Use this command also to fail back to the first site. A volume whose standby was activated
 elsewhere becomes a standby of the activated volume, and a held snapshot keeps its old content.
 Stop the volume's clients first.
@@ -40,12 +44,16 @@ EXAMPLES:
    blockrepl backup follow file:///mnt/backup/lab 'db-*' --copies 2 --dry-run
    blockrepl backup follow --stop
 ` + volumeExits,
-		Flags: withTimeout(adminFlags(dryRunFlag(), disconnectFlag(), noMajorityFlag(), keyFlag(),
+		Flags: withTimeout(adminFlags(dryRunFlag(), disconnectFlag(), noMajorityFlag(), keyFlag(), volumesOnlyFlag(),
 			&cli.IntFlag{Name: "copies", Usage: "new standbys get `N` copies", DefaultText: "as many as their sources"},
 			&cli.BoolFlag{Name: "stop", Usage: "stop following URL, or every archive; the standbys stay as they are"},
 		), time.Hour),
 		Action: adminAction(anyArguments, backupFollow),
 	}
+}
+
+func volumesOnlyFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "volumes-only", Usage: "leave out the archive's projects, revocations and audit trail"}
 }
 
 func backupFollow(c *cli.Context, a *client.Client) error {
@@ -59,7 +67,7 @@ func backupFollow(c *cli.Context, a *client.Client) error {
 		return term.Usagef("--copies %d: want at least 1", c.Int("copies"))
 	}
 	q := client.FollowRequest{URL: c.Args().First(), Patterns: c.Args().Tail(), Key: place.Key, Copies: c.Int("copies"),
-		Stop: c.Bool("stop"), Disconnect: c.Bool("disconnect"), NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
+		Stop: c.Bool("stop"), VolumesOnly: c.Bool("volumes-only"), Disconnect: c.Bool("disconnect"), NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
 	r, err := askOnce(c, a.Follow, q)
 	if err != nil {
 		return err
@@ -107,6 +115,7 @@ func printFollow(c *cli.Context, w io.Writer, r *client.FollowReport) {
 		}
 	}
 	t.Flush()
+	restorewatch.PrintSettings(w, w, r.Settings, c.Bool("dry-run"))
 	warn(w, r.Warnings...)
 	if !c.Bool("dry-run") {
 		fmt.Fprintln(w, "the servers copy in the background; to see how far they are: blockrepl status")

@@ -54,6 +54,8 @@ A volume is called NAME.partial until it is whole. If one volume fails, the othe
 existing volume of the same name is replaced if it was never written, such as the vol0 of
 "blockrepl setup". With --no-majority an unreachable volume of the same name is replaced too.
 
+For an admin, --all first restores the projects, the revoked certificates and the audit trail.
+
 --all is a job of the servers, which "blockrepl jobs" lists. It continues after Ctrl-C or
 --timeout, and if its server restarts or is lost. The same command watches the job again.
 --cancel stops the named jobs, or all. A later restore resumes their partial volumes.
@@ -77,6 +79,7 @@ EXIT STATUS:
 			&cli.StringFlag{Name: "cluster", Usage: "with --all, the backups were made by the cluster `NAME` (default: this one, or the archive's only one)"},
 			&cli.BoolFlag{Name: "with-snapshots", Usage: "bring back the named snapshots too, as snapshots"},
 			&cli.BoolFlag{Name: "accept-loss", Usage: "continue without the options of a volume whose description is damaged, and without the snapshots that the archive cannot supply"},
+			volumesOnlyFlag(),
 			ignoreSpaceFlag(),
 			noMajorityFlag(),
 			dryRunFlag(),
@@ -132,6 +135,8 @@ func checkRestoredName(c *cli.Context) error {
 		return cmdline.CheckArgs(c, 1, 1, "VOLUME, or --all")
 	case strings.ContainsAny(volume, "*?[") || c.IsSet("cluster") || c.IsSet("no-majority"):
 		return term.Usagef("backup restore: patterns, --cluster and --no-majority need --all")
+	case c.IsSet("volumes-only"):
+		return term.Usagef("backup restore: --volumes-only needs --all")
 	case strings.Contains(volume, "@"):
 		return term.Usagef("backup restore: a snapshot is restored into a volume of its own: blockrepl backup restore NEW --source %s", volume)
 	case !client.ValidName(volume):

@@ -23,6 +23,7 @@ func runRestoreAll(c *cli.Context, a *client.Client, q client.FromArchiveRequest
 	}
 	request := jobRequest(c, q, given)
 	request.Patterns = c.Args().Slice()
+	request.VolumesOnly = c.Bool("volumes-only")
 	return runRestoreJob(c, a, request)
 }
 
@@ -102,7 +103,7 @@ func (p *restoreProgress) show(ctx context.Context) {
 }
 
 func cancelRestores(c *cli.Context, a *client.Client) error {
-	for _, name := range []string{"at", "source", "archive", "as-of", "cluster"} {
+	for _, name := range []string{"at", "source", "archive", "as-of", "cluster", "volumes-only"} {
 		if c.IsSet(name) {
 			return term.Usagef("backup restore: --cancel takes the ids of jobs, which `blockrepl jobs` lists, and no --%s", name)
 		}

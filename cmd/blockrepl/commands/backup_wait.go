@@ -36,7 +36,8 @@ server that you ask is cut off, the command keeps waiting and says why.
 
 --all waits for every volume. It names and skips those that are not meant to be archived: volumes
 with backup=no, standbys, and unfinished clones, imports and restores. It also waits until the
-archive knows which volumes were removed, so that a restore does not bring them back.
+archive knows which volumes were removed, so that a restore does not bring them back, and until
+it has the projects, the revoked certificates and the audit trail.
 
 EXAMPLES:
    blockrepl backup wait vol0
@@ -124,22 +125,28 @@ func waitForAllBackups(ctx context.Context, c *cli.Context, a *client.Client) er
 	case refused != nil:
 		return &term.Failure{Code: asFailure(err).Code, Err: refused}
 	}
-	return awaitRemovals(ctx, a)
+	return awaitRemovalsAndSettings(ctx, a)
 }
 
-// awaitRemovals polls until the archive knows of every removal of a volume.
-func awaitRemovals(ctx context.Context, a *client.Client) error {
-	pending, err := a.PendingRemovals(ctx)
-	for err == nil && len(pending.Volumes) > 0 {
-		late := notArchivedError("the removals ("+units.Some(pending.Volumes, 10)+")", pending.Failure)
+// awaitRemovalsAndSettings polls until the archive knows of every removal of a volume, and has the cluster's settings.
+func awaitRemovalsAndSettings(ctx context.Context, a *client.Client) error {
+	const settings = "the projects, the revocations and the audit trail"
+	late := notArchivedError(settings, "")
+	for {
+		switch pending, err := a.PendingRemovals(ctx); {
+		case err != nil && ctx.Err() != nil:
+			return late
+		case len(pending.Volumes) > 0:
+			late = notArchivedError("the removals ("+units.Some(pending.Volumes, 10)+")", pending.Failure)
+		case pending.Settings != "":
+			late = notArchivedError(settings, pending.Settings)
+		default:
+			return err
+		}
 		if !clock.Sleep(ctx, archivePoll) {
 			return late
 		}
-		if pending, err = a.PendingRemovals(ctx); err != nil && ctx.Err() != nil {
-			return late
-		}
 	}
-	return err
 }
 
 // allBackupsToAwait returns the cluster's volumes. It keeps polling while the contacted server says that its list may

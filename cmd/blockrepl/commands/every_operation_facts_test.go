@@ -151,6 +151,7 @@ func (ob *observer) noteLists() {
 	}
 	for _, p := range listedAt[client.ProjectList](ob, "/v1/projects").Projects {
 		ob.note("project "+p.Name, map[string]any{"patterns": p.Patterns, "quota": p.Quota})
+		ob.note("joined ids of "+p.Name, listedAt[client.ProjectDetail](ob, "/v1/projects/"+p.Name).JoinedIDs)
 	}
 	for _, s := range listedAt[client.ShareList](ob, client.SharesPath).Shares {
 		ob.note("share "+s.Volume, map[string]any{"spec": s.ShareSpec, "gateway": s.Gateway})

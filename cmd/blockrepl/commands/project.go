@@ -49,8 +49,9 @@ PROJECT at once, and must fit into its quota. No server may still run release 0.
 ` + quotaHelp + `
 
 Removed volumes and backups belong to a project by its id, not by its name. To give them back to
-a team after you have removed its project or lost the cluster, pass the old id with --project-id.
-"blockrepl backup list --json" shows it as project_id.
+a team after you have removed its project, pass the old id with --project-id.
+"blockrepl backup list --json" shows it as project_id. After the loss of the cluster, and at a
+standby site, you need not create the projects, because they come from the archive.
 
 EXAMPLES:
    blockrepl project create shop --volumes 'shop-*' --quota 2TiB

@@ -86,6 +86,9 @@ func projectShow(ctx context.Context, c *cli.Context, a *client.Client) error {
 		t := term.NewTable(w)
 		t.Row("project", p.Name)
 		t.Row("id", p.ID)
+		if len(p.JoinedIDs) > 0 {
+			t.Row("joined ids", strings.Join(p.JoinedIDs, ","))
+		}
 		t.Row("patterns", strings.Join(p.Patterns, ","))
 		for _, q := range p.Quota.Beside(p.Use) {
 			t.Row(q.Quota, concern.BesideQuota(q))

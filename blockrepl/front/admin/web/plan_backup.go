@@ -96,7 +96,7 @@ func planActivate(ctx context.Context, in *input, p *plan) error {
 		return r, err
 	}
 	r, err := dryRun(ctx, in, p, forCluster(activate), "", &q, &q.DryRun)
-	p.Warnings = r.Warnings
+	p.Warnings = append(r.Warnings, r.Settings.Troubles()...)
 	return err
 }
 
