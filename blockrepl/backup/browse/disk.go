@@ -28,6 +28,9 @@ type Disk struct {
 	Time   time.Time // when the record with sequence number Number was written
 	// Remarks are what a restore would tell the operator about the choice of this state.
 	Remarks []string
+	// Volume is the archived volume, and ProjectID the project that the archive records for it.
+	Volume    record.VolumeID
+	ProjectID string
 
 	library *Library
 	moment  *moment

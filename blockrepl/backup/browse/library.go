@@ -52,15 +52,17 @@ type Library struct {
 
 // moment is one archived state of a volume that is open or being opened. All connections to that state share it.
 type moment struct {
-	pin     pin
-	cancel  context.CancelFunc // aborts the opening of the view, and ends runPin
-	dropped <-chan struct{}    // closed by cancel
-	ready   chan struct{}      // closed once view or err is set
-	view    atomic.Pointer[restore.View]
-	err     error
-	repins  chan repin // passes the plan of a new view to runPin
+	pin       pin
+	projectID string             // as the archive records it
+	cancel    context.CancelFunc // aborts the opening of the view, and ends runPin
+	dropped   <-chan struct{}    // closed by cancel
+	ready     chan struct{}      // closed once view or err is set
+	view      atomic.Pointer[restore.View]
+	err       error
+	repins    chan repin // passes the plan of a new view to runPin
 
 	users int         // counts the open Disks, and the calls of Open that wait
+	team  string      // the project against whose share the moment counts while it has users, or ""
 	idle  *time.Timer // closes the moment after lingerFor; nil while it has users
 
 	replanning chan struct{} // held while view is replaced; guards replanned
@@ -75,6 +77,7 @@ func New(s *server.Server, log *slog.Logger) *Library {
 
 // Open opens the state that a restore of the archived volume name would give. at is a snapshot's name, a number, a time,
 // the Pin of an earlier Disk, or "" for the newest state. The errors are meant for the client.
+// An identity in ctx that is limited to projects finds only their backups.
 //
 // If ctx ends first, the opening continues for lingerFor, so a client that gives up early succeeds by trying again.
 func (l *Library) Open(ctx context.Context, name, at string) (*Disk, error) {
@@ -101,7 +104,8 @@ func (l *Library) OpenAsOf(ctx context.Context, name, at string, asOf time.Time)
 		return nil, err
 	}
 	view := m.view.Load()
-	return &Disk{library: l, moment: m, Pin: m.pin.String(), Size: view.Size(), Number: m.pin.at.Seq, Time: time.Unix(0, view.At().Time), Remarks: remarks}, nil
+	return &Disk{library: l, moment: m, Volume: m.pin.volume, ProjectID: m.projectID,
+		Pin: m.pin.String(), Size: view.Size(), Number: m.pin.at.Seq, Time: time.Unix(0, view.At().Time), Remarks: remarks}, nil
 }
 
 // find resolves a request to a moment, and adds one user to that moment. It begins to open the moment if necessary.
@@ -111,21 +115,21 @@ func (l *Library) find(ctx context.Context, name, at string, asOf time.Time) (_ 
 		if err != nil {
 			return nil, nil, err
 		}
-		m, err := l.use(p, plan)
+		m, err := l.use(ctx, p, plan)
 		return m, plan.Remarks, err
 	}
 	p, err := parsePin(at)
 	if err != nil {
 		return nil, nil, err
 	}
-	if m, _ := l.use(p, nil); m != nil {
-		return m, nil, nil
+	if m, err := l.use(ctx, p, nil); m != nil || err != nil {
+		return m, nil, err
 	}
 	plan, err := l.planPin(ctx, p, restorer.PlanReading)
 	if err != nil {
 		return nil, nil, err
 	}
-	m, err := l.use(p, plan)
+	m, err := l.use(ctx, p, plan)
 	return m, nil, err
 }
 
@@ -161,19 +165,34 @@ func (l *Library) planPin(ctx context.Context, want pin, how planner) (*restorer
 }
 
 // use adds a user to the moment of pin p. If that moment is not open, use opens it according to plan, or returns nil if
-// plan is nil.
-func (l *Library) use(p pin, plan *restorer.Reading) (*moment, error) {
+// plan is nil. A moment outside the scope of ctx counts as not open, so the caller's plan fails as for any unknown backup.
+func (l *Library) use(ctx context.Context, p pin, plan *restorer.Reading) (*moment, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	m := l.moments[p]
-	if m == nil && plan == nil {
+	var projectID string
+	switch {
+	case plan != nil:
+		projectID = plan.ProjectID()
+	case m != nil && l.server.Scope(ctx).HasBackup(p.volume, m.projectID):
+		projectID = m.projectID
+	default:
 		return nil, nil
+	}
+	team := l.teamOf(ctx, p.volume, projectID)
+	if m == nil || m.users == 0 {
+		if err := l.checkShareLocked(team); err != nil {
+			return nil, err
+		}
 	}
 	if m == nil {
 		var err error
 		if m, err = l.beginLocked(p, plan); err != nil {
 			return nil, err
 		}
+	}
+	if m.users == 0 {
+		m.team = team
 	}
 	m.users++
 	if m.idle != nil {
@@ -195,7 +214,7 @@ func (l *Library) beginLocked(p pin, plan *restorer.Reading) (*moment, error) {
 	}
 	runner := l.server.Host().Jobs
 	ctx, cancel := context.WithCancel(runner.Context())
-	m := &moment{pin: p, cancel: cancel, ready: make(chan struct{}), repins: make(chan repin), dropped: ctx.Done(), replanning: make(chan struct{}, 1)}
+	m := &moment{pin: p, projectID: plan.ProjectID(), cancel: cancel, ready: make(chan struct{}), repins: make(chan repin), dropped: ctx.Done(), replanning: make(chan struct{}, 1)}
 	started := runner.Go(func(context.Context) { l.runPin(ctx, m) }) &&
 		runner.Go(func(context.Context) { l.open(ctx, m, plan) })
 	if !started {

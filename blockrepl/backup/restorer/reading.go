@@ -26,6 +26,9 @@ type Reading struct {
 	planned *planned
 }
 
+// ProjectID returns the project that the archive records for the volume.
+func (r *Reading) ProjectID() string { return r.planned.from.ProjectID }
+
 // State returns the archived volume, and its moment that the plan shows.
 func (r *Reading) State(ctx context.Context) (record.VolumeID, archive.TimedPos, error) {
 	last, err := r.Last(ctx)

@@ -30,6 +30,10 @@ type Request struct {
 	// Projects names the projects to which the client's certificate is limited. Without any, it is not limited.
 	Projects []string  `json:",omitempty"`
 	Issued   time.Time `json:",omitzero"` // when that certificate was issued; set only with Projects
+	// Operator is set in the request for a backup if that certificate is an operator's.
+	Operator bool `json:",omitempty"`
+	// DoorProjects names the projects whose backups a limited door may open. The server's end of the tunnel sets it.
+	DoorProjects []string `json:"-"`
 	// Import is set for an admin's `volume import`. The rules for NBD clients do not apply to an import, and it may
 	// open only a partial volume (NAME.partial).
 	Import bool `json:",omitempty"`

@@ -43,7 +43,6 @@ type exports struct {
 	outside   *limited.Cluster // set only on a limited door (a proxy for some volumes), where reach holds the same value
 	door      *door.Door
 	queues    queueSets
-	backups   *browse.Library
 	described described
 	started   time.Time
 	keys      *keyring // the server's TLS keys; may be nil
@@ -159,7 +158,7 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 	if err != nil {
 		return nil, info, err
 	}
-	if err := e.register(ctx, c, &t.Request, !info.ReadOnly, info.Size); err != nil {
+	if err := e.register(ctx, c, &session{Request: &t.Request, writes: !info.ReadOnly, sizeBytes: info.Size}); err != nil {
 		return nil, info, errors.Join(err, d.Close())
 	}
 	if want := &t.Export; want.Queues > 1 {
@@ -179,8 +178,8 @@ func (t *target) offer(info nbd.Info) nbd.Info {
 
 // register tracks an open export until ctx ends, so that its connection is closed if the client loses its permission or
 // its certificate is revoked.
-func (e *exports) register(ctx context.Context, c *nbd.Client, r *door.Request, writes bool, sizeBytes int64) error {
-	s := &session{Request: r, client: c, writes: writes, sizeBytes: sizeBytes}
+func (e *exports) register(ctx context.Context, c *nbd.Client, s *session) error {
+	s.client = c
 	if c.TLS && e.keys != nil {
 		s.keysAtConnect = e.keys.now().clients
 	}

@@ -10,7 +10,6 @@ import (
 	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
@@ -41,8 +40,9 @@ type session struct {
 	*door.Request // permissions are checked against the volume name in Export, even after a rename
 	client        door.Client
 	writes        bool
-	sizeBytes     int64      // the size that the client was told; 0 if that is not known
-	keysAtConnect *cert.Keys // the server's TLS keys at the time when the client connected; nil without TLS
+	backup        backupOwner // set only for a backup that this server has open
+	sizeBytes     int64       // the size that the client was told; 0 if that is not known
+	keysAtConnect *cert.Keys  // the server's TLS keys at the time when the client connected; nil without TLS
 }
 
 func newAdmission(rules permissions) *admission {
@@ -63,13 +63,6 @@ func (a *admission) mayOpen(r *door.Request) (writes, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return writes, ok && a.inProjectsLocked(r)
-}
-
-// readsAll reports whether the current permissions let the client read every volume.
-func (a *admission) readsAll(c *nbd.Client) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.rules.readsAll(c.TLSName) && len(client.ProjectsOf(c.TLSCert)) == 0
 }
 
 // enter registers a session until ctx ends. It fails if a reload revoked the permission after the call to access.
@@ -132,14 +125,14 @@ func (a *admission) sweepLocked() (revoked []*session) {
 }
 
 func (a *admission) allowLocked(v *session) bool {
+	if v.Export.Backup {
+		return a.allowBackupLocked(v)
+	}
 	return a.rules.allow(v) && (v.Import || a.inProjectsLocked(v.Request))
 }
 
 // allow reports whether the configuration permits the session.
 func (p permissions) allow(v *session) bool {
-	if v.Export.Backup {
-		return p.readsAll(v.TLSName)
-	}
 	writes, ok := p.access(v.TLSName, v.Export.Volume)
 	return v.Import || ok && (writes || !v.writes)
 }
@@ -168,10 +161,4 @@ func (p permissions) access(tlsName, volume string) (writes, ok bool) {
 		return false, false
 	}
 	return c.Access == config.AccessReadWrite, len(c.Volumes) == 0 || slices.Contains(c.Volumes, volume)
-}
-
-// readsAll reports whether the named client may read every volume, whatever its name.
-func (p permissions) readsAll(tlsName string) bool {
-	c, listed := p[tlsName]
-	return p == nil || listed && tlsName != "" && len(c.Volumes) == 0 && len(c.Projects) == 0
 }

@@ -10,13 +10,14 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/browse"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
 // Comes from: export.go, for a client that asked for VOLUME?backup. Does: checks that the client may read backups, and
 // opens the backup once per NBD negotiation, so that all its options see the same point in time. Goes to: package
-// browse. No other server takes part.
+// browse, or from a limited door to member_backup.go on a server.
 
 // remarksMax bounds the remarks in an export's description, in bytes, because NBD bounds the description.
 const remarksMax = 2048
@@ -25,6 +26,13 @@ const remarksMax = 2048
 func asksForBackup(name string) bool {
 	want, err := parseExportName(name)
 	return err == nil && want.Backup
+}
+
+// openedBackup is one client's connection to a backup.
+type openedBackup struct {
+	nbd.Disk
+	info  nbd.Info
+	owner backupOwner
 }
 
 // described caches the open backup that each negotiating NBD client has last asked about. Without the cache, the newest
@@ -36,11 +44,11 @@ type described struct {
 
 type describedBackup struct {
 	name string // of the export
-	disk *browse.Disk
+	disk *openedBackup
 }
 
 // keep caches an open backup until take is called for the client, or until ctx, the connection's context, ends.
-func (d *described) keep(ctx context.Context, c *nbd.Client, name string, disk *browse.Disk) {
+func (d *described) keep(ctx context.Context, c *nbd.Client, name string, disk *openedBackup) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.byClient == nil {
@@ -54,7 +62,7 @@ func (d *described) keep(ctx context.Context, c *nbd.Client, name string, disk *
 
 // take removes the client's open backup from the cache, and returns it if it belongs to the export name. Otherwise take
 // closes the cached backup, if any, and returns nil.
-func (d *described) take(c *nbd.Client, name string) *browse.Disk {
+func (d *described) take(c *nbd.Client, name string) *openedBackup {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	kept := d.byClient[c]
@@ -81,68 +89,74 @@ func (d *described) forget(c *nbd.Client) {
 // describeBackup implements Describe for the export of a backup. It opens the backup, because only the archived records
 // show what size the volume had.
 func (e *exports) describeBackup(ctx context.Context, c *nbd.Client, name string) (nbd.Info, error) {
-	disk, want, err := e.findBackup(ctx, c, name)
+	b, _, err := e.findBackup(ctx, c, name)
 	if err != nil {
 		return nbd.Info{}, err
 	}
-	e.described.keep(ctx, c, name, disk)
-	return e.backupInfo(&want, disk), nil
+	e.described.keep(ctx, c, name, b)
+	return b.info, nil
 }
 
 // openBackup implements Open for the export of a backup.
 func (e *exports) openBackup(ctx context.Context, c *nbd.Client, name string) (nbd.Disk, nbd.Info, error) {
-	disk, want, err := e.findBackup(ctx, c, name)
+	b, r, err := e.findBackup(ctx, c, name)
 	if err != nil {
 		return nil, nbd.Info{}, err
 	}
-	request := &door.Request{Export: client.ExportName(want), Addr: c.Addr, TLS: c.TLS, TLSName: c.TLSName}
-	if err := e.register(ctx, c, request, false, 0); err != nil {
-		return nil, nbd.Info{}, errors.Join(err, disk.Close())
+	if err := e.register(ctx, c, &session{Request: r, backup: b.owner}); err != nil {
+		return nil, nbd.Info{}, errors.Join(err, b.Close())
 	}
-	return disk, e.backupInfo(&want, disk), nil
+	return b.Disk, b.info, nil
 }
 
-func (e *exports) findBackup(ctx context.Context, c *nbd.Client, name string) (_ *browse.Disk, want exportName, err error) {
-	if want, err = parseExportName(name); err != nil {
-		return nil, want, fmt.Errorf("%w: %w", nbd.ErrNotPermitted, err)
+func (e *exports) findBackup(ctx context.Context, c *nbd.Client, name string) (*openedBackup, *door.Request, error) {
+	want, err := parseExportName(name)
+	if err != nil {
+		return nil, nil, fmt.Errorf("%w: %w", nbd.ErrNotPermitted, err)
 	}
-	if err := e.admitToBackups(ctx, c); err != nil {
-		return nil, want, err
+	if err := e.admit(ctx, c); err != nil {
+		return nil, nil, err
 	}
-	if disk := e.described.take(c, name); disk != nil {
-		return disk, want, nil
+	r := &door.Request{Export: client.ExportName(want), Addr: c.Addr, TLS: c.TLS, TLSName: c.TLSName}
+	limitToProjects(r, c)
+	r.Operator = len(r.Projects) > 0 && client.HolderOf(c.TLSCert).Role == client.HolderOperator
+	reader, err := e.admission.backupReader(r)
+	if err != nil {
+		return nil, nil, err
 	}
+	b := e.described.take(c, name)
+	switch {
+	case b != nil:
+	case e.outside != nil:
+		b = new(openedBackup)
+		b.Disk, b.info, err = e.door.OpenBackup(ctx, r, e.outside.AskOrder())
+	default:
+		b, err = e.readBackup(ctx, reader, &r.Export)
+	}
+	return b, r, err
+}
+
+// readBackup opens a backup in this server's archive.
+func (m *backend) readBackup(ctx context.Context, reader access.Identity, want *client.ExportName) (*openedBackup, error) {
 	var asOf time.Time
 	if want.AsOf != "" {
 		asOf, _ = client.ParseAsOf(want.AsOf, time.Now()) // parseExportName has checked it
 	}
-	disk, err := e.backups.OpenAsOf(ctx, want.Volume, want.At, asOf)
-	if err != nil && (ctx.Err() != nil || e.server.Host().Jobs.Context().Err() != nil) {
-		return nil, want, fmt.Errorf("%w: %w", nbd.ErrHang, err)
+	if reader.Limited() {
+		ctx = access.With(ctx, reader)
+	}
+	disk, err := m.backups.OpenAsOf(ctx, want.Volume, want.At, asOf)
+	if err != nil && (ctx.Err() != nil || m.server.Host().Jobs.Context().Err() != nil) {
+		return nil, fmt.Errorf("%w: %w", nbd.ErrHang, err)
 	}
 	if err != nil { // err is not wrapped, because package nbd would answer the archive's timeout by hanging up without a reason
-		return nil, want, fmt.Errorf("%w: open the backup of %s: %s", nbd.ErrNotPermitted, want.Volume, err.Error())
+		return nil, fmt.Errorf("%w: open the backup of %s: %s", nbd.ErrNotPermitted, want.Volume, err.Error())
 	}
-	return disk, want, nil
+	return &openedBackup{disk, m.backupInfo(want, disk), backupOwner{disk.Volume, disk.ProjectID}}, nil
 }
 
-// admitToBackups refuses a client that may not read every volume. A right to one name is not enough, because the name
-// may have meant somebody else's volume at the requested time.
-func (e *exports) admitToBackups(ctx context.Context, c *nbd.Client) error {
-	if err := e.admit(ctx, c); err != nil {
-		return err
-	}
-	if e.outside != nil {
-		return fmt.Errorf("%w: a limited door opens no backups, because it is a proxy for some volumes only; use a server or a full door (one that was invited without --volumes)", nbd.ErrNotPermitted)
-	}
-	if !e.admission.readsAll(c) {
-		return fmt.Errorf("%w: only a client that may read all volumes may open backups", nbd.ErrNotPermitted)
-	}
-	return nil
-}
-
-func (e *exports) backupInfo(want *exportName, disk *browse.Disk) nbd.Info {
-	about := fmt.Sprintf("backup of %s as it was at %s (record number %d), %s", want.Volume, client.FormatTime(disk.Time), disk.Number, e.about)
+func (m *backend) backupInfo(want *client.ExportName, disk *browse.Disk) nbd.Info {
+	about := fmt.Sprintf("backup of %s as it was at %s (record number %d), %s", want.Volume, client.FormatTime(disk.Time), disk.Number, m.about)
 	if remarks := strings.Join(disk.Remarks, "; "); remarks != "" {
 		about += "; " + strings.ToValidUTF8(remarks[:min(len(remarks), remarksMax)], "")
 	}

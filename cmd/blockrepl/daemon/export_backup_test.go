@@ -42,8 +42,8 @@ func TestOnlyReadersOfAllVolumesOpenBackups(t *testing.T) {
 		wantRefusal(tlsName, "may read all volumes")
 	}
 	wantRefusal("operator", "has no archive")
-	e.outside = new(limited.Cluster)
-	wantRefusal("operator", "a limited door")
+	e.outside = limited.NewCluster(limited.Options{Data: cfg.Data, Seeds: func() limited.Addresses { return nil }})
+	wantRefusal("operator", "this door reaches no server")
 
 	reader := &session{Request: &door.Request{TLSName: "operator", Export: client.ExportName{Volume: "vol0", Backup: true}}}
 	if err := e.admission.enter(t.Context(), reader); err != nil {

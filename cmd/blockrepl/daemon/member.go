@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/browse"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -28,6 +29,7 @@ import (
 type backend struct {
 	server    *server.Server
 	admission *admission
+	backups   *browse.Library
 	config    func() *config.Config // returns the active configuration
 	about     string                // names this server in the descriptions of exports, as in "cluster lab, server a"
 }
@@ -57,11 +59,11 @@ func (m *backend) find(r *door.Request) (*volume.Volume, volume.ClientInfo, erro
 	if v != nil && !r.Import { // the directory may not list the volume yet, or may have missed a rename
 		ok = ok && m.admission.inProjects(r, v.Name())
 	}
-	switch tls := &m.config().NBDTLS; {
+	switch {
 	case r.Import && v != nil && !strings.HasSuffix(v.Name(), client.PartialSuffix):
 		return nil, info, fmt.Errorf("%w: volume %s is no unfinished import", nbd.ErrNotPermitted, v.Name())
-	case !r.Via.IsZero() && !r.Import && tls.Mode == "require" && (!r.TLS || tls.CA != "" && r.TLSName == ""):
-		return nil, info, fmt.Errorf("%w: server %s requires TLS of its clients, through a door (proxy) too", nbd.ErrNotPermitted, m.server.ID())
+	case m.checkTLS(r) != nil:
+		return nil, info, m.checkTLS(r)
 	case !ok || v == nil || !v.State().HasCopy || m.server.Lifecycle().IsStale(v):
 		return nil, info, fmt.Errorf("%w: %q", nbd.ErrUnknownExport, want.Volume)
 	case info.Resumed && info.ReadOnly != want.ReadOnly:
@@ -71,6 +73,14 @@ func (m *backend) find(r *door.Request) (*volume.Volume, volume.ClientInfo, erro
 		return nil, info, err
 	}
 	return v, info, nil
+}
+
+// checkTLS holds a door's client to this server's demand for TLS.
+func (m *backend) checkTLS(r *door.Request) error {
+	if tls := &m.config().NBDTLS; !r.Via.IsZero() && !r.Import && tls.Mode == "require" && (!r.TLS || tls.CA != "" && r.TLSName == "") {
+		return fmt.Errorf("%w: server %s requires TLS of its clients, through a door (proxy) too", nbd.ErrNotPermitted, m.server.ID())
+	}
+	return nil
 }
 
 // guardShare keeps all writers but the gateways off a volume that has a share, because the gateway would take the volume
@@ -122,6 +132,9 @@ func (m *backend) Query(ctx context.Context, r *door.Request, q door.Question) (
 
 // Connect implements door.Backend.
 func (m *backend) Connect(ctx context.Context, r *door.Request, c door.Client) (link door.Upstream, opened door.Opened, err error) {
+	if r.Export.Backup {
+		return m.connectBackup(ctx, r, c)
+	}
 	if r.Export.At != "" {
 		link, opened, err = m.openSnapshot(ctx, r)
 	} else {

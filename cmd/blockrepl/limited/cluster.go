@@ -251,7 +251,7 @@ func (c *Cluster) ask(ctx context.Context, q *question, final func(*answer) bool
 	defer all.Wait()
 	ctx, cancel := context.WithTimeout(ctx, askWait)
 	defer cancel()
-	untried := c.askOrder()
+	untried := c.AskOrder()
 	replies := make(chan reply, len(untried))
 	var best *answer
 	var failed []reply
@@ -295,9 +295,9 @@ func (c *Cluster) ask(ctx context.Context, q *question, final func(*answer) bool
 	return *best, nil
 }
 
-// askOrder returns the servers in the order in which to ask them, beginning with the one that answered last. Unfit
+// AskOrder returns the servers in the order in which to ask them, beginning with the one that answered last. Unfit
 // servers come at the end.
-func (c *Cluster) askOrder() []record.ServerID {
+func (c *Cluster) AskOrder() []record.ServerID {
 	ids := slices.Collect(maps.Keys(c.servers())) // the map's random order spreads the doors over the servers
 	c.mu.Lock()
 	defer c.mu.Unlock()

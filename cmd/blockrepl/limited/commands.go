@@ -40,7 +40,7 @@ type commands struct {
 
 // RoundTrip implements http.RoundTripper.
 func (c *commands) RoundTrip(r *http.Request) (*http.Response, error) {
-	untried := c.askOrder()
+	untried := c.AskOrder()
 	var failed []reply
 	for range readTriesMax {
 		conn, to, unreached := c.connectAny(r.Context(), untried)

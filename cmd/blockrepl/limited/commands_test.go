@@ -108,7 +108,7 @@ func TestCommandPassesOverHangingAndCutOffServers(t *testing.T) {
 		t.Errorf("got an answer from %q, %v, want one from b", by, err)
 	}
 	m.door.unfit = map[record.ServerID]bool{record.MustServerID("b"): true}
-	if order := m.door.askOrder(); order[0].String() != "a" || len(order) != 2 {
+	if order := m.door.AskOrder(); order[0].String() != "a" || len(order) != 2 {
 		t.Errorf("got the order %v, want the server that is cut off last", order)
 	}
 }

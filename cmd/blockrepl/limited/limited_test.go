@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"math"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -238,5 +239,21 @@ func TestOneDoorCannotTakeAllConnections(t *testing.T) {
 	}
 	if h.leave(first); h.enter(e) == nil {
 		t.Error("a closed connection still counts")
+	}
+}
+
+func TestOnlyAnOperatorsDoorOpensBackups(t *testing.T) {
+	for _, operator := range []bool{false, true} {
+		f, g := newGuard()
+		f.certified = []string{"shop"}
+		g.limit = cert.Limit{Projects: f.certified, Operator: operator}
+		b := &backend{guard: g, all: f}
+		r := &door.Request{Export: client.ExportName{Volume: "payroll", Backup: true}}
+		if _, _, err := b.Connect(t.Context(), r, nil); (err == nil) != operator || slices.Equal(r.DoorProjects, f.certified) != operator {
+			t.Errorf("operator %v: got %v, with the projects %q", operator, err, r.DoorProjects)
+		}
+		if _, err := b.Query(t.Context(), r, door.AskInfo); !errors.Is(err, nbd.ErrNotPermitted) {
+			t.Errorf("operator %v: a query gives %v", operator, err)
+		}
 	}
 }

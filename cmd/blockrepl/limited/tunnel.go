@@ -93,6 +93,9 @@ func (b *backend) recheck() error {
 // admit checks a tunnel's first request. The request must carry the volume's id, so that the checked volume is the one
 // that is opened.
 func (b *backend) admit(r *door.Request) error {
+	if r.Export.Backup {
+		return b.admitToBackups(r)
+	}
 	if r.Import || r.ID.IsZero() || len(b.server.Names(r.ID)) == 0 {
 		return fmt.Errorf("%w: %.64q", nbd.ErrUnknownExport, r.Export.Volume)
 	}
@@ -102,13 +105,32 @@ func (b *backend) admit(r *door.Request) error {
 	if err == nil {
 		err = b.checkName(r.Export.Volume) // the requested name too, because the clients' permissions are looked up by it
 	}
-	for _, text := range []string{r.Addr, r.Identity, r.TLSName} {
-		if err == nil && !printable(text) {
-			err = fmt.Errorf("the client's name or address %.64q is too long, or not printable", text)
-		}
-	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", nbd.ErrNotPermitted, err)
+	}
+	return checkClient(r)
+}
+
+// admitToBackups is admit for a backup. The server then finds only the backups of r.DoorProjects.
+func (b *backend) admitToBackups(r *door.Request) error {
+	if err := b.recheck(); err != nil {
+		return fmt.Errorf("%w: %w", nbd.ErrNotPermitted, err)
+	}
+	if !b.limit.Operator || r.Import {
+		return fmt.Errorf("%w: a limited door opens backups only if it was invited with --project and --operator", nbd.ErrNotPermitted)
+	}
+	if r.DoorProjects == nil { // at the second call the server is reading r
+		r.DoorProjects = b.server.ProjectsOf(b.cert)
+	}
+	return checkClient(r)
+}
+
+// checkClient checks the door's description of its client.
+func checkClient(r *door.Request) error {
+	for _, text := range []string{r.Addr, r.Identity, r.TLSName} {
+		if !printable(text) {
+			return fmt.Errorf("%w: the client's name or address %.64q is too long, or not printable", nbd.ErrNotPermitted, text)
+		}
 	}
 	return nil
 }
@@ -119,6 +141,9 @@ func printable(text string) bool {
 
 // Query implements door.Backend. It names no NBD address, since a client must not bypass its door.
 func (b *backend) Query(ctx context.Context, r *door.Request, q door.Question) (door.Answer, error) {
+	if r.Export.Backup { // the answer would be about the living volume, which admit does not check for a backup
+		return door.Answer{}, fmt.Errorf("%w: a backup takes no queries", nbd.ErrNotPermitted)
+	}
 	if err := b.admit(r); err != nil || q == door.AskAddresses {
 		return door.Answer{}, err
 	}
