@@ -140,12 +140,18 @@ func (h *bareHost) types(t *testing.T, line string) string {
 // status asks the host's server for the volume.
 func (h *bareHost) status(t *testing.T, c *cluster) *client.VolumeStatus {
 	t.Helper()
-	s := &server{t: t, id: h.id, admin: filepath.Base(h.dir) + ":10812"}
-	v, err := s.volume()
-	if err != nil {
-		return &client.VolumeStatus{}
+	a := client.New(client.Addr(fmt.Sprintf("unix:/proc/%d/root/run/blockrepl/admin.sock", h.process)))
+	defer a.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), statusWait)
+	defer cancel()
+	if st, err := a.Status(ctx); err == nil {
+		for i := range st.Volumes {
+			if st.Volumes[i].Name == volumeName {
+				return &st.Volumes[i]
+			}
+		}
 	}
-	return v
+	return &client.VolumeStatus{}
 }
 
 // setUpThreeHosts runs the commands of the page, as local rewrites them, and those that they print.
@@ -172,6 +178,10 @@ func setUpThreeHosts(t *testing.T, hosts []*bareHost, local *strings.Replacer) {
 				return v.State == client.StateHealthy && len(v.InSync) == 3, summary(v)
 			})
 			first.types(t, "blockrepl status")
+			outside := &server{t: t, id: first.id, admin: filepath.Base(first.dir) + ":10812"}
+			if _, err := outside.volume(); err == nil {
+				t.Error("another host can read the status at the metrics address")
+			}
 		default:
 			t.Fatalf("the page has a command that this test does not know: %s", line)
 		}
