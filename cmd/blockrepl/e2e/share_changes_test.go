@@ -111,7 +111,7 @@ func TestShareNFSIsTakenOverAfterEveryChange(t *testing.T) {
 		file := r.useNFS("64MiB") + "/file"
 		r.m.run("install -m 666 /dev/null %s", file) // a squashed root may write to it too
 		s := &changingShare{shareRig: r, rng: rng, name: "files", path: "echo " + file, facts: "stat -c '%i %s' " + file, sizeBytes: 64 << 20}
-		return s.commonChanges("--allow 10.0.0.11", "--allow 10.0.0.0/25,10.0.1.17", "--root-squash", "--lease 30s")
+		return s.commonChanges("--allow 10.0.0.11,10.0.0.17", "--allow 10.0.0.0/25,10.0.1.17", "--root-squash", "--lease 30s", "--rule 10.0.0.17=ro", "--look-up-groups")
 	})
 }
 
