@@ -47,6 +47,12 @@ var sharing = area{"blockrepl", []mutation{
 	{"serve a waiting client after a rollback", test("TestWaitingClientOfAShareMeetsOnlyItsOwnData"), edits{
 		{"case !rewritten && !share.Replaced:", "case rewritten || !share.Replaced:"},
 	}},
+	{"move a share to a gateway of 0.5.0 while its clients renew seldom", test("TestShareMovesToAnOldGatewayOnlyWhenItsClientsRenewOften"), edits{
+		{"&& !m.wouldDropLocks(g)", "&& (true || !m.wouldDropLocks(g))"},
+	}},
+	{"expire an NFS client whose renewal waits for the server", test("TestClientExpiresOnlyByItsOwnSilence"), edits{
+		{"return errExpiredByBacklog", "return nil"},
+	}},
 	{"forget the lease of a gateway when a namesake reports", test("TestNamesakeWaitsForTheAddress"), edits{
 		{"m.namesakeUntil = max(m.namesakeUntil, g.answersUntil)", "m.namesakeUntil = min(m.namesakeUntil, g.answersUntil)"},
 	}},
