@@ -97,6 +97,7 @@ type process struct {
 func newWorld(t *testing.T, seed uint64, hosts int) *world {
 	w := &world{t: t, seed: seed, rng: rand.New(rand.NewPCG(seed, 0)), events: map[time.Duration][]func(){}, delay: 2 * tick, export: exportTime}
 	w.share.Kind = client.ShareNFS
+	w.share.Address = netip.MustParsePrefix("10.0.0.200/24")
 	for i := range hosts {
 		h := &host{w: w, name: string(rune('a' + i)), address: netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)})}
 		w.hosts = append(w.hosts, h)
