@@ -39,6 +39,8 @@ type Needs struct {
 	Volumes []Named
 	// Rights lists the further rights that the request's flags and parameters need.
 	Rights []access.Action
+	// Cloned is the snapshot that a clone reads of the first volume. If it is a template, that volume may be foreign.
+	Cloned string
 }
 
 // Volume adds a volume, unless the request has left its name out.

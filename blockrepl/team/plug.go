@@ -2,6 +2,7 @@
 //
 //	projects.go  list, show, create, set and remove; package tenancy has their rules
 //	resource.go  a project as a resource, with PUT, PATCH and DELETE
+//	templates.go the snapshots that other projects may clone
 //	guards.go    the ceilings for a volume's limits
 //	status.go    projects in the status, the list of volumes and the metrics
 //	recorder.go  describes commands and refusals; package audit stores them
@@ -20,11 +21,11 @@ type service struct{ host *operation.Host }
 // Plug is the package's operation.Feature.
 func Plug(h *operation.Host) operation.Plug {
 	s := &service{host: h}
-	return operation.Plug{Routes: s.routes, Guards: s.guards(), Audit: s.newRecorder,
+	return operation.Plug{Start: s.serveTemplatesVersion, Routes: s.routes, Guards: s.guards(), Audit: s.newRecorder,
 		Report: s.addAuditTrouble, VolumeFacts: s.addProjectToVolume, Line: s.addProjectToLine,
 		ClusterStatus: s.addProjectsToStatus, List: s.addProjectsToList, Metrics: s.exportProjects}
 }
 
 func (s *service) routes() []operation.Route {
-	return slices.Concat(s.projectRoutes(), s.resourceRoutes(), s.auditRoutes())
+	return slices.Concat(s.projectRoutes(), s.resourceRoutes(), s.templateRoutes(), s.auditRoutes())
 }

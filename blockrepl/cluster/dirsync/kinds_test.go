@@ -90,6 +90,9 @@ func samples() map[string]sample {
 		"project_revision": sampleOf(func(v uint64, c int) settings.Revision {
 			return settings.Revision{ID: shop.ID, Version: v, Project: &directory.Project{ID: shop.ID, Name: word(c), Patterns: shop.Patterns}}
 		}),
+		"templates": sampleOf(func(_ uint64, c int) directory.TemplateList {
+			return directory.TemplateList{ID: directory.TemplatesID, Templates: []directory.Template{{Volume: id, Snapshot: word(c)}}}
+		}),
 		"archive": sampleOf(func(_ uint64, c int) backupmeta.Archive { return archiveAt(word(c)) }),
 		"follow": sampleOf(func(_ uint64, c int) backupmeta.Follow {
 			return backupmeta.Follow{ID: "x", URL: word(c), Stopped: c > 0}

@@ -127,3 +127,14 @@ func TestOverlapAgreesWithTryingAllNames(t *testing.T) {
 		t.Errorf("patterns with different endings overlap in %q", example)
 	}
 }
+
+func TestPublishedSnapshotCanOnlyBeCloned(t *testing.T) {
+	for _, role := range []Role{Operator, Viewer} {
+		for _, action := range adminRights {
+			err := Decide(Identity{Role: role, Projects: []string{"shop"}}, action, Volume{Name: "debian", Published: true})
+			if (err == nil) != (role == Operator && action == Clone) || errors.Is(err, ErrHidden) {
+				t.Errorf("%s, %s: got %v", role, action, err)
+			}
+		}
+	}
+}

@@ -11,6 +11,8 @@ type Volume struct {
 	Name    string // the name or the uuid, as the request gives it
 	Project string // the name of the project that the volume belongs to; "" if it belongs to none
 	New     bool   // the request gives this name to a volume, as a creation, a clone or a rename does
+	// Published is set if the request reads only a snapshot that an admin has published to the sender.
+	Published bool
 }
 
 // ErrHidden means that an identity may not know of a volume. The caller must answer as it does for a volume that does
@@ -57,9 +59,9 @@ func (e *RefusedError) projects() string {
 func Decide(id Identity, action Action, v Volume) error {
 	reaches := id.reaches(v.Project)
 	switch {
-	case action == Enter, reaches && id.Has(action):
+	case action == Enter, (reaches || v.Published && action == Clone) && id.Has(action):
 		return nil
-	case !reaches && v != Volume{} && !v.New:
+	case !reaches && v != Volume{} && !v.New && !v.Published:
 		return ErrHidden
 	case !reaches:
 		v.Project = ""

@@ -35,6 +35,7 @@
 //	certificate.go  revocations, and the certificate that each server uses
 //	issuance.go     the list of who has which certificate
 //	project.go      the list of projects, and the project of a volume; project_removed.go, the removed ones
+//	template.go     the snapshots that other projects may clone
 //	quota.go        a volume's charge, and the refusal of a quota; package team/quota decides
 //	metadata.go     one immutable version of the metadata, with its digests; index.go, its index
 //	grants.go       claims to names and servers

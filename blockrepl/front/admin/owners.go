@@ -42,6 +42,13 @@ func (d *API) volumeOf(ctx context.Context, q *Request, i int) (access.Volume, e
 	if d.server.Lifecycle() == nil {
 		return v, fault.Because(client.CauseUnavailable, fmt.Errorf("%w: server %s is starting; try again", replica.ErrRefused, d.server.ID()))
 	}
+	if i == 0 && q.Cloned != "" {
+		if id, ok := d.findTemplate(ctx, n, q.Cloned); ok {
+			q.checked = checked{done: true, id: id}
+			v.Published = true
+			return v, nil
+		}
+	}
 	var found checked
 	var project directory.Project
 	var err error
@@ -69,6 +76,21 @@ func (d *API) volumeOf(ctx context.Context, q *Request, i int) (access.Volume, e
 	}
 	v.Project = project.Name
 	return v, err
+}
+
+// findTemplate returns the foreign volume that n names, if that snapshot of it is published to the sender.
+func (d *API) findTemplate(ctx context.Context, n operation.Named, snapshot string) (id record.VolumeID, ok bool) {
+	dir := d.server.Directory()
+	if d.server.Scope(ctx).HasName(n.Name) || !client.ValidName(n.Name) || dir.Refresh(ctx, []directory.Key{directory.TemplatesKey}, n.Name) != nil {
+		return id, false // without a majority, the ordinary lookup says that this server cannot know
+	}
+	t := dir.Metadata()
+	for _, m := range t.TemplatesIn(d.server.Scope(ctx)) {
+		if v, _ := t.Volume(m.Volume); v.Name == n.Name && m.Snapshot == snapshot && (n.UUID == "" || parseUUID(n.UUID) == v.ID) {
+			return v.ID, true
+		}
+	}
+	return id, false
 }
 
 // nameOfRestored returns the name that undeleting the volume NAME~UUID would take. That name may have passed to another

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -52,6 +53,9 @@ func (s *Service) CreatePartial(ctx context.Context, v *volume.Volume, q client.
 	}
 	r.Bookmark = back.Bookmark
 	back.Close()
+	if !s.mayClone(ctx, v, r.Bookmark.Seq) {
+		return client.CloneReport{}, fmt.Errorf("%w: the snapshot %.80q is neither in your projects nor published to them", server.ErrNotFound, q.At)
+	}
 	r.HistorySeconds = historyOf(ctx, v, q.HistorySeconds)
 	if err := s.server.Lifecycle().Available(ctx, q.To); err != nil {
 		return r, err
@@ -64,6 +68,17 @@ func (s *Service) CreatePartial(ctx context.Context, v *volume.Volume, q client.
 		return r, s.findPartial(ctx, &at, &job, &r)
 	}
 	return r, s.newPartial(ctx, v, &q, given, &r)
+}
+
+// mayClone reports whether the sender may read the state of v with that record number. The access check has seen only
+// the name of a template, which may have passed to another snapshot.
+func (s *Service) mayClone(ctx context.Context, v *volume.Volume, seq uint64) bool {
+	dir := s.server.Directory()
+	may := func() bool {
+		scope := s.server.Scope(ctx)
+		return scope.HasVolume(v.Name(), v.UUID()) || dir.Metadata().IsPublished(scope, v.UUID(), seq)
+	}
+	return may() || dir.Refresh(ctx, []directory.Key{directory.TemplatesKey, directory.ProjectsKey, directory.VolumeKey(v.UUID())}) == nil && may()
 }
 
 // findPartial adds the existing partial volume to the report r. If this server has a copy of that volume, findPartial

@@ -34,14 +34,14 @@ func (s *service) startClone(ctx context.Context, in *operation.Input, q client.
 	if err := checkNewName(q.To); err != nil {
 		return client.VolumeJob{}, err
 	}
-	return s.startJob(ctx, in.Target, func(ctx context.Context, at operation.At) (client.VolumeJob, error) {
+	return s.startJob(ctx, in.Target, q.To, func(ctx context.Context, at operation.At) (client.VolumeJob, error) {
 		r, err := operation.Call(ctx, s.host, cloneOp, at, q)
 		return client.VolumeJob{Clone: &r}, err
 	})
 }
 
 func (s *service) startRollback(ctx context.Context, in *operation.Input, q client.RollbackRequest) (client.VolumeJob, error) {
-	return s.startJob(ctx, in.Target, func(ctx context.Context, at operation.At) (client.VolumeJob, error) {
+	return s.startJob(ctx, in.Target, in.Target.Name, func(ctx context.Context, at operation.At) (client.VolumeJob, error) {
 		r, err := call(ctx, s, rollbackOp, at, q)
 		if err == nil && !r.Done && !q.DryRun {
 			err = fmt.Errorf("%w: the rollback of %s has begun, but has not finished; the master keeps trying, see `blockrepl status %[2]s`", replica.ErrIncomplete, r.Volume)
@@ -53,15 +53,19 @@ func (s *service) startRollback(ctx context.Context, in *operation.Input, q clie
 // jobKey is the key of a job's id in the job's context.
 type jobKey struct{}
 
-// startJob runs do for the sender in ctx, until it returns or the server stops.
-func (s *service) startJob(ctx context.Context, t operation.Target, do func(context.Context, operation.At) (client.VolumeJob, error)) (none client.VolumeJob, err error) {
+// startJob runs do for the sender in ctx, until it returns or the server stops. into names the volume that it writes.
+func (s *service) startJob(ctx context.Context, t operation.Target, into string, do func(context.Context, operation.At) (client.VolumeJob, error)) (none client.VolumeJob, err error) {
 	found, err := s.locate(ctx, t)
 	if err != nil {
 		return none, err
 	}
 	at := operation.At{Volume: cmp.Or(found.Name, t.Name), ID: found.ID}
 	id := fmt.Sprintf("%016x-%s", rand.Uint64(), s.host.Server.ID())
-	if err := s.jobs.add(jobState{Job: client.VolumeJob{ID: id}, Volume: at.Volume, VolumeID: at.ID}); err != nil {
+	state := jobState{Job: client.VolumeJob{ID: id}, Volume: at.Volume, VolumeID: at.ID}
+	if !s.host.Server.Scope(ctx).HasVolume(at.Volume, at.ID) { // the clone of a template is the business of the cloning team
+		state.Volume, state.VolumeID = into, record.VolumeID{}
+	}
+	if err := s.jobs.add(state); err != nil {
 		return none, err
 	}
 	ended := make(chan struct{})

@@ -18,6 +18,7 @@ func (s *service) routes() []operation.Route {
 		{Name: "replace", Type: operation.Flag, Summary: "With wait: the clone may replace an unfinished one of that name."},
 	}
 	cloneNeeds := operation.InBody(func(q *client.CloneRequest, n *operation.Needs) {
+		n.Cloned = q.At
 		n.Volume(operation.NewName, q.To)
 		n.Options(q.Options)
 		n.Right(access.Override, q.Force, q.IgnoreSpace, q.NoMajority)
@@ -154,6 +155,7 @@ func (s *service) routes() []operation.Route {
 		Pattern: clonesPattern, Action: access.Clone, Changes: true, Adapter: true, Lookup: operation.ConfirmedLookup,
 		Summary: "Start a job that makes a new volume from a snapshot or an earlier moment.",
 		Handler: operation.Resource(s.startClone),
+		Needs:   operation.InBody(func(q *client.CloneRequest, n *operation.Needs) { n.Cloned = q.At }),
 	}, {
 		Name:    "snapshot rollback",
 		Pattern: rollbacksPattern, Action: access.RollBack, Changes: true, Adapter: true, Lookup: operation.ConfirmedLookup,

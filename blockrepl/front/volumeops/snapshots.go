@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -61,7 +62,7 @@ func (s *service) snapshotOn(ctx context.Context, v *volume.Volume, q client.Boo
 	there := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == q.Name })
 	mirrored := slices.ContainsFunc(v.PointInTime().Snapshots(), func(b snapshot.Snapshot) bool { return b.Name == q.Name && v.Standby().Copied(b.Seq, b.Source) })
 	if there >= 0 && (q.Remove || q.Existing && !q.Hold) {
-		if err := pointintime.CheckAdminHolds(ctx, v.Name(), list.Bookmarks[there]); err != nil {
+		if err := s.checkReleasable(ctx, v, list.Bookmarks[there]); err != nil {
 			return out, err
 		}
 	}
@@ -130,6 +131,14 @@ func (s *service) snapshotOn(ctx context.Context, v *volume.Volume, q client.Boo
 		return out, fmt.Errorf("%w: no server could keep snapshot %q, and it may be listed as lost: %w", replica.ErrIncomplete, q.Name, err)
 	}
 	return out, fmt.Errorf("%w: no server could keep snapshot %q: see `blockrepl events %s`", replica.ErrRefused, q.Name, v.Name())
+}
+
+// checkReleasable returns an error if the sender may neither release nor remove the snapshot b.
+func (s *service) checkReleasable(ctx context.Context, v *volume.Volume, b client.Bookmark) error {
+	if s.host.Server.Directory().Metadata().IsPublished(directory.Scope{}, v.UUID(), b.Seq) {
+		return fault.Because(client.CauseHeld, fmt.Errorf("%w: snapshot %s of %s is published as a template; an admin must first type: blockrepl snapshot unpublish %[3]s@%[2]s", replica.ErrRefused, b.Name, v.Name()))
+	}
+	return pointintime.CheckAdminHolds(ctx, v.Name(), b)
 }
 
 // isHeld reports whether any server lists the snapshot b as held, that is, protected from deletion.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/team"
 )
 
 // observer describes a cluster by named facts. Unlike examiner.state, they can be compared with those of another cluster.
@@ -152,6 +153,9 @@ func (ob *observer) noteLists() {
 	for _, p := range listedAt[client.ProjectList](ob, "/v1/projects").Projects {
 		ob.note("project "+p.Name, map[string]any{"patterns": p.Patterns, "quota": p.Quota})
 		ob.note("joined ids of "+p.Name, listedAt[client.ProjectDetail](ob, "/v1/projects/"+p.Name).JoinedIDs)
+	}
+	for _, m := range listedAt[team.TemplateList](ob, "/v1/templates").Templates {
+		ob.note("template "+m.Volume+"@"+m.Snapshot, audienceOf(m))
 	}
 	for _, s := range listedAt[client.ShareList](ob, client.SharesPath).Shares {
 		ob.note("share "+s.Volume, map[string]any{"spec": s.ShareSpec, "gateway": s.Gateway})

@@ -1,0 +1,181 @@
+package team
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: snapshot publish, unpublish and templates, on any server. Does: changes or reads the list of templates.
+// Goes to: the directory, where the access check of a clone finds them.
+
+var holdOp = operation.RefTo[client.BookmarkRequest, client.BookmarkReport]("snapshot create")
+
+// templatesVersionRoute asks a server for the version of its list of templates. A server of 0.5.0 lacks this route.
+var templatesVersionRoute = relay.Route[relay.None, uint64]{Path: "/peer/templates-version"}
+
+func (s *service) serveTemplatesVersion() {
+	templatesVersionRoute.Serve(s.host.Server.Relay, func(context.Context, relay.None) (uint64, error) {
+		return s.host.Server.Directory().Metadata().TemplateList().Version, nil
+	})
+}
+
+func (s *service) templateRoutes() []operation.Route {
+	return []operation.Route{{
+		Pattern: string(ListTemplates), Action: access.See, Filtered: true,
+		Summary: "List the snapshots that are published to the sender's projects.",
+		Handler: operation.Get(s.listTemplates),
+	}, {
+		Name:    "snapshot publish",
+		Pattern: string(Publish), Action: access.ManageProjects, Changes: true, Lookup: operation.ConfirmedLookup,
+		Summary: "Hold a snapshot, and let the operators of other projects clone it.",
+		Handler: operation.AboutVolume(s.publish, nil),
+	}, {
+		Name:    "snapshot unpublish",
+		Pattern: string(Unpublish), Action: access.ManageProjects, Changes: true, Lookup: operation.ConfirmedLookup,
+		Summary: "Stop the operators of other projects from cloning a snapshot.",
+		Handler: operation.AboutVolume(s.unpublish, nil),
+	}}
+}
+
+func (s *service) listTemplates(ctx context.Context, _ *operation.Input) (TemplateList, error) {
+	dir := s.host.Server.Directory()
+	list := TemplateList{Templates: []Template{}}
+	soon, cancel := context.WithTimeout(ctx, s.host.Server.Host().PeerTimeout)
+	defer cancel()
+	if dir.CatchUp(soon, false) != nil {
+		list.Incomplete = "this server reaches no majority of the cluster, so it may have missed a change"
+	}
+	for _, m := range dir.Metadata().TemplatesIn(s.host.Server.Scope(ctx)) {
+		list.Templates = append(list.Templates, s.describeTemplate(ctx, m))
+	}
+	slices.SortFunc(list.Templates, func(a, b Template) int {
+		return cmp.Or(cmp.Compare(a.Volume, b.Volume), cmp.Compare(a.Snapshot, b.Snapshot))
+	})
+	return list, nil
+}
+
+func (s *service) describeTemplate(ctx context.Context, m directory.Template) Template {
+	t := s.host.Server.Directory().Metadata()
+	v, _ := t.Volume(m.Volume)
+	out := Template{Volume: v.Name, Snapshot: m.Snapshot, SizeBytes: m.SizeBytes, Time: m.Time, AllProjects: len(m.Projects) == 0}
+	for _, id := range m.Projects {
+		if p, found := t.ProjectWithID(id); found && s.host.Server.Scope(ctx).HasProject(p.Name) {
+			out.Projects = append(out.Projects, p.Name)
+		}
+	}
+	return out
+}
+
+func (s *service) publish(ctx context.Context, target operation.Target, q PublishRequest) (none Template, err error) {
+	t, err := s.newestTemplates(ctx, target)
+	if err != nil {
+		return none, err
+	}
+	m := directory.Template{Volume: target.ID, Snapshot: q.Snapshot}
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(q.Projects))) {
+		p, found := t.Project(name)
+		if !found {
+			return none, tenancy.NotFound(name)
+		}
+		m.Projects = append(m.Projects, p.ID)
+	}
+	if _, err := withTemplate(t, m); err != nil {
+		return none, err
+	}
+	held, err := operation.Call(ctx, s.host, holdOp, operation.At{Volume: target.Name, ID: target.ID},
+		client.BookmarkRequest{Name: q.Snapshot, Existing: true, Hold: true, DryRun: q.DryRun})
+	if err != nil {
+		return none, err
+	}
+	m.Seq, m.SizeBytes, m.Time = held.Bookmark.Seq, held.Bookmark.SizeBytes, held.Bookmark.Time
+	if !q.DryRun {
+		err = s.changeTemplates(ctx, func(t *directory.Metadata) (directory.TemplateList, error) { return withTemplate(t, m) })
+	}
+	if err != nil {
+		return none, fmt.Errorf("%w: snapshot %s is held, but may not be published; repeat the command: %v", replica.ErrIncomplete, q.Snapshot, err)
+	}
+	return s.describeTemplate(ctx, m), nil
+}
+
+func (s *service) unpublish(ctx context.Context, target operation.Target, q UnpublishRequest) (none Template, err error) {
+	t, err := s.newestTemplates(ctx, target)
+	if err != nil {
+		return none, err
+	}
+	all := t.TemplateList().Templates
+	i := slices.IndexFunc(all, func(m directory.Template) bool { return m.Volume == target.ID && m.Snapshot == q.Snapshot })
+	if i < 0 {
+		return none, fmt.Errorf("%w: volume %s has no published snapshot %.80q; see `blockrepl snapshot templates`", server.ErrNotFound, target.Name, q.Snapshot)
+	}
+	if !q.DryRun {
+		err = s.changeTemplates(ctx, func(t *directory.Metadata) (directory.TemplateList, error) { return withoutTemplate(t, all[i]), nil })
+	}
+	return s.describeTemplate(ctx, all[i]), err
+}
+
+// withoutTemplate returns the list of templates without m, and without those of volumes that are deleted for good.
+func withoutTemplate(t *directory.Metadata, m directory.Template) directory.TemplateList {
+	list := t.TemplateList()
+	list.Templates = slices.DeleteFunc(slices.Clone(list.Templates), func(o directory.Template) bool {
+		v, _ := t.Volume(o.Volume)
+		return o.Volume == m.Volume && o.Snapshot == m.Snapshot || v.State == directory.Gone
+	})
+	return list
+}
+
+// withTemplate returns the list of templates with m, or refuses if the list has no room.
+func withTemplate(t *directory.Metadata, m directory.Template) (directory.TemplateList, error) {
+	list := withoutTemplate(t, m)
+	list.Templates = append(list.Templates, m)
+	if err := directory.EntryOf(list).Check(); err != nil {
+		return list, fault.Because(client.CauseState, fmt.Errorf("%w: %w; unpublish another snapshot first", replica.ErrRefused, err))
+	}
+	return list, nil
+}
+
+// newestTemplates returns the metadata that a majority has stored. It refuses if the target's templates cannot change now.
+func (s *service) newestTemplates(ctx context.Context, target operation.Target) (*directory.Metadata, error) {
+	dir := s.host.Server.Directory()
+	if !s.majorityHasTemplates(ctx, 0) || dir.CatchUp(ctx, false) != nil {
+		return nil, fault.Because(client.CauseUnavailable, fmt.Errorf("%w: to change a template, a majority of the servers must answer and run release 0.6.0 or later; see `blockrepl server list`", replica.ErrRefused))
+	}
+	if target.ID.IsZero() {
+		return nil, cmp.Or(s.host.Server.Lifecycle().WhyMissing(ctx, target.Name, target.ID), fmt.Errorf("%w: there is no volume %.80q; see `blockrepl volume list`", server.ErrNotFound, target.Name))
+	}
+	return dir.Metadata(), nil
+}
+
+func (s *service) changeTemplates(ctx context.Context, derive func(*directory.Metadata) (directory.TemplateList, error)) error {
+	dir := s.host.Server.Directory()
+	defer dir.Lock(ctx, "change the templates")()
+	version, err := dirsync.Register[directory.TemplateList]{Directory: dir, Tell: true}.Change(ctx, derive)
+	if err == nil && !s.majorityHasTemplates(ctx, version) {
+		return fmt.Errorf("%w: too few servers have confirmed the change; see `blockrepl snapshot templates`", replica.ErrUnknown)
+	}
+	return err
+}
+
+// majorityHasTemplates reports whether a majority has at least that version of the list. The register cannot tell,
+// because a server of 0.5.0 acknowledges the list without storing it.
+func (s *service) majorityHasTemplates(ctx context.Context, version uint64) bool {
+	voters := s.host.Server.Directory().Voters()
+	answers := templatesVersionRoute.Within(s.host.Server.Host().PeerTimeout).All(ctx, s.host.Server.Relay, voters, relay.None{}).Answers()
+	return directory.Majority(voters, func(id record.ServerID) bool {
+		stored, answered := answers[id]
+		return answered && stored >= version
+	}) == nil
+}
