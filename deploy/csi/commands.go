@@ -49,6 +49,7 @@ OPTIONS:
    restore:  --at TIME|SNAPSHOT  --archive URL  --key FILE  --cluster NAME  --accept-loss  --ignore-space
              --volumes-only  --no-majority, and the options of a volume, such as --copies;
              see blockrepl backup restore --help
+             --project NAME            put the volume of NAMESPACE/NEW into this project
    activate: --ignore-archive  --accept-loss; see blockrepl backup activate --help
    adopt:    --block                   pods get a block device (default: the ext4 or XFS on it)
              --access-mode MODE        (default: ReadWriteOnce)

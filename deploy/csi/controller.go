@@ -216,7 +216,7 @@ func notShared(v *client.ClusterVolume) error {
 func (c *controller) ListVolumes(ctx context.Context, q *csi.ListVolumesRequest) (*csi.ListVolumesResponse, error) {
 	entries := func(s *clusterState) (list []*csi.ListVolumesResponse_Entry, _ error) {
 		for i := range s.ClusterVolumes {
-			if v := &s.ClusterVolumes[i]; ownVolume(v.Name) || c.condition && claimable(v) {
+			if v := &s.ClusterVolumes[i]; ownVolume(v.Name, v.Project) || c.condition && claimable(v) {
 				list = append(list, &csi.ListVolumesResponse_Entry{Volume: describe(s, v),
 					Status: withCondition(&csi.ListVolumesResponse_VolumeStatus{}, s.healthProblemsOf(v))})
 			}

@@ -56,7 +56,7 @@ func (c *controller) CreateVolume(ctx context.Context, q *csi.CreateVolumeReques
 	if len(q.GetVolumeCapabilities()) == 0 {
 		return nil, invalid("volume_capabilities is missing")
 	}
-	n := &creation{cluster: c.cluster, log: c.log, request: q, name: volumeName(q.GetName())}
+	n := &creation{cluster: c.cluster, log: c.log, request: q}
 	if n.parameters, err = parseParameters(q.GetParameters(), q.GetMutableParameters()); err != nil {
 		return nil, err
 	}
@@ -64,6 +64,9 @@ func (c *controller) CreateVolume(ctx context.Context, q *csi.CreateVolumeReques
 		return nil, err
 	}
 	if n.size, err = chooseSize(q.GetCapacityRange(), n.minBytes); err != nil {
+		return nil, err
+	}
+	if n.name, err = c.nameInProject(ctx, n.project, q.GetParameters()[claimNamespaceKey], q.GetName()); err != nil {
 		return nil, err
 	}
 	n.warn(c.log, n.name)

@@ -37,6 +37,7 @@ type commandFlags struct {
 	// The remaining flags belong to restore.
 	archive                 client.ArchivePlace
 	at, source, ofCluster   string
+	project                 string
 	cancel                  bool
 	ignoreSpace, noMajority bool
 	volumesOnly             bool
@@ -142,7 +143,7 @@ func (f *commandFlags) defineCommon(set *flag.FlagSet) {
 // by option name.
 func (f *commandFlags) defineRestore(set *flag.FlagSet, typed map[string][]string) {
 	for text, spellings := range map[*string][]string{&f.archive.URL: {"archive", "from"}, &f.archive.Key: {"key"}, &f.at: {"at", "to"},
-		&f.source: {"source"}, &f.ofCluster: {"cluster"}} {
+		&f.source: {"source"}, &f.ofCluster: {"cluster"}, &f.project: {"project"}} {
 		for _, name := range spellings {
 			set.StringVar(text, name, "", "")
 		}

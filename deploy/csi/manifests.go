@@ -61,7 +61,7 @@ func chooseClaims(s *clusterState, notes map[string]string, patterns []string) (
 			remarks = append(remarks, fmt.Sprintf("volume %s is left out: it is a standby, or superseded; see `blockrepl status %[1]s`", v.Name))
 		case r != nil && r.Ephemeral:
 			remarks = append(remarks, fmt.Sprintf("volume %s is left out: its Kubernetes claim %s was an ephemeral volume of a pod; once that pod is gone: blockrepl volume remove %[1]s", v.Name, r.claimName()))
-		case errors.Is(err, errNoRecord) && !ownVolume(v.Name):
+		case errors.Is(err, errNoRecord) && !ownVolume(v.Name, v.Project):
 			remarks = append(remarks, fmt.Sprintf("volume %s is left out: %v", v.Name, err))
 		case err != nil:
 			problems = append(problems, fmt.Errorf("volume %s with the label %q is left out: %w; write its objects as in existing.yaml, with volumeHandle %s", v.Name, v.Label, err, v.UUID))

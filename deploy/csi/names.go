@@ -18,6 +18,7 @@ import (
 //
 //	                name on the servers     id
 //	volume          csi-NAME                its UUID, which survives a rename and is never reused
+//	  in a project  PREFIXcsi-NAME          the same
 //	snapshot        csi-NAME                UUID@SNAPSHOT@NUMBER
 //	group snapshot  csig-NAME.MEMBERS       the same as the name; MEMBERS is a hash of the volumes' ids
 //	node                                    SERVER/NAME
@@ -51,13 +52,19 @@ func digest(text string, length int) string {
 	return hex.EncodeToString(sum[:])[:length]
 }
 
-func volumeName(name string) string {
-	return ownPrefix + fit(name, nameMax-len(ownPrefix)-len(client.PartialSuffix))
+func volumeName(name string) string { return prefixedName("", name) }
+
+// prefixedName is volumeName with the prefix of a project, which has at most projectPrefixMax bytes.
+func prefixedName(prefix, name string) string {
+	return prefix + ownPrefix + fit(name, nameMax-len(prefix)-len(ownPrefix)-len(client.PartialSuffix))
 }
 
-// ownVolume reports whether the driver has created and finished the volume.
-func ownVolume(name string) bool {
-	return strings.HasPrefix(name, ownPrefix) && !strings.HasSuffix(name, client.PartialSuffix)
+// projectVolume matches the results of prefixedName, but not a name such as shop-iscsi-1.
+var projectVolume = regexp.MustCompile(`[-._]csi-|csi-(pvc-|restored-|.*_[0-9a-f]{24}$)`)
+
+// ownVolume reports whether the driver has created and finished the volume of that name and project.
+func ownVolume(name, project string) bool {
+	return (strings.HasPrefix(name, ownPrefix) || project != "" && projectVolume.MatchString(name)) && !strings.HasSuffix(name, client.PartialSuffix)
 }
 
 func snapshotName(name string) string { return ownPrefix + fit(name, nameMax-len(ownPrefix)) }

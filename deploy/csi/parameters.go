@@ -46,6 +46,7 @@ func required(fields ...string) error {
 type parameters struct {
 	copies    int // 0: the servers' default
 	encrypted bool
+	project   string // may contain namespaceVariable
 	lease     string // valid, or ""
 	options   option.Values
 	settings  client.SetRequest // the mutable options; nil fields are unset
@@ -61,7 +62,7 @@ func parseParameters(fixed, mutable map[string]string) (p parameters, err error)
 	for i, given := range []map[string]string{fixed, mutable} {
 		var in option.Input
 		for _, key := range slices.Sorted(maps.Keys(given)) {
-			if o := option.Find(key); i == 1 && (key == encryptionKey || key == leaseKey || o != nil && !option.Settable(o)) {
+			if o := option.Find(key); i == 1 && (key == encryptionKey || key == projectKey || key == leaseKey || o != nil && !option.Settable(o)) {
 				return p, invalid("parameter %s cannot change; set it in the storage class", key)
 			}
 			if err := p.add(&in, key, cmp.Or(given[key], option.Off)); err != nil {
@@ -92,8 +93,14 @@ func (p *parameters) add(in *option.Input, key, value string) error {
 		p.lease = value
 		_, err := sharespec.ParseLease(value)
 		return err
+	case key == projectKey && value == option.Off:
+	case key == projectKey:
+		p.project = value
+		if !client.ValidName(strings.ReplaceAll(value, namespaceVariable, "x")) {
+			return fmt.Errorf("%s %q: want a project's name, in which %s stands for the claim's namespace", key, value, namespaceVariable)
+		}
 	case o == nil:
-		return fmt.Errorf("%q is unknown; want %s, lease or encryption", key, strings.Join(option.Names(option.Except(option.Shared, option.Image)), ", "))
+		return fmt.Errorf("%q is unknown; want %s, project, lease or encryption", key, strings.Join(option.Names(option.Except(option.Shared, option.Image)), ", "))
 	case o.Name == option.Shared:
 		return errors.New("shared does not apply; a Kubernetes claim with ReadWriteMany and volumeMode Block gets a shared volume")
 	case o.Name == option.Image:

@@ -46,7 +46,7 @@ func TestEveryNameMapsToItsOwnValidName(t *testing.T) {
 	seen := map[string]string{}
 	for _, name := range []string{"a", "A", "a.", "a-", "a_", "a b", "ä", "a.partial", "list", "9", "../a", long + "1", long + "2", fit("a.", 52), long[:52], long[:53]} {
 		volume, group := volumeName(name), groupStem(name)+groupMembers(nil)
-		if !client.ValidName(volume+client.PartialSuffix) || !ownVolume(volume) || !client.ValidBookmark(snapshotName(name)) || !client.ValidBookmark(group) {
+		if !client.ValidName(volume+client.PartialSuffix) || !ownVolume(volume, "") || !client.ValidBookmark(snapshotName(name)) || !client.ValidBookmark(group) {
 			t.Errorf("%q maps to %q, %q and %q", name, volume, snapshotName(name), group)
 		}
 		if id := (snapshotID{someUUID, group, 1 << 63}).String(); len(id) > 128 {

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorewatch"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"google.golang.org/grpc/status"
 )
 
 // Comes from: the command restore. Does: has the servers run a restore job for all volumes or for one claim, and watches
@@ -28,6 +29,8 @@ func (c *command) restore(ctx context.Context) error {
 		return fromServers(err)
 	case c.all && c.source != "":
 		return fmt.Errorf("%w: --source is about one Kubernetes claim, and does not go with --all", errUsage)
+	case c.all && c.project != "":
+		return fmt.Errorf("%w: --project does not go with --all, which keeps the names of the volumes", errUsage)
 	case !c.all:
 		return c.restoreClaim(ctx)
 	}
@@ -73,7 +76,6 @@ func (c *command) restoreClaim(ctx context.Context) error {
 	claim := c.args[0]
 	source := cmp.Or(c.source, claim)
 	pv := "restored-" + digest(claim+" "+source+" "+c.at, digestLength)
-	name := volumeName(pv)
 	source, snapshot, named := strings.Cut(source, "@")
 	if named && (snapshot == "" || c.at != "") {
 		return fmt.Errorf("%w: give the moment once: as --source NAME@SNAPSHOT, or with --at", errUsage)
@@ -81,6 +83,11 @@ func (c *command) restoreClaim(ctx context.Context) error {
 	q, err := c.request(cmp.Or(snapshot, c.at))
 	if err != nil {
 		return err
+	}
+	namespace, _, _ := strings.Cut(claim, "/")
+	name, err := c.nameInProject(ctx, c.project, namespace, pv)
+	if err != nil {
+		return errors.New(status.Convert(err).Message())
 	}
 	switch holders, err := c.holdersOf(ctx, claim, name+client.PartialSuffix); {
 	case err != nil:
@@ -103,6 +110,9 @@ func (c *command) restoreClaim(ctx context.Context) error {
 	}
 	r.PV = pv
 	r.Volume = ""
+	if name != volumeName(pv) {
+		r.Volume = name
+	}
 	r.Released = false
 	r.Ephemeral = false
 	r.Request = ""
@@ -156,6 +166,11 @@ func (c *command) findSource(ctx context.Context, source, at, target string) (st
 	}
 	for _, note := range found.Notes {
 		fmt.Fprintln(c.remarks, note)
+	}
+	for _, v := range list.Volumes {
+		if v.UUID == found.UUID && v.Project != "" && c.project == "" {
+			fmt.Fprintf(c.remarks, "the backup belongs to project %s; to restore a claim into that project, add --project %[1]s\n", v.Project)
+		}
 	}
 	r, err := archivedRecord(list.Volumes, found.UUID)
 	if errors.Is(err, errNoRecord) { // the claim may have been recorded only in the volume that later replaced this one
