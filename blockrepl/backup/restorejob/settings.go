@@ -32,8 +32,7 @@ func (s *Service) adoptSettings(ctx context.Context, o *spec, p *plan) *client.A
 			continue
 		}
 		a.AddCluster(o.Cluster)
-		if e := p.entry(v.SourceUUID); e != nil && p.status.VolumeByID(v.SourceUUID) == nil {
-			a.AddCluster(e.Cluster) // differs if the command is repeated in a cluster that has backups of its own by now
+		if e := p.entry(v.SourceUUID); e != nil && e.Cluster == o.Cluster && p.status.VolumeByID(v.SourceUUID) == nil {
 			a.AddVolume(e)
 		}
 	}

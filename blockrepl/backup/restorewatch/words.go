@@ -207,6 +207,7 @@ func failureOf(job *client.RestoreJob, q *client.RestoreJobRequest) error {
 		next = "remove the causes above; then " + next
 	case job.Settings != nil && job.Settings.Failure != "":
 		lines = append(lines, "backup restore: "+job.Settings.Failure)
+		next = "remove the cause, and repeat the command with --cluster " + job.Cluster // the default may be the new cluster by then
 	case job.Damaged == "":
 		return nil
 	}
