@@ -117,7 +117,7 @@ func TestLaggingServersAndAFaultyStoreLoseNothing(t *testing.T) {
 			}
 			time.Sleep(2 * replacedKept)
 			must(t, writers[0].save(t, "ann", n), wantRestored(t, b.At(2), 1, n))
-			if len(b.Objects) > 2*smallFragmentsMax {
+			if len(b.Objects) > len(n)/3 {
 				t.Errorf("%d objects are left", len(b.Objects))
 			}
 		})
