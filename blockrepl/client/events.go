@@ -135,6 +135,8 @@ const (
 	EventShareCreated  EventKind = "share-created"  // a command sent to this server gave the volume a share (kind, at)
 	EventShareChanged  EventKind = "share-changed"  // a command sent to this server changed who may use the share (kind, at)
 	EventShareRemoved  EventKind = "share-removed"  // a command sent to this server removed the share, or its volume was superseded (kind, at)
+	EventShareStopped  EventKind = "share-stopped"  // a command sent to this server stopped the share (kind, at)
+	EventShareStarted  EventKind = "share-started"  // a command sent to this server started the stopped share (kind, at)
 	EventShareServed   EventKind = "share-served"   // a gateway has begun to serve the share, or has resumed (gateway)
 	EventShareMoved    EventKind = "share-moved"    // another gateway has taken the share over (gateway, from)
 	EventShareUnserved EventKind = "share-unserved" // no gateway has served the share for some seconds (reason)
@@ -156,6 +158,7 @@ var EventKinds = []EventKind{
 	EventDiskDraining, EventDiskUndrained, EventRelocated, EventNotRelocated,
 	EventCertificateEnding, EventCertificateEnded, EventCertificateRenewed, EventCertificateRevoked,
 	EventShareCreated, EventShareChanged, EventShareRemoved, EventShareServed, EventShareMoved, EventShareUnserved, EventShareClientExpired,
+	EventShareStopped, EventShareStarted,
 }
 
 // Events returns the recent events in the server's memory, oldest first. They include minor events, but do not survive

@@ -92,6 +92,7 @@ const (
 	ShareServed   ShareState = "served"   // a gateway exports the volume, and answers at the share's address
 	ShareMoving   ShareState = "moving"   // a gateway is about to serve the share
 	ShareUnserved ShareState = "unserved" // no gateway serves the share, and ShareStatus.Reason says why
+	ShareStopped  ShareState = "stopped"  // the operator has stopped the share
 )
 
 // ShareStatus is a share together with what its gateways do.
@@ -111,8 +112,26 @@ type ShareStatus struct {
 	Stranger string `json:"stranger,omitempty"`
 	// Gateways are all gateways that have reported lately, including the one that holds the volume.
 	Gateways []ShareGateway `json:"gateways,omitempty"`
+	// Space says how full the file system of an NFS share is. It is nil unless a gateway of 0.6.0 or later serves the share.
+	Space *ShareSpace `json:"space,omitempty"`
+	// Notices are the gateways' recent or lasting warnings about the share.
+	Notices []ShareNotice `json:"notices,omitempty"`
 	// Incomplete says why the server may have missed changes of the share. Only GET /v1/volumes/{name}/share sets it.
 	Incomplete string `json:"incomplete,omitempty"`
+}
+
+// ShareSpace is the use of a share's file system, as df shows it.
+type ShareSpace struct {
+	UsedBytes  int64 `json:"used_bytes"`  // the bytes that files take
+	FreeBytes  int64 `json:"free_bytes"`  // the bytes that a user other than root can still write
+	UsedInodes int64 `json:"used_inodes"` // the number of files and directories
+	FreeInodes int64 `json:"free_inodes"` // how many more can be created
+}
+
+// ShareNotice is a gateway's warning about a share.
+type ShareNotice struct {
+	Gateway string `json:"gateway"` // the gateway's name
+	Text    string `json:"text"`    // the warning, for people
 }
 
 // ShareGateway is a gateway as one share sees it.

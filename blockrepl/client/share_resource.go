@@ -40,6 +40,8 @@ type ShareSettings struct {
 	ClientsUnknown bool           `json:"clients_unknown,omitempty"` // read-only, and ignored
 	Stranger       string         `json:"stranger,omitempty"`        // read-only, and ignored
 	Gateways       []ShareGateway `json:"gateways,omitempty"`        // read-only, and ignored
+	Space          *ShareSpace    `json:"space,omitempty"`           // read-only, and ignored
+	Notices        []ShareNotice  `json:"notices,omitempty"`         // read-only, and ignored
 	Incomplete     string         `json:"incomplete,omitempty"`      // read-only, and ignored
 	Already        bool           `json:"already,omitempty"`         // read-only, and ignored
 	Warnings       []string       `json:"warnings,omitempty"`        // read-only, and ignored

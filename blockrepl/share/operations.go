@@ -64,6 +64,26 @@ func (s *service) shareRoutes() []operation.Route {
 		Summary: "Hand a share to another gateway. A share with an address needs the right manage-shares.",
 		Handler: shareCommand(s, (*provision.Service).Move),
 	}, {
+		Name:    "share stop",
+		Pattern: "POST /v1/volumes/{name}/share/stop", Action: access.Share, Changes: true, Forwardable: true, Lookup: operation.ConfirmedLookup,
+		Summary: "Stop serving a share, and keep its settings. A share with an address needs the right manage-shares.",
+		Handler: operation.OnVolume(func(ctx context.Context, v *volume.Volume, q client.StopShareRequest) (client.ShareReport, error) {
+			return s.host.Server.Shares().Stop(ctx, v, q)
+		}),
+		Needs: operation.InBody(func(q *client.StopShareRequest, n *operation.Needs) {
+			n.Right(access.Override, q.Disconnect, q.NoMajority)
+		}),
+	}, {
+		Name:    "share start",
+		Pattern: "POST /v1/volumes/{name}/share/start", Action: access.Share, Changes: true, Forwardable: true, Lookup: operation.ConfirmedLookup,
+		Summary: "Serve a stopped share again. A share with an address needs the right manage-shares.",
+		Handler: operation.OnVolume(func(ctx context.Context, v *volume.Volume, q client.StartShareRequest) (client.ShareReport, error) {
+			return s.host.Server.Shares().Start(ctx, v, q)
+		}),
+		Needs: operation.InBody(func(q *client.StartShareRequest, n *operation.Needs) {
+			n.Right(access.Override, q.ClientsStopped, q.NoMajority)
+		}),
+	}, {
 		Name: "share remove", ReplacedBy: "DELETE " + sharePath,
 		Pattern: "POST /v1/volumes/{name}/share/remove", Action: access.Share, Changes: true,
 		Summary: "Remove a share, but not its volume. A share with an address needs the right manage-shares.",

@@ -1,6 +1,6 @@
 // Package share declares the operations on shares.
 //
-//	operations.go  list, show, create, set, move and remove; package provision has their rules
+//	operations.go  list, show, create, set, move, stop, start and remove; package provision has their rules
 //	resource.go    a share as a resource, with PUT, PATCH and DELETE
 //	nodes.go       the nodes of a Kubernetes claim; package nodelist has the steps
 //	caller.go      the calls by which those two reach the operations

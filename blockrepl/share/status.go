@@ -48,8 +48,18 @@ func (s *service) addSharesToList(list *client.VolumeList, _ bool) {
 func (s *service) exportShares(e operation.Metrics, _ *client.Status) {
 	for _, share := range s.host.Server.Shares().Led() {
 		e := e.With("volume", share.Volume).With("protocol", string(share.Kind))
+		e.Gauge("share_stopped", operation.OneIf(share.State == client.ShareStopped), "1 if the operator has stopped the volume's share.")
+		if share.State == client.ShareStopped { // it must raise no alert
+			continue
+		}
 		e.Gauge("share_served", operation.OneIf(share.State == client.ShareServed), "1 if a gateway serves the volume's share.")
 		e.Gauge("share_gateways", float64(len(share.Able())), "Gateways that could serve the share, including the one that does.")
 		e.Gauge("share_clients", float64(len(share.Clients)), "Clients that are connected to the share.")
+		if space := share.Space; space != nil {
+			e.Gauge("share_used_bytes", float64(space.UsedBytes), "Bytes that the files of the NFS share take.")
+			e.Gauge("share_free_bytes", float64(space.FreeBytes), "Bytes that users can still write to the NFS share.")
+			e.Gauge("share_used_inodes", float64(space.UsedInodes), "Files and directories in the NFS share.")
+			e.Gauge("share_free_inodes", float64(space.FreeInodes), "Files and directories that can still be created in the NFS share.")
+		}
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/export"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/nfs"
+	"github.com/blockrepl/blockrepl/blockrepl/share/notice"
 	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 )
 
@@ -49,7 +50,7 @@ func (n *node) runShares(ctx context.Context, o options, log *slog.Logger, runni
 		return fmt.Errorf("--shares needs Kubernetes: %w", err)
 	}
 	n.gateway = &nodeGateway{
-		cluster: n.cluster, api: api, log: log, namespace: o.shares, node: shareNode(fit(o.node, nameMax)), addresses: o.addresses,
+		cluster: n.cluster, api: api, log: notice.Tap(log), namespace: o.shares, node: shareNode(fit(o.node, nameMax)), addresses: o.addresses,
 		runDir: filepath.Join(o.runDir, "shares"), nbd: o.nbd, layer: &luksLayer{node: n, keyDir: filepath.Join(o.runDir, "keys")},
 	}
 	running.Go(func() { n.gateway.run(ctx) })

@@ -72,6 +72,8 @@ func (a *Archiver) own(ctx context.Context) (d archive.Description, ok bool) {
 	d.Share = sharemeta.DormantIn(metadata, a.v.UUID())
 	if share, ok := sharemeta.ServableIn(metadata, a.v.UUID()); ok {
 		d.Share = &share.Share
+	} else if defined := sharemeta.EntryIn(metadata, a.v.UUID()).Definition; defined != nil && defined.Stopped {
+		d.Share = new(defined.Of(&entry))
 	}
 	d.Share = sharespec.Sealed(d.Share)
 	stored := cmp.Or(a.stored.Load(), new(archive.Description))

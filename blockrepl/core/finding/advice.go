@@ -8,7 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-var placeholder = regexp.MustCompile(`\b(ADDRESS|DATA|FILE|HOST|ID|NAME|NEW|SERVER|TAGS|URL|VOLUME)\b`)
+var placeholder = regexp.MustCompile(`\b(ADDRESS|DATA|FILE|HOST|ID|NAME|NEW|SERVER|SIZE|TAGS|URL|VOLUME)\b`)
 
 // Run returns the advice to run an operation, such as Run("volume promote", "db", "--server", "b").
 func Run(operation string, arguments ...string) client.Advice {

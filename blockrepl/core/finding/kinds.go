@@ -44,6 +44,10 @@ const (
 	ContestedShare      client.FindingKind = "share-address-conflict"
 	OutdatedShare       client.FindingKind = "share-outdated"
 	LoneGateway         client.FindingKind = "share-alone"
+	FullShare           client.FindingKind = "share-full"
+	FillingShare        client.FindingKind = "share-filling"
+	ShareTrouble        client.FindingKind = "share-trouble"
+	StoppedShare        client.FindingKind = "share-stopped"
 	LateArchive         client.FindingKind = "archive-late"
 	UnmetArchiveSetting client.FindingKind = "archive-setting-unmet"
 	DifferentArchive    client.FindingKind = "archive-differs"
@@ -112,6 +116,10 @@ var Kinds = []Description{
 	{Kind: ContestedShare, Severity: client.SeverityWarning, Summary: "another host has a share's address"},
 	{Kind: OutdatedShare, Severity: client.SeverityNotice},
 	{Kind: LoneGateway, Severity: client.SeverityHint},
+	{Kind: FullShare, Severity: client.SeverityWarning, Summary: "a share is full"},
+	{Kind: FillingShare, Severity: client.SeverityHint},
+	{Kind: ShareTrouble, Severity: client.SeverityNotice},
+	{Kind: StoppedShare, Severity: client.SeverityHint},
 	{Kind: LateArchive, Severity: client.SeverityWarning, Summary: "the archive is late"},
 	{Kind: UnmetArchiveSetting, Severity: client.SeverityWarning, Summary: "a server does not use the archive setting", General: true},
 	{Kind: DifferentArchive, Severity: client.SeverityHint},

@@ -30,8 +30,18 @@ func OfCertificates(servers []client.ServerStatus) (list finding.List) {
 	return list
 }
 
-// OfShare returns a finding if a share is not served, its gateway lacks a change, or it could not fail over.
+// OfShare returns the findings about a share. The one about its state comes first.
 func OfShare(s *client.ShareStatus) finding.List {
+	list := append(ofShareState(s), ofShareSpace(s)...)
+	for _, n := range s.Notices {
+		f := finding.New(finding.ShareTrouble, "gateway "+n.Gateway+" warns: "+n.Text, finding.Manual("see the log of gateway "+n.Gateway))
+		list = append(list, finding.About(f, client.SubjectVolume, s.Volume))
+	}
+	return list
+}
+
+// ofShareState returns a finding if a share is not served, its gateway lacks a change, or it could not fail over.
+func ofShareState(s *client.ShareStatus) finding.List {
 	found := func(kind client.FindingKind, why string, next client.Advice) finding.List {
 		return finding.List{finding.About(finding.New(kind, why, next), client.SubjectVolume, s.Volume)}
 	}
@@ -39,6 +49,8 @@ func OfShare(s *client.ShareStatus) finding.List {
 	look := finding.Advise("see why the other gateways cannot serve it: %v", show)
 	evict := finding.Manual("take the share's address from that host; or, if it serves the volume at another site, remove the share here")
 	switch {
+	case s.State == client.ShareStopped:
+		return found(finding.StoppedShare, "the share is stopped", finding.Advise("to serve it again: %v", finding.Run("share start", s.Volume)))
 	case s.State == client.ShareUnserved && s.Stranger != "":
 		return found(finding.UnservedShare, s.Reason, evict)
 	case s.Stranger != "":
@@ -71,7 +83,8 @@ func OfShares(shares []client.ShareStatus) finding.List {
 			}
 		}
 	}
-	return append(list.Only(finding.UnservedShare, finding.ContestedShare), list.Only(finding.OutdatedShare, finding.LoneGateway)...)
+	return slices.Concat(list.Only(finding.UnservedShare, finding.ContestedShare), list.Only(finding.FullShare),
+		list.Only(finding.OutdatedShare, finding.ShareTrouble), list.Only(finding.FillingShare, finding.LoneGateway, finding.StoppedShare))
 }
 
 // OfProject returns a finding if a project is above one of its quotas.

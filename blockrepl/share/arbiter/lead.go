@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -121,6 +122,12 @@ func (s *Service) answer(ctx context.Context, id record.VolumeID, from election.
 	if !leads {
 		return election.Order{}, nil
 	}
+	// Release 0.5.0 declines such a share by itself, but only once its server has learned of the change.
+	d := sharemeta.EntryIn(s.dir.Metadata(), id).Definition
+	isTooOld := d != nil && sharespec.NeedsRelease060(&d.ShareSpec, d.SharedVolume) && !r.KeepsLeases
+	if isTooOld {
+		r.Obstacle = "it or its server runs 0.5.0, which does not know all settings of the share; upgrade it"
+	}
 	r.Obstacle = election.Text(r.Obstacle)
 	r.Failure = election.Text(r.Failure)
 	r.Outdated = election.Text(r.Outdated)
@@ -141,6 +148,10 @@ func (s *Service) answer(ctx context.Context, id record.VolumeID, from election.
 	}
 	s.decideLocked(l, &seen)
 	order := l.Order(from.Gateway)
+	if isTooOld && order.Action == election.Answer {
+		order.Action = election.Yield
+		order.Reason = r.Obstacle
+	}
 	return order, l.Prompts()
 }
 

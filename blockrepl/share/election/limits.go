@@ -103,6 +103,8 @@ const (
 	gatewaysKept = time.Minute
 	// ExpiriesMax bounds the expired clients that wait to become events. Further ones are only in the gateway's log.
 	ExpiriesMax = 512
+	// NoticesMax bounds the notices in a report, and in the status of a share. The log has the others.
+	NoticesMax = 8
 	// TextMax bounds the bytes of an obstacle or a failure in a report.
 	TextMax = 500
 )

@@ -119,6 +119,9 @@ type Report struct {
 	Failure  string `json:"failure,omitempty"`
 	Waiting  bool   `json:"waiting,omitempty"`  // the gateway takes no order yet, because it has just failed
 	Outdated string `json:"outdated,omitempty"` // why the export does not follow a change of the share
+
+	Notices []string           `json:"notices,omitempty"` // see package notice
+	Space   *client.ShareSpace `json:"space,omitempty"`   // of an NFS share that the gateway exports
 	// Applied is the Definition.Version that the export follows, and Stranger is another host that keeps answering at the
 	// share's address. Gateways and servers of 0.5.0 leave both out.
 	Applied  uint64 `json:"applied,omitempty"`

@@ -130,6 +130,8 @@ func (m *Master) Status() client.ShareStatus {
 	if h := m.holder; h != nil {
 		status.Gateway = h.Gateway
 		status.Since = h.Since
+		status.Space = h.Space
+		status.Notices = h.appendNotices(nil)
 		status.Stranger = h.Stranger
 		status.Clients = addressesOf(h.open(), ConnectionsMax)
 		slices.SortFunc(status.Clients, netip.Addr.Compare)
@@ -144,6 +146,16 @@ func (m *Master) Status() client.ShareStatus {
 			listed.Obstacle = m.whyNotReady(g)
 		}
 		status.Gateways = append(status.Gateways, listed)
+		if g != m.holder {
+			status.Notices = g.appendNotices(status.Notices)
+		}
 	}
 	return status
+}
+
+func (g *gateway) appendNotices(list []client.ShareNotice) []client.ShareNotice {
+	for _, text := range g.Notices[:min(len(g.Notices), NoticesMax-len(list))] {
+		list = append(list, client.ShareNotice{Gateway: g.Gateway, Text: Text(text)})
+	}
+	return list
 }

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 )
 
@@ -63,6 +64,8 @@ type Holding interface {
 	Connections() ([]Connection, error)
 	// ClientLeases describes the leases of NFS clients. It returns each expired client once.
 	ClientLeases() election.ClientLeases
+	// Space returns how full the file system of an NFS share was lately, or nil. It never waits for the volume.
+	Space() *client.ShareSpace
 	// Release silences and withdraws the export, and detaches the volume. With lost, it writes nothing more and does
 	// not wait for the volume. A call that has failed may be repeated.
 	Release(ctx context.Context, lost bool) error

@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/share/election"
+	"github.com/blockrepl/blockrepl/blockrepl/share/notice"
 )
 
 // Comes from: the program that offers its host as a gateway. Does: sends the reports on all shares, and passes the answers
@@ -49,7 +50,7 @@ type Options struct {
 	Name   string // of the gateway; "" means the id of its server
 	Host   Host
 	Client *client.Client // of the gateway's server, with an admin's rights
-	Logger *slog.Logger   // may be nil
+	Logger *slog.Logger   // may be nil; if it comes from notice.Tap, the reports carry its notices
 	// Serves selects the shares that this gateway may serve. If it is nil, those are the shares with an address.
 	Serves func(Share) bool
 	// Defined, if not nil, is called with all shares of the cluster, at the start and after each change. It must not block.
@@ -131,10 +132,10 @@ func (g *gateway) runCleanUp(ctx context.Context, tried func()) {
 	for failures := 1; ; failures++ {
 		err := g.Host.CleanUp(ctx)
 		tried()
+		notice.While(notice.About(g.Logger, notice.AllShares), err != nil && ctx.Err() == nil, "cannot clean up after the previous gateway; retrying", "err", err)
 		if err == nil || ctx.Err() != nil {
 			return
 		}
-		g.Logger.Warn("cannot clean up after the previous gateway; retrying", "err", err)
 		if !sleep(ctx, afterFailedCleanUp.After(failures)) {
 			return
 		}

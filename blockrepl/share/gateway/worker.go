@@ -3,12 +3,14 @@ package gateway
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"reflect"
 	"sync"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/share/election"
+	"github.com/blockrepl/blockrepl/blockrepl/share/notice"
 )
 
 // Comes from: run.go, with a share's definition and the master's orders. Does: carries out the steps of the share's state
@@ -37,7 +39,9 @@ type worker struct {
 	machine    election.Gateway
 	definition Share
 	since      time.Time // when the volume was taken
-	applied    uint64    // the version of the share that the export follows
+	space      *client.ShareSpace
+	failure    string // of the last report
+	applied    uint64 // the version of the share that the export follows
 	ended      bool
 }
 
@@ -88,8 +92,23 @@ func (w *worker) report(number uint64) (election.Report, bool) {
 	}
 	if r.Token != 0 {
 		r.Since = w.since
+		r.Space = w.space
+	}
+	log := w.logAbout(&w.definition)
+	if r.Failure != "" && r.Failure != w.failure {
+		log.Warn("this gateway has given the share up", "reason", r.Failure)
+	}
+	w.failure = r.Failure
+	texts := notice.Texts(log)
+	for _, text := range texts[:min(len(texts), election.NoticesMax)] {
+		r.Notices = append(r.Notices, election.Text(text))
 	}
 	return r, ok
+}
+
+// logAbout returns the logger whose warnings are notices of a share.
+func (w *worker) logAbout(share *Share) *slog.Logger {
+	return notice.About(w.g.Logger, share.Serial).With("share", share.Volume)
 }
 
 func (w *worker) hasEnded() bool {
@@ -112,6 +131,7 @@ func (w *worker) run(ctx context.Context) {
 	for {
 		wait, ended := w.advance(ctx)
 		if ended {
+			notice.Forget(w.logAbout(&w.taken))
 			signal(w.g.news)
 			return
 		}
@@ -252,7 +272,11 @@ func (w *worker) carryOut(ctx context.Context, step *election.Step, definition S
 		err := h.Check()
 		w.noteLoss()
 		open, _ := h.Connections() // without them the clients only reconnect later, which is no reason to move the share
-		w.tell(func(now time.Duration) { w.machine.Checked(now, open, err) })
+		space := h.Space()
+		w.tell(func(now time.Duration) {
+			w.space = space
+			w.machine.Checked(now, open, err)
+		})
 	case election.CallFindStranger:
 		w.g.active.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, probeTimeout)
@@ -310,20 +334,22 @@ func (w *worker) take(ctx context.Context, definition Share) func(time.Duration)
 
 func (w *worker) release(ctx context.Context, lost bool) {
 	h := w.holding
-	name := w.taken.Volume
+	log := w.logAbout(&w.taken)
 	if lost {
 		w.state.end()
 	}
 	w.begin(ctx, func(ctx context.Context) func(time.Duration) {
 		err := h.Release(ctx, lost)
 		if err != nil && ctx.Err() == nil {
-			w.g.Logger.Warn("cannot release the share; retrying", "share", name, "err", err)
+			notice.While(log, true, "cannot release the share; retrying", "err", err)
 		}
 		return func(now time.Duration) {
 			if err == nil {
 				w.state.end()
 				w.state = nil
 				w.holding = nil
+				w.space = nil
+				notice.EndLasting(log)
 				w.lost = nil
 			}
 			w.machine.Released(now, err)

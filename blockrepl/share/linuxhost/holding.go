@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/address"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/export"
+	"github.com/blockrepl/blockrepl/blockrepl/share/notice"
 )
 
 // entrance is the way by which clients reach an export: a floating address, or a relay.
@@ -65,7 +66,7 @@ type holding struct {
 func (h *Host) newHolding(serial string, n note) *holding {
 	return &holding{
 		host: h, serial: serial, kind: h.options.Kinds[n.Kind], backendID: n.BackendID, dir: filepath.Join(h.options.RunDir, serial), note: n,
-		log: h.options.Log.With("share", n.Volume), lost: make(chan struct{}), turn: make(chan struct{}, 1),
+		log: notice.About(h.options.Log, serial).With("share", n.Volume), lost: make(chan struct{}), turn: make(chan struct{}, 1),
 	}
 }
 
@@ -294,6 +295,13 @@ func (h *holding) ClientLeases() election.ClientLeases {
 		return watcher.ClientLeases()
 	}
 	return election.ClientLeases{}
+}
+
+func (h *holding) Space() *client.ShareSpace {
+	if files, ok := h.currentExport().(export.FileServer); ok {
+		return files.Space()
+	}
+	return nil
 }
 
 func (h *holding) currentExport() export.Export {

@@ -98,6 +98,9 @@ func (c *creation) plan(ctx context.Context) (already bool, err error) {
 		return false, fmt.Errorf("%w: volume %s is being created or removed", replica.ErrRefused, c.v.Name())
 	}
 	if e := sharemeta.EntryIn(t, id); e.Definition != nil && !e.Pending {
+		if e.Definition.Stopped {
+			return false, fault.Because(client.CauseExists, fmt.Errorf("%w: volume %s has a share already, which is stopped; to serve it: blockrepl share start %[2]s", replica.ErrRefused, c.v.Name()))
+		}
 		if !c.asksFor(e.Definition) {
 			return false, fault.Because(client.CauseExists, fmt.Errorf("%w: volume %s has another share already; see `blockrepl share show %[2]s`, and change it with `share set` or remove it", replica.ErrRefused, c.v.Name()))
 		}
@@ -291,25 +294,36 @@ func (c *creation) reserve(ctx context.Context, round *dirsync.Round[sharemeta.S
 // but only if this command has created it.
 func (c *creation) await(ctx context.Context, created bool) (client.ShareStatus, error) {
 	id := c.v.UUID()
-	for began := c.host.Clock(); ; {
-		status, exists := c.status(ctx, id)
-		why := cmp.Or(status.Reason, "it is "+string(status.State))
+	status, why, exists := c.awaitServed(ctx, id, c.q.NoWait || c.q.DryRun)
+	switch {
+	case !exists:
+		return status, fmt.Errorf("%w: %s", replica.ErrRefused, why)
+	case why == "":
+		return status, nil
+	case !created:
+		return status, fault.Because(client.CauseExists, fmt.Errorf("%w: the share exists, but no gateway serves it: %s", replica.ErrRefused, why))
+	}
+	return status, c.undo(context.WithoutCancel(ctx), id, why)
+}
+
+// awaitServed waits until a gateway serves a share, or says why none does. With atOnce, the share need only exist.
+func (s *Service) awaitServed(ctx context.Context, id record.VolumeID, atOnce bool) (status client.ShareStatus, why string, exists bool) {
+	for began := s.host.Clock(); ; {
+		status, exists = s.status(ctx, id)
+		why = cmp.Or(status.Reason, "it is "+string(status.State))
 		switch {
 		case !exists && created:
 			return status, fmt.Errorf("%w: the share was created, but another command has removed it or its volume meanwhile", replica.ErrIncomplete)
 		case !exists:
-			return status, fmt.Errorf("%w: another command has removed the share or its volume meanwhile", replica.ErrRefused)
-		case status.State == client.ShareServed || c.q.NoWait || c.q.DryRun:
-			return status, nil
+			return status, "another command has removed the share or its volume meanwhile", false
+		case status.State == client.ShareServed || atOnce:
+			return status, "", true
 		case status.State == client.ShareUnserved && len(status.Gateways) > 0 && len(status.Able()) == 0:
 			why = obstacles(status.Gateways)
-		case c.host.Clock().Sub(began) < servedWait && clock.Sleep(ctx, servedPoll):
+		case s.host.Clock().Sub(began) < servedWait && clock.Sleep(ctx, servedPoll):
 			continue
 		}
-		if !created {
-			return status, fault.Because(client.CauseExists, fmt.Errorf("%w: the share exists, but no gateway serves it: %s", replica.ErrRefused, why))
-		}
-		return status, c.undo(context.WithoutCancel(ctx), id, why)
+		return status, why, true
 	}
 }
 

@@ -31,6 +31,9 @@ type sighting struct {
 
 // next returns the sighting that follows from a status, and the event for the change, or nil.
 func (was sighting) next(st *client.ShareStatus, now time.Time) (sighting, *client.StateChange) {
+	if st.State == client.ShareStopped {
+		return sighting{}, nil
+	}
 	if st.State != client.ShareServed {
 		if was.absent.IsZero() {
 			was.absent = now

@@ -7,10 +7,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -71,8 +73,8 @@ func (s *Service) Set(ctx context.Context, id record.VolumeID, q client.SetShare
 // derive applies the request to a definition.
 func (a *amendment) derive(was *sharemeta.ShareDefinition) (*sharemeta.ShareDefinition, error) {
 	t := a.dir.Metadata()
-	if e := sharemeta.EntryIn(t, a.id); e.Pending {
-		return nil, fmt.Errorf("%w: the share cannot be changed, because %s", replica.ErrRefused, sharemeta.WhyUnservable(t, &e))
+	if err := a.checkCreated(a.id); err != nil {
+		return nil, err
 	}
 	q := &a.q
 	d := *was
@@ -93,6 +95,15 @@ func (a *amendment) derive(was *sharemeta.ShareDefinition) (*sharemeta.ShareDefi
 		return nil, fmt.Errorf("%w: %s; first give them the same key", replica.ErrRefused, a.conflict)
 	}
 	return &d, nil
+}
+
+// checkCreated refuses to change a share whose creation has not finished.
+func (s *Service) checkCreated(id record.VolumeID) error {
+	t := s.dir.Metadata()
+	if e := sharemeta.EntryIn(t, id); e.Pending {
+		return fmt.Errorf("%w: the share cannot be changed, because %s", replica.ErrRefused, sharemeta.WhyUnservable(t, &e))
+	}
+	return nil
 }
 
 func (a *amendment) isVoid() bool {
@@ -119,8 +130,8 @@ func (a *amendment) review(ctx context.Context, share client.Share) (risks []str
 		}
 		risks = append(risks, why+"; give each client the new secret now, and log out and in again there")
 	}
-	if status.Stranger != "" && a.next.LeaseSeconds != a.was.LeaseSeconds {
-		return nil, fmt.Errorf("%w: a new lease restarts the share, which cannot start while another host (%s) answers at its address", replica.ErrRefused, status.Stranger)
+	if status.Stranger != "" && (a.next.LeaseSeconds != a.was.LeaseSeconds || a.next.LookUpGroups != a.was.LookUpGroups) {
+		return nil, fmt.Errorf("%w: this change restarts the share, which cannot start while another host (%s) answers at its address", replica.ErrRefused, status.Stranger)
 	}
 	if a.conflict != "" { // the gateways would only repeat it
 		return risks, nil
@@ -174,12 +185,29 @@ func (a *amendment) await(ctx context.Context, share *client.Share) (caveat stri
 	}
 	ctx, cancel := context.WithTimeout(ctx, uptakeWait)
 	defer cancel()
-	switch uptake := a.Gateways.AwaitUptake(ctx, a.id, stored.Version); {
+	switch uptake := a.awaitUptake(ctx, stored.Version); {
 	case uptake.Pending == "":
 		return uptake.Caveat, nil
 	case a.q.NoMajority: // there may be no master to ask
 		return "no gateway has confirmed the change: " + uptake.Pending, nil
 	default:
 		return "", fmt.Errorf("%w: the change of share %s is stored, but not applied yet: %s; repeat the command to wait again", replica.ErrIncomplete, share.Volume, uptake.Pending)
+	}
+}
+
+// awaitUptake accepts no doubt about a rule while a gateway holds the share, because a holder of 0.5.0 lets a read-only
+// network write until it has released the share.
+func (a *amendment) awaitUptake(ctx context.Context, version uint64) election.Uptake {
+	for {
+		uptake := a.Gateways.AwaitUptake(ctx, a.id, version)
+		if uptake.Caveat == "" || len(a.next.Rules) == 0 {
+			return uptake
+		}
+		if status, _ := a.status(ctx, a.id); status.State == client.ShareUnserved && status.Gateway == "" && ctx.Err() == nil {
+			return uptake
+		}
+		if !clock.Sleep(ctx, servedPoll) {
+			return election.Uptake{Pending: uptake.Caveat}
+		}
 	}
 }

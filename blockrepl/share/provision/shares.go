@@ -5,6 +5,7 @@
 //	create.go    creating a share, and waiting until it is served
 //	admit.go     which volumes may get a share
 //	commands.go  moving and removing a share
+//	stop.go      stopping and starting a share
 //	set.go       changing a share
 //	stranded.go  the clients that a withdrawn share has left waiting
 //	superseded.go  the share of a volume that another cluster has taken over
@@ -164,6 +165,9 @@ func (s *Service) statuses(ctx context.Context, t *directory.Metadata, entries [
 // unservable returns the status of a share of which no gateway knows.
 func unservable(t *directory.Metadata, e *sharemeta.Share) client.ShareStatus {
 	v, _ := t.Volume(e.Volume)
+	if e.Definition.Stopped {
+		return client.ShareStatus{Share: e.Definition.Of(&v), State: client.ShareStopped}
+	}
 	return client.ShareStatus{Share: e.Definition.Of(&v), State: client.ShareUnserved, Reason: sharemeta.WhyUnservable(t, e)}
 }
 
@@ -195,10 +199,10 @@ func (s *Service) Has(id record.VolumeID) bool {
 
 // CheckUnshared returns a refusal for a command that would change a volume's content behind the clients of its share.
 func (s *Service) CheckUnshared(v *volume.Volume) error {
-	if !s.Has(v.UUID()) {
+	if !s.Has(v.UUID()) || s.IsStopped(v.UUID()) {
 		return nil
 	}
-	return fault.Because(client.CauseInUse, fmt.Errorf("%w: volume %s has a share, whose clients would corrupt the changed content; unmount it on all clients, and first type: blockrepl share remove %[2]s",
+	return fault.Because(client.CauseInUse, fmt.Errorf("%w: volume %s has a share, whose clients would corrupt the changed content; unmount it on all clients, and first type `blockrepl share stop %[2]s` or `blockrepl share remove %[2]s`",
 		replica.ErrRefused, v.Name()))
 }
 

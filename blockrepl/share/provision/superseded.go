@@ -8,6 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
@@ -52,7 +53,7 @@ func (s *Service) makeDormant(ctx context.Context, v *volume.Volume) error {
 			return was, errNotSuperseded
 		}
 		listed, _ := t.Volume(id)
-		return sharemeta.Share{Volume: id, Dormant: sharemeta.DormantShare{Version: was.Dormant.Version + 1, Share: new(was.Definition.Of(&listed))}}, nil
+		return sharemeta.Share{Volume: id, Dormant: sharemeta.DormantShare{Version: was.Dormant.Version + 1, Share: sharespec.Sealed(new(was.Definition.Of(&listed)))}}, nil
 	})
 	if err == nil {
 		s.emit(client.EventShareRemoved, status.Share, "the share is dormant, because another cluster has taken over its volume")

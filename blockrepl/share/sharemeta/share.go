@@ -218,6 +218,9 @@ func WhyUnservable(t *directory.Metadata, s *Share) string {
 	if s.Pending {
 		return "its creation has not finished; repeat `blockrepl share create`, or remove the share"
 	}
+	if s.Definition.Stopped {
+		return "it is stopped"
+	}
 	for _, rival := range Rivals(t, s.Volume, s.Definition) {
 		order := cmp.Or(rival.Definition.Created.Compare(s.Definition.Created), slices.Compare(rival.Volume[:], s.Volume[:]))
 		if !rival.Pending && order < 0 {

@@ -18,15 +18,15 @@ const (
 	stoppedSuffix   = "@stopped"
 )
 
-// needsRelease060 reports whether release 0.5.0 would serve a share wrongly. sharedVolume says that the share's volume has
+// NeedsRelease060 reports whether release 0.5.0 would serve a share wrongly. sharedVolume says that the share's volume has
 // the option shared.
-func needsRelease060(s *client.ShareSpec, sharedVolume bool) bool {
+func NeedsRelease060(s *client.ShareSpec, sharedVolume bool) bool {
 	return len(s.Rules) > 0 || s.LookUpGroups || sharedVolume
 }
 
 // Seal gives a spec the kind with which it is stored or sent.
 func Seal(s *client.ShareSpec, sharedVolume, stopped bool) {
-	if needsRelease060(s, sharedVolume) {
+	if NeedsRelease060(s, sharedVolume) {
 		s.Kind += newFieldsSuffix
 	}
 	if stopped {
@@ -37,7 +37,7 @@ func Seal(s *client.ShareSpec, sharedVolume, stopped bool) {
 // Unseal is the inverse of Seal. A spec from which release 0.5.0 has dropped fields stays sealed, so nobody serves it.
 func Unseal(s *client.ShareSpec, sharedVolume bool) (stopped bool) {
 	kind, stopped := strings.CutSuffix(string(s.Kind), stoppedSuffix)
-	if needsRelease060(s, sharedVolume) {
+	if NeedsRelease060(s, sharedVolume) {
 		kind = strings.TrimSuffix(kind, newFieldsSuffix)
 	}
 	s.Kind = client.ShareKind(kind)

@@ -28,6 +28,7 @@ var played = map[string]string{
 	"server balance": "balance", "server invite": "invite", "disk drain": "disk-drain", "disk undrain": "undrain",
 	"cert renew": "cert-renew", "cert revoke": "cert-revoke", "server uncordon": "calm", "journal drop": "split",
 	"share create": "share", "share set": "share", "share move": "share", "share remove": "share", "share list": "share", "share show": "share",
+	"share stop": "share", "share start": "share",
 	"status": "look", "events": "look", "audit": "look", "jobs": "look", "volume list": "look", "volume show": "look", "volume member list": "look",
 	"snapshot list": "look", "backup status": "look", "backup list": "look", "backup verify": "look", "server list": "look",
 	"disk list": "look", "cert list": "look", "cert create": "look",

@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
+	"github.com/blockrepl/blockrepl/blockrepl/share/notice"
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
 
@@ -70,6 +71,7 @@ type shareHost struct {
 	loadedAt  time.Time // a check waits until then for the kernel's modules
 	spoiled   bool      // exports fail
 	stuck     string    // the volume whose export hangs
+	space     *client.ShareSpace
 	declines  string    // checks fail for a share with this initiator
 	updatedAt time.Time // updates fail until then
 }
@@ -114,7 +116,8 @@ func (h *shareHost) start() {
 	h.running.Go(func() {
 		defer close(l.ended)
 		defer l.kill()
-		err := gateway.Run(ctx, gateway.Options{Host: l, Client: client.NewWithTransport(client.DefaultAddr, l), Logger: slog.New(logHandler{w: h.world, name: "gateway " + h.m.name})})
+		err := gateway.Run(ctx, gateway.Options{Host: l, Client: client.NewWithTransport(client.DefaultAddr, l),
+			Logger: notice.Tap(slog.New(logHandler{w: h.world, name: "gateway " + h.m.name})), Serves: func(gateway.Share) bool { return true }})
 		h.tracef("gateway %s has ended: %v", h.m.name, err)
 	})
 }
@@ -441,6 +444,10 @@ func (h *holding) Connections() ([]gateway.Connection, error) {
 func (h *holding) ClientLeases() (seen election.ClientLeases) {
 	h.with(func() { seen.Expired, h.share.expired = h.share.expired, nil })
 	return seen
+}
+
+func (h *holding) Space() *client.ShareSpace {
+	return guarded(h.gateways, func() *client.ShareSpace { return h.space })
 }
 
 func (h *holding) Release(context.Context, bool) error {

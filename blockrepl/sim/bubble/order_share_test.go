@@ -16,7 +16,7 @@ import (
 func init() {
 	roomy := func(s *setup) bool { return !s.lone && !s.large }
 	maps.Copy(kinds, map[string]kind{
-		"share":   {command: (*trial).share, variants: []string{"move", "move", "move-to", "set", "remove"}, needs: roomy},
+		"share":   {command: (*trial).share, variants: []string{"move", "move", "move-to", "set", "stop", "start", "remove"}, needs: roomy},
 		"gateway": {fault: (*trial).troubleGateway, variants: []string{"kill", "hang", "stop", "unplug", "spoil", "power"}, needs: roomy},
 	})
 }
@@ -26,6 +26,8 @@ type sharing struct {
 	*gateways
 	v      *ledger // the volume that may have a share; nil if there is none
 	resume func()  // lets its user attach again
+	// mayBeStopped is set once a stop was typed. A stopped share refuses to be created again.
+	mayBeStopped bool
 	// troubled has the hosts that a fault owns. The trial's mutex guards it.
 	troubled map[*shareHost]bool
 }
@@ -74,10 +76,24 @@ func (t *trial) share(s *scene) *order {
 	if s.with == "remove" && s.rng.IntN(2) == 0 {
 		s.with = "create"
 	}
+	if s.with == "start" && z.mayBeStopped {
+		z.forgetData()
+	}
+	z.mayBeStopped = z.mayBeStopped || s.with == "stop"
 	return &order{line: map[string]string{
 		"create": createShareLine(name), "move": "share move " + name, "move-to": "share move " + name + " " + t.machines[s.n%len(t.machines)].name,
 		"set": fmt.Sprintf("share set %s --initiator iqn.2026-01.example:vm%d", name, s.n%2), "remove": "share remove " + name + " --disconnect",
-	}[s.with], mustWork: s.with == "create"}
+		"stop": "share stop " + name + " --disconnect", "start": "share start " + name,
+	}[s.with], mustWork: s.with == "create" && !z.mayBeStopped}
+}
+
+// forgetData lets the next holder find any data, because the volume of a stopped share may have been rolled back.
+func (z *sharing) forgetData() {
+	z.with(func() {
+		for _, s := range z.served {
+			s.data = nil
+		}
+	})
 }
 
 // troubleGateway strikes the gateway that serves the share, or else any.
@@ -160,7 +176,11 @@ func (t *trial) checkShare(s *client.ShareStatus) string {
 	if len(s.Gateways) == 0 && s.State == client.ShareUnserved && exUnfinishedShare.when(t.unsure) {
 		t.typeLine(t.desk(), createShareLine(s.Volume), patienceMax)
 	}
-	for _, line := range []string{"share show " + s.Volume, "share set " + s.Volume + " --initiator iqn.2026-01.example:new", "share move " + s.Volume} {
+	if s.State == client.ShareStopped {
+		z.forgetData()
+	}
+	for _, line := range []string{"share start " + s.Volume + " --clients-stopped", "share show " + s.Volume,
+		"share set " + s.Volume + " --initiator iqn.2026-01.example:new", "share move " + s.Volume} {
 		if a, result := t.typeLine(t.desk(), line, patienceMax); result != done && !exDrainedGateway.when(strings.Contains(a.stderr, "would leave gateway")) {
 			return fmt.Sprintf("`%s` fails: %s; the share is %+v", line, a.stderr, s)
 		}

@@ -393,13 +393,14 @@ create with=3
 calm
 share at=running
 gateway after=1s with=power for=5s
-share after=6s with=move`)
+share after=6s with=move
+share after=3s with=stop`)
 	if err != nil {
 		t.Fatal(err)
 	}
 	met := newMeetings()
 	playWatched(t, p, met)
-	for _, verb := range strings.Fields("create list show set move remove") {
+	for _, verb := range strings.Fields("create list show set move stop start remove") {
 		if !met.worked["share "+verb] {
 			t.Errorf("`share %s` has not succeeded", verb)
 		}

@@ -180,6 +180,10 @@ share show lun
 share show none
 share move lun b
 share move lun none
+share stop lun
+share stop none
+share start lun
+share start none
 share remove lun
 share remove none
 

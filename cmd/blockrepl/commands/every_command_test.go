@@ -285,6 +285,7 @@ var otherMeaning = map[string][]string{
 	"backup restore": {".size_bytes", ".direct"},                                          // a plan reads no records, so it has the least size
 	"project create": {".id"},                                                             // it is random
 	"share create":   {".serial", ".target", ".state", ".reason"},
+	"share start":    {".state"},
 	"share remove":   {".state", ".gateway", ".since", ".gateways"}, // a plan shows the share as it still is
 	"server cordon":  {".leaving"},                                  // these three report the work that is left
 	"server drain":   {".moves"},

@@ -394,6 +394,12 @@ var operationGroups = []operationGroup{
 		line:    "share move db b",
 		request: `POST /v1/volumes/db/share/move {"to":"b"}`,
 	}, {
+		line:    "share stop db",
+		request: `POST /v1/volumes/db/share/stop {}`,
+	}, {
+		line:    "share start db",
+		request: `POST /v1/volumes/db/share/start {}`,
+	}, {
 		line:     "volume remove db --yes",
 		request:  `POST /v1/volumes/db/remove {}`,
 		resource: `DELETE /v1/volumes/db`,

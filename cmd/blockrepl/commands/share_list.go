@@ -30,7 +30,7 @@ func shareListCommand() *cli.Command {
 		Name:      "list",
 		Usage:     "list the shares, and which gateway serves each",
 		UsageText: "blockrepl share list [--json]",
-		Description: `A share is served, moving to another gateway, or unserved. A dormant share is the one that a
+		Description: `A share is served, moving, unserved or stopped. A dormant share is the one that a
 restored volume or a standby had where it came from, or that a superseded volume had. Nobody
 serves it until you create it here.
 "blockrepl status" ends with 4 while a share is unserved.
@@ -108,7 +108,7 @@ func printShare(w io.Writer, s *client.ShareStatus) {
 	} else {
 		facts = append(facts, [2]string{"lease", fmt.Sprintf("%.0fs", s.Lease().Seconds())})
 	}
-	facts = append(facts, [][2]string{{"state", string(s.State)}, {"reason", s.Reason}}...)
+	facts = append(facts, [][2]string{{"state", string(s.State)}, {"reason", s.Reason}, {"used", concern.ShareSpaceText(s.Space)}}...)
 	if s.Gateway != "" {
 		facts = append(facts, [2]string{"gateway", s.Gateway + ", since " + client.FormatTime(s.Since)})
 	}
@@ -136,8 +136,10 @@ func printShare(w io.Writer, s *client.ShareStatus) {
 	} else {
 		t.Flush()
 	}
-	if why := concern.OfShare(s).Reason(); s.Reason == "" {
-		warn(w, why)
+	for _, f := range concern.OfShare(s) {
+		if f.Text != s.Reason {
+			warn(w, f.Text)
+		}
 	}
 	printClientCommands(w, &s.Share)
 }
@@ -192,12 +194,16 @@ func (p *page) shareTable(list []client.ShareStatus) []string {
 	if len(list) == 0 {
 		return nil
 	}
-	colours := map[client.ShareState]string{client.ShareServed: term.Green, client.ShareMoving: term.Yellow, client.ShareUnserved: term.Red}
+	colours := map[client.ShareState]string{client.ShareServed: term.Green, client.ShareMoving: term.Yellow, client.ShareStopped: term.Yellow, client.ShareUnserved: term.Red}
 	t := term.NewTable(nil)
-	t.Row("SHARE", "STATE", "KIND", "ADDRESS", "GATEWAY", "CLIENTS")
+	t.Row("SHARE", "STATE", "KIND", "ADDRESS", "GATEWAY", "CLIENTS", "USED")
 	for i := range list {
 		s := &list[i]
-		t.Row(s.Volume, p.paint(string(s.State), colours[s.State]), sharetext.Kind(s.Kind), sharetext.Place(&s.ShareSpec), cmp.Or(s.Gateway, "none"), strconv.Itoa(len(s.Clients)))
+		used := "-"
+		if s.Space != nil {
+			used = fmt.Sprintf("%d%%", concern.SharePercentUsed(s.Space))
+		}
+		t.Row(s.Volume, p.paint(string(s.State), colours[s.State]), sharetext.Kind(s.Kind), sharetext.Place(&s.ShareSpec), cmp.Or(s.Gateway, "none"), strconv.Itoa(len(s.Clients)), used)
 	}
 	return t.Lines()
 }
@@ -206,7 +212,7 @@ func (p *page) shareTable(list []client.ShareStatus) []string {
 func (p *page) shareNotes(list []client.ShareStatus) (lines []string) {
 	notes := concern.OfShares(list)
 	for _, n := range notes[:min(len(notes), notesMax)] {
-		if n.Kind == finding.UnservedShare || n.Kind == finding.ContestedShare {
+		if n.Kind == finding.UnservedShare || n.Kind == finding.ContestedShare || n.Kind == finding.FullShare {
 			lines = append(lines, p.note("  ! ", someOf(n.Subject.Names)+": "+n.Text, term.Red)...)
 		} else {
 			lines = append(lines, p.note("    ", "hint for "+someOf(n.Subject.Names)+": "+n.Text, "")...)

@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/iscsi"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/nfs"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/nvme"
+	"github.com/blockrepl/blockrepl/blockrepl/share/notice"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/urfave/cli/v2"
@@ -67,7 +68,7 @@ func shareServe(c *cli.Context) error {
 	if err := gateway.CheckName(c.String("gateway-name")); err != nil {
 		return term.Usagef("--gateway-name: %w", err)
 	}
-	log := slog.New(slog.NewTextHandler(c.App.ErrWriter, nil))
+	log := notice.Tap(slog.New(slog.NewTextHandler(c.App.ErrWriter, nil)))
 	ctx, stop := interruptible(c)
 	defer stop()
 	if c.Bool("clean-up") { // it needs no server, so a broken configuration must not stop it

@@ -37,5 +37,11 @@ func TestOnlyGatewaysWriteToAVolumeWithAShare(t *testing.T) {
 				t.Errorf("%s: read-only is %t, %v; want %t", export, info.ReadOnly, err, readOnly)
 			}
 		}
+		c.Must(c.Operator(0).StopShare(ctx, name, client.StopShareRequest{}))
+		for writer, want := range map[string]error{"repair": nil, client.ShareClientPrefix + "a": nbd.ErrNotPermitted} {
+			if info, err := describe(client.ExportName{Client: writer, Takeover: true}); !errors.Is(err, want) || info.ReadOnly {
+				t.Errorf("%s on a stopped share: read-only is %t, %v; want %v", writer, info.ReadOnly, err, want)
+			}
+		}
 	})
 }

@@ -88,11 +88,16 @@ func (m *backend) checkTLS(r *door.Request) error {
 // read-only, as if another client held it. This prevents mistakes, and is no access control.
 func (m *backend) guardShare(v *volume.Volume, want *client.ExportName, info *volume.ClientInfo) error {
 	writes := !info.ReadOnly && !info.StaleOK && want.At == ""
-	if !writes || info.Resumed || strings.HasPrefix(want.Client, client.ShareClientPrefix) || !m.server.Shares().Has(v.UUID()) {
+	isGateway := strings.HasPrefix(want.Client, client.ShareClientPrefix)
+	stopped := m.server.Shares().IsStopped(v.UUID())
+	if stopped && isGateway && info.Takeover { // a late takeover must not cut a repair off
+		return fmt.Errorf("%w: share %s is stopped", nbd.ErrNotPermitted, v.Name())
+	}
+	if !writes || info.Resumed || isGateway || stopped || !m.server.Shares().Has(v.UUID()) {
 		return nil
 	}
 	if want.Takeover || want.Begin || want.Token != 0 {
-		return fmt.Errorf("%w: volume %s has a share, so only its gateway may write to it; use share %[2]s, or attach read-only, or first type: blockrepl share remove %[2]s",
+		return fmt.Errorf("%w: volume %s has a share, so only its gateway may write to it; use share %[2]s, or attach read-only, or first type `blockrepl share stop %[2]s` or `blockrepl share remove %[2]s`",
 			nbd.ErrNotPermitted, v.Name())
 	}
 	info.ReadOnly = true

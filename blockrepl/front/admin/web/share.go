@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
+	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharetext"
 )
 
@@ -20,6 +21,9 @@ func newShareRow(s *client.ShareStatus) shareRow {
 	tones := map[client.ShareState]client.VolumeState{client.ShareServed: client.StateHealthy, client.ShareUnserved: client.StateFailed}
 	return shareRow{s, sharetext.Kind(s.Kind), sharetext.Place(&s.ShareSpec), cmp.Or(tones[s.State], client.StateDegraded)}
 }
+
+// Used says how full the share's file system is, or is "".
+func (r shareRow) Used() string { return concern.ShareSpaceText(r.Space) }
 
 // shareSection is the table of shares on the front page.
 type shareSection struct {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 )
 
@@ -37,4 +38,10 @@ type LeaseWatcher interface {
 	Renewed(lease time.Duration)
 	// ClientLeases is that of gateway.Holding.
 	ClientLeases() election.ClientLeases
+}
+
+// FileServer is an Export that has a file system.
+type FileServer interface {
+	// Space is that of gateway.Holding.
+	Space() *client.ShareSpace
 }

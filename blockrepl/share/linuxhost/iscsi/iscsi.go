@@ -42,6 +42,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/configfs"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/export"
+	"github.com/blockrepl/blockrepl/blockrepl/share/notice"
 	"golang.org/x/sync/singleflight"
 )
 
@@ -149,7 +150,7 @@ func (k *kind) Start(ctx context.Context, request export.Request) (export.Export
 	if err := k.Check(request.Share); err != nil {
 		return nil, err
 	}
-	running := newExport(k.log.With("share", request.Share.Volume), request)
+	running := newExport(notice.About(k.log, request.Share.Serial).With("share", request.Share.Volume), request)
 	if err := k.add(request.Share.Serial, running); err != nil {
 		return nil, err
 	}

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/share/notice"
 )
 
 // After a takeover nfsd grants no new opens and locks until its earlier clients have reclaimed theirs. Files that are open
@@ -77,6 +79,8 @@ func (l *leases) lookFor(now time.Time, awaited []savedClient, all []nfsdClient)
 
 // runGrace ends the grace period when isOver says so.
 func (s *server) runGrace() {
+	const stuck = "cannot end the grace period, so clients cannot open or lock files; retrying"
+	defer notice.While(s.log, false, stuck)
 	refusals := 0
 	looked := time.Now()
 	for pause(s.ctx, graceInterval) {
@@ -97,7 +101,7 @@ func (s *server) runGrace() {
 		// One refusal is normal if the grace period has just ended, which the next round finds out.
 		refusals++
 		if refusals == 2 {
-			s.log.Warn("cannot end the grace period, so clients cannot open or lock files; retrying", "err", err)
+			notice.While(s.log, true, stuck, "err", err)
 		}
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/configfs"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/export"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/uplink"
+	"github.com/blockrepl/blockrepl/blockrepl/share/notice"
 )
 
 // New returns the Kind for NFS. A process needs only one.
@@ -99,7 +100,7 @@ func (k *kind) Start(ctx context.Context, request export.Request) (export.Export
 	if err := k.Check(request.Share); err != nil {
 		return nil, err
 	}
-	s, err := newServer(k.log.With("share", request.Share.Volume), request)
+	s, err := newServer(notice.About(k.log, request.Share.Serial).With("share", request.Share.Volume), request)
 	if err != nil {
 		return nil, err
 	}
@@ -128,7 +129,7 @@ func (k *kind) Withdraw(ctx context.Context, serial, dir string) error {
 		k.mu.Lock()
 		s := k.servers[serial]
 		k.mu.Unlock()
-		if err := withdraw(k.log.With("serial", serial), shareDir(dir), s); err != nil {
+		if err := withdraw(notice.About(k.log, serial).With("serial", serial), shareDir(dir), s); err != nil {
 			return err
 		}
 		k.mu.Lock()

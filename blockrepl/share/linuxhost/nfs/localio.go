@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/share/notice"
 )
 
 // With CONFIG_NFS_LOCALIO, a client on the gateway's own host reads and writes the volume's file system directly. It then
@@ -17,19 +19,14 @@ import (
 // localIOSwitch exists if the module nfs is loaded and has LOCALIO.
 const localIOSwitch = "/sys/module/nfs/parameters/localio_enabled"
 
-// warnOfLocalIO logs a warning if one of the clients bypasses the network, and reports whether it has.
-func (s *server) warnOfLocalIO(clients []nfsdClient) bool {
-	enabled, _ := os.ReadFile(localIOSwitch)
-	if string(enabled) != "Y\n" {
-		return false
+// warnOfLocalIO keeps a notice while one of the clients bypasses the network.
+func (s *server) warnOfLocalIO(clients []nfsdClient) {
+	var own []net.Addr
+	if enabled, _ := os.ReadFile(localIOSwitch); string(enabled) == "Y\n" {
+		own, _ = net.InterfaceAddrs() // after an error the next round tries again
 	}
-	own, _ := net.InterfaceAddrs() // after an error the next round tries again
-	if !hasLocalClient(clients, own) {
-		return false
-	}
-	s.log.Warn("this host mounts the share with LOCALIO, so its programs can get I/O errors at a takeover; "+
+	notice.While(s.log, hasLocalClient(clients, own), "this host mounts the share with LOCALIO, so its programs can get I/O errors at a takeover; "+
 		"write N to the file, and set the module option nfs.localio_enabled=N", "file", localIOSwitch)
-	return true
 }
 
 // hasLocalClient ignores loopback, because all clients of a share with a port come from there.

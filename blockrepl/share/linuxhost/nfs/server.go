@@ -8,11 +8,14 @@ import (
 	"net/netip"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/export"
+	"github.com/blockrepl/blockrepl/blockrepl/share/notice"
 )
 
 // server is the running export of one share.
@@ -34,6 +37,7 @@ type server struct {
 	// watching are the other goroutines. They may wait for the device, and for the answer to an upcall.
 	watching sync.WaitGroup
 	resized  chan struct{} // wakes runGrowth
+	space    atomic.Pointer[client.ShareSpace]
 
 	mu      sync.Mutex
 	failure error // why the export has stopped working
@@ -212,8 +216,9 @@ func (s *server) Drain(ctx context.Context) {
 func (s *server) runGrowth() {
 	for {
 		var retry <-chan time.Time
-		if err := s.volume.grow(); err != nil && s.ctx.Err() == nil {
-			s.log.Error("cannot grow the share's file system", "err", err)
+		err := s.volume.grow()
+		notice.While(s.log, err != nil && s.ctx.Err() == nil, "cannot grow the share's file system", "err", err)
+		if err != nil {
 			retry = time.After(growRetryInterval)
 		}
 		select {
@@ -233,18 +238,18 @@ func (s *server) runHealth() {
 			s.fail(fmt.Errorf("the file system on %s has failed: %w; see the kernel's log", s.request.Device, err))
 		}
 		s.fail(checkThreads(s.dir))
+		s.measureSpace()
 	}
 }
 
 // runUpkeep follows the host's routes and the clients' addresses, and expires clients that have been silent for long.
 func (s *server) runUpkeep() {
 	var silent silences
-	warned := false
 	for pause(s.ctx, upkeepInterval) {
 		s.copyRoutes()
 		clients := listClients(s.dir)
 		s.fail(s.ledger.updateAddresses(s.ctx, clients))
-		warned = warned || s.warnOfLocalIO(clients)
+		s.warnOfLocalIO(clients)
 		silent = silent.after(upkeepInterval, clients)
 		s.expireSilent(clients, silent)
 	}
@@ -252,12 +257,11 @@ func (s *server) runUpkeep() {
 
 // copyRoutes only logs an error, because a missing route harms only the clients behind it.
 func (s *server) copyRoutes() {
-	if err := s.network.copyRoutes(); err != nil {
-		s.log.Warn("cannot copy the host's routes", "err", err)
-	}
-	if unrouted := s.network.unrouted(); len(unrouted) > 0 {
-		s.log.Warn("allowed clients get no answer, because the gateway has no route to them through the share's network", "clients", unrouted, "interface", s.request.Link)
-	}
+	err := s.network.copyRoutes()
+	notice.While(s.log, err != nil, "cannot copy the host's routes", "err", err)
+	unrouted := s.network.unrouted()
+	notice.While(s.log, len(unrouted) > 0, "allowed clients get no answer, because the gateway has no route to them through the share's network",
+		"clients", unrouted, "interface", s.request.Link)
 }
 
 // pause waits, and returns false if ctx has ended.

@@ -182,7 +182,7 @@ func (k *kind) withdraw(serial, dir string) error {
 		return err
 	}
 	// The port comes last, because its removal waits for the closed connections of all subsystems, even those of others.
-	if err := k.removePort(made); err != nil {
+	if err := k.removePort(made, serial); err != nil {
 		return err
 	}
 	return k.remove(inventoryPath(dir))

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/configfs"
+	"github.com/blockrepl/blockrepl/blockrepl/share/notice"
 )
 
 const (
@@ -75,13 +76,13 @@ func (made inventory) ownsPort() (bool, error) {
 	return err == nil && (address == "" || address == made.Address.String()), err
 }
 
-func (k *kind) removePort(made inventory) error {
+func (k *kind) removePort(made inventory, serial string) error {
 	if owns, err := made.ownsPort(); !owns {
 		return err
 	}
 	err := k.remove(portPath(made.Port))
 	if isInUse(err) {
-		k.log.Warn("another program uses the share's NVMe port, which therefore stays", "port", portPath(made.Port))
+		notice.About(k.log, serial).Warn("another program uses the share's NVMe port, which therefore stays", "port", portPath(made.Port))
 		return nil
 	}
 	return err

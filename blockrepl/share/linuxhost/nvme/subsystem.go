@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/configfs"
+	"github.com/blockrepl/blockrepl/blockrepl/share/notice"
 )
 
 // subsystemsDir and portsDir are variables only for tests.
@@ -105,7 +106,7 @@ func (k *kind) removeSubsystem(name, serial string) error {
 		return err
 	}
 	if number != serialNumber(serial) && len(hosts)+len(namespaces) > 0 {
-		k.log.Warn("another program has replaced the share's NVMe subsystem, which therefore stays", "subsystem", name)
+		notice.About(k.log, serial).Warn("another program has replaced the share's NVMe subsystem, which therefore stays", "subsystem", name)
 		return nil
 	}
 	// Removing the namespace also disables it. Writing 0 to "enable" would hold a lock of all subsystems while it waits.
@@ -118,7 +119,7 @@ func (k *kind) removeSubsystem(name, serial string) error {
 	}
 	err = k.remove(subsystemPath(name))
 	if isInUse(err) {
-		k.log.Warn("another program has added a namespace or a port to the share's NVMe subsystem, which therefore stays", "subsystem", name)
+		notice.About(k.log, serial).Warn("another program has added a namespace or a port to the share's NVMe subsystem, which therefore stays", "subsystem", name)
 		return nil
 	}
 	return err

@@ -224,6 +224,8 @@ tests:
       - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="superseded",level="error",subject="volume",name="v6"}', values: '1x70'}
       - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="share-unserved",level="error",subject="volume",name="v7"}', values: '1x70'}
       - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="share-alone",level="hint",subject="volume",name="v8"}', values: '1x70'}
+      - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="share-full",level="warning",subject="volume",name="files1"}', values: '1x70'}
+      - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="share-filling",level="hint",subject="volume",name="files2"}', values: '1x70'}
       - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="certificate-expired",level="error",subject="server",name="door"}', values: '1x70'}
       - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="of-a-later-release",level="warning",subject="server",name="c"}', values: '1x70'}
       - {series: 'blockrepl_findings{cluster="lab",instance="a",kind="damage",level="hint",subject="volume",name="healthy"}', values: '1x70'}
@@ -240,6 +242,8 @@ tests:
           - {labels: '{alertname="BlockreplSuperseded",volume="v6"}', value: 1}
           - {labels: '{alertname="BlockreplShareUnserved",volume="v7"}', value: 1}
           - {labels: '{alertname="BlockreplShareCannotFailOver",volume="v8"}', value: 1}
+          - {labels: '{alertname="BlockreplShareFull",volume="files1"}', value: 1}
+          - {labels: '{alertname="BlockreplShareFilling",volume="files2"}', value: 1}
           - {labels: '{alertname="BlockreplFinding",name="door"}', value: 1}
           - {labels: '{alertname="BlockreplFinding",name="c"}', value: 1}
   - name: a finding raises no second alert, and none if only a server that is cut off has it

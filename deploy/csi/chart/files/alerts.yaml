@@ -86,6 +86,12 @@ groups:
         expr: >
           max by (cluster, volume) (blockrepl_share_gateways) == 1
           or max by (cluster, volume) (blockrepl:volume_finding{kind="share-alone"})
+      - record: blockrepl:trouble
+        labels: {kind: share-full}
+        expr: max by (cluster, volume) (blockrepl:volume_finding{kind="share-full"})
+      - record: blockrepl:trouble
+        labels: {kind: share-filling}
+        expr: max by (cluster, volume) (blockrepl:volume_finding{kind="share-filling"})
       # What more than three volumes of a cluster have at once has one reason, and is one alert, without
       # the label "volume"; the annotation "volumes" lists them. Up to three have an alert each, so that none
       # that was silenced hides the next.
@@ -254,6 +260,20 @@ groups:
         annotations:
           volumes: *volumes
           summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: only one gateway can serve the share; run blockrepl share list"
+      - alert: BlockreplShareFull
+        expr: blockrepl:alarm{kind="share-full"}
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          volumes: *volumes
+          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: the share's file system is out of bytes or inodes; run blockrepl share list"
+      - alert: BlockreplShareFilling
+        expr: blockrepl:alarm{kind="share-filling"}
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          volumes: *volumes
+          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: the share's file system is 90% full; run blockrepl share list"
       - alert: BlockreplJournalSpace
         expr: blockrepl_journal_free_bytes < 2 * 1024 * 1024 * 1024
         for: 5m
@@ -274,7 +294,7 @@ groups:
       - alert: BlockreplFinding
         expr: >
           max by (cluster, kind, subject, name) (blockrepl:finding{level!="hint",
-          kind!~"server-down|server-not-asked|split-brain|unreachable|suspended|failed|diverged|archive-late|standby-late|superseded|share-unserved",
+          kind!~"server-down|server-not-asked|split-brain|unreachable|suspended|failed|diverged|archive-late|standby-late|superseded|share-unserved|share-full",
           kind!~"degraded|resyncing|catching-up|out-of-sync|disk|image-unavailable|no-space|rollback|damage|snapshot-missing|files-missing|name-conflict|replacement"}
           unless (blockrepl:finding{kind="disk-full"} and on (cluster) ALERTS{alertname="BlockreplDiskFull"})
           unless (blockrepl:finding{kind="snapshots-at-risk"} and on (cluster) ALERTS{alertname="BlockreplBookmarksAtRisk"})
