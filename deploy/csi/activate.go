@@ -52,7 +52,7 @@ func printActivations(w io.Writer, r *client.ActivateReport, dryRun bool) {
 			fmt.Fprintf(w, "  %s\n", v.Warning())
 		}
 	}
-	for _, warning := range r.Warnings {
+	for _, warning := range append(r.Settings.Troubles(), r.Warnings...) {
 		fmt.Fprintln(w, "warning: "+warning)
 	}
 }
