@@ -17,6 +17,15 @@ var walls = area{"blockrepl", []mutation{
 	{"plan the restore of a foreign backup that is named by its uuid", test("TestWalls"), edits{
 		{"if !scope.Limited() && !errors.Is(err, objstore.ErrMissing) {", "if !errors.Is(err, objstore.ErrMissing) {"},
 	}},
+	{"let an operator remove a volume despite an admin's hold", test("TestAdminsHoldBindsAnOperator"), edits{
+		{"l.CheckHolds != nil && d.State == directory.Living", "l.CheckHolds != nil && d.State != directory.Living"},
+	}},
+	{"let an operator's hold replace an admin's", test("TestAdminsHoldBindsAnOperator"), edits{
+		{"(b.AdminHeld || pointintime.HoldsAsAdmin(ctx))", "pointintime.HoldsAsAdmin(ctx)"},
+	}},
+	{"publish each template to all projects", test("TestOperatorClonesOnlyAPublishedSnapshot"), edits{
+		{"len(m.Projects) == 0 && hasAny", "hasAny"},
+	}},
 	{"show the restore job of another project", test("TestWalls"), edits{
 		{"return !maySee(reader, o.Operator) })", "return !maySee(reader, reader) })"},
 	}},

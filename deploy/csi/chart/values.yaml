@@ -110,7 +110,7 @@ metrics:
   full: false
   labels: {}
 
-# By name. The parameters are a volume's options (docs/options.md), and encryption; see docs/kubernetes.md.
+# By name. The parameters are a volume's options (docs/options.md), project, and encryption; see docs/kubernetes.md.
 storageClasses:
   blockrepl:
     default: false
