@@ -123,6 +123,9 @@ func (s *Service) storeStopped(ctx context.Context, id record.VolumeID, checked 
 		if !was.Created.Equal(checked.Created) || was.Stopped != checked.Stopped && was.Stopped != stopped {
 			return nil, fmt.Errorf("%w: another command has changed the share meanwhile; repeat this one", replica.ErrRefused)
 		}
+		if err := sharespec.CheckUnsealed(was.Kind); err != nil { // a newer version of this copy would displace the whole one
+			return nil, fmt.Errorf("%w: %w", replica.ErrRefused, err)
+		}
 		d := *was
 		d.Stopped = stopped
 		return &d, nil
