@@ -259,6 +259,11 @@ func (h *holding) Renew(lease time.Duration, earlier []gateway.Connection) error
 	case h.entrance == nil:
 		return errNotExported
 	}
+	if relinker, ok := h.export.(export.Relinker); ok {
+		if err := relinker.Relink(); err != nil {
+			return err
+		}
+	}
 	if err := h.entrance.Renew(lease, earlier); err != nil {
 		return err
 	}

@@ -111,7 +111,11 @@ func (h *Host) Check(share gateway.Share) error {
 		return err
 	}
 	if share.Address.IsValid() {
-		if _, err := h.networks.Find(share.Address); err != nil {
+		network, err := h.networks.Find(share.Address)
+		if checker, ok := kind.(export.LinkChecker); ok && err == nil && network.Carrier {
+			err = checker.CheckLink(network.Link)
+		}
+		if err != nil {
 			return err
 		}
 	}

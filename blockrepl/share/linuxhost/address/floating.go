@@ -43,6 +43,7 @@ type Floating struct {
 	until      time.Time            // the end of the lease; zero while silent
 	since      time.Time            // when the address appeared
 	seen       []gateway.Connection // the last list of connections during a lease
+	hardware   net.HardwareAddr     // of the interface that has got the address last
 	stranger   net.HardwareAddr     // the last other host that has answered for the address during a lease
 	stop       context.CancelFunc   // ends the announcements; nil while there are none
 	closed     bool                 // Silence does nothing any more, so that it leaves no rule behind
@@ -83,7 +84,7 @@ func (f *Floating) renewLocked(lease time.Duration, earlier []gateway.Connection
 		}
 	}
 	seconds := int((lease + time.Second - 1) / time.Second)
-	added, err := f.assign(network, seconds)
+	added, err := f.assignLocked(network, seconds)
 	if err != nil {
 		return err
 	}
@@ -117,12 +118,12 @@ func (f *Floating) prepare() error {
 	return inNamespace(f.place.Namespace, func() error { return removeRule(f.place.sendingRule()) })
 }
 
-// assign adds the address or extends its lifetime, and reports whether it was absent.
+// assignLocked adds the address or extends its lifetime, and reports whether it was absent.
 //
 // The address is deprecated from the start, so IPv6 never chooses it as a source. IPv4 ignores that flag, so there the
 // address gets the prefix length of the host's own address, which makes it a secondary one. With a prefix of 32 bits it
 // would be the source for clients on this host, whose connections could then not follow the share.
-func (f *Floating) assign(network Network, seconds int) (added bool, err error) {
+func (f *Floating) assignLocked(network Network, seconds int) (added bool, err error) {
 	ip := f.place.Address.Addr()
 	secondary := ip.Is4() && f.place.Namespace == ""
 	prefix := f.place.Address
@@ -138,6 +139,7 @@ func (f *Floating) assign(network Network, seconds int) (added bool, err error) 
 		if err != nil {
 			return fmt.Errorf("find the interface %s: %w", f.place.Link, err)
 		}
+		f.hardware = link.Attrs().HardwareAddr
 		first := address // the library changes its argument
 		err = netlink.AddrAdd(link, &first)
 		if errors.Is(err, unix.EEXIST) {

@@ -16,13 +16,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/configfs"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/export"
-	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/uplink"
 	"github.com/blockrepl/blockrepl/blockrepl/share/notice"
 )
 
 // New returns the Kind for NFS. A process needs only one.
 func New(log *slog.Logger) export.Kind {
-	return &kind{log: log, busy: map[string]chan struct{}{}, servers: map[string]*server{}}
+	return &kind{log: log, busy: map[string]chan struct{}{}, servers: map[string]*server{}, trials: map[string]trial{}}
 }
 
 type kind struct {
@@ -31,6 +30,9 @@ type kind struct {
 	mu      sync.Mutex               // guards the maps, which are by serial
 	busy    map[string]chan struct{} // closed when the share's running Start or Withdraw has ended
 	servers map[string]*server       // those that this process has started, wholly or in part
+
+	trialsMu sync.Mutex       // held during a trial
+	trials   map[string]trial // by the name of the host's interface
 }
 
 // shareDir is the directory of a share. The package's comment lists its entries.
@@ -71,7 +73,7 @@ func (k *kind) Check(share gateway.Share) error {
 	}
 	modules := []string{"nfsd"}
 	if share.Address.IsValid() {
-		modules = append(modules, uplink.Modules()...)
+		modules = append(modules, "veth")
 	}
 	// Only this list shows a built-in ext4 where there is no modprobe.
 	if known, _ := os.ReadFile("/proc/filesystems"); !slices.Contains(strings.Fields(string(known)), format.name) {

@@ -13,6 +13,8 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/uplink"
 	"github.com/vishvananda/netlink"
@@ -29,12 +31,17 @@ const (
 
 // network is the network namespace of a share.
 type network struct {
-	address  netip.Prefix // not valid for a share with a port, and then the following five are unset
-	parent   int          // the index of the host's interface
-	share    int          // the index of shareLink
-	local    int          // the index of localLink
-	hostLink string       // the name of the other end of localLink
+	address   netip.Prefix // not valid for a share with a port, which also has no links and no uplink
+	parent    int          // the index of the host's interface
+	local     int          // the index of localLink
+	hostLink  string       // the name of the other end of localLink
+	namespace *os.File
+
+	uplinkMu sync.Mutex // guards the next three; taken before mu
 	uplink   *uplink.Uplink
+	share    int // the index of shareLink
+	reviewed time.Time
+	outdated atomic.Bool // the uplink waits for Relink
 
 	inside  *netlink.Handle
 	sockets *os.File // the namespace's table of TCP sockets
@@ -60,6 +67,9 @@ func makeNetwork(dir shareDir, address netip.Prefix, parent string) (*network, e
 func (n *network) close() {
 	if n.uplink != nil {
 		n.uplink.Close()
+	}
+	if n.namespace != nil {
+		n.namespace.Close()
 	}
 	if n.inside != nil {
 		n.inside.Close()
@@ -132,30 +142,19 @@ func (n *network) makeLinks(dir shareDir, parentName string) error {
 		return fmt.Errorf("find the interface %q: %w", parentName, err)
 	}
 	n.parent = parent.Attrs().Index
-	namespace, err := os.Open(dir.namespace())
-	if err != nil {
+	if n.namespace, err = os.Open(dir.namespace()); err != nil {
 		return err
 	}
-	defer namespace.Close()
-	if err := n.makeShareLink(dir, parent, namespace); err != nil {
-		return fmt.Errorf("connect the share to %s: %w", parentName, err)
-	}
-	if err := n.makeLocalLink(netlink.NsFd(namespace.Fd())); err != nil {
-		return fmt.Errorf("make the interface for this host's own clients: %w", err)
-	}
-	return nil
-}
-
-func (n *network) makeShareLink(dir shareDir, parent netlink.Link, namespace *os.File) (err error) {
 	if err := os.Symlink(strconv.Itoa(n.parent), dir.parent()); err != nil {
 		return err
 	}
-	n.uplink, err = uplink.Connect(uplink.Options{Parent: parent, Address: n.address.Addr(), Name: shareLink, Namespace: namespace, Inside: n.inside})
-	if err != nil {
+	if err := n.connect(parent); err != nil {
 		return err
 	}
-	n.share = n.uplink.Index()
-	return n.inside.RouteAdd(&netlink.Route{LinkIndex: n.share, Dst: ipNetOf(n.address.Masked()), Scope: netlink.SCOPE_LINK})
+	if err := n.makeLocalLink(netlink.NsFd(n.namespace.Fd())); err != nil {
+		return fmt.Errorf("make the interface for this host's own clients: %w", err)
+	}
+	return nil
 }
 
 // makeLocalLink gives both ends one hardware address. They then need neither ARP nor neighbor discovery, which would not
@@ -227,13 +226,6 @@ func removeFilters(dir shareDir) error {
 		return err
 	}
 	return removeFile(dir.parent())
-}
-
-// runUplink is apart from runHealth, because that may wait for the device.
-func (s *server) runUplink() {
-	for s.network.uplink != nil && pause(s.ctx, healthInterval) {
-		s.fail(s.network.uplink.Maintain())
-	}
 }
 
 // connectionSummary describes the TCP connections of a namespace.

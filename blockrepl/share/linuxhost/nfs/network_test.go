@@ -2,13 +2,17 @@ package nfs
 
 import (
 	"fmt"
+	"log/slog"
 	"net/netip"
 	"os"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/export"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/guesttest"
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 )
 
 // The kernel says which router the host would use for the share's replies. The namespace must choose the same.
@@ -67,7 +71,7 @@ func TestKernelShareLeavesTheHostsNetworksAlone(t *testing.T) {
 		s := r.newShare(64)
 		s.serve()
 		mount := client.mount(s)
-		r.Shell("ip -details link show container | grep 'mode l3'; ip link delete container; ip link add vm link lan up type macvlan mode bridge")
+		r.Shell("ip -details link show container | grep 'mode l3'; ip link delete container; ip link add vm link lan up type macvlan mode vepa")
 		r.must(os.Mkdir(mount+"/beside a macvlan", 0o755))
 		r.Shell("/sbin/tc qdisc delete dev lan clsact")
 		r.must(os.Mkdir(mount+"/after the loss of the filters", 0o755))
@@ -83,9 +87,51 @@ func TestKernelShareLeavesTheHostsNetworksAlone(t *testing.T) {
 		if got := r.Shell("/sbin/tc qdisc show dev lan"); got != qdiscs {
 			r.Errorf("the interface has the qdiscs\n%s", got)
 		}
-		r.Shell("ip link delete vm; ip link add container link lan up type ipvlan")
-		s.request.Link = "container"
-		s.refuses("an ipvlan gets only")
+	})
+}
+
+// Release 0.5.0 serves a share in each of these networks.
+func TestKernelShareIsReachedWhereFiltersFail(t *testing.T) {
+	onKernel(t, func(r *rig) {
+		s := r.newShare(64)
+		s.serve()
+		mount := r.newClient(11).mount(s)
+		relinkAfter := func(change string) {
+			r.Shell("%s", change)
+			r.eventually("the uplink is outdated", s.export.(*server).network.outdated.Load)
+			r.must(s.export.(export.Relinker).Relink())
+			s.setAddress(netlink.AddrAdd)
+			r.visit(mount)
+		}
+		relinkAfter(`modprobe ipvlan; ip netns add box; ip link add box link lan netns box type ipvlan mode l2
+			ip -n box link set box up; ip -n box address add 10.9.0.12/24 dev box`)
+		r.must(unix.Unmount(testClient{rig: r, name: "box", namespace: "/run/netns/box"}.mount(s), 0))
+		relinkAfter("ip -n box link set box type ipvlan mode l3")
+		relinkAfter("ip -n box link delete box; " + hideFilters)
+		s.leave()
+
+		r.Shell("ip link add own link lan up type ipvlan mode l2 private")
+		s.request.Link = "own"
+		r.must(r.kind.(export.LinkChecker).CheckLink("own"))
+		s.serve()
+		r.visit(mount)
+		r.Shell("ip -details link show own | grep 'l2 private'")
+	})
+}
+
+// hideFilters adds a filter that accepts every packet first, as Cilium's does.
+const hideFilters = "/sbin/tc filter add dev lan ingress protocol all priority 1 bpf bytecode '1,6 0 0 4294967295' classid 1:1"
+
+func TestKernelHostWithoutAnUplinkDeclinesInItsCheck(t *testing.T) {
+	guesttest.Isolate(t, func() {
+		guesttest.Shell(t, `mount -t tmpfs run /run; ip link add lan up type veth peer name switch; ip link set switch up
+			ip link add vm link lan type macvlan mode passthru`)
+		check := func() error { return New(slog.Default()).(export.LinkChecker).CheckLink("lan") }
+		must(t, check())
+		guesttest.Shell(t, "/sbin/tc qdisc add dev lan clsact; "+hideFilters) // fails if the trial has left its qdisc
+		if err := check(); err == nil || !strings.Contains(err.Error(), "hides the clients' packets") {
+			t.Errorf("got %v, want a refusal", err)
+		}
 	})
 }
 

@@ -28,6 +28,8 @@ func (n *network) copyRoutes() error {
 	if err != nil {
 		return err
 	}
+	n.uplinkMu.Lock()
+	defer n.uplinkMu.Unlock()
 	return n.setRoutes(n.routesLike(p), complete)
 }
 

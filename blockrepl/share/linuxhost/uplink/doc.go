@@ -9,9 +9,12 @@
 // so the uplink also works on a bond, and in a virtual machine that may have only one hardware address. No setting of the
 // host changes, and the host routes nothing. The host itself cannot reach the namespace this way.
 //
+// The inner end is an ipvlan or a macvlan instead if the parent has such subinterfaces already, because their clients reach
+// only their siblings, or if the filters get no packets. way.go chooses, and keeps the settings of those subinterfaces.
+//
 // These designs were rejected:
 //
-//   - An ipvlan sets the mode of all ipvlans of its parent. Ipvlans and macvlans also exclude each other.
+//   - Always an ipvlan: it sets the mode of all ipvlans of its parent. Ipvlans and macvlans also exclude each other.
 //   - nfsd refuses a listening socket of another namespace (svc_addsock).
 //   - A relay in the host's namespace competes with the host's own nfsd for the port.
 //   - Routing needs forwarding on the parent, and Docker's firewall drops forwarded packets.

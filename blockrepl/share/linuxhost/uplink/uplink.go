@@ -9,59 +9,125 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/configfs"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
-
-// Modules returns the kernel's modules that an uplink needs.
-func Modules() []string { return []string{"veth", "sch_ingress", "cls_bpf", "act_mirred"} }
 
 // Options describes an uplink.
 type Options struct {
 	Parent    netlink.Link
 	Address   netip.Addr      // the caller gives it to the inner end, whenever that should answer
 	Name      string          // of the inner end
-	Namespace *os.File        // needed only until Connect returns
+	Namespace *os.File        // needed until Close
 	Inside    *netlink.Handle // in that namespace; needed until Close
 }
 
 // Uplink is a connected namespace. It is not safe for concurrent use.
 type Uplink struct {
-	address           netip.Addr
-	inside            *netlink.Handle
-	parent            *netlink.LinkAttrs // as the veth pair has copied them
-	hostEnd, innerEnd netlink.Link
-	filters           []filter // on the parent
-	membership        *os.File // nil for IPv4
+	address   netip.Addr
+	name      string
+	namespace *os.File
+	inside    *netlink.Handle
+	parent    *netlink.LinkAttrs // as the inner end has copied them
+	way       way
+	fellBack  bool // a better way has failed
+	innerEnd  netlink.Link
+
+	// Only the way byFilters has these.
+	hostEnd    netlink.Link
+	filters    []filter // on the parent
+	membership *os.File // nil for IPv4
 }
 
-// Connect makes an uplink, or says why the parent cannot have one. To remove it, also after an error, delete the inner end
-// and call Sweep.
-func Connect(o Options) (*Uplink, error) {
-	if _, ok := o.Parent.(*netlink.IPVlan); ok {
-		return nil, errors.New("an ipvlan gets only the packets for its own addresses; give this host its address on another kind of interface")
+// Prepare loads the kernel's modules, so that a takeover need not wait for them. It reports whether the parent can have an
+// uplink whatever its filters do. Otherwise only Connect can tell. It may overlook changes after since.
+func Prepare(parent netlink.Link, since time.Time) (certain bool) {
+	_ = configfs.LoadModules("sch_ingress", "cls_bpf", "act_mirred") // the other ways do without them
+	ways, _ := waysOf(parent, "", since)
+	return slices.ContainsFunc(ways, func(w way) bool { return w != byFilters && configfs.LoadModules(w.kind) == nil })
+}
+
+// waysOf returns the ways to try. Together with an error, it returns those that are harmless on any host.
+func waysOf(parent netlink.Link, ownName string, since time.Time) ([]way, error) {
+	found, err := subinterfaces(since)
+	ways := waysBeside(parent, found, ownName)
+	if err != nil && slices.Contains(ways, byFilters) {
+		return []way{byFilters}, err
 	}
-	u := &Uplink{address: o.Address, inside: o.Inside, parent: o.Parent.Attrs()}
-	if err := u.makePair(o); err != nil {
-		return nil, fmt.Errorf("make a veth pair: %w", err)
+	return ways, nil
+}
+
+var errNoSibling = errors.New("the mode of that interface's ipvlans or macvlans rules out another one for the share")
+
+// Connect makes an uplink, or says why the parent cannot have one. To remove the uplink of an earlier process, delete the
+// inner end and call Sweep.
+func Connect(o Options) (*Uplink, error) {
+	ways, failure := waysOf(o.Parent, o.Name, time.Now())
+	if failure == nil && !slices.ContainsFunc(ways, func(w way) bool { return w != byFilters }) {
+		failure = errNoSibling
+	}
+	for i, w := range ways {
+		u := &Uplink{address: o.Address, name: o.Name, namespace: o.Namespace, inside: o.Inside, parent: o.Parent.Attrs(), way: w, fellBack: i > 0}
+		connect := u.connectAsSibling
+		if w == byFilters {
+			connect = u.connectByFilters
+		}
+		err := connect()
+		if err == nil {
+			return u, nil
+		}
+		if failure != nil {
+			err = fmt.Errorf("%w; %w", err, failure)
+		}
+		failure = errors.Join(err, u.Remove())
+	}
+	return nil, failure
+}
+
+// connectAsSibling makes the inner end a subinterface of the parent.
+func (u *Uplink) connectAsSibling() (err error) {
+	attributes := netlink.NewLinkAttrs()
+	attributes.Name = u.name
+	attributes.ParentIndex = u.parent.Index
+	attributes.Namespace = netlink.NsFd(u.namespace.Fd())
+	if u.way != byMacvlan {
+		err = netlink.LinkAdd(&netlink.IPVlan{LinkAttrs: attributes, Mode: netlink.IPVLAN_MODE_L2, Flag: u.way.flag})
+	}
+	if u.way == byMacvlan || errors.Is(err, unix.EBUSY) { // the parent has a macvlan that the scan has missed
+		err = netlink.LinkAdd(&netlink.Macvlan{LinkAttrs: attributes, Mode: netlink.MACVLAN_MODE_BRIDGE})
+	}
+	if err != nil {
+		return fmt.Errorf("make the share's %s: %w", u.way.kind, err)
+	}
+	if u.innerEnd, err = u.inside.LinkByName(u.name); err != nil {
+		return err
+	}
+	return errors.Join(u.inside.LinkSetUp(u.innerEnd), u.inside.AddrAdd(u.innerEnd, permanentAddress(u.address)))
+}
+
+func (u *Uplink) connectByFilters() error {
+	if err := u.makePair(); err != nil {
+		return fmt.Errorf("make a veth pair: %w", err)
 	}
 	if err := u.leadOut(); err != nil {
-		return nil, fmt.Errorf("add filters of tc to %s: %w", u.hostEnd.Attrs().Name, err)
+		return fmt.Errorf("add filters of tc to %s: %w", u.hostEnd.Attrs().Name, err)
 	}
 	if err := u.setUp(); err != nil {
-		return nil, fmt.Errorf("set the veth pair up: %w", err)
+		return fmt.Errorf("set the veth pair up: %w", err)
 	}
 	if err := u.leadIn(); err != nil {
-		return nil, err
+		return err
 	}
-	if err := u.verify(o.Namespace); err != nil {
-		return nil, err
+	if err := u.verify(); err != nil {
+		return err
 	}
 	if err := u.joinGroup(); err != nil {
-		return nil, fmt.Errorf("join the multicast group of %s: %w", u.address, err)
+		return fmt.Errorf("join the multicast group of %s: %w", u.address, err)
 	}
-	return u, nil
+	return nil
 }
 
 // Index returns the index of the inner end.
@@ -74,7 +140,20 @@ func (u *Uplink) Close() {
 	}
 }
 
-func (u *Uplink) makePair(o Options) (err error) {
+// Remove closes the uplink, and removes its interfaces and filters.
+func (u *Uplink) Remove() error {
+	u.Close()
+	link, err := u.inside.LinkByName(u.name)
+	if err == nil {
+		err = u.inside.LinkDel(link)
+	}
+	if err != nil && !errors.As(err, new(netlink.LinkNotFoundError)) {
+		return fmt.Errorf("remove the interface %s: %w", u.name, err)
+	}
+	return Sweep(u.parent.Index)
+}
+
+func (u *Uplink) makePair() (err error) {
 	hardware := net.HardwareAddr{0x02, 0, 0, 0, 0, 0} // udev would replace an address that the kernel has chosen
 	rand.Read(hardware[1:])
 	attributes := netlink.NewLinkAttrs()
@@ -82,16 +161,16 @@ func (u *Uplink) makePair(o Options) (err error) {
 	attributes.HardwareAddr = hardware
 	attributes.MTU = u.parent.MTU
 	pair := netlink.NewVeth(attributes)
-	pair.PeerName = o.Name
+	pair.PeerName = u.name
 	pair.PeerHardwareAddr = u.parent.HardwareAddr
-	pair.PeerNamespace = netlink.NsFd(o.Namespace.Fd())
+	pair.PeerNamespace = netlink.NsFd(u.namespace.Fd())
 	if err := netlink.LinkAdd(pair); err != nil {
 		return err
 	}
 	if u.hostEnd, err = netlink.LinkByName(attributes.Name); err != nil {
 		return err
 	}
-	u.innerEnd, err = u.inside.LinkByName(o.Name)
+	u.innerEnd, err = u.inside.LinkByName(u.name)
 	return err
 }
 
@@ -134,7 +213,9 @@ func (u *Uplink) setUp() error {
 // its last address. IPv6 needs a link-local address in order to probe neighbors.
 func permanentAddress(ip netip.Addr) *netlink.Addr {
 	if ip.Is4() {
-		return &netlink.Addr{IPNet: &net.IPNet{IP: net.IP{127, 0, 0, 2}, Mask: net.CIDRMask(32, 32)}, Scope: unix.RT_SCOPE_HOST}
+		unused := net.IP{127, 0, 0, 0}
+		rand.Read(unused[1:]) // the ipvlans of a parent must differ in their addresses
+		return &netlink.Addr{IPNet: &net.IPNet{IP: unused, Mask: net.CIDRMask(32, 32)}, Scope: unix.RT_SCOPE_HOST}
 	}
 	local := net.ParseIP("fe80::")
 	rand.Read(local[8:13])
@@ -165,6 +246,9 @@ func (u *Uplink) joinGroup() error {
 // error the namespace may be cut off.
 func (u *Uplink) Maintain() error {
 	parent, err := netlink.LinkByIndex(u.parent.Index)
+	if err == nil && u.way != byFilters { // the kernel maintains a subinterface
+		return nil
+	}
 	if err == nil {
 		err = u.follow(parent.Attrs())
 	}
@@ -193,4 +277,18 @@ func (u *Uplink) follow(parent *netlink.LinkAttrs) error {
 	}
 	u.parent = parent
 	return nil
+}
+
+// IsOutdated reports whether the uplink must be replaced, because some clients cannot reach it any more: a container has
+// started, or another program has added a filter. It may overlook changes after since, and reports false after an error.
+func (u *Uplink) IsOutdated(since time.Time) bool {
+	parent, err := netlink.LinkByIndex(u.parent.Index)
+	if err != nil {
+		return false
+	}
+	ways, err := waysOf(parent, u.name, since)
+	if u.way != byFilters { // a new ipvlan may have changed the mode of ours
+		return err == nil && slices.Equal(ways, []way{byFilters})
+	}
+	return slices.Index(ways, byFilters) > 0 && !u.fellBack || errors.Is(u.verify(), errShadowed)
 }

@@ -64,7 +64,7 @@ func (r *rig) tryConnect(number int) (*Uplink, error) {
 	r.shell("ip netns add share%d", number)
 	namespace, err := os.Open(fmt.Sprint("/run/netns/share", number))
 	r.must(err)
-	defer namespace.Close()
+	r.Cleanup(func() { namespace.Close() })
 	inside, err := netlink.NewHandleAt(netns.NsHandle(namespace.Fd()), syscall.NETLINK_ROUTE)
 	r.must(err)
 	r.Cleanup(inside.Close)
@@ -167,16 +167,56 @@ func TestKernelUplinkFollowsItsParent(t *testing.T) {
 	})
 }
 
-func TestKernelUplinkBehindAFilterThatTakesAllIsRefused(t *testing.T) {
+func TestKernelUplinkWithoutAnyWayIsRefused(t *testing.T) {
 	eachFamily(t, func(r *rig) {
-		r.shell("tc qdisc add dev eth0 clsact; "+acceptAll, 1)
+		r.shell("ip link add vm link eth0 type macvlan mode passthru; tc qdisc add dev eth0 clsact; "+acceptAll, 1)
 		before := r.traces()
-		if _, err := r.tryConnect(200); !errors.Is(err, errShadowed) {
-			r.Errorf("got %v, want %v", err, errShadowed)
+		if _, err := r.tryConnect(200); !errors.Is(err, errShadowed) || !errors.Is(err, errNoSibling) {
+			r.Errorf("got %v, want both obstacles", err)
 		}
-		r.remove(200)
 		if got := r.traces(); got != before {
 			r.Errorf("got\n%s\nwant\n%s", got, before)
+		}
+	})
+}
+
+// replace checks that a change outdates the uplink of share200, but not the next uplink.
+func (r *rig) replace(u *Uplink, change string) {
+	r.Helper()
+	if u.IsOutdated(time.Now()) {
+		r.Fatal("the uplink is outdated before the change")
+	}
+	r.shell("%s", change)
+	if !u.IsOutdated(time.Now()) {
+		r.Fatal("the uplink has not noticed the change")
+	}
+	r.must(u.Remove())
+	r.shell("ip netns delete share200")
+	if r.connect(200).IsOutdated(time.Now()) {
+		r.Error("the new uplink is outdated")
+	}
+	r.answer(1, 200)
+}
+
+func TestKernelUplinkGetsPastALaterFilterThatTakesAll(t *testing.T) {
+	for _, priority := range []int{1, 50} {
+		t.Run(fmt.Sprint(priority), func(t *testing.T) {
+			eachFamily(t, func(r *rig) {
+				r.shell("ip link add vm link eth0 type macvlan mode private") // so the kernel needs no ipvlans
+				r.replace(r.connect(200), fmt.Sprintf(acceptAll, priority))
+			})
+		})
+	}
+}
+
+func TestKernelUplinkServesAContainerOnItsParent(t *testing.T) {
+	eachFamily(t, func(r *rig) {
+		r.replace(r.connect(200), "ip netns add box; ip link add box link eth0 netns box type macvlan mode bridge")
+		r.shell("ip -n box link set box up; ip -n box address add %s%s dev box", r.ip(7), r.suffix)
+		ctx, cancel := context.WithTimeout(r.Context(), 30*time.Second)
+		defer cancel()
+		if _, err := address.Dial(ctx, "/run/netns/box", netip.AddrPortFrom(r.ip(200), 1)); !errors.Is(err, syscall.ECONNREFUSED) {
+			r.Errorf("the container gets no answer: %v", err)
 		}
 	})
 }
