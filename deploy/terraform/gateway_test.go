@@ -64,6 +64,7 @@ func (*holding) Renew(time.Duration, []gateway.Connection) error            { re
 func (*holding) Silence() error                                             { return nil }
 func (*holding) ClientLeases() election.ClientLeases                        { return election.ClientLeases{} }
 func (*holding) Connections() ([]gateway.Connection, error)                 { return nil, nil }
+func (*holding) SetCutOff(bool)                                             {}
 func (*holding) Space() *client.ShareSpace                                  { return nil }
 
 func (h *holding) Release(context.Context, bool) error {

@@ -199,3 +199,6 @@ func (c *clients) judge(answered []netip.Addr) {
 		c.misses = 0
 	}
 }
+
+// isCutOff reports whether the host may have lost its way to the clients. They may also just be switched off.
+func (c *clients) isCutOff() bool { return c.misses >= missesMin || c.obstacle != "" }

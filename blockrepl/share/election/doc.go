@@ -48,7 +48,8 @@
 //   - G16. A gateway claims the address only just after it has searched in vain for a stranger, which is any other host
 //     that answers there. A stranger that outlasts the lease of an earlier holder must stay silent for strangerKept.
 //   - G17. A holder that finds a stranger falls silent at once if it was cut off from its clients lately, because they may
-//     have gone to the stranger. It also leaves the address to a lasting stranger unless clients are connected.
+//     have gone to the stranger. It also leaves the address to a lasting stranger unless clients are connected. While it is
+//     cut off, its host searches before it answers a new connection.
 //   - G18. The master confirms no holder of a volume that another cluster has taken over, and orders no takeover.
 //
 // # Files

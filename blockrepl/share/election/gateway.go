@@ -38,6 +38,7 @@ type Step struct {
 	Lost      bool          // for CallRelease: write nothing more
 	Lease     time.Duration // for CallRenew
 	Earlier   []Connection  // for CallRenew
+	CutOff    bool          // for CallCheck: the host misses its clients (rule G17)
 	Addresses []netip.Addr  // for CallInspect: the addresses to probe
 
 	ShortRenewal bool // for CallTake: the field of the Definition to export
@@ -189,7 +190,7 @@ func (g *Gateway) nextWhileExported(now time.Duration) Step {
 		return Step{Call: CallRenew, Lease: lease, Earlier: g.clients.list}
 	case g.isDue(now, g.checkAt):
 		g.checkAt = now + ReportEvery
-		return Step{Call: CallCheck}
+		return Step{Call: CallCheck, CutOff: g.clients.isCutOff()}
 	case g.outdated && g.running == NoCall && g.isDue(now, g.retryAt):
 		g.outdated = false
 		return g.start(Step{Call: CallUpdate})
@@ -352,7 +353,7 @@ func (g *Gateway) Inspected(found Inspection) {
 	if g.clients.endInspection(found, g.phase.Holds()) {
 		g.news = true
 	}
-	if c := &g.clients; g.phase.Holds() && (c.misses >= missesMin || c.obstacle != "") {
+	if c := &g.clients; g.phase.Holds() && c.isCutOff() {
 		g.watch.cutOffUntil = c.inspectedAt + cutOffKept
 	}
 }

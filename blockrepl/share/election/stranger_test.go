@@ -56,6 +56,17 @@ func TestHolderThatWasCutOffYieldsToAStranger(t *testing.T) {
 	w.wantSilence(time.Minute)
 }
 
+func TestOnlyAHolderThatIsCutOffHoldsNewClientsBack(t *testing.T) {
+	w := served(t, 1, 1)
+	for _, cutOff := range []bool{false, true, false} {
+		w.hosts[0].offClients = cutOff
+		w.run(5 * time.Second)
+		if got := w.hosts[0].process.holdsBack; got != cutOff {
+			w.failf("got %t, want %t", got, cutOff)
+		}
+	}
+}
+
 func TestHolderKeepsAContestedAddressOnlyForItsClients(t *testing.T) {
 	w := served(t, 1, 2)
 	w.stranger = true

@@ -92,6 +92,7 @@ type process struct {
 	hung       bool
 	stopping   bool
 	canceled   bool
+	holdsBack  bool // new connections wait for a search
 }
 
 func newWorld(t *testing.T, seed uint64, hosts int) *world {
@@ -366,6 +367,7 @@ func (p *process) carryOut(step Step) {
 		h.addressUntil = 0
 		p.Silenced(w.now, nil)
 	case CallCheck:
+		p.holdsBack = step.CutOff
 		p.SeeLeases(ClientLeases{LongRenewal: !p.old && max(h.renewal, w.idle.renewal) > client.ShareLeaseMin})
 		var open []Connection
 		if !w.clientOff && w.server() == h {

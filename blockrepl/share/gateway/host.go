@@ -60,6 +60,9 @@ type Holding interface {
 	Renew(lease time.Duration, earlier []Connection) error
 	// Silence ends the lease now.
 	Silence() error
+	// SetCutOff tells whether the host misses its clients. If it does, the export answers the next client only after the host
+	// has found no stranger at the address. It never waits for the volume.
+	SetCutOff(cutOff bool)
 	// Connections returns the connections that clients have to the export.
 	Connections() ([]Connection, error)
 	// ClientLeases describes the leases of NFS clients. It returns each expired client once.

@@ -269,6 +269,7 @@ func (w *worker) carryOut(ctx context.Context, step *election.Step, definition S
 		w.tell(func(now time.Duration) { w.machine.Silenced(now, err) })
 	case election.CallCheck:
 		w.seeLeases()
+		h.SetCutOff(step.CutOff)
 		err := h.Check()
 		w.noteLoss()
 		open, _ := h.Connections() // without them the clients only reconnect later, which is no reason to move the share

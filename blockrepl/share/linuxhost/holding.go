@@ -280,6 +280,12 @@ func (h *holding) Silence() error {
 	return nil
 }
 
+func (h *holding) SetCutOff(cutOff bool) {
+	if floating, ok := h.currentEntrance().(*address.Floating); ok {
+		floating.SetCutOff(cutOff)
+	}
+}
+
 // shut ends the lease for good.
 func (h *holding) shut() error {
 	h.mu.Lock()

@@ -446,6 +446,8 @@ func (h *holding) ClientLeases() (seen election.ClientLeases) {
 	return seen
 }
 
+func (*holding) SetCutOff(bool) {}
+
 func (h *holding) Space() *client.ShareSpace {
 	return guarded(h.gateways, func() *client.ShareSpace { return h.space })
 }

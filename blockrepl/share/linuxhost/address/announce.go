@@ -25,7 +25,7 @@ func (f *Floating) startAnnouncingLocked(earlier []gateway.Connection) {
 	f.stopAnnouncingLocked()
 	ctx, stop := context.WithCancel(context.Background())
 	f.stop = stop
-	f.announcing.Go(func() { f.runAnnouncements(ctx, earlier) })
+	f.background.Go(func() { f.runAnnouncements(ctx, earlier) })
 }
 
 func (f *Floating) stopAnnouncingLocked() {

@@ -12,6 +12,7 @@
 //	socket_lists.go  how often those connections are listed
 //	probe.go         which clients this host can reach
 //	stranger.go      whether another host has the address
+//	barrier.go       holding clients back after a cut of the network, until that is known
 //	packets.go       the packets' bytes; pure
 //	sockets.go       raw sockets and network namespaces
 package address

@@ -46,8 +46,10 @@ type Floating struct {
 	hardware   net.HardwareAddr     // of the interface that has got the address last
 	stranger   net.HardwareAddr     // the last other host that has answered for the address during a lease
 	stop       context.CancelFunc   // ends the announcements; nil while there are none
+	barrier    *barrier             // nil while there is none
+	barrierAt  time.Time            // no barrier is added before then
 	closed     bool                 // Silence does nothing any more, so that it leaves no rule behind
-	announcing sync.WaitGroup
+	background sync.WaitGroup
 }
 
 // New returns an address that the host does not have yet, or that an earlier process has left. It changes nothing.
@@ -194,9 +196,10 @@ func (f *Floating) Silence() error {
 func (f *Floating) silenceLocked() error {
 	f.until = time.Time{}
 	f.stopAnnouncingLocked()
+	f.stopBarrierLocked()
 	err := inNamespace(f.place.Namespace, func() error {
 		// The rule comes first, because nfsd resets its connections when their address goes.
-		return errors.Join(addRule(f.place.sendingRule()), f.unassign())
+		return errors.Join(addRule(f.place.sendingRule()), f.unassign(), removeRule(f.place.barrierRule()))
 	})
 	if err = errors.Join(unlessGone(err), f.unrouteFromHost()); err != nil {
 		return fmt.Errorf("remove the address %s: %w", f.place.Address, err)
@@ -248,7 +251,7 @@ func (f *Floating) Close() error {
 	f.mu.Lock()
 	f.closed = true
 	f.mu.Unlock()
-	f.announcing.Wait()
+	f.background.Wait()
 	f.networks.sockets.forget(f.place.service())
 	err := inNamespace(f.place.Namespace, func() error { return removeRule(f.place.sendingRule()) })
 	return errors.Join(unlessGone(err), removeRule(f.place.forwardingRule()))

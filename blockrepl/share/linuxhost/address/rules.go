@@ -40,6 +40,14 @@ func (p Place) sendingRule() *netlink.Rule {
 	return rule
 }
 
+// barrierRule drops only what the share's server sends, so that probes go on. Remove it first, because a request to remove
+// sendingRule matches it too.
+func (p Place) barrierRule() *netlink.Rule {
+	rule := p.sendingRule()
+	rule.Sport = netlink.NewRulePortRange(p.Port, p.Port)
+	return rule
+}
+
 func blackhole() *netlink.Rule {
 	rule := netlink.NewRule()
 	rule.Type = unix.FR_ACT_BLACKHOLE
@@ -54,7 +62,8 @@ func addRule(rule *netlink.Rule) error {
 		return fmt.Errorf("list the routing rules: %w", err)
 	}
 	if slices.ContainsFunc(rules, func(r netlink.Rule) bool {
-		return r.Protocol == ruleProtocol && r.IifName == rule.IifName && r.Src.String() == rule.Src.String() && r.Dst.String() == rule.Dst.String()
+		return r.Protocol == ruleProtocol && r.IifName == rule.IifName && (r.Sport == nil) == (rule.Sport == nil) &&
+			r.Src.String() == rule.Src.String() && r.Dst.String() == rule.Dst.String()
 	}) {
 		return nil
 	}
