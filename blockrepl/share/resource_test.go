@@ -116,6 +116,9 @@ func TestAnswerForADormantShareSaysHowToCreateIt(t *testing.T) {
 		if status != http.StatusNotFound || !strings.Contains(got.Next, "share create v --nfs --address 10.0.0.200/24") || strings.Contains(got.Next, "--serial") {
 			t.Errorf("got %d %+v, want 404 and a command that makes old mounts stale", status, got)
 		}
+		old := files
+		old.Serial = planned.Serial
+		c.WantCause(client.CauseNeedsOverride)(c.Operator(0).PutShare(t.Context(), "v", old, client.ShareFlags{DryRun: true}))
 	})
 }
 

@@ -194,7 +194,8 @@ func (c *creation) check(ctx context.Context) (status client.ShareStatus, err er
 		return status, err
 	}
 	if !c.q.ClientsStopped {
-		if err := c.checkStranded(ctx, c.v, &c.planned); err != nil {
+		dormant := sharemeta.DormantIn(c.dir.Metadata(), c.v.UUID())
+		if err := cmp.Or(c.checkStranded(ctx, c.v, &c.planned), checkDormant(dormant, &c.planned)); err != nil {
 			return status, err
 		}
 	}

@@ -49,7 +49,25 @@ func (s *Service) checkStranded(ctx context.Context, v *volume.Volume, d *sharem
 	if why == "" {
 		return nil
 	}
-	err = fmt.Errorf("%w: %s, so they would continue on other data, and corrupt it; unmount and log out on these clients, or restart them", replica.ErrRefused, why)
+	return errOtherData(why)
+}
+
+// checkDormant refuses the share d if the clients of the volume's dormant share would reconnect to it by themselves. This
+// cluster cannot know those clients, or what they have written at the other site.
+func checkDormant(dormant *client.Share, d *sharemeta.ShareDefinition) error {
+	switch {
+	case dormant == nil || dormant.Kind != d.Kind:
+		return nil
+	case d.Kind == client.ShareNFS && d.Serial == dormant.Serial:
+		return errOtherData("clients may still wait for the dormant share's serial, and the volume may lack their last writes")
+	case d.Kind != client.ShareNFS && d.Target == dormant.Target:
+		return errOtherData("clients may still wait for the dormant share's target, and the volume may lack their last writes")
+	}
+	return nil
+}
+
+func errOtherData(why string) error {
+	err := fmt.Errorf("%w: %s, so they would continue on other data, and corrupt it; unmount and log out on these clients, or restart them", replica.ErrRefused, why)
 	return fault.Because(client.CauseNeedsOverride, fault.WithFlagAdvice(err, "then add --clients-stopped"))
 }
 

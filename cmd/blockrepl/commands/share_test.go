@@ -245,6 +245,10 @@ func TestShareOfALostClusterIsDormantAndKeepsItsIdentity(t *testing.T) {
 			}
 			create := strings.Replace(createLineIn(o.T, advice), "FILE", chap, 1)
 			g := site.FakeGateways()
+			site.do(create+" --dry-run", 0, "") // the advice names a new target, to which no forgotten session returns
+			create = regexp.MustCompile(`--target \S+`).ReplaceAllLiteralString(create, "--target "+want.Target)
+			site.do(create, term.ExitRefused, "wait for the dormant share's target")
+			create += " --clients-stopped"
 			g.Fail("the module target_core_iblock is missing")
 			site.do(create, term.ExitRefused, "the share was not created")
 			site.do("share list", 0, "--serial "+want.Serial)
