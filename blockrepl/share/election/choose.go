@@ -159,6 +159,7 @@ func (m *Master) planMove() move {
 		next = move{to: m.best(suits), reason: "the export of the volume does not end", failed: true}
 	case h.Stopping:
 		next = move{to: m.best(suits), reason: "server " + h.Server + " stops"}
+	case h.Answering && h.Stranger != "": // no other gateway would claim the address
 	case m.isCordoned(h) && h.Phase == Exported:
 		isBetter := func(g *gateway) bool { return suits(g) && !m.isCordoned(g) && g.Failures == 0 }
 		next = move{to: m.best(isBetter), reason: "server " + h.Server + " is cordoned, in maintenance or drained"}

@@ -77,6 +77,11 @@ func TestHolderKeepsAContestedAddressOnlyForItsClients(t *testing.T) {
 	if err := w.move("b"); err == nil || !strings.Contains(err.Error(), "the stranger") {
 		w.failf("a move: got %v", err)
 	}
+	w.hosts[0].cordoned = true
+	w.run(time.Minute)
+	if pause, _ := w.measure(); pause != 0 {
+		w.failf("a cordon has caused a pause of %v", pause)
+	}
 
 	w = newWorld(t, 1, 2)
 	w.clientOff = true
