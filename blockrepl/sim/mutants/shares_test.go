@@ -41,6 +41,9 @@ var sharing = area{"blockrepl", []mutation{
 	{"keep a stranger's address after a cut of the network", test("TestHolderThatWasCutOffYieldsToAStranger"), edits{
 		{"|| now < w.cutOffUntil ||", "||"},
 	}},
+	{"answer new clients at once after a cut of the network", test("TestOnlyAHolderThatIsCutOffHoldsNewClientsBack"), edits{
+		{"CutOff: g.clients.isCutOff()}", "CutOff: false}"},
+	}},
 	{"confirm the gateway of a superseded volume", test("TestShareOfASupersededVolumeIsWithdrawn"), edits{
 		{"(m.move.to != nil || m.volume.Superseded)", "m.move.to != nil"},
 	}},
