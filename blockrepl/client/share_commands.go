@@ -25,7 +25,7 @@ const (
 type ShareList struct {
 	Shares []ShareStatus `json:"shares"` // by name
 	// Dormant lists the shares that restored volumes and standbys had where they came from, and those of superseded
-	// volumes. Nobody serves them. To serve one, create it with the same Serial and Target.
+	// volumes. Nobody serves them. To serve one, create it with the same Serial and Target once its clients have stopped.
 	Dormant []Share `json:"dormant,omitempty"`
 	// Incomplete says why the list may be out of date, and which servers to start, or is "".
 	Incomplete string `json:"incomplete,omitempty"`
@@ -41,7 +41,8 @@ type CreateShareRequest struct {
 	Serial string `json:"serial,omitempty"`
 	Target string `json:"target,omitempty"`
 	// ClientsStopped says that the clients of the earlier share with this Serial or Target have unmounted it. It is needed
-	// if that share was withdrawn under its clients, and the data differs now. Servers before 0.6.0 reject the field.
+	// if that share is dormant, or was withdrawn under its clients and the data differs now.
+	// Servers before 0.6.0 reject the field.
 	ClientsStopped bool `json:"clients_stopped,omitempty"`
 	// NoWait returns once the cluster has stored the share. Otherwise the server waits until a gateway serves the share,
 	// and removes the share again if none does.
