@@ -62,7 +62,7 @@ func (*holding) Update(context.Context, gateway.Share) error                { re
 func (*holding) Check() error                                               { return nil }
 func (*holding) Renew(time.Duration, []gateway.Connection) error            { return nil }
 func (*holding) Silence() error                                             { return nil }
-func (*holding) ClientLeases() election.ClientLeases                        { return election.ClientLeases{} }
+func (*holding) Expiries() []election.Expiry                                { return nil }
 func (*holding) Connections() ([]gateway.Connection, error)                 { return nil, nil }
 func (*holding) SetCutOff(bool)                                             {}
 func (*holding) Space() *client.ShareSpace                                  { return nil }

@@ -27,7 +27,7 @@ type wish struct {
 
 // isReady reports whether g could take the volume now.
 func (m *Master) isReady(g *gateway) bool {
-	return g.Phase == Idle && g.Obstacle == "" && !g.Waiting && !g.Stopping && m.isFresh(g) && !m.wouldDropLocks(g)
+	return g.Phase == Idle && g.Obstacle == "" && !g.Waiting && !g.Stopping && m.isFresh(g)
 }
 
 func (m *Master) isCordoned(g *gateway) bool {
@@ -61,7 +61,7 @@ func (m *Master) compare(a, b *gateway) int {
 		cmp.Compare(b.Reach, a.Reach),
 		first(func(g *gateway) bool { return !m.isCordoned(g) }),
 		cmp.Compare(a.Failures, b.Failures),
-		first(func(g *gateway) bool { return g.KeepsLeases }),
+		first(func(g *gateway) bool { return g.KeepsLeases }), // rule G15
 		first(func(g *gateway) bool { return g.Server == m.server }),
 		first(func(g *gateway) bool { return slices.Contains(m.volume.Copies, g.Server) }),
 	)
@@ -104,11 +104,7 @@ func (m *Master) appoint(g *gateway) {
 // release it cleanly (rule G10).
 func (m *Master) awaitsWriter() bool {
 	if g := m.writer(); g != nil {
-		wait := releaseWait
-		if g.Restarts && m.isFresh(g) {
-			wait += ReleaseTimeout
-		}
-		return g.Phase == Releasing && m.now-g.phaseSince < wait
+		return g.Phase == Releasing && m.now-g.phaseSince < releaseWait
 	}
 	return m.volume.Attached && m.now-m.began < lossTimeout
 }
@@ -121,10 +117,6 @@ func (m *Master) chooseTaker() {
 	}
 	if m.move.to != nil && m.isReady(m.move.to) {
 		m.appoint(m.move.to)
-		return
-	}
-	if g := m.writer(); g != nil && g.Restarts && m.isReady(g) { // rule G15
-		m.appoint(g)
 		return
 	}
 	suits := anyGateway

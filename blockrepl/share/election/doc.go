@@ -39,9 +39,7 @@
 //     gateway reaches them. So clients that are switched off move nothing.
 //   - G14. The best gateway reaches the clients, is not cordoned, has not failed lately, and runs on the master's host
 //     or else beside a copy. A hash of the volume and the gateway breaks ties, which spreads the shares.
-//   - G15. A gateway of 0.5.0 waits only 11 seconds for NFS clients. While a master knows such a gateway, it prefers the
-//     others, and has those name a lease of 10 seconds to the clients. No working share moves to such a gateway until
-//     all clients have learned that lease. A holder that restarts its export to change the lease gets the volume back.
+//   - G15. A gateway of 0.5.0 waits only 11 seconds for absent NFS clients, so the master prefers the others.
 //
 // # Rules for two sites
 //
@@ -62,7 +60,7 @@
 //	master.go    Master: reports, the holder, and orders
 //	choose.go    which gateway takes the volume, and when a share moves
 //	presence.go  which clients wait for the share
-//	leases.go    the leases of NFS clients, and the news of their expiry
+//	leases.go    the news of expired NFS clients
 //	status.go    what the operator sees
 //	limits.go    times and bounds
 package election

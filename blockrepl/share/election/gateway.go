@@ -3,6 +3,7 @@ package election
 import (
 	"math"
 	"net/netip"
+	"slices"
 	"time"
 )
 
@@ -40,8 +41,6 @@ type Step struct {
 	Earlier   []Connection  // for CallRenew
 	CutOff    bool          // for CallCheck: the host misses its clients (rule G17)
 	Addresses []netip.Addr  // for CallInspect: the addresses to probe
-
-	ShortRenewal bool // for CallTake: the field of the Definition to export
 }
 
 // Gateway is the state machine of one gateway for one share. The zero value is an idle gateway. Times are readings of a
@@ -67,11 +66,12 @@ type Gateway struct {
 	failedAt time.Duration
 	failure  string
 
-	clients   clients
-	floats    bool // the share has an address, and not a port
-	searching bool // CallFindStranger has no result yet
-	leases    clientLeases
-	wakeAt    time.Duration
+	clients     clients
+	floats      bool // the share has an address, and not a port
+	searching   bool // CallFindStranger has no result yet
+	keepsLeases bool
+	expired     []Expiry // until a master has heard of them
+	wakeAt      time.Duration
 }
 
 // tenure is the part of a Gateway that ends with a release.
@@ -165,8 +165,7 @@ func (g *Gateway) nextWhileTaking(now time.Duration) Step {
 	if g.running == NoCall {
 		g.outdated = false
 		g.confirmed = false
-		g.leases.beginTenure()
-		return g.start(Step{Call: CallTake, ShortRenewal: g.leases.taken != g.leases.defined})
+		return g.start(Step{Call: CallTake})
 	}
 	if g.isDue(now, g.deadline) {
 		g.fail(now, "the takeover of the volume does not end")
@@ -177,10 +176,6 @@ func (g *Gateway) nextWhileTaking(now time.Duration) Step {
 
 func (g *Gateway) nextWhileExported(now time.Duration) Step {
 	switch lease := leaseForHost(g.leaseEnd - now); {
-	case g.needsRestart(): // rule G15
-		g.giveUp(now, "the export restarts with another lease for its clients")
-		g.leases.restarts = true
-		return g.Next(now)
 	case g.renews && lease > 0 && g.mayRenew(now) && g.isDue(now, g.renewAt):
 		// A lease that was rounded down is renewed again when whole seconds are left, so that it lasts until leaseEnd.
 		g.renewAt = g.leaseEnd - lease
@@ -416,7 +411,8 @@ func (g *Gateway) Report(now time.Duration, number uint64) (Report, bool) {
 		r.Connections = c.list
 		r.Connected = c.connected
 	}
-	g.leases.addTo(&r)
+	r.KeepsLeases = g.keepsLeases
+	r.Expired = slices.Clone(g.expired)
 	if g.watch.lasts() {
 		r.Stranger = g.watch.stranger
 	}
@@ -437,7 +433,7 @@ func (g *Gateway) Obey(now time.Duration, number uint64, sentAt time.Duration, o
 	}
 	g.staleThrough = number
 	g.clients.learn(now, order, g.phase.Holds())
-	g.leases.learn(number, order)
+	g.forgetExpiries(number)
 	switch {
 	case order.Action == Drop:
 		g.Lose(now, order.Reason)

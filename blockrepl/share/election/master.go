@@ -258,7 +258,6 @@ func (m *Master) Order(name string) Order {
 	g := m.gateways[i]
 	g.told = m.gistFor(i)
 	order := Order{VolumeID: m.volumeID, Action: g.told.action, Probe: g.told.probe, Moving: m.state == client.ShareMoving}
-	order.AllowsLongRenewal = m.allowsLongRenewal(g)
 	switch order.Action {
 	case Answer:
 		g.answersUntil = m.now + Lease + leaseSlack

@@ -19,8 +19,6 @@ type Definition struct {
 	SharedVolume bool `json:"shared_volume,omitempty"`
 	// Version grows with each change of the share. Servers of 0.5.0 leave it out.
 	Version uint64 `json:"version,omitempty"`
-	// ShortRenewal is set by the gateway itself, while another gateway may run 0.5.0 (rule G15).
-	ShortRenewal bool `json:"-"`
 }
 
 // Replaces reports whether d differs from old in a way that a running export cannot follow.
@@ -131,10 +129,8 @@ type Report struct {
 	Reach  Reach      `json:"reach,omitempty"`
 	Misses int        `json:"misses,omitempty"` // the probes in a row that have missed the clients, or else the gateways
 
-	// KeepsLeases is set for an NFS share by every gateway after 0.5.0. leases.go explains the other three fields.
+	// KeepsLeases is set for an NFS share by every gateway after 0.5.0.
 	KeepsLeases bool     `json:"keeps_leases,omitempty"`
-	LongRenewal bool     `json:"long_renewal,omitempty"`
-	Restarts    bool     `json:"restarts,omitempty"`
 	Expired     []Expiry `json:"expired,omitempty"`
 
 	// Connections lists the recent connections of a holder, and the first Connected of them are open. Digest is the hash
@@ -167,8 +163,6 @@ type Order struct {
 	// Probe asks a gateway that does not hold the volume to probe too. Peers are the addresses of other gateways.
 	Probe bool         `json:"probe,omitempty"`
 	Peers []netip.Addr `json:"peers,omitempty"`
-	// AllowsLongRenewal says whether all gateways keep leases. It is nil if the master does not know (rule G15).
-	AllowsLongRenewal *bool `json:"allows_long_renewal,omitempty"`
 	// Connections is the holder's list, if the gateway does not know it yet.
 	Connections []Connection `json:"connections,omitempty"`
 }

@@ -30,7 +30,7 @@ func (h *host) powerOff() {
 // mend ends all faults of a host.
 func (h *host) mend() {
 	*h = host{w: h.w, name: h.name, address: h.address, process: h.process, token: h.token, exported: h.exported, addressUntil: h.addressUntil, earlier: h.earlier,
-		old: h.old, renewal: h.renewal}
+		old: h.old}
 	if h.process == nil {
 		h.start()
 	}
@@ -419,7 +419,6 @@ var mishaps = []func(w *world, h *host){
 			w.lead(h)
 		}
 	},
-	func(w *world, _ *host) { w.setLease(10 + w.rng.IntN(3)*40) },
 	func(_ *world, h *host) { h.restartAs(!h.old) },
 }
 

@@ -102,8 +102,6 @@ func (m *Master) whyNotReady(g *gateway) string {
 		return g.Obstacle
 	case g.Stopping:
 		return "it stops, or its server does"
-	case m.wouldDropLocks(g):
-		return "it or its server runs 0.5.0, and would drop the locks of clients that have not learned its short lease yet; wait, or upgrade it"
 	case g.Failure != "":
 		return g.Failure
 	}
@@ -142,7 +140,7 @@ func (m *Master) Status() client.ShareStatus {
 		}
 		listed := client.ShareGateway{Name: g.Gateway, Server: g.Server, Obstacle: g.Obstacle}
 		hasFailed := g.Waiting || g.Failures > 0 && m.state != client.ShareServed && g.Phase == Idle
-		if g != m.holder && (g.Stopping || hasFailed || m.wouldDropLocks(g)) {
+		if g != m.holder && (g.Stopping || hasFailed) {
 			listed.Obstacle = m.whyNotReady(g)
 		}
 		status.Gateways = append(status.Gateways, listed)

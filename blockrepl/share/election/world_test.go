@@ -51,7 +51,6 @@ type world struct {
 	decidedAt time.Duration
 
 	share Definition
-	idle  idleClient
 
 	clientOff bool
 	shared    bool // the volume has the option shared
@@ -78,7 +77,6 @@ type host struct {
 	// The kernel keeps these when the process dies.
 	token        uint64
 	exported     bool
-	renewal      time.Duration // of the export
 	addressUntil time.Duration
 	earlier      []Connection // as of the last announcement of the address
 }
@@ -145,7 +143,6 @@ func (w *world) run(d time.Duration) {
 				p.step()
 			}
 		}
-		w.stepIdleClient()
 		w.check()
 	}
 }
@@ -339,7 +336,6 @@ func (p *process) carryOut(step Step) {
 	}
 	switch step.Call {
 	case CallTake:
-		h.renewal = p.renewalOf(step)
 		p.when(takeTime, func() bool { return p.reachesMaster() && !p.takeHangs }, p.take, func() { p.Taken(w.now, 0, errInjected) })
 	case CallExport:
 		if h.token == 0 {
@@ -368,7 +364,6 @@ func (p *process) carryOut(step Step) {
 		p.Silenced(w.now, nil)
 	case CallCheck:
 		p.holdsBack = step.CutOff
-		p.SeeLeases(ClientLeases{LongRenewal: !p.old && max(h.renewal, w.idle.renewal) > client.ShareLeaseMin})
 		var open []Connection
 		if !w.clientOff && w.server() == h {
 			open = []Connection{theClient}

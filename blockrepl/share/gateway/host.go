@@ -38,7 +38,7 @@ type Reach struct {
 	Answered []netip.Addr // those of the probed addresses that answered
 }
 
-// Holding is a volume that a gateway has taken. Renew, Silence, Check, Connections and ClientLeases never wait for the
+// Holding is a volume that a gateway has taken. Renew, Silence, Check, Connections and Expiries never wait for the
 // volume, and may be called while another method hangs. Export, Update and Release run one at a time. Their context is
 // canceled only after Silence, and only to give the volume up; they must then return soon. The requests of a lost device
 // must hang, and not fail, until Release.
@@ -65,8 +65,8 @@ type Holding interface {
 	SetCutOff(cutOff bool)
 	// Connections returns the connections that clients have to the export.
 	Connections() ([]Connection, error)
-	// ClientLeases describes the leases of NFS clients. It returns each expired client once.
-	ClientLeases() election.ClientLeases
+	// Expiries returns the NFS clients that have lost their locks since the last call.
+	Expiries() []election.Expiry
 	// Space returns how full the file system of an NFS share was lately, or nil. It never waits for the volume.
 	Space() *client.ShareSpace
 	// Release silences and withdraws the export, and detaches the volume. With lost, it writes nothing more and does

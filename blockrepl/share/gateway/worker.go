@@ -227,7 +227,6 @@ func (w *worker) carryOut(ctx context.Context, step *election.Step, definition S
 	switch step.Call {
 	case election.CallTake:
 		w.taken = definition
-		w.taken.ShortRenewal = step.ShortRenewal
 		w.begin(ctx, func(ctx context.Context) func(time.Duration) { return w.take(ctx, definition) })
 	case election.CallExport:
 		taken := w.taken
@@ -253,7 +252,7 @@ func (w *worker) carryOut(ctx context.Context, step *election.Step, definition S
 			}
 		})
 	case election.CallRelease:
-		w.seeLeases()
+		w.seeExpiries()
 		w.release(ctx, step.Lost)
 	case election.CallCancel:
 		w.cancel()
@@ -268,7 +267,7 @@ func (w *worker) carryOut(ctx context.Context, step *election.Step, definition S
 		err := h.Silence()
 		w.tell(func(now time.Duration) { w.machine.Silenced(now, err) })
 	case election.CallCheck:
-		w.seeLeases()
+		w.seeExpiries()
 		h.SetCutOff(step.CutOff)
 		err := h.Check()
 		w.noteLoss()
@@ -294,9 +293,9 @@ func (w *worker) carryOut(ctx context.Context, step *election.Step, definition S
 	}
 }
 
-func (w *worker) seeLeases() {
-	seen := w.holding.ClientLeases()
-	w.tell(func(time.Duration) { w.machine.SeeLeases(seen) })
+func (w *worker) seeExpiries() {
+	seen := w.holding.Expiries()
+	w.tell(func(time.Duration) { w.machine.SeeExpiries(seen) })
 }
 
 // begin runs a slow call. The function that the call returns runs in the worker's goroutine, under its mutex.

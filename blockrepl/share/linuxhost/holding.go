@@ -301,11 +301,11 @@ func (h *holding) Connections() ([]gateway.Connection, error) {
 	return nil, nil
 }
 
-func (h *holding) ClientLeases() election.ClientLeases {
+func (h *holding) Expiries() []election.Expiry {
 	if watcher, ok := h.currentExport().(export.LeaseWatcher); ok {
-		return watcher.ClientLeases()
+		return watcher.Expiries()
 	}
-	return election.ClientLeases{}
+	return nil
 }
 
 func (h *holding) Space() *client.ShareSpace {

@@ -130,7 +130,7 @@ func (a *amendment) review(ctx context.Context, share client.Share) (risks []str
 		}
 		risks = append(risks, why+"; give each client the new secret now, and log out and in again there")
 	}
-	if status.Stranger != "" && (a.next.LeaseSeconds != a.was.LeaseSeconds || a.next.LookUpGroups != a.was.LookUpGroups) {
+	if status.Stranger != "" && a.next.LookUpGroups != a.was.LookUpGroups {
 		return nil, fmt.Errorf("%w: this change restarts the share, which cannot start while another host (%s) answers at its address", replica.ErrRefused, status.Stranger)
 	}
 	if a.conflict != "" { // the gateways would only repeat it

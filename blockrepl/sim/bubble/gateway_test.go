@@ -441,9 +441,9 @@ func (h *holding) Connections() ([]gateway.Connection, error) {
 	return nil, nil
 }
 
-func (h *holding) ClientLeases() (seen election.ClientLeases) {
-	h.with(func() { seen.Expired, h.share.expired = h.share.expired, nil })
-	return seen
+func (h *holding) Expiries() (expired []election.Expiry) {
+	h.with(func() { expired, h.share.expired = h.share.expired, nil })
+	return expired
 }
 
 func (*holding) SetCutOff(bool) {}

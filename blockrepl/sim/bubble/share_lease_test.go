@@ -10,19 +10,19 @@ import (
 
 func TestShareFollowsItsLeaseAndReportsAnExpiredClient(t *testing.T) {
 	withGateways(t, "a,b,c", func(g *gateways) {
-		wantRenewal := func(want time.Duration) {
-			if got := guarded(g, func() time.Duration { return g.only().definition.Renewal() }); got != want {
-				g.errorf("the export has a renewal of %v, want %v", got, want)
+		wantLease := func(want time.Duration) {
+			if got := guarded(g, func() time.Duration { return g.only().definition.Lease() }); got != want {
+				g.errorf("the export has a lease of %v, want %v", got, want)
 			}
 		}
 		g.mustRun("a", "volume create home 16MiB --servers a,b,c")
 		g.mustRun("b", "share create home --nfs --address 10.0.0.200/24 --allow 10.0.0.0/24 --lease 2m")
 		g.wantServed("a", 0, 1)
-		wantRenewal(2 * time.Minute)
+		wantLease(2 * time.Minute)
 		g.wantRefusal("share set home --lease 5s", "10s to 10m")
 		g.mustRun("b", "share set home --lease 30s")
-		g.wantServed("a", 3*time.Second, 1)
-		wantRenewal(30 * time.Second)
+		g.wantServed("a", 0, 0)
+		wantLease(30 * time.Second)
 
 		g.with(func() {
 			g.only().expired = []election.Expiry{{Client: "web1", Address: shareClient.Client.Addr(), Reason: "it was silent"}}

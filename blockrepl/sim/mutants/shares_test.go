@@ -50,8 +50,11 @@ var sharing = area{"blockrepl", []mutation{
 	{"serve a waiting client after a rollback", test("TestWaitingClientOfAShareMeetsOnlyItsOwnData"), edits{
 		{"case !rewritten && !share.Replaced:", "case rewritten || !share.Replaced:"},
 	}},
-	{"move a share to a gateway of 0.5.0 while its clients renew seldom", test("TestShareMovesToAnOldGatewayOnlyWhenItsClientsRenewOften"), edits{
-		{"&& !m.wouldDropLocks(g)", "&& (true || !m.wouldDropLocks(g))"},
+	{"let requests pass while nfsd can end a lock holder's session", test("TestRequestsWaitBeforeNfsdCanEndALockHoldersSession"), edits{
+		{"s.access.suspend(suspends)", "s.access.suspend(suspends && false)"},
+	}},
+	{"take the gateway's renewal for that of a dead NFS client", test("TestSilentClientIsRenewedForTheSharesLeaseAndNoLonger"), edits{
+		{" && at.Sub(known.renewedAt) > time.Second {", " {"},
 	}},
 	{"expire an NFS client whose renewal waits for the server", test("TestClientExpiresOnlyByItsOwnSilence"), edits{
 		{"return errExpiredByBacklog", "return nil"},

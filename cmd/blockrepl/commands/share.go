@@ -101,8 +101,6 @@ A change that would break the next takeover is refused. A session keeps its old 
 out on all clients before you change the secret. With --accept-outage you can change it first,
 and then log out and in again on one client after another.
 
-A new --lease restarts the export. The clients pause as in a move, and keep their locks.
-
 All NVMe shares of one client need the same key. While they differ, the command stores the
 change, names the shares that still need the key, and fails.
 

@@ -41,12 +41,10 @@ func TestShareHandoverWithThePreviousRelease(t *testing.T) {
 		step("the old gateway is upgraded", newer, func() {
 			older.endGateway("TERM")
 			older.startGatewayOf(program)
-			newer.awaitNfsdLease("90")
 		})
 		step("the upgrade is undone", older, func() {
 			older.endGateway("TERM")
 			older.startGatewayOf(previous)
-			newer.awaitNfsdLease("10")
 			r.moveTo(older)
 		})
 	})
@@ -56,10 +54,4 @@ func (h *gatewayHost) startGatewayOf(program string) {
 	h.t.Helper()
 	h.run("ln -sf %s /usr/local/bin/blockrepl", program)
 	h.startGateway()
-}
-
-// awaitNfsdLease waits until the nfsd of the host's only NFS share runs with a lease of so many seconds.
-func (h *gatewayHost) awaitNfsdLease(seconds string) {
-	h.t.Helper()
-	h.run(`until grep -qsvx 0 %[1]s/threads && grep -qsx %[2]s %[1]s/nfsv4leasetime; do sleep 0.2; done`, "/run/blockrepl-shares/*/export/nfsd", seconds)
 }

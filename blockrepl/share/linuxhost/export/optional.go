@@ -36,8 +36,8 @@ type Drainer interface {
 type LeaseWatcher interface {
 	// Renewed must be called whenever clients have been let in for the time of a lease. It never waits.
 	Renewed(lease time.Duration)
-	// ClientLeases is that of gateway.Holding.
-	ClientLeases() election.ClientLeases
+	// Expiries is that of gateway.Holding.
+	Expiries() []election.Expiry
 }
 
 // FileServer is an Export that has a file system.

@@ -103,7 +103,7 @@ func (r rules) optionsOf(group string) string {
 }
 
 func (r rules) admits(address netip.Addr) bool {
-	if r.relayed {
+	if r.relayed || address == renewalAddress.Addr() {
 		return address.IsLoopback()
 	}
 	return slices.ContainsFunc(r.allow, func(p netip.Prefix) bool { return p.Contains(address.Unmap()) })
@@ -144,6 +144,9 @@ type access struct {
 	mu      sync.Mutex // held while an answer is written, so that no answer by earlier rules follows a flush
 	rules   rules
 	holding bool // upcalls about addresses stay unanswered
+	// While suspended is set, the upcalls about the addresses of clients are collected in waiting.
+	suspended bool
+	waiting   []string
 }
 
 func openAccess(dir shareDir, share gateway.Share) (*access, error) {
@@ -212,7 +215,16 @@ func (a *access) eachUpcall(ctx context.Context, cache string, handle func(upcal
 func (a *access) respond(cache, upcall string) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	return a.respondLocked(cache, upcall)
+}
+
+func (a *access) respondLocked(cache, upcall string) error {
 	if a.holding && cache == addressCache {
+		return nil
+	}
+	isOwn := slices.Contains(strings.Fields(upcall), renewalAddress.Addr().String())
+	if a.suspended && cache == addressCache && !isOwn && len(a.waiting) < suspendedMax {
+		a.waiting = append(a.waiting, upcall)
 		return nil
 	}
 	_, err := a.channels[cache].WriteString(a.rules.answer(cache, upcall, time.Now()))
@@ -250,12 +262,32 @@ func (a *access) update(share gateway.Share) error {
 	return nil
 }
 
-// holdRequests makes each new request wait before nfsd executes any of it.
+// holdRequests makes each new request wait before nfsd executes any of it. That lasts until the export ends.
 func (a *access) holdRequests() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.holding = true
 	return a.flushLocked(addressCache)
+}
+
+// suspend makes the clients' new requests wait, or lets them continue. The gateway's own renewals always pass.
+func (a *access) suspend(suspended bool) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if suspended == a.suspended {
+		return nil
+	}
+	a.suspended = suspended
+	if suspended {
+		return a.flushLocked(addressCache)
+	}
+	for _, upcall := range a.waiting {
+		if err := a.respondLocked(addressCache, upcall); err != nil {
+			return fmt.Errorf("resume the clients' requests: %w", err)
+		}
+	}
+	a.waiting = nil
+	return nil
 }
 
 func (a *access) flushLocked(caches ...string) error {

@@ -54,7 +54,7 @@ func (b *backlog) seeSockets(now time.Time, unread map[netip.AddrPort]int, kept 
 func (b *backlog) hasStarved(c savedClient, after time.Time, all []nfsdClient) bool {
 	for connection, at := range b.starvedAt {
 		isOthers := func(other nfsdClient) bool {
-			return netip.AddrPortFrom(other.address, other.port) == connection && !bytes.Equal(other.name, c.Name)
+			return other.connection() == connection && !bytes.Equal(other.name, c.Name)
 		}
 		if connection.Addr() == c.Address && at.After(after) && !slices.ContainsFunc(all, isOthers) {
 			return true

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/netip"
 	"os"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -16,6 +17,7 @@ import (
 // nfsdClient is a client as the running nfsd knows it.
 type nfsdClient struct {
 	id        string // its directory below nfsd's control files
+	clientID  uint64 // its id in the protocol
 	name      []byte
 	address   netip.Addr
 	port      uint16 // of the connection on which it has registered
@@ -27,6 +29,8 @@ type nfsdClient struct {
 }
 
 func (c nfsdClient) saved() savedClient { return savedClient{Name: c.name, Address: c.address} }
+
+func (c nfsdClient) connection() netip.AddrPort { return netip.AddrPortFrom(c.address, c.port) }
 
 // withoutProof returns a client's name for the log. The name of a Kubernetes node ends with a secret.
 func withoutProof(name []byte) string {
@@ -51,6 +55,8 @@ func parseClient(id, info string) nfsdClient {
 	for line := range strings.Lines(info) {
 		key, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), ": ")
 		switch key {
+		case "clientid":
+			c.clientID, _ = strconv.ParseUint(value, 0, 64)
 		case "name":
 			c.name = unquote(value)
 		case "address":
@@ -105,6 +111,15 @@ func namesWithoutState(dir shareDir) map[string]bool {
 		delete(names, string(c.name))
 	}
 	return names
+}
+
+// exclusiveState matches a lock, and an open that denies others access.
+var exclusiveState = regexp.MustCompile(`type: lock|deny: (r|-w)`)
+
+// hasLocks reports whether another client's request can conflict with something that c holds.
+func hasLocks(dir shareDir, c nfsdClient) bool {
+	states, _ := os.ReadFile(dir.nfsd("clients", c.id, "states"))
+	return exclusiveState.Match(states)
 }
 
 func isEmpty(path string) bool {

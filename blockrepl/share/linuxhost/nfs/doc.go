@@ -15,7 +15,7 @@
 // prevents that in a planned move.
 //
 // A client loses its locks only by its own silence (expiry.go), and not by an outage of the gateway (outage.go) or because
-// nfsd waits for the volume (backlog.go).
+// nfsd waits for the volume (backlog.go). Until then the gateway renews the client's lease at nfsd (renewal.go).
 //
 // All that Withdraw needs is mounted in the share's directory, so it works in a later process too:
 //

@@ -7,14 +7,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/export"
 )
 
-// nfsd expires a client that has not renewed its lease, whoever is at fault, and nothing can renew a lease in the client's
-// place. But nfsd waits for the ledger before it frees the client's locks. If the client has not had its time, the export
-// fails at that point, because the takeover that follows lets every client reclaim.
+// nfsd expires a client whose lease nobody has renewed in time (renewal.go), whoever is at fault. But nfsd waits for the ledger
+// before it frees the client's locks. If the client has not had its time, the export fails at that point, because the takeover
+// that follows lets every client reclaim.
 
 var (
 	errExpiredByOutage  = errors.New("it could not renew its locks while the gateway was silent")
@@ -26,20 +25,14 @@ var _ export.LeaseWatcher = (*server)(nil)
 
 // leases holds what is needed to judge whether a client has had its time. It does no I/O.
 type leases struct {
-	lease   time.Duration // the share's; it never changes
-	renewal time.Duration // nfsd's own lease; it never changes. Invariant: renewal <= lease
-	outages outages
-	backlog backlog
-	heardAt map[string]time.Time // by id, when each client has last renewed its lease
-}
+	lease    time.Duration // the share's
+	began    time.Time     // before nfsd has started
+	outages  outages
+	backlog  backlog
+	contacts map[string]contact // by the client's id
 
-// seeClients must be called regularly, because nfsd erases the time of a client's last renewal when it expires the client.
-func (l *leases) seeClients(now time.Time, clients []nfsdClient) {
-	heardAt := map[string]time.Time{}
-	for _, c := range clients {
-		heardAt[c.id] = slices.MaxFunc([]time.Time{l.heardAt[c.id], now.Add(-c.silentFor)}, time.Time.Compare)
-	}
-	l.heardAt = heardAt
+	inDanger   bool      // nfsd is about to expire an excused lock holder
+	answeredAt time.Time // when nfsd has first answered a renewal during that danger
 }
 
 // excuse returns why a silent client must keep its locks, or nil.
@@ -49,7 +42,7 @@ func (l *leases) excuse(now time.Time, c nfsdClient, all []nfsdClient) error {
 		return errExpiredByOutage
 	case l.backlog.hasStarved(c.saved(), now.Add(-l.lease), all):
 		return errExpiredByBacklog
-	case l.renewal < l.lease && now.Sub(l.heardAt[c.id]) < l.lease:
+	case nfsdLease < l.lease && now.Sub(l.contacts[c.id].heardAt) < l.lease:
 		return errExpiredEarly
 	}
 	return nil
@@ -61,16 +54,19 @@ func (s *server) excuse(c nfsdClient, all []nfsdClient) error {
 	return s.leases.excuse(time.Now(), c, all)
 }
 
-// runLeaseWatch looks at the clients and the backlog until the export ends.
-func (s *server) runLeaseWatch() {
-	for pause(s.ctx, min(s.leases.lease/looksPerLease, lookIntervalMax)) {
-		clients := listClients(s.dir)
+func (s *server) lease() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.leases.lease
+}
+
+// runBacklogWatch looks at the backlog until the export ends.
+func (s *server) runBacklogWatch() {
+	for pause(s.ctx, min(s.lease()/looksPerLease, lookIntervalMax)) {
 		unread := s.network.connections().unread
 		counters, inFlight := s.volume.activity()
 		s.mu.Lock()
-		now := time.Now()
-		s.leases.seeClients(now, clients)
-		s.leases.backlog.seeSockets(now, unread, s.leases.lease)
+		s.leases.backlog.seeSockets(time.Now(), unread, s.leases.lease)
 		s.leases.backlog.seeDevice(counters, inFlight)
 		s.mu.Unlock()
 	}
@@ -92,7 +88,7 @@ func (s *server) removeClient(name []byte) error {
 	if err := s.ledger.remove(s.ctx, name); err != nil {
 		return err
 	}
-	s.noteExpiry(named[0].saved(), fmt.Sprintf("it was silent for longer than the lease of %v", s.leases.lease))
+	s.noteExpiry(named[0].saved(), fmt.Sprintf("it was silent for longer than the lease of %v", s.lease()))
 	return nil
 }
 
@@ -128,12 +124,11 @@ func (s *server) Renewed(lease time.Duration) {
 	s.leases.outages.renew(time.Now(), lease)
 }
 
-// ClientLeases implements export.LeaseWatcher.
-func (s *server) ClientLeases() election.ClientLeases {
-	long := s.ledger.longestRenewal() > client.ShareLeaseMin
+// Expiries implements export.LeaseWatcher.
+func (s *server) Expiries() []election.Expiry {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	expired := s.expired
 	s.expired = nil
-	return election.ClientLeases{LongRenewal: long, Expired: expired}
+	return expired
 }

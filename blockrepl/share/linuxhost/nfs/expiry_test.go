@@ -31,7 +31,7 @@ func newFakeNfsd(t *testing.T) fakeNfsd {
 	s.stop() // so that record returns its refusals
 	s.access = &access{dir: s.dir}
 	s.ledger = takeOver(t, &memoryState{}, "")
-	s.grace = newGrace(s.leases.lease, 0)
+	s.grace = newGrace(s.leases.lease)
 	must(t, s.ledger.add(t.Context(), []byte(holderName), holderEnd.Addr))
 	return fakeNfsd{s, t}
 }
@@ -56,7 +56,7 @@ func (f fakeNfsd) want(command byte, refusal error, expiries int) {
 	if kept := len(f.ledger.current().Clients) == 1; !errors.Is(f.Check(), refusal) || kept != (refusal != nil) {
 		f.t.Errorf("the export fails with %v, want %v; the client may reclaim: %t", f.Check(), refusal, kept)
 	}
-	expired := append(f.ClientLeases().Expired, f.ClientLeases().Expired...)
+	expired := append(f.Expiries(), f.Expiries()...)
 	if len(expired) != expiries || expiries > 0 && (expired[0].Client != "holder" || expired[0].Address != holderEnd.Addr()) {
 		f.t.Errorf("the expired clients are %+v, want %d", expired, expiries)
 	}
@@ -67,9 +67,8 @@ func TestClientExpiresOnlyByItsOwnSilence(t *testing.T) {
 	nextPort := netip.AddrPortFrom(holderEnd.Addr(), 701)
 	silentFor := func(d time.Duration) func(fakeNfsd) {
 		return func(f fakeNfsd) {
-			f.leases.renewal = client.ShareLeaseMin
-			f.leases.seeClients(time.Now(), []nfsdClient{{id: "1", silentFor: d}})
-			f.leases.seeClients(time.Now(), []nfsdClient{{id: "1", silentFor: time.Hour}}) // as nfsd shows an expired client
+			f.leases.seeClients(time.Now(), []nfsdClient{{id: "1", silentFor: d}}, nil)
+			f.leases.seeClients(time.Now(), []nfsdClient{{id: "1", silentFor: time.Hour}}, nil) // as nfsd shows an expired client
 		}
 	}
 	for name, tt := range map[string]struct {
@@ -136,42 +135,19 @@ func TestNfsdMayEndTheGracePeriodOnlyForClientsThatHadTheirTime(t *testing.T) {
 func TestAbsentClientIsAwaitedForAWholeLease(t *testing.T) {
 	const long = 90 * time.Second
 	absent := []missingClient{{}}
-	for _, g := range []grace{newGrace(long, testLease), newGrace(testLease, long)} {
-		g.pass(time.Hour, false, true)
-		g.pass(time.Hour, true, false)
-		g.pass(long, true, true)
-		if g.isOver(absent) {
-			t.Errorf("%+v is over", g)
-		}
-		g.pass(graceMargin, true, true)
-		if !g.isOver(absent) || g.isOver([]missingClient{{}, {reclaiming: true}}) || g.isOver([]missingClient{{delayed: true}}) {
-			t.Errorf("%+v must be over for absent clients only", g)
-		}
+	g := newGrace(long)
+	g.pass(time.Hour, false, true)
+	g.pass(time.Hour, true, false)
+	g.pass(long, true, true)
+	if g.isOver(absent) {
+		t.Errorf("%+v is over", g)
 	}
-	if longest := newGrace(client.ShareLeaseMax, 0); longest.nfsdTime() > time.Hour {
+	g.pass(graceMargin, true, true)
+	if !g.isOver(absent) || g.isOver([]missingClient{{}, {reclaiming: true}}) || g.isOver([]missingClient{{delayed: true}}) {
+		t.Errorf("%+v must be over for absent clients only", g)
+	}
+	if longest := newGrace(client.ShareLeaseMax); longest.nfsdTime() > time.Hour {
 		t.Errorf("nfsd would refuse a grace period of %v", longest.nfsdTime())
-	}
-}
-
-func TestLongRenewalIsRememberedUntilAGracePeriodHasEnded(t *testing.T) {
-	golden, err := os.ReadFile("testdata/state-1-renewal")
-	must(t, err)
-	state := &memoryState{}
-	first, err := loadLedger(t.Context(), slog.New(slog.DiscardHandler), state, testSerial, 90*time.Second)
-	must(t, err)
-	arrive(t, first, "a")
-	if !bytes.Equal(state.data, golden) {
-		t.Fatalf("got %s, want %s", state.data, golden)
-	}
-	arrive(t, takeOver(t, state, "a"), "b")
-	third := &server{ledger: takeOver(t, state, "a b")}
-	arrive(t, third.ledger, "a", "b")
-	if got := third.ledger.longestRenewal(); got != 90*time.Second || !third.ClientLeases().LongRenewal {
-		t.Errorf("during the grace period, the longest renewal is %v", got)
-	}
-	must(t, third.ledger.endGrace(t.Context()))
-	if got := takeOver(t, state, "a b").longestRenewal(); got != client.ShareLeaseMin || third.ClientLeases().LongRenewal {
-		t.Errorf("after the grace period, the longest renewal is %v", got)
 	}
 }
 

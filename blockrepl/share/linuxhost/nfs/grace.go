@@ -33,11 +33,7 @@ type grace struct {
 	givenUp                 bool // isOver has said so
 }
 
-// newGrace returns the grace period of a share with that lease. An idle client notices a takeover only at its next renewal,
-// which may be that of an earlier, longer lease.
-func newGrace(lease, longestRenewal time.Duration) grace {
-	return grace{wait: max(lease, longestRenewal) + graceMargin}
-}
+func newGrace(lease time.Duration) grace { return grace{wait: lease + graceMargin} }
 
 // nfsdTime returns when nfsd ends the grace period by itself. That counts from the start of nfsd, even if no client can reach
 // the share. It must not be much longer, because nfsd may not look for expired leases any earlier.

@@ -6,8 +6,10 @@ import (
 	"runtime"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/sim/guesttest"
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
 
@@ -60,12 +62,8 @@ func TestKernelLockOutlivesAnAbsenceDuringATakeover(t *testing.T) {
 		s := r.newShare(64)
 		s.request.Share.LeaseSeconds = 0
 		c := s.serveContest()
-		if got := r.Shell("cat '%s'", s.dir().nfsd("nfsv4leasetime")); got != "90" {
-			r.Errorf("nfsd's lease is %s", got)
-		}
 		r.Shell("ip link set client11 down")
 		s.leave()
-		s.request.Share.LeaseSeconds = int(testLease.Seconds()) // the holder still goes by the earlier one
 		s.serve()
 		r.visit(c.rivalDir)
 		running := s.export.(*server)
@@ -84,19 +82,39 @@ func TestKernelLockOutlivesAnAbsenceDuringATakeover(t *testing.T) {
 	})
 }
 
-func TestKernelLockOutlivesABacklog(t *testing.T) {
+// awaitSilence returns when the holder has sent nothing for so long that nfsd alone would have expired it.
+func (c contest) awaitSilence() {
+	running := c.export.(*server)
+	c.eventually("the holder has been silent for long", func() bool {
+		clients := listClients(c.dir())
+		running.mu.Lock()
+		defer running.mu.Unlock()
+		return slices.ContainsFunc(clients, func(known nfsdClient) bool {
+			heardAt := running.leases.contacts[known.id].heardAt
+			return known.address.String() == "10.9.0.11" && !heardAt.IsZero() && time.Since(heardAt) > 2*nfsdLease
+		})
+	})
+}
+
+// stall occupies all threads of nfsd until the function that it returns is called. The channel gets that request's result.
+func (c contest) stall() (end func(), written chan error) {
 	const freeze, thaw = 0xc0045877, 0xc0045878 // FIFREEZE and FITHAW
+	writer := c.newClient(13).mount(c.testShare)
+	root := int(c.export.(*server).volume.root.Fd())
+	c.must(writeByChild(c.dir().nfsd("threads"), "1"))
+	c.must(unix.IoctlSetInt(root, freeze, 0))
+	written = make(chan error, 1)
+	go func() { written <- os.Chmod(writer, 0o775) }()
+	return func() { c.must(unix.IoctlSetInt(root, thaw, 0)) }, written
+}
+
+func TestKernelLockOutlivesABacklog(t *testing.T) {
 	guesttest.Campaign(t)
 	onBothKernels(t, guesttest.QEMU, func(r *rig) {
 		c := r.newShare(64).serveContest()
-		writer := r.newClient(13).mount(c.testShare)
-		root := int(c.export.(*server).volume.root.Fd())
-		r.must(writeByChild(c.dir().nfsd("threads"), "1")) // so that one request occupies all threads
-		r.must(unix.IoctlSetInt(root, freeze, 0))
-		written := make(chan error, 1)
-		go func() { written <- os.Chmod(writer, 0o775) }()
+		endStall, written := c.stall()
 		c.expiryFailsWith(errExpiredByBacklog)
-		r.must(unix.IoctlSetInt(root, thaw, 0))
+		endStall()
 		c.leave()
 		c.serve()
 		c.isKept()
@@ -104,32 +122,96 @@ func TestKernelLockOutlivesABacklog(t *testing.T) {
 	})
 }
 
-func TestKernelLockOutlivesAShortRenewal(t *testing.T) {
+func TestKernelLockOutlivesABacklogWithoutATakeover(t *testing.T) {
 	guesttest.Campaign(t)
 	onKernel(t, func(r *rig) {
-		s := r.newShare(64)
-		s.request.Share.LeaseSeconds = 0
-		s.request.Share.ShortRenewal = true
-		c := s.serveContest()
-		r.Shell("ip link set client11 down")
-		c.expiryFailsWith(errExpiredEarly)
-		s.leave()
-		r.Shell("ip link set client11 up")
-		s.serve()
-		c.isKept()
+		c := r.newShare(64).serveContest()
+		c.setLease(600)
+		r.Shell("ip link set client11 down") // so only the gateway's renewal can precede the rival's request
+		endStall, written := c.stall()
+		c.awaitLapse()
+		attempt := make(chan error, 1)
+		go func() { attempt <- tryLock(c.rival) }()
+		endStall()
+		r.must(<-written)
+		c.refuses(attempt)
 	})
+}
+
+func (c contest) setLease(seconds int) {
+	c.request.Share.LeaseSeconds = seconds
+	c.must(c.export.Update(c.Context(), c.request.Share))
+}
+
+// refuses checks that the rival's attempt fails without a takeover, and that the absent holder has its lock when it returns.
+func (c contest) refuses(attempt chan error) {
+	c.Helper()
+	c.eventually("the rival has an answer", func() bool {
+		c.must(c.export.Check())
+		return len(attempt) > 0
+	})
+	if err := <-attempt; err != unix.EAGAIN {
+		c.Fatalf("the rival's attempt to lock: got %v, want EAGAIN", err)
+	}
+	c.Shell("ip link set client11 up")
+	c.isKept()
+}
+
+func TestKernelLockOutlivesNfsdsOwnLease(t *testing.T) {
+	guesttest.Campaign(t)
+	onBothKernels(t, guesttest.QEMU, func(r *rig) {
+		c := r.newShare(64).serveContest()
+		c.setLease(90)
+		for _, known := range listClients(c.dir()) {
+			if quiet, ok := quietTimes(c.dir(), known.address)[known.connection()]; !ok || quiet > nfsdLease {
+				r.Errorf("the connection %v is listed: %t, as quiet for %v", known.connection(), ok, quiet)
+			}
+		}
+		r.Shell("ip link set client11 down")
+		c.awaitSilence()
+		c.isRenewed()
+	})
+}
+
+func TestKernelContendedLockSurvivesAnOutageOfTheGateway(t *testing.T) {
+	guesttest.Campaign(t)
+	onKernel(t, func(r *rig) {
+		c := r.newShare(64).serveContest()
+		c.export.(*server).Renewed(0)
+		c.setAddress(netlink.AddrDel)
+		c.awaitSilence()
+		r.Shell("ip link set client11 down") // the rival is the first to return
+		c.setLease(90)
+		c.setAddress(netlink.AddrAdd)
+		c.export.(*server).Renewed(time.Hour)
+		c.isRenewed()
+	})
+}
+
+// isRenewed checks that nfsd takes the absent holder for present.
+func (c contest) isRenewed() {
+	c.Helper()
+	for _, known := range listClients(c.dir()) {
+		if known.silentFor >= nfsdLease {
+			c.Errorf("nobody has renewed the lease of %v for %v", known.address, known.silentFor)
+		}
+	}
+	attempt := make(chan error, 1)
+	go func() { attempt <- tryLock(c.rival) }()
+	c.refuses(attempt)
 }
 
 func TestKernelDeadClientsLockPassesOnWithoutATakeover(t *testing.T) {
 	guesttest.Campaign(t)
 	onKernel(t, func(r *rig) {
 		c := r.newShare(64).serveContest()
+		c.setLease(20)                    // so that the gateway renews for a while
 		defer runtime.KeepAlive(c.holder) // closing it would hang once its client is dead
 		r.Shell("ip link set client11 down")
 		c.awaitLapse()
 		r.eventually("the rival has the lock", func() bool { return tryLock(c.rival) == nil })
 		r.must(c.export.Check())
-		if expired := c.export.(*server).ClientLeases().Expired; len(expired) != 1 || expired[0].Address.String() != "10.9.0.11" {
+		if expired := c.export.(*server).Expiries(); len(expired) != 1 || expired[0].Address.String() != "10.9.0.11" {
 			r.Errorf("the expired clients are %+v", expired)
 		}
 	})

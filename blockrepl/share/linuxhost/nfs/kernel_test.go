@@ -149,7 +149,7 @@ func TestKernelGracePeriodWaitsOneLeaseForAbsentClients(t *testing.T) {
 		if clients := s.export.(*server).ledger.current().Clients; len(clients) != 1 {
 			r.Errorf("the next takeover would await %v", clients)
 		}
-		if expired := s.export.(*server).ClientLeases().Expired; len(expired) != 1 || expired[0].Address.String() != "10.9.0.12" {
+		if expired := s.export.(*server).Expiries(); len(expired) != 1 || expired[0].Address.String() != "10.9.0.12" {
 			r.Errorf("the expired clients are %+v", expired)
 		}
 
@@ -165,7 +165,7 @@ func TestKernelGracePeriodWaitsOneLeaseForAbsentClients(t *testing.T) {
 	})
 }
 
-func TestKernelContendedLockSurvivesAnOutageOfTheGateway(t *testing.T) {
+func TestKernelContendedLockSurvivesAnOutageWithoutRenewals(t *testing.T) {
 	guesttest.Campaign(t)
 	onBothKernels(t, guesttest.QEMU, func(r *rig) {
 		idle := r.newShare(64)
@@ -189,6 +189,7 @@ func TestKernelContendedLockSurvivesAnOutageOfTheGateway(t *testing.T) {
 			return len(idle.export.(*server).ledger.current().Clients) == 0
 		})
 
+		r.must(inNamespace(s.dir(), func() error { return netlink.LinkSetDown(linkAt(1)) })) // the gateway renews over loopback
 		beginOutage(s)
 		r.eventually("the leases have expired", func() bool {
 			courtesy := r.Shell("cat '%s'/*/info | grep -c courtesy || true", s.dir().nfsd("clients"))

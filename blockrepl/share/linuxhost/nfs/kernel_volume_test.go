@@ -272,7 +272,7 @@ func TestKernelWithdrawsWhatAKilledGatewayHasLeft(t *testing.T) {
 			network.close()
 			r.must(mountControlFiles(s.dir()))
 			if configured {
-				r.must(configureNfsd(s.dir(), netip.AddrPortFrom(s.request.Share.Address.Addr(), port), testLease, 2*testLease))
+				r.must(configureNfsd(s.dir(), netip.AddrPortFrom(s.request.Share.Address.Addr(), port), 2*testLease))
 			}
 			s.withdraw()
 		}

@@ -10,9 +10,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
-	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 )
 
@@ -32,9 +30,6 @@ type savedState struct {
 	Formatting bool `json:"formatting,omitempty"`
 	// Clients may reclaim their opens and locks after a takeover.
 	Clients []savedClient `json:"clients,omitempty"`
-	// RenewalSeconds is the longest lease that an nfsd has named to any of the Clients last. Gateways of 0.5.0, whose lease is the
-	// shortest, ignore and drop it.
-	RenewalSeconds int `json:"renewal_seconds,omitempty"`
 }
 
 type savedClient struct {
@@ -46,8 +41,7 @@ type savedClient struct {
 // removed before another client can get one of its locks: when it expires, or when it has missed a grace period. A grace
 // period that a second takeover cuts short removes nobody.
 type ledger struct {
-	state   gateway.State
-	renewal time.Duration // the lease that this gateway's nfsd names
+	state gateway.State
 
 	// changing is held from reading saved until the changed state is stored. Readers need only mu.
 	changing sync.Mutex
@@ -58,7 +52,7 @@ type ledger struct {
 	graceEnded bool
 }
 
-func loadLedger(ctx context.Context, log *slog.Logger, state gateway.State, serial string, renewal time.Duration) (*ledger, error) {
+func loadLedger(ctx context.Context, log *slog.Logger, state gateway.State, serial string) (*ledger, error) {
 	data, err := state.Load(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("load the share's list of clients: %w", err)
@@ -71,7 +65,7 @@ func loadLedger(ctx context.Context, log *slog.Logger, state gateway.State, seri
 	if saved.Serial != serial {
 		saved = savedState{Serial: serial}
 	}
-	return &ledger{state: state, renewal: renewal, saved: saved}, nil
+	return &ledger{state: state, saved: saved}, nil
 }
 
 // decodeState returns an empty state for the bytes of an earlier share of another kind.
@@ -107,11 +101,6 @@ func (l *ledger) current() savedState {
 	return l.saved
 }
 
-// longestRenewal returns the longest lease by which a client may renew.
-func (l *ledger) longestRenewal() time.Duration {
-	return max(l.renewal, min(time.Duration(l.current().RenewalSeconds)*time.Second, client.ShareLeaseMax))
-}
-
 // change lets edit change a copy of the state, and stores that copy if it differs.
 func (l *ledger) change(ctx context.Context, edit func(*savedState)) error {
 	l.changing.Lock()
@@ -120,12 +109,8 @@ func (l *ledger) change(ctx context.Context, edit func(*savedState)) error {
 	after := before
 	after.Clients = slices.Clone(before.Clients)
 	edit(&after)
-	after.RenewalSeconds = max(after.RenewalSeconds, int(l.renewal/time.Second))
-	if len(after.Clients) == 0 {
-		after.RenewalSeconds = 0
-	}
 	same := func(a, b savedClient) bool { return bytes.Equal(a.Name, b.Name) && a.Address == b.Address }
-	if after.Formatting == before.Formatting && after.RenewalSeconds == before.RenewalSeconds && slices.EqualFunc(after.Clients, before.Clients, same) {
+	if after.Formatting == before.Formatting && slices.EqualFunc(after.Clients, before.Clients, same) {
 		return nil
 	}
 	data, err := encodeState(after)
@@ -207,11 +192,7 @@ func (l *ledger) endGrace(ctx context.Context) error {
 	for _, c := range clients {
 		late[string(c.Name)] = true
 	}
-	err := l.change(ctx, func(s *savedState) {
-		s.Clients = slices.DeleteFunc(s.Clients, func(c savedClient) bool { return late[string(c.Name)] })
-		s.RenewalSeconds = 0 // the others have learned this gateway's lease
-	})
-	if err != nil {
+	if err := l.removeAll(ctx, late); err != nil {
 		return err
 	}
 	l.mu.Lock()
@@ -250,7 +231,7 @@ func (l *ledger) updateAddresses(ctx context.Context, clients []nfsdClient) erro
 		}
 	})
 	if errors.Is(err, errLedgerFull) {
-		return nil // the client can reclaim with an old address too
+		return nil // an old address can only make the next grace period shorter for that client
 	}
 	return err
 }

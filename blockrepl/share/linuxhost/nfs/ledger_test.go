@@ -12,7 +12,6 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/export"
 )
 
@@ -52,7 +51,7 @@ func must(t *testing.T, err error) {
 // takeOver returns the ledger of the next gateway, and checks who may reclaim there.
 func takeOver(t *testing.T, state *memoryState, want string) *ledger {
 	t.Helper()
-	l, err := loadLedger(t.Context(), slog.New(slog.DiscardHandler), state, testSerial, client.ShareLeaseMin)
+	l, err := loadLedger(t.Context(), slog.New(slog.DiscardHandler), state, testSerial)
 	must(t, err)
 	if got := string(bytes.Join(l.beginGrace(), []byte(" "))); got != want {
 		t.Fatalf("the clients that may reclaim are %q, want %q", got, want)

@@ -8,6 +8,25 @@ const (
 	// threads is how many requests of one share run at the same time.
 	threads = 16
 
+	// nfsdLease is the shortest lease that nfsd allows. An idle client of Linux renews it after 5 to 8.3 seconds.
+	nfsdLease = 10 * time.Second
+	// renewInterval is how often the clients' silence is looked at. The gateway renews for a client that has been silent for
+	// renewAfter, which is far enough from an idle client's own renewal to tell the two apart.
+	renewInterval = time.Second
+	renewAfter    = 4 * time.Second
+	// renewalsMax and renewTimeMax bound one batch of renewals. The next batch takes the clients that are left.
+	renewalsMax  = 1024
+	renewTimeMax = 30 * time.Second
+	// dialTimeMax bounds the connecting to nfsd, which needs none of its threads.
+	dialTimeMax = time.Second
+	// suspendAfter is the silence of an excused lock holder at which all requests are suspended.
+	suspendAfter = nfsdLease - renewInterval
+	// suspensionMax is how long requests stay suspended once nfsd answers the gateway again. It is short, because the kernel
+	// discards waiting requests when it has collected 300.
+	suspensionMax = 5 * time.Second
+	// suspendedMax bounds the addresses whose requests are suspended. Those of further addresses pass.
+	suspendedMax = 1 << 16
+
 	// graceMargin makes the grace period longer than the lease, which RFC 8881, section 8.4.2.1, sets as its minimum.
 	graceMargin = time.Second
 	// addressWait is the time that nfsd's own grace period allows for a share that gets its address late.
@@ -15,15 +34,14 @@ const (
 	// graceInterval is how often the grace period is looked at.
 	graceInterval = 250 * time.Millisecond
 
-	// The clients and the backlog are looked at looksPerLease times in a lease, and at least every lookIntervalMax, which is
-	// well within the shortest renewal.
+	// The backlog is looked at looksPerLease times in a lease, and at least every lookIntervalMax.
 	looksPerLease   = 30
 	lookIntervalMax = 3 * time.Second
 	// starvedLooks is how many further looks must find a request waiting before it counts as delayed. That is at most a tenth
 	// of the lease, and Linux renews when at least a sixth is left.
 	starvedLooks = 3
 
-	// silenceMax is how long a client may be silent beyond nfsd's lease while other clients are served. It then loses its locks,
+	// silenceMax is how long a client may be silent beyond the lease while other clients are served. It then loses its locks,
 	// so that the next takeover does not wait for it. Left alone, nfsd would keep it until another client wants one of its locks.
 	silenceMax = 90 * time.Second
 	// upkeepInterval is how often silent clients are counted, and the host's routes are copied.

@@ -228,7 +228,7 @@ func removeFilters(dir shareDir) error {
 	return removeFile(dir.parent())
 }
 
-// connectionSummary describes the TCP connections of a namespace.
+// connectionSummary describes the clients' TCP connections in a namespace.
 type connectionSummary struct {
 	established bool // there is one
 	sending     bool // one has bytes that the other end has not acknowledged
@@ -244,6 +244,9 @@ func (n *network) connections() connectionSummary {
 	for line := range strings.Lines(string(table)) {
 		const localField, remoteField, stateField, queuesField, established = 1, 2, 3, 4, "01"
 		if fields := strings.Fields(line); len(fields) > queuesField && fields[stateField] == established {
+			if parseEndpoint(fields[localField]).Addr() == renewalAddress.Addr() {
+				continue
+			}
 			summary.established = true
 			summary.sending = summary.sending || !strings.HasPrefix(fields[queuesField], "00000000:")
 			if client, count := parseUnread(fields[localField], fields[remoteField], fields[queuesField]); count > 0 {
@@ -252,4 +255,25 @@ func (n *network) connections() connectionSummary {
 		}
 	}
 	return summary
+}
+
+// quietTimes returns how long ago nfsd has last received data, by the client's end of each connection. It takes the share's
+// address, if there is one. It returns nothing if the kernel lacks tcp_diag.
+func quietTimes(dir shareDir, address netip.Addr) map[netip.AddrPort]time.Duration {
+	family := uint8(unix.AF_INET)
+	if address.Is6() {
+		family = unix.AF_INET6
+	}
+	times := map[netip.AddrPort]time.Duration{}
+	_ = inNamespace(dir, func() error {
+		sockets, err := netlink.SocketDiagTCPInfo(family)
+		for _, socket := range sockets {
+			id := socket.InetDiagMsg.ID
+			if client, ok := netip.AddrFromSlice(id.Destination); ok && id.SourcePort == port && socket.TCPInfo != nil {
+				times[netip.AddrPortFrom(client.Unmap(), id.DestinationPort)] = time.Duration(socket.TCPInfo.Last_data_recv) * time.Millisecond
+			}
+		}
+		return err
+	})
+	return times
 }

@@ -32,18 +32,25 @@ func mountControlFiles(dir shareDir) error {
 }
 
 // configureNfsd prepares nfsd to listen at an address, which the namespace need not have yet.
-func configureNfsd(dir shareDir, address netip.AddrPort, lease, grace time.Duration) error {
+func configureNfsd(dir shareDir, address netip.AddrPort, grace time.Duration) error {
 	nfsdMutex.Lock()
 	defer nfsdMutex.Unlock()
 	for _, setting := range []struct{ file, value string }{
 		{"versions", "+4.1 +4.2 -4.0 -3 -2"},
-		{"nfsv4leasetime", fmt.Sprint(lease.Seconds())},
+		{"nfsv4leasetime", fmt.Sprint(nfsdLease.Seconds())},
 		{"nfsv4gracetime", fmt.Sprint(grace.Seconds())},
 	} {
 		if err := writeValue(dir.nfsd(setting.file), setting.value); err != nil {
 			return err
 		}
 	}
+	if err := addListener(dir, address); err != nil {
+		return err
+	}
+	return addListener(dir, renewalAddress)
+}
+
+func addListener(dir shareDir, address netip.AddrPort) error {
 	return inNamespace(dir, func() error {
 		socket, err := listen(address)
 		if err != nil {

@@ -43,7 +43,7 @@ type server struct {
 	failure error // why the export has stopped working
 	leases  leases
 	grace   grace
-	expired []election.Expiry // until ClientLeases returns them
+	expired []election.Expiry // until Expiries returns them
 }
 
 var _ export.Drainer = (*server)(nil)
@@ -57,16 +57,16 @@ func newServer(log *slog.Logger, request export.Request) (*server, error) {
 		return nil, err
 	}
 	s := &server{log: log, dir: shareDir(dir), request: request, resized: make(chan struct{}, 1)}
-	s.leases = leases{lease: request.Share.Lease(), renewal: request.Share.Renewal()}
+	s.leases = leases{lease: request.Share.Lease(), began: time.Now()}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	return s, nil
 }
 
 func (s *server) start(ctx context.Context) (err error) {
-	if s.ledger, err = loadLedger(ctx, s.log, s.request.State, s.request.Share.Serial, s.leases.renewal); err != nil {
+	if s.ledger, err = loadLedger(ctx, s.log, s.request.State, s.request.Share.Serial); err != nil {
 		return err
 	}
-	s.grace = newGrace(s.leases.lease, s.ledger.longestRenewal())
+	s.grace = newGrace(s.leases.lease)
 	if s.volume, err = mountVolume(ctx, s.request, s.dir, s.ledger); err != nil {
 		return err
 	}
@@ -86,6 +86,7 @@ func (s *server) start(ctx context.Context) (err error) {
 	s.watching.Go(s.runHealth)
 	s.watching.Go(s.runUplink)
 	s.watching.Go(s.runLeaseWatch)
+	s.watching.Go(s.runBacklogWatch)
 	s.watching.Go(s.runUpkeep)
 	return nil
 }
@@ -111,7 +112,7 @@ func (s *server) startNfsd() (err error) {
 		}
 		s.answering.Go(func() { s.fail(s.access.serve(s.ctx, cache)) })
 	}
-	if err := configureNfsd(s.dir, s.Listener().Address, s.leases.renewal, s.grace.nfsdTime()); err != nil {
+	if err := configureNfsd(s.dir, s.Listener().Address, s.grace.nfsdTime()); err != nil {
 		return err
 	}
 	s.answering.Go(func() { s.fail(track(s.ctx, s.dir, s.record, s.fail)) })
@@ -184,6 +185,9 @@ func (s *server) Listener() export.Listener {
 
 // Update implements export.Export. The file system grows in the background.
 func (s *server) Update(_ context.Context, share gateway.Share) error {
+	s.mu.Lock()
+	s.leases.lease = share.Lease()
+	s.mu.Unlock()
 	s.network.setAllowed(share.Allow)
 	select {
 	case s.resized <- struct{}{}:
