@@ -91,6 +91,9 @@ func (c *controller) ControllerPublishVolume(ctx context.Context, q *csi.Control
 			return notShared(v)
 		case a.shared && !encrypted:
 			token, err = c.grant(ctx, v, writer, node)
+		case a.shared:
+			writer = commonWriter
+			token, err = c.grantAlone(ctx, v, node)
 		default:
 			writer = commonWriter
 			token, err = c.grant(ctx, v, writer, node)
@@ -114,8 +117,8 @@ func (c cluster) knows(ctx context.Context, server string) bool {
 
 // grant returns the fencing token with which the node may write to v, and first makes a grant if the node has none. It
 // refuses while another node is connected and writing. A node that has the grant but is not connected loses it, so that
-// a forgotten ControllerUnpublishVolume does not block the volume forever.
-func (c cluster) grant(ctx context.Context, v *client.ClusterVolume, writer, node string) (uint64, error) {
+// a forgotten ControllerUnpublishVolume does not block the volume forever. Any further owners record the grant too.
+func (c cluster) grant(ctx context.Context, v *client.ClusterVolume, writer, node string, owners ...string) (uint64, error) {
 	if err := c.fenceGateways(ctx, v); err != nil {
 		return 0, err
 	}
@@ -129,12 +132,30 @@ func (c cluster) grant(ctx context.Context, v *client.ClusterVolume, writer, nod
 		return 0, heldByHand(v)
 	}
 	token := t.next(time.Now())
-	for _, name := range []string{writer, owner(node)} {
+	for _, name := range append([]string{writer, owner(node)}, owners...) {
 		if err := c.fence(ctx, v, name, token-1); err != nil {
 			return 0, err
 		}
 	}
 	return token, c.fence(ctx, v, writer, token)
+}
+
+// grantAlone is grant for an encrypted ReadWriteMany block claim. Kubernetes keeps asking for such a claim on further nodes, so
+// a node must keep its grant even while it is not connected.
+func (c cluster) grantAlone(ctx context.Context, v *client.ClusterVolume, node string) (uint64, error) {
+	const anyNode = "any/node"
+	own, err := c.tokens(ctx, v, commonWriter, node)
+	if err != nil {
+		return 0, err
+	}
+	anybody, err := c.tokens(ctx, v, commonWriter, anyNode)
+	if err != nil {
+		return 0, err
+	}
+	if anybody.granted() && !own.granted() {
+		return 0, status.Errorf(codes.FailedPrecondition, "another node has volume %s, and an encrypted block device works on only one node at a time", v.Name)
+	}
+	return c.grant(ctx, v, commonWriter, node, owner(anyNode))
 }
 
 // fenceGateways ends the tenure of the last gateway of a shared volume, which may only hang. On any other volume the grant
@@ -166,12 +187,16 @@ func (c *controller) ControllerUnpublishVolume(ctx context.Context, q *csi.Contr
 	_, node, _ := strings.Cut(q.GetNodeId(), "/")
 	all := q.GetNodeId() == ""
 	return &csi.ControllerUnpublishVolumeResponse{}, unlessGone(c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, s *clusterState) error {
-		switch share := s.shareOf(v); {
-		case share != nil && sharespec.IsForNodes(&share.Share):
+		if share := s.shareOf(v); share != nil && sharespec.IsForNodes(&share.Share) {
 			if node == "" && !all {
 				return nil
 			}
-			return c.unpublishShare(ctx, v, node)
+			// On a shared volume the gateway has not ended the grant of a node that had the block device before.
+			if err := c.unpublishShare(ctx, v, node); err != nil || !v.Shared || all {
+				return err
+			}
+		}
+		switch {
 		case v.Shared && all:
 			return invalid("node_id is missing, which a shared volume needs")
 		case v.Shared:

@@ -43,3 +43,36 @@ func TestGrantOfASharedVolumeFencesItsLastGateway(t *testing.T) {
 	c.VolumeContext = map[string]string{encryptionKey: luks}
 	wantCode(t, "publish a shared volume as encrypted", errOf(d.grant(c, "c/two")), codes.InvalidArgument)
 }
+
+// Bug: a second pod took the grant of a node that had not connected yet, or was reconnecting.
+func TestEncryptedBlockClaimStaysWithItsFirstNode(t *testing.T) {
+	d := startRig(t, "c", time.Minute).startController("c")
+	c := d.create(claim{name: "vm", mib: 64, fs: raw, mode: many, parameters: map[string]string{encryptionKey: luks}})
+	for _, nodes := range [][2]string{{"c/one", "c/two"}, {"c/two", "c/one"}} {
+		token := must(d.grant(c, nodes[0]))(t)[tokenKey]
+		wantCode(t, "publish on a second node", errOf(d.grant(c, nodes[1])), codes.FailedPrecondition)
+		check(t, d.revoke(c, nodes[1]))
+		check(t, wantText(must(d.grant(c, nodes[0]))(t)[tokenKey], token))
+		check(t, d.revoke(c, nodes[0]))
+	}
+}
+
+func TestGrantOfABlockDeviceIsRevokedBesideAShare(t *testing.T) {
+	r := startRig(t, "c", time.Minute)
+	r.driverEnv = startServicesAPI(t, "127.0.0.1").env
+	d := r.startController("c", "--shares", sharesNamespace)
+	r.startFailingGateway()
+	c := d.create(claim{name: "restored", mib: 64, fs: raw, mode: many})
+	token := func() uint64 {
+		return must(r.admin.Fence(t.Context(), volumeName(c.name), client.FenceRequest{Client: ownWriter("mover")}))(t).Token
+	}
+	must(d.grant(c, "c/mover"))(t)
+	granted := token()
+	c.fs = ""
+	must(d.grant(c, "c/one"))(t)
+	check(t, d.revoke(c, "c/mover"))
+	if token() <= granted {
+		t.Error("the mover keeps its grant")
+	}
+	r.wantNodes(c, "one")
+}
