@@ -197,6 +197,13 @@ func (s *Service) Has(id record.VolumeID) bool {
 	return sharemeta.EntryIn(s.dir.Metadata(), id).Definition != nil
 }
 
+// ServesShared reports whether gateways serve a volume with the option shared, on which they fence no other writer. It does
+// not block.
+func (s *Service) ServesShared(id record.VolumeID) bool {
+	share, servable := sharemeta.ServableIn(s.dir.Metadata(), id)
+	return servable && share.SharedVolume
+}
+
 // CheckUnshared returns a refusal for a command that would change a volume's content behind the clients of its share.
 func (s *Service) CheckUnshared(v *volume.Volume) error {
 	if !s.Has(v.UUID()) || s.IsStopped(v.UUID()) {

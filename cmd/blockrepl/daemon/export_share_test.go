@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/nbd"
 )
@@ -43,5 +44,26 @@ func TestOnlyGatewaysWriteToAVolumeWithAShare(t *testing.T) {
 				t.Errorf("%s on a stopped share: read-only is %t, %v; want %v", writer, info.ReadOnly, err, want)
 			}
 		}
+	})
+}
+
+// Bug: a writer that was cut off when a shared volume got its share could resume, and write below the gateway's file system.
+func TestNoWriterResumesBesideTheGatewayOfASharedVolume(t *testing.T) {
+	servertest.InBubble(t, 1, nil, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0)
+		c.AwaitHealthy(0)
+		c.FakeGateways()
+		c.Must(c.Operator(0).Create(t.Context(), "claim", client.CreateRequest{SizeBytes: 16 << 20, Shared: true}))
+		m := &backend{server: c.Servers[0]}
+		wantResume := func(writer string, want error) {
+			t.Helper()
+			if err := m.guardShare(m.server.Volume("claim"), &client.ExportName{Client: writer}, &volume.ClientInfo{Resumed: true}); !errors.Is(err, want) {
+				t.Errorf("%s resumes: got %v, want %v", writer, err, want)
+			}
+		}
+		wantResume("mover", nil)
+		c.Must(c.Operator(0).CreateShare(t.Context(), "claim", client.CreateShareRequest{ShareSpec: client.ShareSpec{Kind: client.ShareNFS, Port: client.SharePortFirst}}))
+		wantResume("mover", nbd.ErrNotPermitted)
+		wantResume(client.ShareClientPrefix+"a", nil)
 	})
 }

@@ -93,10 +93,12 @@ func (m *backend) guardShare(v *volume.Volume, want *client.ExportName, info *vo
 	if stopped && isGateway && info.Takeover { // a late takeover must not cut a repair off
 		return fmt.Errorf("%w: share %s is stopped", nbd.ErrNotPermitted, v.Name())
 	}
-	if !writes || info.Resumed || isGateway || stopped || !m.server.Shares().Has(v.UUID()) {
+	// The gateway's takeover has fenced a writer that returns, unless the volume is shared.
+	leftToFence := info.Resumed && !m.server.Shares().ServesShared(v.UUID())
+	if !writes || leftToFence || isGateway || stopped || !m.server.Shares().Has(v.UUID()) {
 		return nil
 	}
-	if want.Takeover || want.Begin || want.Token != 0 {
+	if want.Takeover || want.Begin || want.Token != 0 || info.Resumed {
 		return fmt.Errorf("%w: volume %s has a share, so only its gateway may write to it; use share %[2]s, or attach read-only, or first type `blockrepl share stop %[2]s` or `blockrepl share remove %[2]s`",
 			nbd.ErrNotPermitted, v.Name())
 	}
