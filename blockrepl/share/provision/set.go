@@ -123,6 +123,9 @@ func (a *amendment) review(ctx context.Context, share client.Share) (risks []str
 	}
 	newSecret := a.next.Secret != a.was.Secret
 	status := a.statusWithClients(ctx, a.id, client.RemoveShareRequest{Disconnect: !newSecret || a.q.AcceptOutage, NoMajority: a.q.NoMajority})
+	if a.was.Stopped {
+		a.addStranded(&status)
+	}
 	if why := whyLoginsFail(&status); newSecret && why != "" {
 		if !a.q.AcceptOutage {
 			return nil, fault.Because(client.CauseInUse, fault.WithFlagAdvice(fmt.Errorf("%w: %s; first log out on all clients", replica.ErrRefused, why),
@@ -145,6 +148,18 @@ func (a *amendment) review(ctx context.Context, share client.Share) (risks []str
 		return nil, fault.Because(client.CauseNeedsOverride, fault.WithFlagAdvice(fmt.Errorf("%w: %s; mend that first", replica.ErrRefused, why), "or add --accept-outage"))
 	}
 	return append(risks, why), nil
+}
+
+// addStranded adds the clients that the share's stop has left waiting.
+func (a *amendment) addStranded(status *client.ShareStatus) {
+	for _, entry := range sharemeta.AllStranded(a.dir.Metadata()) {
+		for _, share := range entry.Shares {
+			if entry.Volume == a.id && share.ReconnectsTo(&a.was) {
+				status.AwaitedClients = append(status.AwaitedClients, share.Clients...)
+				status.ClientsUnknown = len(status.AwaitedClients) == 0
+			}
+		}
+	}
 }
 
 // whyLoginsFail says which clients a new secret would lock out, or returns "". A session logs in again at each takeover,

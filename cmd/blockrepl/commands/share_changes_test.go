@@ -25,6 +25,10 @@ func TestChangesThatWouldBreakATakeoverAreRefused(t *testing.T) {
 		o.do("share set vm1 --accept-outage"+second, 0, "log out and in again")
 		g.Clients = nil
 		o.do("share set vm1"+first, 0, "is changed")
+
+		g.Clients = []netip.Addr{netip.MustParseAddr("10.0.0.18")}
+		o.do("share stop vm1 --disconnect", 0, "")
+		o.do("share set vm1"+second, term.ExitRefused, "lock out 10.0.0.18")
 	})
 }
 
