@@ -19,8 +19,8 @@ type Follow struct {
 	// Patterns select the volumes that get a standby; nil selects all.
 	Patterns []string `json:"patterns,omitempty"`
 	Copies   int      `json:"copies,omitempty"` // the copies of each standby; 0: as many as its source has
-	// VolumesOnly leaves the archive's settings out. Servers of 0.5.0 drop the field.
-	VolumesOnly bool `json:"volumes_only,omitempty"`
+	// WithSettings brings the archive's settings along. Servers of 0.5.0 drop the field, and their policies lack it.
+	WithSettings bool `json:"with_settings,omitempty"`
 	// Stopped ends the policy. Its standbys stay as they are, and activating a standby still reads the archive.
 	Stopped bool `json:"stopped,omitempty"`
 	// Findings is written by the server that carries out the policy, not by the operator. Servers of 0.4.0 drop the
@@ -107,13 +107,13 @@ func FollowKey(id string) directory.Key { return directory.Key("follow " + id) }
 // Entry returns f as an entry of the directory.
 func (f Follow) Entry() directory.Entry { return directory.EntryOf(f) }
 
-// merge keeps VolumesOnly even if a server of 0.5.0 has stored later findings for the same version.
+// merge keeps WithSettings even if a server of 0.5.0 has stored later findings for the same version.
 func (f *Follow) merge(o *Follow) Follow {
 	a := *f
 	b := *o
 	if a.Version == b.Version {
-		a.VolumesOnly = a.VolumesOnly || b.VolumesOnly
-		b.VolumesOnly = a.VolumesOnly
+		a.WithSettings = a.WithSettings || b.WithSettings
+		b.WithSettings = a.WithSettings
 	}
 	return directory.Later(a.compare(&b), a, b)
 }
@@ -128,8 +128,8 @@ func (f *Follow) comparePolicies(o *Follow) int {
 	b := *o
 	a.Findings = Findings{}
 	b.Findings = Findings{}
-	a.VolumesOnly = false // see merge
-	b.VolumesOnly = false
+	a.WithSettings = false // see merge
+	b.WithSettings = false
 	return cmp.Or(cmp.Compare(a.Version, b.Version), directory.CompareEncoded(a, b))
 }
 

@@ -83,7 +83,7 @@ func (s *Service) setPolicy(ctx context.Context, q client.FollowRequest) (r clie
 		}
 		return r, err
 	}
-	policy := backupmeta.Follow{URL: q.URL, KeyFile: q.Key, Patterns: q.Patterns, Copies: q.Copies, VolumesOnly: q.VolumesOnly}
+	policy := backupmeta.Follow{URL: q.URL, KeyFile: q.Key, Patterns: q.Patterns, Copies: q.Copies, WithSettings: !q.VolumesOnly}
 	p, err := s.open(&policy)
 	if err != nil {
 		return r, err
@@ -177,7 +177,7 @@ func followCommand(policy *backupmeta.Follow, flags ...string) client.Advice {
 	if policy.Copies > 0 {
 		words = append(words, "--copies", strconv.Itoa(policy.Copies))
 	}
-	if policy.VolumesOnly {
+	if !policy.WithSettings {
 		words = append(words, "--volumes-only")
 	}
 	return finding.Run("backup follow", append(words, flags...)...)
@@ -190,7 +190,7 @@ func (s *Service) followOwnArchiveCommand() client.Advice {
 	if err != nil { // the archive was removed from the configuration since
 		return finding.Run("backup follow", "URL")
 	}
-	return followCommand(&backupmeta.Follow{URL: own.String()})
+	return followCommand(&backupmeta.Follow{URL: own.String(), WithSettings: true})
 }
 
 // probeAll has every server read the archive, since any may become the master of a standby.

@@ -20,7 +20,7 @@ const settingsEvery = time.Minute
 
 // adoptSettings takes over the settings of the other clusters whose volumes a policy selects in c, which may be nil.
 func (s *Service) adoptSettings(ctx context.Context, policy *backupmeta.Follow, c *catalog, dryRun bool) settingsync.Result {
-	if policy.VolumesOnly || c == nil {
+	if !policy.WithSettings || c == nil {
 		return settingsync.Result{}
 	}
 	p, err := s.open(policy)
@@ -70,7 +70,7 @@ func (s *Service) followSettings(ctx context.Context) error {
 // actedPolicies returns the policies that this server carries out now.
 func (s *Service) actedPolicies() []backupmeta.Follow {
 	d := s.server.Directory()
-	return slices.DeleteFunc(backupmeta.Follows(d.Metadata()), func(o backupmeta.Follow) bool { return o.Stopped || o.VolumesOnly || !d.View().Acting().Self })
+	return slices.DeleteFunc(backupmeta.Follows(d.Metadata()), func(o backupmeta.Follow) bool { return o.Stopped || !o.WithSettings || !d.View().Acting().Self })
 }
 
 // SettingsFindings returns what an activation would lack of the followed archives' settings, as last found.
