@@ -2,6 +2,7 @@ package commands
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -144,7 +145,7 @@ func TestJoinGivesATeamTheBackupsOfItsOtherID(t *testing.T) {
 		site.do("project create blog --volumes blog-*", 0, "")
 		site.do("backup follow memory shop-*", 0, "blockrepl project join shop")
 		time.Sleep(2 * time.Minute)
-		site.do("status", term.ExitUnhealthy, "blockrepl project join shop")
+		site.do("status", 0, "blockrepl project join shop")
 		site.do("project join blog", term.ExitRefused, "no other cluster")
 		site.do("project join shop --dry-run", 0, "would have the id 00000000000000a1")
 		site.wantShopsPast(uuid, false)
@@ -153,7 +154,9 @@ func TestJoinGivesATeamTheBackupsOfItsOtherID(t *testing.T) {
 		site.do("project join blog --project-id 00000000000000a1", term.ExitRefused, "project shop has the id")
 		site.wantShopsPast(uuid, true)
 		time.Sleep(2 * time.Minute)
-		site.do("status", 0, "")
+		if out := site.do("status", 0, ""); strings.Contains(out, "project join") {
+			t.Errorf("after the join: %s", out)
+		}
 		site.do("project join shop --undo", 0, "no longer has")
 		site.wantShopsPast(uuid, false)
 
@@ -171,7 +174,7 @@ func TestUnsavedSettingsShowInTheWaitAndTheStatus(t *testing.T) {
 		o.bucket.SetFaults(archivetest.Faults{Refuse: 100}, 0)
 		o.do("project create shop --volumes shop-*", 0, "")
 		o.do("backup wait --all --timeout 4m", term.ExitUnhealthy, "all of the projects")
-		o.do("status", term.ExitUnhealthy, "cannot back up the projects")
+		o.do("status", 0, "cannot back up the projects")
 		o.bucket.SetFaults(archivetest.Faults{}, 0)
 		o.do("backup wait --all", 0, "")
 	})
