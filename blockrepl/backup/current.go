@@ -191,7 +191,9 @@ func (s *service) pendingRemovals(ctx context.Context, _ *operation.Input) (out 
 		out.Failure = obstacle.Error()
 	}
 	if len(out.Volumes) == 0 && !scope.Limited() {
-		if err := s.settings.Flush(ctx); err != nil {
+		denied, err := s.settings.Flush(ctx)
+		out.SettingsDenied = denied
+		if err != nil {
 			out.Settings = err.Error()
 		}
 	}

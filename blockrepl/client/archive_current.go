@@ -109,6 +109,8 @@ type PendingRemovals struct {
 	// Settings says why the archive lacks the newest projects, revocations or audit entries. The server checks that only
 	// if no removal is pending, and the sender is not limited to projects.
 	Settings string `json:"settings,omitempty"`
+	// SettingsDenied is set in place of Settings if the store does not allow the servers' keys to store the settings.
+	SettingsDenied string `json:"settings_denied,omitempty"`
 }
 
 // PendingRemovals returns the removals of volumes that the server has yet to note in its archive. A server of release

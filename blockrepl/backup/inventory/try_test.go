@@ -79,6 +79,7 @@ func TestTryFindsWhatWouldHinderBackups(t *testing.T) {
 		"denies If-Match":       {quirk: storetest.Answers(403, "AccessDenied", storetest.Has("If-Match")), fails: "Access Denied"},
 		"refuses to create":     {quirk: storetest.Answers(412, "PreconditionFailed", storetest.Has("If-None-Match")), fails: "create"},
 		"denies descriptions":   {quirk: storetest.Answers(403, "AccessDenied", is("PUT", objstore.DescriptionsDir)), fails: objstore.DescriptionsDir},
+		"denies settings":       {quirk: storetest.Answers(403, "AccessDenied", func(r *http.Request) bool { return strings.Contains(r.URL.String(), objstore.SettingsDir) }), warns: "settings/"},
 		"denies reads":          {quirk: storetest.Answers(403, "AccessDenied", is("GET", "/replaced")), fails: "missing object"},
 		"denies overwrites":     {quirk: storetest.Answers(403, "AccessDenied", func(r *http.Request) bool { return r.Header.Get("If-Match") != "" }), fails: "must be allowed to replace"},
 		"denies a listing":      {quirk: storetest.Answers(403, "AccessDenied", is("GET", "%2F"+objstore.SuccessorsDir)), fails: objstore.SuccessorsDir},

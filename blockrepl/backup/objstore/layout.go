@@ -14,12 +14,14 @@ const (
 	HeartbeatsDir   = "heartbeats"
 	// SuccessorsDir holds an object FAMILY.SUCCESSOR for each activated standby, so that one listing covers all volumes.
 	SuccessorsDir = "successors"
-	// SettingsDir holds the projects, the revocations and the audit trail of each cluster.
+	// SettingsDir holds the projects, the revocations and the audit trail of each cluster. A policy that was written for
+	// release 0.5.0 may deny it, and that must fail no command.
 	SettingsDir = "settings"
 )
 
-// TopDirs are the directories beside VolumesDir. A bucket's policy or a directory's owner may treat each differently.
-var TopDirs = []string{ManifestsDir, DescriptionsDir, NewVolumesDir, SuccessorsDir, HeartbeatsDir, SettingsDir}
+// TopDirs are the directories beside VolumesDir that the backups of volumes need.
+// A bucket's policy or a directory's owner may treat each differently.
+var TopDirs = []string{ManifestsDir, DescriptionsDir, NewVolumesDir, SuccessorsDir, HeartbeatsDir}
 
 // The directories of one volume, below VolumesDir.
 const (

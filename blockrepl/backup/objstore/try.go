@@ -2,6 +2,7 @@ package objstore
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -33,6 +34,12 @@ func TryRequests(ctx context.Context, s Store, prunes bool, largeBytes int) (war
 		if err := t.in(ctx, dir, t.replace, t.list); err != nil {
 			return nil, err
 		}
+	}
+	switch err := t.in(ctx, SettingsDir, t.replace, t.list); {
+	case IsRefusal(err):
+		t.warn(fmt.Sprintf("the projects, the revocations and the audit trail cannot be backed up, because the keys may not use %s/: %v", SettingsDir, err))
+	case err != nil:
+		return nil, err
 	}
 	return t.warnings, nil
 }

@@ -304,17 +304,30 @@ func (p *Pruner) PruneShared(ctx context.Context) (u Usage, err error) {
 		}
 		list = append(list, more...)
 	}
+	if err := p.delete(ctx, list, nil, &u); err != nil {
+		return u, err
+	}
+	if err := p.pruneSettings(ctx, now, &u); !objstore.IsRefusal(err) { // see objstore.SettingsDir
+		return u, err
+	}
+	return u, nil
+}
+
+func (p *Pruner) pruneSettings(ctx context.Context, now time.Time, u *Usage) error {
+	list, err := trialLeftovers(ctx, p.Store, objstore.SettingsDir, now)
+	if err != nil {
+		return err
+	}
 	if p.Age > 0 {
 		fragments, err := archive.ListFragments(ctx, p.Store)
 		if err != nil {
-			return u, err
+			return err
 		}
 		for _, fragment := range archive.DeletableFragments(fragments, now, max(p.Age, leftoverAge)) {
 			list = append(list, garbage{fragment.Name(), fragment.Bytes})
 		}
 	}
-	err = p.delete(ctx, list, nil, &u)
-	return u, err
+	return p.delete(ctx, list, nil, u)
 }
 
 // Remove deletes all backups of a removed volume, as Archive.Remove does. It returns ErrNeeded if the archive says that

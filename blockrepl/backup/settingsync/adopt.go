@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/team/settings"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -70,11 +71,16 @@ func (a *Adoption) Run(ctx context.Context, srv *server.Server) (r Result) {
 		return r
 	}
 	fragments, err := a.fragmentsOf(ctx, a.Clusters...)
-	if err != nil {
-		return Result{Err: err}
+	if err == nil {
+		fragments, _ = archive.SplitFragments(fragments, srv.Wall())
+		err = cmp.Or(a.adoptSettings(ctx, srv, fragments, &r), a.adoptTrail(ctx, srv, fragments, &r))
 	}
-	fragments, _ = archive.SplitFragments(fragments, srv.Wall())
-	r.Err = cmp.Or(a.adoptSettings(ctx, srv, fragments, &r), a.adoptTrail(ctx, srv, fragments, &r))
+	if isDenied(err) {
+		r.Problems = append(r.Problems, settings.Problem{Text: "the projects, the revocations and the audit trail are left out: " + err.Error(),
+			Next: finding.Manual("allow the keys to read settings/ in the archive"), Urgent: true})
+	} else {
+		r.Err = err
+	}
 	if len(r.Taken) > 0 && !a.DryRun {
 		srv.Logger().Info("settings taken over from an archive", "archive", a.Store.String(), "taken", r.Taken)
 	}

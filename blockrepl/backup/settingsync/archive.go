@@ -46,6 +46,11 @@ func (a Archive) byTag(clusters []string) map[uint64]string {
 	return names
 }
 
+// isDenied reports whether the store does not let the keys use objstore.SettingsDir.
+func isDenied(err error) bool {
+	return objstore.IsRefusal(err) && !errors.Is(err, objstore.ErrCold)
+}
+
 // isUnusable reports whether an error is about one fragment, and will come again.
 func isUnusable(err error) bool {
 	return errors.Is(err, objstore.ErrCorrupt) || errors.Is(err, objstore.ErrCold) || errors.Is(err, archive.ErrKey) || errors.Is(err, audit.ErrExcerpt)

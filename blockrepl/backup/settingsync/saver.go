@@ -36,8 +36,14 @@ const (
 	flushWait = 20 * time.Second
 )
 
-// flushRoute has a server save at once. It answers whether that server has an archive.
-var flushRoute = relay.Route[relay.None, bool]{Path: "/peer/settings/flush"}
+// flushRoute has a server save at once.
+var flushRoute = relay.Route[relay.None, flushed]{Path: "/peer/settings/flush"}
+
+// flushed is zero if the server has no archive.
+type flushed struct {
+	Saved  bool   `json:"saved,omitempty"`
+	Denied string `json:"denied,omitempty"` // the store's refusal
+}
 
 // Saver backs up the settings and the audit trail that one server knows. It is safe for concurrent use.
 type Saver struct {
@@ -73,28 +79,37 @@ func (s *Saver) Trouble() error {
 }
 
 // Flush returns once any server has stored the present settings and audit trail. It succeeds if no server has an archive.
-func (s *Saver) Flush(ctx context.Context) (failure error) {
+// If the store denies the servers' keys, it returns that refusal as denied, because waiting would not help.
+func (s *Saver) Flush(ctx context.Context) (denied string, failure error) {
 	for _, id := range s.server.Directory().View().Where(directory.Seen.Works) {
-		saved, err := flushRoute.Within(flushWait).Call(ctx, s.server.Relay, id, relay.None{})
-		if saved && err == nil {
-			return nil
+		answer, err := flushRoute.Within(flushWait).Call(ctx, s.server.Relay, id, relay.None{})
+		if answer.Saved {
+			return "", nil
 		}
+		denied = cmp.Or(denied, answer.Denied)
 		if _, old := errors.AsType[*relay.UnsupportedError](err); err != nil && !old {
 			failure = cmp.Or(failure, fmt.Errorf("server %s: %w", id, err))
 		}
 	}
-	return failure
+	if denied != "" {
+		return denied, nil
+	}
+	return "", failure
 }
 
-func (s *Saver) flushHere(ctx context.Context, _ relay.None) (bool, error) {
+func (s *Saver) flushHere(ctx context.Context, _ relay.None) (none flushed, _ error) {
 	if s.server.Uploader().Options() == nil {
-		return false, nil
+		return none, nil
 	}
 	s.server.Audit().CatchUp(ctx)
 	if err := s.server.Directory().CatchUp(ctx, true); err != nil {
-		return false, err
+		return none, err
 	}
-	return true, s.save(ctx, true)
+	err := s.save(ctx, true)
+	if isDenied(err) {
+		return flushed{Denied: err.Error()}, nil
+	}
+	return flushed{Saved: err == nil}, err
 }
 
 // save uploads what is due. With atOnce it looks at the archive in any case, and leaves the object lock to the job.

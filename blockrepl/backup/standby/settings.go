@@ -81,7 +81,7 @@ func (s *Service) SettingsFindings() (list []client.Finding) {
 	}
 	if why, _ := s.Trouble(); why == "" && last.Err != nil && s.settingsJob.State().Failures >= troubleAfter {
 		list = append(list, finding.New(finding.UnfollowedSettings, "the settings of a followed archive cannot be taken over: "+last.Err.Error(),
-			finding.Manual("remove the cause; the keys must be allowed to read settings/ in the archive")))
+			finding.Manual("remove the cause")))
 	}
 	for _, p := range last.Problems {
 		if p.Urgent {

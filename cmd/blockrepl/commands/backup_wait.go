@@ -37,7 +37,8 @@ server that you ask is cut off, the command keeps waiting and says why.
 --all waits for every volume. It names and skips those that are not meant to be archived: volumes
 with backup=no, standbys, and unfinished clones, imports and restores. It also waits until the
 archive knows which volumes were removed, so that a restore does not bring them back, and until
-it has the projects, the revoked certificates and the audit trail.
+it has the projects, the revoked certificates and the audit trail. If the keys may not store
+those, it only warns.
 
 EXAMPLES:
    blockrepl backup wait vol0
@@ -125,11 +126,11 @@ func waitForAllBackups(ctx context.Context, c *cli.Context, a *client.Client) er
 	case refused != nil:
 		return &term.Failure{Code: asFailure(err).Code, Err: refused}
 	}
-	return awaitRemovalsAndSettings(ctx, a)
+	return awaitRemovalsAndSettings(ctx, a, c.App.ErrWriter)
 }
 
 // awaitRemovalsAndSettings polls until the archive knows of every removal of a volume, and has the cluster's settings.
-func awaitRemovalsAndSettings(ctx context.Context, a *client.Client) error {
+func awaitRemovalsAndSettings(ctx context.Context, a *client.Client, warnings io.Writer) error {
 	const settings = "the projects, the revocations and the audit trail"
 	late := notArchivedError(settings, "")
 	for {
@@ -140,6 +141,9 @@ func awaitRemovalsAndSettings(ctx context.Context, a *client.Client) error {
 			late = notArchivedError("the removals ("+units.Some(pending.Volumes, 10)+")", pending.Failure)
 		case pending.Settings != "":
 			late = notArchivedError(settings, pending.Settings)
+		case pending.SettingsDenied != "":
+			fmt.Fprintf(warnings, "blockrepl: warning: %s are not backed up: %s; allow the keys to use settings/ in the archive\n", settings, pending.SettingsDenied)
+			return nil
 		default:
 			return err
 		}

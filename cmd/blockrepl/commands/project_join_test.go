@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
@@ -177,5 +178,17 @@ func TestUnsavedSettingsShowInTheWaitAndTheStatus(t *testing.T) {
 		o.do("status", 0, "cannot back up the projects")
 		o.bucket.SetFaults(archivetest.Faults{}, 0)
 		o.do("backup wait --all", 0, "")
+	})
+}
+
+func TestPolicyThatDeniesTheSettingsFailsNoCommand(t *testing.T) {
+	atClusterOf(t, 1, func(o operator) {
+		o.bucket.SetFaults(archivetest.Faults{Denies: objstore.SettingsDir}, 0)
+		o.openShop()
+		o.do("backup wait --all", 0, "are not backed up")
+		o.Must((&retention.Pruner{Store: o.bucket.At(0), Age: time.Hour}).PruneShared(o.T.Context()))
+		next, _ := o.burnDown(1, "lab")
+		next.do("backup restore --all shop-*", 0, "allow the keys to read settings/")
+		next.want("shop-a", 0, "Monday")
 	})
 }

@@ -26,6 +26,7 @@ type Faults struct {
 	Hang     int           // the call times out; half of such writes take effect minutes later
 	Repeat   int           // the write takes effect again minutes later
 	NoChunks bool          // writes of chunks are refused, so no base (full backup) completes
+	Denies   string        // a policy refuses writes and listings below this top directory
 }
 
 type Object struct {
@@ -150,6 +151,9 @@ func (s Store) call(ctx context.Context, write string, op func() error) error {
 		}
 		return err
 	}
+	if f.Denies != "" && strings.Contains(write, " "+f.Denies+"/") {
+		return fmt.Errorf("%s: %w", write, fs.ErrPermission)
+	}
 	if refuse || f.NoChunks && strings.Contains(write, "chunks/") {
 		return errAway
 	}
@@ -241,6 +245,9 @@ func (s Store) Load(ctx context.Context, name string, _ int) ([]byte, string, er
 func (s Store) below(ctx context.Context, dir string) (list []objstore.Object, err error) {
 	prefix := dir + "/"
 	err = s.call(ctx, "", func() error {
+		if denied := s.faults[s.server].Denies; denied != "" && strings.HasPrefix(prefix, denied+"/") {
+			return fmt.Errorf("list %s: %w", dir, fs.ErrPermission)
+		}
 		for name, o := range s.Objects {
 			if rest, ok := strings.CutPrefix(name, prefix); ok && time.Since(o.time) >= s.faults[s.server].ListLag {
 				list = append(list, objstore.Object{Name: rest, Bytes: int64(len(o.data)), Time: o.time, Cold: o.cold})
