@@ -22,13 +22,14 @@ func operatorOf(ctx context.Context) *access.Identity {
 
 // actingFor returns the context for the work of the job.
 func (o *spec) actingFor(ctx context.Context, self record.ServerID) context.Context {
+	if o.Operator != nil {
+		return access.With(ctx, *o.Operator)
+	}
+	ctx = access.With(ctx, access.OfServer(self.String())) // an admin's job is the server's own work
 	if o.bringsSettings() {
-		ctx = quota.FromArchive(ctx)
+		return quota.FromArchive(ctx, self)
 	}
-	if o.Operator == nil { // an admin's job is the server's own work
-		return access.With(ctx, access.OfServer(self.String()))
-	}
-	return access.With(ctx, *o.Operator)
+	return ctx
 }
 
 // maySee reports whether reader may know of a job that starter has started. nil stands for an identity that is not

@@ -98,7 +98,7 @@ func (s *Service) planSnapshots(ctx context.Context, q *client.FromArchiveReques
 	}
 	with.Bytes = plan.cost.Old
 	r.ReadBytes = plan.cost.Read
-	return checkSnapshotQuota(s.server.Directory().Metadata(), r.Volume, len(with.Names), s.server.Wall())
+	return checkSnapshotQuota(ctx, s.server.Directory().Metadata(), r.Volume, len(with.Names), s.server.Wall())
 }
 
 // planStages sets plan.series. If the request accepts a loss, it returns the snapshots that the archive cannot supply.
@@ -139,9 +139,9 @@ func (p *planned) snapshotStages() restore.Series { return p.series[:max(0, len(
 
 // checkSnapshotQuota refuses early if the project of the volume name has no room for count snapshots. Those of an earlier
 // run do not count twice. Each snapshot still needs its own grant.
-func checkSnapshotQuota(t *directory.Metadata, name string, count int, now time.Time) error {
+func checkSnapshotQuota(ctx context.Context, t *directory.Metadata, name string, count int, now time.Time) error {
 	p, _ := t.ProjectOfName(name)
-	if p.Quota.Snapshots == 0 {
+	if p.Quota.Snapshots == 0 || quota.IsExempt(ctx, t, p) {
 		return nil
 	}
 	others := slices.DeleteFunc(quota.Charged(t, p, now), func(v client.ProjectVolume) bool {

@@ -67,7 +67,7 @@ type pass struct {
 // run renames and creates standbys, and stores what is still wrong. If the pass may create standbys, report has an
 // entry for each archived volume that it has dealt with. The caller holds discovery.lock.
 func (p *pass) run(ctx context.Context) (report []client.FollowedVolume, found backupmeta.Findings) {
-	ctx = quota.FromArchive(ctx)
+	ctx = quota.FromArchive(ctx, p.server.ID())
 	p.why = map[record.VolumeID]string{}
 	p.refresh(ctx)
 	p.settleNames(ctx)

@@ -46,6 +46,9 @@ type Identity struct {
 	// nothing either.
 	Command string   `json:"command,omitempty"`
 	Volumes []string `json:"volumes,omitempty"`
+	// FromArchive marks an admin's work that brings the volumes of an archive along with that archive's quotas. Only a
+	// server sets it.
+	FromArchive bool `json:"from_archive,omitempty"`
 }
 
 // OfServer returns the identity of a server's own work.

@@ -28,7 +28,7 @@ func (l Ledger) Lock(ctx context.Context, projectID string) (unlock func()) {
 // CheckEntering returns a *directory.QuotaError if the project that v enters has no room for it, judged by all that a
 // majority has stored. It asks nobody if no quota applies.
 func (l Ledger) CheckEntering(ctx context.Context, force bool, v directory.Volume) error {
-	if p, growth := entering(l.Directory.Metadata(), &v); !Restricts(p, growth) || isExempt(ctx, l.Directory.Metadata(), p) {
+	if p, growth := entering(l.Directory.Metadata(), &v); !Restricts(p, growth) || IsExempt(ctx, l.Directory.Metadata(), p) {
 		return nil
 	}
 	if err := l.Directory.CatchUp(ctx, force); err != nil {

@@ -219,8 +219,8 @@ func (s *Service) check(ctx context.Context, g *Grant) error {
 	if d.Charge.Epoch != g.epoch {
 		return errNotMaster(g.v)
 	}
-	if g.Snapshot == "" && g.v.Standby().IsStandby() && settings.HasAdoptedQuota(t, s.Of(g.v)) {
-		return nil // the source's cluster has granted this size
+	if quota.IsExempt(ctx, t, s.Of(g.v)) || g.Snapshot == "" && g.v.Standby().IsStandby() && settings.HasAdoptedQuota(t, s.Of(g.v)) {
+		return nil // the source's cluster has granted this
 	}
 	with, _ := t.Merge(d.Entry())
 	return quota.CheckGrowthOf(with, &d, growthOf(&g.QuotaChange, g.v), s.host.Wall())

@@ -192,3 +192,21 @@ func TestPolicyThatDeniesTheSettingsFailsNoCommand(t *testing.T) {
 		next.want("shop-a", 0, "Monday")
 	})
 }
+
+func TestAdoptedQuotaRefusesNoStepOfARestore(t *testing.T) {
+	atCluster(t, func(o operator) {
+		o.openShop()
+		for _, name := range []string{"shop-a", "shop-b"} { // two volumes, so that another server fills one
+			o.do("snapshot create "+name+"@one", 0, "")
+			o.do("volume resize "+name+" 2MiB", 0, "")
+			o.do("snapshot create "+name+"@two", 0, "")
+			o.do("volume set "+name+" iops=5000", 0, "")
+		}
+		o.do("project set shop --max-snapshots 1 --quota 1MiB --max-iops 1000", 0, "")
+		o.do("backup wait --all", 0, "")
+		next, _ := o.burnDown(3, "lab")
+		next.do("backup restore --all shop-* --with-snapshots", 0, "")
+		wantAll(t, next.do("snapshot list", 0, ""), "shop-a@two", "shop-b@two")
+		next.do("snapshot create shop-a@three", term.ExitRefused, "quota")
+	})
+}
