@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/team/quota"
+	"github.com/blockrepl/blockrepl/blockrepl/team/settings"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -30,18 +31,27 @@ const namesListedMax = 5
 // plan derives a command's list of projects, and its report, from the metadata.
 type plan func(*directory.Metadata) ([]directory.Project, client.ProjectReport, error)
 
-// Create creates a project.
+// Create creates a project. If the same project has come from an archive, Create only sets its quota, because the scripts
+// for release 0.5.0 create each project after a restore, and at a standby site.
 func (s *Service) Create(ctx context.Context, name string, q client.ProjectRequest) (client.ProjectReport, error) {
 	id := cmp.Or(q.ID, fmt.Sprintf("%0*x", client.ProjectIDDigits, s.host.Rand()))
 	return s.change(ctx, q.NoMajority, q.DryRun, func(t *directory.Metadata) ([]directory.Project, client.ProjectReport, error) {
 		if old := s.OldServers(); len(old) > 0 {
 			return nil, client.ProjectReport{}, fmt.Errorf("%w: release 0.4.0 knows no projects, and still runs on %s; first upgrade or retire every such server", replica.ErrRefused, roster.Listed(old))
 		}
+		if p, found := t.Project(name); found && settings.HasAdoptedQuota(t, p) && describes(&q, p) {
+			return s.apply(t, p, &q)
+		}
 		if other, taken := t.ProjectWithID(id); taken {
 			return nil, client.ProjectReport{}, fault.Because(client.CauseExists, fmt.Errorf("%w: project %s has the id %s", replica.ErrRefused, other.Name, id))
 		}
 		return s.apply(t, directory.Project{ID: id, Name: name}, &q)
 	})
+}
+
+// describes reports whether q has the patterns of p, and no other id.
+func describes(q *client.ProjectRequest, p directory.Project) bool {
+	return cmp.Or(q.ID, p.ID) == p.ID && slices.Equal(slices.Sorted(slices.Values(q.Patterns)), slices.Sorted(slices.Values(p.Patterns)))
 }
 
 // Set changes the patterns or the quota of a project.

@@ -84,7 +84,9 @@ func TestRestoreOfAllBringsTheSettingsBack(t *testing.T) {
 		if !next.refusesEve() {
 			t.Error("the revocation is lost")
 		}
-		next.do("project set shop --max-volumes 9", 0, "")
+		next.do("project create shop --volumes other-*", term.ExitRefused, "already")
+		next.do("project create shop --volumes shop-* --max-volumes 9 --project-id 00000000000000a1", 0, "") // the manual of 0.5.0 says so
+		next.do("project create shop --volumes shop-*", term.ExitRefused, "already")
 		next.do("backup restore --all shop-*", 0, "")
 		next.do("project show shop --json", 0, `"volumes": 9`)
 		next.wantShopsPast(uuid, true)
