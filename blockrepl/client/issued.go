@@ -18,6 +18,8 @@ type IssuedCertificate struct {
 	Issued   time.Time `json:"issued"`             // when the CA has made the certificate
 	Ends     time.Time `json:"ends"`               // when the certificate expires
 	State    string    `json:"state"`              // valid, ending, due or ended; or else revoked, retired or replaced
+	// Archived is set if the cluster knows the certificate only from an archive. It works only if the servers trust its CA.
+	Archived bool `json:"archived,omitempty"`
 }
 
 // Text describes the certificate in words, as in "operator ann in shop, until 2031-01-31".

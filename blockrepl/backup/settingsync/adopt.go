@@ -98,7 +98,7 @@ func (a *Adoption) adoptSettings(ctx context.Context, srv *server.Server, fragme
 		Servers: d.View().Where(func(directory.Seen) bool { return true }), Now: srv.Wall()}
 	plan := settings.NewPlan(d.Metadata(), in)
 	if !a.DryRun { // the revocations go first, because a project lets its certificates in
-		if err := commit(ctx, d, slices.Concat(plan.Revocations, plan.Joins)); err != nil {
+		if err := commit(ctx, d, slices.Concat(plan.Revocations, plan.Certificates, plan.Joins)); err != nil {
 			return err
 		}
 	}
@@ -110,6 +110,9 @@ func (a *Adoption) adoptSettings(ctx context.Context, srv *server.Server, fragme
 		pairs = append(pairs, directory.As[directory.ProjectJoin](e).Pair)
 	}
 	r.noteTaken("revoked certificates", holders)
+	if len(plan.Certificates) > 0 {
+		r.Taken = append(r.Taken, "the list of certificates")
+	}
 	r.noteTaken("joins of project ids", pairs)
 	if len(plan.Revisions) > 0 && !a.DryRun {
 		if plan, err = storeProjects(ctx, srv, in); err != nil {

@@ -33,6 +33,8 @@ type Listed struct {
 	Projects []string `json:"projects,omitempty"`
 	// Registered is set if the cluster's list of certificates has this one.
 	Registered bool `json:"registered,omitempty"`
+	// Archived is that of client.IssuedCertificate.
+	Archived bool `json:"archived,omitempty"`
 }
 
 // Is reports whether l and c describe the same certificate.
@@ -78,11 +80,12 @@ func AddRegistered(list []Listed, registered []client.IssuedCertificate) []Liste
 		for i := range files {
 			if list[i].Is(c) {
 				list[i].Registered = true
+				list[i].Archived = c.Archived
 				found = true
 			}
 		}
 		if !found {
-			list = append(list, Listed{Name: c.Name, Role: c.Role, Serial: c.Serial, Issued: c.Issued, Ends: c.Ends, State: c.State, Projects: c.Projects, Registered: true})
+			list = append(list, Listed{Name: c.Name, Role: c.Role, Serial: c.Serial, Issued: c.Issued, Ends: c.Ends, State: c.State, Projects: c.Projects, Registered: true, Archived: c.Archived})
 		}
 	}
 	return list

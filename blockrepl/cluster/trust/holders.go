@@ -127,7 +127,7 @@ func issuanceOf(c *x509.Certificate) directory.Issuance {
 // shown returns a listed certificate with the state that it has according to t.
 func shown(t *directory.Metadata, i directory.Issuance, now time.Time) client.IssuedCertificate {
 	life := client.CertificateStatus{Begins: i.Begins, Ends: i.Ends}
-	c := client.IssuedCertificate{Name: i.Name, Role: i.Role, Projects: i.Projects, Serial: i.Serial, Issued: i.Issued, Ends: i.Ends, State: string(life.StateAt(now))}
+	c := client.IssuedCertificate{Name: i.Name, Role: i.Role, Projects: i.Projects, Serial: i.Serial, Issued: i.Issued, Ends: i.Ends, State: string(life.StateAt(now)), Archived: i.IsArchived()}
 	if r := t.Revokes(i.Certificate()); t.Retires(i.Certificate()) {
 		c.State = client.CauseRetired
 	} else if r != nil {
@@ -138,9 +138,7 @@ func shown(t *directory.Metadata, i directory.Issuance, now time.Time) client.Is
 
 // heldBy returns the listed certificates of the person or client with that name, except for expired and revoked ones.
 func heldBy(t *directory.Metadata, name string, now time.Time) []directory.Issuance {
-	return slices.DeleteFunc(t.Issuances(), func(i directory.Issuance) bool {
-		return i.Name != name || i.Role == directory.ServerRole || now.After(i.Ends) || t.Revokes(i.Certificate()) != nil
-	})
+	return slices.DeleteFunc(t.Working(now), func(i directory.Issuance) bool { return i.Name != name })
 }
 
 // effectOf divides the working certificates of the holder that r names into those that r revokes, and the others.

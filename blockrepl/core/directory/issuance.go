@@ -30,7 +30,7 @@ var ErrIssuancesFull = fmt.Errorf("the cluster's list of certificates is full, w
 // at the same time write the same entry.
 type Issuance struct {
 	ID       string    `json:"id"`
-	Version  uint64    `json:"version"`
+	Version  uint64    `json:"version"` // 0 while the cluster knows the certificate only from an archive, otherwise 1
 	Role     string    `json:"role"`
 	Name     string    `json:"name"`
 	Serial   string    `json:"serial"` // in hexadecimal
@@ -92,10 +92,21 @@ func (i *Issuance) check() error {
 // Issuances returns the listed certificates, sorted by key.
 func (t *Metadata) Issuances() []Issuance { return Find[Issuance](t, everyone) }
 
-// Lists reports whether the list of certificates has c.
+// IsArchived reports whether the certificate is known only from an archive. This cluster may not trust its CA.
+func (i Issuance) IsArchived() bool { return i.Version == 0 }
+
+// Lists reports whether c was registered or used in this cluster.
 func (t *Metadata) Lists(c Certificate) bool {
-	_, listed := t.Get(c.IssuanceKey())
-	return listed
+	i, listed := Lookup[Issuance](t, c.IssuanceKey())
+	return listed && !i.IsArchived()
+}
+
+// Working returns the certificates of people and clients that were registered or used in this cluster, except for
+// expired and revoked ones.
+func (t *Metadata) Working(now time.Time) []Issuance {
+	return slices.DeleteFunc(t.Issuances(), func(i Issuance) bool {
+		return i.IsArchived() || i.Role == ServerRole || now.After(i.Ends) || t.Revokes(i.Certificate()) != nil
+	})
 }
 
 // AddIssuance returns the entries that add next to the list of certificates, and that delete expired ones. The error is

@@ -28,17 +28,49 @@ func retirements(t *directory.Metadata) (list []directory.Revocation) {
 // addRevocations adds the revocations that the cluster lacks, and may take (rule C5).
 func (p *Plan) addRevocations(t *directory.Metadata, in *Input) {
 	var taken []directory.Entry
+	own := ownCertificates(t, in)
 	for _, r := range in.Archived.Revocations {
 		switch {
 		case r.Role == directory.ServerRole && !in.Replaces, locksOutServer(t, in.Servers, r):
 		case r.Until.After(in.Now.Add(skewMax)):
 			p.Problems = append(p.Problems, Problem{Urgent: true, Next: finding.Manual("check the clocks of both clusters"),
 				Text: fmt.Sprintf("the revocation of %s is not taken over, because it reaches into the future, until %s", r.Name, client.FormatTime(r.Until))})
+		case r.Serial == "" && coversAny(r, own[r.Name]):
+			p.Problems = append(p.Problems, namesakeOfRevoked(r))
+			taken = append(taken, oneByOne(r, in.Archived.Certificates)...)
 		default:
 			taken = append(taken, r.Entry())
 		}
 	}
 	_, p.Revocations = t.Merge(taken...)
+}
+
+func coversAny(r directory.Revocation, list []directory.Certificate) bool {
+	return slices.ContainsFunc(list, func(c directory.Certificate) bool {
+		only, _ := new(directory.Metadata).Merge(r.Entry())
+		return only.Revokes(c) != nil
+	})
+}
+
+// oneByOne returns a revocation for each of the listed certificates that r covers.
+func oneByOne(r directory.Revocation, listed []directory.Issuance) (entries []directory.Entry) {
+	for _, i := range listed {
+		if i.Name == r.Name && coversAny(r, []directory.Certificate{i.Certificate()}) {
+			entries = append(entries, directory.Revocation{Serial: i.Serial, Role: i.Role, Name: i.Name, Ends: i.Ends}.Entry())
+		}
+	}
+	return entries
+}
+
+// namesakeOfRevoked leaves a revocation to the admin, because the holder here may be somebody else, or a client whose
+// certificate for the other cluster was merely replaced.
+func namesakeOfRevoked(r directory.Revocation) Problem {
+	words := []string{r.Name}
+	if r.Role != "" {
+		words = append(words, "--role", r.Role)
+	}
+	return Problem{Text: fmt.Sprintf("%s is revoked in the archive, but has a certificate of this cluster, which still works", r.Name), Urgent: true,
+		Next: finding.Advise("revoke that too, and issue a new one if the holder is to keep access: %v", finding.Run("cert revoke", words...))}
 }
 
 // locksOutServer reports whether r may cover the certificate of a server of this cluster. Two clusters often give their

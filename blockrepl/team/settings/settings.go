@@ -8,7 +8,8 @@
 //   - C2. Of two changes of a project, the later one wins, whichever cluster has made it.
 //   - C3. No volume that a cluster uses for itself enters or leaves a project through another cluster's settings.
 //   - C4. Only an admin says that two ids mean one project. Equal names prove nothing.
-//   - C5. No revocation from an archive locks out a server of this cluster, or a certificate that is yet to be issued.
+//   - C5. No revocation from an archive locks out a server of this cluster, a certificate that only this cluster
+//     lists, or one that is yet to be issued.
 //
 // # Files
 //
@@ -16,6 +17,7 @@
 //	revision.go     the entry that dates a project's last change
 //	plan.go         which projects a cluster takes over
 //	revocations.go  which revocations it takes over
+//	certificates.go the list of who has which certificate
 package settings
 
 import (
@@ -31,9 +33,10 @@ import (
 // Settings is the part of a cluster's directory that outlives the cluster. Its format is its JSON. The archive's object
 // around it has the version.
 type Settings struct {
-	Projects    []Revision              `json:"projects,omitempty"`
-	Joins       []directory.ProjectJoin `json:"joins,omitempty"`
-	Revocations []directory.Revocation  `json:"revocations,omitempty"`
+	Projects     []Revision              `json:"projects,omitempty"`
+	Joins        []directory.ProjectJoin `json:"joins,omitempty"`
+	Revocations  []directory.Revocation  `json:"revocations,omitempty"`
+	Certificates []directory.Issuance    `json:"certificates,omitempty"`
 }
 
 // versionMax bounds a version from an archive, so that a later change can exceed that version.
@@ -42,7 +45,7 @@ const versionMax = 1 << 62
 // Of returns the settings in a directory. A change of a project appears only once the result of Revise is stored.
 func Of(t *directory.Metadata) Settings {
 	t, _ = t.Merge(entriesOf(retirements(t))...)
-	s := Settings{Projects: directory.Find[Revision](t, allRevisions), Joins: t.ProjectJoins(), Revocations: t.Revocations()}
+	s := Settings{Projects: directory.Find[Revision](t, allRevisions), Joins: t.ProjectJoins(), Revocations: t.Revocations(), Certificates: certificatesOf(t)}
 	for i := range s.Projects {
 		s.Projects[i].Adopted = false
 	}
@@ -50,7 +53,9 @@ func Of(t *directory.Metadata) Settings {
 }
 
 // IsEmpty reports whether there is nothing to back up.
-func (s Settings) IsEmpty() bool { return len(s.Projects)+len(s.Joins)+len(s.Revocations) == 0 }
+func (s Settings) IsEmpty() bool {
+	return len(s.Projects)+len(s.Joins)+len(s.Revocations)+len(s.Certificates) == 0
+}
 
 // Merge returns the newest version of each setting in s and other (rule C1).
 func (s Settings) Merge(other Settings) Settings {
@@ -59,7 +64,7 @@ func (s Settings) Merge(other Settings) Settings {
 }
 
 func (s Settings) entries() []directory.Entry {
-	return slices.Concat(entriesOf(s.Projects), entriesOf(s.Joins), entriesOf(s.Revocations))
+	return slices.Concat(entriesOf(s.Projects), entriesOf(s.Joins), entriesOf(s.Revocations), entriesOf(s.Certificates))
 }
 
 func entriesOf[T any](values []T) (entries []directory.Entry) {

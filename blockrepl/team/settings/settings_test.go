@@ -66,9 +66,9 @@ func (s *site) adopt(in Input) (problems string) {
 	in.Now = *s.now
 	p := NewPlan(s.Metadata, &in)
 	s.store(p.List)
-	s.put(slices.Concat(p.Revocations, p.Joins, p.Revisions)...)
+	s.put(slices.Concat(p.Revocations, p.Certificates, p.Joins, p.Revisions)...)
 	again := NewPlan(s.Metadata, &in)
-	if left := slices.Concat(again.Revocations, again.Joins, again.Revisions, Revise(s.Metadata, *s.now)); len(left) > 0 {
+	if left := slices.Concat(again.Revocations, again.Certificates, again.Joins, again.Revisions, Revise(s.Metadata, *s.now)); len(left) > 0 {
 		s.t.Fatalf("a second run would store %s", directory.Encode(left))
 	}
 	for _, problem := range p.Problems {
@@ -240,7 +240,8 @@ func TestRevocationsLockOutNoServerAndNoFutureCertificate(t *testing.T) {
 func TestSettingsKeepTheirFormat(t *testing.T) {
 	const golden = `{"projects":[{"id":"0000000000000001","version":7,"project":{"id":"0000000000000001","name":"shop","patterns":["shop-*"],"quota":{"volumes":3}},"adopted":true},` +
 		`{"id":"0000000000000002","version":1,"removed":{"id":"0000000000000002","name":"blog","time":"2026-01-01T00:00:00Z"}}],` +
-		`"joins":[{"id":"0000000000000001-0000000000000003","version":2,"undone":true}],"revocations":[{"name":"ann","until":"2026-01-01T00:00:00Z"}]}`
+		`"joins":[{"id":"0000000000000001-0000000000000003","version":2,"undone":true}],"revocations":[{"name":"ann","until":"2026-01-01T00:00:00Z"}],` +
+		`"certificates":[{"id":"1 eve","version":1,"role":"admin","name":"eve","serial":"1","issued":"2026-01-01T00:00:00Z","begins":"2026-01-01T00:00:00Z","ends":"2027-01-01T00:00:00Z"}]}`
 	if s, err := Decode([]byte(golden)); err != nil || string(s.Encode()) != golden {
 		t.Errorf("got %s, %v", s.Encode(), err)
 	}
@@ -248,5 +249,54 @@ func TestSettingsKeepTheirFormat(t *testing.T) {
 		if _, err := Decode([]byte(strings.Replace(golden, good, bad, 1))); err == nil {
 			t.Errorf("%s is accepted in place of %s", bad, good)
 		}
+	}
+}
+
+// sees lists a certificate of a client, as its first use does.
+func (s *site) sees(name, serial string) directory.Certificate {
+	c := directory.Certificate{Role: "client", Name: name, Serial: serial, Issued: *s.now}
+	s.put(directory.EntryOf(directory.IssuanceOf(c, *s.now, s.now.AddDate(1, 0, 0), nil)))
+	return c
+}
+
+func TestCertificateFromAnArchiveIsMarkedUntilItsFirstUse(t *testing.T) {
+	a, b, _ := sites(t)
+	db := a.sees("db", "1")
+	b.follow(a)
+	if list := b.Issuances(); len(list) != 1 || b.Lists(db) || !b.backup().IsEmpty() {
+		t.Errorf("got %+v, want one archived certificate", list)
+	}
+	b.sees("db", "1")
+	b.follow(a)
+	if !b.Lists(db) {
+		t.Error("a used certificate still counts as archived")
+	}
+}
+
+func TestRevocationSparesACertificateThatOnlyThisClusterLists(t *testing.T) {
+	a, b, _ := sites(t)
+	theirs, own, shared := a.sees("db", "1"), b.sees("db", "2"), a.sees("web", "3")
+	b.sees("web", "3")
+	a.follow(b)
+	a.put(directory.Revocation{Name: "db", Until: *a.now}.Entry(), directory.Revocation{Name: "web", Until: *a.now}.Entry())
+	wantText(t, b.follow(a), "cert revoke db; urgent=true")
+	if b.Revokes(own) != nil || b.Revokes(theirs) == nil || b.Revokes(shared) == nil {
+		t.Errorf("got %+v, want all but certificate 2 revoked", b.Revocations())
+	}
+	b.put(directory.Revocation{Name: "db", Until: *a.now}.Entry())
+	if problems := b.follow(a); problems != "" {
+		t.Error(problems)
+	}
+}
+
+func TestBackupHasABoundedListOfCertificates(t *testing.T) {
+	a, _, _ := sites(t)
+	var last directory.Certificate
+	for n := range 400 {
+		*a.now = a.now.Add(time.Second)
+		last = a.sees(strings.Repeat("x", 2000), fmt.Sprint(n))
+	}
+	if s := a.backup(); len(s.Encode()) > certificateBytesMax+1000 || s.Certificates[0].Serial != last.Serial {
+		t.Errorf("got %d bytes, beginning with certificate %s", len(s.Encode()), s.Certificates[0].Serial)
 	}
 }

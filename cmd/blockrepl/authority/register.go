@@ -29,6 +29,7 @@ func Register(ctx context.Context, a *client.Client, dirs []string, q client.Reg
 	if err != nil {
 		return r, err
 	}
+	known.Certificates = slices.DeleteFunc(known.Certificates, func(c client.IssuedCertificate) bool { return c.Archived })
 	for _, f := range files {
 		if !f.IsOfWorkingHolder() || slices.ContainsFunc(known.Certificates, f.Is) || slices.ContainsFunc(r.Registered, f.Is) {
 			continue
