@@ -143,9 +143,6 @@ func heldBy(t *directory.Metadata, name string, now time.Time) []directory.Issua
 
 // effectOf divides the working certificates of the holder that r names into those that r revokes, and the others.
 func effectOf(t *directory.Metadata, r directory.Revocation, now time.Time) (revoked, remaining []client.IssuedCertificate) {
-	if r.Role == directory.ServerRole {
-		return nil, nil
-	}
 	after, _ := t.Merge(r.Entry())
 	for _, i := range heldBy(t, r.Name, now) {
 		if after.Revokes(i.Certificate()) != nil {

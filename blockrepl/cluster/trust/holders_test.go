@@ -68,15 +68,13 @@ func TestRevocationSaysWhatItEndsAndWhatRemains(t *testing.T) {
 	})
 }
 
-func TestNameOfAServerAndAPersonNeedsARole(t *testing.T) {
+func TestRevocationOfAServerReportsAPersonOfThatName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, d := newGuard(t, 0)
 		d.missed = []directory.Entry{listEntry(lasting("admin", "b", 0))}
-		if _, err := g.Revoke(t.Context(), &client.RevokeRequest{Name: "b"}); err == nil || len(g.List()) > 0 {
-			t.Errorf("without a role: got %v, and the revocations %+v", err, g.List())
-		}
-		if _, err := g.Revoke(t.Context(), &client.RevokeRequest{Name: "b", Role: "server"}); err != nil {
-			t.Error(err)
+		r, err := g.Revoke(t.Context(), &client.RevokeRequest{Name: "b"})
+		if err != nil || r.Revocation.Role != directory.ServerRole || len(r.Remaining) != 1 {
+			t.Errorf("got %+v, %v", r, err)
 		}
 	})
 }

@@ -67,9 +67,6 @@ func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r directory.
 	id, _ := record.ParseServerID(q.Name) // an invalid name gives the zero id, which no server has
 	r = (directory.Revocation{Role: q.Role, Name: q.Name})
 	if r.Role == "" && g.Knows(id) {
-		if held := heldBy(g.opt.Directory.Metadata(), q.Name, g.opt.Wall()); len(held) > 0 && !q.Older {
-			return r, fault.Because(client.CauseInvalid, fmt.Errorf("several holders are called %s; choose with --role server or --role %s", q.Name, held[0].Role))
-		}
 		r.Role = directory.ServerRole
 	}
 	var used directory.Credential

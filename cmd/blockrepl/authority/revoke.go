@@ -31,6 +31,9 @@ func Revoke(ctx context.Context, a *client.Client, dir string, q client.RevokeRe
 			return r, err
 		}
 		roles, named := holders[q.Name]
+		if q.Older { // which applies only to a server
+			roles = slices.DeleteFunc(roles, func(role string) bool { return role != client.HolderServer })
+		}
 		if q.Role, err = roleToRevoke(ctx, a, q.Name, roles); err != nil {
 			return r, err
 		}
@@ -81,7 +84,11 @@ func knownHolders(ctx context.Context, a *client.Client, issued map[string][]str
 	}
 	listed, _ := a.IssuedCertificates(ctx) // a server of 0.5.0 has no list, and a revocation needs none
 	for _, c := range listed.Certificates {
-		holders[c.Name] = append(holders[c.Name], c.Role)
+		roles := holders[c.Name]
+		if !c.Archived && (&cert.Listed{State: c.State}).IsOfWorkingHolder() {
+			roles = append(roles, c.Role)
+		}
+		holders[c.Name] = roles
 	}
 	for name, roles := range issued {
 		holders[name] = append(holders[name], roles...)

@@ -151,7 +151,9 @@ func TestRevokedServerStaysOutUntilItHasANewCertificate(t *testing.T) {
 	if _, err := c.servers["a"].dial(first, "vol0"); err != nil {
 		t.Errorf("a renewal alone voids the configured certificate: %v", err)
 	}
+	c.create("--for-client b" + c.as("admin-eve"))
 	c.do("a", "cert revoke b --older", term.ExitOK)
+	c.do("a", "cert revoke b --role client", term.ExitOK)
 	c.refuses("a", first, "is revoked")
 	runUntil(t, "renewed", "cert", "renew", "b", "--dir", c.pki, "--admin", c.servers["a"].admin)
 
