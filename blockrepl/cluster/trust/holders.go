@@ -154,6 +154,24 @@ func effectOf(t *directory.Metadata, r directory.Revocation, now time.Time) (rev
 	return revoked, remaining
 }
 
+// LastDeparture returns the latest revocation by name of a holder who may have been an admin, or zero. It first asks the
+// other servers, as far as they answer.
+func (g *Guard) LastDeparture(ctx context.Context) (last directory.Revocation) {
+	_ = g.catchUp(ctx)
+	t := g.opt.Directory.Metadata()
+	isAdmin := map[string]bool{}
+	for _, i := range t.Issuances() {
+		isAdmin[i.Name] = isAdmin[i.Name] || i.Role == client.HolderAdmin
+	}
+	for _, r := range t.Revocations() {
+		admin, known := isAdmin[r.Name]
+		if (r.Role == client.HolderAdmin || r.Role == "" && (admin || !known)) && r.Until.After(last.Until) {
+			last = r
+		}
+	}
+	return last
+}
+
 // AuditArguments describes a certificate for the audit trail.
 func AuditArguments(c client.IssuedCertificate) map[string]string {
 	args := map[string]string{"name": c.Name, "role": c.Role, "certificate": c.Serial, "ends": c.Ends.Format(time.DateOnly)}

@@ -27,8 +27,8 @@ admin, operator or viewer. Within seconds they open no link, volume, command or 
 server, and what they have opened is closed. A server that is down learns of it when it returns.
 
 A person or a client loses all roles, unless --role names one. The unused invitations that were
-sent with a revoked certificate end too. The command lists the known certificates that it has
-revoked, and warns of those that NAME can still use.
+sent with a revoked certificate end too, and with an admin also those of local users. The command
+lists the known certificates that it has revoked, and warns of those that NAME can still use.
 
 A majority of the servers must store the revocation. It cannot be undone, but a certificate that
 you make afterwards for the same name is valid. The command needs no CA. On the host with the

@@ -105,6 +105,22 @@ func TestRevocationEndsThePersonsInvitations(t *testing.T) {
 	c.do("a", "cert revoke w --dir "+c.pki, term.ExitUsage, "several holders") // the status does not show the stopped door
 }
 
+func TestRevocationOfAnAdminEndsTheInvitationsOfLocalUsers(t *testing.T) {
+	c := newCertified(t, "a", authority.Validity)
+	c.start("a")
+	c.create("--for-admin ann --for-client web" + c.as("admin-eve"))
+	invite := func() (join string) {
+		words := strings.Fields(c.do("a", "server invite w "+c.freeAddr()+" --volumes web-* --dir "+c.pki, term.ExitOK))
+		return "join " + c.addrs["a"] + " " + words[len(words)-1] + " --dir " + t.TempDir()
+	}
+	join := invite()
+	c.do("a", "cert revoke web --dir "+c.pki, term.ExitOK)
+	c.typed(join+" --dry-run", term.ExitOK)
+	c.do("a", "cert revoke ann --dir "+c.pki, term.ExitOK)
+	c.typed(join, term.ExitRefused, "may come from ann")
+	c.typed(invite(), term.ExitOK)
+}
+
 func TestRevocationOfAnUnknownNameWarns(t *testing.T) {
 	c := newCertified(t, "a", authority.Validity)
 	c.start("a")

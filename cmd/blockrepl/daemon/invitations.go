@@ -50,12 +50,24 @@ type invitation struct {
 	client.InviteRequest           // Keys is cleared on redemption or expiry
 	Ends                 time.Time `json:"ends"`
 	Used                 time.Time `json:"used,omitzero"`
+	origin
+}
+
+// origin says which revocations end an invitation. It is zero if release 0.5.0 has stored the invitation.
+type origin struct {
 	// Inviter is the certificate of the admin who has sent the invitation, as DER. It is nil if a local user has.
 	Inviter []byte `json:"inviter,omitempty"`
+	// Departure is the time of trust.Guard.LastDeparture when a local user sent the invitation. It can lie in the future.
+	Departure time.Time `json:"departure,omitzero"`
+}
+
+// precedes reports whether the invitation is older than a revocation with that time.
+func (v *invitation) precedes(until time.Time) bool {
+	return until.After(v.Departure) && until.After(v.Ends.Add(-time.Duration(v.ValidSeconds)*time.Second))
 }
 
 // add stores an invitation, replacing any earlier one for the same server.
-func (i *invitations) add(q client.InviteRequest, inviter []byte, now time.Time) error {
+func (i *invitations) add(q client.InviteRequest, from origin, now time.Time) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.list = slices.DeleteFunc(i.list, func(o *invitation) bool { return o.Server == q.Server })
@@ -63,7 +75,7 @@ func (i *invitations) add(q client.InviteRequest, inviter []byte, now time.Time)
 		spent := max(0, slices.IndexFunc(i.list, func(o *invitation) bool { return o.Keys == "" }))
 		i.list = slices.Delete(i.list, spent, spent+1)
 	}
-	v := &invitation{InviteRequest: q, Inviter: inviter, Ends: now.Add(time.Duration(q.ValidSeconds) * time.Second)}
+	v := &invitation{InviteRequest: q, origin: from, Ends: now.Add(time.Duration(q.ValidSeconds) * time.Second)}
 	i.list = append(i.list, v)
 	i.scheduleExpiryLocked(v, now)
 	return i.saveLocked()
@@ -123,7 +135,7 @@ func (r *reloader) invite(w http.ResponseWriter, req *http.Request) {
 		err = withCertificate(req.Context(), &q, r.server.Trust().Invite)
 	}
 	if err == nil {
-		err = r.invited.add(q, certificateOf(req), time.Now())
+		err = r.invited.add(q, r.originOf(req), time.Now())
 	}
 	if err != nil {
 		r.log.Warn("command refused", "command", "invite", "peer", q.Server, "err", err)
@@ -258,9 +270,20 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 	reply(w, out)
 }
 
-// checkInviter refuses an invitation if the certificate with which it was sent has been revoked since.
+func (r *reloader) originOf(req *http.Request) origin {
+	if der := certificateOf(req); der != nil {
+		return origin{Inviter: der}
+	}
+	return origin{Departure: r.server.Trust().LastDeparture(req.Context()).Until}
+}
+
+// checkInviter refuses an invitation if the certificate with which it was sent has been revoked since. Without a
+// certificate, any admin may have sent it.
 func (r *reloader) checkInviter(ctx context.Context, v *invitation) error {
 	if v.Inviter == nil {
+		if last := r.server.Trust().LastDeparture(ctx); v.precedes(last.Until) {
+			return fault.Because(client.CauseState, fmt.Errorf("the token for server %s is void, because it may come from %s, who has been revoked since", v.Server, last.Name))
+		}
 		return nil
 	}
 	inviter, err := x509.ParseCertificate(v.Inviter)

@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -19,7 +20,7 @@ func TestInvitationWorksOnceAndExpires(t *testing.T) {
 	var list invitations
 	invite := func(server, secret string) {
 		proof := sha256.Sum256([]byte(secret))
-		if err := list.add(client.InviteRequest{Server: server, Keys: "keys", Proof: proof[:], ValidSeconds: 60}, nil, now); err != nil {
+		if err := list.add(client.InviteRequest{Server: server, Keys: "keys", Proof: proof[:], ValidSeconds: 60}, origin{}, now); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -71,7 +72,7 @@ func TestInvitationOutlivesARestart(t *testing.T) {
 	first := start(0)
 	for _, server := range []string{"d", "e"} {
 		proof := sha256.Sum256([]byte(server))
-		if err := first.add(client.InviteRequest{Server: server, Keys: "keys of " + server, Proof: proof[:], ValidSeconds: 3600}, nil, now); err != nil {
+		if err := first.add(client.InviteRequest{Server: server, Keys: "keys of " + server, Proof: proof[:], ValidSeconds: 3600}, origin{}, now); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -102,7 +103,7 @@ func TestOpenInvitationOutlivesManyLargeAndUsedOnes(t *testing.T) {
 	for n := range invitationsMax + 1 {
 		server := fmt.Sprint("s", n)
 		proof := sha256.Sum256([]byte(server))
-		err := list.add(client.InviteRequest{Server: server, Keys: strings.Repeat("k", 40<<10), Proof: proof[:], ValidSeconds: 3600}, nil, now)
+		err := list.add(client.InviteRequest{Server: server, Keys: strings.Repeat("k", 40<<10), Proof: proof[:], ValidSeconds: 3600}, origin{}, now)
 		if err == nil && n == 1 {
 			err = list.redeem([]byte(server), now, accept)
 		}
@@ -127,5 +128,16 @@ func TestStoredInviterIsRead(t *testing.T) {
 	i.open(dir, time.Now(), slog.New(slog.DiscardHandler))
 	if len(i.list) != 2 || i.list[0].Inviter != nil || string(i.list[1].Inviter) != "\x01\x02\x03" {
 		t.Errorf("got %+v", i.list)
+	}
+}
+
+func TestOnlyALaterRevocationEndsAnInvitation(t *testing.T) {
+	sent := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	for stored, want := range map[string]bool{`{}`: true, `{"departure":"2026-01-01T00:01:00Z"}`: false} {
+		v := invitation{InviteRequest: client.InviteRequest{ValidSeconds: 3600}, Ends: sent.Add(time.Hour)}
+		err := json.Unmarshal([]byte(stored), &v)
+		if err != nil || v.precedes(sent.Add(-time.Minute)) || v.precedes(sent.Add(time.Minute)) != want {
+			t.Errorf("%s: want that only a later revocation can end it, and does: %t; %v", stored, want, err)
+		}
 	}
 }
