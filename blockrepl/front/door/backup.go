@@ -42,9 +42,9 @@ func (d *Door) OpenBackup(ctx context.Context, r *Request, servers []record.Serv
 		if !denied(err) {
 			continue
 		}
-		if refusal != nil {
+		if refusal != nil { // one server may lack room, but each attempt reads the archive's catalog
 			break
-		} // one server may lack room, but each attempt reads the archive's catalog
+		}
 		refusal = err
 	}
 	return nil, nbd.Info{}, cmp.Or(refusal, fmt.Errorf("%w: this door reaches no server that opens backups for it, which takes release 0.6.0", nbd.ErrNotPermitted))

@@ -31,6 +31,8 @@ type Config struct {
 	Pprof    bool          `toml:"pprof"`
 	// MetricsFrom lists the other hosts and networks that may read Metrics. If it is nil, every host may.
 	MetricsFrom []string `toml:"metrics_from"`
+	// DoorBackups lets the clients of a limited door open the door's backups without an operator's certificate.
+	DoorBackups bool `toml:"door_backups"`
 	// WriteOnce allows images to reflink large writes from the journal, where the file system can.
 	WriteOnce bool `toml:"write_once"`
 	// Host and Certificates configure the commands run on this host, not the server. A limited door also passes

@@ -127,6 +127,8 @@ func (e *exports) findBackup(ctx context.Context, c *nbd.Client, name string) (*
 	b := e.described.take(c, name)
 	switch {
 	case b != nil:
+	case e.outside != nil && !r.Operator && !e.config().DoorBackups:
+		err = fmt.Errorf("%w: a limited door opens backups only for an operator's certificate, unless its configuration has door_backups = true", nbd.ErrNotPermitted)
 	case e.outside != nil:
 		b = new(openedBackup)
 		b.Disk, b.info, err = e.door.OpenBackup(ctx, r, e.outside.AskOrder())

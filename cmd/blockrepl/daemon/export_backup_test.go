@@ -43,6 +43,8 @@ func TestOnlyReadersOfAllVolumesOpenBackups(t *testing.T) {
 	}
 	wantRefusal("operator", "has no archive")
 	e.outside = limited.NewCluster(limited.Options{Data: cfg.Data, Seeds: func() limited.Addresses { return nil }})
+	wantRefusal("operator", "a limited door")
+	cfg.DoorBackups = true
 	wantRefusal("operator", "this door reaches no server")
 
 	reader := &session{Request: &door.Request{TLSName: "operator", Export: client.ExportName{Volume: "vol0", Backup: true}}}
