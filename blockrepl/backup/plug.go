@@ -55,7 +55,7 @@ func (s *service) start() {
 	filler := operation.Shared(s.host, populate.New)
 	s.restores = restorejob.New(s.host)
 	s.restorer = restorer.New(filler, filler.Resize)
-	s.standby = standby.New(srv, filler.Resize)
+	s.standby = standby.New(s.host, filler.Resize)
 	s.settings = settingsync.NewSaver(srv)
 	s.restorer.Serve()
 	currentBackupRoute.Serve(srv.Relay, s.confirmBackup)

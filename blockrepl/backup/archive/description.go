@@ -48,6 +48,8 @@ type Description struct {
 	Project   string `json:"project,omitempty"`
 	// Share is the volume's share, or its dormant share, without the secret. Release 0.4.0 ignores it.
 	Share *client.Share `json:"share,omitempty"`
+	// Templates lists the published snapshots. Release 0.5.0 ignores it.
+	Templates []Template `json:"templates,omitempty"`
 
 	Server       string       `json:"server"`  // the server that wrote this description
 	Written      time.Time    `json:"written"` // by that server's clock; see Archive.Seen for the last sign of life
@@ -65,6 +67,15 @@ type StateVersion struct {
 	Projects uint64 `json:"projects,omitempty"`
 	// Share is the version of the entry of the volume's share.
 	Share uint64 `json:"share,omitempty"`
+	// Templates is the version of the cluster's list of templates.
+	Templates uint64 `json:"templates,omitempty"`
+}
+
+// Template is a snapshot that the operators of other projects may clone.
+type Template struct {
+	Snapshot string    `json:"snapshot"`
+	Time     time.Time `json:"time"`               // when the snapshot was taken
+	Projects []string  `json:"projects,omitempty"` // their ids; without any, all projects
 }
 
 // Snapshot is a named snapshot. Number and Time identify it, because a name can be used again.

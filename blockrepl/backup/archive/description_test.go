@@ -2,6 +2,7 @@ package archive_test
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -226,5 +227,14 @@ func TestDescriptionOfALaterReleaseHidesOnlyItsVolume(t *testing.T) {
 	}
 	if err := retention.CheckVersions(ctx, c, removed); !errors.Is(err, archive.ErrVersion) {
 		t.Errorf("deleting backups that the unreadable volume may need: got %v", err)
+	}
+}
+
+func TestTemplatesOfADescriptionAreRead(t *testing.T) {
+	const stored = `{"templates":[{"snapshot":"v12","time":"2026-01-01T00:00:00Z","projects":["00000000000000a1"]}],"order":{"templates":2}}`
+	want := []archive.Template{{Snapshot: "v12", Time: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC), Projects: []string{"00000000000000a1"}}}
+	var d archive.Description
+	if err := json.Unmarshal([]byte(stored), &d); err != nil || !reflect.DeepEqual(d.Templates, want) || d.StateVersion.Templates != 2 {
+		t.Errorf("got %+v, %v", d, err)
 	}
 }

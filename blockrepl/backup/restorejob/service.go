@@ -27,7 +27,7 @@
 //
 //	start.go    the start of a job, its report, and its cancellation
 //	plan.go     reads the archive and the cluster; choose.go selects the volumes, and is pure
-//	settings.go restores the projects, the revocations and the audit trail before a job starts
+//	settings.go restores the projects, the revocations and the audit trail before a job starts, and later the templates
 //	operator.go the rights of a job, and who may know of it
 //	rows.go     the spec and the volumes in the directory; pure
 //	tend.go     starts, stops and takes over the jobs that the directory lists
@@ -66,6 +66,7 @@ const (
 
 // Service is one server's part in restore jobs. It is safe for concurrent use.
 type Service struct {
+	host   *operation.Host
 	server *server.Server
 	reach  Reach
 	// runs is the background queue that runs the jobs from dueRuns, and takeovers the queue for those from
@@ -89,7 +90,7 @@ type active struct {
 // New returns the Service of a server, which need not be started yet.
 func New(h *operation.Host) *Service {
 	srv := h.Server
-	s := &Service{server: srv, reach: OnHost(h), active: map[string]*active{}, fresh: map[string]bool{}}
+	s := &Service{host: h, server: srv, reach: OnHost(h), active: map[string]*active{}, fresh: map[string]bool{}}
 	stopRoute.Serve(srv.Relay, s.stop)
 	hasLinkRoute.Serve(srv.Relay, s.hasLinkTo)
 	return s

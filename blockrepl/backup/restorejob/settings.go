@@ -2,9 +2,12 @@ package restorejob
 
 import (
 	"context"
+	"errors"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/settingsync"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -42,4 +45,28 @@ func (s *Service) adoptSettings(ctx context.Context, o *spec, p *plan) *client.A
 		a.Movable[id] = has.Unused || p.entry(has.SourceUUID) != nil
 	}
 	return a.Run(ctx, s.server).Report()
+}
+
+// adoptTemplates publishes the snapshots of a restored volume again, and notes those that it cannot.
+func (r *run) adoptTemplates(ctx context.Context, at *attempt) {
+	if !r.spec.bringsSettings() || at.RestoredSnapshots+len(at.Snapshots) == 0 {
+		return
+	}
+	var source archive.Archive
+	var d *archive.Description
+	var err error
+	restored := operation.At{Volume: at.Volume}
+	source.Store, source.Key, err = r.server.OpenArchive(r.spec.Request.ArchivePlace)
+	err = errors.Join(err, source.Volume.UnmarshalText([]byte(at.plan.SourceUUID)), restored.ID.UnmarshalText([]byte(at.UUID)))
+	if err == nil {
+		d, err = source.Description(ctx)
+	}
+	switch {
+	case err != nil:
+		at.note("if the volume had templates, publish them again, because its description cannot be read: " + err.Error())
+	case r.spec.Request.WithSnapshots:
+		at.note(settingsync.AdoptTemplates(ctx, r.host, restored, d).Report().Troubles()...)
+	case len(d.Templates) > 0:
+		at.note("the volume had templates, which only --with-snapshots brings back")
+	}
 }

@@ -26,7 +26,11 @@ func (r *run) try(ctx context.Context, at *attempt) error {
 	if (!at.plan.Direct || at.RestoredSnapshots > 0) && r.spec.Operator == nil { // only an admin may name an image
 		at.image = at.Volume + ".img" // name the image file after the final volume, because the rename does not move the file
 	}
-	return at.carryOut(ctx, r)
+	if err := at.carryOut(ctx, r); err != nil {
+		return err
+	}
+	r.adoptTemplates(ctx, at)
+	return nil
 }
 
 func (r *run) awaitTurn(ctx context.Context) (end func(), err error) {

@@ -5,6 +5,7 @@
 //	upload.go   stores the fragments that an archive lacks, and locks and deletes fragments
 //	saver.go    the job that does so on every server
 //	adopt.go    stores an archive's settings and audit trail in this cluster
+//	publish.go  publishes the templates of a restored or activated volume
 //	join.go     gives a project the id that it has in another cluster
 package settingsync
 

@@ -62,10 +62,10 @@ func (s *Service) Activate(ctx context.Context, q client.ActivateRequest) (r cli
 		}
 	}
 	r = a.report()
-	r.Settings = a.found.Settings
 	if len(r.Volumes)+len(a.found.Planned) == 0 {
 		return r, fmt.Errorf("%w: this cluster has no standby; `blockrepl backup restore --all` brings volumes back from an archive", server.ErrNotFound)
 	}
+	r.Settings = a.fetchLastSettings(ctx)
 	if !q.All || slices.ContainsFunc(r.Volumes, func(a client.Activation) bool { return a.Failure != "" }) {
 		return r, nil
 	}
@@ -107,7 +107,6 @@ func (a *activating) arrange(ctx context.Context, q arrangeRequest) error {
 		found, err = a.Service.arrange(ctx, q)
 	}
 	if err == nil {
-		found.Settings = cmp.Or(a.found.Settings, found.Settings)
 		a.found = found
 	}
 	return err

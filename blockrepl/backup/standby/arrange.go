@@ -279,8 +279,6 @@ type arrangement struct {
 	Slow bool `json:"slow,omitempty"`
 	// Unlisted names the sources that the store's listings do not show yet.
 	Unlisted []string `json:"unlisted,omitempty"`
-	// Settings says what was taken over of the archives' settings, or is nil.
-	Settings *client.AdoptedSettings `json:"settings,omitempty"`
 }
 
 // arrange serves arrangeRoute. It includes stopped policies that still have standbys, because an activation reads their
@@ -306,7 +304,6 @@ func (s *Service) arrange(ctx context.Context, q arrangeRequest) (r arrangement,
 		each(len(policies), commandsMax, func(i int) { catalogs[i], failures[i] = s.readCatalog(ctx, &policies[i], how) })
 		r.Slow = ctx.Err() != nil
 	}
-	r.Settings = s.adoptLastSettings(ctx, policies, catalogs, q.DryRun)
 	r.Names = map[record.VolumeID]string{}
 	for i := range policies {
 		p := &pass{Service: s, policy: &policies[i], catalog: catalogs[i], dryRun: q.DryRun, creates: q.Create && !policies[i].Stopped, renamed: q.Renamed}

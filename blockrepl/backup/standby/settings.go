@@ -1,6 +1,7 @@
 package standby
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -10,6 +11,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: a job on the acting server, the follow command, and an activation. Does: says whose projects, revocations
@@ -23,6 +27,10 @@ func (s *Service) adoptSettings(ctx context.Context, policy *backupmeta.Follow, 
 	if !policy.WithSettings || c == nil {
 		return settingsync.Result{}
 	}
+	return s.adoptSettingsFor(ctx, policy, c, s.pollVolumes(ctx), dryRun)
+}
+
+func (s *Service) adoptSettingsFor(ctx context.Context, policy *backupmeta.Follow, c *catalog, locals []local, dryRun bool) settingsync.Result {
 	p, err := s.open(policy)
 	if err != nil {
 		return settingsync.Result{Err: err}
@@ -33,7 +41,7 @@ func (s *Service) adoptSettings(ctx context.Context, policy *backupmeta.Follow, 
 			a.AddCluster(e.Cluster)
 		}
 	}
-	for _, l := range s.pollVolumes(ctx) {
+	for _, l := range locals {
 		a.Movable[l.ID] = l.follows(policy) || l.Standby != nil && l.Standby.Phase == writers.Superseded
 		if !l.follows(policy) {
 			continue
@@ -46,15 +54,65 @@ func (s *Service) adoptSettings(ctx context.Context, policy *backupmeta.Follow, 
 	return a.Run(ctx, s.server)
 }
 
-// adoptLastSettings is adoptSettings for an activation, which must not wait long.
-func (s *Service) adoptLastSettings(ctx context.Context, policies []backupmeta.Follow, catalogs []*catalog, dryRun bool) *client.AdoptedSettings {
-	ctx, cancel := context.WithTimeout(ctx, catalogWait)
+// lastSettingsRoute runs on the acting server, which has the catalogs. It comes after the activations, so that no volume
+// waits for the settings.
+var lastSettingsRoute = relay.Route[lastSettingsRequest, *client.AdoptedSettings]{Path: "/peer/standby/settings", Long: true}
+
+type lastSettingsRequest struct {
+	Activated     map[record.VolumeID]bool `json:"activated"`
+	IgnoreArchive bool                     `json:"ignore_archive,omitempty"`
+	DryRun        bool                     `json:"dry_run,omitempty"`
+}
+
+func (a *activating) fetchLastSettings(ctx context.Context) *client.AdoptedSettings {
+	d := a.server.Directory()
+	if !slices.ContainsFunc(backupmeta.Follows(d.Metadata()), func(o backupmeta.Follow) bool { return o.WithSettings }) {
+		return nil
+	}
+	q := lastSettingsRequest{Activated: map[record.VolumeID]bool{}, IgnoreArchive: a.q.IgnoreArchive || a.found.Unread != "", DryRun: a.q.DryRun}
+	for id, x := range a.results {
+		q.Activated[id] = x.Failure == "" && x.Skipped == "" && !x.Already
+	}
+	report, err := lastSettingsRoute.Call(ctx, a.server.Relay, cmp.Or(d.View().Acting().ID, a.server.ID()), q)
+	if err != nil {
+		return settingsync.Result{Err: err}.Report()
+	}
+	return report
+}
+
+// adoptLastSettings serves lastSettingsRoute. It reads the settings for up to answerWait, and then publishes templates.
+func (s *Service) adoptLastSettings(ctx context.Context, q lastSettingsRequest) (*client.AdoptedSettings, error) {
+	locals := asBeforeActivation(s.pollVolumes(ctx), q.Activated)
+	soon, cancel := context.WithTimeout(ctx, answerWait)
 	defer cancel()
 	var all settingsync.Result
-	for i := range policies {
-		all.Add(s.adoptSettings(ctx, &policies[i], catalogs[i], dryRun))
+	for _, policy := range backupmeta.Follows(s.server.Directory().Metadata()) {
+		c := s.discovery.catalogs.newest(policy.ID)
+		activated := slices.DeleteFunc(slices.Clone(locals), func(l local) bool { return !q.Activated[l.ID] || !l.follows(&policy) })
+		if !policy.WithSettings || c == nil || policy.Stopped && len(activated) == 0 {
+			continue
+		}
+		if !q.IgnoreArchive {
+			all.Add(s.adoptSettingsFor(soon, &policy, c, locals, q.DryRun))
+		}
+		for _, l := range activated {
+			if e := c.Entry(l.Standby.Source.Volume); e != nil && !q.DryRun {
+				all.Add(settingsync.AdoptTemplates(ctx, s.host, operation.At{Volume: l.Name, ID: l.ID}, &e.Description))
+			}
+		}
 	}
-	return all.Report()
+	return all.Report(), nil
+}
+
+// asBeforeActivation shows the activated volumes as standbys, because they must still follow their sources' projects.
+func asBeforeActivation(locals []local, activated map[record.VolumeID]bool) []local {
+	for i, l := range locals {
+		if activated[l.ID] && l.Standby != nil {
+			locals[i].Standby = new(*l.Standby)
+			locals[i].Standby.Phase = writers.Following
+		}
+	}
+	return locals
 }
 
 // followSettings is the step of settingsJob.

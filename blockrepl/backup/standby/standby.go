@@ -57,6 +57,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -86,6 +87,7 @@ type ResizeFunc func(context.Context, *volume.Volume, client.ResizeRequest) (cli
 
 // Service is one server's part in following archives. It is safe for concurrent use.
 type Service struct {
+	host             *operation.Host
 	server           *server.Server
 	resize           ResizeFunc
 	replays, patches chan struct{} // semaphores that bound the standbys which replay records, and those which copy a full backup
@@ -98,8 +100,9 @@ type Service struct {
 }
 
 // New starts the Service of a server, which need not be started yet.
-func New(srv *server.Server, resize ResizeFunc) *Service {
-	s := &Service{server: srv, resize: resize, replays: make(chan struct{}, replaysMax), patches: make(chan struct{}, patchesMax)}
+func New(h *operation.Host, resize ResizeFunc) *Service {
+	srv := h.Server
+	s := &Service{host: h, server: srv, resize: resize, replays: make(chan struct{}, replaysMax), patches: make(chan struct{}, patchesMax)}
 	s.discovery.lock = make(chan struct{}, 1)
 	r := srv.Relay
 	runner := srv.Host().Jobs
@@ -108,6 +111,7 @@ func New(srv *server.Server, resize ResizeFunc) *Service {
 	probeRoute.Serve(r, s.probe)
 	policyRoute.Serve(r, s.setPolicy)
 	arrangeRoute.Serve(r, s.arrange)
+	lastSettingsRoute.Serve(r, s.adoptLastSettings)
 	serve(s, convertRoute, s.convert)
 	serve(s, activateRoute, s.activateOne)
 	runner.Queue(jobs.Kind{Name: "find standbys", Routine: true, Every: pollEvery / 2},

@@ -81,6 +81,12 @@ func (a *Archiver) own(ctx context.Context) (d archive.Description, ok bool) {
 	for _, s := range a.namedSnapshots() {
 		d.Snapshots = append(d.Snapshots, s.Snapshot)
 	}
+	d.StateVersion.Templates = metadata.TemplateList().Version
+	for _, m := range metadata.TemplateList().Templates {
+		if m.Volume == a.v.UUID() {
+			d.Templates = append(d.Templates, archive.Template{Snapshot: m.Snapshot, Time: m.Time, Projects: m.Projects})
+		}
+	}
 	d.SameAs = a.sameAs()
 	d.Terms = a.terms(&d, a.stored.Load())
 	return d, true
@@ -134,7 +140,7 @@ func replacement(stored *archive.Description, own archive.Description) *archive.
 	if own.Cluster == stored.Cluster && own.Name == stored.Name && own.Size == stored.Size && own.Unwritten == stored.Unwritten && stored.Removed.IsZero() &&
 		own.Claim == stored.Claim && maps.Equal(own.Options, stored.Options) && slices.EqualFunc(own.Snapshots, stored.Snapshots, same) && own.Continues.Equal(stored.Continues) &&
 		slices.Equal(own.Terms, terms.Merge(stored.Terms)) && own.ProjectID == stored.ProjectID && own.Project == stored.Project &&
-		own.Share.Equal(stored.Share) && own.SameAs == stored.SameAs {
+		own.Share.Equal(stored.Share) && own.SameAs == stored.SameAs && directory.CompareEncoded(own.Templates, stored.Templates) == 0 {
 		return nil
 	}
 	return &own
@@ -155,7 +161,7 @@ func isLater(stored, own *archive.Description) bool {
 	s := stored.StateVersion
 	o := own.StateVersion
 	order := cmp.Or(s.Epoch.Compare(o.Epoch), cmp.Compare(s.Roster, o.Roster))
-	return s.Naming > o.Naming || s.Projects > o.Projects || s.Share > o.Share || order > 0 || s.Epoch == o.Epoch && stored.Number > own.Number
+	return s.Naming > o.Naming || s.Projects > o.Projects || s.Share > o.Share || s.Templates > o.Templates || order > 0 || s.Epoch == o.Epoch && stored.Number > own.Number
 }
 
 // describeStep keeps the volume's description in the archive current. The server's heartbeat lists the volume as alive

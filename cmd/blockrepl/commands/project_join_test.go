@@ -212,3 +212,18 @@ func TestAdoptedQuotaRefusesNoStepOfARestore(t *testing.T) {
 		next.do("snapshot create shop-a@three", term.ExitRefused, "quota")
 	})
 }
+
+func TestActivationTakesTheLastSettingsUnlessItIsRefused(t *testing.T) {
+	atClusterOf(t, 1, func(o operator) {
+		o.openShop()
+		site, _ := o.secondSite(1, "two")
+		site.do("backup follow memory shop-*", 0, "")
+		time.Sleep(time.Minute)
+		site.do("backup follow --stop", 0, "") // so that the job takes nothing over
+		o.do("project set shop --volumes shop-a", 0, "")
+		o.do("backup wait --all", 0, "")
+		o.Kill(0)
+		site.do("backup activate none", term.ExitError, "no standby")
+		site.do("backup activate --all", 0, "changed projects (shop)")
+	})
+}
