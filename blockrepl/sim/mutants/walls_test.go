@@ -26,10 +26,13 @@ var walls = area{"blockrepl", []mutation{
 	{"publish each template to all projects", test("TestOperatorClonesOnlyAPublishedSnapshot"), edits{
 		{"len(m.Projects) == 0 && hasAny", "hasAny"},
 	}},
+	{"publish a restored template to all, if its projects are gone", test("TestTemplatesSurviveADisaster"), edits{
+		{"len(m.Projects) > 0 && len(q.Projects) == 0", "len(m.Projects) < 0"},
+	}},
 	{"show the restore job of another project", test("TestWalls"), edits{
 		{"return !maySee(reader, o.Operator) })", "return !maySee(reader, reader) })"},
 	}},
 	{"run an operator's restore job with the rights of the server", test("TestOperatorRestoresOnlyWithinTheProject"), edits{
-		{"if o.Operator == nil { // an admin's job", "if ctx != nil { // an admin's job"},
+		{"return access.With(ctx, *o.Operator)", "return access.With(ctx, access.OfServer(self.String()))"},
 	}},
 }}

@@ -33,7 +33,7 @@ func init() {
 
 func TestTemplatesSurviveADisaster(t *testing.T) {
 	for name, lines := range map[string][]string{
-		"restore": {"backup restore --all shop-* --with-snapshots"},
+		"restore": {"backup restore --all shop-* --cluster lab --with-snapshots"},
 		"standby": {"backup follow memory shop-*", "backup activate --all"},
 	} {
 		t.Run(name, func(t *testing.T) {
