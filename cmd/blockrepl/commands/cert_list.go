@@ -74,6 +74,9 @@ func showCertList(w io.Writer, l *authority.Listing) {
 		if len(e.Projects) > 0 {
 			role += " in " + strings.Join(e.Projects, ",")
 		}
+		if e.Archived {
+			e.State += " (from an archive)"
+		}
 		t.Row(e.Name, role, e.State, day(e.Issued), day(e.Ends), cmp.Or(someOf(e.UsedBy), "-"), cmp.Or(e.File, "-"))
 	}
 	if len(l.Certificates) == 0 {
