@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
@@ -116,10 +117,46 @@ func TestAnswerForADormantShareSaysHowToCreateIt(t *testing.T) {
 		if status != http.StatusNotFound || !strings.Contains(got.Next, "share create v --nfs --address 10.0.0.200/24") || strings.Contains(got.Next, "--serial") {
 			t.Errorf("got %d %+v, want 404 and a command that makes old mounts stale", status, got)
 		}
-		old := files
-		old.Serial = planned.Serial
-		c.WantCause(client.CauseNeedsOverride)(c.Operator(0).PutShare(t.Context(), "v", old, client.ShareFlags{DryRun: true}))
 	})
+}
+
+func TestOnlyKnownClientsOfARemovedShareBlockItsSerial(t *testing.T) {
+	known := []netip.Addr{netip.MustParseAddr("10.0.0.7")}
+	for _, row := range []struct {
+		name                              string
+		clients                           []netip.Addr
+		dormant, stopped, refused, warned bool
+	}{
+		{name: "removed under clients", clients: known, refused: true},
+		{name: "removed while its clients were unknown", warned: true},
+		{name: "dormant on the way back to the first site", clients: known, dormant: true, warned: true},
+		{name: "dormant with stopped clients", clients: known, dormant: true, stopped: true},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			withVolume(t, func(t *testing.T, c *servertest.Cluster, _ *servertest.Gateways) {
+				ctx, a := t.Context(), c.Operator(0)
+				dir, id := c.Servers[0].Directory(), c.Servers[0].Volume("v").UUID()
+				earlier, err := a.PutShare(ctx, "v", files, client.ShareFlags{DryRun: true})
+				c.Must(nil, err)
+				if row.dormant {
+					c.Servers[0].Shares().Remember(id, &earlier.Share)
+				}
+				c.Must(nil, dir.Commit(ctx, false, sharemeta.EditStranded(dir.Metadata(), id, func([]sharemeta.StrandedShare) []sharemeta.StrandedShare {
+					return []sharemeta.StrandedShare{{Serial: earlier.Serial, Clients: row.clients, Replaced: true}}
+				})...))
+				synctest.Wait()
+
+				same := files
+				same.Serial = earlier.Serial
+				got, err := a.PutShare(ctx, "v", same, client.ShareFlags{ClientsStopped: row.stopped})
+				if row.refused {
+					c.WantCause(client.CauseNeedsOverride)(got, err)
+				} else if err != nil || strings.Contains(strings.Join(got.Warnings, "\n"), "can corrupt") != row.warned {
+					t.Errorf("got the warnings %q and %v, want %+v", got.Warnings, err, row)
+				}
+			})
+		})
+	}
 }
 
 func TestEachChangeOfAResourceHasOneTrueAuditEntry(t *testing.T) {

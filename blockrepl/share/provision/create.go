@@ -50,6 +50,7 @@ type creation struct {
 	planned sharemeta.ShareDefinition
 	dormant *client.Share // the dormant share that the new one has replaced, or nil
 	formats bool          // the volume was all zeroes, and a gateway makes a file system in it
+	risk    string        // the warning about the clients of an earlier share, or ""
 }
 
 // Create gives a volume a share. It returns a *replica.ElsewhereError unless this server is the volume's master.
@@ -74,8 +75,14 @@ func (s *Service) Create(ctx context.Context, v *volume.Volume, q client.CreateS
 		return r, err
 	}
 	if !r.Already {
-		if r.ShareStatus, err = c.check(ctx); err != nil || q.DryRun {
+		if r.ShareStatus, err = c.check(ctx); err != nil {
 			return r, err
+		}
+		if c.risk != "" {
+			r.Warnings = append(r.Warnings, c.risk)
+		}
+		if q.DryRun {
+			return r, nil
 		}
 		if r.Already, err = c.store(ctx); err != nil {
 			return r, err
@@ -193,11 +200,8 @@ func (c *creation) check(ctx context.Context) (status client.ShareStatus, err er
 	if err != nil {
 		return status, err
 	}
-	if !c.q.ClientsStopped {
-		dormant := sharemeta.DormantIn(c.dir.Metadata(), c.v.UUID())
-		if err := cmp.Or(c.checkStranded(ctx, c.v, &c.planned), checkDormant(dormant, &c.planned)); err != nil {
-			return status, err
-		}
+	if c.risk, err = c.reviewEarlierClients(ctx); err != nil {
+		return status, err
 	}
 	status = client.ShareStatus{Share: c.share(), State: client.ShareUnserved, Reason: "it is not created yet"}
 	status.Gateways, err = c.Gateways.Check(ctx, status.Share, c.q.Secret)
@@ -285,7 +289,7 @@ func (c *creation) reserve(ctx context.Context, round *dirsync.Round[sharemeta.S
 	if err := cmp.Or(c.checkProject(ctx), c.checkRivals(ctx), c.v.CheckConsistent(), checkUnused(ctx, c.v)); err != nil {
 		return err
 	}
-	if err := c.settleStranded(ctx, c.v.UUID(), &c.planned, c.q.ClientsStopped, c.q.NoMajority); err != nil {
+	if err := c.settleStranded(ctx, c.v.UUID(), &c.planned, c.q.ClientsStopped || c.risk != "", c.q.NoMajority); err != nil {
 		return err
 	}
 	return c.checkStranded(ctx, c.v, &c.planned)

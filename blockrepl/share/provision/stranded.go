@@ -19,7 +19,7 @@ import (
 )
 
 // Comes from: the commands that withdraw a share, or bring one back. Does: remembers the clients that were left waiting,
-// and keeps them from continuing on other data. Goes to: the directory, or a refusal.
+// and keeps them from continuing on other data. Goes to: the directory, a warning, or a refusal.
 
 // noteStranded stores whether a share that is about to be withdrawn leaves clients waiting. Every error is a refusal.
 func (s *Service) noteStranded(ctx context.Context, id record.VolumeID, status *client.ShareStatus, force bool) error {
@@ -38,32 +38,36 @@ func (s *Service) noteStranded(ctx context.Context, id record.VolumeID, status *
 	}))
 }
 
-// checkStranded refuses to serve v as the share d if waiting clients would find other data there than they have left. This
-// server must be the master of v.
-func (s *Service) checkStranded(ctx context.Context, v *volume.Volume, d *sharemeta.ShareDefinition) error {
-	clients, err := v.ClientMap(ctx)
-	if err != nil {
-		return err
+// reviewEarlierClients returns a warning or a refusal if the clients of an earlier share could continue on other data.
+//
+// Callers from before 0.6.0 cannot say that the clients have stopped. So a creation is refused only if a removal has cut known
+// clients off, and never for a dormant share, on which the recovery from a disaster depends.
+func (c *creation) reviewEarlierClients(ctx context.Context) (warning string, err error) {
+	const advice = "; a client that continues with its cache can corrupt the data, so unmount and log out now on every client that still has the old share, or restart it"
+	if c.q.ClientsStopped {
+		return "", nil
 	}
-	why := whyDataDiffers(sharemeta.AllStranded(s.dir.Metadata()), v.UUID(), d, &clients)
-	if why == "" {
-		return nil
+	dormant := sharemeta.DormantIn(c.dir.Metadata(), c.v.UUID())
+	if dormant != nil && (sharemeta.StrandedShare{Serial: dormant.Serial, Target: dormant.Target}).ReconnectsTo(&c.planned) {
+		return "clients of the dormant share reconnect by themselves, and the volume may lack their last writes" + advice, nil
 	}
-	return errOtherData(why)
+	why, known, err := c.findStranded(ctx, c.v, &c.planned)
+	switch {
+	case why == "":
+		return "", err
+	case known || c.planned.Stopped:
+		return "", errOtherData(why)
+	}
+	return why + advice, nil
 }
 
-// checkDormant refuses the share d if the clients of the volume's dormant share would reconnect to it by themselves. This
-// cluster cannot know those clients, or what they have written at the other site.
-func checkDormant(dormant *client.Share, d *sharemeta.ShareDefinition) error {
-	switch {
-	case dormant == nil || dormant.Kind != d.Kind:
-		return nil
-	case d.Kind == client.ShareNFS && d.Serial == dormant.Serial:
-		return errOtherData("clients may still wait for the dormant share's serial, and the volume may lack their last writes")
-	case d.Kind != client.ShareNFS && d.Target == dormant.Target:
-		return errOtherData("clients may still wait for the dormant share's target, and the volume may lack their last writes")
+// checkStranded refuses to serve v as the share d if waiting clients would find other data there than they have left.
+func (s *Service) checkStranded(ctx context.Context, v *volume.Volume, d *sharemeta.ShareDefinition) error {
+	why, _, err := s.findStranded(ctx, v, d)
+	if why == "" {
+		return err
 	}
-	return nil
+	return errOtherData(why)
 }
 
 func errOtherData(why string) error {
@@ -71,8 +75,18 @@ func errOtherData(why string) error {
 	return fault.Because(client.CauseNeedsOverride, fault.WithFlagAdvice(err, "then add --clients-stopped"))
 }
 
-// whyDataDiffers returns "" if all stranded clients of the share d would find their data on the volume id.
-func whyDataDiffers(all []sharemeta.Stranded, id record.VolumeID, d *sharemeta.ShareDefinition, clients *writers.ClientMap) string {
+// findStranded calls whyDataDiffers for v, of which this server must be the master.
+func (s *Service) findStranded(ctx context.Context, v *volume.Volume, d *sharemeta.ShareDefinition) (why string, known bool, err error) {
+	clients, err := v.ClientMap(ctx)
+	if err == nil {
+		why, known = whyDataDiffers(sharemeta.AllStranded(s.dir.Metadata()), v.UUID(), d, &clients)
+	}
+	return why, known, err
+}
+
+// whyDataDiffers returns "" if all stranded clients of the share d would find their data on the volume id. known is false if
+// the share may have had no clients at all.
+func whyDataDiffers(all []sharemeta.Stranded, id record.VolumeID, d *sharemeta.ShareDefinition, clients *writers.ClientMap) (why string, known bool) {
 	isGateway := func(e writers.Entry) bool {
 		_, ok := election.GatewayOf(e.Identity)
 		return ok
@@ -83,22 +97,27 @@ func whyDataDiffers(all []sharemeta.Stranded, id record.VolumeID, d *sharemeta.S
 		for _, share := range entry.Shares {
 			switch {
 			case !share.ReconnectsTo(d):
+				continue
 			case entry.Volume != id: // name nothing of a volume that the sender may not see
-				return "clients may still wait for another volume's share with this serial or target"
+				why = "clients may still wait for another volume's share with this serial or target"
 			case !rewritten && !share.Replaced:
+				continue
 			case len(share.Clients) == 0:
-				return "clients may still wait for the share, and the volume has changed since they used it"
+				why = "clients may still wait for the share, and the volume has changed since they used it"
 			default:
-				return fmt.Sprintf("clients such as %s may still wait for the share, and the volume has changed since they used it", someAddresses(share.Clients))
+				why = fmt.Sprintf("clients such as %s may still wait for the share, and the volume has changed since they used it", someAddresses(share.Clients))
+			}
+			if len(share.Clients) > 0 {
+				return why, true
 			}
 		}
 	}
-	return ""
+	return why, false
 }
 
-// settleStranded notes that the volume id is about to be served as the share d. With clientsStopped it forgets the clients
+// settleStranded notes that the volume id is about to be served as the share d. With forget it drops the clients
 // that have waited for that share. Every error is a refusal.
-func (s *Service) settleStranded(ctx context.Context, id record.VolumeID, d *sharemeta.ShareDefinition, clientsStopped, force bool) error {
+func (s *Service) settleStranded(ctx context.Context, id record.VolumeID, d *sharemeta.ShareDefinition, forget, force bool) error {
 	t := s.dir.Metadata()
 	var changed []directory.Entry
 	for _, entry := range sharemeta.AllStranded(t) {
@@ -106,7 +125,7 @@ func (s *Service) settleStranded(ctx context.Context, id record.VolumeID, d *sha
 			for i := range list {
 				list[i].Replaced = list[i].Replaced || entry.Volume == id && !list[i].ReconnectsTo(d)
 			}
-			return slices.DeleteFunc(list, func(share sharemeta.StrandedShare) bool { return clientsStopped && share.ReconnectsTo(d) })
+			return slices.DeleteFunc(list, func(share sharemeta.StrandedShare) bool { return forget && share.ReconnectsTo(d) })
 		})...)
 	}
 	return s.storeStranded(ctx, force, changed)

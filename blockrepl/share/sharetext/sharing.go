@@ -4,14 +4,12 @@ package sharetext
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"fmt"
 	"strconv"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
-	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 )
 
 var kindNames = map[client.ShareKind]string{client.ShareNFS: "NFS", client.ShareISCSI: "iSCSI", client.ShareNVMe: "NVMe/TCP"}
@@ -104,18 +102,14 @@ func CreateCommand(s *client.Share) client.Advice {
 	return finding.Run("share create", words...)
 }
 
-// Dormant tells the operator how to serve a dormant share. The volume may lack what the share's clients have seen last, so a
-// forgotten client must fail instead of continuing. For that, an NFS share gets a new serial, and a disk a new target. A disk
-// keeps its serial, because VMFS and multipath find it by that.
+// Dormant tells the operator how to serve a dormant share. The volume may lack what the share's clients have seen last. So an
+// NFS share gets a new serial, by which a forgotten mount fails instead of continuing. A disk must keep its serial, because
+// VMFS and multipath find it by that.
 func Dormant(s *client.Share) client.Advice {
 	revived := *s
-	hint := ""
 	if s.Kind == client.ShareNFS {
 		revived.Serial = ""
-	} else {
-		revived.Target = sharespec.Target(s.Kind, s.Volume, fmt.Sprintf("%x", sha256.Sum256([]byte(s.VolumeID+s.Target))))
-		hint = ", which gets a new target in place of " + s.Target
 	}
-	return finding.Advise("the volume has a dormant share (%s)%s; once no other site serves it, and all its clients have unmounted and logged out, type: %v",
-		Summary(s), hint, CreateCommand(&revived))
+	return finding.Advise("the volume has a dormant share (%s); once no other site serves it, and all its clients have unmounted and logged out, type: %v",
+		Summary(s), CreateCommand(&revived))
 }

@@ -234,7 +234,6 @@ func printRestore(c *cli.Context, w io.Writer, r *client.RestoreBackupReport) {
 	if r.Share != nil {
 		share := *r.Share
 		share.Volume = r.Volume
-		share.VolumeID = r.UUID
 		fmt.Fprintln(w, sharetext.Dormant(&share).Text)
 	}
 	if len(r.Snapshots) > 0 {

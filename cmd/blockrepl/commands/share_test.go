@@ -245,15 +245,12 @@ func TestShareOfALostClusterIsDormantAndKeepsItsIdentity(t *testing.T) {
 			}
 			create := strings.Replace(createLineIn(o.T, advice), "FILE", chap, 1)
 			g := site.FakeGateways()
-			site.do(create+" --dry-run", 0, "") // the advice names a new target, to which no forgotten session returns
-			create = regexp.MustCompile(`--target \S+`).ReplaceAllLiteralString(create, "--target "+want.Target)
-			site.do(create, term.ExitRefused, "wait for the dormant share's target")
-			create += " --clients-stopped"
+			site.do(create+" --dry-run", 0, "warning: clients of the dormant share")
 			g.Fail("the module target_core_iblock is missing")
 			site.do(create, term.ExitRefused, "the share was not created")
 			site.do("share list", 0, "--serial "+want.Serial)
 			g.Fail("")
-			site.do(create, 0, "is created")
+			site.do(create, 0, "warning: clients of the dormant share")
 			got, err := site.Operator(0).Shares(o.T.Context())
 			if err != nil || len(got.Dormant) > 0 || got.Shares[0].Serial != want.Serial || got.Shares[0].Target != want.Target || !got.Shares[0].ShareSpec.Equal(&want.ShareSpec) {
 				t.Errorf("got %+v, %v; want %+v", got, err, want.Share)
