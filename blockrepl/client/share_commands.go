@@ -64,9 +64,6 @@ type SetShareRequest struct {
 	DryRun       bool            `json:"dry_run,omitempty"`        // run the checks, and change nothing
 
 	LeaseSeconds *int `json:"lease_seconds,omitempty"` // NFS: 10 to 600, or 0 for 90
-	// AcceptOutage proceeds although the share or its clients may not outlast the next takeover. Servers before 0.6.0 do not
-	// check that, and reject the field.
-	AcceptOutage bool `json:"accept_outage,omitempty"`
 }
 
 // MoveShareRequest is the body of POST /v1/volumes/{name}/share/move.

@@ -51,7 +51,6 @@ type ShareSettings struct {
 type ShareFlags struct {
 	NoWait         bool // for PutShare: do not wait until a gateway serves the new share
 	ClientsStopped bool // for PutShare, as in CreateShareRequest
-	AcceptOutage   bool // for PatchShare, as in SetShareRequest
 	NoMajority     bool // proceed without a majority of the servers
 	DryRun         bool // run the checks, and change nothing
 }
@@ -74,7 +73,7 @@ func (c *Client) PutShare(ctx context.Context, volume string, settings ShareSett
 
 // PatchShare changes who may use a share. It fails with CauseInvalid if a fixed field differs.
 func (c *Client) PatchShare(ctx context.Context, volume string, settings ShareSettings, f ShareFlags) (ShareReport, error) {
-	return c.sendShare(ctx, http.MethodPatch, volume, settings, map[string]bool{"accept_outage": f.AcceptOutage, "no_majority": f.NoMajority, "dry_run": f.DryRun})
+	return c.sendShare(ctx, http.MethodPatch, volume, settings, map[string]bool{"no_majority": f.NoMajority, "dry_run": f.DryRun})
 }
 
 // DeleteShare removes a share, but not its volume. Without Disconnect, it fails with CauseInUse while the share has clients.

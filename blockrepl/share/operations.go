@@ -56,7 +56,7 @@ func (s *service) shareRoutes() []operation.Route {
 		Summary: "Change who may use a share. A share with an address needs the right manage-shares.",
 		Handler: shareCommand(s, (*provision.Service).Set),
 		Needs: operation.InBody(func(q *client.SetShareRequest, n *operation.Needs) {
-			n.Right(access.Override, q.NoMajority, q.AcceptOutage)
+			n.Right(access.Override, q.NoMajority)
 		}),
 	}, {
 		Name:    "share move",

@@ -32,8 +32,7 @@ func (s *service) resourceRoutes() []operation.Route {
 		Name:    "share set",
 		Pattern: "PATCH " + sharePath, Action: access.Share, Changes: true, Adapter: true, Secret: true, Lookup: operation.NoLookup,
 		Summary: "Change who may use a share. A share with an address needs the right manage-shares.",
-		Query: []operation.Parameter{operation.DryRun, noMajority,
-			{Name: "accept_outage", Type: operation.Flag, Summary: "Proceed although the share or its clients may not outlast the next takeover."}},
+		Query:   []operation.Parameter{operation.DryRun, noMajority},
 		Handler: operation.Resource(patchShare),
 	}, {
 		Name:    "share remove",
@@ -84,7 +83,6 @@ func patchShare(ctx context.Context, in *operation.Input, q client.ShareSettings
 		return r, err
 	}
 	set := client.SetShareRequest{RootSquash: q.RootSquash, LookUpGroups: q.LookUpGroups, LeaseSeconds: q.LeaseSeconds, Secret: q.Secret, NoMajority: in.Flag("no_majority"), DryRun: in.Flag("dry_run")}
-	set.AcceptOutage = in.Flag("accept_outage")
 	if q.Allow != nil {
 		set.Allow = &q.Allow
 	}

@@ -5,10 +5,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
-	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -58,6 +58,9 @@ func (s *Service) Set(ctx context.Context, id record.VolumeID, q client.SetShare
 			s.emit(client.EventShareChanged, share, "the share's settings were changed")
 		}
 		caveat, err = a.await(ctx, &share)
+		if err != nil && len(risks) > 0 { // an error has no warnings, and a repeated command finds no change to warn about
+			err = fmt.Errorf("%w; warning: %s", err, strings.Join(risks, "; "))
+		}
 	} else if a.conflict != "" {
 		caveat = "the change would not apply yet: " + a.conflict
 	}
@@ -116,21 +119,17 @@ func (a *amendment) onlyNamesNodes(share *client.Share) bool {
 	return sharespec.IsForNodes(share) && a.q == client.SetShareRequest{Initiators: a.q.Initiators}
 }
 
-// review refuses a change that would break the next takeover, unless the request accepts that. It returns warnings.
+// review refuses a change with which no gateway could serve the share. It returns warnings about the next takeover.
 func (a *amendment) review(ctx context.Context, share client.Share) (risks []string, err error) {
 	if a.isVoid() || a.onlyNamesNodes(&share) {
 		return nil, nil
 	}
 	newSecret := a.next.Secret != a.was.Secret
-	status := a.statusWithClients(ctx, a.id, client.RemoveShareRequest{Disconnect: !newSecret || a.q.AcceptOutage, NoMajority: a.q.NoMajority})
+	status := a.statusWithClients(ctx, a.id, client.RemoveShareRequest{Disconnect: !newSecret, NoMajority: a.q.NoMajority})
 	if a.was.Stopped {
 		a.addStranded(&status)
 	}
 	if why := whyLoginsFail(&status); newSecret && why != "" {
-		if !a.q.AcceptOutage {
-			return nil, fault.Because(client.CauseInUse, fault.WithFlagAdvice(fmt.Errorf("%w: %s; first log out on all clients", replica.ErrRefused, why),
-				"or add --accept-outage, and at once log out and in again on each client"))
-		}
 		risks = append(risks, why+"; give each client the new secret now, and log out and in again there")
 	}
 	if status.Stranger != "" && a.next.LookUpGroups != a.was.LookUpGroups {
@@ -143,11 +142,10 @@ func (a *amendment) review(ctx context.Context, share client.Share) (risks []str
 	if len(lost) == 0 {
 		return risks, nil
 	}
-	why := "not every gateway can start the changed share: " + obstacles(lost)
-	if fatal && !a.q.AcceptOutage {
-		return nil, fault.Because(client.CauseNeedsOverride, fault.WithFlagAdvice(fmt.Errorf("%w: %s; mend that first", replica.ErrRefused, why), "or add --accept-outage"))
+	if fatal {
+		return nil, fmt.Errorf("%w: no gateway could start the changed share: %s; mend that first", replica.ErrRefused, obstacles(lost))
 	}
-	return append(risks, why), nil
+	return append(risks, "not every gateway can start the changed share: "+obstacles(lost)), nil
 }
 
 // addStranded adds the clients that the share's stop has left waiting.
@@ -176,13 +174,13 @@ func whyLoginsFail(status *client.ShareStatus) string {
 }
 
 // lostGateways returns those of the unable gateways that can serve the share before the change. The loss is fatal if it
-// includes the holder, or leaves the holder without a successor.
+// leaves none, or includes a holder whose address no other gateway would claim.
 func lostGateways(status *client.ShareStatus, unable []client.ShareGateway) (lost []client.ShareGateway, fatal bool) {
 	able := status.Able()
 	for _, g := range unable {
 		if slices.Contains(able, g.Name) {
 			lost = append(lost, g)
-			fatal = fatal || g.Name == status.Gateway || len(able)-len(lost) < 2
+			fatal = fatal || len(lost) == len(able) || g.Name == status.Gateway && status.Stranger != ""
 		}
 	}
 	return lost, fatal

@@ -63,6 +63,9 @@ func TestShareLeavesItsAddressToAStranger(t *testing.T) {
 		}
 		g.with(func() { g.stranger = true })
 		wantFinding("share-address-conflict")
+		const name = "iqn.2026-01.example:new"
+		g.with(func() { g.hosts[0].declines = name })
+		g.wantRefusal("share set files --initiator "+name, "on a, spoiled on purpose")
 		g.wantServed("a", 0, 0)
 		g.hosts[0].end(true)
 		wantFinding("share-unserved")
@@ -105,10 +108,16 @@ func TestChangeOfAShareIsCheckedAndAwaited(t *testing.T) {
 	withShare(t, "a,b,c", func(g *gateways) {
 		const set, name = "share set files --initiator ", "iqn.2026-01.example:new"
 		g.with(func() { g.hosts[0].declines = name })
-		g.wantRefusal(set+name, "on a, spoiled on purpose")
-		g.with(func() { g.hosts[0].declines, g.hosts[1].declines, g.hosts[2].declines = "", name, name })
-		g.wantRefusal(set+name, "--accept-outage")
-		g.mustRun("b", set+name+" --accept-outage --dry-run")
+		wantWarning := func() {
+			if a := g.mustRun("b", set+name+" --dry-run"); !strings.Contains(a.stdout, "warning: not every gateway") {
+				g.errorf("no warning in %+v", a)
+			}
+		}
+		wantWarning()
+		g.with(func() { g.hosts[1].declines, g.hosts[2].declines = name, name })
+		g.wantRefusal(set+name, "no gateway could start")
+		g.with(func() { g.hosts[0].declines = "" })
+		wantWarning()
 
 		g.with(func() { g.hosts[1].declines, g.hosts[0].updatedAt = "", time.Now().Add(2*time.Second) })
 		if a := g.mustRun("b", set+name); !strings.Contains(a.stdout, "on c, spoiled") || !slices.Contains(g.exported().Initiators, name) {

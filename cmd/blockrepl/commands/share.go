@@ -98,9 +98,9 @@ func shareSetCommand() *cli.Command {
 		Description: `Changes what is given, and leaves the rest. --allow and --initiator replace the whole list, so
 name the clients that are to stay too. Returns when the gateway has applied the change.
 
-A change that would break the next takeover is refused. A session keeps its old secret, so log
-out on all clients before you change the secret. With --accept-outage you can change it first,
-and then log out and in again on one client after another.
+A change that no gateway could start is refused. A session keeps its old secret, so the next
+takeover would lock it out. After a change of the secret, log out and in again on each client at
+once. The command names those clients, also with --dry-run.
 
 All NVMe shares of one client need the same key. While they differ, the command stores the
 change, names the shares that still need the key, and fails.
@@ -120,8 +120,7 @@ EXAMPLES:
 ` + volumeExits,
 		Flags: adminFlags(append(shareAccessFlags(),
 			&cli.BoolFlag{Name: "no-rules", Usage: "NFS: remove all rules"},
-			&cli.BoolFlag{Name: "no-secret", Usage: "iSCSI and NVMe: remove the secret"},
-			&cli.BoolFlag{Name: "accept-outage", Usage: "continue although the next takeover may fail, or lock clients out"})...),
+			&cli.BoolFlag{Name: "no-secret", Usage: "iSCSI and NVMe: remove the secret"})...),
 		Action: adminAction(oneVolume, shareSet),
 	}
 }

@@ -2,14 +2,15 @@ package commands
 
 import (
 	"net/netip"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 )
 
-// Bug: each of these changes succeeded, and ended the share at its next takeover.
-func TestChangesThatWouldBreakATakeoverAreRefused(t *testing.T) {
+// Bug: each of these changes succeeded without a warning, and ended the share at its next takeover.
+func TestChangesThatWouldBreakATakeoverAreRefusedOrWarnedOf(t *testing.T) {
 	atCluster(t, func(o operator) {
 		g := o.FakeGateways()
 		first, second := " --chap-file "+secretFile(t, "esx first-secret-123"), " --chap-file "+secretFile(t, "esx other-secret-456")
@@ -19,16 +20,23 @@ func TestChangesThatWouldBreakATakeoverAreRefused(t *testing.T) {
 		o.do("volume resize vm1 2101248", 0, "")
 
 		g.Clients = []netip.Addr{netip.MustParseAddr("10.0.0.17")}
-		o.do("share set vm1"+second, term.ExitRefused, "lock out 10.0.0.17")
-		o.do("share set vm1 --no-secret --dry-run", term.ExitRefused, "--accept-outage")
+		o.do("share set vm1 --no-secret --dry-run", 0, "lock out 10.0.0.17")
 		o.do("share set vm1"+first, 0, "is unchanged")
-		o.do("share set vm1 --accept-outage"+second, 0, "log out and in again")
+		o.do("share set vm1"+second, 0, "log out and in again")
+		o.do("share set vm1"+second, 0, "is unchanged")
+		g.Lag("the gateway is slow")
+		if code, out := o.try("share set vm1 --no-secret"); code == 0 || !strings.Contains(out, "lock out 10.0.0.17") {
+			o.T.Errorf("a change that is only stored: exit %d, want a failure with the warning:\n%s", code, out)
+		}
+		g.Lag("")
 		g.Clients = nil
-		o.do("share set vm1"+first, 0, "is changed")
+		if out := o.do("share set vm1"+first, 0, "is changed"); strings.Contains(out, "lock out") {
+			o.T.Errorf("a warning without clients:\n%s", out)
+		}
 
 		g.Clients = []netip.Addr{netip.MustParseAddr("10.0.0.18")}
 		o.do("share stop vm1 --disconnect", 0, "")
-		o.do("share set vm1"+second, term.ExitRefused, "lock out 10.0.0.18")
+		o.do("share set vm1"+second, 0, "lock out 10.0.0.18")
 	})
 }
 

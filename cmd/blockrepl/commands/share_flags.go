@@ -82,7 +82,6 @@ func createShareRequest(c *cli.Context) (q client.CreateShareRequest, err error)
 
 func setShareRequest(c *cli.Context) (q client.SetShareRequest, err error) {
 	q = client.SetShareRequest{NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
-	q.AcceptOutage = c.Bool("accept-outage")
 	secrets := 0
 	for _, given := range []bool{c.IsSet("chap-file"), c.IsSet("dhchap-file"), c.Bool("no-secret")} {
 		if given {

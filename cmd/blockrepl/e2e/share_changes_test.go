@@ -57,8 +57,9 @@ func (s *changingShare) commonChanges(flags ...string) []shareChange {
 func (s *changingShare) secretChange(flag, logInAgain string) shareChange {
 	return shareChange{s, flag, func() {
 		s.awaitClient()
-		wantExit(s.t, s.try("blockrepl share set %s %s", s.name, flag), 3, "10.0.0.11")
-		s.must("blockrepl share set %s %s --accept-outage", s.name, flag)
+		if out := s.must("blockrepl share set %s %s", s.name, flag); !strings.Contains(out, "lock out 10.0.0.11") {
+			s.t.Errorf("no warning about the client in:\n%s", out)
+		}
 		s.m.run("set -e; %s; until dd if=$(%s) of=/dev/null count=1; do sleep 0.1; done", logInAgain, s.path)
 	}}
 }
