@@ -58,7 +58,8 @@ func (m *managed) ModifyPlan(ctx context.Context, req resource.ModifyPlanRequest
 		return
 	}
 	q.flags.DryRun = true
-	_, err := m.cluster.ask(ctx, m.patch, q)
+	answer, err := m.cluster.ask(ctx, m.patch, q)
+	resp.Diagnostics.Append(m.warnings(answer)...)
 	if cause := client.CauseOf(err); cause == client.CauseInvalid || cause == client.CauseCannotShrink {
 		resp.Diagnostics.Append(m.failure("change", err))
 	} else if err != nil { // another change of the same plan may remove the obstacle, as a larger quota does
@@ -84,6 +85,7 @@ func (m *managed) Create(ctx context.Context, req resource.CreateRequest, resp *
 		resp.Diagnostics.Append(m.failure("create", err))
 		return
 	}
+	resp.Diagnostics.Append(m.warnings(answer)...)
 	resp.Diagnostics.Append(m.save(ctx, &resp.State, resp.Private, m.fields.refreshed(plan, answer, answer), answer)...)
 }
 
@@ -112,6 +114,7 @@ func (m *managed) Update(ctx context.Context, req resource.UpdateRequest, resp *
 			resp.Diagnostics.Append(m.failure("change", err))
 			return
 		}
+		resp.Diagnostics.Append(m.warnings(answer)...)
 		seen = m.fields.seenAfter(seen, q.body, answer)
 	}
 	resp.Diagnostics.Append(m.save(ctx, &resp.State, resp.Private, plan, seen)...)
@@ -143,6 +146,15 @@ func (m *managed) failure(verb string, err error) diag.Diagnostic {
 		summary += " (" + string(cause) + ")"
 	}
 	return diag.NewErrorDiagnostic(summary, err.Error())
+}
+
+// warnings returns the warnings in an answer of the servers, which may be nil.
+func (m *managed) warnings(answer object) (list diag.Diagnostics) {
+	texts, _ := answer["warnings"].([]any)
+	for _, warning := range texts {
+		list.AddWarning("The cluster warns about the "+m.name, fmt.Sprint(warning))
+	}
+	return list
 }
 
 // private is the part of a resource's state that Terraform does not show.

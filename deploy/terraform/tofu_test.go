@@ -52,7 +52,9 @@ func TestChangesKeepTheVolume(t *testing.T) {
 	r.edit("quota_volumes = 5", "quota_volumes = 0")
 	r.edit("root_squash = true", "root_squash = false")
 	r.edit("secret =", "# secret =")
-	r.tofu("plan")
+	if plan := r.tofu("plan"); !strings.Contains(plan, "the share has no secret") {
+		t.Errorf("the plan lacks the cluster's warning:\n%s", plan)
+	}
 	r.equal("2000 true", *r.volume("shop-db").IOPS, r.share("files").RootSquash)
 	r.apply("update project.shop", "update volume.db", "update share.db", "update share.files")
 	v := r.volume("shop-orders")
