@@ -301,6 +301,8 @@ func (c *creation) await(ctx context.Context, created bool) (client.ShareStatus,
 	id := c.v.UUID()
 	status, why, exists := c.awaitServed(ctx, id, c.q.NoWait || c.q.DryRun)
 	switch {
+	case !exists && created:
+		return status, fmt.Errorf("%w: the share was created, but another command has removed it or its volume meanwhile", replica.ErrIncomplete)
 	case !exists:
 		return status, fmt.Errorf("%w: %s", replica.ErrRefused, why)
 	case why == "":
@@ -317,8 +319,6 @@ func (s *Service) awaitServed(ctx context.Context, id record.VolumeID, atOnce bo
 		status, exists = s.status(ctx, id)
 		why = cmp.Or(status.Reason, "it is "+string(status.State))
 		switch {
-		case !exists && created:
-			return status, fmt.Errorf("%w: the share was created, but another command has removed it or its volume meanwhile", replica.ErrIncomplete)
 		case !exists:
 			return status, "another command has removed the share or its volume meanwhile", false
 		case status.State == client.ShareServed || atOnce:
