@@ -245,7 +245,7 @@ func TestSettingsKeepTheirFormat(t *testing.T) {
 	if s, err := Decode([]byte(golden)); err != nil || string(s.Encode()) != golden {
 		t.Errorf("got %s, %v", s.Encode(), err)
 	}
-	for good, bad := range map[string]string{`"removed"`: `"other"`, `["shop-*"]`: `[]`, `1-0`: `4-0`, `:7`: `:18446744073709551615`, `"ann"`: `""`} {
+	for good, bad := range map[string]string{`"removed"`: `"other"`, `["shop-*"]`: `[]`, `1-00`: `4-00`, `:7`: `:18446744073709551615`, `"ann"`: `""`} {
 		if _, err := Decode([]byte(strings.Replace(golden, good, bad, 1))); err == nil {
 			t.Errorf("%s is accepted in place of %s", bad, good)
 		}
