@@ -42,7 +42,7 @@ type ChangeFlags struct {
 	DryRun      bool // run the checks, and return the resource as it would be
 	IgnoreSpace bool // PutVolume, PatchVolume: skip the check for free space
 	NoMajority  bool // PutVolume, PatchVolume, DeleteVolume: proceed although servers do not answer
-	AcceptLoss  bool // PatchVolume: a shorter history or schedule may delete snapshots
+	AcceptLoss  bool // PatchVolume: a shorter history or schedule may delete snapshots; DeleteVolume: held snapshots may go too
 	Disconnect  bool // DeleteVolume: disconnect the attached clients
 }
 
@@ -67,7 +67,7 @@ func (c *Client) PatchVolume(ctx context.Context, name string, v VolumeResource,
 }
 
 // DeleteVolume removes a volume, which Restore can bring back for some days. The error has CauseInUse if the volume has
-// clients or a share.
+// clients or a share, and CauseHeld if it has a held snapshot.
 func (c *Client) DeleteVolume(ctx context.Context, name string, f ChangeFlags) (RemoveReport, error) {
 	return needsResources(send[RemoveReport](ctx, c, http.MethodDelete, volumeResourcePath(name)+f.query(), nil))
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
@@ -43,7 +44,7 @@ var (
 var (
 	ignoreSpace = operation.Parameter{Name: "ignore_space", Type: operation.Flag, Summary: "Skip the check for free space."}
 	noMajority  = operation.Parameter{Name: "no_majority", Type: operation.Flag, Summary: "Proceed although servers do not answer."}
-	acceptLoss  = operation.Parameter{Name: "accept_loss", Type: operation.Flag, Summary: "A shorter history or schedule may delete snapshots."}
+	acceptLoss  = operation.Parameter{Name: "accept_loss", Type: operation.Flag, Summary: "A shorter history or schedule may delete snapshots, and a removal may take held snapshots along."}
 	disconnect  = operation.Parameter{Name: "disconnect", Type: operation.Flag, Summary: "Disconnect the attached clients."}
 )
 
@@ -65,8 +66,8 @@ func (s *service) resources() []operation.Route {
 		Handler: operation.Resource(s.patchVolume),
 	}, {
 		Name: "volume remove", Pattern: "DELETE " + volumePath, Action: access.Remove, Changes: true,
-		Summary: "Remove a volume, unless it is in use.",
-		Query:   []operation.Parameter{operation.DryRun, disconnect, noMajority},
+		Summary: "Remove a volume, unless it is in use or has a held snapshot.",
+		Query:   []operation.Parameter{operation.DryRun, disconnect, noMajority, acceptLoss},
 		Handler: operation.Resource(s.deleteVolume),
 	}, {
 		Pattern: "GET " + snapshotsPath, Action: access.See,
@@ -116,25 +117,26 @@ func (s *service) locate(ctx context.Context, t operation.Target) (at lifecycle.
 	return at, fmt.Errorf("%w: there is no volume %q", server.ErrNotFound, t.Name)
 }
 
-// A read waits for a failover for failoverTimeouts times the peer timeout, but at most failoverWaitMax. It is repeated
-// after each failoverPause.
+// A read waits for a failover for failoverTimeouts times the peer timeout, but at most failoverWaitMax.
 const (
 	failoverTimeouts = 5
 	failoverWaitMax  = time.Minute
-	failoverPause    = 250 * time.Millisecond
 )
+
+// failoverPauses spaces out the attempts of such a read.
+var failoverPauses = backoff.Between(100*time.Millisecond, time.Second)
 
 // throughFailover repeats read while it fails as "unavailable". After a server has failed, nobody can confirm a volume's
 // state until the others have excluded or replaced that server. A server in a minority does not wait.
 func (s *service) throughFailover(ctx context.Context, read func() error) error {
 	patience, cancel := context.WithTimeout(ctx, min(failoverTimeouts*s.host.Server.Host().PeerTimeout, failoverWaitMax))
 	defer cancel()
-	for {
+	for failures := 1; ; failures++ {
 		err := read()
 		if err == nil || operation.FailureOf(err).Body.Cause != client.CauseUnavailable {
 			return err
 		}
-		if s.host.Server.Lifecycle() == nil || s.host.Server.Directory().Doubt(patience) != nil || !clock.Sleep(patience, failoverPause) {
+		if s.host.Server.Lifecycle() == nil || s.host.Server.Directory().Doubt(patience) != nil || !clock.Sleep(patience, failoverPauses.After(failures)) {
 			return err
 		}
 	}

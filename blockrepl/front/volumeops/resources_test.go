@@ -141,6 +141,22 @@ func TestHeldSnapshotIsDeletedOnlyAfterItsRelease(t *testing.T) {
 	})
 }
 
+func TestVolumeWithAHeldSnapshotIsDeletedOnlyOnRequest(t *testing.T) {
+	withVolume(t, func(t *testing.T, c *servertest.Cluster, a *client.Client, db client.VolumeResource) {
+		ctx := t.Context()
+		c.Must(a.PutSnapshot(ctx, "db", "keep", client.SnapshotResource{}, safely))
+		c.Must(a.DeleteVolume(ctx, "db", client.ChangeFlags{DryRun: true}))
+		c.Must(a.PatchSnapshot(ctx, "db", "keep", client.SnapshotResource{Held: new(true)}, safely))
+		for _, flags := range []client.ChangeFlags{safely, {DryRun: true}, {Disconnect: true, NoMajority: true}} {
+			c.WantCause(client.CauseHeld)(a.DeleteVolume(ctx, "db", flags))
+		}
+		wantVolume(t, a, db)
+		c.Must(a.Remove(ctx, "db", client.RemoveRequest{DryRun: true}))
+		c.Must(a.DeleteVolume(ctx, "db", client.ChangeFlags{AcceptLoss: true}))
+		c.WantCause(client.CauseNotFound)(a.GetVolume(ctx, "db"))
+	})
+}
+
 func TestIgnoranceIsNeverNotFound(t *testing.T) {
 	withVolume(t, func(t *testing.T, c *servertest.Cluster, a *client.Client, db client.VolumeResource) {
 		wantUnavailable := func(i int, paths ...string) {

@@ -174,5 +174,26 @@ func (s *service) deleteVolume(ctx context.Context, in *operation.Input, _ opera
 	if err != nil && !givesUp {
 		return client.RemoveReport{}, err
 	}
-	return call(ctx, s, removeOp, operation.At{Volume: cmp.Or(found.Name, in.Target.Name), ID: cmp.Or(found.ID, in.Target.ID)}, q)
+	at := operation.At{Volume: cmp.Or(found.Name, in.Target.Name), ID: cmp.Or(found.ID, in.Target.ID)}
+	if !in.Flag(acceptLoss.Name) {
+		if err := s.checkNoHold(ctx, at); err != nil {
+			return client.RemoveReport{}, err
+		}
+	}
+	return call(ctx, s, removeOp, at, q)
+}
+
+// checkNoHold refuses the removal of a volume that has, or may have, a held snapshot.
+func (s *service) checkNoHold(ctx context.Context, at operation.At) error {
+	list, err := s.currentSnapshots(ctx, at)
+	if err != nil {
+		return operation.Unavailable(fmt.Errorf("look for held snapshots (the flag %s skips that): %w", acceptLoss.Name, err))
+	}
+	for _, b := range list.Bookmarks {
+		if b.Held {
+			kind := fault.Kind{Cause: client.CauseHeld, Next: "release the snapshot, or add the flag " + acceptLoss.Name}
+			return kind.New(fmt.Sprintf("volume %s has the held snapshot %s", at.Volume, b.Name))
+		}
+	}
+	return nil
 }
