@@ -169,7 +169,7 @@ func TestRevokedServerStaysOutUntilItHasANewCertificate(t *testing.T) {
 	}
 	c.create("--for-client b" + c.as("admin-eve"))
 	c.do("a", "cert revoke b --older", term.ExitOK)
-	c.do("a", "cert revoke b --role client", term.ExitOK)
+	runUntil(t, "client b", "cert", "revoke", "b", "--role", "client", "--admin", c.servers["a"].admin) // succeeds once b has linked again
 	c.refuses("a", first, "is revoked")
 	runUntil(t, "renewed", "cert", "renew", "b", "--dir", c.pki, "--admin", c.servers["a"].admin)
 
