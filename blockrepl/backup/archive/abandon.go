@@ -2,9 +2,11 @@ package archive
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"slices"
 	"sort"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -126,6 +128,21 @@ func (u *Uploader) isForeign(h *Manifest) bool {
 	return diverged || u.disowns(h.End().Pos)
 }
 
+// newer tracks a manifest from a newer master whose history diverges from the journal's, to notice when that master
+// stops uploading.
+type newer struct {
+	end   TimedPos  // the end of that manifest's records
+	since time.Time // when end was first observed
+}
+
+// hasStopped reports whether end was the same in all calls of the last newerFor.
+func (n *newer) hasStopped(end TimedPos) bool {
+	if n.end != end || n.since.IsZero() {
+		*n = newer{end, time.Now()}
+	}
+	return time.Since(n.since) >= newerFor
+}
+
 // ForgottenEnd returns the end of the archive as of the last Refresh, and reports whether the volume has forgotten that
 // record. That is so if the archive is ahead of the journal, has stopped growing, and its last master is in sync. Any
 // other master may be a successor that lives on, and is merely idle.
@@ -134,7 +151,7 @@ func (u *Uploader) ForgottenEnd(isInSync func(record.ServerID) bool) (record.Pos
 	if len(h.Timelines) == 0 || len(h.Epochs) == 0 || h.End().Seq <= u.Journal.Committed() {
 		return record.Pos{}, false
 	}
-	return h.End().Pos, u.hasStopped(h) && isInSync(h.Epochs[len(h.Epochs)-1].Epoch.Server)
+	return h.End().Pos, u.newer.hasStopped(h.End()) && isInSync(h.Epochs[len(h.Epochs)-1].Epoch.Server)
 }
 
 // findFork is like diverged, but also compares checksums. A server that was put back in time together with its memory
@@ -216,7 +233,11 @@ func (u *Uploader) lastShared(ctx context.Context, h *Manifest, upto record.Seq)
 	return upto, nil
 }
 
-// GoBack cuts the records after common out of h, and lists them as abandoned.
+func wentBack(common, end record.Seq) string {
+	return fmt.Sprintf("the volume went back to record number %d, and the archive had %d", common, end)
+}
+
+// goBack cuts the records after common out of h, and lists them as abandoned.
 func (u *Uploader) goBack(ctx context.Context, h *Manifest, common record.Seq) error {
 	for _, l := range h.Timelines {
 		if l.To.Seq > common && !u.has(l.To.Pos) {

@@ -2,6 +2,7 @@ package archive
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -75,7 +76,8 @@ type Uploader struct {
 	lacking   time.Time // start of the wait for an unreachable peer that may have missing records
 	// smallUntil is the time until which no large log segment is sent, because the store has refused one.
 	smallUntil time.Time
-	fork       atomic.Pointer[fork] // nil unless the checksums have shown a fork before the archive's present end
+	fork       atomic.Pointer[fork]     // nil unless the checksums have shown a fork before the archive's present end
+	strayEnd   atomic.Pointer[TimedPos] // set by GiveUp, until restores no longer end there
 
 	mu       sync.Mutex      // guards the fields below
 	timeline Timeline        // the archive's newest timeline; zero if foreign is set
@@ -84,13 +86,6 @@ type Uploader struct {
 	seen     bool
 	own      progress
 	proof    Proof
-}
-
-// newer tracks a manifest from a newer master whose history diverges from the journal's, to notice when that master
-// stops uploading.
-type newer struct {
-	end   TimedPos  // the end of that manifest's records
-	since time.Time // when end was first observed
 }
 
 const (
@@ -247,9 +242,14 @@ func (u *Uploader) Send(ctx context.Context) (gap string, err error) {
 
 func (u *Uploader) send(ctx context.Context) (gap string, err error) {
 	h := u.manifest.clone()
+	abandoned, err := u.abandonStray(ctx, h)
+	if err != nil {
+		return "", err
+	}
 	if gap, err = u.join(ctx, h); err != nil {
 		return "", err
 	}
+	gap = cmp.Or(abandoned, gap)
 	to := u.Journal.Committed()
 	if err := u.write(ctx, h); err != nil {
 		return gap, err
@@ -341,7 +341,7 @@ func (u *Uploader) join(ctx context.Context, h *Manifest) (gap string, err error
 			return "", fmt.Errorf("%w: server %s, at %s; if this cluster was put back in time, its backups continue once that history has not grown for %.0f minutes",
 				ErrNewer, h.Server, FormatMoment(h.Written.UnixNano()), newerFor.Minutes())
 		}
-		gap = fmt.Sprintf("the volume went back to record number %d, and the archive had %d", common, h.End().Seq)
+		gap = wentBack(common, h.End().Seq)
 		if err := u.goBack(ctx, h, common); err != nil {
 			return "", err
 		}
@@ -423,15 +423,7 @@ func (u *Uploader) mayCut(h *Manifest, common record.Seq) bool {
 	if len(ours) > 0 && (len(h.Epochs) == 0 || h.Epochs[len(h.Epochs)-1].Epoch.Less(ours[len(ours)-1].Epoch)) {
 		return true
 	}
-	return u.hasStopped(h) && common < u.Journal.Committed()
-}
-
-// hasStopped reports whether h has had the same end in all calls of the last newerFor.
-func (u *Uploader) hasStopped(h *Manifest) bool {
-	if now := time.Now(); u.newer.end != h.End() || u.newer.since.IsZero() {
-		u.newer = newer{h.End(), now}
-	}
-	return time.Since(u.newer.since) >= newerFor
+	return u.newer.hasStopped(h.End()) && common < u.Journal.Committed()
 }
 
 func (u *Uploader) begin(h *Manifest, now record.Seq) error {

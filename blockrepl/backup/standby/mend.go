@@ -32,6 +32,9 @@ func (x *session) actOn(ctx context.Context, found *proofResult, theirs *archive
 	if found.snapshot != nil {
 		return x.actOnCopy(ctx, found)
 	}
+	if found.strayed {
+		return x.actOnStray(ctx, found, theirs)
+	}
 	p := proofOf(x.state)
 	if len(found.Differing) > 0 {
 		x.f.forgetProof()
@@ -55,6 +58,21 @@ func (x *session) actOn(ctx context.Context, found *proofResult, theirs *archive
 	defer x.f.mu.Unlock()
 	x.f.proof.equal = found
 	return nil
+}
+
+// actOnStray is actOn for a standby whose history the source has left. It gives up the standby's position, so that the
+// next round compares all content with a base (full backup).
+func (x *session) actOnStray(ctx context.Context, found *proofResult, theirs *archive.Proof) error {
+	x.f.forgetProof()
+	if found.at != x.state.Has.Pos() || !found.isAgainst(theirs) {
+		return nil // one side has moved, so the next comparison decides
+	}
+	p := proofOf(x.state)
+	p.Differences = archive.WithDifference(p.Differences, archive.HistoryDifference(record.Seq(theirs.Number), x.v.State().Size, found.time))
+	if err := x.storeProof(ctx, p); err != nil {
+		return err
+	}
+	return x.commit(ctx, writers.NoCommand, func(s *writers.Standby) { s.Has.Void = true })
 }
 
 // actOnCopy is actOn for the copy of a snapshot. It marks a wrong copy, so that the next round copies the snapshot again.
@@ -132,7 +150,7 @@ func (x *session) storeProof(ctx context.Context, p client.Proof) error {
 func (x *session) mend(ctx context.Context, ranges []int64, theirs *archive.Proof) error {
 	has := dirtyIntervalOf(x.state)
 	plan, err := restore.PlanProven(ctx, x.a, theirs, has.From.Pos())
-	if errors.Is(err, archive.ErrUnproven) {
+	if errors.Is(err, archive.ErrUnproven) || errors.Is(err, restore.ErrOtherHistory) {
 		return nil // the next comparison finds the difference again
 	}
 	if err != nil {

@@ -59,11 +59,13 @@ type proofResult struct {
 	ended    time.Time
 	// irreplaceable is why the archive cannot supply a snapshot whose copy differs, or nil.
 	irreplaceable error
+	// strayed is set if the source has left the history of at. No content was compared then.
+	strayed bool
 }
 
 // isAgainst reports whether the comparison f has used the source's present proof. f may be nil.
 func (f *proofResult) isAgainst(p *archive.Proof) bool {
-	return f != nil && f.against.Base == p.Base && f.against.Number == p.Number && f.against.Digest == p.Digest
+	return f != nil && f.against.Base == p.Base && f.against.Number == p.Number && f.against.Sum == p.Sum && f.against.Digest == p.Digest
 }
 
 // proofOf returns the stored proof of a standby, or an empty one.
@@ -135,9 +137,10 @@ func needsComparison(s archive.Snapshot, own []client.Difference, theirs *archiv
 // comparer is one step of the job that compares a standby.
 type comparer struct {
 	*Service
-	f *follower
-	v *volume.Volume
-	a archive.Archive
+	f   *follower
+	v   *volume.Volume
+	a   archive.Archive
+	has writers.Moment // the state that is measured
 	proofResult
 }
 
@@ -170,7 +173,7 @@ func (c *comparer) offer(compare func(context.Context) error) {
 		}
 		f.proof.found = &c.proofResult
 		c.Digests = nil // they are large, and no longer needed
-		if len(c.Differing) > 0 {
+		if len(c.Differing) > 0 || c.strayed {
 			return uploader.ErrDiffers
 		}
 		return nil
@@ -203,11 +206,28 @@ func (c *comparer) compareContent(ctx context.Context, last *proofResult) error 
 	// leaves blocks unchecked only if its next base comes within a day.
 	measured.Thorough = last == nil || last.against.Base != c.against.Base || c.against.UncheckedBytes == 0
 	plan, err := restore.PlanProven(ctx, &c.a, &c.against, c.at)
+	if errors.Is(err, restore.ErrOtherHistory) || errors.Is(err, archive.ErrUnproven) || archive.IsDamage(err) {
+		return c.compareHistory(ctx, err)
+	}
 	if err == nil {
 		defer plan.PinIfSlow(ctx, c.pinner())()
 		c.Comparison, err = plan.Compare(ctx, measured, false)
 	}
 	return err
+}
+
+// compareHistory sets c.strayed if the source has left the standby's history, and the archive can supply the present one.
+// unplanned is why the content cannot be compared, and is returned if the history does not explain it.
+func (c *comparer) compareHistory(ctx context.Context, unplanned error) error {
+	if left, err := c.a.HasLeft(ctx, c.has); !left {
+		return cmp.Or(err, unplanned)
+	}
+	if _, err := restore.PlanNewest(ctx, &c.a); err != nil {
+		return fmt.Errorf("%w, and the source's newest state cannot be restored: %w", restore.ErrOtherHistory, err)
+	}
+	c.strayed = true
+	c.Comparison = new(archive.Comparison)
+	return nil
 }
 
 // beginMeasuring fixes the standby's content between two rounds, and sets c.at to its position in the source.
@@ -233,6 +253,7 @@ func (c *comparer) beginMeasuring(ctx context.Context) (*uploader.Measuring, err
 		m.Close()
 		return nil, errMoving
 	}
+	c.has = state.Has
 	c.at = state.Has.Pos()
 	return m, nil
 }

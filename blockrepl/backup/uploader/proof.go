@@ -66,8 +66,9 @@ type proofWork struct {
 	seen      time.Time // the Time of the newest proof
 	seenAt    time.Time // when this server first saw that proof
 
-	judgings int              // the attempts of judgeEarlierBase since its last result; only job uses it
-	sought   archive.BaseName // see looksForLaterBase; only job uses it
+	judgings int                // the attempts of judgeEarlierBase since its last result; only job uses it
+	sought   archive.BaseName   // see looksForLaterBase; only job uses it
+	strays   archive.StrayWatch // only job uses it
 
 	snapshotProofs
 
@@ -191,6 +192,9 @@ func (a *Archiver) proveVolume(ctx context.Context) error {
 		return nil
 	}
 	base := *usable
+	if err := a.proveHistory(ctx, base); err != nil {
+		return err
+	}
 	last := a.up.Proof()
 	if !last.IsOf(base) {
 		b, err := a.archive().Base(ctx, base)
