@@ -189,7 +189,8 @@ func TestKernelContendedLockSurvivesAnOutageWithoutRenewals(t *testing.T) {
 			return len(idle.export.(*server).ledger.current().Clients) == 0
 		})
 
-		r.must(inNamespace(s.dir(), func() error { return netlink.LinkSetDown(linkAt(1)) })) // the gateway renews over loopback
+		// The rest of loopback must work, because nfsd calls rpcbind there when it stops.
+		r.Shell("nsenter --net='%s' ip route add prohibit %s table local", s.dir().namespace(), renewalAddress.Addr())
 		beginOutage(s)
 		r.eventually("the leases have expired", func() bool {
 			courtesy := r.Shell("cat '%s'/*/info | grep -c courtesy || true", s.dir().nfsd("clients"))
