@@ -34,7 +34,7 @@ func (d *Door) OpenBackup(ctx context.Context, r *Request, servers []record.Serv
 		if err != nil {
 			continue
 		}
-		opened, err := ask[Opened](opening, t, header{op: opConnect}, &arguments{Request: r})
+		opened, err := ask[Opened](opening, t, header{op: opConnect}, &arguments{Request: r, Backup: true, AsOf: r.Export.AsOf})
 		if err == nil {
 			return remoteBackup{t}, opened.Info, nil
 		}

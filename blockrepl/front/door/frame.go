@@ -69,6 +69,9 @@ type arguments struct {
 	Trail    volume.Trail `json:",omitzero"`
 	Context  string       `json:",omitempty"`
 	Limit    int          `json:",omitempty"`
+	// Backup and AsOf are those of Request.Export, whose JSON leaves them out.
+	Backup bool   `json:",omitempty"`
+	AsOf   string `json:",omitempty"`
 }
 
 var errProtocol = errors.New("the peer breaks the tunnel protocol")

@@ -191,6 +191,8 @@ func (t *inbound) answer(h header, args *arguments) (any, error) {
 func (t *inbound) begin(op op, args *arguments) (any, error) {
 	r := args.Request
 	r.Via = t.from
+	r.Export.Backup = args.Backup
+	r.Export.AsOf = args.AsOf
 	if !t.certified { // without a certificate any local user could have opened the tunnel, so distrust these fields
 		r.TLS = false
 		r.TLSName = ""

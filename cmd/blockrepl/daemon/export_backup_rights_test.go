@@ -116,6 +116,10 @@ func TestDoorReadsABackupWhileItsProjectHasTheVolume(t *testing.T) {
 		if _, _, err := open("blog-db"); !errors.Is(err, nbd.ErrNotPermitted) {
 			t.Errorf("a foreign backup gives %v", err)
 		}
+		early := &door.Request{Export: client.ExportName{Volume: "shop-db", Backup: true, AsOf: "1999-01-01T00:00:00Z"}}
+		if _, _, err := x.OpenBackup(ctx, early, []record.ServerID{c.Servers[0].ID()}); !errors.Is(err, nbd.ErrNotPermitted) {
+			t.Errorf("the archive as of a time before the first backup gives %v", err)
+		}
 		disk, info, err := open("shop-db")
 		wantBackupOf(t, "shop-db", disk, err)
 		defer disk.Close()
