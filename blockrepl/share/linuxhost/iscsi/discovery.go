@@ -95,7 +95,8 @@ func (d *discovery) logIn(request pdu) pdu {
 	var keys []string
 	if stage == securityStage {
 		var ok bool
-		if keys, ok = d.authenticate(request.keys()); !ok {
+		keys, ok = d.authenticate(request.keys())
+		if !ok {
 			return d.refuse(request, authenticationFailed)
 		}
 	} else {
