@@ -245,7 +245,7 @@ func (x *examiner) examine(line string) {
 			}
 		}
 	case real.status == 0 && after != before && real.stdout == plan.stdout:
-		x.T.Errorf("a dry run prints that the command was carried out\n%v", plan)
+		x.T.Errorf("a dry run prints that the command was carried out\n%v\n%s", plan, newFacts(before, after))
 	case real.status != 0 && after == before && x.takes(line, "json"):
 		if data := x.typed(line + " --json"); data.status != real.status {
 			x.T.Errorf("--json changes the exit status\n%v\n%v", real, data)
@@ -332,6 +332,9 @@ func (x *examiner) state() string {
 		}
 		for e := range s.Directory().Metadata().All() {
 			text, _ := json.Marshal(e) // the directory stores it so
+			if bytes.HasPrefix(text, []byte(`{"project_revision":`)) {
+				continue // a timer derives it from the list of projects, which is among the facts
+			}
 			facts = append(facts, fmt.Sprintf("%s lists %s", s.ID(), text))
 		}
 		for _, v := range s.Volumes() {
