@@ -68,7 +68,8 @@ type volumeBackup struct {
 func (b *volumeBackup) adoptUpkeep(other *client.ArchiveStatus) {
 	b.Unpruned = cmp.Or(b.Unpruned, other.Unpruned)
 	b.Tampering = cmp.Or(b.Tampering, other.Tampering)
-	if b.Lock == nil || other.Unprotected() != "" {
+	omitsOrigin := b.SharesOrigin && !other.SharesOrigin // a server of 0.5.0 locks only the clone's own objects
+	if b.Lock == nil && !omitsOrigin || other.Unprotected() != "" {
 		b.Lock = other.Lock
 	}
 	if other.Proof != nil && (other.Sends || b.Proof == nil) && !b.Proof.Unmended() {
