@@ -27,6 +27,9 @@ func (p *Plan) Pin(ctx context.Context, by archive.Pinner) (*archive.Pin, error)
 	return pin, nil // after any other error, the reading itself waits for the store or fails
 }
 
+// Segments returns the log segments that the plan replays, in ascending order. The caller must not change them.
+func (p *Plan) Segments() []archive.LogSegment { return p.segments }
+
 // BaseObject returns the name under which the plan's base is stored, or "" if the volume was never written.
 func (p *Plan) BaseObject() string {
 	switch b := p.Base; {

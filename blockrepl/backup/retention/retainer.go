@@ -28,8 +28,10 @@ type Living struct {
 	Snapshots []archive.Snapshot
 	// SameAs is set for a clone that shares its origin's backup, or has done so.
 	SameAs *archive.SameAs
+	// Planned is optional. It is a plan of SameAs.Origin that the caller has just made, and saves listing the origin again.
+	Planned *SharedPlan
 
-	shared *archive.SharedState // if set, the volume is a clone's origin, and Base restores this state, the only one to lock
+	shared *SharedPlan // if set, the volume is a clone's origin, and Base restores this state, the only one to lock
 }
 
 // redoEvery bounds how often a Retainer extends all objects again because it has found one without retention.
@@ -51,7 +53,9 @@ type Retainer struct {
 	extended      map[uint64]bool
 	extendedUntil time.Time
 
-	origin *Retainer // locks the objects that a clone shares; nil until it is needed
+	origin      *Retainer // locks the objects that a clone shares; nil until it is needed
+	awaited     string    // the name of the shared snapshot's own base, if the last pass did not find that base
+	independent time.Time // the Until of the period in which a clone was found to need its origin no longer
 }
 
 // Extend locks the objects of the living backup that no server has locked in this period yet, and checks a sample of

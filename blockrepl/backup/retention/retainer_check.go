@@ -61,17 +61,22 @@ func (p *retentionPass) toCheck(ctx context.Context) (names []string, end record
 	if base.OfSnapshot() {
 		return names, 0, unread
 	}
-	segments, unlisted := p.a.Segments(ctx, base.From.Seq)
+	segments, unlisted := p.replayedSegments(ctx)
 	for _, segment := range segments {
-		if shared := p.living.shared; shared != nil && segment.From.Seq >= shared.Number {
-			continue // or each clone would read the locks of all that its origin has written since
-		}
 		end = segment.To.Seq
 		if end >= p.checked {
 			names = append(names, p.a.SegmentName(segment))
 		}
 	}
 	return names, end, cmp.Or(unread, unlisted)
+}
+
+// replayedSegments returns the log segments between Living.Base and the state to lock.
+func (p *retentionPass) replayedSegments(ctx context.Context) ([]archive.LogSegment, error) {
+	if shared := p.living.shared; shared != nil {
+		return shared.segments, nil
+	}
+	return p.a.Segments(ctx, p.living.Base.From.Seq)
 }
 
 // checkOne returns the lock of an object. It first extends a lock from the previous period, which an upload leaves if it

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -88,16 +90,37 @@ func TestWrittenCloneLocksItsOriginUntilItHasItsOwnBases(t *testing.T) {
 			t.Errorf("%s: %v are not locked: %v", what, o.unlocked(), err)
 		}
 	}
-	list := func(b archive.BaseName) {
-		o.Must(nil, o.store.Put(t.Context(), objstore.Join(o.Archive.Sibling(record.VolumeID{9}).Dir(objstore.BasesDir), b.ObjectName()), []byte("base"), false))
-	}
+	clone := o.Archive.Sibling(record.VolumeID{9})
 	want("no base", true)
-	list(o.Bases[1].BaseName)
+	modeltest.Small(t, clone)
 	want("a base", false)
-	living.Snapshots = []archive.Snapshot{{Name: "unwritten", Number: 3, Time: modeltest.Noon}}
+	s := archive.Snapshot{Name: "unwritten", Number: 5, Time: modeltest.Noon}
+	living.Snapshots = []archive.Snapshot{s}
 	want("a snapshot from before the write", true)
-	list(living.Snapshots[0].BaseName())
+	name := objstore.Join(clone.Dir(objstore.BasesDir), s.BaseName().ObjectName())
+	o.Must(nil, o.store.Put(t.Context(), name, []byte("torn"), false))
+	want("a damaged base of that snapshot", true)
+	o.Must(nil, o.store.Delete(t.Context(), name))
+	o.Must(nil, clone.CopySnapshot(t.Context(), archive.SnapshotCopy{Snapshot: s, Server: "a", Source: modeltest.Still("first")}))
 	want("a base of that snapshot", false)
+	living.Snapshots = nil
+	maps.DeleteFunc(o.Memory.Objects, func(name string, _ []byte) bool { return strings.HasPrefix(name, clone.Dir(objstore.ChunksDir)) })
+	want("a base without its chunks", true)
+}
+
+func TestCloneDropsAPlanFromBeforeItsSnapshotsBase(t *testing.T) {
+	o := newLockedOrigin(t)
+	living := o.sharing(0)
+	plan, err := restore.PlanShared(t.Context(), o.Archive, living.SameAs.Origin)
+	o.Must(nil, err)
+	living.SameAs.Origin.Taken = modeltest.Noon.UnixNano()
+	living.Planned = retention.SharedPlanOf(living.SameAs.Origin, plan)
+	s := living.SameAs.Origin.Snapshot()
+	o.Must(nil, o.Archive.CopySnapshot(t.Context(), archive.SnapshotCopy{Snapshot: s, Server: "a", Source: modeltest.Still("first")}))
+	o.Must(o.extend(9, living))
+	if name := objstore.Join(o.Archive.Dir(objstore.BasesDir), s.BaseName().ObjectName()); o.store.until[name].IsZero() {
+		t.Errorf("%s is not locked", name)
+	}
 }
 
 func TestCloneFindsAnOverwrittenChunkOfItsOrigin(t *testing.T) {

@@ -298,7 +298,6 @@ func (a *Archiver) checkSharing(ctx context.Context, cloned terms.Event, now tim
 		every = min(every, firstRecheck)
 	}
 	s.due = now.Add(every)
-	a.wantRetention() // the state may be restored from another base now
 	return ok, nil
 }
 
@@ -322,6 +321,9 @@ func (a *Archiver) confirmShared(ctx context.Context, cloned terms.Event) (ok bo
 			return false, err
 		}
 	}
+	if a.hasOldRetainer(ctx) {
+		return false, nil
+	}
 	// The origin's copy of the state is due to go, so the clone's own base is no second copy for long.
 	if delays, err := retention.DelaysPruning(ctx, plan, a.o.Keep, a.host.Wall()); err != nil || delays {
 		return false, err
@@ -339,6 +341,7 @@ func (a *Archiver) confirmShared(ctx context.Context, cloned terms.Event) (ok bo
 			return false, err
 		}
 	}
+	a.retainShared(same.Origin, plan)
 	s := &a.sharing
 	s.mu.Lock()
 	defer s.mu.Unlock()

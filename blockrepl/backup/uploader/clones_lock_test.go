@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/modeltest"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
@@ -104,6 +105,78 @@ func TestCloneThatWasRemovedBeforeTheLockIsLocked(t *testing.T) {
 		time.Sleep(time.Minute) // virtual time, for the first pass
 		wantTwinAfterTheft(c, bucket, e, time.Now().Add(cloneLock.For))
 	})
+}
+
+func TestCloneLocksTheNewBaseOfItsSnapshotBeforeItsDailyCheck(t *testing.T) {
+	bucket, o := lockedOptions()
+	o.Lock.For, o.Bases = 2*time.Hour, 0
+	o.Store = bucket.Locking(0).WithRetention(o.Lock)
+	servertest.InBubble(t, 1, slowly(o), func(t *testing.T, c *servertest.Cluster) {
+		state := cloneTwin(t, c, o.Store).SameAs.Origin
+		c.Must(c.Operator(0).Remove(t.Context(), "vol0", client.RemoveRequest{Force: true}))
+		time.Sleep(6 * time.Minute) // virtual time, until after the clone's second check
+		until := o.Lock.Until(time.Now())
+		origin := &archive.Archive{Store: bucket.Locking(0), Volume: state.Volume} // locks nothing
+		c.Must(nil, origin.CopySnapshot(t.Context(), archive.SnapshotCopy{Snapshot: state.Snapshot(), Server: "b", Source: modeltest.Still("record")}))
+		time.Sleep(o.Lock.Period() / 6) // virtual time, for one step of the job
+		has, err := bucket.Locking(0).LockOf(t.Context(), objstore.Join(origin.Dir(objstore.BasesDir), state.Snapshot().BaseName().ObjectName()))
+		if err != nil || !has.Until.Equal(until) {
+			t.Errorf("got the lock %+v, %v; want one until %v", has, err, until)
+		}
+	})
+}
+
+// longListings counts the listings of chunks and of log segments.
+type longListings struct {
+	archivetest.LockingStore
+	of    atomic.Pointer[archive.Archive]
+	count atomic.Int64
+}
+
+func (s *longListings) List(ctx context.Context, dir, after string, visit func(objstore.Object) error) error {
+	if a := s.of.Load(); a != nil && (dir == a.Dir(objstore.ChunksDir) || dir == a.Dir(objstore.SegmentsDir)) {
+		s.count.Add(1)
+	}
+	return s.LockingStore.List(ctx, dir, after, visit)
+}
+
+func TestLockAddsNoLongListingToTheCheckOfAClone(t *testing.T) {
+	listings := func(lock time.Duration) int64 {
+		bucket, o := lockedOptions()
+		o.Lock.For, o.Bases = lock, 0
+		store := &longListings{LockingStore: bucket.Locking(0).WithRetention(o.Lock).(archivetest.LockingStore)}
+		o.Store = store
+		servertest.InBubble(t, 1, slowly(o), func(t *testing.T, c *servertest.Cluster) {
+			store.of.Store(&archive.Archive{Volume: cloneTwin(t, c, store).SameAs.Origin.Volume})
+			time.Sleep(6 * time.Minute) // virtual time, until after the clone's second check
+		})
+		return store.count.Load()
+	}
+	without, with := listings(0), listings(24*time.Hour)
+	t.Logf("%d listings without lock, and %d with it", without, with)
+	if without == 0 || with != without {
+		t.Error("want as many with lock as without")
+	}
+}
+
+func TestLockedCloneDoesNotShareBesideAnOldMember(t *testing.T) {
+	for _, old := range []bool{false, true} {
+		_, o := lockedOptions()
+		o.CopyClones = new(false)
+		servertest.InBubble(t, 2, servertest.Patient, func(t *testing.T, c *servertest.Cluster) {
+			c.Start(0, 1)
+			c.AwaitHealthy(0, 1)
+			for _, s := range c.Servers {
+				if old {
+					s.Uploader().HearOldProgress()
+				}
+				s.Uploader().Use(&o)
+			}
+			if e := cloneRunning(t, c, o.Store); (e.SameAs == nil) != old || (e.Manifest != nil) != old {
+				t.Errorf("the other member is old: %v; got %+v", old, e)
+			}
+		})
+	}
 }
 
 // hangingLocks does not answer a request for the lock of a chunk while hangs is set.

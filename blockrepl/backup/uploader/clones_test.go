@@ -35,6 +35,11 @@ func (s oldHeartbeats) Put(ctx context.Context, name string, b []byte, once bool
 // cloneTwin writes to vol0, and returns the archived clone twin, whose state needs a base and a record.
 func cloneTwin(t *testing.T, c *servertest.Cluster, store objstore.Store) *inventory.Entry {
 	c.Start(0)
+	return cloneRunning(t, c, store)
+}
+
+// cloneRunning is cloneTwin for a cluster that has been started.
+func cloneRunning(t *testing.T, c *servertest.Cluster, store objstore.Store) *inventory.Entry {
 	conn := c.Connect(0, "db")
 	defer conn.Close()
 	conn.Write(0, []byte("base"))

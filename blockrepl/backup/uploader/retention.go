@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 )
 
 // Comes from: a job of its own, if the archive has the setting lock. Does: has the sending server keep the volume's
@@ -33,7 +35,8 @@ const (
 type retaining struct {
 	job      *jobs.Job // nil without the setting lock
 	retainer retention.Retainer
-	wanted   atomic.Bool // the archive may have objects that the last pass has not seen
+	wanted   atomic.Bool                          // the archive may have objects that the last pass has not seen
+	planned  atomic.Pointer[retention.SharedPlan] // from a clone's check, until the next step takes it
 
 	// Archiver.mu guards the fields below.
 	since  time.Time           // since when this server has had the task; zero while another server has it
@@ -68,6 +71,27 @@ func (a *Archiver) wantRetention() {
 	}
 }
 
+// retainShared asks for a pass with the plan of a clone's check, because the state may be restored from another base now.
+func (a *Archiver) retainShared(state archive.SharedState, plan *restore.Plan) {
+	if a.retaining.job != nil {
+		a.retaining.planned.Store(retention.SharedPlanOf(state, plan))
+		a.wantRetention()
+	}
+}
+
+// hasOldRetainer reports whether extending the locks may fall to a member of release 0.5.0, which would leave out those
+// of a clone's origin. A member that does not answer now is asked again at the clone's next check.
+func (a *Archiver) hasOldRetainer(ctx context.Context) bool {
+	r := a.v.Roster()
+	return a.o.Lock.For > 0 && r != nil && slices.ContainsFunc(r.Members, func(m roster.Member) bool {
+		if m.ID == a.host.Self || m.Role == roster.Witness {
+			return false
+		}
+		p, err := a.host.Service.cluster.AskProgress(ctx, m.ID, a.v.UUID())
+		return err == nil && !p.LocksShared
+	})
+}
+
 // retains reports whether extending the retention is this server's task. It is if the server is the first sender, or
 // has taken the sending over, or has uploaded an object without its lock.
 func (a *Archiver) retains(ctx context.Context) (bool, error) {
@@ -86,15 +110,20 @@ func (a *Archiver) retains(ctx context.Context) (bool, error) {
 
 func (a *Archiver) retainStep(ctx context.Context) error {
 	r := &a.retaining
+	planned := r.planned.Swap(nil)
 	retains, err := a.retains(ctx)
 	if err != nil {
 		return nil // the volume is busy or stopping, which is no failure of the lock; the next step asks again
+	}
+	if retains && r.retainer.HasNewSharedBase(ctx, a.o.Store) {
+		r.wanted.Store(true)
 	}
 	now := time.Now()
 	living, due := a.beginRetaining(retains, now)
 	if !due {
 		return nil
 	}
+	living.Planned = planned
 	has, err := r.retainer.Extend(ctx, a.archive(), living, now)
 	if ctx.Err() != nil {
 		return nil

@@ -23,11 +23,14 @@ type Progress struct {
 	Proof *archive.Proof `json:"proof,omitempty"`
 	// Proving is set if a comparison is running or queued, and the last one has not failed.
 	Proving bool `json:"proving,omitempty"`
+	// LocksShared is set unless the server runs release 0.5.0, which does not lock what a clone shares with its origin.
+	LocksShared bool `json:"locks_shared,omitempty"`
 }
 
 // Progress returns how far this server has sent the volume id to the archive. Other servers call it through
 // Cluster.AskProgress.
 func (s *Service) Progress(id record.VolumeID) (p Progress) {
+	p.LocksShared = true
 	found, ok := s.archivers.Load(id)
 	if !ok {
 		return p
