@@ -113,7 +113,8 @@ func (s *realStore) grant(user string, rows ...string) (*minio.Client, string) {
 
 // TestThiefAtARealStore follows docs/thieves.md, with a shorter lock. The servers extend their locks. Then a thief
 // overwrites and deletes all objects, and the store's owner deletes every version that the store lets go. A new cluster
-// restores the states from before and after the extension, with keys that may only read.
+// restores the states from before and after the extension, with keys that may only read. It also gets back a project, and a
+// clone that shares its origin's backup.
 func TestThiefAtARealStore(t *testing.T) {
 	store := &realStore{t: t, kind: os.Getenv("BLOCKREPL_TEST_STORE"), endpoint: os.Getenv("BLOCKREPL_TEST_S3")}
 	if store.kind == "" {
@@ -149,16 +150,24 @@ func TestThiefAtARealStore(t *testing.T) {
 	run(m, append(settings, serversURL, "key="+key, "every=1s", "lock=1m", "--yes")...)
 	backUp()
 	run(m, "snapshot", "create", volumeName+"@monday")
+	backUp()
+	run(m, "project", "create", "shop", "--volumes", "shop.*", "--quota", "1GiB")
+	run(m, "volume", "clone", volumeName+"@monday", "shop.twin")
+	run(m, "backup", "wait", "shop.twin", "--timeout", "2m")
 	early := write(128 << 10)
 	backUp()
 	earlyTime := time.Now()
 	c.await(3*time.Minute, "the locks are extended", func() (bool, string) {
 		out := m.command("backup", "status", "--json")
-		var until time.Time
-		if found := regexp.MustCompile(`"until": *(".*?")`).FindStringSubmatch(out.stdout); found != nil {
+		extended := 0
+		for _, found := range regexp.MustCompile(`"until": *(".*?")`).FindAllStringSubmatch(out.stdout, -1) {
+			var until time.Time
 			store.must(until.UnmarshalJSON([]byte(found[1])))
+			if until.Sub(earlyTime) > 2*time.Minute { // no earlier lock lasts so long
+				extended++
+			}
 		}
-		return out.code == 0 && until.Sub(earlyTime) > 2*time.Minute, out.String() // no earlier lock lasts so long
+		return out.code == 0 && extended >= 2 && strings.Contains(out.stdout, `"shares_origin"`), out.String()
 	})
 	if out := cli(t, "backup", "prune", "--keep", "30d", "--key", key, "--archive", prunerURL); out.code != 0 {
 		t.Errorf("prune: %v", out)
@@ -196,7 +205,9 @@ func TestThiefAtARealStore(t *testing.T) {
 	asOf(before, "backup", "verify", volumeName, "--read-data")
 	asOf(before, "backup", "restore", "early", "--source", volumeName)
 	asOf(before, "backup", "restore", "monday", "--source", volumeName+"@monday")
-	for name, want := range map[string][]byte{volumeName: newest, "early": early, "monday": monday} {
+	asOf(before, "backup", "restore", "twin", "--source", "shop.twin")
+	wantExit(t, b.command("project", "list"), 0, "shop.*")
+	for name, want := range map[string][]byte{volumeName: newest, "early": early, "monday": monday, "shop.twin": monday, "twin": monday} {
 		tool(t, "nbdcopy", "nbd://"+b.nbd+"/"+name+"%3Freadonly", file)
 		if got, err := os.ReadFile(file); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("%s has another content: %v", name, err)
