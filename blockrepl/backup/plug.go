@@ -1,6 +1,6 @@
 // Package backup declares the operations on backups, restores and standbys.
 //
-//	routes.go    the declarations
+//	routes.go    the declarations; routes_checked.go has those that never answer a failure with 200
 //	list.go      lists and verifies an archive; scope.go hides what other projects own
 //	current.go   how far a volume's backup has come
 //	restores.go  restores, which package restorejob orchestrates
@@ -12,6 +12,7 @@ package backup
 
 import (
 	"context"
+	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorejob"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
@@ -38,7 +39,7 @@ func Plug(h *operation.Host) operation.Plug {
 	return operation.Plug{
 		Start:        s.start,
 		Ready:        func() { s.restores.Tend() },
-		Routes:       func() []operation.Route { return append(s.routes(), resourceRoutes()...) },
+		Routes:       func() []operation.Route { return slices.Concat(s.routes(), resourceRoutes(), checkedRoutes()) },
 		Guards:       map[string]operation.Guard{"volume rename": s.checkRename},
 		Status:       s.addToStatus,
 		VolumeStatus: s.addStandby,

@@ -119,7 +119,7 @@ func (s *service) routes() []operation.Route {
 	}, {
 		Name:    "backup drill",
 		Pattern: "POST /v1/volumes/{name}/drill", Action: access.Restore, Changes: true, Forwardable: true, Lookup: operation.ConfirmedLookup,
-		Summary: "Restore the volume's backup into a temporary volume, and check it.",
+		Summary: "Restore the volume's backup into a temporary volume, and check it.", ReplacedBy: drillsPattern,
 		Handler: operation.OnVolume(s.drill),
 		Needs: operation.InBody(func(q *client.DrillRequest, n *operation.Needs) {
 			n.Right(access.Override, q.Force, q.IgnoreSpace, q.NoMajority)
@@ -146,7 +146,7 @@ func (s *service) routes() []operation.Route {
 	}, {
 		Name:    "backup follow",
 		Pattern: "POST " + client.FollowPath, Action: access.ManageArchive, Changes: true,
-		Summary: "Keep standbys of the volumes in an archive, or stop that.",
+		Summary: "Keep standbys of the volumes in an archive, or stop that.", ReplacedBy: followsPattern,
 		Handler: operation.Here("backup follow", s.standby.Follow),
 	}, {
 		Name:    "project join",
@@ -161,7 +161,7 @@ func (s *service) routes() []operation.Route {
 		// An activation is for admins, because it may create and rename the standbys of every project.
 		Name: "backup activate", Events: []client.EventKind{client.EventActivated},
 		Pattern: "POST " + client.ActivatePath, Action: access.ManageArchive, Changes: true,
-		Summary: "Make standbys writable.",
+		Summary: "Make standbys writable.", ReplacedBy: activationsPattern,
 		Handler: operation.Here("backup activate", s.standby.Activate),
 		Needs: operation.InBody(func(q *client.ActivateRequest, n *operation.Needs) {
 			for _, name := range q.Volumes {

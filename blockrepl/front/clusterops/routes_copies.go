@@ -15,8 +15,8 @@ func (s *service) copyRoutes() []operation.Route {
 	return []operation.Route{{
 		Name: "volume promote", Events: []client.EventKind{client.EventMaster},
 		Pattern: "POST /v1/volumes/{name}/promote", Action: access.ManageCopies, Changes: true, Lookup: operation.MasterlessLookup,
-		Summary: "Make this server the volume's master.",
-		Query:   []operation.Parameter{{Name: client.AutomaticParameter, Type: operation.Flag, Summary: "Do not note the master as an operator's choice."}},
+		Summary: "Make this server the volume's master.", ReplacedBy: promotionsPattern,
+		Query: []operation.Parameter{{Name: client.AutomaticParameter, Type: operation.Flag, Summary: "Do not note the master as an operator's choice."}},
 		Handler: operation.OnVolume(func(ctx context.Context, v *volume.Volume, q client.PromoteRequest) (client.PromoteReport, error) {
 			q.Automatic = operation.InputOf(ctx).Query.Has(client.AutomaticParameter)
 			return s.promote(ctx, v, q)

@@ -12,6 +12,10 @@ import (
 // serverRoutes returns the routes about servers, their disks and their certificates.
 func (s *service) serverRoutes() []operation.Route {
 	return []operation.Route{{
+		Pattern: "GET /v1/identity", Action: access.See, Filtered: true,
+		Summary: "Tell this cluster from others of the same name.",
+		Handler: operation.Get(s.identity),
+	}, {
 		Pattern: "GET /v1/membership", Action: access.ManageServers,
 		Summary: "List the cluster's servers, by whether this server has a link to them.",
 		Handler: operation.Get(func(context.Context, *operation.Input) (client.Membership, error) { return s.membership(), nil }),
@@ -41,7 +45,7 @@ func (s *service) serverRoutes() []operation.Route {
 	}, {
 		Name:    "server heal",
 		Pattern: "POST /v1/heal", Action: access.ManageServers, Changes: true,
-		Summary: "Replace the copies of servers that are away.",
+		Summary: "Replace the copies of servers that are away.", ReplacedBy: healsPattern,
 		Handler: fleetCommand(s, "heal", (*heal.Healer).Heal),
 	}, {
 		Name:    "server balance",

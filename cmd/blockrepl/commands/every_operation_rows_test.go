@@ -198,9 +198,10 @@ var operationGroups = []operationGroup{
 		request: `POST /v1/volumes/pair/member {"server":"a"}`,
 		refusal: client.CauseNeedsOverride,
 	}, {
-		line:    "volume promote db --server c",
-		request: `POST /v1/servers/c/volumes/db/promote {}`,
-		form:    "do=promote&volume=db&server=c",
+		line:     "volume promote db --server c",
+		request:  `POST /v1/servers/c/volumes/db/promote {}`,
+		resource: `POST /v1/volumes/db/promotions?server=c {}`,
+		form:     "do=promote&volume=db&server=c",
 	}, {
 		line:    "server balance",
 		request: `POST /v1/balance {}`,
@@ -255,9 +256,10 @@ var operationGroups = []operationGroup{
 		request: `POST /v1/retire {"server":"c"}`,
 		refusal: client.CauseInUse,
 	}, {
-		line:    "server heal c",
-		request: `POST /v1/heal {"servers":["c"]}`,
-		refusal: client.CauseState,
+		line:     "server heal c",
+		request:  `POST /v1/heal {"servers":["c"]}`,
+		resource: `POST /v1/heals {"servers":["c"]}`,
+		refusal:  client.CauseState,
 	}, {
 		line:    "server drain c --no-wait",
 		request: `POST /v1/drain {"server":"c"}`,
@@ -265,9 +267,10 @@ var operationGroups = []operationGroup{
 		before:  func(o operator) { o.Kill(2) },
 		refusal: client.CauseUnavailable,
 	}, {
-		line:    "server heal c --all-volumes --no-wait",
-		request: `POST /v1/heal {"servers":["c"],"all_volumes":true}`,
-		slow:    true,
+		line:     "server heal c --all-volumes --no-wait",
+		request:  `POST /v1/heal {"servers":["c"],"all_volumes":true}`,
+		resource: `POST /v1/heals {"servers":["c"],"all_volumes":true}`,
+		slow:     true,
 	}, {
 		line:    "server retire c",
 		request: `POST /v1/retire {"server":"c"}`,
@@ -281,14 +284,16 @@ var operationGroups = []operationGroup{
 	}}},
 
 	{"minority", sceneCalled("the majority is lost"), []operationRow{{
-		line:    "volume promote pair",
-		request: `POST /v1/volumes/pair/promote {}`,
-		form:    "do=promote&volume=pair&server=a",
-		refusal: client.CauseNeedsOverride,
+		line:     "volume promote pair",
+		request:  `POST /v1/volumes/pair/promote {}`,
+		resource: `POST /v1/volumes/pair/promotions {}`,
+		form:     "do=promote&volume=pair&server=a",
+		refusal:  client.CauseNeedsOverride,
 	}, {
-		line:    "volume promote pair --old-master-dead",
-		request: `POST /v1/volumes/pair/promote {"old_master_dead":true}`,
-		form:    "do=promote&volume=pair&server=a&old-master-dead=on",
+		line:     "volume promote pair --old-master-dead",
+		request:  `POST /v1/volumes/pair/promote {"old_master_dead":true}`,
+		resource: `POST /v1/volumes/pair/promotions {"old_master_dead":true}`,
+		form:     "do=promote&volume=pair&server=a&old-master-dead=on",
 	}, {
 		line:    "volume member exclude db b",
 		request: `POST /v1/volumes/db/forget {"server":"b"}`,
@@ -335,9 +340,10 @@ var operationGroups = []operationGroup{
 	}}},
 
 	{"backups", sceneCalled("healthy"), []operationRow{{
-		line:    "backup drill db",
-		request: `POST /v1/volumes/db/drill {}`,
-		unseen:  true,
+		line:     "backup drill db",
+		request:  `POST /v1/volumes/db/drill {}`,
+		resource: `POST /v1/volumes/db/drills {}`,
+		unseen:   true,
 	}, {
 		line:    "backup restore back --source db --servers a",
 		request: `POST /v1/volumes/back/restore-backup {"source":"db","options":{"servers":"a"}}`,
@@ -369,15 +375,18 @@ var operationGroups = []operationGroup{
 	{"standbys", sceneCalled("second site"), []operationRow{{
 		line:     "backup activate db",
 		request:  `POST /v1/archive/activate {"volumes":["db"]}`,
+		resource: `POST /v1/archive/activations {"volumes":["db"]}`,
 		form:     "do=activate&volume=db",
 		anywhere: true,
 	}, {
-		line:    "backup follow $ARCHIVE far pair",
-		request: `POST /v1/archive/follow {"url":"$ARCHIVE","patterns":["far","pair"]}`,
-		slow:    true, anywhere: true,
+		line:     "backup follow $ARCHIVE far pair",
+		request:  `POST /v1/archive/follow {"url":"$ARCHIVE","patterns":["far","pair"]}`,
+		resource: `POST /v1/archive/follows {"url":"$ARCHIVE","patterns":["far","pair"]}`,
+		slow:     true, anywhere: true,
 	}, {
 		line:     "backup activate --all",
 		request:  `POST /v1/archive/activate {"all":true}`,
+		resource: `POST /v1/archive/activations {"all":true}`,
 		form:     "do=activate-all",
 		anywhere: true,
 	}}},

@@ -277,6 +277,9 @@ func (x *examiner) sendRequest(text string) effect {
 		report := reflect.New(route.Answer)
 		err = json.Unmarshal(finalJSON(body), report.Interface())
 		e.failure = operation.FailureIn(report.Elem().Interface(), false)
+		if e.failure != nil && route.Adapter {
+			x.T.Errorf("`%s` answers a failure with status 200: %v", text, e.failure)
+		}
 	} else {
 		err = json.Unmarshal(body, &e.failure)
 	}

@@ -174,6 +174,9 @@ func (seen *endings) checkRoutes(t *testing.T) {
 			if row.refusal == "" {
 				seen.Store(succeeded{described().patternOf(bareRequest(t, row.request))}, true)
 			}
+			if row.refusal == "" && row.resource != "" {
+				seen.Store(succeeded{described().patternOf(bareRequest(t, row.resource))}, true)
+			}
 		}
 	}
 	for _, rt := range admin.Routes(plugs.All()...) {
@@ -190,6 +193,7 @@ GET /v1/openapi.json
 GET /v1/events
 GET /v1/moves
 GET /v1/membership
+GET /v1/identity
 GET /v1/volumes/db/presence
 GET /v1/volumes/db/restored
 GET /v1/volumes/db/journal/info
