@@ -13,6 +13,7 @@ type kind struct {
 	name                    string
 	fields                  fields
 	importID                []string // the fields in the id of an import, which are separated by slashes
+	byUUID                  bool     // the calls reach nothing in another cluster, so what they find is right even if all servers were replaced
 	get, put, patch, delete call
 }
 
@@ -74,7 +75,7 @@ var volumeNames = names{"id": "uuid", "snapshots": "bookmarks"}
 // No field of a volume is an identity, so no change of the configuration replaces a volume. The uuid is the name in
 // the path, as in ofVolume.
 var volumes = kind{
-	name: "volume", importID: []string{"name"},
+	name: "volume", byUUID: true, importID: []string{"name"},
 	fields: fields{
 		"id":                  {text, readOnly},
 		"name":                {text, required},
@@ -127,7 +128,7 @@ func ofVolume[Body, Answer any](renamed names, do func(ctx context.Context, c *c
 var snapshotNames = names{"volume_id": "volume_uuid"}
 
 var snapshots = kind{
-	name: "snapshot", importID: []string{"volume", "name"},
+	name: "snapshot", byUUID: true, importID: []string{"volume", "name"},
 	fields: fields{
 		"volume_id":    {text, identity},
 		"name":         {text, identity},
@@ -153,7 +154,7 @@ var snapshots = kind{
 }
 
 var shares = kind{
-	name: "share", importID: []string{"volume"},
+	name: "share", byUUID: true, importID: []string{"volume"},
 	fields: fields{
 		"volume_id":      {text, identity},
 		"kind":           {text, identity},

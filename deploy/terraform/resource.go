@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -77,6 +76,11 @@ func (m *managed) Create(ctx context.Context, req resource.CreateRequest, resp *
 	plan := objectOf(req.Plan.Raw)
 	q := m.change(nil, plan)
 	q.at = plan
+	from, err := m.cluster.origin(ctx)
+	if err != nil {
+		resp.Diagnostics.Append(m.failure("create", err))
+		return
+	}
 	answer, err := m.cluster.ask(ctx, m.put, q)
 	if err != nil {
 		if client.CauseOf(err) == client.CauseExists || !client.IsRefusal(err) {
@@ -87,21 +91,22 @@ func (m *managed) Create(ctx context.Context, req resource.CreateRequest, resp *
 	}
 	resp.Diagnostics.Append(m.warnings(answer)...)
 	resp.Diagnostics.Append(m.save(ctx, &resp.State, resp.Private, m.fields.refreshed(plan, answer, answer), answer)...)
+	resp.Diagnostics.Append(m.setPrivate(ctx, resp.Private, originKey, from)...)
 }
 
 func (m *managed) Read(ctx context.Context, req resource.ReadRequest, resp *resource.ReadResponse) {
 	state := objectOf(req.State.Raw)
-	answer, err := m.cluster.ask(ctx, m.get, request{at: state})
+	answer, from, err := m.cluster.askAbout(ctx, req.Private, m.byUUID, m.get, request{at: state})
 	switch {
 	case client.CauseOf(err) == client.CauseNotFound:
-		resp.Diagnostics.AddWarning("The "+m.name+" was not found", err.Error()+"\n\nAn apply drops it from the state. "+
-			"If it should exist, first check that the provider has the right cluster, and a certificate for the right project.")
+		resp.Diagnostics.AddWarning("The "+m.name+" was not found", err.Error()+"\n\nAn apply drops it from the state.")
 		resp.State.RemoveResource(ctx)
 	case err != nil:
 		resp.Diagnostics.Append(m.failure("read", err))
 	default:
 		state = m.fields.refreshed(state, lastSeen(ctx, req.Private), answer)
 		resp.Diagnostics.Append(m.save(ctx, &resp.State, resp.Private, state, answer)...)
+		resp.Diagnostics.Append(m.setPrivate(ctx, resp.Private, originKey, from)...)
 	}
 }
 
@@ -109,7 +114,7 @@ func (m *managed) Update(ctx context.Context, req resource.UpdateRequest, resp *
 	plan, seen := objectOf(req.Plan.Raw), lastSeen(ctx, req.Private)
 	q := m.change(objectOf(req.State.Raw), plan)
 	if len(q.body) > 0 {
-		answer, err := m.cluster.ask(ctx, m.patch, q)
+		answer, _, err := m.cluster.askAbout(ctx, req.Private, m.byUUID, m.patch, q)
 		if err != nil {
 			resp.Diagnostics.Append(m.failure("change", err))
 			return
@@ -121,7 +126,7 @@ func (m *managed) Update(ctx context.Context, req resource.UpdateRequest, resp *
 }
 
 func (m *managed) Delete(ctx context.Context, req resource.DeleteRequest, resp *resource.DeleteResponse) {
-	_, err := m.cluster.ask(ctx, m.delete, request{at: objectOf(req.State.Raw)})
+	_, _, err := m.cluster.askAbout(ctx, req.Private, m.byUUID, m.delete, request{at: objectOf(req.State.Raw)})
 	if err != nil && client.CauseOf(err) != client.CauseNotFound {
 		resp.Diagnostics.Append(m.failure("remove", err))
 	}
@@ -174,10 +179,17 @@ func lastSeen(ctx context.Context, p private) object {
 }
 
 func (m *managed) save(ctx context.Context, to *tfsdk.State, p private, state, seen object) diag.Diagnostics {
-	stored, err := json.Marshal(seen)
-	err = cmp.Or(err, state.storeIn(to))
+	err := state.storeIn(to)
 	if err != nil {
 		return diag.Diagnostics{m.failure("record", err)}
 	}
-	return p.SetKey(ctx, seenKey, stored)
+	return m.setPrivate(ctx, p, seenKey, seen)
+}
+
+func (m *managed) setPrivate(ctx context.Context, p private, key string, value any) diag.Diagnostics {
+	stored, err := json.Marshal(value)
+	if err != nil {
+		return diag.Diagnostics{m.failure("record", err)}
+	}
+	return p.SetKey(ctx, key, stored)
 }

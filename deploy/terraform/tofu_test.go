@@ -144,6 +144,34 @@ func TestOutageForgetsNothing(t *testing.T) {
 	r.apply()
 }
 
+func TestWrongClusterOrCertificateForgetsNothing(t *testing.T) {
+	r := startApplied(t)
+	was := strings.TrimSpace(r.tofu("state list"))
+	other := startRig(t) // has the same name, and the same ids of servers
+	must(other.admin.PutProject(t.Context(), "shop", client.ProjectSpec{Patterns: []string{"shop-*"}}, client.ProjectFlags{}))(t)
+	must(r.admin.PutProject(t.Context(), "blog", client.ProjectSpec{Patterns: []string{"blog-*"}}, client.ProjectFlags{}))(t)
+	r.certify("--for-operator", "bob", "--project", "blog")
+	point := func(argument, value string) {
+		r.write("where.tf", fmt.Sprintf(`provider "blockrepl" { %s = %q }`, argument, value))
+	}
+
+	// Without a configuration, one failed read does not keep OpenTofu from reading the other resources.
+	check(t, os.Rename(r.path("main.tf"), r.path("aside")))
+	point("admin", string(other.admin.Addr()))
+	r.fails("apply -refresh-only -auto-approve", "wrong cluster", "read the project", "read the volume", "read the snapshot", "read the share")
+	r.fails("destroy -refresh=false -auto-approve", "wrong cluster")
+	point("certificates", "certs/operator-bob")
+	r.fails("apply -refresh-only -auto-approve", "wrong certificate")
+	r.fails("destroy -refresh=false -auto-approve", "wrong certificate")
+	r.equal(was, r.tofu("state list"))
+
+	t.Log("another server of the right cluster is believed")
+	check(t, os.Rename(r.path("aside"), r.path("main.tf")))
+	point("admin", "unix:"+r.path("b.admin"))
+	must(r.admin.DeleteSnapshot(t.Context(), "shop-db", "first", client.ChangeFlags{}))(t)
+	r.apply("create snapshot.first")
+}
+
 func TestDestroyStopsAtHoldsAndClients(t *testing.T) {
 	r := startApplied(t)
 	r.edit("held = false", "held = true")
