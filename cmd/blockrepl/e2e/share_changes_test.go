@@ -46,6 +46,13 @@ func (s *changingShare) commonChanges(flags ...string) []shareChange {
 			s.name += "2"
 		}},
 		{s, "snapshot", func() { s.must("blockrepl snapshot create %s@now", s.name) }},
+		{s, "stop and start", func() {
+			s.keepsDataAcross(func() {
+				wantExit(s.t, s.try("blockrepl share stop %s", s.name), 3, "10.0.0.11", "--disconnect")
+				s.must("blockrepl share stop %s --disconnect", s.name)
+				s.must("blockrepl share start %s", s.name)
+			})
+		}},
 	}
 	for _, flag := range flags {
 		changes = append(changes, shareChange{s, flag, func() { s.must("blockrepl share set %s %s", s.name, flag) }})
@@ -68,12 +75,8 @@ func (s *changingShare) awaitClient() {
 	s.awaitShare(s.name, "its client is known", func(status *client.ShareStatus) bool { return len(status.Clients) > 0 })
 }
 
-// takeOver has another gateway start the share, where the client must find what it has left.
+// takeOver has another gateway start the share.
 func (s *changingShare) takeOver() {
-	mark := fmt.Sprint("mark", s.rng.Uint64())
-	s.m.run("echo %s | dd of=$(%s) bs=4096 oflag=direct conv=sync,notrunc,fsync", mark, s.path)
-	before := s.m.run("%s", s.facts)
-	s.awaitClient()
 	h := s.holder(s.name)
 	if signal := []string{"", "TERM", "KILL"}[s.rng.IntN(3)]; signal == "" {
 		s.must("blockrepl share move %s", s.name)
@@ -82,6 +85,15 @@ func (s *changingShare) takeOver() {
 		s.awaitShare(s.name, "it has left "+h.name, func(status *client.ShareStatus) bool { return status.Gateway != h.name })
 		h.startGateway()
 	}
+}
+
+// keepsDataAcross checks that the client finds what it has left before an interruption.
+func (s *changingShare) keepsDataAcross(interrupt func()) {
+	mark := fmt.Sprint("mark", s.rng.Uint64())
+	s.m.run("echo %s | dd of=$(%s) bs=4096 oflag=direct conv=sync,notrunc,fsync", mark, s.path)
+	before := s.m.run("%s", s.facts)
+	s.awaitClient()
+	interrupt()
 	if got := s.m.run("dd if=$(%s) bs=4096 count=1 iflag=direct status=none", s.path); !strings.HasPrefix(got, mark+"\n") {
 		s.t.Fatalf("the client has written %s, and reads %.30q", mark, got)
 	}
@@ -102,7 +114,7 @@ func playChanges(t *testing.T, kernel string, prepare func(*shareRig, *rand.Rand
 			c := changes[i]
 			t.Logf("seed %d: share %s: %s", seed, c.share.name, c.what)
 			c.do()
-			c.share.takeOver()
+			c.share.keepsDataAcross(c.share.takeOver)
 		}
 	})
 }
