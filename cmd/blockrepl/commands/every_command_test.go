@@ -144,7 +144,7 @@ func (x *examiner) typed(line string) answer {
 	ctx, cancel := context.WithCancel(x.T.Context())
 	defer cancel()
 	patience := time.Minute
-	if strings.Contains(line, "scrub") { // it waits longer for a copy that lags
+	if strings.Contains(line, "scrub") || strings.HasPrefix(line, "project join") { // they wait longer for a copy that lags, or for the store
 		patience = 5 * time.Minute
 	}
 	defer time.AfterFunc(patience, cancel).Stop()

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/urfave/cli/v2"
@@ -32,10 +33,10 @@ EXAMPLES:
    blockrepl project join shop --archive s3://backups/lab --key /etc/blockrepl/archive.key
    blockrepl project join shop --undo
 ` + volumeExits,
-		Flags: adminFlags(archiveFlags(
+		Flags: withTimeout(adminFlags(archiveFlags(
 			&cli.StringFlag{Name: "project-id", Usage: "the other `ID`, if the project has another name there, or several namesakes"},
 			&cli.BoolFlag{Name: "undo", Usage: "take the further ids away again, or only that of --project-id"},
-			noMajorityFlag(), dryRunFlag())...),
+			noMajorityFlag(), dryRunFlag())...), 10*time.Minute),
 		Action: adminAction(oneProject, projectJoin),
 	}
 }
