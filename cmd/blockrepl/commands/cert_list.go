@@ -22,7 +22,7 @@ func certListCommand() *cli.Command {
 		Name:      "list",
 		Usage:     "list the certificates, when they end, and which are revoked",
 		UsageText: "blockrepl cert list [--dir DIR] [--revoked] [--json]",
-		Description: `Lists who has which certificate, and until when. The cluster knows a certificate from "cert create"
+		Description: `Lists who has which certificate, and until when. The cluster knows each from "cert create"
 or "cert register", or else from its first use. The command adds the files in the CA's directory,
 if this host has it. Without a server it lists only the files, and says so.
 
