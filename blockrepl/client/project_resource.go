@@ -67,7 +67,7 @@ func (c *Client) writeProject(ctx context.Context, method, name string, spec Pro
 
 // DeleteProject removes a project. Without KeepVolumes, it fails with CauseInUse while the project has volumes.
 func (c *Client) DeleteProject(ctx context.Context, name string, q RemoveProjectRequest) (ProjectReport, error) {
-	query := flags(map[string]bool{"keep_volumes": q.KeepVolumes, "no_majority": q.NoMajority, "dry_run": q.DryRun})
+	query := flags(map[string]bool{"keep_volumes": q.KeepVolumes, "keep_shares": q.KeepShares, "no_majority": q.NoMajority, "dry_run": q.DryRun})
 	report, err := send[ProjectReport](ctx, c, http.MethodDelete, projectPath(name)+query, nil)
 	return report, explainNoRoute(err, lacksProjectResource)
 }
