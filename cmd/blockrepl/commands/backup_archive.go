@@ -147,7 +147,7 @@ func printConsequences(w io.Writer, heading string, consequences []string) {
 func printArchiveChange(c *cli.Context, w io.Writer, r *client.SetArchiveReport) {
 	switch {
 	case r.Archive == "" && !r.Changed:
-		fmt.Fprintln(w, "the cluster has no archive setting")
+		fmt.Fprintln(w, "the cluster has no archive setting"+would(c, "", ", and would stay without one"))
 	case r.Archive == "":
 		fmt.Fprintln(w, would(c, "cleared", "would clear"), "the cluster's archive setting")
 	case !r.Changed:
