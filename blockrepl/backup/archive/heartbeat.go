@@ -135,6 +135,9 @@ type HeartbeatWriter struct {
 	list    entryList
 	earlier []string  // the previous names of the heartbeat and its list; not deleted, because a reader may still ask for them
 	checked time.Time // when name was last found in the period's servers object
+
+	twin   twin
+	reread time.Time // when CheckTwin last read the heartbeat
 }
 
 // entryList is a stored list of heartbeat entries, to which later heartbeats refer. The zero value stands for no list.

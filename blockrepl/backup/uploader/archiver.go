@@ -437,6 +437,9 @@ func (a *Archiver) isUsed(ctx context.Context) (bool, error) {
 
 // send uploads all committed records.
 func (a *Archiver) send(ctx context.Context, now time.Time) error {
+	if a.host.Service.hasTwin.Load() && !a.up.Agrees() {
+		return errTwin
+	}
 	release, err := a.host.Service.acquire(ctx)
 	if err != nil {
 		return err

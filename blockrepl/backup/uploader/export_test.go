@@ -15,3 +15,6 @@ func (s *Service) HearOldProgress() {
 		return p, err
 	}
 }
+
+// Incarnation returns the identity under which the server stores its heartbeats.
+func (s *Service) Incarnation() record.Incarnation { return s.cluster.Incarnation }

@@ -132,6 +132,7 @@ func (s *Service) archiversUsing(o *Options) (list []*Archiver) {
 }
 
 func (s *Service) beat(ctx context.Context, w *archive.HeartbeatWriter, o *Options) error {
+	s.watchTwin(ctx, w, o)
 	var live []archive.HeartbeatEntry
 	said := map[*Archiver]*archive.HeartbeatEntry{}
 	for _, a := range s.archiversUsing(o) {

@@ -2,6 +2,7 @@ package uploader
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 )
@@ -23,6 +24,9 @@ func (a *Archiver) proveHistory(ctx context.Context, base archive.BaseName) erro
 	if stray == nil {
 		a.proving.strays = archive.StrayWatch{}
 		return nil
+	}
+	if a.host.Service.hasTwin.Load() {
+		return fmt.Errorf("%w: %w", archive.ErrStrayEnd, errTwin)
 	}
 	if err := a.proving.strays.Confirm(stray); err != nil {
 		return err

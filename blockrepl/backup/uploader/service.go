@@ -39,6 +39,8 @@ type Service struct {
 	baseSlots                slotQueue // held while a round begins a base (full backup)
 	demandSlots              slotQueue // held by a round that has begun a demanded audit
 
+	hasTwin atomic.Bool // a copy of this server uses the archive; see twin.go
+
 	removalsJob   *jobs.Job // notes removed volumes in the archive; see removals.go
 	notedRemovals atomic.Pointer[notedRemovals]
 	heldRemovals  atomic.Pointer[[]client.HeldBackups] // see expire_removed.go

@@ -1,0 +1,60 @@
+package archive
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+)
+
+// Comes from: the server's heartbeat job. Does: notices a twin, which is another process that stores heartbeats under
+// this server's identity, such as a running copy of its machine. Goes to: the status, and the rounds of uploading.
+
+// twinGoneAfter is how long a twin must store no heartbeat before it counts as stopped.
+const twinGoneAfter = 5 * HeartbeatEvery
+
+// twin tracks the heartbeats of other processes that have replaced this writer's.
+type twin struct {
+	run         uint64
+	first, last time.Time // of the heartbeats of run, by its own clock
+	seen        time.Time // when last was first read
+	lives       bool
+}
+
+// after returns the state once the writer of the run own has read h. Heartbeats within uploadDelayMax of each other
+// prove nothing, because they may be the delayed writes of a process that has ended.
+func (t twin) after(h *heartbeat, own uint64, now time.Time) twin {
+	if h.Run == own || h.Run == t.run && h.Time.Equal(t.last) {
+		if now.Sub(t.seen) >= twinGoneAfter {
+			return twin{}
+		}
+		return t
+	}
+	if h.Run != t.run {
+		t.run, t.first = h.Run, h.Time
+	}
+	t.last, t.seen = h.Time, now
+	t.lives = t.lives || t.last.Sub(t.first) > uploadDelayMax
+	return t
+}
+
+// CheckTwin reports whether another process keeps replacing this server's heartbeat. gone is true once after such a
+// process has stopped, even if it stored only one heartbeat. Call CheckTwin before each Put. It reads the heartbeat at
+// most twice a minute, and keeps its last answer if the store gives none.
+func (w *HeartbeatWriter) CheckTwin(ctx context.Context) (lives, gone bool) {
+	if !anyLive(w.entries) || time.Since(w.reread) < HeartbeatEvery/2 {
+		return w.twin.lives, false
+	}
+	w.reread = time.Now()
+	ctx, cancel := context.WithTimeout(ctx, HeartbeatGap)
+	defer cancel()
+	h, err := readHeartbeat(ctx, w.store, w.key, w.name)
+	if err != nil {
+		return w.twin.lives, false
+	}
+	if h.Run == w.run && h.Count > w.count { // this machine was copied or put back together with its memory
+		w.run = rand.Uint64()
+	}
+	wasSeen := !w.twin.seen.IsZero()
+	w.twin = w.twin.after(&h, w.run, time.Now())
+	return w.twin.lives, wasSeen && w.twin.seen.IsZero()
+}

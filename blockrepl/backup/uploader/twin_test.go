@@ -1,0 +1,77 @@
+package uploader_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// versioned makes readers look for log segments that the manifest does not name yet.
+type versioned struct{ objstore.Store }
+
+func (versioned) MayKeepVersions() bool { return true }
+
+// The server is an older copy of a machine that is idle. All sleeps are in virtual time.
+func TestRecordsOfATwinAreKeptUntilItStops(t *testing.T) {
+	store := versioned{archivetest.NewRemoteStore(t)}
+	servertest.InBubble(t, 1, slowly(uploader.Options{Store: store}), func(t *testing.T, c *servertest.Cluster) {
+		ctx := t.Context()
+		c.Start(0)
+		c.Must(c.Operator(0).Create(ctx, "db", client.CreateRequest{SizeBytes: 64 << 10, Servers: []string{"a"}}))
+		v := c.Servers[0].Volume("db")
+		conn, err := v.Connect(ctx, volume.ClientInfo{Identity: "db", Addr: "test"})
+		c.Must(conn, err)
+		(&servertest.Conn{Conn: conn, Cluster: c}).Write(0, []byte("1"))
+		conn.Close()
+		time.Sleep(5 * time.Minute)
+
+		stored := archive.Archive{Store: store, Volume: v.UUID()}
+		shared, newer := v.Journal().Last(), record.NewZero(0, 512)
+		newer.Volume, newer.Origin = v.UUID(), c.Servers[0].ID()
+		newer.Seal(v.State().Epoch, shared, time.Now().UnixNano())
+		twin := archive.NewHeartbeatWriter(store, nil, c.Servers[0].Uploader().Incarnation())
+		beat := func(minutes int) {
+			for range minutes {
+				c.Must(nil, twin.Put(ctx, time.Now(), []archive.HeartbeatEntry{{Volume: v.UUID()}}))
+				time.Sleep(time.Minute)
+			}
+		}
+		want := func(when string, reported, abandoned bool) {
+			t.Helper()
+			h, err := stored.Manifest(ctx)
+			c.Must(h, err)
+			failure := v.Archived().Failure
+			if strings.Contains(failure, "this server's identity") != reported || !reported && failure != "" || h.Abandonments.Has(newer.Pos()) != abandoned {
+				t.Fatalf("%s: the failure is %q, and %v is abandoned", when, failure, h.Abandonments)
+			}
+		}
+		beat(2)
+		want("after what may be delayed writes", false, false)
+		beat(4)
+		want("beside a twin with the same records", true, false)
+		time.Sleep(8 * time.Minute)
+		want("after that twin has stopped", false, false)
+		c.Must(stored.PutRecords(ctx, shared, []*record.Record{newer}))
+		beat(30)
+		want("beside a twin with a newer record", true, false)
+		time.Sleep(25 * time.Minute)
+		want("alone again", false, true)
+
+		shared, newer = v.Journal().Last(), record.NewZero(0, 512)
+		newer.Volume, newer.Origin = v.UUID(), c.Servers[0].ID()
+		newer.Seal(v.State().Epoch, shared, time.Now().UnixNano())
+		c.Must(stored.PutRecords(ctx, shared, []*record.Record{newer}))
+		beat(1)
+		time.Sleep(25 * time.Minute)
+		want("after a twin that ran for a minute", false, true)
+	})
+}
