@@ -75,7 +75,7 @@ var volumeNames = names{"id": "uuid", "snapshots": "bookmarks"}
 // No field of a volume is an identity, so no change of the configuration replaces a volume. The uuid is the name in
 // the path, as in ofVolume.
 var volumes = kind{
-	name: "volume", byUUID: true, importID: []string{"name"},
+	name: "volume", importID: []string{"name"}, byUUID: true,
 	fields: fields{
 		"id":                  {text, readOnly},
 		"name":                {text, required},
@@ -128,7 +128,7 @@ func ofVolume[Body, Answer any](renamed names, do func(ctx context.Context, c *c
 var snapshotNames = names{"volume_id": "volume_uuid"}
 
 var snapshots = kind{
-	name: "snapshot", byUUID: true, importID: []string{"volume", "name"},
+	name: "snapshot", importID: []string{"volume", "name"}, byUUID: true,
 	fields: fields{
 		"volume_id":    {text, identity},
 		"name":         {text, identity},
@@ -154,7 +154,7 @@ var snapshots = kind{
 }
 
 var shares = kind{
-	name: "share", byUUID: true, importID: []string{"volume"},
+	name: "share", importID: []string{"volume"}, byUUID: true,
 	fields: fields{
 		"volume_id":      {text, identity},
 		"kind":           {text, identity},

@@ -165,7 +165,7 @@ var operationGroups = []operationGroup{
 	}, {
 		line:     "volume remove db --yes",
 		request:  `POST /v1/volumes/db/remove {}`,
-		resource: `DELETE /v1/volumes/db`,
+		resource: `DELETE /v1/volumes/db?accept_loss=true`,
 		form:     "do=remove&volume=db",
 		before:   func(o operator) { o.ConnectTo(0, "db").Write(0, []byte("in use")) },
 		refusal:  client.CauseInUse,
@@ -411,7 +411,7 @@ var operationGroups = []operationGroup{
 	}, {
 		line:     "volume remove db --yes",
 		request:  `POST /v1/volumes/db/remove {}`,
-		resource: `DELETE /v1/volumes/db`,
+		resource: `DELETE /v1/volumes/db?accept_loss=true`,
 		refusal:  client.CauseInUse,
 	}, {
 		line:     "share remove db",
