@@ -51,7 +51,10 @@ func TestVolumeHealsAndDrainsWhileAClientWrites(t *testing.T) {
 	a := c.server("a") // its table must not create the volume again
 	a.kill()
 	a.start()
-	c.awaitDoor(a)
+	c.await(soon, "a answers", func() (bool, string) {
+		_, err := a.status()
+		return err == nil, fmt.Sprint(err)
+	})
 	if st, err := a.status(); err != nil || len(st.Volumes) > 0 {
 		t.Errorf("after a restart a has %+v; %v", st, err)
 	}
