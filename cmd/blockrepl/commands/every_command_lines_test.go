@@ -162,6 +162,7 @@ volume member exclude db d
 volume member exclude db d --undo
 volume member exclude db x
 volume member exclude far c --no-majority
+volume member exclude far c --undo
 volume member remove db d
 volume member remove db x
 volume remove db --copy d
