@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -26,6 +27,8 @@ type Stray struct {
 	End TimedPos
 	// Contradicted is the number of a committed record that has another checksum in the chain.
 	Contradicted record.Seq
+	// First is the first number after the fork; see firstApart.
+	First record.Seq
 
 	chain []LogSegment
 	bases []BaseName // all of the archive's bases
@@ -48,7 +51,8 @@ func (a *Archive) FindStray(ctx context.Context, j Journal) (*Stray, error) {
 	if err != nil || own.Pos == end.Pos {
 		return nil, err
 	}
-	chain := NewChains(inv.Segments).To(end.Pos, 0)
+	chains := NewChains(inv.Segments)
+	chain := chains.To(end.Pos, 0)
 	if !spans(chain, own.Seq) {
 		return nil, fmt.Errorf("%w, up to number %d; the archive lacks the records that would show their origin", ErrStrayEnd, end.Seq)
 	}
@@ -62,7 +66,36 @@ func (a *Archive) FindStray(ctx context.Context, j Journal) (*Stray, error) {
 	if !h.overrules(recs[len(recs)-1].Epoch) || h.Epochs[len(h.Epochs)-1] != u.newestEpoch() {
 		return nil, fmt.Errorf("%w, up to number %d; another master may have taken over", ErrStrayEnd, end.Seq)
 	}
-	return &Stray{End: end, Contradicted: own.Seq, chain: chain, bases: inv.Bases}, nil
+	living := starts(chains.To(own.Pos, 0)) // the journal may be trimmed past the fork
+	first := a.firstApart(ctx, chain, func(at record.Pos) bool { return living[at] || u.has(at) })
+	return &Stray{End: end, Contradicted: own.Seq, First: first, chain: chain, bases: inv.Bases}, nil
+}
+
+// starts returns the positions that the log segments continue.
+func starts(chain []LogSegment) map[record.Pos]bool {
+	set := make(map[record.Pos]bool, len(chain))
+	for _, p := range chain {
+		set[p.From] = true
+	}
+	return set
+}
+
+// firstApart returns the number after the last record of chain that is known to be shared with another history. Missing
+// evidence lowers the result, so that a Difference omits no wrong moment.
+func (a *Archive) firstApart(ctx context.Context, chain []LogSegment, isShared func(record.Pos) bool) record.Seq {
+	for _, p := range slices.Backward(chain) {
+		if !isShared(p.From) {
+			continue
+		}
+		recs, _ := a.Records(ctx, p) // without them, the whole segment counts as apart
+		for _, r := range slices.Backward(recs) {
+			if isShared(r.Pos()) {
+				return r.Seq + 1
+			}
+		}
+		return p.From.Seq + 1
+	}
+	return 1
 }
 
 // overrules reports whether the history of h prevails over a conflicting record of the epoch e. It does not if e may
@@ -87,9 +120,9 @@ func (w *StrayWatch) Confirm(s *Stray) error {
 }
 
 // HistoryDifference describes a backup or a standby that has another record than its volume at the number seq. Any of
-// the volume's size bytes may differ then.
-func HistoryDifference(seq record.Seq, size int64, now time.Time) client.Difference {
-	return client.Difference{Found: now, Bytes: size, Number: uint64(seq), First: uint64(seq)}
+// the volume's size bytes may differ then. first is the first number after the fork.
+func HistoryDifference(first, seq record.Seq, size int64, now time.Time) client.Difference {
+	return client.Difference{Found: now, Bytes: size, Number: uint64(seq), First: uint64(first)}
 }
 
 // GiveUp makes the next Send abandon a confirmed stray chain. It is safe for concurrent use.
@@ -132,29 +165,35 @@ func (u *Uploader) abandonStray(ctx context.Context, h *Manifest) (gap string, e
 	return wentBack(common, s.End.Seq), u.Archive.cut(ctx, h, common)
 }
 
-// HasLeft reports whether the source's proof shows that the source has left the history of a standby's state m. The
-// proof must be later than m, and restores must pass through it, because otherwise the proof may be the outdated one.
-func (a *Archive) HasLeft(ctx context.Context, m writers.Moment) (bool, error) {
+// LeftAt returns the first number after the fork if the source's proof shows that the source has left the history of a
+// standby's state m, and otherwise 0. The proof must be later than m, and restores must pass through it, because
+// otherwise the proof may be the outdated one.
+func (a *Archive) LeftAt(ctx context.Context, m writers.Moment) (record.Seq, error) {
 	inv, err := a.Inventory(ctx)
 	if err != nil {
-		return false, err
+		return 0, err
 	}
 	h := inv.Manifest
 	proven := record.Pos{Seq: record.Seq(h.Proof.Number), Sum: h.Proof.Sum}
 	if len(h.Timelines) == 0 || h.Proof.Differs() || !h.Proof.Time.After(time.Unix(0, m.Time)) || proven.Seq > m.Seq || !h.overrules(m.Epoch) {
-		return false, nil
+		return 0, nil
 	}
 	chains := NewChains(inv.Segments)
 	if living, err := a.connects(ctx, chains, proven, h.End().Pos); !living || err != nil {
-		return false, err
+		return 0, err
 	}
-	if proven.Seq == m.Seq {
-		return proven != m.Pos(), nil
+	if proven == m.Pos() {
+		return 0, nil
 	}
-	chain := chains.To(m.Pos(), proven.Seq) // a standby that has caught up is at the end of a log segment
-	if !spans(chain, proven.Seq) {
-		return false, nil
+	if proven.Seq < m.Seq {
+		chain := chains.To(m.Pos(), proven.Seq) // a standby that has caught up is at the end of a log segment
+		if !spans(chain, proven.Seq) {
+			return 0, nil
+		}
+		if passes, err := a.Passes(ctx, chain, proven); passes || err != nil {
+			return 0, err
+		}
 	}
-	passes, err := a.Passes(ctx, chain, proven)
-	return !passes && err == nil, err
+	living := starts(chains.To(h.End().Pos, 0))
+	return a.firstApart(ctx, chains.To(m.Pos(), 0), func(at record.Pos) bool { return living[at] }), nil
 }

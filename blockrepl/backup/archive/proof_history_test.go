@@ -174,9 +174,28 @@ func TestStandbyIsGivenUpOnlyForALaterProofOfTheLivingHistory(t *testing.T) {
 				c.change(f, h)
 			})
 			r := f.lostEnd()
-			if got, err := f.a.HasLeft(t.Context(), writers.Moment{Seq: r.Seq, Sum: r.Sum, Epoch: r.Epoch, Time: r.Time}); got != c.want || err != nil {
-				t.Errorf("got %t, %v; want %t", got, err, c.want)
+			if got, err := f.a.LeftAt(t.Context(), writers.Moment{Seq: r.Seq, Sum: r.Sum, Epoch: r.Epoch, Time: r.Time}); (got > 0) != c.want || got > f.shared.Seq+1 || err != nil {
+				t.Errorf("got %d, %v; want a fork after %d: %t", got, err, f.shared.Seq, c.want)
 			}
 		})
+	}
+}
+
+func TestDifferenceOfHistoriesBeginsAfterTheFork(t *testing.T) {
+	f := newForked(t)
+	want := f.shared.Seq + 1
+	s, err := f.a.FindStray(t.Context(), f.World)
+	f.must(s, err)
+	if d := archive.HistoryDifference(s.First, s.Contradicted, 1<<20, time.Now()); d.First != uint64(want) || d.Number != uint64(f.Commit) {
+		t.Errorf("the archive: got %d to %d, want %d to %d", d.First, d.Number, want, f.Commit)
+	}
+	f.giveUp()
+	f.Send(0, false)
+	f.editManifest(func(h *archive.Manifest) {
+		h.Proof.Number, h.Proof.Sum, h.Proof.Time = uint64(f.Last().Seq), f.Last().Sum, time.Unix(0, f.Clock+1)
+	})
+	r := f.lostEnd()
+	if got, err := f.a.LeftAt(t.Context(), writers.Moment{Seq: r.Seq, Sum: r.Sum, Epoch: r.Epoch, Time: r.Time}); got != want || err != nil {
+		t.Errorf("a standby: got %d, %v; want %d", got, err, want)
 	}
 }

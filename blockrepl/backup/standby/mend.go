@@ -32,7 +32,7 @@ func (x *session) actOn(ctx context.Context, found *proofResult, theirs *archive
 	if found.snapshot != nil {
 		return x.actOnCopy(ctx, found)
 	}
-	if found.strayed {
+	if found.strayedAt > 0 {
 		return x.actOnStray(ctx, found, theirs)
 	}
 	p := proofOf(x.state)
@@ -68,7 +68,7 @@ func (x *session) actOnStray(ctx context.Context, found *proofResult, theirs *ar
 		return nil // one side has moved, so the next comparison decides
 	}
 	p := proofOf(x.state)
-	p.Differences = archive.WithDifference(p.Differences, archive.HistoryDifference(record.Seq(theirs.Number), x.v.State().Size, found.time))
+	p.Differences = archive.WithDifference(p.Differences, archive.HistoryDifference(found.strayedAt, record.Seq(theirs.Number), x.v.State().Size, found.time))
 	if err := x.storeProof(ctx, p); err != nil {
 		return err
 	}

@@ -59,8 +59,9 @@ type proofResult struct {
 	ended    time.Time
 	// irreplaceable is why the archive cannot supply a snapshot whose copy differs, or nil.
 	irreplaceable error
-	// strayed is set if the source has left the history of at. No content was compared then.
-	strayed bool
+	// strayedAt is the first number after the fork if the source has left the history of at, or 0. If it is set, no
+	// content was compared.
+	strayedAt record.Seq
 }
 
 // isAgainst reports whether the comparison f has used the source's present proof. f may be nil.
@@ -173,7 +174,7 @@ func (c *comparer) offer(compare func(context.Context) error) {
 		}
 		f.proof.found = &c.proofResult
 		c.Digests = nil // they are large, and no longer needed
-		if len(c.Differing) > 0 || c.strayed {
+		if len(c.Differing) > 0 || c.strayedAt > 0 {
 			return uploader.ErrDiffers
 		}
 		return nil
@@ -216,16 +217,17 @@ func (c *comparer) compareContent(ctx context.Context, last *proofResult) error 
 	return err
 }
 
-// compareHistory sets c.strayed if the source has left the standby's history, and the archive can supply the present one.
+// compareHistory sets c.strayedAt if the source has left the standby's history, and the archive can supply the present one.
 // unplanned is why the content cannot be compared, and is returned if the history does not explain it.
 func (c *comparer) compareHistory(ctx context.Context, unplanned error) error {
-	if left, err := c.a.HasLeft(ctx, c.has); !left {
+	first, err := c.a.LeftAt(ctx, c.has)
+	if first == 0 {
 		return cmp.Or(err, unplanned)
 	}
 	if _, err := restore.PlanNewest(ctx, &c.a); err != nil {
 		return fmt.Errorf("%w, and the source's newest state cannot be restored: %w", restore.ErrOtherHistory, err)
 	}
-	c.strayed = true
+	c.strayedAt = first
 	c.Comparison = new(archive.Comparison)
 	return nil
 }

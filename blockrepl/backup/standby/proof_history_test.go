@@ -42,9 +42,12 @@ func withForgottenWrites(t *testing.T, servers int, f func(w *provenWorld, base 
 }
 
 func TestProofMendsAStandbyOnALongerForgottenHistory(t *testing.T) {
-	withForgottenWrites(t, 1, func(w *provenWorld, _ *archive.Base) {
+	withForgottenWrites(t, 1, func(w *provenWorld, base *archive.Base) {
 		w.a.put(disk, 3, 2)
 		w.awaitProofs(0, 1)
+		if got, want := w.b.proof().Differences[0].First, uint64(base.At.Seq-19); got > want {
+			w.t.Errorf("the difference begins at %d, after the first forgotten record %d", got, want)
+		}
 		w.wantEverywhere(1, 2, 3)
 		w.b.wantProofEvents()
 	})

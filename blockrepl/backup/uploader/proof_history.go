@@ -32,7 +32,7 @@ func (a *Archiver) proveHistory(ctx context.Context, base archive.BaseName) erro
 		return err
 	}
 	a.up.GiveUp(stray)
-	d := archive.HistoryDifference(stray.Contradicted, state.Size, a.host.Wall().UTC())
+	d := archive.HistoryDifference(stray.First, stray.Contradicted, state.Size, a.host.Wall().UTC())
 	a.changeProof(ctx, func(p *archive.Proof) {
 		p.Differences = archive.WithDifference(p.Differences, d)
 		if p.IsOf(base) { // only another base ends a difference
