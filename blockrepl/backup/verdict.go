@@ -20,7 +20,7 @@ func Judge(current *client.CurrentBackup, earlier *client.BackupVerdict) *client
 		v.Obstacle = fmt.Sprintf("server %s does not send the volume to an archive", current.Server)
 		return v
 	}
-	if a.LeftOut == "" && a.HasAll(v.Number) {
+	if a.LeftOut == "" && !a.Twin && a.HasAll(v.Number) {
 		// The proof of a state after UnprovenAt suffices, because a busy volume with frequent bases may get its next
 		// base before each comparison ends.
 		proven := cmp.Or(a.Proof, new(client.Proof)).Number

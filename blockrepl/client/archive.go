@@ -62,6 +62,8 @@ type ArchiveStatus struct {
 	// Tampering says what this server has found replaced or forged in the volume's backups, or is "". It stays for a week,
 	// or until the server restarts or the archive's setting changes.
 	Tampering string `json:"tampering,omitempty"`
+	// Twin is set while a running copy of this server uses the same archive, so that a restore may give the wrong state.
+	Twin bool `json:"twin,omitempty"`
 	// Lock is nil unless the archive has the setting lock, and this server extends the lock of the volume's backups.
 	Lock *ArchiveLock `json:"lock,omitempty"`
 	// Proof says when the backup was last proven equal to the volume. It is nil before the first base (full backup).

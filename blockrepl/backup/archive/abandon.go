@@ -237,6 +237,13 @@ func wentBack(common, end record.Seq) string {
 	return fmt.Sprintf("the volume went back to record number %d, and the archive had %d", common, end)
 }
 
+func (u *Uploader) veto() error {
+	if u.Veto == nil {
+		return nil
+	}
+	return u.Veto()
+}
+
 // goBack cuts the records after common out of h, and lists them as abandoned.
 func (u *Uploader) goBack(ctx context.Context, h *Manifest, common record.Seq) error {
 	for _, l := range h.Timelines {
@@ -283,7 +290,7 @@ func (u *Uploader) reviseAbandoned(ctx context.Context, h *Manifest) error {
 		}
 	}
 	for stray := range u.abandoned {
-		if stray.Seq > h.End().Seq && !h.Abandonments.Has(stray) && u.disowns(stray) && !u.isForeign(h) {
+		if stray.Seq > h.End().Seq && !h.Abandonments.Has(stray) && u.disowns(stray) && !u.isForeign(h) && u.veto() == nil {
 			if err := u.listAbandoned(ctx, h, 0); err != nil {
 				return err
 			}

@@ -208,3 +208,38 @@ func TestCatalogReaderReadsOnlyWhatHasChanged(t *testing.T) {
 		}
 	})
 }
+
+func TestBusyServerNoticesAnIdleTwin(t *testing.T) {
+	const beats = int(archive.HeartbeatEvery / archive.HeartbeatGap)
+	for phase := range beats {
+		synctest.Test(t, func(t *testing.T) {
+			s, lives := storetest.NewMemoryStore(), false
+			busy, idle := archive.NewHeartbeatWriter(s, nil, record.Incarnation{1}), archive.NewHeartbeatWriter(s, nil, record.Incarnation{1})
+			for i := range 5 * beats {
+				lives, _ = busy.CheckTwin(t.Context())
+				beatOnce(t, busy, heartbeatEntriesOf(1))
+				if i%beats == phase {
+					beatOnce(t, idle, heartbeatEntriesOf(1))
+				}
+				time.Sleep(archive.HeartbeatGap)
+			}
+			if !lives {
+				t.Errorf("the twin is missed in phase %d", phase)
+			}
+		})
+	}
+}
+
+func TestAssumedTwinEndsOnlyWhileTheStoreIsRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := archive.NewHeartbeatWriter(storetest.NewMemoryStore(), nil, record.Incarnation{1})
+		w.AssumeTwin()
+		time.Sleep(time.Hour) // counts as two minutes
+		for i := range 5 {
+			if lives, gone := w.CheckTwin(t.Context()); lives != (i < 3) || gone != (i == 3) {
+				t.Errorf("minute %d: lives is %t, and gone is %t", i, lives, gone)
+			}
+			time.Sleep(time.Minute)
+		}
+	})
+}

@@ -37,20 +37,37 @@ func (t twin) after(h *heartbeat, own uint64, now time.Time) twin {
 	return t
 }
 
-// CheckTwin reports whether another process keeps replacing this server's heartbeat. gone is true once after such a
-// process has stopped, even if it stored only one heartbeat. Call CheckTwin before each Put. It reads the heartbeat at
-// most twice a minute, and keeps its last answer if the store gives none.
-func (w *HeartbeatWriter) CheckTwin(ctx context.Context) (lives, gone bool) {
-	if !anyLive(w.entries) || time.Since(w.reread) < HeartbeatEvery/2 {
-		return w.twin.lives, false
-	}
+// AssumeTwin makes a new writer report the twin that an earlier writer has found, until that twin counts as stopped.
+func (w *HeartbeatWriter) AssumeTwin() {
 	w.reread = time.Now()
+	w.twin = twin{seen: w.reread, lives: true}
+}
+
+// CheckTwin reports whether another process keeps replacing this server's heartbeat. gone is true once after such a
+// process has stopped, even if it stored only one heartbeat. It keeps its last answer if the store gives none.
+//
+// Call CheckTwin before each Put, because Put erases the evidence. A conditional Put would save the read, but some
+// stores ignore the condition.
+func (w *HeartbeatWriter) CheckTwin(ctx context.Context) (lives, gone bool) {
+	name := w.name
+	if !anyLive(w.entries) {
+		if !w.twin.lives {
+			return false, false
+		}
+		name = periodic(w.server, time.Now())
+	}
 	ctx, cancel := context.WithTimeout(ctx, HeartbeatGap)
 	defer cancel()
-	h, err := readHeartbeat(ctx, w.store, w.key, w.name)
-	if err != nil {
+	h, err := readHeartbeat(ctx, w.store, w.key, name)
+	if IsDamage(err) { // no sign of a twin
+		h = heartbeat{Run: w.run}
+	} else if err != nil {
 		return w.twin.lives, false
 	}
+	if outage := time.Since(w.reread) - 2*HeartbeatEvery; w.twin.lives && outage > 0 { // it may have silenced the twin too
+		w.twin.seen = w.twin.seen.Add(outage)
+	}
+	w.reread = time.Now()
 	if h.Run == w.run && h.Count > w.count { // this machine was copied or put back together with its memory
 		w.run = rand.Uint64()
 	}

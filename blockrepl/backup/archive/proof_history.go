@@ -129,10 +129,10 @@ func HistoryDifference(first, seq record.Seq, size int64, now time.Time) client.
 func (u *Uploader) GiveUp(s *Stray) { u.strayEnd.Store(new(s.End)) }
 
 // abandonStray takes the chain that GiveUp has named out of h, if the evidence still holds, and returns the reason. It
-// lists only that chain and its bases, and deletes nothing.
+// lists only that chain and its bases, and deletes nothing. A veto postpones it.
 func (u *Uploader) abandonStray(ctx context.Context, h *Manifest) (gap string, err error) {
 	end := u.strayEnd.Load()
-	if end == nil {
+	if end == nil || u.veto() != nil {
 		return "", nil
 	}
 	s, err := u.Archive.FindStray(ctx, u.Journal)

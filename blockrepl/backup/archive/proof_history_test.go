@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/modeltest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore/storetest"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -197,5 +198,59 @@ func TestDifferenceOfHistoriesBeginsAfterTheFork(t *testing.T) {
 	r := f.lostEnd()
 	if got, err := f.a.LeftAt(t.Context(), writers.Moment{Seq: r.Seq, Sum: r.Sum, Epoch: r.Epoch, Time: r.Time}); got != want || err != nil {
 		t.Errorf("a standby: got %d, %v; want %d", got, err, want)
+	}
+}
+
+func TestVetoPostponesEveryAbandonment(t *testing.T) {
+	// unaware returns a volume whose uploader 0 has not seen the other history.
+	unaware := func(w *modeltest.World) *modeltest.World {
+		w.Busy = 0
+		w.Put(0, 1<<20)
+		w.NextBase(retention.Keep{})
+		saved := w.Commit
+		w.Scatter(20, 1<<20)
+		w.Send(1, false)
+		revert(w, saved)
+		w.Scatter(2, 1<<20)
+		return w
+	}
+	for name, begin := range map[string]func(*testing.T) *modeltest.World{
+		"a pending GiveUp": func(t *testing.T) *modeltest.World {
+			f := newForked(t)
+			f.giveUp()
+			return f.World
+		},
+		"a conflict of manifests": func(t *testing.T) *modeltest.World {
+			w := unaware(modeltest.NewWorld(t, 5, nil, storetest.NewMemoryStore()))
+			w.Lead()
+			w.Scatter(2, 1<<20)
+			return w
+		},
+		"a longer chain beside the own one": func(t *testing.T) *modeltest.World {
+			return unaware(modeltest.NewWorld(t, 5, nil, keepsVersions{storetest.NewMemoryStore()}))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w, veto := begin(t), errors.New("a twin runs")
+			u := w.Up[0]
+			u.Veto = func() error { return veto }
+			for range 2 {
+				if _, err := u.Send(t.Context()); err != nil && !errors.Is(err, veto) {
+					t.Fatal(err)
+				}
+				if err := u.Refresh(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if got := u.StoredManifest().Abandonments; len(got) > 0 {
+				t.Fatalf("%v is abandoned in spite of the veto", got)
+			}
+			veto = nil
+			w.Send(0, false)
+			if len(u.StoredManifest().Abandonments) == 0 {
+				t.Error("nothing is abandoned after the veto")
+			}
+			w.Newest()
+		})
 	}
 }

@@ -59,6 +59,8 @@ type Uploader struct {
 	LastBreak func() record.Seq
 	// Activation, if set, returns when the volume was activated as a standby, or nil if it is no activated standby.
 	Activation func() *Activation
+	// Veto, if set, returns why no archived record may be abandoned at present, or nil.
+	Veto func() error
 
 	manifest  *Manifest // reconciled with the stored segments; nil before the first Refresh
 	stored    *Manifest // as stored; nil if the store has none
@@ -337,6 +339,9 @@ func (u *Uploader) join(ctx context.Context, h *Manifest) (gap string, err error
 	if common, diverged, err := u.findFork(ctx, h); err != nil {
 		return "", err
 	} else if diverged {
+		if err := u.veto(); err != nil {
+			return "", err
+		}
 		if !u.mayCut(h, common) {
 			return "", fmt.Errorf("%w: server %s, at %s; if this cluster was put back in time, its backups continue once that history has not grown for %.0f minutes",
 				ErrNewer, h.Server, FormatMoment(h.Written.UnixNano()), newerFor.Minutes())

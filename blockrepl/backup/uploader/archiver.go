@@ -137,7 +137,8 @@ func newArchiver(v Volume, host Host, from *Options) *Archiver {
 	o.Every = cmp.Or(o.Every, DefaultEvery)
 	o.Bases = cmp.Or(o.Bases, DefaultBases)
 	a := &Archiver{v: v, host: host, o: o, from: from, jobs: host.Jobs.Part(v.Name, host.Logger), covers: map[snapshotID]restore.Cover{}}
-	a.up = archive.Uploader{Journal: records{a}, About: a.about, ChangesSince: a.changesSince, LastBreak: a.lastBreak, Activation: a.activation}
+	a.up = archive.Uploader{Journal: records{a}, About: a.about, ChangesSince: a.changesSince, LastBreak: a.lastBreak, Activation: a.activation,
+		Veto: host.Service.Twin}
 	a.noBaseSince = time.Now()
 	a.keepsRecords.Store(true) // keep records for the archive until the first round decides
 	a.keep.Store(host.KeepBytes)
@@ -437,8 +438,8 @@ func (a *Archiver) isUsed(ctx context.Context) (bool, error) {
 
 // send uploads all committed records.
 func (a *Archiver) send(ctx context.Context, now time.Time) error {
-	if a.host.Service.hasTwin.Load() && !a.up.Agrees() {
-		return errTwin
+	if err := a.host.Service.Twin(); err != nil && !a.up.Agrees() { // leave the twin's manifest as it is
+		return err
 	}
 	release, err := a.host.Service.acquire(ctx)
 	if err != nil {
@@ -461,7 +462,7 @@ func (a *Archiver) send(ctx context.Context, now time.Time) error {
 	}
 	a.lag(now)
 	if err == nil && !a.up.Agrees() {
-		return errArchiveAhead
+		return cmp.Or(a.host.Service.Twin(), errArchiveAhead)
 	}
 	return err
 }

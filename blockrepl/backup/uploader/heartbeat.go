@@ -113,6 +113,9 @@ func (s *Service) addSharedJobs(runner *jobs.Runner) {
 		if o != options {
 			writer = archive.NewHeartbeatWriter(o.Store, o.Key, s.cluster.Incarnation)
 			options = o
+			if s.twin.lives.Load() { // other settings may name the same store
+				writer.AssumeTwin()
+			}
 		}
 		return s.beat(ctx, writer, o)
 	})

@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -72,6 +73,7 @@ func (s *Service) Start(h *volume.Host, metadata func() *directory.Metadata, vie
 		}
 		return time.Time{}
 	}
+	s.recallTwin(datadir.TwinMark{Data: h.DataDir, Files: h.Files})
 	s.follow(h.Jobs, Cluster{Self: h.ID, Incarnation: h.Data.Identity.Incarnation, AskProgress: ask, TellProof: tell, Metadata: metadata, Wall: h.Wall,
 		RemovedAt: removedAt, Name: h.Cluster, Door: h.Door, Logger: h.Logger, AskToPin: pin})
 }

@@ -25,8 +25,8 @@ func (a *Archiver) proveHistory(ctx context.Context, base archive.BaseName) erro
 		a.proving.strays = archive.StrayWatch{}
 		return nil
 	}
-	if a.host.Service.hasTwin.Load() {
-		return fmt.Errorf("%w: %w", archive.ErrStrayEnd, errTwin)
+	if err := a.host.Service.Twin(); err != nil {
+		return fmt.Errorf("%w: %w", archive.ErrStrayEnd, err)
 	}
 	if err := a.proving.strays.Confirm(stray); err != nil {
 		return err

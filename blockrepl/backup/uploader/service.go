@@ -39,7 +39,7 @@ type Service struct {
 	baseSlots                slotQueue // held while a round begins a base (full backup)
 	demandSlots              slotQueue // held by a round that has begun a demanded audit
 
-	hasTwin atomic.Bool // a copy of this server uses the archive; see twin.go
+	twin twinState
 
 	removalsJob   *jobs.Job // notes removed volumes in the archive; see removals.go
 	notedRemovals atomic.Pointer[notedRemovals]
@@ -179,6 +179,15 @@ func (s *Switch) Close() {
 // Status returns this server's view of the volume's archive. It returns nil if this server neither sends the volume nor
 // is ready to take over the sending.
 func (s *Switch) Status() *client.ArchiveStatus {
+	st := s.report()
+	if err := s.host.Service.Twin(); err != nil && st != nil && st.LeftOut == "" {
+		st.Twin = true
+		st.Failure = err.Error()
+	}
+	return st
+}
+
+func (s *Switch) report() *client.ArchiveStatus {
 	switch o := s.host.Service.Options(); {
 	case o == nil: // the former Archiver may exist until the next Tick
 		return nil

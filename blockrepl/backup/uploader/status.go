@@ -73,9 +73,6 @@ func (a *Archiver) report() *client.ArchiveStatus {
 		st.Held = nil
 	}
 	st.Failure = cmp.Or(st.Failure, a.describeFailure, silent)
-	if a.host.Service.hasTwin.Load() {
-		st.Failure = errTwin.Error()
-	}
 	st.Archive = a.o.Store.String()
 	st.Number = uint64(end.Seq)
 	st.Unused = !used

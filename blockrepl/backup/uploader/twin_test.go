@@ -75,3 +75,52 @@ func TestRecordsOfATwinAreKeptUntilItStops(t *testing.T) {
 		want("after a twin that ran for a minute", false, true)
 	})
 }
+
+func TestTwinOfAnyServerHoldsUpTheWaitEvenAfterARestart(t *testing.T) {
+	for copied := range 2 {
+		store := archivetest.NewRemoteStore(t)
+		servertest.InBubble(t, 2, slowly(uploader.Options{Store: store}), func(t *testing.T, c *servertest.Cluster) {
+			ctx := t.Context()
+			c.Start(0, 1)
+			c.Must(c.Operator(0).Create(ctx, "db", client.CreateRequest{SizeBytes: 64 << 10, Servers: []string{"a", "b"}}))
+			conn := c.ConnectTo(0, "db")
+			conn.Write(0, []byte("1"))
+			conn.Close()
+			want := func(when string, reported bool) {
+				t.Helper()
+				time.Sleep(time.Minute)
+				current, err := c.Operator(0).CheckedBackup(ctx, "db", time.Now())
+				if complete := err == nil && current.Verdict.Complete; complete == reported {
+					t.Fatalf("server %d, %s: the wait gets %+v, %v", copied, when, current.Verdict, err)
+				}
+				st, err := c.Operator(copied).Status(ctx)
+				c.Must(st, err)
+				if a := st.Volume("db").Archive; a == nil || a.Twin != reported || a.Late != reported {
+					t.Fatalf("server %d, %s: the status has %+v", copied, when, a)
+				}
+			}
+			restart := func() {
+				c.Stop(copied, false)
+				c.Start(copied)
+			}
+			up := c.Servers[copied].Uploader()
+			twin := archive.NewHeartbeatWriter(store, nil, up.Incarnation())
+			for range 6 {
+				time.Sleep(61 * time.Second)
+				c.Must(nil, twin.Put(ctx, time.Now(), []archive.HeartbeatEntry{{Volume: c.Servers[0].Volume("db").UUID()}}))
+			}
+			want("beside the twin", true)
+			up.Use(new(*up.Options()))
+			want("with new settings", true)
+			restart()
+			if c.Servers[copied].Uploader().Twin() == nil {
+				t.Fatal("the restart has forgotten the twin")
+			}
+			want("after a restart", true)
+			time.Sleep(8 * time.Minute)
+			want("alone again", false)
+			restart()
+			c.Must(nil, c.Servers[copied].Uploader().Twin())
+		})
+	}
+}

@@ -17,6 +17,7 @@ func TestStatusReportsAnUnusableArchive(t *testing.T) {
 		{client.ArchiveStatus{Sends: true, BaselessSeconds: 400, BaseElsewhere: true}, ""},
 		{client.ArchiveStatus{Sends: true, BaselessSeconds: 400, BehindGap: true}, "the newest state cannot be restored from the archive; it has needed a new base (full backup) for 6m40s"},
 		{client.ArchiveStatus{Sends: true, LagSeconds: 400}, "the archive has lacked records for 6m40s"},
+		{client.ArchiveStatus{Twin: true, Failure: "a copy runs"}, "a copy runs"},
 		{client.ArchiveStatus{Failure: "away", LagSeconds: 400}, "the archive has lacked records for 6m40s"},
 		{client.ArchiveStatus{Unseen: true, Failure: "403", LagSeconds: 400, BaselessSeconds: 400}, "the archive could not be read for 6m40s"},
 		{client.ArchiveStatus{Sends: true, BaselessSeconds: 400}, "nothing can be restored from the archive; it has lacked a base (full backup) for 6m40s"},

@@ -78,10 +78,13 @@ func diagnose(st *client.VolumeStatus, here *volume.Local, status *replica.Statu
 }
 
 // archiveTrouble returns why a volume's archive needs attention, or "". Among the servers that can reach the archive,
-// only the one that sends the backups reports a problem, but each reports the tampering that it has found.
+// only the one that sends the backups reports a problem, but each reports the tampering or the twin that it has found.
 func archiveTrouble(a *client.ArchiveStatus) string {
 	if a == nil {
 		return ""
+	}
+	if a.Twin {
+		return a.Failure
 	}
 	return cmp.Or(a.Tampering, archiveLateness(a), a.Proof.Trouble("the backup"), a.Unprotected(), a.Unpruned)
 }

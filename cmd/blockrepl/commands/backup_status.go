@@ -68,6 +68,9 @@ type volumeBackup struct {
 func (b *volumeBackup) adoptUpkeep(other *client.ArchiveStatus) {
 	b.Unpruned = cmp.Or(b.Unpruned, other.Unpruned)
 	b.Tampering = cmp.Or(b.Tampering, other.Tampering)
+	if other.Twin {
+		b.Twin, b.Failure = true, other.Failure
+	}
 	omitsOrigin := b.SharesOrigin && !other.SharesOrigin // a server of 0.5.0 locks only the clone's own objects
 	if b.Lock == nil && !omitsOrigin || other.Unprotected() != "" {
 		b.Lock = other.Lock
@@ -202,7 +205,7 @@ func showArchives(c *cli.Context, cluster *client.ClusterStatus, list []volumeBa
 	for _, b := range list {
 		a := &b.ArchiveStatus
 		found[b.name] = b
-		late = late || b.Server == "" || b.Unconfirmed != "" || !isArchived(a) || a.Unpruned != "" || a.Tampering != "" || a.Unprotected() != ""
+		late = late || b.Server == "" || b.Unconfirmed != "" || !isArchived(a) || a.Unpruned != "" || a.Tampering != "" || a.Twin || a.Unprotected() != ""
 		switch {
 		case b.Server == "":
 			t.Row(b.name, "no server reports on its backups")
