@@ -180,6 +180,7 @@ func (t *trial) checkShare(s *client.ShareStatus) string {
 		z.forgetData()
 	}
 	for _, line := range []string{"share start " + s.Volume + " --clients-stopped", "share show " + s.Volume,
+		"share stop " + s.Volume + " --disconnect", "share start " + s.Volume,
 		"share set " + s.Volume + " --initiator iqn.2026-01.example:new", "share move " + s.Volume} {
 		if a, result := t.typeLine(t.desk(), line, patienceMax); result != done && !exDrainedGateway.when(strings.Contains(a.stderr, "would leave gateway")) {
 			return fmt.Sprintf("`%s` fails: %s; the share is %+v", line, a.stderr, s)
