@@ -8,7 +8,7 @@ import (
 	"sort"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -71,9 +71,10 @@ func (h *Manifest) Living(segments []LogSegment) []LogSegment {
 	return slices.DeleteFunc(slices.Clone(segments), func(p LogSegment) bool { return dead[p.To] })
 }
 
-// HasAbandoned reports whether the volume has provably abandoned the record at a position. A store that has merely lost
-// the record is no proof. HasAbandoned makes no request unless h lists an abandoned record that far on.
-func (a *Archive) HasAbandoned(ctx context.Context, h *Manifest, at epochs.Position) (bool, error) {
+// HasAbandoned reports whether the volume has abandoned a standby's state m. A store that has merely lost the record of
+// m is no evidence. HasAbandoned makes no request unless h lists an abandoned record that far on.
+func (a *Archive) HasAbandoned(ctx context.Context, h *Manifest, m writers.Moment) (bool, error) {
+	at := PositionOf(m)
 	// The epoch of record 1 is exempt, because accepting an image alters that entry (epochs.Unlike).
 	begunAgain := func(e Epoch) bool {
 		return e.Epoch == at.Epoch && e.First > 1 && at.EpochSum != 0 && e.Sum != at.EpochSum
@@ -107,7 +108,15 @@ func (a *Archive) HasAbandoned(ctx context.Context, h *Manifest, at epochs.Posit
 			return leads, err
 		}
 	}
-	return false, nil
+	return h.wentBackOver(TimedPos{at.Pos, m.Time}), nil
+}
+
+// wentBackOver reports whether the times place a record, which may be pruned, in an abandoned history: it precedes an
+// abandoned record in number and time, and the volume has since written a lower number. Either sign alone could come
+// from a clock that was set back, and a store that has lost the newest records.
+func (h *Manifest) wentBackOver(at TimedPos) bool {
+	return len(h.Timelines) > 0 && h.End().Seq < at.Seq && h.End().Time > at.Time &&
+		slices.ContainsFunc(h.Abandonments, func(p TimedPos) bool { return at.Seq <= p.Seq && at.Time <= p.Time })
 }
 
 // has reports whether the journal still has the record at a position.

@@ -16,7 +16,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore/storetest"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -52,31 +51,21 @@ func TestArchiveFollowsAServerThatWasPutBack(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w, _ := modeltest.FilledWorld(t, 5, 1<<20, false)
 				w.Up[0].ChangesSince = w.ChangesSince
-				live := func(restarts, writes int) epochs.Position {
-					for range restarts {
-						w.Lead()
-					}
-					w.Scatter(writes, 1<<20)
-					return epochs.Locate(w.EpochStarts, w.Last())
-				}
-				shared := live(0, 2)
-				lost := live(c[0], 20)
+				shared := live(w, 0, 2)
+				lost := live(w, c[0], 20)
 				w.NextBase(retention.Keep{})
 				revert(w, shared.Seq)
-				kept := live(c[1], c[2])
+				kept := live(w, c[1], c[2])
 				prevail(w)
 				w.Newest()
-				for at, want := range map[epochs.Position]bool{shared: false, lost: true, kept: false} {
-					if got, err := w.Up[0].Archive.HasAbandoned(t.Context(), w.Up[0].StoredManifest(), at); got != want || err != nil {
-						t.Errorf("HasAbandoned(%v) = %t, %v", at, got, err)
-					}
-				}
-				live(0, 30)
+				wantAbandoned(w, true, lost)
+				wantAbandoned(w, false, shared, kept)
+				live(w, 0, 30)
 				w.First = w.Commit + 1 // a gap, so that neither the journal nor the archived records show the old positions
 				w.NextBase(retention.Keep{})
 				w.Newest()
 				p, _ := restore.PlanNewest(t.Context(), w.Up[0].Archive)
-				if continues, err := p.Continues(t.Context(), p.Manifest, lost); continues || err != nil {
+				if continues, err := p.Continues(t.Context(), p.Manifest, archive.PositionOf(lost)); continues || err != nil {
 					t.Errorf("the new base continues the abandoned state, or %v", err)
 				}
 			})

@@ -3,7 +3,6 @@ package standby
 import (
 	"context"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 )
@@ -39,7 +38,7 @@ func (x *session) isAbandoned(ctx context.Context, m writers.Moment) (bool, erro
 	if x.cached || x.source.Manifest == nil || m.Void || m.Volume != x.state.Source.Volume {
 		return false, nil
 	}
-	return x.a.HasAbandoned(ctx, x.source.Manifest, archive.PositionOf(m))
+	return x.a.HasAbandoned(ctx, x.source.Manifest, m)
 }
 
 // isNewerThanDescription reports whether the source has taken the original of the snapshot b after it wrote its

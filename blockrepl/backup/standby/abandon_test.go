@@ -1,0 +1,47 @@
+package standby_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+)
+
+// Bug: no archived record tied the standby to the abandoned history, so it kept the forgotten writes.
+func TestStandbyLeavesAForgottenStateWhoseRecordIsPruned(t *testing.T) {
+	w := &world{tune: func(_ *site, o *server.Options) {
+		o.Archive.Bases = time.Minute
+		o.Archive.Keep.Age = time.Minute
+	}}
+	w.begin(t, 1, 1, func(w *world) {
+		a, b := w.a, w.b
+		a.create(disk, 8*slotApart)
+		a.put(disk, 1, 0)
+		a.awaitArchived(disk)
+		b.follow(client.FollowRequest{})
+		putBack := a.saveMachines()
+		a.put(disk, 2, slices.Repeat([]int{1}, 20)...)
+		a.killAll() // so that the standby's epoch is later than the one that the server begins again
+		a.startAll()
+		a.put(disk, 2, 1)
+		b.awaitSameRecord(a, disk)
+		reached := b.volume(disk).Standby().Has.Seq
+		b.killAll()
+		stored := archive.Archive{Store: w.bucket.At(0), Volume: a.volume(disk).UUID()}
+		w.await("the pruning of the standby's record", func() bool {
+			a.put(disk, 2, 1)
+			time.Sleep(time.Minute) // virtual time, for a base
+			left, err := stored.Segments(w.t.Context(), 0)
+			return err == nil && len(left) > 0 && left[0].From.Seq > reached
+		})
+		putBack()
+		a.put(disk, 3, 2)
+		w.await("the backup", a.vouches)
+		a.wantRestored(disk, "", row(1, 0, 3))
+		b.startAll() // any earlier, it would catch up with the end of the forgotten history
+		wantEverywhere(a, b, row(1, 0, 3))
+	})
+}
