@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
@@ -119,7 +120,7 @@ func isList(name string) bool {
 	return ok
 }
 
-// HeartbeatWriter stores the heartbeats of one server. It is not safe for concurrent use.
+// HeartbeatWriter stores the heartbeats of one server. Only Inherited is safe for concurrent use.
 type HeartbeatWriter struct {
 	store  objstore.Store
 	key    Key
@@ -138,6 +139,10 @@ type HeartbeatWriter struct {
 
 	twin   twin
 	reread time.Time // when CheckTwin last read the heartbeat
+	putAt  time.Time // when the last attempt to store a heartbeat ended
+	intact bool      // the last CheckTwin has read the last heartbeat of this writer
+
+	inherited atomic.Pointer[beat] // the server's last heartbeat before this writer's first; nil until it has been read
 }
 
 // entryList is a stored list of heartbeat entries, to which later heartbeats refer. The zero value stands for no list.
@@ -179,6 +184,7 @@ func (w *HeartbeatWriter) Put(ctx context.Context, now time.Time, live []Heartbe
 	}
 	w.count++
 	err := w.put(ctx, name, heartbeat{Time: now, Run: w.run, Count: w.count, List: list.name, Entries: differing(all, list.entries), AlwaysNew: w.alwaysNew})
+	w.putAt = time.Now()
 	renamed := name != w.name || list.name != w.list.name
 	if renamed { // even after an error, because the store may have received the heartbeat
 		w.earlier = []string{w.name, w.list.name}
@@ -207,29 +213,40 @@ func (w *HeartbeatWriter) put(ctx context.Context, name string, h heartbeat) err
 	return w.store.Put(ctx, name, object, false)
 }
 
-// resume reads the server's last heartbeat, so that a restart does not erase when a volume was last seen.
-func (w *HeartbeatWriter) resume(ctx context.Context, now time.Time) error {
+// readLast returns the server's newest heartbeat and its name. Both are empty if the store has none.
+func (w *HeartbeatWriter) readLast(ctx context.Context, now time.Time) (last *beat, lastName string, _ error) {
 	names := map[string]bool{periodic(w.server, now): true}
 	listed, err := listHeartbeats(ctx, w.store)
 	if err != nil {
-		return err
+		return nil, "", err
 	}
 	for _, o := range listed {
 		if strings.HasPrefix(o.Name, w.server) {
 			names[o.Name] = true
 		}
 	}
-	last := &beat{entries: map[record.VolumeID]HeartbeatEntry{}}
+	last = &beat{entries: map[record.VolumeID]HeartbeatEntry{}}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		b, err := readBeat(ctx, w.store, w.key, name, nil)
 		if err != nil && !IsUnreadable(err) {
-			return err
+			return nil, "", err
 		}
 		if err == nil && b.Time.After(last.Time) {
 			last = b
-			w.name = name
+			lastName = name
 		}
 	}
+	w.inherited.CompareAndSwap(nil, last)
+	return last, lastName, nil
+}
+
+// resume reads the server's last heartbeat, so that a restart does not erase when a volume was last seen.
+func (w *HeartbeatWriter) resume(ctx context.Context, now time.Time) error {
+	last, name, err := w.readLast(ctx, now)
+	if err != nil {
+		return err
+	}
+	w.name = name
 	// The list's time stays zero, so the next Put replaces the list.
 	w.entries = last.entries
 	w.time = last.Time

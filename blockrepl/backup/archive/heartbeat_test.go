@@ -243,3 +243,21 @@ func TestAssumedTwinEndsOnlyWhileTheStoreIsRead(t *testing.T) {
 		}
 	})
 }
+
+// The clock of the ended process had jumped between its last two heartbeats.
+func TestDelayedHeartbeatsAreNoTwin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := storetest.NewMemoryStore()
+		ended, w := archive.NewHeartbeatWriter(s, nil, record.Incarnation{1}), archive.NewHeartbeatWriter(s, nil, record.Incarnation{1})
+		for _, jump := range []time.Duration{0, time.Hour} {
+			beatOnce(t, w, heartbeatEntriesOf(1))
+			if err := ended.Put(t.Context(), time.Now().Add(jump), heartbeatEntriesOf(1)); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Minute)
+			if lives, _ := w.CheckTwin(t.Context()); lives {
+				t.Error("a twin is reported")
+			}
+		}
+	})
+}

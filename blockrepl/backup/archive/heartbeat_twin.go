@@ -4,6 +4,8 @@ import (
 	"context"
 	"math/rand/v2"
 	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the server's heartbeat job. Does: notices a twin, which is another process that stores heartbeats under
@@ -16,12 +18,13 @@ const twinGoneAfter = 5 * HeartbeatEvery
 type twin struct {
 	run         uint64
 	first, last time.Time // of the heartbeats of run, by its own clock
+	met         time.Time // when first was read
 	seen        time.Time // when last was first read
 	lives       bool
 }
 
-// after returns the state once the writer of the run own has read h. Heartbeats within uploadDelayMax of each other
-// prove nothing, because they may be the delayed writes of a process that has ended.
+// after returns the state once the writer of the run own has read h. Heartbeats that were made or read within
+// uploadDelayMax of each other prove nothing, because they may be the delayed writes of a process that has ended.
 func (t twin) after(h *heartbeat, own uint64, now time.Time) twin {
 	if h.Run == own || h.Run == t.run && h.Time.Equal(t.last) {
 		if now.Sub(t.seen) >= twinGoneAfter {
@@ -30,10 +33,10 @@ func (t twin) after(h *heartbeat, own uint64, now time.Time) twin {
 		return t
 	}
 	if h.Run != t.run {
-		t.run, t.first = h.Run, h.Time
+		t.run, t.first, t.met = h.Run, h.Time, now
 	}
 	t.last, t.seen = h.Time, now
-	t.lives = t.lives || t.last.Sub(t.first) > uploadDelayMax
+	t.lives = t.lives || t.last.Sub(t.first) > uploadDelayMax && now.Sub(t.met) > uploadDelayMax
 	return t
 }
 
@@ -49,6 +52,7 @@ func (w *HeartbeatWriter) AssumeTwin() {
 // Call CheckTwin before each Put, because Put erases the evidence. A conditional Put would save the read, but some
 // stores ignore the condition.
 func (w *HeartbeatWriter) CheckTwin(ctx context.Context) (lives, gone bool) {
+	w.intact = false
 	name := w.name
 	if !anyLive(w.entries) {
 		if !w.twin.lives {
@@ -71,7 +75,23 @@ func (w *HeartbeatWriter) CheckTwin(ctx context.Context) (lives, gone bool) {
 	if h.Run == w.run && h.Count > w.count { // this machine was copied or put back together with its memory
 		w.run = rand.Uint64()
 	}
+	w.intact = err == nil && h.Run == w.run && h.Count == w.count
 	wasSeen := !w.twin.seen.IsZero()
 	w.twin = w.twin.after(&h, w.run, time.Now())
 	return w.twin.lives, wasSeen && w.twin.seen.IsZero()
+}
+
+// Unreplaced returns for how long the last heartbeat had stood when CheckTwin read it. It returns false if the last
+// CheckTwin has read anything else, or nothing.
+func (w *HeartbeatWriter) Unreplaced() (time.Duration, bool) { return w.reread.Sub(w.putAt), w.intact }
+
+// Inherited returns the last committed record of a volume that the server's heartbeat reported before this writer
+// replaced it, or 0. now is the server's time.
+func (w *HeartbeatWriter) Inherited(ctx context.Context, now time.Time, id record.VolumeID) (record.Seq, error) {
+	if w.inherited.Load() == nil {
+		if _, _, err := w.readLast(ctx, now); err != nil {
+			return 0, err
+		}
+	}
+	return w.inherited.Load().entries[id].Number, nil
 }

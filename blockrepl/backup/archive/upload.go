@@ -61,6 +61,8 @@ type Uploader struct {
 	Activation func() *Activation
 	// Veto, if set, returns why no archived record may be abandoned at present, or nil.
 	Veto func() error
+	// Doubt, if set, returns why a newer epoch does not yet show that the writer of the records after common is gone, or nil.
+	Doubt func(ctx context.Context, common record.Seq) error
 
 	manifest  *Manifest // reconciled with the stored segments; nil before the first Refresh
 	stored    *Manifest // as stored; nil if the store has none
@@ -342,9 +344,8 @@ func (u *Uploader) join(ctx context.Context, h *Manifest) (gap string, err error
 		if err := u.veto(); err != nil {
 			return "", err
 		}
-		if !u.mayCut(h, common) {
-			return "", fmt.Errorf("%w: server %s, at %s; if this cluster was put back in time, its backups continue once that history has not grown for %.0f minutes",
-				ErrNewer, h.Server, FormatMoment(h.Written.UnixNano()), newerFor.Minutes())
+		if err := u.mayCut(ctx, h, common); err != nil {
+			return "", err
 		}
 		gap = wentBack(common, h.End().Seq)
 		if err := u.goBack(ctx, h, common); err != nil {
@@ -420,15 +421,23 @@ func (u *Uploader) maySkip(asked error) error {
 	return fmt.Errorf("this server lacks records that the archive needs: %w", asked)
 }
 
-// mayCut reports whether the archived records that diverge from the journal may be abandoned: either their epoch is
-// older than the journal's, or they have not grown for newerFor. A deposed master, which has committed nothing after the
-// last common record, never abandons its successor's records.
-func (u *Uploader) mayCut(h *Manifest, common record.Seq) bool {
+// mayCut returns nil if the archived records that diverge from the journal may be abandoned: either their epoch is
+// older than the journal's and there is no Doubt, or they have not grown for newerFor. A deposed master, which has
+// committed nothing after the last common record, never abandons its successor's records.
+func (u *Uploader) mayCut(ctx context.Context, h *Manifest, common record.Seq) error {
+	obstacle := fmt.Errorf("%w: server %s, at %s; if this cluster was put back in time, its backups continue once that history has not grown for %.0f minutes",
+		ErrNewer, h.Server, FormatMoment(h.Written.UnixNano()), newerFor.Minutes())
 	ours := u.Journal.Epochs()
 	if len(ours) > 0 && (len(h.Epochs) == 0 || h.Epochs[len(h.Epochs)-1].Epoch.Less(ours[len(ours)-1].Epoch)) {
-		return true
+		if u.Doubt == nil {
+			return nil
+		}
+		obstacle = u.Doubt(ctx, common)
 	}
-	return u.newer.hasStopped(h.End()) && common < u.Journal.Committed()
+	if obstacle != nil && u.newer.hasStopped(h.End()) && common < u.Journal.Committed() {
+		return nil
+	}
+	return obstacle
 }
 
 func (u *Uploader) begin(h *Manifest, now record.Seq) error {

@@ -138,7 +138,7 @@ func newArchiver(v Volume, host Host, from *Options) *Archiver {
 	o.Bases = cmp.Or(o.Bases, DefaultBases)
 	a := &Archiver{v: v, host: host, o: o, from: from, jobs: host.Jobs.Part(v.Name, host.Logger), covers: map[snapshotID]restore.Cover{}}
 	a.up = archive.Uploader{Journal: records{a}, About: a.about, ChangesSince: a.changesSince, LastBreak: a.lastBreak, Activation: a.activation,
-		Veto: host.Service.Twin}
+		Veto: host.Service.Twin, Doubt: a.doubtOriginal}
 	a.noBaseSince = time.Now()
 	a.keepsRecords.Store(true) // keep records for the archive until the first round decides
 	a.keep.Store(host.KeepBytes)

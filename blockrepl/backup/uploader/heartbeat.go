@@ -99,25 +99,40 @@ func (a *Archiver) announcedNumber() record.Seq {
 	return last.Number
 }
 
+// heartbeatWriter stores the server's heartbeats under one version of the settings.
+type heartbeatWriter struct {
+	*archive.HeartbeatWriter
+	options *Options
+	// doubted is set once a volume asks whether this server is a copy of a running one, and alone once the answer is no.
+	doubted, alone atomic.Bool
+}
+
+// currentWriter returns the writer for the present settings, or nil if the server has no archive.
+func (s *Service) currentWriter() *heartbeatWriter {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	o := s.Options()
+	if o == nil {
+		return nil
+	}
+	if s.writer == nil || s.writer.options != o {
+		s.writer = &heartbeatWriter{HeartbeatWriter: archive.NewHeartbeatWriter(o.Store, o.Key, s.cluster.Incarnation), options: o}
+		if s.twin.lives.Load() { // other settings may name the same store
+			s.writer.AssumeTwin()
+		}
+	}
+	return s.writer
+}
+
 // addSharedJobs adds the two jobs that serve all volumes: one stores the server's heartbeat, and one lists the
 // descriptions.
 func (s *Service) addSharedJobs(runner *jobs.Runner) {
-	var writer *archive.HeartbeatWriter
-	var options *Options // the settings with which writer was made
 	s.heartbeatJob = runner.Add(jobs.Kind{Name: "store the heartbeat in the archive", Routine: true, Every: archive.HeartbeatEvery, Gap: archive.HeartbeatGap,
 		Retry: backoff.Between(archive.HeartbeatGap, describeRetry), Warn: "the heartbeat is not stored in the archive, so a standby site cannot tell whether this server's backups are current"}, func(ctx context.Context) error {
-		o := s.Options()
-		if o == nil {
-			return nil
+		if w := s.currentWriter(); w != nil {
+			return s.beat(ctx, w)
 		}
-		if o != options {
-			writer = archive.NewHeartbeatWriter(o.Store, o.Key, s.cluster.Incarnation)
-			options = o
-			if s.twin.lives.Load() { // other settings may name the same store
-				writer.AssumeTwin()
-			}
-		}
-		return s.beat(ctx, writer, o)
+		return nil
 	})
 	s.listingJob = runner.Add(jobs.Kind{Name: "check the descriptions in the archive", Routine: true, Every: listEvery,
 		Retry: backoff.Between(describeEvery, describeRetry)}, s.listDescriptions)
@@ -134,8 +149,12 @@ func (s *Service) archiversUsing(o *Options) (list []*Archiver) {
 	return list
 }
 
-func (s *Service) beat(ctx context.Context, w *archive.HeartbeatWriter, o *Options) error {
-	s.watchTwin(ctx, w, o)
+func (s *Service) beat(ctx context.Context, w *heartbeatWriter) error {
+	o := w.options
+	s.watchTwin(ctx, w.HeartbeatWriter, o)
+	if s.listenForOriginal(w) {
+		return nil
+	}
 	var live []archive.HeartbeatEntry
 	said := map[*Archiver]*archive.HeartbeatEntry{}
 	for _, a := range s.archiversUsing(o) {

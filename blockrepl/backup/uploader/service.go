@@ -39,7 +39,8 @@ type Service struct {
 	baseSlots                slotQueue // held while a round begins a base (full backup)
 	demandSlots              slotQueue // held by a round that has begun a demanded audit
 
-	twin twinState
+	twin   twinState
+	writer *heartbeatWriter // guarded by mu; see currentWriter
 
 	removalsJob   *jobs.Job // notes removed volumes in the archive; see removals.go
 	notedRemovals atomic.Pointer[notedRemovals]

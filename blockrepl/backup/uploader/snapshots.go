@@ -264,7 +264,7 @@ func (a *Archiver) dropSnapshot() {
 func (a *Archiver) retention(ctx context.Context) retention.Keep {
 	keep, stored := a.o.Keep, a.stored.Load()
 	own, ok := a.own(ctx)
-	if !ok || stored == nil { // prune nothing, because this server may not know all snapshots
+	if !ok || stored == nil || a.host.Service.Twin() != nil { // prune nothing, because this server may not know all that is needed
 		return retention.Keep{Elsewhere: keep.Elsewhere}
 	}
 	hopeless := selected(a.namedSnapshots(), func(s Snapshot) bool {

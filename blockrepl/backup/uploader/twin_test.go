@@ -8,6 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
@@ -123,4 +124,29 @@ func TestTwinOfAnyServerHoldsUpTheWaitEvenAfterARestart(t *testing.T) {
 			c.Must(nil, c.Servers[copied].Uploader().Twin())
 		})
 	}
+}
+
+func TestNothingIsPrunedBesideATwin(t *testing.T) {
+	store := archivetest.NewRemoteStore(t)
+	o := uploader.Options{Store: store, Bases: time.Minute, Keep: retention.Keep{Age: 6 * time.Minute}}
+	servertest.InBubble(t, 1, slowly(o), func(t *testing.T, c *servertest.Cluster) {
+		ctx := t.Context()
+		c.Start(0)
+		c.Must(c.Operator(0).Create(ctx, "db", client.CreateRequest{SizeBytes: 64 << 10, Servers: []string{"a"}}))
+		v, conn, began := c.Servers[0].Volume("db"), c.ConnectTo(0, "db"), time.Now()
+		defer conn.Close()
+		twin := archive.NewHeartbeatWriter(store, nil, c.Servers[0].Uploader().Incarnation())
+		for _, runs := range []bool{true, false} {
+			for i := range byte(12) {
+				conn.Write(0, []byte{1 + i})
+				time.Sleep(61 * time.Second)
+				if runs {
+					c.Must(nil, twin.Put(ctx, time.Now(), []archive.HeartbeatEntry{{Volume: v.UUID()}}))
+				}
+			}
+			if oldest := v.Archived().Oldest.Sub(began); (oldest < time.Minute) != runs {
+				t.Errorf("the twin runs: %t; the oldest base was made after %v", runs, oldest)
+			}
+		}
+	})
 }

@@ -1,0 +1,115 @@
+package standby_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+)
+
+// withCopy runs f on a site and a stopped copy of its machines, which will boot into a newer epoch. All sleeps are in
+// virtual time.
+func withCopy(t *testing.T, f func(w *world, a, twin *site)) {
+	for servers := 1; servers <= 2; servers++ {
+		t.Run(fmt.Sprint(servers, " servers"), func(t *testing.T) {
+			seed := uint64(servers) // only one of the stores keeps versions
+			dir := t.TempDir()
+			w := &world{tune: func(s *site, o *server.Options) {
+				rareAudits(s, o)
+				o.DataDir = dir
+			}}
+			w.begin(t, seed, servers, func(w *world) {
+				a := w.a
+				w.b.killAll()
+				twin := w.newSite(a.name, 1, servers, seed)
+				twin.killAll()
+				a.create(disk, 8*slotApart)
+				a.put(disk, 1, 0)
+				time.Sleep(time.Minute)
+				w.await("the backup", a.vouches)
+				time.Sleep(1234 * time.Millisecond) // between the servers' timers
+				for i := range a.Servers {
+					from, _ := a.dataDir(i)
+					to, _ := twin.dataDir(i)
+					a.must(nil, to.RemoveAll(dir))
+					a.must(vfs.Clone(from, to, dir, dir))
+				}
+				f(w, a, twin)
+			})
+		})
+	}
+}
+
+func TestBootedCopyAbandonsNothingOfARunningOriginal(t *testing.T) {
+	withCopy(t, func(w *world, a, twin *site) {
+		a.put(disk, 2, 1)
+		time.Sleep(time.Minute)
+		stored := archive.Archive{Store: w.bucket.At(0), Volume: a.volume(disk).UUID()}
+		twin.startAll()
+		twin.put(disk, 3, 2)
+		time.Sleep(15 * time.Second)
+		twin.killAll() // a restart must not end the doubt
+		twin.startAll()
+		for minute := range 13 {
+			time.Sleep(time.Minute)
+			h, err := stored.Manifest(w.t.Context())
+			a.must(h, err)
+			if len(h.Abandonments) > 0 || twin.vouches() {
+				w.t.Fatalf("minute %d: the copy vouches, or has abandoned %v", minute, h.Abandonments)
+			}
+		}
+		if !a.status(disk).Archive.Twin || !twin.status(disk).Archive.Twin {
+			w.t.Error("a side does not report the other")
+		}
+		a.put(disk, 4, 2)
+		time.Sleep(time.Minute)
+		a.wantRestored(disk, "", row(1, 2, 4))
+	})
+}
+
+func TestBootedCopySoonReplacesAStoppedOriginal(t *testing.T) {
+	withCopy(t, func(w *world, a, twin *site) {
+		a.put(disk, 2, 1)
+		time.Sleep(time.Minute)
+		stored := archive.Archive{Store: w.bucket.At(0), Volume: a.volume(disk).UUID()}
+		a.killAll()
+		twin.startAll()
+		twin.put(disk, 3, 1)
+		began := time.Now()
+		w.await("the abandonment", func() bool {
+			h, err := stored.Manifest(w.t.Context())
+			return err == nil && len(h.Abandonments) > 0
+		})
+		if took := time.Since(began); took < time.Minute || took > 90*time.Second {
+			w.t.Errorf("the abandonment took %v", took)
+		}
+		w.await("the backup", twin.vouches)
+		twin.wantRestored(disk, "", row(1, 3))
+	})
+}
+
+// The copy lacks no record, so it cannot tell its boot from a restart, and continues the archive.
+func TestOriginalTakesTheArchiveBackFromABootedCopy(t *testing.T) {
+	withCopy(t, func(w *world, a, twin *site) {
+		twin.startAll()
+		twin.put(disk, 3, 1)
+		time.Sleep(30 * time.Second)
+		for _, stamp := range []uint16{2, 4} { // before the copy is noticed, and after
+			if a.vouches() {
+				w.t.Error("the original vouches for the copy's backup")
+			}
+			if got, _, err := a.restore(disk, ""); !archivedStateHint.MatchString(fmt.Sprint(err)) {
+				w.t.Errorf("got %v, %v; want a refusal", got, err)
+			}
+			a.put(disk, stamp, 1)
+			time.Sleep(5 * time.Minute)
+		}
+		twin.killAll()
+		w.await("the mended backup", a.vouches)
+		a.wantRestored(disk, "", row(1, 4))
+	})
+}
