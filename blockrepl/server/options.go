@@ -88,6 +88,8 @@ type Options struct {
 
 	Logger  *slog.Logger
 	Version string
+	// Boot identifies the host's present boot. If it is "", the backups treat a reboot like a restart.
+	Boot string
 	// OnEvent, if not nil, is called for each event added to this server's event log. It must not block.
 	OnEvent func(client.StateChange)
 

@@ -58,6 +58,8 @@ type heartbeat struct {
 	Entries []HeartbeatEntry `json:"notices,omitempty"`
 	// AlwaysNew is set if release 0.5.0 has stored neither this heartbeat nor an earlier one of the same server.
 	AlwaysNew bool `json:"always_new,omitempty"`
+	// Boot identifies the boot of the writer's host, or is "".
+	Boot string `json:"boot,omitempty"`
 }
 
 const (
@@ -120,8 +122,10 @@ func isList(name string) bool {
 	return ok
 }
 
-// HeartbeatWriter stores the heartbeats of one server. Only Inherited is safe for concurrent use.
+// HeartbeatWriter stores the heartbeats of one server. Only Inherited and WatchBoot are safe for concurrent use.
 type HeartbeatWriter struct {
+	Boot string // the id of the host's boot, or ""; set it before the first use
+
 	store  objstore.Store
 	key    Key
 	server string
@@ -183,7 +187,7 @@ func (w *HeartbeatWriter) Put(ctx context.Context, now time.Time, live []Heartbe
 		}
 	}
 	w.count++
-	err := w.put(ctx, name, heartbeat{Time: now, Run: w.run, Count: w.count, List: list.name, Entries: differing(all, list.entries), AlwaysNew: w.alwaysNew})
+	err := w.put(ctx, name, heartbeat{Time: now, Run: w.run, Count: w.count, List: list.name, Entries: differing(all, list.entries), AlwaysNew: w.alwaysNew, Boot: w.Boot})
 	w.putAt = time.Now()
 	renamed := name != w.name || list.name != w.list.name
 	if renamed { // even after an error, because the store may have received the heartbeat
@@ -213,25 +217,39 @@ func (w *HeartbeatWriter) put(ctx context.Context, name string, h heartbeat) err
 	return w.store.Put(ctx, name, object, false)
 }
 
-// readLast returns the server's newest heartbeat and its name. Both are empty if the store has none.
-func (w *HeartbeatWriter) readLast(ctx context.Context, now time.Time) (last *beat, lastName string, _ error) {
+// readOwn returns the server's current heartbeats by name, without the unreadable ones.
+func (w *HeartbeatWriter) readOwn(ctx context.Context, now time.Time) (map[string]*beat, error) {
 	names := map[string]bool{periodic(w.server, now): true}
 	listed, err := listHeartbeats(ctx, w.store)
 	if err != nil {
-		return nil, "", err
+		return nil, err
 	}
 	for _, o := range listed {
 		if strings.HasPrefix(o.Name, w.server) {
 			names[o.Name] = true
 		}
 	}
-	last = &beat{entries: map[record.VolumeID]HeartbeatEntry{}}
+	beats := map[string]*beat{}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		b, err := readBeat(ctx, w.store, w.key, name, nil)
-		if err != nil && !IsUnreadable(err) {
-			return nil, "", err
+		if err == nil {
+			beats[name] = b
+		} else if !IsUnreadable(err) {
+			return nil, err
 		}
-		if err == nil && b.Time.After(last.Time) {
+	}
+	return beats, nil
+}
+
+// readLast returns the server's newest heartbeat and its name. Both are empty if the store has none.
+func (w *HeartbeatWriter) readLast(ctx context.Context, now time.Time) (last *beat, lastName string, _ error) {
+	beats, err := w.readOwn(ctx, now)
+	if err != nil {
+		return nil, "", err
+	}
+	last = &beat{entries: map[record.VolumeID]HeartbeatEntry{}}
+	for _, name := range slices.Sorted(maps.Keys(beats)) {
+		if b := beats[name]; b.Time.After(last.Time) {
 			last = b
 			lastName = name
 		}

@@ -134,6 +134,11 @@ func (s *Saver) save(ctx context.Context, atOnce bool) error {
 	if s.settings.IsEmpty() && len(ends) == 0 || !atOnce && !s.isDue(ends) {
 		return cmp.Or(unrevised, unread)
 	}
+	if err := s.server.Uploader().CheckBoot(ctx, o); errors.Is(err, uploader.ErrBooted) && !atOnce {
+		return cmp.Or(unrevised, unread)
+	} else if err != nil {
+		return err
+	}
 	began := time.Now()
 	if err := s.writer.upload(ctx, s.settings, s.server.Audit(), ends); err != nil || atOnce {
 		return cmp.Or(err, unrevised, unread)

@@ -2,6 +2,7 @@ package standby_test
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -14,6 +15,10 @@ import (
 // withCopy runs f on a site and a stopped copy of its machines, which will boot into a newer epoch. All sleeps are in
 // virtual time.
 func withCopy(t *testing.T, f func(w *world, a, twin *site)) {
+	withTunedCopy(t, func(*site, *server.Options) {}, f)
+}
+
+func withTunedCopy(t *testing.T, tune func(*site, *server.Options), f func(w *world, a, twin *site)) {
 	for servers := 1; servers <= 2; servers++ {
 		t.Run(fmt.Sprint(servers, " servers"), func(t *testing.T) {
 			seed := uint64(servers) // only one of the stores keeps versions
@@ -21,6 +26,7 @@ func withCopy(t *testing.T, f func(w *world, a, twin *site)) {
 			w := &world{tune: func(s *site, o *server.Options) {
 				rareAudits(s, o)
 				o.DataDir = dir
+				tune(s, o)
 			}}
 			w.begin(t, seed, servers, func(w *world) {
 				a := w.a
@@ -92,7 +98,7 @@ func TestBootedCopySoonReplacesAStoppedOriginal(t *testing.T) {
 	})
 }
 
-// The copy lacks no record, so it cannot tell its boot from a restart, and continues the archive.
+// The copy lacks no record and has no boot id, so it cannot tell its boot from a restart, and continues the archive.
 func TestOriginalTakesTheArchiveBackFromABootedCopy(t *testing.T) {
 	withCopy(t, func(w *world, a, twin *site) {
 		twin.startAll()
@@ -112,4 +118,76 @@ func TestOriginalTakesTheArchiveBackFromABootedCopy(t *testing.T) {
 		w.await("the mended backup", a.vouches)
 		a.wantRestored(disk, "", row(1, 4))
 	})
+}
+
+func TestTwinOfAnotherBootLeavesTheArchiveToItsOriginal(t *testing.T) {
+	for _, ahead := range []time.Duration{0, 13 * time.Hour} {
+		reboots := map[*site]int{}
+		withTunedCopy(t, func(s *site, o *server.Options) {
+			o.Boot = fmt.Sprint(s.index, "-", reboots[s])
+			o.Wall = func() time.Time { return time.Now().Add(time.Duration(s.index) * ahead) }
+		}, func(w *world, a, twin *site) {
+			stored := archive.Archive{Store: w.bucket.At(0), Volume: a.volume(disk).UUID()}
+			want := func(s *site, failure string) {
+				w.t.Helper()
+				if got := s.status(disk).Archive; !strings.Contains(got.Failure, failure) || s.vouches() {
+					w.t.Fatalf("site %d vouches, or does not say %q: %+v", s.index, failure, got)
+				}
+			}
+			continues := func(stamp uint16, least, most time.Duration) {
+				w.t.Helper()
+				a.killAll()
+				began := time.Now()
+				a.startAll()
+				a.put(disk, stamp, 1)
+				w.await("the original's backup", a.vouches)
+				if took := time.Since(began); took < least || took > most {
+					w.t.Errorf("write %d was backed up after %v", stamp, took)
+				}
+				a.wantRestored(disk, "", row(1, stamp))
+			}
+			twin.startAll()
+			twin.put(disk, 3, 1)
+			twin.create("other", 8*slotApart)
+			other := archive.Archive{Store: stored.Store, Volume: twin.volume("other").UUID()}
+			time.Sleep(15 * time.Second)
+			want(twin, "machine")
+			twin.killAll() // a restart must not end the doubt
+			twin.startAll()
+			time.Sleep(7 * time.Minute)
+			want(twin, "this server makes no backups")
+			if _, err := other.Description(w.t.Context()); err == nil {
+				w.t.Error("the copy has stored a description")
+			}
+			if !a.vouches() {
+				w.t.Error("the copy disturbs the original")
+			}
+			a.wantRestored(disk, "", row(1))
+			continues(2, 0, time.Minute)
+			reboots[a]++
+			continues(4, archive.ListenFor, 2*time.Minute)
+			want(twin, "this server makes no backups")
+		})
+	}
+}
+
+func TestTwinOfAnotherBootReplacesAStoppedOriginal(t *testing.T) {
+	for _, beside := range []time.Duration{0, 2 * time.Minute} {
+		withTunedCopy(t, func(s *site, o *server.Options) { o.Boot = fmt.Sprint(s.index) }, func(w *world, a, twin *site) {
+			a.put(disk, 2, 1)
+			time.Sleep(time.Minute)
+			twin.startAll()
+			time.Sleep(beside)
+			a.killAll()
+			twin.put(disk, 3, 1)
+			time.Sleep(95*time.Second + 2*beside)
+			h, err := (&archive.Archive{Store: w.bucket.At(0), Volume: twin.volume(disk).UUID()}).Manifest(w.t.Context())
+			twin.must(h, err)
+			if st := twin.status(disk).Archive; st.Twin || len(h.Abandonments) == 0 {
+				w.t.Errorf("after %v beside the original, the copy still waits: %+v", beside, st)
+			}
+			w.await("the backup", twin.vouches)
+			twin.wantRestored(disk, "", row(1, 3))
+		})
+	}
 }

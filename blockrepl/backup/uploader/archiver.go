@@ -233,6 +233,11 @@ func (a *Archiver) step(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return nil
 	}
+	if errors.Is(err, ErrBooted) {
+		a.job.WakeIn(archive.HeartbeatGap)
+		a.demands.noteRound(false, err)
+		return nil
+	}
 	if err != nil {
 		a.v.Warn("the archive lacks records; they wait in the journal", "archive", a.o.Store.String(), "err", err)
 	}
@@ -300,6 +305,9 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 		return nil
 	}
 	a.up.Archive = a.archive()
+	if err := a.host.Service.CheckBoot(ctx, a.from); err != nil {
+		return err
+	}
 	a.rank = rank
 	a.beginDemandedAudit()
 	defer a.releaseDemandSlot()

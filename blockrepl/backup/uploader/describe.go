@@ -192,6 +192,9 @@ func (a *Archiver) tendDescription(ctx context.Context) (_ *confirmation, err er
 		return a.tendDescription(ctx)
 	}
 	defer func() { a.publishDescribed(ctx, err) }()
+	if err := a.host.Service.CheckBoot(ctx, a.from); err != nil {
+		return nil, unlessBooted(err)
+	}
 	now := time.Now()
 	d := &a.describing
 	rereadDescription := a.rereadDescription.Swap(false)

@@ -64,6 +64,9 @@ func (r *removedExpiry) step(ctx context.Context) error {
 	if time.Now().Before(r.due) {
 		return nil
 	}
+	if err := r.CheckBoot(ctx, o); err != nil {
+		return unlessBooted(err)
+	}
 	stamps, err := inventory.DescriptionStamps(ctx, o.Store)
 	if err != nil {
 		return err

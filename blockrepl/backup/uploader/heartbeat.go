@@ -105,6 +105,7 @@ type heartbeatWriter struct {
 	options *Options
 	// doubted is set once a volume asks whether this server is a copy of a running one, and alone once the answer is no.
 	doubted, alone atomic.Bool
+	bootCheck      bootCheck
 }
 
 // currentWriter returns the writer for the present settings, or nil if the server has no archive.
@@ -117,6 +118,8 @@ func (s *Service) currentWriter() *heartbeatWriter {
 	}
 	if s.writer == nil || s.writer.options != o {
 		s.writer = &heartbeatWriter{HeartbeatWriter: archive.NewHeartbeatWriter(o.Store, o.Key, s.cluster.Incarnation), options: o}
+		s.writer.Boot = s.cluster.Boot
+		s.writer.bootCheck.turn = make(chan struct{}, 1)
 		if s.twin.lives.Load() { // other settings may name the same store
 			s.writer.AssumeTwin()
 		}
@@ -162,6 +165,11 @@ func (s *Service) beat(ctx context.Context, w *heartbeatWriter) error {
 		if n, vouches := a.heartbeatEntry(); vouches {
 			live = append(live, n)
 			said[a] = &n
+		}
+	}
+	if len(live) > 0 {
+		if err := s.CheckBoot(ctx, o); err != nil {
+			return unlessBooted(err)
 		}
 	}
 	if err := w.Put(ctx, s.cluster.Wall().UTC(), live); err != nil {

@@ -31,6 +31,7 @@ type Cluster struct {
 	Logger      *slog.Logger
 	Self        record.ServerID
 	Incarnation record.Incarnation
+	Boot        string // the id of the host's boot, or ""
 	// AskToPin calls Service.ServePin on other servers, until one succeeds.
 	AskToPin func(context.Context, PinRequest) error
 	// TellProof calls Service.HearProof on another server. It has a short timeout.
@@ -97,6 +98,9 @@ func (r *removals) step(ctx context.Context) error {
 	}
 	if len(due) == 0 {
 		return nil
+	}
+	if err := r.service.CheckBoot(ctx, o); err != nil {
+		return unlessBooted(err)
 	}
 	defer r.publish()
 	stored, err := inventory.Stored(ctx, o.Store)

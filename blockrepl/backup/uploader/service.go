@@ -181,6 +181,9 @@ func (s *Switch) Close() {
 // is ready to take over the sending.
 func (s *Switch) Status() *client.ArchiveStatus {
 	st := s.report()
+	if waits, _ := s.host.Service.bootState(); waits && st != nil && st.LeftOut == "" {
+		st.Failure = ErrBooted.Error()
+	}
 	if err := s.host.Service.Twin(); err != nil && st != nil && st.LeftOut == "" {
 		st.Twin = true
 		st.Failure = err.Error()

@@ -31,6 +31,9 @@ func (s *Service) recallTwin(mark datadir.TwinMark) {
 
 // Twin returns an error while a running copy of this server uses its archive.
 func (s *Service) Twin() error {
+	if _, heard := s.bootState(); heard {
+		return errOriginal
+	}
 	if s.twin.lives.Load() && s.Options() != nil {
 		return errTwin
 	}

@@ -12,10 +12,7 @@ import (
 
 // Comes from: a round that wants to abandon the archived records of an older epoch. Does: first listens for a running
 // original, because a booted copy of the machines has a newer epoch long before twin.go notices anything. Goes to: that
-// round.
-
-// listenFor is how long the server's heartbeat must stay unreplaced to show that no original runs.
-const listenFor = archive.HeartbeatEvery + 2*archive.HeartbeatGap
+// round. This covers the copies that reboot.go cannot tell from a restart, such as a container on the same host.
 
 var errListening = errors.New("the archive has writes that the volume does not have; this server gives them up in about a minute, unless it is a copy of a machine that still runs")
 
@@ -44,8 +41,8 @@ func (s *Service) listenForOriginal(w *heartbeatWriter) bool {
 	if !intact || !w.doubted.Load() || w.alone.Load() {
 		return false
 	}
-	if stood < listenFor {
-		s.heartbeatJob.WakeIn(listenFor - stood)
+	if stood < archive.ListenFor {
+		s.heartbeatJob.WakeIn(archive.ListenFor - stood)
 		return true
 	}
 	w.alone.Store(true)

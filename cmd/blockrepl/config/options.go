@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -31,6 +32,7 @@ func (c *Config) ServerOptions(peers *tls.Config, log *slog.Logger) server.Optio
 		Insecure:    c.Insecure,
 		Logger:      log,
 		Fleet:       c.Fleet(),
+		Boot:        uploader.HostBoot(),
 	}
 	if !c.FixedTimeout && c.PeerTimeout == Default().PeerTimeout {
 		o.Silence = server.DefaultSilence
