@@ -19,7 +19,7 @@ import (
 // history that they have forgotten, or in a lower one. Nor can the objects be deleted, because they may be locked.
 
 // Abandonments lists positions that have dropped out of the volume's history, in the order of their discovery: the end
-// of each abandoned chain of log segments, and each base on such a chain.
+// of each abandoned chain of log segments, each base on such a chain, and the first record of each abandoned epoch.
 type Abandonments []TimedPos
 
 // abandonmentsMax bounds the Abandonments of a manifest. Beyond it the oldest are dropped.
@@ -108,12 +108,32 @@ func (a *Archive) HasAbandoned(ctx context.Context, h *Manifest, m writers.Momen
 			return leads, err
 		}
 	}
-	return h.wentBackOver(TimedPos{at.Pos, m.Time}), nil
+	return h.hasAbandonedEpoch(at.EpochSum) || h.wentBackOver(TimedPos{at.Pos, m.Time}), nil
+}
+
+// hasAbandonedEpoch reports whether the volume has abandoned the whole epoch whose first record has this checksum. That
+// needs neither records nor clocks. An epoch that h merely lacks is no evidence, because h may be an old version.
+func (h *Manifest) hasAbandonedEpoch(sum uint64) bool {
+	return sum != 0 && !beginsEpoch(h.Epochs, sum) && slices.ContainsFunc(h.Abandonments, func(p TimedPos) bool { return p.Sum == sum })
+}
+
+func beginsEpoch(list []Epoch, sum uint64) bool {
+	return slices.ContainsFunc(list, func(e Epoch) bool { return e.Sum == sum })
+}
+
+// abandonEpochs lists the archived epochs that began after record common and are not among the journal's, own. It
+// spares those before own, which the journal may have pruned.
+func (h *Manifest) abandonEpochs(own []Epoch, common record.Seq) {
+	for _, e := range h.Epochs {
+		if len(own) > 0 && own[0].Epoch.Less(e.Epoch) && e.First > max(common, 1) && e.First <= h.End().Seq && !beginsEpoch(own, e.Sum) {
+			h.Abandonments = h.Abandonments.with(TimedPos{Pos: record.Pos{Seq: e.First, Sum: e.Sum}})
+		}
+	}
 }
 
 // wentBackOver reports whether the times place a record, which may be pruned, in an abandoned history: it precedes an
 // abandoned record in number and time, and the volume has since written a lower number. Either sign alone could come
-// from a clock that was set back, and a store that has lost the newest records.
+// from a clock that was set back, and a store that has lost the newest records. It serves where the epochs show nothing.
 func (h *Manifest) wentBackOver(at TimedPos) bool {
 	return len(h.Timelines) > 0 && h.End().Seq < at.Seq && h.End().Time > at.Time &&
 		slices.ContainsFunc(h.Abandonments, func(p TimedPos) bool { return at.Seq <= p.Seq && at.Time <= p.Time })
@@ -260,6 +280,7 @@ func (u *Uploader) goBack(ctx context.Context, h *Manifest, common record.Seq) e
 			h.Abandonments = h.Abandonments.with(l.To)
 		}
 	}
+	h.abandonEpochs(u.Journal.Epochs(), common)
 	if err := u.Archive.cut(ctx, h, common); err != nil {
 		return err
 	}
@@ -292,7 +313,10 @@ func (u *Uploader) listAbandoned(ctx context.Context, h *Manifest, common record
 // put back in time with its memory may have continued the archive beside a longer chain, which readers would prefer.
 func (u *Uploader) reviseAbandoned(ctx context.Context, h *Manifest) error {
 	if !slices.Equal(h.Abandonments, u.revised) {
-		h.Abandonments = slices.DeleteFunc(slices.Clone(h.Abandonments), func(p TimedPos) bool { return p.Seq <= u.Journal.Committed() && u.has(p.Pos) })
+		own := u.Journal.Epochs()
+		h.Abandonments = slices.DeleteFunc(slices.Clone(h.Abandonments), func(p TimedPos) bool {
+			return p.Seq <= u.Journal.Committed() && (u.has(p.Pos) || beginsEpoch(own, p.Sum))
+		})
 		u.revised = u.manifest.Abandonments
 		if len(h.Abandonments) < len(u.revised) { // check again, in case h is not stored
 			u.revised = nil

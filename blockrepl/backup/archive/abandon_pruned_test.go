@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // live restarts the server, writes, and returns the state that a standby would reach.
@@ -84,7 +85,32 @@ func TestArchiveFollowsAServerThatWasPutBackBeforeItsOldestRecord(t *testing.T) 
 				live(w, 0, 1)
 				w.Send(0, false)
 				wantAbandoned(w, false, live(w, 0, 1))
+				if c.lostRestarts > 0 {
+					wantAbandoned(w, true, pruned)
+				}
+				// The store has lost whole epochs, whose counters the forgotten history has used too.
+				wantAbandoned(w, false, shared, kept, live(w, 1, 1), live(w, 1, 1))
 			})
 		})
+	}
+}
+
+// The other side of a split brain may have listed an epoch whose first record the journal no longer has.
+func TestOwnEpochIsNeverAbandoned(t *testing.T) {
+	w, _ := modeltest.FilledWorld(t, 5, 1<<20, false)
+	u := w.Up[0]
+	live(w, 1, 3)
+	w.Send(0, false)
+	w.First = w.Commit
+	first := w.EpochStarts[len(w.EpochStarts)-1].First
+	unlisted := live(w, 0, 2)
+	h := u.Manifest()
+	h.Abandonments = archive.Abandonments{{Pos: first}, {Pos: record.Pos{Seq: unlisted.Seq + 9, Sum: 1}}}
+	if got, err := u.Archive.HasAbandoned(t.Context(), h, unlisted); got || err != nil {
+		t.Errorf("a state of the present epoch is abandoned, or %v", err)
+	}
+	w.Send(0, false)
+	if got := u.StoredManifest().Abandonments; len(got) != 1 || got.Has(first) {
+		t.Errorf("got %v, want only the foreign position", got)
 	}
 }

@@ -161,6 +161,7 @@ func (u *Uploader) abandonStray(ctx context.Context, h *Manifest) (gap string, e
 	if err != nil {
 		return "", err
 	}
+	h.abandonEpochs(u.Journal.Epochs(), common)
 	u.breaks++
 	return wentBack(common, s.End.Seq), u.Archive.cut(ctx, h, common)
 }

@@ -2,6 +2,7 @@ package standby_test
 
 import (
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -12,7 +13,15 @@ import (
 
 // Bug: no archived record tied the standby to the abandoned history, so it kept the forgotten writes.
 func TestStandbyLeavesAForgottenStateWhoseRecordIsPruned(t *testing.T) {
-	w := &world{tune: func(_ *site, o *server.Options) {
+	t.Run("the clock runs on", func(t *testing.T) { leavePrunedState(t, 0) })
+	t.Run("the clock goes back", func(t *testing.T) { leavePrunedState(t, 6*time.Hour) })
+}
+
+// leavePrunedState puts a source back while its standby is away, and the source's clock by clockBack.
+func leavePrunedState(t *testing.T, clockBack time.Duration) {
+	var slow [2]atomic.Int64 // by site
+	w := &world{tune: func(s *site, o *server.Options) {
+		o.Wall = func() time.Time { return time.Now().Add(-time.Duration(slow[s.index].Load())) }
 		o.Archive.Bases = time.Minute
 		o.Archive.Keep.Age = time.Minute
 	}}
@@ -37,6 +46,7 @@ func TestStandbyLeavesAForgottenStateWhoseRecordIsPruned(t *testing.T) {
 			left, err := stored.Segments(w.t.Context(), 0)
 			return err == nil && len(left) > 0 && left[0].From.Seq > reached
 		})
+		slow[a.index].Store(int64(clockBack))
 		putBack()
 		a.put(disk, 3, 2)
 		w.await("the backup", a.vouches)
