@@ -154,7 +154,7 @@ e2e: deps
 units:
 	BLOCKREPL_SYSTEMD=1 go test -v -count=1 ./cmd/blockrepl/commands -run TestUnits
 
-## kernel: ext4 and xfs on the kernel's own NBD client, as in each run of ci, and what docs/recipes.md has: LUKS, LVM,
+## kernel: ext4 and xfs on the kernel's own NBD client, as in each run of ci, and what docs/platforms/recipes.md has: LUKS, LVM,
 ## OCFS2, GFS2 and Ansible (root, Debian on amd64)
 kernel vm: PACKAGES += ansible-core cryptsetup-bin
 kernel vm: deps
@@ -247,7 +247,7 @@ release: build cross
 race: campaign-runner deps s3
 	bin/campaign/run gate race
 
-## bench: measures the figures of docs/performance.md and writes them there; PARTS=paths,disk selects some
+## bench: measures the figures of docs/planning/performance.md and writes them there; PARTS=paths,disk selects some
 bench: deps build
 	@.ci/deps install postgresql
 	go run ./bench -binary bin/blockrepl -publish -parts '$(PARTS)'

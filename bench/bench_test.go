@@ -92,12 +92,12 @@ func TestAimsRepeatNoFigureOfTheNeighbours(t *testing.T) {
 func TestPublishingKeepsOtherPartsAndNamesTheirMachines(t *testing.T) {
 	root := t.TempDir()
 	check(os.Mkdir(root+"/bench", 0o755))
-	check(os.Mkdir(root+"/docs", 0o755))
+	check(os.MkdirAll(root+"/docs/planning", 0o755))
 	(&result{Version: resultVersion}).write(root + "/" + publishedFile)
 	check(os.WriteFile(root+"/README.md", []byte("makes <!-- bench:headline -->0<!-- /bench --> writes"), 0o644))
 	check(os.WriteFile(root+"/bench/README.md", nil, 0o644))
-	check(os.WriteFile(root+"/docs/sizing.md", []byte("<!-- bench:costs --><!-- /bench -->"), 0o644))
-	check(os.WriteFile(root+"/docs/performance.md", []byte("<!-- bench:machine --><!-- /bench --><!-- bench:aims --><!-- /bench --> and <!-- bench:postgres --><!-- /bench -->"), 0o644))
+	check(os.WriteFile(root+"/docs/planning/sizing.md", []byte("<!-- bench:costs --><!-- /bench -->"), 0o644))
+	check(os.WriteFile(root+"/docs/planning/performance.md", []byte("<!-- bench:machine --><!-- /bench --><!-- bench:aims --><!-- /bench --> and <!-- bench:postgres --><!-- /bench -->"), 0o644))
 	paths := []sample{
 		{"paths", writeDeep.name, atMaster, figures{iops: 25349}},
 		{"paths", writeDeep.name, withoutTLS, figures{iops: 800}},
@@ -117,14 +117,14 @@ func TestPublishingKeepsOtherPartsAndNamesTheirMachines(t *testing.T) {
 		{"two", "postgres", postgres(200), []string{"25,300", "| 200 | | 0.50 |", "The machine: one.", "postgres are from a run, on another machine: two."}},
 	} {
 		(&result{Machine: step.machine, Runs: map[string]string{step.passed: "a run"}, Samples: step.samples}).publish(root)
-		got := strings.Join(strings.Fields(readFile(root+"/README.md")+readFile(root+"/docs/performance.md")), " ")
+		got := strings.Join(strings.Fields(readFile(root+"/README.md")+readFile(root+"/docs/planning/performance.md")), " ")
 		for _, want := range step.want {
 			if !strings.Contains(got, want) {
 				t.Errorf("step %d: the pages lack %q:\n%s", i, want, got)
 			}
 		}
 	}
-	if got := readFile(root + "/docs/sizing.md"); !strings.Contains(got, "Not measured") {
+	if got := readFile(root + "/docs/planning/sizing.md"); !strings.Contains(got, "Not measured") {
 		t.Errorf("the block of costs in the page on sizing was not filled in: %s", got)
 	}
 }

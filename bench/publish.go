@@ -17,7 +17,7 @@ import (
 const publishedFile = "bench/results.json"
 
 var (
-	publishedPages = []string{"docs/performance.md", "docs/sizing.md", "README.md", "bench/README.md"}
+	publishedPages = []string{"docs/planning/performance.md", "docs/planning/sizing.md", "README.md", "bench/README.md"}
 	marked         = regexp.MustCompile(`(?s)(<!-- bench:(\w+) -->).*?(<!-- /bench -->)`)
 )
 

@@ -152,7 +152,7 @@ func testsOf(part, pkg string, env ...string) step {
 		s.reads = []string{"."} // they run go or git on the whole source
 	case pkg == provider:
 		s.name, s.program = "terraform", true
-		s.command, s.reads = []string{".ci/tofu"}, []string{".ci/tofu", provider, "docs/terraform.md"}
+		s.command, s.reads = []string{".ci/tofu"}, []string{".ci/tofu", provider, "docs/platforms/terraform.md"}
 	case s.alone:
 		s.reads = []string{"deploy", "Makefile", path.Join(pkg, "testdata")}
 	}

@@ -109,7 +109,7 @@ type ArchiveVolume struct {
 	// Described is false if the archive has no description of the volume, because only servers of release 0.3.0 have
 	// archived it. The fields between here and Spans are then unknown.
 	Described bool `json:"described,omitempty"`
-	// Options holds the volume's options, named and spelled as in docs/options.md. Label repeats the option "label".
+	// Options holds the volume's options, named and spelled as in docs/volumes/options.md. Label repeats the option "label".
 	Options   map[string]string `json:"options,omitempty"`
 	Label     string            `json:"label,omitempty"`
 	Claim     string            `json:"claim,omitempty"`     // a note from which a driver, such as the CSI driver, rebuilds its objects for the volume

@@ -41,7 +41,7 @@ type CloneRequest struct {
 	// the source's value.
 	HistorySeconds *int64 `json:"history_seconds,omitempty"`
 	// Options holds the other options in which the clone differs from its source, named and spelled as in
-	// docs/options.md. Servers of release 0.3.0 reject this field.
+	// docs/volumes/options.md. Servers of release 0.3.0 reject this field.
 	Options map[string]string `json:"options,omitempty"`
 	// DryRun runs the checks and changes nothing.
 	DryRun bool `json:"dry_run,omitempty"`

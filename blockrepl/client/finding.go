@@ -18,7 +18,7 @@ type Finding struct {
 	Next     Advice      `json:"next,omitzero"`    // what to do about it
 }
 
-// FindingKind says what was found, such as "archive-late". docs/findings.md lists the kinds. Later releases may add
+// FindingKind says what was found, such as "archive-late". docs/watch/findings.md lists the kinds. Later releases may add
 // kinds.
 type FindingKind string
 

@@ -7,7 +7,7 @@ import (
 )
 
 // VolumeResource is a volume at /v1/volumes/{name}, as it is written and read. A field that is absent gets its default
-// in a PUT, and stays unchanged in a PATCH. A GET returns every field but Image. docs/options.md explains the options.
+// in a PUT, and stays unchanged in a PATCH. A GET returns every field but Image. docs/volumes/options.md explains the options.
 type VolumeResource struct {
 	Name      string `json:"name,omitempty"`       // another name in a PATCH renames the volume
 	SizeBytes *int64 `json:"size_bytes,omitempty"` // required in a PUT; it can only grow

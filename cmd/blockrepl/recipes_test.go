@@ -15,7 +15,7 @@ import (
 func TestTidyRecipesOfNamedClientsHaveAToken(t *testing.T) {
 	export := regexp.MustCompile("\\w(\\?|%3F)[^\\s'\"`,]*(client=|reconnects)[^\\s'\"`,]*")
 	found := 0
-	for _, pattern := range []string{"README.md", "docs/*.md", "deploy/examples/*"} {
+	for _, pattern := range []string{"README.md", "docs/*.md", "docs/*/*.md", "deploy/examples/*"} {
 		paths, _ := filepath.Glob(filepath.Join(repository, pattern)) // the pattern is valid
 		for _, path := range paths {
 			text, err := os.ReadFile(path)

@@ -1,5 +1,5 @@
 // Command blockrepl-csi provides blockrepl volumes through the Container Storage Interface (CSI) to Kubernetes,
-// Nomad and Docker. It is a module of its own, so that gRPC stays out of the server. See docs/kubernetes.md.
+// Nomad and Docker. It is a module of its own, so that gRPC stays out of the server. See docs/kubernetes/kubernetes.md.
 //
 // The driver stores nothing, and no call depends on the orchestrator's API. The servers hold the volumes, snapshots and
 // tokens; the kernel holds the devices and mounts. Every call first reads that state, so it can be repeated after any

@@ -48,5 +48,5 @@ for file in deploy/examples/*; do put "$file" "$doc/examples/${file##*/}"; done
 put deploy/systemd/lvm.conf "$doc/examples/lvm.conf"
 for file in deploy/grafana/*; do put "$file" "$doc/grafana/${file##*/}"; done
 for file in $(find deploy/ansible -type f); do put "$file" "$doc/${file#deploy/}"; done
-for file in README.md CHANGES.md docs/*.md; do put "$file" "$doc/$file"; done
+for file in README.md CHANGES.md docs/*.md docs/*/*.md; do put "$file" "$doc/$file"; done
 deploy/packages/licenses.sh >"$root$doc/copyright"

@@ -1,6 +1,6 @@
 package PVE::Storage::Custom::BlockreplPlugin;
 
-# A storage plugin for Proxmox VE; see docs/proxmox.md.
+# A storage plugin for Proxmox VE; see docs/platforms/proxmox.md.
 #
 # Each disk is a volume, and QEMU opens it on the unix socket of its own node's server. The plugin keeps no state: it
 # runs the blockrepl command. Proxmox' daemons run in taint mode, so every name passes a pattern before it is used.

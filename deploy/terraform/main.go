@@ -1,4 +1,4 @@
-// Terraform-provider-blockrepl is the provider for Terraform and OpenTofu; see docs/terraform.md.
+// Terraform-provider-blockrepl is the provider for Terraform and OpenTofu; see docs/platforms/terraform.md.
 //
 // The provider knows no default, limit or spelling of a value. It asks the servers, and branches only on client.Cause.
 //

@@ -233,7 +233,7 @@ func TestOperatorManagesManyVolumesAtOnce(t *testing.T) {
 
 func TestExampleOfTheManualIsValid(t *testing.T) {
 	r := startRig(t)
-	_, example, _ := strings.Cut(string(must(os.ReadFile("../../docs/terraform.md"))(t)), "```hcl\n")
+	_, example, _ := strings.Cut(string(must(os.ReadFile("../../docs/platforms/terraform.md"))(t)), "```hcl\n")
 	example, _, found := strings.Cut(example, "```")
 	if !found {
 		t.Fatal("the page has no example")

@@ -52,7 +52,7 @@ func TestSegmentsAppearInOrderWhateverFails(t *testing.T) {
 
 func TestDistantStoreGetsMoreThanOneSegmentInARoundTrip(t *testing.T) {
 	mib := 256
-	if os.Getenv("BLOCKREPL_CAMPAIGN") == "1" { // as for the figures in docs/archive.md
+	if os.Getenv("BLOCKREPL_CAMPAIGN") == "1" { // as for the figures in docs/backup/archive.md
 		mib = 1024
 	}
 	for _, c := range []struct {

@@ -90,7 +90,7 @@ func (p *pastStore) refuseRollbacks(ctx context.Context, rule objstore.DoubtRule
 		}
 		return objstore.Refusal(fmt.Errorf("%w: the receipts choose version %s of %s, but version %s was written later, and also before --as-of; "+
 			"add &doubtful=ignore to the URL of --archive to read the later one, "+
-			"or &doubtful=accept if a server's clock was set back between the two; see docs/thieves.md",
+			"or &doubtful=accept if a server's clock was set back between the two; see docs/backup/thieves.md",
 			objstore.ErrDoubtful, chosen.ID, objstore.Join(dir, rival.Name), rival.ID))
 	})
 }

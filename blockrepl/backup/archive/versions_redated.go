@@ -146,7 +146,7 @@ func (p *pastStore) refuseIfReadable(ctx context.Context, dir string, v objstore
 	return false, objstore.Refusal(fmt.Errorf("%w: version %s of %s %s, but the store dates it %s, and it has no earlier receipt; "+
 		"if no thief had the keys by then, give --as-of the latest time before the keys were stolen, and choose an older state with --at; "+
 		"otherwise add &doubtful=ignore to the URL of --archive, which may leave out volumes or their last writes, "+
-		"or &doubtful=accept if the store's access log shows no forged upload; see docs/thieves.md",
+		"or &doubtful=accept if the store's access log shows no forged upload; see docs/backup/thieves.md",
 		objstore.ErrDoubtful, v.ID, name, claim, v.Time.UTC().Format(time.RFC3339Nano)))
 }
 

@@ -64,7 +64,7 @@ func (s *Service) Drill(ctx context.Context, v *volume.Volume, q client.DrillReq
 		return r, &replica.ElsewhereError{Server: master}
 	}
 	if st := v.Archived(); st == nil {
-		return r, fmt.Errorf("%w: server %s does not archive %s; see docs/archive.md", replica.ErrRefused, status.Self, v.Name())
+		return r, fmt.Errorf("%w: server %s does not archive %s; see docs/backup/archive.md", replica.ErrRefused, status.Self, v.Name())
 	} else if st.LeftOut != "" {
 		return r, fmt.Errorf("%w: %s is not archived: %s", replica.ErrRefused, v.Name(), st.LeftOut)
 	} else if st.Unused {

@@ -159,7 +159,7 @@ func (w *wanted) checkForgotten(ctx context.Context, s *server.Server, plan *pla
 		flags = fmt.Sprintf("--source %s --at %s", id, plan.snapshot)
 		fixed = fixed || len(source) >= shortIDDigits && strings.HasPrefix(id.String(), source)
 	} else {
-		remark = fmt.Sprintf("this state has writes that volume %s does not have on server %s; they may be writes that a promotion gave up, the other side's writes of a split brain, or the forgotten writes of servers that were put back in time; see docs/damage.md", name, o.Server)
+		remark = fmt.Sprintf("this state has writes that volume %s does not have on server %s; they may be writes that a promotion gave up, the other side's writes of a split brain, or the forgotten writes of servers that were put back in time; see docs/servers/damage.md", name, o.Server)
 		// An id does not choose here, because both histories have the same id, and jobs ask by id for what a user has named.
 		flags = fmt.Sprintf("--source %s --at %d", id, end.Seq)
 		fixed = fixed || w.Seq != 0 || w.precedesReturn(plan, o)

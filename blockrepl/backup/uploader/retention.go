@@ -201,7 +201,7 @@ func showsNoLock(err error) bool {
 }
 
 var errWeakMode = errors.New("objects of the backups are locked only in the mode governance, and the servers may not change that, so the store's " +
-	"administrator can delete them; give the archive a new address, or set lock_mode=governance; see docs/thieves.md")
+	"administrator can delete them; give the archive a new address, or set lock_mode=governance; see docs/backup/thieves.md")
 
 // lockProblem returns why the backups lack the wanted protection, or "". The server has had the task since that time,
 // has last found that lock on the backups, and its last attempt has ended with failed. A failure that may pass by

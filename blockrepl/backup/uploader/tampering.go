@@ -96,7 +96,7 @@ func (a *Archiver) noteTampering(what string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.tamperingLocked() == "" {
-		a.tampering = fmt.Sprintf("somebody may have tampered with the backups before %s: %s; see docs/thieves.md", client.FormatTime(a.host.Wall()), what)
+		a.tampering = fmt.Sprintf("somebody may have tampered with the backups before %s: %s; see docs/backup/thieves.md", client.FormatTime(a.host.Wall()), what)
 	}
 	a.tamperingUntil = time.Now().Add(tamperingShown)
 }

@@ -140,7 +140,7 @@ func TestNewLinksUseRotatedKeys(t *testing.T) {
 	}
 }
 
-// TestAuthorityIsRotatedStepByStep walks the order of docs/tls.md: servers take each
+// TestAuthorityIsRotatedStepByStep walks the order of docs/security/tls.md: servers take each
 // step one after the other, and at no time do two of them refuse each other.
 func TestAuthorityIsRotatedStepByStep(t *testing.T) {
 	old := cmdtest.PKI(t, "lab", "server-a", "server-b")

@@ -147,10 +147,10 @@ func TestEveryOptionPassesThroughARoster(t *testing.T) {
 	}
 }
 
-var rewrite = flag.Bool("rewrite", false, "write the table in docs/options.md")
+var rewrite = flag.Bool("rewrite", false, "write the table in docs/volumes/options.md")
 
 func TestManualHasTheTable(t *testing.T) {
-	const page, head = "../../../docs/options.md", "| option | meaning | default | changed by |\n|---|---|---|---|\n"
+	const page, head = "../../../docs/volumes/options.md", "| option | meaning | default | changed by |\n|---|---|---|---|\n"
 	table := head
 	for _, o := range All {
 		name, change := "`"+o.Name+"`", "nothing"

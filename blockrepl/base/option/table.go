@@ -1,5 +1,5 @@
 // Package option describes the options of a volume, once. The flags of the commands, `volume set`, [[volume]] sections,
-// storage classes, Docker's options, the web page's forms, the archive and docs/options.md all come from [All].
+// storage classes, Docker's options, the web page's forms, the archive and docs/volumes/options.md all come from [All].
 //
 //	table.go    the options
 //	values.go   Input reads what a person typed; Values holds the result

@@ -59,7 +59,7 @@ func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r directory.
 			return r, fault.Because(client.CauseInvalid, fmt.Errorf("read the certificate: %w", err))
 		}
 		if cert.IsCA {
-			return r, fault.Because(client.CauseInvalid, errors.New("a CA cannot be revoked; docs/tls.md says how to replace it"))
+			return r, fault.Because(client.CauseInvalid, errors.New("a CA cannot be revoked; docs/security/tls.md says how to replace it"))
 		}
 		c := describe(cert)
 		return directory.Revocation{Serial: c.Serial, Role: c.Role, Name: c.Name, Ends: cert.NotAfter}, nil

@@ -72,7 +72,7 @@ func TestEveryKindIsInTheManualAndHasAnAlert(t *testing.T) {
 		}
 		return string(text)
 	}
-	manual, rules := read("docs/findings.md"), read("deploy/grafana/alerts.yaml")
+	manual, rules := read("docs/watch/findings.md"), read("deploy/grafana/alerts.yaml")
 	kinds := func(pattern string) (list []string) {
 		for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(rules, -1) {
 			list = append(list, strings.Split(m[1], "|")...)

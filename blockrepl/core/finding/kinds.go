@@ -2,7 +2,7 @@ package finding
 
 import "github.com/blockrepl/blockrepl/blockrepl/client"
 
-// The kinds. Their names are part of the API, and docs/findings.md explains them. The first eight are named after the
+// The kinds. Their names are part of the API, and docs/watch/findings.md explains them. The first eight are named after the
 // state of the volume that they explain.
 const (
 	SplitBrain          client.FindingKind = "split-brain"

@@ -89,7 +89,7 @@ func (s *Set) inspect(d *disk) (found inspection) {
 	found.State = OK
 	if d.lvm != nil {
 		if err := d.lvm.CheckPool(); err != nil {
-			found.Condition = Condition{Missing, err.Error(), finding.Manual("see docs/lvm.md")}
+			found.Condition = Condition{Missing, err.Error(), finding.Manual("see docs/servers/lvm.md")}
 		}
 		_, found.hint, _ = d.lvm.Images()
 		return found

@@ -36,7 +36,7 @@ const (
 func runLVM(args ...string) ([]byte, error) { return runAs(privileged(), args...) }
 
 // ErrUnprivileged is added to a failure of lvm that missing privileges may have caused.
-var ErrUnprivileged = errors.New("this process lacks the privileges for LVM: run as root or, under systemd, install lvm.conf as docs/lvm.md describes")
+var ErrUnprivileged = errors.New("this process lacks the privileges for LVM: run as root or, under systemd, install lvm.conf as docs/servers/lvm.md describes")
 
 // privileged reports whether the program lvm will have the capabilities to take its locks and use the device mapper.
 // lvm's exit status cannot tell, because it is 5 for any command that fails. Under root, lvm inherits the bounding set,

@@ -84,7 +84,7 @@ func NewRenewal(o RenewOptions) (n *Renewal, err error) {
 	case errors.Is(err, fs.ErrNotExist) && pod.Inside():
 		return nil, term.Usagef("cert renew: the pods of the Helm chart renew their own certificates; if one has not, its log says why. For other servers, name the CA's directory with --dir")
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, term.Usagef("cert renew: the key of the cluster's CA is not in %s: type this on the host where `blockrepl setup` was typed, or name its directory with --dir; if the key is lost, see docs/tls.md", n.dir)
+		return nil, term.Usagef("cert renew: the key of the cluster's CA is not in %s: type this on the host where `blockrepl setup` was typed, or name its directory with --dir; if the key is lost, see docs/security/tls.md", n.dir)
 	case errors.Is(err, fs.ErrPermission):
 		return nil, term.Usagef("cert renew: %w: run as root", err)
 	case err != nil:

@@ -263,7 +263,7 @@ func (b *awaitedBackup) note(current *client.CurrentBackup) {
 	b.unconfirmed = ""
 	if b.archive == nil {
 		b.err = &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s does not send %s to an archive, and is not ready to take that task over from another server", current.Server, b.name),
-			Next: "see blockrepl status " + b.name + ", and docs/archive.md"}
+			Next: "see blockrepl status " + b.name + ", and docs/backup/archive.md"}
 	}
 	b.over = b.archive == nil || b.archive.LeftOut != "" || b.verdict.Complete
 }

@@ -274,7 +274,7 @@ func TestDueCertificateFailsTheStatusButNoWaitForVolumes(t *testing.T) {
 	}
 }
 
-// The steps of "If the CA is lost" in docs/tls.md.
+// The steps of "If the CA is lost" in docs/security/tls.md.
 func TestLostCAIsReplacedWhileServersRun(t *testing.T) {
 	c := newCertified(t, "ab", time.Hour)
 	c.start("ab")

@@ -49,11 +49,11 @@ func TestEventsForAnUnknownVolumeListTheKnownOnes(t *testing.T) {
 }
 
 func TestTidyManualListsEachKindOfEvent(t *testing.T) {
-	_, table, _ := strings.Cut(readDoc(t, "docs/monitoring.md"), "\n| kind | what |")
+	_, table, _ := strings.Cut(readDoc(t, "docs/watch/monitoring.md"), "\n| kind | what |")
 	table, _, _ = strings.Cut(table, "\n\n")
 	for _, kind := range client.EventKinds {
 		if !strings.Contains(table, "`"+string(kind)+"`") {
-			t.Errorf("docs/monitoring.md does not list the event %s", kind)
+			t.Errorf("docs/watch/monitoring.md does not list the event %s", kind)
 		}
 	}
 }

@@ -70,7 +70,8 @@ EXIT STATUS:
 
 const backupHelp = `The archive is a directory or bucket outside the cluster. Once the cluster has an archive,
 the servers back up every write there as it happens, and each day the whole content. No command
-has to start a backup; "blockrepl backup wait" returns when one is complete. See docs/archive.md.
+has to start a backup; "blockrepl backup wait" returns when one is complete.
+See docs/backup/archive.md.
 
 EXAMPLES:
    blockrepl backup archive set file:///mnt/backup/lab
@@ -81,7 +82,7 @@ EXAMPLES:
 
 const backupArchiveHelp = `The cluster has one archive setting, which all servers use, also those that join later. It names
 the files with the secrets, and each server needs those files. A table [archive] with a url in a
-server's configuration wins on that server. See docs/archive.md.
+server's configuration wins on that server. See docs/backup/archive.md.
 
 EXAMPLES:
    blockrepl backup archive set file:///mnt/backup/lab key=/etc/blockrepl/archive.key
@@ -105,7 +106,8 @@ EXAMPLES:
 ` + volumeExits
 
 const certHelp = `"blockrepl setup" makes the CA and the first servers' certificates, and "blockrepl server invite"
-those of further servers. Type create and renew on the host that has the CA. See docs/tls.md.
+those of further servers. Type create and renew on the host that has the CA.
+See docs/security/tls.md.
 
 EXAMPLES:
    blockrepl cert create --dir /etc/blockrepl/certs --cluster main --for-client db1
@@ -114,7 +116,7 @@ EXAMPLES:
 ` + volumeExits
 
 const dockerHelp = `Gives containers volumes that every host of the cluster can mount, one host at a time.
-See docs/docker.md.
+See docs/platforms/docker.md.
 
 EXAMPLES:
    systemctl enable --now blockrepl-docker

@@ -265,7 +265,7 @@ func TestCurlReachesTheAPI(t *testing.T) {
 		}
 		return string(out)
 	}
-	examples := strings.Join(regexp.MustCompile(`(?m)^    .*$`).FindAllString(readDoc(t, "docs/api.md"), -1), "\n")
+	examples := strings.Join(regexp.MustCompile(`(?m)^    .*$`).FindAllString(readDoc(t, "docs/platforms/api.md"), -1), "\n")
 	if out := shell("admin-eve", examples); !strings.Contains(out, `"name":"vol0"`) {
 		t.Errorf("the examples print:\n%s", out)
 	}

@@ -16,7 +16,7 @@ import (
 const shareHelp = `A share exports a volume by NFS, iSCSI or NVMe/TCP, with the Linux kernel's own servers. One host
 at a time, the share's gateway, attaches the volume and answers at the share's address. If that
 host fails, another gateway takes over the volume and the address. A volume has at most one
-share, which has the volume's name. See docs/shares.md.
+share, which has the volume's name. See docs/shares/shares.md.
 
 EXAMPLES:
    blockrepl share create files --nfs --address 10.0.0.200/24 --allow 10.0.0.0/24

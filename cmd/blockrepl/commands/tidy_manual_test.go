@@ -17,13 +17,13 @@ import (
 // manual returns the user-facing pages, whose commands, metrics, keys and messages are checked.
 func manual(t *testing.T) []string {
 	t.Helper()
-	paths, err := filepath.Glob(filepath.Join(repository, "docs/*.md"))
-	if err != nil || len(paths) < 7 {
-		t.Fatalf("found %d pages, %v", len(paths), err)
-	}
 	pages := []string{"README.md"}
-	for _, p := range paths {
-		pages = append(pages, "docs/"+filepath.Base(p))
+	for _, pattern := range []string{"docs/*.md", "docs/*/*.md"} {
+		found, err := fs.Glob(os.DirFS(repository), pattern)
+		if err != nil || len(found) == 0 {
+			t.Fatalf("found %d pages as %s, %v", len(found), pattern, err)
+		}
+		pages = append(pages, found...)
 	}
 	return pages
 }
@@ -113,7 +113,7 @@ func TestTidyPagesNameKeysThatExist(t *testing.T) {
 	for _, table := range [][]string{nil, {"nbd_tls"}, {"nbd_tls", "client"}, {"peer_tls"}, {"nbd_socket"}, {"limits"}, {"hook"}, {"archive"}, {"server"}, {"volume"}} {
 		keys = append(keys, config.Keys(table)...)
 	}
-	forPrograms := []string{"docs/api.md", "docs/archive.md", "docs/projects.md", "docs/shares.md", "docs/terraform.md"}
+	forPrograms := []string{"docs/platforms/api.md", "docs/backup/archive.md", "docs/security/projects.md", "docs/shares/shares.md", "docs/platforms/terraform.md"}
 	source := readDoc(t, "deploy/terraform/kinds.go")
 	for _, name := range []string{"archive_current", "archive_resource", "cause", "client", "project_resource", "share", "share_resource", "snapshot_resource", "volume_resource"} {
 		source += readDoc(t, "blockrepl/client/"+name+".go")

@@ -29,7 +29,7 @@ func volumeRecoverCommand() *cli.Command {
 		Description: `Makes VOLUME again from its newest image, after all its copies have lost their data
 directories. It gets its size, options and servers back, and a new id. The last writes and
 the snapshots were in the lost journal, so check the file system before you mount it.
-"blockrepl disk list" names the images. See docs/disasters.md.
+"blockrepl disk list" names the images. See docs/servers/disasters.md.
 
 With --from it uses that image, and VOLUME may be a new name. With --all it recovers each
 unreachable volume that has an image; if one volume fails, the others continue. If any other

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestRecipeImagesInAThinPool runs a server with images = "lvm:…" on real LVM, as docs/lvm.md describes it, and
+// TestRecipeImagesInAThinPool runs a server with images = "lvm:…" on real LVM, as docs/servers/lvm.md describes it, and
 // takes it through every way to get and lose a copy.
 func TestRecipeImagesInAThinPool(t *testing.T) {
 	runOnLVM(t, []lvmStep{
@@ -90,7 +90,7 @@ func TestRecipeImagesInAThinPool(t *testing.T) {
 	})
 }
 
-// TestRecipeThinPoolsAsDisks runs a server with two thin pools as [[disk]] tables on real LVM, as docs/disks.md describes
+// TestRecipeThinPoolsAsDisks runs a server with two thin pools as [[disk]] tables on real LVM, as docs/servers/disks.md describes
 // them.
 func TestRecipeThinPoolsAsDisks(t *testing.T) {
 	runOnLVM(t, []lvmStep{

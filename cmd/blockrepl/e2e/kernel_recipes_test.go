@@ -15,7 +15,7 @@ func inCampaign(t *testing.T) {
 }
 
 // TestRecipeLUKSAndLVMOutliveTheMaster puts LUKS on the attached device, LVM on that and ext4 above,
-// as docs/recipes.md says, kills the master below a load, and lets all of them grow.
+// as docs/platforms/recipes.md says, kills the master below a load, and lets all of them grow.
 func TestRecipeLUKSAndLVMOutliveTheMaster(t *testing.T) {
 	inCampaign(t)
 	r := startRig(t, "new", setup{size: "128MiB", onDegraded: "majority"})
@@ -48,7 +48,7 @@ func TestRecipeLUKSAndLVMOutliveTheMaster(t *testing.T) {
 	r.c.finish()
 }
 
-// TestRecipeEncryptionAtRest runs both recipes of docs/security.md, and searches the layer below each for the plain
+// TestRecipeEncryptionAtRest runs both recipes of docs/security/security.md, and searches the layer below each for the plain
 // text.
 func TestRecipeEncryptionAtRest(t *testing.T) {
 	inCampaign(t)

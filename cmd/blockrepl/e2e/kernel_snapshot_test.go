@@ -1,6 +1,6 @@
 package e2e
 
-// mountSnapshots mounts snapshots of both volumes while they are in use, as in docs/snapshots.md. A file
+// mountSnapshots mounts snapshots of both volumes while they are in use, as in docs/volumes/snapshots.md. A file
 // fsynced earlier must be there, which may require a replay of the file system's journal.
 func (r *rig) mountSnapshots() {
 	for _, v := range r.m.mounts {

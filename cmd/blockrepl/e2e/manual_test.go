@@ -153,14 +153,14 @@ func TestManualExamplesWork(t *testing.T) {
 		qemu-img convert -O qcow2 disk.raw debian.qcow2 && xz -k -0 disk.raw`)
 
 	const tuesday = "blockrepl snapshot create vol0@tuesday" // must differ from Monday
-	for _, name := range []string{"volumes", "import", "options", "throttling", "snapshots"} {
+	for _, name := range []string{"volumes", "volumes/import", "volumes/options", "volumes/throttling", "volumes/snapshots"} {
 		a.runs(t, strings.Replace(page(t, "docs/"+name+".md"), tuesday, "qemu-io -f raw -c 'write -P 2 8M 64k' nbd://127.0.0.1/vol0; "+tuesday, 1))
 	}
-	mirror(t, a, section(t, "docs/import.md", "The disk of a running VM"))
+	mirror(t, a, section(t, "docs/volumes/import.md", "The disk of a running VM"))
 	for _, name := range []string{"vm1", "vm2", "vm3"} {
 		a.types(t, "qemu-img compare -f raw -F raw disk.raw nbd://127.0.0.1/"+name)
 	}
-	for _, part := range [][2]string{{"clients", "Names of exports"}, {"damage", "Scrubs"}, {"monitoring", "Events"}, {"maintenance", "Long maintenance"}, {"tls", "Renew"}} {
+	for _, part := range [][2]string{{"clients", "Names of exports"}, {"servers/damage", "Scrubs"}, {"watch/monitoring", "Events"}, {"servers/maintenance", "Long maintenance"}, {"security/tls", "Renew"}} {
 		text, _, _ := strings.Cut(section(t, "docs/"+part[0]+".md", part[1]), "\n### ")
 		a.runs(t, text)
 	}
@@ -171,7 +171,7 @@ func TestManualExamplesWork(t *testing.T) {
 	hosts[4].awaits(t, "blockrepl status")
 
 	// All servers stop, and start again at new addresses and with an archive.
-	shutdown := examples(t, section(t, "docs/maintenance.md", "Shut everything down"))
+	shutdown := examples(t, section(t, "docs/servers/maintenance.md", "Shut everything down"))
 	a.types(t, shutdown[0][0])
 	for _, h := range hosts {
 		h.types(t, "systemctl stop blockrepl")
@@ -185,8 +185,8 @@ func TestManualExamplesWork(t *testing.T) {
 		h.awaits(t, "blockrepl status")
 	}
 	a.types(t, shutdown[1][0])
-	a.runs(t, page(t, "docs/archive.md"))
-	a.runs(t, page(t, "docs/restore.md"))
+	a.runs(t, page(t, "docs/backup/archive.md"))
+	a.runs(t, page(t, "docs/backup/restore.md"))
 	a.types(t, "qemu-img compare -f raw -F raw nbd://127.0.0.1/restored 'nbd://127.0.0.1/vol0%3Fat=tuesday'")
 }
 

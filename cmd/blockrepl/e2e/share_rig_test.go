@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/sim/guesttest"
 )
 
-// The tests of shares run the whole product, with the commands and the addresses of docs/shares.md. A host is a server and
+// The tests of shares run the whole product, with the commands and the addresses of docs/shares/shares.md. A host is a server and
 // a machine that runs its gateway. The servers' network also carries the test's commands. The clients' network is a second
 // bridge, at each machine's vec1.
 

@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-// TestSitesAreUpgradedOneAfterTheOther follows docs/upgrade.md with two clusters of the previous release, of which one
+// TestSitesAreUpgradedOneAfterTheOther follows docs/servers/upgrade.md with two clusters of the previous release, of which one
 // is the standby site of the other. A client writes and checks its reads during each restart. Between the two upgrades
 // and after them, the standby site must have every volume and snapshot. Last, the sites switch, and switch back.
 func TestSitesAreUpgradedOneAfterTheOther(t *testing.T) {

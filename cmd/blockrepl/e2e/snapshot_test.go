@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// backup reads the changes between two snapshots into a layer above the older one, as docs/archive.md does.
+// backup reads the changes between two snapshots into a layer above the older one, as docs/backup/archive.md does.
 const backup = `set -e; cd "$1"; uri=$2
 qemu-img create -q -f qcow2 -F raw -b "$uri" tuesday.qcow2
 nbdinfo --map=qemu:dirty-bitmap:monday "$uri" |

@@ -18,10 +18,10 @@ import (
 	"github.com/minio/minio-go/v7/pkg/lifecycle"
 )
 
-// inThievesManual returns what the pattern's group matches in docs/thieves.md.
+// inThievesManual returns what the pattern's group matches in docs/backup/thieves.md.
 func inThievesManual(t *testing.T, pattern string) string {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/thieves.md")
+	page, err := os.ReadFile("../../../docs/backup/thieves.md")
 	found := regexp.MustCompile(pattern).FindSubmatch(page)
 	if found == nil {
 		t.Fatalf("the manual has no %s: %v", pattern, err)
@@ -111,7 +111,7 @@ func (s *realStore) grant(user string, rows ...string) (*minio.Client, string) {
 	return s.client(keys), fmt.Sprintf("s3://backups/lab?endpoint=%s&credentials=%s", s.endpoint, file)
 }
 
-// TestThiefAtARealStore follows docs/thieves.md, with a shorter lock. The servers extend their locks. Then a thief
+// TestThiefAtARealStore follows docs/backup/thieves.md, with a shorter lock. The servers extend their locks. Then a thief
 // overwrites and deletes all objects, and the store's owner deletes every version that the store lets go. A new cluster
 // restores the states from before and after the extension, with keys that may only read. It also gets back a project, and a
 // clone that shares its origin's backup.

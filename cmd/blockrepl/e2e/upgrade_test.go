@@ -139,7 +139,7 @@ func readsAs(t *testing.T, s *server, want []byte) {
 	}
 }
 
-// TestServersAreUpgradedTogether upgrades all servers under load, as docs/upgrade.md describes for
+// TestServersAreUpgradedTogether upgrades all servers under load, as docs/servers/upgrade.md describes for
 // incompatible protocol versions.
 func TestServersAreUpgradedTogether(t *testing.T) {
 	old := releasedProgram(t, releasedCommit)

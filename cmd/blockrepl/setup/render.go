@@ -41,7 +41,7 @@ balance = "{{.}}"
 {{- end}}
 {{- if not .Self.Door}}
 
-# To keep the images on several disks, add one table for each; see docs/disks.md.
+# To keep the images on several disks, add one table for each; see docs/servers/disks.md.
 # [[disk]]
 # name = "nvme0"
 # path = "/srv/blockrepl/nvme0"

@@ -1,6 +1,6 @@
 // Command blockrepl-agent runs the blockrepl server of one Kubernetes node. It does what an operator does on a host:
 // it writes the configuration and the certificate, starts and reloads the server, and drains and retires servers.
-// See docs/kubernetes-servers.md.
+// See docs/kubernetes/kubernetes-servers.md.
 //
 // The agents of a cluster share two objects: a Secret with the CA, and a ConfigMap, the registry, with each server's
 // id, node and address. Every few seconds an agent reads them and its Node, and corrects what differs, so it can be

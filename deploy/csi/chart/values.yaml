@@ -2,7 +2,7 @@
 image: blockrepl-csi:0.6.0-dev
 imagePullSecrets: []
 
-# See docs/kubernetes-servers.md.
+# See docs/kubernetes/kubernetes-servers.md.
 servers:
   # true: the chart runs a server on each node. false: each node has its own, from a package.
   # auto is true, unless this release is already installed without servers, or admin or nbd below is changed.
@@ -18,7 +18,7 @@ servers:
   # On each node's address, for the other servers.
   port: 10810
   logLevel: info
-  # Backups; see docs/kubernetes-backups.md.
+  # Backups; see docs/kubernetes/kubernetes-backups.md.
   archive:
     # Such as s3://backups/kubernetes?endpoint=https://s3.example.com. Without one there are no backups.
     url: ""
@@ -62,7 +62,7 @@ controller:
   # Free a deleted volume's space at once. Otherwise it can be restored for seven days.
   purge: false
 
-# `kubectl drain` and autoscalers wait while a volume cannot do without the node; see docs/kubernetes-servers.md.
+# `kubectl drain` and autoscalers wait while a volume cannot do without the node; see docs/kubernetes/kubernetes-servers.md.
 drainGuard:
   enabled: true
   # The chart creates it, for two idle pods on each node with copies. The controller may create unprivileged pods there.
@@ -70,7 +70,7 @@ drainGuard:
   # Any image with `sleep` that needs no pull secret. The default is the one above, which each node has.
   image: ""
 
-# ReadWriteMany file systems, which one node at a time serves by NFS; see docs/kubernetes.md.
+# ReadWriteMany file systems, which one node at a time serves by NFS; see docs/kubernetes/kubernetes.md.
 shares:
   enabled: true
   # The chart creates it, for a Service for each such claim that has pods. The driver on each node may change their endpoints.
@@ -81,7 +81,7 @@ shares:
 snapshots: false
 groupSnapshots: false
 
-# Backup programs can then ask which blocks of a snapshot hold data or have changed; see docs/kubernetes-backups.md.
+# Backup programs can then ask which blocks of a snapshot hold data or have changed; see docs/kubernetes/kubernetes-backups.md.
 # This needs snapshots, and the CRD of kubernetes-csi/external-snapshot-metadata 1.0 or later.
 # It adds a sidecar; sidecars.snapshotMetadata overrides its image.
 snapshotMetadata:
@@ -110,7 +110,7 @@ metrics:
   full: false
   labels: {}
 
-# By name. The parameters are a volume's options (docs/options.md), project, and encryption; see docs/kubernetes.md.
+# By name. The parameters are a volume's options (docs/volumes/options.md), project, and encryption; see docs/kubernetes/kubernetes.md.
 storageClasses:
   blockrepl:
     default: false

@@ -166,12 +166,12 @@ groups:
       - alert: BlockreplDiskRots
         expr: count by (cluster, instance) (blockrepl_volume_rotting == 1 or increase(blockrepl_volume_repaired_blocks_total[1d]) > 0)
         labels: {severity: ticket}
-        annotations: {summary: "{{ $labels.cluster }}: {{ $labels.instance }}: its disk has damaged blocks, which were repaired; check the disk, and see docs/damage.md"}
+        annotations: {summary: "{{ $labels.cluster }}: {{ $labels.instance }}: its disk has damaged blocks, which were repaired; check the disk, and see docs/servers/damage.md"}
       - alert: BlockreplBlocksLost
         expr: max by (cluster, volume) (blockrepl_volume_lost_bytes) > 0
         for: 1m
         labels: {severity: page}
-        annotations: {summary: "{{ $labels.cluster }}: {{ $labels.volume }}: no copy has {{ $value }} damaged bytes, and reads of them fail; see docs/damage.md"}
+        annotations: {summary: "{{ $labels.cluster }}: {{ $labels.volume }}: no copy has {{ $value }} damaged bytes, and reads of them fail; see docs/servers/damage.md"}
       - alert: BlockreplSlowServer
         expr: max by (cluster, server) (histogram_quantile(0.99, sum by (le, cluster, volume, server) (rate(blockrepl_server_ack_seconds_bucket[5m])))) > 0.5
         for: 5m

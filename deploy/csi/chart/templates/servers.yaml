@@ -41,7 +41,7 @@
 {{- $data := .data | default dict }}
 {{- range ternary (append $credentials "key") $credentials (not (empty $encrypts)) }}
 {{- if not (get $data .) }}
-{{- fail (printf "the Secret %s lacks %q, without which the servers cannot start: add it, as docs/kubernetes-backups.md shows" $secret .) }}
+{{- fail (printf "the Secret %s lacks %q, without which the servers cannot start: add it, as docs/kubernetes/kubernetes-backups.md shows" $secret .) }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -1,5 +1,5 @@
 #!/bin/sh
-# ocfs2.sh ADDRESS ADDRESS - makes this machine one of two that mount an OCFS2, as docs/recipes.md does.
+# ocfs2.sh ADDRESS ADDRESS - makes this machine one of two that mount an OCFS2, as docs/platforms/recipes.md does.
 set -e
 modprobe -a configfs ocfs2_dlmfs ocfs2_stack_o2cb ocfs2
 mount -t configfs none /sys/kernel/config

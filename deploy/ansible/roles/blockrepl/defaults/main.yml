@@ -6,7 +6,7 @@ blockrepl_volume: vol0
 blockrepl_size: ""
 # blockrepl_address, for a server in the inventory: where the others and clients reach it, if not
 # where Ansible does.
-# On servers: whether the host is a gateway for NFS, iSCSI and NVMe/TCP; see docs/shares.md.
+# On servers: whether the host is a gateway for NFS, iSCSI and NVMe/TCP; see docs/shares/shares.md.
 blockrepl_shares: false
 # On clients: the volume of each device.
 blockrepl_devices:
