@@ -76,8 +76,8 @@ const (
 type Limits struct {
 	// MaxClients is how many connections may have an export open. One more is refused with a policy error. Default 256.
 	MaxClients int
-	// MaxHandshakes is how many connections may be negotiating. Beyond it the oldest is closed, so that
-	// silent connections cannot lock others out. Default 128.
+	// MaxHandshakes is how many connections may be negotiating. Beyond it the address with the most loses its
+	// oldest, so that silent connections cannot lock others out. Default 128.
 	MaxHandshakes int
 	// MaxOptions is how many options one connection may send. The default is 16384, because a client that lists all
 	// exports of a server sends two or three options for each export.

@@ -142,7 +142,7 @@ func (s *Server) ServeConn(ctx context.Context, sock net.Conn) error {
 }
 
 // register adds a new connection to the server, or closes sock if the server is closing. If too many connections are
-// negotiating, it evicts the oldest, since a real client finishes within milliseconds.
+// negotiating, it evicts an old one, since a real client finishes within milliseconds.
 func (s *Server) register(sock net.Conn, listener string) (*conn, error) {
 	c := newConn(s, sock, listener)
 	c.out.init(sock, c.raw, &c.quota, c.abort)
@@ -156,7 +156,7 @@ func (s *Server) register(sock net.Conn, listener string) (*conn, error) {
 	s.accepted.Add(1)
 	var victim *conn
 	if s.handshakes.Len() >= s.limits.MaxHandshakes {
-		victim = s.handshakes.Remove(s.handshakes.Front()).(*conn)
+		victim = s.handshakes.Remove(s.handshakeToEvictLocked()).(*conn)
 		s.conns[victim].waiting = nil
 	}
 	s.conns[c] = &connState{waiting: s.handshakes.PushBack(c)}
@@ -171,6 +171,21 @@ func (s *Server) register(sock net.Conn, listener string) (*conn, error) {
 		victim.abort(fmt.Errorf("more than %d connections are negotiating: %w", s.limits.MaxHandshakes, ErrLimit))
 	}
 	return c, nil
+}
+
+// handshakeToEvictLocked returns the oldest handshake of the address that has the most, so that one host's flood ends
+// only its own connections.
+func (s *Server) handshakeToEvictLocked() *list.Element {
+	addr := func(e *list.Element) string { return e.Value.(*conn).client.Addr }
+	counts := map[string]int{}
+	victim, most := s.handshakes.Front(), 0
+	for e := s.handshakes.Back(); e != nil; e = e.Prev() {
+		counts[addr(e)]++
+		if counts[addr(e)] >= most {
+			victim, most = e, counts[addr(e)]
+		}
+	}
+	return victim
 }
 
 // runConn serves a registered connection until it ends, and then removes it from the server.

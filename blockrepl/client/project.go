@@ -16,6 +16,8 @@ type Project struct {
 	Patterns []string     `json:"patterns"` // names of volumes, in which * stands for any characters and ? for one
 	Quota    ProjectQuota `json:"quota"`    // the project's limits
 	Use      ProjectUse   `json:"use"`      // what counts against those limits now
+	// Retained is the disk space that the project takes beside its volumes. Servers before 0.6.0 leave it out.
+	Retained ProjectRetained `json:"retained,omitzero"`
 }
 
 // ProjectQuota holds the limits of a project. 0 means no limit.
@@ -117,6 +119,9 @@ type ProjectRequest struct {
 	// KeepShares lets a volume leave its project although it has a share, whose clients keep their access. Servers
 	// before 0.6.0 reject this field.
 	KeepShares bool `json:"keep_shares,omitempty"`
+	// RetainedBytes bounds the project's snapshots, history and removed volumes on each server. 0 lifts the bound, and -1
+	// sets the default. Servers before 0.6.0 reject this field.
+	RetainedBytes *int64 `json:"retained_bytes,omitempty"`
 }
 
 // AppliedTo returns quota with the limits that the request sets.

@@ -14,9 +14,10 @@ type ProjectSpec struct {
 	Patterns []string         `json:"patterns,omitzero"` // the names of the project's volumes; a PUT needs at least one
 	Quota    ProjectQuotaSpec `json:"quota,omitzero"`    // the limits to set
 
-	Use        *ProjectUse     `json:"use,omitempty"`        // read-only, and ignored
-	Volumes    []ProjectVolume `json:"volumes,omitempty"`    // read-only, and ignored
-	Incomplete string          `json:"incomplete,omitempty"` // read-only, and ignored
+	Use        *ProjectUse      `json:"use,omitempty"`        // read-only, and ignored
+	Retained   *ProjectRetained `json:"retained,omitempty"`   // read-only, and ignored
+	Volumes    []ProjectVolume  `json:"volumes,omitempty"`    // read-only, and ignored
+	Incomplete string           `json:"incomplete,omitempty"` // read-only, and ignored
 }
 
 // ProjectQuotaSpec sets some limits of a ProjectQuota. 0 lifts a limit.
@@ -26,6 +27,8 @@ type ProjectQuotaSpec struct {
 	Snapshots      *int64 `json:"snapshots,omitempty"`       // the number of snapshots of all volumes together
 	IOPS           *int64 `json:"iops,omitempty"`            // the ceiling for each volume's requests per second
 	BandwidthBytes *int64 `json:"bandwidth_bytes,omitempty"` // the ceiling for each volume's bytes per second
+	// RetainedBytes bounds the project's snapshots, history and removed volumes on each server. -1 sets the default.
+	RetainedBytes *int64 `json:"retained_bytes,omitempty"`
 }
 
 // ProjectFlags are the parameters of PutProject and PatchProject.

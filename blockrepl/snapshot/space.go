@@ -75,7 +75,17 @@ func (p *Store) BytesOf(b Snapshot) int64 {
 
 // Offers lists the history and snapshots that the store could drop to free space on the journal's disk. It implements
 // reclaim.Source.
-func (p *Store) Offers() (list []reclaim.Offer) {
+func (p *Store) Offers() []reclaim.Offer {
+	list := p.offers()
+	for i, o := range list {
+		if o.Class != reclaim.Coming {
+			list[i].Excess = p.excess(o.Class, 0)
+		}
+	}
+	return list
+}
+
+func (p *Store) offers() (list []reclaim.Offer) {
 	if p.idle.Load() {
 		return nil
 	}
@@ -238,20 +248,27 @@ func (p *Store) spareSpace() int64 {
 
 // makeSpace frees space before Keep saves a large amount of old contents, as for a trim of the whole volume. This
 // volume's named snapshots are dropped before those of other volumes, which are dropped only for the sake of a held
-// snapshot or a rollback. It releases changeLock while package reclaim works.
+// snapshot or a rollback, and never for a project's excess. It releases changeLock while package reclaim works.
 func (p *Store) makeSpace(bytes int64) error {
 	others := func(last reclaim.Class) bool {
 		p.unlockChanges()
 		defer func() { p.changeLock <- struct{}{} }()
 		return p.o.Space.MakeSpace(bytes, last)
 	}
-	if bytes < largeSave || bytes <= p.FreeSpace() || others(reclaim.Automatic) {
+	if bytes < largeSave || bytes <= p.FreeSpace() {
+		return nil
+	}
+	excess := p.excess(reclaim.Named, bytes)
+	if excess != reclaim.Beyond && others(reclaim.Automatic) {
 		return nil
 	}
 	if len(p.snapshots.oldestDroppable(notHeld)) == len(p.snapshots.List) {
 		for bytes > p.FreeSpace() && p.evict(notHeld) {
 		}
 		return nil
+	}
+	if excess != reclaim.Within {
+		return ErrWaits
 	}
 	if others(reclaim.Named) {
 		return nil

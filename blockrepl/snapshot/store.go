@@ -46,6 +46,9 @@ type Options struct {
 	Wall func() time.Time
 	// Space frees space on the journal's disk. Until Close, it may ask the Store to drop history or snapshots.
 	Space *reclaim.Reclaimer
+	// Excess, if not nil, says whether the store's data of a class would lie beyond its project's bound after it has grown
+	// by more bytes. It may call Use.
+	Excess func(class reclaim.Class, more int64) reclaim.Excess
 	// FileSystem identifies the file system that holds the journal; see image.SpaceNeed.
 	FileSystem uint64
 	// Mixed returns the sequence number through which the image is inconsistent, as during a resync, or 0.

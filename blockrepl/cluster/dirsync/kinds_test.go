@@ -84,6 +84,9 @@ func samples() map[string]sample {
 		"projects": sampleOf(func(_ uint64, c int) directory.ProjectList {
 			return directory.ProjectList{Projects: []directory.Project{{ID: shop.ID, Name: word(c), Patterns: shop.Patterns}}}
 		}),
+		"project_bound": sampleOf(func(v uint64, c int) directory.ProjectBound {
+			return directory.ProjectBound{ID: shop.ID, Version: v, Bytes: int64(c)}
+		}),
 		"project_join": sampleOf(func(_ uint64, c int) directory.ProjectJoin {
 			return directory.ProjectJoin{Pair: "00000000000000a1-00000000000000a2", Undone: c == 0}
 		}),

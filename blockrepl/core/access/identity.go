@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 )
 
 // Role is a set of rights. The zero Role has only the right Enter.
@@ -58,6 +59,9 @@ func OfServer(name string) Identity {
 
 // Limited reports whether id may see only the volumes of its projects.
 func (id Identity) Limited() bool { return id.Role == Operator || len(id.Projects) > 0 }
+
+// Team names the projects against whose share of a counted limit the requests of id count, or is "" for none.
+func (id Identity) Team() string { return strings.Join(slices.Sorted(slices.Values(id.Projects)), ",") }
 
 // Sees reports whether id may know of the volumes of a project. "" stands for the volumes that belong to no project.
 func (id Identity) Sees(project string) bool { return id.Has(See) && id.reaches(project) }

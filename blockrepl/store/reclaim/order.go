@@ -8,7 +8,7 @@
 //	below Need     nothing: clients wait, and the server counts as full
 //
 // Within a class, the volume that can free the most space goes first. Data whose deletion would free almost nothing
-// is kept.
+// is kept. Before a volume loses anything, the projects that are beyond their bound give up their excess.
 //
 // Records for absent servers are kept longer than history, because a history that fills its disk holds the free space
 // at Ample for good. Every reboot of a peer would otherwise cost a resync.
@@ -29,10 +29,23 @@ const (
 	Coming
 )
 
+// Excess says whether data lies beyond the bound of its project.
+type Excess int
+
+// The degrees of excess.
+const (
+	Within Excess = iota
+	// Tolerated data exceeds a bound that has come with an upgrade. It goes first, but only once its class is due.
+	Tolerated
+	// Beyond data goes in the place of any other volume's data, whatever its class.
+	Beyond
+)
+
 // Offer describes the data of one class that one volume could delete to free space.
 type Offer struct {
-	Class Class
-	Bytes int64 // the space that deleting all of the data would free
+	Class  Class
+	Excess Excess
+	Bytes  int64 // the space that deleting all of the data would free
 	// Give deletes the oldest part of the data, and reports whether it could. It may wait for a few seconds.
 	Give func() bool
 }
@@ -69,12 +82,24 @@ func (d Disk) worthDeleting(o Offer) bool {
 	return o.Bytes > d.Reserve/256
 }
 
-// next returns the index of the offer to accept first: the largest of the lowest class, up to the class last. It
-// returns -1 if there is none.
+// next returns the index of the offer to accept first: the largest of the lowest class, up to the class last, or
+// a project's excess in its place. It returns -1 if there is none.
 func (d Disk) next(offers []Offer, last Class) int {
+	due := d.first(offers, func(o Offer) bool { return o.Class <= last })
+	if due < 0 || offers[due].Class == Former {
+		return due
+	}
+	if excess := d.first(offers, func(o Offer) bool { return o.Excess == Beyond || o.Excess == Tolerated && o.Class <= last }); excess >= 0 {
+		return excess
+	}
+	return due
+}
+
+// first returns the index of the largest offer of the lowest class among those that may go, or -1.
+func (d Disk) first(offers []Offer, mayGo func(Offer) bool) int {
 	best := -1
 	for i, o := range offers {
-		if o.Class > last || !d.worthDeleting(o) {
+		if !mayGo(o) || !d.worthDeleting(o) {
 			continue
 		}
 		if best < 0 || o.Class < offers[best].Class || o.Class == offers[best].Class && o.Bytes > offers[best].Bytes {

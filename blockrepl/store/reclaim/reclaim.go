@@ -166,6 +166,20 @@ func (all *offers) renew(s Source) {
 	all.add(s)
 }
 
+// renewExcess renews the offers of excess, because one volume's deletion may have brought its whole project within its
+// bound.
+func (all *offers) renewExcess() {
+	var sources []Source
+	for i, o := range all.list {
+		if o.Excess != Within {
+			sources = append(sources, all.from[i])
+		}
+	}
+	for _, s := range slices.Compact(sources) {
+		all.renew(s)
+	}
+}
+
 func (all *offers) drop(i int) {
 	all.list, all.from = slices.Delete(all.list, i, i+1), slices.Delete(all.from, i, i+1)
 }
@@ -182,6 +196,7 @@ func (r *Reclaimer) accept(all *offers, last Class, goal func(Disk) int64) bool 
 		case all.list[i].Give():
 			all.accepted++
 			all.renew(all.from[i])
+			all.renewExcess()
 		default:
 			all.drop(i)
 		}

@@ -1,0 +1,75 @@
+package directory
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// ProjectBound is the bound on the disk space of a project's snapshots, history and removed volumes. It is an entry of
+// its own, because a server of 0.5.0 would drop a new field of the list of projects.
+type ProjectBound struct {
+	ID string `json:"id"` // the project's
+	// Version is when an admin set the bound, in microseconds since 1970, so that it means the same in every cluster. The
+	// default of a new project has 1.
+	Version uint64 `json:"version"`
+	Bytes   int64  `json:"bytes"` // as in client.ProjectRequest.RetainedBytes
+}
+
+const (
+	boundKind = "project_bound"
+	// allBounds is the word under which the index lists every bound.
+	allBounds = "all"
+)
+
+func init() {
+	Define(Kind[ProjectBound]{
+		Name:  boundKind,
+		Key:   func(b *ProjectBound) Key { return KeyOf(boundKind, b.ID) },
+		Check: (*ProjectBound).check,
+		Merge: func(a, b *ProjectBound) ProjectBound { return *Later(cmp.Compare(a.Version, b.Version), a, b) },
+		Index: func(*ProjectBound) []string { return []string{allBounds} },
+	})
+}
+
+func (b *ProjectBound) check() error {
+	if !client.ValidProjectID(b.ID) || b.Bytes < client.DefaultRetained {
+		return fmt.Errorf("project id %.80q cannot have a bound of %d bytes", b.ID, b.Bytes)
+	}
+	return nil
+}
+
+// ProjectBounds returns all bounds, including those of removed projects.
+func (t *Metadata) ProjectBounds() []ProjectBound { return Find[ProjectBound](t, allBounds) }
+
+// BoundOf returns the latest bound of the project with this id, or of an id that is joined with it. A project without an
+// entry gets the default with the version 0.
+func (t *Metadata) BoundOf(id string) ProjectBound {
+	latest := ProjectBound{ID: id, Bytes: client.DefaultRetained}
+	for _, joined := range t.JoinedIDs(id) {
+		if b, _ := Lookup[ProjectBound](t, KeyOf(boundKind, joined)); b.Version > latest.Version {
+			latest = b
+		}
+	}
+	return latest
+}
+
+// For returns what the bound means for project p, without any use.
+func (b ProjectBound) For(p Project) client.ProjectRetained {
+	if b.Bytes != client.DefaultRetained {
+		return client.ProjectRetained{BoundBytes: b.Bytes}
+	}
+	return client.ProjectRetained{BoundBytes: 2 * min(p.Quota.SizeBytes, math.MaxInt64/2), Default: true, Lenient: b.Version == 0}
+}
+
+// TeamOf returns the project against whose share of a counted limit the volume of that name counts. It returns "" for
+// a volume outside the projects, and in a cluster with only one project, which has no other team to leave room for.
+func (t *Metadata) TeamOf(volume string) string {
+	if len(t.Projects()) < 2 {
+		return ""
+	}
+	p, _ := t.ProjectOfName(volume)
+	return p.Name
+}

@@ -1,0 +1,68 @@
+package snapshot
+
+import (
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
+	"github.com/blockrepl/blockrepl/journal"
+)
+
+// Comes from: the job that holds projects to their bounds. Does: measures the store, and drops history on request. Goes
+// to: space.go.
+
+// Use is the disk space of a store, in bytes.
+type Use struct {
+	History int64 // records, and the automatic snapshots before the oldest named snapshot
+	Named   int64 // the old contents since the oldest named snapshot
+	Held    int64 // the part of Named since the oldest held snapshot
+}
+
+// Use measures the store. It does not wait for a change of the store.
+func (p *Store) Use() (u Use) {
+	if p.idle.Load() {
+		return u
+	}
+	u.History = p.historyBytes()
+	var rest int64
+	for _, log := range []*journal.Log{p.log.Load(), p.fetched.Load()} {
+		if log != nil {
+			rest += log.Bytes()
+		}
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	var named, held bool
+	for i, b := range p.snapshots.List {
+		bytes := min(rest, p.usage.bytes[b.Seq])
+		if i == len(p.snapshots.List)-1 { // the newest has grown since the last Tidy
+			bytes = rest
+		}
+		rest -= bytes
+		named = named || !b.Automatic()
+		held = held || b.Held()
+		if named {
+			u.Named += bytes
+		} else {
+			u.History += bytes
+		}
+		if held {
+			u.Held += bytes
+		}
+	}
+	return u
+}
+
+// DropHistory drops the oldest part of the history, and reports whether there was any. It may wait for a few seconds.
+func (p *Store) DropHistory() bool {
+	return slices.ContainsFunc(p.offers(), func(o reclaim.Offer) bool { return o.Class <= reclaim.Automatic && o.Give() })
+}
+
+// Disk returns the state of the disk that holds the old contents.
+func (p *Store) Disk() reclaim.Disk { return p.o.Space.Disk() }
+
+func (p *Store) excess(class reclaim.Class, more int64) reclaim.Excess {
+	if p.o.Excess == nil {
+		return reclaim.Within
+	}
+	return p.o.Excess(class, more)
+}
