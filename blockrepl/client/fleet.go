@@ -24,7 +24,7 @@ type CopyMove struct {
 	// that server as both From and To.
 	FromDisk  string    `json:"from_disk,omitempty"`
 	ToDisk    string    `json:"to_disk,omitempty"`
-	Cause     string    `json:"cause"`            // heal, drain or balance
+	Cause     string    `json:"cause"`            // heal, drain, balance or upgrade
 	State     MoveState `json:"state"`            // how far the move has come
 	Reason    string    `json:"reason,omitempty"` // why the move is waiting or blocked
 	Next      string    `json:"next,omitempty"`   // advice for the operator
@@ -91,6 +91,19 @@ type DiskDrainRequest struct {
 // DrainDisk starts moving all copies off a disk, and returns without waiting. Only a dry run reports moves.
 func (c *Client) DrainDisk(ctx context.Context, q DiskDrainRequest) (MoveReport, error) {
 	return post[MoveReport](ctx, c, "/v1/drain-disk", q)
+}
+
+// DiskUpgradeRequest is the body of POST /v1/upgrade-disks.
+type DiskUpgradeRequest struct {
+	Server string `json:"server,omitempty"`  // the server's id; "" means all servers
+	DryRun bool   `json:"dry_run,omitempty"` // run the checks, and change nothing
+}
+
+// UpgradeDisks starts moving the logs, snapshots and checksums of copies from the data directory to the disks of their
+// images, and returns without waiting. Release 0.5.0 cannot open an upgraded server's data. The report lists the copies
+// that have yet to move, so a later dry run shows the progress.
+func (c *Client) UpgradeDisks(ctx context.Context, q DiskUpgradeRequest) (MoveReport, error) {
+	return post[MoveReport](ctx, c, "/v1/upgrade-disks", q)
 }
 
 // HealRequest is the body of POST /v1/heal.
