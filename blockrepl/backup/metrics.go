@@ -47,14 +47,14 @@ func exportArchive(e operation.Metrics, a *client.ArchiveStatus) {
 		e.Gauge("archive_description_lag_seconds", d.LagSeconds, "For how long the archive has lacked the volume's options or a named snapshot.")
 	}
 	e.Gauge("archive_lag_seconds", a.LagSeconds, "For how long the volume's archive has lacked records.")
-	e.Gauge("archive_lag_records", float64(a.LagRecords), "Records that it lacks.")
+	e.Gauge("archive_lag_records", float64(a.LagRecords), "Records that the volume's archive lacks.")
 	e.Gauge("archive_baseless_seconds", a.BaselessSeconds, "For how long nothing of the volume could be restored from the archive; 0 while a base (full backup) is being made.")
 	e.Gauge("archive_oldest_timestamp_seconds", operation.Timestamp(a.Oldest), "The earliest moment to which the archive can restore the volume; 0: there is none.")
 	e.Gauge("archive_expired_bases", float64(a.ExpiredBases), "Bases (full backups) that have expired and are still in the archive.")
 	if l := a.Lock; l != nil {
 		e.Gauge("archive_locked_until_timestamp_seconds", operation.Timestamp(l.Until), "When the object lock of the volume's backups ends unless it is extended; 0: not known yet.")
-		e.Gauge("archive_lock_problem", operation.OneIf(l.Problem != ""), "1 if that lock is missing or about to lapse.")
-		e.Counter("archive_lock_requests_total", float64(l.Requests), "Requests that have extended that lock.")
+		e.Gauge("archive_lock_problem", operation.OneIf(l.Problem != ""), "1 if the object lock of the volume's backups is missing or about to lapse.")
+		e.Counter("archive_lock_requests_total", float64(l.Requests), "Requests that have extended the object lock of the volume's backups.")
 	}
 	exportProof(e, a.Proof)
 	e.Counter("archive_failures_total", float64(a.Failures), "Failed attempts to send the volume's records to the archive.")
@@ -67,7 +67,7 @@ func exportProof(e operation.Metrics, p *client.Proof) {
 		return
 	}
 	e.Gauge("proof_timestamp_seconds", operation.Timestamp(p.Time), "When the backup or the standby was last proven equal to its volume; 0: never.")
-	e.Gauge("proof_overdue", operation.OneIf(p.Overdue), "1 if that was more than a day ago.")
+	e.Gauge("proof_overdue", operation.OneIf(p.Overdue), "1 if the backup or the standby was last proven equal to its volume more than 26 hours ago.")
 	e.Gauge("proof_differs", operation.OneIf(p.Unmended()), "1 while the backup or the standby is known to differ from its volume.")
-	e.Gauge("proof_differences", float64(len(p.Differences)), "The differences that the status lists, mended ones included.")
+	e.Gauge("proof_differences", float64(len(p.Differences)), "The differences between the backup or the standby and its volume that the status lists, mended ones included.")
 }

@@ -37,7 +37,7 @@ type StateChange struct {
 // EventKind classifies events. Kinds are added, never renamed.
 type EventKind string
 
-// The kinds, with the keys of Args in parentheses.
+// The kinds, with the keys of Args in parentheses. The manual's table of events is generated from these comments.
 const (
 	EventStarted    EventKind = "started"     // the server started (version)
 	EventStopped    EventKind = "stopped"     // the server stopped cleanly
@@ -45,7 +45,7 @@ const (
 	EventDiskRoom   EventKind = "disk-room"   // the full disk has free space again (path)
 	EventCreated    EventKind = "created"     // the volume was created (master)
 	EventRemoved    EventKind = "removed"     // the volume was removed
-	EventRestored   EventKind = "restored"    // the removed volume was brought back
+	EventRestored   EventKind = "restored"    // the volume was undeleted, recovered, or restored from a backup (image; archive, number, time)
 	EventRenamed    EventKind = "renamed"     // the volume was renamed (from, to)
 	EventResized    EventKind = "resized"     // the volume has grown (size_bytes)
 	EventOptions    EventKind = "options"     // the volume's options changed (on_degraded, keep_bytes)
@@ -59,12 +59,12 @@ const (
 	EventSilent     EventKind = "silent"      // a server in sync does not answer, and writes wait (member)
 	EventSlow       EventKind = "slow"        // a server in sync is slow, and delays writes (member)
 	EventSlowOver   EventKind = "slow-over"   // no server delays writes any longer
-	EventResync     EventKind = "resync"      // the server's image is being copied from the master's
+	EventResync     EventKind = "resync"      // the server's image is being copied from the master's (master)
 	EventResyncOver EventKind = "resync-over" // the resync has ended
 	EventSplit      EventKind = "split-brain" // two masters accepted writes; the operator must choose a side
 	EventSplitOver  EventKind = "split-over"  // the operator chose a side, which ends the split brain
-	EventSetAside   EventKind = "set-aside"   // records that the master lacks went into a quarantine
-	EventDistrusted EventKind = "distrusted"  // the server lost records that it had acknowledged
+	EventSetAside   EventKind = "set-aside"   // records that the master lacks went into a quarantine (first, last)
+	EventDistrusted EventKind = "distrusted"  // the server lost records that it had acknowledged (reason)
 	EventDiffers    EventKind = "differs"     // the image differs from another copy, and no vote could repair it (bytes, first, repaired)
 	EventRepaired   EventKind = "repaired"    // damaged blocks were fetched from another copy (blocks, bytes, first)
 	EventBlocksLost EventKind = "blocks-lost" // no copy in sync has some damaged blocks (blocks, bytes, first)
@@ -72,12 +72,12 @@ const (
 	EventFailed     EventKind = "failed"      // a disk failed, or cannot be opened yet, so this server stops serving its copy (what, err)
 	EventRecovered  EventKind = "recovered"   // the volume's image could be opened on a retry
 	EventTakeover   EventKind = "takeover"    // a client took the volume from another (client, holder, server)
-	EventRolledBack EventKind = "rolled-back" // the volume went back to a snapshot (snapshot, before)
-	// EventBookmarkGone: the server could not keep a snapshot, or its retention has ended (snapshot, reason).
+	EventRolledBack EventKind = "rolled-back" // the volume went back to a snapshot (bookmark, before)
+	// EventBookmarkGone: the server could not keep a snapshot, or its retention has ended (bookmark, reason).
 	EventBookmarkGone EventKind = "bookmark-gone"
-	// EventBookmarkRemoved: a command or the schedule removed a snapshot (snapshot, held).
+	// EventBookmarkRemoved: a command or the schedule removed a snapshot (bookmark, held).
 	EventBookmarkRemoved EventKind = "bookmark-removed"
-	// EventBookmarkLost: no copy has the content of a named snapshot (snapshot).
+	// EventBookmarkLost: no copy has the content of a named snapshot (bookmark).
 	EventBookmarkLost EventKind = "bookmark-lost"
 	// EventArchiveGap: the archive lacks the writes of some period (reason).
 	EventArchiveGap EventKind = "archive-gap"
@@ -105,14 +105,14 @@ const (
 	EventFileMissing EventKind = "file-missing" // a file that the server has open was deleted or moved (reason, next)
 	EventFileSaved   EventKind = "file-saved"   // an image is at its path again (path; aside: the new name of a file that was in the way)
 
-	// EventSettings: the volume's settings changed (scrub_every_seconds, snapshots, follow, iops, bandwidth_bytes).
+	// EventSettings: the volume's settings changed (scrub_every_seconds, bookmarks, follow, iops, bandwidth_bytes).
 	EventSettings EventKind = "settings"
 
 	EventPlacement    EventKind = "placement"     // the volume's placement options changed (heal_after_seconds, tags, apart)
 	EventMove         EventKind = "move"          // a server began to replace a member (from, to, cause, reason)
 	EventMoveCanceled EventKind = "move-canceled" // the replacement was canceled (from, to, cause, reason)
 	EventMoveBlocked  EventKind = "move-blocked"  // a member should be replaced, but cannot be yet (from, cause, reason)
-	EventEvicted      EventKind = "evicted"       // the server set its copy aside, because another server has replaced it as a member
+	EventEvicted      EventKind = "evicted"       // the server set its copy aside, because another server has replaced it as a member, or deleted such a copy early to free space
 	EventDraining     EventKind = "draining"      // the server's volumes begin to move away
 	EventUndrained    EventKind = "undrained"     // the drain was undone, so the server accepts volumes again
 
@@ -126,7 +126,7 @@ const (
 	EventRelocated     EventKind = "relocated"      // a copy has moved to another disk of its server (from, to)
 	EventNotRelocated  EventKind = "not-relocated"  // moving a copy to another disk of its server failed or was canceled (from, to, reason)
 
-	// A certificate of the server expires within 30 days; repeated daily (reason, next).
+	// EventCertificateEnding: a certificate of the server expires within 30 days; repeated daily (reason, next).
 	EventCertificateEnding  EventKind = "certificate-ending"
 	EventCertificateEnded   EventKind = "certificate-ended"   // a certificate of the server has expired; repeated daily (reason, next)
 	EventCertificateRenewed EventKind = "certificate-renewed" // the server uses a new certificate (ends)

@@ -79,7 +79,7 @@ func (d *API) exportServer(e exporter, st *client.Status) {
 	}
 	for _, door := range []string{"nbd", "peers"} {
 		if end := client.FirstEnd(st.Certificates, door); !end.IsZero() {
-			e.with("door", door).Gauge("certificate_left_days", time.Until(end).Hours()/24, "Days until the first certificate of this door (proxy) expires.")
+			e.with("door", door).Gauge("certificate_left_days", time.Until(end).Hours()/24, "Days until the first certificate of this server expires; the label door is nbd or peers.")
 		}
 	}
 }
@@ -133,7 +133,7 @@ func (e exporter) volume(v *client.VolumeStatus) {
 	e.Gauge("volume_size_bytes", float64(v.SizeBytes), "The volume's size.")
 	for what, n := range map[string]uint64{"last": v.Last, "durable": v.Durable, "committed": v.Committed,
 		"applied": v.Applied, "checkpoint": v.Checkpoint, "first_kept": v.FirstKept} {
-		e.with("what", what).Gauge("volume_number", float64(n), "Record numbers of the volume on this server: last, durable, committed, applied, checkpoint, first_kept.")
+		e.with("what", what).Gauge("volume_number", float64(n), "Record numbers of the volume on this server, by the label what: last, durable, committed, applied, checkpoint, first_kept.")
 	}
 	e.Gauge("volume_in_sync_servers", float64(len(v.InSync)), "Servers whose acknowledgement a write waits for.")
 	e.Gauge("volume_member_servers", float64(len(v.Members)), "Servers that hold the volume.")
@@ -168,7 +168,7 @@ func (e exporter) snapshots(v *client.VolumeStatus) {
 		reach = map[string]float64{"wanted": float64(h.WantedSeconds), "bookmarks": age(h.Since), "any": age(h.ExactSince)}
 	}
 	for to, seconds := range reach {
-		e.with("to", to).Gauge("volume_history_seconds", seconds, "How far back the volume can be rolled: as configured; to automatic snapshots; to any moment.")
+		e.with("to", to).Gauge("volume_history_seconds", seconds, "How far back the volume can be rolled, by the label to: wanted (as configured), bookmarks (to an automatic snapshot), any (to any moment).")
 	}
 	lacked := cmp.Or(v.Bookmarks, &client.BookmarkStatus{})
 	e.Gauge("volume_bookmarks_missing", float64(lacked.Missing), "Named snapshots whose content is missing or damaged on this server.")
@@ -193,8 +193,8 @@ func (e exporter) peers(v *client.VolumeStatus, self string) {
 			continue
 		}
 		e.Gauge("peer_lag_records", float64(p.LagRecords), "Records that the peer lacks; only the master reports it.")
-		e.Gauge("peer_lag_bytes", float64(p.LagBytes), "Their bytes.")
-		e.Gauge("peer_lag_seconds", p.LagSeconds, "Age of the oldest record that the peer lacks.")
+		e.Gauge("peer_lag_bytes", float64(p.LagBytes), "Bytes of the records that the peer lacks; only the master reports it.")
+		e.Gauge("peer_lag_seconds", p.LagSeconds, "Age of the oldest record that the peer lacks; only the master reports it.")
 	}
 }
 
@@ -206,7 +206,7 @@ func (e exporter) waits(w *client.WaitStatus) {
 	for quantile, milli := range map[string]float64{"0.5": w.MedianMilli, "0.99": w.P99Milli} {
 		e.with("quantile", quantile).Gauge("server_wait_seconds", milli/1000, "How long writes waited for the server's journal in the last minute; only the master reports it.")
 	}
-	e.Gauge("server_wait_mean_seconds", w.MeanMilli/1000, "The same, on average.")
+	e.Gauge("server_wait_mean_seconds", w.MeanMilli/1000, "How long writes waited for the server's journal in the last minute, on average; only the master reports it.")
 }
 
 // limits exports the limits of a volume's clients, and their effect.
@@ -215,5 +215,5 @@ func (e exporter) limits(l *client.LimitStatus) {
 	e.Gauge("volume_limit_bandwidth_bytes", float64(l.BandwidthBytes), "Bytes per second that all clients together may read and write; 0: no limit.")
 	e.Gauge("volume_limited", operation.OneIf(l.Limited), "1 while requests wait for a limit; the master reports this for all servers.")
 	e.Counter("volume_limit_waits_total", float64(l.Waits), "Requests of clients here that have waited for a limit.")
-	e.Counter("volume_limit_wait_seconds_total", l.WaitSeconds, "Their time of waiting.")
+	e.Counter("volume_limit_wait_seconds_total", l.WaitSeconds, "How long requests of clients here have waited for a limit.")
 }

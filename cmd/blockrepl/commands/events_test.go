@@ -47,13 +47,3 @@ func TestEventsForAnUnknownVolumeListTheKnownOnes(t *testing.T) {
 		t.Errorf("of a volume to which nothing happened: exit %d, %q, %q", code, out, errs)
 	}
 }
-
-func TestTidyManualListsEachKindOfEvent(t *testing.T) {
-	_, table, _ := strings.Cut(readDoc(t, "docs/watch/monitoring.md"), "\n| kind | what |")
-	table, _, _ = strings.Cut(table, "\n\n")
-	for _, kind := range client.EventKinds {
-		if !strings.Contains(table, "`"+string(kind)+"`") {
-			t.Errorf("docs/watch/monitoring.md does not list the event %s", kind)
-		}
-	}
-}
