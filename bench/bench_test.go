@@ -99,10 +99,11 @@ func TestPublishingKeepsOtherPartsAndNamesTheirMachines(t *testing.T) {
 	check(os.WriteFile(root+"/docs/planning/sizing.md", []byte("<!-- bench:costs --><!-- /bench -->"), 0o644))
 	check(os.WriteFile(root+"/docs/planning/performance.md", []byte("<!-- bench:machine --><!-- /bench --><!-- bench:aims --><!-- /bench --> and <!-- bench:postgres --><!-- /bench -->"), 0o644))
 	paths := []sample{
-		{"paths", writeDeep.name, atMaster, figures{iops: 25349}},
+		{"paths", writeDeep.name, atMaster, figures{iops: 700}},
 		{"paths", writeDeep.name, withoutTLS, figures{iops: 800}},
 		{"paths", writeDeep.name, floor, figures{iops: 1000}},
 	}
+	production := []sample{{"production", writeDeep.name, onVolume, figures{iops: 25349}}}
 	postgres := func(rate float64) []sample {
 		return []sample{{"postgres", "1 client", bareDisk, figures{tps: rate}}, {"postgres", "1 client", onVolume, figures{tps: 100}}}
 	}
@@ -111,7 +112,8 @@ func TestPublishingKeepsOtherPartsAndNamesTheirMachines(t *testing.T) {
 		samples         []sample
 		want            []string
 	}{
-		{"one", "paths", paths, []string{"makes <!-- bench:headline -->25,300<!-- /bench --> writes", "≥ 0.85 × floor | 0.8 | missed", "Not measured"}},
+		{"one", "paths", paths, []string{"-->thousands of<!--", "≥ 0.85 × floor | 0.8 | missed", "Not measured"}},
+		{"one", "production", production, []string{"makes <!-- bench:headline -->25,300<!-- /bench --> writes"}},
 		{"one", "postgres", postgres(400), []string{"25,300", "| 400 | | 0.25 |"}},
 		{"one", "", postgres(500), []string{"25,300", "| 400 |"}}, // the part has failed
 		{"two", "postgres", postgres(200), []string{"25,300", "| 200 | | 0.50 |", "The machine: one.", "postgres are from a run, on another machine: two."}},
@@ -124,7 +126,7 @@ func TestPublishingKeepsOtherPartsAndNamesTheirMachines(t *testing.T) {
 			}
 		}
 	}
-	if got := readFile(root + "/docs/planning/sizing.md"); !strings.Contains(got, "Not measured") {
+	if got := readFile(root + "/docs/planning/sizing.md"); !strings.Contains(got, writeDeep.name) {
 		t.Errorf("the block of costs in the page on sizing was not filled in: %s", got)
 	}
 }

@@ -84,8 +84,9 @@ func (r *result) block(name string) string {
 	return ""
 }
 
+// headline returns the rate of small writes in the measurement that is closest to real use.
 func (r *result) headline() string {
-	rate := r.of("paths").figure(writeDeep.name, atMaster, iops)
+	rate := r.of("production").figure(writeDeep.name, onVolume, iops)
 	if rate == "" {
 		return "thousands of"
 	}

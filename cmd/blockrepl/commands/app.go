@@ -110,10 +110,17 @@ func newApp(stdout, stderr io.Writer) *cli.App {
 		Description: cmdline.Indent(`Several servers each hold a full copy of a volume; a client attaches it over NBD.
 Every completed write is on disk on every in-sync server.
 
-Start here:  blockrepl dev           three servers on this host, to try it
-             blockrepl setup         servers on hosts of your own
-             blockrepl serve -c FILE a server
-             blockrepl status        how it is doing`),
+Start here, as root. The first two lines keep running, so give each a terminal:
+   blockrepl dev                                # three servers and a volume on this host
+   modprobe nbd; blockrepl attach /dev/nbd0 vol0 127.0.0.1:10809 127.0.0.1:10819 127.0.0.1:10829
+   mkfs.ext4 /dev/nbd0 && mount /dev/nbd0 /mnt
+   kill -9 PID                                  # the master; the first line printed its PID
+   touch /mnt/file && sync                      # another server has taken over
+
+On hosts of your own:
+   blockrepl setup                              # configures the servers
+   blockrepl serve -c FILE                      # runs a server
+   blockrepl status                             # shows how the servers are doing`),
 		HideVersion:        true,
 		HideHelp:           true, // cmdline.ShowHelp prints help; cli's own help flag is a global that every run writes
 		HideHelpCommand:    true,

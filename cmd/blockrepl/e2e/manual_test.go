@@ -138,7 +138,7 @@ func TestReadmeSurvivesTheDeathOfTheMaster(t *testing.T) {
 	pid := strings.Fields(dev.expect(`^a +\d+ `))[1]
 	dev.expect("^Ctrl-C")
 	text := strings.NewReplacer("bin/blockrepl", "blockrepl", "kill -9 1548", "kill -9 "+pid).Replace(section(t, "README.md", "Try it"))
-	h.converses(t, examples(t, text)[1])
+	h.converses(t, examples(t, text)[2]) // the example before it needs the kernel's driver
 }
 
 // TestManualExamplesWork follows the pages for starting and using, in order, on one cluster of bare hosts.
