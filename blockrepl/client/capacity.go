@@ -27,7 +27,7 @@ const (
 	DiskDraining DiskState = "draining" // the copies are being moved off the disk or its server
 	DiskClosed   DiskState = "closed"   // the disk keeps its copies, and takes no new ones
 	DiskFailed   DiskState = "failed"   // the disk is missing, broken or hangs, so its space is unknown
-	DiskJournal  DiskState = "journal"  // the disk holds the journal, and never a volume's image
+	DiskJournal  DiskState = "journal"  // the disk holds a journal, and never a volume's image
 )
 
 // DiskStatus is one disk of a server: a file system or a thin pool.
@@ -43,6 +43,16 @@ type DiskStatus struct {
 	Store string `json:"store,omitempty"`
 	DiskSpace
 	Copies int `json:"copies"` // how many copies of volumes lie on the disk
+	// JournalPath is the directory that holds the journal of the disk's copies, and SnapshotPath the one that holds their
+	// snapshots. Each is "" if it is the disk itself, if the disk has never had a copy, and on a server of 0.5.0.
+	// JournalBytes and BookmarkBytes count toward the disk on which those directories lie.
+	JournalPath  string `json:"journal_path,omitempty"`
+	SnapshotPath string `json:"snapshot_path,omitempty"`
+	// SplitCopies counts the copies on the disk whose journal and snapshots have yet to be moved to where they belong.
+	SplitCopies int `json:"split_copies,omitempty"`
+	// SnapshotFreeBytes is how much more the disk can take before the server deletes a named snapshot from it. It is 0
+	// on a disk that cannot hold snapshots, and on a server of 0.5.0.
+	SnapshotFreeBytes int64 `json:"snapshot_free_bytes,omitempty"`
 	// Overcommit limits PromisedBytes, as a multiple of SizeBytes. Zero means no limit.
 	Overcommit float64 `json:"overcommit,omitempty"`
 	// ReserveBytes is the part of the free space that is not used for rebuilt or moved copies.
