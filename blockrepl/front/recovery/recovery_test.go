@@ -54,7 +54,7 @@ func (l *lab) Write(line []byte) (int, error) {
 }
 
 type labHost struct {
-	disks.Host
+	diskstest.Host
 	l *lab
 }
 

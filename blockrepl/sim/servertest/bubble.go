@@ -33,7 +33,9 @@ func inMemory(o *server.Options, fs vfs.FS, n *peertest.Net, seed uint64) {
 		return r.Uint64()
 	}
 	o.OpenJournal = func(j journal.Options) (*journal.Journal, error) {
-		j.FS = fs
+		if j.FS == nil { // a journal on a drive of package diskstest has that drive's file system
+			j.FS = fs
+		}
 		j.MemTableBytes = 1 << 20
 		j.ReserveBytes = -1
 		return journal.Open(j)

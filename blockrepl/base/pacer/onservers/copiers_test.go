@@ -25,7 +25,7 @@ const (
 
 // device is one queue, in which a copier's reads and a client's writes take turns.
 type device struct {
-	disks.Host
+	diskstest.Host
 	queue  chan struct{}
 	slow   atomic.Bool   // large reads of images take time
 	ready  chan struct{} // they wait until it is closed

@@ -81,7 +81,7 @@ type Drive struct {
 	mem      *vfs.MemFS
 	failed   bool
 	hung     chan struct{} // calls block until Repair closes it; nil unless the drive hangs
-	hungData bool
+	hungUpTo reach
 	filled   int64 // bytes that Fill has taken
 	changes  int
 }
@@ -110,7 +110,25 @@ func (d *Drive) set(change func()) {
 // Fail makes every call return EIO.
 func (d *Drive) Fail() { d.set(func() { d.failed = true }) }
 
-// Hang blocks every call but the reads, writes and fsyncs of open images, as if a cache took those.
+// reach classifies the calls to a drive by the mildest kind of hang that blocks them.
+type reach int
+
+const (
+	plainCalls reach = iota
+	logSyncs         // the fsyncs of a journal's write-ahead log
+	dataCalls        // the I/O of open images, and the other calls of a store, which may hold a lock
+)
+
+// reachOf classifies a call for the file at path.
+func reachOf(path string) reach {
+	if strings.Contains(path+"/", "/sums/") || strings.Contains(path+"/", "/changes/") {
+		return dataCalls
+	}
+	return plainCalls
+}
+
+// Hang blocks every call but the I/O of open images, journals, checksums and records of changes, as if a cache took
+// that.
 func (d *Drive) Hang() {
 	d.set(func() {
 		if d.hung == nil {
@@ -119,12 +137,18 @@ func (d *Drive) Hang() {
 	})
 }
 
-// HangImages is like Hang, but also blocks the I/O of open images. That I/O holds the image's locks, and the clock of a
+// HangJournal is like Hang, but also blocks the fsyncs of a journal's write-ahead log, so that no write completes.
+func (d *Drive) HangJournal() {
+	d.Hang()
+	d.set(func() { d.hungUpTo = max(d.hungUpTo, logSyncs) })
+}
+
+// HangImages blocks every call, also the I/O of open images and journals. That I/O holds locks, and the clock of a
 // synctest bubble stops while another goroutine waits for such a lock. So it suits only tests that do not use an image
 // concurrently.
 func (d *Drive) HangImages() {
 	d.Hang()
-	d.set(func() { d.hungData = true })
+	d.set(func() { d.hungUpTo = dataCalls })
 }
 
 // Fill takes up space on the drive, so that only free bytes remain.
@@ -141,7 +165,7 @@ func (d *Drive) Repair() {
 		}
 		d.failed = false
 		d.hung = nil
-		d.hungData = false
+		d.hungUpTo = plainCalls
 		d.filled = 0
 	})
 }
@@ -178,7 +202,8 @@ func (d *Drive) Images() map[string]int64 {
 	return all
 }
 
-func (d *Drive) used() (bytes int64) {
+func (d *Drive) used() int64 {
+	bytes := d.JournalBytes()
 	for _, n := range d.Images() {
 		bytes += n
 	}
@@ -193,10 +218,10 @@ func (d *Drive) free() (bytes int64) {
 
 // enter applies the drive's faults at the start of a call: it blocks while the drive hangs, and returns EIO if it has
 // failed. It counts the call if changes is set.
-func (d *Drive) enter(changes, ofImage bool) (err error) {
+func (d *Drive) enter(changes bool, kind reach) (err error) {
 	var hung chan struct{}
 	d.set(func() {
-		if !ofImage || d.hungData {
+		if kind <= d.hungUpTo {
 			hung = d.hung
 		}
 	})
@@ -216,19 +241,19 @@ func (d *Drive) enter(changes, ofImage bool) (err error) {
 // file is an open file on a drive.
 type file struct {
 	datadir.File
-	d       *Drive
-	isImage bool
+	d    *Drive
+	kind reach
 }
 
 func (f file) ReadAt(p []byte, off int64) (int, error) {
-	if err := f.d.enter(false, f.isImage); err != nil {
+	if err := f.d.enter(false, f.kind); err != nil {
 		return 0, err
 	}
 	return f.File.ReadAt(p, off)
 }
 
 func (f file) WriteAt(p []byte, off int64) (int, error) {
-	if err := f.d.enter(true, f.isImage); err != nil {
+	if err := f.d.enter(true, f.kind); err != nil {
 		return 0, err
 	}
 	if st, err := f.File.(vfs.File).Stat(); err == nil && off+int64(len(p)) > st.Size() && off+int64(len(p))-st.Size() > f.d.free() {
@@ -238,7 +263,7 @@ func (f file) WriteAt(p []byte, off int64) (int, error) {
 }
 
 func (f file) Sync() error {
-	if err := f.d.enter(false, f.isImage); err != nil {
+	if err := f.d.enter(false, f.kind); err != nil {
 		return err
 	}
 	return f.File.Sync()
@@ -246,7 +271,7 @@ func (f file) Sync() error {
 
 // Host returns a disks.Host with the rack's drives, which passes all other paths to data. It simulates a symbolic link
 // by a small file in data.
-func (r *Rack) Host(data datadir.Files) disks.Host { return host{data, r} }
+func (r *Rack) Host(data datadir.Files) Host { return host{data, r} }
 
 type host struct {
 	data datadir.Files
@@ -272,7 +297,7 @@ func call[T any](h host, path string, changes bool, f func(datadir.Files, string
 	if d == nil {
 		return f(h.data, path)
 	}
-	if err := d.enter(false, false); err != nil {
+	if err := d.enter(false, reachOf(rest)); err != nil {
 		return none, &fs.PathError{Op: "use", Path: path, Err: err}
 	}
 	result, err := f(d.Files(), rest)
@@ -315,12 +340,15 @@ func (h host) Create(path string) (datadir.File, error) {
 func (h host) Open(path string) (datadir.File, error) { return h.open(path, false, datadir.Files.Open) }
 
 func (h host) open(path string, changes bool, open func(datadir.Files, string) (datadir.File, error)) (datadir.File, error) {
-	d, _ := h.on(path)
+	d, rest := h.on(path)
 	f, err := call(h, path, changes, open)
 	if err != nil || d == nil {
 		return f, err
 	}
-	return file{f, d, strings.HasSuffix(path, ".img")}, nil
+	if strings.HasSuffix(path, ".img") {
+		return file{f, d, dataCalls}, nil
+	}
+	return file{f, d, reachOf(rest)}, nil
 }
 
 func (h host) Free(path string) (int64, error) {

@@ -32,7 +32,7 @@ type lab struct {
 }
 
 type labHost struct {
-	disks.Host
+	diskstest.Host
 	l *lab
 }
 
