@@ -61,9 +61,6 @@ type DiskStatus struct {
 	LargestBytes int64 `json:"largest_bytes"`
 	// GrowthBytes is the change in the disk's used space over the last day. It is 0 during the first hours.
 	GrowthBytes int64 `json:"growth_bytes"`
-	// Upgradable counts the copies on this disk that keep their logs and snapshots in the data directory until
-	// `disk upgrade` moves them.
-	Upgradable int `json:"upgradable,omitempty"`
 	// Found lists the volume images on this disk that belong to another data directory.
 	Found []FoundImage `json:"found,omitempty"`
 }

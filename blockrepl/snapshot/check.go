@@ -19,6 +19,7 @@ const checkBytes = 1 << 20
 // above from. It marks the snapshots that need a damaged record. It returns the record number to continue with, or 0 at
 // the end.
 func (p *Store) Check(from record.Seq) (next record.Seq, err error) {
+	defer p.PinLogs()()
 	log, from := p.nextToCheck(from)
 	if log == nil {
 		return 0, nil

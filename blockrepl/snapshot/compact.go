@@ -73,7 +73,7 @@ func (p *Store) Compact(ctx context.Context) (freed int64, err error) {
 	if list == nil || p.pinned.Load() || !p.mayWaste() {
 		return 0, nil
 	}
-	d := p.o.Space.Disk()
+	d := p.space.Load().Disk()
 	list, w, err := p.estimate(ctx, list, d)
 	switch {
 	case err != nil || len(list) < 2 || !w.gains(d, partsMost):

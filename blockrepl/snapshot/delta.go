@@ -193,6 +193,7 @@ var errPassed = errors.New("the contents are those of a later snapshot")
 // addSaved adds to the view the old contents that were saved between its snapshot and v.until. It reads the journal's
 // index instead of the log's lists of contents, because those lists can only be walked from the newest.
 func (v *View) addSaved() error {
+	defer v.p.PinLogs()()
 	if v.until.After <= v.below.After {
 		return nil
 	}

@@ -214,7 +214,7 @@ func (p *Store) putRecords(a Incoming, recs []*record.Record, next int64) (Incom
 	switch {
 	case next < a.Next || next > b.Size || len(recs) >= record.MaxState/contentBytes:
 		return a, nil, fmt.Errorf("%w: a fetched part of a snapshot is out of bounds: %d blocks up to byte %d end at %d, in a snapshot of %d", record.ErrCorrupt, len(recs), next, a.Next, b.Size)
-	case a.Local && bytes > compactSpace(p.o.Space.Disk()), !a.Local && bytes > p.FreeSpace():
+	case a.Local && bytes > compactSpace(p.space.Load().Disk()), !a.Local && bytes > p.FreeSpace():
 		return a, nil, ErrNoSpace
 	}
 	a.Next = next

@@ -167,7 +167,7 @@ func (p *Store) freeFetched() {
 	if err = errors.Join(err, log.Trim(first-1)); err != nil {
 		p.o.Logger.Warn("unused contents of snapshots are not freed yet, and keep taking space on the journal's disk", "err", err)
 	}
-	p.o.Space.Freed(before - log.Bytes())
+	p.space.Load().Freed(before - log.Bytes())
 }
 
 func (p *Store) cutFetched(log *journal.Log, last record.Seq) error {

@@ -59,6 +59,7 @@ func (p *Store) lookAt(b Snapshot, seq record.Seq) (*View, error) {
 // findWritten fills v.written with the extents that the volume's records wrote between the base snapshot and v.Seq. It
 // reads the record headers newest first, so that only the last write to each byte is mapped and uses memory.
 func (v *View) findWritten() error {
+	defer v.p.PinLogs()()
 	log := v.p.o.Records()
 	if v.p.mayBeTrimmed(v.below.Seq) || log == nil {
 		return journal.ErrTrimmed

@@ -46,6 +46,7 @@ type part struct {
 // ReadAt reads the view's content at off into b. It returns ErrGone if the snapshot was dropped, and ErrLost
 // if the content could not be saved.
 func (v *View) ReadAt(b []byte, off int64) error {
+	defer v.p.PinLogs()()
 	x := record.Extent{Lo: off, Hi: off + int64(len(b))}
 	if off < 0 || x.Hi > v.Size {
 		return fmt.Errorf("%w: %d bytes at %d of a snapshot of %d", image.ErrRange, len(b), off, v.Size)

@@ -222,27 +222,27 @@ func (p *Store) dropLayouts() bool {
 	for _, v := range p.openViews() {
 		v.drop()
 	}
-	p.o.Space.Freed(n)
+	p.space.Load().Freed(n)
 	return true
 }
 
 // FreeSpace returns how many more bytes the old contents of named snapshots may use. History is dropped as necessary to
 // keep that space available.
 func (p *Store) FreeSpace() int64 {
-	d := p.o.Space.Disk()
+	d := p.space.Load().Disk()
 	return d.Free - d.Scarce()
 }
 
 // Fits reports whether the journal's disk has space for a named snapshot of that size. It drops history and automatic
 // snapshots if that is needed to make the space.
 func (p *Store) Fits(bytes int64) bool {
-	return bytes <= p.FreeSpace() || p.o.Space.MakeSpace(bytes, reclaim.Automatic)
+	return bytes <= p.FreeSpace() || p.space.Load().MakeSpace(bytes, reclaim.Automatic)
 }
 
 // spareSpace returns how many bytes can be used on the journal's disk, for example by a layout, before any history must
 // be dropped.
 func (p *Store) spareSpace() int64 {
-	d := p.o.Space.Disk()
+	d := p.space.Load().Disk()
 	return d.Free - d.Ample()
 }
 
@@ -253,7 +253,7 @@ func (p *Store) makeSpace(bytes int64) error {
 	others := func(last reclaim.Class) bool {
 		p.unlockChanges()
 		defer func() { p.changeLock <- struct{}{} }()
-		return p.o.Space.MakeSpace(bytes, last)
+		return p.space.Load().MakeSpace(bytes, last)
 	}
 	if bytes < largeSave || bytes <= p.FreeSpace() {
 		return nil
@@ -273,7 +273,7 @@ func (p *Store) makeSpace(bytes int64) error {
 	if others(reclaim.Named) {
 		return nil
 	}
-	if d := p.o.Space.Disk(); bytes > d.Free-d.Reserve {
+	if d := p.space.Load().Disk(); bytes > d.Free-d.Reserve {
 		return ErrWaits
 	}
 	return nil

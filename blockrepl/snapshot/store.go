@@ -67,9 +67,11 @@ type Options struct {
 // Store holds one volume's snapshots and old contents on one server. Only the applier may call Keep, Take and
 // Remove; the other methods are safe from any goroutine.
 type Store struct {
-	o    Options
-	idle atomic.Bool                 // set while there are no snapshots, and no writes await durability
-	log  atomic.Pointer[journal.Log] // the log of old contents, or nil; set under changeLock
+	o     Options
+	idle  atomic.Bool                       // set while there are no snapshots, and no writes await durability
+	log   atomic.Pointer[journal.Log]       // the log of old contents, or nil; set under changeLock
+	space atomic.Pointer[reclaim.Reclaimer] // Options.Space, until MoveTo
+	pins  pins
 	// fetched is the log of the layers, which hold fetched or compacted snapshots. It is set under changeLock, before
 	// the first layer is begun.
 	fetched atomic.Pointer[journal.Log]
@@ -145,6 +147,7 @@ const spentMax = 10 * time.Minute
 func New(o Options) *Store {
 	p := &Store{o: o, changeLock: make(chan struct{}, 1), laying: make(chan struct{}, 1), views: map[*View]struct{}{}, listMax: listMax, spillPieces: spillPieces, layLeast: layLeast, laySlow: laySlow, layStep: layStep}
 	p.idle.Store(true)
+	p.space.Store(o.Space)
 	o.Space.Add(p)
 	return p
 }
@@ -368,7 +371,7 @@ func (p *Store) report(err error) {
 
 // Close ends all views and waits for pending writes. The applier must have stopped.
 func (p *Store) Close() {
-	p.o.Space.Remove(p)
+	p.space.Load().Remove(p)
 	p.changeLock <- struct{}{}
 	defer p.unlockChanges()
 	p.owed = p.owed || p.unstored
@@ -435,7 +438,7 @@ func (p *Store) trimUnneeded() {
 		p.o.Logger.Warn("unused old contents of snapshots are not freed yet, and keep taking space on the journal's disk", "err", err)
 		return
 	}
-	p.o.Space.Freed(before - log.Bytes())
+	p.space.Load().Freed(before - log.Bytes())
 	p.change(func() {
 		for len(p.tail) > 0 && p.tail[0].Seq <= upto {
 			p.tailBytes -= p.tail[0].weight()

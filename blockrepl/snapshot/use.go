@@ -58,7 +58,7 @@ func (p *Store) DropHistory() bool {
 }
 
 // Disk returns the state of the disk that holds the old contents.
-func (p *Store) Disk() reclaim.Disk { return p.o.Space.Disk() }
+func (p *Store) Disk() reclaim.Disk { return p.space.Load().Disk() }
 
 func (p *Store) excess(class reclaim.Class, more int64) reclaim.Excess {
 	if p.o.Excess == nil {

@@ -155,6 +155,7 @@ func (v *View) addLists(newest record.Seq) error {
 
 // list reads a list of old contents, and the number of the previous list.
 func (p *Store) list(seq record.Seq) (before record.Seq, list []content, err error) {
+	defer p.PinLogs()()
 	defer func() { p.suspect(seq, err) }()
 	rec, err := p.logOf(seq).Get(seq)
 	if err != nil {

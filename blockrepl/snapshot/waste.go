@@ -80,6 +80,7 @@ func compactSpace(d reclaim.Disk) int64 {
 // newest snapshot if copying that one gains too little or does not fit, and returns the list that remains. It stops
 // early if no compaction can be worthwhile.
 func (p *Store) estimate(ctx context.Context, list []Snapshot, d reclaim.Disk) (_ []Snapshot, w waste, err error) {
+	defer p.PinLogs()()
 	log := p.log.Load()
 	last := len(list) - 1
 	var newest waste
@@ -130,6 +131,6 @@ func (p *Store) due() (waste, bool) {
 	if w == nil {
 		return waste{}, false
 	}
-	d := p.o.Space.Disk()
+	d := p.space.Load().Disk()
 	return *w, w.worthwhile(d, p.pauseIsOver()) && w.fits(d)
 }

@@ -26,7 +26,7 @@ func (v *Volume) PointInTime() *pointintime.Service { return v.pointInTime }
 func (v *Volume) newPointInTime() *pointintime.Service {
 	o := v.host
 	return pointintime.New(pointInTimeAdapter{v}, pointintime.Options{
-		Self: o.ID, Relay: v.host.Relay, Store: v.SnapshotStore, Image: v.Image, Applier: v.Applier, Space: v.host.Reclaim,
+		Self: o.ID, Relay: v.host.Relay, Store: v.SnapshotStore, Image: v.Image, Applier: v.Applier,
 		Jobs: v.jobs, InitialHistory: v.opt.History, Clock: o.Clock, Wall: o.Wall, Logger: v.logr,
 		TakeScheduled: func(ctx context.Context, name string) error { return o.Quotas.TakeScheduled(ctx, v, name) },
 	})

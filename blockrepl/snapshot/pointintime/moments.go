@@ -22,6 +22,7 @@ import (
 // is a time and the records around it are dated out of order, it sets list.Disorder instead. It sets neither if a
 // snapshot is as close or m is zero.
 func (t *Service) addOwnMoment(list *client.BookmarkList, m client.Moment) {
+	defer t.o.Store.PinLogs()()
 	log := t.v.Journal()
 	if m == (client.Moment{}) || log == nil || t.o.Store == nil || t.v.State().Witness {
 		return

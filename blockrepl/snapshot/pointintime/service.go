@@ -30,7 +30,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/changes"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
-	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -90,8 +89,7 @@ type Options struct {
 	Store   *snapshot.Store // nil on a witness, or if the volume could not be opened
 	Image   *image.Image    // not nil if Store is set
 	Applier *apply.Applier
-	Space   *reclaim.Reclaimer // frees space on the disk that holds the snapshots' old contents
-	Jobs    *jobs.Runner       // runs the volume's background jobs
+	Jobs    *jobs.Runner // runs the volume's background jobs
 	// TakeScheduled takes a snapshot that the schedule names. It returns a *directory.QuotaError if the volume's project
 	// may have no more snapshots.
 	TakeScheduled func(ctx context.Context, name string) error

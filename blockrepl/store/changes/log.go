@@ -93,7 +93,7 @@ func parseLog(id record.VolumeID, b []byte) (c logContent, err error) {
 
 // readLog reads and decodes at most the first n bytes of the log file.
 func (r *Record) readLog(n int64) (c logContent, err error) {
-	file, err := r.store.files.Open(filepath.Join(r.dir(), logName))
+	file, err := r.store().files.Open(filepath.Join(r.dir(), logName))
 	if err != nil {
 		return c, missingIsDamage(err)
 	}
@@ -132,7 +132,7 @@ func (r *Record) loggedLocked() ([]Entry, error) {
 
 // appendLocked appends a frame with the packed entries to the log file, and fsyncs it.
 func (r *Record) appendLocked(now span, packed []byte) error {
-	file, err := r.store.files.Open(filepath.Join(r.dir(), logName))
+	file, err := r.store().files.Open(filepath.Join(r.dir(), logName))
 	if err != nil {
 		return err
 	}
@@ -145,7 +145,7 @@ func (r *Record) appendLocked(now span, packed []byte) error {
 		return err
 	}
 	if !r.named { // a killed process may have left the log's directory entry unsynced
-		if err := r.store.files.SyncDir(r.dir()); err != nil {
+		if err := r.store().files.SyncDir(r.dir()); err != nil {
 			return err
 		}
 	}
@@ -165,7 +165,7 @@ func (r *Record) replaceLogLocked(now span, entries []Entry) error {
 	} else if err != nil {
 		return err
 	}
-	if err := r.store.files.MkdirAll(r.dir()); err != nil {
+	if err := r.store().files.MkdirAll(r.dir()); err != nil {
 		return err
 	}
 	r.yieldLocked()
@@ -173,7 +173,7 @@ func (r *Record) replaceLogLocked(now span, entries []Entry) error {
 	runs := slices.DeleteFunc(slices.Clone(r.runs), func(x run) bool { return x.newest <= now.origin })
 	entries = sorted(newerThan(now.origin, append(logged, entries...)))
 	packed := Pack(entries)
-	if int64(len(packed)) > r.store.Limits.LogBytes/2 {
+	if int64(len(packed)) > r.store().Limits.LogBytes/2 {
 		x, err := r.writeRun(context.Background(), r.nextRunLocked(), entriesOf(streamOf(entries), new(error)), nil)
 		if err != nil {
 			return err
@@ -186,7 +186,7 @@ func (r *Record) replaceLogLocked(now span, entries []Entry) error {
 	// changes, which follow in the second frame.
 	content := end.appendFrame([]byte(logStart), span{now.origin, now.origin}, packRuns(runs))
 	content = end.appendFrame(content, now, packed)
-	if err = atomicfile.Write(r.store.files, filepath.Join(r.dir(), logName), content); err == nil {
+	if err = atomicfile.Write(r.store().files, filepath.Join(r.dir(), logName), content); err == nil {
 		r.named = true
 		r.log = end
 		r.saved = now
@@ -206,7 +206,7 @@ func (r *Record) replaceLogLocked(now span, entries []Entry) error {
 func (r *Record) forgetOldestLocked() record.Seq {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, x := range r.runs[:max(0, len(r.runs)+1-r.store.Limits.Runs)] {
+	for _, x := range r.runs[:max(0, len(r.runs)+1-r.store().Limits.Runs)] {
 		r.origin = max(r.origin, x.newest)
 	}
 	return r.origin
@@ -224,6 +224,6 @@ func (r *Record) removeUnusedLocked() {
 	for _, x := range r.runs {
 		wanted[x.name()] = true
 	}
-	r.store.removeOthers(r.dir(), wanted)
+	r.store().removeOthers(r.dir(), wanted)
 	r.measureLocked()
 }

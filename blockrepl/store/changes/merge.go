@@ -25,7 +25,7 @@ func toMerge(runs []run, smallPages int64) []run {
 	return nil
 }
 
-func (r *Record) toMergeLocked() []run { return toMerge(r.runs, 2*r.store.Limits.LogBytes/pageBytes) }
+func (r *Record) toMergeLocked() []run { return toMerge(r.runs, 2*r.store().Limits.LogBytes/pageBytes) }
 
 // Merge merges the record's runs (sorted files) in pairs, until no pair qualifies. Calls must not overlap. gate paces
 // the writes, and may be nil.
@@ -61,7 +61,7 @@ func (r *Record) openPair() ([]run, *View, error) {
 
 func (r *Record) merge(ctx context.Context, gate *pacer.Gate, pair []run, w *View) error {
 	bytes := (pair[0].pages + pair[1].pages) * pageBytes
-	if err := r.store.checkFree(bytes + freeSpaceMargin(bytes)); err != nil {
+	if err := r.store().checkFree(bytes + freeSpaceMargin(bytes)); err != nil {
 		return fmt.Errorf("merge the record of changes in %s: %w", r.dir(), err)
 	}
 	return r.build(ctx, w.Entries(0, record.MaxSize), gate, func(merged []run) {
@@ -79,7 +79,7 @@ func (r *Record) build(ctx context.Context, entries iter.Seq2[Entry, error], gat
 	x := r.nextRunLocked()
 	r.building[x.name()] = true
 	r.filesMu.Unlock()
-	err := r.store.files.MkdirAll(r.dir())
+	err := r.store().files.MkdirAll(r.dir())
 	if err == nil {
 		x, err = r.writeRun(ctx, x, entries, gate)
 	}

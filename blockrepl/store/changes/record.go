@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -37,7 +38,7 @@ type span struct{ origin, through record.Seq }
 // Record tracks which blocks of one copy of a volume have changed, and when. It is safe for concurrent use, and needs
 // no Close.
 type Record struct {
-	store *Store
+	home  atomic.Pointer[Store] // a Move changes it, under filesMu
 	o     Options
 	bytes atomic.Int64 // the size of the runs
 
@@ -47,7 +48,7 @@ type Record struct {
 	pending []Entry // entries that are not on disk yet, in any order
 
 	// filesMu guards the fields below, and is held over their I/O. It is taken before mu.
-	filesMu  sync.Mutex
+	filesMu  clock.Mutex
 	saved    span   // the span in the log's last frame
 	log      logEnd // zero if there is no valid log
 	runs     []run  // the oldest first
@@ -63,7 +64,8 @@ func (s *Store) Open(o Options) *Record {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	r := &Record{store: s, o: o, span: span{o.Applied, o.Applied}, building: map[string]bool{}}
+	r := &Record{o: o, span: span{o.Applied, o.Applied}, building: map[string]bool{}}
+	r.home.Store(s)
 	r.saved = r.span
 	found, err := r.readLog(logBytesMax)
 	if err == nil && (found.through < o.Applied || found.through > o.Last) {
@@ -112,7 +114,7 @@ func (r *Record) Note(recs []*record.Record, size int64) {
 
 func (r *Record) addLocked(entries ...Entry) {
 	r.pending = append(r.pending, entries...)
-	if limit := r.store.Limits.Pending; len(r.pending) > limit {
+	if limit := r.store().Limits.Pending; len(r.pending) > limit {
 		r.pending = coarsen(r.pending, limit/2)
 	}
 }
@@ -147,7 +149,7 @@ func (r *Record) syncLocked(runsChanged bool) error {
 		return nil
 	}
 	var err error
-	if packed := Pack(entries); runsChanged || r.failed || r.log.bytes == 0 || r.log.bytes+frameHead+int64(len(packed)) > r.store.Limits.LogBytes {
+	if packed := Pack(entries); runsChanged || r.failed || r.log.bytes == 0 || r.log.bytes+frameHead+int64(len(packed)) > r.store().Limits.LogBytes {
 		err = r.replaceLogLocked(now, entries)
 	} else {
 		err = r.appendLocked(now, packed)
@@ -171,7 +173,7 @@ func (r *Record) Restart(at record.Seq) error {
 	defer r.filesMu.Unlock()
 	r.resetLocked(span{at, at})
 	r.saved = span{at, at}
-	if err := r.store.removeLog(r.dir()); err != nil {
+	if err := r.store().removeLog(r.dir()); err != nil {
 		return err
 	}
 	r.removeUnusedLocked()
@@ -225,4 +227,6 @@ func (r *Record) discardFilesLocked(why error) record.Seq {
 	return r.origin
 }
 
-func (r *Record) dir() string { return r.store.dirOf(r.o.ID()) }
+func (r *Record) store() *Store { return r.home.Load() }
+
+func (r *Record) dir() string { return r.store().dirOf(r.o.ID()) }

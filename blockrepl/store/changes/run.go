@@ -78,7 +78,7 @@ type runWriter struct {
 // writeRun durably writes entries to the file of run x. It returns x with pages and newest filled in. gate paces the
 // writes, and may be nil.
 func (r *Record) writeRun(ctx context.Context, x run, entries iter.Seq2[Entry, error], gate *pacer.Gate) (_ run, err error) {
-	files, path := r.store.files, filepath.Join(r.dir(), x.name())
+	files, path := r.store().files, filepath.Join(r.dir(), x.name())
 	w := &runWriter{run: x, id: r.o.ID()}
 	if w.file, err = files.Create(path); err != nil {
 		return x, err
@@ -90,7 +90,7 @@ func (r *Record) writeRun(ctx context.Context, x run, entries iter.Seq2[Entry, e
 	}()
 	for e, err := range entries {
 		if err == nil && len(w.full) >= writePages*pageBytes {
-			err = errors.Join(ctx.Err(), r.store.checkFree(freeSpaceMargin(w.pages*pageBytes)))
+			err = errors.Join(ctx.Err(), r.store().checkFree(freeSpaceMargin(w.pages*pageBytes)))
 			if err == nil {
 				err = gate.Do(ctx, int64(len(w.full)), w.flush)
 			}

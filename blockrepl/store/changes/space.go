@@ -27,7 +27,7 @@ func (r *Record) shortenLocked() int64 {
 	r.mu.Unlock()
 	r.runs = r.runs[1:]
 	r.failed = true
-	_ = r.store.files.Remove(filepath.Join(r.dir(), oldest.name())) // if this fails, the next rewrite of the log removes the file
+	_ = r.store().files.Remove(filepath.Join(r.dir(), oldest.name())) // if this fails, the next rewrite of the log removes the file
 	r.measureLocked()
 	return oldest.pages * pageBytes
 }
@@ -35,7 +35,7 @@ func (r *Record) shortenLocked() int64 {
 // yieldLocked shortens a large record while its disk is nearly full. The disk need not be the journal's, which is the
 // only one that the server frees by itself.
 func (r *Record) yieldLocked() {
-	for r.Bytes() > yieldAbove && r.store.checkFree(spareLeast) != nil && r.shortenLocked() > 0 {
+	for r.Bytes() > yieldAbove && r.store().checkFree(spareLeast) != nil && r.shortenLocked() > 0 {
 	}
 }
 

@@ -73,7 +73,7 @@ func (w *View) openLocked(runs []run) error {
 		if x.newest <= w.since {
 			continue
 		}
-		file, err := r.store.files.Open(filepath.Join(r.dir(), x.name()))
+		file, err := r.store().files.Open(filepath.Join(r.dir(), x.name()))
 		if err != nil {
 			w.Close()
 			return missingIsDamage(err)

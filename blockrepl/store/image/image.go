@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -63,7 +64,7 @@ type Image struct {
 	sumState sumState
 
 	// syncing is held through Sync, so that Close does not close the file under it.
-	syncing sync.Mutex
+	syncing clock.Mutex
 	// loading is held for reading through LoadSums, so that Close does not close the checksum table under it.
 	loading sync.RWMutex
 	// flushing is held through each fsync, because the kernel reports a lost write to only one of several concurrent

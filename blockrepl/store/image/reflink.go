@@ -40,6 +40,14 @@ type reflinks struct {
 // Reflinks reports whether Apply reflinks the writes that have a Change.From, instead of copying their data.
 func (im *Image) Reflinks() bool { return im.reflinks.on.Load() }
 
+// ReflinkFrom replaces Options.ReflinkFrom, after the journal has moved. Unless dir is "", it waits for the disk.
+func (im *Image) ReflinkFrom(dir string) {
+	im.reflinks.on.Store(false)
+	if dir != "" {
+		im.WithFile(func() { im.reflinks.on.Store(im.failed() == nil && im.disk.reflinksFrom(dir) == nil) })
+	}
+}
+
 // Reflinked returns the bytes that were reflinked since Open.
 func (im *Image) Reflinked() int64 { return im.reflinks.bytes.Load() }
 

@@ -26,6 +26,9 @@ func (im *Image) UseSums(t *sums.Table) {
 	im.sumState = sumState{edges: map[int64]*edge{}, drafts: map[int64]*sums.Patch{}, suspects: map[int64]struct{}{}, doubted: map[int64]struct{}{}}
 }
 
+// SumsTable returns the table that was given to UseSums, or nil.
+func (im *Image) SumsTable() *sums.Table { return im.sums }
+
 // SumsStamp returns the stamp (see sums.Stamp) of the image's checksum table, as of the last Sync or later. It is 0
 // without UseSums.
 func (im *Image) SumsStamp() sums.Stamp {

@@ -24,7 +24,7 @@ func (t *Table) Tidy() {
 	if t.logIsLong() || f.failed.Load() && f.retryIn.Add(-1) <= 0 {
 		t.foldIfSpace()
 	}
-	if most := f.store.overfull(1); most != nil {
+	if most := f.store().overfull(1); most != nil {
 		most.foldIfSpace()
 	}
 }
@@ -47,7 +47,7 @@ func (t *Table) Bound() {
 	if f.logBytes.Load() > 2*logMost {
 		t.mustFold()
 	}
-	if most := f.store.overfull(2); most != nil {
+	if most := f.store().overfull(2); most != nil {
 		most.mustFold()
 	}
 }
@@ -56,7 +56,7 @@ func (t *Table) Bound() {
 // bytes that a fold would write.
 func (t *Table) logIsLong() bool {
 	n := t.files.logBytes.Load()
-	shrink := t.files.store.shrink
+	shrink := t.files.store().shrink
 	return n > logMost/shrink || n > logLeast/shrink && n > t.foldBytes()/shrink
 }
 
@@ -80,7 +80,7 @@ func (t *Table) foldBytes() (n int64) {
 // foldIfSpace folds unless that could take more than half of the free space, which the journal may need. It
 // reports whether the changes are in the table's file.
 func (t *Table) foldIfSpace() bool {
-	s := t.files.store
+	s := t.files.store()
 	if free, err := s.files.Free(s.dir); err == nil && t.foldBytes() > free/2 {
 		return false
 	}
@@ -92,7 +92,7 @@ func (t *Table) foldIfSpace() bool {
 // changed regions to None.
 func (t *Table) mustFold() {
 	if !t.foldIfSpace() {
-		t.files.warn("some checksums are lost; the next scrub makes them anew", fmt.Errorf("%s is full or cannot be written", t.files.store.dir))
+		t.files.warn("some checksums are lost; the next scrub makes them anew", fmt.Errorf("%s is full or cannot be written", t.files.store().dir))
 		t.forgetChanged()
 		t.files.losses.Add(1)
 		t.fold()
@@ -109,7 +109,6 @@ func (t *Table) fold() {
 	if f.closed || f.folds.Load() != folds {
 		return
 	}
-	defer f.folds.Add(1)
 	t.mu.Lock()
 	t.since = []byte{}
 	regions := int64(len(t.regions))
@@ -118,6 +117,7 @@ func (t *Table) fold() {
 	err := t.writePages(regions)
 	f.logging.Lock()
 	defer f.logging.Unlock()
+	defer f.folds.Add(1) // under logging, because a Move tells the logs apart by this count
 	if err == nil {
 		err = t.newLogLocked()
 	}
@@ -137,7 +137,7 @@ func (t *Table) writePages(n int64) error {
 		if err := t.foldRegion(i, &w); err != nil {
 			return fmt.Errorf("write %s: %w", f.path(pagesSuffix), err)
 		}
-		f.store.evict()
+		f.store().evict()
 		if f.unsynced >= foldSyncBytes || i == n-1 && f.unsynced > 0 {
 			file, err := f.pagesFile(true)
 			if err == nil {
@@ -302,9 +302,9 @@ func (t *Table) newLogLocked() error {
 		b = end.appendFrame(b, since)
 	}
 	var file File
-	err := f.store.files.MkdirAll(f.store.dir)
+	err := f.store().files.MkdirAll(f.store().dir)
 	if err == nil {
-		file, err = atomicfile.WriteOpen(f.store.files, f.path(logSuffix), b)
+		file, err = atomicfile.WriteOpen(f.store().files, f.path(logSuffix), b)
 	}
 	if err != nil {
 		return fmt.Errorf("replace %s: %w", f.path(logSuffix), err)

@@ -196,9 +196,9 @@ func (f *files) failLocked(cause error) {
 	f.end.stamp += 1 << 16 // past the frames of any write that failed halfway
 	f.synced.Store(uint64(f.end.stamp))
 	f.logBytes.Store(0)
-	err := f.store.files.Remove(f.path(logSuffix))
+	err := f.store().files.Remove(f.path(logSuffix))
 	if err == nil {
-		err = f.store.files.SyncDir(f.store.dir)
+		err = f.store().files.SyncDir(f.store().dir)
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
 		cause = errors.Join(cause, err)

@@ -103,6 +103,7 @@ var errPage = errors.New("wrong checksum")
 func (f *files) readPage(page []byte, at ref, i int64, j int) error {
 	n := 0
 	off := at.offset(i, j)
+	store := f.store()
 	file, err := f.pagesFile(false)
 	if err == nil {
 		n, err = file.ReadAt(page, off)
@@ -110,6 +111,8 @@ func (f *files) readPage(page []byte, at ref, i int64, j int) error {
 	switch {
 	case n == len(page) && checksum(0, page) == at.crc:
 		return nil
+	case f.store() != store: // a Move has closed the file
+		return f.readPage(page, at, i, j)
 	case err == nil, errors.Is(err, io.EOF):
 		err = errPage
 	}
@@ -119,7 +122,7 @@ func (f *files) readPage(page []byte, at ref, i int64, j int) error {
 // load returns the leaf with the given index in the table, as of the last fold. It reads the leaf's page unless that is
 // cached. The sums of a damaged page are None.
 func (t *Table) load(number int64) *leaf {
-	defer t.files.store.evict()
+	defer t.files.store().evict()
 	i := number / regionLeaves
 	j := int(number % regionLeaves)
 	var page [pageBytes]byte

@@ -5,7 +5,8 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
-	"sync"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 )
 
 // comes from: an image, before it writes to a part of a damaged block
@@ -25,14 +26,14 @@ const (
 
 // patches is the index of a table's file of patches.
 type patches struct {
-	mu     sync.Mutex // held over the file's I/O, and taken before the table's other locks
+	mu     clock.Mutex // held over the file's I/O, and taken before the table's other locks
 	slots  []slot
 	warned bool
 }
 
 // loadPatches reads the headers of the stored patches.
 func (t *Table) loadPatches() {
-	file, err := t.files.store.files.Open(t.files.path(patchesSuffix))
+	file, err := t.files.store().files.Open(t.files.path(patchesSuffix))
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
 			t.warnOfPatches(err)
@@ -88,7 +89,7 @@ func (t *Table) Patch(block int64) (p *Patch, patched bool) {
 }
 
 func (t *Table) readPatch(i int) *Patch {
-	file, err := t.files.store.files.Open(t.files.path(patchesSuffix))
+	file, err := t.files.store().files.Open(t.files.path(patchesSuffix))
 	if err != nil {
 		return nil
 	}
@@ -127,7 +128,7 @@ func (t *Table) writePatches(list []*Patch) (seals map[int64]Sum, full error) {
 	if len(list) == 0 {
 		return nil, nil
 	}
-	store := t.files.store
+	store := t.files.store()
 	file, err := store.files.Open(t.files.path(patchesSuffix))
 	if errors.Is(err, fs.ErrNotExist) {
 		file, err = store.files.Create(t.files.path(patchesSuffix))
@@ -177,5 +178,5 @@ func (t *Table) tidyPatches() {
 	}
 	t.Sync()
 	t.patches.slots = nil
-	_ = t.files.store.files.Remove(t.files.path(patchesSuffix)) // only to free space
+	_ = t.files.store().files.Remove(t.files.path(patchesSuffix)) // only to free space
 }

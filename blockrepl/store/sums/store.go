@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -65,18 +66,18 @@ func (s *Store) Shrink(n int64) { s.shrink = n }
 
 // files is the durable part of a Table.
 type files struct {
-	store  *Store
+	home   atomic.Pointer[Store]  // a Move changes it, under all locks below
 	base   atomic.Pointer[string] // the files' path without a suffix
 	logger *slog.Logger
 
 	// folding is held through a fold, and guards closed and unsynced. It is taken before logging.
-	folding  sync.Mutex
+	folding  clock.Mutex
 	closed   bool
 	unsynced int64 // bytes of pages written since the last fsync; a failed fold may leave some
 	folds    atomic.Int64
 
 	// logging guards log and end, and is held over their I/O. It is taken before Table.mu.
-	logging  sync.Mutex
+	logging  clock.Mutex
 	log      File // nil after a failure, until the next fold
 	end      logEnd
 	synced   atomic.Uint64 // the Stamp (frame number) of the log as of the last Sync
@@ -91,6 +92,8 @@ type files struct {
 	damaged atomic.Bool
 	losses  atomic.Int64
 }
+
+func (f *files) store() *Store { return f.home.Load() }
 
 func (f *files) path(suffix string) string { return *f.base.Load() + suffix }
 
@@ -114,11 +117,8 @@ type Options struct {
 
 // Open opens a volume's table, or begins one. The caller must not have it open already.
 func (s *Store) Open(o Options) *Table {
-	f := &files{store: s, logger: o.Logger}
-	f.base.Store(s.baseOf(o.ID))
-	t := &Table{files: f}
-	t.changedBytes.total = &s.changedBytes
-	t.cachedBytes.total = &s.cachedBytes
+	t := s.newTable(o.ID, o.Logger)
+	f := t.files
 	if o.Anew {
 		t.begin(&o)
 	} else if err := t.resume(o.Least); err != nil {
@@ -128,22 +128,41 @@ func (s *Store) Open(o Options) *Table {
 		t.begin(&o)
 	}
 	t.loadPatches()
+	s.remember(t)
+	return t
+}
+
+func (s *Store) newTable(id record.VolumeID, logger *slog.Logger) *Table {
+	t := &Table{files: &files{logger: logger}}
+	t.files.home.Store(s)
+	t.files.base.Store(s.baseOf(id))
+	t.changedBytes.total = &s.changedBytes
+	t.cachedBytes.total = &s.cachedBytes
+	return t
+}
+
+func (s *Store) remember(t *Table) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.open = append(s.open, t)
-	return t
+}
+
+func (s *Store) forget(t *Table) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.open = slices.DeleteFunc(s.open, func(o *Table) bool { return o == t })
 }
 
 // resume loads the log. After an error the table is empty.
 func (t *Table) resume(least Stamp) error {
 	f := t.files
-	file, err := f.store.files.Open(f.path(logSuffix))
+	file, err := f.store().files.Open(f.path(logSuffix))
 	if err != nil {
 		return err
 	}
 	end, err := t.replay(file, least)
 	if err == nil { // a process that was killed in a fold may have renamed the log without syncing the directory
-		err = f.store.files.SyncDir(f.store.dir)
+		err = f.store().files.SyncDir(f.store().dir)
 	}
 	if err != nil {
 		t.release()
@@ -169,16 +188,16 @@ func (t *Table) begin(o *Options) {
 	if err := t.newLogLocked(); err != nil {
 		f.failLocked(err)
 	}
-	_ = f.store.files.Remove(f.path(pagesSuffix)) // only to free space: nothing refers to its pages
+	_ = f.store().files.Remove(f.path(pagesSuffix)) // only to free space: nothing refers to its pages
 }
 
 // Rename durably gives the table's files another id.
 func (t *Table) Rename(id record.VolumeID) {
 	f := t.files
-	if *f.store.baseOf(id) == f.path("") {
+	if *f.store().baseOf(id) == f.path("") {
 		return
 	}
-	s := f.store
+	s := f.store()
 	t.patches.mu.Lock()
 	defer t.patches.mu.Unlock()
 	f.folding.Lock()
@@ -216,17 +235,11 @@ func (t *Table) release() {
 // Close closes the files. It does not sync. No call may be under way or follow.
 func (t *Table) Close() {
 	f := t.files
-	f.store.mu.Lock()
-	f.store.open = slices.DeleteFunc(f.store.open, func(o *Table) bool { return o == t })
-	f.store.mu.Unlock()
+	f.store().forget(t)
 	f.folding.Lock() // another table's checkpoint may be folding this one
 	defer f.folding.Unlock()
 	f.closed = true
-	for _, file := range []File{f.log, f.pages} {
-		if file != nil {
-			_ = file.Close() // all that matters was synced
-		}
-	}
+	closeFiles(f.log, f.pages)
 	t.release()
 }
 
@@ -237,7 +250,7 @@ func (f *files) pagesFile(create bool) (File, error) {
 	if f.pages != nil {
 		return f.pages, nil
 	}
-	s := f.store
+	s := f.store()
 	file, err := s.files.Open(f.path(pagesSuffix))
 	if create && errors.Is(err, fs.ErrNotExist) {
 		if err = s.files.MkdirAll(s.dir); err == nil {
