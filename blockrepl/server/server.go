@@ -176,6 +176,7 @@ func (s *Server) start(ctx context.Context) (err error) {
 	s.audit.Start()
 	s.lifecycle.Start()
 	s.storage.Start()
+	s.projects.Retained.Start(s.storage)
 	s.createPlaced()
 	s.host.Jobs.Start()
 	return nil

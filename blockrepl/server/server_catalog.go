@@ -30,6 +30,7 @@ func (s *Server) openCatalog() error {
 		ID: s.opt.ID, Server: lifecycleServer{s.host, s.storage}, Relay: s.Relay, Jobs: s.host.Jobs, Data: s.opt.DataDir, Catalog: s.host.Data.Catalog, Files: s.opt.Files, Images: s.host.Disks, PeerTimeout: s.opt.PeerTimeout,
 		Wall: s.opt.Wall, Logger: s.opt.Logger, Emit: s.host.Emit, Directory: s.directory,
 		Admission:   quota.Ledger{Directory: s.directory, Now: s.opt.Wall},
+		CheckTeam:   s.projects.CheckTeam,
 		CheckHolds:  s.host.CheckAdminHolds,
 		LockLeaving: s.shares.LockLeaving,
 		HasShare:    func(id record.VolumeID) bool { return sharemeta.EntryIn(s.directory.Metadata(), id).Definition != nil },

@@ -22,7 +22,7 @@ type service struct{ host *operation.Host }
 func Plug(h *operation.Host) operation.Plug {
 	s := &service{host: h}
 	return operation.Plug{Start: s.serveTemplatesVersion, Routes: s.routes, Guards: s.guards(), Audit: s.newRecorder,
-		Report: s.addAuditTrouble, VolumeFacts: s.addProjectToVolume, Line: s.addProjectToLine,
+		Report: s.addToReport, VolumeFacts: s.addProjectToVolume, Line: s.addProjectToLine,
 		ClusterStatus: s.addProjectsToStatus, List: s.addProjectsToList, Metrics: s.exportProjects}
 }
 

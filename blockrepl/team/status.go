@@ -9,6 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
+	"github.com/blockrepl/blockrepl/blockrepl/team/retained"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -43,7 +44,7 @@ func (f *projectFinder) of(name, uuid string) string {
 
 // addProjectsToStatus names the project of each volume in st, and lists those projects or, with all, every project. It
 // also marks the servers that ignore the projects.
-func (s *service) addProjectsToStatus(_ context.Context, st *client.ClusterStatus, _ []overview.Report, all bool) {
+func (s *service) addProjectsToStatus(_ context.Context, st *client.ClusterStatus, reports []overview.Report, all bool) {
 	f := s.newProjectFinder()
 	if f == nil {
 		return
@@ -53,10 +54,22 @@ func (s *service) addProjectsToStatus(_ context.Context, st *client.ClusterStatu
 		v.Project = f.of(v.Name, v.UUID)
 	}
 	st.Projects = s.host.Server.Projects().Known(func(name string) bool { return all || f.found[name] })
+	var uses []retained.Uses
+	for i := range reports {
+		uses = append(uses, reports[i].Retained)
+	}
+	for i := range st.Projects {
+		retained.Describe(&st.Projects[i], uses...)
+	}
 	old := roster.Strings(s.host.Server.Projects().OldServers())
 	for i := range st.Servers {
 		st.Servers[i].IgnoresProjects = slices.Contains(old, st.Servers[i].Server)
 	}
+}
+
+func (s *service) addToReport(r *overview.Report) {
+	r.Retained = s.host.Server.Projects().Retained.Uses()
+	s.addAuditTrouble(r)
 }
 
 // addProjectsToList is like addProjectsToStatus, for a list of volumes.
@@ -74,6 +87,9 @@ func (s *service) addProjectsToList(list *client.VolumeList, all bool) {
 		v.Project = f.of("", v.UUID) // never by the name, which another project may have now
 	}
 	list.Projects = s.host.Server.Projects().Known(func(name string) bool { return all || f.found[name] })
+	for i := range list.Projects {
+		list.Projects[i].Retained = client.ProjectRetained{} // a list of volumes has no figures for it
+	}
 }
 
 func (s *service) addProjectToVolume(v *volume.Volume, st *client.VolumeStatus) {
@@ -85,6 +101,7 @@ func (s *service) addProjectToLine(v *volume.Volume, line *client.VolumeLine) {
 }
 
 func (s *service) exportProjects(e operation.Metrics, st *client.Status) {
+	uses := s.host.Server.Projects().Retained.Uses()
 	for _, p := range s.host.Server.Projects().Known(func(string) bool { return true }) {
 		e := e.With("project", p.Name)
 		export := func(what string, used, limit int64, help string) {
@@ -96,6 +113,15 @@ func (s *service) exportProjects(e operation.Metrics, st *client.Status) {
 		export("size_bytes", p.Use.SizeBytes, p.Quota.SizeBytes, "Bytes of volumes")
 		export("volumes", p.Use.Volumes, p.Quota.Volumes, "Volumes")
 		export("snapshots", p.Use.Snapshots, p.Quota.Snapshots, "Snapshots")
+		use := uses[p.ID]
+		const help = "Bytes that the project's snapshots, history and removed volumes"
+		e.With("kind", "snapshots").Gauge("project_retained_bytes", float64(use.SnapshotBytes), help+" take on this server.")
+		e.With("kind", "history").Gauge("project_retained_bytes", float64(use.HistoryBytes), help+" take on this server.")
+		e.With("kind", "removed").Gauge("project_retained_bytes", float64(use.RemovedBytes), help+" take on this server.")
+		if bound := p.Retained.BoundBytes; bound > 0 {
+			e.Gauge("project_retained_bound_bytes", float64(bound), help+" may take on each server.")
+		}
+		e.Gauge("project_stopped_volumes", float64(len(use.Stopped)), "Volumes whose writes wait, because held snapshots exceed the project's bound on this server.")
 	}
 	for i := range st.Volumes {
 		if v := &st.Volumes[i]; v.Project != "" {

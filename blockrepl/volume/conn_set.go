@@ -23,7 +23,8 @@ type clients struct {
 	budget *semaphore.Weighted // bytes of unanswered operations
 	gate   *semaphore.Weighted // reads under way
 
-	clash atomic.Pointer[clash] // two unnamed clients that seem to write from one address, or nil
+	pausedUntil atomic.Int64          // by Host.Monotonic, or 0; see PauseWrites
+	clash       atomic.Pointer[clash] // two unnamed clients that seem to write from one address, or nil
 
 	mu     sync.Mutex // guards the maps; no callback runs under it, and nothing waits
 	conns  map[uint64]*Conn
@@ -104,8 +105,11 @@ func (cs *clients) errno(err error) (_ error, ok bool) {
 	return fmt.Errorf("write to volume %q: %w: %w", cs.v.Name(), err, no), true
 }
 
-// acquire waits until o may be in flight: for the pacer, and for memory.
+// acquire waits until o may be in flight: for the end of a pause, for the pacer, and for memory.
 func (cs *clients) acquire(ctx context.Context, o *op) (err error) {
+	if err = o.conn.awaitResume(ctx); err != nil {
+		return err
+	}
 	if o.pass, err = o.conn.Gate().Enter(ctx, o.cost-opCost); err != nil {
 		return err
 	}

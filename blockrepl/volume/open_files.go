@@ -35,6 +35,9 @@ func volumesFor(files int) int {
 	return min(datadir.VolumesMax, (files-min(files/2, filesForServer))/filesPerVolume)
 }
 
+// CountMax returns how many volumes the server accepts.
+func (h *Host) CountMax() int { return volumesFor(openFilesLimit()) }
+
 // CheckCount returns an error if the server can have no further volume.
 func (h *Host) CheckCount() error {
 	count := len(h.All())

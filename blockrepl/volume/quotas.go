@@ -2,7 +2,9 @@ package volume
 
 import (
 	"context"
+	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -10,6 +12,8 @@ import (
 type Quotas interface {
 	// Ceilings returns the most requests and bytes per second that v may have; 0 means no ceiling. It does not block.
 	Ceilings(v *Volume) (iops, bandwidthBytes int64)
+	// Excess serves as snapshot.Options.Excess for v.
+	Excess(v *Volume, class reclaim.Class, more int64) reclaim.Excess
 	// TakeScheduled takes a snapshot of v, or returns a *directory.QuotaError.
 	TakeScheduled(ctx context.Context, v *Volume, name string) error
 	// LimitsSnapshots reports whether a quota limits the snapshots of v.
@@ -37,4 +41,33 @@ type Grant interface {
 	Epoch() record.Epoch
 	// End must be called when the command has returned, whatever its outcome.
 	End(context.Context)
+}
+
+// PauseWrites makes the new writes of this server's clients wait for d from now on. Reads, commands and a running
+// rollback continue.
+func (v *Volume) PauseWrites(d time.Duration) {
+	v.clients.pausedUntil.Store(int64(v.host.Monotonic() + d))
+}
+
+// awaitResume waits until the time of PauseWrites has passed.
+func (c *Conn) awaitResume(ctx context.Context) error {
+	paused := &c.v.clients.pausedUntil
+	for until := paused.Load(); until != 0 && !c.info.rollback; until = paused.Load() {
+		select {
+		case <-time.After(time.Duration(until) - c.v.host.Monotonic()):
+			paused.CompareAndSwap(until, 0)
+		case <-c.gone:
+			return ErrAborted
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		if c.info.Gone() { // a client that has given up must not keep the volume attached
+			return ErrAborted
+		}
+	}
+	return nil
+}
+
+func (v *Volume) excess(class reclaim.Class, more int64) reclaim.Excess {
+	return v.host.Quotas.Excess(v, class, more)
 }

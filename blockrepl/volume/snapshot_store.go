@@ -37,7 +37,7 @@ func (v *Volume) openSnapshotStore(start *saved.Start) error {
 		Gone: func(b *snapshot.Snapshot, why string) {
 			v.PostNote(&replica.Note{Text: replica.NoteSnapshotGone, Args: []any{"bookmark", b.Name, "seq", uint64(b.Seq), "reason", why}, Warn: true})
 		},
-		Removed: v.emitSnapshotRemoved,
+		Removed: v.emitSnapshotRemoved, Excess: v.excess,
 	})
 	if v.published.uuid.Load() == nil {
 		return nil

@@ -98,7 +98,7 @@ func (a *Adoption) adoptSettings(ctx context.Context, srv *server.Server, fragme
 		Servers: d.View().Where(func(directory.Seen) bool { return true }), Now: srv.Wall()}
 	plan := settings.NewPlan(d.Metadata(), in)
 	if !a.DryRun { // the revocations go first, because a project lets its certificates in
-		if err := commit(ctx, d, slices.Concat(plan.Revocations, plan.Certificates, plan.Joins)); err != nil {
+		if err := commit(ctx, d, slices.Concat(plan.Revocations, plan.Certificates, plan.Joins, plan.Bounds)); err != nil {
 			return err
 		}
 	}
@@ -113,6 +113,13 @@ func (a *Adoption) adoptSettings(ctx context.Context, srv *server.Server, fragme
 	if len(plan.Certificates) > 0 {
 		r.Taken = append(r.Taken, "the list of certificates")
 	}
+	var bounded []string
+	for _, e := range plan.Bounds {
+		if p, found := d.Metadata().ProjectWithID(directory.As[directory.ProjectBound](e).ID); found { // a new project is noted below
+			bounded = append(bounded, p.Name)
+		}
+	}
+	r.noteTaken("bounds of projects", bounded)
 	r.noteTaken("joins of project ids", pairs)
 	if len(plan.Revisions) > 0 && !a.DryRun {
 		if plan, err = storeProjects(ctx, srv, in); err != nil {

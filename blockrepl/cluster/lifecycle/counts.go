@@ -53,6 +53,17 @@ func (l *Volumes) checkCatalogSpace(ctx context.Context, e *datadir.Entry) error
 		ErrInUse, l.ID, count, len(removed), datadir.EntriesMax, oldest.Aside(oldest.Name))
 }
 
+// checkTeam calls Options.CheckTeam, except for a finished clone or restore, whose NAME.partial has passed the check.
+func (l *Volumes) checkTeam(ctx context.Context, e *datadir.Entry) error {
+	if l.CheckTeam == nil || wire.Prefilled(e.UUID) && !e.IsRemoved() {
+		return nil
+	}
+	if err := l.CheckTeam(ctx, e); err != nil {
+		return Errorf("%w", err)
+	}
+	return nil
+}
+
 // checkMembersHaveSpace returns an error if a member of a removed volume has too many volumes to take it back.
 func (l *Volumes) checkMembersHaveSpace(id record.VolumeID) error {
 	removed, _ := l.listing(id)

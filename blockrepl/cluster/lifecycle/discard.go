@@ -85,6 +85,21 @@ func (l *Volumes) discardAll(ctx context.Context, e *datadir.Entry, r *Removal) 
 	return nil
 }
 
+// DiscardEarly permanently deletes a removed volume for the sake of its project's bound. The directory must be current.
+// A member that fails keeps its copy until that expires, or exceeds the bound there.
+func (l *Volumes) DiscardEarly(ctx context.Context, e *datadir.Entry) error {
+	done, err := l.command(ctx, e.UUID)
+	if err != nil {
+		return err
+	}
+	defer done()
+	if d, _ := l.listing(e.UUID); !d.IsRemoved() || d.Pending {
+		return fmt.Errorf("%w: volume %s has just been undeleted", ErrInUse, e.Name)
+	}
+	discardPart.Within(l.PeerTimeout).All(ctx, l.Relay, roster.Without(e.Members, l.ID), subject{*e})
+	return l.discardHere(ctx, e)
+}
+
 // discardHere permanently deletes a removed volume or a former copy on this server only.
 func (l *Volumes) discardHere(ctx context.Context, e *datadir.Entry) error {
 	return l.Locked(ctx, e.Name, func() error {

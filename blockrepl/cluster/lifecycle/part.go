@@ -169,7 +169,7 @@ func (l *Volumes) check(ctx context.Context, q createRequest) error {
 	if q.Force {
 		err = nil
 	}
-	err = cmp.Or(checkDirectorySpace(l.Directory.Metadata().Len()), l.checkCatalogSpace(ctx, e), l.Server.AdmitNew(e), err)
+	err = cmp.Or(checkDirectorySpace(l.Directory.Metadata().Len()), l.checkCatalogSpace(ctx, e), l.checkTeam(ctx, e), l.Server.AdmitNew(e), err)
 	return cmp.Or(l.mayAdd(e, false), err)
 }
 

@@ -66,7 +66,7 @@ func (l *Volumes) toRestore(ctx context.Context, name string) (datadir.Entry, er
 	if e.IsFormerCopy() {
 		return e, l.errFormerCopy(&e)
 	}
-	return e, l.checkMembersHaveSpace(e.UUID)
+	return e, cmp.Or(l.checkMembersHaveSpace(e.UUID), l.checkTeam(ctx, &e))
 }
 
 // errRenameFirst begins the advice of adviseRename, and marks an error that has it.

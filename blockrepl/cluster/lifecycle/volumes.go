@@ -135,6 +135,8 @@ type Options struct {
 	HasShare func(record.VolumeID) bool
 	// LockLeaving, unless it is nil, refuses if a volume that leaves a project has a share, and holds off new shares.
 	LockLeaving func(ctx context.Context, force bool, project string, leaves func(*directory.Volume) bool) (unlock func(), err error)
+	// CheckTeam, unless it is nil, refuses a new or undeleted volume whose project has used up its part of this server.
+	CheckTeam func(context.Context, *datadir.Entry) error
 	// CheckHolds, unless it is nil, refuses the removal of a volume whose snapshots the sender may not delete.
 	CheckHolds func(ctx context.Context, id record.VolumeID, force bool) error
 }

@@ -87,7 +87,7 @@ func OfShares(shares []client.ShareStatus) finding.List {
 		list.Only(finding.OutdatedShare, finding.ShareTrouble), list.Only(finding.FillingShare, finding.LoneGateway, finding.StoppedShare))
 }
 
-// OfProject returns a finding if a project is above one of its quotas.
+// OfProject returns a finding if a project is above one of its quotas, or if its snapshots exceed its bound.
 func OfProject(p *client.Project) finding.List {
 	var parts []string
 	for _, q := range p.Quota.Beside(p.Use) {
@@ -95,12 +95,23 @@ func OfProject(p *client.Project) finding.List {
 			parts = append(parts, q.Quota+" "+BesideQuota(q))
 		}
 	}
+	if r := p.Retained; r.IsExceeded() || len(r.Stopped) > 0 {
+		parts = append(parts, fmt.Sprintf("its snapshots take %s on server %s, and its bound is %s", units.Bytes(r.SnapshotBytes), r.Server, units.Bytes(r.BoundBytes)))
+	}
+	if stopped := p.Retained.Stopped; len(stopped) > 0 {
+		parts = append(parts, "and the writes to "+units.Some(stopped, 5)+" wait because of held snapshots")
+	}
 	if len(parts) == 0 {
 		return nil
 	}
 	f := finding.New(finding.OverQuota, fmt.Sprintf("project %s is over its quota, and cannot grow: %s", p.Name, strings.Join(parts, ", ")),
 		finding.Advise("remove volumes or snapshots of the project, or raise its quota; see: %v", finding.Run("project show", p.Name)))
 	return finding.List{finding.About(f, client.SubjectProject, p.Name)}
+}
+
+// BesideBound is like BesideQuota, for a project's retained data.
+func BesideBound(r client.ProjectRetained) string {
+	return BesideQuota(client.QuotaUse{Quota: client.QuotaSize, Used: r.Bytes(), Limit: r.BoundBytes})
 }
 
 // BesideQuota returns a use with its limit, such as "3 of 10", or alone if there is no limit.

@@ -27,6 +27,8 @@ type Report struct {
 	// CordonAtStart is the version number that the server's cordon setting had when the server started. A server of
 	// release 0.4.0 leaves it 0.
 	CordonAtStart uint64 `json:"cordon_at_start,omitempty"`
+	// Retained has what the projects retain on the server, by their ids. Servers before 0.6.0 leave it out.
+	Retained map[string]client.ProjectRetained `json:"retained,omitempty"`
 }
 
 // Word is one server's view of a volume: a client.VolumeStatus without the details.

@@ -39,8 +39,8 @@ type Input struct {
 // Plan says how a directory takes over the settings of an archive.
 type Plan struct {
 	// These entries are new to the directory. Revisions must be stored after List.
-	Revocations, Certificates, Joins, Revisions []directory.Entry
-	List                                        directory.ProjectList
+	Revocations, Certificates, Joins, Bounds, Revisions []directory.Entry
+	List                                                directory.ProjectList
 	// These are the names of the projects in which List differs.
 	Created, Changed, Removed []string
 	Problems                  []Problem
@@ -61,6 +61,7 @@ func NewPlan(t *directory.Metadata, in *Input) *Plan {
 	p.addCertificates(t, in)
 	t, _ = t.Merge(Revise(t, in.Now)...)
 	t, p.Joins = t.Merge(entriesOf(in.Archived.Joins)...)
+	t, p.Bounds = t.Merge(entriesOf(in.Archived.Bounds)...)
 	changes := laterChanges(t, in)
 	rejected := map[string]bool{}
 	for {

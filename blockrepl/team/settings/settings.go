@@ -33,10 +33,11 @@ import (
 // Settings is the part of a cluster's directory that outlives the cluster. Its format is its JSON. The archive's object
 // around it has the version.
 type Settings struct {
-	Projects     []Revision              `json:"projects,omitempty"`
-	Joins        []directory.ProjectJoin `json:"joins,omitempty"`
-	Revocations  []directory.Revocation  `json:"revocations,omitempty"`
-	Certificates []directory.Issuance    `json:"certificates,omitempty"`
+	Projects     []Revision               `json:"projects,omitempty"`
+	Joins        []directory.ProjectJoin  `json:"joins,omitempty"`
+	Bounds       []directory.ProjectBound `json:"bounds,omitempty"`
+	Revocations  []directory.Revocation   `json:"revocations,omitempty"`
+	Certificates []directory.Issuance     `json:"certificates,omitempty"`
 }
 
 // versionMax bounds a version from an archive, so that a later change can exceed that version.
@@ -45,7 +46,7 @@ const versionMax = 1 << 62
 // Of returns the settings in a directory. A change of a project appears only once the result of Revise is stored.
 func Of(t *directory.Metadata) Settings {
 	t, _ = t.Merge(entriesOf(retirements(t))...)
-	s := Settings{Projects: directory.Find[Revision](t, allRevisions), Joins: t.ProjectJoins(), Revocations: t.Revocations(), Certificates: certificatesOf(t)}
+	s := Settings{Projects: directory.Find[Revision](t, allRevisions), Joins: t.ProjectJoins(), Bounds: t.ProjectBounds(), Revocations: t.Revocations(), Certificates: certificatesOf(t)}
 	for i := range s.Projects {
 		s.Projects[i].Adopted = false
 	}
@@ -54,7 +55,7 @@ func Of(t *directory.Metadata) Settings {
 
 // IsEmpty reports whether there is nothing to back up.
 func (s Settings) IsEmpty() bool {
-	return len(s.Projects)+len(s.Joins)+len(s.Revocations)+len(s.Certificates) == 0
+	return len(s.Projects)+len(s.Joins)+len(s.Bounds)+len(s.Revocations)+len(s.Certificates) == 0
 }
 
 // Merge returns the newest version of each setting in s and other (rule C1).
@@ -64,7 +65,7 @@ func (s Settings) Merge(other Settings) Settings {
 }
 
 func (s Settings) entries() []directory.Entry {
-	return slices.Concat(entriesOf(s.Projects), entriesOf(s.Joins), entriesOf(s.Revocations), entriesOf(s.Certificates))
+	return slices.Concat(entriesOf(s.Projects), entriesOf(s.Joins), entriesOf(s.Bounds), entriesOf(s.Revocations), entriesOf(s.Certificates))
 }
 
 func entriesOf[T any](values []T) (entries []directory.Entry) {
@@ -85,6 +86,7 @@ func Decode(content []byte) (s Settings, err error) {
 		err = cmp.Or(err, e.Check())
 	}
 	if slices.ContainsFunc(s.Projects, func(r Revision) bool { return r.Version > versionMax }) ||
+		slices.ContainsFunc(s.Bounds, func(b directory.ProjectBound) bool { return b.Version > versionMax }) ||
 		slices.ContainsFunc(s.Joins, func(j directory.ProjectJoin) bool { return j.Version > versionMax }) {
 		err = fmt.Errorf("a version is above %d", uint64(versionMax))
 	}

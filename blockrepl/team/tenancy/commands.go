@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/team/quota"
+	"github.com/blockrepl/blockrepl/blockrepl/team/retained"
 	"github.com/blockrepl/blockrepl/blockrepl/team/settings"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -35,7 +36,7 @@ type plan func(*directory.Metadata) ([]directory.Project, client.ProjectReport, 
 // for release 0.5.0 create each project after a restore, and at a standby site.
 func (s *Service) Create(ctx context.Context, name string, q client.ProjectRequest) (client.ProjectReport, error) {
 	id := cmp.Or(q.ID, fmt.Sprintf("%0*x", client.ProjectIDDigits, s.host.Rand()))
-	return s.change(ctx, q.NoMajority, q.DryRun, func(t *directory.Metadata) ([]directory.Project, client.ProjectReport, error) {
+	r, err := s.change(ctx, q.NoMajority, q.DryRun, func(t *directory.Metadata) ([]directory.Project, client.ProjectReport, error) {
 		if old := s.OldServers(); len(old) > 0 {
 			return nil, client.ProjectReport{}, fmt.Errorf("%w: release 0.4.0 knows no projects, and still runs on %s; first upgrade or retire every such server", replica.ErrRefused, roster.Listed(old))
 		}
@@ -47,6 +48,10 @@ func (s *Service) Create(ctx context.Context, name string, q client.ProjectReque
 		}
 		return s.apply(t, directory.Project{ID: id, Name: name}, &q)
 	})
+	if err == nil {
+		err = s.setBound(ctx, &r, &q, q.ID == "" && r.ID == id)
+	}
+	return r, err
 }
 
 // describes reports whether q has the patterns of p, and no other id.
@@ -66,7 +71,7 @@ func (s *Service) Set(ctx context.Context, name string, q client.ProjectRequest)
 	if p, found := s.dir.Metadata().Project(name); found && !q.DryRun {
 		defer s.ledger.Lock(ctx, p.ID)() // so that no command uses the room that new patterns need
 	}
-	return s.change(ctx, q.NoMajority, q.DryRun, func(t *directory.Metadata) ([]directory.Project, client.ProjectReport, error) {
+	r, err := s.change(ctx, q.NoMajority, q.DryRun, func(t *directory.Metadata) ([]directory.Project, client.ProjectReport, error) {
 		p, found := t.Project(name)
 		if !found {
 			return nil, client.ProjectReport{}, NotFound(name)
@@ -76,6 +81,10 @@ func (s *Service) Set(ctx context.Context, name string, q client.ProjectRequest)
 		}
 		return s.apply(t, p, &q)
 	})
+	if err == nil {
+		err = s.setBound(ctx, &r, &q, false)
+	}
+	return r, err
 }
 
 // Remove removes a project, but none of its volumes.
@@ -93,7 +102,7 @@ func (s *Service) Remove(ctx context.Context, name string, q client.RemoveProjec
 			return nil, r, NotFound(name)
 		}
 		volumes := quota.Charged(t, p, s.host.Wall())
-		r = client.ProjectReport{Project: describe(p, volumes), Left: namesOnlyIn(volumes, nil)}
+		r = client.ProjectReport{Project: describe(t, p, volumes), Left: namesOnlyIn(volumes, nil)}
 		if len(volumes) > 0 && !q.KeepVolumes {
 			return nil, r, fault.Because(client.CauseInUse, fmt.Errorf("%w: project %s has the volumes %s; remove them first; or, to leave them to the admins, add --keep-volumes",
 				replica.ErrRefused, name, units.Some(r.Left, namesListedMax)))
@@ -123,6 +132,9 @@ func (s *Service) change(ctx context.Context, noMajority, dryRun bool, derive pl
 // apply returns the list of projects in which was is changed as q asks. It refuses patterns that bring in more than the
 // quota allows.
 func (s *Service) apply(t *directory.Metadata, was directory.Project, q *client.ProjectRequest) (_ []directory.Project, r client.ProjectReport, err error) {
+	if q.RetainedBytes != nil && *q.RetainedBytes < client.DefaultRetained {
+		return nil, r, fmt.Errorf("%w: retained_bytes must be a size, 0 for no bound, or -1 for the default", relay.ErrBadRequest)
+	}
 	p := was
 	if q.Patterns != nil {
 		p.Patterns = q.Patterns
@@ -141,7 +153,7 @@ func (s *Service) apply(t *directory.Metadata, was directory.Project, q *client.
 	now := s.host.Wall()
 	before := quota.Charged(t, was, now)
 	after := quota.Charged(t, p, now)
-	r = client.ProjectReport{Project: describe(p, after), Entered: namesOnlyIn(after, before), Left: namesOnlyIn(before, after)}
+	r = client.ProjectReport{Project: describe(t, p, after), Entered: namesOnlyIn(after, before), Left: namesOnlyIn(before, after)}
 	earlier := quota.Total(before)
 	growth := client.ProjectUse{SizeBytes: r.Use.SizeBytes - earlier.SizeBytes, Volumes: r.Use.Volumes - earlier.Volumes, Snapshots: r.Use.Snapshots - earlier.Snapshots}
 	if over, refused := errors.AsType[*directory.QuotaError](quota.CheckGrowth(t, p, growth, now)); refused {
@@ -165,8 +177,8 @@ func namesOnlyIn(list, other []client.ProjectVolume) (names []string) {
 	return names
 }
 
-func describe(p directory.Project, volumes []client.ProjectVolume) client.Project {
-	return client.Project{Name: p.Name, ID: p.ID, Patterns: slices.Clone(p.Patterns), Quota: p.Quota, Use: quota.Total(volumes)}
+func describe(t *directory.Metadata, p directory.Project, volumes []client.ProjectVolume) client.Project {
+	return client.Project{Name: p.Name, ID: p.ID, Patterns: slices.Clone(p.Patterns), Quota: p.Quota, Use: quota.Total(volumes), Retained: t.BoundOf(p.ID).For(p)}
 }
 
 // OldServers returns the servers of the cluster that run release 0.4.0, or ran it when they were last seen.
@@ -180,12 +192,13 @@ func (s *Service) OldServers() []record.ServerID {
 	})
 }
 
-// Known returns the projects whose names pass a test, with their use as this server knows it. It asks nobody.
+// Known returns the projects whose names pass a test, with their use as this server knows it. It asks nobody, and so
+// has only the bound of their retained data.
 func (s *Service) Known(wanted func(name string) bool) (list []client.Project) {
 	t := s.dir.Metadata()
 	projects := slices.DeleteFunc(slices.Clone(t.Projects()), func(p directory.Project) bool { return !wanted(p.Name) })
 	for i, volumes := range quota.ChargedToEach(t, projects, s.host.Wall()) {
-		list = append(list, describe(projects[i], volumes))
+		list = append(list, describe(t, projects[i], volumes))
 	}
 	return list
 }
@@ -193,7 +206,12 @@ func (s *Service) Known(wanted func(name string) bool) (list []client.Project) {
 // List is like Known, but first fetches what this server has missed.
 func (s *Service) List(ctx context.Context, wanted func(name string) bool) client.ProjectList {
 	incomplete := s.catchUp(ctx)
-	return client.ProjectList{Projects: append([]client.Project{}, s.Known(wanted)...), Incomplete: incomplete}
+	list := append([]client.Project{}, s.Known(wanted)...)
+	uses := s.Retained.AskAll(ctx)
+	for i := range list {
+		retained.Describe(&list[i], uses...)
+	}
+	return client.ProjectList{Projects: list, Incomplete: incomplete}
 }
 
 // Show returns a project with its volumes.
@@ -205,7 +223,9 @@ func (s *Service) Show(ctx context.Context, name string) (client.ProjectDetail, 
 		return client.ProjectDetail{}, NotFound(name)
 	}
 	volumes := quota.Charged(t, p, s.host.Wall())
-	return client.ProjectDetail{Project: describe(p, volumes), JoinedIDs: t.OtherIDs(p.ID), Volumes: volumes, Incomplete: incomplete}, nil
+	described := describe(t, p, volumes)
+	retained.Describe(&described, s.Retained.AskAll(ctx)...)
+	return client.ProjectDetail{Project: described, JoinedIDs: t.OtherIDs(p.ID), Volumes: volumes, Incomplete: incomplete}, nil
 }
 
 // catchUp fetches the entries that this server has missed. It returns why the directory may still lack some, or "".

@@ -109,13 +109,18 @@ func (s *Service) settle(ctx context.Context, v *volume.Volume) {
 
 // LimitsSnapshots reports whether a snapshot of v needs a grant.
 func (s *Service) LimitsSnapshots(v *volume.Volume) bool {
-	return s.Of(v).Quota.Snapshots > 0 || s.mayMeetQuota(v, client.ProjectUse{Snapshots: 1})
+	return s.Of(v).Quota.Snapshots > 0 || s.mayMeetQuota(v, client.ProjectUse{Snapshots: 1}) || s.Retained.CheckGrowth(s.Of(v)) != nil
 }
 
 // Grant checks a change of v against the quota of its project. If a quota applies, it returns a
 // *replica.ElsewhereError unless this server is the master, and a *directory.QuotaError if the project has no room.
 // Every error is a refusal. The command's record must be tied to Grant.Epoch, or to a precondition from before this call.
 func (s *Service) Grant(ctx context.Context, v *volume.Volume, c volume.QuotaChange) (volume.Grant, error) {
+	if c.Snapshot != "" {
+		if err := s.checkBound(ctx, s.Of(v)); err != nil {
+			return (*Grant)(nil), err
+		}
+	}
 	return s.grant(ctx, v, c) // the methods of a nil *Grant work, unlike those of a nil interface
 }
 
@@ -252,7 +257,7 @@ func (s *Service) TakeScheduled(ctx context.Context, v *volume.Volume, name stri
 		}
 		precondition = confirmed.For(name)
 	}
-	g, err := s.Grant(ctx, v, volume.QuotaChange{Snapshot: name})
+	g, err := s.grant(ctx, v, volume.QuotaChange{Snapshot: name}) // whatever the bound, because only new snapshots let old ones go
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,8 @@
 //	commands.go  creating, changing, removing and listing projects
 //	grant.go     resizes and snapshots, which the volume's master has granted
 //	charge.go    what a master publishes about its volumes; giving grants back
+//	bound.go     the bound for retained data, which package retained enforces
+//	counts.go    a project's share of the volumes that a server can have
 //	sections.go  the volumes of [[volume]] sections
 //
 // Package lifecycle checks creations, renames and undeletions, with quota.Ledger.
@@ -30,6 +32,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/team/quota"
+	"github.com/blockrepl/blockrepl/blockrepl/team/retained"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -39,6 +42,8 @@ type Service struct {
 	// LockLeaving refuses if a volume that leaves a project has a share, and holds off new shares. It must be set before
 	// the first command.
 	LockLeaving func(ctx context.Context, force bool, project string, leaves func(*directory.Volume) bool) (unlock func(), err error)
+	// Retained holds the projects to their bounds. The server starts it.
+	Retained *retained.Keeper
 
 	host   *volume.Host
 	dir    *dirsync.Directory
@@ -60,7 +65,7 @@ type Service struct {
 // New returns the Service of a server whose volumes are not open yet. Its jobs do nothing until the cluster has a
 // project.
 func New(host *volume.Host, dir *dirsync.Directory, sectionsChanged func()) *Service {
-	s := &Service{host: host, dir: dir, ledger: quota.Ledger{Directory: dir, Now: host.Wall},
+	s := &Service{Retained: retained.New(host, dir), host: host, dir: dir, ledger: quota.Ledger{Directory: dir, Now: host.Wall},
 		sectionsChanged: sectionsChanged, followed: new(directory.Metadata), grants: map[record.VolumeID][]*Grant{}}
 	s.chargeJob = host.Jobs.Add(jobs.Kind{Name: "count the use of projects", Routine: true}, s.publishAll)
 	s.sectionJob = host.Jobs.Add(jobs.Kind{Name: "reserve quota for [[volume]] tables", Routine: true, Gap: host.PeerTimeout,

@@ -28,7 +28,11 @@ EXAMPLES:
 const quotaHelp = `A quota refuses the commands that would exceed it, and never a write. It counts each volume's
 size once, whatever its copies and its data. Removed volumes and the automatic snapshots of a
 history do not count. A volume without iops or bandwidth of its own gets the project's ceiling.
-The value "off" lifts a limit.`
+The value "off" lifts a limit.
+
+--max-retained bounds the disk space of snapshots, history and removed volumes on each server.
+Its "default" is twice --quota. Beyond it, the oldest history and removed volumes are deleted,
+and then new snapshots and volumes are refused.`
 
 var oneProject = exactly("PROJECT")
 
@@ -115,6 +119,7 @@ func projectFlags() []cli.Flag {
 		&cli.StringFlag{Name: "quota", Usage: "the sizes of all its volumes add up to at most `SIZE`"},
 		&cli.StringFlag{Name: "max-volumes", Usage: "it has at most `N` volumes"},
 		&cli.StringFlag{Name: "max-snapshots", Usage: "all its volumes together have at most `N` snapshots"},
+		&cli.StringFlag{Name: "max-retained", Usage: "snapshots, history and removed volumes take at most `SIZE`"},
 		&cli.StringFlag{Name: "max-iops", Usage: "each of its volumes gets at most `N` requests a second"},
 		&cli.StringFlag{Name: "max-bandwidth", Usage: "each of its volumes gets at most `SIZE` a second"},
 		noMajorityFlag(), dryRunFlag(),
@@ -137,9 +142,12 @@ func projectRequest(c *cli.Context) (q client.ProjectRequest, err error) {
 		flag, example string
 		parse         func(string) (int64, error)
 		into          **int64
-	}{{"quota", "2TiB", units.ParseSize, &q.SizeBytes}, {"max-volumes", "50", count, &q.Volumes}, {"max-snapshots", "500", count, &q.Snapshots}} {
+	}{{"quota", "2TiB", units.ParseSize, &q.SizeBytes}, {"max-retained", "4TiB", units.ParseSize, &q.RetainedBytes},
+		{"max-volumes", "50", count, &q.Volumes}, {"max-snapshots", "500", count, &q.Snapshots}} {
 		switch text := c.String(limit.flag); {
 		case !c.IsSet(limit.flag):
+		case limit.flag == "max-retained" && text == "default":
+			*limit.into = new(int64(client.DefaultRetained))
 		case parse.MeansNoLimit(text):
 			*limit.into = new(int64)
 		default:
@@ -147,7 +155,7 @@ func projectRequest(c *cli.Context) (q client.ProjectRequest, err error) {
 			if err != nil || n <= 0 { // 0 could mean "none" as well as "no limit"
 				return q, usage(limit.flag, fmt.Errorf("%q: want more than 0, such as %s, or off", text, limit.example))
 			}
-			if _, err := count(strings.TrimSpace(text)); err == nil && limit.flag == "quota" && n < units.VolumeMin {
+			if _, err := count(strings.TrimSpace(text)); err == nil && (limit.flag == "quota" || limit.flag == "max-retained") && n < units.VolumeMin {
 				return q, usage(limit.flag, fmt.Errorf("%q needs a unit, as in %dGiB", text, n))
 			}
 			*limit.into = &n
@@ -204,7 +212,7 @@ func projectSet(c *cli.Context, a *client.Client) error {
 	if err != nil {
 		return err
 	}
-	if q.Patterns == nil && q.SizeBytes == nil && q.Volumes == nil && q.Snapshots == nil && q.IOPS == nil && q.BandwidthBytes == nil {
+	if q.Patterns == nil && q.SizeBytes == nil && q.Volumes == nil && q.Snapshots == nil && q.IOPS == nil && q.BandwidthBytes == nil && q.RetainedBytes == nil {
 		return term.Usagef("project set: give what is to change, as in: blockrepl project set %s --quota 2TiB", name)
 	}
 	var r client.ProjectReport
@@ -215,6 +223,11 @@ func projectSet(c *cli.Context, a *client.Client) error {
 
 func printProjectChange(c *cli.Context, w io.Writer, r *client.ProjectReport, verb string) {
 	fmt.Fprintf(w, "project %s %s, for the volumes %s: %s\n", r.Name, verb, strings.Join(r.Patterns, ","), useText(&r.Project))
+	if kept := r.Retained; kept.BoundBytes > 0 && !kept.Lenient && kept.Bytes() > kept.BoundBytes {
+		warn(w, fmt.Sprintf("it retains %s, so its oldest history and removed volumes %s deleted", concern.BesideBound(kept), would(c, "are", "would be")))
+	} else if c.IsSet("max-retained") {
+		fmt.Fprintf(w, "it retains %s\n", retainedText(kept))
+	}
 	if len(r.Entered) > 0 {
 		fmt.Fprintf(w, "%s it: %s\n", would(c, "these volumes have entered", "these volumes would enter"), someOf(r.Entered))
 	}

@@ -68,7 +68,7 @@ func projectList(ctx context.Context, c *cli.Context, a *client.Client) error {
 		if len(list.Projects) == 0 {
 			fmt.Fprintln(w, "no projects; to make one: blockrepl project create NAME --volumes PATTERNS")
 		}
-		printProjects(w, list.Projects)
+		printProjects(w, list.Projects, true)
 		warn(w, list.Incomplete)
 	})
 }
@@ -93,6 +93,7 @@ func projectShow(ctx context.Context, c *cli.Context, a *client.Client) error {
 		for _, q := range p.Quota.Beside(p.Use) {
 			t.Row(q.Quota, concern.BesideQuota(q))
 		}
+		t.Row("retained", retainedText(p.Retained))
 		t.Row("ceilings", ceilingsText(&p.Project))
 		t.Flush()
 		if len(p.Volumes) > 0 {
@@ -117,23 +118,40 @@ func oldServerKnowsNoProjects(err error) error {
 }
 
 // printProjects prints the table of projects, or nothing if there are none.
-func printProjects(w io.Writer, list []client.Project) {
+func printProjects(w io.Writer, list []client.Project, withRetained bool) {
 	if len(list) == 0 {
 		return
 	}
 	t := term.NewTable(w)
-	t.Row("PROJECT", "PATTERNS", "SIZE", "VOLUMES", "SNAPSHOTS", "CEILINGS")
+	head := []string{"PROJECT", "PATTERNS", "SIZE", "VOLUMES", "SNAPSHOTS", "CEILINGS"}
+	if withRetained {
+		head = append(head, "RETAINED")
+	}
+	t.Row(head...)
 	for _, p := range list {
 		row := []string{p.Name, strings.Join(p.Patterns, ",")}
 		for _, q := range p.Quota.Beside(p.Use) {
 			row = append(row, concern.BesideQuota(q))
 		}
-		t.Row(append(row, ceilingsText(&p))...)
+		t.Row(append(row, ceilingsText(&p), concern.BesideBound(p.Retained))[:len(head)]...)
 	}
 	t.Flush()
 	for _, p := range list {
 		warn(w, concern.OfProject(&p).Reason())
 	}
+}
+
+// retainedText returns a project's retained data beside its bound, and what that data consists of.
+func retainedText(r client.ProjectRetained) string {
+	text := concern.BesideBound(r)
+	if r.Server != "" {
+		text += fmt.Sprintf(" on server %s: snapshots %s, history %s, removed volumes %s",
+			r.Server, units.Bytes(r.SnapshotBytes), units.Bytes(r.HistoryBytes), units.Bytes(r.RemovedBytes))
+	}
+	if r.Lenient && r.BoundBytes > 0 {
+		text += "; lenient until an admin sets --max-retained"
+	}
+	return text
 }
 
 func ceilingsText(p *client.Project) string {

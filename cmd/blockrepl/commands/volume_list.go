@@ -80,7 +80,7 @@ func volumeList(ctx context.Context, c *cli.Context, a *client.Client) error {
 	}
 	if len(list.Projects) > 0 {
 		fmt.Fprintln(w)
-		printProjects(w, list.Projects)
+		printProjects(w, list.Projects, false)
 	}
 	return nil
 }

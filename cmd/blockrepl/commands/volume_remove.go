@@ -20,7 +20,7 @@ func volumeRemoveCommand() *cli.Command {
 		Description: `Removes VOLUME while its servers run, and its name is free at once. What it held is
 kept for seven days, in which "blockrepl volume undelete" brings it back; then the space is
 free. A block device keeps its content until something else is written to it. A server that
-is away removes VOLUME when it is back.
+is away removes VOLUME when it is back. A project beyond its --max-retained loses it earlier.
 
 On a terminal it asks for the volume's name; elsewhere it needs --yes. It refuses while
 clients are attached, unless --disconnect sends them away. --no-majority gives up a volume

@@ -1,0 +1,37 @@
+package retained
+
+import (
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
+)
+
+func TestHeldExcessStopsOnlyOnADiskThatIsGettingShort(t *testing.T) {
+	const gib = 1 << 30
+	for name, c := range map[string]struct {
+		held, free, claims int64
+		lenient, want      bool
+	}{
+		"within the bound":                 {held: 10, free: 1},
+		"half empty, whatever is promised": {held: 11, free: 501, claims: 5000},
+		"the others need the rest":         {held: 11, free: 300, claims: 300, want: true},
+		"the others need less":             {held: 11, free: 300, claims: 200},
+		"others without a quota":           {held: 11, free: 90, want: true},
+		"after an upgrade":                 {held: 11, free: 90, claims: 300, lenient: true},
+		"after an upgrade, nearly full":    {held: 11, free: 2, lenient: true, want: true},
+	} {
+		a := account{ProjectRetained: client.ProjectRetained{BoundBytes: 10 * gib, Lenient: c.lenient}, heldBytes: c.held * gib}
+		if got := a.stops(reclaim.Disk{Free: c.free * gib, Total: 1000 * gib, Reserve: gib / 4}, c.claims*gib); got != c.want {
+			t.Errorf("%s: stops is %v", name, got)
+		}
+	}
+}
+
+func TestHistoryNeverMakesASnapshotExcess(t *testing.T) {
+	a := account{ProjectRetained: client.ProjectRetained{BoundBytes: 10, SnapshotBytes: 9, HistoryBytes: 9}}
+	got := [...]reclaim.Excess{a.excess(reclaim.History, 0), a.excess(reclaim.Named, 0), a.excess(reclaim.Named, 2)}
+	if want := [...]reclaim.Excess{reclaim.Beyond, reclaim.Within, reclaim.Beyond}; got != want {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}

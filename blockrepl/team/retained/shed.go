@@ -1,0 +1,148 @@
+package retained
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a timer. Does: deletes the oldest history and removed volumes of a project that is beyond its bound. Goes
+// to: packages snapshot and lifecycle.
+
+const (
+	// removedEvery is how often a removed volume is measured again. It grows when a clone stops sharing its blocks.
+	removedEvery = time.Minute
+	// stepsMax bounds the deletions for one project in one round.
+	stepsMax = 64
+)
+
+// Removals gives access to the removed volumes of a server. storage.Storage implements it.
+type Removals interface {
+	// RemovedBytes returns the disk space that a removed volume takes here.
+	RemovedBytes(context.Context, *datadir.Entry) (int64, error)
+	// IsOnFullDisk reports whether a removed volume takes space on a disk that is nearly full.
+	IsOnFullDisk(*datadir.Entry) bool
+	// DiscardRemoved deletes a removed volume for good, on all its servers.
+	DiscardRemoved(context.Context, *datadir.Entry) error
+}
+
+// removedPart is what a removed volume adds to an account.
+type removedPart struct {
+	entry    datadir.Entry
+	project  string
+	bytes    int64
+	measured time.Time
+}
+
+// shedder is the job that deletes. Only it changes Keeper.removed.
+type shedder struct {
+	*Keeper
+	removals Removals
+}
+
+func (s *shedder) shedAll(ctx context.Context) (err error) {
+	s.measureRemoved(ctx)
+	for _, p := range s.dir.Metadata().Projects() {
+		err = cmp.Or(err, s.shed(ctx, p))
+	}
+	return err
+}
+
+// measureRemoved lists the removed volumes of the projects. Former copies are left out, because no team has caused them.
+func (s *shedder) measureRemoved(ctx context.Context) {
+	known := map[record.VolumeID]removedPart{}
+	for _, r := range s.removed {
+		known[r.entry.UUID] = r
+	}
+	t := s.dir.Metadata()
+	var list []removedPart
+	for _, e := range s.host.Catalog.Removed() {
+		listed, _ := t.Volume(e.UUID)
+		p, found := t.ProjectOfVolume(e.UUID)
+		if !found || !listed.IsRemoved() || listed.Pending || e.IsFormerCopy() {
+			continue
+		}
+		r := known[e.UUID]
+		if r.entry.Change != e.Change || time.Since(r.measured) >= removedEvery {
+			if bytes, err := s.removals.RemovedBytes(ctx, &e); err == nil { // otherwise the last figure stays
+				r.bytes, r.measured = bytes, time.Now()
+			}
+		}
+		r.entry, r.project = e, p.ID
+		list = append(list, r)
+	}
+	slices.SortStableFunc(list, func(a, b removedPart) int { return a.entry.Removed.Compare(b.entry.Removed) })
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.removed = list
+	s.countRemovedLocked()
+}
+
+// shed deletes until p is within its bound. Of history and removed volumes, the kind that takes more gives way.
+func (s *shedder) shed(ctx context.Context, p directory.Project) error {
+	if a := s.accountOf(p.ID); !a.exceeds(a.Bytes()) {
+		return nil
+	}
+	for range stepsMax {
+		s.measureRemoved(ctx) // anew each time, because other servers delete too
+		s.measure()
+		a := s.accountOf(p.ID)
+		if !a.exceeds(a.Bytes()) || ctx.Err() != nil {
+			return nil
+		}
+		dropHistory := func() bool { return !a.Lenient && s.dropHistory(p.ID) }
+		if a.HistoryBytes > a.RemovedBytes && dropHistory() {
+			continue
+		}
+		if done, err := s.discardOldest(ctx, p, &a); err != nil || !done && !dropHistory() {
+			return err
+		}
+	}
+	return nil
+}
+
+// dropHistory shortens the largest history of a project that can be shortened, and reports whether there was one.
+func (s *shedder) dropHistory(project string) bool {
+	volumes := slices.Clone(s.host.All())
+	s.mu.Lock()
+	volumes = slices.DeleteFunc(volumes, func(v *volume.Volume) bool { return s.living[v].project != project })
+	slices.SortStableFunc(volumes, func(a, b *volume.Volume) int { return cmp.Compare(s.living[b].History, s.living[a].History) })
+	s.mu.Unlock()
+	return slices.ContainsFunc(volumes, func(v *volume.Volume) bool { return v.SnapshotStore.DropHistory() })
+}
+
+// discardOldest deletes the oldest removed volume of p that may go. It reports whether the account has changed.
+func (s *shedder) discardOldest(ctx context.Context, p directory.Project, a *account) (done bool, err error) {
+	i := slices.IndexFunc(s.removed, func(r removedPart) bool {
+		return r.project == p.ID && r.bytes > 0 && (!a.Lenient || s.removals.IsOnFullDisk(&r.entry))
+	})
+	if i < 0 {
+		return false, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 4*s.host.PeerTimeout)
+	defer cancel()
+	// This server may have missed that the volume was undeleted, or the bound raised.
+	if err := s.dir.CatchUp(ctx, false); err != nil {
+		return false, fmt.Errorf("project %s is beyond its bound, but its removed volumes stay: %w", p.Name, err)
+	}
+	s.measure()
+	if now := s.accountOf(p.ID); !now.exceeds(now.Bytes()) {
+		return true, nil
+	}
+	e := &s.removed[i].entry
+	if err := s.removals.DiscardRemoved(ctx, e); err != nil {
+		return false, fmt.Errorf("delete %s of project %s: %w", e.Aside(e.Name), p.Name, err)
+	}
+	s.host.Emit(client.StateChange{Volume: e.Name, Kind: client.EventEvicted, Fact: e.UUID.String() + " kept=no",
+		Text: fmt.Sprintf("the removed volume %s is deleted early, because project %s retains more than %s", e.Aside(e.Name), p.Name, units.Bytes(a.BoundBytes))})
+	return true, nil
+}

@@ -1,0 +1,312 @@
+package team_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir/datadirtest"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal"
+)
+
+const mib = 1 << 20
+
+// site is a cluster with the projects shop and ci, on disks that fill up as the servers write.
+type site struct {
+	*servertest.Cluster
+	rng       *rand.Rand
+	diskBytes atomic.Int64
+	ann, bob  context.Context // the operators of shop and of ci
+}
+
+func inSite(t *testing.T, servers int, body func(s *site)) {
+	seed := seeds.Next(t)
+	s := &site{rng: rand.New(rand.NewPCG(seed, seed))}
+	s.diskBytes.Store(1 << 50)
+	servertest.InBubble(t, servers, func(o *server.Options) {
+		open, files, dir := o.OpenJournal, o.Files.(datadirtest.Files), o.DataDir
+		o.OpenJournal = func(j journal.Options) (*journal.Journal, error) {
+			j.FreeBytes = func() (int64, error) { return s.diskBytes.Load() - bytesBelow(files, dir), nil }
+			return open(j)
+		}
+	}, func(t *testing.T, c *servertest.Cluster) {
+		s.Cluster = c
+		all := []int{0, 1, 2}[:servers]
+		c.Start(all...)
+		c.AwaitHealthy(all...)
+		team := func(name string) context.Context {
+			c.Must(c.Operator(0).CreateProject(t.Context(), name, client.ProjectRequest{Patterns: []string{name + "-*"}, SizeBytes: new(int64(2 * mib))}))
+			return access.With(t.Context(), access.Identity{Kind: access.Certificate, Name: name, Role: access.Operator, Projects: []string{name}})
+		}
+		s.ann, s.bob = team("shop"), team("ci")
+		body(s)
+	})
+}
+
+func bytesBelow(files datadirtest.Files, path string) (bytes int64) {
+	info, err := files.FS.Stat(path)
+	if err != nil {
+		return 0
+	}
+	if !info.IsDir() {
+		return info.Size()
+	}
+	names, _ := files.FS.List(path)
+	for _, name := range names {
+		bytes += bytesBelow(files, path+"/"+name)
+	}
+	return bytes
+}
+
+// leave sets how many more bytes the disks take before snapshots are deleted.
+func (s *site) leave(bytes int64) {
+	s.settle()
+	d := s.Vol(0).SnapshotStore.Disk()
+	s.diskBytes.Add(d.Scarce() + bytes - d.Free)
+}
+
+// settle lets enough virtual time pass for the servers to measure and to act.
+func (s *site) settle() { time.Sleep(15 * time.Second) }
+
+func (s *site) anyServer() *client.Client { return s.Operator(s.rng.IntN(len(s.Servers))) }
+
+// fill overwrites the first MiB of a volume through any server. It returns false if the writes wait for a second.
+func (s *site) fill(name string) bool {
+	ctx, cancel := context.WithTimeout(s.T.Context(), time.Second)
+	defer cancel()
+	v := s.Servers[s.rng.IntN(len(s.Servers))].Volume(name)
+	if v == nil {
+		return false
+	}
+	conn, err := v.Connect(ctx, volume.ClientInfo{Identity: "vm", Addr: "test"})
+	if err != nil {
+		return false
+	}
+	defer conn.Close()
+	conn.Leave()
+	const step = 64 << 10
+	data := servertest.Noise(s.rng, mib)
+	for off := int64(0); off < mib; off += step {
+		if (&servertest.Conn{Conn: conn}).Change(volume.OpWrite, off, data[off:off+step], 0) != nil {
+			return false
+		}
+	}
+	return true
+}
+
+func (s *site) mustFill(name string) {
+	s.T.Helper()
+	if !s.fill(name) {
+		s.T.Fatalf("the writes to %s wait", name)
+	}
+}
+
+func (s *site) create(who context.Context, name string) {
+	s.T.Helper()
+	s.Must(s.anyServer().Create(who, name, client.CreateRequest{SizeBytes: mib}))
+	s.mustFill(name)
+}
+
+// churn creates, fills and removes the volumes PREFIX0 to PREFIX7.
+func (s *site) churn(prefix string) {
+	for i := range 8 {
+		s.create(s.T.Context(), fmt.Sprint(prefix, i))
+		s.Must(s.anyServer().Remove(s.T.Context(), fmt.Sprint(prefix, i), client.RemoveRequest{}))
+		time.Sleep(time.Second)
+	}
+	s.settle()
+}
+
+func (s *site) retained(project string) client.ProjectRetained {
+	p, err := s.anyServer().Project(s.T.Context(), project)
+	s.Must(p, err)
+	return p.Retained
+}
+
+func (s *site) setBound(project string, bytes int64) {
+	s.Must(s.anyServer().SetProject(s.T.Context(), project, client.ProjectRequest{RetainedBytes: &bytes}))
+	s.settle()
+}
+
+func TestOldestRemovedVolumesGoBeyondTheBound(t *testing.T) {
+	inSite(t, 3, func(s *site) {
+		s.churn("ci-")
+		if r := s.retained("ci"); r.BoundBytes != 4*mib || r.RemovedBytes < mib || r.Bytes() > r.BoundBytes {
+			s.T.Errorf("ci retains %+v", r)
+		}
+		s.WantCause(client.CauseNotFound)(s.anyServer().Restore(s.T.Context(), "ci-0", client.RestoreRequest{}))
+		s.Must(s.anyServer().Restore(s.bob, "ci-7", client.RestoreRequest{}))
+	})
+}
+
+func TestHistoryEndsAtTheBound(t *testing.T) {
+	inSite(t, 1, func(s *site) {
+		s.setBound("ci", 0)
+		s.create(s.bob, "ci-db")
+		s.Must(s.anyServer().Set(s.bob, "ci-db", client.SetRequest{HistorySeconds: new(int64(3600))}))
+		for range 8 {
+			time.Sleep(2 * time.Minute)
+			s.mustFill("ci-db")
+		}
+		before := s.retained("ci")
+		s.setBound("ci", client.DefaultRetained)
+		if after := s.retained("ci"); before.HistoryBytes < 6*mib || after.HistoryBytes == 0 || after.Bytes() > 4*mib {
+			s.T.Errorf("ci retains %+v without a bound, and %+v with it", before, after)
+		}
+	})
+}
+
+func TestProjectOfTheLastReleaseLosesNothingUntilTheDiskIsFull(t *testing.T) {
+	inSite(t, 1, func(s *site) {
+		s.setBound("ci", 5*mib)
+		old := directory.Project{ID: "00000000000000a1", Name: "old", Patterns: []string{"old-*"}, Quota: client.ProjectQuota{SizeBytes: mib}}
+		s.Must(nil, s.Servers[0].Directory().ChangeProjects(s.T.Context(), false, time.Now, func(t *directory.Metadata) ([]directory.Project, error) {
+			return directory.WithProject(t.Projects(), old) // all that 0.5.0 does
+		}))
+		s.create(s.ann, "shop-db")
+		s.Must(s.anyServer().Bookmark(s.ann, "shop-db", client.BookmarkRequest{Name: "month-end"}))
+		s.mustFill("shop-db")
+		s.churn("old-")
+		s.Kill(0)
+		s.Start(0)
+		s.settle()
+		if r, ci := s.retained("old"), s.retained("ci"); !r.Lenient || r.RemovedBytes < 8*mib || ci.BoundBytes != 5*mib {
+			s.T.Errorf("old retains %+v, and ci %+v", r, ci)
+		}
+		s.leave(-2 * mib)
+		s.settle()
+		s.wantSnapshot("shop-db", "month-end")
+		if kept := len(s.Servers[0].Lifecycle().Removed()); kept == 8 || kept == 0 {
+			s.T.Errorf("%d removed volumes are left on the full disk", kept)
+		}
+	})
+}
+
+func TestHeldExcessStopsOnlyItsOwnVolume(t *testing.T) {
+	inSite(t, 3, func(s *site) {
+		s.create(s.bob, "ci-db")
+		s.create(s.ann, "shop-db")
+		for _, name := range []string{"one", "two"} {
+			s.Must(s.anyServer().Bookmark(s.bob, "ci-db", client.BookmarkRequest{Name: name, Hold: true}))
+			s.mustFill("ci-db")
+		}
+		s.setBound("ci", 3*mib/2)
+		refused := s.WantCause(client.CauseOverQuota)
+		refused(s.anyServer().Bookmark(s.bob, "ci-db", client.BookmarkRequest{Name: "three"}))
+		refused(s.anyServer().Create(s.bob, "ci-new", client.CreateRequest{SizeBytes: mib}))
+		s.mustFill("ci-db") // the disk is empty
+
+		s.leave(32 * mib)
+		s.settle()
+		s.mustFill("shop-db")
+		if r := s.retained("ci"); s.fill("ci-db") || !slices.Equal(r.Stopped, []string{"ci-db"}) {
+			s.T.Errorf("ci-db is not stopped: %+v", r)
+		}
+		if st := servertest.APIOf(s.Servers[1]).PollStatus(s.T.Context(), ""); !strings.Contains(concern.OfProject(&st.Projects[0]).Reason(), "writes to ci-db wait") {
+			s.T.Errorf("the status has %+v", st.Projects)
+		}
+		s.Must(s.anyServer().Bookmark(s.bob, "ci-db", client.BookmarkRequest{Name: "one", Remove: true}))
+		s.settle()
+		s.mustFill("ci-db")
+	})
+}
+
+func (s *site) wantSnapshot(name, snapshot string) {
+	s.T.Helper()
+	for _, srv := range s.Servers {
+		found := false
+		for _, b := range srv.Volume(name).SnapshotStore.Snapshots() {
+			found = found || b.Name == snapshot
+		}
+		if !found {
+			s.T.Fatalf("server %s has lost %s@%s; ci retains %+v", srv.ID(), name, snapshot, s.retained("ci"))
+		}
+	}
+}
+
+// rampage has the operator of ci type one random command, and write. Any of that may be refused.
+func (s *site) rampage(step int, done map[string]int) {
+	a := s.anyServer()
+	ctx, cancel := context.WithTimeout(s.bob, 10*time.Second)
+	defer cancel()
+	name, other := "ci-a", "ci-b"
+	if s.rng.IntN(2) == 0 {
+		name, other = other, name
+	}
+	note := func(what string) func(any, error) {
+		return func(_ any, err error) {
+			if err == nil {
+				done[what]++
+			}
+		}
+	}
+	if s.Servers[0].Volume(name) == nil {
+		if s.rng.IntN(4) == 0 {
+			note("undelete")(a.Restore(ctx, name, client.RestoreRequest{}))
+		}
+		note("create")(a.Create(ctx, name, client.CreateRequest{SizeBytes: mib}))
+		s.fill(name)
+	}
+	snapshot := "none"
+	if list, _ := a.Bookmarks(ctx, name); len(list.Bookmarks) > 0 {
+		snapshot = list.Bookmarks[s.rng.IntN(len(list.Bookmarks))].Name
+	}
+	switch s.rng.IntN(16) {
+	case 0, 1, 2, 3:
+		note("remove")(a.Remove(ctx, name, client.RemoveRequest{}))
+	case 4:
+		note("history")(a.Set(ctx, name, client.SetRequest{HistorySeconds: new(int64(600))}))
+	case 5:
+		note("rollback")(a.Rollback(ctx, name, client.RollbackRequest{To: snapshot}))
+	case 6:
+		note("remove")(a.Remove(ctx, other, client.RemoveRequest{}))
+		note("clone")(a.StartClone(ctx, name, client.CloneRequest{At: snapshot, To: other}))
+	case 7:
+		note("remove snapshot")(a.Bookmark(ctx, name, client.BookmarkRequest{Name: snapshot, Remove: true}))
+	case 8:
+		note("rename")(a.Rename(ctx, name, client.RenameRequest{To: other}))
+	case 9:
+		note("resize")(a.Resize(ctx, name, client.ResizeRequest{SizeBytes: 2 * mib}))
+	default:
+		note("snapshot")(a.Bookmark(ctx, name, client.BookmarkRequest{Name: fmt.Sprint("s", step), Hold: s.rng.IntN(2) == 0}))
+	}
+	s.fill(name)
+}
+
+func TestOneTeamCannotHarmAnother(t *testing.T) {
+	inSite(t, 3, func(s *site) {
+		s.create(s.ann, "shop-db")
+		s.Must(s.anyServer().Bookmark(s.ann, "shop-db", client.BookmarkRequest{Name: "month-end"}))
+		s.mustFill("shop-db")
+		s.leave(40 * mib)
+		done := map[string]int{}
+		for step := range 150 {
+			s.rampage(step, done)
+			time.Sleep(time.Duration(s.rng.Int64N(int64(2 * time.Second))))
+			s.wantSnapshot("shop-db", "month-end")
+			if step%10 == 9 {
+				s.mustFill("shop-db")
+				s.create(s.ann, "shop-tmp")
+				s.Must(s.anyServer().Bookmark(s.ann, "shop-tmp", client.BookmarkRequest{Name: "before"}))
+				s.Must(s.anyServer().Remove(s.ann, "shop-tmp", client.RemoveRequest{}))
+			}
+		}
+		s.T.Log("ci has done", done)
+		if done["remove"] < 15 || done["snapshot"] < 15 {
+			s.T.Errorf("ci has done too little to fill the disks")
+		}
+	})
+}

@@ -1,0 +1,59 @@
+package tenancy
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
+	"github.com/blockrepl/blockrepl/blockrepl/team/quota"
+	"github.com/blockrepl/blockrepl/blockrepl/team/retained"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+)
+
+// Comes from: project create and set, and the commands that make a project grow. Does: stores the bound for retained
+// data, and asks whether it has room. Goes to: the directory, and package retained.
+
+// nextBound returns the bound of project id after a request, and whether it must be stored. A project that returns with
+// its id keeps its bound, because a new one could delete the removed volumes that it has come back for.
+func nextBound(t *directory.Metadata, id string, q *client.ProjectRequest, isNew bool, now time.Time) (b directory.ProjectBound, changed bool) {
+	b = t.BoundOf(id)
+	switch {
+	case q.RetainedBytes != nil:
+		return directory.ProjectBound{ID: id, Version: max(b.Version+1, uint64(max(0, now.UnixMicro()))), Bytes: *q.RetainedBytes}, true
+	case isNew:
+		b.Version = 1
+	}
+	return b, isNew
+}
+
+// setBound completes a command that has stored the project of r.
+func (s *Service) setBound(ctx context.Context, r *client.ProjectReport, q *client.ProjectRequest, isNew bool) error {
+	b, changed := nextBound(s.dir.Metadata(), r.ID, q, isNew, s.host.Wall())
+	r.Retained = b.For(directory.Project{Quota: r.Quota})
+	if changed && !q.DryRun {
+		// The default needs no majority, because it displaces no other value.
+		if err := s.dir.Commit(context.WithoutCancel(ctx), q.NoMajority || q.RetainedBytes == nil, directory.EntryOf(b)); err != nil {
+			return fmt.Errorf("%w: project %s may lack its new bound (%v); see: blockrepl project show %[2]s", dirsync.ErrStored, r.Name, err)
+		}
+		s.dir.Tell(ctx, s.dir.View().Peers().Where(directory.Seen.Linked), directory.EntryOf(b))
+	}
+	retained.Describe(&r.Project, s.Retained.AskAll(ctx)...)
+	return nil
+}
+
+// checkBound refuses a new snapshot or volume of a project whose snapshots exceed its bound on this server.
+func (s *Service) checkBound(ctx context.Context, p directory.Project) error {
+	if quota.IsExempt(ctx, s.dir.Metadata(), p) {
+		return nil
+	}
+	return s.Retained.CheckGrowth(p)
+}
+
+// Excess implements volume.Quotas.
+func (s *Service) Excess(v *volume.Volume, class reclaim.Class, more int64) reclaim.Excess {
+	return s.Retained.Excess(v, class, more)
+}
