@@ -105,6 +105,14 @@ func (s *Server) attribute(e *client.StateChange) {
 		Args:    map[string]string{"holder": audit.Name(e.Args["holder"]), "server": e.Args["server"]}}})
 }
 
+// teamOf serves as events.Options.TeamOf.
+func (s *Server) teamOf(volume string) string {
+	if s.directory == nil { // the disks open first
+		return ""
+	}
+	return s.directory.Metadata().TeamOf(volume)
+}
+
 // recordFirstUse records the first use of a certificate that nobody has registered. It does not block.
 func (s *Server) recordFirstUse(c client.IssuedCertificate, from string) {
 	actor := client.Actor{Kind: string(access.Certificate), Name: c.Name, Role: c.Role, From: from}

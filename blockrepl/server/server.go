@@ -192,7 +192,7 @@ func (s *Server) openData() error {
 		return err
 	}
 	s.host.Events = events.Open(events.Options{Server: o.ID, Data: o.DataDir, Files: o.Files, Wall: o.Wall, Clock: o.Clock, Logger: o.Logger, OnEvent: o.OnEvent,
-		Attribute: s.attribute})
+		Attribute: s.attribute, TeamOf: s.teamOf})
 	s.host.Journal, err = o.OpenJournal(journal.Options{Dir: s.host.RecordsDir(), Logger: o.Logger})
 	if err != nil {
 		return fmt.Errorf("open journal: %w", err)

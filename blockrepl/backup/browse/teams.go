@@ -4,18 +4,15 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fair"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: library.go, before a backup gets its first user. Does: keeps one team from using up the open backups of
 // a server. Goes to: the client's refusal.
 
-const (
-	// TeamMax bounds the backups that the operators of one project have in use on one server.
-	TeamMax = 2
-	// teamsMax bounds those of all projects together, so that an admin can always open some.
-	teamsMax = OpenMax - 2
-)
+// teamsMax bounds the backups that all projects have in use on one server, so that an admin can always open some.
+const teamsMax = OpenMax - 2
 
 // teamOf returns the project against whose share a backup counts, or "" if the sender is not limited to projects.
 func (l *Library) teamOf(ctx context.Context, id record.VolumeID, projectID string) string {
@@ -41,11 +38,11 @@ func (l *Library) checkShareLocked(team string) error {
 			own++
 		}
 	}
-	switch {
-	case own >= TeamMax:
-		return fmt.Errorf("project %s has %d backups open on this server, which is its limit; close one, or use another server", team, TeamMax)
-	case all >= teamsMax:
+	if all >= teamsMax {
 		return fmt.Errorf("the projects have %d backups open on this server, which is their limit; use another server", teamsMax)
+	}
+	if err := (fair.Limit{Max: teamsMax, What: "backups that projects can open on this server"}).Check(team, own, all); err != nil {
+		return fmt.Errorf("%w; close one, or use another server", err)
 	}
 	return nil
 }

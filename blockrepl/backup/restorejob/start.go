@@ -13,9 +13,11 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -223,6 +225,9 @@ func (s *Service) store(ctx context.Context, id string, o *spec, volumes []volum
 	if !hasWork() {
 		return o.report(volumes), nil
 	}
+	if err := checkShare(runningIn(d.Metadata()), o); err != nil {
+		return client.RestoreJob{}, unavailable(err.Error(), "see blockrepl jobs, and try again when one has ended")
+	}
 	slot, free := chooseSlot(d.Metadata(), s.server.Wall())
 	if !free {
 		return client.RestoreJob{}, refusal(fmt.Sprintf("%d restore jobs are running already", backupmeta.RestoreSlots), "see blockrepl jobs, and try again when one has ended")
@@ -241,6 +246,16 @@ func (s *Service) store(ctx context.Context, id string, o *spec, volumes []volum
 	s.fresh[id] = true
 	s.mu.Unlock()
 	return o.report(volumes), s.commitSpecs(ctx, false, o.entry())
+}
+
+// checkShare refuses the job of an operator whose team has used up its share of the slots.
+func checkShare(running []*spec, next *spec) error {
+	teamOf := func(o *spec) string { return cmp.Or(o.Operator, new(access.Identity)).Team() }
+	var tally fair.Tally
+	for _, o := range running {
+		tally.Add(teamOf(o), 1)
+	}
+	return tally.Check(fair.Limit{Max: backupmeta.RestoreSlots, What: "restore jobs that can run at once"}, teamOf(next))
 }
 
 // commitSpecs stores the specs that start or end jobs. If one is overtaken, the outcome is unknown, because the servers

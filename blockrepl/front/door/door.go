@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -152,6 +153,8 @@ type Config struct {
 	Locate func(ctx context.Context, id record.VolumeID) (Layout, error)
 	// Gone reports whether a volume has ceased to exist, which the silence of its servers does not prove.
 	Gone func(ctx context.Context, name string, id record.VolumeID) bool
+	// TeamOf, unless it is nil, returns the project against whose share of TunnelsMax a tunnel counts.
+	TeamOf func(*Request) string
 
 	PeerTimeout, IOTimeout time.Duration
 	TunnelsMax             int // bounds the tunnels that this server serves; a further one is closed. 0 means 4096
@@ -163,6 +166,7 @@ type Config struct {
 type Door struct {
 	cfg     Config
 	tunnels atomic.Int32 // counts the tunnels being served
+	teams   fair.Pool    // counts those that have named their volume
 
 	mu     sync.Mutex // guards groups and their disks; never held while blocking
 	groups map[groupKey]*group

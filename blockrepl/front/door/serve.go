@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fair"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 	"golang.org/x/sync/semaphore"
@@ -23,6 +24,7 @@ import (
 // inbound is the end of a tunnel at the server that holds the volume.
 type inbound struct {
 	*stream
+	door      *Door
 	member    Backend
 	from      record.ServerID
 	certified bool
@@ -46,7 +48,7 @@ func (d *Door) ServeFrom(ctx context.Context, member Backend, conn net.Conn, fro
 	if d.tunnels.Add(1) > int32(cmp.Or(d.cfg.TunnelsMax, tunnelsDefault)) {
 		return
 	}
-	t := &inbound{member: member, from: from, certified: certified, budget: semaphore.NewWeighted(tunnelBytes)}
+	t := &inbound{door: d, member: member, from: from, certified: certified, budget: semaphore.NewWeighted(tunnelBytes)}
 	t.stream = newStream(ctx, conn, t.sendHeld)
 	t.sent = func(f *frame) {
 		record.Free(f.payload)
@@ -197,6 +199,13 @@ func (t *inbound) begin(op op, args *arguments) (any, error) {
 		r.TLS = false
 		r.TLSName = ""
 		r.Import = false
+	}
+	if cfg := &t.door.cfg; cfg.TeamOf != nil {
+		release, err := t.door.teams.Take(fair.Limit{Max: cmp.Or(cfg.TunnelsMax, tunnelsDefault), What: "tunnels to this server"}, cfg.TeamOf(r))
+		if err != nil {
+			return nil, fmt.Errorf("%w: %w", nbd.ErrHang, err)
+		}
+		context.AfterFunc(t.ctx, release)
 	}
 	if op == opQuery {
 		return t.member.Query(t.ctx, r, args.Question)

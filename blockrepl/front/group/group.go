@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -32,6 +33,7 @@ type Service struct {
 
 	mu      sync.Mutex                 // guards watches
 	watches map[watchKey]chan struct{} // each channel is closed when its watch ends, as at the step "end"
+	teams   fair.Pool                  // the watches again, by the project of their first volume
 }
 
 // New returns the Service of a server.

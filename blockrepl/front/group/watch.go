@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -8,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -37,11 +39,20 @@ func (s *Service) watch(a Attempt, failed bool) error {
 	if s.watches[key] != nil || len(s.watches) >= watchesMax {
 		return fmt.Errorf("%w: server %s takes part in %d unfinished group snapshots", replica.ErrRefused, s.server.ID(), len(s.watches))
 	}
+	team := s.server.Directory().Metadata().TeamOf(cmp.Or(a.Volumes...))
+	release, err := s.teams.Take(fair.Limit{Max: watchesMax, What: "unfinished group snapshots of a server"}, team)
+	if err != nil {
+		return fmt.Errorf("%w: %w", replica.ErrRefused, err)
+	}
 	ended := make(chan struct{})
 	ids := map[string]record.VolumeID{}
 	maps.Copy(ids, a.IDs) // copied, because the watcher adds ids, and a coordinator on this server shares the map
 	a.IDs = ids
-	if !s.server.Host().Jobs.Go(func(ctx context.Context) { s.runWatch(ctx, s.newRound(a), key, ended) }) {
+	if !s.server.Host().Jobs.Go(func(ctx context.Context) {
+		defer release()
+		s.runWatch(ctx, s.newRound(a), key, ended)
+	}) {
+		release()
 		return volume.ErrStopped
 	}
 	s.watches[key] = ended

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -13,7 +14,7 @@ import (
 const (
 	// runningJobsMax bounds the jobs that one server runs at once. Further ones are refused.
 	runningJobsMax = 64
-	// endedJobsMax bounds the results that one server keeps. It forgets the oldest first.
+	// endedJobsMax bounds the results that one server keeps. It forgets the oldest of the team that has the most.
 	endedJobsMax = 1024
 )
 
@@ -24,6 +25,8 @@ type jobState struct {
 	// Whoever may see this volume may see the job.
 	Volume   string          `json:"volume"`
 	VolumeID record.VolumeID `json:"volume_id,omitzero"`
+
+	team string // of the sender
 }
 
 func (j *jobState) answer() (client.VolumeJob, error) {
@@ -38,6 +41,8 @@ type jobTable struct {
 	mu    sync.Mutex
 	byID  map[string]jobState
 	ended []string // oldest first
+
+	running, results fair.Tally
 }
 
 func (t *jobTable) add(j jobState) error {
@@ -46,6 +51,10 @@ func (t *jobTable) add(j jobState) error {
 	if len(t.byID)-len(t.ended) >= runningJobsMax {
 		return operation.Unavailable(fmt.Errorf("this server runs %d clones and rollbacks already; try again later", runningJobsMax))
 	}
+	if err := t.running.Check(fair.Limit{Max: runningJobsMax, What: "clones and rollbacks that this server runs"}, j.team); err != nil {
+		return operation.Unavailable(fmt.Errorf("%w; try again later", err))
+	}
+	t.running.Add(j.team, 1)
 	if t.byID == nil {
 		t.byID = map[string]jobState{}
 	}
@@ -80,8 +89,13 @@ func (t *jobTable) end(id string, result client.VolumeJob, err error) {
 	}
 	t.byID[id] = j
 	t.ended = append(t.ended, id)
+	t.running.Add(j.team, -1)
+	t.results.Add(j.team, 1)
 	if len(t.ended) > endedJobsMax {
-		delete(t.byID, t.ended[0])
-		t.ended = slices.Delete(t.ended, 0, 1)
+		team := t.results.Largest()
+		i := slices.IndexFunc(t.ended, func(id string) bool { return t.byID[id].team == team })
+		t.results.Add(team, -1)
+		delete(t.byID, t.ended[i])
+		t.ended = slices.Delete(t.ended, i, i+1)
 	}
 }

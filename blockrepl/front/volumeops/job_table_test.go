@@ -25,3 +25,18 @@ func TestJobTableIsBoundedAndKeepsRunningJobs(t *testing.T) {
 		}
 	}
 }
+
+func TestOneTeamLeavesJobsAndResultsToAnother(t *testing.T) {
+	var table jobTable
+	add := func(team, id string) error { return table.add(jobState{Job: client.VolumeJob{ID: id}, team: team}) }
+	_ = add("shop", "first")
+	table.end("first", client.VolumeJob{}, nil)
+	for i := 0; add("ci", strconv.Itoa(i)) == nil; i++ {
+		if i <= endedJobsMax {
+			table.end(strconv.Itoa(i), client.VolumeJob{}, nil)
+		}
+	}
+	if err := add("shop", "second"); err != nil || !table.get("first").Job.Done {
+		t.Errorf("shop's new job gives %v, and its old one is %+v", err, table.get("first"))
+	}
+}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
@@ -61,7 +62,8 @@ func (s *service) startJob(ctx context.Context, t operation.Target, into string,
 	}
 	at := operation.At{Volume: cmp.Or(found.Name, t.Name), ID: found.ID}
 	id := fmt.Sprintf("%016x-%s", rand.Uint64(), s.host.Server.ID())
-	state := jobState{Job: client.VolumeJob{ID: id}, Volume: at.Volume, VolumeID: at.ID}
+	sender, _ := access.From(ctx)
+	state := jobState{Job: client.VolumeJob{ID: id}, team: sender.Team(), Volume: at.Volume, VolumeID: at.ID}
 	if !s.host.Server.Scope(ctx).HasVolume(at.Volume, at.ID) { // the clone of a template is the business of the cloning team
 		state.Volume, state.VolumeID = into, record.VolumeID{}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 )
 
@@ -53,20 +54,33 @@ type handshakes struct {
 	list []net.Conn // has at most handshakesMax entries
 }
 
-// enter adds a connection and evicts the oldest if the list is full. A real peer finishes within
-// milliseconds, and idle connections must not lock peers out.
+// enter adds a connection to the list. If that is full, the host with the most loses its oldest. A real peer
+// finishes within milliseconds, and idle connections must not lock peers out.
 func (h *handshakes) enter(conn net.Conn) {
 	var oldest net.Conn
 	h.mu.Lock()
 	if len(h.list) == handshakesMax {
-		oldest = h.list[0]
-		h.list = slices.Delete(h.list, 0, 1)
+		var hosts fair.Tally
+		for _, c := range h.list {
+			hosts.Add(remoteHost(c), 1)
+		}
+		most := hosts.Of(hosts.Largest())
+		i := slices.IndexFunc(h.list, func(c net.Conn) bool { return hosts.Of(remoteHost(c)) == most })
+		oldest = h.list[i]
+		h.list = slices.Delete(h.list, i, i+1)
 	}
 	h.list = append(h.list, conn)
 	h.mu.Unlock()
 	if oldest != nil {
 		oldest.Close()
 	}
+}
+
+func remoteHost(conn net.Conn) string {
+	if addr, ok := conn.RemoteAddr().(*net.TCPAddr); ok {
+		return addr.IP.String()
+	}
+	return ""
 }
 
 func (h *handshakes) leave(conn net.Conn) {

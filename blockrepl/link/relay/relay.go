@@ -29,8 +29,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pending"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
@@ -69,6 +71,7 @@ type Relay struct {
 	intercept atomic.Pointer[Interceptor]
 	answers   pending.Answers[*wire.Answer]
 	forwarded chan struct{} // one token per forwarded request that is being served
+	teams     fair.Pool     // the forwarded requests again, by the projects of their senders
 	long      longCalls
 
 	mu       sync.RWMutex // guards handlers
@@ -181,6 +184,19 @@ func (r *Relay) Receive(l *peer.Link, m wire.Message) {
 	}
 }
 
+// serveFairly is like serve, but refuses a forwarded request of a team that has used up its share of them.
+func (r *Relay) serveFairly(ctx context.Context, from record.ServerID, h *handler, in *inbound) *wire.Answer {
+	if h == nil {
+		sender, _ := access.From(ctx)
+		release, err := r.teams.Take(fair.Limit{Max: forwardedMax, What: "commands that a server carries out for other servers"}, sender.Team())
+		if err != nil {
+			return refuse(http.StatusServiceUnavailable, client.CommandError{Text: err.Error(), Next: "try again", Code: client.CodeRefused, Cause: client.CauseUnavailable})
+		}
+		defer release()
+	}
+	return r.serve(ctx, from, h, in)
+}
+
 // accept starts serving a peer's request, or rejects it.
 func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
 	back := caller{l, q.ID}
@@ -220,7 +236,7 @@ func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
 		}
 		return err == nil
 	}
-	serve := func(ctx context.Context) *wire.Answer { return wrap(r.serve(identify(ctx), l.Peer(), h, in)) }
+	serve := func(ctx context.Context) *wire.Answer { return wrap(r.serveFairly(identify(ctx), l.Peer(), h, in)) }
 	if longName != "" {
 		e := &longCall{asks: make(chan caller, 1), gone: make(chan struct{}, 1)}
 		r.long.served.Store(longName, e)

@@ -1,6 +1,7 @@
 package events
 
 import (
+	"cmp"
 	"encoding/json"
 	"log/slog"
 	"maps"
@@ -12,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/base/loglimit"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -20,9 +22,9 @@ import (
 )
 
 const (
-	// keptMax bounds the encoded size of the events in memory; the oldest are dropped. The files hold more.
+	// keptMax bounds the encoded size of the events in memory; the team with the most loses its oldest.
 	keptMax = 1 << 20
-	// notesMax bounds the notes (log lines of volumes) in memory; the oldest are dropped. Notes and events never evict
+	// notesMax bounds the notes (log lines of volumes) in memory, in the same way. Notes and events never evict
 	// each other.
 	notesMax = 1024
 	// argMax bounds an event's text and each argument, in bytes; the rest is truncated.
@@ -50,6 +52,8 @@ type Options struct {
 	OnEvent func(client.StateChange) // if set, receives each event in order; it must not block or call the Log
 	// Attribute, if set, may complete each event before the rate limit sees it. It must not block or call the Log.
 	Attribute func(*client.StateChange)
+	// TeamOf, if set, returns the project against whose share the events of a volume count. It must not block.
+	TeamOf func(volume string) string
 }
 
 // Log is the event log of one server. It also holds the newest notes, the log lines of its volumes, which get
@@ -71,12 +75,18 @@ type Log struct {
 	last    int64      // the newest ID
 	opened  int64      // the ID of the newest event that Open found in the file
 	written int64      // the newest ID in the file
+	evicted int64      // the highest ID that was dropped
+
+	bytesOf, notesOf fair.Tally // bytes and notes again, by team
 }
 
 // entry is an event or a note.
 type entry struct {
 	client.StateChange
-	line []byte // the event as JSON; nil for a note, or for an event that is too long for the file
+	Team string `json:"team,omitempty"`
+
+	rotations int    // those of the file before the event was last written; owned by the goroutine that writes
+	line      []byte // the event as JSON; nil for a note, or for an event that is too long for the file
 }
 
 func (e *entry) isNote() bool  { return e.ID == 0 }
@@ -90,10 +100,16 @@ func Open(o Options) *Log {
 		o.Logger.Warn("older events cannot be read", "err", err)
 	}
 	l.file = file
+	var stored []*entry
 	for _, line := range lines {
-		var e client.StateChange
-		if json.Unmarshal(line, &e) == nil && e.ID > l.last { // a retried write can leave duplicates
-			l.keep(&entry{e, line})
+		if e := (&entry{line: line, rotations: -1}); json.Unmarshal(line, e) == nil {
+			stored = append(stored, e)
+		}
+	}
+	slices.SortStableFunc(stored, func(a, b *entry) int { return cmp.Compare(a.ID, b.ID) })
+	for _, e := range stored {
+		if e.ID > l.last { // an event may have been written twice
+			l.keep(e)
 		}
 	}
 	l.opened = l.last
@@ -142,14 +158,23 @@ func (l *Log) Add(e client.StateChange) {
 // AddNote records a note without blocking. The caller limits the rate.
 func (l *Log) AddNote(at time.Time, volume string, n *replica.Note) {
 	e := &entry{StateChange: client.StateChange{Time: at, Volume: volume, Text: n.Text, Warn: n.Warn, Args: argsOf(n), Kind: notes[replica.ConstantOf(n.Text)].kind}}
+	e.Team = l.teamOf(volume)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.kept = append(l.kept, e)
 	l.notes++
+	l.notesOf.Add(e.Team, 1)
 	if l.notes > notesMax {
-		l.evict((*entry).isNote)
+		l.notesOf.Add(l.evict((*entry).isNote, l.notesOf.Largest()).Team, -1)
 		l.notes--
 	}
+}
+
+func (l *Log) teamOf(volume string) string {
+	if volume == "" || l.o.TeamOf == nil {
+		return ""
+	}
+	return l.o.TeamOf(volume)
 }
 
 // topic returns the key by which an event is rate-limited.
@@ -162,6 +187,7 @@ func topic(e *client.StateChange) string {
 }
 
 func (l *Log) add(e client.StateChange) {
+	team := l.teamOf(e.Volume)
 	e.Text = short(e.Text)
 	for k, v := range e.Args {
 		if len(v) > argMax {
@@ -172,11 +198,11 @@ func (l *Log) add(e client.StateChange) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	e.ID = max(l.last+1, e.Time.UnixMicro()) // avoids reusing the IDs of events lost in a crash
-	line, err := json.Marshal(&e)
-	if err != nil || len(line) > datadir.EventLineMax {
-		line = nil
+	added := &entry{StateChange: e, Team: team}
+	if line, err := json.Marshal(added); err == nil && len(line) <= datadir.EventLineMax {
+		added.line = line
 	}
-	l.keep(&entry{e, line})
+	l.keep(added)
 	if l.o.OnEvent != nil {
 		l.o.OnEvent(e)
 	}
@@ -200,14 +226,18 @@ func (l *Log) keep(e *entry) {
 	l.kept = append(l.kept, e)
 	l.last = e.ID
 	l.bytes += len(e.line)
+	l.bytesOf.Add(e.Team, len(e.line))
 	for l.bytes > keptMax {
-		l.bytes -= len(l.evict((*entry).isEvent).line)
+		old := l.evict((*entry).isEvent, l.bytesOf.Largest())
+		l.bytes -= len(old.line)
+		l.bytesOf.Add(old.Team, -len(old.line))
+		l.evicted = max(l.evicted, old.ID)
 	}
 }
 
-// evict removes and returns the oldest entry that matches. There must be one.
-func (l *Log) evict(match func(*entry) bool) *entry {
-	i := slices.IndexFunc(l.kept, match)
+// evict removes and returns a team's oldest entry that matches. There must be one.
+func (l *Log) evict(match func(*entry) bool, team string) *entry {
+	i := slices.IndexFunc(l.kept, func(e *entry) bool { return match(e) && e.Team == team })
 	e := l.kept[i]
 	copy(l.kept[1:], l.kept[:i])
 	// Clear the first slot, because its memory is released only when append reallocates the slice.
@@ -290,13 +320,25 @@ func (l *Log) addSuppressed(all bool) {
 	}
 }
 
-// write appends the unwritten events to the file.
+// write appends the unwritten events to the file. If that rotates the file, it appends the spared events again.
 func (l *Log) write() error {
+	before := l.file.Rotations
+	if err := l.appendMissing(); err != nil || l.file.Rotations == before {
+		return err
+	}
+	return l.appendMissing()
+}
+
+// appendMissing appends the new events, and those that have outlived newer events of another team and left the files.
+func (l *Log) appendMissing() error {
+	rotations := l.file.Rotations
+	var missing []*entry
 	l.mu.Lock()
 	var lines [][]byte
 	last := l.last
 	for _, e := range l.kept {
-		if e.isEvent() && e.ID > l.written {
+		if e.isEvent() && (e.ID > l.written || e.ID < l.evicted && e.rotations < rotations-1) {
+			missing = append(missing, e)
 			lines = append(lines, e.line)
 		}
 	}
@@ -307,6 +349,9 @@ func (l *Log) write() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.written = last
+	for _, e := range missing {
+		e.rotations = rotations
+	}
 	return nil
 }
 

@@ -208,3 +208,24 @@ func TestNotesAndEventsShareTheLogWithoutEvictingEachOther(t *testing.T) {
 		}
 	})
 }
+
+func TestFloodOfOneTeamSparesTheEventsOfOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		for run := range 3 {
+			l := open(dir, datadir.OSFiles{}, new(bytes.Buffer))
+			l.o.TeamOf = func(volume string) string { return volume[:2] }
+			if run == 0 {
+				l.Add(client.StateChange{Volume: "shop-db", Text: "rare"})
+			}
+			for i := range 5000 {
+				l.Add(client.StateChange{Volume: fmt.Sprint("ci-", i), Text: strings.Repeat("x", argMax)})
+				time.Sleep(time.Millisecond)
+			}
+			if got := texts(l, client.EventQuery{Volume: "shop-db"}); len(got) != 1 {
+				t.Errorf("after %d restarts shop has the events %q", run, got)
+			}
+			l.Close()
+		}
+	})
+}

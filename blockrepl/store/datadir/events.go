@@ -32,6 +32,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // EventFile writes DATA/events and rotates it to DATA/events.old. Its methods block on the disk and are not
 // safe for concurrent use.
 type EventFile struct {
+	Rotations int // since the file was opened; the second one after a line was written deletes that line
+
 	path  string
 	files Files
 	file  File  // nil until the next write opens the file
@@ -107,6 +109,7 @@ func (f *EventFile) rotate() error {
 		return fmt.Errorf("rename %s: %w", f.path, err)
 	}
 	f.end = 0
+	f.Rotations++
 	return nil
 }
 

@@ -14,6 +14,7 @@
 //	renames.go    follows a query's volume through its renames
 //	entry.go      an entry, and what a reader who is limited to projects may see of it
 //	store.go      the files, and their index in memory
+//	thin.go       deletes the lines of one team from a full lane
 //	line.go       the bytes of a line, and of a cursor
 //
 // No write of a volume waits for the trail. A command waits for at most half a second at each end, does not wait while

@@ -45,7 +45,7 @@ func (t *Trail) Read(ctx context.Context, q client.AuditQuery, reader Scope) (cl
 	case <-ctx.Done():
 		return client.AuditTrail{}, ctx.Err()
 	}
-	r := &reading{store: t.store, q: q, reader: reader, at: at, missing: found.missing}
+	r := &reading{store: t.store, q: q, reader: reader, at: at, missing: found.missing, gapOf: map[stream]int{}}
 	r.subject = subjectOf(t.o.Metadata(), q.Volume, reader)
 	r.page.Entries = []client.AuditEntry{}
 	if oldest := time.UnixMicro(t.cutoff()); q.Since.Before(oldest) {
@@ -90,6 +90,7 @@ type reading struct {
 	at      position // the lines up to here have been dealt with
 	page    client.AuditTrail
 	missing []gap
+	gapOf   map[stream]int // where missing has the latest gap of each stream
 }
 
 // deletedUpTo returns, for each lane, the position before the oldest line that the blocks still have of each stream.
@@ -170,8 +171,12 @@ func (r *reading) readOn(blocks []*block) {
 // noteGap notes that lines are missing if the position of a stream has not reached the number.
 func (r *reading) noteGap(s stream, number int64) {
 	if until := time.UnixMicro(number); number > r.at[s] && until.After(r.q.Since) {
-		r.missing = append(r.missing, gap{what: fmt.Sprintf("%s that server %s recorded up to %s are missing, because the trail's bound has pushed them out, or a file is damaged",
-			laneNames[s.lane()], s.server(), timeText(until))})
+		if _, noted := r.gapOf[s]; !noted { // a thinned file has a gap before most lines
+			r.gapOf[s] = len(r.missing)
+			r.missing = append(r.missing, gap{})
+		}
+		r.missing[r.gapOf[s]] = gap{what: fmt.Sprintf("%s that server %s recorded up to %s are missing, because the trail's bound has pushed them out, or a file is damaged",
+			laneNames[s.lane()], s.server(), timeText(until))}
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -28,7 +29,7 @@ const (
 
 	// ageMax is how long an entry is kept.
 	ageMax = 366 * 24 * time.Hour
-	// fileBytes and fileSpan say when a lane begins a new file. Only whole files are deleted.
+	// fileBytes and fileSpan say when a lane begins a new file.
 	fileBytes = 1 << 20
 	fileSpan  = 7 * 24 * time.Hour
 	// fileReadMax bounds the bytes that are read of a file. No batch makes a file that long.
@@ -37,7 +38,7 @@ const (
 	blockBytes = 32 << 10
 )
 
-// laneBytesMax bounds the files of each lane. Beyond it the lane's oldest file is deleted.
+// laneBytesMax bounds the files of each lane. Beyond it a team's oldest lines are deleted, or the oldest file.
 var laneBytesMax = [laneCount]int64{changes: 128 << 20, refusals: 16 << 20, beginnings: 8 << 20}
 
 // store is the directory DATA/audit. One goroutine at a time may call load, append and prune. The other methods are
@@ -59,10 +60,12 @@ type store struct {
 // file is one file of a lane.
 type file struct {
 	serial         int
-	size           int64 // the end of the last intact line
-	dirty          int64 // a failed write may have left bytes up to this offset
-	oldest, newest int64 // among the numbers of its lines
-	sealed         bool  // nothing may be appended, because the file cannot be read or is of another version
+	size           int64          // the end of the last intact line
+	dirty          int64          // a failed write may have left bytes up to this offset
+	oldest, newest int64          // among the numbers of its lines
+	sealed         bool           // nothing may be appended, because the file cannot be read or is of another version
+	bytesOf        map[string]int // the length of its lines, by team
+	thinned        atomic.Bool    // its lines have moved, so the offsets of its blocks are void
 }
 
 // block describes consecutive lines of a file. It is immutable once it is in the index.
@@ -71,6 +74,7 @@ type block struct {
 	off, end int64
 	// before holds the field previous of each stream's first line in the block, and last the number of its last line.
 	before, last position
+	file         *file
 }
 
 // beginning is the first line of a command.
@@ -160,8 +164,12 @@ func (s *store) read(path string, off, n int64) ([]byte, error) {
 // linesOf returns the intact lines of a block. A block whose file was deleted meanwhile has none.
 func (s *store) linesOf(b *block) (lines []line, err error) {
 	text, err := s.read(b.path, b.off, b.end-b.off)
+	thinned := b.file.thinned.Load() // after the read, during which the file may have been replaced
+	if thinned {
+		text, err = s.read(b.path, 0, fileReadMax)
+	}
 	for row := range bytes.Lines(text) {
-		if l, ok := parseLine(row); ok {
+		if l, ok := parseLine(row); ok && (!thinned || l.number > b.before[l.stream] && l.number <= b.last[l.stream]) {
 			lines = append(lines, l)
 		}
 	}
@@ -250,7 +258,7 @@ func (s *store) index(in lane, f *file, off int64, text []byte) {
 	var b *block
 	if n := len(s.blocks[in]); n > 0 && s.blocks[in][n-1].path == path {
 		old := s.blocks[in][n-1] // readers may hold it, so continue a copy
-		b = &block{path, old.off, old.end, maps.Clone(old.before), maps.Clone(old.last)}
+		b = &block{path, old.off, old.end, maps.Clone(old.before), maps.Clone(old.last), f}
 		s.blocks[in][n-1] = b
 	}
 	for row := range bytes.Lines(text) {
@@ -261,13 +269,17 @@ func (s *store) index(in lane, f *file, off int64, text []byte) {
 			continue
 		}
 		if b == nil || b.end-b.off >= blockBytes {
-			b = &block{path: path, off: start, before: position{}, last: position{}}
+			b = &block{path: path, off: start, before: position{}, last: position{}, file: f}
 			s.blocks[in] = append(s.blocks[in], b)
 		}
 		if b.last[l.stream] == 0 {
 			b.before[l.stream] = l.previous
 		}
 		b.end = off
+		if f.bytesOf == nil {
+			f.bytesOf = map[string]int{}
+		}
+		f.bytesOf[l.team()] += len(row)
 		b.last[l.stream] = l.number
 		f.oldest = min(cmp.Or(f.oldest, l.number), l.number)
 		f.newest = max(f.newest, l.number)
@@ -308,21 +320,34 @@ func (s *store) prune(cutoff int64) error {
 			if total <= s.bytesMax[in] && (f.newest == 0 || f.newest >= cutoff) {
 				break
 			}
-			path := s.path(in, f)
-			if err := s.fs.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			if f.newest >= cutoff {
+				if freed := s.thinLargestTeam(in); freed > 0 {
+					total -= freed
+					continue
+				}
+			}
+			if err := s.remove(in, f); err != nil {
 				return err
 			}
 			total -= f.size
-			s.files[in] = s.files[in][1:]
-			s.mu.Lock()
-			s.blocks[in] = slices.DeleteFunc(s.blocks[in], func(b *block) bool { return b.path == path })
-			s.mu.Unlock()
 		}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.last, func(_ stream, number int64) bool { return number < cutoff })
 	maps.DeleteFunc(s.open, func(_ string, b beginning) bool { return b.number < cutoff })
+	return nil
+}
+
+// remove deletes a file.
+func (s *store) remove(in lane, f *file) error {
+	if err := s.fs.Remove(s.path(in, f)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	s.files[in] = slices.DeleteFunc(s.files[in], func(other *file) bool { return other == f })
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.blocks[in] = slices.DeleteFunc(s.blocks[in], func(b *block) bool { return b.file == f })
 	return nil
 }
 

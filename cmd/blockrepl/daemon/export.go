@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/browse"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -43,6 +44,8 @@ type exports struct {
 	outside   *limited.Cluster // set only on a limited door (a proxy for some volumes), where reach holds the same value
 	door      *door.Door
 	queues    queueSets
+	conns     fair.Pool // the open exports
+	connsMax  int
 	described described
 	started   time.Time
 	keys      *keyring // the server's TLS keys; may be nil
@@ -60,13 +63,14 @@ func newExports(server *server.Server, a *admission, active func() *config.Confi
 	cfg := active()
 	e := &exports{backend: &backend{server: server, admission: a, config: active, about: "cluster " + cfg.Cluster + ", server " + cfg.ID}, reach: server, started: time.Now()}
 	a.projects = func() *directory.Metadata { return server.Directory().Metadata() } // the server has no directory until it starts
+	e.connsMax = cfg.Limits.Capacity().Connections
 	e.backups = browse.New(server, log)
 	e.queues.now = clock.New().Now
 	e.queues.sets = map[queueKey]*queueSet{}
 	e.door = door.New(door.Config{Self: server.ID(), Backend: e.backend, Peers: e, Logger: log,
 		PeerTimeout: time.Duration(cfg.PeerTimeout), IOTimeout: time.Duration(cfg.IOTimeout), TunnelsMax: cfg.Limits.Capacity().Tunnels,
 		Locate: func(ctx context.Context, id record.VolumeID) (door.Layout, error) { return e.locate(ctx, "", id) },
-		Gone:   e.gone})
+		Gone:   e.gone, TeamOf: e.teamOf})
 	return e
 }
 
@@ -179,6 +183,11 @@ func (t *target) offer(info nbd.Info) nbd.Info {
 // register tracks an open export until ctx ends, so that its connection is closed if the client loses its permission or
 // its certificate is revoked.
 func (e *exports) register(ctx context.Context, c *nbd.Client, s *session) error {
+	release, err := e.conns.Take(fair.Limit{Max: e.connsMax, What: "NBD connections of this server"}, e.teamOf(s.Request))
+	if err != nil {
+		return fmt.Errorf("%w: %w", nbd.ErrHang, err) // so that the client tries again, or at another server
+	}
+	context.AfterFunc(ctx, release)
 	s.client = c
 	if c.TLS && e.keys != nil {
 		s.keysAtConnect = e.keys.now().clients

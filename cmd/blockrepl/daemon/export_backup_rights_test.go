@@ -33,7 +33,7 @@ func withTeamBackups(t *testing.T, f func(*testing.T, *servertest.Cluster, *expo
 		c.AwaitHealthy(0)
 		c.Must(c.Operator(0).CreateProject(t.Context(), "shop", client.ProjectRequest{Patterns: []string{"shop-*"}}))
 		first := c.Volume.Name
-		for _, name := range []string{"shop-db", "shop-log", "shop-web", "blog-db"} {
+		for _, name := range []string{"shop-db", "shop-app", "shop-log", "shop-web", "blog-db"} {
 			c.Must(c.Operator(0).Create(t.Context(), name, client.CreateRequest{SizeBytes: 1 << 20}))
 			c.Volume.Name = name
 			writer := c.Connect(0, "db1")
@@ -73,16 +73,34 @@ func TestOperatorOpensOnlyTheProjectsBackups(t *testing.T) {
 		}
 		c.Must(c.Operator(0).Remove(ctx, "shop-log", client.RemoveRequest{}))
 		var disk nbd.Disk
-		for _, name := range []string{"shop-db", "shop-log"} {
+		for _, name := range []string{"shop-db", "shop-app", "shop-log"} {
 			disk, _, err = e.Open(ctx, ann, name+"?backup")
 			wantBackupOf(t, name, disk, err)
 		}
-		if _, _, err := e.Open(ctx, ann, "shop-web?backup"); err == nil || !strings.Contains(err.Error(), "project shop has 2 backups open") {
-			t.Errorf("a third backup gives %v", err)
+		if _, _, err := e.Open(ctx, ann, "shop-web?backup"); err == nil || !strings.Contains(err.Error(), "project shop has 3 of the 6 backups") {
+			t.Errorf("a fourth backup gives %v", err)
 		}
 		disk.Close()
 		disk, _, err = e.Open(ctx, ann, "shop-web?backup")
 		wantBackupOf(t, "shop-web", disk, err)
+	})
+}
+
+func TestOneProjectLeavesConnectionsToAnother(t *testing.T) {
+	withTeamBackups(t, func(t *testing.T, c *servertest.Cluster, e *exports) {
+		c.Must(c.Operator(0).CreateProject(t.Context(), "blog", client.ProjectRequest{Patterns: []string{"blog-*"}}))
+		e.connsMax = 4
+		for range 2 { // the second round needs the connections that the first has closed
+			ctx, cancel := context.WithCancel(t.Context())
+			for i, name := range []string{"shop-db", "shop-web", "shop-db", "blog-db"} {
+				err := e.register(ctx, new(nbd.Client), &session{Request: &door.Request{Export: client.ExportName{Volume: name}}})
+				if (err != nil) != (i == 2) {
+					t.Errorf("connection %d, to %s: %v", i, name, err)
+				}
+			}
+			cancel()
+			synctest.Wait()
+		}
 	})
 }
 

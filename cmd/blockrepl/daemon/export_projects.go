@@ -31,6 +31,14 @@ func (a *admission) followProjects(s *server.Server, log *slog.Logger) {
 	})
 }
 
+// teamOf returns the project against whose share a connection counts.
+func (e *exports) teamOf(r *door.Request) string {
+	if e.outside != nil { // a limited door knows no projects
+		return access.Identity{Projects: r.Projects}.Team()
+	}
+	return e.server.Directory().Metadata().TeamOf(r.Export.Volume)
+}
+
 // limitToProjects gives r the projects of the client's certificate, if that names any.
 func limitToProjects(r *door.Request, c *nbd.Client) {
 	r.Projects = client.ProjectsOf(c.TLSCert)

@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
@@ -42,6 +43,7 @@ type remoteListener struct {
 	mu     sync.Mutex
 	open   map[client.Holder]int // the connections of each share, including those queued in conns
 	others int                   // the sum of open without adminsShare
+	teams  fair.Tally            // the same connections, by the projects of their certificates
 }
 
 func newRemoteListener() *remoteListener {
@@ -65,6 +67,8 @@ func (c remoteConn) share() client.Holder {
 	return c.holder
 }
 
+func (c remoteConn) team() string { return access.Identity{Projects: client.ProjectsOf(c.cert)}.Team() }
+
 type remoteKey struct{} // context key for a remoteConn
 
 // take queues an admin connection from another host for Accept, or closes it if too many are open. It never blocks, as
@@ -75,7 +79,7 @@ func (d *remoteListener) take(conn net.Conn) {
 		c.cert = t.ConnectionState().PeerCertificates[0]
 		c.holder = cert.SenderOf(c.cert)
 	}
-	admitted := d.enter(c.share())
+	admitted := d.enter(c)
 	if !admitted {
 		_ = conn.Close()
 		return
@@ -83,22 +87,28 @@ func (d *remoteListener) take(conn net.Conn) {
 	d.conns <- c // cannot block, because the channel has room for all open connections
 }
 
-// enter counts a new connection of a share. It reports false if there is no room for the connection.
-func (d *remoteListener) enter(share client.Holder) bool {
+// enter counts a new connection. It reports false if there is no room for the connection.
+func (d *remoteListener) enter(c remoteConn) bool {
+	share := c.share()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.open[share] == remoteShareMax || share != adminsShare && d.others == remoteOthersMax {
 		return false
 	}
+	if share != adminsShare && d.teams.Check(fair.Limit{Max: remoteOthersMax}, c.team()) != nil {
+		return false
+	}
 	d.open[share]++
 	if share != adminsShare {
 		d.others++
+		d.teams.Add(c.team(), 1)
 	}
 	return true
 }
 
 // leave undoes a successful call of enter.
-func (d *remoteListener) leave(share client.Holder) {
+func (d *remoteListener) leave(c remoteConn) {
+	share := c.share()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.open[share]--
@@ -107,6 +117,7 @@ func (d *remoteListener) leave(share client.Holder) {
 	}
 	if share != adminsShare {
 		d.others--
+		d.teams.Add(c.team(), -1)
 	}
 }
 
@@ -142,7 +153,7 @@ func (d *remoteListener) server(cluster string, guard *trust.Guard, api *admin.A
 	}
 	s.ConnState = func(conn net.Conn, state http.ConnState) {
 		if state == http.StateClosed || state == http.StateHijacked {
-			d.leave(conn.(remoteConn).share())
+			d.leave(conn.(remoteConn))
 		}
 	}
 	return s

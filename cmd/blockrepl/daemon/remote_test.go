@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"crypto/x509"
 	"encoding/json"
 	"net"
 	"net/http"
@@ -127,7 +128,7 @@ func TestOperatorsCannotUseUpTheAdminsConnections(t *testing.T) {
 	wantRoom := func(c remoteConn, want int) {
 		t.Helper()
 		got := 0
-		for got <= want && d.enter(c.share()) {
+		for got <= want && d.enter(c) {
 			got++
 		}
 		if got != want {
@@ -144,4 +145,13 @@ func TestOperatorsCannotUseUpTheAdminsConnections(t *testing.T) {
 	wantRoom(conn(client.HolderServer, "b"), 0)
 	d.server("lab", nil, nil).ConnState(ann, http.StateClosed)
 	wantRoom(bob, 1)
+
+	d = newRemoteListener()
+	of := func(project string, c remoteConn) remoteConn {
+		c.cert = &x509.Certificate{URIs: c.holder.URLs([]string{project})}
+		return c
+	}
+	wantRoom(of("ci", ann), remoteShareMax)
+	wantRoom(of("ci", bob), remoteOthersMax/2-remoteShareMax)
+	wantRoom(of("shop", conn(client.HolderOperator, "eve")), remoteOthersMax/4)
 }
