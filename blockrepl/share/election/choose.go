@@ -122,7 +122,8 @@ func (m *Master) chooseTaker() {
 	suits := anyGateway
 	if m.gathers() { // a better gateway may be about to report, so only a planned move goes ahead
 		writer := m.writer()
-		suits = func(g *gateway) bool { return writer != nil && g != writer && !m.isCordoned(g) }
+		leaves := writer != nil && (!m.isReady(writer) || m.isCordoned(writer)) // not so after a stop of the share
+		suits = func(g *gateway) bool { return leaves && g != writer && !m.isCordoned(g) }
 	}
 	if g := m.best(suits); g != nil {
 		m.appoint(g)

@@ -298,6 +298,24 @@ func TestSharesSpreadOverTheCopiesIfTheMasterHasNoGateway(t *testing.T) {
 	}
 }
 
+// Bug: a started share went to the first gateway that reported, unless that was its last one.
+func TestStartedShareGoesToTheBestGateway(t *testing.T) {
+	for _, last := range []string{"a", "b", "c"} {
+		for _, order := range []string{"abc", "bca", "cab"} {
+			m := NewMaster("volume", "a", 0)
+			for now := time.Duration(0); now <= gatherTime; now += ReportEvery {
+				for name := range strings.SplitSeq(order, "") {
+					m.Hear(now, Sender{Gateway: name, Server: name, Number: uint64(now)}, Report{})
+					m.Decide(now, Volume{Writer: ClientName(last), Token: 1, Gateways: []string{last}})
+				}
+			}
+			if got := m.taker.Gateway; got != "a" {
+				t.Errorf("last on %s, reports from %s: got gateway %s, want that of the master", last, order, got)
+			}
+		}
+	}
+}
+
 func TestSecondProcessWithTheSameNameGetsNoOrder(t *testing.T) {
 	w := served(t, 1, 2)
 	for number := range uint64(100) {

@@ -21,14 +21,14 @@ func TestStoppedShareIsRolledBackAndKeepsItsState(t *testing.T) {
 			g.errorf("a gateway serves the stopped share")
 		}
 		g.mustRun("b", "share start files")
-		g.wantServed("", time.Minute, 1)
+		g.wantServed("a", time.Minute, 1)
 
 		g.mustRun("b", "share stop files --disconnect")
 		g.mustRun("b", "snapshot rollback files@old --yes")
 		g.wantRefusal("share start files", "--clients-stopped")
 		g.with(func() { g.only().data = nil })
 		g.mustRun("b", "share start files --clients-stopped")
-		g.wantServed("", time.Minute, 1) // the export checks the state
+		g.wantServed("a", time.Minute, 1) // the export checks the state
 	})
 }
 
