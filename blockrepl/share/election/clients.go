@@ -28,11 +28,14 @@ type clients struct {
 	connected int
 	digest    uint64
 	seenAt    map[Connection]time.Duration // when each was last open; only a holder keeps it
+	usedAt    time.Duration                // when any connection was last open, or when the export began
 
 	inspecting, inspected  bool
 	inspectedAt, inspectAt time.Duration
 	obstacle               string
 	own                    netip.Addr
+	// recovering is set from an obstacle until a probe misses nobody. A switch may block a port long after its link is up.
+	recovering bool
 
 	asked    bool // the master wants probes although the gateway does not hold the volume
 	peers    []netip.Addr
@@ -88,6 +91,7 @@ func (c *clients) setList(list []Connection, connected int) {
 // beginServing keeps the connections of the previous holder for a while, because their clients have yet to reconnect.
 func (c *clients) beginServing(now time.Duration) {
 	c.connected = 0
+	c.usedAt = now
 	c.seenAt = map[Connection]time.Duration{}
 	for _, connection := range c.list {
 		c.seenAt[connection] = now
@@ -97,6 +101,7 @@ func (c *clients) beginServing(now time.Duration) {
 // see notes the open connections. The last list that had any stays, so that the probes know where the clients were.
 func (c *clients) see(now time.Duration, open []Connection) {
 	for _, connection := range open {
+		c.usedAt = now
 		c.seenAt[connection] = now
 	}
 	maps.DeleteFunc(c.seenAt, func(_ Connection, at time.Duration) bool { return now-at > connectionsKept })
@@ -167,6 +172,7 @@ func (c *clients) endInspection(found Inspection, holds bool) (news bool) {
 	} else {
 		c.forgetProbes()
 	}
+	c.recovering = obstacle != "" || c.recovering && c.misses > 0
 	hurries := c.repeats < hurriedMax && (c.misses > 0 || c.asked && !holds)
 	switch {
 	case hurries:
@@ -201,4 +207,10 @@ func (c *clients) judge(answered []netip.Addr) {
 }
 
 // isCutOff reports whether the host may have lost its way to the clients. They may also just be switched off.
-func (c *clients) isCutOff() bool { return c.misses >= missesMin || c.obstacle != "" }
+func (c *clients) isCutOff() bool { return c.misses >= missesMin || c.recovering }
+
+// isUnused reports whether no client is connected, or about to reconnect. The probes then cannot show a cut of the network,
+// because the hosts that they ask may all be on this side of it.
+func (c *clients) isUnused(now time.Duration) bool {
+	return c.connected == 0 && now-c.usedAt > returnWait
+}

@@ -47,7 +47,7 @@
 //     that answers there. A stranger that outlasts the lease of an earlier holder must stay silent for strangerKept.
 //   - G17. A holder that finds a stranger falls silent at once if it was cut off from its clients lately, because they may
 //     have gone to the stranger. It also leaves the address to a lasting stranger unless clients are connected. While it is
-//     cut off, its host searches before it answers a new connection.
+//     cut off, or has had no connection for returnWait, its host searches before it answers a new connection.
 //   - G18. The master confirms no holder of a volume that another cluster has taken over, and orders no takeover.
 //
 // # Files

@@ -39,7 +39,7 @@ type Step struct {
 	Lost      bool          // for CallRelease: write nothing more
 	Lease     time.Duration // for CallRenew
 	Earlier   []Connection  // for CallRenew
-	CutOff    bool          // for CallCheck: the host misses its clients (rule G17)
+	CutOff    bool          // for CallCheck: the host misses its clients, or has none (rule G17)
 	Addresses []netip.Addr  // for CallInspect: the addresses to probe
 }
 
@@ -185,7 +185,7 @@ func (g *Gateway) nextWhileExported(now time.Duration) Step {
 		return Step{Call: CallRenew, Lease: lease, Earlier: g.clients.list}
 	case g.isDue(now, g.checkAt):
 		g.checkAt = now + ReportEvery
-		return Step{Call: CallCheck, CutOff: g.clients.isCutOff()}
+		return Step{Call: CallCheck, CutOff: g.clients.isCutOff() || g.clients.isUnused(now)}
 	case g.outdated && g.running == NoCall && g.isDue(now, g.retryAt):
 		g.outdated = false
 		return g.start(Step{Call: CallUpdate})

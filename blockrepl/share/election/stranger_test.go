@@ -56,7 +56,7 @@ func TestHolderThatWasCutOffYieldsToAStranger(t *testing.T) {
 	w.wantSilence(time.Minute)
 }
 
-func TestOnlyAHolderThatIsCutOffHoldsNewClientsBack(t *testing.T) {
+func TestHolderWithClientsHoldsNewOnesBackOnlyWhileCutOff(t *testing.T) {
 	w := served(t, 1, 1)
 	for _, cutOff := range []bool{false, true, false} {
 		w.hosts[0].offClients = cutOff
@@ -64,6 +64,42 @@ func TestOnlyAHolderThatIsCutOffHoldsNewClientsBack(t *testing.T) {
 		if got := w.hosts[0].process.holdsBack; got != cutOff {
 			w.failf("got %t, want %t", got, cutOff)
 		}
+	}
+}
+
+// Bug: a holder without clients reached its site's other gateways, missed the cut, and answered the standby's clients.
+func TestUnusedHolderHoldsNewClientsBack(t *testing.T) {
+	w := newWorld(t, 1, 2)
+	for i, step := range []struct {
+		clientOff bool
+		lasts     time.Duration
+		want      bool
+	}{{true, returnWait, false}, {true, unplannedMax, true}, {false, 2 * time.Second, false}, {false, 2 * returnWait, false}} {
+		w.clientOff = step.clientOff
+		w.run(step.lasts)
+		if got := w.hosts[0].process.holdsBack; got != step.want {
+			w.failf("step %d: got %t, want %t", i, got, step.want)
+		}
+	}
+}
+
+// Bug: the holder let clients in as soon as its link was up, although its search could not pass the switch yet.
+func TestHolderThatLostItsLinkHoldsClientsBackUntilItReachesThem(t *testing.T) {
+	w := served(t, 1, 1)
+	a := w.hosts[0]
+	a.noCarrier = true
+	w.run(5 * time.Second)
+	a.noCarrier = false
+	a.offClients = true
+	for end := w.now + 5*time.Second; w.now < end; w.run(tick) {
+		if !a.process.holdsBack {
+			w.failf("the holder would answer without a search")
+		}
+	}
+	a.offClients = false
+	w.run(5 * time.Second)
+	if a.process.holdsBack {
+		w.failf("the holder still holds clients back")
 	}
 }
 

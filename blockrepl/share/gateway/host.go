@@ -60,8 +60,8 @@ type Holding interface {
 	Renew(lease time.Duration, earlier []Connection) error
 	// Silence ends the lease now.
 	Silence() error
-	// SetCutOff tells whether the host misses its clients. If it does, the export answers the next client only after the host
-	// has found no stranger at the address. It never waits for the volume.
+	// SetCutOff tells whether the host misses its clients, or has none. If so, the export answers the next client only after
+	// the host has found no stranger at the address. It never waits for the volume.
 	SetCutOff(cutOff bool)
 	// Connections returns the connections that clients have to the export.
 	Connections() ([]Connection, error)

@@ -41,8 +41,8 @@ var sharing = area{"blockrepl", []mutation{
 	{"keep a stranger's address after a cut of the network", test("TestHolderThatWasCutOffYieldsToAStranger"), edits{
 		{"|| now < w.cutOffUntil ||", "||"},
 	}},
-	{"answer new clients at once after a cut of the network", test("TestOnlyAHolderThatIsCutOffHoldsNewClientsBack"), edits{
-		{"CutOff: g.clients.isCutOff()}", "CutOff: false}"},
+	{"answer new clients at once after a cut of the network", test("TestHolderWithClientsHoldsNewOnesBackOnlyWhileCutOff"), edits{
+		{"CutOff: g.clients.isCutOff() ||", "CutOff:"},
 	}},
 	{"confirm the gateway of a superseded volume", test("TestShareOfASupersededVolumeIsWithdrawn"), edits{
 		{"(m.move.to != nil || m.volume.Superseded)", "m.move.to != nil"},

@@ -35,7 +35,8 @@ type barrier struct {
 	stop context.CancelFunc
 }
 
-// SetCutOff tells whether the host misses the share's clients. Repeat it, because a working connection delays the barrier.
+// SetCutOff tells whether the host misses the share's clients, or has none. Repeat it, because a working connection
+// delays the barrier.
 func (f *Floating) SetCutOff(cutOff bool) {
 	alone := cutOff && !f.hasWorkingConnection()
 	f.mu.Lock()
@@ -43,6 +44,8 @@ func (f *Floating) SetCutOff(cutOff bool) {
 	switch now := time.Now(); {
 	case f.barrier != nil && !cutOff:
 		f.barrier.wake()
+	case !cutOff: // the clients are back, so the next cut needs a barrier at once
+		f.barrierAt = time.Time{}
 	case f.barrier == nil && alone && now.Before(f.until) && now.After(f.barrierAt):
 		if err := inNamespace(f.place.Namespace, f.addBarrierLocked); err != nil {
 			f.barrierAt = now.Add(barrierPause)

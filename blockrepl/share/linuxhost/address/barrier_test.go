@@ -11,6 +11,14 @@ import (
 
 func (r *rig) hasBarrier() bool { return strings.Contains(r.shell("ip -4 rule; ip -6 rule"), "sport") }
 
+func TestPauseOfTheBarrierEndsWhenTheClientsAreBack(t *testing.T) {
+	f := &Floating{barrierAt: time.Now().Add(barrierPause)}
+	f.SetCutOff(false)
+	if f.barrierAt.After(time.Now()) {
+		t.Errorf("a new cut gets no barrier until %v", f.barrierAt)
+	}
+}
+
 func TestKernelHostThatWasCutOffAnswersNoClientOfAStranger(t *testing.T) {
 	eachFamily(t, func(r *rig) {
 		f := r.floating(r.place())
