@@ -21,7 +21,7 @@ const (
 // NeedsRelease060 reports whether release 0.5.0 would serve a share wrongly. sharedVolume says that the share's volume has
 // the option shared.
 func NeedsRelease060(s *client.ShareSpec, sharedVolume bool) bool {
-	return len(s.Rules) > 0 || s.LookUpGroups || sharedVolume
+	return len(s.Rules) > 0 || s.LookUpGroups || s.Lease() != client.ShareLeaseDefault || sharedVolume
 }
 
 // Seal gives a spec the kind with which it is stored or sent.

@@ -42,6 +42,7 @@ func TestRelease050ServesOnlyWhatItUnderstands(t *testing.T) {
 		"plain":     func(*sharemeta.ShareDefinition) {},
 		"read-only": func(d *sharemeta.ShareDefinition) { d.Rules = []string{"10.0.0.17=ro"} },
 		"groups":    func(d *sharemeta.ShareDefinition) { d.LookUpGroups = true },
+		"lease":     func(d *sharemeta.ShareDefinition) { d.LeaseSeconds = 300 },
 		"shared":    func(d *sharemeta.ShareDefinition) { d.SharedVolume = true },
 		"stopped":   func(d *sharemeta.ShareDefinition) { d.Stopped = true },
 	} {
@@ -72,6 +73,14 @@ func TestRelease050ServesOnlyWhatItUnderstands(t *testing.T) {
 		if got := directory.Later(0, back, d); !reflect.DeepEqual(got, d) {
 			t.Errorf("%s: a merge with the old server's copy gives %+v", name, got)
 		}
+	}
+}
+
+func TestDefaultLeaseOpensAShareToRelease050Again(t *testing.T) {
+	d := plainShare()
+	d.LeaseSeconds = 90
+	if got := sentAs[share050](t, d).Kind; got != client.ShareNFS {
+		t.Errorf("got the kind %q", got)
 	}
 }
 
