@@ -33,6 +33,7 @@ func (c *command) adopt(ctx context.Context) error {
 	former, _ := parseRecord(notes[v.UUID], v.Name)
 	if former != nil { // the volume stays encrypted, so pods need the former claim's passphrase
 		r.Encryption = former.Encryption
+		r.Lease = former.Lease
 		r.SecretNamespace = former.SecretNamespace
 		r.SecretName = former.SecretName
 	}

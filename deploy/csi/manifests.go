@@ -144,8 +144,8 @@ spec:
     {{- if .R.ReadOnly}}
     readOnly: true
     {{- end}}
-    {{- with .R.Encryption}}
-    volumeAttributes: { ` + encryptionKey + `: {{quote .}} }
+    {{- with .Attributes}}
+    volumeAttributes: { {{.}} }
     {{- end}}
     {{- if .R.SecretName}}
     nodeStageSecretRef: {namespace: {{quote .R.SecretNamespace}}, name: {{quote .R.SecretName}}}
@@ -197,11 +197,23 @@ func printObjects(w io.Writer, cluster string, list []recordedVolume) error {
 		// A released PersistentVolume always gets the policy Retain, because with Delete Kubernetes would delete its
 		// volume at once.
 		err := objects.Execute(w, map[string]any{"R": x.record, "UUID": x.volume.UUID, "Size": size, "Cluster": label(cluster),
-			"Bound": x.bound(), "Deletes": x.Deletes && !x.Released, "NewNamespace": !printed[x.Namespace]})
+			"Attributes": x.attributes(), "Bound": x.bound(), "Deletes": x.Deletes && !x.Released, "NewNamespace": !printed[x.Namespace]})
 		if err != nil {
 			return err
 		}
 		printed[x.Namespace] = printed[x.Namespace] || x.bound()
 	}
 	return nil
+}
+
+// attributes returns the content of the PersistentVolume's volumeAttributes in YAML, or "".
+func (r *record) attributes() string {
+	var pairs []string
+	if r.Encryption != "" {
+		pairs = append(pairs, fmt.Sprintf("%s: %q", encryptionKey, r.Encryption))
+	}
+	if r.Lease != "" {
+		pairs = append(pairs, fmt.Sprintf("%s: %q", leaseKey, r.Lease))
+	}
+	return strings.Join(pairs, ", ")
 }

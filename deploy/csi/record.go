@@ -43,6 +43,7 @@ type record struct {
 	Block, ReadOnly             bool
 	FS, MountOptions            string
 	Encryption                  string
+	Lease                       string // of the claim's share, spelled as in the storage class
 	SecretNamespace, SecretName string // the Secret that holds the LUKS passphrase
 	// Deletes is set if the volume is deleted with its claim.
 	Deletes bool
@@ -50,7 +51,7 @@ type record struct {
 
 func (r *record) fields() (texts map[string]*string, flags map[string]*bool) {
 	texts = map[string]*string{"pv": &r.PV, "volume": &r.Volume, "ns": &r.Namespace, "claim": &r.Claim, "class": &r.Class, "attrs": &r.AttributesClass,
-		"size": &r.Request, "modes": &r.Modes, "cmodes": &r.ClaimModes, "fs": &r.FS, "mount": &r.MountOptions, "enc": &r.Encryption, "sns": &r.SecretNamespace, "secret": &r.SecretName}
+		"lease": &r.Lease, "size": &r.Request, "modes": &r.Modes, "cmodes": &r.ClaimModes, "fs": &r.FS, "mount": &r.MountOptions, "enc": &r.Encryption, "sns": &r.SecretNamespace, "secret": &r.SecretName}
 	return texts, map[string]*bool{"released": &r.Released, "pod": &r.Ephemeral, "cut": &r.Cut, "block": &r.Block, "ro": &r.ReadOnly, "delete": &r.Deletes}
 }
 
@@ -159,6 +160,7 @@ func recordOf(volume string, pv *persistentVolume, claim *volumeClaim) *record {
 		Class: s.StorageClassName, AttributesClass: s.VolumeAttributesClassName, Modes: strings.Join(s.AccessModes, ","),
 		Block: s.VolumeMode == "Block", ReadOnly: s.CSI.ReadOnly, FS: s.CSI.FSType, MountOptions: strings.Join(s.MountOptions, ","),
 		Encryption: s.CSI.VolumeAttributes[encryptionKey], SecretNamespace: s.CSI.NodeStageSecretRef.Namespace, SecretName: s.CSI.NodeStageSecretRef.Name,
+		Lease:   s.CSI.VolumeAttributes[leaseKey],
 		Deletes: s.PersistentVolumeReclaimPolicy == "Delete" && pv.Metadata.Annotations[provisionedBy] == driverName}
 	if volume != volumeName(r.PV) {
 		r.Volume = volume

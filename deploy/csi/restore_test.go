@@ -335,6 +335,20 @@ func TestRecordOfVersion1StaysReadable(t *testing.T) {
 	}
 }
 
+// Bug: a restored claim had the default lease.
+func TestRecordKeepsTheLeaseOfAClaim(t *testing.T) {
+	note := strings.TrimSpace(string(must(os.ReadFile("testdata/record-1-lease.txt"))(t)))
+	pv := &persistentVolume{Metadata: metadata{Name: "by-hand"}}
+	pv.Spec.AccessModes = []string{"ReadWriteMany"}
+	pv.Spec.CSI.VolumeAttributes = map[string]string{encryptionKey: luks, leaseKey: "30s"}
+	if got := recordOf("vol0", pv, nil).String(); got != note {
+		t.Errorf("got the record %s, want %s", got, note)
+	}
+	var out strings.Builder
+	check(t, printObjects(&out, "c", []recordedVolume{{must(parseRecord(note, "vol0"))(t), &client.ClusterVolume{SizeBytes: mib}}}))
+	check(t, wantText(out.String(), `volumeAttributes: { encryption: "luks", lease: "30s" }`))
+}
+
 func TestCutRecordOfAPodsClaimStaysReadable(t *testing.T) {
 	note := strings.TrimSpace(string(must(os.ReadFile("testdata/record-1-cut.txt"))(t)))
 	want := record{PV: "by-hand", Volume: "vol0", Namespace: "shop", Claim: "web-0-scratch", Ephemeral: true, Cut: true}
