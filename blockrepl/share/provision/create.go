@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -156,7 +157,7 @@ func (c *creation) freePort(t *directory.Metadata) (int, error) {
 }
 
 // checkRivals refuses the planned share if another one has its address, port, serial or target, or gives one of its
-// NVMe clients another key.
+// clients another NVMe key or the same WWN.
 func (c *creation) checkRivals(ctx context.Context) error {
 	t := c.dir.Metadata()
 	if conflict := keyConflict(t, c.v.UUID(), &c.planned); conflict != "" {
@@ -164,7 +165,7 @@ func (c *creation) checkRivals(ctx context.Context) error {
 	}
 	rivals := sharemeta.Rivals(t, c.v.UUID(), &c.planned)
 	if len(rivals) == 0 {
-		return nil
+		return checkWWN(t, c.v.UUID(), &c.planned, nil)
 	}
 	rival := rivals[0]
 	other, _ := t.Volume(rival.Volume)
@@ -177,6 +178,17 @@ func (c *creation) checkRivals(ctx context.Context) error {
 			replica.ErrRefused, rival.What, other.Name))
 	}
 	return fault.Because(client.CauseInUse, fmt.Errorf("%w: %s is in use by share %s", replica.ErrRefused, rival.What, other.Name))
+}
+
+// checkWWN refuses to show two disks with one WWN to an initiator, unless the share has admitted that initiator already.
+func checkWWN(t *directory.Metadata, id record.VolumeID, d *sharemeta.ShareDefinition, admitted []string) error {
+	for _, name := range sharemeta.WWNClashes(t, id, d) {
+		if !slices.Contains(admitted, name) {
+			return fault.Because(client.CauseInUse, fmt.Errorf("%w: initiator %s has another share with the same WWN, and would take the two disks for one; their serials must differ in the first %d digits",
+				replica.ErrRefused, name, sharemeta.WWNDigits))
+		}
+	}
+	return nil
 }
 
 // keyConflict says which shares keep an NVMe share's key from applying, or returns "".

@@ -92,6 +92,9 @@ func (a *amendment) derive(was *sharemeta.ShareDefinition) (*sharemeta.ShareDefi
 	if err := cmp.Or(sharespec.Check(&d.ShareSpec), sharespec.CheckSecretOf(&d.ShareSpec, d.Secret)); err != nil {
 		return nil, fmt.Errorf("%w: %w", relay.ErrBadRequest, err)
 	}
+	if err := checkWWN(t, a.id, &d, was.Initiators); err != nil {
+		return nil, err
+	}
 	a.was, a.next = *was, d
 	a.conflict = keyConflict(t, a.id, &d)
 	if a.conflict != "" && d.Secret == was.Secret && keyConflict(t, a.id, was) == "" { // a new client, and no new key

@@ -212,6 +212,24 @@ func KeyRivals(t *directory.Metadata, id record.VolumeID, d *ShareDefinition) (n
 	return names
 }
 
+// WWNDigits is how many of a serial's first digits Linux puts into the WWN of an iSCSI disk. NVMe's NGUID has them all.
+const WWNDigits = 25
+
+// WWNClashes returns the initiators of d that another volume's iSCSI share with the same WWN admits too. They would take
+// the two disks for one. Such shares stay servable, because release 0.5.0 has created them.
+func WWNClashes(t *directory.Metadata, id record.VolumeID, d *ShareDefinition) (initiators []string) {
+	if d.Kind != client.ShareISCSI {
+		return nil
+	}
+	wwn := d.Serial[:min(len(d.Serial), WWNDigits)]
+	for _, s := range Entries(t) {
+		if other := s.Definition; s.Volume != id && other.Kind == d.Kind && strings.HasPrefix(other.Serial, wwn) {
+			initiators = append(initiators, other.Initiators...)
+		}
+	}
+	return slices.DeleteFunc(initiators, func(name string) bool { return !slices.Contains(d.Initiators, name) })
+}
+
 // WhyUnservable says why no gateway may serve a share, or returns "". s must have a definition. Of the shares that
 // conflict because commands were forced without a majority, only the oldest may be served (rule N11).
 func WhyUnservable(t *directory.Metadata, s *Share) string {

@@ -60,3 +60,21 @@ func TestActivationOfAStandbyMakesTheSourcesShareDormant(t *testing.T) {
 		o.do(create, 0, "is created")
 	})
 }
+
+// Bug: serials that differed only in their last digits gave an initiator two disks with one WWN.
+func TestNoInitiatorGetsTwoDisksWithOneWWN(t *testing.T) {
+	atCluster(t, func(o operator) {
+		o.FakeGateways()
+		const initiator = " --initiator iqn.2026-01.com.example:"
+		serial := " --serial " + strings.Repeat("a", 24)
+		second := "share create two --iscsi --address 10.0.0.202/24" + serial
+		o.do("volume create one 1MiB", 0, "")
+		o.do("volume create two 1MiB", 0, "")
+		o.do("share create one"+asISCSI+serial+"00000000", 0, "")
+		o.do(second+"10000000"+initiator+"a --dry-run", 0, "would be created")
+		o.do(second+"01000000"+initiator+"a", term.ExitRefused, "the same WWN")
+		o.do(second+"01000000"+initiator+"b", 0, "is created")
+		o.do("share set two"+initiator+"a", term.ExitRefused, "the same WWN")
+		o.do("share set two"+initiator+"c", 0, "")
+	})
+}
