@@ -104,8 +104,8 @@ func (b *ballast) allocate() error {
 
 // allocate extends a file from one size to another, with allocated blocks.
 func allocate(f vfs.File, from, to int64) error {
-	if fd := f.Fd(); fd != vfs.InvalidFd {
-		return unix.Fallocate(int(fd), 0, from, to-from)
+	if f.Fd() != vfs.InvalidFd {
+		return withFd(f, func(fd int) error { return unix.Fallocate(fd, 0, from, to-from) })
 	}
 	_, err := f.WriteAt(make([]byte, to-from), from) // a file in memory has no descriptor, so write zeroes
 	return err

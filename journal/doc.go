@@ -1,4 +1,4 @@
-// Package journal keeps the records of all volumes of one server, durable and in order, in one pebble database,
+// Package journal keeps the records of all volumes of one disk, durable and in order, in one pebble database,
 // and the payloads of large records and all packed records in files beside it.
 //
 // # Promise
@@ -141,8 +141,21 @@
 // and all later changes get ErrFailed; see failStop. Reads continue. Only a new Open makes the journal writable
 // again.
 //
+// Close and Abandon release the disk of a failed or hung journal, and Released tells when. A call to the disk passes
+// these layers:
+//
+//	failStop   hides errors from pebble
+//	logFiles   reuses WAL files
+//	inventory  knows which files should exist
+//	gate       knows open files and running calls; Abandon shuts it
+//	anchor     stays with the directory if that is unmounted, moved or deleted
+//
+// # Several journals
+//
+// The journals of a server share their memory through a Pool. A Copier copies a log from one to another.
+//
 // # Goroutines
 //
 // Open starts one goroutine, the janitor, which frees space and compacts. Close ends it and pebble's goroutines.
-// Methods run in the caller's goroutine.
+// Methods run in the caller's goroutine, except for the calls to the disk of an abandonable journal.
 package journal

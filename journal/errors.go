@@ -27,7 +27,7 @@ var (
 	ErrClosed = errors.New("journal is closed")
 	// ErrReadOnly means that the journal was opened by OpenReadOnly.
 	ErrReadOnly = errors.New("journal is read-only")
-	// ErrNoVolume means that a read-only journal does not know a volume.
+	// ErrNoVolume means that a read-only journal does not know a volume, or that a Copier's log was dropped.
 	ErrNoVolume = errors.New("journal has no such volume")
 	// ErrIncomplete means that damage may hide further results.
 	ErrIncomplete = errors.New("there may be more results, hidden by damage in the journal")

@@ -139,12 +139,14 @@ type janitor struct {
 
 	tablesChanged chan struct{} // capacity 1: after a flush or a trim, thinTables may have work
 	flushAsked    chan struct{} // capacity 1: a trim has found that a flush pays now
+	used          chan struct{} // capacity 1: a log was opened, changed or dropped
 	excising      chan struct{} // a lock, held over each excise
 
 	mu    sync.Mutex
 	spans []logSpan // deleted key ranges whose space is to be freed, in addition to those in the logs' garbage lists
 
 	compacted uint64    // pebble's flush count at the last call of Compact; owned by run
+	usedAt    time.Time // when the janitor last noticed a use; owned by run
 	freedAt   time.Time // when space was last freed because it was short; owned by run
 	stuck     bool      // a span could not be freed or merged since the last call of thinTables; owned by run
 }
@@ -153,6 +155,7 @@ func (w *janitor) init() {
 	w.signal = make(chan struct{}, 1)
 	w.tablesChanged = make(chan struct{}, 1)
 	w.flushAsked = make(chan struct{}, 1)
+	w.used = make(chan struct{}, 1)
 	w.excising = make(chan struct{}, 1)
 }
 
@@ -181,6 +184,24 @@ func (w *janitor) noteTables() {
 	case w.tablesChanged <- struct{}{}:
 	default:
 	}
+}
+
+// noteUse tells the janitor that the journal is not idle.
+func (w *janitor) noteUse() {
+	select {
+	case w.used <- struct{}{}:
+	default:
+	}
+}
+
+// idle reports whether the journal has been unused for idleAfter.
+func (w *janitor) idle() bool {
+	select {
+	case <-w.used:
+		w.usedAt = time.Now()
+	default:
+	}
+	return time.Since(w.usedAt) >= idleAfter
 }
 
 // askForFlush has the janitor flush the memtable before it is full. It does not wait.
@@ -214,6 +235,7 @@ func (w *janitor) run(ctx context.Context, j *Journal) {
 	thin := time.NewTimer(thinEvery)
 	defer thin.Stop()
 	var rest thinPause
+	var used <-chan struct{}    // nil while the timer shrink is running
 	var changed <-chan struct{} // nil while the timer thin is running
 	for {
 		select {
@@ -221,6 +243,16 @@ func (w *janitor) run(ctx context.Context, j *Journal) {
 			return
 		case <-shrink.C:
 			j.shrinkPayloads(false)
+			if j.o.Pool.shared() && w.idle() && !j.space.short.Load() {
+				j.files.drop()
+				used = w.used
+			} else {
+				shrink.Reset(shrinkEvery)
+			}
+			continue
+		case <-used:
+			used = nil
+			w.usedAt = time.Now()
 			shrink.Reset(shrinkEvery)
 			continue
 		case <-w.flushAsked:

@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	chunk "github.com/cockroachdb/pebble/v2/record"
@@ -18,7 +20,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Journal is the database of one server. Its methods may be called from any
+// Journal is the database of one disk. Its methods may be called from any
 // goroutine.
 type Journal struct {
 	o         Options
@@ -32,20 +34,27 @@ type Journal struct {
 	ballast   *ballast
 	files     *logFiles
 	inventory *inventory
+	gate      *gate
+	anchor    *anchor // nil unless the files are the operating system's
+	fileBytes int64   // the size of a full payload file or packed file
 	payloads  payloads
 	packs     packs
 	stop      *failStop // the same object as fs, with its concrete type
 
 	// apply serializes the commits to pebble. It also keeps callers out of pebble after a panic in the commit path,
 	// because such a panic leaves pebble's own lock held.
-	apply     sync.Mutex
-	abandoned bool // pebble panicked; guarded by apply
-	failure   atomic.Pointer[error]
+	apply   sync.Mutex
+	crashed atomic.Bool // pebble panicked, or reported a fatal error
+	failure atomic.Pointer[error]
+	failed  chan struct{} // closed once failure is set
 
-	readers readers
-	closed  atomic.Bool
-	mu      sync.Mutex // guards logs; no I/O under it except opening a log
-	logs    map[record.VolumeID]*Log
+	abandon   sync.Once
+	abandoned chan struct{} // closed by Abandon
+
+	users  users
+	closed atomic.Bool
+	mu     sync.Mutex // guards logs; no I/O under it except opening a log
+	logs   map[record.VolumeID]*Log
 
 	janitor janitor
 }
@@ -71,22 +80,31 @@ func open(o Options, readOnly bool) (*Journal, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	sizes := SizesOf(totalBytes(o.FS, o.Dir))
-	if o.MemTableBytes == 0 {
-		o.MemTableBytes = uint64(sizes.MemTable)
-	}
-	if o.ReserveBytes == 0 {
-		o.ReserveBytes = sizes.Reserve
-	}
-	inventory := &inventory{FS: o.FS}
-	o.FS = inventory
+	fileBytes, ballastBytes := o.fitSizes(SizesOf(totalBytes(o.FS, o.Dir)))
 	j := &Journal{
-		o: o, readOnly: readOnly, inventory: inventory,
+		o: o, readOnly: readOnly, fileBytes: fileBytes,
 		logger: &logger{log: o.Logger, fatal: o.Fatal},
 		logs:   map[record.VolumeID]*Log{},
+		failed: make(chan struct{}), abandoned: make(chan struct{}),
 	}
-	inventory.take(o.Dir)
-	j.ballast = &ballast{fs: o.FS, dir: o.Dir, want: max(0, o.ReserveBytes), log: o.Logger}
+	if o.FS == vfs.Default {
+		j.anchor = &anchor{FS: o.FS, dir: filepath.Clean(o.Dir)}
+		o.FS = j.anchor
+	}
+	j.gate = newGate(o.FS, o.Abandonable)
+	j.inventory = &inventory{FS: j.gate}
+	j.inventory.take(o.Dir)
+	j.o.FS = j.inventory
+	if err := j.start(ballastBytes); err != nil {
+		return nil, errors.Join(err, j.releaseDisk())
+	}
+	return j, nil
+}
+
+// start opens the database and starts the janitor.
+func (j *Journal) start(ballastBytes int64) error {
+	o := &j.o
+	j.ballast = &ballast{fs: o.FS, dir: o.Dir, want: ballastBytes, log: o.Logger}
 	j.files = newLogFiles(o.FS, o.Dir, j.space.short.Load)
 	j.files.ahead = o.logAhead
 	disk := newFailStop(vfs.OnDiskFull(j.files, j.diskFull), j.fail)
@@ -98,7 +116,7 @@ func open(o Options, readOnly bool) (*Journal, error) {
 	j.space.init(&j.o)
 	j.space.ballast, j.space.logged, j.space.work = j.ballast, j.files.logged.Load, j.janitor.wake
 	if err := j.openDB(); err != nil {
-		return nil, fmt.Errorf("open journal %s: %w", o.Dir, j.lacksSpace(err))
+		return fmt.Errorf("open journal %s: %w", o.Dir, j.lacksSpace(err))
 	}
 	err := j.checkFormat()
 	if err == nil {
@@ -118,20 +136,39 @@ func open(o Options, readOnly bool) (*Journal, error) {
 		if err = j.lacksSpace(err); errors.Is(err, ErrNoSpace) {
 			closing = nil // the error from closing would only repeat err
 		}
-		return nil, errors.Join(fmt.Errorf("open journal %s: %w", o.Dir, err), closing)
+		return errors.Join(fmt.Errorf("open journal %s: %w", o.Dir, err), closing)
 	}
 	disk.opened.Store(true)
-	if !readOnly {
+	if o.Abandonable && o.Fatal == nil {
+		j.logger.contain.Store(new(j.crash))
+	}
+	if !j.readOnly {
 		j.janitor.start(j)
 	}
-	return j, nil
+	return nil
+}
+
+// openDir makes the directory if it may, and binds the journal to it.
+func (j *Journal) openDir() error {
+	if !j.readOnly && !j.o.MustExist {
+		if err := errors.Join(makeDir(j.fs, j.o.Dir), j.Err()); err != nil {
+			return err
+		}
+	}
+	if j.anchor != nil {
+		if err := j.anchor.attach(j.o.Abandonable); err != nil {
+			return err
+		}
+	}
+	if j.o.MustExist {
+		return j.wasCreated()
+	}
+	return nil
 }
 
 func (j *Journal) openDB() error {
-	if !j.readOnly {
-		if err := makeDir(j.fs, j.o.Dir); err != nil {
-			return err
-		}
+	if err := j.openDir(); err != nil {
+		return err
 	}
 	j.ballast.find()
 	var err error
@@ -169,8 +206,12 @@ func (j *Journal) openPebble() (err error) {
 		if r := recover(); r != nil {
 			err = errors.Join(fmt.Errorf("open pebble: %v", r), j.Err())
 		}
+		if err != nil {
+			leavePool(j.o.Pool)
+		}
 	}()
 	o := pebbleOptions(j)
+	o.Cache = joinPool(j.o.Pool)
 	j.db, err = pebble.Open(j.o.Dir, o)
 	if errors.Is(err, chunk.ErrInvalidChunk) || errors.Is(err, chunk.ErrZeroedChunk) {
 		// The WAL is damaged in the middle. The data after the damage was acknowledged as durable, and is now
@@ -222,14 +263,25 @@ func (j *Journal) checkFormat() error {
 	return nil
 }
 
-// pebbleEvents returns the listener for pebble's events. A flush wakes the janitor. Damage and errors are logged, and
-// are never fatal by themselves.
+// pebbleEvents returns the listener for pebble's events. A flush wakes the janitor. Damage and errors are logged. Only
+// an I/O error in a flush fails the journal.
 func pebbleEvents(j *Journal) *pebble.EventListener {
 	return &pebble.EventListener{
-		FlushEnd: func(pebble.FlushInfo) { j.janitor.flushed() },
+		FlushEnd: func(i pebble.FlushInfo) {
+			if errors.Is(i.Err, syscall.EIO) { // a table cannot be read, and pebble would retry until all writes stall
+				j.stop.fail(fmt.Errorf("flush: %w", i.Err))
+			}
+			j.janitor.flushed()
+		},
 		BackgroundError: func(err error) {
 			if errors.Is(err, pebble.ErrCancelledCompaction) {
 				return // Excise cancelled the compaction, and pebble tries again
+			}
+			if errors.Is(err, ErrClosed) {
+				if isDone(j.Released()) {
+					time.Sleep(closeWait) // runClose has given up on pebble, which would retry without a pause
+				}
+				return
 			}
 			if errors.Is(err, syscall.ENOSPC) {
 				j.space.full()
@@ -248,6 +300,10 @@ func pebbleEvents(j *Journal) *pebble.EventListener {
 // unknown, Log returns a *CorruptError together with the log, which then supports only Meta, Quarantines,
 // Salvage and a Write with Reset.
 func (j *Journal) Log(v record.VolumeID) (*Log, error) {
+	if err := j.users.enter(); err != nil {
+		return nil, err
+	}
+	defer j.users.leave()
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if err := j.usable(); err != nil {
@@ -265,6 +321,7 @@ func (j *Journal) Log(v record.VolumeID) (*Log, error) {
 		l.bad = c
 	}
 	j.logs[v] = l
+	j.janitor.noteUse()
 	return l, l.broken()
 }
 
@@ -301,10 +358,10 @@ func (j *Journal) Has(v record.VolumeID) (has bool, err error) {
 // volumesByRecords lists volumes by their record keys. Volumes falls back on it when damage stops the iteration over
 // the logs' states. Even damage to an obsolete value can stop that iteration.
 func (j *Journal) volumesByRecords() (out []record.VolumeID) {
-	if j.readers.enter() != nil {
+	if j.users.enter() != nil {
 		return nil
 	}
-	defer j.readers.leave()
+	defer j.users.leave()
 	it, err := dbOf(j).NewIter(&pebble.IterOptions{LowerBound: []byte{keyRecord}, UpperBound: after([]byte{keyRecord})})
 	if err != nil {
 		return nil
@@ -326,6 +383,11 @@ func (j *Journal) volumesByRecords() (out []record.VolumeID) {
 
 // DropVolume durably removes all data of a volume. Its Log must not be used afterwards.
 func (j *Journal) DropVolume(v record.VolumeID) error {
+	if err := j.users.enter(); err != nil {
+		return fmt.Errorf("drop volume %s: %w", v, err)
+	}
+	defer j.users.leave()
+	defer j.janitor.noteUse()
 	if err := j.writable(); err != nil {
 		return fmt.Errorf("drop volume %s: %w", v, err)
 	}
@@ -369,17 +431,26 @@ func (j *Journal) DropVolume(v record.VolumeID) error {
 
 // Free returns how many bytes ordinary writes may still add: the file system's free space minus the reserve. It
 // reserves nothing, so the figure may be out of date at once.
-func (j *Journal) Free() int64 { return max(0, j.space.look()-j.space.reserve) }
+func (j *Journal) Free() int64 {
+	free, reserve := j.Space()
+	return max(0, free-reserve)
+}
 
-// Space returns the file system's free bytes, and the reserve that ordinary writes may not use.
-func (j *Journal) Space() (free, reserve int64) { return j.space.look(), j.space.reserve }
+// Space returns the file system's free bytes, and the reserve that ordinary writes may not use. A closed journal has
+// no free bytes.
+func (j *Journal) Space() (free, reserve int64) {
+	if j.closed.Load() {
+		return 0, j.space.reserve
+	}
+	return j.space.look(), j.space.reserve
+}
 
 // DiskBytes returns the database's size on disk, or 0 if it is closed.
 func (j *Journal) DiskBytes() int64 {
-	if j.readers.enter() != nil {
+	if j.crashed.Load() || j.users.enter() != nil {
 		return 0
 	}
-	defer j.readers.leave()
+	defer j.users.leave()
 	return int64(dbOf(j).Metrics().DiskSpaceUsage()) + j.payloads.bytes() + j.packs.bytes()
 }
 
@@ -387,38 +458,6 @@ func (j *Journal) DiskBytes() int64 {
 func (j *Journal) Err() error {
 	if e := j.failure.Load(); e != nil {
 		return *e
-	}
-	return nil
-}
-
-// Close syncs all writes, ends all goroutines and releases the directory. It waits for reads that are
-// under way, but not for their callbacks; later ones get ErrClosed. Nothing else may run or be called after
-// it. A second Close does nothing.
-func (j *Journal) Close() error {
-	if j.closed.Swap(true) {
-		return nil
-	}
-	j.readers.close()
-	j.mu.Lock()
-	logs := j.logs
-	j.logs = nil
-	j.mu.Unlock()
-
-	var errs []error
-	if !j.readOnly {
-		j.janitor.stop()
-		if j.Err() == nil {
-			for _, l := range sortedLogs(logs) {
-				errs = append(errs, l.persistState(), l.persistFiles())
-			}
-			j.recycle()
-			j.freePacks()
-			errs = append(errs, j.endPayloads(), j.syncAll())
-		}
-		j.payloads.close()
-	}
-	if err := errors.Join(append(errs, j.closeDB())...); err != nil {
-		return fmt.Errorf("close journal %s: %w", j.o.Dir, err)
 	}
 	return nil
 }
@@ -434,32 +473,23 @@ func sortedLogs(logs map[record.VolumeID]*Log) []*Log {
 	return slices.SortedFunc(maps.Values(logs), func(a, b *Log) int { return slices.Compare(a.v[:], b.v[:]) })
 }
 
-// closeDB closes pebble, unless it panicked while holding its own locks. In that case the process is already
-// exiting.
-func (j *Journal) closeDB() error {
-	j.apply.Lock()
-	abandoned := j.abandoned
-	j.apply.Unlock()
-	if abandoned {
-		return j.Err()
-	}
-	return errors.Join(dbOf(j).Close(), j.lock.Close(), j.Err())
-}
-
-// usable returns ErrClosed after Close.
+// usable returns ErrClosed after Close or Abandon, together with the journal's failure if it has one.
 func (j *Journal) usable() error {
-	if j.closed.Load() {
-		return ErrClosed
+	if !j.closed.Load() {
+		return nil
 	}
-	return nil
+	if err := j.Err(); err != nil {
+		return fmt.Errorf("%w: %w", ErrClosed, err)
+	}
+	return ErrClosed
 }
 
 // value returns a copy of a key's value, or pebble.ErrNotFound.
 func (j *Journal) value(key []byte) ([]byte, error) {
-	if err := j.readers.enter(); err != nil {
+	if err := j.users.enter(); err != nil {
 		return nil, err
 	}
-	defer j.readers.leave()
+	defer j.users.leave()
 	v, closer, err := dbOf(j).Get(key)
 	if err != nil {
 		return nil, err
@@ -470,14 +500,14 @@ func (j *Journal) value(key []byte) ([]byte, error) {
 // scan calls fn for each key that begins with prefix. Key and value are valid
 // during the call only.
 func (j *Journal) scan(prefix []byte, fn func(k, v []byte) error) error {
-	if err := j.readers.enter(); err != nil {
+	if err := j.users.enter(); err != nil {
 		return err
 	}
-	defer j.readers.leave()
+	defer j.users.leave()
 	return j.scanInside(prefix, fn)
 }
 
-// scanInside is like scan, but does not register as a reader. The caller must ensure that the database stays open.
+// scanInside is like scan, but does not register as a user. The caller must ensure that the database stays open.
 func (j *Journal) scanInside(prefix []byte, fn func(k, v []byte) error) error {
 	it, err := dbOf(j).NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: after(prefix)})
 	if err != nil {

@@ -54,7 +54,7 @@ func (l *Log) Lend(r *record.Record) *Loan {
 	if !at.bare || !p.share(at.file, l.v, segment, r.Seq) || l.j.Err() != nil {
 		return nil
 	}
-	f, err := p.fs.Open(p.path(at.file))
+	f, err := l.j.gate.lend(p.path(at.file))
 	if err != nil {
 		return nil
 	}

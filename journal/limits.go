@@ -42,6 +42,31 @@ const (
 	// added; otherwise it would cache nothing.
 	cacheBytes = 8 << 20
 
+	// memTableShareLeast is the smallest share of a Pool's memtable, in bytes. It is reached with 16 journals.
+	memTableShareLeast = 4 << 20
+
+	// openTables bounds the tables that pebble keeps open for reading, in one journal or one Pool. Pebble raises a
+	// smaller share to 64.
+	openTables = 1000
+
+	// A journal pins at most pinsMax files, with at most 1/pinsDivisor of the descriptors that the process may have.
+	// Further files are lost at once if another program deletes them.
+	pinsMax     = 16384
+	pinsDivisor = 64
+
+	// parentsMax bounds the search for a parent of a deleted directory in which a nameless file can be created.
+	parentsMax = 16
+
+	// transferBytes is the largest read or write of an abandonable journal, in bytes. Larger ones are split.
+	transferBytes = 1 << 20
+
+	// closeWait is how long a failed database may take to close. Its files are then closed without it.
+	closeWait = 10 * time.Second
+
+	// idleAfter is how long a journal in a Pool must be unused before its janitor removes the old WAL files and stops
+	// its timer. The spare payload files are gone by then.
+	idleAfter = spareLife + 2*shrinkEvery
+
 	// largestRecord is the size of the largest possible record, in bytes. A pebble batch must be able to hold it.
 	largestRecord = record.HeaderSize + record.MaxPayload
 

@@ -45,6 +45,21 @@ type Log struct {
 	damage []*CorruptError
 }
 
+// beginChange takes l.write, and keeps the database open until endChange.
+func (l *Log) beginChange() error {
+	if err := l.j.users.enter(); err != nil {
+		return fmt.Errorf("change journal of volume %s: %w", l.v, l.j.usable())
+	}
+	l.write.Lock()
+	return nil
+}
+
+func (l *Log) endChange() {
+	l.write.Unlock()
+	l.j.janitor.noteUse()
+	l.j.users.leave()
+}
+
 // Volume returns the id of the log's volume.
 func (l *Log) Volume() record.VolumeID { return l.v }
 

@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -15,6 +17,8 @@ import (
 type logger struct {
 	log   *slog.Logger
 	fatal func(error)
+	// contain, if set, fails the journal after a fatal error, and the process continues.
+	contain atomic.Pointer[func(error)]
 
 	mu         sync.Mutex
 	last       time.Time
@@ -48,7 +52,17 @@ func (l *logger) Errorf(format string, args ...any) {
 
 // Fatalf is part of pebble.Logger. It must not return, or pebble would report a failed sync as a success.
 func (l *logger) Fatalf(format string, args ...any) {
-	l.die(fmt.Sprintf(format, args...))
+	err := &FatalError{fmt.Sprintf(format, args...)}
+	contain := l.contain.Load()
+	if contain == nil {
+		l.die(err.Reason)
+		return
+	}
+	(*contain)(err)
+	if strings.HasPrefix(format, "pebble: fatal commit error") {
+		panic(err) // commitBatch recovers
+	}
+	select {} // nothing could recover a panic in one of pebble's goroutines
 }
 
 func (l *logger) die(reason string) {

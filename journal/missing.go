@@ -77,12 +77,12 @@ func (v *inventory) RemoveAll(name string) error {
 	return v.FS.RemoveAll(name)
 }
 
-// missing returns the sorted names of the files that dir lacks.
-func (v *inventory) missing(dir string) []string {
+// missing returns the sorted names of the files that the result of list lacks.
+func (v *inventory) missing(list func() ([]string, error)) []string {
 	v.mu.Lock()
 	before := slices.Sorted(maps.Keys(v.names))
 	v.mu.Unlock()
-	there, err := v.List(dir)
+	there, err := list()
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil // report nothing, because a failing disk makes the journal fail anyway
 	}
@@ -92,6 +92,19 @@ func (v *inventory) missing(dir string) []string {
 	return slices.DeleteFunc(before, func(name string) bool {
 		_, found := slices.BinarySearch(there, name)
 		return found || !v.names[name] || !needed(name)
+	})
+}
+
+// listByPath lists the journal's files as the next Open would find them.
+func (j *Journal) listByPath() ([]string, error) {
+	if j.anchor == nil {
+		return j.gate.List(j.o.Dir)
+	}
+	return through(j.gate, func() ([]string, error) {
+		if j.anchor.displaced() {
+			return nil, fs.ErrNotExist
+		}
+		return j.anchor.FS.List(j.o.Dir)
 	})
 }
 
@@ -105,11 +118,11 @@ func needed(name string) bool {
 // missing, Missing starts a flush of the memtable to a table, after which those files are no longer needed. It may wait
 // for the disk.
 func (j *Journal) Missing() (paths []string) {
-	if j.readers.enter() != nil {
+	if j.users.enter() != nil {
 		return nil
 	}
-	defer j.readers.leave()
-	names := j.inventory.missing(j.o.Dir)
+	defer j.users.leave()
+	names := j.inventory.missing(j.listByPath)
 	onlyLogs := len(names) > 0 && !slices.ContainsFunc(names, func(name string) bool { return !isLog(name) })
 	if onlyLogs && !j.readOnly && j.Err() == nil && !j.space.short.Load() {
 		_, _ = dbOf(j).AsyncFlush() // the flush makes the missing WAL files obsolete

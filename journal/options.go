@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"cmp"
 	"log/slog"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -14,6 +15,17 @@ type Options struct {
 	FS     vfs.FS       // nil: the operating system's
 	Logger *slog.Logger // nil: nothing is logged
 
+	// Pool makes the journal share memory with the others of that pool. With nil, it has its own.
+	Pool *Pool
+
+	// MustExist makes Open return fs.ErrNotExist, and create nothing, if Dir holds no journal.
+	MustExist bool
+
+	// Abandonable is for a journal whose disk the process must outlive. Abandon then frees the callers of a hung disk,
+	// which costs a goroutine and a copy for each call to the disk. A fatal error of pebble only fails the journal,
+	// unless Fatal is set. And the journal keeps its files open, so that it works on if they are deleted (see Missing).
+	Abandonable bool
+
 	// ReserveBytes of free space are withheld from ordinary writes, so that a full server can still store
 	// state changes and peers' records, and pebble can flush. The ballast has the same size. 0 selects a size
 	// for the file system (SizesOf). A negative value disables both, for tests.
@@ -24,7 +36,7 @@ type Options struct {
 	FreeBytes func() (int64, error)
 
 	// Fatal is called when pebble cannot continue (it calls Fatalf or panics). It must not return; usually it
-	// logs and exits. When it is nil or returns, the journal panics with *FatalError.
+	// logs and exits. When it is nil or returns, the journal panics with *FatalError (but see Abandonable).
 	Fatal func(error)
 
 	// MemTableBytes is the size of pebble's memtable, in bytes; 0 selects a size for the file system. Small
@@ -39,6 +51,22 @@ type Options struct {
 	// logAhead overrides the constant logAhead, in bytes, and makes WAL files in memory allocate ahead too. It is for
 	// tests.
 	logAhead int64
+}
+
+// fitSizes fills in the sizes that o leaves open, and reduces the memtable to the journal's share of its pool. It
+// returns the sizes of a full payload file and of the ballast.
+func (o *Options) fitSizes(defaults Sizes) (fileBytes, ballastBytes int64) {
+	fileBytes = cmp.Or(int64(o.MemTableBytes), defaults.MemTable)
+	memTable := fileBytes
+	if o.Pool.shared() {
+		memTable = min(memTable, o.Pool.share(memTableSize, memTableShareLeast))
+	}
+	o.MemTableBytes = uint64(memTable)
+	if o.ReserveBytes != 0 {
+		return fileBytes, max(0, o.ReserveBytes)
+	}
+	o.ReserveBytes = defaults.Reserve
+	return fileBytes, min(defaults.Reserve, memTables*o.Pool.share(memTableSize, memTableLeast)+slackBytes)
 }
 
 // pebbleOptions overrides the defaults that do not suit a log of large values that are written once, rarely read
@@ -70,7 +98,7 @@ func pebbleOptions(j *Journal) *pebble.Options {
 
 		Cleaner:           newCleaner(pebble.ArchiveCleaner.Clean),
 		CacheSize:         cacheBytes + 2*int64(j.o.MemTableBytes),
-		MaxOpenFiles:      1000,
+		MaxOpenFiles:      int(j.o.Pool.share(openTables, 1)),
 		DisableTableStats: true,
 		EventListener:     pebbleEvents(j),
 	}
@@ -83,6 +111,11 @@ func pebbleOptions(j *Journal) *pebble.Options {
 	o.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.DBCompressionNone })
 	o.Experimental.ReadSamplingMultiplier = -1 // no compactions caused by reads
 	o.Experimental.SpanPolicyFunc = tableEnd
+	if j.o.Pool.shared() {
+		o.Experimental.FileCacheShards = 1 // a share is too small to be divided among many CPUs
+		// The default scheduler wakes ten times a second to notice a changed limit of compactions. Ours is constant.
+		o.Experimental.CompactionScheduler = pebble.NewConcurrencyLimitSchedulerWithNoPeriodicGrantingForTest()
+	}
 	return o
 }
 

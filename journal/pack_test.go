@@ -329,6 +329,7 @@ func hideAndReopen(t *testing.T, j **Journal, written map[*Log][]*record.Record)
 		}
 	}
 	o := (*j).o
+	o.FS = vfs.Root(o.FS)
 	mustClose(t, *j)
 	*j = mustOpen(t, o)
 	reopened := map[*Log][]*record.Record{}

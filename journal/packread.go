@@ -85,7 +85,7 @@ func lacksDescriptors(err error) bool {
 
 // failed returns the error for record seq, which could not be read.
 func (r *packReader) failed(seq record.Seq, err error) error {
-	if lacksDescriptors(err) {
+	if lacksDescriptors(err) || errors.Is(err, ErrClosed) {
 		return readError(r.l.v, seq, err)
 	}
 	return &CorruptError{r.l.v, seq, fmt.Errorf("%w: in %s: %w", errPayload, r.l.j.packs.path(r.f.number), err)}

@@ -53,7 +53,7 @@ type release struct {
 func (p *packs) init(j *Journal) {
 	p.fs = j.o.FS
 	p.dir = j.o.Dir
-	p.limit = int64(min(j.o.MemTableBytes, packBytesMax))
+	p.limit = min(j.fileBytes, packBytesMax)
 	p.wake = j.janitor.wake
 	p.files = map[uint32]packSpace{}
 }
@@ -283,8 +283,8 @@ func (p *packs) apply(r release) {
 
 // punch frees the first n bytes of a file, and reports whether it could.
 func punch(f vfs.File, n int64) bool {
-	fd := f.Fd()
-	return fd != vfs.InvalidFd && unix.Fallocate(int(fd), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, 0, n) == nil
+	const mode = unix.FALLOC_FL_PUNCH_HOLE | unix.FALLOC_FL_KEEP_SIZE
+	return f.Fd() != vfs.InvalidFd && withFd(f, func(fd int) error { return unix.Fallocate(fd, mode, 0, n) }) == nil
 }
 
 // bytes returns the space that the files take.

@@ -44,7 +44,8 @@ type payloads struct {
 	format   atomic.Int32 // the journal's format version as stored in pebble; 0 if the database is new or the stored name is damaged
 	formatMu sync.Mutex   // held over a commit that raises format, so that a commit of a lower format cannot overtake it
 
-	busyAt time.Time // when the janitor last found a busy log; owned by the janitor
+	sparesMax int       // how many files are kept for reuse
+	busyAt    time.Time // when the janitor last found a busy log; owned by the janitor
 
 	mu     sync.Mutex // no I/O under it
 	files  map[uint32]*payloadFile
@@ -82,7 +83,8 @@ func (p *payloads) init(j *Journal) {
 	p.plain = j.o.FS
 	p.dir = j.o.Dir
 	p.log = j.o.Logger
-	p.size = int64(j.o.MemTableBytes)
+	p.size = j.fileBytes
+	p.sparesMax = int(j.o.Pool.share(payloadSpares, 1))
 	p.files, p.tight, p.spent = map[uint32]*payloadFile{}, j.space.short.Load, j.space.spent
 	switch n := j.o.LargeBytes; {
 	case n == 0:
@@ -243,7 +245,7 @@ func (p *payloads) free(f *payloadFile) {
 	f.close()
 	i, err := p.fs.Stat(p.path(f.number))
 	p.mu.Lock()
-	keep := err == nil && !f.shared && i.Size() == p.size && len(p.spare) < payloadSpares && !p.tight()
+	keep := err == nil && !f.shared && i.Size() == p.size && len(p.spare) < p.sparesMax && !p.tight()
 	if keep {
 		p.spare = append(p.spare, f.number)
 	}

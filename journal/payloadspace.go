@@ -86,7 +86,7 @@ func (f *payloadFile) grow(size int64) bool {
 func (p *payloads) allocate(f vfs.File, from, to int64) error {
 	defer p.spent(to - from)
 	var on unix.Statfs_t
-	if fd := f.Fd(); fd != vfs.InvalidFd && unix.Fstatfs(int(fd), &on) == nil && uint32(on.Type) == unix.BTRFS_SUPER_MAGIC {
+	if f.Fd() != vfs.InvalidFd && withFd(f, func(fd int) error { return unix.Fstatfs(fd, &on) }) == nil && uint32(on.Type) == unix.BTRFS_SUPER_MAGIC {
 		return truncate(f, to)
 	}
 	if err := allocate(f, from, to); !errors.Is(err, unix.EOPNOTSUPP) {
@@ -105,8 +105,8 @@ func (p *payloads) backOff(err error) {
 
 // truncate sets a file's size. It does nothing to a file in memory, for which vfs has no such call.
 func truncate(f vfs.File, size int64) error {
-	if fd := f.Fd(); fd != vfs.InvalidFd {
-		return unix.Ftruncate(int(fd), size)
+	if f.Fd() != vfs.InvalidFd {
+		return withFd(f, func(fd int) error { return unix.Ftruncate(fd, size) })
 	}
 	return nil
 }

@@ -133,8 +133,10 @@ func (l *Log) ReadQuarantine(name string, fn func(*record.Record) error) error {
 
 // DropQuarantine deletes a quarantine and its records. The deletion is durable when it returns.
 func (l *Log) DropQuarantine(name string) error {
-	l.write.Lock()
-	defer l.write.Unlock()
+	if err := l.beginChange(); err != nil {
+		return err
+	}
+	defer l.endChange()
 	if err := l.j.writable(); err != nil {
 		return fmt.Errorf("drop quarantine %q of volume %s: %w", name, l.v, err)
 	}

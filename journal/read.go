@@ -145,10 +145,10 @@ func (j *Journal) getRecord(v record.VolumeID, segment uint32, seq record.Seq) (
 
 // withValue calls fn with the stored value of a record, which is valid during the call only.
 func (j *Journal) withValue(v record.VolumeID, segment uint32, seq record.Seq, fn func(value []byte) error) error {
-	if err := j.readers.enter(); err != nil {
+	if err := j.users.enter(); err != nil {
 		return err
 	}
-	defer j.readers.leave()
+	defer j.users.leave()
 	value, closer, err := dbOf(j).Get(recordKey(v, segment, seq))
 	if errors.Is(err, pebble.ErrNotFound) {
 		return &CorruptError{v, seq, ErrMissing}
@@ -162,10 +162,10 @@ func (j *Journal) withValue(v record.VolumeID, segment uint32, seq record.Seq, f
 // eachValue calls fn with the stored value of each record in r, in order, until fn returns false. The value is valid
 // only during the call. fn must not wait, because the open iterator keeps trimmed data on disk and blocks Close.
 func (l *Log) eachValue(r keyRange, fn func(seq record.Seq, value []byte) (more bool, err error)) (err error) {
-	if err := l.j.readers.enter(); err != nil {
+	if err := l.j.users.enter(); err != nil {
 		return err
 	}
-	defer l.j.readers.leave()
+	defer l.j.users.leave()
 	next := r.First
 	lo, hi := r.bounds(l.v)
 	it, err := dbOf(l.j).NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
@@ -202,7 +202,7 @@ func (l *Log) eachValue(r keyRange, fn func(seq record.Seq, value []byte) (more 
 // readError wraps an error from reading record seq. Damage to a table becomes a *CorruptError, which affects one
 // record; any other error, as from a failing disk, does not.
 func readError(v record.VolumeID, seq record.Seq, err error) error {
-	if pebble.IsCorruptionError(err) {
+	if pebble.IsCorruptionError(err) && !errors.Is(err, ErrClosed) {
 		return &CorruptError{v, seq, err}
 	}
 	return fmt.Errorf("read record %d of volume %s: %w", seq, v, err)
@@ -215,6 +215,9 @@ func decodeValue(v record.VolumeID, seq record.Seq, value []byte, from *payloadR
 		return nil, 0, &CorruptError{v, seq, fmt.Errorf("%w: value of %d bytes", record.ErrCorrupt, len(value))}
 	}
 	r, err := decodeRecord(value, from)
+	if errors.Is(err, ErrClosed) {
+		return nil, 0, readError(v, seq, ErrClosed)
+	}
 	if err != nil {
 		return nil, 0, &CorruptError{v, seq, err}
 	}

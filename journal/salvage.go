@@ -15,8 +15,10 @@ import (
 // meta is written in the same batch, which is durable on return. The caller must record in meta that the log has lost
 // data. If Salvage returns a *CorruptError, only a Reset helps.
 func (l *Log) Salvage(c Cut, meta []MetaOp) (record.Pos, error) {
-	l.write.Lock()
-	defer l.write.Unlock()
+	if err := l.beginChange(); err != nil {
+		return record.Pos{}, err
+	}
+	defer l.endChange()
 	pos, err := l.salvageLocked(&c, meta)
 	if err != nil {
 		return record.Pos{}, fmt.Errorf("salvage journal of volume %s: %w", l.v, err)

@@ -36,6 +36,9 @@ func (s *space) init(o *Options) {
 	if s.ask == nil {
 		s.ask = func() (int64, error) {
 			u, err := o.FS.GetDiskUsage(o.Dir)
+			if errors.Is(err, ErrClosed) {
+				return 0, err
+			}
 			if err != nil {
 				return math.MaxInt64, nil // unknown free space counts as unlimited
 			}

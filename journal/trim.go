@@ -11,8 +11,10 @@ import (
 // Close; an earlier crash may bring them back, but never in part. Trimming twice does nothing. It returns
 // ErrNotYet beyond the log's end.
 func (l *Log) Trim(upto record.Seq) error {
-	l.write.Lock()
-	defer l.write.Unlock()
+	if err := l.beginChange(); err != nil {
+		return err
+	}
+	defer l.endChange()
 	if err := l.trimLocked(upto); err != nil {
 		return fmt.Errorf("trim journal of volume %s up to %d: %w", l.v, upto, err)
 	}

@@ -108,8 +108,10 @@ func (l *Log) verifyQuarantines(ctx context.Context, rep *Report) error {
 // Replace durably replaces a damaged record with one from a peer. It returns ErrProof unless that is exactly the
 // record that the chain expects: its header sum must equal the next record's prev, or the log's last sum.
 func (l *Log) Replace(rec *record.Record) error {
-	l.write.Lock()
-	defer l.write.Unlock()
+	if err := l.beginChange(); err != nil {
+		return err
+	}
+	defer l.endChange()
 	if err := l.replaceLocked(rec); err != nil {
 		return fmt.Errorf("replace record %d in journal of volume %s: %w", rec.Seq, l.v, err)
 	}

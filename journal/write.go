@@ -102,8 +102,10 @@ func (p *Pending) Wait() error {
 // applied. It returns a *GapError if the records do not follow the log's end, ErrNoSpace if free space is short,
 // and ErrFailed if the journal has already failed.
 func (l *Log) Write(b Batch) (*Pending, error) {
-	l.write.Lock()
-	defer l.write.Unlock()
+	if err := l.beginChange(); err != nil {
+		return nil, err
+	}
+	defer l.endChange()
 	p, err := l.writeLocked(&b)
 	if err != nil {
 		return nil, fmt.Errorf("write to journal of volume %s: %w", l.v, err)
@@ -465,11 +467,12 @@ func commitBatch(j *Journal, pb *pebble.Batch, sync bool) (p *Pending, err error
 		if r := recover(); r != nil {
 			// Pebble panics when it can neither close the old WAL nor open the next, with its commit lock
 			// held. It must not be called again.
-			j.abandoned = true
-			j.fail(fmt.Errorf("pebble: %v", r))
+			j.crash(fmt.Errorf("pebble: %v", r))
 			err = j.Err()
 			p = nil
-			j.logger.die(fmt.Sprint(r))
+			if j.logger.contain.Load() == nil {
+				j.logger.die(fmt.Sprint(r))
+			}
 		}
 	}()
 	if sync {
@@ -487,7 +490,11 @@ func commitBatch(j *Journal, pb *pebble.Batch, sync bool) (p *Pending, err error
 // fail notes the first failure. Nothing succeeds after it.
 func (j *Journal) fail(cause error) {
 	err := fmt.Errorf("%w: %w: restart the server; what it acknowledged before is kept", ErrFailed, cause)
+	if j.o.Abandonable { // its owner opens it again without a restart
+		err = fmt.Errorf("%w: %w", ErrFailed, cause)
+	}
 	if j.failure.CompareAndSwap(nil, &err) {
+		close(j.failed)
 		j.o.Logger.Error("journal failed", "dir", j.o.Dir, "err", err)
 	}
 }
