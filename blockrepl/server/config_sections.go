@@ -150,7 +150,11 @@ func (s *Server) placeImage(list []datadir.Entry, o *volume.Options, path string
 // imageMatches reports whether the image at path holds the volume o. It compares the image with the samples that were saved at
 // the volume's last checkpoint.
 func (s *Server) imageMatches(o *volume.Options, path string) bool {
-	log, err := s.host.Journal.Log(o.UUID)
+	st, err := s.host.Stores.Of(o.UUID)
+	if err != nil {
+		return false
+	}
+	log, err := st.Journal.Log(o.UUID)
 	if err != nil {
 		return false
 	}

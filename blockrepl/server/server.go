@@ -30,12 +30,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
-	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
-	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
 	"github.com/blockrepl/blockrepl/blockrepl/team/audit"
 	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -57,7 +55,7 @@ import (
 //	links      one accepts, and one for each peer dials; each link has a reader, a writer and a watch (package peer)
 //	calls      one for each call of a peer that is being served (package relay)
 //	event log  writes the events to disk (package events)
-//	disks      two for each [[disk]] (package disks)
+//	disks      two for each [[disk]] (package disks), and one for its store (package stores)
 //	jobs       one for each step that is running (package jobs); all other background work is a job, and Jobs lists it
 type Server struct {
 	*relay.Relay      // calls and forwarded requests, to and from peers
@@ -193,21 +191,18 @@ func (s *Server) openData() error {
 	}
 	s.host.Events = events.Open(events.Options{Server: o.ID, Data: o.DataDir, Files: o.Files, Wall: o.Wall, Clock: o.Clock, Logger: o.Logger, OnEvent: o.OnEvent,
 		Attribute: s.attribute, TeamOf: s.teamOf})
-	s.host.Journal, err = o.OpenJournal(journal.Options{Dir: s.host.RecordsDir(), Logger: o.Logger})
+	s.host.Stores, err = stores.Open(stores.Options{Data: s.host.Data, DataDir: o.DataDir, JournalDir: o.JournalDir, Files: o.Files, DiskFiles: o.DiskHost, OpenJournal: o.OpenJournal,
+		Disks: o.Disks, Volumes: len(o.Volumes), Free: s.host.FreeAt, PeerTimeout: o.PeerTimeout, Wall: o.Wall, Logger: o.Logger, Hangs: s.host.JournalHangs})
 	if err != nil {
-		return fmt.Errorf("open journal: %w", err)
+		return err
 	}
-	s.host.Space = &space.Watch{Data: s.host.JournalHome(), Volumes: len(o.Volumes), Journal: s.host.Journal.Space, Free: s.host.FreeAt, Logger: o.Logger}
-	s.host.Reclaim = reclaim.New(s.host.Space.JournalDisk, s.host.Journal.FreeUnused)
+	data := s.host.Stores.Data
+	s.host.Journal, s.host.Space, s.host.Reclaim = data.Journal, data.Space, data.Reclaim
 	return nil
 }
 
 // openVolumes opens the volumes of the catalog and of the configuration.
 func (s *Server) openVolumes() error {
-	if err := datadir.Salvage(s.host.Journal, s.opt.Wall, s.opt.Logger); err != nil {
-		return err
-	}
-	s.sweepSums()
 	s.sections.Store(&sections{s.opt.Volumes, s.opt.Unlisted})
 	if err := s.openCatalog(); err != nil {
 		return err
@@ -312,11 +307,11 @@ func (s *Server) closeAll(graceful bool) error {
 	if s.storage != nil {
 		s.storage.Close()
 	}
+	if s.host.Stores != nil { // before the disks, whose probes end the wait for one that hangs
+		keep("close journal", s.host.Stores.Close())
+	}
 	if s.host.Disks != nil {
 		s.host.Disks.Close()
-	}
-	if s.host.Journal != nil {
-		keep("close journal", s.host.Journal.Close())
 	}
 	if s.host.Events != nil {
 		if graceful {
@@ -366,17 +361,4 @@ func (s *Server) newLinks() *peer.Links {
 		Trust: s.trust, Up: func() { s.directory.LinkUp(); s.trust.LinkUp(); s.clocks.Recheck(); s.audit.LinkUp() },
 		Volumes: s.host.Peers, Volume: s.host.Peer, Named: func(name string) bool { return s.Volume(name) != nil },
 	})
-}
-
-// sweepSums deletes the checksums and the records of changed blocks of volumes that the journal no longer has. A crash
-// or `journal remove` leaves those behind.
-func (s *Server) sweepSums() {
-	ids, err := s.host.Journal.Volumes()
-	if err == nil {
-		keep := func(id record.VolumeID) bool { return slices.Contains(ids, id) }
-		err = errors.Join(s.host.Data.Sums.Sweep(keep), s.host.Data.Changes.Sweep(keep))
-	}
-	if err != nil {
-		s.opt.Logger.Warn("unused checksums or records of changes could not be removed; they only take disk space", "err", err)
-	}
 }

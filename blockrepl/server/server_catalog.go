@@ -194,5 +194,6 @@ func (s *Server) isBareWitness(o *volume.Options) bool {
 	}
 	start, _, err := datadir.LoadSaved(log)
 	self, _ := start.Hard.State.Member(s.opt.ID)
-	return err == nil && start.Last.Seq == 0 && self.Role == roster.Witness
+	home, _, _ := datadir.LoadHome(log)
+	return err == nil && start.Last.Seq == 0 && home.Last.Seq == 0 && self.Role == roster.Witness
 }

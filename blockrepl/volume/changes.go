@@ -34,7 +34,7 @@ func (v *Volume) dropOutdatedChanges(log *journal.Log) error {
 	if err != nil || tracked {
 		return err
 	}
-	return v.host.Data.Changes.Remove(log.Volume())
+	return v.Store().Changes.Remove(log.Volume())
 }
 
 // openChanges opens the volume's record of changed blocks. applied is the number of the last journal record that the
@@ -55,7 +55,7 @@ func (v *Volume) openChanges(start *saved.Start, applied record.Seq) {
 		}
 		return nil // the record of changes has logged its damage, and begins anew
 	})
-	v.changes = v.host.Data.Changes.Open(changes.Options{
+	v.changes = v.Store().Changes.Open(changes.Options{
 		ID: func() record.VolumeID { return v.log.Load().Volume() }, Applied: applied, Last: start.Last.Seq, Due: merging.Wake, Logger: v.logr,
 	})
 }

@@ -3,7 +3,6 @@ package volume
 import (
 	"cmp"
 	"context"
-	"errors"
 	"log/slog"
 	"path/filepath"
 	"sync"
@@ -30,6 +29,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -60,7 +60,8 @@ type Host struct {
 	Began        replica.Time // when the server started
 	Data         *datadir.Dir
 	Events       *events.Log
-	Journal      *journal.Journal
+	Stores       *stores.Set
+	Journal      *journal.Journal // of the data directory; it has the name and the roster of every volume
 	Ring         *apply.Budget
 	Space        *space.Watch
 	Reclaim      *reclaim.Reclaimer
@@ -99,7 +100,6 @@ type Host struct {
 	fileCheckJob *jobs.Job // runs checkFiles
 	suspects     []string  // the files that the last run of checkFiles did not find; owned by it
 	warnings     logmerge.Merger
-	stalls       *apply.StallWatch
 
 	// These limit how many volumes transfer snapshots, or scrub, at a time.
 	snapshotTransfers transfer.Limiter
@@ -128,7 +128,6 @@ func NewHost(c Config, r *relay.Relay) *Host {
 	h.Running = c.Jobs.Context()
 	h.LVM = lvm.New(c.Pool, h.ImageDir(), c.Cluster, c.ID.String())
 	h.Pacer = pacer.NewServer(h.Monotonic)
-	h.stalls = apply.NewStallWatch(replica.HungTimeouts*c.PeerTimeout, h.journalHangs)
 	h.serveRoutes()
 	return h
 }
@@ -195,12 +194,5 @@ func (h *Host) LastRoster(id record.VolumeID) *roster.Roster {
 	return nil
 }
 
-// DropRecords deletes a stopped volume from the journal.
-func (h *Host) DropRecords(id record.VolumeID) error {
-	if err := datadir.DropRecords(h.Journal, id); err != nil {
-		return err
-	}
-	h.Data.HighWater.Drop(id)
-	h.Data.HighWater.Drop(datadir.SnapshotLogID(id))
-	return errors.Join(h.Data.Sums.Remove(id), h.Data.Changes.Remove(id))
-}
+// DropRecords deletes a stopped volume's logs, checksums and record of changes.
+func (h *Host) DropRecords(id record.VolumeID) error { return h.Stores.Drop(id) }

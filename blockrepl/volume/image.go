@@ -48,13 +48,24 @@ func (h *Host) SpaceRequestOf(volume record.VolumeID, size int64, tags string, s
 
 // PlaceAndOpen is OpenImage, but first chooses a disk for an image that is to be created.
 func (h *Host) PlaceAndOpen(o image.Options, c reservation.SpaceRequest) (*image.Image, lvm.Name, error) {
+	if err := h.place(&o, c); err != nil {
+		return nil, lvm.Name{}, err
+	}
+	return h.OpenImage(o)
+}
+
+// place chooses a disk for an image that is to be created. It then calls o.OnCreate in place of OpenImage.
+func (h *Host) place(o *image.Options, c reservation.SpaceRequest) error {
 	if err := checkOpenFiles(); err != nil {
-		return nil, lvm.Name{}, &image.Error{Op: "open", Path: o.Path, Err: err}
+		return &image.Error{Op: "open", Path: o.Path, Err: err}
 	}
 	if !h.NeedsDisk(o.Path) {
-		return h.OpenImage(o)
+		return nil
 	}
 	d, err := h.Reservations.Forecast(c.Volume).Take(c) // reserve nothing: the ledger counts the copy itself from now on
+	if err == nil {                                     // before the link, which would otherwise look like one of release 0.5.0 after a crash
+		_, err = h.Stores.For(d.Name)
+	}
 	if _, empty := h.Disks.Vacant(o.Path); err == nil && o.OnCreate != nil && d.Name != disks.Data {
 		err = o.OnCreate(empty)
 		o.OnCreate = func(bool) error { return nil }
@@ -63,9 +74,9 @@ func (h *Host) PlaceAndOpen(o image.Options, c reservation.SpaceRequest) (*image
 		err = h.Disks.Place(o.Path, d.Name)
 	}
 	if err != nil {
-		return nil, lvm.Name{}, &image.Error{Op: "create", Path: o.Path, Err: err}
+		return &image.Error{Op: "create", Path: o.Path, Err: err}
 	}
-	return h.OpenImage(o)
+	return nil
 }
 
 // OpenImage opens an image. The pool is zero unless the image is a logical volume of this server.

@@ -329,7 +329,7 @@ func (v *Volume) openLog(s *saved.Store) error {
 		return nil
 	}
 	id := s.Hard.State.UUID
-	log, err := v.host.Journal.Log(id)
+	log, err := v.beginLog(id)
 	if err != nil {
 		return fmt.Errorf("open journal of volume %s: %w", id, err)
 	}

@@ -225,7 +225,7 @@ func (v *Volume) copyImage(ctx context.Context, path string) (aside string, err 
 	if u.Free < u.Allocated+margin {
 		return "", fmt.Errorf("the image's disk lacks %s of free space", units.BytesInText(u.Allocated+margin-u.Free))
 	}
-	reflinkFrom := v.host.RecordsDir()
+	reflinkFrom := v.Store().LogDir
 	if v.host.WriteTwice {
 		reflinkFrom = ""
 	}

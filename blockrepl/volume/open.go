@@ -19,6 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: newVolume. Does: reads a volume's journal, high-water marks and image, and decides whether to trust them.
@@ -46,20 +47,70 @@ type failure struct {
 	err  error
 }
 
-// open loads the saved state and opens the image. If only the image fails, the state is still returned.
+func journalFailure(err error) *failure {
+	return &failure{"journal", fmt.Errorf("%w; put the data directory back, or start with an empty one", err)}
+}
+
+// open loads the saved state and opens the image. If only the image or the store of a disk fails, the state is still
+// returned, and the volume depends on no disk.
 func (v opener) open(logs *datadir.FoundLogs) (saved.Start, *failure) {
-	var start saved.Start
-	var expect datadir.Image
-	log, err := v.findLog(logs)
-	if err == nil {
-		start, expect, err = v.load(log)
+	start, broken := v.openFiles(logs)
+	if broken == nil || v.Store().IsData() {
+		return start, broken
 	}
+	v.closeFiles()
+	v.home.Store(v.host.Stores.Data)
+	if id := v.UUID(); !id.IsZero() {
+		var err error
+		if start, err = v.detach(id); err != nil {
+			return saved.Start{}, journalFailure(err)
+		}
+	}
+	return start, &failure{"image", broken.err}
+}
+
+// closeFiles closes what a failed attempt has opened.
+func (v opener) closeFiles() {
+	if v.SnapshotStore != nil {
+		v.SnapshotStore.Close()
+	}
+	if v.Image != nil {
+		_ = v.Image.Close() // nothing was written
+	}
+	v.SnapshotStore, v.Image, v.sampler = nil, nil, nil
+	v.releaseLog()
+}
+
+// loadFromData loads the state that the data directory has. The volume is then detached if its log is on a disk.
+func (v opener) loadFromData(logs *datadir.FoundLogs) (start saved.Start, expect datadir.Image, err error) {
+	log, err := v.findLog(logs)
 	if err != nil {
-		return saved.Start{}, &failure{"journal", fmt.Errorf("%w; put the data directory back, or start with an empty one", err)}
+		return start, expect, err
+	}
+	onDisk, err := isAnchor(log)
+	if err != nil {
+		return start, expect, err
+	}
+	if onDisk {
+		start, err = v.detach(log.Volume())
+		return start, expect, err
+	}
+	return v.load(log)
+}
+
+func (v opener) openFiles(logs *datadir.FoundLogs) (saved.Start, *failure) {
+	start, expect, err := v.loadFromData(logs)
+	if err != nil {
+		return saved.Start{}, journalFailure(err)
 	}
 	if v.isBareWitness(&start) {
 		v.witness = true
 		return start, nil
+	}
+	if detached := start; v.detached && v.closed == nil {
+		if start, expect, err = v.attach(detached); err != nil {
+			return detached, &failure{"image", err}
+		}
 	}
 	named := v.opt.Named()
 	renamed := ""
@@ -143,12 +194,6 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 		}
 	}
 	o := image.Options{Path: v.opt.Image, Size: size, Create: true, Grow: expect.Grow, Mend: v.mendRead, OnDamage: v.onDamage}
-	if !v.host.WriteTwice {
-		o.ReflinkFrom = v.host.RecordsDir()
-		o.OnReflinkRefused = func(err error) {
-			v.logr.Warn("the file system refuses to clone blocks (reflink); large writes go to the disk twice until the server restarts", "err", err)
-		}
-	}
 	if known {
 		o.OnCreate = func(empty bool) error {
 			if !empty && start.Last.Seq != 0 && !v.awaitsResync(start) { // a witness that becomes a copy has no records, and never had an image
@@ -165,7 +210,19 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 		return err
 	}
 	request := v.host.SpaceRequestOf(v.idIn(start), size, cmp.Or(start.Hard.State.Tags, v.opt.Placement.Tags), v.opt.Template.Source)
-	img, pool, err := v.host.PlaceAndOpen(o, request)
+	if err := v.host.place(&o, request); err != nil {
+		return err
+	}
+	if err := v.chooseStore(start); err != nil {
+		return err
+	}
+	if !v.host.WriteTwice {
+		o.ReflinkFrom = v.Store().LogDir
+		o.OnReflinkRefused = func(err error) {
+			v.logr.Warn("the file system refuses to clone blocks (reflink); large writes go to the disk twice until the server restarts", "err", err)
+		}
+	}
+	img, pool, err := v.host.OpenImage(o)
 	if err != nil {
 		return err
 	}
@@ -206,10 +263,14 @@ func (v opener) rebuild(start *saved.Start) error {
 	if v.rebuildOn == "" {
 		return nil
 	}
-	if err := v.distrust(start, "its disk "+v.host.Disks.Of(v.opt.Image)+" was given up"); err != nil {
+	if err := v.distrust(start, v.whyRebuilt()); err != nil {
 		return err
 	}
 	return v.host.Disks.Rebuild(v.opt.Image, v.rebuildOn, v.ID())
+}
+
+func (v opener) whyRebuilt() string {
+	return "its disk " + v.host.Disks.Of(v.opt.Image) + " was given up"
 }
 
 // awaitsResync reports whether the copy is distrusted, or is a witness's image that is marked for a resync, and lies on
@@ -264,7 +325,12 @@ func (v opener) findLog(logs *datadir.FoundLogs) (*journal.Log, error) {
 	if v.opt.UUID.IsZero() {
 		return logs.Of(v.Name())
 	}
-	log, err := v.host.Journal.Log(v.opt.UUID)
+	return v.host.namedLog(v.opt.UUID)
+}
+
+// namedLog returns a volume's log in the data directory, or nil if that lacks the state of a created volume.
+func (h *Host) namedLog(id record.VolumeID) (*journal.Log, error) {
+	log, err := h.Journal.Log(id)
 	if err != nil {
 		return nil, err
 	}

@@ -18,6 +18,9 @@ type applyAdapter struct{ v *Volume }
 func (a applyAdapter) Stored(id uint64) { a.v.in.stored(id) }
 
 func (a applyAdapter) SetHighWater(k datadir.HighWaterMark, lower bool) {
+	if a.v.detached { // the mark must remain that of the log on the disk
+		return
+	}
 	if id := a.v.published.uuid.Load(); id != nil { // a volume without a uuid is not created yet, and has nothing to lose
 		a.v.host.Data.HighWater.Set(*id, k, lower)
 	}
@@ -59,7 +62,8 @@ func (v *Volume) newPipeline(start *saved.Start) {
 		Image: v.Image, Samples: v.sampler, Ring: &v.ring, Log: v.log.Load, SnapshotStore: v.SnapshotStore, Changes: v.changes, Applied: at, Last: start.Last.Seq, Missed: start.Missed,
 		Clock: o.Clock, TookApply: t.Applied, TookSync: t.ImageSynced,
 	})
-	v.writer = apply.NewWriter(applyAdapter{v}, apply.WriterOptions{Log: v.log.Load, Saved: start, Clock: o.Clock, Wall: o.Wall, Took: t.JournalSynced, Reflinks: v.reflinks, Stalls: o.stalls})
+	v.writer = apply.NewWriter(applyAdapter{v}, apply.WriterOptions{Log: v.log.Load, Saved: start, Clock: o.Clock, Wall: o.Wall, Took: t.JournalSynced, Reflinks: v.reflinks,
+		Stalls: func() *apply.StallWatch { return v.Store().Stalls }, Synced: v.saveVote})
 }
 
 // reflinks reports whether the image takes large writes from the journal without copying them.
@@ -69,7 +73,7 @@ func (v *Volume) reflinks() bool { return v.Image != nil && v.Image.Reflinks() }
 // This server decides for all members, and assumes that their disks are like its own. With an asynchronous copy it
 // prefers compression, to spare the network.
 func (v *Volume) wouldClone(off, n int64) bool {
-	return v.host.Journal.Lends(off, n) && v.reflinks() && !v.published.hasAsync.Load()
+	return v.Store().Journal.Lends(off, n) && v.reflinks() && !v.published.hasAsync.Load()
 }
 
 // Records returns the first one or more of the records from..to, from memory if possible, and otherwise from the

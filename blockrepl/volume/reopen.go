@@ -98,7 +98,8 @@ func (h *Host) currentLogs(v *Volume) *datadir.FoundLogs {
 		return h.Logs.Load()
 	}
 	if log := v.log.Load(); log != nil && log.Volume() == v.UUID() { // FindLogs skips the log once the catalog has the volume
-		return &datadir.FoundLogs{Whole: map[string]*journal.Log{v.Name(): log}}
+		log, err := h.namedLog(v.UUID())
+		return &datadir.FoundLogs{Whole: map[string]*journal.Log{v.Name(): log}, Damaged: map[string]error{v.Name(): err}}
 	}
 	logs, err := h.FindLogs(slog.New(slog.DiscardHandler))
 	if err != nil { // report damage: opening the volume as a new one would forget its promises to peers
@@ -143,11 +144,11 @@ func (v *Volume) SendLeaving(reason string) {
 // ImageHealth reports whether the image is open and whether it has failed, without blocking. It first fails the volume
 // if the disk of its image has been given up.
 func (v *Volume) ImageHealth() disks.Health {
-	if v.Image != nil && v.Image.GivenUp() != nil {
-		v.fail("image", v.Image.GivenUp())
+	if err := v.diskErr(); err != nil {
+		v.fail("image", err)
 	}
 	r := v.published.roster.Load()
-	return disks.Health{Failed: v.fault.onlyImage(), Open: v.Image != nil, Guarded: v.Image != nil && v.Image.Guarded(),
+	return disks.Health{Failed: v.fault.onlyImage(), Open: v.Image != nil, Guarded: v.Image != nil && (v.Image.Guarded() || !v.Store().IsData()),
 		AwaitsRescuer: v.fault.awaitsRescuer.Load(), Suspends: r != nil && r.OnDegraded == roster.Suspend}
 }
 
@@ -161,7 +162,7 @@ func (v *Volume) CloseFailed() {
 		v.stop(true)
 		again := v.successor()
 		// The option closed makes this call fail on purpose, so that the successor runs without an image.
-		_ = again.openWith(opener{retried: true, wantsImage: true, closed: cmp.Or(v.Image.GivenUp(), v.ImageFailure())}, h.currentLogs(v))
+		_ = again.openWith(opener{retried: true, wantsImage: true, closed: cmp.Or(v.diskErr(), v.ImageFailure())}, h.currentLogs(v))
 		return again
 	})
 }

@@ -24,13 +24,13 @@ import (
 
 // openSnapshotStore loads the snapshots of the previous run.
 func (v *Volume) openSnapshotStore(start *saved.Start) error {
-	on, _ := space.Below(v.host.JournalHome()) // after an error, no image counts as sharing the journal's file system
+	on, _ := space.Below(v.Store().SnapshotHome) // after an error, no image counts as sharing the journal's file system
 	v.SnapshotStore = snapshot.New(snapshot.Options{
 		Image: v.Image, Self: v.host.ID, Records: v.log.Load, Wall: v.host.Wall, Logger: v.logr,
 		Log:     func() (*journal.Log, error) { return v.snapshotLog(datadir.SnapshotLogID) },
 		Fetched: func() (*journal.Log, error) { return v.snapshotLog(datadir.FetchedID) },
 		Reached: func(end record.Pos) { v.host.Data.HighWater.SetSnapshotLog(*v.published.uuid.Load(), end) },
-		Space:   v.host.Reclaim, FileSystem: on.ID,
+		Space:   v.Store().Reclaim, FileSystem: on.ID,
 		Trim:    func() { v.in.call(func() { v.Trim(v.SnapshotStore.Spared()) }) },
 		Mixed:   func() record.Seq { return record.Seq(v.published.mixedSeq.Load()) },
 		Scratch: v.scratch, Pacer: v.host.Pacer,
@@ -87,20 +87,20 @@ func (v *Volume) emitSnapshotRemoved(b *snapshot.Snapshot) {
 // whose end is damaged, and returns an empty one.
 func (v *Volume) snapshotLog(idOf func(record.VolumeID) record.VolumeID) (*journal.Log, error) {
 	id := idOf(*v.published.uuid.Load())
-	log, err := v.host.Journal.Log(id)
+	log, err := v.Store().Snapshots.Log(id)
 	if _, corrupt := errors.AsType[*journal.CorruptError](err); !corrupt {
 		return log, err
 	}
 	v.logr.Warn("old contents (the overwritten blocks that snapshots keep) are damaged in the journal: the volume's snapshots are gone from this server", "err", err)
-	if err := v.host.Journal.DropVolume(id); err != nil {
+	if err := v.Store().Snapshots.DropVolume(id); err != nil {
 		return nil, err
 	}
-	return v.host.Journal.Log(id)
+	return v.Store().Snapshots.Log(id)
 }
 
 // scratch creates an unnamed file on the journal's disk. Not every file system supports that.
 func (v *Volume) scratch() (snapshot.Scratch, error) {
-	dir := v.host.RecordsDir()
+	dir := v.Store().SnapshotDir
 	fd, err := unix.Open(dir, unix.O_TMPFILE|unix.O_RDWR|unix.O_CLOEXEC, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("make a file without a name in %s: %w", dir, err)

@@ -96,7 +96,7 @@ func (v *Volume) newSnapshotTransfers() snapshotTransfers {
 		Limit:      v.host.FetchLimit,
 		Inheriting: func() bool { return v.Scrubber.Inheriting() },
 		Reserve: func() int64 {
-			_, reserve := v.host.Journal.Space()
+			_, reserve := v.Store().Snapshots.Space()
 			return reserve
 		},
 	})}

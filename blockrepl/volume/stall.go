@@ -1,25 +1,32 @@
 package volume
 
 import (
+	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
 )
 
-// Comes from: apply.StallWatch, when the server's journal hangs or answers again. Does: tells every volume, even a
+// Comes from: apply.StallWatch, when a store's journal hangs or answers again. Does: tells each of its volumes, even a
 // quiescent one, and the other servers. Goes to: replica/hang.go, here and on those servers.
 
-// journalHangs tells the volumes and the peers that the journal has completed no batch for the time d. If d is 0, the
-// journal answers again.
-func (h *Host) journalHangs(d time.Duration) {
+// JournalHangs tells the volumes in st that its journal has completed no batch for the time d. If d is 0, the journal
+// answers again. The peers are told only if all volumes are in the data directory, because their message names no volume.
+// A disk that hangs is given up instead.
+func (h *Host) JournalHangs(st *stores.Store, d time.Duration) {
 	if d > 0 {
-		h.Logger.Warn("the journal's disk does not answer; the volumes continue on other servers where on_degraded allows it", "for", d)
-	} else {
-		h.Logger.Info("the journal's disk answers again")
+		h.Logger.Warn("the journal's disk does not answer; the volumes continue on other servers where on_degraded allows it", "for", d, "dir", st.LogHome)
+	} else if st.Err() == nil {
+		h.Logger.Info("the journal's disk answers again", "dir", st.LogHome)
 	}
-	h.Links.AnnounceHang(d)
+	if st.IsData() && (d == 0 || !slices.ContainsFunc(h.All(), func(v *Volume) bool { return v.Store() != st })) {
+		h.Links.AnnounceHang(d)
+	}
 	for _, v := range h.All() {
-		v.in.post(replica.Hung{Server: h.ID, For: d})
+		if v.Store() == st {
+			v.in.post(replica.Hung{Server: h.ID, For: d})
+		}
 	}
 }
 

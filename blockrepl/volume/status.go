@@ -90,7 +90,7 @@ func (v *Volume) unreadable() Unreadable {
 // Local returns the local status without blocking.
 func (v *Volume) Local() Local {
 	l := Local{
-		Image: v.opt.Image, ImagePlace: v.imagePlace(), DataDir: v.host.JournalHome(), SizeBytes: v.published.size.Load(), Clients: v.clients.status(), Work: v.working(),
+		Image: v.opt.Image, ImagePlace: v.imagePlace(), DataDir: v.Store().LogHome, SizeBytes: v.published.size.Load(), Clients: v.clients.status(), Work: v.working(),
 		JournalFull: v.FreeSpace.Full(space.InJournal), ImageFull: v.FreeSpace.Full(space.InImage), Hangs: v.imageHangs(), Unreadable: v.unreadable(), Verify: v.Scrubber.Finding(), Scrub: v.Scrubber.Status(),
 		Retry: reopenMax, Counters: map[string]uint64{"resync_bytes": v.transfers.answerer.Sent(), "records_mended": v.transfers.mender.Count(),
 			"resync_queries_dropped": v.transfers.answerer.Dropped()},

@@ -24,7 +24,7 @@ func (v *Volume) dropOutdatedSums(log *journal.Log) error {
 	if err != nil || summed {
 		return err
 	}
-	if err := v.host.Data.Sums.Remove(log.Volume()); err != nil {
+	if err := v.Store().Sums.Remove(log.Volume()); err != nil {
 		return fmt.Errorf("remove outdated checksums: %w", err)
 	}
 	return nil
@@ -34,7 +34,7 @@ func (v *Volume) dropOutdatedSums(log *journal.Log) error {
 func (v *Volume) openSums(start *saved.Start) {
 	if withoutSums != "" {
 		v.logr.Warn("this program was linked for a benchmark, and keeps no checksums")
-		_ = v.host.Data.Sums.Remove(v.log.Load().Volume()) // they would be outdated
+		_ = v.Store().Sums.Remove(v.log.Load().Volume()) // they would be outdated
 		return
 	}
 	unused := !v.opt.Staged && (start.Hard.State.Epoch.IsZero() || v.Image.Blank() && (start.Last.Seq == 0 || v.awaitsResync(start)))
@@ -42,7 +42,7 @@ func (v *Volume) openSums(start *saved.Start) {
 	if m := start.Hard.Resync; m != nil && m.Target == 0 && m.Known != nil {
 		samples = m.Known.Image // require the sums of the resync's known state: older ones would vouch for an outdated image
 	}
-	v.Image.UseSums(v.host.Data.Sums.Open(sums.Options{
+	v.Image.UseSums(v.Store().Sums.Open(sums.Options{
 		ID: v.log.Load().Volume(), Blocks: (v.Image.Size() + image.BlockBytes - 1) / image.BlockBytes,
 		Least: apply.SumsStamp(samples), Anew: unused || v.Image.Created(), Blank: v.Image.Blank(), Logger: v.logr,
 	}))

@@ -32,6 +32,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -78,6 +79,12 @@ type Volume struct {
 	Applier      *apply.Applier
 	Image        *image.Image // nil if opening failed or this server is a witness
 	Checkpointer *apply.Checkpointer
+
+	// Where the log is (home.go).
+	home       atomic.Pointer[stores.Store]
+	anchor     atomic.Pointer[stores.Anchor] // nil unless the log is on a disk; the committer uses it
+	detached   bool                          // log is only the anchor of a copy on a disk
+	releaseLog func()                        // ends the hold on a new log; owned by the loop
 
 	// Owned by the loop.
 	eff         replica.Effects
@@ -160,6 +167,8 @@ func bareVolume(h *Host, opt Options) *Volume {
 		host: h, tag: opt.Tag(), opt: opt, in: newInbox(), began: time.Now(), loopDone: make(chan struct{}), created: make(chan struct{}),
 		fault: faultState{happened: make(chan struct{})}, woken: make(chan struct{}, 1),
 	}
+	v.home.Store(h.Stores.Data)
+	v.releaseLog = func() {}
 	v.times = timing.New()
 	v.throttle = v.newThrottle()
 	v.Share = h.Pacer.NewVolume(v.reportQuiet)
@@ -284,6 +293,7 @@ func (f *faultState) retrying() bool { return f.openErr.Load() != nil }
 // fail reports a journal or image failure to the state machine, once each. It disconnects all clients itself,
 // because the state machine does not track read-only ones.
 func (v *Volume) fail(what string, err error) {
+	what = v.failedPart(what, err)
 	v.fault.record(what, err, func(why string) {
 		late := v.fault.retrying()
 		if !late && (what != "image" || !v.votesOnly()) { // otherwise the state machine's note suffices
@@ -397,6 +407,7 @@ func (v *Volume) stop(running bool) {
 	v.results.Close(replica.Result{Err: ErrStopped})
 	v.ring.Clear()
 	v.FreeSpace.Close()
+	v.releaseLog()
 	if v.Image == nil {
 		return
 	}

@@ -87,7 +87,15 @@ func (h *Host) reopenWitness(ctx context.Context, v *Volume, o opener) (err erro
 
 // tryOldImage returns an error unless the witness's image could be opened now. It creates no image.
 func (v *Volume) tryOldImage() error {
-	start, expect, err := datadir.LoadSaved(v.log.Load())
+	st, err := v.host.Stores.Of(v.log.Load().Volume())
+	if err != nil {
+		return err
+	}
+	log, err := st.Journal.Log(v.log.Load().Volume())
+	if err != nil {
+		return err
+	}
+	start, expect, err := datadir.LoadSaved(log)
 	if err != nil {
 		return fmt.Errorf("read the saved state: %w", err)
 	}

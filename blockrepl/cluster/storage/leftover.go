@@ -179,7 +179,11 @@ func (h leftoverHost) Read(im *leftover.Image, off, n int64) ([]byte, error) {
 // redo replays onto p, the image's bytes at off, the journal records that a former copy has after its checkpoint. A
 // copy that restarts as a witness never applies those records itself.
 func (h leftoverHost) redo(id record.VolumeID, p []byte, off int64) error {
-	log, err := h.s.host.Journal.Log(id)
+	st, err := h.s.host.Stores.Of(id)
+	if err != nil {
+		return err
+	}
+	log, err := st.Journal.Log(id)
 	if err != nil {
 		return err
 	}

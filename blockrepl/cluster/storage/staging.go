@@ -23,6 +23,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/blockrepl/store/staging"
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -199,6 +200,15 @@ type stagingServer struct{ s *Storage }
 
 func (h stagingServer) List(dir string) ([]string, error) { return h.s.host.Files.List(dir) }
 func (h stagingServer) Has(id record.VolumeID) bool       { return h.s.Lifecycle.Has(id) }
+
+// sumsOf returns the place for the checksums of the staging image at path: the store that its volume will get.
+func (h stagingServer) sumsOf(path string) (*sums.Store, error) {
+	st, err := h.s.host.Stores.For(h.s.host.DiskOf(path))
+	if err != nil {
+		return nil, err
+	}
+	return st.Sums, nil
+}
 
 func stagingKey(path string) string { return reservation.Key("draft", path) }
 

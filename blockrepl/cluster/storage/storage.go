@@ -30,6 +30,8 @@ const (
 	activateEvery = 10 * time.Second
 	// idleTimeouts is the interval at which a server with one disk looks at its unused images, in peer timeouts.
 	idleTimeouts = 5
+	// sweepTimeouts is the interval at which unused logs are deleted from the disks, in peer timeouts.
+	sweepTimeouts = 15
 )
 
 // Storage manages the disks of one server. It is safe for concurrent use.
@@ -65,16 +67,17 @@ func Open(h *volume.Host, files disks.Host, list []disks.Config, fleet heal.Sett
 	h.Disks, err = disks.Open(disks.Options{
 		Cluster: h.Cluster, Server: h.ID.String(), DataDir: h.DataDir, Pool: h.Pool, LVM: h.LVM, Host: files, Mounts: disks.HostMounts, PeerTimeout: h.PeerTimeout,
 		Incarnation: h.Data.Identity.Incarnation, Wall: h.Wall, HeadStart: s.headStart, JournalDir: h.RecordsDir(), IOTimeout: h.IOTimeout,
-		Rand: h.Rand, Logger: h.Logger, Changed: s.emitDiskChange, NameOf: s.nameOfImage, HoldsDeleted: h.HoldsDeleted,
+		Rand: h.Rand, Logger: h.Logger, Changed: s.emitDiskChange, NameOf: s.nameOfImage, HoldsDeleted: h.HoldsDeleted, Stores: h.Stores,
 	}, list)
 	if err != nil {
 		return nil, err
 	}
+	h.Stores.UseDisks(h.Disks)
 	h.Reservations = reservation.New(ledgerServer{s}, h.Monotonic)
 	h.Reservations.CopyOf = ledgerServer{s}.copyByID
 	h.Rescuer = disks.NewRescuer(h.Disks, h.Reservations, h.Jobs, s.copies)
 	s.Leftovers = leftover.NewManager(leftoverHost{s}, h.PeerTimeout, h.Logger)
-	s.stagingImages = staging.New(stagingServer{s}, h.ImageDir(), h.Data.Sums, h.Pacer.NewGate(pacer.Restore))
+	s.stagingImages = staging.New(stagingServer{s}, h.ImageDir(), stagingServer{s}.sumsOf, h.Pacer.NewGate(pacer.Restore))
 	s.guard = &overcommit.Guard{ID: h.ID, Server: guardServer{s}, Relay: h.Relay, Reservations: h.Reservations, Timeout: 2 * h.PeerTimeout}
 	s.meter = usage.New(usage.Options{Server: usageServer{s}, Jobs: h.Jobs, Data: h.DataDir, JournalDir: h.JournalHome(), Files: h.Files, Logger: h.Logger, Clock: h.Monotonic})
 	offerRoute.Serve(h.Relay, s.takeOffer)
@@ -100,6 +103,10 @@ func (s *Storage) Start() {
 	})
 	kept := h.Jobs.Add(jobs.Kind{Name: "describe kept images", Routine: true, Every: idleTimeouts * h.PeerTimeout, Gap: h.PeerTimeout / 10}, s.describeKept)
 	s.Directory.Watch(kept.Wake)
+	h.Jobs.Add(jobs.Kind{Name: "delete logs", Routine: true, Every: sweepTimeouts * h.PeerTimeout}, func(context.Context) error {
+		h.Stores.Sweep()
+		return nil
+	})
 	h.Jobs.Add(jobs.Kind{Name: "free image disks", Routine: true, Every: h.PeerTimeout / 2}, formerCopies{s}.freeDisks)
 	h.Reclaim.Add(formerCopies{s})
 	h.Reclaim.Add(changeRecords{h})

@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// Comes from: the Writers of all volumes, with each batch that they begin and end. Does: notices that the server's
-// journal has batches, and completes none of them. Goes to: every volume of the server, and its links.
+// Comes from: the Writers of all volumes, with each batch that they begin and end. Does: notices that a store's
+// journal has batches, and completes none of them. Goes to: every volume in that store.
 //
-// All volumes share the journal. Without this, each would find out by itself, and only after its first write.
+// All volumes of a store share its journal. Without this, each would find out by itself, and only after its first write.
 
 // stallTicks is the number of timer ticks without a completed batch after which the journal counts as hung. The watch
 // counts ticks instead of reading a clock, so that a pause of the whole process does not count.
 const stallTicks = 40
 
-// StallWatch reports when a server's journal hangs, and when it answers again. It has a timer only while batches are
+// StallWatch reports when a store's journal hangs, and when it answers again. It has a timer only while batches are
 // under way. A nil StallWatch does nothing.
 type StallWatch struct {
 	limit   time.Duration

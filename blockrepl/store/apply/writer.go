@@ -37,6 +37,7 @@ type Writer struct {
 	log        func() *journal.Log
 	wall       func() time.Time
 	reflinks   func() bool
+	stalls     func() *StallWatch
 	pending    backlog
 	checkpoint record.Seq // the last checkpoint written to the journal
 	dead       bool       // a write has failed, and another batch would leave a hole in the journal
@@ -57,16 +58,20 @@ type WriterOptions struct {
 	Took  func(time.Duration) // receives each batch's commit latency
 	// Reflinks, if not nil, reports whether the image reflinks payloads from the journal.
 	Reflinks func() bool
-	Stalls   *StallWatch // the server's watch for a hanging journal; may be nil
+	// Stalls, if not nil, returns the watch of the log's journal.
+	Stalls func() *StallWatch
+	// Synced, if not nil, gets the state in a durable batch, and the log's end after that batch. The batch is reported
+	// only after Synced has returned nil.
+	Synced func(state *saved.Store, last record.Pos) error
 }
 
 // NewWriter returns a Writer. The caller must start Run.
 func NewWriter(v Journaled, o WriterOptions) *Writer {
 	hard := &o.Saved.Hard
 	return &Writer{
-		log: o.Log, wall: o.Wall, reflinks: o.Reflinks, checkpoint: hard.Checkpoint,
+		log: o.Log, wall: o.Wall, reflinks: o.Reflinks, stalls: o.Stalls, checkpoint: hard.Checkpoint,
 		committer: committer{
-			v: v, clock: o.Clock, took: o.Took, stalls: o.Stalls, queue: make(chan storing, storesMax),
+			v: v, clock: o.Clock, took: o.Took, synced: o.Synced, queue: make(chan storing, storesMax),
 			at: datadir.HighWaterMark{Durable: o.Saved.Last, Following: hard.Following, Promised: hard.Promised},
 		},
 	}
@@ -108,13 +113,21 @@ func (w *Writer) write(s *saved.Store) error {
 		now := w.wall()
 		b.Cut = &journal.Cut{After: *s.Cut, Quarantine: datadir.QuarantineID(now, log.Last().Seq), Reason: "another server's past was chosen", Time: now.UnixNano()}
 	}
-	w.stalls.begin()
+	var stalls *StallWatch
+	if w.stalls != nil {
+		stalls = w.stalls()
+	}
+	stalls.begin()
 	p, err := log.Write(b)
 	if err != nil {
-		w.stalls.end()
+		stalls.end()
 		return err
 	}
-	w.queue <- storing{id: s.ID, pending: p, last: log.Last(), hard: s.Hard, at: w.clock()}
+	next := storing{id: s.ID, pending: p, last: log.Last(), hard: s.Hard, at: w.clock(), stalls: stalls}
+	if len(b.Meta) > 0 && w.synced != nil {
+		next.state = &saved.Store{Reset: s.Reset, Hard: s.Hard, ClientMap: s.ClientMap, Memory: s.Memory}
+	}
+	w.queue <- next
 	if s.Hard != nil {
 		w.checkpoint = s.Hard.Checkpoint
 	}
@@ -196,7 +209,7 @@ type committer struct {
 	v      Journaled
 	clock  func() replica.Time
 	took   func(time.Duration)
-	stalls *StallWatch
+	synced func(*saved.Store, record.Pos) error
 	queue  chan storing          // closed by the loop, its only sender
 	at     datadir.HighWaterMark // the durable position, for the high-water file
 	lower  bool                  // the high-water mark may move back, because data was lost or is being resynced
@@ -220,6 +233,8 @@ type storing struct {
 	last    record.Pos   // the journal's end after the batch
 	hard    *saved.Hard  // nil unless the batch carries the hard state
 	at      replica.Time // when the batch was passed to the journal
+	state   *saved.Store // for WriterOptions.Synced, or nil
+	stalls  *StallWatch
 }
 
 // Run ends when queue is closed and everything in it is durable or failed.
@@ -227,11 +242,14 @@ func (c *committer) Run() {
 	failed := false
 	for s := range c.queue {
 		if failed {
-			c.stalls.end()
+			s.stalls.end()
 			continue
 		}
 		err := s.pending.Wait()
-		c.stalls.end()
+		s.stalls.end()
+		if err == nil && s.state != nil {
+			err = c.synced(s.state, s.last)
+		}
 		if err != nil {
 			// A failed fsync is final, since a retry proves nothing. No later batch may be reported as
 			// durable.

@@ -2,7 +2,7 @@
 // how far each volume's journal had reached, and each volume's state.
 //
 //	DATA/lock          held while a server runs
-//	DATA/identity      cluster, server, incarnation; written once
+//	DATA/identity      cluster, server, incarnation
 //	DATA/marks         how far each journal was, in two slots of 64 KiB (highwater.go)
 //	DATA/journal/      package journal: the records, and the volumes' states (persist.go);
 //	                   with the BALLAST that lets it start on a full disk
@@ -28,6 +28,7 @@ import (
 	"io"
 	"log/slog"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/changes"
@@ -56,6 +57,11 @@ type Dir struct {
 	Sums      *sums.Store
 	Changes   *changes.Store
 	locks     []io.Closer
+
+	path      string
+	files     Files
+	upgrading chan struct{} // a lock, held by AllowStores
+	hasStores atomic.Bool
 }
 
 // Open creates the data directory if necessary, locks it and checks its identity. It returns ErrInUse if it
@@ -80,6 +86,8 @@ func Open(o *Options) (*Dir, error) {
 	if err != nil {
 		return nil, errors.Join(err, d.unlock())
 	}
+	d.path, d.files, d.upgrading = o.Dir, o.Files, make(chan struct{}, 1)
+	d.hasStores.Store(d.Identity.Version == identityVersionStores)
 	d.Catalog.Tidy()
 	return d, nil
 }

@@ -15,7 +15,7 @@ import (
 // damaged.
 var ErrIdentity = errors.New("data directory is not this server's")
 
-// Identity is the file DATA/identity, written once when the data directory is created. A recreated directory
+// Identity is the file DATA/identity, written when the data directory is created. A recreated directory
 // has a new incarnation, so peers do not mistake it for the lost one.
 type Identity struct {
 	Version     int                `json:"version"`
@@ -26,7 +26,32 @@ type Identity struct {
 	Sum         string             `json:"sum"` // XXH3-64 of the JSON with an empty sum
 }
 
-const identityVersion = 1
+// The versions of the identity have the same fields. Version 2 says that disks may hold logs. Release 0.5.0 refuses it,
+// because it would take the copies on those disks for empty ones.
+const (
+	identityVersion       = 1
+	identityVersionStores = 2
+)
+
+// HasStores reports whether AllowStores was ever called for this data directory.
+func (d *Dir) HasStores() bool { return d.hasStores.Load() }
+
+// AllowStores durably raises the version of the identity. It must precede the first log on a disk.
+func (d *Dir) AllowStores() error {
+	d.upgrading <- struct{}{}
+	defer func() { <-d.upgrading }()
+	if d.HasStores() {
+		return nil
+	}
+	id := d.Identity
+	id.Version = identityVersionStores
+	id.Sum = id.sum()
+	if err := WriteJSON(d.files, identityPath(d.path), id); err != nil {
+		return fmt.Errorf("raise the version of the data directory: %w", err)
+	}
+	d.hasStores.Store(true)
+	return nil
+}
 
 // CheckIdentity returns ErrIdentity unless the data directory is new or belongs to this server and cluster.
 func CheckIdentity(dir, cluster string, id record.ServerID) error {
@@ -61,8 +86,8 @@ func decodeIdentity(files Files, dir string) (Identity, error) {
 		return Identity{}, fmt.Errorf("%w: %s is damaged: %w", ErrIdentity, path, err)
 	}
 	switch {
-	case id.Version != identityVersion:
-		return Identity{}, fmt.Errorf("%w: %s has version %d, this program knows %d", ErrIdentity, path, id.Version, identityVersion)
+	case id.Version != identityVersion && id.Version != identityVersionStores:
+		return Identity{}, fmt.Errorf("%w: %s has version %d, this program knows %d", ErrIdentity, path, id.Version, identityVersionStores)
 	case id.Sum != id.sum() || id.Incarnation.IsZero():
 		return Identity{}, fmt.Errorf("%w: %s is damaged: its checksum does not match", ErrIdentity, path)
 	}

@@ -166,17 +166,10 @@ type Image struct {
 // the volume. Start.Memory is in no record either, and a server without it would vouch for a member that was restored
 // from an old copy (rule M10). A server that starts blank vouches for no one.
 func LoadSaved(l *journal.Log) (s saved.Start, img Image, err error) {
-	hard, _, err := LoadHard(l)
-	if err != nil {
+	if s, err = LoadState(l); err != nil {
 		return s, img, err
 	}
-	s.Hard = hard
-	if _, err := loadMeta(l, keyClientMap, &s.ClientMap); err != nil {
-		return s, img, err
-	}
-	if _, err := loadMeta(l, keyMemory, &s.Memory); err != nil {
-		return s, img, err
-	}
+	hard := &s.Hard
 	s.First, s.Last, s.Bytes = l.First(), l.Last(), l.Bytes()
 	if img, err = loadRecords(l, &s); err != nil {
 		return s, img, err

@@ -39,7 +39,7 @@ func Check(o Options, list []Config) (problems []error, notes []string) {
 	for _, c := range list {
 		d := s.newDisk(c)
 		if i := slices.IndexFunc(known, func(r diskEntry) bool { return r.Name == c.Name }); i >= 0 {
-			d.id = known[i].ID
+			d.ID = known[i].ID
 		}
 		s.disks = append(s.disks, d)
 	}

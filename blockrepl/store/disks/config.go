@@ -23,6 +23,10 @@ type Config struct {
 	Path string // a directory, clean and absolute
 	Pool lvm.Name
 	Tags []string
+	// Journal is a directory on a faster disk for the logs of this disk's copies, or "". Only a directory has one.
+	Journal string
+	// Store names the disk whose store has the logs of a thin pool's copies; "" means the data directory.
+	Store string
 	// Overcommit limits the total size of the volumes on this disk, as a multiple of the disk's size. If it is nil, the
 	// server's limit applies.
 	Overcommit *float64

@@ -33,6 +33,7 @@ type Condition struct {
 // Disk is the state of one disk at one moment.
 type Disk struct {
 	Config
+	ID string // from its label; "" for Data, and until the disk has been seen
 	Condition
 	Space // as last measured
 	// Closed is the reason why the disk takes no new copies although it works, or "".

@@ -44,6 +44,7 @@
 //	unlisted.go  watches an image whose disk has no [[disk]] section
 //	mounts.go    notices a disk that is not mounted, or is hidden by a mount
 //	discover.go  finds the disks of a host that has no configuration yet
+//	store.go     the interface to package stores, which keeps the logs beside the images
 //	gate.go      calls that can be abandoned
 //	images.go    handles: placing, opening and switching images
 //	old.go       the images that rebuilds have replaced

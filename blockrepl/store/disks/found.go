@@ -175,7 +175,7 @@ func (s *Set) scanFound(d *disk) (err error) {
 func (s *Set) idOf(d *disk) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return d.id
+	return d.ID
 }
 
 // foundLinks returns the links to the found images of the disk with that id.

@@ -99,11 +99,11 @@ func (s *Set) locate(l link) (Location, *disk, *gate) {
 	defer s.mu.Unlock()
 	unseen := false
 	for _, d := range s.disks {
-		unseen = unseen || d.id == ""
+		unseen = unseen || d.ID == ""
 		switch {
-		case d.id == l.id && d.State == OK:
+		case d.ID == l.id && d.State == OK:
 			return Location{Disk: d.Name, Place: d.Place()}, d, d.gate
-		case d.id == l.id:
+		case d.ID == l.id:
 			return Location{Disk: d.Name, Place: d.Place(), Err: d.Err()}, nil, nil
 		case slices.Contains(d.former, l.id):
 			return Location{d.Name, d.Place(), true, &Error{d.Name, Condition{Missing, "the disk was replaced by an empty one", finding.Manual("wait until the copy is rebuilt")}}}, nil, nil
@@ -233,9 +233,9 @@ func (s *Set) place(handle, disk, keepFor string) error {
 		return err
 	}
 	name, _, _ := strings.Cut(filepath.Base(handle), ".img")
-	target := filepath.Join(imageDirOf(now.Path, d.id), fmt.Sprintf("%s-%s.img", name, s.drawID()))
+	target := filepath.Join(imageDirOf(now.Path, d.ID), fmt.Sprintf("%s-%s.img", name, s.drawID()))
 	if d.lvm != nil {
-		target = lvm.LinkFor(now.Pool, name, d.id, s.o.Rand())
+		target = lvm.LinkFor(now.Pool, name, d.ID, s.o.Rand())
 	}
 	temp := filepath.Join(s.dir, tempName)
 	if err := s.symlink(target, temp); err != nil {

@@ -77,7 +77,7 @@ func TestPoolThatIsCreatedAgainIsAReplacement(t *testing.T) {
 		o, _ := onFiles(t)
 		s := withPools(t, o, "p")
 		must(t, errors.Join(s.identifyPool(s.disks[0], fakePool{uuid: "old"}), s.SetDraining("p", true)))
-		id, handle := s.disks[0].id, ""
+		id, handle := s.disks[0].ID, ""
 		if !c.empty {
 			handle = linkInto(t, o, s.disks[0], id)
 		}
@@ -87,8 +87,8 @@ func TestPoolThatIsCreatedAgainIsAReplacement(t *testing.T) {
 		s = withPools(t, o, "p")
 		d := s.disks[0]
 		must(t, s.identifyPool(d, c.now([]string{id})))
-		if d.id != id != c.replace || d.Draining == c.replace || s.Locate(handle).Lost != (c.replace && !c.empty) {
-			t.Errorf("%s: id %s after %s, draining %v, image at %+v", name, d.id, id, d.Draining, s.Locate(handle))
+		if d.ID != id != c.replace || d.Draining == c.replace || s.Locate(handle).Lost != (c.replace && !c.empty) {
+			t.Errorf("%s: id %s after %s, draining %v, image at %+v", name, d.ID, id, d.Draining, s.Locate(handle))
 		}
 		if c.replace && !c.empty {
 			must(t, s.identifyPool(d, fakePool{uuid: "old", inPool: []string{id}}))

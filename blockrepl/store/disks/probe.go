@@ -107,6 +107,7 @@ func (s *Set) note(ctx context.Context, d *disk, f probeResult) {
 	d.Condition = f.Condition
 	if f.State != OK {
 		g.giveUp(d.Err())
+		s.o.Stores.Detach(d.ID, d.Err())
 	} else {
 		d.Space = f.Space
 		if was.State != OK {
@@ -139,6 +140,9 @@ func (s *Set) probe(ctx context.Context, d *disk, c *Config) (f probeResult) {
 	if (f.State == Missing || errors.Is(err, fs.ErrNotExist)) && s.wiped(d, c) {
 		return s.recreateImageDir(d, c)
 	}
+	if err == nil && f.State == OK && d.lvm == nil {
+		err = s.o.Stores.Attach(*c, s.idOf(d))
+	}
 	if err != nil {
 		f.Condition = s.failure(c, err)
 	}
@@ -148,15 +152,19 @@ func (s *Set) probe(ctx context.Context, d *disk, c *Config) (f probeResult) {
 	s.findDrives(d, c, f.FileSystem)
 	if was, _ := s.current(d); was.State != OK { // the disk begins to work: search it before any copy gets a new image there
 		d.searched.Store(false)
+		d.examined.Store(false)
 		s.noteMount(d, c, f.FileSystem)
 	}
-	if !d.searched.Load() {
-		_ = s.scanFound(d) // the next probe tries again; a full data directory must not fail the disk
+	if !d.examined.Load() {
+		d.examined.Store(s.scanFound(d) == nil) // the next probe tries again; a full data directory must not fail the disk
 	}
 	return f
 }
 
 func (s *Set) failure(c *Config, err error) Condition {
+	if e, ok := errors.AsType[*Error](err); ok {
+		return e.Condition
+	}
 	next := repairAdvice(s.o.Server, c)
 	switch {
 	case errors.Is(err, fs.ErrPermission) && pod.Inside(): // the Helm chart's user has only a uid
@@ -197,7 +205,7 @@ func (s *Set) probeDir(ctx context.Context, d *disk, c *Config) (Condition, erro
 		}
 	}
 	dir := imageDirOf(c.Path, v.id)
-	if err = s.writeProbe(filepath.Join(dir, probeName)); errors.Is(err, fs.ErrNotExist) {
+	if err = writeProbe(s.o.Host, filepath.Join(dir, probeName)); errors.Is(err, fs.ErrNotExist) {
 		return Condition{Missing, dir + " does not exist", finding.Advise("put the directory back; if its images are lost, type: rm %s && touch %s", filepath.Join(c.Path, labelName), filepath.Join(c.Path, markerName))}, nil
 	}
 	return Condition{State: OK}, err
@@ -213,7 +221,7 @@ func (s *Set) expected(d *disk) (want label, others map[string]string) {
 			others[o.Name] = o.Place()
 		}
 	}
-	return label{s.o.Cluster, s.o.Server, d.Name, d.id}, others
+	return label{s.o.Cluster, s.o.Server, d.Name, d.ID}, others
 }
 
 func (s *Set) drawID() string { return fmt.Sprintf("%012x", s.o.Rand()>>16) }
@@ -270,21 +278,23 @@ func (s *Set) identify(d *disk, id string) error {
 	defer s.mu.Unlock()
 	if d.State == OK { // the disk was exchanged between two probes
 		d.gate.giveUp(&Error{d.Name, Condition{State: Missing, Why: "it was replaced"}})
+		s.o.Stores.Detach(d.ID, d.gate.Err())
 		d.gate = newGate()
 	}
-	d.id = id
+	d.ID = id
 	d.former = r.Former
 	d.Draining = r.Draining
 	d.searched.Store(false)
+	d.examined.Store(false)
 	return nil
 }
 
 // writeProbe tests a disk by overwriting and syncing one block in place, which needs no commit of the file system's
 // journal. A full disk is no error here, because package space handles that.
-func (s *Set) writeProbe(path string) error {
-	f, err := s.o.Host.Open(path)
+func writeProbe(files datadir.Files, path string) error {
+	f, err := files.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		f, err = s.o.Host.Create(path)
+		f, err = files.Create(path)
 	}
 	if err == nil {
 		if _, err = f.WriteAt(make([]byte, probeBytes), 0); err == nil {

@@ -90,7 +90,7 @@ func (s *Set) probeImage(handle string) error {
 		if now, _ := s.current(d); d.lvm != nil {
 			return struct{}{}, probeThin(d.lvm, now.Pool, l.target)
 		}
-		return struct{}{}, s.writeProbe(filepath.Join(filepath.Dir(s.pathOf(d, l)), probeName))
+		return struct{}{}, writeProbe(s.o.Host, filepath.Join(filepath.Dir(s.pathOf(d, l)), probeName))
 	})
 	return err
 }
@@ -112,7 +112,7 @@ func (s *Set) probeUnlisted(path string) error {
 		path = target
 	}
 	probe := filepath.Join(filepath.Dir(path), unlistedProbeName)
-	err := s.writeProbe(probe)
+	err := writeProbe(s.o.Host, probe)
 	_ = s.o.Host.Remove(probe) // the next probe reuses a file that stays
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) {
 		// The server may have access to the image alone. A file system that has met errors refuses that too.

@@ -36,8 +36,8 @@ func TestProbeOnDemandReadsTheLogicalVolume(t *testing.T) {
 	o, _ := onFiles(t)
 	s := withPools(t, o, "blockrepl-test")
 	d := s.disks[0]
-	d.id, d.State, d.gate = fmt.Sprintf("%012x", 1), OK, newGate()
-	if err := s.probeImage(linkInto(t, o, d, d.id)); !errors.Is(err, fs.ErrNotExist) {
+	d.ID, d.State, d.gate = fmt.Sprintf("%012x", 1), OK, newGate()
+	if err := s.probeImage(linkInto(t, o, d, d.ID)); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("got %v, want that the device is gone", err)
 	}
 }

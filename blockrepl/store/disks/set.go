@@ -49,6 +49,8 @@ type Options struct {
 	HeadStart func(record.VolumeID) (Found, bool)
 	// HoldsDeleted, if not nil, reports whether an open image of the disk has been deleted. It may wait for that disk.
 	HoldsDeleted func(disk string) bool
+	// Stores, if not nil, opens and closes the journals on the disks.
+	Stores Stores
 }
 
 // Set is the disks of a server. It is safe for concurrent use.
@@ -83,11 +85,11 @@ type disk struct {
 
 	poolUUID string      // the UUID of the thin pool that id belongs to; only the probe uses it
 	searched atomic.Bool // the disk was searched for found images since it began to work
+	examined atomic.Bool // Found lists the results of that search
 
 	// Guarded by Set.mu.
 	Disk
 	reported  State // the state last passed to Options.Changed
-	id        string
 	former    []string
 	gate      *gate // runs all calls to the disk, and refuses them unless State is OK
 	allocated map[string]int64
@@ -121,6 +123,9 @@ func Open(o Options, list []Config) (*Set, error) {
 }
 
 func newSet(o Options) *Set {
+	if o.Stores == nil {
+		o.Stores = noStores{}
+	}
 	return &Set{o: o, dir: filepath.Dir(datadir.ImageFile(o.DataDir, "")), found: map[string]Found{},
 		probes: map[string]*imageProbe{}, hung: map[string]*gate{}, dataPool: newGate()}
 }
@@ -155,7 +160,7 @@ func (s *Set) recall(r diskEntry) {
 		*d = *s.newDisk(was)
 		d.Closed = closedUnlisted
 	}
-	d.id = r.ID
+	d.ID = r.ID
 	d.former = r.Former
 	d.Draining = r.Draining
 }
@@ -231,7 +236,7 @@ func (s *Set) entriesOf(list []*disk) (all []diskEntry) {
 		all = append(all, diskEntry{Name: Data, Draining: true})
 	}
 	for _, d := range list {
-		all = append(all, diskEntry{d.Name, d.id, d.Place(), d.Draining, d.former})
+		all = append(all, diskEntry{d.Name, d.ID, d.Place(), d.Draining, d.former})
 	}
 	return all
 }
@@ -312,6 +317,8 @@ func (s *Set) exchange(list []Config) (added, dropped []*disk, err error) {
 	for i, c := range list {
 		next[i].Path = c.Path
 		next[i].Tags = c.Tags
+		next[i].Journal = c.Journal
+		next[i].Store = c.Store
 		next[i].Closed = ""
 		next[i].Overcommit = c.Overcommit
 		clock.Signal(next[i].wake)
@@ -496,6 +503,7 @@ func (s *Set) end(d *disk, why error) {
 		stop()
 	}
 	g.giveUp(why)
+	s.o.Stores.Detach(s.idOf(d), why)
 }
 
 // Close stops the probes and sweeps. It does not wait for calls that are stuck on a hung disk.

@@ -110,7 +110,7 @@ func TestFetchedStagingImageIsExactAndTakesOnlyWhatItsRelativeLacks(t *testing.T
 		if test.alone {
 			from.Relative = nil
 		}
-		stagingImages, o := New(plainServer{}, dir, store, nil), Spec{Key: record.VolumeID{1}, Volume: record.VolumeID{2}, Name: "clone"}
+		stagingImages, o := New(plainServer{}, dir, func(string) (*sums.Store, error) { return store, nil }, nil), Spec{Key: record.VolumeID{1}, Volume: record.VolumeID{2}, Name: "clone"}
 		for done := int64(0); done < size; {
 			done, err = stagingImages.Fetch(t.Context(), o, from, 0)
 			must(err)

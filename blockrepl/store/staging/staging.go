@@ -87,7 +87,7 @@ type Source struct {
 type Images struct {
 	server Server
 	dir    string
-	sums   *sums.Store
+	sumsOf func(path string) (*sums.Store, error)
 	// rangeLock is held while one range is copied, so that a client of a source waits for at most one reflink, however
 	// many clones are being made.
 	rangeLock chan struct{}
@@ -105,6 +105,7 @@ type stagingImage struct {
 	path    string
 	img     *image.Image // nil: not begun
 	table   *sums.Table
+	sums    *sums.Store // has table
 	thin    bool
 	fetched bool  // Fetch has begun the image, so the bytes from done on may be another volume's
 	done    int64 // all bytes below this offset are final
@@ -120,9 +121,10 @@ type stagingImage struct {
 	usedAt   time.Time
 }
 
-// New returns the Images of a server whose images are in dir. gate may be nil.
-func New(server Server, dir string, sums *sums.Store, gate *pacer.Gate) *Images {
-	return &Images{server: server, dir: dir, sums: sums, gate: gate, rangeLock: make(chan struct{}, 1), list: map[record.VolumeID]*stagingImage{}}
+// New returns the Images of a server whose images are in dir. sumsOf returns the place for the checksums of the image at
+// path. gate may be nil.
+func New(server Server, dir string, sumsOf func(path string) (*sums.Store, error), gate *pacer.Gate) *Images {
+	return &Images{server: server, dir: dir, sumsOf: sumsOf, gate: gate, rangeLock: make(chan struct{}, 1), list: map[record.VolumeID]*stagingImage{}}
 }
 
 // Tidy deletes the files of staging images that were left before the server's restart.
@@ -248,14 +250,18 @@ func (ds *Images) prepare(d *stagingImage, o Spec, seq record.Seq, size int64, o
 		if err := ds.server.Remove(d.path); err != nil { // Tidy may have failed
 			return err
 		}
-		if err := open(); err != nil {
+		err := open()
+		if err != nil {
 			return err
+		}
+		if d.sums, err = ds.sumsOf(d.path); err != nil {
+			return errors.Join(err, ds.discard(d))
 		}
 	}
 	blocks := (size + image.BlockBytes - 1) / image.BlockBytes
 	was := d.spec.Volume
 	old := d.table
-	d.table = ds.sums.Open(sums.Options{ID: o.Volume, Blocks: blocks, Anew: true, Blank: true})
+	d.table = d.sums.Open(sums.Options{ID: o.Volume, Blocks: blocks, Anew: true, Blank: true})
 	d.spec = o
 	d.img.UseSums(d.table)
 	if old == nil {
@@ -263,7 +269,7 @@ func (ds *Images) prepare(d *stagingImage, o Spec, seq record.Seq, size int64, o
 	}
 	d.table.CopyFrom(old, 0, blocks)
 	old.Close()
-	return ds.sums.Remove(was)
+	return d.sums.Remove(was)
 }
 
 // discard deletes the files of d.
@@ -272,7 +278,7 @@ func (ds *Images) discard(d *stagingImage) (err error) {
 		_ = d.img.Close() // its content no longer matters
 	}
 	if d.table != nil {
-		err = ds.sums.Remove(d.spec.Volume)
+		err = d.sums.Remove(d.spec.Volume)
 	}
 	if d.path != "" {
 		err = errors.Join(err, ds.server.Remove(d.path))

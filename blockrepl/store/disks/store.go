@@ -1,0 +1,125 @@
+package disks
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+)
+
+// Comes from: package stores, which keeps a journal on each disk. Does: tells it which disk has the store of an image,
+// and lends it the means to survive a hung disk. Goes to: the probe, which opens and closes the stores.
+
+// Stores is the probe's view of package stores.
+type Stores interface {
+	// Attach is the last step of each probe of a directory. It opens the disk's store, if there is one, and may hang. An
+	// error fails the disk; an *Error supplies the disk's condition.
+	Attach(c Config, id string) error
+	// Detach closes the store of a disk that is given up. It must not block.
+	Detach(id string, why error)
+}
+
+// noStores serves a Set whose disks hold only images.
+type noStores struct{}
+
+func (noStores) Attach(Config, string) error { return nil }
+func (noStores) Detach(string, error)        {}
+
+// StoreDir returns the directory below path that belongs to the disk with that id.
+func StoreDir(path, id string) string { return imageDirOf(path, id) }
+
+// StoreDisk returns the disk whose store serves the images on the named disk. It returns false if that is the data
+// directory. It does no disk I/O.
+func (s *Set) StoreDisk(name string) (Disk, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	d := s.find(name)
+	if d != nil && d.lvm != nil {
+		d = s.find(d.Store)
+	}
+	if d == nil || d.lvm != nil {
+		return Disk{}, false
+	}
+	return d.Disk, true
+}
+
+// LocateStore is like Locate, for the store of the disk with that id.
+func (s *Set) LocateStore(id string) Location {
+	at, _, _ := s.locate(storeLink(id))
+	return at
+}
+
+func storeLink(id string) link { return link{target: "the store " + dirPrefix + id, id: id} }
+
+// RunOn calls f for the working disk with that id. It returns early if the disk is given up.
+func (s *Set) RunOn(id string, f func(Config) error) error {
+	at, d, g := s.locate(storeLink(id))
+	if d == nil {
+		return at.Err
+	}
+	now, _ := s.current(d)
+	_, err := ask(g.Run, func() (bool, error) { return true, f(now.Config) })
+	return err
+}
+
+// ProbeSoon starts the next probe of the disk with that id now.
+func (s *Set) ProbeSoon(id string) {
+	if _, d, _ := s.locate(storeLink(id)); d != nil {
+		clock.Signal(d.wake)
+	}
+}
+
+// Searched reports whether Found is complete for the working disks, and for the thin pools that use the store of the
+// named disk.
+func (s *Set) Searched(name string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return !slices.ContainsFunc(s.disks, func(d *disk) bool {
+		return (d.State == OK || d.Name == name || d.Store == name) && (d.State != OK || !d.examined.Load())
+	})
+}
+
+// HoldsImageFiles reports whether a copy's image lies in the directory of a disk.
+func (s *Set) HoldsImageFiles() bool {
+	for path, l := range s.scan() {
+		if isHandle(path) && l.id != "" && !l.thin {
+			return true
+		}
+	}
+	return false
+}
+
+// ProbeDir writes and syncs one block in dir, as the probe of a disk does. It may hang.
+func ProbeDir(files datadir.Files, dir string) error {
+	if err := writeProbe(files, filepath.Join(dir, probeName)); err != nil {
+		return fmt.Errorf("probe %s: %w", dir, err)
+	}
+	return nil
+}
+
+// WriteSealed durably stores content as JSON with a version and a checksum, like a disk's label.
+func WriteSealed[T any](files datadir.Files, path string, content T) error {
+	return writeSealed(files, path, content)
+}
+
+// ReadSealed reads the file that WriteSealed wrote. It returns nil if there is no such file.
+func ReadSealed[T any](files datadir.Files, path string) (*T, error) {
+	return readSealed[T](files, path)
+}
+
+// Gate runs calls to a disk, and releases their callers once it is shut.
+type Gate struct{ *gate }
+
+// NewGate returns an open Gate.
+func NewGate() Gate { return Gate{newGate()} }
+
+// Shut makes the waiting and all later calls return why. Only the first cause counts.
+func (g Gate) Shut(why error) { g.giveUp(why) }
+
+// Done returns a channel that Shut closes.
+func (g Gate) Done() <-chan struct{} { return g.shut }
+
+// Idle reports whether all calls have ended, also the abandoned ones.
+func (g Gate) Idle() bool { return g.running.Load() == 0 }
