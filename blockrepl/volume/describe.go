@@ -123,6 +123,9 @@ func (v opener) adoptFoundImage(start *saved.Start, o *image.Options) error {
 					return &image.Error{Op: "open", Path: o.Path, Err: err}
 				}
 			}
+			if _, err := v.host.Stores.For(f.Disk); err != nil { // before the link, as in Host.place
+				return err
+			}
 			if err := set.Adopt(o.Path, f); err != nil {
 				return err
 			}

@@ -91,6 +91,9 @@ func (v opener) chooseStore(start *saved.Start) error {
 	if !v.Store().IsData() || start.Last.Seq != 0 {
 		return nil
 	}
+	if err := v.inherit(start); !errors.Is(err, stores.ErrNoLog) {
+		return err
+	}
 	st, err := v.storeOn(v.host.DiskOf(v.opt.Image), start)
 	if err != nil || st.IsData() {
 		return err
@@ -112,10 +115,39 @@ func (v opener) chooseStore(start *saved.Start) error {
 	return err
 }
 
+// inherit makes a volume that `volume recover` is about to create run on the log that it has inherited from its image. It
+// returns stores.ErrNoLog for any other volume.
+func (v opener) inherit(start *saved.Start) error {
+	f, ok := v.host.Disks.Adopted(v.opt.Image)
+	if !ok || f.RecoveredAs.IsZero() || f.RecoveredAs != v.opt.UUID || v.published.uuid.Load() != nil {
+		return stores.ErrNoLog
+	}
+	c, err := v.host.Stores.Inherited(&f)
+	if err != nil {
+		return err
+	}
+	v.use(c)
+	v.inherited = true
+	*start, _, err = datadir.LoadSaved(c.Log)
+	return err
+}
+
+// loadInheritedSnapshots loads the snapshots that a recovered volume has before its creation, if any.
+func (v *Volume) loadInheritedSnapshots(last record.Seq) error {
+	if !v.inherited {
+		return nil
+	}
+	log, err := v.snapshotLog(datadir.SnapshotLogID)
+	if err != nil {
+		return err
+	}
+	return v.SnapshotStore.Load(log, last, 0, "")
+}
+
 // beginLog returns the log for the first state of a volume that has just got its uuid. It runs on the loop.
 func (v *Volume) beginLog(id record.VolumeID) (*journal.Log, error) {
 	st := v.Store()
-	if st.IsData() {
+	if st.IsData() || v.inherited {
 		return st.Journal.Log(id)
 	}
 	defer v.releaseLog()

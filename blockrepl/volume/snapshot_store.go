@@ -29,7 +29,7 @@ func (v *Volume) openSnapshotStore(start *saved.Start) error {
 		Image: v.Image, Self: v.host.ID, Records: v.log.Load, Wall: v.host.Wall, Logger: v.logr,
 		Log:     func() (*journal.Log, error) { return v.snapshotLog(datadir.SnapshotLogID) },
 		Fetched: func() (*journal.Log, error) { return v.snapshotLog(datadir.FetchedID) },
-		Reached: func(end record.Pos) { v.host.Data.HighWater.SetSnapshotLog(*v.published.uuid.Load(), end) },
+		Reached: func(end record.Pos) { v.host.Data.HighWater.SetSnapshotLog(v.ID(), end) },
 		Space:   v.Store().Reclaim, FileSystem: on.ID,
 		Trim:    func() { v.in.call(func() { v.Trim(v.SnapshotStore.Spared()) }) },
 		Mixed:   func() record.Seq { return record.Seq(v.published.mixedSeq.Load()) },
@@ -40,7 +40,7 @@ func (v *Volume) openSnapshotStore(start *saved.Start) error {
 		Removed: v.emitSnapshotRemoved, Excess: v.excess,
 	})
 	if v.published.uuid.Load() == nil {
-		return nil
+		return v.loadInheritedSnapshots(start.Last.Seq)
 	}
 	log, err := v.snapshotLog(datadir.SnapshotLogID)
 	if err != nil {
@@ -55,7 +55,7 @@ func (v *Volume) openSnapshotStore(start *saved.Start) error {
 	if start.Hard.Resync != nil {
 		broken = cmp.Or(broken, "the image is being copied from another server")
 	}
-	reached := v.host.Data.HighWater.SnapshotLog(*v.published.uuid.Load())
+	reached := v.host.Data.HighWater.SnapshotLog(v.ID())
 	err = v.SnapshotStore.Load(log, start.Last.Seq, reached, broken)
 	if err == nil && cmp.Or(start.DistrustReason, start.ImageMismatch) != "" {
 		err = v.SnapshotStore.SkipUnapplied(start.Hard.Checkpoint)
@@ -86,7 +86,7 @@ func (v *Volume) emitSnapshotRemoved(b *snapshot.Snapshot) {
 // snapshotLog opens one of the journal's logs that hold the old contents of the volume's snapshots. It discards a log
 // whose end is damaged, and returns an empty one.
 func (v *Volume) snapshotLog(idOf func(record.VolumeID) record.VolumeID) (*journal.Log, error) {
-	id := idOf(*v.published.uuid.Load())
+	id := idOf(v.ID())
 	log, err := v.Store().Snapshots.Log(id)
 	if _, corrupt := errors.AsType[*journal.CorruptError](err); !corrupt {
 		return log, err

@@ -84,6 +84,7 @@ type Volume struct {
 	home       atomic.Pointer[stores.Store]
 	anchor     atomic.Pointer[stores.Anchor] // nil unless the log is on a disk; the committer uses it
 	detached   bool                          // log is only the anchor of a copy on a disk
+	inherited  bool                          // log has records from before the volume's creation by `volume recover`
 	releaseLog func()                        // ends the hold on a new log; owned by the loop
 
 	// Owned by the loop.

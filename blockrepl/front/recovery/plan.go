@@ -130,7 +130,7 @@ func decide(q *client.RecoverRequest, f *facts) (p plan, err error) {
 	return p, nil
 }
 
-// lossWarnings returns warnings about writes that the image may lack, beyond those that were only in the lost journal.
+// lossWarnings returns warnings about writes that the image's copy never had.
 func (f *facts) lossWarnings(im *storage.Found) []string {
 	since := im.Since.Format("2006-01-02 15:04:05 MST")
 	switch {

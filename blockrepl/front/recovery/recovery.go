@@ -3,12 +3,13 @@
 //
 // # Promise
 //
-// The volume gets a new id, since its records, its snapshots and its numbers are lost. Its predecessor is given up, so a
+// The volume has the last writes and the snapshots that the image's disk has kept.
+// It gets a new id, since the server has lost its votes. Its predecessor is given up, so a
 // server that returns with it sets it aside. No image is changed before the new volume has a master, and none that may
 // be newer than the chosen one is changed at all. After a crash at any step the command can be repeated.
 //
 //	any server      asks all for their found images, and chooses one                      plan.go
-//	image's server  gives the predecessor up; notes the new id (RecoveredAs) beside each image;
+//	image's server  gives the predecessor up; copies the logs; notes the new id (RecoveredAs) beside each image;
 //	                creates the volume alone, like `volume init --as-is`
 //	other members   learn of it as if they had missed its creation, and begin with their own images
 //
@@ -22,6 +23,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
@@ -90,7 +92,7 @@ func (s *Service) listImages(_ context.Context, q query) (h inventory, err error
 	})
 	if v := s.server.VolumeByID(q.Volume); v != nil && !q.Volume.IsZero() {
 		h.Serving = v.State().Serving
-		h.Journal = v.Image != nil && v.Journal() != nil && v.Journal().Last().Seq > 0
+		h.Journal = v.Image != nil && !v.UUID().IsZero() && v.Journal() != nil && v.Journal().Last().Seq > 0
 	}
 	return h, nil
 }
@@ -165,37 +167,50 @@ func (s *Service) recoverHere(ctx context.Context, p plan) (r client.RecoverRepo
 	if holders := s.server.Directory().Metadata().Holders(q.Volume); len(holders) > 0 && holders[0].ID != p.GiveUp {
 		return r, fmt.Errorf("%w; give the image another name: blockrepl volume recover NAME --from %s", lifecycle.ErrExists, p.Image.Path)
 	}
-	if err := s.checkQuota(&p, &o); err != nil || q.DryRun {
+	if err := s.checkQuota(&p, &o); err != nil {
 		return r, err
 	}
-	if err := s.replace(ctx, &p, &o); err != nil {
+	loss, err := s.server.Storage().PlanInheritance(p.Image.Path, q.AcceptLoss)
+	if err != nil {
+		return r, fault.Because(client.CauseNeedsOverride, fmt.Errorf("%w: %w", lifecycle.ErrInUse, err))
+	}
+	if !q.DryRun {
+		loss, err = s.replace(ctx, &p, &o)
+	}
+	if loss != "" {
+		r.Warnings = append(r.Warnings, loss)
+	}
+	if err != nil || q.DryRun {
 		return r, err
 	}
 	r.UUID = o.UUID.String()
 	s.server.Emit(client.StateChange{Volume: q.Volume, Kind: client.EventRestored, Warn: true, Args: map[string]string{"image": p.Image.Path},
-		Text: "the volume was made again from the image " + p.Image.Path + "; it lacks the last writes and its snapshots"})
+		Text: "the volume was made again from the image " + p.Image.Path + "; " + cmp.Or(loss, "it has the last writes and the snapshots of that copy")})
 	return r, nil
 }
 
-// replace gives the predecessor up, and creates the volume o in its place.
-func (s *Service) replace(ctx context.Context, p *plan, o *volume.Options) error {
+// replace gives the predecessor up, and creates the volume o in its place. loss says what o lacks of the image's copy.
+func (s *Service) replace(ctx context.Context, p *plan, o *volume.Options) (loss string, err error) {
 	// A command that ran while this one waited for the image may have given the predecessor up.
 	if former, _ := s.server.Directory().Metadata().Volume(p.GiveUp); !p.GiveUp.IsZero() && !former.IsRemoved() {
 		if _, err := s.server.Lifecycle().RemoveWith(ctx, lifecycle.Removal{ID: p.GiveUp, Skip: lifecycle.Forced}); err != nil {
-			return fmt.Errorf("give up the former %s: %w", o.Name, err)
+			return "", fmt.Errorf("give up the former %s: %w", o.Name, err)
 		}
 	}
-	err := s.assignImages(ctx, p, o)
+	_, err = s.assignImage(ctx, assignRequest{Name: o.Name}) // an earlier attempt may have the image open
+	if err == nil {
+		loss, err = s.server.Storage().Inherit(ctx, p.Image.Path, o.UUID, p.Request.AcceptLoss, func() error { return s.assignImages(ctx, p, o) })
+	}
 	if err == nil {
 		err = s.server.CreateRecovered(ctx, *o, p.Request.NoMajority)
 	}
 	if err == nil {
-		return nil
+		return loss, nil
 	}
 	if client.IsRefusal(err) { // only the last step was refused
 		err = fmt.Errorf("%w: the recovery of %s has begun: %w", lifecycle.ErrIncomplete, o.Name, err)
 	}
-	return fmt.Errorf("%w; the image is unchanged, so the command can be repeated", err)
+	return "", fmt.Errorf("%w; the image is unchanged, so the command can be repeated", err)
 }
 
 // checkQuota returns a *directory.QuotaError if the new volume's project has no room for it, even without the predecessor.

@@ -2,11 +2,13 @@ package disks
 
 import (
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: package stores, which keeps a journal on each disk. Does: tells it which disk has the store of an image,
@@ -79,6 +81,25 @@ func (s *Set) Searched(name string) bool {
 	return !slices.ContainsFunc(s.disks, func(d *disk) bool {
 		return (d.State == OK || d.Name == name || d.Store == name) && (d.State != OK || !d.examined.Load())
 	})
+}
+
+// MayHaveImageOf reads the descriptions of all images that the named disk's store serves. The result reports whether
+// another data directory may have left one of them as an image of a volume.
+func (s *Set) MayHaveImageOf(store string) func(record.VolumeID) bool {
+	unknown := slices.ContainsFunc(s.Found(), func(f Found) bool { return f.Undescribed != nil })
+	var volumes []record.VolumeID
+	links := s.scan()
+	for _, path := range slices.Sorted(maps.Keys(links)) {
+		if d, _ := s.StoreDisk(s.Of(path)); d.Name != store {
+			continue
+		}
+		d, foreign, err := s.Foreign(path)
+		unknown = unknown || err != nil
+		if foreign {
+			volumes = append(volumes, d.Volume, d.RecoveredAs)
+		}
+	}
+	return func(id record.VolumeID) bool { return unknown || slices.Contains(volumes, id) }
 }
 
 // HoldsImageFiles reports whether a copy's image lies in the directory of a disk.

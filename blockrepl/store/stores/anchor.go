@@ -37,6 +37,9 @@ func (a *Anchor) Note(s *saved.Store, last record.Pos) error {
 	if s.Memory != nil {
 		a.state.Memory = s.Memory
 	}
+	if a.state.Hard.State.IsZero() { // a recovered volume has its log before it is created
+		return nil
+	}
 	if datadir.VoteOf(&a.state.Hard) == a.home.Vote && a.state.ClientMap.Size == a.sizeBytes && last.Seq >= a.home.Last.Seq && s.Reset == nil {
 		return nil
 	}

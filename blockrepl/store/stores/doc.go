@@ -35,6 +35,7 @@
 //	set.go      Set: opens and closes the stores for the disks' probes
 //	anchor.go   Anchor: the votes in the data directory
 //	resume.go   compares a log with its anchor, and replaces a lost log
+//	inherit.go  gives a recovered volume the last writes and the snapshots of its image
 //	sweep.go    deletes the logs that no copy uses
 //	space.go    the free space of a store
 //

@@ -94,7 +94,7 @@ func (st *Store) dropLogs(id record.VolumeID) error {
 	case anchor.Last().Seq == 0:
 		return nil
 	}
-	return write(anchor, journal.Batch{Reset: &record.Pos{}})
+	return anchor.Clear()
 }
 
 func snapshotLogs(id record.VolumeID) []record.VolumeID {

@@ -141,18 +141,17 @@ func (s *Set) usedLogs(st *Store) (map[record.VolumeID]bool, error) {
 		return nil, nil
 	}
 	volumes := st.holds.list() // before the anchors, because a hold ends once its anchor is written
-	undescribed := false
 	for _, f := range set.Found() {
 		volumes = append(volumes, volumesOf(&f)...)
-		undescribed = undescribed || f.Undescribed != nil
 	}
 	ids, err := st.Journal.Volumes()
 	if err != nil {
 		return nil, err
 	}
+	hasImage := sync.OnceValue(func() func(record.VolumeID) bool { return set.MayHaveImageOf(st.Disk) })
 	for _, id := range ids {
 		home, err := s.HomeOf(id)
-		if err != nil || home == st.ID || undescribed && s.isForeign(st, id) {
+		if err != nil || home == st.ID || s.isForeign(st, id) && hasImage()(id) {
 			volumes = append(volumes, id)
 		}
 	}
@@ -167,11 +166,7 @@ func (s *Set) usedLogs(st *Store) (map[record.VolumeID]bool, error) {
 
 // isForeign reports whether a log may belong to another data directory.
 func (s *Set) isForeign(st *Store, id record.VolumeID) bool {
-	log, err := st.Journal.Log(id)
-	if err != nil {
-		return true
-	}
-	owner, err := datadir.LoadOwner(log)
+	_, owner, err := st.ownedLog(id)
 	return err != nil || !owner.IsZero() && owner != s.o.Data.Identity.Incarnation
 }
 

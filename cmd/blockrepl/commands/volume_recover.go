@@ -27,8 +27,8 @@ func volumeRecoverCommand() *cli.Command {
 		Usage:     "make a volume again from an image that outlived its data directory",
 		UsageText: "blockrepl volume recover VOLUME [--from FILE] [--no-majority] [--accept-loss]\nblockrepl volume recover --all",
 		Description: `Makes VOLUME again from its newest image, after all its copies have lost their data
-directories. It gets its size, options and servers back, and a new id. The last writes and
-the snapshots were in the lost journal, so check the file system before you mount it.
+directories. It gets its size, options and servers back, and a new id. If the image's disk
+has the copy's log, the last writes and the snapshots return too; otherwise the command warns.
 "blockrepl disk list" names the images. See docs/servers/disasters.md.
 
 With --from it uses that image, and VOLUME may be a new name. With --all it recovers each
@@ -43,7 +43,7 @@ EXAMPLES:
 		Flags: withTimeout(adminFlags(
 			&cli.StringFlag{Name: "from", Usage: "use the image `FILE`, as \"disk list\" names it"},
 			&cli.BoolFlag{Name: "all", Usage: "recover all unreachable volumes that have an image"},
-			&cli.BoolFlag{Name: "accept-loss", Usage: "use a partial image, or give up a copy that has its journal"},
+			&cli.BoolFlag{Name: "accept-loss", Usage: "use a partial image, or give up a copy or a log that cannot be used"},
 			noMajorityFlag(), dryRunFlag()), recoverTimeout),
 		Action: adminAction(anyArguments, volumeRecover),
 	}
@@ -67,8 +67,7 @@ func volumeRecover(c *cli.Context, a *client.Client) error {
 	})
 }
 
-const afterRecovery = `The last writes and the snapshots were in the lost journal.
-next: check the file system before you mount it, as with e2fsck -f or xfs_repair`
+const afterRecovery = `next: check the file system before you mount it, as with e2fsck -f or xfs_repair`
 
 func printRecovered(c *cli.Context, w io.Writer, r *client.RecoverReport) {
 	fmt.Fprintf(w, "%s %s on %s, from the image %s on %s\n", r.Volume, would(c, "is back", "would be back"), strings.Join(r.Members, ", "), r.Image.Path, r.Image.Server)

@@ -1,0 +1,84 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
+	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: `volume recover`. Does: checks that a found image still matches the log on its disk, and decides what the new
+// volume inherits. Goes to: package stores, which copies the logs.
+
+const acceptLossAdvice = "add --accept-loss to recover the volume without them"
+
+func withoutLog(why error) string {
+	return fmt.Sprintf("the volume lacks its last writes and its snapshots: %v", why)
+}
+
+// PlanInheritance is the dry run of Inherit. It does not read the image.
+func (s *Storage) PlanInheritance(path string, acceptLoss bool) (warning string, err error) {
+	f, err := s.foundAt(path)
+	if err != nil {
+		return "", err
+	}
+	_, err = s.host.Stores.LogOf(&f.on)
+	return judgeLogError(err, acceptLoss)
+}
+
+// judgeLogError turns the reason why a log cannot be inherited into a warning if the recovery may continue without it.
+func judgeLogError(err error, acceptLoss bool) (warning string, _ error) {
+	switch {
+	case err == nil:
+		return "", nil
+	case acceptLoss || errors.Is(err, stores.ErrNoLog):
+		return withoutLog(err), nil
+	}
+	return "", fault.WithFlagAdvice(fmt.Errorf("the last writes or the snapshots cannot be recovered: %w", err), acceptLossAdvice)
+}
+
+// Inherit gives the new volume heir the last writes and the snapshots of the found image at path, which must not be open.
+// It then calls bequeath, which must note the heir beside the image. The warning says what the heir lacks.
+func (s *Storage) Inherit(ctx context.Context, path string, heir record.VolumeID, acceptLoss bool, bequeath func() error) (warning string, err error) {
+	f, err := s.foundAt(path)
+	if err != nil {
+		return "", err
+	}
+	log, err := s.matchingLog(&f)
+	if err == nil {
+		defer log.Store.Keep(heir)()
+		if err = s.host.Stores.Inherit(ctx, log, heir, true); err != nil && acceptLoss {
+			warning = fmt.Sprintf("the volume lacks its snapshots: %v", err)
+			err = s.host.Stores.Inherit(ctx, log, heir, false)
+		}
+	}
+	if err != nil {
+		warning, err = judgeLogError(err, acceptLoss && ctx.Err() == nil)
+	}
+	if err != nil {
+		return "", err
+	}
+	return warning, bequeath()
+}
+
+// matchingLog returns the log of a found image, unless the image was changed without it, for example by mounting it.
+func (s *Storage) matchingLog(f *Found) (*stores.FoundLog, error) {
+	log, err := s.host.Stores.LogOf(&f.on)
+	if err != nil {
+		return nil, err
+	}
+	img, _, err := s.host.OpenImage(image.Options{Path: f.on.Handle, Size: f.Description.Size, Grow: true})
+	if err != nil {
+		return nil, err
+	}
+	defer img.Close() // nothing was written
+	if why := apply.NewSampler(img, s.host.Logger).Unlike(log.Image.Samples, log.Start.Hard.Checkpoint); why != "" {
+		return nil, errors.New(why)
+	}
+	return log, nil
+}
