@@ -107,6 +107,7 @@ func (l peerAdapter) Frame(dst []*record.Record, epoch record.Epoch, from, to re
 	recs := v.ring.Get(dst, from, to, peer.FrameRecords, peer.FrameBytes)
 	own = len(recs) == 0
 	if own {
+		defer v.SnapshotStore.PinLogs()()
 		recs, err = apply.ReadLog(v.log.Load(), dst, from, to, peer.FrameRecords, peer.FrameBytes)
 	}
 	switch {

@@ -79,6 +79,7 @@ func (v *Volume) wouldClone(off, n int64) bool {
 // Records returns the first one or more of the records from..to, from memory if possible, and otherwise from the
 // journal.
 func (v *Volume) Records(from, to record.Seq, recordsMax int, bytesMax int64) ([]*record.Record, error) {
+	defer v.SnapshotStore.PinLogs()()
 	return v.ring.Read(v.log.Load(), nil, from, to, recordsMax, bytesMax)
 }
 

@@ -147,9 +147,11 @@ func (a *scrubAdapter) Sync() error      { return a.v.Checkpoint() }
 func (a *scrubAdapter) Failed(err error) { a.v.fail("image", err) }
 
 func (a *scrubAdapter) Save(st *scrub.State) error {
-	p, err := a.v.log.Load().Write(journal.Batch{Meta: datadir.ScrubOps(st), Urgent: true})
-	if err != nil {
-		return err
-	}
-	return p.Wait()
+	return a.v.ChangeJournal(func(log *journal.Log) error {
+		p, err := log.Write(journal.Batch{Meta: datadir.ScrubOps(st), Urgent: true})
+		if err != nil {
+			return err
+		}
+		return p.Wait()
+	})
 }

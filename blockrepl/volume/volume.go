@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pending"
@@ -86,6 +87,10 @@ type Volume struct {
 	detached   bool                          // log is only the anchor of a copy on a disk
 	inherited  bool                          // log has records from before the volume's creation by `volume recover`
 	releaseLog func()                        // ends the hold on a new log; owned by the loop
+
+	// For the move to another store (move.go).
+	movingStore atomic.Bool
+	logChange   clock.Mutex // see ChangeJournal
 
 	// Owned by the loop.
 	eff         replica.Effects

@@ -42,6 +42,15 @@ type Storage interface {
 	Families(ids []record.VolumeID) map[record.VolumeID]relocate.Family
 	// Prepare creates a blank image for a running copy on another disk.
 	Prepare(ctx context.Context, volume record.VolumeID, disk string) (relocate.Target, error)
+	// Logs returns where the copies have their logs, and where those belong once the server is upgraded.
+	Logs() []Log
+	// LogBytes returns the size of a log and its old contents.
+	LogBytes(Log) int64
+	// MoveLog moves a copy's log to the store of a disk.
+	MoveLog(ctx context.Context, volume record.VolumeID, disk string, p relocate.Progress) error
+	// HeldBack reports whether all logs stay in the data directory, as in release 0.5.0. Upgrade durably ends that.
+	HeldBack() bool
+	Upgrade() error
 }
 
 // Image is the data of a volume on a disk.
@@ -49,6 +58,7 @@ type Image struct {
 	ID         record.VolumeID
 	Name, Disk string
 	Kept       *client.KeptVolume // nil unless it is a removed volume or a former copy
+	Failed     bool               // the volume runs, but its image has failed or is not open
 }
 
 // DiskRequest concerns a disk of the receiver.
@@ -65,6 +75,7 @@ type DiskReport struct {
 	Copies   []relocate.Status   `json:"copies,omitempty"`
 	Kept     []client.KeptVolume `json:"kept,omitempty"`
 	Strays   []string            `json:"strays,omitempty"`
+	Upgrades []client.CopyMove   `json:"upgrades,omitempty"` // the answer to upgradeRoute
 }
 
 // moveLocally drives the moves between this server's disks, and announces to the peers which copies fit on no other
@@ -75,7 +86,7 @@ func (h *Healer) moveLocally(ctx context.Context) error {
 	}
 	leaving := []record.VolumeID{}
 	for _, m := range h.mover.Moves() {
-		if m.Obstacle != "" && !m.Requested {
+		if m.Obstacle != "" && !m.Requested && (!m.Log || slices.Contains(h.Storage.Draining(), m.From)) {
 			leaving = append(leaving, m.ID)
 		}
 	}
@@ -128,6 +139,12 @@ func (h *Healer) copies(ctx context.Context, match func(Image) bool) (list []rel
 	if len(ids) > 0 {
 		families = h.Storage.Families(ids)
 	}
+	logBytes := map[record.VolumeID]int64{}
+	for _, l := range h.logs() {
+		if _, ok := known[l.ID]; ok {
+			logBytes[l.ID] = h.Storage.LogBytes(l)
+		}
+	}
 	beside := map[string][]string{}
 	for _, im := range images {
 		if _, asked := beside[im.Disk]; !asked {
@@ -136,6 +153,7 @@ func (h *Healer) copies(ctx context.Context, match func(Image) bool) (list []rel
 		c, ok := known[im.ID]
 		c.Beside = beside[im.Disk]
 		c.Family = families[im.ID]
+		c.LogBytes = logBytes[im.ID]
 		c.ID = im.ID
 		c.Name = im.Name
 		c.Disk = im.Disk
@@ -194,7 +212,8 @@ func (h *Healer) listDisk(ctx context.Context, q DiskRequest) (DiskReport, error
 	if err != nil {
 		return r, err
 	}
-	r.Copies = relocate.Plan(forecast, h.copies(ctx, func(im Image) bool { return im.Disk == q.Name }), moves)
+	images := h.copies(ctx, func(im Image) bool { return im.Disk == q.Name }) // before the logs, which move later
+	r.Copies = relocate.Plan(forecast, append(images, h.logsLeftOn(q.Name)...), moves)
 	r.Strays = h.Storage.Strays(q.Name)
 	for _, im := range h.Storage.Images() {
 		if im.Disk == q.Name && im.Kept != nil {
@@ -213,17 +232,31 @@ func (h moverHost) Copies(ctx context.Context, disks []string) []relocate.Copy {
 	return h.copies(ctx, func(im Image) bool { return slices.Contains(disks, im.Disk) })
 }
 
+func (h moverHost) Logs() []relocate.Copy { return h.logCopies(h.logs()) }
+
+func (h moverHost) MoveLog(ctx context.Context, c relocate.Copy, p relocate.Progress) error {
+	h.Logger.Info("moving a copy's log and snapshots to another disk", "volume", c.Name, "from", c.Disk, "to", c.LogTo, "bytes", c.DataBytes)
+	return h.Storage.MoveLog(ctx, c.ID, c.LogTo, p)
+}
+
 func (h moverHost) Prepare(ctx context.Context, c relocate.Copy, disk string) (relocate.Target, error) {
 	h.Logger.Info("moving a copy to another disk", "volume", c.Name, "from", c.Disk, "to", disk, "bytes", c.DataBytes)
 	return h.Storage.Prepare(ctx, c.ID, disk)
 }
 
 func (h moverHost) Ended(st relocate.Status, err error) {
+	what := "copy"
+	if st.Log {
+		if err == nil { // a copy has one such event, when its image moves
+			return
+		}
+		what = "copy's log"
+	}
 	e := client.StateChange{Volume: st.Volume, Kind: client.EventRelocated, Text: fmt.Sprintf("the copy has moved from disk %s to %s", st.From, st.To),
 		Args: map[string]string{"from": st.From, "to": st.To}}
 	if err != nil {
 		e.Kind = client.EventNotRelocated
-		e.Text = fmt.Sprintf("the copy stays on disk %s, and has not moved to %s: %v", st.From, st.To, err)
+		e.Text = fmt.Sprintf("the %s stays on disk %s, and has not moved to %s: %v", what, st.From, st.To, err)
 		e.Warn = !errors.Is(err, relocate.ErrCanceled)
 		e.Args["reason"] = err.Error()
 	}

@@ -53,6 +53,8 @@ type noStorage struct{ Storage }
 func (noStorage) Load(record.VolumeID) (l placement.Load, unfit string) { return l, "" }
 func (noStorage) UnservedNames() []string                               { return nil }
 
+func (noStorage) HeldBack() bool     { return false }
+func (noStorage) Logs() []Log        { return nil }
 func (noStorage) Draining() []string { return nil }
 func (noStorage) Tags() []string     { return nil }
 func (noStorage) Images() []Image    { return nil }

@@ -180,10 +180,11 @@ func (h *Healer) report(ctx context.Context, q Query) Report {
 		}
 	}
 	for _, st := range h.mover.Moves() {
-		if st.Requested || st.Obstacle == "" { // a copy that must go to another server is reported by its master
+		if !st.Log && (st.Requested || st.Obstacle == "") { // a copy that must go to another server is reported by its master
 			r.Local = append(r.Local, localMove(h.ID, st))
 		}
 	}
+	r.Local = append(r.Local, h.logMoves(h.logs())...)
 	if q.Plan {
 		r.Disks = h.diskOfEach()
 	}

@@ -39,9 +39,12 @@ func (s *Storage) Prepare(_ context.Context, id record.VolumeID, disk string) (r
 	t := &moveTarget{s: s, v: v, disk: disk, handle: disks.Spare(fmt.Sprintf("%s.%.8s", v.Path(), id))}
 	o := image.Options{Path: t.handle, Size: v.Image.Size(), Create: true}
 	if !s.host.WriteTwice {
-		o.ReflinkFrom = s.host.RecordsDir()
+		o.ReflinkFrom = v.Store().LogDir // the move of the log changes it
 	}
-	err := s.Lifecycle.RemoveImage(t.handle)
+	_, err := s.host.Stores.For(disk) // before the link, which would otherwise look like one of release 0.5.0 after a crash
+	if err == nil {
+		err = s.Lifecycle.RemoveImage(t.handle)
+	}
 	if err == nil {
 		err = s.host.Disks.Place(t.handle, disk)
 	}

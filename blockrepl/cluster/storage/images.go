@@ -103,7 +103,7 @@ func (s *Storage) byHandle() map[string]heal.Image {
 	images := map[string]heal.Image{}
 	for _, v := range s.host.All() {
 		if id := v.ID(); !v.State().Witness && !id.IsZero() && v.InDataDir() {
-			images[v.Path()] = heal.Image{ID: id, Name: v.Name(), Disk: s.host.Disks.Of(v.Path())}
+			images[v.Path()] = heal.Image{ID: id, Name: v.Name(), Disk: s.host.Disks.Of(v.Path()), Failed: v.Image == nil || v.ImageFailure() != nil}
 		}
 	}
 	for _, e := range s.Lifecycle.Removed() {

@@ -36,6 +36,7 @@ const (
 	UnusableDisk        client.FindingKind = "disk-unusable"
 	FullDisk            client.FindingKind = "disk-full"
 	FillingDisk         client.FindingKind = "disk-filling"
+	UpgradableDisks     client.FindingKind = "disk-upgrade"
 	FoundImage          client.FindingKind = "image-found"
 	SnapshotsAtRisk     client.FindingKind = "snapshots-at-risk"
 	FailingAudit        client.FindingKind = "audit-failing"
@@ -108,6 +109,7 @@ var Kinds = []Description{
 	{Kind: UnusableDisk, Severity: client.SeverityNotice},
 	{Kind: FullDisk, Severity: client.SeverityNotice},
 	{Kind: FillingDisk, Severity: client.SeverityHint},
+	{Kind: UpgradableDisks, Severity: client.SeverityHint},
 	{Kind: FoundImage, Severity: client.SeverityNotice},
 	{Kind: SnapshotsAtRisk, Severity: client.SeverityNotice},
 	{Kind: FailingAudit, Severity: client.SeverityNotice},

@@ -99,6 +99,9 @@ func (d *API) report(ctx context.Context, q *reportQuery) (client.Status, overvi
 	if why, next := d.server.Storage().Leftovers.Troubles(); why != "" {
 		finding.AddToServer(&r.Server, finding.New(finding.FoundImage, why, finding.Advise("on %s: %v", st.Server, next)))
 	}
+	if d.server.Storage().HeldBack() {
+		finding.AddToServer(&r.Server, upgradableDisks(st.Server))
+	}
 	for _, p := range d.host.Plugs {
 		if p.Report != nil {
 			p.Report(&r)
@@ -114,6 +117,12 @@ func (d *API) report(ctx context.Context, q *reportQuery) (client.Status, overvi
 		w.Served.ReadBytes, w.Served.WrittenBytes, _ = v.Traffic()
 	}
 	return st, r
+}
+
+// upgradableDisks is the finding for a server whose disks hold only images, as in release 0.5.0.
+func upgradableDisks(server string) client.Finding {
+	return finding.New(finding.UpgradableDisks, "the copies on its disks keep their logs and snapshots in the data directory, which limits their speed and space",
+		finding.If("you will not go back to 0.5.0", finding.Run("disk upgrade", server)))
 }
 
 // unusableDisks returns a finding for each of this server's disks that has failed or is not configured.

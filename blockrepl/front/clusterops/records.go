@@ -121,11 +121,11 @@ func number(text string, unset uint64) (uint64, error) {
 }
 
 func (s *service) drop(_ context.Context, v *volume.Volume, q client.DropRequest) (client.DropReport, error) {
-	log, err := journalOf(v)
-	if err != nil {
+	if _, err := journalOf(v); err != nil {
 		return client.DropReport{}, err
 	}
-	if err := log.DropQuarantine(q.Quarantine); errors.Is(err, journal.ErrNoQuarantine) {
+	err := v.ChangeJournal(func(log *journal.Log) error { return log.DropQuarantine(q.Quarantine) })
+	if errors.Is(err, journal.ErrNoQuarantine) {
 		return client.DropReport{}, fmt.Errorf("%w: %w", server.ErrNotFound, err)
 	} else if err != nil {
 		return client.DropReport{}, err

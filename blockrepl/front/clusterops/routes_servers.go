@@ -43,6 +43,11 @@ func (s *service) serverRoutes() []operation.Route {
 		Summary: "Move all copies off a disk.",
 		Handler: fleetCommand(s, "drain-disk", (*heal.Healer).DrainDisk),
 	}, {
+		Name:    "disk upgrade",
+		Pattern: "POST /v1/upgrade-disks", Action: access.ManageServers, Changes: true,
+		Summary: "Move the logs and snapshots of copies from the data directory to the disks of their images.",
+		Handler: fleetCommand(s, "upgrade-disks", (*heal.Healer).UpgradeDisks),
+	}, {
 		Name:    "server heal",
 		Pattern: "POST /v1/heal", Action: access.ManageServers, Changes: true,
 		Summary: "Replace the copies of servers that are away.", ReplacedBy: healsPattern,

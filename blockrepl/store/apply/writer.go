@@ -197,6 +197,9 @@ func (w *Writer) Trim(upto record.Seq) (trimmed record.Seq, err error) {
 	return upto, err
 }
 
+// Flush has done closed once the batches that the journal has accepted are reported as stored or failed.
+func (w *Writer) Flush(done chan<- struct{}) { w.queue <- storing{flushed: done} }
+
 // Close ends Run, once all that was written is durable or failed.
 func (w *Writer) Close() { close(w.queue) }
 
@@ -235,12 +238,17 @@ type storing struct {
 	at      replica.Time // when the batch was passed to the journal
 	state   *saved.Store // for WriterOptions.Synced, or nil
 	stalls  *StallWatch
+	flushed chan<- struct{} // if set, this is no batch; see Writer.Flush
 }
 
 // Run ends when queue is closed and everything in it is durable or failed.
 func (c *committer) Run() {
 	failed := false
 	for s := range c.queue {
+		if s.flushed != nil {
+			close(s.flushed)
+			continue
+		}
 		if failed {
 			s.stalls.end()
 			continue

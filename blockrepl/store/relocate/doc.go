@@ -3,9 +3,12 @@
 // # Promises
 //
 // The copy stays in sync throughout, and no other server takes part, so a volume's only copy can move too. Reads
-// continue. Changes to the image wait for the switch, and never longer than Options.Patience at a time. The checksums
-// and snapshots lie in the data directory and stay there, so damage remains visible. After a crash the image's path
-// leads to a file that holds everything up to the last checkpoint, and the server deletes the other one.
+// continue. Changes wait for the new disk, but never longer than Options.Patience at a time. Checksums are copied, and
+// never computed anew, so damage remains visible.
+//
+// The image moves first, and then the log with the snapshots, the checksums and the record of changes. Each of the two has
+// one atomic commit in the data directory: the image's link, and the log's anchor (see package stores). Any combination of
+// them is a whole copy. After a crash the server deletes what neither names, and moves a log that was left behind.
 //
 // # The walk of a move
 //
@@ -16,6 +19,9 @@
 //	   image/relatives.go  the first pass reflinks the blocks that a clone or its source on the new disk has too
 //	4  move.go          changes wait, the last blocks are copied, and both files are fsynced
 //	5  image/mirror.go  the image's link is switched, and the open image takes the new file
+//	6  logs.go          the logs, checksums and record of changes are copied to the store of the image's disk
+//	7  logs_running.go  their writers wait, the rest is copied, the anchor is written, and the writers take the new store
 //
 // Package heal asks the masters to replace the copies that must leave. `server balance --move-copies` enters at step 2.
+// `disk upgrade` needs only steps 6 and 7.
 package relocate

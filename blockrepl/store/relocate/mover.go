@@ -40,6 +40,10 @@ type Host interface {
 	Draining() []string
 	// Copies returns the copies on the given disks.
 	Copies(ctx context.Context, disks []string) []Copy
+	// Logs returns the logs that have to move to another store.
+	Logs() []Copy
+	// MoveLog moves one of them.
+	MoveLog(ctx context.Context, c Copy, p Progress) error
 	// Prepare creates a blank image for a copy on another disk.
 	Prepare(ctx context.Context, c Copy, disk string) (Target, error)
 	// Ended tells the server that an attempt to move a copy has ended. err is nil if the copy has moved.
@@ -99,7 +103,7 @@ func New(o Options) *Mover { return &Mover{Options: o, moves: map[record.VolumeI
 func (m *Mover) Request(c Copy, disk string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if j := m.moves[c.ID]; j == nil || j.requestedDisk != "" && j.attempt == nil {
+	if j := m.moves[c.ID]; j == nil || (j.requestedDisk != "" || j.LogTo != "") && j.attempt == nil {
 		m.planLocked(c, disk)
 	}
 }
@@ -126,10 +130,11 @@ func (m *Mover) dropLocked(id record.VolumeID) {
 func (m *Mover) Round(ctx context.Context, limit int) (active bool) {
 	draining := m.Host.Draining()
 	sources, known := m.beginRound(draining)
-	if len(sources) == 0 {
-		return false
+	var copies []Copy
+	if len(sources) > 0 {
+		copies = m.Host.Copies(ctx, sources)
 	}
-	copies := m.Host.Copies(ctx, sources)
+	copies = m.withLogs(copies, m.Host.Logs(), draining)
 	if len(copies)+len(known) == 0 {
 		return false
 	}
@@ -156,6 +161,20 @@ func (m *Mover) Round(ctx context.Context, limit int) (active bool) {
 		}
 	}
 	return len(m.moves) > 0
+}
+
+// withLogs returns at most one entry for each volume: its image if that has to move, because the log would have to follow it
+// again, and otherwise its log.
+func (m *Mover) withLogs(images, logs []Copy, draining []string) []Copy {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	moving := map[record.VolumeID]bool{}
+	images = slices.DeleteFunc(images, func(c Copy) bool {
+		j := m.moves[c.ID]
+		moving[c.ID] = slices.Contains(draining, c.Disk) || j != nil && j.requestedDisk != "" && j.Disk == c.Disk
+		return !moving[c.ID]
+	})
+	return append(images, slices.DeleteFunc(logs, func(c Copy) bool { return moving[c.ID] })...)
 }
 
 // spaceRequestToStart returns the move's request for space on the disk that was assigned to it. It deducts shared
@@ -202,7 +221,9 @@ func (m *Mover) beginRound(draining []string) (sources []string, known []*transf
 			m.dropLocked(id)
 			continue
 		}
-		sources = append(sources, j.Disk)
+		if j.LogTo == "" {
+			sources = append(sources, j.Disk)
+		}
 		known = append(known, j)
 	}
 	slices.Sort(sources)
@@ -222,17 +243,17 @@ func (m *Mover) collectLocked(j *transfer, st jobs.State) {
 
 func (j *transfer) givenUp() bool { return j.requestedDisk != "" && j.failure != nil }
 
-// updateLocked adds a move for each copy on a draining disk, and cancels or drops the moves that are no longer wanted.
-// It returns the moves that wait to start.
+// updateLocked adds a move for each log, and for each copy on a draining disk. It cancels or drops the moves that are no
+// longer wanted. It returns the moves that wait to start.
 func (m *Mover) updateLocked(copies []Copy, draining []string, known []*transfer) (waiting []*transfer) {
 	wanted := map[*transfer]bool{}
 	for _, c := range copies {
 		j := m.moves[c.ID]
-		drained := slices.Contains(draining, c.Disk)
-		if drained && (j == nil || j.attempt == nil && (j.Disk != c.Disk || j.requestedDisk != "")) {
+		due := c.LogTo != "" || slices.Contains(draining, c.Disk)
+		if due && (j == nil || j.attempt == nil && (!j.isOf(&c) || j.requestedDisk != "")) {
 			j = m.planLocked(c, "")
 		}
-		if j == nil || j.Disk != c.Disk || !drained && j.requestedDisk == "" {
+		if j == nil || !j.isOf(&c) || !due && j.requestedDisk == "" {
 			continue
 		}
 		wanted[j] = true
@@ -257,6 +278,8 @@ func (m *Mover) updateLocked(copies []Copy, draining []string, known []*transfer
 	return waiting
 }
 
+func (j *transfer) isOf(c *Copy) bool { return j.Disk == c.Disk && j.LogTo == c.LogTo }
+
 func (j *transfer) leaves() int {
 	if j.noDisk != nil {
 		return 1
@@ -272,6 +295,7 @@ func (m *Mover) superviseLocked(disks []placement.Disk) (running int) {
 			continue
 		}
 		switch d := placement.FindDisk(disks, j.to); {
+		case j.LogTo != "": // the move ends by itself when its store fails or fills
 		case d == nil || d.Draining:
 			a.stop(errors.New("that disk is being drained"))
 		case d.Unfit != "":
@@ -313,7 +337,7 @@ func (m *Mover) startLocked(j *transfer, request reservation.SpaceRequest) bool 
 // even if it is stuck.
 func (m *Mover) move(ctx context.Context, c Copy, request reservation.SpaceRequest, written *atomic.Int64) error {
 	key := reservation.Key("move", c.ID)
-	ownFraction := float64(request.Bytes) / float64(max(1, c.DataBytes)) // written also counts the blocks that are shared
+	ownFraction := float64(request.Bytes-c.LogBytes) / float64(max(1, c.DataBytes)) // written also counts the blocks that are shared
 	request.Arrived = func() int64 { return int64(ownFraction * float64(written.Load())) }
 	to, err := m.Reservations.Take(key, request)
 	if err != nil {
@@ -321,6 +345,12 @@ func (m *Mover) move(ctx context.Context, c Copy, request reservation.SpaceReque
 	}
 	defer m.Reservations.Return(key)
 	defer context.AfterFunc(ctx, func() { m.Reservations.Return(key) })()
+	if c.LogTo != "" {
+		if err := m.Host.MoveLog(ctx, c, Progress{m.Pacer.NewGate(pacer.Drain), written}); err != nil {
+			return cmp.Or(context.Cause(ctx), err)
+		}
+		return nil
+	}
 	t, err := m.Host.Prepare(ctx, c, to.Name)
 	if err != nil {
 		return err
@@ -371,6 +401,9 @@ func (m *Mover) describe(j *transfer, l *client.Job) {
 	st := m.statusLocked(j)
 	l.Volume = st.Volume
 	l.Detail = "from disk " + st.From
+	if st.Log {
+		l.Detail = "log and snapshots " + l.Detail
+	}
 	l.Obstacle = cmp.Or(st.Obstacle, l.Obstacle)
 	switch {
 	case st.Running:

@@ -11,12 +11,16 @@ import (
 
 // Step 1 of a move between disks (see doc.go): chooses the target disk of each copy. This file is pure.
 
-// Copy is a volume's image on one of this server's disks.
+// Copy is a volume's image on one of this server's disks, or its log if LogTo is set.
 type Copy struct {
 	ID                   record.VolumeID
 	Name, Disk           string
 	Tags                 []string
 	SizeBytes, DataBytes int64
+	// LogBytes is the size of the log and the old contents that will follow the image.
+	LogBytes int64
+	// LogTo is the disk to which the log has to move. Disk and DataBytes then describe the log and the old contents.
+	LogTo string
 	// Beside lists the disks that share a drive with Disk. They are the last choice as targets, because a drain is
 	// meant to empty that drive.
 	Beside []string
@@ -30,8 +34,33 @@ type Copy struct {
 
 // spaceRequest returns the copy's request for space on another disk. The request gets a disk in avoid or c.Beside only
 // if no other disk fits.
-func (c *Copy) spaceRequest(avoid []string) reservation.SpaceRequest {
-	return reservation.SpaceRequest{Volume: c.ID, Request: placement.Request{Tags: c.Tags, Bytes: c.DataBytes, SizeBytes: c.SizeBytes}, Except: []string{c.Disk}, Avoid: slices.Concat(avoid, c.Beside)}
+func (c Copy) spaceRequest(avoid []string) reservation.SpaceRequest {
+	if c.LogTo != "" {
+		on := c.LogTo
+		if on == placement.DefaultDisk { // which is no disk of the forecast unless it has images
+			on = reservation.Journal
+		}
+		return reservation.SpaceRequest{On: on, Request: placement.Request{Bytes: c.DataBytes}, Accept: func(g reservation.Grant) error {
+			if lacks := g.Lacks(c.DataBytes); lacks > 0 {
+				return lacksSpace(c.LogTo, lacks)
+			}
+			return nil
+		}}
+	}
+	return reservation.SpaceRequest{Volume: c.ID, Request: placement.Request{Tags: c.Tags, Bytes: c.DataBytes + c.LogBytes, SizeBytes: c.SizeBytes}, Except: []string{c.Disk}, Avoid: slices.Concat(avoid, c.Beside)}
+}
+
+// LogTarget returns the disk to which a copy's log has to move, or "". The image is on the disk image, and the log on the disk
+// log. The log belongs on the disk wanted, unless its place there is taken or that disk is being drained.
+func LogTarget(image, log, wanted string, taken bool, draining []string) string {
+	closed := func(disk string) bool { return disk != placement.DefaultDisk && slices.Contains(draining, disk) }
+	switch {
+	case log != wanted && !closed(wanted) && (!taken || wanted == placement.DefaultDisk):
+		return wanted
+	case log != image && closed(log):
+		return placement.DefaultDisk
+	}
+	return ""
 }
 
 // Family describes the copies that descend from one volume by cloning, and so may share blocks. Shared refers to the
@@ -58,7 +87,7 @@ func onlyOnDisk(c reservation.SpaceRequest, disk string, forecast *reservation.F
 // reflink, the shared blocks need no space.
 func (c *Copy) besideRelative(request reservation.SpaceRequest, disk string, forecast *reservation.Forecast) reservation.SpaceRequest {
 	if slices.Contains(c.Family.Reflinking, disk) {
-		request.Bytes -= int64(c.Family.Shared * float64(request.Bytes))
+		request.Bytes -= int64(c.Family.Shared * float64(c.DataBytes))
 	}
 	return onlyOnDisk(request, disk, forecast)
 }
@@ -95,13 +124,15 @@ func (p *planning) take(c *Copy, request reservation.SpaceRequest) (disk string,
 	if err == nil {
 		p.expect(c, to.Name)
 	}
-	return to.Name, err
+	return cmp.Or(c.LogTo, to.Name), err
 }
 
 // largestFirst sorts copies by descending size, so that the small ones fill the gaps. It does not sort by DataBytes,
-// because the data grows, and the order would not be stable.
+// because the data grows, and the order would not be stable. Logs come before images, because they have no choice of disk.
 func largestFirst(copies []Copy) {
-	slices.SortFunc(copies, func(a, b Copy) int { return cmp.Or(cmp.Compare(b.SizeBytes, a.SizeBytes), cmp.Compare(a.Name, b.Name)) })
+	slices.SortFunc(copies, func(a, b Copy) int {
+		return cmp.Or(cmp.Compare(b.LogTo, a.LogTo), cmp.Compare(b.SizeBytes, a.SizeBytes), cmp.Compare(a.Name, b.Name))
+	})
 }
 
 // Status is a move between two disks: planned, waiting or under way. Servers exchange it as JSON.
@@ -113,6 +144,7 @@ type Status struct {
 	DataBytes int64           `json:"data_bytes"`
 	Requested bool            `json:"ordered,omitempty"` // by Mover.Request, not by a drain
 	Running   bool            `json:"running,omitempty"`
+	Log       bool            `json:"log,omitempty"` // the log moves, and the image does not
 	// Obstacle is why no disk fits, or why the move keeps failing. If the copy's disk is being drained, the copy must
 	// then leave the server.
 	Obstacle    string `json:"obstacle,omitempty"`
@@ -126,7 +158,7 @@ func Plan(forecast *reservation.Forecast, copies []Copy, moves []Status) (plan [
 	largestFirst(copies)
 	p := newPlanning(forecast)
 	for _, c := range copies {
-		i := slices.IndexFunc(moves, func(m Status) bool { return m.ID == c.ID && m.From == c.Disk })
+		i := slices.IndexFunc(moves, func(m Status) bool { return m.ID == c.ID && m.From == c.Disk && m.Log == (c.LogTo != "") })
 		if i >= 0 && (moves[i].Running || moves[i].Obstacle != "") {
 			if moves[i].Running {
 				p.expect(&c, moves[i].To)
@@ -144,7 +176,7 @@ func Plan(forecast *reservation.Forecast, copies []Copy, moves []Status) (plan [
 }
 
 func (c *Copy) status(to string, obstacle error) Status {
-	st := Status{ID: c.ID, Volume: c.Name, From: c.Disk, To: to, DataBytes: c.DataBytes}
+	st := Status{ID: c.ID, Volume: c.Name, From: c.Disk, To: to, DataBytes: c.DataBytes + c.LogBytes, Log: c.LogTo != ""}
 	if obstacle != nil {
 		st.Obstacle = obstacle.Error()
 	}

@@ -3,6 +3,7 @@ package relocate
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -245,6 +246,10 @@ func (h *host) Copies(_ context.Context, disks []string) (list []Copy) {
 	})
 	return list
 }
+
+// The copies of these tests have no logs to move.
+func (h *host) Logs() []Copy                                  { return nil }
+func (h *host) MoveLog(context.Context, Copy, Progress) error { return errors.ErrUnsupported }
 
 func (h *host) Prepare(_ context.Context, c Copy, disk string) (Target, error) {
 	h.with(func() { h.running++; h.top = max(h.top, h.running) })

@@ -43,10 +43,11 @@ func (a *Anchor) Note(s *saved.Store, last record.Pos) error {
 	if datadir.VoteOf(&a.state.Hard) == a.home.Vote && a.state.ClientMap.Size == a.sizeBytes && last.Seq >= a.home.Last.Seq && s.Reset == nil {
 		return nil
 	}
-	return a.save(last)
+	return a.Save(last)
 }
 
-func (a *Anchor) save(last record.Pos) error {
+// Save durably writes the anchor, for a log that ends at last.
+func (a *Anchor) Save(last record.Pos) error {
 	home := datadir.Home{Store: a.home.Store, Vote: datadir.VoteOf(&a.state.Hard), Last: last}
 	if err := write(a.log, journal.Batch{Meta: append(datadir.StateOps(&a.state), datadir.HomeOp(&home))}); err != nil {
 		return fmt.Errorf("%w: %w", ErrAnchor, err)
@@ -70,14 +71,19 @@ func (s *Set) ownerOp() journal.MetaOp { return datadir.OwnerOp(s.o.Data.Identit
 // Commit durably makes log, which lies in the store of a disk, the log of its volume on this server. No batch may be under
 // way.
 func (s *Set) Commit(st *Store, log *journal.Log) (*Anchor, error) {
-	if err := write(log, journal.Batch{Meta: []journal.MetaOp{s.ownerOp()}}); err != nil {
-		return nil, err
-	}
-	a, err := s.newAnchor(st, log)
+	a, err := s.Own(st, log)
 	if err != nil {
 		return nil, err
 	}
-	return a, a.save(log.Last())
+	return a, a.Save(log.Last())
+}
+
+// Own is the part of Commit that waits for the disk of st. Anchor.Save is the rest.
+func (s *Set) Own(st *Store, log *journal.Log) (*Anchor, error) {
+	if err := write(log, journal.Batch{Meta: []journal.MetaOp{s.ownerOp()}}); err != nil {
+		return nil, err
+	}
+	return s.newAnchor(st, log)
 }
 
 // Begin returns an empty log in the store of a disk, for a volume that is about to save its first state on this server.
