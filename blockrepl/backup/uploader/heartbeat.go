@@ -103,9 +103,7 @@ func (a *Archiver) announcedNumber() record.Seq {
 type heartbeatWriter struct {
 	*archive.HeartbeatWriter
 	options *Options
-	// doubted is set once a volume asks whether this server is a copy of a running one, and alone once the answer is no.
-	doubted, alone atomic.Bool
-	bootCheck      bootCheck
+	guard   *guard
 }
 
 // currentWriter returns the writer for the present settings, or nil if the server has no archive.
@@ -119,7 +117,7 @@ func (s *Service) currentWriter() *heartbeatWriter {
 	if s.writer == nil || s.writer.options != o {
 		s.writer = &heartbeatWriter{HeartbeatWriter: archive.NewHeartbeatWriter(o.Store, o.Key, s.cluster.Incarnation), options: o}
 		s.writer.Boot = s.cluster.Boot
-		s.writer.bootCheck.turn = make(chan struct{}, 1)
+		s.writer.guard = newGuard(s.cluster.Boot)
 		if s.twin.lives.Load() { // other settings may name the same store
 			s.writer.AssumeTwin()
 		}

@@ -181,7 +181,7 @@ func (s *Switch) Close() {
 // is ready to take over the sending.
 func (s *Switch) Status() *client.ArchiveStatus {
 	st := s.report()
-	if waits, _ := s.host.Service.bootState(); waits && st != nil && st.LeftOut == "" {
+	if s.host.Service.phase() == booted && st != nil && st.LeftOut == "" {
 		st.Failure = ErrBooted.Error()
 	}
 	if err := s.host.Service.Twin(); err != nil && st != nil && st.LeftOut == "" {
