@@ -179,20 +179,31 @@ func (t *trial) checkShare(s *client.ShareStatus) string {
 	if s.State == client.ShareStopped {
 		z.forgetData()
 	}
-	for _, line := range []string{"share start " + s.Volume + " --clients-stopped", "share show " + s.Volume,
-		"share stop " + s.Volume + " --disconnect", "share start " + s.Volume,
-		"share set " + s.Volume + " --initiator iqn.2026-01.example:new", "share move " + s.Volume} {
+	// The share must work before the stop, because a stop and a start could free a stuck share.
+	if open := t.checkServedAfter(s, "share start "+s.Volume+" --clients-stopped", "share show "+s.Volume,
+		"share set "+s.Volume+" --initiator "+calmInitiator, "share move "+s.Volume); open != "" {
+		return open
+	}
+	return t.checkServedAfter(s, "share stop "+s.Volume+" --disconnect", "share start "+s.Volume)
+}
+
+const calmInitiator = "iqn.2026-01.example:new"
+
+// checkServedAfter types the lines, and returns why the share does not serve calmInitiator afterwards, or "".
+func (t *trial) checkServedAfter(s *client.ShareStatus, lines ...string) string {
+	z := t.sharing
+	for _, line := range lines {
 		if a, result := t.typeLine(t.desk(), line, patienceMax); result != done && !exDrainedGateway.when(strings.Contains(a.stderr, "would leave gateway")) {
 			return fmt.Sprintf("`%s` fails: %s; the share is %+v", line, a.stderr, s)
 		}
 	}
-	moved := time.Now()
+	typed := time.Now()
 	isWritten := func() bool {
 		served := z.served[s.Serial]
-		return served != nil && served.writtenAt.After(moved) && slices.Contains(served.definition.Initiators, "iqn.2026-01.example:new")
+		return served != nil && served.writtenAt.After(typed) && slices.Contains(served.definition.Initiators, calmInitiator)
 	}
 	if !t.eventually(3*peerTimeout, func() bool { return guarded(z.gateways, isWritten) }) {
-		return fmt.Sprintf("the client of the share is stuck: %+v", s)
+		return fmt.Sprintf("the client of the share is stuck after `%s`: %+v", lines[len(lines)-1], s)
 	}
 	return ""
 }
