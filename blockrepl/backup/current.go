@@ -32,24 +32,18 @@ var archiveEndRoute = relay.Route[archiveEndRequest, archiveEnd]{Path: "GET /pee
 type archiveEndRequest struct {
 	// Waited is how long ago the audit may have begun. It is a duration because the servers' clocks may differ.
 	Waited time.Duration `json:"waited"`
-	// TwinOnly asks only for archiveEnd.Twin, which takes no request to the store.
-	TwinOnly bool `json:"twin_only,omitempty"`
 }
 
 type archiveEnd struct {
 	Outside  bool   `json:"outside"`            // the server does not have the archive's last record
 	Loss     string `json:"loss,omitempty"`     // the text of an uploader.ErrUnrestorable
 	Auditing bool   `json:"auditing,omitempty"` // the audit has not ended yet
-	Twin     string `json:"twin,omitempty"`     // the text of uploader.Service.Twin
 	// Archive is the server's view after the audit. It is nil if the server does not archive the volume.
 	Archive *client.ArchiveStatus `json:"archive,omitempty"`
 }
 
 // archiveEndWait bounds one server's attempt to read where an archive ends.
 const archiveEndWait = 30 * time.Second
-
-// twinWait bounds the wait for a server to say whether it has a twin.
-const twinWait = 2 * time.Second
 
 func (s *service) serveCurrentBackup(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
 	waited, err := strconv.ParseUint(cmp.Or(r.URL.Query().Get("waited_ms"), "0"), 10, 40) // 40 bits fit into a Duration
@@ -80,18 +74,20 @@ func (s *service) serveCurrentBackup(w http.ResponseWriter, r *http.Request, v *
 	}
 	current.Verdict = Judge(&current, earlier)
 	if r.URL.Query().Has("check") && current.Archive != nil && current.Archive.LeftOut == "" && !current.Archive.Unused {
-		audited, err := s.checkArchiveEnd(r.Context(), v, master, since)
-		if err != nil {
-			return err
-		}
+		var audited *client.ArchiveStatus
+		audited, err = s.checkArchiveEnd(r.Context(), v, master, since)
 		current.Audited = audited != nil
 		current.Archive = cmp.Or(audited, current.Archive)
 		if current.Verdict.Complete { // an audit says nothing about the objects that were sent after it began
 			current.Verdict = Judge(&current, current.Verdict)
 		}
 	}
-	if r.URL.Query().Has("check") && current.Verdict.Complete {
-		if err := s.checkTwins(r.Context(), v); err != nil {
+	if r.URL.Query().Has("check") && (current.Verdict.Complete || err != nil) {
+		twin, unknown := s.findTwin(r.Context(), v)
+		if twin != "" { // it outranks err, because it explains an archive that ends with foreign writes
+			return fmt.Errorf("%w: %s", replica.ErrRefused, twin)
+		}
+		if err := cmp.Or(err, unknown); err != nil {
 			return err
 		}
 	}
@@ -155,25 +151,7 @@ func (s *service) checkArchiveEnd(ctx context.Context, v *volume.Volume, master 
 	return nil, cmp.Or(loss, failure)
 }
 
-// checkTwins fails if an in-sync server reports that a running copy of it uses the archive. It skips a server that does
-// not answer, because backups go on without that server.
-func (s *service) checkTwins(ctx context.Context, v *volume.Volume) error {
-	for _, m := range v.State().Roster.InSync {
-		end, err := archiveEndRoute.On(v.Name(), v.UUID()).Within(twinWait).Call(ctx, s.host.Server.Relay, m.ID, archiveEndRequest{TwinOnly: true})
-		if err == nil && end.Twin != "" {
-			return fmt.Errorf("%w: server %s: %s", replica.ErrRefused, m.ID, end.Twin)
-		}
-	}
-	return nil
-}
-
 func (s *service) readArchiveEnd(ctx context.Context, q archiveEndRequest) (archiveEnd, error) {
-	if q.TwinOnly {
-		if twin := s.host.Server.Uploader().Twin(); twin != nil {
-			return archiveEnd{Twin: twin.Error()}, nil
-		}
-		return archiveEnd{}, nil
-	}
 	v, err := s.host.Server.Host().Called(ctx)
 	if err != nil {
 		return archiveEnd{}, err

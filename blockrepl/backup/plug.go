@@ -61,6 +61,8 @@ func (s *service) start() {
 	s.restorer.Serve()
 	currentBackupRoute.Serve(srv.Relay, s.confirmBackup)
 	archiveEndRoute.Serve(srv.Relay, s.readArchiveEnd)
+	twinRoute.Serve(srv.Relay, s.ownTwin)
+	reportedTwinRoute.Serve(srv.Relay, s.readReportedTwin)
 }
 
 func (s *service) checkRename(_ context.Context, v *volume.Volume, in *operation.Input) error {

@@ -60,6 +60,8 @@ type heartbeat struct {
 	AlwaysNew bool `json:"always_new,omitempty"`
 	// Boot identifies the boot of the writer's host, or is "".
 	Boot string `json:"boot,omitempty"`
+	// Twin is set while the writer knows that another running process stores heartbeats under its identity.
+	Twin bool `json:"twin,omitempty"`
 }
 
 const (
@@ -187,7 +189,7 @@ func (w *HeartbeatWriter) Put(ctx context.Context, now time.Time, live []Heartbe
 		}
 	}
 	w.count++
-	err := w.put(ctx, name, heartbeat{Time: now, Run: w.run, Count: w.count, List: list.name, Entries: differing(all, list.entries), AlwaysNew: w.alwaysNew, Boot: w.Boot})
+	err := w.put(ctx, name, heartbeat{Time: now, Run: w.run, Count: w.count, List: list.name, Entries: differing(all, list.entries), AlwaysNew: w.alwaysNew, Boot: w.Boot, Twin: w.twin.lives})
 	w.putAt = time.Now()
 	renamed := name != w.name || list.name != w.list.name
 	if renamed { // even after an error, because the store may have received the heartbeat

@@ -39,6 +39,7 @@ type beat struct {
 	digest  uint64                             // a hash of all entries' volumes and digests
 	arrived time.Time                          // when it was first read
 	moved   time.Time                          // when the entries of this heartbeat last changed
+	report  twinReport
 }
 
 // readBeat reads a heartbeat and its list. known is the result of the last read, or nil, and is returned if the store
@@ -71,11 +72,13 @@ func readBeat(ctx context.Context, s objstore.Store, k Key, name string, known *
 		b.digest += n.Digest ^ binary.LittleEndian.Uint64(id[:])
 	}
 	if known != nil {
+		b.report = known.report
 		b.moved = known.moved
 		if !maps.Equal(known.entries, b.entries) {
 			b.moved = b.arrived
 		}
 	}
+	b.report = b.report.after(&h, b.arrived)
 	return b, nil
 }
 
@@ -233,6 +236,7 @@ func (h *Heartbeats) read(ctx context.Context, s objstore.Store, k Key, names []
 		case r.err == nil:
 			if w.beat == nil && !w.stamp.IsZero() && began.Sub(w.stamp) > listAgain { // an old heartbeat of a long dead server must not count as new
 				r.beat.arrived = w.stamp
+				r.beat.report = twinReport{}
 			}
 			w.beat = r.beat
 			w.read = began
@@ -287,6 +291,10 @@ type News struct {
 	// the archive.
 	Live, Suspended bool
 	Stored          record.Seq
+	// Committed is the highest last record among these servers. In contrast to Sign, it depends on no server's clock.
+	Committed record.Seq
+	// Twin is set while a server of the volume reports that a running copy of it uses the archive too.
+	Twin bool
 
 	Digests  []uint64 // one for each reporting server; it changes with the manifest or description
 	segments []LogSegment
@@ -306,6 +314,7 @@ func (h *Heartbeats) Of(id record.VolumeID) (news News) {
 		}
 		signs = append(signs, sign)
 		news.Seen = Later(news.Seen, sign.Time)
+		news.Twin = news.Twin || b.report.holds(time.Now())
 		news.Digests = append(news.Digests, n.Digest)
 		if n.Ended == 0 && time.Since(b.arrived) < LiveFor {
 			news.add(n)
@@ -328,6 +337,7 @@ func (n *News) add(heartbeatEntry HeartbeatEntry) {
 	} else {
 		n.Live = true
 	}
+	n.Committed = max(n.Committed, heartbeatEntry.Number)
 	n.Stored = max(n.Stored, heartbeatEntry.Stored)
 	for name := range strings.FieldsSeq(heartbeatEntry.Segments) {
 		if p, ok := ParseSegment(name); ok {

@@ -244,20 +244,81 @@ func TestAssumedTwinEndsOnlyWhileTheStoreIsRead(t *testing.T) {
 	})
 }
 
-// The clock of the ended process had jumped between its last two heartbeats.
+// Heartbeats show a twin only if they were both made and read more than two minutes apart.
 func TestDelayedHeartbeatsAreNoTwin(t *testing.T) {
+	const limit = 2 * time.Minute
+	for _, c := range []struct {
+		made, read time.Duration
+		want       bool
+	}{
+		{time.Hour, limit, false}, // the clock of the ended process had jumped
+		{limit, 2 * limit, false},
+		{limit + 1, limit + 1, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s, began := storetest.NewMemoryStore(), time.Now()
+			other, w := archive.NewHeartbeatWriter(s, nil, record.Incarnation{1}), archive.NewHeartbeatWriter(s, nil, record.Incarnation{1})
+			for i, made := range []time.Duration{0, c.made} {
+				beatOnce(t, w, heartbeatEntriesOf(1))
+				if err := other.Put(t.Context(), began.Add(made), heartbeatEntriesOf(1)); err != nil {
+					t.Fatal(err)
+				}
+				if lives, gone := w.CheckTwin(t.Context()); lives != (c.want && i == 1) || gone {
+					t.Errorf("%+v, heartbeat %d: lives is %t, and gone is %t", c, i, lives, gone)
+				}
+				time.Sleep(c.read)
+			}
+		})
+	}
+}
+
+func TestReportOfATwinLastsUntilItIsWithdrawnOrOld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := storetest.NewMemoryStore()
-		ended, w := archive.NewHeartbeatWriter(s, nil, record.Incarnation{1}), archive.NewHeartbeatWriter(s, nil, record.Incarnation{1})
-		for _, jump := range []time.Duration{0, time.Hour} {
-			beatOnce(t, w, heartbeatEntriesOf(1))
-			if err := ended.Put(t.Context(), time.Now().Add(jump), heartbeatEntriesOf(1)); err != nil {
-				t.Fatal(err)
+		s, h := storetest.NewMemoryStore(), archive.NewHeartbeats()
+		aware, unaware := archive.NewHeartbeatWriter(s, nil, record.Incarnation{1}), archive.NewHeartbeatWriter(s, nil, record.Incarnation{1})
+		aware.AssumeTwin()
+		for _, writers := range [][2]*archive.HeartbeatWriter{{aware, unaware}, {aware, aware}} {
+			for minute := range 6 {
+				w := writers[min(minute, 1)]
+				if w == aware && minute > 0 {
+					w.CheckTwin(t.Context())
+				}
+				beatOnce(t, w, heartbeatEntriesOf(1))
+				if got := newsOf(t, h, s, nil, modeltest.Numbered(0)).Twin; got != (minute < 5) || h.Of(modeltest.Numbered(1)).Twin {
+					t.Errorf("minute %d: got %t, or a report about another volume", minute, got)
+				}
+				time.Sleep(time.Minute)
 			}
-			time.Sleep(time.Minute)
-			if lives, _ := w.CheckTwin(t.Context()); lives {
-				t.Error("a twin is reported")
-			}
+			aware.AssumeTwin()
 		}
 	})
+}
+
+// Every later version must read the heartbeat in testdata/heartbeat-boot1.txt.
+func TestStoredBootAndTwinAreRead(t *testing.T) {
+	const file, boot = "testdata/heartbeat-boot1.txt", "5f0c1d52-7a3e-4b19-9c64-0e8d2b7a41f3"
+	if *writeGolden {
+		s := storetest.NewMemoryStore()
+		w := archive.NewHeartbeatWriter(s, nil, record.Incarnation{1})
+		w.Boot = boot
+		w.AssumeTwin()
+		if err := w.Put(t.Context(), modeltest.Noon, heartbeatEntriesOf(1)); err != nil {
+			t.Fatal(err)
+		}
+		saveFixture(t, file, s)
+	}
+	s := storetest.LoadFixture(t, file)
+	for own, want := range map[string]bool{boot: false, "another": true} {
+		w := archive.NewHeartbeatWriter(s, nil, record.Incarnation{1})
+		w.Boot = own
+		var watch archive.BootWatch
+		if err := w.WatchBoot(t.Context(), modeltest.Noon, &watch); err != nil || watch.Waits() != want {
+			t.Errorf("in the boot %s: got %+v, %v", own, watch, err)
+		}
+	}
+	h := archive.NewHeartbeats()
+	newsOf(t, h, s, nil, modeltest.Numbered(0))
+	if got := h.Current(); len(got) != 1 || !got[0].Twin {
+		t.Errorf("got %+v, want one heartbeat that reports a twin", got)
+	}
 }

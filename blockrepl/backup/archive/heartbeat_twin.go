@@ -40,6 +40,27 @@ func (t twin) after(h *heartbeat, own uint64, now time.Time) twin {
 	return t
 }
 
+// twinReport is a reader's memory of the last heartbeat of a server that has reported a twin.
+type twinReport struct {
+	run  uint64
+	read time.Time // zero if there is no report
+}
+
+// after returns the state once the reader has read the new heartbeat h. Only the reporting process can withdraw its
+// report, because its twin replaces the same object, and may have noticed nothing.
+func (r twinReport) after(h *heartbeat, now time.Time) twinReport {
+	switch {
+	case h.Twin:
+		return twinReport{h.Run, now}
+	case h.Run == r.run:
+		return twinReport{}
+	}
+	return r
+}
+
+// holds reports whether the report still counts. It expires, because a dead server cannot withdraw it.
+func (r twinReport) holds(now time.Time) bool { return now.Sub(r.read) < twinGoneAfter }
+
 // AssumeTwin makes a new writer report the twin that an earlier writer has found, until that twin counts as stopped.
 func (w *HeartbeatWriter) AssumeTwin() {
 	w.reread = time.Now()

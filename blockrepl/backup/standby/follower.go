@@ -43,7 +43,7 @@ const (
 type follower struct {
 	lock chan struct{} // capacity 1; held by the round or the command that works on the standby
 
-	// The holder of lock owns these three fields.
+	// The holder of lock owns these fields.
 	visits map[visit]outcome
 	// wrongCopies lists the copies of snapshots that the next visits replace.
 	wrongCopies []snapshot.Snapshot
@@ -68,6 +68,7 @@ type sourceProgress struct {
 	volumeHeartbeats bool       // the source writes heartbeats even while it is idle, so silence means trouble
 	unwritten        bool       // the source holds only zeroes, whatever its record number
 	leftOut          bool       // the source has backup=no, so its writes do not reach the archive
+	twin             bool       // a server of the source reports a running copy of itself
 	unheard          error      // why the last round could not read the heartbeats
 	failure          error
 	failing          time.Time // when the current run of failed rounds began
@@ -232,6 +233,7 @@ func (f *follower) listen(ctx context.Context, x *session) {
 	f.archive = x.a.Store.String()
 	f.cluster = x.source.Cluster
 	f.volumeHeartbeats = f.volumeHeartbeats || volumeHeartbeats
+	f.twin = x.news.Twin
 	f.leftOut = x.source.LeftOut()
 	f.unwritten = x.source.Unwritten
 	if h := x.source.Manifest; h != nil {
@@ -363,6 +365,11 @@ func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []stri
 				next = finding.Manual("in the source's cluster: " + finding.Run("volume set", cmp.Or(state.Source.Name, v.Name()), "backup=yes").Text)
 			}
 		}
+		if f.twin && !st.Spare {
+			st.Late = true
+			why = append(why, whyTwin)
+			next = finding.Manual("stop the copy of the source's machines, or cut it off from the archive's store")
+		}
 	}
 	return st, why, next
 }
@@ -401,6 +408,8 @@ func describeName(st *client.StandbyStatus, v *volume.Volume, policy *backupmeta
 	st.Late = true
 	return []string{whyMisnamed(w)}, finding.None
 }
+
+const whyTwin = "two running servers of the source have the same identity and use the archive, so the standby may have the writes of either"
 
 const whySpare = "the standby's source was replaced, or has another standby, so this standby is not needed"
 

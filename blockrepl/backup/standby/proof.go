@@ -320,6 +320,9 @@ func (f *follower) knownDifference(state *writers.Standby) string {
 	if own := proofOf(state); own.Differs() {
 		return own.Trouble("the standby")
 	}
+	if f.twin {
+		return cmp.Or(f.sourceDifference(), whyTwin)
+	}
 	return f.sourceDifference()
 }
 

@@ -1,6 +1,7 @@
 package standby_test
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -9,6 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 )
 
@@ -50,6 +53,60 @@ func withTunedCopy(t *testing.T, tune func(*site, *server.Options), f func(w *wo
 	}
 }
 
+// wantTwinReport checks that each server names the other side, in its status and as the obstacle of `backup wait`.
+func (s *site) wantTwinReport() {
+	s.w.t.Helper()
+	const report = "another running server has this server's identity"
+	for i := range s.Servers {
+		st, err := s.Operator(i).Status(s.w.t.Context())
+		s.must(st, err)
+		if a := st.Volume(disk).Archive; !a.Twin || !a.Late || !strings.Contains(a.Failure, report) {
+			s.w.t.Errorf("site %d, server %d: the status has %+v", s.index, i, a)
+		}
+		got, err := s.Operator(i).CheckedBackup(s.w.t.Context(), disk, time.Now())
+		if err == nil && got.Verdict.Complete || !strings.Contains(fmt.Sprint(got.Verdict, err), report) {
+			s.w.t.Errorf("site %d, server %d: the wait gets %+v, %v", s.index, i, got.Verdict, err)
+		}
+	}
+}
+
+func TestBothTwinsAndTheirStandbySaySo(t *testing.T) {
+	withCopy(t, func(w *world, a, twin *site) {
+		b := w.b
+		want := func(when string, reported bool) {
+			w.t.Helper()
+			const report = "two running servers of the source"
+			if st := b.status(disk); st.Standby.Late != reported || strings.Contains(st.Reason, report) != reported {
+				w.t.Fatalf("%s: the standby says %q, %+v", when, st.Reason, st.Standby)
+			}
+			if got := b.activate(client.ActivateRequest{Volumes: []string{disk}, DryRun: true})[0]; strings.Contains(got.Warning(), report) != reported {
+				w.t.Fatalf("%s: an activation says %+v", when, got)
+			}
+		}
+		b.startAll()
+		b.follow(client.FollowRequest{})
+		b.awaitSameRecord(a, disk)
+		want("before the copy starts", false)
+		twin.startAll()
+		twin.put(disk, 3, 1)
+		time.Sleep(30 * time.Second)
+		a.put(disk, 2, 1)
+		time.Sleep(4 * time.Minute)
+		for range 3 {
+			time.Sleep(40 * time.Second)
+			a.wantTwinReport()
+			twin.wantTwinReport()
+			want("beside the copy", true)
+		}
+		twin.killAll()
+		w.await("the mended backup", a.vouches)
+		b.awaitSameRecord(a, disk)
+		b.want(disk, "", row(1, 2))
+		time.Sleep(time.Minute)
+		want("after the copy has stopped", false)
+	})
+}
+
 func TestBootedCopyAbandonsNothingOfARunningOriginal(t *testing.T) {
 	withCopy(t, func(w *world, a, twin *site) {
 		a.put(disk, 2, 1)
@@ -68,9 +125,8 @@ func TestBootedCopyAbandonsNothingOfARunningOriginal(t *testing.T) {
 				w.t.Fatalf("minute %d: the copy vouches, or has abandoned %v", minute, h.Abandonments)
 			}
 		}
-		if !a.status(disk).Archive.Twin || !twin.status(disk).Archive.Twin {
-			w.t.Error("a side does not report the other")
-		}
+		a.wantTwinReport()
+		twin.wantTwinReport()
 		a.put(disk, 4, 2)
 		time.Sleep(time.Minute)
 		a.wantRestored(disk, "", row(1, 2, 4))
@@ -90,7 +146,7 @@ func TestBootedCopySoonReplacesAStoppedOriginal(t *testing.T) {
 			h, err := stored.Manifest(w.t.Context())
 			return err == nil && len(h.Abandonments) > 0
 		})
-		if took := time.Since(began); took < time.Minute || took > 90*time.Second {
+		if took := time.Since(began); took < archive.ListenFor-archive.HeartbeatGap || took > 90*time.Second {
 			w.t.Errorf("the abandonment took %v", took)
 		}
 		w.await("the backup", twin.vouches)
@@ -151,15 +207,20 @@ func TestTwinOfAnotherBootLeavesTheArchiveToItsOriginal(t *testing.T) {
 			twin.create("other", 8*slotApart)
 			other := archive.Archive{Store: stored.Store, Volume: twin.volume("other").UUID()}
 			time.Sleep(15 * time.Second)
-			want(twin, "machine")
+			if twin.status(disk).Archive.Twin { // the original's next heartbeat has already come
+				want(twin, "this server makes no backups")
+			} else {
+				want(twin, "this machine has booted")
+			}
 			twin.killAll() // a restart must not end the doubt
 			twin.startAll()
 			time.Sleep(7 * time.Minute)
 			want(twin, "this server makes no backups")
-			if _, err := other.Description(w.t.Context()); err == nil {
-				w.t.Error("the copy has stored a description")
+			if _, err := other.Description(w.t.Context()); !errors.Is(err, objstore.ErrMissing) {
+				w.t.Errorf("the copy has stored a description, or %v", err)
 			}
-			if !a.vouches() {
+			twin.wantTwinReport()
+			if !a.vouches() || a.status(disk).Archive.Twin {
 				w.t.Error("the copy disturbs the original")
 			}
 			a.wantRestored(disk, "", row(1))
@@ -180,8 +241,14 @@ func TestTwinOfAnotherBootReplacesAStoppedOriginal(t *testing.T) {
 			time.Sleep(beside)
 			a.killAll()
 			twin.put(disk, 3, 1)
-			time.Sleep(95*time.Second + 2*beside)
-			h, err := (&archive.Archive{Store: w.bucket.At(0), Volume: twin.volume(disk).UUID()}).Manifest(w.t.Context())
+			stored := archive.Archive{Store: w.bucket.At(0), Volume: twin.volume(disk).UUID()}
+			early := 55*time.Second + 3*beside/2 // an original that was heard may have stored its last heartbeat a minute ago
+			time.Sleep(early)
+			if h, err := stored.Manifest(w.t.Context()); err != nil || len(h.Abandonments) > 0 {
+				w.t.Fatalf("after %v beside the original, the copy has not waited for %v, or %v", beside, early, err)
+			}
+			time.Sleep(95*time.Second + 2*beside - early)
+			h, err := stored.Manifest(w.t.Context())
 			twin.must(h, err)
 			if st := twin.status(disk).Archive; st.Twin || len(h.Abandonments) == 0 {
 				w.t.Errorf("after %v beside the original, the copy still waits: %+v", beside, st)

@@ -104,6 +104,7 @@ type heartbeatWriter struct {
 	*archive.HeartbeatWriter
 	options *Options
 	guard   *guard
+	all     *archive.Heartbeats // of all servers; only IsTwinReported polls them
 }
 
 // currentWriter returns the writer for the present settings, or nil if the server has no archive.
@@ -115,7 +116,7 @@ func (s *Service) currentWriter() *heartbeatWriter {
 		return nil
 	}
 	if s.writer == nil || s.writer.options != o {
-		s.writer = &heartbeatWriter{HeartbeatWriter: archive.NewHeartbeatWriter(o.Store, o.Key, s.cluster.Incarnation), options: o}
+		s.writer = &heartbeatWriter{HeartbeatWriter: archive.NewHeartbeatWriter(o.Store, o.Key, s.cluster.Incarnation), options: o, all: archive.NewHeartbeats()}
 		s.writer.Boot = s.cluster.Boot
 		s.writer.guard = newGuard(s.cluster.Boot)
 		if s.twin.lives.Load() { // other settings may name the same store

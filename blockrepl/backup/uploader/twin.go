@@ -224,3 +224,17 @@ func (s *Service) watchTwin(ctx context.Context, w *archive.HeartbeatWriter, o *
 		a.auditWanted.Store(true)
 	}
 }
+
+// IsTwinReported reads whether the heartbeat of any server of a volume reports a twin. It returns ErrIdle if this server
+// has no archive.
+func (s *Service) IsTwinReported(ctx context.Context, id record.VolumeID) (bool, error) {
+	w := s.currentWriter()
+	if w == nil {
+		return false, ErrIdle
+	}
+	// No server notices a twin under a bucket policy that allows no heartbeats.
+	if err := w.all.Poll(ctx, w.options.Store, w.options.Key, 0); err != nil && !objstore.IsRefusal(err) {
+		return false, err
+	}
+	return w.all.Of(id).Twin, nil
+}

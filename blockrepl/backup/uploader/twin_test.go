@@ -1,6 +1,9 @@
 package uploader_test
 
 import (
+	"context"
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -133,20 +137,85 @@ func TestNothingIsPrunedBesideATwin(t *testing.T) {
 		ctx := t.Context()
 		c.Start(0)
 		c.Must(c.Operator(0).Create(ctx, "db", client.CreateRequest{SizeBytes: 64 << 10, Servers: []string{"a"}}))
-		v, conn, began := c.Servers[0].Volume("db"), c.ConnectTo(0, "db"), time.Now()
+		v, conn := c.Servers[0].Volume("db"), c.ConnectTo(0, "db")
 		defer conn.Close()
 		twin := archive.NewHeartbeatWriter(store, nil, c.Servers[0].Uploader().Incarnation())
+		stored := archive.Archive{Store: store, Volume: v.UUID()}
+		var bases []archive.BaseName
+		var segments []archive.LogSegment
 		for _, runs := range []bool{true, false} {
+			lostBase, lostSegment := false, false
 			for i := range byte(12) {
 				conn.Write(0, []byte{1 + i})
 				time.Sleep(61 * time.Second)
 				if runs {
 					c.Must(nil, twin.Put(ctx, time.Now(), []archive.HeartbeatEntry{{Volume: v.UUID()}}))
 				}
+				nowBases, err := stored.Bases(ctx)
+				c.Must(nil, err)
+				nowSegments, err := stored.Segments(ctx, 0)
+				c.Must(nil, err)
+				lostBase, lostSegment = lostBase || lacksAny(nowBases, bases), lostSegment || lacksAny(nowSegments, segments)
+				bases, segments = nowBases, nowSegments
 			}
-			if oldest := v.Archived().Oldest.Sub(began); (oldest < time.Minute) != runs {
-				t.Errorf("the twin runs: %t; the oldest base was made after %v", runs, oldest)
+			if reported := v.Archived().Twin; reported != runs || lostBase == runs || lostSegment == runs {
+				t.Errorf("the twin runs: %t, is reported: %t; a base is pruned: %t, a log segment: %t", runs, reported, lostBase, lostSegment)
+			}
+			if runs && len(bases) < 6 {
+				t.Errorf("only %d bases were made beside the twin, so none may have expired", len(bases))
 			}
 		}
 	})
+}
+
+func lacksAny[T comparable](now, before []T) bool {
+	return slices.ContainsFunc(before, func(x T) bool { return !slices.Contains(now, x) })
+}
+
+// Bug: the wait skipped a silent server, although only that server knew of a twin.
+func TestTwinOfASilentServerHoldsUpTheWait(t *testing.T) {
+	for _, copied := range []bool{false, true} {
+		store := archivetest.NewRemoteStore(t)
+		servertest.InBubble(t, 3, slowly(uploader.Options{Store: store}), func(t *testing.T, c *servertest.Cluster) {
+			ctx := t.Context()
+			c.Start(0, 1, 2)
+			c.Must(c.Operator(0).Create(ctx, "db", client.CreateRequest{SizeBytes: 64 << 10, Servers: []string{"a", "b", "c"}}))
+			conn := c.ConnectTo(0, "db")
+			conn.Write(0, []byte("1"))
+			conn.Close()
+			want := func(when, refusal string) {
+				t.Helper()
+				got, err := c.Operator(0).CheckedBackup(ctx, "db", time.Now())
+				if complete := err == nil && got.Verdict.Complete; complete != (refusal == "") || !strings.Contains(fmt.Sprint(err), refusal) {
+					t.Fatalf("%s: got %+v, %v; want the refusal %q", when, got.Verdict, err, refusal)
+				}
+			}
+			twin := archive.NewHeartbeatWriter(store, nil, c.Servers[2].Uploader().Incarnation())
+			for range 6 {
+				if copied {
+					c.Must(nil, twin.Put(ctx, time.Now(), []archive.HeartbeatEntry{{Volume: c.Servers[0].Volume("db").UUID()}}))
+				}
+				time.Sleep(61 * time.Second)
+			}
+			answer := make(chan struct{})
+			c.Servers[2].Intercept(func(ctx context.Context, call relay.Call, serve func() error) error {
+				if strings.HasSuffix(call.Path, "/own-twin") {
+					select {
+					case <-answer:
+					case <-ctx.Done():
+					}
+				}
+				return serve()
+			})
+			want("with a slow server", "server c has not said")
+			close(answer)
+			c.Kill(2)
+			time.Sleep(3 * time.Minute)
+			if copied {
+				want("after the report of a server that is silent now", "has its identity")
+				time.Sleep(5 * time.Minute)
+			}
+			want("with a dead server", "")
+		})
+	}
 }
