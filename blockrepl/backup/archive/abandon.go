@@ -72,8 +72,9 @@ func (h *Manifest) Living(segments []LogSegment) []LogSegment {
 }
 
 // HasAbandoned reports whether the volume has abandoned a standby's state m. A store that has merely lost the record of
-// m is no evidence. HasAbandoned makes no request unless h lists an abandoned record that far on.
-func (a *Archive) HasAbandoned(ctx context.Context, h *Manifest, m writers.Moment) (bool, error) {
+// m is no evidence. HasAbandoned makes no request unless h lists an abandoned record that far on. livesBelow is
+// the verdict of a BelowWatch on m.
+func (a *Archive) HasAbandoned(ctx context.Context, h *Manifest, m writers.Moment, livesBelow bool) (bool, error) {
 	at := PositionOf(m)
 	// The epoch of record 1 is exempt, because accepting an image alters that entry (epochs.Unlike).
 	begunAgain := func(e Epoch) bool {
@@ -108,6 +109,9 @@ func (a *Archive) HasAbandoned(ctx context.Context, h *Manifest, m writers.Momen
 			return leads, err
 		}
 	}
+	if livesBelow && len(h.Timelines) > 0 && h.End().Seq < at.Seq {
+		return true, nil
+	}
 	return h.hasAbandonedEpoch(at.EpochSum) || h.wentBackOver(TimedPos{at.Pos, m.Time}), nil
 }
 
@@ -133,7 +137,8 @@ func (h *Manifest) abandonEpochs(own []Epoch, common record.Seq) {
 
 // wentBackOver reports whether the times place a record, which may be pruned, in an abandoned history: it precedes an
 // abandoned record in number and time, and the volume has since written a lower number. Either sign alone could come
-// from a clock that was set back, and a store that has lost the newest records. It serves where the epochs show nothing.
+// from a clock that was set back, and a store that has lost the newest records. It serves where the epochs show nothing,
+// and needs no living source, in contrast to a BelowWatch.
 func (h *Manifest) wentBackOver(at TimedPos) bool {
 	return len(h.Timelines) > 0 && h.End().Seq < at.Seq && h.End().Time > at.Time &&
 		slices.ContainsFunc(h.Abandonments, func(p TimedPos) bool { return at.Seq <= p.Seq && at.Time <= p.Time })

@@ -28,7 +28,7 @@ func live(w *modeltest.World, restarts, writes int) writers.Moment {
 func wantAbandoned(w *modeltest.World, want bool, states ...writers.Moment) {
 	w.T.Helper()
 	for _, m := range states {
-		if got, err := w.Up[0].Archive.HasAbandoned(w.T.Context(), w.Up[0].StoredManifest(), m); got != want || err != nil {
+		if got, err := w.Up[0].Archive.HasAbandoned(w.T.Context(), w.Up[0].StoredManifest(), m, false); got != want || err != nil {
 			w.T.Errorf("number %d is abandoned: got %t, %v; want %t", m.Seq, got, err, want)
 		}
 	}
@@ -88,6 +88,12 @@ func TestArchiveFollowsAServerThatWasPutBackBeforeItsOldestRecord(t *testing.T) 
 				if c.lostRestarts > 0 {
 					wantAbandoned(w, true, pruned)
 				}
+				pruned.EpochSum = 0 // as release 0.5.0 stores it
+				for m, want := range map[writers.Moment]bool{pruned: true, shared: false, kept: false} {
+					if got, err := a.HasAbandoned(ctx, w.Up[0].StoredManifest(), m, true); got != want || err != nil {
+						t.Errorf("with heartbeats below it, number %d is abandoned: got %t, %v", m.Seq, got, err)
+					}
+				}
 				// The store has lost whole epochs, whose counters the forgotten history has used too.
 				wantAbandoned(w, false, shared, kept, live(w, 1, 1), live(w, 1, 1))
 			})
@@ -106,7 +112,7 @@ func TestOwnEpochIsNeverAbandoned(t *testing.T) {
 	unlisted := live(w, 0, 2)
 	h := u.Manifest()
 	h.Abandonments = archive.Abandonments{{Pos: first}, {Pos: record.Pos{Seq: unlisted.Seq + 9, Sum: 1}}}
-	if got, err := u.Archive.HasAbandoned(t.Context(), h, unlisted); got || err != nil {
+	if got, err := u.Archive.HasAbandoned(t.Context(), h, unlisted, false); got || err != nil {
 		t.Errorf("a state of the present epoch is abandoned, or %v", err)
 	}
 	w.Send(0, false)

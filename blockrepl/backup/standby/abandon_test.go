@@ -8,17 +8,20 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 )
 
 // Bug: no archived record tied the standby to the abandoned history, so it kept the forgotten writes.
 func TestStandbyLeavesAForgottenStateWhoseRecordIsPruned(t *testing.T) {
-	t.Run("the clock runs on", func(t *testing.T) { leavePrunedState(t, 0) })
-	t.Run("the clock goes back", func(t *testing.T) { leavePrunedState(t, 6*time.Hour) })
+	t.Run("the clock runs on", func(t *testing.T) { leavePrunedState(t, 0, false) })
+	t.Run("the clock goes back", func(t *testing.T) { leavePrunedState(t, 6*time.Hour, false) })
+	t.Run("the epochs show nothing either", func(t *testing.T) { leavePrunedState(t, 6*time.Hour, true) })
 }
 
-// leavePrunedState puts a source back while its standby is away, and the source's clock by clockBack.
-func leavePrunedState(t *testing.T, clockBack time.Duration) {
+// leavePrunedState puts a source back while its standby is away, and the source's clock by clockBack. With
+// oldPosition, the standby has stored its position as release 0.5.0 does.
+func leavePrunedState(t *testing.T, clockBack time.Duration, oldPosition bool) {
 	var slow [2]atomic.Int64 // by site
 	w := &world{tune: func(s *site, o *server.Options) {
 		o.Wall = func() time.Time { return time.Now().Add(-time.Duration(slow[s.index].Load())) }
@@ -37,6 +40,12 @@ func leavePrunedState(t *testing.T, clockBack time.Duration) {
 		a.startAll()
 		a.put(disk, 2, 1)
 		b.awaitSameRecord(a, disk)
+		if oldPosition {
+			time.Sleep(time.Minute) // virtual time, until the follower is idle
+			state := *b.volume(disk).Standby()
+			state.Has.EpochSum, state.Proof = 0, nil
+			b.must(b.volume(disk).CommitStandby(w.t.Context(), state, writers.NoCommand, nil))
+		}
 		reached := b.volume(disk).Standby().Has.Seq
 		b.killAll()
 		stored := archive.Archive{Store: w.bucket.At(0), Volume: a.volume(disk).UUID()}

@@ -49,6 +49,7 @@ type follower struct {
 	wrongCopies []snapshot.Snapshot
 	unchecked   int64 // bytes of records since the last check of the free space
 	listened    time.Time
+	below       archive.BelowWatch
 
 	mu        sync.Mutex         // guards the fields below
 	interrupt context.CancelFunc // ends the running round; nil if there is none
