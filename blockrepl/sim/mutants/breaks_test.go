@@ -79,7 +79,7 @@ var breaks = area{"blockrepl", []mutation{
 		{"if at.Sum != 0 && spans(chain, at.Seq) {", "if false {"},
 	}},
 	{"keep a standby at an abandoned position", test("TestArchiveAndStandbyFollowServersThatWerePutBack"), edits{
-		{"if x.cached || x.source.Manifest == nil || m.Void", "if true || m.Void"},
+		{"if x.cached && !livesBelow || x.source.Manifest == nil || m.Void", "if true || m.Void"},
 	}},
 	{"restore a snapshot from another history's records", test("TestArchiveAndStandbyFollowServersThatWerePutBack"), edits{
 		{"r != nil && !isTakenBy(s, r)", "r != nil && false"},
