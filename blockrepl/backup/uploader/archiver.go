@@ -414,7 +414,7 @@ func (a *Archiver) advanceBase(ctx context.Context, now time.Time, refreshed boo
 	if a.base.copy != nil {
 		return a.makeBase(ctx, now)
 	}
-	if !a.baseDue(now) || !a.host.Service.baseSlots.take(a.job, a.host.Service.baseSlotsMax()) {
+	if !a.baseDue(now) || !a.host.Service.baseSlots.take(a.job, a.team(), a.host.Service.baseSlotsMax()) {
 		return nil
 	}
 	defer a.host.Service.baseSlots.release()
@@ -449,7 +449,7 @@ func (a *Archiver) send(ctx context.Context, now time.Time) error {
 	if err := a.host.Service.Twin(); err != nil && !a.up.Agrees() { // leave the twin's manifest as it is
 		return err
 	}
-	release, err := a.host.Service.acquire(ctx)
+	release, err := a.host.Service.acquire(ctx, a.team())
 	if err != nil {
 		return err
 	}

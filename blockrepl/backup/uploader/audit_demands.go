@@ -172,7 +172,7 @@ func (a *Archiver) awaitAudit(ctx context.Context, since time.Time) error {
 // beginDemandedAudit makes the audits of the volume and of its snapshots due if there are new demands, and a slot is free.
 // The round must call releaseDemandSlot at its end.
 func (a *Archiver) beginDemandedAudit() {
-	a.hasDemandSlot = a.demands.hasNew() && a.host.Service.demandSlots.take(a.job, demandSlotsMax)
+	a.hasDemandSlot = a.demands.hasNew() && a.host.Service.demandSlots.take(a.job, a.team(), demandSlotsMax)
 	if a.hasDemandSlot {
 		a.demands.begin(time.Now())
 		a.audited.time = time.Time{}
@@ -193,7 +193,7 @@ func (a *Archiver) acquireForAudit(ctx context.Context) (release func(), err err
 	if a.hasDemandSlot {
 		return func() {}, nil
 	}
-	return a.host.Service.acquire(ctx)
+	return a.host.Service.acquire(ctx, a.team())
 }
 
 // endDemandedAudit lets the server vouch once both audits have run, and the volume's audit has passed.

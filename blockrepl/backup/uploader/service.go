@@ -27,6 +27,7 @@ type Service struct {
 	metadata    func() *directory.Metadata // returns the cluster's directory of volumes and servers; set by Start
 	needed      atomic.Pointer[NeededFunc] // returns the archived states that pruning must keep; set by OnPrune
 	sends       chan struct{}              // semaphore; held while sending records or auditing
+	teamSends   sync.Map                   // a semaphore like sends for each team; see acquire
 	bases       chan struct{}              // semaphore; held while copying a base (full backup)
 	cloneChecks chan struct{}              // semaphore; held while comparing a clone with its origin's backup
 
@@ -75,14 +76,6 @@ type NeededFunc func(context.Context, *archive.Archive) ([]retention.Need, error
 
 // OnPrune sets the function that is asked before a volume's expired backups are deleted (rule H4).
 func (s *Service) OnPrune(needed NeededFunc) { s.needed.Store(&needed) }
-
-// acquire waits for one of the sendersMax slots in which a volume may send records or audit the archive.
-func (s *Service) acquire(ctx context.Context) (release func(), err error) {
-	if err := clock.Take(ctx, s.sends); err != nil {
-		return nil, err
-	}
-	return func() { <-s.sends }, nil
-}
 
 // announce adds a volume to the archive's list of new volumes. Volumes that call it concurrently share one write,
 // because separate writes would keep overwriting each other.

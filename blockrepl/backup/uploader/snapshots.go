@@ -169,6 +169,12 @@ func (a *Archiver) checkSnapshots(ctx context.Context, list []archive.Snapshot, 
 
 // beginSnapshot stores the base of s in the background, unless the server is making another base.
 func (a *Archiver) beginSnapshot(ctx context.Context, s archive.Snapshot, list []Snapshot) {
+	if team := a.team(); team != "" { // a project's snapshots must not keep another project from its first base
+		if !a.host.Service.baseSlots.take(a.job, team, a.host.Service.baseSlotsMax()) {
+			return
+		}
+		defer a.host.Service.baseSlots.release()
+	}
 	select {
 	case a.host.Service.bases <- struct{}{}:
 	default:
