@@ -90,7 +90,8 @@ func defineProject(verb string) func(*trial, *scene) *order {
 		patterns := projectPatterns[p.name][s.rng.IntN(len(projectPatterns[p.name]))]
 		flags := flagsOf(patterns, t.tightQuota(s, patterns))
 		overlaps := slices.ContainsFunc(patterns, func(name string) bool { return t.projectWith(name) != nil && t.projectWith(name) != p })
-		return &order{line: "project " + verb + " " + p.name + " " + flags, begin: p.becomes(flags, patterns),
+		// The ledger expects removed volumes and history to last, which the default bound of a tight quota would not allow.
+		return &order{line: "project " + verb + " " + p.name + " --max-retained 1TiB " + flags, begin: p.becomes(flags, patterns),
 			mustWork: !overlaps && p.definition.is(absent) == (verb == "create")}
 	}
 }

@@ -30,7 +30,24 @@ func nextBound(t *directory.Metadata, id string, q *client.ProjectRequest, isNew
 	return b, isNew
 }
 
-// setBound completes a command that has stored the project of r.
+// changeWithBound changes an existing project and its bound. A bound that replaces the default is stored before a new
+// quota, because the default would otherwise follow a lower quota for a moment, and delete data.
+func (s *Service) changeWithBound(ctx context.Context, q *client.ProjectRequest, derive plan) (client.ProjectReport, error) {
+	boundFirst := !q.DryRun && q.SizeBytes != nil && q.RetainedBytes != nil && *q.RetainedBytes != client.DefaultRetained
+	r, err := s.change(ctx, q.NoMajority, q.DryRun || boundFirst, derive)
+	if err == nil {
+		err = s.setBound(ctx, &r, q, false)
+	}
+	if err != nil || !boundFirst {
+		return r, err
+	}
+	if _, err := s.change(ctx, q.NoMajority, false, derive); err != nil {
+		return r, fmt.Errorf("%w: project %s has its new bound, but may lack the other changes (%v)", dirsync.ErrStored, r.Name, err)
+	}
+	return r, nil
+}
+
+// setBound stores the bound that q asks for, and adds it to r.
 func (s *Service) setBound(ctx context.Context, r *client.ProjectReport, q *client.ProjectRequest, isNew bool) error {
 	b, changed := nextBound(s.dir.Metadata(), r.ID, q, isNew, s.host.Wall())
 	r.Retained = b.For(directory.Project{Quota: r.Quota})

@@ -71,7 +71,7 @@ func (s *Service) Set(ctx context.Context, name string, q client.ProjectRequest)
 	if p, found := s.dir.Metadata().Project(name); found && !q.DryRun {
 		defer s.ledger.Lock(ctx, p.ID)() // so that no command uses the room that new patterns need
 	}
-	r, err := s.change(ctx, q.NoMajority, q.DryRun, func(t *directory.Metadata) ([]directory.Project, client.ProjectReport, error) {
+	return s.changeWithBound(ctx, &q, func(t *directory.Metadata) ([]directory.Project, client.ProjectReport, error) {
 		p, found := t.Project(name)
 		if !found {
 			return nil, client.ProjectReport{}, NotFound(name)
@@ -81,10 +81,6 @@ func (s *Service) Set(ctx context.Context, name string, q client.ProjectRequest)
 		}
 		return s.apply(t, p, &q)
 	})
-	if err == nil {
-		err = s.setBound(ctx, &r, &q, false)
-	}
-	return r, err
 }
 
 // Remove removes a project, but none of its volumes.
