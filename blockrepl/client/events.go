@@ -112,7 +112,7 @@ const (
 	EventMove         EventKind = "move"          // a server began to replace a member (from, to, cause, reason)
 	EventMoveCanceled EventKind = "move-canceled" // the replacement was canceled (from, to, cause, reason)
 	EventMoveBlocked  EventKind = "move-blocked"  // a member should be replaced, but cannot be yet (from, cause, reason)
-	EventEvicted      EventKind = "evicted"       // the server set its copy aside, because another server has replaced it as a member, or deleted such a copy early to free space
+	EventEvicted      EventKind = "evicted"       // the server set its copy aside, because another server has replaced it as a member, or deleted such a copy or a removed volume early to free space
 	EventDraining     EventKind = "draining"      // the server's volumes begin to move away
 	EventUndrained    EventKind = "undrained"     // the drain was undone, so the server accepts volumes again
 

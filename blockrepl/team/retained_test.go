@@ -298,6 +298,10 @@ func TestOneTeamCannotHarmAnother(t *testing.T) {
 			time.Sleep(time.Duration(s.rng.Int64N(int64(2 * time.Second))))
 			s.wantSnapshot("shop-db", "month-end")
 			if step%10 == 9 {
+				if step > 9 { // even the volume that shop has last removed is safe
+					s.Must(s.anyServer().Restore(s.ann, "shop-tmp", client.RestoreRequest{}))
+					s.Must(s.anyServer().Remove(s.ann, "shop-tmp", client.RemoveRequest{}))
+				}
 				s.mustFill("shop-db")
 				s.create(s.ann, "shop-tmp")
 				s.Must(s.anyServer().Bookmark(s.ann, "shop-tmp", client.BookmarkRequest{Name: "before"}))

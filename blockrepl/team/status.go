@@ -114,12 +114,14 @@ func (s *service) exportProjects(e operation.Metrics, st *client.Status) {
 		export("volumes", p.Use.Volumes, p.Quota.Volumes, "Volumes")
 		export("snapshots", p.Use.Snapshots, p.Quota.Snapshots, "Snapshots")
 		use := uses[p.ID]
-		const help = "Bytes that the project's snapshots, history and removed volumes"
-		e.With("kind", "snapshots").Gauge("project_retained_bytes", float64(use.SnapshotBytes), help+" take on this server.")
-		e.With("kind", "history").Gauge("project_retained_bytes", float64(use.HistoryBytes), help+" take on this server.")
-		e.With("kind", "removed").Gauge("project_retained_bytes", float64(use.RemovedBytes), help+" take on this server.")
+		retains := func(kind string, bytes int64) {
+			e.With("kind", kind).Gauge("project_retained_bytes", float64(bytes), "Bytes that the project retains on this server, by kind: snapshots, history or removed.")
+		}
+		retains("snapshots", use.SnapshotBytes)
+		retains("history", use.HistoryBytes)
+		retains("removed", use.RemovedBytes)
 		if bound := p.Retained.BoundBytes; bound > 0 {
-			e.Gauge("project_retained_bound_bytes", float64(bound), help+" may take on each server.")
+			e.Gauge("project_retained_bound_bytes", float64(bound), "Bytes that the project may retain on each server.")
 		}
 		e.Gauge("project_stopped_volumes", float64(len(use.Stopped)), "Volumes whose writes wait, because held snapshots exceed the project's bound on this server.")
 	}

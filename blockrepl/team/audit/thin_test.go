@@ -10,8 +10,10 @@ import (
 func TestFloodOfOneTeamPushesOutOnlyItsOwnEntries(t *testing.T) {
 	inLab(t, "a b", func(l *lab) {
 		run := func(project, command string) {
-			e := entry(command, client.OutcomeDone)
+			e := entry(command, "")
 			e.Sender = Scope{Limited: true, Projects: []string{project}}
+			l.at("a").Begin(e)
+			e.Outcome = client.OutcomeDone
 			l.at("a").End(e)
 		}
 		l.run("a", "admin", client.OutcomeDone)

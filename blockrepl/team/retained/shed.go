@@ -7,10 +7,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -105,6 +107,9 @@ func (s *shedder) shed(ctx context.Context, p directory.Project) error {
 		}
 		if done, err := s.discardOldest(ctx, p, &a); err != nil || !done && !dropHistory() {
 			return err
+		}
+		if a.Lenient {
+			clock.Sleep(ctx, space.Every) // until the disk shows the space, so that no more goes than it needs
 		}
 	}
 	return nil

@@ -85,6 +85,11 @@ func TestProjectFlagsTakeWhatPeopleType(t *testing.T) {
 		o.do("project create shop --volumes a-* --volumes b-* --quota unlimited --max-volumes unlimited", 0, "a-*,b-*")
 		o.do("project set shop --quota 500", term.ExitUsage, "needs a unit, as in 500GiB")
 		o.do("project set shop --quota 1073741824", 0, "1 GiB")
+		o.do("project set shop --max-retained 500", term.ExitUsage, "needs a unit")
+		o.do("project set shop --max-retained 5GiB --dry-run", 0, "retains 0 B of 5 GiB")
+		o.do("project list", 0, "0 B of 2 GiB")
+		o.do("project set shop --quota 4GiB --max-retained off", 0, "retains 0 B\n")
+		o.do("project set shop --max-retained default", 0, "retains 0 B of 8 GiB")
 	})
 }
 

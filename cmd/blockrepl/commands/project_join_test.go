@@ -70,7 +70,7 @@ func TestRestoreOfAllBringsTheSettingsBack(t *testing.T) {
 	atCluster(t, func(o operator) {
 		o.openShop()
 		uuid := o.Servers[0].Volume("shop-a").UUID().String()
-		o.do("project set shop --max-volumes 1", 0, "") // which must keep no volume out
+		o.do("project set shop --max-volumes 1 --max-retained 3GiB", 0, "") // which must keep no volume out
 		next, _ := o.burnDown(3, "lab")
 		next.do("project create early --volumes early-*", 0, "")
 		next.do("backup wait --all", 0, "") // the new cluster's settings must erase nothing
@@ -79,6 +79,7 @@ func TestRestoreOfAllBringsTheSettingsBack(t *testing.T) {
 		next.do("project show shop", term.ExitError, "no project")
 		next.do("backup restore --all shop-*", 0, "new projects (shop)")
 		next.want("shop-b", 0, "Monday")
+		next.do("project show shop", 0, "of 3 GiB")
 		next.do("volume create shop-c 1MiB", term.ExitRefused, "quota")
 		next.do("audit", 0, "project set")
 		if !next.refusesEve() {
