@@ -31,7 +31,8 @@ func backupPruneCommand() *cli.Command {
 		Description: `Deletes the expired backups of all volumes, or of those with the given names or ids. It also
 deletes the locks and heartbeats that servers with add-only keys leave behind. The command needs
 no cluster, and reads the credentials and the key on this host. Run it daily on a host that the
-servers cannot reach, and give the servers the setting prune=elsewhere. See docs/backup/thieves.md.
+servers cannot reach, and give the servers the setting prune=elsewhere.
+See docs/backup/thieves.md.
 
 Every moment of the last --keep stays restorable, and so does every named snapshot. The command
 trusts only objects that the store has held unchanged for --keep, whatever their names say. So a

@@ -31,7 +31,8 @@ end before the new certificates, the command extends it first.
 The command names each server that it could not renew, and what to type for that one. It is
 safe to repeat.
 
-To change to a new CA, follow docs/security/tls.md: name the new CA with --dir, and the certificate
+To change to a new CA, follow docs/security/tls.md:
+name the new CA with --dir, and the certificate
 of the old one with --old-ca. The command names the connected clients that need a restart.
 
 EXAMPLES:

@@ -28,7 +28,8 @@ func diskListCommand() *cli.Command {
 		Description: `Prints a line for each disk, each tag and the cluster. IMAGES, BOOKMARKS, JOURNAL, REMOVED
 (removed volumes and former copies), OTHER and FREE add up to SIZE. PROMISED is the sum of
 the copies' full sizes. LARGEST is the largest volume that "volume create" accepts there.
-See docs/servers/capacity.md. A second table has the images that other data directories have left.
+See docs/servers/capacity.md.
+A second table has the images that other data directories have left.
 
 With --copies, --tags or --apart it also prints the space for volumes with those options.
 With --for, that space is at most what the quota of VOLUME's project leaves. An operator sees
