@@ -39,7 +39,7 @@ func isDone(c <-chan struct{}) bool {
 	}
 }
 
-// through makes a call to the disk. After ErrClosed the call may still be running, so it must not use the caller's memory.
+// through makes a call to the disk. After ErrClosed the call may still be running, so it must not change the caller's memory.
 func through[T any](g *gate, call func() (T, error)) (none T, _ error) {
 	g.mu.Lock()
 	if isDone(g.isShut) {

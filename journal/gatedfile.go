@@ -90,9 +90,14 @@ func (f *gatedFile) Write(p []byte) (int, error) {
 	return f.transfer(toDisk, p, 0, func(b []byte, _ int64) (int, error) { return f.file.Write(b) })
 }
 
-// WriteAt is part of vfs.File.
+// WriteAt is part of vfs.File. It hands p to the kernel without a copy. A call that outlives its caller may then write
+// reused memory, which is harmless: the database names a payload or a packed record only after WriteAt has succeeded.
 func (f *gatedFile) WriteAt(p []byte, off int64) (int, error) {
-	return f.transfer(toDisk, p, off, f.file.WriteAt)
+	if f.Fd() == vfs.InvalidFd {
+		return f.transfer(toDisk, p, off, f.file.WriteAt)
+	}
+	n, err := through(f.gate, func() (int, error) { return f.file.WriteAt(p, off) })
+	return n, named(f.name, err)
 }
 
 // Preallocate is part of vfs.File.

@@ -34,6 +34,7 @@ func memoryOf(t *testing.T, journals int) (memTables, heap int64) {
 			noError(t, l.Trim(l.Last().Seq))
 		}
 		noError(t, dbOf(j).Flush())
+		synctest.Wait()
 		m := dbOf(j).Metrics().MemTable
 		memTables += int64(m.Size + m.ZombieSize)
 	}
@@ -41,8 +42,9 @@ func memoryOf(t *testing.T, journals int) (memTables, heap int64) {
 }
 
 func TestTwelveJournalsNeedLittleMoreMemoryThanOne(t *testing.T) {
-	tables12, heap12 := memoryOf(t, 12)
-	tables1, heap1 := memoryOf(t, 1)
+	var tables1, heap1, tables12, heap12 int64
+	synctest.Test(t, func(t *testing.T) { tables12, heap12 = memoryOf(t, 12) })
+	synctest.Test(t, func(t *testing.T) { tables1, heap1 = memoryOf(t, 1) })
 	t.Logf("memtables: %d and %d MiB, heap: %d and %d MiB", tables1>>20, tables12>>20, heap1>>20, heap12>>20)
 	if max(tables12, heap12) > max(tables1, heap1)*3/2 {
 		t.Error("twelve journals need more than 1.5 times the memory of one")
