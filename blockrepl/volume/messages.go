@@ -100,6 +100,19 @@ func recordBytes(recs []*record.Record) int {
 	return n
 }
 
+// readForLink appends the first records of from..to to dst. It returns journal.ErrNotYet if a disk's store is slow.
+func (v *Volume) readForLink(dst []*record.Record, epoch record.Epoch, from, to record.Seq) ([]*record.Record, error) {
+	read := func(dst []*record.Record) ([]*record.Record, error) {
+		defer v.SnapshotStore.PinLogs()()
+		return apply.ReadLog(v.log.Load(), dst, from, to, peer.FrameRecords, peer.FrameBytes)
+	}
+	if v.Store().IsData() {
+		return read(dst)
+	}
+	recs, err := v.linkReads.Read(linkReadKey{epoch, from}, func() ([]*record.Record, error) { return read(nil) }, func() { v.host.Links.Restream(peerAdapter{v}) })
+	return append(dst, recs[:min(record.Seq(len(recs)), to-from+1)]...), err // another link may have asked for more
+}
+
 // Frame returns the next records to stream to a slave: from the in-memory ring, or from the journal if the slave is far
 // behind.
 func (l peerAdapter) Frame(dst []*record.Record, epoch record.Epoch, from, to record.Seq) (m *wire.Append, own bool, err error) {
@@ -107,12 +120,11 @@ func (l peerAdapter) Frame(dst []*record.Record, epoch record.Epoch, from, to re
 	recs := v.ring.Get(dst, from, to, peer.FrameRecords, peer.FrameBytes)
 	own = len(recs) == 0
 	if own {
-		defer v.SnapshotStore.PinLogs()()
-		recs, err = apply.ReadLog(v.log.Load(), dst, from, to, peer.FrameRecords, peer.FrameBytes)
+		recs, err = v.readForLink(dst, epoch, from, to)
 	}
 	switch {
 	case errors.Is(err, journal.ErrNotYet):
-		return nil, false, nil // the journal is full; Volume.retry resumes the stream
+		return nil, false, nil // the journal is full or slow; Volume.retry or the late read resumes the stream
 	case errors.Is(err, journal.ErrTrimmed):
 		if recs, err = v.snapshotTransfers.borrower.Records(from, to, peer.FrameRecords, peer.FrameBytes); err != nil {
 			return nil, false, fmt.Errorf("volume %q: read records from %d to send them: %w", v.Name(), from, err)

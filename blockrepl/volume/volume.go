@@ -86,11 +86,13 @@ type Volume struct {
 	anchor     atomic.Pointer[stores.Anchor] // nil unless the log is on a disk; the committer uses it
 	detached   bool                          // log is only the anchor of a copy on a disk
 	inherited  bool                          // log has records from before the volume's creation by `volume recover`
-	releaseLog func()                        // ends the hold on a new log; owned by the loop
+	releaseLog func()                        // ends the hold on a new log; set before that log's first batch
 
 	// For the move to another store (move.go).
 	movingStore atomic.Bool
 	logChange   clock.Mutex // see ChangeJournal
+
+	linkReads linkReads
 
 	// Owned by the loop.
 	eff         replica.Effects
