@@ -166,6 +166,9 @@ func (v *Volume) saveVote(s *saved.Store, last record.Pos) error {
 	}
 	for {
 		err := anchor.Note(s, last)
+		if err == nil && !v.inherited {
+			v.releaseLog() // the anchor protects the log now
+		}
 		if !errors.Is(err, journal.ErrNoSpace) || !clock.Sleep(v.jobs.Context(), space.Every) {
 			return err
 		}

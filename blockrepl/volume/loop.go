@@ -364,6 +364,9 @@ func (v *Volume) noteStore(s *saved.Store) {
 		v.Applier.Reset(s.Reset.Seq)
 		if v.SnapshotStore != nil {
 			v.SnapshotStore.Drop("the journal begins anew, and the image may be copied from another server")
+			if st := v.Store(); st.Snapshots != st.Journal { // the reset would not make the drop durable
+				v.SnapshotStore.Tidy(0)
+			}
 		}
 		v.snapshotTransfers.NoteReset()
 		v.in.reset()

@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/relocate"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
 )
 
 // Comes from: the sweep of each volume, and a graceful stop. Does: notices files that were deleted, moved or replaced
@@ -84,6 +85,20 @@ func (h *Host) AwaitSaves() {
 		if v.file.saving.Load() || ctx.Err() == nil && v.maySweepLate() && v.whyImageMisplaced() != "" {
 			v.logr.Warn("the stop waits until the deleted image is saved, because the image's data would be lost when the server closes the file")
 			v.keepImageAtStop(ctx)
+		}
+	}
+	for _, st := range h.Stores.All()[1:] {
+		h.awaitRescue(ctx, st)
+	}
+}
+
+// awaitRescue waits while files of a disk's journal are missing, until its logs are saved and the store is closed.
+func (h *Host) awaitRescue(ctx context.Context, st *stores.Store) {
+	for {
+		var missing atomic.Bool
+		_ = st.Try(func() { missing.Store(len(st.Journal.Missing())+len(st.Snapshots.Missing()) > 0) }) // a hung disk cannot be saved
+		if !missing.Load() || !clock.Sleep(ctx, h.PeerTimeout/10) {
+			return
 		}
 	}
 }
@@ -295,6 +310,29 @@ func (h *Host) checkFiles(context.Context) error {
 	return nil
 }
 
+// CheckStoreFiles is checkFiles for the store of a disk. It reports whether files of its journals are missing.
+func (h *Host) CheckStoreFiles(st *stores.Store) bool {
+	if !h.hasRealFiles() {
+		return false
+	}
+	before := missingIn(st)
+	st.CheckFiles()
+	if m := missingIn(st); m != nil && before == nil {
+		h.Logger.Error("files of a disk are missing, and the next start needs them", "disk", st.Disk, "reason", m.Why, "next", m.Next.Text)
+		h.Emit(missingEvent(m))
+	}
+	return len(st.Missing().Journal) > 0
+}
+
+func missingIn(st *stores.Store) *Missing {
+	files := st.Missing()
+	m := describeMissing(files.Journal, files.Sums)
+	if len(files.Journal) > 0 {
+		m.Next = finding.Advise("keep the server running while it saves the logs in the data directory; `%v` shows any obstacle", finding.Run("jobs"))
+	}
+	return m
+}
+
 func describeMissing(state, sums []string) *Missing {
 	switch {
 	case len(state) > 0:
@@ -310,8 +348,8 @@ func describeMissing(state, sums []string) *Missing {
 
 // missing describes the deleted or moved files, of this volume and of the server, that the next start would lack.
 func (v *Volume) missing() (list []Missing) {
-	for _, w := range []*fileWatch{&v.file.fileWatch, &v.host.files} {
-		if m := w.missing.Load(); m != nil {
+	for _, m := range []*Missing{v.file.missing.Load(), v.host.files.missing.Load(), missingIn(v.Store())} {
+		if m != nil {
 			list = append(list, *m)
 		}
 	}

@@ -36,6 +36,7 @@
 //	anchor.go   Anchor: the votes in the data directory
 //	resume.go   compares a log with its anchor, and replaces a lost log
 //	inherit.go  gives a recovered volume the last writes and the snapshots of its image
+//	rescue.go   notices deleted files, and replaces the store
 //	sweep.go    deletes the logs that no copy uses
 //	space.go    the free space of a store
 //

@@ -3,6 +3,7 @@ package stores
 import (
 	"errors"
 	"slices"
+	"sync/atomic"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/changes"
@@ -33,6 +34,9 @@ type Store struct {
 
 	gate  disks.Gate
 	holds holds
+
+	missing  atomic.Pointer[Missing]
+	suspects []string // the files that the last CheckFiles has missed; owned by it
 }
 
 // IsData reports whether this is the store of the data directory, which is open as long as the server runs.

@@ -67,7 +67,11 @@ func (s *Set) Hold(st *Store, id record.VolumeID) (release func(), err error) {
 }
 
 // CheckVacant returns an error if the volume's log in st may belong to a found image, other than the one at the path adopted.
+// It also refuses a store whose files were deleted.
 func (s *Set) CheckVacant(st *Store, id record.VolumeID, adopted string) error {
+	if len(st.Missing().Journal) > 0 {
+		return fmt.Errorf("files of the journal of disk %s were deleted", st.Disk)
+	}
 	for _, f := range s.disks.Load().Found() {
 		if st.IsData() || f.Path == adopted || !slices.Contains(volumesOf(&f), id) {
 			continue
