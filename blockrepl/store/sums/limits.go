@@ -16,7 +16,7 @@ const (
 	// fewMax is the most sums that a leaf keeps as a list. With more it takes a page of memory.
 	fewMax = 128
 
-	// changedMax and cachedMax bound the memory of all tables of a Store, in bytes. changedMax is for changes that are
+	// changedMax and cachedMax bound the memory of all tables of a server, in bytes. changedMax is for changes that are
 	// only in the logs. Above it, a checkpoint folds the table with the most changes, and above twice as much a writer
 	// does. cachedMax is for pages that were read. Above it, pages are dropped.
 	changedMax = 64 << 20

@@ -45,7 +45,7 @@ const (
 	patchesSuffix = ".patches"
 )
 
-// Store is the directory with the checksum tables of a server. The tables share the Store's bounds on memory.
+// Store is the directory with the checksum tables of a disk. The tables share the bounds on memory.
 type Store struct {
 	files Files
 	dir   string
@@ -53,13 +53,18 @@ type Store struct {
 	shrink int64
 
 	changedBytes, cachedBytes atomic.Int64
+	memory                    *memory
 
 	mu   sync.Mutex
 	open []*Table
 }
 
 // NewStore returns the store in dir, which is created when it is needed.
-func NewStore(files Files, dir string) *Store { return &Store{files: files, dir: dir, shrink: 1} }
+func NewStore(files Files, dir string) *Store {
+	s := &Store{files: files, dir: dir, shrink: 1}
+	new(memory).add(s)
+	return s
+}
 
 // Shrink divides the bounds on logs and memory by n, so that small tests reach them. Call it before Open.
 func (s *Store) Shrink(n int64) { s.shrink = n }
@@ -301,7 +306,7 @@ func (s *Store) largest(of func(*Table) *account) (most *Table) {
 // evict keeps the cached pages within their bound. It frees a little more, so that it seldom has to search.
 func (s *Store) evict() {
 	bound := cachedMax / s.shrink
-	if over := s.cachedBytes.Load() - bound; over > 0 {
+	if over := s.excess(bound, cachedOf); over > 0 {
 		if t := s.largest(func(t *Table) *account { return &t.cachedBytes }); t != nil {
 			t.dropCached(over + bound/32)
 		}
@@ -311,7 +316,7 @@ func (s *Store) evict() {
 // overfull returns the table with the most unfolded changes, if the changes of all tables take more than factor times
 // changedMax. Otherwise it returns nil.
 func (s *Store) overfull(factor int64) *Table {
-	if s.changedBytes.Load() <= factor*changedMax/s.shrink {
+	if s.excess(factor*changedMax/s.shrink, changedOf) == 0 {
 		return nil
 	}
 	return s.largest(func(t *Table) *account { return &t.changedBytes })

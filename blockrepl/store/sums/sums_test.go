@@ -429,3 +429,28 @@ func BenchmarkRandomWrites(b *testing.B) {
 		})
 	}
 }
+
+func TestStoresOfAServerShareItsMemory(t *testing.T) {
+	const blocks = 64 << 40 / sums.BlockBytes
+	var all []*sums.Store
+	for dir := range 12 {
+		s := sums.NewStore(sumstest.New(), string(rune('a'+dir)))
+		s.Shrink(256)
+		all = append(all, s)
+		s.ShareMemory(all[0])
+	}
+	rnd := seeded(t)
+	var bytes int64
+	for _, s := range all { // each store goes idle with the memory that it has taken
+		table := s.Open(sums.Options{ID: id, Blocks: blocks, Blank: true})
+		for range 100 {
+			b := rnd.Int64N(blocks)
+			table.Set(sums.Update{Lo: b, Hi: b + 1, Fill: 77})
+			table.Bound()
+		}
+		bytes += s.Memory()
+	}
+	if bytes > 2*sums.MemoryMax/256 {
+		t.Errorf("twelve stores take %d bytes, and one may take %d", bytes, sums.MemoryMax/256)
+	}
+}
