@@ -62,6 +62,27 @@ func (b *ballast) remove() {
 	b.log.Warn("the disk is full; the journal deletes its ballast (a file that reserves space) to continue, and makes the ballast again when there is space", "dir", b.dir, "bytes", n)
 }
 
+// shrink frees n bytes of the ballast. It returns false if that is all, or if the file cannot be truncated.
+func (b *ballast) shrink(n int64) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	rest := b.size.Load() - n
+	if rest <= 0 {
+		return false
+	}
+	f, err := b.fs.OpenReadWrite(b.path(), vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return false
+	}
+	defer f.Close() // the file has no content
+	if f.Fd() == vfs.InvalidFd || withFd(f, func(fd int) error { return unix.Ftruncate(fd, rest) }) != nil || f.Sync() != nil {
+		return false
+	}
+	b.size.Store(rest)
+	b.log.Warn("the disk is full; the journal frees a part of its ballast (a file that reserves space) to continue", "dir", b.dir, "left_bytes", rest)
+	return true
+}
+
 // removeLocked deletes the ballast file. It also syncs the directory, because some file systems free the blocks only
 // then.
 func (b *ballast) removeLocked() error {

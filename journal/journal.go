@@ -107,6 +107,7 @@ func (j *Journal) start(ballastBytes int64) error {
 	j.ballast = &ballast{fs: o.FS, dir: o.Dir, want: ballastBytes, log: o.Logger}
 	j.files = newLogFiles(o.FS, o.Dir, j.space.short.Load)
 	j.files.ahead = o.logAhead
+	j.files.onlyState = j.storesOnlyState
 	disk := newFailStop(vfs.OnDiskFull(j.files, j.diskFull), j.fail)
 	j.fs = disk
 	j.stop = disk

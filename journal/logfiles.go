@@ -17,9 +17,10 @@ import (
 // synced often, and old logs are kept only while there is enough free space.
 type logFiles struct {
 	vfs.FS
-	dir   string
-	tight func() bool // reports whether disk space is short; then no old WAL files are kept
-	ahead int64       // Options.logAhead
+	onlyState func() bool // see Journal.storesOnlyState; may be nil
+	dir       string
+	tight     func() bool // reports whether disk space is short; then no old WAL files are kept
+	ahead     int64       // Options.logAhead
 
 	logged atomic.Int64 // bytes in the WAL files that pebble still needs
 
@@ -141,14 +142,19 @@ type logFile struct {
 
 // Write is part of vfs.File.
 func (f *logFile) Write(p []byte) (int, error) {
-	if end := f.size.Load() + int64(len(p)); end > f.allocated && (f.Fd() != vfs.InvalidFd || f.all.ahead > 0) && !f.all.tight() {
+	if end := f.size.Load() + int64(len(p)); end > f.allocated && (f.Fd() != vfs.InvalidFd || f.all.ahead > 0) && f.all.allocatesAhead() {
 		f.makeAhead(end)
 	}
 	n, err := f.File.Write(p)
 	f.size.Add(int64(n))
 	f.all.logged.Add(int64(n))
+	if err != nil { // makeAhead has failed too, so repeat it with the write
+		f.allocated = f.size.Load()
+	}
 	return n, err
 }
+
+func (l *logFiles) allocatesAhead() bool { return !l.tight() || l.onlyState != nil && l.onlyState() }
 
 // makeAhead allocates space in the WAL file beyond the position end. It is an optimization, so it ignores errors.
 //

@@ -21,6 +21,7 @@ type space struct {
 	logged  func() int64 // bytes in pebble's WAL files, which need space again when they are flushed to tables
 	work    func()       // wakes the janitor; must not wait
 	short   atomic.Bool  // the last check found less than cleanBelow beyond the reserve
+	hasData atomic.Bool  // a record that changes an image was admitted since Open
 
 	mu      sync.Mutex
 	known   int64     // free bytes at the last check
@@ -116,6 +117,9 @@ func (s *space) take(n need) error {
 	if s.reserve > 0 && free+ballast-logged-2*n.bytes < least {
 		return fmt.Errorf("%w: %d bytes are free and %d in the ballast (a file that reserves space), %d are needed to empty the write-ahead logs", ErrNoSpace, free, ballast, logged+2*n.bytes+least)
 	}
+	if !n.state && !s.hasData.Load() {
+		s.hasData.Store(true)
+	}
 	s.written += n.bytes
 	return nil
 }
@@ -160,10 +164,17 @@ func (j *Journal) diskFull() {
 	j.files.drop()
 	j.payloads.drop()
 	if free, err := j.space.ask(); err != nil || free < slackBytes {
-		j.ballast.remove()
+		if !j.storesOnlyState() || !j.ballast.shrink(slackBytes) {
+			j.ballast.remove()
+		}
 	}
 	j.space.full()
 }
+
+// storesOnlyState reports whether the journal is open and has taken no data, like that on a system disk. Such a journal
+// must keep working while another program takes every free byte. So it frees its ballast in pieces, and allocates its
+// WAL ahead even when space is short.
+func (j *Journal) storesOnlyState() bool { return j.stop.opened.Load() && !j.space.hasData.Load() }
 
 // lacksSpace turns an ENOSPC from Open into an ErrNoSpace that says how much space is needed to flush the WAL files to
 // tables. It returns other errors unchanged.
