@@ -7,6 +7,7 @@
 //	DATA/journal/      package journal: the records, and the volumes' states (persist.go);
 //	                   with the BALLAST that lets it start on a full disk
 //	DATA/journal.place where the journal is instead, if it has a directory of its own (place.go)
+//	DATA/reserve       space for the server's own files, if it has other disks (reserve.go)
 //	DATA/events        the newest events; older ones are in events.old (events.go)
 //	DATA/volumes/      one file for each volume that was created or removed by command (catalog.go)
 //	DATA/directory     the cluster's volumes, servers and revoked certificates (package cluster/dirsync)
@@ -52,6 +53,7 @@ type Options struct {
 // Dir is an open data directory, locked against other processes.
 type Dir struct {
 	Identity  Identity
+	Own       Files // for the server's own small files, which may use reserved space; see Reserve
 	HighWater *HighWaterFile
 	Catalog   *Catalog
 	Sums      *sums.Store
@@ -76,7 +78,8 @@ func Open(o *Options) (*Dir, error) {
 	if err != nil {
 		return nil, fmt.Errorf("data directory %s: %w", o.Dir, err)
 	}
-	d := &Dir{locks: []io.Closer{lock}, Catalog: OpenCatalog(o.Dir, o.Files), Sums: NewSums(o.Dir, o.Files), Changes: changes.NewStore(o.Files, ChangesDir(o.Dir))}
+	own := withReserve(o.Files, o.Dir)
+	d := &Dir{Own: own, locks: []io.Closer{lock}, Catalog: OpenCatalog(o.Dir, own), Sums: NewSums(o.Dir, o.Files), Changes: changes.NewStore(o.Files, ChangesDir(o.Dir))}
 	if err = d.lockJournal(o); err == nil {
 		d.Identity, err = loadIdentity(o)
 	}
@@ -86,7 +89,7 @@ func Open(o *Options) (*Dir, error) {
 	if err != nil {
 		return nil, errors.Join(err, d.unlock())
 	}
-	d.path, d.files, d.upgrading = o.Dir, o.Files, make(chan struct{}, 1)
+	d.path, d.files, d.upgrading = o.Dir, own, make(chan struct{}, 1)
 	d.hasStores.Store(d.Identity.Version == identityVersionStores)
 	d.Catalog.Tidy()
 	return d, nil
