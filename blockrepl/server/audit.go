@@ -28,7 +28,7 @@ func (s *Server) Audit() *audit.Trail { return s.audit }
 
 func (s *Server) openAudit() {
 	o := &s.opt
-	s.audit = audit.New(audit.Options{Server: o.ID, Incarnation: s.host.Data.Identity.Incarnation, Data: o.DataDir, Files: o.Files, Wall: o.Wall,
+	s.audit = audit.New(audit.Options{Server: o.ID, Incarnation: s.host.Data.Identity.Incarnation, Data: o.DataDir, Files: s.host.Data.Own, Wall: o.Wall,
 		Logger: o.Logger, Jobs: s.host.Jobs.Part(nil, o.Logger), Cluster: auditCluster{s}, Metadata: s.directory.Metadata, Door: o.Door})
 	fetchAuditRoute.Serve(s.Relay, func(_ context.Context, q audit.Want) (audit.Page, error) { return s.audit.ServeFetch(q) })
 	offerAuditRoute.Serve(s.Relay, func(ctx context.Context, q audit.Offer) (relay.None, error) {

@@ -30,7 +30,7 @@ func (s *Server) openDirectory() (err error) {
 	o := &s.opt
 	s.directory, err = dirsync.Open(dirsync.Options{
 		Jobs: s.host.Jobs,
-		ID:   o.ID, Door: o.Door, Host: directoryHost{s}, Data: o.DataDir, Files: o.Files, PeerTimeout: o.PeerTimeout, Rand: o.Rand, Logger: o.Logger,
+		ID:   o.ID, Door: o.Door, Host: directoryHost{s}, Data: o.DataDir, Files: s.host.Data.Own, PeerTimeout: o.PeerTimeout, Rand: o.Rand, Logger: o.Logger,
 		Clock:    s.host.Monotonic,
 		Unlisted: func(c directory.Claim) bool { return s.lifecycle.HasUnlisted(c) },
 	})

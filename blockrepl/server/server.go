@@ -30,6 +30,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
 	"github.com/blockrepl/blockrepl/blockrepl/team/audit"
 	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
@@ -189,15 +190,15 @@ func (s *Server) openData() error {
 	if err != nil {
 		return err
 	}
-	s.host.Events = events.Open(events.Options{Server: o.ID, Data: o.DataDir, Files: o.Files, Wall: o.Wall, Clock: o.Clock, Logger: o.Logger, OnEvent: o.OnEvent,
+	s.host.Events = events.Open(events.Options{Server: o.ID, Data: o.DataDir, Files: s.host.Data.Own, Wall: o.Wall, Clock: o.Clock, Logger: o.Logger, OnEvent: o.OnEvent,
 		Attribute: s.attribute, TeamOf: s.teamOf})
 	s.host.Stores, err = stores.Open(stores.Options{Data: s.host.Data, DataDir: o.DataDir, JournalDir: o.JournalDir, Files: o.Files, DiskFiles: o.DiskHost, OpenJournal: o.OpenJournal,
-		Disks: o.Disks, Volumes: len(o.Volumes), Free: s.host.FreeAt, PeerTimeout: o.PeerTimeout, Wall: o.Wall, Logger: o.Logger, Hangs: s.host.JournalHangs})
+		Disks: o.Disks, PeerTimeout: o.PeerTimeout, Wall: o.Wall, Logger: o.Logger, Hangs: s.host.JournalHangs})
 	if err != nil {
 		return err
 	}
-	data := s.host.Stores.Data
-	s.host.Journal, s.host.Space, s.host.Reclaim = data.Journal, data.Space, data.Reclaim
+	s.host.Journal = s.host.Stores.Data.Journal
+	s.host.Space = &space.Watch{Stores: s.host.Stores.Spaces, Volumes: len(o.Volumes), Free: s.host.FreeAt, Logger: o.Logger}
 	return nil
 }
 

@@ -46,17 +46,15 @@ func (s *Server) Links() []client.LinkStatus {
 
 // Usage is the resource usage of all volumes of a server.
 type Usage struct {
-	Up          time.Duration // since the server's start
-	DataFree    int64         // free bytes in the data directory's file system; 0 if unknown
-	RingBytes   int64         // memory for recent records
-	JournalFree int64         // bytes that the journal can still accept
-	JournalDisk int64
-	LinkFlaps   map[record.ServerID]uint64 // counts the links that broke soon after they came up, by peer
+	Up        time.Duration              // since the server's start
+	DataFree  int64                      // free bytes in the data directory's file system; 0 if unknown
+	RingBytes int64                      // memory for recent records
+	LinkFlaps map[record.ServerID]uint64 // counts the links that broke soon after they came up, by peer
 }
 
 // Usage returns the current usage. The server must have been started.
 func (s *Server) Usage() Usage {
-	u := Usage{Up: s.opt.Clock().Sub(s.host.Began), RingBytes: s.host.Ring.Used(), JournalFree: s.host.Journal.Free(), JournalDisk: s.host.Journal.DiskBytes(), LinkFlaps: map[record.ServerID]uint64{}}
+	u := Usage{Up: s.opt.Clock().Sub(s.host.Began), RingBytes: s.host.Ring.Used(), LinkFlaps: map[record.ServerID]uint64{}}
 	u.DataFree, _ = s.opt.Files.Free(s.opt.DataDir)
 	for _, id := range s.host.Links.Others() {
 		_, u.LinkFlaps[id] = s.host.Links.Status(id)

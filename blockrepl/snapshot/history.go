@@ -174,7 +174,7 @@ func (p *Store) shortenHistory() bool {
 	p.change(func() { p.exact = next.Seq })
 	lo, _ := log.BytesThrough(max(from, log.First()-1))
 	if hi, err := log.BytesThrough(upto); err == nil { // After an error, the next measurement of the disk shows the freed space instead.
-		p.space.Load().Freed(hi - lo)
+		p.space.Load().Log().Freed(hi - lo)
 	}
 	p.release()
 	return true

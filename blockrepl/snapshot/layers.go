@@ -165,7 +165,7 @@ func (p *Store) freeFetched() {
 		err = p.cutFetched(log, last)
 	}
 	if err = errors.Join(err, log.Trim(first-1)); err != nil {
-		p.o.Logger.Warn("unused contents of snapshots are not freed yet, and keep taking space on the journal's disk", "err", err)
+		p.o.Logger.Warn("unused contents of snapshots are not freed yet, and keep taking disk space", "err", err)
 	}
 	p.space.Load().Freed(before - log.Bytes())
 }

@@ -12,12 +12,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package reclaim, which frees the space of the whole server, and Keep, before it saves much at once. Does:
+// Comes from: package reclaim, which frees the space of the whole disk, and Keep, before it saves much at once. Does:
 // measures the space that the snapshots take, offers the history and snapshots that may be dropped, and drops them on
 // request. Goes to: the journal.
 
 // ErrWaits means that a change cannot be applied, because its old contents do not fit and a snapshot needs them.
-var ErrWaits = fmt.Errorf("%w for the old contents of snapshots: free some on the journal's disk, or remove a snapshot", image.ErrNoSpace)
+var ErrWaits = fmt.Errorf("%w for the old contents of snapshots: free some on their disk, or remove a snapshot", image.ErrNoSpace)
 
 const (
 	// largeSave is the size of old contents from which Keep frees space before it saves them. Smaller saves fit in the
@@ -97,7 +97,7 @@ func (p *Store) offers() (list []reclaim.Offer) {
 	if _, due := p.due(); due || p.compacting.Load() || p.freeing() {
 		list = append(list, reclaim.Offer{Class: reclaim.Coming})
 	}
-	offer(reclaim.History, p.historyBytes()+p.layoutBytes(), func() bool { return p.dropLayouts() || p.shortenHistory() })
+	list = append(list, p.historyOffers()...)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	sum := func(list []Snapshot) (n int64) {
@@ -113,6 +113,25 @@ func (p *Store) offers() (list []reclaim.Offer) {
 		offer(reclaim.Named, sum(unheld), func() bool { return p.evict(notHeld) })
 	}
 	return list
+}
+
+// historyOffers offers the layouts of views before the history, which they only speed up. Where the records have a disk of
+// their own, each disk gets the offer that frees space on it.
+func (p *Store) historyOffers() []reclaim.Offer {
+	layouts := reclaim.Offer{Class: reclaim.History, Bytes: p.layoutBytes(), Give: func() bool { return p.give(p.dropLayouts) }}
+	records := reclaim.Offer{Class: reclaim.History, InLog: true, Bytes: p.historyBytes(), Give: func() bool { return p.give(p.shortenHistory) }}
+	if space := p.space.Load(); space.Log() == space && layouts.Bytes > 0 {
+		layouts.Bytes += records.Bytes
+		records.Bytes = 0
+	}
+	return slices.DeleteFunc([]reclaim.Offer{layouts, records}, func(o reclaim.Offer) bool { return o.Bytes <= 0 })
+}
+
+// HasSpaceForHistory reports whether a new history would last, on the disks of both its records and its old contents.
+func (p *Store) HasSpaceForHistory() bool {
+	spare := func(d reclaim.Disk) bool { return d.Free >= d.Ample()+d.Reserve }
+	space := p.space.Load()
+	return spare(space.Disk()) && (space.Log() == space || spare(space.Log().Disk()))
 }
 
 func notHeld(b Snapshot) bool { return !b.Held() }
@@ -260,6 +279,10 @@ func (p *Store) makeSpace(bytes int64) error {
 	}
 	excess := p.excess(reclaim.Named, bytes)
 	if excess != reclaim.Beyond && others(reclaim.Automatic) {
+		return nil
+	}
+	hasNamed := slices.ContainsFunc(p.snapshots.List, func(b Snapshot) bool { return !b.Automatic() })
+	if excess == reclaim.Within && hasNamed && others(reclaim.Removed) {
 		return nil
 	}
 	if len(p.snapshots.oldestDroppable(notHeld)) == len(p.snapshots.List) {

@@ -394,7 +394,7 @@ func (p *Store) change(f func()) {
 
 // Reasons for dropping a snapshot without a command.
 const (
-	noSpace  = "the journal's disk has too little free space for old contents of snapshots"
+	noSpace  = "the disk has too little free space for old contents of snapshots"
 	timeOver = "its time is over"
 	tooMany  = "a volume has at most 1024 snapshots"
 )
@@ -435,7 +435,7 @@ func (p *Store) trimUnneeded() {
 	p.mayCompact.Store(true)
 	before := log.Bytes()
 	if err := log.Trim(upto); err != nil {
-		p.o.Logger.Warn("unused old contents of snapshots are not freed yet, and keep taking space on the journal's disk", "err", err)
+		p.o.Logger.Warn("unused old contents of snapshots are not freed yet, and keep taking disk space", "err", err)
 		return
 	}
 	p.space.Load().Freed(before - log.Bytes())

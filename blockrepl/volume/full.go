@@ -43,10 +43,10 @@ func (r spaceAdapter) Full(p space.Part, err error) {
 // watchSpace registers the volume with the space watcher. The applier must exist.
 func (v *Volume) watchSpace() {
 	if v.Image == nil {
-		v.FreeSpace = v.Store().Space.Add(spaceAdapter{v}, nil, "")
+		v.FreeSpace = v.host.Space.Add(spaceAdapter{v}, v.Store().Space, nil, "")
 		return
 	}
-	v.FreeSpace = v.Store().Space.Add(spaceAdapter{v}, v.Image, v.spaceSource())
+	v.FreeSpace = v.host.Space.Add(spaceAdapter{v}, v.Store().Space, v.Image, v.spaceSource())
 }
 
 // spaceSource returns the directory or pool from which the image takes its space.

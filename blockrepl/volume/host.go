@@ -26,7 +26,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
-	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
@@ -64,7 +63,6 @@ type Host struct {
 	Journal      *journal.Journal // of the data directory; it has the name and the roster of every volume
 	Ring         *apply.Budget
 	Space        *space.Watch
-	Reclaim      *reclaim.Reclaimer
 	LVM          *lvm.Store
 	Disks        *disks.Set
 	Reservations *reservation.Ledger

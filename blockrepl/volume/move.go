@@ -11,7 +11,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/store/relocate"
-	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
 	"github.com/blockrepl/blockrepl/journal"
 )
@@ -49,13 +48,6 @@ func (v *Volume) MoveStorePaced(ctx context.Context, to *stores.Store, p relocat
 }
 
 func (v *Volume) moveStore(ctx context.Context, to *stores.Store, p relocate.Progress, giveUp context.CancelCauseFunc) error {
-	var fileSystem uint64
-	if err := to.Run(func() {
-		on, _ := space.Below(to.SnapshotHome) // as in openSnapshotStore
-		fileSystem = on.ID
-	}); err != nil {
-		return err
-	}
 	files := []movingFiles{v.changes.MoveTo(to.Changes)}
 	if table := v.Image.SumsTable(); table != nil {
 		sums := table.MoveTo(to.Sums)
@@ -65,7 +57,7 @@ func (v *Volume) moveStore(ctx context.Context, to *stores.Store, p relocate.Pro
 	r := relocate.Running{
 		Writers: []relocate.Writer{heldApplier{v}, v.SnapshotStore}, Patience: v.host.PeerTimeout / 2, Alive: v.jobs.Context(),
 		Mend: v.mendForMove, Fail: v.failUndecided, Resumed: v.resumeInStore,
-		Switch: func(m relocate.Moved) <-chan struct{} { return v.switchStore(m, files, fileSystem) },
+		Switch: func(m relocate.Moved) <-chan struct{} { return v.switchStore(m, files) },
 	}
 	for _, f := range files {
 		r.Files = append(r.Files, f)
@@ -83,15 +75,16 @@ type movingFiles interface {
 }
 
 // switchStore runs while all writers are held, and waits for no disk.
-func (v *Volume) switchStore(m relocate.Moved, files []movingFiles, fileSystem uint64) (unread <-chan struct{}) {
+func (v *Volume) switchStore(m relocate.Moved, files []movingFiles) (unread <-chan struct{}) {
 	v.home.Store(m.Store)
 	v.log.Store(m.Log)
 	v.anchor.Store(m.Anchor)
+	v.FreeSpace.MoveTo(m.Store.Space)
 	v.Image.ReflinkFrom("")
 	for _, f := range files {
 		f.Switch()
 	}
-	return v.SnapshotStore.MoveTo(snapshot.Place{Log: m.OldContents, Fetched: m.Fetched, Space: m.Store.Reclaim, FileSystem: fileSystem})
+	return v.SnapshotStore.MoveTo(snapshot.Place{Log: m.OldContents, Fetched: m.Fetched, Space: m.Store.Reclaim, FileSystem: m.Store.Space.Snapshots.FileSystem})
 }
 
 func (v *Volume) resumeInStore() {

@@ -174,11 +174,7 @@ func (h *Host) Start(ctx context.Context) error {
 	h.Data.HighWater.Watch(marks.Wake)
 	var check *jobs.Job
 	check = h.lasting.Add(jobs.Kind{Name: "watch space", Routine: true, Every: space.Every}, func(context.Context) error {
-		ample := true
-		for _, st := range h.Stores.All() {
-			ample = st.Space.Check() && ample
-		}
-		if ample {
+		if ample := h.Space.Check(); ample {
 			check.MarkIdle()
 		}
 		return nil

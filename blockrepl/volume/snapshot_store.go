@@ -13,7 +13,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
-	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"golang.org/x/sys/unix"
@@ -24,13 +23,12 @@ import (
 
 // openSnapshotStore loads the snapshots of the previous run.
 func (v *Volume) openSnapshotStore(start *saved.Start) error {
-	on, _ := space.Below(v.Store().SnapshotHome) // after an error, no image counts as sharing the journal's file system
 	v.SnapshotStore = snapshot.New(snapshot.Options{
 		Image: v.Image, Self: v.host.ID, Records: v.log.Load, Wall: v.host.Wall, Logger: v.logr,
 		Log:     func() (*journal.Log, error) { return v.snapshotLog(datadir.SnapshotLogID) },
 		Fetched: func() (*journal.Log, error) { return v.snapshotLog(datadir.FetchedID) },
 		Reached: func(end record.Pos) { v.host.Data.HighWater.SetSnapshotLog(v.ID(), end) },
-		Space:   v.Store().Reclaim, FileSystem: on.ID,
+		Space:   v.Store().Reclaim, FileSystem: v.Store().Space.Snapshots.FileSystem,
 		Trim:    func() { v.in.call(func() { v.Trim(v.SnapshotStore.Spared()) }) },
 		Mixed:   func() record.Seq { return record.Seq(v.published.mixedSeq.Load()) },
 		Scratch: v.scratch, Pacer: v.host.Pacer,

@@ -95,10 +95,7 @@ func (v *Volume) newSnapshotTransfers() snapshotTransfers {
 		Pacer:      v.Share,
 		Limit:      v.host.FetchLimit,
 		Inheriting: func() bool { return v.Scrubber.Inheriting() },
-		Reserve: func() int64 {
-			_, reserve := v.Store().Snapshots.Space()
-			return reserve
-		},
+		Disk:       func() string { return v.Store().SnapshotDisk() },
 	})}
 }
 

@@ -85,7 +85,7 @@ func (l *Volumes) discardAll(ctx context.Context, e *datadir.Entry, r *Removal) 
 	return nil
 }
 
-// DiscardEarly permanently deletes a removed volume for the sake of its project's bound. The directory must be current.
+// DiscardEarly permanently deletes a removed volume for its project's bound, or for space. The directory must be current.
 // A member that fails keeps its copy until that expires, or exceeds the bound there.
 func (l *Volumes) DiscardEarly(ctx context.Context, e *datadir.Entry) error {
 	done, err := l.command(ctx, e.UUID)

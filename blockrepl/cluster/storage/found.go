@@ -142,7 +142,7 @@ func (s *Storage) leftoverOf(f *Found) leftover.Image {
 		im.Spare = st.Consistent && st.Roster.HasInSync(s.host.ID)
 	}
 	listed, _ := s.Directory.Metadata().Volume(f.Owner)
-	im.Spare = im.Spare || listed.State == directory.Gone || formerCopies{s}.nearlyFull(f.Disk)
+	im.Spare = im.Spare || listed.State == directory.Gone || s.nearlyFull(f.Disk)
 	return im
 }
 

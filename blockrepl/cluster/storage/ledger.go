@@ -9,6 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -36,6 +37,9 @@ func (h ledgerServer) Disks(id record.VolumeID) (list []reservation.Disk, server
 		if fit.Unfit == "" && slices.ContainsFunc(full, func(f wire.Disk) bool { return f.Path == d.Place() && d.Name != disks.Data && d.FreeBytes < f.Need }) {
 			fit.Unfit = "full disk"
 		}
+		if st := s.host.Stores.Serving(d.Name); fit.Unfit == "" && st != nil && !st.IsData() && lacksSpaceElsewhere(st, d.Place()) {
+			fit.Unfit = "full disk"
+		}
 		if d.Name == former {
 			fit.FreeBytes += h.s.formerCopy(id)
 		}
@@ -44,8 +48,12 @@ func (h ledgerServer) Disks(id record.VolumeID) (list []reservation.Disk, server
 		}
 		list = append(list, reservation.Disk{Disk: fit, UsedBytes: d.TotalBytes - d.FreeBytes, FileSystem: d.FileSystem})
 	}
-	journal, _ := space.Below(s.host.JournalHome()) // on error, assume that the journal shares a file system with no disk
-	return append(list, reservation.Disk{Disk: placement.Disk{Name: reservation.Journal}, FileSystem: journal.ID}), s.ownTags()
+	return append(list, reservation.Disk{Disk: placement.Disk{Name: reservation.Journal}, FileSystem: s.host.Stores.Data.Space.Log.FileSystem}), s.ownTags()
+}
+
+// lacksSpaceElsewhere reports whether one of a store's journals lies on a full disk other than the one at place.
+func lacksSpaceElsewhere(st *stores.Store, place string) bool {
+	return slices.ContainsFunc(st.Space.Places(), func(p *space.Place) bool { return p.Dir != place && p.IsFull() })
 }
 
 func (h ledgerServer) Copies() (list []reservation.Copy) {

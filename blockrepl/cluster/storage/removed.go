@@ -2,13 +2,18 @@ package storage
 
 import (
 	"context"
+	"fmt"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
+	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
+	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the job that holds projects to their bounds. Does: measures removed volumes. Goes to: package lifecycle,
-// which deletes one.
+// Comes from: the job that holds projects to their bounds, and package reclaim. Does: measures removed volumes. Goes to:
+// package lifecycle, which deletes one.
 
 // RemovedBytes returns the disk space of a removed volume: its image, its records and its snapshots. Shared blocks count
 // half, or not at all while a running relative may be the one that shares them.
@@ -23,32 +28,115 @@ func (s *Storage) RemovedBytes(ctx context.Context, e *datadir.Entry) (bytes int
 		if shared > 0 && len(s.relativesOf(e.UUID)) == 0 {
 			own += shared / 2
 		}
-		bytes = own + s.logBytes(e.UUID)
+		records, old := logBytes(s.storeOf(e), e.UUID)
+		bytes = own + records + old
 		return nil
 	})
 	return bytes, err
 }
 
-// logBytes returns the size of a stopped volume's logs. One that cannot be read counts as empty.
-func (s *Storage) logBytes(id record.VolumeID) (bytes int64) {
-	for _, id := range []record.VolumeID{id, datadir.SnapshotLogID(id), datadir.FetchedID(id)} {
-		if log, err := s.host.Journal.Log(id); err == nil {
-			bytes += log.Bytes()
-		}
+// storeOf returns the store with a stopped volume's logs, or nil if that is not open.
+func (s *Storage) storeOf(e *datadir.Entry) *stores.Store {
+	home, err := s.host.Stores.HomeOf(e.UUID)
+	if err != nil {
+		return nil
 	}
-	return bytes
+	return s.host.Stores.IfOpen(home)
+}
+
+// logBytes returns the sizes of a stopped volume's records and old contents. A log that cannot be read counts as empty.
+// st may be nil. The caller holds the lock on the volume's name.
+func logBytes(st *stores.Store, id record.VolumeID) (records, old int64) {
+	if st == nil {
+		return 0, 0
+	}
+	size := func(j *journal.Journal, id record.VolumeID) int64 {
+		if log, err := j.Log(id); err == nil {
+			return log.Bytes()
+		}
+		return 0
+	}
+	return size(st.Journal, id), size(st.Snapshots, datadir.SnapshotLogID(id)) + size(st.Snapshots, datadir.FetchedID(id))
 }
 
 // IsOnFullDisk reports whether a removed volume lies on a disk that is about to cost snapshots, or to stop writes.
 func (s *Storage) IsOnFullDisk(e *datadir.Entry) bool {
-	if handle := s.handleOf(e); s.host.Disks.Linked(handle) {
-		return formerCopies{s}.nearlyFull(s.host.Disks.Of(handle))
+	if handle := s.handleOf(e); s.host.Disks.Linked(handle) && s.nearlyFull(s.host.Disks.Of(handle)) {
+		return true
 	}
-	d := s.host.Reclaim.Disk()
+	st := s.storeOf(e)
+	if st == nil || s.host.Disks.Linked(s.handleOf(e)) && !s.imageIsBeside(e, st) {
+		return false
+	}
+	d := st.Reclaim.Disk()
 	return d.Free < d.Scarce()+d.Reserve
 }
 
 // DiscardRemoved is lifecycle.Volumes.DiscardEarly.
 func (s *Storage) DiscardRemoved(ctx context.Context, e *datadir.Entry) error {
 	return s.Lifecycle.DiscardEarly(ctx, e)
+}
+
+// discardTimeouts bounds the deletion of a removed volume on all its servers, in peer timeouts.
+const discardTimeouts = 4
+
+// removedVolumes offers the removed volumes that take space beside the old contents in a store. It implements
+// reclaim.Source.
+type removedVolumes struct {
+	s  *Storage
+	in *stores.Store
+}
+
+func (r removedVolumes) Offers() []reclaim.Offer {
+	var images []reclaim.Image
+	for _, e := range r.s.Lifecycle.Removed() {
+		if e.IsFormerCopy() {
+			continue
+		}
+		if own, shared := r.use(&e); own+shared > 0 {
+			images = append(images, reclaim.Image{Own: own, Shared: shared, Delete: func() bool { return r.discard(&e, own) }})
+		}
+	}
+	return reclaim.ImageOffers(reclaim.Removed, images)
+}
+
+// use is like Storage.imageUse, for all parts of a volume that lie on the store's disk.
+func (r removedVolumes) use(e *datadir.Entry) (own, shared int64) {
+	if r.s.imageIsBeside(e, r.in) {
+		own, shared = r.s.imageUse(e)
+	}
+	if r.s.storeOf(e) != r.in {
+		return own, shared
+	}
+	ctx, cancel := context.WithTimeout(r.s.host.Running, formerCopyWait)
+	defer cancel()
+	_ = r.s.Lifecycle.Locked(ctx, e.Name, func() error { // without the lock, only the image counts
+		if now, _ := r.s.Lifecycle.Entry(e.UUID); now.State == datadir.EntryRemoved {
+			records, old := logBytes(r.in, e.UUID)
+			own += old
+			if r.in.Journal == r.in.Snapshots {
+				own += records
+			}
+		}
+		return nil
+	})
+	return own, shared
+}
+
+func (r removedVolumes) discard(e *datadir.Entry, bytes int64) bool {
+	h := r.s.host
+	ctx, cancel := context.WithTimeout(h.Running, discardTimeouts*h.PeerTimeout)
+	defer cancel()
+	err := r.s.Directory.CatchUp(ctx, false) // this server may have missed that the volume was undeleted
+	if err == nil {
+		err = r.s.DiscardRemoved(ctx, e)
+	}
+	if err != nil {
+		h.Logger.Warn("a removed volume cannot be deleted to make space for snapshots", "volume", e.Aside(e.Name), "err", err)
+		return false
+	}
+	r.in.Reclaim.Freed(bytes)
+	h.Emit(client.StateChange{Volume: e.Name, Kind: client.EventEvicted, Warn: true, Fact: e.UUID.String() + " kept=no",
+		Text: fmt.Sprintf("the removed volume %s is deleted early, because snapshots need its space in %s on server %s", e.Aside(e.Name), r.in.SnapshotHome, h.ID)})
+	return true
 }

@@ -47,6 +47,7 @@ type Storage struct {
 	Leftovers *leftover.Manager // looks after the images that no volume uses
 
 	host          *volume.Host
+	files         disks.Host
 	fleet         heal.Settings // the configured tags and overcommit limit, used until Healer is set
 	stagingImages *staging.Images
 	meter         *usage.Meter
@@ -62,7 +63,7 @@ type Storage struct {
 
 // Open opens the disks, and sets the fields Disks, Reservations and Rescuer of h.
 func Open(h *volume.Host, files disks.Host, list []disks.Config, fleet heal.Settings) (s *Storage, err error) {
-	s = &Storage{host: h, givingWay: make(chan struct{}, 1), fleet: fleet}
+	s = &Storage{host: h, files: files, givingWay: make(chan struct{}, 1), fleet: fleet}
 	s.sharings.of = map[record.VolumeID]sharing{}
 	h.Disks, err = disks.Open(disks.Options{
 		Cluster: h.Cluster, Server: h.ID.String(), DataDir: h.DataDir, Pool: h.Pool, LVM: h.LVM, Host: files, Mounts: disks.HostMounts, PeerTimeout: h.PeerTimeout,
@@ -93,7 +94,7 @@ func (s *Storage) Start() {
 	h.Jobs.Go(func(context.Context) { s.warnOfStagingImage(s.stagingImages.Tidy()) })
 	h.Jobs.Add(jobs.Kind{Name: "sweep clones", Routine: true, Every: stagingSweepEvery}, s.sweepStagingImages)
 	s.meter.FollowGrowth()
-	var leftovers, reclaim *jobs.Job
+	var leftovers *jobs.Job
 	leftovers = h.Jobs.Add(jobs.Kind{Name: "tend unused images", Routine: true, Every: h.PeerTimeout}, func(ctx context.Context) error {
 		s.Leftovers.Round(ctx)
 		if !h.Disks.Several() { // run less often with one disk: only a server with several has old images, which need prompt attention
@@ -107,14 +108,7 @@ func (s *Storage) Start() {
 		h.Stores.Sweep()
 		return nil
 	})
-	h.Jobs.Add(jobs.Kind{Name: "free image disks", Routine: true, Every: h.PeerTimeout / 2}, formerCopies{s}.freeDisks)
-	h.Reclaim.Add(formerCopies{s})
-	h.Reclaim.Add(changeRecords{h})
-	reclaim = h.Jobs.Add(jobs.Kind{Name: "free journal disk", Routine: true}, func(context.Context) error {
-		reclaim.Pause(h.Reclaim.Check())
-		return nil
-	})
-	reclaim.Wake()
+	s.startReclaiming()
 	if !h.Pool.IsZero() { // keep the thin pool active even without volumes, because placement cannot measure an inactive pool
 		h.Jobs.Add(jobs.Kind{Name: "activate pool", Routine: true, Every: activateEvery,
 			Warn: "the thin pool cannot be used, so this server takes no new copies; it tries again by itself"}, func(context.Context) error { return h.LVM.Activate() }).Wake()

@@ -41,6 +41,7 @@ func (d *API) exportCapacity(ctx context.Context, e exporter) {
 		e.space("disk", "the disk", disk.DiskSpace)
 		e.Gauge("disk_overcommit", disk.Overcommit, "The overcommit limit: the full sizes of the disk's copies may add up to this multiple of its size; 0: no limit.")
 		e.Gauge("disk_growth_bytes", float64(disk.GrowthBytes), "The change of the disk's used space in the last day.")
+		e.Gauge("disk_snapshot_free_bytes", float64(disk.SnapshotFreeBytes), "How much more the disk can take before a named snapshot is deleted from it; 0 if it keeps no snapshots.")
 		e.Gauge("disk_largest_volume_bytes", float64(disk.LargestBytes), "The largest new volume of which the disk would take a copy.")
 	}
 	if len(disks) == 0 || !d.exportsCluster() {

@@ -67,13 +67,19 @@ func (e exporter) with(label, value string) exporter { return exporter{e.With(la
 
 func (d *API) exportServer(e exporter, st *client.Status) {
 	use := d.server.Usage()
-	snapshots := d.server.Storage().SnapshotSpace()
+	journalFree, journalBytes := d.server.Storage().JournalSpace()
+	var named int64
+	var atRisk bool
+	for _, o := range d.server.Storage().SnapshotSpace() {
+		named += o.Named
+		atRisk = atRisk || o.AtRisk()
+	}
 	e.Gauge("lost_volumes", float64(len(membership.Lost(d.server.Directory().Metadata())[d.server.ID()])), "Volumes that this server held before it came back empty, and still lacks.")
-	e.Gauge("bookmarks_bytes", float64(snapshots.Named), "Bytes of overwritten data that are kept for the named snapshots of all volumes.")
-	e.Gauge("bookmarks_at_risk", operation.OneIf(snapshots.AtRisk()), "1 if the journal's disk has little space left for named snapshots.")
+	e.Gauge("bookmarks_bytes", float64(named), "Bytes of overwritten data that are kept for the named snapshots of all volumes.")
+	e.Gauge("bookmarks_at_risk", operation.OneIf(atRisk), "1 if a disk has little space left for its named snapshots.")
 	e.Gauge("ring_bytes", float64(use.RingBytes), "Memory that holds recent records.")
-	e.Gauge("journal_free_bytes", float64(use.JournalFree), "Bytes that the journal can still reserve for new records.")
-	e.Gauge("journal_disk_bytes", float64(use.JournalDisk), "Bytes that the journal takes on disk.")
+	e.Gauge("journal_free_bytes", float64(journalFree), "Bytes that the fullest journal can still reserve for new records.")
+	e.Gauge("journal_disk_bytes", float64(journalBytes), "Bytes that all journals take on disk.")
 	for id, n := range use.LinkFlaps {
 		e.with("peer", id.String()).Counter("peer_link_flaps_total", float64(n), "Links to the peer that broke soon after they were up.")
 	}

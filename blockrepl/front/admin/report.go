@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/pace"
@@ -20,7 +21,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/blockrepl/store/journaltool"
-	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -108,7 +108,9 @@ func (d *API) report(ctx context.Context, q *reportQuery) (client.Status, overvi
 		}
 	}
 	if !q.Brief {
-		finding.AddToServer(&r.Server, snapshotRisk(d.server.Storage().SnapshotSpace())...)
+		for _, o := range d.server.Storage().SnapshotSpace() {
+			finding.AddToServer(&r.Server, snapshotRisk(&o)...)
+		}
 	}
 	for i, v := range volumes {
 		w := &r.Volumes[i]
@@ -135,7 +137,7 @@ func (d *API) unusableDisks() (list finding.List) {
 }
 
 // fullDisks describes this server's full disks and what to do about them, worded for a reader on another server. A full
-// disk is reported for the server, because it affects all local volumes.
+// disk is reported for the server, because it affects all its copies.
 func (d *API) fullDisks(volumes []*volume.Volume) (list finding.List) {
 	full := d.server.Host().FullDisks()
 	if len(full) == 0 || len(volumes) == 0 {
@@ -145,14 +147,18 @@ func (d *API) fullDisks(volumes []*volume.Volume) (list finding.List) {
 	here.Kept = d.server.Host().LargestRemoved()
 	for _, f := range full {
 		why := fmt.Sprintf("the disk of %s is full: %s are free, and writes need %s", f.Path, units.BytesInText(f.Free), units.BytesInText(f.Need))
-		list = append(list, finding.New(finding.FullDisk, why, finding.None))
+		found := finding.New(finding.FullDisk, why, finding.None)
+		if disk, ok := d.server.Disks().At(f.Path); ok {
+			found.Disk = disk.Name
+		}
+		list = append(list, found)
 	}
 	list[0].Next = spaceAdvice(explain.Speaker{Self: d.server.ID(), Away: true}, &here, full[0].Path)
 	return list
 }
 
 // snapshotRisk warns that a server's disk will soon have no space for its named snapshots.
-func snapshotRisk(o reclaim.Outlook) finding.List {
+func snapshotRisk(o *storage.SnapshotOutlook) finding.List {
 	if !o.AtRisk() {
 		return nil
 	}
@@ -160,9 +166,11 @@ func snapshotRisk(o reclaim.Outlook) finding.List {
 	if o.Held {
 		then = "snapshots that are not held are dropped, and then writes wait"
 	}
-	why := fmt.Sprintf("snapshots take %s, and the journal's disk has %s left for them; after that %s", units.BytesInText(o.Named), units.BytesInText(o.Left()), then)
+	why := fmt.Sprintf("snapshots take %s, and %s has %s left for them; after that %s", units.BytesInText(o.Named), o.Where, units.BytesInText(o.Left()), then)
 	next := finding.Advise("add space, or remove the oldest snapshots; see `%v`", finding.Run("snapshot list", o.Largest))
-	return finding.List{finding.New(finding.SnapshotsAtRisk, why, next)}
+	f := finding.New(finding.SnapshotsAtRisk, why, next)
+	f.Disk = o.Name
+	return finding.List{f}
 }
 
 // about returns this server's status without its volumes.

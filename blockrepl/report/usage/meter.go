@@ -36,10 +36,10 @@ var errHangs = errors.New("it does not answer")
 
 // Server is the server whose disks a Meter measures. Only Measure may block.
 type Server interface {
-	// Disks returns the disks that hold images. Their sizes and usage are not filled in.
+	// Disks returns the disks that hold images, with the places of their journals. Their sizes and usage are not filled in.
 	Disks() []client.DiskStatus
 	Copies() []Copy
-	// Measure measures the space of one of Disks, or of the journal's disk.
+	// Measure measures the space of one of Disks, or of a directory that holds only journals.
 	Measure(client.DiskStatus) (Reading, error)
 }
 
@@ -56,6 +56,7 @@ type Reading struct {
 	Free, Reserve      int64
 	Removed            int64
 	Journal, Snapshots int64
+	SnapshotFree       int64 // see client.DiskStatus
 }
 
 // Options configures a Meter.
@@ -63,7 +64,7 @@ type Options struct {
 	Jobs       *jobs.Runner
 	Server     Server
 	Data       string // the data directory
-	JournalDir string
+	JournalDir string // holds the journal of the data directory
 	Files      datadir.Files
 	Clock      func() time.Duration // monotonic
 	Logger     *slog.Logger
@@ -94,14 +95,15 @@ type gauge struct {
 // New returns a Meter. It reports no growth of the disks until FollowGrowth is called.
 func New(o Options) *Meter { return &Meter{Options: o, samples: map[string]series{}} }
 
-// Disks returns the size, usage and growth of all disks. The journal counts toward the disk whose file system it
+// Disks returns the size, usage and growth of all disks. A journal counts toward the disk whose file system it
 // shares, or else has an entry of its own.
 func (m *Meter) Disks(ctx context.Context) []client.DiskStatus {
 	disks := m.Server.Disks()
 	if len(disks) == 0 {
 		return nil
 	}
-	disks = append(disks, client.DiskStatus{Name: journalName(disks), Path: m.JournalDir, State: client.DiskJournal})
+	forImages := len(disks)
+	disks = m.withJournals(disks)
 	readings := m.measure(ctx, disks)
 	for _, c := range m.Server.Copies() {
 		if i := slices.IndexFunc(disks, func(d client.DiskStatus) bool { return d.Name == c.Disk }); i >= 0 {
@@ -111,7 +113,7 @@ func (m *Meter) Disks(ctx context.Context) []client.DiskStatus {
 			d.ImageBytes += c.UsedBytes
 		}
 	}
-	disks = mergeJournal(disks)
+	disks = mergeJournals(disks[:forImages:forImages], disks[forImages:])
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for i := range disks {
@@ -125,26 +127,39 @@ func (m *Meter) Disks(ctx context.Context) []client.DiskStatus {
 	return disks
 }
 
-func journalName(disks []client.DiskStatus) string {
-	name := "journal"
-	for slices.ContainsFunc(disks, func(d client.DiskStatus) bool { return d.Name == name }) {
-		name += "+"
+// withJournals appends an entry for JournalDir, and one for each other directory that holds only journals. Such an entry
+// is named after the first disk that it serves.
+func (m *Meter) withJournals(disks []client.DiskStatus) []client.DiskStatus {
+	all := slices.Clone(disks)
+	add := func(name, path string) {
+		for slices.ContainsFunc(all, func(d client.DiskStatus) bool { return d.Name == name }) {
+			name += "+"
+		}
+		all = append(all, client.DiskStatus{Name: name, Path: path, State: client.DiskJournal})
 	}
-	return name
+	add("journal", m.JournalDir)
+	for _, d := range disks {
+		if d.JournalPath != "" && !slices.ContainsFunc(all, func(o client.DiskStatus) bool { return o.Path == d.JournalPath }) {
+			add("journal-"+d.Name, d.JournalPath)
+		}
+	}
+	return all
 }
 
-// mergeJournal folds the last entry, the journal's, into a disk on the same file system.
-func mergeJournal(disks []client.DiskStatus) []client.DiskStatus {
-	others := disks[:len(disks)-1]
-	journal := &disks[len(disks)-1]
-	if journal.State == client.DiskFailed { // Leave out a failed journal disk, because the volumes' status reports that failure.
-		return others
-	}
-	for i := range others {
-		if d := &others[i]; d.State != client.DiskFailed && d.Store == journal.Store {
-			d.JournalBytes = journal.JournalBytes
-			d.BookmarkBytes = journal.BookmarkBytes
-			return others
+// mergeJournals folds each of the journals' entries into a disk on the same file system, or else appends it.
+func mergeJournals(disks, journals []client.DiskStatus) []client.DiskStatus {
+	for n, j := range journals {
+		i := slices.IndexFunc(disks, func(d client.DiskStatus) bool {
+			return d.State != client.DiskFailed && d.Store == j.Store && (j.Store != "" || n == 0) // in doubt, JournalDir is on a disk
+		})
+		switch {
+		case j.State == client.DiskFailed: // the status of its volumes or disks reports that failure
+		case i < 0:
+			disks = append(disks, j)
+		default:
+			disks[i].JournalBytes += j.JournalBytes
+			disks[i].BookmarkBytes += j.BookmarkBytes
+			disks[i].SnapshotFreeBytes = max(disks[i].SnapshotFreeBytes, j.SnapshotFreeBytes)
 		}
 	}
 	return disks
@@ -180,6 +195,7 @@ func (m *Meter) measure(ctx context.Context, disks []client.DiskStatus) []Readin
 			readings[i] = r
 			d.Store = r.ID
 			d.ReserveBytes = r.Reserve
+			d.SnapshotFreeBytes = r.SnapshotFree
 			d.DiskSpace = client.DiskSpace{SizeBytes: max(r.Total, r.Free), FreeBytes: r.Free, RemovedBytes: r.Removed, JournalBytes: r.Journal, BookmarkBytes: r.Snapshots}
 		}
 	}
@@ -214,10 +230,10 @@ func (m *Meter) start(disks []client.DiskStatus) (gauges []*gauge, pending []cha
 }
 
 // goRead measures disk d in a new goroutine, and reports whether that has started. A stopping server waits only for the
-// measurement of the journal's disk, which must not outlast the journal itself. It waits for no other disk, because a
+// measurement of JournalDir, which must not outlast its journal. It waits for no other disk, because a
 // disk that hangs must not keep the server from stopping.
 func (m *Meter) goRead(g *gauge, d client.DiskStatus) bool {
-	if d.State == client.DiskJournal {
+	if d.State == client.DiskJournal && d.Path == m.JournalDir {
 		return m.Jobs.Go(func(context.Context) { m.read(g, d) })
 	}
 	go m.read(g, d)

@@ -105,8 +105,7 @@ func (t *Service) NoteInSync(inSync []roster.Server) {
 // it with an automatic snapshot. A slave does so itself, because the master may be unaware of the drop and take no
 // snapshot.
 func (t *Service) canRestartHistory(h snapshot.History, now replica.Time) bool {
-	d := t.o.Store.Disk()
-	if h.Exact.Name != "" || t.v.State().Mixed != 0 || d.Free < d.Ample()+d.Reserve {
+	if h.Exact.Name != "" || t.v.State().Mixed != 0 || !t.o.Store.HasSpaceForHistory() {
 		t.spaceSince = 0
 		return false
 	}

@@ -39,7 +39,7 @@ type tries struct {
 type spaceError struct{ needs int64 }
 
 func (e *spaceError) Error() string {
-	return fmt.Sprintf("the journal's disk has no space for %s of old contents of snapshots", units.BytesInText(e.needs))
+	return fmt.Sprintf("the snapshots' disk has no space for %s of old contents of snapshots", units.BytesInText(e.needs))
 }
 
 var errDroppedAgain = errors.New("the snapshot was fetched and then dropped again, so the next attempt waits")
@@ -371,11 +371,11 @@ func (x *fetchAttempt) key() string { return reservation.Key("bookmark", fmt.Spr
 
 // takeSpace reserves disk space for the snapshot, and reports whether it fits beside the other reservations.
 func (x *fetchAttempt) takeSpace(bytes int64) bool {
-	grant, err := x.o.Reservations.Take(x.key(), reservation.SpaceRequest{On: reservation.Journal, Request: placement.Request{Bytes: x.stored.Load() + bytes}, Arrived: x.stored.Load})
+	grant, err := x.o.Reservations.Take(x.key(), reservation.SpaceRequest{On: x.o.Disk(), Request: placement.Request{Bytes: x.stored.Load() + bytes}, Arrived: x.stored.Load})
 	return err == nil && x.o.Store.Fits(x.withMargin(bytes)+grant.ComingBytes)
 }
 
 // withMargin returns the free space that is required to fetch a snapshot of that size. The margin is there because
 // dropping the snapshot then frees less than a new fetch requires. So a dropped snapshot is not fetched again until
 // other space is freed.
-func (k *Manager) withMargin(bytes int64) int64 { return bytes + min(bytes, k.o.Reserve()) }
+func (k *Manager) withMargin(bytes int64) int64 { return bytes + min(bytes, k.o.Store.Disk().Reserve) }

@@ -133,9 +133,9 @@ type Options struct {
 	// Inheriting reports whether this copy has yet to fetch the checksums of its lost blocks. A planned move waits for
 	// those as it does for snapshots, because the old member may be the last server that has them.
 	Inheriting func() bool
-	// Reserve returns how many bytes the journal keeps free on its disk.
-	Reserve func() int64
-	Logger  *slog.Logger
+	// Disk names the disk of the old contents for Reservations.
+	Disk   func() string
+	Logger *slog.Logger
 }
 
 // Manager looks after the named snapshots of one volume on this server. It is safe for concurrent use.

@@ -162,7 +162,7 @@ func (p progress) describe(what string, _ fate) (why string, next client.Advice)
 	_, full := errors.AsType[*spaceError](p.obstacle)
 	switch {
 	case full || errors.Is(p.obstacle, errDroppedAgain):
-		next = finding.Manual("free space on the journal's disk, or remove snapshots that you no longer need")
+		next = finding.Manual("free space on the snapshots' disk, or remove snapshots that you no longer need")
 	case p.obstacle != nil:
 		next = finding.Manual("look at the server's log")
 	case p.name == "":

@@ -1,18 +1,18 @@
 package reclaim
 
-// Image is the image of a former copy.
+// Image is the image of a former copy or a removed volume.
 type Image struct {
 	Own    int64 // bytes that only it uses
 	Shared int64 // bytes that another file uses too
 	Delete func() bool
 }
 
-// FormerOffers returns an offer to delete each former copy on one disk. It leaves out the copies whose deletion would
-// free almost none of their blocks.
+// ImageOffers returns an offer to delete each of the images on one disk. It leaves out those whose deletion would free
+// almost none of their blocks.
 //
-// Blocks that the former copies may share only with each other, as a template and its clone do, count half for each
-// copy. Otherwise deleting either copy would seem to free nothing, and both would stay while snapshots are deleted.
-func FormerOffers(images []Image) (list []Offer) {
+// Blocks that the images may share only with each other, as a template and its clone do, count half for each
+// image. Otherwise deleting either image would seem to free nothing, and both would stay while snapshots are deleted.
+func ImageOffers(class Class, images []Image) (list []Offer) {
 	var shared int64
 	for _, im := range images {
 		shared += im.Shared
@@ -20,7 +20,7 @@ func FormerOffers(images []Image) (list []Offer) {
 	for _, im := range images {
 		bytes := im.Own + min(im.Shared, shared-im.Shared)/2
 		if bytes >= im.Shared/16 {
-			list = append(list, Offer{Class: Former, Bytes: bytes, Give: im.Delete})
+			list = append(list, Offer{Class: class, Bytes: bytes, Give: im.Delete})
 		}
 	}
 	return list

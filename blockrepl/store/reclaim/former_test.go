@@ -17,7 +17,7 @@ func TestSharedBlocksCountOnlyIfAnotherFormerCopyMayHaveThem(t *testing.T) {
 		{[]Image{{Shared: 100}, {Own: 7, Shared: 100}}, []int64{50, 57}},
 	} {
 		var got []int64
-		for _, o := range FormerOffers(c.images) {
+		for _, o := range ImageOffers(Former, c.images) {
 			got = append(got, o.Bytes)
 		}
 		if !slices.Equal(got, c.want) {

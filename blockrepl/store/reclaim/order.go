@@ -1,11 +1,11 @@
-// Package reclaim frees space on the journal's disk, in one order for all volumes of a server (rule B3):
+// Package reclaim frees space on the disk of a store, in one order for all volumes there (rule B3):
 //
 //	free space     what goes
 //	below Ample    unused journal files; former copies; history; automatic snapshots
 //	               records for absent servers: the volume's master drops them (replica/space.go)
 //	below Scarce   the contents of removed snapshots, if a compaction fits; then the records of changed blocks;
-//	               then named snapshots that are not held
-//	below Need     nothing: clients wait, and the server counts as full
+//	               then removed volumes, if that may save a named snapshot; then named snapshots that are not held
+//	below Need     nothing: clients wait, and the disk counts as full
 //
 // Within a class, the volume that can free the most space goes first. Data whose deletion would free almost nothing
 // is kept. Before a volume loses anything, the projects that are beyond their bound give up their excess.
@@ -23,6 +23,7 @@ const (
 	History                    // the records between automatic snapshots
 	Automatic                  // automatic snapshots
 	Changes                    // the record of changed blocks, without which a resync or a full backup reads the whole image
+	Removed                    // removed volumes, which can then no longer be undeleted
 	Named                      // named snapshots that are not held
 	// Coming is space that a volume is about to free without losing data. The Reclaimer cannot accept such an offer,
 	// but it deletes no named snapshot while one exists.
@@ -46,16 +47,18 @@ type Offer struct {
 	Class  Class
 	Excess Excess
 	Bytes  int64 // the space that deleting all of the data would free
+	InLog  bool  // the data is records, which may lie on another disk than the rest of the store
 	// Give deletes the oldest part of the data, and reports whether it could. It may wait for a few seconds.
 	Give func() bool
 }
 
-// Disk is the state of the journal's file system, in bytes.
+// Disk is the state of a journal's file system, in bytes.
 type Disk struct {
 	Free    int64
 	Total   int64 // 0 if unknown
 	Reserve int64 // the journal's reserve, which grows with the disk's size
 	Need    int64 // the free space below which clients wait
+	Stale   bool  // the disk did not answer, so these are earlier figures
 }
 
 const (
@@ -76,7 +79,7 @@ func (d Disk) Ample() int64 { return max(ampleReserves*d.Reserve, d.Scarce()) }
 
 // worthDeleting reports whether an offer frees enough space to be worth deleting its data.
 func (d Disk) worthDeleting(o Offer) bool {
-	if o.Class == Named {
+	if o.Class == Named || o.Class == Removed {
 		return o.Bytes > d.Reserve/16
 	}
 	return o.Bytes > d.Reserve/256

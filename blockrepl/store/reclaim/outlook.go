@@ -1,6 +1,6 @@
 package reclaim
 
-// Outlook shows how far a server is from dropping named snapshots, or from being full because of held ones.
+// Outlook shows how far a store is from dropping named snapshots, or from being full because of held ones.
 type Outlook struct {
 	Disk
 	All    int64 // bytes of old contents that all snapshots take

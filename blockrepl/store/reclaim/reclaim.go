@@ -29,14 +29,16 @@ const (
 // that is held over I/O.
 type Source interface{ Offers() []Offer }
 
-// Reclaimer frees the space of one server. It is safe for concurrent use.
+// Reclaimer frees the space of one store. It is safe for concurrent use.
 type Reclaimer struct {
 	measure func() Disk
 	tidy    func()
-	lock    chan struct{} // a lock: one caller accepts offers at a time
+	on      *FileSystem
+	log     *Reclaimer // see SetLog
 
 	mu      sync.Mutex // no I/O under it
 	sources []Source
+	removed Source // may be nil
 	credit  credit
 
 	// Owned by Check.
@@ -47,30 +49,54 @@ type Reclaimer struct {
 // New returns a Reclaimer for the disk whose state measure returns. tidy asks the journal to free its unused files.
 // Neither function may block.
 func New(measure func() Disk, tidy func()) *Reclaimer {
-	return &Reclaimer{measure: measure, tidy: tidy, lock: make(chan struct{}, 1)}
+	return NewFileSystem().New("", measure, tidy)
 }
 
 // Add registers a source.
-func (r *Reclaimer) Add(s Source) {
+func (r *Reclaimer) Add(s Source) { r.eachSide(s, (*Reclaimer).add) }
+
+// Remove unregisters a source. A call in progress may still use it.
+func (r *Reclaimer) Remove(s Source) { r.eachSide(s, (*Reclaimer).remove) }
+
+func (r *Reclaimer) eachSide(s Source, do func(*Reclaimer, Source)) {
+	if r.log == r {
+		do(r, s)
+		return
+	}
+	do(r, side{s, false})
+	do(r.log, side{s, true})
+}
+
+func (r *Reclaimer) add(s Source) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.sources = append(r.sources, s)
 }
 
-// Remove unregisters a source. A call in progress may still use it.
-func (r *Reclaimer) Remove(s Source) {
+func (r *Reclaimer) remove(s Source) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.sources = slices.DeleteFunc(slices.Clone(r.sources), func(o Source) bool { return o == s })
 }
 
+// SetRemoved registers the source of the class Removed. It is asked only when that class is due, so it may take a few
+// seconds to measure its offers.
+func (r *Reclaimer) SetRemoved(s Source) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.removed = s
+}
+
 // Freed tells the Reclaimer that bytes were freed which the file system does not show yet. Disk counts them as free
 // meanwhile.
 func (r *Reclaimer) Freed(bytes int64) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if bytes > 0 {
-		r.credit.add(bytes, time.Now())
+	if bytes <= 0 {
+		return
+	}
+	for _, n := range r.on.all() {
+		n.mu.Lock()
+		n.credit.add(bytes, time.Now())
+		n.mu.Unlock()
 	}
 }
 
@@ -87,13 +113,13 @@ func (r *Reclaimer) Disk() Disk {
 // Check measures the disk once, deletes data if space is short, and returns the time until the next check. Only one
 // goroutine may call it.
 func (r *Reclaimer) Check() time.Duration {
-	if d := r.Disk(); d.Free >= d.Ample() {
+	if d := r.Disk(); d.Stale || d.Free >= d.Ample() {
 		r.scarceSince = time.Time{}
 		return every
 	}
-	r.lock <- struct{}{}
-	defer func() { <-r.lock }()
-	offers := r.collect()
+	r.on.lock <- struct{}{}
+	defer func() { <-r.on.lock }()
+	offers := r.collect(Changes)
 	if len(offers.list) > 0 && time.Since(r.tidied) >= tidyEvery {
 		r.tidied = time.Now()
 		r.tidy()
@@ -112,6 +138,10 @@ func (r *Reclaimer) Check() time.Duration {
 	case slices.ContainsFunc(offers.list, func(o Offer) bool { return o.Class == Coming }):
 		r.scarceSince = time.Now() // restart the grace: the coming space shows only after the journal's cleanup
 	case time.Since(r.scarceSince) >= grace:
+		// Writes that wait lose nothing, so a removed volume is deleted only for the sake of a named snapshot.
+		if slices.ContainsFunc(offers.list, func(o Offer) bool { return o.Class == Named && d.worthDeleting(o) }) {
+			offers = r.collect(Named)
+		}
 		r.accept(offers, Named, Disk.Scarce)
 	}
 	if offers.accepted == 0 {
@@ -124,9 +154,9 @@ func (r *Reclaimer) Check() time.Duration {
 // It reports whether it got there. If deleting all such data would not suffice, it deletes nothing.
 func (r *Reclaimer) MakeSpace(bytes int64, last Class) bool {
 	goal := func(d Disk) int64 { return d.Scarce() + bytes }
-	r.lock <- struct{}{}
-	defer func() { <-r.lock }()
-	offers := r.collect()
+	r.on.lock <- struct{}{}
+	defer func() { <-r.on.lock }()
+	offers := r.collect(last)
 	d := r.Disk()
 	return d.Free+d.within(offers.list, last) >= goal(d) && r.accept(offers, last, goal)
 }
@@ -138,13 +168,19 @@ type offers struct {
 	accepted int
 }
 
-func (r *Reclaimer) collect() *offers {
-	r.mu.Lock()
-	sources := r.sources
-	r.mu.Unlock()
+// collect gathers the offers on r's file system. It leaves out the removed volumes unless last includes their class.
+func (r *Reclaimer) collect(last Class) *offers {
 	all := new(offers)
-	for _, s := range sources {
-		all.add(s)
+	for _, n := range r.neighbours() {
+		n.mu.Lock()
+		sources, removed := n.sources, n.removed
+		n.mu.Unlock()
+		for _, s := range sources {
+			all.add(s)
+		}
+		if removed != nil && last >= Removed {
+			all.add(removed)
+		}
 	}
 	return all
 }

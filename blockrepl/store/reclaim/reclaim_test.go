@@ -26,7 +26,7 @@ type holding struct {
 }
 
 func (h *holding) Offers() []Offer {
-	return []Offer{{Class: h.class, Bytes: h.parts * h.size, Give: func() bool {
+	return []Offer{{Class: h.class, InLog: h.class == History, Bytes: h.parts * h.size, Give: func() bool {
 		if !h.stuck {
 			h.parts, h.s.freed, h.s.given = h.parts-1, h.s.freed+h.size, append(h.s.given, h.name)
 			h.s.Freed(h.size)
@@ -164,5 +164,55 @@ func TestRecordOfChangesGoesJustBeforeNamedSnapshots(t *testing.T) {
 		s.want(t, time.Minute, "")
 		s.free = 100 * mib
 		s.want(t, 5*time.Second, "changes named")
+	})
+}
+
+func TestRemovedVolumeGoesOnlyToSaveANamedSnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(90*mib, holding{name: "automatic", class: Automatic, parts: 1, size: 20 * mib})
+		s.SetRemoved(&holding{s: s, name: "removed", class: Removed, parts: 2, size: 20 * mib})
+		s.want(t, time.Minute, "automatic")
+		s.Add(&holding{s: s, name: "named", class: Named, parts: 3, size: 20 * mib})
+		s.want(t, 5*time.Second, "removed removed named")
+	})
+}
+
+func TestStoresOfOneFileSystemGiveInOneOrder(t *testing.T) {
+	for name, c := range map[string]struct {
+		neighbour Disk
+		want      string
+	}{
+		"SameSpace": {Disk{Free: 150 * mib}, "history"},
+		"OwnQuota":  {Disk{Free: 900 * mib}, "named"},
+		"Hung":      {Disk{Free: 150 * mib, Stale: true}, "named"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newServer(150*mib, holding{name: "named", class: Named, parts: 1, size: 20 * mib})
+				s.on.New("other", func() Disk { return c.neighbour }, func() {}).Add(&holding{s: s, name: "history", class: History, parts: 1, size: 20 * mib})
+				s.want(t, 5*time.Second, c.want)
+			})
+		})
+	}
+}
+
+func TestEachDiskOfAStoreGivesOnlyWhatLiesOnIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		slow, fast := newServer(0), newServer(0)
+		slow.SetLog(fast.Reclaimer)
+		slow.Add(&holding{s: fast, name: "history", class: History, parts: 1, size: 20 * mib})
+		slow.Add(&holding{s: slow, name: "named", class: Named, parts: 1, size: 20 * mib})
+		fast.want(t, 5*time.Second, "history")
+		slow.want(t, 0, "")
+		slow.Add(&holding{s: slow, name: "history", class: History, parts: 1, size: 20 * mib})
+		slow.want(t, 5*time.Second, "named")
+	})
+}
+
+func TestDiskThatDoesNotAnswerLosesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(0, holding{name: "named", class: Named, parts: 1, size: 20 * mib})
+		s.measure = func() Disk { return Disk{Stale: true} }
+		s.want(t, time.Minute, "")
 	})
 }

@@ -11,7 +11,7 @@
 //	any other resync                       the master's data, by Expect        itself
 //	the staging image of a clone           the source's data, unless shared    Return
 //	restore, import, init, standby         the data that it will write         Return
-//	the fetch of a snapshot                its old contents, on Journal        Return
+//	the fetch of a snapshot                its old contents, in its store      Return
 //
 // The ledger is not stored. After a restart, the work that continues reserves its space again.
 //
@@ -30,7 +30,7 @@ import (
 )
 
 const (
-	// Journal names the journal's file system, for SpaceRequest.On. No disk can have that name.
+	// Journal names the file system of the data directory's journal, for SpaceRequest.On. No disk can have that name.
 	Journal = "~journal"
 	// keptTime is how long a reservation lasts after Keep or Expect while it waits for its copy to appear on the disk,
 	// or to grow.

@@ -49,6 +49,7 @@ const (
 type Account struct {
 	w      *Watch
 	volume Volume
+	store  atomic.Pointer[Store]
 	image  Image // nil if this server has none
 	full   [parts]atomic.Bool
 	asked  record.Seq // the applied record number at the last refresh, or neverAsked; owned by the Watch
@@ -66,8 +67,9 @@ const neverAsked = record.Seq(math.MaxUint64)
 
 // Add registers a volume and returns its Account. img, which may be nil, is an image in the directory or the thin
 // pool that dir names.
-func (w *Watch) Add(v Volume, img Image, dir string) *Account {
+func (w *Watch) Add(v Volume, in *Store, img Image, dir string) *Account {
 	r := &Account{w: w, volume: v, image: img, dir: dir, asked: neverAsked}
+	r.store.Store(in)
 	w.mu.Lock()
 	w.accounts = append(w.accounts, r)
 	w.mu.Unlock()
@@ -81,6 +83,14 @@ func (r *Account) Moved(dir string) {
 	r.reported = false
 	r.w.mu.Unlock()
 	r.refresh()
+}
+
+// MoveTo notes that the volume's logs lie in another store from now on.
+func (r *Account) MoveTo(s *Store) {
+	r.store.Store(s)
+	r.w.mu.Lock()
+	defer r.w.mu.Unlock()
+	r.reported = false
 }
 
 // Close unregisters the account. A check in progress may still call the volume.
@@ -145,7 +155,7 @@ func (r *Account) dirOutOfSpace() string {
 	defer r.w.mu.Unlock()
 	switch {
 	case r.Full(InJournal):
-		return r.w.Data
+		return r.store.Load().Log.Dir
 	case r.Full(InImage) && r.w.checks-r.missedAt <= retryChecks:
 		return r.dir
 	}

@@ -50,16 +50,20 @@ func (r *releases) start(dirs []string, check int, do func(dir string)) {
 	}
 }
 
-// low returns the directories of the journal and of images that are running low on space. The threshold is
+// low returns the directories of journals and of images that are running low on space. The threshold is
 // reclaim.Disk.Ample, below which history is deleted, and for images at least twice imageReserveMost. Thin pools are
 // left out.
-func (w *Watch) low(seen *checkCache) (dirs []string) {
-	d := w.JournalDisk()
-	if d.Free < d.Ample() {
-		dirs = append(dirs, w.Data)
+func (c *checkCache) low(places []*Place) (dirs []string) {
+	forImages := int64(2 * imageReserveMost)
+	for _, p := range places {
+		d := c.measure(p)
+		forImages = max(forImages, d.Ample())
+		if d.Free < d.Ample() {
+			dirs = append(dirs, p.Dir)
+		}
 	}
-	for dir, free := range seen.free {
-		if free < max(d.Ample(), 2*imageReserveMost) && !isPool(dir) {
+	for dir, free := range c.free {
+		if free < forImages && !isPool(dir) {
 			dirs = append(dirs, dir)
 		}
 	}

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -18,7 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the file systems of the journal and the images. Does: periodically checks the available space.
+// Comes from: the file systems of the journals and the images. Does: periodically checks the available space.
 // Goes to: each volume's state machine and from there to the master, which blocks writes before any server's
 // disk is full (rule M11). The journal and this package keep reserves of their own.
 
@@ -38,11 +37,11 @@ const (
 	boundless = math.MaxInt64 / 4
 )
 
-// Watch monitors a server's free disk space.
+// Watch monitors a server's free disk space. One Watch serves all stores, because the images on one disk may belong to
+// several stores, and must share its free space.
 type Watch struct {
-	Data    string                          // the directory that holds the journal: the data directory, unless the journal has its own
+	Stores  func() []*Store                 // the open ones
 	Volumes int                             // expected number of volumes, used until all are registered
-	Journal func() (free, reserve int64)    // returns the free bytes on the journal's disk, and how many of them the journal reserves
 	Free    func(dir string) (int64, error) // of dir's file system or of a thin pool, in bytes
 	Release func(dir string)                // replaces image.ReleaseSetAside, unless it is nil
 	Logger  *slog.Logger
@@ -52,9 +51,6 @@ type Watch struct {
 	mu       sync.Mutex // guards accounts and their mutable fields
 	accounts []*Account
 	checks   int // checks so far; only Check changes it, under mu
-	// imageNeed is the reserve for the images that share the journal's file system, as of the last check.
-	imageNeed atomic.Int64
-	total     atomic.Int64 // the size of the journal's file system
 }
 
 // Check notifies the volumes whose available space has changed, and reports whether all file systems have ample space.
@@ -88,19 +84,23 @@ func (w *Watch) Check() (ample bool) {
 			r.volume.Space(now)
 		}
 	}
-	if own, err := Below(w.Data); err == nil {
-		w.imageNeed.Store(seen.reserve[own.ID])
-		w.total.Store(own.Total)
+	places := w.places()
+	for _, p := range places {
+		p.imageNeed.Store(seen.reserve[p.FileSystem])
+		if p.total.Load() == 0 || w.checks%idleChecks == 0 {
+			p.total.Store(p.Total())
+		}
 	}
-	low := w.low(seen)
+	low := seen.low(places)
 	w.releases.start(low, w.checks, w.release)
 	return len(low) == 0
 }
 
-// JournalDisk describes the journal's file system for package reclaim.
-func (w *Watch) JournalDisk() reclaim.Disk {
-	free, reserve := w.Journal()
-	return reclaim.Disk{Free: free, Total: w.total.Load(), Reserve: reserve, Need: max(reserve, w.imageNeed.Load()) + replica.SpaceReserve}
+func (w *Watch) places() (list []*Place) {
+	for _, s := range w.Stores() {
+		list = append(list, s.Places()...)
+	}
+	return list
 }
 
 // shouldReport reports whether the space in now differs enough from the last report to tell the volume. If so, it
@@ -160,6 +160,7 @@ func isPool(place string) bool { return strings.HasPrefix(place, lvm.Prefix) }
 
 // checkCache caches results during one check, so that each file system is queried once for all its images.
 type checkCache struct {
+	places  map[*Place]reclaim.Disk
 	free    map[string]int64  // by directory
 	demand  map[uint64]demand // by image.SpaceNeed.FileSystem
 	reserve map[uint64]int64  // by file system too; the largest reserve that any image needs
@@ -169,14 +170,32 @@ type checkCache struct {
 type demand struct{ images, left int64 }
 
 func newCheckCache() *checkCache {
-	return &checkCache{map[string]int64{}, map[uint64]demand{}, map[uint64]int64{}}
+	return &checkCache{map[*Place]reclaim.Disk{}, map[string]int64{}, map[uint64]demand{}, map[uint64]int64{}}
+}
+
+func (c *checkCache) measure(p *Place) reclaim.Disk {
+	d, ok := c.places[p]
+	if !ok {
+		d = p.Disk()
+		c.places[p] = d
+	}
+	return d
+}
+
+// tighter returns the directory and the figures of the store's place that has less space to spare.
+func (c *checkCache) tighter(s *Store) (dir string, free, reserve int64) {
+	log, old := c.measure(s.Log), c.measure(s.Snapshots)
+	if old.Free-old.Reserve < log.Free-log.Reserve {
+		return s.Snapshots.Dir, old.Free, old.Reserve
+	}
+	return s.Log.Dir, log.Free, log.Reserve
 }
 
 // freeOf returns a volume's available space, including its image's share in uncompressed bytes, and the
 // number of images that share the file system.
 func (w *Watch) freeOf(r *Account, seen *checkCache) (now replica.Space, sharers int64) {
-	free, reserve := w.Journal()
-	now.Disk = wire.Disk{Free: min(free, record.MaxSize), Need: reserve + replica.SpaceReserve, Path: w.Data}
+	path, free, reserve := seen.tighter(r.store.Load())
+	now.Disk = wire.Disk{Free: min(free, record.MaxSize), Need: reserve + replica.SpaceReserve, Path: path}
 	// Report at least one byte, because peers read zero as unknown.
 	now.Free = max(1, free-reserve)
 	if r.image == nil || r.image.Device() {

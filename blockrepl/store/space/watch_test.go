@@ -36,15 +36,17 @@ func (d *disk) Full(_ Part, err error) { d.lines = append(d.lines, err) }
 // watched returns a watch of images on a file system of 1 GiB, with free bytes on it; the journal has a large
 // one of its own.
 func watched(free *int64, disks ...*disk) (*Watch, []*Account) {
+	data := placeAt("/data", new(int64(1<<40)))
+	stores := []*Store{{data, data}}
 	w := &Watch{
-		Data: "/data", Volumes: len(disks), Logger: slog.New(slog.DiscardHandler),
-		Journal: func() (int64, int64) { return 1 << 40, 64 * mib },
-		Free:    func(string) (int64, error) { return *free, nil },
+		Volumes: len(disks), Logger: slog.New(slog.DiscardHandler),
+		Stores: func() []*Store { return stores },
+		Free:   func(string) (int64, error) { return *free, nil },
 	}
 	var accounts []*Account
 	for _, d := range disks {
 		d.still.FileSystem, d.still.Total = 7, 1<<30
-		accounts = append(accounts, w.Add(d, d, "/images"))
+		accounts = append(accounts, w.Add(d, stores[0], d, "/images"))
 	}
 	return w, accounts
 }
@@ -164,7 +166,7 @@ func TestFreeSpaceFollowsAnImageSymlink(t *testing.T) {
 		}
 		return free, nil
 	}
-	w.Add(&disk{}, &disk{}, DirOf(link)).Now()
+	w.Add(&disk{}, w.Stores()[0], &disk{}, DirOf(link)).Now()
 }
 
 // Each small change of the free space woke all volumes of a server at once: with 900 of them a command took
@@ -193,7 +195,28 @@ func (*busy) SpaceNeed() (image.SpaceNeed, bool) { return image.SpaceNeed{}, fal
 func TestBusyImageGetsAShareOnAServerThatBeganWithoutVolumes(t *testing.T) {
 	free, d := int64(900*mib), new(busy)
 	w, _ := watched(&free)
-	if got := w.Add(d, d, "/images").Now().Image.Bytes; got != free-imageReserveMost {
+	if got := w.Add(d, w.Stores()[0], d, "/images").Now().Image.Bytes; got != free-imageReserveMost {
 		t.Errorf("it may take %d MiB of %d", got/mib, free/mib)
+	}
+}
+
+func placeAt(dir string, free *int64) *Place {
+	return &Place{Dir: dir, Space: func() (int64, int64, bool) { return *free, 64 * mib, false }, Total: func() int64 { return 0 }}
+}
+
+func TestVolumeDependsOnlyOnThePlacesOfItsStore(t *testing.T) {
+	free, fast, slow := int64(900*mib), int64(900*mib), int64(900*mib)
+	moved, other := &disk{}, &disk{}
+	w, accounts := watched(&free, moved, other)
+	accounts[0].MoveTo(&Store{Log: placeAt("/fast", &fast), Snapshots: placeAt("/slow", &slow)})
+	for dir, free := range map[string]*int64{"/fast": &fast, "/slow": &slow} {
+		*free = mib
+		if got := accounts[0].Now().Disk; !got.Short() || got.Path != dir {
+			t.Errorf("%s is full, but its volume sees %+v", dir, got)
+		}
+		if w.Check(); other.reported[len(other.reported)-1].Disk.Short() {
+			t.Errorf("%s is full, and stops a volume of another store", dir)
+		}
+		*free = 900 * mib
 	}
 }

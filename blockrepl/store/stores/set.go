@@ -37,10 +37,8 @@ type Options struct {
 	Files       datadir.Files // of the data directory
 	DiskFiles   datadir.Files
 	OpenJournal func(journal.Options) (*journal.Journal, error)
-	// Disks and Volumes are those of the configuration. They only serve to divide memory and space.
+	// Disks are those of the configuration. They only serve to divide memory.
 	Disks       []disks.Config
-	Volumes     int
-	Free        func(place string) (int64, error) // see space.Watch
 	PeerTimeout time.Duration
 	Wall        func() time.Time
 	Logger      *slog.Logger
@@ -60,6 +58,8 @@ type Set struct {
 	running  context.Context // ends with Close
 	stop     context.CancelFunc
 	watchers sync.WaitGroup
+
+	fileSystems fileSystems
 
 	mu    sync.Mutex       // guards slots and their marked fields; no I/O under it
 	slots map[string]*slot // by the id of the disk
@@ -292,6 +292,7 @@ func (s *Set) open(c disks.Config, id string, create bool) (*Store, error) {
 	}
 	st.Files = gatedFiles{s.o.DiskFiles, st.gate, st.Dir}
 	st.Sums = datadir.NewSums(st.Dir, st.Files)
+	st.Sums.ShareMemory(s.Data.Sums)
 	st.Changes = changes.NewStore(st.Files, datadir.ChangesDir(st.Dir))
 	if err = s.prepare(st); err == nil && isNew {
 		err = disks.WriteSealed(s.o.DiskFiles, storeFilePath(c.Path, id), file)

@@ -28,7 +28,7 @@ type Store struct {
 	Sums      *sums.Store
 	Changes   *changes.Store
 	Files     datadir.Files
-	Space     *space.Watch
+	Space     *space.Store
 	Reclaim   *reclaim.Reclaimer
 	Stalls    *apply.StallWatch
 

@@ -98,7 +98,7 @@ func TestRestoreCountsTheSpaceOfSnapshots(t *testing.T) {
 			t.Errorf("with ample space: %s", out)
 		}
 		host := o.Servers[2].Host()
-		disk := host.Reclaim.Disk()
+		disk := host.Stores.Data.Reclaim.Disk()
 		o.Must(host.Reservations.Take("other", reservation.SpaceRequest{On: reservation.Journal, Request: placement.Request{Bytes: disk.Free - disk.Scarce() + 1<<20}}))
 		o.do("volume create existing 2MiB", 0, "")
 		for _, words := range []string{"new --dry-run", "new", "existing --dry-run", "existing", "forced --with-snapshots --ignore-space"} {
