@@ -120,18 +120,15 @@ func TestAnswerForADormantShareSaysHowToCreateIt(t *testing.T) {
 	})
 }
 
-func TestClientsOfARemovedShareBlockItsSerial(t *testing.T) {
+func TestOnlyKnownClientsOfARemovedShareBlockItsSerial(t *testing.T) {
 	known := []netip.Addr{netip.MustParseAddr("10.0.0.7")}
 	for _, row := range []struct {
-		name                                    string
-		clients                                 []netip.Addr
-		disk, dormant, stopped, refused, warned bool
+		name                              string
+		clients                           []netip.Addr
+		dormant, stopped, refused, warned bool
 	}{
 		{name: "removed under clients", clients: known, refused: true},
 		{name: "removed while its clients were unknown", warned: true},
-		{name: "disk removed while its clients were unknown", disk: true, refused: true},
-		{name: "dormant disk", disk: true, dormant: true, refused: true},
-		{name: "dormant disk with stopped clients", disk: true, dormant: true, stopped: true},
 		{name: "dormant on the way back to the first site", clients: known, dormant: true, warned: true},
 		{name: "dormant with stopped clients", clients: known, dormant: true, stopped: true},
 	} {
@@ -139,11 +136,7 @@ func TestClientsOfARemovedShareBlockItsSerial(t *testing.T) {
 			withVolume(t, func(t *testing.T, c *servertest.Cluster, _ *servertest.Gateways) {
 				ctx, a := t.Context(), c.Operator(0)
 				dir, id := c.Servers[0].Directory(), c.Servers[0].Volume("v").UUID()
-				same := files
-				if row.disk {
-					same = client.ShareSettings{Kind: client.ShareNVMe, Address: files.Address, Initiators: []string{"nqn.2026-01.com.example:a"}}
-				}
-				earlier, err := a.PutShare(ctx, "v", same, client.ShareFlags{DryRun: true})
+				earlier, err := a.PutShare(ctx, "v", files, client.ShareFlags{DryRun: true})
 				c.Must(nil, err)
 				if row.dormant {
 					c.Servers[0].Shares().Remember(id, &earlier.Share)
@@ -153,6 +146,7 @@ func TestClientsOfARemovedShareBlockItsSerial(t *testing.T) {
 				})...))
 				synctest.Wait()
 
+				same := files
 				same.Serial = earlier.Serial
 				got, err := a.PutShare(ctx, "v", same, client.ShareFlags{ClientsStopped: row.stopped})
 				if row.refused {

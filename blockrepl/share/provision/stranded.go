@@ -40,62 +40,34 @@ func (s *Service) noteStranded(ctx context.Context, id record.VolumeID, status *
 
 // reviewEarlierClients returns a warning or a refusal if the clients of an earlier share could continue on other data.
 //
-// Callers from before 0.6.0 cannot say that the clients have stopped. So mere doubt refuses only a disk, whose whole file
-// system a forgotten session can corrupt. Rejected: listening for such sessions first, which misses a suspended client.
+// Callers from before 0.6.0 cannot say that the clients have stopped. So a creation is refused only if a removal has cut known
+// clients off, and never for a dormant share, on which the recovery from a disaster depends.
 func (c *creation) reviewEarlierClients(ctx context.Context) (warning string, err error) {
 	const advice = "; a client that continues with its cache can corrupt the data, so unmount and log out now on every client that still has the old share, or restart it"
-	const lacksWrites = "clients of the dormant share reconnect by themselves, and the volume may lack their last writes"
 	if c.q.ClientsStopped {
 		return "", nil
 	}
-	clients, err := c.v.ClientMap(ctx)
-	if err != nil {
-		return "", err
+	dormant := sharemeta.DormantIn(c.dir.Metadata(), c.v.UUID())
+	if dormant != nil && (sharemeta.StrandedShare{Serial: dormant.Serial, Target: dormant.Target}).ReconnectsTo(&c.planned) {
+		return "clients of the dormant share reconnect by themselves, and the volume may lack their last writes" + advice, nil
 	}
-	t, id, d := c.dir.Metadata(), c.v.UUID(), &c.planned
-	if !d.Stopped && resumesDormantSessions(sharemeta.AllDormant(t), id, d, &clients) {
-		return "", errOtherData(lacksWrites)
-	}
-	if dormant := sharemeta.DormantIn(t, id); dormant != nil && (sharemeta.StrandedShare{Serial: dormant.Serial, Target: dormant.Target}).ReconnectsTo(d) {
-		return lacksWrites + advice, nil
-	}
-	switch why, known := whyDataDiffers(sharemeta.AllStranded(t), id, d, &clients); {
+	why, known, err := c.findStranded(ctx, c.v, &c.planned)
+	switch {
 	case why == "":
-		return "", nil
-	case known || d.Stopped || d.Kind != client.ShareNFS:
+		return "", err
+	case known || c.planned.Stopped:
 		return "", errOtherData(why)
-	default:
-		return why + advice, nil
 	}
-}
-
-// resumesDormantSessions reports whether the iSCSI or NVMe sessions of a dormant share would continue on the volume id as the
-// share d. A session returns only to its own address and target.
-//
-// Another volume's dormant share counts too, because id may be a clone of that volume. It does not count if a gateway has
-// served id before, so that a restored copy does not block the share of its original.
-func resumesDormantSessions(dormant []client.Share, id record.VolumeID, d *sharemeta.ShareDefinition, clients *writers.ClientMap) bool {
-	wasServed := slices.ContainsFunc(clients.Entries, isGateway)
-	return d.Kind != client.ShareNFS && slices.ContainsFunc(dormant, func(s client.Share) bool {
-		return s.Target == d.Target && s.Address.Addr() == d.Address.Addr() && (s.VolumeID == id.String() || !wasServed)
-	})
-}
-
-func isGateway(e writers.Entry) bool {
-	_, ok := election.GatewayOf(e.Identity)
-	return ok
+	return why + advice, nil
 }
 
 // checkStranded refuses to serve v as the share d if waiting clients would find other data there than they have left.
 func (s *Service) checkStranded(ctx context.Context, v *volume.Volume, d *sharemeta.ShareDefinition) error {
-	clients, err := v.ClientMap(ctx)
-	if err != nil {
+	why, _, err := s.findStranded(ctx, v, d)
+	if why == "" {
 		return err
 	}
-	if why, _ := whyDataDiffers(sharemeta.AllStranded(s.dir.Metadata()), v.UUID(), d, &clients); why != "" {
-		return errOtherData(why)
-	}
-	return nil
+	return errOtherData(why)
 }
 
 func errOtherData(why string) error {
@@ -103,9 +75,22 @@ func errOtherData(why string) error {
 	return fault.Because(client.CauseNeedsOverride, fault.WithFlagAdvice(err, "then add --clients-stopped"))
 }
 
+// findStranded calls whyDataDiffers for v, of which this server must be the master.
+func (s *Service) findStranded(ctx context.Context, v *volume.Volume, d *sharemeta.ShareDefinition) (why string, known bool, err error) {
+	clients, err := v.ClientMap(ctx)
+	if err == nil {
+		why, known = whyDataDiffers(sharemeta.AllStranded(s.dir.Metadata()), v.UUID(), d, &clients)
+	}
+	return why, known, err
+}
+
 // whyDataDiffers returns "" if all stranded clients of the share d would find their data on the volume id. known is false if
 // the share may have had no clients at all.
 func whyDataDiffers(all []sharemeta.Stranded, id record.VolumeID, d *sharemeta.ShareDefinition, clients *writers.ClientMap) (why string, known bool) {
+	isGateway := func(e writers.Entry) bool {
+		_, ok := election.GatewayOf(e.Identity)
+		return ok
+	}
 	// A rollback and a standby's follower attach as any other writer does.
 	rewritten := slices.ContainsFunc(clients.Entries, isGateway) && !isGateway(clients.Rival("", false))
 	for _, entry := range all {

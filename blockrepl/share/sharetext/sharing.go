@@ -78,8 +78,8 @@ func quote(word string) string {
 }
 
 // CreateCommand returns the command that creates a share with the same identity, so that its clients recognize it. FILE
-// stands for the file with its secret. The command ends with flags.
-func CreateCommand(s *client.Share, flags ...string) client.Advice {
+// stands for the file with its secret.
+func CreateCommand(s *client.Share) client.Advice {
 	words := []string{s.Volume, "--" + string(s.Kind)}
 	add := func(wanted bool, more ...string) {
 		if wanted {
@@ -99,20 +99,17 @@ func CreateCommand(s *client.Share, flags ...string) client.Advice {
 	add(s.Authenticated && s.Kind == client.ShareNVMe, "--dhchap-file", "FILE")
 	add(s.Serial != "", "--serial", s.Serial)
 	add(s.Target != "", "--target", s.Target)
-	return finding.Run("share create", append(words, flags...)...)
+	return finding.Run("share create", words...)
 }
 
 // Dormant tells the operator how to serve a dormant share. The volume may lack what the share's clients have seen last. So an
 // NFS share gets a new serial, by which a forgotten mount fails instead of continuing. A disk must keep its serial, because
 // VMFS and multipath find it by that.
 func Dormant(s *client.Share) client.Advice {
-	const fact = "no other site serves it, and all its clients have unmounted and logged out"
 	revived := *s
-	var flags []string
 	if s.Kind == client.ShareNFS {
 		revived.Serial = ""
-	} else {
-		flags = []string{"--clients-stopped"}
 	}
-	return finding.Advise("the volume has a dormant share (%s); once %s, type: %v", Summary(s), fact, finding.Asserting(fact, CreateCommand(&revived, flags...)))
+	return finding.Advise("the volume has a dormant share (%s); once no other site serves it, and all its clients have unmounted and logged out, type: %v",
+		Summary(s), CreateCommand(&revived))
 }

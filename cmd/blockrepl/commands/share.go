@@ -2,11 +2,8 @@ package commands
 
 import (
 	"cmp"
-	"context"
-	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
@@ -66,8 +63,8 @@ zeroes; the gateway then formats it. No server may still run release 0.4.0.
 --serial and --target give the share the identity of an earlier one, so that the clients of that
 share recognize their disk or their files. Never let a client reach two shares with one serial.
 If that share was removed under its clients, and the data differs now, as after a rollback,
-unmount and log out on those clients, and then add --clients-stopped. Do the same for a dormant
-iSCSI or NVMe share that keeps its address and its target.
+unmount and log out on those clients, and then add --clients-stopped. Stop the clients of a
+dormant share first too; without that flag, the command only warns about them.
 
 EXAMPLES:
    blockrepl share create files --nfs --address 10.0.0.200/24 --allow 10.0.0.0/24
@@ -173,16 +170,8 @@ func shareCreate(c *cli.Context, a *client.Client) error {
 	if err != nil {
 		return term.Usagef("share create: %w", err)
 	}
-	create := func(ctx context.Context, volume string, q client.CreateShareRequest) (client.ShareReport, error) {
-		r, err := a.CreateShare(ctx, volume, q)
-		if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeBadRequest && strings.Contains(e.Text, `unknown field "clients_stopped"`) {
-			q.ClientsStopped = false // a server of 0.5.0 does not ask for it
-			return a.CreateShare(ctx, volume, q)
-		}
-		return r, err
-	}
 	var r client.ShareReport
-	return command(c, create, c.Args().First(), q, &r, func(w io.Writer) {
+	return command(c, a.CreateShare, c.Args().First(), q, &r, func(w io.Writer) {
 		switch {
 		case r.Already:
 			fmt.Fprintf(w, "share %s exists already: %s\n", r.Volume, shareFact(&r.ShareStatus))

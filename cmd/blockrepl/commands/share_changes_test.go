@@ -1,16 +1,12 @@
 package commands
 
 import (
-	"encoding/json"
-	"net/http"
 	"net/netip"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
-	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
 // Bug: each of these changes succeeded without a warning, and ended the share at its next takeover.
@@ -61,23 +57,8 @@ func TestActivationOfAStandbyMakesTheSourcesShareDormant(t *testing.T) {
 		o.do("events --json", 0, "the share is dormant")
 		o.do(create, term.ExitRefused, "another cluster has taken over")
 		o.do("backup activate vm1 --accept-loss", 0, create)
-		o.do(strings.TrimSuffix(create, " --clients-stopped"), term.ExitRefused, "then add --clients-stopped")
 		o.do(create, 0, "is created")
 	})
-}
-
-func TestCommandForADormantDiskWorksOnAnOlderServer(t *testing.T) {
-	addr := adminServer(t, func(w http.ResponseWriter, r *http.Request) {
-		var q client.CreateShareRequest
-		if err := json.NewDecoder(r.Body).Decode(&q); err != nil || q.ClientsStopped {
-			operation.AnswerError(w, http.StatusBadRequest, client.CommandError{Code: client.CodeBadRequest, Text: `json: unknown field "clients_stopped"`})
-			return
-		}
-		answering(client.ShareReport{})(w, r)
-	})
-	if code, out, errs := runHere(t, strings.Fields("share create vm1"+asISCSI+" --clients-stopped --admin "+addr)...); code != term.ExitOK || !strings.Contains(out, "is created") {
-		t.Errorf("exit %d, %q, %q", code, out, errs)
-	}
 }
 
 // Bug: serials that differed only in their last digits gave an initiator two disks with one WWN.
