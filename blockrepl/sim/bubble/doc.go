@@ -64,7 +64,7 @@
 // No goroutine may sleep while holding a mutex: its waiters are not durably blocked, so virtual time would
 // stop. Slow disks therefore sleep only in the fsyncs of the journal's log file and of the high-water marks, which hold
 // none. Pebble may still come to wait for such an fsync under its own mutex, so the edited runtime of sim/replay lets
-// time pass for goroutines that wait in pebble, or to commit there. Under plain `go test` such a run hangs.
+// time pass for goroutines that wait for a mutex of pebble or of the product. Under plain `go test` such a run hangs.
 //
 // The driver releases one delivery, waits until every goroutine is blocked, sorts the messages sent meanwhile, and only
 // then draws their delays.

@@ -39,8 +39,10 @@ var edits = []edit{
 	{"runtime/proc.go", 1, "\tcheckTimeouts()\n\tmcall(gosched_m)", "\tcheckTimeouts()\n\tmcall(replayYield)"},
 	{"internal/sync/mutex.go", 1, "starvationThresholdNs = 1e6", "starvationThresholdNs = 1 << 62"},
 
-	// This edit lets virtual time pass while a goroutine waits for a mutex of pebble, or for its turn to commit there.
-	{"runtime/sema.go", 1, "skipframes, waitReasonSyncMutexLock)", "skipframes, replayMutexWait())"},
+	// These edits let virtual time pass while a goroutine waits for a mutex of pebble or of the product.
+	{"runtime/sema.go", 1, "skipframes, waitReasonSyncMutexLock)", "skipframes, replayMutexWait(waitReasonSyncMutexLock))"},
+	{"runtime/sema.go", 1, "skipframes, waitReasonSyncRWMutexRLock)", "skipframes, replayMutexWait(waitReasonSyncRWMutexRLock))"},
+	{"runtime/sema.go", 1, "skipframes, waitReasonSyncRWMutexLock)", "skipframes, replayMutexWait(waitReasonSyncRWMutexLock))"},
 
 	// These edits give each goroutine its own seeded random generator.
 	{"runtime/proc.go", 1, "\t\tnewg.bubble = callergp.bubble\n", "\t\tnewg.bubble = callergp.bubble\n\t\treplayInherit(newg, callergp, parked)\n"},
