@@ -2,11 +2,13 @@ package relay
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math"
 	"net/http"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -55,6 +57,14 @@ type UnsupportedError struct{ Server record.ServerID }
 
 func (e *UnsupportedError) Error() string {
 	return fmt.Sprintf("server %s runs an older version, which lacks this request: upgrade it", e.Server)
+}
+
+// hidesUnknownRoute reports whether the refusal of a call means that the peer lacks the route. Such a call reaches the
+// peer's admin handler, which answers "not found" only to an admin. It refuses any other identity, and a call without
+// one, for lack of a right that no route's function asks for.
+func hidesUnknownRoute(err error) bool {
+	e, refused := errors.AsType[*client.CommandError](err)
+	return refused && e.LacksRight == string(access.ManageServers)
 }
 
 // errNeedsTLS is the error for a request that a link without TLS does not carry to a server.

@@ -96,7 +96,10 @@ func (rt untyped) callPeer(ctx context.Context, r *Relay, to record.ServerID, q,
 	if err != nil {
 		return err
 	}
-	return decodeReply(to, reply, a)
+	if err = decodeReply(to, reply, a); hidesUnknownRoute(err) {
+		return &UnsupportedError{to}
+	}
+	return err
 }
 
 // Command is like Call, but converts an error of a local call to the types that a peer's errors have. It is for a

@@ -140,6 +140,20 @@ func TestCallDistinguishesAnswersRefusalsAndMissingRoutes(t *testing.T) {
 	}
 }
 
+// Bug: an operator's `backup wait` took a server of 0.5.0 for one that refuses to answer, and never ended.
+func TestMissingRouteIsRecognizedWithoutAnAdminsRights(t *testing.T) {
+	for right, want := range map[string]string{"manage-servers": "*relay.UnsupportedError", "override": "*client.CommandError"} {
+		relays := cluster()
+		relays[b].SetHandler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.WriteHeader(http.StatusForbidden)
+			fmt.Fprintf(w, `{"error":"no","code":"refused","lacks_right":%q}`, right)
+		}))
+		if _, err := (Route[None, None]{Path: "/peer/new"}).Call(t.Context(), relays[a], b, None{}); fmt.Sprintf("%T", err) != want {
+			t.Errorf("without the right %s: got %T, want %s", right, err, want)
+		}
+	}
+}
+
 // Bug: the refusals of two servers were joined as text, which lost their code.
 func TestAllKeepsTheErrorOfEachServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
