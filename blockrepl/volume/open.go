@@ -248,6 +248,9 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	default:
 		why := cmp.Or(changed, v.sampler.Unlike(expect.Samples, start.Hard.Checkpoint))
 		v.sampler.Begin(start.Hard.Image)
+		if changed != "" && start.DistrustReason != "" { // this reason names the other server
+			v.logr.Warn("image is not believed", "reason", changed)
+		}
 		if why == "" || start.DistrustReason != "" {
 			return nil
 		}

@@ -16,8 +16,8 @@ import (
 // Comes from: a timer. Does: if files of a disk's journal were deleted, moves its logs to the data directory while the
 // files are open, and replaces the journal. Goes to: package relocate, which brings the logs back to their images.
 
-// WatchStores adds a job for each disk's store, so that a hung disk delays no other.
-func (s *Storage) WatchStores() {
+// watchStores adds a job for each disk's store, so that a hung disk delays no other.
+func (s *Storage) watchStores() {
 	h := s.host
 	var list *jobs.Job
 	list = h.Jobs.Queue(jobs.Kind{Name: "list stores", Routine: true, Every: h.PeerTimeout},

@@ -94,6 +94,7 @@ func (s *Storage) Start() {
 	h.Jobs.Go(func(context.Context) { s.warnOfStagingImage(s.stagingImages.Tidy()) })
 	h.Jobs.Add(jobs.Kind{Name: "sweep clones", Routine: true, Every: stagingSweepEvery}, s.sweepStagingImages)
 	s.meter.FollowGrowth()
+	s.watchStores()
 	var leftovers *jobs.Job
 	leftovers = h.Jobs.Add(jobs.Kind{Name: "tend unused images", Routine: true, Every: h.PeerTimeout}, func(ctx context.Context) error {
 		s.Leftovers.Round(ctx)
