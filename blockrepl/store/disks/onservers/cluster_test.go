@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -17,6 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks/diskstest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -25,10 +28,11 @@ const driveBytes = 8 << 30
 // lab is three servers. The first, a, has the disks d0 and d1, and leads all volumes.
 type lab struct {
 	*servertest.Cluster
-	rack   *diskstest.Rack
-	drives map[string]*diskstest.Drive
-	tables []disks.Config
-	opened atomic.Pointer[func()] // called after an image is opened on a disk
+	rack     *diskstest.Rack
+	drives   map[string]*diskstest.Drive
+	tables   []disks.Config
+	opened   atomic.Pointer[func()] // called after an image is opened on a disk
+	journals vfs.FS                 // if set, it has the journals of the disks, so that only the images meet the faults
 }
 
 type labHost struct {
@@ -42,6 +46,13 @@ func (h labHost) OpenImage(o image.Options) (*image.Image, error) {
 		(*f)()
 	}
 	return img, err
+}
+
+func (h labHost) JournalOptions(o journal.Options) journal.Options {
+	if o.FS = h.l.journals; o.FS != nil {
+		return o
+	}
+	return h.Host.JournalOptions(o)
 }
 
 func pathOf(disk string) string { return "/mnt/" + disk }
@@ -233,6 +244,7 @@ func TestCopyIsRebuiltOnAnotherDiskAndTheOldImageIsDeleted(t *testing.T) {
 
 func TestWriteThatHangsInTheImageReleasesItsVolume(t *testing.T) {
 	inLab(t, func(t *testing.T, l *lab) {
+		l.journals = vfs.NewMem() // or the write would never reach the image
 		hit, other := l.two(20 * time.Second)
 		time.Sleep(10 * time.Second) // past the checkpoint, which would wait for the image's locks
 		l.drives[hit].HangImages()

@@ -1,0 +1,97 @@
+package recovery_test
+
+import (
+	"bytes"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// crashWithSnapshots takes the snapshots "old" and "new" between writes, and kills the servers before a checkpoint. The
+// images lose the last write. It returns the contents of the snapshots.
+func (l *lab) crashWithSnapshots(servers ...int) map[string][]byte {
+	contents := map[string][]byte{}
+	for i, name := range []string{"old", "new"} {
+		time.Sleep(10 * time.Second) // past a checkpoint
+		l.Must(l.operator().Bookmark(l.T.Context(), "v", client.BookmarkRequest{Name: name}))
+		contents[name] = slices.Clone(l.content)
+		l.write(servers[0], "v", i*4096, bytes.Repeat([]byte(name+"!"), 2048))
+	}
+	for _, i := range servers {
+		l.Kill(i)
+	}
+	for _, i := range servers {
+		l.spoil(i, l.image(i), 0, contents["new"])
+	}
+	return contents
+}
+
+// hasSnapshots reads the snapshots of "v" by rolling back to each.
+func (l *lab) hasSnapshots(contents map[string][]byte, servers ...int) {
+	l.T.Helper()
+	for _, i := range servers {
+		l.await("the snapshots have arrived", func() bool { return len(l.Servers[i].Volume("v").PointInTime().Snapshots()) == len(contents) })
+	}
+	for _, name := range []string{"new", "old"} {
+		l.Must(l.operator().Rollback(l.T.Context(), "v", client.RollbackRequest{To: name}))
+		l.content = contents[name]
+		l.holds("v", servers...)
+	}
+}
+
+func TestDiskKeepsEveryWriteAndSnapshotWithoutItsDataDirectory(t *testing.T) {
+	for name, row := range map[string]struct {
+		members       []string
+		before, after []int
+		lose          func(l *lab)
+	}{
+		"the only server is reinstalled": {[]string{"c"}, []int{c}, []int{c}, func(l *lab) { l.reinstall(c) }},
+		"all servers are reinstalled":    {[]string{"a", "b", "c"}, []int{a, b, c}, []int{a, b, c}, func(l *lab) { l.reinstall(a, b, c) }},
+		"another server gets the disk":   {[]string{"c"}, []int{c}, []int{b}, func(l *lab) { l.moveDisk(c, b) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inLab(t, 3, func(t *testing.T, l *lab) {
+				l.create(client.CreateRequest{}, row.members...)
+				contents := l.crashWithSnapshots(row.before...)
+				row.lose(l)
+				time.Sleep(time.Minute) // no sweep may take the logs
+				if r := l.recover(client.RecoverRequest{Volume: "v", NoMajority: true}); len(r.Warnings) > 0 {
+					t.Errorf("warnings: %q", r.Warnings)
+				}
+				l.holds("v", row.after...)
+				time.Sleep(time.Minute)
+				l.Kill(row.after[0])
+				l.Start(row.after[0])
+				l.holds("v", row.after...)
+				l.hasSnapshots(contents, row.after...)
+			})
+		})
+	}
+}
+
+func TestReinstalledMemberHasItsSnapshotsAgain(t *testing.T) {
+	inLab(t, 3, func(t *testing.T, l *lab) {
+		l.create(client.CreateRequest{}, "a", "b", "c")
+		contents := l.crashWithSnapshots(c)
+		l.reinstall(c)
+		l.holds("v", c)
+		l.hasSnapshots(contents, c)
+	})
+}
+
+func TestLogIsNotAppliedToAnImageThatWasChangedWithoutIt(t *testing.T) {
+	inLab(t, 3, func(t *testing.T, l *lab) {
+		l.create(client.CreateRequest{}, "c")
+		l.crashWithSnapshots(c)
+		l.content = bytes.Repeat([]byte("fsck"), size/4)
+		l.spoil(c, l.image(c), 0, l.content)
+		l.reinstall(c)
+		l.is("v", client.StateUnreachable)
+		_, err := l.operator().Recover(t.Context(), client.RecoverRequest{Volume: "v"})
+		l.wantText(err, "cannot be recovered", "--accept-loss")
+		l.wantText(l.recover(client.RecoverRequest{Volume: "v", AcceptLoss: true}).Warnings, "lacks its last writes and its snapshots")
+		l.holds("v", c)
+	})
+}
