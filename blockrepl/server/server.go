@@ -339,7 +339,7 @@ func (s *Server) Wall() time.Time { return s.opt.Wall() }
 func (s *Server) Disks() *disks.Set { return s.host.Disks }
 
 // UseDisks applies the [[disk]] sections of a reloaded configuration.
-func (s *Server) UseDisks(list []disks.Config) error { return s.host.Disks.Configure(list) }
+func (s *Server) UseDisks(list []disks.Config) error { return s.Storage().UseDisks(list) }
 
 // Healer returns the controller that replaces absent members of volumes with new ones. The server must have been
 // started.

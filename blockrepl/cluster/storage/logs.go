@@ -2,6 +2,7 @@ package storage
 
 import (
 	"context"
+	"fmt"
 	"reflect"
 	"slices"
 
@@ -45,6 +46,17 @@ func (s *Storage) Logs() (list []heal.Log) {
 		list = append(list, heal.Log{Image: im, On: names[home], To: relocate.LogTarget(im.Disk, names[home], wanted, taken, draining)})
 	}
 	return list
+}
+
+// UseDisks applies the [[disk]] sections of a reloaded configuration. It refuses to drop a disk that has an image, or the log
+// of an image on another disk.
+func (s *Storage) UseDisks(list []disks.Config) error {
+	for _, l := range s.Logs() {
+		if l.On != l.Disk && l.On != disks.Data && !slices.ContainsFunc(list, func(c disks.Config) bool { return c.Name == l.On && c.Path != "" }) {
+			return fmt.Errorf("disk %q still holds the log of %s: keep its [[disk]] table until it is empty, and type: blockrepl disk drain %s/%[1]s", l.On, l.Name, s.host.ID)
+		}
+	}
+	return s.host.Disks.Configure(list)
 }
 
 // homeOf returns the id of the store that has a volume's log, or false if it has none yet.

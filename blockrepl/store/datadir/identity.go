@@ -36,6 +36,12 @@ const (
 // HasStores reports whether AllowStores was ever called for this data directory.
 func (d *Dir) HasStores() bool { return d.hasStores.Load() }
 
+// HasStores is Dir.HasStores for a data directory that is not open.
+func HasStores(files Files, dir string) bool {
+	id, _ := decodeIdentity(files, dir) // CheckIdentity reports the error
+	return id.Version == identityVersionStores
+}
+
 // AllowStores durably raises the version of the identity. It must precede the first log on a disk.
 func (d *Dir) AllowStores() error {
 	d.upgrading <- struct{}{}

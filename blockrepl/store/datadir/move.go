@@ -32,6 +32,9 @@ type Move struct {
 	ID    record.Incarnation // a random id for the new placeFile
 	// DryRun makes Run check the destination, and return the bytes that it would copy.
 	DryRun bool
+	// Vacate, if not nil, moves what else lies in the separate directory that the journal leaves. It runs first, because a
+	// repeated move would no longer know that directory.
+	Vacate func(dir string) error
 }
 
 // Run moves the journal and returns the bytes copied. It returns ErrInUse if the server runs.
@@ -54,6 +57,14 @@ func (m *Move) Run() (copied int64, err error) {
 		return 0, err
 	}
 	to := OwnJournalDir(m.Data, m.To)
+	if old != nil && old.Dir != to && m.Vacate != nil {
+		if err := m.checkDestination(to, old, id.Incarnation); err != nil {
+			return 0, err
+		}
+		if err := m.Vacate(old.Dir); err != nil {
+			return 0, err
+		}
+	}
 	if m.DryRun {
 		return m.plan(from, to, old, id.Incarnation)
 	}
@@ -80,14 +91,8 @@ func (m *Move) plan(from, to string, old *placeFile, mover record.Incarnation) (
 	if from == RecordsDir(m.Data, to) {
 		return 0, nil
 	}
-	if to != "" {
-		leftOver, err := m.isLeftOver(to, old, mover)
-		if err == nil && !leftOver {
-			err = checkVacant(m.Files, to)
-		}
-		if err != nil {
-			return 0, err
-		}
+	if err := m.checkDestination(to, old, mover); err != nil {
+		return 0, err
 	}
 	names, err := m.Files.List(from)
 	if err != nil {
@@ -107,6 +112,16 @@ func (m *Move) plan(from, to string, old *placeFile, mover record.Incarnation) (
 	return bytes, nil
 }
 
+func (m *Move) checkDestination(to string, old *placeFile, mover record.Incarnation) error {
+	if to == "" {
+		return nil
+	}
+	if leftOver, err := m.isLeftOver(to, old, mover); err != nil || leftOver {
+		return err
+	}
+	return checkVacant(m.Files, to)
+}
+
 // isLeftOver reports whether dir holds the copy that an earlier, interrupted move has left. It fails if dir is the
 // journal's present directory.
 func (m *Move) isLeftOver(dir string, old *placeFile, mover record.Incarnation) (bool, error) {
@@ -122,7 +137,7 @@ func (m *Move) out(from string, old, next *placeFile) (copied int64, err error) 
 	records := filepath.Join(next.Dir, recordsName)
 	leftOver, err := m.isLeftOver(next.Dir, old, next.Mover)
 	if leftOver {
-		err = m.removeDir(records)
+		err = RemoveDir(m.Files, records)
 	}
 	if err == nil {
 		err = checkVacant(m.Files, next.Dir)
@@ -148,7 +163,7 @@ func (m *Move) out(from string, old, next *placeFile) (copied int64, err error) 
 func (m *Move) back(from string) (int64, error) {
 	home := JournalDir(m.Data)
 	temp := home + ".copy"
-	if err := m.removeDir(temp); err != nil {
+	if err := RemoveDir(m.Files, temp); err != nil {
 		return 0, err
 	}
 	if err := m.Files.MkdirAll(temp); err != nil {
@@ -158,13 +173,13 @@ func (m *Move) back(from string) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	if err := m.removeDir(home); err != nil {
+	if err := RemoveDir(m.Files, home); err != nil {
 		return 0, err
 	}
 	if err := errors.Join(m.Files.Rename(temp, home), m.Files.SyncDir(m.Data)); err != nil {
 		return 0, fmt.Errorf("put the copy in place: %w", err)
 	}
-	return copied, m.removeDir(placePath(m.Data))
+	return copied, RemoveDir(m.Files, placePath(m.Data))
 }
 
 // tidy removes the copies of the journal that a move has left behind. old is the separate directory that the journal
@@ -181,7 +196,7 @@ func (m *Move) tidy(old *placeFile, to string) error {
 		paths = append(paths, JournalDir(m.Data))
 	}
 	for _, path := range paths {
-		if err := m.removeDir(path); err != nil {
+		if err := RemoveDir(m.Files, path); err != nil {
 			return err
 		}
 	}
@@ -196,7 +211,7 @@ func (m *Move) tidy(old *placeFile, to string) error {
 func (m *Move) copyDir(from, to string) (copied int64, err error) {
 	defer func() {
 		if err != nil {
-			err = errors.Join(fmt.Errorf("copy the journal, which stays in %s: %w", from, err), m.removeDir(to))
+			err = errors.Join(fmt.Errorf("copy the journal, which stays in %s: %w", from, err), RemoveDir(m.Files, to))
 		}
 	}()
 	names, err := m.Files.List(from)
@@ -251,24 +266,24 @@ func startOfData(src io.ReaderAt) int64 {
 	}
 }
 
-// removeDir durably removes a directory of files, or a file. It does not follow a symbolic link.
-func (m *Move) removeDir(path string) error {
-	err := m.Files.Remove(path)
+// RemoveDir durably removes a directory of files, or a file. It does not follow a symbolic link.
+func RemoveDir(files Files, path string) error {
+	err := files.Remove(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if errors.Is(err, fs.ErrExist) { // the directory is not empty
 		var names []string
-		names, err = m.Files.List(path)
+		names, err = files.List(path)
 		for _, name := range names {
-			err = errors.Join(err, m.Files.Remove(filepath.Join(path, name)))
+			err = errors.Join(err, files.Remove(filepath.Join(path, name)))
 		}
 		if err == nil {
-			err = m.Files.Remove(path)
+			err = files.Remove(path)
 		}
 	}
 	if err != nil {
 		return err
 	}
-	return m.Files.SyncDir(filepath.Dir(path))
+	return files.SyncDir(filepath.Dir(path))
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"regexp"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
@@ -20,6 +21,7 @@ import (
 //	DIR/owner            the same as journal.place
 //	DIR/records/         package journal
 //	DIR/lock             held while a server runs
+//	DIR/blockrepl-ID/    the logs of a disk (package stores), which outlive the data directory
 //
 // A journal is created in DIR only together with its data directory. From then on both files must have the
 // same id, so an unmounted disk, a wrong directory and a copy from before a move are all refused.
@@ -124,10 +126,13 @@ func checkNew(files Files, data, dir string) error {
 	return checkVacant(files, dir)
 }
 
-const ifLost = "If the journal is lost, start with an empty data directory and an empty journal directory"
+const ifLost = "If the journal is lost, start with an empty data directory and an empty journal directory, but keep any subdirectory blockrepl-ID of that"
+
+// diskLogs matches the directory with the logs of a disk.
+var diskLogs = regexp.MustCompile(`^blockrepl-[0-9a-f]{12}$`)
 
 // checkVacant returns an error unless dir exists and is empty, apart from the files that an interrupted creation of a
-// journal leaves.
+// journal leaves, and the logs of disks.
 func checkVacant(files Files, dir string) error {
 	names, err := files.List(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -136,12 +141,12 @@ func checkVacant(files Files, dir string) error {
 	if err != nil {
 		return fmt.Errorf("journal directory: %w", err)
 	}
-	for _, name := range names {
+	for _, name := range slices.DeleteFunc(names, diskLogs.MatchString) {
 		switch name {
 		case "lost+found", filepath.Base(LockFile(dir)), ownerName, ownerName + atomicfile.TempSuffix:
 		case recordsName:
 			if inside, err := files.List(filepath.Join(dir, name)); err != nil || len(inside) > 0 {
-				return misplaced("journal directory %s holds another journal: mount the data directory that belongs to it, name another directory, or empty it if that data directory is lost", dir)
+				return misplaced("journal directory %s holds another journal: mount the data directory that belongs to it, name another directory, or delete its subdirectory records if that data directory is lost", dir)
 			}
 		default:
 			return misplaced("journal directory %s is not empty, it has %q: name a directory of its own", dir, name)

@@ -68,6 +68,9 @@ func Check(o Options, list []Config) (problems []error, notes []string) {
 		} else {
 			on[found.FileSystem] = "disk " + d.Name
 		}
+		if found.logsWith != "" {
+			notes = append(notes, fmt.Sprintf("the journal of disk %s is on the same file system as %s, and fails with it; is %s mounted?", d.Name, found.logsWith, d.Journal))
+		}
 		for _, path := range found.strays {
 			notes = append(notes, fmt.Sprintf("%s is from another data directory, and may be the last image of its volume; `blockrepl status` says what to do with it", path))
 		}
@@ -81,8 +84,9 @@ func Check(o Options, list []Config) (problems []error, notes []string) {
 type inspection struct {
 	Condition
 	Space
-	strays []string // images that the data directory has no link to, as after its loss
-	hint   string   // a note for the operator if the pool has another server's images
+	strays   []string // images that the data directory has no link to, as after its loss
+	hint     string   // a note for the operator about the store, or about another server's images in the pool
+	logsWith string   // what else lies on the file system of the key journal; see sharedWith
 }
 
 func (s *Set) inspect(d *disk) (found inspection) {
@@ -100,6 +104,9 @@ func (s *Set) inspect(d *disk) (found inspection) {
 	if err == nil && v.State == "" {
 		err = s.o.Host.Writable(d.Path)
 	}
+	if err == nil && v.State == "" && s.o.InspectStore != nil {
+		found.hint, err = s.o.InspectStore(d.Config, v.id)
+	}
 	switch {
 	case err != nil:
 		return inspection{Condition: s.failure(&d.Config, err)}
@@ -107,6 +114,9 @@ func (s *Set) inspect(d *disk) (found inspection) {
 		return inspection{Condition: v.Condition}
 	}
 	found.Space, _ = s.o.Host.Space(d.Path) // the result is only used for a note
+	if d.Journal != "" && s.fileSystemOf(d.Journal) != found.FileSystem {
+		found.logsWith = s.sharedWith(s.fileSystemOf(d.Journal))
+	}
 	names, _ := s.o.Host.List(imageDirOf(d.Path, v.id))
 	linked := map[string]bool{}
 	for path, l := range s.scan() {
@@ -118,6 +128,23 @@ func (s *Set) inspect(d *disk) (found inspection) {
 		}
 	}
 	return found
+}
+
+// Remembered returns the names, paths and ids of the directories that a data directory has used as disks at its last run.
+func Remembered(files datadir.Files, data string) (list []Disk, err error) {
+	known, err := readDiskEntries(files, data)
+	for _, r := range known {
+		if c := r.config(); c.Path != "" && r.ID != "" {
+			list = append(list, Disk{Config: c, ID: r.ID})
+		}
+	}
+	return list, err
+}
+
+// AwaitsUpgrade reports whether a server keeps all logs in its data directory until `disk upgrade`. It reads only the data
+// directory.
+func AwaitsUpgrade(o Options) bool {
+	return !datadir.HasStores(o.Host, o.DataDir) && newSet(o).HoldsImageFiles()
 }
 
 // Describe lists the disks that a data directory remembers and its links to images, one per line. It reads only the

@@ -1,12 +1,15 @@
 package disks
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 )
 
@@ -48,7 +51,7 @@ func CheckConfig(list []Config, data Config) (problems []error) {
 	names := map[string]bool{}
 	places := map[string]string{}
 	for _, c := range list {
-		err := c.check(data)
+		err := cmp.Or(c.check(data), c.checkStore(list, data))
 		switch other, taken := places[c.Place()]; {
 		case err != nil:
 		case names[c.Name]:
@@ -82,4 +85,23 @@ func (c *Config) check(data Config) error {
 		return fmt.Errorf("path %s: the server keeps its own files there; name another directory", c.Path)
 	}
 	return placement.CheckTags(c.Tags)
+}
+
+// checkStore checks the keys that say where the logs of the disk's copies lie.
+func (c *Config) checkStore(list []Config, data Config) error {
+	isStore := func(other Config) bool { return other.Name == c.Store && other.Path != "" }
+	switch {
+	case c.Path == "" && c.Journal != "":
+		return errors.New(`a thin pool has no journal of its own: remove the key journal, and name a disk with a path in store = "DISK"`)
+	case c.Path != "" && c.Store != "":
+		return errors.New(`only a thin pool has the key store: remove it, or set journal = "DIRECTORY"`)
+	case c.Store != "" && c.Store != Data && !slices.ContainsFunc(list, isStore):
+		return fmt.Errorf("store %q: want the name of a [[disk]] table with a path, or %q", c.Store, Data)
+	case c.Journal == "":
+	case !filepath.IsAbs(c.Journal):
+		return fmt.Errorf("journal %q: must be absolute", c.Journal)
+	case strings.HasPrefix(c.Journal+"/", data.Path+"/"), strings.HasPrefix(c.Journal+"/", datadir.JournalDir(filepath.Dir(data.Path))+"/"):
+		return fmt.Errorf("journal %s: the server keeps its own files there; name another directory", c.Journal)
+	}
+	return nil
 }

@@ -129,6 +129,7 @@ type dirContent struct {
 	names   []string
 	label   *label // nil if there is none, or it is damaged
 	damaged bool
+	unused  []string // without a label: the ids for which Unused is true
 }
 
 func readDiskDir(files datadir.Files, dir string) (s dirContent, err error) {
@@ -143,16 +144,37 @@ func readDiskDir(files datadir.Files, dir string) (s dirContent, err error) {
 		s.damaged = true
 		err = nil
 	}
+	for _, name := range s.names {
+		if id, ok := strings.CutPrefix(name, dirPrefix); ok && s.label == nil && validID.MatchString(id) && Unused(files, dir, id) {
+			s.unused = append(s.unused, id)
+		}
+	}
 	return s, err
+}
+
+// StoreFile is the name of the file that marks a disk's store.
+const StoreFile = "store.json"
+
+// Unused reports whether the directory of the disk with that id below path has neither an image nor a store. It may still
+// have the logs of that disk, which is then mounted elsewhere.
+func Unused(files datadir.Files, path, id string) bool {
+	names, err := files.List(imageDirOf(path, id))
+	return err == nil && !slices.ContainsFunc(names, func(name string) bool { return name == StoreFile || strings.Contains(name, ".img") })
+}
+
+// RemoveProbedDir deletes dir if it holds only the file of ProbeDir. Such a directory is harmless, so errors are ignored.
+func RemoveProbedDir(files datadir.Files, dir string) {
+	_ = files.Remove(filepath.Join(dir, probeName))
+	_ = files.Remove(dir)
 }
 
 func (s *dirContent) has(name string) bool { return slices.Contains(s.names, name) }
 
 // soleID returns the disk id in the name of the subdirectory for images (blockrepl-ID). It returns "" unless there is
-// exactly one such subdirectory.
+// exactly one such subdirectory in use.
 func (s *dirContent) soleID() (id string) {
 	for _, name := range s.names {
-		if next, ok := strings.CutPrefix(name, dirPrefix); ok && validID.MatchString(next) {
+		if next, ok := strings.CutPrefix(name, dirPrefix); ok && validID.MatchString(next) && !slices.Contains(s.unused, next) {
 			if id != "" {
 				return ""
 			}

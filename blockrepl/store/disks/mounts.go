@@ -1,6 +1,7 @@
 package disks
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -40,6 +41,18 @@ func (m MountTables) unmounted(dir string) string {
 	return ""
 }
 
+// CheckMounted returns an error if dir lies below a mount point of fstab at which nothing is mounted.
+func (m MountTables) CheckMounted(dir string) error {
+	if point := m.unmounted(dir); point != "" {
+		return errors.New(m.notMounted(point))
+	}
+	return nil
+}
+
+func (m MountTables) notMounted(point string) string {
+	return fmt.Sprintf("%s has a line for %s, but nothing is mounted there", m.Wanted, point)
+}
+
 // mountPoints returns the paths in one column of fstab(5) or proc_pid_mountinfo(5).
 func mountPoints(table string, column int) (paths []string) {
 	for line := range strings.Lines(table) {
@@ -57,7 +70,7 @@ func (s *Set) judgeWithMounts(want label, dir string, seen *dirContent, others m
 	switch {
 	case v.relabel && v.id == "": // dir would be labeled as a new, empty disk
 		if point := s.o.Mounts.unmounted(dir); point != "" {
-			return verdict{Condition: Condition{Missing, fmt.Sprintf("%s has a line for %s, but nothing is mounted there", s.o.Mounts.Wanted, point),
+			return verdict{Condition: Condition{Missing, s.o.Mounts.notMounted(point),
 				finding.Advise("mount %s, or remove that line", point)}}
 		}
 	case v.State == Missing && slices.Contains(s.readBare(), want.ID):

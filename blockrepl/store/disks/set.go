@@ -51,6 +51,8 @@ type Options struct {
 	HoldsDeleted func(disk string) bool
 	// Stores, if not nil, opens and closes the journals on the disks.
 	Stores Stores
+	// InspectStore, if not nil, is called by Check for each working directory. It may hang.
+	InspectStore func(c Config, id string) (note string, err error)
 }
 
 // Set is the disks of a server. It is safe for concurrent use.

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -21,6 +22,7 @@ type Stopped struct {
 	data    string
 	dir     string // of the journal's files
 	journal *journal.Journal
+	disks   stores.Offline
 }
 
 // OpenStopped opens the journal of the data directory data for reading.
@@ -41,13 +43,16 @@ func OpenStopped(data string) (*Stopped, error) {
 	if err != nil {
 		return nil, fmt.Errorf("journal: %w", err)
 	}
-	return &Stopped{data: data, dir: dir, journal: j}, nil
+	return &Stopped{data: data, dir: dir, journal: j, disks: stores.Offline{Data: data}}, nil
 }
 
 // Close closes the journal and releases its lock. It ignores errors, because the journal was only read.
-func (s *Stopped) Close() { _ = s.journal.Close() }
+func (s *Stopped) Close() {
+	s.disks.Close()
+	_ = s.journal.Close()
+}
 
-// logs returns the volumes' logs sorted by name.
+// logs returns the volumes' logs in the data directory, sorted by name.
 func (s *Stopped) logs() ([]datadir.NamedLog, error) {
 	logs, err := datadir.NamedLogs(s.journal)
 	if err != nil { // fail, because a partial list would look complete
@@ -67,6 +72,7 @@ func (s *Stopped) log(volume string) (*datadir.NamedLog, error) {
 	var names []string
 	for i := range logs {
 		if logs[i].Name == volume || logs[i].Log.Volume().String() == volume {
+			s.disks.Follow(&logs[i])
 			return &logs[i], nil
 		}
 		names = append(names, logs[i].Name)
@@ -82,6 +88,7 @@ func (s *Stopped) Infos(context.Context) ([]client.JournalInfo, error) {
 	}
 	list := []client.JournalInfo{}
 	for i := range logs {
+		s.disks.Follow(&logs[i])
 		info, err := infoOf(&logs[i])
 		if err != nil {
 			return nil, fmt.Errorf("journal: volume %s: %w", logs[i].Name, err)
@@ -94,6 +101,9 @@ func (s *Stopped) Infos(context.Context) ([]client.JournalInfo, error) {
 // Info implements Source.
 func (s *Stopped) Info(_ context.Context, volume string) (client.JournalInfo, error) {
 	log, err := s.log(volume)
+	if err == nil && errors.Is(log.Err, stores.ErrUnreachable) {
+		err = &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("journal: volume %s: %w", log.Name, log.Err), Next: "mount the disks where the server last had them"}
+	}
 	if err == nil && log.Err != nil {
 		err = &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("journal: volume %s: %w", log.Name, log.Err), Next: datadir.DamagedLogHint(log.Name == log.Log.Volume().String())}
 	}
@@ -129,6 +139,9 @@ func (s *Stopped) raw(q Query, f func(*record.Record) error) error {
 	named, err := s.log(q.Volume)
 	if err != nil {
 		return err
+	}
+	if errors.Is(named.Err, stores.ErrUnreachable) {
+		return fmt.Errorf("journal: volume %s: %w", named.Name, named.Err)
 	}
 	log := named.Log
 	if q.Quarantine != "" {
@@ -173,6 +186,7 @@ func (s *Stopped) Verify(ctx context.Context, volume string, f func(*client.Jour
 		logs = []datadir.NamedLog{*log}
 	}
 	for _, l := range logs {
+		s.disks.Follow(&l)
 		r := client.JournalVerify{Volume: l.Name, Damaged: 1}
 		if l.Err != nil {
 			r.Damage = []string{l.Err.Error()}

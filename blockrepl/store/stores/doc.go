@@ -33,6 +33,8 @@
 //	layout.go   the directories of a store
 //	files.go    file calls that end when the store is closed
 //	set.go      Set: opens and closes the stores for the disks' probes
+//	relog.go    moves the logs of a closed store when its key journal changes
+//	offline.go  finds the logs of a stopped server
 //	anchor.go   Anchor: the votes in the data directory
 //	resume.go   compares a log with its anchor, and replaces a lost log
 //	inherit.go  gives a recovered volume the last writes and the snapshots of its image

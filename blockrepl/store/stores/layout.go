@@ -1,6 +1,7 @@
 package stores
 
 import (
+	"cmp"
 	"fmt"
 	"io/fs"
 	"path/filepath"
@@ -21,22 +22,29 @@ type Layout struct {
 // storeFile is the content of store.json.
 type storeFile struct {
 	Log string `json:"log,omitempty"` // the directory below which the logs lie; "" for the disk itself
+	// Stale is like Log, and names the half or old copy of the logs during a move. Otherwise it is nil.
+	Stale *string `json:"stale,omitempty"`
 }
 
 func storeFilePath(diskPath, id string) string {
-	return filepath.Join(disks.StoreDir(diskPath, id), "store.json")
+	return filepath.Join(disks.StoreDir(diskPath, id), disks.StoreFile)
 }
 
 // ReadLayout returns the layout of the store of the disk with that id, or fs.ErrNotExist if the disk has no store.
 func ReadLayout(files datadir.Files, diskPath, id string) (Layout, error) {
-	f, err := disks.ReadSealed[storeFile](files, storeFilePath(diskPath, id))
+	f, err := readStoreFile(files, diskPath, id)
 	if err != nil {
 		return Layout{}, err
 	}
-	if f == nil {
-		return Layout{}, fmt.Errorf("read %s: %w", storeFilePath(diskPath, id), fs.ErrNotExist)
-	}
 	return f.layout(diskPath, id), nil
+}
+
+func readStoreFile(files datadir.Files, diskPath, id string) (storeFile, error) {
+	f, err := disks.ReadSealed[storeFile](files, storeFilePath(diskPath, id))
+	if f == nil {
+		return storeFile{}, cmp.Or(err, fmt.Errorf("read %s: %w", storeFilePath(diskPath, id), fs.ErrNotExist))
+	}
+	return *f, nil
 }
 
 func (f storeFile) layout(diskPath, id string) Layout {

@@ -210,6 +210,10 @@ func (s *Set) Attach(c disks.Config, id string) error {
 		return err
 	}
 	switch st, due := s.last(id); {
+	case due && c.Journal != "" && disks.Unused(s.o.DiskFiles, c.Path, id): // keep new copies away, which would get no log
+		if err := checkLogHome(s.o.DiskFiles, c.Journal); err != nil {
+			return unusableLogHome(c, err)
+		}
 	case due:
 		return nil
 	case st.SnapshotHome != c.Path:
@@ -273,9 +277,9 @@ func (s *Set) awaitEnd(st *Store) bool {
 
 // open returns nil without an error if the disk has no store, and create is false.
 func (s *Set) open(c disks.Config, id string, create bool) (*Store, error) {
-	layout, err := ReadLayout(s.o.DiskFiles, c.Path, id)
+	file := storeFile{Log: wantedLog(c, datadir.OwnJournalDir(s.o.DataDir, s.o.JournalDir))}
+	layout, err := s.placeLogs(c, id, file.Log)
 	isNew := errors.Is(err, fs.ErrNotExist)
-	file := storeFile{Log: cmp.Or(c.Journal, datadir.OwnJournalDir(s.o.DataDir, s.o.JournalDir))}
 	if isNew {
 		layout = file.layout(c.Path, id)
 		if !create {
@@ -337,10 +341,19 @@ func (s *Set) openJournal(st *Store, dir string, mustExist bool) (*journal.Journ
 	}
 	j, err := s.o.OpenJournal(o)
 	if mustExist && errors.Is(err, fs.ErrNotExist) {
-		return nil, &disks.Error{Disk: st.Disk, Condition: disks.Condition{State: disks.Missing, Why: err.Error(),
-			Next: finding.Advise("mount the disk with %s, or put that directory back; if it is lost, type: rm -rf %[1]s %s", dir, storeFilePath(st.SnapshotHome, st.ID))}}
+		return nil, missingJournal(st.Disk, dir, storeFilePath(st.SnapshotHome, st.ID), err)
 	}
 	return j, err
+}
+
+func missingJournal(disk, dir, storeFile string, err error) error {
+	return &disks.Error{Disk: disk, Condition: disks.Condition{State: disks.Missing, Why: err.Error(),
+		Next: finding.Advise("mount the disk with %s, or put that directory back; if it is lost, type: rm -rf %[1]s %s", dir, storeFile)}}
+}
+
+func unusableLogHome(c disks.Config, err error) error {
+	return &disks.Error{Disk: c.Name, Condition: disks.Condition{State: disks.Missing, Why: err.Error(),
+		Next: finding.Advise("mount the disk with %s, and make that directory writable for the server", c.Journal)}}
 }
 
 // runWatch closes a store when one of its journals fails, and has the disk's probe report that. It ends with the store.

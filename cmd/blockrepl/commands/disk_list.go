@@ -28,6 +28,7 @@ func diskListCommand() *cli.Command {
 		Description: `Prints a line for each disk, each tag and the cluster. IMAGES, BOOKMARKS, JOURNAL, REMOVED
 (removed volumes and former copies), OTHER and FREE add up to SIZE. PROMISED is the sum of
 the copies' full sizes. LARGEST is the largest volume that "volume create" accepts there.
+Lines below the table name the disks whose journal or snapshots lie elsewhere.
 See docs/servers/capacity.md.
 A second table has the images that other data directories have left.
 
@@ -121,12 +122,13 @@ func printDisks(w io.Writer, servers []client.ServerStatus, c *client.Capacity) 
 		t.Row(append(first, units.Bytes(s.SizeBytes), usedText(s), units.Bytes(s.ImageBytes), units.Bytes(s.BookmarkBytes), units.Bytes(s.JournalBytes),
 			units.Bytes(s.RemovedBytes), units.Bytes(s.OtherBytes), units.Bytes(s.FreeBytes), promisedText(s, limit), capacity.AtMost(largest))...)
 	}
-	var notes []string
+	var notes, places []string
 	for i := range servers {
 		s := &servers[i]
 		for _, d := range s.Disks {
 			name, tags := s.Server+"/"+d.Name, slices.Compact(slices.Sorted(slices.Values(slices.Concat(s.Tags, d.Tags))))
 			row(d.DiskSpace, d.Overcommit, d.LargestBytes, name, string(d.State), cmp.Or(strings.Join(tags, ","), "-"), strconv.Itoa(d.Copies))
+			places = append(places, placeNotes(name, &d)...)
 			if d.Reason != "" {
 				notes = append(notes, "server "+s.Server+": "+d.Reason)
 			}
@@ -140,7 +142,24 @@ func printDisks(w io.Writer, servers []client.ServerStatus, c *client.Capacity) 
 	}
 	row(c.DiskSpace, 0, c.LargestBytes, "cluster", "", "", "")
 	t.Flush()
-	term.PrintLines(w, slices.Concat(notes, sharedStores(servers), capacityNotes(c), warningTexts(c.Warnings, len(c.Warnings))))
+	term.PrintLines(w, slices.Concat(notes, places, sharedStores(servers), capacityNotes(c), warningTexts(c.Warnings, len(c.Warnings))))
+}
+
+// placeNotes says which parts of a disk's copies take the space of another disk.
+func placeNotes(name string, d *client.DiskStatus) (texts []string) {
+	switch {
+	case d.JournalPath == "":
+	case d.SnapshotPath == "":
+		texts = append(texts, fmt.Sprintf("%s keeps its journal in %s", name, d.JournalPath))
+	case d.SnapshotPath == d.JournalPath:
+		texts = append(texts, fmt.Sprintf("%s keeps its journal and snapshots in %s", name, d.JournalPath))
+	default:
+		texts = append(texts, fmt.Sprintf("%s keeps its journal in %s, and its snapshots in %s", name, d.JournalPath, d.SnapshotPath))
+	}
+	if d.SplitCopies > 0 {
+		texts = append(texts, fmt.Sprintf("%s: the logs and snapshots of %d of its copies have yet to move", name, d.SplitCopies))
+	}
+	return texts
 }
 
 // sharedStores returns a line for each group of disks that share their free space. The lines explain why the rows of

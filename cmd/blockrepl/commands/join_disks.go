@@ -11,7 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 )
 
-// Comes from: join, which writes a configuration without [[disk]] sections. Does: names the disks of this host, which
+// Comes from: setup and join, which write a configuration without [[disk]] sections. Does: names the disks of this host, which
 // the server would leave unused. Goes to: the operator, who decides whether to add them, because a disk may belong to
 // another server or program.
 
@@ -20,7 +20,7 @@ func printDiskSections(w io.Writer, found []disks.Candidate, joined *client.Join
 	if len(found) == 0 {
 		return
 	}
-	fmt.Fprintf(w, "\nthis host has disks that the server will not use; it keeps its images in the data directory unless you give the\ndisks to the server's user, and add their tables to %s:\n", configFile)
+	fmt.Fprintf(w, "\nthis host has disks that the server will not use; it keeps its copies in the data directory unless you give the\ndisks to the server's user, and add their tables to %s:\n", configFile)
 	taken := map[string]bool{disks.Data: true}
 	for i, d := range found {
 		name := d.Name

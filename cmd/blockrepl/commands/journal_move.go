@@ -23,6 +23,9 @@ func journalMoveCommand() *cli.Command {
 and removes the original. Then set journal = "DIR" in the configuration: until then the
 server does not start. With DATA/journal as DIR the journal moves back.
 
+The key journal is also the default for the journals of [[disk]] tables. This command moves those
+that lie in the former directory, and the server moves the others when it starts.
+
 If the command is interrupted, nothing is lost: type it again. Run it as the user that the
 server runs as.
 
@@ -41,13 +44,14 @@ func journalMove(c *cli.Context) error {
 	if c.Args().Get(1) == "" {
 		return term.Usagef("journal move: DIR is empty: name a directory")
 	}
-	r, err := journaltool.Move(c.Args().Get(0), c.Args().Get(1), c.Bool("dry-run"))
+	r, err := journaltool.Move(c.Context, c.Args().Get(0), c.Args().Get(1), c.Bool("dry-run"))
 	if err != nil {
 		return err
 	}
 	if c.Bool("json") {
 		return term.PrintJSON(c.App.Writer, r)
 	}
+	term.PrintLines(c.App.Writer, r.Left)
 	if c.Bool("dry-run") {
 		_, err = fmt.Fprintf(c.App.Writer, "the journal would move to %s; %s would be copied\n", r.Dir, units.Bytes(r.Bytes))
 		return err

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/setup"
@@ -177,6 +178,9 @@ func printNextSteps(w io.Writer, p *setup.Plan) {
 		fmt.Fprintf(w, "note: %s has the keys of the CA and of all servers: once they run, move it to a safe place\n", p.Certs())
 	}
 	printClientNote(w, p, p.Hosts[0])
+	if self := p.Hosts[0]; !self.Door {
+		printDiskSections(w, setup.FindDisks(), &client.JoinReport{Cluster: p.Cluster, Server: self.ID}, configFile)
+	}
 	fmt.Fprintln(w, "\nnext, here:")
 	for _, h := range p.Hosts[1:] {
 		there := "blockrepl setup --from -"

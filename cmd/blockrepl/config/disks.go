@@ -10,23 +10,31 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
 )
 
 // Comes from: the [[disk]] sections of the configuration. Does: checks them, and converts them for package disks. Goes
 // to: check, startup and reload.
 
-// Disk is one of this server's disks for images.
+// Disk is one of this server's disks.
 type Disk struct {
 	Name string   `toml:"name"`
 	Path string   `toml:"path,omitempty"` // a directory
 	Pool string   `toml:"pool,omitempty"` // or a thin pool, as GROUP/POOL
 	Tags []string `toml:"tags,omitempty"`
+	// Journal is a directory on a faster disk for the logs of a directory's copies. The default is the top-level key.
+	Journal string `toml:"journal,omitempty"`
+	// Store names the disk with the logs, snapshots and checksums of a pool's copies. The default is the data directory.
+	Store string `toml:"store,omitempty"`
 	// Overcommit, unless it is nil, overrides the server-wide overcommit limit for this disk.
 	Overcommit *float64 `toml:"overcommit,omitempty"`
 }
 
 func (d *Disk) config() (c disks.Config, err error) {
-	c = disks.Config{Name: d.Name, Tags: d.Tags, Overcommit: d.Overcommit}
+	c = disks.Config{Name: d.Name, Tags: d.Tags, Store: d.Store, Overcommit: d.Overcommit}
+	if d.Journal != "" {
+		c.Journal = filepath.Clean(d.Journal)
+	}
 	if d.Path != "" {
 		c.Path = filepath.Clean(d.Path)
 	}
@@ -78,6 +86,8 @@ func (c *Config) diskOptions() disks.Options {
 	return disks.Options{Cluster: c.Cluster, Server: c.ID, DataDir: c.Data, Host: disks.OS{Files: datadir.OSFiles{}}, Mounts: disks.HostMounts, NameOf: func(handle string) string {
 		list, _ := c.Catalog() // without a catalog, the name comes from the image's file name
 		return disks.NameIn(list, c.Data, handle)
+	}, InspectStore: func(d disks.Config, id string) (string, error) {
+		return stores.Inspect(disks.OS{Files: datadir.OSFiles{}}, d, id, datadir.OwnJournalDir(c.Data, c.Journal))
 	}}
 }
 
@@ -90,6 +100,7 @@ func findRemovedDisks(s *checker, p *problems) {
 func findDisks(s *checker, p *problems) {
 	wrong, notes := s.inspectDisks()
 	*p = append(*p, wrong...)
+	s.disksWork = len(wrong) == 0
 	s.notes = append(s.notes, notes...)
 }
 
@@ -115,11 +126,24 @@ func (c *Config) inspectDisks() (wrong []error, notes []string) {
 	_, err := os.Stat("/run/systemd/system")
 	// Warn of disks that the systemd unit may not write to, but only when running outside that unit. Inside the unit,
 	// disks.Check itself finds an unwritable disk.
-	underSystemd := err == nil && c.Path == DefaultFile && os.Getenv("INVOCATION_ID") == ""
-	for _, d := range list {
-		if below := func(dir string) bool { return strings.HasPrefix(d.Path+"/", dir+"/") }; underSystemd && d.Path != "" && !below(DisksDir) && !below(Default().Data) {
-			notes = append(notes, fmt.Sprintf("disk %s is not below %s, so the unit needs ReadWritePaths=-%s; see `systemctl cat blockrepl`", d.Name, DisksDir, d.Path))
-		}
+	if err == nil && c.Path == DefaultFile && os.Getenv("INVOCATION_ID") == "" {
+		notes = append(notes, unitNotes(list)...)
 	}
 	return wrong, notes
+}
+
+// unitNotes names the directories of disks to which the packaged systemd unit may not write.
+func unitNotes(list []disks.Config) (notes []string) {
+	note := func(what, path string) {
+		if path != "" && !strings.HasPrefix(path+"/", DisksDir+"/") && !strings.HasPrefix(path+"/", Default().Data+"/") {
+			notes = append(notes, fmt.Sprintf("%s is not below %s, so the unit needs ReadWritePaths=-%s; see `systemctl cat blockrepl`", what, DisksDir, path))
+		}
+	}
+	for _, d := range list {
+		note("disk "+d.Name, d.Path)
+		if d.Journal != d.Path {
+			note("the journal of disk "+d.Name, d.Journal)
+		}
+	}
+	return notes
 }

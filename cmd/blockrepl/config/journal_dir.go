@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"golang.org/x/sys/unix"
 )
@@ -60,7 +62,7 @@ func (c *Config) WriteOnceNotes() (lines []string) {
 	usual := c.writesOnce(datadir.ImageFile(c.Data, "new"))
 	lines = []string{usual}
 	if len(c.Disks) > 0 {
-		lines = []string{"large writes go to the journal and to one of the disks, unless both are on one XFS, where the image shares the journal's blocks and the data is written only once"}
+		lines = c.diskWriteNotes()
 	}
 	others := map[string][]string{}
 	var texts []string
@@ -68,7 +70,7 @@ func (c *Config) WriteOnceNotes() (lines []string) {
 		if v.Image == "" || slices.Contains(v.Witnesses, c.ID) {
 			continue
 		}
-		if text := c.writesOnce(v.Image); text != usual {
+		if text := c.writesOnce(v.Image); text != usual || len(c.Disks) > 0 {
 			if others[text] == nil {
 				texts = append(texts, text)
 			}
@@ -81,11 +83,32 @@ func (c *Config) WriteOnceNotes() (lines []string) {
 	return lines
 }
 
+const twiceInPool = "large writes go to the disk twice, because the image is a logical volume"
+
 func (c *Config) writesOnce(path string) string {
 	if c.lvm().Manages(path) {
-		return "large writes go to the disk twice, because the image is a logical volume"
+		return twiceInPool
 	}
-	if err := image.CanReflink(path, c.recordsDir()); err != nil {
+	return reflinkNote(path, c.recordsDir())
+}
+
+// diskWriteNotes has a line for each [[disk]] table.
+func (c *Config) diskWriteNotes() (lines []string) {
+	if disks.AwaitsUpgrade(c.diskOptions()) {
+		return []string{"all writes pass through the journal in " + c.journalHome() + ", until `blockrepl disk upgrade` gives each disk its own"}
+	}
+	for _, d := range c.DiskConfigs() {
+		text := twiceInPool
+		if d.Path != "" {
+			text = reflinkNote(filepath.Join(d.Path, "new.img"), cmp.Or(d.Journal, datadir.OwnJournalDir(c.Data, c.Journal), d.Path))
+		}
+		lines = append(lines, fmt.Sprintf("on disk %s, %s", d.Name, text))
+	}
+	return lines
+}
+
+func reflinkNote(path, journalDir string) string {
+	if err := image.CanReflink(path, journalDir); err != nil {
 		return fmt.Sprintf("large writes go to the disk twice, because %v. With journal and images on one XFS they are written once", err)
 	}
 	return "large writes go to the disk once: images share blocks with the journal"

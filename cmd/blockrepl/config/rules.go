@@ -94,6 +94,8 @@ type checker struct {
 	logsErr error
 	loaded  bool
 
+	disksWork bool // findDisks has found no disk that is missing or hangs
+
 	notes []string // harmless findings of the rules
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
 )
@@ -47,6 +48,14 @@ func findSaved(s *checker, p *problems) {
 	if err != nil {
 		p.addf("data %s: %w", s.Data, err)
 		return
+	}
+	onDisks := stores.Offline{Data: s.Data}
+	defer onDisks.Close()
+	logs = slices.Clone(logs)
+	for i := range logs {
+		if s.disksWork {
+			onDisks.Follow(&logs[i])
+		}
 	}
 	*p = append(*p, s.checkLogs(logs)...)
 	_, damaged := s.Catalog()
@@ -96,6 +105,9 @@ func (c *Config) checkLogs(logs []datadir.NamedLog) []error {
 		}
 		if i >= 0 {
 			err := logs[i].Err
+			if _, isAnchor, _ := datadir.LoadHome(logs[i].Log); isAnchor && (err == nil || errors.Is(err, stores.ErrUnreachable)) {
+				continue // findDisks reports a missing journal, and the server replaces a lost log
+			}
 			next := datadir.DamagedLogHint(false)
 			if err == nil {
 				_, want, err = datadir.LoadSaved(logs[i].Log)

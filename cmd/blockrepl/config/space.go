@@ -1,11 +1,13 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/journal"
@@ -39,7 +41,8 @@ func (c *Config) SpaceWarnings() []string {
 	}
 	data := at(c.journalHome())
 	data.Ballast = journal.BallastBytes(c.recordsDir())
-	data.Journal = true
+	logsOnDisks := c.logsOnDisks()
+	data.Journal = !logsOnDisks
 	for _, v := range c.LocalVolumes() {
 		if slices.Contains(v.Witnesses, c.ID) {
 			continue // a witness holds no data
@@ -47,9 +50,16 @@ func (c *Config) SpaceWarnings() []string {
 		if path := v.ImagePath(c.Data); !strings.HasPrefix(path, "/dev/") && !ImageHangs(v.Image) && !c.lvm().Manages(path) && !c.onDisk(path) {
 			at(path).Add(image.SpaceNeedOf(path, int64(v.Size)))
 		}
+		if logsOnDisks && !ImageHangs(v.Image) && c.onDisk(v.ImagePath(c.Data)) {
+			continue
+		}
+		data.Journal = true
 		if len(v.copies()) > 1 {
 			data.keep += int64(v.Keep)
 		}
+	}
+	if !data.Journal && data.Left == 0 {
+		usages = slices.DeleteFunc(usages, func(r *fsUsage) bool { return r == data }) // no write waits for it
 	}
 	var lines []string
 	for _, r := range usages {
@@ -58,6 +68,14 @@ func (c *Config) SpaceWarnings() []string {
 		}
 	}
 	return lines
+}
+
+// logsOnDisks reports whether no copy on a [[disk]] has its log beside the data directory's journal.
+func (c *Config) logsOnDisks() bool {
+	usesData := func(d Disk) bool {
+		return d.Pool != "" && cmp.Or(d.Store, disks.Data) == disks.Data || d.Path != "" && d.Journal == "" && c.journalHome() != c.Data
+	}
+	return len(c.Disks) > 0 && !slices.ContainsFunc(c.Disks, usesData) && !disks.AwaitsUpgrade(c.diskOptions())
 }
 
 // shortfall describes the space needed and the effect of lacking it, or returns "" if there is enough.

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -19,6 +20,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/front/clusterops"
 	"github.com/blockrepl/blockrepl/blockrepl/report/hook"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/team/audit"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
@@ -208,6 +210,7 @@ func (r *reloader) apply(ctx context.Context, next *candidate) error {
 			r.log.Error("the disks stay as they were, because the reloaded [[disk]] tables cannot be used", "err", err)
 		} else {
 			changed = append(changed, "disk")
+			r.warnOfJournals(next.Config)
 			now.Disks = next.Disks
 		}
 	}
@@ -295,5 +298,15 @@ func (r *reloader) changeClients(next *candidate) (changed []string) {
 func warnOfTypos(log *slog.Logger, cfg *config.Config) {
 	for _, slip := range cfg.Slips() {
 		log.Warn("an option may be mistyped", "warning", slip)
+	}
+}
+
+// warnOfJournals names the disks whose journal is open in another place than cfg says.
+func (r *reloader) warnOfJournals(cfg *config.Config) {
+	for _, d := range cfg.DiskConfigs() {
+		want := cmp.Or(d.Journal, datadir.OwnJournalDir(cfg.Data, cfg.Journal), d.Path)
+		if st := r.server.Host().Stores.OnDisk(d.Name); st != nil && st.SnapshotHome == d.Path && st.LogHome != want {
+			r.log.Warn("the journal of a disk moves only when the server restarts", "disk", d.Name, "from", st.LogHome, "to", want)
+		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -79,4 +80,77 @@ func TestDiskThatHangsAndIsPulledUnderLoadFailsAlone(t *testing.T) {
 	c.awaitHealthyWithin(2 * time.Minute)
 	l.awaitWrites(c, 50, soon)
 	c.ended(l)
+}
+
+func TestOfflineCommandsFollowTheJournalOfADisk(t *testing.T) {
+	t.Parallel()
+	disk, first, second, fast := t.TempDir(), t.TempDir(), t.TempDir(), t.TempDir()
+	usual, own := first, ""
+	c := startCluster(t, setup{servers: []string{"a"}, size: "4MiB", peerTimeout: 4 * time.Second,
+		top: func(*server) string { return fmt.Sprintf("journal = %q\n", usual) },
+		tables: func(*server) string {
+			return fmt.Sprintf("[[disk]]\nname = \"d0\"\npath = %q\njournal = %q\n", disk, own)
+		}})
+	a := c.server("a")
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	says := func(out outcome, text string) {
+		t.Helper()
+		if !strings.Contains(out.String(), text) {
+			t.Fatalf("want %q: %v", text, out)
+		}
+	}
+	check := func(flags ...string) outcome {
+		must(os.WriteFile(a.conf, []byte(c.toml(a)), 0o644))
+		return cli(t, append([]string{"check", "--config", a.conf}, flags...)...)
+	}
+	conn, err := dial(a, "client=db")
+	must(err)
+	defer conn.close()
+	must(conn.write(0, []byte("only in the log")))
+	says(a.command("disk", "list"), "a/d0 keeps its journal in "+first)
+	a.kill()
+
+	before := c.listed(a)
+	says(cli(t, "journal", "show", a.dir, volumeName, "--payload"), "only in the log")
+	wantExit(t, cli(t, "journal", "verify", a.dir), 0)
+	must(os.Rename(disk, disk+".away"))
+	says(cli(t, "journal", "verify", a.dir), "its log cannot be read: disk d0")
+	says(cli(t, "journal", "show", a.dir, volumeName), "mount the disks")
+	says(cli(t, "journal", "move", a.dir, second, "--dry-run"), "keep "+first)
+	must(os.Rename(disk+".away", disk))
+
+	wantExit(t, cli(t, "journal", "move", a.dir, second), 0)
+	must(os.Remove(first)) // fails unless the disk's journal has left too
+	if after := c.listed(a); after.Sum != before.Sum || after.Last == 0 {
+		t.Fatalf("the move has turned %+v into %+v", before, after)
+	}
+	usual, own = second, fast+"/absent"
+	says(check(), "mount the disk with "+own)
+	own = fast
+	says(check(), "the journal of disk d0 moves from "+second+" to "+fast)
+	a.start()
+	c.awaitHealthy()
+	says(a.command("disk", "list"), "a/d0 keeps its journal in "+fast)
+
+	own = ""
+	says(check("--reload"), "moves from "+fast+" to "+second)
+	a.signal(syscall.SIGHUP)
+	c.await(soon, "the reload asks for a restart", func() (bool, string) {
+		return strings.Contains(a.tail(50), "moves only when the server restarts"), a.tail(5)
+	})
+	a.stop(syscall.SIGTERM)
+	a.start()
+	c.awaitHealthy()
+	a.stop(syscall.SIGTERM)
+
+	// After the loss of the data directory, the disk's journal may stay in the journal directory.
+	must(os.RemoveAll(a.dir))
+	says(check(), "delete its subdirectory records")
+	must(os.RemoveAll(second + "/records"))
+	wantExit(t, check(), 0)
 }

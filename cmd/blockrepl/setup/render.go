@@ -19,7 +19,7 @@ var configTemplate = template.Must(template.New("").Parse(`# Server {{.Self.ID}}
 # all-keys.toml among the examples has every key.
 cluster = "{{.Cluster}}"
 id      = "{{.Self.ID}}"
-data    = "/var/lib/blockrepl" # journal and images
+data    = "/var/lib/blockrepl" # also holds the volumes, unless disks are listed below
 {{- if .Self.Door}}
 door    = true # holds no volumes, and serves those of the others
 {{- else if not .Open}}
@@ -41,7 +41,7 @@ balance = "{{.}}"
 {{- end}}
 {{- if not .Self.Door}}
 
-# To keep the images on several disks, add one table for each; see docs/servers/disks.md.
+# To keep the volumes on other disks, add one table for each; see docs/servers/disks.md.
 # [[disk]]
 # name = "nvme0"
 # path = "/srv/blockrepl/nvme0"

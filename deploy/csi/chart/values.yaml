@@ -33,6 +33,7 @@ servers:
   # More keys and tables for each server's configuration, as TOML text.
   settings: ""
   # What the settings need, such as disks, or the directory of a file:// archive. The server's user has the id 65532.
+  # Mount the path of each [[disk]] table, and its journal if it names one. A disk holds the journal and snapshots of its copies.
   volumes: []
   volumeMounts: []
   env: []

@@ -24,10 +24,14 @@ import (
 
 // boot starts a single server whose data directory and disks are all in fs. The disk d1 has its logs elsewhere.
 func boot(t *testing.T, fs vfs.FS) lab {
+	return bootWith(t, fs, disks.Config{Name: "d0", Path: "/d0"}, disks.Config{Name: "d1", Path: "/d1", Journal: "/fast"})
+}
+
+func bootWith(t *testing.T, fs vfs.FS, list ...disks.Config) lab {
 	files := datadirtest.Files{FS: fs}
 	l := lab{servertest.NewMemCluster(t, 1, func(o *server.Options) {
 		o.Volumes, o.DataDir, o.Files, o.Rand = nil, "/data", files, rand.Uint64
-		o.Disks = []disks.Config{{Name: "d0", Path: "/d0"}, {Name: "d1", Path: "/d1", Journal: "/fast"}}
+		o.Disks = list
 		o.DiskHost = diskstest.NewRack().Host(files)
 		open := o.OpenJournal
 		o.OpenJournal = func(j journal.Options) (*journal.Journal, error) {
