@@ -10,7 +10,7 @@
 //
 // `make deps` installs fio and the peers. The exit status is 1 if a measurement or a check has failed.
 //
-// The manual's parts (production.go, recovery.go, idle.go, paths.go, neighbours.go, scale.go, disk.go, postgres.go) use a
+// The manual's parts (production.go, recovery.go, idle.go, stores.go, paths.go, neighbours.go, scale.go, disk.go, postgres.go) use a
 // site (site.go). publish.go writes their tables.
 //
 // The part others runs jobs (jobs.go) on peers (peers.go). A scenario (away.go, pairs.go,
@@ -85,6 +85,7 @@ var parts = []part{
 	{"production", (*bench).production, (*result).productionTables},
 	{"recovery", (*bench).recovery, (*result).recoveryTable}, // before the parts that leave their shared servers running
 	{"idle", (*bench).idle, (*result).idleTable},
+	{"stores", (*bench).stores, (*result).storeTables},
 	{"paths", (*bench).paths, (*result).pathTables},
 	{"neighbours", (*bench).neighbours, (*result).neighbourTable},
 	{"scale", (*bench).scale, (*result).scaleTables},
@@ -127,7 +128,7 @@ func main() {
 	for _, k := range kinds {
 		peerNames += " " + k.name
 	}
-	flag.StringVar(&onlyParts, "parts", "", "run these `PARTS`, with commas (default: the first eight):"+partNames)
+	flag.StringVar(&onlyParts, "parts", "", "run these `PARTS`, with commas (default: the first nine):"+partNames)
 	flag.TextVar(&onlyJobs, "jobs", regexp.MustCompile(""), "of the part others, only jobs that match `REGEX`:"+jobNames)
 	flag.TextVar(&onlyPeers, "peers", regexp.MustCompile(""), "of the part others, only peers that match `REGEX`:"+peerNames)
 	flag.Parse()

@@ -101,7 +101,7 @@ func (r *result) aimTable() string {
 			rows = append(rows, []string{a.text, goal, got, verdict})
 		}
 	}
-	return table([]string{"aim", "goal", "measured", ""}, rows) + r.of("neighbours").neighbourVerdicts() + r.verdicts(slices.Concat(recoveryAims, idleAims))
+	return table([]string{"aim", "goal", "measured", ""}, rows) + r.of("neighbours").neighbourVerdicts() + r.verdicts(slices.Concat(recoveryAims, idleAims, storeAims))
 }
 
 // verdicts returns a table that says whether each goal in aims was met. It omits the measured figures, because the

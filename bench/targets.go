@@ -53,6 +53,15 @@ var idleAims = []aim{
 	{"packets, the same", target{manyVolumes, "", packetsOfOne, "≤", 3, ""}},
 }
 
+var storeAims = []aim{
+	{"large writes to four slow disks", target{writeLarge.name, fourDisks, mbps, "≥", 3.5, oneDisk}},
+	{"small writes to them", target{writeDeep.name, fourDisks, mbps, "≥", 3.5, oneDisk}},
+	{"memory with twelve disks", target{twelveVolumes, twelveDisks, peakMemory, "≤", 1.5, oneDisk}},
+	{"bytes to all disks for each byte of large writes", target{writeLarge.name, fourDisks, toAll, "≤", 1.1, ""}},
+	{"bytes to the system disk, the same", target{writeLarge.name, fourDisks, toSystem, "≤", 0.01, ""}},
+	{"the same for small writes after a snapshot", target{writeDeep.name + withSnapshot, fourDisks, toSystem, "≤", 0.01, ""}},
+}
+
 // targets are the performance goals of the benchmark parts that the manual does not show.
 var targets = []target{
 	{"randwrite-4k-qd32", "blockrepl-3", iops, "≥", 0.45, "nbdkit"},
