@@ -148,6 +148,18 @@ func (s *Storage) serveStays(ctx context.Context, disk string) (DiskStays, error
 			return DiskStays{fmt.Sprintf("the disk's drive also holds disk %s/%s", s.host.ID, d.Name), fmt.Sprintf("to pull the drive: blockrepl disk drain %s/%s", s.host.ID, d.Name)}, nil
 		}
 	}
+	for _, d := range s.host.Disks.Known() {
+		dirs := []string{d.Journal}
+		if st := s.host.Stores.OnDisk(d.Name); st != nil {
+			dirs = append(dirs, st.LogHome) // a changed key applies only at the next start
+		}
+		for _, dir := range dirs {
+			if d.Name != disk && dir != "" && dir != d.Path && s.host.Disks.Carries(disk, dir) {
+				return DiskStays{fmt.Sprintf("the disk's drive also holds the journal of disk %s/%s, in %s", s.host.ID, d.Name, dir),
+					fmt.Sprintf("to pull the drive, change the key journal of disk %s, and restart the server", d.Name)}, nil
+			}
+		}
+	}
 	for _, v := range s.host.All() {
 		if v.Image != nil && !v.InDataDir() && s.host.Disks.Carries(disk, v.Path()) {
 			return DiskStays{fmt.Sprintf("the disk's drive also holds %s, the image of %s", v.Path(), v.Name()),

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -70,7 +71,7 @@ func (b *Service) Server(ctx context.Context, q client.BenchServerRequest) (clie
 	}
 }
 
-// measureDisks measures the disk of the journal, and each disk for images. A door (proxy) stores no data, so it has
+// measureDisks measures each disk with a journal or with images. A door (proxy) stores no data, so it has
 // neither.
 func (b *Service) measureDisks(ctx context.Context) []client.DiskLatency {
 	host := b.server.Host()
@@ -91,6 +92,13 @@ func (b *Service) measureDisks(ctx context.Context) []client.DiskLatency {
 			entry.Latency, entry.Error = timeSyncedWrites(ctx, host.Files, disk.Path)
 		}
 		list = append(list, entry)
+	}
+	for _, st := range host.Stores.All() {
+		if !slices.ContainsFunc(list, func(d client.DiskLatency) bool { return d.Path == st.LogHome }) {
+			journal.Path = st.LogHome
+			journal.Latency, journal.Error = timeSyncedWrites(ctx, host.Files, journal.Path)
+			list = append(list, journal)
+		}
 	}
 	return list
 }

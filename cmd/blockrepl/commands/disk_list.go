@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
 	"github.com/urfave/cli/v2"
 )
@@ -148,7 +149,7 @@ func printDisks(w io.Writer, servers []client.ServerStatus, c *client.Capacity) 
 // placeNotes says which parts of a disk's copies take the space of another disk.
 func placeNotes(name string, d *client.DiskStatus) (texts []string) {
 	switch {
-	case d.JournalPath == "":
+	case d.JournalPath == "" || d.Name == placement.DefaultDisk:
 	case d.SnapshotPath == "":
 		texts = append(texts, fmt.Sprintf("%s keeps its journal in %s", name, d.JournalPath))
 	case d.SnapshotPath == d.JournalPath:

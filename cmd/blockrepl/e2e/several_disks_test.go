@@ -136,6 +136,7 @@ func TestOfflineCommandsFollowTheJournalOfADisk(t *testing.T) {
 	a.start()
 	c.awaitHealthy()
 	says(a.command("disk", "list"), "a/d0 keeps its journal in "+fast)
+	says(a.command("bench", "--size", "16MiB", "--time", "100ms"), fast)
 
 	own = ""
 	says(check("--reload"), "moves from "+fast+" to "+second)
@@ -153,4 +154,16 @@ func TestOfflineCommandsFollowTheJournalOfADisk(t *testing.T) {
 	says(check(), "delete its subdirectory records")
 	must(os.RemoveAll(second + "/records"))
 	wantExit(t, check(), 0)
+}
+
+func TestDriveWithTheJournalOfAnotherDiskCannotBePulled(t *testing.T) {
+	t.Parallel()
+	leftOut(t, "BLOCKREPL_NO_FUSE", os.Getuid() == 0, "root")
+	disks := newDisks(t, "slow", "fast")
+	c := startCluster(t, setup{servers: []string{"a"}, size: "4MiB", peerTimeout: 4 * time.Second, tables: func(*server) string {
+		return fmt.Sprintf("[[disk]]\nname = \"slow\"\npath = %q\njournal = %q\n[[disk]]\nname = \"fast\"\npath = %[2]q\n", disks["slow"].dir, disks["fast"].dir)
+	}})
+	if out := c.server("a").command("disk", "drain", "a/fast"); !strings.Contains(out.String(), "also holds the journal of disk a/slow") {
+		t.Errorf("the drain overlooks the journal: %v", out)
+	}
 }
