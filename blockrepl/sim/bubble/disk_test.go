@@ -17,6 +17,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks/diskstest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 )
 
@@ -61,7 +62,7 @@ type fault struct {
 func newDisk(mem *vfs.MemFS, seed, boot uint64) *disk {
 	d := &disk{mem: mem, rng: rand.New(rand.NewPCG(seed, 'd'<<32|boot)), calls: map[string]int{}}
 	d.leave(ampleSpace)
-	d.fs = faultyFS{errorfs.Wrap(mem, errorfs.InjectorFunc(d.inject)), d}
+	d.fs = diskstest.Inject(mem, d.inject)
 	return d
 }
 
@@ -77,24 +78,6 @@ func (d *disk) leave(free int64) {
 	case free == ampleSpace && was != ampleSpace:
 		d.full = make(chan struct{})
 	}
-}
-
-// faultyFS has faults in the WALs that pebble uses again, too, which errorfs leaves out.
-type faultyFS struct {
-	*errorfs.FS
-	d *disk
-}
-
-// ReuseForWrite is part of vfs.FS.
-func (f faultyFS) ReuseForWrite(oldname, newname string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	file, err := f.FS.ReuseForWrite(oldname, newname, c)
-	if err != nil {
-		return nil, err
-	}
-	return errorfs.WrapFile(file, errorfs.InjectorFunc(func(op errorfs.Op) error {
-		op.Path = newname
-		return f.d.inject(op)
-	})), nil
 }
 
 func placeOf(name string) string {

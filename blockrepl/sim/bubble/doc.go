@@ -56,6 +56,7 @@
 //	advice    the operator who obeys each `next:`           advice_test.go
 //	audit     compares the cluster with the ledger          audit_test.go
 //	stores    where copies lie, and what snapshots take     stores_test.go
+//	logs      stores that move, fill and go back in time    logs_test.go
 //	meetings  which command met which fault                 meetings_test.go, pairs_test.go
 //	random    the tests                                     fleet_random_test.go
 //

@@ -13,11 +13,14 @@ import (
 	"sync/atomic"
 	"syscall"
 
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks/diskstest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal"
 )
 
 // driveBytes is large, because the space watch cannot measure images in a bubble, and demands its largest reserve.
@@ -28,13 +31,18 @@ type drives struct {
 	*diskstest.Rack
 	names []string
 	moved atomic.Pointer[[]string] // the further ones that have come from another machine
+	fast  bool                     // logDrive has the logs of slowDrive
+	// heldBack makes the data directory behave like one of release 0.5.0, which keeps all logs until `disk upgrade`.
+	heldBack atomic.Bool
 
 	// power is held by each call to a drive, so that a cut takes all drives and the data directory at one instant.
 	// A machine must therefore not die while one of its drives hangs.
 	power sync.RWMutex
-	// onChange, if set, runs before each call that changes an image or a link.
+	// onChange, if set, runs before each call that changes a drive or a link.
 	onChange atomic.Pointer[func(*process)]
 }
+
+const slowDrive, logDrive = "d0", "log"
 
 func mountOf(disk string) string { return "/mnt/" + disk }
 
@@ -42,7 +50,7 @@ func mountOf(disk string) string { return "/mnt/" + disk }
 func withDrives(n int) func(*machine) {
 	return func(m *machine) {
 		m.drives = &drives{Rack: diskstest.NewRack(), names: []string{"d0", "d1", "d2"}[:n]}
-		for _, name := range m.drives.names {
+		for _, name := range append([]string{logDrive}, m.drives.names...) {
 			m.drives.Mount(mountOf(name), diskstest.NewDrive(driveBytes).Crashable())
 		}
 	}
@@ -60,24 +68,29 @@ func (d *drives) install(p *process, o *server.Options) {
 	for _, name := range d.all() {
 		o.Disks = append(o.Disks, disks.Config{Name: name, Path: mountOf(name)})
 	}
+	if d.fast {
+		o.Disks[0].Journal = mountOf(logDrive)
+	}
 	o.Fleet.Tags, o.Disks[0].Tags, o.DiskHost = nil, []string{"ssd"}, poweredHost{d.Host(o.Files), p}
 }
 
-// cut cuts the power of all drives, and calls also at the same instant.
-func (d *drives) cut(keep int, rng *rand.Rand, also func()) {
-	if d != nil {
-		d.power.Lock()
-		defer d.power.Unlock()
-		for _, name := range d.all() {
-			d.At(mountOf(name)).CutPower(keep, rng)
-		}
+// cut calls first, which cuts the power of the data directory, and cuts that of all drives at the same instant.
+func (d *drives) cut(keep int, rng *rand.Rand, first func()) {
+	if d == nil {
+		first()
+		return
 	}
-	also()
+	d.power.Lock()
+	defer d.power.Unlock()
+	first()
+	for _, name := range append(d.all(), logDrive) {
+		d.At(mountOf(name)).CutPower(keep, rng)
+	}
 }
 
 // poweredHost keeps a dead process away from the drives, which the next process uses.
 type poweredHost struct {
-	disks.Host
+	diskstest.Host
 	p *process
 }
 
@@ -96,6 +109,40 @@ func (h poweredHost) change(name string, call func() error) error {
 		return syscall.EIO
 	}
 	return call()
+}
+
+// JournalOptions also gives the journal of a drive the faults that are armed for the place "journal".
+func (h poweredHost) JournalOptions(o journal.Options) journal.Options {
+	dir := o.Dir
+	o = h.Host.JournalOptions(o)
+	o.FS = diskstest.Inject(o.FS, func(op errorfs.Op) error {
+		if op.Kind.ReadOrWrite() == errorfs.OpIsRead || op.Kind == errorfs.OpFileClose {
+			return nil
+		}
+		op.Path = path.Join(datadir.JournalDir(dataDir), op.Path)
+		err := h.p.disk.inject(op)
+		return h.change(dir, func() error { return err })
+	})
+	return o
+}
+
+// showsOldImage reports whether the caller is to see an image of release 0.5.0, which no fleet can make.
+func (h poweredHost) showsOldImage() bool {
+	return h.p.m.drives.heldBack.Load() && calledFrom(nameOf((*disks.Set).HoldsImageFiles))
+}
+
+func (h poweredHost) List(dir string) ([]string, error) {
+	if h.showsOldImage() {
+		return []string{"old.img"}, nil
+	}
+	return h.Host.List(dir)
+}
+
+func (h poweredHost) Readlink(name string) (string, error) {
+	if h.showsOldImage() {
+		return path.Join(disks.StoreDir(mountOf("d0"), "0123456789ab"), "old.img"), nil
+	}
+	return h.Host.Readlink(name)
 }
 
 func (h poweredHost) MkdirAll(dir string) error {

@@ -33,6 +33,7 @@ var (
 	exUnjudgedHealing  = exempt("unjudged-healing", "healing has no deadline before the calm, because its oracle knows neither drives, doors nor this round's faults")
 	exMovesBeyondLimit = exempt("moves-beyond-limit", "more copies move than the limit allows, because servers that a fault separates count apart")
 	exSmallDrive       = exempt("small-drive", "a copy lies on a drive smaller than its volume, because healing takes any space")
+	exLogOfFoundImage  = exempt("log-of-found-image", "a log is not beside its image, because that store keeps another log of the volume for a found image")
 
 	// Commands.
 	exWrongUsage      = exempt("wrong-usage", "a command ends with status 2, because it is repeated, names a retired server, or adds a witness to one copy")
@@ -50,7 +51,7 @@ var (
 	exRecentPattern    = exempt("recent-pattern", "an operator uses a name that the project lacked at the last calm, because an admin may have added it since")
 	exFormerName       = exempt("former-name", "an operator sees a name outside the project, because the project, or one of its volumes, once had that name")
 	exFormerVolume     = exempt("former-volume", "an operator reaches a volume by its id, because one of the volume's names once was the project's")
-	exDetachedOrphan   = exempt("detached-orphan", "a client detaches before its volume loses all journals, because a recovery may lose the last writes")
+	exOrphanWithoutLog = exempt("orphan-without-log", "an image keeps its unsynced writes, and its snapshots are not expected, because its log lay in the lost data directory")
 	exAdviceForOrphans = exempt("advice-for-orphans", "advice is not tried between the loss of all journals and the calm, because the ledger would miss an advised recovery")
 
 	// The profile writers, and the other tests of one volume.

@@ -61,7 +61,7 @@ func (f *fleet) awaitMoves(from string, done func([]client.CopyMove) bool) (r cl
 func noMoves(moves []client.CopyMove) bool { return len(moves) == 0 }
 
 // wantNoLeftovers waits until the images on each machine's drives are exactly those that its links name, and
-// rightly described.
+// rightly described, and the logs there are those that its anchors name.
 func (f *fleet) wantNoLeftovers() {
 	f.until(peerTimeout, func() string {
 		for _, m := range f.machines {
@@ -69,7 +69,7 @@ func (f *fleet) wantNoLeftovers() {
 			if p == nil || m.drives == nil {
 				continue
 			}
-			if objection := f.misdescribed(p); objection != "" {
+			if objection := f.misdescribed(p) + strayLog(p); objection != "" {
 				return objection
 			}
 			var linked, stored []string
@@ -165,7 +165,7 @@ func TestOnlyCopySurvivesAPowerCutAtAnyCallOfItsMove(t *testing.T) {
 				}
 			}))
 			_ = f.try("/v1/drain-disk", client.DiskDrainRequest{Server: "a", Disk: from}, new(any)) // it may die before it answers
-			time.Sleep(peerTimeout / 10)
+			time.Sleep(peerTimeout / 2)
 			a.drives.onChange.Store(nil)
 			if cut = p.dead(); cut {
 				p.bury()

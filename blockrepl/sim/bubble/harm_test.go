@@ -36,7 +36,7 @@ func init() {
 		"rot-file": {fault: owning((*trial).rotFile), variants: []string{"journal", "sums"}, needs: inMemory},
 		"empty":    {fault: owning((*trial).empty), needs: inMemory},
 		"lose":     {fault: owning((*trial).lose)},
-		"new-disk": {fault: owning((*trial).replaceDrive), needs: hasDrives},
+		"new-disk": {fault: owning((*trial).replaceDrive), variants: []string{"blank", "older", "older", "no-store"}, needs: hasDrives},
 	})
 }
 
@@ -199,9 +199,14 @@ func (t *trial) imageOf(m *machine, v *ledger) (f file, disk string) {
 	if target, err := m.drives.Host(smallFiles{p.disk}).Readlink(f.path); err == nil {
 		f.path = target
 	}
-	for _, disk := range m.drives.all() {
-		if rest, ok := strings.CutPrefix(f.path, mountOf(disk)); ok {
-			return file{m.drives.At(mountOf(disk)).Files().FS, rest}, disk
+	return m.drives.locate(f.path)
+}
+
+// locate returns the file at a path of the machine, and its drive. The file system is nil if it lies on none.
+func (d *drives) locate(name string) (f file, disk string) {
+	for _, disk := range append(d.all(), logDrive) {
+		if rest, ok := strings.CutPrefix(name, mountOf(disk)); ok {
+			return file{d.At(mountOf(disk)).Files().FS, rest}, disk
 		}
 	}
 	return file{}, ""
@@ -286,19 +291,28 @@ func (t *trial) rotFile(s *scene) func() {
 			return nil
 		}
 	}
+	st := t.storeOf(m, s.v)
 	m.crash(s.kept())
-	dir := path.Join(dataDir, s.with)
-	names, _ := m.mem.List(dir)
+	mem, dir, onDrive := vfs.FS(m.mem), path.Join(dataDir, s.with), st != nil && !st.IsData() && (sums || s.n%3 > 0)
+	if onDrive {
+		f, _ := m.drives.locate(map[bool]string{true: path.Join(st.Dir, s.with), false: st.LogDir}[sums])
+		mem, dir = f.fs, f.path
+	}
+	names, _ := mem.List(dir)
 	names = slices.DeleteFunc(slices.Sorted(slices.Values(names)), func(name string) bool { return !sums && !strings.HasSuffix(name, ".log") })
 	if len(names) > 0 {
-		f := file{m.mem, path.Join(dir, names[s.rng.IntN(len(names))])}
-		if size := usedBytes(m.mem, f.path); size > 0 {
+		f := file{mem, path.Join(dir, names[s.rng.IntN(len(names))])}
+		if size := usedBytes(mem, f.path); size > 0 {
 			t.flip(s, f, size-1-s.rng.Int64N(min(size, 8192)))
 		}
 	}
 	return func() {
 		if m.boot() != nil { // the journal is refused, so the server gets new disks
 			t.wipe(m)
+			t.revive(m)
+		} else if onDrive && !t.eventually(5*peerTimeout, func() bool { return m.process().srv.Host().Stores.OnDisk(st.Disk) != nil }) {
+			m.crash(100)
+			t.insertBlank(m, st.Disk)
 			t.revive(m)
 		}
 	}
@@ -338,20 +352,32 @@ func (t *trial) forgetDrains(m *machine) {
 	})
 }
 
-// replaceDrive puts a blank drive in the place of one, while its server is off.
+// replaceDrive takes what one drive has stored, while its server is off: all of it, the last seconds, or only its journals.
 func (t *trial) replaceDrive(s *scene) func() {
 	if s.m.drives == nil || !t.mayWipe(s.m) {
 		return nil
 	}
 	disk := t.driveOf(s.m, s)
-	s.m.crash(s.kept())
+	t.tracef("the drive is %s", disk)
+	switch s.with {
+	case "older":
+		t.putBack(s, disk)
+	case "no-store":
+		t.deleteStore(s, disk)
+	default:
+		t.cutPower(s)
+		t.insertBlank(s.m, disk)
+	}
+	return func() { t.revive(s.m) }
+}
+
+func (t *trial) insertBlank(m *machine, disk string) {
 	blank := diskstest.NewDrive(driveBytes).Crashable()
 	if err := touch(blank, "/blockrepl-replace"); err != nil {
-		t.fatalf("%v", err)
+		t.errorf("%v", err)
 	}
-	s.m.drives.Mount(mountOf(disk), blank)
-	t.forgetDrains(s.m)
-	return func() { t.revive(s.m) }
+	m.drives.Mount(mountOf(disk), blank)
+	t.forgetDrains(m)
 }
 
 // touch creates a file that the manual asks for.

@@ -179,8 +179,10 @@ func (m *machine) options(p *process) server.Options {
 		},
 		Files: smallFiles{p.disk}, Net: p.port, OpenImage: p.disk.openImage,
 		OpenJournal: func(o journal.Options) (*journal.Journal, error) {
-			o.FS, o.MemTableBytes, o.ReserveBytes, o.LargeBytes = p.disk.fs, w.memTable, journalReserve, w.large
-			o.FreeBytes = func() (int64, error) { return p.disk.free.Load(), nil }
+			o.MemTableBytes, o.ReserveBytes, o.LargeBytes = w.memTable, journalReserve, w.large
+			if o.FS == nil { // it lies on no drive
+				o.FS, o.FreeBytes = p.disk.fs, func() (int64, error) { return p.disk.free.Load(), nil }
+			}
 			return journal.Open(o)
 		},
 		AfterStep: func(r *replica.Replica) {

@@ -2,17 +2,19 @@ package bubble
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// The fault after which volumes have only their images, and the command `volume recover`. The clients detach before the
-// fault, and the images have all their writes. So a recovered volume must have exactly the content of the lost one.
+// The fault after which volumes have only their drives, and the command `volume recover`. A recovered volume must have
+// exactly the content of the lost one. If its logs lay on drives, that holds after a power cut too, and for its snapshots.
 
 func recoverable(s *setup) bool { return hasDrives(s) && crowded(s) }
 
@@ -26,6 +28,7 @@ type orphan struct {
 	*birth
 	former    *ledger
 	successor string // the uuid of the recovered volume; "" until a reply or the status has named it
+	whole     bool   // the logs of all its copies lay on drives
 	touched   bool   // a recovery has ended otherwise than with a refusal
 }
 
@@ -49,15 +52,19 @@ func (t *trial) orphanVolumes(s *scene) func() {
 		return nil
 	}
 	s.m, t.wiped, t.everWiped = servers[0], true, true
+	keep := s.kept()
 	for _, v := range lost {
-		exDetachedOrphan.use()
-		t.noteOrphan(v)
+		whole := !slices.ContainsFunc(servers, func(m *machine) bool { return slices.Contains(t.drivesOf(m, v), disks.Data) })
+		if exOrphanWithoutLog.when(!whole) {
+			keep = 100
+		}
+		t.noteOrphan(v, whole)
 	}
 	t.with(t.giveUpRemoved)
 	var frees []func()
 	for _, m := range servers { // all at once, so that none sees another go
 		frees = append(frees, t.own(m, len(t.machines)))
-		m.process().die(100, false)
+		m.process().die(keep, false)
 	}
 	for _, m := range servers {
 		m.crash(100)
@@ -100,14 +107,14 @@ func hasOutdatedImage(m *machine) bool {
 	})
 }
 
-func (t *trial) noteOrphan(v *ledger) {
+func (t *trial) noteOrphan(v *ledger, whole bool) {
 	t.release(v.name.now[0])
 	t.guard.Lock()
 	defer t.guard.Unlock()
 	b := &birth{name: v.name.now[0], from: &capture{v.contents, true}, habit: v.user.habit, certain: true}
 	v.state.change(absent)(done)
 	v.archived = nil
-	t.births, t.orphans = append(t.births, b), append(t.orphans, &orphan{birth: b, former: v})
+	t.births, t.orphans = append(t.births, b), append(t.orphans, &orphan{birth: b, former: v, whole: whole})
 }
 
 // unrecovered returns the orphans that have no known successor. The caller holds the mutex.
@@ -126,6 +133,9 @@ func (t *trial) noteSuccessor(o *orphan, uuid string) {
 	t.births = slices.DeleteFunc(t.births, func(b *birth) bool { return b == o.birth })
 	v := t.adopt(uuid, o.birth)
 	v.size, v.label, v.fewest, v.most = o.former.size, o.former.label, o.former.fewest, o.former.most
+	if o.whole {
+		v.snapshots = maps.Clone(o.former.snapshots)
+	}
 }
 
 // recoverVolume recovers orphans. Without any, it tries a volume that has lost nothing, which must stay as it is.

@@ -16,7 +16,7 @@ import (
 func init() {
 	maps.Copy(kinds, map[string]kind{
 		"reinstall":  {fault: owning((*trial).reinstall), needs: hasDrives},
-		"move-disks": {fault: owning((*trial).moveDrives), needs: hasDrives},
+		"move-disks": {fault: owning((*trial).moveDrives), variants: []string{"all", "one"}, needs: hasDrives},
 	})
 }
 
@@ -31,7 +31,7 @@ func (t *trial) reinstall(s *scene) func() {
 
 func (t *trial) loseSystemDisk(s *scene) {
 	rots, rotsOn := t.imageOf(s.m, s.v)
-	s.m.crash(s.kept())
+	t.cutPower(s)
 	s.m.forgets(vfs.NewCrashableMem())
 	t.forgetDrains(s.m)
 	if rotsOn == "" {
@@ -43,9 +43,10 @@ func (t *trial) loseSystemDisk(s *scene) {
 }
 
 // moveDrives puts the drives of a server into another one, beside that one's own. The first returns with blank disks.
+// If only one drive moves, the first server keeps the others, and its data directory.
 func (t *trial) moveDrives(s *scene) func() {
 	to := t.holders()[(s.m.i+1+s.rng.IntN(t.servers-1))%t.servers]
-	if s.m.drives == nil || to == t.lost || to.drives == nil || to.drives.moved.Load() != nil {
+	if s.m.drives == nil || s.m.drives.fast || to == t.lost || to.drives == nil || to.drives.moved.Load() != nil {
 		return nil
 	}
 	free := t.own(to, busyMax)
@@ -56,12 +57,21 @@ func (t *trial) moveDrives(s *scene) func() {
 	if !t.mayWipe(s.m) {
 		return nil
 	}
-	t.loseSystemDisk(s)
+	leaving := s.m.drives.all()
+	if s.with == "one" {
+		leaving = []string{t.driveOf(s.m, s)}
+		t.cutPower(s)
+	} else {
+		t.loseSystemDisk(s)
+	}
 	to.crash(s.kept())
 	var names []string
-	for _, disk := range s.m.drives.all() {
+	for _, disk := range leaving {
 		drive, name := s.m.drives.At(mountOf(disk)), s.m.name+disk
 		s.m.drives.Mount(mountOf(disk), diskstest.NewDrive(driveBytes).Crashable())
+		if s.with == "one" {
+			t.insertBlank(s.m, disk)
+		}
 		if err := touch(drive, "/blockrepl-adopt"); err != nil {
 			t.fatalf("%v", err)
 		}
@@ -69,7 +79,7 @@ func (t *trial) moveDrives(s *scene) func() {
 		names = append(names, name)
 	}
 	to.drives.moved.Store(&names)
-	t.tracef("the drives of %s are in %s now", s.m.name, to.name)
+	t.tracef("the drives %v of %s are in %s now", leaving, s.m.name, to.name)
 	t.revive(to)
 	return func() { t.revive(s.m) }
 }

@@ -18,7 +18,7 @@ type profile struct {
 }
 
 var profiles = []profile{
-	{name: "all", quick: 2, cluster: anyCluster, motifs: []func(*dealer){underFault, underFault, hitMidway, hitMidway, twoAtOnce, twoFaults, oneCommand, lastingFault, lostMember, rotting, movingDisk, missedMove, soleFault, lastGoodCopy, slowedPair, cutOffMidway, overridden, struckAgain, sharedVolume, lastRoom, lostJournals}},
+	{name: "all", quick: 2, cluster: anyCluster, motifs: []func(*dealer){underFault, underFault, hitMidway, hitMidway, twoAtOnce, twoFaults, oneCommand, lastingFault, lostMember, rotting, movingDisk, missedMove, soleFault, lastGoodCopy, slowedPair, cutOffMidway, overridden, struckAgain, sharedVolume, lastRoom, lostJournals, troubledMove}},
 	{name: "pairs", cluster: everyPair},
 	{name: "writers", quick: undecidedLeast, cluster: contestedVolume},
 	{name: "commands", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 0).slow().create("3", "3") },
@@ -31,6 +31,8 @@ var profiles = []profile{
 		commands: "disk-drain undrain balance snapshot", faults: "drive new-disk crash-in", motifs: []func(*dealer){failingDrive, failingDrive, movingDisk, underFault, lastGoodCopy}},
 	{name: "outlive", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 2).create("3", "3", "2") },
 		commands: "rename resize remove snapshot disk-drain recover", faults: "reinstall move-disks", motifs: []func(*dealer){soleFault, underFault, hitMidway, lostJournals, lostJournals}},
+	{name: "stores", quick: 2, cluster: clusterWithStores, commands: "disk-drain disk-upgrade snapshot remove undelete promote resize",
+		faults: "drive drive new-disk move-disks crash-in io-error rot-file fill", motifs: []func(*dealer){troubledMove, troubledMove, failingDrive, twoFaults, underFault, soleFault, crowdedDrive}},
 	{name: "teams", quick: 1, cluster: clusterWithTeams,
 		commands: "project-create project-set project-remove project-look create import clone remove undelete rename resize snapshot snapshot-remove group rollback backup-restore look",
 		faults:   "crash crash-in freeze isolate reset blackout empty clock", motifs: []func(*dealer){lastRoom, lastRoom, underFault, hitMidway, twoAtOnce, overridden}},
@@ -196,6 +198,7 @@ func anyCluster(d *dealer) {
 	d.size(3+d.IntN(4), d.IntN(5)/3*(1+d.IntN(2)), d.IntN(2)*(2+d.IntN(2)))
 	d.archive, d.lone, d.balance, d.certs = d.IntN(3) == 0, d.IntN(10) == 0, d.IntN(3) == 0, d.IntN(2) == 0
 	d.setting = d.archive && d.seed%2 == 1
+	d.arrangeLogs()
 	d.create("3")
 	for range 2 {
 		if !d.lone && d.IntN(3) > 0 {

@@ -32,7 +32,10 @@ func (t *trial) shrinkLastDrive(m *machine) {
 }
 
 // writeBulk has a volume's client send one very large write. Too little space on one server must not stop it.
-func (t *trial) writeBulk(s *scene) {
+func (t *trial) writeBulk(s *scene) { t.writeNoise(s, 1<<20, bulkBytes) }
+
+// writeNoise has a volume's client write n bytes that cannot be compressed.
+func (t *trial) writeNoise(s *scene, off, n int64) {
 	if s.v == nil {
 		return
 	}
@@ -46,10 +49,10 @@ func (t *trial) writeBulk(s *scene) {
 		return
 	}
 	defer e.leave()
-	r := &nbdclient.Request{Cmd: nbdclient.Write, Off: 1 << 20, Len: bulkBytes, Data: make([]byte, bulkBytes)}
+	r := &nbdclient.Request{Cmd: nbdclient.Write, Off: off, Len: n, Data: make([]byte, n)}
 	_, _ = rand.NewChaCha8([32]byte{byte(s.n), byte(s.n >> 8)}).Read(r.Data) // it never fails
 	err := e.do(r, progressMax)
-	t.tracef("%s writes %d bytes: %v", s.v.user.host.name, bulkBytes, err)
+	t.tracef("%s writes %d bytes: %v", s.v.user.host.name, n, err)
 	if active := locked(t, func() []*strike { return slices.Clone(t.active) }); err != nil && s.v.majority && t.since == 1 && len(active) == 1 && active[0].kind == "shrink" {
 		t.errorf("one server stops a volume with a majority: shrink at %s stops a large write: %v", active[0].m.name, err)
 	}
@@ -57,6 +60,9 @@ func (t *trial) writeBulk(s *scene) {
 
 // auditStores follows each calm.
 func (t *trial) auditStores() {
+	if t.drives > 0 {
+		t.insist(t.auditLogs)
+	}
 	if t.certs {
 		t.insist(t.auditTrust)
 	}

@@ -41,7 +41,7 @@ func init() {
 		"reset":      {fault: (*trial).resetLinks},
 		"noise":      {fault: (*trial).damageFrames},
 		"clock":      {fault: (*trial).misset, variants: []string{"960h", "2h", "-2h", "-960h"}},
-		"drive":      {fault: owning((*trial).troubleDrive), variants: []string{"fail", "hang", "fill", "unmount", "swap"}, needs: hasDrives},
+		"drive":      {fault: owning((*trial).troubleDrive), variants: []string{"fail", "hang", "fill", "unmount", "swap", "hang-all", "scarce"}, needs: hasDrives},
 		"archive":    {fault: (*trial).troubleArchive, needs: archives},
 	})
 }
@@ -88,7 +88,7 @@ func (t *trial) revive(m *machine) {
 func (s *scene) kept() int { return []int{100, 0, s.rng.IntN(100)}[s.rng.IntN(3)] }
 
 func (t *trial) crash(s *scene) func() {
-	s.m.crash(s.kept())
+	t.cutPower(s)
 	return func() { t.revive(s.m) }
 }
 
@@ -147,7 +147,7 @@ func (t *trial) shrinkSpace(s *scene) func() {
 // imageReserve is what a server keeps free for images that it cannot measure, as those in a bubble.
 const imageReserve = 256 << 20
 
-func usedBytes(mem *vfs.MemFS, path string) (n int64) {
+func usedBytes(mem vfs.FS, path string) (n int64) {
 	st, err := mem.Stat(path)
 	if err != nil {
 		return 0 // it has just been deleted
@@ -324,13 +324,14 @@ func (t *trial) troubleDrive(s *scene) func() {
 	}
 	disk := t.driveOf(m, s)
 	second := d.names[(slices.Index(d.names, disk)+1)%len(d.names)]
-	drive := d.At(mountOf(disk))
-	if s.with != "swap" {
-		t.keepVigil(func(v *ledger) bool {
-			_, on := t.imageOf(m, v)
-			return on != disk
-		})
+	if s.with != "swap" && s.how != inMove {
+		t.keepVigil(func(v *ledger) bool { return !slices.Contains(t.drivesOf(m, v), disk) })
 	}
+	if d.fast && disk == slowDrive && s.with != "swap" && s.n%2 == 1 {
+		disk = logDrive
+	}
+	drive := d.At(mountOf(disk))
+	t.tracef("the drive is %s", disk)
 	switch s.with {
 	case "unmount":
 		d.Mount(mountOf(disk), nil)
@@ -349,8 +350,27 @@ func (t *trial) troubleDrive(s *scene) func() {
 			d.Swap(mountOf(disk), mountOf(second))
 		}
 	}
-	map[string]func(){"fail": drive.Fail, "hang": drive.Hang, "fill": func() { drive.Fill(0) }}[s.with]()
+	t.duringMove(s, func() { t.breakDrive(m, drive, s.with) })
 	return drive.Repair
+}
+
+// scarceBytes of free space let writes go on, but make a store reclaim space.
+const scarceBytes = imageReserve + 2*replica.SpaceReserve
+
+func (t *trial) breakDrive(m *machine, drive *diskstest.Drive, how string) {
+	switch {
+	case how == "fail":
+		drive.Fail()
+	case how == "fill" || how == "scarce":
+		t.squeeze(m)
+		drive.Fill(map[string]int64{"scarce": scarceBytes}[how])
+	case !exact: // a call that hangs under a mutex would stop the time
+		drive.Hang()
+	case how == "hang":
+		drive.HangJournal()
+	default:
+		drive.HangImages()
+	}
 }
 
 // untouched returns a check that fails if one of the drives has changed until then.

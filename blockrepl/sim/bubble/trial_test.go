@@ -19,6 +19,7 @@ type trial struct {
 	*fleet
 	servers, doors, drives int
 	large, balances, certs bool
+	fast, heldBack         bool
 	mib                    int
 	bucket                 *archivetest.Bucket // nil: there is no archive
 	usesSetting            bool                // the servers have no table [archive]
@@ -128,6 +129,7 @@ func play(test *testing.T, p *plan, met *meetings) {
 	t := &trial{servers: p.servers, doors: p.doors, drives: p.drives, large: p.large, balances: p.balance, certs: p.certs, mib: p.mib, met: met, draining: map[string]*fact{}, busy: map[*machine]bool{},
 		cordons: map[string]*fact{}, revoked: map[string]*fact{}, oldest: map[string]string{}, squeezed: map[*machine]bool{}}
 	t.usesSetting, t.archiveEvery = p.archive && p.setting, known(absent)
+	t.fast, t.heldBack = p.fast, p.heldBack
 	t.projects = newProjectLedgers(&p.setup)
 	dir := test.TempDir()
 	if p.files {
@@ -169,6 +171,8 @@ func (t *trial) equip(m *machine, dir string) {
 	if t.drives > 0 && m.i < t.servers {
 		withDrives(t.drives)(m)
 		t.shrinkLastDrive(m)
+		m.drives.fast = t.fast
+		m.drives.heldBack.Store(t.heldBack)
 	}
 	m.w.dir, m.w.serve = dir, t.serve
 	t.certify(m)

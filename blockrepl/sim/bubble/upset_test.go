@@ -75,6 +75,9 @@ func (m *machine) forgets(mem *vfs.MemFS) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.mem, m.old = mem, nil
+	if m.drives != nil {
+		m.drives.heldBack.Store(false)
+	}
 }
 
 // start starts a machine on the remains of its disk; when its server refuses that, on

@@ -28,11 +28,11 @@ func TestEditThatMissesIsRefused(t *testing.T) {
 	}
 }
 
-// If the function were renamed, virtual time would stand still behind the journal's mutex, but only in rare plans.
-func TestRuntimeNamesTheFunctionThatLocksTheJournal(t *testing.T) {
+// If the module were renamed, virtual time would stand still behind its mutexes, but only in rare plans.
+func TestRuntimeNamesTheModule(t *testing.T) {
 	for file, want := range map[string]string{
-		"runtime.go.txt":            `/journal.commitBatch"`,
-		"../../../journal/write.go": "\nfunc commitBatch(",
+		"runtime.go.txt":  `"github.com/blockrepl/"`,
+		"../../../go.mod": "module github.com/blockrepl/",
 	} {
 		if text, err := os.ReadFile(file); !strings.Contains(string(text), want) {
 			t.Errorf("%s lacks %q (%v)", file, want, err)

@@ -23,9 +23,31 @@ type Host interface {
 func (h host) JournalOptions(o journal.Options) journal.Options {
 	if d, rest := h.on(o.Dir); d != nil {
 		o.Dir = rest
-		o.FS = errorfs.Wrap(sizedFS{d.Files().FS, d}, errorfs.InjectorFunc(d.enterJournal))
+		o.FS = Inject(sizedFS{d.Files().FS, d}, d.enterJournal)
 	}
 	return o
+}
+
+// Inject returns a file system that asks inject before each call to inner. Unlike errorfs.Wrap, it includes the write-ahead
+// logs that pebble uses again.
+func Inject(inner vfs.FS, inject errorfs.InjectorFunc) vfs.FS {
+	return faultyFS{errorfs.Wrap(inner, inject), inject}
+}
+
+type faultyFS struct {
+	*errorfs.FS
+	inject errorfs.InjectorFunc
+}
+
+func (f faultyFS) ReuseForWrite(oldname, newname string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	file, err := f.FS.ReuseForWrite(oldname, newname, c)
+	if err != nil {
+		return nil, err
+	}
+	return errorfs.WrapFile(file, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		op.Path = newname
+		return f.inject(op)
+	})), nil
 }
 
 // sizedFS reports the size and the free space of a drive. It refuses no write for lack of space, because the journals of

@@ -101,6 +101,12 @@ func (d *Drive) CutPower(keep int, rng *rand.Rand) {
 	d.set(func() { d.mem = d.mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: keep, RNG: rng}) })
 }
 
+// Synced returns a new drive with all that a crashable drive has synced so far.
+func (d *Drive) Synced() (old *Drive) {
+	d.set(func() { old = &Drive{size: d.size, mem: d.mem.CrashClone(vfs.CrashCloneCfg{})} })
+	return old
+}
+
 func (d *Drive) set(change func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

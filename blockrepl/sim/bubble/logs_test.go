@@ -1,0 +1,253 @@
+package bubble
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// The stores on the drives, which hold the copies' logs and snapshots: their faults, motifs and oracles.
+
+const (
+	// inMove is the manner of a fault that starts a move between the stores of its server, and strikes at one of its calls.
+	inMove = "in-move"
+	// moveCalls is about how many calls of a move change a drive.
+	moveCalls = 80
+	// spillBytes make a named snapshot worth reclaiming. They lie behind the part of a volume that its client verifies.
+	spillOff, spillBytes = 1 << 19, journalReserve / 8
+)
+
+func init() {
+	small := func(s *setup) bool { return hasDrives(s) && !s.large }
+	kinds["spill"] = kind{wait: func(t *trial, s *scene) { t.writeNoise(s, spillOff, spillBytes) }, needs: small}
+	kinds["reclaim"] = kind{wait: (*trial).checkReclaiming, variants: []string{"scarce", "fill"}, needs: small}
+}
+
+// arrangeLogs puts the logs of some clusters elsewhere than beside their images.
+func (d *dealer) arrangeLogs() {
+	d.heldBack, d.fast = d.drives > 0 && d.seed%3 == 2, d.drives > 0 && d.seed%4 == 3
+}
+
+func clusterWithStores(d *dealer) {
+	d.size(3+d.IntN(2), 0, 2+d.IntN(2)).create("3", "2", d.oneOf("2", "history"))
+	d.arrangeLogs()
+}
+
+// troubledMove strikes in the middle of the move of a copy that has a snapshot.
+func troubledMove(d *dealer) {
+	d.add(action{do: "snapshot"})
+	d.add(action{do: "calm"})
+	a := action{do: d.oneOf("crash", "drive", "drive", "new-disk", "move-disks", "reinstall"), how: inMove, at: d.oneOf("master", "slave"), lasts: d.about(6 * time.Second)}
+	if a.do == "drive" {
+		a.with = d.oneOf("fail", "fail", "hang", "hang-all", "fill")
+	}
+	d.add(a)
+	d.add(action{do: "calm", after: a.lasts})
+}
+
+// crowdedDrive gives two volumes large snapshots, and takes the free space of the second one's drive.
+func crowdedDrive(d *dealer) {
+	d.add(action{do: "calm"})
+	for range 2 {
+		d.volume++
+		d.add(action{do: "spill"})
+		d.add(action{do: "snapshot", with: "plain"})
+		d.add(action{do: "spill"})
+	}
+	d.add(action{do: "calm"})
+	d.add(action{do: "reclaim", at: d.oneOf("master", "slave")})
+	d.add(action{do: "calm"})
+}
+
+// storeOf returns the store of a volume's copy on a machine that runs, or nil.
+func (t *trial) storeOf(m *machine, v *ledger) (st *stores.Store) {
+	if f, _ := t.imageOf(m, v); f.fs == nil {
+		return nil
+	}
+	p := m.process()
+	p.use(func(context.Context) {
+		if own := p.srv.VolumeByID(v.volumeID()); own != nil {
+			st = own.Store()
+		}
+	})
+	return st
+}
+
+// drivesOf returns the disks of the image and of the store of a volume's copy on m, or nil.
+func (t *trial) drivesOf(m *machine, v *ledger) []string {
+	_, disk := t.imageOf(m, v)
+	if st := t.storeOf(m, v); st != nil {
+		return []string{disk, st.Disk}
+	}
+	return nil
+}
+
+// duringMove calls strike once, which must not wait. In the manner inMove, it first starts a move on the scene's server, and
+// strikes at one of that move's calls, or after it.
+func (t *trial) duringMove(s *scene, strike func()) {
+	strike = sync.OnceFunc(strike)
+	defer strike()
+	d, p := s.m.drives, s.m.process()
+	if s.how != inMove || d == nil {
+		return
+	}
+	t.awaitOrders()
+	upgrades, at := p.srv.Storage().HeldBack(), 1+s.rng.Int64N(moveCalls)
+	var seen atomic.Int64
+	d.onChange.Store(new(func(*process) {
+		moves := seen.Load() > 0 || calledFrom(diskMover) || upgrades && !p.srv.Storage().HeldBack()
+		if moves && seen.Add(1) == at {
+			t.tracef("the fault strikes at call %d of the move", at)
+			strike()
+		}
+	}))
+	defer d.onChange.Store(nil)
+	o := &order{line: "disk upgrade " + s.m.name + " --no-wait"}
+	if !upgrades {
+		o = t.drains("disk", s.m.name+"/"+d.names[s.rng.IntN(len(d.names))])
+	}
+	t.attempt(&scene{action: action{do: map[bool]string{true: "disk-upgrade", false: "disk-drain"}[upgrades]}, m: s.m}, o, 2*peerTimeout)
+	t.eventually(peerTimeout, func() bool { return seen.Load() >= at })
+}
+
+// cutPower switches the scene's server off.
+func (t *trial) cutPower(s *scene) {
+	p, keep := s.m.process(), s.kept()
+	t.duringMove(s, func() { p.die(keep, keep < 100) })
+	p.bury()
+}
+
+// putBack switches the scene's server off, and gives a drive the content that it had a few seconds earlier.
+func (t *trial) putBack(s *scene, disk string) {
+	if s.m.drives.fast && disk == slowDrive && s.n%2 == 1 {
+		disk = logDrive
+	}
+	old := s.m.drives.At(mountOf(disk)).Synced()
+	if s.rng.IntN(2) == 0 { // so that the drive also lacks votes
+		t.revive(s.m)
+	}
+	time.Sleep(peerTimeout + time.Duration(s.rng.Int64N(int64(4*peerTimeout))))
+	t.cutPower(s)
+	s.m.drives.Mount(mountOf(disk), old)
+	t.forgetDrains(s.m)
+}
+
+// deleteStore switches the scene's server off, and deletes the journals of a drive as `status` advises for lost ones.
+func (t *trial) deleteStore(s *scene, disk string) {
+	st := s.m.process().srv.Host().Stores.OnDisk(disk)
+	t.cutPower(s)
+	if st == nil {
+		return
+	}
+	for _, name := range []string{st.LogDir, path.Join(st.Dir, "store.json")} {
+		f, on := s.m.drives.locate(name)
+		if err := errors.Join(f.fs.RemoveAll(f.path), s.m.drives.At(mountOf(on)).Files().SyncDir(path.Dir(f.path))); err != nil {
+			t.fatalf("%v", err)
+		}
+	}
+}
+
+// reclaimMax is how long a store may take to give up a named snapshot.
+const reclaimMax = 20 * time.Second
+
+// checkReclaiming takes the free space of the drive with a volume's snapshots. That store must give up a large snapshot, and
+// the server's other stores none.
+func (t *trial) checkReclaiming(s *scene) {
+	st := t.storeOf(s.m, s.v)
+	if !t.quiet || st == nil || st.IsData() {
+		return
+	}
+	before := map[*ledger][]string{}
+	for _, v := range t.living() {
+		if other := t.storeOf(s.m, v); v == s.v || other != nil && other != st {
+			before[v] = t.largeSnapshots(s.m, v)
+		}
+	}
+	t.quiet = false
+	drive := s.m.drives.At(mountOf(st.Disk))
+	t.breakDrive(s.m, drive, s.with)
+	defer drive.Repair()
+	t.tracef("%s/%s lacks space, and has the large snapshots %v", s.m.name, st.Disk, before[s.v])
+	hasFewer := func(v *ledger) bool { return len(t.largeSnapshots(s.m, v)) < len(before[v]) }
+	if len(before[s.v]) > 0 && !locked(t, s.v.hasHold) && !t.eventually(reclaimMax, func() bool { return hasFewer(s.v) }) {
+		t.errorf("%s/%s lacks space, and keeps the snapshots %v", s.m.name, st.Disk, before[s.v])
+	}
+	for _, v := range t.living() {
+		if v != s.v && hasFewer(v) {
+			t.errorf("%s has lost one of the snapshots %v on %s, because another disk lacks space", locked(t, v.id), before[v], s.m.name)
+		}
+	}
+}
+
+// hasHold reports whether a snapshot is held. That one also needs the old contents of the later snapshots.
+func (v *ledger) hasHold() bool {
+	return slices.ContainsFunc(v.sortedSnapshots(), func(s *takenSnapshot) bool { return s.state.may(held) })
+}
+
+// largeSnapshots returns the named snapshots of a volume that m has, and that a spill has enlarged.
+func (t *trial) largeSnapshots(m *machine, v *ledger) (names []string) {
+	ctx, cancel := context.WithTimeout(t.ctx, commandTimeout)
+	defer cancel()
+	list, _ := m.admin().ByID(v.uuid).Bookmarks(ctx, locked(t, func() string { return v.name.now[0] })) // a copy that has left has none
+	for _, b := range list.Bookmarks {
+		if !b.Automatic && b.UsedBytes >= spillBytes && slices.Contains(b.Servers, m.name) {
+			names = append(names, b.Name)
+		}
+	}
+	return names
+}
+
+// auditLogs objects unless the log of each copy lies beside its image, or in a data directory that is held back. Only a
+// found image may keep it from there.
+func (t *trial) auditLogs(*client.ClusterStatus) string {
+	for _, m := range t.awake() {
+		storage := m.process().srv.Storage()
+		for _, v := range t.living() {
+			switch on := t.drivesOf(m, v); {
+			case on == nil:
+			case storage.HeldBack() && on[1] != disks.Data:
+				t.errorf("%s has put the log of %s on %s before `disk upgrade`", m.name, locked(t, v.id), on[1])
+			case !storage.HeldBack() && on[0] != on[1] && !exLogOfFoundImage.when(m.hasFound(v, on[0])):
+				return fmt.Sprintf("%s has the image of %s on %s, and its log on %s", m.name, locked(t, v.id), on[0], on[1])
+			}
+		}
+	}
+	return ""
+}
+
+func (m *machine) hasFound(v *ledger, disk string) bool {
+	return slices.ContainsFunc(m.process().srv.Disks().Found(), func(f disks.Found) bool {
+		return f.Disk == disk && (f.Volume == v.volumeID() || f.RecoveredAs == v.volumeID())
+	})
+}
+
+// strayLog objects if a sweep leaves a log on a drive that no anchor names. The process must have no found image.
+func strayLog(p *process) string {
+	set := p.srv.Host().Stores
+	set.Sweep()
+	for _, st := range set.All()[1:] {
+		used, err := set.Residents(st)
+		for _, id := range used {
+			used = append(used, datadir.SnapshotLogID(id), datadir.FetchedID(id))
+		}
+		for _, j := range st.Journals() {
+			ids, listErr := j.Volumes()
+			ids = slices.DeleteFunc(ids, func(id record.VolumeID) bool { return slices.Contains(used, id) })
+			if err = errors.Join(err, listErr); err != nil || len(ids) > 0 {
+				return fmt.Sprintf("%s/%s has logs of no copy: %v, %v", p.m.name, st.Disk, ids, err)
+			}
+		}
+	}
+	return ""
+}
