@@ -166,7 +166,7 @@ func (v *Volume) saveVote(s *saved.Store, last record.Pos) error {
 	}
 	for {
 		err := anchor.Note(s, last)
-		if err == nil && !v.inherited {
+		if err == nil && s.Hard != nil && !s.Hard.State.IsZero() {
 			v.releaseLog() // the anchor protects the log now
 		}
 		if !errors.Is(err, journal.ErrNoSpace) || !clock.Sleep(v.jobs.Context(), space.Every) {

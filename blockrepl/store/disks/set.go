@@ -147,7 +147,7 @@ func (s *Set) recall(r diskEntry) {
 	}
 	d := s.find(r.Name)
 	was := r.config()
-	holds := len(s.handlesOn(append(r.Former, r.ID)...)) > 0
+	holds := len(s.handlesOn(append(r.Former, r.ID)...)) > 0 || s.o.Stores.HasLogs(r.ID)
 	switch {
 	case d != nil && d.Pool == was.Pool:
 	case !holds:
@@ -244,7 +244,7 @@ func (s *Set) entriesOf(list []*disk) (all []diskEntry) {
 }
 
 // mayChange returns an error if the new configuration list drops the disk r, or changes its thin pool, while r holds
-// images.
+// images or logs.
 func (s *Set) mayChange(r diskEntry, list []Config) error {
 	if slices.ContainsFunc(list, func(c Config) bool { return c.Name == r.Name && c.Pool == r.config().Pool }) {
 		return nil
@@ -252,6 +252,9 @@ func (s *Set) mayChange(r diskEntry, list []Config) error {
 	var names []string
 	for _, handle := range s.handlesOn(append(slices.Clone(r.Former), r.ID)...) {
 		names = append(names, s.o.NameOf(handle))
+	}
+	if len(names) == 0 && s.o.Stores.HasLogs(r.ID) {
+		names = []string{"the logs of copies on other disks"}
 	}
 	if len(names) == 0 {
 		return nil

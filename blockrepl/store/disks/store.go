@@ -21,12 +21,15 @@ type Stores interface {
 	Attach(c Config, id string) error
 	// Detach closes the store of a disk that is given up. It must not block.
 	Detach(id string, why error)
+	// HasLogs reports whether a copy has its log on the disk with that id. It reads only the data directory.
+	HasLogs(id string) bool
 }
 
 // noStores serves a Set whose disks hold only images.
 type noStores struct{}
 
 func (noStores) Attach(Config, string) error { return nil }
+func (noStores) HasLogs(string) bool         { return false }
 func (noStores) Detach(string, error)        {}
 
 // StoreDir returns the directory below path that belongs to the disk with that id.

@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -47,6 +48,20 @@ func (st *Store) CheckFiles() {
 	st.missing.Store(&Missing{slices.DeleteFunc(now.Journal, isNew), slices.DeleteFunc(now.Sums, isNew)})
 }
 
+// probeLogDisk tests the faster disk that has a store's logs. If their directory was deleted from a disk that is still
+// mounted, the store must stay open until they are saved.
+func (s *Set) probeLogDisk(st *Store) error {
+	err := disks.ProbeDir(s.o.DiskFiles, filepath.Dir(st.LogDir))
+	on, _ := space.Below(st.LogHome) // the id is 0 after an error
+	switch {
+	case err == nil:
+		st.logFileSystem.Store(on.ID)
+	case errors.Is(err, fs.ErrNotExist) && on.ID != 0 && on.ID == st.logFileSystem.Load() && len(st.Journal.Missing()) > 0:
+		return nil
+	}
+	return err
+}
+
 // hasSums returns a function that reports whether a file of checksums exists. A disk that fails is reported elsewhere.
 func (st *Store) hasSums() func(path string) bool {
 	names, err := st.Files.List(datadir.SumsDir(st.Dir))
@@ -58,11 +73,22 @@ func (st *Store) hasSums() func(path string) bool {
 }
 
 // Residents returns the volumes, running or not, whose anchors name the store of a disk.
-func (s *Set) Residents(st *Store) ([]record.VolumeID, error) {
+func (s *Set) Residents(st *Store) ([]record.VolumeID, error) { return s.residents(st.ID) }
+
+// HasLogs implements disks.Stores.
+func (s *Set) HasLogs(id string) bool {
+	if id == "" {
+		return false
+	}
+	list, _ := s.residents(id) // the start reports a damaged list of volumes
+	return len(list) > 0
+}
+
+func (s *Set) residents(store string) ([]record.VolumeID, error) {
 	ids, err := s.Data.Journal.Volumes()
 	return slices.DeleteFunc(ids, func(id record.VolumeID) bool {
 		home, _ := s.HomeOf(id) // a damaged anchor names no store
-		return home != st.ID
+		return home != store
 	}), err
 }
 

@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"log/slog"
 	"maps"
-	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -219,7 +218,7 @@ func (s *Set) Attach(c disks.Config, id string) error {
 	case st.SnapshotHome != c.Path:
 		return fmt.Errorf("its path has changed from %s, so its store is opened again", st.SnapshotHome)
 	case st.Journal != st.Snapshots:
-		return disks.ProbeDir(s.o.DiskFiles, filepath.Dir(st.LogDir))
+		return s.probeLogDisk(st)
 	}
 	return nil
 }

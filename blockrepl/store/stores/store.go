@@ -37,6 +37,8 @@ type Store struct {
 
 	missing  atomic.Pointer[Missing]
 	suspects []string // the files that the last CheckFiles has missed; owned by it
+	// logFileSystem identifies the file system of LogHome, as of the last probe that has succeeded there.
+	logFileSystem atomic.Uint64
 }
 
 // IsData reports whether this is the store of the data directory, which is open as long as the server runs.

@@ -361,3 +361,42 @@ func TestDeletedStoreIsSavedWithItsSnapshots(t *testing.T) {
 		})
 	}
 }
+
+func TestDeletedLogsOnAFastDiskAreSaved(t *testing.T) {
+	onHost(t, true, func(t *testing.T, h *host) {
+		fast, change := t.TempDir(), h.Change
+		h.Change = func(o *server.Options) {
+			change(o)
+			o.Disks[0].Journal = fast
+		}
+		h.restart()
+		h.Must(nil, removeAll(filepath.Join(fast, "*")))
+		h.write(0, "v", "second")
+		h.await("the logs are saved", func() bool { return h.told(client.EventFileSaved) })
+		h.Kill(0)
+		h.Start(0)
+		h.serves()
+		h.reads(0, "v", "second")
+	})
+}
+
+func TestDiskThatHasOnlyALogStaysInUse(t *testing.T) {
+	inLab(t, func(t *testing.T, l *lab) {
+		l.tables = []disks.Config{table("d0")}
+		l.Start(0, 1, 2)
+		l.create("hit", roster.Placement{})
+		l.Must(nil, l.Servers[0].UseDisks([]disks.Config{table("d0"), table("d1")}))
+		st, err := l.Servers[0].Host().Stores.For("d1")
+		l.Must(nil, err)
+		l.Must(nil, l.Servers[0].Volume("hit").MoveStore(t.Context(), st))
+		if err := l.Servers[0].UseDisks(l.tables); err == nil || !strings.Contains(err.Error(), "logs") {
+			t.Errorf("a reload without the disk: got %v, want a refusal", err)
+		}
+		l.Kill(0)
+		l.Start(0)
+		l.holds("hit", "hit")
+		if l.resynced("hit") {
+			t.Error("the copy has lost its log")
+		}
+	})
+}
