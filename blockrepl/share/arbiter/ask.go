@@ -101,10 +101,7 @@ func (s *Service) serveProposal(ctx context.Context, definition election.Definit
 	asked := slices.DeleteFunc(s.heardLocked(2*election.IdleReportEvery), func(r *reporter) bool { return r.last.Stopping })
 	proposals := make([]*proposal, len(asked))
 	for i, r := range asked {
-		s.proposed++
-		proposals[i] = &proposal{election.Proposal{ID: s.proposed, Definition: definition}, make(chan election.Verdict, 1)}
-		r.proposals = append(r.proposals, proposals[i])
-		r.prompt()
+		proposals[i] = s.proposeLocked(r, election.Proposal{Definition: definition})
 	}
 	s.mu.Unlock()
 	for i, r := range asked {
@@ -127,6 +124,16 @@ func (s *Service) serveProposal(ctx context.Context, definition election.Definit
 		}
 	}
 	return list, nil
+}
+
+// proposeLocked numbers a proposal, and sends it to a gateway until the caller removes it from r.proposals.
+func (s *Service) proposeLocked(r *reporter, q election.Proposal) *proposal {
+	s.proposed++
+	q.ID = s.proposed
+	p := &proposal{q, make(chan election.Verdict, 1)}
+	r.proposals = append(r.proposals, p)
+	r.prompt()
+	return p
 }
 
 func (p *proposal) await(ctx context.Context) (_ election.Verdict, judged bool) {

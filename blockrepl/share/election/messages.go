@@ -200,6 +200,8 @@ type Reply struct {
 type Proposal struct {
 	ID         uint64     `json:"id"`
 	Definition Definition `json:"definition"`
+	// Listen asks the gateway to listen for a client at the share's address, for ListenTime. Release 0.5.0 ignores it.
+	Listen bool `json:"listen,omitempty"`
 }
 
 // Verdict answers a Proposal.
@@ -208,6 +210,9 @@ type Verdict struct {
 	Skipped  bool   `json:"skipped,omitempty"` // the gateway serves another sort of shares
 	Obstacle string `json:"obstacle,omitempty"`
 	InUse    bool   `json:"in_use,omitempty"` // some host answers at the address
+	// Listened is set if the gateway has done what Proposal.Listen asks. Caller is the client that it has heard, if any.
+	Listened bool       `json:"listened,omitempty"`
+	Caller   netip.Addr `json:"caller,omitzero"`
 }
 
 // Uptake says what has become of a change of a share. The zero value means that the holder has applied it.

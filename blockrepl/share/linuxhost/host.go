@@ -162,6 +162,13 @@ func (h *Host) FindStranger(ctx context.Context, share gateway.Share) (string, e
 	return stranger.String(), err
 }
 
+var _ gateway.Listener = (*Host)(nil)
+
+// Listen implements gateway.Listener.
+func (h *Host) Listen(ctx context.Context, share gateway.Share, d time.Duration) (netip.Addr, error) {
+	return h.networks.Listen(ctx, share.Address, protocolPorts[share.Kind], d)
+}
+
 // floating returns the address of a share that this host has exported, or nil.
 func (h *Host) floating(serial string) (floating *address.Floating) {
 	if held := h.holding(serial); held != nil {

@@ -79,6 +79,9 @@ func (s *Service) Create(ctx context.Context, v *volume.Volume, q client.CreateS
 		if r.ShareStatus, err = c.check(ctx); err != nil {
 			return r, err
 		}
+		if err := c.listenForSessions(ctx, &r.ShareStatus); err != nil {
+			return r, err
+		}
 		if c.risk != "" {
 			r.Warnings = append(r.Warnings, c.risk)
 		}

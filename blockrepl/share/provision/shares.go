@@ -16,6 +16,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 	"sync/atomic"
 
@@ -43,6 +44,8 @@ type Gateways interface {
 	Led(id record.VolumeID) (client.ShareStatus, bool)
 	// Check asks the running gateways whether they could serve a share that the directory does not have yet.
 	Check(ctx context.Context, share client.Share, secret client.ShareSecret) ([]client.ShareGateway, error)
+	// Listen has one of the gateways listen for a while, and returns a client that tries to reach a proposed share, if any.
+	Listen(ctx context.Context, share client.Share, gateways []client.ShareGateway) (netip.Addr, error)
 	// Review returns the gateways that say that they could not start a share after a change, with their reasons.
 	Review(ctx context.Context, changed client.Share, secret client.ShareSecret) []client.ShareGateway
 	// AwaitUptake returns what has become of a version of a share, once that version is no longer pending or ctx has ended.

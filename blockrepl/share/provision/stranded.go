@@ -41,7 +41,7 @@ func (s *Service) noteStranded(ctx context.Context, id record.VolumeID, status *
 // reviewEarlierClients returns a warning or a refusal if the clients of an earlier share could continue on other data.
 //
 // Callers from before 0.6.0 cannot say that the clients have stopped. So a creation is refused only if a removal has cut known
-// clients off, and never for a dormant share, on which the recovery from a disaster depends.
+// clients off. After a warning, as for a dormant share, listenForSessions may yet find a client.
 func (c *creation) reviewEarlierClients(ctx context.Context) (warning string, err error) {
 	const advice = "; a client that continues with its cache can corrupt the data, so unmount and log out now on every client that still has the old share, or restart it"
 	if c.q.ClientsStopped {
@@ -53,12 +53,49 @@ func (c *creation) reviewEarlierClients(ctx context.Context) (warning string, er
 	}
 	why, known, err := c.findStranded(ctx, c.v, &c.planned)
 	switch {
+	case why == "" && err == nil:
+		if copied, err := c.copiesDormantDisk(ctx); !copied {
+			return "", err
+		}
+		why = "clients of another volume's dormant share reconnect to this target by themselves"
 	case why == "":
 		return "", err
 	case known || c.planned.Stopped:
 		return "", errOtherData(why)
 	}
 	return why + advice, nil
+}
+
+// copiesDormantDisk reports whether the share takes the target of any dormant share, as a clone may. A volume that a gateway has
+// served does not count, so that a restored copy does not keep waiting clients from its original.
+func (c *creation) copiesDormantDisk(ctx context.Context) (bool, error) {
+	hasTarget := func(s client.Share) bool { return s.Target != "" && s.Target == c.planned.Target }
+	if !slices.ContainsFunc(sharemeta.AllDormant(c.dir.Metadata()), hasTarget) {
+		return false, nil
+	}
+	clients, err := c.v.ClientMap(ctx)
+	return err == nil && !slices.ContainsFunc(clients.Entries, isGateway), err
+}
+
+func isGateway(e writers.Entry) bool {
+	_, ok := election.GatewayOf(e.Identity)
+	return ok
+}
+
+// listenForSessions refuses a disk that has got a warning about earlier clients, if a client is trying to reach it. The warning
+// stays otherwise, because a suspended client is silent. A dry run does not listen, because that announces the address.
+func (c *creation) listenForSessions(ctx context.Context, status *client.ShareStatus) error {
+	if c.risk == "" || c.planned.Kind == client.ShareNFS || c.q.DryRun {
+		return nil
+	}
+	caller, err := c.Gateways.Listen(ctx, status.Share, status.Gateways)
+	if caller.IsValid() {
+		return errOtherData(fmt.Sprintf("clients such as %s still try to reach the earlier share", caller))
+	}
+	if err != nil {
+		c.risk += fmt.Sprintf("; no gateway could listen for such clients (%v)", err)
+	}
+	return nil
 }
 
 // checkStranded refuses to serve v as the share d if waiting clients would find other data there than they have left.
@@ -87,10 +124,6 @@ func (s *Service) findStranded(ctx context.Context, v *volume.Volume, d *shareme
 // whyDataDiffers returns "" if all stranded clients of the share d would find their data on the volume id. known is false if
 // the share may have had no clients at all.
 func whyDataDiffers(all []sharemeta.Stranded, id record.VolumeID, d *sharemeta.ShareDefinition, clients *writers.ClientMap) (why string, known bool) {
-	isGateway := func(e writers.Entry) bool {
-		_, ok := election.GatewayOf(e.Identity)
-		return ok
-	}
 	// A rollback and a standby's follower attach as any other writer does.
 	rewritten := slices.ContainsFunc(clients.Entries, isGateway) && !isGateway(clients.Rival("", false))
 	for _, entry := range all {

@@ -2,6 +2,7 @@ package bubble
 
 import (
 	"context"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -50,6 +51,30 @@ func TestWaitingClientOfAShareMeetsOnlyItsOwnData(t *testing.T) {
 		g.mustRun("b", create+serial+target+" --clients-stopped")
 		remove()
 		g.mustRun("b", create+serial+target)
+	})
+}
+
+// Bug: a forgotten session continued on a dormant share, or on a clone with its target.
+func TestDormantDiskIsRefusedWhileASessionTriesToReachIt(t *testing.T) {
+	withShare(t, "a,b,c", func(g *gateways) {
+		dormant := g.exported().Share
+		dormant.Address = netip.MustParsePrefix("10.0.0.201/24")
+		dormant.Serial = strings.Repeat("f", 32)
+		dormant.Target += "-lost"
+		create := func(volume string) string {
+			return strings.Replace(createShareLine(volume), ".200/", ".201/", 1) + " --no-wait --target " + dormant.Target
+		}
+		g.mustRun("a", "volume create restored 1MiB --servers a,b,c")
+		g.mustRun("a", "volume create copy 1MiB --servers a,b,c")
+		g.at("a", func(_ context.Context, s *server.Server) { s.Shares().Remember(s.Volume("restored").UUID(), &dormant) })
+		time.Sleep(5 * time.Second)
+		g.with(func() { g.caller = netip.MustParseAddr("10.0.0.77") })
+		g.wantRefusal(create("restored"), "10.0.0.77")
+		g.wantRefusal(create("copy"), "10.0.0.77")
+		g.mustRun("b", create("copy")+" --clients-stopped")
+		g.mustRun("b", "share remove copy --disconnect")
+		g.with(func() { g.caller = netip.Addr{} })
+		g.mustRun("b", create("restored"))
 	})
 }
 

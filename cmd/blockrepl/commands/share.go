@@ -64,7 +64,8 @@ zeroes; the gateway then formats it. No server may still run release 0.4.0.
 share recognize their disk or their files. Never let a client reach two shares with one serial.
 If that share was removed under its clients, and the data differs now, as after a rollback,
 unmount and log out on those clients, and then add --clients-stopped. Stop the clients of a
-dormant share first too; without that flag, the command only warns about them.
+dormant share first too; without that flag, the command warns about them. For iSCSI and NVMe it
+also listens for 20 seconds, and is refused if a client tries to connect.
 
 EXAMPLES:
    blockrepl share create files --nfs --address 10.0.0.200/24 --allow 10.0.0.0/24

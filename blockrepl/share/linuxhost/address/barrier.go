@@ -127,7 +127,7 @@ func openClientPackets(ip netip.Addr) (*socket.Conn, error) {
 		require(unix.BPF_W, offset, binary.BigEndian.Uint32(word))
 		offset += 4
 	}
-	program = append(program, unix.SockFilter{Code: unix.BPF_RET, K: 1})
+	program = append(program, unix.SockFilter{Code: unix.BPF_RET, K: 64}) // the longest header of IPv4, and the ports
 
 	conn, err := socket.Socket(unix.AF_PACKET, unix.SOCK_DGRAM, 0, "packet", nil)
 	if err != nil {
