@@ -34,7 +34,7 @@ func (s *Set) Detached(anchor *journal.Log) (saved.Start, error) {
 	home, _, err := datadir.LoadHome(anchor)
 	start.Last = home.Last
 	mark := s.o.Data.HighWater.Get(anchor.Volume())
-	if mark.Following == start.Hard.Following && mark.Durable.Seq > start.Last.Seq {
+	if mark.Following == home.Vote.Following && mark.Durable.Seq > start.Last.Seq { // a witness may follow a later epoch by now
 		start.Last = mark.Durable
 	}
 	if start.Hard.Promised.Less(mark.Promised) {
@@ -74,6 +74,8 @@ func (s *Set) Resume(anchor *journal.Log) (c Copy, err error) {
 	loss := lossOf(&home, &own.Hard, c.Log.Last())
 	if owner != s.o.Data.Identity.Incarnation {
 		loss = "was used by another data directory"
+	} else if loss != "" && s.isTrustedWitness(&kept.Hard) && own.Hard.State.Compare(&kept.Hard.State.Roster) <= 0 {
+		return s.Replace(c.Store, kept, loss) // the anchor has all its votes, so only its old image is in doubt
 	}
 	votedDetached := datadir.VoteOf(&kept.Hard) != home.Vote
 	if loss == "" && !votedDetached {
@@ -112,6 +114,9 @@ func mergeVotes(own saved.Hard, anchor *saved.Hard) saved.Hard {
 	if own.Promised.Less(anchor.Promised) {
 		own.Promised = anchor.Promised
 	}
+	if own.Following.Less(anchor.Following) { // a witness follows each epoch whose roster it accepts
+		own.Following = anchor.Following
+	}
 	if own.State.Compare(&anchor.State.Roster) < 0 {
 		own.State = anchor.State
 	}
@@ -132,13 +137,18 @@ func distrust(h *saved.Hard, why string) (loss string) {
 	return why
 }
 
+func (s *Set) isTrustedWitness(h *saved.Hard) bool {
+	m, _ := h.State.Member(s.o.Data.Identity.Server)
+	return m.Role == roster.Witness && h.DistrustReason == ""
+}
+
 // Replace gives a copy that has lost its log an empty one in st, with the votes of its detached state. The copy needs a
 // resync. A witness keeps the end of its old log, and so its incarnation.
 func (s *Set) Replace(st *Store, kept saved.Start, why string) (Copy, error) {
 	h := &kept.Hard
 	h.Image = nil
 	loss := ""
-	if m, _ := h.State.Member(s.o.Data.Identity.Server); m.Role == roster.Witness && h.DistrustReason == "" {
+	if s.isTrustedWitness(h) {
 		h.Resync = &saved.Resync{}
 	} else {
 		loss = distrust(h, why)
@@ -165,7 +175,11 @@ func (s *Set) Start(st *Store, state *saved.Start) (c Copy, err error) {
 	if c.Log, err = st.Journal.Log(id); err != nil {
 		return c, err
 	}
-	err = write(c.Log, journal.Batch{Reset: &state.Last, Meta: append(datadir.StateOps(state), datadir.HomeOp(nil))})
+	meta := append(datadir.StateOps(state), datadir.HomeOp(nil))
+	if !st.IsData() { // the anchor may name st already, and Resume distrusts a log without an owner
+		meta = append(meta, s.ownerOp())
+	}
+	err = write(c.Log, journal.Batch{Reset: &state.Last, Meta: meta})
 	if err == nil && !st.IsData() {
 		c.Anchor, err = s.Commit(st, c.Log)
 	}

@@ -47,6 +47,7 @@ func TestLogMayBeAheadOfItsAnchorButNotBehind(t *testing.T) {
 func TestLogGetsTheVotesOfItsAnchorAndKeepsItsCheckpoint(t *testing.T) {
 	anchor := votedState()
 	anchor.Promised, anchor.State.Epoch, anchor.Life, anchor.Resync = epochOfA(8), epochOfA(7), 10, &saved.Resync{}
+	anchor.Following = epochOfA(7)
 	want := anchor
 	anchor.Checkpoint = 1
 	if got := mergeVotes(votedState(), &anchor); !reflect.DeepEqual(got, want) {

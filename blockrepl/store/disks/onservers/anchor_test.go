@@ -1,0 +1,67 @@
+package disks_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+)
+
+// memberA returns a's entry in the roster of "hit", which includes its incarnation.
+func (l *lab) memberA() roster.Member {
+	r := l.Servers[2].Volume("hit").State().Roster
+	m, _ := r.Member(l.Addrs[0].ID)
+	return m
+}
+
+// stillIs fails if a has had to take a new incarnation, and so was without a vote for a while.
+func (l *lab) stillIs(before roster.Member, when string) {
+	l.T.Helper()
+	time.Sleep(20 * time.Second)
+	l.healthy("hit")
+	if now := l.memberA(); now != before {
+		l.T.Fatalf("%s, a has changed from %+v to %+v", when, before, now)
+	}
+}
+
+func TestWitnessKeepsTheEpochThatItFollowedWithoutItsStore(t *testing.T) {
+	inLab(t, func(t *testing.T, l *lab) {
+		hit, _ := l.two(time.Hour)
+		time.Sleep(20 * time.Second)
+		l.write(0, "hit", "unanchored") // only the marks know this end of the log
+		l.drives[hit].Fail()
+		l.excluded("hit")
+		l.Must(nil, l.appoint(client.RoleWitness))
+		l.healthy("hit")
+		before := l.memberA()
+		l.needsTheVote()
+		for range 2 {
+			l.Kill(0)
+			l.Start(0)
+			l.stillIs(before, "after a restart")
+		}
+		l.repair(hit)
+		l.await("the log is on its disk", func() bool { return l.Servers[0].Volume("hit").Store().Disk == hit })
+		l.stillIs(before, "after the disk's return")
+		l.Must(nil, l.appoint(client.RoleCopy))
+		l.holds("hit", "last")
+	})
+}
+
+func TestWitnessKeepsItsVoteIfItsStoreGoesBackInTime(t *testing.T) {
+	inLab(t, func(t *testing.T, l *lab) {
+		for _, d := range l.drives {
+			d.Crashable()
+		}
+		hit, _ := l.withOldImage(time.Hour)
+		before, old := l.memberA(), l.drives[hit].Synced()
+		l.needsTheVote()
+		l.Kill(0)
+		l.rack.Mount(pathOf(hit), old)
+		l.Start(0)
+		l.stillIs(before, "with the old disk")
+		l.Must(nil, l.appoint(client.RoleCopy))
+		l.holds("hit", "last")
+	})
+}
