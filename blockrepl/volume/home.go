@@ -49,13 +49,13 @@ func (v opener) detach(id record.VolumeID) (saved.Start, error) {
 	return v.host.Stores.Detached(anchor)
 }
 
-// attach makes a detached volume run on the log in its store, or on a new log if it is being rebuilt.
+// attach makes a detached volume run on the log in its store, or on a new log if it needs one.
 func (v opener) attach(detached saved.Start) (start saved.Start, expect datadir.Image, err error) {
 	var c stores.Copy
-	if v.rebuildOn == "" {
+	if disk, why := v.needsNewLog(); why == "" {
 		c, err = v.host.Stores.Resume(v.log.Load())
-	} else if c.Store, err = v.storeOn(v.rebuildOn, &detached); err == nil {
-		c, err = v.host.Stores.Replace(c.Store, detached, v.whyRebuilt())
+	} else if c.Store, err = v.storeOn(disk, &detached); err == nil {
+		c, err = v.host.Stores.Replace(c.Store, detached, why)
 	}
 	if err != nil {
 		return start, expect, err
@@ -67,6 +67,20 @@ func (v opener) attach(detached saved.Start) (start saved.Start, expect datadir.
 		v.logr.Warn("the copy's log is not believed; the copy must be resynced", "reason", c.Loss)
 	}
 	return start, expect, err
+}
+
+// needsNewLog returns why a detached copy gives up its log, or "", and the disk of its image. An image can outlive the disk
+// of its log in a thin pool, or after half a move.
+func (v opener) needsNewLog() (disk, why string) {
+	if v.rebuildOn != "" {
+		return v.rebuildOn, v.whyRebuilt()
+	}
+	home, _ := v.host.Stores.HomeOf(v.UUID()) // Resume reports a damaged anchor
+	log, img := v.host.Disks.LocateStore(home), v.host.Disks.Locate(v.opt.Image)
+	if replaced := log.Lost && log.Disk != ""; replaced && img.Err == nil {
+		return img.Disk, "disk " + log.Disk + " had the copy's log, and was replaced"
+	}
+	return "", ""
 }
 
 // storeOn returns the store for a new log of the copy, whose image is on the named disk. That is the data directory's if

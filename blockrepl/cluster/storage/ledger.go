@@ -34,6 +34,9 @@ func (h ledgerServer) Disks(id record.VolumeID) (list []reservation.Disk, server
 	for _, d := range s.host.Disks.List() {
 		fit := placement.Disk{Name: d.Name, Tags: d.Tags, TotalBytes: d.TotalBytes, FreeBytes: max(0, d.FreeBytes-space.ImageReserve(d.TotalBytes)),
 			Unfit: d.Unfit(), Draining: d.Draining, Overcommit: s.overcommitOf(&d)}
+		if store, ok := s.host.Disks.StoreDisk(d.Name); fit.Unfit == "" && ok && store.Err() != nil && !s.HeldBack() {
+			fit.Unfit = store.Unfit() // a copy in this thin pool would get no log
+		}
 		if fit.Unfit == "" && slices.ContainsFunc(full, func(f wire.Disk) bool { return f.Path == d.Place() && d.Name != disks.Data && d.FreeBytes < f.Need }) {
 			fit.Unfit = "full disk"
 		}

@@ -65,3 +65,19 @@ func TestWitnessKeepsItsVoteIfItsStoreGoesBackInTime(t *testing.T) {
 		l.holds("hit", "last")
 	})
 }
+
+func TestImageThatOutlivesTheDiskOfItsLogGetsANewLog(t *testing.T) {
+	inLab(t, func(t *testing.T, l *lab) {
+		hit, other := l.two(0)
+		a := l.Servers[0]
+		l.Must(nil, a.Volume("hit").MoveStore(t.Context(), a.Host().Stores.OnDisk(other)))
+		l.drives[other].Fail()
+		l.excluded("hit")
+		l.write(1, "hit", "later")
+		l.Must(l.rack.Add(pathOf(other), driveBytes).Files().Create("/blockrepl-replace"))
+		l.holds("hit", "later")
+		if image, log := l.diskOf("hit"), a.Volume("hit").Store().Disk; image != hit || log != hit {
+			t.Errorf("the image is on %s and the log on %s, want both on %s", image, log, hit)
+		}
+	})
+}
