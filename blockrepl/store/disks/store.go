@@ -86,23 +86,39 @@ func (s *Set) Searched(name string) bool {
 	})
 }
 
-// MayHaveImageOf reads the descriptions of all images that the named disk's store serves. The result reports whether
-// another data directory may have left one of them as an image of a volume.
-func (s *Set) MayHaveImageOf(store string) func(record.VolumeID) bool {
-	unknown := slices.ContainsFunc(s.Found(), func(f Found) bool { return f.Undescribed != nil })
-	var volumes []record.VolumeID
+// ImageVolumes lists the volumes that the descriptions of some images name.
+type ImageVolumes struct {
+	ids        []record.VolumeID
+	incomplete bool
+}
+
+// MayHave reports whether one of the images may belong to the volume.
+func (v ImageVolumes) MayHave(id record.VolumeID) bool {
+	return v.incomplete || slices.Contains(v.ids, id)
+}
+
+// VolumesServedBy reads the descriptions of all images that the named disk's store serves. own are the images of this
+// server's copies, and foreign those that another data directory has left. A disk that does not work may hide foreign ones.
+func (s *Set) VolumesServedBy(store string) (own, foreign ImageVolumes) {
+	foreign.incomplete = slices.ContainsFunc(s.Found(), func(f Found) bool { return f.Undescribed != nil }) ||
+		slices.ContainsFunc(s.Known(), func(d Disk) bool { return d.Err() != nil })
 	links := s.scan()
 	for _, path := range slices.Sorted(maps.Keys(links)) {
 		if d, _ := s.StoreDisk(s.Of(path)); d.Name != store {
 			continue
 		}
-		d, foreign, err := s.Foreign(path)
-		unknown = unknown || err != nil
-		if foreign {
-			volumes = append(volumes, d.Volume, d.RecoveredAs)
+		d, isForeign, err := s.Foreign(path)
+		switch {
+		case err != nil:
+			foreign.incomplete = true
+			own.incomplete = own.incomplete || isHandle(path) && !s.Locate(path).Lost
+		case isForeign:
+			foreign.ids = append(foreign.ids, d.Volume, d.RecoveredAs)
+		case isHandle(path):
+			own.ids = append(own.ids, d.Volume)
 		}
 	}
-	return func(id record.VolumeID) bool { return unknown || slices.Contains(volumes, id) }
+	return own, foreign
 }
 
 // HoldsImageFiles reports whether a copy's image lies in the directory of a disk.

@@ -13,7 +13,7 @@ import (
 
 // Comes from: the deletion of a volume, the opening of a store, and a timer. Does: deletes the logs that a removal, a
 // rebuild or an interrupted move has left behind. It spares the logs of found images, which have their last writes and
-// their snapshots.
+// their snapshots, and those of images that the data directory's journal has forgotten.
 
 // holds counts the users of the logs in a store that no anchor names yet.
 type holds struct {
@@ -96,7 +96,7 @@ func (s *Set) Drop(id record.VolumeID) error {
 	s.o.Data.HighWater.Drop(datadir.SnapshotLogID(id))
 	for _, st := range s.All()[1:] {
 		if st.ID == home {
-			s.sweepSoon(st)
+			s.sweepSoon(st, id)
 		}
 	}
 	return errors.Join(s.Data.Sums.Remove(id), s.Data.Changes.Remove(id))
@@ -109,18 +109,19 @@ func (s *Set) Sweep() {
 	}
 }
 
-func (s *Set) sweepSoon(st *Store) {
+// sweepSoon sweeps st. deleted names the volumes whose anchors were just deleted on purpose.
+func (s *Set) sweepSoon(st *Store, deleted ...record.VolumeID) {
 	_ = st.holds.sweeps.Try(func() { // a late sweep continues, and the next one is skipped meanwhile
-		if err := s.sweep(st); err != nil && st.Err() == nil && s.running.Err() == nil {
+		if err := s.sweep(st, deleted); err != nil && st.Err() == nil && s.running.Err() == nil {
 			s.o.Logger.Warn("unused logs cannot be deleted yet, and keep taking disk space", "disk", st.Disk, "err", err)
 		}
 	})
 }
 
-func (s *Set) sweep(st *Store) error {
+func (s *Set) sweep(st *Store, deleted []record.VolumeID) error {
 	st.holds.sweeping <- struct{}{}
 	defer func() { <-st.holds.sweeping }()
-	used, err := s.usedLogs(st)
+	used, err := s.usedLogs(st, deleted)
 	if used == nil {
 		return err
 	}
@@ -139,7 +140,7 @@ func (s *Set) sweep(st *Store) error {
 }
 
 // usedLogs returns the ids of the logs that must stay in st, or nil if that cannot be known now.
-func (s *Set) usedLogs(st *Store) (map[record.VolumeID]bool, error) {
+func (s *Set) usedLogs(st *Store, deleted []record.VolumeID) (map[record.VolumeID]bool, error) {
 	set := s.disks.Load()
 	if !set.Searched(st.Disk) {
 		return nil, nil
@@ -152,10 +153,10 @@ func (s *Set) usedLogs(st *Store) (map[record.VolumeID]bool, error) {
 	if err != nil {
 		return nil, err
 	}
-	hasImage := sync.OnceValue(func() func(record.VolumeID) bool { return set.MayHaveImageOf(st.Disk) })
+	images := sync.OnceValues(func() (own, foreign disks.ImageVolumes) { return set.VolumesServedBy(st.Disk) })
 	for _, id := range ids {
 		home, err := s.HomeOf(id)
-		if err != nil || home == st.ID || s.isForeign(st, id) && hasImage()(id) {
+		if err != nil || home == st.ID || s.imageNeeds(st, id, slices.Contains(deleted, id), images) {
 			volumes = append(volumes, id)
 		}
 	}
@@ -168,10 +169,31 @@ func (s *Set) usedLogs(st *Store) (map[record.VolumeID]bool, error) {
 	return used, nil
 }
 
-// isForeign reports whether a log may belong to another data directory.
-func (s *Set) isForeign(st *Store, id record.VolumeID) bool {
+// imageNeeds reports whether a log in st that no anchor names may have the last writes of an image.
+func (s *Set) imageNeeds(st *Store, id record.VolumeID, deleted bool, images func() (own, foreign disks.ImageVolumes)) bool {
 	_, owner, err := st.ownedLog(id)
-	return err != nil || !owner.IsZero() && owner != s.o.Data.Identity.Incarnation
+	if err != nil || !owner.IsZero() && owner != s.o.Data.Identity.Incarnation {
+		_, foreign := images()
+		return foreign.MayHave(id)
+	}
+	if owner.IsZero() || deleted || s.hasState(id) {
+		return false
+	}
+	own, _ := images() // the operator may still put the data directory's journal back
+	return own.MayHave(id)
+}
+
+// hasState reports whether the data directory's journal has the state of a created volume.
+func (s *Set) hasState(id record.VolumeID) bool {
+	if has, _ := s.Data.Journal.Has(id); !has {
+		return false
+	}
+	log, err := s.Data.Journal.Log(id)
+	if err != nil {
+		return false
+	}
+	hard, _, err := datadir.LoadHard(log)
+	return err == nil && !hard.State.IsZero()
 }
 
 // sweepAtOpening deletes the checksums and the records of changes of volumes that the store no longer has. A crash or

@@ -1,6 +1,9 @@
 package disks_test
 
 import (
+	"errors"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -79,5 +82,26 @@ func TestImageThatOutlivesTheDiskOfItsLogGetsANewLog(t *testing.T) {
 		if image, log := l.diskOf("hit"), a.Volume("hit").Store().Disk; image != hit || log != hit {
 			t.Errorf("the image is on %s and the log on %s, want both on %s", image, log, hit)
 		}
+	})
+}
+
+func TestLogsOutliveAStartWithoutTheirAnchors(t *testing.T) {
+	onHost(t, true, func(t *testing.T, h *host) {
+		h.PutDay("v", "monday", "m")
+		h.write(0, "v", "second")
+		h.Must(h.Operator(0).Remove(t.Context(), "v", client.RemoveRequest{}))
+		h.Stop(0, true)
+		anchors, away := filepath.Join(h.data, "journal"), filepath.Join(t.TempDir(), "away")
+		h.Must(nil, os.Rename(anchors, away))
+		h.Start(0)
+		time.Sleep(time.Minute) // past a sweep
+		h.Stop(0, true)
+		h.Must(nil, errors.Join(os.RemoveAll(anchors), os.Rename(away, anchors)))
+		h.Start(0)
+		h.Must(h.Operator(0).Restore(t.Context(), "v", client.RestoreRequest{}))
+		h.serves()
+		h.reads(0, "v", "second")
+		h.Must(h.Operator(0).Rollback(t.Context(), "v", client.RollbackRequest{To: "m"}))
+		h.reads(0, "v", "first")
 	})
 }
