@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"os"
 	"strconv"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -15,7 +14,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
-	"golang.org/x/sys/unix"
 )
 
 // Comes from: the opening of a volume. Does: loads its snapshots, and invalidates their old contents if the image is
@@ -31,7 +29,7 @@ func (v *Volume) openSnapshotStore(start *saved.Start) error {
 		Space:   v.Store().Reclaim, FileSystem: v.Store().Space.Snapshots.FileSystem,
 		Trim:    func() { v.in.call(func() { v.Trim(v.SnapshotStore.Spared()) }) },
 		Mixed:   func() record.Seq { return record.Seq(v.published.mixedSeq.Load()) },
-		Scratch: v.scratch, Pacer: v.host.Pacer,
+		Scratch: func() (snapshot.Scratch, error) { return v.Store().Scratch() }, Pacer: v.host.Pacer,
 		Gone: func(b *snapshot.Snapshot, why string) {
 			v.PostNote(&replica.Note{Text: replica.NoteSnapshotGone, Args: []any{"bookmark", b.Name, "seq", uint64(b.Seq), "reason", why}, Warn: true})
 		},
@@ -94,20 +92,4 @@ func (v *Volume) snapshotLog(idOf func(record.VolumeID) record.VolumeID) (*journ
 		return nil, err
 	}
 	return v.Store().Snapshots.Log(id)
-}
-
-// scratch creates an unnamed file on the journal's disk. Not every file system supports that.
-func (v *Volume) scratch() (snapshot.Scratch, error) {
-	dir := v.Store().SnapshotDir
-	fd, err := unix.Open(dir, unix.O_TMPFILE|unix.O_RDWR|unix.O_CLOEXEC, 0o600)
-	if err != nil {
-		return nil, fmt.Errorf("make a file without a name in %s: %w", dir, err)
-	}
-	return scratchFile{os.NewFile(uintptr(fd), dir)}, nil
-}
-
-type scratchFile struct{ *os.File }
-
-func (f scratchFile) Ahead(off, n int64) {
-	_ = unix.Fadvise(int(f.Fd()), off, n, unix.FADV_WILLNEED) // it is a hint
 }

@@ -32,6 +32,7 @@
 //	store.go    Store: one opening of a store; a disk that returns gets a new one
 //	layout.go   the directories of a store
 //	files.go    file calls that end when the store is closed
+//	scratch.go  temporary files for the views of snapshots
 //	set.go      Set: opens and closes the stores for the disks' probes
 //	relog.go    moves the logs of a closed store when its key journal changes
 //	offline.go  finds the logs of a stopped server
