@@ -217,7 +217,7 @@ func (a *Archiver) limitTrim(upto record.Seq) record.Seq {
 	if end.Seq >= upto {
 		return upto
 	}
-	if free, reserve := a.host.Disk.Space(); free < minFreeReserves*reserve {
+	if free, reserve := a.v.Store().Journal.Space(); free < minFreeReserves*reserve {
 		return upto
 	}
 	log := a.v.Journal()

@@ -23,7 +23,7 @@ import (
 func (s *Service) NewTailer(v volume.Tailed) volume.Tailer {
 	h := v.Host
 	return newSwitch(Volume{v}, Host{
-		Cluster: h.Cluster, Self: h.ID, Service: s, Jobs: v.Jobs, Disk: v.Store().Journal, Image: v.Image, Applier: v.Applier,
+		Cluster: h.Cluster, Self: h.ID, Service: s, Jobs: v.Jobs, Image: v.Image, Applier: v.Applier,
 		SnapshotStore: v.SnapshotStore, PointInTime: v.PointInTime(), KeepBytes: v.KeepBytes, Wall: h.Wall, Logger: v.Logger, Gate: h.Pacer.NewGate(pacer.Drain),
 		Recheck: func(ctx context.Context, list []record.Extent) (bool, error) { return v.Scrubber.Recheck(ctx, list) },
 		Has: func(id record.VolumeID) bool {

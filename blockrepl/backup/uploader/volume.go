@@ -48,7 +48,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
-	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -64,7 +63,6 @@ type Host struct {
 	Self          record.ServerID
 	Service       *Service
 	Jobs          *jobs.Runner
-	Disk          *journal.Journal
 	Image         *image.Image
 	Applier       *apply.Applier
 	SnapshotStore *snapshot.Store // nil if it could not be opened
