@@ -53,6 +53,8 @@ const (
 	// Further files are lost at once if another program deletes them.
 	pinsMax     = 16384
 	pinsDivisor = 64
+	// pinsShares bounds the pins of all journals together, as a multiple of one journal's bound.
+	pinsShares = 4
 
 	// parentsMax bounds the search for a parent of a deleted directory in which a nameless file can be created.
 	parentsMax = 16

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 )
@@ -12,13 +13,18 @@ import (
 // pins keeps a descriptor of each table, payload file and packed file. If another program deletes them, the logs stay
 // readable until the journal is closed, and can be copied to another journal.
 type pins struct {
-	limit int // further files get no pin, unless they are nameless; 0 disables pins
+	limit int           // further files get no pin, unless they are nameless; 0 disables pins
+	all   *atomic.Int64 // counts the pins of all journals
 
 	mu    sync.Mutex // no I/O under it
 	files map[string]*os.File
 }
 
+// processPins counts the pins of the process, because the limit of descriptors is that of the process too.
+var processPins atomic.Int64
+
 func (p *pins) enable() {
+	p.all = &processPins
 	p.files = map[string]*os.File{}
 	var open unix.Rlimit
 	if unix.Getrlimit(unix.RLIMIT_NOFILE, &open) == nil {
@@ -29,7 +35,7 @@ func (p *pins) enable() {
 // add pins the file at path under a name, if records are read from such a file.
 func (p *pins) add(name, path string) {
 	p.mu.Lock()
-	full := len(p.files) >= p.limit
+	full := len(p.files) >= p.limit || p.all.Load() >= int64(pinsShares*p.limit)
 	p.mu.Unlock()
 	if full || !strings.HasSuffix(name, ".sst") && !strings.HasPrefix(filepath.Base(name), payloadPrefix) {
 		return
@@ -80,9 +86,11 @@ func (p *pins) set(name string, f *os.File) {
 	delete(p.files, name)
 	if f != nil {
 		p.files[name] = f
+		p.all.Add(1)
 	}
 	p.mu.Unlock()
 	if old != nil {
+		p.all.Add(-1)
 		_ = old.Close() // nothing was written through it
 	}
 }

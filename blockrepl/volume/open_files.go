@@ -13,6 +13,7 @@ import (
 
 const (
 	// filesPerVolume is how many files a volume may keep open: its image, two for its checksums, and one to spare.
+	// The spare ones also cover the files that the disks' journals pin, which take at most a sixteenth of the limit.
 	filesPerVolume = 4
 	// filesForServer caps the open files that a new volume must leave to the rest of the server: half of the limit, but
 	// no more than this many.
