@@ -189,6 +189,9 @@ func (c *closedStore) clear(home string, ids []record.VolumeID) error {
 		})
 	}
 	dir := c.journalDir(home)
+	if errors.Is(c.lookAt(home), fs.ErrNotExist) {
+		return nil
+	}
 	if _, err := readStoreFile(c.files, home, c.id); !errors.Is(err, fs.ErrNotExist) {
 		return cmp.Or(err, fmt.Errorf("%s holds a copy of the disk at %s", home, c.diskPath))
 	}
