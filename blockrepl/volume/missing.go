@@ -287,7 +287,9 @@ func (h *Host) HoldsDeleted(disk string) bool {
 // only after two checks in a row, because the server itself may have been removing it.
 func (h *Host) checkFiles(context.Context) error {
 	state, sums := h.Data.Missing(&datadir.Options{Dir: h.DataDir, Journal: h.JournalDir, Files: h.Files}, h.Catalog.Entries())
-	state = append(state, h.Journal.Missing()...)
+	if !slices.Contains(state, h.DataDir) || h.JournalHome() != h.DataDir { // otherwise the journal has gone with the directory
+		state = append(state, h.Journal.Missing()...)
+	}
 	before := h.suspects
 	h.suspects = slices.Concat(state, sums)
 	slices.Sort(h.suspects)

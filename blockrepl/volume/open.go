@@ -235,6 +235,8 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	}
 	switch {
 	case o.OnCreate != nil && img.Created(): // distrustEmptyImage has set the reason for distrust
+	case known && start.Last.Seq == 0 && start.Hard.DistrustReason != "" && !v.Store().IsData(): // the saved reason says how the log was lost
+		return nil
 	case known && start.Last.Seq == 0 && start.DistrustReason == "" && !img.Blank():
 		start.DistrustReason = fmt.Sprintf("the image %s has content, and the journal has no record", v.opt.Image)
 	case !known && !img.Blank() && start.DistrustReason == "" && !v.opt.Staged:
