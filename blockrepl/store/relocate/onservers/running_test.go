@@ -28,7 +28,6 @@ func onRack(t *testing.T, test func(l lab, c *servertest.Conn, rack *diskstest.R
 			}
 		})}
 		l.Start(0, 1)
-		l.AwaitLinks(0, 1)
 		l.drain("d1", true)
 		c := l.create("a", "b")
 		l.drain("d1", false)
