@@ -119,8 +119,8 @@ func (h *Healer) UpgradeDisks(ctx context.Context, q client.DiskUpgradeRequest) 
 	return out, nil
 }
 
-// upgradeAll refuses while a server runs an older release, because the operator may still want to go back then. It names
-// the servers that do not answer as silent.
+// upgradeAll refuses unless all servers are known to run this release, because the operator may still want to go back. It
+// names the servers that fail afterwards as silent.
 func (h *Healer) upgradeAll(ctx context.Context, q DiskRequest, out *client.MoveReport) error {
 	var servers []record.ServerID
 	for _, s := range h.Servers.View() {
@@ -132,6 +132,9 @@ func (h *Healer) upgradeAll(ctx context.Context, q DiskRequest, out *client.Move
 	for _, r := range replies {
 		if _, old := errors.AsType[*relay.UnsupportedError](r.Err); old {
 			return fault.Because(client.CauseState, fmt.Errorf("server %s runs an older release: upgrade it first, or name another server", r.From))
+		}
+		if r.Err != nil {
+			return fault.Because(client.CauseUnavailable, fmt.Errorf("server %s does not answer: start it first, or name another server", r.From))
 		}
 	}
 	if q.On {

@@ -74,6 +74,21 @@ func TestReleasedDisksWorkAsTheyAreUntilTheyAreUpgraded(t *testing.T) {
 	})
 }
 
+func TestUpgradeOfAllServersNeedsThemAll(t *testing.T) {
+	servertest.InBubble(t, 2, nil, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0, 1)
+		c.Must(c.Operator(0).UpgradeDisks(t.Context(), client.DiskUpgradeRequest{}))
+		if c.Servers[1].Host().Data.HasStores() {
+			t.Error("a server without disks has lost its way back")
+		}
+		c.Kill(1)
+		if _, err := c.Operator(0).UpgradeDisks(t.Context(), client.DiskUpgradeRequest{}); client.CauseOf(err) != client.CauseUnavailable {
+			t.Errorf("without b: %v", err)
+		}
+		c.Must(c.Operator(0).UpgradeDisks(t.Context(), client.DiskUpgradeRequest{Server: "a"}))
+	})
+}
+
 func TestUpgradeMovesAllButTheImages(t *testing.T) {
 	onReleasedData(t, func(l lab) {
 		t := l.T
