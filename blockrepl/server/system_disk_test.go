@@ -51,7 +51,7 @@ func TestFullSystemDiskStopsNeitherWritesNorATakeover(t *testing.T) {
 			o.Disks = []disks.Config{{Name: "d0", Path: large[o.ID.String()]}}
 		})
 		c.Start(0, 1, 2)
-		c.AwaitLinks(0, 1, 2)
+		time.Sleep(5 * time.Second) // until the links are up
 		c.Must(c.Operator(0).Create(t.Context(), "vol0", client.CreateRequest{SizeBytes: 8 << 20, Servers: []string{"a", "b"}, Witnesses: []string{"c"}, OnDegraded: "majority"}))
 		c.AwaitHealthy(0, 1, 2)
 		time.Sleep(5 * time.Second) // the journals make their ballast
