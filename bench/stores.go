@@ -16,7 +16,7 @@ const (
 	withSnapshot  = ", after a snapshot"
 
 	// slowBytesPerSecond is so low that the disks bound a server with two cores.
-	slowBytesPerSecond = 10e6
+	slowBytesPerSecond = 4e6
 )
 
 var storeLoads = []load{writeLarge, writeDeep}
@@ -117,7 +117,7 @@ func (b *bench) storeBytes() {
 func (b *bench) storeRates() {
 	var later undo
 	defer later.run()
-	eachMiB := map[load]int64{writeLarge: *sizeMiB / 8, writeDeep: *sizeMiB / 48}
+	eachMiB := map[load]int64{writeLarge: *sizeMiB / 20, writeDeep: *sizeMiB / 80}
 	with := func(name string, disks int) way {
 		s := b.newDiskServer(&later, disks, 4, slowBytesPerSecond)
 		s.write(writeDeep.plain(), 1)
