@@ -61,7 +61,7 @@ func (c *Conn) awaitResume(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		if c.info.Gone() { // a client that has given up must not keep the volume attached
+		if gaveUp := c.info.Gone(); gaveUp { // such a client must not keep the volume attached
 			return ErrAborted
 		}
 	}
