@@ -63,6 +63,8 @@ func (s *snapshots) fetches() bool { return s.Incoming != nil && !s.Incoming.Loc
 // Compact frees the old contents that only removed snapshots needed, if the gain is worth the copying, and returns the
 // bytes freed. It may take long. It is interrupted if a fetch of a snapshot from another server begins.
 func (p *Store) Compact(ctx context.Context) (freed int64, err error) {
+	thinned := p.thinnedBytes.Load()
+	defer p.thinnedBytes.Add(-thinned)
 	var list []Snapshot
 	p.change(func() {
 		list = p.snapshots.compactable()
@@ -96,6 +98,7 @@ func (p *Store) Compact(ctx context.Context) (freed int64, err error) {
 // storeAllAgain stores each snapshot of list again as a layer, newest first. list comes from compactable, so its last
 // element is only the state that the layers build on.
 func (p *Store) storeAllAgain(ctx context.Context, list []Snapshot) error {
+	p.fetchedBefore.Store(p.fetchedBytes())
 	p.compacting.Store(true)
 	defer p.compacting.Store(false)
 	for _, b := range slices.Backward(list[:len(list)-1]) {

@@ -190,7 +190,19 @@ func (p *Store) evict(mayGo func(Snapshot) bool) bool {
 	return p.dropForSpace(oldest[:min(1, len(oldest))])
 }
 
-func (p *Store) evictEnclosed() bool { return p.dropForSpace(p.snapshots.enclosed()) }
+func (p *Store) evictEnclosed() bool {
+	enclosed := p.snapshots.enclosed()
+	var bytes int64
+	for _, b := range enclosed {
+		bytes += p.BytesOf(b)
+	}
+	if !p.dropForSpace(enclosed) {
+		return false
+	}
+	p.thinnedBytes.Add(bytes)
+	p.mayCompact.Store(true) // again, because a compaction may have begun without seeing these bytes
+	return true
+}
 
 func (p *Store) dropForSpace(gone []Snapshot) bool {
 	if len(gone) == 0 {

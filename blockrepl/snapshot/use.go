@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
-	"github.com/blockrepl/blockrepl/journal"
 )
 
 // Comes from: the job that holds projects to their bounds. Does: measures the store, and drops history on request. Goes
@@ -23,12 +22,7 @@ func (p *Store) Use() (u Use) {
 		return u
 	}
 	u.History = p.historyBytes()
-	var rest int64
-	for _, log := range []*journal.Log{p.log.Load(), p.fetched.Load()} {
-		if log != nil {
-			rest += log.Bytes()
-		}
-	}
+	rest := p.lastingBytes()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var named, held bool
@@ -50,6 +44,20 @@ func (p *Store) Use() (u Use) {
 		}
 	}
 	return u
+}
+
+// lastingBytes returns the size of the old contents, without a running compaction's copy and what the next one may free.
+// A project must not lose data for space that is about to come back.
+func (p *Store) lastingBytes() int64 {
+	compacting, thinned := p.compacting.Load(), p.thinnedBytes.Load() // first, because the compaction may end meanwhile
+	bytes := p.fetchedBytes()
+	if compacting {
+		bytes = min(bytes, p.fetchedBefore.Load())
+	}
+	if log := p.log.Load(); log != nil {
+		bytes += log.Bytes()
+	}
+	return max(0, bytes-thinned)
 }
 
 // DropHistory drops the oldest part of the history, and reports whether there was any. It may wait for a few seconds.
