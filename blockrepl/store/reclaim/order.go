@@ -92,6 +92,9 @@ func (d Disk) next(offers []Offer, last Class) int {
 	if due < 0 || offers[due].Class == Former {
 		return due
 	}
+	if offers[due].Class == Changes { // they are nobody's data, so they still go before a tolerated snapshot
+		last = Changes
+	}
 	if excess := d.first(offers, func(o Offer) bool { return o.Excess == Beyond || o.Excess == Tolerated && o.Class <= last }); excess >= 0 {
 		return excess
 	}

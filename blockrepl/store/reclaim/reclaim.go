@@ -166,11 +166,12 @@ type offers struct {
 	list     []Offer
 	from     []Source
 	accepted int
+	askedAt  map[Source]int // the value of accepted when each source made its offers
 }
 
 // collect gathers the offers on r's file system. It leaves out the removed volumes unless last includes their class.
 func (r *Reclaimer) collect(last Class) *offers {
-	all := new(offers)
+	all := &offers{askedAt: map[Source]int{}}
 	for _, n := range r.neighbours() {
 		n.mu.Lock()
 		sources, removed := n.sources, n.removed
@@ -186,6 +187,7 @@ func (r *Reclaimer) collect(last Class) *offers {
 }
 
 func (all *offers) add(s Source) {
+	all.askedAt[s] = all.accepted
 	for _, o := range s.Offers() {
 		all.list = append(all.list, o)
 		all.from = append(all.from, s)
@@ -202,17 +204,15 @@ func (all *offers) renew(s Source) {
 	all.add(s)
 }
 
-// renewExcess renews the offers of excess, because one volume's deletion may have brought its whole project within its
-// bound.
-func (all *offers) renewExcess() {
-	var sources []Source
-	for i, o := range all.list {
-		if o.Excess != Within {
-			sources = append(sources, all.from[i])
+// next is like Disk.next. It first renews an offer of excess that is older than the last deletion, because that may have
+// brought the whole project within its bound.
+func (all *offers) next(d Disk, last Class) int {
+	for {
+		i := d.next(all.list, last)
+		if i < 0 || all.list[i].Excess == Within || all.askedAt[all.from[i]] == all.accepted {
+			return i
 		}
-	}
-	for _, s := range slices.Compact(sources) {
-		all.renew(s)
+		all.renew(all.from[i])
 	}
 }
 
@@ -225,14 +225,13 @@ func (all *offers) drop(i int) {
 func (r *Reclaimer) accept(all *offers, last Class, goal func(Disk) int64) bool {
 	for range stepsMax {
 		d := r.Disk()
-		i := d.next(all.list, last)
+		i := all.next(d, last)
 		switch {
 		case d.Free >= goal(d) || i < 0:
 			return d.Free >= goal(d)
 		case all.list[i].Give():
 			all.accepted++
 			all.renew(all.from[i])
-			all.renewExcess()
 		default:
 			all.drop(i)
 		}
