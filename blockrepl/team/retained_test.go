@@ -32,11 +32,19 @@ type site struct {
 	ann, bob  context.Context // the operators of shop and of ci
 }
 
-func inSite(t *testing.T, servers int, body func(s *site)) {
+func inSite(t *testing.T, servers int, body func(s *site)) { inSiteWithJournal(t, servers, "", body) }
+
+func inSiteWithJournal(t *testing.T, servers int, journalDir string, body func(s *site)) {
 	seed := seeds.Next(t)
 	s := &site{rng: rand.New(rand.NewPCG(seed, seed))}
 	s.diskBytes.Store(1 << 50)
 	servertest.InBubble(t, servers, func(o *server.Options) {
+		o.JournalDir = journalDir
+		if journalDir != "" {
+			if err := o.Files.MkdirAll(journalDir); err != nil {
+				t.Error(err)
+			}
+		}
 		open, files, dir := o.OpenJournal, o.Files.(datadirtest.Files), o.DataDir
 		o.OpenJournal = func(j journal.Options) (*journal.Journal, error) {
 			j.FreeBytes = func() (int64, error) { return s.diskBytes.Load() - bytesBelow(files, dir), nil }
@@ -169,13 +177,30 @@ func TestHistoryEndsAtTheBound(t *testing.T) {
 	})
 }
 
+func (s *site) createOldProject() {
+	old := directory.Project{ID: "00000000000000a1", Name: "old", Patterns: []string{"old-*"}, Quota: client.ProjectQuota{SizeBytes: mib}}
+	s.Must(nil, s.Servers[0].Directory().ChangeProjects(s.T.Context(), false, time.Now, func(t *directory.Metadata) ([]directory.Project, error) {
+		return directory.WithProject(t.Projects(), old) // all that 0.5.0 does
+	}))
+}
+
+func TestFullJournalDiskCostsAnOldProjectNoImageOnAnotherDisk(t *testing.T) {
+	// The files are in memory, but the host says which paths share a file system.
+	inSiteWithJournal(t, 1, "/dev/journal", func(s *site) {
+		s.createOldProject()
+		s.churn("old-")
+		s.leave(-2 * mib)
+		s.settle()
+		if kept := len(s.Servers[0].Lifecycle().Removed()); kept != 8 {
+			s.T.Errorf("%d of 8 removed volumes are left", kept)
+		}
+	})
+}
+
 func TestProjectOfTheLastReleaseLosesNothingUntilTheDiskIsFull(t *testing.T) {
 	inSite(t, 1, func(s *site) {
 		s.setBound("ci", 5*mib)
-		old := directory.Project{ID: "00000000000000a1", Name: "old", Patterns: []string{"old-*"}, Quota: client.ProjectQuota{SizeBytes: mib}}
-		s.Must(nil, s.Servers[0].Directory().ChangeProjects(s.T.Context(), false, time.Now, func(t *directory.Metadata) ([]directory.Project, error) {
-			return directory.WithProject(t.Projects(), old) // all that 0.5.0 does
-		}))
+		s.createOldProject()
 		s.create(s.ann, "shop-db")
 		s.Must(s.anyServer().Bookmark(s.ann, "shop-db", client.BookmarkRequest{Name: "month-end"}))
 		s.mustFill("shop-db")

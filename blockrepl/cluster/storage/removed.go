@@ -59,13 +59,13 @@ func logBytes(st *stores.Store, id record.VolumeID) (records, old int64) {
 	return size(st.Journal, id), size(st.Snapshots, datadir.SnapshotLogID(id)) + size(st.Snapshots, datadir.FetchedID(id))
 }
 
-// IsOnFullDisk reports whether a removed volume lies on a disk that is about to cost snapshots, or to stop writes.
+// IsOnFullDisk reports whether a removed image lies on a disk that is about to cost snapshots, or to stop writes.
 func (s *Storage) IsOnFullDisk(e *datadir.Entry) bool {
 	if handle := s.handleOf(e); s.host.Disks.Linked(handle) && s.nearlyFull(s.host.Disks.Of(handle)) {
 		return true
 	}
 	st := s.storeOf(e)
-	if st == nil || s.host.Disks.Linked(s.handleOf(e)) && !s.imageIsBeside(e, st) {
+	if st == nil || !s.imageIsBeside(e, st) {
 		return false
 	}
 	d := st.Reclaim.Disk()

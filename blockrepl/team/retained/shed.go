@@ -91,7 +91,7 @@ func (s *shedder) measureRemoved(ctx context.Context) {
 
 // shed deletes until p is within its bound. Of history and removed volumes, the kind that takes more gives way.
 func (s *shedder) shed(ctx context.Context, p directory.Project) error {
-	if a := s.accountOf(p.ID); !a.exceeds(a.Bytes()) {
+	if a := s.accountOf(p.ID); !a.exceeds(a.Bytes()) || a.Lenient && s.oldestToGo(p, &a) < 0 {
 		return nil
 	}
 	for range stepsMax {
@@ -125,22 +125,29 @@ func (s *shedder) dropHistory(project string) bool {
 	return slices.ContainsFunc(volumes, func(v *volume.Volume) bool { return v.SnapshotStore.DropHistory() })
 }
 
-// discardOldest deletes the oldest removed volume of p that may go. It reports whether the account has changed.
-func (s *shedder) discardOldest(ctx context.Context, p directory.Project, a *account) (done bool, err error) {
-	i := slices.IndexFunc(s.removed, func(r removedPart) bool {
+// oldestToGo returns the index of the oldest removed volume of p that may go, or -1.
+func (s *shedder) oldestToGo(p directory.Project, a *account) int {
+	return slices.IndexFunc(s.removed, func(r removedPart) bool {
 		return r.project == p.ID && r.bytes > 0 && (!a.Lenient || s.removals.IsOnFullDisk(&r.entry))
 	})
-	if i < 0 {
+}
+
+// discardOldest deletes the oldest removed volume of p that may go. It reports whether the account has changed.
+func (s *shedder) discardOldest(ctx context.Context, p directory.Project, a *account) (done bool, err error) {
+	if s.oldestToGo(p, a) < 0 {
 		return false, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, 4*s.host.PeerTimeout)
 	defer cancel()
-	// This server may have missed that the volume was undeleted, or the bound raised.
+	// This server may have missed that any of the volumes was undeleted, or the bound raised.
 	if err := s.dir.CatchUp(ctx, false); err != nil {
 		return false, fmt.Errorf("project %s is beyond its bound, but its removed volumes stay: %w", p.Name, err)
 	}
+	s.measureRemoved(ctx)
 	s.measure()
-	if now := s.accountOf(p.ID); !now.exceeds(now.Bytes()) {
+	now := s.accountOf(p.ID)
+	i := s.oldestToGo(p, &now)
+	if i < 0 || !now.exceeds(now.Bytes()) {
 		return true, nil
 	}
 	e := &s.removed[i].entry
