@@ -90,7 +90,7 @@ func (c *creation) listenForSessions(ctx context.Context, status *client.ShareSt
 	}
 	caller, err := c.Gateways.Listen(ctx, status.Share, status.Gateways)
 	if caller.IsValid() {
-		return errOtherData(fmt.Sprintf("clients such as %s still try to reach the earlier share", caller))
+		return errOtherData(fmt.Sprintf("clients such as %s still try to reach the earlier share (unless that host only monitors the port, or has restarted)", caller))
 	}
 	if err != nil {
 		c.risk += fmt.Sprintf("; no gateway could listen for such clients (%v)", err)
