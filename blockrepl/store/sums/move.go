@@ -157,7 +157,8 @@ func (m *Move) copyRegion(i int64, at ref) (copied int64, err error) {
 	return copied, err
 }
 
-// Hold keeps the table's files from changing until Release. Lookups and Set continue. It returns false during a fold.
+// Hold keeps the table's files from changing until Release. Lookups and Set continue. It returns false during a fold,
+// and once the image has failed and closed the table.
 func (m *Move) Hold(context.Context) bool {
 	f := m.t.files
 	m.t.patches.mu.Lock()
@@ -166,6 +167,10 @@ func (m *Move) Hold(context.Context) bool {
 		return false
 	}
 	f.logging.Lock()
+	if f.closed {
+		m.Release()
+		return false
+	}
 	m.t.appendLocked()
 	m.held = f.positionLocked()
 	return true

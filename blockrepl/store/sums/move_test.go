@@ -80,3 +80,18 @@ func TestLogThatFailsDuringAMoveLeavesNoOutdatedSums(t *testing.T) {
 		t.Errorf("after a fold on the new disk, %d sums are lost", lost)
 	}
 }
+
+func TestTableThatIsClosedDuringAMoveKeepsItsFiles(t *testing.T) {
+	from, want, stamp := used(seeded(t))
+	table := open(from, stamp, false)
+	m := table.MoveTo(sums.NewStore(sumstest.New(), "d"))
+	defer m.Close()
+	table.Set(sums.Update{Hi: 1, Fill: sums.Bad})
+	table.Close()
+	if m.Hold(t.Context()) {
+		t.Error("the closed table was held")
+	}
+	if lost := stateOf(open(from, stamp, false)).lostOf(t, want); lost > 0 {
+		t.Errorf("%d sums are lost", lost)
+	}
+}

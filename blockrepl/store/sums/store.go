@@ -243,6 +243,7 @@ func (t *Table) Close() {
 	f.store().forget(t)
 	f.folding.Lock() // another table's checkpoint may be folding this one
 	defer f.folding.Unlock()
+	f.store().forget(t) // a Move may have switched meanwhile
 	f.closed = true
 	closeFiles(f.log, f.pages)
 	t.release()
