@@ -161,6 +161,7 @@ func (v *Volume) CloseFailed() {
 	h.replace(h.Running, v, func() *Volume {
 		v.stop(true)
 		again := v.successor()
+		again.madeWitness = v.votesOnly() // the store may have failed before it had the roster that says so
 		// The option closed makes this call fail on purpose, so that the successor runs without an image.
 		_ = again.openWith(opener{retried: true, wantsImage: true, closed: cmp.Or(v.diskErr(), v.ImageFailure())}, h.currentLogs(v))
 		return again
