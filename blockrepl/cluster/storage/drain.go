@@ -2,6 +2,7 @@ package storage
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 	"github.com/blockrepl/blockrepl/blockrepl/store/relocate"
+	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -173,5 +175,24 @@ func (s *Storage) serveStays(ctx context.Context, disk string) (DiskStays, error
 			return DiskStays{fmt.Sprintf("%s is kept, since %s", held.Title, held.Why), "repeat the drain once `blockrepl status` shows the volume as healthy"}, nil
 		}
 	}
-	return DiskStays{}, nil
+	return DiskStays{}, s.closeDrainedStores(ctx, append(s.Beside(disk), disk))
+}
+
+// closeDrainedStores closes the stores of those of the named disks that are drained, so that they can be unmounted.
+func (s *Storage) closeDrainedStores(ctx context.Context, names []string) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, s.host.PeerTimeout)
+	defer cancel()
+	for _, name := range names {
+		if st := s.host.Stores.OnDisk(name); st != nil && !st.IsData() {
+			err = errors.Join(err, s.host.Stores.CloseDrained(ctx, st, func() bool { return s.isDrained(st) }))
+		}
+	}
+	return err
+}
+
+// isDrained reports whether a store's disk is being drained, and has at most former copies left.
+func (s *Storage) isDrained(st *stores.Store) bool {
+	return slices.Contains(s.Draining(), st.Disk) && len(s.Strays(st.Disk)) == 0 &&
+		!slices.ContainsFunc(s.host.All(), func(v *volume.Volume) bool { return v.Store() == st }) &&
+		!slices.ContainsFunc(s.Logs(), func(l heal.Log) bool { return l.On == st.Disk && (l.Kept == nil || !l.Kept.Copy || l.To != "") })
 }

@@ -105,8 +105,9 @@ func (s *Storage) Start() {
 	})
 	kept := h.Jobs.Add(jobs.Kind{Name: "describe kept images", Routine: true, Every: idleTimeouts * h.PeerTimeout, Gap: h.PeerTimeout / 10}, s.describeKept)
 	s.Directory.Watch(kept.Wake)
-	h.Jobs.Add(jobs.Kind{Name: "delete logs", Routine: true, Every: sweepTimeouts * h.PeerTimeout}, func(context.Context) error {
+	h.Jobs.Add(jobs.Kind{Name: "delete logs", Routine: true, Every: sweepTimeouts * h.PeerTimeout}, func(ctx context.Context) error {
 		h.Stores.Sweep()
+		_ = s.closeDrainedStores(ctx, s.Draining()) // the next run tries again
 		return nil
 	})
 	s.startReclaiming()

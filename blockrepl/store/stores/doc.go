@@ -41,6 +41,7 @@
 //	inherit.go  gives a recovered volume the last writes and the snapshots of its image
 //	rescue.go   notices deleted files, and replaces the store
 //	sweep.go    deletes the logs that no copy uses
+//	drained.go  closes the store of a drained disk
 //	space.go    the free space of a store
 //
 // One goroutine for each open store of a disk waits for the failure of its journals.

@@ -205,6 +205,9 @@ func (s *Set) slotOf(id string) *slot {
 
 // Attach implements disks.Stores.
 func (s *Set) Attach(c disks.Config, id string) error {
+	if s.staysClosed(id) {
+		return nil
+	}
 	if err := s.ensureOpen(c, id, false); err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
@@ -41,6 +42,7 @@ func TestDrainedCopyStaysInSyncAndKeepsItsClients(t *testing.T) {
 		epoch := servertest.StatusOf(v).Epoch
 		now := byte(2)
 		for _, way := range [][2]string{{"d0", "d1"}, {"d1", "d0"}, {"d0", "d1"}} {
+			old := v.Store()
 			l.drain(way[1], false)
 			l.drain(way[0], true)
 			l.await("the disk is drained", func() bool {
@@ -55,6 +57,13 @@ func TestDrainedCopyStaysInSyncAndKeepsItsClients(t *testing.T) {
 			})
 			if got := v.Store().Disk; got != way[1] {
 				l.T.Fatalf("the drain of %s has ended while the log is on %s", way[0], got)
+			}
+			if !clock.IsClosed(old.Journal.Released()) {
+				l.T.Errorf("the drain has ended, but %s cannot be unmounted", way[0])
+			}
+			time.Sleep(10 * time.Second) // several probes
+			if d, _ := l.Servers[0].Disks().Get(way[0]); d.State != disks.OK || l.Servers[0].Host().Stores.OnDisk(way[0]) != nil {
+				l.T.Errorf("the drained disk is %s, or its store is open again", d.State)
 			}
 			l.awaitOnly("v", way[1])
 		}
