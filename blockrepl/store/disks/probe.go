@@ -143,6 +143,10 @@ func (s *Set) probe(ctx context.Context, d *disk, c *Config) (f probeResult) {
 	if err == nil && f.State == OK && d.lvm == nil {
 		err = s.o.Stores.Attach(*c, s.idOf(d))
 	}
+	if errors.Is(err, ErrStopping) {
+		was, _ := s.current(d)
+		return probeResult{was.Condition, was.Space}
+	}
 	if err != nil {
 		f.Condition = s.failure(c, err)
 	}

@@ -244,7 +244,7 @@ func (s *Set) entriesOf(list []*disk) (all []diskEntry) {
 }
 
 // mayChange returns an error if the new configuration list drops the disk r, or changes its thin pool, while r holds
-// images or logs.
+// images.
 func (s *Set) mayChange(r diskEntry, list []Config) error {
 	if slices.ContainsFunc(list, func(c Config) bool { return c.Name == r.Name && c.Pool == r.config().Pool }) {
 		return nil
@@ -252,9 +252,6 @@ func (s *Set) mayChange(r diskEntry, list []Config) error {
 	var names []string
 	for _, handle := range s.handlesOn(append(slices.Clone(r.Former), r.ID)...) {
 		names = append(names, s.o.NameOf(handle))
-	}
-	if len(names) == 0 && s.o.Stores.HasLogs(r.ID) {
-		names = []string{"the logs of copies on other disks"}
 	}
 	if len(names) == 0 {
 		return nil
@@ -514,7 +511,7 @@ func (s *Set) end(d *disk, why error) {
 // Close stops the probes and sweeps. It does not wait for calls that are stuck on a hung disk.
 func (s *Set) Close() {
 	for _, d := range s.all() {
-		s.end(d, errors.New("the server stops"))
+		s.end(d, ErrStopping)
 	}
 	s.watchers.Wait()
 }

@@ -1,6 +1,7 @@
 package disks
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"path/filepath"
@@ -13,6 +14,9 @@ import (
 
 // Comes from: package stores, which keeps a journal on each disk. Does: tells it which disk has the store of an image,
 // and lends it the means to survive a hung disk. Goes to: the probe, which opens and closes the stores.
+
+// ErrStopping means that the server stops. It is no failure of a disk.
+var ErrStopping = errors.New("the server stops")
 
 // Stores is the probe's view of package stores.
 type Stores interface {

@@ -26,7 +26,7 @@ import (
 // Comes from: the server's start and stop, the probes of the disks, and the opening of a copy. Does: opens, creates and
 // closes the stores. Goes to: the volumes, each of which uses one store.
 
-var errStopped = errors.New("the server stops")
+var errStopped = disks.ErrStopping
 
 // Options configures a Set.
 type Options struct {

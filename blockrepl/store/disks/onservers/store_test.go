@@ -251,14 +251,15 @@ func (h *host) serves() {
 	h.await("the volume is healthy", func() bool { return h.status(0, "v").State == client.StateHealthy })
 }
 
-// needsTheOperator checks that the only copy is not believed for the given reason, also after a restart, and then accepts it.
+// needsTheOperator checks that the only copy is not believed for the given reason, nor after a second start, which may
+// find other evidence. It then accepts the copy.
 func (h *host) needsTheOperator(reason string) {
 	h.T.Helper()
-	for range 2 {
+	for _, reason := range []string{reason, ""} {
 		h.Kill(0)
 		h.Start(0)
 		time.Sleep(10 * time.Second)
-		if st := h.status(0, "v"); st.State == client.StateHealthy || !strings.Contains(fmt.Sprint(st), reason) {
+		if st := h.status(0, "v"); st.State != client.StateDiverged || !strings.Contains(fmt.Sprint(st), reason) {
 			h.T.Fatalf("the volume is %s: %s; want %q", st.State, st.Reason, reason)
 		}
 	}
@@ -389,7 +390,7 @@ func TestDiskThatHasOnlyALogStaysInUse(t *testing.T) {
 		st, err := l.Servers[0].Host().Stores.For("d1")
 		l.Must(nil, err)
 		l.Must(nil, l.Servers[0].Volume("hit").MoveStore(t.Context(), st))
-		if err := l.Servers[0].UseDisks(l.tables); err == nil || !strings.Contains(err.Error(), "logs") {
+		if err := l.Servers[0].UseDisks(l.tables); err == nil || !strings.Contains(err.Error(), "the log of hit") {
 			t.Errorf("a reload without the disk: got %v, want a refusal", err)
 		}
 		l.Kill(0)
