@@ -92,7 +92,8 @@ func (s *Storage) serveEndangered(_ context.Context, load Load) (list []Endanger
 		into = v.Store()
 	}
 	image, _ := forecast.Take(c) // without a disk, the image takes no store's space
-	if into = cmp.Or(into, s.host.Stores.Serving(image.Name)); into != nil {
+	into = cmp.Or(into, s.host.Stores.Serving(image.Name))
+	if into != nil {
 		old := reservation.SpaceRequest{On: into.SnapshotDisk()}
 		old.Bytes = load.JournalBytes
 		_, _ = forecast.Take(old) // fails only if the disk has just been removed
