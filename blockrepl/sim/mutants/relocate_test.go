@@ -34,7 +34,7 @@ var relocating = area{"blockrepl", []mutation{
 	}},
 	{"keep the image of a move that a crash has ended", test("TestOnlyCopySurvivesAPowerCutAtAnyCallOfItsMove"), edits{
 		{"case !strings.HasSuffix(path, spareSuffix):", "case true:"},
-		{"err := s.Lifecycle.RemoveImage(t.handle)", "err := s.host.Files.Remove(t.handle)\nerr = nil"},
+		{"err = s.Lifecycle.RemoveImage(t.handle)", "_ = s.host.Files.Remove(t.handle)"},
 	}},
 	{"keep a copy that fits on no other disk", test("TestCopyThatFitsOnNoOtherDiskLeavesItsServer"), edits{
 		{"leaving = append(leaving, m.ID)", ""},
