@@ -1,0 +1,26 @@
+package mutants
+
+// diskStores holds the rules by which a disk keeps its copies whole, and the data directory their votes.
+var diskStores = area{"blockrepl", []mutation{
+	{"reveal a vote that the data directory lacks", test("TestVoteWaitsForTheDataDirectory"), edits{
+		{"if datadir.VoteOf(&a.state.Hard) == a.home.Vote && ", "if "},
+	}},
+	{"forget the votes given without the store", test("TestMemberKeepsItsVotesWhileItsStoreIsAway"), edits{
+		{"own.Hard, own.Memory = mergeVotes(own.Hard, &kept.Hard), kept.Memory", ""},
+	}},
+	{"believe a store that lacks a vote", test("TestStoreThatWentBackInTimeIsNotBelieved"), edits{
+		{"loss := lossOf(&home, &own.Hard, c.Log.Last())", `loss := ""`},
+	}},
+	{"replace a missing journal of a disk unasked", test("TestLostJournalOfADiskIsReplacedOnlyOnRequest"), edits{
+		{"MustExist: mustExist, Abandonable: true", "Abandonable: true"},
+	}},
+	{"keep the log of a rebuilt copy", test("TestLogsOfARebuiltOrDeletedCopyLeaveTheDisk"), edits{
+		{"err != nil || home == st.ID ||", `err != nil || home != "" ||`},
+	}},
+	{"move a log without its anchor", test("TestPowerCutAtEveryStepOfAMoveLeavesOneWholeCopy"), edits{
+		{"err = m.anchor.Save(m.records.to.Last())", ""},
+	}},
+	{"end the way back before the upgrade", test("TestReleasedDisksWorkAsTheyAreUntilTheyAreUpgraded"), edits{
+		{"s.heldBack.Store(!s.o.Data.HasStores() && set.HoldsImageFiles())", ""},
+	}},
+}}
