@@ -229,7 +229,9 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	v.Image = img
 	v.sampler = apply.NewSampler(img, v.logr)
 	v.usePool(pool)
-	v.openSums(start)
+	if err := v.openSums(start); err != nil {
+		return err
+	}
 	if v.sameImageOnly && !img.Created() && (img.Device() && len(expect.Samples) == 0 || v.sampler.Unlike(expect.Samples, start.Hard.Checkpoint) != "") {
 		return fmt.Errorf("%s may not be the image that has failed; if it may be overwritten, restart this server", v.opt.Image)
 	}
@@ -320,7 +322,7 @@ func (v opener) distrust(start *saved.Start, why string) error {
 		err = p.Wait()
 	}
 	if err != nil {
-		return fmt.Errorf("note that it was empty: %w", err)
+		return fmt.Errorf("note that the copy is not believed: %w", err)
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
@@ -31,11 +32,11 @@ func (v *Volume) dropOutdatedSums(log *journal.Log) error {
 }
 
 // openSums opens the table of checksums for the image, or starts a new table if the image is new or unused.
-func (v *Volume) openSums(start *saved.Start) {
+func (v opener) openSums(start *saved.Start) (err error) {
 	if withoutSums != "" {
 		v.logr.Warn("this program was linked for a benchmark, and keeps no checksums")
 		_ = v.Store().Sums.Remove(v.log.Load().Volume()) // they would be outdated
-		return
+		return nil
 	}
 	unused := !v.opt.Staged && (start.Hard.State.Epoch.IsZero() || v.Image.Blank() && (start.Last.Seq == 0 || v.awaitsResync(start)))
 	samples := start.Hard.Image
@@ -45,7 +46,21 @@ func (v *Volume) openSums(start *saved.Start) {
 	v.Image.UseSums(v.Store().Sums.Open(sums.Options{
 		ID: v.log.Load().Volume(), Blocks: (v.Image.Size() + image.BlockBytes - 1) / image.BlockBytes,
 		Least: apply.SumsStamp(samples), Anew: unused || v.Image.Created(), Blank: v.Image.Blank(), Logger: v.logr,
+		OnOlder: func() { err = v.distrustOlderDisk(start) },
 	}))
+	return err
+}
+
+// distrustOlderDisk distrusts a copy whose checksums went back in time, if its log lies on a faster disk. The image has
+// then gone back too. The log cannot show that, and neither can samples whose blocks were written after the checkpoint.
+func (v opener) distrustOlderDisk(start *saved.Start) error {
+	st := v.Store()
+	if st.Journal == st.Snapshots || cmp.Or(start.DistrustReason, start.Hard.DistrustReason) != "" {
+		return nil
+	}
+	why := "disk " + st.Disk + " went back in time: the copy's checksums are older than its log in " + st.LogHome
+	v.logr.Warn("image is not believed", "reason", why)
+	return v.distrust(start, why)
 }
 
 // acceptImage discards the checksums of a distrusted copy that the operator has promoted, unless the copy has snapshots.

@@ -11,6 +11,9 @@ var diskStores = area{"blockrepl", []mutation{
 	{"believe a store that lacks a vote", test("TestStoreThatWentBackInTimeIsNotBelieved"), edits{
 		{"loss := lossOf(&home, &own.Hard, c.Log.Last())", `loss := ""`},
 	}},
+	{"believe a disk that is older than its log", test("TestDiskThatWentBackInTimeWithoutItsLogIsNotBelieved"), edits{
+		{"err = v.distrustOlderDisk(start)", ""},
+	}},
 	{"replace a missing journal of a disk unasked", test("TestLostJournalOfADiskIsReplacedOnlyOnRequest"), edits{
 		{"MustExist: mustExist, Abandonable: true", "Abandonable: true"},
 	}},

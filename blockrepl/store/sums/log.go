@@ -28,6 +28,12 @@ const (
 // Stamp numbers the frames of a table's log, and only grows. Open uses it to recognize a log that has lost changes.
 type Stamp uint64
 
+// stampsSkipped is added to the stamp when a log fails. That passes the frames of any write that failed halfway, and tells
+// such a log from an older copy.
+const stampsSkipped = 1 << 32
+
+var errOlder = errors.New("the checksum log is whole, but older than the last checkpoint")
+
 // logEnd is the position after a log's last frame.
 type logEnd struct {
 	off   int64
@@ -148,6 +154,9 @@ func (t *Table) replay(file File, least Stamp) (logEnd, error) {
 		}
 	}
 	if end.stamp < least {
+		if n, err := file.ReadAt(got[:1], end.off); n == 0 && errors.Is(err, io.EOF) && least-end.stamp < stampsSkipped/2 {
+			return end, errOlder
+		}
 		return end, fmt.Errorf("the checksum log is damaged or ends at byte %d, before the last checkpoint", end.off)
 	}
 	return end, nil
@@ -193,7 +202,7 @@ func (f *files) failLocked(cause error) {
 		_ = f.log.Close() // it is not needed any more
 	}
 	f.log = nil
-	f.end.stamp += 1 << 16 // past the frames of any write that failed halfway
+	f.end.stamp += stampsSkipped
 	f.synced.Store(uint64(f.end.stamp))
 	f.logBytes.Store(0)
 	err := f.store().files.Remove(f.path(logSuffix))
