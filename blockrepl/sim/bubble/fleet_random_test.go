@@ -111,7 +111,7 @@ func (pr *profile) goesOn(played int, began time.Time) bool {
 	return played < pr.quick
 }
 
-// TestFleetScripts plays the plans that once found a fault. The first comment of each says which.
+// TestFleetScripts plays the plans that once found a fault, or that few seeds draw. The first comment of each says which.
 func TestFleetScripts(t *testing.T) {
 	files, _ := filepath.Glob("testdata/*.plan") // the pattern is valid
 	if *script != "" {

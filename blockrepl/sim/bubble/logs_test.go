@@ -23,7 +23,7 @@ const (
 	// inMove is the manner of a fault that starts a move between the stores of its server, and strikes at one of its calls.
 	inMove = "in-move"
 	// moveCalls is about how many calls of a move change a drive.
-	moveCalls = 80
+	moveCalls = 100
 	// spillBytes make a named snapshot worth reclaiming. They lie behind the part of a volume that its client verifies.
 	spillOff, spillBytes = 1 << 19, journalReserve / 8
 )

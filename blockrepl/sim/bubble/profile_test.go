@@ -31,7 +31,7 @@ var profiles = []profile{
 		commands: "disk-drain undrain balance snapshot", faults: "drive new-disk crash-in", motifs: []func(*dealer){failingDrive, failingDrive, movingDisk, underFault, lastGoodCopy}},
 	{name: "outlive", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 2).create("3", "3", "2") },
 		commands: "rename resize remove snapshot disk-drain recover", faults: "reinstall move-disks", motifs: []func(*dealer){soleFault, underFault, hitMidway, lostJournals, lostJournals}},
-	{name: "stores", quick: 2, cluster: clusterWithStores, commands: "disk-drain disk-upgrade snapshot remove undelete promote resize",
+	{name: "stores", quick: 1, cluster: clusterWithStores, commands: "disk-drain disk-upgrade snapshot remove undelete promote resize",
 		faults: "drive drive new-disk move-disks crash-in io-error rot-file fill", motifs: []func(*dealer){troubledMove, troubledMove, failingDrive, twoFaults, underFault, soleFault, crowdedDrive}},
 	{name: "teams", quick: 1, cluster: clusterWithTeams,
 		commands: "project-create project-set project-remove project-look create import clone remove undelete rename resize snapshot snapshot-remove group rollback backup-restore look",
