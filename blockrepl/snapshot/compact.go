@@ -91,6 +91,7 @@ func (p *Store) Compact(ctx context.Context) (freed int64, err error) {
 	if err := p.storeAllAgain(ctx, list); err != nil {
 		return 0, err
 	}
+	p.Tidy(0) // frees the earlier copy, which the compaction's own view has pinned
 	p.pausesUntil.Store(new(time.Now().Add(max(pauseLeast, time.Duration(w.needed>>20)*pausePerMiB))))
 	return w.gain(), nil
 }

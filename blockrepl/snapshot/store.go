@@ -431,11 +431,13 @@ func (p *Store) trimUnneeded() {
 	}
 	p.change(p.advanceExact)
 	p.release()
-	p.pinned.Store(pinned)
+	defer func() { // after the trims, so that Use never counts both copies
+		p.pinned.Store(pinned)
+		p.mayCompact.Store(true)
+	}()
 	if !pinned {
 		p.freeFetched()
 	}
-	p.mayCompact.Store(true)
 	before := log.Bytes()
 	if err := log.Trim(upto); err != nil {
 		p.o.Logger.Warn("unused old contents of snapshots are not freed yet, and keep taking disk space", "err", err)

@@ -46,12 +46,14 @@ func (p *Store) Use() (u Use) {
 	return u
 }
 
-// lastingBytes returns the size of the old contents, without a running compaction's copy and what the next one may free.
+// lastingBytes returns the size of the old contents, without a compaction's second copy and what the next one may free.
 // A project must not lose data for space that is about to come back.
 func (p *Store) lastingBytes() int64 {
-	compacting, thinned := p.compacting.Load(), p.thinnedBytes.Load() // first, because the compaction may end meanwhile
+	// These are read first, because the compaction may end meanwhile.
+	thinned := p.thinnedBytes.Load()
+	doubled := p.compacting.Load() || p.pinned.Load()
 	bytes := p.fetchedBytes()
-	if compacting {
+	if doubled {
 		bytes = min(bytes, p.fetchedBefore.Load())
 	}
 	if log := p.log.Load(); log != nil {
