@@ -25,7 +25,7 @@ func TestExcessGoesInThePlaceOfOtherData(t *testing.T) {
 	}
 }
 
-// member is a volume with a snapshot of 10 MiB, in a project whose bound allows 97 of them.
+// member is a volume with a snapshot of about 10 MiB, in a project whose bound allows 97 of them.
 type member struct {
 	holding
 	asked *int
@@ -43,8 +43,8 @@ func (m *member) Offers() []Offer {
 func TestProjectGivesOnlyItsExcessAndIsNotMeasuredAtEachStep(t *testing.T) {
 	s := newServer(160*mib, holding{name: "history", class: History, parts: 9, size: 10 * mib})
 	var asked int
-	for range 100 {
-		s.Add(&member{holding{s: s, name: "excess", class: Named, parts: 1, size: 10 * mib}, &asked})
+	for i := range int64(100) {
+		s.Add(&member{holding{s: s, name: "excess", class: Named, parts: 1, size: 10*mib + i}, &asked})
 	}
 	s.MakeSpace(40*mib, Automatic)
 	if got := strings.Join(s.given, " "); got != "excess excess excess history" || asked > 210 {
