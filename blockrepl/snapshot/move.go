@@ -84,7 +84,8 @@ func (p *pins) add() (remove func()) {
 	return func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if c.readers--; c.readers == 0 && c.none != nil {
+		c.readers--
+		if c.readers == 0 && c.none != nil {
 			close(c.none)
 		}
 	}

@@ -70,7 +70,8 @@ func (l *linkReads) take(key linkReadKey) (r *linkRead, ended bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	r = l.reads[key]
-	if ended = r != nil && clock.IsClosed(r.done); ended {
+	ended = r != nil && clock.IsClosed(r.done)
+	if ended {
 		delete(l.reads, key)
 	}
 	return r, ended

@@ -285,5 +285,6 @@ func RemoveDir(files Files, path string) error {
 	if err != nil {
 		return err
 	}
-	return files.SyncDir(filepath.Dir(path))
+	parent := filepath.Dir(path)
+	return files.SyncDir(parent)
 }

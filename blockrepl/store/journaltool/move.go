@@ -66,7 +66,8 @@ func (r *MoveReport) moveDiskLogs(ctx context.Context, data, from string, dryRun
 	list, err := disks.Remembered(datadir.OSFiles{}, data)
 	for _, d := range list {
 		n, err := stores.MoveLogs(ctx, d, from, r.Journal, dryRun)
-		if r.Bytes += n; err != nil {
+		r.Bytes += n
+		if err != nil {
 			r.Left = append(r.Left, fmt.Sprintf("keep %s until the server has moved the journal of disk %s: %v", from, d.Name, err))
 		}
 	}

@@ -46,7 +46,8 @@ func acquire[T io.Closer](g disks.Gate, open func() (T, error)) (none T, _ error
 		return result, err
 	}
 	_ = g.Finish(func() { // returns at once, because the gate is shut
-		if <-ended; err == nil {
+		<-ended
+		if err == nil {
 			result.Close() // nothing was written
 		}
 	})

@@ -27,7 +27,8 @@ type Offline struct {
 // Follow replaces an anchor by the log that it names, or sets n.Err. It leaves any other log alone.
 func (o *Offline) Follow(n *datadir.NamedLog) {
 	home, ok, err := datadir.LoadHome(n.Log)
-	if n.Err = cmp.Or(n.Err, err); !ok || n.Err != nil {
+	n.Err = cmp.Or(n.Err, err)
+	if !ok || n.Err != nil {
 		return
 	}
 	j, err := o.journalOf(home.Store)

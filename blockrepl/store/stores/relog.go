@@ -116,7 +116,8 @@ func (c *closedStore) copyLogs(ctx context.Context, home string) (bytes int64, e
 		return c.with(home, home == c.diskPath, func(to *journal.Journal) error {
 			for _, id := range ids {
 				n, err := copyWholeLog(ctx, from, to, id)
-				if bytes += n; err != nil {
+				bytes += n
+				if err != nil {
 					return err
 				}
 			}

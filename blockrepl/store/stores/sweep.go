@@ -41,7 +41,8 @@ func (h *holds) add(id record.VolumeID) (release func()) {
 func (h *holds) change(id record.VolumeID, by int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.count[id] += by; h.count[id] == 0 {
+	h.count[id] += by
+	if h.count[id] == 0 {
 		delete(h.count, id)
 	}
 }
