@@ -17,11 +17,11 @@ func diskUpgradeCommand() *cli.Command {
 		Usage:     "move logs and snapshots to the disks of their images",
 		UsageText: "blockrepl disk upgrade [SERVER] [--dry-run] [--no-wait] [--admin ADDR] [--json]",
 		Description: `Release 0.5.0 kept the logs, snapshots and checksums of all copies in the data directory. This
-command moves them to the disk of each copy's image, on SERVER or on all servers. The volumes stay
-in use and in sync, and no image is copied. Removed volumes move too.
+command moves them to the disk of each copy's image, on SERVER or on all servers. The volumes
+stay in use and in sync, and no image is copied. Removed volumes move too.
 
-Release 0.5.0 cannot start on an upgraded server. A server without [[disk]] tables does not change.
-The servers carry on if you interrupt the command; repeat it to watch again.
+Release 0.5.0 cannot start on an upgraded server. A server without [[disk]] tables does not
+change. The servers carry on if you interrupt the command; repeat it to watch again.
 
 EXAMPLES:
    blockrepl disk upgrade --dry-run
