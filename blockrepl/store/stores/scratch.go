@@ -9,7 +9,7 @@ import (
 )
 
 // Scratch creates an unnamed file beside the old contents. Not every file system supports that. The file's calls end when
-// the store is closed, because the stop of a volume waits for them, and all links wait for that stop.
+// the disk is given up, because the stop of a volume waits for them, and all links wait for that stop.
 func (st *Store) Scratch() (snapshot.Scratch, error) {
 	file, err := acquire(st.gate, func() (scratchFile, error) {
 		fd, err := unix.Open(st.SnapshotDir, unix.O_TMPFILE|unix.O_RDWR|unix.O_CLOEXEC, 0o600)
@@ -24,7 +24,7 @@ func (st *Store) Scratch() (snapshot.Scratch, error) {
 	case st.IsData():
 		return file, nil
 	}
-	return gatedScratch{gatedFile{file, st.gate}, file}, nil
+	return gatedScratch{gatedFile{file, st.scratchGate}, file}, nil
 }
 
 type scratchFile struct{ *os.File }
@@ -45,5 +45,5 @@ func (f gatedScratch) Truncate(size int64) error {
 }
 
 func (f gatedScratch) Ahead(off, n int64) {
-	_ = f.gate.Run(func() { f.scratch.Ahead(off, n) }) // the next read reports a closed store
+	_ = f.gate.Run(func() { f.scratch.Ahead(off, n) }) // the next read reports the error
 }

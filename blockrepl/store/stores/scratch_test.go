@@ -7,8 +7,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 )
 
-func TestScratchFileEndsWithItsStore(t *testing.T) {
-	st := &Store{ID: "1", Layout: Layout{SnapshotDir: t.TempDir()}, gate: disks.NewGate()}
+func TestScratchFileOutlivesADrainButNotItsDisk(t *testing.T) {
+	st := &Store{ID: "1", Layout: Layout{SnapshotDir: t.TempDir()}, gate: disks.NewGate(), scratchGate: disks.NewGate()}
 	f, err := st.Scratch()
 	if errors.Is(err, errors.ErrUnsupported) {
 		t.Skip(err)
@@ -17,6 +17,8 @@ func TestScratchFileEndsWithItsStore(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
+	st.gate.Shut(errDrained)
+	set := &Set{slots: map[string]*slot{st.ID: {store: st, detached: true}}}
 	got := make([]byte, 3)
 	for _, want := range []error{nil, errStopped} {
 		truncated := f.Truncate(3)
@@ -25,6 +27,6 @@ func TestScratchFileEndsWithItsStore(t *testing.T) {
 		if !errors.Is(truncated, want) || !errors.Is(written, want) || !errors.Is(read, want) || string(got) != "ab\x00" {
 			t.Errorf("got %q and the errors %v, %v, %v; want %v", got, truncated, written, read, want)
 		}
-		st.gate.Shut(errStopped)
+		set.Detach(st.ID, errStopped)
 	}
 }

@@ -230,7 +230,12 @@ func (s *Set) Attach(c disks.Config, id string) error {
 func (s *Set) Detach(id string, why error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if sl := s.slots[id]; sl != nil && sl.store != nil && !sl.detached {
+	sl := s.slots[id]
+	if sl == nil || sl.store == nil {
+		return
+	}
+	sl.store.scratchGate.Shut(why)
+	if !sl.detached {
 		sl.detached = true
 		sl.store.abandon(why)
 	}
@@ -292,7 +297,7 @@ func (s *Set) open(c disks.Config, id string, create bool) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	st := &Store{ID: id, Disk: c.Name, Layout: layout, gate: disks.NewGate()}
+	st := &Store{ID: id, Disk: c.Name, Layout: layout, gate: disks.NewGate(), scratchGate: disks.NewGate()}
 	if err := s.openJournals(st, !isNew); err != nil {
 		return nil, err
 	}

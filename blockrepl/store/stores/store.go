@@ -34,6 +34,8 @@ type Store struct {
 
 	gate  disks.Gate
 	holds holds
+	// scratchGate is shut only when the disk is given up, because an open view keeps its files there after a drain.
+	scratchGate disks.Gate
 
 	missing  atomic.Pointer[Missing]
 	suspects []string // the files that the last CheckFiles has missed; owned by it
