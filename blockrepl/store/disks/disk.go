@@ -21,6 +21,7 @@ const (
 	Wrong   State = "wrong"   // its directory holds another disk
 	Failed  State = "failed"  // a probe returned an error
 	Hung    State = "hung"    // a probe does not return
+	Busy    State = "busy"    // it works, but its store is closed while the journal moves
 )
 
 // Condition is a disk's state. Unless that is OK, Why is its cause and Next the operator's next step.
@@ -56,11 +57,11 @@ type Error struct {
 }
 
 func (e *Error) Error() string {
-	is := map[State]string{Missing: "is missing", Wrong: "is not in its place", Failed: "has failed", Hung: "hangs"}[e.State]
+	is := map[State]string{Missing: "is missing", Wrong: "is not in its place", Failed: "has failed", Hung: "hangs", Busy: "is busy"}[e.State]
 	return fmt.Sprintf("disk %s %s: %s", e.Disk, is, e.Why)
 }
 
 // Unfit returns the reason why the disk takes no new copies, or "". It does not consider draining or free space.
 func (d *Disk) Unfit() string {
-	return cmp.Or(map[State]string{Missing: "missing disk", Wrong: "wrong disk", Failed: "failed disk", Hung: "hung disk"}[d.State], d.Closed)
+	return cmp.Or(map[State]string{Missing: "missing disk", Wrong: "wrong disk", Failed: "failed disk", Hung: "hung disk", Busy: "busy disk"}[d.State], d.Closed)
 }

@@ -25,7 +25,7 @@ import (
 const (
 	firstProbeTimeouts = 2  // how long a start or a reload waits for a new disk's first probe
 	hangTimeouts       = 5  // after which a probe counts as hung; the master waits as long for a hung journal
-	slowTimeouts       = 30 // the same, while fsyncs of images on the disk still complete
+	slowTimeouts       = 30 // the same, while fsyncs of images on the disk still complete, or after a step of its journal's move
 	poolTimeouts       = 5  // between probes of an unusable thin pool, since each runs lvm
 )
 
@@ -65,6 +65,7 @@ func (s *Set) runProbes(ctx context.Context, d *disk) {
 // taken for a hang.
 func (s *Set) awaitProbe(ctx context.Context, d *disk) (probeResult, bool) {
 	now, g := s.current(d)
+	steps, moving := s.o.Stores.MoveSteps(now.ID), false
 	done := make(chan probeResult, 1)
 	go func() { done <- s.probe(ctx, d, &now.Config) }()
 	tick := time.NewTicker(s.o.PeerTimeout)
@@ -83,9 +84,22 @@ func (s *Set) awaitProbe(ctx context.Context, d *disk) (probeResult, bool) {
 			quiet = 0
 			syncs = g.syncs.Load()
 		}
-		if quiet == hangTimeouts || ticks == slowTimeouts {
+		if n := s.o.Stores.MoveSteps(s.idOf(d)); n > steps {
+			steps, moving, ticks = n, true, 0
+			s.noteMove(d)
+		}
+		if quiet == hangTimeouts && !moving || ticks == slowTimeouts {
 			s.note(ctx, d, probeResult{Condition: Condition{Hung, now.Place() + " does not answer", repairAdvice(s.o.Server, &now.Config)}})
 		}
+	}
+}
+
+// noteMove marks a disk that is not in use yet as Busy. That is no failure, so it is not reported as a change.
+func (s *Set) noteMove(d *disk) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if d.State != OK && d.gate.running.Load() == 0 { // with an abandoned call the disk still hangs
+		d.Condition = Condition{Busy, "its journal is being moved", finding.Manual("wait, and keep both places of the journal mounted")}
 	}
 }
 

@@ -138,6 +138,9 @@ func (k *Rescuer) due() (due []jobs.Due) {
 // recovery attempt.
 func (k *Rescuer) count(c Copy, passed time.Duration) bool {
 	failed := c.Health().Failed
+	if failed && k.awaitsJournal(k.set.Of(c.Handle())) {
+		passed = 0
+	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	switch t := k.failures[c.Handle()]; {
@@ -156,6 +159,12 @@ func (k *Rescuer) count(c Copy, passed time.Duration) bool {
 		}
 	}
 	return failed
+}
+
+// awaitsJournal reports whether the copies on the named disk wait for the move of their journal.
+func (k *Rescuer) awaitsJournal(disk string) bool {
+	d, _ := k.set.StoreDisk(disk)
+	return d.State == Busy
 }
 
 func stateOf(at Location) State {
@@ -260,6 +269,9 @@ func (k *Rescuer) rebuild(ctx context.Context, c Copy, at Location, down time.Du
 	facts := c.Case(ctx)
 	if facts.HolderIsWitness() && c.ResumeVoting(ctx) {
 		return timeout, errors.New("the copy has just become a witness")
+	}
+	if k.awaitsJournal(at.Disk) {
+		return timeout, errors.New("the copy waits until its journal has moved")
 	}
 	t := k.update(c.Handle(), func(t *failureHistory) {
 		t.oneCopy = needsAsSecondCopy(&facts)

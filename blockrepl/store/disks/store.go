@@ -27,6 +27,8 @@ type Stores interface {
 	Detach(id string, why error)
 	// HasLogs reports whether a copy has its log on the disk with that id. It reads only the data directory.
 	HasLogs(id string) bool
+	// MoveSteps returns a number that grows while Attach moves the journal of the disk with that id. It must not block.
+	MoveSteps(id string) int64
 }
 
 // noStores serves a Set whose disks hold only images.
@@ -34,6 +36,7 @@ type noStores struct{}
 
 func (noStores) Attach(Config, string) error { return nil }
 func (noStores) HasLogs(string) bool         { return false }
+func (noStores) MoveSteps(string) int64      { return 0 }
 func (noStores) Detach(string, error)        {}
 
 // StoreDir returns the directory below path that belongs to the disk with that id.

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
@@ -29,12 +30,13 @@ type closedStore struct {
 	diskPath string
 	id       string
 	file     storeFile
+	steps    *atomic.Int64 // counts the batches that a move has copied
 }
 
 // readClosed returns fs.ErrNotExist if the disk has no store. The caller sets the field open.
 func readClosed(files datadir.Files, diskPath, id string) (*closedStore, error) {
 	f, err := readStoreFile(files, diskPath, id)
-	return &closedStore{files: files, diskPath: diskPath, id: id, file: f}, err
+	return &closedStore{files: files, diskPath: diskPath, id: id, file: f, steps: new(atomic.Int64)}, err
 }
 
 func (c *closedStore) home() string { return cmp.Or(c.file.Log, c.diskPath) }
@@ -115,7 +117,7 @@ func (c *closedStore) copyLogs(ctx context.Context, home string) (bytes int64, e
 		}
 		return c.with(home, home == c.diskPath, func(to *journal.Journal) error {
 			for _, id := range ids {
-				n, err := copyWholeLog(ctx, from, to, id)
+				n, err := c.copyWholeLog(ctx, from, to, id)
 				bytes += n
 				if err != nil {
 					return err
@@ -139,14 +141,16 @@ func recordLogs(j *journal.Journal) ([]record.VolumeID, error) {
 	return slices.DeleteFunc(ids, func(id record.VolumeID) bool { return old[id] }), err
 }
 
-func copyWholeLog(ctx context.Context, from, to *journal.Journal, id record.VolumeID) (bytes int64, err error) {
+func (c *closedStore) copyWholeLog(ctx context.Context, from, to *journal.Journal, id record.VolumeID) (bytes int64, err error) {
 	log, err := from.Log(id)
 	if err != nil {
 		return 0, err
 	}
 	copier, err := to.BeginCopy(log)
 	for left := int64(1); err == nil && left > 0; err = cmp.Or(err, ctx.Err()) {
-		_, left, err = copier.Step(journal.BatchBytes)
+		if _, left, err = copier.Step(journal.BatchBytes); err == nil {
+			c.steps.Add(1)
+		}
 	}
 	if err == nil {
 		_, err = copier.Finish()
@@ -233,6 +237,7 @@ func (s *Set) placeLogs(c disks.Config, id, to string) (Layout, error) {
 	st.open = func(dir string, mustExist bool) (*journal.Journal, error) {
 		return s.openJournal(&Store{ID: id, Disk: c.Name, Layout: was}, dir, mustExist)
 	}
+	st.steps = &s.slotOf(id).moveSteps
 	logger := s.o.Logger.With("disk", c.Name, "from", was.LogHome, "to", cmp.Or(to, c.Path))
 	logger.Info("moving the journal of a disk; its copies wait")
 	if _, err := st.moveLogs(s.running, to); err != nil {
@@ -242,4 +247,14 @@ func (s *Set) placeLogs(c disks.Config, id, to string) (Layout, error) {
 		}
 	}
 	return ReadLayout(s.o.DiskFiles, c.Path, id)
+}
+
+// MoveSteps implements disks.Stores.
+func (s *Set) MoveSteps(id string) int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if sl := s.slots[id]; sl != nil {
+		return sl.moveSteps.Load()
+	}
+	return 0
 }

@@ -66,7 +66,8 @@ type Set struct {
 
 // slot holds the successive openings of one disk's store.
 type slot struct {
-	opening chan struct{} // a lock, held while the store is being opened
+	opening   chan struct{} // a lock, held while the store is being opened
+	moveSteps atomic.Int64  // see Set.MoveSteps
 
 	// Guarded by Set.mu.
 	store    *Store // the last opening, or nil

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -63,6 +64,30 @@ func TestPowerCutWhileTheJournalOfADiskMovesLosesNothing(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestDiskIsBusyWhileItsJournalMovesAndHungIfThatStalls(t *testing.T) {
+	fs := createAndCut(t, "")
+	synctest.Test(t, func(t *testing.T) {
+		var saves atomic.Int64
+		answers := make(chan struct{})
+		l := bootWith(t, errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if op.Kind == errorfs.OpRename && strings.Contains(op.Path, "store.json") && saves.Add(1) == 2 { // the logs are copied
+				<-answers
+			}
+			return nil
+		})), disks.Config{Name: "d0", Path: "/d0", Journal: "/fast"})
+		for _, want := range []disks.State{disks.Busy, disks.Hung} {
+			time.Sleep(20 * l.Options(0).PeerTimeout)
+			d, _ := l.Servers[0].Disks().Get("d0")
+			why := fmt.Sprint(l.Servers[0].Host().Rescuer.Obstacle(l.volume("v").Path()))
+			if d.State != want || strings.Contains(why, "until its journal has moved") != (want == disks.Busy) {
+				t.Errorf("the disk is %s, want %s; the obstacle to a rebuild: %s", d.State, want, why)
+			}
+		}
+		close(answers)
+		l.wantLogOnlyIn(fs, "/fast")
+	})
 }
 
 func TestJournalStaysIfItsNewPlaceIsUnusable(t *testing.T) {
