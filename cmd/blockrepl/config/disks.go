@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
@@ -94,6 +95,21 @@ func (c *Config) diskOptions() disks.Options {
 func findRemovedDisks(s *checker, p *problems) {
 	if checkWritableDir("data", s.Data) == nil { // otherwise findDataDir reports it
 		*p = append(*p, disks.CheckRemoval(s.diskOptions(), s.DiskConfigs())...)
+	}
+}
+
+// checkDisksOfLogs reports the known disks that hold the log of a copy, and have no table. logs are those of the data directory.
+func (c *Config) checkDisksOfLogs(known []disks.Disk, logs []datadir.NamedLog, p *problems) {
+	for _, d := range known {
+		if slices.ContainsFunc(c.Disks, func(table Disk) bool { return table.Name == d.Name && table.Path != "" }) {
+			continue
+		}
+		for _, n := range logs {
+			if home, _, _ := datadir.LoadHome(n.Log); home.Store == d.ID { // a damaged anchor names no store
+				p.addf("disk %q still holds the log of %s: keep its [[disk]] table until it is empty, and type: blockrepl disk drain %s/%[1]s", d.Name, n.Name, c.ID)
+				break
+			}
+		}
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
@@ -48,6 +49,10 @@ func findSaved(s *checker, p *problems) {
 	if err != nil {
 		p.addf("data %s: %w", s.Data, err)
 		return
+	}
+	if len(disks.CheckRemoval(s.diskOptions(), s.DiskConfigs())) == 0 { // otherwise findRemovedDisks has refused already
+		known, _ := disks.Remembered(datadir.OSFiles{}, s.Data) // CheckRemoval has read it
+		s.checkDisksOfLogs(known, logs, p)
 	}
 	onDisks := stores.Offline{Data: s.Data}
 	defer onDisks.Close()
