@@ -106,7 +106,7 @@ func (v *Volume) failUndecided(err error) {
 func (v *Volume) mendForMove(damage *journal.CorruptError) error {
 	if damage.Volume != v.UUID() {
 		v.SnapshotStore.Suspect(damage)
-		return fmt.Errorf("a snapshot is damaged; remove it unless another server can supply it: %w", damage)
+		return damage
 	}
 	if !v.transfers.mender.Mend(damage) {
 		return fmt.Errorf("no other server has a damaged record of the log: %w", damage)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
+	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -347,7 +349,7 @@ func (m *Mover) move(ctx context.Context, c Copy, request reservation.SpaceReque
 	defer context.AfterFunc(ctx, func() { m.Reservations.Return(key) })()
 	if c.LogTo != "" {
 		if err := m.Host.MoveLog(ctx, c, Progress{m.Pacer.NewGate(pacer.Drain), written}); err != nil {
-			return cmp.Or(context.Cause(ctx), err)
+			return cmp.Or(context.Cause(ctx), c.explainDamage(err))
 		}
 		return nil
 	}
@@ -360,6 +362,19 @@ func (m *Mover) move(ctx context.Context, c Copy, request reservation.SpaceReque
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	return nil
+}
+
+// explainDamage adds the operator's way out to an error of the copy's log move, if damaged data has caused it.
+func (c *Copy) explainDamage(err error) error {
+	switch damage, ok := errors.AsType[*journal.CorruptError](err); {
+	case !ok:
+	case strings.Contains(c.Name, "~"): // a removed volume or a former copy, which nothing repairs
+		return fmt.Errorf("the log or a snapshot of %s is damaged (%w); if you no longer need it, type: blockrepl volume remove %[1]s", c.Name, err)
+	case damage.Volume != c.ID:
+		return fmt.Errorf("a snapshot of %s is damaged (%w); unless another server supplies it, find it with `blockrepl snapshot list %[1]s`, "+
+			"and type: blockrepl snapshot remove %[1]s@SNAPSHOT", c.Name, err)
+	}
+	return err
 }
 
 // Moves returns the unfinished moves, by volume.

@@ -1,0 +1,31 @@
+package relocate
+
+import (
+	"errors"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+func TestDamageThatBlocksALogMoveNamesTheWayOut(t *testing.T) {
+	id := record.VolumeID{1}
+	inSnapshot := &journal.CorruptError{Volume: datadir.SnapshotLogID(id), Seq: 1, Err: io.EOF}
+	for _, c := range []struct {
+		name string
+		err  error
+		end  string
+	}{
+		{"v", inSnapshot, "blockrepl snapshot remove v@SNAPSHOT"},
+		{"v~01", inSnapshot, "blockrepl volume remove v~01"},
+		{"v", &journal.CorruptError{Volume: id, Seq: 1, Err: io.EOF}, "EOF"},
+		{"v~01", io.EOF, "EOF"},
+	} {
+		if got := (&Copy{ID: id, Name: c.name}).explainDamage(c.err); !errors.Is(got, c.err) || !strings.HasSuffix(got.Error(), c.end) {
+			t.Errorf("%s: got %q, want the end %q", c.name, got, c.end)
+		}
+	}
+}
