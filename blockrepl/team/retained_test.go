@@ -160,6 +160,29 @@ func TestOldestRemovedVolumesGoBeyondTheBound(t *testing.T) {
 	})
 }
 
+func TestUndeleteBesideAnEarlyDeletionKeepsAllCopiesOrNone(t *testing.T) {
+	inSite(t, 3, func(s *site) {
+		for i := range 8 {
+			ctx, name := s.T.Context(), fmt.Sprint("db", i)
+			s.create(ctx, name)
+			s.Must(s.anyServer().Remove(ctx, name, client.RemoveRequest{}))
+			s.settle()
+			l := s.Servers[0].Lifecycle()
+			e := l.Removed()[0]
+			deletion := make(chan error)
+			go func() { deletion <- l.DiscardEarly(ctx, &e) }()
+			_, undeleteErr := s.Servers[1].Lifecycle().Restore(ctx, name, false)
+			deleteErr := <-deletion
+			s.settle()
+			for _, srv := range s.Servers {
+				if lives := srv.Volume(name) != nil; lives != (undeleteErr == nil) || lives == (deleteErr == nil) {
+					s.T.Fatalf("%s lives on server %s: %v; undelete: %v; deletion: %v", name, srv.ID(), lives, undeleteErr, deleteErr)
+				}
+			}
+		}
+	})
+}
+
 func TestHistoryEndsAtTheBound(t *testing.T) {
 	inSite(t, 1, func(s *site) {
 		s.setBound("ci", 0)

@@ -85,9 +85,19 @@ func (l *Volumes) discardAll(ctx context.Context, e *datadir.Entry, r *Removal) 
 	return nil
 }
 
-// DiscardEarly permanently deletes a removed volume for its project's bound, or for space. The directory must be current.
+// lockRemoved keeps the undeletion and the early deletion of a volume apart, across the cluster. A claim on the volume's
+// name would not do, because a new volume may have or want that name.
+func (l *Volumes) lockRemoved(ctx context.Context, id record.VolumeID) (unlock func()) {
+	return l.Directory.Lock(ctx, "undelete or delete "+id.String())
+}
+
+// DiscardEarly permanently deletes a removed volume for its project's bound, or for space. It needs a majority.
 // A member that fails keeps its copy until that expires, or exceeds the bound there.
 func (l *Volumes) DiscardEarly(ctx context.Context, e *datadir.Entry) error {
+	defer l.lockRemoved(ctx, e.UUID)()
+	if err := l.Directory.CatchUp(ctx, false); err != nil { // this server may have missed that the volume was undeleted
+		return err
+	}
 	done, err := l.command(ctx, e.UUID)
 	if err != nil {
 		return err

@@ -82,11 +82,15 @@ func adviseRename(err error, name string) error {
 }
 
 func (l *Volumes) restore(ctx context.Context, e *datadir.Entry, force bool) error {
+	defer l.lockRemoved(ctx, e.UUID)()
 	done, err := l.command(ctx, e.UUID)
 	if err != nil {
 		return err
 	}
 	defer done()
+	if now, known := l.own(e.UUID); !known || now.State == datadir.EntryGone {
+		return fmt.Errorf("%w: the removed volume %s has just been deleted for good", ErrNotFound, e.Name)
+	}
 	l.catchUp(ctx, e.Name)
 	l.refresh(ctx, "", e.UUID)
 	d := l.latest(e.UUID)

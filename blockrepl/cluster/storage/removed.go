@@ -127,11 +127,7 @@ func (r removedVolumes) discard(e *datadir.Entry, bytes int64) bool {
 	h := r.s.host
 	ctx, cancel := context.WithTimeout(h.Running, discardTimeouts*h.PeerTimeout)
 	defer cancel()
-	err := r.s.Directory.CatchUp(ctx, false) // this server may have missed that the volume was undeleted
-	if err == nil {
-		err = r.s.DiscardRemoved(ctx, e)
-	}
-	if err != nil {
+	if err := r.s.DiscardRemoved(ctx, e); err != nil {
 		h.Logger.Warn("a removed volume cannot be deleted to make space for snapshots", "volume", e.Aside(e.Name), "err", err)
 		return false
 	}
