@@ -138,16 +138,33 @@ func (r *Reclaimer) Check() time.Duration {
 	case slices.ContainsFunc(offers.list, func(o Offer) bool { return o.Class == Coming }):
 		r.scarceSince = time.Now() // restart the grace: the coming space shows only after the journal's cleanup
 	case time.Since(r.scarceSince) >= grace:
-		// Writes that wait lose nothing, so a removed volume is deleted only for the sake of a named snapshot.
-		if slices.ContainsFunc(offers.list, func(o Offer) bool { return o.Class == Named && d.worthDeleting(o) }) {
-			offers = r.collect(Named)
-		}
-		r.accept(offers, Named, Disk.Scarce)
+		r.acceptNamed(offers)
 	}
 	if offers.accepted == 0 {
 		return idleFor
 	}
 	return every
+}
+
+// acceptNamed frees space up to Scarce with offers of all classes. all lacks the removed volumes. Writes that wait lose
+// nothing, so those are deleted only to save a named snapshot, and the snapshots that they cannot save go first.
+func (r *Reclaimer) acceptNamed(all *offers) {
+	d := r.Disk()
+	isNamed := func(o Offer) bool { return o.Class == Named && d.worthDeleting(o) }
+	removed := new(offers)
+	if slices.ContainsFunc(all.list, isNamed) {
+		removed = r.collect(Removed)
+	}
+	spare := d.within(removed.list, Removed) - d.within(removed.list, Changes)
+	r.accept(all, Named, func(d Disk) int64 { return d.Scarce() - spare })
+	if spare > 0 && slices.ContainsFunc(all.list, isNamed) {
+		for i, o := range removed.list {
+			if o.Class == Removed {
+				all.list, all.from = append(all.list, o), append(all.from, removed.from[i])
+			}
+		}
+		r.accept(all, Named, Disk.Scarce)
+	}
 }
 
 // MakeSpace deletes data of the classes up to and including last, until the free space is at least bytes above Scarce.

@@ -173,8 +173,18 @@ func TestRemovedVolumeGoesOnlyToSaveANamedSnapshot(t *testing.T) {
 		s.SetRemoved(&holding{s: s, name: "removed", class: Removed, parts: 2, size: 20 * mib})
 		s.want(t, time.Minute, "automatic")
 		s.Add(&holding{s: s, name: "named", class: Named, parts: 3, size: 20 * mib})
-		s.want(t, 5*time.Second, "removed removed named")
+		s.want(t, 5*time.Second, "named removed removed")
 	})
+}
+
+func TestRemovedVolumeStaysIfTheSnapshotIsLostAnyway(t *testing.T) {
+	for _, snapshotBytes := range []int64{20 * mib, 60 * mib, 100 * mib} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newServer(90*mib, holding{name: "named", class: Named, parts: 1, size: snapshotBytes})
+			s.SetRemoved(&holding{s: s, name: "removed", class: Removed, parts: 2, size: 20 * mib})
+			s.want(t, 5*time.Second, "named")
+		})
+	}
 }
 
 func TestStoresOfOneFileSystemGiveInOneOrder(t *testing.T) {
