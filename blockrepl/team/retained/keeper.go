@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -29,8 +30,9 @@ const every = time.Second
 
 // Keeper holds the projects to their bounds on one server. It stores nothing, and is safe for concurrent use.
 type Keeper struct {
-	host *volume.Host
-	dir  *dirsync.Directory
+	host    *volume.Host
+	dir     *dirsync.Directory
+	lookups disks.Lookups // the measurements that hang, by store
 
 	mu       sync.Mutex          // guards the fields below; never held while blocking
 	accounts map[string]*account // by project id. Invariant: each is the sum of its parts in living and removed
@@ -43,6 +45,7 @@ type Keeper struct {
 type livingPart struct {
 	project string
 	snapshot.Use
+	stale bool // the store did not answer, so these are earlier figures
 }
 
 // New returns the Keeper of a server whose volumes are not open yet.
@@ -90,7 +93,7 @@ func (k *Keeper) measure() {
 	living := map[*volume.Volume]livingPart{}
 	for _, v := range k.host.All() {
 		if p, found := t.ProjectOfVolume(v.ID()); found && v.SnapshotStore != nil {
-			living[v] = livingPart{p.ID, v.SnapshotStore.Use()}
+			living[v] = k.measurePart(v, p.ID, v.Store().ID, v.SnapshotStore.Use)
 			accounts[p.ID].replace(snapshot.Use{}, living[v].Use)
 		}
 	}
@@ -98,6 +101,17 @@ func (k *Keeper) measure() {
 	defer k.mu.Unlock()
 	k.accounts, k.living = accounts, living
 	k.countRemovedLocked()
+}
+
+// measurePart calls use, which may read the journal. While the store hangs, it repeats the last figures of v.
+func (k *Keeper) measurePart(v *volume.Volume, project, store string, use func() snapshot.Use) livingPart {
+	now, err := disks.Look(&k.lookups, store, disks.Briefly, func() (snapshot.Use, error) { return use(), nil })
+	if err != nil {
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		now = k.living[v].Use
+	}
+	return livingPart{project: project, Use: now, stale: err != nil}
 }
 
 func (k *Keeper) countRemovedLocked() {
@@ -129,7 +143,7 @@ func (k *Keeper) Excess(v *volume.Volume, class reclaim.Class, more int64) recla
 	if !found {
 		return reclaim.Within
 	}
-	k.living[v] = livingPart{was.project, now}
+	k.living[v] = livingPart{project: was.project, Use: now}
 	a := k.accounts[was.project]
 	a.replace(was.Use, now)
 	return a.excess(class, more)

@@ -119,7 +119,7 @@ func (s *shedder) shed(ctx context.Context, p directory.Project) error {
 func (s *shedder) dropHistory(project string) bool {
 	volumes := slices.Clone(s.host.All())
 	s.mu.Lock()
-	volumes = slices.DeleteFunc(volumes, func(v *volume.Volume) bool { return s.living[v].project != project })
+	volumes = slices.DeleteFunc(volumes, func(v *volume.Volume) bool { return s.living[v].project != project || s.living[v].stale })
 	slices.SortStableFunc(volumes, func(a, b *volume.Volume) int { return cmp.Compare(s.living[b].History, s.living[a].History) })
 	s.mu.Unlock()
 	return slices.ContainsFunc(volumes, func(v *volume.Volume) bool { return v.SnapshotStore.DropHistory() })
