@@ -183,6 +183,25 @@ func TestUndeleteBesideAnEarlyDeletionKeepsAllCopiesOrNone(t *testing.T) {
 	})
 }
 
+func TestRemovalOffersNoUndeleteOfAVolumeBeyondTheBound(t *testing.T) {
+	inSite(t, 3, func(s *site) {
+		s.setBound("ci", mib/2)
+		for name, fits := range map[string]bool{"ci-db": false, "shop-db": true} {
+			ctx := s.T.Context()
+			s.create(ctx, name)
+			for _, dryRun := range []bool{true, false} {
+				if r, err := s.anyServer().Remove(ctx, name, client.RemoveRequest{DryRun: dryRun}); err != nil || (r.KeptSeconds > 0) != fits {
+					s.T.Errorf("dry run %v: got %+v, %v", dryRun, r, err)
+				}
+			}
+			s.settle()
+			if _, err := s.anyServer().Restore(ctx, name, client.RestoreRequest{}); (err == nil) != fits {
+				s.T.Errorf("the undelete of %s gives %v", name, err)
+			}
+		}
+	})
+}
+
 func TestHistoryEndsAtTheBound(t *testing.T) {
 	inSite(t, 1, func(s *site) {
 		s.setBound("ci", 0)

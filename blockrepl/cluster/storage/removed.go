@@ -3,11 +3,13 @@ package storage
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -24,15 +26,31 @@ func (s *Storage) RemovedBytes(ctx context.Context, e *datadir.Entry) (bytes int
 		if now, _ := s.Lifecycle.Entry(e.UUID); now.State != datadir.EntryRemoved {
 			return nil
 		}
-		own, shared := s.imageUse(e)
-		if shared > 0 && len(s.relativesOf(e.UUID)) == 0 {
-			own += shared / 2
-		}
 		records, old := logBytes(s.storeOf(e), e.UUID)
-		bytes = own + records + old
+		bytes = s.chargedImageBytes(e) + records + old
 		return nil
 	})
 	return bytes, err
+}
+
+// BytesOnceRemoved returns what RemovedBytes would, if v were removed now.
+func (s *Storage) BytesOnceRemoved(v *volume.Volume) int64 {
+	bytes := s.chargedImageBytes(new(v.Entry()))
+	if log := v.Journal(); log != nil {
+		bytes += log.Bytes()
+	}
+	if v.SnapshotStore != nil {
+		bytes += v.SnapshotStore.Bytes()
+	}
+	return bytes
+}
+
+func (s *Storage) chargedImageBytes(e *datadir.Entry) int64 {
+	own, shared := s.imageUse(e)
+	if shared > 0 && !slices.ContainsFunc(s.relativesOf(e.UUID), func(v *volume.Volume) bool { return v.ID() != e.UUID }) {
+		own += shared / 2
+	}
+	return own
 }
 
 // storeOf returns the store with a stopped volume's logs, or nil if that is not open.

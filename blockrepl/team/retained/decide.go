@@ -9,6 +9,7 @@
 // A lenient bound, which has come with an upgrade, refuses nothing and acts only on a disk that is nearly full.
 //
 //	decide.go  the decisions; pure
+//	fit.go     says whether a volume could be undeleted
 //	keeper.go  Keeper, which measures and reports
 //	shed.go    deletes history and removed volumes
 //	stop.go    makes writes wait

@@ -34,8 +34,9 @@ type Keeper struct {
 	dir     *dirsync.Directory
 	lookups disks.Lookups // the measurements that hang, by store
 
-	mu       sync.Mutex          // guards the fields below; never held while blocking
-	accounts map[string]*account // by project id. Invariant: each is the sum of its parts in living and removed
+	mu       sync.Mutex                 // guards the fields below; never held while blocking
+	predict  func(*volume.Volume) int64 // Removals.BytesOnceRemoved; nil before Start
+	accounts map[string]*account        // by project id. Invariant: each is the sum of its parts in living and removed
 	living   map[*volume.Volume]livingPart
 	removed  []removedPart       // oldest first; replaced as a whole
 	stopped  map[string][]string // the names of the volumes that this server stops, by project id
@@ -53,11 +54,15 @@ func New(host *volume.Host, dir *dirsync.Directory) *Keeper {
 	k := &Keeper{host: host, dir: dir}
 	useRoute.Serve(host.Relay, func(context.Context, relay.None) (Uses, error) { return k.Uses(), nil })
 	stopRoute.Serve(host.Relay, k.serveStop)
+	tooLargeRoute.Serve(host.Relay, k.serveTooLarge)
 	return k
 }
 
 // Start adds the jobs. They are two, so that a deletion which hangs lets no stopped volume write again.
 func (k *Keeper) Start(removals Removals) {
+	k.mu.Lock()
+	k.predict = removals.BytesOnceRemoved
+	k.mu.Unlock()
 	k.measure() // before package reclaim first asks
 	k.repeat("measure retained data", func(ctx context.Context) error {
 		k.measure()

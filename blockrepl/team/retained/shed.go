@@ -31,6 +31,8 @@ const (
 type Removals interface {
 	// RemovedBytes returns the disk space that a removed volume takes here.
 	RemovedBytes(context.Context, *datadir.Entry) (int64, error)
+	// BytesOnceRemoved predicts RemovedBytes for a running volume.
+	BytesOnceRemoved(*volume.Volume) int64
 	// IsOnFullDisk reports whether a removed volume takes space on a disk that is nearly full.
 	IsOnFullDisk(*datadir.Entry) bool
 	// DiscardRemoved deletes a removed volume for good, on all its servers.

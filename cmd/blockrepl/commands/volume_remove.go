@@ -73,6 +73,8 @@ func volumeRemove(c *cli.Context, a *client.Client) error {
 		fmt.Fprintf(w, "%s %s removed", name, is)
 		if r.KeptSeconds > 0 {
 			fmt.Fprintf(w, "; to have it back within %s: blockrepl volume undelete %s", term.Retention(r.KeptSeconds), name)
+		} else {
+			fmt.Fprint(w, " for good, because it has no data to keep, or does not fit into its project's --max-retained")
 		}
 		fmt.Fprintln(w)
 	})
