@@ -18,11 +18,21 @@ import (
 // Comes from: a server's check of a new or undeleted volume. Does: keeps one project from using up the volumes that a
 // server or the cluster can have. Goes to: the choice of another server, or the command's refusal.
 
+// LimitedTeam is like directory.Metadata.TeamOf, for the shares of volumes and connections. It returns "" for a project
+// of 0.5.0 until an admin sets its bound, because that project may already need more than its share.
+func (s *Service) LimitedTeam(volume string) string {
+	t := s.dir.Metadata()
+	if p, found := t.ProjectOfName(volume); !found || t.BoundOf(p.ID).Version == 0 {
+		return ""
+	}
+	return t.TeamOf(volume)
+}
+
 // CheckTeam serves as lifecycle.Options.CheckTeam.
 func (s *Service) CheckTeam(ctx context.Context, e *datadir.Entry) error {
 	t := s.dir.Metadata()
 	p, _ := t.ProjectOfName(e.Name)
-	if t.TeamOf(e.Name) != "" && !quota.IsExempt(ctx, t, p) {
+	if s.LimitedTeam(e.Name) != "" && !quota.IsExempt(ctx, t, p) {
 		c := counts{server: s.host.ID, runningMax: s.host.CountMax()}
 		for _, v := range s.host.All() {
 			c.running = append(c.running, v.ID())

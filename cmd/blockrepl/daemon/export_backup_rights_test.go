@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
@@ -101,6 +102,30 @@ func TestOneProjectLeavesConnectionsToAnother(t *testing.T) {
 			cancel()
 			synctest.Wait()
 		}
+	})
+}
+
+func TestProjectOfTheLastReleaseKeepsItsConnectionsUntilItHasABound(t *testing.T) {
+	withTeamBackups(t, func(t *testing.T, c *servertest.Cluster, e *exports) {
+		ctx := t.Context()
+		c.Must(nil, c.Servers[0].Directory().ChangeProjects(ctx, false, time.Now, func(t *directory.Metadata) ([]directory.Project, error) {
+			return directory.WithProject(t.Projects(), directory.Project{ID: "00000000000000a1", Name: "blog", Patterns: []string{"blog-*"}})
+		}))
+		e.connsMax = 4
+		wantAdmitted := func(want int) {
+			defer synctest.Wait()
+			ctx, cancel := context.WithCancel(ctx)
+			defer cancel()
+			for i := range e.connsMax {
+				err := e.register(ctx, new(nbd.Client), &session{Request: &door.Request{Export: client.ExportName{Volume: "blog-db"}}})
+				if (err == nil) != (i < want) {
+					t.Errorf("connection %d gives %v, want %d admitted", i, err, want)
+				}
+			}
+		}
+		wantAdmitted(4)
+		c.Must(c.Operator(0).SetProject(ctx, "blog", client.ProjectRequest{RetainedBytes: new(int64(client.DefaultRetained))}))
+		wantAdmitted(2)
 	})
 }
 

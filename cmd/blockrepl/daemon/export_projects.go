@@ -33,10 +33,10 @@ func (a *admission) followProjects(s *server.Server, log *slog.Logger) {
 
 // teamOf returns the project against whose share a connection counts.
 func (e *exports) teamOf(r *door.Request) string {
-	if e.outside != nil { // a limited door knows no projects
-		return access.Identity{Projects: r.Projects}.Team()
+	if e.outside != nil { // a limited door knows no projects, and may serve only one
+		return ""
 	}
-	return e.server.Directory().Metadata().TeamOf(r.Export.Volume)
+	return e.server.Projects().LimitedTeam(r.Export.Volume)
 }
 
 // limitToProjects gives r the projects of the client's certificate, if that names any.
