@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -92,5 +93,25 @@ func TestFullSystemDiskStopsNeitherWritesNorATakeover(t *testing.T) {
 				t.Errorf("the new name is not stored in %s", pattern)
 			}
 		}
+	})
+}
+
+func TestFullSystemDiskStillTakesANewDiskAndALinkToIt(t *testing.T) {
+	system := map[string]string{"a": smallFS(t)}
+	// A short link would fit into its inode.
+	list := []disks.Config{{Name: "d0", Path: smallFS(t)}, {Name: "d1", Path: filepath.Join(smallFS(t), strings.Repeat("d", 130))}}
+	synctest.Test(t, func(t *testing.T) {
+		data := filepath.Join(system["a"], "data")
+		c := servertest.NewDiskCluster(t, 1, func(o *server.Options) {
+			o.Volumes, o.OpenJournal = nil, nil
+			o.DataDir, o.Disks = data, list[:1]
+		})
+		c.Must(nil, os.Mkdir(list[1].Path, 0o750))
+		c.Start(0)
+		c.Must(nil, c.Servers[0].Host().Data.Reserve())
+		takeAllSpace(t, system)
+		c.Must(nil, c.Servers[0].UseDisks(list))
+		takeAllSpace(t, system)
+		c.Must(nil, c.Servers[0].Disks().Place(filepath.Join(data, "images", "v.img"), "d1"))
 	})
 }

@@ -69,6 +69,7 @@ func Open(h *volume.Host, files disks.Host, list []disks.Config, fleet heal.Sett
 		Cluster: h.Cluster, Server: h.ID.String(), DataDir: h.DataDir, Pool: h.Pool, LVM: h.LVM, Host: files, Mounts: disks.HostMounts, PeerTimeout: h.PeerTimeout,
 		Incarnation: h.Data.Identity.Incarnation, Wall: h.Wall, HeadStart: s.headStart, JournalDir: h.RecordsDir(), IOTimeout: h.IOTimeout,
 		Rand: h.Rand, Logger: h.Logger, Changed: s.emitDiskChange, NameOf: s.nameOfImage, HoldsDeleted: h.HoldsDeleted, Stores: h.Stores,
+		DrawOnReserve: h.Data.DrawOnReserve,
 	}, list)
 	if err != nil {
 		return nil, err

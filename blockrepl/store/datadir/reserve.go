@@ -10,8 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Comes from: the writers of the server's own files: directory, catalog, events and audit trail. Does: frees a piece of
-// the file DATA/reserve when another program has filled the disk, and repeats the call. Goes to: the file system.
+// Comes from: the writers of the server's own files: directory, catalog, disks, image links, events and audit trail.
+// Does: frees a piece of the file DATA/reserve when another program has filled the disk, and repeats the call.
+// Goes to: the file system.
 
 const (
 	reserveBytes = 32 << 20
@@ -61,6 +62,15 @@ func (d *Dir) Reserve() error {
 		return err
 	}
 	return allocate(f, 0, reserveBytes)
+}
+
+// DrawOnReserve runs call, which writes to the data directory otherwise than through Own. It repeats call while that lacks
+// space and some of the reserve is left.
+func (d *Dir) DrawOnReserve(call func() error) error {
+	if r, ok := d.Own.(*reserve); ok {
+		return r.retry(call)
+	}
+	return call()
 }
 
 func allocate(f *os.File, mode uint32, bytes int64) error {

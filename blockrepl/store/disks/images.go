@@ -250,7 +250,7 @@ func (s *Set) symlink(target, path string) error {
 	if err := s.o.Host.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return s.o.Host.Symlink(target, path)
+	return s.o.DrawOnReserve(func() error { return s.o.Host.Symlink(target, path) })
 }
 
 // replace durably renames from over handle. It first makes a second link to the old image, so that a crash loses
@@ -269,7 +269,7 @@ func (s *Set) replace(handle, from, keepFor string) error {
 	}
 	err := s.o.Host.SyncDir(s.dir)
 	if err == nil {
-		err = s.o.Host.Rename(from, handle)
+		err = s.o.DrawOnReserve(func() error { return s.o.Host.Rename(from, handle) })
 	}
 	if err != nil && kept != "" {
 		_ = s.o.Host.Remove(kept) // harmless if it fails: a sweep never deletes an image that has a handle

@@ -49,6 +49,8 @@ type Options struct {
 	HeadStart func(record.VolumeID) (Found, bool)
 	// HoldsDeleted, if not nil, reports whether an open image of the disk has been deleted. It may wait for that disk.
 	HoldsDeleted func(disk string) bool
+	// DrawOnReserve, if not nil, runs the writes to the data directory that the replacement of a failed disk needs.
+	DrawOnReserve func(write func() error) error
 	// Stores, if not nil, opens and closes the journals on the disks.
 	Stores Stores
 	// InspectStore, if not nil, is called by Check for each working directory. It may hang.
@@ -127,6 +129,9 @@ func Open(o Options, list []Config) (*Set, error) {
 func newSet(o Options) *Set {
 	if o.Stores == nil {
 		o.Stores = noStores{}
+	}
+	if o.DrawOnReserve == nil {
+		o.DrawOnReserve = func(write func() error) error { return write() }
 	}
 	return &Set{o: o, dir: filepath.Dir(datadir.ImageFile(o.DataDir, "")), found: map[string]Found{},
 		probes: map[string]*imageProbe{}, hung: map[string]*gate{}, dataPool: newGate()}
@@ -228,7 +233,7 @@ func (s *Set) remember(list []*disk, was []diskEntry) error {
 }
 
 func (s *Set) write(list []diskEntry) error {
-	return writeSealed(s.o.Host, disksPath(s.o.DataDir), disksFile{list})
+	return s.o.DrawOnReserve(func() error { return writeSealed(s.o.Host, disksPath(s.o.DataDir), disksFile{list}) })
 }
 
 func (s *Set) entriesOf(list []*disk) (all []diskEntry) {
