@@ -166,5 +166,6 @@ func (s *Storage) stoppedState(id record.VolumeID) (st stoppedState, err error) 
 	}
 	st.name, st.last = e.Name, log.Last()
 	st.meta, err = log.MetaAll()
+	delete(st.meta, datadir.KeyTransit) // the move itself writes it
 	return st, err
 }

@@ -8,12 +8,15 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package stores, for a copy whose logs lie on a disk. Does: encodes the two metadata values that tie such a
+// Comes from: package stores, for a copy whose logs lie on a disk. Does: encodes the metadata values that tie such a
 // copy to its data directory, in the format of persist.go. Goes to: the journals of the data directory and of the disk.
 
 const (
 	keyHome  = "home"  // in the data directory's journal: a Home
 	keyOwner = "owner" // in a disk's journal: the incarnation of the data directory that has written the log last
+
+	// KeyTransit is the key of a Transit, in both logs of a move.
+	KeyTransit = "transit"
 )
 
 // Home names the store that has a copy's logs. Vote and Last were durable in that store when the Home was written.
@@ -67,6 +70,23 @@ func LoadOwner(l *journal.Log) (owner record.Incarnation, err error) {
 // OwnerOp returns the journal operation that gives a log to a data directory.
 func OwnerOp(owner record.Incarnation) journal.MetaOp {
 	return journal.MetaOp{Key: keyOwner, Value: encodeMeta(keyOwner, owner)}
+}
+
+// Transit names the stores between which a log is being moved, by their ids. Such a log may have been abandoned.
+type Transit struct{ From, To string }
+
+// LoadTransit reads a log's Transit. It returns false if there is none.
+func LoadTransit(l *journal.Log) (t Transit, ok bool, err error) {
+	ok, err = loadMeta(l, KeyTransit, &t)
+	return t, ok, err
+}
+
+// TransitOp returns the journal operation that stores t, or deletes the Transit if t is nil.
+func TransitOp(t *Transit) journal.MetaOp {
+	if t == nil {
+		return journal.MetaOp{Key: KeyTransit}
+	}
+	return journal.MetaOp{Key: KeyTransit, Value: encodeMeta(KeyTransit, t)}
 }
 
 // LoadState reads the fields Hard, ClientMap and Memory of a volume's startup state. It reads no record.

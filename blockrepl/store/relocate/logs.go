@@ -98,7 +98,7 @@ func (s Stores) keep() (release func(), err error) {
 	}, nil
 }
 
-// begin replaces what an earlier attempt has left in the new store by empty logs.
+// begin replaces what an earlier attempt has left in the new store by empty logs, and marks the log as in transit.
 func (m *logMove) begin() error {
 	if err := m.To.Drop(m.Volume); err != nil {
 		return err
@@ -109,7 +109,10 @@ func (m *logMove) begin() error {
 	if err := m.oldContents.begin(m.From.Snapshots, m.To.Snapshots, datadir.SnapshotLogID(m.Volume)); err != nil {
 		return err
 	}
-	return m.fetched.begin(m.From.Snapshots, m.To.Snapshots, datadir.FetchedID(m.Volume))
+	if err := m.fetched.begin(m.From.Snapshots, m.To.Snapshots, datadir.FetchedID(m.Volume)); err != nil {
+		return err
+	}
+	return stores.BeginTransit(m.records.from, m.From, m.To)
 }
 
 // sideParts returns all parts but the volume's own log.
@@ -196,12 +199,16 @@ func (m *logMove) commit() (_ Moved, err error) {
 }
 
 // dropUnused deletes the copy from the store that it does not use after an attempt with that result. What cannot be deleted
-// now goes with the store's next sweep.
+// now goes with the store's next sweep. The log in use loses its mark first, because a recovery doubts a marked log that is alone.
 func (m *logMove) dropUnused(result error) {
 	switch {
 	case result == nil:
+		m.To.EndTransit(m.records.to)
 		_ = m.From.Drop(m.Volume)
 	case !errors.Is(result, ErrUndecided):
+		if m.records.from != nil {
+			m.From.EndTransit(m.records.from)
+		}
 		_ = m.To.Drop(m.Volume)
 	}
 }

@@ -124,6 +124,9 @@ func (m *runningMove) trySwitch(ctx context.Context, patience time.Duration) err
 	switch {
 	case err == nil:
 		m.unread = m.Switch(moved)
+		// Unmark the log before it gets new writes, unless that takes too long.
+		defer context.AfterFunc(ctx, release)()
+		m.To.EndTransit(moved.Log)
 	case errors.Is(err, ErrUndecided):
 		m.Fail(err)
 	}

@@ -38,6 +38,7 @@
 //	offline.go  finds the logs of a stopped server
 //	anchor.go   Anchor: the votes in the data directory
 //	resume.go   compares a log with its anchor, and replaces a lost log
+//	transit.go  marks the two logs of a move, so that a recovery can tell which was in use
 //	inherit.go  gives a recovered volume the last writes and the snapshots of its image
 //	rescue.go   notices deleted files, and replaces the store
 //	sweep.go    deletes the logs that no copy uses

@@ -20,7 +20,7 @@ func TestFormatsOfAStoreMatchTheirFixtures(t *testing.T) {
 		t.Errorf("the identity of version 2: %v", err)
 	}
 	home := datadir.Home{Store: id, Vote: datadir.VoteOf(new(votedState())), Last: record.Pos{Seq: 50, Sum: 77}}
-	for _, op := range []journal.MetaOp{datadir.HomeOp(&home), datadir.OwnerOp(record.Incarnation{1, 2})} {
+	for _, op := range []journal.MetaOp{datadir.HomeOp(&home), datadir.OwnerOp(record.Incarnation{1, 2}), datadir.TransitOp(&datadir.Transit{To: id})} {
 		if want, err := os.ReadFile("testdata/" + op.Key + ".v1"); !bytes.Equal(op.Value, want) {
 			t.Errorf("%s is %q, want %q: %v", op.Key, op.Value, want, err)
 		}

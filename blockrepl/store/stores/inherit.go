@@ -48,6 +48,9 @@ func (s *Set) LogOf(f *disks.Found) (*FoundLog, error) {
 	if errors.Is(err, ErrNoLog) {
 		c, err = s.findLog(f, f.Volume)
 	}
+	if err == nil {
+		c, err = s.lastUsed(c)
+	}
 	if err != nil {
 		return nil, err
 	}

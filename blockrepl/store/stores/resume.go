@@ -77,6 +77,7 @@ func (s *Set) Resume(anchor *journal.Log) (c Copy, err error) {
 	} else if loss != "" && s.isTrustedWitness(&kept.Hard) && own.Hard.State.Compare(&kept.Hard.State.Roster) <= 0 {
 		return s.Replace(c.Store, kept, loss) // the anchor has all its votes, so only its old image is in doubt
 	}
+	c.Store.EndTransit(c.Log) // a crash may have interrupted a move
 	votedDetached := datadir.VoteOf(&kept.Hard) != home.Vote
 	if loss == "" && !votedDetached {
 		c.Anchor.home, c.Anchor.sizeBytes = home, kept.ClientMap.Size
