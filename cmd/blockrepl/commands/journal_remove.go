@@ -27,7 +27,7 @@ func journalRemoveCommand() *cli.Command {
 		Description: `Removes everything that the journal of a stopped server keeps of VOLUME, for ever: records,
 quarantines, and that there ever was such a volume. That frees the space. It leaves the image:
 remove that yourself. "blockrepl volume remove VOLUME --no-majority" then frees the name.
-Records and snapshots on a [[disk]] are deleted once the server runs again.
+The running server deletes the records and snapshots on a [[disk]] once the image is gone.
 
 Use it only for a retired volume, and on all its servers. If the others still have the volume,
 this server's copy is distrusted and must be resynced, as if it had lost its disk.
