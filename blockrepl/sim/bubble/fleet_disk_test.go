@@ -155,7 +155,10 @@ func TestOnlyCopySurvivesAPowerCutAtAnyCallOfItsMove(t *testing.T) {
 	inFleetOf(t, seedOf(), 1, 2, withDrives(2), func(f *fleet) {
 		a := f.host("a")
 		f.create("sole", client.CreateRequest{})
-		for at, cut := int64(1), true; cut; at++ {
+		// The image moves first. The calls for the log are only sampled, because each round adds to them.
+		// TestPowerCutAtEveryStepOfAMoveLeavesOneWholeCopy cuts at each of those.
+		const imageCalls = 40
+		for at, cut := int64(1), true; cut; at += 1 + max(0, at-imageCalls)/2 {
 			f.settle()
 			from, p := a.diskOf("sole"), a.process()
 			var calls atomic.Int64
