@@ -74,8 +74,7 @@ type RecoverReport struct {
 	UUID    string     `json:"uuid,omitempty"` // the volume's new id; "" in a dry run
 	Image   FoundImage `json:"image"`          // the image from which the volume is made
 	Members []string   `json:"members"`        // the ids of the volume's servers
-	// Warnings name the writes, servers and options that the recovered volume lacks, beyond the writes in the lost
-	// journal.
+	// Warnings name the writes, servers and options that the recovered volume lacks.
 	Warnings []string `json:"warnings,omitempty"`
 }
 
