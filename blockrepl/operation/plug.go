@@ -33,6 +33,8 @@ type Plug struct {
 	Cordoned func(ctx context.Context, r *client.CordonReport, servers []string)
 	// Moves adds what the feature still holds on a server to the report for which a drain waits.
 	Moves func(ctx context.Context, r *client.MoveReport, server string)
+	// DiscardsAtOnce reports whether the feature would delete a volume for good as soon as the volume is removed.
+	DiscardsAtOnce func(context.Context, record.VolumeID) bool
 
 	// Status adds to this server's status, which has no volumes yet.
 	Status func(*client.Status)

@@ -10,9 +10,11 @@
 package team
 
 import (
+	"context"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // service runs the operations on one server.
@@ -23,7 +25,12 @@ func Plug(h *operation.Host) operation.Plug {
 	s := &service{host: h}
 	return operation.Plug{Start: s.serveTemplatesVersion, Routes: s.routes, Guards: s.guards(), Audit: s.newRecorder,
 		Report: s.addToReport, VolumeFacts: s.addProjectToVolume, Line: s.addProjectToLine,
-		ClusterStatus: s.addProjectsToStatus, List: s.addProjectsToList, Metrics: s.exportProjects}
+		ClusterStatus: s.addProjectsToStatus, List: s.addProjectsToList, Metrics: s.exportProjects,
+		DiscardsAtOnce: s.isTooLargeToKeep}
+}
+
+func (s *service) isTooLargeToKeep(ctx context.Context, id record.VolumeID) bool {
+	return s.host.Server.Projects().Retained.IsTooLargeToKeep(ctx, id)
 }
 
 func (s *service) routes() []operation.Route {

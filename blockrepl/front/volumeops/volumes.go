@@ -66,13 +66,15 @@ func (s *service) removesHere(t operation.Target) bool {
 func (s *service) remove(ctx context.Context, t operation.Target, q client.RemoveRequest) (out client.RemoveReport, err error) {
 	skip := lifecycle.Override{Clients: q.Force || q.Disconnect, Majority: q.Force || q.NoMajority, Loss: q.Force || q.AcceptLoss}
 	v := s.host.Local(t)
-	tooLarge := v != nil && !q.Copy && s.host.Server.Projects().Retained.IsTooLargeToKeep(ctx, v.ID())
+	forGood := v != nil && !q.Copy && slices.ContainsFunc(s.host.Plugs, func(p operation.Plug) bool {
+		return p.DiscardsAtOnce != nil && p.DiscardsAtOnce(ctx, v.ID())
+	})
 	kept, err := s.host.Server.Lifecycle().RemoveWith(ctx, lifecycle.Removal{Name: t.Name, ID: t.ID, Skip: skip, Copy: q.Copy, DryRun: q.DryRun})
 	if err != nil {
 		return out, err
 	}
 	out.Volume = t.Name
-	if kept && !tooLarge {
+	if kept && !forGood {
 		out.KeptSeconds = int64(lifecycle.RemovedKept.Seconds())
 	}
 	return out, nil
