@@ -64,22 +64,33 @@ func (s *snapshots) fetches() bool { return s.Incoming != nil && !s.Incoming.Loc
 // bytes freed. It may take long. It is interrupted if a fetch of a snapshot from another server begins.
 func (p *Store) Compact(ctx context.Context) (freed int64, err error) {
 	thinned := p.thinnedBytes.Load()
-	defer p.thinnedBytes.Add(-thinned)
+	pending := thinned // the part that a later compaction may still free
+	defer func() { p.thinnedBytes.Add(pending - thinned) }()
 	var list []Snapshot
+	var fetches bool
 	p.change(func() {
-		list = p.snapshots.compactable()
-		p.mayCompact.Store(p.snapshots.fetches()) // stays set during a fetch, because the end of a fetch does not set it
+		list, fetches = p.snapshots.compactable(), p.snapshots.fetches()
+		p.mayCompact.Store(fetches) // stays set during a fetch, because the end of a fetch does not set it
 	})
 	var putOff *waste
 	defer func() { p.putOff.Store(putOff) }()
-	if list == nil || p.pinned.Load() || !p.mayWaste() {
+	if fetches || list != nil && p.pinned.Load() {
+		return 0, nil
+	}
+	if list == nil || !p.mayWaste() {
+		pending = 0
 		return 0, nil
 	}
 	d := p.space.Load().Disk()
 	list, w, err := p.estimate(ctx, list, d)
-	switch {
-	case err != nil || len(list) < 2 || !w.gains(d, partsMost):
+	if err != nil {
 		return 0, err
+	}
+	pending = min(thinned, w.gain())
+	switch {
+	case len(list) < 2 || !w.gains(d, partsMost):
+		pending = 0
+		return 0, nil
 	case !w.worthwhile(d, p.pauseIsOver()):
 		putOff = &w
 		return 0, nil
@@ -91,6 +102,7 @@ func (p *Store) Compact(ctx context.Context) (freed int64, err error) {
 	if err := p.storeAllAgain(ctx, list); err != nil {
 		return 0, err
 	}
+	pending = 0
 	p.Tidy(0) // frees the earlier copy, which the compaction's own view has pinned
 	p.pausesUntil.Store(new(time.Now().Add(max(pauseLeast, time.Duration(w.needed>>20)*pausePerMiB))))
 	return w.gain(), nil

@@ -83,7 +83,7 @@ type Store struct {
 	mayCompact, compacting atomic.Bool
 	pinned                 atomic.Bool // an open view still reads old contents that a compaction has replaced, so no new compaction starts
 	// fetchedBefore is the size of the log of layers when the last compaction began. thinnedBytes is the size of the
-	// enclosed snapshots that were dropped, until Compact has tried to free it.
+	// enclosed snapshots that were dropped, until Compact has freed it or found it needed.
 	fetchedBefore, thinnedBytes atomic.Int64
 	// putOff is the estimate of a compaction that waits for space or for a better gain, or nil.
 	putOff      atomic.Pointer[waste]

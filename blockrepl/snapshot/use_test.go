@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 )
@@ -54,5 +55,26 @@ func TestDroppedHistoryCountsOnlyIfCompactionCannotFreeIt(t *testing.T) {
 		if r.compactAll(); r.Use().Named/part != want {
 			t.Errorf("stride %d: %+v after the compaction, want %d parts", stride, r.Use(), want)
 		}
+	}
+}
+
+// Bug: dropped history counted again as soon as its compaction had to wait.
+func TestDroppedHistoryDoesNotCountWhileItsCompactionWaits(t *testing.T) {
+	const part = 64 << 10
+	r := fileRig(t, 1<<20)
+	r.writeNoise(0, part)
+	r.take("golden")
+	for minute := range 5 {
+		r.writeNoise(0, part)
+		r.auto(minute, time.Hour)
+	}
+	r.giveFirst()
+	free := r.free.Swap(10)
+	if _, err := r.Compact(t.Context()); !errors.Is(err, ErrNoSpace) || r.Use().Named/part != 1 {
+		t.Errorf("%+v while the compaction waits, want one part: %v", r.Use(), err)
+	}
+	r.free.Store(free)
+	if r.compactAll(); r.Use().Named/part != 1 {
+		t.Errorf("%+v after the compaction, want one part", r.Use())
 	}
 }
