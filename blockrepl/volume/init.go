@@ -142,7 +142,7 @@ func (v *Volume) Init(ctx context.Context, mode string, from Loader) (out client
 	if v.Image == nil {
 		return out, fmt.Errorf("%w: %w", replica.ErrRefused, v.closed())
 	}
-	if err := v.checkNotFound(); err != nil {
+	if err := v.checkInit(mode); err != nil {
 		return out, err
 	}
 	if !v.initializing.CompareAndSwap(false, true) {
@@ -184,14 +184,30 @@ func (v *Volume) PlanInit(ctx context.Context, mode string) (out client.InitRepo
 	case err != nil:
 	case v.Image == nil:
 		err = fmt.Errorf("%w: %w", replica.ErrRefused, v.closed())
-	case v.checkNotFound() != nil:
-		err = v.checkNotFound()
+	case v.checkInit(mode) != nil:
+		err = v.checkInit(mode)
 	case status.Blank:
 		_, err = v.Command(ctx, func(id uint64) replica.Event { return replica.InitStart{ID: id, DryRun: true} })
 	case mode != client.InitCopy:
 		err = fmt.Errorf("%w: the volume exists, in epoch %v", replica.ErrRefused, status.Epoch)
 	}
 	return client.InitReport{Volume: v.Name(), Content: mode, SizeBytes: status.Size, Existed: !status.Blank}, err
+}
+
+// checkInit refuses an init that would lose data which `volume recover` can bring back.
+func (v *Volume) checkInit(mode string) error {
+	if _, adopted := v.host.Disks.Adopted(v.opt.Image); adopted || mode != client.InitKeep {
+		return v.checkNotFound()
+	}
+	d, _, err := v.host.Disks.Foreign(v.opt.Image)
+	if err != nil {
+		return fmt.Errorf("%w: read the description of its image: %w", replica.ErrRefused, err)
+	}
+	if disk := v.host.Stores.DiskOfForgottenLog(d.Volume); disk != "" {
+		return fmt.Errorf("%w: disk %s has the volume's last writes and snapshots, which init would discard; "+
+			"stop this server, delete the link %s, start the server, and type: blockrepl volume recover %s", replica.ErrRefused, disk, v.opt.Image, v.Name())
+	}
+	return nil
 }
 
 // prepareImage writes the image's initial content. It has exclusive access, because after InitStart this server neither

@@ -164,6 +164,7 @@ func (v opener) load(log *journal.Log) (saved.Start, datadir.Image, error) {
 	v.log.Store(log)
 	v.published.uuid.Store(&start.Hard.State.UUID)
 	start.DistrustReason = v.host.Data.HighWater.Forgotten(log, &start)
+	start.DistrustReason = cmp.Or(v.host.Stores.Outdated(&start), start.DistrustReason)
 	if start.DistrustReason != "" && !v.retried {
 		v.logr.Warn("this server forgot what it had acknowledged; it must be resynced", "reason", start.DistrustReason)
 	}

@@ -232,10 +232,10 @@ func (m *machine) hasFound(v *ledger, disk string) bool {
 	})
 }
 
-// strayLog objects if a sweep leaves a log on a drive that no anchor names. The process must have no found image.
+// strayLog objects if a log that no anchor names would stay on a drive for ever. The process must have no found image.
 func strayLog(p *process) string {
 	set := p.srv.Host().Stores
-	set.Sweep()
+	set.SweepAhead(stores.UnexplainedKept)
 	for _, st := range set.All()[1:] {
 		used, err := set.Residents(st)
 		for _, id := range used {

@@ -245,7 +245,22 @@ func (s *Set) forgetFound(l link) {
 	_ = removeAll(s.o.Host, handle) // at worst the image is found again after its deletion
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.settleLocked(handle)
+}
+
+// settleLocked drops an image that was deleted or taken over from the list of found images.
+func (s *Set) settleLocked(handle string) {
+	if f, ok := s.found[handle]; ok {
+		s.settled[f.Volume], s.settled[f.RecoveredAs] = true, true
+	}
 	delete(s.found, handle)
+}
+
+// Settled reports whether a found image of the volume was deleted or taken over since the server has started.
+func (s *Set) Settled(volume record.VolumeID) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.settled[volume]
 }
 
 // Adopt durably makes a vacant handle a second link to the found image f. The caller must not trust the image's
@@ -288,7 +303,7 @@ func (s *Set) DiscardFound(handle string) error {
 	err := s.o.Host.Rename(handle, filepath.Join(s.dir, deletedPrefix+l.file()+foundSuffix))
 	if err == nil {
 		s.mu.Lock()
-		delete(s.found, handle)
+		s.settleLocked(handle)
 		s.mu.Unlock()
 	}
 	s.changing.Unlock()

@@ -42,6 +42,7 @@
 //	inherit.go  gives a recovered volume the last writes and the snapshots of its image
 //	rescue.go   notices deleted files, and replaces the store
 //	sweep.go    deletes the logs that no copy uses
+//	stray.go    judges the logs that no anchor names
 //	drained.go  closes the store of a drained disk
 //	space.go    the free space of a store
 //

@@ -23,7 +23,7 @@ func (s *Set) CloseDrained(ctx context.Context, st *Store, unused func() bool) e
 	if !unused() {
 		return nil
 	}
-	s.sweepSoon(st)
+	s.sweepSoon(st, 0)
 	s.mu.Lock()
 	if sl := s.slots[st.ID]; sl.store == st && st.Err() == nil {
 		sl.detached = true

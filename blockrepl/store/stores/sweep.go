@@ -1,10 +1,12 @@
 package stores
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
@@ -12,13 +14,14 @@ import (
 )
 
 // Comes from: the deletion of a volume, the opening of a store, and a timer. Does: deletes the logs that a removal, a
-// rebuild or an interrupted move has left behind. It spares the logs of found images, which have their last writes and
-// their snapshots, and those of images that the data directory's journal has forgotten.
+// rebuild or an interrupted move has left behind. Goes to: stray.go, which judges each log that no anchor names.
 
 // holds counts the users of the logs in a store that no anchor names yet.
 type holds struct {
 	sweeping chan struct{} // a lock, held during a sweep
 	sweeps   disks.Gate    // limits the wait for a sweep; never shut
+	// doubted has the time since which each unexplained log has been kept. It is guarded by sweeping.
+	doubted map[record.VolumeID]time.Time
 
 	mu    sync.Mutex // guards count
 	count map[record.VolumeID]int
@@ -59,9 +62,9 @@ func (h *holds) list() (ids []record.VolumeID) {
 // Keep protects a volume's logs in the store from the sweep, until release is called.
 func (st *Store) Keep(id record.VolumeID) (release func()) { return st.holds.add(id) }
 
-// Hold is like Store.Keep, but first calls CheckVacant.
+// Hold is like Store.Keep, but refuses if st has a log of the volume that must not be replaced.
 func (s *Set) Hold(st *Store, id record.VolumeID) (release func(), err error) {
-	if err := s.CheckVacant(st, id, ""); err != nil {
+	if err := cmp.Or(s.CheckVacant(st, id, ""), s.checkNotNewer(st, id)); err != nil {
 		return nil, err
 	}
 	return st.Keep(id), nil
@@ -97,32 +100,35 @@ func (s *Set) Drop(id record.VolumeID) error {
 	s.o.Data.HighWater.Drop(datadir.SnapshotLogID(id))
 	for _, st := range s.All()[1:] {
 		if st.ID == home {
-			s.sweepSoon(st, id)
+			s.sweepSoon(st, 0, id)
 		}
 	}
 	return errors.Join(s.Data.Sums.Remove(id), s.Data.Changes.Remove(id))
 }
 
 // Sweep deletes the logs on the disks that belong to no copy and to no found image. It waits only briefly for each disk.
-func (s *Set) Sweep() {
+func (s *Set) Sweep() { s.SweepAhead(0) }
+
+// SweepAhead is like Sweep, as if the time ahead had passed.
+func (s *Set) SweepAhead(ahead time.Duration) {
 	for _, st := range s.All()[1:] {
-		s.sweepSoon(st)
+		s.sweepSoon(st, ahead)
 	}
 }
 
 // sweepSoon sweeps st. deleted names the volumes whose anchors were just deleted on purpose.
-func (s *Set) sweepSoon(st *Store, deleted ...record.VolumeID) {
+func (s *Set) sweepSoon(st *Store, ahead time.Duration, deleted ...record.VolumeID) {
 	_ = st.holds.sweeps.Try(func() { // a late sweep continues, and the next one is skipped meanwhile
-		if err := s.sweep(st, deleted); err != nil && st.Err() == nil && s.running.Err() == nil {
+		if err := s.sweep(st, ahead, deleted); err != nil && st.Err() == nil && s.running.Err() == nil {
 			s.o.Logger.Warn("unused logs cannot be deleted yet, and keep taking disk space", "disk", st.Disk, "err", err)
 		}
 	})
 }
 
-func (s *Set) sweep(st *Store, deleted []record.VolumeID) error {
+func (s *Set) sweep(st *Store, ahead time.Duration, deleted []record.VolumeID) error {
 	st.holds.sweeping <- struct{}{}
 	defer func() { <-st.holds.sweeping }()
-	used, err := s.usedLogs(st, deleted)
+	used, err := s.usedLogs(st, ahead, deleted)
 	if used == nil {
 		return err
 	}
@@ -141,7 +147,7 @@ func (s *Set) sweep(st *Store, deleted []record.VolumeID) error {
 }
 
 // usedLogs returns the ids of the logs that must stay in st, or nil if that cannot be known now.
-func (s *Set) usedLogs(st *Store, deleted []record.VolumeID) (map[record.VolumeID]bool, error) {
+func (s *Set) usedLogs(st *Store, ahead time.Duration, deleted []record.VolumeID) (map[record.VolumeID]bool, error) {
 	set := s.disks.Load()
 	if !set.Searched(st.Disk) {
 		return nil, nil
@@ -155,12 +161,19 @@ func (s *Set) usedLogs(st *Store, deleted []record.VolumeID) (map[record.VolumeI
 		return nil, err
 	}
 	images := sync.OnceValues(func() (own, foreign disks.ImageVolumes) { return set.VolumesServedBy(st.Disk) })
+	var doubted []record.VolumeID
 	for _, id := range ids {
-		home, err := s.HomeOf(id)
-		if err != nil || home == st.ID || s.imageNeeds(st, id, slices.Contains(deleted, id), images) {
+		if slices.Contains(volumes, id) {
+			continue
+		}
+		switch s.judge(st, id, slices.Contains(deleted, id), images) {
+		case needed:
 			volumes = append(volumes, id)
+		case unexplained:
+			doubted = append(doubted, id)
 		}
 	}
+	volumes = append(volumes, s.stillKept(st, doubted, ahead)...)
 	used := map[record.VolumeID]bool{}
 	for _, id := range volumes {
 		for _, log := range append(snapshotLogs(id), id) {
@@ -168,20 +181,6 @@ func (s *Set) usedLogs(st *Store, deleted []record.VolumeID) (map[record.VolumeI
 		}
 	}
 	return used, nil
-}
-
-// imageNeeds reports whether a log in st that no anchor names may have the last writes of an image.
-func (s *Set) imageNeeds(st *Store, id record.VolumeID, deleted bool, images func() (own, foreign disks.ImageVolumes)) bool {
-	_, owner, err := st.ownedLog(id)
-	if err != nil || !owner.IsZero() && owner != s.o.Data.Identity.Incarnation {
-		_, foreign := images()
-		return foreign.MayHave(id)
-	}
-	if owner.IsZero() || deleted || s.hasState(id) {
-		return false
-	}
-	own, _ := images() // the operator may still put the data directory's journal back
-	return own.MayHave(id)
 }
 
 // hasState reports whether the data directory's journal has the state of a created volume.

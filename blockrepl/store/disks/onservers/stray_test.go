@@ -1,0 +1,158 @@
+package disks_test
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// startWith starts the server with these disks, and waits past a sweep.
+func (h *host) startWith(list ...disks.Config) {
+	change := h.Change
+	h.Change = func(o *server.Options) {
+		change(o)
+		o.Disks = list
+	}
+	h.Start(0)
+	time.Sleep(time.Minute)
+}
+
+func (h *host) snapshotAndWrite() {
+	h.PutDay("v", "monday", "m")
+	h.write(0, "v", "second")
+}
+
+// recoversWhole checks that a recovery brings back what snapshotAndWrite has stored.
+func (h *host) recoversWhole() {
+	h.T.Helper()
+	h.Must(h.Operator(0).Recover(h.T.Context(), client.RecoverRequest{Volume: "v"}))
+	h.serves()
+	h.reads(0, "v", "second")
+	h.Must(h.Operator(0).Rollback(h.T.Context(), "v", client.RollbackRequest{To: "m"}))
+	h.reads(0, "v", "first")
+}
+
+func (h *host) hasLog(disk string, id record.VolumeID) bool {
+	has, err := h.Servers[0].Host().Stores.OnDisk(disk).Journal.Has(id)
+	h.Must(nil, err)
+	return has
+}
+
+// reinstallWithOnlyTheLog puts the log on a disk of its own, as a thin pool does, and reinstalls the server with only that disk.
+func (h *host) reinstallWithOnlyTheLog() (both []disks.Config, id record.VolumeID) {
+	both = []disks.Config{{Name: "d0", Path: h.disk}, {Name: "logs", Path: h.T.TempDir()}}
+	h.snapshotAndWrite()
+	h.Must(nil, h.Servers[0].UseDisks(both))
+	st, err := h.Servers[0].Host().Stores.For("logs")
+	h.Must(nil, err)
+	v := h.Servers[0].Volume("v")
+	h.Must(nil, v.MoveStore(h.T.Context(), st))
+	h.Kill(0)
+	h.Must(nil, os.RemoveAll(h.data))
+	h.startWith(both[1])
+	return both, v.ID()
+}
+
+func TestLogWaitsForTheDiskOfItsImage(t *testing.T) {
+	onHost(t, true, func(t *testing.T, h *host) {
+		both, id := h.reinstallWithOnlyTheLog()
+		h.Must(nil, h.Servers[0].UseDisks(both))
+		h.await("the image is found", func() bool { return len(h.set().Found()) == 1 })
+		h.recoversWhole()
+		h.await("the old log is deleted", func() bool { return !h.hasLog("logs", id) })
+	})
+}
+
+func TestUnexplainedLogGoesAfterItsTime(t *testing.T) {
+	onHost(t, true, func(t *testing.T, h *host) {
+		_, id := h.reinstallWithOnlyTheLog()
+		isGone := func() bool {
+			h.Servers[0].Host().Stores.SweepAhead(stores.UnexplainedKept - 90*time.Second)
+			return !h.hasLog("logs", id)
+		}
+		if isGone() {
+			t.Fatal("the log was deleted early")
+		}
+		h.await("the log is deleted", isGone)
+	})
+}
+
+// restoreFromBeforeTheUpgrade gives a host without disks a volume as release 0.5.0 leaves it on a disk. It upgrades the disk,
+// calls snapshotAndWrite, and starts on the data directory from before the upgrade.
+func (h *host) restoreFromBeforeTheUpgrade() disks.Config {
+	ctx, disk := h.T.Context(), disks.Config{Name: "d0", Path: h.T.TempDir()}
+	identity, backup := filepath.Join(h.data, "identity"), filepath.Join(h.T.TempDir(), "backup")
+	released, err := os.ReadFile(identity)
+	h.Must(nil, err)
+	h.Must(h.Operator(0).Remove(ctx, "v", client.RemoveRequest{}))
+	h.Stop(0, true)
+	h.startWith(disk)
+	h.Must(h.Servers[0].CreateVolume(ctx, volume.Options{Name: "v", Size: 1 << 20}, true))
+	h.write(0, "v", "first")
+	h.Must(nil, h.Servers[0].Volume("v").MoveStore(ctx, h.Servers[0].Host().Stores.Data))
+	h.Stop(0, true)
+	h.Must(nil, errors.Join(os.WriteFile(identity, released, 0o600), os.CopyFS(backup, os.DirFS(h.data))))
+
+	h.startWith(disk)
+	h.Must(nil, h.Servers[0].Storage().Upgrade())
+	h.await("the log is on the disk", func() bool { return !h.Servers[0].Volume("v").Store().IsData() })
+	h.snapshotAndWrite()
+	h.Stop(0, true)
+	h.Must(nil, errors.Join(os.RemoveAll(h.data), os.Rename(backup, h.data)))
+	h.startWith(disk)
+	return disk
+}
+
+func TestLogOutlivesADataDirectoryFromBeforeTheUpgrade(t *testing.T) {
+	onHost(t, false, func(t *testing.T, h *host) {
+		disk := h.restoreFromBeforeTheUpgrade()
+		h.Must(nil, h.Servers[0].Storage().Upgrade())
+		if err := h.Servers[0].Volume("v").MoveStore(t.Context(), h.Servers[0].Host().Stores.OnDisk("d0")); err == nil {
+			t.Error("a second upgrade has replaced the newer log")
+		}
+		h.Stop(0, true)
+		h.Must(nil, os.RemoveAll(h.data))
+		h.startWith(disk)
+		h.recoversWhole()
+	})
+}
+
+func TestDataDirectoryFromBeforeTheUpgradeIsDistrustedOnce(t *testing.T) {
+	onHost(t, false, func(t *testing.T, h *host) {
+		h.restoreFromBeforeTheUpgrade()
+		h.needsTheOperator("older than the copy's log on disk d0")
+		h.Stop(0, true)
+		h.Start(0)
+		h.serves()
+	})
+}
+
+func TestInitRefusesToDiscardASurvivingLog(t *testing.T) {
+	onHost(t, true, func(t *testing.T, h *host) {
+		disk := disks.Config{Name: "d0", Path: h.disk}
+		h.snapshotAndWrite()
+		h.Kill(0)
+		h.Must(nil, os.RemoveAll(filepath.Join(h.data, "journal")))
+		h.startWith(disk)
+		for _, dry := range []bool{true, false} {
+			_, err := h.Operator(0).Init(t.Context(), "v", client.InitRequest{Content: client.InitKeep, DryRun: dry})
+			if err == nil || !strings.Contains(err.Error(), "delete the link "+h.handle) {
+				t.Fatalf("got %v, want a refusal with the way out", err)
+			}
+		}
+		h.Stop(0, true)
+		h.Must(nil, os.Remove(h.handle))
+		h.startWith(disk)
+		h.recoversWhole()
+	})
+}
