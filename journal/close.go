@@ -36,6 +36,7 @@ func (j *Journal) Abandon(cause error) {
 		return
 	}
 	j.abandon.Do(func() {
+		j.givenUp.Store(true)
 		j.stop.fail(cmp.Or(cause, errors.New("it was abandoned"))) // first, so that no interrupted sync counts as done
 		closing := j.closed.Swap(true)
 		j.gate.shut()

@@ -49,6 +49,7 @@ type Journal struct {
 	failed  chan struct{} // closed once failure is set
 
 	abandon   sync.Once
+	givenUp   atomic.Bool   // set by Abandon before it fails the journal
 	abandoned chan struct{} // closed by Abandon
 
 	users  users

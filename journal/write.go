@@ -495,7 +495,9 @@ func (j *Journal) fail(cause error) {
 	}
 	if j.failure.CompareAndSwap(nil, &err) {
 		close(j.failed)
-		j.o.Logger.Error("journal failed", "dir", j.o.Dir, "err", err)
+		if !j.givenUp.Load() { // the caller of Abandon knows the cause, which need not be a fault
+			j.o.Logger.Error("journal failed", "dir", j.o.Dir, "err", err)
+		}
 	}
 }
 
