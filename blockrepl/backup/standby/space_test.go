@@ -54,6 +54,10 @@ func TestStandbyNeedsSpaceOnlyForTheDataOfItsSource(t *testing.T) {
 		}
 		write(1<<20, 10<<20) // the standby's own data is no free space
 		b.awaitFollowed(a, "db")
+		w.await("that the disk holds only the image and the records, and no spare journal file", func() bool {
+			disk, _ := b.Servers[0].Host().Disks.Get("d0")
+			return disk.TotalBytes-disk.FreeBytes < 24<<20
+		})
 		b.leaveFree(reserve + 24<<20) // enough for the data, but the disk would then count as full
 		write(11<<20, 5<<20)
 		w.await("a status that names the lack of space", func() bool {
