@@ -34,6 +34,13 @@ func newRecorded(t *testing.T, size int64) *recorded {
 	}
 	c.img.UseSums(sumstest.Table())
 	c.record = changes.NewStore(sumstest.New(), "changes").Open(changes.Options{ID: func() record.VolumeID { return record.VolumeID{1} }})
+	// A lock belongs to the bubble of its first use, and the tests use the copy in several bubbles and outside them.
+	if err := c.img.Sync(); err != nil {
+		t.Fatal(err)
+	}
+	if view, err := c.record.Since(0); err == nil {
+		view.Close()
+	}
 	return c
 }
 

@@ -75,6 +75,10 @@ func openImage(t *testing.T, size int64) *image.Image {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { im.Close() })
+	// The first sync ties the image's lock to this goroutine's bubble, or to none, so that the cleanup can take it.
+	if err := im.Sync(); err != nil {
+		t.Fatal(err)
+	}
 	return im
 }
 
