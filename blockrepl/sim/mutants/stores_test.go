@@ -18,7 +18,7 @@ var diskStores = area{"blockrepl", []mutation{
 		{"MustExist: mustExist, Abandonable: true", "Abandonable: true"},
 	}},
 	{"keep the log of a rebuilt copy", test("TestLogsOfARebuiltOrDeletedCopyLeaveTheDisk"), edits{
-		{"err != nil || home == st.ID ||", `err != nil || home != "" ||`},
+		{"if err != nil || home == st.ID {", `if err != nil || home != "" {`},
 	}},
 	{"move a log without its anchor", test("TestPowerCutAtEveryStepOfAMoveLeavesOneWholeCopy"), edits{
 		{"err = m.anchor.Save(m.records.to.Last())", ""},
