@@ -15,7 +15,7 @@ import (
 // Comes from: `volume recover`. Does: checks that a found image still matches the log on its disk, and decides what the new
 // volume inherits. Goes to: package stores, which copies the logs.
 
-const acceptLossAdvice = "add --accept-loss to recover the volume without them"
+const acceptLossAdvice = "correct the cause and repeat the command; if you cannot, add --accept-loss to recover the volume without them"
 
 func withoutLog(why error) string {
 	return fmt.Sprintf("the volume lacks its last writes and its snapshots: %v", why)
