@@ -18,7 +18,19 @@ type Project struct {
 	Use      ProjectUse   `json:"use"`      // what counts against those limits now
 	// Retained is the disk space that the project takes beside its volumes. Servers before 0.6.0 leave it out.
 	Retained ProjectRetained `json:"retained,omitzero"`
+	// Archived is the space that the project's backups take. Servers before 0.6.0 leave it out.
+	Archived ProjectArchived `json:"archived,omitzero"`
 }
+
+// ProjectArchived is the space that a project's backups took in the archive at the last count, beside its bound.
+type ProjectArchived struct {
+	BoundBytes   int64 `json:"bound_bytes,omitempty"`   // 0 means no bound
+	Bytes        int64 `json:"bytes,omitempty"`         // the backups of living and removed volumes
+	RemovedBytes int64 `json:"removed_bytes,omitempty"` // the part of that sum which belongs to removed volumes
+}
+
+// IsExceeded reports whether the backups exceed their bound. The servers then pause the project's uploads.
+func (a ProjectArchived) IsExceeded() bool { return a.BoundBytes > 0 && a.Bytes > a.BoundBytes }
 
 // ProjectQuota holds the limits of a project. 0 means no limit.
 type ProjectQuota struct {
@@ -122,6 +134,8 @@ type ProjectRequest struct {
 	// RetainedBytes bounds the project's snapshots, history and removed volumes on each server. 0 lifts the bound, and -1
 	// sets the default. Servers before 0.6.0 reject this field.
 	RetainedBytes *int64 `json:"retained_bytes,omitempty"`
+	// ArchivedBytes bounds the project's backups in the archive. 0 lifts the bound. Servers before 0.6.0 reject this field.
+	ArchivedBytes *int64 `json:"archived_bytes,omitempty"`
 }
 
 // AppliedTo returns quota with the limits that the request sets.

@@ -16,6 +16,7 @@ type ProjectSpec struct {
 
 	Use        *ProjectUse      `json:"use,omitempty"`        // read-only, and ignored
 	Retained   *ProjectRetained `json:"retained,omitempty"`   // read-only, and ignored
+	Archived   *ProjectArchived `json:"archived,omitempty"`   // read-only, and ignored
 	Volumes    []ProjectVolume  `json:"volumes,omitempty"`    // read-only, and ignored
 	Incomplete string           `json:"incomplete,omitempty"` // read-only, and ignored
 }
@@ -29,6 +30,7 @@ type ProjectQuotaSpec struct {
 	BandwidthBytes *int64 `json:"bandwidth_bytes,omitempty"` // the ceiling for each volume's bytes per second
 	// RetainedBytes bounds the project's snapshots, history and removed volumes on each server. -1 sets the default.
 	RetainedBytes *int64 `json:"retained_bytes,omitempty"`
+	ArchivedBytes *int64 `json:"archived_bytes,omitempty"` // the bound for the project's backups in the archive
 }
 
 // ProjectFlags are the parameters of PutProject and PatchProject.
