@@ -41,6 +41,8 @@ type HeartbeatEntry struct {
 	// Suspended is set if the volume takes no writes at this server. Servers that it cannot reach may have later
 	// records.
 	Suspended bool `json:"suspended,omitempty"`
+	// Lacks is the checksum of the archive's last record if this server is the master and does not have that record, or 0.
+	Lacks uint64 `json:"lacks,string,omitempty"`
 	// Ended is zero while the server still reports the volume as live. Afterwards it is the time of the last heartbeat
 	// that did so, in Unix nanoseconds.
 	Ended int64 `json:"ended,omitempty"`
@@ -144,6 +146,8 @@ type HeartbeatWriter struct {
 	checked time.Time // when name was last found in the period's servers object
 
 	twin   twin
+	other  otherPeriod
+	copied bool      // the last CheckTwin has read a heartbeat of this run that this process never stored
 	reread time.Time // when CheckTwin last read the heartbeat
 	putAt  time.Time // when the last attempt to store a heartbeat ended
 	intact bool      // the last CheckTwin has read the last heartbeat of this writer
@@ -163,7 +167,7 @@ type entryList struct {
 func NewHeartbeatWriter(s objstore.Store, k Key, server record.Incarnation) *HeartbeatWriter {
 	h := fnv.New64a()
 	h.Write(server[:])
-	return &HeartbeatWriter{store: s, key: k, server: Hex16(h.Sum64()), run: rand.Uint64()}
+	return &HeartbeatWriter{store: s, key: k, server: Hex16(h.Sum64()), run: rand.Uint64(), other: otherPeriod{listed: time.Now()}}
 }
 
 // Put stores a heartbeat that reports the volumes of live as live, and all earlier ones as ended. now is the server's

@@ -295,6 +295,8 @@ type News struct {
 	Committed record.Seq
 	// Twin is set while a server of the volume reports that a running copy of it uses the archive too.
 	Twin bool
+	// Lacks holds the checksums of archived records that a master, living or not, has reported not to have.
+	Lacks []uint64
 
 	Digests  []uint64 // one for each reporting server; it changes with the manifest or description
 	segments []LogSegment
@@ -315,6 +317,9 @@ func (h *Heartbeats) Of(id record.VolumeID) (news News) {
 		signs = append(signs, sign)
 		news.Seen = Later(news.Seen, sign.Time)
 		news.Twin = news.Twin || b.report.holds(time.Now())
+		if n.Lacks != 0 {
+			news.Lacks = append(news.Lacks, n.Lacks)
+		}
 		news.Digests = append(news.Digests, n.Digest)
 		if n.Ended == 0 && time.Since(b.arrived) < LiveFor {
 			news.add(n)

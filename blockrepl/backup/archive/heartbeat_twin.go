@@ -73,7 +73,7 @@ func (w *HeartbeatWriter) AssumeTwin() {
 // Call CheckTwin before each Put, because Put erases the evidence. A conditional Put would save the read, but some
 // stores ignore the condition.
 func (w *HeartbeatWriter) CheckTwin(ctx context.Context) (lives, gone bool) {
-	w.intact = false
+	w.intact, w.copied = false, false
 	name := w.name
 	if !anyLive(w.entries) {
 		if !w.twin.lives {
@@ -93,7 +93,13 @@ func (w *HeartbeatWriter) CheckTwin(ctx context.Context) (lives, gone bool) {
 		w.twin.seen = w.twin.seen.Add(outage)
 	}
 	w.reread = time.Now()
-	if h.Run == w.run && h.Count > w.count { // this machine was copied or put back together with its memory
+	w.copied = h.Run == w.run && h.Count > w.count
+	if h.Run == w.run && !w.copied {
+		if other := w.readOtherPeriod(ctx, name); other != nil {
+			h, w.copied = *other, other.Run == w.run
+		}
+	}
+	if w.copied { // this machine was copied or put back together with its memory
 		w.run = rand.Uint64()
 	}
 	w.intact = err == nil && h.Run == w.run && h.Count == w.count
@@ -101,6 +107,10 @@ func (w *HeartbeatWriter) CheckTwin(ctx context.Context) (lives, gone bool) {
 	w.twin = w.twin.after(&h, w.run, time.Now())
 	return w.twin.lives, wasSeen && w.twin.seen.IsZero()
 }
+
+// WasCopied reports whether the last CheckTwin has found that this machine was copied or put back together with its
+// memory, so that the server's knowledge of the archive is outdated.
+func (w *HeartbeatWriter) WasCopied() bool { return w.copied }
 
 // Unreplaced returns for how long the last heartbeat had stood when CheckTwin read it. It returns false if the last
 // CheckTwin has read anything else, or nothing.

@@ -83,13 +83,14 @@ type Uploader struct {
 	fork       atomic.Pointer[fork]     // nil unless the checksums have shown a fork before the archive's present end
 	strayEnd   atomic.Pointer[TimedPos] // set by GiveUp, until restores no longer end there
 
-	mu       sync.Mutex      // guards the fields below
-	timeline Timeline        // the archive's newest timeline; zero if foreign is set
-	end      epochs.Position // the end of timeline
-	foreign  bool            // the archive ends with a record that is not in this server's history
-	seen     bool
-	own      progress
-	proof    Proof
+	mu         sync.Mutex      // guards the fields below
+	timeline   Timeline        // the archive's newest timeline; zero if foreign is set
+	end        epochs.Position // the end of timeline
+	foreign    bool            // the archive ends with a record that is not in this server's history
+	foreignEnd record.Pos      // the archive's last record, while foreign is set
+	seen       bool
+	own        progress
+	proof      Proof
 }
 
 const (
@@ -192,6 +193,9 @@ func (u *Uploader) take(h *Manifest) {
 	u.timeline = timeline
 	u.end = end
 	u.foreign = foreign
+	if foreign {
+		u.foreignEnd = h.End().Pos
+	}
 	u.own.end = timeline.To.Seq
 	u.own.head = u.stored.Digest()
 }

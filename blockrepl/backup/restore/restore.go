@@ -39,6 +39,7 @@ type Plan struct {
 	Unfinished *writers.Span
 
 	chain    []archive.LogSegment         // all log segments of the timeline
+	listed   []archive.LogSegment         // the log segments of all histories
 	segments []archive.LogSegment         // the segments to replay
 	read     []archive.LoadedSegment      // segments already downloaded in the search for fills
 	bases    []archive.BaseName           // all bases in the store
@@ -92,6 +93,7 @@ func planListed(ctx context.Context, a *archive.Archive, inv *archive.Inventory,
 			p.Manifest = manifest
 			p.Timeline = i
 			p.bases = inv.Bases
+			p.listed = inv.Segments
 			return p, nil
 		}
 		if timeline.Hole && i > 0 {
@@ -238,6 +240,11 @@ func (p *Plan) Reaches(seq record.Seq) bool {
 		return false
 	}
 	return p.End.Seq >= seq || len(p.segments) > 0 && p.segments[len(p.segments)-1].To.Seq >= seq
+}
+
+// Rival returns the end of a stored history that contradicts the plan's state, or nil.
+func (p *Plan) Rival(ctx context.Context) (*archive.LogSegment, error) {
+	return p.Archive.Rival(ctx, p.listed, p.End.Pos)
 }
 
 // Sink receives a restored volume. Calls are sequential, and later ones overwrite earlier ones.

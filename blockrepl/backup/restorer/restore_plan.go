@@ -151,6 +151,13 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 		return nil, r, err
 	}
 	r.Remarks = append(r.Remarks, remarks...)
+	if plan.snapshot == "" && plan.ofClone == nil {
+		if rival, err := plan.Rival(ctx); err != nil {
+			r.Remarks = append(r.Remarks, "the archive may have a second history of the volume, which cannot be read: "+err.Error())
+		} else if rival != nil {
+			r.Remarks = append(r.Remarks, archive.TwoHistories(rival)+"; see docs/servers/damage.md")
+		}
+	}
 	for _, snapshot := range e.Snapshots {
 		r.Snapshots = append(r.Snapshots, snapshot.Name)
 	}

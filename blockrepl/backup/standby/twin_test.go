@@ -150,7 +150,9 @@ func TestBootedCopySoonReplacesAStoppedOriginal(t *testing.T) {
 			w.t.Errorf("the abandonment took %v", took)
 		}
 		w.await("the backup", twin.vouches)
-		twin.wantRestored(disk, "", row(1, 3))
+		if r := twin.wantRestored(disk, "", row(1, 3)); !strings.Contains(fmt.Sprint(r.Remarks), "two histories") {
+			w.t.Errorf("the restore omits the original's writes with the remarks %q", r.Remarks)
+		}
 	})
 }
 

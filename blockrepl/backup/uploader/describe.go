@@ -211,7 +211,11 @@ func (a *Archiver) tendDescription(ctx context.Context) (_ *confirmation, err er
 	if err := a.tendVolumeHeartbeat(ctx, now, rank, status.State == health.Suspended); err != nil {
 		return nil, err
 	}
-	return &confirmation{volume: a.v.UUID(), epoch: own.StateVersion.Epoch, suspended: status.State == health.Suspended, time: now}, nil
+	c := &confirmation{volume: a.v.UUID(), epoch: own.StateVersion.Epoch, suspended: status.State == health.Suspended, time: now}
+	if !c.suspended && status.Config.Master() == status.Self { // any other server may merely lag
+		c.lacks = a.up.Lacks()
+	}
+	return c, nil
 }
 
 func (a *Archiver) storeDescription(ctx context.Context, own archive.Description, now time.Time, suspended bool) error {

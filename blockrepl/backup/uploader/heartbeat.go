@@ -43,6 +43,7 @@ type confirmation struct {
 	volume    record.VolumeID
 	epoch     record.Epoch
 	suspended bool
+	lacks     uint64 // see archive.HeartbeatEntry
 	time      time.Time
 }
 
@@ -68,6 +69,7 @@ func (a *Archiver) heartbeatEntry() (archive.HeartbeatEntry, bool) {
 	n.Epoch = c.epoch
 	n.Number = a.v.State().Committed
 	n.Suspended = c.suspended
+	n.Lacks = c.lacks
 	return n, true
 }
 

@@ -217,7 +217,7 @@ func (s *Service) watchTwin(ctx context.Context, w *archive.HeartbeatWriter, o *
 			s.cluster.Logger.Warn("the data directory does not record whether a copy of this server uses the archive", "err", err)
 		}
 	}
-	if lived == lives && !gone {
+	if lived == lives && !gone && !w.WasCopied() {
 		return
 	}
 	for _, a := range s.archiversUsing(o) {
