@@ -2,6 +2,7 @@ package standby_test
 
 import (
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -63,4 +64,41 @@ func leavePrunedState(t *testing.T, clockBack time.Duration, oldPosition bool) {
 		b.startAll() // any earlier, it would catch up with the end of the forgotten history
 		wantEverywhere(a, b, row(1, 0, 3))
 	})
+}
+
+// Bug: if the source died before it had abandoned its forgotten writes, an activation gave them without a word.
+func TestActivationWarnsOfForgottenWrites(t *testing.T) {
+	for _, clockBack := range []time.Duration{0, 6 * time.Hour} {
+		var slow [2]atomic.Int64 // by site
+		w := &world{tune: func(s *site, o *server.Options) {
+			rareAudits(s, o)
+			o.Wall = func() time.Time { return time.Now().Add(-time.Duration(slow[s.index].Load())) }
+		}}
+		w.begin(t, 1, 1, func(w *world) {
+			a, b := w.a, w.b
+			a.create(disk, 8*slotApart)
+			a.put(disk, 1, 0)
+			a.awaitArchived(disk)
+			b.follow(client.FollowRequest{})
+			putBack := a.saveMachines()
+			a.put(disk, 2, slices.Repeat([]int{1}, 20)...)
+			a.killAll() // so that the forgotten epoch is the later one, which the source leaves alone for ten minutes
+			a.startAll()
+			a.put(disk, 2, 1)
+			time.Sleep(time.Minute) // virtual time, for the record that detaches the client
+			b.awaitSameRecord(a, disk)
+			slow[a.index].Store(int64(clockBack))
+			putBack()
+			a.put(disk, 3, 2)
+			time.Sleep(3 * time.Minute) // virtual time, until the standby has listed the heartbeats of all periods
+			a.killAll()
+			for _, dryRun := range []bool{true, false} {
+				got := b.activate(client.ActivateRequest{Volumes: []string{disk}, DryRun: dryRun})[0]
+				if got.Failure != "" || !got.WrongBlocks || !strings.Contains(got.Incomplete, "given up or forgotten") {
+					w.t.Errorf("clock back by %v, dry run %t: got %+v", clockBack, dryRun, got)
+				}
+			}
+			b.want(disk, "", row(1, 2))
+		})
+	}
 }

@@ -124,6 +124,9 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, request act
 	if wrong == "" && incomplete != errUnchecked.Error() {
 		wrong = f.pendingRepair(state, answered != nil)
 	}
+	if doubt := f.doubtHistory(ctx, state, answered); doubt != "" {
+		wrong = strings.TrimPrefix(wrong+"; "+doubt, "; ")
+	}
 	if wrong != "" { // no refusal, because the standby may be all that is left
 		incomplete = strings.TrimPrefix(incomplete+"; "+wrong, "; ")
 	}

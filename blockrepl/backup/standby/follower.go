@@ -62,15 +62,15 @@ type follower struct {
 type sourceProgress struct {
 	source           record.VolumeID
 	archive, cluster string
-	began            time.Time  // when this server began to follow the source
-	number           record.Seq // the record number that the source last reported
-	spoke            time.Time  // when the source last reported its progress
-	current          time.Time  // the time of the newest report of the source that the standby had caught up with
-	volumeHeartbeats bool       // the source writes heartbeats even while it is idle, so silence means trouble
-	unwritten        bool       // the source holds only zeroes, whatever its record number
-	leftOut          bool       // the source has backup=no, so its writes do not reach the archive
-	twin             bool       // a server of the source reports a running copy of itself
-	unheard          error      // why the last round could not read the heartbeats
+	began            time.Time    // when this server began to follow the source
+	number           record.Seq   // the record number that the source last reported
+	spoke            time.Time    // when the source last reported its progress
+	current          time.Time    // the time of the newest report of the source that the standby had caught up with
+	volumeHeartbeats bool         // the source writes heartbeats even while it is idle, so silence means trouble
+	unwritten        bool         // the source holds only zeroes, whatever its record number
+	leftOut          bool         // the source has backup=no, so its writes do not reach the archive
+	news             archive.News // what the heartbeats last said about the source
+	unheard          error        // why the last round could not read the heartbeats
 	failure          error
 	failing          time.Time // when the current run of failed rounds began
 	notes            []string
@@ -234,7 +234,7 @@ func (f *follower) listen(ctx context.Context, x *session) {
 	f.archive = x.a.Store.String()
 	f.cluster = x.source.Cluster
 	f.volumeHeartbeats = f.volumeHeartbeats || volumeHeartbeats
-	f.twin = x.news.Twin
+	f.news = x.news
 	f.leftOut = x.source.LeftOut()
 	f.unwritten = x.source.Unwritten
 	if h := x.source.Manifest; h != nil {
@@ -366,7 +366,7 @@ func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []stri
 				next = finding.Manual("in the source's cluster: " + finding.Run("volume set", cmp.Or(state.Source.Name, v.Name()), "backup=yes").Text)
 			}
 		}
-		if f.twin && !st.Spare {
+		if f.news.Twin && !st.Spare {
 			st.Late = true
 			why = append(why, whyTwin)
 			next = finding.Manual("stop the copy of the source's machines, or cut it off from the archive's store")

@@ -320,7 +320,7 @@ func (f *follower) knownDifference(state *writers.Standby) string {
 	if own := proofOf(state); own.Differs() {
 		return own.Trouble("the standby")
 	}
-	if f.twin {
+	if f.news.Twin {
 		return cmp.Or(f.sourceDifference(), whyTwin)
 	}
 	return f.sourceDifference()
