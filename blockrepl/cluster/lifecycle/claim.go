@@ -102,19 +102,26 @@ func explainTaken(err error) error {
 
 // commitName stores the entry d, which gives a living volume a name, as pending on a majority. It then clears Pending, so
 // that clients can open the volume by that name. If the name is taken, or the volume's new project has no room
-// for it, it reverts the change.
+// for it, or the copies of an undeleted volume are deleted, it reverts the change.
 func (l *Volumes) commitName(ctx context.Context, d directory.Volume, force bool) error {
+	resumed := d.Pending // the interrupted command may have reported success, so silent members must not revert it
 	d.Pending = true
 	err := l.Directory.CommitNames(ctx, force, []directory.Claim{{Name: d.Name, Volume: d.ID}}, d.Entry())
 	if err == nil {
 		err = l.confirmQuota(ctx, d, force)
 	}
+	if err == nil {
+		err = l.confirmCopies(ctx, d, force || resumed)
+	}
 	d.Pending = false
-	if _, taken := errors.AsType[*directory.TakenError](err); taken || isOverQuota(err) {
+	if _, taken := errors.AsType[*directory.TakenError](err); taken || isOverQuota(err) || errors.Is(err, errCopiesDeleted) {
 		if now, _ := l.listing(d.ID); now.Naming.Compare(d.Naming) == 0 {
 			return nil // a member has already finished this command; the other volume then took the name by force
 		}
 		d.Naming = reverted(d.Naming)
+		if errors.Is(err, errCopiesDeleted) && errors.Is(err, ErrNotFound) {
+			d.State = directory.Gone
+		}
 	} else if err != nil {
 		return err
 	} else {

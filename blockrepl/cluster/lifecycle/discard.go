@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -86,14 +87,36 @@ func (l *Volumes) discardAll(ctx context.Context, e *datadir.Entry, r *Removal) 
 }
 
 // lockRemoved keeps the undeletion and the early deletion of a volume apart, across the cluster. A claim on the volume's
-// name would not do, because a new volume may have or want that name.
+// name would not do, because a new volume may have or want that name. The lock may fail; copies.go makes that safe.
 func (l *Volumes) lockRemoved(ctx context.Context, id record.VolumeID) (unlock func()) {
 	return l.Directory.Lock(ctx, "undelete or delete "+id.String())
 }
 
-// DiscardEarly permanently deletes a removed volume for its project's bound, or for space. It needs a majority.
+// DiscardEarly permanently deletes a removed volume on all its servers, for its project's bound. It needs a majority.
 // A member that fails keeps its copy until that expires, or exceeds the bound there.
 func (l *Volumes) DiscardEarly(ctx context.Context, e *datadir.Entry) error {
+	return l.whileRemoved(ctx, e, func(directory.Volume) error { return l.discardOnMembers(ctx, e) })
+}
+
+// DiscardCopyEarly permanently deletes this server's copy of a removed volume, for space. It needs a majority. The other
+// members can still undelete the volume. The last copy with data takes the witnesses with it.
+func (l *Volumes) DiscardCopyEarly(ctx context.Context, e *datadir.Entry) error {
+	return l.whileRemoved(ctx, e, func(d directory.Volume) error {
+		others := slices.DeleteFunc(roster.Without(dataMembers(&d), l.ID), l.isRetired)
+		if len(roster.Without(others, l.findCopies(ctx, d).deleted...)) == 0 {
+			return l.discardOnMembers(ctx, e)
+		}
+		return l.unlessUndeleted(ctx, e, func(now *datadir.Entry) error {
+			if err := l.deleteData(now); err != nil {
+				return err
+			}
+			return l.Bury(now)
+		})
+	})
+}
+
+// whileRemoved calls f with a volume's entry in the directory, once a majority has confirmed that it is removed.
+func (l *Volumes) whileRemoved(ctx context.Context, e *datadir.Entry, f func(directory.Volume) error) error {
 	defer l.lockRemoved(ctx, e.UUID)()
 	if err := l.Directory.CatchUp(ctx, false); err != nil { // this server may have missed that the volume was undeleted
 		return err
@@ -103,25 +126,56 @@ func (l *Volumes) DiscardEarly(ctx context.Context, e *datadir.Entry) error {
 		return err
 	}
 	defer done()
-	if d, _ := l.listing(e.UUID); !d.IsRemoved() || d.Pending {
-		return fmt.Errorf("%w: volume %s has just been undeleted", ErrInUse, e.Name)
+	d, _ := l.listing(e.UUID)
+	if !d.IsRemoved() || d.Pending {
+		return errUndeleted(e)
 	}
+	return f(d)
+}
+
+func errUndeleted(e *datadir.Entry) error {
+	return fmt.Errorf("%w: volume %s has just been undeleted", ErrInUse, e.Name)
+}
+
+func (l *Volumes) discardOnMembers(ctx context.Context, e *datadir.Entry) error {
 	discardPart.Within(l.PeerTimeout).All(ctx, l.Relay, roster.Without(e.Members, l.ID), subject{*e})
 	return l.discardHere(ctx, e)
 }
 
 // discardHere permanently deletes a removed volume or a former copy on this server only.
 func (l *Volumes) discardHere(ctx context.Context, e *datadir.Entry) error {
+	return l.unlessUndeleted(ctx, e, l.discard)
+}
+
+// unlessUndeleted locks a removed volume's name, and calls discard if this server still keeps the volume. It refuses once
+// this server knows of an undelete, which may have counted the copy.
+func (l *Volumes) unlessUndeleted(ctx context.Context, e *datadir.Entry, discard func(*datadir.Entry) error) error {
 	return l.Locked(ctx, e.Name, func() error {
-		if now, _ := l.Entry(e.UUID); now.State == datadir.EntryRemoved {
-			return l.discard(&now)
+		now, _ := l.Entry(e.UUID)
+		switch {
+		case now.State != datadir.EntryRemoved:
+			return nil
+		case l.awaitsRestore(&now):
+			return errUndeleted(e)
 		}
-		return nil
+		return discard(&now)
 	})
 }
 
-// discard permanently deletes the data of a removed volume.
+// discard permanently deletes the data of a removed volume, and lists the volume as gone.
 func (l *Volumes) discard(e *datadir.Entry) error {
+	if err := l.deleteData(e); err != nil {
+		return err
+	}
+	if d, _ := l.listing(e.UUID); d.State == directory.Removed && !d.Pending && d.Has(l.ID) {
+		d.State = directory.Gone
+		l.put(d)
+	}
+	return l.Bury(e)
+}
+
+// deleteData deletes the image and the records of a removed volume.
+func (l *Volumes) deleteData(e *datadir.Entry) error {
 	if err := l.checkDiskAnswers(e); err != nil {
 		return err
 	}
@@ -138,11 +192,7 @@ func (l *Volumes) discard(e *datadir.Entry) error {
 		return err
 	}
 	l.Logger.Info("a removed volume is deleted for good", "volume", e.Name, "uuid", e.UUID.String())
-	if d, _ := l.listing(e.UUID); d.State == directory.Removed && !d.Pending && d.Has(l.ID) {
-		d.State = directory.Gone
-		l.put(d)
-	}
-	return l.Bury(e)
+	return nil
 }
 
 // Bury drops the catalog entry of a deleted volume. If a [[volume]] section created the volume, the entry stays as a

@@ -32,6 +32,7 @@
 //	remove.go   Remove; the files that are kept, and for how long
 //	discard.go  Expire; deleting those files for good
 //	restore.go  Restore
+//	copies.go   which members still keep a removed volume
 //	namesakes.go which of several removed volumes had a name last
 //	keeper.go   lists volumes in the directory, and notices where this server lags behind it
 //	follow.go   applies the directory to this server's copy

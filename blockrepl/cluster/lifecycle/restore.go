@@ -51,7 +51,11 @@ func (l *Volumes) PlanRestore(ctx context.Context, name string, force bool) (pla
 	if err == nil {
 		err = l.Admission.CheckEntering(ctx, force, undeleted(l.latest(e.UUID), e.Name))
 	}
-	return plain, cmp.Or(err, l.checkMajority(force))
+	if err = cmp.Or(err, l.checkMajority(force)); err != nil {
+		return plain, err
+	}
+	d := l.latest(e.UUID)
+	return plain, l.findCopies(ctx, d).checkUndelete(&d, force)
 }
 
 // toRestore returns the removed volume that name means, if this server can restore it.
@@ -200,10 +204,11 @@ func (l *Volumes) restoreHere(e *datadir.Entry) error {
 	return err
 }
 
-// awaitsRestore reports whether a removed volume was undeleted, and this server has yet to restore its copy.
+// awaitsRestore reports whether a removed volume is being undeleted, and this server has yet to restore its copy.
 func (l *Volumes) awaitsRestore(e *datadir.Entry) bool {
 	d, _ := l.listing(e.UUID)
-	return d.State == directory.Living && d.Has(l.ID) && lags(e, &d, nil) && !e.IsFormerCopy() && !KeepsNothing(e)
+	ahead := lags(e, &d, nil) || d.Pending && d.Change > e.Change
+	return d.State == directory.Living && d.Has(l.ID) && ahead && !e.IsFormerCopy() && !KeepsNothing(e)
 }
 
 // placeOfRestored returns where a removed volume's image goes when it is restored: the value for Entry.Image, and the

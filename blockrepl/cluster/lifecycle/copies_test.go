@@ -1,0 +1,80 @@
+package lifecycle
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+)
+
+// withRemoved calls f with three servers that keep the removed volume db.
+func withRemoved(t *testing.T, f func(t *testing.T, w *world, e *datadir.Entry)) {
+	inWorld(t, 1, 3, func(t *testing.T, w *world) {
+		if err := w.create(t.Context(), 0, "db"); err != nil {
+			t.Fatal(err)
+		}
+		w.settle()
+		if _, err := w.at(0).manager().Remove(t.Context(), "db", Override{}); err != nil {
+			t.Fatal(err)
+		}
+		w.settle()
+		w.locked(func() { w.ending = true })
+		f(t, w, &w.at(0).manager().Removed()[0])
+	})
+}
+
+// The deletion comes after the undelete's first checks, as it can when the lock between them has failed.
+func TestUndeleteFailsIfADeletionHasOvertakenIt(t *testing.T) {
+	for deleted, want := range map[int]directory.VolumeState{2: directory.Removed, 3: directory.Gone} {
+		withRemoved(t, func(t *testing.T, w *world, e *datadir.Entry) {
+			l := w.at(2).manager()
+			d := undeleted(l.latest(e.UUID), "db")
+			for i := range deleted {
+				if err := w.at(i).manager().discardHere(t.Context(), e); err != nil {
+					t.Error(err)
+				}
+			}
+			err := l.commitName(t.Context(), d, false)
+			w.settle()
+			if now, _ := l.listing(e.UUID); !errors.Is(err, errCopiesDeleted) || now.State != want || len(w.names()) > 0 {
+				t.Errorf("%d copies are deleted: got %v and %+v", deleted, err, now.Naming)
+			}
+			if _, err := l.Restore(t.Context(), "db", true); (err == nil) != (want == directory.Removed) {
+				t.Errorf("%d copies are deleted: the forced undelete gives %v", deleted, err)
+			}
+		})
+	}
+}
+
+func TestLateDeletionSparesTheCopiesThatAnUndeleteHasCounted(t *testing.T) {
+	withRemoved(t, func(t *testing.T, w *world, e *datadir.Entry) {
+		l := w.at(2).manager()
+		d := undeleted(l.latest(e.UUID), "db")
+		d.Pending = true
+		if err := l.confirmCopies(t.Context(), d, false); err != nil {
+			t.Error(err)
+		}
+		if err := w.at(0).manager().discardOnMembers(t.Context(), e); !errors.Is(err, ErrInUse) {
+			t.Errorf("the deletion gives %v", err)
+		}
+		w.at(1).manager().Expire(t.Context(), RemovedKept)
+		w.settle()
+		if names := w.names(); len(names) != 1 {
+			t.Errorf("the volumes are %q", names)
+		}
+	})
+}
+
+func TestRemovedVolumeIsGoneOnlyWithItsLastCopy(t *testing.T) {
+	withRemoved(t, func(t *testing.T, w *world, e *datadir.Entry) {
+		for i, want := range []directory.VolumeState{directory.Removed, directory.Removed, directory.Gone} {
+			l := w.at(i).manager()
+			err := l.DiscardCopyEarly(t.Context(), e)
+			d, _ := l.listing(e.UUID)
+			if c := l.findCopies(t.Context(), d); err != nil || d.State != want || len(c.kept) != 2-i {
+				t.Errorf("deletion %d gives %v, the state %s and the copies %+v", i, err, d.State, c)
+			}
+		}
+	})
+}
