@@ -3,6 +3,7 @@ package storage
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -95,7 +96,23 @@ func (s *Storage) DiscardRemoved(ctx context.Context, e *datadir.Entry) error {
 	return s.Lifecycle.DiscardEarly(ctx, e)
 }
 
-// discardTimeouts bounds the deletion of a removed volume on all its servers, in peer timeouts.
+// DiscardRemovedCopy is lifecycle.Volumes.DiscardCopyEarly.
+func (s *Storage) DiscardRemovedCopy(ctx context.Context, e *datadir.Entry) error {
+	return s.Lifecycle.DiscardCopyEarly(ctx, e)
+}
+
+// PlaceOf names the store and the disk of a removed volume. It reads only the data directory.
+func (s *Storage) PlaceOf(e *datadir.Entry) string {
+	home, _ := s.host.Stores.HomeOf(e.UUID) // after an error, the image alone names the place
+	handle := s.handleOf(e)
+	place := filepath.Dir(handle)
+	if place == s.host.ImageDir() && s.host.Disks.Linked(handle) {
+		place = s.host.Disks.Of(handle)
+	}
+	return fmt.Sprintf("%s (store %q)", place, home)
+}
+
+// discardTimeouts bounds the deletion of a removed volume's copy, in peer timeouts.
 const discardTimeouts = 4
 
 // removedVolumes offers the removed volumes that take space beside the old contents in a store. It implements
@@ -145,12 +162,12 @@ func (r removedVolumes) discard(e *datadir.Entry, bytes int64) bool {
 	h := r.s.host
 	ctx, cancel := context.WithTimeout(h.Running, discardTimeouts*h.PeerTimeout)
 	defer cancel()
-	if err := r.s.DiscardRemoved(ctx, e); err != nil {
+	if err := r.s.DiscardRemovedCopy(ctx, e); err != nil {
 		h.Logger.Warn("a removed volume cannot be deleted to make space for snapshots", "volume", e.Aside(e.Name), "err", err)
 		return false
 	}
 	r.in.Reclaim.Freed(bytes)
-	h.Emit(client.StateChange{Volume: e.Name, Kind: client.EventEvicted, Warn: true, Fact: e.UUID.String() + " kept=no",
-		Text: fmt.Sprintf("the removed volume %s is deleted early, because snapshots need its space in %s on server %s", e.Aside(e.Name), r.in.SnapshotHome, h.ID)})
+	h.Emit(client.StateChange{Volume: e.Name, Kind: client.EventEvicted, Warn: true,
+		Text: fmt.Sprintf("one copy of the removed volume %s is deleted early, because snapshots need its space in %s on server %s", e.Aside(e.Name), r.in.SnapshotHome, h.ID)})
 	return true
 }

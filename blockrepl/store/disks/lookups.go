@@ -31,7 +31,7 @@ type lookup struct {
 	patience time.Duration
 }
 
-// Look returns the results of f, or an error after patience. f looks at path and must change nothing, because it may
+// Look returns the results of f, or an error after patience. f uses path, and must be safe to finish late, because it may
 // outlive Look. While such a call is overdue, Look fails at once, so that calls do not pile up on a hung disk.
 func Look[T any](l *Lookups, path string, patience time.Duration, f func() (T, error)) (T, error) {
 	return ask(func(call func()) error {

@@ -32,7 +32,7 @@ const every = time.Second
 type Keeper struct {
 	host    *volume.Host
 	dir     *dirsync.Directory
-	lookups disks.Lookups // the measurements that hang, by store
+	lookups disks.Lookups // the calls that hang, by store or place
 
 	mu       sync.Mutex                 // guards the fields below; never held while blocking
 	predict  func(*volume.Volume) int64 // Removals.BytesOnceRemoved; nil before Start
@@ -69,7 +69,7 @@ func (k *Keeper) Start(removals Removals) {
 		k.stopExcess(ctx)
 		return nil
 	})
-	k.repeat("delete retained data", (&shedder{k, removals}).shedAll)
+	k.repeat("delete retained data", (&shedder{Keeper: k, removals: removals}).shedAll)
 }
 
 // repeat runs step for as long as the cluster has projects.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -25,6 +27,8 @@ const (
 	removedEvery = time.Minute
 	// stepsMax bounds the deletions for one project in one round.
 	stepsMax = 64
+	// patience is how long the job waits for a disk. It then does without that disk until the call returns.
+	patience = 10 * time.Second
 )
 
 // Removals gives access to the removed volumes of a server. storage.Storage implements it.
@@ -37,12 +41,17 @@ type Removals interface {
 	IsOnFullDisk(*datadir.Entry) bool
 	// DiscardRemoved deletes a removed volume for good, on all its servers.
 	DiscardRemoved(context.Context, *datadir.Entry) error
+	// DiscardRemovedCopy deletes only this server's copy of a removed volume.
+	DiscardRemovedCopy(context.Context, *datadir.Entry) error
+	// PlaceOf names the disks on which the other calls for a removed volume may hang. It does not use those disks.
+	PlaceOf(*datadir.Entry) string
 }
 
 // removedPart is what a removed volume adds to an account.
 type removedPart struct {
 	entry    datadir.Entry
 	project  string
+	place    string // from Removals.PlaceOf
 	bytes    int64
 	measured time.Time
 }
@@ -51,12 +60,17 @@ type removedPart struct {
 type shedder struct {
 	*Keeper
 	removals Removals
+	failed   map[string]error // by place: the deletions that have failed or hung in the present call of shed
 }
 
 func (s *shedder) shedAll(ctx context.Context) (err error) {
 	s.measureRemoved(ctx)
 	for _, p := range s.dir.Metadata().Projects() {
+		s.failed = map[string]error{}
 		err = cmp.Or(err, s.shed(ctx, p))
+		for _, place := range slices.Sorted(maps.Keys(s.failed)) {
+			err = cmp.Or(err, s.failed[place])
+		}
 	}
 	return err
 }
@@ -77,9 +91,7 @@ func (s *shedder) measureRemoved(ctx context.Context) {
 		}
 		r := known[e.UUID]
 		if r.entry.Change != e.Change || time.Since(r.measured) >= removedEvery {
-			if bytes, err := s.removals.RemovedBytes(ctx, &e); err == nil { // otherwise the last figure stays
-				r.bytes, r.measured = bytes, time.Now()
-			}
+			s.measureOne(ctx, e, &r)
 		}
 		r.entry, r.project = e, p.ID
 		list = append(list, r)
@@ -91,6 +103,26 @@ func (s *shedder) measureRemoved(ctx context.Context) {
 	s.countRemovedLocked()
 }
 
+// measureOne updates r for the removed volume e. If the disk fails or hangs, the last figure stays.
+func (s *shedder) measureOne(ctx context.Context, e datadir.Entry, r *removedPart) {
+	r.place = s.removals.PlaceOf(&e)
+	if bytes, err := disks.Look(&s.lookups, r.place, patience, func() (int64, error) { return s.removals.RemovedBytes(ctx, &e) }); err == nil {
+		r.bytes, r.measured = bytes, time.Now()
+	}
+}
+
+// accountToShed returns a project's account without the removed volumes in the failed places, so that no data on a
+// sound disk is deleted in their stead.
+func (s *shedder) accountToShed(project string) account {
+	a := s.accountOf(project)
+	for _, r := range s.removed {
+		if r.project == project && s.failed[r.place] != nil {
+			a.RemovedBytes -= r.bytes
+		}
+	}
+	return a
+}
+
 // shed deletes until p is within its bound. Of history and removed volumes, the kind that takes more gives way.
 func (s *shedder) shed(ctx context.Context, p directory.Project) error {
 	if a := s.accountOf(p.ID); !a.exceeds(a.Bytes()) || a.Lenient && s.oldestToGo(p, &a) < 0 {
@@ -99,7 +131,7 @@ func (s *shedder) shed(ctx context.Context, p directory.Project) error {
 	for range stepsMax {
 		s.measureRemoved(ctx) // anew each time, because other servers delete too
 		s.measure()
-		a := s.accountOf(p.ID)
+		a := s.accountToShed(p.ID)
 		if !a.exceeds(a.Bytes()) || ctx.Err() != nil {
 			return nil
 		}
@@ -124,14 +156,22 @@ func (s *shedder) dropHistory(project string) bool {
 	volumes = slices.DeleteFunc(volumes, func(v *volume.Volume) bool { return s.living[v].project != project || s.living[v].stale })
 	slices.SortStableFunc(volumes, func(a, b *volume.Volume) int { return cmp.Compare(s.living[b].History, s.living[a].History) })
 	s.mu.Unlock()
-	return slices.ContainsFunc(volumes, func(v *volume.Volume) bool { return v.SnapshotStore.DropHistory() })
+	return slices.ContainsFunc(volumes, func(v *volume.Volume) bool {
+		dropped, err := disks.Look(&s.lookups, v.Store().ID, patience, func() (bool, error) { return v.SnapshotStore.DropHistory(), nil })
+		return err == nil && dropped
+	})
 }
 
 // oldestToGo returns the index of the oldest removed volume of p that may go, or -1.
 func (s *shedder) oldestToGo(p directory.Project, a *account) int {
 	return slices.IndexFunc(s.removed, func(r removedPart) bool {
-		return r.project == p.ID && r.bytes > 0 && (!a.Lenient || s.removals.IsOnFullDisk(&r.entry))
+		return r.project == p.ID && r.bytes > 0 && s.failed[r.place] == nil && (!a.Lenient || s.isOnFullDisk(r))
 	})
+}
+
+func (s *shedder) isOnFullDisk(r removedPart) bool {
+	full, err := disks.Look(&s.lookups, r.place, patience, func() (bool, error) { return s.removals.IsOnFullDisk(&r.entry), nil })
+	return err == nil && full
 }
 
 // discardOldest deletes the oldest removed volume of p that may go. It reports whether the account has changed.
@@ -147,16 +187,33 @@ func (s *shedder) discardOldest(ctx context.Context, p directory.Project, a *acc
 	}
 	s.measureRemoved(ctx)
 	s.measure()
-	now := s.accountOf(p.ID)
+	now := s.accountToShed(p.ID)
 	i := s.oldestToGo(p, &now)
 	if i < 0 || !now.exceeds(now.Bytes()) {
 		return true, nil
 	}
-	e := &s.removed[i].entry
-	if err := s.removals.DiscardRemoved(ctx, e); err != nil {
-		return false, fmt.Errorf("delete %s of project %s: %w", e.Aside(e.Name), p.Name, err)
-	}
-	s.host.Emit(client.StateChange{Volume: e.Name, Kind: client.EventEvicted, Fact: e.UUID.String() + " kept=no",
-		Text: fmt.Sprintf("the removed volume %s is deleted early, because project %s retains more than %s", e.Aside(e.Name), p.Name, units.Bytes(a.BoundBytes))})
+	s.discard(ctx, p, &now, s.removed[i])
 	return true, nil
+}
+
+// discard deletes a removed volume, or notes that its place has failed. A lenient bound acts only for a full disk, so it
+// takes only the copy on that disk.
+func (s *shedder) discard(ctx context.Context, p directory.Project, a *account, r removedPart) {
+	e := &r.entry
+	discard := s.removals.DiscardRemoved
+	event := client.StateChange{Volume: e.Name, Kind: client.EventEvicted, Fact: e.UUID.String() + " kept=no",
+		Text: fmt.Sprintf("the removed volume %s is deleted early, because project %s retains more than %s", e.Aside(e.Name), p.Name, units.Bytes(a.BoundBytes))}
+	if a.Lenient {
+		discard = s.removals.DiscardRemovedCopy
+		event.Fact, event.Text = "", "this server's copy of "+event.Text+" and the disk is nearly full"
+	}
+	_, err := disks.Look(&s.lookups, r.place, patience, func() (none struct{}, err error) {
+		if err = discard(ctx, e); err == nil {
+			s.host.Emit(event)
+		}
+		return none, err
+	})
+	if err != nil {
+		s.failed[r.place] = fmt.Errorf("delete %s of project %s: %w", e.Aside(e.Name), p.Name, err)
+	}
 }
