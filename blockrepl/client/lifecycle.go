@@ -148,6 +148,8 @@ type RemoveReport struct {
 	Volume string `json:"volume"` // the volume's name
 	// KeptSeconds is how long Restore can bring the volume back; 0 if nothing was kept.
 	KeptSeconds int64 `json:"kept_seconds"`
+	// Warning says why the volume may be deleted for good before that time.
+	Warning string `json:"warning,omitempty"`
 }
 
 // Remove takes a volume out of service.

@@ -34,7 +34,8 @@ type Plug struct {
 	// Moves adds what the feature still holds on a server to the report for which a drain waits.
 	Moves func(ctx context.Context, r *client.MoveReport, server string)
 	// DiscardsAtOnce reports whether the feature would delete a volume for good as soon as the volume is removed.
-	DiscardsAtOnce func(context.Context, record.VolumeID) bool
+	// If it cannot tell, doubt is a warning for the operator.
+	DiscardsAtOnce func(context.Context, record.VolumeID) (discards bool, doubt string)
 
 	// Status adds to this server's status, which has no volumes yet.
 	Status func(*client.Status)

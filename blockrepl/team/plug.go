@@ -29,7 +29,7 @@ func Plug(h *operation.Host) operation.Plug {
 		DiscardsAtOnce: s.isTooLargeToKeep}
 }
 
-func (s *service) isTooLargeToKeep(ctx context.Context, id record.VolumeID) bool {
+func (s *service) isTooLargeToKeep(ctx context.Context, id record.VolumeID) (tooLarge bool, doubt string) {
 	return s.host.Server.Projects().Retained.IsTooLargeToKeep(ctx, id)
 }
 

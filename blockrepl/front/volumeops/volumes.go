@@ -65,10 +65,15 @@ func (s *service) removesHere(t operation.Target) bool {
 
 func (s *service) remove(ctx context.Context, t operation.Target, q client.RemoveRequest) (out client.RemoveReport, err error) {
 	skip := lifecycle.Override{Clients: q.Force || q.Disconnect, Majority: q.Force || q.NoMajority, Loss: q.Force || q.AcceptLoss}
-	v := s.host.Local(t)
-	forGood := v != nil && !q.Copy && slices.ContainsFunc(s.host.Plugs, func(p operation.Plug) bool {
-		return p.DiscardsAtOnce != nil && p.DiscardsAtOnce(ctx, v.ID())
-	})
+	forGood, doubt := false, ""
+	if v := s.host.Local(t); v != nil && !q.Copy {
+		for _, p := range s.host.Plugs {
+			if p.DiscardsAtOnce != nil {
+				discards, why := p.DiscardsAtOnce(ctx, v.ID())
+				forGood, doubt = forGood || discards, cmp.Or(doubt, why)
+			}
+		}
+	}
 	kept, err := s.host.Server.Lifecycle().RemoveWith(ctx, lifecycle.Removal{Name: t.Name, ID: t.ID, Skip: skip, Copy: q.Copy, DryRun: q.DryRun})
 	if err != nil {
 		return out, err
@@ -76,6 +81,7 @@ func (s *service) remove(ctx context.Context, t operation.Target, q client.Remov
 	out.Volume = t.Name
 	if kept && !forGood {
 		out.KeptSeconds = int64(lifecycle.RemovedKept.Seconds())
+		out.Warning = doubt
 	}
 	return out, nil
 }

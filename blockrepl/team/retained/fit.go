@@ -2,7 +2,11 @@ package retained
 
 import (
 	"context"
+	"errors"
+	"fmt"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -14,17 +18,27 @@ var tooLargeRoute = relay.Route[record.VolumeID, bool]{Path: "/peer/projects/too
 
 // IsTooLargeToKeep reports whether a running volume, once removed, would exceed its project's bound on a member that
 // answers soon. The project's named snapshots count too, because they do not give way to it.
-func (k *Keeper) IsTooLargeToKeep(ctx context.Context, id record.VolumeID) bool {
+// doubt is a warning for the operator if a silent member may still delete the volume.
+func (k *Keeper) IsTooLargeToKeep(ctx context.Context, id record.VolumeID) (tooLarge bool, doubt string) {
 	if _, bound := k.strictBoundOf(id); bound == 0 {
-		return false
+		return false, ""
 	}
-	listed, _ := k.dir.Metadata().Volume(id)
+	t := k.dir.Metadata()
+	listed, _ := t.Volume(id)
+	var silent []record.ServerID
 	for _, a := range tooLargeRoute.Within(k.host.PeerTimeout/2).All(ctx, k.host.Relay, listed.MemberIDs(), id) {
 		if a.Answer {
-			return true
+			return true, ""
+		}
+		_, old := errors.AsType[*relay.UnsupportedError](a.Err) // 0.5.0 enforces no bound
+		if server, _ := t.Server(a.From); a.Err != nil && !old && server.State != directory.Retired {
+			silent = append(silent, a.From)
 		}
 	}
-	return false
+	if len(silent) == 0 {
+		return false, ""
+	}
+	return false, fmt.Sprintf("an undelete may fail, because %s did not confirm that the volume fits into its project's --max-retained", roster.Listed(silent))
 }
 
 // strictBoundOf returns the id and the bound of a volume's project. The bound is 0 if there is none, or a lenient one.
@@ -45,7 +59,7 @@ func (k *Keeper) serveTooLarge(_ context.Context, id record.VolumeID) (bool, err
 	predict, own := k.predict, k.living[v].Named
 	k.mu.Unlock()
 	if bound == 0 || v == nil || predict == nil {
-		return false, nil
+		return false, fmt.Errorf("server %s does not run the volume yet, or does not know its bound", k.host.ID)
 	}
 	others := max(0, k.accountOf(project).SnapshotBytes-own)
 	return predict(v)+others > bound, nil

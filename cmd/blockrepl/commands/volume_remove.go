@@ -77,5 +77,6 @@ func volumeRemove(c *cli.Context, a *client.Client) error {
 			fmt.Fprint(w, " for good, because it has no data to keep, or does not fit into its project's --max-retained")
 		}
 		fmt.Fprintln(w)
+		warn(w, r.Warning)
 	})
 }
