@@ -112,6 +112,9 @@ func (m *logMove) begin() error {
 	if err := m.fetched.begin(m.From.Snapshots, m.To.Snapshots, datadir.FetchedID(m.Volume)); err != nil {
 		return err
 	}
+	if m.To.IsData() { // finish marks the log, because a recovery cannot use it from then on
+		return nil
+	}
 	return stores.BeginTransit(m.records.from, m.From, m.To)
 }
 
@@ -166,7 +169,10 @@ func (m *logMove) finish() error {
 		all.Go(p.Finish)
 	}
 	all.Go(m.finishRecords)
-	return all.Wait()
+	if err := all.Wait(); err != nil || !m.To.IsData() {
+		return err
+	}
+	return stores.BeginTransit(m.records.from, m.From, m.To)
 }
 
 func (m *logMove) finishRecords() (err error) {

@@ -115,6 +115,9 @@ func (m *runningMove) trySwitch(ctx context.Context, patience time.Duration) err
 	keepHeld := context.AfterFunc(ctx, release) // even if the new store hangs
 	err := m.finish()
 	if !keepHeld() {
+		if m.To.IsData() {
+			m.From.EndTransit(m.records.from)
+		}
 		return nil // the writers may have caused err; otherwise the next pass meets it again
 	}
 	if err != nil {

@@ -60,6 +60,12 @@ func TestRecoveryNeverReplaysTheLogThatAMoveHasAbandoned(t *testing.T) {
 		synctest.Wait() // the old log stays a moment for its readers
 		l.await("the log is in the data directory", func() bool { return v.Store() == data })
 	}
+	stuckToData := func(l lab, s *stuckSwitch) {
+		v, data := l.volume("v"), l.Servers[0].Host().Stores.Data
+		s.dir.Store(new("/data/"))
+		go func() { _ = v.MoveStore(l.T.Context(), data) }()
+		l.await("the switch hangs", s.hangs.Load)
+	}
 	stuckFromData := func(l lab, s *stuckSwitch) {
 		l.Must(nil, l.volume("v").MoveStore(l.T.Context(), l.Servers[0].Host().Stores.Data))
 		s.dir.Store(new("/d0/"))
@@ -81,6 +87,7 @@ func TestRecoveryNeverReplaysTheLogThatAMoveHasAbandoned(t *testing.T) {
 	}{
 		"source of a move to the data directory":   {toData, both, true},
 		"target of a move from the data directory": {stuckFromData, both, true},
+		"unfinished move to the data directory":    {stuckToData, both, false},
 		"target without its source":                {stuckDrain, both[1:], true},
 		"target beside its source":                 {stuckDrain, both, false},
 		"finished move":                            {drain, both[1:], false},
