@@ -38,6 +38,7 @@ const (
 	FillingDisk         client.FindingKind = "disk-filling"
 	UpgradableDisks     client.FindingKind = "disk-upgrade"
 	FoundImage          client.FindingKind = "image-found"
+	FoundLog            client.FindingKind = "log-found"
 	SnapshotsAtRisk     client.FindingKind = "snapshots-at-risk"
 	FailingAudit        client.FindingKind = "audit-failing"
 	Incomplete          client.FindingKind = "status-incomplete"
@@ -111,6 +112,7 @@ var Kinds = []Description{
 	{Kind: FillingDisk, Severity: client.SeverityHint},
 	{Kind: UpgradableDisks, Severity: client.SeverityHint},
 	{Kind: FoundImage, Severity: client.SeverityNotice},
+	{Kind: FoundLog, Severity: client.SeverityNotice},
 	{Kind: SnapshotsAtRisk, Severity: client.SeverityNotice},
 	{Kind: FailingAudit, Severity: client.SeverityNotice},
 	{Kind: Incomplete, Severity: client.SeverityNotice},

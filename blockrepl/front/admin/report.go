@@ -95,7 +95,7 @@ func (d *API) report(ctx context.Context, q *reportQuery) (client.Status, overvi
 	r.Server.UpSeconds = int64(use.Up.Seconds())
 	r.Server.FreeBytes = use.DataFree
 	r.SetLinks(d.server.Links())
-	finding.SetServer(&r.Server, slices.Concat(d.unusableDisks(), d.fullDisks(d.server.Host().All())))
+	finding.SetServer(&r.Server, slices.Concat(d.unusableDisks(), d.fullDisks(d.server.Host().All()), d.foundLogs()))
 	if why, next := d.server.Storage().Leftovers.Troubles(); why != "" {
 		finding.AddToServer(&r.Server, finding.New(finding.FoundImage, why, finding.Advise("on %s: %v", st.Server, next)))
 	}
@@ -125,6 +125,27 @@ func (d *API) report(ctx context.Context, q *reportQuery) (client.Status, overvi
 func upgradableDisks(server string) client.Finding {
 	return finding.New(finding.UpgradableDisks, "the copies on its disks keep their logs and snapshots in the data directory, which limits their speed and space",
 		finding.If("you will not go back to 0.5.0", finding.Run("disk upgrade", server)))
+}
+
+// foundLogs returns a finding for each of this server's disks that has unexplained logs.
+func (d *API) foundLogs() (list finding.List) {
+	for _, st := range d.server.Host().Stores.All() {
+		logs := st.Unexplained()
+		if len(logs.Volumes) == 0 {
+			continue
+		}
+		var ids []string
+		for _, id := range logs.Volumes {
+			ids = append(ids, id.String())
+		}
+		why := fmt.Sprintf("disk %s has writes and snapshots that no copy uses (volume id %s), and begins to delete them in %d h",
+			st.Disk, units.Some(ids, 3), int(logs.Left.Hours()))
+		f := finding.New(finding.FoundLog, why, finding.Advise("on %s: if no volume lacks data, do nothing; otherwise configure all disks and thin pools, "+
+			"move a data directory that was restored from a backup aside, restart the server, and use `blockrepl volume recover`", d.server.ID()))
+		f.Disk = st.Disk
+		list = append(list, f)
+	}
+	return list
 }
 
 // unusableDisks returns a finding for each of this server's disks that has failed or is not configured.

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -39,6 +40,8 @@ type Found struct {
 	UsedBytes int64
 	Description
 	Undescribed error // why Description is zero, or nil
+
+	formerOwner record.Incarnation // the Incarnation that Bequeath has removed from the description
 }
 
 func (s *Set) foundHandle(l link) string { return filepath.Join(s.dir, foundPrefix+l.file()) }
@@ -251,16 +254,23 @@ func (s *Set) forgetFound(l link) {
 // settleLocked drops an image that was deleted or taken over from the list of found images.
 func (s *Set) settleLocked(handle string) {
 	if f, ok := s.found[handle]; ok {
-		s.settled[f.Volume], s.settled[f.RecoveredAs] = true, true
+		s.settled[ImageKey{f.Volume, cmp.Or(f.Incarnation, f.formerOwner), f.Standing == client.StandingPartial}] = true
 	}
 	delete(s.found, handle)
 }
 
-// Settled reports whether a found image of the volume was deleted or taken over since the server has started.
-func (s *Set) Settled(volume record.VolumeID) bool {
+// ImageKey tells the found images of a volume apart.
+type ImageKey struct {
+	Volume  record.VolumeID
+	Owner   record.Incarnation // the data directory whose log belongs to the image
+	Partial bool
+}
+
+// Settled reports whether such a found image was deleted or taken over since the server has started.
+func (s *Set) Settled(image ImageKey) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.settled[volume]
+	return s.settled[image]
 }
 
 // Adopt durably makes a vacant handle a second link to the found image f. The caller must not trust the image's
@@ -290,6 +300,7 @@ func (s *Set) Bequeath(f Found, d Description) error {
 	if err := sh.write(&d); err != nil {
 		return fmt.Errorf("describe image %s: %w", f.Path, err)
 	}
+	f.formerOwner = cmp.Or(f.Incarnation, f.formerOwner)
 	f.Description = d
 	f.Undescribed = nil
 	s.noteFound(f)

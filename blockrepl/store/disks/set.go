@@ -73,11 +73,11 @@ type Set struct {
 	mu           sync.Mutex // guards the fields below, and the marked fields of each disk
 	disks        []*disk    // all disks but Data; a change also needs the lock changing
 	dataDraining bool
-	found        map[string]Found         // the found images by Handle; a change also needs the lock changing
-	settled      map[record.VolumeID]bool // see Settled
-	probes       map[string]*imageProbe   // the running probes, by the image's handle
-	hung         map[string]*gate         // the gates of unlisted disks that were given up, by the image's path
-	dataPool     *gate                    // see gateOfDataPool
+	found        map[string]Found       // the found images by Handle; a change also needs the lock changing
+	settled      map[ImageKey]bool      // see Settled
+	probes       map[string]*imageProbe // the running probes, by the image's handle
+	hung         map[string]*gate       // the gates of unlisted disks that were given up, by the image's path
+	dataPool     *gate                  // see gateOfDataPool
 }
 
 // disk is the running state of one configured disk. The data directory (the disk Data) has none.
@@ -134,7 +134,7 @@ func newSet(o Options) *Set {
 	if o.DrawOnReserve == nil {
 		o.DrawOnReserve = func(write func() error) error { return write() }
 	}
-	return &Set{o: o, dir: filepath.Dir(datadir.ImageFile(o.DataDir, "")), found: map[string]Found{}, settled: map[record.VolumeID]bool{},
+	return &Set{o: o, dir: filepath.Dir(datadir.ImageFile(o.DataDir, "")), found: map[string]Found{}, settled: map[ImageKey]bool{},
 		probes: map[string]*imageProbe{}, hung: map[string]*gate{}, dataPool: newGate()}
 }
 

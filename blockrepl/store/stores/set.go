@@ -68,6 +68,7 @@ type Set struct {
 type slot struct {
 	opening   chan struct{} // a lock, held while the store is being opened
 	moveSteps atomic.Int64  // see Set.MoveSteps
+	deleted   sync.Map      // the ids of the volumes that were deleted on purpose, until a sweep has deleted their logs
 
 	// Guarded by Set.mu.
 	store    *Store // the last opening, or nil

@@ -1,12 +1,16 @@
 package stores
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -22,41 +26,122 @@ type verdict int
 const (
 	needed      verdict = iota + 1 // a copy uses the log, or it may have the last writes of a known image
 	unexplained                    // nothing shows what became of its copy
-	obsolete                       // it is incomplete, or its copy was deleted or has another log
+	obsolete                       // it is incomplete or superseded, or its copy was deleted
 )
 
-// judge returns the verdict on a log in st. deleted is set if its anchor was just deleted on purpose.
+// logState is what the judgement needs to know of a log.
+type logState struct {
+	store   string
+	owner   record.Incarnation
+	hard    saved.Hard
+	last    record.Seq
+	transit datadir.Transit // zero unless the log is marked
+}
+
+func readLogState(store string, log *journal.Log) (*logState, error) {
+	hard, _, hardErr := datadir.LoadHard(log)
+	transit, _, transitErr := datadir.LoadTransit(log)
+	return &logState{store: store, hard: hard, last: log.Last().Seq, transit: transit}, cmp.Or(hardErr, transitErr)
+}
+
+func (l *logState) isEmpty() bool   { return l.last == 0 || l.hard.State.IsZero() }
+func (l *logState) isMarked() bool  { return l.transit != datadir.Transit{} }
+func (l *logState) isTrusted() bool { return l.hard.DistrustReason == "" && l.hard.Resync == nil }
+
+// supersedes reports whether l, the log that the server self uses, has taken the place of stray. To be further ahead is not
+// enough, because a log from a restored data directory may have run on alone.
+func (l *logState) supersedes(stray *logState, self record.ServerID) bool {
+	reaches := cmp.Or(l.hard.Following.Compare(stray.hard.Following), cmp.Compare(l.last, stray.last)) >= 0
+	switch {
+	case !l.isTrusted():
+		return false
+	case stray.transit == datadir.Transit{From: l.store, To: stray.store}: // the move was never committed
+		return true
+	case stray.isMarked():
+		return reaches
+	}
+	r := &l.hard.State
+	hasPeer := slices.ContainsFunc(r.Members, func(m roster.Member) bool { return m.ID != self && r.HasInSync(m.ID) })
+	return reaches && hasPeer && r.Compare(&stray.hard.State.Roster) > 0
+}
+
+// wholeLog returns the state of a volume's log in st, or nil if there is no complete and readable one.
+func (st *Store) wholeLog(id record.VolumeID) (*logState, error) {
+	log, owner, err := st.ownedLog(id)
+	if log == nil {
+		return nil, err
+	}
+	l, err := readLogState(st.ID, log)
+	if err != nil {
+		return nil, err
+	}
+	l.owner = owner
+	return l, nil
+}
+
+// logInUse returns what the data directory knows of the log that a volume uses, or nil. It waits for no other disk.
+func (s *Set) logInUse(id record.VolumeID) *logState {
+	if !s.hasState(id) {
+		return nil
+	}
+	log, err := s.Data.Journal.Log(id)
+	if err != nil {
+		return nil
+	}
+	home, isAnchor, homeErr := datadir.LoadHome(log)
+	l, err := readLogState(home.Store, log)
+	if homeErr != nil || err != nil {
+		return nil
+	}
+	if isAnchor {
+		l.last = home.Last.Seq
+	}
+	return l
+}
+
+// judge returns the verdict on a log in st. deleted is set if its anchor was deleted on purpose.
 func (s *Set) judge(st *Store, id record.VolumeID, deleted bool, images func() (own, foreign disks.ImageVolumes)) verdict {
 	home, err := s.HomeOf(id)
 	if err != nil || home == st.ID {
 		return needed
 	}
-	log, owner, err := st.ownedLog(id)
-	switch {
-	case err != nil || log != nil && owner != s.o.Data.Identity.Incarnation:
+	stray, err := st.wholeLog(id)
+	var proven bool
+	switch used := s.logInUse(id); {
+	case err != nil || stray != nil && stray.owner != s.o.Data.Identity.Incarnation:
 		if _, foreign := images(); foreign.MayHave(id) {
 			return needed
 		}
-		if !deleted && !s.disks.Load().Settled(id) { // its image may lie on a disk that is not configured yet
-			return unexplained
-		}
-	case log == nil || deleted:
-	case !s.hasState(id): // the operator may still put the data directory's journal back
+		proven = deleted || err == nil && s.isSettled(id, stray)
+	case stray == nil || deleted:
+		proven = true
+	case used == nil: // the operator may still put the data directory's journal back
 		if own, _ := images(); own.MayHave(id) {
 			return needed
 		}
-	case home == s.Data.ID:
-		if _, moved, _ := datadir.LoadTransit(log); !moved { // the data directory may date from before the log came here
-			return unexplained
-		}
+		proven = stray.isEmpty() || s.isSettled(id, stray)
+	default:
+		proven = stray.isEmpty() || used.supersedes(stray, s.o.Data.Identity.Server)
 	}
-	return obsolete
+	if proven {
+		return obsolete
+	}
+	return unexplained
+}
+
+// isSettled reports whether the image of a log was deleted or taken over. A partial image says nothing about a trusted log,
+// whose image may lie on a disk that is not configured yet.
+func (s *Set) isSettled(id record.VolumeID, l *logState) bool {
+	set := s.disks.Load()
+	return set.Settled(disks.ImageKey{Volume: id, Owner: l.owner}) ||
+		!l.isTrusted() && set.Settled(disks.ImageKey{Volume: id, Owner: l.owner, Partial: true})
 }
 
 // stillKept takes all unexplained logs of st, and returns those whose time has not run out. It runs during a sweep.
-func (s *Set) stillKept(st *Store, ids []record.VolumeID, ahead time.Duration) (kept []record.VolumeID) {
+func (s *Set) stillKept(st *Store, ids []record.VolumeID, ahead time.Duration) []record.VolumeID {
 	before := st.holds.doubted
 	st.holds.doubted = map[record.VolumeID]time.Time{}
+	var report Unexplained
 	for _, id := range ids {
 		since, known := before[id]
 		if !known {
@@ -66,24 +151,45 @@ func (s *Set) stillKept(st *Store, ids []record.VolumeID, ahead time.Duration) (
 		}
 		st.holds.doubted[id] = since
 		if time.Since(since)+ahead < UnexplainedKept {
-			kept = append(kept, id)
+			report.Volumes = append(report.Volumes, id)
+			report.Left = min(cmp.Or(report.Left, UnexplainedKept), UnexplainedKept-time.Since(since))
 		}
 	}
-	return kept
+	st.holds.unexplained.Store(&report)
+	return report.Volumes
 }
 
-// Outdated returns a reason to distrust a copy if the data directory dates from before `disk upgrade`, and a disk has a
-// longer log of that copy. Otherwise it returns "". The distrust gives the copy a new life, so the reason is given only once.
+// Unexplained describes the logs in a store that no copy uses, although nothing shows that they are obsolete.
+type Unexplained struct {
+	Volumes []record.VolumeID
+	Left    time.Duration // until the first of them is deleted
+}
+
+// Unexplained returns the result of the last sweep. It does no I/O.
+func (st *Store) Unexplained() Unexplained {
+	return *cmp.Or(st.holds.unexplained.Load(), &Unexplained{})
+}
+
+// Outdated returns a reason to distrust a copy if the data directory dates from before the copy's log left it, and a disk has
+// a longer log. Otherwise it returns "". The distrust gives the copy a new life, so the reason is given only once. If that
+// disk does not answer, the samples of the image decide, and its log stays as an unexplained one.
 func (s *Set) Outdated(start *saved.Start) string {
-	if s.o.Data.HasStores() {
+	id, upgraded := start.Hard.State.UUID, s.o.Data.HasStores()
+	if home, _ := s.HomeOf(id); home != s.Data.ID { // Resume has checked the log
 		return ""
 	}
+	used := logState{hard: start.Hard, last: start.Last.Seq}
 	for _, st := range s.All()[1:] {
-		log, owner, _ := st.ownedLog(start.Hard.State.UUID) // without a readable log, the samples of the image decide
-		if log == nil || owner != s.o.Data.Identity.Incarnation || log.Last().Seq <= start.Last.Seq {
+		run := st.Run
+		if upgraded { // a hung disk must not delay the copies elsewhere
+			run = st.Try
+		}
+		var stray *logState
+		if run(func() { stray, _ = st.wholeLog(id) }) != nil || stray == nil || stray.owner != s.o.Data.Identity.Incarnation {
 			continue
 		}
-		if hard, _, err := datadir.LoadHard(log); err == nil && hard.Life == start.Hard.Life {
+		mayBeAbandoned := upgraded && (stray.isMarked() || !used.isTrusted() || used.hard.State.Compare(&stray.hard.State.Roster) > 0)
+		if stray.last > used.last && stray.hard.Life == used.hard.Life && !mayBeAbandoned {
 			return fmt.Sprintf("the data directory is older than the copy's log on disk %s, which `blockrepl volume recover` can use "+
 				"after a start with an empty data directory", st.Disk)
 		}
@@ -91,21 +197,21 @@ func (s *Set) Outdated(start *saved.Start) string {
 	return ""
 }
 
-// checkNotNewer keeps a distrusted log in the data directory from replacing a longer one in st.
+// checkNotNewer keeps a volume's log from replacing one in st that may be newer.
 func (s *Set) checkNotNewer(st *Store, id record.VolumeID) error {
-	stray, owner, _ := st.ownedLog(id) // nothing can be recovered from an unreadable log
-	if home, _ := s.HomeOf(id); home != s.Data.ID || stray == nil || owner != s.o.Data.Identity.Incarnation {
+	used := s.logInUse(id)
+	if st.IsData() || used == nil || used.store == st.ID {
 		return nil
 	}
-	log, err := s.Data.Journal.Log(id)
-	if err != nil {
-		return err
+	stray, _ := st.wholeLog(id) // nothing can be recovered from an unreadable log
+	if stray == nil || stray.isEmpty() || stray.owner != s.o.Data.Identity.Incarnation {
+		return nil
 	}
-	hard, _, err := datadir.LoadHard(log)
-	if err == nil && hard.DistrustReason != "" && log.Last().Seq < stray.Last().Seq {
-		return fmt.Errorf("disk %s keeps a longer log of the volume until the copy is resynced or promoted", st.Disk)
+	lossAccepted := used.isTrusted() && used.hard.Life != stray.hard.Life
+	if lossAccepted || used.supersedes(stray, s.o.Data.Identity.Server) {
+		return nil
 	}
-	return err
+	return fmt.Errorf("disk %s keeps a log of the volume that may be newer, until the copy is resynced or promoted, or that log expires", st.Disk)
 }
 
 // DiskOfForgottenLog returns a disk that has a whole log of a volume which the data directory's journal lacks, or "".

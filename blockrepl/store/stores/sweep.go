@@ -1,11 +1,11 @@
 package stores
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -21,7 +21,8 @@ type holds struct {
 	sweeping chan struct{} // a lock, held during a sweep
 	sweeps   disks.Gate    // limits the wait for a sweep; never shut
 	// doubted has the time since which each unexplained log has been kept. It is guarded by sweeping.
-	doubted map[record.VolumeID]time.Time
+	doubted     map[record.VolumeID]time.Time
+	unexplained atomic.Pointer[Unexplained] // nil until the first sweep
 
 	mu    sync.Mutex // guards count
 	count map[record.VolumeID]int
@@ -64,14 +65,14 @@ func (st *Store) Keep(id record.VolumeID) (release func()) { return st.holds.add
 
 // Hold is like Store.Keep, but refuses if st has a log of the volume that must not be replaced.
 func (s *Set) Hold(st *Store, id record.VolumeID) (release func(), err error) {
-	if err := cmp.Or(s.CheckVacant(st, id, ""), s.checkNotNewer(st, id)); err != nil {
+	if err := s.CheckVacant(st, id, ""); err != nil {
 		return nil, err
 	}
 	return st.Keep(id), nil
 }
 
 // CheckVacant returns an error if the volume's log in st may belong to a found image, other than the one at the path adopted.
-// It also refuses a store whose files were deleted.
+// It also refuses a store whose files were deleted, or whose log may be newer than the one in use.
 func (s *Set) CheckVacant(st *Store, id record.VolumeID, adopted string) error {
 	if len(st.Missing().Journal) > 0 {
 		return fmt.Errorf("files of the journal of disk %s were deleted", st.Disk)
@@ -84,7 +85,7 @@ func (s *Set) CheckVacant(st *Store, id record.VolumeID, adopted string) error {
 			return fmt.Errorf("disk %s keeps the volume's log for the found image %s", st.Disk, f.Path)
 		}
 	}
-	return nil
+	return s.checkNotNewer(st, id)
 }
 
 // volumesOf returns the volumes whose logs may belong to a found image.
@@ -98,9 +99,12 @@ func (s *Set) Drop(id record.VolumeID) error {
 	}
 	s.o.Data.HighWater.Drop(id)
 	s.o.Data.HighWater.Drop(datadir.SnapshotLogID(id))
+	if home != s.Data.ID {
+		s.slotOf(home).deleted.Store(id, true)
+	}
 	for _, st := range s.All()[1:] {
 		if st.ID == home {
-			s.sweepSoon(st, 0, id)
+			s.sweepSoon(st, 0)
 		}
 	}
 	return errors.Join(s.Data.Sums.Remove(id), s.Data.Changes.Remove(id))
@@ -116,19 +120,18 @@ func (s *Set) SweepAhead(ahead time.Duration) {
 	}
 }
 
-// sweepSoon sweeps st. deleted names the volumes whose anchors were just deleted on purpose.
-func (s *Set) sweepSoon(st *Store, ahead time.Duration, deleted ...record.VolumeID) {
+func (s *Set) sweepSoon(st *Store, ahead time.Duration) {
 	_ = st.holds.sweeps.Try(func() { // a late sweep continues, and the next one is skipped meanwhile
-		if err := s.sweep(st, ahead, deleted); err != nil && st.Err() == nil && s.running.Err() == nil {
+		if err := s.sweep(st, ahead); err != nil && st.Err() == nil && s.running.Err() == nil {
 			s.o.Logger.Warn("unused logs cannot be deleted yet, and keep taking disk space", "disk", st.Disk, "err", err)
 		}
 	})
 }
 
-func (s *Set) sweep(st *Store, ahead time.Duration, deleted []record.VolumeID) error {
+func (s *Set) sweep(st *Store, ahead time.Duration) error {
 	st.holds.sweeping <- struct{}{}
 	defer func() { <-st.holds.sweeping }()
-	used, err := s.usedLogs(st, ahead, deleted)
+	used, err := s.usedLogs(st, ahead)
 	if used == nil {
 		return err
 	}
@@ -141,13 +144,14 @@ func (s *Set) sweep(st *Store, ahead time.Duration, deleted []record.VolumeID) e
 			if err := errors.Join(st.Sums.Remove(id), st.Changes.Remove(id), j.DropVolume(id)); err != nil {
 				return err
 			}
+			s.slotOf(st.ID).deleted.Delete(id)
 		}
 	}
 	return nil
 }
 
 // usedLogs returns the ids of the logs that must stay in st, or nil if that cannot be known now.
-func (s *Set) usedLogs(st *Store, ahead time.Duration, deleted []record.VolumeID) (map[record.VolumeID]bool, error) {
+func (s *Set) usedLogs(st *Store, ahead time.Duration) (map[record.VolumeID]bool, error) {
 	set := s.disks.Load()
 	if !set.Searched(st.Disk) {
 		return nil, nil
@@ -166,7 +170,8 @@ func (s *Set) usedLogs(st *Store, ahead time.Duration, deleted []record.VolumeID
 		if slices.Contains(volumes, id) {
 			continue
 		}
-		switch s.judge(st, id, slices.Contains(deleted, id), images) {
+		_, deleted := s.slotOf(st.ID).deleted.Load(id)
+		switch s.judge(st, id, deleted, images) {
 		case needed:
 			volumes = append(volumes, id)
 		case unexplained:

@@ -4,11 +4,13 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
@@ -153,6 +155,78 @@ func TestInitRefusesToDiscardASurvivingLog(t *testing.T) {
 		h.Stop(0, true)
 		h.Must(nil, os.Remove(h.handle))
 		h.startWith(disk)
+		h.recoversWhole()
+	})
+}
+
+func (h *host) moveLog(disk string) {
+	st, err := h.Servers[0].Host().Stores.For(disk)
+	h.Must(nil, err)
+	h.Must(nil, h.Servers[0].Volume("v").MoveStore(h.T.Context(), st))
+}
+
+// backUp stops the server, and copies its data directory. restore stops it too, and puts that copy back.
+func (h *host) backUp() (restore func()) {
+	backup := filepath.Join(h.T.TempDir(), "backup")
+	h.Stop(0, true)
+	h.Must(nil, os.CopyFS(backup, os.DirFS(h.data)))
+	return func() {
+		h.Stop(0, true)
+		h.Must(nil, errors.Join(os.RemoveAll(h.data), os.Rename(backup, h.data)))
+	}
+}
+
+func (h *host) wantFoundLog(disk string) {
+	h.T.Helper()
+	st, err := h.Operator(0).ClusterStatus(h.T.Context(), "")
+	h.Must(nil, err)
+	if list := st.Servers[0].Findings; !slices.ContainsFunc(list, func(f client.Finding) bool { return f.Kind == finding.FoundLog && f.Disk == disk }) {
+		h.T.Errorf("the findings are %+v, want a found log on %s", list, disk)
+	}
+}
+
+func TestLogOutlivesADataDirectoryFromBeforeItsMove(t *testing.T) {
+	for _, from := range []string{"logs", disks.Data} {
+		onHost(t, true, func(t *testing.T, h *host) {
+			both := []disks.Config{{Name: "d0", Path: h.disk}, {Name: "logs", Path: t.TempDir()}}
+			h.Must(nil, h.Servers[0].UseDisks(both))
+			h.moveLog(from)
+			restore := h.backUp()
+			h.startWith(both...)
+			h.await("the log is beside the image", func() bool { return h.Servers[0].Volume("v").Store().Disk == "d0" })
+			h.snapshotAndWrite()
+			restore()
+			h.startWith(both...)
+			h.wantFoundLog("d0")
+			if st := h.status(0, "v"); st.State != client.StateDiverged {
+				t.Errorf("with the old log on %s the volume is %s: %s", from, st.State, st.Reason)
+			}
+			h.Stop(0, true)
+			h.Must(nil, os.RemoveAll(h.data))
+			h.startWith(both...)
+			h.recoversWhole()
+		})
+	}
+}
+
+func TestLogOfAVolumeNewerThanTheDataDirectoryWaitsForItsImage(t *testing.T) {
+	onHost(t, false, func(t *testing.T, h *host) {
+		both := []disks.Config{{Name: "d0", Path: t.TempDir()}, {Name: "logs", Path: t.TempDir()}}
+		h.Must(h.Operator(0).Remove(t.Context(), "v", client.RemoveRequest{}))
+		restore := h.backUp()
+		h.startWith(both[0])
+		h.Must(h.Servers[0].CreateVolume(t.Context(), volume.Options{Name: "v", Size: 1 << 20}, true))
+		h.write(0, "v", "first")
+		time.Sleep(10 * time.Second) // until the image is described
+		h.snapshotAndWrite()
+		h.Must(nil, h.Servers[0].UseDisks(both))
+		h.moveLog("logs")
+		restore()
+		h.startWith(both[1])
+		h.wantFoundLog("logs")
+		h.Stop(0, true)
+		h.Must(nil, os.RemoveAll(h.data))
+		h.startWith(both...)
 		h.recoversWhole()
 	})
 }
