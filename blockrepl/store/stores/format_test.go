@@ -26,3 +26,11 @@ func TestFormatsOfAStoreMatchTheirFixtures(t *testing.T) {
 		}
 	}
 }
+
+// An empty value names the disk itself, and so differs from a missing key.
+func TestStoreFileOfAnInterruptedMoveNamesTheStaleLogs(t *testing.T) {
+	f, err := readStoreFile(datadir.OSFiles{}, "testdata", "ba9876543210")
+	if err != nil || f.Log != "/fast" || f.Stale == nil || *f.Stale != "" {
+		t.Errorf("the file has %+v: %v", f, err)
+	}
+}
