@@ -84,8 +84,11 @@ func (v opener) needsNewLog() (disk, why string) {
 }
 
 // storeOn returns the store for a new log of the copy, whose image is on the named disk. That is the data directory's if
-// the disk keeps another log of the volume for a found image.
+// the disk keeps another log of the volume, for a found image or because it may be newer.
 func (v opener) storeOn(disk string, start *saved.Start) (*stores.Store, error) {
+	if !v.InDataDir() {
+		disk = v.host.Disks.StoreFor(v.opt.Image)
+	}
 	set := v.host.Stores
 	st, err := set.For(disk)
 	if err != nil || st.IsData() {

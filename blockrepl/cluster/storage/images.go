@@ -108,11 +108,15 @@ func (s *Storage) byHandle() map[string]heal.Image {
 	}
 	for _, e := range s.Lifecycle.Removed() {
 		if handle := s.Lifecycle.KeptImage(&e); handle != "" {
-			images[handle] = heal.Image{ID: e.UUID, Name: e.Name, Disk: s.host.Disks.Of(handle), Kept: &client.KeptVolume{Name: e.Aside(e.Name), UUID: e.UUID.String(),
-				SizeBytes: e.Size, KeptSeconds: int64(e.Left.Seconds()), Copy: e.IsFormerCopy(), Keepers: client.KeptOn(s.host.ID.String())}}
+			images[handle] = s.keptImage(&e, s.host.Disks.Of(handle))
 		}
 	}
 	return images
+}
+
+func (s *Storage) keptImage(e *datadir.Entry, disk string) heal.Image {
+	return heal.Image{ID: e.UUID, Name: e.Name, Disk: disk, Kept: &client.KeptVolume{Name: e.Aside(e.Name), UUID: e.UUID.String(),
+		SizeBytes: e.Size, KeptSeconds: int64(e.Left.Seconds()), Copy: e.IsFormerCopy(), Keepers: client.KeptOn(s.host.ID.String())}}
 }
 
 // Strays names the images on a disk that Images omits: those of volumes that do not run, and of unfinished clones.

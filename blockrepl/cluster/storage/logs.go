@@ -3,6 +3,7 @@ package storage
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"reflect"
 	"slices"
 
@@ -44,6 +45,29 @@ func (s *Storage) Logs() (list []heal.Log) {
 		// The store may keep another log of the volume for a found image.
 		taken := slices.ContainsFunc(found, func(f disks.Found) bool { return f.Disk == wanted && (f.Volume == im.ID || f.RecoveredAs == im.ID) })
 		list = append(list, heal.Log{Image: im, On: names[home], To: relocate.LogTarget(im.Disk, names[home], wanted, taken, draining)})
+	}
+	return append(list, s.logsOfPinnedImages(names, draining)...)
+}
+
+// logsOfPinnedImages is Logs for the images at the operator's paths, whose Disk is "". It omits the logs that stay in the data
+// directory. names maps the ids of the stores to their disks.
+func (s *Storage) logsOfPinnedImages(names map[string]string, draining []string) (list []heal.Log) {
+	add := func(im heal.Image, path string) {
+		home, ok := s.homeOf(im.ID)
+		on, wanted := names[home], names[s.host.Stores.Wanted(s.host.Disks.StoreFor(path))]
+		if ok && on != "" && (on != disks.Data || wanted != disks.Data) {
+			list = append(list, heal.Log{Image: im, On: on, To: relocate.LogTarget("", on, wanted, false, draining)})
+		}
+	}
+	for _, v := range s.host.All() {
+		if !v.InDataDir() && !v.State().Witness && !v.ID().IsZero() {
+			add(heal.Image{ID: v.ID(), Name: v.Name(), Failed: v.Image == nil || v.ImageFailure() != nil}, v.Path())
+		}
+	}
+	for _, e := range s.Lifecycle.Removed() {
+		if path := e.Path(s.host.DataDir); filepath.Dir(path) != s.host.ImageDir() {
+			add(s.keptImage(&e, ""), path)
+		}
 	}
 	return list
 }

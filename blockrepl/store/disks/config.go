@@ -30,6 +30,8 @@ type Config struct {
 	Journal string
 	// Store names the disk whose store has the logs of a thin pool's copies; "" means the data directory.
 	Store string
+	// StoreFor lists the images at the operator's paths, such as raw devices, that use this directory's store. They are clean.
+	StoreFor []string
 	// Overcommit limits the total size of the volumes on this disk, as a multiple of the disk's size. If it is nil, the
 	// server's limit applies.
 	Overcommit *float64
@@ -51,7 +53,7 @@ func CheckConfig(list []Config, data Config) (problems []error) {
 	names := map[string]bool{}
 	places := map[string]string{}
 	for _, c := range list {
-		err := cmp.Or(c.check(data), c.checkStore(list, data))
+		err := cmp.Or(c.check(data), c.checkStore(list, data), c.checkStoreFor(list, data))
 		switch other, taken := places[c.Place()]; {
 		case err != nil:
 		case names[c.Name]:
@@ -102,6 +104,21 @@ func (c *Config) checkStore(list []Config, data Config) error {
 		return fmt.Errorf("journal %q: must be absolute", c.Journal)
 	case strings.HasPrefix(c.Journal+"/", data.Path+"/"), strings.HasPrefix(c.Journal+"/", datadir.JournalDir(filepath.Dir(data.Path))+"/"):
 		return fmt.Errorf("journal %s: the server keeps its own files there; name another directory", c.Journal)
+	}
+	return nil
+}
+
+func (c *Config) checkStoreFor(list []Config, data Config) error {
+	for _, path := range c.StoreFor {
+		first := list[slices.IndexFunc(list, func(other Config) bool { return slices.Contains(other.StoreFor, path) })]
+		switch {
+		case c.Path == "":
+			return errors.New("a thin pool has no store: move the key store_for to a disk with a path")
+		case !filepath.IsAbs(path) || filepath.Dir(path) == data.Path:
+			return fmt.Errorf("store_for %q: want the absolute path of an image outside the data directory", path)
+		case first.Name != c.Name:
+			return fmt.Errorf("store_for %q: disk %s lists it too", path, first.Name)
+		}
 	}
 	return nil
 }

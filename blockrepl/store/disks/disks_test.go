@@ -308,10 +308,12 @@ func TestMistakesInTheTablesAreNamed(t *testing.T) {
 		"must be absolute":       {Name: "d1", Path: "b"},
 		"keeps its own files":    {Name: "d1", Path: "/data/images/x"},
 		"the key images":         {Name: "d1", Pool: pool},
+		"want the absolute path": {Name: "d1", Path: "/b", StoreFor: []string{"sdb"}},
+		"disk d0 lists it too":   {Name: "d1", Path: "/b", StoreFor: []string{"/dev/sdb"}},
 		`name "a/b": want 1 to`:  {Name: "a/b", Path: "/b"},
 		`tag "no way": want 1 t`: {Name: "d1", Path: "/b", Tags: []string{"no way"}},
 	} {
-		if got := CheckConfig([]Config{{Name: "d0", Path: "/a"}, c}, Config{Path: "/data/images", Pool: pool}); len(got) != 1 || !strings.Contains(got[0].Error(), want) {
+		if got := CheckConfig([]Config{{Name: "d0", Path: "/a", StoreFor: []string{"/dev/sdb"}}, c}, Config{Path: "/data/images", Pool: pool}); len(got) != 1 || !strings.Contains(got[0].Error(), want) {
 			t.Errorf("%+v: %v, want %q", c, got, want)
 		}
 	}

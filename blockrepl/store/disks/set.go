@@ -327,6 +327,7 @@ func (s *Set) exchange(list []Config) (added, dropped []*disk, err error) {
 		next[i].Tags = c.Tags
 		next[i].Journal = c.Journal
 		next[i].Store = c.Store
+		next[i].StoreFor = c.StoreFor
 		next[i].Closed = ""
 		next[i].Overcommit = c.Overcommit
 		clock.Signal(next[i].wake)

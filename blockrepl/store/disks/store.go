@@ -57,6 +57,18 @@ func (s *Set) StoreDisk(name string) (Disk, bool) {
 	return d.Disk, true
 }
 
+// StoreFor returns the disk whose store serves the image at a path that the operator has chosen. It does no disk I/O.
+func (s *Set) StoreFor(path string) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, d := range s.disks {
+		if slices.Contains(d.StoreFor, filepath.Clean(path)) {
+			return d.Name
+		}
+	}
+	return Data
+}
+
 // LocateStore is like Locate, for the store of the disk with that id.
 func (s *Set) LocateStore(id string) Location {
 	at, _, _ := s.locate(storeLink(id))

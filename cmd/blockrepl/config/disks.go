@@ -27,12 +27,17 @@ type Disk struct {
 	Journal string `toml:"journal,omitempty"`
 	// Store names the disk with the logs, snapshots and checksums of a pool's copies. The default is the data directory.
 	Store string `toml:"store,omitempty"`
+	// StoreFor lists the values of the volume option image, such as raw devices, whose copies use this directory's store.
+	StoreFor []string `toml:"store_for,omitempty"`
 	// Overcommit, unless it is nil, overrides the server-wide overcommit limit for this disk.
 	Overcommit *float64 `toml:"overcommit,omitempty"`
 }
 
 func (d *Disk) config() (c disks.Config, err error) {
 	c = disks.Config{Name: d.Name, Tags: d.Tags, Store: d.Store, Overcommit: d.Overcommit}
+	for _, path := range d.StoreFor {
+		c.StoreFor = append(c.StoreFor, filepath.Clean(path))
+	}
 	if d.Journal != "" {
 		c.Journal = filepath.Clean(d.Journal)
 	}
