@@ -59,6 +59,9 @@ func (s *service) removeBackup(ctx context.Context, q client.RemoveBackupRequest
 		return r, &archiveError{err}
 	}
 	u, err := retention.RemoveUnneeded(ctx, a, e.Name, s.host.Server.ID().String(), retention.Keep{Needed: s.restorer.Needs}, q.DryRun)
+	if !q.DryRun {
+		s.host.Server.Uploader().Recount(e.Volume)
+	}
 	switch {
 	case err != nil && u.Objects > 0 && !q.DryRun:
 		return r, fmt.Errorf("%w: only some backups of %s are deleted: %w; type the same command again", replica.ErrIncomplete, e.Name, err)

@@ -62,7 +62,7 @@ func (s *service) write(ctx context.Context, op operation.Ref[client.ProjectRequ
 	report, err := operation.Call(ctx, s.host, op, in.At(), client.ProjectRequest{
 		ID: spec.ID, Patterns: spec.Patterns, KeepShares: in.Flag("keep_shares"), NoMajority: in.Flag("no_majority"), DryRun: in.Flag("dry_run"),
 		SizeBytes: quota.SizeBytes, Volumes: quota.Volumes, Snapshots: quota.Snapshots, IOPS: quota.IOPS, BandwidthBytes: quota.BandwidthBytes,
-		RetainedBytes: quota.RetainedBytes,
+		RetainedBytes: quota.RetainedBytes, ArchivedBytes: quota.ArchivedBytes,
 	})
 	return report.Project, err
 }

@@ -123,6 +123,10 @@ func (s *service) exportProjects(e operation.Metrics, st *client.Status) {
 		if bound := p.Retained.BoundBytes; bound > 0 {
 			e.Gauge("project_retained_bound_bytes", float64(bound), "Bytes that the project may retain on each server.")
 		}
+		e.Gauge("project_archived_bytes", float64(p.Archived.Bytes), "Bytes of the project's backups in the archive, including those of removed volumes.")
+		if bound := p.Archived.BoundBytes; bound > 0 {
+			e.Gauge("project_archived_bound_bytes", float64(bound), "Bytes in the archive beyond which the project's backups are paused.")
+		}
 		e.Gauge("project_stopped_volumes", float64(len(use.Stopped)), "Volumes whose writes wait, because held snapshots exceed the project's bound on this server.")
 	}
 	for i := range st.Volumes {

@@ -154,6 +154,7 @@ groups:
           or max by (cluster, project) (blockrepl_project_volumes / blockrepl_project_quota_volumes) >= 0.9
           or max by (cluster, project) (blockrepl_project_snapshots / blockrepl_project_quota_snapshots) >= 0.9
           or max by (cluster, project) (blockrepl_project_retained_bytes{kind="snapshots"} / ignoring (kind) blockrepl_project_retained_bound_bytes) >= 0.9
+          or max by (cluster, project) (blockrepl_project_archived_bytes / blockrepl_project_archived_bound_bytes) >= 0.9
         for: 15m
         labels: {severity: ticket}
         annotations: {summary: "{{ $labels.cluster }}: project {{ $labels.project }} uses {{ $value | humanizePercentage }} of a quota; run blockrepl project show {{ $labels.project }}"}

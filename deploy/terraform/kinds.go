@@ -187,7 +187,29 @@ var shares = kind{
 }
 
 var projectNames = names{"quota_size_bytes": "quota.size_bytes", "quota_volumes": "quota.volumes", "quota_snapshots": "quota.snapshots",
-	"quota_iops": "quota.iops", "quota_bandwidth_bytes": "quota.bandwidth_bytes"}
+	"quota_iops": "quota.iops", "quota_bandwidth_bytes": "quota.bandwidth_bytes",
+	"quota_retained_bytes": "quota.retained_bytes", "quota_archived_bytes": "quota.archived_bytes"}
+
+// projectAnswer is a project that has its bounds where a request has them.
+type projectAnswer struct {
+	client.Project
+	Quota struct {
+		client.ProjectQuota
+		RetainedBytes int64 `json:"retained_bytes"`
+		ArchivedBytes int64 `json:"archived_bytes"`
+	} `json:"quota"`
+}
+
+func withBounds(p client.Project, err error) (projectAnswer, error) {
+	a := projectAnswer{Project: p}
+	a.Quota.ProjectQuota = p.Quota
+	a.Quota.ArchivedBytes = p.Archived.BoundBytes
+	a.Quota.RetainedBytes = p.Retained.BoundBytes
+	if p.Retained.Default {
+		a.Quota.RetainedBytes = client.DefaultRetained
+	}
+	return a, err
+}
 
 var projects = kind{
 	name: "project", importID: []string{"name"},
@@ -200,15 +222,17 @@ var projects = kind{
 		"quota_snapshots":       {number, optional},
 		"quota_iops":            {number, optional},
 		"quota_bandwidth_bytes": {number, optional},
+		"quota_retained_bytes":  {number, optional},
+		"quota_archived_bytes":  {number, optional},
 	},
-	get: typed(projectNames, func(ctx context.Context, c *client.Client, q request, _ none) (client.Project, error) {
-		return c.GetProject(ctx, q.at.text("name"))
+	get: typed(projectNames, func(ctx context.Context, c *client.Client, q request, _ none) (projectAnswer, error) {
+		return withBounds(c.GetProject(ctx, q.at.text("name")))
 	}),
-	put: typed(projectNames, func(ctx context.Context, c *client.Client, _ request, p client.ProjectSpec) (client.Project, error) {
-		return c.PutProject(ctx, p.Name, p, client.ProjectFlags{})
+	put: typed(projectNames, func(ctx context.Context, c *client.Client, _ request, p client.ProjectSpec) (projectAnswer, error) {
+		return withBounds(c.PutProject(ctx, p.Name, p, client.ProjectFlags{}))
 	}),
-	patch: typed(projectNames, func(ctx context.Context, c *client.Client, q request, p client.ProjectSpec) (client.Project, error) {
-		return c.PatchProject(ctx, q.at.text("name"), p, client.ProjectFlags{DryRun: q.flags.DryRun})
+	patch: typed(projectNames, func(ctx context.Context, c *client.Client, q request, p client.ProjectSpec) (projectAnswer, error) {
+		return withBounds(c.PatchProject(ctx, q.at.text("name"), p, client.ProjectFlags{DryRun: q.flags.DryRun}))
 	}),
 	delete: typed(nil, func(ctx context.Context, c *client.Client, q request, _ none) (client.ProjectReport, error) {
 		return c.DeleteProject(ctx, q.at.text("name"), client.RemoveProjectRequest{})

@@ -61,6 +61,15 @@ func TestChangesKeepTheVolume(t *testing.T) {
 	r.equal(was.UUID+" 0  []", v.UUID, *v.IOPS, *v.Label, *v.Tags)
 	r.equal("false false 0", r.share("shop-orders").Authenticated, r.share("files").RootSquash, must(r.admin.GetProject(t.Context(), "shop"))(t).Quota.Volumes)
 
+	t.Log("a project gets its bounds, and the default again")
+	r.edit("quota_volumes = 0", "quota_volumes = 0\nquota_retained_bytes = 7777777777\nquota_archived_bytes = 9999999999")
+	r.apply("update project.shop")
+	p := must(r.admin.GetProject(t.Context(), "shop"))(t)
+	r.equal("7777777777 9999999999", p.Retained.BoundBytes, p.Archived.BoundBytes)
+	r.edit("7777777777", "-1")
+	r.apply("update project.shop")
+	r.equal("true", must(r.admin.GetProject(t.Context(), "shop"))(t).Retained.Default)
+
 	t.Log("a loss of history needs consent, and another address replaces only the share")
 	r.edit("history_seconds = 3600", "history_seconds = 0")
 	r.fails("apply -auto-approve", "(needs_override)")

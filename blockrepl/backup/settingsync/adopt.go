@@ -115,7 +115,7 @@ func (a *Adoption) adoptSettings(ctx context.Context, srv *server.Server, fragme
 	}
 	var bounded []string
 	for _, e := range plan.Bounds {
-		if p, found := d.Metadata().ProjectWithID(directory.As[directory.ProjectBound](e).ID); found { // a new project is noted below
+		if p, found := d.Metadata().ProjectWithID(directory.As[directory.ProjectBound](e).ProjectID()); found && !slices.Contains(bounded, p.Name) { // a new project is noted below
 			bounded = append(bounded, p.Name)
 		}
 	}

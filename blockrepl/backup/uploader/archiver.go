@@ -100,6 +100,9 @@ type Archiver struct {
 	auditWanted   atomic.Bool
 	hasDemandSlot bool // this round holds one of Service.demandSlots
 
+	pause        atomic.Pointer[string] // why the uploads are paused; nil if they are not
+	pauseChecked time.Time              // when a paused round last looked for expired backups
+
 	jobs               *jobs.Runner
 	job                *jobs.Job    // runs the rounds
 	describer          *jobs.Job    // runs describeStep
@@ -309,6 +312,7 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 		return err
 	}
 	a.rank = rank
+	a.decidePause(now)
 	a.beginDemandedAudit()
 	defer a.releaseDemandSlot()
 	if shares, err := a.tendSharing(ctx, now); shares {
@@ -322,7 +326,9 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 		}
 		return err
 	}
-	a.tendProof(ctx, now)
+	if end, _ := a.up.End(); !a.isPaused() || end.Seq >= (records{a}).Committed() { // a proof needs the newest records in the archive
+		a.tendProof(ctx, now)
+	}
 	return cmp.Or(a.tendSnapshots(ctx, now, rank), a.tendHolds(ctx, now))
 }
 
@@ -331,6 +337,9 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 func (a *Archiver) sendAll(ctx context.Context, now time.Time, sender record.ServerID) error {
 	if wanted := a.auditWanted.Swap(false); wanted {
 		a.audited.time = time.Time{}
+	}
+	if a.isPaused() {
+		return a.tendPaused(ctx, now)
 	}
 	refreshed := false
 	if a.needsStore(ctx, now, sender) {
@@ -455,7 +464,11 @@ func (a *Archiver) send(ctx context.Context, now time.Time) error {
 	}
 	defer release()
 	unsaved := a.proving.unsaved.Swap(false)
+	before, _ := a.up.End()
 	gap, err := a.up.Send(ctx)
+	if end, _ := a.up.End(); end.Pos != before.Pos {
+		a.host.Service.toCount.add(a.v.UUID(), newSegments)
+	}
 	if unsaved && err != nil {
 		a.proving.unsaved.Store(true)
 	}
@@ -492,6 +505,8 @@ func (a *Archiver) publish(err error) {
 	case err != nil:
 		a.status.Failure = err.Error()
 		a.status.Failures++
+	case a.isPaused():
+		a.status.Failure = *a.pause.Load()
 	case a.base.failed != nil: // report the failed base until it is retried
 		a.status.Failure = "there is no new base: " + a.base.failed.Error()
 	case a.snapshots.failed != nil:

@@ -98,6 +98,9 @@ func (a *Archiver) audit(ctx context.Context, now time.Time) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.usable = usable
+	if a.rank == 0 && a.status.Bases != len(bases) { // another host has pruned, or a restart may have lost a request
+		a.host.Service.Recount(a.v.UUID())
+	}
 	a.status.Bases = len(bases)
 	a.status.Oldest = time.Time{}
 	for _, b := range bases {

@@ -137,6 +137,7 @@ func (a *Archiver) startCopy(ctx context.Context, work func(context.Context) err
 	done = make(chan error, 1)
 	run := func(context.Context) { // work ends when the outer ctx does
 		err := work(ctx)
+		a.host.Service.Recount(a.v.UUID()) // a failed copy leaves chunks too
 		<-a.host.Service.bases
 		done <- err
 		a.job.Wake() // nothing is restorable until a round has published the first base

@@ -92,6 +92,9 @@ func (r *removedExpiry) expire(ctx context.Context, v *directory.Volume) []clien
 		return nil
 	}
 	u, err := r.expiry.Expire(ctx, &archive.Archive{Store: r.options.Store, Key: r.options.Key, Volume: v.ID}, r.cluster.Wall())
+	if u.Objects > 0 && !r.expiry.DryRun {
+		r.Recount(v.ID)
+	}
 	needed, isNeeded := errors.AsType[*retention.NeededError](err)
 	switch {
 	case err == nil && r.options.Keep.Elsewhere:

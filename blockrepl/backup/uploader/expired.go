@@ -33,6 +33,7 @@ func (a *Archiver) noteExpired(ctx context.Context, bases []archive.BaseName, no
 // store's refusal to delete, which the status reports and which must not delay the uploads.
 func (a *Archiver) notePruning(deleted int, err error) error {
 	if deleted > 0 {
+		a.host.Service.Recount(a.v.UUID())
 		a.base.triedDeleting = true
 		a.setUnpruned(err)
 	}

@@ -55,11 +55,15 @@ func (a *Archiver) tendHolds(ctx context.Context, now time.Time) error {
 		c.held = true
 	case !keep.Prunes():
 		c.held = false
-	// A base in progress holds this server's lock, and the store may not list a base that has just been made.
-	case c.held && a.base.copy == nil && a.snapshots.copying == nil && now.Sub(a.base.madeAt) >= listingLag:
+	case c.held && a.mayPruneNow(now):
 		return a.pruneNow(ctx, keep, now)
 	}
 	return nil
+}
+
+func (a *Archiver) mayPruneNow(now time.Time) bool {
+	// A base in progress holds this server's lock, and the store may not list a base that has just been made.
+	return a.base.copy == nil && a.snapshots.copying == nil && now.Sub(a.base.madeAt) >= listingLag
 }
 
 // pruneNow prunes without waiting for the next base (full backup), which an idle volume never gets.

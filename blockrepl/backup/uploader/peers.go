@@ -47,7 +47,7 @@ func askToPin(ctx context.Context, h *volume.Host, view directory.View, q PinReq
 }
 
 // Start adds the archive's jobs that the volumes share. It must precede the opening of the volumes.
-func (s *Service) Start(h *volume.Host, boot string, metadata func() *directory.Metadata, view func() directory.View) {
+func (s *Service) Start(h *volume.Host, boot string, metadata func() *directory.Metadata, view func() directory.View, publish func(...directory.Entry) error) {
 	pinRoute.Serve(h.Relay, func(ctx context.Context, q PinRequest) (relay.None, error) {
 		return relay.None{}, s.ServePin(ctx, q)
 	})
@@ -75,5 +75,5 @@ func (s *Service) Start(h *volume.Host, boot string, metadata func() *directory.
 	}
 	s.recallTwin(datadir.TwinMark{Data: h.DataDir, Files: h.Files})
 	s.follow(h.Jobs, Cluster{Self: h.ID, Incarnation: h.Data.Identity.Incarnation, AskProgress: ask, TellProof: tell, Metadata: metadata, Wall: h.Wall,
-		RemovedAt: removedAt, Name: h.Cluster, Door: h.Door, Logger: h.Logger, AskToPin: pin, Boot: boot})
+		RemovedAt: removedAt, Name: h.Cluster, Door: h.Door, Logger: h.Logger, AskToPin: pin, Boot: boot, Publish: publish})
 }

@@ -39,6 +39,8 @@ type Cluster struct {
 	// AskProgress calls Service.Progress on another server. It has a short timeout.
 	AskProgress func(ctx context.Context, server record.ServerID, volume record.VolumeID) (Progress, error)
 	Metadata    func() *directory.Metadata
+	// Publish adds entries to the directory, without waiting.
+	Publish func(...directory.Entry) error
 	// RemovedAt returns when a volume was removed, or zero if this server does not know.
 	RemovedAt func(record.VolumeID) time.Time
 	Wall      func() time.Time
@@ -74,6 +76,7 @@ func (s *Service) follow(runner *jobs.Runner, c Cluster) {
 	s.addSharedJobs(runner)
 	s.addRemovedRetentionJob(runner)
 	s.addRemovedExpiryJob(runner)
+	s.addCountJob(runner)
 	r := &removals{Cluster: c, service: s}
 	s.removalsJob = runner.Add(jobs.Kind{Name: "note removals in the archive", Routine: true, Every: describeEvery, Retry: backoff.Between(describeEvery, describeRetry),
 		Warn: "the archive may still list a removed volume as existing, because the removal could not be noted there"}, r.step)

@@ -47,6 +47,9 @@ type Service struct {
 	notedRemovals atomic.Pointer[notedRemovals]
 	heldRemovals  atomic.Pointer[[]client.HeldBackups] // see expire_removed.go
 
+	toCount countRequests               // see count.go
+	sums    atomic.Pointer[projectSums] // see pause.go
+
 	mu                    sync.Mutex   // held while volumeHeartbeatsUntil is changed
 	volumeHeartbeatsUntil atomic.Int64 // until when standbys of 0.4.0 are assumed to need volume heartbeats, in Unix seconds
 }

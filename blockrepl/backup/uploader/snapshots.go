@@ -99,7 +99,7 @@ func (a *Archiver) tendSnapshots(ctx context.Context, now time.Time, rank int) e
 	if w.wanted.IsZero() {
 		w.wanted = now
 	}
-	starts := w.copying == nil && a.base.copy == nil && !now.Before(w.notBefore) && now.Sub(w.wanted) >= time.Duration(rank)*baseRetry
+	starts := !a.isPaused() && w.copying == nil && a.base.copy == nil && !now.Before(w.notBefore) && now.Sub(w.wanted) >= time.Duration(rank)*baseRetry
 	if starts && !w.listed.Equal(now) || now.Sub(w.listed) >= 2*describeEvery { // another server may have stored bases for these snapshots
 		made, err := a.up.Archive.WithOwnBase(ctx, wanted)
 		if err == nil {

@@ -208,6 +208,10 @@ func (a *Archiver) limitTrim(upto record.Seq) record.Seq {
 	if !a.keepsRecords.Load() {
 		return upto
 	}
+	if a.isPaused() { // the project must not fill the disks instead of the archive
+		a.wanted.Store(0)
+		return upto
+	}
 	end, _ := a.up.End()
 	if wanted := max(a.wanted.Load(), uint64(upto)); uint64(end.Seq) >= wanted {
 		a.wanted.Store(0)

@@ -28,6 +28,8 @@
 //	clones.go             lets an unwritten clone share its origin's backup
 //	holds.go              reports who keeps expired backups
 //	expire_removed.go     deletes the expired backups of removed volumes
+//	count.go              counts the space that the projects' backups take
+//	pause.go              pauses the uploads of a project beyond its bound
 //	tampering.go          reports replaced and forged backups
 //	removals.go           notes removed volumes
 //	source.go             reads the journal and the image, and holds back trimming

@@ -87,6 +87,9 @@ func samples() map[string]sample {
 		"project_bound": sampleOf(func(v uint64, c int) directory.ProjectBound {
 			return directory.ProjectBound{ID: shop.ID, Version: v, Bytes: int64(c)}
 		}),
+		"archive_use": sampleOf(func(v uint64, c int) directory.ArchiveUse {
+			return directory.ArchiveUse{Volume: id, Version: v, Bytes: int64(c)}
+		}),
 		"project_join": sampleOf(func(_ uint64, c int) directory.ProjectJoin {
 			return directory.ProjectJoin{Pair: "00000000000000a1-00000000000000a2", Undone: c == 0}
 		}),

@@ -4,22 +4,24 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// ProjectBound is the bound on the disk space of a project's snapshots, history and removed volumes. It is an entry of
-// its own, because a server of 0.5.0 would drop a new field of the list of projects.
+// ProjectBound is the bound on the disk space of a project's snapshots, history and removed volumes, or on its backups.
+// It is an entry of its own, because a server of 0.5.0 would drop a new field of the list of projects.
 type ProjectBound struct {
-	ID string `json:"id"` // the project's
+	ID string `json:"id"` // the project's, with archiveSuffix for the bound on its backups
 	// Version is when an admin set the bound, in microseconds since 1970, so that it means the same in every cluster. The
 	// default of a new project has 1.
 	Version uint64 `json:"version"`
-	Bytes   int64  `json:"bytes"` // as in client.ProjectRequest.RetainedBytes
+	Bytes   int64  `json:"bytes"` // as in client.ProjectRequest.RetainedBytes or ArchivedBytes
 }
 
 const (
-	boundKind = "project_bound"
+	boundKind     = "project_bound"
+	archiveSuffix = "/archive"
 	// allBounds is the word under which the index lists every bound.
 	allBounds = "all"
 )
@@ -35,11 +37,14 @@ func init() {
 }
 
 func (b *ProjectBound) check() error {
-	if !client.ValidProjectID(b.ID) || b.Bytes < client.DefaultRetained {
+	if !client.ValidProjectID(b.ProjectID()) || b.Bytes < client.DefaultRetained {
 		return fmt.Errorf("project id %.80q cannot have a bound of %d bytes", b.ID, b.Bytes)
 	}
 	return nil
 }
+
+// ProjectID returns the id of the project that has the bound.
+func (b ProjectBound) ProjectID() string { return strings.TrimSuffix(b.ID, archiveSuffix) }
 
 // ProjectBounds returns all bounds, including those of removed projects.
 func (t *Metadata) ProjectBounds() []ProjectBound { return Find[ProjectBound](t, allBounds) }
@@ -47,9 +52,21 @@ func (t *Metadata) ProjectBounds() []ProjectBound { return Find[ProjectBound](t,
 // BoundOf returns the latest bound of the project with this id, or of an id that is joined with it. A project without an
 // entry gets the default with the version 0.
 func (t *Metadata) BoundOf(id string) ProjectBound {
-	latest := ProjectBound{ID: id, Bytes: client.DefaultRetained}
+	return t.latestBound(id, "", client.DefaultRetained)
+}
+
+// ArchiveBoundOf is like BoundOf for the project's backups, which have no bound by default. The result has the ID under
+// which a change is stored.
+func (t *Metadata) ArchiveBoundOf(id string) ProjectBound {
+	b := t.latestBound(id, archiveSuffix, 0)
+	b.ID = id + archiveSuffix
+	return b
+}
+
+func (t *Metadata) latestBound(id, suffix string, defaultBytes int64) ProjectBound {
+	latest := ProjectBound{ID: id + suffix, Bytes: defaultBytes}
 	for _, joined := range t.JoinedIDs(id) {
-		if b, _ := Lookup[ProjectBound](t, KeyOf(boundKind, joined)); b.Version > latest.Version {
+		if b, _ := Lookup[ProjectBound](t, KeyOf(boundKind, joined+suffix)); b.Version > latest.Version {
 			latest = b
 		}
 	}

@@ -39,6 +39,7 @@ func TestStatusWithoutFindingsIsJudgedByItsFields(t *testing.T) {
 		{`"certificates":[{"state":"due"}]`, "certificate-due warning [a]"},
 		{`"shares":[{"volume":"db","state":"unserved"}]`, "share-unserved error [db]"},
 		{`"projects":[{"name":"p","quota":{"volumes":1},"use":{"volumes":2}}]`, "over-quota warning [p]"},
+		{`"projects":[{"name":"p","archived":{"bound_bytes":1,"bytes":2}}]`, "over-quota warning [p]"},
 		{`"archive_notes":[{"servers":["b","c"],"serious":true}]`, "archive-setting-unmet warning [b c]"},
 		{`"missing_standbys":[{"name":"db"}]`, "standby-missing warning [db]"},
 		{`"incomplete":"start b"`, "status-incomplete notice [lab]"},

@@ -87,8 +87,19 @@ func OfShares(shares []client.ShareStatus) finding.List {
 		list.Only(finding.OutdatedShare, finding.ShareTrouble), list.Only(finding.FillingShare, finding.LoneGateway, finding.StoppedShare))
 }
 
-// OfProject returns a finding if a project is above one of its quotas, or if its snapshots exceed its bound.
+// OfProject returns the findings about a project's quotas and bounds.
 func OfProject(p *client.Project) finding.List {
+	list := ofQuota(p)
+	if a := p.Archived; a.IsExceeded() {
+		f := finding.New(finding.OverQuota, fmt.Sprintf("the backups of project %s are paused, because they take %s and its bound is %s", p.Name, units.Bytes(a.Bytes), units.Bytes(a.BoundBytes)),
+			finding.Advise("have an admin remove backups of the project, or raise its --max-archived; see: %v", finding.Run("backup status")))
+		list = append(list, finding.About(f, client.SubjectProject, p.Name))
+	}
+	return list
+}
+
+// ofQuota returns a finding if a project is above one of its quotas, or if its snapshots exceed its bound.
+func ofQuota(p *client.Project) finding.List {
 	var parts []string
 	for _, q := range p.Quota.Beside(p.Use) {
 		if q.IsExceeded() {

@@ -23,11 +23,15 @@ func nextBound(t *directory.Metadata, id string, q *client.ProjectRequest, isNew
 	b = t.BoundOf(id)
 	switch {
 	case q.RetainedBytes != nil:
-		return directory.ProjectBound{ID: id, Version: max(b.Version+1, uint64(max(0, now.UnixMicro()))), Bytes: *q.RetainedBytes}, true
+		return directory.ProjectBound{ID: id, Version: versionAfter(b, now), Bytes: *q.RetainedBytes}, true
 	case isNew:
 		b.Version = 1
 	}
 	return b, isNew
+}
+
+func versionAfter(b directory.ProjectBound, now time.Time) uint64 {
+	return max(b.Version+1, uint64(max(0, now.UnixMicro())))
 }
 
 // changeWithBound changes an existing project and its bound. A bound that replaces the default is stored before a new
@@ -47,16 +51,26 @@ func (s *Service) changeWithBound(ctx context.Context, q *client.ProjectRequest,
 	return r, nil
 }
 
-// setBound stores the bound that q asks for, and adds it to r.
+// setBound stores the bounds that q asks for, and adds them to r.
 func (s *Service) setBound(ctx context.Context, r *client.ProjectReport, q *client.ProjectRequest, isNew bool) error {
 	b, changed := nextBound(s.dir.Metadata(), r.ID, q, isNew, s.host.Wall())
 	r.Retained = b.For(directory.Project{Quota: r.Quota})
-	if changed && !q.DryRun {
+	r.Archived = s.dir.Metadata().Archived()[r.ID]
+	var entries []directory.Entry
+	if changed {
+		entries = append(entries, directory.EntryOf(b))
+	}
+	if q.ArchivedBytes != nil {
+		was := s.dir.Metadata().ArchiveBoundOf(r.ID)
+		entries = append(entries, directory.EntryOf(directory.ProjectBound{ID: was.ID, Version: versionAfter(was, s.host.Wall()), Bytes: *q.ArchivedBytes}))
+		r.Archived.BoundBytes = *q.ArchivedBytes
+	}
+	if len(entries) > 0 && !q.DryRun {
 		// The default needs no majority, because it displaces no other value.
-		if err := s.dir.Commit(context.WithoutCancel(ctx), q.NoMajority || q.RetainedBytes == nil, directory.EntryOf(b)); err != nil {
+		if err := s.dir.Commit(context.WithoutCancel(ctx), q.NoMajority || q.RetainedBytes == nil && q.ArchivedBytes == nil, entries...); err != nil {
 			return fmt.Errorf("%w: project %s may lack its new bound (%v); see: blockrepl project show %[2]s", dirsync.ErrStored, r.Name, err)
 		}
-		s.dir.Tell(ctx, s.dir.View().Peers().Where(directory.Seen.Linked), directory.EntryOf(b))
+		s.dir.Tell(ctx, s.dir.View().Peers().Where(directory.Seen.Linked), entries...)
 	}
 	retained.Describe(&r.Project, s.Retained.AskAll(ctx)...)
 	return nil

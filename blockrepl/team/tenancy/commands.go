@@ -131,6 +131,9 @@ func (s *Service) apply(t *directory.Metadata, was directory.Project, q *client.
 	if q.RetainedBytes != nil && *q.RetainedBytes < client.DefaultRetained {
 		return nil, r, fmt.Errorf("%w: retained_bytes must be a size, 0 for no bound, or -1 for the default", relay.ErrBadRequest)
 	}
+	if q.ArchivedBytes != nil && *q.ArchivedBytes < 0 {
+		return nil, r, fmt.Errorf("%w: archived_bytes must be a size, or 0 for no bound", relay.ErrBadRequest)
+	}
 	p := was
 	if q.Patterns != nil {
 		p.Patterns = q.Patterns
@@ -193,8 +196,10 @@ func (s *Service) OldServers() []record.ServerID {
 func (s *Service) Known(wanted func(name string) bool) (list []client.Project) {
 	t := s.dir.Metadata()
 	projects := slices.DeleteFunc(slices.Clone(t.Projects()), func(p directory.Project) bool { return !wanted(p.Name) })
+	archived := t.Archived()
 	for i, volumes := range quota.ChargedToEach(t, projects, s.host.Wall()) {
 		list = append(list, describe(t, projects[i], volumes))
+		list[i].Archived = archived[projects[i].ID]
 	}
 	return list
 }
@@ -220,6 +225,7 @@ func (s *Service) Show(ctx context.Context, name string) (client.ProjectDetail, 
 	}
 	volumes := quota.Charged(t, p, s.host.Wall())
 	described := describe(t, p, volumes)
+	described.Archived = t.Archived()[p.ID]
 	retained.Describe(&described, s.Retained.AskAll(ctx)...)
 	return client.ProjectDetail{Project: described, JoinedIDs: t.OtherIDs(p.ID), Volumes: volumes, Incomplete: incomplete}, nil
 }

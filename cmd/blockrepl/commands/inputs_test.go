@@ -90,6 +90,10 @@ func TestProjectFlagsTakeWhatPeopleType(t *testing.T) {
 		o.do("project list", 0, "0 B of 2 GiB")
 		o.do("project set shop --quota 4GiB --max-retained off", 0, "retains 0 B\n")
 		o.do("project set shop --max-retained default", 0, "retains 0 B of 8 GiB")
+		o.do("project set shop --max-archived 500", term.ExitUsage, "needs a unit")
+		o.do("project set shop --max-archived 7GiB", 0, "backups take 0 B of 7 GiB")
+		o.do("project show shop", 0, "0 B of 7 GiB")
+		o.do("project set shop --max-archived off", 0, "backups take 0 B\n")
 	})
 }
 

@@ -32,7 +32,10 @@ The value "off" lifts a limit.
 
 --max-retained bounds the disk space of snapshots, history and removed volumes on each server.
 Its "default" is twice --quota. Beyond it, the oldest history and removed volumes are deleted,
-and then new snapshots and volumes are refused.`
+and then new snapshots and volumes are refused.
+
+--max-archived bounds the project's backups, including those of removed volumes. Beyond it, the
+project's new writes are not backed up. By default there is no such bound.`
 
 var oneProject = exactly("PROJECT")
 
@@ -120,6 +123,7 @@ func projectFlags() []cli.Flag {
 		&cli.StringFlag{Name: "max-volumes", Usage: "it has at most `N` volumes"},
 		&cli.StringFlag{Name: "max-snapshots", Usage: "all its volumes together have at most `N` snapshots"},
 		&cli.StringFlag{Name: "max-retained", Usage: "snapshots, history and removed volumes take at most `SIZE`"},
+		&cli.StringFlag{Name: "max-archived", Usage: "its backups are paused while they take more than `SIZE`"},
 		&cli.StringFlag{Name: "max-iops", Usage: "each of its volumes gets at most `N` requests a second"},
 		&cli.StringFlag{Name: "max-bandwidth", Usage: "each of its volumes gets at most `SIZE` a second"},
 		noMajorityFlag(), dryRunFlag(),
@@ -143,6 +147,7 @@ func projectRequest(c *cli.Context) (q client.ProjectRequest, err error) {
 		parse         func(string) (int64, error)
 		into          **int64
 	}{{"quota", "2TiB", units.ParseSize, &q.SizeBytes}, {"max-retained", "4TiB", units.ParseSize, &q.RetainedBytes},
+		{"max-archived", "8TiB", units.ParseSize, &q.ArchivedBytes},
 		{"max-volumes", "50", count, &q.Volumes}, {"max-snapshots", "500", count, &q.Snapshots}} {
 		switch text := c.String(limit.flag); {
 		case !c.IsSet(limit.flag):
@@ -155,7 +160,7 @@ func projectRequest(c *cli.Context) (q client.ProjectRequest, err error) {
 			if err != nil || n <= 0 { // 0 could mean "none" as well as "no limit"
 				return q, usage(limit.flag, fmt.Errorf("%q: want more than 0, such as %s, or off", text, limit.example))
 			}
-			if _, err := count(strings.TrimSpace(text)); err == nil && (limit.flag == "quota" || limit.flag == "max-retained") && n < units.VolumeMin {
+			if _, err := count(strings.TrimSpace(text)); err == nil && (limit.flag == "quota" || limit.flag == "max-retained" || limit.flag == "max-archived") && n < units.VolumeMin {
 				return q, usage(limit.flag, fmt.Errorf("%q needs a unit, as in %dGiB", text, n))
 			}
 			*limit.into = &n
@@ -212,7 +217,7 @@ func projectSet(c *cli.Context, a *client.Client) error {
 	if err != nil {
 		return err
 	}
-	if q.Patterns == nil && q.SizeBytes == nil && q.Volumes == nil && q.Snapshots == nil && q.IOPS == nil && q.BandwidthBytes == nil && q.RetainedBytes == nil {
+	if q.Patterns == nil && q.SizeBytes == nil && q.Volumes == nil && q.Snapshots == nil && q.IOPS == nil && q.BandwidthBytes == nil && q.RetainedBytes == nil && q.ArchivedBytes == nil {
 		return term.Usagef("project set: give what is to change, as in: blockrepl project set %s --quota 2TiB", name)
 	}
 	var r client.ProjectReport
@@ -227,6 +232,9 @@ func printProjectChange(c *cli.Context, w io.Writer, r *client.ProjectReport, ve
 		warn(w, fmt.Sprintf("it retains %s, so its oldest history and removed volumes %s deleted", concern.BesideBound(kept), would(c, "are", "would be")))
 	} else if c.IsSet("max-retained") {
 		fmt.Fprintf(w, "it retains %s\n", retainedText(kept))
+	}
+	if c.IsSet("max-archived") {
+		fmt.Fprintf(w, "its backups take %s\n", archivedText(r.Archived))
 	}
 	if len(r.Entered) > 0 {
 		fmt.Fprintf(w, "%s it: %s\n", would(c, "these volumes have entered", "these volumes would enter"), someOf(r.Entered))

@@ -94,6 +94,7 @@ func projectShow(ctx context.Context, c *cli.Context, a *client.Client) error {
 			t.Row(q.Quota, concern.BesideQuota(q))
 		}
 		t.Row("retained", retainedText(p.Retained))
+		t.Row("archived", archivedText(p.Archived))
 		t.Row("ceilings", ceilingsText(&p.Project))
 		t.Flush()
 		if len(p.Volumes) > 0 {
@@ -150,6 +151,14 @@ func retainedText(r client.ProjectRetained) string {
 	}
 	if r.Lenient && r.BoundBytes > 0 {
 		text += "; lenient until an admin sets --max-retained"
+	}
+	return text
+}
+
+func archivedText(a client.ProjectArchived) string {
+	text := concern.BesideQuota(client.QuotaUse{Quota: client.QuotaSize, Used: a.Bytes, Limit: a.BoundBytes})
+	if a.RemovedBytes > 0 {
+		text += ", including " + units.Bytes(a.RemovedBytes) + " for removed volumes"
 	}
 	return text
 }

@@ -279,6 +279,7 @@ func TestTidyDashboardAndAlertsUseMetricsThatExist(t *testing.T) {
 		"\nblockrepl_project_size_bytes{\nblockrepl_project_volumes{\nblockrepl_project_snapshots{\nblockrepl_volume_project{" + // with projects
 		"\nblockrepl_project_quota_size_bytes{\nblockrepl_project_quota_volumes{\nblockrepl_project_quota_snapshots{" +
 		"\nblockrepl_project_retained_bytes{\nblockrepl_project_retained_bound_bytes{\nblockrepl_project_stopped_volumes{" +
+		"\nblockrepl_project_archived_bytes{\nblockrepl_project_archived_bound_bytes{" +
 		"\nblockrepl_share_served{\nblockrepl_share_gateways{\nblockrepl_share_clients{" + // with a share
 		"\nblockrepl_share_stopped{\nblockrepl_share_used_bytes{\nblockrepl_share_free_bytes{\nblockrepl_share_used_inodes{\nblockrepl_share_free_inodes{" +
 		"\nblockrepl_cluster_largest_server_fits{" + // once the volume has answered the survey

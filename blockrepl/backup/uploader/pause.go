@@ -1,0 +1,94 @@
+package uploader
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: each round, and the counts in the directory. Does: pauses the uploads of a project whose backups exceed
+// its bound, but goes on auditing and pruning. Goes to: the status.
+
+// projectSums caches Metadata.Archived for one version of the directory. It is immutable.
+type projectSums struct {
+	of   *directory.Metadata
+	byID map[string]client.ProjectArchived
+}
+
+// whyPaused returns the reason for the status if the volume's project is beyond its bound, and otherwise "".
+func (s *Service) whyPaused(id record.VolumeID) string {
+	t := s.metadata()
+	p, found := t.ProjectOfVolume(id)
+	if !found || t.ArchiveBoundOf(p.ID).Bytes == 0 {
+		return ""
+	}
+	sums := s.sums.Load()
+	if sums == nil || sums.of != t {
+		sums = &projectSums{t, t.Archived()}
+		s.sums.Store(sums)
+	}
+	sum := sums.byID[p.ID]
+	if !sum.IsExceeded() {
+		return ""
+	}
+	return fmt.Sprintf("the backups of project %s are paused, because they take %s and its bound is %s; see: blockrepl project show %[1]s",
+		p.Name, units.Bytes(sum.Bytes), units.Bytes(sum.BoundBytes))
+}
+
+// decidePause decides whether this round uploads. A base (full backup) in progress is finished, because its chunks take
+// their space anyway.
+func (a *Archiver) decidePause(now time.Time) {
+	why := a.host.Service.whyPaused(a.v.UUID())
+	a.mu.Lock()
+	renews := a.rank == 0 && pruningNeedsBase(a.o.Keep, a.status.Bases, a.host.Wall().Sub(a.status.Oldest))
+	a.mu.Unlock()
+	if why == "" || a.base.copy != nil || renews && a.baseDue(now) {
+		a.pause.Store(nil)
+	} else {
+		a.pause.Store(&why)
+	}
+}
+
+func (a *Archiver) isPaused() bool { return a.pause.Load() != nil }
+
+// pruningNeedsBase reports whether the oldest base and its records stay only for lack of a newer base. A paused project
+// gets that one base, because it could otherwise never shrink.
+func pruningNeedsBase(keep retention.Keep, bases int, ageOfOldest time.Duration) bool {
+	return keep.Age > 0 && ageOfOldest >= keep.Age && bases > 0 && bases <= max(1, keep.Count)
+}
+
+// tendPaused replaces the uploads of a round. It prunes on a timer, because no new base triggers that.
+func (a *Archiver) tendPaused(ctx context.Context, now time.Time) error {
+	a.setSending(a.rank == 0)
+	a.refreshed = time.Time{}
+	due := now.Sub(a.pauseChecked) >= min(busyAudit, a.o.Bases/4)
+	if due {
+		a.audited.time = time.Time{}
+	}
+	if !a.auditDue(now) {
+		return nil
+	}
+	if err := a.up.Refresh(ctx); err != nil {
+		return err
+	}
+	if err := a.audit(ctx, now); err != nil || !due {
+		return err
+	}
+	a.pauseChecked = now
+	a.mu.Lock()
+	expired := a.status.ExpiredBases
+	a.mu.Unlock()
+	if _, usable := a.usableBase(); !usable || expired == 0 || a.rank > 0 || !a.up.Agrees() || !a.mayPruneNow(now) {
+		return nil
+	}
+	if keep := a.retention(ctx); keep.Prunes() {
+		return a.pruneNow(ctx, keep, now)
+	}
+	return nil
+}
