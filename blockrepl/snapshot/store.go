@@ -148,10 +148,15 @@ const spentMax = 10 * time.Minute
 
 // New returns a Store without snapshots.
 func New(o Options) *Store {
-	p := &Store{o: o, changeLock: make(chan struct{}, 1), laying: make(chan struct{}, 1), views: map[*View]struct{}{}, listMax: listMax, spillPieces: spillPieces, layLeast: layLeast, laySlow: laySlow, layStep: layStep}
-	p.idle.Store(true)
+	p := newStore(o)
 	p.space.Store(o.Space)
 	o.Space.Add(p)
+	return p
+}
+
+func newStore(o Options) *Store {
+	p := &Store{o: o, changeLock: make(chan struct{}, 1), laying: make(chan struct{}, 1), views: map[*View]struct{}{}, listMax: listMax, spillPieces: spillPieces, layLeast: layLeast, laySlow: laySlow, layStep: layStep}
+	p.idle.Store(true)
 	return p
 }
 

@@ -93,6 +93,7 @@ func (v *Volume) newSnapshotTransfers() snapshotTransfers {
 	return snapshotTransfers{borrower: transfer.NewBorrower(transferAdapter{v}), Manager: transfer.New(transferAdapter{v}, transfer.Options{
 		Jobs: v.jobs, Self: v.host.ID, Relay: v.host.Relay, Store: v.SnapshotStore, Applier: v.Applier, Logger: v.logr, Transfers: &v.host.snapshotTransfers, Reservations: v.host.Reservations,
 		Pacer:      v.Share,
+		Found:      foundImages{v},
 		Limit:      v.host.FetchLimit,
 		Inheriting: func() bool { return v.Scrubber.Inheriting() },
 		Disk:       func() string { return v.Store().SnapshotDisk() },

@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/transfer"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
@@ -115,8 +116,8 @@ func (s *Storage) HasHeadStart(id record.VolumeID) bool {
 }
 
 // vetHeadStart keeps a new copy of a volume from reusing, and so overwriting, a found image that may hold blocks which
-// the volume has lost, or writes that its next master may lack. A witness reuses no image, unless it is about to become
-// a copy.
+// the volume has lost, a snapshot that no copy has, or writes that its next master may lack. A witness reuses no image,
+// unless it is about to become a copy.
 func (s *Storage) vetHeadStart(id record.VolumeID, becomesCopy bool) {
 	ctx := s.host.Running // no timeout is needed, because each call below has its own
 	for _, f := range s.Found() {
@@ -159,6 +160,7 @@ func (s *Storage) caseOfFound(ctx context.Context, im *leftover.Image) leftover.
 		if c.Fate != leftover.Living { // the volume has just been removed
 			c.Fate = leftover.Unknown
 		}
+		c.SoleSnapshots = s.hasSoleSnapshots(ctx, &list[i], c.Reports)
 	case list[i].Fate == client.FateRemoved && listed.State != "":
 		c.Fate = leftover.Restorable
 		if listed.State == directory.Gone || im.Due {
@@ -166,6 +168,31 @@ func (s *Storage) caseOfFound(ctx context.Context, im *leftover.Image) leftover.
 		}
 	}
 	return c
+}
+
+// hasSoleSnapshots reports whether f may have a named snapshot that a member lacks, and that none has intact.
+func (s *Storage) hasSoleSnapshots(ctx context.Context, f *Found, members []leftover.Report) bool {
+	lacks := func(r leftover.Report) bool { return r.Bookmarks != nil && r.Bookmarks.Missing > 0 }
+	if !slices.ContainsFunc(members, lacks) {
+		return false
+	}
+	found, err := s.host.SnapshotsOfFound(&f.on)
+	if len(found) == 0 {
+		return err != nil
+	}
+	route := transfer.ReportRoute.On(f.Volume, f.Owner).Within(2 * s.host.PeerTimeout)
+	var reports []*transfer.Report
+	for _, m := range members {
+		if m.State == "" {
+			continue
+		}
+		if r, err := route.Call(ctx, s.host.Relay, record.MustServerID(m.Server), transfer.ReportQuery{}); err == nil {
+			reports = append(reports, r)
+		} else if lacks(m) {
+			reports = append(reports, nil)
+		}
+	}
+	return len(transfer.NeededOf(found, reports)) > 0
 }
 
 func (s *Storage) foundAt(path string) (Found, error) {

@@ -53,11 +53,11 @@ func (k *Manager) startFetch(wants []want) {
 	if st := k.fetching.State(); st.Busy || st.Pausing() {
 		return
 	}
-	if arriving && slices.ContainsFunc(wants, func(w want) bool { return w.Seq == a.Seq && (w.lost || w.beyond && a.Next == 0) }) {
+	if arriving && slices.ContainsFunc(wants, func(w want) bool { return w.Seq == a.Seq && !w.found && (w.lost || w.beyond && a.Next == 0) }) {
 		k.fetching.Offer(0, func(context.Context) error { return k.endFetch(0, k.o.Store.Abandon()) })
 		return
 	}
-	wants = slices.DeleteFunc(slices.Clone(wants), func(w want) bool { return len(w.sources) == 0 })
+	wants = slices.DeleteFunc(slices.Clone(wants), func(w want) bool { return len(w.sources) == 0 && !w.found })
 	if len(wants) == 0 {
 		k.progress = progress{at: k.progress.at}
 		return
@@ -164,13 +164,11 @@ func (k *Manager) fetch(ctx context.Context, w *want, t *tries) (err error) {
 	}
 	x := &fetchAttempt{Manager: k, want: w, tries: t, silent: map[record.ServerID]error{}}
 	defer x.close()
-	ok := false
-	x.a, ok = k.o.Store.Incoming()
-	if !ok || x.a.Seq != w.Seq {
-		x.a, err = k.o.Store.Begin(w.Snapshot, w.onDamage, func() (record.Seq, bool) { return k.o.Applier.Applying(), k.v.Consistent() })
-		if err != nil {
-			return err
-		}
+	if w.found {
+		return x.fromFound(ctx)
+	}
+	if err := x.begin(); err != nil {
+		return err
 	}
 	if !w.Damaged {
 		return x.fromSources(ctx)
@@ -184,6 +182,15 @@ func (k *Manager) fetch(ctx context.Context, w *want, t *tries) (err error) {
 		return cmp.Or(x.noteExhausted(), k.o.Store.Abandon(), errNoGain)
 	case err == nil && x.a.Damaged && !resumed:
 		_ = x.noteExhausted() // the next attempt asks the sources that did not answer
+	}
+	return err
+}
+
+// begin starts to store the snapshot, or continues where an earlier attempt has stopped.
+func (x *fetchAttempt) begin() (err error) {
+	ok := false
+	if x.a, ok = x.o.Store.Incoming(); !ok || x.a.Seq != x.want.Seq {
+		x.a, err = x.o.Store.Begin(x.want.Snapshot, x.want.onDamage, func() (record.Seq, bool) { return x.o.Applier.Applying(), x.v.Consistent() })
 	}
 	return err
 }
@@ -226,6 +233,8 @@ type fetchAttempt struct {
 	tries   *tries
 	stored  atomic.Int64 // the bytes stored in this attempt
 	arrived uint64       // the bytes received since the last page was stored
+
+	readFound func(*Query) (page, error) // if not nil, it answers in place of a server
 
 	own      *snapshot.View            // the damaged local snapshot, once it is needed
 	silent   map[record.ServerID]error // why a source has not answered a request for unreadable blocks
@@ -326,6 +335,9 @@ func (x *fetchAttempt) step(ctx context.Context, from record.ServerID, q Query) 
 
 // askPage asks a server for a page of the snapshot.
 func (x *fetchAttempt) askPage(ctx context.Context, from record.ServerID, q Query) (page, error) {
+	if x.readFound != nil {
+		return x.readFound(&q)
+	}
 	w := x.want
 	q.Name = w.Name
 	q.Seq = w.Seq

@@ -110,6 +110,7 @@ type want struct {
 	snapshot.Snapshot
 	fate
 	sources  []holder
+	found    bool // it has no sources, but a found image on this server has it
 	onDamage bool // it may build on a damaged snapshot
 	stale    bool // this server is the master, and sends records to none of the sources
 }

@@ -10,6 +10,7 @@
 //	spare.go    decides which resyncs wait for a fetch; pure
 //	fetch.go    fetches snapshots
 //	mend.go     takes each unreadable block from a server that can read it
+//	found.go    takes a snapshot that no server has from a found image
 //	serve.go    answers a server that fetches
 //	page.go     the messages of a fetch
 //	leave.go    tells a copy that leaves whether the others still need it
@@ -135,6 +136,7 @@ type Options struct {
 	Inheriting func() bool
 	// Disk names the disk of the old contents for Reservations.
 	Disk   func() string
+	Found  FoundImages
 	Logger *slog.Logger
 }
 

@@ -129,6 +129,7 @@ func (k *Manager) round(ctx context.Context) (open bool) {
 	k.spare(s)
 	k.note(k.confirmLosses(wants, status.Serving, len(s.unread) > 0), wait)
 	if k.v.Consistent() {
+		k.markFound(wants)
 		k.startFetch(wants)
 	}
 	unheard := slices.ContainsFunc(own.Copies, func(id record.ServerID) bool { return id != k.o.Self && !k.heard[id] })

@@ -119,6 +119,11 @@ func (k *Manager) compared(b snapshot.Snapshot, q *Query) (p page, err error) {
 		}
 	}
 	defer func() { k.open.put(key, v, err == nil && p.next < b.Size) }()
+	return comparedPage(v, q, k.v.Checkpoint)
+}
+
+// comparedPage is compared for an open view. checkDisk returns an error if the view's disk has failed.
+func comparedPage(v *snapshot.View, q *Query, checkDisk func() error) (p page, err error) {
 	p.next = q.Off
 	if len(q.Hashes) == 0 {
 		if p.next, err = zeroesUntil(v, q.Off, q.End); err != nil || p.next == q.End {
@@ -127,7 +132,7 @@ func (k *Manager) compared(b snapshot.Snapshot, q *Query) (p page, err error) {
 	}
 	recs, err := v.Records(nil, record.Extent{Lo: p.next, Hi: min(q.End, p.next+compareBytes)})
 	if err == nil && slices.ContainsFunc(recs, isUnreadable) {
-		err = k.v.Checkpoint() // call no block lost if the whole disk has failed, because the disk may come back
+		err = checkDisk() // call no block lost if the whole disk has failed, because the disk may come back
 	}
 	for _, rec := range recs {
 		p.next = rec.Extent().Hi

@@ -63,6 +63,8 @@ type Case struct {
 	// Early is set if the image would be deleted sooner than usual, to free space. MayGo then requires a healthy
 	// volume.
 	Early bool
+	// SoleSnapshots is set if a FoundImage may have a named snapshot that no copy has intact.
+	SoleSnapshots bool
 }
 
 // Master returns the report of the master that serves the volume, or nil.
@@ -100,6 +102,8 @@ var ErrUnserved = &Objection{Why: "no other server serves the volume, so this im
 // lost their data.
 var errRemoved = &Objection{Why: "the volume is removed, but has not expired, so its image is kept for `blockrepl volume undelete`"}
 
+var errSoleSnapshots = &Objection{Why: "the image may have snapshots that no copy has intact", Needed: true}
+
 // MayGo decides whether an unused image may be deleted. It returns nil if every block and named snapshot that the image
 // may have is intact elsewhere, or if its volume is gone. A server that does not answer proves nothing, so its copy
 // does not count as intact.
@@ -114,6 +118,8 @@ func MayGo(c Case) *Objection {
 		return errRemoved
 	case master == nil:
 		return ErrUnserved
+	case c.SoleSnapshots:
+		return errSoleSnapshots
 	}
 	copies := slices.DeleteFunc(slices.Clone(c.Reports), func(r Report) bool { return !r.serves() || !slices.Contains(master.InSync, r.Server) })
 	for _, r := range copies {
@@ -123,7 +129,7 @@ func MayGo(c Case) *Objection {
 	}
 	// Some copy in sync must have all named snapshots. The holder's own report counts only if it has the only such
 	// copy, because a copy that release 0.4.0 has just resynced may not know yet which snapshots it lacks. A found
-	// image is exempt, because its snapshots were lost with its data directory.
+	// image is exempt, because SoleSnapshots covers it.
 	if c.Kind != FoundImage && !slices.ContainsFunc(copies, func(r Report) bool {
 		return (r.Server != c.Holder || len(copies) == 1) && !r.isOutOfSync() && c.lacks(&r) == 0
 	}) {

@@ -140,9 +140,12 @@ func (k *Manager) Round(ctx context.Context) {
 // MayOverwrite reports whether a resync may start from a found image, and so overwrite it. The image may hold blocks
 // that the volume has lost, so MayOverwrite first offers them to the damaged copies, and refuses if some blocks stay
 // lost. If the image was ahead of another copy, MayOverwrite also refuses while the volume has no master, because the
-// operator may yet promote that copy.
+// operator may yet promote that copy. It always refuses if a snapshot would be lost.
 func (k *Manager) MayOverwrite(ctx context.Context, im *Image, ahead bool) bool {
 	c := k.host.Case(ctx, im)
+	if c.SoleSnapshots {
+		return false
+	}
 	if ahead && c.Master() == nil {
 		return false
 	}
@@ -300,6 +303,8 @@ func (k *Manager) Troubles() (why string, next client.Advice) {
 	case h.Objection == *errRemoved:
 		next = finding.Advise("wait until the removed volume expires; if its servers have lost their data, import this last image, or destroy it: %v",
 			finding.Asserting("you want to destroy the last image", h.Delete))
+	case h.Objection == *errSoleSnapshots:
+		next = finding.Manual("wait until this server's copy is in sync and has taken the snapshots from the image; if it cannot, recover the image under another name")
 	case h.Kind == FoundImage:
 		next = finding.Manual("make the volume healthy")
 	default:

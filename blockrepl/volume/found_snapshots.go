@@ -1,0 +1,123 @@
+package volume
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
+	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
+)
+
+// Comes from: a copy that lacks a snapshot which no server has. Does: opens that snapshot on a found image, with the old
+// contents and the checksums that lie beside the image. Goes to: package transfer.
+//
+// Rejected: keeping the old contents while a resync rewrites the found image. A block that had rotted would be saved as right.
+
+var errUnverified = errors.New("some blocks of the found image have no checksum")
+
+// foundCopy is a found image with its logs.
+type foundCopy struct {
+	*snapshot.Found
+	handle string
+	log    *stores.FoundLog
+}
+
+// foundCopyOf returns stores.ErrNoLog if f has no snapshots that can be trusted.
+func (h *Host) foundCopyOf(f *disks.Found) (c foundCopy, err error) {
+	if !f.RecoveredAs.IsZero() {
+		return c, stores.ErrNoLog
+	}
+	c.handle = f.Handle
+	if c.log, err = h.Stores.LogOf(f); err != nil {
+		return c, err
+	}
+	j, id := c.log.Store.Snapshots, datadir.SnapshotLogID(f.Volume)
+	if has, err := j.Has(id); !has {
+		return c, cmp.Or(err, stores.ErrNoLog)
+	}
+	log, err := j.Log(id)
+	if err == nil {
+		c.Found, err = snapshot.LoadFound(log)
+	}
+	return c, err
+}
+
+// SnapshotsOfFound returns the named snapshots that a found image has.
+func (h *Host) SnapshotsOfFound(f *disks.Found) ([]snapshot.Snapshot, error) {
+	c, err := h.foundCopyOf(f)
+	switch {
+	case errors.Is(err, stores.ErrNoLog):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	}
+	return c.Named(), nil
+}
+
+// foundImages implements transfer.FoundImages.
+type foundImages struct{ v *Volume }
+
+// copies returns the readable found images of the volume that share no file with its running copy.
+func (fi foundImages) copies() (list []foundCopy) {
+	v := fi.v
+	for _, f := range v.host.Disks.Found() {
+		if f.Volume != v.UUID() || f.Err != nil || v.host.Disks.LeadsTo(v.Path(), f.Path) {
+			continue
+		}
+		if c, err := v.host.foundCopyOf(&f); err == nil && c.log.Store != v.Store() {
+			list = append(list, c)
+		}
+	}
+	return list
+}
+
+func (fi foundImages) Snapshots() (list []snapshot.Snapshot) {
+	for _, c := range fi.copies() {
+		list = append(list, c.Named()...)
+	}
+	return list
+}
+
+func (fi foundImages) Read(b snapshot.Snapshot, use func(*snapshot.View, func() error) error) error {
+	for _, c := range fi.copies() {
+		if slices.ContainsFunc(c.Named(), b.Same) {
+			return fi.readFrom(&c, b, use)
+		}
+	}
+	return errors.New("the found image cannot be read any more")
+}
+
+func (fi foundImages) readFrom(c *foundCopy, b snapshot.Snapshot, use func(*snapshot.View, func() error) error) error {
+	st, hard, id := c.log.Store, &c.log.Start.Hard, fi.v.UUID()
+	if hard.Checkpoint < b.Seq { // the checksums would pass a block that lacks a write
+		return fmt.Errorf("the found image was last synced at record number %d, before the snapshot", hard.Checkpoint)
+	}
+	fetched, err := st.Snapshots.Log(datadir.FetchedID(id))
+	if err != nil {
+		return err
+	}
+	img, _, err := fi.v.host.OpenImage(image.Options{Path: c.handle, Size: c.log.Image.Size, Grow: c.log.Image.Grow})
+	if err != nil {
+		return err
+	}
+	defer img.Close() // nothing was written
+	img.UseSums(st.Sums.Open(sums.Options{ID: id, Blocks: (img.Size() + image.BlockBytes - 1) / image.BlockBytes, Least: apply.SumsStamp(hard.Image)}))
+	if unsummed, err := img.Unsummed(0, min(b.Size, img.Size()), 1); err != nil || len(unsummed) > 0 {
+		return cmp.Or(err, errUnverified)
+	}
+	verified := func() error {
+		if img.SumsLosses() > 0 {
+			return errUnverified
+		}
+		return cmp.Or(img.GivenUp(), st.Err())
+	}
+	scratch := func() (snapshot.Scratch, error) { return st.Scratch() }
+	return c.Read(b, img, fetched, scratch, func(v *snapshot.View) error { return use(v, verified) })
+}
