@@ -168,10 +168,19 @@ func (t *trial) checkReclaiming(s *scene) {
 	if !t.quiet || st == nil || st.IsData() {
 		return
 	}
+	large := func(v *ledger) []string {
+		names, err := t.largeSnapshots(s.m, v)
+		hasLeft := func() bool { return t.storeOf(s.m, v) != st }
+		// The lack of space explains only that the copy leaves the drive.
+		if err != nil && (t.quiet || v != s.v || !t.eventually(peerTimeout, hasLeft)) {
+			t.errorf("%s does not list the snapshots of %s: %v", s.m.name, locked(t, v.id), err)
+		}
+		return names
+	}
 	before := map[*ledger][]string{}
 	for _, v := range t.living() {
 		if other := t.storeOf(s.m, v); v == s.v || other != nil && other != st {
-			before[v] = t.largeSnapshots(s.m, v)
+			before[v] = large(v)
 		}
 	}
 	t.quiet = false
@@ -179,7 +188,7 @@ func (t *trial) checkReclaiming(s *scene) {
 	t.breakDrive(s.m, drive, s.with)
 	defer drive.Repair()
 	t.tracef("%s/%s lacks space, and has the large snapshots %v", s.m.name, st.Disk, before[s.v])
-	hasFewer := func(v *ledger) bool { return len(t.largeSnapshots(s.m, v)) < len(before[v]) }
+	hasFewer := func(v *ledger) bool { return len(large(v)) < len(before[v]) }
 	if len(before[s.v]) > 0 && !locked(t, s.v.hasHold) && !t.eventually(reclaimMax, func() bool { return hasFewer(s.v) }) {
 		t.errorf("%s/%s lacks space, and keeps the snapshots %v", s.m.name, st.Disk, before[s.v])
 	}
@@ -196,16 +205,16 @@ func (v *ledger) hasHold() bool {
 }
 
 // largeSnapshots returns the named snapshots of a volume that m has, and that a spill has enlarged.
-func (t *trial) largeSnapshots(m *machine, v *ledger) (names []string) {
+func (t *trial) largeSnapshots(m *machine, v *ledger) (names []string, _ error) {
 	ctx, cancel := context.WithTimeout(t.ctx, commandTimeout)
 	defer cancel()
-	list, _ := m.admin().ByID(v.uuid).Bookmarks(ctx, locked(t, func() string { return v.name.now[0] })) // a copy that has left has none
+	list, err := m.admin().ByID(v.uuid).Bookmarks(ctx, locked(t, func() string { return v.name.now[0] }))
 	for _, b := range list.Bookmarks {
 		if !b.Automatic && b.UsedBytes >= spillBytes && slices.Contains(b.Servers, m.name) {
 			names = append(names, b.Name)
 		}
 	}
-	return names
+	return names, err
 }
 
 // auditLogs objects unless the log of each copy lies beside its image, or in a data directory that is held back. Only a
