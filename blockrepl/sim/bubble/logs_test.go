@@ -94,8 +94,8 @@ func (t *trial) drivesOf(m *machine, v *ledger) []string {
 }
 
 // duringMove calls strike once, which must not wait. In the manner inMove, it first starts a move on the scene's server, and
-// strikes at one of that move's calls, or after it.
-func (t *trial) duringMove(s *scene, strike func()) {
+// strikes at one of that move's calls, or after it. Before the move it calls begins with the disk that is drained, or "".
+func (t *trial) duringMove(s *scene, begins func(drained string), strike func()) {
 	strike = sync.OnceFunc(strike)
 	defer strike()
 	d, p := s.m.drives, s.m.process()
@@ -114,9 +114,12 @@ func (t *trial) duringMove(s *scene, strike func()) {
 	}))
 	defer d.onChange.Store(nil)
 	o := &order{line: "disk upgrade " + s.m.name + " --no-wait"}
+	drained := ""
 	if !upgrades {
-		o = t.drains("disk", s.m.name+"/"+d.names[s.rng.IntN(len(d.names))])
+		drained = d.names[s.rng.IntN(len(d.names))]
+		o = t.drains("disk", s.m.name+"/"+drained)
 	}
+	begins(drained)
 	t.attempt(&scene{action: action{do: map[bool]string{true: "disk-upgrade", false: "disk-drain"}[upgrades]}, m: s.m}, o, 2*peerTimeout)
 	t.eventually(peerTimeout, func() bool { return seen.Load() >= at })
 }
@@ -124,7 +127,7 @@ func (t *trial) duringMove(s *scene, strike func()) {
 // cutPower switches the scene's server off.
 func (t *trial) cutPower(s *scene) {
 	p, keep := s.m.process(), s.kept()
-	t.duringMove(s, func() { p.die(keep, keep < 100) })
+	t.duringMove(s, func(string) {}, func() { p.die(keep, keep < 100) })
 	p.bury()
 }
 

@@ -324,8 +324,15 @@ func (t *trial) troubleDrive(s *scene) func() {
 	}
 	disk := t.driveOf(m, s)
 	second := d.names[(slices.Index(d.names, disk)+1)%len(d.names)]
+	troubled := disk
+	watchOthers := func(drained string) { // a drained copy may be on its way to the troubled disk
+		t.keepVigil(func(v *ledger) bool {
+			on := t.drivesOf(m, v)
+			return !slices.Contains(on, troubled) && (drained == "" || !slices.Contains(on, drained))
+		})
+	}
 	if s.with != "swap" && s.how != inMove {
-		t.keepVigil(func(v *ledger) bool { return !slices.Contains(t.drivesOf(m, v), disk) })
+		watchOthers("")
 	}
 	if d.fast && disk == slowDrive && s.with != "swap" && s.n%2 == 1 {
 		disk = logDrive
@@ -350,7 +357,7 @@ func (t *trial) troubleDrive(s *scene) func() {
 			d.Swap(mountOf(disk), mountOf(second))
 		}
 	}
-	t.duringMove(s, func() { t.breakDrive(m, drive, s.with) })
+	t.duringMove(s, watchOthers, func() { t.breakDrive(m, drive, s.with) })
 	return drive.Repair
 }
 
