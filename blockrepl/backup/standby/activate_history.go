@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 )
 
@@ -36,15 +35,13 @@ func (f *follower) doubtHistory(ctx context.Context, state *writers.Standby, x *
 }
 
 // signOfForgetting returns how the standby's position or the heartbeats contradict the state has, or "". A lower number
-// alone is no sign, because a source may die between an upload and its next heartbeat.
+// is no sign, even with a later time, because heartbeats lag behind uploads, and the servers' clocks may differ.
 func signOfForgetting(has writers.Moment, news archive.News) string {
-	switch last := news.Sign; {
+	switch {
 	case has.Void:
 		return "the source's records no longer continue this state"
 	case slices.Contains(news.Lacks, has.Sum):
 		return fmt.Sprintf("the source's master has reported that it does not have this state's record, number %d", has.Seq)
-	case has.Sum != 0 && last.Number < has.Seq && last.Time.Sub(timeOf(has.Time)) > clockSlack:
-		return fmt.Sprintf("the source was back at record number %d at %s", last.Number, client.FormatTime(last.Time))
 	}
 	return ""
 }

@@ -19,7 +19,7 @@ func TestSignsOfForgetting(t *testing.T) {
 		"death before a heartbeat":  {news: archive.News{Sign: archive.Sign{Number: 8, Time: then.Add(time.Second)}}},
 		"another record is lacking": {news: archive.News{Lacks: []uint64{6}}},
 		"this record is lacking":    {news: archive.News{Lacks: []uint64{6, 7}}, want: true},
-		"a later, lower number":     {news: archive.News{Sign: archive.Sign{Number: 8, Time: then.Add(time.Minute)}}, want: true},
+		"a slave with a fast clock": {news: archive.News{Sign: archive.Sign{Number: 8, Time: then.Add(time.Minute)}}},
 		"a void position":           {void: true, want: true},
 	} {
 		if got := signOfForgetting(writers.Moment{Seq: 9, Sum: 7, Time: then.UnixNano(), Void: c.void}, c.news); (got != "") != c.want {
