@@ -12,9 +12,9 @@ import (
 // Comes from: a restore or an activation. Does: finds stored records that contradict the state that it gives. Goes to:
 // a warning, because clients may have seen either history, and `backup wait` may have vouched for either.
 
-// Rival returns the last log segment of a history that has another record than the one that leads to at, or nil.
+// Rivals returns the last log segment of each history that has another record than the one that leads to at.
 // segments must ascend. It examines the tipsMax highest chains, and reads nothing if there is only one.
-func (a *Archive) Rival(ctx context.Context, segments []LogSegment, at record.Pos) (*LogSegment, error) {
+func (a *Archive) Rivals(ctx context.Context, segments []LogSegment, at record.Pos) (rivals []LogSegment, _ error) {
 	ends := tips(segments, 0, math.MaxUint64, nil)
 	if len(ends) < 2 || at.Sum == 0 {
 		return nil, nil
@@ -34,33 +34,45 @@ func (a *Archive) Rival(ctx context.Context, segments []LogSegment, at record.Po
 		case err != nil:
 			return nil, err
 		case !same:
-			return &end, nil
+			rivals = append(rivals, end)
 		}
 	}
-	return nil, nil
+	return rivals, nil
 }
 
-// LivingRival is like Rival, but lists the log segments itself, and ignores the histories that the volume has abandoned
-// according to h.
+// AbandonedEnds returns the last log segment of each abandoned history. segments must ascend.
+func (h *Manifest) AbandonedEnds(segments []LogSegment) []LogSegment {
+	dead := h.deadEnds(segments)
+	return tips(slices.DeleteFunc(slices.Clone(segments), func(p LogSegment) bool { return !dead[p.To] }), 0, math.MaxUint64, nil)
+}
+
+// LivingRival lists the log segments, and returns one of the Rivals that the volume has not abandoned according to h,
+// or nil.
 func (a *Archive) LivingRival(ctx context.Context, h *Manifest, at record.Pos) (*LogSegment, error) {
 	segments, err := a.Segments(ctx, 0)
 	if err != nil {
 		return nil, err
 	}
-	rival, err := a.Rival(ctx, h.Living(segments), at)
-	if rival == nil {
+	rivals, err := a.Rivals(ctx, h.Living(segments), at)
+	if err != nil {
 		return nil, err
 	}
 	// A server of 0.5.0 lists no abandonments, so only the epochs exclude the writes that a promotion gave up.
-	living, err := a.inHistory(ctx, h, []LogSegment{*rival}, DeadEnds{})
-	if !slices.Contains(living, *rival) {
+	living, err := a.inHistory(ctx, h, rivals, DeadEnds{})
+	if len(living) == 0 {
 		return nil, err
 	}
-	return rival, nil
+	return &living[0], nil
 }
 
-// TwoHistories describes a result of Rival.
-func TwoHistories(rival *LogSegment) string {
-	return fmt.Sprintf("the archive has two histories of the volume, and this state lacks the writes of the other one, which ends with record number %d of %s",
-		rival.To.Seq, FormatMoment(rival.Time))
+// TwoHistories describes one of the Rivals, with the options that restore it.
+func (a *Archive) TwoHistories(rival *LogSegment) string {
+	return fmt.Sprintf("the archive has two histories of the volume, and this state lacks the writes of the other one, which ends at %s; to get that one, give `blockrepl backup restore NEW` the options --source %s --at %v",
+		FormatMoment(rival.Time), a.Volume, rival.To)
+}
+
+// ParsePosition reads a position in the form NUMBER/CHECKSUM, as TwoHistories prints it.
+func ParsePosition(text string) (at record.Pos, ok bool) {
+	_, err := fmt.Sscanf(text, "%d/%x", &at.Seq, &at.Sum)
+	return at, err == nil && at.Seq != 0 && at.Sum != 0 && at.String() == text
 }

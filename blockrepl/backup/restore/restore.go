@@ -242,11 +242,6 @@ func (p *Plan) Reaches(seq record.Seq) bool {
 	return p.End.Seq >= seq || len(p.segments) > 0 && p.segments[len(p.segments)-1].To.Seq >= seq
 }
 
-// Rival returns the end of a stored history that contradicts the plan's state, or nil.
-func (p *Plan) Rival(ctx context.Context) (*archive.LogSegment, error) {
-	return p.Archive.Rival(ctx, p.listed, p.End.Pos)
-}
-
 // Sink receives a restored volume. Calls are sequential, and later ones overwrite earlier ones.
 type Sink interface {
 	// Write writes p at off. It must not retain p.

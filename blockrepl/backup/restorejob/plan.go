@@ -45,10 +45,11 @@ func checkRequest(q *client.RestoreJobRequest, now time.Time) error {
 			return fmt.Errorf("backup restore: pattern %q: %w", pattern, err)
 		}
 	}
+	_, isPosition := archive.ParsePosition(q.At)
 	switch m, err := client.ParseMoment(q.At, now); {
-	case err != nil: // not a time or number: the request is for the newest state, or a snapshot
-	case m.Seq != 0 && !one:
+	case (m.Seq != 0 || isPosition) && !one:
 		return errors.New("backup restore: each volume has record numbers of its own; with --all, --at takes a time or a snapshot's name")
+	case err != nil: // the request is for the newest state, a snapshot or a position
 	case strings.HasPrefix(q.At, "-"):
 		q.At = client.Moment{Time: m.Time.Truncate(time.Second)}.String()
 	}

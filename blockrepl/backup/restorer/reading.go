@@ -57,6 +57,9 @@ func PlanReadingChecked(ctx context.Context, s *server.Server, name, at string, 
 }
 
 func planReading(ctx context.Context, s *server.Server, name, at string, asOf time.Time, near bool) (*Reading, error) {
+	if _, ok := archive.ParsePosition(at); ok { // a client that reconnects finds its backup by the number alone
+		return nil, fmt.Errorf("%w: the state at %s can be restored, but not opened; use `blockrepl backup restore`", server.ErrBadRequest, at)
+	}
 	q := &client.FromArchiveRequest{To: at, AcceptLoss: true} // AcceptLoss ignores unusable volume options, which a reader does not need
 	q.AsOf = asOf
 	plan, report, err := planRequest(ctx, s, name, record.VolumeID{}, q, near)

@@ -171,6 +171,9 @@ func (r *restoration) throughJournal(ctx context.Context) error {
 // volume it continues, and clear the restore's progress.
 func (r *restoration) finalNote(name string) roster.Settings {
 	origin := archive.Origin{Volume: r.job.Source, Number: record.Seq(r.report.Number), Time: r.server.Wall(), SameName: isNamedAfter(name, r.plan.from.Name)}
+	if _, ok := archive.ParsePosition(r.job.At); ok { // the number alone may mean a state of another history
+		origin.Number = 0
+	}
 	// A restore also replaces a lost source if it uses the name that the source had at the restored time. That does not
 	// apply to a source that still lives in this cluster, because such a source has given the name up.
 	if source, _ := r.server.Directory().Metadata().Volume(r.job.Source); source.State != directory.Living && isNamedAfter(name, r.plan.called) {

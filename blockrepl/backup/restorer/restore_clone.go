@@ -19,7 +19,7 @@ import (
 // plan plans the restore of the wanted moment from archive a. e is the catalog's entry for the volume of a.
 func (w *wanted) plan(ctx context.Context, a *archive.Archive, e *inventory.Entry) (*planned, error) {
 	same := e.SameAs
-	if same == nil || same.Wrong || e.Continues != nil {
+	if same == nil || same.Wrong || e.Continues != nil || w.sum != 0 {
 		return w.planOwn(ctx, a, e)
 	}
 	shared, covered := w.sharedMoment(e)

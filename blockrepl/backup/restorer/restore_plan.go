@@ -86,6 +86,9 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 	if err != nil {
 		return nil, r, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
+	if w.sum != 0 && q.WithSnapshots {
+		return nil, r, fmt.Errorf("%w: --with-snapshots does not go with --at %s, because the archive lists the snapshots of only one history", server.ErrBadRequest, q.To)
+	}
 	w.near = near
 	var suspects []record.VolumeID
 	defer func() { err = withTamperingHint(ctx, s, q.ArchivePlace, err, suspects...) }()
@@ -152,10 +155,12 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 	}
 	r.Remarks = append(r.Remarks, remarks...)
 	if plan.snapshot == "" && plan.ofClone == nil {
-		if rival, err := plan.Rival(ctx); err != nil {
+		rivals, err := plan.Rivals(ctx)
+		if err != nil {
 			r.Remarks = append(r.Remarks, "the archive may have a second history of the volume, which cannot be read: "+err.Error())
-		} else if rival != nil {
-			r.Remarks = append(r.Remarks, archive.TwoHistories(rival)+"; see docs/servers/damage.md")
+		}
+		for _, rival := range rivals {
+			r.Remarks = append(r.Remarks, plan.Archive.TwoHistories(&rival))
 		}
 	}
 	for _, snapshot := range e.Snapshots {
@@ -213,6 +218,7 @@ func checkDescription(e *inventory.Entry) error {
 // state.
 type wanted struct {
 	client.Moment
+	sum      uint64 // the checksum of record Seq, if the request chooses among several histories
 	snapshot string
 	now      time.Time
 	near     bool // first try to plan with the short listings of archive.Archive.Near
@@ -221,6 +227,9 @@ type wanted struct {
 func parseWanted(to string, now time.Time) (w wanted, err error) {
 	if to == "" {
 		return w, nil
+	}
+	if at, ok := archive.ParsePosition(to); ok {
+		return wanted{Moment: client.Moment{Seq: uint64(at.Seq)}, sum: at.Sum}, nil
 	}
 	w.now = now
 	switch w.Moment, err = client.ParseMoment(to, now); {
@@ -319,6 +328,9 @@ func (w *wanted) planIn(ctx context.Context, a *archive.Archive, e *inventory.En
 			plan.End.Time = snapshot.Time.UnixNano()
 		}
 		return &planned{Plan: plan, from: e, size: snapshot.Size, snapshot: w.snapshot}, err
+	case w.sum != 0:
+		plan, err = restore.PlanPosition(ctx, a, record.Pos{Seq: number, Sum: w.sum})
+		number = 0 // like the newest state, the end of a history gives the state before an unfinished fill
 	case number == 0 && !w.Time.IsZero():
 		plan, err = restore.PlanAt(ctx, a, w.Time, w.now)
 	default:

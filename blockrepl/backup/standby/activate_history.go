@@ -66,5 +66,5 @@ func (x *session) storedSignOfForgetting(ctx context.Context, has writers.Moment
 	if rival == nil {
 		return ""
 	}
-	return archive.TwoHistories(rival)
+	return x.a.TwoHistories(rival)
 }

@@ -3,6 +3,7 @@ package standby_test
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -150,8 +151,15 @@ func TestBootedCopySoonReplacesAStoppedOriginal(t *testing.T) {
 			w.t.Errorf("the abandonment took %v", took)
 		}
 		w.await("the backup", twin.vouches)
-		if r := twin.wantRestored(disk, "", row(1, 3)); !strings.Contains(fmt.Sprint(r.Remarks), "two histories") {
-			w.t.Errorf("the restore omits the original's writes with the remarks %q", r.Remarks)
+		r := twin.wantRestored(disk, "", row(1, 3))
+		hint := regexp.MustCompile(`two histories.* --source (\S+) --at (\d+/\w+)`).FindStringSubmatch(fmt.Sprint(r.Remarks))
+		if hint == nil {
+			w.t.Fatalf("the restore omits the original's writes with the remarks %q", r.Remarks)
+		}
+		twin.wantRestored(hint[1], hint[2], row(1, 2))
+		_, err := twin.operator().PlanRestore(w.t.Context(), "back"+client.PartialSuffix, client.FromArchiveRequest{Volume: hint[1], To: hint[2], WithSnapshots: true})
+		if !strings.Contains(fmt.Sprint(err), "only one history") {
+			w.t.Errorf("with snapshots: got %v, want a refusal", err)
 		}
 	})
 }
