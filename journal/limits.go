@@ -142,10 +142,11 @@ const (
 	freeingBytes = 1 << 20
 
 	// logAhead is how far a WAL file is allocated ahead of its end, in bytes. The next range is also filled with zeroes
-	// if the previous range was synced at least logSyncs times. Writing a range twice costs no more than a few commits
-	// of the file system's journal.
+	// if the previous range was synced at least logSyncs times. The zeroes double the bytes of a new file, which pays
+	// only if they save that many commits of the file system's journal. A client with 32 writes of 4 KiB in flight causes
+	// about 16 syncs, and one that waits for each write of 16 KiB about 64.
 	logAhead = 1 << 20
-	logSyncs = 16
+	logSyncs = 48
 
 	// When less than cleanBelow bytes are free beyond the reserve, the janitor frees garbage eagerly, at most once per
 	// cleanEvery. That happens before the records that are kept for absent servers are dropped.

@@ -153,7 +153,7 @@ func TestLogIsPrefilledOnlyIfSyncedOften(t *testing.T) {
 	for _, c := range []struct {
 		syncEvery int // KiB
 		filled    bool
-	}{{4, true}, {512, false}} {
+	}{{4, true}, {16, true}, {32, false}, {64, false}, {512, false}} {
 		l := newLogFiles(vfs.Default, t.TempDir(), func() bool { return false })
 		f, err := l.Create(filepath.Join(l.dir, "1.log"), vfs.WriteCategoryUnspecified)
 		if err != nil {
