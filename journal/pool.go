@@ -4,6 +4,8 @@ import (
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Pool divides the memory, descriptors and spare files of one journal among several. They use one block cache, and
@@ -32,6 +34,17 @@ func (p *Pool) share(whole, least int64) int64 {
 		return whole
 	}
 	return max(whole/int64(p.journals), least)
+}
+
+// PoolSurcharge returns how many bytes to add to r's size, for a caller that trims after a fixed number of bytes. A share
+// of a Pool's memtable fills sooner than a whole one, and records that are not trimmed by then are written again, to a
+// table. The result is 0 if the journal shares nothing, or if r is large enough for a payload file.
+func (l *Log) PoolSurcharge(r *record.Record) int64 {
+	if int64(r.Stored) >= l.j.payloads.least {
+		return 0
+	}
+	shares := memTableSize / l.j.o.Pool.share(memTableSize, memTableShareLeast)
+	return (shares - 1) * int64(r.Stored)
 }
 
 // joinPool returns the block cache for a journal, or nil if it gets its own. The caller must call leavePool.

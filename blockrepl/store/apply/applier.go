@@ -313,7 +313,7 @@ func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, faile
 			c.From = a.borrow(rec)
 		}
 		a.changes = append(a.changes, c)
-		bytes += int64(len(c.Data)) + 4096
+		bytes += checkpointCost(a.log(), rec, len(c.Data))
 	}
 	if err := a.change(recs[0].Seq); err != nil {
 		return 0, 0, err

@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -28,6 +29,18 @@ const (
 	checkpointEvery = 5 * time.Second
 )
 
+// checkpointCost returns how much a record with that many bytes of data counts towards checkpointBytes. log may be nil.
+//
+// The surcharge counts twice, so that a share of a memtable gets about four checkpoints, as a whole one does with writes
+// of 4 KiB. With only two, the second would come too late.
+func checkpointCost(log *journal.Log, rec *record.Record, dataBytes int) int64 {
+	cost := int64(dataBytes) + image.BlockBytes
+	if log != nil {
+		cost += 2 * log.PoolSurcharge(rec)
+	}
+	return cost
+}
+
 // Checkpointer makes the image durable.
 type Checkpointer struct {
 	v       Volume
@@ -36,7 +49,7 @@ type Checkpointer struct {
 	app     *Applier
 	wake    chan struct{} // capacity 1
 	quit    chan struct{} // closed by Close
-	dirty   atomic.Int64  // bytes applied since the last fsync began
+	dirty   atomic.Int64  // the checkpointCost of what was applied since the last fsync began
 	want    atomic.Uint64 // an fsync is requested once this record number is applied; 0 if none is
 
 	calls // measures how long each fsync in Run takes
