@@ -120,7 +120,7 @@ func (b *bench) storeRates() {
 	eachMiB := map[load]int64{writeLarge: *sizeMiB / 20, writeDeep: *sizeMiB / 80}
 	with := func(name string, disks int) way {
 		s := b.newDiskServer(&later, disks, 4, slowBytesPerSecond)
-		s.write(writeDeep.plain(), 1)
+		s.write(writeDeep.plain(), *sizeMiB/16) // a growing memtable starts many logs, each with a MiB of zeroes
 		return way{name, func(l load) figures {
 			s.flush()
 			bytes, took := s.write(l.plain(), eachMiB[l])
