@@ -6,7 +6,9 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -115,13 +117,16 @@ func ascending(s source, lo int64) iter.Seq2[piece, error] {
 type extentMap struct {
 	scratch func() (Scratch, error) // creates a file to spill to; if nil, all pieces stay in memory
 
+	writing  clock.Mutex  // held while files are made; taken before mu
+	rewrites atomic.Int64 // grows before rewrite closes files; a lookup that fails meanwhile is repeated
+
 	mu     sync.Mutex // guards the fields below; never held during I/O
 	most   int        // spill threshold, in pieces
 	newest pieces
 	moving pieces    // the pieces that are being written to a file; older than newest
 	busy   bool      // move is spilling pieces to a file
 	files  []*index  // oldest first, all older than the pieces in memory; copy-on-write
-	opened []Scratch // Every file created so far stays open until close, because readers may still use files that were merged.
+	opened []Scratch // Every file created so far stays open until close or rewrite, because readers may still use files that were merged.
 	closed bool
 }
 
@@ -153,6 +158,15 @@ func (a *extentMap) len() int {
 }
 
 func (a *extentMap) within(list []piece, x record.Extent) ([]piece, error) {
+	for {
+		rewrites := a.rewrites.Load()
+		if found, err := a.withinOnce(list, x); err == nil || rewrites == a.rewrites.Load() {
+			return found, err
+		}
+	}
+}
+
+func (a *extentMap) withinOnce(list []piece, x record.Extent) ([]piece, error) {
 	a.mu.Lock()
 	if len(a.files) == 0 && !a.busy || a.closed {
 		defer a.mu.Unlock()
@@ -169,6 +183,15 @@ func (a *extentMap) within(list []piece, x record.Extent) ([]piece, error) {
 }
 
 func (a *extentMap) find(x record.Extent) (piece, bool, error) {
+	for {
+		rewrites := a.rewrites.Load()
+		if e, ok, err := a.findOnce(x); err == nil || rewrites == a.rewrites.Load() {
+			return e, ok, err
+		}
+	}
+}
+
+func (a *extentMap) findOnce(x record.Extent) (piece, bool, error) {
 	a.mu.Lock()
 	all := a.filesLocked()
 	for _, p := range []*pieces{&a.moving, &a.newest} {
@@ -207,12 +230,16 @@ func (a *extentMap) move() error {
 		return nil
 	}
 	moving := a.newest
-	files := a.files
 	a.busy = true
 	a.moving = moving
 	a.newest = pieces{}
 	a.mu.Unlock()
 
+	a.writing.Lock()
+	defer a.writing.Unlock()
+	a.mu.Lock()
+	files := a.files
+	a.mu.Unlock()
 	x, err := a.file(inMemory{moving})
 	if err == nil {
 		files, err = a.merge(append(slices.Clone(files), x))
@@ -235,6 +262,33 @@ func (a *extentMap) move() error {
 	}
 	a.moving = pieces{}
 	return err
+}
+
+// rewrite replaces all files by one new file, and closes them. On failure they stay in use.
+func (a *extentMap) rewrite() error {
+	a.writing.Lock()
+	defer a.writing.Unlock()
+	a.mu.Lock()
+	files, all, old := a.files, a.filesLocked(), a.opened
+	a.mu.Unlock()
+	if len(files) == 0 {
+		return nil
+	}
+	one, err := a.file(all)
+	if err != nil {
+		return err
+	}
+	one.tier = files[0].tier
+	a.mu.Lock()
+	if a.closed {
+		a.mu.Unlock()
+		return nil
+	}
+	a.files, a.opened = []*index{one}, []Scratch{one.file}
+	a.mu.Unlock()
+	a.rewrites.Add(1)
+	closeScratch(old)
+	return nil
 }
 
 // merge replaces the newest mergeFiles index files with one file of the next tier, for as long as they are all of the
@@ -303,7 +357,11 @@ func (a *extentMap) close() {
 	a.files = nil
 	a.opened = nil
 	a.mu.Unlock()
-	for _, f := range opened {
+	closeScratch(opened)
+}
+
+func closeScratch(files []Scratch) {
+	for _, f := range files {
 		_ = f.Close() // the file is temporary, so an error does not matter
 	}
 }

@@ -3,7 +3,9 @@ package snapshot
 import (
 	"errors"
 	"math/rand/v2"
+	"os"
 	"runtime"
+	"slices"
 	"testing"
 	"time"
 
@@ -93,6 +95,56 @@ func TestExtentMapStaysInMemoryWithoutSpace(t *testing.T) {
 		at := int64(i*10 + 7 - 5*(i/2))
 		if e, ok, err := a.find(record.Extent{Lo: at, Hi: at + 1}); err != nil || !ok || e.Seq != want {
 			t.Errorf("byte %d is answered by %d, want %d; %v", at, e.Seq, want, err)
+		}
+	}
+}
+
+// interruptedScratch calls *next, if that is set, once before a read.
+type interruptedScratch struct {
+	Scratch
+	next *func()
+}
+
+func (f interruptedScratch) ReadAt(p []byte, off int64) (int, error) {
+	if next := *f.next; next != nil {
+		*f.next = nil
+		next()
+	}
+	return f.Scratch.ReadAt(p, off)
+}
+
+func TestOpenViewLeavesItsOldDiskInTheMiddleOfALookup(t *testing.T) {
+	var files []Scratch
+	var next func()
+	p := &Store{o: Options{Scratch: func() (Scratch, error) {
+		f, err := scratch()
+		files = append(files, f)
+		return interruptedScratch{f, &next}, err
+	}}}
+	v := p.newView(Snapshot{}, 0)
+	defer v.end("the test ends")
+	p.views = map[*View]struct{}{v: {}}
+	whole := record.Extent{Hi: 20}
+	want := []piece{{record.Extent{Hi: 10}, 1}, {record.Extent{Lo: 10, Hi: 20}, 2}}
+	for _, e := range []piece{want[0], {whole, 2}} {
+		v.where.add(e)
+		v.written.add(e)
+		if err := errors.Join(v.where.move(), v.written.move()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	old := files
+	next = p.MoveViews
+	if got, err := v.where.within(nil, whole); err != nil || !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v: %v", got, want, err)
+	}
+	next = p.MoveViews
+	if got, _, err := v.written.find(whole); err != nil || got != want[0] {
+		t.Errorf("got %v, want %v: %v", got, want[0], err)
+	}
+	for i, f := range old {
+		if !errors.Is(f.Close(), os.ErrClosed) {
+			t.Errorf("file %d is still open", i)
 		}
 	}
 }

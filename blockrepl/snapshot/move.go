@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"context"
+	"errors"
 	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
@@ -51,6 +52,16 @@ func (p *Store) MoveTo(to Place) (unread <-chan struct{}) {
 	to.Space.Add(p)
 	p.o.FileSystem = to.FileSystem
 	return p.pins.retire()
+}
+
+// MoveViews makes the temporary files of the open views anew after MoveTo, so that the old disk can be unmounted. Readers
+// and writers continue meanwhile.
+func (p *Store) MoveViews() {
+	for _, v := range p.openViews() {
+		if err := errors.Join(v.where.rewrite(), v.written.rewrite()); err != nil && !errors.Is(err, errMapClosed) && !v.Gone() {
+			p.o.Logger.Warn("an open snapshot keeps the copy's old disk busy until its readers end", "snapshot", v.below.Name, "err", err)
+		}
+	}
 }
 
 // PinLogs keeps a move from deleting the volume's own log and the store's logs until unpin is called. Call it before
