@@ -93,6 +93,8 @@ func (v *Volume) resumeInStore() {
 	if !v.host.WriteTwice {
 		v.Image.ReflinkFrom(st.LogDir)
 	}
+	v.saveStampOrFail()
+	v.SnapshotStore.MoveViews()
 	v.logr.Info("the copy's log, snapshots and checksums have moved", "disk", st.Disk)
 }
 

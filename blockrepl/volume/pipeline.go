@@ -33,7 +33,9 @@ func (a applyAdapter) Applied(resets uint64, seq record.Seq, missed []*record.Re
 }
 
 func (a applyAdapter) Synced(resets uint64, seq record.Seq, image []saved.Sample) {
-	a.v.in.synced(resets, seq, image)
+	if a.v.saveStampOrFail() {
+		a.v.in.synced(resets, seq, image)
+	}
 }
 
 func (a applyAdapter) Awaited()               { a.v.in.post(replica.Awaited{}) }

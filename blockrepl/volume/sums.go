@@ -43,19 +43,54 @@ func (v opener) openSums(start *saved.Start) (err error) {
 	if m := start.Hard.Resync; m != nil && m.Target == 0 && m.Known != nil {
 		samples = m.Known.Image // require the sums of the resync's known state: older ones would vouch for an outdated image
 	}
-	v.Image.UseSums(v.Store().Sums.Open(sums.Options{
+	st, least := v.Store(), apply.SumsStamp(samples)
+	v.Image.UseSums(st.Sums.Open(sums.Options{
 		ID: v.log.Load().Volume(), Blocks: (v.Image.Size() + image.BlockBytes - 1) / image.BlockBytes,
-		Least: apply.SumsStamp(samples), Anew: unused || v.Image.Created(), Blank: v.Image.Blank(), Logger: v.logr,
-		OnOlder: func() { err = v.distrustOlderDisk(start) },
+		Least: least, Anew: unused || v.Image.Created(), Blank: v.Image.Blank(), Logger: v.logr,
+		OnLost: func(older bool) {
+			if st.LogsElsewhere() && (older || st.StampIsBelow(v.ID(), least)) {
+				err = v.distrustOlderDisk(start)
+			}
+		},
 	}))
-	return err
+	if err != nil {
+		return err
+	}
+	if !st.LogsElsewhere() {
+		return st.RemoveStamp(v.ID()) // it would be outdated if the logs left the disk again
+	}
+	return v.saveStamp()
 }
 
-// distrustOlderDisk distrusts a copy whose checksums went back in time, if its log lies on a faster disk. The image has
+// saveStamp repeats the stamp of the checksums on the store's disk, if the log lies on another one. It must succeed before
+// the log gets samples with that stamp.
+func (v *Volume) saveStamp() error {
+	v.stamping.Lock()
+	defer v.stamping.Unlock()
+	st := v.Store()
+	if !st.LogsElsewhere() || v.ID().IsZero() {
+		return nil
+	}
+	if err := st.SaveStamp(v.ID(), v.Image.SumsStamp()); st == v.Store() {
+		return err
+	}
+	return nil // the copy has left that store
+}
+
+// saveStampOrFail is saveStamp for a running volume, and reports whether it has succeeded.
+func (v *Volume) saveStampOrFail() bool {
+	err := v.saveStamp()
+	if err != nil {
+		v.fail("image", err)
+	}
+	return err == nil
+}
+
+// distrustOlderDisk distrusts a copy whose checksums went back in time, while its log lies on a faster disk. The image has
 // then gone back too. The log cannot show that, and neither can samples whose blocks were written after the checkpoint.
 func (v opener) distrustOlderDisk(start *saved.Start) error {
 	st := v.Store()
-	if st.Journal == st.Snapshots || cmp.Or(start.DistrustReason, start.Hard.DistrustReason) != "" {
+	if cmp.Or(start.DistrustReason, start.Hard.DistrustReason) != "" {
 		return nil
 	}
 	why := "disk " + st.Disk + " went back in time: the copy's checksums are older than its log in " + st.LogHome

@@ -140,7 +140,9 @@ func (r resyncAdapter) Lost(x record.Extent)             { r.v.Scrubber.Carried(
 
 func (r resyncAdapter) Copied() []saved.Sample {
 	r.v.Scrubber.Copied()
-	return r.v.sampler.Take()
+	samples := r.v.sampler.Take()
+	r.v.saveStampOrFail() // the loop sees a failure before the end of the resync
+	return samples
 }
 
 // submitResync starts or stops a resync for the state machine.

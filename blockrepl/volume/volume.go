@@ -92,6 +92,9 @@ type Volume struct {
 	movingStore atomic.Bool
 	logChange   clock.Mutex // see ChangeJournal
 
+	stamping  clock.Mutex // held during saveStamp
+	replacing clock.Mutex // held while Host.replace makes the successor, and until that runs
+
 	linkReads linkReads
 
 	// Owned by the loop.

@@ -14,6 +14,9 @@ var diskStores = area{"blockrepl", []mutation{
 	{"believe a disk that is older than its log", test("TestDiskThatWentBackInTimeWithoutItsLogIsNotBelieved"), edits{
 		{"err = v.distrustOlderDisk(start)", ""},
 	}},
+	{"believe an older disk that has lost its checksums", test("TestDiskThatWentBackInTimeWithoutItsLogIsNotBelieved"), edits{
+		{"older || st.StampIsBelow(v.ID(), least)", "older"},
+	}},
 	{"replace a missing journal of a disk unasked", test("TestLostJournalOfADiskIsReplacedOnlyOnRequest"), edits{
 		{"MustExist: mustExist, Abandonable: true", "Abandonable: true"},
 	}},

@@ -13,6 +13,7 @@
 //	DIR/blockrepl-ID/journal/     package journal
 //	DIR/blockrepl-ID/sums/        package sums
 //	DIR/blockrepl-ID/changes/     package changes
+//	DIR/blockrepl-ID/stamps/      with journal = PATH: a file for each copy (stamps.go)
 //	PATH/blockrepl-ID/journal/    with journal = PATH: the logs and saved states; the old contents stay in DIR
 //
 // # Anchors
@@ -38,6 +39,7 @@
 //	offline.go  finds the logs of a stopped server
 //	anchor.go   Anchor: the votes in the data directory
 //	resume.go   compares a log with its anchor, and replaces a lost log
+//	stamps.go   exposes a disk that went back in time without its logs
 //	transit.go  marks the two logs of a move, so that a recovery can tell which was in use
 //	inherit.go  gives a recovered volume the last writes and the snapshots of its image
 //	rescue.go   notices deleted files, and replaces the store

@@ -34,7 +34,7 @@ type Store struct {
 
 	gate  disks.Gate
 	holds holds
-	// scratchGate is shut only when the disk is given up, because an open view keeps its files there after a drain.
+	// scratchGate is shut only when the disk is given up, because an open view may fail to move its files in a drain.
 	scratchGate disks.Gate
 
 	missing  atomic.Pointer[Missing]
@@ -80,7 +80,7 @@ func (st *Store) Drop(id record.VolumeID) error {
 	if err := st.dropLogs(id); err != nil {
 		return err
 	}
-	return errors.Join(st.Sums.Remove(id), st.Changes.Remove(id))
+	return errors.Join(st.Sums.Remove(id), st.Changes.Remove(id), st.RemoveStamp(id))
 }
 
 // dropLogs deletes the volume's own log last, because the others are found through it.

@@ -184,7 +184,11 @@ func (t *Table) appendLocked() {
 	payload := t.pending
 	t.pending = nil
 	t.mu.Unlock()
-	if len(payload) == 0 || f.log == nil {
+	if len(payload) == 0 {
+		return
+	}
+	if f.log == nil {
+		f.end.stamp++ // so that checkpoints with different sums still have different stamps
 		return
 	}
 	off := f.end.off

@@ -112,9 +112,9 @@ type Options struct {
 	Blocks int64 // the image's size, in blocks
 	// Least is the Stamp that was stored with the last checkpoint, or 0.
 	Least Stamp
-	// OnOlder, if not nil, is called before files are discarded that are whole but lack Least, as on a disk that went back
-	// in time.
-	OnOlder func()
+	// OnLost, if not nil, is called before missing or untrusted files are replaced. older is set if they are whole but lack
+	// Least, as on a disk that went back in time.
+	OnLost func(older bool)
 	// Anew discards the files. Otherwise they are discarded only if they cannot be trusted.
 	Anew bool
 	// Blank says that the image is all zeroes. A new table then starts with the sum Zero for every block, and otherwise
@@ -130,8 +130,8 @@ func (s *Store) Open(o Options) *Table {
 	if o.Anew {
 		t.begin(&o)
 	} else if err := t.resume(o.Least); err != nil {
-		if errors.Is(err, errOlder) && o.OnOlder != nil {
-			o.OnOlder()
+		if o.OnLost != nil {
+			o.OnLost(errors.Is(err, errOlder))
 		}
 		if !errors.Is(err, fs.ErrNotExist) || o.Least != 0 {
 			f.warn("checksums are lost; the next scrub makes them anew", fmt.Errorf("open %s: %w", f.path(logSuffix), err))

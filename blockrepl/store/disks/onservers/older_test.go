@@ -1,10 +1,13 @@
 package disks_test
 
 import (
+	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 )
@@ -12,6 +15,25 @@ import (
 // Bug: the image and its checksums went back together, and writes after the checkpoint had voided the samples. So the copy
 // stayed in sync without an acknowledged write.
 func TestDiskThatWentBackInTimeWithoutItsLogIsNotBelieved(t *testing.T) {
+	for name, harm := range map[string]func(datadir.Files, string) error{
+		"whole":   func(datadir.Files, string) error { return nil },
+		"missing": datadir.Files.Remove,
+		"torn": func(files datadir.Files, path string) error {
+			f, err := files.Open(path)
+			if err != nil {
+				return err
+			}
+			defer f.Close()
+			end, _ := f.ReadAt(make([]byte, 1<<20), 0)
+			_, err = f.WriteAt([]byte("torn"), int64(end))
+			return err
+		},
+	} {
+		t.Run("checksum log is "+name, func(t *testing.T) { putBackSlowDisk(t, harm) })
+	}
+}
+
+func putBackSlowDisk(t *testing.T, harmSums func(datadir.Files, string) error) {
 	inLab(t, func(t *testing.T, l *lab) {
 		const checkpointed = 10 * time.Second
 		slow, fast := l.drives["d0"].Crashable(), l.drives["d2"].Crashable()
@@ -20,6 +42,8 @@ func TestDiskThatWentBackInTimeWithoutItsLogIsNotBelieved(t *testing.T) {
 		l.create("hit", roster.Placement{HealAfter: time.Hour})
 		time.Sleep(checkpointed)
 		older := slow.Synced()
+		sumsLog := l.Servers[0].Volume("hit").Store().Sums.Files()[0]
+		l.Must(nil, harmSums(older.Files(), strings.TrimPrefix(sumsLog, pathOf("d0"))))
 		l.write(1, "hit", "acknowledged")
 		c := l.ConnectTo(1, "hit")
 		for range datadir.SamplesMax {
@@ -36,5 +60,23 @@ func TestDiskThatWentBackInTimeWithoutItsLogIsNotBelieved(t *testing.T) {
 		l.rack.Mount(pathOf("d2"), log)
 		l.Start(0)
 		l.holds("hit", "acknowledged")
+	})
+}
+
+func TestOnlyCopyWithItsLogElsewhereSurvivesTheLossOfItsChecksums(t *testing.T) {
+	onHost(t, true, func(t *testing.T, h *host) {
+		fast, change := t.TempDir(), h.Change
+		h.Change = func(o *server.Options) {
+			change(o)
+			o.Disks[0].Journal = fast
+		}
+		h.restart()
+		h.write(0, "v", "second")
+		time.Sleep(10 * time.Second) // past the checkpoint
+		h.Kill(0)
+		h.Must(nil, removeAll(filepath.Join(h.disk, "*", "sums")))
+		h.Start(0)
+		h.serves()
+		h.reads(0, "v", "second")
 	})
 }
