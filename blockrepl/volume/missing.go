@@ -92,12 +92,20 @@ func (h *Host) AwaitSaves() {
 	}
 }
 
-// awaitRescue waits while files of a disk's journal are missing, until its logs are saved and the store is closed.
+// awaitRescue waits while files of a disk's journal are missing, until its logs are saved and the store is closed. It
+// waits for a hung disk until that is given up, or ctx ends.
 func (h *Host) awaitRescue(ctx context.Context, st *stores.Store) {
 	for {
-		var missing atomic.Bool
-		_ = st.Try(func() { missing.Store(len(st.Journal.Missing())+len(st.Snapshots.Missing()) > 0) }) // a hung disk cannot be saved
-		if !missing.Load() || !clock.Sleep(ctx, h.PeerTimeout/10) {
+		answer := make(chan bool, 1)
+		go func() { answer <- len(st.Journal.Missing())+len(st.Snapshots.Missing()) > 0 }() // ends with the store at the latest
+		select {
+		case missing := <-answer:
+			if !missing || !clock.Sleep(ctx, h.PeerTimeout/10) {
+				return
+			}
+		case <-st.Done():
+			return
+		case <-ctx.Done():
 			return
 		}
 	}
