@@ -240,11 +240,17 @@ func (h *Host) Call(e *datadir.Entry) {
 // already stopping.
 func (h *Host) End(which func() *Volume, then func(Life)) bool {
 	var done chan struct{}
+	var replaced *Volume
 	h.Links.Exchange(func() peer.Volume {
 		v := which()
 		if h.Running.Err() != nil || v == nil {
 			return nil
 		}
+		if !v.replacing.TryLock() {
+			replaced = v
+			return nil
+		}
+		defer v.replacing.Unlock()
 		h.set.Store(newVolumeSet(slices.DeleteFunc(slices.Clone(h.All()), func(o *Volume) bool { return o == v })))
 		h.changed(v)
 		done = make(chan struct{})
@@ -257,6 +263,10 @@ func (h *Host) End(which func() *Volume, then func(Life)) bool {
 		})
 		return nil
 	})
+	if replaced != nil {
+		replaced.awaitReplacement()
+		return h.End(which, then)
+	}
 	if done == nil {
 		return false
 	}
@@ -264,14 +274,22 @@ func (h *Host) End(which func() *Volume, then func(Life)) bool {
 	return true
 }
 
-// replace replaces v by the volume that successor returns, and starts and returns the new volume. successor runs inside
-// Links.Exchange. replace does nothing and returns nil if ctx has ended or v was removed.
-func (h *Host) replace(ctx context.Context, v *Volume, successor func() *Volume) (again *Volume) {
+// replace replaces v by the volume that successor returns, and starts and returns the new volume. successor runs outside
+// Links.Exchange, because it may wait for a disk. replace does nothing and returns nil if ctx has ended or v was removed.
+func (h *Host) replace(ctx context.Context, v *Volume, successor func() *Volume) *Volume {
+	v.replacing.Lock()
+	defer v.replacing.Unlock()
+	running := false
+	h.Links.Exchange(func() peer.Volume { // waits for the exchange that starts v
+		running = ctx.Err() == nil && slices.Contains(h.All(), v)
+		return nil
+	})
+	if !running {
+		return nil
+	}
+	again := successor()
 	h.Links.Exchange(func() peer.Volume {
-		if ctx.Err() != nil || !slices.Contains(h.All(), v) {
-			return nil
-		}
-		again = successor()
+		again.names.Store(v.names.Load()) // v may have been renamed meanwhile
 		list := slices.Clone(h.All())
 		list[slices.Index(list, v)] = again
 		h.set.Store(newVolumeSet(list))
@@ -282,12 +300,24 @@ func (h *Host) replace(ctx context.Context, v *Volume, successor func() *Volume)
 	return again
 }
 
-// StopOpening cancels the context Running, so that no further volume is opened. It does not wait for a hung device.
+// awaitReplacement waits while Host.replace is at work on v.
+func (v *Volume) awaitReplacement() {
+	v.replacing.Lock()
+	defer v.replacing.Unlock()
+}
+
+// StopOpening cancels the context Running, so that no further volume is opened. It waits only for the volumes that are
+// being replaced, because those may have stopped already.
 func (h *Host) StopOpening() {
+	var all []*Volume
 	h.Links.Exchange(func() peer.Volume {
 		h.Jobs.Cancel()
+		all = h.All()
 		return nil
 	})
+	for _, v := range all {
+		v.awaitReplacement()
+	}
 }
 
 // Drain prepares a graceful stop. It hands the volumes that this server leads over to other servers if handover is set,

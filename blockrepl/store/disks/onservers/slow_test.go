@@ -1,0 +1,47 @@
+package disks_test
+
+import (
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+)
+
+func TestStopWaitsForTheDeletedJournalOfASlowDisk(t *testing.T) {
+	onHost(t, true, func(t *testing.T, h *host) {
+		old := h.Servers[0].Volume("v").Store()
+		_ = old.Try(func() { time.Sleep(time.Second) }) // the disk now counts as busy
+		h.Must(nil, removeAll(filepath.Join(h.disk, "*", "journal")))
+		h.Servers[0].Host().AwaitSaves()
+		if h.Servers[0].Volume("v").Store() == old {
+			t.Fatal("the stop would continue before the log is saved")
+		}
+		h.restart()
+	})
+}
+
+// Bug: no link could start while a witness opened its image, so the server's other volumes lacked their peer.
+func TestImageThatHangsAtItsOpeningDelaysNoVolumeOnAnotherDisk(t *testing.T) {
+	inLab(t, func(t *testing.T, l *lab) {
+		hit, _ := l.withOldImage(time.Hour)
+		l.drives[hit].Fail()
+		l.state(hit, disks.Failed)
+		l.await("the image is closed", func() bool { return l.Servers[0].Volume("hit").Image == nil })
+		var openings atomic.Int64
+		answers := make(chan struct{})
+		defer close(answers)
+		l.opened.Store(new(func() {
+			if openings.Add(1) == 2 { // the first one is a trial
+				<-answers
+			}
+		}))
+		l.repair(hit)
+		l.await("the opening hangs", func() bool { return openings.Load() >= 2 })
+		l.Kill(2)
+		l.Start(2)
+		l.write(0, "other", "still")
+		l.holds("other", "still")
+	})
+}
