@@ -141,7 +141,7 @@ func (s *Set) sweep(st *Store, ahead time.Duration) error {
 			return err
 		}
 		for _, id := range slices.DeleteFunc(ids, func(id record.VolumeID) bool { return used[id] }) {
-			if err := errors.Join(st.Sums.Remove(id), st.Changes.Remove(id), j.DropVolume(id)); err != nil {
+			if err := errors.Join(st.Sums.Remove(id), st.Changes.Remove(id), st.RemoveStamp(id), j.DropVolume(id)); err != nil {
 				return err
 			}
 			s.slotOf(st.ID).deleted.Delete(id)
