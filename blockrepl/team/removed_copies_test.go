@@ -48,7 +48,9 @@ func TestVolumeIsUndeletedWholeAfterAFullDiskHasCostOneCopy(t *testing.T) {
 			s.Must(s.anyServer().Remove(ctx, "db", client.RemoveRequest{}))
 			s.settle()
 			srv := s.Servers[full]
-			s.Must(nil, srv.Storage().DiscardRemovedCopy(ctx, &srv.Lifecycle().Removed()[0]))
+			if everywhere, err := srv.Storage().DiscardRemovedCopy(ctx, &srv.Lifecycle().Removed()[0]); everywhere || err != nil {
+				s.T.Fatalf("server %s has deleted all copies: %v; error: %v", srv.ID(), everywhere, err)
+			}
 			s.settle()
 			s.Must(s.anyServer().Restore(ctx, "db", client.RestoreRequest{}))
 			s.settle()

@@ -19,11 +19,15 @@ import (
 //
 // Each member decides the race between the two for its own copy, under the lock on the volume's name. Once it knows of
 // the pending undelete, it deletes nothing. The undelete counts the copies after that, and is reverted if too few are left.
+//
+// A member that has deleted its copy rejoins an undeleted volume blank, and its vote counts although it has forgotten its
+// roster. It could so elect a copy that has missed its own exclusion. isDispensable and the checks of an undelete prevent that.
 
 // errCopiesDeleted marks the refusal of an undelete for which too few copies are left.
 var errCopiesDeleted = errors.New("deleted for good")
 
-// copies says which members have a volume, and which do not. A silent member is in neither list.
+// copies says which members have a volume, and which have deleted it. A member that is silent, or has lost its data
+// directory, is in neither list.
 type copies struct{ kept, deleted []record.ServerID }
 
 // findCopies asks the members of d. If d is a pending undelete, no deletion can take the kept copies afterwards.
@@ -45,11 +49,19 @@ func (l *Volumes) findCopies(ctx context.Context, d directory.Volume) (c copies)
 		case r.Err != nil:
 		case a.Has || a.Entry != nil && a.Entry.State == datadir.EntryRemoved:
 			c.kept = append(c.kept, r.From)
-		default:
+		case !l.hasNewDataDirectory(&d, r.From):
 			c.deleted = append(c.deleted, r.From)
 		}
 	}
 	return c
+}
+
+// hasNewDataDirectory reports whether a member of d has lost the data directory that had the volume, and with it its vote.
+func (l *Volumes) hasNewDataDirectory(d *directory.Volume, id record.ServerID) bool {
+	now := l.Server.Incarnation(id)
+	return !now.IsZero() && slices.ContainsFunc(d.Members, func(m directory.Seat) bool {
+		return m.ID == id && !m.Incarnation.IsZero() && m.Incarnation != now
+	})
 }
 
 // dataMembers returns the members of d that are no witnesses.
@@ -62,24 +74,27 @@ func dataMembers(d *directory.Volume) (ids []record.ServerID) {
 	return ids
 }
 
-// checkUndelete returns an error that wraps errCopiesDeleted, unless a member has confirmed that it keeps the data, and
-// half of the voters may be left. With force, one member that may have the data is enough.
+// checkUndelete returns an error that wraps errCopiesDeleted if no copy is left, or if those that are left may be
+// outdated. force accepts the latter.
 func (c copies) checkUndelete(d *directory.Volume, force bool) error {
-	left := roster.Without(dataMembers(d), c.deleted...)
-	var why error
-	switch {
-	case len(left) == 0:
+	if len(roster.Without(dataMembers(d), c.deleted...)) == 0 {
 		return fmt.Errorf("%w: all copies of the removed volume %s are %w", ErrNotFound, d.Name, errCopiesDeleted)
-	case force:
-		return nil
-	case !slices.ContainsFunc(left, func(id record.ServerID) bool { return slices.Contains(c.kept, id) }):
-		why = fmt.Errorf("%w: the removed volume %s may be %w, because no server with its data answers (%s)", ErrInUse, d.Name, errCopiesDeleted, roster.Listed(left))
-	case !d.Blocks(func(id record.ServerID) bool { return !slices.Contains(c.deleted, id) }):
-		why = fmt.Errorf("%w: the removed volume %s is %w on most of its servers (%s)", ErrInUse, d.Name, errCopiesDeleted, roster.Listed(c.deleted))
-	default:
+	}
+	if force || !c.mayBeOutdated(d) {
 		return nil
 	}
+	why := fmt.Errorf("%w: copies of the removed volume %s are %w, and what is left on %s may lack the last writes", ErrInUse, d.Name, errCopiesDeleted, roster.Listed(c.kept))
 	return fault.WithFlagAdvice(why, "to undelete what is left, add --no-majority")
+}
+
+// mayBeOutdated reports whether all members that knew the last roster may have deleted the volume. Silent members count
+// among them only if the volume is listed as gone.
+func (c copies) mayBeOutdated(d *directory.Volume) bool {
+	if d.State != directory.Gone {
+		return !d.Blocks(func(id record.ServerID) bool { return !slices.Contains(c.deleted, id) })
+	}
+	lacks := func(id record.ServerID) bool { return !slices.Contains(c.kept, id) }
+	return d.Blocks(lacks) || len(d.Forks) > 0 && lacks(d.Master()) // a forced master needed no majority
 }
 
 // confirmCopies checks the copies if the pending entry d undeletes a volume. A creation is no change yet, and a rename
@@ -89,4 +104,56 @@ func (l *Volumes) confirmCopies(ctx context.Context, d directory.Volume, force b
 		return nil
 	}
 	return l.findCopies(ctx, d).checkUndelete(&d, force)
+}
+
+// keptRoster returns the last roster of a removed volume, or the zero Roster if this server does not have the volume.
+func (l *Volumes) keptRoster(ctx context.Context, q subject) (last roster.Roster, err error) {
+	id := q.Entry.UUID
+	err = l.Locked(ctx, q.Entry.Name, func() error {
+		e, known := l.own(id)
+		if !known && !l.Has(id) {
+			return nil
+		}
+		if e.State == datadir.EntryRemoved {
+			if r := l.Server.LastRoster(id); r != nil {
+				last = *r
+				return nil
+			}
+		}
+		return fmt.Errorf("volume %s is not removed yet, or its state cannot be read", q.Entry.Name)
+	})
+	return last, err
+}
+
+// othersSuffice reports whether all members confirm that the removed volume d can be undeleted without this server's copy.
+func (l *Volumes) othersSuffice(ctx context.Context, d *directory.Volume) bool {
+	rosters := map[record.ServerID]roster.Roster{}
+	for _, r := range rosterPart.Within(l.PeerTimeout).All(ctx, l.Relay, slices.DeleteFunc(d.MemberIDs(), l.isRetired), named(d.Name, d.ID)) {
+		if r.Err != nil {
+			return false
+		}
+		if !r.Answer.IsZero() {
+			rosters[r.From] = r.Answer
+		}
+	}
+	return isDispensable(l.ID, rosters)
+}
+
+// isDispensable reports whether another copy is in sync, and no member's roster is older than that of self. rosters has
+// the members that keep the volume.
+func isDispensable(self record.ServerID, rosters map[record.ServerID]roster.Roster) bool {
+	own := rosters[self]
+	newest := own
+	for _, r := range rosters {
+		if r.Compare(&own) < 0 {
+			return false
+		}
+		if r.Compare(&newest) > 0 {
+			newest = r
+		}
+	}
+	return slices.ContainsFunc(newest.InSync, func(s roster.Server) bool {
+		_, keeps := rosters[s.ID]
+		return keeps && s.ID != self
+	})
 }

@@ -5,7 +5,9 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // withRemoved calls f with three servers that keep the removed volume db.
@@ -20,8 +22,20 @@ func withRemoved(t *testing.T, f func(t *testing.T, w *world, e *datadir.Entry))
 		}
 		w.settle()
 		w.locked(func() { w.ending = true })
+		w.storeRoster("abc", 1, "abc")
 		f(t, w, &w.at(0).manager().Removed()[0])
 	})
+}
+
+// storeRoster sets the last roster of some servers. Each letter of at and inSync is a server.
+func (w *world) storeRoster(at string, number uint64, inSync string) {
+	r := &roster.Roster{Epoch: record.Epoch{Counter: 1, Server: record.MustServerID(inSync[:1])}, Number: number}
+	for _, id := range inSync {
+		r.InSync = append(r.InSync, roster.Server{ID: record.MustServerID(string(id))})
+	}
+	for _, id := range at {
+		w.locked(func() { w.nodes[record.MustServerID(string(id))].last = r })
+	}
 }
 
 // The deletion comes after the undelete's first checks, as it can when the lock between them has failed.
@@ -70,11 +84,55 @@ func TestRemovedVolumeIsGoneOnlyWithItsLastCopy(t *testing.T) {
 	withRemoved(t, func(t *testing.T, w *world, e *datadir.Entry) {
 		for i, want := range []directory.VolumeState{directory.Removed, directory.Removed, directory.Gone} {
 			l := w.at(i).manager()
-			err := l.DiscardCopyEarly(t.Context(), e)
+			_, err := l.DiscardCopyEarly(t.Context(), e)
 			d, _ := l.listing(e.UUID)
 			if c := l.findCopies(t.Context(), d); err != nil || d.State != want || len(c.kept) != 2-i {
 				t.Errorf("deletion %d gives %v, the state %s and the copies %+v", i, err, d.State, c)
 			}
 		}
 	})
+}
+
+func TestCopyIsDeletedAloneOnlyIfTheOthersHaveAllWrites(t *testing.T) {
+	for name, c := range map[string]struct {
+		full                int
+		informed, inSync    string // of the second roster
+		section, everywhere bool
+	}{
+		"c knows of its exclusion":   {informed: "abc", inSync: "ab"},
+		"c has missed its exclusion": {informed: "ab", inSync: "ab", everywhere: true},
+		"the outdated copy goes":     {full: 2, informed: "ab", inSync: "ab"},
+		"no other copy is in sync":   {informed: "abc", inSync: "a", everywhere: true},
+		"a tombstone stays":          {informed: "abc", inSync: "abc", section: true, everywhere: true},
+	} {
+		withRemoved(t, func(t *testing.T, w *world, e *datadir.Entry) {
+			w.storeRoster(c.informed, 2, c.inSync)
+			e.Shadows = c.section
+			everywhere, err := w.at(c.full).manager().DiscardCopyEarly(t.Context(), e)
+			if kept := w.at(1).manager().Keeps("db"); err != nil || everywhere != c.everywhere || kept == c.everywhere {
+				t.Errorf("%s: got %v, %v, and b keeps its copy: %v", name, everywhere, err, kept)
+			}
+		})
+	}
+}
+
+func TestSilentMemberStopsAnUndeleteOnlyOfAVolumeThatIsGone(t *testing.T) {
+	a, b, c := record.MustServerID("a"), record.MustServerID("b"), record.MustServerID("c")
+	var d directory.Volume
+	d.Members = []directory.Seat{{ID: a, Role: roster.Copy}, {ID: b, Role: roster.Copy}, {ID: c, Role: roster.Witness}}
+	for _, row := range []struct {
+		state   directory.VolumeState
+		kept    []record.ServerID
+		refused bool
+	}{
+		{directory.Removed, []record.ServerID{c}, false},
+		{directory.Gone, []record.ServerID{b}, true},
+		{directory.Gone, []record.ServerID{b, c}, false},
+	} {
+		d.State = row.state
+		found := copies{kept: row.kept}
+		if err := found.checkUndelete(&d, false); (err != nil) != row.refused || found.checkUndelete(&d, true) != nil {
+			t.Errorf("%+v: got %v", row, err)
+		}
+	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -98,12 +97,12 @@ func (l *Volumes) DiscardEarly(ctx context.Context, e *datadir.Entry) error {
 	return l.whileRemoved(ctx, e, func(directory.Volume) error { return l.discardOnMembers(ctx, e) })
 }
 
-// DiscardCopyEarly permanently deletes this server's copy of a removed volume, for space. It needs a majority. The other
-// members can still undelete the volume. The last copy with data takes the witnesses with it.
-func (l *Volumes) DiscardCopyEarly(ctx context.Context, e *datadir.Entry) error {
-	return l.whileRemoved(ctx, e, func(d directory.Volume) error {
-		others := slices.DeleteFunc(roster.Without(dataMembers(&d), l.ID), l.isRetired)
-		if len(roster.Without(others, l.findCopies(ctx, d).deleted...)) == 0 {
+// DiscardCopyEarly permanently deletes this server's copy of a removed volume, for space. It needs a majority. Unless the
+// other members can undelete the volume with all its writes, it acts like DiscardEarly, and reports that as everywhere.
+func (l *Volumes) DiscardCopyEarly(ctx context.Context, e *datadir.Entry) (everywhere bool, err error) {
+	err = l.whileRemoved(ctx, e, func(d directory.Volume) error {
+		everywhere = e.Shadows || !l.othersSuffice(ctx, &d) // the tombstone that Bury leaves would keep this server from rejoining
+		if everywhere {
 			return l.discardOnMembers(ctx, e)
 		}
 		return l.unlessUndeleted(ctx, e, func(now *datadir.Entry) error {
@@ -113,6 +112,7 @@ func (l *Volumes) DiscardCopyEarly(ctx context.Context, e *datadir.Entry) error 
 			return l.Bury(now)
 		})
 	})
+	return everywhere, err
 }
 
 // whileRemoved calls f with a volume's entry in the directory, once a majority has confirmed that it is removed.

@@ -33,6 +33,7 @@ var (
 	followPart   = part[listedEntry, relay.None]("follow")  // apply the volume's directory entry to the local copy
 	namePart     = part[command, relay.None]("name")        // refuse if another volume has the name To
 	usesPart     = part[subject, []string]("uses")          // by which old names are clients attached?
+	rosterPart   = part[subject, roster.Roster]("roster")   // what was the removed volume's last roster?
 	discardPart  = part[subject, relay.None]("discard")     // delete a removed volume for good
 	findPart     = part[subject, findReply]("find")         // is there a volume of this name or id, living or removed?
 )
@@ -122,6 +123,7 @@ func (l *Volumes) serveParts() {
 	serve(l, followPart, withoutAnswer(l.followListing))
 	serve(l, namePart, withoutAnswer(l.checkName))
 	serve(l, usesPart, l.usedNames)
+	serve(l, rosterPart, l.keptRoster)
 	serve(l, discardPart, withoutAnswer(func(ctx context.Context, q subject) error { return l.discardHere(ctx, &q.Entry) }))
 	findPart.Serve(l.Relay, func(ctx context.Context, q subject) (findReply, error) {
 		return l.answerFind(ctx, q.Entry.Name, q.Entry.UUID), nil

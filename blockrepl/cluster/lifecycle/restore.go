@@ -103,6 +103,10 @@ func (l *Volumes) restore(ctx context.Context, e *datadir.Entry, force bool) err
 		return l.errFormerCopy(e)
 	case d.State == directory.Living && !d.Pending: // another server has just restored it
 		return unfinished("restore", l.follow(ctx, e.UUID, true))
+	case d.State == directory.Gone: // check now, because the pending entry will hide this state
+		if err := l.findCopies(ctx, d).checkUndelete(&d, force); err != nil {
+			return err
+		}
 	}
 	// Skip this if a [[volume]] section's unfinished volume has the name, because that gives up its image too.
 	if v := l.Server.Volume(e.Name); v == nil || !v.ID().IsZero() {

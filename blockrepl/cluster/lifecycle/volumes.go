@@ -83,6 +83,8 @@ type Server interface {
 	Call(e *datadir.Entry)
 	// Had reports whether the journal has records of a volume, running or not.
 	Had(id record.VolumeID) bool
+	// LastRoster returns a volume's roster from the journal, or nil.
+	LastRoster(id record.VolumeID) *roster.Roster
 	// DropRecords deletes a stopped volume's data from the journal.
 	DropRecords(id record.VolumeID) error
 }

@@ -59,12 +59,13 @@ type node struct {
 	id      record.ServerID
 	files   map[string]string
 	records map[record.VolumeID]bool
-	run     *run // nil: it is dead
-	hung    bool // it answers no request
-	plain   bool // its links lack TLS
-	busy    bool // it refuses every request
-	broken  bool // it can remove no image
-	asked   int  // searches that it has answered
+	run     *run           // nil: it is dead
+	hung    bool           // it answers no request
+	plain   bool           // its links lack TLS
+	busy    bool           // it refuses every request
+	broken  bool           // it can remove no image
+	last    *roster.Roster // of its removed volumes
+	asked   int            // searches that it has answered
 }
 
 // run is the life of a server between start and death.
@@ -390,6 +391,12 @@ func (r *run) Had(id record.VolumeID) bool {
 	r.n.w.mu.Lock()
 	defer r.n.w.mu.Unlock()
 	return r.n.records[id]
+}
+
+func (r *run) LastRoster(record.VolumeID) *roster.Roster {
+	r.n.w.mu.Lock()
+	defer r.n.w.mu.Unlock()
+	return r.n.last
 }
 
 func (r *run) DropRecords(id record.VolumeID) error {

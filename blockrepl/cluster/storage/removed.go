@@ -97,7 +97,7 @@ func (s *Storage) DiscardRemoved(ctx context.Context, e *datadir.Entry) error {
 }
 
 // DiscardRemovedCopy is lifecycle.Volumes.DiscardCopyEarly.
-func (s *Storage) DiscardRemovedCopy(ctx context.Context, e *datadir.Entry) error {
+func (s *Storage) DiscardRemovedCopy(ctx context.Context, e *datadir.Entry) (everywhere bool, err error) {
 	return s.Lifecycle.DiscardCopyEarly(ctx, e)
 }
 
@@ -162,12 +162,17 @@ func (r removedVolumes) discard(e *datadir.Entry, bytes int64) bool {
 	h := r.s.host
 	ctx, cancel := context.WithTimeout(h.Running, discardTimeouts*h.PeerTimeout)
 	defer cancel()
-	if err := r.s.DiscardRemovedCopy(ctx, e); err != nil {
+	everywhere, err := r.s.DiscardRemovedCopy(ctx, e)
+	if err != nil {
 		h.Logger.Warn("a removed volume cannot be deleted to make space for snapshots", "volume", e.Aside(e.Name), "err", err)
 		return false
 	}
 	r.in.Reclaim.Freed(bytes)
-	h.Emit(client.StateChange{Volume: e.Name, Kind: client.EventEvicted, Warn: true,
-		Text: fmt.Sprintf("one copy of the removed volume %s is deleted early, because snapshots need its space in %s on server %s", e.Aside(e.Name), r.in.SnapshotHome, h.ID)})
+	event := client.StateChange{Volume: e.Name, Kind: client.EventEvicted, Warn: true, Fact: e.UUID.String() + " kept=no",
+		Text: fmt.Sprintf("the removed volume %s is deleted early, because snapshots need its space in %s on server %s", e.Aside(e.Name), r.in.SnapshotHome, h.ID)}
+	if !everywhere {
+		event.Fact, event.Text = "", "one copy of "+event.Text
+	}
+	h.Emit(event)
 	return true
 }

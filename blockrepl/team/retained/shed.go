@@ -41,8 +41,8 @@ type Removals interface {
 	IsOnFullDisk(*datadir.Entry) bool
 	// DiscardRemoved deletes a removed volume for good, on all its servers.
 	DiscardRemoved(context.Context, *datadir.Entry) error
-	// DiscardRemovedCopy deletes only this server's copy of a removed volume.
-	DiscardRemovedCopy(context.Context, *datadir.Entry) error
+	// DiscardRemovedCopy deletes only this server's copy of a removed volume, if the other copies suffice for an undelete.
+	DiscardRemovedCopy(context.Context, *datadir.Entry) (everywhere bool, err error)
 	// PlaceOf names the disks on which the other calls for a removed volume may hang. It does not use those disks.
 	PlaceOf(*datadir.Entry) string
 }
@@ -197,18 +197,23 @@ func (s *shedder) discardOldest(ctx context.Context, p directory.Project, a *acc
 }
 
 // discard deletes a removed volume, or notes that its place has failed. A lenient bound acts only for a full disk, so it
-// takes only the copy on that disk.
+// takes only the copy on that disk, if it can.
 func (s *shedder) discard(ctx context.Context, p directory.Project, a *account, r removedPart) {
 	e := &r.entry
-	discard := s.removals.DiscardRemoved
 	event := client.StateChange{Volume: e.Name, Kind: client.EventEvicted, Fact: e.UUID.String() + " kept=no",
 		Text: fmt.Sprintf("the removed volume %s is deleted early, because project %s retains more than %s", e.Aside(e.Name), p.Name, units.Bytes(a.BoundBytes))}
-	if a.Lenient {
-		discard = s.removals.DiscardRemovedCopy
-		event.Fact, event.Text = "", "this server's copy of "+event.Text+" and the disk is nearly full"
-	}
+	lenient := a.Lenient
 	_, err := disks.Look(&s.lookups, r.place, patience, func() (none struct{}, err error) {
-		if err = discard(ctx, e); err == nil {
+		everywhere := true
+		if lenient {
+			everywhere, err = s.removals.DiscardRemovedCopy(ctx, e)
+		} else {
+			err = s.removals.DiscardRemoved(ctx, e)
+		}
+		if !everywhere {
+			event.Fact, event.Text = "", "this server's copy of "+event.Text+" and the disk is nearly full"
+		}
+		if err == nil {
 			s.host.Emit(event)
 		}
 		return none, err
