@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -21,6 +20,9 @@ import (
 
 // recountEvery is how often the backups of a project beyond its bound are counted, in case another host has pruned them.
 const recountEvery = time.Hour
+
+// publishEvery is how long counts are gathered, because each change of the directory wakes many jobs on every server.
+const publishEvery = 10 * time.Second
 
 // countedDirs are the directories of a volume that grow with its data.
 var countedDirs = []string{objstore.SegmentsDir, objstore.ChunksDir, objstore.BasesDir, objstore.IndexDir, objstore.SumsDir}
@@ -84,7 +86,9 @@ func (c *counter) step(ctx context.Context) (err error) {
 		c.since = c.cluster.Wall()
 	}
 	sums := t.Archived()
-	for _, v := range slices.Concat(t.Volumes(directory.Living), t.Volumes(directory.Removed), t.Volumes(directory.Gone)) {
+	var counts []directory.Entry
+	published := time.Now()
+	for _, v := range t.VolumesWhere(func(v *directory.Volume) bool { return v.State == directory.Living || v.IsRemoved() }) {
 		p, found := t.ProjectOfVolume(v.ID)
 		use := c.metadata().ArchiveUseOf(v.ID) // another server may have counted meanwhile
 		scope := requested[v.ID]
@@ -94,12 +98,19 @@ func (c *counter) step(ctx context.Context) (err error) {
 		if !found || scope == 0 || c.Options() != o {
 			continue
 		}
-		if failed := c.count(ctx, &archive.Archive{Store: o.Store, Volume: v.ID}, use, scope); failed != nil {
+		if next, failed := c.count(ctx, &archive.Archive{Store: o.Store, Volume: v.ID}, use, scope); failed == nil {
+			counts = append(counts, directory.EntryOf(next))
+		} else {
 			c.toCount.add(v.ID, scope)
 			err = cmp.Or(err, fmt.Errorf("count the backups of volume %.8s: %w", v.ID, failed))
 		}
+		if time.Since(published) >= publishEvery {
+			err = cmp.Or(err, c.cluster.Publish(counts...))
+			counts = nil
+			published = time.Now()
+		}
 	}
-	return err
+	return cmp.Or(err, c.cluster.Publish(counts...))
 }
 
 // isOutdated reports whether backups must be counted although this server has not changed them.
@@ -110,8 +121,8 @@ func (c *counter) isOutdated(use directory.ArchiveUse, beyondBound bool, now tim
 	return beyondBound && use.Bytes > 0 && now.Sub(use.Listed).Abs() >= recountEvery
 }
 
-// count publishes the count that follows use.
-func (c *counter) count(ctx context.Context, a *archive.Archive, use directory.ArchiveUse, scope countScope) error {
+// count returns the count that follows use.
+func (c *counter) count(ctx context.Context, a *archive.Archive, use directory.ArchiveUse, scope countScope) (directory.ArchiveUse, error) {
 	now := c.cluster.Wall().UTC()
 	use.Version = max(use.Version+1, uint64(max(0, now.UnixMicro())))
 	dirs := []string{objstore.SegmentsDir}
@@ -129,8 +140,8 @@ func (c *counter) count(ctx context.Context, a *archive.Archive, use directory.A
 			return nil
 		})
 		if err != nil {
-			return err
+			return use, err
 		}
 	}
-	return c.cluster.Publish(directory.EntryOf(use))
+	return use, nil
 }

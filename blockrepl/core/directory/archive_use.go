@@ -20,11 +20,8 @@ type ArchiveUse struct {
 	LastSegment string    `json:"last_segment,omitempty"`
 }
 
-const (
-	archiveUseKind = "archive_use"
-	// allArchiveUses is the word under which the index lists every count.
-	allArchiveUses = "all"
-)
+// archiveUseKind has no index, because loading thousands of entries under one word takes quadratic time.
+const archiveUseKind = "archive_use"
 
 func init() {
 	Define(Kind[ArchiveUse]{
@@ -32,7 +29,6 @@ func init() {
 		Key:   func(u *ArchiveUse) Key { return KeyOf(archiveUseKind, u.Volume.String()) },
 		Check: (*ArchiveUse).check,
 		Merge: func(a, b *ArchiveUse) ArchiveUse { return *Later(cmp.Compare(a.Version, b.Version), a, b) },
-		Index: func(*ArchiveUse) []string { return []string{allArchiveUses} },
 	})
 }
 
@@ -55,7 +51,14 @@ func (t *Metadata) Archived() map[string]client.ProjectArchived {
 	for _, p := range t.Projects() {
 		sums[p.ID] = client.ProjectArchived{BoundBytes: t.ArchiveBoundOf(p.ID).Bytes}
 	}
-	for _, use := range Find[ArchiveUse](t, allArchiveUses) {
+	if len(sums) == 0 {
+		return sums
+	}
+	for e := range t.All() {
+		use := As[ArchiveUse](e)
+		if use == nil || use.Bytes == 0 {
+			continue
+		}
 		p, found := t.ProjectOfVolume(use.Volume)
 		if !found {
 			continue
