@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore/storetest"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
@@ -100,5 +102,36 @@ func TestArchiveBoundIsRegainedByPruning(t *testing.T) {
 	inArchivedSite(t, 1, o, func(_ context.Context, s *site) {
 		time.Sleep(2 * o.Keep.Age)
 		s.wantBackups(true)
+	})
+}
+
+func TestArchiveBoundAllowsEveryBaseThatPruningNeeds(t *testing.T) {
+	o := uploader.Options{Bases: 6 * time.Minute, Keep: retention.Keep{Age: 8 * time.Minute, Count: 2}}
+	inArchivedSite(t, 1, o, func(_ context.Context, s *site) {
+		time.Sleep(3 * time.Minute) // the archive now ends with the second base
+		s.mustFill("ci-db")
+		time.Sleep(2 * o.Keep.Age)
+		if got := s.project("ci").Archived; got.Bytes > 5*mib {
+			s.T.Errorf("got %+v, so the first base's records have not expired", got)
+		}
+	})
+}
+
+func TestArchiveBoundAllowsRepairs(t *testing.T) {
+	o := uploader.Options{Bases: 6 * time.Minute}
+	inArchivedSite(t, 1, o, func(ctx context.Context, s *site) {
+		a := &archive.Archive{Store: s.Servers[0].Uploader().Options().Store, Volume: s.Servers[0].Volume("ci-db").UUID()}
+		dir := a.Dir(objstore.ChunksDir)
+		chunks, err := objstore.ListObjects(ctx, a.Store, dir)
+		s.Must(chunks, err)
+		for _, chunk := range chunks {
+			s.Must(chunk, a.Store.Delete(ctx, objstore.Join(dir, chunk.Name)))
+		}
+		time.Sleep(o.Bases)
+		if chunks, err := objstore.ListObjects(ctx, a.Store, dir); len(chunks) == 0 {
+			s.T.Errorf("the damaged base has no successor: %v", err)
+		}
+		s.mustFill("ci-db")
+		s.wantBackups(false)
 	})
 }

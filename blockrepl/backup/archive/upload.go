@@ -213,6 +213,9 @@ func (u *Uploader) End() (TimedPos, bool) {
 // Timelines returns all timelines as of the last Refresh. The caller must not change them.
 func (u *Uploader) Timelines() []Timeline { return u.manifest.Timelines }
 
+// Abandonments returns the abandoned positions as of the last Refresh. The caller must not change them.
+func (u *Uploader) Abandonments() Abandonments { return u.manifest.Abandonments }
+
 // Timeline is like End, but returns the whole newest timeline.
 func (u *Uploader) Timeline() (Timeline, bool) {
 	u.mu.Lock()

@@ -62,8 +62,13 @@ func (k Keep) PrunesElsewhere() bool { return k.Elsewhere }
 // PruneAfter implements archive.Pruning.
 func (k Keep) PruneAfter(ctx context.Context, a *archive.Archive, l *archive.Lock, made archive.BaseName, abandoned archive.Abandonments, now time.Time) (int, error) {
 	k.made = &made
+	return Prune(ctx, a, l, k.WithAbandoned(abandoned), now)
+}
+
+// WithAbandoned returns the policy under which no base at these positions takes the place of an older base.
+func (k Keep) WithAbandoned(abandoned archive.Abandonments) Keep {
 	k.abandoned = abandoned
-	return Prune(ctx, a, l, k, now)
+	return k
 }
 
 // Prune deletes expired objects and returns their number. It deletes a base before its chunks and records, so

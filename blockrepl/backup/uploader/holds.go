@@ -63,7 +63,16 @@ func (a *Archiver) tendHolds(ctx context.Context, now time.Time) error {
 
 func (a *Archiver) mayPruneNow(now time.Time) bool {
 	// A base in progress holds this server's lock, and the store may not list a base that has just been made.
-	return a.base.copy == nil && a.snapshots.copying == nil && now.Sub(a.base.madeAt) >= listingLag
+	return a.hasSoundBase() && a.base.copy == nil && a.snapshots.copying == nil && now.Sub(a.base.madeAt) >= listingLag
+}
+
+// hasSoundBase reports whether no audit or proof speaks against the newest base. Otherwise an expired base may be the last
+// one that can be restored.
+func (a *Archiver) hasSoundBase() bool {
+	base, usable := a.usableBase()
+	proof := a.up.Proof()
+	differs := proof.IsOf(base) && proof.Differs()
+	return usable && a.audited.suspect == nil && !differs
 }
 
 // pruneNow prunes without waiting for the next base (full backup), which an idle volume never gets.
@@ -75,7 +84,7 @@ func (a *Archiver) pruneNow(ctx context.Context, keep retention.Keep, now time.T
 	if err != nil {
 		return err
 	}
-	err = a.notePruning(retention.Prune(ctx, a.up.Archive, lock, keep, a.host.Wall()))
+	err = a.notePruning(retention.Prune(ctx, a.up.Archive, lock, keep.WithAbandoned(a.up.Abandonments()), a.host.Wall()))
 	if err := errors.Join(err, lock.Release(ctx)); err != nil {
 		return err
 	}

@@ -45,10 +45,7 @@ func (s *Service) whyPaused(id record.VolumeID) string {
 // their space anyway.
 func (a *Archiver) decidePause(now time.Time) {
 	why := a.host.Service.whyPaused(a.v.UUID())
-	a.mu.Lock()
-	renews := a.rank == 0 && pruningNeedsBase(a.o.Keep, a.status.Bases, a.host.Wall().Sub(a.status.Oldest))
-	a.mu.Unlock()
-	if why == "" || a.base.copy != nil || renews && a.baseDue(now) {
+	if why == "" || a.base.copy != nil || a.mustRepair(now) || a.mustRenew(now) {
 		a.pause.Store(nil)
 	} else {
 		a.pause.Store(&why)
@@ -56,6 +53,29 @@ func (a *Archiver) decidePause(now time.Time) {
 }
 
 func (a *Archiver) isPaused() bool { return a.pause.Load() != nil }
+
+// mustRepair reports whether the newest base is damaged or wrong. A paused project gets a new one, because the volume may
+// have no other backup.
+func (a *Archiver) mustRepair(now time.Time) bool {
+	damaged := a.rank == 0 && a.audited.suspect != nil && a.audited.suspect.confirmed
+	return (damaged || a.isMendingDue()) && a.baseDue(now)
+}
+
+// mustRenew reports whether pruning needs a new base, and this server can make one once it has sent the records. baseDue
+// cannot tell, because it sees only the records in the archive.
+func (a *Archiver) mustRenew(now time.Time) bool {
+	if a.rank > 0 || now.Before(a.base.notBefore) || a.v.Filling() != "" {
+		return false
+	}
+	bases := a.status.Bases // a.mu is not needed, because only the rounds write the fields that are read here
+	if !a.hasSoundBase() {
+		bases -= a.status.ExpiredBases // these are not pruned before there is a sound base
+	}
+	base, usable := a.usableBase()
+	wall := a.host.Wall()
+	outdated := records{a}.Committed() > base.At.Seq && wall.Sub(time.Unix(0, base.Time)).Abs() >= a.o.Bases
+	return (!usable || outdated) && pruningNeedsBase(a.o.Keep, bases, wall.Sub(a.status.Oldest))
+}
 
 // pruningNeedsBase reports whether the oldest base and its records stay only for lack of a newer base. A paused project
 // gets that one base, because it could otherwise never shrink.
@@ -84,7 +104,7 @@ func (a *Archiver) tendPaused(ctx context.Context, now time.Time) error {
 	a.mu.Lock()
 	expired := a.status.ExpiredBases
 	a.mu.Unlock()
-	if _, usable := a.usableBase(); !usable || expired == 0 || a.rank > 0 || !a.up.Agrees() || !a.mayPruneNow(now) {
+	if expired == 0 || a.rank > 0 || !a.up.Agrees() || !a.mayPruneNow(now) {
 		return nil
 	}
 	if keep := a.retention(ctx); keep.Prunes() {
