@@ -91,7 +91,8 @@ func defineProject(verb string) func(*trial, *scene) *order {
 		flags := flagsOf(patterns, t.tightQuota(s, patterns))
 		overlaps := slices.ContainsFunc(patterns, func(name string) bool { return t.projectWith(name) != nil && t.projectWith(name) != p })
 		// The ledger expects removed volumes and history to last, which the default bound of a tight quota would not allow.
-		return &order{line: "project " + verb + " " + p.name + " --max-retained 1TiB " + flags, begin: p.becomes(flags, patterns),
+		// It also expects every backup to catch up, so the bound in the archive is never reached.
+		return &order{line: "project " + verb + " " + p.name + " --max-retained 1TiB --max-archived 1TiB " + flags, begin: p.becomes(flags, patterns),
 			mustWork: !overlaps && p.definition.is(absent) == (verb == "create")}
 	}
 }

@@ -335,6 +335,9 @@ func (x *examiner) state() string {
 			if bytes.HasPrefix(text, []byte(`{"project_revision":`)) {
 				continue // a timer derives it from the list of projects, which is among the facts
 			}
+			if bytes.HasPrefix(text, []byte(`{"archive_use":`)) {
+				continue // a timer counts the backups, up to two minutes after they have changed
+			}
 			facts = append(facts, fmt.Sprintf("%s lists %s", s.ID(), text))
 		}
 		for _, v := range s.Volumes() {
