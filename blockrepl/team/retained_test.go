@@ -35,16 +35,22 @@ type site struct {
 func inSite(t *testing.T, servers int, body func(s *site)) { inSiteWithJournal(t, servers, "", body) }
 
 func inSiteWithJournal(t *testing.T, servers int, journalDir string, body func(s *site)) {
-	seed := seeds.Next(t)
-	s := &site{rng: rand.New(rand.NewPCG(seed, seed))}
-	s.diskBytes.Store(1 << 50)
-	servertest.InBubble(t, servers, func(o *server.Options) {
+	inSiteWith(t, servers, func(o *server.Options) {
 		o.JournalDir = journalDir
 		if journalDir != "" {
 			if err := o.Files.MkdirAll(journalDir); err != nil {
 				t.Error(err)
 			}
 		}
+	}, body)
+}
+
+func inSiteWith(t *testing.T, servers int, change func(*server.Options), body func(s *site)) {
+	seed := seeds.Next(t)
+	s := &site{rng: rand.New(rand.NewPCG(seed, seed))}
+	s.diskBytes.Store(1 << 50)
+	servertest.InBubble(t, servers, func(o *server.Options) {
+		change(o)
 		open, files, dir := o.OpenJournal, o.Files.(datadirtest.Files), o.DataDir
 		o.OpenJournal = func(j journal.Options) (*journal.Journal, error) {
 			j.FreeBytes = func() (int64, error) { return s.diskBytes.Load() - bytesBelow(files, dir), nil }
@@ -302,82 +308,4 @@ func (s *site) wantSnapshot(name, snapshot string) {
 			s.T.Fatalf("server %s has lost %s@%s; ci retains %+v", srv.ID(), name, snapshot, s.retained("ci"))
 		}
 	}
-}
-
-// rampage has the operator of ci type one random command, and write. Any of that may be refused.
-func (s *site) rampage(step int, done map[string]int) {
-	a := s.anyServer()
-	ctx, cancel := context.WithTimeout(s.bob, 10*time.Second)
-	defer cancel()
-	name, other := "ci-a", "ci-b"
-	if s.rng.IntN(2) == 0 {
-		name, other = other, name
-	}
-	note := func(what string) func(any, error) {
-		return func(_ any, err error) {
-			if err == nil {
-				done[what]++
-			}
-		}
-	}
-	if s.Servers[0].Volume(name) == nil {
-		if s.rng.IntN(4) == 0 {
-			note("undelete")(a.Restore(ctx, name, client.RestoreRequest{}))
-		}
-		note("create")(a.Create(ctx, name, client.CreateRequest{SizeBytes: mib}))
-		s.fill(name)
-	}
-	snapshot := "none"
-	if list, _ := a.Bookmarks(ctx, name); len(list.Bookmarks) > 0 {
-		snapshot = list.Bookmarks[s.rng.IntN(len(list.Bookmarks))].Name
-	}
-	switch s.rng.IntN(16) {
-	case 0, 1, 2, 3:
-		note("remove")(a.Remove(ctx, name, client.RemoveRequest{}))
-	case 4:
-		note("history")(a.Set(ctx, name, client.SetRequest{HistorySeconds: new(int64(600))}))
-	case 5:
-		note("rollback")(a.Rollback(ctx, name, client.RollbackRequest{To: snapshot}))
-	case 6:
-		note("remove")(a.Remove(ctx, other, client.RemoveRequest{}))
-		note("clone")(a.StartClone(ctx, name, client.CloneRequest{At: snapshot, To: other}))
-	case 7:
-		note("remove snapshot")(a.Bookmark(ctx, name, client.BookmarkRequest{Name: snapshot, Remove: true}))
-	case 8:
-		note("rename")(a.Rename(ctx, name, client.RenameRequest{To: other}))
-	case 9:
-		note("resize")(a.Resize(ctx, name, client.ResizeRequest{SizeBytes: 2 * mib}))
-	default:
-		note("snapshot")(a.Bookmark(ctx, name, client.BookmarkRequest{Name: fmt.Sprint("s", step), Hold: s.rng.IntN(2) == 0}))
-	}
-	s.fill(name)
-}
-
-func TestOneTeamCannotHarmAnother(t *testing.T) {
-	inSite(t, 3, func(s *site) {
-		s.create(s.ann, "shop-db")
-		s.Must(s.anyServer().Bookmark(s.ann, "shop-db", client.BookmarkRequest{Name: "month-end"}))
-		s.mustFill("shop-db")
-		s.leave(40 * mib)
-		done := map[string]int{}
-		for step := range 150 {
-			s.rampage(step, done)
-			time.Sleep(time.Duration(s.rng.Int64N(int64(2 * time.Second))))
-			s.wantSnapshot("shop-db", "month-end")
-			if step%10 == 9 {
-				if step > 9 { // even the volume that shop has last removed is safe
-					s.Must(s.anyServer().Restore(s.ann, "shop-tmp", client.RestoreRequest{}))
-					s.Must(s.anyServer().Remove(s.ann, "shop-tmp", client.RemoveRequest{}))
-				}
-				s.mustFill("shop-db")
-				s.create(s.ann, "shop-tmp")
-				s.Must(s.anyServer().Bookmark(s.ann, "shop-tmp", client.BookmarkRequest{Name: "before"}))
-				s.Must(s.anyServer().Remove(s.ann, "shop-tmp", client.RemoveRequest{}))
-			}
-		}
-		s.T.Log("ci has done", done)
-		if done["remove"] < 15 || done["snapshot"] < 15 {
-			s.T.Errorf("ci has done too little to fill the disks")
-		}
-	})
 }

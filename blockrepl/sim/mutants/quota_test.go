@@ -1,6 +1,6 @@
 package mutants
 
-// quotas holds rules N9, N10, N13 and N14 of the directory.
+// quotas holds rules N9, N10, N13 and N14 of the directory, and a project's bound for retained data.
 var quotas = area{"blockrepl", []mutation{
 	{"change the projects without a promise of the majority", test("TestListOfAMinorityNeverDisplacesALaterCommand"), edits{
 		{"d.commit(ctx, r.Force, nil, keys, kind.Promises(ballot, settings))", "ctx.Err()"},
@@ -16,5 +16,8 @@ var quotas = area{"blockrepl", []mutation{
 	}},
 	{"leave a granted resize out of the volume's charge", test("TestGrantOfALostMasterCountsUntilTheNextMasterGivesItBack"), edits{
 		{"max(charge.SizeBytes, g.SizeBytes)", "max(charge.SizeBytes, 0)"},
+	}},
+	{"hold no project to its bound", test("TestOneTeamCannotHarmAnother"), edits{
+		{"a.BoundBytes > 0 && bytes > a.BoundBytes", "false"},
 	}},
 }}
