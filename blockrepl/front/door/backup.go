@@ -36,7 +36,7 @@ func (d *Door) OpenBackup(ctx context.Context, r *Request, servers []record.Serv
 		}
 		opened, err := ask[Opened](opening, t, header{op: opConnect}, &arguments{Request: r, Backup: true, AsOf: r.Export.AsOf})
 		if err == nil {
-			return remoteBackup{t}, opened.Info, nil
+			return remoteBackup{t, opened.Team}, opened.Info, nil
 		}
 		t.Close()
 		if !denied(err) {
@@ -51,7 +51,10 @@ func (d *Door) OpenBackup(ctx context.Context, r *Request, servers []record.Serv
 }
 
 // remoteBackup is the nbd.Disk of a backup that another server has open.
-type remoteBackup struct{ tunnel *remote }
+type remoteBackup struct {
+	tunnel *remote
+	team   string
+}
 
 // watch closes the tunnel after backupSilence, unless the timer is stopped.
 func (b remoteBackup) watch() *time.Timer {

@@ -95,6 +95,20 @@ type Opened struct {
 	Claims bool       `json:",omitempty"`
 	// Handshake is the result of volume.Conn.Handshake. A member of release 0.5.0 does not set it.
 	Handshake writers.Handshake `json:",omitzero"`
+	// Team is the project against whose share of a limited door's connections this one counts. It is set only for a
+	// limited door that serves several projects, and not by release 0.5.0.
+	Team string `json:",omitempty"`
+}
+
+// TeamOf returns Opened.Team for a disk that a Door has opened, and "" for any other disk.
+func TeamOf(disk nbd.Disk) string {
+	switch d := disk.(type) {
+	case *Disk:
+		return d.upstream.Load().team
+	case remoteBackup:
+		return d.team
+	}
+	return ""
 }
 
 // Layout describes which servers hold a volume, and which of them is its master.

@@ -31,6 +31,7 @@ type upstream struct {
 	layout    Layout     // the volume's master and copies when the upstream was opened
 	since     record.Seq // the record number from which the client's use of the volume counts; later upstreams pass it on
 	claims    bool
+	team      string
 	handshake writers.Handshake
 	now       nbd.NowReader // serves the reads that need not wait; nil if every read may block
 	disk      *Disk
@@ -119,6 +120,7 @@ func (d *Disk) open(ctx context.Context, r Request, route *route) (*upstream, er
 	l.layout = opened.Layout
 	l.since = opened.Since
 	l.claims = opened.Claims
+	l.team = opened.Team
 	l.handshake = opened.Handshake
 	l.now, _ = l.Upstream.(nbd.NowReader)
 	return l, nil

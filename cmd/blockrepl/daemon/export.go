@@ -162,7 +162,7 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 	if err != nil {
 		return nil, info, err
 	}
-	if err := e.register(ctx, c, &session{Request: &t.Request, writes: !info.ReadOnly, sizeBytes: info.Size}); err != nil {
+	if err := e.register(ctx, c, &session{Request: &t.Request, writes: !info.ReadOnly, sizeBytes: info.Size, team: door.TeamOf(d)}); err != nil {
 		return nil, info, errors.Join(err, d.Close())
 	}
 	if want := &t.Export; want.Queues > 1 {
@@ -183,7 +183,7 @@ func (t *target) offer(info nbd.Info) nbd.Info {
 // register tracks an open export until ctx ends, so that its connection is closed if the client loses its permission or
 // its certificate is revoked.
 func (e *exports) register(ctx context.Context, c *nbd.Client, s *session) error {
-	release, err := e.conns.Take(fair.Limit{Max: e.connsMax, What: "NBD connections of this server"}, e.teamOf(s.Request))
+	release, err := e.conns.Take(fair.Limit{Max: e.connsMax, What: "NBD connections of this server"}, cmp.Or(s.team, e.teamOf(s.Request)))
 	if err != nil {
 		return fmt.Errorf("%w: %w", nbd.ErrHang, err) // so that the client tries again, or at another server
 	}

@@ -42,6 +42,7 @@ type session struct {
 	writes        bool
 	backup        backupOwner // set only for a backup that this server has open
 	sizeBytes     int64       // the size that the client was told; 0 if that is not known
+	team          string      // set only on a limited door; see door.Opened.Team
 	keysAtConnect *cert.Keys  // the server's TLS keys at the time when the client connected; nil without TLS
 }
 

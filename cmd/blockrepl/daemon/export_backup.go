@@ -103,7 +103,7 @@ func (e *exports) openBackup(ctx context.Context, c *nbd.Client, name string) (n
 	if err != nil {
 		return nil, nbd.Info{}, err
 	}
-	if err := e.register(ctx, c, &session{Request: r, backup: b.owner}); err != nil {
+	if err := e.register(ctx, c, &session{Request: r, backup: b.owner, team: door.TeamOf(b.Disk)}); err != nil {
 		return nil, nbd.Info{}, errors.Join(err, b.Close())
 	}
 	return b.Disk, b.info, nil

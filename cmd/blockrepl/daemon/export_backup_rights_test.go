@@ -146,7 +146,31 @@ func (s shopTunnels) DialTunnel(ctx context.Context, _ record.ServerID) (net.Con
 
 func (s shopTunnels) Connect(ctx context.Context, r *door.Request, c door.Client) (door.Upstream, door.Opened, error) {
 	r.DoorProjects = []string{"shop"}
-	return s.Backend.Connect(ctx, r, c)
+	upstream, opened, err := s.Backend.Connect(ctx, r, c)
+	opened.Team = "shop"
+	return upstream, opened, err
+}
+
+func TestLimitedDoorDividesItsConnectionsByTheTeamThatTheServerNames(t *testing.T) {
+	withTeamBackups(t, func(t *testing.T, c *servertest.Cluster, e *exports) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		x := door.New(door.Config{Peers: shopTunnels{Backend: e.backend, server: e.door}})
+		disk, _, err := x.OpenBackup(ctx, &door.Request{Export: client.ExportName{Volume: "shop-db", Backup: true}}, []record.ServerID{c.Servers[0].ID()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer disk.Close()
+		e.connsMax = 4
+		shop := door.TeamOf(disk)
+		for i, team := range []string{shop, shop, shop, "blog"} {
+			// As on a limited door, the name reveals no project.
+			err := e.register(ctx, new(nbd.Client), &session{Request: &door.Request{Export: client.ExportName{Volume: "db"}}, team: team})
+			if (err != nil) != (i == 2) {
+				t.Errorf("connection %d, of team %q: %v", i, team, err)
+			}
+		}
+	})
 }
 
 func TestDoorReadsABackupWhileItsProjectHasTheVolume(t *testing.T) {

@@ -33,7 +33,7 @@ func (a *admission) followProjects(s *server.Server, log *slog.Logger) {
 
 // teamOf returns the project against whose share a connection counts.
 func (e *exports) teamOf(r *door.Request) string {
-	if e.outside != nil { // a limited door knows no projects, and may serve only one
+	if e.outside != nil { // a limited door knows no projects; see session.team
 		return ""
 	}
 	return e.server.Projects().LimitedTeam(r.Export.Volume)

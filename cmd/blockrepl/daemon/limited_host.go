@@ -100,6 +100,12 @@ func (h limitedHost) ProjectsOf(c *x509.Certificate) []string {
 	return h.d.server.Trust().ProjectsOf(c)
 }
 
+func (h limitedHost) Projects() []directory.Project {
+	return h.d.server.Directory().Metadata().Projects()
+}
+
+func (h limitedHost) TeamOf(name string) string { return h.d.server.Projects().LimitedTeam(name) }
+
 func (h limitedHost) MoveDoor(id record.ServerID, addr client.Addr) bool {
 	return h.d.server.Trust().MoveDoor(id, string(addr))
 }

@@ -10,5 +10,6 @@
 //	commands.go  the door's end: it passes commands on
 //	host.go      a server's end: it answers, and remembers the doors that it has seen
 //	tunnel.go    a server's checks on a tunnel
+//	teams.go     the projects' shares of a door's connections
 //	status.go    the part of the status that a door may see
 package limited

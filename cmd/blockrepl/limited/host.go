@@ -17,8 +17,10 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -49,6 +51,10 @@ type Server interface {
 	ProjectOf(name string) string
 	// ProjectsOf returns the projects that a certificate opens now. It does not block.
 	ProjectsOf(c *x509.Certificate) []string
+	// Projects returns the cluster's projects. It does not block.
+	Projects() []directory.Project
+	// TeamOf returns the project against whose share a connection to that volume counts, or "". It does not block.
+	TeamOf(name string) string
 	// MoveDoor records the address at which a door accepts the renewal of its certificate, and reports whether the
 	// address is new. It does not block.
 	MoveDoor(id record.ServerID, addr client.Addr) bool
@@ -85,6 +91,7 @@ type Host struct {
 type doorState struct {
 	slots    chan struct{} // a semaphore with one token per question in progress
 	restarts *restarts
+	teams    fair.Pool // the tunnels that have opened a volume or a backup
 
 	// Host.mu guards conns and the fields after it.
 	conns   int
@@ -116,7 +123,7 @@ func (h *Host) Serve(ctx context.Context, t *tls.Conn) {
 		return
 	}
 	_ = h.Server.Await(ctx, leaf) // only waits; tunnel and answer check the certificate again, and explain a refusal
-	g := &guard{server: h.Server, door: id, cert: leaf, limit: limit, restarts: v.restarts}
+	g := &guard{server: h.Server, door: id, cert: leaf, limit: limit, restarts: v.restarts, teams: &v.teams, connsMax: h.ConnsMax}
 	if q.Ask == askTunnel {
 		h.tunnel(ctx, conn, g)
 		return
@@ -270,6 +277,8 @@ type guard struct {
 	cert     *x509.Certificate
 	limit    cert.Limit
 	restarts *restarts
+	teams    *fair.Pool
+	connsMax int
 }
 
 // refusal returns the error for a volume that the door may not open. The error does not name that volume, because a

@@ -15,7 +15,9 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
@@ -36,7 +38,8 @@ type fake struct {
 
 func newGuard() (*fake, *guard) {
 	f := &fake{names: map[record.VolumeID][]string{web: {"web-1", "web-1"}, payroll: {"payroll"}, renamed: {"web-2", "payroll-2"}}}
-	return f, &guard{server: f, door: record.MustServerID("e"), limit: cert.Limit{Patterns: []string{"web-*"}}, restarts: newRestarts()}
+	return f, &guard{server: f, door: record.MustServerID("e"), limit: cert.Limit{Patterns: []string{"web-*"}}, restarts: newRestarts(),
+		teams: new(fair.Pool), connsMax: 4}
 }
 
 func (f *fake) Admits(*x509.Certificate) error                     { return f.revoked }
@@ -48,6 +51,12 @@ func (f *fake) Exports(context.Context) []string                   { return []st
 func (f *fake) SizeNow(context.Context) (int64, error)             { return 1 << 20, nil }
 func (f *fake) ReadAt(context.Context, []byte, int64) error        { return nil }
 func (f *fake) Gone(context.Context, string, record.VolumeID) bool { return true }
+
+func (f *fake) TeamOf(name string) string { return f.projects[name] }
+
+func (f *fake) Projects() []directory.Project {
+	return []directory.Project{{Name: "shop", Patterns: []string{"web-*"}}, {Name: "bank", Patterns: []string{"pay*"}}}
+}
 
 func (f *fake) AgreedName(context.Context, record.VolumeID) string { return f.agreed }
 
@@ -239,6 +248,53 @@ func TestOneDoorCannotTakeAllConnections(t *testing.T) {
 	}
 	if h.leave(first); h.enter(e) == nil {
 		t.Error("a closed connection still counts")
+	}
+}
+
+func TestProjectsShareTheTunnelsOfTheirDoor(t *testing.T) {
+	for _, c := range []struct {
+		limit  cert.Limit
+		shared bool
+	}{
+		{cert.Limit{Projects: []string{"shop"}}, false},
+		{cert.Limit{Projects: []string{"shop", "bank"}}, true},
+		{cert.Limit{Patterns: []string{"web-*"}}, false},
+		{cert.Limit{Patterns: []string{"web-*", "payroll"}}, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f, g := newGuard()
+			g.limit, f.certified = c.limit, c.limit.Projects
+			f.projects = map[string]string{"web-1": "shop", "payroll": "bank"}
+			for range 2 { // the second round needs the tunnels that the first has closed
+				ctx, cancel := context.WithCancel(t.Context())
+				open := func(id record.VolumeID) (string, error) {
+					_, opened, err := (&backend{guard: g, all: f}).Connect(ctx, &door.Request{ID: id, Export: client.ExportName{Volume: f.names[id][0]}}, nil)
+					return opened.Team, err
+				}
+				for i := range g.connsMax {
+					var want error
+					if c.shared && i >= g.connsMax/2 {
+						want = nbd.ErrHang
+					}
+					if team, err := open(web); !errors.Is(err, want) || err == nil && (team == "shop") != c.shared {
+						t.Errorf("%s: tunnel %d gives team %q, %v; want %v", c.limit, i, team, err, want)
+					}
+				}
+				if team, err := open(payroll); c.shared && team != "bank" {
+					t.Errorf("%s: the other project gets team %q, %v", c.limit, team, err)
+				}
+				cancel()
+				synctest.Wait()
+			}
+		})
+	}
+}
+
+// The field Team came with 0.6.0.
+func TestTeamOfATunnelKeepsItsFormat(t *testing.T) {
+	var got door.Opened
+	if err := json.Unmarshal([]byte(`{"Team":"shop"}`), &got); err != nil || got.Team != "shop" {
+		t.Errorf("got %+v, %v", got, err)
 	}
 }
 

@@ -158,6 +158,10 @@ func (b *backend) Connect(ctx context.Context, r *door.Request, c door.Client) (
 	if err := b.admit(r); err != nil {
 		return nil, door.Opened{}, err
 	}
+	team, err := b.takeShare(ctx, r.Export.Volume)
+	if err != nil {
+		return nil, door.Opened{}, err
+	}
 	upstream, opened, err := b.all.Connect(ctx, r, c)
 	if err != nil {
 		return nil, opened, err
@@ -171,6 +175,7 @@ func (b *backend) Connect(ctx context.Context, r *door.Request, c door.Client) (
 	u := &bounded{Upstream: upstream}
 	u.now, _ = upstream.(nbd.NowReader)
 	u.size.Store(opened.Info.Size)
+	opened.Team = team
 	return u, opened, nil
 }
 
