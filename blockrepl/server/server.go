@@ -265,7 +265,7 @@ func (s *Server) Stop(ctx context.Context, handover bool) error {
 		s.ended = true
 		return nil
 	}
-	s.host.StopOpening()
+	awaitReplacements := s.host.StopOpening()
 	s.opt.Logger.Info("server stops", "server", s.opt.ID.String(), "handover", handover)
 	// If stopping takes too long, close the disks, which releases the calls that hang on them.
 	defer time.AfterFunc(volume.StopTimeout, s.host.Disks.Close).Stop()
@@ -275,6 +275,7 @@ func (s *Server) Stop(ctx context.Context, handover bool) error {
 	}
 	closed := make(chan error, 1)
 	go func() {
+		awaitReplacements()
 		s.host.Drain(ctx, handover)
 		closed <- s.closeAll(ctx.Err() == nil)
 	}()

@@ -275,13 +275,14 @@ func (h *Host) End(which func() *Volume, then func(Life)) bool {
 }
 
 // replace replaces v by the volume that successor returns, and starts and returns the new volume. successor runs outside
-// Links.Exchange, because it may wait for a disk. replace does nothing and returns nil if ctx has ended or v was removed.
+// Links.Exchange, because it may wait for a disk. replace does nothing and returns nil if ctx has ended, the server
+// is stopping, or v was removed.
 func (h *Host) replace(ctx context.Context, v *Volume, successor func() *Volume) *Volume {
 	v.replacing.Lock()
 	defer v.replacing.Unlock()
 	running := false
 	h.Links.Exchange(func() peer.Volume { // waits for the exchange that starts v
-		running = ctx.Err() == nil && slices.Contains(h.All(), v)
+		running = ctx.Err() == nil && h.Running.Err() == nil && slices.Contains(h.All(), v)
 		return nil
 	})
 	if !running {
@@ -306,17 +307,19 @@ func (v *Volume) awaitReplacement() {
 	defer v.replacing.Unlock()
 }
 
-// StopOpening cancels the context Running, so that no further volume is opened. It waits only for the volumes that are
-// being replaced, because those may have stopped already.
-func (h *Host) StopOpening() {
+// StopOpening cancels the context Running, so that no further volume is opened. It does not wait for a hung device.
+// Call await before Drain and Close: it waits for the volumes that are being replaced, which may have stopped already.
+func (h *Host) StopOpening() (await func()) {
 	var all []*Volume
 	h.Links.Exchange(func() peer.Volume {
 		h.Jobs.Cancel()
 		all = h.All()
 		return nil
 	})
-	for _, v := range all {
-		v.awaitReplacement()
+	return func() {
+		for _, v := range all {
+			v.awaitReplacement()
+		}
 	}
 }
 
