@@ -48,7 +48,7 @@ func (v opener) openSums(start *saved.Start) (err error) {
 		ID: v.log.Load().Volume(), Blocks: (v.Image.Size() + image.BlockBytes - 1) / image.BlockBytes,
 		Least: least, Anew: unused || v.Image.Created(), Blank: v.Image.Blank(), Logger: v.logr,
 		OnLost: func(older bool) {
-			if st.LogsElsewhere() && (older || st.StampIsBelow(v.ID(), least)) {
+			if st.LogsElsewhere() && (older || st.LacksStamp(v.ID(), least)) {
 				err = v.distrustOlderDisk(start)
 			}
 		},
@@ -93,7 +93,7 @@ func (v opener) distrustOlderDisk(start *saved.Start) error {
 	if cmp.Or(start.DistrustReason, start.Hard.DistrustReason) != "" {
 		return nil
 	}
-	why := "disk " + st.Disk + " went back in time: the copy's checksums are older than its log in " + st.LogHome
+	why := "disk " + st.Disk + " went back in time: the copy's checksums are lost, or older than its log in " + st.LogHome
 	v.logr.Warn("image is not believed", "reason", why)
 	return v.distrust(start, why)
 }

@@ -15,7 +15,7 @@ var diskStores = area{"blockrepl", []mutation{
 		{"err = v.distrustOlderDisk(start)", ""},
 	}},
 	{"believe an older disk that has lost its checksums", test("TestDiskThatWentBackInTimeWithoutItsLogIsNotBelieved"), edits{
-		{"older || st.StampIsBelow(v.ID(), least)", "older"},
+		{"older || st.LacksStamp(v.ID(), least)", "older"},
 	}},
 	{"replace a missing journal of a disk unasked", test("TestLostJournalOfADiskIsReplacedOnlyOnRequest"), edits{
 		{"MustExist: mustExist, Abandonable: true", "Abandonable: true"},

@@ -15,6 +15,7 @@
 //	DIR/blockrepl-ID/changes/     package changes
 //	DIR/blockrepl-ID/stamps/      with journal = PATH: a file for each copy (stamps.go)
 //	PATH/blockrepl-ID/journal/    with journal = PATH: the logs and saved states; the old contents stay in DIR
+//	PATH/blockrepl-ID/*.stamped   an empty file for each copy that must have a file in stamps/
 //
 // # Anchors
 //

@@ -200,6 +200,9 @@ func (c *closedStore) clear(home string, ids []record.VolumeID) error {
 	if _, err := readStoreFile(c.files, home, c.id); !errors.Is(err, fs.ErrNotExist) {
 		return cmp.Or(err, fmt.Errorf("%s holds a copy of the disk at %s", home, c.diskPath))
 	}
+	if err := removeReceipts(c.files, filepath.Dir(dir)); err != nil {
+		return err
+	}
 	if err := datadir.RemoveDir(c.files, dir); err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"io"
 	"io/fs"
 	"path/filepath"
 
@@ -19,8 +20,14 @@ import (
 // went back in time.
 //
 //	"BRSTAMP1" | stamp u64 | CRC-32C u32 of the bytes before; little-endian
+//
+// A receipt is an empty file beside the logs. Invariant: a copy with a receipt has a durable stamp. So a disk without that
+// stamp has lost it, or is from the time before it.
 
-const stampMagic = "BRSTAMP1"
+const (
+	stampMagic    = "BRSTAMP1"
+	receiptSuffix = ".stamped"
+)
 
 func encodeStamp(stamp sums.Stamp) []byte {
 	b := binary.LittleEndian.AppendUint64([]byte(stampMagic), uint64(stamp))
@@ -39,13 +46,16 @@ func (st *Store) LogsElsewhere() bool { return st.Journal != st.Snapshots }
 // SaveStamp durably stores a copy's stamp, or else removes the outdated one. After an error, no checkpoint may store that
 // stamp, because the disk would then seem to have gone back in time.
 func (st *Store) SaveStamp(id record.VolumeID, stamp sums.Stamp) error {
-	if err := st.writeStamp(id, stamp); err != nil && st.RemoveStamp(id) != nil {
+	switch err := st.writeStamp(id, stamp); {
+	case err == nil && !st.hasReceipt(id):
+		_ = st.writeReceipt(id) // the next checkpoint tries again
+	case err != nil && st.RemoveStamp(id) != nil:
 		return fmt.Errorf("write %s: %w", st.stampPath(id), err)
 	}
 	return nil
 }
 
-// writeStamp overwrites the file in place, so that it needs no free space.
+// writeStamp overwrites the file in place, so that it needs no free space. A power cut does not tear one sector.
 func (st *Store) writeStamp(id record.VolumeID, stamp sums.Stamp) error {
 	file, err := st.Files.Open(st.stampPath(id))
 	isNew := errors.Is(err, fs.ErrNotExist)
@@ -72,29 +82,80 @@ func (st *Store) createStamp(id record.VolumeID) (datadir.File, error) {
 	return st.Files.Create(st.stampPath(id))
 }
 
-// StampIsBelow reports whether a copy has an intact stamp that is older than least.
-func (st *Store) StampIsBelow(id record.VolumeID, least sums.Stamp) bool {
-	file, err := st.Files.Open(st.stampPath(id))
-	if err != nil {
-		return false
-	}
-	defer file.Close()
-	b := make([]byte, len(encodeStamp(0)))
-	_, _ = file.ReadAt(b, 0) // a short read fails the checksum
-	stamp := sums.Stamp(binary.LittleEndian.Uint64(b[len(stampMagic):]))
-	return stamp < least && bytes.Equal(b, encodeStamp(stamp))
+func (st *Store) receiptPath(id record.VolumeID) string {
+	return filepath.Join(filepath.Dir(st.LogDir), id.String()+receiptSuffix)
 }
 
-// RemoveStamp durably deletes a copy's stamp, if it has one.
+func (st *Store) hasReceipt(id record.VolumeID) bool {
+	file, err := st.Files.Open(st.receiptPath(id))
+	if err == nil {
+		_ = file.Close() // nothing was written
+	}
+	return err == nil
+}
+
+func (st *Store) writeReceipt(id record.VolumeID) error {
+	// A killed process may have created the stamp without syncing its directories.
+	if err := errors.Join(st.Files.SyncDir(st.stampsDir()), st.Files.SyncDir(st.Dir)); err != nil {
+		return err
+	}
+	file, err := st.Files.Create(st.receiptPath(id))
+	if err != nil {
+		return err
+	}
+	return errors.Join(file.Sync(), file.Close(), st.Files.SyncDir(filepath.Dir(st.LogDir)))
+}
+
+// LacksStamp reports whether a copy's stamp is older than least, or is missing or damaged although it has a receipt. A disk
+// that cannot be read proves nothing.
+func (st *Store) LacksStamp(id record.VolumeID, least sums.Stamp) bool {
+	b, err := st.readStamp(id)
+	if err != nil || least == 0 {
+		return false
+	}
+	if stamp := sums.Stamp(binary.LittleEndian.Uint64(b[len(stampMagic):])); bytes.Equal(b, encodeStamp(stamp)) {
+		return stamp < least
+	}
+	return st.hasReceipt(id)
+}
+
+// readStamp returns the bytes of a stamp, with zeroes for those that are missing.
+func (st *Store) readStamp(id record.VolumeID) ([]byte, error) {
+	b := make([]byte, len(encodeStamp(0)))
+	file, err := st.Files.Open(st.stampPath(id))
+	if errors.Is(err, fs.ErrNotExist) {
+		_, err = st.Files.List(st.Dir) // fails if the disk was unmounted
+		return b, err
+	} else if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	if _, err := file.ReadAt(b, 0); err != nil && !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	return b, nil
+}
+
+// RemoveStamp durably deletes a copy's receipt and then its stamp, if it has them.
 func (st *Store) RemoveStamp(id record.VolumeID) error {
 	if st.IsData() {
 		return nil
 	}
-	switch err := st.Files.Remove(st.stampPath(id)); {
-	case errors.Is(err, fs.ErrNotExist):
-		return nil
-	case err != nil:
-		return err
+	if st.LogsElsewhere() {
+		if err := datadir.RemoveDir(st.Files, st.receiptPath(id)); err != nil {
+			return err
+		}
 	}
-	return st.Files.SyncDir(st.stampsDir())
+	return datadir.RemoveDir(st.Files, st.stampPath(id))
+}
+
+// removeReceipts durably deletes all receipts in dir.
+func removeReceipts(files datadir.Files, dir string) error {
+	names, err := files.List(dir)
+	for _, name := range names {
+		if filepath.Ext(name) == receiptSuffix {
+			err = errors.Join(err, datadir.RemoveDir(files, filepath.Join(dir, name)))
+		}
+	}
+	return err
 }

@@ -2,19 +2,22 @@ package stores
 
 import (
 	"bytes"
+	"errors"
 	"os"
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
+	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-func TestOnlyAnIntactStampShowsAnOlderDisk(t *testing.T) {
-	st := &Store{ID: "1", Layout: Layout{Dir: t.TempDir()}, Files: datadir.OSFiles{}}
+func TestOlderOrLostStampShowsAnOlderDisk(t *testing.T) {
+	fast := t.TempDir()
+	st := &Store{ID: "1", Layout: Layout{Dir: t.TempDir(), LogDir: datadir.JournalDir(fast)}, Journal: new(journal.Journal), Files: datadir.OSFiles{}}
 	id := record.VolumeID{1}
 	for _, stamp := range []sums.Stamp{5, 7} {
-		if err := st.SaveStamp(id, stamp); err != nil || st.StampIsBelow(id, stamp) || !st.StampIsBelow(id, stamp+1) {
+		if err := st.SaveStamp(id, stamp); err != nil || st.LacksStamp(id, stamp) || !st.LacksStamp(id, stamp+1) {
 			t.Fatalf("stamp %d was not saved: %v", stamp, err)
 		}
 	}
@@ -23,11 +26,20 @@ func TestOnlyAnIntactStampShowsAnOlderDisk(t *testing.T) {
 		t.Fatalf("the file has %q, want %q: %v", got, want, err)
 	}
 	for n := range got {
-		if err := os.WriteFile(st.stampPath(id), got[:n], 0o600); err != nil || st.StampIsBelow(id, 8) {
-			t.Errorf("a stamp that is torn at byte %d counts: %v", n, err)
+		if err := os.WriteFile(st.stampPath(id), got[:n], 0o600); err != nil || !st.LacksStamp(id, 8) {
+			t.Errorf("a stamp that is cut at byte %d passes: %v", n, err)
 		}
 	}
-	if err := st.RemoveStamp(id); err != nil || st.StampIsBelow(id, 8) {
-		t.Errorf("a missing stamp counts: %v", err)
+	if err := st.RemoveStamp(id); err != nil || st.LacksStamp(id, 8) {
+		t.Errorf("a stamp that the server has removed counts as lost: %v", err)
+	}
+	if err := errors.Join(st.SaveStamp(id, 8), os.RemoveAll(st.stampsDir())); err != nil || !st.LacksStamp(id, 8) {
+		t.Errorf("a lost stamp passes: %v", err)
+	}
+	if err := removeReceipts(st.Files, fast); err != nil || st.LacksStamp(id, 8) {
+		t.Errorf("a stamp without a receipt counts as lost: %v", err)
+	}
+	if err := errors.Join(st.SaveStamp(id, 8), os.RemoveAll(st.Dir)); err != nil || st.LacksStamp(id, 8) {
+		t.Errorf("a stamp on an unmounted disk counts as lost: %v", err)
 	}
 }

@@ -1,6 +1,7 @@
 package disks_test
 
 import (
+	"errors"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -18,6 +19,14 @@ func TestDiskThatWentBackInTimeWithoutItsLogIsNotBelieved(t *testing.T) {
 	for name, harm := range map[string]func(datadir.Files, string) error{
 		"whole":   func(datadir.Files, string) error { return nil },
 		"missing": datadir.Files.Remove,
+		"missing, like the stamp": func(files datadir.Files, path string) error {
+			stamps := filepath.Join(path, "..", "..", "stamps")
+			names, err := files.List(stamps)
+			for _, name := range names {
+				err = errors.Join(err, files.Remove(filepath.Join(stamps, name)))
+			}
+			return errors.Join(err, files.Remove(path))
+		},
 		"torn": func(files datadir.Files, path string) error {
 			f, err := files.Open(path)
 			if err != nil {
