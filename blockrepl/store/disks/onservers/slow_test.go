@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 func TestStopWaitsForTheDeletedJournalOfASlowDisk(t *testing.T) {
@@ -22,8 +23,8 @@ func TestStopWaitsForTheDeletedJournalOfASlowDisk(t *testing.T) {
 	})
 }
 
-// Bug: no link could start while a witness opened its image, so the server's other volumes lacked their peer.
-func TestImageThatHangsAtItsOpeningDelaysNoVolumeOnAnotherDisk(t *testing.T) {
+// withHungOpening runs test while the witness a hangs in the opening of its old image.
+func withHungOpening(t *testing.T, test func(*lab)) {
 	inLab(t, func(t *testing.T, l *lab) {
 		hit, _ := l.withOldImage(time.Hour)
 		l.drives[hit].Fail()
@@ -39,9 +40,32 @@ func TestImageThatHangsAtItsOpeningDelaysNoVolumeOnAnotherDisk(t *testing.T) {
 		}))
 		l.repair(hit)
 		l.await("the opening hangs", func() bool { return openings.Load() >= 2 })
+		test(l)
+	})
+}
+
+// Bug: no link could start while a witness opened its image, so the server's other volumes lacked their peer.
+func TestImageThatHangsAtItsOpeningDelaysNoVolumeOnAnotherDisk(t *testing.T) {
+	withHungOpening(t, func(l *lab) {
 		l.Kill(2)
 		l.Start(2)
 		l.write(0, "other", "still")
 		l.holds("other", "still")
+	})
+}
+
+// Bug: the stop waited for the opening before it had started the timer that closes the disks.
+func TestStopEndsAlthoughAnImageHangsAtItsOpening(t *testing.T) {
+	withHungOpening(t, func(l *lab) {
+		stopped := make(chan struct{})
+		go func() {
+			defer close(stopped)
+			l.Kill(0)
+		}()
+		select {
+		case <-stopped:
+		case <-time.After(2 * volume.StopTimeout):
+			l.T.Errorf("the stop still waits after %v", 2*volume.StopTimeout)
+		}
 	})
 }
