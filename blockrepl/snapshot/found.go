@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the logs that another data directory has left beside an image. Does: reads their snapshots, and changes
@@ -32,6 +33,9 @@ func LoadFound(log *journal.Log) (*Found, error) {
 func (f *Found) Named() []Snapshot {
 	return slices.DeleteFunc(slices.Clone(f.state.List), func(b Snapshot) bool { return b.Partial || b.Automatic() })
 }
+
+// End returns the number of the last record of the old contents.
+func (f *Found) End() record.Seq { return f.log.Last().Seq }
 
 // Read calls use with a view of b. img must have the records through b.Seq, and fetched is the copy's log of layers.
 func (f *Found) Read(b Snapshot, img *image.Image, fetched *journal.Log, scratch func() (Scratch, error), use func(*View) error) error {

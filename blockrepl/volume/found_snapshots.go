@@ -12,7 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
-	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
+	"github.com/blockrepl/blockrepl/journal"
 )
 
 // Comes from: a copy that lacks a snapshot which no server has. Does: opens that snapshot on a found image, with the old
@@ -94,10 +94,34 @@ func (fi foundImages) Read(b snapshot.Snapshot, use func(*snapshot.View, func() 
 	return errors.New("the found image cannot be read any more")
 }
 
+// checkSynced returns an error if the image may lack a write before b, which its checksums would not show.
+func (c *foundCopy) checkSynced(b snapshot.Snapshot) error {
+	synced := c.log.Start.Hard.Checkpoint
+	unsynced := fmt.Errorf("the found image was last synced at record number %d, before the snapshot", synced)
+	switch {
+	case synced >= b.Seq:
+		return nil
+	case c.log.Start.Last.Seq < b.Seq:
+		return unsynced
+	}
+	return c.log.Log.Outlines(synced+1, b.Seq, func(o journal.Outline) error {
+		if o.Kind.ChangesImage() {
+			return unsynced
+		}
+		return nil
+	})
+}
+
+// readFrom verifies the image with the checksums of its last checkpoint, not with the newest. A block that was written
+// later is then unreadable if the journal has lost its old content. Earlier old contents precede the checkpoint in the
+// same journal, or else the store's stamp confirms them.
 func (fi foundImages) readFrom(c *foundCopy, b snapshot.Snapshot, use func(*snapshot.View, func() error) error) error {
-	st, hard, id := c.log.Store, &c.log.Start.Hard, fi.v.UUID()
-	if hard.Checkpoint < b.Seq { // the checksums would pass a block that lacks a write
-		return fmt.Errorf("the found image was last synced at record number %d, before the snapshot", hard.Checkpoint)
+	st, stamp, id := c.log.Store, apply.SumsStamp(c.log.Start.Hard.Image), fi.v.UUID()
+	if err := c.checkSynced(b); err != nil {
+		return err
+	}
+	if st.LogsElsewhere() && !st.StampConfirms(id, stamp, c.End()) {
+		return errors.New("the journal beside the found image may have lost old contents of snapshots")
 	}
 	fetched, err := st.Snapshots.Log(datadir.FetchedID(id))
 	if err != nil {
@@ -108,7 +132,11 @@ func (fi foundImages) readFrom(c *foundCopy, b snapshot.Snapshot, use func(*snap
 		return err
 	}
 	defer img.Close() // nothing was written
-	img.UseSums(st.Sums.Open(sums.Options{ID: id, Blocks: (img.Size() + image.BlockBytes - 1) / image.BlockBytes, Least: apply.SumsStamp(hard.Image)}))
+	table, err := st.Sums.OpenAt(id, stamp)
+	if err != nil {
+		return fmt.Errorf("open the checksums of the found image: %w", err)
+	}
+	img.UseSums(table)
 	if unsummed, err := img.Unsummed(0, min(b.Size, img.Size()), 1); err != nil || len(unsummed) > 0 {
 		return cmp.Or(err, errUnverified)
 	}

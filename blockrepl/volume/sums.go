@@ -71,7 +71,7 @@ func (v *Volume) saveStamp() error {
 	if !st.LogsElsewhere() || v.ID().IsZero() {
 		return nil
 	}
-	if err := st.SaveStamp(v.ID(), v.Image.SumsStamp()); st == v.Store() {
+	if err := st.SaveStamp(v.ID(), v.Image.SumsStamp(), v.host.Data.HighWater.SnapshotLog(v.ID())); st == v.Store() {
 		return err
 	}
 	return nil // the copy has left that store

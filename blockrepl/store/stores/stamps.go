@@ -17,9 +17,9 @@ import (
 
 // Comes from: each checkpoint of a copy whose log lies on a faster disk. Does: repeats the stamp of its checksums in a file
 // of its own, on the store's disk. Goes to: an opening that finds the checksums lost, and must know whether the whole disk
-// went back in time.
+// went back in time; and the reader of a found image's snapshots, which has no high-water marks.
 //
-//	"BRSTAMP1" | stamp u64 | CRC-32C u32 of the bytes before; little-endian
+//	"BRSTAMP1" | stamp u64 | durable end of the log of old contents u64 | CRC-32C u32 of the bytes before; little-endian
 //
 // A receipt is an empty file beside the logs. Invariant: a copy with a receipt has a durable stamp. So a disk without that
 // stamp has lost it, or is from the time before it.
@@ -29,9 +29,16 @@ const (
 	receiptSuffix = ".stamped"
 )
 
-func encodeStamp(stamp sums.Stamp) []byte {
+func encodeStamp(stamp sums.Stamp, oldContents record.Seq) []byte {
 	b := binary.LittleEndian.AppendUint64([]byte(stampMagic), uint64(stamp))
+	b = binary.LittleEndian.AppendUint64(b, uint64(oldContents))
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)))
+}
+
+func decodeStamp(b []byte) (stamp sums.Stamp, oldContents record.Seq, intact bool) {
+	stamp = sums.Stamp(binary.LittleEndian.Uint64(b[len(stampMagic):]))
+	oldContents = record.Seq(binary.LittleEndian.Uint64(b[len(stampMagic)+8:]))
+	return stamp, oldContents, bytes.Equal(b, encodeStamp(stamp, oldContents))
 }
 
 func (st *Store) stampsDir() string { return filepath.Join(st.Dir, "stamps") }
@@ -45,8 +52,8 @@ func (st *Store) LogsElsewhere() bool { return st.Journal != st.Snapshots }
 
 // SaveStamp durably stores a copy's stamp, or else removes the outdated one. After an error, no checkpoint may store that
 // stamp, because the disk would then seem to have gone back in time.
-func (st *Store) SaveStamp(id record.VolumeID, stamp sums.Stamp) error {
-	switch err := st.writeStamp(id, stamp); {
+func (st *Store) SaveStamp(id record.VolumeID, stamp sums.Stamp, oldContents record.Seq) error {
+	switch err := st.writeStamp(id, encodeStamp(stamp, oldContents)); {
 	case err == nil && !st.hasReceipt(id):
 		_ = st.writeReceipt(id) // the next checkpoint tries again
 	case err != nil && st.RemoveStamp(id) != nil:
@@ -56,7 +63,7 @@ func (st *Store) SaveStamp(id record.VolumeID, stamp sums.Stamp) error {
 }
 
 // writeStamp overwrites the file in place, so that it needs no free space. A power cut does not tear one sector.
-func (st *Store) writeStamp(id record.VolumeID, stamp sums.Stamp) error {
+func (st *Store) writeStamp(id record.VolumeID, encoded []byte) error {
 	file, err := st.Files.Open(st.stampPath(id))
 	isNew := errors.Is(err, fs.ErrNotExist)
 	if isNew {
@@ -66,7 +73,7 @@ func (st *Store) writeStamp(id record.VolumeID, stamp sums.Stamp) error {
 		return err
 	}
 	defer file.Close()
-	if _, err := file.WriteAt(encodeStamp(stamp), 0); err != nil {
+	if _, err := file.WriteAt(encoded, 0); err != nil {
 		return err
 	}
 	if err := file.Sync(); err != nil || !isNew {
@@ -113,15 +120,25 @@ func (st *Store) LacksStamp(id record.VolumeID, least sums.Stamp) bool {
 	if err != nil || least == 0 {
 		return false
 	}
-	if stamp := sums.Stamp(binary.LittleEndian.Uint64(b[len(stampMagic):])); bytes.Equal(b, encodeStamp(stamp)) {
+	if stamp, _, intact := decodeStamp(b); intact {
 		return stamp < least
 	}
 	return st.hasReceipt(id)
 }
 
+// StampConfirms reports whether a log of old contents that ends at end has all that the copy had saved at the stamp least.
+func (st *Store) StampConfirms(id record.VolumeID, least sums.Stamp, end record.Seq) bool {
+	b, err := st.readStamp(id)
+	if err != nil {
+		return false
+	}
+	stamp, oldContents, intact := decodeStamp(b)
+	return intact && stamp >= least && end >= oldContents
+}
+
 // readStamp returns the bytes of a stamp, with zeroes for those that are missing.
 func (st *Store) readStamp(id record.VolumeID) ([]byte, error) {
-	b := make([]byte, len(encodeStamp(0)))
+	b := make([]byte, len(encodeStamp(0, 0)))
 	file, err := st.Files.Open(st.stampPath(id))
 	if errors.Is(err, fs.ErrNotExist) {
 		_, err = st.Files.List(st.Dir) // fails if the disk was unmounted

@@ -17,9 +17,12 @@ func TestOlderOrLostStampShowsAnOlderDisk(t *testing.T) {
 	st := &Store{ID: "1", Layout: Layout{Dir: t.TempDir(), LogDir: datadir.JournalDir(fast)}, Journal: new(journal.Journal), Files: datadir.OSFiles{}}
 	id := record.VolumeID{1}
 	for _, stamp := range []sums.Stamp{5, 7} {
-		if err := st.SaveStamp(id, stamp); err != nil || st.LacksStamp(id, stamp) || !st.LacksStamp(id, stamp+1) {
+		if err := st.SaveStamp(id, stamp, 3); err != nil || st.LacksStamp(id, stamp) || !st.LacksStamp(id, stamp+1) {
 			t.Fatalf("stamp %d was not saved: %v", stamp, err)
 		}
+	}
+	if !st.StampConfirms(id, 7, 3) || st.StampConfirms(id, 7, 2) || st.StampConfirms(id, 8, 3) {
+		t.Error("the stamp must confirm only old contents that reach record 3, and only through stamp 7")
 	}
 	got, _ := os.ReadFile(st.stampPath(id))
 	if want, err := os.ReadFile("testdata/stamp.v1"); err != nil || !bytes.Equal(got, want) {
@@ -33,13 +36,13 @@ func TestOlderOrLostStampShowsAnOlderDisk(t *testing.T) {
 	if err := st.RemoveStamp(id); err != nil || st.LacksStamp(id, 8) {
 		t.Errorf("a stamp that the server has removed counts as lost: %v", err)
 	}
-	if err := errors.Join(st.SaveStamp(id, 8), os.RemoveAll(st.stampsDir())); err != nil || !st.LacksStamp(id, 8) {
+	if err := errors.Join(st.SaveStamp(id, 8, 3), os.RemoveAll(st.stampsDir())); err != nil || !st.LacksStamp(id, 8) {
 		t.Errorf("a lost stamp passes: %v", err)
 	}
 	if err := removeReceipts(st.Files, fast); err != nil || st.LacksStamp(id, 8) {
 		t.Errorf("a stamp without a receipt counts as lost: %v", err)
 	}
-	if err := errors.Join(st.SaveStamp(id, 8), os.RemoveAll(st.Dir)); err != nil || st.LacksStamp(id, 8) {
+	if err := errors.Join(st.SaveStamp(id, 8, 3), os.RemoveAll(st.Dir)); err != nil || st.LacksStamp(id, 8) {
 		t.Errorf("a stamp on an unmounted disk counts as lost: %v", err)
 	}
 }

@@ -126,8 +126,8 @@ func (u *Update) decode(b []byte) (rest []byte, ok bool) {
 }
 
 // replay loads a log into an empty table. It fails if the last frame's stamp is below least, because the log has then
-// lost synced changes.
-func (t *Table) replay(file File, least Stamp) (logEnd, error) {
+// lost synced changes. It stops after the frame with the stamp most.
+func (t *Table) replay(file File, least, most Stamp) (logEnd, error) {
 	r := bufio.NewReaderSize(io.NewSectionReader(file, 0, math.MaxInt64), 64<<10)
 	want := head()
 	got := make([]byte, headBytes)
@@ -144,7 +144,10 @@ func (t *Table) replay(file File, least Stamp) (logEnd, error) {
 		t.regions[i].ref = decodeRef(b[i*refBytes:])
 	}
 	var u Update
-	for b, ok = end.readFrame(r, b); ok; b, ok = end.readFrame(r, b) {
+	for end.stamp < most {
+		if b, ok = end.readFrame(r, b); !ok {
+			break
+		}
 		for rest := b; len(rest) > 0; {
 			rest, ok = u.decode(rest)
 			if !ok {

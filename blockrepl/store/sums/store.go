@@ -143,6 +143,25 @@ func (s *Store) Open(o Options) *Table {
 	return t
 }
 
+// OpenAt returns the sums that a closed table had at a stamp, for reading. It changes no file.
+func (s *Store) OpenAt(id record.VolumeID, stamp Stamp) (*Table, error) {
+	t := s.newTable(id, nil)
+	file, err := s.files.Open(t.files.path(logSuffix))
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close() // nothing was written
+	end, err := t.replay(file, stamp, stamp)
+	if err == nil && end.stamp != stamp {
+		err = errors.New("the checksum log was rewritten after the last checkpoint")
+	}
+	if err != nil {
+		t.release()
+		return nil, err
+	}
+	return t, nil
+}
+
 func (s *Store) newTable(id record.VolumeID, logger *slog.Logger) *Table {
 	t := &Table{files: &files{logger: logger}}
 	t.files.home.Store(s)
@@ -171,7 +190,7 @@ func (t *Table) resume(least Stamp) error {
 	if err != nil {
 		return err
 	}
-	end, err := t.replay(file, least)
+	end, err := t.replay(file, least, ^Stamp(0))
 	if err == nil { // a process that was killed in a fold may have renamed the log without syncing the directory
 		err = f.store().files.SyncDir(f.store().dir)
 	}
