@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/transfer"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -90,23 +91,33 @@ func fateOf(listed *directory.Volume, d *disks.Description) client.Fate {
 	return client.FateUnknown
 }
 
-// headStart returns the found image from which a new copy of the volume should start, so that less must be copied. It
-// implements disks.Options.HeadStart. An image that is being recovered as this volume comes first, then the one with
-// the most data.
+// headStart returns the found image from which a new copy of the volume should start, so that less must be copied.
+// An image that is being recovered as this volume comes first, then the one with the most data.
 func (s *Storage) headStart(id record.VolumeID) (best disks.Found, ok bool) {
 	for _, f := range s.Found() {
-		_, spared := s.spared.Load(f.on.Handle)
+		spared, _ := s.spared.Load(f.on.Handle)
 		switch {
 		case id.IsZero() || f.on.Err != nil:
 		case f.on.RecoveredAs == id:
 			return f.on, true
-		case spared || f.Fate == client.FateOverruled:
+		case spared == true || f.Fate == client.FateOverruled:
 		case f.Owner == id && f.Cluster == "" && f.on.RecoveredAs.IsZero() && (!ok || f.UsedBytes > best.UsedBytes):
 			best = f.on
 			ok = true
 		}
 	}
 	return best, ok
+}
+
+// vettedHeadStart implements disks.Options.HeadStart. It withholds an image with snapshots until vetHeadStart has passed
+// it, because a restart forgets which images are spared.
+func (s *Storage) vettedHeadStart(id record.VolumeID) (disks.Found, bool) {
+	f, ok := s.headStart(id)
+	if _, vetted := s.spared.Load(f.Handle); !ok || vetted {
+		return f, ok
+	}
+	named, err := s.host.SnapshotsOfFound(&f)
+	return f, err == nil && len(named) == 0
 }
 
 // HasHeadStart reports whether a new copy of the volume would begin with a found image.
@@ -128,15 +139,15 @@ func (s *Storage) vetHeadStart(id record.VolumeID, becomesCopy bool) {
 		s.spared.Delete(f.on.Handle)
 		listed, _ := s.Directory.Metadata().Volume(id)
 		witness := slices.ContainsFunc(listed.Members, func(m directory.Seat) bool { return m.ID == s.host.ID && m.Role == roster.Witness })
-		if im := s.leftoverOf(&f); witness && !becomesCopy || !s.Leftovers.MayOverwrite(ctx, &im, f.on.Ahead) {
-			s.spared.Store(f.on.Handle, true)
-		}
+		im := s.leftoverOf(&f)
+		s.spared.Store(f.on.Handle, witness && !becomesCopy || !s.Leftovers.MayOverwrite(ctx, &im, f.on.Ahead))
 	}
 }
 
 // leftoverOf describes a found image to package leftover.
 func (s *Storage) leftoverOf(f *Found) leftover.Image {
-	im := leftover.Image{Kind: leftover.FoundImage, Handle: f.on.Handle, Volume: f.Owner, Disk: f.Disk, Away: f.on.Err != nil, Title: "the found image " + f.Path}
+	im := leftover.Image{Kind: leftover.FoundImage, Handle: f.on.Handle, Volume: f.Owner, Disk: f.Disk, Away: f.on.Err != nil, Title: "the found image " + f.Path,
+		Delete: finding.Run("disk discard", f.Path, "--accept-loss")}
 	if v := s.host.ByID(f.Owner); v != nil && !f.Owner.IsZero() {
 		st := v.State()
 		im.Open = s.host.Disks.LeadsTo(v.Path(), f.Path)
@@ -160,7 +171,9 @@ func (s *Storage) caseOfFound(ctx context.Context, im *leftover.Image) leftover.
 		if c.Fate != leftover.Living { // the volume has just been removed
 			c.Fate = leftover.Unknown
 		}
-		c.SoleSnapshots = s.hasSoleSnapshots(ctx, &list[i], c.Reports)
+		c.SoleSnapshots = s.hasSoleSnapshots(ctx, &list[i], &c)
+	case list[i].Fate == client.FateUnknown: // the directory may not have answered yet
+		c.SoleSnapshots = s.hasSoleSnapshots(ctx, &list[i], &c)
 	case list[i].Fate == client.FateRemoved && listed.State != "":
 		c.Fate = leftover.Restorable
 		if listed.State == directory.Gone || im.Due {
@@ -170,10 +183,11 @@ func (s *Storage) caseOfFound(ctx context.Context, im *leftover.Image) leftover.
 	return c
 }
 
-// hasSoleSnapshots reports whether f may have a named snapshot that a member lacks, and that none has intact.
-func (s *Storage) hasSoleSnapshots(ctx context.Context, f *Found, members []leftover.Report) bool {
+// hasSoleSnapshots reports whether f may have a named snapshot that was not removed, and that no member has intact.
+func (s *Storage) hasSoleSnapshots(ctx context.Context, f *Found, c *leftover.Case) bool {
 	lacks := func(r leftover.Report) bool { return r.Bookmarks != nil && r.Bookmarks.Missing > 0 }
-	if !slices.ContainsFunc(members, lacks) {
+	master := c.Master()
+	if master != nil && !slices.ContainsFunc(c.Reports, lacks) {
 		return false
 	}
 	found, err := s.host.SnapshotsOfFound(&f.on)
@@ -182,17 +196,19 @@ func (s *Storage) hasSoleSnapshots(ctx context.Context, f *Found, members []left
 	}
 	route := transfer.ReportRoute.On(f.Volume, f.Owner).Within(2 * s.host.PeerTimeout)
 	var reports []*transfer.Report
-	for _, m := range members {
+	var ofMaster *transfer.Report
+	for _, m := range c.Reports {
 		if m.State == "" {
 			continue
 		}
 		if r, err := route.Call(ctx, s.host.Relay, record.MustServerID(m.Server), transfer.ReportQuery{}); err == nil {
 			reports = append(reports, r)
-		} else if lacks(m) {
-			reports = append(reports, nil)
+			if master != nil && m.Server == master.Server {
+				ofMaster = r
+			}
 		}
 	}
-	return len(transfer.NeededOf(found, reports)) > 0
+	return len(transfer.NeededOf(found, ofMaster, reports)) > 0
 }
 
 func (s *Storage) foundAt(path string) (Found, error) {

@@ -56,7 +56,7 @@ type Storage struct {
 	// givingWay is a lock. GiveWay holds it from before an unfinished volume gives up its name until that volume's
 	// image is deleted.
 	givingWay chan struct{}
-	spared    sync.Map // the handles of the found images that no resync may overwrite
+	spared    sync.Map // by the handle of each vetted found image: true if no resync may overwrite it
 	sharings  sharings
 	described map[keptState]bool // the kept images whose descriptions are current; only describeKept uses it
 }
@@ -67,7 +67,7 @@ func Open(h *volume.Host, files disks.Host, list []disks.Config, fleet heal.Sett
 	s.sharings.of = map[record.VolumeID]sharing{}
 	h.Disks, err = disks.Open(disks.Options{
 		Cluster: h.Cluster, Server: h.ID.String(), DataDir: h.DataDir, Pool: h.Pool, LVM: h.LVM, Host: files, Mounts: disks.HostMounts, PeerTimeout: h.PeerTimeout,
-		Incarnation: h.Data.Identity.Incarnation, Wall: h.Wall, HeadStart: s.headStart, JournalDir: h.RecordsDir(), IOTimeout: h.IOTimeout,
+		Incarnation: h.Data.Identity.Incarnation, Wall: h.Wall, HeadStart: s.vettedHeadStart, JournalDir: h.RecordsDir(), IOTimeout: h.IOTimeout,
 		Rand: h.Rand, Logger: h.Logger, Changed: s.emitDiskChange, NameOf: s.nameOfImage, HoldsDeleted: h.HoldsDeleted, Stores: h.Stores,
 		DrawOnReserve: h.Data.DrawOnReserve,
 	}, list)

@@ -110,3 +110,47 @@ func TestReinstalledMemberKeepsASnapshotThatItCannotVerifyForARecovery(t *testin
 		l.await("the new volume has the snapshot", func() bool { return len(l.Servers[c].Volume("found").PointInTime().Snapshots()) == 1 })
 	})
 }
+
+func TestReinstalledMemberBringsBackASnapshotThatNoCopyRemembers(t *testing.T) {
+	inLab(t, 3, func(t *testing.T, l *lab) {
+		want := l.killSoleHolder()
+		for _, i := range []int{a, b} {
+			l.Servers[i].Intercept(func(_ context.Context, call relay.Call, serve func() error) error {
+				if call.Path == transfer.ReportRoute.Path {
+					return errors.New("not now") // or one would give the list back to the other
+				}
+				return serve()
+			})
+		}
+		time.Sleep(time.Minute) // past the polls in flight
+		for _, i := range []int{a, b} {
+			l.snapshots(i).Drop("a test wants it")
+			l.snapshots(i).SetListUnknown(true)
+		}
+		for _, i := range []int{a, b} {
+			l.Servers[i].Intercept(nil)
+			l.Servers[i].Volume("v").SnapshotTransfer().NoteReset()
+		}
+		l.reinstall(c)
+		v, got := l.awaitSole(a), make([]byte, size)
+		defer v.Close()
+		if err := v.ReadAt(got, 0); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("the snapshot is wrong: %v", err)
+		}
+	})
+}
+
+func TestReinstalledMemberWithoutSpaceSparesItsImageAndSaysWhatToDo(t *testing.T) {
+	inLab(t, 3, func(t *testing.T, l *lab) {
+		l.killSoleHolder()
+		old := l.image(c)
+		l.drive(c).Fill(size / 2)
+		l.reinstall(c)
+		time.Sleep(time.Minute)
+		l.wantText(l.status().Servers[c], "space for a second image", "disk discard "+mount+old+" --accept-loss")
+		l.Kill(c)
+		l.drive(c).Repair()
+		l.Start(c)
+		l.awaitSole(a).Close()
+	})
+}

@@ -51,11 +51,12 @@ func (x *fetchAttempt) fromFound(ctx context.Context) error {
 	return err
 }
 
-// NeededOf returns those snapshots of a found image that a server may lack, while none has them intact. A nil report stands
-// for a server that lacks snapshots, and has not said which.
-func NeededOf(found []snapshot.Snapshot, reports []*Report) []snapshot.Snapshot {
+// NeededOf returns those snapshots of a found image that no server in reports has intact, unless they were removed. Only a
+// master that knows its list can show a removal. master is nil if none has answered.
+func NeededOf(found []snapshot.Snapshot, master *Report, reports []*Report) []snapshot.Snapshot {
 	return slices.DeleteFunc(slices.Clone(found), func(b snapshot.Snapshot) bool {
-		listed := slices.ContainsFunc(reports, func(r *Report) bool { return r == nil || r.lists(b) })
-		return !listed || slices.ContainsFunc(reports, func(r *Report) bool { return r.has(b, true) })
+		listed := slices.ContainsFunc(reports, func(r *Report) bool { return r.lists(b) })
+		removed := !listed && master != nil && !master.ListUnknown && !master.Resyncing
+		return removed || slices.ContainsFunc(reports, func(r *Report) bool { return r.has(b, true) })
 	})
 }

@@ -35,6 +35,8 @@ type Report struct {
 	Resyncing bool `json:"resyncing,omitempty"`
 	// ListUnknown is set if the server may lack snapshots that it does not list. Release 0.5.0 never sets it.
 	ListUnknown bool `json:"list_unknown,omitempty"`
+	// Found lists the named snapshots of the server's found images, for copies that have all lost their lists.
+	Found []snapshot.Snapshot `json:"found,omitempty"`
 	// Inheriting is the result of Options.Inheriting.
 	Inheriting bool `json:"inheriting,omitempty"`
 	// Stuck says why the server cannot fetch what it lacks.
@@ -53,8 +55,11 @@ func (k *Manager) ServeReport(ctx context.Context, q ReportQuery) (*Report, erro
 		_ = k.o.Applier.Reach(wait, record.Seq(q.Reach)) // on a timeout, Report.Applied shows how far this server got
 	}
 	r, status, err := k.ownReport(ctx)
+	if err == nil {
+		r.Found = k.o.Found.Snapshots()
+	}
 	if err != nil || r.Resyncing {
-		return &Report{Epoch: r.Epoch, Copies: r.Copies, Resyncing: true}, err
+		return &Report{Epoch: r.Epoch, Copies: r.Copies, Found: r.Found, Resyncing: true}, err
 	}
 	r.Untried = k.exhaustedHolders(r).untried(r.Have, k.newPoll(r, &status).formerCopies())
 	ctx, cancel = context.WithTimeout(ctx, askWait) // so that requests do not pile up on a disk that hangs

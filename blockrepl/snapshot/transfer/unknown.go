@@ -27,13 +27,15 @@ func (k *Manager) recoverList(ctx context.Context, s *pollResult) {
 	awaited := slices.Concat(s.silent(s.own().Copies), roster.Without(unread, s.own().Copies...), absent)
 	k.noteListHolders(awaited)
 	complete := len(awaited) == 0
+	found := k.o.Found.Snapshots()
 	for id, r := range s.reports {
 		if id != s.self {
 			stored, _ := k.adoptList(s.own(), r)
 			complete = complete && stored
+			found = append(found, r.Found...)
 		}
 	}
-	if complete {
+	if stored, _ := k.adoptList(s.own(), &Report{Inventory: snapshot.Inventory{Missing: found}}); complete && stored {
 		k.o.Store.SetListUnknown(false)
 	}
 }

@@ -304,7 +304,8 @@ func (k *Manager) Troubles() (why string, next client.Advice) {
 		next = finding.Advise("wait until the removed volume expires; if its servers have lost their data, import this last image, or destroy it: %v",
 			finding.Asserting("you want to destroy the last image", h.Delete))
 	case h.Objection == *errSoleSnapshots:
-		next = finding.Manual("wait until this server's copy is in sync and has taken the snapshots from the image; if it cannot, recover the image under another name")
+		next = finding.Advise("wait until this server's copy is in sync and has taken the snapshots; it needs space for a second image, so free some if `blockrepl disk list` shows too little; "+
+			"if the snapshots still do not arrive, recover the image under another name; %v", finding.If("you can do without them", h.Delete))
 	case h.Kind == FoundImage:
 		next = finding.Manual("make the volume healthy")
 	default:
