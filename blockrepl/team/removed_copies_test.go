@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
@@ -65,4 +66,47 @@ func TestVolumeIsUndeletedWholeAfterAFullDiskHasCostOneCopy(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestMemberThatDeletedTheVolumeElectsNoOutdatedCopy(t *testing.T) {
+	const outdated, current, witness = 0, 1, 2
+	inSite(t, 3, func(s *site) {
+		ctx, want := s.T.Context(), bytes.Repeat([]byte("last"), 1024)
+		s.Must(s.Operator(outdated).Create(ctx, "db", client.CreateRequest{SizeBytes: mib, Servers: []string{"a", "b"}, Witnesses: []string{"c"}}))
+		s.settle()
+		s.Kill(outdated) // it never learns that it is no longer the master
+		s.settle()
+		conn := s.attachTo(current, "db")
+		conn.Write(0, want)
+		conn.Close()
+		s.settle()
+		s.Must(s.Operator(current).Remove(ctx, "db", client.RemoveRequest{NoMajority: true}))
+		s.settle()
+		s.Start(outdated)
+		s.settle()
+		s.Servers[witness].Lifecycle().Expire(ctx, lifecycle.RemovedKept)
+		s.Kill(current)
+		s.settle()
+		s.Must(s.Operator(outdated).Restore(ctx, "db", client.RestoreRequest{Force: true}))
+		for _, when := range []string{"before", "after"} {
+			s.settle()
+			s.settle()
+			if s.Servers[witness].Volume("db") == nil {
+				s.T.Fatalf("%s its restart, the witness lacks the volume", when)
+			}
+			if s.Servers[outdated].Volume("db").State().Serving {
+				s.T.Fatalf("%s its restart, the witness has elected the outdated copy", when)
+			}
+			s.Kill(witness)
+			s.Start(witness)
+		}
+		s.Start(current)
+		s.settle()
+		s.settle()
+		conn = s.attachTo(outdated, "db")
+		defer conn.Close()
+		if !bytes.Equal(conn.Read(0, len(want)), want) {
+			s.T.Error("the last write is lost")
+		}
+	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
@@ -190,6 +191,24 @@ func (h *Host) LastRoster(id record.VolumeID) *roster.Roster {
 		return &st.Roster
 	}
 	return nil
+}
+
+// RenewIncarnation gives this server a new incarnation in a stopped volume, so that it has no vote until a master admits
+// it again (rule M10). It does nothing if the journal has any state of the volume.
+func (h *Host) RenewIncarnation(id record.VolumeID) error {
+	log, err := h.Journal.Log(id)
+	if err != nil {
+		return err
+	}
+	if _, stored, err := datadir.LoadHard(log); stored || err != nil {
+		return err
+	}
+	blank := saved.Hard{Life: h.Rand() | 1}
+	p, err := log.Write(journal.Batch{Meta: datadir.MetaOps(&saved.Store{Hard: &blank}), Urgent: true})
+	if err != nil {
+		return err
+	}
+	return p.Wait()
 }
 
 // DropRecords deletes a stopped volume's logs, checksums and record of changes.

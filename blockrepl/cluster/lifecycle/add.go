@@ -29,6 +29,7 @@ func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 	if err := l.vetFormerCopy(ctx, e.UUID); err != nil && !again {
 		return err
 	}
+	losesVote := again && l.mustGiveUpVote(ctx, e.UUID) // check before locking the name, because this asks the members
 	done, err := l.lockNames(ctx, e.Name)
 	if err != nil {
 		return err
@@ -52,6 +53,11 @@ func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 	if e.OwnImage && !again && l.Server.Had(e.UUID) { // old journal records belong to a lost image, and do not match the new, empty one
 		if err := l.Server.DropRecords(e.UUID); err != nil {
 			return err
+		}
+	}
+	if losesVote {
+		if err := l.Server.RenewIncarnation(e.UUID); err != nil {
+			return fmt.Errorf("store a new incarnation for volume %s: %w", e.Name, err)
 		}
 	}
 	if born {

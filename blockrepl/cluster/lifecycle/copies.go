@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -20,8 +21,8 @@ import (
 // Each member decides the race between the two for its own copy, under the lock on the volume's name. Once it knows of
 // the pending undelete, it deletes nothing. The undelete counts the copies after that, and is reverted if too few are left.
 //
-// A member that has deleted its copy rejoins an undeleted volume blank, and its vote counts although it has forgotten its
-// roster. It could so elect a copy that has missed its own exclusion. isDispensable and the checks of an undelete prevent that.
+// A member that has deleted its copy rejoins an undeleted volume blank. It has forgotten its roster, so its vote could
+// elect a copy that has missed its own exclusion. It therefore returns as a new incarnation (rule M10); see mustGiveUpVote.
 
 // errCopiesDeleted marks the refusal of an undelete for which too few copies are left.
 var errCopiesDeleted = errors.New("deleted for good")
@@ -59,9 +60,23 @@ func (l *Volumes) findCopies(ctx context.Context, d directory.Volume) (c copies)
 // hasNewDataDirectory reports whether a member of d has lost the data directory that had the volume, and with it its vote.
 func (l *Volumes) hasNewDataDirectory(d *directory.Volume, id record.ServerID) bool {
 	now := l.Server.Incarnation(id)
-	return !now.IsZero() && slices.ContainsFunc(d.Members, func(m directory.Seat) bool {
-		return m.ID == id && !m.Incarnation.IsZero() && m.Incarnation != now
+	return slices.ContainsFunc(d.Members, func(m directory.Seat) bool { return m.ID == id && membership.Lacks(m, now) })
+}
+
+// mustGiveUpVote reports whether this server, which lacks a volume, may have deleted it before an undelete. If half of the
+// voters or more have done so, it keeps its vote, because the rest could elect nobody. isDispensable and checkUndelete
+// guard that case.
+func (l *Volumes) mustGiveUpVote(ctx context.Context, id record.VolumeID) bool {
+	const removalAndUndelete = 2 // renames count as changes too, and the entry does not tell them apart
+	d, _ := l.listing(id)
+	seated := slices.ContainsFunc(d.Members, func(m directory.Seat) bool {
+		return m.ID == l.ID && (!m.Voteless || !m.Incarnation.IsZero())
 	})
+	if d.Change < removalAndUndelete || !seated || l.hasNewDataDirectory(&d, l.ID) {
+		return false
+	}
+	deleted := l.findCopies(ctx, d).deleted
+	return !d.Blocks(func(member record.ServerID) bool { return slices.Contains(deleted, member) })
 }
 
 // dataMembers returns the members of d that are no witnesses.

@@ -85,6 +85,8 @@ type Server interface {
 	Had(id record.VolumeID) bool
 	// LastRoster returns a volume's roster from the journal, or nil.
 	LastRoster(id record.VolumeID) *roster.Roster
+	// RenewIncarnation makes this server a stranger to the rosters of a volume of which the journal has no state.
+	RenewIncarnation(id record.VolumeID) error
 	// DropRecords deletes a stopped volume's data from the journal.
 	DropRecords(id record.VolumeID) error
 }

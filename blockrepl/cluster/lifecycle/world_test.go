@@ -399,6 +399,8 @@ func (r *run) LastRoster(record.VolumeID) *roster.Roster {
 	return r.n.last
 }
 
+func (r *run) RenewIncarnation(record.VolumeID) error { return nil }
+
 func (r *run) DropRecords(id record.VolumeID) error {
 	return r.op(func() error {
 		if r.n.w.born[id] && r.n.records[id] && !r.n.w.ending {
