@@ -19,6 +19,7 @@ import (
 type Copier struct {
 	from, to    *Log
 	quarantines []*quarantineCopy
+	carried     func(*CorruptError) // nil without CarryDamage
 }
 
 // BeginCopy returns a Copier of a log of another journal into j. It first clears j's log with the same id.
@@ -56,7 +57,7 @@ func (l *Log) Clear() error {
 
 // Step repeats the source's trims, cuts and resets, and durably copies the next records. It stops after the record that
 // reaches maxBytes or BatchBytes. It returns the bytes copied, and an estimate of those left, which is 0 only if the
-// copy has caught up. A damaged record gives a *CorruptError. Step may be called again after any error.
+// copy has caught up. A damaged record gives a *CorruptError, but see CarryDamage. Step may be called again after any error.
 func (c *Copier) Step(maxBytes int64) (copied, left int64, err error) {
 	cuts := c.from.cuts()
 	copied, err = c.step(int(min(max(maxBytes, 1), BatchBytes)))
@@ -115,6 +116,7 @@ func (c *Copier) step(maxBytes int) (int64, error) {
 	if err := errors.Join(c.from.broken(), c.to.j.writable()); err != nil {
 		return 0, err
 	}
+	cuts := c.from.cuts()
 	if err := c.alignQuarantines(); err != nil {
 		return 0, err
 	}
@@ -126,7 +128,11 @@ func (c *Copier) step(maxBytes int) (int64, error) {
 			return c.copyQuarantined(q, maxBytes)
 		}
 	}
-	return c.copyRecords(maxBytes)
+	bytes, err := c.copyRecords(maxBytes)
+	if c.carries(err) {
+		return c.copyAroundDamage(maxBytes, cuts)
+	}
+	return bytes, err
 }
 
 func (c *Copier) left() (bytes int64) {
@@ -171,7 +177,7 @@ func (c *Copier) lastCommon(begin record.Pos) (common record.Pos, found bool, er
 	}
 	lo, end := begin.Seq, min(c.from.Last().Seq, c.to.Last().Seq)+1
 	for seq := end - 1; lo < end; seq = lo + (end-lo)/2 { // usually the first try ends the search
-		theirs, errFrom := c.from.Position(seq)
+		theirs, errFrom := c.sourcePosition(seq)
 		ours, errTo := c.to.Position(seq)
 		if err := errors.Join(errFrom, errTo); err != nil {
 			return common, false, err

@@ -235,6 +235,9 @@ func (l *Log) Outlines(from, to record.Seq, fn func(Outline) error) error {
 			return l.orCut(segment, from, l.orTrimmed(from, err))
 		}
 		for i := range list {
+			if list[i].Kind == lostKind {
+				return &CorruptError{l.v, list[i].Seq, errPayload}
+			}
 			if err := fn(list[i].Outline); err != nil {
 				return err
 			}

@@ -56,7 +56,7 @@ func (v *Volume) moveStore(ctx context.Context, to *stores.Store, p relocate.Pro
 	}
 	r := relocate.Running{
 		Writers: []relocate.Writer{heldApplier{v}, v.SnapshotStore}, Patience: v.host.PeerTimeout / 2, Alive: v.jobs.Context(),
-		Mend: v.mendForMove, Fail: v.failUndecided, Resumed: v.resumeInStore,
+		Mend: v.mendForMove, Suspect: v.SnapshotStore.Suspect, Fail: v.failUndecided, Resumed: v.resumeInStore,
 		Switch: func(m relocate.Moved) <-chan struct{} { return v.switchStore(m, files) },
 	}
 	for _, f := range files {

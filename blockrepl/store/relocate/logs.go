@@ -62,6 +62,14 @@ type logMove struct {
 type logCopy struct {
 	*journal.Copier
 	from, to *journal.Log
+	damage   []*journal.CorruptError // the first records that were copied as damaged ones, and the last
+}
+
+// damageMax bounds logCopy.damage. A read or a scrub finds the other records.
+const damageMax = 16
+
+func (c *logCopy) noteDamage(d *journal.CorruptError) {
+	c.damage = append(c.damage[:min(len(c.damage), damageMax-1)], d)
 }
 
 func (c *logCopy) begin(from, to *journal.Journal, id record.VolumeID) (err error) {
@@ -112,6 +120,8 @@ func (m *logMove) begin() error {
 	if err := m.fetched.begin(m.From.Snapshots, m.To.Snapshots, datadir.FetchedID(m.Volume)); err != nil {
 		return err
 	}
+	m.oldContents.CarryDamage(m.oldContents.noteDamage)
+	m.fetched.CarryDamage(m.fetched.noteDamage)
 	if m.To.IsData() { // finish marks the log, because a recovery cannot use it from then on
 		return nil
 	}

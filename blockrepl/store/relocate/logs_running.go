@@ -32,6 +32,8 @@ type Running struct {
 	Patience time.Duration
 	// Mend tries to repair a record, and returns nil if the copying can go on.
 	Mend func(*journal.CorruptError) error
+	// Suspect gets damaged records of the snapshots, after the move.
+	Suspect func(*journal.CorruptError)
 	// Switch has the copy use the new store, while the writers are held. Its channel is closed once the old store has no
 	// more readers.
 	Switch func(Moved) (unread <-chan struct{})
@@ -56,6 +58,9 @@ func MoveRunning(ctx context.Context, s Stores, p Progress, r Running) error {
 	}
 	if err == nil {
 		r.Resumed()
+		for _, damage := range slices.Concat(m.oldContents.damage, m.fetched.damage) {
+			r.Suspect(damage)
+		}
 		m.awaitReaders()
 	}
 	m.dropUnused(err)
