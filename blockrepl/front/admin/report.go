@@ -131,17 +131,17 @@ func upgradableDisks(server string) client.Finding {
 func (d *API) foundLogs() (list finding.List) {
 	for _, st := range d.server.Host().Stores.All() {
 		logs := st.Unexplained()
-		if len(logs.Volumes) == 0 {
+		if len(logs) == 0 {
 			continue
 		}
 		var ids []string
-		for _, id := range logs.Volumes {
+		for _, id := range logs {
 			ids = append(ids, id.String())
 		}
-		why := fmt.Sprintf("disk %s has writes and snapshots that no copy uses (volume id %s), and begins to delete them in %d h",
-			st.Disk, units.Some(ids, 3), int(logs.Left.Hours()))
-		f := finding.New(finding.FoundLog, why, finding.Advise("on %s: if no volume lacks data, do nothing; otherwise configure all disks and thin pools, "+
-			"move a data directory that was restored from a backup aside, restart the server, and use `blockrepl volume recover`", d.server.ID()))
+		why := fmt.Sprintf("disk %s has writes and snapshots that no copy uses (volume id %s)", st.Disk, units.Some(ids, 3))
+		f := finding.New(finding.FoundLog, why, finding.Advise("if a volume lacks data: on %s, configure all disks and thin pools, "+
+			"move a data directory that was restored from a backup aside, restart the server, and use `blockrepl volume recover`; %v", d.server.ID(),
+			finding.If("no volume lacks data", finding.Run("disk discard", st.LogName(logs[0]), "--accept-loss"))))
 		f.Disk = st.Disk
 		list = append(list, f)
 	}

@@ -26,6 +26,7 @@ type facts struct {
 	listed directory.Volume // the volume's entry in the cluster's directory; zero if it has none
 	// The servers that may hold volumes, by whether they have answered.
 	answering, silent []record.ServerID
+	logs              []record.ServerID // the servers with an unexplained log of that path
 	journals          []record.ServerID // the servers that have a copy of the volume with its journal
 	serving           bool              // one of the servers is the volume's running master
 }

@@ -56,6 +56,7 @@ type inventory struct {
 	Images  []storage.Found `json:"images,omitempty"`
 	Journal bool            `json:"journal,omitempty"`
 	Serving bool            `json:"serving,omitempty"`
+	Log     bool            `json:"log,omitempty"` // query.Path names an unexplained log of this server
 }
 
 // assignRequest asks a server to free Name for the recovered volume, and to store Description beside the found image at
@@ -81,6 +82,9 @@ func New(srv *server.Server) *Service {
 	recoverRoute.Serve(srv.Relay, s.recoverHere)
 	assignImageRoute.Serve(srv.Relay, s.assignImage)
 	discardRoute.Serve(srv.Relay, func(ctx context.Context, q client.DiscardRequest) (client.FoundImage, error) {
+		if st, id := srv.Host().Stores.UnexplainedByName(q.Path); st != nil {
+			return srv.Storage().DiscardLog(st, id, q)
+		}
 		return srv.Storage().DiscardFound(ctx, q)
 	})
 	return s
@@ -90,6 +94,8 @@ func (s *Service) listImages(_ context.Context, q query) (h inventory, err error
 	h.Images = slices.DeleteFunc(s.server.Storage().Found(), func(f storage.Found) bool {
 		return f.Path != q.Path && (q.Name == "" || f.Volume != q.Name || f.Cluster != "") && (q.Volume.IsZero() || f.Owner != q.Volume)
 	})
+	st, _ := s.server.Host().Stores.UnexplainedByName(q.Path)
+	h.Log = st != nil
 	if v := s.server.VolumeByID(q.Volume); v != nil && !q.Volume.IsZero() {
 		h.Serving = v.State().Serving
 		h.Journal = v.Image != nil && !v.UUID().IsZero() && v.Journal() != nil && v.Journal().Last().Seq > 0
@@ -109,6 +115,9 @@ func (s *Service) ask(ctx context.Context, q query) (f facts) {
 			r.Answer.Images[i].Server = r.From.String() // not the peer's own text, because the name is parsed as a server id later
 		}
 		f.answering, f.images, f.serving = append(f.answering, r.From), append(f.images, r.Answer.Images...), f.serving || r.Answer.Serving
+		if r.Answer.Log {
+			f.logs = append(f.logs, r.From)
+		}
 		if r.Answer.Journal {
 			f.journals = append(f.journals, r.From)
 		}
@@ -269,9 +278,13 @@ func (s *Service) assignImage(ctx context.Context, q assignRequest) (_ relay.Non
 	return relay.None{}, err
 }
 
-// Discard deletes a found image on whichever server has it.
+// Discard deletes a found image or log on whichever server has it.
 func (s *Service) Discard(ctx context.Context, q client.DiscardRequest) (client.FoundImage, error) {
-	f, err := identify(&client.RecoverRequest{From: cmp.Or(q.Path, `""`)}, s.ask(ctx, query{Path: q.Path}).images)
+	found := s.ask(ctx, query{Path: q.Path})
+	if len(found.logs) > 0 {
+		return discardRoute.Call(ctx, s.server.Relay, found.logs[0], q)
+	}
+	f, err := identify(&client.RecoverRequest{From: cmp.Or(q.Path, `""`)}, found.images)
 	if err != nil {
 		return client.FoundImage{}, err
 	}

@@ -221,7 +221,7 @@ func (t *trial) largeSnapshots(m *machine, v *ledger) (names []string, _ error) 
 }
 
 // auditLogs objects unless the log of each copy lies beside its image, or in a data directory that is held back. Only a
-// found image may keep it from there.
+// found image may keep it from there. The operator discards a reported log that is in the way.
 func (t *trial) auditLogs(*client.ClusterStatus) string {
 	for _, m := range t.awake() {
 		storage := m.process().srv.Storage()
@@ -231,11 +231,24 @@ func (t *trial) auditLogs(*client.ClusterStatus) string {
 			case storage.HeldBack() && on[1] != disks.Data:
 				t.errorf("%s has put the log of %s on %s before `disk upgrade`", m.name, locked(t, v.id), on[1])
 			case !storage.HeldBack() && on[0] != on[1] && !exLogOfFoundImage.when(m.hasFound(v, on[0])):
+				t.discardLog(m, v, on[0])
 				return fmt.Sprintf("%s has the image of %s on %s, and its log on %s", m.name, locked(t, v.id), on[0], on[1])
 			}
 		}
 	}
 	return ""
+}
+
+// discardLog follows the advice of the finding log-found, if a disk has an unexplained log of the volume.
+func (t *trial) discardLog(m *machine, v *ledger, disk string) {
+	st := m.process().srv.Host().Stores.OnDisk(disk)
+	if st == nil || !slices.Contains(st.Unexplained(), v.volumeID()) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(t.ctx, commandTimeout)
+	defer cancel()
+	_, err := m.admin().DiscardImage(ctx, client.DiscardRequest{Path: st.LogName(v.volumeID()), AcceptLoss: true})
+	t.tracef("the operator discards a log on %s/%s: %v", m.name, disk, err)
 }
 
 func (m *machine) hasFound(v *ledger, disk string) bool {
@@ -244,12 +257,16 @@ func (m *machine) hasFound(v *ledger, disk string) bool {
 	})
 }
 
-// strayLog objects if a log that no anchor names would stay on a drive for ever. The process must have no found image.
+// strayLog objects if a log that no anchor names would stay on a drive for ever, although the operator discards those that
+// are reported. The process must have no found image.
 func strayLog(p *process) string {
 	set := p.srv.Host().Stores
 	set.SweepAhead(stores.UnexplainedKept)
 	for _, st := range set.All()[1:] {
 		used, err := set.Residents(st)
+		for _, id := range st.Unexplained() {
+			err = errors.Join(err, set.Discard(st, id))
+		}
 		for _, id := range used {
 			used = append(used, datadir.SnapshotLogID(id), datadir.FetchedID(id))
 		}

@@ -3,6 +3,7 @@ package stores
 import (
 	"cmp"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -18,7 +19,7 @@ import (
 // A missing anchor proves nothing, because the data directory may be new, or restored from a backup. So a whole log goes at
 // once only if the server knows what became of its copy.
 
-// UnexplainedKept is how long a log stays if nothing shows that it is obsolete. Each opening of its store restarts that time.
+// UnexplainedKept is how long a log stays at least if nothing shows that it is obsolete. Each opening of its store restarts that time.
 const UnexplainedKept = 7 * 24 * time.Hour
 
 type verdict int
@@ -60,9 +61,22 @@ func (l *logState) supersedes(stray *logState, self record.ServerID) bool {
 	case stray.isMarked():
 		return reaches
 	}
+	return reaches && l.hasPeer(self) && l.hard.State.Compare(&stray.hard.State.Roster) > 0
+}
+
+func (l *logState) hasPeer(self record.ServerID) bool {
 	r := &l.hard.State
-	hasPeer := slices.ContainsFunc(r.Members, func(m roster.Member) bool { return m.ID != self && r.HasInSync(m.ID) })
-	return reaches && hasPeer && r.Compare(&stray.hard.State.Roster) > 0
+	return slices.ContainsFunc(r.Members, func(m roster.Member) bool { return m.ID != self && r.HasInSync(m.ID) })
+}
+
+// mayExpire reports whether an unexplained log may go after its time: if no recovery can use it, or if its volume is in sync
+// with another server. Any other may have the only acknowledged writes, and stays like the last image of a volume. stray is
+// nil if the log is unreadable, and used if the server has no copy.
+func mayExpire(stray, used *logState, self record.ServerID) bool {
+	if stray != nil && !stray.hard.State.IsZero() && !stray.isTrusted() {
+		return true
+	}
+	return used != nil && used.isTrusted() && used.hasPeer(self)
 }
 
 // wholeLog returns the state of a volume's log in st, or nil if there is no complete and readable one.
@@ -137,37 +151,62 @@ func (s *Set) isSettled(id record.VolumeID, l *logState) bool {
 		!l.isTrusted() && set.Settled(disks.ImageKey{Volume: id, Owner: l.owner, Partial: true})
 }
 
-// stillKept takes all unexplained logs of st, and returns those whose time has not run out. It runs during a sweep.
-func (s *Set) stillKept(st *Store, ids []record.VolumeID, ahead time.Duration) []record.VolumeID {
+// stillKept takes all unexplained logs of st, and returns those that have not expired. It runs during a sweep.
+func (s *Set) stillKept(st *Store, ids []record.VolumeID, ahead time.Duration) (kept []record.VolumeID) {
 	before := st.holds.doubted
 	st.holds.doubted = map[record.VolumeID]time.Time{}
-	var report Unexplained
 	for _, id := range ids {
 		since, known := before[id]
 		if !known {
 			since = time.Now()
-			s.o.Logger.Warn("a disk has writes and snapshots that no copy uses, and keeps them only for a time; check that all disks are configured",
-				"disk", st.Disk, "uuid", id, "kept", UnexplainedKept)
+			s.o.Logger.Warn("a disk has writes and snapshots that no copy uses; check that all disks are configured", "disk", st.Disk, "uuid", id)
 		}
 		st.holds.doubted[id] = since
-		if time.Since(since)+ahead < UnexplainedKept {
-			report.Volumes = append(report.Volumes, id)
-			report.Left = min(cmp.Or(report.Left, UnexplainedKept), UnexplainedKept-time.Since(since))
+		stray, _ := st.wholeLog(id) // mayExpire covers an unreadable log
+		if time.Since(since)+ahead < UnexplainedKept || !mayExpire(stray, s.logInUse(id), s.o.Data.Identity.Server) {
+			kept = append(kept, id)
 		}
 	}
-	st.holds.unexplained.Store(&report)
-	return report.Volumes
+	st.holds.unexplained.Store(&kept)
+	return kept
 }
 
-// Unexplained describes the logs in a store that no copy uses, although nothing shows that they are obsolete.
-type Unexplained struct {
-	Volumes []record.VolumeID
-	Left    time.Duration // until the first of them is deleted
+// Unexplained returns the volumes whose logs the last sweep has kept although no copy uses them. It does no I/O.
+func (st *Store) Unexplained() []record.VolumeID {
+	if ids := st.holds.unexplained.Load(); ids != nil {
+		return *ids
+	}
+	return nil
 }
 
-// Unexplained returns the result of the last sweep. It does no I/O.
-func (st *Store) Unexplained() Unexplained {
-	return *cmp.Or(st.holds.unexplained.Load(), &Unexplained{})
+// LogName returns the name by which `disk discard` knows a volume's log in st. There is no such file.
+func (st *Store) LogName(id record.VolumeID) string { return filepath.Join(st.Dir, id.String()+".log") }
+
+// UnexplainedByName returns the store and the volume of the unexplained log with that LogName, or nil.
+func (s *Set) UnexplainedByName(name string) (*Store, record.VolumeID) {
+	for _, st := range s.All()[1:] {
+		for _, id := range st.Unexplained() {
+			if st.LogName(id) == name {
+				return st, id
+			}
+		}
+	}
+	return nil, record.VolumeID{}
+}
+
+// Discard deletes a log with its snapshots, if it is still unexplained. It may wait for the disk.
+func (s *Set) Discard(st *Store, id record.VolumeID) error {
+	st.holds.sweeping <- struct{}{}
+	defer func() { <-st.holds.sweeping }()
+	used, err := s.usedLogs(st, 0)
+	if used == nil || used[id] && !slices.Contains(st.Unexplained(), id) {
+		return cmp.Or(err, fmt.Errorf("%s is kept, because a copy or an image may need it now", st.LogName(id)))
+	}
+	if err := st.Drop(id); err != nil {
+		return err
+	}
+	_, err = s.usedLogs(st, 0) // updates Unexplained
+	return err
 }
 
 // Outdated returns a reason to distrust a copy if the data directory dates from before the copy's log left it, and a disk has
@@ -211,7 +250,8 @@ func (s *Set) checkNotNewer(st *Store, id record.VolumeID) error {
 	if lossAccepted || used.supersedes(stray, s.o.Data.Identity.Server) {
 		return nil
 	}
-	return fmt.Errorf("disk %s keeps a log of the volume that may be newer, until the copy is resynced or promoted, or that log expires", st.Disk)
+	return fmt.Errorf("disk %s keeps a log of the volume that may be newer; if the volume lacks no data, type: blockrepl disk discard %s --accept-loss",
+		st.Disk, st.LogName(id))
 }
 
 // DiskOfForgottenLog returns a disk that has a whole log of a volume which the data directory's journal lacks, or "".

@@ -38,3 +38,27 @@ func TestLogIsSupersededOnlyByAMoveOrByOtherCopies(t *testing.T) {
 		}
 	}
 }
+
+func TestLogExpiresOnlyIfItCannotHaveTheOnlyWrites(t *testing.T) {
+	a, b := roster.Server{ID: record.MustServerID("a")}, roster.Server{ID: record.MustServerID("b")}
+	log := func(distrust string, inSync ...roster.Server) *logState {
+		l := &logState{hard: votedState(), last: 50}
+		l.hard.DistrustReason, l.hard.State.Members, l.hard.State.InSync = distrust, []roster.Member{{Server: a}, {Server: b}}, inSync
+		return l
+	}
+	for name, row := range map[string]struct {
+		stray, used *logState
+		want        bool
+	}{
+		"no copy":          {log("", a), nil, false},
+		"single copy":      {log("", a), log("", a), false},
+		"distrusted copy":  {log("", a), log("lost", a, b), false},
+		"copy with a peer": {log("", a), log("", a, b), true},
+		"distrusted log":   {log("lost", a), nil, true},
+		"unreadable log":   {nil, nil, false},
+	} {
+		if got := mayExpire(row.stray, row.used, a.ID); got != row.want {
+			t.Errorf("%s: got %v, want %v", name, got, row.want)
+		}
+	}
+}

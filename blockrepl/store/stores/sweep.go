@@ -22,7 +22,7 @@ type holds struct {
 	sweeps   disks.Gate    // limits the wait for a sweep; never shut
 	// doubted has the time since which each unexplained log has been kept. It is guarded by sweeping.
 	doubted     map[record.VolumeID]time.Time
-	unexplained atomic.Pointer[Unexplained] // nil until the first sweep
+	unexplained atomic.Pointer[[]record.VolumeID] // nil until the first sweep
 
 	mu    sync.Mutex // guards count
 	count map[record.VolumeID]int
@@ -171,6 +171,11 @@ func (s *Set) usedLogs(st *Store, ahead time.Duration) (map[record.VolumeID]bool
 			continue
 		}
 		_, deleted := s.slotOf(st.ID).deleted.Load(id)
+		if deleted {
+			if home, _ := s.HomeOf(id); home == st.ID { // the server has a new copy, which was not deleted
+				s.slotOf(st.ID).deleted.Delete(id)
+			}
+		}
 		switch s.judge(st, id, deleted, images) {
 		case needed:
 			volumes = append(volumes, id)

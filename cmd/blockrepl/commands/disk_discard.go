@@ -23,7 +23,8 @@ func diskDiscardCommand() *cli.Command {
 		UsageText: "blockrepl disk discard FILE [--accept-loss]",
 		Description: `Deletes a found image, as "blockrepl disk list" names it, if its volume is healthy or was
 removed. The server would do that after seven days. It refuses an image that may be the last
-one of its volume. See docs/servers/disks.md.
+one of its volume. With --accept-loss it also deletes an unused log that "blockrepl status"
+names. See docs/servers/disks.md.
 
 EXAMPLES:
    blockrepl disk discard /srv/blockrepl/nvme1/blockrepl-5c0ffee15bad/vol1-1a2b3c4d5e6f.img

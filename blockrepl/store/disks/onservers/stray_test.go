@@ -75,17 +75,21 @@ func TestLogWaitsForTheDiskOfItsImage(t *testing.T) {
 	})
 }
 
-func TestUnexplainedLogGoesAfterItsTime(t *testing.T) {
+func TestLogWithTheOnlyWritesStaysUntilItIsDiscarded(t *testing.T) {
 	onHost(t, true, func(t *testing.T, h *host) {
 		_, id := h.reinstallWithOnlyTheLog()
-		isGone := func() bool {
-			h.Servers[0].Host().Stores.SweepAhead(stores.UnexplainedKept - 90*time.Second)
-			return !h.hasLog("logs", id)
+		set := h.Servers[0].Host().Stores
+		set.SweepAhead(2 * stores.UnexplainedKept)
+		name := h.wantFoundLog("logs").Next.Steps[0].Arguments[0]
+		if _, err := h.Operator(0).DiscardImage(t.Context(), client.DiscardRequest{Path: name}); err == nil || !strings.Contains(err.Error(), "--accept-loss") {
+			t.Errorf("got %v, want a refusal", err)
 		}
-		if isGone() {
-			t.Fatal("the log was deleted early")
+		for _, dry := range []bool{true, false} {
+			h.Must(h.Operator(0).DiscardImage(t.Context(), client.DiscardRequest{Path: name, AcceptLoss: true, DryRun: dry}))
+			if has, listed := h.hasLog("logs", id), len(set.OnDisk("logs").Unexplained()) > 0; has != dry || listed != dry {
+				t.Errorf("dry run %v: the log exists: %v, and is reported: %v", dry, has, listed)
+			}
 		}
-		h.await("the log is deleted", isGone)
 	})
 }
 
@@ -176,13 +180,16 @@ func (h *host) backUp() (restore func()) {
 	}
 }
 
-func (h *host) wantFoundLog(disk string) {
+func (h *host) wantFoundLog(disk string) client.Finding {
 	h.T.Helper()
 	st, err := h.Operator(0).ClusterStatus(h.T.Context(), "")
 	h.Must(nil, err)
-	if list := st.Servers[0].Findings; !slices.ContainsFunc(list, func(f client.Finding) bool { return f.Kind == finding.FoundLog && f.Disk == disk }) {
-		h.T.Errorf("the findings are %+v, want a found log on %s", list, disk)
+	list := st.Servers[0].Findings
+	i := slices.IndexFunc(list, func(f client.Finding) bool { return f.Kind == finding.FoundLog && f.Disk == disk })
+	if i < 0 {
+		h.T.Fatalf("the findings are %+v, want a found log on %s", list, disk)
 	}
+	return list[i]
 }
 
 func TestLogOutlivesADataDirectoryFromBeforeItsMove(t *testing.T) {
