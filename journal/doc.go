@@ -108,7 +108,7 @@
 // A file is synced before its entry is written, and bytes after its last record are ignored. A log may have records
 // with keys before its packed ones, but none after them. A trim removes whole files and punches a hole over the start
 // of the next. The first packed record raises the format to "blockrepl journal 4", and Close lowers the format again
-// if no packed files are left.
+// if no packed files are left. A copied log may have placeholders for damaged records (copydamage.go).
 //
 // # Trim
 //
