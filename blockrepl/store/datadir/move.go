@@ -285,6 +285,8 @@ func RemoveDir(files Files, path string) error {
 	if err != nil {
 		return err
 	}
-	parent := filepath.Dir(path)
-	return files.SyncDir(parent)
+	if err := files.SyncDir(filepath.Dir(path)); !errors.Is(err, fs.ErrNotExist) { // a missing parent has no entry to sync
+		return err
+	}
+	return nil
 }
