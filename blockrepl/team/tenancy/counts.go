@@ -84,7 +84,8 @@ func (c *counts) check(t *directory.Metadata, p directory.Project, undeletes boo
 		for _, v := range t.Volumes(directory.Gone) {
 			deleted = append(deleted, v.ID)
 		}
-		check(deleted, directory.CreationsMax, "deleted volumes that the cluster can remember", "ask an admin of the cluster")
+		const entriesEach = 2 // the volume, and the count of its backups
+		check(deleted, directory.CreationsMax/entriesEach, "deleted volumes that the cluster can remember", "ask an admin of the cluster")
 	}
 	return err
 }
