@@ -42,7 +42,7 @@ const raceSkips = "-test.skip=^TestTidy|^TestDistanceDoesNotShrinkACopy$|^TestMa
 // gateSteps lists the fixed work. The longest steps come first, so that the processors finish together.
 func gateSteps(packages []string) []step {
 	steps := []step{
-		{name: "fleet/pairs", pkg: bubble, build: replaying, tests: "^TestFleet$/^pairs$", args: "-pairs -meetings"},
+		{name: "fleet/pairs", pkg: bubble, build: replaying, tests: "^TestFleet$/^pairs$", args: "-pairs -meetings", limit: time.Hour},
 		{name: "fleet/profiles", pkg: bubble, build: replaying, tests: "^TestFleet$", args: "-fleets=3 -test.skip=^TestFleet$/^(all|pairs|writers)$"},
 		{name: "fleet/all", pkg: bubble, build: replaying, tests: "^TestFleet$/^all$", args: "-fleets=12"},
 		{name: "fleet/writers", pkg: bubble, build: replaying, tests: "^TestFleet$/^writers$"},
