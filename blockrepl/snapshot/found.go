@@ -34,13 +34,22 @@ func (f *Found) Named() []Snapshot {
 	return slices.DeleteFunc(slices.Clone(f.state.List), func(b Snapshot) bool { return b.Partial || b.Automatic() })
 }
 
+// Newest returns the newest snapshot, named or not.
+func (f *Found) Newest() (Snapshot, bool) {
+	for _, b := range slices.Backward(f.state.List) {
+		if !b.Partial {
+			return b, true
+		}
+	}
+	return Snapshot{}, false
+}
+
 // End returns the number of the last record of the old contents.
 func (f *Found) End() record.Seq { return f.log.Last().Seq }
 
 // Read calls use with a view of b. img must have the records through b.Seq, and fetched is the copy's log of layers.
 func (f *Found) Read(b Snapshot, img *image.Image, fetched *journal.Log, scratch func() (Scratch, error), use func(*View) error) error {
-	named := f.Named()
-	i := slices.IndexFunc(named, b.Same)
+	i := slices.IndexFunc(f.state.List, func(o Snapshot) bool { return !o.Partial && b.Same(o) })
 	if i < 0 {
 		return fmt.Errorf("%w: %s", ErrGone, b.Name)
 	}
@@ -51,7 +60,7 @@ func (f *Found) Read(b Snapshot, img *image.Image, fetched *journal.Log, scratch
 	if err := p.loadTail(); err != nil {
 		return err
 	}
-	v, err := p.lookAlone(named[i], nil)
+	v, err := p.lookAlone(f.state.List[i], nil)
 	if err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -51,4 +52,14 @@ func (p *Store) SkipUnapplied(applied record.Seq) error {
 	last := p.o.Records().Last().Seq
 	p.change(func() { p.snapshots.Passed = last })
 	return p.storeAndTrim()
+}
+
+// SkipThrough begins a log of old contents, so that the volume's records through last take no snapshots.
+func SkipThrough(log *journal.Log, last record.Seq) error {
+	state := snapshots{Passed: last}
+	w, err := log.Write(journal.Batch{Meta: []journal.MetaOp{{Key: MetaKey, Value: state.encode()}}, Urgent: true})
+	if err != nil {
+		return err
+	}
+	return w.Wait()
 }

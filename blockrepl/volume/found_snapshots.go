@@ -34,11 +34,17 @@ func (h *Host) foundCopyOf(f *disks.Found) (c foundCopy, err error) {
 	if !f.RecoveredAs.IsZero() {
 		return c, stores.ErrNoLog
 	}
-	c.handle = f.Handle
-	if c.log, err = h.Stores.LogOf(f); err != nil {
+	log, err := h.Stores.LogOf(f)
+	if err != nil {
 		return c, err
 	}
-	j, id := c.log.Store.Snapshots, datadir.SnapshotLogID(f.Volume)
+	return foundCopyIn(f, log)
+}
+
+// foundCopyIn returns stores.ErrNoLog if no old contents belong to records.
+func foundCopyIn(f *disks.Found, records *stores.FoundLog) (foundCopy, error) {
+	c := foundCopy{handle: f.Handle, log: records}
+	j, id := c.log.Store.Snapshots, datadir.SnapshotLogID(records.Log.Volume())
 	if has, err := j.Has(id); !has {
 		return c, cmp.Or(err, stores.ErrNoLog)
 	}
@@ -123,20 +129,11 @@ func (fi foundImages) readFrom(c *foundCopy, b snapshot.Snapshot, use func(*snap
 	if st.LogsElsewhere() && !st.StampConfirms(id, stamp, c.End()) {
 		return errors.New("the journal beside the found image may have lost old contents of snapshots")
 	}
-	fetched, err := st.Snapshots.Log(datadir.FetchedID(id))
-	if err != nil {
-		return err
-	}
-	img, _, err := fi.v.host.OpenImage(image.Options{Path: c.handle, Size: c.log.Image.Size, Grow: c.log.Image.Grow})
+	img, err := fi.v.host.openAtCheckpoint(c)
 	if err != nil {
 		return err
 	}
 	defer img.Close() // nothing was written
-	table, err := st.Sums.OpenAt(id, stamp)
-	if err != nil {
-		return fmt.Errorf("open the checksums of the found image: %w", err)
-	}
-	img.UseSums(table)
 	if unsummed, err := img.Unsummed(0, min(b.Size, img.Size()), 1); err != nil || len(unsummed) > 0 {
 		return cmp.Or(err, errUnverified)
 	}
@@ -146,6 +143,29 @@ func (fi foundImages) readFrom(c *foundCopy, b snapshot.Snapshot, use func(*snap
 		}
 		return cmp.Or(img.GivenUp(), st.Err())
 	}
-	scratch := func() (snapshot.Scratch, error) { return st.Scratch() }
-	return c.Read(b, img, fetched, scratch, func(v *snapshot.View) error { return use(v, verified) })
+	return c.read(b, img, func(v *snapshot.View) error { return use(v, verified) })
+}
+
+// openAtCheckpoint opens a found image for reading, with the checksums of its last checkpoint.
+func (h *Host) openAtCheckpoint(c *foundCopy) (*image.Image, error) {
+	table, err := c.log.Store.Sums.OpenAt(c.log.Log.Volume(), apply.SumsStamp(c.log.Start.Hard.Image))
+	if err != nil {
+		return nil, fmt.Errorf("open the checksums of the found image: %w", err)
+	}
+	img, _, err := h.OpenImage(image.Options{Path: c.handle, Size: c.log.Image.Size, Grow: c.log.Image.Grow})
+	if err != nil {
+		table.Close()
+		return nil, err
+	}
+	img.UseSums(table)
+	return img, nil
+}
+
+func (c *foundCopy) read(b snapshot.Snapshot, img *image.Image, use func(*snapshot.View) error) error {
+	st := c.log.Store
+	fetched, err := st.Snapshots.Log(datadir.FetchedID(c.log.Log.Volume()))
+	if err != nil {
+		return err
+	}
+	return c.Read(b, img, fetched, func() (snapshot.Scratch, error) { return st.Scratch() }, use)
 }

@@ -6,7 +6,9 @@ import (
 	"fmt"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -52,10 +54,7 @@ func (s *Storage) Inherit(ctx context.Context, path string, heir record.VolumeID
 	log, err := s.matchingLog(&f)
 	if err == nil {
 		defer log.Store.Keep(heir)()
-		if err = s.host.Stores.Inherit(ctx, log, heir, true); err != nil && acceptLoss {
-			warning = fmt.Sprintf("the volume lacks its snapshots: %v", err)
-			err = s.host.Stores.Inherit(ctx, log, heir, false)
-		}
+		warning, err = s.copyLogs(ctx, &f, log, heir, acceptLoss)
 	}
 	if err != nil {
 		warning, err = judgeLogError(err, acceptLoss && ctx.Err() == nil)
@@ -64,6 +63,31 @@ func (s *Storage) Inherit(ctx context.Context, path string, heir record.VolumeID
 		return "", err
 	}
 	return warning, bequeath()
+}
+
+// copyLogs gives heir the last writes, and the snapshots unless they are known to be wrong.
+func (s *Storage) copyLogs(ctx context.Context, f *Found, log *stores.FoundLog, heir record.VolumeID, acceptLoss bool) (warning string, _ error) {
+	why := s.host.CheckOldContents(ctx, &f.on, log)
+	if ctx.Err() != nil {
+		return "", ctx.Err()
+	}
+	if !errors.Is(why, snapshot.ErrOverwritten) {
+		if why != nil {
+			warning = fmt.Sprintf("the snapshots could not be verified, so check their contents before you use them: %v", why)
+		}
+		if why = s.host.Stores.Inherit(ctx, log, heir, true); why == nil || !acceptLoss {
+			return warning, why
+		}
+	}
+	// The image may be newer than a snapshot that the last records would take again.
+	oldContents, err := log.Store.Snapshots.Log(datadir.SnapshotLogID(heir))
+	if err == nil {
+		err = snapshot.SkipThrough(oldContents, log.Start.Last.Seq)
+	}
+	if err == nil {
+		err = s.host.Stores.Inherit(ctx, log, heir, false)
+	}
+	return fmt.Sprintf("the volume lacks its snapshots: %v", why), err
 }
 
 // matchingLog returns the log of a found image, unless the image was changed without it, for example by mounting it.

@@ -2,9 +2,12 @@ package recovery_test
 
 import (
 	"bytes"
+	"path"
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
@@ -93,5 +96,32 @@ func TestLogIsNotAppliedToAnImageThatWasChangedWithoutIt(t *testing.T) {
 		l.wantText(err, "cannot be recovered", "--accept-loss")
 		l.wantText(l.recover(client.RecoverRequest{Volume: "v", AcceptLoss: true}).Warnings, "lacks its last writes and its snapshots")
 		l.holds("v", c)
+	})
+}
+
+// Bug: the snapshot was inherited, and showed the later write.
+func TestRecoveryLeavesOutSnapshotsWhoseJournalWentBack(t *testing.T) {
+	inLab(t, 3, func(t *testing.T, l *lab) {
+		l.create(client.CreateRequest{}, "c")
+		time.Sleep(10 * time.Second) // past a checkpoint
+		l.Must(l.operator().Bookmark(t.Context(), "v", client.BookmarkRequest{Name: "old"}))
+		time.Sleep(10 * time.Second)
+		l.Kill(c)
+		dir, older := path.Join(path.Dir(l.image(c)), "journal"), vfs.NewMem()
+		l.Must(vfs.Clone(l.drive(c).Files().FS, older, dir, dir))
+		l.Start(c)
+		l.is("v", client.StateHealthy)
+		l.write(c, "v", 5*4096, bytes.Repeat([]byte("late"), 1024)) // no sample covers this block
+		time.Sleep(10 * time.Second)
+		l.Kill(c)
+		l.Must(nil, l.drive(c).Files().FS.RemoveAll(dir))
+		l.Must(vfs.Clone(older, l.drive(c).Files().FS, dir, dir))
+		l.reinstall(c)
+		time.Sleep(time.Minute)
+		l.wantText(l.recover(client.RecoverRequest{Volume: "v", NoMajority: true}).Warnings, "lacks its snapshots", "went back in time")
+		l.holds("v", c)
+		if got := l.snapshots(c).Snapshots(); len(got) > 0 {
+			t.Errorf("the volume has the snapshots %+v", got)
+		}
 	})
 }

@@ -136,6 +136,16 @@ func (st *Store) StampConfirms(id record.VolumeID, least sums.Stamp, end record.
 	return intact && stamp >= least && end >= oldContents
 }
 
+// StampRefutes reports whether a log of old contents that ends at end is known to have been longer.
+func (st *Store) StampRefutes(id record.VolumeID, end record.Seq) bool {
+	b, err := st.readStamp(id)
+	if err != nil {
+		return false
+	}
+	_, oldContents, intact := decodeStamp(b)
+	return intact && end < oldContents
+}
+
 // readStamp returns the bytes of a stamp, with zeroes for those that are missing.
 func (st *Store) readStamp(id record.VolumeID) ([]byte, error) {
 	b := make([]byte, len(encodeStamp(0, 0)))

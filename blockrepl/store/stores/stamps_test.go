@@ -24,6 +24,9 @@ func TestOlderOrLostStampShowsAnOlderDisk(t *testing.T) {
 	if !st.StampConfirms(id, 7, 3) || st.StampConfirms(id, 7, 2) || st.StampConfirms(id, 8, 3) {
 		t.Error("the stamp must confirm only old contents that reach record 3, and only through stamp 7")
 	}
+	if !st.StampRefutes(id, 2) || st.StampRefutes(id, 3) || st.StampRefutes(record.VolumeID{2}, 0) {
+		t.Error("the stamp must refute only its own volume's old contents, if they end before record 3")
+	}
 	got, _ := os.ReadFile(st.stampPath(id))
 	if want, err := os.ReadFile("testdata/stamp.v1"); err != nil || !bytes.Equal(got, want) {
 		t.Fatalf("the file has %q, want %q: %v", got, want, err)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"iter"
 	"log/slog"
 	"path/filepath"
 	"slices"
@@ -145,14 +146,42 @@ func (s *Store) Open(o Options) *Table {
 
 // OpenAt returns the sums that a closed table had at a stamp, for reading. It changes no file.
 func (s *Store) OpenAt(id record.VolumeID, stamp Stamp) (*Table, error) {
+	return s.openBetween(id, stamp, stamp)
+}
+
+// OpenLatest is like OpenAt, but returns the newest sums.
+func (s *Store) OpenLatest(id record.VolumeID, least Stamp) (*Table, error) {
+	return s.openBetween(id, least, ^Stamp(0))
+}
+
+// Replaced yields the runs of later, among the first n blocks, that have got the sum of another content since earlier.
+func Replaced(earlier, later *Table, n int64) iter.Seq[Run] {
+	return func(yield func(Run) bool) {
+		for lo := int64(0); lo < n; lo += leafBlocks {
+			hi := min(lo+leafBlocks, n)
+			if earlier.Digest(lo, hi) == later.Digest(lo, hi) {
+				continue
+			}
+			for old := range earlier.Runs(lo, hi) {
+				for r := range later.Runs(old.Lo, old.Hi) {
+					if r.Sum != old.Sum && r.Sum != Bad && r.Sum != None && !yield(r) {
+						return
+					}
+				}
+			}
+		}
+	}
+}
+
+func (s *Store) openBetween(id record.VolumeID, least, most Stamp) (*Table, error) {
 	t := s.newTable(id, nil)
 	file, err := s.files.Open(t.files.path(logSuffix))
 	if err != nil {
 		return nil, err
 	}
 	defer file.Close() // nothing was written
-	end, err := t.replay(file, stamp, stamp)
-	if err == nil && end.stamp != stamp {
+	end, err := t.replay(file, least, most)
+	if err == nil && end.stamp > most {
 		err = errors.New("the checksum log was rewritten after the last checkpoint")
 	}
 	if err != nil {
