@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -42,6 +43,9 @@ type Grant interface {
 	// End must be called when the command has returned, whatever its outcome.
 	End(context.Context)
 }
+
+// Shed passes the request to the state machine, which ignores it unless this server is the master. It does not block.
+func (v *Volume) Shed(request replica.Shed) { v.in.post(request) }
 
 // PauseWrites makes the new writes of this server's clients wait for d from now on. Reads, commands and a running
 // rollback continue.

@@ -139,6 +139,13 @@ type Space struct {
 	Disk  wire.Disk
 }
 
+// Shed makes a master drop the records that it keeps only for an absent server, if they take more than AllowedBytes.
+// Full is the server that needs the space.
+type Shed struct {
+	Full         record.ServerID
+	AllowedBytes int64
+}
+
 // Compared tells the state machine the result of a scrub: whether this server's image differs from a peer's, and
 // whether it needed a repair lately. Either makes this server the last choice as a master.
 type Compared struct{ Differs, Repaired bool }
@@ -326,6 +333,7 @@ func (ev Mending) take(r *Replica)        { r.mending(ev.Seq) }
 func (ev Unreadable) take(r *Replica)     { r.unreadable(ev) }
 func (ev Failed) take(r *Replica)         { r.onFailed(ev) }
 func (ev Space) take(r *Replica)          { r.onSpace(ev) }
+func (ev Shed) take(r *Replica)           { r.onShed(ev) }
 func (ev ResyncProgress) take(r *Replica) { r.resyncProgress(ev) }
 func (ev Promote) take(r *Replica)        { r.promote(ev) }
 func (ev Forget) take(r *Replica)         { r.forget(ev) }

@@ -48,6 +48,8 @@ func isRoutine(ev Event) bool {
 		return !ev.Read
 	case Received:
 		return isBeat(ev.Msg)
+	case Shed: // repeated for as long as a disk is short
+		return true
 	}
 	return false
 }

@@ -19,6 +19,7 @@ import (
 //	linger a 25ms             Config.Linger, from now on
 //	content a [gone]          its image holds something that its journal knows nothing of
 //	doubt a                   its high-water file, when it starts, says that its journal held more
+//	shed a N                  after a checkpoint, the records for an absent server may take so many MiB
 //	space a N                 so many MiB are free, of which 100 are kept in reserve
 //	differ a                  verify finds that its image differs
 //	lag a, apply a            its image stops taking records; it catches up
@@ -49,6 +50,9 @@ func (s *script) host(n *node, what string, args []string) bool {
 		const mib = 1 << 20
 		free := s.number(args[0]) * mib
 		n.step(Space{Free: max(1, free-100*mib), Disk: wire.Disk{Free: free, Need: 100*mib + SpaceReserve, Path: "/srv/" + n.id.String()}})
+	case "shed":
+		n.step(ImageSynced{Seq: n.r.applied})
+		n.step(Shed{Full: n.id, AllowedBytes: s.number(args[0]) << 20})
 	case "slow-copy":
 		n.slowCopy = true
 	case "copied":

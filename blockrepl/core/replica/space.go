@@ -220,8 +220,7 @@ func (r *Replica) makeSpace() {
 }
 
 // shed frees journal space when an in-sync server runs low, by dropping the records kept for out-of-sync servers: first
-// for absent servers, then for those catching up. Those servers will need a resync. Records for the other side of a
-// split brain stay, since the operator may choose our side.
+// for absent servers, then for those catching up. Those servers will need a resync.
 func (r *Replica) shed() {
 	least := int64(spaceLow)
 	full := record.ServerID{}
@@ -234,6 +233,19 @@ func (r *Replica) shed() {
 	if full.IsZero() {
 		return
 	}
+	r.shedAbove(max(0, least/4), full, least < 2*SpaceReserve) // to free less is not worth a resync
+}
+
+// onShed spares a server that is catching up, whose resync would otherwise begin again and again.
+func (r *Replica) onShed(ev Shed) {
+	if r.master != nil && r.master.serving {
+		r.shedAbove(ev.AllowedBytes, ev.Full, false)
+	}
+}
+
+// shedAbove drops the records of each out-of-sync server for which more than allowedBytes are kept. Records for the
+// other side of a split brain stay, since the operator may choose our side.
+func (r *Replica) shedAbove(allowedBytes int64, full record.ServerID, evenJoined bool) {
 	stays := func(p *peer) bool { return r.writesWaitFor(p.id) || p.id == r.splitBy }
 	kept := r.hard.Checkpoint // records above this stay in any case
 	for _, p := range r.peers {
@@ -243,11 +255,11 @@ func (r *Replica) shed() {
 	}
 	for _, p := range r.peers {
 		need := r.needs(p)
-		if p.recordsShed || stays(p) || need >= kept || p.joined && least >= 2*SpaceReserve {
+		if p.recordsShed || stays(p) || need >= kept || p.joined && !evenJoined {
 			continue
 		}
 		n := r.keptBytes.Above(need) - r.keptBytes.Above(kept)
-		if n <= max(0, least/4) { // too little would be freed to be worth a resync
+		if n <= allowedBytes {
 			continue
 		}
 		p.recordsShed = true

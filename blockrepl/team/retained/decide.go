@@ -5,6 +5,7 @@
 //	all retained data          the oldest history and removed volumes are deleted
 //	the named snapshots alone  new snapshots and volumes are refused, and package reclaim takes these snapshots first
 //	the held snapshots alone   the writes to their volumes wait, once the disk is getting short
+//	all, with the backlogs     the records for absent servers are dropped, once the disk is getting short
 //
 // A lenient bound, which has come with an upgrade, refuses nothing and acts only on a disk that is nearly full.
 //
@@ -13,6 +14,7 @@
 //	keeper.go  Keeper, which measures and reports
 //	shed.go    deletes history and removed volumes
 //	stop.go    makes writes wait
+//	absent.go  drops the records for absent servers
 package retained
 
 import (
@@ -52,13 +54,25 @@ func (a *account) claim(diskBytes int64) int64 {
 
 // stops reports whether the project's volumes with held snapshots on disk d must stop. claims is the sum of the other
 // projects' claims.
-//
-// They stop before anybody's history is deleted. Unless the bound is lenient, they also leave room for the claims, or for
-// a tenth of the disk, but for that reason never stop on a disk that is half empty.
 func (a *account) stops(d reclaim.Disk, claims int64) bool {
+	return a.exceeds(a.heldBytes) && a.isShort(d, claims)
+}
+
+// backlogMax returns how many bytes a volume on disk d may keep for absent servers, if so many volumes of the project
+// share the rest of its bound. It leaves no room for claims, because a backlog can be dropped at any time.
+func (a *account) backlogMax(d reclaim.Disk, volumes int) (bytes int64, limited bool) {
+	if a.BoundBytes <= 0 || d.Stale || !a.isShort(d, 0) {
+		return 0, false
+	}
+	return max(0, a.BoundBytes-a.Bytes()) / int64(volumes), true
+}
+
+// isShort reports whether disk d is too full for the project's excess. That is so before anybody's history is deleted.
+// Unless the bound is lenient, it is also so if the disk is more than half full, and less than the claims or a tenth is free.
+func (a *account) isShort(d reclaim.Disk, claims int64) bool {
 	level := d.Ample() + 2*d.Reserve
 	if !a.Lenient {
 		level = max(level, min(level+max(claims, d.Total/10), d.Total/2))
 	}
-	return a.exceeds(a.heldBytes) && d.Free < level
+	return d.Free < level
 }

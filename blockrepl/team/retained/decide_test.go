@@ -35,3 +35,23 @@ func TestHistoryNeverMakesASnapshotExcess(t *testing.T) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
+
+func TestBacklogsShareTheRestOfTheBoundOnAShortDisk(t *testing.T) {
+	const gib = 1 << 30
+	for name, c := range map[string]struct {
+		bound, free, want int64
+		lenient, limited  bool
+	}{
+		"no bound":                      {free: 1},
+		"room on the disk":              {bound: 10, free: 200},
+		"short":                         {bound: 10, free: 90, want: 2, limited: true},
+		"beyond the bound":              {bound: 3, free: 90, limited: true},
+		"after an upgrade":              {bound: 10, free: 90, lenient: true},
+		"after an upgrade, nearly full": {bound: 10, free: 2, lenient: true, want: 2, limited: true},
+	} {
+		a := account{ProjectRetained: client.ProjectRetained{BoundBytes: c.bound * gib, SnapshotBytes: 4 * gib, Lenient: c.lenient}}
+		if got, limited := a.backlogMax(reclaim.Disk{Free: c.free * gib, Total: 1000 * gib, Reserve: gib / 4}, 3); got != c.want*gib || limited != c.limited {
+			t.Errorf("%s: got %d, %v", name, got, limited)
+		}
+	}
+}

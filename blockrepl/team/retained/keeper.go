@@ -23,7 +23,7 @@ import (
 )
 
 // Comes from: a timer, package reclaim, and commands. Does: keeps the accounts of the projects on this server. Goes to:
-// shed.go, stop.go and the reports.
+// shed.go, stop.go, absent.go and the reports.
 
 // every is the interval between two measurements, in a cluster that has projects.
 const every = time.Second
@@ -54,6 +54,7 @@ func New(host *volume.Host, dir *dirsync.Directory) *Keeper {
 	k := &Keeper{host: host, dir: dir}
 	useRoute.Serve(host.Relay, func(context.Context, relay.None) (Uses, error) { return k.Uses(), nil })
 	stopRoute.Serve(host.Relay, k.serveStop)
+	backlogRoute.Serve(host.Relay, k.serveBacklogs)
 	tooLargeRoute.Serve(host.Relay, k.serveTooLarge)
 	return k
 }
@@ -67,6 +68,7 @@ func (k *Keeper) Start(removals Removals) {
 	k.repeat("measure retained data", func(ctx context.Context) error {
 		k.measure()
 		k.stopExcess(ctx)
+		k.limitBacklogs(ctx)
 		return nil
 	})
 	k.repeat("delete retained data", (&shedder{Keeper: k, removals: removals}).shedAll)

@@ -1,0 +1,68 @@
+package retained
+
+import (
+	"context"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: each measurement. Does: holds a project's backlogs, the records that its volumes keep for absent servers, to
+// the unused part of its bound, on a disk that is getting short. Goes to: volume.Volume.Shed on each volume's master,
+// which decides for all copies what they keep.
+
+// backlogLimit is the largest backlog of a volume that a server accepts.
+type backlogLimit struct {
+	Volume record.VolumeID `json:"volume"`
+	Server record.ServerID `json:"server"`
+	Bytes  int64           `json:"bytes"`
+}
+
+var backlogRoute = relay.Route[[]backlogLimit, relay.None]{Path: "/peer/projects/backlogs"}
+
+func (k *Keeper) limitBacklogs(ctx context.Context) {
+	var volumes []*volume.Volume
+	var projects []string // of each of the volumes
+	count := map[string]int{}
+	for _, v := range k.host.All() {
+		if p, found := k.dir.Metadata().ProjectOfVolume(v.ID()); found && k.mayKeepBacklog(v) {
+			volumes, projects = append(volumes, v), append(projects, p.ID)
+			count[p.ID]++
+		}
+	}
+	var limits []backlogLimit
+	var masters []record.ServerID
+	for i, v := range volumes {
+		a := k.accountOf(projects[i])
+		if bytes, limited := a.backlogMax(v.Store().Reclaim.Log().Disk(), count[projects[i]]); limited {
+			limits = append(limits, backlogLimit{Volume: v.ID(), Server: k.host.ID, Bytes: bytes})
+			masters = append(masters, v.State().Accepted.Master())
+		}
+	}
+	if len(limits) > 0 {
+		slices.SortFunc(masters, record.ServerID.Compare)
+		backlogRoute.Within(every).All(ctx, k.host.Relay, slices.Compact(masters), limits) // the next round repeats a failed call
+	}
+}
+
+// mayKeepBacklog reports whether this server's copy of v is in sync, and another is not. A former member's roster is
+// outdated, so the directory must agree.
+func (k *Keeper) mayKeepBacklog(v *volume.Volume) bool {
+	st := v.State()
+	listed, _ := k.dir.Metadata().Volume(v.ID())
+	r := st.Accepted
+	return st.Serves && listed.Has(k.host.ID) && r != nil && r.HasInSync(k.host.ID) && len(r.OutOfSync())+r.Count(roster.Async) > 0
+}
+
+func (k *Keeper) serveBacklogs(_ context.Context, limits []backlogLimit) (relay.None, error) {
+	for _, l := range limits {
+		if v := k.host.ByID(l.Volume); v != nil {
+			v.Shed(replica.Shed{Full: l.Server, AllowedBytes: l.Bytes})
+		}
+	}
+	return relay.None{}, nil
+}
