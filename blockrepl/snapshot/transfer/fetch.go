@@ -188,8 +188,9 @@ func (k *Manager) fetch(ctx context.Context, w *want, t *tries) (err error) {
 
 // begin starts to store the snapshot, or continues where an earlier attempt has stopped.
 func (x *fetchAttempt) begin() (err error) {
-	ok := false
-	if x.a, ok = x.o.Store.Incoming(); !ok || x.a.Seq != x.want.Seq {
+	var ok bool
+	x.a, ok = x.o.Store.Incoming()
+	if !ok || x.a.Seq != x.want.Seq {
 		x.a, err = x.o.Store.Begin(x.want.Snapshot, x.want.onDamage, func() (record.Seq, bool) { return x.o.Applier.Applying(), x.v.Consistent() })
 	}
 	return err
