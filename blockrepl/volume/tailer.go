@@ -44,6 +44,12 @@ func (v *Volume) Archived() *client.ArchiveStatus {
 	return v.tailer.Status()
 }
 
+// LimitTail bounds the bytes of records that the journal keeps for the Tailer. Zero leaves only the option Keep.
+func (v *Volume) LimitTail(bytes int64) { v.tailLimit.Store(bytes) }
+
+// TailLimit returns the bound of LimitTail.
+func (v *Volume) TailLimit() int64 { return v.tailLimit.Load() }
+
 // newTailer returns nil if the volume has no image. v.Applier and v.pointInTime must be set already.
 func (v *Volume) newTailer() Tailer {
 	if v.Image == nil || v.host.NewTailer == nil {

@@ -128,7 +128,8 @@ type Volume struct {
 	Scrubber          *scrub.Scrubber
 	pointInTime       *pointintime.Service
 	snapshotTransfers snapshotTransfers
-	tailer            Tailer // nil without an image
+	tailer            Tailer       // nil without an image
+	tailLimit         atomic.Int64 // see LimitTail
 	activity          activity
 	Share             *pacer.Volume // paces the volume's clients and background copies
 

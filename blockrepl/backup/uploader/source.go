@@ -203,7 +203,7 @@ func (c *baseSource) upto() (record.Seq, error) {
 }
 
 // limitTrim implements Switch.LimitTrim. Writes never wait for the archive, so unarchived records stay in the journal
-// only within the volume's keep (retention) limit, and only while the disk has free space.
+// only within the volume's keep (retention) limit and its project's bound, and only while the disk has free space.
 func (a *Archiver) limitTrim(upto record.Seq) record.Seq {
 	if !a.keepsRecords.Load() {
 		return upto
@@ -226,6 +226,9 @@ func (a *Archiver) limitTrim(upto record.Seq) record.Seq {
 	}
 	log := a.v.Journal()
 	keep := a.keep.Load()
+	if limit := a.v.TailLimit(); limit > 0 {
+		keep = min(keep, limit)
+	}
 	if log.Bytes() <= keep {
 		return end.Seq
 	}

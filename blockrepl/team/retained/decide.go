@@ -5,7 +5,7 @@
 //	all retained data          the oldest history and removed volumes are deleted
 //	the named snapshots alone  new snapshots and volumes are refused, and package reclaim takes these snapshots first
 //	the held snapshots alone   the writes to their volumes wait, once the disk is getting short
-//	all, with the backlogs     the records for absent servers are dropped, once the disk is getting short
+//	all, with the backlogs     the records for absent servers and the archive are dropped, once the disk is getting short
 //
 // A lenient bound, which has come with an upgrade, refuses nothing and acts only on a disk that is nearly full.
 //
@@ -14,7 +14,7 @@
 //	keeper.go  Keeper, which measures and reports
 //	shed.go    deletes history and removed volumes
 //	stop.go    makes writes wait
-//	absent.go  drops the records for absent servers
+//	backlog.go drops the records for absent servers and the archive
 package retained
 
 import (
@@ -58,7 +58,7 @@ func (a *account) stops(d reclaim.Disk, claims int64) bool {
 	return a.exceeds(a.heldBytes) && a.isShort(d, claims)
 }
 
-// backlogMax returns how many bytes a volume on disk d may keep for absent servers, if so many volumes of the project
+// backlogMax returns how large the backlog of a volume on disk d may be, if so many volumes of the project
 // share the rest of its bound. It leaves no room for claims, because a backlog can be dropped at any time.
 func (a *account) backlogMax(d reclaim.Disk, volumes int) (bytes int64, limited bool) {
 	if a.BoundBytes <= 0 || d.Stale || !a.isShort(d, 0) {

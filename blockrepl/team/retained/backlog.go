@@ -11,9 +11,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: each measurement. Does: holds a project's backlogs, the records that its volumes keep for absent servers, to
-// the unused part of its bound, on a disk that is getting short. Goes to: volume.Volume.Shed on each volume's master,
-// which decides for all copies what they keep.
+// Comes from: each measurement. Does: holds a project's backlogs, the records that its volumes keep for absent servers or for
+// the archive, to the unused part of its bound, on a disk that is getting short. Goes to: volume.Volume.LimitTail, and
+// volume.Volume.Shed on each volume's master, which decides for all copies what they keep for absent servers.
 
 // backlogLimit is the largest backlog of a volume that a server accepts.
 type backlogLimit struct {
@@ -29,16 +29,24 @@ func (k *Keeper) limitBacklogs(ctx context.Context) {
 	var projects []string // of each of the volumes
 	count := map[string]int{}
 	for _, v := range k.host.All() {
-		if p, found := k.dir.Metadata().ProjectOfVolume(v.ID()); found && k.mayKeepBacklog(v) {
+		if p, found := k.dir.Metadata().ProjectOfVolume(v.ID()); found && (k.mayKeepBacklog(v) || awaitsArchive(v)) {
 			volumes, projects = append(volumes, v), append(projects, p.ID)
 			count[p.ID]++
+		} else {
+			v.LimitTail(0)
 		}
 	}
 	var limits []backlogLimit
 	var masters []record.ServerID
 	for i, v := range volumes {
 		a := k.accountOf(projects[i])
-		if bytes, limited := a.backlogMax(v.Store().Reclaim.Log().Disk(), count[projects[i]]); limited {
+		bytes, limited := a.backlogMax(v.Store().Reclaim.Log().Disk(), count[projects[i]])
+		if !limited {
+			v.LimitTail(0)
+			continue
+		}
+		v.LimitTail(max(1, bytes))
+		if k.mayKeepBacklog(v) {
 			limits = append(limits, backlogLimit{Volume: v.ID(), Server: k.host.ID, Bytes: bytes})
 			masters = append(masters, v.State().Accepted.Master())
 		}
@@ -48,6 +56,8 @@ func (k *Keeper) limitBacklogs(ctx context.Context) {
 		backlogRoute.Within(every).All(ctx, k.host.Relay, slices.Compact(masters), limits) // the next round repeats a failed call
 	}
 }
+
+func awaitsArchive(v *volume.Volume) bool { return v.Tailer() != nil && v.Tailer().DeferredTrim() != 0 }
 
 // mayKeepBacklog reports whether this server's copy of v is in sync, and another is not. A former member's roster is
 // outdated, so the directory must agree.
