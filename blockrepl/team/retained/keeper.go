@@ -23,7 +23,7 @@ import (
 )
 
 // Comes from: a timer, package reclaim, and commands. Does: keeps the accounts of the projects on this server. Goes to:
-// shed.go, stop.go, absent.go and the reports.
+// shed.go, stop.go, backlog.go and the reports.
 
 // every is the interval between two measurements, in a cluster that has projects.
 const every = time.Second
