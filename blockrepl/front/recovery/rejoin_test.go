@@ -144,8 +144,12 @@ func TestReinstalledMemberWithoutSpaceSparesItsImageAndSaysWhatToDo(t *testing.T
 	inLab(t, 3, func(t *testing.T, l *lab) {
 		l.killSoleHolder()
 		old := l.image(c)
-		l.drive(c).Fill(size / 2)
+		l.Kill(a) // so that c cannot rejoin yet
+		l.Kill(b)
 		l.reinstall(c)
+		time.Sleep(10 * time.Second) // the reopened journal frees space
+		l.drive(c).Fill(size / 2)
+		l.Start(a, b)
 		time.Sleep(time.Minute)
 		l.wantText(l.status().Servers[c], "space for a second image", "disk discard "+mount+old+" --accept-loss")
 		l.Kill(c)
