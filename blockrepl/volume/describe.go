@@ -177,7 +177,11 @@ func (v opener) foundNamesake(start *saved.Start) string {
 // image of the volume on a disk. That image may be the volume's last one. An image that `volume recover` has assigned
 // to this volume passes.
 func (v *Volume) checkNotFound() error {
-	if f, ok := v.host.Disks.Adopted(v.opt.Image); ok && f.RecoveredAs != v.opt.UUID {
+	f, ok := v.host.Disks.Adopted(v.opt.Image)
+	if !ok && v.UUID().IsZero() {
+		f, ok = v.host.Disks.FoundOf(v.opt.UUID)
+	}
+	if ok && f.RecoveredAs != v.opt.UUID {
 		return fmt.Errorf("%w: its image %s may be the last one of the volume; start the other servers, or type: blockrepl volume recover %s", replica.ErrRefused, f.Path, v.Name())
 	}
 	return nil

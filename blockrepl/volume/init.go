@@ -196,8 +196,11 @@ func (v *Volume) PlanInit(ctx context.Context, mode string) (out client.InitRepo
 
 // checkInit refuses an init that would lose data which `volume recover` can bring back.
 func (v *Volume) checkInit(mode string) error {
+	if err := v.checkNotFound(); err != nil {
+		return err
+	}
 	if _, adopted := v.host.Disks.Adopted(v.opt.Image); adopted || mode != client.InitKeep {
-		return v.checkNotFound()
+		return nil
 	}
 	d, _, err := v.host.Disks.Foreign(v.opt.Image)
 	if err != nil {

@@ -236,12 +236,16 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	if v.sameImageOnly && !img.Created() && (img.Device() && len(expect.Samples) == 0 || v.sampler.Unlike(expect.Samples, start.Hard.Checkpoint) != "") {
 		return fmt.Errorf("%s may not be the image that has failed; if it may be overwritten, restart this server", v.opt.Image)
 	}
+	found, existed := v.host.Disks.FoundOf(v.opt.UUID)
 	switch {
 	case o.OnCreate != nil && img.Created(): // distrustEmptyImage has set the reason for distrust
 	case known && start.Last.Seq == 0 && start.Hard.DistrustReason != "" && !v.Store().IsData(): // the saved reason says how the log was lost
 		return nil
 	case known && start.Last.Seq == 0 && start.DistrustReason == "" && !img.Blank():
 		start.DistrustReason = fmt.Sprintf("the image %s has content, and the journal has no record", v.opt.Image)
+	case !known && existed && !v.host.Disks.LeadsTo(v.opt.Image, found.Path) && start.DistrustReason == "" && !v.opt.Staged:
+		// The found image is spared. Without the mismatch, the empty one would create the volume a second time.
+		start.ImageMismatch = unknownContentText(found.Path)
 	case !known && !img.Blank() && start.DistrustReason == "" && !v.opt.Staged:
 		start.ImageMismatch = unknownContentText(v.opt.Image)
 		v.scanning.Store(true)

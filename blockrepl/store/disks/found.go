@@ -67,6 +67,16 @@ func (s *Set) Found() (list []Found) {
 // start, or false.
 func (s *Set) HeadStart(volume record.VolumeID) (Found, bool) { return s.o.HeadStart(volume) }
 
+// FoundOf returns a found image of the volume that no recovery has taken, or false.
+func (s *Set) FoundOf(volume record.VolumeID) (Found, bool) {
+	for _, f := range s.Found() {
+		if !volume.IsZero() && f.Volume == volume && f.RecoveredAs.IsZero() {
+			return f, true
+		}
+	}
+	return Found{}, false
+}
+
 // Adopted returns the found image that handle links to, or false if it links to none.
 func (s *Set) Adopted(handle string) (Found, bool) {
 	own := s.foundHandle(s.read(handle))

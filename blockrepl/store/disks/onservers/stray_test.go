@@ -159,6 +159,12 @@ func TestInitRefusesToDiscardASurvivingLog(t *testing.T) {
 		h.Stop(0, true)
 		h.Must(nil, os.Remove(h.handle))
 		h.startWith(disk)
+		for _, content := range []string{client.InitKeep, client.InitZero} {
+			_, err := h.Operator(0).Init(t.Context(), "v", client.InitRequest{Content: content})
+			if err == nil || !strings.Contains(err.Error(), "volume recover v") {
+				t.Fatalf("got %v, want a refusal beside the found image", err)
+			}
+		}
 		h.recoversWhole()
 	})
 }
