@@ -17,7 +17,8 @@ func (s *Storage) DiscardLog(st *stores.Store, id record.VolumeID, q client.Disc
 	f := client.FoundImage{Server: s.host.ID.String(), Disk: st.Disk, Path: q.Path, UUID: id.String()}
 	var err error
 	if closed := st.Run(func() {
-		if f.UsedBytes = storedBytes(st, id); !q.DryRun {
+		f.UsedBytes = storedBytes(st, id)
+		if !q.DryRun {
 			err = s.host.Stores.Discard(st, id)
 		}
 	}); closed != nil {

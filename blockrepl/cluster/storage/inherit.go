@@ -75,7 +75,8 @@ func (s *Storage) copyLogs(ctx context.Context, f *Found, log *stores.FoundLog, 
 		if why != nil {
 			warning = fmt.Sprintf("the snapshots could not be verified, so check their contents before you use them: %v", why)
 		}
-		if why = s.host.Stores.Inherit(ctx, log, heir, true); why == nil || !acceptLoss {
+		why = s.host.Stores.Inherit(ctx, log, heir, true)
+		if why == nil || !acceptLoss {
 			return warning, why
 		}
 	}

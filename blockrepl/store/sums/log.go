@@ -145,7 +145,8 @@ func (t *Table) replay(file File, least, most Stamp) (logEnd, error) {
 	}
 	var u Update
 	for end.stamp < most {
-		if b, ok = end.readFrame(r, b); !ok {
+		b, ok = end.readFrame(r, b)
+		if !ok {
 			break
 		}
 		for rest := b; len(rest) > 0; {
