@@ -110,7 +110,7 @@ func TestTidyPagesAreListedInTheReadme(t *testing.T) {
 // also be a field, a parameter or a cause of a resource.
 func TestTidyPagesNameKeysThatExist(t *testing.T) {
 	var keys []string
-	for _, table := range [][]string{nil, {"nbd_tls"}, {"nbd_tls", "client"}, {"peer_tls"}, {"nbd_socket"}, {"limits"}, {"hook"}, {"archive"}, {"server"}, {"volume"}} {
+	for _, table := range [][]string{nil, {"nbd_tls"}, {"nbd_tls", "client"}, {"peer_tls"}, {"nbd_socket"}, {"limits"}, {"hook"}, {"archive"}, {"server"}, {"volume"}, {"disk"}} {
 		keys = append(keys, config.Keys(table)...)
 	}
 	forPrograms := []string{"docs/platforms/api.md", "docs/backup/archive.md", "docs/security/projects.md", "docs/shares/shares.md", "docs/platforms/terraform.md"}
