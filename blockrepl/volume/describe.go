@@ -177,12 +177,20 @@ func (v opener) foundNamesake(start *saved.Start) string {
 // image of the volume on a disk. That image may be the volume's last one. An image that `volume recover` has assigned
 // to this volume passes.
 func (v *Volume) checkNotFound() error {
-	f, ok := v.host.Disks.Adopted(v.opt.Image)
-	if !ok && v.UUID().IsZero() {
-		f, ok = v.host.Disks.FoundOf(v.opt.UUID)
-	}
-	if ok && f.RecoveredAs != v.opt.UUID {
+	if f, ok := v.host.Disks.Adopted(v.opt.Image); ok && f.RecoveredAs != v.opt.UUID {
 		return fmt.Errorf("%w: its image %s may be the last one of the volume; start the other servers, or type: blockrepl volume recover %s", replica.ErrRefused, f.Path, v.Name())
 	}
-	return nil
+	return v.CheckNotSpared()
+}
+
+// CheckNotSpared returns an error if this copy is unfinished, and a found image of the volume lies beside it. Declaring
+// the copy valid would have that image deleted.
+func (v *Volume) CheckNotSpared() error {
+	f, found := v.host.Disks.FoundOf(v.ID())
+	_, adopted := v.host.Disks.Adopted(v.opt.Image)
+	if !found || adopted || !v.UUID().IsZero() && v.State().Consistent {
+		return nil
+	}
+	return fmt.Errorf("%w: the image %s may be the last one of the volume; start the other servers, or type: blockrepl volume recover %s --from %[2]s; "+
+		"to give that image up, type: blockrepl disk discard %[2]s --accept-loss", replica.ErrRefused, f.Path, v.Name())
 }

@@ -245,7 +245,7 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 		start.DistrustReason = fmt.Sprintf("the image %s has content, and the journal has no record", v.opt.Image)
 	case !known && existed && !v.host.Disks.LeadsTo(v.opt.Image, found.Path) && start.DistrustReason == "" && !v.opt.Staged:
 		// The found image is spared. Without the mismatch, the empty one would create the volume a second time.
-		start.ImageMismatch = unknownContentText(found.Path)
+		start.ImageMismatch = fmt.Sprintf("disk %s has an image of the volume, which `blockrepl volume recover %s` brings back", found.Disk, v.Name())
 	case !known && !img.Blank() && start.DistrustReason == "" && !v.opt.Staged:
 		start.ImageMismatch = unknownContentText(v.opt.Image)
 		v.scanning.Store(true)

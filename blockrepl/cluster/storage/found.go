@@ -116,6 +116,9 @@ func (s *Storage) vettedHeadStart(id record.VolumeID) (disks.Found, bool) {
 	if _, vetted := s.spared.Load(f.Handle); !ok || vetted {
 		return f, ok
 	}
+	if f.Incarnation == s.host.Data.Identity.Incarnation && s.host.SavedState(id).UUID == id { // the copy has only lost its link
+		return f, true
+	}
 	named, err := s.host.SnapshotsOfFound(&f)
 	return f, err == nil && len(named) == 0
 }

@@ -20,6 +20,11 @@ import (
 // promote makes this server the volume's master. It returns a refusal in the report rather than as an error, so that
 // the operator also sees the state of each server.
 func (s *service) promote(ctx context.Context, v *volume.Volume, q client.PromoteRequest) (client.PromoteReport, error) {
+	if q.AcceptLoss {
+		if err := v.CheckNotSpared(); err != nil {
+			return client.PromoteReport{}, err
+		}
+	}
 	barred := v.Local().Verify.Suspect() && !q.AcceptDamage
 	res, err := v.Command(ctx, func(id uint64) replica.Event {
 		p := replica.Promote{ID: id, DryRun: q.DryRun || barred, OldMasterDead: q.OldMasterDead, AcceptLoss: q.AcceptLoss}

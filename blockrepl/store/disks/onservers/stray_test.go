@@ -165,7 +165,22 @@ func TestInitRefusesToDiscardASurvivingLog(t *testing.T) {
 				t.Fatalf("got %v, want a refusal beside the found image", err)
 			}
 		}
+		_, err := h.Operator(0).Promote(t.Context(), "v", client.PromoteRequest{AcceptLoss: true})
+		if err == nil || !strings.Contains(err.Error(), "volume recover v") {
+			t.Fatalf("got %v, want no promotion beside the found image", err)
+		}
 		h.recoversWhole()
+	})
+}
+
+func TestOnlyCopyWithASnapshotGetsItsImageBackAfterLosingItsLink(t *testing.T) {
+	onHost(t, true, func(t *testing.T, h *host) {
+		h.snapshotAndWrite()
+		h.Stop(0, true)
+		h.Must(nil, errors.Join(os.Remove(h.handle), os.WriteFile(h.handle, nil, 0o600)))
+		h.startWith(disks.Config{Name: "d0", Path: h.disk})
+		h.Must(h.Operator(0).Promote(t.Context(), "v", client.PromoteRequest{AcceptLoss: true}))
+		h.reads(0, "v", "second") // the volume is not healthy, because a distrusted copy loses its snapshots
 	})
 }
 
