@@ -180,17 +180,24 @@ func (v *Volume) checkNotFound() error {
 	if f, ok := v.host.Disks.Adopted(v.opt.Image); ok && f.RecoveredAs != v.opt.UUID {
 		return fmt.Errorf("%w: its image %s may be the last one of the volume; start the other servers, or type: blockrepl volume recover %s", replica.ErrRefused, f.Path, v.Name())
 	}
+	if !v.UUID().IsZero() { // an init cannot create this volume anew
+		return nil
+	}
 	return v.CheckNotSpared()
 }
 
-// CheckNotSpared returns an error if this copy is unfinished, and a found image of the volume lies beside it. Declaring
-// the copy valid would have that image deleted.
+// CheckNotSpared returns an error if a found image of the volume lies beside this copy. Declaring a blank or distrusted
+// copy valid would have that image deleted.
 func (v *Volume) CheckNotSpared() error {
 	f, found := v.host.Disks.FoundOf(v.ID())
 	_, adopted := v.host.Disks.Adopted(v.opt.Image)
-	if !found || adopted || !v.UUID().IsZero() && v.State().Consistent {
+	if !found || adopted {
 		return nil
 	}
-	return fmt.Errorf("%w: the image %s may be the last one of the volume; start the other servers, or type: blockrepl volume recover %s --from %[2]s; "+
-		"to give that image up, type: blockrepl disk discard %[2]s --accept-loss", replica.ErrRefused, f.Path, v.Name())
+	args := v.Name() + " --from " + f.Path
+	if !v.UUID().IsZero() { // the recovery gives up this copy's journal
+		args += " --accept-loss"
+	}
+	return fmt.Errorf("%w: the image %s may be the last one of the volume; start the other servers, or type: blockrepl volume recover %s; "+
+		"to give that image up, type: blockrepl disk discard %[2]s --accept-loss", replica.ErrRefused, f.Path, args)
 }

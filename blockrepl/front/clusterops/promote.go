@@ -3,11 +3,13 @@ package clusterops
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/follow"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
@@ -21,7 +23,7 @@ import (
 // the operator also sees the state of each server.
 func (s *service) promote(ctx context.Context, v *volume.Volume, q client.PromoteRequest) (client.PromoteReport, error) {
 	if q.AcceptLoss {
-		if err := v.CheckNotSpared(); err != nil {
+		if err := checkFoundImage(ctx, v, q); err != nil {
 			return client.PromoteReport{}, err
 		}
 	}
@@ -45,6 +47,26 @@ func (s *service) promote(ctx context.Context, v *volume.Volume, q client.Promot
 		report.Warning = strings.Trim(report.Warning+"; "+s.keepPromoted(ctx, v), "; ")
 	}
 	return report, nil
+}
+
+// checkFoundImage refuses to declare a distrusted copy valid beside a found image. It leaves all other cases to the
+// promotion's own verdict, so that nobody discards that image for a promotion that is refused anyway.
+func checkFoundImage(ctx context.Context, v *volume.Volume, q client.PromoteRequest) error {
+	refusal := v.CheckNotSpared()
+	if refusal == nil {
+		return nil
+	}
+	res, err := v.Command(ctx, func(id uint64) replica.Event {
+		return replica.Promote{ID: id, DryRun: true, OldMasterDead: q.OldMasterDead, AcceptLoss: true}
+	})
+	if res.Report == nil {
+		return err
+	}
+	distrusted := slices.ContainsFunc(res.Report.Why, func(r health.Reason) bool { return r.Why == health.WhyNotBelieved })
+	if res.Report.Allowed && distrusted {
+		return refusal
+	}
+	return nil
 }
 
 func causeOfRefusal(r *client.PromoteReport) client.Cause {

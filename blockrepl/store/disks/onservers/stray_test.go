@@ -165,11 +165,27 @@ func TestInitRefusesToDiscardASurvivingLog(t *testing.T) {
 				t.Fatalf("got %v, want a refusal beside the found image", err)
 			}
 		}
-		_, err := h.Operator(0).Promote(t.Context(), "v", client.PromoteRequest{AcceptLoss: true})
-		if err == nil || !strings.Contains(err.Error(), "volume recover v") {
-			t.Fatalf("got %v, want no promotion beside the found image", err)
+		if r, err := h.Operator(0).Promote(t.Context(), "v", client.PromoteRequest{AcceptLoss: true}); err == nil && r.Allowed {
+			t.Fatal("the blank copy is promoted")
 		}
 		h.recoversWhole()
+	})
+}
+
+func TestDistrustedCopyIsNotPromotedBesideAFoundImage(t *testing.T) {
+	onHost(t, true, func(t *testing.T, h *host) {
+		h.write(0, "v", "second")
+		h.Stop(0, true)
+		found, err := os.Readlink(h.handle)
+		h.Must(nil, errors.Join(err, os.Remove(h.handle), os.WriteFile(h.handle, make([]byte, 1<<20), 0o600)))
+		h.startWith(disks.Config{Name: "d0", Path: h.disk})
+		_, err = h.Operator(0).Promote(t.Context(), "v", client.PromoteRequest{AcceptLoss: true})
+		if err == nil || !strings.Contains(err.Error(), "volume recover v --from "+found+" --accept-loss") {
+			t.Fatalf("got %v, want a refusal that names the found image", err)
+		}
+		h.Must(h.Operator(0).Recover(t.Context(), client.RecoverRequest{Volume: "v", From: found, AcceptLoss: true}))
+		h.serves()
+		h.reads(0, "v", "second")
 	})
 }
 
