@@ -14,7 +14,7 @@ import (
 const (
 	// lostKind and lostSum stand in a placeholder's index entry for an outline and a checksum that are unreadable.
 	lostKind record.Kind = 0
-	lostSum              = 1
+	lostSum  uint64      = 1
 	// singleReadsMax bounds the records of a step that reads them one by one.
 	singleReadsMax = 8 * groupRecords
 )
